@@ -64,6 +64,9 @@
  *      the snapshot ends there, too, the leader takes that for the answer to it, and reads and sends another
  *      copy, at each heartbeat. Such a refusal is a sign of life and nothing else: who cannot store a
  *      snapshot ends, here. Nor is there a second copy while the first has not left.
+ * D30  A leader asks only whether a majority has the last entry that it has stored itself. While proposals keep
+ *      coming and its disk is faster than the way to the others and back, it commits nothing. It is asked of
+ *      each entry that a peer acknowledges.
  *
  * @source Ongaro 2014, sections 3.6.2, 4.2.3; Ongaro 2015, bug in single-server membership changes; canonical/raft 0.15.0 recv_append_entries.c,
  * recv_request_vote.c, recv_request_vote_result.c, replication.c, progress.c, convert.c. */
@@ -460,6 +463,33 @@ static void not_caught_up(rguard_replica *rep, struct raft_append_entries_result
     }
 }
 
+/* ---- D30 ------------------------------------------------------------------------------------- */
+
+/* libraft applies what is committed here when it is given @m, which is news to it. */
+static void commit_acknowledged(struct raft *r, const struct raft_message *m)
+{
+    const struct raft_append_entries_result *a = &m->append_entries_result;
+    const raft_index index = a->last_log_index;
+    unsigned holders = 0;
+    bool news = false;
+    if (r->state != RAFT_LEADER || a->term != r->current_term || a->rejected != 0 ||
+        index <= r->commit_index || index >= r->last_stored ||
+        rguard__log_term(r, index) != r->current_term || RGUARD_TEST_OFF("d30")) {
+        return;
+    }
+    for (unsigned i = 0; i < r->configuration.n; i++) {
+        const struct raft_server *s = &r->configuration.servers[i];
+        bool known = r->leader_state.progress[i].match_index >= index;
+        news = news || (s->id == m->server_id && !known);
+        holders += s->role == RAFT_VOTER && (known || s->id == m->server_id);
+    }
+    if (news && holders > rguard__conf_voters(&r->configuration) / 2) {
+        r->commit_index = index;
+    }
+}
+
+/* ---- each message ---------------------------------------------------------------------------- */
+
 void rguard__cure_forget(rguard_replica *rep, uint64_t peer)
 {
     struct rguard_cures *c = &rep->cures;
@@ -505,6 +535,7 @@ void rguard__cure_incoming(rguard_replica *rep, struct raft_message *m)
                 hold(rep, m);
                 m->append_entries_result.last_log_index = 0; /* contact, and nothing else */
             }
+            commit_acknowledged(rep->raft, m);
             break;
         default:
             break;

@@ -54,6 +54,15 @@ raft_term rguard__log_term(const struct raft *r, raft_index index)
     return e != NULL ? e->term : 0;
 }
 
+/* For each entry with a batch that it drops, libraft searches the whole log for others of that batch. */
+void rguard__log_unbatch(struct raft *r)
+{
+    struct raft_log *l = &r->log;
+    for (size_t i = l->front; i != l->back; i = (i + 1) % l->size) {
+        l->entries[i].batch = NULL;
+    }
+}
+
 /* ---- term and vote --------------------------------------------------------------------------- */
 
 static void storage_failed(rguard_replica *rep, int status, const char *what);
@@ -328,9 +337,7 @@ static int load_entries(rguard_replica *rep, uint64_t first, struct raft_entry *
         if (data == NULL) {
             return -ENOMEM;
         }
-        /* A batch of its own for each entry: libraft searches the whole log for others of a batch.
-         */
-        entries[i].batch = data;
+        entries[i].batch = data; /* what a start that fails frees */
         entries[i].buf = (struct raft_buffer){data, rec.len};
         rv = rguard_wal_read(rep->wal, first + i, &rec, data, rec.len);
         if (rv != 0) {

@@ -145,9 +145,27 @@ typedef void (*rguard_propose_cb)(void *user, int status, void *result, uint64_t
 
 /* Proposes a command; it is copied into a checksummed envelope. RGUARD_ENOTLEADER, RGUARD_EBUSY,
  * RGUARD_ETOOBIG, RGUARD_ESTATE (contained, poisoned), -ENOSPC (the disk of a node that is alone is full; small
- * commands are taken a little longer): the callback will not run. */
+ * commands are taken a little longer): the callback will not run.
+ *
+ * What is proposed before the caller returns to the loop goes to the disk in one write and to each peer in one
+ * message, in the next pass of the loop. Nothing waits for company. */
 RGUARD_API int rguard_propose(rguard_replica *rep, const void *cmd, size_t len,
                               rguard_propose_cb cb, void *user);
+
+struct rguard_proposal
+{
+    const void *cmd;
+    size_t len;
+    rguard_propose_cb cb;
+    void *user;
+};
+
+/* Proposes @n commands as consecutive entries. What rguard_propose() refuses is refused for all of them, and
+ * RGUARD_ETOOBIG when together they exceed max_inflight_bytes; only a lack of memory or a failed log stops it
+ * half way. The callbacks of the first *@taken will run: @n when 0 is returned. It is no transaction: when the
+ * leader changes, the first few may be applied without the rest. */
+RGUARD_API int rguard_proposev(rguard_replica *rep, const struct rguard_proposal *proposals,
+                               size_t n, size_t *taken);
 
 /* Linearizable read: @cb runs with status 0 when this node was the leader at some moment after the
  * call and has applied everything that was committed then. Reads of one loop turn share one

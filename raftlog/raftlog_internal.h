@@ -414,6 +414,7 @@ struct rguard_replica
     uint64_t close_deadline_ms;
     struct rguard_propose_req *propose_free;
     size_t inflight_bytes;
+    bool unsent; /* libraft's log has proposals of which the peers have not been told */
     struct rguard_read_req *reads_waiting, **reads_waiting_tail, *reads_running, *read_free;
     struct raft_barrier read_barrier, term_barrier, snapshot_barrier;
     bool read_barrier_busy, term_barrier_busy, snapshot_barrier_busy;
@@ -440,7 +441,9 @@ void rguard__replica_take_part(rguard_replica *rep, bool found);
 __attribute__((noreturn)) void rguard__replica_die(rguard_replica *rep, const char *why);
 
 /* requests.c */
-void rguard__reads_issue(rguard_replica *rep); /* everything that waits shares one barrier */
+void rguard__proposals_send(rguard_replica *rep);  /* while settling */
+void rguard__proposals_flush(rguard_replica *rep); /* before a planned notice: the heir gets them */
+void rguard__reads_issue(rguard_replica *rep);     /* everything that waits shares one barrier */
 void rguard__reads_cancel(rguard_replica *rep);
 
 /* io.c */
@@ -492,6 +495,7 @@ bool rguard__arenas_intact(const rguard_replica *rep, struct rguard_violation *v
 const struct raft_entry *rguard__log_entry(const struct raft *r, raft_index index); /* or NULL */
 raft_term rguard__log_term(const struct raft *r, raft_index index);
 raft_index rguard__log_last(const struct raft *r);
+void rguard__log_unbatch(struct raft *r); /* after raft_start(): each entry owns its bytes */
 
 /* ladder.c: asserts that the move is allowed and that the invariant of the new state holds. */
 void rguard__ladder_move(rguard_replica *rep, uint32_t to);

@@ -656,6 +656,7 @@ static int take_part(rguard_replica *rep, bool found, char *errmsg, size_t errms
         return fail(errmsg, errmsg_cap, rv == RAFT_CORRUPT ? RGUARD_ECORRUPT : -EIO,
                     "raft_start: %s: %s", raft_strerror(rv), raft_errmsg(rep->raft));
     }
+    rguard__log_unbatch(rep->raft);
     rv = compare_addresses(rep, errmsg, errmsg_cap);
     if (rv != 0) {
         return rv;
@@ -760,6 +761,7 @@ void rguard__replica_finish_close(rguard_replica *rep)
  * over: a planned restart then costs the clients milliseconds. */
 void rguard_replica_close(rguard_replica *rep, void (*cb)(void *user), void *user)
 {
+    rguard__proposals_flush(rep);
     if (rep->closing) {
         return;
     }

@@ -95,49 +95,61 @@ static int disk_takes(const rguard_replica *rep, size_t bytes)
     return alone ? rguard__compaction_takes(rep, all + all / 32 + kept) : 0;
 }
 
-int rguard_propose(rguard_replica *rep, const void *cmd, size_t len, rguard_propose_cb cb,
-                   void *user)
+/* The entry is in libraft's log at once, so it has its place among whatever else the program asks of libraft. That
+ * would send it to each peer in a message of its own: it is shown none. */
+static int append_unsent(rguard_replica *rep, struct raft_apply *apply,
+                         const struct raft_buffer *buf)
 {
-    int rv = may_serve(rep);
-    if (rv != 0) {
-        return rv;
+    struct raft *r = rep->raft;
+    const unsigned members = r->configuration.n;
+    rguard__turn_begin(rep);
+    r->configuration.n = RGUARD_TEST_OFF("together") ? members : 0;
+    int rv = raft_apply(r, apply, buf, 1, on_applied);
+    r->configuration.n = members;
+    if (!rep->unsent) {
+        rep->unsent = true;
+        rep->net->arm(rep->channel, RGUARD_TIMER_SOON, 0);
     }
-    if (len > rep->opt.max_entry_bytes - RGUARD_ENVELOPE_BYTES) {
-        return RGUARD_ETOOBIG;
+    rep->turn_depth--; /* the next turn settles, once for all of them */
+    return from_raft(rv);
+}
+
+/* A leader's tick sends each peer what it lacks; all else in it goes by the clock, not by the count of ticks. */
+void rguard__proposals_send(rguard_replica *rep)
+{
+    bool due = rep->unsent && rep->raft->state == RAFT_LEADER && !rep->muted;
+    rep->unsent = false;
+    if (due) {
+        rep->tick_cb(&rep->io);
     }
-    rv = RGUARD_FP_NEGERR("raftlog/propose", "a proposal is refused");
-    if (rv != 0) {
-        return rv;
+}
+
+void rguard__proposals_flush(rguard_replica *rep)
+{
+    if (rep->unsent) {
+        rguard__turn_begin(rep);
+        rguard__turn_end(rep);
     }
-    size_t bytes = RGUARD_ENVELOPE_BYTES + len;
-    if (rep->inflight_bytes + bytes > rep->opt.max_inflight_bytes) {
-        return RGUARD_EBUSY;
-    }
-    rv = disk_takes(rep, bytes);
-    if (rv != 0) {
-        return rv;
-    }
+}
+
+static int propose_one(rguard_replica *rep, const struct rguard_proposal *p)
+{
+    size_t bytes = RGUARD_ENVELOPE_BYTES + p->len;
     struct rguard_propose_req *req = propose_get(rep);
     struct raft_buffer buf = {.base = raft_malloc(bytes), .len = bytes};
+    int rv = -ENOMEM;
     if (req == NULL || buf.base == NULL) {
-        rv = -ENOMEM;
         goto err;
     }
-    if (len > 0) {
-        memcpy((uint8_t *)buf.base + RGUARD_ENVELOPE_BYTES, cmd, len);
+    if (p->len > 0) {
+        memcpy((uint8_t *)buf.base + RGUARD_ENVELOPE_BYTES, p->cmd, p->len);
     }
-    rguard__envelope_write(buf.base, cmd, len);
-    *req = (struct rguard_propose_req){.rep = rep, .cb = cb, .user = user, .bytes = bytes};
+    rguard__envelope_write(buf.base, p->cmd, p->len);
+    *req = (struct rguard_propose_req){.rep = rep, .cb = p->cb, .user = p->user, .bytes = bytes};
     req->apply.data = req;
-    rep->inflight_bytes += bytes;
-    rguard__turn_begin(rep);
-    rv = raft_apply(rep->raft, &req->apply, &buf, 1, on_applied);
-    if (rv != 0) {
-        rep->inflight_bytes -= bytes;
-        rv = from_raft(rv);
-    }
-    rguard__turn_end(rep);
+    rv = append_unsent(rep, &req->apply, &buf);
     if (rv == 0) {
+        rep->inflight_bytes += bytes;
         return 0;
     }
 err:
@@ -147,6 +159,47 @@ err:
         rep->propose_free = req;
     }
     return rv;
+}
+
+static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, size_t n)
+{
+    size_t bytes = 0;
+    int rv = may_serve(rep);
+    if (rv != 0) {
+        return rv;
+    }
+    for (size_t i = 0; i < n; i++) {
+        if (proposals[i].len > rep->opt.max_entry_bytes - RGUARD_ENVELOPE_BYTES) {
+            return RGUARD_ETOOBIG;
+        }
+        bytes += RGUARD_ENVELOPE_BYTES + proposals[i].len;
+    }
+    if (n > 1 && bytes > rep->opt.max_inflight_bytes) {
+        return RGUARD_ETOOBIG; /* no use to try again */
+    }
+    rv = RGUARD_FP_NEGERR("raftlog/propose", "a proposal is refused");
+    if (rv != 0) {
+        return rv;
+    }
+    return rep->inflight_bytes + bytes > rep->opt.max_inflight_bytes ? RGUARD_EBUSY
+                                                                     : disk_takes(rep, bytes);
+}
+
+int rguard_proposev(rguard_replica *rep, const struct rguard_proposal *proposals, size_t n,
+                    size_t *taken)
+{
+    int rv = admit(rep, proposals, n);
+    for (*taken = 0; rv == 0 && *taken < n; *taken += rv == 0) {
+        rv = propose_one(rep, &proposals[*taken]);
+    }
+    return rv;
+}
+
+int rguard_propose(rguard_replica *rep, const void *cmd, size_t len, rguard_propose_cb cb,
+                   void *user)
+{
+    size_t taken;
+    return rguard_proposev(rep, &(struct rguard_proposal){cmd, len, cb, user}, 1, &taken);
 }
 
 /* ---- reads ----------------------------------------------------------------------------------- */
@@ -248,6 +301,7 @@ int rguard_read_barrier(rguard_replica *rep, rguard_read_cb cb, void *user)
 
 int rguard_handover(rguard_replica *rep)
 {
+    rguard__proposals_flush(rep);
     int rv = may_serve(rep);
     if (rv == 0 && rguard__gasp(rep) == 0) {
         rv = RGUARD_ESTATE;
