@@ -367,8 +367,9 @@ int rguard_arena_reset(rguard_arena *a)
     return rguard__seal_close(a);
 }
 
-/* Kind and address of the first damage, or RGUARD_V_NONE. */
-static uint32_t find_damage(const rguard_arena *a, int depth, uintptr_t *at)
+/* Kind and address of the first damage, or RGUARD_V_NONE. Slots: of pages @first to @last. */
+static uint32_t find_damage(const rguard_arena *a, int depth, size_t first, size_t last,
+                            uintptr_t *at)
 {
     if (!RGUARD__IS_OFF(a->off, RGUARD__OFF_MAGIC) &&
         (depth == RGUARD_CHECK_FULL || !rguard__arena_fast(a))) {
@@ -379,11 +380,31 @@ static uint32_t find_damage(const rguard_arena *a, int depth, uintptr_t *at)
         }
     }
     struct rguard__slot bad;
-    if (depth == RGUARD_CHECK_FULL && !rguard__slots_check(a, 0, a->n_pages, &bad)) {
+    if (depth == RGUARD_CHECK_FULL && !rguard__slots_check(a, first, last, &bad)) {
         *at = (uintptr_t)bad.base;
         return RGUARD_V_CANARY;
     }
     return RGUARD_V_NONE;
+}
+
+static int check(const rguard_arena *a, int depth, size_t first, size_t last, uintptr_t pc,
+                 struct rguard_violation *out)
+{
+    uintptr_t at = 0;
+    rguard__enter();
+    uint32_t kind = find_damage(a, depth, first, last, &at);
+    rguard__leave();
+    if (kind == RGUARD_V_NONE) {
+        return 0;
+    }
+    struct rguard_violation v;
+    rguard__violation_init(&v, kind, RGUARD_CLASS_IMPRECISE, a, at, pc);
+    rguard__detected(&v);
+    rguard__record(&v);
+    if (out != NULL) {
+        *out = v;
+    }
+    return RGUARD_ECANARY;
 }
 
 int rguard_check(const rguard_arena *a, int depth, struct rguard_violation *out)
@@ -395,22 +416,18 @@ int rguard_check(const rguard_arena *a, int depth, struct rguard_violation *out)
         rguard__arena_fast(a)) {
         return 0; /* without a window no fault asks whose code is running */
     }
-    uintptr_t at = 0;
-    rguard__enter();
-    uint32_t kind = find_damage(a, depth, &at);
-    rguard__leave();
-    if (kind == RGUARD_V_NONE) {
-        return 0;
+    return check(a, depth, 0, a->n_pages, (uintptr_t)__builtin_return_address(0), out);
+}
+
+int rguard_check_range(const rguard_arena *a, size_t offset, size_t len,
+                       struct rguard_violation *out)
+{
+    if (a == NULL || len == 0 || len - 1 > SIZE_MAX - offset) {
+        return -EINVAL;
     }
-    struct rguard_violation v;
-    rguard__violation_init(&v, kind, RGUARD_CLASS_IMPRECISE, a, at,
-                           (uintptr_t)__builtin_return_address(0));
-    rguard__detected(&v);
-    rguard__record(&v);
-    if (out != NULL) {
-        *out = v;
-    }
-    return RGUARD_ECANARY;
+    return check(a, RGUARD_CHECK_FULL, offset >> rguard__page_shift,
+                 (offset + len - 1) >> rguard__page_shift, (uintptr_t)__builtin_return_address(0),
+                 out);
 }
 
 int rguard_arena_stats(const rguard_arena *a, struct rguard_arena_stats *stats)

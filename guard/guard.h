@@ -366,6 +366,11 @@ RGUARD_API size_t rguard_slot_len(const rguard_arena *a, const void *p);
 enum rguard_check_depth { RGUARD_CHECK_FAST = 0, RGUARD_CHECK_FULL = 1 };
 RGUARD_API int rguard_check(const rguard_arena *a, int depth, struct rguard_violation *out);
 
+/* A part of a FULL check: the magic words, and the slots on the pages of @len bytes from @offset in the body.
+ * There are none beyond used_bytes of the statistics. */
+RGUARD_API int rguard_check_range(const rguard_arena *a, size_t offset, size_t len,
+                                  struct rguard_violation *out);
+
 struct rguard_arena_stats
 {
     size_t size;                     /* sizeof(struct rguard_arena_stats) */
@@ -428,6 +433,11 @@ RGUARD_API void rguard_image_destroy(rguard_image *image);
  * arena was written without rguard_touch() since its last audit: that is recorded, UNDECLARED_WRITE, and
  * @image is still the one it was. It is said once: the next image has those writes in it. */
 RGUARD_API int rguard_image_take(rguard_image *image, int scope, uint64_t term, uint64_t index);
+
+/* The same with scope DECLARED, for who cannot wait: copies at most @max_pages, ~1 us each. -EAGAIN: more have
+ * changed, and there is no valid image until a later call has caught up. The arena may be written in between. */
+RGUARD_API int rguard_image_step(rguard_image *image, size_t max_pages, uint64_t term,
+                                 uint64_t index);
 
 /* Makes the arena what it was, free lists, guards, quarantine and magic words included; pointers into
  * it are those of then. RGUARD_ESTATE when there is no image, RGUARD_ECHECKSUM when a page of the

@@ -2,8 +2,8 @@
 /* Images: the last state of an arena that was verified, to go back to when the undo log may not be
  * trusted (class IMPRECISE).
  *
- *     shadow    [page 0][page 1] ... [page n]     read-only but while an image is taken
- *     book      allocator's state | page records | CRC32C of each page      the same, elsewhere
+ *     shadow    [page 0][page 1] ... [page n]     read-only but where pages are being copied
+ *     book      allocator's state | page records | CRC32C of each page      read-only between calls
  *
  *     take      magic words and slots on the changed pages pass  ->  changed pages into the shadow
  *     restore   shadow pages pass their CRCs  ->  differing pages, guards, records back
@@ -21,6 +21,9 @@
 
 #include <raftguard/crc32c.h>
 
+#define PIECE \
+    ((uintptr_t)2 << 20) /* of the shadow that is made writable: a huge page stays whole */
+
 struct rguard_image
 {
     rguard_arena *arena;
@@ -30,6 +33,7 @@ struct rguard_image
     uint64_t taken, restored; /* pages, the last time */
     rguard_arena state;       /* allocator's part of it */
     struct rguard__page *records;
+    uint64_t *epochs; /* as epoch, for each page: a step may have copied it since */
     uint32_t *digests;
     uint32_t *list; /* pages that a take or a restore has to do with */
     uint32_t n_list;
@@ -56,7 +60,8 @@ int rguard_image_create(rguard_arena *a, rguard_image **out)
         return -EINVAL;
     }
     size_t book =
-        sizeof(rguard_image) + a->n_pages * (sizeof(struct rguard__page) + 2 * sizeof(uint32_t));
+        sizeof(rguard_image) +
+        a->n_pages * (sizeof(uint64_t) + sizeof(struct rguard__page) + 2 * sizeof(uint32_t));
     rguard_image *i = rguard__control_map(book);
     if (i == NULL) {
         return -ENOMEM;
@@ -69,10 +74,14 @@ int rguard_image_create(rguard_arena *a, rguard_image **out)
         return -ENOMEM;
     }
     i->arena = a;
-    i->records = (struct rguard__page *)(void *)(i + 1);
+    i->epochs = (uint64_t *)(void *)(i + 1);
+    i->records = (struct rguard__page *)(void *)(i->epochs + a->n_pages);
     i->digests = (uint32_t *)(void *)(i->records + a->n_pages);
     i->list = i->digests + a->n_pages;
     rguard__tracking(a, 1);
+    if (a->slots == RGUARD_SLOTS_PACKED && !rguard__forced("no-huge-pages")) {
+        (void)madvise(i->shadow, i->shadow_bytes, MADV_HUGEPAGE); /* fewer entries to protect */
+    }
     (void)mprotect(i->shadow, i->shadow_bytes, PROT_READ);
     (void)open_book(i, PROT_READ);
     *out = i;
@@ -158,47 +167,95 @@ static int begin(const rguard_image *i, int scope, struct rguard__audit *found)
 
 /* ---- take ------------------------------------------------------------------------------------ */
 
-static bool changed(const rguard_image *i, uint32_t page, int scope)
+/* At most @max of them; false: there are more. */
+static bool list_changed(rguard_image *i, int scope, size_t max)
 {
-    const rguard_arena *a = i->arena;
-    if (!i->valid || page >= i->state.used_pages || a->stamps[page] >= i->epoch) {
-        return true;
-    }
-    return scope == RGUARD_IMAGE_ALL && differs(i, page);
-}
-
-static void list_changed(rguard_image *i, int scope)
-{
+    const uint64_t *stamps = i->arena->stamps, since = i->epoch;
+    const uint32_t used = i->arena->used_pages;
     i->n_list = 0;
-    for (uint32_t page = 0; page < i->arena->used_pages; page++) {
-        if (changed(i, page, scope)) {
+    for (uint32_t page = 0; page < used; page++) {
+        if ((stamps[page] >= since && stamps[page] >= i->epochs[page]) ||
+            (scope == RGUARD_IMAGE_ALL && (!i->valid || differs(i, page)))) {
+            if (i->n_list == max) {
+                return false;
+            }
             i->list[i->n_list++] = page;
         }
     }
+    return true;
 }
 
-static int take(rguard_image *i, int scope)
+/* Pages @from to @to - 1 of the list. */
+static int copy_pages(rguard_image *i, uint32_t from, uint32_t to)
 {
     const rguard_arena *a = i->arena;
     struct rguard__slot bad;
-    uint64_t n = 0;
-    list_changed(i, scope);
-    i->valid = false; /* until all of it is there: the child of a fork may find it half way */
-    for (uint32_t k = 0; k < i->n_list; k++) {
+    for (uint32_t k = from; k < to; k++) {
         uint32_t page = i->list[k];
-        if (!rguard__slots_check(a, page, page, &bad)) {
-            return RGUARD_ECANARY;
-        }
         if (rguard__page_readable(a, a->pages, page)) {
             size_t at = (size_t)page << rguard__page_shift;
             rguard__raw_copy(i->shadow + at, a->body + at, rguard__page);
             i->digests[page] = digest(i->shadow + at);
-            n++;
+            i->taken++;
         }
+        if (!rguard__slots_check(a, page, page, &bad)) { /* now that it is in the cache */
+            return RGUARD_ECANARY;
+        }
+        i->records[page] = a->pages[page];
+        i->epochs[page] = a->epoch;
     }
-    memcpy(i->records, a->pages, a->used_pages * sizeof i->records[0]);
-    copy_state(&i->state, a);
-    i->taken = n;
+    return 0;
+}
+
+static uintptr_t piece_of(const rguard_image *i, uint32_t k)
+{
+    return ((uintptr_t)i->shadow + ((size_t)i->list[k] << rguard__page_shift)) & ~(PIECE - 1);
+}
+
+/* What a change of protection costs goes by the pages that it covers: only pieces that get some are opened. */
+static int copy_listed(rguard_image *i)
+{
+    const uintptr_t low = (uintptr_t)i->shadow, high = low + i->shadow_bytes;
+    int rv = 0;
+    for (uint32_t from = 0, to = 1; from < i->n_list && rv == 0; from = to++) {
+        while (to < i->n_list && piece_of(i, to) <= piece_of(i, to - 1) + PIECE) {
+            to++;
+        }
+        uintptr_t start = piece_of(i, from) > low ? piece_of(i, from) : low;
+        size_t bytes = rguard__min(piece_of(i, to - 1) + PIECE, high) - start;
+        if (mprotect((void *)start, bytes, PROT_READ | PROT_WRITE) != 0) {
+            return -errno;
+        }
+        rv = copy_pages(i, from, to);
+        (void)mprotect((void *)start, bytes, PROT_READ);
+    }
+    return rv;
+}
+
+/* No page of the shadow counts any more. */
+static void forget(rguard_image *i)
+{
+    i->valid = false;
+    i->epoch = 0;
+    memset(i->epochs, 0, i->arena->used_pages * sizeof i->epochs[0]);
+}
+
+static int copy_changed(rguard_image *i, int scope, size_t max_pages)
+{
+    bool all = list_changed(i, scope, max_pages);
+    i->valid = false; /* until all of it is there: the child of a fork may find it half way */
+    i->taken = 0;
+    i->arena->epoch++;
+    int rv = copy_listed(i);
+    if (rv != 0) {
+        forget(i);
+        return rv;
+    }
+    if (!all) {
+        return -EAGAIN;
+    }
+    copy_state(&i->state, i->arena);
+    i->epoch = i->arena->epoch;
     return 0;
 }
 
@@ -215,12 +272,13 @@ static int found_undeclared(const rguard_arena *a, const struct rguard__audit *f
     return RGUARD_EVIOLATION;
 }
 
-int rguard_image_take(rguard_image *i, int scope, uint64_t term, uint64_t index)
+static int take(rguard_image *i, int scope, size_t max_pages, uint64_t term, uint64_t index,
+                uintptr_t pc)
 {
     struct rguard__audit found = {0, 0, 0};
     int rv = begin(i, scope, &found);
     if (rv == 0 && found.undeclared > 0) {
-        rv = found_undeclared(i->arena, &found, (uintptr_t)__builtin_return_address(0));
+        rv = found_undeclared(i->arena, &found, pc);
     }
     if (rv == 0) {
         rv = rguard_check(i->arena, RGUARD_CHECK_FAST, NULL);
@@ -228,23 +286,29 @@ int rguard_image_take(rguard_image *i, int scope, uint64_t term, uint64_t index)
     if (rv == 0) {
         rv = open_book(i, PROT_READ | PROT_WRITE);
     }
-    if (rv == 0 && mprotect(i->shadow, i->shadow_bytes, PROT_READ | PROT_WRITE) != 0) {
-        rv = -errno;
-        (void)open_book(i, PROT_READ);
-    }
     if (rv != 0) {
         return rv;
     }
     rguard__enter();
-    rv = take(i, scope);
+    rv = copy_changed(i, scope, max_pages);
     i->term = term;
     i->index = index;
-    i->epoch = ++i->arena->epoch;
     __atomic_store_n(&i->valid, rv == 0, __ATOMIC_RELEASE); /* last */
     rguard__leave();
-    (void)mprotect(i->shadow, i->shadow_bytes, PROT_READ);
     (void)open_book(i, PROT_READ);
     return rv;
+}
+
+int rguard_image_take(rguard_image *i, int scope, uint64_t term, uint64_t index)
+{
+    return take(i, scope, SIZE_MAX, term, index, (uintptr_t)__builtin_return_address(0));
+}
+
+int rguard_image_step(rguard_image *i, size_t max_pages, uint64_t term, uint64_t index)
+{
+    return max_pages == 0 ? -EINVAL
+                          : take(i, RGUARD_IMAGE_DECLARED, max_pages, term, index,
+                                 (uintptr_t)__builtin_return_address(0));
 }
 
 /* ---- restore --------------------------------------------------------------------------------- */
@@ -400,7 +464,7 @@ static int restore(rguard_image *i, int scope)
         poison_again(a);
         i->epoch = ++a->epoch;
     } else {
-        i->valid = false; /* half way: the arena is to be reset */
+        forget(i); /* half way: the arena is to be reset */
     }
     int closed = rguard__seal_close(a);
     return rv != 0 ? rv : closed;

@@ -124,6 +124,15 @@ static uintptr_t scrub(rguard_arena *a, uint64_t pages, uint64_t now)
     return bad;
 }
 
+/* The digests of @pages from @first on; all of them where a pass ends among these. */
+static int protect(const rguard_arena *a, uint64_t first, uint64_t pages, int prot)
+{
+    bool wraps = first + pages > a->used_pages;
+    uintptr_t from = (uintptr_t)&a->digests[wraps ? 0 : first] & ~(rguard__page - 1);
+    uintptr_t to = (uintptr_t)&a->digests[wraps ? a->used_pages : first + pages];
+    return mprotect((void *)from, to - from, prot);
+}
+
 int rguard_scrub_step(rguard_arena *a, size_t max_bytes, struct rguard_violation *out)
 {
     if (a == NULL) {
@@ -138,17 +147,20 @@ int rguard_scrub_step(rguard_arena *a, size_t max_bytes, struct rguard_violation
             return -ENOMEM;
         }
         rguard__tracking(a, 1);
-    } else if (mprotect(a->digests, table_bytes(a), PROT_READ | PROT_WRITE) != 0) {
-        return -errno;
+        (void)mprotect(a->digests, table_bytes(a), PROT_READ);
     }
     uint64_t now = now_ns();
     uint64_t allowed = allowance(a, now);
     allowed = max_bytes != 0 && max_bytes < allowed ? max_bytes : allowed;
     a->scrub_last = now;
+    const uint64_t first = a->scrub_next, pages = allowed >> rguard__page_shift;
+    if (protect(a, first, pages, PROT_READ | PROT_WRITE) != 0) {
+        return -errno;
+    }
     rguard__enter();
-    uintptr_t bad = scrub(a, allowed >> rguard__page_shift, now);
+    uintptr_t bad = scrub(a, pages, now);
     rguard__leave();
-    (void)mprotect(a->digests, table_bytes(a), PROT_READ);
+    (void)protect(a, first, pages, PROT_READ);
     if (bad == 0) {
         return 0;
     }

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Images of the engine's arenas (guard.h): where rung R2 begins if it can. That costs the pages that
- * differ and fewer than image_every entries, instead of a whole snapshot and all that followed it.
+ * differ and the entries since, instead of a whole snapshot and all that followed it.
+ *
+ * They are taken in steps, each followed by a pause that goes by the pages it has copied: a few percent of the loop's
+ * time. Where pages change faster than that there is no image until the load eases, and a snapshot takes its place.
  *
  * Invariant: an image is used only when every arena has one of the same entry, all their pages pass
  * their checksums, and the engine's digest is what it was then. A state that comes from anywhere else (a
@@ -12,6 +15,9 @@
 
 #include <errno.h>
 #include <stdlib.h>
+
+#define STEP_PAGES   1024u /* of an arena */
+#define PAGES_PER_MS 16u   /* of the pause */
 
 int rguard__images_open(rguard_replica *rep)
 {
@@ -51,24 +57,37 @@ static uint64_t digest(const rguard_replica *rep)
     return rep->engine.digest != NULL ? rep->engine.digest(rep->engine.user) : 0;
 }
 
+/* -EAGAIN: some arena has more. */
+static int step(rguard_replica *rep, uint64_t *pages)
+{
+    int rv = 0;
+    for (size_t i = 0; i < rep->engine.n_arenas && rv == 0; i++) {
+        struct rguard_image_info info = {.size = sizeof info};
+        rv = rguard_image_step(rep->images[i], STEP_PAGES, rep->raft->current_term,
+                               rep->raft->last_applied);
+        (void)rguard_image_info(rep->images[i], &info);
+        *pages += info.pages_taken;
+    }
+    return rv;
+}
+
 void rguard__images_take(rguard_replica *rep)
 {
-    uint64_t applied = rep->raft->last_applied;
-    struct rguard_violation v = {.kind = RGUARD_V_UNDECLARED_WRITE,
-                                 .class_ = RGUARD_CLASS_IMPRECISE};
-    int rv = 0;
+    uint64_t applied = rep->raft->last_applied, pages = 0;
     if (rep->images == NULL || rep->muted || rep->closing || applied == 0 ||
-        applied < rep->image_next) {
+        applied < rep->image_next || rep->net->now_ms(rep->channel) < rep->image_pause_ms) {
         return;
     }
-    rep->image_index = 0;
-    rep->image_next = applied + rep->opt.image_every;
-    for (size_t i = 0; i < rep->engine.n_arenas && rv == 0; i++) {
-        rv = rguard_image_take(rep->images[i], RGUARD_IMAGE_DECLARED, rep->raft->current_term,
-                               applied);
+    int rv = step(rep, &pages);
+    rep->image_index = rv == 0 ? applied : 0;
+    rep->image_pause_ms = rep->net->now_ms(rep->channel) + pages / PAGES_PER_MS;
+    if (rv == -EAGAIN) {
+        return;
     }
+    struct rguard_violation v = {.kind = RGUARD_V_UNDECLARED_WRITE,
+                                 .class_ = RGUARD_CLASS_IMPRECISE};
+    rep->image_next = applied + rep->opt.image_every;
     if (rv == 0) {
-        rep->image_index = applied;
         rep->image_digest = digest(rep);
     } else if (rv == RGUARD_EVIOLATION || !rguard__arenas_intact(rep, &v)) {
         rguard__suspect(rep, &v);

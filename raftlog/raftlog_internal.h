@@ -378,6 +378,7 @@ struct rguard_replica
     /* images.c */
     rguard_image **images;                          /* one an arena; NULL: none are wanted */
     uint64_t image_index, image_digest, image_next; /* 0: no valid one; when the next one is due */
+    uint64_t image_pause_ms;                        /* no step before */
 
     /* recovery */
     uint32_t ladder;
