@@ -267,6 +267,7 @@ static void rewind_entry(rguard_replica *rep, struct rguard_violation *v, uint64
 {
     char text[512];
     rep->violations++;
+    rguard__frozen_thaw(rep);
     count_failure(rep, index);
     v->repeat = rep->retry_count - 1;
     rguard_violation_text(v, text, sizeof text);
@@ -365,13 +366,17 @@ bool rguard__arenas_intact(const rguard_replica *rep, struct rguard_violation *v
     return true;
 }
 
-static void engine_found_damage(rguard_replica *rep)
+void rguard__no_snapshot(rguard_replica *rep, int why)
 {
     struct rguard_violation v = {.kind = RGUARD_V_DIGEST, .class_ = RGUARD_CLASS_IMPRECISE};
-    rguard__suspect(rep, &v);
+    rguard__replica_log(rep, RGUARD_LOG_WARN, "engine made no snapshot: %s", rguard_strerror(why));
+    if (why == RGUARD_ECHECKSUM || why == RGUARD_ECANARY || why == RGUARD_EVIOLATION) {
+        rguard__suspect(rep, &v);
+    }
 }
 
-int rguard__serialise(rguard_replica *rep, struct raft_buffer *out)
+/* @sliced: only the length; the bytes come from frozen.c. */
+static int serialise(rguard_replica *rep, bool sliced, struct raft_buffer *out)
 {
     void *data = NULL;
     size_t len = 0;
@@ -380,22 +385,24 @@ int rguard__serialise(rguard_replica *rep, struct raft_buffer *out)
     }
     RGUARD_FP_POINT("raftlog/snapshot.make", "before the engine is asked for a snapshot");
     struct rguard_violation v;
-    if (!rguard__arenas_intact(rep, &v)) { /* they must not become a snapshot */
+    if (!sliced && !rguard__arenas_intact(rep, &v)) { /* they must not become a snapshot */
         rguard__suspect(rep, &v);
         return RAFT_BUSY;
     }
-    int rv = rep->engine.snapshot(rep->engine.user, &data, &len);
+    int rv = sliced ? rguard__frozen_begin(rep, &len)
+                    : rep->engine.snapshot(rep->engine.user, &data, &len);
     if (rv != 0) {
-        rguard__replica_log(rep, RGUARD_LOG_WARN, "engine made no snapshot: %s",
-                            rguard_strerror(rv));
         rguard__compaction_failed(rep); /* the next one may, too */
-        if (rv == RGUARD_ECHECKSUM || rv == RGUARD_ECANARY || rv == RGUARD_EVIOLATION) {
-            engine_found_damage(rep);
-        }
+        rguard__no_snapshot(rep, rv);
         return RAFT_BUSY;
     }
     *out = (struct raft_buffer){.base = data, .len = len};
     return 0;
+}
+
+int rguard__serialise(rguard_replica *rep, struct raft_buffer *out)
+{
+    return serialise(rep, false, out);
 }
 
 /* RAFT_BUSY: libraft tries again after the next entry. */
@@ -409,7 +416,7 @@ static int fsm_snapshot(struct raft_fsm *fsm, struct raft_buffer *bufs[], unsign
     if (*bufs == NULL) {
         return RAFT_NOMEM;
     }
-    int rv = rguard__serialise(rep, *bufs);
+    int rv = serialise(rep, rep->engine.freeze != NULL, *bufs);
     if (rv != 0) {
         raft_free(*bufs);
         return rv;
@@ -420,7 +427,7 @@ static int fsm_snapshot(struct raft_fsm *fsm, struct raft_buffer *bufs[], unsign
 
 static int fsm_snapshot_finalize(struct raft_fsm *fsm, struct raft_buffer *bufs[], unsigned *n_bufs)
 {
-    (void)fsm;
+    rguard__frozen_end(fsm->data);
     if (*bufs != NULL) {
         free((*bufs)[0].base);
         raft_free(*bufs);

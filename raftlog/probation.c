@@ -205,6 +205,9 @@ static void disagrees(rguard_replica *rep, uint64_t peer, const struct rguard_di
 {
     struct rguard_probation *p = &rep->probation;
     p->forgotten = p->forgotten || rep->outvoted; /* what is wrong there may be overwritten since */
+    if (!rep->outvoted) {
+        rguard__frozen_thaw(rep);
+    }
     if (p->told || (rep->raft->snapshot.put.data != NULL && !rep->outvoted)) {
         return; /* which snapshots there are is known when it is stored, as in diverged() */
     }
@@ -321,6 +324,7 @@ static void diverged(rguard_replica *rep, uint64_t digest)
     struct rguard_violation v = {.kind = RGUARD_V_DIGEST, .class_ = RGUARD_CLASS_DIVERGED};
     const struct rguard_agreement *a = &rep->agreement;
     /* What is being stored may hold the error; which snapshots there are is known when it is done. */
+    rguard__frozen_thaw(rep);
     if (rep->raft->snapshot.put.data != NULL || RGUARD_TEST_OFF("agreement")) {
         return;
     }

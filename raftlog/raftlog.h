@@ -63,6 +63,15 @@ struct rguard_engine
 
     rguard_arena **arenas; /* where the state lives; may be empty, then no window is opened */
     size_t n_arenas;
+
+    /* The bytes of snapshot() in slices, for a state that takes too long to serialise at once; all three or none.
+     * freeze() says how many they are. read_frozen() gives the next @len of them, as the state was then, although
+     * entries are applied between the calls. thaw() follows every freeze() that succeeded: after the last slice, or
+     * when the snapshot is given up, as after any violation; so it must not look into the arenas. Errors are those
+     * of snapshot(), which is still called, frozen or not, when a follower needs one and the file is damaged. */
+    int (*freeze)(void *user, size_t *len);
+    int (*read_frozen)(void *user, void *buf, size_t len);
+    void (*thaw)(void *user);
 };
 
 enum rguard_policy {

@@ -28,6 +28,8 @@
  *   founding.c  an empty directory: found a cluster or join one
  *   survivor.c  a new cluster of one member, when a majority is gone for good
  *   snapshot.c  snapshot files
+ *   snapshot_send.c  the one that a follower is sent
+ *   frozen.c    a snapshot in slices
  *   compaction.c  when one is due, and how much of the log is kept
  *
  * A turn is one call from the loop into libraft (a message, a tick, a completion, a proposal).
@@ -193,6 +195,7 @@ struct rguard_seams
     void (*die)(void *user);                 /* rung R3; does not return */
     size_t frame_chunk; /* an AppendEntries is split into frames of this size */
     size_t log_room;    /* of an empty state (compaction.c); 0: as it is there */
+    size_t slice_bytes; /* of a snapshot (frozen.c); likewise */
 };
 
 int rguard__replica_open(const struct rguard_replica_options *given,
@@ -280,6 +283,14 @@ struct rguard_compaction
     unsigned tight; /* the disk is: 1, 2: the log gets half of its room, a quarter */
 };
 
+struct rguard_frozen
+{
+    struct raft_buffer slice; /* the last one read; base NULL: no snapshot is under way */
+    size_t left;              /* bytes */
+    size_t arena, unchecked;  /* that is being checked, from its end; bytes of it */
+    bool held;                /* by the engine */
+};
+
 struct rguard_propose_req
 {
     struct raft_apply apply;
@@ -362,6 +373,7 @@ struct rguard_replica
     raft_io_snapshot_put_cb put_refused_cb;
 
     struct rguard_compaction compaction;
+    struct rguard_frozen frozen;
 
     /* fsm.c */
     const void *cmd;
@@ -468,6 +480,7 @@ void rguard__io_link(void *user, uint64_t peer, bool up);
 void rguard__fsm_init(rguard_replica *rep);
 /* The engine's state, after last_applied, in memory from malloc(); RAFT_BUSY: not now. */
 int rguard__serialise(rguard_replica *rep, struct raft_buffer *out);
+void rguard__no_snapshot(rguard_replica *rep, int why); /* says the engine; it may be damage */
 void rguard__digest_note(rguard_replica *rep);
 void rguard__digest_anew(rguard_replica *rep, uint64_t index); /* those from before are void */
 /* Applies an entry once more, on the way back to last_applied. @cmd is the enveloped command. */
@@ -615,7 +628,7 @@ void rguard__agreement_settle(rguard_replica *rep); /* begins a round when one i
 void rguard__probation_frame(rguard_replica *rep, uint64_t peer, uint16_t type, const uint8_t *body,
                              size_t len);
 
-/* snapshot.c */
+/* snapshot.c, snapshot_send.c */
 int rguard__snapshot_load(rguard_replica *rep, struct raft_snapshot **out);
 struct rguard_snapshot_note
 {
@@ -643,6 +656,14 @@ uint64_t rguard__snapshot_bytes(const struct raft_snapshot *s); /* of the state 
 void rguard__snapshot_make_room(rguard_replica *rep, const struct raft_snapshot *s);
 int rguard__snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *req,
                          raft_io_snapshot_get_cb cb);
+
+/* frozen.c */
+int rguard__frozen_begin(rguard_replica *rep, size_t *len);
+int rguard__frozen_next(rguard_replica *rep,
+                        bool *last); /* into frozen.slice, or RGUARD_ECANCELED */
+void rguard__frozen_thaw(
+    rguard_replica *rep); /* unless all has been read, the snapshot is given up */
+void rguard__frozen_end(rguard_replica *rep);
 
 /* compaction.c */
 void rguard__compaction_settle(rguard_replica *rep); /* is a snapshot due? */

@@ -190,6 +190,7 @@ void rguard__suspect(rguard_replica *rep, struct rguard_violation *v)
     rguard_violation_text(v, text, sizeof text);
     rguard__replica_log(rep, RGUARD_LOG_ERROR, "%s", text);
     rep->violations++;
+    rguard__frozen_thaw(rep);
     if (rep->muted) {
         return; /* poisoned, or about to end */
     }

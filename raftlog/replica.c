@@ -140,6 +140,9 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
     NEEDED("address", o->address != NULL)
     NEEDED("engine", o->engine != NULL)
     NEEDED("engine->apply", o->engine->apply != NULL)
+    NEEDED("engine->freeze goes with read_frozen, thaw and snapshot",
+           o->engine->freeze == NULL || (o->engine->read_frozen != NULL &&
+                                         o->engine->thaw != NULL && o->engine->snapshot != NULL))
     NEEDED("policy", o->policy == RGUARD_POLICY_ABORT || o->policy == RGUARD_POLICY_REWIND)
 #undef NEEDED
     if (o->n_peers > RGUARD_CHANNEL_MAX_PEERS || strlen(o->address) >= RGUARD_MAX_ADDRESS ||

@@ -12,19 +12,7 @@
  * A snapshot is valid if and only if all three checksums match and the lengths add up to the file.
  * The newest valid one is loaded; a damaged one is reported and kept. Two are kept; older ones go
  * when a newer one is durable. Files are written and read on a worker thread, so that heartbeats go
- * on.
- *
- * A leader that finds its newest one damaged when a follower needs it sends the state that it has in
- * memory, and has another file made. The older one mostly would not do: libraft has dropped the
- * entries that follow it from its log in memory, and would offer the follower the same snapshot for
- * ever. To wait for the other file would not do, either: libraft makes one when an entry is committed,
- * and that follower may be needed for the majority.
- *
- * Why that is safe: it is what a snapshot taken at this moment would hold. The state is that of
- * last_applied, so all of it is committed; the leader's log has every entry that follows; the
- * configuration is the last one up to last_applied, not the one in force, which may never be committed
- * (D24). It is newer than the one that libraft has asked for, which is all that libraft's bookkeeping
- * wants to know, and nothing on this node changes by it. */
+ * on. */
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -105,50 +93,58 @@ static uint32_t head_crc(const uint8_t *head, bool named)
 
 /* ---- bytes ----------------------------------------------------------------------------------- */
 
-/* Called on the worker; @snapshot stays valid until libraft's callback. */
-static int store(struct rguard_disk *d, const struct raft_snapshot *s, uint64_t cluster)
+/* A file that is being written, on the worker. Its head comes last: it has the checksum of the data. */
+struct writer
+{
+    struct rguard_draft *draft; /* NULL: not begun */
+    uint32_t conf_crc, data_crc;
+};
+
+static int write_conf(struct writer *w, struct rguard_disk *d, const struct raft_snapshot *s,
+                      bool named)
 {
     char name[64];
+    const size_t head = head_bytes(named), conf = rguard__conf_size(&s->configuration);
+    if (rguard__snapshot_bytes(s) > MAX_SNAPSHOT) {
+        return -EFBIG;
+    }
+    uint8_t *bytes = calloc(1, head + conf);
+    if (bytes == NULL) {
+        return -ENOMEM;
+    }
+    rguard__conf_encode(bytes + head, &s->configuration);
+    *w = (struct writer){.conf_crc = rguard_crc32c(0, bytes + head, conf)};
+    file_name(name, s->index, s->term);
+    int rv = rguard__draft_begin(d, name, head + conf + rguard__snapshot_bytes(s), &w->draft);
+    if (rv == 0) {
+        rv = rguard__draft_add(w->draft, bytes, head + conf);
+    }
+    free(bytes);
+    return rv;
+}
+
+static int write_data(struct writer *w, const struct raft_buffer *buf)
+{
+    w->data_crc = rguard_crc32c(w->data_crc, buf->base, buf->len);
+    return rguard__draft_add(w->draft, buf->base, buf->len);
+}
+
+static int write_head(const struct writer *w, const struct raft_snapshot *s, uint64_t cluster)
+{
     uint8_t head[HEAD_BYTES + 8];
     bool named = cluster != 0;
-    size_t conf_len = rguard__conf_size(&s->configuration);
-    uint8_t *conf = malloc(conf_len);
-    struct iovec *iov = calloc(s->n_bufs + 2u, sizeof *iov);
-    int rv = -ENOMEM;
-    uint64_t data_len = 0;
-    uint32_t data_crc = 0;
-    if (conf == NULL || iov == NULL) {
-        goto out;
-    }
-    for (unsigned i = 0; i < s->n_bufs; i++) {
-        data_crc = rguard_crc32c(data_crc, s->bufs[i].base, s->bufs[i].len);
-        data_len += s->bufs[i].len;
-        iov[i + 2] = (struct iovec){s->bufs[i].base, s->bufs[i].len};
-    }
-    rv = -EFBIG;
-    if (data_len > MAX_SNAPSHOT) {
-        goto out;
-    }
-    rguard__conf_encode(conf, &s->configuration);
     uint8_t *p = rguard__put64(head, SNAPSHOT_MAGIC);
     p = rguard__put64(p, s->index);
     p = rguard__put64(p, s->term);
-    p = rguard__put64(p, data_len);
+    p = rguard__put64(p, rguard__snapshot_bytes(s));
     p = rguard__put64(p, s->configuration_index);
-    p = rguard__put64(p, conf_len);
+    p = rguard__put64(p, rguard__conf_size(&s->configuration));
     p = rguard__put32(p, named ? 2 : 1);
-    rguard__put32(head + 56, rguard_crc32c(0, conf, conf_len));
-    rguard__put32(head + 60, data_crc);
+    rguard__put32(head + 56, w->conf_crc);
+    rguard__put32(head + 60, w->data_crc);
     rguard__put64(head + HEAD_BYTES, cluster);
     rguard__put32(p, head_crc(head, named));
-    iov[0] = (struct iovec){head, head_bytes(named)};
-    iov[1] = (struct iovec){conf, conf_len};
-    file_name(name, s->index, s->term);
-    rv = rguard__disk_write_file(d, name, iov, (int)s->n_bufs + 2);
-out:
-    free(iov);
-    free(conf);
-    return rv;
+    return rguard__draft_amend(w->draft, head, head_bytes(named));
 }
 
 /* @return 0 when the three checksums match; *head is where the configuration begins. */
@@ -451,23 +447,51 @@ struct put
     uint64_t needs; /* room on the disk, when it is stored */
     unsigned tight;
     uint64_t instead; /* there was no room: the snapshot that is good enough; 0: none */
+    struct writer writer;
+    const struct raft_buffer
+        *bufs; /* what the worker writes next: the snapshot's own, or a slice */
+    unsigned n_bufs;
+    bool last; /* nothing follows them */
     int status;
 };
+
+/* With an error as @rv, or from here, what there is of the file goes. */
+static int store(struct put *p, int rv)
+{
+    struct writer *w = &p->writer;
+    if (rv == 0 && w->draft == NULL) {
+        rv = write_conf(w, p->rep->disk, p->snapshot, p->own.cluster != 0);
+    }
+    for (unsigned i = 0; i < p->n_bufs && rv == 0; i++) {
+        rv = write_data(w, &p->bufs[i]);
+    }
+    if (rv == 0 && p->last) {
+        rv = write_head(w, p->snapshot, p->own.cluster);
+    }
+    if ((rv != 0 || p->last) && w->draft != NULL) {
+        rv = rguard__draft_end(w->draft, rv);
+        w->draft = NULL;
+    }
+    return rv;
+}
 
 static void put_work(void *user)
 {
     struct put *p = user;
     struct rguard_disk *d = p->rep->disk;
-    p->status =
-        RGUARD_FP_NEGERR("raftlog/snapshot.put", "on the worker, before a snapshot is stored");
-    p->status = p->status == 0 ? store(d, p->snapshot, p->own.cluster) : p->status;
+    const bool first = p->writer.draft == NULL;
+    if (first && p->status == 0) {
+        p->status =
+            RGUARD_FP_NEGERR("raftlog/snapshot.put", "on the worker, before a snapshot is stored");
+    }
+    p->status = store(p, p->status);
     if (p->status == -ENOSPC) {
         p->instead = keep_one(d, &p->own);
-        p->status = p->instead != 0 ? store(d, p->snapshot, p->own.cluster) : p->status;
+        p->status = p->instead != 0 && first ? store(p, 0) : p->status;
     }
     struct found stored = {.index = p->snapshot->index, .term = p->snapshot->term};
     struct listing l;
-    if (p->status == 0 && list_snapshots(d, &l) == 0) {
+    if (p->status == 0 && p->last && list_snapshots(d, &l) == 0) {
         p->tight = rguard__compaction_tight(p->needs, room(d));
         p->tight = p->tight > 0 && reads_back(d, &stored) ? p->tight : 0;
         drop(d, &l, p->tight > 0 ? stored.index : l.n > 1 ? l.files[1].index : 0);
@@ -510,11 +534,9 @@ static void make_more_room(rguard_replica *rep, uint64_t good)
     }
 }
 
-static void put_done(void *user)
+static void put_over(struct put *p)
 {
-    struct put *p = user;
     rguard_replica *rep = p->rep;
-    rguard__turn_begin(rep);
     if (p->status == 0) {
         rguard__compaction_based(rep, p->snapshot); /* how much is kept follows from its size */
         rep->compaction.tight = p->tight;
@@ -530,7 +552,8 @@ static void put_done(void *user)
         rguard__snapshot_base(rep, p->snapshot);
     } else {
         rguard__compaction_failed(rep);
-        rguard__replica_log(rep, RGUARD_LOG_ERROR, "snapshot at index %llu not stored: %s",
+        rguard__replica_log(rep, p->status == RGUARD_ECANCELED ? RGUARD_LOG_INFO : RGUARD_LOG_ERROR,
+                            "snapshot at index %llu not stored: %s",
                             (unsigned long long)p->snapshot->index, rguard_strerror(p->status));
         if (p->status == -ENOSPC && p->trailing != 0 && !rep->dead) {
             make_more_room(rep, p->instead);
@@ -544,6 +567,31 @@ static void put_done(void *user)
     rguard__compaction_rest(rep);
     p->cb(p->req, p->status == 0 ? 0 : RAFT_IOERR);
     free(p);
+}
+
+static void put_done(void *user);
+
+/* Loop and worker take turns, so that whatever else the loop has to do comes between two slices. */
+static int put_next(struct put *p)
+{
+    rguard_replica *rep = p->rep;
+    if (!p->last) {
+        p->status = rguard__frozen_next(rep, &p->last);
+    }
+    return rep->net->work(rep->channel, put_work, put_done, p);
+}
+
+static void put_done(void *user)
+{
+    struct put *p = user;
+    rguard_replica *rep = p->rep;
+    rguard__turn_begin(rep);
+    if (p->status != 0 || p->last) {
+        put_over(p);
+    } else if (put_next(p) != 0) {
+        p->status = store(p, -ENOMEM);
+        put_over(p);
+    }
     rguard__turn_end(rep);
 }
 
@@ -575,6 +623,7 @@ int rguard__snapshot_put(struct raft_io *io, unsigned trailing, struct raft_io_s
                          const struct raft_snapshot *snapshot, raft_io_snapshot_put_cb cb)
 {
     rguard_replica *rep = io->impl;
+    const bool sliced = rep->frozen.slice.base != NULL;
     struct put *p = malloc(sizeof *p);
     if (p == NULL) {
         return refuse_put(rep, trailing, req, cb);
@@ -585,219 +634,14 @@ int rguard__snapshot_put(struct raft_io *io, unsigned trailing, struct raft_io_s
                       .snapshot = snapshot,
                       .cb = cb,
                       .own = rep->identity.member,
+                      .bufs = sliced ? &rep->frozen.slice : snapshot->bufs,
+                      .n_bufs = snapshot->n_bufs,
+                      .last = !sliced,
                       .needs = rguard__compaction_needs(rep, rguard__snapshot_bytes(snapshot))};
-    if (rep->net->work(rep->channel, put_work, put_done, p) != 0) {
+    if (put_next(p) != 0) {
         free(p);
         return refuse_put(rep, trailing, req, cb);
     }
     /* cppcheck-suppress memleak ; put_done() frees it */
-    return 0;
-}
-
-/* ---- a damaged one is needed ------------------------------------------------------------------ */
-
-static int copy_configuration(const struct raft_configuration *from, struct raft_configuration *to)
-{
-    int rv = 0;
-    raft_configuration_init(to);
-    for (unsigned i = 0; i < from->n && rv == 0; i++) {
-        const struct raft_server *s = &from->servers[i];
-        rv = raft_configuration_add(to, s->id, s->address, s->role);
-    }
-    if (rv != 0) {
-        raft_configuration_close(to);
-        raft_configuration_init(to);
-    }
-    return rv;
-}
-
-void rguard__snapshot_base(rguard_replica *rep, const struct raft_snapshot *s)
-{
-    raft_configuration_close(&rep->base_conf);
-    (void)copy_configuration(&s->configuration, &rep->base_conf); /* empty when it fails */
-    rep->base_conf_index = s->configuration_index;
-}
-
-/* That of last_applied: in the log, or in the snapshot that the log stands on. */
-static int applied_configuration(const rguard_replica *rep, struct raft_snapshot *s)
-{
-    const struct raft *r = rep->raft;
-    raft_index index = rguard__log_configuration(r, 1, r->last_applied);
-    s->configuration_index = index != 0 ? index : rep->base_conf_index;
-    int rv = index != 0
-                 ? rguard__conf_of_entry(&rguard__log_entry(r, index)->buf, &s->configuration)
-                 : copy_configuration(&rep->base_conf, &s->configuration);
-    return rv == 0 && s->configuration.n == 0 ? RGUARD_ESTATE : rv;
-}
-
-/* The state of last_applied as a snapshot that is in no file, or NULL. */
-static struct raft_snapshot *present_state(rguard_replica *rep)
-{
-    const struct raft *r = rep->raft;
-    struct raft_buffer state = {.base = NULL};
-    if (r->state != RAFT_LEADER || rep->dead || rep->close_cb != NULL ||
-        r->last_applied < r->log.snapshot.last_index || rguard__log_term(r, r->last_applied) == 0 ||
-        RGUARD_TEST_OFF("snapshot_renew") || RGUARD_TEST_OFF("snapshot_present")) {
-        return NULL;
-    }
-    struct raft_snapshot *s = raft_calloc(1, sizeof *s);
-    if (s == NULL) {
-        return NULL;
-    }
-    s->index = r->last_applied;
-    s->term = rguard__log_term(r, r->last_applied);
-    s->n_bufs = 1;
-    s->bufs = raft_calloc(1, sizeof *s->bufs);
-    if (s->bufs == NULL || applied_configuration(rep, s) != 0 ||
-        rguard__serialise(rep, &state) != 0) {
-        goto err;
-    }
-    s->bufs[0].base = raft_malloc(state.len > 0 ? state.len : 1); /* libraft gives it back */
-    if (s->bufs[0].base == NULL) {
-        goto err;
-    }
-    s->bufs[0].len = state.len;
-    memcpy(s->bufs[0].base, state.base, state.len);
-    free(state.base);
-    return s;
-err:
-    free(state.base);
-    raft_configuration_close(&s->configuration);
-    raft_free(s->bufs);
-    raft_free(s);
-    return NULL;
-}
-
-static void on_renewed(struct raft_barrier *req, int status)
-{
-    rguard_replica *rep = req->data;
-    (void)status;
-    rep->snapshot_barrier_busy = false;
-}
-
-/* libraft takes a snapshot when it applies an entry and enough have been applied: one is, now. */
-void rguard__snapshot_renew(rguard_replica *rep)
-{
-    struct raft *r = rep->raft;
-    if (r->state != RAFT_LEADER || rep->muted || rep->dead || rep->snapshot_barrier_busy ||
-        rep->close_cb != NULL || RGUARD_TEST_OFF("snapshot_renew")) {
-        return;
-    }
-    raft_set_snapshot_threshold(r, 1);
-    rep->snapshot_barrier.data = rep;
-    rep->snapshot_barrier_busy = raft_barrier(r, &rep->snapshot_barrier, on_renewed) == 0;
-}
-
-/* ---- get -------------------------------------------------------------------------------------- */
-
-struct rguard_get
-{
-    rguard_replica *rep;
-    struct raft_io_snapshot_get *req;
-    raft_io_snapshot_get_cb cb;
-    struct raft_snapshot *snapshot;
-    raft_index wanted; /* libraft waits for an answer that covers the newest one it knew of */
-    struct rguard_wal_member own;
-    struct rguard_snapshot_note note;
-    int status;
-    struct rguard_get *next;
-};
-
-static void get_work(void *user)
-{
-    struct rguard_get *g = user;
-    g->status = RGUARD_FP_NEGERR("raftlog/snapshot.get", "before a snapshot is read to be sent");
-    g->status = g->status == 0
-                    ? rguard__snapshot_newest(g->rep->disk, &g->own, &g->snapshot, &g->note)
-                    : g->status;
-}
-
-/* Damaged, or dropped because the replica had diverged: what follows an older one need not be in
- * libraft's log. */
-static void replace_damaged(struct rguard_get *g)
-{
-    rguard_replica *rep = g->rep;
-    struct raft_snapshot *present = present_state(rep);
-    if (present != NULL || (g->snapshot != NULL && g->snapshot->index < rep->raft->log.offset)) {
-        rguard__snapshot_free(g->snapshot);
-        g->snapshot = present;
-    }
-}
-
-static int get_begin(struct rguard_get *g);
-
-/* libraft asks again at each heartbeat to a peer that is down, and would have all workers read. The last who
- * asked meanwhile may be another peer's; the others are sent nothing, and libraft asks again. */
-static void get_next(rguard_replica *rep)
-{
-    struct rguard_get *g = rep->gets_waiting;
-    rep->gets_waiting = NULL;
-    rep->get_running = false;
-    if (g != NULL && rep->close_cb == NULL && get_begin(g) == 0) {
-        g = g->next;
-    }
-    while (g != NULL) {
-        struct rguard_get *next = g->next;
-        g->cb(g->req, NULL, RAFT_BUSY);
-        free(g);
-        g = next;
-    }
-}
-
-static void get_done(void *user)
-{
-    struct rguard_get *g = user;
-    rguard_replica *rep = g->rep;
-    rguard__turn_begin(rep);
-    bool damaged = g->note.why != 0;
-    bool dropped =
-        g->status == 0 && !damaged && (g->snapshot == NULL || g->snapshot->index < g->wanted);
-    if (damaged) {
-        rguard__replica_log(rep, RGUARD_LOG_ERROR, "%s is damaged: another one is made",
-                            g->note.bad);
-    }
-    if (damaged || dropped) {
-        replace_damaged(g);
-    }
-    g->cb(g->req, g->snapshot, g->snapshot != NULL ? 0 : RAFT_IOERR);
-    if (damaged || dropped) {
-        rguard__snapshot_renew(rep);
-    }
-    free(g);
-    get_next(rep);
-    rguard__turn_end(rep);
-}
-
-static int get_begin(struct rguard_get *g)
-{
-    rguard_replica *rep = g->rep;
-    int rv = rep->net->work(rep->channel, get_work, get_done, g);
-    rep->get_running = rv == 0;
-    return rv;
-}
-
-int rguard__snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *req,
-                         raft_io_snapshot_get_cb cb)
-{
-    rguard_replica *rep = io->impl;
-    struct rguard_get *g = calloc(1, sizeof *g);
-    if (g == NULL) {
-        return RAFT_NOMEM;
-    }
-    *g = (struct rguard_get){.rep = rep,
-                             .req = req,
-                             .cb = cb,
-                             .wanted = rep->raft->log.snapshot.last_index,
-                             .own = rep->identity.member};
-    if (rep->get_running && !RGUARD_TEST_OFF("one_get")) {
-        g->next = rep->gets_waiting;
-        rep->gets_waiting = g;
-        return 0;
-    }
-    if (get_begin(g) != 0) {
-        free(g);
-        return RAFT_IOERR;
-    }
-    /* cppcheck-suppress memleak ; get_done() frees it */
     return 0;
 }

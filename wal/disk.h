@@ -87,6 +87,16 @@ int rguard__disk_write_file(struct rguard_disk *d, const char *name, const struc
                             int n);
 int rguard__disk_read_file(struct rguard_disk *d, const char *name, size_t max, void **buf,
                            size_t *len);
+
+/* The same file of @bytes, piece by piece. amend() replaces the first bytes that were added, at most 4096. end() is
+ * called in any case: with @status 0 the file gets its name, with an error, which is returned, it is removed. */
+struct rguard_draft;
+int rguard__draft_begin(struct rguard_disk *d, const char *name, uint64_t bytes,
+                        struct rguard_draft **out);
+int rguard__draft_add(struct rguard_draft *w, const void *data, size_t len);
+int rguard__draft_amend(struct rguard_draft *w, const void *head, size_t len);
+int rguard__draft_end(struct rguard_draft *w, int status);
+
 /* Removes what processes that were killed have left of raftlog's files: "tmp-poison" and
  * "tmp-snapshot-<index>-<term>". Nobody may be writing one. */
 void rguard__disk_remove_leftovers(struct rguard_disk *d);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Whole small files on a disk: snapshots, for one.
+/* Whole files on a disk: snapshots, for one.
  *
  *     +-- contents, any length --+-- zeros --+-- trailer: magic, CRC, length --+   whole blocks
  *
@@ -23,6 +23,7 @@
 
 #define BLOCK      4096u
 #define FILE_MAGIC 0x454c494652574752ULL /* "RGWRFILE" */
+#define TMP        "tmp-"
 #define BOUNCE     (1024u * 1024u)
 
 struct trailer
@@ -34,108 +35,154 @@ struct trailer
 };
 _Static_assert(sizeof(struct trailer) == 24, "trailer");
 
-struct gather
+struct rguard_draft
 {
-    const struct iovec *iov;
-    int n;
-    size_t at; /* bytes of *iov already taken */
+    struct rguard_disk *disk;
+    struct rguard_file *file;
+    char tmp[256];
+    struct trailer trailer; /* of what has been written */
+    uint8_t *bounce;        /* one block more than is gathered at a time: the trailer may need it */
+    size_t fill;
+    uint8_t *first; /* a copy of the file's first block, once that has been written */
 };
 
-static size_t gather(struct gather *g, uint8_t *bounce)
+/* To write what will not fit takes the room, for a while, that the log may need. */
+static bool fits(struct rguard_disk *d, uint64_t bytes)
 {
-    size_t fill = 0;
-    while (g->n > 0 && fill < BOUNCE) {
-        size_t left = g->iov->iov_len - g->at;
-        size_t take = left < BOUNCE - fill ? left : BOUNCE - fill;
-        if (take > 0) {
-            memcpy(bounce + fill, (const char *)g->iov->iov_base + g->at, take);
-        }
-        fill += take;
-        g->at += take;
-        if (g->at == g->iov->iov_len) {
-            g->iov++;
-            g->n--;
-            g->at = 0;
-        }
-    }
-    return fill;
+    return d->ops->room == NULL || d->ops->room(d) >= bytes || RGUARD_TEST_OFF("file_room");
 }
 
-static int write_contents(struct rguard_disk *d, struct rguard_file *f, const struct iovec *iov,
-                          int n)
+static int create(struct rguard_draft *w, const char *name, uint64_t bytes)
 {
-    /* One block more than is gathered at a time: the trailer may need it. */
-    uint8_t *bounce = aligned_alloc(BLOCK, BOUNCE + BLOCK);
-    if (bounce == NULL) {
+    struct rguard_disk *d = w->disk;
+    if (snprintf(w->tmp, sizeof w->tmp, TMP "%s", name) >= (int)sizeof w->tmp) {
+        return -ENAMETOOLONG;
+    }
+    int rc = d->ops->unlink(d, w->tmp);
+    if (rc != 0 && rc != -ENOENT) {
+        return rc;
+    }
+    return fits(d, bytes) ? d->ops->open(d, w->tmp, O_RDWR | O_CREAT | O_EXCL, &w->file) : -ENOSPC;
+}
+
+static void release(struct rguard_draft *w)
+{
+    free(w->first);
+    free(w);
+}
+
+int rguard__draft_begin(struct rguard_disk *d, const char *name, uint64_t bytes,
+                        struct rguard_draft **out)
+{
+    struct rguard_draft *w = malloc(sizeof *w);
+    if (w == NULL) {
         return -ENOMEM;
     }
-    struct gather g = {iov, n, 0};
-    struct trailer t = {FILE_MAGIC, 0, 0, 0};
+    *w = (struct rguard_draft){
+        .disk = d, .trailer.magic = FILE_MAGIC, .first = aligned_alloc(BLOCK, BOUNCE + 2 * BLOCK)};
+    int rc = w->first != NULL ? create(w, name, bytes) : -ENOMEM;
+    if (rc != 0) {
+        release(w);
+        return rc;
+    }
+    w->bounce = w->first + BLOCK;
+    *out = w;
+    return 0;
+}
+
+static int write_blocks(struct rguard_draft *w, uint8_t *blocks, size_t bytes, uint64_t offset)
+{
+    struct rguard_fp_io io = INJECT_IO(blocks, bytes, offset);
+    int fired = RGUARD_FP_IO("wal/file", "a piece of a small file, a snapshot's for one", 0, &io);
+    return rguard__inject_write(w->disk, w->file, &io, blocks, fired);
+}
+
+/* Less than a full buffer is the end of the file. */
+static int write_gathered(struct rguard_draft *w)
+{
+    struct trailer *t = &w->trailer;
+    const uint64_t offset = t->length;
+    size_t bytes = w->fill;
+    t->crc = rguard_crc32c(t->crc, w->bounce, w->fill);
+    t->length += w->fill;
+    if (w->fill < BOUNCE) {
+        bytes = (w->fill + sizeof *t + BLOCK - 1) / BLOCK * BLOCK;
+        memset(w->bounce + w->fill, 0, bytes - w->fill);
+        memcpy(w->bounce + bytes - sizeof *t, t, sizeof *t);
+    } else if (offset == 0) {
+        memcpy(w->first, w->bounce, BLOCK);
+    }
+    w->fill = 0;
+    return write_blocks(w, w->bounce, bytes, offset);
+}
+
+int rguard__draft_add(struct rguard_draft *w, const void *data, size_t len)
+{
     int rc = 0;
-    size_t fill;
-    do {
-        fill = gather(&g, bounce);
-        uint64_t offset = t.length;
-        size_t bytes = fill;
-        t.crc = rguard_crc32c(t.crc, bounce, fill);
-        t.length += fill;
-        if (fill < BOUNCE) {
-            bytes = (fill + sizeof t + BLOCK - 1) / BLOCK * BLOCK;
-            memset(bounce + fill, 0, bytes - fill);
-            memcpy(bounce + bytes - sizeof t, &t, sizeof t);
-        }
-        struct rguard_fp_io io = INJECT_IO(bounce, bytes, offset);
-        int fired =
-            RGUARD_FP_IO("wal/file", "a piece of a small file, a snapshot's for one", 0, &io);
-        rc = rguard__inject_write(d, f, &io, bounce, fired);
-    } while (rc == 0 && fill == BOUNCE);
-    free(bounce);
+    for (size_t at = 0, take; at < len && rc == 0; at += take) {
+        take = len - at < BOUNCE - w->fill ? len - at : BOUNCE - w->fill;
+        memcpy(w->bounce + w->fill, (const uint8_t *)data + at, take);
+        w->fill += take;
+        rc = w->fill == BOUNCE ? write_gathered(w) : 0;
+    }
     return rc;
 }
 
-/* To write what will not fit takes the room, for a while, that the log may need. */
-static bool fits(struct rguard_disk *d, const struct iovec *iov, int n)
+/* A CRC is linear: what the first block changes in it is carried to the end as if zeros followed. */
+int rguard__draft_amend(struct rguard_draft *w, const void *head, size_t len)
 {
-    uint64_t bytes = 0;
-    for (int i = 0; i < n; i++) {
-        bytes += iov[i].iov_len;
+    static const uint8_t zeros[BLOCK];
+    if (w->trailer.length == 0) {
+        memcpy(w->bounce, head, len);
+        return 0;
     }
-    return d->ops->room == NULL || d->ops->room(d) >= bytes || RGUARD_TEST_OFF("file_room");
+    uint32_t change = rguard_crc32c(0, w->first, BLOCK);
+    memcpy(w->first, head, len);
+    change ^= rguard_crc32c(0, w->first, BLOCK);
+    for (uint64_t at = BLOCK; at < w->trailer.length; at += BLOCK) {
+        change = ~rguard_crc32c(~change, zeros, BLOCK);
+    }
+    w->trailer.crc ^= change;
+    return write_blocks(w, w->first, BLOCK, 0);
+}
+
+int rguard__draft_end(struct rguard_draft *w, int status)
+{
+    struct rguard_disk *d = w->disk;
+    int rc = status == 0 ? write_gathered(w) : status;
+    if (rc == 0) {
+        rc = RGUARD_FP_NEGERR("wal/file.sync", "a small file becomes durable");
+        rc = rc == 0 ? d->ops->sync(d, w->file) : rc;
+    }
+    d->ops->close(d, w->file);
+    if (rc == 0) {
+        rc = RGUARD_FP_NEGERR("wal/file.rename", "a small file that is durable gets its name");
+        rc = rc == 0 ? d->ops->rename(d, w->tmp, w->tmp + strlen(TMP)) : rc;
+    }
+    if (rc == 0) {
+        rc = d->ops->sync_dir(d);
+    } else {
+        (void)d->ops->unlink(d, w->tmp);
+    }
+    release(w);
+    return rc;
 }
 
 int rguard__disk_write_file(struct rguard_disk *d, const char *name, const struct iovec *iov, int n)
 {
-    char tmp[256];
-    if (snprintf(tmp, sizeof tmp, "tmp-%s", name) >= (int)sizeof tmp) {
-        return -ENAMETOOLONG;
+    struct rguard_draft *w;
+    uint64_t bytes = 0;
+    for (int i = 0; i < n; i++) {
+        bytes += iov[i].iov_len;
     }
-    struct rguard_file *f;
-    int rc = d->ops->unlink(d, tmp);
-    if (rc != 0 && rc != -ENOENT) {
-        return rc;
-    }
-    if (!fits(d, iov, n)) {
-        return -ENOSPC;
-    }
-    rc = d->ops->open(d, tmp, O_RDWR | O_CREAT | O_EXCL, &f);
+    int rc = rguard__draft_begin(d, name, bytes, &w);
     if (rc != 0) {
         return rc;
     }
-    rc = write_contents(d, f, iov, n);
-    if (rc == 0) {
-        rc = RGUARD_FP_NEGERR("wal/file.sync", "a small file becomes durable");
-        rc = rc == 0 ? d->ops->sync(d, f) : rc;
+    for (int i = 0; i < n && rc == 0; i++) {
+        rc = rguard__draft_add(w, iov[i].iov_base, iov[i].iov_len);
     }
-    d->ops->close(d, f);
-    if (rc == 0) {
-        rc = RGUARD_FP_NEGERR("wal/file.rename", "a small file that is durable gets its name");
-        rc = rc == 0 ? d->ops->rename(d, tmp, name) : rc;
-    }
-    if (rc == 0) {
-        return d->ops->sync_dir(d);
-    }
-    (void)d->ops->unlink(d, tmp);
-    return rc;
+    return rguard__draft_end(w, rc);
 }
 
 /* Reads @size bytes (whole blocks) and checks the trailer at their end. */

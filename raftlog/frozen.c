@@ -1,0 +1,100 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A snapshot in slices, from a state that the engine keeps frozen while entries go on being applied.
+ *
+ *     loop     freeze, slice | entries ... | slice | entries ... | slice, thaw |
+ *     worker                 | write       |       | write       |             | write, sync, rename
+ *
+ * Beside each slice a part of the arenas is checked, as all of them are before a snapshot in one piece.
+ *
+ * Invariant: a file gets its name only when every byte was read and every slot checked with no violation in
+ * between. Any violation thaws the state before it is healed, and the snapshot comes to nothing. */
+#include "raftlog_internal.h"
+
+#include <errno.h>
+#include <stdlib.h>
+
+#include <raftguard/testing.h>
+
+#define SLICE_BYTES (512u << 10)
+#define CHECK_BYTES (1u << 20)
+
+static size_t slice_bytes(const rguard_replica *rep)
+{
+    return rep->seams.slice_bytes != 0 ? rep->seams.slice_bytes : SLICE_BYTES;
+}
+
+int rguard__frozen_begin(rguard_replica *rep, size_t *len)
+{
+    void *room = malloc(slice_bytes(rep));
+    int rv = room != NULL ? rep->engine.freeze(rep->engine.user, len) : -ENOMEM;
+    if (rv != 0) {
+        free(room);
+        return rv;
+    }
+    rep->frozen = (struct rguard_frozen){.slice.base = room, .left = *len, .held = true};
+    return 0;
+}
+
+/* An arena is checked as far as it was in use when its turn came: it may grow faster than this goes. */
+static bool check_part(rguard_replica *rep, struct rguard_violation *v)
+{
+    struct rguard_frozen *f = &rep->frozen;
+    for (size_t budget = CHECK_BYTES; budget > 0 && f->arena < rep->engine.n_arenas;) {
+        const rguard_arena *a = rep->engine.arenas[f->arena];
+        if (f->unchecked == 0) {
+            struct rguard_arena_stats stats = {.size = sizeof stats};
+            (void)rguard_arena_stats(a, &stats);
+            f->unchecked = stats.used_bytes > 0 ? stats.used_bytes : 1; /* it has magic words */
+        }
+        size_t len = f->unchecked < budget ? f->unchecked : budget;
+        f->unchecked -= len;
+        f->arena += f->unchecked == 0;
+        budget -= len;
+        if (!RGUARD_TEST_OFF("frozen_check") && rguard_check_range(a, f->unchecked, len, v) != 0) {
+            return false;
+        }
+    }
+    return true;
+}
+
+int rguard__frozen_next(rguard_replica *rep, bool *last)
+{
+    struct rguard_frozen *f = &rep->frozen;
+    struct rguard_violation v;
+    if (!f->held || rep->muted || rep->ended) {
+        return RGUARD_ECANCELED;
+    }
+    if (!check_part(rep, &v)) {
+        rguard__suspect(rep, &v);
+        return RGUARD_ECANCELED;
+    }
+    f->slice.len = f->left < slice_bytes(rep) ? f->left : slice_bytes(rep);
+    f->left -= f->slice.len;
+    int rv = f->slice.len > 0
+                 ? rep->engine.read_frozen(rep->engine.user, f->slice.base, f->slice.len)
+                 : 0;
+    if (rv != 0) {
+        rguard__no_snapshot(rep, rv);
+        return RGUARD_ECANCELED;
+    }
+    *last = f->left == 0 && f->arena == rep->engine.n_arenas;
+    if (*last) {
+        rguard__frozen_thaw(rep);
+    }
+    return 0;
+}
+
+void rguard__frozen_thaw(rguard_replica *rep)
+{
+    if (rep->frozen.held) {
+        rep->frozen.held = false;
+        rep->engine.thaw(rep->engine.user);
+    }
+}
+
+void rguard__frozen_end(rguard_replica *rep)
+{
+    rguard__frozen_thaw(rep);
+    free(rep->frozen.slice.base);
+    rep->frozen.slice.base = NULL;
+}
