@@ -140,15 +140,16 @@ RGUARD__RAW static inline bool rguard__packed_is_free(const rguard_arena *a, con
            rguard__word(slot + 24) == rguard__packed_link(check, *next);
 }
 
-/* May a header be looked for at @slot? It has to be in a span of packed slots: behind the end of one may be
- * a page that nobody can read. */
+/* May a header be looked for at @slot? All of it has to be in a span of packed slots: behind the end of one
+ * may be a page that nobody can read. */
 static inline bool rguard__packed_at(const rguard_arena *a, const uint8_t *slot)
 {
     size_t page = (size_t)(slot - a->body) >> rguard__page_shift;
     if (!a->mixed) { /* header and footer page can be read, too */
         return a->slots == RGUARD_SLOTS_PACKED;
     }
-    return page < a->used_pages && !a->pages[a->pages[page].first - 1].guarded;
+    return (uintptr_t)slot % RGUARD__HEADER == 0 && page < a->used_pages &&
+           !a->pages[a->pages[page].first - 1].guarded;
 }
 
 /* The length of the live object whose header stands at @slot; 0 when none does. */

@@ -357,6 +357,35 @@ static void test_again_with_mprotect_guards(void **state)
     assert_exits(run_forced("no-madv-guard", "test_slots"), 0);
 }
 
+static int alloc_and_free(void *user)
+{
+    void *small, *almost_a_page;
+    CHECK(rguard_alloc(user, 8, &small) == 0);
+    CHECK(rguard_alloc(user, (size_t)getpagesize() - 4, &almost_a_page) == 0);
+    return rguard_free(user, almost_a_page);
+}
+
+/* The 16 bytes before a sample begin in a packed span and end in its own page, which the free has hidden: one
+ * arena in four is so. */
+static void child_sample_behind_packed(void)
+{
+    struct rguard_arena_options o = {
+        .size = sizeof o, .bytes = 4u << 20, .slots = RGUARD_SLOTS_SAMPLED, .sample_every = 2};
+    rguard_arena *a;
+    CHECK(rguard_arena_create(&o, &a) == 0);
+    rguard_window *w = make_window(&a, 1, 0);
+    for (unsigned i = 0; i < 64; i++) {
+        CHECK(rguard_window_run(w, 1, i, alloc_and_free, a, NULL) == 0);
+        CHECK(rguard_arena_reset(a) == 0);
+    }
+}
+
+static void test_no_header_is_looked_for_in_a_hidden_page(void **state)
+{
+    (void)state;
+    assert_exits(in_child(child_sample_behind_packed), 0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -372,6 +401,7 @@ int main(void)
         cmocka_unit_test(test_owner),
         cmocka_unit_test(test_an_older_caller),
         cmocka_unit_test(test_again_with_mprotect_guards),
+        cmocka_unit_test(test_no_header_is_looked_for_in_a_hidden_page),
     };
     return cmocka_run_group_tests_name("slots", tests, setup, teardown);
 }
