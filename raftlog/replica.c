@@ -315,7 +315,6 @@ static int open_storage(rguard_replica *rep, char *errmsg, size_t cap)
                             rguard_wal_verdict_name(rep->wal_report.verdict),
                             rep->wal_report.message);
     }
-    say_backend(rep);
     rguard__identity_open(rep);
     rv = open_disk(rep);
     if (rv != 0) {
@@ -546,6 +545,7 @@ int rguard__replica_open(const struct rguard_replica_options *given,
         goto err_after_handover;
     }
     configure_raft(rep);
+    say_backend(rep);
     rguard_trace(RGUARD_TRACE_START, 0, 0, rep->opt.id, 0);
     *out = rep;
     return 0;
