@@ -284,7 +284,7 @@ $(B)/bin/rguard-wal-oracle: $(SIM_SRC:%.c=$(B)/obj/%.o) $(B)/libraftguard.a
 # Real replicas on a simulated world; it names the commit whose traces it makes.
 COMMIT   := $(or $(shell git describe --always --dirty --abbrev=12 2>/dev/null),unknown)
 RSIM_OBJ := $(RSIM_SRC:%.c=$(B)/obj/%.o) $(patsubst %,$(B)/obj/tests/sim/%.o,disk_sim disk_sim_mount) \
-    $(B)/obj/examples/kv/engine.o $(B)/obj/examples/kv/stray.o
+    $(patsubst %,$(B)/obj/examples/kv/%.o,encoding engine snapshot stray table)
 $(RSIM_SRC:%.c=$(B)/obj/%.o): CPPFLAGS += -Iraftlog -Iexamples/kv
 $(B)/obj/tests/sim/sim_main.o: CPPFLAGS += -DRGUARD_SIM_COMMIT='"$(COMMIT)"'
 $(B)/obj/tests/sim/sim_main.o: $(B)/commit-$(COMMIT)

@@ -40,7 +40,8 @@ int main(int argc, char **argv)
     if (rc == 0) {
         *sum = 0;
     }
-    struct rguard_engine engine = {sizeof engine, sum, apply, NULL, NULL, NULL, &arena, 1};
+    struct rguard_engine engine = {
+        .size = sizeof engine, .user = sum, .apply = apply, .arenas = &arena, .n_arenas = 1};
     struct rguard_replica_options options = {.size = sizeof options,
                                              .raft = &raft,
                                              .loop = uv_default_loop(),

@@ -326,11 +326,12 @@ static uint64_t known_leader(const rguard_replica *rep)
 {
     raft_id leader = 0;
     const char *address = NULL;
-    uint64_t silent_ms = rep->net->now_ms(rep->channel) - rep->cures.leader_heard_ms;
     if (rep->started) {
         raft_leader(rep->raft, &leader, &address);
     }
-    return rep->raft->state == RAFT_FOLLOWER && silent_ms >= UINT64_C(2) * rep->opt.election_ms &&
+    return rep->raft->state == RAFT_FOLLOWER &&
+                   rep->net->now_ms(rep->channel) - rep->cures.leader_heard_ms >=
+                       UINT64_C(2) * rep->opt.election_ms &&
                    !RGUARD_TEST_OFF("old_leader")
                ? 0
                : leader;

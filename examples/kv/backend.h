@@ -26,6 +26,7 @@ struct kv_backend_options
     unsigned snapshot_threshold, digest_every; /* 0 = default */
     unsigned image_every;                      /* 0 = none */
     bool no_notice;
+    bool unguarded; /* no windows, scrub, images or comparisons */
 };
 
 struct kv_backend_info
@@ -33,6 +34,7 @@ struct kv_backend_info
     int role; /* enum rguard_role */
     uint64_t term, last_index, commit_index, applied_index, leader_id;
     const char *leader_announce; /* NULL: not known */
+    bool upgraded;               /* no member runs release 0.1, or ever will again */
 };
 
 /* Results and rules are those of rguard_propose(), rguard_read_barrier() and

@@ -14,7 +14,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#define SCRUB_MS 10u /* the arenas' rates say how much that is */
+#define SCRUB_MS    10u        /* the arenas' rates say how much that is */
+#define SCRUB_BYTES (4u << 20) /* at most, however late the timer is */
 
 struct kv_backend
 {
@@ -64,7 +65,7 @@ static void guarded_close(struct kv_backend *b, void (*cb)(void *user), void *us
 static void scrub_stats(const struct kv_backend *b, uint64_t *passes, uint64_t *age_ns,
                         uint64_t *findings)
 {
-    *passes = UINT64_MAX;
+    *passes = b->engine.n_arenas > 0 ? UINT64_MAX : 0;
     *age_ns = *findings = 0;
     for (size_t i = 0; i < b->engine.n_arenas; i++) {
         struct rguard_arena_stats s = {.size = sizeof s};
@@ -79,7 +80,7 @@ static void on_scrub(uv_timer_t *timer)
 {
     struct kv_backend *b = timer->data;
     uint64_t passes, age_ns, findings;
-    (void)rguard_replica_scrub(b->replica, 0); /* what it finds, it deals with */
+    (void)rguard_replica_scrub(b->replica, SCRUB_BYTES); /* what it finds, it deals with */
     scrub_stats(b, &passes, &age_ns, &findings);
     if (passes != b->scrub_passes) {
         b->scrub_passes = passes;
@@ -112,6 +113,23 @@ static int install_trap(const char *dir, char *errmsg, size_t cap)
     return rc;
 }
 
+static struct rguard_engine engine_of(const struct kv_backend_options *o)
+{
+    struct rguard_engine engine = {.size = sizeof engine,
+                                   .user = o->engine,
+                                   .apply = kv_engine_apply,
+                                   .snapshot = kv_engine_snapshot,
+                                   .restore = kv_engine_restore,
+                                   .freeze = kv_engine_freeze,
+                                   .read_frozen = kv_engine_read_frozen,
+                                   .thaw = kv_engine_thaw};
+    if (!o->unguarded) {
+        engine.digest = kv_engine_digest;
+        engine.arenas = kv_engine_arenas(o->engine, &engine.n_arenas);
+    }
+    return engine;
+}
+
 static int guarded_open(const struct kv_backend_options *o, struct kv_backend **out, char *errmsg,
                         size_t cap)
 {
@@ -134,13 +152,7 @@ static int guarded_open(const struct kv_backend_options *o, struct kv_backend **
         free(b);
         return rc;
     }
-    b->engine = (struct rguard_engine){.size = sizeof b->engine,
-                                       .user = o->engine,
-                                       .apply = kv_engine_apply,
-                                       .snapshot = kv_engine_snapshot,
-                                       .restore = kv_engine_restore,
-                                       .digest = kv_engine_digest};
-    b->engine.arenas = kv_engine_arenas(o->engine, &b->engine.n_arenas);
+    b->engine = engine_of(o);
     const struct rguard_replica_options options = {.size = sizeof options,
                                                    .raft = &b->raft,
                                                    .loop = o->loop,
@@ -206,7 +218,8 @@ static void guarded_info(struct kv_backend *b, struct kv_backend_info *info)
                                      .commit_index = i.commit_index,
                                      .applied_index = i.applied_index,
                                      .leader_id = i.leader_id,
-                                     .leader_announce = i.leader_announce};
+                                     .leader_announce = i.leader_announce,
+                                     .upgraded = i.cluster != 0};
 }
 
 static void guarded_counters(struct kv_backend *b, char *buf, size_t cap)

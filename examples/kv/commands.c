@@ -22,6 +22,8 @@
 #define DIGEST_KEYS  (1u << 14)
 #define DIGEST_BYTES (4u << 20)
 
+#define UNTIL_UPGRADED "; more when every member has been up with release 0.2"
+
 #define RUN(name)                                                                        \
     static void name(struct kv_context *ctx, const struct kv_slice *argv, unsigned argc, \
                      struct resp_out *out)
@@ -342,6 +344,15 @@ const struct kv_command *kv_command_find(const struct kv_slice *argv, unsigned a
     return c;
 }
 
+enum kv_op kv_command_op(const struct kv_context *ctx, const struct kv_command *command)
+{
+    struct kv_backend_info info;
+    get_info(ctx, &info);
+    bool wide = command->op == KV_OP_SET && info.upgraded &&
+                kv_engine_needs_wide(ctx->engine, info.last_index - info.applied_index);
+    return wide ? KV_OP_SET_WIDE : command->op;
+}
+
 /* ---- outcomes -------------------------------------------------------------------------------- */
 
 void kv_reply_applied(struct kv_context *ctx, uint64_t index, const void *result,
@@ -356,10 +367,15 @@ void kv_reply_applied(struct kv_context *ctx, uint64_t index, const void *result
             resp_integer(out, (int64_t)kv_result_count(result));
             break;
         case KV_TOO_MANY_KEYS:
-            resp_error(out, "OOM no more than %u keys are stored", KV_MAX_KEYS);
+            resp_error(out, "OOM no more than %u keys are stored" UNTIL_UPGRADED, KV_NARROW_KEYS);
             return;
         case KV_FULL:
-            resp_error(out, "OOM values may fill %u pages of 4 KiB, and they do", KV_MAX_PAGES);
+            resp_error(out, "OOM values may fill %u pages of 4 KiB, and they do" UNTIL_UPGRADED,
+                       KV_NARROW_PAGES);
+            return;
+        case KV_TOO_LARGE:
+            resp_error(out, "OOM no more than %u keys and %u MiB are stored", KV_MAX_KEYS,
+                       KV_MAX_BYTES >> 20);
             return;
         default:
             resp_error(out, "ERR malformed command in the log");

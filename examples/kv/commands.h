@@ -42,6 +42,9 @@ struct kv_command
 const struct kv_command *kv_command_find(const struct kv_slice *argv, unsigned argc,
                                          struct resp_out *out);
 
+/* What a write is proposed as. */
+enum kv_op kv_command_op(const struct kv_context *ctx, const struct kv_command *command);
+
 /* The reply to a write that was applied: @result is the engine's. */
 void kv_reply_applied(struct kv_context *ctx, uint64_t index, const void *result,
                       struct resp_out *out);

@@ -9,11 +9,16 @@
 struct kv_engine;
 
 /* What a command, and the state, may hold. The same on every replica, or they would diverge. */
-#define KV_MAX_KEY   512
-#define KV_MAX_VALUE (1u << 20)
-#define KV_MAX_ARGS  1024
-#define KV_MAX_KEYS  (1u << 17)
-#define KV_MAX_PAGES (1u << 17) /* 4 KiB pages that the values fill together: 512 MiB */
+#define KV_MAX_KEY    512
+#define KV_MAX_VALUE  (1u << 20)
+#define KV_MAX_ARGS   1024
+#define KV_MAX_KEYS   (1u << 24)
+#define KV_MAX_BYTES  (1023u << 20) /* of keys and values together: a snapshot has at most 1 GiB */
+#define KV_PAIR_BYTES 8u            /* that each key counts for on top */
+
+/* The limits of release 0.1. */
+#define KV_NARROW_KEYS  (1u << 17)
+#define KV_NARROW_PAGES (1u << 17) /* of 4 KiB, whole ones for each value */
 
 /* ---- commands: what is replicated --------------------------------------------------------------
  *
@@ -24,9 +29,12 @@ struct kv_engine;
  *     8  n x { u32 length, bytes }
  *     .. zeros up to a multiple of 8 (stock raft_uv damages its log on any other size)
  *
- * SET has key and value, DEL one key or more, FLUSH nothing. */
+ * SET has key and value, DEL one key or more, FLUSH nothing.
+ *
+ * A SET that release 0.1 has refused is in its log, and has to be refused whenever that is replayed. So SET keeps the
+ * narrow limits for good, and SET_WIDE, which 0.1 does not know, is the same without them. */
 #define KV_COMMAND_HEADER 8u
-enum kv_op { KV_OP_SET = 1, KV_OP_DEL = 2, KV_OP_FLUSH = 3 };
+enum kv_op { KV_OP_SET = 1, KV_OP_DEL = 2, KV_OP_FLUSH = 3, KV_OP_SET_WIDE = 4 };
 
 struct kv_slice
 {
@@ -58,22 +66,26 @@ unsigned kv_detect_parse(const char *list); /* NULL: none */
 /* A result travels in the pointer itself: nothing to allocate, nothing to keep alive. */
 enum kv_result_code {
     KV_OK = 0,
-    KV_COUNT = 1,     /* DEL: how many keys were removed */
-    KV_MALFORMED = 2, /* not a command of this engine */
-    KV_TOO_MANY_KEYS = 3,
-    KV_FULL = 4
+    KV_COUNT = 1,         /* DEL: how many keys were removed */
+    KV_MALFORMED = 2,     /* not a command of this engine */
+    KV_TOO_MANY_KEYS = 3, /* KV_NARROW_KEYS */
+    KV_FULL = 4,          /* KV_NARROW_PAGES */
+    KV_TOO_LARGE = 5      /* KV_MAX_KEYS or KV_MAX_BYTES */
 };
 enum kv_result_code kv_result_code(const void *result);
 uint64_t kv_result_count(const void *result);
 
 /* ---- the engine ------------------------------------------------------------------------------ */
 
-/* Lower limits than KV_MAX_KEYS and KV_MAX_PAGES, for tests that reach them, and, for a process with
+/* Lower limits, for tests that reach them, and, for a process with
  * many engines, smaller tables and arenas. The same on every replica; 0 is the default. */
 struct kv_engine_limits
 {
-    uint64_t keys, pages;
-    uint32_t buckets; /* a power of two */
+    uint64_t keys, pages; /* the narrow ones */
+    uint64_t bytes;
+    uint32_t buckets; /* at first, a power of two; at most its square later */
+    uint32_t samples; /* small values that keep their guard page, and one for each 1024 keys */
+    bool unguarded;   /* none has one at any time: to measure against */
     size_t node_bytes, value_bytes;
     unsigned detect; /* KV_DETECT_* */
 };
@@ -85,11 +97,17 @@ void kv_engine_close(struct kv_engine *e);
 /* The arenas of the state, for struct rguard_engine. */
 rguard_arena **kv_engine_arenas(struct kv_engine *e, size_t *n);
 
-/* The five calls of struct rguard_engine (raftlog.h); @user is the struct kv_engine. */
+/* The calls of struct rguard_engine (raftlog.h); @user is the struct kv_engine. */
 int kv_engine_apply(void *user, uint64_t index, const void *cmd, size_t len, void **result);
 int kv_engine_snapshot(void *user, void **data, size_t *len);
 int kv_engine_restore(void *user, const void *data, size_t len);
 uint64_t kv_engine_digest(void *user);
+int kv_engine_freeze(void *user, size_t *len);
+int kv_engine_read_frozen(void *user, void *buf, size_t len);
+void kv_engine_thaw(void *user);
+
+/* Might a SET behind @pending commands come near the narrow limits? */
+bool kv_engine_needs_wide(const struct kv_engine *e, uint64_t pending);
 
 /* The digest computed anew from the bytes in memory. kv_engine_digest() is the incremental one;
  * they differ exactly when memory changed behind the engine's back. Costs one pass over the state.
@@ -115,7 +133,7 @@ void kv_engine_at_rest(struct kv_engine *e);
 struct kv_engine_stats
 {
     uint64_t keys, bytes; /* bytes of keys and values */
-    uint64_t pages;       /* of values, counts against KV_MAX_PAGES */
+    uint64_t pages;       /* of values, counts against KV_NARROW_PAGES */
 };
 int kv_engine_stats(const struct kv_engine *e, struct kv_engine_stats *stats); /* a read */
 

@@ -53,6 +53,7 @@ static const char usage[] =
     "  --digest-every N      entries between two comparisons of the replicas' contents\n"
     "  --image-every N       entries between two images of memory, to heal from (256; 0: none)\n"
     "  --handover gasp|timeout  timeout: a failing leader tells nobody (for measurements)\n"
+    "  --guards on|off       off: no windows, scrub, images or comparisons (for measurements)\n"
     "  --raft guarded|bare   bare: the same server and engine on stock libraft with raft_uv, "
     "without\n"
     "                        trap, windows and checks. A baseline to measure against, not for "
@@ -74,7 +75,7 @@ struct settings
     const char *dir, *trace;
     unsigned election_ms, heartbeat_ms, snapshot_threshold, digest_every;
     uint64_t image_every;
-    bool no_notice, bare;
+    bool no_notice, bare, unguarded;
 };
 
 struct program
@@ -284,6 +285,9 @@ static const char *take_option(struct settings *set, int c, const char *arg)
         case 'o':
             set->no_notice = strcmp(arg, "timeout") == 0;
             return set->no_notice || strcmp(arg, "gasp") == 0 ? NULL : "gasp or timeout";
+        case 'G':
+            set->unguarded = strcmp(arg, "off") == 0;
+            return set->unguarded || strcmp(arg, "on") == 0 ? NULL : "on or off";
         case 'r':
             set->bare = strcmp(arg, "bare") == 0;
             return set->bare || strcmp(arg, "guarded") == 0 ? NULL : "guarded or bare";
@@ -308,6 +312,7 @@ static int parse_options(int argc, char **argv, struct settings *set)
         {"digest-every", required_argument, NULL, LONG('g')},
         {"image-every", required_argument, NULL, LONG('I')},
         {"handover", required_argument, NULL, LONG('o')},
+        {"guards", required_argument, NULL, LONG('G')},
         {"raft", required_argument, NULL, LONG('r')},
         {"trace", required_argument, NULL, LONG('t')},
         {"help", no_argument, NULL, 'h'},
@@ -438,12 +443,14 @@ static int open_all(struct program *p, const struct settings *set, char *errmsg,
                                          .snapshot_threshold = set->snapshot_threshold,
                                          .digest_every = set->digest_every,
                                          .image_every = (unsigned)set->image_every,
-                                         .no_notice = set->no_notice};
-    const struct kv_engine_limits limits = {.detect = kv_detect_parse(getenv("RGUARD_KV_DETECT"))};
+                                         .no_notice = set->no_notice,
+                                         .unguarded = set->unguarded};
+    const struct kv_engine_limits limits = {.detect = kv_detect_parse(getenv("RGUARD_KV_DETECT")),
+                                            .unguarded = set->unguarded};
     int rc = kv_engine_open(&limits, &p->engine);
     if (rc != 0) {
         snprintf(errmsg, cap, "engine: %s%s", rguard_strerror(rc),
-                 rc == -ENOMEM ? "; it reserves 23 GiB of address space (ulimit -v)" : "");
+                 rc == -ENOMEM ? "; it needs 20 GiB of address space (ulimit -v)" : "");
         return rc;
     }
     server.engine = backend.engine = p->engine;

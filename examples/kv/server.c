@@ -582,7 +582,7 @@ static void begin(struct client *c, const struct kv_command *command, unsigned a
         return;
     }
     bool write = command->class_ == KV_WRITE;
-    size_t len = write ? encode(s, command->op, s->argv + 1, argc - 1)
+    size_t len = write ? encode(s, kv_command_op(&s->ctx, command), s->argv + 1, argc - 1)
                        : encode(s, command->op, s->argv, argc);
     struct op *op = len > 0 ? add_op(c, command, write ? NULL : s->scratch, len) : NULL;
     if (op == NULL) {

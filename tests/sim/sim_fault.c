@@ -125,9 +125,12 @@ __attribute__((no_sanitize("address"))) static void smash(struct node *n)
 {
     char key[8];
     struct kv_slice value;
+    size_t n_arenas;
+    const rguard_arena *values = kv_engine_arenas(n->engine, &n_arenas)[1];
     for (unsigned i = 0; i < KEYS; i++) {
         int len = snprintf(key, sizeof key, "k%u", i);
-        if (kv_engine_get(n->engine, key, (size_t)len, &value) && value.len % 4096 != 0) {
+        if (kv_engine_get(n->engine, key, (size_t)len, &value) && value.len % 4096 != 0 &&
+            rguard_slot_len(values, value.data) != 0) {
             volatile uint8_t *p = (uint8_t *)(uintptr_t)value.data - 1;
             *p ^= 0x55;
             return;

@@ -13,6 +13,7 @@
 #include "wal_internal.h"
 
 #define ENTRY_BYTES (24u * 1024u)
+#define SLICE_BYTES 1000u
 #define FRAME_BYTES (4u * 1024u)
 
 struct guarded
@@ -84,8 +85,12 @@ static void on_log(void *user, int level, const char *line)
 
 static int open_engine(struct node *n, struct guarded *g)
 {
-    static const struct kv_engine_limits limits = {
-        .keys = 64, .pages = 256, .buckets = 64, .node_bytes = 256 << 10, .value_bytes = 8 << 20};
+    static const struct kv_engine_limits limits = {.keys = 64,
+                                                   .pages = 256,
+                                                   .buckets = 4,
+                                                   .samples = KEYS / 2,
+                                                   .node_bytes = 1536 << 10,
+                                                   .value_bytes = 8 << 20};
     int rv = kv_engine_open(&limits, &n->engine);
     if (rv == 0) {
         g->engine = (struct rguard_engine){.size = sizeof g->engine,
@@ -95,6 +100,11 @@ static int open_engine(struct node *n, struct guarded *g)
                                            .restore = kv_engine_restore,
                                            .digest = kv_engine_digest};
         g->engine.arenas = kv_engine_arenas(n->engine, &g->engine.n_arenas);
+    }
+    if ((n->w->schedule->seed + n->id) % 2 == 0) { /* the others make snapshots in one piece */
+        g->engine.freeze = kv_engine_freeze;
+        g->engine.read_frozen = kv_engine_read_frozen;
+        g->engine.thaw = kv_engine_thaw;
     }
     return rv;
 }
@@ -141,6 +151,7 @@ static int guarded_boot(struct node *n)
                                        .nonce = nonce,
                                        .die = die,
                                        .frame_chunk = FRAME_BYTES,
+                                       .slice_bytes = SLICE_BYTES,
                                        .log_room = by_size ? w->schedule->trailing * 1024u : 0};
     rv = rguard__replica_open(&options, &seams, &g->rep, n->why, sizeof n->why);
     if (rv == 0) {

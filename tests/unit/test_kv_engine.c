@@ -2,85 +2,9 @@
 
 /* The arena engine: against a model, against bad input, and in a window that is rolled back. */
 
-#include "engine.h"
+#include "test_kv_util.h"
+
 #include "guard_internal.h" /* where an arena's bytes are */
-
-#include <errno.h>
-#include <raftguard/failpoint.h>
-#include <setjmp.h>
-#include <signal.h>
-#include <stdarg.h>
-#include <stdbool.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-#include <sys/wait.h>
-#include <unistd.h>
-
-#include <cmocka.h>
-
-static struct kv_engine *open_engine(void)
-{
-    struct kv_engine *e = NULL;
-    assert_int_equal(kv_engine_open(NULL, &e), 0);
-    return e;
-}
-
-static struct kv_slice text(const char *s)
-{
-    return (struct kv_slice){s, strlen(s)};
-}
-
-/* Encodes into a buffer of exactly the size, so that sanitizers see every step too far. */
-static void *encode(enum kv_op op, const struct kv_slice *args, unsigned n, size_t *len)
-{
-    *len = kv_command_size(args, n);
-    void *cmd = malloc(*len);
-    assert_non_null(cmd);
-    kv_command_encode(cmd, op, args, n);
-    return cmd;
-}
-
-static void *apply(struct kv_engine *e, enum kv_op op, const struct kv_slice *args, unsigned n)
-{
-    size_t len;
-    void *result = NULL;
-    void *cmd = encode(op, args, n, &len);
-    assert_int_equal(len % 8, 0);
-    assert_int_equal(kv_engine_apply(e, 1, cmd, len, &result), 0);
-    free(cmd);
-    return result;
-}
-
-static enum kv_result_code set(struct kv_engine *e, struct kv_slice key, struct kv_slice value)
-{
-    const struct kv_slice args[] = {key, value};
-    return kv_result_code(apply(e, KV_OP_SET, args, 2));
-}
-
-static uint64_t del(struct kv_engine *e, const char *key)
-{
-    const struct kv_slice args[] = {text(key)};
-    void *result = apply(e, KV_OP_DEL, args, 1);
-    assert_int_equal(kv_result_code(result), KV_COUNT);
-    return kv_result_count(result);
-}
-
-static void expect(const struct kv_engine *e, const char *key, const char *value)
-{
-    struct kv_slice got = {0};
-    bool there = kv_engine_get(e, key, strlen(key), &got);
-    assert_int_equal(there, value != NULL);
-    if (value != NULL) {
-        assert_int_equal(got.len, strlen(value));
-        assert_memory_equal(got.data, value, got.len);
-    }
-}
-
-static void expect_honest_digest(struct kv_engine *e)
-{
-    assert_int_equal(kv_engine_digest(e), kv_engine_digest_memory(e));
-}
 
 static void test_commands(void **state)
 {
@@ -111,14 +35,6 @@ static void test_commands(void **state)
     kv_engine_stats(e, &stats);
     assert_int_equal(stats.keys, 0);
     kv_engine_close(e);
-}
-
-static uint64_t next_random(uint64_t *seed)
-{
-    *seed ^= *seed << 13;
-    *seed ^= *seed >> 7;
-    *seed ^= *seed << 17;
-    return *seed;
 }
 
 #define MODEL_KEYS 50
@@ -237,12 +153,12 @@ static void test_guard_pages_are_no_limit(void **state)
         struct kv_slice got;
         char key[16];
         setenv("RGUARD_FORCE", "no-madv-guard", 1);
-        bool good = kv_engine_open(NULL, &e) == 0;
-        for (unsigned i = 0; good && i < KV_MAX_KEYS; i++) {
+        bool good = kv_engine_open(&(struct kv_engine_limits){.samples = KV_NARROW_KEYS}, &e) == 0;
+        for (unsigned i = 0; good && i < KV_NARROW_KEYS; i++) {
             snprintf(key, sizeof key, "%u", i);
             good = set(e, text(key), text(key)) == KV_OK;
         }
-        for (unsigned i = 0; good && i < KV_MAX_KEYS; i++) {
+        for (unsigned i = 0; good && i < KV_NARROW_KEYS; i++) {
             snprintf(key, sizeof key, "%u", i);
             good = kv_engine_get(e, key, strlen(key), &got) && got.len == strlen(key) &&
                    memcmp(got.data, key, got.len) == 0;
@@ -402,7 +318,9 @@ static int apply_with_fault(const char *spec, const char *off, uint32_t kind)
         return WRONG;
     }
     options.arenas = kv_engine_arenas(e, &options.n_arenas);
-    set(e, text("a"), text("1"));
+    for (unsigned i = 0; i < 600; i++) { /* b is none of the values that keep a guard page */
+        set(e, (struct kv_slice){&i, sizeof i}, text("1"));
+    }
     set(e, text("b"), text("old"));
     uint64_t before = kv_engine_digest(e);
     if (rguard_window_create(&options, &w) != 0 || rguard_fp_set("kv/apply", spec, NULL) != 0) {
@@ -629,7 +547,7 @@ __attribute__((no_sanitize("address"))) static void flip(unsigned char *p, unsig
 static int flip_every_bit(void)
 {
     const struct kv_engine_limits limits = {
-        .buckets = 2, .node_bytes = 1u << 16, .value_bytes = 1u << 20};
+        .buckets = 2, .samples = 2, .node_bytes = 1u << 16, .value_bytes = 1u << 20};
     struct kv_engine *e = NULL;
     void *snapshot = NULL;
     size_t n_arenas, size = 0;
@@ -669,8 +587,10 @@ static int flip_every_bit(void)
     }
     free(snapshot);
     kv_engine_close(e);
-    /* two buckets; of each node link, sums, lengths, pointer and key; counters, digest and their sum */
-    return noticed == 8 * (2 * 8 + (int)FLIP_KEYS * (32 + 2) + 4 * 8 + 4) ? ROLLED_BACK : WRONG;
+    /* two segments of two buckets; of each node link, sums, lengths and key; two addresses of values, and two
+     * values; the root */
+    return noticed == 8 * (6 * 8 + (int)FLIP_KEYS * (20 + 2) + 2 * 8 + 3 + 4 + 44) ? ROLLED_BACK
+                                                                                   : WRONG;
 }
 
 struct question

@@ -1,0 +1,224 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Snapshots.
+ *
+ *     0   u64 magic
+ *     8   u64 keys
+ *     16  u64 bytes     of the whole snapshot
+ *     24  u64 digest
+ *     32  keys x { u32 key length, u32 value length, key, value }
+ *     ..  zeros up to a multiple of 8
+ *
+ * Who stores or sends a snapshot checksums it; the digest here says something else: that memory
+ * held what was applied when the snapshot was taken. A replica whose memory is not what its commands were
+ * refuses to spread that.
+ *
+ * Pairs stand in any order. So a frozen table needs no copy: a cursor saves bucket after bucket as the bytes are
+ * asked for, and a bucket that is about to change before its turn is saved then. */
+
+#include "snapshot.h"
+
+#include <errno.h>
+#include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define SNAPSHOT_MAGIC 0x31504e53564b4752ULL /* "RGKVSNP1" */
+
+/* ---- writing --------------------------------------------------------------------------------- */
+
+static struct kv_slice append(struct kv_snapshot *s, struct kv_slice piece)
+{
+    struct kv_slice copy = {memcpy(s->bytes + s->tail, piece.data, piece.len), piece.len};
+    s->tail += piece.len;
+    s->made += piece.len;
+    return copy;
+}
+
+/* Apply may not allocate, so there is room for all; what is never written takes no memory. */
+static int begin(struct kv_snapshot *s, struct kv_table *t)
+{
+    int rc = kv_table_check(t);
+    if (rc != 0) {
+        return rc;
+    }
+    size_t size =
+        (KV_SNAPSHOT_HEADER + t->root->bytes + t->root->keys * KV_PAIR_BYTES + 7) & ~(size_t)7;
+    const uint64_t header[4] = {SNAPSHOT_MAGIC, t->root->keys, size, t->root->digest};
+    *s = (struct kv_snapshot){.table = t, .root = *t->root, .size = size, .bytes = malloc(size)};
+    if (s->bytes == NULL) {
+        return -ENOMEM;
+    }
+    append(s, (struct kv_slice){header, sizeof header});
+    return 0;
+}
+
+static int save_pair(const struct kv_node *n, void *user)
+{
+    struct kv_snapshot *s = user;
+    const uint32_t lengths[2] = {n->key_len, n->value_len};
+    if (sizeof lengths + lengths[0] + lengths[1] > s->size - s->made) {
+        (void)rguard_window_raise(RGUARD_V_VALUE);
+        return RGUARD_ECHECKSUM;
+    }
+    append(s, (struct kv_slice){lengths, sizeof lengths});
+    struct kv_slice key = append(s, kv_node_key(n));
+    struct kv_slice value = append(s, kv_node_value(n));
+    s->digest += kv_share(key, value);
+    return rguard_expect(value.data, value.len, n->value_sum);
+}
+
+/* Behind the last pair. */
+static int finish(struct kv_snapshot *s)
+{
+    static const char zeros[7];
+    if (s->digest != s->root.digest || s->size - s->made > sizeof zeros) {
+        return RGUARD_ECHECKSUM;
+    }
+    append(s, (struct kv_slice){zeros, s->size - s->made});
+    return 0;
+}
+
+/* How many of the bytes are left. */
+static size_t hand_over(void *bytes, size_t len)
+{
+    (void)RGUARD_FP_CUT("kv/snapshot", "a snapshot or a slice of it, before it is handed over", 0,
+                        bytes, &len);
+    return len;
+}
+
+int kv_snapshot_take(struct kv_table *t, void **data, size_t *len)
+{
+    struct kv_snapshot s;
+    int rc = begin(&s, t);
+    if (rc != 0) {
+        return rc;
+    }
+    if (kv_table_walk(t, save_pair, &s) != 0 || finish(&s) != 0) {
+        free(s.bytes);
+        return RGUARD_ECHECKSUM;
+    }
+    *data = s.bytes;
+    *len = hand_over(s.bytes, s.size);
+    return 0;
+}
+
+/* ---- in slices ------------------------------------------------------------------------------- */
+
+/* A bucket that was added since has its keys from one that was saved before it was split. */
+static int save_bucket(void *user, uint32_t bucket)
+{
+    struct kv_snapshot *s = user;
+    const unsigned char bit = (unsigned char)(1u << bucket % 8);
+    if (bucket >= s->root.buckets || (s->saved[bucket / 8] & bit) != 0) {
+        return 0;
+    }
+    s->saved[bucket / 8] |= bit;
+    return kv_table_walk_bucket(s->table, bucket, save_pair, s);
+}
+
+int kv_snapshot_freeze(struct kv_snapshot *s, struct kv_table *t)
+{
+    int rc = begin(s, t);
+    if (rc != 0) {
+        return rc;
+    }
+    s->saved = calloc(s->root.buckets / 8 + 1, 1);
+    if (s->saved == NULL) {
+        kv_snapshot_thaw(s);
+        return -ENOMEM;
+    }
+    t->changing = RGUARD_TEST_OFF("kv_frozen") ? NULL : save_bucket;
+    t->user = s;
+    return 0;
+}
+
+/* Until @len bytes wait. The last ones are not given out before every bucket was seen and the digest is right. */
+static int save_more(struct kv_snapshot *s, size_t len)
+{
+    int rc = kv_table_check(s->table);
+    while (rc == 0 && s->cursor < s->root.buckets &&
+           (s->tail - s->head < len || s->made == s->size)) {
+        if (s->cursor < s->table->root->buckets) { /* FLUSHALL takes segments away */
+            kv_table_look_ahead(s->table, s->cursor);
+        }
+        rc = save_bucket(s, s->cursor++);
+    }
+    return rc == 0 && s->cursor == s->root.buckets ? finish(s) : rc;
+}
+
+int kv_snapshot_read(struct kv_snapshot *s, void *buf, size_t len)
+{
+    int rc = save_more(s, len);
+    if (rc != 0 || s->tail - s->head < len) {
+        return rc != 0 ? rc : -EINVAL;
+    }
+    size_t whole = hand_over(memcpy(buf, s->bytes + s->head, len), len);
+    memset((char *)buf + whole, 0, len - whole);
+    s->head += len;
+    if (s->tail - s->head <= len) {
+        memmove(s->bytes, s->bytes + s->head, s->tail - s->head);
+        s->tail -= s->head;
+        s->head = 0;
+    }
+    return 0;
+}
+
+void kv_snapshot_thaw(struct kv_snapshot *s)
+{
+    if (s->table != NULL) {
+        s->table->changing = NULL;
+    }
+    free(s->bytes);
+    free(s->saved);
+    *s = (struct kv_snapshot){.table = NULL};
+}
+
+/* ---- reading --------------------------------------------------------------------------------- */
+
+int kv_snapshot_next(const unsigned char *p, size_t len, size_t *at, struct kv_slice *key,
+                     struct kv_slice *value)
+{
+    uint32_t lengths[2];
+    if (len - *at < sizeof lengths) {
+        return RGUARD_EPROTO;
+    }
+    memcpy(lengths, p + *at, sizeof lengths);
+    *at += sizeof lengths;
+    if (lengths[0] > KV_MAX_KEY || lengths[1] > KV_MAX_VALUE ||
+        (size_t)lengths[0] + lengths[1] > len - *at) {
+        return RGUARD_EPROTO;
+    }
+    *key = (struct kv_slice){p + *at, lengths[0]};
+    *value = (struct kv_slice){p + *at + lengths[0], lengths[1]};
+    *at += (size_t)lengths[0] + lengths[1];
+    return 0;
+}
+
+int kv_snapshot_check(const void *data, size_t len, uint64_t *keys)
+{
+    const unsigned char *p = data;
+    uint64_t header[4] = {0}, digest = 0;
+    size_t at = KV_SNAPSHOT_HEADER;
+    if (len < KV_SNAPSHOT_HEADER) {
+        return RGUARD_EPROTO;
+    }
+    memcpy(header, p, sizeof header);
+    if (header[0] != SNAPSHOT_MAGIC || header[1] > KV_MAX_KEYS || header[2] != len) {
+        return RGUARD_EPROTO;
+    }
+    for (uint64_t i = 0; i < header[1]; i++) {
+        struct kv_slice key, value;
+        int rc = kv_snapshot_next(p, len, &at, &key, &value);
+        if (rc != 0) {
+            return rc;
+        }
+        digest += kv_share(key, value);
+    }
+    if (len - at > 7) {
+        return RGUARD_EPROTO;
+    }
+    *keys = header[1];
+    return digest == header[3] || RGUARD_TEST_OFF("snapshot_crc") ? 0 : RGUARD_ECHECKSUM;
+}

@@ -1,0 +1,467 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The hash table.
+ *
+ *     arena kv.nodes, packed slots                                  arena kv.values, guarded slots
+ *     directory -> segment of buckets -> [node | value | key]
+ *                                           v next
+ *                                        [node | address | key] --> [slack ... value][guard page]
+ *
+ * A page for each value would be fifty times what a small one needs. So large values and a sample of the others
+ * keep the guarded slot that they came in; the rest move into their nodes, between canaries.
+ *
+ * The table grows by one bucket for each key, never all at once: the new bucket takes its keys from one other.
+ *
+ * Invariants:
+ *  - root->digest is the sum over all keys of hash(key bytes, value bytes). A share is computed from the bytes *in
+ *    the arena* when it is added and again when it is taken away: it describes what GET returns, not what the client
+ *    sent, and a bit that flips in between leaves a difference for good.
+ *  - Nothing that was damaged is believed. Root and nodes carry a CRC32C, values have theirs in the node, and a link
+ *    checks itself; all are made of the command's own bytes, before these are copied. Who follows a link checks what
+ *    it leads to, so that "there is no such key" is as good as a value.
+ *
+ * @source Litwin 1980, linear hashing. */
+
+#include "table.h"
+
+#include <raftguard/crc32c.h>
+#include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
+#include <string.h>
+
+#define LARGE        (16u << 10) /* from here on whole pages are at most half as much again */
+#define SAMPLE_EVERY 1024u       /* keys */
+#define MAX_SEGMENTS 2048u
+#define AHEAD        8u /* buckets: about what is walked while memory answers */
+
+#define LINK_ADDRESS 0xffffffffffffULL
+#define LINK_END     (0x6b76ULL << 48) /* so that zeros are no link */
+#define NODE_HEAD    offsetof(struct kv_node, bytes)
+
+/* ---- digest ---------------------------------------------------------------------------------- */
+
+static uint64_t mix(uint64_t h)
+{
+    h = (h ^ (h >> 32)) * 0xd6e8feb86659fd93ULL;
+    h = (h ^ (h >> 32)) * 0xd6e8feb86659fd93ULL;
+    return h ^ (h >> 32);
+}
+
+/* Every step is a bijection of h for given data, so two inputs that differ in one word never meet.
+ */
+static uint64_t hash(uint64_t h, const void *data, size_t len)
+{
+    const unsigned char *p = data;
+    h = mix(h ^ (len * 0x9e3779b97f4a7c15ULL));
+    for (; len >= sizeof h; p += sizeof h, len -= sizeof h) {
+        uint64_t word;
+        memcpy(&word, p, sizeof word);
+        h = mix(h ^ word);
+    }
+    uint64_t tail = 0;
+    if (len > 0) {
+        memcpy(&tail, p, len);
+        h = mix(h ^ tail);
+    }
+    return h;
+}
+
+static uint64_t hash_key(const void *key, size_t len)
+{
+    return hash(1, key, len);
+}
+
+uint64_t kv_share(struct kv_slice key, struct kv_slice value)
+{
+    return hash(hash_key(key.data, key.len), value.data, value.len);
+}
+
+uint64_t kv_pages(size_t value_len)
+{
+    return (value_len + 4095) / 4096;
+}
+
+/* ---- nodes, and what is believed of them ----------------------------------------------------- */
+
+static size_t before_key(const struct kv_node *n)
+{
+    return n->apart ? sizeof(void *) : n->value_len;
+}
+
+static void *slot_of(const struct kv_node *n)
+{
+    void *slot = NULL;
+    if (n->apart) {
+        memcpy(&slot, n->bytes, sizeof slot);
+    }
+    return slot;
+}
+
+struct kv_slice kv_node_key(const struct kv_node *n)
+{
+    return (struct kv_slice){n->bytes + before_key(n), n->key_len};
+}
+
+struct kv_slice kv_node_value(const struct kv_node *n)
+{
+    return (struct kv_slice){n->apart ? slot_of(n) : n->bytes, n->value_len};
+}
+
+static bool is_sample(const struct kv_node *n)
+{
+    return n != NULL && n->apart && n->value_len < LARGE;
+}
+
+static uint32_t sum_of_head(const struct kv_node *n)
+{
+    size_t len = NODE_HEAD - offsetof(struct kv_node, value_sum) + (n->apart ? sizeof(void *) : 0);
+    return rguard_crc32c(0, &n->value_sum, len);
+}
+
+static int damaged(void)
+{
+    if (RGUARD_TEST_OFF("expect")) {
+        return 0;
+    }
+    (void)rguard_window_raise(RGUARD_V_VALUE);
+    return RGUARD_ECHECKSUM;
+}
+
+static kv_link link_to(const void *p)
+{
+    uint64_t a = (uintptr_t)p;
+    return (a | (a ^ a >> 16 ^ a >> 32) << 48) ^ LINK_END;
+}
+
+static void *target(kv_link link)
+{
+    return (void *)(uintptr_t)(link & LINK_ADDRESS);
+}
+
+static void set_link(kv_link *link, kv_link to)
+{
+    if (*link != to) {
+        (void)rguard_touch(link, sizeof *link);
+        *link = to;
+    }
+}
+
+/* *@out: the node, intact, or NULL at the end of a chain. */
+static int follow(kv_link link, struct kv_node **out)
+{
+    const struct kv_node *n = *out = target(link);
+    if (link == LINK_END) {
+        return 0;
+    }
+    if (link != link_to(n) || before_key(n) >= LARGE) {
+        return damaged();
+    }
+    return rguard_expect(kv_node_key(n).data, n->key_len, n->sum ^ sum_of_head(n));
+}
+
+static void sum_root(struct kv_root *r)
+{
+    r->sum = rguard_crc32c(0, r, offsetof(struct kv_root, sum));
+}
+
+int kv_table_check(const struct kv_table *t)
+{
+    return rguard_expect(t->root, offsetof(struct kv_root, sum), t->root->sum);
+}
+
+/* ---- buckets --------------------------------------------------------------------------------- */
+
+static uint32_t max_segments(const struct kv_table *t)
+{
+    return t->segment < MAX_SEGMENTS ? t->segment : MAX_SEGMENTS;
+}
+
+static uint32_t top_bit(uint32_t n)
+{
+    return 0x80000000u >> __builtin_clz(n);
+}
+
+/* Buckets that have been split go by one more bit of the hash. */
+static uint32_t bucket_of(const struct kv_table *t, struct kv_slice key)
+{
+    uint32_t top = top_bit(t->root->buckets);
+    uint32_t bucket = (uint32_t)hash_key(key.data, key.len) & (2 * top - 1);
+    return bucket < t->root->buckets ? bucket : bucket - top;
+}
+
+static int head_of(const struct kv_table *t, uint32_t bucket, kv_link **out)
+{
+    kv_link segment = t->directory[bucket >> __builtin_ctz(t->segment)];
+    *out = (kv_link *)target(segment) + (bucket & (t->segment - 1));
+    return segment == link_to(target(segment)) ? 0 : damaged();
+}
+
+static int will_change(const struct kv_table *t, uint32_t bucket)
+{
+    return t->changing != NULL ? t->changing(t->user, bucket) : 0;
+}
+
+static int new_links(const struct kv_table *t, uint32_t n, kv_link **out)
+{
+    void *slot = NULL;
+    int rc = rguard_alloc(t->nodes, n * sizeof **out, &slot);
+    *out = slot;
+    for (uint32_t i = 0; i < n && rc == 0; i++) {
+        (*out)[i] = LINK_END;
+    }
+    return rc;
+}
+
+/* For the buckets behind the last one. */
+static int add_segment(struct kv_table *t)
+{
+    kv_link *segment;
+    int rc = new_links(t, t->segment, &segment);
+    if (rc == 0) {
+        set_link(&t->directory[t->root->buckets / t->segment], link_to(segment));
+    }
+    return rc;
+}
+
+static bool lacks_buckets(const struct kv_table *t, uint64_t keys)
+{
+    return t->root->buckets < keys && t->root->buckets < max_segments(t) * t->segment;
+}
+
+/* One more bucket. The root is touched. */
+static int split(struct kv_table *t)
+{
+    const uint32_t added = t->root->buckets, parent = added - top_bit(added);
+    kv_link *ends[2]; /* of the chain that stays, and of the one that goes */
+    struct kv_node *n;
+    int rc = added % t->segment == 0 ? add_segment(t) : 0;
+    if (rc != 0 || (rc = will_change(t, parent)) != 0 || (rc = head_of(t, parent, &ends[0])) != 0 ||
+        (rc = head_of(t, added, &ends[1])) != 0) {
+        return rc;
+    }
+    kv_table_look_ahead(t, parent);
+    t->root->buckets++;
+    for (rc = follow(*ends[0], &n); rc == 0 && n != NULL; rc = follow(n->next, &n)) {
+        kv_link **end = &ends[bucket_of(t, kv_node_key(n)) == added];
+        set_link(*end, link_to(n));
+        *end = &n->next;
+    }
+    set_link(ends[0], LINK_END);
+    set_link(ends[1], LINK_END);
+    return rc;
+}
+
+int kv_table_lay_out(struct kv_table *t, uint64_t keys)
+{
+    void *root = NULL;
+    int rc = rguard_alloc(t->nodes, sizeof *t->root, &root);
+    if (rc != 0) {
+        return rc;
+    }
+    t->root = root;
+    *t->root = (struct kv_root){0};
+    rc = new_links(t, max_segments(t), &t->directory);
+    while (rc == 0 && lacks_buckets(t, keys + 1)) {
+        rc = add_segment(t);
+        t->root->buckets += t->segment;
+    }
+    sum_root(t->root);
+    return rc;
+}
+
+/* ---- reading --------------------------------------------------------------------------------- */
+
+int kv_table_find(const struct kv_table *t, struct kv_slice key, struct kv_place *at)
+{
+    at->bucket = bucket_of(t, key);
+    int rc = head_of(t, at->bucket, &at->link);
+    while (rc == 0 && (rc = follow(*at->link, &at->node)) == 0 && at->node != NULL) {
+        struct kv_slice has = kv_node_key(at->node);
+        if (has.len == key.len && (key.len == 0 || memcmp(has.data, key.data, key.len) == 0)) {
+            break;
+        }
+        at->link = &at->node->next;
+    }
+    return rc;
+}
+
+/* Nodes lie anywhere, and a walk would wait for each: the first of a chain is sent for, later its second and third. */
+void kv_table_look_ahead(const struct kv_table *t, uint32_t bucket)
+{
+    kv_link *head;
+    if ((bucket & (t->segment - 1)) + 3 * AHEAD >= t->segment || head_of(t, bucket, &head) != 0) {
+        return;
+    }
+    for (unsigned depth = 0; depth < 3; depth++) {
+        kv_link link = head[(3 - depth) * AHEAD];
+        for (unsigned i = 0; i < depth && link != LINK_END && link == link_to(target(link)); i++) {
+            link = ((const struct kv_node *)target(link))->next;
+        }
+        if (link != LINK_END) {
+            __builtin_prefetch(target(link));
+            __builtin_prefetch(target(link + 64));
+        }
+    }
+}
+
+int kv_table_walk_bucket(const struct kv_table *t, uint32_t bucket, kv_visit visit, void *user)
+{
+    struct kv_node *n;
+    kv_link *link;
+    int rc = head_of(t, bucket, &link);
+    while (rc == 0 && (rc = follow(*link, &n)) == 0 && n != NULL) {
+        rc = visit(n, user);
+        link = &n->next;
+    }
+    return rc;
+}
+
+int kv_table_walk(const struct kv_table *t, kv_visit visit, void *user)
+{
+    int rc = kv_table_check(t);
+    for (uint32_t b = 0; rc == 0 && b < t->root->buckets; b++) {
+        kv_table_look_ahead(t, b);
+        rc = kv_table_walk_bucket(t, b, visit, user);
+    }
+    return rc;
+}
+
+/* ---- writing --------------------------------------------------------------------------------- */
+
+/* Adds what @n holds to the counters (@sign 1), or takes it away (-1). The root is touched. */
+static void account(struct kv_root *r, const struct kv_node *n, int sign)
+{
+    uint64_t s = (uint64_t)(int64_t)sign; /* arithmetic modulo 2^64 */
+    r->keys += s;
+    r->bytes += s * (n->key_len + (uint64_t)n->value_len);
+    r->pages += s * kv_pages(n->value_len);
+    r->digest += s * kv_share(kv_node_key(n), kv_node_value(n));
+    r->samples += (uint32_t)s * is_sample(n);
+}
+
+bool kv_table_keeps_apart(const struct kv_table *t, const struct kv_place *at, size_t len)
+{
+    uint64_t budget = t->unguarded ? 0 : t->samples + t->root->keys / SAMPLE_EVERY;
+    return len >= LARGE || (len > 0 && t->root->samples - is_sample(at->node) < budget);
+}
+
+/* Makes at->node one that has @room bytes before its key, all of them declared: the one that is there, or a new one. */
+static int make_room(struct kv_table *t, struct kv_place *at, struct kv_slice key, size_t room)
+{
+    struct kv_node *old = at->node;
+    size_t len = NODE_HEAD + room + key.len;
+    void *slot = NULL;
+    if (old != NULL && before_key(old) == room) {
+        (void)rguard_touch(old, NODE_HEAD + room);
+        return 0;
+    }
+    int rc = rguard_alloc(t->nodes, len > sizeof *old ? len : sizeof *old, &slot);
+    if (rc != 0) {
+        return rc;
+    }
+    at->node = slot;
+    at->node->next = old != NULL ? old->next : LINK_END;
+    if (key.len > 0) {
+        memcpy(at->node->bytes + room, key.data, key.len);
+    }
+    if (old == NULL) {
+        (void)RGUARD_FP_MUTATE(
+            "kv/node", "a new key's node, not yet linked: overrun its slot, or damage the key", 0,
+            at->node->bytes + room, key.len);
+    }
+    set_link(at->link, link_to(at->node));
+    return rguard_free(t->nodes, old);
+}
+
+/* What is to be believed of @n from now on. @key and @value are the command's. */
+static void fill(struct kv_node *n, struct kv_slice key, struct kv_slice value,
+                 const unsigned char *slot, bool apart)
+{
+    n->value_sum = rguard_crc32c(0, value.data, value.len);
+    n->value_len = value.len & (2 * KV_MAX_VALUE - 1);
+    n->key_len = key.len & (2 * KV_MAX_KEY - 1);
+    n->apart = apart;
+    if (apart) {
+        memcpy(n->bytes, &slot, sizeof slot);
+    } else if (value.len > 0) {
+        memcpy(n->bytes, slot != NULL ? slot : value.data, value.len);
+    }
+    n->sum = sum_of_head(n) ^ rguard_crc32c(0, key.data, key.len);
+}
+
+/* The pair at @at, if there is one, is about to go: the root is touched, and only its node is left. */
+static int vacate(struct kv_table *t, const struct kv_place *at)
+{
+    int rc = will_change(t, at->bucket);
+    (void)rguard_touch(t->root, sizeof *t->root);
+    if (rc != 0 || at->node == NULL) {
+        return rc;
+    }
+    account(t->root, at->node, -1);
+    return at->node->apart ? rguard_free(t->values, slot_of(at->node)) : 0;
+}
+
+int kv_table_put(struct kv_table *t, struct kv_place *at, struct kv_slice key,
+                 struct kv_slice value, unsigned char *slot)
+{
+    const bool apart = kv_table_keeps_apart(t, at, value.len);
+    int rc = vacate(t, at);
+    if (rc != 0 || (rc = make_room(t, at, key, apart ? sizeof slot : value.len)) != 0) {
+        return rc;
+    }
+    fill(at->node, key, value, slot, apart);
+    if (!apart && slot != NULL) {
+        (void)rguard_free(t->values, slot); /* a refusal ends the window */
+    }
+    account(t->root, at->node, 1);
+    rc = lacks_buckets(t, t->root->keys) ? split(t) : 0;
+    sum_root(t->root);
+    return rc;
+}
+
+int kv_table_remove(struct kv_table *t, const struct kv_place *at)
+{
+    int rc = vacate(t, at);
+    if (rc != 0) {
+        return rc;
+    }
+    sum_root(t->root);
+    set_link(at->link, at->node->next);
+    return rguard_free(t->nodes, at->node);
+}
+
+static int drop_chain(struct kv_table *t, uint32_t bucket)
+{
+    struct kv_node *n;
+    kv_link *head;
+    int rc = will_change(t, bucket);
+    if (rc != 0 || (rc = head_of(t, bucket, &head)) != 0) {
+        return rc;
+    }
+    kv_link link = *head;
+    set_link(head, LINK_END);
+    while (rc == 0 && (rc = follow(link, &n)) == 0 && n != NULL) {
+        link = n->next;
+        rc = n->apart ? rguard_free(t->values, slot_of(n)) : 0;
+        rc = rc == 0 ? rguard_free(t->nodes, n) : rc;
+    }
+    return rc;
+}
+
+int kv_table_clear(struct kv_table *t)
+{
+    int rc = 0;
+    for (uint32_t b = 0; b < t->root->buckets && rc == 0; b++) {
+        kv_table_look_ahead(t, b);
+        rc = drop_chain(t, b);
+    }
+    for (uint32_t s = 1; s * t->segment < t->root->buckets && rc == 0; s++) {
+        rc = rguard_free(t->nodes, target(t->directory[s]));
+    }
+    if (rc == 0) {
+        (void)rguard_touch(t->root, sizeof *t->root);
+        *t->root = (struct kv_root){.buckets = t->segment};
+        sum_root(t->root);
+    }
+    return rc;
+}

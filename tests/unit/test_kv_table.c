@@ -1,0 +1,185 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The arena engine with many keys: growth, memory, limits, and snapshots of a table that goes on changing. */
+
+#include "test_kv_util.h"
+
+#include "commands.h"
+
+static unsigned char bytes[20000];
+
+static struct kv_engine *open_with(struct kv_engine_limits limits)
+{
+    struct kv_engine *e = NULL;
+    limits.node_bytes = limits.value_bytes = 64u << 20;
+    assert_int_equal(kv_engine_open(&limits, &e), 0);
+    return e;
+}
+
+static enum kv_result_code set_as(struct kv_engine *e, enum kv_op op, uint64_t key, size_t len)
+{
+    const struct kv_slice args[] = {{&key, sizeof key}, {bytes, len}};
+    return kv_result_code(apply(e, op, args, 2));
+}
+
+static struct rguard_arena_stats arena_stats(struct kv_engine *e, size_t which)
+{
+    struct rguard_arena_stats stats = {.size = sizeof stats};
+    size_t n;
+    assert_int_equal(rguard_arena_stats(kv_engine_arenas(e, &n)[which], &stats), 0);
+    return stats;
+}
+
+static void test_memory_follows_the_bytes(void **state)
+{
+    enum { KEYS = 150000, VALUE = 64 };
+    struct kv_engine *e = open_with((struct kv_engine_limits){0});
+    struct kv_slice value;
+    (void)state;
+    for (uint64_t key = 0; key < KEYS; key++) {
+        memcpy(bytes, &key, sizeof key);
+        assert_int_equal(set_as(e, KV_OP_SET_WIDE, key, VALUE), KV_OK);
+    }
+    for (uint64_t key = 0; key < KEYS; key++) {
+        assert_true(kv_engine_get(e, &key, sizeof key, &value));
+        assert_memory_equal(value.data, &key, sizeof key);
+    }
+    expect_honest_digest(e);
+    assert_int_equal(arena_stats(e, 1).live_slots, 512 + KEYS / 1024);
+    uint64_t used =
+        arena_stats(e, 0).used_bytes + arena_stats(e, 1).used_bytes / 2; /* half is guards */
+    assert_in_range(used, 0, KEYS * ((8 + VALUE) * 3 / 2 + 64));
+    assert_int_equal(set_as(e, KV_OP_SET_WIDE, KEYS, 16384), KV_OK); /* large */
+    assert_int_equal(arena_stats(e, 1).live_slots, 512 + KEYS / 1024 + 1);
+    apply(e, KV_OP_FLUSH, NULL, 0);
+    assert_int_equal(arena_stats(e, 0).live_slots, 3); /* root, directory, one segment */
+    assert_int_equal(arena_stats(e, 1).live_slots, 0);
+    kv_engine_close(e);
+}
+
+static struct kv_backend_info said;
+
+static void say(struct kv_backend *b, struct kv_backend_info *info)
+{
+    (void)b;
+    *info = said;
+}
+
+static void test_wide_only_where_needed_and_understood(void **state)
+{
+    struct kv_engine *e = open_with((struct kv_engine_limits){.keys = 4, .bytes = 6 * 20});
+    const struct kv_backend_ops ops = {.info = say};
+    const struct kv_context ctx = {.engine = e, .ops = &ops, .backend = (void *)&said};
+    const struct kv_command command = {.op = KV_OP_SET};
+    (void)state;
+    said.upgraded = true;
+    assert_int_equal(kv_command_op(&ctx, &command), KV_OP_SET);
+    said.last_index = 4; /* on their way */
+    assert_int_equal(kv_command_op(&ctx, &command), KV_OP_SET_WIDE);
+    said = (struct kv_backend_info){.upgraded = false};
+    for (uint64_t key = 0; key < 5; key++) {
+        assert_int_equal(set_as(e, kv_command_op(&ctx, &command), key, 4),
+                         key < 4 ? KV_OK : KV_TOO_MANY_KEYS);
+    }
+    said.upgraded = true;
+    for (uint64_t key = 4; key < 7; key++) {
+        assert_int_equal(set_as(e, kv_command_op(&ctx, &command), key, 4),
+                         key < 6 ? KV_OK : KV_TOO_LARGE);
+    }
+    assert_int_equal(set_as(e, KV_OP_SET_WIDE, 0, 5), KV_TOO_LARGE);
+    assert_int_equal(set_as(e, KV_OP_SET_WIDE, 0, 4), KV_OK);
+    kv_engine_close(e);
+}
+
+/* ---- random commands, each undone once before it counts ---------------------------------------- */
+
+static void change(struct kv_engine *e, rguard_window *w, uint64_t *seed)
+{
+    const uint64_t key = next_random(seed) % 300, what = next_random(seed) % 1000;
+    const size_t len = what % 50 == 0 ? sizeof bytes : next_random(seed) % 12;
+    const struct kv_slice args[] = {{&key, sizeof key}, {bytes, len}};
+    const unsigned n = what < 800 ? 2 : what < 998 ? 1 : 0;
+    const enum kv_op op = n == 2 ? KV_OP_SET : n == 1 ? KV_OP_DEL : KV_OP_FLUSH;
+    const uint64_t before = kv_engine_digest(e);
+    memcpy(bytes, seed, sizeof *seed);
+    assert_int_equal(rguard_window_begin(w, 1, 1), 0);
+    apply(e, op, args, n);
+    assert_int_equal(rguard_window_abort(w), 0);
+    assert_int_equal(kv_engine_digest_memory(e), before);
+    apply(e, op, args, n);
+}
+
+/* How many of the snapshots were not the state at which they were begun. */
+static unsigned freeze_and_change(unsigned snapshots)
+{
+    const struct kv_engine_limits limits = {.buckets = 32, .samples = 10};
+    struct kv_engine *e = open_with(limits), *copy = open_with(limits);
+    struct rguard_window_options options = {.size = sizeof options};
+    rguard_window *w;
+    uint64_t seed = 11;
+    unsigned wrong = 0;
+    options.arenas = kv_engine_arenas(e, &options.n_arenas);
+    assert_int_equal(rguard_window_create(&options, &w), 0);
+    while (snapshots-- > 0) {
+        const uint64_t digest = kv_engine_digest(e);
+        size_t size, len;
+        int rc = kv_engine_freeze(e, &size);
+        char *data = malloc(size);
+        for (size_t at = 0; at < size && rc == 0; at += len) {
+            for (unsigned i = 0; i < 5; i++) {
+                change(e, w, &seed);
+            }
+            len = 1 + next_random(&seed) % (size - at);
+            rc = kv_engine_read_frozen(e, data + at, len);
+        }
+        kv_engine_thaw(e);
+        wrong += rc != 0 || kv_engine_restore(copy, data, size) != 0 ||
+                 kv_engine_digest_memory(copy) != digest;
+        free(data);
+    }
+    rguard_window_destroy(w);
+    kv_engine_close(copy);
+    kv_engine_close(e);
+    return wrong;
+}
+
+static void test_a_frozen_table_is_read_as_it_was(void **state)
+{
+    (void)state;
+    assert_int_equal(freeze_and_change(100), 0);
+    setenv("RGUARD_TEST_OFF", "kv_frozen", 1);
+    unsigned wrong = freeze_and_change(5);
+    unsetenv("RGUARD_TEST_OFF");
+    assert_int_not_equal(wrong, 0);
+}
+
+/* Still there, or overwritten since, so that only the digest knows. */
+static void test_no_slices_of_damage(void **state)
+{
+    (void)state;
+    for (int overwritten = 0; overwritten < 2; overwritten++) {
+        struct kv_engine *e = open_with((struct kv_engine_limits){0});
+        struct kv_slice value;
+        size_t size;
+        set(e, text("key"), text("value")); /* no padding follows */
+        assert_true(kv_engine_get(e, "key", 3, &value));
+        *(char *)(uintptr_t)value.data ^= 1;
+        if (overwritten) {
+            set(e, text("key"), text("other"));
+        }
+        assert_int_equal(kv_engine_freeze(e, &size), 0);
+        assert_int_equal(kv_engine_read_frozen(e, bytes, size), RGUARD_ECHECKSUM);
+        kv_engine_close(e);
+    }
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_memory_follows_the_bytes),
+        cmocka_unit_test(test_wide_only_where_needed_and_understood),
+        cmocka_unit_test(test_a_frozen_table_is_read_as_it_was),
+        cmocka_unit_test(test_no_slices_of_damage),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
