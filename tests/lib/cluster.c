@@ -63,9 +63,37 @@ static int engine_snapshot(void *user, void **data, size_t *len)
     return 0;
 }
 
+static int engine_freeze(void *user, size_t *len)
+{
+    struct test_engine *e = user;
+    void *data;
+    assert_null(e->frozen);
+    int rv = engine_snapshot(e, &data, len);
+    e->frozen = data;
+    e->frozen_read = 0;
+    return rv;
+}
+
+static int engine_read_frozen(void *user, void *buf, size_t len)
+{
+    struct test_engine *e = user;
+    memcpy(buf, e->frozen + e->frozen_read, len);
+    e->frozen_read += len;
+    return RGUARD_FP_IF("test/slice", "the engine finds damage in a slice") ? RGUARD_ECHECKSUM : 0;
+}
+
+static void engine_thaw(void *user)
+{
+    struct test_engine *e = user;
+    assert_non_null(e->frozen);
+    free(e->frozen);
+    e->frozen = NULL;
+}
+
 static int engine_restore(void *user, const void *data, size_t len)
 {
     struct test_engine *e = user;
+    assert_null(e->frozen);
     if (data != NULL && len != sizeof *e->state + e->ballast) {
         return -EINVAL;
     }
@@ -170,6 +198,11 @@ void cluster_up(struct cluster *c, unsigned i)
     char err[512] = "";
     engine_open(&node->engine);
     node->engine.ballast = c->snapshot_bytes;
+    if (c->slices) {
+        node->engine.engine.freeze = engine_freeze;
+        node->engine.engine.read_frozen = engine_read_frozen;
+        node->engine.engine.thaw = engine_thaw;
+    }
     struct rguard_replica_options o = {.size = sizeof o,
                                        .raft = &node->raft,
                                        .loop = &c->loop,

@@ -20,6 +20,8 @@ struct test_engine
     uint8_t *scratch;         /* guarded, 64 bytes */
     uint64_t restored;        /* times restore ran */
     size_t ballast;           /* bytes behind the state in a snapshot */
+    uint8_t *frozen;          /* the snapshot that is being read in slices, or NULL */
+    size_t frozen_read;
 };
 
 struct test_node
@@ -38,6 +40,7 @@ struct cluster
     unsigned n, election_ms, heartbeat_ms, snapshot_threshold, snapshot_trailing;
     size_t command_bytes;  /* of each increment: the value, and ballast up to this */
     size_t snapshot_bytes; /* ballast in each */
+    bool slices;           /* they are made in */
     char dir[96];
     struct rguard_peer peers[CLUSTER_MAX];
     struct test_node nodes[CLUSTER_MAX];

@@ -481,6 +481,23 @@ static void test_again_without_each_facility(void **state)
     }
 }
 
+static void test_steps_copy_each_changed_page_once(void **state)
+{
+    (void)state;
+    fill(RGUARD_SLOTS_GUARDED, RGUARD_SEAL_CANARY);
+    for (size_t i = 1; i <= 5; i++) {
+        assert_int_equal(rguard_touch(slots[i], 1), 0);
+    }
+    assert_int_equal(rguard_image_step(image, 0, 3, 51), -EINVAL);
+    assert_int_equal(rguard_image_step(image, 3, 3, 51), -EAGAIN);
+    assert_int_equal(info_of(image).pages_taken, 3);
+    assert_int_equal(rguard_image_step(image, 3, 3, 52), 0);
+    assert_int_equal(info_of(image).pages_taken, 2);
+    assert_int_equal(info_of(image).index, 52);
+    rguard_image_destroy(image);
+    rguard_arena_destroy(arena);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -492,6 +509,7 @@ int main(void)
         cmocka_unit_test(test_slots_without_contents),
         cmocka_unit_test(test_scrub),
         cmocka_unit_test(test_again_without_each_facility),
+        cmocka_unit_test(test_steps_copy_each_changed_page_once),
     };
     return cmocka_run_group_tests_name("image", tests, setup, teardown);
 }

@@ -169,7 +169,15 @@ static void turn_window(void)
 
 static void turn_take(struct kept *k)
 {
-    CHECK(rguard_image_take(k->image, (int)draw(&seed, 2), 1, 1) == 0);
+    int rv = -EAGAIN;
+    for (size_t pages = 1, steps = draw(&seed, 3) == 0 ? 12 : 0; steps > 0 && rv != 0;
+         steps--, pages *= 3) {
+        turn_window(); /* in steps, while the arena changes */
+        rv = rguard_image_step(k->image, pages, 1, 1);
+        CHECK(rv == 0 ||
+              (rv == -EAGAIN && rguard_image_restore(k->image, RGUARD_IMAGE_ALL) == RGUARD_ESTATE));
+    }
+    CHECK(rv == 0 || rguard_image_take(k->image, (int)draw(&seed, 2), 1, 1) == 0);
     copy(k->objects, now);
     k->valid = true;
     k->next = (struct script){.seed = seed | 1, .end = COMMIT};

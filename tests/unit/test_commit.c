@@ -1,0 +1,62 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* D30: what a leader commits while its own disk is ahead of the others. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+
+#include "shell.h"
+
+#include <cmocka.h>
+
+/* Of five, in term 3, with entries 1 and 2 of term 2; it has stored 10 of 12, and server 2 has @second. */
+static raft_index after(raft_index second, uint64_t from, struct raft_append_entries_result result)
+{
+    struct raft_progress progress[5] = {{.match_index = 10}, {.match_index = second}};
+    struct raft_message m = {
+        .type = RAFT_IO_APPEND_ENTRIES_RESULT, .server_id = from, .append_entries_result = result};
+    struct shell s;
+    shell_init(&s, 1, 5);
+    assert_int_equal(rguard__handover_open(&s.rep), 0);
+    for (unsigned i = 1; i <= 12; i++) {
+        shell_append(&s, i <= 2 ? 2 : 3, i <= 10);
+    }
+    shell_lead(&s, 3);
+    s.raft.configuration.servers[4].role = RAFT_STANDBY;
+    s.raft.leader_state.progress = progress;
+    s.rep.cures.barrier_index = 3;
+    rguard__cure_incoming(&s.rep, &m);
+    shell_fini(&s);
+    return s.raft.commit_index;
+}
+
+#define RESULT(term, rejected, last) ((struct raft_append_entries_result){term, rejected, last})
+
+static void test_what_a_majority_has(void **state)
+{
+    (void)state;
+    assert_int_equal(after(8, 3, RESULT(3, 0, 7)), 7);
+    switch_off("d30");
+    assert_int_equal(after(8, 3, RESULT(3, 0, 7)), 0);
+    switch_on();
+}
+
+static void test_and_nothing_else(void **state)
+{
+    (void)state;
+    assert_int_equal(after(0, 3, RESULT(3, 0, 7)), 0);   /* two of four voters */
+    assert_int_equal(after(8, 2, RESULT(3, 0, 7)), 0);   /* the same one twice */
+    assert_int_equal(after(8, 5, RESULT(3, 0, 7)), 0);   /* a standby */
+    assert_int_equal(after(8, 3, RESULT(3, 9, 7)), 0);   /* a refusal */
+    assert_int_equal(after(8, 3, RESULT(2, 0, 7)), 0);   /* said to another leader */
+    assert_int_equal(after(8, 3, RESULT(3, 0, 2)), 0);   /* an entry of an older term */
+    assert_int_equal(after(12, 3, RESULT(3, 0, 12)), 0); /* not on its own disk */
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_what_a_majority_has),
+        cmocka_unit_test(test_and_nothing_else),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

@@ -1,0 +1,160 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Snapshots in slices on a real replica: entries pass between them, and what is given up leaves no file. */
+#include <glob.h>
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include <cmocka.h>
+
+#include <raftguard/failpoint.h>
+
+#include "cluster.h"
+
+static struct cluster c;
+
+#define THRESHOLD 20u
+#define BALLAST   ((12u << 20) + 5)
+
+static struct test_engine *const engine = &c.nodes[0].engine;
+
+static int set_up(void **state)
+{
+    (void)state;
+    cluster_init(&c, 1);
+    c.snapshot_threshold = THRESHOLD;
+    c.snapshot_bytes = BALLAST;
+    c.slices = true;
+    cluster_up(&c, 0);
+    return cluster_until(&c, cluster_has_leader, 5000) ? 0 : -1;
+}
+
+static int tear_down(void **state)
+{
+    (void)state;
+    unsetenv("RGUARD_TEST_OFF");
+    rguard_fp_off_all();
+    cluster_destroy(&c);
+    return 0;
+}
+
+static bool is_over(struct cluster *cluster)
+{
+    return cluster->nodes[0].raft.snapshot.put.data == NULL;
+}
+
+static size_t files(void)
+{
+    char pattern[160];
+    glob_t found = {0};
+    snprintf(pattern, sizeof pattern, "%s/*snapshot-*", c.nodes[0].dir);
+    size_t n = glob(pattern, 0, NULL, &found) == 0 ? found.gl_pathc : 0;
+    globfree(&found);
+    return n;
+}
+
+/* The worker waits in its first write. */
+static void begin(void)
+{
+    assert_int_equal(rguard_fp_set("wal/file", "pause", NULL), 0);
+    assert_int_equal(cluster_write(&c, THRESHOLD, 1), THRESHOLD);
+    assert_non_null(engine->frozen);
+}
+
+static size_t files_in_the_end(void)
+{
+    assert_int_equal(rguard_fp_set("wal/file", "off", NULL), 0);
+    assert_true(cluster_until(&c, is_over, 20000));
+    assert_null(engine->frozen);
+    return files();
+}
+
+static void test_entries_pass_and_the_file_is_whole(void **state)
+{
+    (void)state;
+    begin();
+    assert_int_equal(cluster_write(&c, 5, 2), 5);
+    assert_in_range(engine->frozen_read, 1, 1u << 20);
+    assert_int_equal(files_in_the_end(), 1);
+    uint64_t digest = cluster_info(&c, 0).digest;
+    cluster_down(&c, 0);
+    cluster_up(&c, 0);
+    assert_int_equal(engine->restored, 1);
+    assert_int_equal(cluster_info(&c, 0).digest, digest);
+}
+
+static void test_a_violation_gives_it_up(void **state)
+{
+    (void)state;
+    begin();
+    assert_int_equal(rguard_fp_set("test/apply", "1*double_free", NULL), 0);
+    (void)cluster_write(&c, 1, 2);
+    assert_int_equal(files_in_the_end(), 0);
+}
+
+static void test_damage_in_a_slice_is_healed(void **state)
+{
+    (void)state;
+    begin();
+    assert_int_equal(rguard_fp_set("test/slice", "4*off->1*return(1)", NULL), 0);
+    assert_int_equal(files_in_the_end(), 0);
+    assert_int_equal(cluster_info(&c, 0).reloads, 1);
+}
+
+static void test_a_failed_write_thaws(void **state)
+{
+    (void)state;
+    assert_int_equal(rguard_fp_set("wal/file", "3*off->errno(EIO)", NULL), 0);
+    assert_int_equal(cluster_write(&c, THRESHOLD, 1), THRESHOLD);
+    assert_true(cluster_until(&c, is_over, 20000));
+    assert_int_equal(files_in_the_end(), 0);
+}
+
+static void test_closing_does_not_wait_for_all(void **state)
+{
+    (void)state;
+    begin();
+    rguard_fp_off_all();
+    cluster_down(&c, 0);
+    assert_null(engine->frozen);
+    assert_int_equal(files(), 0);
+}
+
+/* Of a slot that no entry comes near. */
+__attribute__((no_sanitize("address"))) static size_t files_after_an_overrun(void)
+{
+    void *slot;
+    assert_int_equal(rguard_alloc(engine->arenas[0], 5000, &slot), 0);
+    ((volatile char *)slot)[5000] ^= 1;
+    (void)cluster_write(&c, THRESHOLD, 1);
+    return files_in_the_end();
+}
+
+static void test_damaged_arenas_become_none(void **state)
+{
+    (void)state;
+    assert_int_equal(files_after_an_overrun(), 0);
+    assert_int_equal(cluster_info(&c, 0).violations, 1);
+}
+
+static void test_unchecked_they_do(void **state)
+{
+    (void)state;
+    setenv("RGUARD_TEST_OFF", "frozen_check", 1);
+    assert_int_equal(files_after_an_overrun(), 1);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test_setup_teardown(test_entries_pass_and_the_file_is_whole, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_a_violation_gives_it_up, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_damage_in_a_slice_is_healed, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_a_failed_write_thaws, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_closing_does_not_wait_for_all, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_damaged_arenas_become_none, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_unchecked_they_do, set_up, tear_down),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

@@ -1,0 +1,145 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Proposals on three real replicas: they travel together, and keep their order. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include <cmocka.h>
+
+#include <raftguard/failpoint.h>
+
+#include "cluster.h"
+
+static struct cluster c;
+
+#define N 200u
+
+static struct test_node *leader;
+static uint64_t indexes[N];
+static unsigned answered;
+static unsigned longest; /* AppendEntries of the leader */
+static struct raft_io real;
+
+static int measure(struct raft_io *io, struct raft_io_send *req, const struct raft_message *m,
+                   raft_io_send_cb cb)
+{
+    if (m->type == RAFT_IO_APPEND_ENTRIES && m->append_entries.n_entries > longest) {
+        longest = m->append_entries.n_entries;
+    }
+    return real.send(io, req, m, cb);
+}
+
+static int set_up(void **state)
+{
+    (void)state;
+    cluster_init(&c, 3);
+    c.election_ms = 500;
+    for (unsigned i = 0; i < c.n; i++) {
+        cluster_up(&c, i);
+    }
+    assert_true(cluster_until(&c, cluster_has_leader, 10000));
+    assert_int_equal(cluster_write(&c, 1, 1), 1);
+    assert_true(cluster_until(&c, cluster_alike, 5000));
+    leader = &c.nodes[cluster_leader(&c)];
+    real = *leader->raft.io;
+    leader->raft.io->send = measure;
+    answered = longest = 0;
+    return 0;
+}
+
+static int tear_down(void **state)
+{
+    (void)state;
+    unsetenv("RGUARD_TEST_OFF");
+    rguard_fp_off_all();
+    cluster_destroy(&c);
+    return 0;
+}
+
+static void note_index(void *user, int status, void *result, uint64_t index)
+{
+    (void)result;
+    *(uint64_t *)user = status == 0 ? index : 0;
+    answered++;
+}
+
+static bool all_answered(struct cluster *cluster)
+{
+    (void)cluster;
+    return answered == N;
+}
+
+static void propose_all(void)
+{
+    assert_int_equal(cluster_propose(&c, (unsigned)(leader - c.nodes), N, 1, note_index, indexes),
+                     N);
+}
+
+static void test_one_message_in_the_next_pass(void **state)
+{
+    (void)state;
+    setenv("RGUARD_TEST_OFF", "together", 1);
+    assert_int_equal(cluster_write(&c, N, 1), N);
+    assert_int_equal(longest, 1);
+    unsetenv("RGUARD_TEST_OFF");
+    propose_all();
+    uv_run(&c.loop, UV_RUN_NOWAIT);
+    assert_in_range(longest, N, N + 1); /* the cluster may be getting its id */
+    assert_true(cluster_until(&c, all_answered, 5000));
+}
+
+static void test_libraft_does_not_overtake_them(void **state)
+{
+    static struct raft_barrier barrier;
+    (void)state;
+    propose_all();
+    assert_int_equal(raft_barrier(&leader->raft, &barrier, NULL), 0);
+    assert_true(cluster_until(&c, all_answered, 5000));
+    assert_int_equal(barrier.index, indexes[0] + 1);
+}
+
+static void test_they_leave_before_a_planned_notice(void **state)
+{
+    (void)state;
+    propose_all();
+    assert_int_equal(rguard_handover(leader->rep), 0);
+    assert_int_equal(longest, N);
+}
+
+static void test_a_vector_is_taken_whole_or_refused(void **state)
+{
+    static char cmd[1u << 20];
+    struct rguard_proposal small[N], large[N];
+    size_t taken;
+    (void)state;
+    for (unsigned i = 0; i < N; i++) {
+        small[i] = (struct rguard_proposal){cmd, 8, note_index, &indexes[i]};
+        large[i] = (struct rguard_proposal){cmd, sizeof cmd, note_index, &indexes[i]};
+    }
+    const uint64_t last = raft_last_index(&leader->raft);
+    assert_int_equal(rguard_proposev(leader->rep, NULL, 0, &taken), 0);
+    assert_int_equal(rguard_proposev(leader->rep, large, N, &taken), RGUARD_ETOOBIG);
+    large[1].len = SIZE_MAX;
+    assert_int_equal(rguard_proposev(leader->rep, large, 2, &taken), RGUARD_ETOOBIG);
+    assert_int_equal(rguard_proposev(c.nodes[leader == c.nodes].rep, small, N, &taken),
+                     RGUARD_ENOTLEADER);
+    assert_int_equal(taken, 0);
+    assert_int_equal(rguard_proposev(leader->rep, small, N, &taken), 0);
+    assert_int_equal(taken, N);
+    assert_true(cluster_until(&c, all_answered, 5000));
+    for (unsigned i = 0; i < N; i++) {
+        assert_int_equal(indexes[i], last + 1 + i);
+    }
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test_setup_teardown(test_one_message_in_the_next_pass, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_libraft_does_not_overtake_them, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_they_leave_before_a_planned_notice, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_a_vector_is_taken_whole_or_refused, set_up, tear_down),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
