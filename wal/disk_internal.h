@@ -69,7 +69,7 @@ struct disk_helper
     pthread_t thread;
     sem_t wake;
     bool started;
-    int eventfd; /* EFD_SEMAPHORE, blocking; gets one count for each piece of work */
+    int eventfd; /* EFD_SEMAPHORE; gets one count for each piece of work */
     atomic_int state;
     int (*fn)(void *user);
     void *user;

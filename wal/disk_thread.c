@@ -5,6 +5,7 @@
 #include "disk_internal.h"
 
 #include <errno.h>
+#include <poll.h>
 #include <stdlib.h>
 #include <sys/eventfd.h>
 #include <unistd.h>
@@ -12,7 +13,7 @@
 struct disk_thread
 {
     struct disk_posix posix; /* first */
-    int eventfd;             /* EFD_SEMAPHORE, blocking: taking a count is waiting for work */
+    int eventfd;             /* EFD_SEMAPHORE: taking a count is waiting for work */
     struct disk_helper writer;
     struct rguard_file *file;
     const void *buf;
@@ -67,22 +68,34 @@ static int thread_fd(struct rguard_disk *d)
     return ((struct disk_thread *)d)->eventfd;
 }
 
+/* The read alone may not wait: an event loop sets O_NONBLOCK on what it watches (libuv does). */
+static int take_count(int fd)
+{
+    struct pollfd readable = {.fd = fd, .events = POLLIN};
+    eventfd_t one;
+    while (eventfd_read(fd, &one) != 0) {
+        if (errno == EAGAIN) {
+            (void)poll(&readable, 1, -1); /* if it fails, the read is only repeated sooner */
+        } else if (errno != EINTR) {
+            return -errno;
+        }
+    }
+    return 0;
+}
+
 static int thread_process(struct rguard_disk *d, int wait)
 {
     struct disk_thread *t = (struct disk_thread *)d;
     int n = 0;
     while (rguard__helper_busy(&t->writer) || rguard__helper_busy(&t->helper)) {
         bool some = rguard__helper_done(&t->writer) || rguard__helper_done(&t->helper);
-        eventfd_t one;
         if (!some && (!wait || n > 0)) {
             break;
         }
         /* Waits for the first; or its count is there, or about to be. */
-        if (eventfd_read(t->eventfd, &one) != 0) {
-            if (errno == EINTR) {
-                continue;
-            }
-            return -errno;
+        int rc = take_count(t->eventfd);
+        if (rc != 0) {
+            return rc;
         }
         if (rguard__helper_done(&t->writer)) {
             t->cb(t->user, rguard__helper_take(&t->writer));

@@ -69,6 +69,20 @@ static void a_fifo_does_not_hold_up_the_open(void **state)
     assert_int_equal(in_child(open_fifo, *state), 0);
 }
 
+/* ---- event loops ---- */
+
+/* libuv sets O_NONBLOCK on whatever it is given to watch. */
+static void a_flush_waits_on_a_descriptor_that_does_not_block(void **state)
+{
+    struct fixture *f = *state;
+    struct rguard_wal_options o = small(f);
+    rguard_wal *w = must_open(f, &o);
+    assert_int_equal(fcntl(rguard_wal_fd(w), F_SETFL, O_NONBLOCK), 0);
+    append_range(w, 1, 100, 1, 5000, 1);
+    check_range(w, 1, 100, 1, 5000);
+    assert_int_equal(rguard_wal_close(w), 0);
+}
+
 /* ---- io_uring ---- */
 
 /* As containers do: by not letting anybody make a ring, or use one. */
@@ -347,6 +361,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         EACH(writes_wait_for_the_device),
         EACH(a_fifo_does_not_hold_up_the_open),
+        EACH(a_flush_waits_on_a_descriptor_that_does_not_block),
         {"a_thread_writes_where_io_uring_is_refused", a_thread_writes_where_io_uring_is_refused,
          setup, teardown, NULL},
         {"a_replica_says_what_writes_its_log", a_replica_says_what_writes_its_log, setup, teardown,
