@@ -288,6 +288,35 @@ struct machine
     uint32_t access;
 };
 
+#if defined(__aarch64__)
+#define ESR_CLASS(esr) ((esr) >> 26 & 0x3f)
+#define ESR_CODE_ABORT 0x20
+#define ESR_DATA_ABORT 0x24
+#define ESR_WRITE      (1u << 6)
+#define ESR_CACHE      (1u << 8) /* maintenance: reported as a write, but needs only to read */
+
+/* Load or store? The exception's syndrome tells, one of the records behind the registers.
+ * @source Linux, arch/arm64/include/uapi/asm/sigcontext.h */
+static uint32_t access_of(const mcontext_t *mc)
+{
+    struct esr_context r;
+    for (size_t at = 0; at + sizeof r <= sizeof mc->__reserved; at += r.head.size) {
+        memcpy(&r, mc->__reserved + at, sizeof r);
+        if (r.head.size == 0) {
+            break;
+        }
+        if (r.head.magic == ESR_MAGIC && ESR_CLASS(r.esr) == ESR_DATA_ABORT) {
+            bool store = (r.esr & (ESR_WRITE | ESR_CACHE)) == ESR_WRITE;
+            return store ? RGUARD_ACCESS_WRITE : RGUARD_ACCESS_READ;
+        }
+        if (r.head.magic == ESR_MAGIC && ESR_CLASS(r.esr) == ESR_CODE_ABORT) {
+            return RGUARD_ACCESS_READ;
+        }
+    }
+    return RGUARD_ACCESS_UNKNOWN;
+}
+#endif
+
 static struct machine machine_of(const ucontext_t *uc, int sig)
 {
     struct machine m = {0, 0, 0, RGUARD_ACCESS_UNKNOWN};
@@ -300,10 +329,12 @@ static struct machine machine_of(const ucontext_t *uc, int sig)
             (uc->uc_mcontext.gregs[REG_ERR] & 2) != 0 ? RGUARD_ACCESS_WRITE : RGUARD_ACCESS_READ;
     }
 #elif defined(__aarch64__)
-    (void)sig;
     m.pc = (uintptr_t)uc->uc_mcontext.pc;
     m.sp = (uintptr_t)uc->uc_mcontext.sp;
     m.fp = (uintptr_t)uc->uc_mcontext.regs[29];
+    if (sig == SIGSEGV) {
+        m.access = access_of(&uc->uc_mcontext);
+    }
 #else
     (void)uc;
     (void)sig;
