@@ -49,12 +49,14 @@ static void child_in_library(void)
     rguard_window_run(window, 3, 9, do_deed, &d, NULL);
 }
 
+#if defined(__x86_64__) /* arm64 names such an address as any other */
 static void child_noncanonical(void)
 {
     open_all();
     struct deed d = {.at = (uint8_t *)((uintptr_t)1 << 62)};
     rguard_window_run(window, 3, 9, do_deed, &d, NULL);
 }
+#endif
 
 static void child_sent(void)
 {

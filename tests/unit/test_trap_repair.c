@@ -89,7 +89,6 @@ static void child_maps(void)
     expect_landing((struct deed){.at = object + 64}, RGUARD_V_SLOT_GUARD, RGUARD_CLASS_PRECISE);
 }
 
-#if defined(__x86_64__)
 /* An exception of the language: the program goes on elsewhere. */
 static void goes_elsewhere(int sig, siginfo_t *si, void *context)
 {
@@ -97,7 +96,11 @@ static void goes_elsewhere(int sig, siginfo_t *si, void *context)
     (void)sig;
     (void)si;
     calls++;
+#if defined(__x86_64__)
     uc->uc_mcontext.gregs[REG_RIP] = uc->uc_mcontext.gregs[REG_RBX];
+#elif defined(__aarch64__)
+    uc->uc_mcontext.pc += 4;
+#endif
 }
 
 static void child_goes_elsewhere(void)
@@ -106,16 +109,15 @@ static void child_goes_elsewhere(void)
     open_with(goes_elsewhere);
     set_handler(SIGFPE, goes_elsewhere, 0);
     for (int i = 0; i < 100; i++) {
+#if defined(__x86_64__)
         __asm__ volatile("lea 1f(%%rip), %%rbx\n\tmovb $0, 8\n1:" : : : "rbx", "memory");
+#elif defined(__aarch64__)
+        __asm__ volatile("strb wzr, [%0]" : : "r"((uintptr_t)8) : "memory");
+#endif
     }
     CHECK(calls == 100);
     CHECK(rguard_violation_next(&v, NULL) == 0);
 }
-#else
-static void child_goes_elsewhere(void)
-{
-}
-#endif
 
 static sigjmp_buf back;
 
