@@ -46,10 +46,11 @@
 
 #define MAX_HOOKS    8u
 #define ALT_STACK    ((size_t)64 << 10)
-#define FRAME_STRIDE ((uintptr_t)1 << 20)  /* no frame is larger */
-#define STACK_PIECE  256u                  /* words read at once for a backtrace */
-#define STACK_GUARD  ((uintptr_t)64 << 10) /* at most */
-#define OWN_FRAMES   6u                    /* of ours above a caller */
+#define FRAME_STRIDE ((uintptr_t)1 << 20)   /* no frame is larger */
+#define STACK_PIECE  256u                   /* words read at once for a backtrace */
+#define STACK_GUARD  ((uintptr_t)64 << 10)  /* at most */
+#define STACK_PROBE  ((uintptr_t)128 << 10) /* how far ahead a runtime tries its stack */
+#define OWN_FRAMES   6u                     /* of ours above a caller */
 #define SI_KERNEL_   0x80
 
 struct hook
@@ -376,13 +377,19 @@ static void attribute_slot(struct rguard_violation *v, const rguard_arena *a)
     }
 }
 
-/* Below the end of this thread's stack, or in its guard, and the stack pointer is near. */
+/* Below the end of this thread's stack, or in its guard, and the stack pointer is near. Where a thread has
+ * never called us (most of a JVM's) that end is not known, and the stack pointer alone tells. */
 static bool is_stack_overflow(uintptr_t address, uintptr_t sp)
 {
     uintptr_t low = rguard__thread.stack_low;
     uintptr_t apart = address > sp ? address - sp : sp - address;
-    return low != 0 && !RGUARD__IS_OFF(trap_off, RGUARD__OFF_STACK) && apart <= FRAME_STRIDE &&
-           address + FRAME_STRIDE >= low && address < low + STACK_GUARD;
+    if (RGUARD__IS_OFF(trap_off, RGUARD__OFF_STACK)) {
+        return false;
+    }
+    if (low == 0) {
+        return apart <= (address < sp ? STACK_PROBE : rguard__page);
+    }
+    return apart <= FRAME_STRIDE && address + FRAME_STRIDE >= low && address < low + STACK_GUARD;
 }
 
 /* A page that holds data, or magic words, and is read-only at the moment. */

@@ -106,6 +106,41 @@ static void test_with_the_trap_off_the_fault_kills(void **state)
     expect_last_words(RGUARD_V_SLOT_GUARD, SIGSEGV, 9);
 }
 
+/* As a JVM does: a store well below the stack pointer, which here lies in the guard. */
+static void *probe_stack(void *user)
+{
+    raw_store((uint8_t *)((uintptr_t)__builtin_frame_address(0) - (80u << 10)), 0);
+    return user;
+}
+
+static void child_stranger_overflows(void)
+{
+    const size_t bytes = 256u << 10, usable = 64u << 10;
+    uint8_t *stack = mmap(NULL, bytes, PROT_NONE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    pthread_attr_t attr;
+    pthread_t thread;
+    open_all();
+    CHECK(stack != MAP_FAILED);
+    CHECK(mprotect(stack + bytes - usable, usable, PROT_READ | PROT_WRITE) == 0);
+    CHECK(pthread_attr_init(&attr) == 0 && pthread_attr_setstack(&attr, stack, bytes) == 0);
+    CHECK(pthread_create(&thread, &attr, probe_stack, NULL) == 0);
+    pthread_join(thread, NULL);
+}
+
+/* The kind decides how long the program's own handler may take (watch.c). */
+static void test_the_stack_of_a_thread_that_never_called_us_ends(void **state)
+{
+    (void)state;
+    if (RGUARD__ASAN || RGUARD__TSAN) {
+        print_message("# a sanitizer's threads need larger stacks\n");
+        skip();
+    }
+    assert_dies_of(in_child(child_stranger_overflows), SIGSEGV);
+    expect_last_words(RGUARD_V_STACK_OVERFLOW, SIGSEGV, 0);
+    assert_dies_of(in_child_off("stack", child_stranger_overflows), SIGSEGV);
+    expect_last_words(RGUARD_V_WILD, SIGSEGV, 0);
+}
+
 static int smash_frame_canaries(void *user)
 {
     (void)user;
@@ -673,6 +708,7 @@ int main(int argc, char **argv)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_faults_that_must_not_land_kill_with_their_signal),
         cmocka_unit_test(test_with_the_trap_off_the_fault_kills),
+        cmocka_unit_test(test_the_stack_of_a_thread_that_never_called_us_ends),
         cmocka_unit_test(test_a_damaged_frame_is_not_returned_through),
         cmocka_unit_test(test_keep_signals_installs_nothing),
         cmocka_unit_test(test_hooks_run_in_the_handler_also_when_dying),
