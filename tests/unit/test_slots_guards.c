@@ -275,46 +275,49 @@ static int some_changes(void *user)
     return user != NULL ? 7 : 0;
 }
 
+static int kind;
+static unsigned every;
+
 static void child_refused(void)
 {
-    static const int kinds[] = {RGUARD_SLOTS_GUARDED, RGUARD_SLOTS_SAMPLED,
-                                RGUARD_SLOTS_QUARANTINED};
     uint8_t *kept[LIVE];
     size_t kept_lengths[LIVE];
     CHECK(rguard_guard_init(NULL) == 0);
-    for (unsigned k = 0; k < 3; k++) {
-        for (unsigned every = 1; every < 8; every++) {
-            struct rguard_arena_options o = {
-                .size = sizeof o, .bytes = 256 * MIB, .slots = kinds[k], .sample_every = 4};
-            CHECK(rguard_arena_create(&o, &arena) == 0);
-            window = make_window(&arena, 1, 0);
-            memset(live, 0, sizeof live);
-            refused = 0;
-            refuse_every = every;
-            for (unsigned i = 0; i < 60; i++) {
-                CHECK(rguard_window_run(window, 1, i, some_changes, NULL, NULL) == 0);
-                if (kinds[k] ==
-                    RGUARD_SLOTS_GUARDED) { /* nothing is hidden: an abort needs no mapping */
-                    memcpy(kept, live, sizeof live);
-                    memcpy(kept_lengths, lengths, sizeof lengths);
-                    CHECK(rguard_window_run(window, 1, i, some_changes, &i, NULL) == 7);
-                    memcpy(live, kept, sizeof live);
-                    memcpy(lengths, kept_lengths, sizeof lengths);
-                }
-            }
-            CHECK(refused > 0);
-            refuse_every = 0;
-            CHECK(rguard_check(arena, RGUARD_CHECK_FULL, NULL) == 0);
-            rguard_window_destroy(window);
-            rguard_arena_destroy(arena);
+    struct rguard_arena_options o = {
+        .size = sizeof o, .bytes = 256 * MIB, .slots = kind, .sample_every = 4};
+    CHECK(rguard_arena_create(&o, &arena) == 0);
+    window = make_window(&arena, 1, 0);
+    memset(live, 0, sizeof live);
+    refused = 0;
+    refuse_every = every;
+    for (unsigned i = 0; i < 60; i++) {
+        CHECK(rguard_window_run(window, 1, i, some_changes, NULL, NULL) == 0);
+        if (kind == RGUARD_SLOTS_GUARDED) { /* nothing is hidden: an abort needs no mapping */
+            memcpy(kept, live, sizeof live);
+            memcpy(kept_lengths, lengths, sizeof lengths);
+            CHECK(rguard_window_run(window, 1, i, some_changes, &i, NULL) == 7);
+            memcpy(live, kept, sizeof live);
+            memcpy(lengths, kept_lengths, sizeof lengths);
         }
     }
+    CHECK(refused > 0);
+    refuse_every = 0;
+    CHECK(rguard_check(arena, RGUARD_CHECK_FULL, NULL) == 0);
+    rguard_window_destroy(window);
+    rguard_arena_destroy(arena);
 }
 
 static void test_no_refusal_of_the_kernel_refuses_a_slot(void **state)
 {
+    static const int kinds[] = {RGUARD_SLOTS_GUARDED, RGUARD_SLOTS_SAMPLED,
+                                RGUARD_SLOTS_QUARANTINED};
     (void)state;
-    assert_exits(in_child(child_refused), 0);
+    for (unsigned k = 0; k < 3; k++) {
+        for (every = 1; every < 8; every++) {
+            kind = kinds[k];
+            assert_exits(in_child(child_refused), 0);
+        }
+    }
 }
 
 int main(void)
