@@ -25,6 +25,10 @@ WANTED_lint  := git clang-format-14 cppcheck shellcheck
 NEEDED_bare  := debootstrap git
 # The kernel itself is taken out of its package, and not installed.
 NEEDED_kernels := qemu-system-x86 busybox cpio kmod e2fsprogs xfsprogs btrfs-progs dmsetup
+NEEDED_arm64 := gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-system-arm cpio kmod
+# Those for arm64 are not installed either, but unpacked into build/arm64/sysroot.
+SYSROOT_arm64 := libc6-dev libraft-dev libuv1-dev liburing-dev libsodium-dev libisal-dev systemtap-sdt-dev \
+    libcmocka-dev busybox e2fsprogs xfsprogs btrfs-progs dmsetup binutils
 # For the examples in C++, Go and Rust. Nothing installs them by itself but CI: they are large.
 NEEDED_languages := g++ clang-14 golang-go rustc bindgen
 WANTED_languages := clang-tidy-14 rustfmt
@@ -45,7 +49,7 @@ include $(BUILD)/config.mk
 endif
 
 # have HEADER,NAME: NAME where it is installed
-have     = $(if $(wildcard /usr/include/$(1) /usr/include/x86_64-linux-gnu/$(1)),$(2))
+have     = $(if $(wildcard $(SYSROOT)/usr/include/$(1) $(SYSROOT)/usr/include/*-linux-gnu/$(1)),$(2))
 # Objects depend on which optional headers there are: when one comes or goes this is another file, and
 # config.mk and all objects are made anew.
 HEADERS_SEEN := $(BUILD)/headers$(call have,isa-l/crc.h,-isal)$(call have,sys/sdt.h,-sdt)$(call have,valgrind/memcheck.h,-valgrind)
@@ -54,7 +58,7 @@ $(HEADERS_SEEN):
 
 $(BUILD)/config.mk: Makefile $(HEADERS_SEEN)
 	@sh tests/lib/deps.sh '$(NEEDED_build)' '$(WANTED_build)'
-	@if [ -e /usr/include/isa-l/crc.h ]; then echo 'HAVE_ISAL := 1'; fi > $@.tmp; mv $@.tmp $@
+	@if [ -e $(SYSROOT)/usr/include/isa-l/crc.h ]; then echo 'HAVE_ISAL := 1'; fi > $@.tmp; mv $@.tmp $@
 
 $(BUILD)/has-%: Makefile
 	@mkdir -p $(BUILD)
@@ -124,7 +128,7 @@ TOOLS    := $(patsubst %.c,$(B)/bin/%,$(notdir $(wildcard $(TOOL_SRC)))) \
             $(if $(BENCH_SRC),$(B)/bin/rguard-bench) $(if $(wildcard examples/dropin.c),$(B)/bin/dropin)
 TESTS    := $(UNIT_SRC:tests/%.c=$(B)/tests/%) $(INTEG_SRC:tests/%.c=$(B)/tests/%)
 
-.PHONY: all built help deps headers lib tools tests test chaos sim converge bench compare lint format install uninstall clean asan-ci tsan-ci unit-tests first-release bare kernels soak fuzz
+.PHONY: all built help deps headers lib tools tests test chaos sim converge bench compare lint format install uninstall clean asan-ci tsan-ci unit-tests first-release bare kernels arm64 guest soak fuzz
 .DELETE_ON_ERROR:
 # Objects that only a pattern names are kept. For all targets it would make stamps that are missing (headers*,
 # commit-*) count as made.
@@ -150,7 +154,8 @@ help:
 	@echo "make fuzz       libFuzzer on the parsers and the log (SECONDS=60 FUZZ=wal_dir)"
 	@echo "make asan-ci    the tests and one fault run under AddressSanitizer and UBSan"
 	@echo "make tsan-ci    the unit tests under ThreadSanitizer (T=pattern picks some)"
-	@echo "make kernels    Debian's own kernel in an emulated machine: seven file systems, protection keys (a minute)"
+	@echo "make kernels    Debian's own kernel in an emulated machine: eight kinds of disk, protection keys (a minute)"
+	@echo "make arm64      the same cross-compiled for arm64, with all unit tests of guard, failpoints and wal"
 	@echo "make bare       the first two commands of the README on a bare Debian 12 in build/bare (root; 15 minutes)"
 	@echo "make lint       format, include direction, function length, cppcheck, shellcheck"
 	@echo "make format     clang-format the sources in place"
@@ -372,10 +377,28 @@ fuzz: $(BUILD)/has-fuzz
 	        $(BUILD)/fuzz/corpus/$$f tests/fuzz/corpus/$$f || exit 1; \
 	done
 
-# Needs no KVM and no root.
-kernels: built $(BUILD)/has-kernels
-	+@$(PARALLEL) VARIANT=testing unit-tests
-	@bash tests/kernels/run.sh $(BUILD)
+# Emulated machines; they need no KVM and no root. On amd64 the unit tests that depend on kernel or
+# processor, on arm64 all of guard, failpoints and wal. T=pattern picks some.
+GUEST_amd64 := wal_platform arena slots seal seal_keys trap trap_repair
+GUEST_arm64 := arena conduct crc32c error guard_% image% seal% slots% trace trap% violation window% \
+    failpoint_% wal%
+guest_tests = $(filter $(addprefix test_,$(GUEST_$(1))),$(notdir $(filter $(B)/tests/unit/%,$(PICKED))))
+$(B)/bin/without-uring: $(B)/obj/tests/kernels/without-uring.o
+	@mkdir -p $(@D)
+	$(call say,ld,$@) $(CC) $(CFLAGS) $(LDFLAGS) $< -o $@
+guest: lib $(addprefix $(B)/bin/,rguard-kv rguard-wal rguard-doctor without-uring)
+	+@$(PARALLEL) VARIANT=testing headers $(addprefix $(BUILD)/testing/tests/unit/,$(call guest_tests,$(GUEST)))
+
+kernels: $(BUILD)/has-kernels
+	+@$(PARALLEL) GUEST=amd64 guest
+	@bash tests/kernels/run.sh amd64 $(BUILD) $(call guest_tests,amd64)
+
+ARM64_ROOT := $(abspath $(BUILD))/arm64/sysroot
+arm64: $(BUILD)/has-arm64
+	@bash tests/kernels/unpack.sh $(BUILD)/arm64 arm64 $(SYSROOT_arm64)
+	+@$(PARALLEL) GUEST=arm64 BUILD=$(BUILD)/arm64 SYSROOT=$(ARM64_ROOT) AR=aarch64-linux-gnu-ar \
+	    CC='aarch64-linux-gnu-gcc --sysroot=$(ARM64_ROOT)' guest
+	@bash tests/kernels/run.sh arm64 $(BUILD)/arm64 $(call guest_tests,arm64)
 
 # The README's commands on a Debian that has nothing yet.
 bare: $(BUILD)/has-bare

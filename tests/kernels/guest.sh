@@ -2,17 +2,17 @@
 # SPDX-License-Identifier: Apache-2.0
 # shellcheck shell=dash
 # The first and only program of the machine that run.sh starts: makes file systems on disks in memory, writes a log on
-# each, runs the tests that depend on the kernel, and a cluster whose nodes have different disks.
+# each, runs a cluster whose nodes have different disks and back ends, and the unit tests that it was given.
 /bin/busybox --install -s /bin
-export PATH=/bin:/sbin:/usr/bin:/usr/sbin:/test CMOCKA_MESSAGE_OUTPUT=TAP
-passed=0 failed=0
+export PATH=/bin:/sbin:/usr/bin:/usr/sbin:/test/bin RGUARD_TESTING_BIN=/test/bin CMOCKA_MESSAGE_OUTPUT=TAP
+passed=0 failed=0 skipped=0
 mount -t proc proc /proc; mount -t sysfs sys /sys; mount -t devtmpfs dev /dev; mount -t tmpfs tmp /tmp
 mkdir /dev/pts /dev/shm; mount -t devpts pts /dev/pts; mount -t tmpfs shm /dev/shm
 ln -s /proc/self/fd /dev/fd
 ip link set lo up
 while read -r module; do
     case $module in
-        brd.ko) insmod /test/brd.ko rd_nr=4 rd_size=409600 ;;
+        brd.ko) insmod /test/brd.ko rd_nr=6 rd_size=409600 ;;
         *) insmod "/test/$module" ;;
     esac
 done </test/modules
@@ -22,7 +22,14 @@ now() { cut -d. -f1 /proc/uptime; }
 try() {
     local name=$1 start; start=$(now); shift
     if "$@" >/tmp/log 2>&1; then passed=$((passed + 1)); echo "ok   $name, $(($(now) - start)) s"
-    else failed=$((failed + 1)); echo "FAIL $name: exit $?"; tail -n 30 /tmp/log; fi
+    else echo "FAIL $name: exit $?"; failed=$((failed + 1)); grep -v '^ok ' /tmp/log | tail -n 60; fi
+}
+# unit PROGRAM DISK: names the tests that were skipped, with what they said before.
+unit() {
+    try "$1 on $2" env RGUARD_TEST_DIR="/on/$2" timeout -s KILL 600 "$1"
+    skipped=$((skipped + $(grep -c '# SKIP' /tmp/log)))
+    awk 'sub(/.*# SKIP /, "") { print "     skipped: " $0 (why == "" ? "" : ": " why); why = ""; next }
+        { sub(/^# /, ""); why = /^(not )?ok |^1\.\./ ? "" : $0 }' /tmp/log
 }
 
 # ---- disks ----
@@ -35,11 +42,15 @@ disk() {
     mount "$device" "/on/$name"
 }
 echo "0 819200 crypt aes-xts-plain64 $(printf '%064d' 1) 0 /dev/ram3 0" | dmsetup create crypt --noudevsync
+echo "0 819200 thin-pool /dev/ram4 /dev/ram5 128 0" | dmsetup create pool --noudevsync
+dmsetup message pool 0 create_thin 0
+echo "0 819200 thin /dev/dm-1 0" | dmsetup create thin --noudevsync
 echo 400M >/sys/block/zram0/disksize
 disk ext4 /dev/ram0 mkfs.ext4 -q
 disk xfs /dev/ram1 mkfs.xfs -q
-disk btrfs /dev/ram2 mkfs.btrfs -q
+disk btrfs /dev/ram2 mkfs.btrfs -q -b 200M # soon filled
 disk crypt /dev/dm-0 mkfs.ext4 -q
+disk thin /dev/dm-2 mkfs.ext4 -q
 disk zram /dev/zram0 mkfs.ext4 -q
 mkdir -p /on/tmpfs /on/overlay /on/ext4/upper /on/ext4/work /on/ext4/lower
 mount -t tmpfs tmpfs /on/tmpfs
@@ -54,43 +65,62 @@ write_log() {
     done
 }
 
+# without_uring CALL WHY: who insists on io_uring fails; who does not gets a thread, and the doctor says why.
+without_uring() {
+    ! RGUARD_WAL_BACKEND=uring without-uring "$1" rguard-wal fill "/on/ext4/$1-insists" --records 1 &&
+        without-uring "$1" rguard-wal fill "/on/ext4/$1" --records 100 && rguard-wal verify "/on/ext4/$1" &&
+        without-uring "$1" rguard-doctor | grep "thread: io_uring is refused: $2" &&
+        rm -rf "/on/ext4/$1" "/on/ext4/$1-insists"
+}
+
 # ---- a cluster ----
 
-ask() { printf '%s\r\nQUIT\r\n' "$2" | nc 127.0.0.1 "720$1" | head -n 1 | tr -d '\r'; }
+ask() { printf '%s\r\nQUIT\r\n' "$2" | nc 127.0.0.1 "720$1" 2>/dev/null | head -n 1 | tr -d '\r'; }
+# start ID DISK [WRAPPER...]
 start() {
-    rguard-kv --id "$1" --listen "127.0.0.1:720$1" --peers 1=127.0.0.1:7101,2=127.0.0.1:7102,3=127.0.0.1:7103 \
-        --dir "/on/$2/node" >>"/tmp/node$1" 2>&1 &
-    eval "pid$1=$!"
+    local id=$1 disk=$2; shift 2
+    "$@" rguard-kv --id "$id" --listen "127.0.0.1:720$id" --peers 1=127.0.0.1:7101,2=127.0.0.1:7102,3=127.0.0.1:7103 \
+        --dir "/on/$disk/node" >>"/tmp/node$id" 2>&1 &
+    echo $! >"/tmp/pid$id"
 }
-# Whoever leads takes it, sooner or later.
+# Whoever leads takes it, sooner or later; sets $leader.
 write() {
-    local i=0 n
+    local i=0
     while [ $i -lt 60 ]; do
-        for n in 1 2 3; do [ "$(ask $n "SET $1 $1")" = +OK ] && return; done
+        for leader in 1 2 3; do [ "$(ask $leader "SET $1 $1")" = +OK ] && return; done
         i=$((i + 1)); sleep 0.5
     done
     return 1
 }
+outlive_the_leader() {
+    local key
+    for key in a b c d e f g h i; do write $key || return; done
+    kill -9 "$(cat "/tmp/pid$leader")"
+    write j && [ "$(ask "$leader" DBSIZE)" = :10 ]
+}
 cluster() {
-    local key node
-    start 1 crypt; start 2 btrfs; start 3 zram
-    for key in a b c d e f g h; do write $key || break; done
-    for node in 1 2 3; do [ "$(ask $node "SET i i")" = +OK ] && break; done
-    eval "kill -9 \$pid$node"
-    if write j; then
-        killall rguard-kv; sleep 2
-        rguard-wal verify /on/crypt/node && rguard-wal verify /on/btrfs/node && rguard-wal verify /on/zram/node && return
-    fi
-    tail -n 20 /tmp/node?
-    return 1
+    local status
+    start 1 crypt; start 2 btrfs without-uring setup; start 3 zram
+    outlive_the_leader; status=$?
+    cat /tmp/pid? | xargs kill; wait
+    tail -n 15 /tmp/node?
+    [ $status = 0 ] && grep 'back end uring' /tmp/node1 && grep 'back end thread, because io_uring is refused' /tmp/node2 &&
+        rguard-wal verify /on/crypt/node && rguard-wal verify /on/btrfs/node && rguard-wal verify /on/zram/node
 }
 
 # ---- all of it ----
 
 echo "Linux $(uname -r), up after $(now) s"
 rguard-doctor
-for name in ext4 xfs btrfs crypt zram tmpfs overlay; do try "log on $name" write_log $name; done
-try "cluster on crypt, btrfs and zram" cluster
-for program in /test/test_*; do RGUARD_TEST_DIR=/on/tmpfs try "${program#/test/}" "$program"; done
-echo "$passed passed, $failed failed, after $(now) s"
+for name in ext4 xfs btrfs crypt thin zram tmpfs overlay; do try "log on $name" write_log $name; done
+try "io_uring refused at set-up" without_uring setup "Permission denied"
+try "io_uring refused at the first call" without_uring enter "Operation not permitted"
+try "cluster on crypt, btrfs (io_uring refused) and zram" cluster
+for program in /test/bin/test_*; do
+    case ${program##*/} in
+        test_wal_platform) unit test_wal_platform btrfs ;; # it fills the disk
+        *) unit "${program##*/}" ext4 ;;
+    esac
+done
+echo "$passed passed, $failed failed, $skipped tests skipped, after $(now) s"
 poweroff -f

@@ -1,55 +1,73 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# make kernels: our programs on Debian's own kernel, on the file systems and block devices that people have, on an
-# emulated processor with protection keys. Nothing is installed but tools: the kernel comes out of its package, and the
-# machine has no disk and no network, only a root in memory with busybox, the tests and the libraries they need.
-# usage: run.sh BUILD
+# make kernels, make arm64: our programs on Debian's own kernel, on the file systems and block devices that people have,
+# on an emulated processor. Nothing is installed but tools: the kernel comes out of its package, and the machine has no
+# disk and no network, only a root in memory with busybox, the tests and the libraries they need.
+# usage: run.sh amd64|arm64 BUILD [UNIT-TEST...]
 set -eu
-build=$1 here=$(dirname "$0") work=$1/kernels
+arch=$1 build=$(realpath "$2") here=$(dirname "$0"); shift 2
+work=$build/kernels
 root=$work/root
+PATH=$PATH:/usr/sbin:/sbin
 mkdir -p "$work"
 
+case $arch in
+    amd64) # This machine's own programs. -cpu max: whatever can be emulated, protection keys among it.
+        triplet=x86_64-linux-gnu sysroot='' apt=() loader=/lib64/ld-linux-x86-64.so.2 aes=aesni-intel
+        qemu=(qemu-system-x86_64 -cpu max) console=ttyS0 seconds=600 ;;
+    arm64) # Those that unpack.sh has fetched. The processor is that of Graviton2 and Ampere Altra.
+        triplet=aarch64-linux-gnu sysroot=$build/sysroot apt=(-c "$build/apt/config") loader=/lib/ld-linux-aarch64.so.1 aes=aes-ce-blk
+        qemu=(qemu-system-aarch64 -machine virt -cpu neoverse-n1) console=ttyAMA0 seconds=3600 ;;
+    *) echo "usage: run.sh amd64|arm64 BUILD [UNIT-TEST...]" >&2; exit 64 ;;
+esac
+
 # The newest kernel that Debian 12 has, unpacked once.
-package=$(apt-cache depends linux-image-amd64 | sed -n 's/.*Depends: //p')
+package=$(apt-cache "${apt[@]}" depends "linux-image-$arch" | sed -n 's/.*Depends: //p')
 version=${package#linux-image-}
-if [ ! -e "$work/$package/boot/vmlinuz-$version" ]; then
-    echo "kernels: fetching $package"
-    (cd "$work" && rm -f ./*.deb && apt-get -qq download "$package" 2>/dev/null &&
+if [ ! -e "$work/$package/lib/modules/$version/modules.dep" ]; then
+    echo "$arch: fetching $package"
+    (cd "$work" && rm -f ./*.deb && apt-get "${apt[@]}" -qq download "$package" &&
         dpkg-deb -x ./*.deb "$package" && rm ./*.deb)
     depmod -b "$work/$package" "$version"
 fi
 
-# put FILE...: into the root, under the same path, with the libraries that it loads.
+# put FILE PLACE: into the root, with the libraries that it loads; ldd cannot tell those of another architecture.
 put() {
-    local file
-    for file; do
-        mkdir -p "$root$(dirname "$file")"
-        cp -L "$file" "$root$file"
-        ldd "$file" 2>/dev/null | grep -o '/[^ ]*' | while read -r library; do
-            [ -e "$root$library" ] || { mkdir -p "$root$(dirname "$library")" && cp -L "$library" "$root$library"; }
-        done
+    local library
+    install -D "$1" "$root$2"
+    for library in $(readelf -d "$1" | sed -n 's/.*(NEEDED).*\[\(.*\)\]/\1/p'); do borrow "/lib/$triplet/$library"; done
+}
+# borrow PATH...: Debian's files, which its packages have either there or below /usr.
+borrow() {
+    local path
+    for path; do
+        if [ -e "$root$path" ]; then continue
+        elif [ -e "$sysroot$path" ]; then put "$sysroot$path" "$path"
+        else put "$sysroot/usr$path" "$path"; fi
     done
 }
 
 rm -rf "$root"
-mkdir -p "$root"/{bin,proc,sys,dev,tmp,test}
-put /sbin/mkfs.ext4 /sbin/mkfs.xfs /sbin/mkfs.btrfs /sbin/dmsetup
-for module in ext4 xfs btrfs overlay brd zram dm-crypt xts aesni-intel; do
+mkdir -p "$root"/{proc,sys,dev,tmp,test/bin}
+# glibc loads libgcc_s by itself when a thread exits.
+borrow "$loader" "/lib/$triplet/libgcc_s.so.1" /bin/{busybox,readelf} /sbin/{mkfs.ext4,mkfs.xfs,mkfs.btrfs,dmsetup}
+for module in ext4 xfs btrfs overlay brd zram dm-crypt dm-thin-pool xts "$aes"; do
     modprobe -d "$work/$package" -S "$version" --show-depends "$module" | sed -n 's/^insmod //p'
 done | awk '!seen[$0]++' >"$work/modules"
 while read -r module _; do
     cp "$module" "$root/test/"; echo "${module##*/}" >>"$root/test/modules"
 done <"$work/modules"
-for program in "$build"/bin/rguard-{kv,wal,doctor} "$build"/testing/tests/unit/test_{wal_platform,arena,slots,seal,seal_keys,trap,trap_repair}; do
-    strip -o "$root/test/${program##*/}" "$program"
-    ldd "$program" | grep -o '/[^ ]*' | while read -r library; do [ -e "$root$library" ] || put "$library"; done
+for program in "$build"/bin/{rguard-{kv,wal,doctor},without-uring} "${@/#/$build/testing/tests/unit/}"; do
+    put "$program" "/test/bin/${program##*/}"
 done
-put "$(command -v busybox)"; cp "$(command -v busybox)" "$root/bin/"
+put "$build/librguard-foreign.so" /test/librguard-foreign.so
+"$triplet-strip" "$root"/test/bin/*
 install -m 755 "$here/guest.sh" "$root/init"
-(cd "$root" && find . | cpio -o -H newc --quiet) >"$work/root.cpio"
+(cd "$root" && find . | cpio -o -H newc -R 0:0 --quiet) >"$work/root.cpio"
 
-# -cpu max: whatever can be emulated, protection keys among it. It ends by itself; a kernel that hangs is stopped.
-timeout 600 qemu-system-x86_64 -accel tcg,thread=multi -cpu max -smp 2 -m 3G -nographic -no-reboot -nic none \
+# It ends by itself; a kernel that hangs is stopped. nokaslr: else arm64 changes page tables at every system call,
+# which is slow to emulate.
+timeout --foreground "$seconds" "${qemu[@]}" -accel tcg,thread=multi -smp 2 -m 4G -nographic -no-reboot -nic none \
     -kernel "$work/$package/boot/vmlinuz-$version" -initrd "$work/root.cpio" \
-    -append 'console=ttyS0 quiet panic=-1 mitigations=off' </dev/null 2>&1 | tr -d '\r' | tee "$work/log"
+    -append "console=$console quiet panic=-1 mitigations=off nokaslr init_on_alloc=0" </dev/null 2>&1 | sed -u 's/\r//g' | tee "$work/log"
 grep -q '^[1-9][0-9]* passed, 0 failed' "$work/log"
