@@ -26,7 +26,11 @@
 #include <ucontext.h>
 #include <unistd.h>
 
+#if defined(__aarch64__) /* __builtin_trap() is a breakpoint there, which repeats as a fault does */
+static const int signals[] = {SIGSEGV, SIGBUS, SIGILL, SIGFPE, SIGABRT, SIGTRAP};
+#else
 static const int signals[] = {SIGSEGV, SIGBUS, SIGILL, SIGFPE, SIGABRT};
+#endif
 #define N_SIGNALS (sizeof signals / sizeof signals[0])
 
 static struct sigaction previous[N_SIGNALS]; /* called after us */

@@ -413,7 +413,7 @@ static bool is_sealed(const struct rguard_violation *v, const rguard_arena *a)
 static void attribute(struct rguard_violation *v, int sig, uintptr_t sp)
 {
     v->class_ = RGUARD_CLASS_IMPRECISE;
-    if (sig == SIGILL || sig == SIGFPE || sig == SIGABRT) {
+    if (sig == SIGILL || sig == SIGTRAP || sig == SIGFPE || sig == SIGABRT) {
         v->kind = RGUARD_V_SIGNAL;
         return;
     }
@@ -455,10 +455,11 @@ static bool may_land(int sig, const siginfo_t *si)
            !RGUARD__IS_OFF(trap_off, RGUARD__OFF_TRAP);
 }
 
-/* A fault inside the handler, inside a hook, or inside a previous handler that we called. */
+/* A fault inside the handler, inside a hook, or inside a previous handler that we called: on arm64 that
+ * need not have moved the stack pointer. */
 static bool nested(const struct rguard__thread *t, uintptr_t sp)
 {
-    return t->handling != 0 || (t->chained_at != 0 && sp < t->chained_at &&
+    return t->handling != 0 || (t->chained_at != 0 && sp <= t->chained_at &&
                                 sp >= (uintptr_t)t->alt_lo && sp < (uintptr_t)t->alt_hi);
 }
 

@@ -203,6 +203,12 @@ static void test_an_overrun_through_what_was_not_declared(void **state)
     assert_exits(in_child(child_overrun_from_within), 0);
 }
 
+#if defined(__aarch64__)
+#define OF_TRAP SIGTRAP
+#else
+#define OF_TRAP SIGILL
+#endif
+
 static int divide(void *user)
 {
     (void)user;
@@ -234,7 +240,7 @@ static void child_demoted(void)
     CHECK(v.kind == RGUARD_V_GUARD_HIGH && v.class_ == RGUARD_CLASS_IMPRECISE);
     CHECK(rguard_arena_reset(arenas[1]) == 0);
     CHECK(rguard_window_run(window, 1, 4, divide, NULL, &v) == RGUARD_EVIOLATION);
-    CHECK(v.kind == RGUARD_V_SIGNAL && v.class_ == RGUARD_CLASS_IMPRECISE && v.signo == SIGILL);
+    CHECK(v.kind == RGUARD_V_SIGNAL && v.class_ == RGUARD_CLASS_IMPRECISE && v.signo == OF_TRAP);
 }
 
 static void test_damage_elsewhere_demotes(void **state)
