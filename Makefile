@@ -154,7 +154,7 @@ help:
 	@echo "make fuzz       libFuzzer on the parsers and the log (SECONDS=60 FUZZ=wal_dir)"
 	@echo "make asan-ci    the tests and one fault run under AddressSanitizer and UBSan"
 	@echo "make tsan-ci    the unit tests under ThreadSanitizer (T=pattern picks some)"
-	@echo "make kernels    Debian's own kernel in an emulated machine: eight kinds of disk, protection keys (a minute)"
+	@echo "make kernels    Debian's own kernel in an emulated machine: eight kinds of disk, protection keys (2 minutes)"
 	@echo "make arm64      the same cross-compiled for arm64, with all unit tests of guard, failpoints and wal"
 	@echo "make bare       the first two commands of the README on a bare Debian 12 in build/bare (root; 15 minutes)"
 	@echo "make lint       format, include direction, function length, cppcheck, shellcheck"

@@ -10,12 +10,6 @@ mount -t proc proc /proc; mount -t sysfs sys /sys; mount -t devtmpfs dev /dev; m
 mkdir /dev/pts /dev/shm; mount -t devpts pts /dev/pts; mount -t tmpfs shm /dev/shm
 ln -s /proc/self/fd /dev/fd
 ip link set lo up
-while read -r module; do
-    case $module in
-        brd.ko) insmod /test/brd.ko rd_nr=6 rd_size=409600 ;;
-        *) insmod "/test/$module" ;;
-    esac
-done </test/modules
 
 now() { cut -d. -f1 /proc/uptime; }
 # try NAME COMMAND...: one line, and what it said if it failed.
@@ -31,8 +25,24 @@ unit() {
     awk 'sub(/.*# SKIP /, "") { print "     skipped: " $0 (why == "" ? "" : ": " why); why = ""; next }
         { sub(/^# /, ""); why = /^(not )?ok |^1\.\./ ? "" : $0 }' /tmp/log
 }
+finish() {
+    echo "$passed passed, $failed failed, $skipped tests skipped, after $(now) s"
+    poweroff -f
+}
+
+if [ "$CLOCK" = counted ]; then
+    try "test_trap_repair, by a clock that counts instructions" test_trap_repair
+    finish
+fi
 
 # ---- disks ----
+
+while read -r module; do
+    case $module in
+        brd.ko) insmod /test/brd.ko rd_nr=6 rd_size=409600 ;;
+        *) insmod "/test/$module" ;;
+    esac
+done </test/modules
 
 # disk NAME DEVICE MKFS...
 disk() {
@@ -118,9 +128,9 @@ try "io_uring refused at the first call" without_uring enter "Operation not perm
 try "cluster on crypt, btrfs (io_uring refused) and zram" cluster
 for program in /test/bin/test_*; do
     case ${program##*/} in
+        test_trap_repair) ;; # above
         test_wal_platform) unit test_wal_platform btrfs ;; # it fills the disk
         *) unit "${program##*/}" ext4 ;;
     esac
 done
-echo "$passed passed, $failed failed, $skipped tests skipped, after $(now) s"
-poweroff -f
+finish

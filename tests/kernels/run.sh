@@ -65,9 +65,19 @@ put "$build/librguard-foreign.so" /test/librguard-foreign.so
 install -m 755 "$here/guest.sh" "$root/init"
 (cd "$root" && find . | cpio -o -H newc -R 0:0 --quiet) >"$work/root.cpio"
 
-# It ends by itself; a kernel that hangs is stopped. nokaslr: else arm64 changes page tables at every system call,
-# which is slow to emulate.
-timeout --foreground "$seconds" "${qemu[@]}" -accel tcg,thread=multi -smp 2 -m 4G -nographic -no-reboot -nic none \
-    -kernel "$work/$package/boot/vmlinuz-$version" -initrd "$work/root.cpio" \
-    -append "console=$console quiet panic=-1 mitigations=off nokaslr init_on_alloc=0" </dev/null 2>&1 | sed -u 's/\r//g' | tee "$work/log"
-grep -q '^[1-9][0-9]* passed, 0 failed' "$work/log"
+# boot CLOCK QEMU-OPTION...: it ends by itself; a kernel that hangs is stopped. nokaslr: else arm64 changes page tables
+# at every system call, which is slow to emulate.
+boot() {
+    local time=$1; shift
+    timeout --foreground "$seconds" "${qemu[@]}" "$@" -nographic -no-reboot -nic none \
+        -kernel "$work/$package/boot/vmlinuz-$version" -initrd "$work/root.cpio" \
+        -append "console=$console quiet panic=-1 mitigations=off nokaslr init_on_alloc=0 CLOCK=$time" </dev/null 2>&1 |
+        sed -u 's/\r//g' | tee "$work/$time.log"
+    grep -q '^[1-9][0-9]* passed, 0 failed' "$work/$time.log"
+}
+status=0
+# A guest takes the time in which the emulator translates, or is not run, for processor time of its own. The test that
+# judges milliseconds of that gets a machine whose clock counts instructions, 4 ns each.
+[ ! -e "$root/test/bin/test_trap_repair" ] || boot counted -accel tcg -icount shift=2,sleep=off -m 1G || status=1
+boot real -accel tcg,thread=multi -smp 2 -m 4G || status=1
+exit $status
