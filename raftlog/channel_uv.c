@@ -413,11 +413,14 @@ static int uvc_peer(struct rguard_channel *base, uint64_t id, const char *addres
     struct uvc *c = uvc_of(base);
     struct peer *p = find_peer(c, id);
     struct sockaddr_in sa;
+    if (p != NULL && strcmp(p->address, address) == 0) {
+        return 0;
+    }
     int rv = parse_address(address, &sa);
     if (rv != 0 || strlen(address) >= RGUARD_MAX_ADDRESS) {
         return rv != 0 ? rv : -EINVAL;
     }
-    if (id == c->cfg.id || (p != NULL && strcmp(p->address, address) == 0)) {
+    if (id == c->cfg.id) {
         return 0;
     }
     if (p == NULL) {

@@ -4,7 +4,7 @@
  *     ... gone | kept: half of the room | newest snapshot | since then: the room, then the next one is due
  *
  * Memory and disk follow the size of the state, not its history: the room is half of the state and 16 MiB. An entry takes
- * its bytes and 1 KiB, which stands for its records in memory and for the time that it takes to apply it once more.
+ * its bytes and 128 more, for its records in memory. At most 64 MiB are kept in front of a snapshot.
  * Options that count entries come on top.
  *
  * On a disk that has no room for that, both are half as long, or a quarter, and only the newest snapshot is kept (snapshot.c).
@@ -20,8 +20,9 @@
 
 #include "raftlog_internal.h"
 
-#define ENTRY_BYTES   1024u
+#define ENTRY_BYTES   128u
 #define LEAST_ROOM    (16u << 20)
+#define MOST_KEPT     (64u << 20)
 #define FOR_PEERS     4u          /* times the room */
 #define SEGMENT       (8u << 20)  /* of the log, by default */
 #define BARRIER       (64u << 10) /* bytes that the log has to have left for one */
@@ -36,6 +37,11 @@ static uint64_t room(const rguard_replica *rep)
     return RGUARD_TEST_OFF("log_room")
                ? UINT64_MAX / FOR_PEERS
                : (least + rep->compaction.state_bytes / 2) >> rep->compaction.tight;
+}
+
+static uint64_t kept(const rguard_replica *rep)
+{
+    return room(rep) / 2 < MOST_KEPT ? room(rep) / 2 : MOST_KEPT;
 }
 
 static uint64_t segment_bytes(const rguard_replica *rep)
@@ -183,7 +189,7 @@ static raft_index needed(rguard_replica *rep, raft_index from, raft_index index)
 unsigned rguard__compaction_keep(rguard_replica *rep, raft_index index)
 {
     raft_index n = rep->opt.snapshot_trailing != 0 ? rep->opt.snapshot_trailing
-                                                   : that_fit(rep, index, room(rep) / 2);
+                                                   : that_fit(rep, index, kept(rep));
     raft_index most = that_fit(rep, index, room(rep) * FOR_PEERS);
     raft_index peers = index - needed(rep, index - most + 1, index) + 1;
     return (unsigned)(n > peers ? n : peers);
@@ -195,10 +201,10 @@ uint64_t rguard__compaction_begin(const rguard_replica *rep, uint64_t index)
     uint64_t first = rguard_wal_first_index(rep->wal), begin = index, bytes = 0;
     const uint64_t count = rep->opt.snapshot_trailing;
     struct rguard_wal_record rec = {.len = 0};
-    while (begin > first && bytes <= room(rep) / 2 && (count == 0 || index - begin + 1 < count) &&
+    while (begin > first && bytes <= kept(rep) && (count == 0 || index - begin + 1 < count) &&
            rguard_wal_stat(rep->wal, begin - 1, &rec) == 0) {
         bytes += count != 0 ? 0 : ENTRY_BYTES + rec.len;
-        begin -= bytes <= room(rep) / 2;
+        begin -= bytes <= kept(rep);
     }
     return begin;
 }

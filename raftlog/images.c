@@ -2,7 +2,7 @@
 /* Images of the engine's arenas (guard.h): where rung R2 begins if it can. That costs the pages that
  * differ and the entries since, instead of a whole snapshot and all that followed it.
  *
- * They are taken in steps, each followed by a pause that goes by the pages it has copied: a few percent of the loop's
+ * They are taken in steps, each followed by a pause that goes by the pages it has copied: about one percent of the loop's
  * time. Where pages change faster than that there is no image until the load eases, and a snapshot takes its place.
  *
  * Invariant: an image is used only when every arena has one of the same entry, all their pages pass
@@ -17,7 +17,7 @@
 #include <stdlib.h>
 
 #define STEP_PAGES   1024u /* of an arena */
-#define PAGES_PER_MS 16u   /* of the pause */
+#define PAGES_PER_MS 4u    /* of the pause */
 
 int rguard__images_open(rguard_replica *rep)
 {

@@ -110,7 +110,7 @@ struct rguard_replica_options
     unsigned election_ms;  /* 0 = 1000 */
     unsigned heartbeat_ms; /* 0 = 100 */
     /* A snapshot is taken when the log has grown by 16 MiB and half the size of the state since the last one, each
-     * entry counted as 1 KiB more than it has, and half of that is kept in front of it. */
+     * entry counted as 128 bytes more than it has; half of that, at most 64 MiB, is kept in front of it. */
     unsigned
         snapshot_threshold;     /* entries after which there is one in any case; 0: by size alone */
     unsigned snapshot_trailing; /* entries that are kept instead; 0: by size */
@@ -119,7 +119,7 @@ struct rguard_replica_options
                             * UINT_MAX: none. Who differs from a majority is made anew */
     /* Entries between two images of the engine's arenas, from which a damaged state is made anew in
      * milliseconds instead of from a snapshot; 0: none. They take as much memory again as the arenas use. At most
-     * 16,000 changed pages a second are copied, in steps: under more load images are rarer, or there is none
+     * 4000 changed pages a second are copied, in steps: under more load images are rarer, or there is none
      * until it eases. The engine must keep all of its state in its arenas. */
     unsigned image_every;
     size_t max_inflight_bytes; /* rguard_propose() answers RGUARD_EBUSY beyond; 0 = 64 MiB */

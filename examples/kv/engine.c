@@ -24,9 +24,10 @@
 #include <string.h>
 #include <sys/resource.h>
 
-#define BUCKETS (1u << 13)
-#define SAMPLES 512u
-#define PAGE    4096u
+#define BUCKETS    (1u << 13)
+#define SAMPLES    512u
+#define NODE_SCRUB (16u << 20) /* bytes a second: some 100,000 small pairs */
+#define PAGE       4096u
 
 /* Address space, not memory, and several times what the limits allow: slots of one size are never cut up for
  * another. ASan's shadow of an arena is real memory, and that build is for short runs. */
@@ -126,7 +127,8 @@ int kv_engine_open(const struct kv_engine_limits *limits, struct kv_engine **out
                                                .name = "kv.nodes",
                                                .bytes = e->limits.node_bytes,
                                                .slots = RGUARD_SLOTS_PACKED,
-                                               .seal = seal};
+                                               .seal = seal,
+                                               .scrub_bytes_per_second = NODE_SCRUB};
     const struct rguard_arena_options values = {.size = sizeof values,
                                                 .name = "kv.values",
                                                 .bytes = e->limits.value_bytes,

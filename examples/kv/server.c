@@ -34,6 +34,7 @@
 #define MAX_CLIENTS 1024u
 #define MAX_OPS     1024u
 #define MAX_QUEUED  ((size_t)1 << 20)
+#define SHORT_REPLY (16u << 10)
 #define LINGER_MS   500
 #define BACKLOG     511
 #define KEPT_FREE   16u /* descriptors, for the log and the other nodes */
@@ -377,6 +378,17 @@ static void on_written(uv_write_t *write, int status)
     }
 }
 
+/* A queued write costs another system call, and another turn. It gets what is left, and meets the error if there is one. */
+static void write_at_once(struct client *c)
+{
+    uv_buf_t buf = uv_buf_init(c->out.data, (unsigned)c->out.len);
+    int n = uv_try_write((uv_stream_t *)&c->tcp, &buf, 1);
+    if (n > 0) {
+        c->out.len -= (size_t)n;
+        memmove(c->out.data, c->out.data + n, c->out.len);
+    }
+}
+
 /* Starts the next write, stops or resumes reading, closes what has nothing left to say. */
 static void transmit(struct client *c)
 {
@@ -386,6 +398,9 @@ static void transmit(struct client *c)
     if (c->out.failed) {
         close_client(c);
         return;
+    }
+    if (c->sending.len == 0 && c->out.len > 0 && c->out.len < SHORT_REPLY) {
+        write_at_once(c);
     }
     if (c->sending.len == 0 && c->out.len > 0) {
         struct resp_out done = c->sending;

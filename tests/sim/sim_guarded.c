@@ -152,7 +152,7 @@ static int guarded_boot(struct node *n)
                                        .die = die,
                                        .frame_chunk = FRAME_BYTES,
                                        .slice_bytes = SLICE_BYTES,
-                                       .log_room = by_size ? w->schedule->trailing * 1024u : 0};
+                                       .log_room = by_size ? w->schedule->trailing * 512u : 0};
     rv = rguard__replica_open(&options, &seams, &g->rep, n->why, sizeof n->why);
     if (rv == 0) {
         rv = rguard_replica_start(g->rep, n->why, sizeof n->why);

@@ -8,7 +8,8 @@
 
 #include <cmocka.h>
 
-#define KIB 1024u
+#define KIB   1024u
+#define ENTRY (2 * KIB - 128) /* counts as 2 KiB */
 
 struct fixture
 {
@@ -16,7 +17,7 @@ struct fixture
     struct raft_progress progress[3];
 };
 
-/* @n applied entries of @bytes each, which count 1 KiB more; a state of nothing has a room of 20 KiB. */
+/* @n applied entries of @bytes each, which count 128 more; a state of nothing has a room of 20 KiB. */
 static void set_up(struct fixture *f, unsigned n, size_t bytes)
 {
     shell_init(&f->s, 1, 3);
@@ -57,10 +58,10 @@ static void test_due_by_size(void **state)
 {
     struct fixture f;
     (void)state;
-    set_up(&f, 9, KIB);
+    set_up(&f, 9, ENTRY);
     assert_false(due(&f)); /* 18 KiB */
     shell_append(&f.s, 2, true);
-    f.s.entries[9].buf.len = KIB;
+    f.s.entries[9].buf.len = ENTRY;
     f.s.raft.last_applied++;
     assert_true(due(&f));
     based(&f, 10, 0);
@@ -72,12 +73,17 @@ static void test_room_grows_with_the_state(void **state)
 {
     struct fixture f;
     (void)state;
-    set_up(&f, 40, KIB); /* 80 KiB */
+    set_up(&f, 40, ENTRY); /* 80 KiB */
     based(&f, 0, 100 * KIB);
     assert_true(due(&f));
     based(&f, 0, 121 * KIB);
     assert_false(due(&f));
     assert_int_equal(rguard__compaction_keep(&f.s.rep, 40), 20); /* half of the room */
+    for (unsigned i = 0; i < 40; i++) {
+        f.s.entries[i].buf.len = 8 * KIB * KIB - 128;
+    }
+    based(&f, 0, 1000 * KIB * KIB);
+    assert_int_equal(rguard__compaction_keep(&f.s.rep, 40), 8); /* 64 MiB at most */
     shell_fini(&f.s);
 }
 
@@ -86,7 +92,7 @@ static void test_counts_from_the_snapshot_on(void **state)
 {
     struct fixture f;
     (void)state;
-    set_up(&f, 20, KIB);
+    set_up(&f, 20, ENTRY);
     assert_true(due(&f));
     based(&f, 12, 0);
     assert_false(due(&f));
@@ -111,7 +117,7 @@ static void test_kept_for_a_peer(void **state)
 {
     struct fixture f;
     (void)state;
-    set_up(&f, 50, KIB);
+    set_up(&f, 50, ENTRY);
     lead(&f);
     assert_int_equal(rguard__compaction_keep(&f.s.rep, 50), 5);
     f.progress[1].match_index = 30;
@@ -131,7 +137,7 @@ static void test_kept_for_who_loads_a_snapshot(void **state)
 {
     struct fixture f;
     (void)state;
-    set_up(&f, 50, KIB);
+    set_up(&f, 50, ENTRY);
     lead(&f);
     f.progress[2] = (struct raft_progress){.snapshot_index = 40, .recent_recv = true};
     assert_int_equal(rguard__compaction_keep(&f.s.rep, 50), 11);
@@ -148,7 +154,7 @@ static void test_kept_for_who_is_silent(void **state)
 {
     struct fixture f;
     (void)state;
-    set_up(&f, 50, KIB);
+    set_up(&f, 50, ENTRY);
     lead(&f);
     f.s.net.now_ms = 100000;
     f.progress[2] = (struct raft_progress){.match_index = 40};
@@ -174,7 +180,7 @@ static void test_pause_after_a_failure(void **state)
     struct fixture f;
     uint64_t waited = 0;
     (void)state;
-    set_up(&f, 1, KIB);
+    set_up(&f, 1, ENTRY);
     assert_false(rguard__compaction_pauses(&f.s.rep));
     for (unsigned i = 0; i < 10; i++) {
         uint64_t began = f.s.net.now_ms;
