@@ -154,6 +154,7 @@ static void append_done(void *user, int status)
     }
     RGUARD_FP_POINT("raftlog/appended", "entries are durable, libraft does not know yet");
     if (!rep->dead) {
+        rguard__round_stored(rep);
         cb(req, status == 0 ? 0 : RAFT_IOERR);
     }
 }
@@ -295,6 +296,9 @@ static int io_truncate(struct raft_io *io, raft_index index)
 void rguard__io_wal_arm(rguard_replica *rep)
 {
     int ms = rguard_wal_timeout_ms(rep->wal);
+    if (rep->round.first != 0 && ms != 0) {
+        ms = 1; /* is it time for the round that waits? */
+    }
     if (ms < 0) {
         rep->net->disarm(rep->channel, RGUARD_TIMER_WAL);
     } else {

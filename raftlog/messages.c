@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* libraft's messages on our channel.
  *
- * Out: encoded, split into frames of about 1 MiB, copied; the callback comes from the loop. Nothing fails synchronously:
+ * Out: encoded, split into frames of about 1 MiB, copied; the callback comes from the loop. No answer fails synchronously:
  * libraft 0.15 frees an AppendEntries twice when the answer to it cannot be sent.
  * In: the frame's checksum, then every envelope, is checked before libraft sees an entry; what is damaged is dropped and
  * counted. */
@@ -135,6 +135,9 @@ int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
 {
     rguard_replica *rep = io->impl;
     struct raft_message m = *message;
+    if (rguard__round_holds(rep, &m)) {
+        return RAFT_NOCONNECTION; /* said at once, it leaves the peer's progress as it was */
+    }
     struct rguard_sending *s = sending_get(rep);
     if (s == NULL) {
         return RAFT_NOMEM;
@@ -238,6 +241,7 @@ void rguard__io_deliver(rguard_replica *rep, struct raft_message *m)
         rguard__rpc_discard(m);
         return;
     }
+    rguard__round_hear(rep, m);
     rguard__cure_incoming(rep, m);
     int role = rguard__cure_lend_vote(rep, m);
     raft_index stored = rguard__cure_hide_stored(rep, m);

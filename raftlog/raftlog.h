@@ -158,7 +158,8 @@ typedef void (*rguard_propose_cb)(void *user, int status, void *result, uint64_t
  * commands are taken a little longer): the callback will not run.
  *
  * What is proposed before the caller returns to the loop goes to the disk in one write and to each peer in one
- * message, in the next pass of the loop. Nothing waits for company. */
+ * message, in the next pass of the loop. While earlier proposals are on their way it waits for them,
+ * about 2 ms at most; never for company. */
 RGUARD_API int rguard_propose(rguard_replica *rep, const void *cmd, size_t len,
                               rguard_propose_cb cb, void *user);
 

@@ -12,6 +12,7 @@
  *   replica.c   options, open, start, close
  *   turn.c      events of the loop, the settle() after every turn
  *   requests.c  proposals, reads, hand-over, information
+ *   round.c     when proposals leave
  *   io.c        struct raft_io: log and metadata
  *   messages.c  and messages
  *   rpc.c       bytes of messages and configurations
@@ -283,6 +284,14 @@ struct rguard_compaction
     unsigned tight; /* the disk is: 1, 2: the log gets half of its room, a quarter */
 };
 
+struct rguard_round
+{
+    uint64_t first;         /* entry of the one that has not left; 0: there is none */
+    uint64_t left, left_ms; /* last entry of the one before, and when */
+    uint64_t acked;         /* by a peer, before it was committed */
+    bool waits;             /* a turn has found that it is not time yet */
+};
+
 struct rguard_frozen
 {
     struct raft_buffer slice; /* the last one read; base NULL: no snapshot is under way */
@@ -427,7 +436,7 @@ struct rguard_replica
     uint64_t close_deadline_ms;
     struct rguard_propose_req *propose_free;
     size_t inflight_bytes;
-    bool unsent; /* libraft's log has proposals of which the peers have not been told */
+    struct rguard_round round;
     struct rguard_read_req *reads_waiting, **reads_waiting_tail, *reads_running, *read_free;
     struct raft_barrier read_barrier, term_barrier, snapshot_barrier;
     bool read_barrier_busy, term_barrier_busy, snapshot_barrier_busy;
@@ -453,10 +462,19 @@ void rguard__replica_take_part(rguard_replica *rep, bool found);
 /* Records, sends the notice if this node leads, and ends the process: rung R3. */
 __attribute__((noreturn)) void rguard__replica_die(rguard_replica *rep, const char *why);
 
+/* round.c */
+int rguard__round_add(rguard_replica *rep, struct raft_apply *req, const struct raft_buffer *buf,
+                      raft_apply_cb cb);
+void rguard__round_settle(rguard_replica *rep); /* it leaves, if it is time */
+void rguard__round_flush(rguard_replica *rep);  /* it is: before a planned notice */
+void rguard__round_hear(rguard_replica *rep,
+                        const struct raft_message *m); /* before libraft does */
+void rguard__round_stored(rguard_replica *rep);        /* the same, of the own disk */
+/* libraft answers each late acknowledgement with whatever is new. Is @m just that? */
+bool rguard__round_holds(const rguard_replica *rep, const struct raft_message *m);
+
 /* requests.c */
-void rguard__proposals_send(rguard_replica *rep);  /* while settling */
-void rguard__proposals_flush(rguard_replica *rep); /* before a planned notice: the heir gets them */
-void rguard__reads_issue(rguard_replica *rep);     /* everything that waits shares one barrier */
+void rguard__reads_issue(rguard_replica *rep); /* everything that waits shares one barrier */
 void rguard__reads_cancel(rguard_replica *rep);
 
 /* io.c */

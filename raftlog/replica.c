@@ -764,7 +764,7 @@ void rguard__replica_finish_close(rguard_replica *rep)
  * over: a planned restart then costs the clients milliseconds. */
 void rguard_replica_close(rguard_replica *rep, void (*cb)(void *user), void *user)
 {
-    rguard__proposals_flush(rep);
+    rguard__round_flush(rep);
     if (rep->closing) {
         return;
     }

@@ -95,43 +95,6 @@ static int disk_takes(const rguard_replica *rep, size_t bytes)
     return alone ? rguard__compaction_takes(rep, all + all / 32 + kept) : 0;
 }
 
-/* The entry is in libraft's log at once, so it has its place among whatever else the program asks of libraft. That
- * would send it to each peer in a message of its own: it is shown none. */
-static int append_unsent(rguard_replica *rep, struct raft_apply *apply,
-                         const struct raft_buffer *buf)
-{
-    struct raft *r = rep->raft;
-    const unsigned members = r->configuration.n;
-    rguard__turn_begin(rep);
-    r->configuration.n = RGUARD_TEST_OFF("together") ? members : 0;
-    int rv = raft_apply(r, apply, buf, 1, on_applied);
-    r->configuration.n = members;
-    if (!rep->unsent) {
-        rep->unsent = true;
-        rep->net->arm(rep->channel, RGUARD_TIMER_SOON, 0);
-    }
-    rep->turn_depth--; /* the next turn settles, once for all of them */
-    return from_raft(rv);
-}
-
-/* A leader's tick sends each peer what it lacks; all else in it goes by the clock, not by the count of ticks. */
-void rguard__proposals_send(rguard_replica *rep)
-{
-    bool due = rep->unsent && rep->raft->state == RAFT_LEADER && !rep->muted;
-    rep->unsent = false;
-    if (due) {
-        rep->tick_cb(&rep->io);
-    }
-}
-
-void rguard__proposals_flush(rguard_replica *rep)
-{
-    if (rep->unsent) {
-        rguard__turn_begin(rep);
-        rguard__turn_end(rep);
-    }
-}
-
 static int propose_one(rguard_replica *rep, const struct rguard_proposal *p)
 {
     size_t bytes = RGUARD_ENVELOPE_BYTES + p->len;
@@ -147,7 +110,7 @@ static int propose_one(rguard_replica *rep, const struct rguard_proposal *p)
     rguard__envelope_write(buf.base, p->cmd, p->len);
     *req = (struct rguard_propose_req){.rep = rep, .cb = p->cb, .user = p->user, .bytes = bytes};
     req->apply.data = req;
-    rv = append_unsent(rep, &req->apply, &buf);
+    rv = from_raft(rguard__round_add(rep, &req->apply, &buf, on_applied));
     if (rv == 0) {
         rep->inflight_bytes += bytes;
         return 0;
@@ -301,7 +264,7 @@ int rguard_read_barrier(rguard_replica *rep, rguard_read_cb cb, void *user)
 
 int rguard_handover(rguard_replica *rep)
 {
-    rguard__proposals_flush(rep);
+    rguard__round_flush(rep);
     int rv = may_serve(rep);
     if (rv == 0 && rguard__gasp(rep) == 0) {
         rv = RGUARD_ESTATE;

@@ -4,7 +4,7 @@
  * Invariant: between turns, the role that libraft has is the role that everybody was told of: the
  * notice of the term is armed exactly on the leader, the barrier of the term is in its log, queued
  * appends are submitted, the metadata on disk is the metadata in memory. settle() restores it. Only
- * proposals wait for the next turn, which they ask for: so those of one callback travel together. */
+ * proposals may wait for a later turn, to travel together (round.c). */
 #include "raftlog_internal.h"
 
 #include <raftguard/failpoint.h>
@@ -141,7 +141,7 @@ static void settle(rguard_replica *rep)
     int rounds = 0;
     do {
         before = after;
-        rguard__proposals_send(rep);
+        rguard__round_settle(rep);
         rguard__io_wal_turn(rep);
         rguard__heal(rep);
         observe(rep);

@@ -719,6 +719,17 @@ uint64_t rguard_wal_room(const rguard_wal *w)
 
 /* ---- driving ---- */
 
+void rguard_wal_hold(rguard_wal *w, uint64_t index)
+{
+    w->held = index;
+}
+
+static bool is_held(const rguard_wal *w)
+{
+    const struct wal_request *r = w->queue.head;
+    return r != NULL && r->type == WAL_DATA && r->records[r->taken].index == w->held && !w->put_off;
+}
+
 static bool idle(const rguard_wal *w)
 {
     return !w->in_flight && w->queue.head == NULL && w->done.head == NULL && w->poisoned == 0 &&
@@ -753,7 +764,9 @@ int rguard_wal_process(rguard_wal *w)
         rguard__wal_now_ms(w) - w->idle_since_ms >= w->options.mark_idle_ms) {
         (void)rguard__wal_control(w, WAL_MARK, 0, 0);
     }
-    submit(w, false);
+    if (!is_held(w)) {
+        submit(w, false);
+    }
     rguard__wal_factory_turn(w);
     (void)reap(w, false);
     deliver(w);
@@ -823,7 +836,7 @@ int rguard_wal_timeout_ms(const rguard_wal *w)
         uint64_t now = rguard__wal_now_ms(w);
         return now >= w->again_ms ? 0 : (int)(w->again_ms - now);
     }
-    if (w->done.head != NULL || (w->queue.head != NULL && !w->factory.waiting)) {
+    if (w->done.head != NULL || (w->queue.head != NULL && !w->factory.waiting && !is_held(w))) {
         return 0;
     }
     if (w->poisoned != 0 || w->options.read_only || w->damaged) {

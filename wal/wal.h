@@ -325,6 +325,10 @@ RGUARD_API void rguard_wal_yield(rguard_wal *w);
 /* From now on an append for which the disk has no room waits, for 30 s at most, instead of being refused at once; or not any
  * more. For who is about to make room. */
 RGUARD_API void rguard_wal_wait_for_room(rguard_wal *w, bool wait);
+
+/* rguard_wal_process() begins no batch with record @index, until this is called with another one or with 0: for an
+ * owner that knows more to be coming. A batch that begins earlier takes it along, and a flush writes it. */
+RGUARD_API void rguard_wal_hold(rguard_wal *w, uint64_t index);
 /* Bytes for which there is a place already, whatever the disk says: in the last segment, and in the next one if it is
  * ready. Records take a little more than their length, and at least 4 KiB together. */
 RGUARD_API uint64_t rguard_wal_room(const rguard_wal *w);

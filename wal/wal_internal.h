@@ -261,6 +261,7 @@ struct rguard_wal
     bool put_off;      /* the first of the queue waits for descriptors or memory ... */
     uint64_t again_ms; /* ... and is tried again then */
     unsigned lacks;    /* attempts so far, of LACK_MS each */
+    uint64_t held;     /* rguard_wal_hold() */
     bool waits_for_room;
     uint64_t refusals; /* how often the queue was sent back for lack of space ... */
     int refused;       /* ... and the last one's error */

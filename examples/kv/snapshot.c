@@ -63,9 +63,9 @@ static int save_pair(const struct kv_node *n, void *user)
         return RGUARD_ECHECKSUM;
     }
     append(s, (struct kv_slice){lengths, sizeof lengths});
-    struct kv_slice key = append(s, kv_node_key(n));
+    append(s, kv_node_key(n));
     struct kv_slice value = append(s, kv_node_value(n));
-    s->digest += kv_share(key, value);
+    s->digest += kv_share(kv_node_key(n), kv_node_value(n));
     return rguard_expect(value.data, value.len, n->value_sum);
 }
 

@@ -153,6 +153,10 @@ static int follow(kv_link link, struct kv_node **out)
     if (link == LINK_END) {
         return 0;
     }
+    __builtin_prefetch(
+        target(link - 16)); /* canaries and key, beside the head instead of after it */
+    __builtin_prefetch(target(link + 64));
+    __builtin_prefetch(target(link + 112));
     if (link != link_to(n) || before_key(n) >= LARGE) {
         return damaged();
     }

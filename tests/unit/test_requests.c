@@ -10,6 +10,7 @@
 #include <raftguard/failpoint.h>
 
 #include "cluster.h"
+#include "raftlog_internal.h"
 
 static struct cluster c;
 
@@ -24,10 +25,17 @@ static struct raft_io real;
 static int measure(struct raft_io *io, struct raft_io_send *req, const struct raft_message *m,
                    raft_io_send_cb cb)
 {
-    if (m->type == RAFT_IO_APPEND_ENTRIES && m->append_entries.n_entries > longest) {
+    int rv = real.send(io, req, m, cb);
+    if (rv == 0 && m->type == RAFT_IO_APPEND_ENTRIES && m->append_entries.n_entries > longest) {
         longest = m->append_entries.n_entries;
     }
-    return real.send(io, req, m, cb);
+    return rv;
+}
+
+/* From then on the leader appends nothing by itself. */
+static bool is_named(struct cluster *cluster)
+{
+    return cluster_has_leader(cluster) && cluster_info(cluster, 0).cluster != 0;
 }
 
 static int set_up(void **state)
@@ -38,7 +46,7 @@ static int set_up(void **state)
     for (unsigned i = 0; i < c.n; i++) {
         cluster_up(&c, i);
     }
-    assert_true(cluster_until(&c, cluster_has_leader, 10000));
+    assert_true(cluster_until(&c, is_named, 10000));
     assert_int_equal(cluster_write(&c, 1, 1), 1);
     assert_true(cluster_until(&c, cluster_alike, 5000));
     leader = &c.nodes[cluster_leader(&c)];
@@ -85,8 +93,49 @@ static void test_one_message_in_the_next_pass(void **state)
     unsetenv("RGUARD_TEST_OFF");
     propose_all();
     uv_run(&c.loop, UV_RUN_NOWAIT);
-    assert_in_range(longest, N, N + 1); /* the cluster may be getting its id */
+    assert_int_equal(longest, N);
     assert_true(cluster_until(&c, all_answered, 5000));
+}
+
+/* Time does not pass for the first round. */
+static void propose_two_rounds(void)
+{
+    assert_int_equal(rguard_propose(leader->rep, indexes, 8, note_index, indexes), 0);
+    rguard__round_flush(leader->rep);
+    rguard__turn_begin(leader->rep);
+    assert_int_equal(rguard_wal_flush(leader->rep->wal), 0);
+    rguard__turn_end(leader->rep);
+    leader->rep->round.left_ms = UINT64_MAX / 2;
+    propose_all();
+}
+
+static bool some_are_answered(struct cluster *cluster)
+{
+    (void)cluster;
+    return answered > 0;
+}
+
+static void test_a_round_waits_for_the_one_before(void **state)
+{
+    (void)state;
+    assert_int_equal(rguard_fp_set("raftlog/receive", "return(1)", NULL), 0);
+    propose_two_rounds();
+    cluster_run(&c, 20);
+    assert_int_equal(longest, 1);
+    assert_true(leader->raft.last_stored <= raft_last_index(&leader->raft) - N);
+    rguard_fp_off_all();
+    leader->rep->round.left_ms = uv_hrtime() / 1000000; /* but not for long */
+    assert_true(cluster_until(&c, some_are_answered, 5000));
+}
+
+static void test_what_waits_leaves_before_a_fault(void **state)
+{
+    (void)state;
+    assert_int_equal(rguard_fp_set("test/apply", "1*double_free", NULL), 0);
+    propose_two_rounds();
+    assert_true(cluster_until(&c, some_are_answered, 5000));
+    assert_int_equal(leader->rep->rewinds, 1);
+    assert_int_equal(longest, N);
 }
 
 static void test_libraft_does_not_overtake_them(void **state)
@@ -140,6 +189,8 @@ int main(void)
         cmocka_unit_test_setup_teardown(test_libraft_does_not_overtake_them, set_up, tear_down),
         cmocka_unit_test_setup_teardown(test_they_leave_before_a_planned_notice, set_up, tear_down),
         cmocka_unit_test_setup_teardown(test_a_vector_is_taken_whole_or_refused, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_a_round_waits_for_the_one_before, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_what_waits_leaves_before_a_fault, set_up, tear_down),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
