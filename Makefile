@@ -20,8 +20,9 @@ NEEDED_tests := libcmocka-dev
 WANTED_tests := git btrfs-progs clang-14 libclang-rt-14-dev lld-14 redis-tools python3 pkg-config
 NEEDED_chaos := redis-tools
 WANTED_bench := libfiu-dev fiu-utils
+NEEDED_cluster := python3 redis-tools
 NEEDED_fuzz  := clang-14 libclang-rt-14-dev
-WANTED_lint  := git clang-format-14 cppcheck shellcheck
+WANTED_lint  := git clang-format-14 cppcheck shellcheck flake8
 NEEDED_bare  := debootstrap git
 # The kernel itself is taken out of its package, and not installed.
 NEEDED_kernels := qemu-system-x86 busybox cpio kmod e2fsprogs xfsprogs btrfs-progs dmsetup
@@ -128,7 +129,7 @@ TOOLS    := $(patsubst %.c,$(B)/bin/%,$(notdir $(wildcard $(TOOL_SRC)))) \
             $(if $(BENCH_SRC),$(B)/bin/rguard-bench) $(if $(wildcard examples/dropin.c),$(B)/bin/dropin)
 TESTS    := $(UNIT_SRC:tests/%.c=$(B)/tests/%) $(INTEG_SRC:tests/%.c=$(B)/tests/%)
 
-.PHONY: all built help deps headers lib tools tests test chaos sim converge bench compare lint format install uninstall clean asan-ci tsan-ci unit-tests first-release bare kernels arm64 guest soak fuzz
+.PHONY: all built help deps headers lib tools tests test chaos sim converge bench bench-cluster compare lint format install uninstall clean asan-ci tsan-ci unit-tests first-release bare kernels arm64 guest soak fuzz
 .DELETE_ON_ERROR:
 # Objects that only a pattern names are kept. For all targets it would make stamps that are missing (headers*,
 # commit-*) count as made.
@@ -147,6 +148,7 @@ help:
 	@echo "make converge   the main job: inject faults into a real cluster, time it, write build/converge/"
 	@echo "make chaos      faults by name under a real cluster with load, one script each (SEED=N CHAOS='ctrl disk-full')"
 	@echo "make bench      each figure beside its anchor as a ratio; writes build/bench/bench.json (2 minutes)"
+	@echo "make bench-cluster  writes a second on three nodes, beside libraft and etcd (15 minutes, 8 GiB)"
 	@echo "make compare    libraft's own disk and ours through seven disk faults: who loses what, who is told"
 	@echo "make sim        simulated clusters under every fault, from a seed (SEEDS=1000 SEED=1)"
 	@echo "make soak       the log against its model, then an hour of the simulator (SOAK_SECONDS=3600 or"
@@ -157,7 +159,7 @@ help:
 	@echo "make kernels    Debian's own kernel in an emulated machine: eight kinds of disk, protection keys (2 minutes)"
 	@echo "make arm64      the same cross-compiled for arm64, with all unit tests of guard, failpoints and wal"
 	@echo "make bare       the first two commands of the README on a bare Debian 12 in build/bare (root; 15 minutes)"
-	@echo "make lint       format, include direction, function length, cppcheck, shellcheck"
+	@echo "make lint       format, include direction, function length, cppcheck, shellcheck, flake8"
 	@echo "make format     clang-format the sources in place"
 	@echo "make install    DESTDIR= PREFIX=/usr/local; without failpoints unless FAILPOINTS=1"
 	@echo "make uninstall  removes what install put there (same DESTDIR, PREFIX)"
@@ -334,6 +336,10 @@ chaos: built $(BUILD)/has-chaos
 bench: $(BUILD)/has-bench
 	+@$(PARALLEL) $(B)/bin/rguard-bench
 	$(B)/bin/rguard-bench --dir $(BUILD)/bench
+
+# BENCH='--only guarded bare --rounds 1' for less; BENCH=--help.
+bench-cluster: built $(BUILD)/has-cluster
+	python3 -B tests/bench/cluster --kv $(B)/bin/rguard-kv --out $(BUILD)/bench-cluster $(BENCH)
 
 compare: built
 	$(B)/bin/rguard-wal-compare

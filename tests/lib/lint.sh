@@ -7,7 +7,7 @@ bad=0
 complain() { echo "lint: $*" >&2; bad=1; }
 files=$(git ls-files -co --exclude-standard '*.c' '*.h')
 cpp=$(git ls-files -co --exclude-standard '*.cpp' '*.hpp')
-others=$(git ls-files -co --exclude-standard '*.go' '*.rs')
+others=$(git ls-files -co --exclude-standard '*.go' '*.rs' '*.py')
 
 if command -v clang-format-14 >/dev/null; then
     for f in $files $cpp; do
@@ -69,6 +69,9 @@ if has g++ clang-tidy-14; then # its standard error only counts what it does not
     clang-tidy-14 --quiet --warnings-as-errors='*' --header-filter=examples \
         --checks='-*,bugprone-*,-bugprone-easily-swappable-parameters,clang-analyzer-*' \
         $(echo "$cpp" | grep '\.cpp$') -- -std=c++17 -isystem build/include -Iexamples/cpp 2>/dev/null || bad=1
+fi
+if has flake8; then
+    flake8 --max-line-length 120 $(echo "$others" | grep '\.py$') || bad=1
 fi
 if has rustfmt; then
     rustfmt --check examples/rust/map.rs || bad=1

@@ -1,0 +1,131 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Three nodes on loopback, of rguard-kv or of etcd, and what the kernel says they have used."""
+import contextlib
+import json
+import os
+import socket
+import subprocess
+import time
+from pathlib import Path
+
+import loads
+from loads import HOST, Failure
+
+PATIENCE = 60  # seconds
+
+
+def free_ports(n):
+    with contextlib.ExitStack() as held:
+        sockets = [held.enter_context(socket.create_server((HOST, 0))) for _ in range(n)]
+        return [s.getsockname()[1] for s in sockets]
+
+
+class Cluster(contextlib.AbstractContextManager):
+    def __init__(self, folder):
+        self.folder = Path(folder)
+        ports = free_ports(6)
+        self.ports, self.peer_ports = ports[:3], ports[3:]
+        self.nodes = []
+
+    def __exit__(self, *exception):
+        for node in self.nodes:
+            node.kill()
+            node.wait()
+
+    def start(self):
+        for i in range(3):
+            with open(self.folder / f"{i}.log", "w") as log:
+                self.nodes.append(subprocess.Popen(self.command(i), stdout=log, stderr=log))
+        self.port = self.wait_for("a leader", self.leader)
+
+    def wait_for(self, what, look):
+        end = time.monotonic() + PATIENCE
+        while time.monotonic() < end:
+            for i, node in enumerate(self.nodes):
+                if node.poll() is not None:
+                    said = (self.folder / f"{i}.log").read_text()[-500:].strip()
+                    raise Failure(f"a node has ended: {said}")
+            with contextlib.suppress(OSError, subprocess.CalledProcessError):
+                if found := look():
+                    return found
+            time.sleep(0.1)
+        raise Failure(f"waited {PATIENCE} s for {what}")
+
+    def proc(self, name):
+        return [Path(f"/proc/{node.pid}/{name}").read_text() for node in self.nodes]
+
+    def cpu_seconds(self):
+        """Of all three, user and system."""
+        ticks = sum(int(t) for stat in self.proc("stat") for t in stat.split(")")[-1].split()[11:13])
+        return ticks / os.sysconf("SC_CLK_TCK")
+
+    def peak_mib(self):
+        """The most that one node has had resident since its start."""
+        return max(int(s.split("VmHWM:")[1].split()[0]) for s in self.proc("status")) / 1024
+
+
+class Kv(Cluster):
+    def __init__(self, folder, program, options):
+        super().__init__(folder)
+        self.program, self.options = program, options
+
+    def command(self, i):
+        peers = ",".join(f"{k + 1}={HOST}:{port}" for k, port in enumerate(self.peer_ports))
+        return [self.program, "--id", str(i + 1), "--listen", f"{HOST}:{self.ports[i]}",
+                "--peers", peers, "--dir", self.folder / str(i), *self.options]
+
+    def infos(self):
+        return [loads.info(port) for port in self.ports]
+
+    def leader(self):
+        return next((port for port, i in zip(self.ports, self.infos()) if i["role"] == "leader"), 0)
+
+    def fill(self, keys):
+        loads.fill(self.port, keys)
+
+    def write(self, load, keys, n):
+        before = int(loads.info(self.port)["writes_acknowledged"])
+        result = loads.redis_benchmark(self.port, load, keys, n)
+        if int(loads.info(self.port)["writes_acknowledged"]) - before < n:
+            raise Failure("fewer writes were acknowledged than counted")
+        return result
+
+    def verify(self, keys):
+        """A figure counts only if every replica has all that was written, and none was healed."""
+        self.wait_for("equal replicas",
+                      lambda: len({(i["applied_index"], i["digest"]) for i in self.infos()}) == 1)
+        for i in self.infos():
+            if int(i["keys"]) != keys or i.get("violations", "0") != "0":
+                raise Failure(f"{i['keys']} of {keys} keys, {i.get('violations', 0)} violations")
+
+
+class Etcd(Cluster):
+    def command(self, i):
+        peers = [f"http://{HOST}:{port}" for port in self.peer_ports]
+        client = f"http://{HOST}:{self.ports[i]}"
+        return ["etcd", "--name", str(i), "--data-dir", self.folder / str(i),
+                "--listen-client-urls", client, "--advertise-client-urls", client,
+                "--listen-peer-urls", peers[i], "--initial-advertise-peer-urls", peers[i],
+                "--initial-cluster", ",".join(f"{k}={url}" for k, url in enumerate(peers))]
+
+    def states(self):
+        endpoints = ",".join(f"{HOST}:{port}" for port in self.ports)
+        said = subprocess.run(["etcdctl", "--endpoints", endpoints, "endpoint", "status", "-w", "json"],
+                              capture_output=True, check=True).stdout
+        return [node["Status"] for node in json.loads(said)]
+
+    def leader(self):
+        return next((port for port, s in zip(self.ports, self.states())
+                     if s.get("leader") == s["header"]["member_id"]), 0)
+
+    def fill(self, keys):
+        self.revision = 1
+        self.write(loads.PIPELINED, keys, keys)
+
+    def write(self, load, keys, n):
+        self.revision += n
+        return loads.etcd_puts(self.port, load, keys, n)
+
+    def verify(self, keys):
+        self.wait_for("a revision for each write",
+                      lambda: all(s["header"]["revision"] == self.revision for s in self.states()))
