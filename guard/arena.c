@@ -205,12 +205,18 @@ void rguard__arenas_forked(void)
 
 /* ---- create, destroy ------------------------------------------------------------------------- */
 
+static size_t groups(size_t pages)
+{
+    return pages / RGUARD__GROUP + 1;
+}
+
 /* The zeroed control mapping: struct, stamps, page records. */
 static void take_control(rguard_arena *a, const struct rguard_arena_options *o)
 {
     a->n_pages = (uint32_t)(o->bytes >> rguard__page_shift);
     a->stamps = (uint64_t *)(void *)(a + 1);
-    a->pages = (struct rguard__page *)(void *)(a->stamps + a->n_pages);
+    a->group_stamps = a->stamps + a->n_pages;
+    a->pages = (struct rguard__page *)(void *)(a->group_stamps + groups(a->n_pages));
     a->slots = o->slots;
     a->mixed = o->slots == RGUARD_SLOTS_SAMPLED;
     a->epoch = 1;
@@ -248,8 +254,9 @@ int rguard_arena_create(const struct rguard_arena_options *options, rguard_arena
         return rv;
     }
     size_t n_pages = o.bytes >> rguard__page_shift;
-    size_t control_bytes =
-        sizeof(rguard_arena) + n_pages * (sizeof(struct rguard__page) + sizeof(uint64_t));
+    size_t control_bytes = sizeof(rguard_arena) +
+                           n_pages * (sizeof(struct rguard__page) + sizeof(uint64_t)) +
+                           groups(n_pages) * sizeof(uint64_t);
     rguard_arena *a = rguard__control_map(control_bytes);
     if (a == NULL) {
         return -ENOMEM;

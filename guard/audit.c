@@ -138,14 +138,12 @@ int rguard__audit_begin(rguard_arena *a)
 {
     bool set_up = a->unsealed > 1; /* the program has a bracket open, and may have written */
     int rv = set_up ? rguard__audit_forgive(a) : rguard__audit_open(a);
-    for (size_t page = 0; page < a->armed_pages && rv == 0; page++) {
-        if (a->stamps[page] >= a->audit_from) {
-            size_t first = page;
-            while (page < a->armed_pages && a->stamps[page] >= a->audit_from) {
-                page++;
-            }
-            rv = protect(a, first, page);
+    for (uint32_t page = 0; page < a->armed_pages && rv == 0;) {
+        uint32_t first = page = rguard__next_stamped(a, page, a->armed_pages, a->audit_from);
+        while (page < a->armed_pages && a->stamps[page] >= a->audit_from) {
+            page++;
         }
+        rv = protect(a, first, page);
     }
     a->audit_from = ++a->epoch;
     a->unaudited = true;
@@ -204,7 +202,7 @@ static int scan_arena(rguard_arena *a, struct rguard__audit *found)
             for (uint64_t p = ranges[i].start; p < ranges[i].end; p += rguard__page) {
                 size_t page = (size_t)(p - (uintptr_t)a->body) >> rguard__page_shift;
                 bool declared = explained(a, page);
-                a->stamps[page] = a->epoch; /* images and scrub go by what really happened */
+                rguard__stamp_page(a, page); /* images and scrub go by what really happened */
                 found->written++;
                 if (!declared) {
                     found->first = found->undeclared++ == 0 ? p : found->first;

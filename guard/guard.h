@@ -219,7 +219,7 @@ struct rguard_guard_options
                              * are its own, without a record */
 };
 
-/* Installs the trap: SIGSEGV, SIGBUS, SIGILL, SIGFPE and SIGABRT on an alternate stack, chained to
+/* Installs the trap: SIGSEGV, SIGBUS, SIGILL, SIGFPE and SIGABRT (on arm64 SIGTRAP too) on an alternate stack, chained to
  * whatever handler was there (also when it is installed with SIG_DFL: then a fatal fault re-raises
  * with the default action and dumps core as it would have). Reference-counted; a later crash_file
  * replaces an earlier one.

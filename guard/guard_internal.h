@@ -188,6 +188,7 @@ uint32_t rguard__off_flags(void);
 /* ---- arenas and slots ------------------------------------------------------------------------ */
 
 #define RGUARD__ARENAS          256u
+#define RGUARD__GROUP           32u
 #define RGUARD__SLOT_MAX        ((size_t)16 << 20)
 #define RGUARD__PACKED_CLASSES  79u
 #define RGUARD__GUARDED_CLASSES 13u
@@ -263,6 +264,8 @@ struct rguard_arena
     uint64_t header_magic, footer_magic; /* what they must be */
     struct rguard__page *pages;
     uint64_t *stamps; /* of each page: epoch of the last declared write, or change of its record */
+    uint64_t
+        *group_stamps; /* the newest of each RGUARD__GROUP pages: the unchanged are passed over */
     uint32_t n_pages, used_pages;
     uint32_t off;
     uint32_t id;
@@ -449,13 +452,34 @@ void rguard__slot_trace(const rguard_arena *a, const void *obj, int which, uintp
 /* Copies what was remembered into a record; called by the handler too. */
 void rguard__slot_history(const rguard_arena *a, size_t page, struct rguard_violation *v);
 
+static inline void rguard__stamp_page(rguard_arena *a, size_t page)
+{
+    a->stamps[page] = a->group_stamps[page / RGUARD__GROUP] = a->epoch;
+}
+
+/* The first page from @page on that has a stamp of @since or later; @end when none below that has. */
+static inline uint32_t rguard__next_stamped(const rguard_arena *a, uint32_t page, uint32_t end,
+                                            uint64_t since)
+{
+    while (page < end) {
+        if (a->group_stamps[page / RGUARD__GROUP] < since) {
+            page = (page | (RGUARD__GROUP - 1)) + 1;
+        } else if (a->stamps[page] < since) {
+            page++;
+        } else {
+            return page;
+        }
+    }
+    return end;
+}
+
 /* The writing of [from, to), not empty, is declared: what audit, scrub and images go by. */
 static inline void rguard__stamp(rguard_arena *a, const uint8_t *from, const uint8_t *to)
 {
     size_t page = (size_t)(from - a->body) >> rguard__page_shift;
     size_t last = (size_t)(to - 1 - a->body) >> rguard__page_shift;
     do {
-        a->stamps[page] = a->epoch;
+        rguard__stamp_page(a, page);
     } while (page++ < last);
 }
 

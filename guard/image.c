@@ -170,11 +170,12 @@ static int begin(const rguard_image *i, int scope, struct rguard__audit *found)
 /* At most @max of them; false: there are more. */
 static bool list_changed(rguard_image *i, int scope, size_t max)
 {
-    const uint64_t *stamps = i->arena->stamps, since = i->epoch;
-    const uint32_t used = i->arena->used_pages;
+    const rguard_arena *a = i->arena;
+    const uint64_t since = scope == RGUARD_IMAGE_ALL ? 0 : i->epoch;
+    const uint32_t used = a->used_pages;
     i->n_list = 0;
-    for (uint32_t page = 0; page < used; page++) {
-        if ((stamps[page] >= since && stamps[page] >= i->epochs[page]) ||
+    for (uint32_t page = 0; (page = rguard__next_stamped(a, page, used, since)) < used; page++) {
+        if ((a->stamps[page] >= i->epoch && a->stamps[page] >= i->epochs[page]) ||
             (scope == RGUARD_IMAGE_ALL && (!i->valid || differs(i, page)))) {
             if (i->n_list == max) {
                 return false;
@@ -318,9 +319,11 @@ static void list_differing(rguard_image *i, int scope)
 {
     const rguard_arena *a = i->arena;
     bool all = a->layout != i->state.layout;
+    const uint64_t since = all || scope == RGUARD_IMAGE_ALL ? 0 : i->epoch;
+    const uint32_t used = i->state.used_pages;
     i->n_list = 0;
-    for (uint32_t page = 0; page < i->state.used_pages; page++) {
-        if (all || a->stamps[page] >= i->epoch || (scope == RGUARD_IMAGE_ALL && differs(i, page))) {
+    for (uint32_t page = 0; (page = rguard__next_stamped(a, page, used, since)) < used; page++) {
+        if (all || a->stamps[page] >= i->epoch || differs(i, page)) {
             i->list[i->n_list++] = page;
         }
     }
@@ -415,7 +418,7 @@ static void put_records(rguard_image *i)
         if (!ends_slot(i->records, page)) {
             a->pages[page] = i->records[page];
         }
-        a->stamps[page] = a->epoch;
+        rguard__stamp_page(a, page);
     }
     if (a->used_pages > i->state.used_pages) {
         uint32_t newer = a->used_pages - i->state.used_pages;

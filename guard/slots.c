@@ -21,7 +21,7 @@ int64_t rguard__span_take(rguard_arena *a, size_t n, unsigned class_)
     uint32_t first = a->used_pages;
     for (size_t i = 0; i < n; i++) {
         a->pages[first + i].first = first + 1;
-        a->stamps[first + i] = a->epoch;
+        rguard__stamp_page(a, first + i);
     }
     a->pages[first].pages = (uint32_t)n;
     a->pages[first].class_ = (uint8_t)class_;

@@ -78,7 +78,7 @@ static void put_free(rguard_arena *a, const struct rguard__slot *s)
     size_t len = rguard__min(s->len, FREE_PATTERN);
     rguard__raw_fill(s->obj, rguard__pattern(), len);
     rguard__stamp(a, s->obj, s->obj + len);
-    a->stamps[s->page] = a->epoch;
+    rguard__stamp_page(a, s->page);
     span->state = RGUARD__FREE;
     span->next = a->guarded_free[s->class_];
     a->guarded_free[s->class_] = s->page + 1;
@@ -171,7 +171,7 @@ static bool hold(rguard_arena *a, const struct rguard__slot *s)
     span->next = 0;
     if (a->held_last != 0) {
         a->pages[a->held_last - 1].next = s->page + 1;
-        a->stamps[a->held_last - 1] = a->epoch;
+        rguard__stamp_page(a, a->held_last - 1);
     } else {
         a->held_first = s->page + 1;
     }
@@ -209,7 +209,7 @@ bool rguard__guarded_state(rguard_arena *a, const struct rguard__slot *s, uint8_
         return false;
     }
     a->pages[s->page].state = state;
-    a->stamps[s->page] = a->epoch;
+    rguard__stamp_page(a, s->page);
     if (hides && rguard__span_hidden(a, a->pages, s->page)) {
         (void)rguard__hide(s->base,
                            bytes); /* no mapping left for it: found when the slot is held */
@@ -294,7 +294,7 @@ int rguard__guarded_take(rguard_arena *a, size_t len, bool guard, void **obj)
             return rv;
         }
     }
-    a->stamps[first] = a->epoch;
+    rguard__stamp_page(a, first);
     a->pages[first].len = (uint32_t)len;
     a->pages[first].state = RGUARD__LIVE;
     rguard__guarded_find(a, first, &s);

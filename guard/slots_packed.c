@@ -84,7 +84,7 @@ int rguard__packed_take(rguard_arena *a, size_t len, void **obj)
         slot = c->next;
         c->next += c->size;
         a->pages[c->page].carved++;
-        a->stamps[c->page] = a->epoch;
+        rguard__stamp_page(a, c->page);
     }
     rguard__packed_enliven(a, slot, slot + a->alias, rguard__facts_next(facts, len));
     rguard__stamp(a, slot, slot + RGUARD__HEADER + len + RGUARD__TRAILER);

@@ -5,7 +5,7 @@
 //
 //	make && cd examples/cgo && go build && ./cgo
 //
-// What makes the two runtimes get along: share_signals, which leaves faults outside running windows
+// What makes the two runtimes get along: the trap, which leaves faults outside running windows
 // to the handler that was there first, Go's; LockOSThread, because a window belongs to a thread; and
 // a body that is C from end to end, because a landing may not jump over Go frames. Arenas and windows are
 // C's: the collector neither moves nor frees them.
@@ -22,7 +22,7 @@ static rguard_window *window;
 static void *object;
 
 static int open_guard(void) {
-	struct rguard_guard_options g = {.size = sizeof g, .share_signals = true};
+	struct rguard_guard_options g = {.size = sizeof g};
 	struct rguard_arena_options a = {.size = sizeof a, .name = "cgo", .bytes = 1 << 20,
 	                                 .slots = RGUARD_SLOTS_GUARDED};
 	struct rguard_window_options w = {.size = sizeof w, .arenas = &arena, .n_arenas = 1};
