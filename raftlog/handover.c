@@ -11,12 +11,13 @@
  *      followers by the acknowledged indexes that travel along (nonsense in them can only cost
  *      time).
  *   4. Rank 0 hands its own libraft a TimeoutNow with its own last index and term; rank k does so
- *      k steps later, unless a candidate or a new leader has shown up. The vote rules still decide:
+ *      k steps later, unless it has voted or a new leader has shown up. The vote rules still decide:
  *      a notice can start an election, never win one.
  *
  * Failure modes
  *   notice lost on every path: the election timeout, as without a notice.
  *   rank 0 dead, muted or on probation: rank 1, one step later.
+ *   the notice overtakes the last entries, and rank 0 is refused for its shorter log: the same.
  *   own append in flight: libraft 0.15 would campaign with entries that are not durable; the
  *   campaign waits for the completion.
  *
@@ -313,6 +314,15 @@ void rguard__handover_notice(void *user, const uint8_t *bytes, size_t len)
     rguard__turn_end(rep); /* settling polls */
 }
 
+/* A later term has begun in which this node has neither voted nor heard a leader. */
+static bool refused_the_heir(const rguard_replica *rep)
+{
+    const struct raft *r = rep->raft;
+    const struct rguard_handover_state *h = &rep->handover;
+    return still_follows(rep, r->current_term, h->wanted_leader) && r->voted_for == 0 &&
+           rep->cures.matched_term == h->wanted_term && !RGUARD_TEST_OFF("short_heir");
+}
+
 /* Called from the loop, after every turn and by the timer, never from inside libraft. */
 void rguard__handover_poll(rguard_replica *rep)
 {
@@ -322,8 +332,8 @@ void rguard__handover_poll(rguard_replica *rep)
         return;
     }
     uint64_t now = rep->net->now_ms(rep->channel);
-    if (!still_follows(rep, h->wanted_term, h->wanted_leader) || !rguard__may_campaign(rep) ||
-        now > h->give_up_ms) {
+    if (!(still_follows(rep, h->wanted_term, h->wanted_leader) || refused_the_heir(rep)) ||
+        !rguard__may_campaign(rep) || now > h->give_up_ms) {
         h->wanted = false;
         h->wanted_term = RGUARD_TEST_OFF("deaf") ? h->wanted_term : 0; /* hears the next one */
         return;

@@ -309,6 +309,32 @@ static void test_rank_waits_its_turn(void **state)
     assert_true(campaigns(s));
 }
 
+/* Rank 1, when the next term has begun and the last leader to speak was that of @heard. */
+static bool stands_in_the_next_term(struct pair *p, raft_id vote, raft_term heard)
+{
+    struct shell *s = &p->follower;
+    s->raft.current_term = TERM;
+    s->raft.voted_for = 0;
+    uint64_t step = wait_of(p, 3);
+    s->net.now_ms += step;
+    s->raft.current_term = TERM + 1;
+    s->raft.voted_for = vote;
+    s->rep.cures.matched_term = heard;
+    return campaigns(s);
+}
+
+static void test_who_refused_the_heir_stands(void **state)
+{
+    struct pair *p = *state;
+    take_notice(p, 3);
+    assert_false(stands_in_the_next_term(p, 2, TERM));
+    assert_false(stands_in_the_next_term(p, 0, TERM + 1));
+    switch_off("short_heir");
+    assert_false(stands_in_the_next_term(p, 0, TERM));
+    switch_on();
+    assert_true(stands_in_the_next_term(p, 0, TERM));
+}
+
 /* Nonsense in the hints can cost time, never more. */
 static void test_hints_are_only_hints(void **state)
 {
@@ -522,6 +548,7 @@ int main(void)
         HANDOVER_TEST(test_duplicates_are_ignored),
         HANDOVER_TEST(test_ranks),
         HANDOVER_TEST(test_rank_waits_its_turn),
+        HANDOVER_TEST(test_who_refused_the_heir_stands),
         HANDOVER_TEST(test_hints_are_only_hints),
         HANDOVER_TEST(test_waits_for_its_own_disk),
         HANDOVER_TEST(test_gives_up_after_an_election_timeout),
