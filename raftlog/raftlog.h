@@ -19,7 +19,7 @@ extern "C" {
  * function here may be called from another thread or from a signal handler.
  *
  * SIGNALS. rguard_replica_open() installs the trap of guard.h (SIGSEGV, SIGBUS, SIGILL, SIGFPE,
- * SIGABRT, chained) unless options.keep_signals, and ignores SIGPIPE unless options.keep_sigpipe
+ * SIGABRT, on arm64 SIGTRAP; chained) unless options.keep_signals, and ignores SIGPIPE unless options.keep_sigpipe
  * (libraft's peers die of it otherwise). Nothing else is touched. A fault outside apply that the program's own
  * handler repairs, as those of a JVM and of Go do, is none if that handler was there first: the leader stays
  * leader, and nothing has to be set. Any other is told to the peers and ends the process; how they are told

@@ -232,8 +232,8 @@ static void test_it_fails_in_the_middle(void **state)
 
 /* ---- snapshots ------------------------------------------------------------------------------- */
 
-#define BIG  2100u /* of 4000 bytes: they fill the first segment of the log */
-#define MANY 7500u /* so many later a snapshot has taken its place */
+#define BIG  2100u  /* of 4000 bytes: they fill the first segment of the log */
+#define MANY 12500u /* so many later a snapshot has taken its place */
 
 static size_t big_then_smaller(unsigned key)
 {
