@@ -35,6 +35,24 @@
 
 /* ---- digests --------------------------------------------------------------------------------- */
 
+/* One round of proposals may be longer than the ring, and a follower is a round behind: what the replicas
+ * compare is kept apart, for longer. */
+static void keep_digest(rguard_replica *rep, uint64_t index)
+{
+    const struct rguard_digest_at d = {.index = index, .digest = rep->digest};
+    const uint64_t every = rep->opt.digest_every;
+    rep->digests[index % RGUARD_DIGEST_RING] = d;
+    if (every != 0 && index % every == 0 && !RGUARD_TEST_OFF("milestones")) {
+        rep->milestones[index / every % RGUARD_MILESTONES] = d;
+    }
+}
+
+static void forget_digests(rguard_replica *rep)
+{
+    memset(rep->digests, 0, RGUARD_DIGEST_RING * sizeof *rep->digests);
+    memset(rep->milestones, 0, sizeof rep->milestones);
+}
+
 /* The state after entry @index. Entries since the last one remembered were no commands and have
  * changed nothing; a peer may have stopped at any of them, and ask. */
 static void remember_digest(rguard_replica *rep, uint64_t index)
@@ -46,18 +64,16 @@ static void remember_digest(rguard_replica *rep, uint64_t index)
     uint64_t from =
         last != 0 && last < index && index - last < RGUARD_DIGEST_RING ? last + 1 : index;
     for (uint64_t i = from; i < index; i++) {
-        rep->digests[i % RGUARD_DIGEST_RING] =
-            (struct rguard_digest_at){.index = i, .digest = rep->digest};
+        keep_digest(rep, i);
     }
     rep->digest = rep->engine.digest(rep->engine.user);
-    rep->digests[index % RGUARD_DIGEST_RING] =
-        (struct rguard_digest_at){.index = index, .digest = rep->digest};
+    keep_digest(rep, index);
     rep->digest_index = index;
 }
 
 void rguard__digest_anew(rguard_replica *rep, uint64_t index)
 {
-    memset(rep->digests, 0, RGUARD_DIGEST_RING * sizeof *rep->digests);
+    forget_digests(rep);
     rep->digest_index = 0;
     remember_digest(rep, index);
 }
@@ -65,6 +81,9 @@ void rguard__digest_anew(rguard_replica *rep, uint64_t index)
 const struct rguard_digest_at *rguard__digest_at(const rguard_replica *rep, uint64_t index)
 {
     const struct rguard_digest_at *d = &rep->digests[index % RGUARD_DIGEST_RING];
+    if (d->index != index && rep->opt.digest_every != 0) {
+        d = &rep->milestones[index / rep->opt.digest_every % RGUARD_MILESTONES];
+    }
     return index != 0 && d->index == index ? d : NULL;
 }
 
@@ -460,7 +479,7 @@ static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf)
     rep->probation.index = rep->agreement.index = 0;
     rep->outvoted = false;
     if (rep->digests != NULL) { /* of another state, for which this one must not testify */
-        memset(rep->digests, 0, RGUARD_DIGEST_RING * sizeof *rep->digests);
+        forget_digests(rep);
     }
     raft_free(buf->base);
     return 0;

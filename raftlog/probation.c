@@ -14,7 +14,8 @@
  * log is the longest, and so only it can lead. When nobody has led for some election timeouts, an
  * agreement at the newest index that the peer has applied is enough.
  *
- * Every replica remembers the digests of its last RGUARD_DIGEST_RING applied entries.
+ * Every replica remembers the digests of its last RGUARD_DIGEST_RING applied entries, and of the last
+ * RGUARD_MILESTONES that a comparison was about.
  *
  * Agreement: the same questions every digest_every entries, without a fault. Each replica asks for
  * itself, and judges only itself:
@@ -95,6 +96,12 @@ static const struct rguard_digest_at *newest(const rguard_replica *rep)
     return rguard__digest_at(rep, applied);
 }
 
+static uint64_t last_milestone(const rguard_replica *rep)
+{
+    uint64_t every = rep->opt.digest_every, applied = rep->raft->last_applied;
+    return every != 0 ? applied - applied % every : 0;
+}
+
 static bool nobody_leads(const rguard_replica *rep)
 {
     uint64_t since = rep->probation.began_ms;
@@ -113,7 +120,10 @@ static void choose_index(rguard_replica *rep)
     if (p->index != 0 && !forgotten && applied - p->index < RGUARD_DIGEST_RING / 2) {
         return;
     }
-    const struct rguard_digest_at *d = newest(rep);
+    const struct rguard_digest_at *d = rguard__digest_at(rep, last_milestone(rep));
+    if (d == NULL || p->index == 0 || d->index < p->index + RGUARD_DIGEST_RING / 2) {
+        d = newest(rep); /* entries do not come so fast that the peers forget it */
+    }
     uint64_t index = d != NULL ? d->index : 0;
     if (index != p->index) {
         p->index = index;
@@ -261,15 +271,15 @@ static void count(rguard_replica *rep, uint64_t peer, uint64_t index, uint64_t d
 void rguard__agreement_settle(rguard_replica *rep)
 {
     struct rguard_agreement *a = &rep->agreement;
-    uint64_t every = rep->opt.digest_every, applied = rep->raft->last_applied;
-    uint64_t index = every != 0 ? applied - applied % every : 0;
+    uint64_t applied = rep->raft->last_applied, index = last_milestone(rep);
     if (rep->ladder != RGUARD_LADDER_SERVING) {
         a->index = 0; /* it was about a state that is being given up */
         return;
     }
-    /* A round stays open until it is decided, or the peers forget: entries may come faster than answers. */
+    /* A round stays open until it is decided, or is old by count and clock: entries may come faster than answers. */
     if (index <= a->last || rep->closing ||
-        (a->index != 0 && applied - a->index < RGUARD_DIGEST_RING / 2)) {
+        (a->index != 0 && (applied - a->index < RGUARD_DIGEST_RING / 2 ||
+                           rep->net->now_ms(rep->channel) - a->began_ms < rep->opt.election_ms))) {
         return;
     }
     const struct rguard_digest_at *d = rguard__digest_at(rep, index);
@@ -280,6 +290,7 @@ void rguard__agreement_settle(rguard_replica *rep)
         rguard__conf_voters(&rep->raft->configuration) > 1) { /* a snapshot may have led past it */
         a->index = index;
         a->digest = d->digest;
+        a->began_ms = rep->net->now_ms(rep->channel);
         ask(rep, index);
     }
 }

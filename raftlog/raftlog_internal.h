@@ -206,6 +206,7 @@ int rguard__replica_open(const struct rguard_replica_options *given,
 /* ---- replica --------------------------------------------------------------------------------- */
 
 #define RGUARD_DIGEST_RING 8192u
+#define RGUARD_MILESTONES  1024u /* digests of every digest_every-th entry */
 
 struct rguard_digest_at
 {
@@ -268,6 +269,7 @@ struct rguard_agreement
 {
     uint64_t last;          /* newest entry that a round was about */
     uint64_t index, digest; /* of the round that is open, and the own; 0: none is */
+    uint64_t began_ms;
     struct rguard_digest_heard heard[RGUARD_CHANNEL_MAX_PEERS];
     unsigned n_heard;
 };
@@ -393,6 +395,7 @@ struct rguard_replica
     uint64_t digest;       /* after last_applied */
     uint64_t digest_index; /* of the newest one remembered; 0: none since a snapshot */
     struct rguard_digest_at *digests;
+    struct rguard_digest_at milestones[RGUARD_MILESTONES];
     uint64_t retry_index; /* entry of the last violation */
     unsigned retry_count;
 

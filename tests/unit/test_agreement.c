@@ -160,7 +160,10 @@ static void test_entries_faster_than_answers(void **state)
     apply_up_to(&s, EVERY);
     apply_up_to(&s, 5 * EVERY);
     assert_true(open_at(&s, EVERY));
-    apply_up_to(&s, EVERY + RGUARD_DIGEST_RING / 2); /* soon nobody remembers */
+    apply_up_to(&s, EVERY + RGUARD_DIGEST_RING / 2); /* in one round of proposals */
+    assert_true(open_at(&s, EVERY));
+    s.net.now_ms += s.rep.opt.election_ms; /* no answer will come any more */
+    rguard__agreement_settle(&s.rep);
     assert_true(open_at(&s, (EVERY + RGUARD_DIGEST_RING / 2) / EVERY * EVERY));
     shell_fini(&s);
 }

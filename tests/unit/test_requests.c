@@ -42,7 +42,7 @@ static int set_up(void **state)
 {
     (void)state;
     cluster_init(&c, 3);
-    c.election_ms = 500;
+    c.election_ms = 1000;
     for (unsigned i = 0; i < c.n; i++) {
         cluster_up(&c, i);
     }
@@ -138,6 +138,23 @@ static void test_what_waits_leaves_before_a_fault(void **state)
     assert_int_equal(longest, N);
 }
 
+/* Does the leader still know, after a long round, the digest that a follower asks for before it? */
+static bool remembers_over_a_long_round(void)
+{
+    const unsigned n = RGUARD_DIGEST_RING + 1100;
+    const uint64_t asked = (leader->raft.last_applied / 1024 + 1) * 1024;
+    assert_int_equal(cluster_write(&c, n, 1), n);
+    return rguard__digest_at(leader->rep, asked) != NULL;
+}
+
+static void test_digests_outlast_a_long_round(void **state)
+{
+    (void)state;
+    assert_true(remembers_over_a_long_round());
+    setenv("RGUARD_TEST_OFF", "milestones", 1);
+    assert_false(remembers_over_a_long_round());
+}
+
 static void test_libraft_does_not_overtake_them(void **state)
 {
     static struct raft_barrier barrier;
@@ -191,6 +208,7 @@ int main(void)
         cmocka_unit_test_setup_teardown(test_a_vector_is_taken_whole_or_refused, set_up, tear_down),
         cmocka_unit_test_setup_teardown(test_a_round_waits_for_the_one_before, set_up, tear_down),
         cmocka_unit_test_setup_teardown(test_what_waits_leaves_before_a_fault, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_digests_outlast_a_long_round, set_up, tear_down),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
