@@ -270,6 +270,9 @@ static void mark_due(struct client *c)
 static void on_turn(uv_prepare_t *turn)
 {
     struct kv_server *s = turn->data;
+    if (s->due == NULL) {
+        start_barrier(s); /* all who waited for the last one may be gone */
+    }
     while (s->due != NULL) {
         struct client *c = s->due;
         s->due = c->next_due;

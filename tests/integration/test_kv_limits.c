@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* rguard-kv where the one who starts it is mean: few descriptors, no standard streams. */
+/* rguard-kv where the one who starts it is mean: few descriptors, no standard streams; and so is a client. */
 
 #include <setjmp.h>
 #include <signal.h>
@@ -99,12 +99,43 @@ static void test_closed_standard_streams(void **state)
     REQUIRE(lab_end(&lab, 0) == 0);
 }
 
+static void signal_followers(int leader, int sig)
+{
+    kill(lab.nodes[(leader + 1) % LAB_NODES].pid, sig);
+    kill(lab.nodes[(leader + 2) % LAB_NODES].pid, sig);
+}
+
+/* The barrier that is under way is of a client that resets its connection; another read waits for the next. */
+static void test_a_read_behind_one_that_is_gone(void **state)
+{
+    int fds[2];
+    char reply;
+    (void)state;
+    lab_make(&lab, "guarded");
+    lab_start_all(&lab);
+    int leader = lab_leader(&lab);
+    signal_followers(leader, SIGSTOP);
+    for (int i = 0; i < 2; i++) {
+        fds[i] = lab_dial(lab.nodes[leader].port);
+        REQUIRE(write(fds[i], "GET k\r\n", 7) == 7);
+        lab_nap();
+    }
+    REQUIRE(setsockopt(fds[0], SOL_SOCKET, SO_LINGER, &(struct linger){1, 0},
+                       sizeof(struct linger)) == 0);
+    close(fds[0]);
+    lab_nap();
+    signal_followers(leader, SIGCONT);
+    REQUIRE(read(fds[1], &reply, 1) == 1);
+    close(fds[1]);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_teardown(test_clients_leave_descriptors_for_the_log, lab_tear_down),
         cmocka_unit_test_teardown(test_no_descriptors_at_all, lab_tear_down),
         cmocka_unit_test_teardown(test_closed_standard_streams, lab_tear_down),
+        cmocka_unit_test_teardown(test_a_read_behind_one_that_is_gone, lab_tear_down),
     };
     if (getenv("RGUARD_BIN") == NULL) {
         fputs("test_kv_limits: RGUARD_BIN: not set; run it by make test\n", stderr);
