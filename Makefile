@@ -386,7 +386,7 @@ fuzz: $(BUILD)/has-fuzz
 # Emulated machines; they need no KVM and no root. On amd64 the unit tests that depend on kernel or
 # processor, on arm64 all of guard, failpoints and wal. T=pattern picks some.
 GUEST_amd64 := wal_platform arena slots seal seal_keys trap trap_repair
-GUEST_arm64 := arena conduct crc32c error guard_% image% seal% slots% trace trap% violation window% \
+GUEST_arm64 := arena conduct crc32c error guard_% image image_% seal% slots% trace trap% violation window% \
     failpoint_% wal%
 guest_tests = $(filter $(addprefix test_,$(GUEST_$(1))),$(notdir $(filter $(B)/tests/unit/%,$(PICKED))))
 $(B)/bin/without-uring: $(B)/obj/tests/kernels/without-uring.o

@@ -37,6 +37,8 @@ struct rguard_image
     uint32_t *digests;
     uint32_t *list; /* pages that a take or a restore has to do with */
     uint32_t n_list;
+    uint32_t
+        cursor; /* where the next step begins: each changed page gets its check, however busy others are */
     uint8_t *shadow;
     size_t book_bytes, shadow_bytes;
 };
@@ -167,17 +169,16 @@ static int begin(const rguard_image *i, int scope, struct rguard__audit *found)
 
 /* ---- take ------------------------------------------------------------------------------------ */
 
-/* At most @max of them; false: there are more. */
-static bool list_changed(rguard_image *i, int scope, size_t max)
+/* Adds those from @page to @end - 1, until the list has @max; false: there are more. */
+static bool list_changed(rguard_image *i, int scope, size_t max, uint32_t page, uint32_t end)
 {
     const rguard_arena *a = i->arena;
     const uint64_t since = scope == RGUARD_IMAGE_ALL ? 0 : i->epoch;
-    const uint32_t used = a->used_pages;
-    i->n_list = 0;
-    for (uint32_t page = 0; (page = rguard__next_stamped(a, page, used, since)) < used; page++) {
+    for (; (page = rguard__next_stamped(a, page, end, since)) < end; page++) {
         if ((a->stamps[page] >= i->epoch && a->stamps[page] >= i->epochs[page]) ||
             (scope == RGUARD_IMAGE_ALL && (!i->valid || differs(i, page)))) {
             if (i->n_list == max) {
+                i->cursor = page;
                 return false;
             }
             i->list[i->n_list++] = page;
@@ -219,7 +220,8 @@ static int copy_listed(rguard_image *i)
     const uintptr_t low = (uintptr_t)i->shadow, high = low + i->shadow_bytes;
     int rv = 0;
     for (uint32_t from = 0, to = 1; from < i->n_list && rv == 0; from = to++) {
-        while (to < i->n_list && piece_of(i, to) <= piece_of(i, to - 1) + PIECE) {
+        while (to < i->n_list && i->list[to] > i->list[to - 1] &&
+               piece_of(i, to) <= piece_of(i, to - 1) + PIECE) {
             to++;
         }
         uintptr_t start = piece_of(i, from) > low ? piece_of(i, from) : low;
@@ -243,7 +245,10 @@ static void forget(rguard_image *i)
 
 static int copy_changed(rguard_image *i, int scope, size_t max_pages)
 {
-    bool all = list_changed(i, scope, max_pages);
+    const uint32_t used = i->arena->used_pages, from = i->cursor < used ? i->cursor : 0;
+    i->n_list = i->cursor = 0;
+    bool all =
+        list_changed(i, scope, max_pages, from, used) && list_changed(i, scope, max_pages, 0, from);
     i->valid = false; /* until all of it is there: the child of a fork may find it half way */
     i->taken = 0;
     i->arena->epoch++;

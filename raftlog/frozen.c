@@ -4,7 +4,7 @@
  *     loop     freeze, slice | entries ... | slice | entries ... | slice, thaw |
  *     worker                 | write       |       | write       |             | write, sync, rename
  *
- * Beside each slice a part of the arenas is checked, as all of them are before a snapshot in one piece.
+ * Then the arenas are checked, in parts as well. Not before: what hit a slot after its check would be in the file.
  *
  * Invariant: a file gets its name only when every byte was read and every slot checked with no violation in
  * between. Any violation thaws the state before it is healed, and the snapshot comes to nothing. */
@@ -16,7 +16,7 @@
 #include <raftguard/testing.h>
 
 #define SLICE_BYTES (512u << 10)
-#define CHECK_BYTES (1u << 20)
+#define CHECK_BYTES (2u << 20)
 
 static size_t slice_bytes(const rguard_replica *rep)
 {
@@ -64,10 +64,6 @@ int rguard__frozen_next(rguard_replica *rep, bool *last)
     if (!f->held || rep->muted || rep->ended) {
         return RGUARD_ECANCELED;
     }
-    if (!check_part(rep, &v)) {
-        rguard__suspect(rep, &v);
-        return RGUARD_ECANCELED;
-    }
     f->slice.len = f->left < slice_bytes(rep) ? f->left : slice_bytes(rep);
     f->left -= f->slice.len;
     int rv = f->slice.len > 0
@@ -75,6 +71,10 @@ int rguard__frozen_next(rguard_replica *rep, bool *last)
                  : 0;
     if (rv != 0) {
         rguard__no_snapshot(rep, rv);
+        return RGUARD_ECANCELED;
+    }
+    if (f->left == 0 && !check_part(rep, &v)) {
+        rguard__suspect(rep, &v);
         return RGUARD_ECANCELED;
     }
     *last = f->left == 0 && f->arena == rep->engine.n_arenas;

@@ -57,18 +57,23 @@ static uint64_t digest(const rguard_replica *rep)
     return rep->engine.digest != NULL ? rep->engine.digest(rep->engine.user) : 0;
 }
 
-/* -EAGAIN: some arena has more. */
+/* -EAGAIN: some arena has more. An engine that cannot restore a snapshot is never left without an image. */
 static int step(rguard_replica *rep, uint64_t *pages)
 {
-    int rv = 0;
-    for (size_t i = 0; i < rep->engine.n_arenas && rv == 0; i++) {
+    const size_t most = rep->engine.restore != NULL ? STEP_PAGES : SIZE_MAX;
+    bool more = false;
+    for (size_t i = 0; i < rep->engine.n_arenas; i++) {
         struct rguard_image_info info = {.size = sizeof info};
-        rv = rguard_image_step(rep->images[i], STEP_PAGES, rep->raft->current_term,
-                               rep->raft->last_applied);
+        int rv = rguard_image_step(rep->images[i], most, rep->raft->current_term,
+                                   rep->raft->last_applied);
+        if (rv != 0 && rv != -EAGAIN) {
+            return rv;
+        }
         (void)rguard_image_info(rep->images[i], &info);
         *pages += info.pages_taken;
+        more = more || rv == -EAGAIN;
     }
-    return rv;
+    return more ? -EAGAIN : 0;
 }
 
 void rguard__images_take(rguard_replica *rep)

@@ -119,8 +119,8 @@ struct rguard_replica_options
                             * UINT_MAX: none. Who differs from a majority is made anew */
     /* Entries between two images of the engine's arenas, from which a damaged state is made anew in
      * milliseconds instead of from a snapshot; 0: none. They take as much memory again as the arenas use. At most
-     * 4000 changed pages a second are copied, in steps: under more load images are rarer, or there is none
-     * until it eases. The engine must keep all of its state in its arenas. */
+     * 4000 changed pages a second are copied, in steps: under more load images are rarer, or, if the engine
+     * has restore(), there is none until it eases. The engine must keep all of its state in its arenas. */
     unsigned image_every;
     size_t max_inflight_bytes; /* rguard_propose() answers RGUARD_EBUSY beyond; 0 = 64 MiB */
     size_t max_entry_bytes;    /* 0 = 8 MiB; a command may have 16 bytes less */

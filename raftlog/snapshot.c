@@ -552,9 +552,10 @@ static void put_over(struct put *p)
         rguard__snapshot_base(rep, p->snapshot);
     } else {
         rguard__compaction_failed(rep);
-        rguard__replica_log(rep, p->status == RGUARD_ECANCELED ? RGUARD_LOG_INFO : RGUARD_LOG_ERROR,
-                            "snapshot at index %llu not stored: %s",
-                            (unsigned long long)p->snapshot->index, rguard_strerror(p->status));
+        rguard__replica_log(
+            rep, p->status == RGUARD_ECANCELED ? RGUARD_LOG_INFO : RGUARD_LOG_ERROR,
+            "snapshot at index %llu not stored: %s", (unsigned long long)p->snapshot->index,
+            p->status == RGUARD_ECANCELED ? "given up" : rguard_strerror(p->status));
         if (p->status == -ENOSPC && p->trailing != 0 && !rep->dead) {
             make_more_room(rep, p->instead);
         }

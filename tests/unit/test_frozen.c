@@ -121,13 +121,13 @@ static void test_closing_does_not_wait_for_all(void **state)
     assert_int_equal(files(), 0);
 }
 
-/* Of a slot that no entry comes near. */
+/* Of a slot that no entry comes near, between two slices. */
 __attribute__((no_sanitize("address"))) static size_t files_after_an_overrun(void)
 {
     void *slot;
     assert_int_equal(rguard_alloc(engine->arenas[0], 5000, &slot), 0);
+    begin();
     ((volatile char *)slot)[5000] ^= 1;
-    (void)cluster_write(&c, THRESHOLD, 1);
     return files_in_the_end();
 }
 

@@ -494,6 +494,13 @@ static void test_steps_copy_each_changed_page_once(void **state)
     assert_int_equal(rguard_image_step(image, 3, 3, 52), 0);
     assert_int_equal(info_of(image).pages_taken, 2);
     assert_int_equal(info_of(image).index, 52);
+    raw_store(slots[5] - 1, 0); /* found, although the pages before it are always due */
+    for (int step = 0; step < 2; step++) {
+        for (size_t i = 1; i <= 5; i++) {
+            assert_int_equal(rguard_touch(slots[i], 1), 0);
+        }
+        assert_int_equal(rguard_image_step(image, 3, 3, 53), step == 0 ? -EAGAIN : RGUARD_ECANARY);
+    }
     rguard_image_destroy(image);
     rguard_arena_destroy(arena);
 }
