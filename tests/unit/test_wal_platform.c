@@ -2,7 +2,10 @@
 /* What kernels, containers and file systems differ in. */
 #include "test_wal_disk.h"
 
-#include "raftlog_internal.h"
+#include "lab.h"
+
+#include <raftguard/raftlog.h>
+#include <uv.h>
 
 #include <linux/audit.h>
 #include <linux/filter.h>
@@ -181,29 +184,6 @@ static void hear(void *user, int level, const char *line)
     (void)snprintf(said + strlen(said), sizeof said - strlen(said), "%s\n", line);
 }
 
-static int real_log(void *user, const char *dir, const struct rguard_wal_options *options,
-                    rguard_wal **out, struct rguard_wal_report *report)
-{
-    (void)user;
-    return rguard_wal_open(dir, options, out, report);
-}
-
-/* So that the replica's start ends behind its log. */
-static int no_disk(void *user, const char *dir, struct rguard_disk **out)
-{
-    (void)user;
-    (void)dir;
-    (void)out;
-    return -ENOSPC;
-}
-
-static int nonce(void *user, uint64_t *out)
-{
-    (void)user;
-    *out = 2;
-    return 0;
-}
-
 static int no_apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
 {
     (void)user;
@@ -217,11 +197,16 @@ static int no_apply(void *user, uint64_t index, const void *cmd, size_t len, voi
 static bool replica_says(const struct fixture *f, const char *backend, const char *line)
 {
     static struct raft raft;
-    const struct rguard_seams seams = {.open_log = real_log, .open_disk = no_disk, .nonce = nonce};
-    const struct rguard_peer self = {7, "127.0.0.1:9001"};
+    char address[32];
+    uv_loop_t loop;
+    int port;
+    lab_ports(&port, 1);
+    (void)snprintf(address, sizeof address, "127.0.0.1:%d", port);
+    const struct rguard_peer self = {7, address};
     struct rguard_engine engine = {.size = sizeof engine, .apply = no_apply};
     struct rguard_replica_options o = {.size = sizeof o,
                                        .raft = &raft,
+                                       .loop = &loop,
                                        .dir = f->dir,
                                        .id = self.id,
                                        .address = self.address,
@@ -232,8 +217,12 @@ static bool replica_says(const struct fixture *f, const char *backend, const cha
                                        .log = hear};
     rguard_replica *rep;
     said[0] = '\0';
-    int rc = rguard__replica_open(&o, &seams, &rep, NULL, 0);
-    return rc == -ENOSPC && strstr(said, line) != NULL;
+    if (uv_loop_init(&loop) != 0 || rguard_replica_open(&o, &rep, NULL, 0) != 0) {
+        return false;
+    }
+    rguard_replica_close(rep, NULL, NULL);
+    uv_run(&loop, UV_RUN_DEFAULT);
+    return uv_loop_close(&loop) == 0 && strstr(said, line) != NULL;
 }
 
 static int replica_without_io_uring(struct fixture *f)
