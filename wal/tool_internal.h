@@ -118,7 +118,7 @@ struct tool_remedy
         uint64_t first, last;
     } runs[TOOL_RUNS];
     size_t n_lines;
-    char lines[3][640]; /* sentences */
+    char lines[4][640]; /* sentences */
 };
 /* @mended: what can be mended without anybody's records has been. */
 void tool_remedy(const char *dir, const struct tool_state *s, bool mended, struct tool_remedy *out);

@@ -4,6 +4,8 @@
  * Invariant: a cut is named only where records are missing, and with what can be saved before it. */
 #include "tool_internal.h"
 
+#include <raftguard/testing.h>
+
 #include <inttypes.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -13,6 +15,7 @@ __attribute__((format(printf, 2, 3))) static void say(struct tool_remedy *m, con
                                                       ...)
 {
     va_list args;
+    RGUARD_ASSERT(m->n_lines < sizeof m->lines / sizeof m->lines[0]);
     va_start(args, format);
     (void)vsnprintf(m->lines[m->n_lines], sizeof m->lines[0], format, args);
     va_end(args);
@@ -79,7 +82,7 @@ static void say_cut(struct tool_remedy *m, const char *dir)
             range[0] != '\0' ? range : "no record that is known", end);
     }
     if (p->node_id != 0) {
-        say(m, "start the node first: what its newest snapshot covers it mends by itself");
+        say(m, "start the node first: if a snapshot covers the damage, it mends that by itself");
     }
     if (p->verdict != RGUARD_WAL_TORN_TAIL) {
         say(m,

@@ -121,6 +121,8 @@ static void test_what_is_no_member(void **state)
 
     REQUIRE(lab_run(&lab, "printf x | dd of=2/" SEGMENT " bs=1 seek=4700 conv=notrunc") == 0);
     remember("2");
+    expect(3, "a log on its own", "rguard-wal verify 2"); /* the last of four pieces of advice */
+    expect(3, "what_to_do", "rguard-wal verify 2 --json");
     refuse(1, "nothing was changed", "rguard-recover 2");
     refuse(1, "nothing was changed", "rguard-recover 2 " FOR_GOOD);
     require_untouched("2");
