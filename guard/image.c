@@ -21,8 +21,8 @@
 
 #include <raftguard/crc32c.h>
 
-#define PIECE \
-    ((uintptr_t)2 << 20) /* of the shadow that is made writable: a huge page stays whole */
+/* So much of the shadow is made writable at least: a huge page stays whole. */
+#define PIECE ((uintptr_t)2 << 20)
 
 struct rguard_image
 {
@@ -37,8 +37,7 @@ struct rguard_image
     uint32_t *digests;
     uint32_t *list; /* pages that a take or a restore has to do with */
     uint32_t n_list;
-    uint32_t
-        cursor; /* where the next step begins: each changed page gets its check, however busy others are */
+    uint32_t cursor; /* where the next step begins: busy pages keep no other from its check */
     uint8_t *shadow;
     size_t book_bytes, shadow_bytes;
 };

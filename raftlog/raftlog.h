@@ -64,7 +64,8 @@ struct rguard_engine
     rguard_arena **arenas; /* where the state lives; may be empty, then no window is opened */
     size_t n_arenas;
 
-    /* The bytes of snapshot() in slices, for a state that takes too long to serialise at once; all three or none.
+    /* The bytes of snapshot() in slices, for a state that takes too long to serialise at once; all three, beside
+     * snapshot(), or none.
      * freeze() says how many they are. read_frozen() gives the next @len of them, as the state was then, although
      * entries are applied between the calls. thaw() follows every freeze() that succeeded: after the last slice, or
      * when the snapshot is given up, as after any violation; so it must not look into the arenas. Errors are those
@@ -173,7 +174,7 @@ struct rguard_proposal
 
 /* Proposes @n commands as consecutive entries. What rguard_propose() refuses is refused for all of them, and
  * RGUARD_ETOOBIG when together they exceed max_inflight_bytes; only a lack of memory or a failed log stops it
- * half way. The callbacks of the first *@taken will run: @n when 0 is returned. It is no transaction: when the
+ * half way. The callbacks of the first *@taken (not NULL) will run: @n when 0 is returned. It is no transaction: when the
  * leader changes, the first few may be applied without the rest. */
 RGUARD_API int rguard_proposev(rguard_replica *rep, const struct rguard_proposal *proposals,
                                size_t n, size_t *taken);

@@ -448,8 +448,7 @@ struct put
     unsigned tight;
     uint64_t instead; /* there was no room: the snapshot that is good enough; 0: none */
     struct writer writer;
-    const struct raft_buffer
-        *bufs; /* what the worker writes next: the snapshot's own, or a slice */
+    const struct raft_buffer *bufs; /* to be written next: the snapshot's own, or a slice */
     unsigned n_bufs;
     bool last; /* nothing follows them */
     int status;

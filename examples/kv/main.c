@@ -42,7 +42,7 @@ static const char usage[] =
     "  --listen HOST:PORT    RESP; the other nodes send clients here with -MOVED\n"
     "  --peers ID=HOST:PORT,...  raft addresses of all nodes, this one included; an empty "
     "directory\n"
-    "                        is bootstrapped from it. Notices use UDP on the same port\n"
+    "                        joins or founds with them. Notices use UDP on the same port\n"
     "  --dir D               log, metadata and snapshots of this node; created if it is missing, "
     "else\n"
     "                        empty or this node's\n"
