@@ -80,11 +80,14 @@ void rguard__digest_anew(rguard_replica *rep, uint64_t index)
 
 const struct rguard_digest_at *rguard__digest_at(const rguard_replica *rep, uint64_t index)
 {
+    if (index == 0) {
+        return NULL;
+    }
     const struct rguard_digest_at *d = &rep->digests[index % RGUARD_DIGEST_RING];
     if (d->index != index && rep->opt.digest_every != 0) {
         d = &rep->milestones[index / rep->opt.digest_every % RGUARD_MILESTONES];
     }
-    return index != 0 && d->index == index ? d : NULL;
+    return d->index == index ? d : NULL;
 }
 
 /* After a turn: also where a snapshot, a barrier or a configuration was the last step. */

@@ -310,8 +310,8 @@ void kv_table_look_ahead(const struct kv_table *t, uint32_t bucket)
 
 int kv_table_walk_bucket(const struct kv_table *t, uint32_t bucket, kv_visit visit, void *user)
 {
-    struct kv_node *n;
-    kv_link *link = NULL;
+    struct kv_node *n = NULL;
+    kv_link *link;
     int rc = head_of(t, bucket, &link);
     while (rc == 0 && (rc = follow(*link, &n)) == 0 && n != NULL) {
         rc = visit(n, user);
