@@ -235,6 +235,7 @@ struct node
     enum sim_crash crash_how;
     vtime restart_after;
     unsigned plans;      /* of faults, so far */
+    bool unlink_fails;   /* one of them is of a removal: a leftover may outlive a start */
     bool torn;           /* by the power failure that it starts from */
     struct other *other; /* another future of its log; NULL: none */
     bool hurt;           /* faults have damaged its disk: it may refuse to start */

@@ -114,6 +114,7 @@ static void step_disk(struct node *n, const struct step *s)
     n->hurt = n->hurt || n->lied;
     if (n->plans < MAX_PLANS) { /* some may have struck already; the disk has room for so many */
         n->plans++;
+        n->unlink_fails = n->unlink_fails || s->arg[1] == SIM_UNLINK;
         sim_disk_plan(n->disk, (enum sim_op)s->arg[1], kind, s->arg[3]);
     }
 }

@@ -236,6 +236,7 @@ static void step_cut_log(struct node *n, vtime after)
     n->had = n->promise.last > n->had ? n->promise.last : n->had;
     n->promise = (struct promise){0};
     n->emptied = true;
+    n->foreign = n->foreign != 0 && report.last_index != 0 ? report.last_index : n->foreign;
     start_again(n, after);
     n->hurt = true; /* a snapshot may be damaged as well */
 }

@@ -378,6 +378,20 @@ static bool decidable(const struct node *n)
     return good == w->n && others >= 2;
 }
 
+/* Of @n's voters, without itself; all nodes are up. */
+static bool majority_has_applied(const struct node *n, uint64_t index)
+{
+    const struct raft_configuration *c = &n->raft->configuration;
+    unsigned voters = 0, applied = 0;
+    for (unsigned i = 0; i < c->n; i++) {
+        const struct node *x = &n->w->nodes[c->servers[i].id - 1];
+        bool votes = c->servers[i].role == RAFT_VOTER;
+        voters += votes;
+        applied += votes && x != n && x->raft->last_applied >= index;
+    }
+    return applied > voters / 2;
+}
+
 /* Somebody has applied an entry wrongly. Its own checks cannot tell; the others can, and soon. Once that was
  * not possible for a moment, a snapshot may hold the error, and nobody can know any more. */
 static bool errs(struct node *n)
@@ -393,6 +407,9 @@ static bool errs(struct node *n)
         n->wrong_from = n->w->now;
     }
     n->w->unknowable = n->w->unknowable || !decidable(n);
+    if (!n->w->unknowable && !majority_has_applied(n, n->wrong_since)) {
+        n->wrong_from = n->w->now; /* its time runs from when it can be outvoted */
+    }
     if (!n->w->unknowable && applied - n->wrong_since > soon &&
         n->w->now - n->wrong_from > 100 * MS && strcmp(n->w->system->state(n), "serving") == 0) {
         world_fail(n->w, RUN_SAFETY, "node %u serves what nobody else has, since entry %llu",
@@ -461,7 +478,7 @@ void oracle_node(struct node *n)
 static void check_leftovers(struct node *n)
 {
     for (size_t i = 0; sim_file_name(n->disk, i) != NULL; i++) {
-        if (strncmp(sim_file_name(n->disk, i), "tmp-", 4) == 0) {
+        if (strncmp(sim_file_name(n->disk, i), "tmp-", 4) == 0 && !n->unlink_fails) {
             world_fail(n->w, RUN_SAFETY, "node %u keeps %s", (unsigned)n->id,
                        sim_file_name(n->disk, i));
         }
