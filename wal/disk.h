@@ -65,6 +65,9 @@ struct rguard_disk_ops
     uint64_t (*now_ms)(struct rguard_disk *d);
     /* Bytes for which there is room; NULL, or UINT64_MAX: not known. */
     uint64_t (*room)(struct rguard_disk *d);
+    /* unlink(), with the room given back piece by piece: all at once it holds up every write to the device. Sleeps
+     * about a millisecond for each MiB. NULL: there is only unlink(). */
+    int (*wear_away)(struct rguard_disk *d, const char *name);
 };
 
 struct rguard_disk

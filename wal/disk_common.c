@@ -10,6 +10,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <linux/fs.h>
+#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -235,6 +236,34 @@ int rguard__posix_unlink(struct rguard_disk *d, const char *name)
 int rguard__posix_sync_dir(struct rguard_disk *d)
 {
     return fsync(dir_of(d)) != 0 ? -errno : 0;
+}
+
+/* Its size if nobody else can see the file any more, else 0: a backup may have linked it, or be reading it. The kernel
+ * leases only what nobody else has open; its signal about a lease is to be one that ends no process. */
+static off_t size_if_unseen(int fd)
+{
+    struct stat st;
+    bool unseen = fstat(fd, &st) == 0 && st.st_nlink == 0 && fcntl(fd, F_SETSIG, SIGURG) == 0 &&
+                  fcntl(fd, F_SETLEASE, F_WRLCK) == 0 && fcntl(fd, F_SETLEASE, F_UNLCK) == 0;
+    return unseen ? st.st_size : 0;
+}
+
+int rguard__posix_wear_away(struct rguard_disk *d, const char *name)
+{
+    const off_t piece = 2 << 20;
+    int fd = openat(dir_of(d), name, O_WRONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK);
+    int rc = rguard__posix_unlink(d, name);
+    if (fd < 0) {
+        return rc;
+    }
+    off_t size = size_if_unseen(fd);
+    if (size > piece && rguard__posix_sync_dir(d) == 0) { /* no crash brings half of it back */
+        for (size -= piece; size > 0 && ftruncate(fd, size) == 0; size -= piece) {
+            usleep(2000);
+        }
+    }
+    close(fd);
+    return rc;
 }
 
 /* Not with opendir(), whose descriptor could not be given back to the reserve. */

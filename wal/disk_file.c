@@ -24,7 +24,7 @@
 #define BLOCK      4096u
 #define FILE_MAGIC 0x454c494652574752ULL /* "RGWRFILE" */
 #define TMP        "tmp-"
-#define BOUNCE     (1024u * 1024u)
+#define BOUNCE     (256u * 1024u)
 
 struct trailer
 {

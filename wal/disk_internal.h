@@ -40,6 +40,7 @@ int rguard__posix_write(struct rguard_disk *d, struct rguard_file *f, const void
                         uint64_t offset);
 int rguard__posix_sync(struct rguard_disk *d, struct rguard_file *f);
 int rguard__posix_rename(struct rguard_disk *d, const char *from, const char *to);
+int rguard__posix_wear_away(struct rguard_disk *d, const char *name);
 int rguard__posix_unlink(struct rguard_disk *d, const char *name);
 int rguard__posix_sync_dir(struct rguard_disk *d);
 int rguard__posix_list(struct rguard_disk *d, int (*fn)(void *user, const char *name), void *user);

@@ -110,6 +110,7 @@ static const struct rguard_disk_ops sync_ops = {
     .destroy = sync_destroy,
     .zero = rguard__posix_zero,
     .background = sync_background,
+    .wear_away = rguard__posix_wear_away,
     .room = rguard__posix_room,
 };
 

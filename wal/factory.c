@@ -29,7 +29,8 @@
 #include <string.h>
 
 #define ZERO_STEP (256u * 1024u)
-#define KEEP      2u    /* freed files that wait to be recycled */
+#define PAUSE_MS  10u   /* between two of them, while there is time */
+#define KEEP      2u    /* freed files that may always wait to be recycled */
 #define RETRY_MS  1000u /* after a failure, as long as nobody waits */
 #define YIELD_MS  5000u /* for whoever needs the room */
 
@@ -253,6 +254,7 @@ static void succeeded(rguard_wal *w)
             break;
         case WAL_SPARE_ZEROS:
             f->state = f->zeroed < f->segment.bytes ? WAL_SPARE_ZEROS : WAL_SPARE_SYNC;
+            f->pause_until_ms = rguard__wal_now_ms(w) + PAUSE_MS;
             break;
         case WAL_SPARE_SYNC:
             f->state = WAL_SPARE_NAME;
@@ -289,6 +291,17 @@ static bool spare_is_due(const rguard_wal *w)
     return w->factory.waiting || (w->end - current->first_lsn) >= current->bytes / 4;
 }
 
+/* Appends queue behind zeros at the disk. So these are spread out, and keep just twice the pace of the log: the spare is
+ * ready when three quarters of the current segment are used. */
+static bool pauses(const rguard_wal *w)
+{
+    const struct wal_factory *f = &w->factory;
+    const struct wal_segment *current = &w->segments.v[w->segments.n - 1];
+    return f->state == WAL_SPARE_ZEROS && f->zeroed > 0 && !f->waiting && !f->closing &&
+           w->end - current->first_lsn < current->bytes / 4 + f->zeroed / 2 &&
+           rguard__wal_now_ms(w) < f->pause_until_ms;
+}
+
 static bool too_small(const struct wal_factory *f)
 {
     return f->waiting && f->segment.bytes < f->need;
@@ -312,14 +325,16 @@ static enum step next_step(const rguard_wal *w)
         return STEP_DISCARD;
     }
     if (f->state != WAL_SPARE_NONE && f->state != WAL_SPARE_READY) {
-        return STEP_GO_ON;
+        return pauses(w) ? STEP_NONE : STEP_GO_ON;
     }
     if (f->state == WAL_SPARE_NONE && !f->closing && spare_is_due(w) &&
         (f->waiting || rguard__wal_now_ms(w) >= f->retry_ms)) {
         return STEP_BEGIN;
     }
+    /* A log whose front is dropped again and again will need about as many as it has. */
+    size_t most = w->segments.n > KEEP ? w->segments.n : KEEP;
     bool keep = !f->closing && rguard__wal_now_ms(w) >= f->retry_ms; /* else the disk is full */
-    return f->free_to - oldest_freed(f) > (keep ? KEEP : 0) ? STEP_REMOVE : STEP_NONE;
+    return f->free_to - oldest_freed(f) > (keep ? most : 0) ? STEP_REMOVE : STEP_NONE;
 }
 
 void rguard__wal_factory_turn(rguard_wal *w)
@@ -349,6 +364,9 @@ int rguard__wal_factory_timeout_ms(const rguard_wal *w)
     const struct wal_factory *f = &w->factory;
     if (f->running) {
         return -1;
+    }
+    if (pauses(w)) {
+        return PAUSE_MS;
     }
     if (f->waiting || next_step(w) != STEP_NONE) {
         return 0;

@@ -5,6 +5,7 @@
 
 #include <sched.h>
 #include <signal.h>
+#include <sys/inotify.h>
 #include <sys/mount.h>
 #include <sys/resource.h>
 
@@ -403,6 +404,77 @@ static void a_full_disk_is_said_clearly(void **state)
     }
 }
 
+static uint64_t standing_clock(struct rguard_disk *d)
+{
+    (void)d;
+    return 1;
+}
+
+static off_t spare_bytes_after(const struct fixture *f, rguard_wal *w, uint64_t from, uint64_t to)
+{
+    char path[256], name[WAL_NAME_MAX];
+    struct stat st;
+    append_range(w, from, to, 1, 60000, 1);
+    for (int i = 0; i < 100; i++) {
+        assert_int_equal(rguard_wal_process(w), 0);
+    }
+    rguard__wal_segment_name(2, name);
+    snprintf(path, sizeof path, "%s/%s", f->dir, name);
+    assert_int_equal(stat(path, &st), 0);
+    return st.st_size;
+}
+
+/* With a clock that stands, only the log drives them. */
+static void zeros_keep_pace_with_the_log(void **state)
+{
+    struct fixture f = {.backend = "sync"};
+    (void)state;
+    make_dir(f.dir);
+    struct rguard_wal_options o = small(&f);
+    struct fault_disk *x = fault_disk(&f);
+    struct rguard_disk_ops ops = *x->base.ops;
+    ops.now_ms = standing_clock;
+    x->base.ops = &ops;
+    o.segment_bytes = 4 << 20;
+    rguard_wal *w = open_on(x, &o);
+    assert_in_range(spare_bytes_after(&f, w, 1, 20), 1, 1 << 20);
+    assert_int_equal(spare_bytes_after(&f, w, 21, 52), 4 << 20);
+    assert_int_equal(rguard_wal_close(w), 0);
+    remove_tree(f.dir);
+}
+
+enum other_user { NOBODY, A_READER, A_LINK };
+
+static bool shrinks_as_it_goes(const struct fixture *f, enum other_user other)
+{
+    char path[256], second[256];
+    struct rguard_disk *d;
+    struct inotify_event event = {.mask = 0};
+    snprintf(path, sizeof path, "%s/large", f->dir);
+    snprintf(second, sizeof second, "%s/backup", f->dir);
+    close(creat(path, 0600));
+    assert_int_equal(truncate(path, 9 << 20), 0);
+    assert_true(other != A_LINK || link(path, second) == 0);
+    int reader = open(other == A_READER ? path : f->dir, O_RDONLY);
+    int watch = inotify_init1(IN_NONBLOCK);
+    assert_true(inotify_add_watch(watch, path, IN_MODIFY) >= 0);
+    assert_int_equal(rguard__disk_open(f->dir, "sync", &d), 0);
+    assert_int_equal(d->ops->wear_away(d, "large"), 0);
+    assert_int_equal(d->ops->wear_away(d, "large"), -ENOENT);
+    bool shrank = read(watch, &event, sizeof event) > 0 && event.mask == IN_MODIFY;
+    d->ops->destroy(d);
+    close(watch);
+    close(reader);
+    return shrank;
+}
+
+static void a_large_file_goes_in_pieces_unless_somebody_has_it(void **state)
+{
+    assert_true(shrinks_as_it_goes(*state, NOBODY));
+    assert_false(shrinks_as_it_goes(*state, A_READER));
+    assert_false(shrinks_as_it_goes(*state, A_LINK));
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -416,6 +488,8 @@ int main(void)
         EACH(appends_go_on_while_there_is_room),
         EACH(what_has_begun_cannot_be_refused),
         EACH(a_full_disk_is_said_clearly),
+        cmocka_unit_test(zeros_keep_pace_with_the_log),
+        EACH(a_large_file_goes_in_pieces_unless_somebody_has_it),
     };
     return cmocka_run_group_tests_name("wal_factory", tests, NULL, NULL);
 }
