@@ -15,6 +15,7 @@
  * Invariant: the entry at a snapshot's index stays in the log. To libraft and to snapshot.c nothing kept means that the
  * snapshot has come from a leader and replaces the log, with whatever was acknowledged behind it. */
 #include <errno.h>
+#include <limits.h>
 
 #include <raftguard/testing.h>
 
@@ -26,6 +27,7 @@
 #define FOR_PEERS     4u          /* times the room */
 #define SEGMENT       (8u << 20)  /* of the log, by default */
 #define BARRIER       (64u << 10) /* bytes that the log has to have left for one */
+#define SHED          512u        /* entries that a turn frees, beyond twice those it has applied */
 #define PAUSE_MS      1000u
 #define LONGEST_PAUSE 60000u
 #define PATIENCE_MS   10000u /* with a peer that says nothing ... */
@@ -88,13 +90,27 @@ void rguard__compaction_rest(rguard_replica *rep)
     raft_set_snapshot_threshold(rep->raft, rep->opt.snapshot_threshold);
 }
 
+/* Members that began together would take each snapshot together, and no majority would be at ease. So the first one
+ * after a start comes earlier, by a part of the room that differs from id to id. */
+static uint64_t head_start(const rguard_replica *rep)
+{
+    uint64_t eighths = (rep->opt.id - 1) * 3 % 8;
+    bool by_size = rep->opt.snapshot_threshold == UINT_MAX; /* else the program has said when */
+    return rep->compaction.phased || !by_size ? 0 : room(rep) / 8 * eighths;
+}
+
 void rguard__compaction_settle(rguard_replica *rep)
 {
     struct rguard_compaction *c = &rep->compaction;
+    uint64_t shed = SHED;
     while (c->counted < rep->raft->last_applied) {
         c->bytes += bytes_of(rep, ++c->counted);
+        shed += 2;
     }
-    if (c->bytes >= room(rep)) {
+    while (shed > 0 && rep->raft->log.offset < c->shed_to && rguard__log_drop_first(rep->raft)) {
+        shed--;
+    }
+    if (c->bytes + head_start(rep) >= room(rep)) {
         raft_set_snapshot_threshold(rep->raft, 1); /* after the next entry */
     }
 }
@@ -190,6 +206,9 @@ unsigned rguard__compaction_keep(rguard_replica *rep, raft_index index)
 {
     raft_index n = rep->opt.snapshot_trailing != 0 ? rep->opt.snapshot_trailing
                                                    : that_fit(rep, index, kept(rep));
+    if (index - needed(rep, 1, index) < n) {
+        return (unsigned)n;
+    }
     raft_index most = that_fit(rep, index, room(rep) * FOR_PEERS);
     raft_index peers = index - needed(rep, index - most + 1, index) + 1;
     return (unsigned)(n > peers ? n : peers);

@@ -15,7 +15,8 @@
 
 #include <raftguard/testing.h>
 
-#define SLICE_BYTES (512u << 10)
+#define SLICE_BYTES (1u << 20) /* at most */
+#define PER_ENTRY   1024u
 #define CHECK_BYTES (2u << 20)
 
 static size_t slice_bytes(const rguard_replica *rep)
@@ -31,7 +32,8 @@ int rguard__frozen_begin(rguard_replica *rep, size_t *len)
         free(room);
         return rv;
     }
-    rep->frozen = (struct rguard_frozen){.slice.base = room, .left = *len, .held = true};
+    rep->frozen = (struct rguard_frozen){
+        .slice.base = room, .left = *len, .read_at = rep->raft->last_applied, .held = true};
     return 0;
 }
 
@@ -57,6 +59,16 @@ static bool check_part(rguard_replica *rep, struct rguard_violation *v)
     return true;
 }
 
+/* Short while the loop is at ease, so that no write waits long. Longer the more was applied since the last one: the log
+ * grows in memory until the snapshot is done. */
+static size_t next_bytes(const rguard_replica *rep)
+{
+    const struct rguard_frozen *f = &rep->frozen;
+    uint64_t bytes = slice_bytes(rep) / 8 + (rep->raft->last_applied - f->read_at) * PER_ENTRY;
+    bytes = bytes < slice_bytes(rep) ? bytes : slice_bytes(rep);
+    return bytes < f->left ? bytes : f->left;
+}
+
 int rguard__frozen_next(rguard_replica *rep, bool *last)
 {
     struct rguard_frozen *f = &rep->frozen;
@@ -64,7 +76,8 @@ int rguard__frozen_next(rguard_replica *rep, bool *last)
     if (!f->held || rep->muted || rep->ended) {
         return RGUARD_ECANCELED;
     }
-    f->slice.len = f->left < slice_bytes(rep) ? f->left : slice_bytes(rep);
+    f->slice.len = next_bytes(rep);
+    f->read_at = rep->raft->last_applied;
     f->left -= f->slice.len;
     int rv = f->slice.len > 0
                  ? rep->engine.read_frozen(rep->engine.user, f->slice.base, f->slice.len)

@@ -42,7 +42,8 @@ const struct raft_entry *rguard__log_entry(const struct raft *r, raft_index inde
     if (index <= l->offset || index > rguard__log_last(r)) {
         return NULL;
     }
-    return &l->entries[(l->front + (size_t)(index - l->offset - 1)) % l->size];
+    size_t at = l->front + (size_t)(index - l->offset - 1);
+    return &l->entries[at < l->size ? at : at - l->size];
 }
 
 raft_term rguard__log_term(const struct raft *r, raft_index index)
@@ -61,6 +62,24 @@ void rguard__log_unbatch(struct raft *r)
     for (size_t i = l->front; i != l->back; i = (i + 1) % l->size) {
         l->entries[i].batch = NULL;
     }
+}
+
+/* The oldest entry goes, as it would at a snapshot. False: not yet, another one of its index is still in use. */
+bool rguard__log_drop_first(struct raft *r)
+{
+    struct raft_log *l = &r->log;
+    struct raft_entry *e = &l->entries[l->front];
+    struct raft_entry_ref *ref = &l->refs[l->offset % l->refs_size];
+    if (ref->next != NULL) {
+        return false;
+    }
+    RGUARD_ASSERT(ref->index == l->offset + 1 && ref->term == e->term && e->batch == NULL);
+    if (--ref->count == 0) {
+        raft_free(e->buf.base);
+    }
+    l->front = l->front + 1 < l->size ? l->front + 1 : 0;
+    l->offset++;
+    return true;
 }
 
 /* ---- term and vote --------------------------------------------------------------------------- */

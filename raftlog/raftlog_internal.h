@@ -279,9 +279,11 @@ struct rguard_compaction
     uint64_t counted;     /* applied entry */
     uint64_t bytes;       /* that the entries up to it take since the last snapshot */
     uint64_t state_bytes; /* size of that snapshot */
+    uint64_t shed_to;     /* entries up to this one are to leave memory */
     uint64_t retry_ms;    /* after a failure */
     uint64_t failed_at;   /* when this was the last entry applied */
     bool yielded;         /* the log has given room back since the last snapshot */
+    bool phased;          /* a snapshot was taken since the start */
     unsigned pause_ms;
     unsigned tight; /* the disk is: 1, 2: the log gets half of its room, a quarter */
 };
@@ -298,6 +300,7 @@ struct rguard_frozen
 {
     struct raft_buffer slice; /* the last one read; base NULL: no snapshot is under way */
     size_t left;              /* bytes */
+    uint64_t read_at;         /* last entry applied when that slice was read */
     size_t arena, unchecked;  /* that is being checked, from its end; bytes of it */
     bool held;                /* by the engine */
 };
@@ -530,6 +533,7 @@ bool rguard__arenas_intact(const rguard_replica *rep, struct rguard_violation *v
 const struct raft_entry *rguard__log_entry(const struct raft *r, raft_index index); /* or NULL */
 raft_term rguard__log_term(const struct raft *r, raft_index index);
 raft_index rguard__log_last(const struct raft *r);
+bool rguard__log_drop_first(struct raft *r);
 void rguard__log_unbatch(struct raft *r); /* after raft_start(): each entry owns its bytes */
 
 /* ladder.c: asserts that the move is allowed and that the invariant of the new state holds. */

@@ -394,7 +394,7 @@ static void configure_raft(rguard_replica *rep)
     raft_set_election_timeout(r, rep->opt.election_ms);
     raft_set_heartbeat_timeout(r, rep->opt.heartbeat_ms);
     rguard__compaction_rest(rep);
-    raft_set_snapshot_trailing(r, 1); /* until it is known how many: 0 has a meaning */
+    raft_set_snapshot_trailing(r, UINT_MAX); /* compaction.c drops entries, a few at a time */
     raft_set_install_snapshot_timeout(r, RGUARD_INSTALL_MS);
     raft_set_pre_vote(r, true);
 }

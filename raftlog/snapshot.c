@@ -384,13 +384,16 @@ static bool reads_back(struct rguard_disk *d, struct found *f)
     return good;
 }
 
-static void drop(struct rguard_disk *d, const struct listing *l, uint64_t below)
+/* @gently: on the worker, and nobody waits for the room. */
+static void drop(struct rguard_disk *d, const struct listing *l, uint64_t below, bool gently)
 {
+    int (*remove_file)(struct rguard_disk *, const char *) =
+        gently && d->ops->wear_away != NULL ? d->ops->wear_away : d->ops->unlink;
     for (int i = 0; i < l->n; i++) {
         char name[64];
         file_name(name, l->files[i].index, l->files[i].term);
         if (l->files[i].index < below) {
-            d->ops->unlink(d, name);
+            (void)remove_file(d, name);
         }
     }
 }
@@ -401,7 +404,7 @@ static uint64_t keep_one(struct rguard_disk *d, const struct rguard_wal_member *
     struct listing l;
     for (int i = 0; list_snapshots(d, &l) == 0 && i < l.n; i++) {
         if (reads_back(d, &l.files[i]) && is_ours(own, l.files[i].cluster)) {
-            drop(d, &l, l.files[i].index);
+            drop(d, &l, l.files[i].index, false);
             return l.files[i].index;
         }
     }
@@ -429,7 +432,7 @@ void rguard__snapshot_make_room(rguard_replica *rep, const struct raft_snapshot 
     uint64_t needs = rguard__compaction_needs(rep, s != NULL ? rguard__snapshot_bytes(s) : 0);
     rep->compaction.tight = rguard__compaction_tight(needs, room(rep->disk));
     if (rep->compaction.tight > 0 && s != NULL && list_snapshots(rep->disk, &l) == 0) {
-        drop(rep->disk, &l, s->index);
+        drop(rep->disk, &l, s->index, false);
         rely_on(rep, s->index);
     }
 }
@@ -493,7 +496,11 @@ static void put_work(void *user)
     if (p->status == 0 && p->last && list_snapshots(d, &l) == 0) {
         p->tight = rguard__compaction_tight(p->needs, room(d));
         p->tight = p->tight > 0 && reads_back(d, &stored) ? p->tight : 0;
-        drop(d, &l, p->tight > 0 ? stored.index : l.n > 1 ? l.files[1].index : 0);
+        drop(d, &l,
+             p->tight > 0 ? stored.index
+             : l.n > 1    ? l.files[1].index
+                          : 0,
+             p->tight == 0 && p->trailing != 0);
     }
 }
 
@@ -542,13 +549,15 @@ static void put_over(struct put *p)
     }
     if (p->trailing != 0) {
         p->trailing = rguard__compaction_keep(rep, p->snapshot->index);
-        raft_set_snapshot_trailing(rep->raft, p->trailing);
     }
     if (p->status == 0 && !rep->dead) {
         p->status = trim_log(rep, p->snapshot, p->trailing, p->tight > 0);
     }
     if (p->status == 0) {
         rguard__snapshot_base(rep, p->snapshot);
+        rep->compaction.shed_to =
+            p->snapshot->index > p->trailing ? p->snapshot->index - p->trailing : 0;
+        rep->compaction.phased = true;
     } else {
         rguard__compaction_failed(rep);
         rguard__replica_log(

@@ -199,10 +199,35 @@ static void test_pause_after_a_failure(void **state)
     shell_fini(&f.s);
 }
 
+static unsigned entries_until_due(uint64_t id, bool first)
+{
+    struct fixture f;
+    unsigned n = 0;
+    set_up(&f, 20, ENTRY);
+    f.s.rep.opt.id = id;
+    f.s.rep.opt.snapshot_threshold = UINT32_MAX;
+    f.s.rep.compaction.phased = !first;
+    do {
+        f.s.raft.last_applied = ++n;
+    } while (!due(&f));
+    shell_fini(&f.s);
+    return n;
+}
+
+static void test_members_take_turns(void **state)
+{
+    (void)state;
+    assert_int_equal(entries_until_due(1, true), 10);
+    assert_int_equal(entries_until_due(2, true), 7);
+    assert_int_equal(entries_until_due(3, true), 3);
+    assert_int_equal(entries_until_due(3, false), 10);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_due_by_size),
+        cmocka_unit_test(test_members_take_turns),
         cmocka_unit_test(test_room_grows_with_the_state),
         cmocka_unit_test(test_counts_from_the_snapshot_on),
         cmocka_unit_test(test_one_entry_is_kept),

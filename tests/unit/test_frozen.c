@@ -84,6 +84,30 @@ static void test_entries_pass_and_the_file_is_whole(void **state)
     assert_int_equal(cluster_info(&c, 0).digest, digest);
 }
 
+static bool has_begun_to_shed(struct cluster *cluster)
+{
+    return cluster->nodes[0].raft.log.offset > 0;
+}
+
+static bool has_shed(struct cluster *cluster)
+{
+    const struct raft_log *log = &cluster->nodes[0].raft.log;
+    return log->offset == log->snapshot.last_index - 10;
+}
+
+static void test_the_log_behind_it_leaves_memory_in_steps(void **state)
+{
+    (void)state;
+    cluster_down(&c, 0);
+    c.snapshot_threshold = 4000;
+    c.snapshot_trailing = 10;
+    cluster_up(&c, 0);
+    assert_int_equal(cluster_write(&c, 4000, 1), 4000);
+    assert_true(cluster_until(&c, has_begun_to_shed, 20000));
+    assert_false(has_shed(&c));
+    assert_true(cluster_until(&c, has_shed, 20000));
+}
+
 static void test_a_violation_gives_it_up(void **state)
 {
     (void)state;
@@ -148,6 +172,8 @@ static void test_unchecked_they_do(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test_setup_teardown(test_the_log_behind_it_leaves_memory_in_steps, set_up,
+                                        tear_down),
         cmocka_unit_test_setup_teardown(test_entries_pass_and_the_file_is_whole, set_up, tear_down),
         cmocka_unit_test_setup_teardown(test_a_violation_gives_it_up, set_up, tear_down),
         cmocka_unit_test_setup_teardown(test_damage_in_a_slice_is_healed, set_up, tear_down),
