@@ -123,6 +123,11 @@ static void test_no_room_for_the_snapshot(void **state)
     put(&lab, 0, 50, acked);
     lab_kill(&lab, full);
     put(&lab, 50, KEYS, acked);
+    const char *lags = "! ls %d | awk -F- '/^snapshot/ && $2 > %u' | sed 1d | grep .";
+    for (int n = 0; lab_run(&lab, lags, lab_leader(&lab) + 1, KEYS) == 0; n++) {
+        REQUIRE(n < 1000);
+        put(&lab, KEYS - 500, KEYS, acked); /* until both its snapshots are past all of that */
+    }
     int leader = lab_leader(&lab), third = 3 - full - leader;
 
     lab_start(&lab, full);

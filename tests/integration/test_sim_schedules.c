@@ -121,7 +121,7 @@ static void found(const char *name, const char *off, int cut)
     char arguments[128];
     (void)snprintf(arguments, sizeof arguments, "--schedule tests/sim/schedules/%s.sched", name);
     expect(GREEN, "", arguments);
-    (void)strcat(arguments, " --seeds 400");
+    (void)strcat(arguments, " --seeds 1000");
     expect(cut, off, arguments);
 }
 
