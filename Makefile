@@ -22,6 +22,7 @@ NEEDED_chaos := redis-tools
 WANTED_bench := libfiu-dev fiu-utils
 NEEDED_cluster := python3 redis-tools
 NEEDED_fuzz  := clang-14 libclang-rt-14-dev
+NEEDED_lint  := python3
 WANTED_lint  := git clang-format-14 cppcheck shellcheck flake8
 NEEDED_bare  := debootstrap git
 # The kernel itself is taken out of its package, and not installed.
@@ -69,7 +70,7 @@ $(BUILD)/has-%: Makefile
 WARN     := -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prototypes -Werror
 OPT      ?= -O2 -g
 CFLAGS   += -std=c11 -D_GNU_SOURCE $(OPT) $(WARN) -fPIC -fvisibility=hidden -fno-omit-frame-pointer -pthread
-CPPFLAGS += -I$(BUILD)/include $(if $(HAVE_ISAL),-DRGUARD_HAVE_ISAL)
+CPPFLAGS += -iquote . -I$(BUILD)/include $(if $(HAVE_ISAL),-DRGUARD_HAVE_ISAL)
 LDLIBS   := -lraft -luv -luring -lsodium $(if $(HAVE_ISAL),-lisal) -pthread
 LDFLAGS  += -rdynamic
 
@@ -99,18 +100,20 @@ ifeq ($(VARIANT),release)
 CPPFLAGS += -DRGUARD_NO_FAILPOINTS
 endif
 
-ROOMS    := guard failpoints wal raftlog
-HEADERS  := $(filter-out %_internal.h,$(wildcard $(addsuffix /*.h,$(ROOMS))))
+FLOORS   := guard failpoints wal raftlog
+# in_floors PATTERN: what matches on any floor, and in its rooms
+in_floors = $(wildcard $(addsuffix /$(1),$(FLOORS)) $(addsuffix /*/$(1),$(FLOORS)))
+HEADERS  := $(filter-out %_internal.h,$(wildcard $(addsuffix /*.h,$(FLOORS))))
 # In the stage for our own folders, but not installed: seams and test switches.
 PRIVATE  := disk.h testing.h channel.h
 STAGED   := $(addprefix $(BUILD)/include/raftguard/,$(notdir $(HEADERS)))
 
-TOOL_SRC := failpoints/rguard-fp.c wal/rguard-wal.c raftlog/rguard-recover.c raftlog/rguard-doctor.c
+TOOL_SRC := $(call in_floors,rguard-*.c)
 # A preload library of its own: it stands in for malloc, locks and I/O.
-FOREIGN  := guard/foreign.c
-WAL_TOOL := wal/rguard-wal.c $(wildcard wal/tool_*.c)
-FP_TOOL  := failpoints/rguard-fp.c $(wildcard failpoints/tool_*.c)
-LIB_SRC  := $(filter-out $(TOOL_SRC) $(WAL_TOOL) $(FP_TOOL) $(FOREIGN),$(wildcard $(addsuffix /*.c,$(ROOMS))))
+FOREIGN  := $(call in_floors,foreign.c)
+WAL_TOOL := $(wildcard wal/rguard-wal.c wal/tool_*.c wal/tool/*.c)
+FP_TOOL  := $(wildcard failpoints/rguard-fp.c failpoints/tool_*.c failpoints/tool/*.c)
+LIB_SRC  := $(filter-out $(TOOL_SRC) $(WAL_TOOL) $(FP_TOOL) $(FOREIGN),$(call in_floors,*.c))
 LIB_OBJ  := $(LIB_SRC:%.c=$(B)/obj/%.o)
 KV_SRC   := $(wildcard examples/kv/*.c)
 CONV_SRC := $(wildcard tests/converge/*.c)
@@ -186,16 +189,16 @@ $(B)/obj/%.o: %.c $(BUILD)/config.mk | $(STAGED)
 
 # The simulator drives the log from behind its seam.
 $(B)/obj/tests/sim/%.o: CPPFLAGS += -Iwal
-$(B)/obj/tests/fuzz/%.o: CPPFLAGS += $(addprefix -I,$(ROOMS)) -Itests/sim -Iexamples/kv
+$(B)/obj/tests/fuzz/%.o: CPPFLAGS += $(addprefix -I,$(FLOORS)) -Itests/sim -Iexamples/kv
 # Only the file's own room is on the include path for internal headers; unit tests see every room.
-$(B)/obj/tests/unit/%.o: CPPFLAGS += $(addprefix -I,$(ROOMS)) -Itests/lib -Iexamples/kv
+$(B)/obj/tests/unit/%.o: CPPFLAGS += $(addprefix -I,$(FLOORS)) -Itests/lib -Iexamples/kv
 $(B)/obj/tests/integration/%.o: CPPFLAGS += -Itests/lib
 # It damages our own log where the format says things are.
 $(B)/obj/tests/compare/%.o: CPPFLAGS += -Iwal
 
 $(B)/libraftguard.a: $(LIB_OBJ)
 	@rm -f $@
-	$(AR) rcs $@ $^
+	$(AR) qcs $@ $^
 
 $(B)/raftguard.map: Makefile
 	@mkdir -p $(@D)
@@ -206,7 +209,7 @@ $(B)/libraftguard.so.0: $(LIB_OBJ) $(B)/raftguard.map
 	    $(if $(SANITIZE),,-Wl,-z,defs) -Wl,--version-script=$(B)/raftguard.map $(LIB_OBJ) $(LDLIBS) -o $@
 	@ln -sf libraftguard.so.0 $(B)/libraftguard.so
 
-$(B)/librguard-foreign.so: $(B)/obj/guard/foreign.o
+$(B)/librguard-foreign.so: $(FOREIGN:%.c=$(B)/obj/%.o)
 	$(CC) $(CFLAGS) $(filter-out -rdynamic,$(LDFLAGS)) -shared $< -ldl -o $@
 
 $(B)/raftguard.pc: Makefile guard/version.h

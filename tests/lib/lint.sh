@@ -58,7 +58,7 @@ done | { while read -r line; do echo "lint: $line" >&2; found=1; done; [ -z "$fo
 if command -v cppcheck >/dev/null; then
     cppcheck --quiet -j "$(nproc)" --std=c11 --enable=warning,portability --inline-suppr --error-exitcode=1 \
         --suppress=missingIncludeSystem --suppress=unknownMacro --suppress=varFuncNullUB --suppress=preprocessorErrorDirective \
-        -D_GNU_SOURCE -I build/include $(echo "$files" | grep '\.c$') || bad=1
+        -D_GNU_SOURCE -I . -I build/include $(echo "$files" | grep '\.c$') || bad=1
 else echo "lint: cppcheck is not installed; not run"; fi
 
 # has TOOL...: whether they are all there

@@ -1,0 +1,80 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Which room may know which. usage: arrows.py OBJECTS [FLOOR ...]
+
+An arrow is an #include, or a symbol that one object file takes from another. Arrows point down, and at most three
+files call each other in a circle. Exit code 1, with a line for each finding, where that is not so.
+"""
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+# From the bottom up. Rooms joined by | lie side by side, and do not know each other.
+HOUSE = {
+    "guard": "support memory window fault",
+
+    "failpoints": "language sites control tool",
+
+    "wal": "disk log recovery repair tool",
+
+    "raftlog": "support libraft apply|storage|peers replica tool",
+}
+LARGEST_CIRCLE = 3
+
+# The headers of a floor are its ground: each room may include them.
+HEIGHT = {Path(floor, room): (storey, level)
+          for storey, (floor, rooms) in enumerate(HOUSE.items())
+          for level, row in enumerate([".", *rooms.split()]) for room in row.split("|")}
+
+
+def room_of(file):
+    return Path(*file.parent.parts[:2])
+
+
+def includes(files):
+    staged = {f"raftguard/{f.name}": f for f in files if len(f.parts) == 2}
+    for file in files:
+        for name in re.findall(r'^ *# *include *[<"](.*?)[>"]', file.read_text(), re.M):
+            places = staged.get(name), Path(os.path.normpath(file.parent / name)), Path(name)
+            if header := next((p for p in places if p in files), None):
+                yield file, header, "#include"
+
+
+def calls(files, objects):
+    sources = {str(objects / f.with_suffix(".o")): f for f in files if f.suffix == ".c"}
+    listing = subprocess.run(["nm", "-AgP", *sources], stdout=subprocess.PIPE, text=True, check=True).stdout
+    symbols = [(sources[o], name, kind) for o, name, kind in re.findall(r"^(.*): (\S+) (\S)", listing, re.M)]
+    defined = {(f.parts[0], name): f for f, name, kind in symbols if kind not in "Uwv" and f.name != "foreign.c"}
+    anywhere = {name: f for (_, name), f in defined.items() if name.startswith("rguard_")}
+    for file, name, kind in symbols:
+        if kind in "Uwv" and (target := defined.get((file.parts[0], name), anywhere.get(name))):
+            yield file, target, name
+
+
+def circles(arrows):
+    reach = {}
+    for source, target, _ in arrows:
+        reach.setdefault(source, set()).add(target)
+    for middle, beyond in reach.items():
+        for reached in reach.values():
+            if middle in reached:
+                reached |= beyond
+    return {tuple(sorted(b for b in reach[a] if a in reach.get(b, ()))) for a in reach}
+
+
+def findings(objects):
+    files = {f for floor in HOUSE for f in Path(floor).rglob("*.[ch]")}
+    astray = {f for f in files if room_of(f) not in HEIGHT or (f.suffix == ".c" and len(f.parts) == 2)}
+    yield from (f"{f}: lies in no room" for f in astray)
+    arrows = [*includes(files - astray), *calls(files - astray, objects)]
+    for source, target, what in arrows:
+        if room_of(source) != room_of(target) and HEIGHT[room_of(target)] >= HEIGHT[room_of(source)]:
+            yield f"{source}: must not know {target} ({what})"
+    for first, *others in (c for c in circles(arrows) if len(c) > LARGEST_CIRCLE):
+        yield f"{first}: in a circle with {', '.join(map(str, others))}"
+
+
+if __name__ == "__main__":
+    found = sorted(line for line in findings(Path(sys.argv[1])) if line.startswith(tuple(sys.argv[2:] or HOUSE)))
+    sys.exit("\n".join(f"lint: {line}" for line in found) or 0)
