@@ -112,7 +112,7 @@ TOOL_SRC := $(call in_floors,rguard-*.c)
 # A preload library of its own: it stands in for malloc, locks and I/O.
 FOREIGN  := $(call in_floors,foreign.c)
 WAL_TOOL := $(wildcard wal/rguard-wal.c wal/tool_*.c wal/tool/*.c)
-FP_TOOL  := $(wildcard failpoints/rguard-fp.c failpoints/tool_*.c failpoints/tool/*.c)
+FP_TOOL  := $(wildcard failpoints/tool/*.c)
 LIB_SRC  := $(filter-out $(TOOL_SRC) $(WAL_TOOL) $(FP_TOOL) $(FOREIGN),$(call in_floors,*.c))
 LIB_OBJ  := $(LIB_SRC:%.c=$(B)/obj/%.o)
 KV_SRC   := $(wildcard examples/kv/*.c)

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The failpoint language: a program, and a configuration of several. */
-#include "failpoint_internal.h"
+#include "failpoints/failpoint_internal.h"
 #include "fuzz.h"
 
 #include <stdlib.h>

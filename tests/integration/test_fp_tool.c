@@ -333,14 +333,11 @@ static const char tiny[] =
     "}\n";
 
 static const char library[] =
-    "failpoints/parse.c failpoints/parse_mods.c failpoints/parse_args.c failpoints/print.c "
-    "failpoints/text.c failpoints/eval.c failpoints/mutate.c failpoints/program.c "
-    "failpoints/visitor.c failpoints/wait.c failpoints/plan.c failpoints/registry.c "
-    "failpoints/journal.c failpoints/env.c failpoints/control.c failpoints/commands.c "
-    "failpoints/absent.c guard/error.c guard/trace.c";
+    "failpoints/language/*.c failpoints/sites/*.c failpoints/control/*.c "
+    "$(find guard -name error.c -o -name trace.c)";
 
 static const char flags[] =
-    "-std=c11 -D_GNU_SOURCE -pthread -Ibuild/include -Wall -Wextra -Wpedantic -Werror";
+    "-std=c11 -D_GNU_SOURCE -pthread -iquote . -Ibuild/include -Wall -Wextra -Wpedantic -Werror";
 
 static const char present[] =
     "compiled 1 sites 4 init 0 set 0 fired 1 err 0 act 0 check 0 -20017 off 0 stat 0 listen -22 "
@@ -351,8 +348,8 @@ static const char absent[] =
 
 static void need_compiler(void)
 {
-    if (access("failpoints/parse.c", R_OK) != 0 || access("build/include/raftguard", R_OK) != 0 ||
-        shell("command -v cc nm readelf") != 0) {
+    if (access("failpoints/failpoint.h", R_OK) != 0 ||
+        access("build/include/raftguard", R_OK) != 0 || shell("command -v cc nm readelf") != 0) {
         skip();
     }
     char file[80];
@@ -407,7 +404,7 @@ static void tool_without_failpoints_checks(void **state)
 {
     (void)state;
     need_compiler();
-    compile("-O1 -DRGUARD_NO_FAILPOINTS", "failpoints/rguard-fp.c failpoints/tool_*.c", "fp");
+    compile("-O1 -DRGUARD_NO_FAILPOINTS", "failpoints/tool/*.c", "fp");
     assert_int_equal(shell("%s/fp check 5*return", dir), 0);
     assert_int_equal(shell("%s/fp check 5*retrun", dir), 2);
     assert_int_equal(shell("%s/fp -s %s/none list", dir, dir), 7);

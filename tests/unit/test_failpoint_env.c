@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The environment, and the journal that it names. Every case runs in a child: the environment is
  * read once per process. */
-#include "registry_internal.h"
+#include "failpoints/sites/registry.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -2,7 +2,7 @@
 /* Specs that the documentation and the grammar tests of the models show (fail-rs lib.rs, gofail
  * README.md, doc/design.md and terms_test.go, pingcap/failpoint README.md and terms_test.go, FreeBSD
  * fail(9)): each parses to what its model says it means, or is one of the declared differences. */
-#include "failpoint_internal.h"
+#include "failpoints/failpoint_internal.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The grammar: what good specs mean, and where exactly bad ones are wrong. */
-#include "failpoint_internal.h"
+#include "failpoints/failpoint_internal.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Counting without locked instructions: whoever owns a program gives way to others without a hit being
  * lost or counted twice, and threads that can own nothing count as exactly. */
-#include "../../failpoints/registry_internal.h"
+#include "failpoints/sites/registry.h"
 
 #include <errno.h>
 #include <linux/filter.h>

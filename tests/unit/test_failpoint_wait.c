@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Who waits, and for what: pauses and their ends, waiters and what ends them, order lines; and which
  * hit is meant: windows, keys, filters, several actions in a term. */
-#include "registry_internal.h"
+#include "failpoints/sites/registry.h"
 
 #include <errno.h>
 #include <pthread.h>

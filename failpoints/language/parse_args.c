@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* What actions take in their parentheses: one table says which, one function per kind reads it. */
-#include "parse_internal.h"
+#include "failpoints/language/cursor.h"
 
 #include <ctype.h>
 #include <errno.h>

@@ -5,7 +5,7 @@
 /* What parse.c (configs, terms), parse_mods.c (modifiers and filters) and parse_args.c (arguments of
  * actions) share: a cursor in the text. A function that returns 0 has consumed exactly one element
  * of the grammar and the blanks after it; one that returns RGUARD_ESPEC has filled the error. */
-#include "failpoint_internal.h"
+#include "failpoints/failpoint_internal.h"
 
 struct cursor
 {

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Talking to a process: which socket, one line there, one line back. Invariant: when it is 0 after
  * something to arm, it is armed or the process has already been ended by it. */
-#include "tool_internal.h"
+#include "failpoints/tool/tool.h"
 
 #include <errno.h>
 #include <poll.h>

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A reply, for people: a table, a line, or what was wrong and where. */
-#include "tool_internal.h"
+#include "failpoints/tool/tool.h"
 
 #include <inttypes.h>
 #include <stdio.h>

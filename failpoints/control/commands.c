@@ -2,7 +2,7 @@
 /* The words of the control protocol: one line in, one JSON object on one line out. README.md has
  * the exact text. Invariant: a reply is one line whatever the request held, and a request that is
  * refused has changed nothing. */
-#include "failpoint_internal.h"
+#include "failpoints/failpoint_internal.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
 

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The environment of a process with sites. Invariant: everything that can be wrong is found before
  * anything is armed; on an error nothing is armed, nothing listens and no journal is open. */
-#include "failpoint_internal.h"
+#include "failpoints/failpoint_internal.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
 

@@ -2,7 +2,7 @@
 /* Text that grows, JSON strings in it, path templates, errors and near words. Invariant of a
  * buffer: data[0..len) is what was put so far; after memory ran out nothing more is put, and the
  * caller looks at failed once, at the end. */
-#include "failpoint_internal.h"
+#include "failpoints/failpoint_internal.h"
 
 #include <ctype.h>
 #include <errno.h>

@@ -6,8 +6,8 @@
  *
  * Invariant: the exit code says what happened to the request (the table in usage()). With several
  * targets each is asked in turn and the first failure is the exit code. */
-#include "parse_internal.h"
-#include "tool_internal.h"
+#include "failpoints/language/cursor.h"
+#include "failpoints/tool/tool.h"
 
 #include <dirent.h>
 #include <errno.h>

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A program in its one canonical spelling. Invariant: parsing what was printed gives a program that
  * decides and does the same, and printing that gives the same bytes. */
-#include "failpoint_internal.h"
+#include "failpoints/failpoint_internal.h"
 
 #include <ctype.h>
 #include <inttypes.h>

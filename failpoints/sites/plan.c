@@ -4,7 +4,7 @@
  *
  * Invariant: a plan that was made can be published without failing, and one that was not made has
  * changed nothing but perhaps made points, which do nothing by themselves. */
-#include "registry_internal.h"
+#include "failpoints/sites/registry.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
 

@@ -11,7 +11,7 @@
  *     is waited for (but for the moment between the two stores; a site that is hot too early finds
  *     nothing and does nothing).
  *   - One mutex guards all of it; evaluation never takes it. */
-#include "registry_internal.h"
+#include "failpoints/sites/registry.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
 

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The life of what is armed: built in one block of memory, published by one store, retired, freed when
  * nobody can be inside any more. registry_internal.h has the picture and the rules. */
-#include "registry_internal.h"
+#include "failpoints/sites/registry.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
 

@@ -8,7 +8,7 @@
  *     it N + 1.
  *   - No lock is held and errno is kept; nothing is allocated. What ends the process (panic, abort,
  *     kill, exit) is done after the program has been left, because a SIGABRT handler may jump away. */
-#include "registry_internal.h"
+#include "failpoints/sites/registry.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
 

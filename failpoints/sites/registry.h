@@ -16,7 +16,7 @@
  *     callback until it is done with them: a swapper that sees nobody after its swap knows that nobody
  *     is, or will be, inside what was retired.
  *   - Everything else is under reg.lock. Evaluation never takes it. */
-#include "failpoint_internal.h"
+#include "failpoints/failpoint_internal.h"
 
 #include <pthread.h>
 

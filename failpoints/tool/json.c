@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Enough JSON for the replies of commands.c: objects, arrays, strings, numbers, true, false. Every
  * function takes the start of a value and never reads past the NUL. */
-#include "tool_internal.h"
+#include "failpoints/tool/tool.h"
 
 #include <string.h>
 

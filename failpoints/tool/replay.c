@@ -3,7 +3,7 @@
  *
  * Invariant: what replay prints is a pure function of what fired (names, ordinals, steps, seeds), not of
  * when or in which process: two runs with one seed that fired alike print the same bytes. */
-#include "tool_internal.h"
+#include "failpoints/tool/tool.h"
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -15,7 +15,7 @@
  *     FP_SHARED, which is made after the owner has been seen without it. Nobody blocks while counting.
  *   - A thread that got no slot (no membarrier, more than FP_VISITORS threads) is counted in point->users
  *     and owns nothing: the same answers, more slowly. */
-#include "registry_internal.h"
+#include "failpoints/sites/registry.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
 

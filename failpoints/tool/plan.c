@@ -14,7 +14,7 @@
  *
  *     step N node K when hit(SITE,H) arm SITE=PROGRAM expect fired(1)
  *     heal node K after N expect converged */
-#include "tool_internal.h"
+#include "failpoints/tool/tool.h"
 
 #include <inttypes.h>
 #include <stdio.h>

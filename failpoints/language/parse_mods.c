@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* When a term may fire: probabilities, counts, the @words, and the filters in brackets. */
-#include "parse_internal.h"
+#include "failpoints/language/cursor.h"
 
 #include <ctype.h>
 #include <limits.h>

@@ -7,7 +7,7 @@
  *   - gate = threads in pause << 32 | permits, permits <= threads: a permit that nobody took is gone
  *     when the last of them is, so a release never frees who pauses later.
  *   - Deadlines are absolute: signals do not stretch them. Nothing here locks but rguard_fp_wait(). */
-#include "registry_internal.h"
+#include "failpoints/sites/registry.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
 

@@ -14,7 +14,7 @@
  *     count that is waited for, and only while somebody waits.
  *   - The lock is held whenever the thread is not in poll(): a fork never sees a half-made table.
  *   - A socket file that is removed was either refused by connect() (stale) or is our own inode. */
-#include "failpoint_internal.h"
+#include "failpoints/failpoint_internal.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
 

@@ -5,7 +5,7 @@
  * blanks after it; one that returns RGUARD_ESPEC has filled the error and nothing else will touch
  * it. The error's offset is the first byte that cannot go on a valid text, or the start of the
  * token whose value is out of range. Numbers are read as integers: there is no float to be NaN. */
-#include "parse_internal.h"
+#include "failpoints/language/cursor.h"
 
 #include <ctype.h>
 #include <errno.h>
