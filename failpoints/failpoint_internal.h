@@ -8,155 +8,7 @@
  *
  * Everything that can fail happens before publish; publish cannot fail. */
 
-#include <raftguard/failpoint.h>
-
-#include <stdarg.h>
-
-#define FP_MAX_TEXT     65536u /* bytes of a program, a config or a protocol line */
-#define FP_MAX_TERMS    64u
-#define FP_MAX_STEPS    128u
-#define FP_MAX_FILTERS  64u
-#define FP_MAX_BINDINGS 1024u
-#define FP_MAX_ORDERS   64u
-#define FP_MAX_NAME     127u
-#define FP_MAX_MESSAGE  128u             /* bytes of a text */
-#define FP_MAX_SPAN     (1u << 20)       /* bits of a bitflip, bytes of anything else */
-#define FP_MAX_SLEEP_NS 86400000000000LL /* a day */
-#define FP_PAUSE_NS     60000000000LL    /* of a pause that says nothing else */
-#define FP_ALWAYS_PCT   100000000000ull  /* billionths of a percent */
-#define FP_DRAWN        UINT32_MAX       /* a length that was not given */
-
-struct fp_buf
-{
-    char *data;
-    size_t len;
-    size_t cap;
-    bool failed; /* memory ran out; len stays where it was */
-};
-
-/* ---- parse*.c: grammar alone, no names, no allocation for a program -------------------------- */
-
-struct fp_step
-{
-    int64_t value;     /* RETURN: integer, ERRNO: errno, SLEEP to HANG: ns, EXIT, MISDIRECT */
-    uint32_t action;   /* enum rguard_fp_action */
-    uint32_t len;      /* bits or bytes, FP_DRAWN when not given */
-    uint32_t text;     /* RETURN, PRINT, PANIC: where the argument starts in the spec */
-    uint32_t text_len; /* without quotes; escapes are still in it */
-    uint32_t offset;   /* of the action's word in the spec, for errors of later phases */
-    uint32_t length;
-    bool given;   /* there was an argument */
-    bool integer; /* RETURN: value holds */
-    bool quoted;
-};
-
-enum fp_filter_key {
-    FP_FILTER_NODE, /* up to GROUP as enum rguard_fp_key */
-    FP_FILTER_ROLE,
-    FP_FILTER_TERM,
-    FP_FILTER_INDEX,
-    FP_FILTER_GROUP,
-    FP_FILTER_PID,
-    FP_FILTER_TID,
-    FP_FILTER_THREAD,
-    FP_FILTER_MAX
-};
-enum fp_filter_op { FP_EQ, FP_NE, FP_LT, FP_LE, FP_GT, FP_GE };
-
-struct fp_filter
-{
-    uint64_t value;
-    uint32_t key;
-    uint32_t op;
-    uint32_t text; /* NODE, THREAD: a glob */
-    uint32_t text_len;
-};
-
-struct fp_term
-{
-    uint64_t pct;   /* probability, billionths of a percent */
-    uint64_t count; /* how often it may fire; 0 is no limit */
-    uint64_t after; /* hits that it lets pass first */
-    uint64_t every; /* 0: no window of this kind */
-    uint64_t from;  /* between; 0: none */
-    uint64_t to;
-    uint64_t seed;
-    int64_t ttl_ns; /* 0: none */
-    uint32_t at;    /* at: where the numbers start in the spec */
-    uint32_t n_at;
-    uint32_t per; /* 1 + enum fp_filter_key; 0: none */
-    bool once;    /* count was written as @once */
-    bool seeded;
-    uint8_t reserved[2];
-    uint32_t first_step;
-    uint32_t n_steps;
-    uint32_t first_filter;
-    uint32_t n_filters;
-};
-
-struct fp_spec
-{
-    uint32_t nterms;
-    uint32_t nsteps;
-    uint32_t nfilters;
-    struct fp_term terms[FP_MAX_TERMS];
-    struct fp_step steps[FP_MAX_STEPS];
-    struct fp_filter filters[FP_MAX_FILTERS];
-};
-
-struct fp_binding
-{
-    size_t name; /* offsets and lengths in the config's text */
-    size_t name_len;
-    size_t text;
-    size_t text_len;
-    size_t file; /* after "@" */
-    size_t file_len;
-    uint32_t line; /* 0: any */
-    bool prefix;   /* the name ended in "*" */
-    bool may_be_absent;
-};
-
-struct fp_ordering
-{
-    size_t before;
-    size_t before_len;
-    size_t after;
-    size_t after_len;
-    int64_t timeout_ns;
-};
-
-struct fp_config
-{
-    struct fp_binding *bindings;
-    size_t n;
-    struct fp_ordering *orders;
-    size_t n_orders;
-};
-
-/* 0, RGUARD_ESPEC or -ENOMEM. @text_off and @text_len are the program without outer blanks, from
- * which the offsets in @spec count. */
-int rguard__fp_parse_program(const char *text, struct fp_spec *spec, size_t *text_off,
-                             size_t *text_len, struct rguard_fp_error *err);
-/* The same for a program out of a config, which may be on several lines; offsets count from its
- * start. */
-int rguard__fp_parse_slice(const char *text, struct fp_spec *spec, struct rguard_fp_error *err);
-/* Every program in it has been judged; they are parsed again when they are planned. On success the
- * caller calls rguard__fp_config_free(). */
-int rguard__fp_parse_config(const char *text, struct fp_config *config,
-                            struct rguard_fp_error *err);
-void rguard__fp_config_free(struct fp_config *config);
-
-const char *rguard__fp_action_name(uint32_t action);
-const char *rguard__fp_filter_name(uint32_t key);
-const char *rguard__fp_role_name(uint64_t role); /* NULL: no such role */
-
-/* Undoes the escapes of a quoted text; @out has room for @len + 1. Returns the length. */
-size_t rguard__fp_unescape(const char *text, size_t len, char *out);
-
-/* print.c: the program in its one canonical spelling, from what was parsed. @text is what @spec's
- * offsets count from. */
-void rguard__fp_print(struct fp_buf *out, const char *text, const struct fp_spec *spec);
+#include "failpoints/language/language.h"
 
 /* ---- program.c, eval.c, wait.c, registry.c, plan.c: see registry_internal.h ------------------ */
 
@@ -168,7 +20,6 @@ int rguard__fp_plan(const char *name, const char *text, struct fp_plan **plan,
 void rguard__fp_plan_publish(struct fp_plan *plan); /* arms all of it and frees it */
 void rguard__fp_plan_drop(struct fp_plan *plan);
 
-#define FP_MAX_NODE 63u
 /* What programs that are planned from now on draw from. */
 void rguard__fp_set_seed(uint64_t seed, const char *node);
 uint64_t rguard__fp_seed(char node[FP_MAX_NODE + 1]);
@@ -281,27 +132,5 @@ void rguard__fp_command(char *line, size_t len, struct fp_answer *answer);
 /* What a wait ended with: 0, RGUARD_ECANCELED or -ETIMEDOUT. */
 void rguard__fp_wait_reply(struct fp_buf *reply, const struct fp_waiting *w, int rv);
 void rguard__fp_refuse(struct fp_buf *reply, int code, const char *why);
-
-/* ---- text.c ---------------------------------------------------------------------------------- */
-
-/* Edits (insert, delete, replace, swap neighbours) between two words, case ignored. Words longer
- * than 64 bytes are UINT_MAX apart from everything. */
-unsigned rguard__fp_distance(const char *a, size_t alen, const char *b, size_t blen);
-
-/* true when @distance is close enough to suggest a word to who wrote @len bytes. */
-bool rguard__fp_close_enough(unsigned distance, size_t len);
-
-/* Fills @err (may be NULL) and returns @code. */
-int rguard__fp_error(struct rguard_fp_error *err, int code, size_t offset, size_t length,
-                     const char *fmt, ...) __attribute__((format(printf, 5, 6)));
-
-/* Writes @tmpl with %p, %n and %% replaced; RGUARD_ESPEC or -ENAMETOOLONG. */
-int rguard__fp_expand(const char *tmpl, const char *node, char *out, size_t cap,
-                      struct rguard_fp_error *err);
-
-void rguard__fp_put(struct fp_buf *buf, const char *fmt, ...) __attribute__((format(printf, 2, 3)));
-void rguard__fp_put_bytes(struct fp_buf *buf, const char *data, size_t len);
-/* A JSON string with its quotes. */
-void rguard__fp_put_string(struct fp_buf *buf, const char *text);
 
 #endif

@@ -168,7 +168,7 @@ static void do_configure(char *rest, struct fp_answer *answer)
 
 static void do_order(char *rest, struct fp_answer *answer)
 {
-    struct fp_buf line = {NULL, 0, 0, false};
+    struct fp_buf line = {0};
     rguard__fp_put(&line, "order %s", rest);
     if (line.failed || strpbrk(rest, ";=") != NULL) {
         rguard__fp_refuse(&answer->reply, RGUARD_EPROTO, "expected order A < B [timeout D]");
@@ -183,20 +183,11 @@ static void refuse_name(struct fp_buf *reply, int code)
     rguard__fp_refuse(reply, code, rguard_strerror(code));
 }
 
-/* A number of decimal digits up to @most; false when it is none. */
-static bool read_number(const char *word, uint64_t most, uint64_t *value)
-{
-    char *end;
-    errno = 0;
-    *value = strtoull(word, &end, 10);
-    return *word >= '0' && *word <= '9' && *end == '\0' && errno == 0 && *value <= most;
-}
-
 static void do_release(char *rest, struct fp_answer *answer)
 {
     const char *name = next_word(&rest);
     uint64_t n = UINT32_MAX;
-    if (*rest != '\0' && (!read_number(next_word(&rest), UINT32_MAX, &n) || n == 0)) {
+    if (*rest != '\0' && (!rguard__fp_number(next_word(&rest), UINT32_MAX, &n) || n == 0)) {
         rguard__fp_refuse(&answer->reply, RGUARD_EPROTO, "expected release NAME [N], N from 1 on");
         return;
     }
@@ -208,8 +199,6 @@ static void do_release(char *rest, struct fp_answer *answer)
     rguard__fp_put(&answer->reply, "{\"ok\":true,\"released\":%d}\n", rv);
 }
 
-static const char *const events[] = {"hit", "fired", "paused", "released"};
-
 static void do_wait(char *rest, struct fp_answer *answer)
 {
     const char *name = next_word(&rest);
@@ -217,11 +206,11 @@ static void do_wait(char *rest, struct fp_answer *answer)
     uint64_t n;
     uint64_t ms;
     size_t i = 0;
-    while (i < 4 && strcmp(events[i], event) != 0) {
+    while (i < FP_EVENTS && strcmp(rguard__fp_events[i], event) != 0) {
         i++;
     }
-    if (i == 4 || !read_number(next_word(&rest), UINT64_MAX, &n) ||
-        !read_number(next_word(&rest), FP_MAX_SLEEP_NS / 1000000, &ms)) {
+    if (i == FP_EVENTS || !rguard__fp_number(next_word(&rest), UINT64_MAX, &n) ||
+        !rguard__fp_number(next_word(&rest), FP_MAX_SLEEP_NS / 1000000, &ms)) {
         rguard__fp_refuse(&answer->reply, RGUARD_EPROTO,
                           "expected wait NAME hit|fired|paused|released N TIMEOUT_MS");
         return;
@@ -242,7 +231,7 @@ void rguard__fp_wait_reply(struct fp_buf *reply, const struct fp_waiting *w, int
 {
     if (rv == 0) {
         rguard__fp_put(reply, "{\"ok\":true,\"event\":\"%s\",\"n\":%" PRIu64 "}\n",
-                       events[w->event], w->n);
+                       rguard__fp_events[w->event], w->n);
         return;
     }
     rguard__fp_refuse(reply, rv,
@@ -255,7 +244,7 @@ static void do_seed(char *rest, struct fp_answer *answer)
     uint64_t seed;
     char node[FP_MAX_NODE + 1];
     if (*rest != '\0') {
-        if (!read_number(next_word(&rest), UINT64_MAX, &seed)) {
+        if (!rguard__fp_number(next_word(&rest), UINT64_MAX, &seed)) {
             rguard__fp_refuse(&answer->reply, RGUARD_EPROTO, "expected seed [N]");
             return;
         }
@@ -337,27 +326,16 @@ struct listing
 
 static void put_caps(struct fp_buf *reply, uint32_t caps)
 {
-    static const struct
-    {
-        uint32_t cap;
-        const char *word;
-    } words[] = {{RGUARD_FP_CAN_RETURN | RGUARD_FP_CAN_TEXT, "return"},
-                 {RGUARD_FP_CAN_ERRNO, "errno"},
-                 {RGUARD_FP_CAN_MUTATE | RGUARD_FP_CAN_IO, "bitflip"},
-                 {RGUARD_FP_CAN_MUTATE | RGUARD_FP_CAN_IO, "torn"},
-                 {RGUARD_FP_CAN_MUTATE | RGUARD_FP_CAN_IO, "zero"},
-                 {RGUARD_FP_CAN_MUTATE | RGUARD_FP_CAN_IO, "garbage"},
-                 {RGUARD_FP_CAN_OVERRUN, "overrun"},
-                 {RGUARD_FP_CAN_TRUNCATE, "truncate"},
-                 {RGUARD_FP_CAN_IO, "short"},
-                 {RGUARD_FP_CAN_IO, "lost"},
-                 {RGUARD_FP_CAN_MISDIRECT, "misdirect"},
-                 {RGUARD_FP_CAN_DOUBLE_FREE, "double_free"}};
+    static const enum rguard_fp_action listed[] = {
+        RGUARD_FP_RETURN, RGUARD_FP_ERRNO,   RGUARD_FP_BITFLIP,   RGUARD_FP_TORN,
+        RGUARD_FP_ZERO,   RGUARD_FP_GARBAGE, RGUARD_FP_OVERRUN,   RGUARD_FP_TRUNCATE,
+        RGUARD_FP_SHORT,  RGUARD_FP_LOST,    RGUARD_FP_MISDIRECT, RGUARD_FP_DOUBLE_FREE};
     const char *comma = "";
     rguard__fp_put(reply, ",\"can\":[");
-    for (size_t i = 0; i < sizeof words / sizeof *words; i++) {
-        if (caps & words[i].cap) {
-            rguard__fp_put(reply, "%s\"%s\"", comma, words[i].word);
+    for (size_t i = 0; i < sizeof listed / sizeof *listed; i++) {
+        const struct fp_action *action = &rguard__fp_actions[listed[i]];
+        if (caps & action->needs) {
+            rguard__fp_put(reply, "%s\"%s\"", comma, action->name);
             comma = ",";
         }
     }
@@ -388,13 +366,13 @@ static void do_list(char *rest, struct fp_answer *answer)
     struct fp_buf *reply = &answer->reply;
     char node[FP_MAX_NODE + 1];
     uint64_t seed = rguard__fp_seed(node);
-    const char *role = rguard__fp_role_name(rguard__fp_context_value(RGUARD_FP_KEY_ROLE));
+    uint64_t role = rguard__fp_context_value(RGUARD_FP_KEY_ROLE);
     struct listing l = {reply, 0};
     rguard__fp_put(reply, "{\"ok\":true,\"pid\":%ld,\"node\":\"%s\",\"seed\":\"%" PRIu64 "\"",
                    (long)getpid(), node, seed);
     rguard__fp_put(reply, ",\"role\":\"%s\",\"term\":%" PRIu64 ",\"armed\":%u",
-                   role != NULL ? role : "none", rguard__fp_context_value(RGUARD_FP_KEY_TERM),
-                   rguard_fp_armed());
+                   role < FP_ROLES ? rguard__fp_roles[role] : "none",
+                   rguard__fp_context_value(RGUARD_FP_KEY_TERM), rguard_fp_armed());
     rguard__fp_put(reply, ",\"sites\":[");
     rguard_fp_foreach(put_site, &l);
     rguard__fp_put(reply, "]}\n");

@@ -1,49 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What actions take in their parentheses: one table says which, one function per kind reads it. */
-#include "failpoints/language/cursor.h"
+/* What actions take in their parentheses: words.c says which kind, one function reads each. */
+#include "failpoints/language/parse.h"
 
 #include <ctype.h>
 #include <errno.h>
 #include <string.h>
-
-enum arg { ARG_NONE, ARG_VALUE, ARG_ERRNO, ARG_DURATION, ARG_TEXT, ARG_SPAN, ARG_KEPT, ARG_INT };
-
-static const struct action
-{
-    const char *name;
-    enum arg arg;
-    const char *wants; /* for errors; NULL when the argument may be left out */
-    uint32_t len;      /* when it is */
-    int64_t value;
-} actions[RGUARD_FP_ACTION_MAX] = {
-    [RGUARD_FP_NONE] = {"", ARG_NONE, NULL, 0, 0},
-    [RGUARD_FP_OFF] = {"off", ARG_NONE, NULL, 0, 0},
-    [RGUARD_FP_RETURN] = {"return", ARG_VALUE, NULL, 0, 1}, /* makes RGUARD_FP_IF true */
-    [RGUARD_FP_ERRNO] = {"errno", ARG_ERRNO, "an error name or number, as in errno(EIO)", 0, 0},
-    [RGUARD_FP_SLEEP] = {"sleep", ARG_DURATION, "a duration, as in sleep(10ms)", 0, 0},
-    [RGUARD_FP_PANIC] = {"panic", ARG_TEXT, NULL, 0, 0},
-    [RGUARD_FP_ABORT] = {"abort", ARG_NONE, NULL, 0, 0},
-    [RGUARD_FP_KILL] = {"kill", ARG_NONE, NULL, 0, 0},
-    [RGUARD_FP_PRINT] = {"print", ARG_TEXT, NULL, 0, 0},
-    [RGUARD_FP_BITFLIP] = {"bitflip", ARG_SPAN, NULL, 1, 0},
-    [RGUARD_FP_OVERRUN] = {"overrun", ARG_SPAN, NULL, 1, 0},
-    [RGUARD_FP_DOUBLE_FREE] = {"double_free", ARG_NONE, NULL, 0, 0},
-    [RGUARD_FP_DELAY] = {"delay", ARG_DURATION, "a duration, as in delay(10us)", 0, 0},
-    [RGUARD_FP_YIELD] = {"yield", ARG_NONE, NULL, 0, 0},
-    [RGUARD_FP_PAUSE] = {"pause", ARG_DURATION, NULL, 0, FP_PAUSE_NS},
-    [RGUARD_FP_HANG] = {"hang", ARG_DURATION, NULL, 0, FP_PAUSE_NS},
-    [RGUARD_FP_COUNT] = {"count", ARG_NONE, NULL, 0, 0},
-    [RGUARD_FP_EXIT] = {"exit", ARG_INT, NULL, 0, 1},
-    [RGUARD_FP_BREAK] = {"break", ARG_NONE, NULL, 0, 0},
-    [RGUARD_FP_CALLBACK] = {"callback", ARG_NONE, NULL, 0, 0},
-    [RGUARD_FP_TORN] = {"torn", ARG_KEPT, NULL, FP_DRAWN, 0},
-    [RGUARD_FP_TRUNCATE] = {"truncate", ARG_KEPT, NULL, FP_DRAWN, 0},
-    [RGUARD_FP_ZERO] = {"zero", ARG_SPAN, NULL, FP_DRAWN, 0},
-    [RGUARD_FP_GARBAGE] = {"garbage", ARG_SPAN, NULL, FP_DRAWN, 0},
-    [RGUARD_FP_SHORT] = {"short", ARG_KEPT, NULL, FP_DRAWN, 0},
-    [RGUARD_FP_LOST] = {"lost", ARG_NONE, NULL, 0, 0},
-    [RGUARD_FP_MISDIRECT] = {"misdirect", ARG_INT, NULL, 0, 0},
-};
 
 /* Names that strerrorname_np gives to another spelling of the same number. */
 static const struct alias
@@ -57,11 +18,6 @@ static const struct alias
     {"ENOTSUP", ENOTSUP},
 };
 #define MAX_ERRNO 133 /* EHWPOISON is the last that Linux has */
-
-const char *rguard__fp_action_name(uint32_t action)
-{
-    return action < RGUARD_FP_ACTION_MAX ? actions[action].name : "?";
-}
 
 /* ---- numbers --------------------------------------------------------------------------------- */
 
@@ -163,10 +119,15 @@ int rguard__fp_parse_duration(struct cursor *c, int64_t *ns)
     if (quoted && !fp_at(c, '"')) {
         return rguard__fp_fail_found(c, "a closing quote");
     }
-    c->pos += quoted;
-    rguard__fp_skip_blanks(c);
+    fp_skip(c, quoted);
     *ns = (int64_t)v;
     return 0;
+}
+
+bool rguard__fp_duration(const char *text, int64_t *ns)
+{
+    struct cursor c = {.text = text, .len = strlen(text)};
+    return rguard__fp_parse_duration(&c, ns) == 0 && c.pos == c.len;
 }
 
 /* ---- errors ---------------------------------------------------------------------------------- */
@@ -236,7 +197,8 @@ static bool printable(char byte)
     return byte >= 0x20 && byte <= 0x7e;
 }
 
-size_t rguard__fp_quoted_length(struct cursor *c)
+/* Of the quoted text at the cursor, with its quotes; 0 after an error. */
+static size_t quoted_length(struct cursor *c)
 {
     size_t p = c->pos + 1;
     for (; p < c->len && c->text[p] != '"'; p++) {
@@ -291,7 +253,7 @@ static int parse_text(struct cursor *c, struct fp_step *step)
     size_t end;
     step->quoted = fp_at(c, '"');
     if (step->quoted) {
-        size_t whole = rguard__fp_quoted_length(c);
+        size_t whole = quoted_length(c);
         if (whole == 0) {
             return RGUARD_ESPEC;
         }
@@ -332,10 +294,10 @@ static int parse_value(struct cursor *c, struct fp_step *step)
     step->integer = true;
     if (fp_at_digit(c) || fp_at(c, '-') || fp_at(c, '+')) {
         int rv = rguard__fp_parse_int(c, true, &step->value);
-        char next = rv == 0 && c->pos < c->len ? c->text[c->pos] : ')';
         if (rv != 0) {
             return rv;
         }
+        char next = c->pos < c->len ? c->text[c->pos] : ')';
         step->integer = strchr("%.:/-+*", next) == NULL; /* as in 2%5 or 127.0.0.1 */
     } else if (rguard__fp_word_is(c, word, "true") || rguard__fp_word_is(c, word, "false")) {
         step->value = c->text[start] == 't';
@@ -358,44 +320,54 @@ static int parse_value(struct cursor *c, struct fp_step *step)
 
 /* ---- one argument ---------------------------------------------------------------------------- */
 
+static int parse_kind(struct cursor *c, enum fp_arg kind, struct fp_step *step)
+{
+    switch (kind) {
+        case FP_ARG_VALUE:
+            return parse_value(c, step);
+        case FP_ARG_ERRNO:
+            return parse_errno(c, step);
+        case FP_ARG_DURATION:
+            return rguard__fp_parse_duration(c, &step->value);
+        case FP_ARG_TEXT:
+            return parse_text(c, step);
+        case FP_ARG_INT:
+            return parse_ranged_int(c, step);
+        case FP_ARG_SPAN:
+            return parse_span(c, step, 1);
+        default:
+            return parse_span(c, step, 0);
+    }
+}
+
 int rguard__fp_parse_arg(struct cursor *c, struct fp_step *step)
 {
-    const struct action *action = &actions[step->action];
+    const struct fp_action *action = &rguard__fp_actions[step->action];
     step->value = action->value;
     step->len = action->len;
-    step->integer = action->arg == ARG_VALUE;
+    step->integer = action->arg == FP_ARG_VALUE;
     if (!fp_at(c, '(')) {
         return action->wants == NULL
                    ? 0
                    : rguard__fp_error(c->err, RGUARD_ESPEC, c->base + step->offset, step->length,
                                       "\"%s\" needs %s", action->name, action->wants);
     }
-    if (action->arg == ARG_NONE) {
+    if (action->arg == FP_ARG_NONE) {
         return rguard__fp_error(c->err, RGUARD_ESPEC, c->pos, 1, "\"%s\" takes no argument",
                                 action->name);
     }
-    c->pos++;
-    rguard__fp_skip_blanks(c);
-    if (action->arg == ARG_VALUE && fp_at(c, ')')) { /* return() is return */
-        c->pos++;
-        rguard__fp_skip_blanks(c);
+    fp_skip(c, 1);
+    if (action->arg == FP_ARG_VALUE && fp_take(c, ')')) { /* return() is return */
         return 0;
     }
     step->given = true;
-    int rv = action->arg == ARG_VALUE      ? parse_value(c, step)
-             : action->arg == ARG_ERRNO    ? parse_errno(c, step)
-             : action->arg == ARG_DURATION ? rguard__fp_parse_duration(c, &step->value)
-             : action->arg == ARG_TEXT     ? parse_text(c, step)
-             : action->arg == ARG_INT      ? parse_ranged_int(c, step)
-                                           : parse_span(c, step, action->arg == ARG_SPAN);
+    int rv = parse_kind(c, action->arg, step);
     if (rv != 0) {
         return rv;
     }
     rguard__fp_skip_blanks(c);
-    if (!fp_at(c, ')')) {
+    if (!fp_take(c, ')')) {
         return rguard__fp_fail_found(c, "\")\"");
     }
-    c->pos++;
-    rguard__fp_skip_blanks(c);
     return 0;
 }

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* When a term may fire: probabilities, counts, the @words, and the filters in brackets. */
-#include "failpoints/language/cursor.h"
+#include "failpoints/language/parse.h"
 
 #include <ctype.h>
-#include <limits.h>
+#include <stdlib.h>
 #include <string.h>
 
 #define BILLION 1000000000ull
@@ -12,20 +12,13 @@ enum word { AFTER, EVERY, BETWEEN, AT, SEED, ONCE, PER, TTL, WORDS };
 static const char *const words[WORDS] = {"after", "every", "between", "at",
                                          "seed",  "once",  "per",     "ttl"};
 
-static const char *const keys[FP_FILTER_MAX] = {"node",  "role", "term", "index",
-                                                "group", "pid",  "tid",  "thread"};
-static const char *const roles[] = {"none", "follower", "candidate", "leader", "contained"};
-#define ROLES (sizeof roles / sizeof *roles)
-
-const char *rguard__fp_filter_name(uint32_t key)
+/* What the term has had so far: none may come twice. */
+struct seen
 {
-    return key < FP_FILTER_MAX ? keys[key] : "?";
-}
-
-const char *rguard__fp_role_name(uint64_t role)
-{
-    return role < ROLES ? roles[role] : NULL;
-}
+    bool probability;
+    bool count;
+    unsigned words; /* 1 << enum word */
+};
 
 /* ---- P% N* ppm ------------------------------------------------------------------------------- */
 
@@ -53,8 +46,8 @@ static int parse_fraction(struct cursor *c, uint64_t *billionths, bool *present)
 }
 
 /* @pct in billionths of a percent, UINT64_MAX when it did not fit. */
-static int set_probability(struct cursor *c, struct fp_term *term, struct fp_seen *seen,
-                           size_t start, size_t len, uint64_t pct)
+static int set_probability(struct cursor *c, struct fp_term *term, struct seen *seen, size_t start,
+                           size_t len, uint64_t pct)
 {
     const char *why = seen->probability     ? "second probability in one term"
                       : pct > FP_ALWAYS_PCT ? "probability is above 100%"
@@ -67,7 +60,7 @@ static int set_probability(struct cursor *c, struct fp_term *term, struct fp_see
     return 0;
 }
 
-static int set_count(struct cursor *c, struct fp_term *term, struct fp_seen *seen, size_t start,
+static int set_count(struct cursor *c, struct fp_term *term, struct seen *seen, size_t start,
                      size_t len, bool fits, uint64_t count)
 {
     const char *why = seen->count  ? "second count in one term"
@@ -83,7 +76,7 @@ static int set_count(struct cursor *c, struct fp_term *term, struct fp_seen *see
 }
 
 /* number ( "%" | "*" | "ppm" ) */
-static int parse_number(struct cursor *c, struct fp_term *term, struct fp_seen *seen)
+static int parse_number(struct cursor *c, struct fp_term *term, struct seen *seen)
 {
     size_t start = c->pos;
     uint64_t whole;
@@ -103,8 +96,7 @@ static int parse_number(struct cursor *c, struct fp_term *term, struct fp_seen *
         return rguard__fp_fail_found(c, "\"%\" or \"*\" after a number");
     }
     bool percent = fp_at(c, '%');
-    c->pos += ppm ? 3 : 1;
-    rguard__fp_skip_blanks(c);
+    fp_skip(c, ppm ? 3 : 1);
     if (fraction && !percent) {
         return rguard__fp_error(c->err, RGUARD_ESPEC, start, len, "%s is a whole number",
                                 ppm ? "a number of ppm" : "a count");
@@ -145,11 +137,9 @@ static int parse_between(struct cursor *c, struct fp_term *term)
     if (rv != 0) {
         return rv;
     }
-    if (!fp_at(c, ',')) {
+    if (!fp_take(c, ',')) {
         return rguard__fp_fail_found(c, "\",\" and the last hit");
     }
-    c->pos++;
-    rguard__fp_skip_blanks(c);
     size_t start = c->pos;
     rv = parse_whole(c, 1, &term->to);
     if (rv == 0 && term->to < term->from) {
@@ -168,26 +158,31 @@ static int parse_at(struct cursor *c, struct fp_term *term)
             return rv;
         }
         term->n_at++;
-        if (!fp_at(c, ',')) {
+        if (!fp_take(c, ',')) {
             return 0;
         }
-        c->pos++;
-        rguard__fp_skip_blanks(c);
     }
+}
+
+uint64_t rguard__fp_next_at(const char **list)
+{
+    char *end;
+    uint64_t n = strtoull(strpbrk(*list, "0123456789"), &end, 10);
+    *list = end;
+    return n;
 }
 
 static int parse_per(struct cursor *c, struct fp_term *term)
 {
     size_t len = rguard__fp_word_length(c);
     for (uint32_t i = 0; i < FP_FILTER_MAX; i++) {
-        if (i != FP_FILTER_PID && rguard__fp_word_is(c, len, keys[i])) {
+        if (i != FP_FILTER_PID && rguard__fp_word_is(c, len, rguard__fp_keys[i])) {
             term->per = i + 1;
-            c->pos += len;
-            rguard__fp_skip_blanks(c);
+            fp_skip(c, len);
             return 0;
         }
     }
-    return rguard__fp_fail_word(c, len, "key", keys, FP_FILTER_MAX,
+    return rguard__fp_fail_word(c, len, "key", rguard__fp_keys, FP_FILTER_MAX,
                                 "term, index, role, node, group, tid or thread");
 }
 
@@ -232,19 +227,10 @@ static int parse_word_args(struct cursor *c, struct fp_term *term, enum word wor
     }
 }
 
-static bool second(const struct fp_term *term, const struct fp_seen *seen, enum word word)
-{
-    return word <= SEED  ? seen->window[word]
-           : word == PER ? term->per != 0
-           : word == TTL ? term->ttl_ns != 0
-                         : false;
-}
-
 /* "@" word [ "(" arg { "," arg } ")" ] */
-static int parse_word(struct cursor *c, struct fp_term *term, struct fp_seen *seen)
+static int parse_word(struct cursor *c, struct fp_term *term, struct seen *seen)
 {
-    c->pos++;
-    rguard__fp_skip_blanks(c);
+    fp_skip(c, 1);
     size_t start = c->pos;
     size_t len = rguard__fp_word_length(c);
     if (len == 0) {
@@ -258,39 +244,49 @@ static int parse_word(struct cursor *c, struct fp_term *term, struct fp_seen *se
         return rguard__fp_fail_word(c, len, "word", words, WORDS,
                                     "after, every, between, at, once, per, ttl or seed");
     }
-    if (second(term, seen, word)) {
+    if (seen->words & 1u << word) {
         return rguard__fp_error(c->err, RGUARD_ESPEC, start, len, "second \"%s\" in one term",
                                 words[word]);
     }
-    c->pos += len;
-    rguard__fp_skip_blanks(c);
+    fp_skip(c, len);
     if (word == ONCE) {
         term->once = !seen->count;
         return set_count(c, term, seen, start, len, true, 1);
     }
-    if (!fp_at(c, '(')) {
+    if (!fp_take(c, '(')) {
         return rguard__fp_fail_found(c, "\"(\"");
     }
-    c->pos++;
-    rguard__fp_skip_blanks(c);
     int rv = parse_word_args(c, term, word);
     if (rv != 0) {
         return rv;
     }
-    if (!fp_at(c, ')')) {
+    if (!fp_take(c, ')')) {
         return rguard__fp_fail_found(c, "\")\"");
     }
-    c->pos++;
-    rguard__fp_skip_blanks(c);
-    if (word <= SEED) {
-        seen->window[word] = true;
-    }
+    seen->words |= 1u << word;
     return 0;
 }
 
-int rguard__fp_parse_modifier(struct cursor *c, struct fp_term *term, struct fp_seen *seen)
+static bool at_number(const struct cursor *c)
 {
-    return fp_at(c, '@') ? parse_word(c, term, seen) : parse_number(c, term, seen);
+    return fp_at_digit(c) || (fp_at(c, '.') && isdigit((unsigned char)c->text[c->pos + 1]));
+}
+
+int rguard__fp_parse_modifiers(struct cursor *c, struct fp_term *term, const char **expected)
+{
+    struct seen seen = {0};
+    while (at_number(c) || fp_at(c, '@')) {
+        int rv = fp_at(c, '@') ? parse_word(c, term, &seen) : parse_number(c, term, &seen);
+        if (rv != 0) {
+            return rv;
+        }
+    }
+    *expected = seen.count && seen.probability ? "an action"
+                : seen.count                   ? "an action or a probability"
+                : seen.probability             ? "a count or an action"
+                : seen.words != 0              ? "another modifier or an action"
+                                               : "a probability, a count or an action";
+    return 0;
 }
 
 /* ---- [ filters ] ----------------------------------------------------------------------------- */
@@ -336,14 +332,14 @@ static int parse_glob(struct cursor *c, struct fp_filter *f)
 static int parse_role(struct cursor *c, struct fp_filter *f)
 {
     size_t len = rguard__fp_word_length(c);
-    for (size_t i = 0; i < ROLES; i++) {
-        if (rguard__fp_word_is(c, len, roles[i])) {
+    for (size_t i = 0; i < FP_ROLES; i++) {
+        if (rguard__fp_word_is(c, len, rguard__fp_roles[i])) {
             f->value = i;
             c->pos += len;
             return 0;
         }
     }
-    return rguard__fp_fail_word(c, len, "role", roles, ROLES,
+    return rguard__fp_fail_word(c, len, "role", rguard__fp_roles, FP_ROLES,
                                 "leader, follower, candidate, contained or none");
 }
 
@@ -354,19 +350,17 @@ static int parse_filter(struct cursor *c, struct fp_filter *f)
     if (len == 0) {
         return rguard__fp_fail_found(c, "pid, tid, thread, node, role, term, index or group");
     }
-    while (f->key < FP_FILTER_MAX && !rguard__fp_word_is(c, len, keys[f->key])) {
+    while (f->key < FP_FILTER_MAX && !rguard__fp_word_is(c, len, rguard__fp_keys[f->key])) {
         f->key++;
     }
     if (f->key == FP_FILTER_MAX) {
-        return rguard__fp_fail_word(c, len, "key", keys, FP_FILTER_MAX,
+        return rguard__fp_fail_word(c, len, "key", rguard__fp_keys, FP_FILTER_MAX,
                                     "pid, tid, thread, node, role, term, index or group");
     }
-    c->pos += len;
-    rguard__fp_skip_blanks(c);
+    fp_skip(c, len);
     size_t op_at = c->pos;
     size_t op_len = read_operator(c, &f->op);
-    c->pos += op_len;
-    rguard__fp_skip_blanks(c);
+    fp_skip(c, op_len);
     bool bare = f->key >= FP_FILTER_PID && op_len == 0 && op_at > start + len;
     if (op_len == 0 && !bare) {
         return rguard__fp_fail_found(c, "=, !=, <, <=, > or >=");
@@ -374,7 +368,7 @@ static int parse_filter(struct cursor *c, struct fp_filter *f)
     bool text = f->key == FP_FILTER_NODE || f->key == FP_FILTER_THREAD;
     if ((text || f->key == FP_FILTER_ROLE) && f->op > FP_NE) {
         return rguard__fp_error(c->err, RGUARD_ESPEC, op_at, op_len,
-                                "\"%s\" is compared with = or != only", keys[f->key]);
+                                "\"%s\" is compared with = or != only", rguard__fp_keys[f->key]);
     }
     return text                       ? parse_glob(c, f)
            : f->key == FP_FILTER_ROLE ? parse_role(c, f)
@@ -384,8 +378,7 @@ static int parse_filter(struct cursor *c, struct fp_filter *f)
 int rguard__fp_parse_filters(struct cursor *c, struct fp_spec *spec, struct fp_term *term)
 {
     do {
-        c->pos++; /* "[" or "," */
-        rguard__fp_skip_blanks(c);
+        fp_skip(c, 1); /* "[" or "," */
         if (spec->nfilters == FP_MAX_FILTERS) {
             return rguard__fp_error(c->err, RGUARD_ESPEC, c->pos, rguard__fp_token_length(c),
                                     "more than %u filters in one program", FP_MAX_FILTERS);
@@ -400,10 +393,8 @@ int rguard__fp_parse_filters(struct cursor *c, struct fp_spec *spec, struct fp_t
         spec->nfilters++;
         term->n_filters++;
     } while (fp_at(c, ','));
-    if (!fp_at(c, ']')) {
+    if (!fp_take(c, ']')) {
         return rguard__fp_fail_found(c, "\",\" or \"]\"");
     }
-    c->pos++;
-    rguard__fp_skip_blanks(c);
     return 0;
 }

@@ -1,9 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A program in its one canonical spelling. Invariant: parsing what was printed gives a program that
  * decides and does the same, and printing that gives the same bytes. */
-#include "failpoints/failpoint_internal.h"
+#include "failpoints/language/language.h"
 
-#include <ctype.h>
 #include <inttypes.h>
 #include <string.h>
 
@@ -26,32 +25,20 @@ static void put_probability(struct fp_buf *out, uint64_t pct)
     rguard__fp_put(out, "%" PRIu64, pct / 1000000000u);
     uint64_t rest = pct % 1000000000u;
     if (rest != 0) {
-        char digits[16];
         int n = 9;
         while (rest % 10 == 0) {
             rest /= 10;
             n--;
         }
-        for (int i = n; i-- > 0; rest /= 10) {
-            digits[i] = (char)('0' + rest % 10);
-        }
-        rguard__fp_put(out, ".%.*s", n, digits);
+        rguard__fp_put(out, ".%0*" PRIu64, n, rest);
     }
     rguard__fp_put(out, "%%");
 }
 
-static void put_numbers(struct fp_buf *out, const char *text, uint32_t n)
+static void put_numbers(struct fp_buf *out, const char *list, uint32_t n)
 {
-    const char *p = text;
     for (uint32_t i = 0; i < n; i++) {
-        while (!isdigit((unsigned char)*p)) {
-            p++;
-        }
-        uint64_t v = 0;
-        for (; isdigit((unsigned char)*p); p++) {
-            v = v * 10 + (uint64_t)(*p - '0');
-        }
-        rguard__fp_put(out, "%s%" PRIu64, i > 0 ? "," : "", v);
+        rguard__fp_put(out, "%s%" PRIu64, i > 0 ? "," : "", rguard__fp_next_at(&list));
     }
 }
 
@@ -80,7 +67,7 @@ static void put_modifiers(struct fp_buf *out, const char *text, const struct fp_
         rguard__fp_put(out, ")");
     }
     if (t->per != 0) {
-        rguard__fp_put(out, "@per(%s)", rguard__fp_filter_name(t->per - 1));
+        rguard__fp_put(out, "@per(%s)", rguard__fp_keys[t->per - 1]);
     }
     if (t->pct != FP_ALWAYS_PCT) {
         put_probability(out, t->pct);
@@ -100,19 +87,12 @@ static void put_quoted(struct fp_buf *out, const char *text, const struct fp_ste
 
 static void put_argument(struct fp_buf *out, const char *text, const struct fp_step *s)
 {
-    switch (s->action) {
-        case RGUARD_FP_RETURN:
-            if (s->integer) {
-                rguard__fp_put(out, "%.*s", (int)s->text_len, text + s->text);
-                return;
-            }
+    switch (rguard__fp_actions[s->action].arg) {
+        case FP_ARG_VALUE:
+        case FP_ARG_TEXT:
             put_quoted(out, text, s);
             return;
-        case RGUARD_FP_PRINT:
-        case RGUARD_FP_PANIC:
-            put_quoted(out, text, s);
-            return;
-        case RGUARD_FP_ERRNO: {
+        case FP_ARG_ERRNO: {
             const char *name = strerrorname_np((int)s->value);
             if (name != NULL && name[0] == 'E') {
                 rguard__fp_put(out, "%s", name);
@@ -121,14 +101,10 @@ static void put_argument(struct fp_buf *out, const char *text, const struct fp_s
             }
             return;
         }
-        case RGUARD_FP_SLEEP:
-        case RGUARD_FP_DELAY:
-        case RGUARD_FP_PAUSE:
-        case RGUARD_FP_HANG:
+        case FP_ARG_DURATION:
             put_duration(out, s->value);
             return;
-        case RGUARD_FP_EXIT:
-        case RGUARD_FP_MISDIRECT:
+        case FP_ARG_INT:
             rguard__fp_put(out, "%" PRId64, s->value);
             return;
         default:
@@ -143,12 +119,11 @@ static void put_filters(struct fp_buf *out, const char *text, const struct fp_sp
     static const char *const ops[] = {"=", "!=", "<", "<=", ">", ">="};
     for (uint32_t i = 0; i < t->n_filters; i++) {
         const struct fp_filter *f = &spec->filters[t->first_filter + i];
-        rguard__fp_put(out, "%s%s%s", i > 0 ? "," : "[", rguard__fp_filter_name(f->key),
-                       ops[f->op]);
+        rguard__fp_put(out, "%s%s%s", i > 0 ? "," : "[", rguard__fp_keys[f->key], ops[f->op]);
         if (f->key == FP_FILTER_NODE || f->key == FP_FILTER_THREAD) {
             rguard__fp_put(out, "%.*s", (int)f->text_len, text + f->text);
         } else if (f->key == FP_FILTER_ROLE) {
-            rguard__fp_put(out, "%s", rguard__fp_role_name(f->value));
+            rguard__fp_put(out, "%s", rguard__fp_roles[f->value]);
         } else {
             rguard__fp_put(out, "%" PRIu64, f->value);
         }
@@ -166,7 +141,7 @@ void rguard__fp_print(struct fp_buf *out, const char *text, const struct fp_spec
         put_modifiers(out, text, t);
         for (uint32_t k = 0; k < t->n_steps; k++) {
             const struct fp_step *s = &spec->steps[t->first_step + k];
-            rguard__fp_put(out, "%s%s", k > 0 ? "+" : "", rguard__fp_action_name(s->action));
+            rguard__fp_put(out, "%s%s", k > 0 ? "+" : "", rguard__fp_actions[s->action].name);
             if (s->given) {
                 rguard__fp_put(out, "(");
                 put_argument(out, text, s);

@@ -2,17 +2,38 @@
 /* Text that grows, JSON strings in it, path templates, errors and near words. Invariant of a
  * buffer: data[0..len) is what was put so far; after memory ran out nothing more is put, and the
  * caller looks at failed once, at the end. */
-#include "failpoints/failpoint_internal.h"
+#include "failpoints/language/text.h"
 
 #include <ctype.h>
 #include <errno.h>
 #include <limits.h>
+#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
-static bool reserve(struct fp_buf *buf, size_t more);
+static bool reserve(struct fp_buf *buf, size_t more)
+{
+    if (buf->failed) {
+        return false;
+    }
+    if (buf->cap - buf->len >= more) {
+        return true;
+    }
+    size_t cap = buf->cap < 512 ? 512 : buf->cap * 2;
+    while (cap - buf->len < more) {
+        cap *= 2;
+    }
+    char *data = realloc(buf->data, cap);
+    if (data == NULL) {
+        buf->failed = true;
+        return false;
+    }
+    buf->data = data;
+    buf->cap = cap;
+    return true;
+}
 
 void rguard__fp_put_bytes(struct fp_buf *buf, const char *data, size_t len)
 {
@@ -97,10 +118,19 @@ int rguard__fp_error(struct rguard_fp_error *err, int code, size_t offset, size_
     return code;
 }
 
+bool rguard__fp_number(const char *word, uint64_t most, uint64_t *value)
+{
+    char *end;
+    errno = 0;
+    *value = strtoull(word, &end, 10);
+    return *word >= '0' && *word <= '9' && *end == '\0' && errno == 0 && *value <= most;
+}
+
 #define WORD_MAX 64
 
-/* Optimal string alignment: three rows of the usual table. */
-unsigned rguard__fp_distance(const char *a, size_t alen, const char *b, size_t blen)
+/* Edits (insert, delete, replace, swap neighbours) between two words, case ignored: optimal string
+ * alignment, with three rows of the usual table. */
+static unsigned distance(const char *a, size_t alen, const char *b, size_t blen)
 {
     if (alen > WORD_MAX || blen > WORD_MAX) {
         return UINT_MAX;
@@ -130,29 +160,12 @@ unsigned rguard__fp_distance(const char *a, size_t alen, const char *b, size_t b
     return rows[alen % 3][blen];
 }
 
-bool rguard__fp_close_enough(unsigned distance, size_t len)
+void rguard__fp_offer(struct fp_guess *guess, const char *candidate)
 {
-    return distance <= 1 + len / 4 && distance < len;
-}
-
-static bool reserve(struct fp_buf *buf, size_t more)
-{
-    if (buf->failed) {
-        return false;
+    unsigned d = distance(guess->word, guess->len, candidate, strlen(candidate));
+    bool close_enough = d <= 1 + guess->len / 4 && d < guess->len;
+    if (close_enough && (guess->nearest == NULL || d < guess->distance)) {
+        guess->nearest = candidate;
+        guess->distance = d;
     }
-    if (buf->cap - buf->len >= more) {
-        return true;
-    }
-    size_t cap = buf->cap < 512 ? 512 : buf->cap * 2;
-    while (cap - buf->len < more) {
-        cap *= 2;
-    }
-    char *data = realloc(buf->data, cap);
-    if (data == NULL) {
-        buf->failed = true;
-        return false;
-    }
-    buf->data = data;
-    buf->cap = cap;
-    return true;
 }

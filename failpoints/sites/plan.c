@@ -227,77 +227,14 @@ int rguard__fp_plan(const char *name, const char *text, struct fp_plan **plan,
 
 /* ---- capabilities ---------------------------------------------------------------------------- */
 
-/* Any of these will do; 0: every site can. */
-static uint32_t capabilities(const struct fp_step *step)
-{
-    switch (step->action) {
-        case RGUARD_FP_RETURN:
-            return RGUARD_FP_CAN_TEXT | (step->integer ? RGUARD_FP_CAN_RETURN : 0);
-        case RGUARD_FP_ERRNO:
-            return RGUARD_FP_CAN_ERRNO;
-        case RGUARD_FP_BITFLIP:
-        case RGUARD_FP_TORN:
-        case RGUARD_FP_ZERO:
-        case RGUARD_FP_GARBAGE:
-            return RGUARD_FP_CAN_MUTATE | RGUARD_FP_CAN_IO;
-        case RGUARD_FP_OVERRUN:
-            return RGUARD_FP_CAN_OVERRUN;
-        case RGUARD_FP_TRUNCATE:
-            return RGUARD_FP_CAN_TRUNCATE;
-        case RGUARD_FP_SHORT:
-        case RGUARD_FP_LOST:
-            return RGUARD_FP_CAN_IO;
-        case RGUARD_FP_MISDIRECT:
-            return RGUARD_FP_CAN_MISDIRECT;
-        case RGUARD_FP_DOUBLE_FREE:
-            return RGUARD_FP_CAN_DOUBLE_FREE;
-        default:
-            return 0;
-    }
-}
-
-/* What a signal handler must not do. */
-static bool blocks(uint32_t action)
-{
-    switch (action) {
-        case RGUARD_FP_SLEEP:
-        case RGUARD_FP_DELAY:
-        case RGUARD_FP_YIELD:
-        case RGUARD_FP_PAUSE:
-        case RGUARD_FP_HANG:
-        case RGUARD_FP_PRINT:
-        case RGUARD_FP_PANIC:
-        case RGUARD_FP_CALLBACK:
-            return true;
-        default:
-            return false;
-    }
-}
-
 bool rguard__fp_site_can(const struct rguard_fp_site *site, const struct fp_step *step)
 {
-    uint32_t need = capabilities(step);
-    return (need == 0 || (site->caps & need) != 0) &&
-           !((site->caps & RGUARD_FP_ASYNC) && blocks(step->action));
-}
-
-static bool harms(uint32_t action)
-{
-    switch (action) {
-        case RGUARD_FP_PANIC:
-        case RGUARD_FP_ABORT:
-        case RGUARD_FP_EXIT:
-        case RGUARD_FP_KILL:
-        case RGUARD_FP_BREAK:
-            return true;
-        case RGUARD_FP_RETURN:
-        case RGUARD_FP_ERRNO:
-            return false;
-        default: {
-            struct fp_step step = {.action = action};
-            return capabilities(&step) != 0;
-        }
+    if ((site->caps & RGUARD_FP_ASYNC) && fp_action_is(step->action, FP_BLOCKS)) {
+        return false;
     }
+    bool text = step->action == RGUARD_FP_RETURN && !step->integer;
+    uint32_t needs = text ? RGUARD_FP_CAN_TEXT : rguard__fp_actions[step->action].needs;
+    return needs == 0 || (site->caps & needs) != 0;
 }
 
 static const char *base_name(const char *file)
@@ -324,9 +261,10 @@ static int refuse(const struct rguard_fp_site *site, const struct fp_step *step,
     const char *wrong = step->action == RGUARD_FP_RETURN && (site->caps & RGUARD_FP_CAN_RETURN)
                             ? "takes an integer from"
                             : "cannot do";
-    return rguard__fp_error(
-        err, RGUARD_EREFUSED, step->offset, step->length, "site \"%.48s\" (%.48s:%u) %s \"%s\"",
-        site->name, base_name(site->file), site->line, wrong, rguard__fp_action_name(step->action));
+    return rguard__fp_error(err, RGUARD_EREFUSED, step->offset, step->length,
+                            "site \"%.48s\" (%.48s:%u) %s \"%s\"", site->name,
+                            base_name(site->file), site->line, wrong,
+                            rguard__fp_actions[step->action].name);
 }
 
 static int check_site(const struct rguard_fp_site *site, const struct fp_spec *spec,
@@ -352,12 +290,13 @@ static int check_policy(const struct fp_spec *spec, const struct fp_point *point
     enum fp_allow allow = rguard__fp_reg.allow;
     for (uint32_t i = 0; i < spec->nsteps && !is_off(spec); i++) {
         const struct fp_step *s = &spec->steps[i];
-        bool denied = allow == FP_ALLOW_NONE || (allow == FP_ALLOW_SAFE && harms(s->action));
+        bool denied =
+            allow == FP_ALLOW_NONE || (allow == FP_ALLOW_SAFE && fp_action_is(s->action, FP_HARMS));
         if (denied) {
             return rguard__fp_error(err, RGUARD_EREFUSED, s->offset, s->length,
                                     "RGUARD_FAILPOINTS_ALLOW=%s refuses \"%s\"",
                                     allow == FP_ALLOW_NONE ? "none" : "safe",
-                                    rguard__fp_action_name(s->action));
+                                    rguard__fp_actions[s->action].name);
         }
         if (s->action == RGUARD_FP_CALLBACK && (point == NULL || point->callback == NULL)) {
             return rguard__fp_error(err, RGUARD_EREFUSED, s->offset, s->length,
@@ -380,22 +319,17 @@ static void show_name(char out[49], const char *name, size_t len)
 
 static int fail_unknown(const char *name, size_t len, struct rguard_fp_error *err)
 {
-    const char *nearest = NULL;
-    unsigned best = UINT_MAX;
+    struct fp_guess guess = {.word = name, .len = len};
     FOREACH_SITE(m, s)
     {
-        unsigned d = rguard__fp_distance(name, len, (*s)->name, strlen((*s)->name));
-        if (d < best) {
-            best = d;
-            nearest = (*s)->name;
-        }
+        rguard__fp_offer(&guess, (*s)->name);
     }
     char shown[49];
     show_name(shown, name, len);
-    if (rguard__fp_close_enough(best, len)) {
+    if (guess.nearest != NULL) {
         return rguard__fp_error(err, RGUARD_EUNKNOWN, 0, len,
                                 "no site is named \"%s\" (did you mean \"%.48s\"?)", shown,
-                                nearest);
+                                guess.nearest);
     }
     return rguard__fp_error(err, RGUARD_EUNKNOWN, 0, len, "no site is named \"%s\"", shown);
 }

@@ -5,7 +5,6 @@
 
 #ifndef RGUARD_NO_FAILPOINTS
 
-#include <ctype.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -75,12 +74,7 @@ static int ascending(const void *a, const void *b)
 static void read_numbers(const char *p, uint32_t n, uint64_t *out)
 {
     for (uint32_t i = 0; i < n; i++) {
-        while (!isdigit((unsigned char)*p)) {
-            p++;
-        }
-        for (out[i] = 0; isdigit((unsigned char)*p); p++) {
-            out[i] = out[i] * 10 + (uint64_t)(*p - '0');
-        }
+        out[i] = rguard__fp_next_at(&p);
     }
     qsort(out, n, sizeof *out, ascending);
 }
@@ -179,7 +173,7 @@ struct fp_program *rguard__fp_program_new(const struct fp_spec *spec, const stru
                                           uint64_t seed, const char *node, uint64_t name_hash)
 {
     struct draws d = {seed, node, name_hash};
-    struct fp_buf shown = {NULL, 0, 0, false};
+    struct fp_buf shown = {0};
     if (from->canonical) {
         rguard__fp_print(&shown, from->text, spec);
     } else {

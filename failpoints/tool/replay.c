@@ -81,7 +81,7 @@ static void put_text(struct fp_buf *out, const char *text)
 
 static void put_step(struct fp_buf *out, const struct fp_journal_record *r)
 {
-    rguard__fp_put(out, "%s", rguard__fp_action_name(r->action));
+    rguard__fp_put(out, "%s", rguard__fp_actions[r->action].name);
     if (!(r->flags & FP_JOURNAL_GIVEN)) {
         return;
     }
@@ -89,17 +89,13 @@ static void put_step(struct fp_buf *out, const struct fp_journal_record *r)
         put_text(out, r->text);
         return;
     }
-    switch (r->action) {
-        case RGUARD_FP_RETURN:
-        case RGUARD_FP_ERRNO:
-        case RGUARD_FP_EXIT:
-        case RGUARD_FP_MISDIRECT:
+    switch (rguard__fp_actions[r->action].arg) {
+        case FP_ARG_VALUE:
+        case FP_ARG_ERRNO:
+        case FP_ARG_INT:
             rguard__fp_put(out, "(%" PRId64 ")", r->value);
             return;
-        case RGUARD_FP_SLEEP:
-        case RGUARD_FP_DELAY:
-        case RGUARD_FP_PAUSE:
-        case RGUARD_FP_HANG:
+        case FP_ARG_DURATION:
             rguard__fp_put(out, "(%" PRId64 "us)", r->value / 1000);
             return;
         default:
@@ -118,14 +114,14 @@ int fp_tool_journal(const struct options *o, int argc, char **argv)
     }
     for (size_t i = 0; i < j.n; i++) {
         const struct fp_journal_record *r = &j.records[i];
-        struct fp_buf step = {NULL, 0, 0, false};
+        struct fp_buf step = {0};
         put_step(&step, r);
         rguard__fp_put_bytes(&step, "", 1);
         if (step.failed) {
             goto out;
         }
         if (o->json) {
-            struct fp_buf line = {NULL, 0, 0, false};
+            struct fp_buf line = {0};
             rguard__fp_put(&line, "{\"ns\":%" PRIu64 ",\"pid\":%u,\"tid\":%u,\"name\":", r->ns,
                            r->pid, r->tid);
             rguard__fp_put_string(&line, r->name);
@@ -174,7 +170,7 @@ static bool draws(uint32_t action)
 /* The firing at @r, whose steps are @n records. */
 static char *what_fired(const struct fp_journal_record *r, size_t n)
 {
-    struct fp_buf out = {NULL, 0, 0, false};
+    struct fp_buf out = {0};
     for (size_t i = 0; i < n; i++) {
         if (draws(r[i].action)) {
             rguard__fp_put(&out, "@seed(%" PRIu64 ")", r[i].seed);
@@ -290,7 +286,7 @@ static int put_run(struct fp_buf *out, const struct journal *j, uint64_t wanted)
 int fp_tool_replay(const struct options *o, int argc, char **argv)
 {
     struct journal j;
-    struct fp_buf out = {NULL, 0, 0, false};
+    struct fp_buf out = {0};
     uint64_t run = 0;
     if (argc != 2 && (argc != 4 || strcmp(argv[2], "--run") != 0 ||
                       !fp_tool_number("--run", argv[3], UINT32_MAX, &run) || run == 0)) {
@@ -299,7 +295,7 @@ int fp_tool_replay(const struct options *o, int argc, char **argv)
     }
     int rv = load(argv[1], &j) ? put_run(&out, &j, run) : CODE_FAILED;
     if (rv == CODE_OK && o->json) {
-        struct fp_buf line = {NULL, 0, 0, false};
+        struct fp_buf line = {0};
         rguard__fp_put_bytes(&out, "", 1);
         rguard__fp_put(&line, "{\"config\":");
         rguard__fp_put_string(&line, out.data);

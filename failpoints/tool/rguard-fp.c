@@ -6,7 +6,6 @@
  *
  * Invariant: the exit code says what happened to the request (the table in usage()). With several
  * targets each is asked in turn and the first failure is the exit code. */
-#include "failpoints/language/cursor.h"
 #include "failpoints/tool/tool.h"
 
 #include <dirent.h>
@@ -127,10 +126,7 @@ int main(int argc, char **argv)
 
 bool fp_tool_number(const char *what, const char *text, uint64_t most, uint64_t *value)
 {
-    char *end;
-    errno = 0;
-    *value = strtoull(text, &end, 10);
-    if (*text < '0' || *text > '9' || *end != '\0' || errno != 0 || *value > most) {
+    if (!rguard__fp_number(text, most, value)) {
         fprintf(stderr, "rguard-fp: %s: \"%s\" is not a number from 0 to %" PRIu64 "\n", what, text,
                 most);
         return false;
@@ -140,10 +136,8 @@ bool fp_tool_number(const char *what, const char *text, uint64_t most, uint64_t 
 
 bool fp_tool_duration(const char *what, const char *text, int64_t *ms)
 {
-    struct rguard_fp_error err = {0, 0, ""};
-    struct cursor c = {.text = text, .len = strlen(text), .err = &err};
-    int64_t ns = 0;
-    if (rguard__fp_parse_duration(&c, &ns) != 0 || c.pos != c.len) {
+    int64_t ns;
+    if (!rguard__fp_duration(text, &ns)) {
         fprintf(stderr, "rguard-fp: %s: \"%s\" is not a duration such as 10s or 500ms\n", what,
                 text);
         return false;
@@ -181,7 +175,7 @@ static int check(const struct options *o, const char *text)
     struct rguard_fp_error err = {0, 0, ""};
     int rv = rguard_fp_check(text, &err);
     if (o->json) {
-        struct fp_buf out = {NULL, 0, 0, false};
+        struct fp_buf out = {0};
         if (rv == 0) {
             rguard__fp_put(&out, "{\"ok\":true}");
         } else {
@@ -263,7 +257,7 @@ static void show_answer(const char *word, const char *node, const char *reply)
 static int request(const struct options *o, const char *path, const char *node, int argc,
                    char **argv, int64_t patience)
 {
-    struct fp_buf reply = {NULL, 0, 0, false};
+    struct fp_buf reply = {0};
     int rv = fp_tool_ask(path, argc, argv, patience, &reply);
     if (rv != CODE_OK) {
         goto out;
@@ -290,7 +284,7 @@ static int is_socket_name(const struct dirent *d)
 static bool has_role(const char *path, const char *role)
 {
     char *list[] = {(char *)(uintptr_t) "list"};
-    struct fp_buf reply = {NULL, 0, 0, false};
+    struct fp_buf reply = {0};
     char is[32] = "";
     if (fp_tool_ask(path, 1, list, 0, &reply) == CODE_OK) {
         fp_json_unquote(fp_json_member(reply.data, "role"), is, sizeof is);
@@ -397,7 +391,7 @@ static int control(const struct options *o, int argc, char **argv)
     char *words[6];
     char number[2][24];
     int64_t patience = 0;
-    struct fp_buf line = {NULL, 0, 0, false};
+    struct fp_buf line = {0};
     int rv = CODE_OK;
     for (int i = 1; i < argc; i++) {
         if (argv[i][0] == '\0' ||

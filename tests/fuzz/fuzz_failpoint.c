@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The failpoint language: a program, and a configuration of several. */
-#include "failpoints/failpoint_internal.h"
+#include "failpoints/language/language.h"
 #include "fuzz.h"
 
 #include <stdlib.h>
@@ -10,8 +10,8 @@
 static void round_trip(const char *text, const struct fp_spec *spec)
 {
     static struct fp_spec again;
-    struct fp_buf once = {NULL, 0, 0, false};
-    struct fp_buf twice = {NULL, 0, 0, false};
+    struct fp_buf once = {0};
+    struct fp_buf twice = {0};
     size_t offset, len;
     rguard__fp_print(&once, text, spec);
     RGUARD_ASSERT(!once.failed);

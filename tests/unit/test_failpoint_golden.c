@@ -2,7 +2,7 @@
 /* Specs that the documentation and the grammar tests of the models show (fail-rs lib.rs, gofail
  * README.md, doc/design.md and terms_test.go, pingcap/failpoint README.md and terms_test.go, FreeBSD
  * fail(9)): each parses to what its model says it means, or is one of the declared differences. */
-#include "failpoints/failpoint_internal.h"
+#include "failpoints/language/language.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -76,7 +76,7 @@ static void models_examples_mean_the_same(void **state)
     (void)state;
     struct fp_spec *spec = malloc(sizeof *spec);
     for (size_t i = 0; i < sizeof sames / sizeof *sames; i++) {
-        struct fp_buf out = {NULL, 0, 0, false};
+        struct fp_buf out = {0};
         struct rguard_fp_error err = {0, 0, ""};
         size_t off = 0;
         size_t len;

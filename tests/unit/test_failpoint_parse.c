@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The grammar: what good specs mean, and where exactly bad ones are wrong. */
-#include "failpoints/failpoint_internal.h"
+#include "failpoints/language/language.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -21,7 +21,7 @@ static void render(const char *text, const struct fp_spec *spec, char *out, size
         for (uint32_t k = 0; k < t->n_steps; k++) {
             const struct fp_step *step = &spec->steps[t->first_step + k];
             n += (size_t)snprintf(out + n, cap - n, "%s %s %lld %d", k > 0 ? " +" : "",
-                                  rguard__fp_action_name(step->action), (long long)step->value,
+                                  rguard__fp_actions[step->action].name, (long long)step->value,
                                   (int)step->len);
             if (step->action == RGUARD_FP_PRINT || step->action == RGUARD_FP_PANIC ||
                 (step->action == RGUARD_FP_RETURN && !step->integer)) {
@@ -392,7 +392,7 @@ static void configs_have_lines(void **state)
         static struct fp_spec spec;
         char *copy = strndup(text + b[i].text, b[i].text_len);
         assert_int_equal(rguard__fp_parse_slice(copy, &spec, &err), 0);
-        struct fp_buf out = {NULL, 0, 0, false};
+        struct fp_buf out = {0};
         rguard__fp_print(&out, copy, &spec);
         assert_string_equal(out.data, i == 0 ? "5*return(1)->off" : "sleep(1ms)+print(x)");
         free(out.data);
@@ -428,8 +428,8 @@ static void printing_and_parsing_are_inverse(void **state)
         size_t k = i - sizeof goods / sizeof *goods;
         const char *text = i < sizeof goods / sizeof *goods ? goods[i].spec : more[k].spec;
         struct fp_spec *spec = malloc(sizeof *spec);
-        struct fp_buf once = {NULL, 0, 0, false};
-        struct fp_buf twice = {NULL, 0, 0, false};
+        struct fp_buf once = {0};
+        struct fp_buf twice = {0};
         char means[2][512];
         size_t off;
         size_t len;
@@ -486,7 +486,7 @@ static void caps_hold(void **state)
     assert_int_equal(rguard_fp_check(name, &err), RGUARD_ESPEC);
     assert_int_equal(err.offset, 0);
 
-    struct fp_buf config = {NULL, 0, 0, false};
+    struct fp_buf config = {0};
     for (unsigned i = 0; i < FP_MAX_BINDINGS; i++) {
         rguard__fp_put(&config, "s%u=off;", i);
     }
