@@ -187,6 +187,9 @@ $(B)/obj/%.o: %.c $(BUILD)/config.mk | $(STAGED)
 	@mkdir -p $(@D)
 	$(call say,cc,$<) $(CC) $(CPPFLAGS) $(CFLAGS) -MMD -MP -c $< -o $@
 
+# This floor has no sites, and so no use for the constructor by which failpoint.h registers them.
+$(B)/obj/failpoints/%.o: CPPFLAGS += -DRGUARD_FP_ITSELF_
+
 # The simulator drives the log from behind its seam.
 $(B)/obj/tests/sim/%.o: CPPFLAGS += -Iwal
 $(B)/obj/tests/fuzz/%.o: CPPFLAGS += $(addprefix -I,$(FLOORS)) -Itests/sim -Iexamples/kv

@@ -289,7 +289,9 @@ RGUARD_API void rguard_fp_unregister(struct rguard_fp_site *const *start);
 
 /* Each executable and each shared object has its own section, which only its own code can see: the
  * linker makes the two symbols, hidden and per object. Weak, so that every file that includes this
- * may carry the pair of functions, one pair is linked, and an object without a site links too. */
+ * may carry the pair of functions, one pair is linked, and an object without a site links too.
+ * Only the files that make up failpoints itself do without. */
+#ifndef RGUARD_FP_ITSELF_
 #ifdef __cplusplus
 extern "C" {
 #endif
@@ -312,6 +314,7 @@ void rguard_fp_module_fini_(void)
 }
 #ifdef __cplusplus
 }
+#endif
 #endif
 
 #else

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The library without failpoints: the functions stay, so that a program links against either build,
- * and say so. The grammar check (parse.c) works in both. */
-#include "failpoints/failpoint_internal.h"
+ * and say so. The grammar check (language/) works in both. */
+#include "failpoints/language/text.h"
 
 #ifdef RGUARD_NO_FAILPOINTS
 

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The words of the control protocol: one line in, one JSON object on one line out. README.md has
+/* The words of the control protocol: one line in, one JSON object on one line out. The manual has
  * the exact text. Invariant: a reply is one line whatever the request held, and a request that is
  * refused has changed nothing. */
-#include "failpoints/failpoint_internal.h"
+#include "failpoints/control/control.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
 
@@ -13,88 +13,13 @@
 #include <string.h>
 #include <unistd.h>
 
-static void do_list(char *rest, struct fp_answer *answer);
-static void do_check(char *rest, struct fp_answer *answer);
-static void do_set(char *rest, struct fp_answer *answer);
-static void do_configure(char *rest, struct fp_answer *answer);
-static void do_order(char *rest, struct fp_answer *answer);
-static void do_pause(char *rest, struct fp_answer *answer);
-static void do_release(char *rest, struct fp_answer *answer);
-static void do_wait(char *rest, struct fp_answer *answer);
-static void do_seed(char *rest, struct fp_answer *answer);
-static void do_off(char *rest, struct fp_answer *answer);
-static void do_off_all(char *rest, struct fp_answer *answer);
-static void do_stat(char *rest, struct fp_answer *answer);
-
-static const struct command
-{
-    const char *word;
-    const char *use; /* what may follow the word */
-    int least;       /* how many words have to follow */
-    int most;        /* and may; -1: a text */
-    void (*run)(char *rest, struct fp_answer *answer);
-} commands[] = {
-    {"list", "", 0, 0, do_list},
-    {"check", " SPEC", 1, -1, do_check},
-    {"set", " NAME PROGRAM", 1, -1, do_set},
-    {"configure", " CONFIG", 1, -1, do_configure},
-    {"order", " A < B [timeout D]", 3, -1, do_order},
-    {"pause", " NAME", 1, 1, do_pause},
-    {"release", " NAME [N]", 1, 2, do_release},
-    {"wait", " NAME hit|fired|paused|released N TIMEOUT_MS", 4, 4, do_wait},
-    {"off", " NAME", 1, 1, do_off},
-    {"off-all", "", 0, 0, do_off_all},
-    {"stat", " NAME", 1, 1, do_stat},
-    {"seed", " [N]", 0, 1, do_seed},
-};
-
 static char *next_word(char **rest)
 {
     char *p = *rest + strspn(*rest, " \t");
     char *end = p + strcspn(p, " \t");
     *rest = end + strspn(end, " \t");
-    if (*end != '\0') {
-        *end = '\0';
-    }
+    *end = '\0';
     return p;
-}
-
-static int count_words(const char *rest)
-{
-    int n = 0;
-    for (const char *p = rest + strspn(rest, " \t"); *p != '\0'; p += strspn(p, " \t")) {
-        p += strcspn(p, " \t");
-        n++;
-    }
-    return n;
-}
-
-void rguard__fp_command(char *line, size_t len, struct fp_answer *answer)
-{
-    if (strlen(line) != len) {
-        rguard__fp_refuse(&answer->reply, RGUARD_EPROTO, "the line holds a NUL byte");
-        return;
-    }
-    char *rest = line;
-    const char *word = next_word(&rest);
-    for (size_t i = 0; i < sizeof commands / sizeof *commands; i++) {
-        const struct command *c = &commands[i];
-        if (strcmp(c->word, word) != 0) {
-            continue;
-        }
-        int words = count_words(rest);
-        if (words < c->least || (c->most >= 0 && words > c->most)) {
-            char why[80];
-            snprintf(why, sizeof why, "expected %s%s", c->word, c->use);
-            rguard__fp_refuse(&answer->reply, RGUARD_EPROTO, why);
-            return;
-        }
-        c->run(rest, answer);
-        return;
-    }
-    rguard__fp_refuse(&answer->reply, RGUARD_EPROTO,
-                      "unknown command; expected list, check, set, configure, order, pause, "
-                      "release, wait, off, off-all, stat or seed");
 }
 
 void rguard__fp_refuse(struct fp_buf *reply, int code, const char *why)
@@ -199,6 +124,12 @@ static void do_release(char *rest, struct fp_answer *answer)
     rguard__fp_put(&answer->reply, "{\"ok\":true,\"released\":%d}\n", rv);
 }
 
+static void put_happened(struct fp_answer *answer)
+{
+    rguard__fp_put(&answer->reply, "{\"ok\":true,\"event\":\"%s\",\"n\":%" PRIu64 "}\n",
+                   rguard__fp_events[answer->waiting.event], answer->waiting.n);
+}
+
 static void do_wait(char *rest, struct fp_answer *answer)
 {
     const char *name = next_word(&rest);
@@ -216,33 +147,37 @@ static void do_wait(char *rest, struct fp_answer *answer)
         return;
     }
     int rv = rguard__fp_wait_begin(&answer->waiting, name, (enum rguard_fp_event)i, n);
-    answer->waits = rv == 1;
-    answer->timeout_ms = (int64_t)ms;
-    if (rv == RGUARD_EUNKNOWN || rv == -ENOMEM) {
+    answer->waits = rv == FP_PENDING;
+    answer->wait_until_ms = fp_now_ms() + (int64_t)ms;
+    if (rv == RGUARD_EUNKNOWN) {
         refuse_name(&answer->reply, rv);
     } else if (rv == RGUARD_ECANCELED) {
         rguard__fp_refuse(&answer->reply, rv, "is not armed: nothing to wait for");
-    } else if (rv != 1) {
-        rguard__fp_wait_reply(&answer->reply, &answer->waiting, rv);
+    } else if (rv == 0) {
+        put_happened(answer);
     }
 }
 
-void rguard__fp_wait_reply(struct fp_buf *reply, const struct fp_waiting *w, int rv)
+void rguard__fp_look_again(struct fp_answer *answer)
 {
-    if (rv == 0) {
-        rguard__fp_put(reply, "{\"ok\":true,\"event\":\"%s\",\"n\":%" PRIu64 "}\n",
-                       rguard__fp_events[w->event], w->n);
+    int rv = rguard__fp_wait_state(&answer->waiting);
+    if (rv == FP_PENDING && fp_now_ms() < answer->wait_until_ms) {
         return;
     }
-    rguard__fp_refuse(reply, rv,
-                      rv == RGUARD_ECANCELED ? "disarmed, or armed anew, before it happened"
-                                             : "it has not happened in time");
+    rguard__fp_wait_end(&answer->waiting);
+    answer->waits = false;
+    if (rv == 0) {
+        put_happened(answer);
+    } else if (rv == FP_PENDING) {
+        rguard__fp_refuse(&answer->reply, -ETIMEDOUT, "it has not happened in time");
+    } else {
+        rguard__fp_refuse(&answer->reply, rv, "disarmed, or armed anew, before it happened");
+    }
 }
 
 static void do_seed(char *rest, struct fp_answer *answer)
 {
     uint64_t seed;
-    char node[FP_MAX_NODE + 1];
     if (*rest != '\0') {
         if (!rguard__fp_number(next_word(&rest), UINT64_MAX, &seed)) {
             rguard__fp_refuse(&answer->reply, RGUARD_EPROTO, "expected seed [N]");
@@ -250,8 +185,8 @@ static void do_seed(char *rest, struct fp_answer *answer)
         }
         rguard_fp_seed(seed);
     }
-    seed = rguard__fp_seed(node);
-    rguard__fp_put(&answer->reply, "{\"ok\":true,\"seed\":\"%" PRIu64 "\"}\n", seed);
+    rguard__fp_put(&answer->reply, "{\"ok\":true,\"seed\":\"%" PRIu64 "\"}\n",
+                   rguard__fp_seed().value);
 }
 
 static void do_off(char *rest, struct fp_answer *answer)
@@ -313,9 +248,7 @@ static void do_stat(char *rest, struct fp_answer *answer)
         return;
     }
     put_stat(&answer->reply, f.name);
-    char node[FP_MAX_NODE + 1];
-    (void)rguard__fp_seed(node);
-    rguard__fp_put(&answer->reply, ",\"node\":\"%s\"}\n", node);
+    rguard__fp_put(&answer->reply, ",\"node\":\"%s\"}\n", rguard__fp_seed().node);
 }
 
 struct listing
@@ -364,18 +297,79 @@ static void do_list(char *rest, struct fp_answer *answer)
 {
     (void)rest;
     struct fp_buf *reply = &answer->reply;
-    char node[FP_MAX_NODE + 1];
-    uint64_t seed = rguard__fp_seed(node);
+    struct fp_seed seed = rguard__fp_seed();
     uint64_t role = rguard__fp_context_value(RGUARD_FP_KEY_ROLE);
     struct listing l = {reply, 0};
     rguard__fp_put(reply, "{\"ok\":true,\"pid\":%ld,\"node\":\"%s\",\"seed\":\"%" PRIu64 "\"",
-                   (long)getpid(), node, seed);
+                   (long)getpid(), seed.node, seed.value);
     rguard__fp_put(reply, ",\"role\":\"%s\",\"term\":%" PRIu64 ",\"armed\":%u",
                    role < FP_ROLES ? rguard__fp_roles[role] : "none",
                    rguard__fp_context_value(RGUARD_FP_KEY_TERM), rguard_fp_armed());
     rguard__fp_put(reply, ",\"sites\":[");
     rguard_fp_foreach(put_site, &l);
     rguard__fp_put(reply, "]}\n");
+}
+
+/* ---- which command --------------------------------------------------------------------------- */
+
+static const struct command
+{
+    const char *word;
+    const char *use; /* what may follow the word */
+    int least;       /* how many words have to follow */
+    int most;        /* and may; -1: a text */
+    void (*run)(char *rest, struct fp_answer *answer);
+} commands[] = {
+    {"list", "", 0, 0, do_list},
+    {"check", " SPEC", 1, -1, do_check},
+    {"set", " NAME PROGRAM", 1, -1, do_set},
+    {"configure", " CONFIG", 1, -1, do_configure},
+    {"order", " A < B [timeout D]", 3, -1, do_order},
+    {"pause", " NAME", 1, 1, do_pause},
+    {"release", " NAME [N]", 1, 2, do_release},
+    {"wait", " NAME hit|fired|paused|released N TIMEOUT_MS", 4, 4, do_wait},
+    {"off", " NAME", 1, 1, do_off},
+    {"off-all", "", 0, 0, do_off_all},
+    {"stat", " NAME", 1, 1, do_stat},
+    {"seed", " [N]", 0, 1, do_seed},
+};
+
+static int count_words(const char *rest)
+{
+    int n = 0;
+    for (const char *p = rest + strspn(rest, " \t"); *p != '\0'; p += strspn(p, " \t")) {
+        p += strcspn(p, " \t");
+        n++;
+    }
+    return n;
+}
+
+void rguard__fp_command(char *line, size_t len, struct fp_answer *answer)
+{
+    if (strlen(line) != len) {
+        rguard__fp_refuse(&answer->reply, RGUARD_EPROTO, "the line holds a NUL byte");
+        return;
+    }
+    char *rest = line;
+    const char *word = next_word(&rest);
+    for (size_t i = 0; i < sizeof commands / sizeof *commands; i++) {
+        const struct command *c = &commands[i];
+        if (strcmp(c->word, word) != 0) {
+            continue;
+        }
+        int words = count_words(rest);
+        if (words < c->least || (c->most >= 0 && words > c->most)) {
+            char why[80];
+            snprintf(why, sizeof why, "expected %s%s", c->word, c->use);
+            rguard__fp_refuse(&answer->reply, RGUARD_EPROTO, why);
+            return;
+        }
+        c->run(rest, answer);
+        return;
+    }
+    rguard__fp_refuse(&answer->reply, RGUARD_EPROTO,
+                      "unknown command; expected list, check, set, configure, order, pause, "
+                      "release, wait, off, off-all, stat or seed");
 }
 
 #endif

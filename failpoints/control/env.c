@@ -1,113 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The environment of a process with sites. Invariant: everything that can be wrong is found before
  * anything is armed; on an error nothing is armed, nothing listens and no journal is open. */
-#include "failpoints/failpoint_internal.h"
+#include "failpoints/control/control.h"
+#include "failpoints/sites/journal.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
 
 #include <ctype.h>
 #include <errno.h>
-#include <inttypes.h>
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <unistd.h>
-
-static int plan_file(struct fp_plan **plan, struct rguard_fp_error *err);
-static int read_allow(struct rguard_fp_error *err);
-static int read_seed(struct rguard_fp_error *err);
-static int open_journal(const char *node, struct rguard_fp_error *err);
-static int open_socket(const char *node, struct rguard_fp_error *err);
 
 /* An empty variable is an absent one; secure_getenv() finds nothing in a setuid process. */
 static const char *env(const char *name)
 {
     const char *value = secure_getenv(name);
     return value != NULL && *value != '\0' ? value : NULL;
-}
-
-int rguard_fp_init_from_env(struct rguard_fp_error *err)
-{
-    struct fp_plan *file = NULL;
-    struct fp_plan *plan = NULL;
-    char node[FP_MAX_NODE + 1];
-    int rv = read_seed(err);
-    rv = rv != 0 ? rv : read_allow(err);
-    if (rv != 0) {
-        return rv;
-    }
-    rguard__fp_seed(node);
-    rv = plan_file(&file, err);
-    if (rv != 0) {
-        return rv;
-    }
-    const char *config = env("RGUARD_FAILPOINTS");
-    if (config != NULL) {
-        rv = rguard__fp_plan(NULL, config, &plan, err);
-        if (rv != 0) {
-            goto drop;
-        }
-    }
-    rv = open_journal(node, err);
-    if (rv != 0) {
-        goto drop;
-    }
-    rv = open_socket(node, err);
-    if (rv != 0) {
-        goto close;
-    }
-    /* What the variable says wins over what the file says. */
-    if (file != NULL) {
-        rguard__fp_plan_publish(file);
-    }
-    if (plan != NULL) {
-        rguard__fp_plan_publish(plan);
-    }
-    if (file != NULL || plan != NULL) {
-        rguard__fp_banner("environment");
-    }
-    return 0;
-close:
-    rguard__fp_journal_close();
-drop:
-    rguard__fp_plan_drop(plan);
-    rguard__fp_plan_drop(file);
-    return rv;
-}
-
-void rguard_fp_fini(void)
-{
-    rguard__fp_unlisten();
-    rguard_fp_off_all();
-    rguard__fp_journal_close();
-}
-
-/* RGUARD_FAILPOINTS_FILE: at most as long as any config. */
-static int plan_file(struct fp_plan **plan, struct rguard_fp_error *err)
-{
-    static const char name[] = "RGUARD_FAILPOINTS_FILE";
-    const char *path = env(name);
-    if (path == NULL) {
-        return 0;
-    }
-    char *text = malloc(FP_MAX_TEXT + 2);
-    FILE *f = text == NULL ? NULL : fopen(path, "re");
-    if (f == NULL) {
-        int rv = text == NULL ? -ENOMEM : -errno;
-        free(text);
-        return rguard__fp_error(err, rv, 0, 0, "%s: %.60s: %.60s", name, path, rguard_strerror(rv));
-    }
-    size_t n = fread(text, 1, FP_MAX_TEXT + 1, f);
-    bool failed = ferror(f) != 0;
-    fclose(f);
-    text[n] = '\0';
-    int rv = failed ? rguard__fp_error(err, -EIO, 0, 0, "%s: %.60s: cannot be read", name, path)
-             : strlen(text) != n
-                 ? rguard__fp_error(err, RGUARD_ESPEC, strlen(text), 1, "%s: a NUL byte", name)
-                 : rguard__fp_plan(NULL, text, plan, err);
-    free(text);
-    return rv;
 }
 
 static int read_allow(struct rguard_fp_error *err)
@@ -141,8 +51,7 @@ static int read_seed(struct rguard_fp_error *err)
         }
     }
     const char *text = env("RGUARD_FAILPOINTS_SEED");
-    char ignored[FP_MAX_NODE + 1];
-    uint64_t seed = text != NULL ? 0 : rguard__fp_seed(ignored);
+    uint64_t seed = text != NULL ? 0 : rguard__fp_seed().value;
     if (text != NULL) {
         char *end;
         errno = 0;
@@ -156,52 +65,116 @@ static int read_seed(struct rguard_fp_error *err)
     return 0;
 }
 
-static int expand_env(const char *name, const char *node, char *path, size_t cap,
-                      struct rguard_fp_error *err)
-{
-    int rv = rguard__fp_expand(env(name), node, path, cap, err);
-    if (rv != 0 && err != NULL) {
-        char why[sizeof err->message];
-        memcpy(why, err->message, sizeof why);
-        snprintf(err->message, sizeof err->message, "%s: %.100s", name, why);
-    }
-    return rv;
-}
-
 static int fail_path(struct rguard_fp_error *err, int code, const char *name, const char *path)
 {
     return rguard__fp_error(err, code, 0, 0, "%s: %.60s: %.60s", name, path, rguard_strerror(code));
 }
 
-static int open_journal(const char *node, struct rguard_fp_error *err)
+/* At most as long as any config. */
+static int plan_file(struct fp_plan **plan, struct rguard_fp_error *err)
 {
-    static const char name[] = "RGUARD_FAILPOINTS_JOURNAL";
-    char path[PATH_MAX];
+    static const char name[] = "RGUARD_FAILPOINTS_FILE";
+    const char *path = env(name);
+    if (path == NULL) {
+        return 0;
+    }
+    FILE *f = fopen(path, "re");
+    if (f == NULL) {
+        return fail_path(err, -errno, name, path);
+    }
+    char *text = calloc(1, FP_MAX_TEXT + 2);
+    size_t n = text == NULL ? 0 : fread(text, 1, FP_MAX_TEXT + 1, f);
+    int rv;
+    if (text == NULL) {
+        rv = fail_path(err, -ENOMEM, name, path);
+    } else if (ferror(f)) {
+        rv = rguard__fp_error(err, -EIO, 0, 0, "%s: %.60s: cannot be read", name, path);
+    } else if (strlen(text) != n) {
+        rv = rguard__fp_error(err, RGUARD_ESPEC, strlen(text), 1, "%s: a NUL byte", name);
+    } else {
+        rv = rguard__fp_plan(NULL, text, plan, err);
+    }
+    free(text);
+    fclose(f);
+    return rv;
+}
+
+static int plan_variable(struct fp_plan **plan, struct rguard_fp_error *err)
+{
+    const char *config = env("RGUARD_FAILPOINTS");
+    return config == NULL ? 0 : rguard__fp_plan(NULL, config, plan, err);
+}
+
+static int open_journal(const char *path)
+{
+    struct fp_seed seed = rguard__fp_seed();
+    return rguard__fp_journal_open(path, seed.value, seed.node);
+}
+
+/* If the variable @name is set, @open_it gets the path that it stands for. */
+static int open_path(const char *name, int (*open_it)(const char *path),
+                     struct rguard_fp_error *err)
+{
     if (env(name) == NULL) {
         return 0;
     }
-    int rv = expand_env(name, node, path, sizeof path, err);
+    char path[PATH_MAX];
+    struct rguard_fp_error why;
+    int rv = rguard__fp_expand(env(name), rguard__fp_seed().node, path, sizeof path, &why);
     if (rv != 0) {
-        return rv;
+        return rguard__fp_error(err, rv, why.offset, why.length, "%s: %.100s", name, why.message);
     }
-    char same[FP_MAX_NODE + 1];
-    rv = rguard__fp_journal_open(path, rguard__fp_seed(same), node);
+    rv = open_it(path);
     return rv == 0 ? 0 : fail_path(err, rv, name, path);
 }
 
-static int open_socket(const char *node, struct rguard_fp_error *err)
+int rguard_fp_init_from_env(struct rguard_fp_error *err)
 {
-    static const char name[] = "RGUARD_FAILPOINTS_SOCK";
-    char path[PATH_MAX];
-    if (env(name) == NULL) {
-        return 0;
-    }
-    int rv = expand_env(name, node, path, sizeof path, err);
+    struct fp_plan *file = NULL;
+    struct fp_plan *variable = NULL;
+    int rv = read_seed(err);
     if (rv != 0) {
         return rv;
     }
-    rv = rguard_fp_listen(path);
-    return rv == 0 ? 0 : fail_path(err, rv, name, path);
+    rv = read_allow(err);
+    if (rv != 0) {
+        return rv;
+    }
+    rv = plan_file(&file, err);
+    if (rv != 0) {
+        return rv;
+    }
+    rv = plan_variable(&variable, err);
+    if (rv != 0) {
+        goto drop;
+    }
+    rv = open_path("RGUARD_FAILPOINTS_JOURNAL", open_journal, err);
+    if (rv != 0) {
+        goto drop;
+    }
+    rv = open_path("RGUARD_FAILPOINTS_SOCK", rguard_fp_listen, err);
+    if (rv != 0) {
+        goto close;
+    }
+    if (file != NULL || variable != NULL) {
+        rguard__fp_plan_publish(file);
+        rguard__fp_plan_publish(variable); /* last, so that it wins */
+        rguard__fp_banner("environment");
+    }
+    return 0;
+close:
+    rguard__fp_journal_close();
+drop:
+    rguard__fp_plan_drop(variable);
+    rguard__fp_plan_drop(file);
+    return rv;
+}
+
+void rguard_fp_fini(void)
+{
+    rguard__fp_unlisten();
+    rguard_fp_off_all();
+    rguard__fp_journal_close();
 }
 
 #endif

@@ -1,15 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The journal: every firing, in a shared file mapping, so that it outlives abort and SIGKILL.
- *
- *     offset 0      struct fp_journal_header (4096 bytes)
- *     offset 4096   capacity x struct fp_journal_record; record n is at slot n % capacity
+/* Writes the journal; journal.h has its format.
  *
  * Invariants: a record whose seq is n + 1 was written completely by the n-th call. A writer is
  * counted in writers from before it loads the mapping until its last store, and closing waits for
  * them; writers never block. The file's blocks are allocated at open, so that a full disk is an
  * error there and not a SIGBUS in the middle of a fault. Opening an existing journal goes on where
  * it ended: a node that was restarted keeps its history. */
-#include "failpoints/failpoint_internal.h"
+#include "failpoints/sites/journal.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
 
@@ -22,11 +19,6 @@
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <unistd.h>
-
-#define BYTES (FP_JOURNAL_HEADER + (size_t)FP_JOURNAL_CAPACITY * sizeof(struct fp_journal_record))
-
-_Static_assert(sizeof(struct fp_journal_header) <= FP_JOURNAL_HEADER, "header fits its page");
-_Static_assert(sizeof(struct fp_journal_record) == 256, "record size is part of the format");
 
 static struct fp_journal_header *journal; /* atomic */
 static uint32_t writers;                  /* atomic */
@@ -45,7 +37,8 @@ int rguard__fp_journal_open(const char *path, uint64_t seed, const char *node)
     if (rv != 0) {
         goto out;
     }
-    struct fp_journal_header *h = mmap(NULL, BYTES, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+    struct fp_journal_header *h =
+        mmap(NULL, FP_JOURNAL_BYTES, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
     if (h == MAP_FAILED) {
         rv = -errno;
         goto out;
@@ -94,7 +87,7 @@ void rguard__fp_journal_close(void)
         sched_yield();
     }
     if (h != NULL) {
-        munmap(h, BYTES);
+        munmap(h, FP_JOURNAL_BYTES);
     }
 }
 
@@ -118,7 +111,7 @@ static int format(int fd)
                                        .version = FP_JOURNAL_VERSION,
                                        .record_size = sizeof(struct fp_journal_record),
                                        .capacity = FP_JOURNAL_CAPACITY};
-        int rv = posix_fallocate(fd, 0, (off_t)BYTES);
+        int rv = posix_fallocate(fd, 0, (off_t)FP_JOURNAL_BYTES);
         if (rv != 0) {
             return -rv;
         }
@@ -128,9 +121,8 @@ static int format(int fd)
     if (n < 0) {
         return -errno;
     }
-    if (n != (ssize_t)sizeof h || h.magic != FP_JOURNAL_MAGIC || h.version != FP_JOURNAL_VERSION ||
-        h.record_size != sizeof(struct fp_journal_record) || h.capacity != FP_JOURNAL_CAPACITY ||
-        st.st_size != (off_t)BYTES) {
+    if (n != (ssize_t)sizeof h || !fp_journal_is_ours(&h) ||
+        st.st_size != (off_t)FP_JOURNAL_BYTES) {
         return RGUARD_EUNSUPPORTED;
     }
     return 0;

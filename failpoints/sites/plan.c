@@ -3,14 +3,13 @@
  * programs built, order lines judged together with those that stand already.
  *
  * Invariant: a plan that was made can be published without failing, and one that was not made has
- * changed nothing but perhaps made points, which do nothing by themselves. */
+ * changed nothing but perhaps made points, which do nothing by themselves. All planning is under
+ * the registry's lock. */
 #include "failpoints/sites/registry.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
 
 #include <errno.h>
-#include <limits.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -26,6 +25,7 @@ struct planned
 
 struct fp_plan
 {
+    struct fp_seed seed;
     size_t n;
     size_t cap;
     struct planned *items;
@@ -41,79 +41,87 @@ struct work
     struct rguard_fp_error *err;
 };
 
+static enum fp_allow allowed; /* under the lock */
+
 static int plan_names(struct work *w, const char *name, size_t len, bool prefix);
-static int plan_orders(struct fp_plan *plan, const char *text, const struct fp_config *config,
-                       struct rguard_fp_error *err);
+static int plan_order(struct fp_plan *plan, const char *text, const struct fp_ordering *o,
+                      struct rguard_fp_error *err);
 
 /* ---- arming ---------------------------------------------------------------------------------- */
 
+static int plan_and_publish(const char *name, const char *text, struct rguard_fp_error *err)
+{
+    struct fp_plan *plan = NULL;
+    int rv = rguard__fp_plan(name, text, &plan, err);
+    rguard__fp_plan_publish(plan);
+    return rv;
+}
+
 int rguard_fp_configure(const char *config, struct rguard_fp_error *err)
 {
-    struct fp_plan *plan;
-    int rv = rguard__fp_plan(NULL, config, &plan, err);
-    if (rv == 0) {
-        rguard__fp_plan_publish(plan);
-    }
-    return rv;
+    return plan_and_publish(NULL, config, err);
 }
 
 int rguard_fp_set(const char *name, const char *program, struct rguard_fp_error *err)
 {
-    struct fp_plan *plan;
-    int rv = rguard__fp_plan(name == NULL ? "" : name, program, &plan, err);
-    if (rv == 0) {
-        rguard__fp_plan_publish(plan);
-    }
-    return rv;
+    return plan_and_publish(name == NULL ? "" : name, program, err);
 }
 
 void rguard__fp_set_allow(enum fp_allow allow)
 {
-    pthread_mutex_lock(&rguard__fp_reg.lock);
-    rguard__fp_reg.allow = allow;
-    pthread_mutex_unlock(&rguard__fp_reg.lock);
+    rguard__fp_lock();
+    allowed = allow;
+    rguard__fp_unlock();
+}
+
+static void publish_order(struct fp_point *point, struct fp_order *order)
+{
+    for (struct fp_edge *e = order->edges; e < order->edges + order->n; e++) {
+        if (e->base == NOT_YET) {
+            e->base = __atomic_load_n(&e->before->passes, __ATOMIC_SEQ_CST);
+        }
+    }
+    rguard__fp_arm_order(point, order);
+    for (const struct fp_edge *e = order->edges; e < order->edges + order->n; e++) {
+        rguard__fp_heat(e->before, e->before->program);
+    }
 }
 
 void rguard__fp_plan_publish(struct fp_plan *plan)
 {
-    pthread_mutex_lock(&rguard__fp_reg.lock);
+    if (plan == NULL) {
+        return;
+    }
+    rguard__fp_lock();
     /* Orders first: a site that is hot from here on is held back from its first hit. */
     for (size_t i = 0; i < plan->n; i++) {
-        struct fp_order *order = plan->items[i].order;
-        for (uint32_t k = 0; order != NULL && k < order->n; k++) {
-            struct fp_edge *e = &order->edges[k];
-            if (e->base == NOT_YET) {
-                e->base = __atomic_load_n(&e->before->passes, __ATOMIC_SEQ_CST);
-            }
-        }
-        if (order != NULL) {
-            rguard__fp_swap_order(plan->items[i].point, order);
-            for (uint32_t k = 0; k < order->n; k++) {
-                rguard__fp_heat(order->edges[k].before);
-            }
+        if (plan->items[i].order != NULL) {
+            publish_order(plan->items[i].point, plan->items[i].order);
         }
     }
     for (size_t i = 0; i < plan->n; i++) {
-        if (plan->items[i].keep) {
-            rguard__fp_heat(plan->items[i].point);
+        const struct planned *item = &plan->items[i];
+        if (item->keep) {
+            rguard__fp_heat(item->point, item->point->program);
         } else {
-            rguard__fp_arm(plan->items[i].point, plan->items[i].program);
+            rguard__fp_arm(item->point, item->program);
         }
     }
-    pthread_mutex_unlock(&rguard__fp_reg.lock);
+    rguard__fp_unlock();
     free(plan->items);
     free(plan);
 }
 
 void rguard__fp_plan_drop(struct fp_plan *plan)
 {
-    for (size_t i = 0; plan != NULL && i < plan->n; i++) {
+    if (plan == NULL) {
+        return;
+    }
+    for (size_t i = 0; i < plan->n; i++) {
         free(plan->items[i].program);
         free(plan->items[i].order);
     }
-    if (plan != NULL) {
-        free(plan->items);
-    }
+    free(plan->items);
     free(plan);
 }
 
@@ -155,7 +163,7 @@ static int plan_binding(struct fp_plan *plan, const char *text, const struct fp_
     bool lines = strpbrk(copy, "\n#") != NULL;
     struct work w = {.plan = plan,
                      .spec = spec,
-                     .from = {copy, b->text_len, lines, text + b->file, b->file_len, b->line},
+                     .from = {copy, b->text_len, lines, {text + b->file, b->file_len, b->line}},
                      .may_be_absent = b->may_be_absent,
                      .err = err};
     int rv = rguard__fp_parse_slice(copy, spec, err);
@@ -180,8 +188,8 @@ static int plan_config(struct fp_plan *plan, const char *text, struct fp_spec *s
     for (size_t i = 0; i < config.n && rv == 0; i++) {
         rv = plan_binding(plan, text, &config.bindings[i], spec, err);
     }
-    if (rv == 0 && config.n_orders > 0) {
-        rv = plan_orders(plan, text, &config, err);
+    for (size_t i = 0; i < config.n_orders && rv == 0; i++) {
+        rv = plan_order(plan, text, &config.orders[i], err);
     }
     rguard__fp_config_free(&config);
     return rv;
@@ -197,11 +205,12 @@ static int plan_program(struct fp_plan *plan, const char *name, const char *text
         return rv;
     }
     struct work w = {
-        .plan = plan, .spec = spec, .from = {text + off, len, false, "", 0, 0}, .err = err};
+        .plan = plan, .spec = spec, .from = {text + off, len, false, {"", 0, 0}}, .err = err};
     rv = plan_names(&w, name, strlen(name), false);
-    if (rv != 0) {
-        err->offset = rv == RGUARD_EUNKNOWN ? 0 : err->offset + off;
-        err->length = rv == RGUARD_EUNKNOWN ? 0 : err->length; /* the name is not in the text */
+    if (rv == RGUARD_EUNKNOWN) {
+        err->offset = err->length = 0; /* the name is not in the text */
+    } else if (rv != 0) {
+        err->offset += off;
     }
     return rv;
 }
@@ -213,9 +222,16 @@ int rguard__fp_plan(const char *name, const char *text, struct fp_plan **plan,
     err = err != NULL ? err : &ignored;
     struct fp_spec *spec = malloc(sizeof *spec);
     struct fp_plan *p = calloc(1, sizeof *p);
-    int rv = spec == NULL || p == NULL ? out_of_memory(err)
-             : name == NULL            ? plan_config(p, text, spec, err)
-                                       : plan_program(p, name, text, spec, err);
+    if (spec == NULL || p == NULL) {
+        free(spec);
+        free(p);
+        return out_of_memory(err);
+    }
+    p->seed = rguard__fp_seed();
+    rguard__fp_lock();
+    int rv =
+        name == NULL ? plan_config(p, text, spec, err) : plan_program(p, name, text, spec, err);
+    rguard__fp_unlock();
     free(spec);
     if (rv != 0) {
         rguard__fp_plan_drop(p);
@@ -227,32 +243,10 @@ int rguard__fp_plan(const char *name, const char *text, struct fp_plan **plan,
 
 /* ---- capabilities ---------------------------------------------------------------------------- */
 
-bool rguard__fp_site_can(const struct rguard_fp_site *site, const struct fp_step *step)
-{
-    if ((site->caps & RGUARD_FP_ASYNC) && fp_action_is(step->action, FP_BLOCKS)) {
-        return false;
-    }
-    bool text = step->action == RGUARD_FP_RETURN && !step->integer;
-    uint32_t needs = text ? RGUARD_FP_CAN_TEXT : rguard__fp_actions[step->action].needs;
-    return needs == 0 || (site->caps & needs) != 0;
-}
-
 static const char *base_name(const char *file)
 {
     const char *slash = strrchr(file, '/');
     return slash != NULL ? slash + 1 : file;
-}
-
-bool rguard__fp_site_at(const struct rguard_fp_site *site, const char *file, size_t len,
-                        uint32_t line)
-{
-    if (len == 0) {
-        return true;
-    }
-    size_t n = strlen(site->file);
-    bool tail = n >= len && memcmp(site->file + n - len, file, len) == 0 &&
-                (n == len || site->file[n - len - 1] == '/');
-    return tail && (line == 0 || line == site->line);
 }
 
 static int refuse(const struct rguard_fp_site *site, const struct fp_step *step,
@@ -287,18 +281,17 @@ static bool is_off(const struct fp_spec *spec)
 static int check_policy(const struct fp_spec *spec, const struct fp_point *point,
                         struct rguard_fp_error *err)
 {
-    enum fp_allow allow = rguard__fp_reg.allow;
     for (uint32_t i = 0; i < spec->nsteps && !is_off(spec); i++) {
         const struct fp_step *s = &spec->steps[i];
-        bool denied =
-            allow == FP_ALLOW_NONE || (allow == FP_ALLOW_SAFE && fp_action_is(s->action, FP_HARMS));
+        bool denied = allowed == FP_ALLOW_NONE ||
+                      (allowed == FP_ALLOW_SAFE && fp_action_is(s->action, FP_HARMS));
         if (denied) {
             return rguard__fp_error(err, RGUARD_EREFUSED, s->offset, s->length,
                                     "RGUARD_FAILPOINTS_ALLOW=%s refuses \"%s\"",
-                                    allow == FP_ALLOW_NONE ? "none" : "safe",
+                                    allowed == FP_ALLOW_NONE ? "none" : "safe",
                                     rguard__fp_actions[s->action].name);
         }
-        if (s->action == RGUARD_FP_CALLBACK && (point == NULL || point->callback == NULL)) {
+        if (s->action == RGUARD_FP_CALLBACK && point->callback == NULL) {
             return rguard__fp_error(err, RGUARD_EREFUSED, s->offset, s->length,
                                     "no callback is registered there");
         }
@@ -320,7 +313,7 @@ static void show_name(char out[49], const char *name, size_t len)
 static int fail_unknown(const char *name, size_t len, struct rguard_fp_error *err)
 {
     struct fp_guess guess = {.word = name, .len = len};
-    FOREACH_SITE(m, s)
+    FOREACH_SITE(s)
     {
         rguard__fp_offer(&guess, (*s)->name);
     }
@@ -340,10 +333,8 @@ static bool named(const struct rguard_fp_site *site, const char *name, size_t le
     return (prefix ? n >= len : n == len) && memcmp(site->name, name, len) == 0;
 }
 
-/* Under the lock. */
 static int plan_point(struct work *w, const char *name, size_t len)
 {
-    struct fp_registry *reg = &rguard__fp_reg;
     struct fp_point *point = rguard__fp_make_point(name, len);
     struct planned *item = point == NULL ? NULL : add(w->plan, point);
     if (item == NULL) {
@@ -359,46 +350,59 @@ static int plan_point(struct work *w, const char *name, size_t len)
     if (is_off(w->spec)) {
         return 0;
     }
-    uint64_t seed = rguard__fp_choose_seed();
-    item->program = rguard__fp_program_new(w->spec, &w->from, seed, reg->node, point->hash);
+    item->program = rguard__fp_program_new(w->spec, &w->from, &w->plan->seed, point->hash);
     return item->program == NULL ? out_of_memory(w->err) : 0;
 }
 
-static int plan_names(struct work *w, const char *name, size_t len, bool prefix)
+/* There is a site that the pattern means, and all of them can do what the program asks. */
+static int check_sites(const struct work *w, const char *name, size_t len, bool prefix)
 {
     bool found = false;
     bool elsewhere = false;
-    int rv = 0;
-    pthread_mutex_lock(&rguard__fp_reg.lock);
-    FOREACH_SITE(m, s)
+    FOREACH_SITE(s)
     {
-        if (rv != 0 || !named(*s, name, len, prefix)) {
+        if (!named(*s, name, len, prefix)) {
             continue;
         }
-        if (!rguard__fp_site_at(*s, w->from.file, w->from.file_len, w->from.line)) {
+        if (!rguard__fp_site_at(*s, &w->from.place)) {
             elsewhere = true;
             continue;
         }
         found = true;
-        rv = check_site(*s, w->spec, w->err);
-    }
-    if (rv == 0 && !found && !w->may_be_absent) {
-        rv = elsewhere ? rguard__fp_error(w->err, RGUARD_EUNKNOWN, 0, len,
-                                          "the name has no site at that place")
-                       : fail_unknown(name, len, w->err);
-    }
-    if (rv == 0 && !prefix) {
-        rv = plan_point(w, name, len);
-    }
-    FOREACH_SITE(mm, ss)
-    {
-        if (rv == 0 && prefix && named(*ss, name, len, true) &&
-            rguard__fp_site_at(*ss, w->from.file, w->from.file_len, w->from.line)) {
-            rv = plan_point(w, (*ss)->name, strlen((*ss)->name));
+        int rv = check_site(*s, w->spec, w->err);
+        if (rv != 0) {
+            return rv;
         }
     }
-    pthread_mutex_unlock(&rguard__fp_reg.lock);
-    return rv;
+    if (found || w->may_be_absent) {
+        return 0;
+    }
+    if (elsewhere) {
+        return rguard__fp_error(w->err, RGUARD_EUNKNOWN, 0, len,
+                                "the name has no site at that place");
+    }
+    return fail_unknown(name, len, w->err);
+}
+
+static int plan_names(struct work *w, const char *name, size_t len, bool prefix)
+{
+    int rv = check_sites(w, name, len, prefix);
+    if (rv != 0) {
+        return rv;
+    }
+    if (!prefix) {
+        return plan_point(w, name, len);
+    }
+    FOREACH_SITE(s)
+    {
+        if (named(*s, name, len, true) && rguard__fp_site_at(*s, &w->from.place)) {
+            rv = plan_point(w, (*s)->name, strlen((*s)->name));
+            if (rv != 0) {
+                return rv;
+            }
+        }
+    }
+    return 0;
 }
 
 /* ---- order lines ----------------------------------------------------------------------------- */
@@ -453,11 +457,11 @@ static int add_edge(struct fp_plan *plan, struct fp_point *before, struct fp_poi
     return 0;
 }
 
-/* Under the lock. NULL after an error. */
+/* NULL after an error. */
 static struct fp_point *ordered_point(const char *text, size_t name, size_t len,
                                       struct rguard_fp_error *err)
 {
-    FOREACH_SITE(m, s)
+    FOREACH_SITE(s)
     {
         if (named(*s, text + name, len, false)) {
             return rguard__fp_make_point(text + name, len);
@@ -468,27 +472,22 @@ static struct fp_point *ordered_point(const char *text, size_t name, size_t len,
     return NULL;
 }
 
-static int plan_orders(struct fp_plan *plan, const char *text, const struct fp_config *config,
-                       struct rguard_fp_error *err)
+static int plan_order(struct fp_plan *plan, const char *text, const struct fp_ordering *o,
+                      struct rguard_fp_error *err)
 {
-    int rv = 0;
-    pthread_mutex_lock(&rguard__fp_reg.lock);
-    for (size_t i = 0; i < config->n_orders && rv == 0; i++) {
-        const struct fp_ordering *o = &config->orders[i];
-        struct fp_point *before = ordered_point(text, o->before, o->before_len, err);
-        struct fp_point *after =
-            before == NULL ? NULL : ordered_point(text, o->after, o->after_len, err);
-        if (after == NULL) {
-            rv = RGUARD_EUNKNOWN;
-        } else if (before == after || waits_for(plan, before, after, FP_MAX_ORDERS)) {
-            rv = rguard__fp_error(err, RGUARD_ESPEC, o->after, o->after_len,
-                                  "the order lines go round in a circle");
-        } else if (add_edge(plan, before, after, o->timeout_ns) != 0) {
-            rv = out_of_memory(err);
-        }
+    struct fp_point *before = ordered_point(text, o->before, o->before_len, err);
+    if (before == NULL) {
+        return RGUARD_EUNKNOWN;
     }
-    pthread_mutex_unlock(&rguard__fp_reg.lock);
-    return rv;
+    struct fp_point *after = ordered_point(text, o->after, o->after_len, err);
+    if (after == NULL) {
+        return RGUARD_EUNKNOWN;
+    }
+    if (before == after || waits_for(plan, before, after, FP_MAX_ORDERS)) {
+        return rguard__fp_error(err, RGUARD_ESPEC, o->after, o->after_len,
+                                "the order lines go round in a circle");
+    }
+    return add_edge(plan, before, after, o->timeout_ns) == 0 ? 0 : out_of_memory(err);
 }
 
 #endif

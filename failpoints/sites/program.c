@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The life of what is armed: built in one block of memory, published by one store, retired, freed when
- * nobody can be inside any more. registry_internal.h has the picture and the rules. */
-#include "failpoints/sites/registry.h"
+/* From what was parsed to what is hit. A program and all that hangs on it are one block of memory,
+ * which is laid out twice: once to learn its size, once to fill it. */
+#include "failpoints/sites/program.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
 
@@ -19,7 +19,7 @@ uint64_t rguard__fp_hash(const char *name, size_t len)
     return h;
 }
 
-uint64_t rguard__fp_key(uint64_t seed, const char *node, uint64_t name_hash)
+static uint64_t key_of(uint64_t seed, const char *node, uint64_t name_hash)
 {
     return rguard__fp_mix(rguard__fp_mix(seed + 1) ^
                           rguard__fp_mix(rguard__fp_hash(node, strlen(node))) ^ name_hash);
@@ -92,7 +92,7 @@ static void fill_term(struct fp_armed_term *a, const struct fp_term *t, const st
     a->term = *t;
     a->chance = (uint64_t)(((wide)t->pct << 63) / FP_ALWAYS_PCT);
     a->seed = t->seeded ? t->seed : d->seed;
-    a->key = rguard__fp_key(a->seed, d->node, d->name_hash);
+    a->key = key_of(a->seed, d->node, d->name_hash);
     a->left = t->count;
     a->plain = t->n_filters == 0 && t->after == 0 && t->every == 0 && t->from == 0 &&
                t->n_at == 0 && t->ttl_ns == 0 && t->per == 0;
@@ -117,31 +117,32 @@ static void lay_out(struct block *b, struct fp_program *p, const struct fp_spec 
         terms[i] = (struct fp_armed_term){.at = at, .per = per};
         fill_term(&terms[i], t, d);
         for (uint32_t k = 0; k < i; k++) {
-            terms[k].ever_more = terms[k].ever_more || t->n_filters > 0;
+            terms[k].filters_follow = terms[k].filters_follow || t->n_filters > 0;
         }
     }
     char *source = piece(b, from->len + 1);
-    char *file = piece(b, from->file_len + 1);
+    char *file = piece(b, from->place.file_len + 1);
     if (p == NULL) {
         return;
     }
     memcpy(steps, spec->steps, spec->nsteps * sizeof *steps);
     memcpy(filters, spec->filters, spec->nfilters * sizeof *filters);
     memcpy(source, from->text, from->len);
-    memcpy(file, from->file, from->file_len);
+    memcpy(file, from->place.file, from->place.file_len);
     p->terms = terms;
     p->steps = steps;
     p->filters = filters;
     p->texts = texts;
     p->source = source;
-    p->file = file;
+    p->place = from->place;
+    p->place.file = file;
 }
 
-static void find_short_way(struct fp_program *p)
+static void find_short_cut(struct fp_program *p)
 {
     const struct fp_armed_term *a = &p->terms[0];
     const struct fp_step *s = &p->steps[0];
-    p->simple = p->nterms == 1 && a->plain && !p->placed;
+    p->simple = p->nterms == 1 && a->plain && p->place.file_len == 0;
     if (p->simple && a->term.count == 0 && p->nsteps == 1 &&
         (s->action == RGUARD_FP_RETURN || s->action == RGUARD_FP_ERRNO)) {
         p->answer = (struct rguard_fp_hit){(uint16_t)s->action, 0, 0, s->len, s->value};
@@ -170,9 +171,9 @@ static bool intern_texts(struct fp_program *p)
 }
 
 struct fp_program *rguard__fp_program_new(const struct fp_spec *spec, const struct fp_source *from,
-                                          uint64_t seed, const char *node, uint64_t name_hash)
+                                          const struct fp_seed *seed, uint64_t name_hash)
 {
-    struct draws d = {seed, node, name_hash};
+    struct draws d = {seed->value, seed->node, name_hash};
     struct fp_buf shown = {0};
     if (from->canonical) {
         rguard__fp_print(&shown, from->text, spec);
@@ -194,11 +195,9 @@ struct fp_program *rguard__fp_program_new(const struct fp_spec *spec, const stru
     p->dead.program = true;
     p->nterms = spec->nterms;
     p->nsteps = spec->nsteps;
-    p->line = from->line;
-    p->placed = from->file_len > 0 || from->line != 0;
     p->expires_ns = INT64_MAX;
     lay_out(&b, p, spec, from, &d);
-    find_short_way(p);
+    find_short_cut(p);
     p->text = memcpy((char *)p + text_at, shown.data, shown.len);
     free(shown.data);
     if (!intern_texts(p)) {
@@ -208,147 +207,28 @@ struct fp_program *rguard__fp_program_new(const struct fp_spec *spec, const stru
     return p;
 }
 
-/* ---- publishing and retiring ----------------------------------------------------------------- */
+/* ---- which sites it is for ------------------------------------------------------------------- */
 
-static struct fp_counts counts_of(const struct fp_program *p)
+bool rguard__fp_site_at(const struct rguard_fp_site *site, const struct fp_place *place)
 {
-    return (struct fp_counts){__atomic_load_n(&p->ordinal, __ATOMIC_SEQ_CST),
-                              __atomic_load_n(&p->fired, __ATOMIC_SEQ_CST),
-                              __atomic_load_n(&p->paused, __ATOMIC_SEQ_CST),
-                              __atomic_load_n(&p->released, __ATOMIC_SEQ_CST)};
+    size_t len = place->file_len;
+    if (len == 0) {
+        return true;
+    }
+    size_t n = strlen(site->file);
+    bool tail = n >= len && memcmp(site->file + n - len, place->file, len) == 0 &&
+                (n == len || site->file[n - len - 1] == '/');
+    return tail && (place->line == 0 || place->line == site->line);
 }
 
-static void reap(struct fp_point *point)
+bool rguard__fp_site_can(const struct rguard_fp_site *site, const struct fp_step *step)
 {
-    if (point->retired == NULL || rguard__fp_visited(point)) {
-        return;
+    if ((site->caps & RGUARD_FP_ASYNC) && fp_action_is(step->action, FP_BLOCKS)) {
+        return false;
     }
-    if (point->newest != NULL) {
-        point->last = counts_of(point->newest);
-        point->newest = NULL;
-    }
-    while (point->retired != NULL) {
-        struct fp_dead *dead = point->retired;
-        point->retired = dead->next;
-        if (dead->program) {
-            point->hits += ((struct fp_program *)dead)->ordinal;
-            point->fired += ((struct fp_program *)dead)->fired;
-        }
-        free(dead);
-    }
-}
-
-static void retire(struct fp_point *point, struct fp_dead *dead)
-{
-    dead->next = point->retired;
-    point->retired = dead;
-}
-
-/* When the last of its terms dies, if all of them do. */
-static int64_t expiry(const struct fp_program *p)
-{
-    int64_t last = 0;
-    for (uint32_t i = 0; i < p->nterms; i++) {
-        int64_t ttl = p->terms[i].term.ttl_ns;
-        last = ttl == 0 ? INT64_MAX : ttl > last ? ttl : last;
-    }
-    return last == INT64_MAX ? INT64_MAX : p->armed_ns + last;
-}
-
-void rguard__fp_swap(struct fp_point *point, struct fp_program *program)
-{
-    if (program != NULL) {
-        program->arming = ++point->armings;
-        program->armed_ns = rguard__fp_now_ns();
-        program->expires_ns = expiry(program);
-    }
-    struct fp_program *old = __atomic_exchange_n(&point->program, program, __ATOMIC_SEQ_CST);
-    if (old != NULL) {
-        __atomic_store_n(&old->revoked, 1, __ATOMIC_SEQ_CST);
-        __atomic_add_fetch(&old->wakeups, 1, __ATOMIC_SEQ_CST);
-        rguard__fp_futex_wake(&old->wakeups);
-        retire(point, &old->dead);
-        point->newest = old;
-        rguard__fp_notify(point);
-    }
-    reap(point);
-}
-
-void rguard__fp_swap_order(struct fp_point *point, struct fp_order *order)
-{
-    struct fp_order *old = __atomic_exchange_n(&point->order, order, __ATOMIC_SEQ_CST);
-    for (uint32_t i = 0; order != NULL && i < order->n; i++) {
-        __atomic_add_fetch(&order->edges[i].before->watched, 1, __ATOMIC_SEQ_CST);
-    }
-    if (old != NULL) {
-        __atomic_store_n(&old->revoked, 1, __ATOMIC_SEQ_CST);
-        for (uint32_t i = 0; i < old->n; i++) {
-            struct fp_point *before = old->edges[i].before;
-            __atomic_sub_fetch(&before->watched, 1, __ATOMIC_SEQ_CST);
-            __atomic_add_fetch(&before->passed, 1, __ATOMIC_SEQ_CST);
-            rguard__fp_futex_wake(&before->passed);
-            rguard__fp_heat(before);
-        }
-        retire(point, &old->dead);
-    }
-    reap(point);
-}
-
-void rguard__fp_swap_callback(struct fp_point *point, struct fp_callback *callback)
-{
-    struct fp_callback *old = __atomic_exchange_n(&point->callback, callback, __ATOMIC_SEQ_CST);
-    if (old != NULL) {
-        retire(point, &old->dead);
-    }
-    reap(point);
-}
-
-/* ---- counting -------------------------------------------------------------------------------- */
-
-uint64_t rguard__fp_hits(const struct fp_point *point)
-{
-    uint64_t hits = point->hits;
-    const struct fp_program *program = __atomic_load_n(&point->program, __ATOMIC_SEQ_CST);
-    hits += program == NULL ? 0 : __atomic_load_n(&program->ordinal, __ATOMIC_RELAXED);
-    for (const struct fp_dead *d = point->retired; d != NULL; d = d->next) {
-        hits += d->program
-                    ? __atomic_load_n(&((const struct fp_program *)d)->ordinal, __ATOMIC_RELAXED)
-                    : 0;
-    }
-    return hits;
-}
-
-uint64_t rguard__fp_fired(const struct fp_point *point)
-{
-    uint64_t fired = point->fired;
-    const struct fp_program *program = __atomic_load_n(&point->program, __ATOMIC_SEQ_CST);
-    fired += program == NULL ? 0 : __atomic_load_n(&program->fired, __ATOMIC_RELAXED);
-    for (const struct fp_dead *d = point->retired; d != NULL; d = d->next) {
-        fired += d->program
-                     ? __atomic_load_n(&((const struct fp_program *)d)->fired, __ATOMIC_RELAXED)
-                     : 0;
-    }
-    return fired;
-}
-
-struct fp_counts rguard__fp_counts(const struct fp_point *point)
-{
-    const struct fp_program *program = __atomic_load_n(&point->program, __ATOMIC_SEQ_CST);
-    return program != NULL         ? counts_of(program)
-           : point->newest != NULL ? counts_of(point->newest)
-                                   : point->last;
-}
-
-void rguard__fp_point_forked(struct fp_point *point)
-{
-    __atomic_store_n(&point->users, 0, __ATOMIC_SEQ_CST);
-    __atomic_store_n(&point->waiters, 0, __ATOMIC_SEQ_CST);
-    __atomic_store_n(&point->paused_now, 0, __ATOMIC_SEQ_CST);
-    struct fp_program *program = point->program;
-    if (program != NULL) {
-        __atomic_store_n(&program->gate, 0, __ATOMIC_SEQ_CST);
-    }
-    reap(point);
+    bool text = step->action == RGUARD_FP_RETURN && !step->integer;
+    uint32_t needs = text ? RGUARD_FP_CAN_TEXT : rguard__fp_actions[step->action].needs;
+    return needs == 0 || (site->caps & needs) != 0;
 }
 
 #endif

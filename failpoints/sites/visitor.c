@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Who is inside a point, and who counts there without locked instructions.
  *
- *     thread --own store--> its fp_visitor.inside  <--after membarrier()-- who swaps a program, or counts too
+ *     thread --plain store--> its slot <--membarrier(), load-- who swaps a program, or counts too
  *
  * A locked instruction costs as much as everything else at an armed site together, and most sites are
  * passed by one thread. So a thread says where it is with a plain store into a slot of its own, and whoever
@@ -15,7 +15,7 @@
  *     FP_SHARED, which is made after the owner has been seen without it. Nobody blocks while counting.
  *   - A thread that got no slot (no membarrier, more than FP_VISITORS threads) is counted in point->users
  *     and owns nothing: the same answers, more slowly. */
-#include "failpoints/sites/registry.h"
+#include "failpoints/sites/visitor.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
 
@@ -140,10 +140,10 @@ static void share(struct fp_program *program, uintptr_t owner)
 
 bool rguard__fp_own(struct fp_program *program, struct fp_visitor *self)
 {
-    uintptr_t owner = 0;
+    uintptr_t owner = __atomic_load_n(&program->owner, __ATOMIC_ACQUIRE);
     uintptr_t next = self == NULL ? FP_SHARED : (uintptr_t)self;
-    if (__atomic_compare_exchange_n(&program->owner, &owner, next, false, __ATOMIC_SEQ_CST,
-                                    __ATOMIC_ACQUIRE)) {
+    if (owner == 0 && __atomic_compare_exchange_n(&program->owner, &owner, next, false,
+                                                  __ATOMIC_SEQ_CST, __ATOMIC_ACQUIRE)) {
         return self != NULL;
     }
     if (owner == (uintptr_t)self) {

@@ -3,15 +3,13 @@
  *
  * Invariant: what replay prints is a pure function of what fired (names, ordinals, steps, seeds), not of
  * when or in which process: two runs with one seed that fired alike print the same bytes. */
+#include "failpoints/sites/journal.h"
 #include "failpoints/tool/tool.h"
 
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-
-#define JOURNAL_BYTES \
-    (FP_JOURNAL_HEADER + (size_t)FP_JOURNAL_CAPACITY * sizeof(struct fp_journal_record))
 
 struct journal
 {
@@ -24,15 +22,12 @@ struct journal
 static bool load(const char *path, struct journal *j)
 {
     size_t len = 0;
-    *j = (struct journal){.bytes = fp_tool_read_file(path, JOURNAL_BYTES, &len)};
+    *j = (struct journal){.bytes = fp_tool_read_file(path, FP_JOURNAL_BYTES, &len)};
     if (j->bytes == NULL) {
         return false;
     }
     j->header = (const void *)j->bytes;
-    if (len != JOURNAL_BYTES || j->header->magic != FP_JOURNAL_MAGIC ||
-        j->header->version != FP_JOURNAL_VERSION ||
-        j->header->record_size != sizeof(struct fp_journal_record) ||
-        j->header->capacity != FP_JOURNAL_CAPACITY) {
+    if (len != FP_JOURNAL_BYTES || !fp_journal_is_ours(j->header)) {
         fprintf(stderr, "rguard-fp: %s: not a journal of failpoints of this version\n", path);
         return false;
     }

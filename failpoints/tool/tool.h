@@ -3,7 +3,7 @@
 #define RGUARD_FAILPOINT_TOOL_INTERNAL_H
 
 /* The files of rguard-fp. None of them is part of the library. */
-#include "failpoints/failpoint_internal.h"
+#include "failpoints/language/language.h"
 
 enum code {
     CODE_OK = 0,

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The control socket: what it answers, in which order things happen, and what clients that
  * misbehave can not do to it. */
-#include "failpoints/failpoint_internal.h"
+#include "failpoints/language/language.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The environment, and the journal that it names. Every case runs in a child: the environment is
  * read once per process. */
-#include "failpoints/sites/registry.h"
+#include "failpoints/sites/journal.h"
+#include "failpoints/sites/program.h"
 
 #include <errno.h>
 #include <fcntl.h>

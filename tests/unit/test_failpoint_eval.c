@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* What sites do when they are armed: chains, counts, probabilities, seeds, threads, sleepers,
  * forks, mutations, and what ends the process. */
-#include "failpoints/sites/registry.h"
+#include "failpoints/sites/program.h"
 
 #include <raftguard/trace.h>
 

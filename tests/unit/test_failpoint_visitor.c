@@ -2,6 +2,7 @@
 /* Counting without locked instructions: whoever owns a program gives way to others without a hit being
  * lost or counted twice, and threads that can own nothing count as exactly. */
 #include "failpoints/sites/registry.h"
+#include "failpoints/sites/visitor.h"
 
 #include <errno.h>
 #include <linux/filter.h>
@@ -108,7 +109,7 @@ static void nobody_counts_beside_an_owner(void **state)
     uint32_t done = 0;
     uint64_t before = hits();
     set("2*return");
-    struct fp_point *point = rguard__fp_find_point("visitor/site", strlen("visitor/site"));
+    struct fp_point *point = rguard__fp_find_point("visitor/site");
     struct fp_program *program = point->program;
     owner.inside = (uintptr_t)point | FP_COUNTING;
     __atomic_store_n(&program->owner, (uintptr_t)&owner, __ATOMIC_SEQ_CST);

@@ -317,7 +317,7 @@ static void *wait_for_it(void *arg)
 
 static void wait_until_waiting(void)
 {
-    struct fp_point *p = rguard__fp_find_point("wait/point", strlen("wait/point"));
+    struct fp_point *p = rguard__fp_find_point("wait/point");
     while (__atomic_load_n(&p->waiters, __ATOMIC_SEQ_CST) == 0) {
         sched_yield();
     }

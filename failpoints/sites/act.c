@@ -1,0 +1,91 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Sleep, pause, print, call back, die: on the thread that hit the site, without a lock. */
+#include "failpoints/sites/act.h"
+#include "failpoints/sites/sleep.h"
+
+#ifndef RGUARD_NO_FAILPOINTS
+
+#include <sched.h>
+#include <signal.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/uio.h>
+#include <unistd.h>
+
+/* One line, one write. */
+static void say(const struct fp_point *point, const char *text, const char *fallback)
+{
+    static const char prefix[] = "raftguard: failpoint ";
+    text = text != NULL && *text != '\0' ? text : fallback;
+    struct iovec v[] = {{(void *)(uintptr_t)prefix, sizeof prefix - 1},
+                        {point->name, strlen(point->name)},
+                        {(void *)(uintptr_t) ": ", 2},
+                        {(void *)(uintptr_t)text, strlen(text)},
+                        {(void *)(uintptr_t) "\n", 1}};
+    ssize_t ignored = writev(STDERR_FILENO, v, sizeof v / sizeof *v);
+    (void)ignored;
+}
+
+static void call_back(struct fp_point *point)
+{
+    const struct fp_callback *cb = __atomic_load_n(&point->callback, __ATOMIC_SEQ_CST);
+    if (cb != NULL) {
+        cb->fn(cb->arg);
+    }
+}
+
+static void be_busy(const struct fp_program *program, int64_t ns)
+{
+    int64_t end = rguard__fp_now_ns() + ns;
+    while (rguard__fp_now_ns() < end && __atomic_load_n(&program->revoked, __ATOMIC_RELAXED) == 0) {
+    }
+}
+
+void rguard__fp_act(struct fp_point *point, struct fp_program *program, uint32_t i)
+{
+    const struct fp_step *step = &program->steps[i];
+    switch (step->action) {
+        case RGUARD_FP_SLEEP:
+            rguard__fp_sleep(program, step->value);
+            break;
+        case RGUARD_FP_DELAY:
+            be_busy(program, step->value);
+            break;
+        case RGUARD_FP_YIELD:
+            sched_yield();
+            break;
+        case RGUARD_FP_PAUSE:
+        case RGUARD_FP_HANG:
+            rguard__fp_notify(point);
+            rguard__fp_pause(point, program, step->value, step->action == RGUARD_FP_HANG);
+            break;
+        case RGUARD_FP_PRINT:
+        case RGUARD_FP_PANIC:
+            say(point, program->texts[i], step->action == RGUARD_FP_PRINT ? "hit" : "panic");
+            break;
+        case RGUARD_FP_BREAK:
+            raise(SIGTRAP);
+            break;
+        case RGUARD_FP_CALLBACK:
+            call_back(point);
+            break;
+        default:
+            break;
+    }
+}
+
+void rguard__fp_end(uint32_t action, int status)
+{
+    if (action == RGUARD_FP_KILL) {
+        kill(getpid(), SIGKILL);
+        for (;;) {
+            pause(); /* another thread may be the one that takes it */
+        }
+    }
+    if (action == RGUARD_FP_EXIT) {
+        _exit(status);
+    }
+    abort();
+}
+
+#endif

@@ -1,0 +1,90 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What a point keeps of its past: programs that were replaced, until nobody can be inside them, and
+ * their counts, for ever. Nobody waits for that: what cannot be freed now is freed the next time.
+ *
+ * Invariant: a hit is counted in exactly one of the armed program, a retired one, and freed. */
+#include "failpoints/sites/point.h"
+#include "failpoints/sites/visitor.h"
+
+#ifndef RGUARD_NO_FAILPOINTS
+
+#include <stdlib.h>
+
+static struct fp_counts counts_of(const struct fp_program *p)
+{
+    return (struct fp_counts){__atomic_load_n(&p->ordinal, __ATOMIC_SEQ_CST),
+                              __atomic_load_n(&p->fired, __ATOMIC_SEQ_CST),
+                              __atomic_load_n(&p->paused, __ATOMIC_SEQ_CST),
+                              __atomic_load_n(&p->released, __ATOMIC_SEQ_CST)};
+}
+
+static void add_counts(struct fp_counts *sum, const struct fp_program *p)
+{
+    struct fp_counts c = counts_of(p);
+    sum->hits += c.hits;
+    sum->fired += c.fired;
+    sum->paused += c.paused;
+    sum->released += c.released;
+}
+
+struct fp_counts rguard__fp_counts_of_arming(const struct fp_point *point)
+{
+    const struct fp_program *p = point->program != NULL ? point->program : point->newest;
+    return p != NULL ? counts_of(p) : point->last;
+}
+
+struct fp_counts rguard__fp_counts_ever(const struct fp_point *point)
+{
+    struct fp_counts sum = point->freed;
+    if (point->program != NULL) {
+        add_counts(&sum, point->program);
+    }
+    for (const struct fp_dead *dead = point->retired; dead != NULL; dead = dead->next) {
+        if (dead->program) {
+            add_counts(&sum, (const struct fp_program *)dead);
+        }
+    }
+    return sum;
+}
+
+static void reap(struct fp_point *point)
+{
+    if (point->retired == NULL || rguard__fp_visited(point)) {
+        return;
+    }
+    if (point->newest != NULL) {
+        point->last = counts_of(point->newest);
+        point->newest = NULL;
+    }
+    while (point->retired != NULL) {
+        struct fp_dead *dead = point->retired;
+        point->retired = dead->next;
+        if (dead->program) {
+            add_counts(&point->freed, (const struct fp_program *)dead);
+        }
+        free(dead);
+    }
+}
+
+void rguard__fp_retire(struct fp_point *point, struct fp_dead *dead)
+{
+    if (dead != NULL) {
+        dead->next = point->retired;
+        point->retired = dead;
+    }
+    reap(point);
+}
+
+void rguard__fp_point_forked(struct fp_point *point)
+{
+    __atomic_store_n(&point->users, 0, __ATOMIC_SEQ_CST);
+    __atomic_store_n(&point->waiters, 0, __ATOMIC_SEQ_CST);
+    __atomic_store_n(&point->paused_now, 0, __ATOMIC_SEQ_CST);
+    struct fp_program *program = point->program;
+    if (program != NULL) {
+        __atomic_store_n(&program->gate, 0, __ATOMIC_SEQ_CST);
+    }
+    reap(point);
+}
+
+#endif
