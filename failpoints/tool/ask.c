@@ -146,7 +146,6 @@ static int send_request(int fd, const char *path, int argc, char **argv)
     return rv;
 }
 
-/* The whole exchange; *reply is one line without its LF, or empty after an error. */
 int fp_tool_ask(const char *path, int argc, char **argv, int64_t patience_ms, struct fp_buf *reply)
 {
     int fd = -1;

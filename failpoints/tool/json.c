@@ -5,7 +5,7 @@
 
 #include <string.h>
 
-const char *fp_json_skip_string(const char *p)
+static const char *skip_string(const char *p)
 {
     for (p++; *p != '\0' && *p != '"'; p++) {
         p += *p == '\\' && p[1] != '\0';
@@ -13,10 +13,10 @@ const char *fp_json_skip_string(const char *p)
     return *p == '"' ? p + 1 : p;
 }
 
-const char *fp_json_skip(const char *p)
+static const char *skip(const char *p)
 {
     if (*p == '"') {
-        return fp_json_skip_string(p);
+        return skip_string(p);
     }
     if (*p != '{' && *p != '[') {
         return p + strcspn(p, ",]}");
@@ -24,7 +24,7 @@ const char *fp_json_skip(const char *p)
     int depth = 0;
     do {
         if (*p == '"') {
-            p = fp_json_skip_string(p);
+            p = skip_string(p);
             continue;
         }
         depth += (*p == '{' || *p == '[') - (*p == '}' || *p == ']');
@@ -33,7 +33,6 @@ const char *fp_json_skip(const char *p)
     return p;
 }
 
-/* The value of @key in the object at @p; "" when there is none. */
 const char *fp_json_member(const char *p, const char *key)
 {
     size_t len = strlen(key);
@@ -43,19 +42,29 @@ const char *fp_json_member(const char *p, const char *key)
     p++;
     while (*p == '"') {
         const char *name = p + 1;
-        p = fp_json_skip_string(p);
+        p = skip_string(p);
         bool found = (size_t)(p - name) == len + 1 && memcmp(name, key, len) == 0;
         p += *p == ':';
         if (found) {
             return p;
         }
-        p = fp_json_skip(p);
-        p += *p == ',';
+        p = fp_json_next(p);
     }
     return "";
 }
 
-/* The string at @p without quotes and escapes, cut to fit. Returns @out. */
+const char *fp_json_first(const char *p, const char *key)
+{
+    p = fp_json_member(p, key);
+    return p + (*p == '[');
+}
+
+const char *fp_json_next(const char *p)
+{
+    p = skip(p);
+    return p + (*p == ',');
+}
+
 char *fp_json_unquote(const char *p, char *out, size_t cap)
 {
     size_t n = 0;

@@ -115,13 +115,11 @@ static bool option(struct plan *p, const char *name, char *value)
 /* Is there a site of that name in what `rguard-fp --json list` printed? */
 static bool listed(const char *list, const char *site)
 {
-    const char *s = fp_json_member(list, "sites");
-    for (s += *s == '['; *s == '{'; s += *s == ',') {
+    for (const char *s = fp_json_first(list, "sites"); *s == '{'; s = fp_json_next(s)) {
         char name[FP_MAX_NAME + 1];
         if (strcmp(fp_json_unquote(fp_json_member(s, "name"), name, sizeof name), site) == 0) {
             return true;
         }
-        s = fp_json_skip(s);
     }
     return false;
 }

@@ -156,7 +156,8 @@ struct firing
     uint64_t ordinal;
 };
 
-static bool draws(uint32_t action)
+/* Would another seed do other damage? */
+static bool needs_seed(uint32_t action)
 {
     return action == RGUARD_FP_BITFLIP ||
            (action >= RGUARD_FP_TORN && action != RGUARD_FP_LOST && action != RGUARD_FP_MISDIRECT);
@@ -167,7 +168,7 @@ static char *what_fired(const struct fp_journal_record *r, size_t n)
 {
     struct fp_buf out = {0};
     for (size_t i = 0; i < n; i++) {
-        if (draws(r[i].action)) {
+        if (needs_seed(r[i].action)) {
             rguard__fp_put(&out, "@seed(%" PRIu64 ")", r[i].seed);
         }
     }

@@ -33,70 +33,69 @@ void fp_tool_complain_spec(const char *command, const char *text, const char *me
     point_at(text, offset, length);
 }
 
-/* The strings of a list, a blank before each. */
-static void show_words(const char *p)
+static uint64_t number(const char *reply, const char *key)
 {
-    for (p += *p == '['; *p == '"'; p += *p == ',') {
+    return strtoull(fp_json_member(reply, key), NULL, 10);
+}
+
+static bool has_words(const char *object, const char *key)
+{
+    return *fp_json_first(object, key) == '"';
+}
+
+/* A blank before each. */
+static void show_words(const char *object, const char *key)
+{
+    for (const char *p = fp_json_first(object, key); *p == '"'; p = fp_json_next(p)) {
         char word[FP_MAX_NAME + 1];
         printf(" %s", fp_json_unquote(p, word, sizeof word));
-        p = fp_json_skip_string(p);
     }
 }
 
-static void show_order(const char *site, const char *before)
+static void show_order(const char *site)
 {
-    const char *names = fp_json_member(site, "waits_for");
-    if (names[0] == '[' && names[1] == '"') {
-        printf("%swaits for", before);
-        show_words(names);
+    if (has_words(site, "waits_for")) {
+        printf("  waits for");
+        show_words(site, "waits_for");
     }
 }
 
-void fp_tool_show_list(const char *reply)
+static void show_site(const char *site)
 {
-    const char *p = fp_json_member(reply, "sites");
-    p += *p == '[';
+    char name[FP_MAX_NAME + 1];
+    char desc[256];
+    char file[256];
+    char spec[512];
+    fp_json_unquote(fp_json_member(site, "name"), name, sizeof name);
+    fp_json_unquote(fp_json_member(site, "desc"), desc, sizeof desc);
+    fp_json_unquote(fp_json_member(site, "file"), file, sizeof file);
+    fp_json_unquote(fp_json_member(site, "program"), spec, sizeof spec);
+    printf("%-24s %s:%" PRIu64 "  %s\n", name, file, number(site, "line"), desc);
+    if (has_words(site, "can")) {
+        printf("%-24s can also", "");
+        show_words(site, "can");
+        putchar('\n');
+    }
+    if (spec[0] != '\0' || number(site, "hits") > 0 || has_words(site, "waits_for")) {
+        printf("%-24s %s  hits %" PRIu64 "  fired %" PRIu64, "", spec[0] != '\0' ? spec : "off",
+               number(site, "hits"), number(site, "fired"));
+        show_order(site);
+        putchar('\n');
+    }
+}
+
+static void show_list(const char *reply)
+{
     size_t n = 0;
-    while (*p == '{') {
-        char name[FP_MAX_NAME + 1];
-        char desc[256];
-        char file[256];
-        char spec[512];
-        fp_json_unquote(fp_json_member(p, "name"), name, sizeof name);
-        fp_json_unquote(fp_json_member(p, "desc"), desc, sizeof desc);
-        fp_json_unquote(fp_json_member(p, "file"), file, sizeof file);
-        fp_json_unquote(fp_json_member(p, "program"), spec, sizeof spec);
-        printf("%-24s %s:%" PRIu64 "  %s\n", name, file,
-               (uint64_t)strtoull(fp_json_member(p, "line"), NULL, 10), desc);
-        if (strncmp(fp_json_member(p, "can"), "[\"", 2) == 0) {
-            printf("%-24s can also", "");
-            show_words(fp_json_member(p, "can"));
-            putchar('\n');
-        }
-        uint64_t hits = strtoull(fp_json_member(p, "hits"), NULL, 10);
-        uint64_t fired = strtoull(fp_json_member(p, "fired"), NULL, 10);
-        bool ordered = fp_json_member(p, "waits_for")[1] == '"';
-        if (spec[0] != '\0' || hits > 0 || ordered) {
-            printf("%-24s %s  hits %" PRIu64 "  fired %" PRIu64, "", spec[0] != '\0' ? spec : "off",
-                   hits, fired);
-            show_order(p, "  ");
-            putchar('\n');
-        }
-        p = fp_json_skip(p);
-        p += *p == ',';
-        n++;
+    for (const char *p = fp_json_first(reply, "sites"); *p == '{'; p = fp_json_next(p), n++) {
+        show_site(p);
     }
     printf(n == 0 ? "no sites\n"
                   : "every site can: off sleep delay yield pause hang print count panic abort exit "
                     "kill break callback\n");
 }
 
-static uint64_t number(const char *reply, const char *key)
-{
-    return strtoull(fp_json_member(reply, key), NULL, 10);
-}
-
-void fp_tool_show_stat(const char *reply)
+static void show_stat(const char *reply)
 {
     char name[FP_MAX_NAME + 1];
     char spec[512];
@@ -109,8 +108,27 @@ void fp_tool_show_stat(const char *reply)
         printf("  paused %" PRIu64 "  released %" PRIu64 "  paused_now %" PRIu64,
                number(reply, "paused"), number(reply, "released"), number(reply, "paused_now"));
     }
-    show_order(reply, "  ");
+    show_order(reply);
     putchar('\n');
+}
+
+void fp_tool_show(const char *word, const char *node, const char *reply)
+{
+    const char *colon = *node != '\0' ? ": " : "";
+    if (strcmp(word, "list") == 0) {
+        printf("%s%s", node, *node != '\0' ? ":\n" : "");
+        show_list(reply);
+    } else if (strcmp(word, "stat") == 0) {
+        printf("%s%s", node, colon);
+        show_stat(reply);
+    } else if (strcmp(word, "seed") == 0) {
+        char seed[32];
+        printf("%s%s%s\n", node, colon,
+               fp_json_unquote(fp_json_member(reply, "seed"), seed, sizeof seed));
+    } else if (strcmp(word, "release") == 0) {
+        const char *n = fp_json_member(reply, "released");
+        printf("%s%sreleased %.*s\n", node, colon, (int)strcspn(n, ",}"), n);
+    }
 }
 
 static int exit_code(const char *code)
@@ -137,13 +155,10 @@ int fp_tool_show_error(const char *reply, const char *node, int argc, char **arg
     char message[256];
     fp_json_unquote(fp_json_member(reply, "code"), code, sizeof code);
     fp_json_unquote(fp_json_member(reply, "error"), message, sizeof message);
-    const char *offset = fp_json_member(reply, "offset");
-    if (*offset != '\0' && strcmp(argv[0], "configure") == 0 && argc == 2) {
-        fp_tool_complain_spec(argv[0], argv[1], message, strtoul(offset, NULL, 10),
-                              strtoul(fp_json_member(reply, "length"), NULL, 10));
-    } else if (*offset != '\0' && argc == 3) {
-        fp_tool_complain_spec(argv[0], argv[2], message, strtoul(offset, NULL, 10),
-                              strtoul(fp_json_member(reply, "length"), NULL, 10));
+    bool ends_in_spec = argc == (strcmp(argv[0], "configure") == 0 ? 2 : 3);
+    if (ends_in_spec && *fp_json_member(reply, "offset") != '\0') {
+        fp_tool_complain_spec(argv[0], argv[argc - 1], message, number(reply, "offset"),
+                              number(reply, "length"));
     } else {
         fprintf(stderr, "rguard-fp: %s%s%s: %s\n", node, *node != '\0' ? ": " : "",
                 argc > 1 ? argv[1] : argv[0], message);

@@ -1,8 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef RGUARD_FAILPOINT_TOOL_INTERNAL_H
-#define RGUARD_FAILPOINT_TOOL_INTERNAL_H
+#ifndef RGUARD_FP_TOOL_H
+#define RGUARD_FP_TOOL_H
 
-/* The files of rguard-fp. None of them is part of the library. */
+/* rguard-fp, the other end of the control socket. None of this is part of the library.
+ *
+ *     rguard-fp.c -> request.c: which line, to whom -> ask.c: the socket -> show.c: the reply
+ *                '-> plan.c, replay.c: without a process
+ *
+ * A function that returns int returns an exit code, and has said on stderr what was wrong. */
 #include "failpoints/language/language.h"
 
 enum code {
@@ -26,30 +31,39 @@ struct options
     bool json;
 };
 
-/* tool_json.c */
-const char *fp_json_skip_string(const char *p);
-const char *fp_json_skip(const char *p);
-/* The value of @key in the object at @p; "" when there is none. */
-const char *fp_json_member(const char *p, const char *key);
-/* The string at @p without quotes and escapes, cut to fit. Returns @out. */
-char *fp_json_unquote(const char *p, char *out, size_t cap);
+/* ---- commands: argv[0] is the command's word ------------------------------------------------- */
 
-/* tool_show.c */
-void fp_tool_show_list(const char *reply);
-void fp_tool_show_stat(const char *reply);
+int fp_tool_request(const struct options *o, int argc, char **argv);
+int fp_tool_plan(const struct options *o, int argc, char **argv);
+int fp_tool_replay(const struct options *o, int argc, char **argv);
+int fp_tool_journal(const struct options *o, int argc, char **argv);
+
+/* ---- ask.c ----------------------------------------------------------------------------------- */
+
+int fp_tool_find_socket(const struct options *o, char *path, size_t cap);
+/* The words as one line there, one line back: @reply has it without its LF. @patience_ms is what
+ * the process may take beyond the usual. */
+int fp_tool_ask(const char *path, int argc, char **argv, int64_t patience_ms, struct fp_buf *reply);
+
+/* ---- show.c ---------------------------------------------------------------------------------- */
+
 /* @node: who said so, "" when only one was asked. */
+void fp_tool_show(const char *word, const char *node, const char *reply);
 int fp_tool_show_error(const char *reply, const char *node, int argc, char **argv);
 void fp_tool_complain_spec(const char *command, const char *text, const char *message,
                            size_t offset, size_t length);
 
-/* tool_ask.c */
-int fp_tool_find_socket(const struct options *o, char *path, size_t cap);
-int fp_tool_ask(const char *path, int argc, char **argv, int64_t patience_ms, struct fp_buf *reply);
+/* ---- json.c ---------------------------------------------------------------------------------- */
 
-/* tool_plan.c, tool_replay.c: what they print depends on their arguments and files alone. */
-int fp_tool_plan(const struct options *o, int argc, char **argv);
-int fp_tool_replay(const struct options *o, int argc, char **argv);
-int fp_tool_journal(const struct options *o, int argc, char **argv);
+/* The value of @key in the object at @p; "" when there is none. */
+const char *fp_json_member(const char *p, const char *key);
+/* The first element of the array that is the value of @key, and the one after @p. */
+const char *fp_json_first(const char *p, const char *key);
+const char *fp_json_next(const char *p);
+/* The string at @p without quotes and escapes, cut to fit. Returns @out. */
+char *fp_json_unquote(const char *p, char *out, size_t cap);
+
+/* ---- input.c --------------------------------------------------------------------------------- */
 
 /* A decimal number up to @most, whole; false after a complaint. */
 bool fp_tool_number(const char *what, const char *text, uint64_t most, uint64_t *value);
