@@ -12,7 +12,7 @@
 # it started and no file of it is left (but the directory, with --keep).
 #
 # Nothing here waits for time to pass: await() polls for an event and fails at a deadline. The shell's own
-# notices about killed children go to shell.log; what is meant for a reader goes to descriptor 3.
+# remarks about killed children go to shell.log; what is meant for a reader goes to descriptor 3.
 # shellcheck disable=SC2016,SC2034 # RESP has dollars; some variables are for scripts
 set -u
 
@@ -220,7 +220,7 @@ start_cluster() {
         free_ports
         for n in "${NODES[@]}"; do start "$n"; done
         UP=() # a port may be taken in the meantime: that is not the cluster's fault
-        until settled || ! { is_alive 1 && is_alive 2 && is_alive 3; }; do
+        until converged || ! { is_alive 1 && is_alive 2 && is_alive 3; }; do
             ((SECONDS - STARTED < 2 * PATIENCE)) || fail "the cluster does not settle"
             tick 0.03
         done
@@ -277,7 +277,7 @@ pick_follower() {
 }
 
 # One leads, the others follow it, and all hold one content at one index.
-settled() {
+converged() {
     local n seen='' now leaders=0
     for n in "${NODES[@]}"; do
         asked "$n" || continue
@@ -476,9 +476,9 @@ check_close() {
 end() {
     [[ -z $LOADER ]] || load_stop
     check_faults
-    await 'one content at one index on all replicas' settled
+    await 'one content at one index on all replicas' converged
     check_content
-    await 'one content at one index on all replicas' settled
+    await 'one content at one index on all replicas' converged
     check_terms
     check_close
     count acked

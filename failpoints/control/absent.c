@@ -140,8 +140,7 @@ int rguard_fp_stat(const char *name, struct rguard_fp_stat *stat)
     return RGUARD_ENOTSUP;
 }
 
-void rguard_fp_foreach(void (*fn)(void *user, const struct rguard_fp_site *site, const char *spec),
-                       void *user)
+void rguard_fp_foreach(rguard_fp_site_fn fn, void *user)
 {
     (void)fn;
     (void)user;

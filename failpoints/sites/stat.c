@@ -54,8 +54,7 @@ static char *copy_program(const char *name)
     return text;
 }
 
-void rguard_fp_foreach(void (*fn)(void *user, const struct rguard_fp_site *site, const char *spec),
-                       void *user)
+void rguard_fp_foreach(rguard_fp_site_fn fn, void *user)
 {
     size_t n;
     struct rguard_fp_site **sites = copy_sites(&n);
