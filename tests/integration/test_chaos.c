@@ -3,32 +3,19 @@
  * fault cannot fire, when a write is lost, when a refused one took effect, when a term had two leaders.
  *
  * Every script works under a directory of the test's own, which has to be empty afterwards. */
-#include <errno.h>
-#include <fcntl.h>
-#include <setjmp.h>
-#include <signal.h>
-#include <stdarg.h>
-#include <stdbool.h>
-#include <stddef.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-#include <sys/stat.h>
-#include <sys/wait.h>
-#include <unistd.h>
+#include "fp_util.h"
 
-#include <cmocka.h>
+#include <sys/stat.h>
 
 #define CHAOS    "failpoints/chaos/"
 #define NEGATIVE "tests/integration/chaos_negative.sh"
 
 static char dir[] = "/tmp/rguard-test-chaos-XXXXXX";
-static char out[1 << 16]; /* what the last one wrote, stdout and stderr */
 
 /* Runs @script; asks it to end as soon as it has written @cue (NULL: never). */
 static int run(const char *script, const char *negative, const char *cue)
 {
-    int fds[2], status;
+    int fds[2];
     size_t n = 0;
     ssize_t got;
     assert_int_equal(pipe2(fds, O_CLOEXEC), 0);
@@ -52,8 +39,7 @@ static int run(const char *script, const char *negative, const char *cue)
     }
     out[n] = '\0';
     close(fds[0]);
-    assert_int_equal(waitpid(child, &status, 0), child);
-    return WIFEXITED(status) ? WEXITSTATUS(status) : -WTERMSIG(status);
+    return ended(child);
 }
 
 static void nothing_is_left(void)
@@ -134,9 +120,7 @@ static int make_dir(void **state)
 static int remove_dir(void **state)
 {
     (void)state;
-    char cmd[64];
-    snprintf(cmd, sizeof cmd, "rm -rf %s", dir);
-    return system(cmd);
+    return shell("rm -rf %s", dir);
 }
 
 int main(void)

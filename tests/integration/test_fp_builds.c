@@ -2,20 +2,10 @@
 /* Sites are found whatever the program was built with: two compilers, optimisation, LTO, sections that
  * are collected, a static archive, AddressSanitizer; in a header, in an archive, in a plug-in that
  * comes and goes. */
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stdbool.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-#include <sys/wait.h>
-#include <unistd.h>
-
-#include <cmocka.h>
+#include "fp_util.h"
 
 static char dir[] = "/tmp/rguard-fp-builds-XXXXXX";
 static char bin[4096];
-static char out[1 << 16];
 
 static const char header[] =
     "#include <raftguard/failpoint.h>\n"
@@ -76,33 +66,6 @@ static const char with_dead[] =
     "archive+ dead inline+ inline+ main other+ \n"
     "0 0 0\n";
 
-__attribute__((format(printf, 1, 2))) static int shell(const char *fmt, ...)
-{
-    char line[8192];
-    char whole[9000];
-    va_list ap;
-    va_start(ap, fmt);
-    vsnprintf(line, sizeof line, fmt, ap);
-    va_end(ap);
-    snprintf(whole, sizeof whole, "{ %s ; } 2>&1", line);
-    FILE *p = popen(whole, "re");
-    assert_non_null(p);
-    size_t n = fread(out, 1, sizeof out - 1, p);
-    out[n] = '\0';
-    int status = pclose(p);
-    return WIFEXITED(status) ? WEXITSTATUS(status) : -WTERMSIG(status);
-}
-
-static void put(const char *name, const char *text)
-{
-    char path[128];
-    snprintf(path, sizeof path, "%s/%s", dir, name);
-    FILE *f = fopen(path, "w");
-    assert_non_null(f);
-    fputs(text, f);
-    fclose(f);
-}
-
 static void build_and_run(const char *cc, const char *how)
 {
     static const char common[] =
@@ -147,6 +110,31 @@ static void every_build_lists_every_site(void **state)
     }
 }
 
+/* A static link takes only the files that are named. They have to be enough. */
+static void the_least_program_is_served(void **state)
+{
+    (void)state;
+    write_file(dir, "one.c",
+               "#include \"h.h\"\n"
+               "int main(void) { return rguard_fp_init_from_env(0) ? 78 : shared(); }\n");
+    write_file(dir, "none.c",
+               "#include <raftguard/failpoint.h>\n"
+               "#include <dlfcn.h>\n"
+               "int main(void) {\n"
+               "    void *so = dlopen(\"./plug.so\", RTLD_NOW);\n"
+               "    if (!so || rguard_fp_set(\"b/plug\", \"return\", 0)) return 2;\n"
+               "    return ((int (*)(void))dlsym(so, \"plugged\"))();\n"
+               "}\n");
+    assert_int_equal(shell("cd %s && gcc -I$I one.c $A -o one && "
+                           "gcc -I$I -rdynamic none.c $A -o none && "
+                           "gcc -I$I -fPIC -shared plug.c -o plug.so",
+                           dir),
+                     0);
+    assert_int_equal(shell("%s/one", dir), 0);
+    assert_int_equal(shell("RGUARD_FAILPOINTS=b/inline=return %s/one", dir), 1);
+    assert_int_equal(shell("cd %s && ./none", dir), 1);
+}
+
 /* A release has the functions and nothing of the sites; `list` finds none. */
 static void a_release_has_no_site(void **state)
 {
@@ -171,7 +159,7 @@ static void a_release_has_no_site(void **state)
         "    RGUARD_FP_RETURN(\"r/return\", \"d\", int);\n"
         "out: return rv;\n"
         "}\n";
-    put("r.c", text);
+    write_file(dir, "r.c", text);
     for (int with = 1; with >= 0; with--) {
         assert_int_equal(shell("cd %s && gcc -std=c11 -D_GNU_SOURCE -Wall -Wextra -Wpedantic "
                                "-Werror %s -O1 -I$I -c "
@@ -193,11 +181,11 @@ static int set_up(void **state)
     if (mkdtemp(dir) == NULL) {
         return -1;
     }
-    put("h.h", header);
-    put("other.c", other);
-    put("archive.c", archive);
-    put("plug.c", plug);
-    put("main.c", program);
+    write_file(dir, "h.h", header);
+    write_file(dir, "other.c", other);
+    write_file(dir, "archive.c", archive);
+    write_file(dir, "plug.c", plug);
+    write_file(dir, "main.c", program);
     return 0;
 }
 
@@ -211,6 +199,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(every_build_lists_every_site),
+        cmocka_unit_test(the_least_program_is_served),
         cmocka_unit_test(a_release_has_no_site),
     };
     const char *env = getenv("RGUARD_BIN");

@@ -1,26 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* rguard-fp against processes that wait, and what makes a run repeatable: plans, seeds, journals and
  * replays. */
-#include <raftguard/failpoint.h>
-
-#include <errno.h>
-#include <pthread.h>
-#include <setjmp.h>
-#include <signal.h>
-#include <stdarg.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-#include <sys/wait.h>
-#include <time.h>
-#include <unistd.h>
-
-#include <cmocka.h>
+#include "fp_util.h"
 
 static char dir[] = "/tmp/rguard-fp-drive-XXXXXX";
 static char self[4096];
 static char fp[4096];
-static char out[1 << 16]; /* what the last command wrote */
 
 /* ---- the process that is controlled ---------------------------------------------------------- */
 
@@ -85,25 +70,7 @@ static int target(const char *mode)
 
 /* ---- running things -------------------------------------------------------------------------- */
 
-/* Its exit code; stdout and stderr are in out. The words $F, $D and $S are the tool, the directory and
- * this program. */
-__attribute__((format(printf, 1, 2))) static int shell(const char *fmt, ...)
-{
-    char line[8192];
-    va_list ap;
-    va_start(ap, fmt);
-    vsnprintf(line, sizeof line, fmt, ap);
-    va_end(ap);
-    char whole[9000];
-    snprintf(whole, sizeof whole, "{ %s ; } 2>&1", line);
-    FILE *p = popen(whole, "re");
-    assert_non_null(p);
-    size_t n = fread(out, 1, sizeof out - 1, p);
-    out[n] = '\0';
-    int status = pclose(p);
-    return WIFEXITED(status) ? WEXITSTATUS(status) : -WTERMSIG(status);
-}
-
+/* In a command $F, $D and $S are the tool, the directory and this program. */
 static void expect(int code, const char *command, const char *part)
 {
     int got = shell("%s", command);
@@ -131,13 +98,6 @@ static pid_t serve(const char *node)
     assert_int_equal(read(fds[0], line, sizeof line), 6);
     close(fds[0]);
     return pid;
-}
-
-static int ended(pid_t pid)
-{
-    int status;
-    assert_int_equal(waitpid(pid, &status, 0), pid);
-    return WIFEXITED(status) ? WEXITSTATUS(status) : -WTERMSIG(status);
 }
 
 /* ---- waiting --------------------------------------------------------------------------------- */
@@ -369,6 +329,5 @@ int main(int argc, char **argv)
     const char *bin = getenv("RGUARD_BIN");
     snprintf(fp, sizeof fp, "%s/rguard-fp", bin != NULL ? bin : "build/bin");
     ssize_t n = readlink("/proc/self/exe", self, sizeof self - 1);
-    (void)!argv;
     return n <= 0 ? 1 : cmocka_run_group_tests_name("fp_control", tests, make_dir, remove_dir);
 }

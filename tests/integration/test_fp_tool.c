@@ -3,21 +3,7 @@
  *
  * The process is this program itself, started again with "target" as its argument: it reads the
  * environment as a server does and goes through its sites until it is told to stop. */
-#include <raftguard/failpoint.h>
-
-#include <errno.h>
-#include <fcntl.h>
-#include <setjmp.h>
-#include <signal.h>
-#include <stdarg.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-#include <sys/wait.h>
-#include <time.h>
-#include <unistd.h>
-
-#include <cmocka.h>
+#include "fp_util.h"
 
 static char dir[] = "/tmp/rguard-fp-tool-XXXXXX";
 static char sock[64];
@@ -89,39 +75,12 @@ static struct process start_target(void)
 
 static int wait_for(struct process *p)
 {
-    int status;
-    assert_int_equal(waitpid(p->pid, &status, 0), p->pid);
+    int code = ended(p->pid);
     fclose(p->out);
-    return WIFEXITED(status) ? WEXITSTATUS(status) : -WTERMSIG(status);
+    return code;
 }
 
 /* ---- running programs ------------------------------------------------------------------------ */
-
-static char out[1 << 16]; /* what the last one wrote, stdout and stderr */
-
-static int run_argv(char *const argv[])
-{
-    int fds[2];
-    assert_int_equal(pipe2(fds, O_CLOEXEC), 0);
-    pid_t child = fork();
-    if (child == 0) {
-        dup2(fds[1], STDOUT_FILENO);
-        dup2(fds[1], STDERR_FILENO);
-        execvp(argv[0], argv);
-        _exit(127);
-    }
-    close(fds[1]);
-    size_t n = 0;
-    for (ssize_t got;
-         n < sizeof out - 1 && (got = read(fds[0], out + n, sizeof out - 1 - n)) > 0;) {
-        n += (size_t)got;
-    }
-    out[n] = '\0';
-    close(fds[0]);
-    int status;
-    assert_int_equal(waitpid(child, &status, 0), child);
-    return WIFEXITED(status) ? WEXITSTATUS(status) : -WTERMSIG(status);
-}
 
 #define MAX_ARGS 64
 
@@ -138,27 +97,6 @@ static int run_tool(const char *first, ...)
     va_end(ap);
     return run_argv(argv);
 }
-
-/* A command line for the shell, with its output in out[]. */
-static int shell(const char *fmt, ...) __attribute__((format(printf, 1, 2)));
-static int shell(const char *fmt, ...)
-{
-    char line[4096];
-    va_list ap;
-    va_start(ap, fmt);
-    vsnprintf(line, sizeof line, fmt, ap);
-    va_end(ap);
-    char sh[] = "sh";
-    char c[] = "-c";
-    return run_argv((char *const[]){sh, c, line, NULL});
-}
-
-#define assert_out(part)                                               \
-    do {                                                               \
-        if (strstr(out, (part)) == NULL) {                             \
-            fail_msg("%s is not in what it printed: %s", (part), out); \
-        }                                                              \
-    } while (0)
 
 /* ---- check ----------------------------------------------------------------------------------- */
 
@@ -184,27 +122,27 @@ static void check_judges_grammar_alone(void **state)
                         "          ^\n");
     assert_int_equal(fp("check", ""), 2);
     assert_int_equal(fp("--json", "check", "1\t*\nreturn(\x1b)"), 2);
-    assert_out("\"code\":\"RGUARD_ESPEC\"");
-    assert_out("\"offset\":11,\"length\":1}");
+    assert_has(out, "\"code\":\"RGUARD_ESPEC\"");
+    assert_has(out, "\"offset\":11,\"length\":1}");
     char longish[512];
     memset(longish, ' ', sizeof longish);
     strcpy(longish + 400, "nope");
     assert_int_equal(fp("check", longish), 2);
-    assert_out("col 401");
-    assert_out(
-        "\n  "
-        "                                        nope\n"
-        "  "
-        "                                        ^~~~\n");
+    assert_has(out, "col 401");
+    assert_has(out,
+               "\n  "
+               "                                        nope\n"
+               "  "
+               "                                        ^~~~\n");
 }
 
 static void usage_is_told(void **state)
 {
     (void)state;
     assert_int_equal(fp("--help"), 0);
-    assert_out("usage: rguard-fp [-s SOCK | -d DIR");
+    assert_has(out, "usage: rguard-fp [-s SOCK | -d DIR");
     assert_int_equal(fp("--version"), 0);
-    assert_out("rguard-fp 0.");
+    assert_has(out, "rguard-fp 0.");
     static const char *const bads[][3] = {
         {NULL, NULL, NULL},      {"frobnicate", NULL, NULL}, {"--frobnicate", "list", NULL},
         {"list", "all", NULL},   {"set", "tool/if", NULL},   {"off", NULL, NULL},
@@ -216,13 +154,13 @@ static void usage_is_told(void **state)
         assert_int_equal(strncmp(out, "rguard-fp: ", 11), 0);
     }
     assert_int_equal(fp("-xh", "list"), 64);
-    assert_out("rguard-fp: -x: no such option");
+    assert_has(out, "rguard-fp: -x: no such option");
     assert_int_equal(fp("wait"), 64);
-    assert_out("expected 1 or more arguments, got 0");
+    assert_has(out, "expected 1 or more arguments, got 0");
     assert_int_equal(fp("-s"), 64);
-    assert_out("rguard-fp: -s: needs a value");
+    assert_has(out, "rguard-fp: -s: needs a value");
     assert_int_equal(fp("stat", "--json"), 64);
-    assert_out("--json: options come before the command");
+    assert_has(out, "--json: options come before the command");
     setenv("RGUARD_FAILPOINTS_SOCK", "/tmp/%p", 1);
     assert_int_equal(fp("list"), 64);
     unsetenv("RGUARD_FAILPOINTS_SOCK");
@@ -235,14 +173,14 @@ static void process_is_controlled(void **state)
     (void)state;
     struct process p = start_target();
     assert_int_equal(fp("-s", sock, "list"), 0);
-    assert_out("tool/errno");
-    assert_out("test_fp_tool.c:");
-    assert_out("once a millisecond");
-    assert_out(" can also bitflip torn zero garbage overrun\n");
-    assert_out(" can also errno\n");
-    assert_out("\nevery site can: off sleep ");
+    assert_has(out, "tool/errno");
+    assert_has(out, "test_fp_tool.c:");
+    assert_has(out, "once a millisecond");
+    assert_has(out, " can also bitflip torn zero garbage overrun\n");
+    assert_has(out, " can also errno\n");
+    assert_has(out, "\nevery site can: off sleep ");
     assert_int_equal(fp("-s", sock, "--json", "list"), 0);
-    assert_out("\"can\":[\"bitflip\",\"torn\",\"zero\",\"garbage\",\"overrun\"]");
+    assert_has(out, "\"can\":[\"bitflip\",\"torn\",\"zero\",\"garbage\",\"overrun\"]");
     setenv("RGUARD_FAILPOINTS_SOCK", sock, 1); /* the default for -s */
 
     assert_int_equal(fp("set", "tool/errno", "1*errno(ENOSPC)\n-> off"), 0);
@@ -250,28 +188,28 @@ static void process_is_controlled(void **state)
     assert_non_null(fgets(line, sizeof line, p.out));
     assert_string_equal(line, "errno 28\n");
     assert_int_equal(fp("stat", "tool/errno"), 0);
-    assert_out("tool/errno  1*errno(ENOSPC) -> off  hits ");
-    assert_out("fired 1");
+    assert_has(out, "tool/errno  1*errno(ENOSPC) -> off  hits ");
+    assert_has(out, "fired 1");
 
     assert_int_equal(fp("set", "tool/errno", "5*retrun"), 2);
-    assert_out("rguard-fp: set: col 3: unknown action");
-    assert_out("  5*retrun\n    ^~~~~~\n");
+    assert_has(out, "rguard-fp: set: col 3: unknown action");
+    assert_has(out, "  5*retrun\n    ^~~~~~\n");
     assert_int_equal(fp("set", "tool/errno", ""), 2);
     assert_int_equal(fp("set", "tool/errno", " "), 2);
     assert_int_equal(fp("set", "tool/errn", "off"), 3);
-    assert_out("did you mean \"tool/errno\"?");
+    assert_has(out, "did you mean \"tool/errno\"?");
     assert_int_equal(fp("set", "tool errno", "off"), 3);
     assert_int_equal(fp("off", "tool/nosuch"), 3);
     assert_int_equal(fp("stat", "tool/nosuch"), 3);
     assert_int_equal(fp("set", "tool/if", "1*double_free"), 6);
-    assert_out("cannot do \"double_free\"");
+    assert_has(out, "cannot do \"double_free\"");
 
     assert_int_equal(fp("set", "tool/point", "sleep(1000s)"), 0);
     assert_int_equal(fp("off", "tool/point"), 0); /* wakes it, or the rest would hang */
     assert_int_equal(fp("set", "tool/errno", "errno(5)"), 0);
     assert_int_equal(fp("off-all"), 0);
     assert_int_equal(fp("stat", "tool/errno"), 0);
-    assert_out("tool/errno  off  hits ");
+    assert_has(out, "tool/errno  off  hits ");
     assert_int_equal(fp("set", "tool/if", "return"), 0);
     assert_int_equal(wait_for(&p), 0);
     assert_int_equal(access(sock, F_OK), -1);
@@ -297,7 +235,7 @@ static void bad_environment_is_exit_78(void **state)
     (void)state;
     setenv("RGUARD_FAILPOINTS", "tool/if=return;tool/errno=errno(EI0)", 1);
     assert_int_equal(shell("'%s' target", self), 78);
-    assert_out("did you mean \"EIO\"?");
+    assert_has(out, "did you mean \"EIO\"?");
     setenv("RGUARD_FAILPOINTS", "tool/if=return", 1);
     assert_int_equal(shell("'%s' target", self), 0);
     unsetenv("RGUARD_FAILPOINTS");
@@ -352,12 +290,7 @@ static void need_compiler(void)
         access("build/include/raftguard", R_OK) != 0 || shell("command -v cc nm readelf") != 0) {
         skip();
     }
-    char file[80];
-    snprintf(file, sizeof file, "%s/tiny.c", dir);
-    FILE *f = fopen(file, "w");
-    assert_non_null(f);
-    fputs(tiny, f);
-    fclose(f);
+    write_file(dir, "tiny.c", tiny);
 }
 
 static void compile(const char *how, const char *sources, const char *to)
@@ -396,7 +329,7 @@ static void without_failpoints_nothing_is_left(void **state)
     assert_string_equal(out, absent);
     /* Who asks for faults where there are none is told. */
     assert_int_equal(shell("RGUARD_FAILPOINTS='tiny/if=off' %s/without", dir), 0);
-    assert_out("init -20019");
+    assert_has(out, "init -20019");
     shell("rm -f %s/with %s/without %s/tiny.c", dir, dir, dir);
 }
 

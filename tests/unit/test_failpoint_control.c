@@ -2,25 +2,12 @@
 /* The control socket: what it answers, in which order things happen, and what clients that
  * misbehave can not do to it. */
 #include "failpoints/language/language.h"
+#include "fp_util.h"
 
-#include <errno.h>
-#include <fcntl.h>
 #include <poll.h>
-#include <pthread.h>
-#include <setjmp.h>
-#include <signal.h>
-#include <stdarg.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/un.h>
-#include <sys/wait.h>
-#include <time.h>
-#include <unistd.h>
-
-#include <cmocka.h>
 
 static char dir[] = "/tmp/rguard-fp-control-XXXXXX";
 static char path[64];
@@ -70,7 +57,7 @@ static void put(int fd, const char *data, size_t len)
 }
 
 /* One reply without its LF, within five seconds; its length, or -1 at the end of the stream. */
-static int get(int fd, char *out, size_t cap)
+static int get(int fd, char *line, size_t cap)
 {
     size_t n = 0;
     for (;;) {
@@ -78,12 +65,12 @@ static int get(int fd, char *out, size_t cap)
         if (poll(&p, 1, 5000) != 1) {
             fail_msg("no reply");
         }
-        ssize_t got = recv(fd, out + n, 1, 0);
+        ssize_t got = recv(fd, line + n, 1, 0);
         if (got <= 0) {
             return -1;
         }
-        if (out[n] == '\n') {
-            out[n] = '\0';
+        if (line[n] == '\n') {
+            line[n] = '\0';
             return (int)n;
         }
         n++;
@@ -108,13 +95,6 @@ static const char *ask(const char *line)
     close(fd);
     return reply;
 }
-
-#define assert_has(text, part)                           \
-    do {                                                 \
-        if (strstr((text), (part)) == NULL) {            \
-            fail_msg("%s is not in %s", (part), (text)); \
-        }                                                \
-    } while (0)
 
 /* ---- what it answers ------------------------------------------------------------------------- */
 
@@ -224,9 +204,7 @@ static void reply_comes_before_the_fault(void **state)
         assert_has(ask_on(fd, "set control/point kill"), "{\"ok\":true");
         assert_int_equal(get(fd, reply, sizeof reply), -1);
         close(fd);
-        int status;
-        assert_int_equal(waitpid(child, &status, 0), child);
-        assert_true(WIFSIGNALED(status) && WTERMSIG(status) == SIGKILL);
+        assert_int_equal(ended(child), -SIGKILL);
     } /* each round finds the socket of a dead process in its way */
     assert_int_equal(unlink(own), 0);
 }
@@ -375,7 +353,7 @@ static void clients_in_parallel(void **state)
     pthread_t threads[8];
     long bad[8] = {0};
     for (int i = 0; i < 8; i++) {
-        assert_int_equal(pthread_create(&threads[i], NULL, ask_often, &bad[i]), 0);
+        threads[i] = start_thread(ask_often, &bad[i]);
     }
     for (int i = 0; i < 8; i++) {
         pthread_join(threads[i], NULL);
@@ -415,9 +393,7 @@ static void other_users_are_refused(void **state)
         int len = n > 0 || errno == EPIPE ? get(fd, reply, sizeof reply) : -1;
         _exit(len > 0 && write(fds[1], reply, (size_t)len + 1) == len + 1 ? 0 : 2);
     }
-    int status;
-    assert_int_equal(waitpid(child, &status, 0), child);
-    assert_true(WIFEXITED(status) && WEXITSTATUS(status) == 0);
+    assert_int_equal(ended(child), 0);
     close(fds[1]);
     assert_true(read(fds[0], reply, sizeof reply) > 0);
     assert_has(reply, "\"code\":\"RGUARD_EREFUSED\"");
@@ -456,9 +432,7 @@ static void only_a_dead_socket_is_removed(void **state)
         ok = ok && rguard_fp_listen(endless) == -ENAMETOOLONG && rguard_fp_listen("") == -EINVAL;
         _exit(ok ? 0 : 1);
     }
-    int status;
-    assert_int_equal(waitpid(child, &status, 0), child);
-    assert_true(WIFEXITED(status) && WEXITSTATUS(status) == 0);
+    assert_int_equal(ended(child), 0);
     still_serves();
 }
 
@@ -479,9 +453,7 @@ static void forks_leave_it_alone(void **state)
                       : 1);
         }
         assert_true(get(fd, reply, sizeof reply) > 0);
-        int status;
-        assert_int_equal(waitpid(child, &status, 0), child);
-        assert_true(WIFEXITED(status) && WEXITSTATUS(status) == 0);
+        assert_int_equal(ended(child), 0);
     }
     close(fd);
     still_serves();
@@ -536,13 +508,6 @@ static int close_socket(void **state)
     rguard_fp_fini();
     rguard_fp_fini();
     return rmdir(dir);
-}
-
-static int off_all(void **state)
-{
-    (void)state;
-    rguard_fp_off_all();
-    return 0;
 }
 
 int main(void)

@@ -3,22 +3,10 @@
  * read once per process. */
 #include "failpoints/sites/journal.h"
 #include "failpoints/sites/program.h"
+#include "fp_util.h"
 
-#include <errno.h>
-#include <fcntl.h>
-#include <setjmp.h>
-#include <signal.h>
-#include <stdarg.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
 #include <sys/mman.h>
 #include <sys/stat.h>
-#include <sys/wait.h>
-#include <time.h>
-#include <unistd.h>
-
-#include <cmocka.h>
 
 static char dir[] = "/tmp/rguard-fp-env-XXXXXX";
 static char journal_path[64];
@@ -48,9 +36,7 @@ static int run_in_child(int (*fn)(void), ...)
         va_end(ap);
         _exit(fn());
     }
-    int status;
-    assert_int_equal(waitpid(child, &status, 0), child);
-    return WIFEXITED(status) ? WEXITSTATUS(status) : -WTERMSIG(status);
+    return ended(child);
 }
 
 /* What a program does with the environment: 78 when it is bad, else 1 when the site fired. */

@@ -2,24 +2,11 @@
 /* What sites do when they are armed: chains, counts, probabilities, seeds, threads, sleepers,
  * forks, mutations, and what ends the process. */
 #include "failpoints/sites/program.h"
+#include "fp_util.h"
 
 #include <raftguard/trace.h>
 
-#include <errno.h>
-#include <fcntl.h>
-#include <pthread.h>
-#include <setjmp.h>
-#include <signal.h>
-#include <stdarg.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
 #include <sys/mman.h>
-#include <sys/wait.h>
-#include <time.h>
-#include <unistd.h>
-
-#include <cmocka.h>
 
 /* ---- sites ----------------------------------------------------------------------------------- */
 
@@ -59,36 +46,6 @@ static bool site_twin_a(void)
 static bool site_twin_b(void)
 {
     return RGUARD_FP_IF("eval/twin", "at two places");
-}
-
-static void set(const char *name, const char *program)
-{
-    struct rguard_fp_error err;
-    int rv = rguard_fp_set(name, program, &err);
-    if (rv != 0) {
-        fail_msg("%s=%s: %s", name, program, err.message);
-    }
-}
-
-static struct rguard_fp_stat stat_of(const char *name)
-{
-    struct rguard_fp_stat stat = {.size = sizeof stat};
-    assert_int_equal(rguard_fp_stat(name, &stat), 0);
-    return stat;
-}
-
-static int64_t now_ns(void)
-{
-    struct timespec ts;
-    clock_gettime(CLOCK_MONOTONIC, &ts);
-    return (int64_t)ts.tv_sec * 1000000000 + ts.tv_nsec;
-}
-
-static int off_all(void **state)
-{
-    (void)state;
-    rguard_fp_off_all();
-    return 0;
 }
 
 /* ---- one thread ------------------------------------------------------------------------------ */
@@ -138,7 +95,7 @@ static void counters_count(void **state)
 {
     (void)state;
     struct rguard_fp_stat before = stat_of("eval/if");
-    int64_t start = now_ns();
+    int64_t start = rguard__fp_now_ns();
     set("eval/if", "2*off->3*return");
     for (int i = 0; i < 10; i++) {
         (void)site_if();
@@ -146,7 +103,7 @@ static void counters_count(void **state)
     struct rguard_fp_stat after = stat_of("eval/if");
     assert_int_equal(after.hits - before.hits, 10);
     assert_int_equal(after.fired - before.fired, 3); /* off is not a firing */
-    assert_in_range(after.last_ns, start - 20000000, now_ns());
+    assert_in_range(after.last_ns, start - 20000000, rguard__fp_now_ns());
     assert_int_equal(rguard_fp_off("eval/if"), 0);
     assert_int_equal(rguard_fp_off("eval/if"), 0);
     assert_false(site_if());
@@ -305,10 +262,7 @@ static void overrun_faults_at_the_end(void **state)
                   ? 0
                   : 5);
     }
-    int status;
-    assert_int_equal(waitpid(child, &status, 0), child);
-    assert_true(WIFEXITED(status));
-    assert_int_equal(WEXITSTATUS(status), 0);
+    assert_int_equal(ended(child), 0);
 }
 
 /* ---- chance ---------------------------------------------------------------------------------- */
@@ -423,7 +377,7 @@ static void counts_are_exact_under_threads(void **state)
         long fired[THREADS];
         long total = 0;
         for (int i = 0; i < THREADS; i++) {
-            assert_int_equal(pthread_create(&threads[i], NULL, hit_many, &fired[i]), 0);
+            threads[i] = start_thread(hit_many, &fired[i]);
         }
         for (int i = 0; i < THREADS; i++) {
             pthread_join(threads[i], NULL);
@@ -445,7 +399,7 @@ struct sleeper
 static void *sleep_in_site(void *arg)
 {
     site_point();
-    __atomic_store_n(&((struct sleeper *)arg)->woke_ns, now_ns(), __ATOMIC_RELEASE);
+    __atomic_store_n(&((struct sleeper *)arg)->woke_ns, rguard__fp_now_ns(), __ATOMIC_RELEASE);
     return NULL;
 }
 
@@ -479,12 +433,12 @@ static void off_wakes_sleepers(void **state)
         uint64_t before = stat_of("eval/point").fired;
         set("eval/point", "sleep(100s)");
         for (int i = 0; i < 3; i++) {
-            assert_int_equal(pthread_create(&threads[i], NULL, sleep_in_site, &sleepers[i]), 0);
+            threads[i] = start_thread(sleep_in_site, &sleepers[i]);
         }
         wait_fired(before, 3);
-        int64_t start = now_ns();
+        int64_t start = rguard__fp_now_ns();
         ways[way]();
-        int64_t returned = now_ns();
+        int64_t returned = rguard__fp_now_ns();
         assert_true(returned - start < 50000000);
         for (int i = 0; i < 3; i++) {
             pthread_join(threads[i], NULL);
@@ -509,8 +463,8 @@ static void sleep_lasts_through_signals(void **state)
     pthread_t thread;
     uint64_t before = stat_of("eval/point").fired;
     set("eval/point", "sleep(60ms)");
-    int64_t start = now_ns();
-    assert_int_equal(pthread_create(&thread, NULL, sleep_in_site, &s), 0);
+    int64_t start = rguard__fp_now_ns();
+    thread = start_thread(sleep_in_site, &s);
     wait_fired(before, 1);
     for (int i = 0; i < 10; i++) {
         pthread_kill(thread, SIGUSR1);
@@ -554,11 +508,11 @@ static void arming_races_with_hits(void **state)
     pthread_t threads[4];
     long hits[4] = {0, 0, 0, 0};
     for (int i = 0; i < 4; i++) {
-        assert_int_equal(pthread_create(&threads[i], NULL, churn, &hits[i]), 0);
+        threads[i] = start_thread(churn, &hits[i]);
     }
-    int64_t start = now_ns();
+    int64_t start = rguard__fp_now_ns();
     for (int i = 0; i < 1500 || !all_above(hits, 20); i++) {
-        assert_true(now_ns() - start < 8000000000);
+        assert_true(rguard__fp_now_ns() - start < 8000000000);
         set("eval/if", i % 3 ? "10%return->5*return(0)" : "off");
         set("eval/errno", "50%2*errno(EIO)");
         set("eval/point", "20%sleep(20us)->1*sleep(10s)");
@@ -583,7 +537,7 @@ static void forked_child_keeps_the_program(void **state)
     pthread_t thread;
     uint64_t before = stat_of("eval/point").fired;
     set("eval/point", "sleep(100s)"); /* a thread that the child will not have sleeps inside */
-    assert_int_equal(pthread_create(&thread, NULL, sleep_in_site, &s), 0);
+    thread = start_thread(sleep_in_site, &s);
     wait_fired(before, 1);
     assert_int_equal(site_value(), 1);
     pid_t child = fork();
@@ -593,16 +547,14 @@ static void forked_child_keeps_the_program(void **state)
                   rguard_fp_set("eval/value", "return(8)", NULL) == 0 && site_value() == 8;
         _exit(ok ? 0 : 1);
     }
-    int status;
-    assert_int_equal(waitpid(child, &status, 0), child);
-    assert_true(WIFEXITED(status) && WEXITSTATUS(status) == 0);
+    assert_int_equal(ended(child), 0);
     assert_int_equal(site_value(), 2); /* the parent's counts are its own */
     rguard_fp_off_all();
     pthread_join(thread, NULL);
 }
 
-/* Runs @program at eval/point in a child; its status, and what it wrote to stderr. */
-static int run_child(const char *program, char *out, size_t cap)
+/* Runs @program at eval/point in a child; what it wrote to stderr is in out. */
+static int run_child(const char *program)
 {
     int fds[2];
     assert_int_equal(pipe(fds), 0);
@@ -618,36 +570,23 @@ static int run_child(const char *program, char *out, size_t cap)
         _exit(0);
     }
     close(fds[1]);
-    size_t n = 0;
-    for (ssize_t got; n < cap - 1 && (got = read(fds[0], out + n, cap - 1 - n)) > 0;) {
-        n += (size_t)got;
-    }
-    out[n] = '\0';
-    close(fds[0]);
-    int status;
-    assert_int_equal(waitpid(child, &status, 0), child);
-    return status;
+    read_out(fds[0]);
+    return ended(child);
 }
 
 static void last_actions(void **state)
 {
     (void)state;
-    char out[512];
-    int status = run_child("print(hello there)", out, sizeof out);
-    assert_true(WIFEXITED(status) && WEXITSTATUS(status) == 0);
+    assert_int_equal(run_child("print(hello there)"), 0);
     assert_string_equal(out, "raftguard: failpoint eval/point: hello there\n");
-    status = run_child("print", out, sizeof out);
+    assert_int_equal(run_child("print"), 0);
     assert_string_equal(out, "raftguard: failpoint eval/point: hit\n");
-    status = run_child("panic(no way on)", out, sizeof out);
-    assert_true(WIFSIGNALED(status) && WTERMSIG(status) == SIGABRT);
+    assert_int_equal(run_child("panic(no way on)"), -SIGABRT);
     assert_string_equal(out, "raftguard: failpoint eval/point: no way on\n");
-    status = run_child("abort", out, sizeof out);
-    assert_true(WIFSIGNALED(status) && WTERMSIG(status) == SIGABRT);
+    assert_int_equal(run_child("abort"), -SIGABRT);
     assert_string_equal(out, "");
-    status = run_child("kill", out, sizeof out);
-    assert_true(WIFSIGNALED(status) && WTERMSIG(status) == SIGKILL);
-    status = run_child("2*off->kill", out, sizeof out);
-    assert_true(WIFEXITED(status) && WEXITSTATUS(status) == 0);
+    assert_int_equal(run_child("kill"), -SIGKILL);
+    assert_int_equal(run_child("2*off->kill"), 0);
 }
 
 static sigjmp_buf abort_escape;
@@ -677,9 +616,7 @@ static void abort_can_be_left_by_a_jump(void **state)
         }
         _exit(jumps == 2 ? 0 : 1);
     }
-    int status;
-    assert_int_equal(waitpid(child, &status, 0), child);
-    assert_true(WIFEXITED(status) && WEXITSTATUS(status) == 0);
+    assert_int_equal(ended(child), 0);
 }
 
 /* The fault is in the trace ring although nothing ran after it. */
@@ -698,9 +635,7 @@ static void firing_is_traced_before_it_is_done(void **state)
         }
         _exit(1);
     }
-    int status;
-    assert_int_equal(waitpid(child, &status, 0), child);
-    assert_true(WIFSIGNALED(status) && WTERMSIG(status) == SIGKILL);
+    assert_int_equal(ended(child), -SIGKILL);
     struct rguard_trace_record r;
     assert_int_equal(pread(fd, &r, sizeof r, 4096), sizeof r);
     assert_int_equal(r.seq, 1);

@@ -3,23 +3,12 @@
  * lost or counted twice, and threads that can own nothing count as exactly. */
 #include "failpoints/sites/registry.h"
 #include "failpoints/sites/visitor.h"
+#include "fp_util.h"
 
-#include <errno.h>
 #include <linux/filter.h>
 #include <linux/seccomp.h>
-#include <pthread.h>
-#include <setjmp.h>
-#include <stdarg.h>
-#include <stddef.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
 #include <sys/prctl.h>
 #include <sys/syscall.h>
-#include <sys/wait.h>
-#include <unistd.h>
-
-#include <cmocka.h>
 
 static bool site(void)
 {
@@ -28,14 +17,7 @@ static bool site(void)
 
 static uint64_t hits(void)
 {
-    struct rguard_fp_stat s = {.size = sizeof s};
-    assert_int_equal(rguard_fp_stat("visitor/site", &s), 0);
-    return s.hits;
-}
-
-static void set(const char *program)
-{
-    assert_int_equal(rguard_fp_set("visitor/site", program, NULL), 0);
+    return stat_of("visitor/site").hits;
 }
 
 /* ---- an owner gives way ---------------------------------------------------------------------- */
@@ -73,12 +55,12 @@ static void an_owner_gives_way(void **state)
     pthread_t threads[2];
     assert_int_equal(pthread_barrier_init(&line, NULL, 3), 0);
     for (int i = 0; i < 2; i++) {
-        assert_int_equal(pthread_create(&threads[i], NULL, hit_in_rounds, &h[i]), 0);
+        threads[i] = start_thread(hit_in_rounds, &h[i]);
     }
     uint64_t before = hits();
     uint32_t wrong = 0;
     for (uint32_t round = 0; round < ROUNDS; round++) {
-        set(round % 2 == 0 ? "250*return" : "@at(1,2,3,300,301,302,599,600)return");
+        set("visitor/site", round % 2 == 0 ? "250*return" : "@at(1,2,3,300,301,302,599,600)return");
         pthread_barrier_wait(&line);
         pthread_barrier_wait(&line);
         uint64_t now = hits();
@@ -108,13 +90,13 @@ static void nobody_counts_beside_an_owner(void **state)
     pthread_t thread;
     uint32_t done = 0;
     uint64_t before = hits();
-    set("2*return");
+    set("visitor/site", "2*return");
     struct fp_point *point = rguard__fp_find_point("visitor/site");
     struct fp_program *program = point->program;
     owner.inside = (uintptr_t)point | FP_COUNTING;
     __atomic_store_n(&program->owner, (uintptr_t)&owner, __ATOMIC_SEQ_CST);
     uint64_t ordinal = __atomic_load_n(&program->ordinal, __ATOMIC_SEQ_CST);
-    assert_int_equal(pthread_create(&thread, NULL, hit_once, &done), 0);
+    thread = start_thread(hit_once, &done);
     for (int i = 0; i < 50; i++) {
         usleep(1000);
         assert_int_equal(__atomic_load_n(&done, __ATOMIC_SEQ_CST), 0);
@@ -152,10 +134,10 @@ static int gather(int n)
     int slots = 0;
     char program[32];
     snprintf(program, sizeof program, "%d*return", 7 * n);
-    set(program);
+    set("visitor/site", program);
     assert_int_equal(pthread_barrier_init(&line, NULL, (unsigned)n), 0);
     for (int i = 0; i < n; i++) {
-        assert_int_equal(pthread_create(&threads[i], NULL, hit_in_a_crowd, &owns[i]), 0);
+        threads[i] = start_thread(hit_in_a_crowd, &owns[i]);
     }
     for (int i = 0; i < n; i++) {
         void *f;
@@ -208,21 +190,12 @@ static void without_barriers(void **state)
             }
             _exit((gather(20) == 0) == !late ? 7 : 1);
         }
-        int status;
-        assert_int_equal(waitpid(child, &status, 0), child);
-        if (WIFEXITED(status) && WEXITSTATUS(status) == 77) {
+        int code = ended(child);
+        if (code == 77) {
             skip();
         }
-        assert_true(WIFEXITED(status));
-        assert_int_equal(WEXITSTATUS(status), 7);
+        assert_int_equal(code, 7);
     }
-}
-
-static int off_all(void **state)
-{
-    (void)state;
-    rguard_fp_off_all();
-    return 0;
 }
 
 int main(void)

@@ -2,20 +2,7 @@
 /* Who waits, and for what: pauses and their ends, waiters and what ends them, order lines; and which
  * hit is meant: windows, keys, filters, several actions in a term. */
 #include "failpoints/sites/registry.h"
-
-#include <errno.h>
-#include <pthread.h>
-#include <setjmp.h>
-#include <signal.h>
-#include <stdarg.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
-#include <sys/wait.h>
-#include <time.h>
-#include <unistd.h>
-
-#include <cmocka.h>
+#include "fp_util.h"
 
 static bool site_if(void)
 {
@@ -42,42 +29,10 @@ static int site_errno(void)
     return RGUARD_FP_NEGERR("wait/errno", "an error");
 }
 
-static void set(const char *name, const char *program)
-{
-    struct rguard_fp_error err = {0, 0, ""};
-    if (rguard_fp_set(name, program, &err) != 0) {
-        fail_msg("%s=%s: %s", name, program, err.message);
-    }
-}
-
-static struct rguard_fp_stat stat_of(const char *name)
-{
-    struct rguard_fp_stat stat = {.size = sizeof stat};
-    assert_int_equal(rguard_fp_stat(name, &stat), 0);
-    return stat;
-}
-
-static int off_all(void **state)
-{
-    (void)state;
-    rguard_fp_off_all();
-    for (enum rguard_fp_key k = 0; k < RGUARD_FP_KEY_MAX; k++) {
-        (void)rguard_fp_context(k, 0);
-    }
-    return 0;
-}
-
 static void *hit_point(void *arg)
 {
     site_point();
     return arg;
-}
-
-static pthread_t start(void *(*fn)(void *), void *arg)
-{
-    pthread_t t;
-    assert_int_equal(pthread_create(&t, NULL, fn, arg), 0);
-    return t;
 }
 
 /* ---- which hit ------------------------------------------------------------------------------- */
@@ -175,9 +130,7 @@ static void steps_are_done_in_order(void **state)
         site_point();
         _exit(1);
     }
-    int status;
-    assert_int_equal(waitpid(child, &status, 0), child);
-    assert_true(WIFEXITED(status) && WEXITSTATUS(status) == 7);
+    assert_int_equal(ended(child), 7);
 }
 
 static int called;
@@ -231,7 +184,7 @@ static void pauses_end_by_release(void **state)
     set("wait/point", "pause");
     pthread_t t[3];
     for (int i = 0; i < 3; i++) {
-        t[i] = start(hit_point, NULL);
+        t[i] = start_thread(hit_point, NULL);
     }
     assert_int_equal(rguard_fp_wait("wait/point", RGUARD_FP_EVENT_PAUSED, 3, 5000), 0);
     assert_int_equal(stat_of("wait/point").paused_now, 3);
@@ -244,7 +197,7 @@ static void pauses_end_by_release(void **state)
         pthread_join(t[i], NULL);
     }
     assert_int_equal(rguard_fp_release("wait/point", 5), 0); /* nobody: and nothing is left over */
-    pthread_t late = start(hit_point, NULL);
+    pthread_t late = start_thread(hit_point, NULL);
     assert_int_equal(rguard_fp_wait("wait/point", RGUARD_FP_EVENT_PAUSED, 4, 5000), 0);
     assert_int_equal(stat_of("wait/point").paused_now, 1);
     assert_int_equal(rguard_fp_release("wait/point", UINT32_MAX), 1);
@@ -286,7 +239,7 @@ static void pauses_end_by_everything_else(void **state)
                 {"hang(30ms)", nothing}};
     for (size_t i = 0; i < sizeof ways / sizeof *ways; i++) {
         set("wait/point", ways[i].program);
-        pthread_t t = start(hit_point, NULL);
+        pthread_t t = start_thread(hit_point, NULL);
         assert_int_equal(rguard_fp_wait("wait/point", RGUARD_FP_EVENT_HIT, 1, 5000), 0);
         if (strstr(ways[i].program, "sleep") == NULL) {
             assert_int_equal(rguard_fp_wait("wait/point", RGUARD_FP_EVENT_PAUSED, 1, 5000), 0);
@@ -346,7 +299,7 @@ static void waiters_are_told(void **state)
     for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
         struct waiter w = {rows[i].event, 99};
         set("wait/point", rows[i].program);
-        pthread_t t = start(wait_for_it, &w);
+        pthread_t t = start_thread(wait_for_it, &w);
         if (rows[i].end != nothing) {
             wait_until_waiting();
         }
@@ -403,7 +356,7 @@ static void order_holds_the_second_back(void **state)
                 i < 2 ? "order wait/a < wait/b" : "order wait/a < wait/b timeout 40ms", NULL),
             0);
         __atomic_store_n(&b_ns, 0, __ATOMIC_SEQ_CST);
-        pthread_t t = start(hit_b, NULL);
+        pthread_t t = start_thread(hit_b, NULL);
         nanosleep(&ts, NULL);
         assert_int_equal(__atomic_load_n(&b_ns, __ATOMIC_SEQ_CST), 0);
         if (ways[i] != NULL) {
@@ -416,7 +369,7 @@ static void order_holds_the_second_back(void **state)
         rguard_fp_off_all();
     }
     assert_int_equal(rguard_fp_configure("order wait/a < wait/b", NULL), 0);
-    pthread_t t = start(hit_b, NULL);
+    pthread_t t = start_thread(hit_b, NULL);
     nanosleep(&ts, NULL);
     assert_int_equal(rguard_fp_off("wait/a"), 0); /* nothing to wait for any more */
     pthread_join(t, NULL);
@@ -457,7 +410,7 @@ static uint64_t fired_by_eight(const char *program)
     uint64_t sum = 0;
     set("wait/if", program);
     for (int i = 0; i < 8; i++) {
-        t[i] = start(hit_if_often, &fired[i]);
+        t[i] = start_thread(hit_if_often, &fired[i]);
     }
     for (int i = 0; i < 8; i++) {
         pthread_join(t[i], NULL);
