@@ -382,8 +382,8 @@ RGUARD_API void rguard_fp_fini(void);
     } while (0)
 
 /* uint32_t: the action that fired. bitflip, torn, zero, garbage and overrun have been done to buf;
- * the site handles what else it declared in @caps, e.g. RGUARD_FP_CAN_DOUBLE_FREE. @buf and @len are
- * evaluated only when something fired. Overrun writes upwards from the end of @buf: what lies
+ * the site handles what else it declared in @caps, e.g. RGUARD_FP_CAN_DOUBLE_FREE. @buf and @len
+ * are evaluated only when something fired. Overrun writes upwards from the end of @buf: what lies
  * there is the site's responsibility. */
 #define RGUARD_FP_MUTATE(name, desc, caps, buf, len) \
     RGUARD_FP_DAMAGE(name, desc, RGUARD_FP_CAN_OVERRUN | (caps), buf, len)
@@ -408,7 +408,8 @@ struct rguard_fp_io
     uint64_t offset;
     /* What the device writes whole: drawn lengths are multiples of it. */
     size_t unit;
-    /* Set when RGUARD_FP_IO is above 0: this many bytes get there; len, but for short, torn, lost. */
+    /* Set when RGUARD_FP_IO is above 0: this many bytes get there; len, but for short, torn,
+     * lost. */
     size_t intact;
     /* For rguard_fp_io_done(); they start as 0. */
     uint32_t ending;

@@ -78,8 +78,8 @@ static void do_pause(char *rest, struct fp_answer *answer)
     arm_one(next_word(&rest), "pause", answer);
 }
 
-/* All of it or nothing, however many names it has. A line of the protocol is one line: ";" ends what
- * a newline ends in a file. */
+/* All of it or nothing, however many names it has. A line of the protocol is one line: ";" ends
+ * what a newline ends in a file. */
 static void do_configure(char *rest, struct fp_answer *answer)
 {
     struct rguard_fp_error err;

@@ -284,8 +284,8 @@ static int parse_text(struct cursor *c, struct fp_step *step)
 }
 
 /* Integer, true, false, an error's name, or a text. Whatever it is, a site that takes texts gets it
- * as it was written; one that takes integers refuses, when it is armed, what is none. A number has to
- * be one to its end, so that a slip does not become a text. */
+ * as it was written; one that takes integers refuses, when it is armed, what is none. A number has
+ * to be one to its end, so that a slip does not become a text. */
 static int parse_value(struct cursor *c, struct fp_step *step)
 {
     size_t start = c->pos;

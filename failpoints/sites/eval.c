@@ -56,7 +56,7 @@ static inline void tell(struct fp_point *point, bool counted, bool passed);
 
 /* ---- the way of a hit ------------------------------------------------------------------------ */
 
-/* 1. */
+/* 1: enter. A thread without a slot of its own (visitor.c) cannot take the short cut. */
 static __attribute__((hot)) APART struct rguard_fp_hit enter(const struct rguard_fp_site *site)
 {
     struct fp_point *point = __atomic_load_n(&site->program, __ATOMIC_ACQUIRE);
@@ -74,7 +74,7 @@ static __attribute__((hot)) APART struct rguard_fp_hit enter(const struct rguard
     return short_cut(site, point, self);
 }
 
-/* 2 and 3. */
+/* 2 and 3: wait, take a number. */
 static APART struct rguard_fp_hit begin_hit(const struct rguard_fp_site *site,
                                             struct fp_point *point, struct fp_visitor *self)
 {
@@ -93,7 +93,7 @@ static APART struct rguard_fp_hit begin_hit(const struct rguard_fp_site *site,
     return finish_hit(site, point, self, program, ordinal, alone);
 }
 
-/* 4 to 7. @alone: no other thread counts in this program. */
+/* 4 to 7: choose, fire, tell, leave. @alone: no other thread counts in this program. */
 static APART struct rguard_fp_hit finish_hit(const struct rguard_fp_site *site,
                                              struct fp_point *point, struct fp_visitor *self,
                                              struct fp_program *program, uint64_t ordinal,

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What the macros do to buffers and transfers. Invariant: where a fault happens comes from the hit's
- * draw alone, so the same seed damages the same bytes; and what was not declared is not touched:
- * only overrun writes beyond the buffer, from its end upwards. */
+/* What the macros do to buffers and transfers. Invariant: where a fault happens comes from the
+ * hit's draw alone, so the same seed damages the same bytes; and what was not declared is not
+ * touched: only overrun writes beyond the buffer, from its end upwards. */
 #include "failpoints/sites/act.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
@@ -33,8 +33,8 @@ static void write_past_end(unsigned char *buf, size_t len, uint32_t n)
     }
 }
 
-/* @wanted bytes at a drawn place, or all of them. Garbage differs from what was there in every byte:
- * a fault that changes nothing would be a false alarm for whoever has to find it. */
+/* @wanted bytes at a drawn place, or all of them. Garbage differs from what was there in every
+ * byte: a fault that changes nothing would be a false alarm for whoever has to find it. */
 static void overwrite(struct rguard_fp_hit hit, unsigned char *buf, size_t len)
 {
     size_t n = hit.len < len ? hit.len : len;

@@ -417,8 +417,8 @@ static const struct fp_order *order_of(const struct fp_plan *plan, const struct 
     return point->order;
 }
 
-/* Would @point, as things are planned, have to wait for @target? @steps ends a walk through a circle
- * that was there before; there are never more edges than that. */
+/* Would @point, as things are planned, have to wait for @target? @steps ends a walk through a
+ * circle that was there before; there are never more edges than that. */
 static bool waits_for(const struct fp_plan *plan, const struct fp_point *point,
                       const struct fp_point *target, unsigned steps)
 {

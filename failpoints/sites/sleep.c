@@ -4,8 +4,8 @@
  * Invariants
  *   - Every wait is on a futex word that changes after the thing that is waited for: what happens
  *     between looking and sleeping makes the sleep return at once.
- *   - gate = threads in pause << 32 | permits, permits <= threads: a permit that nobody took is gone
- *     when the last of them is, so a release never frees who pauses later.
+ *   - gate = threads in pause << 32 | permits, permits <= threads: a permit that nobody took is
+ *     gone when the last of them is, so a release never frees who pauses later.
  *   - Deadlines are absolute: signals do not stretch them. */
 #include "failpoints/sites/sleep.h"
 

@@ -3,18 +3,20 @@
  *
  *     thread --plain store--> its slot <--membarrier(), load-- who swaps a program, or counts too
  *
- * A locked instruction costs as much as everything else at an armed site together, and most sites are
- * passed by one thread. So a thread says where it is with a plain store into a slot of its own, and whoever
- * needs to know pays for the barrier of both sides with membarrier(2).
+ * A locked instruction costs as much as everything else at an armed site together, and most sites
+ * are passed by one thread. So a thread says where it is with a plain store into a slot of its own,
+ * and whoever needs to know pays for the barrier of both sides with membarrier(2).
  *
  * Invariants
- *   - A slot belongs to one living thread. A thread writes inside = point before it loads anything of the
- *     point, so after a swap and a membarrier() whoever is not seen inside will find what is new.
- *   - program->owner is nobody, one visitor, or FP_SHARED for good. Only the owner changes counts with plain
- *     loads and stores, and only while its inside has FP_COUNTING; everybody else waits for the change to
- *     FP_SHARED, which is made after the owner has been seen without it. Nobody blocks while counting.
- *   - A thread that got no slot (no membarrier, more than FP_VISITORS threads) is counted in point->users
- *     and owns nothing: the same answers, more slowly. */
+ *   - A slot belongs to one living thread. A thread writes inside = point before it loads anything
+ *     of the point, so after a swap and a membarrier() whoever is not seen inside will find what is
+ *     new.
+ *   - program->owner is nobody, one visitor, or FP_SHARED for good. Only the owner changes counts
+ *     with plain loads and stores, and only while its inside has FP_COUNTING; everybody else waits
+ *     for the change to FP_SHARED, which is made after the owner has been seen without it. Nobody
+ *     blocks while counting.
+ *   - A thread that got no slot (no membarrier, more than FP_VISITORS threads) is counted in
+ *     point->users and owns nothing: the same answers, more slowly. */
 #include "failpoints/sites/visitor.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
@@ -34,7 +36,8 @@ static bool barriers; /* the kernel has them; set before threads are started, an
 
 _Thread_local struct fp_here rguard__fp_here __attribute__((tls_model("initial-exec")));
 
-/* A process that has been forbidden to ask waits: no store stays in a processor's buffer so long. */
+/* A process that has been forbidden to ask waits: no store stays in a processor's buffer so
+ * long. */
 static void barrier(void)
 {
     if (syscall(SYS_membarrier, MEMBARRIER_CMD_PRIVATE_EXPEDITED, 0, 0) != 0) {
@@ -59,8 +62,8 @@ void rguard__fp_visitors_barrier(void)
 
 /* ---- slots ----------------------------------------------------------------------------------- */
 
-/* Takes the slot if it is free or its thread has ended. The upper half of the word counts its owners:
- * a thread id that was given away again is not mistaken. */
+/* Takes the slot if it is free or its thread has ended. The upper half of the word counts its
+ * owners: a thread id that was given away again is not mistaken. */
 static bool take(struct fp_visitor *v, uint32_t tid, bool look)
 {
     uint64_t owner = __atomic_load_n(&v->owner, __ATOMIC_ACQUIRE);

@@ -15,8 +15,8 @@ struct fp_visitor
 #define FP_ENDING ((uintptr_t)1)
 #define FP_SHARED ((uintptr_t)2)
 
-/* Initial-exec: a site may be reached in a signal handler, where the first use of a lazy TLS block would
- * allocate. */
+/* Initial-exec: a site may be reached in a signal handler, where the first use of a lazy TLS block
+ * would allocate. */
 extern _Thread_local struct fp_here
 {
     struct fp_visitor *visitor; /* NULL: none yet, or refused */
@@ -26,8 +26,8 @@ extern _Thread_local struct fp_here
 
 void rguard__fp_visitors_begin(void);  /* before threads are started */
 void rguard__fp_visitors_forked(void); /* in the child */
-/* What other threads did before it is seen after it, and the other way round, as if both sides had a
- * barrier there. A few microseconds. */
+/* What other threads did before it is seen after it, and the other way round, as if both sides had
+ * a barrier there. A few microseconds. */
 void rguard__fp_visitors_barrier(void);
 /* A slot for the calling thread, NULL when there is none. Async-signal-safe. */
 struct fp_visitor *rguard__fp_enroll(void);
@@ -37,8 +37,8 @@ bool rguard__fp_visited(const struct fp_point *point);
  * shared. */
 bool rguard__fp_own(struct fp_program *program, struct fp_visitor *self);
 
-/* From here on nothing of the point is freed, and the owner of its program may count. @self is NULL for a
- * thread without a slot. */
+/* From here on nothing of the point is freed, and the owner of its program may count. @self is NULL
+ * for a thread without a slot. */
 static inline void fp_enter(struct fp_visitor *self, struct fp_point *point)
 {
     if (self == NULL) {

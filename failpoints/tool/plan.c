@@ -5,12 +5,12 @@
  *   - What is printed is a pure function of the arguments and the catalogue: own generator, sorted
  *     recipes, both named in the first line. The plan is what to keep; --only cuts steps out of it
  *     without changing the others.
- *   - Budget quorum: from the step that wounds a node to the line that heals it, at most a minority is
- *     wounded, and no node's log is damaged while another's is: whatever was acknowledged is whole on
- *     one node that is up, so a cluster that loses something has a defect.
+ *   - Budget quorum: from the step that wounds a node to the line that heals it, at most a minority
+ *     is wounded, and no node's log is damaged while another's is: whatever was acknowledged is
+ *     whole on one node that is up, so a cluster that loses something has a defect.
  *
- *   - Every replica with writes passes every site of a recipe; one that only the leader passes is for
- *     "node leader", whoever that is by then.
+ *   - Every replica with writes passes every site of a recipe; one that only the leader passes is
+ *     for "node leader", whoever that is by then.
  *
  *     step N node K when hit(SITE,H) arm SITE=PROGRAM expect fired(1)
  *     heal node K after N expect converged */
@@ -169,7 +169,8 @@ static void heal(struct plan *p, uint64_t node)
     p->wound[node] = NONE;
 }
 
-/* Before @wound is done to @node: whoever stands in the way of the budget is healed, oldest first. */
+/* Before @wound is done to @node: whoever stands in the way of the budget is healed, oldest
+ * first. */
 static void make_room(struct plan *p, uint64_t node, enum wound wound)
 {
     if (p->wounded[node] != 0) {

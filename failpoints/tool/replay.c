@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A journal, read back: as a list, or as a config that makes the same faults happen at the same hits.
+/* A journal, read back: as a list, or as a config that makes the same faults happen at the same
+ * hits.
  *
- * Invariant: what replay prints is a pure function of what fired (names, ordinals, steps, seeds), not of
- * when or in which process: two runs with one seed that fired alike print the same bytes. */
+ * Invariant: what replay prints is a pure function of what fired (names, ordinals, steps, seeds),
+ * not of when or in which process: two runs with one seed that fired alike print the same bytes. */
 #include "failpoints/sites/journal.h"
 #include "failpoints/tool/tool.h"
 

@@ -2,7 +2,8 @@
 /* A command for running processes: its words become one line of the protocol, which goes to one
  * socket (-s) or to those in a directory that are chosen (-d, -n).
  *
- * Invariant: each is asked in turn, whatever the others said; the first failure is the exit code. */
+ * Invariant: each is asked in turn, whatever the others said; the first failure is the exit
+ * code. */
 #include "failpoints/tool/tool.h"
 
 #include <dirent.h>
