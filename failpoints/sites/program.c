@@ -28,7 +28,7 @@ static uint64_t key_of(uint64_t seed, const char *node, uint64_t name_hash)
 /* ---- building -------------------------------------------------------------------------------- */
 
 /* Texts that sites were handed: they may keep them, so they stay. Equal ones are one. */
-static const char *intern(const char *text)
+static const char *intern(const char *text, size_t len)
 {
     static struct interned
     {
@@ -36,15 +36,15 @@ static const char *intern(const char *text)
         char text[];
     } * all;
     for (struct interned *i = all; i != NULL; i = i->next) {
-        if (strcmp(i->text, text) == 0) {
+        if (strlen(i->text) == len && memcmp(i->text, text, len) == 0) {
             return i->text;
         }
     }
-    struct interned *i = malloc(sizeof *i + strlen(text) + 1);
+    struct interned *i = calloc(1, sizeof *i + len + 1);
     if (i == NULL) {
         return NULL;
     }
-    strcpy(i->text, text);
+    memcpy(i->text, text, len);
     i->next = all;
     all = i;
     return i->text;
@@ -153,18 +153,19 @@ static bool intern_texts(struct fp_program *p)
 {
     for (uint32_t i = 0; i < p->nsteps; i++) {
         const struct fp_step *s = &p->steps[i];
-        char text[FP_MAX_MESSAGE + 1];
-        if (s->action == RGUARD_FP_RETURN || s->text_len > 0) {
-            size_t n = s->quoted ? rguard__fp_unescape(p->source + s->text, s->text_len, text)
-                                 : s->text_len;
-            if (!s->quoted) {
-                memcpy(text, p->source + s->text, n);
-                text[n] = '\0';
-            }
-            p->texts[i] = intern(text);
-            if (p->texts[i] == NULL) {
-                return false;
-            }
+        if (s->action != RGUARD_FP_RETURN && s->text_len == 0) {
+            continue;
+        }
+        const char *text = p->source + s->text;
+        size_t len = s->text_len;
+        char plain[FP_MAX_MESSAGE + 1];
+        if (s->quoted) {
+            len = rguard__fp_unescape(text, len, plain);
+            text = plain;
+        }
+        p->texts[i] = intern(text, len);
+        if (p->texts[i] == NULL) {
+            return false;
         }
     }
     return true;

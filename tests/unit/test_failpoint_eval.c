@@ -91,6 +91,15 @@ static void first_term_that_fires_wins(void **state)
     }
 }
 
+static void a_number_may_be_longer_than_a_text(void **state)
+{
+    (void)state;
+    char program[1024];
+    snprintf(program, sizeof program, "return(%0900d)", 7);
+    set("eval/value", program);
+    assert_int_equal(site_value(), 7);
+}
+
 static void counters_count(void **state)
 {
     (void)state;
@@ -690,6 +699,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_teardown(nothing_is_armed_at_first, off_all),
         cmocka_unit_test_teardown(first_term_that_fires_wins, off_all),
+        cmocka_unit_test_teardown(a_number_may_be_longer_than_a_text, off_all),
         cmocka_unit_test_teardown(counters_count, off_all),
         cmocka_unit_test_teardown(errno_is_kept, off_all),
         cmocka_unit_test_teardown(one_name_is_one_point, off_all),
