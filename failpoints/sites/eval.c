@@ -49,6 +49,8 @@ static struct rguard_fp_hit finish_hit(const struct rguard_fp_site *site, struct
                                        struct fp_visitor *self, struct fp_program *program,
                                        uint64_t ordinal, bool alone);
 static void wait_turn(struct fp_point *point, struct fp_visitor *self);
+static inline struct rguard_fp_hit pass_by(struct fp_point *point, struct fp_visitor *self,
+                                           bool counted);
 static const struct fp_armed_term *choose(struct fp_program *program, uint64_t ordinal, bool alone);
 static struct rguard_fp_hit fire(struct fp_point *point, struct fp_program *program,
                                  const struct fp_armed_term *a, uint64_t ordinal, bool wants_text);
@@ -83,12 +85,9 @@ static APART struct rguard_fp_hit begin_hit(const struct rguard_fp_site *site,
     if (program == NULL ||
         (program->place.file_len > 0 && !rguard__fp_site_at(site, &program->place))) {
         /* The site is hot for an order line only, or was disarmed a moment ago. */
-        fp_stop_counting(self, point);
-        tell(point, false, true);
-        fp_leave(self, point);
-        return NOTHING;
+        return pass_by(point, self, false);
     }
-    bool alone = rguard__fp_own(program, self);
+    bool alone = fp_owns(self, program) || rguard__fp_own(program, self);
     uint64_t ordinal = fp_count(&program->ordinal, alone);
     return finish_hit(site, point, self, program, ordinal, alone);
 }
@@ -100,16 +99,13 @@ static APART struct rguard_fp_hit finish_hit(const struct rguard_fp_site *site,
                                              bool alone)
 {
     const struct fp_armed_term *chosen = choose(program, ordinal, alone);
-    bool fires = chosen != NULL && program->steps[chosen->term.first_step].action != RGUARD_FP_OFF;
-    if (fires) {
-        fp_count(&program->fired, alone);
+    if (chosen == NULL || program->steps[chosen->term.first_step].action == RGUARD_FP_OFF) {
+        return pass_by(point, self, true);
     }
+    fp_count(&program->fired, alone);
     fp_stop_counting(self, point);
-
-    struct rguard_fp_hit hit = NOTHING;
-    if (fires) {
-        hit = fire(point, program, chosen, ordinal, site->caps & RGUARD_FP_CAN_TEXT);
-    }
+    bool wants_text = (site->caps & RGUARD_FP_CAN_TEXT) != 0;
+    struct rguard_fp_hit hit = fire(point, program, chosen, ordinal, wants_text);
     tell(point, true, hit.ending == RGUARD_FP_NONE);
     fp_leave(self, point);
     /* With "torn+kill" the end comes in mutate.c, once the damage is done. */
@@ -117,6 +113,16 @@ static APART struct rguard_fp_hit finish_hit(const struct rguard_fp_site *site,
         rguard__fp_end(hit.ending, hit.status);
     }
     return hit;
+}
+
+/* 6 and 7, when nothing fires. */
+static inline struct rguard_fp_hit pass_by(struct fp_point *point, struct fp_visitor *self,
+                                           bool counted)
+{
+    fp_stop_counting(self, point);
+    tell(point, counted, true);
+    fp_leave(self, point);
+    return NOTHING;
 }
 
 /* Cold, so that the compiler moves the call out of the way at every site. What it calls is not. */
@@ -348,8 +354,7 @@ static struct rguard_fp_hit short_cut(const struct rguard_fp_site *site, struct 
                                       struct fp_visitor *self)
 {
     struct fp_program *program = __atomic_load_n(&point->program, __ATOMIC_SEQ_CST);
-    if (program == NULL || !program->simple ||
-        __atomic_load_n(&program->owner, __ATOMIC_ACQUIRE) != (uintptr_t)self ||
+    if (program == NULL || !program->simple || !fp_owns(self, program) ||
         __atomic_load_n(&point->order, __ATOMIC_SEQ_CST) != NULL) {
         return begin_hit(site, point, self);
     }

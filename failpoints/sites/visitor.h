@@ -37,6 +37,11 @@ bool rguard__fp_visited(const struct fp_point *point);
  * shared. */
 bool rguard__fp_own(struct fp_program *program, struct fp_visitor *self);
 
+static inline bool fp_owns(const struct fp_visitor *self, const struct fp_program *program)
+{
+    return self != NULL && __atomic_load_n(&program->owner, __ATOMIC_ACQUIRE) == (uintptr_t)self;
+}
+
 /* From here on nothing of the point is freed, and the owner of its program may count. @self is NULL
  * for a thread without a slot. */
 static inline void fp_enter(struct fp_visitor *self, struct fp_point *point)
