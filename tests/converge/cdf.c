@@ -1,186 +1,66 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Cumulative distribution of write recovery: a strip per fault and role, one above the other on one
- * logarithmic axis, each named on its left and told in figures on its right.
+/* Cumulative distribution of write recovery for one fault at one role.
  *
- *                  labels of the reference lines, in rows
- *     oob_write        __/  :  : :                     p50 2.5, max 3.6 ms
- *     leader        __|     :  : :       ___/~~        libraft p50 430, max 504 ms
- *     ------------------------------------------
- *     kill                  :  : :  __/                p50 245, max 273 ms
- *     leader                :  : :_|     __/~~         libraft p50 434, max 618 ms
- *     ------------------------------------------
- *                  1 ms     10    100    1000
+ *     raftguard: median 232, slowest 286 ms
+ *     libraft alone: median 436, slowest 486 ms
+ *              :    __/        __/
+ *              :  _|        __|
+ *     0 ms    150        300        450
  *
  * A curve rises by the share of all runs, so one that ends half way up says that the others never
  * came back. */
-#include <math.h>
-#include <stdio.h>
 #include <stdlib.h>
 
 #include "svg.h"
 
-#define LEFT      124.0
-#define RIGHT     (CV_SVG_WIDTH - 186)
-#define STRIP_MIN 38.0 /* two lines of text */
-#define STRIP_MAX 96.0
-#define ALL       320.0 /* what a few strips share */
-#define GAP       5.0   /* between a curve's 100 % and the strip above */
+#define LINE 17
+#define PLOT 64
 
-struct axis
+static void name_curve(const struct cv_row *row, int y, struct cv_text *out)
 {
-    double low, high; /* log10 of ms */
-    double top, bottom, strip;
-};
-
-static double x_of(const struct axis *a, double ms)
-{
-    return LEFT + (RIGHT - LEFT) * (log10(ms) - a->low) / (a->high - a->low);
-}
-
-static void grid(const struct axis *a, struct cv_text *out)
-{
-    static const int steps[] = {1, 2, 5};
-    for (double decade = floor(a->low); decade <= a->high; decade++) {
-        for (size_t k = 0; k < 3; k++) {
-            double ms = steps[k] * pow(10, decade);
-            if (log10(ms) < a->low - 1e-9 || log10(ms) > a->high + 1e-9) {
-                continue;
-            }
-            cv_text_add(out,
-                        "<line class='grid' x1='%.1f' x2='%.1f' y1='%.1f' y2='%.1f'/><text "
-                        "class='mid dim' x='%.1f' y='%.1f'>%g</text>\n",
-                        x_of(a, ms), x_of(a, ms), a->top, a->bottom, x_of(a, ms), a->bottom + 16,
-                        ms);
-        }
+    struct cv_summary w = cv_summarise(&row->write_recovery);
+    cv_text_add(out, "<text class='%s' y='%d'>%s: ", cv_system_name(row->system), y,
+                cv_system_words(row->system));
+    if (w.n == 0) {
+        cv_text_add(out, "%s</text>\n", row->unnoticed == row->n_runs ? "not noticed" : "never");
+    } else {
+        cv_text_add(out, "median %s, slowest %s ms</text>\n", cv_figure(w.p50).text,
+                    cv_figure(w.max).text);
     }
-    cv_text_add(out,
-                "<text class='mid dim' x='%.1f' y='%.1f'>milliseconds from the fault to the "
-                "first acknowledged write (log scale)</text>\n",
-                (LEFT + RIGHT) / 2, a->bottom + 34);
 }
 
-/* ---- strips ---------------------------------------------------------------------------------- */
-
-static bool begins_strip(const struct cv_report *r, size_t i)
-{
-    const struct cv_row *row = &r->rows[i], *before = row - 1;
-    return i == 0 || row->fault != before->fault || row->role != before->role;
-}
-
-static void curve(const struct axis *a, const struct cv_row *row, double floor_y,
-                  struct cv_text *out)
+static void curve(struct cv_scale s, const struct cv_row *row, int y, struct cv_text *out)
 {
     double *v = cv_sorted(&row->write_recovery);
-    size_t n = row->write_recovery.n;
-    if (n == 0) {
+    if (v == NULL) {
         return;
     }
-    cv_text_add(out, "<path class='curve %s' d='M%.2f %.2f",
-                row->system == CV_RAFTGUARD ? "own" : "bare", x_of(a, v[0]), floor_y);
-    for (size_t i = 0; i < n; i++) {
+    cv_svg_path_begin(row->system == CV_RAFTGUARD ? "curve own" : "curve bare", y, PLOT, out);
+    cv_text_add(out, "M%.2f %d", cv_percent(s, v[0]), PLOT);
+    for (size_t i = 0; i < row->write_recovery.n; i++) {
         double share = (double)(i + 1) / (double)row->n_runs;
-        cv_text_add(out, "H%.2fV%.2f", x_of(a, v[i]), floor_y - (a->strip - GAP) * share);
+        cv_text_add(out, "H%.2fV%.2f", cv_percent(s, v[i]), PLOT * (1 - share));
     }
-    cv_text_add(out, "'/>\n");
+    cv_svg_path_end(out);
     free(v);
 }
 
-static void figures(const struct cv_row *row, double y, struct cv_text *out)
+void cv_svg_cdf(const struct cv_report *r, size_t first, struct cv_text *out)
 {
-    struct cv_summary s = cv_summarise(&row->write_recovery);
-    bool own = row->system == CV_RAFTGUARD;
-    cv_text_add(out, "<text class='%s' x='%.1f' y='%.1f'>%s", own ? "strong ownt" : "dim",
-                RIGHT + 10, y, own ? "" : "libraft ");
-    if (s.n == 0) {
-        cv_text_add(out, "never</text>\n");
-    } else {
-        char p50[24], max[24];
-        cv_format_ms(p50, sizeof p50, s.p50);
-        cv_format_ms(max, sizeof max, s.max);
-        cv_text_add(out, "p50 %s, max %s ms</text>\n", p50, max);
+    struct cv_scale s = cv_scale_of(r);
+    const struct cv_row *rows = &r->rows[first];
+    int n = cv_baseline_of(r, first) != NULL ? 2 : 1, top = n * LINE + 8;
+    cv_svg_open(top + PLOT + CV_AXIS_HEIGHT, "Share of the runs in which writes were back", out);
+    cv_text_add(out, "<rect class='track' width='100%%' y='%d' height='%d'/>\n", top, PLOT);
+    if (r->options->election_ms <= s.end) {
+        cv_svg_path_begin("timeout", top, PLOT, out);
+        cv_text_add(out, "M%.2f 0v%d", cv_percent(s, r->options->election_ms), PLOT);
+        cv_svg_path_end(out);
     }
-}
-
-static void strips(const struct cv_report *r, const struct axis *a, struct cv_text *out)
-{
-    double top = a->top - a->strip;
-    for (size_t i = 0; i < r->n_rows; i++) {
-        const struct cv_row *row = &r->rows[i];
-        if (begins_strip(r, i)) {
-            top += a->strip;
-            cv_text_add(out,
-                        "<text class='end strong' x='%.1f' y='%.1f'>%s</text><text class='end dim' "
-                        "x='%.1f' y='%.1f'>%s</text><line class='grid' x1='0' x2='%.1f' y1='%.1f' "
-                        "y2='%.1f'/>\n",
-                        LEFT - 10, top + 16, row->fault->name, LEFT - 10, top + 30,
-                        cv_role_name(row->role), CV_SVG_WIDTH, top + a->strip, top + a->strip);
-        }
-        curve(a, row, top + a->strip, out);
-        figures(row, top + (row->system == CV_RAFTGUARD ? 16 : 30), out);
+    for (int i = 0; i < n; i++) {
+        name_curve(&rows[i], (i + 1) * LINE, out);
+        curve(s, &rows[i], top, out);
     }
-}
-
-/* ---- the picture ----------------------------------------------------------------------------- */
-
-struct mark
-{
-    double ms;
-    const char *color;
-    char text[64];
-    int row;
-    double left;
-};
-
-static void draw_mark(const struct axis *a, const struct mark *m, struct cv_text *out)
-{
-    double x = x_of(a, m->ms), y = 12 + CV_LABEL_STEP * m->row;
-    cv_text_add(out,
-                "<line class='mark %s' x1='%.1f' x2='%.1f' y1='%.1f' y2='%.1f'/><text class='ev "
-                "%st' x='%.1f' y='%.1f'>%s</text>\n",
-                m->color, x, x, y - 8, a->bottom, m->color, m->left, y, m->text);
-}
-
-static void range(const struct cv_report *r, struct axis *a)
-{
-    double least = CV_PUBLISHED_TIKV_MS, most = CV_PUBLISHED_ETCD_MS;
-    most = r->options->election_ms > most ? r->options->election_ms : most;
-    least = r->options->election_ms < least ? r->options->election_ms : least;
-    for (size_t i = 0; i < r->n_rows; i++) {
-        struct cv_summary s = cv_summarise(&r->rows[i].write_recovery);
-        least = s.n != 0 && s.min < least ? s.min : least;
-        most = s.n != 0 && s.max > most ? s.max : most;
-    }
-    a->low = log10(least > 0.01 ? least * 0.8 : 0.01);
-    a->high = log10(most * 1.6);
-}
-
-void cv_svg_cdf(const struct cv_report *r, struct cv_text *out)
-{
-    struct mark marks[3] = {{CV_PUBLISHED_TIKV_MS, "m0", "TiKV, published: 89 ms", 0, 0},
-                            {CV_PUBLISHED_ETCD_MS, "m1", "etcd, published: 127 ms", 0, 0},
-                            {r->options->election_ms, "m2", "", 0, 0}};
-    snprintf(marks[2].text, sizeof marks[2].text, "election timeout: %u ms",
-             r->options->election_ms);
-    struct axis a;
-    struct cv_labels labels = {.n = 0};
-    range(r, &a);
-    for (size_t i = 0; i < 3; i++) {
-        double w = cv_label_width(marks[i].text);
-        marks[i].left = cv_label_left(x_of(&a, marks[i].ms), w, CV_SVG_WIDTH);
-        marks[i].row = cv_labels_place(&labels, marks[i].left, marks[i].left + w);
-    }
-    size_t n = 0;
-    for (size_t i = 0; i < r->n_rows; i++) {
-        n += begins_strip(r, i);
-    }
-    a.strip = fmin(fmax(ALL / (double)n, STRIP_MIN), STRIP_MAX);
-    a.top = CV_LABEL_STEP * labels.rows + 6;
-    a.bottom = a.top + a.strip * (double)n;
-    cv_text_add(out, "<svg viewBox='0 0 %.0f %.0f' role='img'>\n", CV_SVG_WIDTH, a.bottom + 40);
-    grid(&a, out);
-    for (size_t i = 0; i < 3; i++) {
-        draw_mark(&a, &marks[i], out);
-    }
-    strips(r, &a, out);
+    cv_svg_axis(s, top + PLOT, out);
     cv_text_add(out, "</svg>\n");
 }

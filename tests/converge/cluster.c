@@ -266,7 +266,7 @@ static void last_line(const struct cv_cluster *c, unsigned id, char *buf, size_t
 }
 
 /* true when one leads, the others follow it and nobody misses a peer. */
-static bool settled(struct cv_cluster *c, unsigned *leader, uint64_t *term)
+static bool is_ready(struct cv_cluster *c, unsigned *leader, uint64_t *term)
 {
     unsigned leaders = 0;
     uint64_t first_term = 0;
@@ -310,7 +310,7 @@ int cv_cluster_ready(struct cv_cluster *c, unsigned timeout_ms, unsigned *leader
                     WIFEXITED(status) ? WEXITSTATUS(status) : WTERMSIG(status), why);
             return -1;
         }
-        if (settled(c, leader, term)) {
+        if (is_ready(c, leader, term)) {
             return 0;
         }
         pause_ms(5);

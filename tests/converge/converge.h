@@ -9,15 +9,14 @@
 /* What the parts of rguard-converge share: the command line, the faults, one run, one row, the
  * whole report. */
 
-#define CV_NAME_MAX 64
-
-/* @source Figures that others published for the same kind of fault, drawn into every report. */
+/* @source Figures that others published for the same kind of fault, a footnote of every report. */
 #define CV_PUBLISHED_ETCD_MS 127.0
 #define CV_PUBLISHED_TIKV_MS 89.0
 
 struct cv_fault
 {
     const char *name;
+    const char *words;     /* "a double free" */
     int fault_class;       /* enum cv_fault_class */
     const char *failpoint; /* site and program; NULL: a signal */
     const char *program;
@@ -31,7 +30,7 @@ struct cv_fault
 /* The faults of this version, ended by a NULL name. */
 extern const struct cv_fault cv_faults[];
 const struct cv_fault *cv_fault_find(const char *name, size_t len);
-/* A name that CONVERGENCE.md reserves, offered or not. */
+/* A name that is kept for a fault, offered by this version or not. */
 bool cv_fault_reserved(const char *name, size_t len);
 
 enum cv_system { CV_RAFTGUARD = 0, CV_LIBRAFT };
@@ -80,10 +79,10 @@ struct cv_run
 struct cv_timeline
 {
     unsigned nodes, victim, leader0, number;
-    uint64_t down_ns;
+    uint64_t end_ns; /* of the load */
     struct cv_times times;
-    struct cv_events ev[CV_MAX_NODES]; /* all but the single applications, around the fault */
-    struct cv_history acks;            /* acknowledged writes around the fault */
+    struct cv_events ev[CV_MAX_NODES]; /* all but the single applications, from the fault on */
+    struct cv_history acks;            /* acknowledged writes from the fault on */
 };
 
 struct cv_row
@@ -93,7 +92,9 @@ struct cv_row
     struct cv_run *runs;
     size_t n_runs, cap_runs;
     unsigned correct, unavailable, unsafe, redone, fast, died;
+    unsigned unnoticed, diverged, unread; /* runs; see cv_times and cv_judgement */
     uint64_t acked, lost;
+    double load_s; /* for how long load was offered, all runs together */
     struct cv_samples write_recovery, convergence, longest_gap;
     struct cv_samples detect, contain, verify, rollback, handover, election, rejoin, first_ack;
     struct cv_timeline worst; /* by write recovery; a run that was not correct is worse than any */
@@ -135,14 +136,37 @@ void cv_row_add(struct cv_row *row, const struct cv_run *run, const struct cv_tr
 void cv_row_free(struct cv_row *row);
 /* Is run number @run, which was not correct, told in full? Of a baseline row only the first is. */
 bool cv_row_lists(const struct cv_row *row, size_t run);
+/* Did most of the write recovery pass before the fault was found, while writes went on? */
+bool cv_row_found_late(const struct cv_row *row);
+/* A case is one fault at one role: a row of raftguard, and behind it that of libraft or none. */
+bool cv_begins_case(const struct cv_report *r, size_t row);
+const struct cv_row *cv_baseline_of(const struct cv_report *r, size_t row);
 /* Derived figures of one run. */
 void cv_run_derive(struct cv_run *run, const struct cv_trial *t, const struct cv_options *o);
 size_t cv_runs_done(const struct cv_report *r);
 /* 0, 3, 4 or 5 over all raftguard rows. */
 int cv_exit_code(const struct cv_report *r);
 
-/* ---- report.c, html.c: the three files. The headline is the first line of two of them. */
+/* ---- words.c */
+struct cv_figure
+{
+    char text[24];
+};
+/* "0.040", "3.1", "127": enough digits for the size; "-" for NaN. */
+struct cv_figure cv_figure(double ms);
+struct cv_figure cv_lost_figure(const struct cv_row *row);
+const char *cv_system_words(int system);
+/* "Leader hit by a double free" */
+void cv_say_case(const struct cv_row *row, struct cv_text *out);
+/* The first line is the story of the first case, then the totals of all. */
+void cv_say_story(const struct cv_report *r, struct cv_text *out);
+void cv_say_totals(const struct cv_report *r, struct cv_text *out);
 void cv_report_headline(const struct cv_report *r, struct cv_text *out);
+void cv_say_load(struct cv_text *out);
+void cv_say_published(struct cv_text *out);
+
+/* ---- report.c, html.c, summary.c: the four files. There is a row, and each has a run. */
+void cv_report_svg(const struct cv_report *r, struct cv_text *out);
 void cv_report_json(const struct cv_report *r, struct cv_text *out);
 void cv_report_text(const struct cv_report *r, struct cv_text *out);
 void cv_report_html(const struct cv_report *r, struct cv_text *out);

@@ -1,124 +1,150 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* report.html: one file, no script, nothing fetched. The first line of text says it all; then the
- * table, the distribution, the timelines, the map, the phases, and what the figures belong to. */
+/* report.html: one file, no script, nothing fetched, one column that fits a telephone. A sentence
+ * and a picture give the result; then come the figures, each fault in detail, and what it was all
+ * measured on. */
 #include <inttypes.h>
 #include <math.h>
-#include <stdio.h>
 #include <stdlib.h>
 
 #include "load.h"
 #include "svg.h"
 
 static const char style[] =
-    ":root{color-scheme:light dark;--bg:#ffffff;--fg:#1c2026;--dim:#656d78;--line:#dde1e6;"
-    "--good:#cfe9d6;--warn:#fbe3b3;--bad:#f6c1bd;--s0:#1f6fd0;--s1:#d1660f;--s2:#1f8a55;"
-    "--s3:#a0398f;--s4:#0f8a94;--s5:#b5303a;--s6:#6b5bd0;--grey:#c9d1db}\n"
-    "@media(prefers-color-scheme:dark){:root{--bg:#14171b;--fg:#e4e8ed;--dim:#98a2ae;"
-    "--line:#2d333b;--good:#1d4a2f;--warn:#57431a;--bad:#632723;--s0:#6cb0ff;--s1:#ff9d4d;"
-    "--s2:#5fd08f;--s3:#e58bd6;--s4:#4fd0da;--s5:#ff7b80;--s6:#aa9dff;"
+    ":root{color-scheme:light dark;--bg:#ffffff;--fg:#1c2026;--dim:#59626d;--line:#dde1e6;"
+    "--good:#cfe9d6;--warn:#fbe3b3;--bad:#f6c1bd;--own:#1f6fd0;--bare:#b8570a;--grey:#c9d1db}\n"
+    "@media(prefers-color-scheme:dark){:root{--bg:#14171b;--fg:#e4e8ed;--dim:#a5afba;"
+    "--line:#2d333b;--good:#1d4a2f;--warn:#57431a;--bad:#632723;--own:#6cb0ff;--bare:#ff9d4d;"
     "--grey:#434c58}}\n"
     "body{background:var(--bg);color:var(--fg);font:15px/1.5 system-ui,'DejaVu Sans',sans-serif;"
-    "max-width:980px;margin:24px auto;padding:0 16px}\n"
-    "h1{font-size:19px;line-height:1.4;margin:0 0 8px}h2{font-size:17px;margin:36px 0 4px}"
-    "h3{font-size:14px;margin:22px 0 2px}p{margin:4px 0 10px}.note{color:var(--dim);"
-    "font-size:13px}\n"
-    "table{border-collapse:collapse;font-size:13px;width:100%}td,th{padding:4px 6px;"
-    "border-bottom:1px solid var(--line);text-align:right;white-space:nowrap}td:first-child,"
-    "th:first-child{text-align:left}.wrap{overflow-x:auto}tr.ref{color:var(--dim)}"
-    "td.bad{background:var(--bad)}td.good{background:var(--good)}td.warn{background:var(--warn)}\n"
-    "svg{width:100%;height:auto;display:block;font:11px system-ui,'DejaVu Sans',sans-serif}"
-    "text{fill:var(--fg)}.mid{text-anchor:middle}.end{text-anchor:end}.strong{font-weight:600}"
-    "text.dim,tspan.dim{fill:var(--dim)}.grid{stroke:var(--line)}\n"
-    ".curve{fill:none;stroke-width:2.2}.own{stroke:var(--s0)}.ownt{fill:var(--s0)}"
-    ".bare{stroke:var(--dim);stroke-width:1.6}\n"
-    ".mark{stroke-width:1.4;stroke-dasharray:3 3}.m0{stroke:var(--s3)}.m1{stroke:var(--s5)}"
-    ".m2{stroke:var(--dim)}.m3{stroke:var(--s5)}.m4{stroke:var(--s2)}.m5{stroke:var(--s0)}"
-    ".m0t{fill:var(--s3)}.m1t{fill:var(--s5)}.m2t{fill:var(--dim)}.m3t{fill:var(--s5)}"
-    ".m4t{fill:var(--s2)}.m5t{fill:var(--s0)}\n"
-    ".cell.good{fill:var(--good)}.cell.warn{fill:var(--warn)}.cell.bad{fill:var(--bad)}"
-    ".cell.none{fill:none;stroke:var(--line)}\n"
-    ".p0,.p0t{fill:var(--s5)}.p1,.p1t{fill:var(--s1)}.p2,.p2t{fill:var(--s0)}.p3,.p3t{fill:var(--"
-    "s2)}"
-    ".p4,.p4t{fill:var(--s6)}.p5,.p5t{fill:var(--s3)}.p6,.p6t{fill:var(--s4)}\n"
-    ".st-leader{fill:var(--s0)}.st-follower{fill:var(--grey)}.st-candidate{fill:var(--s1)}"
-    ".st-contained{fill:var(--s5)}.st-down{fill:none;stroke:var(--dim);stroke-dasharray:2 2}"
-    ".st-probation{fill:var(--s6)}.st-starting{fill:var(--s4)}.tick{stroke:var(--fg)}.ev{paint-"
-    "order:stroke;stroke:var(--bg);"
-    "stroke-width:6px;"
-    "stroke-linejoin:round}.ack{stroke:var(--s2);fill:none}"
-    "code{font-size:13px;overflow-wrap:anywhere}\n";
+    "max-width:760px;margin:20px auto;padding:0 16px;overflow-wrap:break-word}\n"
+    "h1{font-size:clamp(17px,3vw,21px);line-height:1.35;margin:0 0 8px}\n"
+    "h2{font-size:16px;margin:28px 0 4px;padding-top:12px;border-top:1px solid var(--line)}\n"
+    "h3{font-size:14px;margin:20px 0 2px}p{margin:6px 0}ul{padding-left:18px}\n"
+    ".note{color:var(--dim)}.note,summary,li,code,table{font-size:13px}summary{cursor:pointer}\n"
+    "details[open]{border:1px solid var(--line);border-radius:6px;padding:8px}\n"
+    "table{border-collapse:collapse;width:100%}td,th{padding:3px 4px;text-align:right}\n"
+    "td{border-top:1px solid var(--line)}tr>:first-child{text-align:left;padding-left:0}\n"
+    "th{font-weight:400;color:var(--dim)}th[colspan]{font-weight:700;color:inherit;"
+    "padding-top:10px}\n"
+    ".bad{background:var(--bad)}.good{background:var(--good)}.warn{background:var(--warn)}\n"
+    "svg{display:block;overflow:visible}path{fill:none;vector-effect:non-scaling-stroke}\n"
+    ".curve{stroke-width:2}.own{stroke:var(--own)}.bare{stroke:var(--bare)}\n"
+    ".timeout{stroke:var(--dim);stroke-dasharray:3 3}.ack{stroke:#2fa36a;stroke-width:1.5}\n"
+    ".blue{--c:var(--own)}.grey{--c:var(--grey)}.ink{--c:var(--fg)}.red{--c:#dc4a52}"
+    ".yellow{--c:#dba514}.green{--c:#2fa36a}.violet{--c:#8a78e8}.pink{--c:#cc62b8}"
+    ".teal{--c:#22aab4}rect{fill:var(--c)}\n"
+    ".key{white-space:nowrap;margin-right:6px}.key:before{content:'';display:inline-block;"
+    "width:10px;height:10px;margin-right:4px;background:var(--c)}\n";
+
+/* ---- tables: several narrow ones, with the figure that matters first ------------------------- */
 
 static void cell(struct cv_text *out, double ms)
 {
-    char text[24] = "-";
-    if (isfinite(ms)) {
-        cv_format_ms(text, sizeof text, ms);
-    }
-    cv_text_add(out, "<td>%s</td>", text);
+    cv_text_add(out, "<td>%s</td>", cv_figure(ms).text);
 }
 
-static void table_row(const struct cv_row *row, struct cv_text *out)
+static void verdict_cells(const struct cv_row *row, struct cv_text *out)
+{
+    bool doubtful = row->unavailable != 0 || row->unnoticed != 0;
+    const char *color = row->unsafe != 0 ? "bad" : doubtful ? "warn" : "good";
+    cv_text_add(out,
+                "<td class='%s'>%u/%zu</td><td>%s</td><td>%" PRIu64 " in %.1f s</td><td>%u</td>",
+                color, row->correct, row->n_runs, cv_lost_figure(row).text, row->acked, row->load_s,
+                row->redone);
+}
+
+static void recovery_cells(const struct cv_row *row, struct cv_text *out)
 {
     struct cv_summary w = cv_summarise(&row->write_recovery);
-    struct cv_summary c = cv_summarise(&row->convergence);
-    const char *color = row->unsafe != 0 ? "bad" : row->unavailable != 0 ? "warn" : "good";
-    cv_text_add(out, "<tr><td>%s, %s/%s</td><td class='%s'>%u/%zu</td>",
-                cv_system_name(row->system), cv_role_name(row->role), row->fault->name, color,
-                row->correct, row->n_runs);
-    cell(out, w.min);
     cell(out, w.p50);
+    cell(out, w.min);
     cell(out, w.p95);
-    if (isfinite(w.p99)) {
-        cell(out, w.p99);
-    } else {
-        cv_text_add(out, "<td>n&lt;1000</td>");
-    }
+    cell(out, w.p99);
     cell(out, w.max);
+    cell(out, cv_summarise(&row->longest_gap).max);
+}
+
+static void convergence_cells(const struct cv_row *row, struct cv_text *out)
+{
+    struct cv_summary c = cv_summarise(&row->convergence);
     cell(out, c.p50);
     cell(out, c.p95);
     cell(out, c.max);
-    cell(out, cv_summarise(&row->longest_gap).max);
     if (row->role == CV_LEADER) {
         cv_text_add(out, "<td>%u/%zu</td>", row->fast, row->n_runs);
     } else {
         cv_text_add(out, "<td>-</td>"); /* nothing was handed over */
     }
-    cv_text_add(out, "<td>%" PRIu64 "</td><td>%" PRIu64 "</td><td>%u</td></tr>\n", row->acked,
-                row->lost, row->redone);
 }
 
-static void table(const struct cv_report *r, struct cv_text *out)
+struct table
 {
-    cv_text_add(
-        out,
-        "<div class='wrap'><table><tr><th></th><th></th><th colspan='5'>write recovery, "
-        "ms</th><th colspan='3'>convergence, ms</th><th>gap, "
-        "ms</th><th></th><th></th><th></th><th></th>"
-        "</tr>\n<tr><th>system, role/fault</th><th>correct</th><th>min</th><th>p50</th>"
-        "<th>p95</th><th>p99</th><th>max</th><th>p50</th><th>p95</th><th>max</th><th>max</th>"
-        "<th>fast</th><th>acked</th><th>lost</th><th>redone</th></tr>\n");
-    for (size_t i = 0; i < r->n_rows; i++) {
-        table_row(&r->rows[i], out);
+    const char *title, *heads[7], *note;
+    void (*cells)(const struct cv_row *row, struct cv_text *out);
+};
+
+static const struct table verdicts = {
+    "Was anything lost?",
+    {"correct", "lost", "acked", "redone"},
+    "Correct: writes went on, none that was acknowledged (acked) is lost, no read was stale, and "
+    "the replicas agree. Redone: runs in which the fault missed.",
+    verdict_cells};
+
+static const struct table recovery = {
+    "Write recovery, ms",
+    {"median", "min", "p95", "p99", "max", "gap"},
+    "From the fault to the first write that was sent after it and acknowledged; in a newer term, "
+    "if the leader was hit. p99 is given from 1000 runs on. Gap: the longest time without any "
+    "acknowledged write, from the fault to the end of the load.",
+    recovery_cells};
+
+static const struct table convergence = {
+    "Convergence, ms",
+    {"median", "p95", "max", "fast"},
+    "From the fault until all replicas hold the same content at the same index. Fast: runs in "
+    "which the leader handed over, and writes were back before any election timeout could end.",
+    convergence_cells};
+
+static void table(const struct cv_report *r, const struct table *t, struct cv_text *out)
+{
+    size_t columns = 0;
+    cv_text_add(out, "<h2>%s</h2>\n<table><tr><th></th>", t->title);
+    while (t->heads[columns] != NULL) {
+        cv_text_add(out, "<th>%s</th>", t->heads[columns++]);
     }
-    static const char rest[] =
-        "<td></td><td></td><td></td><td></td><td></td><td></td><td></td>"
-        "<td></td><td></td><td></td>";
+    cv_text_add(out, "</tr>\n");
+    for (size_t i = 0; i < r->n_rows; i++) {
+        if (cv_begins_case(r, i)) {
+            cv_text_add(out, "<tr><th colspan='%zu'>", columns + 1);
+            cv_say_case(&r->rows[i], out);
+            cv_text_add(out, "</th></tr>\n");
+        }
+        cv_text_add(out, "<tr><td>%s</td>", cv_system_name(r->rows[i].system));
+        t->cells(&r->rows[i], out);
+        cv_text_add(out, "</tr>\n");
+    }
+    cv_text_add(out, "</table>\n<p class='note'>%s</p>\n", t->note);
+}
+
+/* ---- the page -------------------------------------------------------------------------------- */
+
+static void result(const struct cv_report *r, struct cv_text *out)
+{
+    cv_text_add(out, "<h1>");
+    cv_say_story(r, out);
+    cv_text_add(out, "</h1>\n<p>");
+    cv_say_totals(r, out);
+    cv_text_add(out, "</p>\n<h2>Time until clients could write again</h2>\n");
+    cv_svg_summary(r, out);
     cv_text_add(out,
-                "<tr class='ref'><td>published: etcd, out-of-bounds "
-                "access</td><td></td><td></td><td>%.0f</td><td></td>%s</tr>\n",
-                CV_PUBLISHED_ETCD_MS, rest);
-    cv_text_add(out,
-                "<tr class='ref'><td>published: TiKV, double "
-                "free</td><td></td><td></td><td>%.0f</td><td></td>%s</tr></table></div>\n",
-                CV_PUBLISHED_TIKV_MS, rest);
-    cv_text_add(out,
-                "<p class='note'>Write recovery: from the fault to the first write that was sent "
-                "after it and acknowledged, for leader faults in a newer term. Convergence: from "
-                "the fault until all replicas hold one content digest at one index. Fast: the new "
-                "leader stood for election because of a notice, and writes were back before any "
-                "election timeout could end. Gap: the longest time without any acknowledged write "
-                "from the fault to the end of the load. p99 is quoted from 1000 runs on. What is "
-                "published was not measured here.</p>\n");
+                "<p class='note'>Bar: the median. Line: the slowest run. The pictures below "
+                "have the same scale.</p>\n");
+    if (r->options->baseline_libraft) {
+        cv_text_add(out,
+                    "<p class='note'>Libraft alone is the same key-value store on stock libraft, "
+                    "measured in turns with raftguard. Its memory has the same guard pages, so a "
+                    "store into one ends the process, which is started again at once.</p>\n");
+    }
 }
 
 static void problems(const struct cv_report *r, struct cv_text *out)
@@ -155,34 +181,29 @@ static void problems(const struct cv_report *r, struct cv_text *out)
     cv_text_add(out, any ? "</ul>\n" : "");
 }
 
-static void pictures(const struct cv_report *r, struct cv_text *out)
+static void cases(const struct cv_report *r, struct cv_text *out)
 {
-    cv_text_add(out,
-                "<h2>How long until writes were back</h2>\n<p class='note'>A curve rises by a "
-                "step for each run, from none to all of them. Blue: raftguard; grey: bare "
-                "libraft.</p>\n");
-    cv_svg_cdf(r, out);
-    cv_text_add(out, "<h2>The worst run of each fault</h2>\n");
     for (size_t i = 0; i < r->n_rows; i++) {
         const struct cv_row *row = &r->rows[i];
-        if (row->n_runs != 0) {
-            cv_text_add(out, "<h3>%s, %s/%s, run %u</h3>\n", cv_system_name(row->system),
-                        cv_role_name(row->role), row->fault->name, row->worst.number);
-            cv_svg_lanes(r, row, out);
+        if (cv_begins_case(r, i)) {
+            cv_text_add(out, "<h2>");
+            cv_say_case(row, out);
+            cv_text_add(out, "</h2>\n<p><code>%s</code>: %s.</p>\n", row->fault->name,
+                        row->fault->description);
+            cv_svg_cdf(r, i, out);
+            cv_text_add(out,
+                        "<p class='note'>A curve rises a step for each run whose writes are back. "
+                        "%s election timeout: %u ms.</p>\n",
+                        r->options->election_ms <= cv_scale_of(r).end ? "Dashed, the" : "The",
+                        r->options->election_ms);
         }
-    }
-    cv_text_add(out, "<h2>Fault by role</h2>\n");
-    cv_svg_heat(r, out);
-    cv_text_add(out,
-                "<h2>Phases</h2><p class='note'>Medians. Both bars of a pair have one scale; "
-                "pairs have their own.</p>\n");
-    for (size_t i = 0; i < r->n_rows; i++) {
-        const struct cv_row *row = &r->rows[i];
-        if (row->n_runs != 0) {
-            cv_text_add(out, "<h3>%s, %s/%s</h3>\n", cv_system_name(row->system),
-                        cv_role_name(row->role), row->fault->name);
-            cv_svg_phases(row, out);
+        cv_text_add(out, "<h3>The worst run of %s (run %u)</h3>\n", cv_system_words(row->system),
+                    row->worst.number);
+        if (row->worst.times.unnoticed) {
+            cv_text_add(out, "<p>Nothing noticed the fault. The node went on with it.</p>\n");
         }
+        cv_svg_lanes(r, row, out);
+        cv_svg_phases(r, row, out);
     }
 }
 
@@ -192,7 +213,7 @@ static void circumstances(const struct cv_report *r, struct cv_text *out)
     const struct cv_options *o = r->options;
     double *f = cv_sorted(&m->fsync_us);
     double *t = cv_sorted(&m->rtt_us);
-    cv_text_add(out, "<h2>What the figures belong to</h2><p>");
+    cv_text_add(out, "<h2>Machine and settings</h2><p>");
     cv_text_html(out, m->cpu);
     cv_text_add(out, ", %u cpus, Linux ", m->cpus);
     cv_text_html(out, m->kernel);
@@ -213,19 +234,22 @@ static void circumstances(const struct cv_report *r, struct cv_text *out)
 
 void cv_report_html(const struct cv_report *r, struct cv_text *out)
 {
-    struct cv_text head = {0};
-    cv_report_headline(r, &head);
     cv_text_add(out,
                 "<!doctype html>\n<html lang='en'><head><meta charset='utf-8'><meta "
-                "name='viewport' content='width=device-width'><title>");
-    cv_text_html(out, head.data);
-    cv_text_add(out, "</title><style>\n%s</style></head><body>\n<h1>", style);
-    cv_text_html(out, head.data);
-    cv_text_add(out, "</h1>\n");
-    cv_text_free(&head);
-    table(r, out);
+                "name='viewport' content='width=device-width,initial-scale=1'><title>");
+    cv_report_headline(r, out);
+    cv_text_add(out, "</title><style>\n%s%s</style></head><body>\n", style, cv_svg_style);
+    result(r, out);
+    table(r, &verdicts, out);
+    cv_text_add(out, "<p class='note'>");
+    cv_say_load(out);
+    cv_text_add(out, "</p>\n");
+    table(r, &recovery, out);
+    table(r, &convergence, out);
     problems(r, out);
-    pictures(r, out);
+    cases(r, out);
     circumstances(r, out);
-    cv_text_add(out, "</body></html>\n");
+    cv_text_add(out, "<p class='note'>");
+    cv_say_published(out);
+    cv_text_add(out, "</p>\n</body></html>\n");
 }

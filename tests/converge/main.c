@@ -49,7 +49,8 @@ static const char help[] =
     "  --seed S                    decides keys, jitter, victims and order; default random\n"
     "  --baseline none|libraft|all the same engine on libraft without raftguard, interleaved\n"
     "  --handover gasp|timeout     timeout: a failing leader tells nobody\n"
-    "  --out DIR                   report.html, report.txt, run.json; default build/converge\n"
+    "  --out DIR                   report.html, report.txt, run.json, summary.svg;\n"
+    "                              default build/converge\n"
     "  --keep                      keep the data of every run, not only of failed ones\n"
     "  --json                      print run.json instead of the table\n"
     "  --list                      print the faults (with --json as JSON) and stop\n"
@@ -422,7 +423,9 @@ static void say_result(const struct cv_row *row, const struct cv_run *run, unsig
         fprintf(stderr, ": the fault did not hit what was meant; once more\n");
         return;
     }
-    if (isfinite(run->write_recovery_ms)) {
+    if (run->times.unnoticed) {
+        fprintf(stderr, ": not noticed");
+    } else if (isfinite(run->write_recovery_ms)) {
         fprintf(stderr, ": writes back after %.1f ms%s", run->write_recovery_ms,
                 run->fast ? " by notice" : "");
     } else {
@@ -496,9 +499,9 @@ static void say_interrupted(const struct cv_report *r)
 static int write_files(const struct cv_report *r)
 {
     static void (*const writers[])(const struct cv_report *, struct cv_text *) = {
-        cv_report_json, cv_report_text, cv_report_html};
-    static const char *const names[] = {"run.json", "report.txt", "report.html"};
-    for (size_t i = 0; i < 3; i++) {
+        cv_report_json, cv_report_text, cv_report_html, cv_report_svg};
+    static const char *const names[] = {"run.json", "report.txt", "report.html", "summary.svg"};
+    for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
         struct cv_text t = {0};
         char path[600];
         writers[i](r, &t);

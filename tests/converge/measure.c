@@ -55,10 +55,14 @@ static void measure_victim(const struct cv_trial *t, struct cv_times *m)
     if (m->fault == 0) {
         return;
     }
-    m->detected = ns_after(e, RGUARD_TRACE_DETECTED, m->fault);
+    /* The baseline's engine lives in arenas too, and their allocator leaves a record of what it
+     * refuses. Neither libraft nor the engine hears of that: it is no detection. */
+    m->detected = t->guarded ? ns_after(e, RGUARD_TRACE_DETECTED, m->fault) : 0;
     m->contained = ns_after(e, RGUARD_TRACE_CONTAINED, m->fault);
     m->notice_sent = ns_after(e, RGUARD_TRACE_NOTICE_SENT, m->fault);
     m->restarted = ns_after(e, RGUARD_TRACE_START, m->fault);
+    m->unnoticed = t->fault_class == CV_FAULT_MEMORY && m->detected == 0 && m->restarted == 0 &&
+                   t->victim_down_ns == 0;
     /* A new process verifies its log before it says START. */
     uint64_t reborn = t->victim_down_ns != 0 ? t->victim_down_ns : m->restarted;
     uint64_t from = m->restarted != 0 ? reborn : m->contained;
@@ -219,6 +223,16 @@ void cv_measure(const struct cv_trial *t, struct cv_times *out)
 double cv_ms(uint64_t from, uint64_t to)
 {
     return from != 0 && to != 0 ? ((double)to - (double)from) / 1e6 : (double)NAN;
+}
+
+double cv_recovery_end_ms(const struct cv_times *m)
+{
+    const uint64_t steps[] = {m->first_ack, m->converged, m->serving, m->rolled_back, m->restarted};
+    double end = 0;
+    for (size_t i = 0; i < sizeof steps / sizeof *steps; i++) {
+        end = fmax(end, cv_ms(m->fault, steps[i]));
+    }
+    return end;
 }
 
 /* ---- the trial itself ------------------------------------------------------------------------ */

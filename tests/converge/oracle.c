@@ -74,7 +74,9 @@ static bool is_write(const struct cv_op *op)
 static void acknowledged(const struct cv_trial *t, struct cv_judgement *j)
 {
     struct cv_bits missing = {0};
+    j->unread = !t->state_read;
     for (unsigned n = 0; n < t->nodes; n++) {
+        j->unread &= !t->log_read[n];
         uint64_t count = 0;
         uint32_t first = 0;
         for (size_t i = 0; i < t->ops.n && t->log_read[n]; i++) {
@@ -155,6 +157,7 @@ static void digests_by_index(const struct cv_trial *t, struct cv_judgement *j)
     }
     for (size_t i = 1; i < n_all; i++) {
         if (all[i].index == all[i - 1].index && all[i].digest != all[i - 1].digest) {
+            j->diverged = true;
             complain(j, CV_UNSAFE,
                      "at index %" PRIu64 " node %u has digest %016" PRIx64 ", node %u %016" PRIx64,
                      all[i].index, all[i - 1].node, all[i - 1].digest, all[i].node, all[i].digest);
@@ -180,6 +183,7 @@ static void digests_at_end(const struct cv_trial *t, struct cv_judgement *j)
                      "after the load node 1 stays at index %" PRIu64 ", node %u at %" PRIu64,
                      a->applied, n + 1, b->applied);
         } else if (a->answered && a->digest != b->digest) {
+            j->diverged = true;
             complain(j, CV_UNSAFE,
                      "at the end, index %" PRIu64 ": content digest %016" PRIx64
                      " on node 1, %016" PRIx64 " on node %u",
@@ -332,6 +336,18 @@ static void detection(const struct cv_trial *t, const struct cv_times *m, struct
     }
 }
 
+/* A leader that has noticed nothing stays the leader: its writes need no newer term. */
+static bool served_on(const struct cv_trial *t, const struct cv_times *m)
+{
+    for (size_t i = t->ops.n; m->unnoticed && i-- > 0;) {
+        const struct cv_op *op = &t->ops.v[i];
+        if (is_write(op) && op->node == t->leader0) {
+            return op->outcome == CV_OK && op->invoke > m->fault;
+        }
+    }
+    return false;
+}
+
 static void liveness(const struct cv_trial *t, const struct cv_times *m, struct cv_judgement *j)
 {
     if (m->fault == 0) {
@@ -341,13 +357,15 @@ static void liveness(const struct cv_trial *t, const struct cv_times *m, struct 
     if (t->died_wrongly != 0 && t->guarded) {
         complain(j, CV_UNAVAILABLE, "%s", t->death);
     }
-    if (m->first_ack == 0) {
+    if (m->first_ack == 0 && !served_on(t, m)) {
         complain(j, CV_UNAVAILABLE, "no write was acknowledged after the fault%s",
                  t->leader_fault ? " in a newer term" : "");
     }
     if (m->converged == 0) {
         complain(j, CV_UNAVAILABLE,
                  "the replicas did not reach one digest at one index (victim %s)",
-                 m->rolled_back != 0 || m->restarted != 0 ? "came back" : "did not come back");
+                 m->unnoticed                               ? "noticed nothing"
+                 : m->rolled_back != 0 || m->restarted != 0 ? "came back"
+                                                            : "did not come back");
     }
 }

@@ -8,81 +8,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "converge.h"
 #include "load.h"
-#include "svg.h"
-
-/* ---- the line that says it all --------------------------------------------------------------- */
-
-static const struct published
-{
-    const char *fault, *system;
-    double ms;
-} published[] = {{"oob_write", "etcd", CV_PUBLISHED_ETCD_MS},
-                 {"double_free", "TiKV", CV_PUBLISHED_TIKV_MS}};
-
-/* What others published for the fault of @row; NULL for none. */
-static const struct published *published_for(const struct cv_row *row)
-{
-    for (size_t i = 0; i < sizeof published / sizeof *published; i++) {
-        if (row->role == CV_LEADER && strcmp(published[i].fault, row->fault->name) == 0) {
-            return &published[i];
-        }
-    }
-    return NULL;
-}
-
-static void add_recovery(const struct cv_row *row, const char *before, struct cv_text *out)
-{
-    char ms[24];
-    const struct published *p = published_for(row);
-    if (row->write_recovery.n == 0) {
-        cv_text_add(out, "%snever after %s", before, row->fault->name);
-    } else {
-        cv_format_ms(ms, sizeof ms, cv_summarise(&row->write_recovery).p50);
-        cv_text_add(out, "%s%s ms after %s", before, ms, row->fault->name);
-    }
-    if (p != NULL) {
-        cv_text_add(out, " (%s, published: %.0f)", p->system, p->ms);
-    }
-}
-
-/* Totals, and the figures that a published one stands beside; the tables have the rest. */
-void cv_report_headline(const struct cv_report *r, struct cv_text *out)
-{
-    size_t n = 0, correct = 0, unsafe = 0, done = cv_runs_done(r);
-    uint64_t lost = 0;
-    const struct cv_row *first = NULL;
-    for (size_t i = 0; i < r->n_rows; i++) {
-        const struct cv_row *row = &r->rows[i];
-        if (row->system == CV_RAFTGUARD) {
-            n += row->n_runs;
-            correct += row->correct;
-            unsafe += row->unsafe;
-            lost += row->lost;
-            first = first != NULL ? first : row;
-        }
-    }
-    if (done < r->planned) {
-        cv_text_add(out, "PARTIAL, %zu of %zu runs: ", done, r->planned);
-    }
-    cv_text_add(out, "%zu/%zu raftguard runs correct, ", correct, n);
-    if (unsafe != 0) {
-        cv_text_add(out, "%zu UNSAFE, ", unsafe);
-    }
-    cv_text_add(out, "%" PRIu64 " acked writes lost", lost);
-    const char *before = "; writes back, p50: ";
-    for (size_t i = 0; i < r->n_rows; i++) {
-        const struct cv_row *row = &r->rows[i];
-        if (row->system == CV_RAFTGUARD && published_for(row) != NULL) {
-            add_recovery(row, before, out);
-            before = ", ";
-            first = NULL;
-        }
-    }
-    if (first != NULL) { /* nothing was published for what was measured */
-        add_recovery(first, before, out);
-    }
-}
 
 /* ---- run.json -------------------------------------------------------------------------------- */
 
@@ -162,6 +89,8 @@ static void json_row(struct cv_json *j, const struct cv_row *row)
     json_samples(j, "write_recovery_ms", &row->write_recovery);
     json_samples(j, "convergence_ms", &row->convergence);
     json_samples(j, "longest_gap_ms", &row->longest_gap);
+    cv_json_uint(j, "unnoticed", row->unnoticed);
+    cv_json_number(j, "load_s", row->load_s, 3);
     cv_json_uint(j, "redone", row->redone);
     cv_json_uint(j, "fast", row->fast);
     cv_json_uint(j, "died_unasked", row->died);
@@ -221,6 +150,7 @@ void cv_report_json(const struct cv_report *r, struct cv_text *out)
     cv_json_string(&j, "engine", o->engine);
     cv_json_uint(&j, "election_ms", o->election_ms);
     cv_json_uint(&j, "heartbeat_ms", o->heartbeat_ms);
+    cv_json_uint(&j, "offered_per_node_per_s", CV_RATE_PER_NODE);
     cv_json_string(&j, "handover", o->timeout_handover ? "timeout" : "gasp");
     cv_json_close(&j, '}');
     cv_json_open(&j, "published_ms", '{');
@@ -279,11 +209,14 @@ static void text_row(const struct cv_row *row, int width, struct cv_text *out)
     cell(out, c.max, 7);
     cv_text_add(out, "  |");
     cell(out, cv_summarise(&row->longest_gap).max, 7);
-    cv_text_add(out, "  | %7" PRIu64 " %4" PRIu64 "  ", row->acked, row->lost);
+    cv_text_add(out, "  | %7" PRIu64 " %4s  ", row->acked, cv_lost_figure(row).text);
     if (row->role == CV_LEADER) {
         cv_text_add(out, "%u/%zu", row->fast, row->n_runs);
     } else {
         cv_text_add(out, "-"); /* nothing was handed over */
+    }
+    if (row->unnoticed != 0) {
+        cv_text_add(out, "  (%u not noticed)", row->unnoticed);
     }
     if (row->redone != 0) {
         cv_text_add(out, "  (%u redone)", row->redone);
@@ -304,10 +237,6 @@ static void text_table(const struct cv_report *r, struct cv_text *out)
     for (size_t i = 0; i < r->n_rows; i++) {
         text_row(&r->rows[i], width, out);
     }
-    cv_text_add(out, "%-10s %-*s %-9s %34s %7.0f   etcd, out-of-bounds access; not measured here\n",
-                "published", width, "oob_write", "leader", "", CV_PUBLISHED_ETCD_MS);
-    cv_text_add(out, "%-10s %-*s %-9s %34s %7.0f   TiKV, double free; not measured here\n",
-                "published", width, "double_free", "leader", "", CV_PUBLISHED_TIKV_MS);
 }
 
 static void text_phases(const struct cv_report *r, struct cv_text *out)
@@ -378,6 +307,8 @@ void cv_report_text(const struct cv_report *r, struct cv_text *out)
                 "until all replicas hold one content digest at one index. fast: won by notice, "
                 "before any election timeout could end. gap: longest time without any "
                 "acknowledged write, from the fault to the end of the load.\n");
+    cv_say_load(out);
+    cv_text_add(out, "\n");
     text_phases(r, out);
     text_problems(r, out);
     cv_text_add(
@@ -394,7 +325,8 @@ void cv_report_text(const struct cv_report *r, struct cv_text *out)
         "%.0f us (n=%zu)\n",
         cv_quantile(f, m->fsync_us.n, 0.5), cv_quantile(f, m->fsync_us.n, 0.99), m->fsync_us.n,
         cv_quantile(t, m->rtt_us.n, 0.5), cv_quantile(t, m->rtt_us.n, 0.99), m->rtt_us.n);
-    cv_text_add(out, "replay: %s\n", o->command);
+    cv_say_published(out);
+    cv_text_add(out, "\nreplay: %s\n", o->command);
     free(f);
     free(t);
 }

@@ -5,8 +5,6 @@
 
 #include "converge.h"
 
-#define MARGIN_NS 5000000u
-
 /* Where a phase has no beginning of its own it starts where the one before it ended. A killed
  * process detects and contains nothing; what its successor verifies is measured from the moment it
  * is started. */
@@ -82,7 +80,34 @@ static void add(struct cv_samples *s, double ms)
     }
 }
 
-/* Keeps what the picture needs and lets the thousands of single applications go. */
+static uint64_t end_of_load(const struct cv_trial *t)
+{
+    return t->ops.n != 0 ? t->ops.v[t->ops.n - 1].invoke : 0;
+}
+
+/* Keeps what the picture needs and lets the thousands of single applications go. A process that is
+ * killed records nothing: its death is put in where the supervisor saw it. */
+static void keep_events(struct cv_timeline *k, const struct cv_trial *t, unsigned n)
+{
+    const struct rguard_trace_record death = {.ns = t->victim_down_ns, .event = RGUARD_TRACE_DIED};
+    bool untold = n + 1 == t->victim && death.ns != 0;
+    for (size_t i = 0; i < t->ev[n].n; i++) {
+        const struct rguard_trace_record *r = &t->ev[n].v[i];
+        if (r->ns < k->times.fault || r->ns > k->end_ns || r->event == RGUARD_TRACE_APPLIED ||
+            r->event == RGUARD_TRACE_ACK || (r->event == RGUARD_TRACE_DETECTED && !t->guarded)) {
+            continue;
+        }
+        if (untold && r->ns > death.ns) {
+            cv_events_add(&k->ev[n], &death);
+        }
+        untold = untold && r->ns <= death.ns && r->event != RGUARD_TRACE_DIED;
+        cv_events_add(&k->ev[n], r);
+    }
+    if (untold) {
+        cv_events_add(&k->ev[n], &death);
+    }
+}
+
 static void keep_timeline(struct cv_timeline *k, const struct cv_run *run, const struct cv_trial *t)
 {
     for (unsigned n = 0; n < CV_MAX_NODES; n++) {
@@ -93,21 +118,14 @@ static void keep_timeline(struct cv_timeline *k, const struct cv_run *run, const
                               .victim = t->victim,
                               .leader0 = t->leader0,
                               .number = run->number,
-                              .down_ns = t->victim_down_ns,
+                              .end_ns = end_of_load(t),
                               .times = run->times};
     for (unsigned n = 0; n < t->nodes; n++) {
-        for (size_t i = 0; i < t->ev[n].n; i++) {
-            const struct rguard_trace_record *r = &t->ev[n].v[i];
-            if (r->event != RGUARD_TRACE_APPLIED && r->event != RGUARD_TRACE_ACK &&
-                r->ns + MARGIN_NS >= run->times.fault) {
-                cv_events_add(&k->ev[n], r);
-            }
-        }
+        keep_events(k, t, n);
     }
     for (size_t i = 0; i < t->ops.n; i++) {
         const struct cv_op *op = &t->ops.v[i];
-        if (op->kind != CV_GET_REGISTER && op->outcome == CV_OK &&
-            op->reply + MARGIN_NS >= run->times.fault) {
+        if (op->kind != CV_GET_REGISTER && op->outcome == CV_OK && op->reply >= run->times.fault) {
             k->acks.v = cv_reserve(k->acks.v, k->acks.n, &k->acks.cap, sizeof *k->acks.v);
             k->acks.v[k->acks.n++] = *op;
         }
@@ -128,6 +146,12 @@ void cv_row_add(struct cv_row *row, const struct cv_run *run, const struct cv_tr
     row->unsafe += run->judgement.verdict == CV_UNSAFE;
     row->fast += run->fast;
     row->died += run->died;
+    row->unnoticed += m->unnoticed;
+    row->diverged += run->judgement.diverged;
+    row->unread += run->judgement.unread;
+    if (trial->ops.n != 0) {
+        row->load_s += cv_ms(trial->ops.v[0].invoke, end_of_load(trial)) / 1e3;
+    }
     row->acked += run->judgement.acked;
     row->lost += run->judgement.lost;
     add(&row->write_recovery, run->write_recovery_ms);
@@ -157,6 +181,24 @@ bool cv_row_lists(const struct cv_row *row, size_t run)
         }
     }
     return true;
+}
+
+bool cv_row_found_late(const struct cv_row *row)
+{
+    double detect = cv_summarise(&row->detect).p50;
+    return detect > cv_summarise(&row->write_recovery).p50 / 2 &&
+           detect > cv_summarise(&row->longest_gap).p50;
+}
+
+bool cv_begins_case(const struct cv_report *r, size_t row)
+{
+    return row == 0 || r->rows[row].fault != r->rows[row - 1].fault ||
+           r->rows[row].role != r->rows[row - 1].role;
+}
+
+const struct cv_row *cv_baseline_of(const struct cv_report *r, size_t row)
+{
+    return row + 1 < r->n_rows && !cv_begins_case(r, row + 1) ? &r->rows[row + 1] : NULL;
 }
 
 void cv_row_free(struct cv_row *row)

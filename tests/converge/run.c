@@ -24,7 +24,7 @@
 #define WARM_UP_ACKS  50u
 #define WARM_LIMIT_MS 5000u
 #define FIRE_LIMIT_MS 2000u
-#define SILENT_NS     1500000000u
+#define SILENT_NS     1500000000u /* what nobody has noticed by then, nobody will */
 #define LIMIT_MS      10000u
 #define AFTER_MS      200u
 #define DRAIN_MS      1000u
@@ -182,13 +182,6 @@ static bool inject(struct session *s)
 
 /* ---- after ----------------------------------------------------------------------------------- */
 
-/* Nothing has reacted to a memory fault: nobody will, so there is nothing to wait for. */
-static bool damage_stays(const struct cv_trial *t, const struct cv_times *m)
-{
-    return t->fault_class == CV_FAULT_MEMORY && m->restarted == 0 &&
-           (m->detected == 0 || !t->guarded);
-}
-
 static void watch(struct session *s)
 {
     struct cv_trial *t = s->t;
@@ -204,7 +197,7 @@ static void watch(struct session *s)
         measured = now;
         cv_measure(t, &m);
         if (m.fault == 0 || (m.first_ack != 0 && m.converged != 0) || now - m.fault > limit ||
-            (damage_stays(t, &m) && now - m.fault > SILENT_NS)) {
+            (m.unnoticed && now - m.fault > SILENT_NS)) {
             break;
         }
     }

@@ -4,44 +4,43 @@
 
 #include "converge.h"
 
-/* What the pictures share: a place for every label such that no two overlap, axes with round
- * numbers, and the drawings themselves. Colours are CSS classes of html.c, so that one set of rules
- * serves light and dark. */
+/* The pictures. All of a report have one linear scale of time, so that equal lengths are equal
+ * times wherever they stand.
+ *
+ * A picture is as wide as the page. Its x are percentages and its y pixels: on a telephone the bars
+ * get shorter and the letters keep their size. Words stand above what they name, never beside it. */
 
-#define CV_SVG_WIDTH  940.0
-#define CV_LABEL_STEP 14.0 /* distance between two rows of labels */
+#define CV_AXIS_HEIGHT 26
 
-/* Rows of labels that fill up from the first one. */
-struct cv_labels
+/* From the fault at the left edge to @end at the right one, with a tick every @step; in ms. */
+struct cv_scale
 {
-    struct
-    {
-        double left, right;
-        int row;
-    } placed[160];
-    size_t n;
-    int rows; /* rows in use */
+    double end, step;
 };
 
-/* Width of @text in the labels' font, on the safe side. */
-double cv_label_width(const char *text);
+/* The shortest scale of round numbers that holds @ms, and the one that holds all of a report. */
+struct cv_scale cv_scale_for(double ms);
+struct cv_scale cv_scale_of(const struct cv_report *r);
 
-/* The row in which a label from @left to @right overlaps nothing. */
-int cv_labels_place(struct cv_labels *l, double left, double right);
+/* Where @ms lies: 0 to 100. */
+double cv_percent(struct cv_scale s, double ms);
 
-/* Where the label of a mark at @x begins: right of it, or left of it near the edge @limit. */
-double cv_label_left(double x, double width, double limit);
+/* The CSS of what summary.svg and the page share, light and dark. */
+extern const char cv_svg_style[];
 
-/* 1, 2 or 5 times a power of ten: the step that cuts @span into at most @parts. */
-double cv_round_step(double span, int parts);
+void cv_svg_open(int height, const char *label, struct cv_text *out);
+void cv_svg_bar(struct cv_scale s, double from_ms, double to_ms, const char *color, int y,
+                struct cv_text *out);
+void cv_svg_axis(struct cv_scale s, int y, struct cv_text *out);
 
-/* "0.04", "3.1", "127": enough digits for the size. */
-void cv_format_ms(char *buf, size_t cap, double ms);
+/* For curves, which know no percentages: between the two, the d of a path whose x go to 100. */
+void cv_svg_path_begin(const char *color, int y, int height, struct cv_text *out);
+void cv_svg_path_end(struct cv_text *out);
 
-/* The pictures, each a complete <svg>. */
-void cv_svg_cdf(const struct cv_report *r, struct cv_text *out);
+/* Pieces of the page. cv_svg_cdf() draws the case that begins at row @first. */
+void cv_svg_summary(const struct cv_report *r, struct cv_text *out);
+void cv_svg_cdf(const struct cv_report *r, size_t first, struct cv_text *out);
 void cv_svg_lanes(const struct cv_report *r, const struct cv_row *row, struct cv_text *out);
-void cv_svg_heat(const struct cv_report *r, struct cv_text *out);
-void cv_svg_phases(const struct cv_row *row, struct cv_text *out);
+void cv_svg_phases(const struct cv_report *r, const struct cv_row *row, struct cv_text *out);
 
 #endif

@@ -5,7 +5,7 @@
 #include "ring.h"
 
 /* Everything that one run left behind, and what can be computed from it without any process: the
- * events of CONVERGENCE.md with their times, and the judgement of the oracles. Both are pure
+ * events of a recovery with their times, and the judgement of the oracles. Both are pure
  * functions over this struct, so that a planted lie in it can be shown to be found. */
 
 #define CV_MAX_NODES   7
@@ -105,12 +105,16 @@ struct cv_times
     unsigned winner; /* node id, 0 for follower faults */
     uint64_t term;   /* the winner's */
     bool by_notice;  /* NOTICE_RECV stands before its CANDIDATE, which says so too */
+    bool unnoticed;  /* a memory fault that was not detected and did not end the process */
 };
 
 void cv_measure(const struct cv_trial *t, struct cv_times *out);
 
 /* Milliseconds from @from to @to; NaN when either did not happen. */
 double cv_ms(uint64_t from, uint64_t to);
+
+/* From the fault to the last step of recovery that happened; 0 for none. */
+double cv_recovery_end_ms(const struct cv_times *m);
 
 enum cv_verdict { CV_CORRECT = 0, CV_UNAVAILABLE, CV_UNSAFE };
 const char *cv_verdict_name(int verdict);
@@ -119,6 +123,8 @@ struct cv_judgement
 {
     int verdict;
     uint64_t acked, lost; /* acknowledged writes; those of them that are missing somewhere */
+    bool unread;          /* neither state nor log could be searched for them */
+    bool diverged;        /* two digests at one index */
     unsigned n_reasons;   /* empty when correct */
     char reasons[CV_MAX_REASONS][200];
 };

@@ -258,7 +258,8 @@ static void detectors_on_is_green(void **state)
     printed("violation=double_free");
     snprintf(path, sizeof path, "%s/report.html", out);
     read_file(path);
-    printed("<h1>2/2 raftguard runs correct");
+    printed("<h1>The leader of 3 nodes was hit by an out-of-bounds write.");
+    printed("2/2 raftguard runs correct");
     assert_int_equal(kept(), 0);
     assert_int_equal(processes(), 0);
 }
@@ -292,6 +293,18 @@ static void a_killed_follower_and_the_baseline(void **state)
          0);
     printed("\"system\": \"libraft\"");
     printed("\"role\": \"follower\"");
+}
+
+static void libraft_does_not_notice_a_double_free(void **state)
+{
+    (void)state;
+    char path[128];
+    code(run("", "--fault double_free --runs 1 --baseline libraft --json --out %s", out), 0);
+    printed("bare libraft, double_free at the leader: not noticed");
+    printed("\"detected\": null");
+    snprintf(path, sizeof path, "%s/summary.svg", out);
+    read_file(path);
+    printed(">not noticed in 1/1 runs<");
 }
 
 /* What only a scrubber meets cannot strike bare libraft: the row was tried in vain, and ended all. */
@@ -401,6 +414,7 @@ int main(void)
         RUN(without_the_trap_the_process_dies),
         RUN(without_the_refused_free_replicas_differ),
         RUN(a_killed_follower_and_the_baseline),
+        RUN(libraft_does_not_notice_a_double_free),
         RUN(a_fault_without_a_baseline),
         RUN(ctrl_c_leaves_nothing),
         RUN(ctrl_c_reports_what_is_complete),

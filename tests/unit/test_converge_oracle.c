@@ -414,6 +414,23 @@ static void nothing_noticed(void **state)
     expect(CV_UNSAFE, "nothing noticed it");
 }
 
+static void a_baseline_that_serves_on_is_not_unavailable(void **state)
+{
+    (void)state;
+    t.guarded = false;
+    t.term0 = 3; /* nobody leads a newer one */
+    for (size_t i = 0; i < t.ev[0].n; i++) {
+        if (t.ev[0].v[i].event == RGUARD_TRACE_CONTAINED) {
+            t.ev[0].v[i].event = RGUARD_TRACE_LADDER;
+        }
+    }
+    op(1, 6, 6.5, CV_SET, CV_OK, -1);
+    expect(CV_CORRECT, NULL);
+    assert_true(m.unnoticed && m.detected == 0);
+    op(1, 7, 7.5, CV_SET, CV_ERROR, -1);
+    expect(CV_UNAVAILABLE, "no write was acknowledged");
+}
+
 static void record_without_the_address(void **state)
 {
     (void)state;
@@ -480,6 +497,7 @@ int main(void)
         RUN(concurrent_read_may_be_old),
         RUN(old_final_register),
         RUN(nothing_noticed),
+        RUN(a_baseline_that_serves_on_is_not_unavailable),
         RUN(record_without_the_address),
         RUN(the_fault_did_not_happen),
         RUN(somebody_died),

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The three files that rguard-converge writes, made from hand-made runs. */
+/* The four files that rguard-converge writes, made from hand-made runs. */
 #include <math.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -64,12 +64,12 @@ static void add_run(struct cv_row *row, unsigned number, double ms, int verdict)
     event(&t, 1, ms * 1.2, RGUARD_TRACE_FOLLOWER, 2);
     event(&t, 1, ms * 1.2, RGUARD_TRACE_FOLLOWER, 2);
     event(&t, 1, ms * 1.21, RGUARD_TRACE_SERVING, 0);
-    for (int i = -30; i < 300; i++) {
+    for (int i = -30; i < 3000; i++) {
         if (i < 0 || i > 20) {
             t.ops.v = cv_reserve(t.ops.v, t.ops.n, &t.ops.cap, sizeof *t.ops.v);
             uint64_t ns = (uint64_t)((double)T0 + (i < 0 ? i * 0.1 : ms + (i - 20) * 0.05) * 1e6);
-            t.ops.v[t.ops.n] =
-                (struct cv_op){.reply = ns, .seq = (uint32_t)t.ops.n, .outcome = CV_OK};
+            t.ops.v[t.ops.n] = (struct cv_op){
+                .invoke = ns, .reply = ns, .seq = (uint32_t)t.ops.n, .outcome = CV_OK};
             t.ops.n++;
         }
     }
@@ -140,27 +140,55 @@ static void first_line_says_it_all(void **state)
 {
     (void)state;
     struct cv_text t = {0};
-    cv_report_headline(&report, &t);
-    assert_string_equal(t.data,
-                        "36/36 raftguard runs correct, 0 acked writes lost; writes back, p50: "
-                        "2.6 ms after oob_write (etcd, published: 127), 2.9 ms "
-                        "after double_free (TiKV, published: 89)");
-    cv_text_free(&t);
-    report.rows = &rows[4]; /* kill: nothing was published for it */
-    report.n_rows = 1;
-    cv_report_headline(&report, &t);
-    assert_string_equal(t.data,
-                        "12/12 raftguard runs correct, 0 acked writes lost; writes back, p50: "
-                        "414 ms after kill");
-    cv_text_free(&t);
-    report.rows = rows;
-    report.n_rows = 6;
     cv_report_text(&report, &t);
-    assert_memory_equal(t.data, "36/36 raftguard runs correct", 28);
-    has(&t, "127   etcd");
-    has(&t, "89   TiKV");
     has(&t, "replay: rguard-converge --seed 0x5eed");
+    assert_string_equal(strtok(t.data, "\n"),
+                        "The leader of 3 nodes was hit by an out-of-bounds write. With raftguard, "
+                        "clients could write again after 2.6 ms (median); with libraft alone, "
+                        "after 414 ms. In all, 36/36 raftguard runs correct, 0 acked writes lost.");
     cv_text_free(&t);
+    report.rows = &rows[4];
+    report.n_rows = 1;
+    rows[4].role = CV_FOLLOWER;
+    cv_report_headline(&report, &t);
+    assert_string_equal(t.data,
+                        "A follower in a cluster of 3 nodes was hit by kill -9. With raftguard, "
+                        "clients could write again after 414 ms (median). In all, 12/12 raftguard "
+                        "runs correct, 0 acked writes lost.");
+    rows[4].write_recovery.n = 5;
+    cv_report_headline(&report, &t);
+    has(&t, "(median of the 5 of 12 runs that recovered)");
+    cv_text_free(&t);
+}
+
+/* A flipped bit waits for the scrubber; clients do not. */
+static void time_until_it_is_found_is_no_outage(void **state)
+{
+    (void)state;
+    struct cv_text t = {0};
+    for (size_t i = 0; i < 12; i++) {
+        rows[0].detect.v[i] = 200;
+        rows[0].write_recovery.v[i] += 200;
+    }
+    cv_report_svg(&report, &t);
+    has(&t, "it was found after 200 ms and clients waited at most 4.4 ms");
+    has(&t, ">, found after 200<");
+    cv_text_free(&t);
+}
+
+static void load_is_explained_and_published_figures_are_a_footnote(void **state)
+{
+    (void)state;
+    for (int html = 0; html < 2; html++) {
+        struct cv_text t = {0};
+        (html ? cv_report_html : cv_report_text)(&report, &t);
+        has(&t, "no measure of speed. Load is offered at a fixed rate, 1000 writes/s");
+        has(&t, "127 ms for etcd");
+        has(&t, "89 ms for TiKV");
+        const char *machine_line = strstr(t.data, "4 KiB durable write");
+        assert_true(strstr(t.data, "etcd") > machine_line && strstr(t.data, "TiKV") > machine_line);
+        cv_text_free(&t);
+    }
 }
 
 static void what_an_interruption_left_is_marked(void **state)
@@ -177,6 +205,8 @@ static void what_an_interruption_left_is_marked(void **state)
     assert_memory_equal(t.data, "PARTIAL, 72 of 100 runs: ", 25);
     cv_report_html(&report, &t);
     has(&t, "<h1>PARTIAL, 72 of 100 runs: ");
+    cv_report_svg(&report, &t);
+    has(&t, ">PARTIAL. ");
     cv_text_free(&t);
 }
 
@@ -222,21 +252,105 @@ static size_t count(const char *text, const char *words)
     return n;
 }
 
-/* A strip per fault, each named beside its curves: no colour has to be looked up. */
+/* No colour has to be looked up. */
 static void every_curve_is_named(void **state)
 {
     (void)state;
     struct cv_text t = {0};
-    cv_svg_cdf(&report, &t);
+    cv_report_html(&report, &t);
     assert_int_equal(count(t.data, "class='curve own'"), 3);
     assert_int_equal(count(t.data, "class='curve bare'"), 3);
     for (size_t f = 0; f < 3; f++) {
         char name[64];
-        snprintf(name, sizeof name, ">%s</text>", cv_faults[f].name);
+        snprintf(name, sizeof name, ">%s</code>", cv_faults[f].name);
         assert_int_equal(count(t.data, name), 1);
     }
-    has(&t, ">p50 2.6, max 4.3 ms<");
+    has(&t, ">raftguard: median 2.6, slowest 4.3 ms<");
     cv_text_free(&t);
+}
+
+static void all_pictures_have_one_scale(void **state)
+{
+    (void)state;
+    struct cv_text t = {0};
+    cv_report_html(&report, &t);
+    /* The summary, three distributions, six timelines; any other axis says what it is. */
+    assert_int_equal(count(t.data, "'end'>1000</text>"), 10);
+    assert_int_equal(count(t.data, "'end'>"), 10 + count(t.data, "magnified"));
+    has(&t, "The first 8 ms, magnified 125 times");
+    has(&t, "<rect class='raftguard' width='0.26%'");
+    has(&t, "<rect class='libraft' width='41.42%'");
+    has(&t, "<rect class='blue' width='0.18%'");  /* a handover of 1.8 ms */
+    has(&t, "<rect class='blue' width='28.99%'"); /* an election of 290 ms */
+    cv_text_free(&t);
+}
+
+/* Letters shrink with a picture that has a viewBox, and a wide table hides its end. */
+static void the_page_fits_a_telephone(void **state)
+{
+    (void)state;
+    struct cv_text t = {0};
+    cv_report_html(&report, &t);
+    assert_int_equal(count(t.data, "viewBox"), count(t.data, "'none'><path"));
+    assert_int_equal(count(t.data, "<tr><th></th><th>median</th>"), 2);
+    for (char *line = strtok(t.data, "\n"); line != NULL; line = strtok(NULL, "\n")) {
+        assert_in_range(count(line, "<td"), 0, 7);
+    }
+    cv_text_free(&t);
+}
+
+static void the_summary_stands_alone(void **state)
+{
+    (void)state;
+    struct cv_text t = {0};
+    add_run(&rows[4], 12, 400, CV_UNSAFE);
+    cv_report_svg(&report, &t);
+    has(&t, "<svg xmlns='http://www.w3.org/2000/svg'");
+    has(&t, ">Leader hit by a double free<");
+    has(&t, ">2.6 ms<");
+    has(&t, ">unsafe in 1/13 runs<");
+    has(&t, "election timeout 150 ms");
+    assert_int_equal(count(t.data, ">libraft alone<"), 3);
+    assert_int_equal(count(t.data, "<svg"), count(t.data, "</svg>"));
+    assert_int_equal(count(t.data, "var(") + count(t.data, "href") + count(t.data, "&"), 0);
+    cv_text_free(&t);
+}
+
+/* The allocator under the baseline's engine records the second free, and nobody listens. */
+static void what_libraft_never_noticed_is_not_detected(void **state)
+{
+    (void)state;
+    struct cv_text out = {0};
+    struct cv_op write = {.invoke = 2 * T0, .reply = 2 * T0, .node = 1, .outcome = CV_OK};
+    struct cv_trial t = {.nodes = 3,
+                         .victim = 1,
+                         .leader0 = 1,
+                         .leader_fault = true,
+                         .inject_ns = T0,
+                         .ops = {&write, 1, 1},
+                         .final = {{true, 9, 1}, {true, 9, 2}, {true, 9, 2}}};
+    struct cv_run run = {.fired = true};
+    event(&t, 1, 0, RGUARD_TRACE_FAULT, 0);
+    event(&t, 1, 0.02, RGUARD_TRACE_DETECTED, 0);
+    cv_measure(&t, &run.times);
+    cv_judge(&t, &run.times, &run.judgement);
+    cv_run_derive(&run, &t, &options);
+    cv_row_free(&rows[3]);
+    rows[3] = (struct cv_row){.system = CV_LIBRAFT, .fault = &cv_faults[1]};
+    cv_row_add(&rows[3], &run, &t);
+    cv_events_free(&t.ev[0]);
+    report.rows = &rows[3];
+    report.n_rows = 1;
+    cv_report_html(&report, &out);
+    has(&out, "libraft alone, nothing noticed it and the replicas came to differ.");
+    has(&out, ">not noticed in 1/1 runs<");
+    has(&out, "<td>?</td>");
+    assert_null(strstr(out.data, "detect"));
+    assert_null(strstr(out.data, "no write was acknowledged"));
+    cv_report_json(&report, &out);
+    has(&out, "\"detected\": null");
+    has(&out, "\"unnoticed\": 1");
+    cv_text_free(&out);
 }
 
 /* Nobody hands anything over when the leader is gone, or knows nothing of notices. */
@@ -244,12 +358,12 @@ static void a_timeout_is_an_election(void **state)
 {
     (void)state;
     struct cv_text t = {0};
-    cv_svg_phases(&rows[0], &t);
+    cv_svg_phases(&report, &rows[0], &t);
     has(&t, "hand over 1.8");
     assert_null(strstr(t.data, "election"));
     cv_text_free(&t);
     for (size_t i = 1; i < 6; i += 3) { /* libraft, oob_write; raftguard, kill */
-        cv_svg_phases(&rows[i], &t);
+        cv_svg_phases(&report, &rows[i], &t);
         has(&t, "election 2");
         assert_null(strstr(t.data, "hand over"));
         cv_text_free(&t);
@@ -322,11 +436,10 @@ static void html_is_whole(void **state)
     add_run(&rows[0], 12, 3, CV_UNSAFE);
     struct cv_text t = {0};
     cv_report_html(&report, &t);
-    has(&t, "<h1>36/37 raftguard runs correct, 1 UNSAFE");
+    has(&t, "<h1>FAILED: ");
+    has(&t, "36/37 raftguard runs correct, 1 UNSAFE");
     has(&t, "planted &lt;reason&gt;");
     has(&t, "A &lt;cpu&gt;");
-    has(&t, "etcd, published: 127 ms");
-    has(&t, "TiKV, published: 89 ms");
     has(&t, "election timeout: 150 ms");
     has(&t, "notice recv 0.30");
     assert_null(strstr(t.data, "nan"));
@@ -342,7 +455,7 @@ static void an_event_is_named_once(void **state)
     (void)state;
     struct cv_text t = {0};
     cv_svg_lanes(&report, &rows[0], &t);
-    assert_int_equal(count(t.data, ">follower 5.2</text>"), 1);
+    assert_int_equal(count(t.data, "follower 5.2"), 1);
     cv_text_free(&t);
 }
 
@@ -360,9 +473,10 @@ static void html_of_failures_only(void **state)
     report.n_rows = 1;
     struct cv_text out = {0};
     cv_report_html(&report, &out);
+    cv_report_svg(&report, &out);
     cv_report_text(&report, &out);
     cv_report_json(&report, &out);
-    has(&out, "writes back, p50: never after oob_write");
+    has(&out, "With raftguard, writes never came back");
     assert_null(strstr(out.data, "nan"));
     cv_text_free(&out);
 }
@@ -405,24 +519,15 @@ static void fast_means_notice_and_before_the_timer(void **state)
     assert_false(run.fast);
 }
 
+/* Only an axis has labels side by side. */
 static void labels_never_overlap(void **state)
 {
     (void)state;
-    struct cv_labels l = {.n = 0};
-    uint64_t rng = 1;
-    for (int i = 0; i < 100; i++) {
-        double left = (double)(cv_random(&rng) % 800),
-               right = left + (double)(cv_random(&rng) % 150);
-        cv_labels_place(&l, left, right);
+    for (double ms = 0.1; ms < 1e6; ms *= 1.07) {
+        struct cv_scale s = cv_scale_for(ms);
+        assert_true(s.end >= ms && s.end < 2 * ms);
+        assert_in_range(lround(s.end / s.step), 1, 6);
     }
-    for (size_t a = 0; a < l.n; a++) {
-        for (size_t b = 0; b < a; b++) {
-            assert_false(l.placed[a].row == l.placed[b].row &&
-                         l.placed[a].left < l.placed[b].right &&
-                         l.placed[b].left < l.placed[a].right);
-        }
-    }
-    assert_true(l.rows > 1);
 }
 
 static void faults_and_names(void **state)
@@ -444,6 +549,12 @@ int main(void)
         RUN(what_an_interruption_left_is_marked),
         RUN(columns_stand_below_each_other),
         RUN(every_curve_is_named),
+        RUN(time_until_it_is_found_is_no_outage),
+        RUN(load_is_explained_and_published_figures_are_a_footnote),
+        RUN(all_pictures_have_one_scale),
+        RUN(the_page_fits_a_telephone),
+        RUN(the_summary_stands_alone),
+        RUN(what_libraft_never_noticed_is_not_detected),
         RUN(a_timeout_is_an_election),
         RUN(json_has_the_contract),
         RUN(an_event_is_named_once),
