@@ -386,117 +386,148 @@ void on_led(struct world *w, struct event *e)
     }
 }
 
-/* long: one case a step */
-void step_do(struct world *w, const struct step *s)
+/* Each of these does the steps of its kind, and says whether @s was one. */
+
+static bool hit_process(struct world *w, struct node *n, const struct step *s)
 {
-    struct node *leader = world_leader(w);
-    struct node *n = s->arg[0] != 0 ? world_node(w, s->arg[0]) : leader;
-    if (n == NULL && s->kind == STEP_SLOW && s->arg[1] == 0) {
-        n = &w->nodes[0]; /* whoever leads: nobody is slow any more */
-    }
-    if (n == NULL && names_a_node(s->kind)) {
-        return; /* nobody leads */
-    }
     switch (s->kind) {
         case STEP_CRASH:
             node_crash(n, DEATH_POWER, (enum sim_crash)s->arg[1], s->arg[2] * MS);
-            break;
+            return true;
         case STEP_CRASH_AT:
             step_crash_at(n, s);
-            break;
+            return true;
         case STEP_KILL:
             node_crash(n, DEATH_END, SIM_CRASH_ALL, s->arg[1] * MS);
-            break;
+            return true;
         case STEP_STOP:
             step_stop(n, s->arg[1] * MS);
-            break;
+            return true;
         case STEP_PAUSE:
             n->paused_until = node_up(n) ? w->now + s->arg[1] * MS : 0;
-            break;
+            return true;
         case STEP_RATE:
             node_set_rate(n, (int64_t)s->arg[1] - 1000000);
-            break;
+            return true;
+        case STEP_MEMORY:
+            step_memory(n, s->arg[1]);
+            return true;
+        case STEP_FLIP:
+            step_flip(n, s->arg[1]);
+            return true;
+        default:
+            return false;
+    }
+}
+
+static bool hit_disk(struct world *w, struct node *n, const struct step *s)
+{
+    switch (s->kind) {
         case STEP_SLOW:
             n->slow = s->arg[1] * US;
             for (unsigned i = 0; i < w->n && s->arg[0] == 0 && s->arg[1] == 0; i++) {
                 w->nodes[i].slow = 0;
             }
-            break;
+            return true;
+        case STEP_BLOCK:
+            n->blocks = s->arg[1] * US;
+            return true;
+        case STEP_LACK:
+            n->lacks = s->arg[1] != 0;
+            return true;
         case STEP_DISK:
             step_disk(n, s);
-            break;
+            return true;
         case STEP_FULL:
             sim_disk_capacity(n->disk, s->arg[1] == 0 ? 0 : used_bytes(n->disk) + s->arg[1]);
-            break;
+            return true;
         case STEP_ROT:
             step_rot(n, s->arg[1]);
-            break;
+            return true;
         case STEP_UNREADABLE:
             step_unreadable(n, s->arg[1]);
-            break;
+            return true;
         case STEP_STALE:
             stale_part(n, s->arg[1]);
-            break;
+            return true;
+        default:
+            return false;
+    }
+}
+
+static bool hit_network(struct world *w, const struct step *s)
+{
+    switch (s->kind) {
         case STEP_CUT:
             step_cut(w, s->arg[0], s->arg[1]);
-            break;
+            return true;
         case STEP_HEAL:
             step_heal(w, s->arg[0], s->arg[1]);
-            break;
+            return true;
         case STEP_PARTITION:
             step_partition(w, s->arg[0]);
-            break;
+            return true;
         case STEP_NET:
             step_net(w, s);
-            break;
-        case STEP_MEMORY:
-            step_memory(n, s->arg[1]);
-            break;
-        case STEP_FLIP:
-            step_flip(n, s->arg[1]);
-            break;
+            return true;
+        case STEP_FORGE:
+            net_forge(w, s->arg[0], s->arg[1]);
+            return true;
+        default:
+            return false;
+    }
+}
+
+static bool hit_cluster(struct world *w, struct node *n, const struct step *s)
+{
+    struct node *leader = world_leader(w);
+    switch (s->kind) {
         case STEP_HANDOVER:
             if (leader != NULL && node_free(leader) <= w->now) {
                 node_enter(leader, handover_turn, NULL);
             }
-            break;
-        case STEP_FORGE:
-            net_forge(w, s->arg[0], s->arg[1]);
-            break;
+            return true;
         case STEP_REMOVE:
             step_change(w, s->arg[0], remove_turn);
-            break;
+            return true;
         case STEP_ADD:
             step_change(w, s->arg[0], add_turn);
-            break;
+            return true;
         case STEP_ROLE:
             step_role(w, s->arg[0], s->arg[1]);
-            break;
+            return true;
         case STEP_LEADER:
             world_at(w, w->now + s->arg[0] * MS, EV_LED, NULL)->a = s->arg[0];
-            break;
-        case STEP_BLOCK:
-            n->blocks = s->arg[1] * US;
-            break;
-        case STEP_LACK:
-            n->lacks = s->arg[1] != 0;
-            break;
+            return true;
         case STEP_EARLY:
             w->early = s->arg[0];
-            break;
+            return true;
         case STEP_CLOCK:
             w->look = s->arg[0] * US;
-            break;
+            return true;
         case STEP_EMPTY:
         case STEP_LOSE:
         case STEP_FOREIGN:
         case STEP_CUT_LOG:
         case STEP_RELEASE:
             member_step(w, n, s);
-            break;
-        case STEP_KINDS:
+            return true;
         default:
-            break;
+            return false;
+    }
+}
+
+void step_do(struct world *w, const struct step *s)
+{
+    struct node *n = s->arg[0] != 0 ? world_node(w, s->arg[0]) : world_leader(w);
+    if (n == NULL && s->kind == STEP_SLOW && s->arg[1] == 0) {
+        n = &w->nodes[0]; /* whoever leads: nobody is slow any more */
+    }
+    if (n == NULL && names_a_node(s->kind)) {
+        return; /* nobody leads */
+    }
+    if (!hit_process(w, n, s) && !hit_disk(w, n, s) && !hit_network(w, s)) {
+        (void)hit_cluster(w, n, s);
     }
 }
 

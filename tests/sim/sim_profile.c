@@ -285,7 +285,7 @@ static void make_roles(struct maker *m)
     }
 }
 
-/* A disk rots while its node is away: log and images are read when it comes back. As many nodes as the
+/* A disk rots while its node is away: log and snapshots are read when it comes back. As many nodes as the
  * cluster can do without for good. */
 static void make_rot(struct maker *m)
 {

@@ -509,7 +509,7 @@ static void choose_victims(struct maker *m, bool changes)
     }
 }
 
-/* Whoever is made anew has to agree with the others, who may be in trouble. */
+/* Whoever is reloaded has to agree with the others, who may be in trouble. */
 static void make_flips(struct maker *m)
 {
     m->random = sim_fork(m->s->seed, 4);
