@@ -98,8 +98,7 @@ static int look_at_all(void *user)
     l->cheap = l->stats.keys <= DIGEST_KEYS && l->stats.bytes <= DIGEST_BYTES;
     l->digest = l->cheap ? kv_engine_digest_memory(l->ctx->engine) : 0;
     if (l->cheap && l->digest != kv_engine_digest(l->ctx->engine) && !RGUARD_TEST_OFF("kv_info")) {
-        return rguard_window_raise(
-            RGUARD_V_VALUE); /* the state is made anew, and looked at again */
+        return rguard_window_raise(RGUARD_V_VALUE); /* the state is reloaded, and looked at again */
     }
     return rv;
 }

@@ -71,7 +71,10 @@ unsigned kv_detect_parse(const char *list)
 static int set_up(struct kv_engine *e, bool begin)
 {
     int rc = begin ? rguard_unseal(NODES(e)) : rguard_seal(NODES(e));
-    return rc != 0 ? rc : begin ? rguard_unseal(VALUES(e)) : rguard_seal(VALUES(e));
+    if (rc != 0) {
+        return rc;
+    }
+    return begin ? rguard_unseal(VALUES(e)) : rguard_seal(VALUES(e));
 }
 
 /* The limits move into an arena that is read-only from then on. */
@@ -88,13 +91,34 @@ static int seal_settings(struct kv_engine *e)
         return 0;
     }
     int rc = rguard_arena_create(&o, &e->settings_arena);
-    rc = rc == 0 ? rguard_unseal(e->settings_arena) : rc;
-    rc = rc == 0 ? rguard_alloc(e->settings_arena, sizeof e->limits, &slot) : rc;
-    if (rc == 0) {
-        e->settings = slot;
-        *e->settings = e->limits;
-        rc = rguard_seal(e->settings_arena);
+    if (rc != 0) {
+        return rc;
     }
+    rc = rguard_unseal(e->settings_arena);
+    if (rc != 0) {
+        return rc;
+    }
+    rc = rguard_alloc(e->settings_arena, sizeof e->limits, &slot);
+    if (rc != 0) {
+        return rc;
+    }
+    e->settings = slot;
+    *e->settings = e->limits;
+    return rguard_seal(e->settings_arena);
+}
+
+static int make_table(struct kv_engine *e)
+{
+    e->table = (struct kv_table){.nodes = NODES(e),
+                                 .values = VALUES(e),
+                                 .segment = e->limits.buckets,
+                                 .samples = e->limits.samples,
+                                 .unguarded = e->limits.unguarded};
+    int rc = set_up(e, true);
+    if (rc == 0) {
+        rc = kv_table_lay_out(&e->table, 0);
+    }
+    (void)set_up(e, false);
     return rc;
 }
 
@@ -137,23 +161,8 @@ int kv_engine_open(const struct kv_engine_limits *limits, struct kv_engine **out
                                                              : RGUARD_SLOTS_GUARDED,
                                                 .seal = seal};
     int rc = rguard_arena_create(&nodes, &NODES(e));
-    if (rc == 0) {
-        rc = rguard_arena_create(&values, &VALUES(e));
-    }
-    if (rc == 0) {
-        rc = seal_settings(e);
-    }
-    if (rc == 0) {
-        e->table = (struct kv_table){.nodes = NODES(e),
-                                     .values = VALUES(e),
-                                     .segment = e->limits.buckets,
-                                     .samples = e->limits.samples,
-                                     .unguarded = e->limits.unguarded};
-        rc = set_up(e, true);
-        rc = rc == 0 ? kv_table_lay_out(&e->table, 0) : rc;
-        (void)set_up(e, false);
-    }
-    if (rc != 0) {
+    if (rc != 0 || (rc = rguard_arena_create(&values, &VALUES(e))) != 0 ||
+        (rc = seal_settings(e)) != 0 || (rc = make_table(e)) != 0) {
         kv_engine_close(e);
         return rc;
     }
@@ -185,15 +194,20 @@ static int store_value(struct kv_engine *e, struct kv_slice value, unsigned char
 {
     void *slot = NULL;
     int rc = RGUARD_FP_NEGERR("kv/store", "there is no slot for a value");
-    rc = rc == 0 && value.len > 0 ? rguard_alloc(VALUES(e), value.len, &slot) : rc;
-    if (rc == 0 && value.len > 0) {
-        memcpy(slot, value.data, value.len);
-        if (RGUARD_TEST_OFF("kv_value") && value.len > 2000) {
-            ((char *)slot)[value.len - 1] = 0; /* a planted bug that every replica shares */
-        }
+    *out = NULL;
+    if (rc != 0 || value.len == 0) {
+        return rc;
+    }
+    rc = rguard_alloc(VALUES(e), value.len, &slot);
+    if (rc != 0) {
+        return rc;
+    }
+    memcpy(slot, value.data, value.len);
+    if (RGUARD_TEST_OFF("kv_value") && value.len > 2000) {
+        ((char *)slot)[value.len - 1] = 0; /* a planted bug that every replica shares */
     }
     *out = slot;
-    return rc;
+    return 0;
 }
 
 static enum kv_result_code fits(const struct kv_engine *e, enum kv_op op, const struct kv_node *old,
@@ -317,7 +331,10 @@ static int look_up(const struct kv_engine *e, struct kv_slice key, const struct 
     struct kv_place at = {.node = NULL};
     RGUARD_FP_POINT("kv/read", "a read, before it looks into the table");
     int rc = kv_table_check(&e->table);
-    rc = rc == 0 ? kv_table_find(&e->table, key, &at) : rc;
+    if (rc != 0) {
+        return rc;
+    }
+    rc = kv_table_find(&e->table, key, &at);
     *out = at.node;
     return rc;
 }
@@ -432,29 +449,34 @@ static int restore_pair(struct kv_engine *e, struct kv_slice key, struct kv_slic
     return rc != 0 ? rc : kv_table_put(&e->table, &at, key, value, slot);
 }
 
+static int restore_pairs(struct kv_engine *e, const void *data, size_t len, uint64_t keys)
+{
+    size_t at = KV_SNAPSHOT_HEADER;
+    int rc = rguard_arena_reset(VALUES(e));
+    if (rc != 0 || (rc = rguard_arena_reset(NODES(e))) != 0 ||
+        (rc = kv_table_lay_out(&e->table, keys)) != 0) {
+        return rc;
+    }
+    for (uint64_t i = 0; i < keys; i++) {
+        struct kv_slice key, value;
+        rc = kv_snapshot_next(data, len, &at, &key, &value);
+        if (rc != 0 || (rc = restore_pair(e, key, value)) != 0) {
+            return rc;
+        }
+    }
+    return e->table.root->keys != keys ? RGUARD_EPROTO : 0; /* a key was there twice */
+}
+
 int kv_engine_restore(void *user, const void *data, size_t len)
 {
     struct kv_engine *e = user;
     uint64_t keys = 0;
-    size_t at = KV_SNAPSHOT_HEADER;
     RGUARD_FP_POINT("kv/restore", "before a snapshot replaces everything");
     int rc = len > 0 ? kv_snapshot_check(data, len, &keys) : 0;
-    rc = rc == 0 ? set_up(e, true) : rc;
-    if (rc != 0) {
+    if (rc != 0 || (rc = set_up(e, true)) != 0) {
         return rc;
     }
-    rc = rguard_arena_reset(VALUES(e));
-    if (rc == 0) {
-        rc = rguard_arena_reset(NODES(e));
-    }
-    if (rc == 0) {
-        rc = kv_table_lay_out(&e->table, keys);
-    }
-    for (uint64_t i = 0; i < keys && rc == 0; i++) {
-        struct kv_slice key, value;
-        rc = kv_snapshot_next(data, len, &at, &key, &value);
-        rc = rc == 0 ? restore_pair(e, key, value) : rc;
-    }
+    rc = restore_pairs(e, data, len, keys);
     (void)set_up(e, false);
-    return rc == 0 && e->table.root->keys != keys ? RGUARD_EPROTO : rc; /* a key was there twice */
+    return rc;
 }

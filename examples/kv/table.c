@@ -446,8 +446,10 @@ static int drop_chain(struct kv_table *t, uint32_t bucket)
     set_link(head, LINK_END);
     while (rc == 0 && (rc = follow(link, &n)) == 0 && n != NULL) {
         link = n->next;
-        rc = n->apart ? rguard_free(t->values, slot_of(n)) : 0;
-        rc = rc == 0 ? rguard_free(t->nodes, n) : rc;
+        if (n->apart && (rc = rguard_free(t->values, slot_of(n))) != 0) {
+            return rc;
+        }
+        rc = rguard_free(t->nodes, n);
     }
     return rc;
 }

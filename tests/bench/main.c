@@ -307,8 +307,7 @@ int main(int argc, char **argv)
     parse(&o, argc, argv);
     set_up_signals();
     int rc = make_dir(o.dir);
-    rc = rc == 0 ? cv_machine_measure(&machine, o.dir) : rc;
-    if (rc != 0) {
+    if (rc != 0 || (rc = cv_machine_measure(&machine, o.dir)) != 0) {
         fprintf(stderr, "rguard-bench: %s: %s\n", o.dir, strerror(-rc));
         return 1;
     }

@@ -182,13 +182,15 @@ int bench_append_25ms(struct bench *b)
         return rc;
     }
     uint64_t at = bench_now(), until = at + (uint64_t)(b->seconds * 1e9);
-    for (unsigned i = 0; rc == 0 && (at < until || i < 20); i++) {
+    for (unsigned i = 0; at < until || i < 20; i++) {
         double mine = log_4k(&a);
         rc = idle_until(&a, at + ARRIVAL / 2);
         double bare = raw_4k(&a);
         at += ARRIVAL;
-        rc = rc == 0 ? idle_until(&a, at) : rc;
-        rc = rc == 0 && isfinite(mine) && isfinite(bare) ? 0 : -ECANCELED;
+        if (rc != 0 || idle_until(&a, at) != 0 || !isfinite(mine) || !isfinite(bare)) {
+            rc = -ECANCELED;
+            break;
+        }
         cv_samples_add(&ours, mine);
         cv_samples_add(&raw, bare);
     }

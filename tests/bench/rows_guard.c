@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What the guard costs: checks, windows, slots, seals, rewinds, faults, each beside the plainest thing
+/* What the guard costs: checks, windows, slots, seals, reloads, faults, each beside the plainest thing
  * that does part of the job. */
 #include "bench.h"
 
@@ -288,7 +288,7 @@ int bench_guard_vmas(struct bench *b)
     return bench_interleave(b, guard_vmas, protect_vmas, NULL);
 }
 
-/* ---- seals and rewinds ---- */
+/* ---- seals and reloads ---- */
 
 struct state_bench
 {
@@ -359,9 +359,11 @@ static int map_plain(struct bench *b)
 int bench_guard_seal(struct bench *b)
 {
     int rc = fill_state(b, RGUARD_SEAL_MPROTECT);
-    rc = rc == 0 ? map_plain(b) : rc;
+    if (rc != 0 || (rc = map_plain(b)) != 0) {
+        return rc;
+    }
     bench_note(b, "with 128 MiB of address space; the anchor is 64 MiB of 4 KiB pages");
-    return rc == 0 ? bench_interleave(b, seal_pair, protect_pair, NULL) : rc;
+    return bench_interleave(b, seal_pair, protect_pair, NULL);
 }
 
 /* 1 % of the pages, spread out. */
@@ -383,7 +385,7 @@ static int write_declared(void *user)
 }
 
 /* Writing is not timed; going back is. */
-static double rewind_declared(void *context)
+static double reload_declared(void *context)
 {
     (void)context;
     if (rguard_window_run(st.window, 1, 1, write_declared, NULL, NULL) != 0) {
@@ -403,24 +405,24 @@ static double copy_back(void *context)
     return each(from, 1) / 1e3;
 }
 
-static int rewind_row(struct bench *b, int seal)
+static int reload_row(struct bench *b, int seal)
 {
     int rc = fill_state(b, seal);
-    rc = rc == 0 ? map_plain(b) : rc;
-    if (rc == 0) {
-        st.window = make_window(&st.arena, 1);
-        rc = rguard_image_create(st.arena, &st.image);
-    }
-    rc = rc == 0 ? rguard_image_take(st.image, RGUARD_IMAGE_ALL, 1, 1) : rc;
-    if (rc != 0 || st.window == NULL) {
+    if (rc != 0 || (rc = map_plain(b)) != 0) {
         return bench_failed(b, "image", rc);
     }
-    return bench_interleave(b, rewind_declared, copy_back, NULL);
+    st.window = make_window(&st.arena, 1);
+    rc = rguard_image_create(st.arena, &st.image);
+    if (rc != 0 || (rc = rguard_image_take(st.image, RGUARD_IMAGE_ALL, 1, 1)) != 0 ||
+        st.window == NULL) {
+        return bench_failed(b, "image", rc);
+    }
+    return bench_interleave(b, reload_declared, copy_back, NULL);
 }
 
 int bench_guard_rewind_declared(struct bench *b)
 {
-    return rewind_row(b, RGUARD_SEAL_CANARY);
+    return reload_row(b, RGUARD_SEAL_CANARY);
 }
 
 int bench_guard_rewind_audited(struct bench *b)
@@ -430,7 +432,7 @@ int bench_guard_rewind_audited(struct bench *b)
         bench_note(b, "this kernel has no userfaultfd WP_ASYNC or PAGEMAP_SCAN");
         return BENCH_SKIPPED;
     }
-    return rewind_row(b, RGUARD_SEAL_AUDIT);
+    return reload_row(b, RGUARD_SEAL_AUDIT);
 }
 
 /* ---- faults ---- */

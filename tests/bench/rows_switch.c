@@ -120,7 +120,10 @@ int bench_segment_switch(struct bench *b)
     uint64_t until = bench_now() + (uint64_t)(b->seconds * 5e9);
     for (unsigned round = 0; rc == 0 && s.at_switch.n < WANTED && bench_now() < until; round++) {
         rc = steady_round(&s, round);
-        rc = rc == 0 ? switch_round(&s, &log) : rc;
+        if (rc != 0) {
+            break;
+        }
+        rc = switch_round(&s, &log);
     }
     struct rguard_wal_stats stats = {.size = sizeof stats};
     (void)rguard_wal_stats(log.wal, &stats);

@@ -46,7 +46,10 @@ static int add_and_list(rguard_wal *log)
         records[i].data = words[i];
     }
     int rc = rguard_wal_append(log, records, 3, appended, &durable);
-    rc = rc == 0 ? rguard_wal_flush(log) : rc;
+    if (rc != 0) {
+        return rc;
+    }
+    rc = rguard_wal_flush(log);
     for (uint64_t i = 1; rc == 0 && i <= rguard_wal_last_index(log); i++) {
         rc = rguard_wal_read(log, i, &found, data, sizeof data);
         printf(" %d:%d:%.*s", (int)found.index, (int)found.term, (int)found.len, data);
@@ -63,9 +66,15 @@ int main(int argc, char **argv)
     room.report.size = sizeof room.report;
     room.stats.size = sizeof room.stats;
     int rc = argc == 2 ? rguard_wal_open(argv[1], &options, &log, &room.report) : -1;
-    printf("%s %s", rguard_version(), rc == 0 ? rguard_wal_verdict_name(room.report.verdict) : "");
-    rc = rc == 0 ? add_and_list(log) : rc;
-    rc = rc == 0 ? rguard_wal_stats(log, &room.stats) : rc;
+    if (rc != 0) {
+        printf("%s\n", rguard_strerror(rc));
+        return 1;
+    }
+    printf("%s %s", rguard_version(), rguard_wal_verdict_name(room.report.verdict));
+    rc = add_and_list(log);
+    if (rc == 0) {
+        rc = rguard_wal_stats(log, &room.stats);
+    }
     int closed = rguard_wal_close(log);
     int whole = untouched(room.after_report, sizeof room.after_report) &&
                 untouched(room.after_stats, sizeof room.after_stats);
