@@ -11,22 +11,18 @@
 #include <sys/wait.h>
 
 #include <cmocka.h>
-#include <dirent.h>
-#include <errno.h>
 #include <signal.h>
-#include <stdbool.h>
 #include <time.h>
 #include <unistd.h>
 
-static char out[16384];
+#include "sh.h"
 
 static int setup(void **state)
 {
     static char dir[128];
-    const char *tmp = getenv("TMPDIR");
-    snprintf(dir, sizeof dir, "%s/rguard-bench-XXXXXX", tmp != NULL ? tmp : "/tmp");
-    *state = mkdtemp(dir);
-    return *state != NULL ? 0 : -1;
+    sh_make_dir(dir, sizeof dir);
+    *state = dir;
+    return 0;
 }
 
 static int teardown(void **state)
@@ -37,38 +33,14 @@ static int teardown(void **state)
     return rmdir(*state); /* fails the test when anything else was left behind */
 }
 
-/* Runs `PREFIX BIN/rguard-bench ARGS`, both streams into out; its exit code. */
+/* Runs `PREFIX BIN/rguard-bench ARGS`, both streams into sh_output; its exit code. */
 static int bench(const char *prefix, const char *args)
 {
-    const char *bin = getenv("RGUARD_BIN");
-    char command[1024];
-    assert_non_null(bin);
-    snprintf(command, sizeof command, "%s '%s/rguard-bench' %s 2>&1", prefix, bin, args);
-    FILE *f = popen(command, "r");
-    assert_non_null(f);
-    size_t n = fread(out, 1, sizeof out - 1, f);
-    out[n] = '\0';
-    int status = pclose(f);
-    assert_true(WIFEXITED(status));
-    return WEXITSTATUS(status);
+    int code = sh_run("%s \"${RGUARD_BIN:?}/rguard-bench\" %s", prefix, args);
+    assert_int_not_equal(code, 255);
+    return code;
 }
 
-/* Is there a name in @dir that begins with @prefix? */
-static bool has(const char *dir, const char *prefix)
-{
-    bool found = false;
-    DIR *d = opendir(dir);
-    const struct dirent *entry;
-    while (d != NULL && (entry = readdir(d)) != NULL) {
-        found = found || strncmp(entry->d_name, prefix, strlen(prefix)) == 0;
-    }
-    if (d != NULL) {
-        closedir(d);
-    }
-    return found;
-}
-
-/* WAL.md's table. */
 static void test_rows_and_goals_are_the_designs(void **state)
 {
     static const char *const rows[][2] = {{"wal.append_4k_qd1", "ratio<=1.05"},
@@ -86,7 +58,7 @@ static void test_rows_and_goals_are_the_designs(void **state)
     for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++) {
         char line[80];
         snprintf(line, sizeof line, "%-29s %-12s", rows[i][0], rows[i][1]);
-        assert_non_null(strstr(out, line));
+        sh_printed(line);
     }
 }
 
@@ -94,11 +66,11 @@ static void test_usage(void **state)
 {
     (void)state;
     assert_int_equal(bench("", "--help"), 0);
-    assert_non_null(strstr(out, "--seconds"));
+    sh_printed("--seconds");
     assert_int_equal(bench("", "-h"), 0);
-    assert_non_null(strstr(out, "--seconds"));
+    sh_printed("--seconds");
     assert_int_equal(bench("", "--version"), 0);
-    assert_memory_equal(out, "rguard-bench 0.", 15);
+    assert_memory_equal(sh_output, "rguard-bench 0.", 15);
     static const char *const bad[] = {"--seconds 0",  "--seconds -1",  "--seconds 5x",
                                       "--seconds ''", "--only nosuch", "--nosuch",
                                       "extra"};
@@ -106,32 +78,28 @@ static void test_usage(void **state)
         assert_int_equal(bench("", bad[i]), 64);
     }
     bench("", "--json -xh");
-    assert_string_equal(out, "rguard-bench: -x: no such option (see rguard-bench --help)\n");
+    assert_string_equal(sh_output, "rguard-bench: -x: no such option (see rguard-bench --help)\n");
 }
 
 static void test_json_is_what_the_file_holds(void **state)
 {
-    char args[300], path[200];
-    static char file[16384];
+    char args[300];
+    static char printed[sizeof sh_output];
     snprintf(args, sizeof args, "--json --only 'wal.c*' --seconds 0.05 --dir '%s'", (char *)*state);
     assert_int_equal(bench("", args), 0);
-    snprintf(path, sizeof path, "%s/bench.json", (char *)*state);
-    FILE *f = fopen(path, "r");
-    assert_non_null(f);
-    file[fread(file, 1, sizeof file - 1, f)] = '\0';
-    fclose(f);
-    assert_string_equal(out, file);
+    strcpy(printed, sh_output);
+    assert_string_equal(printed, sh_read(*state, "bench.json"));
     static const char *const keys[] = {"name",         "value", "unit", "anchor",
                                        "anchor_value", "ratio", "goal", "ok"};
     for (size_t i = 0; i < sizeof keys / sizeof keys[0]; i++) {
         char key[40];
         snprintf(key, sizeof key, "\"%s\":", keys[i]);
-        assert_non_null(strstr(out, key));
+        sh_printed(key);
     }
-    assert_int_equal(out[0], '[');
-    assert_non_null(strstr(out, "\"wal.cpu_per_512B_record\""));
-    assert_non_null(strstr(out, "\"wal.crc32c_4k\""));
-    assert_null(strstr(out, "\"wal.scan_hot\""));
+    assert_int_equal(sh_output[0], '[');
+    sh_printed("\"wal.cpu_per_512B_record\"");
+    sh_printed("\"wal.crc32c_4k\"");
+    assert_null(strstr(sh_output, "\"wal.scan_hot\""));
 }
 
 static void test_a_real_log_on_a_real_disk(void **state)
@@ -139,9 +107,9 @@ static void test_a_real_log_on_a_real_disk(void **state)
     char args[300];
     snprintf(args, sizeof args, "--only append_4k_qd1 --seconds 0.1 --dir '%s'", (char *)*state);
     assert_int_equal(bench("", args), 0);
-    assert_non_null(strstr(out, "raw durable write of 4 KiB"));
-    assert_non_null(strstr(out, " load "));
-    assert_false(has(*state, "tmp-"));
+    sh_printed("raw durable write of 4 KiB");
+    sh_printed(" load ");
+    assert_false(sh_count_names(*state, "tmp-"));
 }
 
 static void test_a_row_that_cannot_run(void **state)
@@ -149,11 +117,11 @@ static void test_a_row_that_cannot_run(void **state)
     char args[300];
     snprintf(args, sizeof args, "--only append_64x512 --seconds 0.1 --dir '%s'", (char *)*state);
     assert_int_equal(bench("ulimit -f 4096;", args), 1);
-    assert_non_null(strstr(out, "rguard-bench: wal.append_64x512: "));
-    assert_non_null(strstr(out, "FAILED"));
-    assert_false(has(*state, "tmp-"));
+    sh_printed("rguard-bench: wal.append_64x512: ");
+    sh_printed("FAILED");
+    assert_false(sh_count_names(*state, "tmp-"));
     assert_int_equal(bench("ulimit -f 64;", args), 1);
-    assert_false(has(*state, "calibration"));
+    assert_false(sh_count_names(*state, "calibration"));
     assert_int_equal(bench("", "--only crc32c_4k --seconds 0.1 --dir /dev/null/x"), 1);
 }
 
@@ -170,10 +138,10 @@ static void interrupt_at(const char *dir, const char *prefix)
         _exit(127);
     }
     struct timespec pause = {.tv_nsec = 1000000};
-    for (int i = 0; i < 10000 && !has(dir, prefix); i++) {
+    for (int i = 0; i < 10000 && !sh_count_names(dir, prefix); i++) {
         nanosleep(&pause, NULL);
     }
-    assert_true(has(dir, prefix));
+    assert_true(sh_count_names(dir, prefix));
     int status = 0;
     pid_t ended = 0;
     assert_int_equal(kill(pid, SIGINT), 0);
@@ -187,8 +155,8 @@ static void interrupt_at(const char *dir, const char *prefix)
         fail_msg("it went on measuring");
     }
     assert_true(WIFSIGNALED(status) && WTERMSIG(status) == SIGINT);
-    assert_false(has(dir, "tmp-"));
-    assert_false(has(dir, "bench.json")); /* half a run is no result */
+    assert_false(sh_count_names(dir, "tmp-"));
+    assert_false(sh_count_names(dir, "bench.json")); /* half a run is no result */
 }
 
 static void test_interrupt_cleans_up(void **state)

@@ -12,35 +12,27 @@
 
 static int bench(const char *args)
 {
-    char *script = realpath("tests/bench/cluster", NULL);
-    REQUIRE(script != NULL);
-    int code =
-        lab_run(&lab, "python3 -B '%s' --kv rguard-kv --out out --rounds 1 %s", script, args);
-    free(script);
-    return code;
+    return lab_run(
+        &lab, "python3 -B \"$TREE/tests/bench/cluster\" --kv rguard-kv --out out --rounds 1 %s",
+        args);
 }
 
 static void begin(void)
 {
     lab_make(&lab, "guarded");
-    if (lab_run(&lab, "command -v python3 && command -v redis-benchmark") != 0) {
-        print_message("needs python3 and redis-tools\n");
-        skip();
-    }
+    lab_need("python3 redis-benchmark");
 }
 
 static void test_a_million_keys(void **state)
 {
     (void)state;
     begin();
-    if (bench("--only 1m off --seconds 0.1 --kv-options '--election 2500'") != 0) {
-        fail_msg("%s", lab_said());
-    }
-    REQUIRE(strstr(lab_said(), "writes_per_s>=100000: ") != NULL);
+    sh_exited(bench("--only 1m off --seconds 0.1 --kv-options '--election 2500'"), 0);
+    REQUIRE(strstr(sh_output, "writes_per_s>=100000: ") != NULL);
     REQUIRE(lab_run(&lab, "python3 -m json.tool out/cluster.json | grep -c '\"load\"'; ls out") ==
             0);
     const char *expected = "6\ncluster.json\ncluster.svg\ncluster.txt\n";
-    assert_string_equal(lab_said(), expected);
+    assert_string_equal(sh_output, expected);
 }
 
 static void test_what_cannot_run_says_why(void **state)
@@ -49,7 +41,7 @@ static void test_what_cannot_run_says_why(void **state)
     begin();
     assert_int_equal(bench("--seconds 0"), 64);
     assert_int_equal(bench("--only guarded --kv-options '--guards maybe'"), 1);
-    REQUIRE(strstr(lab_said(), "on or off") != NULL);
+    REQUIRE(strstr(sh_output, "on or off") != NULL);
     REQUIRE(lab_run(&lab, "rmdir out") == 0);
 }
 

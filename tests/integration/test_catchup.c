@@ -93,23 +93,6 @@ static size_t big_then_small(unsigned key)
     return key < BIG ? 4000 : 8;
 }
 
-/* Whoever leads: on a busy machine that may change, and what was not acknowledged is sent again. */
-static void put(const struct lab *l, unsigned from, unsigned to, uint8_t *acked)
-{
-    int fd = -1, refusals = 0;
-    for (unsigned key = from; key < to;) {
-        fd = fd < 0 ? lab_dial(l->nodes[lab_leader(l)].port) : fd;
-        if (lab_set_many(fd, key, 50, big_then_small, acked) == 50) {
-            key += 50;
-            continue;
-        }
-        REQUIRE(++refusals < 100);
-        close(fd);
-        fd = -1;
-    }
-    close(fd);
-}
-
 /* libraft 0.15 empties its log before the snapshot is stored and takes the leader's next attempt for
  * done: what followed went behind the old end of the log, one shift away from what was acknowledged.
  * Afterwards the node that had no room is half of the majority, and then leads. */
@@ -117,29 +100,27 @@ static void test_no_room_for_the_snapshot(void **state)
 {
     static uint8_t acked[KEYS + 100];
     (void)state;
-    lab_make(&lab, "guarded");
-    lab_start_all(&lab);
-    int full = (lab_leader(&lab) + 1) % LAB_NODES;
-    put(&lab, 0, 50, acked);
+    int full = (lab_begin(&lab, "guarded", NULL) + 1) % LAB_NODES;
+    lab_must_set_many(&lab, 0, 50, big_then_small, acked);
     lab_kill(&lab, full);
-    put(&lab, 50, KEYS, acked);
+    lab_must_set_many(&lab, 50, KEYS, big_then_small, acked);
     const char *lags = "! ls %d | awk -F- '/^snapshot/ && $2 > %u' | sed 1d | grep .";
     for (int n = 0; lab_run(&lab, lags, lab_leader(&lab) + 1, KEYS) == 0; n++) {
         REQUIRE(n < 1000);
-        put(&lab, KEYS - 500, KEYS, acked); /* until both its snapshots are past all of that */
+        lab_must_set_many(&lab, KEYS - 500, KEYS, big_then_small,
+                          acked); /* until both its snapshots are past all of that */
     }
     int leader = lab_leader(&lab), third = 3 - full - leader;
 
     lab_start(&lab, full);
     lab_limit_files(&lab, full, DISK);
-    REQUIRE(lab_wait(lab.nodes[full].pid) == 128 + SIGABRT);
-    lab.nodes[full].pid = 0;
+    lab_await_exit(&lab, full, 128 + SIGABRT);
     REQUIRE(lab_count_in_log(&lab, full, "not stored", "File too large") == 1);
 
     lab_start(&lab, full);
     lab_require_equal(&lab);
     lab_kill(&lab, third);
-    put(&lab, KEYS, KEYS + 100, acked);
+    lab_must_set_many(&lab, KEYS, KEYS + 100, big_then_small, acked);
     lab_require_acked(&lab, acked, KEYS + 100, big_then_small);
     lab_kill(&lab, leader);
     lab_start(&lab, third);
@@ -155,11 +136,6 @@ int main(void)
         cmocka_unit_test(test_old_leader_comes_back_with_a_tail),
         cmocka_unit_test_teardown(test_no_room_for_the_snapshot, lab_tear_down),
     };
-    if (getenv("RGUARD_BIN") == NULL) {
-        fputs("test_catchup: RGUARD_BIN: not set; run it by make test\n", stderr);
-        return 1;
-    }
-    signal(SIGPIPE, SIG_IGN);
     signal(SIGXFSZ, SIG_IGN); /* also in the nodes */
-    return cmocka_run_group_tests_name("catchup", tests, NULL, NULL);
+    return cmocka_run_group_tests_name("catchup", tests, lab_set_up, NULL);
 }

@@ -2,9 +2,7 @@
 /* rguard-converge as its user runs it, on real clusters: green with the detectors on, red with each
  * of them off (a switch that only the testing build of rguard-kv has), and nothing left behind. */
 #include <dirent.h>
-#include <errno.h>
 #include <fcntl.h>
-#include <ftw.h>
 #include <limits.h>
 #include <setjmp.h>
 #include <signal.h>
@@ -20,12 +18,11 @@
 
 #include <cmocka.h>
 
-#define TEXT_MAX 65536
+#include "sh.h"
 
-static char dir[64];        /* of this test */
-static char out[96];        /* --out */
-static pid_t running;       /* the tool while it runs: a failing test must not leave it behind */
-static char text[TEXT_MAX]; /* what the last program printed, both streams */
+static char dir[64];  /* of this test */
+static char out[96];  /* --out */
+static pid_t running; /* the tool while it runs: a failing test must not leave it behind */
 
 static void pause_ms(long ms)
 {
@@ -35,20 +32,9 @@ static void pause_ms(long ms)
 static int make_dir(void **state)
 {
     (void)state;
-    snprintf(dir, sizeof dir, "/tmp/test-converge-XXXXXX");
-    if (mkdtemp(dir) == NULL) {
-        return -1;
-    }
+    sh_make_dir(dir, sizeof dir);
     snprintf(out, sizeof out, "%s/out", dir);
     return 0;
-}
-
-static int remove_one(const char *path, const struct stat *st, int type, struct FTW *ftw)
-{
-    (void)st;
-    (void)type;
-    (void)ftw;
-    return remove(path);
 }
 
 static int remove_dir(void **state)
@@ -59,18 +45,7 @@ static int remove_dir(void **state)
         waitpid(running, NULL, 0);
         running = 0;
     }
-    return nftw(dir, remove_one, 16, FTW_DEPTH | FTW_PHYS);
-}
-
-static const char *read_file(const char *path)
-{
-    FILE *f = fopen(path, "re");
-    size_t n = f != NULL ? fread(text, 1, sizeof text - 1, f) : 0;
-    text[n] = '\0';
-    if (f != NULL) {
-        fclose(f);
-    }
-    return text;
+    return sh_remove_dir(dir);
 }
 
 /* Starts the tool with the words of @args (split at blanks); @off goes into RGUARD_TEST_OFF. */
@@ -108,12 +83,10 @@ static pid_t start(const char *off, const char *args)
 
 static int finish(pid_t pid)
 {
-    char log[96];
     int status;
     assert_int_equal(waitpid(pid, &status, 0), pid);
     running = 0;
-    snprintf(log, sizeof log, "%s/log", dir);
-    read_file(log);
+    sh_read(dir, "log");
     return WIFEXITED(status) ? WEXITSTATUS(status) : -WTERMSIG(status);
 }
 
@@ -126,20 +99,6 @@ static int run(const char *off, const char *fmt, ...)
     vsnprintf(args, sizeof args, fmt, ap);
     va_end(ap);
     return finish(start(off, args));
-}
-
-static void printed(const char *words)
-{
-    if (strstr(text, words) == NULL) {
-        fail_msg("'%s' was not printed; this was: %s", words, text);
-    }
-}
-
-static void code(int got, int expected)
-{
-    if (got != expected) {
-        fail_msg("exit code %d instead of %d: %s", got, expected, text);
-    }
 }
 
 static pid_t newest; /* the last one that processes() has seen */
@@ -165,77 +124,63 @@ static unsigned processes(void)
     return n;
 }
 
-/* Directories of runs that are still there. */
-static unsigned kept(void)
-{
-    unsigned n = 0;
-    DIR *d = opendir(out);
-    for (struct dirent *e; d != NULL && (e = readdir(d)) != NULL;) {
-        n += strncmp(e->d_name, "run-", 4) == 0;
-    }
-    if (d != NULL) {
-        closedir(d);
-    }
-    return n;
-}
-
 /* ---- usage ----------------------------------------------------------------------------------- */
 
 static void bad_usage_is_64(void **state)
 {
     (void)state;
-    code(run("", "--fault nonsense"), 64);
-    printed("rguard-converge: --fault: 'nonsense' is no fault; known:");
-    printed("oob_write");
-    code(run("", "--fault oob_write,ctrl"), 64);
-    printed("'ctrl' is not offered by this version");
-    code(run("", "--fault kill,kill"), 64);
-    code(run("", "--baseline etcd"), 64);
-    printed("etcd is not offered by this version");
+    sh_exited(run("", "--fault nonsense"), 64);
+    sh_printed("rguard-converge: --fault: 'nonsense' is no fault; known:");
+    sh_printed("oob_write");
+    sh_exited(run("", "--fault oob_write,ctrl"), 64);
+    sh_printed("'ctrl' is not offered by this version");
+    sh_exited(run("", "--fault kill,kill"), 64);
+    sh_exited(run("", "--baseline etcd"), 64);
+    sh_printed("etcd is not offered by this version");
     static const char *const bad[] = {
         "--wrong",      "--runs",         "--runs 0",      "--runs -1",         "--runs 3x",
         "--nodes 2",    "--nodes 8",      "--role none",   "--engine lmdb",     "--handover maybe",
         "--baseline x", "--election 0",   "stray",         "--seed zz",         "--fault ",
         "-x",           "--heartbeat 99", "--engine none", "--fault oob_write,"};
     for (size_t i = 0; i < sizeof bad / sizeof *bad; i++) {
-        code(run("", "%s", bad[i]), 64);
-        printed("rguard-converge: ");
+        sh_exited(run("", "%s", bad[i]), 64);
+        sh_printed("rguard-converge: ");
     }
-    code(run("", "--keep -xh"), 64);
-    printed("rguard-converge: -x: no such option (see rguard-converge --help)");
+    sh_exited(run("", "--keep -xh"), 64);
+    sh_printed("rguard-converge: -x: no such option (see rguard-converge --help)");
     assert_int_equal(access(out, F_OK), -1);
 }
 
 static void information_needs_no_cluster(void **state)
 {
     (void)state;
-    code(run("", "--list"), 0);
-    printed("oob_write");
-    printed("double_free");
-    printed("leader, follower");
-    code(run("", "--list --json"), 0);
-    printed("\"faults\": [{");
-    printed("\"name\": \"double_free\"");
-    printed("\"roles\": [\"leader\", \"follower\"]");
-    code(run("", "--version"), 0);
-    code(run("", "--help"), 0);
-    printed("--baseline");
-    code(run("", "-h"), 0);
-    printed("--baseline");
+    sh_exited(run("", "--list"), 0);
+    sh_printed("oob_write");
+    sh_printed("double_free");
+    sh_printed("leader, follower");
+    sh_exited(run("", "--list --json"), 0);
+    sh_printed("\"faults\": [{");
+    sh_printed("\"name\": \"double_free\"");
+    sh_printed("\"roles\": [\"leader\", \"follower\"]");
+    sh_exited(run("", "--version"), 0);
+    sh_exited(run("", "--help"), 0);
+    sh_printed("--baseline");
+    sh_exited(run("", "-h"), 0);
+    sh_printed("--baseline");
 }
 
 static void what_cannot_run_is_1(void **state)
 {
     (void)state;
-    code(run("", "--out /proc/nowhere"), 1);
-    printed("rguard-converge: /proc/nowhere: ");
+    sh_exited(run("", "--out /proc/nowhere"), 1);
+    sh_printed("rguard-converge: /proc/nowhere: ");
     setenv("RGUARD_KV", "/nowhere/rguard-kv", 1);
     setenv("CV_TEST_NO_KV", "1", 1);
     int rc = run("", "--out %s", out);
     unsetenv("CV_TEST_NO_KV");
     unsetenv("RGUARD_KV");
-    code(rc, 1);
-    printed("/nowhere/rguard-kv: No such file");
+    sh_exited(rc, 1);
+    sh_printed("/nowhere/rguard-kv: No such file");
 }
 
 /* ---- runs ------------------------------------------------------------------------------------ */
@@ -244,75 +189,72 @@ static void detectors_on_is_green(void **state)
 {
     (void)state;
     char path[128];
-    code(run("", "--fault oob_write,double_free --runs 1 --seed 0x5eed --out %s", out), 0);
-    printed("2/2 raftguard runs correct, 0 acked writes lost");
-    printed("published");
+    sh_exited(run("", "--fault oob_write,double_free --runs 1 --seed 0x5eed --out %s", out), 0);
+    sh_printed("2/2 raftguard runs correct, 0 acked writes lost");
+    sh_printed("published");
     snprintf(path, sizeof path, "report: %s/report.html\n", out);
-    printed(path);
-    snprintf(path, sizeof path, "%s/run.json", out);
-    read_file(path);
-    printed("\"schema\": \"raftguard.converge/1\"");
-    printed("\"by_notice\": true");
-    printed("\"logs_checked\": 3");
-    printed("violation=slot_guard");
-    printed("violation=double_free");
-    snprintf(path, sizeof path, "%s/report.html", out);
-    read_file(path);
-    printed("<h1>The leader of 3 nodes was hit by an out-of-bounds write.");
-    printed("2/2 raftguard runs correct");
-    assert_int_equal(kept(), 0);
+    sh_printed(path);
+    sh_read(out, "run.json");
+    sh_printed("\"schema\": \"raftguard.converge/1\"");
+    sh_printed("\"by_notice\": true");
+    sh_printed("\"logs_checked\": 3");
+    sh_printed("violation=slot_guard");
+    sh_printed("violation=double_free");
+    sh_read(out, "report.html");
+    sh_printed("<h1>The leader of 3 nodes was hit by an out-of-bounds write.");
+    sh_printed("2/2 raftguard runs correct");
+    assert_int_equal(sh_count_names(out, "run-"), 0);
     assert_int_equal(processes(), 0);
 }
 
 static void without_guard_pages_it_is_unsafe(void **state)
 {
     (void)state;
-    code(run("guard_pages", "--fault oob_write --runs 1 --out %s", out), 5);
-    printed("nothing noticed it");
-    assert_int_equal(kept(), 1); /* evidence stays */
+    sh_exited(run("guard_pages", "--fault oob_write --runs 1 --out %s", out), 5);
+    sh_printed("nothing noticed it");
+    assert_int_equal(sh_count_names(out, "run-"), 1); /* evidence stays */
 }
 
 static void without_the_trap_the_process_dies(void **state)
 {
     (void)state;
-    code(run("trap", "--fault oob_write --runs 1 --out %s", out), 3);
-    printed("died unasked: signal 11");
+    sh_exited(run("trap", "--fault oob_write --runs 1 --out %s", out), 3);
+    sh_printed("died unasked: signal 11");
 }
 
 static void without_the_refused_free_replicas_differ(void **state)
 {
     (void)state;
-    code(run("double_free,expect", "--fault double_free --runs 1 --out %s", out), 5);
-    printed("digest");
+    sh_exited(run("double_free,expect", "--fault double_free --runs 1 --out %s", out), 5);
+    sh_printed("digest");
 }
 
 static void a_killed_follower_and_the_baseline(void **state)
 {
     (void)state;
-    code(run("", "--fault kill --role follower --runs 1 --baseline libraft --json --out %s", out),
-         0);
-    printed("\"system\": \"libraft\"");
-    printed("\"role\": \"follower\"");
+    sh_exited(
+        run("", "--fault kill --role follower --runs 1 --baseline libraft --json --out %s", out),
+        0);
+    sh_printed("\"system\": \"libraft\"");
+    sh_printed("\"role\": \"follower\"");
 }
 
 static void libraft_does_not_notice_a_double_free(void **state)
 {
     (void)state;
-    char path[128];
-    code(run("", "--fault double_free --runs 1 --baseline libraft --json --out %s", out), 0);
-    printed("bare libraft, double_free at the leader: not noticed");
-    printed("\"detected\": null");
-    snprintf(path, sizeof path, "%s/summary.svg", out);
-    read_file(path);
-    printed(">not noticed in 1/1 runs<");
+    sh_exited(run("", "--fault double_free --runs 1 --baseline libraft --json --out %s", out), 0);
+    sh_printed("bare libraft, double_free at the leader: not noticed");
+    sh_printed("\"detected\": null");
+    sh_read(out, "summary.svg");
+    sh_printed(">not noticed in 1/1 runs<");
 }
 
 /* What only a scrubber meets cannot strike bare libraft: the row was tried in vain, and ended all. */
 static void a_fault_without_a_baseline(void **state)
 {
     (void)state;
-    code(run("", "--fault bit_flip --runs 1 --baseline libraft --out %s", out), 0);
-    printed("1/1 raftguard runs correct");
+    sh_exited(run("", "--fault bit_flip --runs 1 --baseline libraft --out %s", out), 0);
+    sh_printed("1/1 raftguard runs correct");
 }
 
 /* ---- interruption ---------------------------------------------------------------------------- */
@@ -334,10 +276,10 @@ static void ctrl_c_leaves_nothing(void **state)
     pid_t pid = start("", args);
     wait_for_nodes();
     kill(pid, SIGINT);
-    code(finish(pid), 130);
-    printed("rguard-converge: interrupted: 0 of 5 runs were complete");
+    sh_exited(finish(pid), 130);
+    sh_printed("rguard-converge: interrupted: 0 of 5 runs were complete");
     assert_int_equal(processes(), 0);
-    assert_int_equal(kept(), 0);
+    assert_int_equal(sh_count_names(out, "run-"), 0);
 }
 
 /* The load is over and the tool waits for a node that says nothing: what it knows by then is no
@@ -345,21 +287,19 @@ static void ctrl_c_leaves_nothing(void **state)
 static void ctrl_c_reports_what_is_complete(void **state)
 {
     (void)state;
-    char args[160], path[128];
+    char args[160];
     snprintf(args, sizeof args, "--fault oob_write,kill --runs 50 --out %s", out);
     pid_t pid = start("", args);
-    snprintf(path, sizeof path, "%s/log", dir);
-    for (int i = 0; i < 3000 && strstr(read_file(path), "[1/100] raftguard") == NULL; i++) {
+    for (int i = 0; i < 3000 && strstr(sh_read(dir, "log"), "[1/100] raftguard") == NULL; i++) {
         pause_ms(10);
     }
     kill(pid, SIGINT);
-    code(finish(pid), 130);
-    printed("of 100 runs were complete");
-    printed("\nPARTIAL, ");
-    printed("report: ");
-    snprintf(path, sizeof path, "%s/report.html", out);
-    read_file(path);
-    printed("<h1>PARTIAL, ");
+    sh_exited(finish(pid), 130);
+    sh_printed("of 100 runs were complete");
+    sh_printed("\nPARTIAL, ");
+    sh_printed("report: ");
+    sh_read(out, "report.html");
+    sh_printed("<h1>PARTIAL, ");
     assert_int_equal(processes(), 0);
 }
 
@@ -380,10 +320,10 @@ static void ctrl_c_before_the_evidence_is_in(void **state)
     assert_int_equal(kill(newest, SIGSTOP), 0);
     pause_ms(1500);
     kill(pid, SIGINT);
-    code(finish(pid), 130);
-    printed("interrupted: 0 of 1 runs were complete");
+    sh_exited(finish(pid), 130);
+    sh_printed("interrupted: 0 of 1 runs were complete");
     assert_int_equal(processes(), 0);
-    assert_int_equal(kept(), 0);
+    assert_int_equal(sh_count_names(out, "run-"), 0);
 }
 
 static void nodes_die_with_a_killed_supervisor(void **state)

@@ -6,28 +6,18 @@
 #include <stddef.h>
 #include <stdint.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
-#include <sys/wait.h>
 
 #include <cmocka.h>
 
-static char out[8192];
+#include "sh.h"
 
-/* Runs `ENV BIN/rguard-doctor ARGS`, both streams into out; its exit code. */
+/* Runs `ENV BIN/rguard-doctor ARGS`, both streams into sh_output; its exit code. */
 static int doctor(const char *bin_variable, const char *env, const char *args)
 {
-    const char *bin = getenv(bin_variable);
-    assert_non_null(bin);
-    char command[1024];
-    snprintf(command, sizeof command, "%s '%s/rguard-doctor' %s 2>&1", env, bin, args);
-    FILE *f = popen(command, "r");
-    assert_non_null(f);
-    size_t n = fread(out, 1, sizeof out - 1, f);
-    out[n] = '\0';
-    int status = pclose(f);
-    assert_true(WIFEXITED(status));
-    return WEXITSTATUS(status);
+    int code = sh_run("%s \"${%s:?}/rguard-doctor\" %s", env, bin_variable, args);
+    assert_int_not_equal(code, 255);
+    return code;
 }
 
 static void test_healthy_machine(void **state)
@@ -35,9 +25,8 @@ static void test_healthy_machine(void **state)
     (void)state;
     int rc = doctor("RGUARD_BIN", "", "");
     assert_true(rc == 0 || rc == 1); /* an older kernel is degraded, and that is no failure */
-    assert_non_null(strstr(out, "was trapped, attributed and rolled back"));
-    assert_non_null(
-        strstr(out, rc == 0 ? "verdict: all that is needed works" : "verdict: degraded"));
+    sh_printed("was trapped, attributed and rolled back");
+    sh_printed(rc == 0 ? "verdict: all that is needed works" : "verdict: degraded");
 }
 
 static void test_json(void **state)
@@ -51,11 +40,11 @@ static void test_json(void **state)
     for (size_t i = 0; i < sizeof keys / sizeof keys[0]; i++) {
         char key[40];
         snprintf(key, sizeof key, "\"%s\":", keys[i]);
-        assert_non_null(strstr(out, key));
+        sh_printed(key);
     }
-    assert_int_equal(out[0], '{');
-    assert_string_equal(out + strlen(out) - 2, "}\n");
-    assert_non_null(strstr(out, "\"selftest\":true"));
+    assert_int_equal(sh_output[0], '{');
+    assert_string_equal(sh_output + strlen(sh_output) - 2, "}\n");
+    sh_printed("\"selftest\":true");
 }
 
 static void test_forced_fallbacks_are_degraded_and_still_trap(void **state)
@@ -71,16 +60,15 @@ static void test_forced_fallbacks_are_degraded_and_still_trap(void **state)
         char env[80];
         snprintf(env, sizeof env, "RGUARD_FORCE=%s", forced[i][0]);
         assert_int_equal(doctor("RGUARD_BIN", env, "--json"), 1);
-        assert_non_null(strstr(out, forced[i][1]));
-        assert_non_null(strstr(out, "\"verdict\":\"degraded\""));
-        assert_non_null(strstr(out, "\"selftest\":true"));
+        sh_printed(forced[i][1]);
+        sh_printed("\"verdict\":\"degraded\"");
+        sh_printed("\"selftest\":true");
     }
     doctor("RGUARD_BIN", "RGUARD_FORCE=no-uffd", "");
-    assert_non_null(
-        strstr(out, "without it: audit seals do not audit: undeclared writes are not found"));
+    sh_printed("without it: audit seals do not audit: undeclared writes are not found");
     doctor("RGUARD_BIN", "RGUARD_FORCE=no-uffd,no-ufd", "--json");
-    assert_non_null(strstr(out, "'no-ufd' is unknown and ignored; there are: no-huge-pages"));
-    assert_null(strstr(out, "'no-uffd'"));
+    sh_printed("'no-ufd' is unknown and ignored; there are: no-huge-pages");
+    assert_null(strstr(sh_output, "'no-uffd'"));
 }
 
 static void test_a_trap_that_does_not_work_is_found(void **state)
@@ -94,10 +82,10 @@ static void test_a_trap_that_does_not_work_is_found(void **state)
         char env[80];
         snprintf(env, sizeof env, "ulimit -c 0; RGUARD_TEST_OFF=%s", off[i][0]);
         assert_int_equal(doctor("RGUARD_TESTING_BIN", env, ""), 2);
-        assert_non_null(strstr(out, off[i][1]));
-        assert_non_null(strstr(out, "verdict: unusable"));
+        sh_printed(off[i][1]);
+        sh_printed("verdict: unusable");
         assert_int_equal(doctor("RGUARD_TESTING_BIN", env, "--json"), 2);
-        assert_non_null(strstr(out, "\"selftest\":false"));
+        sh_printed("\"selftest\":false");
     }
 }
 
@@ -112,17 +100,17 @@ static void test_usage(void **state)
 {
     (void)state;
     assert_int_equal(doctor("RGUARD_BIN", "", "--help"), 0);
-    assert_memory_equal(out, "usage: rguard-doctor", 20);
+    assert_memory_equal(sh_output, "usage: rguard-doctor", 20);
     static const char *const codes[] = {"0 all that", "1 degraded", "2 unusable", "64 ", "74 "};
     for (size_t i = 0; i < sizeof codes / sizeof codes[0]; i++) {
-        assert_non_null(strstr(out, codes[i]));
+        sh_printed(codes[i]);
     }
     assert_int_equal(doctor("RGUARD_BIN", "", "-h"), 0);
-    assert_memory_equal(out, "usage: rguard-doctor", 20);
+    assert_memory_equal(sh_output, "usage: rguard-doctor", 20);
     assert_int_equal(doctor("RGUARD_BIN", "", "--version"), 0);
-    assert_memory_equal(out, "rguard-doctor 0.", 16);
+    assert_memory_equal(sh_output, "rguard-doctor 0.", 16);
     assert_int_equal(doctor("RGUARD_BIN", "", "--nonsense"), 64);
-    assert_string_equal(out,
+    assert_string_equal(sh_output,
                         "rguard-doctor: --nonsense: no such option (see rguard-doctor --help)\n");
     assert_int_equal(doctor("RGUARD_BIN", "", "extra"), 64);
 }
@@ -131,9 +119,9 @@ static void test_usage(void **state)
 static void test_what_cannot_be_written_is_no_verdict(void **state)
 {
     (void)state;
-    assert_int_equal(doctor("RGUARD_BIN", "", "2>&1 >/dev/full #"), 74);
-    assert_non_null(strstr(out, "rguard-doctor: standard output: No space left on device"));
-    assert_int_equal(doctor("RGUARD_BIN", "", "--help 2>&1 >/dev/full #"), 74);
+    assert_int_equal(doctor("RGUARD_BIN", "", ">/dev/full"), 74);
+    sh_printed("rguard-doctor: standard output: No space left on device");
+    assert_int_equal(doctor("RGUARD_BIN", "", "--help >/dev/full"), 74);
 }
 
 int main(void)

@@ -23,11 +23,11 @@ static char request[VALUE + 64], reply[256];
 /* A megabyte under the key k<key>, two digits. */
 static bool set(int port, unsigned key, unsigned round)
 {
-    int head =
-        snprintf(request, sizeof request, "*3\r\n$3\r\nSET\r\n$3\r\nk%02u\r\n$%u\r\n", key, VALUE);
-    memset(request + head, 'a' + (int)(round % 26), VALUE);
-    memcpy(request + head + VALUE, "\r\nQUIT\r\n", 9);
-    return lab_converse(port, request, (size_t)head + VALUE + 8, reply, sizeof reply) > 0 &&
+    char name[16];
+    snprintf(name, sizeof name, "k%02u", key);
+    size_t len = lab_large_set(request, name, (char)('a' + round % 26), VALUE);
+    memcpy(request + len, "QUIT\r\n", 6);
+    return lab_converse(port, request, len + 6, reply, sizeof reply) > 0 &&
            strncmp(reply, "+OK\r\n", 5) == 0;
 }
 
@@ -47,7 +47,7 @@ static bool set_in_time(unsigned key, unsigned round)
 static long number(const char *command, int i)
 {
     REQUIRE(lab_run(&lab, command, i + 1, (int)lab.nodes[i].pid) == 0);
-    return strtol(lab_said(), NULL, 10);
+    return strtol(sh_output, NULL, 10);
 }
 
 static long disk(int i)
@@ -62,10 +62,7 @@ static long memory(int i)
 
 static void fill(const char *off)
 {
-    lab_make(&lab, "guarded");
-    lab.off = off;
-    lab_start_all(&lab);
-    int leader = lab_leader(&lab);
+    int leader = lab_begin(&lab, "guarded", off);
     for (unsigned round = 0; round < WRITES; round++) {
         while (!set(lab.nodes[leader].port, 0, round)) {
             leader = lab_leader(&lab);
@@ -99,8 +96,8 @@ static void test_by_count_they_are_kept(void **state)
     }
 }
 
-/* One node alone, on a disk of so many MiB, which goes with this process. False: not allowed here. */
-static bool start_on_disk(const char *size)
+/* One node alone, on a disk of so many MiB, which goes with this process. Skips without mounts. */
+static void start_on_disk(const char *size)
 {
     static char peers[64];
     char dir[96];
@@ -111,21 +108,18 @@ static bool start_on_disk(const char *size)
     if (unshare(CLONE_NEWNS) != 0 || mount("none", "/", NULL, MS_REC | MS_PRIVATE, NULL) != 0 ||
         mount("tmpfs", dir, "tmpfs", 0, size) != 0) {
         print_message("no mounts: %s\n", strerror(errno));
-        return false;
+        skip();
     }
     lab.nodes[0].peers = peers;
     lab_start(&lab, 0);
     REQUIRE(lab_leader(&lab) == 0);
-    return true;
 }
 
 /* The log gives way to what the newest snapshot covers. */
 static void test_overwriting_goes_on_on_a_small_disk(void **state)
 {
     (void)state;
-    if (!start_on_disk("size=48m")) {
-        skip();
-    }
+    start_on_disk("size=48m");
     for (unsigned round = 0; round < WRITES; round++) {
         REQUIRE(set_in_time(round % 5, round));
     }
@@ -135,9 +129,7 @@ static void test_overwriting_goes_on_on_a_small_disk(void **state)
 static void test_a_full_disk_refuses_writes(void **state)
 {
     (void)state;
-    if (!start_on_disk("size=48m")) {
-        skip();
-    }
+    start_on_disk("size=48m");
     unsigned keys = 0;
     while (keys < 60 && set_in_time(keys, 0)) {
         keys++;

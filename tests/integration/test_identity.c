@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Who is a member of which cluster: directories that are mixed up, emptied, or come too late. Nodes go by
- * their ids here, 1 to 3, as in their logs. */
+ * their ids here, 1 to 3, as in their logs.
+ *
+ * The first release knew nothing of all this: directories without ids are made by it, and what it
+ * did with them shows that a case is one. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
 
-#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -21,8 +23,7 @@ static void start(int id)
 
 static void stop(int id)
 {
-    int code = lab_end(&lab, id - 1);
-    REQUIRE(code == 0);
+    lab_stop(&lab, id - 1);
 }
 
 static void empty(int id)
@@ -33,14 +34,6 @@ static void empty(int id)
 static void await(int id, const char *name, const char *value)
 {
     lab_await(&lab, id - 1, name, value);
-}
-
-static void write_keys(int from, int to)
-{
-    int leader = lab_leader(&lab);
-    while (from < to) {
-        lab_must_set(&lab, &leader, from++);
-    }
 }
 
 /* At whoever leads, until there is an answer. */
@@ -74,25 +67,6 @@ static void await_refusal(int id, int peer)
     lab_await_log(&lab, id - 1, who, "is refused by this node of cluster");
 }
 
-/* It knew nothing of all this: directories without ids are made by it, and what it did with them shows that
- * a case is one. */
-static const char *first_release(void)
-{
-    const char *release = getenv("RGUARD_FIRST_RELEASE");
-    if (release == NULL) {
-        print_message("RGUARD_FIRST_RELEASE is not set\n");
-        skip();
-    }
-    return release;
-}
-
-static void run_release(const char *release)
-{
-    for (int i = 0; i < LAB_NODES; i++) {
-        lab.nodes[i].release = release;
-    }
-}
-
 /* ---- two clusters ---------------------------------------------------------------------------- */
 
 /* A cluster of these two, the third being silent, that has acknowledged one write. Its first leader is of
@@ -118,12 +92,12 @@ static void found(int one, int other, const char *write)
 static void mix_up(const char *before, const char *now)
 {
     lab_make(&lab, "guarded");
-    run_release(before);
+    lab_use_release(&lab, before);
     found(2, 3, "SET k staging");
     found(1, 2, "SET k prod");
     remember(1);
     remember(3);
-    run_release(now);
+    lab_use_release(&lab, now);
     lab.nodes[0].election = "600";
     start(3);
     start(1);
@@ -160,13 +134,13 @@ static void test_a_directory_of_another_cluster(void **state)
 static void test_two_clusters_without_ids(void **state)
 {
     (void)state;
-    keep_apart(first_release());
+    keep_apart(lab_first_release());
 }
 
 static void test_the_first_release_served_the_other_one(void **state)
 {
     (void)state;
-    mix_up(first_release(), first_release());
+    mix_up(lab_first_release(), lab_first_release());
     REQUIRE(strcmp(ask("GET k"), "$7\r\nstaging") == 0);
 }
 
@@ -174,9 +148,8 @@ static void test_the_first_release_served_the_other_one(void **state)
 
 static void begin(int keys)
 {
-    lab_make(&lab, "guarded");
-    lab_start_all(&lab);
-    write_keys(0, keys);
+    lab_begin(&lab, "guarded", NULL);
+    lab_must_set_keys(&lab, 0, keys);
     lab_require_equal(&lab);
 }
 
@@ -191,8 +164,7 @@ static void test_one_that_was_emptied_is_a_member_again(void **state)
 {
     static uint8_t acked[5200];
     (void)state;
-    lab_make(&lab, "guarded");
-    lab_start_all(&lab);
+    lab_begin(&lab, "guarded", NULL);
     lab_must_set_many(&lab, 0, 5000, eight, acked);
     int leader = lab_leader(&lab) + 1, emptied = leader % 3 + 1, other = emptied % 3 + 1;
     lab_kill(&lab, emptied - 1);
@@ -219,15 +191,15 @@ static int keeps, forgets, never;
 static void forget_a_write(const char *release)
 {
     lab_make(&lab, "guarded");
-    run_release(release);
+    lab_use_release(&lab, release);
     lab_start_all(&lab);
-    write_keys(0, 1);
+    lab_must_set_keys(&lab, 0, 1);
     lab_require_equal(&lab);
     keeps = lab_leader(&lab) + 1;
     forgets = keeps % 3 + 1;
     never = forgets % 3 + 1;
     lab_kill(&lab, never - 1);
-    write_keys(1, 2);
+    lab_must_set_keys(&lab, 1, 2);
     lab_kill(&lab, forgets - 1);
     lab_kill(&lab, keeps - 1);
     empty(forgets);
@@ -250,7 +222,7 @@ static void test_an_acknowledged_write_is_not_outvoted(void **state)
 static void test_the_first_release_lost_it(void **state)
 {
     (void)state;
-    forget_a_write(first_release());
+    forget_a_write(lab_first_release());
     REQUIRE(strcmp(ask("GET k1"), "$-1") == 0);
 }
 
@@ -293,7 +265,7 @@ static void test_a_majority_is_empty_and_the_rest_silent(void **state)
     empty(3);
     start(2);
     start(3);
-    write_keys(20, 30);
+    lab_must_set_keys(&lab, 20, 30);
     REQUIRE(strcmp(ask("DBSIZE"), ":10") == 0);
     start(1);
     for (int other = 2; other <= 3; other++) {
@@ -302,7 +274,7 @@ static void test_a_majority_is_empty_and_the_rest_silent(void **state)
         REQUIRE(lab_info(&lab, other - 1, "cluster", id[1], sizeof id[1]));
         REQUIRE(strcmp(id[0], id[1]) != 0);
     }
-    write_keys(30, 40);
+    lab_must_set_keys(&lab, 30, 40);
     await(1, "cluster", id[0]);
     stop(1);
     require_untouched(1);
@@ -321,7 +293,7 @@ static void require_waiting(int id)
             REQUIRE(lab_ask(&lab, id - 1, "GET k0")[0] == '-');
         }
     }
-    REQUIRE(lab_run(&lab, "rguard-wal export %d | wc -c", id) == 0 && atoi(lab_said()) == 0);
+    REQUIRE(lab_run(&lab, "rguard-wal export %d | wc -c", id) == 0 && atoi(sh_output) == 0);
 }
 
 /* Nodes that are to be added list the members and themselves. They must not take that list for a cluster to
@@ -335,7 +307,7 @@ static void join(int members, const char *next)
         lab.nodes[id - 1].peers = list;
         start(id);
     }
-    write_keys(0, 10);
+    lab_must_set_keys(&lab, 0, 10);
     for (int life = 0; life < 2; life++) {
         for (int id = members + 1; id <= 3; id++) {
             start(id);
@@ -347,7 +319,7 @@ static void join(int members, const char *next)
             stop(id);
         }
     }
-    write_keys(10, 20);
+    lab_must_set_keys(&lab, 10, 20);
     lab_require_all(&lab, 20);
 }
 
@@ -385,12 +357,12 @@ static void test_one_that_is_late_for_the_founding(void **state)
     lab_make(&lab, "guarded");
     start(1);
     start(2);
-    write_keys(0, 10);
+    lab_must_set_keys(&lab, 0, 10);
     start(3);
     await(3, "standing", "member");
     lab_require_equal(&lab);
     lab_kill(&lab, lab_leader(&lab));
-    write_keys(10, 20);
+    lab_must_set_keys(&lab, 10, 20);
     lab_require_all(&lab, 20);
 }
 
@@ -410,10 +382,5 @@ int main(void)
         cmocka_unit_test_teardown(test_two_found_their_own, lab_tear_down),
         cmocka_unit_test_teardown(test_one_that_is_late_for_the_founding, lab_tear_down),
     };
-    if (getenv("RGUARD_BIN") == NULL) {
-        fputs("test_identity: RGUARD_BIN: not set; run it by make test\n", stderr);
-        return 1;
-    }
-    signal(SIGPIPE, SIG_IGN);
-    return cmocka_run_group_tests_name("identity", tests, NULL, NULL);
+    return cmocka_run_group_tests_name("identity", tests, lab_set_up, NULL);
 }

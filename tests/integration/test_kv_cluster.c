@@ -3,7 +3,6 @@
 /* rguard-kv as users run it: processes, sockets, signals, kill -9. Each case with stock libraft and
  * with raftguard underneath. */
 
-#include <fcntl.h>
 #include <setjmp.h>
 #include <signal.h>
 #include <stdarg.h>
@@ -38,9 +37,7 @@ static void require_redirects(const struct lab *c, int leader, int follower)
 static void survive_kills(const char *mode)
 {
     int keys = 0;
-    lab_make(&lab, mode);
-    lab_start_all(&lab);
-    int leader = lab_leader(&lab);
+    int leader = lab_begin(&lab, mode, NULL);
     while (keys < 200) {
         lab_must_set(&lab, &leader, keys++);
     }
@@ -72,8 +69,7 @@ static void survive_kills(const char *mode)
     lab_require_all(&lab, keys);
     lab_require_equal(&lab);
     for (int i = 0; i < LAB_NODES; i++) {
-        int code = lab_end(&lab, i);
-        REQUIRE(code == 0);
+        lab_stop(&lab, i);
     }
 }
 
@@ -95,9 +91,7 @@ static void keep_order(const char *mode)
     enum { N = 1000, KEYS = 5 };
     static char request[N * 64], expected[N * 64], got[N * 128];
     size_t len = 0, want = 0, refused = 0;
-    lab_make(&lab, mode);
-    lab_start_all(&lab);
-    int leader = lab_leader(&lab);
+    int leader = lab_begin(&lab, mode, NULL);
     for (int i = 0; i < N; i++) {
         len += (size_t)snprintf(request + len, sizeof request - len,
                                 "GET p%d\r\nSET p%d %06d\r\nGET p%d\r\n", i % KEYS, i % KEYS, i,
@@ -140,9 +134,7 @@ static void test_garbage_hurts_nobody(void **state)
     static const char *const absurd[] = {"*99999999\r\n", "*1\r\n$99999999999\r\n", "*-9x\r\n"};
     uint64_t seed = 11;
     (void)state;
-    lab_make(&lab, "guarded");
-    lab_start_all(&lab);
-    int leader = lab_leader(&lab);
+    int leader = lab_begin(&lab, "guarded", NULL);
     lab_must_set(&lab, &leader, 1);
     for (int round = 0; round < 50; round++) {
         for (size_t i = 0; i < sizeof junk; i++) {
@@ -157,8 +149,7 @@ static void test_garbage_hurts_nobody(void **state)
     }
     REQUIRE(strcmp(lab_ask(&lab, leader, "GET k1"), "$2\r\nv1") == 0);
     REQUIRE(strcmp(lab_ask(&lab, leader, "SHUTDOWN"), "") == 0);
-    REQUIRE(lab_wait(lab.nodes[leader].pid) == 0);
-    lab.nodes[leader].pid = 0;
+    lab_await_exit(&lab, leader, 0);
 }
 
 /* A client that sends and never reads costs a bounded amount, and the others nothing. */
@@ -170,14 +161,9 @@ static void test_a_client_that_does_not_read(void **state)
     char rss[64];
     long kib = 0;
     (void)state;
-    lab_make(&lab, "guarded");
-    lab_start_all(&lab);
-    int leader = lab_leader(&lab);
-    size_t len =
-        (size_t)snprintf(set, sizeof set, "*3\r\n$3\r\nSET\r\n$3\r\nbig\r\n$%d\r\n", VALUE);
-    memset(set + len, 'x', VALUE);
-    memcpy(set + len + VALUE, "\r\n", 2);
-    lab_converse(lab.nodes[leader].port, set, len + VALUE + 2, reply, sizeof reply);
+    int leader = lab_begin(&lab, "guarded", NULL);
+    size_t len = lab_large_set(set, "big", 'x', VALUE);
+    lab_converse(lab.nodes[leader].port, set, len, reply, sizeof reply);
     REQUIRE(strcmp(reply, "+OK\r\n") == 0);
     int fd = lab_dial(lab.nodes[leader].port);
     REQUIRE(fd >= 0);
@@ -225,9 +211,7 @@ static void test_memory_faults_are_rolled_back(void **state)
     int key = 0, records[LAB_NODES] = {0};
     (void)state;
     skip_under_asan();
-    lab_make(&lab, "guarded");
-    lab_start_all(&lab);
-    int leader = lab_leader(&lab);
+    int leader = lab_begin(&lab, "guarded", NULL);
     lab_must_set(&lab, &leader, key++);
     for (size_t f = 0; f < sizeof faults / sizeof faults[0]; f++) {
         for (int follower = 0; follower <= 1; follower++) {
@@ -268,13 +252,7 @@ static bool come_to_differ(int node, int other)
 static void share_a_slot(const char *off, int *node, int *other)
 {
     skip_under_asan();
-    if (getenv("RGUARD_TESTING_BIN") == NULL) {
-        skip();
-    }
-    lab_make(&lab, "guarded");
-    lab.off = off;
-    lab_start_all(&lab);
-    int leader = lab_leader(&lab), key = 0;
+    int leader = lab_begin(&lab, "guarded", off), key = 0;
     *node = (leader + 1) % LAB_NODES;
     *other = (leader + 2) % LAB_NODES;
     lab_must_set(&lab, &leader, key++);
@@ -292,7 +270,7 @@ static void test_without_the_detector_replicas_differ(void **state)
     REQUIRE(come_to_differ(node, other));
 }
 
-/* INFO computes the digest from memory: what differs is made anew, also where nobody writes or reads. */
+/* INFO computes the digest from memory: what differs is reloaded, also where nobody writes or reads. */
 static void test_info_notices_what_differs(void **state)
 {
     char digest[32];
@@ -305,7 +283,7 @@ static void test_info_notices_what_differs(void **state)
 }
 
 /* What no window can undo (a bit that flipped, a canary, a read that ran wild) costs the state, and not
- * the process: it is made anew in place. */
+ * the process: it is reloaded in place. */
 static void test_damage_is_healed_in_place(void **state)
 {
     static const struct
@@ -318,10 +296,7 @@ static void test_damage_is_healed_in_place(void **state)
     int key = 0, reloads[LAB_NODES] = {0};
     (void)state;
     skip_under_asan();
-    lab_make(&lab, "guarded");
-    lab.off = "kv_info"; /* which would find it first */
-    lab_start_all(&lab);
-    int leader = lab_leader(&lab);
+    int leader = lab_begin(&lab, "guarded", "kv_info"); /* which would find it first */
     while (key < 20) {
         lab_must_set(&lab, &leader, key++);
     }
@@ -349,13 +324,11 @@ static void test_damage_is_healed_in_place(void **state)
 
 /* One replica computes something wrong, and no check on it knows. The others do, at the next comparison, even
  * when a snapshot was made in between. */
-static void test_a_replica_that_differs_is_made_anew(void **state)
+static void test_a_replica_that_differs_is_reloaded(void **state)
 {
     int key = 0, reloads[LAB_NODES] = {0};
     (void)state;
-    lab_make(&lab, "guarded");
-    lab_start_all(&lab);
-    int leader = lab_leader(&lab);
+    int leader = lab_begin(&lab, "guarded", NULL);
     for (int round = 0; round < 4; round++) {
         char healed[16] = "";
         leader = lab_leader(&lab);
@@ -391,13 +364,7 @@ static void test_a_replica_that_differs_is_made_anew(void **state)
 static void test_without_agreement_it_goes_on_differing(void **state)
 {
     (void)state;
-    if (getenv("RGUARD_TESTING_BIN") == NULL) {
-        skip();
-    }
-    lab_make(&lab, "guarded");
-    lab.off = "agreement";
-    lab_start_all(&lab);
-    int leader = lab_leader(&lab), key = 0;
+    int leader = lab_begin(&lab, "guarded", "agreement"), key = 0;
     int node = (leader + 1) % LAB_NODES, other = (leader + 2) % LAB_NODES;
     lab_must_set(&lab, &leader, key++);
     lab_arm(&lab, node, "kv/errs", "1*return(1)");
@@ -411,13 +378,7 @@ static void test_without_agreement_it_goes_on_differing(void **state)
 static void test_without_the_scrubber_a_flip_stays(void **state)
 {
     (void)state;
-    if (getenv("RGUARD_TESTING_BIN") == NULL) {
-        skip();
-    }
-    lab_make(&lab, "guarded");
-    lab.off = "scrub,kv_info";
-    lab_start_all(&lab);
-    int leader = lab_leader(&lab);
+    int leader = lab_begin(&lab, "guarded", "scrub,kv_info");
     int node = (leader + 1) % LAB_NODES, other = (leader + 2) % LAB_NODES;
     lab_must_set(&lab, &leader, 0);
     lab_arm(&lab, node, "kv/rest", "1*bitflip");
@@ -429,32 +390,22 @@ static void test_without_the_trap_a_bad_read_is_the_end(void **state)
 {
     (void)state;
     skip_under_asan();
-    if (getenv("RGUARD_TESTING_BIN") == NULL) {
-        skip();
-    }
-    lab_make(&lab, "guarded");
-    lab.off = "trap";
-    lab_start_all(&lab);
-    int leader = lab_leader(&lab);
+    int leader = lab_begin(&lab, "guarded", "trap");
     lab_must_set(&lab, &leader, 0);
     lab_arm(&lab, leader, "kv/misread", "1*return(1)");
     lab_ask(&lab, leader, "GET k0");
-    REQUIRE(lab_wait(lab.nodes[leader].pid) == 128 + SIGSEGV);
-    lab.nodes[leader].pid = 0;
+    lab_await_exit(&lab, leader, 128 + SIGSEGV);
 }
 
 /* A fault outside any window ends the process; the next one says what it was. */
 static void test_a_fatal_fault_is_named_afterwards(void **state)
 {
     (void)state;
-    lab_make(&lab, "guarded");
-    lab_start_all(&lab);
-    int leader = lab_leader(&lab), next;
+    int leader = lab_begin(&lab, "guarded", NULL), next;
     lab_must_set(&lab, &leader, 0);
     lab_arm(&lab, leader, "kv/read", "1*abort");
     lab_ask(&lab, leader, "GET k0");
-    REQUIRE(lab_wait(lab.nodes[leader].pid) == 128 + SIGABRT);
-    lab.nodes[leader].pid = 0;
+    lab_await_exit(&lab, leader, 128 + SIGABRT);
     next = (leader + 1) % LAB_NODES;
     lab_must_set(&lab, &next, 1);
     lab_start(&lab, leader);
@@ -466,44 +417,23 @@ static void test_a_fatal_fault_is_named_afterwards(void **state)
 /* examples/dropin.c: its sum goes on from run to run. */
 static void test_dropin_counts(void **state)
 {
-    const char *env[] = {NULL};
     (void)state;
     lab_make(&lab, "guarded");
     for (int run = 1; run <= 2; run++) {
-        char dir[96], log[96];
-        snprintf(dir, sizeof dir, "%s", lab.dir);
-        snprintf(log, sizeof log, "%s.log", lab.dir);
-        char *argv[] = {"dropin", dir, NULL};
-        int out = dup(STDOUT_FILENO);
-        int fd = open(log, O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-        dup2(fd, STDOUT_FILENO);
-        int code = lab_wait(lab_spawn(lab_tool("RGUARD_BIN", "dropin"), argv, log, env));
-        dup2(out, STDOUT_FILENO);
-        close(out);
-        char said[256] = "", expected[32];
-        ssize_t n = pread(fd, said, sizeof said - 1, 0);
-        close(fd);
-        unlink(log);
-        if (strstr(said, "address already in use") != NULL) {
+        int code = lab_run(&lab, "timeout %d dropin %s", LAB_PATIENCE_S, lab.dir);
+        if (strstr(sh_output, "address already in use") != NULL) {
             skip(); /* its port is fixed */
         }
-        snprintf(expected, sizeof expected, "success, sum %d\n", run);
-        if (code != 0 || n <= 0 || strstr(said, expected) == NULL) {
-            fail_msg("exit %d: %s", code, said);
-        }
+        sh_exited(code, 0);
+        sh_printed(run == 1 ? "success, sum 1\n" : "success, sum 2\n");
     }
 }
 
 static void test_usage_is_told(void **state)
 {
-    char line[512];
     (void)state;
-    snprintf(line, sizeof line, "%s 2>&1 | grep -q '^usage: dropin DIR'",
-             lab_tool("RGUARD_BIN", "dropin"));
-    REQUIRE(system(line) == 0);
-    snprintf(line, sizeof line, "%s -h | grep -q '^usage: rguard-kv'",
-             lab_tool("RGUARD_BIN", "rguard-kv"));
-    REQUIRE(system(line) == 0);
+    REQUIRE(sh_run("$RGUARD_BIN/dropin 2>&1 | grep -q '^usage: dropin DIR'") == 0);
+    REQUIRE(sh_run("$RGUARD_BIN/rguard-kv -h | grep -q '^usage: rguard-kv'") == 0);
 }
 
 /* ---- bad starts ------------------------------------------------------------------------------ */
@@ -511,7 +441,7 @@ static void test_usage_is_told(void **state)
 /* Starts with @argv, expects exit @code and @text on standard error. */
 static void refuse(int code, const char *text, const char *failpoints, char *const argv[])
 {
-    char log[96], said[2048] = "";
+    char log[96];
     snprintf(log, sizeof log, "%s/refused", lab.dir);
     unlink(log);
     const char *env[] = {"RGUARD_FAILPOINTS", failpoints != NULL ? failpoints : "", NULL};
@@ -521,12 +451,7 @@ static void refuse(int code, const char *text, const char *failpoints, char *con
         kill(pid, SIGKILL);
         waitpid(pid, NULL, 0);
     }
-    FILE *f = fopen(log, "re");
-    size_t n = f != NULL ? fread(said, 1, sizeof said - 1, f) : 0;
-    said[n] = '\0';
-    if (f != NULL) {
-        fclose(f);
-    }
+    const char *said = sh_read(lab.dir, "refused");
     if (got != code || strstr(said, text) == NULL || strncmp(said, "rguard-kv: ", 11) != 0) {
         fail_msg("exit %d instead of %d, \"%s\" not in: %s", got, code, text, said);
     }
@@ -556,9 +481,7 @@ static void refuse_bad_starts(const char *mode_)
     char *mode = (char *)(uintptr_t)mode_;
     char fresh[96], used[96], in_use[160], listen_on[32], busy[32], alone[32], taken[32];
     int ports[2];
-    lab_make(&lab, mode);
-    lab_start_all(&lab);
-    int leader = lab_leader(&lab);
+    int leader = lab_begin(&lab, mode, NULL);
     lab_must_set(&lab, &leader, 0);
     lab_ports(ports, 2);
     snprintf(fresh, sizeof fresh, "%s/new", lab.dir);
@@ -578,8 +501,7 @@ static void refuse_bad_starts(const char *mode_)
     snprintf(in_use, sizeof in_use, "rguard-kv: %s: directory is in use", used);
     REFUSE(1, strcmp(mode, "bare") == 0 ? used : in_use, NULL, "--id", "1", "--listen", listen_on,
            "--peers", alone, "--dir", used, "--raft", mode); /* by a running node */
-    int code = lab_end(&lab, leader);
-    REQUIRE(code == 0);
+    lab_stop(&lab, leader);
     alone[0] = '9';
     REFUSE(1, used, NULL, "--id", "9", "--listen", listen_on, "--peers", alone, "--dir", used,
            "--raft", mode);  /* another node's */
@@ -592,22 +514,19 @@ static void refuse_bad_starts(const char *mode_)
 static void test_a_log_of_no_node(void **state)
 {
     (void)state;
-    char filled[96], listen_on[32], alone[32], line[512];
+    char filled[96], listen_on[32], alone[32];
     int ports[2];
     lab_make(&lab, "guarded");
     lab_ports(ports, 2);
     snprintf(filled, sizeof filled, "%s/filled", lab.dir);
     snprintf(listen_on, sizeof listen_on, "127.0.0.1:%d", ports[0]);
     snprintf(alone, sizeof alone, "1=127.0.0.1:%d", ports[1]);
-    snprintf(line, sizeof line, "%s fill %s > /dev/null && cksum %s/* > %s/sums",
-             lab_tool("RGUARD_BIN", "rguard-wal"), filled, filled, lab.dir);
-    REQUIRE(system(line) == 0);
+    lab_expect(&lab, 0, "", "rguard-wal fill filled && cksum filled/* > sums");
     REFUSE(
         1,
         "made without a node id, as rguard-wal fill does; this is node 1; nothing was changed; use",
         NULL, "--id", "1", "--listen", listen_on, "--peers", alone, "--dir", filled);
-    snprintf(line, sizeof line, "cksum %s/* | cmp - %s/sums", filled, lab.dir);
-    REQUIRE(system(line) == 0);
+    lab_expect(&lab, 0, "", "cksum filled/* | cmp - sums");
 }
 
 static void test_bad_starts_bare(void **state)
@@ -635,7 +554,7 @@ int main(void)
         cmocka_unit_test_teardown(test_without_the_detector_replicas_differ, lab_tear_down),
         cmocka_unit_test_teardown(test_info_notices_what_differs, lab_tear_down),
         cmocka_unit_test_teardown(test_damage_is_healed_in_place, lab_tear_down),
-        cmocka_unit_test_teardown(test_a_replica_that_differs_is_made_anew, lab_tear_down),
+        cmocka_unit_test_teardown(test_a_replica_that_differs_is_reloaded, lab_tear_down),
         cmocka_unit_test_teardown(test_without_agreement_it_goes_on_differing, lab_tear_down),
         cmocka_unit_test_teardown(test_without_the_scrubber_a_flip_stays, lab_tear_down),
         cmocka_unit_test_teardown(test_without_the_trap_a_bad_read_is_the_end, lab_tear_down),
@@ -646,10 +565,5 @@ int main(void)
         cmocka_unit_test_teardown(test_bad_starts_guarded, lab_tear_down),
         cmocka_unit_test_teardown(test_bad_starts_bare, lab_tear_down),
     };
-    if (getenv("RGUARD_BIN") == NULL) {
-        fputs("test_kv_cluster: RGUARD_BIN: not set; run it by make test\n", stderr);
-        return 1;
-    }
-    signal(SIGPIPE, SIG_IGN);
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return cmocka_run_group_tests(tests, lab_set_up, NULL);
 }

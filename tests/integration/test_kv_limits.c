@@ -25,9 +25,7 @@ static void test_clients_leave_descriptors_for_the_log(void **state)
     int fds[CLIENTS];
     char reply[64] = "";
     (void)state;
-    lab_make(&lab, "guarded");
-    lab_start_all(&lab);
-    int leader = lab_leader(&lab);
+    int leader = lab_begin(&lab, "guarded", NULL);
     REQUIRE(prlimit(lab.nodes[leader].pid, RLIMIT_NOFILE, &limit, NULL) == 0);
     for (int i = 0; i < CLIENTS; i++) {
         fds[i] = lab_dial(lab.nodes[leader].port);
@@ -35,11 +33,9 @@ static void test_clients_leave_descriptors_for_the_log(void **state)
     }
     REQUIRE(recv(fds[CLIENTS - 1], reply, sizeof reply - 1, 0) > 0);
     REQUIRE(strcmp(reply, "-ERR max number of clients reached\r\n") == 0);
-    size_t len = (size_t)snprintf(set, sizeof set, "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$%d\r\n", VALUE);
-    memset(set + len, 'x', VALUE);
-    memcpy(set + len + VALUE, "\r\n", 2);
+    size_t len = lab_large_set(set, "k", 'x', VALUE);
     for (int i = 0; i < 100; i++) { /* more than a segment */
-        REQUIRE(send(fds[0], set, len + VALUE + 2, MSG_NOSIGNAL) == (ssize_t)len + VALUE + 2);
+        REQUIRE(send(fds[0], set, len, MSG_NOSIGNAL) == (ssize_t)len);
         REQUIRE(recv(fds[0], reply, 5, MSG_WAITALL) == 5 && strncmp(reply, "+OK\r\n", 5) == 0);
     }
     for (int i = 0; i < CLIENTS; i++) {
@@ -53,9 +49,7 @@ static void test_no_descriptors_at_all(void **state)
 {
     struct rlimit enough;
     (void)state;
-    lab_make(&lab, "guarded");
-    lab_start_all(&lab);
-    int leader = lab_leader(&lab);
+    int leader = lab_begin(&lab, "guarded", NULL);
     lab_must_set(&lab, &leader, 1);
     pid_t pid = lab.nodes[0].pid;
     REQUIRE(prlimit(pid, RLIMIT_NOFILE, NULL, &enough) == 0);
@@ -71,7 +65,7 @@ static void test_no_descriptors_at_all(void **state)
     lab_require_equal(&lab);
     REQUIRE(prlimit(pid, RLIMIT_NOFILE, &none, NULL) == 0);
     fd = lab_dial(lab.nodes[0].port);
-    REQUIRE(lab_end(&lab, 0) == 0);
+    lab_stop(&lab, 0);
     close(fd);
 }
 
@@ -96,7 +90,7 @@ static void test_closed_standard_streams(void **state)
         REQUIRE(readlink(path, target, sizeof target - 1) > 0);
         REQUIRE(strcmp(target, "/dev/null") == 0);
     }
-    REQUIRE(lab_end(&lab, 0) == 0);
+    lab_stop(&lab, 0);
 }
 
 static void signal_followers(int leader, int sig)
@@ -111,9 +105,7 @@ static void test_a_read_behind_one_that_is_gone(void **state)
     int fds[2];
     char reply;
     (void)state;
-    lab_make(&lab, "guarded");
-    lab_start_all(&lab);
-    int leader = lab_leader(&lab);
+    int leader = lab_begin(&lab, "guarded", NULL);
     signal_followers(leader, SIGSTOP);
     for (int i = 0; i < 2; i++) {
         fds[i] = lab_dial(lab.nodes[leader].port);
@@ -137,10 +129,5 @@ int main(void)
         cmocka_unit_test_teardown(test_closed_standard_streams, lab_tear_down),
         cmocka_unit_test_teardown(test_a_read_behind_one_that_is_gone, lab_tear_down),
     };
-    if (getenv("RGUARD_BIN") == NULL) {
-        fputs("test_kv_limits: RGUARD_BIN: not set; run it by make test\n", stderr);
-        return 1;
-    }
-    signal(SIGPIPE, SIG_IGN);
-    return cmocka_run_group_tests(tests, NULL, NULL);
+    return cmocka_run_group_tests(tests, lab_set_up, NULL);
 }

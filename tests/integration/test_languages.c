@@ -13,43 +13,21 @@
 
 #include "lab.h"
 
-/* For the commands below: $TREE has the sources, $LIB what was built. */
+/* For the commands below: $LIB has what was built. */
 static int tell_where(void **state)
 {
     char path[PATH_MAX];
     (void)state;
-    if (getcwd(path, sizeof path) == NULL || setenv("TREE", path, 1) != 0 ||
-        realpath(getenv("RGUARD_BIN"), path) == NULL) {
+    if (realpath(getenv("RGUARD_BIN"), path) == NULL) {
         return -1;
     }
     *strrchr(path, '/') = '\0';
     return setenv("LIB", path, 1) != 0 || setenv("LD_LIBRARY_PATH", path, 1) != 0;
 }
 
-static void need(const char *tools)
-{
-    lab_make(&lab, "guarded");
-    if (lab_run(&lab, "for t in %s; do command -v $t >where || { echo no $t here; exit 1; }; done",
-                tools) != 0) {
-        print_message("# %s", lab_said());
-        skip();
-    }
-}
-
 static void must(const char *command)
 {
-    int rc = lab_run(&lab, "%s", command);
-    if (rc != 0) {
-        fail_msg("exit code %d from %s\n%s", rc, command, lab_said());
-    }
-}
-
-static void must_say(const char *command, const char *expected)
-{
-    must(command);
-    if (strstr(lab_said(), expected) == NULL) {
-        fail_msg("'%s' is not in what %s says:\n%s", expected, command, lab_said());
-    }
+    lab_expect(&lab, 0, "", command);
 }
 
 /* ./map founds its clusters, and finds them again. */
@@ -62,11 +40,12 @@ static void must_map(void)
     snprintf(command, sizeof command, "timeout 60 ./map data %d %d %d", ports[0], ports[1],
              ports[2]);
     for (int i = 0; i < 2; i++) {
-        must_say(command,
-                 "node 1 of 1: colour green, size small\n"
-                 "node 1 of 3: colour green, size small\n"
-                 "node 2 of 3: colour green, size small\n"
-                 "node 3 of 3: colour green, size small\n");
+        lab_expect(&lab, 0,
+                   "node 1 of 1: colour green, size small\n"
+                   "node 1 of 3: colour green, size small\n"
+                   "node 2 of 3: colour green, size small\n"
+                   "node 3 of 3: colour green, size small\n",
+                   command);
     }
 }
 
@@ -76,13 +55,14 @@ static void must_map(void)
 static void test_cpp(void **state)
 {
     (void)state;
-    need("g++ clang++-14");
+    lab_need("g++ clang++-14");
+    lab_make(&lab, "guarded");
     must("clang++-14" CXXFLAGS "$TREE/examples/cpp/map.cpp -o map " LIBS);
     must_map();
     must("g++" CXXFLAGS "$TREE/examples/cpp/map.cpp -o map " LIBS);
     must_map();
-    assert_non_null(strstr(lab_said(), "violation=slot_guard class=precise arena=text"));
-    assert_non_null(strstr(lab_said(), "undone: yes\n"));
+    sh_printed("violation=slot_guard class=precise arena=text");
+    sh_printed("undone: yes\n");
 }
 
 static void test_cpp_refuses(void **state)
@@ -92,21 +72,23 @@ static void test_cpp_refuses(void **state)
         "body() noexcept", "a violation skips destructors", "captures one pointer"};
     char command[256];
     (void)state;
-    need("g++");
+    lab_need("g++");
+    lab_make(&lab, "guarded");
     must("g++" CXXFLAGS "$TREE/tests/integration/wrapper.cpp -o wrapper " LIBS);
-    must_say("./wrapper", "as promised\n");
+    lab_expect(&lab, 0, "as promised\n", "./wrapper");
     for (int i = 0; i < 7; i++) {
         snprintf(command, sizeof command,
                  "! g++ -fsyntax-only -DREFUSE=%d" CXXFLAGS "$TREE/tests/integration/wrapper.cpp",
                  i + 1);
-        must_say(command, why[i]);
+        lab_expect(&lab, 0, why[i], command);
     }
 }
 
 static void test_rust(void **state)
 {
     (void)state;
-    need("rustc bindgen clang-14");
+    lab_need("rustc bindgen clang-14");
+    lab_make(&lab, "guarded");
     must(
         "cp $TREE/examples/rust/* . && bindgen raftguard.h -o bindings.rs --size_t-is-usize "
         "--no-prepend-enum-name --allowlist-type 'rguard_.*' "
@@ -114,19 +96,20 @@ static void test_rust(void **state)
     must("rustc --edition 2021 -O -D warnings map.rs " LIBS);
     must_map();
     must("rustc --edition 2021 --test -D warnings map.rs -o units " LIBS);
-    must_say("./units --test-threads 1", "test result: ok");
+    lab_expect(&lab, 0, "test result: ok", "./units --test-threads 1");
 }
 
 /* The cache of Go stays in the build directory: without it this takes a minute. */
 static void test_go(void **state)
 {
     (void)state;
-    need("go");
+    lab_need("go");
+    lab_make(&lab, "guarded");
     must(
         "here=$PWD; cd $TREE/examples/cgo && GOCACHE=$LIB/go-cache GOFLAGS=-mod=mod "
         "CGO_CFLAGS=-I$LIB/include CGO_LDFLAGS=-L$LIB go build -o $here/cgo .");
-    must_say("timeout 60 ./cgo",
-             "1000 C faults recovered, 10 nil dereferences panicked the Go way\n");
+    lab_expect(&lab, 0, "1000 C faults recovered, 10 nil dereferences panicked the Go way\n",
+               "timeout 60 ./cgo");
 }
 
 int main(void)

@@ -13,6 +13,7 @@
 #include <cmocka.h>
 
 #include "cluster.h"
+#include "sh.h"
 
 /* ---- changing the members -------------------------------------------------------------------- */
 
@@ -54,10 +55,7 @@ static void add_voter(struct cluster *c, unsigned i)
 
 static void wipe(struct cluster *c, unsigned i)
 {
-    char command[300];
-    (void)snprintf(command, sizeof command, "rm -r %s && mkdir %s", c->nodes[i].dir,
-                   c->nodes[i].dir);
-    assert_int_equal(system(command), 0);
+    sh_exited(sh_run("rm -r %s && mkdir %s", c->nodes[i].dir, c->nodes[i].dir), 0);
 }
 
 static bool all_are_members(struct cluster *c)

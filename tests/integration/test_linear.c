@@ -6,7 +6,6 @@
  * RGUARD_TEST_HISTORY=DIR keeps the histories there, for another judge (history.h). */
 #include <pthread.h>
 #include <setjmp.h>
-#include <signal.h>
 #include <stdarg.h>
 #include <stdatomic.h>
 #include <stdio.h>
@@ -105,10 +104,8 @@ static void stop_clients(void)
 
 static void run(const char *off)
 {
-    lab_make(&lab, "guarded");
-    lab.off = off;
-    lab_start_all(&lab);
-    lab_arm(&lab, lab_leader(&lab), "kv/node", "1*bitflip(1)"); /* one of the keys */
+    int leader = lab_begin(&lab, "guarded", off);
+    lab_arm(&lab, leader, "kv/node", "1*bitflip(1)"); /* one of the keys */
     t.history = history_new(OPS);
     t.stop = false;
     while (t.n_clients < CLIENTS) {
@@ -165,9 +162,6 @@ static void test_without_the_check_they_do(void **state)
 {
     char why[128] = "";
     (void)state;
-    if (getenv("RGUARD_TESTING_BIN") == NULL) {
-        skip();
-    }
     run("expect");
     REQUIRE(!judge("unchecked", why, sizeof why));
     print_message("# %s\n", why);
@@ -179,10 +173,5 @@ int main(void)
         cmocka_unit_test_teardown(test_no_client_sees_the_damage, tear_down),
         cmocka_unit_test_teardown(test_without_the_check_they_do, tear_down),
     };
-    if (getenv("RGUARD_BIN") == NULL) {
-        fputs("test_linear: RGUARD_BIN: not set; run it by make test\n", stderr);
-        return 1;
-    }
-    signal(SIGPIPE, SIG_IGN);
-    return cmocka_run_group_tests_name("linear", tests, NULL, NULL);
+    return cmocka_run_group_tests_name("linear", tests, lab_set_up, NULL);
 }

@@ -6,7 +6,6 @@
 #include <stdarg.h>
 #include <stddef.h>
 
-#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -21,21 +20,11 @@
 
 static char id[32]; /* of the cluster that begin() makes */
 
-/* Exits with @code, and says @text. */
-static void expect(int code, const char *text, const char *command)
-{
-    int got = lab_run(&lab, "%s", command);
-    if (got != code || strstr(lab_said(), text) == NULL) {
-        lab_fail("%s: exit %d instead of %d, or no \"%s\" in: %s", command, got, code, text,
-                 lab_said());
-    }
-}
-
 /* An error is one line, behind what was found out before it. */
 static void refuse(int code, const char *text, const char *command)
 {
-    expect(code, text, command);
-    const char *said = lab_said(), *error = strstr(said, "rguard-recover: ");
+    lab_expect(&lab, code, text, command);
+    const char *said = sh_output, *error = strstr(said, "rguard-recover: ");
     REQUIRE(error != NULL && strchr(error, '\n') == said + strlen(said) - 1);
 }
 
@@ -49,29 +38,19 @@ static void require_untouched(const char *dir)
 {
     int differs = lab_run(&lab, "cksum %s/* | diff - %s.sums", dir, dir);
     if (differs) {
-        lab_fail("%s is not as it was: %s", dir, lab_said());
-    }
-}
-
-static void write_keys(int from, int to)
-{
-    int leader = lab_leader(&lab);
-    while (from < to) {
-        lab_must_set(&lab, &leader, from++);
+        lab_fail("%s is not as it was: %s", dir, sh_output);
     }
 }
 
 /* Three that were in use, and are not running. */
 static void begin(void)
 {
-    lab_make(&lab, "guarded");
-    lab_start_all(&lab);
-    write_keys(0, KEYS);
+    lab_begin(&lab, "guarded", NULL);
+    lab_must_set_keys(&lab, 0, KEYS);
     lab_require_equal(&lab);
     REQUIRE(lab_info(&lab, 0, "cluster", id, sizeof id));
     for (int i = 0; i < LAB_NODES; i++) {
-        int code = lab_end(&lab, i);
-        REQUIRE(code == 0);
+        lab_stop(&lab, i);
     }
 }
 
@@ -84,11 +63,11 @@ static void test_it_shows_what_a_member_has(void **state)
     begin();
     remember("1");
     snprintf(text, sizeof text, "cluster %s", id);
-    expect(0, text, "rguard-recover 1");
-    expect(0, "member 3 at 127.0.0.1:", "rguard-recover 1");
+    lab_expect(&lab, 0, text, "rguard-recover 1");
+    lab_expect(&lab, 0, "member 3 at 127.0.0.1:", "rguard-recover 1");
     snprintf(text, sizeof text, "\"cluster\": \"%s\"", id);
-    expect(0, text, "rguard-recover 1 --json");
-    expect(0, "{\"id\": 3, \"address\": \"127.0.0.1:", "rguard-recover 1 --json");
+    lab_expect(&lab, 0, text, "rguard-recover 1 --json");
+    lab_expect(&lab, 0, "{\"id\": 3, \"address\": \"127.0.0.1:", "rguard-recover 1 --json");
     refuse(2, "nothing was done", "rguard-recover 1 --new-cluster");
     require_untouched("1");
 }
@@ -102,7 +81,7 @@ static void test_bad_usage(void **state)
     refuse(64, "--bogus: no such option", "rguard-recover 1 --bogus");
     refuse(64, "not together", "rguard-recover 1 --json " FOR_GOOD);
     refuse(64, "only together", "rguard-recover 1 --accept-data-loss");
-    expect(0, "usage: rguard-recover", "rguard-recover --help");
+    lab_expect(&lab, 0, "usage: rguard-recover", "rguard-recover --help");
 }
 
 static void test_what_is_no_member(void **state)
@@ -121,8 +100,9 @@ static void test_what_is_no_member(void **state)
 
     REQUIRE(lab_run(&lab, "printf x | dd of=2/" SEGMENT " bs=1 seek=4700 conv=notrunc") == 0);
     remember("2");
-    expect(3, "a log on its own", "rguard-wal verify 2"); /* the last of four pieces of advice */
-    expect(3, "what_to_do", "rguard-wal verify 2 --json");
+    lab_expect(&lab, 3, "a log on its own",
+               "rguard-wal verify 2"); /* the last of four pieces of advice */
+    lab_expect(&lab, 3, "what_to_do", "rguard-wal verify 2 --json");
     refuse(1, "nothing was changed", "rguard-recover 2");
     refuse(1, "nothing was changed", "rguard-recover 2 " FOR_GOOD);
     require_untouched("2");
@@ -141,8 +121,8 @@ static void test_an_empty_directory_stays_empty(void **state)
     REQUIRE(lab_run(&lab, "mkdir 1") == 0);
     refuse(1, "", "rguard-recover 1");
     refuse(1, "", "rguard-recover 1 " FOR_GOOD);
-    expect(0, "", "ls -A 1");
-    REQUIRE(lab_said()[0] == '\0');
+    lab_expect(&lab, 0, "", "ls -A 1");
+    REQUIRE(sh_output[0] == '\0');
 }
 
 /* ---- a new cluster --------------------------------------------------------------------------- */
@@ -152,23 +132,17 @@ static void require_new_cluster(int keys)
 {
     char now[32];
     lab_start(&lab, 0);
-    write_keys(keys, keys + 10);
+    lab_must_set_keys(&lab, keys, keys + 10);
     lab_require_all(&lab, keys + 10);
     REQUIRE(lab_info(&lab, 0, "cluster", now, sizeof now));
-    REQUIRE(strstr(lab_said(), now) != NULL); /* the tool has named it */
+    REQUIRE(strstr(sh_output, now) != NULL); /* the tool has named it */
     REQUIRE(strcmp(now, id) != 0);
     snprintf(id, sizeof id, "%s", now);
 }
 
 static void recover(void)
 {
-    expect(0, "now cluster ", "rguard-recover 1 " FOR_GOOD);
-}
-
-static void end(int i)
-{
-    int code = lab_end(&lab, i);
-    REQUIRE(code == 0);
+    lab_expect(&lab, 0, "now cluster ", "rguard-recover 1 " FOR_GOOD);
 }
 
 static void test_one_survivor_goes_on(void **state)
@@ -182,8 +156,8 @@ static void test_one_survivor_goes_on(void **state)
     lab_start(&lab, 2); /* somebody has found its disk after all */
     lab_await_log(&lab, 0, "peer 3 of cluster", "is refused by this node of cluster");
     lab_await_log(&lab, 2, "peer 1 of cluster", "is refused by this node of cluster");
-    write_keys(KEYS + 10, KEYS + 20);
-    end(2);
+    lab_must_set_keys(&lab, KEYS + 10, KEYS + 20);
+    lab_stop(&lab, 2);
     REQUIRE(lab_run(&lab, "rguard-wal export 3 | cmp - had") == 0);
 
     REQUIRE(lab_run(&lab, "rm -r 2 3") == 0);
@@ -194,13 +168,11 @@ static void test_one_survivor_goes_on(void **state)
     lab_await(&lab, 2, "standing", "asking");
     lab_require_all(&lab, KEYS + 20);
 
-    end(0);
+    lab_stop(&lab, 0);
     recover(); /* once more */
     require_new_cluster(KEYS + 20);
 }
 
-/* By a limit on the length of files: the metadata is written first, then the log, which is longer. What
- * ends between them has begun and not finished, and until somebody does that the node has no vote. */
 /* Without its metadata a node cannot start; as a new cluster it has all that its log has. */
 static void test_lost_metadata(void **state)
 {
@@ -208,26 +180,29 @@ static void test_lost_metadata(void **state)
     begin();
     REQUIRE(lab_run(&lab, "rm 1/meta") == 0);
     remember("1");
-    expect(0, "term and vote are lost", "rguard-recover 1");
-    expect(3, "goes on as a new cluster", "rguard-wal verify 1");
+    lab_expect(&lab, 0, "term and vote are lost", "rguard-recover 1");
+    lab_expect(&lab, 3, "goes on as a new cluster", "rguard-wal verify 1");
     require_untouched("1");
     recover();
     require_new_cluster(KEYS);
-    end(0);
+    lab_stop(&lab, 0);
 }
 
+/* By a limit on the length of files: the metadata is written first, then the log, which is longer. What
+ * ends between them has begun and not finished, and until somebody does that the node has no vote. */
 static void test_it_fails_in_the_middle(void **state)
 {
     (void)state;
     begin();
-    expect(1, "File too large", "(ulimit -f 8; rguard-recover 1 " FOR_GOOD ")"); /* 4 KiB */
-    expect(0, "node 1 at", "rguard-recover 1"); /* of the old cluster, or a new one */
-    expect(1, "File too large", "(ulimit -f 64; rguard-recover 1 " FOR_GOOD ")");
-    expect(0, "begun here and not finished", "rguard-recover 1");
+    lab_expect(&lab, 1, "File too large",
+               "(ulimit -f 8; rguard-recover 1 " FOR_GOOD ")"); /* 4 KiB */
+    lab_expect(&lab, 0, "node 1 at", "rguard-recover 1"); /* of the old cluster, or a new one */
+    lab_expect(&lab, 1, "File too large", "(ulimit -f 64; rguard-recover 1 " FOR_GOOD ")");
+    lab_expect(&lab, 0, "begun here and not finished", "rguard-recover 1");
     lab_start(&lab, 0);
     lab_await(&lab, 0, "standing", "learner");
     lab_require_no_leader(&lab);
-    end(0);
+    lab_stop(&lab, 0);
     recover();
     require_new_cluster(KEYS);
 }
@@ -246,7 +221,7 @@ static unsigned entries_since_snapshot(void)
 {
     unsigned last = 0, snapshot = 0;
     bool looked = lab_run(&lab, "rguard-recover 1") == 0; /* the node runs: the log may move away */
-    const char *at = looked ? strstr(lab_said(), "last index") : NULL;
+    const char *at = looked ? strstr(sh_output, "last index") : NULL;
     bool found = at != NULL && sscanf(at, "last index %u; snapshot at %u", &last, &snapshot) == 2;
     return found ? last - snapshot : UINT_MAX;
 }
@@ -268,12 +243,12 @@ static void test_twice_between_two_snapshots(void **state)
         lab_must_set_many(&lab, keys, keys + 50, big_then_smaller, acked);
         keys += 50;
     }
-    end(0);
+    lab_stop(&lab, 0);
     REQUIRE(lab_run(&lab, "test -e 1/" SEGMENT) == 1);
     recover();
     lab_start(&lab, 0);
     (void)lab_leader(&lab);
-    end(0);
+    lab_stop(&lab, 0);
     recover();
     lab_start(&lab, 0);
     lab_require_acked(&lab, acked, keys, big_then_smaller);
@@ -291,10 +266,5 @@ int main(void)
         cmocka_unit_test_teardown(test_it_fails_in_the_middle, lab_tear_down),
         cmocka_unit_test_teardown(test_twice_between_two_snapshots, lab_tear_down),
     };
-    if (getenv("RGUARD_BIN") == NULL) {
-        fputs("test_recover: RGUARD_BIN: not set; run it by make test\n", stderr);
-        return 1;
-    }
-    signal(SIGPIPE, SIG_IGN);
-    return cmocka_run_group_tests_name("recover", tests, NULL, NULL);
+    return cmocka_run_group_tests_name("recover", tests, lab_set_up, NULL);
 }

@@ -18,7 +18,7 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "simulate.h"
+#include "sh.h"
 
 #define CRASH    127
 #define LIVENESS 128
@@ -27,17 +27,13 @@
 /* Runs a shell command in which $SIM is the simulator; its exit code. */
 static int simulate(const char *off, const char *command)
 {
-    char line[1024];
-    (void)snprintf(line, sizeof line, "export RGUARD_TEST_OFF=%s; SIM=%s/rguard-sim; %s 2>&1", off,
-                   simulator_dir(), command);
-    return run_line(line);
+    return sh_run("export RGUARD_TEST_OFF=%s; SIM=%s/rguard-sim; %s", off, sh_testing_bin(),
+                  command);
 }
 
 static void green(const char *command)
 {
-    if (simulate("", command) != 0) {
-        fail_msg("%s", output);
-    }
+    sh_exited(simulate("", command), 0);
 }
 
 static void seeds(void **state)
@@ -81,15 +77,15 @@ static void planted(const char *off, const char *arguments, int code)
     (void)snprintf(command, sizeof command, "$SIM --shrink 0 %s", arguments);
     int rc = simulate(off, command);
     if (rc < CRASH || rc > SAFETY || (code != 0 && rc != code)) {
-        fail_msg("%s: exit code %d\n%s", off, rc, output);
+        fail_msg("%s: exit code %d\n%s", off, rc, sh_output);
     }
-    if (strstr(output, "again: ") == NULL) {
-        fail_msg("%s: it does not say how to see it again\n%s", off, output);
+    if (strstr(sh_output, "again: ") == NULL) {
+        fail_msg("%s: it does not say how to see it again\n%s", off, sh_output);
     }
 }
 
 /* What is switched off, within how many seeds that must show, and as what: some times as many as it
- * needs as long as seeds mean what they mean today (tests/sim/README.md). */
+ * needs as long as seeds mean what they mean today. */
 struct bug
 {
     const char *off, *arguments;
@@ -113,7 +109,7 @@ static void shrinks(void **state)
     (void)snprintf(command, sizeof command,
                    "$SIM --profile leftovers --seeds 100 --shrink 20 --save %s", file);
     assert_int_equal(simulate("d13", command), SAFETY);
-    const char *shrunk = strstr(output, "shrunk from ");
+    const char *shrunk = strstr(sh_output, "shrunk from ");
     unsigned before = 0, after = 0;
     assert_non_null(shrunk);
     assert_int_equal(sscanf(shrunk, "shrunk from %u steps to %u ", &before, &after), 2);
@@ -136,7 +132,7 @@ static int interrupt(const char *off, const char *word, const char *const *argum
     int fds[2], status = 0;
     size_t n = 0;
     ssize_t got;
-    (void)snprintf(program, sizeof program, "%s/rguard-sim", simulator_dir());
+    (void)snprintf(program, sizeof program, "%s/rguard-sim", sh_testing_bin());
     assert_int_equal(pipe(fds), 0);
     pid_t pid = fork();
     if (pid == 0) {
@@ -149,19 +145,19 @@ static int interrupt(const char *off, const char *word, const char *const *argum
         _exit(1);
     }
     close(fds[1]);
-    output[0] = '\0';
-    for (bool sent = false; n < sizeof output - 1;) {
-        if (!sent && strstr(output, word) != NULL) {
+    sh_output[0] = '\0';
+    for (bool sent = false; n < sizeof sh_output - 1;) {
+        if (!sent && strstr(sh_output, word) != NULL) {
             usleep(300 * 1000);
             assert_int_equal(kill(pid, SIGINT), 0);
             sent = true;
         }
-        got = read(fds[0], output + n, sizeof output - 1 - n);
+        got = read(fds[0], sh_output + n, sizeof sh_output - 1 - n);
         if (got <= 0) {
             break;
         }
         n += (size_t)got;
-        output[n] = '\0';
+        sh_output[n] = '\0';
     }
     close(fds[0]);
     assert_int_equal(waitpid(pid, &status, 0), pid);
@@ -178,13 +174,13 @@ static void interrupted(void **state)
     time_t began = time(NULL);
     (void)state;
     int code = interrupt("d23", ": SAFETY: ", shrinks_long);
-    if (code != SAFETY || strstr(output, "; stopped before the end\n") == NULL ||
-        strstr(output, "\nrguard-sim schedule\n") == NULL) {
-        fail_msg("exit code %d\n%s", code, output);
+    if (code != SAFETY || strstr(sh_output, "; stopped before the end\n") == NULL ||
+        strstr(sh_output, "\nrguard-sim schedule\n") == NULL) {
+        fail_msg("exit code %d\n%s", code, sh_output);
     }
     code = interrupt("", "", runs_long);
-    if (code != 130 || strstr(output, " seeds, 0 failed") == NULL) {
-        fail_msg("exit code %d\n%s", code, output);
+    if (code != 130 || strstr(sh_output, " seeds, 0 failed") == NULL) {
+        fail_msg("exit code %d\n%s", code, sh_output);
     }
     assert_true(time(NULL) - began < 60);
 }
@@ -205,9 +201,7 @@ static void same_trace_everywhere(void **state)
     if (rc == 77) {
         skip();
     }
-    if (rc != 0) {
-        fail_msg("%s", output);
-    }
+    sh_exited(rc, 0);
 }
 
 /* The leader's newest snapshot cannot be read, and a follower needs one. */
@@ -251,7 +245,7 @@ static struct bug bugs[] = {
     {"scrub", "--seeds 60", SAFETY},        /* nor a flipped bit at rest */
     {"agreement", "--profile errs --seeds 20", SAFETY},   /* a wrong result is not noticed */
     {"drop_corrupt", "--profile rot --seeds 60", SAFETY}, /* damage taken for a torn tail */
-    {"snapshot_crc", "--profile rot --seeds 60", SAFETY}, /* a damaged image is restored */
+    {"snapshot_crc", "--profile rot --seeds 60", SAFETY}, /* a damaged snapshot is restored */
     {"kv_value", "--seeds 60", SAFETY},                   /* every replica errs in the same way */
     {"cluster_id", "--profile strangers --seeds 60", SAFETY}, /* who belongs together */
     {"records", "--profile strangers --seeds 60", SAFETY},

@@ -15,7 +15,7 @@
 #include <string.h>
 #include <sys/wait.h>
 
-#include "simulate.h"
+#include "sh.h"
 
 enum { GREEN = 0, CRASH = 127, LIVENESS = 128, SAFETY = 129, ANY = -1 };
 
@@ -23,17 +23,15 @@ enum { GREEN = 0, CRASH = 127, LIVENESS = 128, SAFETY = 129, ANY = -1 };
 
 static int simulate(const char *off, const char *arguments)
 {
-    char line[1024];
-    (void)snprintf(line, sizeof line, "RGUARD_TEST_OFF=%s %s/rguard-sim --shrink 0 %s 2>&1", off,
-                   simulator_dir(), arguments);
-    return run_line(line);
+    return sh_run("RGUARD_TEST_OFF=%s %s/rguard-sim --shrink 0 %s", off, sh_testing_bin(),
+                  arguments);
 }
 
 static void expect(int code, const char *off, const char *arguments)
 {
     int got = simulate(off, arguments);
     if (code == ANY ? got < CRASH : got != code) {
-        fail_msg("exit code %d, off '%s': %s\n%s", got, off, arguments, output);
+        fail_msg("exit code %d, off '%s': %s\n%s", got, off, arguments, sh_output);
     }
 }
 
@@ -153,8 +151,8 @@ static unsigned long acknowledged(const char *name, const char *off)
     char arguments[128];
     (void)snprintf(arguments, sizeof arguments, "--schedule tests/sim/schedules/%s.sched", name);
     expect(GREEN, off, arguments);
-    const char *writes = strstr(output, " writes and ");
-    while (writes != NULL && writes > output && writes[-1] != '\n') {
+    const char *writes = strstr(sh_output, " writes and ");
+    while (writes != NULL && writes > sh_output && writes[-1] != '\n') {
         writes--;
     }
     return writes != NULL ? strtoul(writes, NULL, 10) : 0;

@@ -22,6 +22,7 @@
 #include <cmocka.h>
 
 #include "lab.h"
+#include "tests/sim/random.h"
 
 #define SEED    20260101u
 #define SECONDS 20
@@ -48,18 +49,9 @@ static struct
     uint8_t acked[KEYS];
 } t;
 
-/* splitmix64 */
-static uint64_t draw(uint64_t *state)
-{
-    uint64_t z = (*state += 0x9e3779b97f4a7c15u);
-    z = (z ^ (z >> 30)) * 0xbf58476d1ce4e5b9u;
-    z = (z ^ (z >> 27)) * 0x94d049bb133111ebu;
-    return z ^ (z >> 31);
-}
-
 static unsigned pick(unsigned n)
 {
-    return (unsigned)(draw(&t.random) % n);
+    return (unsigned)(sim_random(&t.random) % n);
 }
 
 /* ---- load ------------------------------------------------------------------------------------ */
@@ -76,12 +68,12 @@ static void *write_keys(void *arg)
     uint64_t random = (uintptr_t)arg;
     int fd = -1;
     while (!t.stop) {
-        unsigned n = 1u << draw(&random) % 5;
+        unsigned n = 1u << sim_random(&random) % 5;
         if (t.next + n > KEYS || t.next + n > RATE * (lab_now() - t.began)) {
             lab_nap();
             continue;
         }
-        fd = fd >= 0 ? fd : lab_dial(lab.nodes[draw(&random) % LAB_NODES].port);
+        fd = fd >= 0 ? fd : lab_dial(lab.nodes[sim_random(&random) % LAB_NODES].port);
         if (fd < 0) {
             lab_nap();
             continue;
@@ -274,12 +266,10 @@ static void start_torture(void)
     const char *seed = getenv("RGUARD_TEST_SEED");
     t.random = seed != NULL ? strtoull(seed, NULL, 0) : SEED;
     printf("# RGUARD_TEST_SEED=%" PRIu64 "\n", t.random);
-    lab_make(&lab, "guarded");
-    lab_start_all(&lab);
-    lab_leader(&lab);
+    lab_begin(&lab, "guarded", NULL);
     t.began = lab_now();
     for (; t.n_writers < WRITERS; t.n_writers++) {
-        void *random = (void *)(uintptr_t)draw(&t.random);
+        void *random = (void *)(uintptr_t)sim_random(&t.random);
         assert_int_equal(pthread_create(&t.writers[t.n_writers], NULL, write_keys, random), 0);
     }
 }
@@ -338,10 +328,5 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_teardown(test_torture, tear_down),
     };
-    if (getenv("RGUARD_BIN") == NULL) {
-        fputs("test_torture: RGUARD_BIN: not set; run it by make test\n", stderr);
-        return 1;
-    }
-    signal(SIGPIPE, SIG_IGN);
-    return cmocka_run_group_tests_name("torture", tests, NULL, NULL);
+    return cmocka_run_group_tests_name("torture", tests, lab_set_up, NULL);
 }

@@ -6,11 +6,11 @@
 #include <stddef.h>
 
 #include <pthread.h>
-#include <signal.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 #include <cmocka.h>
 
@@ -88,15 +88,9 @@ static void require_all_is_well(void)
 
 /* ---- two releases ---------------------------------------------------------------------------- */
 
-static const char *first_release(void)
-{
-    return getenv("RGUARD_FIRST_RELEASE");
-}
-
 static void replace(int i, const char *release)
 {
-    int code = lab_end(&lab, i);
-    REQUIRE(code == 0);
+    lab_stop(&lab, i);
     lab.nodes[i].release = release;
     lab_start(&lab, i);
 }
@@ -114,15 +108,9 @@ static void let_lead(int i)
 
 static void begin_with_the_first_release(void)
 {
-    if (first_release() == NULL) {
-        print_message("RGUARD_FIRST_RELEASE is not set: there is nothing to upgrade from\n");
-        skip();
-    }
     memset(&client, 0, sizeof client);
     lab_make(&lab, "guarded");
-    for (int i = 0; i < LAB_NODES; i++) {
-        lab.nodes[i].release = first_release();
-    }
+    lab_use_release(&lab, lab_first_release());
     lab_start_all(&lab);
     require_all_is_well();
 }
@@ -186,7 +174,7 @@ static void test_one_goes_back(void **state)
     replace(1, NULL);
     require_all_is_well();
     start_client();
-    replace(1, first_release());
+    replace(1, lab_first_release());
     stop_client();
     require_all_is_well();
     let_lead(1);
@@ -208,12 +196,11 @@ static void test_no_way_back_from_an_id(void **state)
         replace(i, NULL);
     }
     require_one_id();
-    REQUIRE(lab_end(&lab, 0) == 0);
+    lab_stop(&lab, 0);
     REQUIRE(lab_run(&lab, "cksum 1/* > sums") == 0);
-    lab.nodes[0].release = first_release();
+    lab.nodes[0].release = lab_first_release();
     lab_start(&lab, 0);
-    REQUIRE(lab_wait(lab.nodes[0].pid) == 1);
-    lab.nodes[0].pid = 0;
+    lab_await_exit(&lab, 0, 1);
     REQUIRE(lab_count_in_log(&lab, 0, "the format version of another release",
                              "nothing was changed") == 1);
     REQUIRE(lab_run(&lab, "cksum 1/* | diff - sums") == 0);
@@ -229,7 +216,7 @@ static void test_emptied_under_an_old_leader(void **state)
     (void)state;
     begin_with_the_first_release();
     int old = lab_leader(&lab), emptied = (old + 1) % LAB_NODES, other = (old + 2) % LAB_NODES;
-    REQUIRE(lab_end(&lab, emptied) == 0);
+    lab_stop(&lab, emptied);
     REQUIRE(lab_run(&lab, "rm -r %d", emptied + 1) == 0);
     lab.nodes[emptied].release = NULL;
     lab_start(&lab, emptied);
@@ -269,10 +256,5 @@ int main(void)
         cmocka_unit_test_teardown(test_no_way_back_from_an_id, tear_down),
         cmocka_unit_test_teardown(test_emptied_under_an_old_leader, tear_down),
     };
-    if (getenv("RGUARD_BIN") == NULL) {
-        fputs("test_upgrade: RGUARD_BIN: not set; run it by make test\n", stderr);
-        return 1;
-    }
-    signal(SIGPIPE, SIG_IGN);
-    return cmocka_run_group_tests_name("upgrade", tests, NULL, NULL);
+    return cmocka_run_group_tests_name("upgrade", tests, lab_set_up, NULL);
 }

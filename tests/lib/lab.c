@@ -4,7 +4,6 @@
 
 #include <arpa/inet.h>
 #include <fcntl.h>
-#include <ftw.h>
 #include <setjmp.h>
 #include <signal.h>
 #include <stdarg.h>
@@ -141,31 +140,52 @@ void lab_kill(struct lab *l, int i)
     l->nodes[i].pid = 0;
 }
 
-int lab_end(struct lab *l, int i)
+void lab_stop(struct lab *l, int i)
 {
     kill(l->nodes[i].pid, SIGTERM);
-    int code = lab_wait(l->nodes[i].pid);
-    l->nodes[i].pid = code >= 0 ? 0 : l->nodes[i].pid;
-    return code;
+    lab_await_exit(l, i, 0);
 }
 
-static int remove_one(const char *path, const struct stat *st, int flag, struct FTW *ftw)
+void lab_await_exit(struct lab *l, int i, int code)
 {
-    (void)st;
-    (void)flag;
-    (void)ftw;
-    return remove(path);
+    int got = lab_wait(l->nodes[i].pid);
+    if (got >= 0) {
+        l->nodes[i].pid = 0;
+    }
+    if (got != code) {
+        lab_fail("node %d: exit code %d instead of %d", i + 1, got, code);
+    }
+}
+
+int lab_set_up(void **state)
+{
+    (void)state;
+    if (getenv("RGUARD_BIN") == NULL) {
+        fputs("RGUARD_BIN: not set; run this by make test\n", stderr);
+        return -1;
+    }
+    signal(SIGPIPE, SIG_IGN);
+    return 0;
+}
+
+int lab_begin(struct lab *l, const char *mode, const char *off)
+{
+    if (off != NULL && getenv("RGUARD_TESTING_BIN") == NULL) {
+        skip();
+    }
+    lab_make(l, mode);
+    l->off = off;
+    lab_start_all(l);
+    return lab_leader(l);
 }
 
 void lab_make(struct lab *l, const char *mode)
 {
-    const char *base = getenv("TMPDIR");
     int ports[2 * LAB_NODES];
     size_t at = 0;
     memset(l, 0, sizeof *l);
     l->mode = mode;
-    snprintf(l->dir, sizeof l->dir, "%.40s/rgkvXXXXXX", base != NULL ? base : "/tmp");
-    assert_non_null(mkdtemp(l->dir));
+    sh_make_dir(l->dir, sizeof l->dir);
     lab_ports(ports, 2 * LAB_NODES);
     for (int i = 0; i < LAB_NODES; i++) {
         l->nodes[i].port = ports[i];
@@ -198,7 +218,7 @@ static void show_logs(void)
 
 void lab_fail(const char *fmt, ...)
 {
-    char why[256];
+    char why[4096];
     va_list ap;
     show_logs();
     va_start(ap, fmt);
@@ -216,7 +236,7 @@ int lab_tear_down(void **state)
         }
     }
     if (lab.dir[0] != '\0') {
-        nftw(lab.dir, remove_one, 16, FTW_DEPTH | FTW_PHYS);
+        sh_remove_dir(lab.dir);
         lab.dir[0] = '\0';
     }
     return 0;
@@ -336,22 +356,46 @@ void lab_must_set(const struct lab *l, int *leader, int key)
     lab_fail("no acknowledgement in %d s", LAB_PATIENCE_S);
 }
 
+void lab_must_set_keys(const struct lab *l, int from, int to)
+{
+    int leader = lab_leader(l);
+    while (from < to) {
+        lab_must_set(l, &leader, from++);
+    }
+}
+
+/* A refusal is no answer: whoever leads then is asked again. */
+static void require_value(const struct lab *l, int *leader, unsigned key, const char *value,
+                          size_t len)
+{
+    char expected[LAB_VALUE_MAX + 32];
+    snprintf(expected, sizeof expected, "$%zu\r\n%.*s", len, (int)len, value);
+    const char *got = lab_ask(l, *leader, "GET k%u", key);
+    for (int tries = 0; tries < 20 && (got[0] == '-' || got[0] == '\0'); tries++) {
+        *leader = lab_leader(l);
+        got = lab_ask(l, *leader, "GET k%u", key);
+    }
+    if (strcmp(got, expected) != 0) {
+        lab_fail("acknowledged, but k%u is %.64s", key, got);
+    }
+}
+
 void lab_require_all(const struct lab *l, int keys)
 {
     int leader = lab_leader(l);
     for (int k = 0; k < keys; k++) {
-        char expected[32];
-        int len = snprintf(NULL, 0, "v%d", k);
-        snprintf(expected, sizeof expected, "$%d\r\nv%d", len, k);
-        const char *got = lab_ask(l, leader, "GET k%d", k);
-        for (int tries = 0; tries < 20 && (got[0] == '-' || got[0] == '\0'); tries++) {
-            leader = lab_leader(l); /* it refused: that is no answer */
-            got = lab_ask(l, leader, "GET k%d", k);
-        }
-        if (strcmp(got, expected) != 0) {
-            lab_fail("k%d: %s", k, got);
-        }
+        char value[16];
+        require_value(l, &leader, (unsigned)k, value, (size_t)sprintf(value, "v%d", k));
     }
+}
+
+size_t lab_large_set(char *out, const char *key, char fill, size_t bytes)
+{
+    size_t head =
+        (size_t)sprintf(out, "*3\r\n$3\r\nSET\r\n$%zu\r\n%s\r\n$%zu\r\n", strlen(key), key, bytes);
+    memset(out + head, fill, bytes);
+    memcpy(out + head + bytes, "\r\n", 2);
+    return head + bytes + 2;
 }
 
 void lab_require_equal(const struct lab *l)
@@ -381,31 +425,49 @@ void lab_require_equal(const struct lab *l)
 
 /* ---- tools ----------------------------------------------------------------------------------- */
 
-static char said[1 << 16];
-
 int lab_run(const struct lab *l, const char *fmt, ...)
 {
-    char command[512], line[1536];
+    char command[2048];
     va_list ap;
     va_start(ap, fmt);
     vsnprintf(command, sizeof command, fmt, ap);
     va_end(ap);
-    snprintf(line, sizeof line, "cd %s && PATH=%s:$PATH && exec > said 2>&1; %s", l->dir,
-             getenv("RGUARD_BIN"), command);
-    int status = system(line);
-    snprintf(line, sizeof line, "%s/said", l->dir);
-    FILE *f = fopen(line, "re");
-    size_t n = f != NULL ? fread(said, 1, sizeof said - 1, f) : 0;
-    said[n] = '\0';
-    if (f != NULL) {
-        fclose(f);
-    }
-    return WIFEXITED(status) ? WEXITSTATUS(status) : 255;
+    return sh_run("TREE=$PWD PATH=$RGUARD_BIN:$PATH; cd %s || exit; %s", l->dir, command);
 }
 
-const char *lab_said(void)
+void lab_expect(const struct lab *l, int code, const char *text, const char *command)
 {
-    return said;
+    int got = lab_run(l, "%s", command);
+    if (got != code || strstr(sh_output, text) == NULL) {
+        lab_fail("%s: exit %d instead of %d, or no \"%s\" in: %s", command, got, code, text,
+                 sh_output);
+    }
+}
+
+void lab_need(const char *tools)
+{
+    if (sh_run("for t in %s; do command -v $t >/dev/null || { echo $t; exit 1; }; done", tools) !=
+        0) {
+        print_message("# not installed: %s", sh_output);
+        skip();
+    }
+}
+
+const char *lab_first_release(void)
+{
+    const char *release = getenv("RGUARD_FIRST_RELEASE");
+    if (release == NULL) {
+        print_message("# the first release is not here: RGUARD_FIRST_RELEASE is not set\n");
+        skip();
+    }
+    return release;
+}
+
+void lab_use_release(struct lab *l, const char *release)
+{
+    for (int i = 0; i < LAB_NODES; i++) {
+        l->nodes[i].release = release;
+    }
 }
 
 /* ---- many keys ------------------------------------------------------------------------------- */
@@ -495,22 +557,6 @@ void lab_must_set_many(const struct lab *l, unsigned from, unsigned to, lab_byte
     close(fd);
 }
 
-/* Why one key is not what it should be; a leader that has changed is asked again. */
-static void require_key(const struct lab *l, int *leader, unsigned key, lab_bytes bytes)
-{
-    char value[LAB_VALUE_MAX], expected[LAB_VALUE_MAX + 32];
-    size_t len = put_value(value, key, bytes);
-    snprintf(expected, sizeof expected, "$%zu\r\n%.*s", len, (int)len, value);
-    const char *got = lab_ask(l, *leader, "GET k%u", key);
-    for (int tries = 0; tries < 20 && (got[0] == '-' || got[0] == '\0'); tries++) {
-        *leader = lab_leader(l);
-        got = lab_ask(l, *leader, "GET k%u", key);
-    }
-    if (strcmp(got, expected) != 0) {
-        lab_fail("acknowledged, but k%u is %.64s", key, got);
-    }
-}
-
 void lab_require_acked(const struct lab *l, const uint8_t *acked, unsigned n, lab_bytes bytes)
 {
     enum { BATCH = 64 };
@@ -520,8 +566,8 @@ void lab_require_acked(const struct lab *l, const uint8_t *acked, unsigned n, la
     for (unsigned key = 0; key < n;) {
         size_t asked = 0, len = 0;
         unsigned first = key;
+        char value[LAB_VALUE_MAX];
         for (; key < n && key - first < BATCH; key++) {
-            char value[LAB_VALUE_MAX];
             if (acked[key]) {
                 size_t bytes_of = put_value(value, key, bytes);
                 asked += (size_t)sprintf(request + asked, "GET k%u\r\n", key);
@@ -533,7 +579,7 @@ void lab_require_acked(const struct lab *l, const uint8_t *acked, unsigned n, la
         for (unsigned k = first; k < key && (strlen(got) != len || memcmp(got, expected, len) != 0);
              k++) {
             if (acked[k]) {
-                require_key(l, &leader, k, bytes);
+                require_value(l, &leader, k, value, put_value(value, k, bytes));
             }
         }
     }

@@ -7,6 +7,8 @@
 #include <stdint.h>
 #include <sys/types.h>
 
+#include "sh.h"
+
 /* Three rguard-kv processes on loopback and in a temporary directory, their fault sites, and a
  * client. Needs RGUARD_BIN (and RGUARD_TESTING_BIN where detectors are switched off), as set by
  * make test. What cannot be done, or does not come about in time, fails the running test. */
@@ -57,20 +59,33 @@ pid_t lab_spawn(const char *program, char *const argv[], const char *log, const 
 int lab_wait(pid_t pid);
 const char *lab_tool(const char *build, const char *name); /* valid until the next call */
 
+/* For cmocka, before a group: RGUARD_BIN is set, and a broken connection is no signal. */
+int lab_set_up(void **state);
+/* lab_make() and lab_start_all(), with the detectors @off (or NULL). Returns the leader. */
+int lab_begin(struct lab *l, const char *mode, const char *off);
 void lab_make(struct lab *l, const char *mode);
 int lab_tear_down(void **state); /* for cmocka: of the global lab */
 void lab_start(struct lab *l, int i);
 void lab_start_all(struct lab *l);
 void lab_kill(struct lab *l, int i);
-int lab_end(struct lab *l, int i); /* SIGTERM; as lab_wait() */
+void lab_stop(struct lab *l, int i);                 /* SIGTERM; requires 0 */
+void lab_await_exit(struct lab *l, int i, int code); /* it ends by itself, with this */
 bool lab_is_running(const struct lab *l, int i);
 int lab_count_in_log(const struct lab *l, int i, const char *one, const char *other); /* lines */
 void lab_await_log(const struct lab *l, int i, const char *one, const char *other);   /* a line */
 
-/* Runs a shell command where the nodes' directories are: 1, 2 and 3; our tools are in its PATH. Its
- * exit code; lab_said() is what it wrote, and valid until the next one. */
+/* Runs a shell command where the nodes' directories are: 1, 2 and 3; our tools are in its PATH, and
+ * $TREE has the sources. Its exit code; what it wrote is in sh_output. */
 int lab_run(const struct lab *l, const char *fmt, ...) __attribute__((format(printf, 2, 3)));
-const char *lab_said(void);
+/* Requires that @command exits with @code, and says @text. */
+void lab_expect(const struct lab *l, int code, const char *text, const char *command);
+/* Skips the test unless all of @tools, with blanks between them, are installed. */
+void lab_need(const char *tools);
+
+/* The folder of the first release; skips the test where there is none. */
+const char *lab_first_release(void);
+/* What all nodes run from their next start on; NULL: this build. */
+void lab_use_release(struct lab *l, const char *release);
 
 /* From now on no file of node @i can grow beyond @bytes: a full disk. The test has to ignore
  * SIGXFSZ before it starts nodes, so that a write fails instead of ending the process. */
@@ -97,7 +112,11 @@ void lab_require_no_leader(const struct lab *l);
 
 /* Writes v<key> to k<key> at whoever leads until it is acknowledged. */
 void lab_must_set(const struct lab *l, int *leader, int key);
-void lab_require_all(const struct lab *l, int keys); /* that they are there */
+void lab_must_set_keys(const struct lab *l, int from, int to); /* to @to - 1 */
+void lab_require_all(const struct lab *l, int keys);           /* that they are there */
+
+/* Puts a SET of @bytes times @fill into @out, which has 64 bytes more. Returns its length. */
+size_t lab_large_set(char *out, const char *key, char fill, size_t bytes);
 
 /* Many keys: the value of k<key> is "<key>:" filled up to bytes(key), at most LAB_VALUE_MAX. */
 typedef size_t (*lab_bytes)(unsigned key);

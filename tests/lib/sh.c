@@ -1,0 +1,114 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* See sh.h. A command prints into a file, not a pipe: what it leaves running keeps nobody waiting. */
+#include "sh.h"
+
+#include <dirent.h>
+#include <fcntl.h>
+#include <ftw.h>
+#include <limits.h>
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include <cmocka.h>
+
+char sh_output[1 << 16];
+
+static void take_output(int fd)
+{
+    ssize_t n = 0;
+    if (fd >= 0) {
+        n = pread(fd, sh_output, sizeof sh_output - 1, 0);
+        close(fd);
+    }
+    sh_output[n > 0 ? n : 0] = '\0';
+}
+
+int sh_run(const char *fmt, ...)
+{
+    char line[4096];
+    va_list ap;
+    va_start(ap, fmt);
+    int len = vsnprintf(line, sizeof line, fmt, ap);
+    va_end(ap);
+    int status = 0, fd = memfd_create("output", MFD_CLOEXEC);
+    assert_true((size_t)len < sizeof line && fd >= 0 && fcntl(fd, F_SETFL, O_APPEND) == 0);
+    pid_t pid = fork();
+    if (pid == 0) {
+        dup2(fd, STDOUT_FILENO);
+        dup2(fd, STDERR_FILENO);
+        execl("/bin/sh", "sh", "-c", line, (char *)NULL);
+        _exit(127);
+    }
+    assert_true(pid > 0 && waitpid(pid, &status, 0) == pid);
+    take_output(fd);
+    return WIFEXITED(status) ? WEXITSTATUS(status) : 255;
+}
+
+const char *sh_read(const char *dir, const char *name)
+{
+    char path[PATH_MAX];
+    snprintf(path, sizeof path, "%s/%s", dir, name);
+    take_output(open(path, O_RDONLY | O_CLOEXEC));
+    return sh_output;
+}
+
+void sh_printed(const char *words)
+{
+    if (strstr(sh_output, words) == NULL) {
+        fail_msg("'%s' was not printed; this was: %s", words, sh_output);
+    }
+}
+
+void sh_exited(int got, int expected)
+{
+    if (got != expected) {
+        fail_msg("exit code %d instead of %d: %s", got, expected, sh_output);
+    }
+}
+
+const char *sh_testing_bin(void)
+{
+    const char *bin = getenv("RGUARD_TESTING_BIN");
+    return bin != NULL ? bin : "build/testing/bin";
+}
+
+/* The paths of sockets below it have to be short. */
+void sh_make_dir(char *dir, size_t cap)
+{
+    const char *base = getenv("TMPDIR");
+    snprintf(dir, cap, "%s/rguardXXXXXX", base != NULL && strlen(base) <= 40 ? base : "/tmp");
+    assert_non_null(mkdtemp(dir));
+}
+
+static int remove_one(const char *path, const struct stat *st, int flag, struct FTW *ftw)
+{
+    (void)st;
+    (void)flag;
+    (void)ftw;
+    return remove(path);
+}
+
+int sh_remove_dir(const char *dir)
+{
+    return nftw(dir, remove_one, 16, FTW_DEPTH | FTW_PHYS);
+}
+
+unsigned sh_count_names(const char *dir, const char *prefix)
+{
+    unsigned n = 0;
+    DIR *d = opendir(dir);
+    if (d == NULL) {
+        return 0;
+    }
+    for (const struct dirent *e; (e = readdir(d)) != NULL;) {
+        n += strncmp(e->d_name, prefix, strlen(prefix)) == 0;
+    }
+    closedir(d);
+    return n;
+}
