@@ -112,7 +112,7 @@ static void draw_lanes(const struct cv_timeline *k, struct cv_scale s, struct cv
     }
     double end = cv_ms(k->times.fault, k->end_ns);
     if (end < s.end) {
-        cv_text_add(out, "The run ended at %s ms.", cv_figure(end).text);
+        cv_text_add(out, "The load ended at %s ms.", cv_figure(end).text);
     }
     cv_text_add(out, "</p>\n");
 }

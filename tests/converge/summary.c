@@ -35,8 +35,11 @@ static int median_bar(struct cv_scale s, const struct cv_row *row, int y, struct
     const char *color = cv_system_name(row->system);
     cv_text_add(out, "<text x='%d' y='%d'><tspan class='strong %s'>%s ms</tspan>", FIGURE, y + LINE,
                 color, cv_figure(w.p50).text);
-    if (cv_row_found_late(row)) {
-        cv_text_add(out, "<tspan class='dim'>, found after %s</tspan>",
+    if (row->role == CV_FOLLOWER) {
+        cv_text_add(out, "<tspan class='dim'>, longest pause %s ms</tspan>",
+                    cv_figure(cv_summarise(&row->longest_gap).max).text);
+    } else if (cv_row_found_late(row)) {
+        cv_text_add(out, "<tspan class='dim'>, found after %s ms</tspan>",
                     cv_figure(cv_summarise(&row->detect).p50).text);
     }
     cv_text_add(out, "</text>\n");
@@ -60,9 +63,8 @@ static int draw_row(struct cv_scale s, const struct cv_row *row, int y, struct c
     return alarm_line(row->unavailable, "unavailable", row, y, out);
 }
 
-static int draw_rows(const struct cv_report *r, int y, struct cv_text *out)
+static int draw_rows(const struct cv_report *r, struct cv_scale s, int y, struct cv_text *out)
 {
-    struct cv_scale s = cv_scale_of(r);
     for (size_t i = 0; i < r->n_rows; i++) {
         if (cv_begins_case(r, i)) {
             y += i == 0 ? LINE : LINE + 12;
@@ -79,7 +81,8 @@ static int draw_rows(const struct cv_report *r, int y, struct cv_text *out)
 void cv_svg_summary(const struct cv_report *r, struct cv_text *out)
 {
     struct cv_text body = {0};
-    cv_svg_open(draw_rows(r, 0, &body), "Time until clients could write again", out);
+    cv_svg_open(draw_rows(r, cv_scale_of(r), 0, &body), "Time until clients could write again",
+                out);
     cv_text_add(out, "%s</svg>\n", body.data);
     cv_text_free(&body);
 }
@@ -105,7 +108,7 @@ static int draw_footer(const struct cv_report *r, int y, struct cv_text *out)
 void cv_report_svg(const struct cv_report *r, struct cv_text *out)
 {
     struct cv_text body = {0};
-    int height = draw_footer(r, draw_rows(r, 38, &body), &body) + MARGIN;
+    int height = draw_footer(r, draw_rows(r, cv_scale_of_writes(r), 38, &body), &body) + MARGIN;
     cv_text_add(out,
                 "<svg xmlns='http://www.w3.org/2000/svg' width='%d' height='%d' "
                 "viewBox='0 0 %d %d' role='img'>\n<title>",

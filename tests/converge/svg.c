@@ -30,14 +30,22 @@ struct cv_scale cv_scale_for(double ms)
     }
 }
 
-struct cv_scale cv_scale_of(const struct cv_report *r)
+struct cv_scale cv_scale_of_writes(const struct cv_report *r)
 {
     double most = 0;
     for (size_t i = 0; i < r->n_rows; i++) {
         most = fmax(most, cv_summarise(&r->rows[i].write_recovery).max);
-        most = fmax(most, cv_recovery_end_ms(&r->rows[i].worst.times));
     }
     return cv_scale_for(most > 0 ? most : r->options->election_ms);
+}
+
+struct cv_scale cv_scale_of(const struct cv_report *r)
+{
+    double most = cv_scale_of_writes(r).end;
+    for (size_t i = 0; i < r->n_rows; i++) {
+        most = fmax(most, cv_recovery_end_ms(&r->rows[i].worst.times));
+    }
+    return cv_scale_for(most);
 }
 
 double cv_percent(struct cv_scale s, double ms)

@@ -4,7 +4,7 @@
 
 #include "converge.h"
 
-/* The pictures. All of a report have one linear scale of time, so that equal lengths are equal
+/* The pictures. All of a page have one linear scale of time, so that equal lengths are equal
  * times wherever they stand.
  *
  * A picture is as wide as the page. Its x are percentages and its y pixels: on a telephone the bars
@@ -18,8 +18,10 @@ struct cv_scale
     double end, step;
 };
 
-/* The shortest scale of round numbers that holds @ms, and the one that holds all of a report. */
+/* The shortest scale of round numbers that holds @ms; every write recovery (summary.svg);
+ * the timelines as well (the page). */
 struct cv_scale cv_scale_for(double ms);
+struct cv_scale cv_scale_of_writes(const struct cv_report *r);
 struct cv_scale cv_scale_of(const struct cv_report *r);
 
 /* Where @ms lies: 0 to 100. */

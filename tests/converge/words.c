@@ -55,8 +55,12 @@ static bool say_cost(const struct cv_row *row, bool again, struct cv_text *out)
         return false;
     }
     if (cv_row_found_late(row)) {
-        cv_text_add(out, "it was found after %s ms and clients waited at most %s ms",
-                    cv_figure(cv_summarise(&row->detect).p50).text,
+        cv_text_add(out, "it was found after %s ms and ",
+                    cv_figure(cv_summarise(&row->detect).p50).text);
+    }
+    /* Writes went on at first: the pause comes when the fault is found, or the follower returns. */
+    if (w.n == row->n_runs && (cv_row_found_late(row) || row->role == CV_FOLLOWER)) {
+        cv_text_add(out, "writes paused for at most %s ms",
                     cv_figure(cv_summarise(&row->longest_gap).max).text);
         return false;
     }
@@ -120,7 +124,7 @@ void cv_say_load(struct cv_text *out)
     cv_text_add(out,
                 "The count of acknowledged writes is no measure of speed. Load is offered at a "
                 "fixed rate, %u writes/s\nto each node, and only the leader takes it. A run ends "
-                "soon after recovery, so one that never recovers counts\nmore writes. "
+                "soon after recovery, so a slower recovery counts\nmore writes. "
                 "Lost is \"?\" where they could not be read back.",
                 CV_RATE_PER_NODE);
 }

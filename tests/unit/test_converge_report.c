@@ -153,8 +153,10 @@ static void first_line_says_it_all(void **state)
     cv_report_headline(&report, &t);
     assert_string_equal(t.data,
                         "A follower in a cluster of 3 nodes was hit by kill -9. With raftguard, "
-                        "clients could write again after 414 ms (median). In all, 12/12 raftguard "
+                        "writes paused for at most 688 ms. In all, 12/12 raftguard "
                         "runs correct, 0 acked writes lost.");
+    cv_report_svg(&report, &t);
+    has(&t, "longest pause 688 ms");
     rows[4].write_recovery.n = 5;
     cv_report_headline(&report, &t);
     has(&t, "(median of the 5 of 12 runs that recovered)");
@@ -171,8 +173,8 @@ static void time_until_it_is_found_is_no_outage(void **state)
         rows[0].write_recovery.v[i] += 200;
     }
     cv_report_svg(&report, &t);
-    has(&t, "it was found after 200 ms and clients waited at most 4.4 ms");
-    has(&t, ">, found after 200<");
+    has(&t, "it was found after 200 ms and writes paused for at most 4.4 ms");
+    has(&t, ">, found after 200 ms<");
     cv_text_free(&t);
 }
 
@@ -308,6 +310,7 @@ static void the_summary_stands_alone(void **state)
     has(&t, "<svg xmlns='http://www.w3.org/2000/svg'");
     has(&t, ">Leader hit by a double free<");
     has(&t, ">2.6 ms<");
+    has(&t, "'end'>800</text>"); /* no timeline stretches it */
     has(&t, ">unsafe in 1/13 runs<");
     has(&t, "election timeout 150 ms");
     assert_int_equal(count(t.data, ">libraft alone<"), 3);
