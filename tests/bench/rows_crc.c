@@ -3,7 +3,7 @@
  * calls it, once by the best back end of our own. */
 #include "bench.h"
 
-#include "crc32c_internal.h"
+#include "guard/support/crc32c_backend.h"
 
 #include <math.h>
 #include <raftguard/crc32c.h>

@@ -12,7 +12,7 @@ from pathlib import Path
 
 # From the bottom up. Rooms joined by | lie side by side, and do not know each other.
 HOUSE = {
-    "guard": "support memory window fault",
+    "guard": "support violation memory window fault",
 
     "failpoints": "language sites control tool",
 

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Every back end of this build gives the same sum as the definition (one bit at a time) at every
  * length, alignment and split, and the chooser passes over one that does not. */
-#include "crc32c_internal.h"
+#include "guard/support/crc32c_backend.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

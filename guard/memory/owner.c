@@ -4,7 +4,7 @@
  * Invariant: the answer comes from the arena table and the page records; the body is read only for
  * the header of a packed slot, which says DAMAGED when its check word fails. rguard__slot_history()
  * is called by the fault handler: it reads control memory and nothing else. */
-#include "guard_internal.h"
+#include "guard/guard_internal.h"
 
 #include <errno.h>
 #include <unistd.h>

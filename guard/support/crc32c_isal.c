@@ -2,7 +2,7 @@
 /* CRC32C by libisal, which has hand-scheduled code for each processor. The only file that includes
  * its header. Short inputs, of which headers and sectors are made, are quicker without it: its
  * AVX-512 code sets up more than they are worth. */
-#include "crc32c_internal.h"
+#include "guard/support/crc32c_backend.h"
 
 #ifdef RGUARD_HAVE_ISAL
 #include <isa-l/crc.h>

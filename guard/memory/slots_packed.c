@@ -4,7 +4,7 @@
  *
  * Invariant: addresses are those of the public view; stores go to the writable one (a->alias apart, 0
  * where they are the same). */
-#include "packed_internal.h"
+#include "guard/memory/packed.h"
 
 #define SPAN_SLOTS 8u
 

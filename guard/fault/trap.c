@@ -20,7 +20,7 @@
  *
  * si_code never decides whose fault it is (a guard page and an unmapped page look alike): the arena
  * table does. It only tells faults of the program from signals that somebody sent. */
-#include "guard_internal.h"
+#include "guard/guard_internal.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/trace.h>

@@ -13,7 +13,7 @@
  *
  * Invariant: no slot is refused for want of a guard, and the state in the record of a slot's last page says
  * what is there: an image brings back contents, never that. */
-#include "slots_internal.h"
+#include "guard/memory/slots.h"
 
 #include <fcntl.h>
 #include <stdlib.h>

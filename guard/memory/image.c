@@ -14,7 +14,7 @@
  *
  * Invariant: a shadow page is copied back only after its CRC passed, and nothing is copied before all
  * of them did; an image that could not be completed is none. */
-#include "slots_internal.h"
+#include "guard/memory/slots.h"
 
 #include <errno.h>
 #include <sys/mman.h>

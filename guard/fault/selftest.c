@@ -4,8 +4,8 @@
  * Invariant: a probe leaves nothing behind and never decides by a version number; RGUARD_FORCE
  * (no-madv-guard, no-huge-pages, no-uffd, no-pagemap-scan, no-pkeys, no-memfd, no-vm-readv) makes a facility look absent,
  * so that its fallback is what runs. */
-#include "guard_internal.h"
-#include "kernel_internal.h"
+#include "guard/guard_internal.h"
+#include "guard/support/linux.h"
 
 #include <raftguard/crc32c.h>
 

@@ -10,7 +10,7 @@
  *
  * Invariant: a step ends by moving the epoch on, so that the next write changes the stamp. Digests
  * live in a control mapping of their own, read-only between steps. */
-#include "guard_internal.h"
+#include "guard/guard_internal.h"
 
 #include <errno.h>
 #include <sys/mman.h>

@@ -20,7 +20,7 @@
  * page records, which are for headers that do not pass.
  *
  * Words are read and written one by one: a processor passes a store on to a load of the same size. */
-#include "slots_internal.h"
+#include "guard/memory/slots.h"
 
 #define RGUARD__HEADER  16u
 #define RGUARD__TRAILER 8u

@@ -10,7 +10,7 @@
  * Invariant: called in a handler; touches a register and the frame, nothing else.
  *
  * @source Intel SDM 1, 13.4 (layout of an XSAVE area); Linux, arch/x86/include/uapi/asm/sigcontext.h */
-#include "guard_internal.h"
+#include "guard/guard_internal.h"
 
 #include <ucontext.h>
 

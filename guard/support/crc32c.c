@@ -13,7 +13,7 @@
  * library, an emulator that lies) is passed over.
  *
  * @source Castagnoli, Braeuer, Herrmann 1993 (polynomial). */
-#include "crc32c_internal.h"
+#include "guard/support/crc32c_backend.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/testing.h>

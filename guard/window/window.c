@@ -11,7 +11,7 @@
  *        +-----------------------------------------------------------+
  *
  * Checked are the magic words, and every slot that the undo log names (undo.c). */
-#include "guard_internal.h"
+#include "guard/guard_internal.h"
 
 #include <raftguard/crc32c.h>
 

@@ -16,7 +16,7 @@
  * handler, and a fault of its own while it has that signal blocked.
  *
  * Reached by the handler in trap.c, whose list of calls holds here, too; and futex, pthread_sigmask. */
-#include "guard_internal.h"
+#include "guard/guard_internal.h"
 
 #include <errno.h>
 #include <linux/futex.h>

@@ -3,7 +3,7 @@
 #define RGUARD_SLOTS_INTERNAL_H
 
 /* Between slots.c (which slot, which kind), slots_packed.c and slots_guarded.c. */
-#include "guard_internal.h"
+#include "guard/guard_internal.h"
 
 #define RGUARD__MIX      0x9e3779b97f4a7c15u
 #define RGUARD__MIX_LINK 0xc2b2ae3d27d4eb4fu

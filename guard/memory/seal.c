@@ -19,7 +19,7 @@
  * Invariant: a->unsealed counts the brackets that are open; memory is writable only while it is
  * not 0. Guards that are PROT_NONE are stepped around, because mprotect() of a whole arena would
  * open them; lightweight guards survive it, and then one call does. */
-#include "guard_internal.h"
+#include "guard/guard_internal.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -13,7 +13,7 @@
  * call costs the handler two system calls at most.
  *
  * Invariant: one side only takes a place out of ASKED, and that one tells. */
-#include "guard_internal.h"
+#include "guard/guard_internal.h"
 
 #include <fcntl.h>
 #include <pthread.h>

@@ -3,7 +3,7 @@
  * HWCAP whether they are there. No machine that this project is tested on has them; the unit test
  * was run under emulation, which proves the sums and nothing about speed. Therefore one stream:
  * about as fast as any disk, and without tuning that nobody could check. */
-#include "crc32c_internal.h"
+#include "guard/support/crc32c_backend.h"
 
 #if defined(__aarch64__)
 #include <asm/hwcap.h>

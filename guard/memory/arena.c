@@ -12,7 +12,7 @@
  *
  * Invariant: the body holds nothing that decides where the allocator writes next but the free links
  * of packed slots, and those carry a check word that is verified before use. */
-#include "guard_internal.h"
+#include "guard/guard_internal.h"
 
 #include <errno.h>
 #include <sys/mman.h>

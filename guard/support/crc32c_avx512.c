@@ -14,7 +14,7 @@
  *
  * @source Gopal et al., "Fast CRC Computation for Generic Polynomials Using PCLMULQDQ Instruction",
  * Intel 2009. */
-#include "crc32c_internal.h"
+#include "guard/support/crc32c_backend.h"
 
 #if defined(__x86_64__)
 #include <immintrin.h>

@@ -17,7 +17,7 @@
  *
  * Invariant: state, length and place of a slot are in the page record, out of any overrun's reach;
  * a page that this file made inaccessible is never read by it. */
-#include "slots_internal.h"
+#include "guard/memory/slots.h"
 
 #define NEAR_SLACK   128u /* verified at every free; the rest by a FULL check */
 #define FREE_PATTERN 16u

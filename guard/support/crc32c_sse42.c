@@ -16,7 +16,7 @@
  *
  * @source Gopal et al., "Fast CRC Computation for iSCSI Polynomial Using CRC32 Instruction",
  * Intel 2011. */
-#include "crc32c_internal.h"
+#include "guard/support/crc32c_backend.h"
 
 #if defined(__x86_64__)
 #include <nmmintrin.h>

@@ -4,7 +4,7 @@
  * Invariant of the ring: cell n % 64 holds record n completely if and only if its seq is n + 1,
  * before and after it was copied. Writers (trap.c) never wait for readers; a reader that was lapped
  * counts what it lost and goes on with the oldest record that is left. */
-#include "guard_internal.h"
+#include "guard/guard_internal.h"
 
 #include <raftguard/crc32c.h>
 

@@ -10,7 +10,7 @@
  * lies in were verified; walking back over all of them restores every declared byte, every slot
  * that was freed and the free lists in their old order. Freed slots keep their contents until
  * commit, and are handed back only after every slot that the log names was found whole. */
-#include "packed_internal.h"
+#include "guard/memory/packed.h"
 
 #include <errno.h>
 

@@ -11,7 +11,7 @@
  *
  * Invariant: which slot an address belongs to is decided by the page records in the control mapping
  * alone, never by a byte of the body. A damaged header makes a slot suspect, not the walk over it. */
-#include "packed_internal.h"
+#include "guard/memory/packed.h"
 
 int64_t rguard__span_take(rguard_arena *a, size_t n, unsigned class_)
 {

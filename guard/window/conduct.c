@@ -4,7 +4,7 @@
  *
  * Invariant: nothing is accused that the arena table and the page records do not show: a short count
  * is a violation only when a page that this library made inaccessible begins where it ends. */
-#include "guard_internal.h"
+#include "guard/guard_internal.h"
 
 #include <errno.h>
 #include <stdio.h>

@@ -5,7 +5,7 @@
  *
  * @source Kounavis, Berry, "A Systematic Approach to Building High Performance Software-based CRC
  * Generators", 2005. */
-#include "crc32c_internal.h"
+#include "guard/support/crc32c_backend.h"
 
 #include <string.h>
 

@@ -10,8 +10,8 @@
  * Guards are lightweight ones (Linux 6.13: they cost a page table entry, no extra mapping) where
  * the kernel takes them, else PROT_NONE. The kernel is asked by trying, never by version: backports
  * and seccomp filters make versions lie. */
-#include "guard_internal.h"
-#include "kernel_internal.h"
+#include "guard/guard_internal.h"
+#include "guard/support/linux.h"
 
 #include <errno.h>
 #include <pthread.h>

@@ -23,8 +23,8 @@
  * Guards and pages that lose their contents look written to the kernel; they are told by their page
  * records. A forked child does not inherit the tracking: it is attached anew at its next window, and until
  * then the descriptors, which act on the parent's memory, are not used. */
-#include "guard_internal.h"
-#include "kernel_internal.h"
+#include "guard/guard_internal.h"
+#include "guard/support/linux.h"
 
 #include <errno.h>
 #include <fcntl.h>

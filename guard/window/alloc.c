@@ -5,7 +5,7 @@
  * the careful one does, and takes nothing that is not exactly as it should be. What it does not take, or
  * take on, goes the careful way, which finds out what is wrong and says so. Inside a window there is a log
  * to write, and a fault must find out that our code is running. */
-#include "packed_internal.h"
+#include "guard/memory/packed.h"
 
 #include <errno.h>
 
