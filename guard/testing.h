@@ -33,6 +33,9 @@ int rguard__test_off(const char *name);
 #define RGUARD_TEST_OFF(name) 0
 #endif
 
+/* Does the environment's @variable, a list with commas, have @name in it? */
+int rguard__env_lists(const char *variable, const char *name);
+
 /* Own corrupted state; never bad input. Compiled in always: prints file:line and the expression
  * with write(2) and aborts, so that it may be used on the fault path. */
 #define RGUARD_ASSERT(expr) ((expr) ? (void)0 : rguard__assert_failed(__FILE__, __LINE__, #expr))

@@ -1,190 +1,90 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The signals of faults: our handler, and those that the program had before or has put above it.
+/* Our signal handler among those of the program.
  *
- *     outside a running window, at nobody's address, and the program had a handler that can repair:
+ *     kernel --> ours --> previous
+ *     kernel --> ours --> previous --> ours --> deepest
  *
- *     fault --> asked --> jumps away, or returns and the program goes on -----------> no fault
- *                 |
- *                 +-----> returns, and the same happens again; gives its signal back
- *                         to the kernel; calls abort() or exit() -------------------> counts
- *     any other fault --------------------------------------------------------------> counts, then it is called
+ * The second line comes about when the program puts a handler above ours. That one goes on calling
+ * ours after it was removed, and the next install makes it `previous`.
  *
- * Runtimes (a JVM, Go) take faults as part of their work. Can repair: who is told where it was (SA_SIGINFO),
- * and has its signal blocked meanwhile, so that one that it sends to end the process waits until it is back.
- *
- * Invariant: what counts is reported before the process can end of it. Out of reach are an _exit() by the
- * handler, and a fault of its own while it has that signal blocked.
- *
- * Reached by the handler in trap.c, whose list of calls holds here, too; and futex, pthread_sigmask. */
-#include "guard/guard_internal.h"
+ * Invariant: a signal reaches each handler of the program once, and the kernel if there is none. */
+#include "guard/fault/fault.h"
 
 #include <errno.h>
-#include <linux/futex.h>
-#include <stdlib.h>
-#include <sys/syscall.h>
-#include <time.h>
-#include <ucontext.h>
-#include <unistd.h>
 
-#if defined(__aarch64__) /* __builtin_trap() is a breakpoint there, which repeats as a fault does */
-static const int signals[] = {SIGSEGV, SIGBUS, SIGILL, SIGFPE, SIGABRT, SIGTRAP};
-#else
-static const int signals[] = {SIGSEGV, SIGBUS, SIGILL, SIGFPE, SIGABRT};
-#endif
-#define N_SIGNALS (sizeof signals / sizeof signals[0])
+static rguard__handler *ours;
+static struct sigaction previous[RGUARD__SIGNALS], deepest[RGUARD__SIGNALS];
+static bool buried[RGUARD__SIGNALS]; /* ours could not be removed: another lay above it */
 
-static struct sigaction previous[N_SIGNALS]; /* called after us */
-/* A handler that the program put above ours goes on calling it after an uninstall, and the next install
- * makes it `previous`. When it calls us for the fault that we called it for, the one that was there
- * before both of us is next. */
-static struct sigaction deepest[N_SIGNALS];
-static bool buried[N_SIGNALS];
-static void (*ours)(int, siginfo_t *, void *);
+/* While a previous handler runs: our stack pointer, and the context that it was given. */
+static RGUARD__PER_THREAD uintptr_t chained_at;
+static RGUARD__PER_THREAD const void *chained_for;
 
-static int slot_of(int sig)
+/* ---- in the handler -------------------------------------------------------------------------- */
+
+static int slot_of(int signo)
 {
-    for (unsigned i = 0; i < N_SIGNALS; i++) {
-        if (signals[i] == sig) {
+    for (unsigned i = 0; i < RGUARD__SIGNALS; i++) {
+        if (rguard__signals[i] == signo) {
             return (int)i;
         }
     }
     return 0;
 }
 
-/* ---- whom to call ---------------------------------------------------------------------------- */
-
-/* Faults repeat by themselves on return and die at the true instruction; a signal that was sent
- * must be sent again. */
-void rguard__default_action(int sig, bool sent)
+const struct sigaction *rguard__previous(int signo)
 {
-    struct sigaction act;
-    memset(&act, 0, sizeof act);
-    act.sa_handler = SIG_DFL;
-    sigaction(sig, &act, NULL);
-    if (sent) {
-        syscall(SYS_tgkill, getpid(), gettid(), sig);
-    }
+    return &previous[slot_of(signo)];
 }
 
-static bool is_handler(const struct sigaction *act)
+const struct sigaction *rguard__deepest(int signo)
+{
+    return &deepest[slot_of(signo)];
+}
+
+bool rguard__is_handler(const struct sigaction *act)
 {
     return (act->sa_flags & SA_SIGINFO) != 0 ||
            (act->sa_handler != SIG_DFL && act->sa_handler != SIG_IGN);
 }
 
-static void hand_to(const struct sigaction *old, int sig, siginfo_t *si, void *context, bool sent)
+static void hand_to(const struct sigaction *act, const struct rguard__signal *s)
 {
-    if (!is_handler(old)) {
-        rguard__default_action(sig, sent);
-    } else if ((old->sa_flags & SA_SIGINFO) != 0) {
-        old->sa_sigaction(sig, si, context);
+    if (!rguard__is_handler(act)) {
+        rguard__default_action(s->signo, s->sent);
+    } else if ((act->sa_flags & SA_SIGINFO) != 0) {
+        act->sa_sigaction(s->signo, s->info, s->context);
     } else {
-        old->sa_handler(sig);
+        act->sa_handler(s->signo);
     }
 }
 
-bool rguard__ignored(int sig)
+void rguard__chain(const struct rguard__signal *s)
 {
-    return previous[slot_of(sig)].sa_handler == SIG_IGN;
+    chained_for = s->context;
+    chained_at = (uintptr_t)__builtin_frame_address(0);
+    hand_to(rguard__previous(s->signo), s);
+    chained_at = 0;
 }
 
-void rguard__chain(int sig, siginfo_t *si, void *context, bool sent)
+void rguard__chain_deepest(const struct rguard__signal *s)
 {
-    struct rguard__thread *t = rguard__self();
-    t->chained_for = context;
-    t->chained_at = (uintptr_t)__builtin_frame_address(0);
-    hand_to(&previous[slot_of(sig)], sig, si, context, sent);
-    t->chained_at = 0;
+    hand_to(rguard__deepest(s->signo), s);
 }
 
-bool rguard__called_back(const void *context)
+/* After a handler has jumped away, the next signal may get the same context again. It is told by
+ * the depth of the stack, so this is to be called from no deeper a frame than rguard__chain(). */
+bool rguard__called_back(const struct rguard__signal *s)
+{
+    return s->context == chained_for && (uintptr_t)__builtin_frame_address(0) < chained_at;
+}
+
+/* On arm64 a handler that we called need not have moved the stack pointer. */
+bool rguard__inside_handler(uintptr_t sp)
 {
     const struct rguard__thread *t = rguard__self();
-    return context == t->chained_for && (uintptr_t)__builtin_frame_address(0) < t->chained_at;
-}
-
-void rguard__chain_back(int sig, siginfo_t *si, void *context, bool sent)
-{
-    hand_to(&deepest[slot_of(sig)], sig, si, context, sent);
-}
-
-/* ---- a handler that may repair --------------------------------------------------------------- */
-
-#define UNCLEAR 1u  /* it returned, and nothing is to be seen of what it did */
-#define NOTHING 8u  /* nor can the page be used */
-#define ENOUGH  16u /* at the same place, one after the other */
-
-#if defined(__x86_64__)
-#define REGISTERS(uc) ((uc)->uc_mcontext.gregs)
-#define REGISTERS_LEN sizeof(((ucontext_t *)0)->uc_mcontext.gregs)
-#elif defined(__aarch64__)
-#define REGISTERS(uc) (&(uc)->uc_mcontext)
-#define REGISTERS_LEN offsetof(mcontext_t, __reserved)
-#endif
-
-/* Can the program do at @address what it was about to? The kernel tries: it compares a word there, or adds 0
- * to it, and says EFAULT where the program would fault. */
-static bool usable(uintptr_t address, uint32_t access)
-{
-    static const struct timespec at_once = {0, 0};
-    uint32_t own = 0;
-    uintptr_t word = address & ~(uintptr_t)3;
-    long rv = access == RGUARD_ACCESS_WRITE
-                  ? syscall(SYS_futex, &own, FUTEX_WAKE_OP | FUTEX_PRIVATE_FLAG, 0, 0, word,
-                            FUTEX_OP(FUTEX_OP_ADD, 0, FUTEX_OP_CMP_LT, -2048))
-                  : syscall(SYS_futex, word, FUTEX_WAIT | FUTEX_PRIVATE_FLAG, 0, &at_once, NULL, 0);
-    return rv >= 0 || errno != EFAULT;
-}
-
-/* The kernel would end the process the next time, and ask nobody. */
-static bool gave_up(int sig)
-{
-    struct sigaction now;
-    return sigaction(sig, NULL, &now) != 0 || !is_handler(&now);
-}
-
-bool rguard__may_repair(int sig, bool back)
-{
-    const struct sigaction *act = back ? &deepest[slot_of(sig)] : &previous[slot_of(sig)];
-    return (act->sa_flags & (SA_SIGINFO | SA_NODEFER)) == SA_SIGINFO;
-}
-
-bool rguard__handled(int sig)
-{
-    return is_handler(&previous[slot_of(sig)]);
-}
-
-bool rguard__repaired(int sig, siginfo_t *si, void *context, const struct rguard_violation *v)
-{
-    struct rguard__thread *t = rguard__self();
-    ucontext_t *uc = context;
-    uint8_t before[REGISTERS_LEN];
-    const struct sigaction *old = &previous[slot_of(sig)];
-    sigset_t mask = old->sa_mask;
-    bool was_usable = usable(v->address, v->access);
-    if (t->doubt_pc != v->pc || t->doubt_address != v->address) {
-        t->doubt = 0;
-    }
-    memcpy(before, REGISTERS(uc), sizeof before);
-    if ((old->sa_flags & SA_NODEFER) == 0) {
-        sigaddset(&mask, sig);
-    }
-    sigaddset(&mask, RGUARD__ASKED_SIGNAL);
-    pthread_sigmask(SIG_BLOCK, &mask, NULL); /* as the kernel would have; ended by our own return */
-    rguard__chain(sig, si, context, false);
-    rguard__rights_resume(context);
-    if (gave_up(sig)) {
-        return false;
-    }
-    bool is_usable = usable(v->address, v->access);
-    if (memcmp(before, REGISTERS(uc), sizeof before) != 0 || (is_usable && !was_usable)) {
-        t->doubt = 0;
-        return true;
-    }
-    t->doubt_pc = v->pc;
-    t->doubt_address = v->address;
-    t->doubt += is_usable ? UNCLEAR : NOTHING;
-    return t->doubt < ENOUGH;
+    return t->handling != 0 || (chained_at != 0 && sp <= chained_at && sp >= (uintptr_t)t->alt_lo &&
+                                sp < (uintptr_t)t->alt_hi);
 }
 
 /* ---- install, remove ------------------------------------------------------------------------- */
@@ -197,14 +97,14 @@ static void handler_of(struct sigaction *act)
     sigemptyset(&act->sa_mask);
 }
 
-static bool is_ours(int sig)
+static bool is_ours(int signo)
 {
     struct sigaction act;
-    return sigaction(sig, NULL, &act) == 0 && (act.sa_flags & SA_SIGINFO) != 0 &&
+    return sigaction(signo, NULL, &act) == 0 && (act.sa_flags & SA_SIGINFO) != 0 &&
            act.sa_sigaction == ours;
 }
 
-bool rguard__handlers_own_segv(void (*handler)(int, siginfo_t *, void *))
+bool rguard__handlers_own_segv(rguard__handler *handler)
 {
     ours = handler;
     if (is_ours(SIGSEGV)) {
@@ -224,8 +124,8 @@ bool rguard__handlers_own_segv(void (*handler)(int, siginfo_t *, void *))
 static void uninstall(unsigned n)
 {
     while (n-- > 0) {
-        if (is_ours(signals[n])) {
-            sigaction(signals[n], &previous[n], NULL);
+        if (is_ours(rguard__signals[n])) {
+            sigaction(rguard__signals[n], &previous[n], NULL);
         } else {
             buried[n] = true; /* somebody above us keeps it, and chains to us */
         }
@@ -234,19 +134,19 @@ static void uninstall(unsigned n)
 
 void rguard__handlers_remove(void)
 {
-    uninstall(N_SIGNALS);
+    uninstall(RGUARD__SIGNALS);
 }
 
-int rguard__handlers_install(void (*handler)(int, siginfo_t *, void *))
+int rguard__handlers_install(rguard__handler *handler)
 {
     struct sigaction act;
     ours = handler;
     handler_of(&act);
-    for (unsigned i = 0; i < N_SIGNALS; i++) {
-        if (is_ours(signals[i])) {
+    for (unsigned i = 0; i < RGUARD__SIGNALS; i++) {
+        if (is_ours(rguard__signals[i])) {
             continue; /* left behind by an uninstall below another handler */
         }
-        if (sigaction(signals[i], &act, &previous[i]) != 0) {
+        if (sigaction(rguard__signals[i], &act, &previous[i]) != 0) {
             int rv = -errno;
             uninstall(i);
             return rv;
@@ -256,21 +156,8 @@ int rguard__handlers_install(void (*handler)(int, siginfo_t *, void *))
         }
     }
     if (!is_ours(SIGSEGV)) {
-        uninstall(N_SIGNALS);
+        uninstall(RGUARD__SIGNALS);
         return RGUARD_ENOTSUP;
     }
     return 0;
-}
-
-/* A fault that is blocked ends the process at once, and nobody is called. abort() sees to SIGABRT. */
-void rguard__unblock_faults(void)
-{
-    sigset_t faults;
-    sigemptyset(&faults);
-    for (unsigned i = 0; i < N_SIGNALS; i++) {
-        if (signals[i] != SIGABRT) {
-            sigaddset(&faults, signals[i]);
-        }
-    }
-    pthread_sigmask(SIG_UNBLOCK, &faults, NULL);
 }

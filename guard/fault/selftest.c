@@ -1,54 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What this kernel offers, and the proof that the trap works: both found by trying.
+/* Does the guard work here? rguard_guard_caps() tries each facility; rguard_guard_selftest() makes
+ * a real fault in a real window.
  *
- * Invariant: a probe leaves nothing behind and never decides by a version number; RGUARD_FORCE
- * (no-madv-guard, no-huge-pages, no-uffd, no-pagemap-scan, no-pkeys, no-memfd, no-vm-readv) makes a facility look absent,
- * so that its fallback is what runs. */
-#include "guard/guard_internal.h"
-#include "guard/support/linux.h"
+ * Invariant: neither leaves anything behind, and hooks, ring and trace do not hear of the fault. */
+#include "guard/fault/fault.h"
 
 #include <raftguard/crc32c.h>
 
 #include <errno.h>
-#include <fcntl.h>
-#include <sys/ioctl.h>
-#include <sys/mman.h>
-#include <sys/syscall.h>
-#include <unistd.h>
-
-static bool try_huge_pages(void *page)
-{
-    return !rguard__forced("no-huge-pages") && madvise(page, rguard__page, MADV_HUGEPAGE) == 0;
-}
-
-static bool try_uffd(void)
-{
-    int fd = rguard__uffd_open();
-    if (fd >= 0) {
-        close(fd);
-    }
-    return fd >= 0;
-}
-
-static bool try_pagemap_scan(void *page)
-{
-    int fd = rguard__pagemap_open();
-    if (fd < 0) {
-        return false;
-    }
-    struct rguard__pm_range range = {0, 0, 0};
-    struct rguard__pm_scan scan = {.size = sizeof scan,
-                                   .start = (uintptr_t)page,
-                                   .end = (uintptr_t)page + rguard__page,
-                                   .vec = (uintptr_t)&range,
-                                   .vec_len = 1,
-                                   .category_mask = RGUARD__PAGE_PRESENT,
-                                   .return_mask = RGUARD__PAGE_PRESENT};
-    *(volatile char *)page = 1;
-    bool works = ioctl(fd, RGUARD__PAGEMAP_SCAN, &scan) == 1 && range.start == (uintptr_t)page;
-    close(fd);
-    return works;
-}
 
 static bool try_vm_readv(void)
 {
@@ -56,53 +15,24 @@ static bool try_vm_readv(void)
     return rguard__backtrace(frames, 2, 0, (uintptr_t)__builtin_frame_address(0), 0) > 0;
 }
 
-static bool try_memfd(void)
-{
-    int fd = rguard__forced("no-memfd") ? -1 : memfd_create("rguard", MFD_CLOEXEC);
-    if (fd >= 0) {
-        close(fd);
-    }
-    return fd >= 0;
-}
-
-static bool try_pkeys(void)
-{
-    if (rguard__forced("no-pkeys") || !rguard__rights_known()) {
-        return false;
-    }
-    int key = pkey_alloc(0, PKEY_DISABLE_ACCESS); /* threads inherit rights, also to a free key */
-    if (key < 0) {
-        return false;
-    }
-    pkey_free(key);
-    return true;
-}
-
 int rguard_guard_caps(struct rguard_guard_caps *caps)
 {
     if (caps == NULL || caps->size < sizeof caps->size) {
         return -EINVAL;
     }
-    int rv = rguard__base_init();
+    int rv = rguard__memory_init();
     if (rv != 0) {
         return rv;
     }
-    void *page = rguard__reserve(rguard__page, rguard__page, 0);
-    if (page == NULL) {
-        return -ENOMEM;
+    struct rguard_guard_caps c = {.size = caps->size};
+    rv = rguard__kernel_caps(&c);
+    if (rv != 0) {
+        return rv;
     }
-    struct rguard_guard_caps c = {.size = caps->size,
-                                  .madv_guard = rguard__madv_guard,
-                                  .huge_pages = try_huge_pages(page),
-                                  .userfaultfd_wp = try_uffd(),
-                                  .pagemap_scan = try_pagemap_scan(page),
-                                  .pkeys = try_pkeys(),
-                                  .own_segv = rguard__owns_segv(),
-                                  .crc32c = rguard_crc32c_backend(),
-                                  .memfd = try_memfd(),
-                                  .vm_readv = try_vm_readv()};
-    munmap(page, rguard__page);
-    memcpy(caps, &c, caps->size < sizeof c ? caps->size : sizeof c);
+    c.own_segv = rguard__handlers_own_segv(rguard__trap);
+    c.crc32c = rguard_crc32c_backend();
+    c.vm_readv = try_vm_readv();
+    memcpy(caps, &c, rguard__min(caps->size, sizeof c));
     return 0;
 }
 

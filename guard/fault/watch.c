@@ -1,19 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Who repairs a fault needs microseconds. A handler that takes longer is writing a report, and may end the
- * process without another word: a thread of our own then says that the fault counts, while it writes.
+/* Who repairs a fault needs microseconds. A handler that takes longer is writing a report, and may
+ * end the process without another word: a thread of our own then says that the fault counts, while
+ * it writes.
  *
  *     FREE --a handler is asked--> ASKED --it is done--> FREE
  *                                    |
  *                                    +--5 ms of its own, or 100 ms---> TAKEN --told--> FREE
  *
- * A handler may also jump away, and nobody hears of that. Its thread is known by a signal that was blocked
- * when it was asked, and is not any more: siglongjmp() puts the mask back.
+ * A handler may also jump away, and nobody hears of that. Its thread is known by a signal that was
+ * blocked when it was asked, and is not any more: siglongjmp() puts the mask back.
  *
- * The thread exists only where the program had a handler that can repair, and sleeps until one is asked; a
- * call costs the handler two system calls at most.
+ * The thread exists only where the program had a handler that can repair, and sleeps until one is
+ * asked; a call costs the handler two system calls at most.
  *
  * Invariant: one side only takes a place out of ASKED, and that one tells. */
-#include "guard/guard_internal.h"
+#include "guard/fault/fault.h"
 
 #include <fcntl.h>
 #include <pthread.h>
@@ -25,7 +26,7 @@
 
 #define PLACES   64u
 #define TICK_NS  2000000
-#define OWN_NS   5000000u /* of processor time; a slow, emulated machine repairs in one millisecond */
+#define OWN_NS   5000000u /* of processor time; an emulated machine repairs in 1 ms */
 #define DEEP_NS  20000000u  /* where a stack ended: a runtime walks all of it */
 #define LIMIT_NS 100000000u /* in all */
 
@@ -58,13 +59,6 @@ static bool stopping;
 static int timer = -1;
 static pthread_t watcher;
 static uint32_t started_by; /* process: a forked child has no watcher */
-
-static uint64_t read_clock(clockid_t clock)
-{
-    struct timespec ts = {0, 0};
-    clock_gettime(clock, &ts);
-    return (uint64_t)ts.tv_sec * 1000000000u + (uint64_t)ts.tv_nsec;
-}
 
 static void tick(void)
 {
@@ -124,13 +118,13 @@ bool rguard__watch_end(struct rguard__asked *p, uint32_t tid)
 
 static bool is_late(struct rguard__asked *p, uint64_t state)
 {
-    uint64_t used = read_clock(GET(p->clock));
+    uint64_t used = rguard__clock_ns(GET(p->clock));
     if (p->seen != state) {
         p->seen = state;
         p->used_ns = used;
     }
     return used > p->used_ns + GET(p->own_ns) ||
-           read_clock(CLOCK_MONOTONIC) > GET(p->since) + LIMIT_NS;
+           rguard__clock_ns(CLOCK_MONOTONIC) > GET(p->since) + LIMIT_NS;
 }
 
 static bool in_handler(uint32_t tid)

@@ -12,14 +12,12 @@
  * an audited arena, seen written by the kernel. With scope ALL every page is compared instead: what
  * damage did to pages that nobody declared is found and undone only so.
  *
- * Invariant: a shadow page is copied back only after its CRC passed, and nothing is copied before all
- * of them did; an image that could not be completed is none. */
-#include "guard/memory/slots.h"
+ * Invariant: a shadow page is copied back only after its CRC passed, and nothing is copied before
+ * all of them did; an image that could not be completed is none. */
+#include "guard/memory/memory.h"
 
 #include <errno.h>
 #include <sys/mman.h>
-
-#include <raftguard/crc32c.h>
 
 /* So much of the shadow is made writable at least: a huge page stays whole. */
 #define PIECE ((uintptr_t)2 << 20)
@@ -42,17 +40,12 @@ struct rguard_image
     size_t book_bytes, shadow_bytes;
 };
 
-const size_t rguard__image_shadow_at = offsetof(struct rguard_image, shadow);
-
 /* ---- create, destroy ------------------------------------------------------------------------- */
 
 /* The book holds the struct itself: all of it is read-only between calls. */
-static int open_book(const rguard_image *i, int prot)
+static int protect_book(rguard_image *i, int prot)
 {
-    return mprotect((void *)(uintptr_t)i, (i->book_bytes + rguard__page - 1) & ~(rguard__page - 1),
-                    prot) == 0
-               ? 0
-               : -errno;
+    return mprotect(i, rguard__whole_pages(i->book_bytes), prot) == 0 ? 0 : -errno;
 }
 
 int rguard_image_create(rguard_arena *a, rguard_image **out)
@@ -68,7 +61,7 @@ int rguard_image_create(rguard_arena *a, rguard_image **out)
         return -ENOMEM;
     }
     i->book_bytes = book;
-    i->shadow_bytes = (size_t)(a->body_end - a->body);
+    i->shadow_bytes = rguard__body_bytes(a);
     i->shadow = rguard__control_map(i->shadow_bytes);
     if (i->shadow == NULL) {
         rguard__control_unmap(i, book);
@@ -84,7 +77,7 @@ int rguard_image_create(rguard_arena *a, rguard_image **out)
         (void)madvise(i->shadow, i->shadow_bytes, MADV_HUGEPAGE); /* fewer entries to protect */
     }
     (void)mprotect(i->shadow, i->shadow_bytes, PROT_READ);
-    (void)open_book(i, PROT_READ);
+    (void)protect_book(i, PROT_READ);
     *out = i;
     return 0;
 }
@@ -100,21 +93,12 @@ void rguard_image_destroy(rguard_image *i)
 
 /* ---- both directions ------------------------------------------------------------------------- */
 
-RGUARD__RAW static uint32_t digest(const uint8_t *page)
-{
-#if RGUARD__ASAN
-    static __thread uint8_t copy[65536]; /* the arena's poison is not for us */
-    rguard__raw_copy(copy, page, rguard__page);
-    page = copy;
-#endif
-    return rguard_crc32c(0, page, rguard__page);
-}
-
-/* Is @page the last one of a guarded slot? What is there, a guard or a pattern, is no image's business. */
+/* Is @page the last one of a guarded slot? What is there, a guard or a pattern, is no image's
+ * business. */
 static bool ends_slot(const struct rguard__page *records, uint32_t page)
 {
-    const struct rguard__page *span = &records[records[page].first - 1];
-    return span->guarded && page == records[page].first - 1 + span->pages - 1;
+    const struct rguard__page *span = rguard__guarded_span(records, page);
+    return span != NULL && page == rguard__guard_page(span);
 }
 
 /* Did @page change although nobody declared that? */
@@ -128,7 +112,7 @@ static bool differs(const rguard_image *i, uint32_t page)
     if (!had) {
         return ends_slot(i->records, page) && !rguard__slot_end_whole(a, page);
     }
-    return digest(a->body + ((size_t)page << rguard__page_shift)) != i->digests[page];
+    return rguard__page_crc(rguard__page_at(a, page)) != i->digests[page];
 }
 
 static void copy_state(rguard_arena *to, const rguard_arena *from)
@@ -139,18 +123,16 @@ static void copy_state(rguard_arena *to, const rguard_arena *from)
     to->allocs = from->allocs;
     to->frees = from->frees;
     to->guarded_pages = from->guarded_pages;
-    to->held_slots = from->held_slots;
-    to->held_bytes = from->held_bytes;
-    to->held_first = from->held_first;
-    to->held_last = from->held_last;
+    to->held = from->held;
     memcpy(to->packed, from->packed, sizeof to->packed);
     memcpy(to->packed_free, from->packed_free, sizeof to->packed_free);
     memcpy(to->guarded_free, from->guarded_free, sizeof to->guarded_free);
     to->layout = from->layout;
 }
 
-/* Stamps what the kernel has seen written in an audited arena; @found: what of it nobody declared. */
-static int begin(const rguard_image *i, int scope, struct rguard__audit *found)
+/* Stamps what the kernel has seen written in an audited arena; @found: what of it nobody
+ * declared. */
+static int begin(const rguard_image *i, int scope, struct rguard__undeclared *found)
 {
     if (i == NULL || scope < RGUARD_IMAGE_ALL || scope > RGUARD_IMAGE_DECLARED) {
         return -EINVAL;
@@ -163,7 +145,7 @@ static int begin(const rguard_image *i, int scope, struct rguard__audit *found)
         return 0;
     }
     int rv = a->unsealed > 0 ? rguard__audit_forgive(a) : 0;
-    return rv == 0 ? rguard__audit_scan(a, found) : rv;
+    return rv != 0 ? rv : rguard__audit_scan(a, found);
 }
 
 /* ---- take ------------------------------------------------------------------------------------ */
@@ -196,7 +178,7 @@ static int copy_pages(rguard_image *i, uint32_t from, uint32_t to)
         if (rguard__page_readable(a, a->pages, page)) {
             size_t at = (size_t)page << rguard__page_shift;
             rguard__raw_copy(i->shadow + at, a->body + at, rguard__page);
-            i->digests[page] = digest(i->shadow + at);
+            i->digests[page] = rguard__page_crc(i->shadow + at);
             i->taken++;
         }
         if (!rguard__slots_check(a, page, page, &bad)) { /* now that it is in the cache */
@@ -213,7 +195,8 @@ static uintptr_t piece_of(const rguard_image *i, uint32_t k)
     return ((uintptr_t)i->shadow + ((size_t)i->list[k] << rguard__page_shift)) & ~(PIECE - 1);
 }
 
-/* What a change of protection costs goes by the pages that it covers: only pieces that get some are opened. */
+/* What a change of protection costs goes by the pages that it covers: only pieces that get some are
+ * opened. */
 static int copy_listed(rguard_image *i)
 {
     const uintptr_t low = (uintptr_t)i->shadow, high = low + i->shadow_bytes;
@@ -264,33 +247,25 @@ static int copy_changed(rguard_image *i, int scope, size_t max_pages)
     return 0;
 }
 
-/* The next window's audit will not see it any more, and an image must not have it. */
-static int found_undeclared(const rguard_arena *a, const struct rguard__audit *found, uintptr_t pc)
-{
-    struct rguard_violation v;
-    rguard__violation_init(&v, RGUARD_V_UNDECLARED_WRITE, RGUARD_CLASS_IMPRECISE, a,
-                           (uintptr_t)found->first, pc);
-    v.pages = (uint32_t)found->undeclared;
-    v.access = RGUARD_ACCESS_WRITE;
-    rguard__detected(&v);
-    rguard__record(&v);
-    return RGUARD_EVIOLATION;
-}
-
 static int take(rguard_image *i, int scope, size_t max_pages, uint64_t term, uint64_t index,
                 uintptr_t pc)
 {
-    struct rguard__audit found = {0, 0, 0};
+    struct rguard__undeclared found = {0};
     int rv = begin(i, scope, &found);
-    if (rv == 0 && found.undeclared > 0) {
-        rv = found_undeclared(i->arena, &found, pc);
+    if (rv != 0) {
+        return rv;
     }
-    if (rv == 0) {
-        rv = rguard_check(i->arena, RGUARD_CHECK_FAST, NULL);
+    if (found.pages > 0) { /* no later audit will see it, and an image must not have it */
+        struct rguard_violation v;
+        rguard__audit_violation(&v, i->arena, &found, pc);
+        rguard__report(&v, NULL);
+        return RGUARD_EVIOLATION;
     }
-    if (rv == 0) {
-        rv = open_book(i, PROT_READ | PROT_WRITE);
+    rv = rguard_check(i->arena, RGUARD_CHECK_FAST, NULL);
+    if (rv != 0) {
+        return rv;
     }
+    rv = protect_book(i, PROT_READ | PROT_WRITE);
     if (rv != 0) {
         return rv;
     }
@@ -300,7 +275,7 @@ static int take(rguard_image *i, int scope, size_t max_pages, uint64_t term, uin
     i->index = index;
     __atomic_store_n(&i->valid, rv == 0, __ATOMIC_RELEASE); /* last */
     rguard__leave();
-    (void)open_book(i, PROT_READ);
+    (void)protect_book(i, PROT_READ);
     return rv;
 }
 
@@ -338,7 +313,8 @@ static int verify(const rguard_image *i)
     for (uint32_t k = 0; k < i->n_list; k++) {
         uint32_t page = i->list[k];
         if (rguard__page_readable(i->arena, i->records, page) &&
-            digest(i->shadow + ((size_t)page << rguard__page_shift)) != i->digests[page]) {
+            rguard__page_crc(i->shadow + ((size_t)page << rguard__page_shift)) !=
+                i->digests[page]) {
             return RGUARD_ECHECKSUM;
         }
     }
@@ -354,39 +330,38 @@ static int drop_newer(const rguard_image *i)
         return 0;
     }
     rguard__slot_guards_drop(a, keep);
-    uint8_t *from = a->body + ((size_t)keep << rguard__page_shift);
+    int rv = rguard__seal_discard_spans(a, keep);
     size_t bytes = (size_t)(a->used_pages - keep) << rguard__page_shift;
-    int rv = a->quarantine_cap != 0 ? rguard__show(from, bytes) : 0;
-    rv = rv == 0 ? rguard__seal_discard(a, from, bytes) : rv;
-    rguard__audit_cleared(a, from, bytes);
+    rguard__audit_cleared(a, rguard__page_at(a, keep), bytes);
     return rv;
 }
 
-/* Accessibility of the span at @page as it was: guards that went with another layout come back, as far as
- * they can be had, and slots enter and leave the quarantine. */
+/* Accessibility of the span at @page as it was: guards that went with another layout come back, as
+ * far as they can be had, and slots enter and leave the quarantine. */
 static int put_guards(const rguard_image *i, uint32_t page)
 {
     rguard_arena *a = i->arena;
     const struct rguard__page *was = &i->records[page];
     bool anew = a->layout != i->state.layout;
     bool held = !anew && a->pages[page].state == RGUARD__HELD;
-    uint8_t *base = a->body + ((size_t)page << rguard__page_shift);
+    uint8_t *base = rguard__page_at(a, page);
     size_t bytes = (size_t)(was->pages - 1) << rguard__page_shift;
-    int rv = 0;
     if (anew) {
         memcpy(&a->pages[page], was, was->pages * sizeof *was);
         a->pages[page + was->pages - 1].state = RGUARD__NO_GUARD;
         (void)rguard__slot_guard_give(a, page);
-    } else if (!held && rguard__span_hidden(a, a->pages, page)) {
-        rv = rguard__show(base, bytes);
+    } else if (!held && rguard__span_hidden(a, &a->pages[page])) {
+        int rv = rguard__show(base, bytes);
+        if (rv != 0) {
+            return rv;
+        }
     }
-    if (rv == 0 && held && was->state != RGUARD__HELD) {
-        rv = rguard__seal_discard(a, base, bytes);
+    if (held && was->state != RGUARD__HELD) {
+        int rv = rguard__seal_discard(a, base, bytes);
         rguard__audit_cleared(a, base, bytes);
-    } else if (rv == 0 && !held && was->state == RGUARD__HELD) {
-        rv = rguard__guard_set(base, bytes);
+        return rv;
     }
-    return rv;
+    return !held && was->state == RGUARD__HELD ? rguard__guard_set(base, bytes) : 0;
 }
 
 static int put_pages(rguard_image *i)
@@ -431,7 +406,8 @@ static void put_records(rguard_image *i)
     }
     i->state.layout = a->layout + dropped; /* never back: other images of @a go by it too */
     copy_state(a, &i->state);
-    a->armed_pages = a->armed_pages < a->used_pages ? a->armed_pages : a->used_pages;
+    a->audit.armed_pages =
+        a->audit.armed_pages < a->used_pages ? a->audit.armed_pages : a->used_pages;
 }
 
 /* Only what is alive may be touched by instrumented code. */
@@ -441,8 +417,8 @@ static void poison_again(const rguard_arena *a)
         return;
     }
     struct rguard__slot s;
-    rguard__slot_poison(a, a->body, (size_t)(a->body_end - a->body));
-    uintptr_t end = (uintptr_t)a->body + ((size_t)a->used_pages << rguard__page_shift);
+    rguard__slot_poison(a, a->body, rguard__body_bytes(a));
+    uintptr_t end = (uintptr_t)rguard__page_at(a, a->used_pages);
     for (uintptr_t at = (uintptr_t)a->body; at < end;) {
         if (!rguard__slot_find(a, at, &s)) {
             at = (at | (rguard__page - 1)) + 1;
@@ -460,7 +436,10 @@ static int restore(rguard_image *i, int scope)
     rguard_arena *a = i->arena;
     list_differing(i, scope);
     int rv = verify(i);
-    rv = rv == 0 ? rguard__seal_open(a) : rv;
+    if (rv != 0) {
+        return rv;
+    }
+    rv = rguard__seal_open(a);
     if (rv != 0) {
         return rv;
     }
@@ -479,17 +458,22 @@ static int restore(rguard_image *i, int scope)
 
 int rguard_image_restore(rguard_image *i, int scope)
 {
-    struct rguard__audit undone = {0, 0, 0};
-    int rv = i == NULL || i->valid ? begin(i, scope, &undone) : RGUARD_ESTATE;
-    if (rv == 0) {
-        rv = open_book(i, PROT_READ | PROT_WRITE);
+    if (i != NULL && !i->valid) {
+        return RGUARD_ESTATE;
     }
-    if (rv == 0) {
-        rguard__enter();
-        rv = restore(i, scope);
-        rguard__leave();
-        (void)open_book(i, PROT_READ);
+    struct rguard__undeclared overwritten_anyway;
+    int rv = begin(i, scope, &overwritten_anyway);
+    if (rv != 0) {
+        return rv;
     }
+    rv = protect_book(i, PROT_READ | PROT_WRITE);
+    if (rv != 0) {
+        return rv;
+    }
+    rguard__enter();
+    rv = restore(i, scope);
+    rguard__leave();
+    (void)protect_book(i, PROT_READ);
     return rv;
 }
 
@@ -506,6 +490,11 @@ int rguard_image_info(const rguard_image *i, struct rguard_image_info *info)
         .bytes = i->valid ? (uint64_t)i->state.used_pages << rguard__page_shift : 0,
         .pages_taken = i->taken,
         .pages_restored = i->restored};
-    memcpy(info, &all, info->size < sizeof all ? info->size : sizeof all);
+    memcpy(info, &all, rguard__min(info->size, sizeof all));
     return 0;
+}
+
+uint8_t *rguard__image_shadow(const rguard_image *i)
+{
+    return i->shadow;
 }

@@ -4,19 +4,27 @@
  * Invariant: the answer comes from the arena table and the page records; the body is read only for
  * the header of a packed slot, which says DAMAGED when its check word fails. rguard__slot_history()
  * is called by the fault handler: it reads control memory and nothing else. */
-#include "guard/guard_internal.h"
+#include "guard/memory/memory.h"
 
 #include <errno.h>
 #include <unistd.h>
 
+/* The two traces of the guarded slot that @page belongs to, or NULL. */
+static struct rguard__slot_trace *traces_of(const rguard_arena *a, size_t page)
+{
+    if (a->traces == NULL || page >= a->n_pages) {
+        return NULL;
+    }
+    const struct rguard__page *span = rguard__guarded_span(a->pages, page);
+    return span != NULL ? &a->traces[2 * (span - a->pages)] : NULL;
+}
+
 void rguard__slot_trace(const rguard_arena *a, const void *obj, int which, uintptr_t pc)
 {
-    size_t page = (size_t)((const uint8_t *)obj - a->body) >> rguard__page_shift;
-    uint32_t first = a->pages[page].first;
-    if (first == 0 || !a->pages[first - 1].guarded) {
+    struct rguard__slot_trace *t = traces_of(a, rguard__page_of(a, (uintptr_t)obj));
+    if (t == NULL) {
         return;
     }
-    struct rguard__slot_trace *t = &a->traces[2 * (first - 1)];
     if (which == RGUARD__TRACE_ALLOC) {
         t[RGUARD__TRACE_FREE].n = 0;
         t[RGUARD__TRACE_FREE].tid = 0;
@@ -25,22 +33,14 @@ void rguard__slot_trace(const rguard_arena *a, const void *obj, int which, uintp
     t[which].n = rguard__backtrace_own(t[which].frames, RGUARD_SLOT_FRAMES, pc);
 }
 
-/* The two traces of the span that @page belongs to, or NULL. */
-static const struct rguard__slot_trace *traces_of(const rguard_arena *a, size_t page)
-{
-    if (a->traces == NULL || page >= a->n_pages) {
-        return NULL;
-    }
-    uint32_t first = a->pages[page].first;
-    return first != 0 && a->pages[first - 1].guarded ? &a->traces[2 * (first - 1)] : NULL;
-}
-
 static uint32_t copy_frames(uint64_t *to, const struct rguard__slot_trace *t)
 {
     uint32_t n = t->n <= RGUARD_SLOT_FRAMES ? t->n : 0;
     memcpy(to, t->frames, n * sizeof to[0]);
     return n;
 }
+
+/* ---- for a violation ------------------------------------------------------------------------- */
 
 void rguard__slot_history(const rguard_arena *a, size_t page, struct rguard_violation *v)
 {
@@ -52,6 +52,33 @@ void rguard__slot_history(const rguard_arena *a, size_t page, struct rguard_viol
         v->n_free_frames = copy_frames(v->free_frames, &t[RGUARD__TRACE_FREE]);
     }
 }
+
+void rguard__name_arena(struct rguard_violation *v, const rguard_arena *a)
+{
+    v->arena_id = a->id;
+    memcpy(v->arena, a->name, sizeof v->arena);
+    v->offset = (int64_t)(v->address - (uintptr_t)a->body);
+}
+
+void rguard__violation_init(struct rguard_violation *v, uint32_t kind, uint32_t class_,
+                            const rguard_arena *a, uintptr_t address, uintptr_t pc)
+{
+    memset(v, 0, sizeof *v);
+    v->kind = kind;
+    v->class_ = class_;
+    v->address = address;
+    v->pc = pc;
+    if (a != NULL) {
+        rguard__name_arena(v, a);
+    }
+    rguard__violation_now(v);
+    v->n_frames = rguard__backtrace_own(v->frames, RGUARD_VIOLATION_FRAMES, pc);
+    if (a != NULL && v->offset >= 0) {
+        rguard__slot_history(a, (size_t)v->offset >> rguard__page_shift, v);
+    }
+}
+
+/* ---- for the program ------------------------------------------------------------------------- */
 
 static uint32_t state_of(const struct rguard__slot *s)
 {
@@ -74,7 +101,7 @@ static void describe(rguard_arena *a, uintptr_t p, struct rguard_owner *o)
     struct rguard__slot s;
     o->arena = a;
     memcpy(o->name, a->name, sizeof o->name);
-    if (p < (uintptr_t)a->body || p >= (uintptr_t)a->body_end) {
+    if (!rguard__in_body(a, p)) {
         o->state = RGUARD_OWNER_OUTER;
         return;
     }
@@ -108,6 +135,6 @@ int rguard_owner(const void *p, struct rguard_owner *out)
     rguard__enter();
     describe(a, (uintptr_t)p, &o);
     rguard__leave();
-    memcpy(out, &o, out->size < sizeof o ? out->size : sizeof o);
+    memcpy(out, &o, rguard__min(out->size, sizeof o));
     return 0;
 }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef RGUARD_PACKED_INTERNAL_H
-#define RGUARD_PACKED_INTERNAL_H
+#ifndef RGUARD_GUARD_PACKED_H
+#define RGUARD_GUARD_PACKED_H
 
 /* Packed slots: a span of pages holds slots of one class, next to each other.
  *
@@ -11,15 +11,16 @@
  *     trailer = ~check of the header of a LIVE slot, lowest bit set
  *     while free, the object's first 16 bytes are [next free slot][check ^ mix(next)]
  *
- * gen counts the lives of a slot, so that the trailer of the last one does not pass for this one's. A
- * header and a trailer that belong together say LIVE, a header and a link FREE: no need to look. The state
- * stands next to the object, because it is never 0: a zero written there shows.
+ * gen counts the lives of a slot, so that the trailer of the last one does not pass for this one's.
+ * A header and a trailer that belong together say LIVE, a header and a link FREE: no need to look.
+ * The state stands next to the object, because it is never 0: a zero written there shows.
  *
- * Invariant: facts and links are believed only after their check words were. Nothing but this library,
- * at this very address, can have written a header that passes: it may be trusted without asking the
- * page records, which are for headers that do not pass.
+ * Invariant: facts and links are believed only after their check words were. Nothing but this
+ * library, at this very address, can have written a header that passes: it may be trusted without
+ * asking the page records, which are for headers that do not pass.
  *
- * Words are read and written one by one: a processor passes a store on to a load of the same size. */
+ * Words are read and written one by one: a processor passes a store on to a load of the same
+ * size. */
 #include "guard/memory/slots.h"
 
 #define RGUARD__HEADER  16u
@@ -102,8 +103,8 @@ static inline uint64_t rguard__packed_link(uint64_t free_check, uint64_t next)
     return free_check ^ (~next * RGUARD__MIX);
 }
 
-/* Makes @slot, free or never used, a live one; @to is where it can be written. This and the next leave it
- * to the caller to stamp. */
+/* Makes @slot, free or never used, a live one; @to is where it can be written. This and the next
+ * leave it to the caller to stamp. */
 RGUARD__RAW static inline void rguard__packed_enliven(const rguard_arena *a, const uint8_t *slot,
                                                       uint8_t *to, uint64_t facts)
 {
@@ -140,8 +141,8 @@ RGUARD__RAW static inline bool rguard__packed_is_free(const rguard_arena *a, con
            rguard__word(slot + 24) == rguard__packed_link(check, *next);
 }
 
-/* May a header be looked for at @slot? All of it has to be in a span of packed slots: behind the end of one
- * may be a page that nobody can read. */
+/* May a header be looked for at @slot? All of it has to be in a span of packed slots: behind the
+ * end of one may be a page that nobody can read. */
 static inline bool rguard__packed_at(const rguard_arena *a, const uint8_t *slot)
 {
     size_t page = (size_t)(slot - a->body) >> rguard__page_shift;
@@ -162,7 +163,8 @@ RGUARD__RAW static inline size_t rguard__packed_live(const rguard_arena *a, cons
                : 0;
 }
 
-/* What stands behind the header of @slot, which passed: the trailer, or the link while it is free. */
+/* What stands behind the header of @slot, which passed: the trailer, or the link while it is
+ * free. */
 RGUARD__RAW static inline bool rguard__packed_intact(const rguard_arena *a, const uint8_t *slot)
 {
     uint64_t facts = rguard__word(slot + 8);
@@ -175,8 +177,8 @@ RGUARD__RAW static inline bool rguard__packed_intact(const rguard_arena *a, cons
            rguard__packed_trailer(live);
 }
 
-/* Is @slot whole, and the header of its right neighbour, or nothing made there yet? False says only that
- * this needs a closer look. */
+/* Is @slot whole, and the header of its right neighbour, or nothing made there yet? False says only
+ * that this needs a closer look. */
 RGUARD__RAW static inline bool rguard__packed_pair(const rguard_arena *a, const uint8_t *slot)
 {
     uint64_t facts = rguard__word(slot + 8);

@@ -10,8 +10,8 @@
  *     pkey      no thread may write; one that  this thread may                   a register
  *               is older than the arena gets
  *               the right to read when it
- *               first does (trap.c)
- *     audit     writable, tracked              tracked; the written pages are    1 us a written page
+ *               first does (the trap)
+ *     audit     writable, tracked              tracked; the written pages are    1 us for each
  *                                              compared with the declared ones
  *
  * rguard_unseal() and rguard_seal() are the same bracket around several windows, or around set-up.
@@ -19,7 +19,7 @@
  * Invariant: a->unsealed counts the brackets that are open; memory is writable only while it is
  * not 0. Guards that are PROT_NONE are stepped around, because mprotect() of a whole arena would
  * open them; lightweight guards survive it, and then one call does. */
-#include "guard/guard_internal.h"
+#include "guard/memory/memory.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -35,9 +35,8 @@ static int protect_around(const rguard_arena *a, int prot)
         if (!span->guarded || a->pages[page + span->pages - 1].state == RGUARD__NO_GUARD) {
             continue;
         }
-        uint8_t *end = a->body + ((size_t)(page + span->pages) << rguard__page_shift);
-        uint8_t *stop = span->state == RGUARD__HELD ? a->body + ((size_t)page << rguard__page_shift)
-                                                    : end - rguard__page;
+        uint8_t *end = rguard__page_at(a, page + span->pages);
+        uint8_t *stop = span->state == RGUARD__HELD ? rguard__page_at(a, page) : end - rguard__page;
         if (stop > from && mprotect(from, (size_t)(stop - from), prot) != 0) {
             return -errno;
         }
@@ -85,7 +84,8 @@ static int close_seal(rguard_arena *a)
 
 int rguard__seal_open(rguard_arena *a)
 {
-    a->unsealed++; /* before it is writable: the child of a fork between the two closes what is counted */
+    /* Before it is writable: the child of a fork between the two closes what is counted. */
+    a->unsealed++;
     int rv = a->unsealed > 1 || RGUARD__IS_OFF(a->off, RGUARD__OFF_SEAL) ? 0 : open_seal(a);
     a->unsealed -= rv != 0;
     return rv;
@@ -105,9 +105,28 @@ void rguard__seal_read(const rguard_arena *a)
     }
 }
 
-bool rguard__seal_in_window(const rguard_arena *a)
+int rguard__seal_open_window(rguard_arena *a, bool new_batch)
 {
-    return a->window != NULL && a->window->seals && !a->window->reading;
+    a->unsealed_by_window = true; /* first, and cleared last: the child of a fork goes by it */
+    int rv = rguard__seal_open(a);
+    if (rv != 0) {
+        a->unsealed_by_window = false;
+        return rv;
+    }
+    if (a->seal != RGUARD_SEAL_AUDIT || (!new_batch && a->audit.pending)) {
+        return 0;
+    }
+    rv = rguard__audit_begin(a);
+    if (rv != 0) {
+        rguard__seal_close_window(a);
+    }
+    return rv;
+}
+
+void rguard__seal_close_window(rguard_arena *a)
+{
+    (void)rguard__seal_close(a); /* fails for want of memory only: it stays writable */
+    a->unsealed_by_window = false;
 }
 
 int rguard_unseal(rguard_arena *a)
@@ -115,7 +134,7 @@ int rguard_unseal(rguard_arena *a)
     if (a == NULL) {
         return -EINVAL;
     }
-    if (a->unaudited && a->unsealed == 0) {
+    if (a->audit.pending && a->unsealed == 0) {
         (void)rguard__audit_forgive(a); /* what fails here fails the next audit */
     }
     return rguard__seal_open(a);
@@ -126,7 +145,7 @@ int rguard_seal(rguard_arena *a)
     if (a == NULL) {
         return -EINVAL;
     }
-    if (a->unsealed == (rguard__seal_in_window(a) ? 1 : 0)) {
+    if (a->unsealed == (a->unsealed_by_window ? 1 : 0)) {
         return RGUARD_ESTATE;
     }
     if (a->seal == RGUARD_SEAL_AUDIT && a->unsealed == 1) {
@@ -142,15 +161,14 @@ void *rguard_writable(const rguard_arena *a, void *p)
 
 /* ---- create, destroy ------------------------------------------------------------------------- */
 
-/* Maps the body a second time. The memory file is shared: the child of a fork does not get the view that
- * is writable, and rguard__seal_forked() takes the other one from it. */
+/* Maps the body a second time. The memory file is shared: the child of a fork does not get the view
+ * that is writable, and rguard__seal_forked() takes the other one from it. */
 static int make_alias(rguard_arena *a)
 {
-    size_t body = (size_t)(a->body_end - a->body);
+    size_t body = rguard__body_bytes(a);
     size_t len = body + 2 * rguard__page;
     size_t lead = (size_t)(a->body - a->map) - rguard__page;
-    int rv = 0;
-    int fd = rguard__forced("no-memfd") ? -1 : memfd_create("rguard", MFD_CLOEXEC);
+    int fd = rguard__memfd_open();
     if (fd < 0) {
         return -ENOSYS;
     }
@@ -158,18 +176,14 @@ static int make_alias(rguard_arena *a)
     if (hidden == NULL || ftruncate(fd, (off_t)len) != 0 ||
         mmap(hidden, len, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_FIXED, fd, 0) == MAP_FAILED ||
         mmap(a->map + lead, len, PROT_READ, MAP_SHARED | MAP_FIXED, fd, 0) == MAP_FAILED) {
-        rv = -ENOMEM;
         rguard__control_unmap(hidden, len);
-    } else {
-        (void)madvise(hidden, len, MADV_DONTFORK);
-        a->hidden = hidden;
-        a->hidden_bytes = len;
-        a->alias = hidden + rguard__page - a->body;
-    }
-    if (rv != 0) {
         close(fd);
-        return rv;
+        return -ENOMEM;
     }
+    (void)madvise(hidden, len, MADV_DONTFORK);
+    a->hidden = hidden;
+    a->hidden_bytes = len;
+    a->alias = hidden + rguard__page - a->body;
     a->memfd = fd;
     return 0;
 }
@@ -183,11 +197,11 @@ static void free_pkey(int key)
 
 static int make_pkey(rguard_arena *a)
 {
-    a->pkey = rguard__forced("no-pkeys") || !rguard__rights_known() ? -1 : pkey_alloc(0, 0);
+    a->pkey = rguard__pkey_alloc(0);
     if (a->pkey < 0) {
         return -ENOSYS;
     }
-    if (pkey_mprotect(a->body - rguard__page, (size_t)(a->body_end - a->body) + 2 * rguard__page,
+    if (pkey_mprotect(a->body - rguard__page, rguard__body_bytes(a) + 2 * rguard__page,
                       PROT_READ | PROT_WRITE, a->pkey) != 0) {
         int rv = -errno;
         free_pkey(a->pkey);
@@ -200,7 +214,7 @@ int rguard__seal_make(rguard_arena *a, int wanted)
 {
     a->seal = wanted;
     a->memfd = -1;
-    a->audit_from = 1;
+    a->audit.from = 1;
     if (wanted == RGUARD_SEAL_ALIAS) {
         int rv = make_alias(a);
         if (rv == -ENOMEM) {
@@ -210,7 +224,7 @@ int rguard__seal_make(rguard_arena *a, int wanted)
     } else if (wanted == RGUARD_SEAL_PKEY) {
         a->seal = make_pkey(a) == 0 ? wanted : RGUARD_SEAL_MPROTECT;
     } else if (wanted == RGUARD_SEAL_AUDIT) {
-        (void)madvise(a->body, (size_t)(a->body_end - a->body), MADV_NOHUGEPAGE);
+        (void)madvise(a->body, rguard__body_bytes(a), MADV_NOHUGEPAGE);
         a->seal = rguard__audit_attach(a) == 0 ? wanted : RGUARD_SEAL_CANARY;
     }
     return 0;
@@ -235,15 +249,20 @@ int rguard__seal_discard(rguard_arena *a, uint8_t *from, size_t bytes)
     return rv;
 }
 
-/* In the child of a fork: the contents of an alias arena are the parent's. Its addresses stay the
- * arena's, or new mappings of the program would come to lie there; what takes the seal's place is what
- * does so where there are no memory files. */
-void rguard__seal_forked(rguard_arena *a)
+int rguard__seal_discard_spans(rguard_arena *a, uint32_t keep)
 {
-    if (a->memfd < 0) {
-        return;
-    }
-    size_t len = (size_t)(a->body_end - a->body) + 2 * rguard__page;
+    uint8_t *from = rguard__page_at(a, keep);
+    size_t bytes = (size_t)(a->used_pages - keep) << rguard__page_shift;
+    int rv = a->quarantine_cap != 0 ? rguard__show(from, bytes) : 0;
+    return rv != 0 ? rv : rguard__seal_discard(a, from, bytes);
+}
+
+/* In the child of a fork: the contents of an alias arena are the parent's. Its addresses stay the
+ * arena's, or new mappings of the program would come to lie there; what takes the seal's place is
+ * what does so where there are no memory files. */
+static void drop_alias(rguard_arena *a)
+{
+    size_t len = rguard__body_bytes(a) + 2 * rguard__page;
     int prot = a->unsealed > 0 ? PROT_READ | PROT_WRITE : PROT_READ;
     void *p = mmap(a->body - rguard__page, len, prot,
                    MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE | MAP_FIXED, -1, 0);
@@ -254,6 +273,17 @@ void rguard__seal_forked(rguard_arena *a)
     a->alias = 0;
     a->hidden = NULL;
     a->seal = RGUARD_SEAL_MPROTECT;
+}
+
+void rguard__seal_forked(rguard_arena *a)
+{
+    if (a->unsealed_by_window && a->unsealed > 0) {
+        (void)rguard__seal_close(a);
+    }
+    a->unsealed_by_window = false;
+    if (a->memfd >= 0) {
+        drop_alias(a);
+    }
 }
 
 void rguard__seal_free(rguard_arena *a)

@@ -4,15 +4,16 @@
  *     with one      [slack ... object][guard page]          a store past the end traps
  *     without       [slack ... object][pattern, 128 bytes]  it is found when the slot is verified
  *
- * Lightweight guards cost no mapping: every slot has one. A guard that is PROT_NONE costs two, of which the
- * kernel gives a process vm.max_map_count, and the program needs some itself. So there is a budget for all
- * arenas together, and each may have as many guards as are left for the others. An arena that has come to
- * that takes the guard of the slot that has had one for longest, and gives back what it has too much. That
- * is two system calls, 20 us: done for every object of more than 16 pages and for one in 16 of the smaller
- * ones. The others go without; those of up to a page are packed then, and need no page each (slots.c).
+ * Lightweight guards cost no mapping: every slot has one. A guard that is PROT_NONE costs two, of
+ * which the kernel gives a process vm.max_map_count, and the program needs some itself. So there is
+ * a budget for all arenas together, and each may have as many guards as are left for the others. An
+ * arena that has come to that takes the guard of the slot that has had one for longest, and gives
+ * back what it has too much. That is two system calls, 20 us: done for every object of more than 16
+ * pages and for one in 16 of the smaller ones. The others go without; those of up to a page are
+ * packed then, and need no page each (slots.c).
  *
- * Invariant: no slot is refused for want of a guard, and the state in the record of a slot's last page says
- * what is there: an image brings back contents, never that. */
+ * Invariant: no slot is refused for want of a guard, and the state in the record of a slot's last
+ * page says what is there: an image brings back contents, never that. */
 #include "guard/memory/slots.h"
 
 #include <fcntl.h>
@@ -22,7 +23,8 @@
 
 #define USUAL_MAPPINGS 65530u /* where /proc does not tell */
 #define MOVE_EVERY     16u
-#define LARGE          16u /* pages */
+#define LARGE          16u  /* pages */
+#define BEHIND         128u /* bytes of pattern where there is no guard */
 #define TRIES          4u
 
 static int64_t left; /* guards; a few below 0 where threads took the last ones at once */
@@ -47,7 +49,7 @@ static bool below_share(const rguard_arena *a)
 
 bool rguard__slot_guards_scarce(const rguard_arena *a)
 {
-    return !rguard__madv_guard && !below_share(a) && a->held_slots > a->hard_guards / 2;
+    return !rguard__madv_guard && !below_share(a) && a->held.slots > a->hard_guards / 2;
 }
 
 bool rguard__slot_guard_due(const rguard_arena *a, size_t len)
@@ -58,7 +60,7 @@ bool rguard__slot_guard_due(const rguard_arena *a, size_t len)
 
 static void fill_behind(const rguard_arena *a, uint32_t guard)
 {
-    rguard__raw_fill(rguard__page_at(a, guard), rguard__pattern(), RGUARD__BEHIND);
+    rguard__raw_fill(rguard__page_at(a, guard), rguard__pattern(), BEHIND);
 }
 
 static void enqueue(rguard_arena *a, uint32_t guard)
@@ -92,7 +94,7 @@ static void take_oldest(rguard_arena *a)
 {
     for (unsigned i = 0; i < TRIES && a->guard_first != 0; i++) {
         uint32_t guard = dequeue(a);
-        if (rguard__span_hidden(a, a->pages, a->pages[guard].first - 1) ||
+        if (rguard__span_hidden(a, &a->pages[a->pages[guard].first - 1]) ||
             rguard__show(rguard__page_at(a, guard), rguard__page) != 0) {
             enqueue(a, guard);
             continue;
@@ -165,7 +167,8 @@ void rguard__slot_guards_drop(rguard_arena *a, uint32_t keep)
     }
 }
 
-/* In a child the kernel does not join what a guard has parted once it is gone: they stay where they are. */
+/* In a child the kernel does not join what a guard has parted once it is gone: they stay where they
+ * are. */
 void rguard__slot_guards_forked(rguard_arena *a)
 {
     a->guard_first = a->guard_last = 0;
@@ -175,7 +178,7 @@ void rguard__slot_guards_forked(rguard_arena *a)
 bool rguard__slot_end_whole(const rguard_arena *a, uint32_t page)
 {
     return a->pages[page].state != RGUARD__NO_GUARD ||
-           rguard__raw_is(rguard__page_at(a, page), rguard__pattern(), RGUARD__BEHIND);
+           rguard__raw_is(rguard__page_at(a, page), rguard__pattern(), BEHIND);
 }
 
 void rguard__slot_end_renew(const rguard_arena *a, uint32_t page)

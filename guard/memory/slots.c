@@ -1,33 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Slots: how the body of an arena is cut up, and which slot an address belongs to.
  *
- *     body   [span: packed slots of one class][span: one guarded slot + guard][span ...][unused ...]
+ *     body   [span: packed slots of one class][span: one guarded slot + guard][span ...][unused]
  *
  *     arena kind     spans
  *     packed         packed
  *     guarded        guarded, and packed where guards are scarce (slot_guards.c)
  *     sampled        packed, and one allocation in N guarded, with backtraces and quarantine
- *     quarantined    the same, with backtraces; freed guarded slots are held behind guards for a while
+ *     quarantined    as guarded, with backtraces; freed slots are held behind guards for a while
  *
  * Invariant: which slot an address belongs to is decided by the page records in the control mapping
- * alone, never by a byte of the body. A damaged header makes a slot suspect, not the walk over it. */
+ * alone, never by a byte of the body. A damaged header makes a slot suspect, not the walk over
+ * it. */
 #include "guard/memory/packed.h"
-
-int64_t rguard__span_take(rguard_arena *a, size_t n, unsigned class_)
-{
-    if (n > a->n_pages - a->used_pages) {
-        return -1;
-    }
-    uint32_t first = a->used_pages;
-    for (size_t i = 0; i < n; i++) {
-        a->pages[first + i].first = first + 1;
-        rguard__stamp_page(a, first + i);
-    }
-    a->pages[first].pages = (uint32_t)n;
-    a->pages[first].class_ = (uint8_t)class_;
-    a->used_pages += (uint32_t)n;
-    return first;
-}
 
 bool rguard__slot_find(const rguard_arena *a, uintptr_t addr, struct rguard__slot *s)
 {
@@ -64,7 +49,8 @@ uintptr_t rguard__slot_damage(const rguard_arena *a, const uint8_t *obj)
     return beside && !next.sane ? (uintptr_t)next.obj : 0;
 }
 
-/* In its own pages where that pays (slot_guards.c), else as a packed one; the other way in a full arena. */
+/* In its own pages where that pays (slot_guards.c), else as a packed one; the other way in a full
+ * arena. */
 static int take_guarded(rguard_arena *a, size_t len, void **obj)
 {
     bool due = rguard__slot_guard_due(a, len);

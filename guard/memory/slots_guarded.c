@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Guarded slots: a span is one slot of 1, 2, 4 .. 4096 pages and its guard page, or a pattern in the place
- * of that (slot_guards.c).
+/* Guarded slots: a span is one slot of 1, 2, 4 .. 4096 pages and its guard page, or a pattern in
+ * the place of that (slot_guards.c).
  *
  *     live   [unused ... slack pattern, at most one page][object, len bytes][guard page]
  *     free   the same; the object's first bytes (at most 16) are the pattern too
@@ -11,13 +11,13 @@
  *                        |  in a window                ^
  *                        +--------------> DYING -------+ commit;  back to LIVE by an abort
  *
- * In arenas with a quarantine (kinds quarantined and sampled) a freed slot loses its pages at once, if it has
- * a guard or can have one: a DYING one keeps its contents behind PROT_NONE, a HELD one has guards instead of
- * contents, oldest first out.
+ * In arenas with a quarantine (kinds quarantined and sampled) a freed slot loses its pages at once,
+ * if it has a guard or can have one: a DYING one keeps its contents behind PROT_NONE, a HELD one
+ * has guards instead of contents, oldest first out.
  *
  * Invariant: state, length and place of a slot are in the page record, out of any overrun's reach;
  * a page that this file made inaccessible is never read by it. */
-#include "guard/memory/slots.h"
+#include "guard/memory/memory.h"
 
 #define NEAR_SLACK   128u /* verified at every free; the rest by a FULL check */
 #define FREE_PATTERN 16u
@@ -43,17 +43,9 @@ bool rguard__guarded_find(const rguard_arena *a, uint32_t first, struct rguard__
     return span->state != 0;
 }
 
-bool rguard__page_readable(const rguard_arena *a, const struct rguard__page *records, uint32_t page)
-{
-    uint32_t first = records[page].first - 1;
-    const struct rguard__page *span = &records[first];
-    return !span->guarded ||
-           (!rguard__span_hidden(a, records, first) && page != first + span->pages - 1);
-}
-
 bool rguard__guarded_intact(const rguard_arena *a, const struct rguard__slot *s, bool full)
 {
-    if (rguard__span_hidden(a, a->pages, s->page)) {
+    if (rguard__span_hidden(a, &a->pages[s->page])) {
         return true;
     }
     size_t slack = rguard__min((size_t)(s->obj - s->base), full ? rguard__page : NEAR_SLACK);
@@ -84,7 +76,7 @@ static void put_free(rguard_arena *a, const struct rguard__slot *s)
     a->guarded_free[s->class_] = s->page + 1;
 }
 
-/* ---- the quick way: slots of one page with a guard, outside windows, no quarantine --------------- */
+/* ---- the quick way: slots of one page with a guard, outside windows, no quarantine ----------- */
 
 /* The same look as rguard__guarded_intact() has. */
 static inline bool near_intact(const uint8_t *obj, size_t len)
@@ -93,7 +85,8 @@ static inline bool near_intact(const uint8_t *obj, size_t len)
            rguard__raw_is(obj - NEAR_SLACK, rguard__pattern(), NEAR_SLACK);
 }
 
-/* The slot that was freed last, when it is intact and its slack is already right for @len; or NULL. */
+/* The slot that was freed last, when it is intact and its slack is already right for @len; or
+ * NULL. */
 uint8_t *rguard__guarded_quick_take(rguard_arena *a, size_t len)
 {
     uint32_t first = a->guarded_free[0];
@@ -140,14 +133,14 @@ size_t rguard__guarded_quick_release(rguard_arena *a, uint8_t *obj)
 static bool evict(rguard_arena *a)
 {
     struct rguard__slot s;
-    if (a->held_first == 0 || !rguard__guarded_find(a, a->held_first - 1, &s)) {
+    if (a->held.first == 0 || !rguard__guarded_find(a, a->held.first - 1, &s)) {
         return false;
     }
     size_t bytes = (size_t)(s.end - s.base);
-    a->held_first = a->pages[s.page].next;
-    a->held_last = a->held_first == 0 ? 0 : a->held_last;
-    a->held_slots--;
-    a->held_bytes -= bytes;
+    a->held.first = a->pages[s.page].next;
+    a->held.last = a->held.first == 0 ? 0 : a->held.last;
+    a->held.slots--;
+    a->held.bytes -= bytes;
     if (rguard__seal_discard(a, s.base, bytes) == 0) { /* else it is lost, and stays a guard */
         rguard__audit_cleared(a, s.base, bytes);
         rguard__slot_poison(a, s.base, bytes);
@@ -162,26 +155,26 @@ static bool hold(rguard_arena *a, const struct rguard__slot *s)
 {
     struct rguard__page *span = &a->pages[s->page];
     size_t bytes = (size_t)(s->end - s->base);
-    bool hidden = rguard__span_hidden(a, a->pages, s->page);
+    bool hidden = rguard__span_hidden(a, &a->pages[s->page]);
     if (RGUARD__IS_OFF(a->off, RGUARD__OFF_QUARANTINE) || !rguard__slot_guard_give(a, s->page) ||
         rguard__guard_hidden(s->base, bytes, hidden) != 0) {
         return false;
     }
     span->state = RGUARD__HELD;
     span->next = 0;
-    if (a->held_last != 0) {
-        a->pages[a->held_last - 1].next = s->page + 1;
-        rguard__stamp_page(a, a->held_last - 1);
+    if (a->held.last != 0) {
+        a->pages[a->held.last - 1].next = s->page + 1;
+        rguard__stamp_page(a, a->held.last - 1);
     } else {
-        a->held_first = s->page + 1;
+        a->held.first = s->page + 1;
     }
-    a->held_last = s->page + 1;
-    a->held_slots++;
-    a->held_bytes += bytes;
+    a->held.last = s->page + 1;
+    a->held.slots++;
+    a->held.bytes += bytes;
     rguard__stamp(a, s->base, s->end);
     /* Never this one: a slot larger than the quarantine is held until the next one is freed. */
-    while ((a->held_bytes > a->quarantine_cap || rguard__slot_guards_scarce(a)) &&
-           a->held_first != a->held_last) {
+    while ((a->held.bytes > a->quarantine_cap || rguard__slot_guards_scarce(a)) &&
+           a->held.first != a->held.last) {
         (void)evict(a);
     }
     return true;
@@ -192,7 +185,7 @@ void rguard__guarded_release(rguard_arena *a, const struct rguard__slot *s, bool
     if (a->quarantine_cap != 0 && want_hold && hold(a, s)) {
         return;
     }
-    if (rguard__span_hidden(a, a->pages, s->page) &&
+    if (rguard__span_hidden(a, &a->pages[s->page]) &&
         rguard__show(s->base, (size_t)(s->end - s->base)) != 0) {
         a->pages[s->page].state = RGUARD__HELD; /* no mapping left for it: lost until a reset */
         return;
@@ -205,14 +198,14 @@ bool rguard__guarded_state(rguard_arena *a, const struct rguard__slot *s, uint8_
     size_t bytes = (size_t)(s->end - s->base);
     bool hides = !RGUARD__IS_OFF(a->off, RGUARD__OFF_QUARANTINE);
     /* In this order: the child of a fork between the two may read what it takes for readable. */
-    if (hides && rguard__span_hidden(a, a->pages, s->page) && rguard__show(s->base, bytes) != 0) {
+    if (hides && rguard__span_hidden(a, &a->pages[s->page]) && rguard__show(s->base, bytes) != 0) {
         return false;
     }
     a->pages[s->page].state = state;
     rguard__stamp_page(a, s->page);
-    if (hides && rguard__span_hidden(a, a->pages, s->page)) {
-        (void)rguard__hide(s->base,
-                           bytes); /* no mapping left for it: found when the slot is held */
+    if (hides && rguard__span_hidden(a, &a->pages[s->page])) {
+        /* Without a mapping left for it, a stale pointer traps only once the slot is held. */
+        (void)rguard__hide(s->base, bytes);
     }
     return true;
 }
@@ -243,14 +236,15 @@ static int make(rguard_arena *a, unsigned class_, bool guard, uint32_t *first)
 
 static bool holds(const rguard_arena *a, unsigned class_)
 {
-    uint32_t at = a->held_first;
+    uint32_t at = a->held.first;
     while (at != 0 && a->pages[at - 1].class_ != class_) {
         at = a->pages[at - 1].next;
     }
     return at != 0;
 }
 
-/* A new slot, or, in a full arena, the oldest ones of the quarantine until one fits, if one does. */
+/* A new slot, or, in a full arena, the oldest ones of the quarantine until one fits, if one
+ * does. */
 static int make_or_evict(rguard_arena *a, unsigned class_, bool guard, uint32_t *first)
 {
     int rv = make(a, class_, guard, first);

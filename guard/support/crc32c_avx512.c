@@ -8,8 +8,8 @@
  * the same remainder as all that was read, and the crc32 instruction takes it.
  *
  * The lowest bit is the highest power, as in crc32c_sse42.c. So of 16 bytes the low word is the
- * earlier one: moving them by d bits multiplies it by x^(d+64) and the other by x^d. The product of a
- * word and a 32-bit constant, read as 16 bytes, is theirs times x^33; hence the constants
+ * earlier one: moving them by d bits multiplies it by x^(d+64) and the other by x^d. The product of
+ * a word and a 32-bit constant, read as 16 bytes, is theirs times x^33; hence the constants
  * x^(d+31) and x^(d-33).
  *
  * @source Gopal et al., "Fast CRC Computation for Generic Polynomials Using PCLMULQDQ Instruction",

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef RGUARD_CRC32C_INTERNAL_H
-#define RGUARD_CRC32C_INTERNAL_H
+#ifndef RGUARD_CRC32C_BACKEND_H
+#define RGUARD_CRC32C_BACKEND_H
 
 #include <stdbool.h>
 #include <stddef.h>

@@ -72,10 +72,9 @@ void rguard__assert_failed(const char *file, int line, const char *expr)
     abort();
 }
 
-#ifdef RGUARD_TESTING
-int rguard__test_off(const char *name)
+int rguard__env_lists(const char *variable, const char *name)
 {
-    const char *list = getenv("RGUARD_TEST_OFF");
+    const char *list = getenv(variable);
     size_t len = strlen(name);
     while (list != NULL && *list != '\0') {
         size_t n = strcspn(list, ",");
@@ -86,5 +85,11 @@ int rguard__test_off(const char *name)
         list += *list == ',';
     }
     return 0;
+}
+
+#ifdef RGUARD_TESTING
+int rguard__test_off(const char *name)
+{
+    return rguard__env_lists("RGUARD_TEST_OFF", name);
 }
 #endif

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef RGUARD_KERNEL_INTERNAL_H
-#define RGUARD_KERNEL_INTERNAL_H
+#ifndef RGUARD_GUARD_LINUX_H
+#define RGUARD_GUARD_LINUX_H
 
 /* What Debian 12's headers do not carry yet; @source linux/userfaultfd.h, linux/fs.h,
  * asm-generic/mman-common.h of Linux 6.13. */

@@ -3,14 +3,15 @@
  *
  *     interrupted code    has rights of its own                  kept in the signal frame
  *     handler             may use key 0 only                     the kernel's default
- *     after its return    what the frame says                    a jump out of it brings nothing back
+ *     after its return    what the frame says                    a jump out brings nothing back
  *
  * A thread that existed before a key was handed out has no right to it at all, not even to read.
  *
  * Invariant: called in a handler; touches a register and the frame, nothing else.
  *
- * @source Intel SDM 1, 13.4 (layout of an XSAVE area); Linux, arch/x86/include/uapi/asm/sigcontext.h */
-#include "guard/guard_internal.h"
+ * @source Intel SDM 1, 13.4 (layout of an XSAVE area); Linux,
+ * arch/x86/include/uapi/asm/sigcontext.h */
+#include "guard/support/support.h"
 
 #include <ucontext.h>
 

@@ -1,20 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Violation records as a reader sees them: names, text, JSON, the ring, the crash file.
+/* A violation as a reader sees it: one line, a JSON object, or a report with backtraces.
  *
- * Invariant of the ring: cell n % 64 holds record n completely if and only if its seq is n + 1,
- * before and after it was copied. Writers (trap.c) never wait for readers; a reader that was lapped
- * counts what it lost and goes on with the oldest record that is left. */
-#include "guard/guard_internal.h"
-
-#include <raftguard/crc32c.h>
+ * Invariant: no count and no string in it is trusted to stay within its field. */
+#include "guard/violation/violation.h"
 
 #include <dlfcn.h>
 #include <errno.h>
-#include <fcntl.h>
 #include <inttypes.h>
 #include <stdarg.h>
 #include <stdio.h>
-#include <unistd.h>
 
 const char *rguard_violation_kind_name(uint32_t kind)
 {
@@ -177,69 +171,4 @@ int rguard_violation_report(const struct rguard_violation *v, char *buf, size_t 
         put_frames(&s, v->free_frames, v->n_free_frames, RGUARD_SLOT_FRAMES);
     }
     return (int)s.len;
-}
-
-int rguard_violation_next(struct rguard_violation *out, uint64_t *lost)
-{
-    struct rguard__ring *ring = &rguard__ring;
-    int found = 0;
-    while (out != NULL && found == 0) {
-        uint64_t tail = __atomic_load_n(&ring->tail, __ATOMIC_ACQUIRE);
-        uint64_t head = __atomic_load_n(&ring->head, __ATOMIC_ACQUIRE);
-        if (tail == head) {
-            break;
-        }
-        if (head - tail > RGUARD__RING) { /* lapped */
-            uint64_t oldest = head - RGUARD__RING;
-            if (__atomic_compare_exchange_n(&ring->tail, &tail, oldest, false, __ATOMIC_ACQ_REL,
-                                            __ATOMIC_RELAXED)) {
-                __atomic_fetch_add(&ring->lost, oldest - tail, __ATOMIC_RELAXED);
-            }
-            continue;
-        }
-        struct rguard__ring_cell *cell = &ring->cells[tail % RGUARD__RING];
-        if (__atomic_load_n(&cell->seq, __ATOMIC_ACQUIRE) != tail + 1) {
-            if (__atomic_load_n(&ring->head, __ATOMIC_ACQUIRE) - tail > RGUARD__RING) {
-                continue; /* overwritten meanwhile */
-            }
-            break; /* its writer is not done */
-        }
-        struct rguard_violation copy = cell->v;
-        __atomic_thread_fence(__ATOMIC_ACQUIRE);
-        if (__atomic_load_n(&cell->seq, __ATOMIC_RELAXED) == tail + 1 &&
-            __atomic_compare_exchange_n(&ring->tail, &tail, tail + 1, false, __ATOMIC_ACQ_REL,
-                                        __ATOMIC_RELAXED)) {
-            *out = copy;
-            found = 1;
-        }
-    }
-    if (lost != NULL) {
-        *lost = __atomic_load_n(&ring->lost, __ATOMIC_RELAXED);
-    }
-    return found;
-}
-
-int rguard_crash_read(const char *path, struct rguard_violation *out)
-{
-    if (path == NULL || out == NULL) {
-        return -EINVAL;
-    }
-    int fd = open(path, O_RDONLY | O_CLOEXEC);
-    if (fd < 0) {
-        return -errno;
-    }
-    struct rguard__crash crash;
-    ssize_t n = read(fd, &crash, sizeof crash);
-    int rv = n < 0 ? -errno : 0;
-    close(fd);
-    if (rv != 0) {
-        return rv;
-    }
-    if (n != (ssize_t)sizeof crash || crash.magic != RGUARD__CRASH_MAGIC ||
-        crash.version != RGUARD__CRASH_VERSION || crash.size != sizeof crash ||
-        crash.crc != rguard_crc32c(0, &crash, offsetof(struct rguard__crash, crc))) {
-        return RGUARD_ECHECKSUM;
-    }
-    *out = crash.v;
-    return 0;
 }

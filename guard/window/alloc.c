@@ -1,11 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* rguard_alloc() and rguard_free().
  *
- * The quick way is for windowless calls in arenas with nothing special about them: it verifies all that
- * the careful one does, and takes nothing that is not exactly as it should be. What it does not take, or
- * take on, goes the careful way, which finds out what is wrong and says so. Inside a window there is a log
- * to write, and a fault must find out that our code is running. */
+ * The quick way is for windowless calls in arenas with nothing special about them: it verifies all
+ * that the careful one does, and takes nothing that is not exactly as it should be. What it does
+ * not take, or take on, goes the careful way, which finds out what is wrong and says so. Inside a
+ * window there is a log to write, and a fault must find out that our code is running.
+ *
+ * Where the time goes: for a packed slot, into a store and a load through the free list, beside
+ * which the checks run. For a guarded one, into two looks at 128 bytes of slack, on lines that
+ * share cache sets because every object ends a page.
+ *
+ * Invariant: a call that is refused changes no slot. */
 #include "guard/memory/packed.h"
+#include "guard/window/window.h"
 
 #include <errno.h>
 
@@ -135,23 +142,20 @@ static int careful_alloc(rguard_arena *a, size_t len, void **out, uintptr_t pc)
     rguard__enter();
     void *obj;
     int rv = rguard__slot_take(a, len, &obj);
-    if (rv == 0) {
-        rguard__count(a, len, true, &a->allocs, false);
-        if (a->window != NULL) {
-            (void)rguard__log(a->window, RGUARD__LOG_ALLOC, obj);
-        }
+    if (__builtin_expect(rv != 0, 0)) {
+        rguard__leave();
+        return rv == RGUARD_ECANARY ? rguard__refuse(a, rv, (uintptr_t)obj, pc) : rv;
     }
-    if (rv == 0 && a->traces != NULL) {
+    rguard__count(a, len, true, &a->allocs, false);
+    if (a->window != NULL) {
+        (void)rguard__undo_note(a->window, RGUARD__UNDO_ALLOC, obj);
+    }
+    if (a->traces != NULL) {
         rguard__slot_trace(a, obj, RGUARD__TRACE_ALLOC, pc);
     }
     rguard__leave();
-    if (rv == RGUARD_ECANARY) {
-        return rguard__refuse(a, rv, (uintptr_t)obj, pc);
-    }
-    if (rv == 0) {
-        *out = obj;
-    }
-    return rv;
+    *out = obj;
+    return 0;
 }
 
 /* 0 when @p may be freed: @s is then its slot. */
@@ -186,19 +190,20 @@ static int careful_free(rguard_arena *a, void *p, uintptr_t pc)
     rguard__enter();
     struct rguard__slot s;
     int rv = free_check(a, p, &s);
-    if (rv == 0) {
-        rguard__count(a, s.len, false, &a->frees, false);
-        if (a->window != NULL && rguard__log(a->window, RGUARD__LOG_FREE, p)) {
-            (void)rguard__slot_mark(a, &s, RGUARD__DYING);
-        } else {
-            rguard__slot_release(a, &s, true);
-        }
-        if (a->traces != NULL) {
-            rguard__slot_trace(a, p, RGUARD__TRACE_FREE, pc);
-        }
-    } else {
+    if (__builtin_expect(rv != 0, 0)) {
         a->refused_frees++;
+        rguard__leave();
+        return rguard__refuse(a, rv, (uintptr_t)p, pc);
+    }
+    rguard__count(a, s.len, false, &a->frees, false);
+    if (a->window != NULL && rguard__undo_note(a->window, RGUARD__UNDO_FREE, p)) {
+        (void)rguard__slot_mark(a, &s, RGUARD__DYING);
+    } else {
+        rguard__slot_release(a, &s, true);
+    }
+    if (a->traces != NULL) {
+        rguard__slot_trace(a, p, RGUARD__TRACE_FREE, pc);
     }
     rguard__leave();
-    return rv == 0 ? 0 : rguard__refuse(a, rv, (uintptr_t)p, pc);
+    return 0;
 }

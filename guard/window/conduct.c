@@ -2,9 +2,10 @@
 /* Conduct: two things that raise no signal and are wrong all the same. The kernel refused to write
  * into a buffer; code in a window called what it may not call.
  *
- * Invariant: nothing is accused that the arena table and the page records do not show: a short count
- * is a violation only when a page that this library made inaccessible begins where it ends. */
-#include "guard/guard_internal.h"
+ * Invariant: nothing is accused that the arena table and the page records do not show: a short
+ * count is a violation only when a page that this library made inaccessible begins where it
+ * ends. */
+#include "guard/window/window.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -18,18 +19,17 @@
 /* Did this library take the page of @p away from writers? */
 static bool blocked(const rguard_arena *a, uintptr_t p)
 {
-    if (p < (uintptr_t)a->body - rguard__page || p >= (uintptr_t)a->body_end + rguard__page ||
-        a->alias != 0 || rguard__sealed(a)) {
+    if (!rguard__between_guards(a, p) || a->alias != 0 || rguard__sealed(a)) {
         return true;
     }
     struct rguard__slot s;
-    size_t page = (p - (uintptr_t)a->body) >> rguard__page_shift;
-    if (p < (uintptr_t)a->body || p >= (uintptr_t)a->body_end || a->pages[page].first == 0 ||
-        !a->pages[a->pages[page].first - 1].guarded || !rguard__slot_find(a, p, &s)) {
+    size_t page = rguard__page_of(a, p);
+    if (!rguard__in_body(a, p) || rguard__guarded_span(a->pages, page) == NULL ||
+        !rguard__slot_find(a, p, &s)) {
         return false;
     }
     return (p >= (uintptr_t)s.end && a->pages[page].state != RGUARD__NO_GUARD) ||
-           rguard__span_hidden(a, a->pages, s.page);
+           rguard__span_hidden(a, &a->pages[s.page]);
 }
 
 /* Address of the first blocked byte of [from, end), 0 when there is none. */
@@ -74,10 +74,7 @@ int rguard_io_check(const void *buf, size_t len, int64_t result, struct rguard_v
     rguard__violation_init(&v, RGUARD_V_IO, precise ? RGUARD_CLASS_PRECISE : RGUARD_CLASS_IMPRECISE,
                            a, stop != 0 ? stop : from, (uintptr_t)__builtin_return_address(0));
     v.access = RGUARD_ACCESS_WRITE;
-    rguard__report(&v);
-    if (out != NULL) {
-        *out = v;
-    }
+    rguard__raise(&v, out);
     return RGUARD_EVIOLATION;
 }
 
@@ -85,14 +82,15 @@ int rguard_io_check(const void *buf, size_t len, int64_t result, struct rguard_v
 
 void rguard_foreign_call(const char *what, const void *pc)
 {
-    struct rguard__thread *t = rguard__self();
-    if (t->window == NULL || t->window->mode != RGUARD__RUNNING || t->in_library != 0 ||
-        t->handling != 0 || t->foreign_pc == (uintptr_t)pc || what == NULL) {
+    static RGUARD__PER_THREAD uintptr_t reported_pc;
+    const struct rguard__thread *t = rguard__self();
+    if (rguard__running_window() == NULL || t->in_library != 0 || t->handling != 0 ||
+        reported_pc == (uintptr_t)pc || what == NULL) {
         return;
     }
     struct rguard_violation v;
     char line[160];
-    t->foreign_pc = (uintptr_t)pc;
+    reported_pc = (uintptr_t)pc;
     rguard__enter(); /* what is called from here may come this way again */
     rguard__violation_init(&v, RGUARD_V_FOREIGN_CALL, RGUARD_CLASS_NONE, NULL, 0, (uintptr_t)pc);
     (void)snprintf(v.what, sizeof v.what, "%s", what);

@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* librguard-foreign.so: stands in front of malloc, locks and I/O and tells the guard who calls them.
+/* librguard-foreign.so: stands in front of malloc, locks and I/O and tells the guard who calls
+ * them.
  *
  *     LD_PRELOAD=librguard-foreign.so program      RGUARD_FOREIGN=abort: die at the first one
  *
- * Debugging only. Whether a window is running is the guard's to know: rguard_foreign_call() is found
- * in the program or in libraftguard.so, and does nothing where no window runs.
+ * Debugging only. Whether a window is running is the guard's to know: rguard_foreign_call() is
+ * found in the program or in libraftguard.so, and does nothing where no window runs.
  *
  * Invariant: every function here calls its original with the same arguments and returns what that
  * returned; malloc's originals are reached without dlsym(), which may allocate. */

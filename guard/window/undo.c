@@ -1,20 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The undo log of a window: what it declared, allocated and freed, to take it back or to keep it.
  *
- *     [record][record] ...>                                      <... [offset 1][offset 0]
- *     record = check | address | len | kind, into | data, padded to 8
+ *     [change][change] ...>                                      <... [offset 1][offset 0]
+ *     change = check | address | len | kind, into | old bytes, padded to 8
  *
  * It has a control mapping of its own: an overrun of it meets a guard, not an arena.
  *
- * Invariant: a record is applied only after its check word, its bounds and the arena its address
+ * Invariant: a change is taken back only after its check word, its bounds and the arena its address
  * lies in were verified; walking back over all of them restores every declared byte, every slot
  * that was freed and the free lists in their old order. Freed slots keep their contents until
  * commit, and are handed back only after every slot that the log names was found whole. */
 #include "guard/memory/packed.h"
+#include "guard/window/window.h"
 
 #include <errno.h>
 
-struct record
+struct change
 {
     uint64_t check;
     uint64_t address;
@@ -22,17 +23,17 @@ struct record
 };
 
 /* len, at most 2^24 | kind << 32 | how far address is from the start of its object << 40 */
-static inline size_t len_of(const struct record *r)
+static inline size_t len_of(const struct change *ch)
 {
-    return (uint32_t)r->what;
+    return (uint32_t)ch->what;
 }
-static inline enum rguard__log_kind kind_of(const struct record *r)
+static inline enum rguard__undo_kind kind_of(const struct change *ch)
 {
-    return (uint8_t)(r->what >> 32);
+    return (uint8_t)(ch->what >> 32);
 }
-static inline uintptr_t object_of(const struct record *r)
+static inline uintptr_t object_of(const struct change *ch)
 {
-    return r->address - (r->what >> 40);
+    return ch->address - (ch->what >> 40);
 }
 
 static size_t padded(size_t len)
@@ -46,12 +47,13 @@ static inline uint64_t mix(uint64_t sum, uint64_t word)
     return (sum << 13 | sum >> 51) + word;
 }
 
-/* Over @r and its data, in four sums, because none has to wait for another. Whole words are read at @data,
- * in the log or where they were copied from; one that is not whole only in the log, filled up with zeros. */
-static inline uint64_t record_check(const struct record *r, const uint8_t *data)
+/* Over @ch and its old bytes, in four sums, because none has to wait for another. Whole words are
+ * read at @data, in the log or where they were copied from; one that is not whole only in the log,
+ * filled up with zeros. */
+static inline uint64_t change_check(const struct change *ch, const uint8_t *data)
 {
-    uint64_t a = rguard__secret() ^ (uintptr_t)r, b = r->address, c = r->what, d = 0;
-    size_t words = len_of(r) / 8;
+    uint64_t a = rguard__secret() ^ (uintptr_t)ch, b = ch->address, c = ch->what, d = 0;
+    size_t words = len_of(ch) / 8;
     const uint8_t *end = data + 8 * words;
     for (; end - data >= 32; data += 32) {
         a = mix(a, rguard__word(data));
@@ -62,13 +64,13 @@ static inline uint64_t record_check(const struct record *r, const uint8_t *data)
     for (; data < end; data += 8) {
         a = mix(a, rguard__word(data));
     }
-    if (len_of(r) % 8 != 0) {
-        d = mix(d, ((const uint64_t *)(const void *)(r + 1))[words]);
+    if (len_of(ch) % 8 != 0) {
+        d = mix(d, ((const uint64_t *)(const void *)(ch + 1))[words]);
     }
     return mix(mix(a, b) * RGUARD__MIX, mix(c * RGUARD__MIX, d));
 }
 
-static inline uint32_t *record_offset(const rguard_window *w, uint32_t nth)
+static inline uint32_t *change_offset(const rguard_window *w, uint32_t nth)
 {
     return (uint32_t *)(void *)(w->log + w->log_cap) - 1 - nth;
 }
@@ -79,50 +81,41 @@ static inline uint32_t *record_offset(const rguard_window *w, uint32_t nth)
 static inline bool append(rguard_window *w, uint32_t kind, const void *p, size_t len, size_t into)
 {
     size_t data = padded(len);
-    size_t need = sizeof(struct record) + data + (size_t)(w->n_records + 1) * sizeof(uint32_t);
+    size_t need = sizeof(struct change) + data + (size_t)(w->n_changes + 1) * sizeof(uint32_t);
     if (need > w->log_cap - w->log_used) {
         return false;
     }
-    struct record *r = (struct record *)(void *)(w->log + w->log_used);
-    r->address = (uintptr_t)p;
-    r->what = len | (uint64_t)kind << 32 | (uint64_t)into << 40;
+    struct change *ch = (struct change *)(void *)(w->log + w->log_used);
+    ch->address = (uintptr_t)p;
+    ch->what = len | (uint64_t)kind << 32 | (uint64_t)into << 40;
     if (len > 0) {
-        uint64_t *copy = (uint64_t *)(void *)(r + 1);
+        uint64_t *copy = (uint64_t *)(void *)(ch + 1);
         copy[data / 8 - 1] = 0;
         rguard__raw_copy(copy, p, len);
     }
-    r->check = record_check(r, p);
-    *record_offset(w, w->n_records++) = (uint32_t)w->log_used;
-    w->log_used += sizeof *r + data;
+    ch->check = change_check(ch, p);
+    *change_offset(w, w->n_changes++) = (uint32_t)w->log_used;
+    w->log_used += sizeof *ch + data;
     return true;
 }
 
-bool rguard__log(rguard_window *w, uint32_t kind, const void *obj)
+bool rguard__undo_note(rguard_window *w, uint32_t kind, const void *obj)
 {
     bool logged = append(w, kind, obj, 0, 0);
-    w->n_frees += logged && kind == RGUARD__LOG_FREE;
+    w->n_frees += logged && kind == RGUARD__UNDO_FREE;
     w->broken |= !logged;
     return logged;
-}
-
-static uint32_t tracked; /* in all arenas */
-
-void rguard__tracking(rguard_arena *a, int change)
-{
-    a->tracked += (uint32_t)change;
-    __atomic_add_fetch(&tracked, (uint32_t)change, __ATOMIC_RELAXED);
 }
 
 /* No window: nothing to undo, but scrub and images want to know. */
 static void stamp_outside(const void *p, size_t len)
 {
-    if (__atomic_load_n(&tracked, __ATOMIC_RELAXED) == 0) {
+    if (__atomic_load_n(&rguard__tracked, __ATOMIC_RELAXED) == 0) {
         return;
     }
     uintptr_t from = (uintptr_t)p;
     rguard_arena *a = rguard__arena_at(from, RGUARD__PUBLIC);
-    if (a != NULL && from >= (uintptr_t)a->body && from < (uintptr_t)a->body_end &&
-        len <= (uintptr_t)a->body_end - from) {
+    if (a != NULL && rguard__in_body(a, from) && len <= (uintptr_t)a->body_end - from) {
         rguard__stamp(a, p, (const uint8_t *)p + len);
     }
 }
@@ -161,7 +154,7 @@ int rguard_touch(void *p, size_t len)
     if (good) {
         rguard__stamp(a, p, (uint8_t *)p + len);
     }
-    bool logged = good && append(w, RGUARD__LOG_BYTES, p, len, into);
+    bool logged = good && append(w, RGUARD__UNDO_BYTES, p, len, into);
     if (!logged && !w->broken) {
         w->broken = true;
         w->broken_at = (uintptr_t)p;
@@ -173,46 +166,46 @@ int rguard_touch(void *p, size_t len)
 
 /* ---- reading it ------------------------------------------------------------------------------ */
 
-/* Where record @nth is, or NULL when its offset is damaged. What it says is not verified. */
-static inline const struct record *record_place(const rguard_window *w, uint32_t nth)
+/* Where change @nth is, or NULL when its offset is damaged. What it says is not verified. */
+static inline const struct change *change_place(const rguard_window *w, uint32_t nth)
 {
-    size_t offset = *record_offset(w, nth);
-    return offset % 8 != 0 || offset + sizeof(struct record) > w->log_used
+    size_t offset = *change_offset(w, nth);
+    return offset % 8 != 0 || offset + sizeof(struct change) > w->log_used
                ? NULL
-               : (const struct record *)(void *)(w->log + offset);
+               : (const struct change *)(void *)(w->log + offset);
 }
 
-/* Record @nth, or NULL when it is not what was written. */
-static const struct record *record_at(const rguard_window *w, uint32_t nth)
+/* Change @nth, or NULL when it is not what was written. */
+static const struct change *change_at(const rguard_window *w, uint32_t nth)
 {
-    const struct record *r = record_place(w, nth);
-    if (r == NULL ||
-        padded(len_of(r)) > (size_t)(w->log + w->log_used - (const uint8_t *)(r + 1)) ||
-        r->check != record_check(r, (const uint8_t *)(r + 1))) {
+    const struct change *ch = change_place(w, nth);
+    if (ch == NULL ||
+        padded(len_of(ch)) > (size_t)(w->log + w->log_used - (const uint8_t *)(ch + 1)) ||
+        ch->check != change_check(ch, (const uint8_t *)(ch + 1))) {
         return NULL;
     }
-    return r;
+    return ch;
 }
 
-/* Takes one record back. False: it, or the slot it speaks of, is damaged. */
-static bool undo_record(const rguard_window *w, const struct record *r)
+/* Takes one change back. False: it, or the slot it speaks of, is damaged. */
+static bool undo_change(const rguard_window *w, const struct change *ch)
 {
-    rguard_arena *a = rguard__window_arena(w, r->address);
+    rguard_arena *a = rguard__window_arena(w, ch->address);
     struct rguard__slot s;
-    if (a == NULL || !rguard__slot_find(a, r->address, &s) || !s.sane) {
+    if (a == NULL || !rguard__slot_find(a, ch->address, &s) || !s.sane) {
         return false;
     }
-    if (kind_of(r) == RGUARD__LOG_BYTES) {
-        uintptr_t end = r->address + len_of(r);
-        if (r->address < (uintptr_t)s.obj || end > (uintptr_t)s.obj + s.len) {
+    if (kind_of(ch) == RGUARD__UNDO_BYTES) {
+        uintptr_t end = ch->address + len_of(ch);
+        if (ch->address < (uintptr_t)s.obj || end > (uintptr_t)s.obj + s.len) {
             return false;
         }
-        memcpy((uint8_t *)(uintptr_t)r->address + a->alias, r + 1, len_of(r));
-        rguard__stamp(a, (uint8_t *)(uintptr_t)r->address, (uint8_t *)end);
+        memcpy((uint8_t *)(uintptr_t)ch->address + a->alias, ch + 1, len_of(ch));
+        rguard__stamp(a, (uint8_t *)(uintptr_t)ch->address, (uint8_t *)end);
         return true;
     }
     bool intact = rguard__slot_intact(a, &s, true);
-    if (kind_of(r) == RGUARD__LOG_FREE) {
+    if (kind_of(ch) == RGUARD__UNDO_FREE) {
         rguard__count(a, s.len, true, &a->frees, true);
         intact = rguard__slot_mark(a, &s, RGUARD__LIVE) && intact;
     } else {
@@ -222,16 +215,16 @@ static bool undo_record(const rguard_window *w, const struct record *r)
     return intact;
 }
 
-void rguard__log_undo(rguard_window *w)
+void rguard__undo_rewind(rguard_window *w)
 {
     if (RGUARD__IS_OFF(w->off, RGUARD__OFF_UNDO)) {
         return;
     }
     rguard__enter();
-    for (uint32_t i = w->n_records; i-- > 0;) {
-        const struct record *r = record_at(w, i);
-        w->broken |= r == NULL || !undo_record(w, r);
-        if (r == NULL) {
+    for (uint32_t i = w->n_changes; i-- > 0;) {
+        const struct change *ch = change_at(w, i);
+        w->broken |= ch == NULL || !undo_change(w, ch);
+        if (ch == NULL) {
             break;
         }
     }
@@ -254,28 +247,28 @@ static inline uintptr_t object_damage(const rguard_window *w, uintptr_t obj)
     return whole ? 0 : rguard__slot_damage(a, (const uint8_t *)obj);
 }
 
-/* Of a record only the place is verified, unless something is to be freed by it. */
+/* Of a change only the place is verified, unless something is to be freed by it. */
 static uintptr_t find_damage(const rguard_window *w)
 {
     uintptr_t seen = 0;
     uint32_t frees = 0;
-    for (uint32_t i = 0; i < w->n_records; i++) {
-        const struct record *r = record_place(w, i);
-        if (r == NULL || (kind_of(r) == RGUARD__LOG_FREE && record_at(w, i) == NULL)) {
+    for (uint32_t i = 0; i < w->n_changes; i++) {
+        const struct change *ch = change_place(w, i);
+        if (ch == NULL || (kind_of(ch) == RGUARD__UNDO_FREE && change_at(w, i) == NULL)) {
             return (uintptr_t)w->log;
         }
-        frees += kind_of(r) == RGUARD__LOG_FREE;
-        uintptr_t obj = object_of(r);
+        frees += kind_of(ch) == RGUARD__UNDO_FREE;
+        uintptr_t obj = object_of(ch);
         uintptr_t bad = obj == seen ? 0 : object_damage(w, obj);
         if (__builtin_expect(bad != 0, 0)) {
-            return record_at(w, i) == NULL ? (uintptr_t)w->log : bad;
+            return change_at(w, i) == NULL ? (uintptr_t)w->log : bad;
         }
         seen = obj;
     }
     return frees == w->n_frees ? 0 : (uintptr_t)w->log;
 }
 
-uintptr_t rguard__log_damage(const rguard_window *w)
+uintptr_t rguard__undo_damage(const rguard_window *w)
 {
     rguard__enter();
     uintptr_t bad = find_damage(w);
@@ -283,14 +276,14 @@ uintptr_t rguard__log_damage(const rguard_window *w)
     return bad;
 }
 
-void rguard__log_keep(rguard_window *w)
+void rguard__undo_keep(rguard_window *w)
 {
     rguard__enter();
-    for (uint32_t i = 0; i < w->n_records && w->n_frees > 0; i++) {
-        const struct record *r = record_place(w, i);
-        rguard_arena *a = rguard__window_arena(w, r->address);
+    for (uint32_t i = 0; i < w->n_changes && w->n_frees > 0; i++) {
+        const struct change *ch = change_place(w, i);
+        rguard_arena *a = rguard__window_arena(w, ch->address);
         struct rguard__slot s;
-        if (kind_of(r) == RGUARD__LOG_FREE && rguard__slot_find(a, r->address, &s) && s.sane) {
+        if (kind_of(ch) == RGUARD__UNDO_FREE && rguard__slot_find(a, ch->address, &s) && s.sane) {
             rguard__slot_release(a, &s, true);
             w->n_frees--;
         }
@@ -300,25 +293,25 @@ void rguard__log_keep(rguard_window *w)
 
 /* ---- after a violation ----------------------------------------------------------------------- */
 
-bool rguard__log_surroundings(const rguard_window *w)
+bool rguard__undo_surroundings(const rguard_window *w)
 {
-    for (uint32_t i = 0; i < w->n_records; i++) {
-        const struct record *r = record_at(w, i);
-        const rguard_arena *a = r == NULL ? NULL : rguard__window_arena(w, r->address);
-        if (a == NULL || !rguard__slots_near(a, r->address, len_of(r), 0)) {
+    for (uint32_t i = 0; i < w->n_changes; i++) {
+        const struct change *ch = change_at(w, i);
+        const rguard_arena *a = ch == NULL ? NULL : rguard__window_arena(w, ch->address);
+        if (a == NULL || !rguard__slots_near(a, ch->address, len_of(ch), 0)) {
             return false;
         }
     }
     return true;
 }
 
-bool rguard__log_reaches_end(const rguard_window *w, const struct rguard__slot *s)
+bool rguard__undo_reaches_end(const rguard_window *w, const struct rguard__slot *s)
 {
-    for (uint32_t i = 0; i < w->n_records; i++) {
-        const struct record *r = record_at(w, i);
-        if (r != NULL &&
-            (kind_of(r) == RGUARD__LOG_BYTES ? r->address + len_of(r) == (uintptr_t)s->end
-                                             : r->address == (uintptr_t)s->obj)) {
+    for (uint32_t i = 0; i < w->n_changes; i++) {
+        const struct change *ch = change_at(w, i);
+        if (ch != NULL &&
+            (kind_of(ch) == RGUARD__UNDO_BYTES ? ch->address + len_of(ch) == (uintptr_t)s->end
+                                               : ch->address == (uintptr_t)s->obj)) {
             return true;
         }
     }

@@ -5,15 +5,15 @@
  *        ^                                 |            |            |
  *        |            body returned 0: checked, frees done           |
  *        +---------------------------------+            |            |
- *        |            body returned r: checked, undone  |            |
+ *        |            body returned r: checked, rewound |            |
  *        +----------------------------------------------+            |
- *        |   violation: undone, log and touched slots verified, class settled
+ *        |            violation: rewound and judged (verdict.c)      |
  *        +-----------------------------------------------------------+
  *
- * Checked are the magic words, and every slot that the undo log names (undo.c). */
-#include "guard/guard_internal.h"
-
-#include <raftguard/crc32c.h>
+ * Checked are the magic words, and every slot that the undo log names (undo.c).
+ *
+ * Invariant: an open window holds all of its arenas, and a closed one none. */
+#include "guard/window/window.h"
 
 #include <errno.h>
 
@@ -21,6 +21,8 @@
 #define MAX_UNDO     ((size_t)1 << 30)
 #define CANARY_LOW   0x72677569616c6f77u
 #define CANARY_HIGH  0x7267756968696768u
+
+bool rguard__trap_installed;
 
 /* ---- create, destroy ------------------------------------------------------------------------- */
 
@@ -70,38 +72,73 @@ void rguard_window_destroy(rguard_window *w)
     }
 }
 
-/* ---- open, close, settle --------------------------------------------------------------------- */
+/* ---- holding the arenas ---------------------------------------------------------------------- */
 
-static int settle(rguard_window *w);
-static rguard_arena *audit_all(rguard_window *w, struct rguard__audit *audit);
-
-/* The first arena whose magic words fail, or NULL. */
-static inline const rguard_arena *fast_check(const rguard_window *w)
+static inline int hold_arena(rguard_window *w, rguard_arena *a)
 {
-    if (RGUARD__IS_OFF(w->off, RGUARD__OFF_MAGIC)) {
-        return NULL;
+    if (a->window != NULL && a->window != w) {
+        return RGUARD_ESTATE; /* a window of another thread holds it */
     }
+    a->window = w;
+    if (!w->seals) {
+        return 0;
+    }
+    if (w->reading) {
+        rguard__seal_read(a);
+        return 0;
+    }
+    int rv = rguard__seal_open_window(a, w->unaudited == 0);
+    if (rv != 0) {
+        a->window = NULL;
+    }
+    return rv;
+}
+
+static inline void release_arena(const rguard_window *w, rguard_arena *a)
+{
+    if (w->seals && !w->reading) {
+        rguard__seal_close_window(a);
+    }
+    a->window = NULL;
+}
+
+/* All of them, or none. */
+static inline int hold_arenas(rguard_window *w)
+{
     for (uint32_t i = 0; i < w->n_arenas; i++) {
-        if (__builtin_expect(!rguard__arena_fast(w->arenas[i]), 0)) {
-            return w->arenas[i];
+        int rv = hold_arena(w, w->arenas[i]);
+        if (rv != 0) {
+            while (i-- > 0) {
+                release_arena(w, w->arenas[i]);
+            }
+            return rv;
         }
     }
-    return NULL;
+    return 0;
 }
 
 static inline void close_window(rguard_window *w)
 {
     for (uint32_t i = 0; i < w->n_arenas; i++) {
-        rguard_arena *a = w->arenas[i];
-        a->epoch++;
-        if (w->seals && !w->reading) {
-            (void)rguard__seal_close(a); /* fails for want of memory only: it stays writable */
-        }
-        a->window = NULL;
+        w->arenas[i]->epoch++;
+        release_arena(w, w->arenas[i]);
     }
     w->mode = RGUARD__CLOSED;
-    w->reading = false;
     rguard__thread.window = NULL;
+}
+
+/* ---- ending with a violation ----------------------------------------------------------------- */
+
+/* @w->hit was detected. */
+static int close_violated(rguard_window *w)
+{
+    rguard__window_verdict(w);
+    rguard__record(&w->hit);
+    if (w->out != NULL) {
+        *w->out = w->hit;
+    }
+    close_window(w);
+    return RGUARD_EVIOLATION;
 }
 
 /* A violation found by our own checks rather than by the handler. */
@@ -110,7 +147,7 @@ static int found(rguard_window *w, uint32_t kind, const rguard_arena *a, uintptr
     uintptr_t pc = kind == RGUARD_V_UNDO ? w->broken_pc : 0;
     rguard__violation_init(&w->hit, kind, RGUARD_CLASS_IMPRECISE, a, address, pc);
     rguard__detected(&w->hit);
-    return settle(w);
+    return close_violated(w);
 }
 
 static int found_broken(rguard_window *w)
@@ -124,47 +161,16 @@ RGUARD__RAW static int found_magic(rguard_window *w, const rguard_arena *a)
     return found(w, RGUARD_V_MAGIC, a, (uintptr_t)(header ? a->header_word : a->footer_word));
 }
 
-/* Writable; what this batch writes has to be declared in it. */
-static int open_arena(const rguard_window *w, rguard_arena *a)
+/* Where nothing is undeclared the kernel refused the scan: what was written is not known. */
+static int found_undeclared(rguard_window *w, const rguard_arena *a,
+                            const struct rguard__undeclared *audit)
 {
-    int rv = rguard__seal_open(a);
-    if (rv == 0 && a->seal == RGUARD_SEAL_AUDIT && (w->unaudited == 0 || !a->unaudited)) {
-        rv = rguard__audit_begin(a);
-        if (rv != 0) {
-            (void)rguard__seal_close(a);
-        }
-    }
-    return rv;
+    rguard__audit_violation(&w->hit, a, audit, 0);
+    rguard__detected(&w->hit);
+    return close_violated(w);
 }
 
-/* Makes all arenas this window's, and writable; none of them when it returns an error. */
-static inline int hold_arenas(rguard_window *w)
-{
-    int rv = 0;
-    uint32_t n = 0;
-    for (; n < w->n_arenas; n++) {
-        rguard_arena *a = w->arenas[n];
-        if (a->window != NULL && a->window != w) {
-            rv = RGUARD_ESTATE; /* another window of another thread holds it */
-            break;
-        }
-        a->window = w; /* first, and cleared last: rguard__arenas_forked() goes by it */
-        if (w->seals && w->reading) {
-            rguard__seal_read(a);
-        }
-        if (w->seals && !w->reading && (rv = open_arena(w, a)) != 0) {
-            a->window = NULL;
-            break;
-        }
-    }
-    while (rv != 0 && n-- > 0) {
-        if (w->seals && !w->reading) {
-            (void)rguard__seal_close(w->arenas[n]);
-        }
-        w->arenas[n]->window = NULL;
-    }
-    return rv;
-}
+/* ---- open, finish ---------------------------------------------------------------------------- */
 
 static int open_window(rguard_window *w, uint64_t term, uint64_t index, bool reading,
                        struct rguard_violation *out)
@@ -174,25 +180,25 @@ static int open_window(rguard_window *w, uint64_t term, uint64_t index, bool rea
         return RGUARD_ESTATE;
     }
     int rv = !t->ready && rguard__trap_installed ? rguard__thread_init() : 0;
-    w->reading = reading;
-    if (rv == 0) {
-        rv = hold_arenas(w);
-    }
     if (rv != 0) {
-        w->reading = false;
         return rv;
     }
-    w->term = term;
-    w->index = index;
+    w->reading = reading;
+    rv = hold_arenas(w);
+    if (rv != 0) {
+        return rv;
+    }
+    t->term = term;
+    t->index = index;
     w->log_used = 0;
-    w->n_records = 0;
+    w->n_changes = 0;
     w->n_frees = 0;
     w->broken = false;
     w->broken_at = w->broken_pc = 0;
     w->reported = false;
     w->out = out;
     t->window = w;
-    const rguard_arena *bad = fast_check(w);
+    const rguard_arena *bad = rguard__window_bad_magic(w);
     if (__builtin_expect(bad != NULL, 0)) {
         return found_magic(w, bad);
     }
@@ -200,46 +206,15 @@ static int open_window(rguard_window *w, uint64_t term, uint64_t index, bool rea
     return 0;
 }
 
-/* Compares what was written with what was declared, in all arenas; the first one that differs, or
- * NULL. */
-static rguard_arena *audit_all(rguard_window *w, struct rguard__audit *audit)
-{
-    rguard_arena *bad = NULL;
-    w->unaudited = 0;
-    rguard__enter();
-    for (uint32_t i = 0; i < w->n_arenas; i++) {
-        rguard_arena *a = w->arenas[i];
-        struct rguard__audit one = {0, 0, 0};
-        if (a->seal == RGUARD_SEAL_AUDIT && !RGUARD__IS_OFF(w->off, RGUARD__OFF_AUDIT) &&
-            (rguard__audit_scan(a, &one) != 0 || one.undeclared > 0) && bad == NULL) {
-            bad = a;
-            *audit = one;
-        }
-    }
-    rguard__leave();
-    return bad;
-}
-
-/* Where nothing is undeclared the kernel refused the scan: what was written is not known. */
-static int found_undeclared(rguard_window *w, const rguard_arena *a,
-                            const struct rguard__audit *audit)
-{
-    rguard__violation_init(&w->hit, RGUARD_V_UNDECLARED_WRITE, RGUARD_CLASS_IMPRECISE, a,
-                           (uintptr_t)audit->first, 0);
-    w->hit.pages = (uint32_t)audit->undeclared;
-    w->hit.access = RGUARD_ACCESS_WRITE;
-    rguard__detected(&w->hit);
-    return settle(w);
-}
-
-/* The body came back by itself. What it has damaged is damage whether the window is kept or undone. */
+/* The body came back by itself. What it has damaged is damage whether the window is kept or
+ * rewound. */
 static int finish(rguard_window *w, int body_rv)
 {
     w->mode = RGUARD__BRACKET; /* from here on nothing lands */
     if (__builtin_expect(w->reported, 0)) {
-        return settle(w);
+        return close_violated(w);
     }
-    const rguard_arena *bad = fast_check(w);
+    const rguard_arena *bad = rguard__window_bad_magic(w);
     if (__builtin_expect(bad != NULL, 0)) {
         return found_magic(w, bad);
     }
@@ -248,8 +223,8 @@ static int finish(rguard_window *w, int body_rv)
         return body_rv;
     }
     if (w->audits && (body_rv != 0 || ++w->unaudited >= w->audit_every)) {
-        struct rguard__audit audit;
-        rguard_arena *a = audit_all(w, &audit);
+        struct rguard__undeclared audit;
+        rguard_arena *a = rguard__window_audit(w, &audit);
         if (a != NULL) {
             return found_undeclared(w, a, &audit);
         }
@@ -257,25 +232,28 @@ static int finish(rguard_window *w, int body_rv)
     if (w->broken && body_rv != 0) {
         return found_broken(w);
     }
-    uintptr_t at = rguard__log_damage(w);
+    uintptr_t at = rguard__undo_damage(w);
     if (__builtin_expect(at != 0, 0)) {
         uint32_t kind = at == (uintptr_t)w->log ? RGUARD_V_UNDO : RGUARD_V_CANARY;
         return found(w, kind, rguard__window_arena(w, at), at);
     }
     if (body_rv != 0) {
-        rguard__log_undo(w);
+        rguard__undo_rewind(w);
         if (w->broken) {
             return found_broken(w);
         }
     } else if (w->n_frees > 0) {
-        rguard__log_keep(w);
+        rguard__undo_keep(w);
     }
     close_window(w);
     return body_rv;
 }
 
-/* The kernel starts a signal handler with the default modes, and a body may have set others. After a window
- * that failed the thread computes on as before it: else the same entry gives other bits than elsewhere. */
+/* ---- with the trap --------------------------------------------------------------------------- */
+
+/* The kernel starts a signal handler with the default modes, and a body may have set others. After
+ * a window that failed the thread computes on as before it: else the same entry gives other bits
+ * than elsewhere. */
 static inline void save_modes(struct rguard__float_modes *m)
 {
 #if defined(__x86_64__)
@@ -300,7 +278,7 @@ static void load_modes(const struct rguard__float_modes *m)
 #endif
 }
 
-/* Reached by _longjmp from the handler or from rguard__refuse(). The stack below this frame is
+/* Reached by _longjmp from the trap or from raise.c. The stack below this frame is
  * gone; what is needed is in the control mapping. A frame whose canaries are damaged cannot be
  * returned through. */
 static int landed(uint64_t low, uint64_t high)
@@ -314,7 +292,7 @@ static int landed(uint64_t low, uint64_t high)
         high != w->canary_high) {
         rguard__die(&w->hit);
     }
-    return settle(w);
+    return close_violated(w);
 }
 
 static int run(rguard_window *w, uint64_t term, uint64_t index, int (*body)(void *user), void *user,
@@ -338,7 +316,8 @@ static int run(rguard_window *w, uint64_t term, uint64_t index, int (*body)(void
     }
     w->mode = RGUARD__RUNNING;
     int body_rv = body(user);
-    /* A body that forked comes back in the child too, where the window is disabled and holds nothing. */
+    /* A body that forked comes back in the child too, where the window is disabled and holds
+     * nothing. */
     rv = __builtin_expect(rguard__thread.window == w, 1) ? finish(w, body_rv) : RGUARD_ESTATE;
     if (__builtin_expect(rv != 0, 0)) {
         load_modes(&w->modes);
@@ -357,6 +336,8 @@ int rguard_window_read(rguard_window *w, uint64_t term, uint64_t index, int (*bo
 {
     return run(w, term, index, body, user, true, v);
 }
+
+/* ---- without it ------------------------------------------------------------------------------ */
 
 int rguard_window_begin(rguard_window *w, uint64_t term, uint64_t index)
 {
@@ -385,131 +366,4 @@ int rguard_window_abort(rguard_window *w)
     }
     int rv = finish(w, RGUARD_ECANCELED);
     return rv == RGUARD_ECANCELED ? 0 : rv;
-}
-
-/* ---- after a violation ----------------------------------------------------------------------- */
-
-/* Slots on every page the window touched and around the faulting address, and the magic words. */
-static bool surroundings_intact(const rguard_window *w)
-{
-    if (fast_check(w) != NULL) {
-        return false;
-    }
-    const rguard_arena *hit = rguard__window_arena(w, w->hit.address);
-    return (hit == NULL || rguard__slots_near(hit, w->hit.address, 1, 1)) &&
-           rguard__log_surroundings(w);
-}
-
-/* A store that a slot's guard stopped has most likely come through the object, up to its last byte.
- * Was that byte declared in this window, or the slot handed out or taken back in it? */
-static bool arrived_declared(const rguard_window *w)
-{
-    const struct rguard_violation *v = &w->hit;
-    const rguard_arena *a = rguard__window_arena(w, v->address);
-    struct rguard__slot s;
-    return (v->kind != RGUARD_V_SLOT_GUARD && v->kind != RGUARD_V_IO) || a == NULL ||
-           v->access == RGUARD_ACCESS_READ || !rguard__slot_find(a, v->address, &s) ||
-           s.state == RGUARD__HELD || rguard__log_reaches_end(w, &s);
-}
-
-/* Undoes, verifies, gives the record its final class, closes the window. */
-static int settle(rguard_window *w)
-{
-    struct rguard_violation *v = &w->hit;
-    if (!w->broken) {
-        rguard__log_undo(w);
-    }
-    struct rguard__audit audit;
-    if (w->audits && !w->reading && v->kind != RGUARD_V_UNDECLARED_WRITE &&
-        audit_all(w, &audit) != NULL) {
-        v->class_ = RGUARD_CLASS_IMPRECISE; /* the undo log does not cover it */
-        v->pages = (uint32_t)audit.undeclared;
-    }
-    rguard__enter();
-    if (w->broken || !surroundings_intact(w) || !arrived_declared(w)) {
-        v->class_ = RGUARD_CLASS_IMPRECISE;
-    }
-    rguard__leave();
-    if (w->bad_term != w->term || w->bad_index != w->index) {
-        w->bad_count = 0;
-    }
-    v->repeat = w->bad_count++;
-    w->bad_term = w->term;
-    w->bad_index = w->index;
-    rguard__record(v);
-    if (w->out != NULL) {
-        *w->out = *v;
-    }
-    close_window(w);
-    return RGUARD_EVIOLATION;
-}
-
-/* ---- raised by the body or on its behalf -------------------------------------------------------- */
-
-/* Kinds that stopped the bad thing before it happened. */
-static bool stopped_in_time(uint32_t kind)
-{
-    return kind == RGUARD_V_DOUBLE_FREE || kind == RGUARD_V_WRONG_ARENA ||
-           kind == RGUARD_V_ENVELOPE || kind == RGUARD_V_INJECTED || kind == RGUARD_V_SELFTEST;
-}
-
-__attribute__((noreturn)) static void leave_window(rguard_window *w)
-{
-    w->mode = RGUARD__BRACKET; /* a fault in a hook must not land here */
-    rguard__detected(&w->hit);
-    _longjmp(w->env, 1);
-}
-
-__attribute__((noreturn)) static void raise_violation(rguard_window *w, uint32_t kind,
-                                                      const rguard_arena *a, uintptr_t address,
-                                                      uintptr_t pc)
-{
-    rguard__violation_init(&w->hit, kind,
-                           stopped_in_time(kind) ? RGUARD_CLASS_PRECISE : RGUARD_CLASS_IMPRECISE, a,
-                           address, pc);
-    leave_window(w);
-}
-
-void rguard__report(const struct rguard_violation *v)
-{
-    rguard_window *w = rguard__thread.window;
-    if (w != NULL && w->mode == RGUARD__RUNNING) {
-        w->hit = *v;
-        leave_window(w);
-    }
-    rguard__detected(v);
-    rguard__record(v);
-}
-
-int rguard__refuse(const rguard_arena *a, int err, uintptr_t address, uintptr_t pc)
-{
-    uint32_t kind = err == RGUARD_EDOUBLEFREE   ? RGUARD_V_DOUBLE_FREE
-                    : err == RGUARD_EWRONGARENA ? RGUARD_V_WRONG_ARENA
-                                                : RGUARD_V_CANARY;
-    struct rguard_violation v;
-    uint32_t class_ = stopped_in_time(kind) ? RGUARD_CLASS_PRECISE : RGUARD_CLASS_IMPRECISE;
-    rguard__violation_init(&v, kind, class_, a, address, pc);
-    rguard__report(&v);
-    return err;
-}
-
-int rguard_expect(const void *p, size_t len, uint32_t crc)
-{
-    struct rguard_violation v;
-    if (__builtin_expect(rguard_crc32c(0, p, len) == crc, 1) || RGUARD_TEST_OFF("expect")) {
-        return 0;
-    }
-    rguard__violation_init(&v, RGUARD_V_VALUE, RGUARD_CLASS_IMPRECISE, NULL, (uintptr_t)p,
-                           (uintptr_t)__builtin_return_address(0));
-    rguard__report(&v);
-    return RGUARD_ECHECKSUM;
-}
-
-int rguard_window_raise(uint32_t kind)
-{
-    rguard_window *w = rguard__thread.window;
-    if (w == NULL || w->mode != RGUARD__RUNNING) {
-        return RGUARD_ESTATE;
-    }
-    raise_violation(w, kind, NULL, 0, (uintptr_t)__builtin_return_address(0));
 }

@@ -162,7 +162,7 @@ static void child_declared(void)
 static void child_damaged_image(void)
 {
     fill(RGUARD_SLOTS_PACKED, RGUARD_SEAL_CANARY);
-    uint8_t *shadow = *(uint8_t **)(void *)((uint8_t *)image + rguard__image_shadow_at);
+    uint8_t *shadow = rguard__image_shadow(image);
     shadow += (size_t)(slots[1] - arena->body) & ~(rguard__page - 1);
     CHECK(mprotect(shadow, rguard__page, PROT_READ | PROT_WRITE) == 0);
     raw_store(shadow + 100, (uint8_t)~raw_load(shadow + 100));
@@ -181,7 +181,7 @@ static void child_image_is_sealed(void)
 {
     CHECK(rguard_guard_init(NULL) == 0);
     fill(RGUARD_SLOTS_PACKED, RGUARD_SEAL_CANARY);
-    uint8_t *shadow = *(uint8_t **)(void *)((uint8_t *)image + rguard__image_shadow_at);
+    uint8_t *shadow = rguard__image_shadow(image);
     raw_store(shadow, 1);
 }
 

@@ -4,7 +4,7 @@
 
 #include "test_kv_util.h"
 
-#include "guard_internal.h" /* where an arena's bytes are */
+#include "guard/memory/arena.h" /* where an arena's bytes are */
 
 static void test_commands(void **state)
 {

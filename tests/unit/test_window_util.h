@@ -22,7 +22,7 @@
 
 #include <raftguard/guard.h>
 
-#include "guard_internal.h"
+#include "guard/window/window.h"
 
 /* cmocka's asserts jump to the parent's stack: a child says where it failed and exits. */
 #define CHECK(expr)                                                             \

@@ -1,0 +1,160 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Runtimes (a JVM, Go) take faults as part of their work. So a fault outside a running window, at
+ * nobody's address, goes to the program's own handler before it counts:
+ *
+ *     asked --> jumps away, or returns and the program goes on ----------------> no fault
+ *       |
+ *       +-----> returns, and the same happens again; gives its signal back to
+ *               the kernel; calls abort() or exit(); takes long (watch.c) -----> counts
+ *
+ * Invariant: what counts is reported before the process can end of it. Out of reach are an _exit()
+ * by the handler, and a fault of its own while it has that signal blocked. */
+#include "guard/fault/fault.h"
+
+#include <errno.h>
+#include <linux/futex.h>
+#include <stdlib.h>
+#include <sys/syscall.h>
+#include <ucontext.h>
+#include <unistd.h>
+
+/* Doubt about a handler adds up. */
+#define UNCLEAR 1u  /* it returned, and nothing is to be seen of what it did */
+#define NOTHING 8u  /* nor can the page be used */
+#define ENOUGH  16u /* at the same place, one after the other */
+
+#if defined(__x86_64__)
+#define REGISTERS(uc) ((uc)->uc_mcontext.gregs)
+#define REGISTERS_LEN sizeof(((ucontext_t *)0)->uc_mcontext.gregs)
+#elif defined(__aarch64__)
+#define REGISTERS(uc) (&(uc)->uc_mcontext)
+#define REGISTERS_LEN offsetof(mcontext_t, __reserved)
+#endif
+
+static RGUARD__PER_THREAD struct
+{
+    struct rguard_violation *v;    /* what a handler is being asked for, or NULL */
+    uintptr_t fp;                  /* the frame where that was */
+    struct rguard__asked *watched; /* or NULL */
+} asked;
+
+static RGUARD__PER_THREAD struct
+{
+    uintptr_t pc, address;
+    uint32_t sum;
+} doubt;
+
+/* It is told where the fault was, and has its signal blocked meanwhile, so that one that it sends
+ * to end the process waits until it is back. */
+bool rguard__can_repair(const struct sigaction *act)
+{
+    return (act->sa_flags & (SA_SIGINFO | SA_NODEFER)) == SA_SIGINFO;
+}
+
+/* Can the program do at @address what it was about to? The kernel tries: it compares a word there,
+ * or adds 0 to it, and says EFAULT where the program would fault. */
+static bool usable(uintptr_t address, uint32_t access)
+{
+    static const struct timespec at_once = {0, 0};
+    uint32_t own = 0;
+    uintptr_t word = address & ~(uintptr_t)3;
+    long rv = access == RGUARD_ACCESS_WRITE
+                  ? syscall(SYS_futex, &own, FUTEX_WAKE_OP | FUTEX_PRIVATE_FLAG, 0, 0, word,
+                            FUTEX_OP(FUTEX_OP_ADD, 0, FUTEX_OP_CMP_LT, -2048))
+                  : syscall(SYS_futex, word, FUTEX_WAIT | FUTEX_PRIVATE_FLAG, 0, &at_once, NULL, 0);
+    return rv >= 0 || errno != EFAULT;
+}
+
+/* The kernel would end the process the next time, and ask nobody. */
+static bool gave_up(int sig)
+{
+    struct sigaction now;
+    return sigaction(sig, NULL, &now) != 0 || !rguard__is_handler(&now);
+}
+
+/* With the signals blocked that the kernel would have blocked; our own return ends that. */
+static void call_previous(const struct rguard__signal *s)
+{
+    const struct sigaction *act = rguard__previous(s->signo);
+    sigset_t mask = act->sa_mask;
+    if ((act->sa_flags & SA_NODEFER) == 0) {
+        sigaddset(&mask, s->signo);
+    }
+    sigaddset(&mask, RGUARD__ASKED_SIGNAL);
+    pthread_sigmask(SIG_BLOCK, &mask, NULL);
+    rguard__chain(s);
+    rguard__rights_resume(s->context);
+}
+
+/* A repair shows in the registers, or in the page. */
+static bool repairs(const struct rguard__signal *s, const struct rguard_violation *v)
+{
+    const ucontext_t *uc = s->context;
+    uint8_t before[REGISTERS_LEN];
+    bool was_usable = usable(v->address, v->access);
+    if (doubt.pc != v->pc || doubt.address != v->address) {
+        doubt.sum = 0;
+    }
+    memcpy(before, REGISTERS(uc), sizeof before);
+    call_previous(s);
+    if (gave_up(s->signo)) {
+        return false;
+    }
+    bool is_usable = usable(v->address, v->access);
+    if (memcmp(before, REGISTERS(uc), sizeof before) != 0 || (is_usable && !was_usable)) {
+        doubt.sum = 0;
+        return true;
+    }
+    doubt.pc = v->pc;
+    doubt.address = v->address;
+    doubt.sum += is_usable ? UNCLEAR : NOTHING;
+    return doubt.sum < ENOUGH;
+}
+
+bool rguard__ask(const struct rguard__signal *s, struct rguard_violation *v)
+{
+    const ucontext_t *uc = s->context;
+    bool can_watch = sigismember(&uc->uc_sigmask, RGUARD__ASKED_SIGNAL) == 0;
+    asked.v = v;
+    asked.fp = s->fp;
+    asked.watched = can_watch ? rguard__watch_begin(v, s->fp) : NULL;
+    bool repaired = repairs(s, v);
+    if (repaired) {
+        rguard__ask_forget();
+    } else {
+        rguard__ask_failed(s->signo);
+    }
+    rguard__thread.handling = 0;
+    return repaired;
+}
+
+void rguard__ask_forget(void)
+{
+    if (asked.v != NULL) {
+        (void)rguard__watch_end(asked.watched, rguard__thread.tid);
+        asked.v = NULL;
+    }
+}
+
+void rguard__ask_failed(int signo)
+{
+    struct rguard_violation *v = asked.v;
+    asked.v = NULL;
+    if (v != NULL && rguard__watch_end(asked.watched, rguard__thread.tid)) {
+        rguard__thread.handling = 1;
+        rguard__fatal(v, signo, asked.fp);
+    }
+}
+
+static void at_exit(void)
+{
+    if (asked.v != NULL && rguard__inside_handler((uintptr_t)__builtin_frame_address(0))) {
+        rguard__ask_failed(asked.v->signo);
+    }
+}
+
+void rguard__ask_watch_exit(void)
+{
+    static bool registered;
+    registered = registered || atexit(at_exit) == 0;
+}

@@ -1,0 +1,92 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Whose address has faulted, and what is there: an outer guard, a sealed page, the guard of a slot,
+ * a slot in quarantine, the end of a stack, or nothing that we know.
+ *
+ * Invariant: only the table of arenas and control mappings are read, never an arena's body. */
+#include "guard/fault/fault.h"
+
+#define STACK_PROBE ((uintptr_t)128 << 10) /* how far ahead a runtime tries its stack */
+
+/* Of an arena of the open window, PRECISE are: a live guarded slot hit in its own guard page (the
+ * object ends where the page begins, so nothing came before), and a freed slot that has had no
+ * accessible page since it was freed. */
+static void attribute_slot(struct rguard_violation *v, const rguard_arena *a)
+{
+    size_t page = (size_t)v->offset >> rguard__page_shift;
+    const struct rguard__page *span = rguard__guarded_span(a->pages, page);
+    if (span == NULL) {
+        return;
+    }
+    size_t guard = rguard__guard_page(span);
+    bool held = rguard__span_hidden(a, span);
+    if (page != guard && !held) {
+        return;
+    }
+    v->kind = page == guard ? RGUARD_V_SLOT_GUARD : RGUARD_V_USE_AFTER_FREE;
+    v->slot_offset = v->offset - (int64_t)(guard << rguard__page_shift);
+    rguard__slot_history(a, page, v);
+    if ((span->state == RGUARD__LIVE || held) && a->window != NULL &&
+        a->window == rguard__thread.window) {
+        v->class_ = RGUARD_CLASS_PRECISE;
+    }
+}
+
+/* A page that holds data, or magic words, and is read-only at the moment. */
+static bool is_sealed(const struct rguard_violation *v, const rguard_arena *a)
+{
+    if (v->access == RGUARD_ACCESS_READ || (a->alias == 0 && !rguard__sealed(a)) ||
+        !rguard__between_guards(a, v->address)) {
+        return false;
+    }
+    return !rguard__in_body(a, v->address) || !rguard__page_void(a, rguard__page_of(a, v->address));
+}
+
+void rguard__attribute(struct rguard_violation *v, int signo)
+{
+    v->class_ = RGUARD_CLASS_IMPRECISE;
+    if (signo == SIGILL || signo == SIGTRAP || signo == SIGFPE || signo == SIGABRT) {
+        v->kind = RGUARD_V_SIGNAL;
+        return;
+    }
+    v->kind = RGUARD_V_WILD;
+    const rguard_arena *a = rguard__arena_at(v->address, RGUARD__PUBLIC);
+    bool hidden = a == NULL;
+    if (hidden) {
+        a = rguard__arena_at(v->address, RGUARD__HIDDEN);
+    }
+    if (a == NULL) {
+        return;
+    }
+    rguard__name_arena(v, a);
+    if (signo == SIGBUS) { /* the memory itself is gone: a truncated file, a bad module */
+        v->kind = RGUARD_V_SIGNAL;
+        return;
+    }
+    if (hidden) { /* the writable view: reached by overruns only */
+        v->offset -= a->alias;
+        v->kind = v->offset < 0 ? RGUARD_V_GUARD_LOW : RGUARD_V_GUARD_HIGH;
+    } else if (is_sealed(v, a)) {
+        v->kind = RGUARD_V_SEALED_WRITE;
+        v->class_ = rguard__thread.window != NULL ? RGUARD_CLASS_PRECISE : v->class_;
+    } else if (v->address < (uintptr_t)a->body) {
+        v->kind = RGUARD_V_GUARD_LOW;
+    } else if (v->address >= (uintptr_t)a->body_end) {
+        v->kind = RGUARD_V_GUARD_HIGH;
+    } else {
+        attribute_slot(v, a);
+    }
+}
+
+/* Below the end of this thread's stack, or in its guard, and the stack pointer is near. Where a
+ * thread has never called us (most of a JVM's) that end is not known, and the stack pointer alone
+ * tells. */
+bool rguard__is_stack_overflow(uintptr_t address, uintptr_t sp)
+{
+    uintptr_t low = rguard__thread.stack_low;
+    uintptr_t apart = address > sp ? address - sp : sp - address;
+    if (low == 0) {
+        return apart <= (address < sp ? STACK_PROBE : rguard__page);
+    }
+    return apart <= RGUARD__FRAME_MAX && address + RGUARD__FRAME_MAX >= low &&
+           address < low + RGUARD__STACK_GUARD_MAX;
+}

@@ -1,0 +1,86 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What the kernel tells a signal handler, in the same words for x86-64 and arm64.
+ *
+ * Invariant: si_code only tells faults of the program from signals that somebody sent. It never
+ * decides whose fault it is: a guard page and an unmapped page look alike. */
+#include "guard/fault/fault.h"
+
+#include <ucontext.h>
+
+#if defined(__x86_64__)
+#define PAGE_FAULT  14
+#define ERROR_WRITE 2
+
+static uint32_t access_of(const mcontext_t *mc)
+{
+    if (mc->gregs[REG_TRAPNO] != PAGE_FAULT) {
+        return RGUARD_ACCESS_UNKNOWN;
+    }
+    return (mc->gregs[REG_ERR] & ERROR_WRITE) != 0 ? RGUARD_ACCESS_WRITE : RGUARD_ACCESS_READ;
+}
+
+static void read_registers(const mcontext_t *mc, struct rguard__signal *s)
+{
+    s->pc = (uintptr_t)mc->gregs[REG_RIP];
+    s->sp = (uintptr_t)mc->gregs[REG_RSP];
+    s->fp = (uintptr_t)mc->gregs[REG_RBP];
+}
+
+#elif defined(__aarch64__)
+#define ESR_CLASS(esr) ((esr) >> 26 & 0x3f)
+#define ESR_CODE_ABORT 0x20
+#define ESR_DATA_ABORT 0x24
+#define ESR_WRITE      (1u << 6)
+#define ESR_CACHE      (1u << 8) /* maintenance: reported as a write, but needs only to read */
+
+/* Load or store? The exception's syndrome tells, one of the records behind the registers.
+ * @source Linux, arch/arm64/include/uapi/asm/sigcontext.h */
+static uint32_t access_of(const mcontext_t *mc)
+{
+    struct esr_context r;
+    for (size_t at = 0; at + sizeof r <= sizeof mc->__reserved; at += r.head.size) {
+        memcpy(&r, mc->__reserved + at, sizeof r);
+        if (r.head.size == 0) {
+            break;
+        }
+        if (r.head.magic == ESR_MAGIC && ESR_CLASS(r.esr) == ESR_DATA_ABORT) {
+            bool store = (r.esr & (ESR_WRITE | ESR_CACHE)) == ESR_WRITE;
+            return store ? RGUARD_ACCESS_WRITE : RGUARD_ACCESS_READ;
+        }
+        if (r.head.magic == ESR_MAGIC && ESR_CLASS(r.esr) == ESR_CODE_ABORT) {
+            return RGUARD_ACCESS_READ;
+        }
+    }
+    return RGUARD_ACCESS_UNKNOWN;
+}
+
+static void read_registers(const mcontext_t *mc, struct rguard__signal *s)
+{
+    s->pc = (uintptr_t)mc->pc;
+    s->sp = (uintptr_t)mc->sp;
+    s->fp = (uintptr_t)mc->regs[29];
+}
+
+#else
+#error "the trap knows x86-64 and arm64"
+#endif
+
+/* SI_KERNEL is a fault without an address, such as one at an address that is not canonical. */
+static bool is_located(int sig, const siginfo_t *si)
+{
+    if (si->si_code <= 0 || si->si_code == SI_KERNEL || sig == SIGABRT) {
+        return false;
+    }
+    return sig != SIGBUS || (si->si_code != BUS_MCEERR_AR && si->si_code != BUS_MCEERR_AO);
+}
+
+struct rguard__signal rguard__signal_read(int signo, siginfo_t *info, void *context)
+{
+    const mcontext_t *mc = &((const ucontext_t *)context)->uc_mcontext;
+    struct rguard__signal s = {.signo = signo, .info = info, .context = context};
+    read_registers(mc, &s);
+    s.access = signo == SIGSEGV ? access_of(mc) : RGUARD_ACCESS_UNKNOWN;
+    s.located = is_located(signo, info);
+    s.sent = !s.located && info->si_code != SI_KERNEL;
+    return s;
+}

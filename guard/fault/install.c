@@ -1,0 +1,79 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* rguard_guard_init() and rguard_guard_fini(). The first user that wants the trap installs it, and
+ * the last user of all removes it.
+ *
+ * Invariant: whatever the handler needs is made before it can run. */
+#include "guard/fault/fault.h"
+
+#include <raftguard/crc32c.h>
+
+#include <errno.h>
+
+static unsigned users;
+
+static int install(void)
+{
+    int rv = rguard__thread_init();
+    if (rv != 0) {
+        return rv;
+    }
+    rguard__thread.ready = false; /* programs block signals after such calls: once more, then */
+    rv = rguard__handlers_install(rguard__trap);
+    if (rv != 0) {
+        return rv;
+    }
+    rguard__trap_installed = true;
+    if (rguard__can_repair(rguard__previous(SIGSEGV))) {
+        rguard__watch_start();
+        rguard__ask_watch_exit();
+    }
+    return 0;
+}
+
+int rguard_guard_init(const struct rguard_guard_options *options)
+{
+    static const struct rguard_guard_options defaults = {.size = sizeof defaults};
+    const struct rguard_guard_options *o = options != NULL ? options : &defaults;
+    if (o->size < offsetof(struct rguard_guard_options, share_signals)) {
+        return -EINVAL;
+    }
+    if (o->crash_file != NULL && strlen(o->crash_file) >= RGUARD__CRASH_PATH_MAX) {
+        return -ENAMETOOLONG;
+    }
+    int rv = rguard__memory_init();
+    if (rv != 0) {
+        return rv;
+    }
+    rguard__asan_listen();
+    (void)rguard_crc32c(0, "", 0); /* chooses its back end: the handler may not */
+    rguard__trap_options.off = rguard__off_flags();
+    rguard__trap_options.share_signals |= o->size >= sizeof *o && o->share_signals;
+    rv = o->keep_signals || rguard__trap_installed ? 0 : install();
+    if (rv != 0) {
+        return rv;
+    }
+    if (o->crash_file != NULL) {
+        rguard__crash_path(o->crash_file);
+    }
+    users++;
+    return 0;
+}
+
+void rguard_guard_fini(void)
+{
+    if (users == 0 || --users > 0) {
+        return;
+    }
+    if (rguard__trap_installed) {
+        rguard__watch_stop();
+        rguard__handlers_remove();
+        rguard__trap_installed = false;
+    }
+    rguard__crash_path("");
+    rguard__trap_options.share_signals = false;
+}
+
+bool rguard__trap_declined(void)
+{
+    return users > 0 && !rguard__trap_installed;
+}

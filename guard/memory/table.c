@@ -1,0 +1,101 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Which addresses are whose, for any thread and for the signal handler, without a lock. The ranges
+ * stand here and not only in the arenas, because another thread may be unmapping those.
+ *
+ * Invariant: what was read of a place is one arena's if its turn was the same odd number before and
+ * after. */
+#include "guard/memory/memory.h"
+
+#include <errno.h>
+
+struct place
+{
+    uint64_t turn;       /* grows when an arena comes and when it goes: odd while there is one */
+    rguard_arena *arena; /* NULL: the place is free */
+    uintptr_t from[2];   /* of each view, guards included */
+    size_t bytes[2];
+};
+
+struct table
+{
+    uint32_t used; /* places that ever were: nobody looks further */
+    struct place places[RGUARD__ARENAS];
+};
+
+static struct table *table;
+
+rguard_arena *rguard__arena_at(uintptr_t address, enum rguard__view view)
+{
+    const struct table *t = table;
+    uint32_t used = t != NULL ? __atomic_load_n(&t->used, __ATOMIC_ACQUIRE) : 0;
+    for (uint32_t i = 0; i < used; i++) {
+        const struct place *p = &t->places[i];
+        uint64_t turn = __atomic_load_n(&p->turn, __ATOMIC_ACQUIRE);
+        uintptr_t from = __atomic_load_n(&p->from[view], __ATOMIC_ACQUIRE);
+        size_t bytes = __atomic_load_n(&p->bytes[view], __ATOMIC_ACQUIRE);
+        if (turn % 2 == 0 || address - from >= bytes) {
+            continue;
+        }
+        rguard_arena *a = __atomic_load_n(&p->arena, __ATOMIC_ACQUIRE);
+        if (__atomic_load_n(&p->turn, __ATOMIC_RELAXED) == turn) { /* all of it was one arena's */
+            return a;
+        }
+    }
+    return NULL;
+}
+
+rguard_arena *rguard__arena_by_id(uint32_t id)
+{
+    const struct place *p = &table->places[id - 1];
+    return id <= table->used && p->turn % 2 != 0 ? p->arena : NULL;
+}
+
+int rguard__table_init(void)
+{
+    table = rguard__control_map(sizeof *table);
+    return table != NULL ? 0 : -ENOMEM;
+}
+
+static void set_range(struct place *p, enum rguard__view view, const uint8_t *from, size_t bytes)
+{
+    __atomic_store_n(&p->from[view], (uintptr_t)from, __ATOMIC_RELEASE);
+    __atomic_store_n(&p->bytes[view], bytes, __ATOMIC_RELEASE);
+}
+
+int rguard__table_add(rguard_arena *a)
+{
+    struct table *t = table;
+    for (uint32_t i = 0; i < RGUARD__ARENAS; i++) {
+        struct place *p = &t->places[i];
+        uint32_t below = i; /* places are taken from below */
+        rguard_arena *nobody = NULL;
+        (void)__atomic_compare_exchange_n(&t->used, &below, i + 1, false, __ATOMIC_ACQ_REL,
+                                          __ATOMIC_RELAXED);
+        if (!__atomic_compare_exchange_n(&p->arena, &nobody, a, false, __ATOMIC_ACQ_REL,
+                                         __ATOMIC_RELAXED)) {
+            continue;
+        }
+        a->id = i + 1;
+        set_range(p, RGUARD__PUBLIC, a->map, a->map_bytes);
+        if (a->alias != 0) { /* with the guards of its control mapping */
+            set_range(p, RGUARD__HIDDEN, a->hidden - rguard__page,
+                      a->hidden_bytes + 2 * rguard__page);
+        }
+        __atomic_add_fetch(&p->turn, 1, __ATOMIC_RELEASE);
+        return 0;
+    }
+    return RGUARD_EBUSY;
+}
+
+void rguard__table_remove(const rguard_arena *a)
+{
+    struct place *p = &table->places[a->id - 1];
+    __atomic_add_fetch(&p->turn, 1, __ATOMIC_RELEASE);
+    set_range(p, RGUARD__HIDDEN, NULL, 0);
+    __atomic_store_n(&p->arena, NULL, __ATOMIC_RELEASE);
+}
+
+void rguard__table_remove_hidden(const rguard_arena *a)
+{
+    set_range(&table->places[a->id - 1], RGUARD__HIDDEN, NULL, 0);
+}

@@ -1,0 +1,67 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What valgrind is told, and loops that ASan does not see. checkers.h says why. */
+#include "guard/support/checkers.h"
+
+bool rguard__valgrind;
+
+#ifdef RGUARD__HAVE_VALGRIND
+#include <valgrind/memcheck.h>
+
+void rguard__find_valgrind(void)
+{
+    rguard__valgrind = RUNNING_ON_VALGRIND != 0;
+}
+
+void rguard__memcheck(void *p, size_t len, bool access)
+{
+    if (access) { /* an abort brings contents back that were always there */
+        (void)VALGRIND_MAKE_MEM_DEFINED(p, len);
+    } else {
+        (void)VALGRIND_MAKE_MEM_NOACCESS(p, len);
+    }
+}
+
+void rguard__memcheck_quiet(bool quiet)
+{
+    if (quiet) {
+        VALGRIND_DISABLE_ERROR_REPORTING;
+    } else {
+        VALGRIND_ENABLE_ERROR_REPORTING;
+    }
+}
+#else
+void rguard__find_valgrind(void)
+{
+}
+#endif
+
+#if RGUARD__ASAN
+/* volatile: else the compiler makes calls of memcpy and memset of these loops, which ASan checks.
+ */
+RGUARD__RAW void rguard__raw_copy(void *to, const void *from, size_t len)
+{
+    volatile uint8_t *t = to;
+    const volatile uint8_t *f = from;
+    for (size_t i = 0; i < len; i++) {
+        t[i] = f[i];
+    }
+}
+
+RGUARD__RAW void rguard__raw_fill(void *p, uint8_t byte, size_t len)
+{
+    volatile uint8_t *t = p;
+    for (size_t i = 0; i < len; i++) {
+        t[i] = byte;
+    }
+}
+
+RGUARD__RAW bool rguard__raw_is(const void *p, uint8_t byte, size_t len)
+{
+    const volatile uint8_t *f = p;
+    uint8_t differs = 0;
+    for (size_t i = 0; i < len; i++) {
+        differs |= (uint8_t)(f[i] ^ byte);
+    }
+    return differs == 0;
+}
+#endif

@@ -1,0 +1,97 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#ifndef RGUARD_GUARD_CHECKERS_H
+#define RGUARD_GUARD_CHECKERS_H
+
+/* Living with AddressSanitizer, ThreadSanitizer and valgrind.
+ *
+ * ASan and memcheck are told that everything in an arena but live objects is out of bounds, so that
+ * they report a bad store before it happens. Our own looks at canaries, slack and magic words must
+ * pass. ASan neither instruments nor intercepts functions marked RGUARD__RAW and the rguard__raw_*
+ * helpers; memcheck is kept quiet between rguard__enter() and rguard__leave(). */
+#include <stdbool.h>
+#include <stdint.h>
+#include <string.h>
+
+#if defined(__SANITIZE_ADDRESS__)
+#define RGUARD__ASAN 1
+#elif defined(__has_feature)
+#if __has_feature(address_sanitizer)
+#define RGUARD__ASAN 1
+#endif
+#if __has_feature(thread_sanitizer)
+#define RGUARD__TSAN 1
+#endif
+#endif
+#if defined(__SANITIZE_THREAD__)
+#define RGUARD__TSAN 1
+#endif
+#ifndef RGUARD__TSAN
+#define RGUARD__TSAN 0
+#endif
+#ifndef RGUARD__ASAN
+#define RGUARD__ASAN 0
+#endif
+
+#if RGUARD__ASAN
+#include <sanitizer/asan_interface.h>
+#define RGUARD__RAW              __attribute__((no_sanitize("address")))
+#define rguard__poison(p, len)   __asan_poison_memory_region(p, len)
+#define rguard__unpoison(p, len) __asan_unpoison_memory_region(p, len)
+#else
+#define RGUARD__RAW
+#define rguard__poison(p, len)   ((void)(p), (void)(len))
+#define rguard__unpoison(p, len) ((void)(p), (void)(len))
+#endif
+
+#pragma GCC visibility push(hidden)
+
+/* Whether the process runs under valgrind; always false in a build without its header. */
+extern bool rguard__valgrind;
+void rguard__find_valgrind(void);
+
+#if __has_include(<valgrind/memcheck.h>)
+#define RGUARD__HAVE_VALGRIND 1
+void rguard__memcheck(void *p, size_t len, bool access);
+void rguard__memcheck_quiet(bool quiet);
+#else
+#define rguard__memcheck(p, len, access) ((void)0)
+#define rguard__memcheck_quiet(quiet)    ((void)0)
+#endif
+
+/* memcpy(), memset(), and "are all bytes @byte?" for memory that may be poisoned. */
+#if RGUARD__ASAN
+void rguard__raw_copy(void *to, const void *from, size_t len);
+void rguard__raw_fill(void *p, uint8_t byte, size_t len);
+bool rguard__raw_is(const void *p, uint8_t byte, size_t len);
+#else
+static inline void rguard__raw_copy(void *to, const void *from, size_t len)
+{
+    memcpy(to, from, len);
+}
+
+static inline void rguard__raw_fill(void *p, uint8_t byte, size_t len)
+{
+    memset(p, byte, len);
+}
+
+/* In pieces of 16 bytes, the last of which may overlap: most calls are about 16 or 128. */
+typedef uint64_t rguard__piece __attribute__((vector_size(16), aligned(1), may_alias));
+static inline bool rguard__raw_is(const void *p, uint8_t byte, size_t len)
+{
+    const uint8_t *b = p;
+    uint64_t word = byte * 0x0101010101010101u;
+    rguard__piece want = {word, word}, differs = {0, 0};
+    if (len < sizeof want) {
+        return len == 0 || (b[0] == byte && memcmp(b, b + 1, len - 1) == 0);
+    }
+    for (size_t i = 0; i < len - sizeof want; i += sizeof want) {
+        differs |= *(const rguard__piece *)(const void *)(b + i) ^ want;
+    }
+    differs |= *(const rguard__piece *)(const void *)(b + len - sizeof want) ^ want;
+    return (differs[0] | differs[1]) == 0;
+}
+#endif
+
+#pragma GCC visibility pop
+
+#endif

@@ -1,0 +1,144 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What this kernel offers. It is asked by trying, never by its version: backports and seccomp
+ * filters make versions lie.
+ *
+ * Invariant: a try leaves nothing behind, and what RGUARD_FORCE names looks absent. */
+#include "guard/support/linux.h"
+#include "guard/support/support.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <sys/mman.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+#ifndef RGUARD__PAGE_IS_4096
+size_t rguard__page;
+unsigned rguard__page_shift;
+#endif
+bool rguard__madv_guard;
+bool rguard__vm_readv;
+
+static void *scratch_page(void)
+{
+    return mmap(NULL, rguard__page, PROT_READ | PROT_WRITE,
+                MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
+}
+
+int rguard__kernel_init(void)
+{
+#ifndef RGUARD__PAGE_IS_4096
+    rguard__page = (size_t)sysconf(_SC_PAGESIZE);
+    rguard__page_shift = (unsigned)__builtin_ctzl(rguard__page);
+#endif
+    rguard__vm_readv = !rguard__forced("no-vm-readv");
+    void *page = scratch_page();
+    if (page == MAP_FAILED) {
+        return -ENOMEM;
+    }
+    rguard__madv_guard = !rguard__forced("no-madv-guard") &&
+                         madvise(page, rguard__page, RGUARD__MADV_GUARD_INSTALL) == 0;
+    munmap(page, rguard__page);
+    return 0;
+}
+
+/* ---- using a facility ------------------------------------------------------------------------ */
+
+int rguard__uffd_open(void)
+{
+    if (rguard__forced("no-uffd")) {
+        return -ENOSYS;
+    }
+    int fd = (int)syscall(SYS_userfaultfd, O_CLOEXEC | RGUARD__UFFD_USER_MODE_ONLY);
+    if (fd < 0) {
+        return -errno;
+    }
+    struct rguard__uffd_api api = {.api = 0xaa,
+                                   .features = RGUARD__UFFD_WP_UNPOPULATED | RGUARD__UFFD_WP_ASYNC};
+    if (ioctl(fd, RGUARD__UFFD_API, &api) != 0) {
+        int rv = -errno;
+        close(fd);
+        return rv;
+    }
+    return fd;
+}
+
+int rguard__pagemap_open(void)
+{
+    if (rguard__forced("no-pagemap-scan")) {
+        return -ENOSYS;
+    }
+    int fd = open("/proc/self/pagemap", O_RDONLY | O_CLOEXEC);
+    return fd < 0 ? -errno : fd;
+}
+
+int rguard__memfd_open(void)
+{
+    return rguard__forced("no-memfd") ? -1 : memfd_create("rguard", MFD_CLOEXEC);
+}
+
+int rguard__pkey_alloc(unsigned rights)
+{
+    return rguard__forced("no-pkeys") || !rguard__rights_known() ? -1 : pkey_alloc(0, rights);
+}
+
+/* ---- trying one ------------------------------------------------------------------------------ */
+
+static bool try_descriptor(int fd)
+{
+    if (fd >= 0) {
+        close(fd);
+    }
+    return fd >= 0;
+}
+
+static bool try_huge_pages(void *page)
+{
+    return !rguard__forced("no-huge-pages") && madvise(page, rguard__page, MADV_HUGEPAGE) == 0;
+}
+
+static bool try_pagemap_scan(void *page)
+{
+    int fd = rguard__pagemap_open();
+    if (fd < 0) {
+        return false;
+    }
+    struct rguard__pm_range range = {0, 0, 0};
+    struct rguard__pm_scan scan = {.size = sizeof scan,
+                                   .start = (uintptr_t)page,
+                                   .end = (uintptr_t)page + rguard__page,
+                                   .vec = (uintptr_t)&range,
+                                   .vec_len = 1,
+                                   .category_mask = RGUARD__PAGE_PRESENT,
+                                   .return_mask = RGUARD__PAGE_PRESENT};
+    *(volatile char *)page = 1;
+    bool works = ioctl(fd, RGUARD__PAGEMAP_SCAN, &scan) == 1 && range.start == (uintptr_t)page;
+    close(fd);
+    return works;
+}
+
+static bool try_pkeys(void)
+{
+    /* Threads inherit rights, also to a key that is free again. */
+    int key = rguard__pkey_alloc(PKEY_DISABLE_ACCESS);
+    if (key >= 0) {
+        pkey_free(key);
+    }
+    return key >= 0;
+}
+
+int rguard__kernel_caps(struct rguard_guard_caps *caps)
+{
+    void *page = scratch_page();
+    if (page == MAP_FAILED) {
+        return -ENOMEM;
+    }
+    caps->madv_guard = rguard__madv_guard;
+    caps->huge_pages = try_huge_pages(page);
+    caps->userfaultfd_wp = try_descriptor(rguard__uffd_open());
+    caps->pagemap_scan = try_pagemap_scan(page);
+    caps->pkeys = try_pkeys();
+    caps->memfd = try_descriptor(rguard__memfd_open());
+    munmap(page, rguard__page);
+    return 0;
+}

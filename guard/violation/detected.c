@@ -1,0 +1,107 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A violation was just detected: a probe fires, the trace gets a line, the program's hooks run.
+ * This may be in a signal handler, while another thread adds or removes a hook.
+ *
+ * Invariant: a hook is called with the user pointer that it was added with, and no lock is
+ * taken. */
+#include "guard/violation/violation.h"
+
+#include <raftguard/trace.h>
+
+#include <errno.h>
+
+#if __has_include(<sys/sdt.h>)
+#include <sys/sdt.h>
+#define HAVE_SDT 1
+#endif
+
+#define MAX_HOOKS 8u
+
+struct hook
+{
+    uint64_t turn; /* grows when a hook is added and when it is removed: odd while there is one */
+    rguard_violation_hook fn;
+    void *user;
+};
+
+static struct hook hooks[MAX_HOOKS];
+
+void rguard__violation_now(struct rguard_violation *v)
+{
+    const struct rguard__thread *t = rguard__self();
+    v->term = t->window != NULL ? t->term : 0;
+    v->index = t->window != NULL ? t->index : 0;
+    v->monotonic_ns = rguard__clock_ns(CLOCK_MONOTONIC);
+    v->tid = rguard__tid();
+}
+
+/* One probe for every violation: perf, bpftrace and systemtap find raftguard:violation with (kind,
+ * class, address, arena id, index of the entry). A no-op instruction when nobody listens. */
+#ifdef __clang__
+#pragma clang diagnostic push
+#pragma clang diagnostic ignored "-Wgnu-zero-variadic-macro-arguments"
+#endif
+static void probe(const struct rguard_violation *v)
+{
+#ifdef HAVE_SDT
+    DTRACE_PROBE5(raftguard, violation, v->kind, v->class_, v->address, v->arena_id, v->index);
+#else
+    (void)v;
+#endif
+}
+#ifdef __clang__
+#pragma clang diagnostic pop
+#endif
+
+void rguard__detected(const struct rguard_violation *v)
+{
+    if (rguard__thread.private_) {
+        return;
+    }
+    probe(v);
+    rguard_trace(RGUARD_TRACE_DETECTED, v->term, v->index, v->kind, v->class_);
+    for (unsigned i = 0; i < MAX_HOOKS; i++) {
+        const struct hook *h = &hooks[i];
+        uint64_t turn = __atomic_load_n(&h->turn, __ATOMIC_ACQUIRE);
+        rguard_violation_hook fn = __atomic_load_n(&h->fn, __ATOMIC_ACQUIRE);
+        void *user = __atomic_load_n(&h->user, __ATOMIC_ACQUIRE);
+        if (turn % 2 != 0 && __atomic_load_n(&h->turn, __ATOMIC_RELAXED) == turn) {
+            fn(user, v); /* both are the same hook's */
+        }
+    }
+}
+
+void rguard__report(const struct rguard_violation *v, struct rguard_violation *out)
+{
+    rguard__detected(v);
+    rguard__record(v);
+    if (out != NULL) {
+        *out = *v;
+    }
+}
+
+int rguard_guard_hook_add(rguard_violation_hook hook, void *user)
+{
+    if (hook == NULL) {
+        return -EINVAL;
+    }
+    for (unsigned i = 0; i < MAX_HOOKS; i++) {
+        if (hooks[i].turn % 2 == 0) {
+            __atomic_store_n(&hooks[i].fn, hook, __ATOMIC_RELEASE);
+            __atomic_store_n(&hooks[i].user, user, __ATOMIC_RELEASE);
+            __atomic_add_fetch(&hooks[i].turn, 1, __ATOMIC_RELEASE);
+            return 0;
+        }
+    }
+    return RGUARD_EBUSY;
+}
+
+void rguard_guard_hook_remove(rguard_violation_hook hook, void *user)
+{
+    for (unsigned i = 0; i < MAX_HOOKS; i++) {
+        if (hooks[i].turn % 2 != 0 && hooks[i].fn == hook && hooks[i].user == user) {
+            __atomic_add_fetch(&hooks[i].turn, 1, __ATOMIC_RELEASE);
+            return;
+        }
+    }
+}

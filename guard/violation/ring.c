@@ -1,0 +1,81 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The last 64 violations of the process. Writers may be signal handlers and never wait. A reader
+ * that was lapped counts what it lost and goes on with the oldest one that is left.
+ *
+ * Invariant: cell n % 64 holds violation n completely if and only if its seq is n + 1, before and
+ * after it was copied. */
+#include "guard/violation/violation.h"
+
+#define CELLS 64u
+
+struct cell
+{
+    uint64_t seq; /* 0 while it is being written */
+    struct rguard_violation v;
+};
+
+static struct
+{
+    uint64_t head, tail, lost;
+    struct cell cells[CELLS];
+} ring;
+
+void rguard__record(const struct rguard_violation *v)
+{
+    if (rguard__thread.private_) {
+        return;
+    }
+    uint64_t n = __atomic_fetch_add(&ring.head, 1, __ATOMIC_RELAXED);
+    struct cell *cell = &ring.cells[n % CELLS];
+    __atomic_store_n(&cell->seq, 0, __ATOMIC_RELAXED);
+    __atomic_thread_fence(__ATOMIC_RELEASE);
+    memcpy(&cell->v, v, sizeof *v);
+    __atomic_store_n(&cell->seq, n + 1, __ATOMIC_RELEASE);
+}
+
+/* False: another reader was first. */
+static bool move_tail(uint64_t from, uint64_t to)
+{
+    return __atomic_compare_exchange_n(&ring.tail, &from, to, false, __ATOMIC_ACQ_REL,
+                                       __ATOMIC_RELAXED);
+}
+
+static bool take_oldest(struct rguard_violation *out)
+{
+    for (;;) {
+        uint64_t tail = __atomic_load_n(&ring.tail, __ATOMIC_ACQUIRE);
+        uint64_t head = __atomic_load_n(&ring.head, __ATOMIC_ACQUIRE);
+        if (tail == head) {
+            return false;
+        }
+        if (head - tail > CELLS) { /* lapped */
+            if (move_tail(tail, head - CELLS)) {
+                __atomic_fetch_add(&ring.lost, head - CELLS - tail, __ATOMIC_RELAXED);
+            }
+            continue;
+        }
+        struct cell *cell = &ring.cells[tail % CELLS];
+        if (__atomic_load_n(&cell->seq, __ATOMIC_ACQUIRE) != tail + 1) {
+            if (__atomic_load_n(&ring.head, __ATOMIC_ACQUIRE) - tail > CELLS) {
+                continue; /* overwritten meanwhile */
+            }
+            return false; /* its writer is not done */
+        }
+        struct rguard_violation copy = cell->v;
+        __atomic_thread_fence(__ATOMIC_ACQUIRE);
+        if (__atomic_load_n(&cell->seq, __ATOMIC_RELAXED) == tail + 1 &&
+            move_tail(tail, tail + 1)) {
+            *out = copy;
+            return true;
+        }
+    }
+}
+
+int rguard_violation_next(struct rguard_violation *out, uint64_t *lost)
+{
+    bool found = out != NULL && take_oldest(out);
+    if (lost != NULL) {
+        *lost = __atomic_load_n(&ring.lost, __ATOMIC_RELAXED);
+    }
+    return found;
+}

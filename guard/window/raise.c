@@ -1,0 +1,68 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Violations that a call finds: a free is refused, a value is not what was stored, the body gives
+ * up. In a running window they take the same way out as a fault, without the signal.
+ *
+ * Invariant: the jump is made only after the library's own work on the arena is done. */
+#include "guard/window/window.h"
+
+#include <raftguard/crc32c.h>
+
+/* Some kinds stop the bad thing before it happens. */
+static uint32_t class_of(uint32_t kind)
+{
+    bool in_time = kind == RGUARD_V_DOUBLE_FREE || kind == RGUARD_V_WRONG_ARENA ||
+                   kind == RGUARD_V_ENVELOPE || kind == RGUARD_V_INJECTED ||
+                   kind == RGUARD_V_SELFTEST;
+    return in_time ? RGUARD_CLASS_PRECISE : RGUARD_CLASS_IMPRECISE;
+}
+
+__attribute__((noreturn)) static void leave_window(rguard_window *w)
+{
+    w->mode = RGUARD__BRACKET; /* a fault in a hook must not land here */
+    rguard__detected(&w->hit);
+    _longjmp(w->env, 1);
+}
+
+void rguard__raise(const struct rguard_violation *v, struct rguard_violation *out)
+{
+    rguard_window *w = rguard__running_window();
+    if (w != NULL) {
+        w->hit = *v;
+        leave_window(w);
+    }
+    rguard__report(v, out);
+}
+
+int rguard__refuse(const rguard_arena *a, int err, uintptr_t address, uintptr_t pc)
+{
+    uint32_t kind = err == RGUARD_EDOUBLEFREE   ? RGUARD_V_DOUBLE_FREE
+                    : err == RGUARD_EWRONGARENA ? RGUARD_V_WRONG_ARENA
+                                                : RGUARD_V_CANARY;
+    struct rguard_violation v;
+    rguard__violation_init(&v, kind, class_of(kind), a, address, pc);
+    rguard__raise(&v, NULL);
+    return err;
+}
+
+int rguard_expect(const void *p, size_t len, uint32_t crc)
+{
+    struct rguard_violation v;
+    if (__builtin_expect(rguard_crc32c(0, p, len) == crc, 1) || RGUARD_TEST_OFF("expect")) {
+        return 0;
+    }
+    rguard__violation_init(&v, RGUARD_V_VALUE, RGUARD_CLASS_IMPRECISE, NULL, (uintptr_t)p,
+                           (uintptr_t)__builtin_return_address(0));
+    rguard__raise(&v, NULL);
+    return RGUARD_ECHECKSUM;
+}
+
+int rguard_window_raise(uint32_t kind)
+{
+    rguard_window *w = rguard__running_window();
+    if (w == NULL) {
+        return RGUARD_ESTATE;
+    }
+    rguard__violation_init(&w->hit, kind, class_of(kind), NULL, 0,
+                           (uintptr_t)__builtin_return_address(0));
+    leave_window(w);
+}

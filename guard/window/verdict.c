@@ -1,0 +1,83 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* After a violation: can the arenas be trusted again?
+ *
+ * Say a body declares an object of 64 bytes and writes 65. The guard page stops the last one, and
+ * the trap proposes PRECISE. Here the old bytes are put back, and everything nearby is looked at.
+ *
+ * Invariant: a class is only ever lowered. PRECISE stays if the undo log was complete and whole, no
+ * audit finds a write outside it, and magic words, the slots on every touched page and the
+ * neighbours of the faulting address are intact. */
+#include "guard/window/window.h"
+
+rguard_arena *rguard__window_audit(rguard_window *w, struct rguard__undeclared *found)
+{
+    rguard_arena *bad = NULL;
+    w->unaudited = 0;
+    rguard__enter();
+    for (uint32_t i = 0; i < w->n_arenas; i++) {
+        rguard_arena *a = w->arenas[i];
+        struct rguard__undeclared one = {0};
+        if (a->seal == RGUARD_SEAL_AUDIT && !RGUARD__IS_OFF(w->off, RGUARD__OFF_AUDIT) &&
+            (rguard__audit_scan(a, &one) != 0 || one.pages > 0) && bad == NULL) {
+            bad = a;
+            *found = one;
+        }
+    }
+    rguard__leave();
+    return bad;
+}
+
+/* Slots on every page the window touched and around the faulting address, and the magic words. */
+static bool surroundings_intact(const rguard_window *w)
+{
+    if (rguard__window_bad_magic(w) != NULL) {
+        return false;
+    }
+    const rguard_arena *hit = rguard__window_arena(w, w->hit.address);
+    return (hit == NULL || rguard__slots_near(hit, w->hit.address, 1, 1)) &&
+           rguard__undo_surroundings(w);
+}
+
+/* A store that a slot's guard stopped has most likely come through the object, up to its last byte.
+ * Was that byte declared in this window, or the slot handed out or taken back in it? */
+static bool arrived_declared(const rguard_window *w)
+{
+    const struct rguard_violation *v = &w->hit;
+    const rguard_arena *a = rguard__window_arena(w, v->address);
+    struct rguard__slot s;
+    return (v->kind != RGUARD_V_SLOT_GUARD && v->kind != RGUARD_V_IO) || a == NULL ||
+           v->access == RGUARD_ACCESS_READ || !rguard__slot_find(a, v->address, &s) ||
+           s.state == RGUARD__HELD || rguard__undo_reaches_end(w, &s);
+}
+
+/* How many violations in a row came before this one on the same entry. */
+static uint32_t count_repeat(rguard_window *w)
+{
+    const struct rguard__thread *t = rguard__self();
+    if (w->bad_term != t->term || w->bad_index != t->index) {
+        w->bad_term = t->term;
+        w->bad_index = t->index;
+        w->bad_count = 0;
+    }
+    return w->bad_count++;
+}
+
+void rguard__window_verdict(rguard_window *w)
+{
+    struct rguard_violation *v = &w->hit;
+    if (!w->broken) {
+        rguard__undo_rewind(w);
+    }
+    struct rguard__undeclared audit;
+    if (w->audits && !w->reading && v->kind != RGUARD_V_UNDECLARED_WRITE &&
+        rguard__window_audit(w, &audit) != NULL) {
+        v->class_ = RGUARD_CLASS_IMPRECISE; /* the undo log does not cover it */
+        v->pages = (uint32_t)audit.pages;
+    }
+    rguard__enter();
+    if (w->broken || !surroundings_intact(w) || !arrived_declared(w)) {
+        v->class_ = RGUARD_CLASS_IMPRECISE;
+    }
+    rguard__leave();
+    v->repeat = count_repeat(w);
+}
