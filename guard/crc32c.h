@@ -10,17 +10,16 @@
 extern "C" {
 #endif
 
-/* CRC32C (Castagnoli, reflected polynomial 0x82f63b78, initial value and final xor ~0), the one
- * checksum of frames, log batches, snapshots and envelopes.
+/* CRC32C, the one checksum of frames, log batches, snapshots and envelopes: Castagnoli's polynomial
+ * (0x82f63b78 reflected), initial value and final xor ~0. Of "123456789" it is 0xe3069283. Any
+ * thread, and a signal handler too once any call has been made.
  *
- * @crc is 0 for a fresh sum or the result of an earlier call to continue it:
- * rguard_crc32c(rguard_crc32c(0, a, n), b, m) is the sum of a followed by b.
- * rguard_crc32c(0, "123456789", 9) is 0xe3069283. Any thread, also from a signal handler once any
- * call has been made. Cost at 4 KiB: 17-28 GB/s with SSE4.2, at least that with libisal (49 GB/s with
- * AVX-512), 2 GB/s with tables; 15 GB/s at 256 bytes. */
+ * @crc: 0 for a fresh sum, or the result of an earlier call to continue it.
+ * Cost: at 4 KiB, 17-28 GB/s with SSE4.2, at least that with libisal, 49 GB/s with AVX-512, 2 GB/s
+ *       with tables; 15 GB/s at 256 bytes. */
 RGUARD_API uint32_t rguard_crc32c(uint32_t crc, const void *data, size_t len);
 
-/* "isal", "sse4.2", "armv8" or "slice8": what rguard_crc32c uses on this machine. */
+/* "avx512", "isal", "sse4.2", "armv8" or "slice8": what rguard_crc32c uses on this machine. */
 RGUARD_API const char *rguard_crc32c_backend(void);
 
 #ifdef __cplusplus

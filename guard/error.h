@@ -4,10 +4,11 @@
 
 #include <raftguard/version.h>
 
-/* Every function of raftguard that can fail returns an int: 0 for success, else a negative number,
- * either one of the codes below or a negated errno (-ENOSPC, -EIO, ...). Out-parameters are written
- * only on success, but for those that say why: a report, a message buffer, and what the comment of a
- * function names (out->len of rguard_wal_read() when the buffer is too small). One table makes the enum, the name and the text. */
+/* Every function of raftguard that can fail returns an int: 0 for success, else one of the codes
+ * below or a negated errno (-ENOSPC, -EIO, ...).
+ *
+ * Out-parameters are written only on success, but for those that say why: a report, a message
+ * buffer, and what a function's comment names. */
 #define RGUARD_ERRORS(X)                                                                           \
     X(RGUARD_EVIOLATION, -20001, "memory violation; the record says what, where and when")         \
     X(RGUARD_EDOUBLEFREE, -20002, "slot was already free; the second free was refused")            \
