@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The guard under other tools: valgrind's memcheck must be quiet about a program in order, name a bad
- * store into an arena, and see the trap land. The program under it is this one. */
+/* The guard under other tools: valgrind's memcheck must be quiet about a program in order, name a
+ * bad store into an arena, and see the trap land. Its machine code must show a signal handler that
+ * calls nothing unsafe. The program that both look at is this one. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -81,12 +82,14 @@ static int program(const char *what)
     return 0;
 }
 
-#define MEMCHECK "valgrind --error-exitcode=99"
+#define MEMCHECK    "valgrind --error-exitcode=99"
+#define SIGNAL_SAFE "python3 tests/lib/signal-safe.py"
 
 static char output[65536];
 
-/* @valgrind with its options, on this program or, if not NULL, on @other beside the folder of this one. */
-static int run(const char *valgrind, const char *other, const char *arguments)
+/* @tool with its options, on this program or, if not NULL, on @other beside the folder of this
+ * one. */
+static int run(const char *tool, const char *other, const char *arguments)
 {
     char self[512], command[1024];
     ssize_t n = readlink("/proc/self/exe", self, sizeof self - 1);
@@ -96,7 +99,7 @@ static int run(const char *valgrind, const char *other, const char *arguments)
         *strrchr(self, '/') = '\0';
         *strrchr(self, '/') = '\0';
     }
-    snprintf(command, sizeof command, "%s %s%s %s 2>&1", valgrind, self, other != NULL ? other : "",
+    snprintf(command, sizeof command, "%s %s%s %s 2>&1", tool, self, other != NULL ? other : "",
              arguments);
     FILE *f = popen(command, "r");
     assert_non_null(f);
@@ -133,7 +136,8 @@ static void test_memcheck(void **state)
     assert_null(strstr(output, "Process terminating"));
 }
 
-/* Some cells of the detection matrix: each takes half a second here. All of them take minutes, and agree. */
+/* Some cells of the detection matrix: each takes half a second here. All of them take minutes, and
+ * agree. */
 static void test_matrix(void **state)
 {
     (void)state;
@@ -144,6 +148,20 @@ static void test_matrix(void **state)
     }
 }
 
+static void test_handler_is_signal_safe(void **state)
+{
+    (void)state;
+    if (system("command -v python3 >/dev/null && command -v objdump >/dev/null") != 0) {
+        print_message("# python3 or objdump is not installed\n");
+        skip();
+    }
+    if (run(SIGNAL_SAFE, NULL, "") != 0) {
+        fail_msg("%s", output);
+    }
+    assert_int_equal(run(SIGNAL_SAFE, NULL, "rguard_arena_create"), 1);
+    assert_non_null(strstr(output, "pthread_mutex_lock"));
+}
+
 int main(int argc, char **argv)
 {
     if (argc == 3 && strcmp(argv[1], "--program") == 0) {
@@ -152,6 +170,7 @@ int main(int argc, char **argv)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_memcheck),
         cmocka_unit_test(test_matrix),
+        cmocka_unit_test(test_handler_is_signal_safe),
     };
     return cmocka_run_group_tests_name("guard_tools", tests, NULL, NULL);
 }
