@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Arenas and slots outside windows: what is handed out, what is refused, what is noticed. The group
  * runs a second time with PROT_NONE guards, as on a kernel without lightweight ones. */
-#include "test_window_util.h"
+#include "test_guard_util.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -14,9 +14,7 @@ static int setup(void **state)
     (void)state;
     packed = make_arena(RGUARD_SLOTS_PACKED, (size_t)64 << 20);
     guarded = make_arena(RGUARD_SLOTS_GUARDED, (size_t)64 << 20);
-    struct rguard_violation v;
-    while (rguard_violation_next(&v, NULL) == 1) {
-    }
+    forget_violations();
     return 0;
 }
 
@@ -39,13 +37,6 @@ static struct rguard_violation last_record(void)
         last = v;
     }
     return last;
-}
-
-static struct rguard_arena_stats stats_of(const rguard_arena *a)
-{
-    struct rguard_arena_stats s = {.size = sizeof s};
-    assert_int_equal(rguard_arena_stats(a, &s), 0);
-    return s;
 }
 
 /* ---- what is handed out ---------------------------------------------------------------------- */
@@ -328,7 +319,7 @@ static void test_one_byte_past_a_packed_slot_of_every_length(void **state)
         expect_canary(packed, p);
         assert_int_equal(rguard_arena_reset(packed), 0);
         p = make_slot(packed, len);
-        raw_store(p + len, (uint8_t)~raw_load(p + len));
+        raw_invert(p + len);
         expect_canary(packed, p);
         assert_int_equal(rguard_arena_reset(packed), 0);
     }
@@ -373,7 +364,7 @@ static void test_overrun_is_not_noticed_with_canaries_off(void **state)
     rguard_arena_destroy(a);
     a = make_arena(RGUARD_SLOTS_GUARDED, 1 << 20);
     p = make_slot(a, 40);
-    raw_store(p - 1, (uint8_t)~raw_load(p - 1));
+    raw_invert(p - 1);
     assert_int_equal(rguard_free(a, p), 0);
     rguard_arena_destroy(a);
 }
@@ -384,7 +375,7 @@ static void test_underrun_of_a_guarded_slot(void **state)
     size_t page = (size_t)sysconf(_SC_PAGESIZE);
     for (size_t back = 1; back <= page - 100; back += 41) {
         uint8_t *p = make_slot(guarded, 100);
-        raw_store(p - back, (uint8_t)~raw_load(p - back));
+        raw_invert(p - back);
         struct rguard_violation v;
         assert_int_equal(rguard_check(guarded, RGUARD_CHECK_FULL, &v), RGUARD_ECANARY);
         assert_int_equal(v.kind, RGUARD_V_CANARY);
@@ -401,7 +392,7 @@ static void test_damaged_free_slot_is_not_handed_out(void **state)
         for (size_t at = 0; at < 16; at++) {
             uint8_t *p = make_slot(a, 40);
             assert_int_equal(rguard_free(a, p), 0);
-            raw_store(p + at, (uint8_t)~raw_load(p + at)); /* through a stale pointer */
+            raw_invert(p + at); /* through a stale pointer */
             void *q = NULL;
             assert_int_equal(rguard_alloc(a, 40, &q), RGUARD_ECANARY);
             assert_null(q);
@@ -440,7 +431,7 @@ static void test_magic_words(void **state)
     assert_int_equal(rguard_check(a, RGUARD_CHECK_FULL, NULL), 0);
     setenv("RGUARD_TEST_OFF", "magic", 1);
     rguard_arena *off = make_arena(RGUARD_SLOTS_PACKED, 4096);
-    raw_store(off->body - 1, (uint8_t)~raw_load(off->body - 1));
+    raw_invert(off->body - 1);
     assert_int_equal(rguard_check(off, RGUARD_CHECK_FULL, NULL), 0);
     rguard_arena_destroy(off);
 }
@@ -464,14 +455,6 @@ static void test_kernel_refuses_to_write_into_a_guard(void **state)
 /* ---- long random use: no false alarm, nothing lost ------------------------------------------- */
 
 #define LIVE 512u
-
-static uint64_t next_random(uint64_t *seed)
-{
-    *seed ^= *seed << 13;
-    *seed ^= *seed >> 7;
-    *seed ^= *seed << 17;
-    return *seed;
-}
 
 static void test_random_legal_use_raises_no_alarm(void **state)
 {
@@ -516,17 +499,6 @@ static void test_random_legal_use_raises_no_alarm(void **state)
     }
     struct rguard_violation v;
     assert_int_equal(rguard_violation_next(&v, NULL), 0);
-}
-
-/* ---- the other kind of guard ----------------------------------------------------------------- */
-
-static void test_again_with_mprotect_guards(void **state)
-{
-    (void)state;
-    if (getenv("RGUARD_FORCE") != NULL) {
-        skip();
-    }
-    assert_exits(run_forced("no-madv-guard", "test_arena"), 0);
 }
 
 int main(void)

@@ -33,11 +33,7 @@ static int64_t uring_zeros(void *buf, size_t len)
 
 static rguard_arena *make_kind(int slots, int seal)
 {
-    struct rguard_arena_options o = {
-        .size = sizeof o, .name = "io", .bytes = 1 << 20, .slots = slots, .seal = seal};
-    rguard_arena *a = NULL;
-    CHECK(rguard_arena_create(&o, &a) == 0);
-    return a;
+    return ARENA(.name = "io", .bytes = 1 << 20, .slots = slots, .seal = seal);
 }
 
 static int64_t (*reader)(void *, size_t);
@@ -184,21 +180,6 @@ static void test_read_windows(void **state)
 
 /* ---- stacks ---------------------------------------------------------------------------------- */
 
-static __attribute__((noinline)) int descend(volatile uint8_t *above, size_t depth)
-{
-    volatile uint8_t frame[4096];
-    frame[0] = above[0];
-    frame[4095] = (uint8_t)depth;
-    return depth == 0 ? 0 : descend(frame, depth - 1) + frame[4095];
-}
-
-static int overflow_stack(void *user)
-{
-    volatile uint8_t top[1] = {1};
-    *(volatile int *)user = descend(top, (size_t)1 << 20);
-    return 0;
-}
-
 static void *overflow_on_a_thread(void *user)
 {
     struct rguard_violation v;
@@ -291,8 +272,7 @@ static int foreign_program(const char *where)
     struct rguard_violation v;
     static const char *const expected[] = {"malloc", "free", "pthread_mutex_lock", "write", "poll"};
     int fd = open("/dev/null", O_WRONLY);
-    snprintf(crash_path, sizeof crash_path, "%s/crash", where);
-    snprintf(trace_path, sizeof trace_path, "%s/trace", where);
+    name_files(where);
     open_all();
     CHECK(rguard_window_run(window, 3, 8, misbehave, &fd, &v) == 0);
     for (size_t i = 0; i < sizeof expected / sizeof expected[0]; i++) {
@@ -318,20 +298,7 @@ static void test_foreign_calls_are_named(void **state)
         print_message("# RGUARD_TESTING_BIN does not lead to librguard-foreign.so\n");
         skip();
     }
-    fflush(NULL);
-    pid_t pid = fork();
-    assert_true(pid >= 0);
-    if (pid == 0) {
-        struct rlimit none = {0, 0};
-        setrlimit(RLIMIT_CORE, &none);
-        setenv("LD_PRELOAD", library, 1);
-        int null = open("/dev/null", O_WRONLY);
-        dup2(null, STDERR_FILENO);
-        execl("/proc/self/exe", "test_conduct", "--foreign", dir, (char *)NULL);
-        _exit(127);
-    }
-    int status = 0;
-    assert_int_equal(waitpid(pid, &status, 0), pid);
+    int status = run_again("LD_PRELOAD", library, STDERR_FILENO, "--foreign", dir);
     assert_dies_of(status, SIGABRT);
 }
 

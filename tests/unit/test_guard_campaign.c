@@ -7,14 +7,6 @@
 
 static uint64_t seed = 0x2545f4914f6cdd1du;
 
-static uint64_t next_random(void)
-{
-    seed ^= seed << 13;
-    seed ^= seed >> 7;
-    seed ^= seed << 17;
-    return seed;
-}
-
 static unsigned asked(const char *name, unsigned otherwise)
 {
     const char *s = getenv(name);
@@ -23,14 +15,8 @@ static unsigned asked(const char *name, unsigned otherwise)
 
 static rguard_arena *make_kind(int slots, size_t bytes)
 {
-    struct rguard_arena_options o = {.size = sizeof o,
-                                     .name = "campaign",
-                                     .bytes = bytes,
-                                     .slots = slots,
-                                     .scrub_bytes_per_second = UINT64_MAX};
-    rguard_arena *a = NULL;
-    CHECK(rguard_arena_create(&o, &a) == 0);
-    return a;
+    return ARENA(.name = "campaign", .bytes = bytes, .slots = slots,
+                 .scrub_bytes_per_second = UINT64_MAX);
 }
 
 /* ---- bit flips ------------------------------------------------------------------------------- */
@@ -61,7 +47,7 @@ static void flip_campaign(int kind, const char *name, unsigned found[FINDERS])
     uint64_t scrubbed = 0;
     memset(found, 0, FINDERS * sizeof found[0]);
     for (int i = 0; i < 60; i++) {
-        size_t len = 1 + next_random() % 300;
+        size_t len = 1 + next_random(&seed) % 300;
         uint8_t *p = make_slot(a, len);
         memset(p, i, len);
         CHECK(i % 5 != 0 || rguard_free(a, p) == 0);
@@ -70,7 +56,7 @@ static void flip_campaign(int kind, const char *name, unsigned found[FINDERS])
     uint8_t *low = a->body - rguard__page;
     size_t range = ((size_t)a->used_pages + 2) << rguard__page_shift; /* both magic pages */
     for (unsigned n = 0; n < flips;) {
-        size_t at = next_random() % range;
+        size_t at = next_random(&seed) % range;
         uint8_t *p = at < range - rguard__page ? low + at : a->body_end + (range - 1 - at);
         struct rguard_owner o = {.size = sizeof o};
         struct rguard__slot s;
@@ -79,7 +65,7 @@ static void flip_campaign(int kind, const char *name, unsigned found[FINDERS])
             continue; /* a guard has no bits */
         }
         CHECK(rguard_owner(p, &o) == 0);
-        uint8_t bit = (uint8_t)(1u << next_random() % 8);
+        uint8_t bit = (uint8_t)(1u << next_random(&seed) % 8);
         unsigned pages = 0;
         raw_store(p, raw_load(p) ^ bit);
         enum finder f = who_finds(a, &pages);
@@ -229,21 +215,6 @@ static int overrun_slot(void *user)
     return 0;
 }
 
-static unsigned count_lines(const char *path)
-{
-    char buf[4096];
-    unsigned lines = 0;
-    int fd = open(path, O_RDONLY);
-    CHECK(fd >= 0);
-    for (ssize_t n; (n = read(fd, buf, sizeof buf)) > 0;) {
-        for (ssize_t i = 0; i < n; i++) {
-            lines += buf[i] == '\n';
-        }
-    }
-    close(fd);
-    return lines;
-}
-
 static long resident(void)
 {
     long total = 0;
@@ -266,7 +237,7 @@ static void child_faults(void)
     CHECK(sigprocmask(SIG_SETMASK, NULL, &before) == 0);
     for (unsigned i = 0; i < n; i++) {
         if (i == 100) {
-            maps = count_lines("/proc/self/maps");
+            maps = mappings();
             pages = resident();
         }
         CHECK(rguard_window_run(window, 1, i, overrun_slot, object, &v) == RGUARD_EVIOLATION);
@@ -276,7 +247,7 @@ static void child_faults(void)
     for (int sig = 1; sig < 64; sig++) {
         CHECK(sigismember(&before, sig) == sigismember(&after, sig));
     }
-    CHECK(RGUARD__TSAN || (count_lines("/proc/self/maps") <= maps && resident() <= pages + 64));
+    CHECK(RGUARD__TSAN || (mappings() <= maps && resident() <= pages + 64));
     CHECK(rguard_check(arenas[0], RGUARD_CHECK_FULL, NULL) == 0);
     CHECK(rguard_check(arenas[1], RGUARD_CHECK_FULL, NULL) == 0);
     print_message("# %u faults caught in a row\n", n);

@@ -49,16 +49,8 @@ static struct io_uring ring;
 
 static rguard_arena *make(int slots, int seal)
 {
-    struct rguard_arena_options o = {.size = sizeof o,
-                                     .name = "matrix",
-                                     .bytes = (size_t)4 << 20,
-                                     .slots = slots,
-                                     .sample_every = 1,
-                                     .seal = seal,
-                                     .scrub_bytes_per_second = UINT64_MAX};
-    rguard_arena *a = NULL;
-    CHECK(rguard_arena_create(&o, &a) == 0);
-    return a;
+    return ARENA(.name = "matrix", .bytes = (size_t)4 << 20, .slots = slots, .sample_every = 1,
+                 .seal = seal, .scrub_bytes_per_second = UINT64_MAX);
 }
 
 static uint8_t *place(uint8_t byte)
@@ -182,7 +174,6 @@ static void find(void)
     struct rguard_violation v;
     memset(&v, 0, sizeof v);
     set_scene();
-    rguard_arena *hurt = cell.what == SEALED ? arena : arena;
     result.finder = BY_NOBODY;
     if (cell.what == FLIP) {
         flip();
@@ -190,9 +181,9 @@ static void find(void)
         result = (struct result){BY_WINDOW, v.kind, v.class_};
         return;
     }
-    if (rguard_check(hurt, RGUARD_CHECK_FULL, &v) != 0) {
+    if (rguard_check(arena, RGUARD_CHECK_FULL, &v) != 0) {
         result = (struct result){BY_CHECK, v.kind, v.class_};
-    } else if (rguard_scrub_step(hurt, 0, &v) != 0) {
+    } else if (rguard_scrub_step(arena, 0, &v) != 0) {
         result = (struct result){BY_SCRUB, v.kind, v.class_};
     }
 }
@@ -227,8 +218,7 @@ static struct result expected(void)
     const struct result check = {BY_CHECK, RGUARD_V_CANARY, RGUARD_CLASS_IMPRECISE};
     const struct result scrub = {BY_SCRUB, RGUARD_V_PAGE_DIGEST, RGUARD_CLASS_IMPRECISE};
     const struct result undeclared = {BY_WINDOW, RGUARD_V_UNDECLARED_WRITE, RGUARD_CLASS_IMPRECISE};
-    struct rguard_arena_stats s = {.size = sizeof s};
-    CHECK(rguard_arena_stats(arena, &s) == 0);
+    struct rguard_arena_stats s = stats_of(arena);
     bool audits = s.seal == RGUARD_SEAL_AUDIT;
     bool sealed = s.seal != RGUARD_SEAL_CANARY && !audits;
     /* 0x54, and the zeros of the kernel, differ from what is there: patterns are odd. */
@@ -356,14 +346,9 @@ static void test_every_cell(void **state)
 static void test_again_without_each_facility(void **state)
 {
     (void)state;
-    static const char *const forced[] = {"no-madv-guard", "no-uffd", "no-memfd"};
-    if (getenv("RGUARD_FORCE") != NULL) {
-        skip();
-    }
-    for (size_t i = 0; i < sizeof forced / sizeof forced[0]; i++) {
-        print_message("# RGUARD_FORCE=%s\n", forced[i]);
-        assert_exits(run_forced(forced[i], "test_guard_matrix"), 0);
-    }
+    assert_passes_forced("no-madv-guard");
+    assert_passes_forced("no-uffd");
+    assert_passes_forced("no-memfd");
 }
 
 int main(void)

@@ -7,22 +7,8 @@ static rguard_image *image;
 
 static rguard_arena *make_kind(int slots, int seal)
 {
-    struct rguard_arena_options o = {.size = sizeof o,
-                                     .name = "image",
-                                     .bytes = (size_t)4 << 20,
-                                     .slots = slots,
-                                     .seal = seal,
-                                     .scrub_bytes_per_second = UINT64_MAX};
-    rguard_arena *a = NULL;
-    CHECK(rguard_arena_create(&o, &a) == 0);
-    return a;
-}
-
-static struct rguard_arena_stats stats_of(const rguard_arena *a)
-{
-    struct rguard_arena_stats s = {.size = sizeof s};
-    CHECK(rguard_arena_stats(a, &s) == 0);
-    return s;
+    return ARENA(.name = "image", .bytes = (size_t)4 << 20, .slots = slots, .seal = seal,
+                 .scrub_bytes_per_second = UINT64_MAX);
 }
 
 static struct rguard_image_info info_of(const rguard_image *i)
@@ -165,13 +151,13 @@ static void child_damaged_image(void)
     uint8_t *shadow = rguard__image_shadow(image);
     shadow += (size_t)(slots[1] - arena->body) & ~(rguard__page - 1);
     CHECK(mprotect(shadow, rguard__page, PROT_READ | PROT_WRITE) == 0);
-    raw_store(shadow + 100, (uint8_t)~raw_load(shadow + 100));
+    raw_invert(shadow + 100);
     raw_store(slots[1] + 3, 77);
     CHECK(rguard_image_restore(image, RGUARD_IMAGE_ALL) == RGUARD_ECHECKSUM);
     CHECK(raw_load(slots[1] + 3) == 77);
     raw_store(slots[1] + 3, 1);
     expect_filled(); /* nothing else was touched */
-    raw_store(slots[1] + 41, (uint8_t)~raw_load(slots[1] + 41));
+    raw_invert(slots[1] + 41);
     rguard_touch(slots[1], 1);
     CHECK(rguard_image_take(image, RGUARD_IMAGE_DECLARED, 1, 1) == RGUARD_ECANARY);
     CHECK(rguard_image_restore(image, RGUARD_IMAGE_ALL) == RGUARD_ESTATE);
@@ -289,12 +275,6 @@ static void test_two_images_of_one_arena(void **state)
 
 /* ---- audited arenas -------------------------------------------------------------------------- */
 
-static int nothing(void *user)
-{
-    (void)user;
-    return 0;
-}
-
 static void child_undeclared(void)
 {
     struct rguard_violation v;
@@ -328,13 +308,6 @@ static void test_an_image_has_nothing_undeclared(void **state)
 
 enum { BIG = 4 * 4096 };
 
-static uint32_t state_of(const void *p)
-{
-    struct rguard_owner o = {.size = sizeof o};
-    CHECK(rguard_owner(p, &o) == 0);
-    return o.state;
-}
-
 /* @scope: of the image that is taken after the slot has left the quarantine. */
 static void leave_quarantine(int scope)
 {
@@ -345,7 +318,7 @@ static void leave_quarantine(int scope)
     uint8_t *held = make_slot(arena, BIG);
     CHECK(rguard_free(arena, held) == 0);
     CHECK(rguard_image_take(image, RGUARD_IMAGE_ALL, 1, 1) == 0);
-    while (state_of(held) == RGUARD_OWNER_HELD) {
+    while (owner_of(held).state == RGUARD_OWNER_HELD) {
         CHECK(rguard_free(arena, make_slot(arena, BIG)) == 0);
     }
     CHECK(rguard_image_take(image, scope, 1, 2) == 0);
@@ -441,11 +414,8 @@ static void child_scrub_off(void)
 
 static void child_scrub_rate(void)
 {
-    struct rguard_arena_options o = {.size = sizeof o,
-                                     .bytes = (size_t)16 << 20,
-                                     .slots = RGUARD_SLOTS_PACKED,
-                                     .scrub_bytes_per_second = 1 << 20};
-    CHECK(rguard_arena_create(&o, &arena) == 0);
+    arena = ARENA(.bytes = (size_t)16 << 20, .slots = RGUARD_SLOTS_PACKED,
+                  .scrub_bytes_per_second = 1 << 20);
     for (int i = 0; i < 7; i++) {
         memset(make_slot(arena, 1 << 20), 1, 1 << 20);
     }
@@ -471,14 +441,9 @@ static void test_scrub(void **state)
 static void test_again_without_each_facility(void **state)
 {
     (void)state;
-    static const char *const forced[] = {"no-madv-guard", "no-memfd", "no-uffd"};
-    if (getenv("RGUARD_FORCE") != NULL) {
-        skip();
-    }
-    for (size_t i = 0; i < sizeof forced / sizeof forced[0]; i++) {
-        print_message("# RGUARD_FORCE=%s\n", forced[i]);
-        assert_exits(run_forced(forced[i], "test_image"), 0);
-    }
+    assert_passes_forced("no-madv-guard");
+    assert_passes_forced("no-memfd");
+    assert_passes_forced("no-uffd");
 }
 
 static void test_steps_copy_each_changed_page_once(void **state)

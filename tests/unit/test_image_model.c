@@ -2,7 +2,7 @@
 /* One arena, two images of it, and everything that may happen to them in random turns, against a model:
  * what an image gives back is what was when it was taken, down to the addresses that the same calls get
  * from there. One run for each slot kind and seal. */
-#include "test_window_util.h"
+#include "test_guard_util.h"
 
 #include <errno.h>
 
@@ -41,10 +41,7 @@ static uint64_t seed;
 
 static uint64_t draw(uint64_t *from, uint64_t below)
 {
-    *from ^= *from << 13;
-    *from ^= *from >> 7;
-    *from ^= *from << 17;
-    return (*from >> 11) % below;
+    return (next_random(from) >> 11) % below;
 }
 
 static void copy(struct object *to, const struct object *from)
@@ -207,7 +204,7 @@ static void wreck(void)
     for (int i = 0; i < SLOTS; i++) {
         if (now[i].p != NULL && rguard_slot_len(arena, now[i].p) == now[i].len) {
             uint8_t *p = rguard_writable(arena, now[i].p + draw(&seed, now[i].len));
-            raw_store(p, (uint8_t)~raw_load(p));
+            raw_invert(p);
         }
     }
     CHECK(rguard_seal(arena) == 0);
@@ -245,15 +242,9 @@ static void turn(void)
 
 static void run_model(void)
 {
-    struct rguard_arena_options o = {.size = sizeof o,
-                                     .name = "model",
-                                     .bytes = (size_t)3 << 20,
-                                     .slots = slots,
-                                     .sample_every = 3,
-                                     .quarantine_bytes = (size_t)6 * 4096,
-                                     .seal = seal,
-                                     .scrub_bytes_per_second = UINT64_MAX};
-    CHECK(rguard_arena_create(&o, &arena) == 0);
+    arena = ARENA(.name = "model", .bytes = (size_t)3 << 20, .slots = slots, .sample_every = 3,
+                  .quarantine_bytes = (size_t)6 * 4096, .seal = seal,
+                  .scrub_bytes_per_second = UINT64_MAX);
     window = make_window(&arena, 1, 0);
     memset(now, 0, sizeof now);
     for (int i = 0; i < 2; i++) {
@@ -306,15 +297,6 @@ static void test_quarantined(void **state)
     (void)state;
     slots = RGUARD_SLOTS_QUARANTINED;
     assert_exits(in_child(child_all_seals), 0);
-}
-
-static void test_again_with_mprotect_guards(void **state)
-{
-    (void)state;
-    if (getenv("RGUARD_FORCE") != NULL) {
-        skip();
-    }
-    assert_exits(run_forced("no-madv-guard", "test_image_model"), 0);
 }
 
 int main(void)

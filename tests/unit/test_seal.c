@@ -11,18 +11,7 @@ static uint8_t *inside;      /* 64 bytes in the sealed arena */
 
 static rguard_arena *make_sealed(int seal, int slots)
 {
-    struct rguard_arena_options o = {
-        .size = sizeof o, .name = "sealed", .bytes = (size_t)4 << 20, .slots = slots, .seal = seal};
-    rguard_arena *a = NULL;
-    CHECK(rguard_arena_create(&o, &a) == 0);
-    return a;
-}
-
-static int seal_of(const rguard_arena *a)
-{
-    struct rguard_arena_stats s = {.size = sizeof s};
-    CHECK(rguard_arena_stats(a, &s) == 0);
-    return (int)s.seal;
+    return ARENA(.name = "sealed", .bytes = (size_t)4 << 20, .slots = slots, .seal = seal);
 }
 
 static void set(uint8_t *p, uint8_t value, size_t len)
@@ -206,7 +195,7 @@ static void child_alias(void)
     struct rguard_violation v;
     open_sealed(RGUARD_SEAL_ALIAS, RGUARD_SLOTS_PACKED);
     rguard_window *own = make_window(&sealed, 1, 0);
-    if (seal_of(sealed) == RGUARD_SEAL_MPROTECT) {
+    if (stats_of(sealed).seal == RGUARD_SEAL_MPROTECT) {
         CHECK(rguard_writable(sealed, inside) == inside); /* no memory files here */
         return;
     }
@@ -250,7 +239,7 @@ static void child_pkey(void)
     struct rguard_guard_caps caps = {.size = sizeof caps};
     CHECK(rguard_guard_caps(&caps) == 0);
     open_sealed(RGUARD_SEAL_PKEY, RGUARD_SLOTS_GUARDED);
-    CHECK(seal_of(sealed) == (caps.pkeys ? RGUARD_SEAL_PKEY : RGUARD_SEAL_MPROTECT));
+    CHECK(stats_of(sealed).seal == (caps.pkeys ? RGUARD_SEAL_PKEY : RGUARD_SEAL_MPROTECT));
     rguard_window *own = make_window(&sealed, 1, 0);
     for (int i = 0; i < 3; i++) {
         CHECK(rguard_window_run(window, 1, 1, stray, inside, &v) == RGUARD_EVIOLATION);
@@ -283,7 +272,7 @@ static int undeclared(void *user)
 
 static bool audited(void)
 {
-    return seal_of(sealed) == RGUARD_SEAL_AUDIT;
+    return stats_of(sealed).seal == RGUARD_SEAL_AUDIT;
 }
 
 static void undeclared_in(int slots)
@@ -400,8 +389,7 @@ static void child_audit_more(void)
     for (uint64_t i = 0; i < 6; i++) {
         CHECK(rguard_window_run(batched, 1, i, write_declared, inside, &v) == 0);
     }
-    struct rguard_arena_stats s = {.size = sizeof s};
-    CHECK(rguard_arena_stats(sealed, &s) == 0);
+    struct rguard_arena_stats s = stats_of(sealed);
     CHECK(s.undeclared_pages >= 3 && s.audits >= 5);
 }
 
@@ -550,14 +538,13 @@ static void test_a_batch_pays_once_for_a_page(void **state)
 /* @deed in the child of a fork, on its own copy of the arena. */
 static void forked(void (*deed)(uint8_t **p), uint8_t **p)
 {
-    int status = 0;
     pid_t pid = fork();
     CHECK(pid >= 0);
     if (pid == 0) {
         deed(p);
         _exit(0);
     }
-    CHECK(waitpid(pid, &status, 0) == pid && WIFEXITED(status) && WEXITSTATUS(status) == 0);
+    expect_child_exits(pid);
 }
 
 static void free_all(uint8_t **p)
@@ -573,22 +560,12 @@ static void seal_it(uint8_t **p)
     CHECK(rguard_seal(sealed) == 0);
 }
 
-static int nothing(void *user)
-{
-    (void)user;
-    return 0;
-}
-
 /* Nothing that a child does to its copy changes what is known of the parent's pages. */
 static void child_audit_parent(void)
 {
     struct rguard_violation v;
-    struct rguard_arena_options o = {.size = sizeof o,
-                                     .bytes = (size_t)1 << 20,
-                                     .slots = RGUARD_SLOTS_QUARANTINED,
-                                     .quarantine_bytes = 4 * rguard__page,
-                                     .seal = RGUARD_SEAL_AUDIT};
-    CHECK(rguard_arena_create(&o, &sealed) == 0);
+    sealed = ARENA(.bytes = (size_t)1 << 20, .slots = RGUARD_SLOTS_QUARANTINED,
+                   .quarantine_bytes = 4 * rguard__page, .seal = RGUARD_SEAL_AUDIT);
     struct rguard_window_options in_two = {
         .size = sizeof in_two, .arenas = &sealed, .n_arenas = 1, .audit_every = 2};
     rguard_window *own = NULL;
@@ -660,8 +637,7 @@ static void child_audit_fork(void)
     int rv = rguard_window_run(own, 1, 2, undeclared, other + 9000, &v);
     CHECK(rv == (audited() ? RGUARD_EVIOLATION : 0));
     if (pid > 0) {
-        int status = 0;
-        CHECK(waitpid(pid, &status, 0) == pid && WIFEXITED(status) && WEXITSTATUS(status) == 0);
+        expect_child_exits(pid);
     }
 }
 
@@ -672,12 +648,6 @@ static void test_audit_after_a_fork(void **state)
 }
 
 /* ---- forks ----------------------------------------------------------------------------------- */
-
-static void expect_child_exits(pid_t pid)
-{
-    int status = 0;
-    CHECK(waitpid(pid, &status, 0) == pid && WIFEXITED(status) && WEXITSTATUS(status) == 0);
-}
 
 /* The kernel says it without a signal. */
 static bool is_writable(uint8_t *p)
@@ -794,9 +764,9 @@ int mprotect(void *p, size_t len, int prot)
 
 static void go_back_to_the_image(void)
 {
-    CHECK(seal_of(sealed) != RGUARD_SEAL_MPROTECT || !is_writable(inside));
+    CHECK(stats_of(sealed).seal != RGUARD_SEAL_MPROTECT || !is_writable(inside));
     CHECK(rguard_image_restore(image, RGUARD_IMAGE_ALL) == 0);
-    CHECK(seal_of(sealed) != RGUARD_SEAL_MPROTECT || !is_writable(inside));
+    CHECK(stats_of(sealed).seal != RGUARD_SEAL_MPROTECT || !is_writable(inside));
     CHECK(rguard_check(sealed, RGUARD_CHECK_FULL, NULL) == 0);
     CHECK(raw_load(inside) == 1);
 }
@@ -876,15 +846,11 @@ static void test_a_forked_child_finds_alias_arenas_empty(void **state)
 static void test_again_without_each_facility(void **state)
 {
     (void)state;
-    static const char *const forced[] = {"no-madv-guard", "no-memfd", "no-uffd", "no-pagemap-scan",
-                                         "no-huge-pages,no-pkeys"};
-    if (getenv("RGUARD_FORCE") != NULL) {
-        skip();
-    }
-    for (size_t i = 0; i < sizeof forced / sizeof forced[0]; i++) {
-        print_message("# RGUARD_FORCE=%s\n", forced[i]);
-        assert_exits(run_forced(forced[i], "test_seal"), 0);
-    }
+    assert_passes_forced("no-madv-guard");
+    assert_passes_forced("no-memfd");
+    assert_passes_forced("no-uffd");
+    assert_passes_forced("no-pagemap-scan");
+    assert_passes_forced("no-huge-pages,no-pkeys");
 }
 
 int main(void)

@@ -5,29 +5,8 @@
 
 static rguard_arena *make_kind(int slots, uint32_t every, size_t quarantine)
 {
-    struct rguard_arena_options o = {.size = sizeof o,
-                                     .name = "kinds",
-                                     .bytes = (size_t)4 << 20,
-                                     .slots = slots,
-                                     .sample_every = every,
-                                     .quarantine_bytes = quarantine};
-    rguard_arena *a = NULL;
-    assert_int_equal(rguard_arena_create(&o, &a), 0);
-    return a;
-}
-
-static struct rguard_arena_stats stats_of(const rguard_arena *a)
-{
-    struct rguard_arena_stats s = {.size = sizeof s};
-    assert_int_equal(rguard_arena_stats(a, &s), 0);
-    return s;
-}
-
-static struct rguard_owner owner_of(const void *p)
-{
-    struct rguard_owner o = {.size = sizeof o};
-    assert_int_equal(rguard_owner(p, &o), 0);
-    return o;
+    return ARENA(.name = "kinds", .bytes = (size_t)4 << 20, .slots = slots, .sample_every = every,
+                 .quarantine_bytes = quarantine);
 }
 
 static bool mapped(const void *p)
@@ -317,7 +296,7 @@ static void test_owner(void **state)
     assert_int_equal(owner_of(a->body_end - 1).state, RGUARD_OWNER_UNUSED);
     assert_int_equal(rguard_free(a, p), 0);
     assert_int_equal(owner_of(p).state, RGUARD_OWNER_FREE);
-    raw_store(p - 3, (uint8_t)~raw_load(p - 3));
+    raw_invert(p - 3);
     assert_int_equal(owner_of(p).state, RGUARD_OWNER_DAMAGED);
     o.size = sizeof o;
     assert_int_equal(rguard_owner(&o, &o), RGUARD_EWRONGARENA);
@@ -346,15 +325,6 @@ static void test_an_older_caller(void **state)
     assert_int_equal(s.live_slots, 0);
     assert_true(s.peak_bytes == UINT64_MAX);
     rguard_arena_destroy(a);
-}
-
-static void test_again_with_mprotect_guards(void **state)
-{
-    (void)state;
-    if (getenv("RGUARD_FORCE") != NULL) {
-        skip();
-    }
-    assert_exits(run_forced("no-madv-guard", "test_slots"), 0);
 }
 
 static int alloc_and_free(void *user)

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Guarded slots where every guard page costs mappings: more objects than guards, and a kernel that refuses
  * one at any moment. All of it in children, which are the first of their process to use the library. */
-#include "test_window_util.h"
+#include "test_guard_util.h"
 
 #include <errno.h>
 #include <sys/mman.h>
@@ -47,31 +47,12 @@ int madvise(void *p, size_t len, int advice)
 
 /* ---- helpers ----------------------------------------------------------------------------------- */
 
-static unsigned mappings(void)
-{
-    FILE *f = fopen("/proc/self/maps", "re");
-    unsigned n = 0;
-    CHECK(f != NULL);
-    for (int c = getc(f); c != EOF; c = getc(f)) {
-        n += c == '\n';
-    }
-    fclose(f);
-    return n;
-}
-
 static bool has_guard(const rguard_arena *a, const uint8_t *p)
 {
     struct rguard__slot s;
     CHECK(rguard__slot_find(a, (uintptr_t)p, &s));
     const struct rguard__page *span = &a->pages[s.page];
     return span->guarded && span[span->pages - 1].state != RGUARD__NO_GUARD;
-}
-
-static uint64_t guard_pages(const rguard_arena *a)
-{
-    struct rguard_arena_stats s = {.size = sizeof s};
-    CHECK(rguard_arena_stats(a, &s) == 0);
-    return s.guard_pages;
 }
 
 static void open_arena(int slots, size_t bytes)
@@ -123,7 +104,7 @@ static void child_million(void)
             packed = p;
         }
     }
-    CHECK(guard_pages(arena) > 1000 && guard_pages(arena) < MAP_MAX / 2);
+    CHECK(stats_of(arena).guard_pages > 1000 && stats_of(arena).guard_pages < MAP_MAX / 2);
     CHECK(mappings() < MAP_MAX - SPARE);
     CHECK(late > 50 && late < 200); /* guards go to the new ones */
     CHECK(!has_guard(arena, (uint8_t *)all[0]));
@@ -179,13 +160,13 @@ static void child_images(void)
     CHECK(rguard_image_restore(image, RGUARD_IMAGE_ALL) == 0);
     CHECK(rguard_check(arena, RGUARD_CHECK_FULL, NULL) == 0);
     CHECK(rguard_slot_len(arena, p) == 8 && rguard_slot_len(arena, q) == 0);
-    CHECK(guard_pages(arena) == 0); /* all others were newer than the image */
+    CHECK(stats_of(arena).guard_pages == 0); /* all others were newer than the image */
     q = outlived();
     CHECK(rguard_image_take(image, RGUARD_IMAGE_ALL, 1, 2) == 0);
-    CHECK(rguard_arena_reset(arena) == 0 && guard_pages(arena) == 0);
+    CHECK(rguard_arena_reset(arena) == 0 && stats_of(arena).guard_pages == 0);
     CHECK(rguard_image_restore(image, RGUARD_IMAGE_ALL) == 0);
     CHECK(rguard_check(arena, RGUARD_CHECK_FULL, NULL) == 0);
-    CHECK(rguard_slot_len(arena, q) == 8 && guard_pages(arena) > 1000);
+    CHECK(rguard_slot_len(arena, q) == 8 && stats_of(arena).guard_pages > 1000);
 }
 
 static void test_images_bring_back_contents_and_no_guards(void **state)
@@ -199,20 +180,21 @@ static void child_shares(void)
     unsigned before = mappings();
     open_arena(RGUARD_SLOTS_GUARDED, 1024 * MIB);
     (void)outlived();
-    uint64_t alone = guard_pages(arena);
+    uint64_t alone = stats_of(arena).guard_pages;
     rguard_arena *other = make_arena(RGUARD_SLOTS_GUARDED, 1024 * MIB);
     for (unsigned i = 0; i < 100000; i++) {
         (void)make_slot(other, 8);
         (void)make_slot(arena, 8);
     }
-    CHECK(guard_pages(other) + 2 > guard_pages(arena) && guard_pages(arena) < alone);
-    CHECK(guard_pages(other) < guard_pages(arena) + 2);
+    CHECK(stats_of(other).guard_pages + 2 > stats_of(arena).guard_pages &&
+          stats_of(arena).guard_pages < alone);
+    CHECK(stats_of(other).guard_pages < stats_of(arena).guard_pages + 2);
     CHECK(mappings() < MAP_MAX - SPARE);
     rguard_arena_destroy(other);
     CHECK(rguard_arena_reset(arena) == 0);
     CHECK(mappings() < before + 50);
     (void)outlived();
-    CHECK(guard_pages(arena) == alone);
+    CHECK(stats_of(arena).guard_pages == alone);
 }
 
 static void test_arenas_share_what_there_is(void **state)
@@ -283,9 +265,7 @@ static void child_refused(void)
     uint8_t *kept[LIVE];
     size_t kept_lengths[LIVE];
     CHECK(rguard_guard_init(NULL) == 0);
-    struct rguard_arena_options o = {
-        .size = sizeof o, .bytes = 256 * MIB, .slots = kind, .sample_every = 4};
-    CHECK(rguard_arena_create(&o, &arena) == 0);
+    arena = ARENA(.bytes = 256 * MIB, .slots = kind, .sample_every = 4);
     window = make_window(&arena, 1, 0);
     memset(live, 0, sizeof live);
     refused = 0;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#include "test_window_util.h"
+#include "test_guard_util.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -135,7 +135,7 @@ static int run_through_packed(void *user)
 static int hit_slack_then_guard(void *user)
 {
     (void)user;
-    raw_store(object - 40, (uint8_t)~raw_load(object - 40));
+    raw_invert(object - 40);
     raw_store(object + 64, 3);
     return 0;
 }
@@ -143,7 +143,7 @@ static int hit_slack_then_guard(void *user)
 static int hit_neighbour_then_guard(void *user)
 {
     uint8_t *neighbour = user; /* the slot behind our guard: its slack begins there */
-    raw_store(neighbour - 1, (uint8_t)~raw_load(neighbour - 1));
+    raw_invert(neighbour - 1);
     raw_store(object + 64, 3);
     return 0;
 }
@@ -248,21 +248,6 @@ static void test_damage_elsewhere_demotes(void **state)
     (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
     assert_exits(in_child(child_demoted), 0);
-}
-
-static __attribute__((noinline)) int descend(volatile uint8_t *above, size_t depth)
-{
-    volatile uint8_t frame[4096];
-    frame[0] = above[0];
-    frame[4095] = (uint8_t)depth;
-    return depth == 0 ? 0 : descend(frame, depth - 1) + frame[4095];
-}
-
-static int overflow_stack(void *user)
-{
-    volatile uint8_t top[1] = {1};
-    *(volatile int *)user = descend(top, (size_t)1 << 20);
-    return 0;
 }
 
 static void child_stack_overflow(void)
@@ -374,21 +359,6 @@ static void test_an_arena_that_goes_away_hurts_nobody_else(void **state)
 }
 
 /* ---- many in a row --------------------------------------------------------------------------- */
-
-static unsigned mappings(void)
-{
-    char buf[4096];
-    unsigned lines = 0;
-    int fd = open("/proc/self/maps", O_RDONLY);
-    CHECK(fd >= 0);
-    for (ssize_t n; (n = read(fd, buf, sizeof buf)) > 0;) {
-        for (ssize_t i = 0; i < n; i++) {
-            lines += buf[i] == '\n';
-        }
-    }
-    close(fd);
-    return lines;
-}
 
 static int alloc_and_overrun(void *user)
 {
@@ -555,9 +525,7 @@ static void child_fork(void)
         expect_landing((struct deed){.at = object + 64}, RGUARD_V_SLOT_GUARD, RGUARD_CLASS_PRECISE);
     CHECK(v.tid == (uint32_t)getpid());
     if (pid > 0) {
-        int status = 0;
-        CHECK(waitpid(pid, &status, 0) == pid);
-        CHECK(WIFEXITED(status) && WEXITSTATUS(status) == 0);
+        expect_child_exits(pid);
     }
 }
 

@@ -666,8 +666,7 @@ static void test_asan_reports_instrumented_bad_stores_itself(void **state)
 static int recovered_program(const char *where)
 {
     struct rguard_violation v;
-    snprintf(crash_path, sizeof crash_path, "%s/crash", where);
-    snprintf(trace_path, sizeof trace_path, "%s/trace", where);
+    name_files(where);
     open_all();
     memset(&v, 0, sizeof v);
     uint8_t *p = make_slot(arenas[1], 64);
@@ -685,18 +684,8 @@ static void test_a_report_that_asan_survives_is_imprecise(void **state)
         print_message("# only AddressSanitizer reports\n");
         skip();
     }
-    fflush(NULL);
-    pid_t pid = fork();
-    assert_true(pid >= 0);
-    if (pid == 0) {
-        setenv("ASAN_OPTIONS", "halt_on_error=0:suppress_equal_pcs=0:detect_leaks=0", 1);
-        int null = open("/dev/null", O_WRONLY);
-        dup2(null, STDERR_FILENO);
-        execl("/proc/self/exe", "test_trap_dying", "--recover", dir, (char *)NULL);
-        _exit(127);
-    }
-    int status = 0;
-    assert_int_equal(waitpid(pid, &status, 0), pid);
+    int status = run_again("ASAN_OPTIONS", "halt_on_error=0:suppress_equal_pcs=0:detect_leaks=0",
+                           STDERR_FILENO, "--recover", dir);
     assert_exits(status, 42);
 }
 

@@ -3,10 +3,8 @@
 #define TEST_TRAP_UTIL_H
 
 /* Two arenas, a window, a crash file and a trace: what the tests with real faults start from. */
-#include "test_window_util.h"
+#include "test_guard_util.h"
 
-#include <errno.h>
-#include <fcntl.h>
 #include <pthread.h>
 #include <raftguard/trace.h>
 #include <sys/mman.h>
@@ -20,14 +18,19 @@ static char dir[] = "/tmp/rguard-trap-XXXXXX";
 static char crash_path[64];
 static char trace_path[64];
 
+static inline void name_files(const char *where)
+{
+    snprintf(crash_path, sizeof crash_path, "%s/crash", where);
+    snprintf(trace_path, sizeof trace_path, "%s/trace", where);
+}
+
 static inline int setup(void **state)
 {
     (void)state;
     if (mkdtemp(dir) == NULL) {
         return -1;
     }
-    snprintf(crash_path, sizeof crash_path, "%s/crash", dir);
-    snprintf(trace_path, sizeof trace_path, "%s/trace", dir);
+    name_files(dir);
     return 0;
 }
 

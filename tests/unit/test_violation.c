@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#include "test_window_util.h"
+#include "test_guard_util.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -102,8 +102,7 @@ static void test_ring_keeps_the_newest_64_in_order(void **state)
     (void)state;
     struct rguard_violation v;
     uint64_t lost = 0;
-    while (rguard_violation_next(&v, NULL) == 1) {
-    }
+    forget_violations();
     assert_int_equal(rguard_violation_next(&v, &lost), 0);
     uint64_t before = lost;
     for (uint64_t i = 0; i < 100; i++) {

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Windows without faults: undo, deferred frees, refused operations, checks, the settled class. Real
  * faults are in test_trap.c. Nothing here needs a signal, so it all runs under ASan as well. */
-#include "test_window_util.h"
+#include "test_guard_util.h"
 
 #include <errno.h>
 #include <raftguard/trace.h>
@@ -12,12 +12,10 @@ static rguard_window *window;
 static int setup(void **state)
 {
     (void)state;
-    struct rguard_violation v;
     arenas[0] = make_arena(RGUARD_SLOTS_PACKED, (size_t)32 << 20);
     arenas[1] = make_arena(RGUARD_SLOTS_GUARDED, (size_t)32 << 20);
     window = make_window(arenas, 2, 0);
-    while (rguard_violation_next(&v, NULL) == 1) {
-    }
+    forget_violations();
     return 0;
 }
 
@@ -77,8 +75,7 @@ static void expect_untouched(const struct script *s)
         assert_int_equal(s->q[i], 1);
     }
     for (int i = 0; i < 2; i++) {
-        struct rguard_arena_stats stats = {.size = sizeof stats};
-        rguard_arena_stats(arenas[i], &stats);
+        struct rguard_arena_stats stats = stats_of(arenas[i]);
         assert_int_equal(stats.live_slots, 1);
         assert_int_equal(stats.live_bytes, 100);
         assert_int_equal(stats.allocs, 1);
@@ -310,7 +307,7 @@ static void test_damaged_free_slot_ends_the_window(void **state)
     struct script s = {.p = make_slot(arenas[0], 100), .got = 1234};
     struct rguard_violation v;
     assert_int_equal(rguard_free(arenas[0], s.p), 0);
-    raw_store(s.p + 3, (uint8_t)~raw_load(s.p + 3));
+    raw_invert(s.p + 3);
     assert_int_equal(run(alloc_damaged, &s, &v), RGUARD_EVIOLATION);
     assert_int_equal(v.kind, RGUARD_V_CANARY);
     assert_int_equal(v.class_, RGUARD_CLASS_IMPRECISE);
@@ -323,7 +320,7 @@ static int damage_neighbour_then_raise(void *user)
 {
     struct script *s = user;
     rguard_touch(s->p, 1);
-    raw_store(s->q, (uint8_t)~raw_load(s->q));
+    raw_invert(s->q);
     rguard_window_raise(RGUARD_V_INJECTED);
     return 0;
 }
@@ -362,7 +359,7 @@ static int damage_log_then_return(void *user)
     struct script *s = user;
     rguard_touch(s->p, 64);
     memset(s->p, 2, 64);
-    raw_store(window->log + s->len, (uint8_t)~raw_load(window->log + s->len));
+    raw_invert(window->log + s->len);
     if (s->raise != 0) {
         rguard_window_raise(s->raise);
     }
@@ -397,7 +394,7 @@ static int free_then_damage_log(void *user)
 {
     struct script *s = user;
     rguard_free(arenas[0], s->p);
-    raw_store(window->log + s->len, (uint8_t)~raw_load(window->log + s->len));
+    raw_invert(window->log + s->len);
     return 0;
 }
 
@@ -486,8 +483,7 @@ static void test_allocation_goes_on_when_the_log_is_full(void **state)
     rguard_window *small = make_window(arenas, 2, 4096);
     assert_int_equal(rguard_window_run(small, 1, 1, alloc_free_a_lot, &s, &v), 0);
     assert_int_equal(s.got, 0);
-    struct rguard_arena_stats stats = {.size = sizeof stats};
-    rguard_arena_stats(arenas[0], &stats);
+    struct rguard_arena_stats stats = stats_of(arenas[0]);
     assert_int_equal(stats.live_slots, 1);
     assert_int_equal(stats.allocs, 251);
     assert_int_equal(stats.frees, 250);
@@ -593,7 +589,7 @@ static int damage_magic(void *user)
     rguard_touch(s->p, 1);
     s->p[0] = 9;
     s->got = 1;
-    raw_store(arenas[0]->body_end, (uint8_t)~raw_load(arenas[0]->body_end));
+    raw_invert(arenas[0]->body_end);
     return s->result;
 }
 
@@ -612,7 +608,7 @@ static void test_magic_is_checked_before_and_after(void **state)
         assert_int_equal(run(damage_magic, &s, &v), RGUARD_EVIOLATION); /* the body does not run */
         assert_int_equal(v.kind, RGUARD_V_MAGIC);
         assert_int_equal(s.got, 0);
-        raw_store(arenas[0]->body_end, (uint8_t)~raw_load(arenas[0]->body_end));
+        raw_invert(arenas[0]->body_end);
     }
     assert_int_equal(run(touch_range, &s, &v), 0);
 }
@@ -730,7 +726,7 @@ static void test_hooks_see_every_violation_at_once(void **state)
     assert_int_equal(hook_saw.index, 77);
     rguard_free(arenas[0], s.p + 1);
     assert_int_equal(hooked, 2);
-    raw_store(s.p + 100, (uint8_t)~raw_load(s.p + 100));
+    raw_invert(s.p + 100);
     rguard_check(arenas[0], RGUARD_CHECK_FULL, NULL);
     assert_int_equal(hooked, 3);
     run(damage_magic, &s, &v);

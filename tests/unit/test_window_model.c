@@ -2,7 +2,7 @@
 /* Random windows against a shadow copy: no false alarm, nothing lost, nothing kept after an abort.
  * One run for each pair of arena kinds; RGUARD_MODEL_OPS makes it longer (ten million before a
  * release). */
-#include "test_window_util.h"
+#include "test_guard_util.h"
 
 static rguard_arena *arenas[2];
 static rguard_window *window;
@@ -36,23 +36,15 @@ static struct model_slot draft[SLOTS]; /* what the window is making of it */
 static uint64_t seed = 88172645463325252u;
 static unsigned model_ops;
 
-static uint64_t next_random(void)
-{
-    seed ^= seed << 13;
-    seed ^= seed >> 7;
-    seed ^= seed << 17;
-    return seed;
-}
-
 static void model_op(void)
 {
-    struct model_slot *m = &draft[next_random() % SLOTS];
-    uint64_t what = next_random() % 4;
+    struct model_slot *m = &draft[next_random(&seed) % SLOTS];
+    uint64_t what = next_random(&seed) % 4;
     model_ops++;
     if (m->p == NULL) {
         void *p = NULL;
-        m->arena = (int)(next_random() % 2);
-        m->len = 1 + (uint32_t)(next_random() % sizeof m->bytes);
+        m->arena = (int)(next_random(&seed) % 2);
+        m->len = 1 + (uint32_t)(next_random(&seed) % sizeof m->bytes);
         CHECK(rguard_alloc(arenas[m->arena], m->len, &p) == 0);
         m->p = p;
         memset(rguard_writable(arenas[m->arena], m->p), (int)what + 1, m->len);
@@ -61,8 +53,8 @@ static void model_op(void)
         CHECK(rguard_free(arenas[m->arena], m->p) == 0);
         m->p = NULL;
     } else {
-        size_t at = next_random() % m->len;
-        size_t len = 1 + next_random() % (m->len - at);
+        size_t at = next_random(&seed) % m->len;
+        size_t len = 1 + next_random(&seed) % (m->len - at);
         CHECK(rguard_touch(m->p + at, len) == 0);
         memset(rguard_writable(arenas[m->arena], m->p + at), (int)model_ops, len);
         memset(m->bytes + at, (int)model_ops, len);
@@ -93,8 +85,7 @@ static void expect_model(void)
         }
     }
     for (int i = 0; i < 2; i++) {
-        struct rguard_arena_stats stats = {.size = sizeof stats};
-        rguard_arena_stats(arenas[i], &stats);
+        struct rguard_arena_stats stats = stats_of(arenas[i]);
         assert_int_equal(stats.live_slots, live[i]);
         assert_int_equal(stats.live_slots, stats.allocs - stats.frees);
     }
@@ -102,16 +93,8 @@ static void expect_model(void)
 
 static rguard_arena *make(int slots, int seal)
 {
-    struct rguard_arena_options o = {.size = sizeof o,
-                                     .name = "model",
-                                     .bytes = (size_t)32 << 20,
-                                     .slots = slots,
-                                     .sample_every = 5,
-                                     .seal = seal,
-                                     .scrub_bytes_per_second = UINT64_MAX};
-    rguard_arena *a = NULL;
-    assert_int_equal(rguard_arena_create(&o, &a), 0);
-    return a;
+    return ARENA(.name = "model", .bytes = (size_t)32 << 20, .slots = slots, .sample_every = 5,
+                 .seal = seal, .scrub_bytes_per_second = UINT64_MAX);
 }
 
 /* Now and then the state is kept, and later come back to: ids of slots and all. */
@@ -151,11 +134,10 @@ static void run_model(int kind_a, int seal_a, int kind_b, int seal_b)
     for (int i = 0; i < 2; i++) {
         assert_int_equal(rguard_image_create(arenas[i], &images[i]), 0);
     }
-    while (rguard_violation_next(&v, NULL) == 1) {
-    }
+    forget_violations();
     for (unsigned round = 0; model_ops < limit; round++) {
-        struct script s = {.len = 1 + next_random() % 120};
-        unsigned end = (unsigned)(next_random() % 3);
+        struct script s = {.len = 1 + next_random(&seed) % 120};
+        unsigned end = (unsigned)(next_random(&seed) % 3);
         s.result = end == 1 ? 9 : 0;
         s.raise = end == 2 ? RGUARD_V_INJECTED : 0;
         memcpy(draft, model, sizeof model);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* What went too far in a window is found when that closes: before the write is acknowledged. Every case
  * runs a second time without the check, and then commits. */
-#include "test_window_util.h"
+#include "test_guard_util.h"
 
 #include <errno.h>
 
@@ -36,12 +36,8 @@ static enum origin origin;
 
 static void scene(int slots)
 {
-    struct rguard_arena_options o = {.size = sizeof o,
-                                     .name = "overrun",
-                                     .bytes = (size_t)1 << 20,
-                                     .slots = slots,
-                                     .sample_every = UINT32_MAX}; /* none */
-    assert_int_equal(rguard_arena_create(&o, &arena), 0);
+    arena = ARENA(.name = "overrun", .bytes = (size_t)1 << 20, .slots = slots,
+                  .sample_every = UINT32_MAX); /* none */
     window = make_window(&arena, 1, 0);
     left = make_slot(arena, LEN);
     mine = make_slot(arena, LEN);
@@ -58,7 +54,7 @@ static void clear_scene(void)
 static void damage(uint8_t *p, int len)
 {
     for (int i = 0; i < len; i++) {
-        raw_store(p + i, (uint8_t)~raw_load(p + i));
+        raw_invert(p + i);
     }
 }
 

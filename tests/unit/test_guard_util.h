@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef TEST_WINDOW_UTIL_H
-#define TEST_WINDOW_UTIL_H
+#ifndef TEST_GUARD_UTIL_H
+#define TEST_GUARD_UTIL_H
 
 /* What the tests of guard/ share. cmocka replaces SIGSEGV's handler around every test, so whatever
  * faults runs in a forked child with the handlers it would have had, and is judged by its status.
  */
+#include <errno.h>
 #include <fcntl.h>
 #include <setjmp.h>
 #include <signal.h>
@@ -23,6 +24,8 @@
 #include <raftguard/guard.h>
 
 #include "guard/window/window.h"
+
+/* ---- children -------------------------------------------------------------------------------- */
 
 /* cmocka's asserts jump to the parent's stack: a child says where it failed and exits. */
 #define CHECK(expr)                                                             \
@@ -64,24 +67,6 @@ static inline int in_child(void (*fn)(void))
     return in_child_off(NULL, fn);
 }
 
-/* Runs this test program again with RGUARD_FORCE=@what; its wait status. */
-static inline int run_forced(const char *what, const char *name)
-{
-    fflush(NULL);
-    pid_t pid = fork();
-    assert_true(pid >= 0);
-    if (pid == 0) {
-        setenv("RGUARD_FORCE", what, 1);
-        int null = open("/dev/null", O_WRONLY);
-        dup2(null, STDOUT_FILENO);
-        execl("/proc/self/exe", name, (char *)NULL);
-        _exit(127);
-    }
-    int status = 0;
-    assert_int_equal(waitpid(pid, &status, 0), pid);
-    return status;
-}
-
 #define assert_exits(status, code)                    \
     do {                                              \
         int status_ = (status);                       \
@@ -96,6 +81,48 @@ static inline int run_forced(const char *what, const char *name)
         assert_int_equal(WTERMSIG(status_), signo); \
     } while (0)
 
+/* Runs this test program again with @variable set and @fd silenced; its wait status. */
+static inline int run_again(const char *variable, const char *value, int fd, const char *flag,
+                            const char *argument)
+{
+    fflush(NULL);
+    pid_t pid = fork();
+    assert_true(pid >= 0);
+    if (pid == 0) {
+        setrlimit(RLIMIT_CORE, &(struct rlimit){0, 0});
+        setenv(variable, value, 1);
+        dup2(open("/dev/null", O_WRONLY), fd);
+        execl("/proc/self/exe", program_invocation_short_name, flag, argument, (char *)NULL);
+        _exit(127);
+    }
+    int status = 0;
+    assert_int_equal(waitpid(pid, &status, 0), pid);
+    return status;
+}
+
+/* All tests of this program pass with RGUARD_FORCE=@what, too. Skips in such a run. */
+static inline void assert_passes_forced(const char *what)
+{
+    if (getenv("RGUARD_FORCE") != NULL) {
+        skip();
+    }
+    print_message("# RGUARD_FORCE=%s\n", what);
+    assert_exits(run_again("RGUARD_FORCE", what, STDOUT_FILENO, NULL, NULL), 0);
+}
+
+static inline void test_again_with_mprotect_guards(void **state)
+{
+    (void)state;
+    assert_passes_forced("no-madv-guard");
+}
+
+/* In a child, for a child of its own. */
+static inline void expect_child_exits(pid_t pid)
+{
+    int status = 0;
+    CHECK(waitpid(pid, &status, 0) == pid && WIFEXITED(status) && WEXITSTATUS(status) == 0);
+}
+
 /* Faults are AddressSanitizer's in its builds. */
 #define SKIP_UNDER_ASAN(reason)              \
     do {                                     \
@@ -105,15 +132,22 @@ static inline int run_forced(const char *what, const char *name)
         }                                    \
     } while (0)
 
+/* ---- arenas, windows, slots ------------------------------------------------------------------ */
+
+/* ARENA(.bytes = 4096, .seal = ...): an arena with these options. */
+#define ARENA(...) arena_with((struct rguard_arena_options){__VA_ARGS__})
+
+static inline rguard_arena *arena_with(struct rguard_arena_options o)
+{
+    rguard_arena *a = NULL;
+    o.size = sizeof o;
+    CHECK(rguard_arena_create(&o, &a) == 0);
+    return a;
+}
+
 static inline rguard_arena *make_arena(int slots, size_t bytes)
 {
-    struct rguard_arena_options o = {
-        .size = sizeof o, .name = "test", .bytes = bytes, .slots = slots};
-    rguard_arena *a = NULL;
-    if (rguard_arena_create(&o, &a) != 0) {
-        abort();
-    }
-    return a;
+    return ARENA(.name = "test", .bytes = bytes, .slots = slots);
 }
 
 static inline rguard_window *make_window(rguard_arena **arenas, size_t n, size_t undo_bytes)
@@ -136,6 +170,55 @@ static inline uint8_t *make_slot(rguard_arena *a, size_t len)
     return p;
 }
 
+static inline struct rguard_arena_stats stats_of(const rguard_arena *a)
+{
+    struct rguard_arena_stats s = {.size = sizeof s};
+    CHECK(rguard_arena_stats(a, &s) == 0);
+    return s;
+}
+
+static inline struct rguard_owner owner_of(const void *p)
+{
+    struct rguard_owner o = {.size = sizeof o};
+    CHECK(rguard_owner(p, &o) == 0);
+    return o;
+}
+
+/* ---- the process ----------------------------------------------------------------------------- */
+
+static inline void forget_violations(void)
+{
+    struct rguard_violation v;
+    while (rguard_violation_next(&v, NULL) == 1) {
+    }
+}
+
+/* Counts them without malloc, which might make one. */
+static inline unsigned mappings(void)
+{
+    char buf[4096];
+    unsigned lines = 0;
+    int fd = open("/proc/self/maps", O_RDONLY);
+    CHECK(fd >= 0);
+    for (ssize_t n; (n = read(fd, buf, sizeof buf)) > 0;) {
+        for (ssize_t i = 0; i < n; i++) {
+            lines += buf[i] == '\n';
+        }
+    }
+    close(fd);
+    return lines;
+}
+
+static inline uint64_t next_random(uint64_t *seed)
+{
+    *seed ^= *seed << 13;
+    *seed ^= *seed >> 7;
+    *seed ^= *seed << 17;
+    return *seed;
+}
+
+/* ---- deeds, and bodies of windows ------------------------------------------------------------ */
+
 /* A store that no instrumentation sees: it reaches the memory, or the page fault. */
 __attribute__((noinline, unused)) RGUARD__RAW static void raw_store(volatile uint8_t *p, uint8_t v)
 {
@@ -145,6 +228,32 @@ __attribute__((noinline, unused)) RGUARD__RAW static void raw_store(volatile uin
 __attribute__((noinline, unused)) RGUARD__RAW static uint8_t raw_load(const volatile uint8_t *p)
 {
     return *p;
+}
+
+static inline void raw_invert(volatile uint8_t *p)
+{
+    raw_store(p, (uint8_t)~raw_load(p));
+}
+
+static inline int nothing(void *user)
+{
+    (void)user;
+    return 0;
+}
+
+static __attribute__((noinline, unused)) int descend(volatile uint8_t *above, size_t depth)
+{
+    volatile uint8_t frame[4096];
+    frame[0] = above[0];
+    frame[4095] = (uint8_t)depth;
+    return depth == 0 ? 0 : descend(frame, depth - 1) + frame[4095];
+}
+
+static inline int overflow_stack(void *user)
+{
+    volatile uint8_t top[1] = {1};
+    *(volatile int *)user = descend(top, (size_t)1 << 20);
+    return 0;
 }
 
 #endif
