@@ -14,8 +14,8 @@
 /* A slot as seen from outside. */
 struct rguard__slot
 {
-    uint8_t *base; /* first byte of the room */
-    uint8_t *end;  /* end of the room, guard page excluded */
+    uint8_t *base; /* first byte of the slot */
+    uint8_t *end;  /* end of the slot, guard page excluded */
     uint8_t *obj;
     size_t len;
     uint32_t page; /* first page of its span */
@@ -26,7 +26,7 @@ struct rguard__slot
 
 /* ---- slots.c: of either kind ----------------------------------------------------------------- */
 
-/* The slot whose room (or guard page) contains @addr; false when none was made there. */
+/* The slot that has @addr, be it in its guard page; false when none was made there. */
 bool rguard__slot_find(const rguard_arena *a, uintptr_t addr, struct rguard__slot *s);
 
 /* Canaries and link words; @full: the whole slack pattern, not only what is next to the object. */
@@ -54,14 +54,12 @@ bool rguard__slot_mark(rguard_arena *a, struct rguard__slot *s, uint8_t state);
 /* @hold: through the quarantine, where there is one; false takes an allocation back. */
 void rguard__slot_release(rguard_arena *a, struct rguard__slot *s, bool hold);
 
-/* Counts one slot in or out; @allocs or @frees moves with it and back with an undo. */
-static inline void rguard__count(rguard_arena *a, size_t len, bool in, uint64_t *counter, bool undo)
+/* @len more bytes are alive. */
+static inline void rguard__count_live(rguard_arena *a, size_t len)
 {
-    *counter += undo ? (uint64_t)-1 : 1;
-    uint64_t live = a->live_bytes + (in ? len : (uint64_t)0 - len);
-    a->live_bytes = live;
-    if (__builtin_expect(in && live > a->peak_bytes, 0)) {
-        a->peak_bytes = live;
+    a->live_bytes += len;
+    if (__builtin_expect(a->live_bytes > a->peak_bytes, 0)) {
+        a->peak_bytes = a->live_bytes;
     }
 }
 

@@ -39,7 +39,8 @@ static inline uint8_t *quick_take(rguard_arena *a, size_t len)
     if (__builtin_expect(a->tracked != 0, 0)) {
         rguard__stamp(a, slot, slot + RGUARD__HEADER + len + RGUARD__TRAILER);
     }
-    rguard__count(a, len, true, &a->allocs, false);
+    a->allocs++;
+    rguard__count_live(a, len);
     return slot + RGUARD__HEADER;
 }
 
@@ -72,7 +73,8 @@ RGUARD__RAW static inline bool quick_release(rguard_arena *a, uint8_t *obj)
     if (__builtin_expect(a->tracked != 0, 0)) {
         rguard__stamp(a, slot, slot + RGUARD__FREE_BYTES);
     }
-    rguard__count(a, len, false, &a->frees, false);
+    a->frees++;
+    a->live_bytes -= len;
     return true;
 }
 
@@ -89,7 +91,8 @@ static int alloc_guarded(rguard_arena *a, size_t len, void **out, uintptr_t pc)
     if (a != NULL && a->quick_guarded && out != NULL && rguard__thread.window == NULL) {
         uint8_t *obj = rguard__guarded_quick_take(a, len);
         if (obj != NULL) {
-            rguard__count(a, len, true, &a->allocs, false);
+            a->allocs++;
+            rguard__count_live(a, len);
             *out = obj;
             return 0;
         }
@@ -102,7 +105,8 @@ static int free_guarded(rguard_arena *a, void *p, uintptr_t pc)
     if (a != NULL && a->quick_guarded && rguard__thread.window == NULL) {
         size_t len = rguard__guarded_quick_release(a, p);
         if (len != 0) {
-            rguard__count(a, len, false, &a->frees, false);
+            a->frees++;
+            a->live_bytes -= len;
             return 0;
         }
     }
@@ -146,7 +150,8 @@ static int careful_alloc(rguard_arena *a, size_t len, void **out, uintptr_t pc)
         rguard__leave();
         return rv == RGUARD_ECANARY ? rguard__refuse(a, rv, (uintptr_t)obj, pc) : rv;
     }
-    rguard__count(a, len, true, &a->allocs, false);
+    a->allocs++;
+    rguard__count_live(a, len);
     if (a->window != NULL) {
         (void)rguard__undo_note(a->window, RGUARD__UNDO_ALLOC, obj);
     }
@@ -195,7 +200,8 @@ static int careful_free(rguard_arena *a, void *p, uintptr_t pc)
         rguard__leave();
         return rguard__refuse(a, rv, (uintptr_t)p, pc);
     }
-    rguard__count(a, s.len, false, &a->frees, false);
+    a->frees++;
+    a->live_bytes -= s.len;
     if (a->window != NULL && rguard__undo_note(a->window, RGUARD__UNDO_FREE, p)) {
         (void)rguard__slot_mark(a, &s, RGUARD__DYING);
     } else {

@@ -206,10 +206,12 @@ static bool undo_change(const rguard_window *w, const struct change *ch)
     }
     bool intact = rguard__slot_intact(a, &s, true);
     if (kind_of(ch) == RGUARD__UNDO_FREE) {
-        rguard__count(a, s.len, true, &a->frees, true);
+        a->frees--;
+        rguard__count_live(a, s.len);
         intact = rguard__slot_mark(a, &s, RGUARD__LIVE) && intact;
     } else {
-        rguard__count(a, s.len, false, &a->allocs, true);
+        a->allocs--;
+        a->live_bytes -= s.len;
         rguard__slot_release(a, &s, false);
     }
     return intact;
