@@ -26,7 +26,7 @@
 
 #define PLACES   64u
 #define TICK_NS  2000000
-#define OWN_NS   5000000u /* of processor time; an emulated machine repairs in 1 ms */
+#define OWN_NS   5000000u   /* of processor time; an emulated machine repairs in 1 ms */
 #define DEEP_NS  20000000u  /* where a stack ended: a runtime walks all of it */
 #define LIMIT_NS 100000000u /* in all */
 

@@ -205,12 +205,3 @@ int rguard__audit_forgive(rguard_arena *a)
     }
     return rv;
 }
-
-void rguard__audit_violation(struct rguard_violation *v, const rguard_arena *a,
-                             const struct rguard__undeclared *found, uintptr_t pc)
-{
-    rguard__violation_init(v, RGUARD_V_UNDECLARED_WRITE, RGUARD_CLASS_IMPRECISE, a,
-                           (uintptr_t)found->first, pc);
-    v->pages = (uint32_t)found->pages;
-    v->access = RGUARD_ACCESS_WRITE;
-}

@@ -257,7 +257,7 @@ static int take(rguard_image *i, int scope, size_t max_pages, uint64_t term, uin
     }
     if (found.pages > 0) { /* no later audit will see it, and an image must not have it */
         struct rguard_violation v;
-        rguard__audit_violation(&v, i->arena, &found, pc);
+        rguard__violation_undeclared(&v, i->arena, &found, pc);
         rguard__report(&v, NULL);
         return RGUARD_EVIOLATION;
     }

@@ -51,6 +51,10 @@ void rguard__table_remove_hidden(const rguard_arena *a);
 void rguard__violation_init(struct rguard_violation *v, uint32_t kind, uint32_t class_,
                             const rguard_arena *a, uintptr_t address, uintptr_t pc);
 
+/* The same for what an audit has @found. */
+void rguard__violation_undeclared(struct rguard_violation *v, const rguard_arena *a,
+                                  const struct rguard__undeclared *found, uintptr_t pc);
+
 /* Adds the arena of @v->address, and who allocated and freed the slot on @page. Signal-safe. */
 void rguard__name_arena(struct rguard_violation *v, const rguard_arena *a);
 void rguard__slot_history(const rguard_arena *a, size_t page, struct rguard_violation *v);
@@ -120,10 +124,6 @@ int rguard__audit_forgive(rguard_arena *a);
 
 /* Pages were given fresh contents by the kernel. */
 void rguard__audit_cleared(rguard_arena *a, const uint8_t *p, size_t len);
-
-/* Fills @v with what a scan has @found. */
-void rguard__audit_violation(struct rguard_violation *v, const rguard_arena *a,
-                             const struct rguard__undeclared *found, uintptr_t pc);
 
 /* ---- scrub.c, image.c ------------------------------------------------------------------------ */
 

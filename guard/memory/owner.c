@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Who owns an address, and who allocated and freed what is there.
+/* Who owns an address, and who allocated and freed what is there: what a violation says about
+ * its place, and what rguard_owner() tells the program.
  *
  * Invariant: the answer comes from the arena table and the page records; the body is read only for
  * the header of a packed slot, which says DAMAGED when its check word fails. rguard__slot_history()
@@ -76,6 +77,15 @@ void rguard__violation_init(struct rguard_violation *v, uint32_t kind, uint32_t 
     if (a != NULL && v->offset >= 0) {
         rguard__slot_history(a, (size_t)v->offset >> rguard__page_shift, v);
     }
+}
+
+void rguard__violation_undeclared(struct rguard_violation *v, const rguard_arena *a,
+                                  const struct rguard__undeclared *found, uintptr_t pc)
+{
+    rguard__violation_init(v, RGUARD_V_UNDECLARED_WRITE, RGUARD_CLASS_IMPRECISE, a,
+                           (uintptr_t)found->first, pc);
+    v->pages = (uint32_t)found->pages;
+    v->access = RGUARD_ACCESS_WRITE;
 }
 
 /* ---- for the program ------------------------------------------------------------------------- */

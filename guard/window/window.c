@@ -165,7 +165,7 @@ RGUARD__RAW static int found_magic(rguard_window *w, const rguard_arena *a)
 static int found_undeclared(rguard_window *w, const rguard_arena *a,
                             const struct rguard__undeclared *audit)
 {
-    rguard__audit_violation(&w->hit, a, audit, 0);
+    rguard__violation_undeclared(&w->hit, a, audit, 0);
     rguard__detected(&w->hit);
     return close_violated(w);
 }
