@@ -111,7 +111,7 @@ STAGED   := $(addprefix $(BUILD)/include/raftguard/,$(notdir $(HEADERS)))
 TOOL_SRC := $(call in_floors,rguard-*.c)
 # A preload library of its own: it stands in for malloc, locks and I/O.
 FOREIGN  := $(call in_floors,foreign.c)
-WAL_TOOL := $(wildcard wal/rguard-wal.c wal/tool_*.c wal/tool/*.c)
+WAL_TOOL := $(wildcard wal/tool/*.c)
 FP_TOOL  := $(wildcard failpoints/tool/*.c)
 LIB_SRC  := $(filter-out $(TOOL_SRC) $(WAL_TOOL) $(FP_TOOL) $(FOREIGN),$(call in_floors,*.c))
 LIB_OBJ  := $(LIB_SRC:%.c=$(B)/obj/%.o)

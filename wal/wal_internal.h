@@ -2,7 +2,7 @@
 #ifndef RGUARD_WAL_INTERNAL_H
 #define RGUARD_WAL_INTERNAL_H
 
-#include "format_internal.h"
+#include "wal/log/format.h"
 
 #include <raftguard/disk.h>
 #include <raftguard/failpoint.h>

@@ -4,7 +4,7 @@
  * are damaged. */
 #include "compare.h"
 
-#include "format_internal.h"
+#include "wal/log/format.h"
 
 #include <raftguard/wal.h>
 

@@ -40,7 +40,7 @@ direction=$(
     forbid guard 'isa-l' guard/support/crc32c_isal.c
     forbid failpoints 'raftguard/(wal|disk|raftlog|channel)\.h|raft\.h|raft/|uv\.h|sodium|liburing|isa-l'
     forbid wal 'raftguard/(raftlog|channel)\.h|raft\.h|raft/|uv\.h|sodium|isa-l'
-    forbid wal 'liburing' wal/disk_uring.c
+    forbid wal 'liburing' wal/disk/uring.c
     forbid raftlog 'liburing|isa-l'
     forbid examples '[a-z_/]*_internal\.h'
 )

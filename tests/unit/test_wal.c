@@ -3,7 +3,7 @@
  * every back end. */
 #include "test_wal_util.h"
 
-#include "format_internal.h"
+#include "wal/log/format.h"
 
 static void round_trip(void **state)
 {

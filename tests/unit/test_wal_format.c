@@ -2,7 +2,7 @@
 /* Encoding and checking of single batches and headers, without files. */
 #include "test_wal_util.h"
 
-#include "format_internal.h"
+#include "wal/log/format.h"
 
 static const uint8_t uuid[WAL_UUID] = {1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16};
 

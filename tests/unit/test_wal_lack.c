@@ -2,7 +2,7 @@
 /* What the process or the machine is short of: descriptors, memory, room, standard streams. */
 #include "test_wal_disk.h"
 
-#include "disk_internal.h"
+#include "wal/disk/posix.h"
 
 #include <linux/audit.h>
 #include <linux/filter.h>

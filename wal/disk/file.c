@@ -1,0 +1,274 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Whole files on a disk: snapshots, for one.
+ *
+ *     +-- contents, any length --+-- zeros --+-- trailer: magic, CRC, length --+   whole blocks
+ *
+ * Invariant: a file that bears its name is complete. It is written as "tmp-<name>" and renamed when
+ * it is durable; what a process that was killed has left of one is removed before the log needs room.
+ *
+ * They go through the same operations as everything else, so that a simulated or failing disk sees
+ * them too; those take whole blocks, therefore the trailer. */
+#include "wal/disk/posix.h"
+#include "wal/disk/disk.h"
+
+#include <raftguard/crc32c.h>
+#include <raftguard/error.h>
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define BLOCK      4096u
+#define FILE_MAGIC 0x454c494652574752ULL /* "RGWRFILE" */
+#define TMP        "tmp-"
+#define BOUNCE     (256u * 1024u)
+
+struct trailer
+{
+    uint64_t magic;
+    uint32_t crc; /* of the contents */
+    uint32_t reserved;
+    uint64_t length;
+};
+_Static_assert(sizeof(struct trailer) == 24, "trailer");
+
+struct rguard_draft
+{
+    struct rguard_disk *disk;
+    struct rguard_file *file;
+    char tmp[256];
+    struct trailer trailer; /* of what has been written */
+    uint8_t *bounce;        /* one block more than is gathered at a time: the trailer may need it */
+    size_t fill;
+    uint8_t *first; /* a copy of the file's first block, once that has been written */
+};
+
+/* To write what will not fit takes the room, for a while, that the log may need. */
+static bool fits(struct rguard_disk *d, uint64_t bytes)
+{
+    return d->ops->room == NULL || d->ops->room(d) >= bytes || RGUARD_TEST_OFF("file_room");
+}
+
+static int create(struct rguard_draft *w, const char *name, uint64_t bytes)
+{
+    struct rguard_disk *d = w->disk;
+    if (snprintf(w->tmp, sizeof w->tmp, TMP "%s", name) >= (int)sizeof w->tmp) {
+        return -ENAMETOOLONG;
+    }
+    int rc = d->ops->unlink(d, w->tmp);
+    if (rc != 0 && rc != -ENOENT) {
+        return rc;
+    }
+    return fits(d, bytes) ? d->ops->open(d, w->tmp, O_RDWR | O_CREAT | O_EXCL, &w->file) : -ENOSPC;
+}
+
+static void release(struct rguard_draft *w)
+{
+    free(w->first);
+    free(w);
+}
+
+int rguard__draft_begin(struct rguard_disk *d, const char *name, uint64_t bytes,
+                        struct rguard_draft **out)
+{
+    struct rguard_draft *w = malloc(sizeof *w);
+    if (w == NULL) {
+        return -ENOMEM;
+    }
+    *w = (struct rguard_draft){
+        .disk = d, .trailer.magic = FILE_MAGIC, .first = aligned_alloc(BLOCK, BOUNCE + 2 * BLOCK)};
+    int rc = w->first != NULL ? create(w, name, bytes) : -ENOMEM;
+    if (rc != 0) {
+        release(w);
+        return rc;
+    }
+    w->bounce = w->first + BLOCK;
+    *out = w;
+    return 0;
+}
+
+static int write_blocks(struct rguard_draft *w, uint8_t *blocks, size_t bytes, uint64_t offset)
+{
+    struct rguard_fp_io io = INJECT_IO(blocks, bytes, offset);
+    int fired = RGUARD_FP_IO("wal/file", "a piece of a small file, a snapshot's for one", 0, &io);
+    return rguard__inject_write(w->disk, w->file, &io, blocks, fired);
+}
+
+/* Less than a full buffer is the end of the file. */
+static int write_gathered(struct rguard_draft *w)
+{
+    struct trailer *t = &w->trailer;
+    const uint64_t offset = t->length;
+    size_t bytes = w->fill;
+    t->crc = rguard_crc32c(t->crc, w->bounce, w->fill);
+    t->length += w->fill;
+    if (w->fill < BOUNCE) {
+        bytes = (w->fill + sizeof *t + BLOCK - 1) / BLOCK * BLOCK;
+        memset(w->bounce + w->fill, 0, bytes - w->fill);
+        memcpy(w->bounce + bytes - sizeof *t, t, sizeof *t);
+    } else if (offset == 0) {
+        memcpy(w->first, w->bounce, BLOCK);
+    }
+    w->fill = 0;
+    return write_blocks(w, w->bounce, bytes, offset);
+}
+
+int rguard__draft_add(struct rguard_draft *w, const void *data, size_t len)
+{
+    int rc = 0;
+    for (size_t at = 0, take; at < len && rc == 0; at += take) {
+        take = len - at < BOUNCE - w->fill ? len - at : BOUNCE - w->fill;
+        memcpy(w->bounce + w->fill, (const uint8_t *)data + at, take);
+        w->fill += take;
+        rc = w->fill == BOUNCE ? write_gathered(w) : 0;
+    }
+    return rc;
+}
+
+/* A CRC is linear: what the first block changes in it is carried to the end as if zeros followed. */
+int rguard__draft_amend(struct rguard_draft *w, const void *head, size_t len)
+{
+    static const uint8_t zeros[BLOCK];
+    if (w->trailer.length == 0) {
+        memcpy(w->bounce, head, len);
+        return 0;
+    }
+    uint32_t change = rguard_crc32c(0, w->first, BLOCK);
+    memcpy(w->first, head, len);
+    change ^= rguard_crc32c(0, w->first, BLOCK);
+    for (uint64_t at = BLOCK; at < w->trailer.length; at += BLOCK) {
+        change = ~rguard_crc32c(~change, zeros, BLOCK);
+    }
+    w->trailer.crc ^= change;
+    return write_blocks(w, w->first, BLOCK, 0);
+}
+
+int rguard__draft_end(struct rguard_draft *w, int status)
+{
+    struct rguard_disk *d = w->disk;
+    int rc = status == 0 ? write_gathered(w) : status;
+    if (rc == 0) {
+        rc = RGUARD_FP_NEGERR("wal/file.sync", "a small file becomes durable");
+        rc = rc == 0 ? d->ops->sync(d, w->file) : rc;
+    }
+    d->ops->close(d, w->file);
+    if (rc == 0) {
+        rc = RGUARD_FP_NEGERR("wal/file.rename", "a small file that is durable gets its name");
+        rc = rc == 0 ? d->ops->rename(d, w->tmp, w->tmp + strlen(TMP)) : rc;
+    }
+    if (rc == 0) {
+        rc = d->ops->sync_dir(d);
+    } else {
+        (void)d->ops->unlink(d, w->tmp);
+    }
+    release(w);
+    return rc;
+}
+
+int rguard__disk_write_file(struct rguard_disk *d, const char *name, const struct iovec *iov, int n)
+{
+    struct rguard_draft *w;
+    uint64_t bytes = 0;
+    for (int i = 0; i < n; i++) {
+        bytes += iov[i].iov_len;
+    }
+    int rc = rguard__draft_begin(d, name, bytes, &w);
+    if (rc != 0) {
+        return rc;
+    }
+    for (int i = 0; i < n && rc == 0; i++) {
+        rc = rguard__draft_add(w, iov[i].iov_base, iov[i].iov_len);
+    }
+    return rguard__draft_end(w, rc);
+}
+
+/* Reads @size bytes (whole blocks) and checks the trailer at their end. */
+static int read_contents(struct rguard_disk *d, struct rguard_file *f, size_t size, size_t max,
+                         void **buf, size_t *len)
+{
+    uint8_t *all = aligned_alloc(BLOCK, size);
+    if (all == NULL) {
+        return -ENOMEM;
+    }
+    struct trailer t = {0};
+    int64_t got = d->ops->read(d, f, all, size, 0);
+    int rc = got < 0 ? (int)got : 0;
+    if (rc == 0 && (size_t)got == size) {
+        memcpy(&t, all + size - sizeof t, sizeof t);
+        bool sane = t.magic == FILE_MAGIC && t.length <= size - sizeof t;
+        /* The length first: it may be anything. */
+        bool good =
+            sane && (rguard_crc32c(0, all, t.length) == t.crc || RGUARD_TEST_OFF("snapshot_crc"));
+        rc = good ? 0 : RGUARD_ECHECKSUM;
+    } else if (rc == 0) {
+        rc = RGUARD_ECHECKSUM;
+    }
+    if (rc == 0 && t.length > max) {
+        rc = -EFBIG;
+    }
+    if (rc != 0) {
+        free(all);
+        return rc;
+    }
+    *buf = all;
+    *len = t.length;
+    return 0;
+}
+
+int rguard__disk_read_file(struct rguard_disk *d, const char *name, size_t max, void **buf,
+                           size_t *len)
+{
+    struct rguard_file *f;
+    int rc = d->ops->open(d, name, O_RDONLY, &f);
+    if (rc != 0) {
+        return rc;
+    }
+    int64_t size = d->ops->size(d, f);
+    if (size < 0) {
+        rc = (int)size;
+    } else if (size == 0 || size % BLOCK != 0) {
+        rc = RGUARD_ECHECKSUM;
+    } else if ((uint64_t)size > (uint64_t)max + 2 * BLOCK) {
+        rc = -EFBIG;
+    } else {
+        rc = read_contents(d, f, (size_t)size, max, buf, len);
+    }
+    d->ops->close(d, f);
+    return rc;
+}
+
+/* ---- what a crash leaves ---- */
+
+/* '#' is any digit. */
+static bool matches(const char *name, const char *pattern)
+{
+    while (*pattern != '\0' &&
+           (*pattern == '#' ? *name >= '0' && *name <= '9' : *name == *pattern)) {
+        name++;
+        pattern++;
+    }
+    return *pattern == '\0' && *name == '\0';
+}
+
+/* The names that raftlog gives its files, and no others: a person's tmp-notes stays. */
+static int find_leftover(void *user, const char *name)
+{
+    if (!matches(name, "tmp-poison") &&
+        !matches(name, "tmp-snapshot-####################-####################")) {
+        return 0;
+    }
+    strcpy(user, name);
+    return 1;
+}
+
+void rguard__disk_remove_leftovers(struct rguard_disk *d)
+{
+    char name[64];
+    while (!RGUARD_TEST_OFF("leftovers") && d->ops->list(d, find_leftover, name) == 1 &&
+           d->ops->unlink(d, name) == 0) {
+        /* and the next one */
+    }
+}

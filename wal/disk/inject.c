@@ -1,0 +1,69 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Durable writes that go wrong on purpose. Invariant: the write that is made in the end is an ordinary
+ * one of whole blocks inside the file, so what is on the disk afterwards is what a device that tore,
+ * lost or misdirected it would have left, also on the simulator's disk. */
+#include "wal/disk/disk.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define BLOCK 4096u
+
+struct rguard_fp_io *rguard__inject_copy(struct rguard_fp_io *io)
+{
+    void *copy = aligned_alloc(BLOCK, (io->len + BLOCK - 1) / BLOCK * BLOCK);
+    if (copy == NULL) {
+        return NULL;
+    }
+    memcpy(copy, io->buf, io->len);
+    io->buf = copy;
+    return io;
+}
+
+/* Behind io->intact stands what the disk has. */
+static int keep_old(struct rguard_disk *d, struct rguard_file *f, struct rguard_fp_io *io)
+{
+    uint8_t *old = aligned_alloc(BLOCK, io->len);
+    if (old == NULL) {
+        return -ENOMEM;
+    }
+    memset(old, 0, io->len);
+    int64_t n = d->ops->read(d, f, old, io->len, io->offset);
+    if (n >= 0) {
+        memcpy((uint8_t *)io->buf + io->intact, old + io->intact, io->len - io->intact);
+    }
+    free(old);
+    return n < 0 ? (int)n : 0;
+}
+
+int rguard__inject_settle(struct rguard_disk *d, struct rguard_file *f, struct rguard_fp_io *io,
+                          int action, uint64_t file_bytes, int *status)
+{
+    *status = action == RGUARD_FP_SHORT ? -EIO : 0;
+    if (action == RGUARD_FP_MISDIRECT) {
+        uint64_t room = file_bytes > io->len ? file_bytes - io->len : 0;
+        io->offset = io->offset / BLOCK * BLOCK % (room / BLOCK * BLOCK + BLOCK);
+    }
+    return io->intact < io->len ? keep_old(d, f, io) : 0;
+}
+
+int rguard__inject_write(struct rguard_disk *d, struct rguard_file *f, struct rguard_fp_io *io,
+                         const void *own, int action)
+{
+    int status = 0;
+    int rc = action < 0 ? action : 0;
+    if (action > 0) {
+        int64_t size = d->ops->size(d, f);
+        rc =
+            size < 0 ? (int)size : rguard__inject_settle(d, f, io, action, (uint64_t)size, &status);
+    }
+    if (rc == 0) {
+        rc = d->ops->write(d, f, io->buf, io->len, io->offset);
+        rguard_fp_io_done(io);
+    }
+    if (io->buf != own) {
+        free(io->buf);
+    }
+    return rc == 0 ? status : rc;
+}

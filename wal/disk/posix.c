@@ -1,0 +1,350 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The POSIX half of a disk: files of one directory, opened with O_DIRECT where the file system has
+ * it. Invariant: a durable write is one pwritev2(RWF_DSYNC); whatever comes back short is -EIO and
+ * is not tried again, because after a failed sync nobody knows what the device holds. */
+#include "wal/disk/posix.h"
+
+#include <raftguard/testing.h>
+
+#include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <linux/fs.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/ioctl.h>
+#include <sys/resource.h>
+#include <sys/stat.h>
+#include <sys/statvfs.h>
+#include <unistd.h>
+
+#define BLOCK      4096u
+#define ZERO_BYTES (256u * 1024u)
+#define ZERO_IOV   4
+
+static _Alignas(BLOCK) unsigned char zeros[ZERO_BYTES]; /* never written: untouched .bss */
+
+/* Whatever refused io_uring: if it was not the ring but the directory, the thread is refused as well. */
+static int open_any(const char *dir, struct rguard_disk **out)
+{
+    int refused = rguard__disk_uring_open(dir, out);
+    if (refused == 0) {
+        return 0;
+    }
+    int rc = rguard__disk_thread_open(dir, out);
+    if (rc == 0) {
+        (*out)->uring_error = refused;
+    }
+    return rc;
+}
+
+static int open_backend(const char *dir, const char *backend, struct rguard_disk **out)
+{
+    if (backend == NULL) {
+        return open_any(dir, out);
+    }
+    if (strcmp(backend, "uring") == 0) {
+        return rguard__disk_uring_open(dir, out);
+    }
+    if (strcmp(backend, "thread") == 0) {
+        return rguard__disk_thread_open(dir, out);
+    }
+    return strcmp(backend, "sync") == 0 ? rguard__disk_sync_open(dir, out) : -EINVAL;
+}
+
+/* Neither the directory nor a ring or counter gets the number of a standard stream that is closed. */
+int rguard__disk_open(const char *dir, const char *backend, struct rguard_disk **out)
+{
+    int held[3];
+    int n = rguard__hold_streams(held);
+    int rc = open_backend(dir, backend, out);
+    while (n > 0) {
+        close(held[--n]);
+    }
+    return rc;
+}
+
+int rguard__posix_init(struct disk_posix *d, const char *dir)
+{
+    d->dirfd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    if (d->dirfd < 0) {
+        return -errno;
+    }
+    rguard__reserve_init(d);
+    return 0;
+}
+
+void rguard__posix_fini(struct disk_posix *d)
+{
+    rguard__reserve_fini(d);
+    close(d->dirfd);
+}
+
+static struct disk_posix *posix_of(struct rguard_disk *d)
+{
+    return (struct disk_posix *)d;
+}
+
+static int dir_of(struct rguard_disk *d)
+{
+    return posix_of(d)->dirfd;
+}
+
+/* O_NONBLOCK is for the open alone. On a file that keeps it, io_uring may answer a write with -EAGAIN
+ * where the device (encrypted, thin, zram) cannot take it at once, instead of waiting. */
+static int let_wait(int fd)
+{
+    int flags = fcntl(fd, F_GETFL);
+    return flags < 0 || fcntl(fd, F_SETFL, flags & ~O_NONBLOCK) != 0 ? -errno : 0;
+}
+
+int rguard__posix_open(struct rguard_disk *d, const char *name, int flags, struct rguard_file **out)
+{
+    struct rguard_file *f = malloc(sizeof *f);
+    if (f == NULL) {
+        return -ENOMEM;
+    }
+    /* Neither waits for the other end of a FIFO, nor takes a terminal for ours. */
+    flags |= O_NOCTTY | O_NONBLOCK;
+    f->fd = rguard__reserve_open(posix_of(d), name, flags | O_DIRECT);
+    if (f->fd == -EINVAL) {
+        /* No O_DIRECT here (tmpfs of older kernels). O_EXCL may have made the file already. */
+        f->fd = rguard__reserve_open(posix_of(d), name, flags & ~O_EXCL);
+    }
+    struct stat st;
+    int rc = f->fd < 0 ? f->fd : 0;
+    if (rc == 0 && fstat(f->fd, &st) != 0) {
+        rc = -errno;
+    } else if (rc == 0 && !S_ISREG(st.st_mode)) {
+        rc = S_ISDIR(st.st_mode) ? -EISDIR : -EINVAL;
+    }
+    rc = rc == 0 ? let_wait(f->fd) : rc;
+    if (rc == 0) {
+        *out = f;
+        return 0;
+    }
+    if (f->fd >= 0) {
+        rguard__reserve_close(posix_of(d), f->fd);
+    }
+    free(f);
+    return rc;
+}
+
+void rguard__posix_close(struct rguard_disk *d, struct rguard_file *f)
+{
+    if (f != NULL) {
+        rguard__reserve_close(posix_of(d), f->fd);
+        free(f);
+    }
+}
+
+int64_t rguard__posix_size(struct rguard_disk *d, struct rguard_file *f)
+{
+    (void)d;
+    struct stat st;
+    return fstat(f->fd, &st) != 0 ? -errno : (int64_t)st.st_size;
+}
+
+/* Direct reads bring the block layer's own names of what a device failed to do (a medium error is
+ * ENODATA), reads through the page cache EIO for all of them. */
+static int read_error(int err)
+{
+    switch (err) {
+        case ENODATA:
+        case EREMOTEIO:
+        case EILSEQ:
+        case ENOLINK:
+        case ETIMEDOUT:
+            return -EIO;
+        default:
+            return -err;
+    }
+}
+
+int64_t rguard__posix_read(struct rguard_disk *d, struct rguard_file *f, void *buf, size_t len,
+                           uint64_t offset)
+{
+    (void)d;
+    size_t done = 0;
+    while (done < len) {
+        ssize_t n = pread(f->fd, (char *)buf + done, len - done, (off_t)(offset + done));
+        if (n < 0 && errno == EINTR) {
+            continue;
+        }
+        if (n < 0) {
+            return read_error(errno);
+        }
+        done += (size_t)n;
+        if (n == 0 || done % BLOCK != 0) {
+            break; /* end of file; an unaligned rest cannot be followed by anything */
+        }
+    }
+    return (int64_t)done;
+}
+
+int rguard__posix_file_limit(uint64_t len, uint64_t offset)
+{
+    struct rlimit limit;
+    if (getrlimit(RLIMIT_FSIZE, &limit) != 0 || limit.rlim_cur == RLIM_INFINITY ||
+        offset + len <= limit.rlim_cur || RGUARD_TEST_OFF("file_limit")) {
+        return 0;
+    }
+    return -EFBIG;
+}
+
+int rguard__posix_write(struct rguard_disk *d, struct rguard_file *f, const void *buf, size_t len,
+                        uint64_t offset)
+{
+    (void)d;
+    struct iovec iov = {.iov_base = (void *)(uintptr_t)buf, .iov_len = len};
+    ssize_t n;
+    int rc = rguard__posix_file_limit(len, offset);
+    if (rc != 0) {
+        return rc;
+    }
+    do {
+        n = pwritev2(f->fd, &iov, 1, (off_t)offset, RWF_DSYNC);
+    } while (n < 0 && errno == EINTR);
+    if (n < 0) {
+        return -errno;
+    }
+    return (size_t)n == len ? 0 : -EIO;
+}
+
+int rguard__posix_sync(struct rguard_disk *d, struct rguard_file *f)
+{
+    (void)d;
+    /* A process that is killed leaves its direct writes in flight, and fsync does not wait for
+     * them. Allocating what is allocated does (inode_dio_wait) and changes nothing; where it is not
+     * supported there is no such write either. */
+    (void)fallocate(f->fd, FALLOC_FL_KEEP_SIZE, 0, BLOCK);
+    return fsync(f->fd) != 0 ? -errno : 0;
+}
+
+int rguard__posix_rename(struct rguard_disk *d, const char *from, const char *to)
+{
+    return renameat(dir_of(d), from, dir_of(d), to) != 0 ? -errno : 0;
+}
+
+int rguard__posix_unlink(struct rguard_disk *d, const char *name)
+{
+    return unlinkat(dir_of(d), name, 0) != 0 ? -errno : 0;
+}
+
+int rguard__posix_sync_dir(struct rguard_disk *d)
+{
+    return fsync(dir_of(d)) != 0 ? -errno : 0;
+}
+
+/* Its size if nobody else can see the file any more, else 0: a backup may have linked it, or be reading it. The kernel
+ * leases only what nobody else has open; its signal about a lease is to be one that ends no process. */
+static off_t size_if_unseen(int fd)
+{
+    struct stat st;
+    bool unseen = fstat(fd, &st) == 0 && st.st_nlink == 0 && fcntl(fd, F_SETSIG, SIGURG) == 0 &&
+                  fcntl(fd, F_SETLEASE, F_WRLCK) == 0 && fcntl(fd, F_SETLEASE, F_UNLCK) == 0;
+    return unseen ? st.st_size : 0;
+}
+
+int rguard__posix_wear_away(struct rguard_disk *d, const char *name)
+{
+    const off_t piece = 2 << 20;
+    int fd = openat(dir_of(d), name, O_WRONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK);
+    int rc = rguard__posix_unlink(d, name);
+    if (fd < 0) {
+        return rc;
+    }
+    off_t size = size_if_unseen(fd);
+    if (size > piece && rguard__posix_sync_dir(d) == 0) { /* no crash brings half of it back */
+        for (size -= piece; size > 0 && ftruncate(fd, size) == 0; size -= piece) {
+            usleep(2000);
+        }
+    }
+    close(fd);
+    return rc;
+}
+
+/* Not with opendir(), whose descriptor could not be given back to the reserve. */
+int rguard__posix_list(struct rguard_disk *d, int (*fn)(void *user, const char *name), void *user)
+{
+    _Alignas(struct dirent64) char buf[8192];
+    int fd = rguard__reserve_open(posix_of(d), ".", O_RDONLY | O_DIRECTORY);
+    int rc = fd < 0 ? fd : 0;
+    ssize_t n = 0;
+    while (rc == 0 && (n = getdents64(fd, buf, sizeof buf)) > 0) {
+        for (ssize_t at = 0; at < n && rc == 0;) {
+            const struct dirent64 *entry = (const struct dirent64 *)(const void *)(buf + at);
+            if (strcmp(entry->d_name, ".") != 0 && strcmp(entry->d_name, "..") != 0) {
+                rc = fn(user, entry->d_name);
+            }
+            at += entry->d_reclen;
+        }
+    }
+    rc = n < 0 ? -errno : rc;
+    if (fd >= 0) {
+        rguard__reserve_close(posix_of(d), fd);
+    }
+    return rc;
+}
+
+/* btrfs writes each overwrite elsewhere, so zeros reserve nothing there, except in a file without copy on
+ * write. A file can be made one only while it is empty, and not to be compressed. Other file systems
+ * refuse the flag, or have no need of it. */
+static void overwrite_in_place(int fd)
+{
+    int flags;
+    if (ioctl(fd, FS_IOC_GETFLAGS, &flags) != 0 || (flags & FS_NOCOW_FL) != 0) {
+        return;
+    }
+    if ((flags & (FS_COMPR_FL | FS_NOCOMP_FL)) != 0) {
+        flags &= ~(FS_COMPR_FL | FS_NOCOMP_FL);
+        (void)ioctl(fd, FS_IOC_SETFLAGS, &flags);
+    }
+    flags |= FS_NOCOW_FL;
+    (void)ioctl(fd, FS_IOC_SETFLAGS, &flags);
+}
+
+int rguard__posix_zero(struct rguard_disk *d, struct rguard_file *f, uint64_t len, uint64_t offset)
+{
+    (void)d;
+    int rc = rguard__posix_file_limit(len, offset);
+    if (rc != 0) {
+        return rc;
+    }
+    if (offset == 0) {
+        overwrite_in_place(f->fd);
+    }
+    while (len > 0) {
+        struct iovec iov[ZERO_IOV];
+        uint64_t chunk = 0;
+        int n = 0;
+        for (; n < ZERO_IOV && chunk < len; n++) {
+            iov[n].iov_base = zeros;
+            iov[n].iov_len = len - chunk < ZERO_BYTES ? (size_t)(len - chunk) : ZERO_BYTES;
+            chunk += iov[n].iov_len;
+        }
+        ssize_t done = pwritev(f->fd, iov, n, (off_t)offset);
+        if (done < 0 && errno == EINTR) {
+            continue;
+        }
+        if (done < 0) {
+            return -errno;
+        }
+        if ((uint64_t)done != chunk) {
+            return -ENOSPC; /* a full disk shows as a short write first */
+        }
+        len -= chunk;
+        offset += chunk;
+    }
+    return 0;
+}
+
+uint64_t rguard__posix_room(struct rguard_disk *d)
+{
+    struct statvfs st;
+    bool known =
+        fstatvfs(dir_of(d), &st) == 0 && st.f_blocks > 0; /* ramfs and others have no size */
+    return known ? (uint64_t)st.f_bavail * st.f_frsize : UINT64_MAX;
+}

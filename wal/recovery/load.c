@@ -1,0 +1,286 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Files into memory, for recovery.
+ *
+ *     segment k    | walked | in s->buf | being read |         |        segment k + 1  | being read |
+ *                           ^ as far as the walk needs it                              ^ when k is there
+ *
+ * Happy path: the walk takes a piece right behind the disk, and while it does the next one is read,
+ * by the disk's background thread, so that neither waits for the other for long. A disk without
+ * such a thread is read in smaller pieces, which are still in the cache when they are walked.
+ *
+ * Invariant: s->buf holds the segment from its start up to load.loaded, what the file does not have
+ * and what cannot be read as zeros; only the one piece that is being read is not the owner's.
+ * Memory is bounded by the two largest segment files. */
+#include "wal/wal_internal.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
+
+#define PIECE  (2u * 1024u * 1024u) /* half the disk's time passes without a hand-over in between */
+#define NEARBY (256u * 1024u)       /* without a thread: stays in the second-level cache */
+#define HUGE   (2u * 1024u * 1024u)
+
+/* ---- memory ---- */
+
+/* A buffer of megabytes costs fewer page faults, which are a tenth of a scan, in large pages. */
+static uint8_t *allocate(uint64_t bytes)
+{
+    if (bytes < HUGE) {
+        return aligned_alloc(WAL_BLOCK, bytes);
+    }
+    bytes = (bytes + HUGE - 1) / HUGE * HUGE;
+    uint8_t *buf = aligned_alloc(HUGE, bytes);
+    if (buf != NULL) {
+        (void)madvise(buf, bytes, MADV_HUGEPAGE);
+    }
+    return buf;
+}
+
+static bool grow(uint8_t **buf, uint8_t **bad, size_t *have, uint64_t bytes)
+{
+    if (bytes > *have) {
+        free(*buf);
+        free(*bad);
+        *have = 0;
+        *buf = allocate(bytes);
+        *bad = malloc(bytes / WAL_SECTOR);
+        if (*buf == NULL || *bad == NULL) {
+            return false;
+        }
+        *have = bytes;
+    }
+    memset(*bad, 0, bytes / WAL_SECTOR);
+    return true;
+}
+
+/* ---- one piece ---- */
+
+/* One block, sector by sector where the device can be asked for one. */
+static int64_t read_sectors(struct rguard_disk *disk, struct rguard_file *f, uint8_t *buf,
+                            uint64_t offset, uint8_t *bad, size_t *n_bad)
+{
+    const size_t per_block = WAL_BLOCK / WAL_SECTOR;
+    for (size_t i = 0; i < per_block; i++) {
+        uint8_t *to = buf + i * WAL_SECTOR;
+        int64_t n = disk->ops->read(disk, f, to, WAL_SECTOR, offset + i * WAL_SECTOR);
+        if (n == -EIO || n == -EINVAL) {
+            /* -EINVAL: the device reads in larger units, and this one it cannot read. */
+            memset(to, 0, WAL_SECTOR);
+            bad[i] = 1;
+            ++*n_bad;
+        } else if (n < 0) {
+            return n;
+        } else if (n < (int64_t)WAL_SECTOR) {
+            return (int64_t)(i * WAL_SECTOR) + n;
+        }
+    }
+    return WAL_BLOCK;
+}
+
+int64_t rguard__wal_read_split(struct rguard_disk *disk, struct rguard_file *f, uint8_t *buf,
+                               size_t len, uint64_t offset, uint8_t *bad, size_t *n_bad)
+{
+    size_t done = 0, chunk = PIECE;
+    while (done < len) {
+        size_t left = len - done, want = left < chunk ? left : chunk;
+        int64_t n = disk->ops->read(disk, f, buf + done, want, offset + done);
+        if (n == -EIO && want > WAL_BLOCK) {
+            chunk = WAL_BLOCK;
+            continue;
+        }
+        if (n == -EIO) {
+            n = read_sectors(disk, f, buf + done, offset + done, bad + done / WAL_SECTOR, n_bad);
+        }
+        if (n < 0) {
+            return n;
+        }
+        done += (size_t)n;
+        if ((size_t)n < want) {
+            break;
+        }
+        chunk = (offset + done) % PIECE == 0 ? PIECE : chunk;
+    }
+    return (int64_t)done;
+}
+
+int64_t rguard__wal_load_file(struct wal_scan *s, const char *name, struct rguard_file *f,
+                              uint64_t len, uint64_t offset)
+{
+    s->n_bad = 0;
+    int64_t n = -ENOMEM;
+    if (grow(&s->buf, &s->bad, &s->buf_bytes, len)) {
+        n = rguard__wal_read_split(s->disk, f, s->buf, len, offset, s->bad, &s->n_bad);
+    }
+    if (n < 0) {
+        rguard__wal_scan_failed(s, (int)n, name);
+        return n;
+    }
+    memset(s->buf + n, 0, len - (uint64_t)n);
+    return n;
+}
+
+/* On the helper, or on the owner. */
+static int read_piece(void *user)
+{
+    struct wal_load *l = user;
+    struct wal_piece_read *p = &l->piece;
+    uint8_t *buf = p->of->buf + p->at, *bad = p->of->bad + p->at / WAL_SECTOR;
+    p->n_bad = 0;
+    int64_t n = rguard__wal_read_split(l->disk, p->of->file, buf, p->len, p->at, bad, &p->n_bad);
+    if (n >= 0) {
+        memset(buf + n, 0, p->len - (size_t)n);
+    }
+    return n < 0 ? (int)n : 0;
+}
+
+static void piece_done(void *user, int status)
+{
+    struct wal_load *l = user;
+    l->running = false;
+    l->piece.of->loaded += status == 0 ? l->piece.len : 0; /* else whoever needs it is told */
+    l->piece.of->n_bad += l->piece.n_bad;
+    l->piece.of->error = status;
+}
+
+/* ---- a segment after the other ---- */
+
+static bool threaded(const struct wal_scan *s)
+{
+    return s->disk->ops->background != NULL && s->load.now.bytes > PIECE;
+}
+
+/* The segment behind the one that has been read. Any trouble with it is met, and told, when it is
+ * its turn. */
+static void open_next(struct wal_scan *s)
+{
+    struct wal_image *next = &s->load.next;
+    size_t k = s->load.k + 1;
+    if (s->load.tried || k >= s->segments.n) {
+        return;
+    }
+    s->load.tried = true;
+    char name[WAL_NAME_MAX];
+    uint64_t bytes = s->segments.v[k].bytes;
+    rguard__wal_segment_name(s->segments.v[k].sequence, name);
+    if (grow(&next->buf, &next->bad, &next->buf_bytes, bytes) &&
+        s->disk->ops->open(s->disk, name, O_RDONLY, &next->file) == 0) {
+        next->bytes = bytes;
+    }
+}
+
+/* Starts to read what will be needed next. */
+static void read_on(struct wal_scan *s)
+{
+    struct wal_load *l = &s->load;
+    struct wal_image *of = &l->now;
+    if (of->loaded == of->bytes && threaded(s)) {
+        open_next(s);
+        of = &l->next;
+    }
+    if (l->running || of->loaded == of->bytes || of->error != 0) {
+        return;
+    }
+    uint64_t left = of->bytes - of->loaded, most = threaded(s) ? PIECE : NEARBY;
+    l->piece = (struct wal_piece_read){
+        .of = of, .at = of->loaded, .len = (size_t)(left < most ? left : most)};
+    l->running = true;
+    if (!threaded(s) || s->disk->ops->background(s->disk, read_piece, piece_done, l) != 0) {
+        piece_done(l, read_piece(l));
+    }
+}
+
+static void wait_for_piece(struct wal_scan *s)
+{
+    while (s->load.running) {
+        int rc = s->disk->ops->process(s->disk, 1);
+        if (rc <= 0 && s->load.running) {
+            rguard__wal_scan_failed(s, rc < 0 ? rc : -EIO, "reading a segment");
+            return;
+        }
+    }
+}
+
+bool rguard__wal_load(struct wal_scan *s, uint64_t upto)
+{
+    struct wal_image *now = &s->load.now;
+    upto = upto < now->bytes ? upto : now->bytes;
+    while (now->loaded < upto && s->error == 0) {
+        read_on(s);
+        wait_for_piece(s);
+        if (now->error != 0) {
+            char name[WAL_NAME_MAX];
+            rguard__wal_segment_name(s->segments.v[s->load.k].sequence, name);
+            rguard__wal_scan_failed(s, now->error, name);
+        }
+        s->n_bad = now->n_bad;
+        if (threaded(s)) {
+            read_on(s); /* while that piece is walked */
+        }
+    }
+    return s->error == 0;
+}
+
+static void close_image(struct wal_scan *s, struct wal_image *i)
+{
+    if (i->file != NULL) {
+        s->disk->ops->close(s->disk, i->file);
+    }
+    *i = (struct wal_image){.buf = i->buf, .bad = i->bad, .buf_bytes = i->buf_bytes};
+}
+
+void rguard__wal_load_start(struct wal_scan *s, size_t k, struct rguard_file *f)
+{
+    uint64_t bytes = s->segments.v[k].bytes;
+    rguard__wal_load_stop(s);
+    if (!grow(&s->buf, &s->bad, &s->buf_bytes, bytes)) {
+        rguard__wal_scan_failed(s, -ENOMEM, "reading a segment");
+        bytes = 0;
+    }
+    s->n_bad = 0;
+    s->load.disk = s->disk;
+    s->load.k = k;
+    s->load.tried = false;
+    s->load.now = (struct wal_image){.file = f, .bytes = bytes, .buf = s->buf, .bad = s->bad};
+}
+
+bool rguard__wal_load_ahead(struct wal_scan *s, size_t k)
+{
+    struct wal_load *l = &s->load;
+    if (l->next.file == NULL || k != l->k + 1) {
+        return false;
+    }
+    wait_for_piece(s); /* it has the address of `next` */
+    close_image(s, &l->now);
+    l->now = l->next;
+    l->next = (struct wal_image){.buf = s->buf, .bad = s->bad, .buf_bytes = s->buf_bytes};
+    s->buf = l->now.buf;
+    s->bad = l->now.bad;
+    s->buf_bytes = l->now.buf_bytes;
+    s->n_bad = l->now.n_bad;
+    l->k = k;
+    l->tried = false;
+    return true;
+}
+
+void rguard__wal_load_stop(struct wal_scan *s)
+{
+    wait_for_piece(s);
+    if (!s->load.running) {
+        close_image(s, &s->load.now);
+        close_image(s, &s->load.next);
+    }
+}
+
+void rguard__wal_load_free(struct wal_scan *s)
+{
+    if (s->load.running) {
+        return; /* the ring is broken, and the memory still the kernel's */
+    }
+    free(s->buf);
+    free(s->bad);
+    free(s->load.next.buf);
+    free(s->load.next.bad);
+}

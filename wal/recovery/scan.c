@@ -1,0 +1,581 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What is on disk. Finds facts and judges nothing; recover.c turns them into a verdict.
+ *
+ * directory -> meta -> header of every segment -> every block of every segment (walk.c).
+ *
+ * Invariant: memory is bounded by the two largest segment files, LOST_MAX and the index, whatever the
+ * files say. */
+#include "wal/wal_internal.h"
+
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define PIECE    (1024u * 1024u)       /* of a file that is looked at without its headers */
+#define LOST_MAX (64u * 1024u * 1024u) /* bytes of its end that a file may have lost */
+
+static void scan_directory(struct wal_scan *s);
+static void scan_meta(struct wal_scan *s);
+static void disown_meta(struct wal_scan *s);
+static void scan_headers(struct wal_scan *s);
+static void scan_segment(struct wal_scan *s, size_t k);
+
+void rguard__wal_scan(struct wal_scan *s)
+{
+    if (s->error != 0) {
+        return;
+    }
+    scan_directory(s);
+    if (s->error != 0 || s->empty || s->conditions != 0) {
+        return;
+    }
+    scan_meta(s);
+    if (s->error == 0 && !s->hopeless) {
+        disown_meta(s);
+        scan_headers(s);
+    }
+    if (s->segments.n > 0) {
+        s->end = s->segments.v[0].first_lsn + WAL_FIRST_BATCH;
+    }
+    if (s->have_repair && s->error == 0 && !s->hopeless) {
+        rguard__wal_take_debts(s);
+    }
+    for (size_t k = 0; k < s->segments.n && s->error == 0 && !s->hopeless; k++) {
+        scan_segment(s, k);
+    }
+    rguard__wal_load_stop(s);
+    if (s->error == 0 && !s->hopeless && !s->empty) {
+        rguard__wal_walk_end(s);
+    }
+}
+
+void rguard__wal_scan_free(struct wal_scan *s)
+{
+    free(s->sequences);
+    free(s->segments.v);
+    free(s->leftovers.v);
+    rguard__wal_load_free(s);
+    free(s->seen);
+    free(s->owed);
+    rguard__wal_faults_free(&s->faults);
+    rguard__wal_index_free(&s->index);
+}
+
+uint64_t rguard__wal_segment_limit(const struct wal_segment *g)
+{
+    return g->first_lsn + g->bytes - WAL_BLOCK;
+}
+
+/* Of each kind the first finding is kept; which kind is told is up to the verdict. */
+void rguard__wal_find(struct wal_scan *s, uint32_t conditions, uint64_t segment, uint64_t offset,
+                      const char *format, ...)
+{
+    for (unsigned bit = 0; bit < WAL_CONDITIONS; bit++) {
+        struct wal_finding *f = &s->found[bit];
+        if ((conditions & 1u << bit) != 0 && f->what[0] == '\0') {
+            va_list args;
+            va_start(args, format);
+            (void)vsnprintf(f->what, sizeof f->what, format, args);
+            va_end(args);
+            f->segment = segment;
+            f->offset = offset;
+        }
+    }
+    s->conditions |= conditions;
+    s->hopeless = s->hopeless || (conditions & (WAL_C_VERSION | WAL_C_FOREIGN)) != 0;
+}
+
+void rguard__wal_warn(struct wal_scan *s, uint64_t segment, uint64_t offset, const char *what)
+{
+    if (s->warnings < WAL_WARNINGS_NAMED) {
+        s->warned[s->warnings] = (struct wal_warning){what, segment, offset};
+    }
+    s->warnings++;
+}
+
+void rguard__wal_scan_failed(struct wal_scan *s, int error, const char *name)
+{
+    if (s->error == 0) {
+        s->error = error;
+        (void)snprintf(s->what, sizeof s->what, "%s: %s", name, rguard_strerror(error));
+    }
+}
+
+/* A repair that was committed is carried out before anything is looked at. */
+void rguard__wal_redo(struct wal_scan *s)
+{
+    int rc = rguard__wal_journal_redo(s->disk);
+    if (rc != 0) {
+        rguard__wal_scan_failed(s, rc, "finishing a repair");
+    }
+}
+
+/* ---- directory ---- */
+
+/* Other programs' logs that somebody may point us at by mistake. Any other file is none of our
+ * business: snapshots, traces and the like live beside the log. */
+static bool alien(const char *name)
+{
+    static const char *const exact[] = {"metadata1", "metadata2", "data.mdb", "CURRENT", "member"};
+    for (size_t i = 0; i < sizeof exact / sizeof exact[0]; i++) {
+        if (strcmp(name, exact[i]) == 0) {
+            return true;
+        }
+    }
+    return strncmp(name, "open-", 5) == 0 || strncmp(name, "MANIFEST-", 9) == 0;
+}
+
+struct listing
+{
+    struct wal_scan *s;
+    char alien[64];
+};
+
+static int list_one(void *user, const char *name)
+{
+    struct listing *l = user;
+    struct wal_scan *s = l->s;
+    s->have_meta = s->have_meta || strcmp(name, "meta") == 0;
+    s->have_repair = s->have_repair || strcmp(name, "repair") == 0;
+    if (alien(name)) {
+        (void)snprintf(l->alien, sizeof l->alien, "%s", name);
+    }
+    uint64_t sequence = rguard__wal_segment_parse(name);
+    if (sequence == 0) {
+        return 0;
+    }
+    if (s->n_sequences == s->sequences_capacity) {
+        size_t capacity = s->sequences_capacity == 0 ? 64 : 2 * s->sequences_capacity;
+        uint64_t *v = realloc(s->sequences, capacity * sizeof *v);
+        if (v == NULL) {
+            return -ENOMEM;
+        }
+        s->sequences = v;
+        s->sequences_capacity = capacity;
+    }
+    s->sequences[s->n_sequences++] = sequence;
+    return 0;
+}
+
+static int compare(const void *a, const void *b)
+{
+    uint64_t x = *(const uint64_t *)a, y = *(const uint64_t *)b;
+    return (x > y) - (x < y);
+}
+
+static void scan_directory(struct wal_scan *s)
+{
+    struct listing l = {.s = s};
+    /* Names that a process which is gone has left may be visible and not durable. */
+    int rc = s->options != NULL && !s->options->read_only ? s->disk->ops->sync_dir(s->disk) : 0;
+    if (rc == 0) {
+        rc = s->disk->ops->list(s->disk, list_one, &l);
+    }
+    if (rc != 0) {
+        rguard__wal_scan_failed(s, rc, "directory");
+        return;
+    }
+    if (s->n_sequences > 1) {
+        qsort(s->sequences, s->n_sequences, sizeof *s->sequences, compare);
+    }
+    if (!s->have_meta && s->n_sequences == 0) {
+        if (l.alien[0] != '\0') {
+            rguard__wal_find(s, WAL_C_FOREIGN, 0, 0, "%s belongs to another program", l.alien);
+        } else {
+            s->empty = true;
+        }
+    }
+}
+
+/* ---- metadata ---- */
+
+static const char pair_lost[] =
+    "both copies of the newest term and vote are damaged; an older vote is no substitute";
+
+/* The newest generation with a good copy, unless the other pair, which may have held a newer one,
+ * is damaged as a whole. */
+/* The generation of a slot that has overwritten slot @i instead of its own place; 0: none. */
+static uint64_t stray_generation(const struct wal_scan *s, uint32_t i, const struct wal_meta *found)
+{
+    struct wal_meta m;
+    bool stray = found->slot < WAL_META_SLOTS && found->slot != i &&
+                 rguard__wal_meta_check(s->buf + i * WAL_BLOCK, found->slot, &m) == WAL_HEADER_OK;
+    return stray ? found->generation : 0;
+}
+
+static void choose_meta(struct wal_scan *s)
+{
+    enum wal_header_state state[WAL_META_SLOTS];
+    struct wal_meta slot[WAL_META_SLOTS];
+    int best = -1;
+    bool other = false, magic = false;
+    uint64_t stray = 0;
+    uint32_t bad = 0; /* the first copy that is */
+    for (uint32_t i = 0; i < WAL_META_SLOTS; i++) {
+        state[i] = rguard__wal_meta_check(s->buf + i * WAL_BLOCK, i, &slot[i]);
+        other = other || state[i] == WAL_HEADER_OTHER;
+        magic = magic || slot[i].magic == WAL_META_MAGIC;
+        if (state[i] == WAL_HEADER_OK && (best < 0 || slot[i].generation > slot[best].generation)) {
+            best = (int)i;
+        }
+        if (state[i] != WAL_HEADER_OK && !s->meta_bad_copy) {
+            s->meta_bad_copy = true;
+            bad = i;
+        }
+        uint64_t generation = state[i] == WAL_HEADER_BAD ? stray_generation(s, i, &slot[i]) : 0;
+        stray = generation > stray ? generation : stray;
+    }
+    uint32_t lost = WAL_C_META;
+    if (s->n_bad > 0) {
+        /* A copy that cannot be read is a bad copy; a pair that cannot be read is lost. */
+        lost |= WAL_C_IO;
+    }
+    if (other) {
+        rguard__wal_find(s, WAL_C_VERSION, 0, 0, "meta has the format version of another release");
+    } else if (best < 0 && !magic && s->n_bad == 0 && s->n_sequences == 0) {
+        rguard__wal_find(s, WAL_C_FOREIGN, 0, 0, "meta is not a raftguard file");
+    } else if (best < 0) {
+        rguard__wal_find(s, lost, 0, 0, "%s", pair_lost);
+    } else {
+        s->meta = slot[best];
+        uint32_t twin = (uint32_t)best ^ 1;
+        if (state[twin] == WAL_HEADER_OK && slot[twin].generation != s->meta.generation) {
+            s->meta_bad_copy = true; /* cut short between the two: what we tell now needs both */
+            bad = twin;
+        }
+        uint32_t pair = (uint32_t)best < 2 ? 2 : 0;
+        if (state[pair] != WAL_HEADER_OK && state[pair + 1] != WAL_HEADER_OK) {
+            rguard__wal_find(s, lost, 0, pair * WAL_BLOCK, "%s", pair_lost);
+        } else if (stray > s->meta.generation) {
+            /* The second copy was misdirected onto the first, and its place holds an older one. */
+            rguard__wal_find(s, WAL_C_META, 0, pair * WAL_BLOCK, "%s", pair_lost);
+        }
+    }
+    if (s->meta_bad_copy && s->conditions == 0) {
+        rguard__wal_warn(s, 0, bad * WAL_BLOCK, "one copy of term and vote is damaged or old");
+    }
+}
+
+static void check_node(struct wal_scan *s)
+{
+    uint64_t wanted = s->options->node_id;
+    if (wanted == 0 || wanted == s->meta.node_id || s->meta.generation == 0) {
+        return;
+    }
+    if (s->meta.node_id == 0) {
+        rguard__wal_find(
+            s, WAL_C_FOREIGN, 0, 0,
+            "the log was made without a node id, as rguard-wal fill does; this is node %" PRIu64,
+            wanted);
+    } else {
+        rguard__wal_find(s, WAL_C_FOREIGN, 0, 0,
+                         "the log belongs to node %" PRIu64 ", this is node %" PRIu64,
+                         s->meta.node_id, wanted);
+    }
+}
+
+static void scan_meta(struct wal_scan *s)
+{
+    struct rguard_file *f;
+    if (s->assumed != NULL) {
+        s->meta = *s->assumed;
+        s->have_meta = true;
+        return;
+    }
+    if (!s->have_meta) {
+        /* Not a finding yet: creation writes segment 1 before it writes meta. */
+        return;
+    }
+    bool settle = !s->options->read_only;
+    int rc = s->disk->ops->open(s->disk, "meta", settle ? O_RDWR : O_RDONLY, &f);
+    if (rc == 0 && settle) {
+        rc = s->disk->ops->sync(s->disk, f);
+        if (rc != 0) {
+            s->disk->ops->close(s->disk, f);
+        }
+    }
+    if (rc != 0) {
+        rguard__wal_scan_failed(s, rc, "meta");
+        return;
+    }
+    if (rguard__wal_load_file(s, "meta", f, WAL_META_BYTES, 0) >= 0) {
+        choose_meta(s);
+        check_node(s);
+    }
+    s->disk->ops->close(s->disk, f);
+}
+
+/* ---- segment headers ---- */
+
+/* Opens a segment. While another process may have left a write in flight in one of the last two
+ * files, that write is waited for before anything is read. */
+static struct rguard_file *open_segment(struct wal_scan *s, uint64_t sequence, bool settle)
+{
+    char name[WAL_NAME_MAX];
+    struct rguard_file *f;
+    rguard__wal_segment_name(sequence, name);
+    settle = settle && !s->options->read_only;
+    int rc = s->disk->ops->open(s->disk, name, settle ? O_RDWR : O_RDONLY, &f);
+    if (rc == 0 && settle) {
+        rc = s->disk->ops->sync(s->disk, f);
+        if (rc != 0) {
+            s->disk->ops->close(s->disk, f);
+        }
+    }
+    if (rc == -EIO) {
+        rguard__wal_find(s, WAL_C_IO, sequence, 0, "the device failed to open or sync %s", name);
+        s->hopeless = true;
+        return NULL;
+    }
+    if (rc != 0) {
+        rguard__wal_scan_failed(s, rc, name);
+        return NULL;
+    }
+    return f;
+}
+
+/* A file without a usable header that holds nothing else either: what a crash leaves of a segment
+ * in the making, or a spare whose headers have rotted. Reads the whole file. */
+static bool nothing_behind_header(struct wal_scan *s, const char *name, struct rguard_file *f,
+                                  int64_t size)
+{
+    uint64_t len = ((uint64_t)size + WAL_BLOCK - 1) / WAL_BLOCK * WAL_BLOCK;
+    for (uint64_t at = WAL_BLOCK; at < len; at += PIECE) {
+        uint64_t n = len - at < PIECE ? len - at : PIECE, zeros = n;
+        if (rguard__wal_load_file(s, name, f, n, at) < 0 || s->n_bad > 0) {
+            return false;
+        }
+        if (at + n == len) {
+            /* The last block would be the second header, unless the file has lost its end. */
+            uint64_t magic;
+            zeros -= WAL_BLOCK;
+            memcpy(&magic, s->buf + zeros, sizeof magic);
+            if (magic == WAL_BATCH_MAGIC) {
+                return false;
+            }
+        }
+        if (!rguard__wal_is_zero(s->buf, zeros)) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* The copy of the header in the last block, when the first block has none. */
+static enum wal_header_state check_copy(struct wal_scan *s, uint64_t sequence,
+                                        struct rguard_file *f, const char *name, int64_t size,
+                                        struct wal_segment_header *h)
+{
+    uint64_t at = (uint64_t)size / WAL_BLOCK * WAL_BLOCK;
+    if (at < WAL_SEGMENT_MIN || rguard__wal_load_file(s, name, f, WAL_BLOCK, at - WAL_BLOCK) < 0) {
+        return WAL_HEADER_BAD;
+    }
+    enum wal_header_state state = rguard__wal_segment_check(s->buf, h);
+    bool mine = h->sequence == sequence && h->bytes == at;
+    return state == WAL_HEADER_OK && !mine ? WAL_HEADER_BAD : state;
+}
+
+static void push(struct wal_scan *s, struct wal_segments *to, const struct wal_segment *segment)
+{
+    int rc = rguard__wal_segments_push(to, segment);
+    if (rc != 0) {
+        rguard__wal_scan_failed(s, rc, "segment list");
+    }
+}
+
+static void take_header(struct wal_scan *s, uint64_t sequence, const struct wal_segment_header *h,
+                        int64_t size, uint32_t heal, const char *name)
+{
+    struct wal_segment segment = {sequence, h->salt, h->first_lsn, h->bytes, heal};
+    if (s->have_meta && s->meta.generation > 0 && memcmp(h->uuid, s->meta.uuid, WAL_UUID) != 0) {
+        rguard__wal_find(s, WAL_C_FOREIGN, sequence, 0, "%s is part of another log", name);
+    } else if (h->sequence != sequence) {
+        rguard__wal_find(s, WAL_C_SEGMENT, sequence, 0, "%s is a copy of segment %" PRIu64, name,
+                         h->sequence);
+    } else if (h->bytes > (uint64_t)size && h->bytes - (uint64_t)size > LOST_MAX) {
+        rguard__wal_find(s, WAL_C_SEGMENT, sequence, 0, "%s has %" PRId64 " bytes left of %" PRIu64,
+                         name, size, h->bytes);
+    } else {
+        if (s->meta.generation == 0) {
+            memcpy(s->meta.uuid, h->uuid, WAL_UUID); /* the metadata is lost; look all the same */
+            s->meta.node_id = h->node_id;
+        }
+        if ((uint64_t)size != h->bytes) {
+            rguard__wal_warn(s, sequence, h->bytes, "the file is not as long as its header says");
+        }
+        if (heal != 0) {
+            rguard__wal_warn(s, sequence, 0, "the header is damaged, its copy is good");
+        }
+        push(s, &s->segments, &segment);
+    }
+}
+
+static void check_header(struct wal_scan *s, size_t i, struct rguard_file *f, const char *name)
+{
+    uint64_t sequence = s->sequences[i];
+    struct wal_segment_header h;
+    int64_t size = s->disk->ops->size(s->disk, f);
+    if (size < 0 || rguard__wal_load_file(s, name, f, WAL_BLOCK, 0) < 0) {
+        return;
+    }
+    uint32_t heal = 0;
+    bool unreadable = s->n_bad > 0;
+    enum wal_header_state state = rguard__wal_segment_check(s->buf, &h), first = state;
+    bool strange = state == WAL_HEADER_OK && h.sequence != sequence;
+    if (state == WAL_HEADER_BAD || state == WAL_HEADER_ZERO || strange) {
+        struct wal_segment_header copy;
+        enum wal_header_state last = check_copy(s, sequence, f, name, size, &copy);
+        unreadable = unreadable || s->n_bad > 0;
+        if (!strange || last == WAL_HEADER_OK) { /* else it says whose file this is */
+            heal = WAL_HEAL_FIRST;
+            state = last;
+            h = copy;
+        }
+    }
+    if (state == WAL_HEADER_OK) {
+        take_header(s, sequence, &h, size, heal, name);
+    } else if (state == WAL_HEADER_OTHER) {
+        rguard__wal_find(s, WAL_C_VERSION, sequence, 0,
+                         "%s has the format version of another release", name);
+    } else if (i + 1 == s->n_sequences && !unreadable && nothing_behind_header(s, name, f, size)) {
+        struct wal_segment nothing = {.sequence = sequence};
+        if (first == WAL_HEADER_BAD) {
+            rguard__wal_warn(s, sequence, 0, "a file in the making has a damaged header");
+        }
+        push(s, &s->leftovers, &nothing);
+    } else {
+        uint32_t io = unreadable ? WAL_C_IO : 0;
+        rguard__wal_find(s, WAL_C_SEGMENT | io, sequence, 0, "both headers of %s are damaged",
+                         name);
+    }
+}
+
+/* Segment @k is the one that is expected there: by its number and by its address. */
+static bool joined(const struct wal_scan *s, size_t k)
+{
+    const struct wal_segment *g = &s->segments.v[k];
+    if (k == 0) {
+        return s->meta.first_segment == 0 || g->sequence == s->meta.first_segment;
+    }
+    return g->sequence == g[-1].sequence + 1 && g->first_lsn == g[-1].first_lsn + g[-1].bytes;
+}
+
+/* Every segment from the first one that is needed, without a gap in numbers or addresses. */
+static void check_sequence(struct wal_scan *s)
+{
+    const struct wal_segments *g = &s->segments;
+    for (size_t k = 0; k < g->n; k++) {
+        if (!joined(s, k)) {
+            uint64_t gone = k == 0 ? s->meta.first_segment : g->v[k - 1].sequence + 1;
+            rguard__wal_find(s, WAL_C_SEGMENT, gone, 0, "segment %" PRIu64 " is missing or empty",
+                             gone);
+            return;
+        }
+    }
+    if (g->n == 0) {
+        rguard__wal_find(s, WAL_C_SEGMENT, s->meta.first_segment, 0,
+                         "segment %" PRIu64 " is missing or empty", s->meta.first_segment);
+    }
+}
+
+/* Metadata that belongs to another log than the first segment is as good as lost to somebody who is
+ * going to read and does not say whose log it should be. */
+static void disown_meta(struct wal_scan *s)
+{
+    const struct rguard_wal_options *o = s->options;
+    bool look = o->read_only && o->open_damaged && o->node_id == 0 && s->meta.generation != 0;
+    for (size_t i = 0; look && i < s->n_sequences; i++) {
+        char name[WAL_NAME_MAX];
+        struct wal_segment_header h;
+        struct rguard_file *f = open_segment(s, s->sequences[i], false);
+        if (f == NULL) {
+            return;
+        }
+        rguard__wal_segment_name(s->sequences[i], name);
+        bool good = rguard__wal_load_file(s, name, f, WAL_BLOCK, 0) >= 0 &&
+                    rguard__wal_segment_check(s->buf, &h) == WAL_HEADER_OK;
+        s->disk->ops->close(s->disk, f);
+        if (good && memcmp(h.uuid, s->meta.uuid, WAL_UUID) != 0) {
+            memset(&s->meta, 0, sizeof s->meta);
+            rguard__wal_find(s, WAL_C_META, 0, 0, "the metadata is that of another log");
+        }
+        look = !good;
+    }
+}
+
+static void scan_headers(struct wal_scan *s)
+{
+    for (size_t i = 0; i < s->n_sequences && s->error == 0; i++) {
+        char name[WAL_NAME_MAX];
+        rguard__wal_segment_name(s->sequences[i], name);
+        if (s->sequences[i] < s->meta.first_segment) {
+            struct wal_segment old = {.sequence = s->sequences[i]};
+            push(s, &s->leftovers, &old);
+            continue;
+        }
+        struct rguard_file *f = open_segment(s, s->sequences[i], i + 2 >= s->n_sequences);
+        if (f == NULL) {
+            return;
+        }
+        check_header(s, i, f, name);
+        s->disk->ops->close(s->disk, f);
+        if (s->hopeless) {
+            return;
+        }
+    }
+    bool only_first = s->n_sequences == 1 && s->sequences[0] == 1;
+    if (!s->have_meta && only_first && s->segments.n + s->leftovers.n == 1) {
+        return; /* perhaps a creation that was cut short; the walk finds out whether data is there
+                 */
+    }
+    if (!s->have_meta) {
+        rguard__wal_find(s, WAL_C_META, 0, 0, "meta is missing, and with it term and vote");
+    }
+    check_sequence(s);
+}
+
+static void scan_segment(struct wal_scan *s, size_t k)
+{
+    struct wal_segment *segment = &s->segments.v[k];
+    if (!joined(s, k)) {
+        rguard__wal_mark_cut(s);
+    }
+    if (!rguard__wal_load_ahead(s, k)) {
+        struct rguard_file *f = open_segment(s, segment->sequence, false);
+        if (f == NULL) {
+            return;
+        }
+        rguard__wal_load_start(s, k, f);
+    }
+    if ((segment->heal & WAL_HEAL_FIRST) != 0 && rguard__wal_load(s, WAL_BLOCK)) {
+        rguard__wal_sight_header(s, segment->first_lsn, s->buf);
+    }
+    rguard__wal_walk(s, k, WAL_FIRST_BATCH);
+    if (rguard__wal_load(s, segment->bytes)) {
+        struct wal_segment_header h;
+        const uint8_t *copy = s->buf + segment->bytes - WAL_BLOCK;
+        if (rguard__wal_segment_check(copy, &h) != WAL_HEADER_OK ||
+            h.sequence != segment->sequence || h.salt != segment->salt) {
+            segment->heal |= WAL_HEAL_LAST;
+            rguard__wal_warn(s, segment->sequence, segment->bytes - WAL_BLOCK,
+                             "the copy of the header is damaged");
+        }
+    }
+}
+
+/* Before the lock file is created: is this somebody else's directory, or has it no log? */
+bool rguard__wal_foreign(struct rguard_disk *disk, bool *empty)
+{
+    struct wal_scan s = {.disk = disk};
+    scan_directory(&s);
+    bool foreign = (s.conditions & WAL_C_FOREIGN) != 0;
+    *empty = s.empty;
+    rguard__wal_scan_free(&s);
+    return foreign;
+}

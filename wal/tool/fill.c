@@ -1,0 +1,209 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* rguard-wal fill: logs for tests. Invariant: it appends only to a log that has no node's id, and
+ * the same arguments make the same bytes. */
+#include "wal/tool/tool.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#define FILL_BYTES_MAX (64u * 1024u * 1024u) /* of one batch */
+
+static int count_file(void *user, const char *name)
+{
+    *(size_t *)user += strcmp(name, "lock") != 0;
+    return 0;
+}
+
+/* Only into an empty directory or a log that has no node's id, as those of fill. */
+static int may_fill(const char *dir, bool *made)
+{
+    struct rguard_disk *disk;
+    struct rguard_wal_options options = {.size = sizeof options, .read_only = true};
+    struct wal_scan s = {.options = &options};
+    size_t files = 0;
+    *made = mkdir(dir, 0700) == 0;
+    if (*made) {
+        return CODE_CLEAN;
+    }
+    int rc = errno == EEXIST ? rguard__disk_open(dir, "sync", &disk) : -errno;
+    if (rc != 0) {
+        return tool_complain(dir, rguard_strerror(rc), CODE_IO);
+    }
+    s.disk = disk;
+    rc = disk->ops->list(disk, count_file, &files);
+    rguard__wal_scan(&s);
+    int code = CODE_CLEAN;
+    if (rc != 0) {
+        code = tool_complain(dir, rguard_strerror(rc), CODE_IO);
+    } else if (s.error == 0 && s.empty && files > s.n_sequences) {
+        code = tool_complain(dir, "not empty, and not a log without a node id", CODE_FOREIGN);
+    } else if (s.meta.node_id != 0) {
+        code = tool_complain(dir, "a node's log; fill makes logs of its own", CODE_FOREIGN);
+    }
+    rguard__wal_scan_free(&s);
+    disk->ops->destroy(disk);
+    return code;
+}
+
+/* A directory that was made for a log that could not be created. */
+static void forget(const char *dir)
+{
+    int fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    if (fd >= 0) {
+        (void)unlinkat(fd, "lock", 0);
+        (void)close(fd);
+        (void)rmdir(dir); /* not if there is anything else in it */
+    }
+}
+
+static void make_contents(uint64_t seed, uint64_t index, uint8_t *buf, size_t len)
+{
+    uint64_t x = seed * 0x9e3779b97f4a7c15ULL + index;
+    for (size_t i = 0; i < len; i++) {
+        x = x * 6364136223846793005ULL + 1442695040888963407ULL;
+        buf[i] = (uint8_t)(x >> 56);
+    }
+}
+
+struct filling
+{
+    struct rguard_wal_record *records;
+    uint8_t *data;
+    int status;
+};
+
+static void filled(void *user, int status)
+{
+    ((struct filling *)user)->status = status;
+}
+
+static int append_batch(rguard_wal *w, const struct tool_args *a, struct filling *f, uint64_t n)
+{
+    uint64_t index = rguard_wal_last_index(w);
+    for (uint64_t i = 0; i < n; i++) {
+        uint8_t *data = f->data + i * a->size;
+        make_contents(a->seed, ++index, data, a->size);
+        f->records[i] = (struct rguard_wal_record){
+            .index = index, .term = 1, .type = 1, .len = (uint32_t)a->size, .data = data};
+    }
+    int rc = rguard_wal_append(w, f->records, n, filled, f);
+    if (rc == 0) {
+        rc = rguard_wal_flush(w);
+        rc = rc != 0 ? f->status : 0; /* the cause, not "poisoned" */
+    }
+    return rc;
+}
+
+int tool_broke_off(const rguard_wal *w, const struct tool_args *a, const char *why, int code)
+{
+    char text[256];
+    if (rguard_wal_poisoned(w) != 0) {
+        (void)snprintf(text, sizeof text, "%s; `rguard-wal verify` says what is there", why);
+    } else {
+        (void)snprintf(text, sizeof text, "%s; the log ends with record %" PRIu64, why,
+                       rguard_wal_last_index(w));
+    }
+    return tool_complain(a->dir, text, code);
+}
+
+static int append_all(rguard_wal *w, const struct tool_args *a, struct filling *f)
+{
+    uint64_t done = 0;
+    while (done < a->records && !tool_interrupted) {
+        uint64_t n = a->records - done < a->batch ? a->records - done : a->batch;
+        int rc = append_batch(w, a, f, n);
+        if (rc != 0) {
+            tool_progress(NULL, 0, "");
+            return tool_broke_off(w, a, rguard_strerror(rc), CODE_IO);
+        }
+        done += n;
+        tool_progress("appended", done, "records");
+    }
+    tool_progress(NULL, 0, "");
+    return tool_interrupted ? tool_broke_off(w, a, "interrupted", CODE_INTERRUPTED) : CODE_CLEAN;
+}
+
+static void print(const struct tool_args *a, uint64_t first, uint64_t last, bool closed, int code)
+{
+    if (a->json) {
+        (void)printf("{");
+        tool_json_string("dir", a->dir, ", ");
+        (void)printf("\"code\": %d, \"last_index\": %" PRIu64 ", \"closed\": %s, ", code, last,
+                     closed ? "true" : "false");
+        tool_json_string("message", tool_complaint(), "}\n");
+    } else if (code == CODE_CLEAN) {
+        char range[64];
+        rguard__wal_range(first, last, range, sizeof range);
+        (void)printf("appended: %s; %s\n", range,
+                     closed ? "closed" : "left as a killed process would");
+    }
+}
+
+int tool_append(const struct tool_args *a, tool_open_log open_log, tool_append_to append_to)
+{
+    static rguard_wal *w; /* --no-close leaves it open; it is not lost, says a leak checker */
+    uint64_t before = 0, last = 0;
+    bool closed = false;
+    int code = open_log(a, &w);
+    if (code == CODE_CLEAN) {
+        before = rguard_wal_last_index(w);
+        code = append_to(w, a);
+        last = rguard_wal_last_index(w);
+        closed = !a->no_close || code != CODE_CLEAN; /* else the end of the process is its end */
+    }
+    int rc = closed ? rguard_wal_close(w) : 0;
+    if (rc != 0) {
+        closed = false;
+        code = code != CODE_CLEAN ? code : tool_complain(a->dir, rguard_strerror(rc), CODE_IO);
+    }
+    print(a, before + 1, last, closed, code);
+    return code;
+}
+
+/* ---- fill ---- */
+
+static int fill(rguard_wal *w, const struct tool_args *a)
+{
+    struct filling f = {calloc(a->batch, sizeof *f.records), malloc(a->batch * a->size + 1), 0};
+    int code;
+    tool_catch_interrupts();
+    if (f.records == NULL || f.data == NULL) {
+        code = tool_complain("records", "out of memory", CODE_IO);
+    } else {
+        code = append_all(w, a, &f);
+    }
+    free(f.records);
+    free(f.data);
+    return code;
+}
+
+static int open_log(const struct tool_args *a, rguard_wal **w)
+{
+    struct rguard_wal_options options = {.size = sizeof options,
+                                         .seed = a->seed != 0 ? a->seed : UINT64_MAX};
+    struct rguard_wal_report r = {.size = sizeof r};
+    bool made;
+    int code = may_fill(a->dir, &made);
+    if (code != CODE_CLEAN) {
+        return code;
+    }
+    int rc = rguard_wal_open(a->dir, &options, w, &r);
+    if (rc != 0 && made) {
+        forget(a->dir);
+    }
+    return rc != 0 ? tool_open_failed(a->dir, rc, &r) : CODE_CLEAN;
+}
+
+int tool_fill(const struct tool_args *a)
+{
+    if (a->batch * a->size > FILL_BYTES_MAX) {
+        return tool_complain("--batch", "more than 64 MiB in one batch", CODE_USAGE);
+    }
+    return tool_append(a, open_log, fill);
+}
