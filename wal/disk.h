@@ -7,7 +7,7 @@
 #include <sys/uio.h>
 
 /* The seam between raftguard and any byte that touches a disk. Not installed. Back ends:
- * disk_uring.c, disk_thread.c, disk_sync.c and tests/sim/disk_sim.c. A disk is one directory; names
+ * disk/uring.c, disk/thread.c, disk/sync.c and tests/sim/disk_sim.c. A disk is one directory; names
  * are plain file names in it. All results are 0 (or a count) or a negated errno; a short read
  * is only possible at end of file; a short write is an error (-EIO).
  *

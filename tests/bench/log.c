@@ -6,7 +6,7 @@
  */
 #include "bench.h"
 
-#include "wal_internal.h"
+#include "wal/repair/repair.h"
 
 #include <errno.h>
 #include <poll.h>

@@ -3,7 +3,7 @@
  * that is memory. */
 #include "bench.h"
 
-#include "wal_internal.h"
+#include "wal/repair/repair.h"
 
 #include <errno.h>
 #include <math.h>

@@ -8,7 +8,7 @@
 
 #include "disk_sim.h"
 #include "raftlog_internal.h"
-#include "wal_internal.h"
+#include "wal/repair/repair.h"
 
 #include <stdlib.h>
 #include <string.h>

@@ -7,7 +7,7 @@
 #include "disk_sim.h"
 #include "fuzz.h"
 #include "image.h"
-#include "wal_internal.h"
+#include "wal/repair/repair.h"
 
 #include <stdlib.h>
 #include <string.h>

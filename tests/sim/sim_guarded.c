@@ -10,7 +10,7 @@
 #include <string.h>
 
 #include "raftlog_internal.h"
-#include "wal_internal.h"
+#include "wal/repair/repair.h"
 
 #define ENTRY_BYTES (24u * 1024u)
 #define SLICE_BYTES 1000u

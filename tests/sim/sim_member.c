@@ -13,7 +13,7 @@
 #include <string.h>
 
 #include "raftlog_internal.h"
-#include "wal_internal.h"
+#include "wal/repair/repair.h"
 
 #define FOREIGN_ENTRIES 40u
 

@@ -17,7 +17,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "wal_internal.h"
+#include "wal/repair/repair.h"
 
 #define BATCHES 160u /* of one block: ten segments */
 

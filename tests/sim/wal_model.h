@@ -4,7 +4,7 @@
 
 #include "disk_sim.h"
 #include "random.h"
-#include "wal_internal.h"
+#include "wal/repair/repair.h"
 
 /* What a log must hold: a model that watches the calls of its owner and the writes to its disk, and
  * knows nothing of how recovery works.

@@ -6,7 +6,7 @@
  * test_wal_factory. */
 #include "test_wal_util.h"
 
-#include "wal_internal.h"
+#include "wal/repair/repair.h"
 
 #include <sys/wait.h>
 

@@ -65,7 +65,7 @@ static void encoded_is_valid_only_where_it_belongs(void **state)
         assert_int_equal(h.last_index, 5);
         assert_int_equal(h.last_term, 3);
         assert_true(rguard__wal_batch_padding_ok(buf, &h));
-        const struct wal_table_entry *t = rguard__wal_batch_table(buf, &h);
+        const struct wal_table_row *t = rguard__wal_batch_table(buf, &h);
         assert_int_equal(t[4].len, lens[i]);
         p.lsn += 4096;
         assert_int_equal(rguard__wal_batch_check(buf, &p, &h), WAL_MISPLACED);

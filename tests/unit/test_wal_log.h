@@ -6,7 +6,7 @@
  * share. */
 #include "test_wal_util.h"
 
-#include "wal_internal.h"
+#include "wal/repair/repair.h"
 
 /* Five batches of three records, 4, 4, 12, 4 and 12 KiB long, then what the log ended with. */
 enum ending { KILLED, MARKED, CLOSED };

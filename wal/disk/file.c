@@ -8,7 +8,6 @@
  *
  * They go through the same operations as everything else, so that a simulated or failing disk sees
  * them too; those take whole blocks, therefore the trailer. */
-#include "wal/disk/posix.h"
 #include "wal/disk/disk.h"
 
 #include <raftguard/crc32c.h>
@@ -21,7 +20,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define BLOCK      4096u
 #define FILE_MAGIC 0x454c494652574752ULL /* "RGWRFILE" */
 #define TMP        "tmp-"
 #define BOUNCE     (256u * 1024u)
@@ -78,14 +76,15 @@ int rguard__draft_begin(struct rguard_disk *d, const char *name, uint64_t bytes,
     if (w == NULL) {
         return -ENOMEM;
     }
-    *w = (struct rguard_draft){
-        .disk = d, .trailer.magic = FILE_MAGIC, .first = aligned_alloc(BLOCK, BOUNCE + 2 * BLOCK)};
+    *w = (struct rguard_draft){.disk = d,
+                               .trailer.magic = FILE_MAGIC,
+                               .first = aligned_alloc(DISK_BLOCK, BOUNCE + 2 * DISK_BLOCK)};
     int rc = w->first != NULL ? create(w, name, bytes) : -ENOMEM;
     if (rc != 0) {
         release(w);
         return rc;
     }
-    w->bounce = w->first + BLOCK;
+    w->bounce = w->first + DISK_BLOCK;
     *out = w;
     return 0;
 }
@@ -106,11 +105,11 @@ static int write_gathered(struct rguard_draft *w)
     t->crc = rguard_crc32c(t->crc, w->bounce, w->fill);
     t->length += w->fill;
     if (w->fill < BOUNCE) {
-        bytes = (w->fill + sizeof *t + BLOCK - 1) / BLOCK * BLOCK;
+        bytes = (w->fill + sizeof *t + DISK_BLOCK - 1) / DISK_BLOCK * DISK_BLOCK;
         memset(w->bounce + w->fill, 0, bytes - w->fill);
         memcpy(w->bounce + bytes - sizeof *t, t, sizeof *t);
     } else if (offset == 0) {
-        memcpy(w->first, w->bounce, BLOCK);
+        memcpy(w->first, w->bounce, DISK_BLOCK);
     }
     w->fill = 0;
     return write_blocks(w, w->bounce, bytes, offset);
@@ -131,39 +130,55 @@ int rguard__draft_add(struct rguard_draft *w, const void *data, size_t len)
 /* A CRC is linear: what the first block changes in it is carried to the end as if zeros followed. */
 int rguard__draft_amend(struct rguard_draft *w, const void *head, size_t len)
 {
-    static const uint8_t zeros[BLOCK];
+    static const uint8_t zeros[DISK_BLOCK];
     if (w->trailer.length == 0) {
         memcpy(w->bounce, head, len);
         return 0;
     }
-    uint32_t change = rguard_crc32c(0, w->first, BLOCK);
+    uint32_t change = rguard_crc32c(0, w->first, DISK_BLOCK);
     memcpy(w->first, head, len);
-    change ^= rguard_crc32c(0, w->first, BLOCK);
-    for (uint64_t at = BLOCK; at < w->trailer.length; at += BLOCK) {
-        change = ~rguard_crc32c(~change, zeros, BLOCK);
+    change ^= rguard_crc32c(0, w->first, DISK_BLOCK);
+    for (uint64_t at = DISK_BLOCK; at < w->trailer.length; at += DISK_BLOCK) {
+        change = ~rguard_crc32c(~change, zeros, DISK_BLOCK);
     }
     w->trailer.crc ^= change;
-    return write_blocks(w, w->first, BLOCK, 0);
+    return write_blocks(w, w->first, DISK_BLOCK, 0);
+}
+
+static int make_durable(struct rguard_draft *w)
+{
+    int rc = write_gathered(w);
+    if (rc != 0) {
+        return rc;
+    }
+    rc = RGUARD_FP_NEGERR("wal/file.sync", "a small file becomes durable");
+    if (rc != 0) {
+        return rc;
+    }
+    return w->disk->ops->sync(w->disk, w->file);
 }
 
 int rguard__draft_end(struct rguard_draft *w, int status)
 {
     struct rguard_disk *d = w->disk;
-    int rc = status == 0 ? write_gathered(w) : status;
-    if (rc == 0) {
-        rc = RGUARD_FP_NEGERR("wal/file.sync", "a small file becomes durable");
-        rc = rc == 0 ? d->ops->sync(d, w->file) : rc;
-    }
+    int rc = status != 0 ? status : make_durable(w);
     d->ops->close(d, w->file);
-    if (rc == 0) {
-        rc = RGUARD_FP_NEGERR("wal/file.rename", "a small file that is durable gets its name");
-        rc = rc == 0 ? d->ops->rename(d, w->tmp, w->tmp + strlen(TMP)) : rc;
+    if (rc != 0) {
+        goto remove;
     }
-    if (rc == 0) {
-        rc = d->ops->sync_dir(d);
-    } else {
-        (void)d->ops->unlink(d, w->tmp);
+    rc = RGUARD_FP_NEGERR("wal/file.rename", "a small file that is durable gets its name");
+    if (rc != 0) {
+        goto remove;
     }
+    rc = d->ops->rename(d, w->tmp, w->tmp + strlen(TMP));
+    if (rc != 0) {
+        goto remove;
+    }
+    release(w);
+    return d->ops->sync_dir(d);
+
+remove:
+    (void)d->ops->unlink(d, w->tmp);
     release(w);
     return rc;
 }
@@ -189,7 +204,7 @@ int rguard__disk_write_file(struct rguard_disk *d, const char *name, const struc
 static int read_contents(struct rguard_disk *d, struct rguard_file *f, size_t size, size_t max,
                          void **buf, size_t *len)
 {
-    uint8_t *all = aligned_alloc(BLOCK, size);
+    uint8_t *all = aligned_alloc(DISK_BLOCK, size);
     if (all == NULL) {
         return -ENOMEM;
     }
@@ -229,9 +244,9 @@ int rguard__disk_read_file(struct rguard_disk *d, const char *name, size_t max, 
     int64_t size = d->ops->size(d, f);
     if (size < 0) {
         rc = (int)size;
-    } else if (size == 0 || size % BLOCK != 0) {
+    } else if (size == 0 || size % DISK_BLOCK != 0) {
         rc = RGUARD_ECHECKSUM;
-    } else if ((uint64_t)size > (uint64_t)max + 2 * BLOCK) {
+    } else if ((uint64_t)size > (uint64_t)max + 2 * DISK_BLOCK) {
         rc = -EFBIG;
     } else {
         rc = read_contents(d, f, (size_t)size, max, buf, len);

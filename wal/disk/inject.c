@@ -8,11 +8,9 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define BLOCK 4096u
-
 struct rguard_fp_io *rguard__inject_copy(struct rguard_fp_io *io)
 {
-    void *copy = aligned_alloc(BLOCK, (io->len + BLOCK - 1) / BLOCK * BLOCK);
+    void *copy = aligned_alloc(DISK_BLOCK, (io->len + DISK_BLOCK - 1) / DISK_BLOCK * DISK_BLOCK);
     if (copy == NULL) {
         return NULL;
     }
@@ -24,7 +22,7 @@ struct rguard_fp_io *rguard__inject_copy(struct rguard_fp_io *io)
 /* Behind io->intact stands what the disk has. */
 static int keep_old(struct rguard_disk *d, struct rguard_file *f, struct rguard_fp_io *io)
 {
-    uint8_t *old = aligned_alloc(BLOCK, io->len);
+    uint8_t *old = aligned_alloc(DISK_BLOCK, io->len);
     if (old == NULL) {
         return -ENOMEM;
     }
@@ -37,13 +35,14 @@ static int keep_old(struct rguard_disk *d, struct rguard_file *f, struct rguard_
     return n < 0 ? (int)n : 0;
 }
 
-int rguard__inject_settle(struct rguard_disk *d, struct rguard_file *f, struct rguard_fp_io *io,
-                          int action, uint64_t file_bytes, int *status)
+int rguard__inject_shape(struct rguard_disk *d, struct rguard_file *f, struct rguard_fp_io *io,
+                         int action, uint64_t file_bytes, int *status)
 {
     *status = action == RGUARD_FP_SHORT ? -EIO : 0;
     if (action == RGUARD_FP_MISDIRECT) {
         uint64_t room = file_bytes > io->len ? file_bytes - io->len : 0;
-        io->offset = io->offset / BLOCK * BLOCK % (room / BLOCK * BLOCK + BLOCK);
+        io->offset =
+            io->offset / DISK_BLOCK * DISK_BLOCK % (room / DISK_BLOCK * DISK_BLOCK + DISK_BLOCK);
     }
     return io->intact < io->len ? keep_old(d, f, io) : 0;
 }
@@ -55,8 +54,7 @@ int rguard__inject_write(struct rguard_disk *d, struct rguard_file *f, struct rg
     int rc = action < 0 ? action : 0;
     if (action > 0) {
         int64_t size = d->ops->size(d, f);
-        rc =
-            size < 0 ? (int)size : rguard__inject_settle(d, f, io, action, (uint64_t)size, &status);
+        rc = size < 0 ? (int)size : rguard__inject_shape(d, f, io, action, (uint64_t)size, &status);
     }
     if (rc == 0) {
         rc = d->ops->write(d, f, io->buf, io->len, io->offset);
@@ -65,5 +63,5 @@ int rguard__inject_write(struct rguard_disk *d, struct rguard_file *f, struct rg
     if (io->buf != own) {
         free(io->buf);
     }
-    return rc == 0 ? status : rc;
+    return rc != 0 ? rc : status;
 }

@@ -7,7 +7,6 @@
  * files, which a forked child shares: it closes its copies before it does anything else, so that a
  * child that outlives its parent keeps nobody out. */
 #include "wal/disk/posix.h"
-#include "wal/wal_internal.h"
 
 #include <raftguard/testing.h>
 
@@ -76,6 +75,10 @@ static int lock(int fd)
 
 static int lock_both(struct wal_lock *l, const char *dir, const char *path)
 {
+    int rc = watch_forks();
+    if (rc != 0) {
+        return rc;
+    }
     l->dir = rguard__fd_above_streams(open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC));
     if (l->dir < 0) {
         return -errno;
@@ -100,8 +103,7 @@ int rguard__wal_take_lock(const char *dir, struct wal_lock **out)
     }
     *l = (struct wal_lock){.dir = -1, .file = -1};
     pthread_mutex_lock(&mutex);
-    int rc = watch_forks();
-    rc = rc == 0 ? lock_both(l, dir, path) : rc;
+    int rc = lock_both(l, dir, path);
     if (rc == 0) {
         l->next = locks;
         locks = l;

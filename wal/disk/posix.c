@@ -20,51 +20,10 @@
 #include <sys/statvfs.h>
 #include <unistd.h>
 
-#define BLOCK      4096u
 #define ZERO_BYTES (256u * 1024u)
 #define ZERO_IOV   4
 
-static _Alignas(BLOCK) unsigned char zeros[ZERO_BYTES]; /* never written: untouched .bss */
-
-/* Whatever refused io_uring: if it was not the ring but the directory, the thread is refused as well. */
-static int open_any(const char *dir, struct rguard_disk **out)
-{
-    int refused = rguard__disk_uring_open(dir, out);
-    if (refused == 0) {
-        return 0;
-    }
-    int rc = rguard__disk_thread_open(dir, out);
-    if (rc == 0) {
-        (*out)->uring_error = refused;
-    }
-    return rc;
-}
-
-static int open_backend(const char *dir, const char *backend, struct rguard_disk **out)
-{
-    if (backend == NULL) {
-        return open_any(dir, out);
-    }
-    if (strcmp(backend, "uring") == 0) {
-        return rguard__disk_uring_open(dir, out);
-    }
-    if (strcmp(backend, "thread") == 0) {
-        return rguard__disk_thread_open(dir, out);
-    }
-    return strcmp(backend, "sync") == 0 ? rguard__disk_sync_open(dir, out) : -EINVAL;
-}
-
-/* Neither the directory nor a ring or counter gets the number of a standard stream that is closed. */
-int rguard__disk_open(const char *dir, const char *backend, struct rguard_disk **out)
-{
-    int held[3];
-    int n = rguard__hold_streams(held);
-    int rc = open_backend(dir, backend, out);
-    while (n > 0) {
-        close(held[--n]);
-    }
-    return rc;
-}
+static _Alignas(DISK_BLOCK) unsigned char zeros[ZERO_BYTES]; /* never written: untouched .bss */
 
 int rguard__posix_init(struct disk_posix *d, const char *dir)
 {
@@ -100,6 +59,18 @@ static int let_wait(int fd)
     return flags < 0 || fcntl(fd, F_SETFL, flags & ~O_NONBLOCK) != 0 ? -errno : 0;
 }
 
+static int accept_file(int fd)
+{
+    struct stat st;
+    if (fstat(fd, &st) != 0) {
+        return -errno;
+    }
+    if (!S_ISREG(st.st_mode)) {
+        return S_ISDIR(st.st_mode) ? -EISDIR : -EINVAL;
+    }
+    return let_wait(fd);
+}
+
 int rguard__posix_open(struct rguard_disk *d, const char *name, int flags, struct rguard_file **out)
 {
     struct rguard_file *f = malloc(sizeof *f);
@@ -113,14 +84,7 @@ int rguard__posix_open(struct rguard_disk *d, const char *name, int flags, struc
         /* No O_DIRECT here (tmpfs of older kernels). O_EXCL may have made the file already. */
         f->fd = rguard__reserve_open(posix_of(d), name, flags & ~O_EXCL);
     }
-    struct stat st;
-    int rc = f->fd < 0 ? f->fd : 0;
-    if (rc == 0 && fstat(f->fd, &st) != 0) {
-        rc = -errno;
-    } else if (rc == 0 && !S_ISREG(st.st_mode)) {
-        rc = S_ISDIR(st.st_mode) ? -EISDIR : -EINVAL;
-    }
-    rc = rc == 0 ? let_wait(f->fd) : rc;
+    int rc = f->fd < 0 ? f->fd : accept_file(f->fd);
     if (rc == 0) {
         *out = f;
         return 0;
@@ -177,7 +141,7 @@ int64_t rguard__posix_read(struct rguard_disk *d, struct rguard_file *f, void *b
             return read_error(errno);
         }
         done += (size_t)n;
-        if (n == 0 || done % BLOCK != 0) {
+        if (n == 0 || done % DISK_BLOCK != 0) {
             break; /* end of file; an unaligned rest cannot be followed by anything */
         }
     }
@@ -219,7 +183,7 @@ int rguard__posix_sync(struct rguard_disk *d, struct rguard_file *f)
     /* A process that is killed leaves its direct writes in flight, and fsync does not wait for
      * them. Allocating what is allocated does (inode_dio_wait) and changes nothing; where it is not
      * supported there is no such write either. */
-    (void)fallocate(f->fd, FALLOC_FL_KEEP_SIZE, 0, BLOCK);
+    (void)fallocate(f->fd, FALLOC_FL_KEEP_SIZE, 0, DISK_BLOCK);
     return fsync(f->fd) != 0 ? -errno : 0;
 }
 

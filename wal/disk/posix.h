@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef RGUARD_DISK_INTERNAL_H
-#define RGUARD_DISK_INTERNAL_H
+#ifndef RGUARD_WAL_DISK_POSIX_H
+#define RGUARD_WAL_DISK_POSIX_H
 
-#include <raftguard/disk.h>
+#include "wal/disk/disk.h"
 
 #include <pthread.h>
 #include <semaphore.h>

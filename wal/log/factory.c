@@ -18,16 +18,16 @@
  * over; so one of them is running at a time and two threads never look at the same field. The spare
  * is begun when a quarter of the current segment is used. A batch that finds none waits in the
  * queue, not in a system call; only the failure of an attempt that it has waited for reaches it. */
-#include "wal/disk/disk.h"
-#include "wal/wal_internal.h"
+#include "wal/log/log.h"
 
+#include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
 
 #include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
-#include <string.h>
 
+/* Larger pieces leave more appends alone, and hold up those that they meet for longer. */
 #define ZERO_STEP (256u * 1024u)
 #define PAUSE_MS  10u   /* between two of them, while there is time */
 #define KEEP      2u    /* freed files that may always wait to be recycled */
@@ -44,19 +44,13 @@ int rguard__wal_factory_open(rguard_wal *w)
 
 /* ---- on the helper ---- */
 
-static void current_name(const struct wal_factory *f, char name[WAL_NAME_MAX])
-{
-    rguard__wal_segment_name(f->old_name != 0 ? f->old_name : f->segment.sequence, name);
-}
-
 static void discard(struct wal_factory *f)
 {
-    char name[WAL_NAME_MAX];
     if (f->file != NULL) {
+        uint64_t name = f->old_name != 0 ? f->old_name : f->segment.sequence;
         f->disk->ops->close(f->disk, f->file);
         f->file = NULL;
-        current_name(f, name);
-        (void)f->disk->ops->unlink(f->disk, name); /* else the next open does it */
+        (void)rguard__wal_segment_unlink(f->disk, name); /* else the next open does it */
     }
 }
 
@@ -99,7 +93,10 @@ static int get_file(struct wal_factory *f)
     if (rc == -EEXIST) {
         /* An attempt that could not even be removed. Behind the current segment: never used. */
         rc = ops->unlink(f->disk, name);
-        rc = rc == 0 ? ops->open(f->disk, name, O_RDWR | O_CREAT | O_EXCL, &f->file) : rc;
+        if (rc != 0) {
+            return rc;
+        }
+        rc = ops->open(f->disk, name, O_RDWR | O_CREAT | O_EXCL, &f->file);
     }
     return rc;
 }
@@ -109,7 +106,10 @@ static int zero(struct wal_factory *f)
     uint64_t left = f->segment.bytes - f->zeroed;
     uint64_t step = left < ZERO_STEP ? left : ZERO_STEP;
     int rc = RGUARD_FP_NEGERR("wal/segment.zero", "a stretch of a spare segment gets its zeros");
-    rc = rc == 0 ? f->disk->ops->zero(f->disk, f->file, step, f->zeroed) : rc;
+    if (rc != 0) {
+        return rc;
+    }
+    rc = f->disk->ops->zero(f->disk, f->file, step, f->zeroed);
     f->zeroed += step;
     return rc;
 }
@@ -122,37 +122,54 @@ static int write_header(struct wal_factory *f, uint64_t offset)
     return rguard__inject_write(f->disk, f->file, &io, f->block, fired);
 }
 
-/* The copy in the last block first: a file whose first block is good is complete. */
-static int write_headers(struct wal_factory *f)
+/* The header in the last block comes first: a file whose first block is good is complete. */
+static int sync_and_seal(struct wal_factory *f)
 {
-    uint64_t last = f->segment.bytes - WAL_BLOCK;
-    int rc = write_header(f, last);
-    return rc == 0 ? write_header(f, 0) : rc;
+    int rc = RGUARD_FP_NEGERR("wal/segment.sync", "a spare segment's zeros become durable");
+    if (rc != 0) {
+        return rc;
+    }
+    rc = f->disk->ops->sync(f->disk, f->file);
+    if (rc != 0) {
+        return rc;
+    }
+    rc = write_header(f, f->segment.bytes - WAL_BLOCK);
+    if (rc != 0) {
+        return rc;
+    }
+    return write_header(f, 0);
 }
 
 static int name_it(struct wal_factory *f)
 {
-    const struct rguard_disk_ops *ops = f->disk->ops;
-    int rc = 0;
     if (f->old_name != 0) {
         char from[WAL_NAME_MAX], to[WAL_NAME_MAX];
         rguard__wal_segment_name(f->old_name, from);
         rguard__wal_segment_name(f->segment.sequence, to);
-        rc = RGUARD_FP_NEGERR("wal/segment.rename", "a recycled segment gets its new name");
-        rc = rc == 0 ? ops->rename(f->disk, from, to) : rc;
-        f->old_name = rc == 0 ? 0 : f->old_name;
+        int rc = RGUARD_FP_NEGERR("wal/segment.rename", "a recycled segment gets its new name");
+        if (rc != 0) {
+            return rc;
+        }
+        rc = f->disk->ops->rename(f->disk, from, to);
+        if (rc != 0) {
+            return rc;
+        }
+        f->old_name = 0;
     }
-    return rc == 0 ? ops->sync_dir(f->disk) : rc;
+    return f->disk->ops->sync_dir(f->disk);
 }
 
 static int remove_oldest(struct wal_factory *f)
 {
-    char name[WAL_NAME_MAX];
-    rguard__wal_segment_name(f->freed++, name);
+    uint64_t oldest = f->freed++;
     int rc = RGUARD_FP_NEGERR("wal/segment.remove", "before a segment that is done with goes");
-    rc = rc == 0 ? f->disk->ops->unlink(f->disk, name) : rc;
-    rc = rc == -ENOENT ? 0 : rc;
-    return rc == 0 && f->freed == f->freed_end ? f->disk->ops->sync_dir(f->disk) : rc;
+    if (rc == 0) {
+        rc = rguard__wal_segment_unlink(f->disk, oldest);
+    }
+    if (rc != 0 && rc != -ENOENT) {
+        return rc;
+    }
+    return f->freed == f->freed_end ? f->disk->ops->sync_dir(f->disk) : 0;
 }
 
 static int work(void *user)
@@ -167,9 +184,7 @@ static int work(void *user)
             rc = zero(f);
             break;
         case WAL_SPARE_SYNC:
-            rc = RGUARD_FP_NEGERR("wal/segment.sync", "a spare segment's zeros become durable");
-            rc = rc == 0 ? f->disk->ops->sync(f->disk, f->file) : rc;
-            rc = rc == 0 ? write_headers(f) : rc;
+            rc = sync_and_seal(f);
             break;
         case WAL_SPARE_NAME:
             rc = name_it(f);
@@ -189,28 +204,12 @@ static int work(void *user)
 
 /* ---- on the owner ---- */
 
-static void seal_header(rguard_wal *w)
-{
-    const struct wal_segment *s = &w->factory.segment;
-    struct wal_segment_header h = {
-        .node_id = w->meta.node_id,
-        .sequence = s->sequence,
-        .salt = s->salt,
-        .first_lsn = s->first_lsn,
-        .bytes = s->bytes,
-    };
-    memcpy(h.uuid, w->meta.uuid, WAL_UUID);
-    rguard__wal_segment_seal(&h);
-    memset(w->factory.block, 0, WAL_BLOCK);
-    memcpy(w->factory.block, &h, sizeof h);
-}
-
 static void begin(rguard_wal *w)
 {
     struct wal_factory *f = &w->factory;
     struct wal_segment s = {.sequence = 1, .first_lsn = 0, .bytes = w->options.segment_bytes};
     if (w->segments.n > 0) {
-        const struct wal_segment *current = &w->segments.v[w->segments.n - 1];
+        const struct wal_segment *current = current_segment(w);
         s.sequence = current->sequence + 1;
         s.first_lsn = current->first_lsn + current->bytes;
     }
@@ -228,7 +227,7 @@ static void begin(rguard_wal *w)
     f->zeroed = 0;
     f->recycled = false;
     f->state = WAL_SPARE_FILE;
-    seal_header(w);
+    rguard__wal_segment_header(&w->meta, &s, f->block);
 }
 
 static void failed(rguard_wal *w, int status)
@@ -284,10 +283,11 @@ static void done(void *user, int status)
     }
 }
 
-/* A quarter of the current segment is used. */
+/* A quarter of the current segment is used. Any sooner, and every young log would write a segment
+ * of zeros beside its first appends. */
 static bool spare_is_due(const rguard_wal *w)
 {
-    const struct wal_segment *current = &w->segments.v[w->segments.n - 1];
+    const struct wal_segment *current = current_segment(w);
     return w->factory.waiting || (w->end - current->first_lsn) >= current->bytes / 4;
 }
 
@@ -296,7 +296,7 @@ static bool spare_is_due(const rguard_wal *w)
 static bool pauses(const rguard_wal *w)
 {
     const struct wal_factory *f = &w->factory;
-    const struct wal_segment *current = &w->segments.v[w->segments.n - 1];
+    const struct wal_segment *current = current_segment(w);
     return f->state == WAL_SPARE_ZEROS && f->zeroed > 0 && !f->waiting && !f->closing &&
            w->end - current->first_lsn < current->bytes / 4 + f->zeroed / 2 &&
            rguard__wal_now_ms(w) < f->pause_until_ms;
@@ -437,9 +437,7 @@ void rguard__wal_factory_take(rguard_wal *w, struct wal_segment *segment, struct
 int rguard__wal_factory_adopt(rguard_wal *w, const struct wal_segment *spare)
 {
     struct wal_factory *f = &w->factory;
-    char name[WAL_NAME_MAX];
-    rguard__wal_segment_name(spare->sequence, name);
-    int rc = w->disk->ops->open(w->disk, name, O_RDWR, &f->file);
+    int rc = rguard__wal_segment_open(w->disk, spare->sequence, O_RDWR, &f->file);
     if (rc == 0) {
         f->segment = *spare;
         f->state = WAL_SPARE_READY;

@@ -121,8 +121,8 @@ static uint64_t table_offset(uint64_t length)
 
 uint64_t rguard__wal_batch_bytes(uint64_t n, uint64_t payload)
 {
-    /* The sector array grows with the length that it is part of: 1/128 of it, so this settles. */
-    uint64_t body = n * sizeof(struct wal_table_entry) + payload;
+    /* The sector array grows with the length that it is part of: 1/128 of it, so this ends. */
+    uint64_t body = n * sizeof(struct wal_table_row) + payload;
     uint64_t length = WAL_BLOCK;
     for (;;) {
         uint64_t need = (table_offset(length) + body + WAL_BLOCK - 1) / WAL_BLOCK * WAL_BLOCK;
@@ -138,15 +138,15 @@ static const uint32_t *sector_array(const uint8_t *buf)
     return (const uint32_t *)(const void *)(buf + WAL_BATCH_HEAD);
 }
 
-const struct wal_table_entry *rguard__wal_batch_table(const uint8_t *buf,
-                                                      const struct wal_batch_header *h)
+const struct wal_table_row *rguard__wal_batch_table(const uint8_t *buf,
+                                                    const struct wal_batch_header *h)
 {
-    return (const struct wal_table_entry *)(const void *)(buf + table_offset(h->length));
+    return (const struct wal_table_row *)(const void *)(buf + table_offset(h->length));
 }
 
 static uint32_t payload_offset(const struct wal_batch_header *h)
 {
-    return (uint32_t)(table_offset(h->length) + h->n_records * sizeof(struct wal_table_entry));
+    return (uint32_t)(table_offset(h->length) + h->n_records * sizeof(struct wal_table_row));
 }
 
 bool rguard__wal_batch_prev(const uint8_t *buf, const struct wal_batch_header *h,
@@ -195,7 +195,7 @@ void rguard__wal_encode_start(struct wal_encoder *e, uint8_t *buf, struct wal_ba
     memset(buf + end, 0, h->length - end);
     e->buf = buf;
     e->header = h;
-    e->table = (struct wal_table_entry *)(void *)(buf + table_offset(h->length));
+    e->table = (struct wal_table_row *)(void *)(buf + table_offset(h->length));
     e->n = 0;
     e->offset = payload_offset(h);
 }
@@ -217,7 +217,7 @@ void rguard__wal_encode_follow(struct wal_encoder *e, const struct wal_batch_hea
 
 void rguard__wal_encode_put(struct wal_encoder *e, const struct rguard_wal_record *record)
 {
-    struct wal_table_entry *t = &e->table[e->n];
+    struct wal_table_row *t = &e->table[e->n];
     t->index = record->index;
     t->term = record->term;
     t->type = record->type;
@@ -276,7 +276,7 @@ static bool sectors_ok(const uint8_t *buf, const struct wal_batch_header *h, uin
  * batch that stands in are a part of its range. */
 static bool table_sane(const uint8_t *buf, const struct wal_batch_header *h)
 {
-    const struct wal_table_entry *t = rguard__wal_batch_table(buf, h);
+    const struct wal_table_row *t = rguard__wal_batch_table(buf, h);
     bool stands_in = (h->flags & WAL_STANDS_IN) != 0;
     uint64_t offset = payload_offset(h);
     if (h->n_records == 0) {
@@ -308,7 +308,7 @@ bool rguard__wal_header_sane(const struct wal_batch_header *h, uint64_t room)
     uint64_t need = rguard__wal_batch_bytes(h->n_records, h->payload_length);
     if (stands_in) {
         /* The array grows with the length that is given. */
-        need = table_offset(h->length) + h->n_records * sizeof(struct wal_table_entry) +
+        need = table_offset(h->length) + h->n_records * sizeof(struct wal_table_row) +
                h->payload_length;
     }
     return h->type >= WAL_DATA && h->type < WAL_TYPE_MAX && h->length <= room &&
@@ -323,7 +323,7 @@ static bool body_ok(const uint8_t *buf, const struct wal_batch_header *h, uint32
 {
     return prev_ok(buf, h) && sectors_ok(buf, h, seed) &&
            same(h->table_crc, rguard_crc32c(seed, rguard__wal_batch_table(buf, h),
-                                            h->n_records * sizeof(struct wal_table_entry))) &&
+                                            h->n_records * sizeof(struct wal_table_row))) &&
            same(h->payload_crc, rguard_crc32c(seed, buf + payload_offset(h), h->payload_length)) &&
            table_sane(buf, h);
 }
@@ -362,7 +362,7 @@ enum wal_found rguard__wal_batch_check(const uint8_t *buf, const struct wal_plac
 }
 
 /* When the array itself is damaged, the sectors that hold it are judged by whether they are zero,
- * and an entry that lies in a zeroed one says nothing about its sector. An array that is damaged
+ * and a CRC that lies in a zeroed one says nothing about its sector. An array that is damaged
  * although none of its sectors is zero has rotted. */
 void rguard__wal_batch_sectors(const uint8_t *buf, const struct wal_batch_header *h,
                                uint8_t *states)
@@ -372,12 +372,12 @@ void rguard__wal_batch_sectors(const uint8_t *buf, const struct wal_batch_header
     bool array_ok = sectors_ok(buf, h, seed), array_torn = false;
     for (uint32_t i = 0; i < n; i++) {
         bool zero = rguard__wal_is_zero(buf + (size_t)i * WAL_SECTOR, WAL_SECTOR);
-        size_t entry = WAL_BATCH_HEAD + (size_t)i * sizeof(uint32_t);
-        const uint8_t *entry_sector = buf + entry / WAL_SECTOR * WAL_SECTOR;
+        size_t crc_at = WAL_BATCH_HEAD + (size_t)i * sizeof(uint32_t);
+        const uint8_t *crc_sector = buf + crc_at / WAL_SECTOR * WAL_SECTOR;
         if (!array_ok && zero && (uint64_t)i * WAL_SECTOR < table_offset(h->length)) {
             states[i] = WAL_SECTOR_ZEROED;
             array_torn = true;
-        } else if (!array_ok && rguard__wal_is_zero(entry_sector, WAL_SECTOR)) {
+        } else if (!array_ok && rguard__wal_is_zero(crc_sector, WAL_SECTOR)) {
             states[i] = WAL_SECTOR_UNKNOWN;
         } else if (same(sector_array(buf)[i], sector_crc(buf, h->length, i, seed))) {
             states[i] = WAL_SECTOR_GOOD;

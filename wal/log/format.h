@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef RGUARD_WAL_FORMAT_INTERNAL_H
-#define RGUARD_WAL_FORMAT_INTERNAL_H
+#ifndef RGUARD_WAL_LOG_FORMAT_H
+#define RGUARD_WAL_LOG_FORMAT_H
 
 #include <stdbool.h>
 #include <stddef.h>
@@ -131,12 +131,12 @@ struct wal_batch_header
     uint64_t stands_lsn;
     uint64_t tail_index; /* last index of the log once this batch is in it */
     uint64_t cut_lsn;    /* of the newest TRUNC or RESET before this batch, 0: none */
-    uint64_t
-        meta_generation; /* of the metadata when the batch was built: older metadata is stale */
+    /* Of the metadata when the batch was built: older metadata is stale. */
+    uint64_t meta_generation;
     uint8_t reserved[64];
 };
 
-struct wal_table_entry
+struct wal_table_row
 {
     uint64_t index;
     uint64_t term;
@@ -219,13 +219,13 @@ WAL_AT(wal_batch_header, cut_lsn, 176);
 WAL_AT(wal_batch_header, meta_generation, 184);
 WAL_AT(wal_batch_header, reserved, 192);
 _Static_assert(sizeof(struct wal_batch_header) == 256, "batch header");
-WAL_AT(wal_table_entry, index, 0);
-WAL_AT(wal_table_entry, term, 8);
-WAL_AT(wal_table_entry, type, 16);
-WAL_AT(wal_table_entry, len, 20);
-WAL_AT(wal_table_entry, crc, 24);
-WAL_AT(wal_table_entry, offset, 28);
-_Static_assert(sizeof(struct wal_table_entry) == 32, "table entry");
+WAL_AT(wal_table_row, index, 0);
+WAL_AT(wal_table_row, term, 8);
+WAL_AT(wal_table_row, type, 16);
+WAL_AT(wal_table_row, len, 20);
+WAL_AT(wal_table_row, crc, 24);
+WAL_AT(wal_table_row, offset, 28);
+_Static_assert(sizeof(struct wal_table_row) == 32, "table row");
 WAL_AT(wal_meta, magic, 0);
 WAL_AT(wal_meta, version, 8);
 WAL_AT(wal_meta, crc, 12);
@@ -285,6 +285,12 @@ void rguard__wal_meta_seal(struct wal_meta *m);
 enum wal_header_state rguard__wal_meta_check(const void *block, uint32_t slot,
                                              struct wal_meta *out);
 
+/* What a record of @len bytes takes of the payload of a batch. */
+static inline uint64_t padded_len(uint32_t len)
+{
+    return (len + 7ULL) & ~7ULL;
+}
+
 /* Bytes of a batch of @n records whose 8-aligned payloads add up to @payload. */
 uint64_t rguard__wal_batch_bytes(uint64_t n, uint64_t payload);
 
@@ -296,7 +302,7 @@ struct wal_encoder
 {
     uint8_t *buf;
     struct wal_batch_header *header;
-    struct wal_table_entry *table;
+    struct wal_table_row *table;
     uint32_t n;      /* records put so far */
     uint32_t offset; /* where the next payload goes */
 };
@@ -320,8 +326,8 @@ bool rguard__wal_batch_prev(const uint8_t *buf, const struct wal_batch_header *h
 /* Does @h name @prev, or what @prev stands in for, as its predecessor? */
 bool rguard__wal_follows(const struct wal_batch_header *h, const struct wal_batch_header *prev);
 
-const struct wal_table_entry *rguard__wal_batch_table(const uint8_t *buf,
-                                                      const struct wal_batch_header *h);
+const struct wal_table_row *rguard__wal_batch_table(const uint8_t *buf,
+                                                    const struct wal_batch_header *h);
 
 /* State (enum wal_sector) of each of the h->length / 512 sectors of the batch at @buf, whose header
  * @h is good. */

@@ -1,15 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Where every live record is: 32-byte entries, in index order, without gaps, in chunks.
+/* Where every live record is: 32-byte locators, in index order, without gaps, in chunks.
  *
  *     dir     | . | . | a | b | c | . | . | . |      a ring of 2^k pointers
  *                       |   |   |
  *                       v   v   v
- *     chunks  [  ..first....][.........][...n   ]    1024 entries each
+ *     chunks  [  ..first....][.........][...n   ]    1024 locators each
  *
  * Room is reserved when an append is queued, so that nothing can fail once its bytes are on disk.
  * It grows by a chunk, never by copying what is there: an append that finds the index full waits
  * for one malloc, however long the log is. A chunk whose records were dropped goes to the other end. */
-#include "wal/wal_internal.h"
+#include "wal/log/index.h"
 
 #include <raftguard/testing.h>
 
@@ -17,15 +17,15 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define CHUNK   ((size_t)1024) /* entries: 32 KiB */
+#define CHUNK   ((size_t)1024) /* locators: 32 KiB */
 #define AT_ONCE 4096u          /* chunks: 128 MiB */
 
-static struct wal_entry **dir_slot(const struct wal_index *ix, size_t chunk)
+static struct wal_locator **dir_slot(const struct wal_index *ix, size_t chunk)
 {
     return &ix->dir[(ix->front + chunk) & (ix->dir_size - 1)];
 }
 
-static struct wal_entry *slot(const struct wal_index *ix, size_t i)
+static struct wal_locator *slot(const struct wal_index *ix, size_t i)
 {
     i += ix->skip;
     return *dir_slot(ix, i / CHUNK) + i % CHUNK;
@@ -40,7 +40,7 @@ static int grow_dir(struct wal_index *ix, size_t chunks)
     if (want == ix->dir_size) {
         return 0;
     }
-    struct wal_entry **dir = malloc(want * sizeof *dir);
+    struct wal_locator **dir = malloc(want * sizeof *dir);
     if (dir == NULL) {
         return -ENOMEM;
     }
@@ -56,7 +56,7 @@ static int grow_dir(struct wal_index *ix, size_t chunks)
 
 int rguard__wal_index_reserve(struct wal_index *ix, size_t n)
 {
-    if (n > SIZE_MAX / 4 / sizeof(struct wal_entry) - ix->n) {
+    if (n > SIZE_MAX / 4 / sizeof(struct wal_locator) - ix->n) {
         return -ENOMEM;
     }
     size_t chunks = (ix->skip + ix->n + n + CHUNK - 1) / CHUNK;
@@ -65,7 +65,7 @@ int rguard__wal_index_reserve(struct wal_index *ix, size_t n)
     }
     if (chunks - ix->chunks > AT_ONCE) {
         /* A number that was made up: no memory is touched before there is some for all of it. */
-        void *all = malloc((chunks - ix->chunks) * CHUNK * sizeof(struct wal_entry));
+        void *all = malloc((chunks - ix->chunks) * CHUNK * sizeof(struct wal_locator));
         if (all == NULL) {
             return -ENOMEM;
         }
@@ -73,7 +73,7 @@ int rguard__wal_index_reserve(struct wal_index *ix, size_t n)
     }
     int rc = grow_dir(ix, chunks);
     while (rc == 0 && ix->chunks < chunks) {
-        struct wal_entry *chunk = malloc(CHUNK * sizeof *chunk);
+        struct wal_locator *chunk = malloc(CHUNK * sizeof *chunk);
         if (chunk == NULL) {
             return -ENOMEM;
         }
@@ -83,10 +83,10 @@ int rguard__wal_index_reserve(struct wal_index *ix, size_t n)
     return rc;
 }
 
-void rguard__wal_index_push(struct wal_index *ix, const struct wal_entry *entry)
+void rguard__wal_index_push(struct wal_index *ix, const struct wal_locator *loc)
 {
     RGUARD_ASSERT(ix->skip + ix->n < ix->chunks * CHUNK);
-    *slot(ix, ix->n) = *entry;
+    *slot(ix, ix->n) = *loc;
     ix->n++;
 }
 
@@ -106,13 +106,13 @@ void rguard__wal_index_drop_from(struct wal_index *ix, uint64_t from)
     }
 }
 
-/* The first @n entries go; their chunks follow behind the last one, so that no room is lost. */
+/* The first @n locators go; their chunks follow behind the last one, so that no room is lost. */
 static void advance(struct wal_index *ix, size_t n)
 {
     ix->skip += n;
     ix->n -= n;
     for (; ix->skip >= CHUNK; ix->skip -= CHUNK) {
-        struct wal_entry *chunk = *dir_slot(ix, 0);
+        struct wal_locator *chunk = *dir_slot(ix, 0);
         *dir_slot(ix, ix->chunks) = chunk;
         ix->front = (ix->front + 1) & (ix->dir_size - 1);
     }
@@ -132,17 +132,12 @@ void rguard__wal_index_drop_upto(struct wal_index *ix, uint64_t upto)
     ix->first += drop;
 }
 
-struct wal_entry *rguard__wal_index_at(const struct wal_index *ix, uint64_t index)
+struct wal_locator *rguard__wal_index_get(const struct wal_index *ix, uint64_t index)
 {
     if (index < ix->first || index - ix->first >= ix->n) {
         return NULL;
     }
     return slot(ix, (size_t)(index - ix->first));
-}
-
-const struct wal_entry *rguard__wal_index_get(const struct wal_index *ix, uint64_t index)
-{
-    return rguard__wal_index_at(ix, index);
 }
 
 void rguard__wal_index_free(struct wal_index *ix)

@@ -7,8 +7,7 @@
  *     slot 0   slot 1   slot 2   slot 3
  *     [ generation 2k ] [ generation 2k+1 ]
  */
-#include "wal/disk/disk.h"
-#include "wal/wal_internal.h"
+#include "wal/log/log.h"
 
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
@@ -27,6 +26,27 @@ static void seal_slot(uint8_t *block, const struct wal_meta *m, uint32_t slot)
     memcpy(block, &copy, sizeof copy);
 }
 
+static int fill_and_name(struct rguard_disk *disk, struct rguard_file *f, const uint8_t *slots)
+{
+    int rc = disk->ops->zero(disk, f, 0, 0); /* a vote must not fail for lack of room */
+    if (rc != 0) {
+        return rc;
+    }
+    rc = disk->ops->write(disk, f, slots, WAL_META_BYTES, 0);
+    if (rc != 0) {
+        return rc;
+    }
+    rc = disk->ops->sync(disk, f);
+    if (rc != 0) {
+        return rc;
+    }
+    rc = disk->ops->rename(disk, "tmp-meta", "meta");
+    if (rc != 0) {
+        return rc;
+    }
+    return disk->ops->sync_dir(disk);
+}
+
 /* Both pairs, in a file that gets its name when it is complete. */
 int rguard__wal_meta_create(rguard_wal *w)
 {
@@ -43,19 +63,7 @@ int rguard__wal_meta_create(rguard_wal *w)
     struct rguard_file *f = NULL;
     int rc = ops->open(w->disk, "tmp-meta", O_RDWR | O_CREAT | O_TRUNC, &f);
     if (rc == 0) {
-        rc = ops->zero(w->disk, f, 0, 0); /* a vote must not fail for lack of room */
-    }
-    if (rc == 0) {
-        rc = ops->write(w->disk, f, slots, WAL_META_BYTES, 0);
-    }
-    if (rc == 0) {
-        rc = ops->sync(w->disk, f);
-    }
-    if (rc == 0) {
-        rc = ops->rename(w->disk, "tmp-meta", "meta");
-    }
-    if (rc == 0) {
-        rc = ops->sync_dir(w->disk);
+        rc = fill_and_name(w->disk, f, slots);
     }
     if (rc == 0) {
         w->meta_file = f;
@@ -94,6 +102,16 @@ int rguard__wal_meta_write(rguard_wal *w, const struct wal_meta *next)
     }
     w->meta = m;
     return 0;
+}
+
+int rguard__wal_meta_clean(rguard_wal *w, bool clean)
+{
+    if ((w->meta.clean != 0) == clean) {
+        return 0;
+    }
+    struct wal_meta next = w->meta;
+    next.clean = clean;
+    return rguard__wal_meta_write(w, &next);
 }
 
 int rguard_wal_meta_set(rguard_wal *w, uint64_t term, uint64_t vote)

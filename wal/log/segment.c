@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Segment files: their names, the list of those in use, and the switch to the next one. Invariant:
- * the switch touches no disk; the next segment comes from factory.c complete, or the batch waits. */
-#include "wal/wal_internal.h"
-
-#include <raftguard/testing.h>
+/* Segment files by their numbers, and lists of them.
+ *
+ * Invariant: a number has one name, and no other name is taken for a segment's. */
+#include "wal/log/segment.h"
+#include "wal/log/array.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -27,17 +28,67 @@ uint64_t rguard__wal_segment_parse(const char *name)
     return strcmp(name, again) == 0 ? sequence : 0;
 }
 
+int rguard__wal_segment_open(struct rguard_disk *disk, uint64_t sequence, int flags,
+                             struct rguard_file **out)
+{
+    char name[WAL_NAME_MAX];
+    rguard__wal_segment_name(sequence, name);
+    return disk->ops->open(disk, name, flags, out);
+}
+
+int rguard__wal_segment_unlink(struct rguard_disk *disk, uint64_t sequence)
+{
+    char name[WAL_NAME_MAX];
+    rguard__wal_segment_name(sequence, name);
+    return disk->ops->unlink(disk, name);
+}
+
+uint64_t rguard__wal_segment_limit(const struct wal_segment *g)
+{
+    return g->first_lsn + g->bytes - WAL_BLOCK;
+}
+
+void rguard__wal_segment_header(const struct wal_meta *meta, const struct wal_segment *g,
+                                uint8_t *block)
+{
+    struct wal_segment_header h = {.node_id = meta->node_id,
+                                   .sequence = g->sequence,
+                                   .salt = g->salt,
+                                   .first_lsn = g->first_lsn,
+                                   .bytes = g->bytes};
+    memcpy(h.uuid, meta->uuid, WAL_UUID);
+    rguard__wal_segment_seal(&h);
+    memset(block, 0, WAL_BLOCK);
+    memcpy(block, &h, sizeof h);
+}
+
+int rguard__wal_segment_wipe(struct rguard_disk *disk, const struct wal_segment *g, uint64_t lsn)
+{
+    struct rguard_file *f;
+    int rc = rguard__wal_segment_open(disk, g->sequence, O_RDWR, &f);
+    if (rc != 0) {
+        return rc;
+    }
+    uint64_t limit = rguard__wal_segment_limit(g);
+    if (lsn < limit) {
+        rc = disk->ops->zero(disk, f, limit - lsn, lsn - g->first_lsn);
+    }
+    if (rc == 0) {
+        rc = disk->ops->sync(disk, f);
+    }
+    disk->ops->close(disk, f);
+    return rc;
+}
+
+/* ---- lists ---- */
+
 int rguard__wal_segments_reserve(struct wal_segments *s)
 {
-    if (s->n == s->capacity) {
-        size_t capacity = s->capacity == 0 ? 16 : 2 * s->capacity;
-        struct wal_segment *v = realloc(s->v, capacity * sizeof *v);
-        if (v == NULL) {
-            return -ENOMEM;
-        }
-        s->v = v;
-        s->capacity = capacity;
+    struct wal_segment *v = room_for_one(s->v, s->n, &s->capacity, sizeof *v);
+    if (v == NULL) {
+        return -ENOMEM;
     }
+    s->v = v;
     return 0;
 }
 
@@ -64,73 +115,4 @@ const struct wal_segment *rguard__wal_segments_find(const struct wal_segments *s
         }
     }
     return NULL;
-}
-
-/* The spare becomes the segment that is written to; room for it in the list is reserved. */
-static void advance(rguard_wal *w)
-{
-    struct wal_segment next;
-    struct rguard_file *f;
-    rguard__wal_factory_take(w, &next, &f);
-    int rc = rguard__wal_segments_push(&w->segments, &next);
-    RGUARD_ASSERT(rc == 0);
-    if (w->file != NULL) {
-        w->disk->ops->close(w->disk, w->file);
-    }
-    w->file = f;
-    w->end = next.first_lsn + WAL_FIRST_BATCH;
-    w->stats.segments++;
-}
-
-int rguard__wal_segment_first(rguard_wal *w)
-{
-    int rc = rguard__wal_factory_make(w);
-    if (rc == 0) {
-        rc = rguard__wal_factory_want(w, WAL_FIRST_BATCH);
-    }
-    if (rc == 0) {
-        advance(w);
-    }
-    return rc;
-}
-
-static bool fits(const rguard_wal *w, uint64_t bytes)
-{
-    const struct wal_segment *current = &w->segments.v[w->segments.n - 1];
-    return w->end + bytes <= rguard__wal_segment_limit(current);
-}
-
-bool rguard__wal_segment_ready(const rguard_wal *w, uint64_t bytes)
-{
-    return fits(w, bytes) || rguard__wal_factory_ready(w, WAL_OVERHEAD + bytes);
-}
-
-int rguard__wal_segment_room(rguard_wal *w, uint64_t bytes)
-{
-    if (fits(w, bytes)) {
-        return 0;
-    }
-    int rc = rguard__wal_factory_want(w, WAL_OVERHEAD + bytes);
-    if (rc == 0) {
-        advance(w);
-    }
-    return rc;
-}
-
-void rguard__wal_segments_drop(rguard_wal *w, uint64_t first_sequence)
-{
-    size_t n = 0;
-    while (n < w->segments.n && w->segments.v[n].sequence < first_sequence) {
-        n++;
-    }
-    if (n == 0) {
-        return;
-    }
-    if (w->read_file != NULL && w->read_sequence < first_sequence) {
-        w->disk->ops->close(w->disk, w->read_file);
-        w->read_file = NULL;
-    }
-    rguard__wal_factory_free(w, w->segments.v[0].sequence, first_sequence);
-    memmove(w->segments.v, w->segments.v + n, (w->segments.n - n) * sizeof *w->segments.v);
-    w->segments.n -= n;
 }

@@ -7,9 +7,7 @@
  *     which nothing is known but the place, and, from the headers around it, which records it held.
  *
  * Invariant: a record's identity is reported only from bytes whose CRC matched. */
-#include "wal/wal_internal.h"
-
-#include <raftguard/testing.h>
+#include "wal/recovery/recovery.h"
 
 #include <raftguard/crc32c.h>
 
@@ -25,8 +23,8 @@
 int rguard_wal_faults(const rguard_wal *w, struct rguard_wal_fault *out, size_t cap, size_t *n)
 {
     size_t found = 0;
-    for (size_t i = 0; i < w->faults.n; i++) {
-        const struct wal_fault *f = &w->faults.v[i];
+    for (size_t i = 0; i < w->damage->faults.n; i++) {
+        const struct wal_fault *f = &w->damage->faults.v[i];
         if (f->whole) {
             continue;
         }
@@ -62,7 +60,7 @@ struct wal_lost_record *rguard__wal_fault_find(const struct wal_fault_list *l, u
 int rguard_wal_fault_record(const rguard_wal *w, uint64_t index, struct rguard_wal_record *out)
 {
     struct wal_fault *f;
-    const struct wal_lost_record *r = rguard__wal_fault_find(&w->faults, index, &f);
+    const struct wal_lost_record *r = rguard__wal_fault_find(&w->damage->faults, index, &f);
     if (r == NULL || !r->known) {
         return -ENOENT;
     }
@@ -102,34 +100,6 @@ uint32_t rguard__wal_fault_push(struct wal_fault_list *l, const struct wal_fault
         rguard__wal_segment_name(f->segment.sequence, pub->file);
     }
     return (uint32_t)++l->n;
-}
-
-/* A segment is lost, and it is not a stretch between two that are there: what its batches did to the
- * records before it nobody can tell. */
-static bool lost_at_the_end(const struct wal_scan *s)
-{
-    for (size_t i = 0; i < s->faults.n; i++) {
-        if (s->faults.v[i].segment.bytes == 0 && !s->faults.v[i].tail) {
-            return false;
-        }
-    }
-    return (s->conditions & WAL_C_SEGMENT) != 0;
-}
-
-/* Not when nobody knows whose it is, what was voted, or which of two contradicting batches is true. */
-bool rguard__wal_openable(const struct wal_scan *s)
-{
-    const uint32_t never =
-        WAL_C_VERSION | WAL_C_FOREIGN | WAL_C_META | WAL_C_STALE_META | WAL_C_LOGIC;
-    return s->error == 0 && !s->empty && !s->hopeless && (s->conditions & never) == 0 &&
-           s->faults.n > 0 && !lost_at_the_end(s);
-}
-
-/* Who only reads cannot vote, nor write over what may count: there are records to be had. */
-bool rguard__wal_readable(const struct wal_scan *s)
-{
-    return s->error == 0 && !s->empty && !s->hopeless && s->index.n > 0 &&
-           (s->conditions & (WAL_C_VERSION | WAL_C_FOREIGN)) == 0 && !RGUARD_TEST_OFF("read_lost");
 }
 
 /* ---- holes: something valid lies behind ---- */
@@ -330,26 +300,14 @@ static void note_known(struct wal_scan *s, const struct wal_batch_header *h,
     add_piece(&f, &f.segment, h->lsn, h->lsn + h->length);
     uint32_t id = push(s, &f);
     if (id != 0) {
-        rguard__wal_apply(s, h, NULL, id);
+        rguard__wal_replay(s, h, NULL, id);
     }
-}
-
-/* Names both places when a batch that belongs elsewhere lies in this one. */
-static const struct wal_sighting *stranger(const struct wal_scan *s, uint64_t lsn, uint64_t bytes)
-{
-    for (size_t i = 0; i < s->n_seen; i++) {
-        const struct wal_sighting *seen = &s->seen[i];
-        if (seen->at >= lsn && seen->at - lsn < bytes && seen->h.lsn != seen->at) {
-            return seen;
-        }
-    }
-    return NULL;
 }
 
 static void find_behind(struct wal_scan *s, const struct wal_fault *f)
 {
     uint64_t offset = f->pub.lsn - f->segment.first_lsn;
-    const struct wal_sighting *other = stranger(s, f->pub.lsn, f->pub.bytes);
+    const struct wal_sighting *other = rguard__wal_stranger(s, f->pub.lsn, f->pub.bytes);
     const struct wal_segment *own =
         other != NULL ? rguard__wal_segments_find(&s->segments, other->h.lsn) : NULL;
     if (own != NULL) {
@@ -520,8 +478,8 @@ void rguard__wal_tail_hole(struct wal_scan *s)
         end = h->lsn + h->length;
     }
     forget_voided(s);
-    const struct wal_entry *entry = rguard__wal_index_at(&s->index, s->last_index);
-    struct last last = {s->last_index, entry != NULL ? entry->term : s->last_term};
+    const struct wal_locator *loc = rguard__wal_index_get(&s->index, s->last_index);
+    struct last last = {s->last_index, loc != NULL ? loc->term : s->last_term};
     bool gone = s->acked_lsn > end || s->gap_end > end || end == s->end;
     if (end != s->end && s->meta.clean != 0 && s->meta.acked_lsn == end + WAL_BLOCK) {
         gone = false; /* behind the batches that are known there was only CLOSE */
@@ -549,7 +507,7 @@ static void examine_records(struct wal_fault *f, const uint8_t *buf, const uint8
 {
     const struct wal_batch_header *h = &f->h;
     struct wal_place own = {h->uuid, h->segment, h->salt, h->lsn, h->length};
-    const struct wal_table_entry *t = rguard__wal_batch_table(buf, h);
+    const struct wal_table_row *t = rguard__wal_batch_table(buf, h);
     size_t table_bytes = h->n_records * sizeof *t;
     bool table_good = rguard_crc32c(rguard__wal_seed(&own), t, table_bytes) == h->table_crc;
     for (uint32_t i = 0; i < h->n_records; i++) {
@@ -606,7 +564,7 @@ int rguard__wal_read_place(struct rguard_disk *disk, const struct wal_fault *f, 
         return rc;
     }
     uint64_t offset = f->h.lsn - f->segment.first_lsn;
-    int64_t n = rguard__wal_read_split(disk, file, buf, f->h.length, offset, bad, n_bad);
+    int64_t n = rguard__disk_salvage(disk, file, buf, f->h.length, offset, bad, n_bad);
     disk->ops->close(disk, file);
     if (n >= 0) {
         memset(buf + n, 0, f->h.length - (size_t)n);
@@ -665,7 +623,7 @@ static void settle_index(struct wal_scan *s, struct wal_fault *f, uint32_t id)
 {
     for (size_t i = 0; i < f->n; i++) {
         struct wal_lost_record *r = &f->records[i];
-        struct wal_entry *e = rguard__wal_index_at(&s->index, r->id.index);
+        struct wal_locator *e = rguard__wal_index_get(&s->index, r->id.index);
         bool mine = e != NULL && e->fault == id;
         r->live = mine;
         r->needed = mine && !r->intact;
@@ -721,7 +679,7 @@ int rguard__wal_examine(struct wal_scan *s)
         if (f->records != NULL) {
             continue;
         }
-        if (stranger(s, f->pub.lsn, f->pub.bytes) != NULL) {
+        if (rguard__wal_stranger(s, f->pub.lsn, f->pub.bytes) != NULL) {
             f->pub.kind = RGUARD_WAL_FAULT_MISDIRECTED;
         }
         rc = f->h.lsn != 0 ? rguard__wal_examine_one(s->disk, f) : rguard__wal_examine_lost(f);

@@ -1,21 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The file "repair": what a repair has been given, and what it is about to write.
  *
- *     OWED  the place at `lsn` is damaged; its header, where that is known
- *     PUT  a record that stood in it
- *     FORGET  what was put for it was not what had stood there
+ *     OWED         the place at `lsn` is damaged; its header, where that is known
+ *     PUT          a record that stood in it
+ *     FORGET       what was put for it was not what had stood there
  *     WRITE, ZERO  bytes that go into a segment file; they count from the COMMIT behind them on
- *     COMMIT  the place at `lsn` is going to be as the entries since the last COMMIT say
- *     RESOLVED  it is
+ *     COMMIT       the place at `lsn` is going to be as the items since the last COMMIT say
+ *     RESOLVED     it is
  *
- * Invariant: entries are appended one durable write after the other, and what is behind the first
+ * Invariant: items are appended one durable write after the other, and what is behind the first
  * one that is not good was never there. So a crash leaves the damage, or a COMMIT that the next open
  * carries out once more: it writes the same bytes to the same places. And what is owed is evidence
  * for recovery like an acknowledged address: a log with half of its damage repaired is damaged. */
-#include "wal/disk/disk.h"
-#include "wal/wal_internal.h"
+#include "wal/recovery/recovery.h"
 
 #include <raftguard/crc32c.h>
+#include <raftguard/failpoint.h>
 
 #include <errno.h>
 #include <fcntl.h>
@@ -31,11 +31,11 @@ struct journal_header
     uint32_t version;
     uint32_t crc;    /* of these 128 bytes with crc = 0 */
     uint64_t number; /* 0, 1, ... */
-    struct wal_journal_entry e;
+    struct wal_journal_item e;
     uint32_t data_crc;
     uint32_t reserved[2];
 };
-_Static_assert(sizeof(struct journal_header) == 128, "journal entry");
+_Static_assert(sizeof(struct journal_header) == 128, "journal item");
 
 static size_t padded(uint64_t len)
 {
@@ -46,17 +46,20 @@ static size_t padded(uint64_t len)
 
 static int begin(rguard_wal *w)
 {
-    struct wal_journal *j = &w->journal;
+    struct wal_journal *j = &w->damage->journal;
     if (j->file != NULL) {
         return 0;
     }
     int rc = w->disk->ops->open(w->disk, JOURNAL_NAME, O_RDWR | O_CREAT, &j->file);
-    return rc == 0 ? w->disk->ops->sync_dir(w->disk) : rc;
+    if (rc != 0) {
+        return rc;
+    }
+    return w->disk->ops->sync_dir(w->disk);
 }
 
-int rguard__wal_journal_append(rguard_wal *w, const struct wal_journal_entry *e, const void *data)
+int rguard__wal_journal_append(rguard_wal *w, const struct wal_journal_item *e, const void *data)
 {
-    struct wal_journal *j = &w->journal;
+    struct wal_journal *j = &w->damage->journal;
     struct journal_header h = {.magic = JOURNAL_MAGIC,
                                .version = WAL_VERSION,
                                .number = j->n,
@@ -89,15 +92,18 @@ int rguard__wal_journal_remove(rguard_wal *w)
 {
     rguard__wal_journal_close(w);
     int rc = w->disk->ops->unlink(w->disk, JOURNAL_NAME);
-    return rc == 0 ? w->disk->ops->sync_dir(w->disk) : rc == -ENOENT ? 0 : rc;
+    if (rc != 0) {
+        return rc == -ENOENT ? 0 : rc;
+    }
+    return w->disk->ops->sync_dir(w->disk);
 }
 
 void rguard__wal_journal_close(rguard_wal *w)
 {
-    if (w->journal.file != NULL) {
-        w->disk->ops->close(w->disk, w->journal.file);
+    if (w->damage->journal.file != NULL) {
+        w->disk->ops->close(w->disk, w->damage->journal.file);
     }
-    memset(&w->journal, 0, sizeof w->journal);
+    memset(&w->damage->journal, 0, sizeof w->damage->journal);
 }
 
 /* ---- reading ---- */
@@ -112,11 +118,11 @@ struct reader
     uint8_t *data; /* of h.e */
 };
 
-static int reader_open(struct reader *r, struct rguard_disk *disk, int flags)
+static int reader_open(struct reader *r, struct rguard_disk *disk)
 {
     memset(r, 0, sizeof *r);
     r->disk = disk;
-    int rc = disk->ops->open(disk, JOURNAL_NAME, flags, &r->file);
+    int rc = disk->ops->open(disk, JOURNAL_NAME, O_RDONLY, &r->file);
     if (rc != 0) {
         return rc;
     }
@@ -135,7 +141,7 @@ static void reader_close(struct reader *r)
     free(r->data);
 }
 
-/* The next good entry. 0: there is none; negative: out of memory. */
+/* The next good item. 0: there is none; negative: out of memory. */
 static int reader_next(struct reader *r)
 {
     uint32_t crc;
@@ -169,11 +175,11 @@ static int reader_next(struct reader *r)
     return 1;
 }
 
-int rguard__wal_journal_read(struct rguard_disk *disk, const uint8_t *uuid,
-                             rguard__wal_journal_fn fn, void *user, struct wal_journal *j)
+int rguard__wal_journal_read(struct rguard_disk *disk, const uint8_t *uuid, wal_journal_fn fn,
+                             void *user, struct wal_journal *j)
 {
     struct reader r;
-    int rc = reader_open(&r, disk, O_RDONLY);
+    int rc = reader_open(&r, disk);
     if (rc == 0) {
         while ((rc = reader_next(&r)) == 1) {
             if (memcmp(r.h.e.uuid, uuid, WAL_UUID) == 0) {
@@ -189,7 +195,7 @@ int rguard__wal_journal_read(struct rguard_disk *disk, const uint8_t *uuid,
 
 /* ---- what is owed ---- */
 
-static void note_debt(void *user, const struct wal_journal_entry *e, const uint8_t *data)
+static void note_debt(void *user, const struct wal_journal_item *e, const uint8_t *data)
 {
     struct wal_scan *s = user;
     if (e->kind == WAL_JOURNAL_RESOLVED) {
@@ -215,18 +221,30 @@ static void note_debt(void *user, const struct wal_journal_entry *e, const uint8
     }
 }
 
-void rguard__wal_journal_debts(struct wal_scan *s)
+void rguard__wal_take_debts(struct wal_scan *s)
 {
     struct wal_journal j;
     int rc = rguard__wal_journal_read(s->disk, s->meta.uuid, note_debt, s, &j);
-    s->error = s->error != 0 ? s->error : rc;
+    if (s->error == 0) {
+        s->error = rc;
+    }
+    for (size_t i = 0; i < s->n_owed && s->error == 0; i++) {
+        const struct wal_owed *owed = &s->owed[i];
+        if (owed->bytes == 0) {
+            continue;
+        }
+        note_acked(s, owed->lsn + owed->bytes);
+        if (owed->h.lsn == owed->lsn) {
+            rguard__wal_sight(s, owed->lsn, &owed->h, NULL);
+        }
+    }
 }
 
 /* ---- carrying out ---- */
 
 /* Is it still the file that was meant? */
 static bool same_file(struct rguard_disk *disk, struct rguard_file *f, uint8_t *block,
-                      const struct wal_journal_entry *e)
+                      const struct wal_journal_item *e)
 {
     struct wal_segment_header h;
     int64_t size = disk->ops->size(disk, f);
@@ -238,8 +256,7 @@ static bool same_file(struct rguard_disk *disk, struct rguard_file *f, uint8_t *
         /* A file that has lost its end may not even have all of its first block, and the device may
          * have lost another sector of it than the header's. */
         if ((i == 0 || copy != 0) &&
-            rguard__wal_read_split(disk, f, block, WAL_BLOCK, at, bad, &n_bad) >=
-                (int64_t)sizeof h &&
+            rguard__disk_salvage(disk, f, block, WAL_BLOCK, at, bad, &n_bad) >= (int64_t)sizeof h &&
             rguard__wal_segment_check(block, &h) == WAL_HEADER_OK) {
             bool same = h.sequence == e->segment && h.salt == e->salt &&
                         memcmp(h.uuid, e->uuid, WAL_UUID) == 0;
@@ -252,33 +269,37 @@ static bool same_file(struct rguard_disk *disk, struct rguard_file *f, uint8_t *
     return false;
 }
 
-int rguard__wal_journal_apply(struct rguard_disk *disk, const struct wal_journal_entry *e,
+static int carry_out(struct rguard_disk *disk, struct rguard_file *f,
+                     const struct wal_journal_item *e, const uint8_t *data)
+{
+    if (e->kind == WAL_JOURNAL_WRITE) {
+        return disk->ops->write(disk, f, data, e->data_bytes, e->offset);
+    }
+    int rc = disk->ops->zero(disk, f, e->bytes, e->offset);
+    if (rc != 0) {
+        return rc;
+    }
+    return disk->ops->sync(disk, f);
+}
+
+int rguard__wal_journal_apply(struct rguard_disk *disk, const struct wal_journal_item *e,
                               const uint8_t *data)
 {
-    char name[WAL_NAME_MAX];
-    struct rguard_file *f = NULL;
-    rguard__wal_segment_name(e->segment, name);
+    struct rguard_file *f;
     uint8_t *block = aligned_alloc(WAL_BLOCK, WAL_BLOCK);
     if (block == NULL) {
         return -ENOMEM;
     }
-    int rc = disk->ops->open(disk, name, O_RDWR, &f);
-    if (rc == 0 && same_file(disk, f, block, e)) {
-        if (e->kind == WAL_JOURNAL_WRITE) {
-            rc = disk->ops->write(disk, f, data, e->data_bytes, e->offset);
-        } else {
-            rc = disk->ops->zero(disk, f, e->bytes, e->offset);
-            rc = rc == 0 ? disk->ops->sync(disk, f) : rc;
-        }
-    }
-    if (f != NULL) {
+    int rc = rguard__wal_segment_open(disk, e->segment, O_RDWR, &f);
+    if (rc == 0) {
+        rc = same_file(disk, f, block, e) ? carry_out(disk, f, e, data) : 0;
         disk->ops->close(disk, f);
     }
     free(block);
     return rc == -ENOENT ? 0 : rc; /* dropped since: nobody misses it */
 }
 
-/* Where the entries of the last COMMIT begin, if it has not been carried out. */
+/* Where the items of the last COMMIT begin, if it has not been carried out. */
 static int find_pending(struct reader *r, uint64_t *from, uint64_t *number, bool *pending)
 {
     int rc;
@@ -307,7 +328,7 @@ int rguard__wal_journal_redo(struct rguard_disk *disk)
     struct reader r;
     uint64_t from, number;
     bool pending = false;
-    int rc = reader_open(&r, disk, O_RDONLY);
+    int rc = reader_open(&r, disk);
     if (rc == 0) {
         rc = find_pending(&r, &from, &number, &pending);
     }

@@ -11,7 +11,7 @@
  * Invariant: s->buf holds the segment from its start up to load.loaded, what the file does not have
  * and what cannot be read as zeros; only the one piece that is being read is not the owner's.
  * Memory is bounded by the two largest segment files. */
-#include "wal/wal_internal.h"
+#include "wal/recovery/scan.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -58,61 +58,13 @@ static bool grow(uint8_t **buf, uint8_t **bad, size_t *have, uint64_t bytes)
 
 /* ---- one piece ---- */
 
-/* One block, sector by sector where the device can be asked for one. */
-static int64_t read_sectors(struct rguard_disk *disk, struct rguard_file *f, uint8_t *buf,
-                            uint64_t offset, uint8_t *bad, size_t *n_bad)
-{
-    const size_t per_block = WAL_BLOCK / WAL_SECTOR;
-    for (size_t i = 0; i < per_block; i++) {
-        uint8_t *to = buf + i * WAL_SECTOR;
-        int64_t n = disk->ops->read(disk, f, to, WAL_SECTOR, offset + i * WAL_SECTOR);
-        if (n == -EIO || n == -EINVAL) {
-            /* -EINVAL: the device reads in larger units, and this one it cannot read. */
-            memset(to, 0, WAL_SECTOR);
-            bad[i] = 1;
-            ++*n_bad;
-        } else if (n < 0) {
-            return n;
-        } else if (n < (int64_t)WAL_SECTOR) {
-            return (int64_t)(i * WAL_SECTOR) + n;
-        }
-    }
-    return WAL_BLOCK;
-}
-
-int64_t rguard__wal_read_split(struct rguard_disk *disk, struct rguard_file *f, uint8_t *buf,
-                               size_t len, uint64_t offset, uint8_t *bad, size_t *n_bad)
-{
-    size_t done = 0, chunk = PIECE;
-    while (done < len) {
-        size_t left = len - done, want = left < chunk ? left : chunk;
-        int64_t n = disk->ops->read(disk, f, buf + done, want, offset + done);
-        if (n == -EIO && want > WAL_BLOCK) {
-            chunk = WAL_BLOCK;
-            continue;
-        }
-        if (n == -EIO) {
-            n = read_sectors(disk, f, buf + done, offset + done, bad + done / WAL_SECTOR, n_bad);
-        }
-        if (n < 0) {
-            return n;
-        }
-        done += (size_t)n;
-        if ((size_t)n < want) {
-            break;
-        }
-        chunk = (offset + done) % PIECE == 0 ? PIECE : chunk;
-    }
-    return (int64_t)done;
-}
-
 int64_t rguard__wal_load_file(struct wal_scan *s, const char *name, struct rguard_file *f,
                               uint64_t len, uint64_t offset)
 {
     s->n_bad = 0;
     int64_t n = -ENOMEM;
     if (grow(&s->buf, &s->bad, &s->buf_bytes, len)) {
-        n = rguard__wal_read_split(s->disk, f, s->buf, len, offset, s->bad, &s->n_bad);
+        n = rguard__disk_salvage(s->disk, f, s->buf, len, offset, s->bad, &s->n_bad);
     }
     if (n < 0) {
         rguard__wal_scan_failed(s, (int)n, name);
@@ -129,7 +81,7 @@ static int read_piece(void *user)
     struct wal_piece_read *p = &l->piece;
     uint8_t *buf = p->of->buf + p->at, *bad = p->of->bad + p->at / WAL_SECTOR;
     p->n_bad = 0;
-    int64_t n = rguard__wal_read_split(l->disk, p->of->file, buf, p->len, p->at, bad, &p->n_bad);
+    int64_t n = rguard__disk_salvage(l->disk, p->of->file, buf, p->len, p->at, bad, &p->n_bad);
     if (n >= 0) {
         memset(buf + n, 0, p->len - (size_t)n);
     }
@@ -156,7 +108,7 @@ static bool threaded(const struct wal_scan *s)
  * its turn. */
 static void open_next(struct wal_scan *s)
 {
-    struct wal_image *next = &s->load.next;
+    struct wal_loading *next = &s->load.next;
     size_t k = s->load.k + 1;
     if (s->load.tried || k >= s->segments.n) {
         return;
@@ -175,7 +127,7 @@ static void open_next(struct wal_scan *s)
 static void read_on(struct wal_scan *s)
 {
     struct wal_load *l = &s->load;
-    struct wal_image *of = &l->now;
+    struct wal_loading *of = &l->now;
     if (of->loaded == of->bytes && threaded(s)) {
         open_next(s);
         of = &l->next;
@@ -205,7 +157,7 @@ static void wait_for_piece(struct wal_scan *s)
 
 bool rguard__wal_load(struct wal_scan *s, uint64_t upto)
 {
-    struct wal_image *now = &s->load.now;
+    struct wal_loading *now = &s->load.now;
     upto = upto < now->bytes ? upto : now->bytes;
     while (now->loaded < upto && s->error == 0) {
         read_on(s);
@@ -223,12 +175,12 @@ bool rguard__wal_load(struct wal_scan *s, uint64_t upto)
     return s->error == 0;
 }
 
-static void close_image(struct wal_scan *s, struct wal_image *i)
+static void close_loading(struct wal_scan *s, struct wal_loading *i)
 {
     if (i->file != NULL) {
         s->disk->ops->close(s->disk, i->file);
     }
-    *i = (struct wal_image){.buf = i->buf, .bad = i->bad, .buf_bytes = i->buf_bytes};
+    *i = (struct wal_loading){.buf = i->buf, .bad = i->bad, .buf_bytes = i->buf_bytes};
 }
 
 void rguard__wal_load_start(struct wal_scan *s, size_t k, struct rguard_file *f)
@@ -243,7 +195,7 @@ void rguard__wal_load_start(struct wal_scan *s, size_t k, struct rguard_file *f)
     s->load.disk = s->disk;
     s->load.k = k;
     s->load.tried = false;
-    s->load.now = (struct wal_image){.file = f, .bytes = bytes, .buf = s->buf, .bad = s->bad};
+    s->load.now = (struct wal_loading){.file = f, .bytes = bytes, .buf = s->buf, .bad = s->bad};
 }
 
 bool rguard__wal_load_ahead(struct wal_scan *s, size_t k)
@@ -253,9 +205,9 @@ bool rguard__wal_load_ahead(struct wal_scan *s, size_t k)
         return false;
     }
     wait_for_piece(s); /* it has the address of `next` */
-    close_image(s, &l->now);
+    close_loading(s, &l->now);
     l->now = l->next;
-    l->next = (struct wal_image){.buf = s->buf, .bad = s->bad, .buf_bytes = s->buf_bytes};
+    l->next = (struct wal_loading){.buf = s->buf, .bad = s->bad, .buf_bytes = s->buf_bytes};
     s->buf = l->now.buf;
     s->bad = l->now.bad;
     s->buf_bytes = l->now.buf_bytes;
@@ -269,8 +221,8 @@ void rguard__wal_load_stop(struct wal_scan *s)
 {
     wait_for_piece(s);
     if (!s->load.running) {
-        close_image(s, &s->load.now);
-        close_image(s, &s->load.next);
+        close_loading(s, &s->load.now);
+        close_loading(s, &s->load.next);
     }
 }
 

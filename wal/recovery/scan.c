@@ -1,18 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What is on disk. Finds facts and judges nothing; recover.c turns them into a verdict.
+/* What is on disk. Finds facts and judges nothing; verdict.c turns them into a verdict.
  *
  * directory -> meta -> header of every segment -> every block of every segment (walk.c).
  *
  * Invariant: memory is bounded by the two largest segment files, LOST_MAX and the index, whatever the
  * files say. */
-#include "wal/wal_internal.h"
-
-#include <raftguard/testing.h>
+#include "wal/recovery/recovery.h"
 
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -67,53 +64,23 @@ void rguard__wal_scan_free(struct wal_scan *s)
     rguard__wal_index_free(&s->index);
 }
 
-uint64_t rguard__wal_segment_limit(const struct wal_segment *g)
+/* A process that was killed may have left a write in flight in a @recent file: the metadata, or
+ * one of the last two segments. Whoever is going to write waits for it before anything is read. */
+static int open_file(const struct wal_scan *s, const char *name, bool recent,
+                     struct rguard_file **f)
 {
-    return g->first_lsn + g->bytes - WAL_BLOCK;
-}
-
-/* Of each kind the first finding is kept; which kind is told is up to the verdict. */
-void rguard__wal_find(struct wal_scan *s, uint32_t conditions, uint64_t segment, uint64_t offset,
-                      const char *format, ...)
-{
-    for (unsigned bit = 0; bit < WAL_CONDITIONS; bit++) {
-        struct wal_finding *f = &s->found[bit];
-        if ((conditions & 1u << bit) != 0 && f->what[0] == '\0') {
-            va_list args;
-            va_start(args, format);
-            (void)vsnprintf(f->what, sizeof f->what, format, args);
-            va_end(args);
-            f->segment = segment;
-            f->offset = offset;
-        }
+    if (!recent || s->options->read_only) {
+        return s->disk->ops->open(s->disk, name, O_RDONLY, f);
     }
-    s->conditions |= conditions;
-    s->hopeless = s->hopeless || (conditions & (WAL_C_VERSION | WAL_C_FOREIGN)) != 0;
-}
-
-void rguard__wal_warn(struct wal_scan *s, uint64_t segment, uint64_t offset, const char *what)
-{
-    if (s->warnings < WAL_WARNINGS_NAMED) {
-        s->warned[s->warnings] = (struct wal_warning){what, segment, offset};
-    }
-    s->warnings++;
-}
-
-void rguard__wal_scan_failed(struct wal_scan *s, int error, const char *name)
-{
-    if (s->error == 0) {
-        s->error = error;
-        (void)snprintf(s->what, sizeof s->what, "%s: %s", name, rguard_strerror(error));
-    }
-}
-
-/* A repair that was committed is carried out before anything is looked at. */
-void rguard__wal_redo(struct wal_scan *s)
-{
-    int rc = rguard__wal_journal_redo(s->disk);
+    int rc = s->disk->ops->open(s->disk, name, O_RDWR, f);
     if (rc != 0) {
-        rguard__wal_scan_failed(s, rc, "finishing a repair");
+        return rc;
     }
+    rc = s->disk->ops->sync(s->disk, *f);
+    if (rc != 0) {
+        s->disk->ops->close(s->disk, *f);
+    }
+    return rc;
 }
 
 /* ---- directory ---- */
@@ -150,15 +117,11 @@ static int list_one(void *user, const char *name)
     if (sequence == 0) {
         return 0;
     }
-    if (s->n_sequences == s->sequences_capacity) {
-        size_t capacity = s->sequences_capacity == 0 ? 64 : 2 * s->sequences_capacity;
-        uint64_t *v = realloc(s->sequences, capacity * sizeof *v);
-        if (v == NULL) {
-            return -ENOMEM;
-        }
-        s->sequences = v;
-        s->sequences_capacity = capacity;
+    uint64_t *v = room_for_one(s->sequences, s->n_sequences, &s->sequences_capacity, sizeof *v);
+    if (v == NULL) {
+        return -ENOMEM;
     }
+    s->sequences = v;
     s->sequences[s->n_sequences++] = sequence;
     return 0;
 }
@@ -198,8 +161,6 @@ static void scan_directory(struct wal_scan *s)
 static const char pair_lost[] =
     "both copies of the newest term and vote are damaged; an older vote is no substitute";
 
-/* The newest generation with a good copy, unless the other pair, which may have held a newer one,
- * is damaged as a whole. */
 /* The generation of a slot that has overwritten slot @i instead of its own place; 0: none. */
 static uint64_t stray_generation(const struct wal_scan *s, uint32_t i, const struct wal_meta *found)
 {
@@ -209,6 +170,8 @@ static uint64_t stray_generation(const struct wal_scan *s, uint32_t i, const str
     return stray ? found->generation : 0;
 }
 
+/* The newest generation with a good copy, unless the other pair, which may have held a newer one,
+ * is damaged as a whole. */
 static void choose_meta(struct wal_scan *s)
 {
     enum wal_header_state state[WAL_META_SLOTS];
@@ -292,14 +255,7 @@ static void scan_meta(struct wal_scan *s)
         /* Not a finding yet: creation writes segment 1 before it writes meta. */
         return;
     }
-    bool settle = !s->options->read_only;
-    int rc = s->disk->ops->open(s->disk, "meta", settle ? O_RDWR : O_RDONLY, &f);
-    if (rc == 0 && settle) {
-        rc = s->disk->ops->sync(s->disk, f);
-        if (rc != 0) {
-            s->disk->ops->close(s->disk, f);
-        }
-    }
+    int rc = open_file(s, "meta", true, &f);
     if (rc != 0) {
         rguard__wal_scan_failed(s, rc, "meta");
         return;
@@ -313,21 +269,13 @@ static void scan_meta(struct wal_scan *s)
 
 /* ---- segment headers ---- */
 
-/* Opens a segment. While another process may have left a write in flight in one of the last two
- * files, that write is waited for before anything is read. */
-static struct rguard_file *open_segment(struct wal_scan *s, uint64_t sequence, bool settle)
+/* NULL: it has been noted why not. */
+static struct rguard_file *open_segment(struct wal_scan *s, uint64_t sequence, bool recent)
 {
     char name[WAL_NAME_MAX];
     struct rguard_file *f;
     rguard__wal_segment_name(sequence, name);
-    settle = settle && !s->options->read_only;
-    int rc = s->disk->ops->open(s->disk, name, settle ? O_RDWR : O_RDONLY, &f);
-    if (rc == 0 && settle) {
-        rc = s->disk->ops->sync(s->disk, f);
-        if (rc != 0) {
-            s->disk->ops->close(s->disk, f);
-        }
-    }
+    int rc = open_file(s, name, recent, &f);
     if (rc == -EIO) {
         rguard__wal_find(s, WAL_C_IO, sequence, 0, "the device failed to open or sync %s", name);
         s->hopeless = true;
@@ -390,9 +338,9 @@ static void push(struct wal_scan *s, struct wal_segments *to, const struct wal_s
 }
 
 static void take_header(struct wal_scan *s, uint64_t sequence, const struct wal_segment_header *h,
-                        int64_t size, uint32_t heal, const char *name)
+                        int64_t size, uint32_t bad_headers, const char *name)
 {
-    struct wal_segment segment = {sequence, h->salt, h->first_lsn, h->bytes, heal};
+    struct wal_segment segment = {sequence, h->salt, h->first_lsn, h->bytes, bad_headers};
     if (s->have_meta && s->meta.generation > 0 && memcmp(h->uuid, s->meta.uuid, WAL_UUID) != 0) {
         rguard__wal_find(s, WAL_C_FOREIGN, sequence, 0, "%s is part of another log", name);
     } else if (h->sequence != sequence) {
@@ -409,7 +357,7 @@ static void take_header(struct wal_scan *s, uint64_t sequence, const struct wal_
         if ((uint64_t)size != h->bytes) {
             rguard__wal_warn(s, sequence, h->bytes, "the file is not as long as its header says");
         }
-        if (heal != 0) {
+        if (bad_headers != 0) {
             rguard__wal_warn(s, sequence, 0, "the header is damaged, its copy is good");
         }
         push(s, &s->segments, &segment);
@@ -424,7 +372,7 @@ static void check_header(struct wal_scan *s, size_t i, struct rguard_file *f, co
     if (size < 0 || rguard__wal_load_file(s, name, f, WAL_BLOCK, 0) < 0) {
         return;
     }
-    uint32_t heal = 0;
+    uint32_t bad_headers = 0;
     bool unreadable = s->n_bad > 0;
     enum wal_header_state state = rguard__wal_segment_check(s->buf, &h), first = state;
     bool strange = state == WAL_HEADER_OK && h.sequence != sequence;
@@ -433,13 +381,13 @@ static void check_header(struct wal_scan *s, size_t i, struct rguard_file *f, co
         enum wal_header_state last = check_copy(s, sequence, f, name, size, &copy);
         unreadable = unreadable || s->n_bad > 0;
         if (!strange || last == WAL_HEADER_OK) { /* else it says whose file this is */
-            heal = WAL_HEAL_FIRST;
+            bad_headers = WAL_BAD_FIRST;
             state = last;
             h = copy;
         }
     }
     if (state == WAL_HEADER_OK) {
-        take_header(s, sequence, &h, size, heal, name);
+        take_header(s, sequence, &h, size, bad_headers, name);
     } else if (state == WAL_HEADER_OTHER) {
         rguard__wal_find(s, WAL_C_VERSION, sequence, 0,
                          "%s has the format version of another release", name);
@@ -531,13 +479,25 @@ static void scan_headers(struct wal_scan *s)
     }
     bool only_first = s->n_sequences == 1 && s->sequences[0] == 1;
     if (!s->have_meta && only_first && s->segments.n + s->leftovers.n == 1) {
-        return; /* perhaps a creation that was cut short; the walk finds out whether data is there
-                 */
+        return; /* perhaps a creation that was cut short: the walk finds out */
     }
     if (!s->have_meta) {
         rguard__wal_find(s, WAL_C_META, 0, 0, "meta is missing, and with it term and vote");
     }
     check_sequence(s);
+}
+
+/* ---- batches ---- */
+
+/* What has destroyed the first header of a segment may be a batch that is missing elsewhere. */
+static void sight_in_header(struct wal_scan *s, const struct wal_segment *segment)
+{
+    struct wal_place nowhere = {s->meta.uuid, 0, 0, 0, WAL_BLOCK};
+    struct wal_batch_header h;
+    if (rguard__wal_batch_check(s->buf, &nowhere, &h) == WAL_MISPLACED &&
+        memcmp(h.uuid, s->meta.uuid, WAL_UUID) == 0) {
+        rguard__wal_sight(s, segment->first_lsn, &h, s->buf);
+    }
 }
 
 static void scan_segment(struct wal_scan *s, size_t k)
@@ -553,8 +513,8 @@ static void scan_segment(struct wal_scan *s, size_t k)
         }
         rguard__wal_load_start(s, k, f);
     }
-    if ((segment->heal & WAL_HEAL_FIRST) != 0 && rguard__wal_load(s, WAL_BLOCK)) {
-        rguard__wal_sight_header(s, segment->first_lsn, s->buf);
+    if ((segment->bad_headers & WAL_BAD_FIRST) != 0 && rguard__wal_load(s, WAL_BLOCK)) {
+        sight_in_header(s, segment);
     }
     rguard__wal_walk(s, k, WAL_FIRST_BATCH);
     if (rguard__wal_load(s, segment->bytes)) {
@@ -562,14 +522,13 @@ static void scan_segment(struct wal_scan *s, size_t k)
         const uint8_t *copy = s->buf + segment->bytes - WAL_BLOCK;
         if (rguard__wal_segment_check(copy, &h) != WAL_HEADER_OK ||
             h.sequence != segment->sequence || h.salt != segment->salt) {
-            segment->heal |= WAL_HEAL_LAST;
+            segment->bad_headers |= WAL_BAD_LAST;
             rguard__wal_warn(s, segment->sequence, segment->bytes - WAL_BLOCK,
                              "the copy of the header is damaged");
         }
     }
 }
 
-/* Before the lock file is created: is this somebody else's directory, or has it no log? */
 bool rguard__wal_foreign(struct rguard_disk *disk, bool *empty)
 {
     struct wal_scan s = {.disk = disk};

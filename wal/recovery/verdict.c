@@ -1,16 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* From findings to a verdict, a report, and the only change that recovery ever makes: cutting a
- * tail that was torn and never acknowledged. Invariant: no byte changes unless the verdict is
- * CLEAN_END or TORN_TAIL, and then only bytes behind the end of the log. */
-#include "wal/wal_internal.h"
+/* From the findings of a scan to a verdict, by one ordered table, and to a report for people.
+ *
+ * Invariant: the verdict depends on which conditions were found and on nothing else. */
+#include "wal/recovery/recovery.h"
 
 #include <raftguard/testing.h>
 
 #include <errno.h>
-#include <fcntl.h>
 #include <inttypes.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 
 struct row
@@ -158,11 +156,46 @@ const char *rguard_wal_verdict_name(uint32_t verdict)
     }
 }
 
-int rguard__wal_verdict_error(uint32_t verdict)
+/* ---- what can be done with the log ---- */
+
+int rguard__wal_scan_result(const struct wal_scan *s)
 {
     static const int errors[] = {
-        0, 0, RGUARD_ESUSPECT, RGUARD_ECORRUPT, -EIO, RGUARD_EFOREIGN, RGUARD_EUNSUPPORTED};
-    return errors[verdict];
+        [RGUARD_WAL_SUSPECT_TAIL] = RGUARD_ESUSPECT,
+        [RGUARD_WAL_CORRUPT] = RGUARD_ECORRUPT,
+        [RGUARD_WAL_UNREADABLE] = -EIO,
+        [RGUARD_WAL_FOREIGN] = RGUARD_EFOREIGN,
+        [RGUARD_WAL_UNSUPPORTED] = RGUARD_EUNSUPPORTED,
+    };
+    return s->error != 0 ? s->error : errors[rguard__wal_verdict(s->conditions, NULL)];
+}
+
+/* A segment is lost, and it is not a stretch between two that are there: what its batches did to the
+ * records before it nobody can tell. */
+static bool lost_at_the_end(const struct wal_scan *s)
+{
+    for (size_t i = 0; i < s->faults.n; i++) {
+        if (s->faults.v[i].segment.bytes == 0 && !s->faults.v[i].tail) {
+            return false;
+        }
+    }
+    return (s->conditions & WAL_C_SEGMENT) != 0;
+}
+
+/* Not when nobody knows whose it is, what was voted, or which of two contradicting batches is true. */
+bool rguard__wal_openable(const struct wal_scan *s)
+{
+    const uint32_t never =
+        WAL_C_VERSION | WAL_C_FOREIGN | WAL_C_META | WAL_C_STALE_META | WAL_C_LOGIC;
+    return s->error == 0 && !s->empty && !s->hopeless && (s->conditions & never) == 0 &&
+           s->faults.n > 0 && !lost_at_the_end(s);
+}
+
+/* Who only reads cannot vote, nor write over what may count: there are records to be had. */
+bool rguard__wal_readable(const struct wal_scan *s)
+{
+    return s->error == 0 && !s->empty && !s->hopeless && s->index.n > 0 &&
+           (s->conditions & (WAL_C_VERSION | WAL_C_FOREIGN)) == 0 && !RGUARD_TEST_OFF("read_lost");
 }
 
 /* ---- report ---- */
@@ -277,69 +310,9 @@ void rguard__wal_report(const struct wal_scan *s, struct rguard_wal_report *r)
     }
 }
 
-/* ---- cutting ---- */
-
-/* Zeroes, durably, what lies behind the end, so that appends go over zeros again. Files behind the
- * last used segment go as a whole: if they are not empty, parts of the torn batch are all they
- * hold. */
-int rguard__wal_cut(struct wal_scan *s)
+int rguard__wal_report_no_log(struct rguard_wal_report *r)
 {
-    const struct rguard_disk_ops *ops = s->disk->ops;
-    const struct wal_segment *g = &s->segments.v[s->last_segment];
-    char name[WAL_NAME_MAX];
-    struct rguard_file *f;
-    rguard__wal_segment_name(g->sequence, name);
-    int rc = ops->open(s->disk, name, O_RDWR, &f);
-    if (rc != 0) {
-        return rc;
-    }
-    uint64_t end = rguard__wal_segment_limit(g);
-    if (s->end < end) {
-        rc = ops->zero(s->disk, f, end - s->end, s->end - g->first_lsn);
-    }
-    if (rc == 0) {
-        rc = ops->sync(s->disk, f);
-    }
-    ops->close(s->disk, f);
-    while (rc == 0 && s->segments.n > s->last_segment + 1) {
-        rc = rguard__wal_segments_push(&s->leftovers, &s->segments.v[--s->segments.n]);
-    }
-    return rc;
-}
-
-/* ---- a log in use ---- */
-
-static void reset_scan(struct wal_scan *s)
-{
-    struct wal_scan fresh = {.disk = s->disk,
-                             .options = s->options,
-                             .visit = s->visit,
-                             .visit_user = s->visit_user,
-                             .buf = s->buf,
-                             .bad = s->bad,
-                             .buf_bytes = s->buf_bytes};
-    s->buf = s->bad = NULL;
-    rguard__wal_scan_free(s);
-    *s = fresh;
-}
-
-/* Without the lock, a writer may be at work: what looks torn is being written, what looks like a
- * hole was filled after we had passed it, a file that was listed has been dropped. All that moves
- * on; damage does not. So a finding counts when two scans in a row agree on it. */
-void rguard__wal_scan_stable(struct wal_scan *s, struct rguard_wal_report *report)
-{
-    struct rguard_wal_report before;
-    rguard__wal_scan(s);
-    rguard__wal_report(s, report);
-    for (int i = 0; i < 8 && (report->verdict != RGUARD_WAL_CLEAN_END || s->error != 0); i++) {
-        int error = s->error;
-        before = *report;
-        reset_scan(s);
-        rguard__wal_scan(s);
-        rguard__wal_report(s, report);
-        if (s->error == error && report->verdict == before.verdict &&
-            report->offset == before.offset && strcmp(report->file, before.file) == 0) {
-            return;
-        }
-    }
+    r->verdict = RGUARD_WAL_FOREIGN;
+    (void)snprintf(r->message, sizeof r->message, "there is no log in this directory");
+    return RGUARD_EFOREIGN;
 }

@@ -5,10 +5,9 @@
  * a cluster of its own (rguard-recover), with a term above the last record's, where no old vote counts.
  *
  * Invariant: the log is looked at as if the new metadata were there already; only if it is whole then they are written. */
-#include "wal/wal_internal.h"
+#include "wal/repair/repair.h"
 
 #include <errno.h>
-#include <stdio.h>
 #include <string.h>
 
 /* What the log itself says. The records of the first segment that had been given up are back: they are older. */
@@ -30,7 +29,7 @@ static int look(struct rguard_disk *disk, struct wal_meta *m, struct rguard_wal_
     struct wal_scan lost = {.disk = disk, .options = &options};
     rguard__wal_scan(&lost);
     rguard__wal_report(&lost, r);
-    int rc = lost.error != 0 ? lost.error : rguard__wal_verdict_error(r->verdict);
+    int rc = rguard__wal_scan_result(&lost);
     if (rc == 0) {
         rc = RGUARD_ESTATE;
     } else if ((lost.conditions & (WAL_C_META | WAL_C_STALE_META)) != 0 &&
@@ -39,11 +38,25 @@ static int look(struct rguard_disk *disk, struct wal_meta *m, struct rguard_wal_
         gather(&lost, m);
         rguard__wal_scan(&again);
         rguard__wal_report(&again, r);
-        rc = again.error != 0 ? again.error : rguard__wal_verdict_error(r->verdict);
+        rc = rguard__wal_scan_result(&again);
         rguard__wal_scan_free(&again);
     }
     rguard__wal_scan_free(&lost);
     return rc;
+}
+
+static int renew(rguard_wal *w, const char *dir)
+{
+    struct rguard_wal_report r;
+    int rc = rguard__wal_take_lock(dir, &w->lock);
+    if (rc != 0) {
+        return rc;
+    }
+    rc = look(w->disk, &w->meta, &r); /* once more: nobody writes now */
+    if (rc != 0) {
+        return rc;
+    }
+    return rguard__wal_meta_create(w);
 }
 
 int rguard_wal_renew_meta(const char *dir, bool dry_run, struct rguard_wal_report *report)
@@ -51,7 +64,6 @@ int rguard_wal_renew_meta(const char *dir, bool dry_run, struct rguard_wal_repor
     const struct rguard_wal_options options = {.size = sizeof options};
     struct rguard_wal_report r = {.size = sizeof r};
     struct rguard_disk *disk;
-    struct wal_lock *lock = NULL;
     struct wal_meta m;
     rguard_wal *w;
     if (!rguard__wal_report_usable(report)) {
@@ -68,14 +80,8 @@ int rguard_wal_renew_meta(const char *dir, bool dry_run, struct rguard_wal_repor
     rc = look(disk, &m, &r);
     rguard__wal_report_out(&r, report);
     if (rc == 0 && !dry_run) {
-        rc = rguard__wal_take_lock(dir, &lock);
-        rc = rc == 0 ? look(disk, &m, &r) : rc; /* nobody writes now */
-        if (rc == 0) {
-            w->meta = m;
-            rc = rguard__wal_meta_create(w);
-        }
+        rc = renew(w, dir);
     }
     rguard__wal_release(w);
-    rguard__wal_drop_lock(lock);
     return rc;
 }

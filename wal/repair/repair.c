@@ -10,7 +10,7 @@
  * were there before, to the last bit: their header must come out the same, and that has the CRCs
  * of the table and of the data. Where it is lost, or where records that nobody can provide had
  * become void, a batch stands in (log/format.h) that takes the whole place. */
-#include "wal/wal_internal.h"
+#include "wal/repair/repair.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/failpoint.h>
@@ -61,8 +61,8 @@ static uint64_t term_before(const rguard_wal *w, const struct wal_fault *f, uint
     if (lost_tail(f) && f->least_term != 0) {
         return index == f->pub.first_index ? f->least_term : 0;
     }
-    const struct wal_entry *entry = rguard__wal_index_at(&w->index, index - 1);
-    return entry != NULL ? entry->term : index - 1 == w->base_index ? w->base_term : 0;
+    const struct wal_locator *loc = rguard__wal_index_get(&w->index, index - 1);
+    return loc != NULL ? loc->term : index - 1 == w->base_index ? w->base_term : 0;
 }
 
 /* Raft's own check: logs that have the same term at one index are the same up to there. */
@@ -96,7 +96,7 @@ static bool keep(struct wal_lost_record *r, const struct rguard_wal_record *reco
 
 static uint64_t record_bytes(uint32_t len)
 {
-    return sizeof(struct wal_table_entry) + ((len + 7ULL) & ~7ULL);
+    return sizeof(struct wal_table_row) + ((len + 7ULL) & ~7ULL);
 }
 
 /* How many of the records from @from on go into @piece, each in its order. */
@@ -138,12 +138,12 @@ static struct wal_lost_record *grow(struct wal_fault *f)
 static int journal_put(rguard_wal *w, const struct wal_fault *f,
                        const struct rguard_wal_record *record)
 {
-    struct wal_journal_entry e = {.kind = WAL_JOURNAL_PUT,
-                                  .type = record->type,
-                                  .lsn = f->pub.lsn,
-                                  .index = record->index,
-                                  .term = record->term,
-                                  .data_bytes = record->len};
+    struct wal_journal_item e = {.kind = WAL_JOURNAL_PUT,
+                                 .type = record->type,
+                                 .lsn = f->pub.lsn,
+                                 .index = record->index,
+                                 .term = record->term,
+                                 .data_bytes = record->len};
     return rguard__wal_journal_append(w, &e, record->data);
 }
 
@@ -185,8 +185,8 @@ static bool all_put(const struct wal_fault *f)
 
 static struct wal_fault *find_tail(rguard_wal *w, uint64_t index)
 {
-    for (size_t i = 0; i < w->faults.n; i++) {
-        struct wal_fault *f = &w->faults.v[i];
+    for (size_t i = 0; i < w->damage->faults.n; i++) {
+        struct wal_fault *f = &w->damage->faults.v[i];
         if (lost_tail(f) && !f->whole && index >= f->pub.first_index) {
             return f;
         }
@@ -215,7 +215,7 @@ int rguard_wal_repair_put(rguard_wal *w, const struct rguard_wal_record *record,
         return -EROFS;
     }
     RGUARD_FP_POINT("wal/repair", "a record for a damaged place has come from a peer");
-    int rc = rguard__wal_heal_live(w);
+    int rc = rguard__wal_mend_in_use(w);
     if (rc != 0) {
         return rc;
     }
@@ -226,7 +226,7 @@ int rguard_wal_repair_put(rguard_wal *w, const struct rguard_wal_record *record,
         return RGUARD_ETOOBIG;
     }
     struct wal_fault *f = NULL;
-    struct wal_lost_record *r = rguard__wal_fault_find(&w->faults, record->index, &f);
+    struct wal_lost_record *r = rguard__wal_fault_find(&w->damage->faults, record->index, &f);
     if (r == NULL) {
         f = find_tail(w, record->index);
     }
@@ -253,7 +253,7 @@ int rguard_wal_repair_put(rguard_wal *w, const struct rguard_wal_record *record,
         }
         last = lost_tail(f) ? record->index >= committed : all_put(f);
     }
-    bool later = f->live && voiding(w); /* heal_live() does it */
+    bool later = f->in_use && voiding(w); /* heal_live() does it */
     return rc == 0 && last && !later ? complete(w, f) : rc;
 }
 
@@ -402,29 +402,29 @@ static bool only_strays(const struct wal_fault *f)
     return f->tail && f->pub.first_index == 0;
 }
 
-static struct wal_journal_entry entry_for(const rguard_wal *w, const struct wal_fault *f,
-                                          const struct wal_segment *g, uint64_t lsn)
+static struct wal_journal_item entry_for(const rguard_wal *w, const struct wal_fault *f,
+                                         const struct wal_segment *g, uint64_t lsn)
 {
-    struct wal_journal_entry e = {.kind = WAL_JOURNAL_ZERO,
-                                  .lsn = f->pub.lsn,
-                                  .segment = g->sequence,
-                                  .salt = g->salt,
-                                  .offset = lsn - g->first_lsn,
-                                  .bytes = rguard__wal_segment_limit(g) - lsn};
+    struct wal_journal_item e = {.kind = WAL_JOURNAL_ZERO,
+                                 .lsn = f->pub.lsn,
+                                 .segment = g->sequence,
+                                 .salt = g->salt,
+                                 .offset = lsn - g->first_lsn,
+                                 .bytes = rguard__wal_segment_limit(g) - lsn};
     memcpy(e.uuid, w->meta.uuid, WAL_UUID);
     return e;
 }
 
 static int commit(rguard_wal *w, const struct wal_fault *f)
 {
-    struct wal_journal_entry e = {.kind = WAL_JOURNAL_COMMIT, .lsn = f->pub.lsn};
+    struct wal_journal_item e = {.kind = WAL_JOURNAL_COMMIT, .lsn = f->pub.lsn};
     return rguard__wal_journal_append(w, &e, NULL);
 }
 
-static struct wal_journal_entry write_of(const rguard_wal *w, const struct wal_fault *f,
-                                         const struct image *m)
+static struct wal_journal_item write_of(const rguard_wal *w, const struct wal_fault *f,
+                                        const struct image *m)
 {
-    struct wal_journal_entry e = entry_for(w, f, &m->piece->segment, m->piece->lsn);
+    struct wal_journal_item e = entry_for(w, f, &m->piece->segment, m->piece->lsn);
     e.kind = WAL_JOURNAL_WRITE;
     e.bytes = e.data_bytes = m->h.length;
     return e;
@@ -434,12 +434,12 @@ static int journal_images(rguard_wal *w, const struct wal_fault *f, const struct
 {
     int rc = 0;
     for (size_t i = 0; i < f->n_pieces && rc == 0; i++) {
-        struct wal_journal_entry e = write_of(w, f, &m[i]);
+        struct wal_journal_item e = write_of(w, f, &m[i]);
         rc = rguard__wal_journal_append(w, &e, m[i].buf);
     }
     rc = rc == 0 ? commit(w, f) : rc;
     for (size_t i = 0; i < f->n_pieces && rc == 0; i++) {
-        struct wal_journal_entry e = write_of(w, f, &m[i]);
+        struct wal_journal_item e = write_of(w, f, &m[i]);
         rc = rguard__wal_journal_apply(w->disk, &e, m[i].buf);
     }
     return rc;
@@ -457,7 +457,7 @@ static int journal_zeros(rguard_wal *w, const struct wal_fault *f)
             if (lsn >= rguard__wal_segment_limit(g)) {
                 continue;
             }
-            struct wal_journal_entry e = entry_for(w, f, g, lsn);
+            struct wal_journal_item e = entry_for(w, f, g, lsn);
             rc = carry_out ? rguard__wal_journal_apply(w->disk, &e, NULL)
                            : rguard__wal_journal_append(w, &e, NULL);
         }
@@ -513,14 +513,14 @@ static int verify(rguard_wal *w, const struct image *m)
 /* The records can be read again. */
 static void settle_index(rguard_wal *w, const struct wal_fault *f, const struct image *m)
 {
-    const struct wal_table_entry *t = rguard__wal_batch_table(m->buf, &m->h);
+    const struct wal_table_row *t = rguard__wal_batch_table(m->buf, &m->h);
     for (uint32_t i = 0; i < m->h.n_records; i++) {
-        struct wal_entry *entry = rguard__wal_index_at(&w->index, t[i].index);
+        struct wal_locator *loc = rguard__wal_index_get(&w->index, t[i].index);
         const struct wal_lost_record *r = &f->records[t[i].index - f->records[0].id.index];
-        if (entry != NULL && r->live) {
-            struct wal_entry whole = {
+        if (loc != NULL && r->live) {
+            struct wal_locator whole = {
                 t[i].term, m->h.lsn + t[i].offset, t[i].len, t[i].crc, t[i].type, 0};
-            *entry = whole;
+            *loc = whole;
         }
     }
 }
@@ -528,7 +528,7 @@ static void settle_index(rguard_wal *w, const struct wal_fault *f, const struct 
 /* What was put was not what stood there; what is known of the place is not changed by that. */
 static int forget(rguard_wal *w, struct wal_fault *f, int why)
 {
-    struct wal_journal_entry e = {.kind = WAL_JOURNAL_FORGET, .lsn = f->pub.lsn};
+    struct wal_journal_item e = {.kind = WAL_JOURNAL_FORGET, .lsn = f->pub.lsn};
     for (size_t i = 0; i < f->n; i++) {
         if (!f->records[i].known) {
             free((void *)(uintptr_t)f->records[i].id.data);
@@ -561,17 +561,17 @@ static int prepare_tail(rguard_wal *w, const struct wal_fault *f)
 static int owe(rguard_wal *w)
 {
     int rc = 0;
-    for (size_t i = 0; i < w->faults.n && rc == 0 && !w->journal.owed; i++) {
-        const struct wal_fault *f = &w->faults.v[i];
-        struct wal_journal_entry e = {.kind = WAL_JOURNAL_OWED,
-                                      .lsn = f->pub.lsn,
-                                      .bytes = f->pub.bytes,
-                                      .data_bytes = f->h.lsn != 0 ? sizeof f->h : 0};
-        if (!f->whole && !f->live && !only_strays(f)) {
+    for (size_t i = 0; i < w->damage->faults.n && rc == 0 && !w->damage->journal.owed; i++) {
+        const struct wal_fault *f = &w->damage->faults.v[i];
+        struct wal_journal_item e = {.kind = WAL_JOURNAL_OWED,
+                                     .lsn = f->pub.lsn,
+                                     .bytes = f->pub.bytes,
+                                     .data_bytes = f->h.lsn != 0 ? sizeof f->h : 0};
+        if (!f->whole && !f->in_use && !only_strays(f)) {
             rc = rguard__wal_journal_append(w, &e, &f->h);
         }
     }
-    w->journal.owed = rc == 0;
+    w->damage->journal.owed = rc == 0;
     return rc;
 }
 
@@ -638,7 +638,7 @@ static int write_images(rguard_wal *w, struct wal_fault *f, struct image m[2])
 
 static int complete(rguard_wal *w, struct wal_fault *f)
 {
-    struct wal_journal_entry resolved = {.kind = WAL_JOURNAL_RESOLVED, .lsn = f->pub.lsn};
+    struct wal_journal_item resolved = {.kind = WAL_JOURNAL_RESOLVED, .lsn = f->pub.lsn};
     struct image m[2] = {{0}};
     bool strays = only_strays(f);
     int rc = strays ? 0 : images_alloc(f, m);
@@ -660,7 +660,10 @@ static int complete(rguard_wal *w, struct wal_fault *f)
     }
     free(m[0].buf);
     free(m[1].buf);
-    return rc == 0 ? finish(w) : rc;
+    if (rc != 0) {
+        return rc;
+    }
+    return finish(w);
 }
 
 /* The first place that is not whole, copies behind the end last: the batch that such a copy is of
@@ -668,8 +671,8 @@ static int complete(rguard_wal *w, struct wal_fault *f)
 static struct wal_fault *next_fault(rguard_wal *w)
 {
     struct wal_fault *stray = NULL;
-    for (size_t i = 0; i < w->faults.n; i++) {
-        struct wal_fault *f = &w->faults.v[i];
+    for (size_t i = 0; i < w->damage->faults.n; i++) {
+        struct wal_fault *f = &w->damage->faults.v[i];
         if (!f->whole && !only_strays(f)) {
             return f;
         }
@@ -687,22 +690,22 @@ static int finish(rguard_wal *w)
     }
     int rc = rguard__wal_journal_remove(w);
     if (rc != 0 || !w->damaged) {
-        rguard__wal_faults_free(&w->faults);
+        rguard__wal_faults_free(&w->damage->faults);
         return rc;
     }
     struct rguard_wal_report report;
     rc = rguard__wal_readopt(w, &report);
-    return rc == 0 && w->damaged && w->healing < 8 ? rguard__wal_heal(w) : rc;
+    return rc == 0 && w->damaged && w->damage->healing < 8 ? rguard__wal_mend_damaged(w) : rc;
 }
 
 /* ---- after an open ---- */
 
-static void take_up(void *user, const struct wal_journal_entry *e, const uint8_t *data)
+static void take_up(void *user, const struct wal_journal_item *e, const uint8_t *data)
 {
     rguard_wal *w = user;
     struct wal_fault *f = NULL;
-    for (size_t i = 0; i < w->faults.n; i++) {
-        f = w->faults.v[i].pub.lsn == e->lsn ? &w->faults.v[i] : f;
+    for (size_t i = 0; i < w->damage->faults.n; i++) {
+        f = w->damage->faults.v[i].pub.lsn == e->lsn ? &w->damage->faults.v[i] : f;
     }
     if (f == NULL) {
         return; /* whole, or another damage than the one that it was put for */
@@ -746,22 +749,22 @@ static bool needs_nobody(rguard_wal *w, const struct wal_fault *f)
     return !f->whole && !lost_tail(f) && all_put(f) && (!only_strays(f) || next_fault(w) == f);
 }
 
-int rguard__wal_heal(rguard_wal *w)
+int rguard__wal_mend_damaged(rguard_wal *w)
 {
-    int rc = w->healing == 0
-                 ? rguard__wal_journal_read(w->disk, w->meta.uuid, take_up, w, &w->journal)
+    int rc = w->damage->healing == 0
+                 ? rguard__wal_journal_read(w->disk, w->meta.uuid, take_up, w, &w->damage->journal)
                  : 0;
-    w->healing++;
-    for (size_t i = 0; i < w->faults.n && rc == 0 && w->damaged; i++) {
-        if (!needs_nobody(w, &w->faults.v[i])) {
+    w->damage->healing++;
+    for (size_t i = 0; i < w->damage->faults.n && rc == 0 && w->damaged; i++) {
+        if (!needs_nobody(w, &w->damage->faults.v[i])) {
             continue;
         }
-        rc = complete(w, &w->faults.v[i]);
+        rc = complete(w, &w->damage->faults.v[i]);
         if (rc == RGUARD_ECHECKSUM || rc == RGUARD_ETOOBIG) {
             rc = 0; /* it stays as damaged as it is */
         }
     }
-    w->healing--;
+    w->damage->healing--;
     return rc;
 }
 
@@ -770,24 +773,24 @@ static void forget_void(const rguard_wal *w, struct wal_fault *f)
 {
     for (size_t i = 0; i < f->n; i++) {
         struct wal_lost_record *r = &f->records[i];
-        const struct wal_entry *e = rguard__wal_index_get(&w->index, r->id.index);
-        r->live = r->live && e != NULL && rguard__wal_fault_holds(f, e);
+        const struct wal_locator *e = rguard__wal_index_get(&w->index, r->id.index);
+        r->live = r->live && e != NULL && fault_holds(f, e);
         r->needed = r->needed && r->live;
     }
     rguard__wal_fault_narrow(f);
     rguard__wal_fault_text(f);
 }
 
-int rguard__wal_heal_live(rguard_wal *w)
+int rguard__wal_mend_in_use(rguard_wal *w)
 {
     int rc = 0;
     bool again = !voiding(w);
     while (again && rc == 0) {
         again = false;
-        for (size_t i = 0; i < w->faults.n && !again; i++) {
-            struct wal_fault *f = &w->faults.v[i];
+        for (size_t i = 0; i < w->damage->faults.n && !again; i++) {
+            struct wal_fault *f = &w->damage->faults.v[i];
             const struct wal_segment *g = rguard__wal_segments_find(&w->segments, f->pub.lsn);
-            if (f->whole || !f->live) {
+            if (f->whole || !f->in_use) {
                 continue;
             }
             forget_void(w, f);

@@ -6,9 +6,8 @@
  *
  * Invariant: only acknowledged batches are looked at; nothing is ever in flight there. What the
  * index in memory knows of a record is its identity, also when nothing of it is left on disk. */
-#include "wal/wal_internal.h"
+#include "wal/repair/repair.h"
 
-#include <raftguard/crc32c.h>
 #include <raftguard/failpoint.h>
 
 #include <errno.h>
@@ -45,35 +44,36 @@ static int check_headers(rguard_wal *w, struct rguard_file *file, const struct w
     if (block == NULL) {
         return -ENOMEM;
     }
-    bad.heal = 0;
+    bad.bad_headers = 0;
     for (int i = 0; i < 2; i++) {
         uint64_t at = i == 0 ? 0 : bad.bytes - WAL_BLOCK;
         uint8_t unreadable[WAL_BLOCK / WAL_SECTOR] = {0};
         size_t n_bad = 0;
         struct wal_segment_header h = {0};
-        int64_t n = rguard__wal_read_split(w->disk, file, block, WAL_BLOCK, at, unreadable, &n_bad);
+        int64_t n = rguard__disk_salvage(w->disk, file, block, WAL_BLOCK, at, unreadable, &n_bad);
         bool good = n >= (int64_t)sizeof h &&
                     rguard__wal_segment_check(block, &h) == WAL_HEADER_OK &&
                     h.sequence == bad.sequence && h.salt == bad.salt;
-        bad.heal |= good ? 0 : i == 0 ? WAL_HEAL_FIRST : WAL_HEAL_LAST;
+        bad.bad_headers |= good ? 0 : i == 0 ? WAL_BAD_FIRST : WAL_BAD_LAST;
     }
     free(block);
     bool may = !w->options.read_only && w->poisoned == 0;
-    return bad.heal != 0 && may ? rguard__wal_heal_segment(w, &bad) : 0;
+    return may ? rguard__wal_mend_headers(w, &bad) : 0;
 }
 
 static int open_segment(struct scrub *s, const struct wal_segment *g)
 {
-    char name[WAL_NAME_MAX];
     if (s->file != NULL && s->g == g) {
         return 0;
     }
     close_file(s);
     s->g = g;
     s->have = 0;
-    rguard__wal_segment_name(g->sequence, name);
-    int rc = s->w->disk->ops->open(s->w->disk, name, O_RDONLY, &s->file);
-    return rc == 0 ? check_headers(s->w, s->file, g) : rc;
+    int rc = rguard__wal_segment_open(s->w->disk, g->sequence, O_RDONLY, &s->file);
+    if (rc != 0) {
+        return rc;
+    }
+    return check_headers(s->w, s->file, g);
 }
 
 /* Has @need bytes from @lsn on in the buffer. -EIO: they cannot be read. */
@@ -85,17 +85,12 @@ static int fetch(struct scrub *s, uint64_t lsn, size_t need)
     size_t want = need > READ_BYTES ? need : READ_BYTES;
     uint64_t end = rguard__wal_segment_limit(s->g);
     want = lsn + want > end ? (size_t)(end - lsn) : want;
-    if (want > s->capacity) {
-        uint8_t *buf = aligned_alloc(WAL_BLOCK, want);
-        if (buf == NULL) {
-            return -ENOMEM;
-        }
-        free(s->buf);
-        s->buf = buf;
-        s->capacity = want;
+    int rc = grow_buffer(&s->buf, &s->capacity, want);
+    if (rc != 0) {
+        return rc;
     }
     s->have = 0;
-    int rc = RGUARD_FP_NEGERR("wal/scrub", "before the scrubber reads a stretch of the log");
+    rc = RGUARD_FP_NEGERR("wal/scrub", "before the scrubber reads a stretch of the log");
     if (rc != 0) {
         return rc;
     }
@@ -116,12 +111,17 @@ static int fetch(struct scrub *s, uint64_t lsn, size_t need)
 }
 
 /* A valid batch at @lsn that follows the one before it. 0, -EIO when there is none, another error. */
-static int check(struct scrub *s, uint64_t lsn, struct wal_batch_header *h)
+static int check(struct scrub *s, const struct wal_segment *g, uint64_t lsn,
+                 struct wal_batch_header *h)
 {
+    int rc = open_segment(s, g);
+    if (rc != 0) {
+        return rc;
+    }
     struct wal_place place = {s->w->meta.uuid, s->g->sequence, s->g->salt, lsn,
                               rguard__wal_segment_limit(s->g) - lsn};
-    const struct wal_batch_header *prev = &s->w->scrub_prev;
-    int rc = place.room == 0 ? -EIO : fetch(s, lsn, WAL_BLOCK);
+    const struct wal_batch_header *prev = &s->w->damage->scrub_prev;
+    rc = place.room == 0 ? -EIO : fetch(s, lsn, WAL_BLOCK);
     if (rc != 0) {
         return rc;
     }
@@ -140,18 +140,12 @@ static int check(struct scrub *s, uint64_t lsn, struct wal_batch_header *h)
 
 static bool is_listed(const rguard_wal *w, uint64_t lsn)
 {
-    for (size_t i = 0; i < w->faults.n; i++) {
-        if (w->faults.v[i].pub.lsn == lsn && !w->faults.v[i].whole) {
+    for (size_t i = 0; i < w->damage->faults.n; i++) {
+        if (w->damage->faults.v[i].pub.lsn == lsn && !w->damage->faults.v[i].whole) {
             return true;
         }
     }
     return false;
-}
-
-/* The record's bytes lie in the place. Of an empty one they may be at its very end. */
-bool rguard__wal_fault_holds(const struct wal_fault *f, const struct wal_entry *e)
-{
-    return e->lsn > f->pub.lsn && e->lsn - f->pub.lsn <= f->pub.bytes;
 }
 
 /* Of a place of which nothing is left the index knows which records it held. */
@@ -160,8 +154,8 @@ static int remember(const rguard_wal *w, struct wal_fault *f)
     uint64_t first = f->n > 0 ? f->records[0].id.index : UINT64_MAX;
     uint64_t last = f->n > 0 ? f->records[f->n - 1].id.index : 0;
     for (uint64_t i = w->index.first; i < w->index.first + w->index.n; i++) {
-        const struct wal_entry *e = rguard__wal_index_get(&w->index, i);
-        if (rguard__wal_fault_holds(f, e)) {
+        const struct wal_locator *e = rguard__wal_index_get(&w->index, i);
+        if (fault_holds(f, e)) {
             first = i < first ? i : first;
             last = i > last ? i : last;
         }
@@ -188,8 +182,8 @@ static void identify(const rguard_wal *w, struct wal_fault *f)
 {
     for (size_t i = 0; i < f->n; i++) {
         struct wal_lost_record *r = &f->records[i];
-        const struct wal_entry *e = rguard__wal_index_get(&w->index, r->id.index);
-        r->live = e != NULL && rguard__wal_fault_holds(f, e);
+        const struct wal_locator *e = rguard__wal_index_get(&w->index, r->id.index);
+        r->live = e != NULL && fault_holds(f, e);
         r->needed = r->live && !r->intact;
         if (r->live) {
             r->known = true;
@@ -220,9 +214,9 @@ static int take(rguard_wal *w, struct wal_scan *scan, size_t *n)
         if (f->pub.kind == RGUARD_WAL_FAULT_LOST && f->pub.first_index != 0) {
             f->pub.kind = RGUARD_WAL_FAULT_PAYLOAD; /* memory knows what the disk does not */
         }
-        f->live = true;
+        f->in_use = true;
         rguard__wal_fault_text(f);
-        rc = rguard__wal_fault_push(&w->faults, f) == 0 ? -ENOMEM : 0;
+        rc = rguard__wal_fault_push(&w->damage->faults, f) == 0 ? -ENOMEM : 0;
         if (rc == 0) {
             f->records = NULL; /* taken */
             f->n = 0;
@@ -279,35 +273,49 @@ static void unknown(struct wal_scan *scan, const struct wal_segment *g, uint64_t
 static int walk(rguard_wal *w, struct wal_scan *scan, size_t k, uint64_t offset)
 {
     const struct wal_segment *g = &scan->segments.v[k];
-    char name[WAL_NAME_MAX];
     struct rguard_file *f;
-    rguard__wal_segment_name(g->sequence, name);
-    int rc = scan->disk->ops->open(scan->disk, name, O_RDONLY, &f);
+    int rc = rguard__wal_segment_open(scan->disk, g->sequence, O_RDONLY, &f);
     if (rc != 0) {
         return rc;
     }
     rc = check_headers(w, f, g);
-    free(scan->buf);
-    free(scan->bad);
-    scan->buf = aligned_alloc(WAL_BLOCK, g->bytes);
-    scan->bad = calloc(1, g->bytes / WAL_SECTOR);
-    scan->n_bad = 0;
-    int64_t n = rc != 0 ? rc
-                : scan->buf == NULL || scan->bad == NULL
-                    ? -ENOMEM
-                    : rguard__wal_read_split(scan->disk, f, scan->buf, g->bytes, 0, scan->bad,
-                                             &scan->n_bad);
-    scan->disk->ops->close(scan->disk, f);
-    if (n < 0) {
-        return (int)n;
+    if (rc == 0) {
+        int64_t n = rguard__wal_load_file(scan, "a segment", f, g->bytes, 0);
+        rc = n < 0 ? (int)n : 0;
     }
-    memset(scan->buf + n, 0, g->bytes - (size_t)n);
+    scan->disk->ops->close(scan->disk, f);
+    if (rc != 0) {
+        return rc;
+    }
     rguard__wal_walk(scan, k, offset);
     return scan->error;
 }
 
-/* Looks at the segment of the damage, and at those behind it until something valid tells what it was,
- * as recovery would, from the last good batch on. Goes on behind what was found. */
+/* Walks the segment of the damage at @lsn, and those behind it until something valid tells what was
+ * there. */
+static int find_faults(const struct scrub *s, struct wal_scan *scan, uint64_t lsn)
+{
+    rguard_wal *w = s->w;
+    for (size_t k = 0; k < scan->segments.n && scan->batches == 0; k++) {
+        int rc = walk(w, scan, k, k == 0 ? lsn - s->g->first_lsn : WAL_FIRST_BATCH);
+        if (rc != 0) {
+            return rc;
+        }
+    }
+    bool last_known = w->last.lsn >= lsn && w->last.lsn + w->last.length <= s->limit;
+    if (scan->batches == 0 && last_known) {
+        last_batch(scan, w);
+        scan->end = w->last.lsn + w->last.length;
+        scan->last = w->last;
+    } else if (scan->batches == 0) {
+        unknown(scan, s->g, lsn);
+        scan->end = s->g->first_lsn + s->g->bytes + WAL_FIRST_BATCH;
+        memset(&scan->last, 0, sizeof scan->last);
+    }
+    return scan->error != 0 ? scan->error : rguard__wal_examine(scan);
+}
+
+/* Looks at the damage as recovery would, from the last good batch on, and goes on behind it. */
 static int examine(struct scrub *s, uint64_t lsn, size_t *n)
 {
     rguard_wal *w = s->w;
@@ -317,30 +325,17 @@ static int examine(struct scrub *s, uint64_t lsn, size_t *n)
                             .meta = w->meta,
                             .have_meta = true,
                             .segments = {w->segments.v + k, w->segments.n - k, 0},
-                            .last = w->scrub_prev,
-                            .last_index = w->scrub_prev.tail_index,
-                            .anchored = w->scrub_prev.lsn != 0,
+                            .last = w->damage->scrub_prev,
+                            .last_index = w->damage->scrub_prev.tail_index,
+                            .anchored = w->damage->scrub_prev.lsn != 0,
                             .end = lsn};
     rguard__wal_index_clear(&scan.index, scan.last_index + 1);
-    int rc = walk(w, &scan, 0, lsn - s->g->first_lsn);
-    for (size_t i = 1; i < scan.segments.n && rc == 0 && scan.batches == 0; i++) {
-        rc = walk(w, &scan, i, WAL_FIRST_BATCH);
+    int rc = find_faults(s, &scan, lsn);
+    if (rc == 0) {
+        rc = take(w, &scan, n);
     }
-    bool last_known = w->last.lsn >= lsn && w->last.lsn + w->last.length <= s->limit;
-    if (rc == 0 && scan.batches == 0 && last_known) {
-        last_batch(&scan, w);
-        scan.end = w->last.lsn + w->last.length;
-        scan.last = w->last;
-    } else if (rc == 0 && scan.batches == 0) {
-        unknown(&scan, s->g, lsn);
-        scan.end = s->g->first_lsn + s->g->bytes + WAL_FIRST_BATCH;
-        memset(&scan.last, 0, sizeof scan.last);
-    }
-    rc = rc == 0 ? scan.error : rc;
-    rc = rc == 0 ? rguard__wal_examine(&scan) : rc;
-    rc = rc == 0 ? take(w, &scan, n) : rc;
-    w->scrub_lsn = scan.end;
-    w->scrub_prev = scan.last;
+    w->damage->scrub_lsn = scan.end;
+    w->damage->scrub_prev = scan.last;
     memset(&scan.segments, 0, sizeof scan.segments);
     rguard__wal_scan_free(&scan);
     return rc;
@@ -348,35 +343,38 @@ static int examine(struct scrub *s, uint64_t lsn, size_t *n)
 
 /* ---- one step ---- */
 
-/* 1: there is a good batch at the cursor; 0: the round is over; negative: damage or another error. */
+#define GO_ON 1
+
+/* GO_ON: a good batch is at the cursor; 0: the round is over; -EIO: damage; or another error. */
 static int look(struct scrub *s, struct wal_batch_header *h)
 {
     rguard_wal *w = s->w;
-    const struct wal_segment *g = rguard__wal_segments_find(&w->segments, w->scrub_lsn);
-    if ((g == NULL || w->scrub_lsn == 0) && w->scrub_lsn < s->limit) {
+    const struct wal_segment *g = rguard__wal_segments_find(&w->segments, w->damage->scrub_lsn);
+    if ((g == NULL || w->damage->scrub_lsn == 0) && w->damage->scrub_lsn < s->limit) {
         g = &w->segments.v[0]; /* at the start, or what was there has been dropped */
-        w->scrub_lsn = g->first_lsn + WAL_FIRST_BATCH;
-        memset(&w->scrub_prev, 0, sizeof w->scrub_prev);
+        w->damage->scrub_lsn = g->first_lsn + WAL_FIRST_BATCH;
+        memset(&w->damage->scrub_prev, 0, sizeof w->damage->scrub_prev);
     }
-    if (w->scrub_lsn >= s->limit) {
+    if (w->damage->scrub_lsn >= s->limit) {
         return 0;
     }
-    int rc = open_segment(s, g);
-    rc = rc == 0 ? check(s, w->scrub_lsn, h) : rc;
+    int rc = check(s, g, w->damage->scrub_lsn, h);
+    if (rc == 0) {
+        return GO_ON;
+    }
     const struct wal_segment *next = g + 1;
     if (rc != -EIO || next == w->segments.v + w->segments.n) {
-        return rc == 0 ? 1 : rc;
+        return rc;
     }
     /* A segment may end early; then its successor goes on with the chain. */
     uint64_t first = next->first_lsn + WAL_FIRST_BATCH;
-    if (w->scrub_prev.lsn == 0 || first >= s->limit) {
+    if (w->damage->scrub_prev.lsn == 0 || first >= s->limit) {
         return rc;
     }
-    int other = open_segment(s, next);
-    other = other == 0 ? check(s, first, h) : other;
+    int other = check(s, next, first, h);
     if (other == 0) {
-        w->scrub_lsn = first;
-        return 1;
+        w->damage->scrub_lsn = first;
+        return GO_ON;
     }
     (void)open_segment(s, g); /* the damage is where we were */
     return other == -EIO ? rc : other;
@@ -394,31 +392,31 @@ int rguard_wal_scrub_step(rguard_wal *w, size_t max_bytes, int *done)
     do {
         struct wal_batch_header h;
         rc = look(&s, &h);
-        if (rc == 1) {
-            w->scrub_lsn += h.length;
-            w->scrub_prev = h;
+        if (rc == GO_ON) {
+            w->damage->scrub_lsn += h.length;
+            w->damage->scrub_prev = h;
             bytes += h.length;
         } else if (rc == -EIO) {
-            rc = examine(&s, w->scrub_lsn, &found);
+            int error = examine(&s, w->damage->scrub_lsn, &found);
             bytes += s.g->bytes;
-            rc = rc == 0 ? 1 : rc;
+            rc = error != 0 ? error : GO_ON;
         }
-    } while (rc == 1 && found == 0 && bytes < max_bytes);
+    } while (rc == GO_ON && found == 0 && bytes < max_bytes);
     if (rc == 0 && w->file != NULL) { /* there may be no batch in it yet */
-        rc = check_headers(w, w->file, &w->segments.v[w->segments.n - 1]);
+        rc = check_headers(w, w->file, current_segment(w));
     }
     if (rc == 0 && w->factory.state == WAL_SPARE_READY && !w->factory.running) {
         rc = check_headers(w, w->factory.file, &w->factory.segment);
     }
     if (rc == 0) {
         *done = 1;
-        w->scrub_lsn = 0;
-        memset(&w->scrub_prev, 0, sizeof w->scrub_prev);
+        w->damage->scrub_lsn = 0;
+        memset(&w->damage->scrub_prev, 0, sizeof w->damage->scrub_prev);
     }
     close_file(&s);
     free(s.buf);
     if ((found > 0 || *done) && !w->options.read_only && w->poisoned == 0) {
-        (void)rguard__wal_heal_live(w); /* what fails stays listed */
+        (void)rguard__wal_mend_in_use(w); /* what fails stays listed */
     }
     return found > 0 ? RGUARD_ECORRUPT : rc < 0 ? rc : 0;
 }

@@ -51,7 +51,7 @@ int tool_state_open(const char *dir, struct tool_state *s)
     if (rc == 0) {
         rc = tool_faults_get(s->w, &s->faults);
     }
-    for (size_t i = 0; i < s->faults.n && !s->w->hopeless; i++) {
+    for (size_t i = 0; i < s->faults.n && !s->w->damage->hopeless; i++) {
         s->mendable += s->faults.v[i].first_index == 0;
     }
     return rc;

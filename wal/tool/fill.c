@@ -94,8 +94,7 @@ static int append_batch(rguard_wal *w, const struct tool_args *a, struct filling
     }
     int rc = rguard_wal_append(w, f->records, n, filled, f);
     if (rc == 0) {
-        rc = rguard_wal_flush(w);
-        rc = rc != 0 ? f->status : 0; /* the cause, not "poisoned" */
+        rc = rguard_wal_flush(w) != 0 ? f->status : 0; /* the cause, not "poisoned" */
     }
     return rc;
 }

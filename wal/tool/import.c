@@ -30,7 +30,9 @@ static int open_log(const struct tool_args *a, rguard_wal **w)
     rguard_wal *look = NULL;
     int rc = tool_open(a->dir, &look, &r);
     (void)rguard_wal_close(look);
-    rc = rc == 0 ? rguard_wal_open(a->dir, &options, w, &r) : rc;
+    if (rc == 0) {
+        rc = rguard_wal_open(a->dir, &options, w, &r);
+    }
     return rc != 0 ? tool_open_failed(a->dir, rc, &r) : CODE_CLEAN;
 }
 

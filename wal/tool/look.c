@@ -120,7 +120,7 @@ static void json_dump(const struct wal_scan *s, const struct view *view)
     (void)printf("\n ],\n \"records\": [");
     const char *comma = "";
     for (size_t i = 0; i < s->index.n; i++) {
-        const struct wal_entry *e = rguard__wal_index_get(&s->index, s->index.first + i);
+        const struct wal_locator *e = rguard__wal_index_get(&s->index, s->index.first + i);
         const struct wal_segment *g = rguard__wal_segments_find(&s->segments, e->lsn);
         if (e->lsn == 0 || g == NULL) {
             continue; /* lost in a damaged batch */
@@ -155,7 +155,7 @@ static void text_dump(const struct wal_scan *s, const struct view *view)
         }
         (void)putchar('\n');
         for (uint64_t k = h->first_index; h->type == WAL_DATA && k <= h->last_index; k++) {
-            const struct wal_entry *e = rguard__wal_index_get(&s->index, k);
+            const struct wal_locator *e = rguard__wal_index_get(&s->index, k);
             bool live = e != NULL && e->lsn >= h->lsn && e->lsn < h->lsn + h->length;
             if (live) {
                 (void)printf("  %" PRIu64 " term %" PRIu64 " type %u len %u crc %08x\n", k, e->term,
@@ -252,7 +252,7 @@ static int look(const struct tool_args *a, bool dump)
     s.error = rguard__disk_open(a->dir, "sync", &disk);
     if (s.error == 0) {
         s.disk = disk;
-        rguard__wal_scan_stable(&s, &r);
+        rguard__wal_survey(&s, &r);
         tool_progress(NULL, 0, "");
     } else {
         (void)snprintf(s.what, sizeof s.what, "%s", rguard_strerror(s.error));

@@ -169,7 +169,7 @@ static int cut(const struct tool_args *a, struct repair *p)
 /* Mends, and cuts if that was asked for. Returns the exit code. */
 static int repair(const struct tool_args *a, struct repair *p)
 {
-    bool worth = p->found.w != NULL && !p->found.w->hopeless && tool_damaged(&p->found.r) &&
+    bool worth = p->found.w != NULL && !p->found.w->damage->hopeless && tool_damaged(&p->found.r) &&
                  (p->found.mendable > 0 || journalled(a->dir));
     int code = worth ? mend(a, p) : CODE_CLEAN;
     if (code != CODE_CLEAN) {

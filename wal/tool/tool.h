@@ -1,19 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef RGUARD_WAL_TOOL_INTERNAL_H
-#define RGUARD_WAL_TOOL_INTERNAL_H
+#ifndef RGUARD_WAL_TOOL_TOOL_H
+#define RGUARD_WAL_TOOL_TOOL_H
 
-/* The parts of rguard-wal; not in the library.
+/* The room tool: rguard-wal, with which a person looks at a log and mends it. Not in the library.
  *
- *     rguard-wal.c     arguments, which command
- *     look.c      verify, dump
- *     faults.c    what is damaged
- *     remedy.c    what to do about it
- *     repair.c    repair
- *     export.c    export
- *     import.c    import
- *     fill.c      fill
- *     say.c       what they print in common */
-#include "wal/wal_internal.h"
+ *     rguard-wal.c   arguments, which command
+ *     look.c         verify, dump
+ *     faults.c       what is damaged
+ *     remedy.c       what to do about it
+ *     repair.c       repair
+ *     export.c       export
+ *     import.c       import
+ *     fill.c         fill
+ *     say.c          what they print in common */
+#include "wal/recovery/recovery.h"
 
 #include <signal.h>
 #include <stdbool.h>
@@ -107,7 +107,7 @@ bool tool_damaged(const struct rguard_wal_report *r);
 #define TOOL_RUNS 4
 struct tool_remedy
 {
-    int cut; /* 0: the log can be cut; otherwise no cut would cure it */
+    int cut; /* 0: the log can be cut; otherwise no cut would help */
     /* verdict; last_index as a cut leaves it, and the records that go with it in
      * damage_first_index..damage_last_index */
     struct rguard_wal_report plan;

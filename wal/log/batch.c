@@ -1,0 +1,332 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* One batch on its way to the disk. What is queued is measured (about 1 MiB at most; a larger
+ * record alone), encoded, and given to the disk as one durable write. When that is over, its
+ * records enter the index and its requests are done. What arrives meanwhile goes into the next.
+ *
+ * What a failure means depends on whether the kernel has been given anything:
+ *
+ *     not yet, descriptors or memory are lacking    put off: the queue waits
+ *     not yet, the disk is full                     refused: the queue is sent back
+ *     anything else                                 poisoned: nothing is written any more
+ *
+ * Invariant: one write is in flight at a time, and one that has failed is never tried again,
+ * because nobody knows what the device holds then. */
+#include "wal/log/log.h"
+
+#include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
+
+#include <stdlib.h>
+
+#define BATCH_BODY (1024u * 1024u) /* records and tables that are put into one batch */
+#define LACK_LIMIT 1500u /* turns of WAL_LACK_MS, after which a lack is not going to pass */
+#define FULL_TURNS 5u    /* between two attempts when the disk is full */
+
+static void on_written(void *user, int status);
+static bool put_off(rguard_wal *w, int err);
+static bool refuse_queue(rguard_wal *w, int err);
+static void give_up(rguard_wal *w, int err);
+
+/* ---- measuring and encoding ---- */
+
+/* Records and tables that go into one batch: only a record that is larger by itself needs a segment
+ * that is larger than usual. */
+static uint64_t body_limit(const rguard_wal *w)
+{
+    uint64_t usable = w->options.segment_bytes - WAL_OVERHEAD;
+    uint64_t overhead = WAL_BLOCK + usable / 64; /* header, sector array, rounding */
+    uint64_t limit = usable > overhead ? usable - overhead : 0;
+    return limit < BATCH_BODY ? limit : BATCH_BODY;
+}
+
+/* How many records fit: whole queue up to the limit, at least one, DATA requests in a row. */
+static void measure(rguard_wal *w, struct wal_batch_header *h)
+{
+    const uint64_t limit = body_limit(w);
+    uint64_t body = 0, payload = 0;
+    w->batch_requests = 0;
+    for (const struct wal_request *r = w->queue.head; r != NULL && r->type == WAL_DATA;
+         r = r->next) {
+        for (size_t i = r->taken; i < r->n; i++) {
+            uint64_t padded = padded_len(r->records[i].len);
+            uint64_t more = padded + sizeof(struct wal_table_row);
+            if (h->n_records > 0 && body + more > limit) {
+                w->batch_requests += i > r->taken;
+                h->payload_length = (uint32_t)payload;
+                return;
+            }
+            body += more;
+            payload += padded;
+            h->n_records++;
+        }
+        w->batch_requests++;
+    }
+    h->payload_length = (uint32_t)payload;
+}
+
+/* The next batch's header, but for what encoding fills in. */
+static struct wal_batch_header next_header(rguard_wal *w)
+{
+    const struct wal_request *r = w->queue.head;
+    struct wal_batch_header h = {
+        .type = r->type,
+        .acked_lsn = w->acked_lsn,
+    };
+    if (r->type == WAL_DATA) {
+        measure(w, &h);
+    } else {
+        h.arg_index = r->arg_index;
+        h.arg_term = r->arg_term;
+        w->batch_requests = 1;
+    }
+    return h;
+}
+
+static void encode(rguard_wal *w, struct wal_batch_header *h)
+{
+    const struct wal_segment *g = current_segment(w);
+    struct wal_place place = {w->meta.uuid, g->sequence, g->salt, w->end, 0};
+    struct wal_encoder e;
+    h->meta_generation = w->meta.generation;
+    rguard__wal_encode_start(&e, w->buf, h);
+    rguard__wal_encode_follow(&e, &w->last);
+    const struct wal_request *r = w->queue.head;
+    size_t i = r->taken;
+    while (e.n < h->n_records) {
+        if (i == r->n) {
+            r = r->next;
+            i = r->taken;
+            continue;
+        }
+        rguard__wal_encode_put(&e, &r->records[i++]);
+    }
+    rguard__wal_encode_finish(&e, &place);
+}
+
+/* ---- writing ---- */
+
+/* A planted bug: the callbacks of a batch before it is written. */
+static void acknowledge_early(rguard_wal *w)
+{
+    struct wal_request *r = w->queue.head;
+    for (size_t i = 0; i < w->batch_requests; i++, r = r->next) {
+        if (r->cb != NULL) {
+            r->cb(r->user, 0);
+            r->cb = NULL;
+        }
+    }
+}
+
+static void forget_injected(rguard_wal *w)
+{
+    if (w->injected != NULL) {
+        rguard_fp_io_done(&w->injected_io);
+        free(w->injected);
+        w->injected = NULL;
+    }
+}
+
+static int start_write(rguard_wal *w)
+{
+    const struct wal_segment *g = current_segment(w);
+    struct rguard_fp_io io = INJECT_IO(w->buf, w->batch.length, w->end - g->first_lsn);
+    int rc = RGUARD_FP_IO("wal/batch", "a batch of records on its way to the disk",
+                          RGUARD_FP_CAN_MISDIRECT, rguard__inject_copy(&io));
+    w->injected = io.buf != w->buf ? io.buf : NULL;
+    w->injected_io = io;
+    w->injected_status = 0;
+    if (rc > 0) {
+        rc = rguard__inject_shape(w->disk, w->file, &io, rc, g->bytes, &w->injected_status);
+    }
+    if (rc == 0) {
+        w->in_flight = true;
+        rc = w->disk->ops->write_start(w->disk, w->file, io.buf, io.len, io.offset, on_written, w);
+        w->in_flight = rc == 0;
+    }
+    if (rc != 0) {
+        forget_injected(w);
+    }
+    return rc;
+}
+
+static int start(rguard_wal *w, struct wal_batch_header *h, uint64_t bytes)
+{
+    int rc = RGUARD_FP_NEGERR("wal/append", "before a batch is submitted");
+    if (rc != 0) {
+        return rc;
+    }
+    rc = rguard__wal_meta_clean(w, false); /* before the first batch after a clean close */
+    if (rc != 0) {
+        return rc;
+    }
+    rc = grow_buffer(&w->buf, &w->buf_bytes, bytes);
+    if (rc != 0) {
+        return rc;
+    }
+    encode(w, h);
+    if (RGUARD_TEST_OFF("early_ack")) {
+        acknowledge_early(w);
+    }
+    w->batch = *h;
+    return start_write(w);
+}
+
+static void begun(rguard_wal *w)
+{
+    w->lacks = 0;
+    if (w->put_off) {
+        w->put_off = false;
+        w->stats.segment_error = is_full(w->stats.segment_error) ? w->stats.segment_error : 0;
+    }
+}
+
+void rguard__wal_submit(rguard_wal *w, bool last_try)
+{
+    if (w->in_flight || w->poisoned != 0 || w->queue.head == NULL ||
+        (w->put_off && rguard__wal_now_ms(w) < w->again_ms)) {
+        return;
+    }
+    struct wal_batch_header h = next_header(w);
+    uint64_t bytes = rguard__wal_batch_bytes(h.n_records, h.payload_length);
+    int rc = rguard__wal_segment_room(w, bytes);
+    if (rc == WAL_WAIT) {
+        w->batch_requests = 0; /* it is measured anew when there is room */
+        return;
+    }
+    if (rc == 0) {
+        rc = start(w, &h, bytes);
+        w->stats.segment_failures += is_lack(rc);
+    }
+    if (rc == 0) {
+        begun(w);
+    } else if ((last_try || !put_off(w, rc)) && !refuse_queue(w, rc)) {
+        give_up(w, rc);
+    }
+}
+
+/* ---- the write is over ---- */
+
+static void commit_records(rguard_wal *w)
+{
+    const struct wal_table_row *t = rguard__wal_batch_table(w->buf, &w->batch);
+    struct wal_request *r = w->queue.head;
+    for (uint32_t i = 0; i < w->batch.n_records; i++) {
+        while (r->taken == r->n) {
+            r = r->next;
+        }
+        r->taken++;
+        if (t[i].index <= r->visible_to) {
+            RGUARD_ASSERT(t[i].index == w->index.first + w->index.n);
+            struct wal_locator loc = locate(&t[i], w->batch.lsn);
+            rguard__wal_index_push(&w->index, &loc);
+        }
+    }
+    w->reserved -= w->batch.n_records;
+    w->stats.records += w->batch.n_records;
+}
+
+/* The batch is durable. */
+static void commit(rguard_wal *w)
+{
+    commit_records(w);
+    for (size_t i = 0; i < w->batch_requests; i++) {
+        struct wal_request *r = w->queue.head;
+        if (r->taken < r->n) {
+            break; /* the rest of it goes into the next batch */
+        }
+        enqueue(&w->done, dequeue(&w->queue));
+    }
+    w->batch_requests = 0;
+    w->last_prev = w->last;
+    w->last = w->batch;
+    w->end += w->batch.length;
+    w->completed_lsn = w->end;
+    w->recorded_lsn = w->batch.acked_lsn;
+    w->stats.batches++;
+    w->stats.bytes += w->batch.length;
+    w->stats.marks += w->batch.type == WAL_MARK;
+    w->idle_since_ms = rguard__wal_now_ms(w);
+}
+
+/* A planted bug, for libraft's defects D1 and D2: a failed write is no worse than a full disk. */
+static bool goes_on(void)
+{
+    return RGUARD_TEST_OFF("d1") || RGUARD_TEST_OFF("d2");
+}
+
+static void on_written(void *user, int status)
+{
+    rguard_wal *w = user;
+    w->in_flight = false;
+    forget_injected(w);
+    if (status == 0) {
+        status = w->injected_status;
+    }
+    if (status == 0) {
+        status = RGUARD_FP_NEGERR("wal/write", "result of a batch's durable write");
+    }
+    if (status == 0) {
+        status = w->poisoned;
+    }
+    if (status == 0) {
+        commit(w);
+    } else if (!goes_on() || !refuse_queue(w, status)) {
+        give_up(w, status);
+    }
+}
+
+/* ---- failures ---- */
+
+void rguard_wal_wait_for_room(rguard_wal *w, bool wait)
+{
+    w->waits_for_room = wait;
+}
+
+/* Nothing of the batch has happened: it is measured and built anew. */
+static bool put_off(rguard_wal *w, int err)
+{
+    bool full = w->waits_for_room && is_full(err);
+    unsigned turns = full ? FULL_TURNS : 1; /* to make a segment again writes most of it */
+    w->lacks += turns;
+    if (w->poisoned != 0 || (!is_lack(err) && !full) || w->lacks > LACK_LIMIT ||
+        RGUARD_TEST_OFF("lack")) {
+        return false;
+    }
+    w->batch_requests = 0;
+    w->put_off = true;
+    w->again_ms = rguard__wal_now_ms(w) + (uint64_t)turns * WAL_LACK_MS;
+    w->stats.segment_error = err;
+    return true;
+}
+
+/* The next batch has no room on the disk, or has waited too long. Everything queued goes back to its owners, unless
+ * something of it has happened already: a request of which a part is durable, or a truncation, which
+ * readers have seen. */
+static bool refuse_queue(rguard_wal *w, int err)
+{
+    if (w->poisoned != 0 || (!is_full(err) && !is_lack(err) && !goes_on())) {
+        return false;
+    }
+    for (const struct wal_request *r = w->queue.head; r != NULL; r = r->next) {
+        if (r->taken > 0 || r->type == WAL_TRUNC || r->type == WAL_RESET) {
+            return false;
+        }
+    }
+    rguard__wal_fail_queue(w, SIZE_MAX, err);
+    w->refused = err;
+    w->refusals++;
+    w->lacks = 0;
+    w->tail_index = w->base_index;
+    w->tail_term = w->base_term;
+    if (w->index.n > 0) {
+        w->tail_index = w->index.first + w->index.n - 1;
+        w->tail_term = rguard__wal_index_get(&w->index, w->tail_index)->term;
+    }
+    return true;
+}
+
+static void give_up(rguard_wal *w, int err)
+{
+    rguard__wal_poison(w, err);
+    rguard__wal_fail_queue(w, w->batch_requests, err);
+}

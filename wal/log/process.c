@@ -1,0 +1,144 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What keeps the log going: take what the disk has finished, run the callbacks, begin the next
+ * batch, let the factory make a step. rguard_wal_process() does that once, rguard_wal_flush() until
+ * all is done. A log that has been idle for a while writes a MARK, as a witness for its last batch.
+ *
+ * Invariant: the callbacks of a batch run before the next one is built, which can therefore say on
+ * disk that they have. */
+#include "wal/log/log.h"
+
+#include <poll.h>
+
+#define LACK_TRIES 500u /* attempts that a flush makes while something is lacking */
+
+void rguard_wal_hold(rguard_wal *w, uint64_t index)
+{
+    w->held = index;
+}
+
+static bool is_held(const rguard_wal *w)
+{
+    const struct wal_request *r = w->queue.head;
+    return r != NULL && r->type == WAL_DATA && r->records[r->taken].index == w->held && !w->put_off;
+}
+
+static bool idle(const rguard_wal *w)
+{
+    return !w->in_flight && w->queue.head == NULL && w->done.head == NULL && w->poisoned == 0 &&
+           !w->options.read_only && !w->damaged;
+}
+
+/* What was acknowledged last is not yet on record, and a MARK would not have to wait for room. */
+static bool mark_wanted(const rguard_wal *w)
+{
+    return w->recorded_lsn < w->acked_lsn && w->last.lsn != 0 && w->last.type != WAL_MARK &&
+           w->last.type != WAL_CLOSE && rguard__wal_segment_ready(w, WAL_BLOCK) &&
+           !is_full(w->stats.segment_error);
+}
+
+static int reap(rguard_wal *w, bool wait)
+{
+    if (w->in_flight || w->factory.running) {
+        int rc = w->disk->ops->process(w->disk, wait);
+        if (rc < 0) {
+            rguard__wal_poison(w, rc);
+            return rc;
+        }
+    }
+    return 0;
+}
+
+int rguard_wal_process(rguard_wal *w)
+{
+    (void)reap(w, false);
+    rguard__wal_acknowledge(w);
+    if (idle(w) && mark_wanted(w) &&
+        rguard__wal_now_ms(w) - w->idle_since_ms >= w->options.mark_idle_ms) {
+        (void)rguard__wal_control(w, WAL_MARK, 0, 0);
+    }
+    if (!is_held(w)) {
+        rguard__wal_submit(w, false);
+    }
+    rguard__wal_factory_turn(w);
+    (void)reap(w, false);
+    rguard__wal_acknowledge(w);
+    return w->poisoned != 0 ? RGUARD_EPOISONED : 0;
+}
+
+/* ---- waiting here ---- */
+
+static bool is_put_off(const rguard_wal *w)
+{
+    return w->put_off && !w->factory.waiting;
+}
+
+/* Lets time pass until the next attempt; a simulated clock does not move by waiting. */
+static void sit_out(rguard_wal *w)
+{
+    if (w->disk->ops->now_ms == NULL) {
+        (void)poll(NULL, 0, WAL_LACK_MS);
+    }
+    w->again_ms = 0;
+}
+
+/* What callbacks append meanwhile may wait: there would be no end to it. Nor is there to a lack, if
+ * it is the caller who holds what is lacking. */
+int rguard_wal_flush(rguard_wal *w)
+{
+    const uint64_t before = w->refusals, last = w->queued;
+    unsigned lacks = 0;
+    while (w->delivered < last || w->in_flight) {
+        if (is_put_off(w)) {
+            sit_out(w);
+            lacks++;
+        }
+        if (w->delivered < last) {
+            rguard__wal_submit(w, lacks >= LACK_TRIES);
+        }
+        rguard__wal_factory_turn(w);
+        if (reap(w, w->in_flight || w->factory.waiting) != 0) {
+            break;
+        }
+        rguard__wal_acknowledge(w);
+    }
+    if (w->poisoned != 0) {
+        return RGUARD_EPOISONED;
+    }
+    return w->refusals != before ? w->refused : 0;
+}
+
+/* ---- waiting in the caller's loop ---- */
+
+int rguard_wal_fd(const rguard_wal *w)
+{
+    return w->disk->ops->fd(w->disk);
+}
+
+static int mark_timeout_ms(const rguard_wal *w)
+{
+    if (!mark_wanted(w)) {
+        return -1;
+    }
+    uint64_t waited = rguard__wal_now_ms(w) - w->idle_since_ms;
+    return waited >= w->options.mark_idle_ms ? 0 : (int)(w->options.mark_idle_ms - waited);
+}
+
+int rguard_wal_timeout_ms(const rguard_wal *w)
+{
+    if (w->in_flight) {
+        return -1;
+    }
+    if (is_put_off(w) && w->done.head == NULL) {
+        uint64_t now = rguard__wal_now_ms(w);
+        return now >= w->again_ms ? 0 : (int)(w->again_ms - now);
+    }
+    if (w->done.head != NULL || (w->queue.head != NULL && !w->factory.waiting && !is_held(w))) {
+        return 0;
+    }
+    if (w->poisoned != 0 || w->options.read_only || w->damaged) {
+        return -1;
+    }
+    int factory = rguard__wal_factory_timeout_ms(w);
+    int mark = w->queue.head == NULL ? mark_timeout_ms(w) : -1;
+    return factory < 0 || (mark >= 0 && mark < factory) ? mark : factory;
+}

@@ -1,0 +1,86 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What can be asked of a handle at any time, and its clock and its dice. No file is touched.
+ *
+ * Invariant: time comes from the disk and chance from the seed where these are given, so that a
+ * simulation repeats to the bit. */
+#include "wal/log/log.h"
+
+#include <string.h>
+#include <sys/random.h>
+#include <time.h>
+
+uint64_t rguard_wal_first_index(const rguard_wal *w)
+{
+    return w->tail_index > w->base_index ? w->base_index + 1 : 0;
+}
+
+uint64_t rguard_wal_last_index(const rguard_wal *w)
+{
+    return w->tail_index;
+}
+
+const char *rguard_wal_backend(const rguard_wal *w)
+{
+    return w->disk->ops->name;
+}
+
+int rguard_wal_uring_error(const rguard_wal *w)
+{
+    return w != NULL ? w->disk->uring_error : rguard__disk_uring_refused();
+}
+
+int rguard_wal_stats(const rguard_wal *w, struct rguard_wal_stats *stats)
+{
+    struct rguard_wal_stats all = w->stats;
+    size_t size = stats->size < sizeof all ? stats->size : sizeof all;
+    all.size = size;
+    all.in_flight_records = w->reserved;
+    memcpy(stats, &all, size);
+    return 0;
+}
+
+int rguard_wal_poisoned(const rguard_wal *w)
+{
+    return w->poisoned;
+}
+
+void rguard__wal_poison(rguard_wal *w, int err)
+{
+    if (w->poisoned == 0) {
+        w->poisoned = err;
+    }
+}
+
+uint64_t rguard__wal_now_ms(const rguard_wal *w)
+{
+    struct timespec ts;
+    if (w->disk->ops->now_ms != NULL) {
+        return w->disk->ops->now_ms(w->disk);
+    }
+    clock_gettime(CLOCK_MONOTONIC, &ts);
+    return (uint64_t)ts.tv_sec * 1000 + (uint64_t)ts.tv_nsec / 1000000;
+}
+
+/* splitmix64 when a seed makes everything repeatable, else the system's generator. */
+void rguard__wal_random(rguard_wal *w, void *out, size_t len)
+{
+    if (w->options.seed == 0) {
+        uint8_t *p = out;
+        while (len > 0) {
+            ssize_t n = getrandom(p, len, 0);
+            if (n > 0) {
+                p += n;
+                len -= (size_t)n;
+            }
+        }
+        return;
+    }
+    for (size_t i = 0; i < len; i += sizeof(uint64_t)) {
+        uint64_t z = w->random_state += 0x9e3779b97f4a7c15ULL;
+        z = (z ^ (z >> 30)) * 0xbf58476d1ce4e5b9ULL;
+        z = (z ^ (z >> 27)) * 0x94d049bb133111ebULL;
+        z ^= z >> 31;
+        size_t n = len - i < sizeof z ? len - i : sizeof z;
+        memcpy((uint8_t *)out + i, &z, n);
+    }
+}

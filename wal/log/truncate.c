@@ -1,0 +1,136 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Giving records up: at the end (a TRUNC batch), at the front (a new base in the metadata), or all
+ * of them (a RESET batch). Their bytes stay where they are until the whole segment is free.
+ *
+ * Invariant: readers see a truncation at once, and no file is given away before the metadata says
+ * durably that it is not needed. */
+#include "wal/log/log.h"
+
+#include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
+
+#include <errno.h>
+
+/* Records above @index that are still queued must never become visible. */
+static void hide(rguard_wal *w, uint64_t index)
+{
+    for (struct wal_request *r = w->queue.head; r != NULL; r = r->next) {
+        if (r->visible_to > index) {
+            r->visible_to = index;
+        }
+    }
+}
+
+/* Term of a record that is durable, queued, or the base. */
+static uint64_t term_at(const rguard_wal *w, uint64_t index)
+{
+    const struct wal_locator *loc = rguard__wal_index_get(&w->index, index);
+    uint64_t term = loc != NULL ? loc->term : index == w->base_index ? w->base_term : 0;
+    for (const struct wal_request *r = w->queue.head; r != NULL; r = r->next) {
+        if (r->type == WAL_DATA && index <= r->visible_to && index >= r->records[0].index &&
+            index - r->records[0].index < r->n) {
+            term = r->records[index - r->records[0].index].term;
+        }
+    }
+    return term;
+}
+
+int rguard_wal_truncate_suffix(rguard_wal *w, uint64_t from_index)
+{
+    int rc = writable(w);
+    if (rc != 0) {
+        return rc;
+    }
+    if (from_index <= w->base_index || from_index > w->tail_index + 1) {
+        return -EINVAL;
+    }
+    if (from_index == w->tail_index + 1) {
+        return 0;
+    }
+    RGUARD_FP_POINT("wal/truncate", "before records at the end of the log are given up");
+    rc = RGUARD_TEST_OFF("trunc") ? 0 : rguard__wal_control(w, WAL_TRUNC, from_index, 0);
+    if (rc != 0) {
+        return rc;
+    }
+    hide(w, from_index - 1);
+    rguard__wal_index_drop_from(&w->index, from_index);
+    w->tail_index = from_index - 1;
+    w->tail_term = term_at(w, w->tail_index);
+    return 0;
+}
+
+/* Writes the base and the first needed segment down, then gives the files below it away. */
+static int prune(rguard_wal *w)
+{
+    uint64_t keep = w->last.lsn != 0 ? w->last.segment : w->segments.v[0].sequence;
+    const struct wal_locator *first = rguard__wal_index_get(&w->index, w->index.first);
+    if (first != NULL) {
+        const struct wal_segment *s = rguard__wal_segments_find(&w->segments, first->lsn);
+        RGUARD_ASSERT(s != NULL);
+        keep = s->sequence;
+    }
+    struct wal_meta next = w->meta;
+    next.base_index = w->base_index;
+    next.base_term = w->base_term;
+    next.base_lsn = w->end;
+    if (keep > next.first_segment) {
+        next.first_segment = keep;
+    }
+    int rc = rguard__wal_meta_write(w, &next);
+    if (rc != 0) {
+        return rc;
+    }
+    rguard__wal_segments_drop(w, keep);
+    return 0;
+}
+
+int rguard_wal_truncate_prefix(rguard_wal *w, uint64_t upto_index)
+{
+    int rc = writable(w);
+    if (rc != 0) {
+        return rc;
+    }
+    if (upto_index > w->tail_index) {
+        return -EINVAL;
+    }
+    if (upto_index <= w->base_index) {
+        return 0;
+    }
+    if (w->put_off) {
+        return RGUARD_EBUSY;
+    }
+    /* It may be queued; and a truncation that is must be durable before what it voids is gone. */
+    rc = rguard_wal_flush(w);
+    if (rc != 0) {
+        return rc;
+    }
+    const struct wal_locator *loc = rguard__wal_index_get(&w->index, upto_index);
+    if (loc == NULL) {
+        return -EINVAL; /* a callback has truncated it */
+    }
+    w->base_term = loc->term;
+    w->base_index = upto_index;
+    rguard__wal_index_drop_upto(&w->index, upto_index);
+    return prune(w);
+}
+
+int rguard_wal_reset(rguard_wal *w, uint64_t index, uint64_t term)
+{
+    int rc = writable(w);
+    if (rc != 0) {
+        return rc;
+    }
+    rc = rguard__wal_control(w, WAL_RESET, index, term);
+    if (rc != 0) {
+        return rc;
+    }
+    hide(w, 0);
+    rguard__wal_index_clear(&w->index, index + 1);
+    w->base_index = w->tail_index = index;
+    w->base_term = w->tail_term = term;
+    rc = rguard_wal_flush(w);
+    if (rc != 0) {
+        return rc;
+    }
+    return prune(w);
+}

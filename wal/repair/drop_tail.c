@@ -1,0 +1,228 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Cutting a log before its first damage, for a node that nobody can repair.
+ *
+ * Invariant: before a byte goes, a copy of it is durable in "quarantine-<lsn>", and the metadata
+ * says that the log may end there. Files go last to first, so that a crash leaves no gap; the rest
+ * is zeroed behind the cut. Until all of that is done the log is as damaged as it was, or is cut. */
+#include "wal/repair/repair.h"
+
+#include <errno.h>
+#include <stdio.h>
+#include <string.h>
+
+/* ---- what a cut would cost ---- */
+
+/* Behind the records that are known others are lost, and nobody knows how many. */
+static bool more_than_known(const struct wal_scan *s)
+{
+    for (size_t i = 0; i < s->faults.n; i++) {
+        if (is_lost_tail(&s->faults.v[i])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* What the report says is lost, and what is left. */
+static void tell(const struct wal_scan *s, const struct wal_cut *cut, struct rguard_wal_report *r)
+{
+    uint64_t last = s->last_index > r->damage_last_index ? s->last_index : r->damage_last_index;
+    uint64_t left = cut->last_index > s->base_index ? cut->last_index : s->base_index;
+    if (r->verdict == RGUARD_WAL_TORN_TAIL && last < left + s->gap_records) {
+        last = left + s->gap_records;
+    }
+    r->dropped_records = last > left ? last - left : 0;
+    bool more = more_than_known(s);
+    r->damage_first_index = r->dropped_records > 0 || more ? left + 1 : 0;
+    r->damage_last_index = r->dropped_records > 0 && !more ? last : 0;
+    r->last_index = left;
+    r->last_term = cut->last_index == left ? cut->last_term : s->base_term;
+    r->first_index = r->first_index <= left ? r->first_index : 0;
+    char where[sizeof r->message];
+    (void)snprintf(where, sizeof where, "%s", r->message);
+    if (r->damage_first_index != 0) {
+        char range[64];
+        rguard__wal_range(r->damage_first_index, r->damage_last_index, range, sizeof range);
+        (void)snprintf(r->message, sizeof r->message, "a cut drops %s: %.160s", range, where);
+    } else {
+        (void)snprintf(r->message, sizeof r->message, "a cut drops no record that is known: %.180s",
+                       where);
+    }
+}
+
+/* 0: it may be cut, or need not be. */
+static int may_cut(const struct wal_scan *s, bool accept, struct rguard_wal_report *r)
+{
+    int rc = rguard__wal_scan_result(s);
+    if (s->error == 0 && s->empty) {
+        return rguard__wal_report_no_log(r);
+    }
+    bool first_gone = s->segments.n == 0 || (s->cut.end == 0 && s->meta.first_segment != 0 &&
+                                             s->segments.v[0].sequence != s->meta.first_segment);
+    if (rc != 0 && (s->error != 0 || s->hopeless || first_gone ||
+                    (s->conditions & (WAL_C_META | WAL_C_STALE_META)) != 0)) {
+        return rc; /* no cut would help */
+    }
+    if (s->conditions == 0 || r->verdict == RGUARD_WAL_CLEAN_END) {
+        return 0;
+    }
+    tell(s, &s->cut, r);
+    bool acked = r->verdict == RGUARD_WAL_CORRUPT || r->verdict == RGUARD_WAL_UNREADABLE;
+    return acked && !accept ? RGUARD_EREFUSED : 0;
+}
+
+/* ---- the cut ---- */
+
+/* Files of segments behind the cut, whether their headers are good or not. */
+static size_t files_behind(const struct wal_scan *s, const struct wal_cut *cut, const uint64_t **v)
+{
+    size_t i = 0;
+    while (i < s->n_sequences && s->sequences[i] <= cut->segment) {
+        i++;
+    }
+    *v = s->sequences + i;
+    return s->n_sequences - i;
+}
+
+/* The metadata lets the log end at the cut, and remembers what a member may have forgotten by it. */
+static int permit(rguard_wal *w, const struct wal_cut *cut, bool acked)
+{
+    struct wal_meta next = w->meta;
+    next.clean = 0;
+    if (acked && next.node_id != 0) {
+        rguard__wal_random(w, &next.returning, sizeof next.returning);
+        next.returning |= 1;
+        next.company |= next.cluster == 0; /* nobody has noted whether it had any */
+    }
+    next.base_lsn = next.base_lsn > cut->end ? cut->end : next.base_lsn;
+    w->acked_lsn = cut->end;
+    return rguard__wal_meta_write(w, &next);
+}
+
+static int drop(rguard_wal *w, struct wal_scan *s, bool acked)
+{
+    struct wal_cut cut = s->cut;
+    const struct wal_segment segment = s->segments.v[cut.k];
+    const uint64_t *files;
+    size_t n = files_behind(s, &cut, &files);
+    if (cut.end == 0) {
+        cut.end = segment.first_lsn + WAL_FIRST_BATCH; /* nothing is left */
+    }
+    int rc = rguard__wal_adopt_damaged(w, s);
+    if (rc != 0) {
+        return rc;
+    }
+    rc = rguard__wal_quarantine(w, &segment, cut.end, files, n);
+    if (rc != 0) {
+        return rc;
+    }
+    rc = rguard__wal_journal_remove(w); /* nothing is going to be put back */
+    if (rc != 0) {
+        return rc;
+    }
+    rc = permit(w, &cut, acked);
+    if (rc != 0) {
+        return rc;
+    }
+    while (n > 0) {
+        rc = rguard__wal_segment_unlink(w->disk, files[--n]);
+        if (rc != 0) {
+            return rc;
+        }
+        rc = w->disk->ops->sync_dir(w->disk);
+        if (rc != 0) {
+            return rc;
+        }
+    }
+    return rguard__wal_segment_wipe(w->disk, &segment, cut.end);
+}
+
+/* The place is marked: what was here is void. Where a snapshot covers more than is left, the log
+ * goes on behind that. */
+static int mark(rguard_wal *w, uint64_t left, uint64_t base_index, uint64_t base_term)
+{
+    int rc = left < base_index ? rguard__wal_control(w, WAL_RESET, base_index, base_term)
+                               : rguard__wal_control(w, WAL_TRUNC, left + 1, 0);
+    if (rc == 0 && rguard_wal_flush(w) != 0) {
+        rc = w->poisoned != 0 ? w->poisoned : RGUARD_EPOISONED;
+    }
+    return rc;
+}
+
+static int cut_here(rguard_wal *w, struct wal_scan *s, struct rguard_wal_report *r)
+{
+    struct rguard_wal_report again;
+    rguard__disk_remove_leftovers(w->disk); /* the copy needs room */
+    int rc = drop(w, s, r->verdict != RGUARD_WAL_TORN_TAIL);
+    if (rc != 0) {
+        goto explain;
+    }
+    rc = rguard__wal_readopt(w, &again);
+    if (rc != 0 && again.message[0] != '\0') {
+        memcpy(r->message, again.message, sizeof r->message);
+        return rc;
+    }
+    if (rc != 0) {
+        goto explain;
+    }
+    rc = mark(w, s->cut.last_index, s->base_index, s->base_term);
+    if (rc != 0) {
+        goto explain;
+    }
+    return 0;
+
+explain:
+    (void)snprintf(r->message, sizeof r->message, "cannot cut the log: %s", rguard_strerror(rc));
+    return rc;
+}
+
+int rguard__wal_drop_tail_disk(struct rguard_disk *disk, const struct rguard_wal_options *options,
+                               bool accept, struct rguard_wal_report *report)
+{
+    struct rguard_wal_report r;
+    rguard_wal *w;
+    int rc = rguard__wal_new(disk, options, &w, report);
+    if (rc != 0) {
+        return rc;
+    }
+    struct wal_scan s = {.disk = disk, .options = &w->options};
+    rguard__wal_survey(&s, &r);
+    rc = may_cut(&s, accept, &r);
+    bool cuts = rc == 0 && r.verdict != RGUARD_WAL_CLEAN_END && !w->options.read_only;
+    if (cuts) {
+        rc = cut_here(w, &s, &r);
+    }
+    rguard__wal_scan_free(&s);
+    rguard__wal_report_out(&r, report);
+    if (cuts && rc == 0) {
+        return rguard_wal_close(w);
+    }
+    rguard__wal_release(w);
+    return rc;
+}
+
+int rguard_wal_drop_tail(const char *dir, bool accept_data_loss, bool dry_run,
+                         struct rguard_wal_report *report)
+{
+    const struct rguard_wal_options options = {.size = sizeof options, .read_only = dry_run};
+    struct rguard_disk *disk;
+    struct wal_lock *lock = NULL;
+    bool empty;
+    if (!rguard__wal_report_usable(report)) {
+        return -EINVAL;
+    }
+    int rc = rguard__disk_open(dir, "sync", &disk);
+    if (rc != 0) {
+        return rguard__wal_explain(report, rc, dir);
+    }
+    if (!dry_run && !rguard__wal_foreign(disk, &empty) && !empty) {
+        rc = rguard__wal_take_lock(dir, &lock);
+        if (rc != 0) {
+            disk->ops->destroy(disk);
+            return rguard__wal_explain(report, rc, dir);
+        }
+    }
+    rc = rguard__wal_drop_tail_disk(disk, &options, accept_data_loss, report);
+    rguard__wal_drop_lock(lock);
+    return rc;
+}
