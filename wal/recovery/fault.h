@@ -69,6 +69,17 @@ static inline bool is_strays(const struct wal_fault *f)
     return f->tail && f->pub.first_index == 0;
 }
 
+/* Its file is gone, or no batch could say what the lost ones did. */
+static inline bool is_beyond_repair(const struct wal_fault *f)
+{
+    return f->segment.bytes == 0;
+}
+
+static inline void mark_beyond_repair(struct wal_fault *f)
+{
+    f->segment.bytes = 0;
+}
+
 /* The record's bytes lie in the place. Of an empty one they may be at its very end. */
 static inline bool fault_holds(const struct wal_fault *f, const struct wal_locator *loc)
 {

@@ -262,6 +262,9 @@ bool rguard__wal_bridge(struct wal_scan *s, uint64_t last, uint64_t bytes, uint3
 void rguard__wal_hole(struct wal_scan *s, const uint8_t *batch, const struct wal_batch_header *h);
 /* Lists what is damaged behind the end, unless that is only torn. */
 void rguard__wal_tail_hole(struct wal_scan *s);
+
+/* ---- examine.c ---- */
+
 /* Looks at every damaged place: what is left of which record. */
 int rguard__wal_examine(struct wal_scan *s);
 /* The bytes of the batch with the known header f->h; @bad: one byte per sector, zero. */

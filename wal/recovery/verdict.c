@@ -175,7 +175,7 @@ int rguard__wal_scan_result(const struct wal_scan *s)
 static bool lost_at_the_end(const struct wal_scan *s)
 {
     for (size_t i = 0; i < s->faults.n; i++) {
-        if (s->faults.v[i].segment.bytes == 0 && !s->faults.v[i].tail) {
+        if (is_beyond_repair(&s->faults.v[i]) && !s->faults.v[i].tail) {
             return false;
         }
     }

@@ -160,7 +160,7 @@ static int remember(const rguard_wal *w, struct wal_fault *f)
             last = i > last ? i : last;
         }
     }
-    if (f->h.lsn != 0 || last < first || last - first + 1 == f->n) {
+    if (is_known_batch(f) || last < first || last - first + 1 == f->n) {
         return 0;
     }
     size_t n = (size_t)(last - first + 1);
@@ -265,7 +265,7 @@ static void unknown(struct wal_scan *scan, const struct wal_segment *g, uint64_t
                                   .lsn = lsn,
                                   .bytes = rguard__wal_segment_limit(g) - lsn},
                           .segment = *g};
-    f.segment.bytes = 0;
+    mark_beyond_repair(&f);
     scan->error = rguard__wal_fault_push(&scan->faults, &f) == 0 ? -ENOMEM : scan->error;
 }
 
