@@ -19,7 +19,6 @@ struct wal_damage
 {
     struct wal_fault_list faults;
     struct wal_journal journal;
-    unsigned healing;
     bool hopeless;      /* what no repair brings back is lost: the log is only to be read */
     uint64_t scrub_lsn; /* where the scrubber goes on; 0: at the start */
     struct wal_batch_header scrub_prev; /* the batch before that */

@@ -23,6 +23,41 @@ int rguard__wal_mend_damaged(rguard_wal *w);
 /* Among those that the scrubber has found. */
 int rguard__wal_mend_in_use(rguard_wal *w);
 
+/* ---- collect.c ---- */
+
+/* Judges a peer's record and keeps it, durably; arguments and errors are those of
+ * rguard_wal_repair_put(). *@complete: its place if that waits for no other record, else NULL. */
+int rguard__wal_collect(rguard_wal *w, const struct rguard_wal_record *record, uint64_t prev_term,
+                        uint64_t committed, struct wal_fault **complete);
+/* Takes from the journal what was collected before the log was opened. */
+int rguard__wal_recollect(rguard_wal *w);
+/* @f can be repaired, and has every record that it is known to need. */
+bool rguard__wal_collected(const struct wal_fault *f);
+/* What somebody has vouched for was not what stood in @f: it is asked for again. */
+int rguard__wal_reject(rguard_wal *w, struct wal_fault *f);
+
+/* ---- build.c ---- */
+
+/* The batch for one piece of a damaged place. */
+struct wal_patch
+{
+    const struct wal_piece *piece;
+    uint8_t *buf;
+    struct wal_batch_header h;
+    size_t from, n; /* records of the fault that are in it */
+};
+
+/* The records of @f have room in its place. */
+bool rguard__wal_all_fit(const struct wal_fault *f);
+/* A patch for each piece of @f; the caller frees their buffers in any case. RGUARD_ECHECKSUM,
+ * RGUARD_ETOOBIG: these are not the records that stood there. */
+int rguard__wal_build(rguard_wal *w, const struct wal_fault *f, struct wal_patch patches[2]);
+
+/* ---- rewrite.c ---- */
+
+/* Writes the patches over @f, or zeros over strays. 0: the place is whole. */
+int rguard__wal_rewrite(rguard_wal *w, struct wal_fault *f, const struct wal_patch patches[2]);
+
 /* ---- quarantine.c ---- */
 
 /* Copies what lies at @lsn of @segment and behind it, and the @n segments named in @others. */
