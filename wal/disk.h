@@ -46,9 +46,9 @@ struct rguard_disk_ops
     int (*process)(struct rguard_disk *d, int wait);
     /* Waits for what was started; its callbacks do not run any more. */
     void (*destroy)(struct rguard_disk *d);
-    /* Writes zeros; durable only after sync(). To overwrite them needs no more room. On file systems that
-     * write overwrites elsewhere that holds for files whose first write begins with this, at offset 0; no
-     * bytes are enough. */
+    /* Writes zeros; durable only after sync(). To overwrite them needs no more room. On file
+     * systems that write overwrites elsewhere that holds for files whose first write begins with
+     * this, at offset 0; no bytes are enough. */
     int (*zero)(struct rguard_disk *d, struct rguard_file *f, uint64_t len, uint64_t offset);
     /* Runs fn(user) off the owner's path, then done(user, what fn returned) from process(). At most
      * one at a time, beside at most one write_start(). fn is a short piece of work: it calls this
@@ -65,8 +65,8 @@ struct rguard_disk_ops
     uint64_t (*now_ms)(struct rguard_disk *d);
     /* Bytes for which there is room; NULL, or UINT64_MAX: not known. */
     uint64_t (*room)(struct rguard_disk *d);
-    /* unlink(), with the room given back piece by piece: all at once it holds up every write to the device. Sleeps
-     * about a millisecond for each MiB. NULL: there is only unlink(). */
+    /* unlink(), with the room given back piece by piece: all at once it holds up every write to the
+     * device. Sleeps about a millisecond for each MiB. NULL: there is only unlink(). */
     int (*wear_away)(struct rguard_disk *d, const char *name);
 };
 
@@ -76,8 +76,8 @@ struct rguard_disk
     int uring_error; /* why it is a thread and not io_uring, where no back end was asked for */
 };
 
-/* Opens directory @dir. @backend "uring", "thread", "sync", or NULL: uring, or thread where io_uring
- * is refused. -EINVAL: no such back end. */
+/* Opens directory @dir. @backend "uring", "thread", "sync", or NULL: uring, or thread where
+ * io_uring is refused. -EINVAL: no such back end. */
 int rguard__disk_open(const char *dir, const char *backend, struct rguard_disk **out);
 /* 0, or the error with which io_uring is refused now. */
 int rguard__disk_uring_refused(void);
@@ -91,8 +91,9 @@ int rguard__disk_write_file(struct rguard_disk *d, const char *name, const struc
 int rguard__disk_read_file(struct rguard_disk *d, const char *name, size_t max, void **buf,
                            size_t *len);
 
-/* The same file of @bytes, piece by piece. amend() replaces the first bytes that were added, at most 4096. end() is
- * called in any case: with @status 0 the file gets its name, with an error, which is returned, it is removed. */
+/* The same file of @bytes, piece by piece. amend() replaces the first bytes that were added, at
+ * most 4096. end() is called in any case: with @status 0 the file gets its name, with an error,
+ * which is returned, it is removed. */
 struct rguard_draft;
 int rguard__draft_begin(struct rguard_disk *d, const char *name, uint64_t bytes,
                         struct rguard_draft **out);

@@ -8,7 +8,8 @@
 #include <string.h>
 #include <unistd.h>
 
-/* Whatever refused io_uring: if it was not the ring but the directory, the thread is refused as well. */
+/* Whatever refused io_uring: if it was not the ring but the directory, the thread is refused as
+ * well. */
 static int open_any(const char *dir, struct rguard_disk **out)
 {
     int refused = rguard__disk_uring_open(dir, out);
@@ -36,7 +37,8 @@ static int open_backend(const char *dir, const char *backend, struct rguard_disk
     return strcmp(backend, "sync") == 0 ? rguard__disk_sync_open(dir, out) : -EINVAL;
 }
 
-/* Neither the directory nor a ring or counter gets the number of a standard stream that is closed. */
+/* Neither the directory nor a ring or counter gets the number of a standard stream that is
+ * closed. */
 int rguard__disk_open(const char *dir, const char *backend, struct rguard_disk **out)
 {
     int held[3];

@@ -68,8 +68,8 @@ struct rguard_fp_io *rguard__inject_copy(struct rguard_fp_io *io);
 int rguard__inject_shape(struct rguard_disk *d, struct rguard_file *f, struct rguard_fp_io *io,
                          int action, uint64_t file_bytes, int *status);
 
-/* A synchronous durable write of @io, whose site answered @action (0: nothing fired). Frees the copy
- * of @own, if there is one. */
+/* A synchronous durable write of @io, whose site answered @action (0: nothing fired). Frees the
+ * copy of @own, if there is one. */
 int rguard__inject_write(struct rguard_disk *d, struct rguard_file *f, struct rguard_fp_io *io,
                          const void *own, int action);
 

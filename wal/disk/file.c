@@ -4,7 +4,8 @@
  *     +-- contents, any length --+-- zeros --+-- trailer: magic, CRC, length --+   whole blocks
  *
  * Invariant: a file that bears its name is complete. It is written as "tmp-<name>" and renamed when
- * it is durable; what a process that was killed has left of one is removed before the log needs room.
+ * it is durable; what a process that was killed has left of one is removed before the log needs
+ * room.
  *
  * They go through the same operations as everything else, so that a simulated or failing disk sees
  * them too; those take whole blocks, therefore the trailer. */
@@ -127,7 +128,8 @@ int rguard__draft_add(struct rguard_draft *w, const void *data, size_t len)
     return rc;
 }
 
-/* A CRC is linear: what the first block changes in it is carried to the end as if zeros followed. */
+/* A CRC is linear: what the first block changes in it is carried to the end as if zeros
+ * followed. */
 int rguard__draft_amend(struct rguard_draft *w, const void *head, size_t len)
 {
     static const uint8_t zeros[DISK_BLOCK];

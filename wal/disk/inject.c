@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Durable writes that go wrong on purpose. Invariant: the write that is made in the end is an ordinary
- * one of whole blocks inside the file, so what is on the disk afterwards is what a device that tore,
- * lost or misdirected it would have left, also on the simulator's disk. */
+/* Durable writes that go wrong on purpose. Invariant: the write that is made in the end is an
+ * ordinary one of whole blocks inside the file, so what is on the disk afterwards is what a device
+ * that tore, lost or misdirected it would have left, also on the simulator's disk. */
 #include "wal/disk/disk.h"
 
 #include <errno.h>

@@ -51,8 +51,8 @@ static int dir_of(struct rguard_disk *d)
     return posix_of(d)->dirfd;
 }
 
-/* O_NONBLOCK is for the open alone. On a file that keeps it, io_uring may answer a write with -EAGAIN
- * where the device (encrypted, thin, zram) cannot take it at once, instead of waiting. */
+/* O_NONBLOCK is for the open alone. On a file that keeps it, io_uring may answer a write with
+ * -EAGAIN where the device (encrypted, thin, zram) cannot take it at once, instead of waiting. */
 static int let_wait(int fd)
 {
     int flags = fcntl(fd, F_GETFL);
@@ -202,8 +202,9 @@ int rguard__posix_sync_dir(struct rguard_disk *d)
     return fsync(dir_of(d)) != 0 ? -errno : 0;
 }
 
-/* Its size if nobody else can see the file any more, else 0: a backup may have linked it, or be reading it. The kernel
- * leases only what nobody else has open; its signal about a lease is to be one that ends no process. */
+/* Its size if nobody else can see the file any more, else 0: a backup may have linked it, or be
+ * reading it. The kernel leases only what nobody else has open; its signal about a lease is to be
+ * one that ends no process. */
 static off_t size_if_unseen(int fd)
 {
     struct stat st;
@@ -253,9 +254,9 @@ int rguard__posix_list(struct rguard_disk *d, int (*fn)(void *user, const char *
     return rc;
 }
 
-/* btrfs writes each overwrite elsewhere, so zeros reserve nothing there, except in a file without copy on
- * write. A file can be made one only while it is empty, and not to be compressed. Other file systems
- * refuse the flag, or have no need of it. */
+/* btrfs writes each overwrite elsewhere, so zeros reserve nothing there, except in a file without
+ * copy on write. A file can be made one only while it is empty, and not to be compressed. Other
+ * file systems refuse the flag, or have no need of it. */
 static void overwrite_in_place(int fd)
 {
     int flags;

@@ -46,15 +46,16 @@ int rguard__posix_sync_dir(struct rguard_disk *d);
 int rguard__posix_list(struct rguard_disk *d, int (*fn)(void *user, const char *name), void *user);
 int rguard__posix_zero(struct rguard_disk *d, struct rguard_file *f, uint64_t len, uint64_t offset);
 uint64_t rguard__posix_room(struct rguard_disk *d);
-/* -EFBIG where the write would reach beyond RLIMIT_FSIZE; else 0. The kernel is not asked, because it
- * answers with SIGXFSZ, which ends the process. To be called before any write. */
+/* -EFBIG where the write would reach beyond RLIMIT_FSIZE; else 0. The kernel is not asked, because
+ * it answers with SIGXFSZ, which ends the process. To be called before any write. */
 int rguard__posix_file_limit(uint64_t len, uint64_t offset);
 
 /* ---- fd.c: thread-safe ---- */
 
 /* What open() returned, moved away from the numbers of the standard streams; -1 and errno. */
 int rguard__fd_above_streams(int fd);
-/* Occupies those of the three numbers that are free, until the caller closes them; returns how many. */
+/* Occupies those of the three numbers that are free, until the caller closes them; returns how
+ * many. */
 int rguard__hold_streams(int held[3]);
 
 void rguard__reserve_init(struct disk_posix *d);

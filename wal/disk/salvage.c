@@ -2,7 +2,8 @@
 /* Reading from a device that fails. A read that meets EIO is made again block by block, and a block
  * that meets it sector by sector.
  *
- * Invariant: a bad sector costs nothing but its own bytes, and never looks like the end of a file. */
+ * Invariant: a bad sector costs nothing but its own bytes, and never looks like the end of a
+ * file. */
 #include "wal/disk/disk.h"
 
 #include <errno.h>

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The disk for machines that refuse io_uring: a thread writes, with one pwritev2(RWF_DSYNC) per
  * batch, and a second one, made when it is first needed, does the background work, so that zeroing
- * a segment never stands before a write. Both announce themselves in one eventfd. */
+ * a segment never stands before a write. Both announce themselves in one eventfd. The writer
+ * sleeps between batches: to spin for the next one gains nothing that can be measured. */
 #include "wal/disk/posix.h"
 
 #include <errno.h>

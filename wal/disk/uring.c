@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The io_uring disk: a durable write is one SQE with RWF_DSYNC, never a write linked to an fsync
- * (a short write would break the chain, or worse, be made up for after the sync). Background work is
- * a helper thread's, which is made when the first is asked for; everything else is rare and
+/* The io_uring disk: a durable write is one SQE with RWF_DSYNC, never a write linked to an fsync (a
+ * short write would break the chain, or worse, be made up for after the sync). Background work is a
+ * helper thread's, which is made when the first is asked for; everything else is rare and
  * synchronous.
  *
  * The ring's own descriptor is what an event loop polls: it is readable while completions wait, so
@@ -11,8 +11,9 @@
  *
  * An SQE that could not be submitted stays in the ring, and the next submit would start what its
  * owner was told had failed, on a buffer that may be gone. Where the kernel only lacked memory, the
- * next submission is therefore written over it: waiting submits nothing, and the kernel reads an SQE
- * when it takes it. Any other failure was the ring's last submit; what is in flight still completes. */
+ * next submission is therefore written over it: waiting submits nothing, and the kernel reads an
+ * SQE when it takes it. Any other failure was the ring's last submit; what is in flight still
+ * completes. */
 #include "wal/disk/posix.h"
 
 #include <raftguard/testing.h>
@@ -200,8 +201,8 @@ static const struct rguard_disk_ops uring_ops = {
 };
 
 /* A write like those of the log, but of nothing: a process may be allowed to make a ring and not to
- * use it, and the first kernels with io_uring do not know the request. The counter does not block, so
- * the kernel needs no worker for it. */
+ * use it, and the first kernels with io_uring do not know the request. The counter does not block,
+ * so the kernel needs no worker for it. */
 static int try_ring(struct io_uring *ring)
 {
     static const eventfd_t nothing;

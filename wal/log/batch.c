@@ -299,9 +299,9 @@ static bool put_off(rguard_wal *w, int err)
     return true;
 }
 
-/* The next batch has no room on the disk, or has waited too long. Everything queued goes back to its owners, unless
- * something of it has happened already: a request of which a part is durable, or a truncation, which
- * readers have seen. */
+/* The next batch has no room on the disk, or has waited too long. Everything queued goes back to
+ * its owners, unless something of it has happened already: a request of which a part is durable, or
+ * a truncation, which readers have seen. */
 static bool refuse_queue(rguard_wal *w, int err)
 {
     if (w->poisoned != 0 || (!is_full(err) && !is_lack(err) && !goes_on())) {

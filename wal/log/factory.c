@@ -291,8 +291,8 @@ static bool spare_is_due(const rguard_wal *w)
     return w->factory.waiting || (w->end - current->first_lsn) >= current->bytes / 4;
 }
 
-/* Appends queue behind zeros at the disk. So these are spread out, and keep just twice the pace of the log: the spare is
- * ready when three quarters of the current segment are used. */
+/* Appends queue behind zeros at the disk. So these are spread out, and keep just twice the pace of
+ * the log: the spare is ready when three quarters of the current segment are used. */
 static bool pauses(const rguard_wal *w)
 {
     const struct wal_factory *f = &w->factory;

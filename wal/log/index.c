@@ -8,7 +8,8 @@
  *
  * Room is reserved when an append is queued, so that nothing can fail once its bytes are on disk.
  * It grows by a chunk, never by copying what is there: an append that finds the index full waits
- * for one malloc, however long the log is. A chunk whose records were dropped goes to the other end. */
+ * for one malloc, however long the log is. A chunk whose records were dropped goes to the other
+ * end. */
 #include "wal/log/index.h"
 
 #include <raftguard/testing.h>

@@ -7,7 +7,8 @@
  *     rguard_wal_append() --> queue --> one batch in flight --> done --> callbacks
  *            append.c                        batch.c                      append.c
  *
- * process.c keeps this going. How a directory becomes such a log is the room recovery's business. */
+ * process.c keeps this going. How a directory becomes such a log is the room recovery's
+ * business. */
 #include "wal/log/factory.h"
 #include "wal/log/index.h"
 #include "wal/log/queue.h"

@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Term and vote, what a member must not forget beside them, and the few facts about the log that are not in it. Invariant: of the four slots
- * the two of the newest generation were written one after the other, each durably, before anybody
- * was told; so a crash damages at most one, and a pair that is damaged as a whole was rotten. Then
- * the older pair is not an answer: it may hold an older vote.
+/* Term and vote, what a member must not forget beside them, and the few facts about the log that
+ * are not in it. Invariant: of the four slots the two of the newest generation were written one
+ * after the other, each durably, before anybody was told; so a crash damages at most one, and a
+ * pair that is damaged as a whole was rotten. Then the older pair is not an answer: it may hold an
+ * older vote.
  *
  *     slot 0   slot 1   slot 2   slot 3
  *     [ generation 2k ] [ generation 2k+1 ]
- */
+ *  */
 #include "wal/log/log.h"
 
 #include <raftguard/failpoint.h>

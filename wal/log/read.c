@@ -65,7 +65,8 @@ static int64_t fetch_sectors(rguard_wal *w, const struct wal_locator *loc, uint6
         got = bad[i] ? -EIO : got;
     }
     free(bad);
-    /* What is behind the record is not kept: some of it may be zeros that stand for a bad sector. */
+    /* What is behind the record is not kept: some of it may be zeros that stand for a bad
+     * sector. */
     int64_t wanted = (int64_t)(loc->lsn + loc->len - from);
     return got > wanted ? wanted : got;
 }

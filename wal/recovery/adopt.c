@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A handle takes over what a scan has found. Where there is no log, one is made. A log that is whole
- * is tidied up: a torn tail goes, and so do files that were in the making; a header or a vote of
- * which one copy is bad is written anew. A damaged log is taken as it is.
+/* A handle takes over what a scan has found. Where there is no log, one is made. A log that is
+ * whole is tidied up: a torn tail goes, and so do files that were in the making; a header or a vote
+ * of which one copy is bad is written anew. A damaged log is taken as it is.
  *
  * Invariant: no byte of a log changes unless the verdict is CLEAN_END or TORN_TAIL, and then none
  * of a batch that belongs to it. */

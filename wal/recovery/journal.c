@@ -8,8 +8,8 @@
  *     COMMIT       the place at `lsn` is going to be as the items since the last COMMIT say
  *     RESOLVED     it is
  *
- * Invariant: items are appended one durable write after the other, and what is behind the first
- * one that is not good was never there. So a crash leaves the damage, or a COMMIT that the next open
+ * Invariant: items are appended one durable write after the other, and what is behind the first one
+ * that is not good was never there. So a crash leaves the damage, or a COMMIT that the next open
  * carries out once more: it writes the same bytes to the same places. And what is owed is evidence
  * for recovery like an acknowledged address: a log with half of its damage repaired is damaged. */
 #include "wal/recovery/recovery.h"

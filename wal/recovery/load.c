@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Files into memory, for recovery.
  *
- *     segment k    | walked | in s->buf | being read |         |        segment k + 1  | being read |
- *                           ^ as far as the walk needs it                              ^ when k is there
+ *     segment k       | walked | in s->buf | being read |          |
+ *     segment k + 1   | being read, once k is there |              |
  *
  * Happy path: the walk takes a piece right behind the disk, and while it does the next one is read,
  * by the disk's background thread, so that neither waits for the other for long. A disk without

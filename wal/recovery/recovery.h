@@ -9,7 +9,8 @@
  *
  * A flipped bit in a segment, for one: the batch fails its checksum (walk.c), its sector is neither
  * zero nor stale (gap.c), and a valid batch lies behind it and tells what it held (faults.c). So it
- * was acknowledged, and the verdict is CORRUPT: the log is refused, or opened for the room repair. */
+ * was acknowledged, and the verdict is CORRUPT: the log is refused, or opened for the room
+ * repair. */
 #include "wal/log/log.h"
 #include "wal/recovery/journal.h"
 #include "wal/recovery/scan.h"

@@ -3,8 +3,8 @@
  *
  * directory -> meta -> header of every segment -> every block of every segment (walk.c).
  *
- * Invariant: memory is bounded by the two largest segment files, LOST_MAX and the index, whatever the
- * files say. */
+ * Invariant: memory is bounded by the two largest segment files, LOST_MAX and the index, whatever
+ * the files say. */
 #include "wal/recovery/recovery.h"
 
 #include <errno.h>

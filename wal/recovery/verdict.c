@@ -100,8 +100,8 @@ static const struct row verdicts[] = {
      "nothing was changed; it may have been acknowledged: see what `rguard-wal repair` says"},
 
     /* Every damaged sector is zero or what was there before: what an interrupted write leaves. Was
-     * never acknowledged, unless rot imitates a tear; see wal.h, "what no local log can know". Stale
-     * blocks beside it do not make it whole. */
+     * never acknowledged, unless rot imitates a tear; see wal.h, "what no local log can know".
+     * Stale blocks beside it do not make it whole. */
     {WAL_C_TORN, RGUARD_WAL_TORN_TAIL, WAL_C_STALE, dropped},
 
     /* Whole batches of an earlier epoch up to the end: the file was used before. */
@@ -170,8 +170,8 @@ int rguard__wal_scan_result(const struct wal_scan *s)
     return s->error != 0 ? s->error : errors[rguard__wal_verdict(s->conditions, NULL)];
 }
 
-/* A segment is lost, and it is not a stretch between two that are there: what its batches did to the
- * records before it nobody can tell. */
+/* A segment is lost, and it is not a stretch between two that are there: what its batches did to
+ * the records before it nobody can tell. */
 static bool lost_at_the_end(const struct wal_scan *s)
 {
     for (size_t i = 0; i < s->faults.n; i++) {
@@ -182,7 +182,8 @@ static bool lost_at_the_end(const struct wal_scan *s)
     return (s->conditions & WAL_C_SEGMENT) != 0;
 }
 
-/* Not when nobody knows whose it is, what was voted, or which of two contradicting batches is true. */
+/* Not when nobody knows whose it is, what was voted, or which of two contradicting batches is
+ * true. */
 bool rguard__wal_openable(const struct wal_scan *s)
 {
     const uint32_t never =
@@ -208,8 +209,8 @@ static const struct wal_finding *finding(const struct wal_scan *s)
     return row->condition == 0 ? &none : &s->found[__builtin_ctz(row->condition)];
 }
 
-/* The records of the damaged place that a finding is about, or of the first one, together with those
- * of the places that join on to it. */
+/* The records of the damaged place that a finding is about, or of the first one, together with
+ * those of the places that join on to it. */
 static void damaged_range(const struct wal_scan *s, const struct wal_finding *f,
                           struct rguard_wal_report *r)
 {

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Damage among records that a snapshot has is no loss: the log gives them up, and is whole.
  *
- * Invariant: nothing is written unless the snapshot covers every record that is missing. The new base is durable first;
- * from then on nobody misses them, and every open goes on with what is left to mend, as it does after a crash. */
+ * Invariant: nothing is written unless the snapshot covers every record that is missing. The new
+ * base is durable first; from then on nobody misses them, and every open goes on with what is left
+ * to mend, as it does after a crash. */
 #include "wal/repair/repair.h"
 
 #include <errno.h>

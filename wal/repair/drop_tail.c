@@ -3,7 +3,8 @@
  *
  * Invariant: before a byte goes, a copy of it is durable in "quarantine-<lsn>", and the metadata
  * says that the log may end there. Files go last to first, so that a crash leaves no gap; the rest
- * is zeroed behind the cut. Until all of that is done the log is as damaged as it was, or is cut. */
+ * is zeroed behind the cut. Until all of that is done the log is as damaged as it was, or is
+ * cut. */
 #include "wal/repair/repair.h"
 
 #include <errno.h>
@@ -84,7 +85,8 @@ static size_t files_behind(const struct wal_scan *s, const struct wal_cut *cut, 
     return s->n_sequences - i;
 }
 
-/* The metadata lets the log end at the cut, and remembers what a member may have forgotten by it. */
+/* The metadata lets the log end at the cut, and remembers what a member may have forgotten by
+ * it. */
 static int permit(rguard_wal *w, const struct wal_cut *cut, bool acked)
 {
     struct wal_meta next = w->meta;

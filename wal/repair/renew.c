@@ -1,16 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* New metadata for a log that has lost its own, and is otherwise whole.
  *
- * Term and vote cannot be found again: whoever goes on with them may vote twice in one term. So this is for a node that becomes
- * a cluster of its own (rguard-recover), with a term above the last record's, where no old vote counts.
+ * Term and vote cannot be found again: whoever goes on with them may vote twice in one term. So
+ * this is for a node that becomes a cluster of its own (rguard-recover), with a term above the last
+ * record's, where no old vote counts.
  *
- * Invariant: the log is looked at as if the new metadata were there already; only if it is whole then they are written. */
+ * Invariant: the log is looked at as if the new metadata were there already; only if it is whole
+ * then they are written. */
 #include "wal/repair/repair.h"
 
 #include <errno.h>
 #include <string.h>
 
-/* What the log itself says. The records of the first segment that had been given up are back: they are older. */
+/* What the log itself says. The records of the first segment that had been given up are back: they
+ * are older. */
 static void gather(const struct wal_scan *s, struct wal_meta *m)
 {
     *m = (struct wal_meta){.node_id = s->meta.node_id,

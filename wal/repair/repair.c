@@ -5,13 +5,13 @@
  *      survived of it, and kept in the journal (collect.c).
  *   2. Mend: when none is missing, the batch is built again (build.c), written over the damage and
  *      read back (rewrite.c).
- *   3. Finish: when no place is left, the journal goes, and a log that was opened damaged is scanned
- *      again. If it is whole, it takes appends.
+ *   3. Finish: when no place is left, the journal goes, and a log that was opened damaged is
+ *      scanned again. If it is whole, it takes appends.
  *
- * For example, a bit has flipped in record 8, in a batch that holds 7 to 9. A peer's record 8 is put,
- * and has the term, length and CRC that the table of the batch remembers (1). With 7 and 9 from the
- * disk the batch comes out with the header that it had, so it is the same to the bit, and is written
- * (2). There was no other damage, and the scan finds a clean log (3).
+ * For example, a bit has flipped in record 8, in a batch that holds 7 to 9. A peer's record 8 is
+ * put, and has the term, length and CRC that the table of the batch remembers (1). With 7 and 9
+ * from the disk the batch comes out with the header that it had, so it is the same to the bit, and
+ * is written (2). There was no other damage, and the scan finds a clean log (3).
  *
  * Had the bit flipped in the header, no record would be missing. Such places wait for nobody: they
  * start at step 2, after an open or when the scrubber has found them.
@@ -100,8 +100,8 @@ static int mend(rguard_wal *w, struct wal_fault *f)
 
 /* ---- 3. finish ---- */
 
-/* The first place that is not whole, or NULL. Strays come last: one of them may be all that is known
- * of the place that it was meant for. */
+/* The first place that is not whole, or NULL. Strays come last: one of them may be all that is
+ * known of the place that it was meant for. */
 static struct wal_fault *first_left(const rguard_wal *w)
 {
     struct wal_fault *strays = NULL;
@@ -156,8 +156,8 @@ static bool waits_for_nobody(const rguard_wal *w, const struct wal_fault *f)
     return rguard__wal_collected(f) && (!is_strays(f) || first_left(w) == f);
 }
 
-/* One pass over the list of faults. When more damage comes to light, the new list gets a pass of its
- * own first. A place whose records turn out wrong stays as damaged as it is. */
+/* One pass over the list of faults. When more damage comes to light, the new list gets a pass of
+ * its own first. A place whose records turn out wrong stays as damaged as it is. */
 int rguard__wal_mend_damaged(rguard_wal *w)
 {
     int rc = rguard__wal_recollect(w);

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Finding rot before a restart does, in a log that is in use.
  *
- * It follows the chain: each batch must be valid where it lies and name the one before it, so that a
- * batch that is gone is noticed although the zeros in its place look like the end of a segment.
+ * It follows the chain: each batch must be valid where it lies and name the one before it, so that
+ * a batch that is gone is noticed although the zeros in its place look like the end of a segment.
  *
  * Invariant: only acknowledged batches are looked at; nothing is ever in flight there. What the
  * index in memory knows of a record is its identity, also when nothing of it is left on disk. */
@@ -110,7 +110,8 @@ static int fetch(struct scrub *s, uint64_t lsn, size_t need)
     return 0;
 }
 
-/* A valid batch at @lsn that follows the one before it. 0, -EIO when there is none, another error. */
+/* A valid batch at @lsn that follows the one before it. 0, -EIO when there is none, another
+ * error. */
 static int check(struct scrub *s, const struct wal_segment *g, uint64_t lsn,
                  struct wal_batch_header *h)
 {

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rguard-wal import: what export took out of a log goes back to its end. Invariant: a record gets in
- * only as it came out, and only where it continues the log; the first one that does not ends it. */
+/* rguard-wal import: what export took out of a log goes back to its end. Invariant: a record gets
+ * in only as it came out, and only where it continues the log; the first one that does not ends
+ * it. */
 #include "wal/tool/tool.h"
 
 #include <raftguard/crc32c.h>

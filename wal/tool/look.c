@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rguard-wal verify and dump. Invariant: they take no lock and write nothing, so they may run beside
- * a replica; what only looks like damage because it is being written is told apart by scanning
- * again. */
+/* rguard-wal verify and dump. Invariant: they take no lock and write nothing, so they may run
+ * beside a replica; what only looks like damage because it is being written is told apart by
+ * scanning again. */
 #include "wal/tool/tool.h"
 
 #include <errno.h>

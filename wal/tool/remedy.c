@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* What to do about a damaged log: verify says it, repair says it of what it could not mend.
  *
- * Invariant: a cut is named only where records are missing, and with what can be saved before it. */
+ * Invariant: a cut is named only where records are missing, and with what can be saved before
+ * it. */
 #include "wal/tool/tool.h"
 
 #include <raftguard/testing.h>

@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rguard-wal: looks at logs, repairs them, takes records out of them and back, and makes them for tests.
+/* rguard-wal: looks at logs, repairs them, takes records out of them and back, and makes them for
+ * tests.
  *
- * Invariant: the only commands that change a log with a node's id are repair, whose --drop-tail alone takes
- * a record away, and import, which puts back what was taken out. verify, dump and export do not even take the lock. The exit code is the verdict (the table in usage()). */
+ * Invariant: the only commands that change a log with a node's id are repair, whose --drop-tail
+ * alone takes a record away, and import, which puts back what was taken out. verify, dump and
+ * export do not even take the lock. The exit code is the verdict (the table in usage()). */
 #include "wal/tool/tool.h"
 
 #include <raftguard/failpoint.h>

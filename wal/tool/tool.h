@@ -52,8 +52,8 @@ int tool_export(const struct tool_args *a);
 int tool_import(const struct tool_args *a);
 int tool_fill(const struct tool_args *a);
 
-/* Opens a log, lets something append to it, closes it and says what has become of it. Each of the two
- * returns the exit code. */
+/* Opens a log, lets something append to it, closes it and says what has become of it. Each of the
+ * two returns the exit code. */
 typedef int (*tool_open_log)(const struct tool_args *a, rguard_wal **w);
 typedef int (*tool_append_to)(rguard_wal *w, const struct tool_args *a);
 int tool_append(const struct tool_args *a, tool_open_log open_log, tool_append_to append_to);
@@ -146,7 +146,8 @@ void tool_json_string(const char *key, const char *text, const char *after);
 /* "s", or nothing for one. */
 const char *tool_plural(uint64_t n);
 
-/* From here on SIGINT and SIGTERM only set the flag, so that a command can leave things in order. */
+/* From here on SIGINT and SIGTERM only set the flag, so that a command can leave things in
+ * order. */
 extern volatile sig_atomic_t tool_interrupted;
 void tool_catch_interrupts(void);
 
