@@ -281,7 +281,7 @@ $(B)/bin/rguard-bench: $(BENCH_OBJ) $(B)/libraftguard.a
 	$(call link,$(BENCH_OBJ),$(if $(HAVE_FIU),-lfiu) -lm)
 
 # A target is linked with libFuzzer, or with a driver that replays a corpus.
-FUZZ_OBJ := $(patsubst %,$(B)/obj/tests/sim/%.o,disk_sim disk_sim_mount image) $(B)/obj/examples/kv/resp.o
+FUZZ_OBJ := $(patsubst %,$(B)/obj/tests/sim/%.o,disk_sim disk_sim_mount dump) $(B)/obj/examples/kv/resp.o
 $(B)/fuzz/%: $(B)/obj/tests/fuzz/%.o $(FUZZ_OBJ) $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	$(call link,-fsanitize=fuzzer $< $(FUZZ_OBJ))

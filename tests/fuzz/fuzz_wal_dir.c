@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A whole log directory (tests/sim/image.h), opened read-only and for writing, all of it read, and
+/* A whole log directory (tests/sim/dump.h), opened read-only and for writing, all of it read, and
  * used. Byte 0: 1 switches checksums off, so that what only a checksum keeps away is met as well.
  *
  * With checksums on, a log that opens must go on as one: it takes appends, closes, and is CLEAN_END
  * afterwards. Without, it must only survive. */
 #include "disk_sim.h"
+#include "dump.h"
 #include "fuzz.h"
-#include "image.h"
 #include "wal/repair/repair.h"
 
 #include <stdlib.h>

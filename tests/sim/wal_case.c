@@ -3,7 +3,7 @@
  * IMAGE_CASES cases in a row, because making one costs more than judging one. */
 #include "wal_case.h"
 
-#include "image.h"
+#include "dump.h"
 #include "wal_scrub.h"
 
 #include <raftguard/testing.h>

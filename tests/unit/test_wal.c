@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The log as its owner sees it: append, read, truncate, reset, reopen, metadata. Every test runs on
  * every back end. */
-#include "test_wal_util.h"
+#include "tests/lib/wal/fixture.h"
 
 #include "wal/log/format.h"
 

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Damaged directories that have no home in the other groups; the table in wal/README.md says where
  * each case of the matrix is. Each asserts the verdict, and that a refused log has not changed. */
-#include "test_wal_disk.h"
-#include "test_wal_log.h"
+#include "tests/lib/wal/fault_disk.h"
+#include "tests/lib/wal/sample.h"
 
 #include <sys/resource.h>
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Logs that are opened with their damage, and logs that are cut before it. */
-#include "test_wal_log.h"
+#include "tests/lib/wal/sample.h"
 
 #define MAX_FAULTS 16
 

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Where segments come from and go to: made off the append path, waited for in the queue, recycled,
  * and what happens when there is no room for them. */
-#include "test_wal_disk.h"
+#include "tests/lib/wal/fault_disk.h"
 
 #include <sched.h>
 #include <signal.h>

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* What the log does while the disk fails, the process is killed, or the kernel says no. */
-#include "test_wal_disk.h"
+#include "tests/lib/wal/fault_disk.h"
 
 #include <linux/audit.h>
 #include <linux/filter.h>

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Encoding and checking of single batches and headers, without files. */
-#include "test_wal_util.h"
+#include "tests/lib/wal/fixture.h"
 
 #include "wal/log/format.h"
 

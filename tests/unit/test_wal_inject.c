@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Failpoints in the way of durable writes: what the disk holds afterwards is what such a device would
  * have left, what the writer is told is what such a device would have said, and opening finds it. */
-#include "test_wal_util.h"
+#include "tests/lib/wal/fixture.h"
 
 #include <raftguard/failpoint.h>
 

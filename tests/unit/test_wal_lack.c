@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* What the process or the machine is short of: descriptors, memory, room, standard streams. */
-#include "test_wal_disk.h"
+#include "tests/lib/wal/fault_disk.h"
 
 #include "wal/disk/posix.h"
 

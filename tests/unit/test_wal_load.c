@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Segments of more than one piece, read ahead of the walk: nothing is lost, taken twice or believed
  * too early at the seams, wherever the damage is. */
-#include "test_wal_disk.h"
+#include "tests/lib/wal/fault_disk.h"
 
 #include <sys/syscall.h>
 

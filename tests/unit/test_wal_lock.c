@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* One process writes: whatever becomes of the file `lock`, and of the children of the one that did. */
-#include "test_wal_disk.h"
+#include "tests/lib/wal/fault_disk.h"
 
 #include <signal.h>
 #include <sys/file.h>

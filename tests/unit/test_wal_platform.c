@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* What kernels, containers and file systems differ in. */
-#include "test_wal_disk.h"
+#include "tests/lib/wal/fault_disk.h"
 
 #include "lab.h"
 

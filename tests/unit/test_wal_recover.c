@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Recovery against damaged directories. Every case asserts the verdict and, where the log is
  * refused, that not one byte of any file has changed. */
-#include "test_wal_log.h"
+#include "tests/lib/wal/sample.h"
 
 #include <sys/resource.h>
 #include <sys/wait.h>

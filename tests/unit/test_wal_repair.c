@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Damaged records are put back, and nothing else is. */
-#include "test_wal_disk.h"
-#include "test_wal_put.h"
+#include "tests/lib/wal/fault_disk.h"
+#include "tests/lib/wal/peer.h"
 
 /* ---- identity known ---- */
 

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Rot under a log that is in use: found, named from memory, repaired, and the log goes on. */
-#include "test_wal_disk.h"
-#include "test_wal_log.h"
+#include "tests/lib/wal/fault_disk.h"
+#include "tests/lib/wal/sample.h"
 
 #define MAX_FAULTS 16
 

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The end of the log is lost: what may have been in it, and who says so. */
-#include "test_wal_disk.h"
-#include "test_wal_put.h"
+#include "tests/lib/wal/fault_disk.h"
+#include "tests/lib/wal/peer.h"
 
 /* The last batch is garbage from its first byte on; nothing is behind it. Its records, however many
  * there were, are those that a peer has committed. */

@@ -6,7 +6,7 @@
 
 /* A directory in few bytes, for fuzzers: zeros cost nothing.
  *
- *     file ...    file = name u8, sectors u16, runs        name: see image.c
+ *     file ...    file = name u8, sectors u16, runs        name: see dump.c
  *     runs        skip u16 (zero bytes before it), len u16, bytes; skip 0xffff ends the file
  *
  * Little endian. Any bytes are a directory: what does not add up is left out, no file is longer

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Directories to and from a sparse encoding. Invariant: loading never reads beyond the input and
  * never allocates more than IMAGE_FILES files of IMAGE_FILE_MAX. */
-#include "image.h"
+#include "dump.h"
 
 #include <raftguard/testing.h>
 

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef RGUARD_TEST_WAL_DISK_H
-#define RGUARD_TEST_WAL_DISK_H
+#ifndef RGUARD_TEST_WAL_FAULT_DISK_H
+#define RGUARD_TEST_WAL_FAULT_DISK_H
 
 /* A disk that fails on purpose, around a real one, for the groups test_wal_faults and
  * test_wal_factory. */
-#include "test_wal_util.h"
+#include "tests/lib/wal/fixture.h"
 
 #include "wal/repair/repair.h"
 

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef RGUARD_TEST_WAL_PUT_H
-#define RGUARD_TEST_WAL_PUT_H
+#ifndef RGUARD_TEST_WAL_PEER_H
+#define RGUARD_TEST_WAL_PEER_H
 
 /* Opening a log with its damage and putting records back: what test_wal_repair.c and test_wal_tail.c
  * share. */
-#include "test_wal_log.h"
+#include "tests/lib/wal/sample.h"
 
 #define MAX_FAULTS 16
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef RGUARD_TEST_WAL_UTIL_H
-#define RGUARD_TEST_WAL_UTIL_H
+#ifndef RGUARD_TEST_WAL_FIXTURE_H
+#define RGUARD_TEST_WAL_FIXTURE_H
 
 /* What the groups test_wal*.c share: temporary directories, records whose contents follow from
  * their index and term, and logs that are written and read back in one call. */

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef RGUARD_TEST_WAL_LOG_H
-#define RGUARD_TEST_WAL_LOG_H
+#ifndef RGUARD_TEST_WAL_SAMPLE_H
+#define RGUARD_TEST_WAL_SAMPLE_H
 
 /* A small log with a known layout, to be damaged: what test_wal_recover.c and test_wal_repair.c
  * share. */
-#include "test_wal_util.h"
+#include "tests/lib/wal/fixture.h"
 
 #include "wal/repair/repair.h"
 
