@@ -188,9 +188,8 @@ static int raft_uv_write(const char *dir, enum fault fault, struct state *out)
     if (rv == 0) {
         rv = node_bootstrap(out);
     }
-    if (rv == 0) {
-        rv = raft_start(&node.raft);
-        rv = rv != 0 ? fail(out, "raft_start", rv, raft_errmsg(&node.raft)) : 0;
+    if (rv == 0 && (rv = raft_start(&node.raft)) != 0) {
+        rv = fail(out, "raft_start", rv, raft_errmsg(&node.raft));
     }
     while (rv == 0 && raft_last_index(&node.raft) < RECORDS) {
         rv = apply_one(out);

@@ -143,9 +143,10 @@ static int damage_metadata(const char *dir)
     for (uint32_t i = 0; i < WAL_META_SLOTS && rc == 0; i++) {
         if (m[i].generation == newest) {
             rc = file_flip(dir, "meta", i * WAL_BLOCK + offsetof(struct wal_meta, term), 3);
-            rc = rc != 0
-                     ? rc
-                     : file_flip(dir, "meta", i * WAL_BLOCK + offsetof(struct wal_meta, vote), 3);
+            if (rc != 0) {
+                return rc;
+            }
+            rc = file_flip(dir, "meta", i * WAL_BLOCK + offsetof(struct wal_meta, vote), 3);
         }
     }
     return rc;

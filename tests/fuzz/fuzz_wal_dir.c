@@ -124,7 +124,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     }
     bool checked = (data[0] & 1) == 0;
     (void)putenv(checked ? on : off);
-    struct sim_disk *disk = image_load(data + 1, size - 1);
+    struct sim_disk *disk = dump_load(data + 1, size - 1);
     look(disk);
     struct sim_disk *copy = sim_disk_clone(disk, 1);
     look_at_damage(copy);

@@ -105,7 +105,7 @@ struct pending *sim__remember(struct sim_disk *s, struct inode *in, uint64_t off
 }
 
 /* The range holds what it holds now, whatever else is lost. */
-static void settle_range(struct inode *in, uint64_t offset, size_t len)
+static void persist_range(struct inode *in, uint64_t offset, size_t len)
 {
     for (struct pending *p = in->oldest; p != NULL; p = p->newer) {
         uint64_t from = p->offset > offset ? p->offset : offset;
@@ -121,14 +121,14 @@ static void settle_range(struct inode *in, uint64_t offset, size_t len)
 }
 
 /* A write is durable. */
-void sim__settle_write(struct inode *in, struct pending *p)
+void sim__persist_write(struct inode *in, struct pending *p)
 {
     struct pending **at = &in->oldest;
     while (*at != p) {
         at = &(*at)->newer;
     }
     *at = p->newer;
-    settle_range(in, p->offset, p->len);
+    persist_range(in, p->offset, p->len);
     if (p->offset + p->len > in->stable_size) {
         in->stable_size = (size_t)(p->offset + p->len);
     }
@@ -136,7 +136,7 @@ void sim__settle_write(struct inode *in, struct pending *p)
 }
 
 /* All is durable but what is in flight past the kernel's knowledge. */
-void sim__settle_inode(struct inode *in)
+void sim__persist_inode(struct inode *in)
 {
     struct pending **at = &in->oldest;
     while (*at != NULL) {
@@ -146,7 +146,7 @@ void sim__settle_inode(struct inode *in)
             continue;
         }
         *at = p->newer;
-        settle_range(in, p->offset, p->len);
+        persist_range(in, p->offset, p->len);
         if (p->offset + p->len > in->stable_size) {
             in->stable_size = (size_t)(p->offset + p->len);
         }
@@ -541,7 +541,7 @@ void sim_file_resize(struct sim_disk *s, const char *file, size_t size)
 {
     struct entry *e = sim__find(&s->visible, file);
     if (e != NULL) {
-        sim__settle_inode(e->inode);
+        sim__persist_inode(e->inode);
         sim__resize(s, e->inode, size);
         e->inode->stable_size = size;
         /* A file that grows again has other sectors there. */

@@ -135,7 +135,7 @@ static void misdirect(struct sim_disk *s, struct write *w, const void *buf, size
     uint64_t offset = sim_below(&s->random, blocks) * 4096;
     struct write elsewhere = {sim__get(in), NULL, 0};
     store(s, &elsewhere, buf, len, offset, SIZE_MAX / SIM_SECTOR, 256);
-    sim__settle_write(in, elsewhere.pending);
+    sim__persist_write(in, elsewhere.pending);
     sim__put(s, in);
     w->pending = NULL;
 }
@@ -190,7 +190,7 @@ static int write_end(struct sim_disk *s, struct write *w, const void *buf, size_
     if (w->pending != NULL) {
         w->pending->in_flight = false;
         if (w->status == 0 && !RGUARD_TEST_OFF("no_sync")) {
-            sim__settle_write(w->inode, w->pending);
+            sim__persist_write(w->inode, w->pending);
         }
     }
     struct sim_event e = {SIM_WRITE, true, sim__name_of(s, w->inode), offset, len, buf, w->status};
@@ -293,7 +293,7 @@ static int sim_sync(struct rguard_disk *d, struct rguard_file *f)
     if (sim__strikes(s, SIM_SYNC, &kind)) {
         rc = kind == SIM_EIO ? -EIO : 0;
     } else if (!RGUARD_TEST_OFF("no_sync")) {
-        sim__settle_inode(in);
+        sim__persist_inode(in);
     }
     tell(s, SIM_SYNC, true, sim__name_of(s, in), rc);
     return rc;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Directories to and from a sparse encoding. Invariant: loading never reads beyond the input and
- * never allocates more than IMAGE_FILES files of IMAGE_FILE_MAX. */
+ * never allocates more than DUMP_FILES files of DUMP_FILE_MAX. */
 #include "dump.h"
 
 #include <raftguard/testing.h>
@@ -66,17 +66,17 @@ static size_t load_runs(const uint8_t *data, size_t len, uint8_t *file, size_t s
     return len - in;
 }
 
-struct sim_disk *image_load(const uint8_t *data, size_t len)
+struct sim_disk *dump_load(const uint8_t *data, size_t len)
 {
     struct sim_disk *s = sim_disk_new(1);
-    uint8_t *file = malloc(IMAGE_FILE_MAX);
+    uint8_t *file = malloc(DUMP_FILE_MAX);
     RGUARD_ASSERT(file != NULL);
-    for (unsigned n = 0; n < IMAGE_FILES && len >= 3; n++) {
+    for (unsigned n = 0; n < DUMP_FILES && len >= 3; n++) {
         char name[32];
         bool known = name_text(data[0], name);
         size_t size = u16(data + 1) * (size_t)512;
-        size = size < IMAGE_FILE_MAX ? size : IMAGE_FILE_MAX;
-        memset(file, 0, IMAGE_FILE_MAX);
+        size = size < DUMP_FILE_MAX ? size : DUMP_FILE_MAX;
+        memset(file, 0, DUMP_FILE_MAX);
         size_t left = load_runs(data + 3, len - 3, file, size);
         if (known) {
             sim_file_put(s, name, file, size);
@@ -151,7 +151,7 @@ static void save_file(struct out *o, const uint8_t *p, size_t size)
     add16(o, END);
 }
 
-uint8_t *image_save(const struct sim_disk *s, size_t *len)
+uint8_t *dump_save(const struct sim_disk *s, size_t *len)
 {
     struct out o = {0};
     const char *name;
@@ -159,7 +159,7 @@ uint8_t *image_save(const struct sim_disk *s, size_t *len)
         size_t size;
         const uint8_t *data = sim_file(s, name, &size);
         int id = name_id(name);
-        if (id < 0 || size > IMAGE_FILE_MAX) {
+        if (id < 0 || size > DUMP_FILE_MAX) {
             continue;
         }
         uint8_t byte = (uint8_t)id;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The classes of cases. Damage at rest needs a log to damage: an image is used for
- * IMAGE_CASES cases in a row, because making one costs more than judging one. */
+/* The classes of cases. Damage at rest needs a log to damage: an original is used for
+ * ORIGINAL_CASES cases in a row, because making one costs more than judging one. */
 #include "wal_case.h"
 
 #include "dump.h"
@@ -13,10 +13,10 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define IMAGE_CASES 128u
-#define LIVES       4u
+#define ORIGINAL_CASES 128u
+#define LIVES          4u
 
-struct case_image
+struct case_original
 {
     uint64_t key;
     struct sim_disk *disk;
@@ -205,25 +205,25 @@ static int run_crash(struct case_run *c)
 
 /* ---- damage at rest ---- */
 
-static int make_image(struct case_run *c, uint64_t key)
+static int make_original(struct case_run *c, uint64_t key)
 {
     struct trace t = {.run = c, .random = sim_fork(c->seed ^ 0x1a6e, key)};
-    c->image = c->image != NULL ? c->image : calloc(1, sizeof *c->image);
-    RGUARD_ASSERT(c->image != NULL);
-    sim_disk_free(c->image->disk);
+    c->original = c->original != NULL ? c->original : calloc(1, sizeof *c->original);
+    RGUARD_ASSERT(c->original != NULL);
+    sim_disk_free(c->original->disk);
     int rc = trace_run(&t, false);
-    c->image->disk = t.life.disk;
-    c->image->model = *t.model;
-    c->image->key = key;
+    c->original->disk = t.life.disk;
+    c->original->model = *t.model;
+    c->original->key = key;
     free(t.model);
     return rc;
 }
 
 /* For the corpus of a fuzzer: a byte of flags, then the directory. */
-static void export_image(const struct sim_disk *disk, const char *path)
+static void export_dump(const struct sim_disk *disk, const char *path)
 {
     size_t len;
-    uint8_t *data = image_save(disk, &len);
+    uint8_t *data = dump_save(disk, &len);
     FILE *f = fopen(path, "wb");
     bool good = f != NULL && fputc(0, f) == 0 && fwrite(data, 1, len, f) == len;
     if (f == NULL || fclose(f) != 0 || !good) {
@@ -235,13 +235,14 @@ static void export_image(const struct sim_disk *disk, const char *path)
 static int run_faults(struct case_run *c, size_t n)
 {
     uint64_t random = sim_fork(c->seed ^ (n << 16), c->number);
-    uint64_t key = c->number / IMAGE_CASES;
+    uint64_t key = c->number / ORIGINAL_CASES;
     struct fault faults[2];
-    if ((c->image == NULL || c->image->key != key || c->print) && make_image(c, key) != 0) {
+    if ((c->original == NULL || c->original->key != key || c->print) &&
+        make_original(c, key) != 0) {
         return -1; /* the log could not even be made */
     }
-    const struct model *m = &c->image->model;
-    struct sim_disk *disk = sim_disk_clone(c->image->disk, sim_random(&random));
+    const struct model *m = &c->original->model;
+    struct sim_disk *disk = sim_disk_clone(c->original->disk, sim_random(&random));
     size_t applied = 0;
     for (size_t i = 0; i < n; i++) {
         struct fault f = fault_random(disk, m, &random);
@@ -258,10 +259,10 @@ static int run_faults(struct case_run *c, size_t n)
     }
     char why[480] = "";
     if (c->export_to != NULL) {
-        export_image(disk, c->export_to);
+        export_dump(disk, c->export_to);
     }
-    int rc =
-        check_damage(c->image->disk, disk, m, faults, applied, random, &c->tally, why, sizeof why);
+    int rc = check_damage(c->original->disk, disk, m, faults, applied, random, &c->tally, why,
+                          sizeof why);
     sim_disk_free(disk);
     return rc == 0 ? 0 : lose(c, why);
 }
@@ -313,7 +314,7 @@ static bool reappear(struct sim_disk *disk, const struct sim_disk *old, const st
 static int run_stale(struct case_run *c)
 {
     uint64_t random = sim_fork(c->seed ^ 0x57a1e, c->number);
-    if (make_image(c, UINT64_MAX / 2 + c->number / 8) != 0) {
+    if (make_original(c, UINT64_MAX / 2 + c->number / 8) != 0) {
         return -1; /* the log could not even be made */
     }
     struct model *models = malloc(2 * sizeof *models);
@@ -322,15 +323,17 @@ static int run_stale(struct case_run *c)
     char file[2][WAL_NAME_MAX] = {"", "x"};
     int rc = 0;
     for (int i = 0; i < 2; i++) {
-        models[i] = c->image->model;
-        lives[i] = (struct life){.disk = sim_disk_clone(c->image->disk, sim_random(&random)),
+        models[i] = c->original->model;
+        lives[i] = (struct life){.disk = sim_disk_clone(c->original->disk, sim_random(&random)),
                                  .model = &models[i],
                                  .random = sim_random(&random),
                                  .segment_bytes = 8 * WAL_BLOCK,
                                  .print = c->print};
         struct trace t = {.run = c, .life = lives[i], .model = &models[i]};
         sim_disk_watch(lives[i].disk, on_event, &t);
-        rc = rc == 0 ? live_on(&lives[i], i == 0 ? 4 : 1, file[i]) : rc;
+        if (rc == 0) {
+            rc = live_on(&lives[i], i == 0 ? 4 : 1, file[i]);
+        }
         sim_disk_watch(lives[i].disk, NULL, NULL);
     }
     workload_abandon(&lives[0]);
@@ -358,14 +361,15 @@ static int run_stale(struct case_run *c)
 static int run_scrub(struct case_run *c)
 {
     uint64_t random = sim_fork(c->seed ^ 0x5c40b, c->number);
-    uint64_t key = UINT64_MAX / 4 + c->number / IMAGE_CASES;
-    if ((c->image == NULL || c->image->key != key || c->print) && make_image(c, key) != 0) {
+    uint64_t key = UINT64_MAX / 4 + c->number / ORIGINAL_CASES;
+    if ((c->original == NULL || c->original->key != key || c->print) &&
+        make_original(c, key) != 0) {
         return -1; /* the log could not even be made */
     }
     struct model *m = malloc(sizeof *m);
     RGUARD_ASSERT(m != NULL);
-    *m = c->image->model;
-    struct sim_disk *disk = sim_disk_clone(c->image->disk, sim_random(&random));
+    *m = c->original->model;
+    struct sim_disk *disk = sim_disk_clone(c->original->disk, sim_random(&random));
     char why[480] = "";
     int rc = check_scrub(disk, m, random, c->print, &c->tally, why, sizeof why);
     sim_disk_free(disk);
@@ -392,9 +396,9 @@ int case_run(struct case_run *c)
 
 void case_end(struct case_run *c)
 {
-    if (c->image != NULL) {
-        sim_disk_free(c->image->disk);
-        free(c->image);
-        c->image = NULL;
+    if (c->original != NULL) {
+        sim_disk_free(c->original->disk);
+        free(c->original);
+        c->original = NULL;
     }
 }

@@ -21,7 +21,7 @@ enum case_class {
         CASE_CLASS_COUNT
 };
 
-struct case_image;
+struct case_original;
 
 struct case_run
 {
@@ -30,12 +30,12 @@ struct case_run
     uint64_t number;
     bool print;            /* the workload, the log and the faults */
     unsigned steps;        /* CASE_CRASH: make no more of them; 0: no limit */
-    const char *export_to; /* the damaged directory goes there as an image */
+    const char *export_to; /* the damaged directory goes there as a dump */
     unsigned only_fault;   /* CASE_DOUBLE: 1 or 2, only this one */
     struct tally tally;
-    uint64_t crashes;         /* power failures that were judged */
-    unsigned steps_made;      /* CASE_CRASH, until it failed */
-    struct case_image *image; /* kept from one case to the next; case_end() frees it */
+    uint64_t crashes;               /* power failures that were judged */
+    unsigned steps_made;            /* CASE_CRASH, until it failed */
+    struct case_original *original; /* kept from one case to the next; case_end() frees it */
     char why[512];
 };
 

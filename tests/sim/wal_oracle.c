@@ -56,24 +56,23 @@ struct board
 
 static void usage(FILE *to)
 {
-    fprintf(
-        to,
-        "usage: rguard-wal-oracle [--seed N] [--crash N] [--single N] [--double N]"
-        " [--stale N] [--scrub N] [--jobs N]\n"
-        "       rguard-wal-oracle --seed N --class NAME --case K [--verbose]\n"
-        "\n"
-        "Checks the write-ahead log on a simulated disk against a model of what was promised.\n"
-        "  --crash N    logs with a power failure at every operation (default 10000)\n"
-        "  --single N   logs with one fault at rest (default 1000000)\n"
-        "  --double N   with two (default 100000)\n"
-        "  --stale N    with blocks of an earlier epoch behind the end (default 10000)\n"
-        "  --scrub N    logs in use with one fault under them (default 100000)\n"
-        "  --seed N     decides everything (default: random, printed)\n"
-        "  --jobs N     processes (default: one per processor)\n"
-        "  --class, --case   one case again, as a failure has named it\n"
-        "  --export F   with --case, single or double: the directory as an image for the fuzzer\n"
-        "  --keep-going      name every case that fails, and go on\n"
-        "exit codes: 0 every property held, 1 a property was violated, 64 bad usage\n");
+    fprintf(to,
+            "usage: rguard-wal-oracle [--seed N] [--crash N] [--single N] [--double N]"
+            " [--stale N] [--scrub N] [--jobs N]\n"
+            "       rguard-wal-oracle --seed N --class NAME --case K [--verbose]\n"
+            "\n"
+            "Checks the write-ahead log on a simulated disk against a model of what was promised.\n"
+            "  --crash N    logs with a power failure at every operation (default 10000)\n"
+            "  --single N   logs with one fault at rest (default 1000000)\n"
+            "  --double N   with two (default 100000)\n"
+            "  --stale N    with blocks of an earlier epoch behind the end (default 10000)\n"
+            "  --scrub N    logs in use with one fault under them (default 100000)\n"
+            "  --seed N     decides everything (default: random, printed)\n"
+            "  --jobs N     processes (default: one per processor)\n"
+            "  --class, --case   one case again, as a failure has named it\n"
+            "  --export F   with --case, single or double: the directory as a dump for the fuzzer\n"
+            "  --keep-going      name every case that fails, and go on\n"
+            "exit codes: 0 every property held, 1 a property was violated, 64 bad usage\n");
 }
 
 /* ---- running ---- */

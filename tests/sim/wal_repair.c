@@ -274,6 +274,23 @@ static int check_prefix(struct repair *r)
                  last, log->last, index, what);
 }
 
+static int use_and_close(rguard_wal *wal, const struct rguard_wal_record *more)
+{
+    int rc = rguard_wal_append(wal, more, 1, NULL, NULL);
+    if (rc != 0) {
+        return rc;
+    }
+    rc = rguard_wal_flush(wal);
+    if (rc != 0) {
+        return rc;
+    }
+    rc = rguard_wal_truncate_suffix(wal, more->index);
+    if (rc != 0) {
+        return rc;
+    }
+    return rguard_wal_close(wal);
+}
+
 /* Whole: it takes an append, and the next open finds all of it. */
 static int check_whole(struct repair *r, struct tally *tally)
 {
@@ -284,10 +301,7 @@ static int check_whole(struct repair *r, struct tally *tally)
     }
     struct rguard_wal_record more = {
         .index = last + 1, .term = r->m->term + 1, .type = 1, .len = 1, .data = &zero};
-    int rc = rguard_wal_append(r->wal, &more, 1, NULL, NULL);
-    rc = rc == 0 ? rguard_wal_flush(r->wal) : rc;
-    rc = rc == 0 ? rguard_wal_truncate_suffix(r->wal, last + 1) : rc;
-    rc = rc == 0 ? rguard_wal_close(r->wal) : rc;
+    int rc = use_and_close(r->wal, &more);
     if (rc != 0) {
         return wrong(r, "repaired, but not in use again: %s", rguard_strerror(rc));
     }
@@ -320,9 +334,9 @@ static int once(struct repair *r, struct tally *tally)
     }
     if (!model_vote_ok(r->m, r->wal, r->m->metas.acked)) {
         rc = wrong(r, "opened with its damage, and an older vote came back");
+    } else if ((rc = check_intact(r)) == 0) {
+        rc = put_all(r);
     }
-    rc = rc == 0 ? check_intact(r) : rc;
-    rc = rc == 0 ? put_all(r) : rc;
     sim_disk_watch(r->disk, NULL, NULL);
     if (rc == 0) {
         rc = check_whole(r, tally);

@@ -51,7 +51,9 @@ static int begin(struct scrubbing *s)
     struct life *l = &s->life;
     sim_disk_watch(l->disk, feed, s->m);
     int rc = workload_open(l);
-    rc = rc == 0 ? workload_append(l, (unsigned)sim_below(&l->random, 4)) : rc;
+    if (rc == 0) {
+        rc = workload_append(l, (unsigned)sim_below(&l->random, 4));
+    }
     sim_disk_watch(l->disk, NULL, NULL);
     return rc == 0 ? 0 : wrong(s, "%s", l->why);
 }

@@ -303,7 +303,9 @@ int workload_append(struct life *l, unsigned n)
     int rc = 0;
     for (unsigned i = 0; i < n && rc == 0; i++) {
         rc = step_append(l);
-        rc = rc == 0 ? flush(l) : rc;
+        if (rc == 0) {
+            rc = flush(l);
+        }
     }
     return rc == 0 ? 0 : fail(l, "appending", rc);
 }

@@ -227,11 +227,11 @@ static void prefix_truncation_removes_whole_segments(void **state)
     struct rguard_wal_record r;
     rguard_wal *w = must_open(f, &o);
     append_range(w, 1, 200, 1, 5000, 1); /* 8 KiB each: 31 per segment */
-    settle(w);                           /* the next segment may be in the making */
+    come_to_rest(w);                     /* the next segment may be in the making */
     int before = count_segments(f->dir);
     assert_true(before >= 7);
     assert_int_equal(rguard_wal_truncate_prefix(w, 100), 0);
-    settle(w);
+    come_to_rest(w);
     assert_true(count_segments(f->dir) <= before - 1); /* 3 removed or recycled, 2 kept for that */
     for (int pass = 0; pass < 2; pass++) {
         assert_int_equal(rguard_wal_first_index(w), 101);
@@ -496,8 +496,7 @@ static void options_are_checked(void **state)
     w = must_open(f, &o);
     assert_string_equal(rguard_wal_backend(w), f->backend);
     assert_int_equal(rguard_wal_close(w), 0);
-    remove_tree(f->dir);
-    assert_int_equal(mkdir(f->dir, 0700), 0);
+    empty_dir(f->dir);
     assert_int_equal(unsetenv("RGUARD_WAL_BACKEND"), 0);
     w = NULL;
     o = small(f);

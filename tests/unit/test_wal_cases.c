@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Damaged directories that have no home in the other groups; the table in wal/README.md says where
- * each case of the matrix is. Each asserts the verdict, and that a refused log has not changed. */
+/* Damaged directories that have no home in the other groups. Each asserts the verdict, and that
+ * a refused log has not changed. */
 #include "tests/lib/wal/fault_disk.h"
 #include "tests/lib/wal/sample.h"
 
@@ -45,8 +45,7 @@ static void one_header_of_a_segment_is_damaged(void **state)
 static unsigned long_log(struct fixture *f)
 {
     struct rguard_wal_options o = recover_options();
-    remove_tree(f->dir);
-    assert_int_equal(mkdir(f->dir, 0700), 0);
+    empty_dir(f->dir);
     rguard_wal *w = must_open(f, &o);
     append_range(w, 1, 40, 1, 5000, 1);
     unsigned n = (unsigned)w->segments.n;
@@ -112,10 +111,9 @@ static void a_segment_that_lost_all_it_had(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
-    char name[32], path[512];
+    char name[32];
     unsigned n = long_log(f);
-    (void)snprintf(path, sizeof path, "%s/%020u.wal", f->dir, n + 1);
-    (void)unlink(path); /* the spare */
+    (void)unlink(PATH(f->dir, NTH_SEGMENT(n + 1))); /* the spare */
     (void)snprintf(name, sizeof name, "%020u.wal", n);
     zero(f->dir, name, 0, 96 * 1024);
     refused(f->dir, RGUARD_WAL_CORRUPT, &r, "zeroed segment");
@@ -216,8 +214,7 @@ static void metadata_older_than_the_log(void **state)
     struct rguard_wal_report r;
     uint8_t old[4 * 4096];
     for (int kind = 0; kind < 3; kind++) {
-        remove_tree(f->dir);
-        assert_int_equal(mkdir(f->dir, 0700), 0);
+        empty_dir(f->dir);
         rguard_wal *w = must_open(f, &o);
         if (kind > 0) {
             assert_int_equal(rguard_wal_meta_set(w, 2, 1), 0);
@@ -350,9 +347,7 @@ static void a_crash_while_close_is_missing(void **state)
             alive = rguard_wal_close(w) == 0 && alive;
         }
         w = must_open(f, &o);
-        for (uint64_t i = 1; i <= RECORDS; i++) {
-            check_record(w, i, 1, batch_len[(i - 1) / 3]);
-        }
+        check_sample(w, RECORDS);
         assert_int_equal(rguard_wal_close(w), 0);
     }
 }
@@ -364,29 +359,25 @@ static void files_of_garbage(void **state)
     struct fixture *f = *state;
     struct rguard_wal_report r;
     struct rguard_wal_options o = recover_options();
-    char path[512];
     uint8_t garbage[16384];
     srand(12);
     for (size_t i = 0; i < sizeof garbage; i++) {
         garbage[i] = (uint8_t)rand();
     }
     fresh(f, KILLED); /* as the next segment: data of which nobody knows whose it is */
-    (void)snprintf(path, sizeof path, "%s/%020d.wal", f->dir, 2);
-    close(open(path, O_WRONLY | O_CREAT, 0600));
+    touch(f->dir, NTH_SEGMENT(2));
     patch(f->dir, "00000000000000000002.wal", 0, garbage, sizeof garbage);
     refused(f->dir, RGUARD_WAL_CORRUPT, &r, "garbage segment");
     fresh(f, KILLED); /* as the metadata */
     patch(f->dir, "meta", 0, garbage, sizeof garbage);
     refused(f->dir, RGUARD_WAL_CORRUPT, &r, "garbage meta");
     fresh(f, KILLED); /* as a journal of repairs: a log that is whole has no use for one */
-    (void)snprintf(path, sizeof path, "%s/repair", f->dir);
-    close(open(path, O_WRONLY | O_CREAT, 0600));
+    touch(f->dir, "repair");
     patch(f->dir, "repair", 0, garbage, sizeof garbage);
     opens(f->dir, RGUARD_WAL_CLEAN_END, RECORDS, "garbage journal");
-    assert_int_equal(access(path, F_OK), -1);
+    assert_false(exists(f->dir, "repair"));
     fresh(f, KILLED); /* beside it */
-    (void)snprintf(path, sizeof path, "%s/something", f->dir);
-    close(open(path, O_WRONLY | O_CREAT, 0600));
+    touch(f->dir, "something");
     patch(f->dir, "something", 0, garbage, sizeof garbage);
     rguard_wal_close(must_open(f, &o));
     opens(f->dir, RGUARD_WAL_CLEAN_END, RECORDS, "garbage beside it");
@@ -448,8 +439,6 @@ static void a_segment_claims_to_be_larger_than_it_is(void **state)
     zero(f->dir, FIRST_SEGMENT, 92 * 1024, 4096);
     opens(f->dir, RGUARD_WAL_CLEAN_END, RECORDS, "1 MiB");
 }
-
-#define T(test) cmocka_unit_test_setup_teardown(test, setup, teardown)
 
 int main(void)
 {

@@ -1,12 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Logs that are opened with their damage, and logs that are cut before it. */
-#include "tests/lib/wal/sample.h"
-
-#define MAX_FAULTS 16
+#include "tests/lib/wal/peer.h"
 
 /* Opens with the damage, read-only or not, and lists it. */
-static rguard_wal *open_damaged(const char *dir, bool read_only, struct rguard_wal_report *r,
-                                struct rguard_wal_fault *faults, size_t *n)
+static rguard_wal *open_and_list(const char *dir, bool read_only, struct rguard_wal_report *r,
+                                 struct rguard_wal_fault *faults, size_t *n)
 {
     struct rguard_wal_options o = recover_options();
     rguard_wal *w = NULL;
@@ -17,8 +15,7 @@ static rguard_wal *open_damaged(const char *dir, bool read_only, struct rguard_w
     if (rc != 0) {
         fail_msg("open: %s: %s", rguard_err_name(rc), r->message);
     }
-    memset(faults, 0, MAX_FAULTS * sizeof *faults);
-    assert_int_equal(rguard_wal_faults(w, faults, MAX_FAULTS, n), 0);
+    *n = list_faults(w, faults);
     return w;
 }
 
@@ -39,13 +36,6 @@ static void check_identity(rguard_wal *w, uint64_t index, uint32_t len)
 
 /* ---- what is listed ---- */
 
-/* Where the data of a record of batch @b begins. */
-static uint64_t data_at(int b, int record)
-{
-    uint64_t sectors = (batch_at[b + 1] - batch_at[b]) / 512;
-    return batch_at[b] + 512 + 4 * sectors + 3 * 32 + (uint64_t)record * ((batch_len[b] + 7) & ~7u);
-}
-
 static void one_record_is_damaged_the_others_are_read(void **state)
 {
     struct fixture *f = *state;
@@ -60,7 +50,7 @@ static void one_record_is_damaged_the_others_are_read(void **state)
         fresh(f, KILLED);
         flip(f->dir, FIRST_SEGMENT, data_at(b, 1) + 5, 2);
         uint32_t before = dir_sum(f->dir);
-        rguard_wal *w = open_damaged(f->dir, false, &r, faults, &n);
+        rguard_wal *w = open_and_list(f->dir, false, &r, faults, &n);
         assert_int_equal(r.verdict, last ? RGUARD_WAL_SUSPECT_TAIL : RGUARD_WAL_CORRUPT);
         assert_int_equal(n, 1);
         assert_int_equal(faults[0].kind, RGUARD_WAL_FAULT_PAYLOAD);
@@ -107,12 +97,12 @@ static void metadata_of_a_damaged_log(void **state)
     zero(f->dir, FIRST_SEGMENT, batch_at[4], batch_at[5] + 4096 - batch_at[4]);
     fresh(f, MARKED);
     flip(f->dir, FIRST_SEGMENT, data_at(4, 0), 0);
-    rguard_wal *w = open_damaged(f->dir, false, &r, faults, &n);
+    rguard_wal *w = open_and_list(f->dir, false, &r, faults, &n);
     assert_int_equal(rguard_wal_meta_set(w, 3, 1), RGUARD_EVOTED);
     assert_int_equal(rguard_wal_meta_set(w, 4, 1), 0);
     assert_int_equal(rguard_wal_close(w), 0);
     refused(f->dir, RGUARD_WAL_CORRUPT, &r, "the evidence is still there");
-    w = open_damaged(f->dir, true, &r, faults, &n);
+    w = open_and_list(f->dir, true, &r, faults, &n);
     rguard_wal_meta_get(w, &term, &vote);
     assert_true(term == 4 && vote == 1);
     assert_int_equal(rguard_wal_meta_set(w, 5, 1), -EROFS);
@@ -130,7 +120,7 @@ static void a_batch_that_is_gone_is_named_by_its_successor(void **state)
     for (int b = 0; b < 4; b++) {
         fresh(f, KILLED);
         zero(f->dir, FIRST_SEGMENT, batch_at[b], batch_at[b + 1] - batch_at[b]);
-        rguard_wal *w = open_damaged(f->dir, true, &r, faults, &n);
+        rguard_wal *w = open_and_list(f->dir, true, &r, faults, &n);
         assert_int_equal(n, 1);
         assert_int_equal(faults[0].kind, RGUARD_WAL_FAULT_TABLE);
         assert_int_equal(faults[0].first_index, 3 * b + 1);
@@ -153,15 +143,13 @@ static void a_damaged_header_loses_no_record(void **state)
     size_t n;
     fresh(f, KILLED);
     zero(f->dir, FIRST_SEGMENT, batch_at[2], 512);
-    rguard_wal *w = open_damaged(f->dir, true, &r, faults, &n);
+    rguard_wal *w = open_and_list(f->dir, true, &r, faults, &n);
     assert_int_equal(n, 1);
     assert_int_equal(faults[0].kind, RGUARD_WAL_FAULT_TABLE);
     assert_int_equal(faults[0].first_index, 0);
     assert_int_equal(faults[0].offset, batch_at[2]);
     assert_int_equal(faults[0].damaged_bytes, 512);
-    for (uint64_t i = 1; i <= RECORDS; i++) {
-        check_record(w, i, 1, batch_len[(i - 1) / 3]);
-    }
+    check_sample(w, RECORDS);
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
@@ -176,7 +164,7 @@ static void several_places(void **state)
     fresh(f, KILLED);
     flip(f->dir, FIRST_SEGMENT, data_at(0, 0), 1);
     flip(f->dir, FIRST_SEGMENT, data_at(3, 2), 1);
-    rguard_wal *w = open_damaged(f->dir, true, &r, faults, &n);
+    rguard_wal *w = open_and_list(f->dir, true, &r, faults, &n);
     assert_int_equal(n, 2);
     assert_int_equal(faults[0].first_index, 1);
     assert_int_equal(faults[1].first_index, 12);
@@ -193,7 +181,7 @@ static void several_places(void **state)
         if (kind == 2) {
             zero(f->dir, FIRST_SEGMENT, batch_at[1], 512);
         }
-        w = open_damaged(f->dir, true, &r, faults, &n);
+        w = open_and_list(f->dir, true, &r, faults, &n);
         assert_int_equal(n, 2);
         assert_int_equal(faults[0].kind,
                          kind == 2 ? RGUARD_WAL_FAULT_LOST : RGUARD_WAL_FAULT_TABLE);
@@ -235,13 +223,12 @@ static void what_can_only_be_read(void **state)
     struct fixture *f = *state;
     struct rguard_wal_report r = {.size = sizeof r};
     struct rguard_wal_options o = recover_options();
-    char path[256], other[256];
+    char other[256];
     o.open_damaged = true;
     for (int kind = 0; kind < 3; kind++) {
         fresh(f, KILLED);
-        (void)snprintf(path, sizeof path, "%s/meta", f->dir);
         if (kind == 0) {
-            assert_int_equal(unlink(path), 0);
+            assert_int_equal(unlink(PATH(f->dir, "meta")), 0);
         } else if (kind == 1) {
             flip(f->dir, "meta", 60, 1);
             flip(f->dir, "meta", 4096 + 60, 1);
@@ -254,7 +241,7 @@ static void what_can_only_be_read(void **state)
             assert_int_equal(rguard_wal_open(second.dir, &o, &w, &r), 0);
             assert_int_equal(rguard_wal_close(w), 0);
             (void)snprintf(other, sizeof other, "%s/meta", second.dir);
-            assert_int_equal(rename(other, path), 0);
+            assert_int_equal(rename(other, PATH(f->dir, "meta")), 0);
             remove_tree(second.dir);
         }
         uint32_t before = dir_sum(f->dir);
@@ -265,9 +252,7 @@ static void what_can_only_be_read(void **state)
         o.read_only = true;
         assert_int_equal(rguard_wal_open(f->dir, &o, &w, &r), 0);
         assert_int_equal(r.verdict, RGUARD_WAL_CORRUPT);
-        for (uint64_t i = 1; i <= RECORDS; i++) {
-            check_record(w, i, 1, batch_len[(i - 1) / 3]);
-        }
+        check_sample(w, RECORDS);
         assert_int_equal(rguard_wal_meta_set(w, 50, 1), -EROFS);
         assert_int_equal(rguard_wal_close(w), 0);
         assert_int_equal(dir_sum(f->dir), before);
@@ -400,29 +385,26 @@ static void a_snapshot_covers_what_is_damaged(void **state)
     for (int i = 0; i < CASES; i++) {
         struct rguard_wal_report r;
         struct rguard_wal_fault faults[MAX_FAULTS];
-        char path[512];
         size_t n;
-        remove_tree(f->dir);
-        assert_int_equal(mkdir(f->dir, 0700), 0);
+        empty_dir(f->dir);
         rguard_wal *w = must_open(f, &o);
         append_range(w, 1, 60, 1, 5000, 1); /* 11 of 8 KiB to a segment */
         assert_int_equal(rguard_wal_close(w), 0);
-        (void)snprintf(path, sizeof path, "%s/%020d.wal", f->dir, 3);
         if (i == FILE_GONE) {
-            assert_int_equal(unlink(path), 0);
+            assert_int_equal(unlink(PATH(f->dir, NTH_SEGMENT(3))), 0);
         } else if (i == FILE_EMPTY) {
-            assert_int_equal(truncate(path, 0), 0);
+            assert_int_equal(truncate(PATH(f->dir, NTH_SEGMENT(3)), 0), 0);
         } else {
             uint64_t at = 8192 + 4096 + (i == PAYLOAD ? 1000 : 0); /* of record 24 */
             flip(f->dir, "00000000000000000003.wal", at, 3);
             zero(f->dir, "00000000000000000003.wal", at, at + (i == TWO_BATCHES ? 16384 : 1));
         }
         refused(f->dir, RGUARD_WAL_CORRUPT, &r, "damaged");
-        w = open_damaged(f->dir, false, &r, faults, &n);
+        w = open_and_list(f->dir, false, &r, faults, &n);
         assert_int_equal(rguard_wal_cover(w, 23, 1), RGUARD_ECORRUPT);
         assert_int_equal(rguard_wal_cover(w, 40, 2), -EINVAL); /* of another history */
         assert_int_equal(rguard_wal_cover(w, 61, 1), -EINVAL);
-        rguard_wal *look = open_damaged(f->dir, true, &r, faults, &n);
+        rguard_wal *look = open_and_list(f->dir, true, &r, faults, &n);
         assert_int_equal(rguard_wal_cover(look, 23, 1), RGUARD_ECORRUPT);
         assert_int_equal(rguard_wal_cover(look, 40, 1), -EROFS);
         assert_int_equal(rguard_wal_close(look), 0);
@@ -448,8 +430,7 @@ static void metadata_is_made_anew(void **state)
     char meta[512];
     for (int i = 0; i < 8; i++) {
         bool killed = i % 2 != 0, cut = i & 2, stale = i & 4;
-        remove_tree(f->dir);
-        assert_int_equal(mkdir(f->dir, 0700), 0);
+        empty_dir(f->dir);
         (void)snprintf(meta, sizeof meta, "%s/meta", f->dir);
         rguard_wal *w = must_open(f, &o);
         assert_int_equal(rguard_wal_meta_set(w, 7, 2), 0);
@@ -458,14 +439,7 @@ static void metadata_is_made_anew(void **state)
         assert_int_equal(rguard_wal_meta_set(w, 8, 3), 0);
         append_range(w, 61, 70, 7, 5000, 1);
         if (killed) {
-            char copy[128];
-            make_dir(copy);
-            copy_dir(f->dir, copy);
-            assert_int_equal(rguard_wal_close(w), 0);
-            remove_tree(f->dir);
-            assert_int_equal(mkdir(f->dir, 0700), 0);
-            copy_dir(copy, f->dir);
-            remove_tree(copy);
+            close_as_if_killed(f->dir, w);
         } else {
             assert_int_equal(rguard_wal_close(w), 0);
         }
@@ -504,15 +478,12 @@ static void drop_tail_over_several_segments(void **state)
     struct rguard_wal_options o = recover_options();
     for (int missing = 0; missing < 2; missing++) {
         struct rguard_wal_report r = {.size = sizeof r};
-        char path[512];
-        remove_tree(f->dir);
-        assert_int_equal(mkdir(f->dir, 0700), 0);
+        empty_dir(f->dir);
         rguard_wal *w = must_open(f, &o);
         append_range(w, 1, 60, 1, 5000, 1); /* 11 of 8 KiB to a segment */
         assert_int_equal(rguard_wal_close(w), 0);
-        (void)snprintf(path, sizeof path, "%s/%020d.wal", f->dir, 3);
         if (missing) {
-            assert_int_equal(unlink(path), 0);
+            assert_int_equal(unlink(PATH(f->dir, NTH_SEGMENT(3))), 0);
         } else {
             flip(f->dir, "00000000000000000003.wal", 8192 + 4096 + 1000, 3);
         }
@@ -553,8 +524,6 @@ static void drop_tail_keeps_its_hands_off(void **state)
     assert_non_null(strstr(r.message, "vote"));
     assert_int_equal(dir_sum(f->dir), before);
 }
-
-#define T(test) cmocka_unit_test_setup_teardown(test, setup, teardown)
 
 int main(void)
 {

@@ -9,13 +9,6 @@
 #include <sys/mount.h>
 #include <sys/resource.h>
 
-static struct rguard_wal_stats stats(const rguard_wal *w)
-{
-    struct rguard_wal_stats s = {.size = sizeof s};
-    assert_int_equal(rguard_wal_stats(w, &s), 0);
-    return s;
-}
-
 /* ---- making ---- */
 
 /* A log gets its next segment ready, so that the switch finds it. */
@@ -25,10 +18,10 @@ static void a_spare_is_made_beside_the_appends(void **state)
     struct rguard_wal_options o = small(f);
     rguard_wal *w = must_open(f, &o);
     append_range(w, 1, 6, 1, 5000, 1); /* 52 of 256 KiB: not yet */
-    settle(w);
+    come_to_rest(w);
     assert_int_equal(count_segments(f->dir), 1);
     append_range(w, 7, 20, 1, 5000, 1);
-    settle(w);
+    come_to_rest(w);
     assert_int_equal(count_segments(f->dir), 2);
     assert_int_equal(rguard_wal_close(w), 0);
     w = must_open(f, &o); /* an empty spare is a normal sight */
@@ -118,7 +111,7 @@ static void helpers_take_no_signals(void **state)
     int helpers = 0;
     rguard_wal *w = must_open(f, &o);
     append_range(w, 1, 20, 1, 5000, 1);
-    settle(w);
+    come_to_rest(w);
     DIR *d = opendir("/proc/self/task");
     struct dirent *entry;
     assert_non_null(d);
@@ -151,13 +144,6 @@ static void helpers_take_no_signals(void **state)
 
 /* ---- recycling ---- */
 
-static bool exists(const char *dir, uint64_t sequence)
-{
-    char path[512];
-    (void)snprintf(path, sizeof path, "%s/%020llu.wal", dir, (unsigned long long)sequence);
-    return access(path, F_OK) == 0;
-}
-
 static void freed_segments_come_back_empty(void **state)
 {
     struct fixture *f = *state;
@@ -168,7 +154,7 @@ static void freed_segments_come_back_empty(void **state)
     for (uint64_t last = 0; last < 400; last += 100, term++) {
         append_range(w, last + 1, last + 100, term, 5000, 1); /* three segments and a bit */
         assert_int_equal(rguard_wal_truncate_prefix(w, last + 90), 0);
-        settle(w);
+        come_to_rest(w);
         assert_true(count_segments(f->dir) <= 5); /* two in use, a spare, two to be recycled */
     }
     assert_true(stats(w).recycled >= 4);
@@ -176,7 +162,7 @@ static void freed_segments_come_back_empty(void **state)
     check_range(w, 391, 400, 4, 5000);
     assert_int_equal(rguard_wal_close(w), 0);
     assert_true(count_segments(f->dir) <= 3);
-    assert_false(exists(f->dir, 1));
+    assert_false(exists(f->dir, FIRST_SEGMENT));
     assert_int_equal(rguard_wal_open(f->dir, &o, &w, &r), 0);
     assert_int_equal(r.verdict, RGUARD_WAL_CLEAN_END);
     assert_int_equal(r.first_index, 391);
@@ -195,7 +181,7 @@ static void a_recycled_spare_holds_nothing_but_its_headers(void **state)
     append_range(w, 1, 100, 1, 5000, 1);
     assert_int_equal(rguard_wal_truncate_prefix(w, 100), 0);
     append_range(w, 101, 140, 1, 5000, 1);
-    settle(w);
+    come_to_rest(w);
     assert_true(stats(w).recycled >= 1);
     uint64_t spare = w->segments.v[w->segments.n - 1].sequence + 1;
     (void)snprintf(name, sizeof name, "%020llu.wal", (unsigned long long)spare);
@@ -218,7 +204,7 @@ static void a_freed_file_of_another_size_is_removed(void **state)
     append_range(w, 11, 12, 1, 400000, 1);
     assert_int_equal(rguard_wal_truncate_prefix(w, 12), 0);
     append_range(w, 13, 100, 1, 5000, 1);
-    settle(w);
+    come_to_rest(w);
     check_range(w, 13, 100, 1, 5000);
     assert_int_equal(stats(w).segment_failures, 0);
     assert_int_equal(rguard_wal_close(w), 0);
@@ -240,7 +226,7 @@ static void appends_go_on_while_there_is_room(void **state)
     rguard_wal *w = open_on(x, &o);
     x->full = true;
     append_range(w, 1, 20, 1, 8000, 1); /* 240 of 248 KiB */
-    settle(w);
+    come_to_rest(w);
     assert_true(stats(w).segment_failures >= 1);
     assert_int_equal(stats(w).segment_error, -ENOSPC);
     assert_int_equal(count_segments(f->dir), 1); /* nothing half made stays */
@@ -297,7 +283,7 @@ static void what_has_begun_cannot_be_refused(void **state)
         } else {
             assert_int_equal(rguard_wal_append(w, r, 1, NULL, NULL), 0);
             assert_int_equal(rguard_wal_flush(w), 0);
-            settle(w);
+            come_to_rest(w);
             x->full = true;
             while (out.status == 0) {
                 assert_int_equal(rguard_wal_append(w, r + 1, 1, note, &out), 0);
@@ -348,8 +334,7 @@ static int full_by_limit(struct fixture *f)
     w = must_open(f, &o);
     check_range(w, 1, 25, 1, 1000);
     (void)rguard_wal_close(w);
-    remove_tree(f->dir);
-    mkdir(f->dir, 0700);
+    empty_dir(f->dir);
     limit.rlim_cur = 100 * 1024;
     setrlimit(RLIMIT_FSIZE, &limit);
     rc = rguard_wal_open(f->dir, &o, &w, &r);
@@ -404,23 +389,14 @@ static void a_full_disk_is_said_clearly(void **state)
     }
 }
 
-static uint64_t standing_clock(struct rguard_disk *d)
-{
-    (void)d;
-    return 1;
-}
-
 static off_t spare_bytes_after(const struct fixture *f, rguard_wal *w, uint64_t from, uint64_t to)
 {
-    char path[256], name[WAL_NAME_MAX];
     struct stat st;
     append_range(w, from, to, 1, 60000, 1);
     for (int i = 0; i < 100; i++) {
         assert_int_equal(rguard_wal_process(w), 0);
     }
-    rguard__wal_segment_name(2, name);
-    snprintf(path, sizeof path, "%s/%s", f->dir, name);
-    assert_int_equal(stat(path, &st), 0);
+    assert_int_equal(stat(PATH(f->dir, NTH_SEGMENT(2)), &st), 0);
     return st.st_size;
 }
 

@@ -2,18 +2,12 @@
 /* What the log does while the disk fails, the process is killed, or the kernel says no. */
 #include "tests/lib/wal/fault_disk.h"
 
-#include <linux/audit.h>
-#include <linux/filter.h>
 #include <linux/magic.h>
-#include <linux/seccomp.h>
 #include <raftguard/failpoint.h>
 #include <signal.h>
 #include <sys/mman.h>
-#include <sys/prctl.h>
 #include <sys/resource.h>
-#include <sys/syscall.h>
 #include <sys/vfs.h>
-#include <sys/wait.h>
 
 /* ---- poison ---- */
 
@@ -93,8 +87,7 @@ static void a_write_that_is_short_by_any_number_of_sectors(void **state)
         struct outcome out = {0, 0};
         struct rguard_wal_report r = {.size = sizeof r};
         uint8_t *data;
-        remove_tree(f->dir);
-        assert_int_equal(mkdir(f->dir, 0700), 0);
+        empty_dir(f->dir);
         struct fault_disk *x = fault_disk(f);
         rguard_wal *w = open_on(x, &o);
         append_range(w, 1, 2, 1, 50, 1);
@@ -223,16 +216,14 @@ static void reads_do_not_come_from_the_page_cache(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
-    char path[256];
     rguard_wal *w = must_open(f, &o);
     append_range(w, 1, 10, 1, 3000, 1);
     check_range(w, 1, 10, 1, 3000);
     assert_int_equal(rguard_wal_close(w), 0);
     w = must_open(f, &o); /* recovery reads everything */
     check_range(w, 1, 10, 1, 3000);
-    (void)snprintf(path, sizeof path, "%s/%s", f->dir, FIRST_SEGMENT);
-    int direct = open(path, O_RDONLY | O_DIRECT);
-    int fd = open(path, O_RDONLY);
+    int direct = open(PATH(f->dir, FIRST_SEGMENT), O_RDONLY | O_DIRECT);
+    int fd = open(PATH(f->dir, FIRST_SEGMENT), O_RDONLY);
     struct statfs fs;
     assert_int_equal(fstatfs(fd, &fs), 0);
     if (direct < 0 || fs.f_type == TMPFS_MAGIC) {
@@ -283,7 +274,9 @@ static bool step_append(rguard_wal *w, struct model *m, uint64_t term)
     m->queued_to = index;
     m->term_of[index] = term;
     int rc = rguard_wal_append(w, &r, 1, model_ack, m);
-    rc = rc == 0 ? rguard_wal_flush(w) : rc;
+    if (rc == 0) {
+        rc = rguard_wal_flush(w);
+    }
     free(data);
     return rc == 0;
 }
@@ -360,8 +353,7 @@ static void a_crash_at_every_operation(void **state)
     for (int op = 1; lives < 3; op++) {
         assert_true(op < 1000);
         struct model m = {0};
-        remove_tree(f->dir);
-        assert_int_equal(mkdir(f->dir, 0700), 0);
+        empty_dir(f->dir);
         struct fault_disk *x = fault_disk(f);
         x->fault = CRASH;
         x->countdown = op;
@@ -529,7 +521,7 @@ static int log_behind_a_failed_submit(struct fixture *f)
     uint8_t *data[2];
     rguard_wal *w = must_open(f, &o);
     append_range(w, 1, 10, 1, 50, 2);
-    settle(w);
+    come_to_rest(w);
     if (refuse_single_submits()) {
         return 77;
     }

@@ -5,8 +5,6 @@
 
 #include <raftguard/failpoint.h>
 
-#include <sys/wait.h>
-
 /* Appends ten records, then one more under @program, and dies without closing. Exits with the status
  * that the append was told, negated, or 99 when it was told nothing. */
 static int append_and_die(struct fixture *f, const char *name, const char *program)

@@ -4,30 +4,11 @@
 
 #include "wal/disk/posix.h"
 
-#include <linux/audit.h>
-#include <linux/filter.h>
-#include <linux/seccomp.h>
 #include <pthread.h>
 #include <signal.h>
-#include <sys/prctl.h>
 #include <sys/resource.h>
-#include <sys/syscall.h>
-
-static struct rguard_wal_stats stats(const rguard_wal *w)
-{
-    struct rguard_wal_stats s = {.size = sizeof s};
-    assert_int_equal(rguard_wal_stats(w, &s), 0);
-    return s;
-}
 
 #define SECOND "00000000000000000002.wal"
-
-static bool exists(const struct fixture *f, const char *name)
-{
-    char path[512];
-    (void)snprintf(path, sizeof path, "%s/%s", f->dir, name);
-    return access(path, F_OK) == 0;
-}
 
 /* ---- waiting ---- */
 
@@ -91,12 +72,6 @@ static void a_flush_waits_as_well(void **state)
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-static uint64_t no_time(struct rguard_disk *d)
-{
-    (void)d;
-    return 0;
-}
-
 /* Who flushes may hold what is lacking: then the append is refused in the end, and the log goes on. */
 static void a_flush_does_not_wait_for_ever(void **state)
 {
@@ -106,7 +81,7 @@ static void a_flush_does_not_wait_for_ever(void **state)
     struct rguard_disk_ops ops = fault_ops;
     struct outcome out = {0, 0};
     uint8_t *data;
-    ops.now_ms = no_time; /* its waits take none */
+    ops.now_ms = standing_clock; /* its waits take none */
     x->base.ops = &ops;
     rguard_wal *w = open_on(x, &o);
     x->lacks = 1000000;
@@ -162,16 +137,16 @@ static void room_is_given_back(void **state)
     struct rguard_wal_options o = small(f);
     rguard_wal *w = must_open(f, &o);
     append_range(w, 1, 12, 1, 5000, 1); /* more than a quarter of the first segment */
-    for (int i = 0; i < 1000 && !exists(f, SECOND); i++) {
+    for (int i = 0; i < 1000 && !exists(f->dir, SECOND); i++) {
         assert_int_equal(rguard_wal_process(w), 0);
         (void)poll(NULL, 0, 1);
     }
     rguard_wal_yield(w);
-    for (int i = 0; i < 1000 && exists(f, SECOND); i++) {
+    for (int i = 0; i < 1000 && exists(f->dir, SECOND); i++) {
         assert_int_equal(rguard_wal_process(w), 0);
         (void)poll(NULL, 0, 1);
     }
-    assert_false(exists(f, SECOND));
+    assert_false(exists(f->dir, SECOND));
     append_range(w, 13, 60, 1, 5000, 1); /* which makes them again */
     check_range(w, 1, 60, 1, 5000);
     assert_int_equal(rguard_wal_close(w), 0);
@@ -216,18 +191,10 @@ static void a_lack_without_end_is_an_error(void **state)
 static void *start_without_memory(void *arg)
 {
     static _Alignas(4096) uint8_t twos[4096];
-    struct sock_filter code[] = {
-        BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, nr)),
-        BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_io_uring_enter, 0, 1),
-        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ERRNO | EAGAIN),
-        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW),
-    };
-    struct sock_fprog prog = {sizeof code / sizeof code[0], code};
     void **with = arg;
     struct rguard_disk *d = with[0];
     memset(twos, 2, sizeof twos);
-    if (prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0 ||
-        prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &prog) != 0) {
+    if (!refuse_call(SYS_io_uring_enter, EAGAIN)) {
         return "no seccomp";
     }
     for (int i = 0; i < 20; i++) { /* more than the ring has entries */
@@ -334,7 +301,7 @@ static int without_descriptors(struct fixture *f)
     }
     /* A number that one disk gave up and the other took is free until the first opens a file again. */
     append_range(w, 201, 300, 1, 5000, 1);
-    settle(w);
+    come_to_rest(w);
     if (stats(w).segment_failures != 0) {
         return 2;
     }
@@ -418,8 +385,7 @@ static int beyond_the_limit(struct fixture *f)
     if (rguard_wal_close(w) != 0) {
         return 3;
     }
-    remove_tree(f->dir);
-    mkdir(f->dir, 0700);
+    empty_dir(f->dir);
     limit_files(100 * 1024);
     return rguard_wal_open(f->dir, &o, &w, &r) == -EFBIG ? 0 : 4;
 }
@@ -439,9 +405,7 @@ static const char *const others[] = {"tmp-notes", "tmp-snapshot-12-3", SNAPSHOT 
 
 static void make_file(const struct fixture *f, const char *name)
 {
-    char path[512];
-    (void)snprintf(path, sizeof path, "%s/%s", f->dir, name);
-    int fd = open(path, O_WRONLY | O_CREAT, 0600);
+    int fd = open(PATH(f->dir, name), O_WRONLY | O_CREAT, 0600);
     assert_int_equal(write(fd, "x", 1), 1);
     close(fd);
 }
@@ -469,10 +433,10 @@ static void leftovers_are_removed(void **state)
     o.node_id = 7;
     assert_int_equal(rguard_wal_close(must_open(f, &o)), 0);
     for (size_t i = 0; i < 2; i++) {
-        assert_false(exists(f, left[i]));
+        assert_false(exists(f->dir, left[i]));
     }
     for (size_t i = 0; i < 4; i++) {
-        assert_true(exists(f, others[i]));
+        assert_true(exists(f->dir, others[i]));
     }
 }
 
@@ -488,9 +452,9 @@ static void leftovers_make_room_for_the_copy_of_a_cut(void **state)
     make_file(f, SNAPSHOT);
     assert_int_equal(rguard_wal_drop_tail(f->dir, true, true, &r), 0);
     assert_int_equal(r.verdict, RGUARD_WAL_CORRUPT);
-    assert_true(exists(f, SNAPSHOT)); /* a dry run */
+    assert_true(exists(f->dir, SNAPSHOT)); /* a dry run */
     assert_int_equal(rguard_wal_drop_tail(f->dir, true, false, &r), 0);
-    assert_false(exists(f, SNAPSHOT));
+    assert_false(exists(f->dir, SNAPSHOT));
 }
 
 /* Some have none, like ramfs and many in user space: that is not the same as full. */

@@ -3,8 +3,6 @@
  * too early at the seams, wherever the damage is. */
 #include "tests/lib/wal/fault_disk.h"
 
-#include <sys/syscall.h>
-
 #define SEGMENT (5u * 1024u * 1024u) /* two pieces of 2 MiB and a rest */
 #define BYTES   60000u
 #define LAST    300u /* in four segments */
@@ -114,13 +112,11 @@ static void files_that_have_lost_their_ends(void **state)
     static const off_t sizes[] = {5000, 1u << 20, 2u << 20, (2u << 20) + 4096, (4u << 20) + 512};
     struct fixture *f = *state;
     struct rguard_wal_options o = large(f);
-    char path[512];
     make_log(f);
-    (void)snprintf(path, sizeof path, "%s/00000000000000000002.wal", f->dir);
     for (size_t i = sizeof sizes / sizeof sizes[0]; i > 0; i--) {
         struct rguard_wal_report r = {.size = sizeof r};
         rguard_wal *w = NULL;
-        assert_int_equal(truncate(path, sizes[i - 1]), 0);
+        assert_int_equal(truncate(PATH(f->dir, "00000000000000000002.wal"), sizes[i - 1]), 0);
         assert_int_equal(rguard_wal_open(f->dir, &o, &w, &r), RGUARD_ECORRUPT);
         assert_string_equal(r.file, "00000000000000000002.wal");
         assert_true(r.offset <= (uint64_t)sizes[i - 1]);

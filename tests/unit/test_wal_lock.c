@@ -15,9 +15,7 @@ static int try_open(const struct fixture *f)
 
 static void remove_lock(const struct fixture *f)
 {
-    char path[512];
-    (void)snprintf(path, sizeof path, "%s/lock", f->dir);
-    assert_int_equal(unlink(path), 0);
+    assert_int_equal(unlink(PATH(f->dir, "lock")), 0);
 }
 
 static void a_lock_file_that_is_removed_changes_nothing(void **state)
@@ -37,10 +35,8 @@ static void a_lock_file_that_is_removed_changes_nothing(void **state)
 static void the_file_alone_keeps_others_out(void **state)
 {
     struct fixture *f = *state;
-    char path[512];
     assert_int_equal(try_open(f), 0);
-    (void)snprintf(path, sizeof path, "%s/lock", f->dir);
-    int fd = open(path, O_RDWR);
+    int fd = open(PATH(f->dir, "lock"), O_RDWR);
     assert_int_equal(flock(fd, LOCK_EX | LOCK_NB), 0);
     assert_int_equal(try_open(f), RGUARD_ELOCKED);
     close(fd);

@@ -7,15 +7,10 @@
 #include <raftguard/raftlog.h>
 #include <uv.h>
 
-#include <linux/audit.h>
-#include <linux/filter.h>
-#include <linux/seccomp.h>
 #include <sched.h>
 #include <signal.h>
 #include <sys/mount.h>
-#include <sys/prctl.h>
 #include <sys/statvfs.h>
-#include <sys/syscall.h>
 
 /* ---- files ---- */
 
@@ -58,9 +53,8 @@ static int open_fifo(struct fixture *f)
 {
     struct rguard_disk *d;
     struct rguard_file *file;
-    char path[512];
-    (void)snprintf(path, sizeof path, "%s/%s", f->dir, FIRST_SEGMENT);
-    if (mkfifo(path, 0600) != 0 || rguard__disk_open(f->dir, f->backend, &d) != 0) {
+    if (mkfifo(PATH(f->dir, FIRST_SEGMENT), 0600) != 0 ||
+        rguard__disk_open(f->dir, f->backend, &d) != 0) {
         return 1;
     }
     alarm(10);
@@ -100,19 +94,6 @@ static const struct refusal
     {SYS_io_uring_enter, 0, EIO},
 };
 
-static bool refuse(const struct refusal *r)
-{
-    struct sock_filter code[] = {
-        BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, nr)),
-        BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, (unsigned)r->call, 0, 1),
-        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ERRNO | (unsigned)r->err),
-        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW),
-    };
-    struct sock_fprog prog = {sizeof code / sizeof code[0], code};
-    return prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) == 0 &&
-           prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &prog) == 0;
-}
-
 static const struct refusal *refusal;
 
 static int log_without_io_uring(struct fixture *f)
@@ -121,7 +102,7 @@ static int log_without_io_uring(struct fixture *f)
     rguard_wal *w = NULL;
     int told = -(refusal->told != 0 ? refusal->told : refusal->err);
     unsetenv("RGUARD_WAL_BACKEND");
-    if (!refuse(refusal)) {
+    if (!refuse_call(refusal->call, refusal->err)) {
         return 77;
     }
     if (rguard_wal_open(f->dir, &o, &w, NULL) != 0) {
@@ -167,10 +148,8 @@ static void a_missing_directory_is_no_refusal(void **state)
     const struct fixture *f = *state;
     struct rguard_wal_report r = {.size = sizeof r};
     rguard_wal *w = NULL;
-    char path[256];
-    (void)snprintf(path, sizeof path, "%s/missing", f->dir);
-    assert_int_equal(rguard_wal_open(path, NULL, &w, &r), -ENOENT);
-    assert_non_null(strstr(r.message, path));
+    assert_int_equal(rguard_wal_open(PATH(f->dir, "missing"), NULL, &w, &r), -ENOENT);
+    assert_non_null(strstr(r.message, PATH(f->dir, "missing")));
 }
 
 /* ---- what a replica says of it ---- */
@@ -232,7 +211,7 @@ static int replica_without_io_uring(struct fixture *f)
         !replica_says(f, "thread", "log: back end thread, as asked for\n")) {
         return 1;
     }
-    if (!refuse(&(struct refusal){SYS_io_uring_enter, EPERM, 0})) {
+    if (!refuse_call(SYS_io_uring_enter, EPERM)) {
         return 77;
     }
     return replica_says(f, NULL,
@@ -330,7 +309,7 @@ static void a_full_disk_is_no_surprise(void **state)
     }
     rguard_wal *w = must_open(f, &o);
     append_range(w, 1, 50, 1, 3000, 1);
-    settle(w); /* the next segment is there */
+    come_to_rest(w); /* the next segment is there */
     (void)snprintf(noise, sizeof noise, "%s/noise", f->dir);
     fill(noise);
     uint64_t next = append_until_refused(w, 51);

@@ -4,7 +4,6 @@
 #include "tests/lib/wal/sample.h"
 
 #include <sys/resource.h>
-#include <sys/wait.h>
 
 /* ---- the table ---- */
 
@@ -424,24 +423,15 @@ static void later_versions_are_unsupported(void **state)
     refused(f->dir, RGUARD_WAL_UNSUPPORTED, &r, "meta");
 }
 
-static void touch(const char *dir, const char *name)
-{
-    char path[512];
-    (void)snprintf(path, sizeof path, "%s/%s", dir, name);
-    close(open(path, O_WRONLY | O_CREAT, 0600));
-}
-
 static void other_peoples_directories(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r = {.size = sizeof r};
     struct rguard_wal_options o = recover_options();
     rguard_wal *w = NULL;
-    char path[512];
     touch(f->dir, "metadata1"); /* libraft */
     refused(f->dir, RGUARD_WAL_FOREIGN, &r, "libraft's directory");
-    (void)snprintf(path, sizeof path, "%s/lock", f->dir);
-    assert_int_equal(access(path, F_OK), -1); /* not even a lock file was left */
+    assert_false(exists(f->dir, "lock")); /* not even a lock file was left */
     fresh(f, CLOSED);
     touch(f->dir, "metadata1"); /* beside ours it does not hurt, nor does anything else */
     touch(f->dir, "snapshot-5-100");
@@ -472,8 +462,7 @@ static void other_peoples_directories(void **state)
     free(all);
     remove_tree(other.dir);
     /* A file that happens to be called meta. */
-    remove_tree(f->dir);
-    assert_int_equal(mkdir(f->dir, 0700), 0);
+    empty_dir(f->dir);
     touch(f->dir, "meta");
     patch(f->dir, "meta", 0, "hello", 5);
     refused(f->dir, RGUARD_WAL_FOREIGN, &r, "some meta");
@@ -508,13 +497,11 @@ static void damaged_metadata(void **state)
         flip(f->dir, "meta", (pair + 1) * 4096 + 70, 1);
         refused(f->dir, RGUARD_WAL_CORRUPT, &r, "pair");
     }
-    char path[512];
     fresh(f, KILLED);
-    (void)snprintf(path, sizeof path, "%s/meta", f->dir);
-    assert_int_equal(truncate(path, 8192), 0);
+    assert_int_equal(truncate(PATH(f->dir, "meta"), 8192), 0);
     refused(f->dir, RGUARD_WAL_CORRUPT, &r, "truncated");
     fresh(f, KILLED);
-    assert_int_equal(unlink(path), 0);
+    assert_int_equal(unlink(PATH(f->dir, "meta")), 0);
     refused(f->dir, RGUARD_WAL_CORRUPT, &r, "missing");
     assert_non_null(strstr(r.message, "vote"));
 }
@@ -525,53 +512,37 @@ static void damaged_metadata(void **state)
 static unsigned write_long_log(struct fixture *f)
 {
     struct rguard_wal_options o = recover_options();
-    struct rguard_wal_stats s = {.size = sizeof s};
     o.mark_idle_ms = 1;
-    struct fixture tmp;
-    make_dir(tmp.dir);
-    rguard_wal *w = must_open(&tmp, &o);
+    empty_dir(f->dir);
+    rguard_wal *w = must_open(f, &o);
     append_range(w, 1, 60, 1, 5000, 1);
-    while (rguard_wal_stats(w, &s), s.marks == 0) {
-        poll(NULL, 0, 1);
-        rguard_wal_process(w);
-    }
-    remove_tree(f->dir);
-    assert_int_equal(mkdir(f->dir, 0700), 0);
-    copy_dir(tmp.dir, f->dir);
-    rguard_wal_close(w);
-    remove_tree(tmp.dir);
-    return (unsigned)s.segments;
-}
-
-static void segment_path(const struct fixture *f, unsigned sequence, char path[512])
-{
-    (void)snprintf(path, 512, "%s/%020u.wal", f->dir, sequence);
+    await_mark(w);
+    unsigned segments = (unsigned)stats(w).segments;
+    close_as_if_killed(f->dir, w);
+    return segments;
 }
 
 static void missing_segments(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
-    char path[512], copy[512];
     unsigned n = write_long_log(f);
     assert_true(n >= 5);
     for (unsigned gone = 1; gone < n; gone++) {
         write_long_log(f);
-        segment_path(f, gone, path);
-        assert_int_equal(unlink(path), 0);
+        assert_int_equal(unlink(PATH(f->dir, NTH_SEGMENT(gone))), 0);
         refused(f->dir, RGUARD_WAL_CORRUPT, &r, "segment gone");
-        (void)snprintf(copy, sizeof copy, "segment %u is missing", gone);
-        assert_non_null(strstr(r.message, copy));
+        char text[64];
+        (void)snprintf(text, sizeof text, "segment %u is missing", gone);
+        assert_non_null(strstr(r.message, text));
     }
     write_long_log(f); /* cut off in the middle, though later ones need it */
-    segment_path(f, 2, path);
-    assert_int_equal(truncate(path, 40960), 0);
+    assert_int_equal(truncate(PATH(f->dir, NTH_SEGMENT(2)), 40960), 0);
     refused(f->dir, RGUARD_WAL_CORRUPT, &r, "shortened");
     write_long_log(f); /* one file twice */
-    segment_path(f, 2, path);
-    segment_path(f, 3, copy);
+    const char *copy = PATH(f->dir, NTH_SEGMENT(3));
     assert_int_equal(unlink(copy), 0);
-    assert_int_equal(link(path, copy), 0);
+    assert_int_equal(link(PATH(f->dir, NTH_SEGMENT(2)), copy), 0);
     refused(f->dir, RGUARD_WAL_CORRUPT, &r, "copy");
     assert_non_null(strstr(r.message, "copy of segment 2"));
     write_long_log(f);
@@ -587,13 +558,12 @@ static void files_in_the_making(void **state)
     struct rguard_wal_options o = recover_options();
     struct rguard_wal_report r = {.size = sizeof r};
     rguard_wal *w = NULL;
-    char path[512], meta[512];
+    char meta[512];
     for (int kind = 0; kind < 3; kind++) { /* the next segment: empty, part zeros, bad header */
         fresh(f, KILLED);
-        segment_path(f, 2, path);
         touch(f->dir, "00000000000000000002.wal");
         if (kind >= 1) {
-            assert_int_equal(truncate(path, 40960), 0);
+            assert_int_equal(truncate(PATH(f->dir, NTH_SEGMENT(2)), 40960), 0);
         }
         if (kind == 2) {
             flip(f->dir, "00000000000000000002.wal", 5, 5);
@@ -601,13 +571,11 @@ static void files_in_the_making(void **state)
         opens(f->dir, RGUARD_WAL_CLEAN_END, RECORDS, "spare in the making");
     }
     for (int kind = 0; kind < 3; kind++) { /* the very first creation: segment 1 without meta */
-        remove_tree(f->dir);
-        assert_int_equal(mkdir(f->dir, 0700), 0);
+        empty_dir(f->dir);
         (void)snprintf(meta, sizeof meta, "%s/meta", f->dir);
-        segment_path(f, 1, path);
         if (kind < 2) {
             touch(f->dir, FIRST_SEGMENT);
-            assert_int_equal(truncate(path, kind * 8192), 0);
+            assert_int_equal(truncate(PATH(f->dir, NTH_SEGMENT(1)), kind * 8192), 0);
         } else {
             rguard_wal_close(must_open(f, &o));
             zero(f->dir, FIRST_SEGMENT, 4096, 8192); /* its CLOSE */
@@ -700,9 +668,7 @@ static void any_single_fault(void **state)
             fail_msg("%s: %s, last %u, term %u, vote %u", name, rguard_wal_verdict_name(r.verdict),
                      (unsigned)r.last_index, (unsigned)r.term, (unsigned)r.vote);
         }
-        for (uint64_t i = 1; i <= RECORDS; i++) {
-            check_record(w, i, 1, batch_len[(i - 1) / 3]);
-        }
+        check_sample(w, RECORDS);
         rguard_wal_close(w);
     }
     assert_true(good > 50 && bad > 50);
@@ -710,24 +676,12 @@ static void any_single_fault(void **state)
 
 /* ---- the detectors, switched off ---- */
 
-static int with_off(const char *off, int (*fn)(const char *dir), const char *dir)
-{
-    pid_t pid = fork();
-    if (pid == 0) {
-        setenv("RGUARD_TEST_OFF", off, 1);
-        _exit(fn(dir));
-    }
-    int status = -1;
-    waitpid(pid, &status, 0);
-    return WIFEXITED(status) ? WEXITSTATUS(status) : 255;
-}
-
 /* 0: refused; 1: opened and everything is right; 2: opened and something is wrong or gone. */
-static int open_and_look(const char *dir)
+static int open_and_look(struct fixture *f)
 {
     struct rguard_wal_options o = recover_options();
     rguard_wal *w = NULL;
-    if (rguard_wal_open(dir, &o, &w, NULL) != 0) {
+    if (rguard_wal_open(f->dir, &o, &w, NULL) != 0) {
         return 0;
     }
     int result = 1;
@@ -749,7 +703,7 @@ static void without_crcs_a_flipped_bit_goes_unnoticed(void **state)
     for (int off = 0; off < 2; off++) {
         fresh(f, MARKED);
         flip(f->dir, FIRST_SEGMENT, batch_at[2] + 1000, 4);
-        assert_int_equal(with_off(off ? "wal_crc" : "", open_and_look, f->dir), off ? 2 : 0);
+        assert_int_equal(in_child_without(off ? "wal_crc" : "", open_and_look, f), off ? 2 : 0);
     }
 }
 
@@ -759,11 +713,9 @@ static void without_acked_lsn_acknowledged_records_are_cut(void **state)
     for (int off = 0; off < 2; off++) {
         fresh(f, MARKED);
         zero(f->dir, FIRST_SEGMENT, batch_at[2] + 4096, 512);
-        assert_int_equal(with_off(off ? "acked_lsn" : "", open_and_look, f->dir), off ? 2 : 0);
+        assert_int_equal(in_child_without(off ? "acked_lsn" : "", open_and_look, f), off ? 2 : 0);
     }
 }
-
-#define T(test) cmocka_unit_test_setup_teardown(test, setup, teardown)
 
 int main(void)
 {

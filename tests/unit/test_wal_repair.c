@@ -283,9 +283,7 @@ static void a_misdirected_last_batch(void **state)
  * anything. Not here. */
 static void remove_spare(const struct fixture *f)
 {
-    char path[512];
-    (void)snprintf(path, sizeof path, "%s/%020d.wal", f->dir, 2);
-    (void)unlink(path);
+    (void)unlink(PATH(f->dir, NTH_SEGMENT(2)));
 }
 
 static void unreadable_sectors(void **state)
@@ -446,9 +444,7 @@ static void a_crash_at_every_operation_of_a_repair(void **state)
                 fail_msg("kind %d, crash at operation %d: cannot be repaired", kind, op);
             }
             w = must_open(f, &o);
-            for (uint64_t i = 1; i <= RECORDS; i++) {
-                check_record(w, i, 1, batch_len[(i - 1) / 3]);
-            }
+            check_sample(w, RECORDS);
             assert_int_equal(rguard_wal_last_index(w), RECORDS);
             assert_int_equal(rguard_wal_close(w), 0);
             assert_false(exists(f->dir, "repair"));
@@ -491,9 +487,7 @@ static void a_crash_at_every_operation_of_a_cut(void **state)
         if (rguard_wal_last_index(w) != 9) {
             fail_msg("crash at operation %d: last %u", op, (unsigned)rguard_wal_last_index(w));
         }
-        for (uint64_t i = 1; i <= 9; i++) {
-            check_record(w, i, 1, batch_len[(i - 1) / 3]);
-        }
+        check_sample(w, 9);
         append_range(w, 10, 40, 2, 5000, 1);
         assert_int_equal(rguard_wal_close(w), 0);
         w = must_open(f, &o);
@@ -652,19 +646,13 @@ static int put_the_wrong_one(struct fixture *f)
     return rc == 0 ? 1 : 0;
 }
 
-static int put_the_wrong_one_unchecked(struct fixture *f)
-{
-    setenv("RGUARD_TEST_OFF", "repair_identity", 1);
-    return put_the_wrong_one(f);
-}
-
 static void without_identity_any_record_would_do(void **state)
 {
     struct fixture *f = *state;
     for (int off = 0; off < 2; off++) {
         fresh(f, KILLED);
         flip(f->dir, FIRST_SEGMENT, data_at(4, 1), 1); /* the chain would tell of any other */
-        assert_int_equal(in_child(off ? put_the_wrong_one_unchecked : put_the_wrong_one, f), off);
+        assert_int_equal(in_child_without(off ? "repair_identity" : "", put_the_wrong_one, f), off);
     }
 }
 
@@ -711,8 +699,6 @@ static void a_failure_behind_the_last_record(void **state)
         }
     }
 }
-
-#define T(test) cmocka_unit_test_setup_teardown(test, setup, teardown)
 
 int main(void)
 {

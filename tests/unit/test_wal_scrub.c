@@ -1,26 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Rot under a log that is in use: found, named from memory, repaired, and the log goes on. */
 #include "tests/lib/wal/fault_disk.h"
-#include "tests/lib/wal/sample.h"
+#include "tests/lib/wal/peer.h"
 
-#define MAX_FAULTS 16
-
-static int put_len(rguard_wal *w, uint64_t index, uint32_t len)
+static int put_known(rguard_wal *w, uint64_t index, uint32_t len)
 {
-    uint8_t *data = malloc(len);
-    contents(index, 1, data, len);
-    struct rguard_wal_record r = {.index = index, .term = 1, .type = 1, .len = len, .data = data};
-    int rc = rguard_wal_repair_put(w, &r, 1, 0);
-    free(data);
-    return rc;
-}
-
-static size_t list(rguard_wal *w, struct rguard_wal_fault *faults)
-{
-    size_t n;
-    memset(faults, 0, MAX_FAULTS * sizeof *faults);
-    assert_int_equal(rguard_wal_faults(w, faults, MAX_FAULTS, &n), 0);
-    return n;
+    return put_len(w, &(struct rguard_wal_record){.index = index, .term = 1, .len = len}, 1, 1, 0);
 }
 
 /* A whole round in steps of @bytes; how many of them found something. */
@@ -89,7 +74,7 @@ static void rot_is_found_named_and_repaired_in_use(void **state)
         uint32_t before = dir_sum(f->dir);
         flip(f->dir, FIRST_SEGMENT, data_of(w, index) + 3, 1);
         assert_int_equal(round_of(w, 4096, &steps), 1);
-        assert_int_equal(list(w, faults), 1);
+        assert_int_equal(list_faults(w, faults), 1);
         assert_int_equal(faults[0].kind, RGUARD_WAL_FAULT_PAYLOAD);
         assert_int_equal(faults[0].verdict, RGUARD_WAL_CORRUPT);
         assert_int_equal(faults[0].first_index, index);
@@ -98,10 +83,10 @@ static void rot_is_found_named_and_repaired_in_use(void **state)
         assert_int_equal(rguard_wal_fault_record(w, index, &r), 0);
         assert_int_equal(r.len, batch_len[b]);
         assert_int_equal(round_of(w, 4096, &steps), 0); /* it is told once */
-        assert_int_equal(list(w, faults), 1);
-        assert_int_equal(put_len(w, index, batch_len[b] - 1), RGUARD_ECHECKSUM);
-        assert_int_equal(put_len(w, index, batch_len[b]), 0);
-        assert_int_equal(list(w, faults), 0);
+        assert_int_equal(list_faults(w, faults), 1);
+        assert_int_equal(put_known(w, index, batch_len[b] - 1), RGUARD_ECHECKSUM);
+        assert_int_equal(put_known(w, index, batch_len[b]), 0);
+        assert_int_equal(list_faults(w, faults), 0);
         assert_int_equal(dir_sum(f->dir), before);
         assert_int_equal(round_of(w, 4096, &steps), 0);
         check_record(w, index, 1, batch_len[b]);
@@ -110,9 +95,7 @@ static void rot_is_found_named_and_repaired_in_use(void **state)
     assert_int_equal(rguard_wal_close(w), 0);
     w = must_open(f, &o);
     assert_int_equal(rguard_wal_last_index(w), 20);
-    for (uint64_t i = 1; i <= RECORDS; i++) {
-        check_record(w, i, 1, batch_len[(i - 1) / 3]);
-    }
+    check_sample(w, RECORDS);
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
@@ -151,14 +134,14 @@ static void any_damage_is_found(void **state)
             continue;
         }
         assert_int_equal(round_of(w, 30000, &steps), 1);
-        size_t n = list(w, faults);
+        size_t n = list_faults(w, faults);
         for (size_t i = 0; i < n; i++) {
             for (uint64_t k = faults[i].first_index; k != 0 && k <= faults[i].last_index; k++) {
-                assert_int_equal(put_len(w, k, 5000), 0);
+                assert_int_equal(put_known(w, k, 5000), 0);
                 bad++;
             }
         }
-        if (list(w, faults) != 0) {
+        if (list_faults(w, faults) != 0) {
             fail_msg("round %d, kind %d, record %u: %s", round, kind, (unsigned)index,
                      faults[0].text);
         }
@@ -186,15 +169,15 @@ static void a_device_that_cannot_read(void **state)
     x->fault = FAIL_READ;
     x->bad_block = 12288 + 1024;
     assert_int_equal(round_of(w, 1 << 20, &steps), 1);
-    assert_int_equal(list(w, faults), 1);
+    assert_int_equal(list_faults(w, faults), 1);
     assert_int_equal(faults[0].kind, RGUARD_WAL_FAULT_UNREADABLE);
     assert_int_equal(faults[0].offset, 12288 + 1024);
     assert_int_equal(faults[0].damaged_bytes, 512);
     assert_int_equal(faults[0].first_index, 3);
     append_range(w, 11, 12, 1, 3000, 1);
     x->fault = NO_FAULT;
-    assert_int_equal(put_len(w, 3, 3000), 0);
-    assert_int_equal(list(w, faults), 0);
+    assert_int_equal(put_known(w, 3, 3000), 0);
+    assert_int_equal(list_faults(w, faults), 0);
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
@@ -209,10 +192,10 @@ static void damage_that_is_dropped(void **state)
     append_range(w, 1, 40, 1, 5000, 1);
     flip(f->dir, FIRST_SEGMENT, data_of(w, 4), 1);
     assert_int_equal(round_of(w, 1 << 20, &steps), 1);
-    assert_int_equal(list(w, faults), 1);
+    assert_int_equal(list_faults(w, faults), 1);
     assert_int_equal(rguard_wal_truncate_prefix(w, 30), 0);
-    assert_int_equal(put_len(w, 4, 5000), -ENOENT);
-    assert_int_equal(list(w, faults), 0);
+    assert_int_equal(put_known(w, 4, 5000), -ENOENT);
+    assert_int_equal(list_faults(w, faults), 0);
     assert_int_equal(round_of(w, 1 << 20, &steps), 0);
     assert_int_equal(rguard_wal_close(w), 0);
     w = must_open(f, &o);
@@ -232,11 +215,11 @@ static void damage_that_is_truncated(void **state)
     flip(f->dir, FIRST_SEGMENT, data_of(w, 5), 1);
     flip(f->dir, FIRST_SEGMENT, data_of(w, 8), 1);
     assert_int_equal(round_of(w, 1 << 20, &steps), 1);
-    assert_int_equal(list(w, faults), 2);
+    assert_int_equal(list_faults(w, faults), 2);
     assert_int_equal(rguard_wal_truncate_suffix(w, 5), 0);
     append_range(w, 5, 20, 2, 2000, 3);
     assert_int_equal(round_of(w, 1 << 20, &steps), 0);
-    assert_int_equal(list(w, faults), 0);
+    assert_int_equal(list_faults(w, faults), 0);
     assert_int_equal(round_of(w, 1 << 20, &steps), 0);
     assert_int_equal(rguard_wal_close(w), 0);
     w = must_open(f, &o);
@@ -260,7 +243,7 @@ static void a_truncation_that_is_queued(void **state)
     flip(f->dir, FIRST_SEGMENT, data_of(w, 5), 1);
     assert_int_equal(rguard_wal_truncate_suffix(w, 5), 0);
     assert_int_equal(round_of(w, 1 << 20, &steps), 1);
-    assert_int_equal(put_len(w, 4, 2000), 0);
+    assert_int_equal(put_known(w, 4, 2000), 0);
     make_dir(lost.dir);
     copy_dir(f->dir, lost.dir); /* what is left if the power fails now */
     o.open_damaged = true;
@@ -268,14 +251,14 @@ static void a_truncation_that_is_queued(void **state)
     if (rc != 0) {
         fail_msg("%s: %s", rguard_err_name(rc), r.message);
     }
-    assert_int_equal(put_len(v, 5, 2000), 0);
-    assert_int_equal(list(v, faults), 0);
+    assert_int_equal(put_known(v, 5, 2000), 0);
+    assert_int_equal(list_faults(v, faults), 0);
     check_range(v, 1, 12, 1, 2000);
     assert_int_equal(rguard_wal_close(v), 0);
     remove_tree(lost.dir);
     assert_int_equal(rguard_wal_flush(w), 0);
     assert_int_equal(round_of(w, 1 << 20, &steps), 0);
-    assert_int_equal(list(w, faults), 0);
+    assert_int_equal(list_faults(w, faults), 0);
     assert_int_equal(rguard_wal_close(w), 0);
     o.open_damaged = false;
     w = must_open(f, &o);
@@ -304,8 +287,7 @@ static void an_empty_record_at_the_very_end(void **state)
     int steps;
     contents(1, 1, data, len);
     for (int in_use = 0; in_use < 2; in_use++) {
-        remove_tree(f->dir);
-        assert_int_equal(mkdir(f->dir, 0700), 0);
+        empty_dir(f->dir);
         rguard_wal *w = must_open(f, &o);
         append_two(w, data, len, 0);
         assert_int_equal(w->last.length, 4096);
@@ -320,11 +302,11 @@ static void an_empty_record_at_the_very_end(void **state)
             flip(f->dir, FIRST_SEGMENT, at, 1);
             w = must_open(f, &o);
         }
-        assert_int_equal(list(w, faults), 1);
+        assert_int_equal(list_faults(w, faults), 1);
         assert_int_equal(faults[0].kind, RGUARD_WAL_FAULT_PAYLOAD);
         assert_int_equal(faults[0].last_index, 1);
-        assert_int_equal(put_len(w, 1, len), 0);
-        assert_int_equal(list(w, faults), 0);
+        assert_int_equal(put_known(w, 1, len), 0);
+        assert_int_equal(list_faults(w, faults), 0);
         assert_int_equal(rguard_wal_close(w), 0);
         o.open_damaged = false;
         w = must_open(f, &o);
@@ -347,10 +329,10 @@ static void what_is_healthy_is_not_listed(void **state)
     for (uint64_t index = 1; index <= 11; index++) {
         flip(f->dir, FIRST_SEGMENT, data_of(w, index), 1);
         assert_int_equal(round_of(w, 1 << 20, &steps), 1);
-        assert_int_equal(list(w, faults), 1);
+        assert_int_equal(list_faults(w, faults), 1);
         assert_int_equal(faults[0].first_index, index);
         assert_int_equal(faults[0].last_index, index);
-        assert_int_equal(put_len(w, index, 5000), 0);
+        assert_int_equal(put_known(w, index, 5000), 0);
     }
     assert_int_equal(rguard_wal_close(w), 0);
 }
@@ -370,10 +352,10 @@ static void one_batch_to_a_segment(void **state)
         rguard__wal_segment_name(index, name);
         zero(f->dir, name, 4096, 88 * 1024);
         assert_int_equal(round_of(w, 1 << 20, &steps), 1);
-        assert_int_equal(list(w, faults), 1);
+        assert_int_equal(list_faults(w, faults), 1);
         assert_int_equal(faults[0].first_index, index);
-        assert_int_equal(put_len(w, index, 80000), 0);
-        assert_int_equal(list(w, faults), 0);
+        assert_int_equal(put_known(w, index, 80000), 0);
+        assert_int_equal(list_faults(w, faults), 0);
         assert_int_equal(dir_sum(f->dir), before);
     }
     assert_int_equal(rguard_wal_close(w), 0);
@@ -393,15 +375,15 @@ static void the_last_batches(void **state)
         uint64_t from = last == RECORDS ? batch_at[3] : batch_at[5];
         zero(f->dir, FIRST_SEGMENT, from, 16384);
         assert_int_equal(round_of(w, 1 << 20, &steps), 1);
-        size_t n = list(w, faults);
+        size_t n = list_faults(w, faults);
         assert_int_equal(n, 2);
         for (size_t i = 0; i < n; i++) {
             for (uint64_t k = faults[i].first_index; k <= faults[i].last_index; k++) {
                 uint32_t len = k <= RECORDS ? batch_len[(k - 1) / 3] : 50;
-                assert_int_equal(put_len(w, k, len), 0);
+                assert_int_equal(put_known(w, k, len), 0);
             }
         }
-        assert_int_equal(list(w, faults), 0);
+        assert_int_equal(list_faults(w, faults), 0);
         assert_int_equal(dir_sum(f->dir), before);
         append_range(w, last + 1, last + 2, 1, 50, 1);
     }
@@ -422,7 +404,7 @@ static void headers_are_written_anew(void **state)
     assert_int_equal(rguard_wal_close(w), 0);
     w = must_open(f, &o);
     append_range(w, 1, 16, 1, 5000, 1);
-    settle(w);
+    come_to_rest(w);
     assert_int_equal(count_segments(f->dir), 3);
     uint32_t before = dir_sum(f->dir);
     for (uint64_t k = 1; k <= 3; k++) {
@@ -442,19 +424,15 @@ static void a_file_that_lost_nothing_but_zeros(void **state)
     struct rguard_wal_options o = recover_options();
     struct rguard_wal_record r;
     uint8_t data[3000] = {0}, got[3000];
-    char path[512];
     int steps;
     rguard_wal *w = must_open(f, &o);
     append_two(w, data, 10, sizeof data);
-    (void)snprintf(path, sizeof path, "%s/" FIRST_SEGMENT, f->dir);
-    assert_int_equal(truncate(path, 4096 + 1024), 0);
+    assert_int_equal(truncate(PATH(f->dir, FIRST_SEGMENT), 4096 + 1024), 0);
     assert_int_equal(round_of(w, 1 << 20, &steps), 0);
     assert_int_equal(rguard_wal_read(w, 2, &r, got, sizeof got), 0);
     assert_memory_equal(got, data, sizeof data);
     assert_int_equal(rguard_wal_close(w), 0);
 }
-
-#define T(test) cmocka_unit_test_setup_teardown(test, setup, teardown)
 
 int main(void)
 {

@@ -74,9 +74,7 @@ static void a_batch_that_lost_its_end(void **state)
     assert_int_equal(r.dropped_records, 3); /* that are known */
     rguard_wal *w = open_damaged(f->dir);
     assert_int_equal(rguard_wal_last_index(w), 12);
-    for (uint64_t i = 1; i <= 10; i++) {
-        check_record(w, i, 1, batch_len[(i - 1) / 3]);
-    }
+    check_sample(w, 10);
     assert_int_equal(rguard_wal_read(w, 11, &record, buf, sizeof buf), RGUARD_ECORRUPT);
     assert_int_equal(count_faults(w), 2);
     assert_int_equal(fault(w, 0).first_index, 11);
@@ -129,17 +127,10 @@ static int put_50(rguard_wal *w, uint64_t index, uint64_t term, uint64_t prev_te
 /* Leaves in f->dir what a killed process leaves of @w, and the metadata knows what was acknowledged. */
 static void kill_it(struct fixture *f, rguard_wal *w)
 {
-    struct fixture tmp;
     uint64_t term, vote;
     rguard_wal_meta_get(w, &term, &vote);
     assert_int_equal(rguard_wal_meta_set(w, term + 1, 0), 0);
-    make_dir(tmp.dir);
-    copy_dir(f->dir, tmp.dir);
-    assert_int_equal(rguard_wal_close(w), 0);
-    remove_tree(f->dir);
-    assert_int_equal(mkdir(f->dir, 0700), 0);
-    copy_dir(tmp.dir, f->dir);
-    remove_tree(tmp.dir);
+    close_as_if_killed(f->dir, w);
 }
 
 /* Records 8 to 15 were truncated, 8 and 9 came anew, and all of that is lost. */
@@ -179,18 +170,13 @@ static int put_behind_void_records(struct fixture *f)
     return rc == 0 ? 1 : 0;
 }
 
-static int put_unchecked(struct fixture *f)
-{
-    (void)setenv("RGUARD_TEST_OFF", "repair_prev", 1);
-    return put_behind_void_records(f);
-}
-
 static void without_prev_term_two_logs_would_mix(void **state)
 {
     struct fixture *f = *state;
     for (int off = 0; off < 2; off++) {
         lose_a_truncation(f);
-        assert_int_equal(in_child(off ? put_unchecked : put_behind_void_records, f), off);
+        assert_int_equal(in_child_without(off ? "repair_prev" : "", put_behind_void_records, f),
+                         off);
     }
 }
 
@@ -339,8 +325,6 @@ static void the_metadata_knows_what_was_voided(void **state)
     assert_int_equal(put_50(w, 3, 2, 1), RGUARD_ENOTSUP);
     assert_int_equal(rguard_wal_close(w), 0);
 }
-
-#define T(test) cmocka_unit_test_setup_teardown(test, setup, teardown)
 
 int main(void)
 {

@@ -2,13 +2,15 @@
 #ifndef RGUARD_TEST_WAL_FAULT_DISK_H
 #define RGUARD_TEST_WAL_FAULT_DISK_H
 
-/* A disk that fails on purpose, around a real one, for the groups test_wal_faults and
- * test_wal_factory. */
+/* A disk that fails on purpose, around a real one. */
 #include "tests/lib/wal/fixture.h"
 
 #include "wal/repair/repair.h"
 
-#include <sys/wait.h>
+#include <linux/filter.h>
+#include <linux/seccomp.h>
+#include <sys/prctl.h>
+#include <sys/syscall.h>
 
 enum fault { NO_FAULT, FAIL_WRITE, SHORT_WRITE, FAIL_META, FAIL_READ, CRASH };
 
@@ -325,15 +327,24 @@ UNUSED static rguard_wal *open_on(struct fault_disk *x, const struct rguard_wal_
     return w;
 }
 
-UNUSED static int in_child(int (*fn)(struct fixture *f), struct fixture *f)
+UNUSED static uint64_t standing_clock(struct rguard_disk *d)
 {
-    pid_t pid = fork();
-    if (pid == 0) {
-        _exit(fn(f));
-    }
-    int status = -1;
-    waitpid(pid, &status, 0);
-    return WIFEXITED(status) ? WEXITSTATUS(status) : 255;
+    (void)d;
+    return 1;
+}
+
+/* From now on the system call @call fails with @err in this thread. false: no seccomp here. */
+UNUSED static bool refuse_call(long call, int err)
+{
+    struct sock_filter code[] = {
+        BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, nr)),
+        BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, (unsigned)call, 0, 1),
+        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ERRNO | (unsigned)err),
+        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW),
+    };
+    struct sock_fprog prog = {sizeof code / sizeof code[0], code};
+    return prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) == 0 &&
+           prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &prog) == 0;
 }
 
 #endif

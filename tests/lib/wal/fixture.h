@@ -21,6 +21,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <sys/wait.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -34,15 +35,26 @@ struct fixture
     const char *backend; /* NULL: automatic */
 };
 
+/* Strings that live to the end of the enclosing block. */
+#define PATH(dir, name) print_into((char[512]){0}, "%s/%s", dir, name)
+#define NTH_SEGMENT(n)  print_into((char[512]){0}, "%020u.wal", (unsigned)(n))
+
+UNUSED static const char *print_into(char text[512], const char *format, ...)
+{
+    va_list args;
+    va_start(args, format);
+    (void)vsnprintf(text, 512, format, args);
+    va_end(args);
+    return text;
+}
+
 UNUSED static void remove_tree(const char *dir)
 {
     DIR *d = opendir(dir);
     struct dirent *entry;
     while (d != NULL && (entry = readdir(d)) != NULL) {
-        char path[512];
-        (void)snprintf(path, sizeof path, "%s/%s", dir, entry->d_name);
         if (strcmp(entry->d_name, ".") != 0 && strcmp(entry->d_name, "..") != 0) {
-            unlink(path);
+            unlink(PATH(dir, entry->d_name));
         }
     }
     if (d != NULL) {
@@ -213,14 +225,13 @@ UNUSED static uint32_t dir_sum(const char *dir)
     struct dirent *entry;
     uint32_t sum = 0;
     while ((entry = readdir(d)) != NULL) {
-        char path[512];
         struct stat st;
-        (void)snprintf(path, sizeof path, "%s/%s", dir, entry->d_name);
-        if (strcmp(entry->d_name, "lock") == 0 || stat(path, &st) != 0 || !S_ISREG(st.st_mode)) {
+        if (strcmp(entry->d_name, "lock") == 0 || stat(PATH(dir, entry->d_name), &st) != 0 ||
+            !S_ISREG(st.st_mode)) {
             continue;
         }
         uint8_t *buf = malloc((size_t)st.st_size + 1);
-        int fd = open(path, O_RDONLY);
+        int fd = open(PATH(dir, entry->d_name), O_RDONLY);
         assert_int_equal(pread(fd, buf, (size_t)st.st_size, 0), st.st_size);
         close(fd);
         sum += rguard_crc32c(rguard_crc32c(0, entry->d_name, strlen(entry->d_name)), buf,
@@ -234,9 +245,7 @@ UNUSED static uint32_t dir_sum(const char *dir)
 UNUSED static void patch(const char *dir, const char *name, uint64_t offset, const void *data,
                          size_t len)
 {
-    char path[512];
-    (void)snprintf(path, sizeof path, "%s/%s", dir, name);
-    int fd = open(path, O_WRONLY);
+    int fd = open(PATH(dir, name), O_WRONLY);
     assert_true(fd >= 0);
     assert_int_equal(pwrite(fd, data, len, (off_t)offset), len);
     close(fd);
@@ -244,9 +253,7 @@ UNUSED static void patch(const char *dir, const char *name, uint64_t offset, con
 
 UNUSED static void peek(const char *dir, const char *name, uint64_t offset, void *data, size_t len)
 {
-    char path[512];
-    (void)snprintf(path, sizeof path, "%s/%s", dir, name);
-    int fd = open(path, O_RDONLY);
+    int fd = open(PATH(dir, name), O_RDONLY);
     assert_true(fd >= 0);
     assert_int_equal(pread(fd, data, len, (off_t)offset), len);
     close(fd);
@@ -287,7 +294,7 @@ UNUSED static int count_segments(const char *dir)
 }
 
 /* Turns the event loop until there is nothing to do but to try again some time. */
-UNUSED static void settle(rguard_wal *w)
+UNUSED static void come_to_rest(rguard_wal *w)
 {
     for (int turns = 0; turns < 20000; turns++) {
         struct pollfd p = {.fd = rguard_wal_fd(w), .events = POLLIN};
@@ -302,6 +309,76 @@ UNUSED static void settle(rguard_wal *w)
     fail_msg("the log does not come to rest");
 }
 
+UNUSED static bool exists(const char *dir, const char *name)
+{
+    return access(PATH(dir, name), F_OK) == 0;
+}
+
+UNUSED static void touch(const char *dir, const char *name)
+{
+    close(open(PATH(dir, name), O_WRONLY | O_CREAT, 0600));
+}
+
+UNUSED static void zero(const char *dir, const char *name, uint64_t offset, size_t len)
+{
+    uint8_t *zeros = calloc(1, len + 1);
+    patch(dir, name, offset, zeros, len);
+    free(zeros);
+}
+
+UNUSED static struct rguard_wal_stats stats(const rguard_wal *w)
+{
+    struct rguard_wal_stats s = {.size = sizeof s};
+    assert_int_equal(rguard_wal_stats(w, &s), 0);
+    return s;
+}
+
+UNUSED static void await_mark(rguard_wal *w)
+{
+    while (stats(w).marks == 0) {
+        poll(NULL, 0, 1);
+        assert_int_equal(rguard_wal_process(w), 0);
+    }
+}
+
+UNUSED static void empty_dir(const char *dir)
+{
+    remove_tree(dir);
+    assert_int_equal(mkdir(dir, 0700), 0);
+}
+
+/* Afterwards @dir is as it was before the close. */
+UNUSED static void close_as_if_killed(const char *dir, rguard_wal *w)
+{
+    char before[128];
+    make_dir(before);
+    copy_dir(dir, before);
+    assert_int_equal(rguard_wal_close(w), 0);
+    empty_dir(dir);
+    copy_dir(before, dir);
+    remove_tree(before);
+}
+
+/* What @fn returns in a process of its own, in which the detector @off is switched off. */
+UNUSED static int in_child_without(const char *off, int (*fn)(struct fixture *f), struct fixture *f)
+{
+    pid_t pid = fork();
+    if (pid == 0) {
+        if (off[0] != '\0') {
+            setenv("RGUARD_TEST_OFF", off, 1);
+        }
+        _exit(fn(f));
+    }
+    int status = -1;
+    waitpid(pid, &status, 0);
+    return WIFEXITED(status) ? WEXITSTATUS(status) : 255;
+}
+
+UNUSED static int in_child(int (*fn)(struct fixture *f), struct fixture *f)
+{
+    return in_child_without("", fn, f);
+}
+
 /* For tests that open thousands of directories beside others that need a disk. */
 UNUSED static int setup_in_memory(void **state)
 {
@@ -310,6 +387,8 @@ UNUSED static int setup_in_memory(void **state)
     in_memory = false;
     return rc;
 }
+
+#define T(test) cmocka_unit_test_setup_teardown(test, setup, teardown)
 
 /* A test on every back end. */
 /* clang-format off */

@@ -2,8 +2,7 @@
 #ifndef RGUARD_TEST_WAL_PEER_H
 #define RGUARD_TEST_WAL_PEER_H
 
-/* Opening a log with its damage and putting records back: what test_wal_repair.c and test_wal_tail.c
- * share. */
+/* Opening a log with its damage and putting records back, as a peer would. */
 #include "tests/lib/wal/sample.h"
 
 #define MAX_FAULTS 16
@@ -34,12 +33,18 @@ UNUSED static size_t count_faults(rguard_wal *w)
     return n;
 }
 
+UNUSED static size_t list_faults(rguard_wal *w, struct rguard_wal_fault *faults)
+{
+    size_t n;
+    memset(faults, 0, MAX_FAULTS * sizeof *faults);
+    assert_int_equal(rguard_wal_faults(w, faults, MAX_FAULTS, &n), 0);
+    return n;
+}
+
 UNUSED static struct rguard_wal_fault fault(rguard_wal *w, size_t i)
 {
-    struct rguard_wal_fault faults[MAX_FAULTS] = {{0}};
-    size_t n;
-    assert_int_equal(rguard_wal_faults(w, faults, MAX_FAULTS, &n), 0);
-    assert_true(i < n);
+    struct rguard_wal_fault faults[MAX_FAULTS];
+    assert_true(i < list_faults(w, faults));
     return faults[i];
 }
 
@@ -76,13 +81,6 @@ UNUSED static uint64_t data_at(int b, int record)
     return batch_at[b] + 512 + 4 * sectors + 3 * 32 + (uint64_t)record * ((batch_len[b] + 7) & ~7u);
 }
 
-UNUSED static bool exists(const char *dir, const char *name)
-{
-    char path[512];
-    (void)snprintf(path, sizeof path, "%s/%s", dir, name);
-    return access(path, F_OK) == 0;
-}
-
 /* Batches, to the last bit, are those of the original log; @to: up to which address. */
 UNUSED static void check_bytes(const struct fixture *f, enum ending ending, uint64_t to)
 {
@@ -102,9 +100,7 @@ UNUSED static void check_whole(struct fixture *f, rguard_wal *w, uint64_t last, 
         fail_msg("%s: %u faults (%s), last %u", name, (unsigned)n, n > 0 ? fault(w, 0).text : "",
                  (unsigned)rguard_wal_last_index(w));
     }
-    for (uint64_t i = 1; i <= last; i++) {
-        check_record(w, i, 1, batch_len[(i - 1) / 3]);
-    }
+    check_sample(w, last);
     append_range(w, last + 1, last + 2, 2, 100, 1);
     assert_int_equal(rguard_wal_truncate_suffix(w, last + 1), 0);
     assert_int_equal(rguard_wal_close(w), 0);

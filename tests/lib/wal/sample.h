@@ -2,8 +2,7 @@
 #ifndef RGUARD_TEST_WAL_SAMPLE_H
 #define RGUARD_TEST_WAL_SAMPLE_H
 
-/* A small log with a known layout, to be damaged: what test_wal_recover.c and test_wal_repair.c
- * share. */
+/* A small log with a known layout, to be damaged. */
 #include "tests/lib/wal/fixture.h"
 
 #include "wal/repair/repair.h"
@@ -35,10 +34,8 @@ UNUSED static void write_log(const char *dir, enum ending ending)
     for (uint64_t b = 0; b < 5; b++) {
         append_range(w, 3 * b + 1, 3 * b + 3, 1, batch_len[b], 3);
     }
-    struct rguard_wal_stats s = {.size = sizeof s};
-    while (ending == MARKED && (rguard_wal_stats(w, &s), s.marks == 0)) {
-        poll(NULL, 0, 1);
-        assert_int_equal(rguard_wal_process(w), 0);
+    if (ending == MARKED) {
+        await_mark(w);
     }
     if (ending == CLOSED) {
         assert_int_equal(rguard_wal_close(w), 0);
@@ -62,6 +59,14 @@ UNUSED static int verify(const char *dir, struct rguard_wal_report *r)
         rguard_wal_close(w);
     }
     return rc;
+}
+
+/* Records 1..@last are as they were written. */
+UNUSED static void check_sample(rguard_wal *w, uint64_t last)
+{
+    for (uint64_t k = 1; k <= last; k++) {
+        check_record(w, k, 1, batch_len[(k - 1) / 3]);
+    }
 }
 
 /* The log is refused with @verdict, read-only and not, and nothing has changed. */
@@ -99,9 +104,7 @@ UNUSED static void opens(const char *dir, uint32_t verdict, uint64_t last, const
         fail_msg("%s: %s (%s), last %llu: %s", name, rguard_err_name(rc),
                  rguard_wal_verdict_name(r.verdict), (unsigned long long)r.last_index, r.message);
     }
-    for (uint64_t i = 1; i <= last; i++) {
-        check_record(w, i, 1, batch_len[(i - 1) / 3]);
-    }
+    check_sample(w, last);
     append_range(w, last + 1, last + 4, 2, 2000, 2);
     assert_int_equal(rguard_wal_close(w), 0);
     rc = rguard_wal_open(dir, &o, &w, &r);
@@ -121,8 +124,7 @@ UNUSED static void fresh(struct fixture *f, enum ending ending)
         make_dir(originals[ending]);
         write_log(originals[ending], ending);
     }
-    remove_tree(f->dir);
-    assert_int_equal(mkdir(f->dir, 0700), 0);
+    empty_dir(f->dir);
     copy_dir(originals[ending], f->dir);
 }
 
@@ -133,13 +135,6 @@ UNUSED static int remove_originals(void **state)
         remove_tree(originals[i]);
     }
     return 0;
-}
-
-UNUSED static void zero(const char *dir, const char *name, uint64_t offset, size_t len)
-{
-    uint8_t *zeros = calloc(1, len + 1);
-    patch(dir, name, offset, zeros, len);
-    free(zeros);
 }
 
 #endif
