@@ -230,17 +230,17 @@ static void prefix_truncation_removes_whole_segments(void **state)
     come_to_rest(w);                     /* the next segment may be in the making */
     int before = count_segments(f->dir);
     assert_true(before >= 7);
-    assert_int_equal(rguard_wal_truncate_prefix(w, 100), 0);
+    assert_int_equal(rguard_wal_truncate_prefix(w, 130), 0);
     come_to_rest(w);
-    assert_true(count_segments(f->dir) <= before - 1); /* 3 removed or recycled, 2 kept for that */
+    assert_true(count_segments(f->dir) <= before - 1); /* 4 are free; 3 in use, so 3 are kept */
     for (int pass = 0; pass < 2; pass++) {
-        assert_int_equal(rguard_wal_first_index(w), 101);
+        assert_int_equal(rguard_wal_first_index(w), 131);
         assert_int_equal(rguard_wal_last_index(w), 200);
-        assert_int_equal(rguard_wal_stat(w, 100, &r), -ENOENT);
-        check_range(w, 101, 200, 1, 5000);
+        assert_int_equal(rguard_wal_stat(w, 130, &r), -ENOENT);
+        check_range(w, 131, 200, 1, 5000);
         assert_int_equal(rguard_wal_close(w), 0);
         assert_int_equal(rguard_wal_open(f->dir, &o, &w, &rep), 0);
-        assert_int_equal(rep.base_index, 100);
+        assert_int_equal(rep.base_index, 130);
         assert_int_equal(rep.base_term, 1);
     }
     /* The whole log, twice over: it goes on where it was. */
