@@ -127,9 +127,9 @@ struct rguard_wal_report
  * the defaults. @report NULL: not wanted. Reads every segment.
  *
  * A writer holds flock() on the directory and on the file `lock` in it; a child of fork() does
- * not. It removes what a killed process has left: `tmp-poison` and `tmp-snapshot-<20 digits>-<20
- * digits>`. If the log is refused, *@out is untouched, no byte of it has changed, and @report
- * says why.
+ * not. It removes what a killed process has left: `tmp-poison` and
+ * `tmp-snapshot-<20 digits>-<20 digits>`. If the log is refused, *@out is untouched, no byte of it
+ * has changed, and @report says why.
  *
  *   0                    CLEAN_END, or TORN_TAIL and the tail has been cut, durably
  *   RGUARD_ESUSPECT      SUSPECT_TAIL

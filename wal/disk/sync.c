@@ -94,24 +94,13 @@ static void sync_destroy(struct rguard_disk *d)
 
 static const struct rguard_disk_ops sync_ops = {
     .name = "sync",
-    .open = rguard__posix_open,
-    .close = rguard__posix_close,
-    .size = rguard__posix_size,
-    .read = rguard__posix_read,
+    POSIX_OPS,
     .write_start = sync_write_start,
-    .write = rguard__posix_write,
-    .sync = rguard__posix_sync,
-    .rename = rguard__posix_rename,
-    .unlink = rguard__posix_unlink,
-    .sync_dir = rguard__posix_sync_dir,
-    .list = rguard__posix_list,
     .fd = sync_fd,
     .process = sync_process,
     .destroy = sync_destroy,
-    .zero = rguard__posix_zero,
     .background = sync_background,
     .wear_away = rguard__posix_wear_away,
-    .room = rguard__posix_room,
 };
 
 int rguard__disk_sync_open(const char *dir, struct rguard_disk **out)

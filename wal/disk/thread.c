@@ -121,23 +121,12 @@ static void thread_destroy(struct rguard_disk *d)
 
 static const struct rguard_disk_ops thread_ops = {
     .name = "thread",
-    .open = rguard__posix_open,
-    .close = rguard__posix_close,
-    .size = rguard__posix_size,
-    .read = rguard__posix_read,
+    POSIX_OPS,
     .write_start = thread_write_start,
-    .write = rguard__posix_write,
-    .sync = rguard__posix_sync,
-    .rename = rguard__posix_rename,
-    .unlink = rguard__posix_unlink,
-    .sync_dir = rguard__posix_sync_dir,
-    .list = rguard__posix_list,
     .fd = thread_fd,
     .process = thread_process,
     .destroy = thread_destroy,
-    .zero = rguard__posix_zero,
     .background = thread_background,
-    .room = rguard__posix_room,
 };
 
 int rguard__disk_thread_open(const char *dir, struct rguard_disk **out)

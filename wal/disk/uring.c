@@ -181,23 +181,12 @@ static void uring_destroy(struct rguard_disk *d)
 
 static const struct rguard_disk_ops uring_ops = {
     .name = "uring",
-    .open = rguard__posix_open,
-    .close = rguard__posix_close,
-    .size = rguard__posix_size,
-    .read = rguard__posix_read,
+    POSIX_OPS,
     .write_start = uring_write_start,
-    .write = rguard__posix_write,
-    .sync = rguard__posix_sync,
-    .rename = rguard__posix_rename,
-    .unlink = rguard__posix_unlink,
-    .sync_dir = rguard__posix_sync_dir,
-    .list = rguard__posix_list,
     .fd = uring_fd,
     .process = uring_process,
     .destroy = uring_destroy,
-    .zero = rguard__posix_zero,
     .background = uring_background,
-    .room = rguard__posix_room,
 };
 
 /* A write like those of the log, but of nothing: a process may be allowed to make a ring and not to

@@ -326,7 +326,7 @@ static int find_pending(struct reader *r, uint64_t *from, uint64_t *number, bool
 int rguard__wal_journal_redo(struct rguard_disk *disk)
 {
     struct reader r;
-    uint64_t from, number;
+    uint64_t from = 0, number = 0;
     bool pending = false;
     int rc = reader_open(&r, disk);
     if (rc == 0) {
