@@ -314,7 +314,7 @@ needed_by = $(if $(strip $(foreach t,$(1),$(filter %/$(t),$(PICKED)))),$(2))
 tests: $(PICKED) $(if $(filter $(B)/tests/integration/%,$(PICKED)),tools) $(B)/librguard-foreign.so \
     $(call needed_by,test_wal_oracle,$(B)/bin/rguard-wal-oracle) \
     $(call needed_by,test_guard_tools,$(B)/tests/unit/test_guard_matrix) \
-    $(call needed_by,test_sim test_sim_schedules,$(B)/bin/rguard-sim) \
+    $(call needed_by,test_sim test_sim_schedules test_manual,$(B)/bin/rguard-sim) \
     $(call needed_by,test_fuzz_corpus,$(REPLAYS))
 
 # Programs built against the first release, and data that it wrote, must go on working.

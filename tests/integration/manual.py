@@ -1,0 +1,143 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Holds the manual to what it says. usage: manual.py names | manual.py commands [SHELL]
+
+names: the links, source paths, make targets and rguard_ names of every page exist.
+
+commands: the blocks of a page run as one script under `sh -e`, in a temporary stand-in for the checkout.
+
+    ```sh           is run, with free ports for 710x and 720x. make and apt-get do nothing: all is built already
+    ```output       is what the block before it prints. "..." is any text in a line, or alone any number of lines
+    ```sh not-run   is only parsed
+    ```c FILE       is appended to FILE, for a command to compile
+
+Run it at the top of the checkout. Exit code 1, with a line for each finding.
+"""
+import contextlib
+import os
+import random
+import re
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+FOLDERS = "asan-ci docs examples failpoints guard raftlog tests wal".split()
+FILES = [file for folder in FOLDERS for file in sorted(Path(folder).rglob("*"))]
+PAGES = [Path("README.md"), Path("CHANGELOG.md"), *(file for file in FILES if file.suffix == ".md")]
+BLOCK = re.compile(r"^```(.*?)\n(.*?)^```\n", re.M | re.S)
+PATIENCE = 60  # seconds for a page
+END = "-- end of block --"
+PRELUDE = 'make() { :; }\nalias apt-get=:\ncc() { command cc -Wall -Werror "$@"; }\n'
+
+
+def prose(page):
+    return BLOCK.sub("", page.read_text())
+
+
+def anchors(page):
+    return [re.sub(r"[^\w -]", "", title).lower().replace(" ", "-")
+            for title in re.findall(r"^#+ (.*)", prose(page), re.M)]
+
+
+def dead_links(page):
+    for path, anchor in re.findall(r"\]\((?!https?:)([^)#]*)#?([^)]*)\)", prose(page)):
+        target = page.parent / path if path else page
+        if not target.exists() or anchor and anchor not in anchors(target):
+            yield f"dead link: {path}#{anchor}"
+
+
+def dead_paths(page):
+    """A path starts at the top of the checkout; in a folder's README also anywhere in that folder."""
+    for path in re.findall(r"`(\w[\w*/.-]*(?:/|\.(?:[ch]|[ch]pp|rs|go|sh|py|awk|md|gz|sched)))`", prose(page)):
+        if path.startswith("build/") or f"```c {path}\n" in page.read_text():
+            continue
+        if not any(Path().glob(path)) and not any(page.parent.rglob(path)):
+            yield f"no such file: {path}"
+
+
+def names():
+    source = " ".join(file.read_text() for file in FILES if file.suffix in (".c", ".h", ".sh"))
+    known = set(re.findall(r"rguard_\w+", source, re.I))
+    targets = re.findall(r"^([\w-]+):", Path("Makefile").read_text(), re.M)
+    for page in PAGES:
+        text = page.read_text()
+        findings = [*dead_links(page), *dead_paths(page)]
+        findings += [f"no such name: {name}" for name in re.findall(r"rguard_\w+", text, re.I) if name not in known]
+        findings += [f"no such target: make {name}" for name in re.findall(r"(?:\n|`|&& )make ([a-z][\w-]*)", text)
+                     if name not in targets]
+        yield from (f"{page}: {finding}" for finding in findings)
+
+
+def free_ports():
+    """All but the last digit of ten free ports, below those that the kernel hands out."""
+    for stem in random.sample(range(1000, 2000), 1000):
+        with contextlib.suppress(OSError):
+            for port in range(10 * stem, 10 * stem + 10):
+                for kind in socket.SOCK_STREAM, socket.SOCK_DGRAM:
+                    with socket.socket(type=kind) as probe:
+                        probe.bind(("127.0.0.1", port))
+            yield str(stem)
+
+
+def matches(expected, printed):
+    pattern = "".join(r"(?:.*\n)*" if line == "..." else ".*".join(map(re.escape, line.split("..."))) + r"\n+"
+                      for line in expected.splitlines())
+    return re.fullmatch(pattern, printed)
+
+
+def run(shell, commands, folder):
+    """What each block has printed, and last what followed: the output of the block that did not end well, if any."""
+    (folder / "build").symlink_to(Path(os.environ.get("RGUARD_BIN", "build/bin")).resolve().parent)
+    (folder / "page.sh").write_text(PRELUDE + "".join(f"{c}[ $? = 0 ]\necho '{END}'\n" for c in commands))
+    with open(folder / "printed", "a") as out:
+        script = subprocess.Popen([shell, "-e", "page.sh"], cwd=folder, env={**os.environ, "TMPDIR": str(folder)},
+                                  stdin=subprocess.DEVNULL, stdout=out, stderr=out, start_new_session=True)
+        try:
+            script.wait(PATIENCE)
+        except subprocess.TimeoutExpired:
+            out.write(f"(no end after {PATIENCE} s)\n")
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(script.pid, signal.SIGKILL)
+    return (folder / "printed").read_text().split(END + "\n")
+
+
+def try_page(page, shell, folder):
+    ports = dict(zip(("710", "720"), free_ports()))
+    text = re.sub(r"\b7[12]0(?=\d\b|\$)", lambda stem: ports[stem[0]], page.read_text())
+    commands, expected = [], []
+    for kind, body in BLOCK.findall(text):
+        if kind == "sh":
+            commands.append(body)
+            expected.append("...")
+        elif kind == "output":
+            expected[-1] = body
+        elif kind.startswith("c "):
+            with open(folder / kind[2:], "a") as file:
+                file.write(body)
+        elif kind == "sh not-run" and subprocess.run([shell, "-n"], input=body, text=True).returncode != 0:
+            yield f"cannot be parsed:\n{body}"
+    *printed, rest = run(shell, commands, folder)
+    for command, wanted, got in zip(commands, expected, printed):
+        if not matches(wanted, got):
+            yield f"\n{command}-- should print:\n{wanted}-- but prints:\n{got}"
+    if len(printed) < len(commands):
+        yield f"\n{commands[len(printed)]}-- fails:\n{rest}"
+
+
+def try_pages(shell="sh"):
+    for page in PAGES:
+        with tempfile.TemporaryDirectory(prefix="rguard-manual-") as folder:
+            yield from (f"{page}: {finding}" for finding in try_page(page, shell, Path(folder)))
+
+
+signal.signal(signal.SIGTERM, signal.default_int_handler)  # no node outlives us
+match sys.argv[1:]:
+    case ["names"]:
+        sys.exit("\n".join(names()) or 0)
+    case ["commands"] | ["commands", _]:
+        sys.exit("\n".join(try_pages(*sys.argv[2:])) or 0)
+    case _:
+        sys.exit(__doc__)
