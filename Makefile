@@ -227,7 +227,7 @@ tools: $(TOOLS)
 
 link = $(call say,ld,$@) $(CC) $(CFLAGS) $(LDFLAGS) $(1) $(B)/libraftguard.a $(LDLIBS) $(2) -o $@
 
-$(B)/bin/rguard-doctor: $(B)/obj/raftlog/rguard-doctor.o $(B)/libraftguard.a
+$(B)/bin/rguard-doctor: $(B)/obj/raftlog/tool/rguard-doctor.o $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	$(call link,$<)
 $(B)/bin/rguard-fp: $(FP_TOOL:%.c=$(B)/obj/%.o) $(B)/libraftguard.a
@@ -236,7 +236,7 @@ $(B)/bin/rguard-fp: $(FP_TOOL:%.c=$(B)/obj/%.o) $(B)/libraftguard.a
 $(B)/bin/rguard-wal: $(WAL_TOOL:%.c=$(B)/obj/%.o) $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	$(call link,$(WAL_TOOL:%.c=$(B)/obj/%.o))
-$(B)/bin/rguard-recover: $(B)/obj/raftlog/rguard-recover.o $(B)/libraftguard.a
+$(B)/bin/rguard-recover: $(B)/obj/raftlog/tool/rguard-recover.o $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	$(call link,$<)
 $(B)/bin/rguard-kv: $(KV_SRC:%.c=$(B)/obj/%.o) $(B)/libraftguard.a

@@ -8,7 +8,7 @@
  *
  * Invariant: a file gets its name only when every byte was read and every slot checked with no violation in
  * between. Any violation thaws the state before it is healed, and the snapshot comes to nothing. */
-#include "raftlog_internal.h"
+#include "raftlog/raftlog_internal.h"
 
 #include <errno.h>
 #include <stdlib.h>

@@ -29,7 +29,7 @@
  *     introduction {serial u32, flags u32, can, cluster, returning, named, committed, last, heard u64}; may grow
  *     records?     {from, to u64}
  *     records      {from, to, digest, term of the last u64}; to < from: it has none of these */
-#include "raftlog_internal.h"
+#include "raftlog/raftlog_internal.h"
 
 #include <raftguard/testing.h>
 

@@ -20,7 +20,7 @@
  * state is made anew, when libraft has returned, or before it applies the next entry. Only a read does not
  * wait for that: it makes the state anew itself, and is answered from it. Its barrier has passed, and the
  * state is that of last_applied, whoever leads by now. */
-#include "raftlog_internal.h"
+#include "raftlog/raftlog_internal.h"
 
 #include <errno.h>
 #include <stdlib.h>

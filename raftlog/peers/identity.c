@@ -28,7 +28,7 @@
  *         2 returned   a: member, b: which loss of its memory (struct rguard_wal_member)
  *         3 the same, of two voters
  *         4 proposed   a: an id */
-#include "raftlog_internal.h"
+#include "raftlog/raftlog_internal.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/testing.h>

@@ -24,7 +24,7 @@
 #include <unistd.h>
 #include <uv.h>
 
-#include "raftlog_internal.h"
+#include "raftlog/raftlog_internal.h"
 
 #define RECONNECT_MS 20u
 #define MAX_INCOMING 64u

@@ -12,7 +12,7 @@
  *  - A proposal is in libraft's log at once: it has its place among whatever else the program asks of libraft.
  *  - What has waited leaves before the round before it is applied. A fault there ends this leader, and it would refuse
  *    its vote to an heir that lacks entries. */
-#include "raftlog_internal.h"
+#include "raftlog/raftlog_internal.h"
 
 #include <raftguard/testing.h>
 

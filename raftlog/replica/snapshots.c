@@ -18,7 +18,7 @@
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
 
-#include "raftlog_internal.h"
+#include "raftlog/raftlog_internal.h"
 
 /* ---- a damaged one is needed ------------------------------------------------------------------ */
 

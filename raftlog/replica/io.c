@@ -20,7 +20,7 @@
 #include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
-#include "raftlog_internal.h"
+#include "raftlog/raftlog_internal.h"
 
 static rguard_replica *replica_of(struct raft_io *io)
 {

@@ -18,7 +18,7 @@
  *
  * apply never returns an error to libraft 0.15 (a leader would swallow it), except when POISONED,
  * where everything around it is muted already. */
-#include "raftlog_internal.h"
+#include "raftlog/raftlog_internal.h"
 
 #include <errno.h>
 #include <stdlib.h>

@@ -11,7 +11,7 @@
  *
  * An image has what the arenas held, so it does not help a replica that differs from the others, nor one that
  * has read a wrong value (reload.c), and no more against what no check can see than the state itself. */
-#include "raftlog_internal.h"
+#include "raftlog/raftlog_internal.h"
 
 #include <errno.h>
 #include <stdlib.h>

@@ -4,7 +4,7 @@
  *
  * Invariant: nothing is accepted from an application while the replica is contained, closing, or no
  * leader in full possession of its powers; whatever was accepted is answered exactly once. */
-#include "raftlog_internal.h"
+#include "raftlog/raftlog_internal.h"
 
 #include <errno.h>
 #include <stdlib.h>

@@ -19,7 +19,7 @@
 
 #include <raftguard/testing.h>
 
-#include "raftlog_internal.h"
+#include "raftlog/raftlog_internal.h"
 
 #define ENTRY_BYTES   128u
 #define LEAST_ROOM    (16u << 20)

@@ -12,7 +12,7 @@
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
 
-#include "raftlog_internal.h"
+#include "raftlog/raftlog_internal.h"
 
 /* ---- messages out ---------------------------------------------------------------------------- */
 

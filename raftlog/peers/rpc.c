@@ -13,7 +13,7 @@
  *   AppendEntriesResult  term, rejected, last_index u64
  *   InstallSnapshot      term, last_index, last_term, conf_index u64; conf_len u32; conf; data
  *   configuration        n u32; n x {id u64, role u32, address_len u32, address} */
-#include "raftlog_internal.h"
+#include "raftlog/raftlog_internal.h"
 
 #include <errno.h>
 #include <stdlib.h>

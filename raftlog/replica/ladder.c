@@ -19,7 +19,7 @@
  *     POISONED      muted; one entry failed twice, the log is intact, nothing is applied any more
  *
  * Every move is stamped into the trace ring. Nothing else in the library decides about recovery. */
-#include "raftlog_internal.h"
+#include "raftlog/raftlog_internal.h"
 
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>

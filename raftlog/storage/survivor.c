@@ -6,7 +6,7 @@
  * term that nobody has seen; then the configuration; then the mark goes. What a crash leaves is gone on with.
  *
  * The new cluster has another id, so whoever comes back of the old one is refused, and its data is left alone. */
-#include "raftlog_internal.h"
+#include "raftlog/raftlog_internal.h"
 
 #include <errno.h>
 #include <stdio.h>

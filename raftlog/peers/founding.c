@@ -18,7 +18,7 @@
  *
  * Members of the first release have written their first entry by themselves and cannot be asked: they count as
  * silent until one of them leads. The only voter there is has nobody to ask. */
-#include "raftlog_internal.h"
+#include "raftlog/raftlog_internal.h"
 
 #include <raftguard/testing.h>
 

@@ -5,7 +5,7 @@
  * notice of the term is armed exactly on the leader, the barrier of the term is in its log, queued
  * appends are submitted, the metadata on disk is the metadata in memory. settle() restores it. Only
  * proposals may wait for a later turn, to travel together (round.c). */
-#include "raftlog_internal.h"
+#include "raftlog/raftlog_internal.h"
 
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>

@@ -15,7 +15,7 @@
 #include <string.h>
 #include <sys/random.h>
 
-#include "raftlog_internal.h"
+#include "raftlog/raftlog_internal.h"
 
 #define MAX_SNAPSHOT ((size_t)1 << 30)
 #define ELECTION_MS  1000u

@@ -25,7 +25,7 @@
  *     all have answered, and neither               said once: nobody can know who is right
  *     the same, and some no longer remember        decided by the next round
  */
-#include "raftlog_internal.h"
+#include "raftlog/raftlog_internal.h"
 
 #include <raftguard/testing.h>
 #include <raftguard/trace.h>

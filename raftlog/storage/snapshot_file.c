@@ -24,7 +24,7 @@
 
 #include <raftguard/testing.h>
 
-#include "raftlog_internal.h"
+#include "raftlog/raftlog_internal.h"
 
 #define SNAPSHOT_MAGIC 0x313050414e534752ULL
 #define HEAD_BYTES     64u

@@ -38,7 +38,7 @@
 #include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
-#include "raftlog_internal.h"
+#include "raftlog/raftlog_internal.h"
 
 #define NOTICE_MAGIC   0x314e4752u /* "RGN1" */
 #define NOTICE_PLAIN   1u          /* versions */

@@ -70,7 +70,7 @@
  *
  * @source Ongaro 2014, sections 3.6.2, 4.2.3; Ongaro 2015, bug in single-server membership changes; canonical/raft 0.15.0 recv_append_entries.c,
  * recv_request_vote.c, recv_request_vote_result.c, replication.c, progress.c, convert.c. */
-#include "raftlog_internal.h"
+#include "raftlog/raftlog_internal.h"
 
 #include <stdlib.h>
 #include <string.h>
