@@ -19,11 +19,11 @@ extern "C" {
  * function here may be called from another thread or from a signal handler.
  *
  * SIGNALS. rguard_replica_open() installs the trap of guard.h (SIGSEGV, SIGBUS, SIGILL, SIGFPE,
- * SIGABRT, on arm64 SIGTRAP; chained) unless options.keep_signals, and ignores SIGPIPE unless options.keep_sigpipe
- * (libraft's peers die of it otherwise). Nothing else is touched. A fault outside apply that the program's own
- * handler repairs, as those of a JVM and of Go do, is none if that handler was there first: the leader stays
- * leader, and nothing has to be set. Any other is told to the peers and ends the process; how they are told
- * apart stands at rguard_guard_init(). */
+ * SIGABRT, on arm64 SIGTRAP; chained) unless options.keep_signals, and ignores SIGPIPE unless
+ * options.keep_sigpipe (libraft's peers die of it otherwise). Nothing else is touched. A fault
+ * outside apply that the program's own handler repairs, as those of a JVM and of Go do, is none if
+ * that handler was there first: the leader stays leader, and nothing has to be set. Any other is
+ * told to the peers and ends the process; how they are told apart stands at rguard_guard_init(). */
 
 #ifdef __cplusplus
 extern "C" {
@@ -37,7 +37,8 @@ typedef struct rguard_replica rguard_replica;
 /* Only apply is required. All calls come from the loop thread. */
 struct rguard_engine
 {
-    size_t size; /* sizeof(struct rguard_engine) */
+    /* sizeof(struct rguard_engine) */
+    size_t size;
     void *user;
 
     /* Applies the command of entry @index. Runs inside a window over @arenas (see guard.h for what
@@ -48,89 +49,113 @@ struct rguard_engine
      * diverged. */
     int (*apply)(void *user, uint64_t index, const void *cmd, size_t len, void **result);
 
-    /* Serialises the whole state into one malloc()ed buffer; ownership passes to the caller. An error
-     * means "not now", except RGUARD_ECHECKSUM, RGUARD_ECANARY and RGUARD_EVIOLATION: the engine found
-     * its state damaged, which is treated as an IMPRECISE violation. */
+    /* Serialises the whole state into one malloc()ed buffer; ownership passes to the caller. An
+     * error means "not now", except RGUARD_ECHECKSUM, RGUARD_ECANARY and RGUARD_EVIOLATION: the
+     * engine found its state damaged, which is treated as an IMPRECISE violation. */
     int (*snapshot)(void *user, void **data, size_t *len);
 
-    /* Replaces the whole state, using nothing of what is in the arenas: they may be damaged. @data is
-     * the caller's. @len 0: the empty state. */
+    /* Replaces the whole state, using nothing of what is in the arenas: they may be damaged. @data
+     * is the caller's. @len 0: the empty state. */
     int (*restore)(void *user, const void *data, size_t len);
 
-    /* Content digest of the whole state, cheap (incremental); NULL opts out. Of nothing but the content:
-     * replicas that hold the same have the same, whatever their past. */
+    /* Content digest of the whole state, cheap (incremental); NULL opts out. Of nothing but the
+     * content: replicas that hold the same have the same, whatever their past. */
     uint64_t (*digest)(void *user);
 
-    rguard_arena **arenas; /* where the state lives; may be empty, then no window is opened */
+    /* Where the state lives; may be empty, then no window is opened. */
+    rguard_arena **arenas;
     size_t n_arenas;
 
-    /* The bytes of snapshot() in slices, for a state that takes too long to serialise at once; all three, beside
-     * snapshot(), or none.
-     * freeze() says how many they are. read_frozen() gives the next @len of them, as the state was then, although
-     * entries are applied between the calls. thaw() follows every freeze() that succeeded: after the last slice, or
-     * when the snapshot is given up, as after any violation; so it must not look into the arenas. Errors are those
-     * of snapshot(), which is still called, frozen or not, when a follower needs one and the file is damaged. */
+    /* The bytes of snapshot() in slices, for a state that takes too long to serialise at once; all
+     * three, beside snapshot(), or none. freeze() says how many they are. read_frozen() gives the
+     * next @len of them, as the state was then, although entries are applied between the calls.
+     * thaw() follows every freeze() that succeeded: after the last slice, or when the snapshot is
+     * given up, as after any violation; so it must not look into the arenas. Errors are those of
+     * snapshot(), which is still called, frozen or not, when a follower needs one and the file is
+     * damaged. */
     int (*freeze)(void *user, size_t *len);
     int (*read_frozen)(void *user, void *buf, size_t len);
     void (*thaw)(void *user);
 };
 
+/* ---- open, start, close ---------------------------------------------------------------------- */
+
+/* What follows a violation. */
 enum rguard_policy {
-    RGUARD_POLICY_ABORT =
-        0, /* record, notice, abort: a supervisor restarts the process (rung R3) */
-    RGUARD_POLICY_REWIND = 1 /* PRECISE violations are rolled back in place (rung R1): the engine
-                              * declares every write with rguard_touch(). After IMPRECISE ones the state
-                              * is made anew from snapshot and log, in place as well (rung R2): all of it
-                              * lies in the arenas, or is set by restore() */
+    /* Record, notice, abort: a supervisor restarts the process. */
+    RGUARD_POLICY_ABORT = 0,
+    /* The process goes on. A PRECISE violation is rewound: the engine must declare every write with
+     * rguard_touch(). After an IMPRECISE one the state is reloaded: all of it must lie in the
+     * arenas, or be set by restore(). */
+    RGUARD_POLICY_REWIND = 1
 };
 
 enum rguard_log_level { RGUARD_LOG_DEBUG, RGUARD_LOG_INFO, RGUARD_LOG_WARN, RGUARD_LOG_ERROR };
 
 struct rguard_peer
 {
-    uint64_t id;         /* > 0 */
-    const char *address; /* "host:port", numeric IPv4 */
+    /* > 0 */
+    uint64_t id;
+    /* "host:port", numeric IPv4 */
+    const char *address;
 };
 
 struct rguard_replica_options
 {
-    size_t size;            /* sizeof(struct rguard_replica_options) */
-    struct raft *raft;      /* storage only; the replica initialises it */
-    struct uv_loop_s *loop; /* the caller runs it */
-    const char *dir; /* must exist; holds log, metadata and snapshots of this node; empty when it
-                             * starts for the first time */
+    /* sizeof(struct rguard_replica_options) */
+    size_t size;
+    /* Storage only; the replica initialises it. */
+    struct raft *raft;
+    /* The caller runs it. */
+    struct uv_loop_s *loop;
+    /* For this node's log, metadata and snapshots. It must exist, and be empty at the first
+     * start. */
+    const char *dir;
     uint64_t id;
-    const char *address;  /* raft address "host:port"; notices use UDP on the same port */
-    const char *announce; /* NULL, or the application's address, made known to the peers */
-    const struct rguard_peer
-        *peers; /* all voters, this node included; where the directory is empty it asks them, and
-                * founds a cluster with them if none has one: at once where it is the only one. None:
-                * it waits to be added to a cluster. Afterwards the log decides */
+    /* "host:port" for the peers; notices use UDP on the same port. */
+    const char *address;
+    /* NULL, or the program's own address, which the peers are told. */
+    const char *announce;
+    /* All voters, this node included. With an empty directory it asks them, and founds a cluster
+     * with them if none has one; alone it does so at once. With no peers it waits to be added to a
+     * cluster. Afterwards the log decides. */
+    const struct rguard_peer *peers;
     size_t n_peers;
     const struct rguard_engine *engine;
-    unsigned election_ms;  /* 0 = 1000 */
-    unsigned heartbeat_ms; /* 0 = 100 */
-    /* A snapshot is taken when the log has grown by 16 MiB and half the size of the state since the last one, each
-     * entry counted as 128 bytes more than it has; half of that, at most 64 MiB, is kept in front of it. */
-    unsigned
-        snapshot_threshold;     /* entries after which there is one in any case; 0: by size alone */
-    unsigned snapshot_trailing; /* entries that are kept instead; 0: by size */
-    unsigned
-        digest_every; /* entries between two comparisons of engine.digest among the replicas, 0 = 1024;
-                            * UINT_MAX: none. Who differs from a majority is made anew */
-    /* Entries between two images of the engine's arenas, from which a damaged state is made anew in
-     * milliseconds instead of from a snapshot; 0: none. They take as much memory again as the arenas use. At most
-     * 4000 changed pages a second are copied, in steps: under more load images are rarer, or, if the engine
-     * has restore(), there is none until it eases. The engine must keep all of its state in its arenas. */
+
+    /* 0 = 1000 and 100. */
+    unsigned election_ms;
+    unsigned heartbeat_ms;
+
+    /* Entries after which a snapshot is taken in any case. 0: only by size, when the log has grown
+     * by 16 MiB and half of the state, each entry counted as 128 bytes more than it has. */
+    unsigned snapshot_threshold;
+    /* Entries that are kept in front of a snapshot. 0: half of that size, at most 64 MiB. */
+    unsigned snapshot_trailing;
+    /* Entries between two comparisons of engine.digest among the replicas; 0 = 1024, UINT_MAX:
+     * none. A replica that differs from a majority is reloaded. */
+    unsigned digest_every;
+    /* Entries between two images of the arenas; 0: none. A reload from an image takes milliseconds.
+     * Images double the memory that the arenas use, and all of the state must lie in these. At most
+     * 4000 changed pages a second are copied: under more load images are rarer or, if the engine
+     * has restore(), there is none until it eases. */
     unsigned image_every;
-    size_t max_inflight_bytes; /* rguard_propose() answers RGUARD_EBUSY beyond; 0 = 64 MiB */
-    size_t max_entry_bytes;    /* 0 = 8 MiB; a command may have 16 bytes less */
-    int policy;                /* enum rguard_policy */
-    bool no_notice;            /* a failing leader tells nobody: for measurements */
+
+    /* Beyond this rguard_propose() answers RGUARD_EBUSY; 0 = 64 MiB. */
+    size_t max_inflight_bytes;
+    /* 0 = 8 MiB. A command may have 16 bytes less. */
+    size_t max_entry_bytes;
+    /* enum rguard_policy */
+    int policy;
+    /* A failing leader tells nobody: for measurements. */
+    bool no_notice;
+    /* See SIGNALS above. */
     bool keep_signals, keep_sigpipe;
-    const char *wal_backend;                              /* see wal.h */
-    size_t wal_segment_bytes;                             /* see wal.h */
-    void (*log)(void *user, int level, const char *line); /* NULL: silent */
+    /* See wal.h. */
+    const char *wal_backend;
+    size_t wal_segment_bytes;
+    /* Gets each line, with an enum rguard_log_level. NULL: silent. */
+    void (*log)(void *user, int level, const char *line);
     void *log_user;
 };
 
@@ -141,26 +166,28 @@ struct rguard_replica_options
 RGUARD_API int rguard_replica_open(const struct rguard_replica_options *options,
                                    rguard_replica **out, char *errmsg, size_t errmsg_cap);
 
-/* Restores the snapshot, replays the log through libraft and starts to take part; with an empty directory and
- * other peers only when it is known whether there is a cluster already. RGUARD_EREFUSED when the
- * cluster in the directory knows this node by another address. After a failure the replica must still
- * be closed. */
+/* Restores the snapshot, replays the log through libraft and starts to take part; with an empty
+ * directory and other peers only when it is known whether there is a cluster already.
+ * RGUARD_EREFUSED when the cluster in the directory knows this node by another address. After a
+ * failure the replica must still be closed. */
 RGUARD_API int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap);
 
 /* Closes cleanly (a leader hands over by notice first); @cb runs from the loop when all handles are
  * closed and the struct raft and the replica are gone. Valid in any state after open. */
 RGUARD_API void rguard_replica_close(rguard_replica *rep, void (*cb)(void *user), void *user);
 
+/* ---- requests -------------------------------------------------------------------------------- */
+
 /* @status 0: applied here, @result from the engine. RGUARD_ELOST: unknown outcome. */
 typedef void (*rguard_propose_cb)(void *user, int status, void *result, uint64_t index);
 
 /* Proposes a command; it is copied into a checksummed envelope. RGUARD_ENOTLEADER, RGUARD_EBUSY,
- * RGUARD_ETOOBIG, RGUARD_ESTATE (contained, poisoned), -ENOSPC (the disk of a node that is alone is full; small
- * commands are taken a little longer): the callback will not run.
+ * RGUARD_ETOOBIG, RGUARD_ESTATE (contained, poisoned), -ENOSPC (the disk of a node that is alone is
+ * full; small commands are taken a little longer): the callback will not run.
  *
- * What is proposed before the caller returns to the loop goes to the disk in one write and to each peer in one
- * message, in the next pass of the loop. While earlier proposals are on their way it waits for them,
- * about 2 ms at most; never for company. */
+ * What is proposed before the caller returns to the loop goes to the disk in one write and to each
+ * peer in one message, in the next pass of the loop. While earlier proposals are on their way it
+ * waits for them, about 2 ms at most; never for company. */
 RGUARD_API int rguard_propose(rguard_replica *rep, const void *cmd, size_t len,
                               rguard_propose_cb cb, void *user);
 
@@ -172,39 +199,48 @@ struct rguard_proposal
     void *user;
 };
 
-/* Proposes @n commands as consecutive entries. What rguard_propose() refuses is refused for all of them, and
- * RGUARD_ETOOBIG when together they exceed max_inflight_bytes; only a lack of memory or a failed log stops it
- * half way. The callbacks of the first *@taken (not NULL) will run: @n when 0 is returned. It is no transaction: when the
- * leader changes, the first few may be applied without the rest. */
+/* Proposes @n commands as consecutive entries. What rguard_propose() refuses is refused for all of
+ * them, and RGUARD_ETOOBIG when together they exceed max_inflight_bytes; only a lack of memory or a
+ * failed log stops it half way. The callbacks of the first *@taken (not NULL) will run: @n when 0
+ * is returned. It is no transaction: when the leader changes, the first few may be applied without
+ * the rest. */
 RGUARD_API int rguard_proposev(rguard_replica *rep, const struct rguard_proposal *proposals,
                                size_t n, size_t *taken);
 
 /* Linearizable read: @cb runs with status 0 when this node was the leader at some moment after the
  * call and has applied everything that was committed then. Reads of one loop turn share one
- * barrier. There are no leases. */
+ * barrier. There are no leases. RGUARD_ENOTLEADER, RGUARD_ESTATE, -ENOMEM: @cb will not run. */
 typedef void (*rguard_read_cb)(void *user, int status);
 RGUARD_API int rguard_read_barrier(rguard_replica *rep, rguard_read_cb cb, void *user);
 
 /* Looks for memory that changed although nobody wrote it: the next pages of the engine's arenas, as
- * many as their rate allows (rguard_scrub_step()), of each at most @max_bytes (0: no other limit). For a
- * timer of the loop, every 10 ms or so. RGUARD_EVIOLATION: there was some, and the state has been made
- * anew. RGUARD_ESTATE: not started, closing, contained, or in a callback of the replica; nothing was
- * done. What the application itself writes outside apply and restore has to be declared
+ * many as their rate allows (rguard_scrub_step()), of each at most @max_bytes (0: no other limit).
+ * For a timer of the loop, every 10 ms or so. RGUARD_EVIOLATION: there was some, and the state has
+ * been reloaded. RGUARD_ESTATE: not started, closing, contained, or in a callback of the replica;
+ * nothing was done. What the application itself writes outside apply and restore has to be declared
  * (rguard_touch()). */
 RGUARD_API int rguard_replica_scrub(rguard_replica *rep, size_t max_bytes);
 
-/* Runs @body(@user), which reads the engine's arenas and follows the rules of windows (guard.h), so that a
- * fault in it is a violation and not the end of the process. Returns what @body returns. When that meets
- * damage, the state is made anew first, from snapshot and log, and @body runs a second time: what it has put out
- * before is void, and so is every pointer into the arenas, such as the result of a proposal whose callback this
- * is. The answer is as good as any, although a leader steps down when libraft has returned: the state is that of
- * the last entry applied, to which the barrier that was waited for belongs. RGUARD_EVIOLATION: the second run
- * has met damage, too, so that the engine errs and not the memory; reads cause no further reload then.
- * RGUARD_ESTATE: the state is waiting to be made anew. About 100 ns. */
+/* Runs @body(@user), which reads the engine's arenas and follows the rules of windows (guard.h), so
+ * that a fault in it is a violation and not the end of the process. Returns what @body returns.
+ * About 100 ns.
+ *
+ * When it meets damage, the state is reloaded first, from snapshot and log, and @body runs a second
+ * time: what it has put out before is void, and so is every pointer into the arenas, such as the
+ * result of a proposal whose callback this is. The answer is as good as any, although a leader
+ * steps down when libraft has returned: the state is that of the last entry applied, to which the
+ * barrier that was waited for belongs.
+ *
+ * RGUARD_EVIOLATION: the second run has met damage, too, so that the engine errs and not the
+ * memory; reads cause no further reload then. RGUARD_ESTATE: the state is waiting to be
+ * reloaded. */
 RGUARD_API int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user);
 
-/* Hands leadership over by notice, as after a fault but without one. RGUARD_ENOTLEADER. */
+/* Hands leadership over by notice, as after a fault but without one. RGUARD_ENOTLEADER;
+ * RGUARD_ESTATE: contained, closing, or no peer was reached. */
 RGUARD_API int rguard_handover(rguard_replica *rep);
+
+/* ---- a look inside --------------------------------------------------------------------------- */
 
 enum rguard_role {
     RGUARD_ROLE_FOLLOWER = 1,
@@ -213,7 +249,7 @@ enum rguard_role {
     RGUARD_ROLE_CONTAINED = 4
 };
 
-/* States of the recovery ladder (raftlog/ladder.c). */
+/* States of the recovery ladder (docs/recovery.md). */
 #define RGUARD_LADDER_STATES(X)                      \
     X(RGUARD_LADDER_SERVING, 0, "serving")           \
     X(RGUARD_LADDER_VIOLATED, 1, "violated")         \
@@ -237,11 +273,11 @@ RGUARD_API const char *rguard_role_name(int role);
 
 enum rguard_standing {
     RGUARD_STANDING_MEMBER = 0,
-    RGUARD_STANDING_ASKING =
-        1, /* the directory is empty, and it is not known yet whether a cluster exists */
-    RGUARD_STANDING_LEARNER =
-        2 /* may have forgotten what it promised: has no vote until a leader has made up
-                                 * for that */
+    /* The directory is empty, and it is not known yet whether a cluster exists. */
+    RGUARD_STANDING_ASKING = 1,
+    /* It may have forgotten what it promised, and has no vote until a leader has made up for
+     * that. */
+    RGUARD_STANDING_LEARNER = 2
 };
 
 RGUARD_API const char *rguard_standing_name(uint64_t standing);
@@ -249,24 +285,35 @@ RGUARD_API const char *rguard_standing_name(uint64_t standing);
 struct rguard_replica_info
 {
     size_t size;
-    int role;        /* enum rguard_role */
-    uint32_t ladder; /* enum rguard_ladder_state */
+    /* enum rguard_role */
+    int role;
+    /* enum rguard_ladder_state */
+    uint32_t ladder;
     uint64_t term, last_index, commit_index, applied_index;
-    uint64_t digest;             /* at applied_index; 0 without engine.digest */
-    uint64_t leader_id;          /* 0: not known, or silent for two election timeouts */
-    const char *leader_announce; /* NULL: not known; valid until the loop runs again */
-    uint64_t violations;         /* memory faults that were found */
-    uint64_t rewinds;            /* of them undone in place */
-    uint64_t reloads; /* of them healed by making the state anew, from snapshot and log */
+    /* At applied_index; 0 without engine.digest. */
+    uint64_t digest;
+    /* 0: not known, or silent for two election timeouts. */
+    uint64_t leader_id;
+    /* NULL: not known; valid until the loop runs again. */
+    const char *leader_announce;
+    /* Memory faults that were found. */
+    uint64_t violations;
+    /* Those that were rewound. */
+    uint64_t rewinds;
+    /* Those that were healed by a reload. */
+    uint64_t reloads;
     uint64_t notices_sent, notices_received, elections_by_notice;
     uint64_t bad_frames, bad_envelopes, send_dropped;
     size_t inflight_bytes;
     unsigned peers_connected;
-    uint64_t cluster;   /* id; 0: none yet */
-    uint64_t standing;  /* enum rguard_standing */
-    uint64_t strangers; /* nodes that were refused because they are not of this cluster, each of
-                         * their starts */
+    /* Its id; 0: none yet. */
+    uint64_t cluster;
+    /* enum rguard_standing */
+    uint64_t standing;
+    /* How often a node was refused because it is not of this cluster. */
+    uint64_t strangers;
 };
+
 /* Fills as much as @info->size says; -EINVAL when that is no size. */
 RGUARD_API int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *info);
 

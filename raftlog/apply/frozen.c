@@ -1,48 +1,52 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A snapshot in slices, from a state that the engine keeps frozen while entries go on being applied.
+/* A snapshot in slices, from a state that the engine keeps frozen while entries go on being
+ * applied.
  *
  *     loop     freeze, slice | entries ... | slice | entries ... | slice, thaw |
  *     worker                 | write       |       | write       |             | write, sync, rename
  *
- * Then the arenas are checked, in parts as well. Not before: what hit a slot after its check would be in the file.
+ * Then the arenas are checked, in parts as well. Not before: what hit a slot after its check would
+ * be in the file.
  *
- * Invariant: a file gets its name only when every byte was read and every slot checked with no violation in
- * between. Any violation thaws the state before it is healed, and the snapshot comes to nothing. */
-#include "raftlog/raftlog_internal.h"
+ * Invariant: a file gets its name only when every byte was read and every slot checked with no
+ * violation in between. Any violation thaws the state before it is healed, and the snapshot comes
+ * to nothing. */
+#include "raftlog/apply/apply.h"
+
+#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>
-
-#include <raftguard/testing.h>
 
 #define SLICE_BYTES (1u << 20) /* at most */
 #define PER_ENTRY   1024u
 #define CHECK_BYTES (2u << 20)
 
-static size_t slice_bytes(const rguard_replica *rep)
+static size_t slice_bytes(const struct rguard_apply *ap)
 {
-    return rep->seams.slice_bytes != 0 ? rep->seams.slice_bytes : SLICE_BYTES;
+    return ap->node->seams.slice_bytes != 0 ? ap->node->seams.slice_bytes : SLICE_BYTES;
 }
 
-int rguard__frozen_begin(rguard_replica *rep, size_t *len)
+int rguard__frozen_begin(struct rguard_apply *ap, size_t *len)
 {
-    void *room = malloc(slice_bytes(rep));
-    int rv = room != NULL ? rep->engine.freeze(rep->engine.user, len) : -ENOMEM;
+    void *room = malloc(slice_bytes(ap));
+    int rv = room != NULL ? ap->engine.freeze(ap->engine.user, len) : -ENOMEM;
     if (rv != 0) {
         free(room);
         return rv;
     }
-    rep->frozen = (struct rguard_frozen){
-        .slice.base = room, .left = *len, .read_at = rep->raft->last_applied, .held = true};
+    ap->frozen = (struct rguard_frozen){
+        .slice.base = room, .left = *len, .read_at = rguard__applied(ap->raft), .held = true};
     return 0;
 }
 
-/* An arena is checked as far as it was in use when its turn came: it may grow faster than this goes. */
-static bool check_part(rguard_replica *rep, struct rguard_violation *v)
+/* An arena is checked as far as it was in use when its turn came: it may grow faster than this
+ * goes. */
+static bool check_part(struct rguard_apply *ap, struct rguard_violation *v)
 {
-    struct rguard_frozen *f = &rep->frozen;
-    for (size_t budget = CHECK_BYTES; budget > 0 && f->arena < rep->engine.n_arenas;) {
-        const rguard_arena *a = rep->engine.arenas[f->arena];
+    struct rguard_frozen *f = &ap->frozen;
+    for (size_t budget = CHECK_BYTES; budget > 0 && f->arena < ap->engine.n_arenas;) {
+        const rguard_arena *a = ap->engine.arenas[f->arena];
         if (f->unchecked == 0) {
             struct rguard_arena_stats stats = {.size = sizeof stats};
             (void)rguard_arena_stats(a, &stats);
@@ -59,55 +63,51 @@ static bool check_part(rguard_replica *rep, struct rguard_violation *v)
     return true;
 }
 
-/* Short while the loop is at ease, so that no write waits long. Longer the more was applied since the last one: the log
- * grows in memory until the snapshot is done. */
-static size_t next_bytes(const rguard_replica *rep)
+/* Short while the loop is at ease, so that no write waits long. Longer the more was applied since
+ * the last one: the log grows in memory until the snapshot is done. */
+static size_t next_bytes(const struct rguard_apply *ap)
 {
-    const struct rguard_frozen *f = &rep->frozen;
-    uint64_t bytes = slice_bytes(rep) / 8 + (rep->raft->last_applied - f->read_at) * PER_ENTRY;
-    bytes = bytes < slice_bytes(rep) ? bytes : slice_bytes(rep);
+    const struct rguard_frozen *f = &ap->frozen;
+    uint64_t bytes = slice_bytes(ap) / 8 + (rguard__applied(ap->raft) - f->read_at) * PER_ENTRY;
+    bytes = bytes < slice_bytes(ap) ? bytes : slice_bytes(ap);
     return bytes < f->left ? bytes : f->left;
 }
 
-int rguard__frozen_next(rguard_replica *rep, bool *last)
+int rguard__frozen_next(struct rguard_apply *ap, bool *last, struct rguard_violation *v)
 {
-    struct rguard_frozen *f = &rep->frozen;
-    struct rguard_violation v;
-    if (!f->held || rep->muted || rep->ended) {
+    struct rguard_frozen *f = &ap->frozen;
+    if (!f->held || ap->node->muted || ap->node->ended) {
         return RGUARD_ECANCELED;
     }
-    f->slice.len = next_bytes(rep);
-    f->read_at = rep->raft->last_applied;
+    f->slice.len = next_bytes(ap);
+    f->read_at = rguard__applied(ap->raft);
     f->left -= f->slice.len;
-    int rv = f->slice.len > 0
-                 ? rep->engine.read_frozen(rep->engine.user, f->slice.base, f->slice.len)
-                 : 0;
+    int rv =
+        f->slice.len > 0 ? ap->engine.read_frozen(ap->engine.user, f->slice.base, f->slice.len) : 0;
     if (rv != 0) {
-        rguard__no_snapshot(rep, rv);
-        return RGUARD_ECANCELED;
+        return rguard__no_snapshot(ap, rv, v) ? RGUARD_EVIOLATION : RGUARD_ECANCELED;
     }
-    if (f->left == 0 && !check_part(rep, &v)) {
-        rguard__suspect(rep, &v);
-        return RGUARD_ECANCELED;
+    if (f->left == 0 && !check_part(ap, v)) {
+        return RGUARD_EVIOLATION;
     }
-    *last = f->left == 0 && f->arena == rep->engine.n_arenas;
+    *last = f->left == 0 && f->arena == ap->engine.n_arenas;
     if (*last) {
-        rguard__frozen_thaw(rep);
+        rguard__frozen_thaw(ap);
     }
     return 0;
 }
 
-void rguard__frozen_thaw(rguard_replica *rep)
+void rguard__frozen_thaw(struct rguard_apply *ap)
 {
-    if (rep->frozen.held) {
-        rep->frozen.held = false;
-        rep->engine.thaw(rep->engine.user);
+    if (ap->frozen.held) {
+        ap->frozen.held = false;
+        ap->engine.thaw(ap->engine.user);
     }
 }
 
-void rguard__frozen_end(rguard_replica *rep)
+void rguard__frozen_end(struct rguard_apply *ap)
 {
-    rguard__frozen_thaw(rep);
-    free(rep->frozen.slice.base);
-    rep->frozen.slice.base = NULL;
+    rguard__frozen_thaw(ap);
+    free(ap->frozen.slice.base);
+    ap->frozen.slice.base = NULL;
 }

@@ -1,17 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Images of the engine's arenas (guard.h): where rung R2 begins if it can. That costs the pages that
- * differ and the entries since, instead of a whole snapshot and all that followed it.
+/* Images of the engine's arenas (guard.h): where a reload begins if it can. That costs the pages
+ * that differ and the entries since, instead of a whole snapshot and all that followed it.
  *
- * They are taken in steps, each followed by a pause that goes by the pages it has copied: about one percent of the loop's
- * time. Where pages change faster than that there is no image until the load eases, and a snapshot takes its place.
+ * They are taken in steps, each followed by a pause that goes by the pages it has copied: about one
+ * percent of the loop's time. Where pages change faster than that there is no image until the load
+ * eases, and a snapshot takes its place.
  *
  * Invariant: an image is used only when every arena has one of the same entry, all their pages pass
- * their checksums, and the engine's digest is what it was then. A state that comes from anywhere else (a
- * snapshot) makes them void: the engine's pointers into its arenas are of that state from then on.
+ * their checksums, and the engine's digest is what it was then. A state that comes from anywhere
+ * else (a snapshot) makes them void: the engine's pointers into its arenas are of that state from
+ * then on.
  *
- * An image has what the arenas held, so it does not help a replica that differs from the others, nor one that
- * has read a wrong value (reload.c), and no more against what no check can see than the state itself. */
-#include "raftlog/raftlog_internal.h"
+ * An image has what the arenas held, so it does not help a replica that differs from the others,
+ * nor one that has read a wrong value, and no more against what no check can see than the state
+ * itself. */
+#include "raftlog/apply/apply.h"
 
 #include <errno.h>
 #include <stdlib.h>
@@ -19,94 +22,90 @@
 #define STEP_PAGES   1024u /* of an arena */
 #define PAGES_PER_MS 4u    /* of the pause */
 
-int rguard__images_open(rguard_replica *rep)
+int rguard__images_open(struct rguard_apply *ap)
 {
-    size_t n = rep->engine.n_arenas;
-    if (rep->opt.image_every == 0 || n == 0) {
+    size_t n = ap->engine.n_arenas;
+    if (ap->node->opt.image_every == 0 || n == 0) {
         return 0;
     }
-    rep->images = calloc(n, sizeof(rguard_image *));
-    int rv = rep->images == NULL ? -ENOMEM : 0;
+    ap->images.each = calloc(n, sizeof(rguard_image *));
+    int rv = ap->images.each == NULL ? -ENOMEM : 0;
     for (size_t i = 0; i < n && rv == 0; i++) {
-        rv = rguard_image_create(rep->engine.arenas[i], &rep->images[i]);
+        rv = rguard_image_create(ap->engine.arenas[i], &ap->images.each[i]);
     }
     if (rv != 0) {
-        rguard__images_close(rep);
+        rguard__images_close(ap);
     }
     return rv;
 }
 
-void rguard__images_close(rguard_replica *rep)
+void rguard__images_close(struct rguard_apply *ap)
 {
-    for (size_t i = 0; rep->images != NULL && i < rep->engine.n_arenas; i++) {
-        rguard_image_destroy(rep->images[i]);
+    for (size_t i = 0; ap->images.each != NULL && i < ap->engine.n_arenas; i++) {
+        rguard_image_destroy(ap->images.each[i]);
     }
-    free(rep->images);
-    rep->images = NULL;
-    rep->image_index = 0;
+    free(ap->images.each);
+    ap->images.each = NULL;
+    ap->images.index = 0;
 }
 
-void rguard__images_void(rguard_replica *rep)
+void rguard__images_void(struct rguard_apply *ap)
 {
-    rep->image_index = 0;
-    rep->image_next = 0;
+    ap->images.index = 0;
+    ap->images.next = 0;
 }
 
-static uint64_t digest(const rguard_replica *rep)
+/* -EAGAIN: some arena has more. An engine that cannot restore a snapshot is never left without an
+ * image. */
+static int step(struct rguard_apply *ap, uint64_t *pages)
 {
-    return rep->engine.digest != NULL ? rep->engine.digest(rep->engine.user) : 0;
-}
-
-/* -EAGAIN: some arena has more. An engine that cannot restore a snapshot is never left without an image. */
-static int step(rguard_replica *rep, uint64_t *pages)
-{
-    const size_t most = rep->engine.restore != NULL ? STEP_PAGES : SIZE_MAX;
+    const size_t most = ap->engine.restore != NULL ? STEP_PAGES : SIZE_MAX;
     bool more = false;
-    for (size_t i = 0; i < rep->engine.n_arenas; i++) {
+    for (size_t i = 0; i < ap->engine.n_arenas; i++) {
         struct rguard_image_info info = {.size = sizeof info};
-        int rv = rguard_image_step(rep->images[i], most, rep->raft->current_term,
-                                   rep->raft->last_applied);
+        int rv = rguard_image_step(ap->images.each[i], most, rguard__term(ap->raft),
+                                   rguard__applied(ap->raft));
         if (rv != 0 && rv != -EAGAIN) {
             return rv;
         }
-        (void)rguard_image_info(rep->images[i], &info);
+        (void)rguard_image_info(ap->images.each[i], &info);
         *pages += info.pages_taken;
         more = more || rv == -EAGAIN;
     }
     return more ? -EAGAIN : 0;
 }
 
-void rguard__images_take(rguard_replica *rep)
+int rguard__images_take(struct rguard_apply *ap, struct rguard_violation *v)
 {
-    uint64_t applied = rep->raft->last_applied, pages = 0;
-    if (rep->images == NULL || rep->muted || rep->closing || applied == 0 ||
-        applied < rep->image_next || rep->net->now_ms(rep->channel) < rep->image_pause_ms) {
-        return;
+    uint64_t applied = rguard__applied(ap->raft), pages = 0;
+    if (ap->images.each == NULL || ap->node->muted || ap->node->closing || applied == 0 ||
+        applied < ap->images.next || rguard__now(ap->node) < ap->images.pause_ms) {
+        return 0;
     }
-    int rv = step(rep, &pages);
-    rep->image_index = rv == 0 ? applied : 0;
-    rep->image_pause_ms = rep->net->now_ms(rep->channel) + pages / PAGES_PER_MS;
+    int rv = step(ap, &pages);
+    ap->images.index = rv == 0 ? applied : 0;
+    ap->images.pause_ms = rguard__now(ap->node) + pages / PAGES_PER_MS;
     if (rv == -EAGAIN) {
-        return;
+        return 0;
     }
-    struct rguard_violation v = {.kind = RGUARD_V_UNDECLARED_WRITE,
-                                 .class_ = RGUARD_CLASS_IMPRECISE};
-    rep->image_next = applied + rep->opt.image_every;
+    ap->images.next = applied + ap->node->opt.image_every;
     if (rv == 0) {
-        rep->image_digest = digest(rep);
-    } else if (rv == RGUARD_EVIOLATION || !rguard__arenas_intact(rep, &v)) {
-        rguard__suspect(rep, &v);
+        ap->images.digest = rguard__engine_digest(ap);
+        return 0;
     }
+    *v = (struct rguard_violation){.kind = RGUARD_V_UNDECLARED_WRITE,
+                                   .class_ = RGUARD_CLASS_IMPRECISE};
+    return rv == RGUARD_EVIOLATION || !rguard__arenas_intact(ap, v) ? RGUARD_EVIOLATION : 0;
 }
 
-int rguard__images_restore(rguard_replica *rep, uint64_t *index)
+int rguard__images_restore(struct rguard_apply *ap, uint64_t *index)
 {
-    uint64_t at = rep->image_index;
-    int rv = at == 0 || at > rep->raft->last_applied ? RGUARD_ESTATE : 0;
-    for (size_t i = 0; i < rep->engine.n_arenas && rv == 0; i++) {
-        rv = rguard_image_restore(rep->images[i], RGUARD_IMAGE_ALL);
+    uint64_t at = ap->images.index;
+    int rv = at == 0 || at > rguard__applied(ap->raft) ? RGUARD_ESTATE : 0;
+    for (size_t i = 0; i < ap->engine.n_arenas && rv == 0; i++) {
+        rv = rguard_image_restore(ap->images.each[i], RGUARD_IMAGE_ALL);
     }
-    if (rv == 0 && digest(rep) != rep->image_digest) {
+    if (rv == 0 && rguard__engine_digest(ap) != ap->images.digest) {
         rv = RGUARD_ECHECKSUM;
     }
     if (rv == 0) {

@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* What nodes know of each other before libraft hears of them.
  *
- * Invariant: no message of libraft's, and no digest, is taken from a node that may be of another cluster.
+ * Invariant: no message of libraft's, and no digest, is taken from a node that may be of another
+ * cluster.
  *
- * A node introduces itself in the first frame behind its HELLO, and again when something has changed, until the
- * other one has said that it knows: what it can do, its cluster, which entries it has. The first release passes over that frame without a word (it is a question
- * about a digest, but longer), and never sends one. It is known by its boot nonce, which is odd; ours are even.
+ * A node introduces itself in the first frame behind its HELLO, and again when something has
+ * changed, until the other one has said that it knows: what it can do, its cluster, which entries
+ * it has. The first release passes over that frame without a word (it is a question about a digest,
+ * but longer), and never sends one. It is known by its boot nonce, which is odd; ours are even.
  *
  *     both have an id                         the same: one cluster; else refused, on both sides
  *     the other one is of the first release   as it is; refused once this node has an id
@@ -20,16 +22,17 @@
  *         one has at most the founding entry  nothing to compare, nothing to lose
  *         else                                records are compared
  *
- * Records are compared by a digest over a range of them, without their data; where two differ, by halves, until the
- * first one that does is known. One index and term with two contents: refused, and so is a fork, where terms differ,
- * in what both know to be committed. Any other fork is Raft's affair; if the other one has an id, this node gives way
- * as a learner, who takes the id of the leader that it follows.
- * The founding entry is left out: members of the first release may have written it in another order.
+ * Records are compared by a digest over a range of them, without their data; where two differ, by
+ * halves, until the first one that does is known. One index and term with two contents: refused,
+ * and so is a fork, where terms differ, in what both know to be committed. Any other fork is Raft's
+ * affair; if the other one has an id, this node gives way as a learner, who takes the id of the
+ * leader that it follows. The founding entry is left out: members of the first release may have
+ * written it in another order.
  *
  *     introduction {serial u32, flags u32, can, cluster, returning, named, committed, last, heard u64}; may grow
  *     records?     {from, to u64}
  *     records      {from, to, digest, term of the last u64}; to < from: it has none of these */
-#include "raftlog/raftlog_internal.h"
+#include "raftlog/peers/peers.h"
 
 #include <raftguard/testing.h>
 
@@ -43,17 +46,11 @@ enum {
     ABOUT_FOUNDER = 4 /* has founded a cluster since it was started */
 };
 
-static uint64_t own_first(const rguard_replica *rep)
-{
-    uint64_t first = rguard_wal_first_index(rep->wal);
-    return first != 0 ? first : rguard_wal_last_index(rep->wal) + 1;
-}
-
 /* As far as this node knows: after a start that is what its snapshot covers. */
-static uint64_t committed(const rguard_replica *rep)
+static uint64_t committed(const struct rguard_peers *ps)
 {
-    uint64_t dropped = own_first(rep) - 1;
-    return rep->raft->commit_index > dropped ? rep->raft->commit_index : dropped;
+    uint64_t dropped = rguard__log_begins(ps->node) - 1;
+    return rguard__committed(ps->raft) > dropped ? rguard__committed(ps->raft) : dropped;
 }
 
 /* ---- who is who ------------------------------------------------------------------------------ */
@@ -64,124 +61,145 @@ static bool introduces_itself(uint64_t nonce)
 }
 
 /* What this boot of @peer has said, or NULL. */
-struct rguard_contact *rguard__contact(rguard_replica *rep, uint64_t peer)
+struct rguard_contact *rguard__contact(struct rguard_peers *ps, uint64_t peer)
 {
-    uint64_t nonce = rep->net->nonce(rep->channel, peer);
-    for (unsigned i = 0; i < rep->n_contacts; i++) {
-        if (rep->contacts[i].peer == peer) {
-            return nonce != 0 && rep->contacts[i].nonce == nonce ? &rep->contacts[i] : NULL;
+    uint64_t nonce = ps->node->net->nonce(ps->node->channel, peer);
+    for (unsigned i = 0; i < ps->n_contacts; i++) {
+        if (ps->contacts[i].peer == peer) {
+            return nonce != 0 && ps->contacts[i].nonce == nonce ? &ps->contacts[i] : NULL;
         }
     }
     return NULL;
 }
 
-enum rguard_kin rguard__contact_kin(const rguard_replica *rep, uint64_t peer)
+enum rguard_kin rguard__contact_kin(const struct rguard_peers *ps, uint64_t peer)
 {
-    uint64_t nonce = rep->net->nonce(rep->channel, peer);
-    const struct rguard_contact *c = rguard__contact((rguard_replica *)(uintptr_t)rep, peer);
+    uint64_t nonce = ps->node->net->nonce(ps->node->channel, peer);
+    const struct rguard_contact *c = rguard__contact((struct rguard_peers *)(uintptr_t)ps, peer);
     if (nonce != 0 && !introduces_itself(nonce)) {
         return RGUARD_KIN_FIRST_RELEASE;
     }
     return c != NULL ? c->kin : RGUARD_KIN_UNKNOWN;
 }
 
-/* One that has said nothing yet takes the place of the peer's older boot, or of a peer that is gone. */
-static struct rguard_contact *place_for(rguard_replica *rep, uint64_t peer)
+bool rguard__contact_learns(struct rguard_peers *ps, uint64_t peer)
+{
+    const struct rguard_contact *c = rguard__contact(ps, peer);
+    return c != NULL && c->about.returning != 0;
+}
+
+bool rguard__a_voter_learns(struct rguard_peers *ps)
+{
+    for (unsigned i = 0; i < ps->n_contacts; i++) {
+        const struct rguard_contact *c = &ps->contacts[i];
+        if (c->about.returning != 0 && rguard__contact(ps, c->peer) == c &&
+            rguard__conf_votes(rguard__members(ps->raft), c->peer)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* One that has said nothing yet takes the place of the peer's older boot, or of a peer that is
+ * gone. */
+static struct rguard_contact *place_for(struct rguard_peers *ps, uint64_t peer)
 {
     unsigned i = 0;
-    while (i < rep->n_contacts && rep->contacts[i].peer != peer) {
+    while (i < ps->n_contacts && ps->contacts[i].peer != peer) {
         i++;
     }
     for (unsigned k = 0; i == RGUARD_CHANNEL_MAX_PEERS && k < i; k++) {
-        i = rep->net->nonce(rep->channel, rep->contacts[k].peer) == 0 ? k : i;
+        i = ps->node->net->nonce(ps->node->channel, ps->contacts[k].peer) == 0 ? k : i;
     }
     if (i == RGUARD_CHANNEL_MAX_PEERS) {
         return NULL;
     }
-    rep->n_contacts += i == rep->n_contacts;
-    if (rep->contacts[i].peer != peer) {
-        rep->contacts[i] = (struct rguard_contact){.peer = peer};
+    ps->n_contacts += i == ps->n_contacts;
+    if (ps->contacts[i].peer != peer) {
+        ps->contacts[i] = (struct rguard_contact){.peer = peer};
     }
-    return &rep->contacts[i];
+    return &ps->contacts[i];
 }
 
 /* ---- refused --------------------------------------------------------------------------------- */
 
-static void refuse(rguard_replica *rep, struct rguard_contact *c, const char *why)
+static void refuse(struct rguard_peers *ps, struct rguard_contact *c, const char *why)
 {
     bool told = c->refused_as == c->about.cluster + 1;
     c->kin = RGUARD_KIN_REFUSED;
     c->refused_as = c->about.cluster + 1;
-    rep->strangers++;
+    ps->strangers++;
     if (!told) {
-        rguard__replica_log(rep, RGUARD_LOG_ERROR,
-                            "peer %llu of cluster %016llx is refused by this node of cluster "
-                            "%016llx: %s. It has %llu entries, this node %llu, and neither log "
-                            "has been changed: find out which one has your data before you "
-                            "empty the other one's directory",
-                            (unsigned long long)c->peer, (unsigned long long)c->about.cluster,
-                            (unsigned long long)rep->identity.member.cluster, why,
-                            (unsigned long long)c->about.last,
-                            (unsigned long long)rguard_wal_last_index(rep->wal));
+        rguard__say(ps->node, RGUARD_LOG_ERROR,
+                    "peer %llu of cluster %016llx is refused by this node of cluster "
+                    "%016llx: %s. It has %llu entries, this node %llu, and neither log "
+                    "has been changed: find out which one has your data before you "
+                    "empty the other one's directory",
+                    (unsigned long long)c->peer, (unsigned long long)c->about.cluster,
+                    (unsigned long long)ps->node->member.cluster, why,
+                    (unsigned long long)c->about.last,
+                    (unsigned long long)rguard_wal_last_index(ps->node->wal));
     }
 }
 
-static bool has_records(const rguard_replica *rep)
+static bool has_records(const struct rguard_peers *ps)
 {
-    return rguard_wal_last_index(rep->wal) > 1;
+    return rguard_wal_last_index(ps->node->wal) > 1;
 }
 
-static enum rguard_kin judge(const rguard_replica *rep, const struct rguard_contact *c)
+static enum rguard_kin judge(const struct rguard_peers *ps, const struct rguard_contact *c)
 {
     const struct rguard_about *a = &c->about;
-    const struct rguard_identity *own = &rep->identity;
-    if (own->member.cluster != 0 && a->cluster != 0) {
-        return own->member.cluster == a->cluster || RGUARD_TEST_OFF("cluster_id")
+    const struct rguard_identity *own = &ps->identity;
+    if (ps->node->member.cluster != 0 && a->cluster != 0) {
+        return ps->node->member.cluster == a->cluster || RGUARD_TEST_OFF("cluster_id")
                    ? RGUARD_KIN_SAME
                    : RGUARD_KIN_REFUSED;
     }
     if (RGUARD_TEST_OFF("records")) {
         return RGUARD_KIN_SAME;
     }
-    if (own->member.cluster != 0) {
-        return a->named == own->member.cluster || a->returning != 0 ? RGUARD_KIN_SAME
-                                                                    : RGUARD_KIN_PROVING;
+    if (ps->node->member.cluster != 0) {
+        return a->named == ps->node->member.cluster || a->returning != 0 ? RGUARD_KIN_SAME
+                                                                         : RGUARD_KIN_PROVING;
     }
-    if (!has_records(rep)) {
+    if (!has_records(ps)) {
         return RGUARD_KIN_SAME;
     }
     if (a->cluster != 0) {
-        return a->cluster == own->named || a->cluster == own->member.proposed ? RGUARD_KIN_SAME
-               : own->named != 0 && own->named_at <= 2                        ? RGUARD_KIN_COMPARING
-                                                                              : RGUARD_KIN_REFUSED;
+        return a->cluster == own->named || a->cluster == ps->node->member.proposed ? RGUARD_KIN_SAME
+               : own->named != 0 && own->named_at <= 2 ? RGUARD_KIN_COMPARING
+                                                       : RGUARD_KIN_REFUSED;
     }
     return c->kin == RGUARD_KIN_SAME || a->last <= 1 ? RGUARD_KIN_SAME : RGUARD_KIN_COMPARING;
 }
 
-static void compare_on(rguard_replica *rep, struct rguard_contact *c);
+static void compare_on(struct rguard_peers *ps, struct rguard_contact *c);
 
 /* Of one cluster, and this node has no id yet. */
-static void join(rguard_replica *rep, const struct rguard_contact *c)
+static void join(struct rguard_peers *ps, const struct rguard_contact *c)
 {
-    const struct rguard_identity *own = &rep->identity;
+    const struct rguard_identity *own = &ps->identity;
     const struct rguard_about *a = &c->about;
-    bool ours = a->cluster != 0 ? a->cluster == own->named || a->cluster == own->member.proposed
-                                : a->last <= 1 || a->returning != 0 ||
-                                      (a->named != 0 && a->named == own->member.proposed);
+    bool ours = a->cluster != 0
+                    ? a->cluster == own->named || a->cluster == ps->node->member.proposed
+                    : a->last <= 1 || a->returning != 0 ||
+                          (a->named != 0 && a->named == ps->node->member.proposed);
     if (ours) {
-        rguard__identity_take(rep, a->cluster);
-    } else if (!has_records(rep) && !c->met_fresh && rep->started && !RGUARD_TEST_OFF("founders")) {
-        rguard__identity_lose(rep); /* it has founded one beside that */
+        rguard__identity_take(ps, a->cluster);
+    } else if (!has_records(ps) && !c->met_fresh && ps->node->started &&
+               !RGUARD_TEST_OFF("founders")) {
+        rguard__identity_lose(ps); /* it has founded one beside that */
     }
 }
 
-static void consider(rguard_replica *rep, struct rguard_contact *c)
+static void consider(struct rguard_peers *ps, struct rguard_contact *c)
 {
-    enum rguard_kin kin = judge(rep, c);
+    enum rguard_kin kin = judge(ps, c);
     if (kin == RGUARD_KIN_REFUSED) {
-        refuse(rep, c,
-               rep->identity.member.cluster != 0 ? "the ids differ"
-                                                 : "its records are not of that cluster");
+        refuse(ps, c,
+               ps->node->member.cluster != 0 ? "the ids differ"
+                                             : "its records are not of that cluster");
         return;
     }
     bool begins = kin == RGUARD_KIN_COMPARING && c->kin != kin;
@@ -189,108 +207,94 @@ static void consider(rguard_replica *rep, struct rguard_contact *c)
     if (begins) {
         c->from = 2;
         c->differs = 0;
-        compare_on(rep, c);
+        compare_on(ps, c);
     }
-    if (kin == RGUARD_KIN_SAME && rep->identity.member.cluster == 0) {
-        join(rep, c);
+    if (kin == RGUARD_KIN_SAME && ps->node->member.cluster == 0) {
+        join(ps, c);
     }
     if (kin == RGUARD_KIN_SAME && c->about.cluster != 0 &&
-        c->about.cluster == rep->identity.member.cluster) {
-        rep->net->cluster(rep->channel, c->about.cluster, c->peer);
+        c->about.cluster == ps->node->member.cluster) {
+        ps->node->net->cluster(ps->node->channel, c->about.cluster, c->peer);
     }
 }
 
-void rguard__contacts_judge(rguard_replica *rep)
+void rguard__contacts_judge(struct rguard_peers *ps)
 {
-    if (rep->identity.member.cluster != 0) {
-        rep->net->cluster(rep->channel, rep->identity.member.cluster, 0);
+    if (ps->node->member.cluster != 0) {
+        ps->node->net->cluster(ps->node->channel, ps->node->member.cluster, 0);
     }
-    for (unsigned i = 0; i < rep->n_contacts; i++) {
-        struct rguard_contact *c = &rep->contacts[i];
-        if (rguard__contact(rep, c->peer) == c) {
-            consider(rep, c);
+    for (unsigned i = 0; i < ps->n_contacts; i++) {
+        struct rguard_contact *c = &ps->contacts[i];
+        if (rguard__contact(ps, c->peer) == c) {
+            consider(ps, c);
         }
     }
 }
 
-void rguard__contacts_unsaid(rguard_replica *rep)
+void rguard__contacts_unsaid(struct rguard_peers *ps)
 {
-    for (unsigned i = 0; i < rep->n_contacts; i++) {
-        rep->contacts[i].said_at = 0;
+    for (unsigned i = 0; i < ps->n_contacts; i++) {
+        ps->contacts[i].said_at = 0;
     }
 }
 
 /* ---- introductions --------------------------------------------------------------------------- */
 
-static void introduce(rguard_replica *rep, uint64_t peer, bool asks)
+static void introduce(struct rguard_peers *ps, uint64_t peer, bool asks)
 {
-    const struct rguard_contact *c = rguard__contact(rep, peer);
-    const struct rguard_identity *own = &rep->identity;
+    const struct rguard_contact *c = rguard__contact(ps, peer);
+    const struct rguard_identity *own = &ps->identity;
     uint8_t body[ABOUT_BYTES];
-    uint8_t *p = rguard__put32(body, ++rep->introductions);
+    uint8_t *p = rguard__put32(body, ++ps->introductions);
     p = rguard__put32(p, (asks ? (uint32_t)ABOUT_ASKS : 0u) |
-                             (rep->founder ? (uint32_t)ABOUT_FOUNDER : 0u) |
-                             (rguard__is_fresh(rep) ? (uint32_t)ABOUT_FRESH : 0u));
+                             (ps->founding.founder ? (uint32_t)ABOUT_FOUNDER : 0u) |
+                             (rguard__is_fresh(ps) ? (uint32_t)ABOUT_FRESH : 0u));
     p = rguard__put64(p, RGUARD_CAN_CLUSTER);
-    p = rguard__put64(p, own->member.cluster);
-    p = rguard__put64(p, own->member.returning);
-    p = rguard__put64(p, own->named != 0 ? own->named : own->member.proposed);
-    p = rguard__put64(p, committed(rep));
-    p = rguard__put64(p, rguard_wal_last_index(rep->wal));
+    p = rguard__put64(p, ps->node->member.cluster);
+    p = rguard__put64(p, ps->node->member.returning);
+    p = rguard__put64(p, own->named != 0 ? own->named : ps->node->member.proposed);
+    p = rguard__put64(p, committed(ps));
+    p = rguard__put64(p, rguard_wal_last_index(ps->node->wal));
     rguard__put64(p, c != NULL ? c->serial : 0);
-    struct iovec iov = {body, sizeof body};
-    rep->net->send(rep->channel, peer, RGUARD_FRAME_ABOUT, &iov, 1, NULL, NULL);
+    rguard__tell(ps->node, peer, RGUARD_FRAME_ABOUT, body, sizeof body);
 }
 
-void rguard__contact_introduce(rguard_replica *rep, uint64_t peer, bool asks)
+void rguard__contact_introduce(struct rguard_peers *ps, uint64_t peer, bool asks)
 {
-    const struct raft *r = rep->raft;
-    if (rep->muted || rep->wal == NULL) {
+    const struct raft *r = ps->raft;
+    if (ps->node->muted || ps->node->wal == NULL) {
         return; /* who hears from this node later will ask */
     }
     if (peer != 0) {
-        introduce(rep, peer, asks);
+        introduce(ps, peer, asks);
         return;
     }
-    for (unsigned i = 0; i < r->configuration.n; i++) {
-        if (r->configuration.servers[i].id != rep->opt.id) {
-            introduce(rep, r->configuration.servers[i].id, asks);
+    for (unsigned i = 0; i < rguard__members(r)->n; i++) {
+        if (rguard__members(r)->servers[i].id != ps->node->opt.id) {
+            introduce(ps, rguard__members(r)->servers[i].id, asks);
         }
     }
-    for (size_t i = 0; i < rep->opt.n_peers && r->configuration.n == 0; i++) {
-        if (rep->opt.peers[i].id != rep->opt.id) {
-            introduce(rep, rep->opt.peers[i].id, asks);
+    for (size_t i = 0; i < ps->node->opt.n_peers && rguard__members(r)->n == 0; i++) {
+        if (ps->node->opt.peers[i].id != ps->node->opt.id) {
+            introduce(ps, ps->node->opt.peers[i].id, asks);
         }
     }
 }
 
-void rguard__contact_greet(rguard_replica *rep, uint64_t peer)
+void rguard__contact_greet(struct rguard_peers *ps, uint64_t peer)
 {
-    const struct rguard_contact *c = rguard__contact(rep, peer);
-    uint64_t own = rep->identity.member.cluster;
-    rguard__contact_introduce(rep, peer, c == NULL);
+    const struct rguard_contact *c = rguard__contact(ps, peer);
+    uint64_t own = ps->node->member.cluster;
+    rguard__contact_introduce(ps, peer, c == NULL);
     if (c != NULL && own != 0 && c->about.cluster == own) {
-        rep->net->cluster(rep->channel, own, peer);
+        ps->node->net->cluster(ps->node->channel, own, peer);
     }
 }
 
-/* A leader still thinks that the peer has what it had before it lost it, and would not send that again. */
-static void forget_progress(rguard_replica *rep, uint64_t peer)
+static void hear(struct rguard_peers *ps, uint64_t peer, const uint8_t *p)
 {
-    struct raft *r = rep->raft;
-    rguard__cure_forget(rep, peer);
-    for (unsigned i = 0; r->state == RAFT_LEADER && i < r->configuration.n; i++) {
-        if (r->configuration.servers[i].id == peer) {
-            r->leader_state.progress[i] =
-                (struct raft_progress){.next_index = rguard__log_last(r) + 1, .recent_recv = true};
-        }
-    }
-}
-
-static void hear(rguard_replica *rep, uint64_t peer, const uint8_t *p)
-{
-    struct rguard_contact *c = place_for(rep, peer);
-    uint64_t nonce = rep->net->nonce(rep->channel, peer);
+    struct rguard_contact *c = place_for(ps, peer);
+    uint64_t nonce = ps->node->net->nonce(ps->node->channel, peer);
     uint32_t serial = rguard__get32(p);
     if (c == NULL || (c->nonce == nonce && serial <= c->serial)) {
         return; /* older than what is known */
@@ -311,7 +315,7 @@ static void hear(rguard_replica *rep, uint64_t peer, const uint8_t *p)
     }
     c->met_fresh = c->met_fresh || about.fresh;
     if (about.returning != 0 && about.returning != c->about.returning) {
-        forget_progress(rep, peer);
+        rguard__forget_progress(ps->libraft, peer);
     }
     c->nonce = nonce;
     c->serial = serial;
@@ -319,19 +323,20 @@ static void hear(rguard_replica *rep, uint64_t peer, const uint8_t *p)
     if (c->kin == RGUARD_KIN_REFUSED && about.cluster + 1 == c->refused_as) {
         return;
     }
-    consider(rep, c);
+    consider(ps, c);
 }
 
 /* ---- records --------------------------------------------------------------------------------- */
 
-/* Over everything that says which records these are. RGUARD_ECORRUPT and the like: not all are there. */
-static int digest(const rguard_replica *rep, uint64_t from, uint64_t to, uint64_t *out,
+/* Over everything that says which records these are. RGUARD_ECORRUPT and the like: not all are
+ * there. */
+static int digest(const struct rguard_peers *ps, uint64_t from, uint64_t to, uint64_t *out,
                   uint64_t *term)
 {
     struct rguard_wal_record x = {.term = 0};
     uint64_t h = from;
     for (uint64_t i = from; i <= to; i++) {
-        int rv = rguard_wal_stat(rep->wal, i, &x);
+        int rv = rguard_wal_stat(ps->node->wal, i, &x);
         if (rv != 0) {
             return rv;
         }
@@ -346,170 +351,170 @@ static int digest(const rguard_replica *rep, uint64_t from, uint64_t to, uint64_
     return 0;
 }
 
-static void ask_for_records(rguard_replica *rep, struct rguard_contact *c)
+static void ask_for_records(struct rguard_peers *ps, struct rguard_contact *c)
 {
     uint8_t body[16];
-    if (rep->muted) {
+    if (ps->node->muted) {
         return; /* the next tick after that asks again */
     }
-    uint64_t to = c->differs != 0 ? (c->from + c->differs) / 2 : rguard_wal_last_index(rep->wal);
+    uint64_t to =
+        c->differs != 0 ? (c->from + c->differs) / 2 : rguard_wal_last_index(ps->node->wal);
     to = to - c->from >= MAX_RANGE ? c->from + MAX_RANGE - 1 : to;
     rguard__put64(rguard__put64(body, c->from), to);
-    struct iovec iov = {body, sizeof body};
-    rep->net->send(rep->channel, c->peer, RGUARD_FRAME_RECORDS_ASK, &iov, 1, NULL, NULL);
+    rguard__tell(ps->node, c->peer, RGUARD_FRAME_RECORDS_ASK, body, sizeof body);
 }
 
-static void answer_records(rguard_replica *rep, uint64_t peer, uint64_t from, uint64_t to)
+static void answer_records(struct rguard_peers *ps, uint64_t peer, uint64_t from, uint64_t to)
 {
-    uint64_t last = rguard_wal_last_index(rep->wal), sum = 0, term = 0;
+    uint64_t last = rguard_wal_last_index(ps->node->wal), sum = 0, term = 0;
     uint8_t body[32];
-    if (rep->muted) {
+    if (ps->node->muted) {
         return;
     }
-    from = from < own_first(rep) ? own_first(rep) : from;
+    from = from < rguard__log_begins(ps->node) ? rguard__log_begins(ps->node) : from;
     to = to < last ? to : last;
-    if (to >= from && (to - from >= MAX_RANGE || digest(rep, from, to, &sum, &term) != 0)) {
+    if (to >= from && (to - from >= MAX_RANGE || digest(ps, from, to, &sum, &term) != 0)) {
         return;
     }
     uint8_t *p = rguard__put64(rguard__put64(body, from), to);
     rguard__put64(rguard__put64(p, sum), term);
-    struct iovec iov = {body, sizeof body};
-    rep->net->send(rep->channel, peer, RGUARD_FRAME_RECORDS, &iov, 1, NULL, NULL);
+    rguard__tell(ps->node, peer, RGUARD_FRAME_RECORDS, body, sizeof body);
 }
 
-/* Whatever differs is Raft's affair. Where the other one has an id, this log was of a cluster that is none. */
-static void compared(rguard_replica *rep, struct rguard_contact *c)
+/* Whatever differs is Raft's affair. Where the other one has an id, this log was of a cluster that
+ * is none. */
+static void compared(struct rguard_peers *ps, struct rguard_contact *c)
 {
     c->kin = RGUARD_KIN_SAME;
     if (c->about.cluster != 0) {
-        rguard__identity_lose(rep);
+        rguard__identity_lose(ps);
     }
 }
 
-static void compare_on(rguard_replica *rep, struct rguard_contact *c)
+static void compare_on(struct rguard_peers *ps, struct rguard_contact *c)
 {
-    c->from = c->from < own_first(rep) ? own_first(rep) : c->from; /* what has gone meanwhile */
-    uint64_t last = rguard_wal_last_index(rep->wal);
+    c->from = c->from < rguard__log_begins(ps->node) ? rguard__log_begins(ps->node)
+                                                     : c->from; /* what has gone meanwhile */
+    uint64_t last = rguard_wal_last_index(ps->node->wal);
     c->differs = c->differs < c->from || c->differs > last ? 0 : c->differs;
     if (c->from <= last) {
-        ask_for_records(rep, c);
+        ask_for_records(ps, c);
     } else {
-        compared(rep, c);
+        compared(ps, c);
     }
 }
 
-static void hear_records(rguard_replica *rep, struct rguard_contact *c, const uint8_t *p)
+static void hear_records(struct rguard_peers *ps, struct rguard_contact *c, const uint8_t *p)
 {
     uint64_t from = rguard__get64(p), to = rguard__get64(p + 8);
-    uint64_t last = rguard_wal_last_index(rep->wal), sum = 0, term = 0;
-    if (from < c->from || from < own_first(rep) ||
+    uint64_t last = rguard_wal_last_index(ps->node->wal), sum = 0, term = 0;
+    if (from < c->from || from < rguard__log_begins(ps->node) ||
         (to >= from && (to > last || to - from >= MAX_RANGE))) {
         return; /* of an older question, or of what has been truncated since */
     }
     if (to < from) {
-        compared(rep, c); /* it has none of these */
+        compared(ps, c); /* it has none of these */
         return;
     }
-    if (digest(rep, from, to, &sum, &term) != 0) {
+    if (digest(ps, from, to, &sum, &term) != 0) {
         return;
     }
     bool same = sum == rguard__get64(p + 16);
     if (!same && from == to && term == rguard__get64(p + 24)) {
-        refuse(rep, c, "an entry has one index and term in both, and two contents");
+        refuse(ps, c, "an entry has one index and term in both, and two contents");
         return;
     }
-    if (!same && from == to && from <= committed(rep) && from <= c->about.committed) {
-        refuse(rep, c, "an entry that is committed in both has two contents");
+    if (!same && from == to && from <= committed(ps) && from <= c->about.committed) {
+        refuse(ps, c, "an entry that is committed in both has two contents");
         return;
     }
     if (!same && from == to) {
-        compared(rep, c);
+        compared(ps, c);
         return;
     }
     c->from = same ? to + 1 : from;
     c->differs = same ? c->differs : to;
-    compare_on(rep, c);
+    compare_on(ps, c);
 }
 
 /* ---- frames ---------------------------------------------------------------------------------- */
 
-bool rguard__contact_frame(rguard_replica *rep, uint64_t peer, uint16_t type, const uint8_t *body,
-                           size_t len)
+bool rguard__contact_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
+                           const uint8_t *body, size_t len)
 {
     if (type == RGUARD_FRAME_ABOUT && len >= ABOUT_BYTES) {
-        hear(rep, peer, body);
+        hear(ps, peer, body);
         if ((rguard__get32(body + 4) & ABOUT_ASKS) != 0) {
-            rguard__contact_introduce(rep, peer, false);
+            rguard__contact_introduce(ps, peer, false);
         }
         return true;
     }
-    struct rguard_contact *c = rguard__contact(rep, peer);
+    struct rguard_contact *c = rguard__contact(ps, peer);
     if (type == RGUARD_FRAME_RECORDS_ASK && len == 16) {
-        answer_records(rep, peer, rguard__get64(body), rguard__get64(body + 8));
+        answer_records(ps, peer, rguard__get64(body), rguard__get64(body + 8));
     } else if (type == RGUARD_FRAME_RECORDS && len == 32 && c != NULL &&
                c->kin == RGUARD_KIN_COMPARING) {
-        hear_records(rep, c, body);
+        hear_records(ps, c, body);
     }
     return type == RGUARD_FRAME_RECORDS_ASK || type == RGUARD_FRAME_RECORDS;
 }
 
 /* Somebody of the first release, and this node is of a cluster that has an id. */
-static bool is_too_old(rguard_replica *rep, uint64_t peer)
+static bool is_too_old(struct rguard_peers *ps, uint64_t peer)
 {
-    if (rep->identity.member.cluster == 0) {
+    if (ps->node->member.cluster == 0) {
         return false;
     }
-    struct rguard_contact *c = place_for(rep, peer);
-    rep->strangers++;
+    struct rguard_contact *c = place_for(ps, peer);
+    ps->strangers++;
     if (c != NULL && c->refused_as != TOO_OLD) {
         c->refused_as = TOO_OLD;
-        rguard__replica_log(rep, RGUARD_LOG_ERROR,
-                            "peer %llu is refused: it runs a release that knows no cluster ids, "
-                            "and this cluster has "
-                            "one, %016llx; upgrade it",
-                            (unsigned long long)peer,
-                            (unsigned long long)rep->identity.member.cluster);
+        rguard__say(ps->node, RGUARD_LOG_ERROR,
+                    "peer %llu is refused: it runs a release that knows no cluster ids, "
+                    "and this cluster has "
+                    "one, %016llx; upgrade it",
+                    (unsigned long long)peer, (unsigned long long)ps->node->member.cluster);
     }
     return true;
 }
 
-bool rguard__contact_listens(rguard_replica *rep, uint64_t peer, uint16_t type)
+bool rguard__contact_listens(struct rguard_peers *ps, uint64_t peer, uint16_t type)
 {
-    struct rguard_contact *c = rguard__contact(rep, peer);
-    if (!introduces_itself(rep->net->nonce(rep->channel, peer))) {
-        return !is_too_old(rep, peer);
+    struct rguard_contact *c = rguard__contact(ps, peer);
+    if (!introduces_itself(ps->node->net->nonce(ps->node->channel, peer))) {
+        return !is_too_old(ps, peer);
     }
     if (c == NULL) {
-        rguard__contact_introduce(rep, peer, true);
+        rguard__contact_introduce(ps, peer, true);
         return false;
     }
-    c->heard_ms = rep->net->now_ms(rep->channel);
+    c->heard_ms = rguard__now(ps->node);
     bool leads = type == RAFT_IO_APPEND_ENTRIES || type == RAFT_IO_INSTALL_SNAPSHOT;
     if (c->kin == RGUARD_KIN_SAME && leads) {
-        rguard__identity_take(rep, c->about.cluster);
+        rguard__identity_take(ps, c->about.cluster);
     }
     return c->kin == RGUARD_KIN_SAME;
 }
 
-bool rguard__contact_speaks(const rguard_replica *rep, uint64_t peer)
+bool rguard__contact_speaks(const struct rguard_peers *ps, uint64_t peer)
 {
-    enum rguard_kin kin = rguard__contact_kin(rep, peer);
+    enum rguard_kin kin = rguard__contact_kin(ps, peer);
     return kin != RGUARD_KIN_REFUSED &&
-           (kin != RGUARD_KIN_FIRST_RELEASE || rep->identity.member.cluster == 0);
+           (kin != RGUARD_KIN_FIRST_RELEASE || ps->node->member.cluster == 0);
 }
 
-void rguard__contacts_tick(rguard_replica *rep)
+void rguard__contacts_tick(struct rguard_peers *ps)
 {
-    for (unsigned i = 0; i < rep->n_contacts; i++) {
-        struct rguard_contact *c = &rep->contacts[i];
-        if (rguard__contact(rep, c->peer) != c) {
+    for (unsigned i = 0; i < ps->n_contacts; i++) {
+        struct rguard_contact *c = &ps->contacts[i];
+        if (rguard__contact(ps, c->peer) != c) {
             continue;
         }
-        if (c->about.heard < rep->changed_in) {
-            rguard__contact_introduce(rep, c->peer, true);
+        if (c->about.heard < ps->changed_in) {
+            rguard__contact_introduce(ps, c->peer, true);
         }
         if (c->kin == RGUARD_KIN_COMPARING) {
-            compare_on(rep, c);
+            compare_on(ps, c);
         }
     }
 }

@@ -5,10 +5,10 @@
  *              boot nonce u64} body
  *
  * A frame is sound if and only if magic and version are ours, the length is within the cap of its
- * type, and the checksum over header (without itself) and body matches. In version 2 it is seeded with the id
- * of the cluster, so a frame of another one is not sound; version 1 names none. Until a HELLO has come
- * nothing longer than one is taken. */
-#include "raftlog/raftlog_internal.h"
+ * type, and the checksum over header (without itself) and body matches. In version 2 it is seeded
+ * with the id of the cluster, so a frame of another one is not sound; version 1 names none. Until a
+ * HELLO has come nothing longer than one is taken. */
+#include "raftlog/peers/wire.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/testing.h>

@@ -27,18 +27,18 @@
  *     seeded with the id of the cluster.
  *
  * There is no MAC yet: the channel therefore binds to loopback only. */
-#include <errno.h>
-#include <stdlib.h>
-#include <string.h>
-#include <sys/mman.h>
-#include <sys/socket.h>
+#include "raftlog/peers/peers.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
-#include "raftlog/raftlog_internal.h"
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/socket.h>
 
 #define NOTICE_MAGIC   0x314e4752u /* "RGN1" */
 #define NOTICE_PLAIN   1u          /* versions */
@@ -49,7 +49,7 @@
 #define STEP_MS        8u
 
 /* One page, read-only but for the moment of arming. */
-struct gasp_page
+struct notice_page
 {
     uint32_t check; /* CRC32C of everything after it */
     uint32_t armed;
@@ -60,9 +60,9 @@ struct gasp_page
     uint8_t notice[NOTICE_BYTES];
 };
 
-struct rguard_gasp
+struct rguard_notice
 {
-    struct gasp_page *page;
+    struct notice_page *page;
     size_t bytes;
     /* Not sealed: written with every acknowledgement. A hint, not a promise. */
     uint64_t hint_id[RGUARD_CHANNEL_MAX_PEERS];
@@ -79,12 +79,12 @@ static uint32_t notice_crc(const uint8_t *head, uint64_t cluster)
     return rguard_crc32c(cluster != 0 ? rguard_crc32c(0, id, 8) : 0, head, NOTICE_BYTES);
 }
 
-static uint32_t page_check(const struct gasp_page *p)
+static uint32_t page_check(const struct notice_page *p)
 {
-    return rguard_crc32c(0, &p->armed, sizeof *p - offsetof(struct gasp_page, armed));
+    return rguard_crc32c(0, &p->armed, sizeof *p - offsetof(struct notice_page, armed));
 }
 
-static void page_write(struct rguard_gasp *g, const struct gasp_page *content)
+static void page_write(struct rguard_notice *g, const struct notice_page *content)
 {
     if (mprotect(g->page, g->bytes, PROT_READ | PROT_WRITE) == 0) {
         *g->page = *content;
@@ -95,23 +95,13 @@ static void page_write(struct rguard_gasp *g, const struct gasp_page *content)
 
 /* ---- the dying side -------------------------------------------------------------------------- */
 
-/* Called by guard's trap. Async-signal-safe: reads two pages, send(2). */
-static void on_violation(void *user, const struct rguard_violation *v)
+unsigned rguard__notice_send(struct rguard_peers *ps)
 {
-    rguard_replica *rep = user;
-    if (v->kind == RGUARD_V_SELFTEST || (v->class_ != RGUARD_CLASS_FATAL && !rep->applying)) {
-        return;
-    }
-    rguard__gasp(rep);
-}
-
-unsigned rguard__gasp(rguard_replica *rep)
-{
-    struct rguard_gasp *g = rep->handover.gasp;
-    if (g == NULL || rep->opt.no_notice || RGUARD_TEST_OFF("gasp")) {
+    struct rguard_notice *g = ps->handover.notice;
+    if (g == NULL || ps->node->opt.no_notice || RGUARD_TEST_OFF("gasp")) {
         return 0;
     }
-    const struct gasp_page *p = g->page;
+    const struct notice_page *p = g->page;
     if (page_check(p) != p->check || !p->armed || g->spent_term == p->term) {
         return 0;
     }
@@ -132,79 +122,80 @@ unsigned rguard__gasp(rguard_replica *rep)
             reached += round == 0 && sent > 0;
         }
     }
-    rep->notices_sent++;
+    ps->handover.notices_sent++;
     rguard_trace(RGUARD_TRACE_NOTICE_SENT, p->term, 0, reached, 0);
     return reached;
 }
 
 /* Nobody may have heard it, or been able to lead: a fault in the same term is told all the same. */
-void rguard__gasp_again(rguard_replica *rep)
+void rguard__notice_rearm(struct rguard_peers *ps)
 {
-    if (rep->handover.gasp != NULL && !RGUARD_TEST_OFF("gasp_again")) {
-        rep->handover.gasp->spent_term = 0;
+    if (ps->handover.notice != NULL && !RGUARD_TEST_OFF("gasp_again")) {
+        ps->handover.notice->spent_term = 0;
     }
 }
 
-void rguard__handover_lead(rguard_replica *rep)
+void rguard__handover_lead(struct rguard_peers *ps)
 {
-    struct rguard_gasp *g = rep->handover.gasp;
-    struct raft *r = rep->raft;
-    struct gasp_page page = {.armed = 1, .term = r->current_term};
+    struct rguard_notice *g = ps->handover.notice;
+    struct raft *r = ps->raft;
+    struct notice_page page = {.armed = 1, .term = rguard__term(r)};
     g->n_hints = 0;
-    for (unsigned i = 0; i < r->configuration.n; i++) {
-        const struct raft_server *s = &r->configuration.servers[i];
-        if (s->id == r->id || s->role != RAFT_VOTER || page.n == RGUARD_CHANNEL_MAX_PEERS) {
+    for (unsigned i = 0; i < rguard__members(r)->n; i++) {
+        const struct raft_server *s = &rguard__members(r)->servers[i];
+        if (s->id == ps->node->opt.id || s->role != RAFT_VOTER ||
+            page.n == RGUARD_CHANNEL_MAX_PEERS) {
             continue;
         }
-        int fd = rep->net->notice_fd(rep->channel, s->id);
+        int fd = ps->node->net->notice_fd(ps->node->channel, s->id);
         if (fd >= 0) {
             page.fds[page.n++] = fd;
         }
         g->hint_id[g->n_hints] = s->id;
         g->hint_acked[g->n_hints++] = 0;
     }
-    uint64_t cluster = rep->identity.member.cluster;
+    uint64_t cluster = ps->node->member.cluster;
     uint8_t *p = rguard__put32(page.notice, NOTICE_MAGIC);
     p = rguard__put32(p, cluster != 0 ? NOTICE_CLUSTER : NOTICE_PLAIN);
     p = rguard__put32(p, 0);
     p = rguard__put32(p, 0);
-    p = rguard__put64(p, r->id);
-    p = rguard__put64(p, rep->nonce);
-    rguard__put64(p, r->current_term);
+    p = rguard__put64(p, ps->node->opt.id);
+    p = rguard__put64(p, ps->node->nonce);
+    rguard__put64(p, rguard__term(r));
     rguard__put32(page.notice + 8, notice_crc(page.notice, cluster));
     page_write(g, &page);
 }
 
 /* Who votes has changed under this leader: others are told. */
-void rguard__handover_members(rguard_replica *rep)
+void rguard__handover_members(struct rguard_peers *ps)
 {
-    const struct rguard_gasp *g = rep->handover.gasp;
-    const struct raft *r = rep->raft;
+    const struct rguard_notice *g = ps->handover.notice;
+    const struct raft *r = ps->raft;
     bool same = true;
     uint32_t n = 0;
-    for (unsigned i = 0; i < r->configuration.n && n < RGUARD_CHANNEL_MAX_PEERS; i++) {
-        const struct raft_server *s = &r->configuration.servers[i];
-        if (s->id != r->id && s->role == RAFT_VOTER) {
+    for (unsigned i = 0; i < rguard__members(r)->n && n < RGUARD_CHANNEL_MAX_PEERS; i++) {
+        const struct raft_server *s = &rguard__members(r)->servers[i];
+        if (s->id != ps->node->opt.id && s->role == RAFT_VOTER) {
             same = same && n < g->n_hints && g->hint_id[n] == s->id;
             n++;
         }
     }
     if ((!same || n != g->n_hints) && !RGUARD_TEST_OFF("new_voters")) {
-        rguard__handover_lead(rep);
+        rguard__handover_lead(ps);
     }
 }
 
-void rguard__handover_follow(rguard_replica *rep)
+void rguard__handover_follow(struct rguard_peers *ps)
 {
-    struct gasp_page disarmed = {0};
-    if (rep->handover.gasp->page->armed) {
-        page_write(rep->handover.gasp, &disarmed);
+    struct notice_page disarmed = {0};
+    if (ps->handover.notice->page->armed) {
+        page_write(ps->handover.notice, &disarmed);
     }
 }
 
-void rguard__handover_acked(rguard_replica *rep, uint64_t peer, uint64_t index)
+void rguard__handover_acked(struct rguard_peers *ps, uint64_t peer, uint64_t index)
 {
-    struct rguard_gasp *g = rep->handover.gasp;
+    struct rguard_notice *g = ps->handover.notice;
     for (uint32_t i = 0; i < g->n_hints; i++) {
         if (g->hint_id[i] == peer && g->hint_acked[i] < index) {
             g->hint_acked[i] = index;
@@ -213,19 +204,20 @@ void rguard__handover_acked(rguard_replica *rep, uint64_t peer, uint64_t index)
 }
 
 /* Has a majority stored what this leader has not? */
-bool rguard__handover_helps(const rguard_replica *rep)
+bool rguard__handover_helps(const struct rguard_peers *ps)
 {
-    const struct rguard_gasp *g = rep->handover.gasp;
+    const struct rguard_notice *g = ps->handover.notice;
     unsigned ahead = 0;
     for (uint32_t i = 0; i < g->n_hints; i++) {
-        ahead += g->hint_acked[i] > rep->raft->last_stored;
+        ahead += g->hint_acked[i] > rguard__stored(ps->raft);
     }
     return ahead > (g->n_hints + 1) / 2 || RGUARD_TEST_OFF("slow_disks");
 }
 
 /* ---- the following side ---------------------------------------------------------------------- */
 
-/* Followers in order of what they acknowledged, then of id; the position of this node among them. */
+/* Followers in order of what they acknowledged, then of id; the position of this node among
+ * them. */
 static unsigned own_rank(uint64_t self, const uint8_t *hints, uint32_t n)
 {
     uint64_t own_acked = 0;
@@ -248,10 +240,10 @@ static unsigned own_rank(uint64_t self, const uint8_t *hints, uint32_t n)
 }
 
 /* @return the number of hints, or negative when the datagram is not a notice of this cluster. */
-static int notice_parse(const uint8_t *bytes, size_t len, const struct rguard_identity *own)
+static int notice_parse(const uint8_t *bytes, size_t len, const struct rguard_peers *ps)
 {
     /* The leader has applied the entry that names the cluster; here it may only be in the log. */
-    uint64_t id = own->member.cluster != 0 ? own->member.cluster : own->named;
+    uint64_t id = ps->node->member.cluster != 0 ? ps->node->member.cluster : ps->identity.named;
     uint64_t cluster = 0;
     uint8_t head[NOTICE_BYTES];
     if (len < NOTICE_BYTES || rguard__get32(bytes) != NOTICE_MAGIC) {
@@ -259,7 +251,7 @@ static int notice_parse(const uint8_t *bytes, size_t len, const struct rguard_id
     }
     if (rguard__get32(bytes + 4) == NOTICE_CLUSTER && id != 0) {
         cluster = id;
-    } else if (rguard__get32(bytes + 4) != NOTICE_PLAIN || own->member.cluster != 0) {
+    } else if (rguard__get32(bytes + 4) != NOTICE_PLAIN || ps->node->member.cluster != 0) {
         return RGUARD_EPROTO;
     }
     uint32_t n = rguard__get32(bytes + 12);
@@ -272,127 +264,111 @@ static int notice_parse(const uint8_t *bytes, size_t len, const struct rguard_id
     return notice_crc(head, cluster) == rguard__get32(bytes + 8) ? (int)n : RGUARD_ECHECKSUM;
 }
 
-static bool still_follows(const rguard_replica *rep, uint64_t term, uint64_t leader)
+static bool still_follows(const struct rguard_peers *ps, uint64_t term, uint64_t leader)
 {
-    const struct raft *r = rep->raft;
-    return r->state == RAFT_FOLLOWER && r->current_term == term &&
-           r->follower_state.current_leader.id == leader &&
-           (r->voted_for == 0 || r->voted_for == leader || r->voted_for == r->id);
+    const struct raft *r = ps->raft;
+    return rguard__role(r) == RAFT_FOLLOWER && rguard__term(r) == term &&
+           rguard__followed(r) == leader &&
+           (rguard__voted_for(r) == 0 || rguard__voted_for(r) == leader ||
+            rguard__voted_for(r) == ps->node->opt.id);
 }
 
-void rguard__handover_notice(void *user, const uint8_t *bytes, size_t len)
+bool rguard__notice_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len)
 {
-    rguard_replica *rep = user;
-    struct rguard_handover_state *h = &rep->handover;
-    int n = notice_parse(bytes, len, &rep->identity);
-    if (n < 0 || !rep->started || RGUARD_FP_IF("raftlog/notice", "a leader's notice is lost")) {
-        return;
+    struct rguard_handover_state *h = &ps->handover;
+    int n = notice_parse(bytes, len, ps);
+    if (n < 0 || !ps->node->started ||
+        RGUARD_FP_IF("raftlog/notice", "a leader's notice is lost")) {
+        return false;
     }
     uint64_t leader = rguard__get64(bytes + 16);
     uint64_t nonce = rguard__get64(bytes + 24);
     uint64_t term = rguard__get64(bytes + 32);
     if (RGUARD_TEST_OFF("notice_check")) {
-        term = rep->raft->current_term;
-        leader =
-            rep->raft->state == RAFT_FOLLOWER ? rep->raft->follower_state.current_leader.id : 0;
-        nonce = leader != 0 ? rep->net->nonce(rep->channel, leader) : 0;
+        term = rguard__term(ps->raft);
+        leader = rguard__followed(ps->raft);
+        nonce = leader != 0 ? ps->node->net->nonce(ps->node->channel, leader) : 0;
     }
-    if (!still_follows(rep, term, leader) || nonce == 0 ||
-        nonce != rep->net->nonce(rep->channel, leader) ||
+    if (!still_follows(ps, term, leader) || nonce == 0 ||
+        nonce != ps->node->net->nonce(ps->node->channel, leader) ||
         (h->wanted_term == term && h->wanted_leader == leader)) {
-        return;
+        return false;
     }
-    unsigned rank = own_rank(rep->raft->id, bytes + NOTICE_BYTES, (uint32_t)n);
-    rep->notices_received++;
-    rguard_trace(RGUARD_TRACE_NOTICE_RECV, term, rguard__log_last(rep->raft), leader, rank);
+    unsigned rank = own_rank(ps->node->opt.id, bytes + NOTICE_BYTES, (uint32_t)n);
+    ps->handover.notices_received++;
+    rguard_trace(RGUARD_TRACE_NOTICE_RECV, term, rguard__log_last(ps->raft), leader, rank);
     h->wanted = true;
     h->wanted_term = term;
     h->wanted_leader = leader;
-    h->wanted_at_ms = rep->net->now_ms(rep->channel) + (uint64_t)rank * STEP_MS;
-    h->give_up_ms = h->wanted_at_ms + rep->opt.election_ms;
-    rguard__turn_begin(rep);
-    rguard__turn_end(rep); /* settling polls */
+    h->wanted_at_ms = rguard__now(ps->node) + (uint64_t)rank * STEP_MS;
+    h->give_up_ms = h->wanted_at_ms + ps->node->opt.election_ms;
+    return true;
 }
 
 /* A later term has begun in which this node has neither voted nor heard a leader. */
-static bool refused_the_heir(const rguard_replica *rep)
+static bool refused_the_heir(const struct rguard_peers *ps)
 {
-    const struct raft *r = rep->raft;
-    const struct rguard_handover_state *h = &rep->handover;
-    return still_follows(rep, r->current_term, h->wanted_leader) && r->voted_for == 0 &&
-           rep->cures.matched_term == h->wanted_term && !RGUARD_TEST_OFF("short_heir");
+    const struct raft *r = ps->raft;
+    const struct rguard_handover_state *h = &ps->handover;
+    return still_follows(ps, rguard__term(r), h->wanted_leader) && rguard__voted_for(r) == 0 &&
+           ps->libraft->matched_term == h->wanted_term && !RGUARD_TEST_OFF("short_heir");
 }
 
-/* Called from the loop, after every turn and by the timer, never from inside libraft. */
-void rguard__handover_poll(rguard_replica *rep)
+bool rguard__handover_is_due(struct rguard_peers *ps, bool may_campaign, bool storing)
 {
-    struct rguard_handover_state *h = &rep->handover;
-    struct raft *r = rep->raft;
+    struct rguard_handover_state *h = &ps->handover;
     if (!h->wanted) {
-        return;
+        return false;
     }
-    uint64_t now = rep->net->now_ms(rep->channel);
-    if (!(still_follows(rep, h->wanted_term, h->wanted_leader) || refused_the_heir(rep)) ||
-        !rguard__may_campaign(rep) || now > h->give_up_ms) {
+    uint64_t now = rguard__now(ps->node);
+    if (!(still_follows(ps, h->wanted_term, h->wanted_leader) || refused_the_heir(ps)) ||
+        !may_campaign || now > h->give_up_ms) {
         h->wanted = false;
         h->wanted_term = RGUARD_TEST_OFF("deaf") ? h->wanted_term : 0; /* hears the next one */
-        return;
+        return false;
     }
     if (now < h->wanted_at_ms) {
-        rep->net->arm(rep->channel, RGUARD_TIMER_HANDOVER, h->wanted_at_ms - now);
-        return;
+        rguard__arm(ps->node, RGUARD_TIMER_HANDOVER, h->wanted_at_ms - now);
+        return false;
     }
-    if (rep->appends_in_flight > 0) {
-        return; /* its completion is a turn, and polls again */
+    if (storing) {
+        return false; /* its completion is a turn, and asks again */
     }
     RGUARD_FP_POINT("raftlog/handover", "before a follower stands for election by notice");
     h->wanted = false;
     h->campaigning = true;
-    rep->elections_by_notice++;
-    raft_index last = rguard__log_last(r);
-    rguard__cure_lone_candidate(rep);
-    struct raft_message m = {.type = RAFT_IO_TIMEOUT_NOW,
-                             .server_id = h->wanted_leader,
-                             .server_address = r->follower_state.current_leader.address,
-                             .timeout_now = {.term = r->current_term,
-                                             .last_log_index = last,
-                                             .last_log_term = rguard__log_term(r, last)}};
-    rep->recv_cb(&rep->io, &m);
+    ps->handover.elections++;
+    return true;
 }
 
 /* ---- life ------------------------------------------------------------------------------------ */
 
-int rguard__handover_open(rguard_replica *rep)
+int rguard__handover_open(struct rguard_peers *ps)
 {
-    struct rguard_gasp *g = calloc(1, sizeof *g);
-    struct gasp_page disarmed = {0};
+    struct rguard_notice *g = calloc(1, sizeof *g);
+    struct notice_page disarmed = {0};
     if (g == NULL) {
         return -ENOMEM;
     }
     g->bytes = 4096;
-    _Static_assert(sizeof(struct gasp_page) <= 4096, "the notice fits one page");
+    _Static_assert(sizeof(struct notice_page) <= 4096, "the notice fits one page");
     g->page = mmap(NULL, g->bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     if (g->page == MAP_FAILED) {
         free(g);
         return -ENOMEM;
     }
     page_write(g, &disarmed);
-    rep->handover.gasp = g;
-    int rv = rguard_guard_hook_add(on_violation, rep);
-    if (rv != 0) {
-        rguard__handover_close(rep);
-    }
-    return rv;
+    ps->handover.notice = g;
+    return 0;
 }
 
-void rguard__handover_close(rguard_replica *rep)
+void rguard__handover_close(struct rguard_peers *ps)
 {
-    struct rguard_gasp *g = rep->handover.gasp;
+    struct rguard_notice *g = ps->handover.notice;
     if (g == NULL) {
         return;
     }
-    rguard_guard_hook_remove(on_violation, rep);
-    rep->handover.gasp = NULL;
+    ps->handover.notice = NULL;
     munmap(g->page, g->bytes);
     free(g);
 }

@@ -1,229 +1,29 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Bytes of libraft's messages, of configurations and of the envelope around a command.
+/* Bytes of libraft's messages.
  *
- * Everything is little endian. Frames around these bodies (magic, version, length, sender, checksum)
- * belong to the channel; a body that arrives here has passed its checksum, but not been judged: every
- * count and length is checked against the bytes that are there before anything is allocated.
- * TimeoutNow is not among them: libraft's transfer lets a server vote twice (D14) and is never used.
+ * Everything is little endian. Frames around these bodies (magic, version, length, sender,
+ * checksum) belong to the channel; a body that arrives here has passed its checksum, but not been
+ * judged: every count and length is checked against the bytes that are there before anything is
+ * allocated. TimeoutNow is not among them: libraft's transfer lets a server vote twice (D14) and is
+ * never used.
  *
  *   RequestVote          term, candidate, last_index, last_term u64; flags u32 (1 disrupt, 2 pre-vote)
  *   RequestVoteResult    term u64; granted u32; pre_vote u32
  *   AppendEntries        term, prev_index, prev_term, commit u64; n u32;
  *                        n x {term u64, type u32, len u32}; the entries' bytes, one after the other
  *   AppendEntriesResult  term, rejected, last_index u64
- *   InstallSnapshot      term, last_index, last_term, conf_index u64; conf_len u32; conf; data
- *   configuration        n u32; n x {id u64, role u32, address_len u32, address} */
-#include "raftlog/raftlog_internal.h"
+ *   InstallSnapshot      term, last_index, last_term, conf_index u64; conf_len u32; conf; data */
+#include "raftlog/peers/wire.h"
 
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
 
-#include <raftguard/crc32c.h>
-#include <raftguard/testing.h>
-
-#define ENTRY_BYTES    16u
-#define APPEND_HEAD    36u
-#define INSTALL_HEAD   36u
-#define MAX_SERVERS    64u
-#define ENVELOPE_MAGIC 0x56454752u /* "RGEV" */
+#define ENTRY_BYTES  16u
+#define APPEND_HEAD  36u
+#define INSTALL_HEAD 36u
 
 enum { FLAG_DISRUPT = 1, FLAG_PRE_VOTE = 2 };
-
-uint8_t *rguard__put32(uint8_t *p, uint32_t v)
-{
-    for (int i = 0; i < 4; i++) {
-        p[i] = (uint8_t)(v >> (8 * i));
-    }
-    return p + 4;
-}
-
-uint8_t *rguard__put64(uint8_t *p, uint64_t v)
-{
-    return rguard__put32(rguard__put32(p, (uint32_t)v), (uint32_t)(v >> 32));
-}
-
-uint32_t rguard__get32(const uint8_t *p)
-{
-    return (uint32_t)p[0] | (uint32_t)p[1] << 8 | (uint32_t)p[2] << 16 | (uint32_t)p[3] << 24;
-}
-
-uint64_t rguard__get64(const uint8_t *p)
-{
-    return rguard__get32(p) | (uint64_t)rguard__get32(p + 4) << 32;
-}
-
-/* ---- envelope: {magic u32, crc32c(length, command) u32, length u32, 0 u32} command ----------- */
-
-static uint32_t envelope_crc(const uint8_t *head, const void *cmd, size_t len)
-{
-    return rguard_crc32c(rguard_crc32c(0, head + 8, 8), cmd, len);
-}
-
-void rguard__envelope_write(uint8_t *head, const void *cmd, size_t len)
-{
-    rguard__put32(head, ENVELOPE_MAGIC);
-    rguard__put32(head + 8, (uint32_t)len);
-    rguard__put32(head + 12, 0);
-    rguard__put32(head + 4, envelope_crc(head, cmd, len));
-}
-
-int rguard__envelope_check(const void *buf, size_t len)
-{
-    const uint8_t *head = buf;
-    if (RGUARD_TEST_OFF("envelope")) {
-        return 0;
-    }
-    if (len < RGUARD_ENVELOPE_BYTES || rguard__get32(head) != ENVELOPE_MAGIC ||
-        rguard__get32(head + 8) != len - RGUARD_ENVELOPE_BYTES ||
-        rguard__get32(head + 4) !=
-            envelope_crc(head, head + RGUARD_ENVELOPE_BYTES, len - RGUARD_ENVELOPE_BYTES)) {
-        return RGUARD_ECHECKSUM;
-    }
-    return 0;
-}
-
-/* ---- configurations -------------------------------------------------------------------------- */
-
-unsigned rguard__conf_voters(const struct raft_configuration *conf)
-{
-    unsigned n = 0;
-    for (unsigned i = 0; i < conf->n; i++) {
-        n += conf->servers[i].role == RAFT_VOTER;
-    }
-    return n;
-}
-
-bool rguard__conf_votes(const struct raft_configuration *conf, raft_id id)
-{
-    for (unsigned i = 0; i < conf->n; i++) {
-        if (conf->servers[i].id == id) {
-            return conf->servers[i].role == RAFT_VOTER;
-        }
-    }
-    return false;
-}
-
-bool rguard__conf_lone(const struct raft_configuration *conf, raft_id id)
-{
-    return rguard__conf_voters(conf) == 1 && rguard__conf_votes(conf, id);
-}
-
-size_t rguard__conf_size(const struct raft_configuration *conf)
-{
-    size_t n = 4;
-    for (unsigned i = 0; i < conf->n; i++) {
-        n += 16 + strlen(conf->servers[i].address);
-    }
-    return n;
-}
-
-uint8_t *rguard__conf_encode(uint8_t *p, const struct raft_configuration *conf)
-{
-    p = rguard__put32(p, conf->n);
-    for (unsigned i = 0; i < conf->n; i++) {
-        const struct raft_server *s = &conf->servers[i];
-        size_t len = strlen(s->address);
-        p = rguard__put64(p, s->id);
-        p = rguard__put32(p, (uint32_t)s->role);
-        p = rguard__put32(p, (uint32_t)len);
-        memcpy(p, s->address, len);
-        p += len;
-    }
-    return p;
-}
-
-int rguard__conf_entry(const struct raft_configuration *conf, struct raft_buffer *buf)
-{
-    size_t used = 9; /* version, count */
-    int rv = raft_configuration_encode(conf, buf);
-    for (unsigned i = 0; i < conf->n; i++) {
-        used += 10 + strlen(conf->servers[i].address); /* id, zero, role */
-    }
-    if (rv == 0 && used < buf->len) {
-        memset((char *)buf->base + used, 0, buf->len - used);
-    }
-    return rv;
-}
-
-/* libraft's own encoding: version u8 = 1, count u64, {id u64, address with its zero, role u8} each. */
-int rguard__conf_of_entry(const struct raft_buffer *buf, struct raft_configuration *conf)
-{
-    const uint8_t *p = buf->base;
-    const uint8_t *end = p + buf->len;
-    raft_configuration_init(conf);
-    if (buf->len < 9 || p[0] != 1 || rguard__get64(p + 1) > MAX_SERVERS) {
-        return RGUARD_EPROTO;
-    }
-    uint64_t n = rguard__get64(p + 1);
-    p += 9;
-    for (uint64_t i = 0; i < n; i++) {
-        const uint8_t *zero = end - p > 9 ? memchr(p + 8, 0, (size_t)(end - p) - 9) : NULL;
-        int rv = zero == NULL
-                     ? RAFT_MALFORMED
-                     : raft_configuration_add(conf, rguard__get64(p), (const char *)p + 8, zero[1]);
-        if (rv != 0) {
-            raft_configuration_close(conf);
-            raft_configuration_init(conf);
-            return rv == RAFT_NOMEM ? -ENOMEM : RGUARD_EPROTO;
-        }
-        p = zero + 2;
-    }
-    return 0;
-}
-
-/* @return bytes consumed, or negative. */
-static int conf_decode_server(const uint8_t *p, size_t left, struct raft_configuration *conf)
-{
-    char address[RGUARD_MAX_ADDRESS];
-    if (left < 16) {
-        return RGUARD_EPROTO;
-    }
-    uint64_t id = rguard__get64(p);
-    uint32_t role = rguard__get32(p + 8);
-    uint32_t len = rguard__get32(p + 12);
-    if (id == 0 || role > RAFT_SPARE || len == 0 || len >= sizeof address || len > left - 16) {
-        return RGUARD_EPROTO;
-    }
-    memcpy(address, p + 16, len);
-    address[len] = '\0';
-    int rv = raft_configuration_add(conf, id, address, (int)role);
-    if (rv != 0) {
-        return rv == RAFT_NOMEM ? -ENOMEM : RGUARD_EPROTO;
-    }
-    return (int)(16 + len);
-}
-
-int rguard__conf_decode(const uint8_t *p, size_t len, struct raft_configuration *conf)
-{
-    int rv = RGUARD_EPROTO;
-    raft_configuration_init(conf);
-    if (len < 4) {
-        return rv;
-    }
-    uint32_t n = rguard__get32(p);
-    const uint8_t *end = p + len;
-    p += 4;
-    if (n > MAX_SERVERS) {
-        return rv;
-    }
-    for (uint32_t i = 0; i < n; i++) {
-        rv = conf_decode_server(p, (size_t)(end - p), conf);
-        if (rv < 0) {
-            goto err;
-        }
-        p += rv;
-    }
-    if (p != end) {
-        rv = RGUARD_EPROTO;
-        goto err;
-    }
-    return 0;
-err:
-    raft_configuration_close(conf);
-    raft_configuration_init(conf);
-    return rv;
-}
 
 /* ---- encoding -------------------------------------------------------------------------------- */
 

@@ -18,8 +18,8 @@
  *     GASPED        muted; the notice is out and the process is about to end
  *     POISONED      muted; one entry failed twice, the log is intact, nothing is applied any more
  *
- * Every move is stamped into the trace ring. Nothing else in the library decides about recovery. */
-#include "raftlog/raftlog_internal.h"
+ * Every move is stamped into the trace ring. */
+#include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
@@ -31,7 +31,7 @@ static const struct
 {
     const char *name;
     uint32_t to;  /* states that may follow */
-    bool muted;   /* invariant: rep->muted is this */
+    bool muted;   /* invariant: rep->node.muted is this */
     bool decides; /* VIOLATED only: muted may still be either */
 } states[] = {
     [RGUARD_LADDER_SERVING] = {"serving", BIT(RGUARD_LADDER_VIOLATED) | BIT(RGUARD_LADDER_GASPED),
@@ -80,31 +80,26 @@ bool rguard__ladder_allows(uint32_t from, uint32_t to)
 
 void rguard__ladder_move(rguard_replica *rep, uint32_t to)
 {
-    uint32_t from = rep->ladder;
+    uint32_t from = rep->node.ladder;
     RGUARD_FP_POINT("raftlog/ladder", "before the recovery ladder moves to another state");
     RGUARD_ASSERT(rguard__ladder_allows(from, to));
     if (!states[to].decides) {
-        rep->muted = states[to].muted;
+        rep->node.muted = states[to].muted;
     }
-    rep->ladder = to;
-    rguard_trace(RGUARD_TRACE_LADDER, rep->raft->current_term, rep->raft->last_applied, from, to);
+    rep->node.ladder = to;
+    rguard_trace(RGUARD_TRACE_LADDER, rguard__term(rep->raft), rguard__applied(rep->raft), from,
+                 to);
     if (to == RGUARD_LADDER_CONTAINED) {
-        rguard_trace(RGUARD_TRACE_CONTAINED, rep->raft->current_term, rep->raft->last_applied, 0,
+        rguard_trace(RGUARD_TRACE_CONTAINED, rguard__term(rep->raft), rguard__applied(rep->raft), 0,
                      0);
     } else if (to == RGUARD_LADDER_SERVING) {
-        rguard_trace(RGUARD_TRACE_SERVING, rep->raft->current_term, rep->raft->last_applied, 0, 0);
+        rguard_trace(RGUARD_TRACE_SERVING, rguard__term(rep->raft), rguard__applied(rep->raft), 0,
+                     0);
     }
-}
-
-/* While a snapshot from the leader is being stored, libraft's log is a promise: neither the log on disk
- * nor the state machine is there yet. */
-bool rguard__installing(const struct raft *r)
-{
-    return r->snapshot.put.data != NULL && r->last_stored == 0;
 }
 
 bool rguard__may_campaign(const rguard_replica *rep)
 {
-    return rep->ladder == RGUARD_LADDER_SERVING && !rep->closing && !rguard__is_learner(rep) &&
-           !rguard__installing(rep->raft);
+    return rep->node.ladder == RGUARD_LADDER_SERVING && !rep->node.closing &&
+           !rguard__is_learner(&rep->node) && !rguard__installing(rep->raft);
 }

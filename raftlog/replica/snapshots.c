@@ -1,81 +1,172 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The snapshot that a follower is sent: the newest file, read on a worker, one at a time.
- *
- * A leader that finds its newest one damaged when a follower needs it sends the state that it has in
- * memory, and has another file made. The older one mostly would not do: libraft has dropped the
- * entries that follow it from its log in memory, and would offer the follower the same snapshot for
- * ever. To wait for the other file would not do, either: libraft makes one when an entry is committed,
- * and that follower may be needed for the majority.
- *
- * Why that is safe: it is what a snapshot taken at this moment would hold. The state is that of
- * last_applied, so all of it is committed; the leader's log has every entry that follows; the
- * configuration is the last one up to last_applied, not the one in force, which may never be committed
- * (D24). It is newer than the one that libraft has asked for, which is all that libraft's bookkeeping
- * wants to know, and nothing on this node changes by it. */
-#include <stdlib.h>
-#include <string.h>
+/* libraft stores a snapshot, or wants one for a follower. Files are written and read on a worker,
+ * so that heartbeats go on. */
+#include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
 
-#include "raftlog/raftlog_internal.h"
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
 
-/* ---- a damaged one is needed ------------------------------------------------------------------ */
+/* ---- storing one ----------------------------------------------------------------------------- */
 
-static int copy_configuration(const struct raft_configuration *from, struct raft_configuration *to)
+struct put
 {
-    int rv = 0;
-    raft_configuration_init(to);
-    for (unsigned i = 0; i < from->n && rv == 0; i++) {
-        const struct raft_server *s = &from->servers[i];
-        rv = raft_configuration_add(to, s->id, s->address, s->role);
+    rguard_replica *rep;
+    struct raft_io_snapshot_put *req;
+    raft_io_snapshot_put_cb cb;
+    struct rguard_put file;
+};
+
+static struct rguard_followers followers(rguard_replica *rep)
+{
+    struct rguard_followers all = {.n = 0};
+    for (unsigned i = 0; i < rep->peers.n_contacts; i++) {
+        const struct rguard_contact *c = rguard__contact(&rep->peers, rep->peers.contacts[i].peer);
+        if (c != NULL) {
+            all.each[all.n++] = (struct rguard_follower){c->peer, c->heard_ms, c->given};
+        }
     }
-    if (rv != 0) {
-        raft_configuration_close(to);
-        raft_configuration_init(to);
+    return all;
+}
+
+static void put_over(struct put *p)
+{
+    rguard_replica *rep = p->rep;
+    const struct rguard_followers all = followers(rep);
+    rguard__put_end(&rep->storage, &p->file, &all);
+    if (p->file.log_reset) {
+        rguard__says_cut(&rep->peers, 0);
     }
-    return rv;
+    if (p->file.status != 0 && p->file.installs && !rep->node.ended) {
+        /* libraft 0.15 has emptied its log in memory already, and takes the leader's next attempt
+         * for done: it would go on behind a snapshot that is nowhere. */
+        rguard__node_die(&rep->node, "a snapshot that replaces the log could not be stored");
+    }
+    p->cb(p->req, p->file.status == 0 ? 0 : RAFT_IOERR);
+    free(p);
 }
 
-void rguard__snapshot_base(rguard_replica *rep, const struct raft_snapshot *s)
+static void put_work(void *user)
 {
-    raft_configuration_close(&rep->base_conf);
-    (void)copy_configuration(&s->configuration, &rep->base_conf); /* empty when it fails */
-    rep->base_conf_index = s->configuration_index;
+    struct put *p = user;
+    rguard__put_write(&p->file);
 }
 
-/* That of last_applied: in the log, or in the snapshot that the log stands on. */
-static int applied_configuration(const rguard_replica *rep, struct raft_snapshot *s)
+static void put_done(void *user);
+
+/* Loop and worker take turns, so that whatever else the loop has to do comes between two slices. */
+static int put_next(struct put *p)
 {
-    const struct raft *r = rep->raft;
-    raft_index index = rguard__log_configuration(r, 1, r->last_applied);
-    s->configuration_index = index != 0 ? index : rep->base_conf_index;
-    int rv = index != 0
-                 ? rguard__conf_of_entry(&rguard__log_entry(r, index)->buf, &s->configuration)
-                 : copy_configuration(&rep->base_conf, &s->configuration);
-    return rv == 0 && s->configuration.n == 0 ? RGUARD_ESTATE : rv;
+    rguard_replica *rep = p->rep;
+    struct rguard_violation v;
+    if (!p->file.last) {
+        p->file.status = rguard__frozen_next(&rep->apply, &p->file.last, &v);
+    }
+    if (p->file.status == RGUARD_EVIOLATION) {
+        rguard__suspect(rep, &v);
+        p->file.status = RGUARD_ECANCELED;
+    }
+    return rep->node.net->work(rep->node.channel, put_work, put_done, p);
 }
+
+static void put_done(void *user)
+{
+    struct put *p = user;
+    rguard_replica *rep = p->rep;
+    rguard__turn_begin(rep);
+    if (p->file.status != 0 || p->file.last) {
+        put_over(p);
+    } else if (put_next(p) != 0) {
+        p->file.status = -ENOMEM;
+        rguard__put_write(&p->file);
+        put_over(p);
+    }
+    rguard__turn_end(rep);
+}
+
+void rguard__snapshot_refused(rguard_replica *rep)
+{
+    struct raft_io_snapshot_put *req = rep->pending.put_refused;
+    rep->pending.put_refused = NULL;
+    if (req != NULL) {
+        rep->pending.put_refused_cb(req, RAFT_IOERR);
+    }
+}
+
+/* An own snapshot can wait, but a follower that is told so at once becomes unavailable: it hears of
+ * it from the loop. One from the leader has emptied libraft's log already. */
+static int refuse_put(rguard_replica *rep, unsigned trailing, struct raft_io_snapshot_put *req,
+                      raft_io_snapshot_put_cb cb)
+{
+    if (trailing == 0 || RGUARD_TEST_OFF("put_refused")) {
+        return RAFT_NOMEM;
+    }
+    rguard__compaction_failed(&rep->storage);
+    rep->pending.put_refused = req;
+    rep->pending.put_refused_cb = cb;
+    rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
+    return 0;
+}
+
+int rguard__snapshot_put(struct raft_io *io, unsigned trailing, struct raft_io_snapshot_put *req,
+                         const struct raft_snapshot *snapshot, raft_io_snapshot_put_cb cb)
+{
+    rguard_replica *rep = io->impl;
+    struct put *p = malloc(sizeof *p);
+    if (p == NULL) {
+        return refuse_put(rep, trailing, req, cb);
+    }
+    *p = (struct put){rep, req, cb, rguard__put_begin(&rep->storage, snapshot, trailing == 0)};
+    if (rep->apply.frozen.slice.base != NULL) {
+        p->file.bufs = &rep->apply.frozen.slice;
+        p->file.last = false;
+    }
+    if (put_next(p) != 0) {
+        free(p);
+        return refuse_put(rep, trailing, req, cb);
+    }
+    /* cppcheck-suppress memleak ; put_done() frees it */
+    return 0;
+}
+
+/* ---- one for a follower ---------------------------------------------------------------------- */
+
+/* It is the newest file; one is read at a time.
+ *
+ * A leader that finds its newest one damaged when a follower needs it sends the state that it has
+ * in memory, and has another file made. The older one mostly would not do: libraft has dropped the
+ * entries that follow it from its log in memory, and would offer the follower the same snapshot for
+ * ever. To wait for the other file would not do, either: libraft makes one when an entry is
+ * committed, and that follower may be needed for the majority.
+ *
+ * Why that is safe: it is what a snapshot taken at this moment would hold. The state is that of
+ * last_applied, so all of it is committed; the leader's log has every entry that follows; the
+ * configuration is the last one up to last_applied, not the one in force, which may never be
+ * committed (D24). It is newer than the one that libraft has asked for, which is all that libraft's
+ * bookkeeping wants to know, and nothing on this node changes by it. */
 
 /* The state of last_applied as a snapshot that is in no file, or NULL. */
 static struct raft_snapshot *present_state(rguard_replica *rep)
 {
     const struct raft *r = rep->raft;
     struct raft_buffer state = {.base = NULL};
-    if (r->state != RAFT_LEADER || rep->dead || rep->close_cb != NULL ||
-        r->last_applied < r->log.snapshot.last_index || rguard__log_term(r, r->last_applied) == 0 ||
-        RGUARD_TEST_OFF("snapshot_renew") || RGUARD_TEST_OFF("snapshot_present")) {
+    if (!rguard__leads(r) || rep->node.dead || rep->node.ended ||
+        rguard__applied(r) < rguard__snapshot_index(r) ||
+        rguard__log_term(r, rguard__applied(r)) == 0 || RGUARD_TEST_OFF("snapshot_renew") ||
+        RGUARD_TEST_OFF("snapshot_present")) {
         return NULL;
     }
     struct raft_snapshot *s = raft_calloc(1, sizeof *s);
     if (s == NULL) {
         return NULL;
     }
-    s->index = r->last_applied;
-    s->term = rguard__log_term(r, r->last_applied);
     s->n_bufs = 1;
     s->bufs = raft_calloc(1, sizeof *s->bufs);
-    if (s->bufs == NULL || applied_configuration(rep, s) != 0 ||
-        rguard__serialise(rep, &state) != 0) {
+    if (s->bufs == NULL || rguard__snapshot_describe(&rep->libraft, s) != 0 ||
+        rguard__take_state(rep, false, &state) != 0) {
         goto err;
     }
     s->bufs[0].base = raft_malloc(state.len > 0 ? state.len : 1); /* libraft gives it back */
@@ -93,28 +184,6 @@ err:
     raft_free(s);
     return NULL;
 }
-
-static void on_renewed(struct raft_barrier *req, int status)
-{
-    rguard_replica *rep = req->data;
-    (void)status;
-    rep->snapshot_barrier_busy = false;
-}
-
-/* libraft takes a snapshot when it applies an entry and enough have been applied: one is, now. */
-void rguard__snapshot_renew(rguard_replica *rep)
-{
-    struct raft *r = rep->raft;
-    if (r->state != RAFT_LEADER || rep->muted || rep->dead || rep->snapshot_barrier_busy ||
-        rep->close_cb != NULL || RGUARD_TEST_OFF("snapshot_renew")) {
-        return;
-    }
-    raft_set_snapshot_threshold(r, 1);
-    rep->snapshot_barrier.data = rep;
-    rep->snapshot_barrier_busy = raft_barrier(r, &rep->snapshot_barrier, on_renewed) == 0;
-}
-
-/* ---- get -------------------------------------------------------------------------------------- */
 
 struct rguard_get
 {
@@ -134,7 +203,7 @@ static void get_work(void *user)
     struct rguard_get *g = user;
     g->status = RGUARD_FP_NEGERR("raftlog/snapshot.get", "before a snapshot is read to be sent");
     g->status = g->status == 0
-                    ? rguard__snapshot_newest(g->rep->disk, &g->own, &g->snapshot, &g->note)
+                    ? rguard__snapshot_newest(g->rep->node.disk, &g->own, &g->snapshot, &g->note)
                     : g->status;
 }
 
@@ -144,7 +213,8 @@ static void replace_damaged(struct rguard_get *g)
 {
     rguard_replica *rep = g->rep;
     struct raft_snapshot *present = present_state(rep);
-    if (present != NULL || (g->snapshot != NULL && g->snapshot->index < rep->raft->log.offset)) {
+    if (present != NULL ||
+        (g->snapshot != NULL && g->snapshot->index < rguard__log_offset(rep->raft))) {
         rguard__snapshot_free(g->snapshot);
         g->snapshot = present;
     }
@@ -152,14 +222,15 @@ static void replace_damaged(struct rguard_get *g)
 
 static int get_begin(struct rguard_get *g);
 
-/* libraft asks again at each heartbeat to a peer that is down, and would have all workers read. The last who
- * asked meanwhile may be another peer's; the others are sent nothing, and libraft asks again. */
+/* libraft asks again at each heartbeat to a peer that is down, and would have all workers read. The
+ * last who asked meanwhile may be another peer's; the others are sent nothing, and libraft asks
+ * again. */
 static void get_next(rguard_replica *rep)
 {
-    struct rguard_get *g = rep->gets_waiting;
-    rep->gets_waiting = NULL;
-    rep->get_running = false;
-    if (g != NULL && rep->close_cb == NULL && get_begin(g) == 0) {
+    struct rguard_get *g = rep->pending.gets_waiting;
+    rep->pending.gets_waiting = NULL;
+    rep->pending.get_running = false;
+    if (g != NULL && !rep->node.ended && get_begin(g) == 0) {
         g = g->next;
     }
     while (g != NULL) {
@@ -179,15 +250,15 @@ static void get_done(void *user)
     bool dropped =
         g->status == 0 && !damaged && (g->snapshot == NULL || g->snapshot->index < g->wanted);
     if (damaged) {
-        rguard__replica_log(rep, RGUARD_LOG_ERROR, "%s is damaged: another one is made",
-                            g->note.bad);
+        rguard__say(&rep->node, RGUARD_LOG_ERROR, "%s is damaged: another one is made",
+                    g->note.bad);
     }
     if (damaged || dropped) {
         replace_damaged(g);
     }
     g->cb(g->req, g->snapshot, g->snapshot != NULL ? 0 : RAFT_IOERR);
     if (damaged || dropped) {
-        rguard__snapshot_renew(rep);
+        rguard__snapshot_renew(&rep->libraft);
     }
     free(g);
     get_next(rep);
@@ -197,8 +268,8 @@ static void get_done(void *user)
 static int get_begin(struct rguard_get *g)
 {
     rguard_replica *rep = g->rep;
-    int rv = rep->net->work(rep->channel, get_work, get_done, g);
-    rep->get_running = rv == 0;
+    int rv = rep->node.net->work(rep->node.channel, get_work, get_done, g);
+    rep->pending.get_running = rv == 0;
     return rv;
 }
 
@@ -213,11 +284,11 @@ int rguard__snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *req,
     *g = (struct rguard_get){.rep = rep,
                              .req = req,
                              .cb = cb,
-                             .wanted = rep->raft->log.snapshot.last_index,
-                             .own = rep->identity.member};
-    if (rep->get_running && !RGUARD_TEST_OFF("one_get")) {
-        g->next = rep->gets_waiting;
-        rep->gets_waiting = g;
+                             .wanted = rguard__snapshot_index(rep->raft),
+                             .own = rep->node.member};
+    if (rep->pending.get_running && !RGUARD_TEST_OFF("one_get")) {
+        g->next = rep->pending.gets_waiting;
+        rep->pending.gets_waiting = g;
         return 0;
     }
     if (get_begin(g) != 0) {

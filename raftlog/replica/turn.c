@@ -1,104 +1,32 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What happens at each event of the loop, and after every turn into libraft.
+/* One turn: an event of the loop goes into libraft (events.c), and when libraft has returned,
+ * settle() does whatever that has made necessary. libraft is never entered from inside itself,
+ * except to step down in fsm.apply and for proposals that a program makes in its callbacks.
  *
- * Invariant: between turns, the role that libraft has is the role that everybody was told of: the
- * notice of the term is armed exactly on the leader, the barrier of the term is in its log, queued
- * appends are submitted, the metadata on disk is the metadata in memory. settle() restores it. Only
- * proposals may wait for a later turn, to travel together (round.c). */
-#include "raftlog/raftlog_internal.h"
+ * For example, the deciding vote arrives. libraft makes itself the leader and returns. settle()
+ * sees the new role, arms the notice of the term and appends its first entry; that is a change, so
+ * it goes round again and submits the write.
+ *
+ * Invariant: between turns, the role that libraft has is the role that every part was told of,
+ * queued appends are submitted, and the vote on disk is the vote in memory. Only proposals may wait
+ * for a later turn (round.c).
+ *
+ * A leader hands over, by rguard__notice_send(), when
+ *     its state is damaged                    recovery.c
+ *     its disk fails, or its process ends     fatal.c
+ *     its disk hangs, or it has been removed  here
+ *     the program asks, or closes it          requests.c, close.c */
+#include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
-#define SETTLE_ROUNDS 64
+#define MOST_PASSES   64
 #define DISK_PATIENCE 3u /* election timeouts */
 #define BARRIER_ROOM  (64u << 10)
 
-/* D11: the barrier of the new term; also what makes entries of older terms commit without traffic. */
-static void on_term_barrier(struct raft_barrier *req, int status)
-{
-    rguard_replica *rep = req->data;
-    (void)status;
-    rep->term_barrier_busy = false;
-}
-
-static void became_leader(rguard_replica *rep)
-{
-    struct raft *r = rep->raft;
-    rguard_trace(RGUARD_TRACE_LEADER, r->current_term, rguard__log_last(r), 0, 0);
-    rguard__replica_log(rep, RGUARD_LOG_INFO, "leader of term %llu", r->current_term);
-    RGUARD_FP_POINT("raftlog/lead", "this node has been elected and has told nobody yet");
-    rguard__handover_lead(rep);
-    RGUARD_ASSERT(!rep->term_barrier_busy);
-    rep->term_barrier.data = rep;
-    rep->term_barrier_busy = true;
-    rep->cures.n_held = 0;
-    if (rguard__leads_alone(rep) && rguard__compaction_takes(rep, BARRIER_ROOM) != 0) {
-        rep->term_barrier_busy = false; /* the disk is full, and it can be read all the same */
-        return;
-    }
-    rguard__identity_lead(rep);
-    int rv = raft_barrier(r, &rep->term_barrier, on_term_barrier);
-    rep->identity.saying = false;
-    if (rv != 0) {
-        rep->term_barrier_busy = false;
-        rguard__replica_log(rep, RGUARD_LOG_ERROR, "no barrier in the new term: %s",
-                            raft_strerror(rv));
-        rguard__step_down(rep);
-        return;
-    }
-    rep->cures.barrier_index = rep->term_barrier.index;
-    rguard__cure_changes(rep);
-}
-
-/* libraft remembers the old leader over a change of term until the new one speaks: no news. */
-static void became_follower(rguard_replica *rep, uint64_t leader, bool news)
-{
-    const struct raft *r = rep->raft;
-    rguard_trace(RGUARD_TRACE_FOLLOWER, r->current_term, rguard__log_last(r), leader, 0);
-    if (leader != 0 && news) {
-        rguard__replica_log(rep, RGUARD_LOG_INFO, "follower of %llu in term %llu",
-                            (unsigned long long)leader, r->current_term);
-    }
-}
-
-static void observe(rguard_replica *rep)
-{
-    const struct raft *r = rep->raft;
-    int role = r->state;
-    uint64_t leader = role == RAFT_FOLLOWER ? r->follower_state.current_leader.id : 0;
-    bool changed = role != rep->seen_role || r->current_term != rep->seen_term;
-    if (!changed && role == RAFT_LEADER) {
-        rguard__handover_members(rep);
-    }
-    if (!changed && leader == rep->seen_leader) {
-        return;
-    }
-    if (rep->seen_role == RAFT_LEADER && changed) {
-        if (r->current_term == rep->seen_term && !RGUARD_TEST_OFF("removed")) {
-            rguard__gasp(rep); /* it has been removed, or hears from nobody */
-        }
-        rguard__handover_follow(rep);
-        rep->cures.barrier_index = 0;
-    }
-    bool news = leader != rep->seen_leader;
-    rep->seen_role = role;
-    rep->seen_term = r->current_term;
-    rep->seen_leader = leader;
-    if (role == RAFT_LEADER) {
-        became_leader(rep);
-    } else if (role == RAFT_FOLLOWER) {
-        became_follower(rep, leader, news);
-    } else if (role == RAFT_CANDIDATE) {
-        rguard_trace(RGUARD_TRACE_CANDIDATE, r->current_term, rguard__log_last(r),
-                     rep->handover.campaigning, 0);
-    }
-    if (role != RAFT_CANDIDATE) {
-        rep->handover.campaigning = false;
-    }
-}
-
+/* What one pass may change, so that another is needed. */
 struct fingerprint
 {
     uint64_t term, last, stored, applied;
@@ -107,12 +35,111 @@ struct fingerprint
     bool wanted;
 };
 
+static struct fingerprint fingerprint(const rguard_replica *rep);
+static bool same(const struct fingerprint *a, const struct fingerprint *b);
+static void run_wal(rguard_replica *rep);
+static void arm_wal(rguard_replica *rep);
+static void follow_role(rguard_replica *rep);
+static void end_if_failed(rguard_replica *rep);
+
+static void pass(rguard_replica *rep)
+{
+    /* Writes go out. Those that are durable come back: libraft commits, applies and answers in
+     * here. */
+    rguard__round_settle(rep);
+    run_wal(rep);
+
+    /* Damage first: healing steps down, and everything below goes by the role. */
+    rguard__heal(rep);
+    follow_role(rep);
+    rguard__libraft_settle(&rep->libraft, rguard__a_voter_learns(&rep->peers));
+    rguard__identity_settle(&rep->peers);
+    if (rguard__handover_is_due(&rep->peers, rguard__may_campaign(rep),
+                                rep->storage.appends_in_flight > 0)) {
+        rguard__campaign(&rep->libraft);
+    }
+    rguard__store_vote(rep);
+}
+
+static void settle(rguard_replica *rep)
+{
+    struct rguard_violation v;
+    if (rguard__images_take(&rep->apply, &v) != 0) {
+        rguard__suspect(rep, &v);
+    }
+
+    struct fingerprint before, after = fingerprint(rep);
+    int passes = 0;
+    do {
+        before = after;
+        pass(rep);
+        after = fingerprint(rep);
+    } while ((rep->recovery.suspect || !same(&before, &after)) && ++passes < MOST_PASSES);
+    end_if_failed(rep);
+
+    /* What follows from the entries that were applied. */
+    rguard__compaction_settle(&rep->storage);
+    rguard__digest_settle(&rep->apply);
+    rguard__witness_settle(&rep->peers);
+    rguard__agreement_settle(&rep->peers);
+
+    /* When the next turn is. */
+    if (passes == MOST_PASSES) {
+        rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
+    }
+    arm_wal(rep);
+    if (rep->node.closing && !rguard__leads(rep->raft)) {
+        rguard__replica_finish_close(rep);
+    }
+}
+
+void rguard__turn_begin(rguard_replica *rep)
+{
+    rep->turn.depth++;
+    RGUARD_FP_CONTEXT(RGUARD_FP_KEY_NODE, rep->node.opt.id);
+    RGUARD_FP_CONTEXT(RGUARD_FP_KEY_ROLE,
+                      rep->node.muted ? RGUARD_FP_ROLE_CONTAINED : rguard__role(rep->raft));
+    RGUARD_FP_CONTEXT(RGUARD_FP_KEY_TERM, rguard__term(rep->raft));
+}
+
+void rguard__turn_end(rguard_replica *rep)
+{
+    RGUARD_ASSERT(rep->turn.depth > 0);
+    if (rep->turn.depth == 1 && rep->node.started && !rep->node.ended) {
+        settle(rep);
+    }
+    rguard__turn_leave(rep);
+}
+
+void rguard__turn_leave(rguard_replica *rep)
+{
+    rep->turn.depth--;
+}
+
+void rguard__turn(rguard_replica *rep)
+{
+    rguard__turn_begin(rep);
+    rguard__turn_end(rep);
+}
+
+void rguard__replica_finish_close(rguard_replica *rep)
+{
+    if (!rep->node.ended) {
+        rep->node.ended =
+            true; /* before libraft tells the owners of requests, who may begin a turn */
+        rguard__handover_follow(&rep->peers);
+        raft_close(rep->raft, rep->close.raft_closed);
+    }
+}
+
+/* ---- the steps of it ------------------------------------------------------------------------- */
+
 static struct fingerprint fingerprint(const rguard_replica *rep)
 {
     const struct raft *r = rep->raft;
-    return (struct fingerprint){
-        r->current_term, rguard__log_last(r), r->last_stored,      r->last_applied,
-        r->state,        rep->cures.n_held,   rep->handover.wanted};
+    return (struct fingerprint){rguard__term(r),           rguard__log_last(r), rguard__stored(r),
+                                rguard__applied(r),        rguard__role(r),     rep->libraft.n_held,
+                                rep->peers.handover.wanted};
 }
 
 static bool same(const struct fingerprint *a, const struct fingerprint *b)
@@ -122,158 +149,150 @@ static bool same(const struct fingerprint *a, const struct fingerprint *b)
            a->wanted == b->wanted;
 }
 
-static void judge(rguard_replica *rep)
+static void run_wal(rguard_replica *rep)
 {
-    if (rep->dead) {
-        rguard__replica_die(rep, "its storage failed");
-    }
-    if (rep->raft->state == RAFT_UNAVAILABLE && rep->ladder != RGUARD_LADDER_POISONED) {
-        rguard__replica_log(rep, RGUARD_LOG_ERROR, "libraft became unavailable: %s",
-                            rep->raft->errmsg[0] != '\0' ? rep->raft->errmsg : "no message");
-        rguard__replica_die(rep, "libraft cannot continue");
+    if (rep->node.wal != NULL && rguard_wal_process(rep->node.wal) != 0 && !rep->node.dead) {
+        rguard__storage_failed(rep, rguard_wal_poisoned(rep->node.wal), "log");
     }
 }
 
-static void settle(rguard_replica *rep)
+static void arm_wal(rguard_replica *rep)
 {
-    rguard__images_take(rep);
-    struct fingerprint before, after = fingerprint(rep);
-    int rounds = 0;
-    do {
-        before = after;
-        rguard__round_settle(rep);
-        rguard__io_wal_turn(rep);
-        rguard__heal(rep);
-        observe(rep);
-        rguard__cure_settle(rep);
-        rguard__identity_settle(rep);
-        rguard__handover_poll(rep);
-        rguard__io_meta_flush(rep);
-        after = fingerprint(rep);
-    } while ((rep->suspect || !same(&before, &after)) && ++rounds < SETTLE_ROUNDS);
-    judge(rep);
-    rguard__compaction_settle(rep);
-    rguard__digest_note(rep);
-    rguard__probation_settle(rep);
-    rguard__agreement_settle(rep);
-    if (rounds == SETTLE_ROUNDS) { /* go on in the next turn of the loop */
-        rep->net->arm(rep->channel, RGUARD_TIMER_SOON, 0);
+    int ms = rguard_wal_timeout_ms(rep->node.wal);
+    if (rep->round.first != 0 && ms != 0) {
+        ms = 1; /* is it time for the round that waits? */
     }
-    rguard__io_wal_arm(rep);
-    if (rep->closing && rep->raft->state != RAFT_LEADER) {
-        rguard__replica_finish_close(rep);
+    if (ms < 0) {
+        rguard__disarm(&rep->node, RGUARD_TIMER_WAL);
+    } else {
+        rguard__arm(&rep->node, RGUARD_TIMER_WAL, (uint64_t)ms);
     }
 }
 
-void rguard__turn_begin(rguard_replica *rep)
+static void became_leader(rguard_replica *rep)
 {
-    rep->turn_depth++;
-    RGUARD_FP_CONTEXT(RGUARD_FP_KEY_NODE, rep->raft->id);
-    RGUARD_FP_CONTEXT(RGUARD_FP_KEY_ROLE, rep->muted ? RGUARD_FP_ROLE_CONTAINED : rep->raft->state);
-    RGUARD_FP_CONTEXT(RGUARD_FP_KEY_TERM, rep->raft->current_term);
-}
-
-void rguard__turn_end(rguard_replica *rep)
-{
-    RGUARD_ASSERT(rep->turn_depth > 0);
-    if (rep->turn_depth == 1 && rep->started && !rep->ended) {
-        settle(rep);
+    struct raft *r = rep->raft;
+    rguard_trace(RGUARD_TRACE_LEADER, rguard__term(r), rguard__log_last(r), 0, 0);
+    rguard__say(&rep->node, RGUARD_LOG_INFO, "leader of term %llu", rguard__term(r));
+    RGUARD_FP_POINT("raftlog/lead", "this node has been elected and has told nobody yet");
+    rguard__handover_lead(&rep->peers);
+    /* A node alone can be read although its disk is full. */
+    bool room = !rguard__leads_alone(&rep->libraft) ||
+                rguard__compaction_takes(&rep->storage, BARRIER_ROOM) == 0;
+    if (room) {
+        rguard__identity_lead(&rep->peers);
     }
-    rep->turn_depth--;
+    int rv = rguard__libraft_lead(&rep->libraft, room);
+    rep->peers.identity.saying = false;
+    if (rv != 0) {
+        rguard__say(&rep->node, RGUARD_LOG_ERROR, "no barrier in the new term: %s",
+                    raft_strerror(rv));
+        rguard__step_down(&rep->libraft);
+    }
 }
 
-/* ---- events of the loop ---------------------------------------------------------------------- */
+/* libraft remembers the old leader over a change of term until the new one speaks: no news. */
+static void became_follower(rguard_replica *rep, uint64_t leader, bool news)
+{
+    const struct raft *r = rep->raft;
+    rguard_trace(RGUARD_TRACE_FOLLOWER, rguard__term(r), rguard__log_last(r), leader, 0);
+    if (leader != 0 && news) {
+        rguard__say(&rep->node, RGUARD_LOG_INFO, "follower of %llu in term %llu",
+                    (unsigned long long)leader, rguard__term(r));
+    }
+}
 
-/* libraft commits nothing that the leader itself has not stored: one whose disk does not answer is in
- * everybody's way, while its heartbeats go on. Not where the others' disks are no faster: each leader would
- * make room for the next, and nobody commit anything. */
+static void follow_role(rguard_replica *rep)
+{
+    const struct raft *r = rep->raft;
+    int role = rguard__role(r);
+    uint64_t leader = rguard__followed(r);
+    bool changed = role != rep->turn.role || rguard__term(r) != rep->turn.term;
+    if (!changed && role == RAFT_LEADER) {
+        rguard__handover_members(&rep->peers);
+    }
+    if (!changed && leader == rep->turn.leader) {
+        return;
+    }
+    if (rep->turn.role == RAFT_LEADER && changed) {
+        if (rguard__term(r) == rep->turn.term && !RGUARD_TEST_OFF("removed")) {
+            rguard__notice_send(&rep->peers); /* it has been removed, or hears from nobody */
+        }
+        rguard__handover_follow(&rep->peers);
+    }
+    bool news = leader != rep->turn.leader;
+    rep->turn.role = role;
+    rep->turn.term = rguard__term(r);
+    rep->turn.leader = leader;
+    if (role == RAFT_LEADER) {
+        became_leader(rep);
+    } else if (role == RAFT_FOLLOWER) {
+        became_follower(rep, leader, news);
+    } else if (role == RAFT_CANDIDATE) {
+        rguard_trace(RGUARD_TRACE_CANDIDATE, rguard__term(r), rguard__log_last(r),
+                     rep->peers.handover.campaigning, 0);
+    }
+    if (role != RAFT_CANDIDATE) {
+        rep->peers.handover.campaigning = false;
+    }
+}
+
+static void end_if_failed(rguard_replica *rep)
+{
+    if (rep->node.dead) {
+        rguard__node_die(&rep->node, "its storage failed");
+    }
+    if (rguard__role(rep->raft) == RAFT_UNAVAILABLE && rep->node.ladder != RGUARD_LADDER_POISONED) {
+        rguard__say(&rep->node, RGUARD_LOG_ERROR, "libraft became unavailable: %s",
+                    raft_errmsg(rep->raft)[0] != '\0' ? raft_errmsg(rep->raft) : "no message");
+        rguard__node_die(&rep->node, "libraft cannot continue");
+    }
+}
+
+/* ---- a tick ---------------------------------------------------------------------------------- */
+
+/* libraft commits nothing that the leader itself has not stored: one whose disk does not answer is
+ * in everybody's way, while its heartbeats go on. Not where the others' disks are no faster: each
+ * leader would make room for the next, and nobody commit anything. */
 static bool disk_hangs(const rguard_replica *rep)
 {
-    return rep->raft->state == RAFT_LEADER && rep->appends_in_flight > 0 &&
-           rguard__handover_helps(rep) &&
-           rep->net->now_ms(rep->channel) - rep->append_moved_ms >=
-               (uint64_t)DISK_PATIENCE * rep->opt.election_ms &&
+    return rguard__leads(rep->raft) && rep->storage.appends_in_flight > 0 &&
+           rguard__handover_helps(&rep->peers) &&
+           rguard__now(&rep->node) - rep->storage.append_moved_ms >=
+               (uint64_t)DISK_PATIENCE * rep->node.opt.election_ms &&
            !RGUARD_TEST_OFF("disk_hangs");
 }
 
-static void step_aside(rguard_replica *rep)
+static void hand_over(rguard_replica *rep)
 {
-    rguard__gasp(rep);
-    rguard__step_down(rep);
+    rguard__notice_send(&rep->peers);
+    rguard__step_down(&rep->libraft);
 }
 
 void rguard__turn_tick(rguard_replica *rep)
 {
-    rep->net->arm(rep->channel, RGUARD_TIMER_TICK, rep->tick_ms);
-    rguard__contacts_tick(rep);
-    rguard__identity_tick(rep);
-    rguard__io_tell_lack(rep);
-    rguard__compaction_tick(rep);
+    rguard__arm(&rep->node, RGUARD_TIMER_TICK, rep->turn.tick_ms);
+    rguard__contacts_tick(&rep->peers);
+    rguard__identity_tick(&rep->peers);
+    rguard__say_lack(&rep->storage);
+    rguard__compaction_tick(&rep->storage);
     RGUARD_FP_POINT("raftlog/tick",
                     "the loop's tick: what waits here stops heartbeats and elections");
-    if (rep->raft->state == RAFT_LEADER &&
+    if (rguard__leads(rep->raft) &&
         RGUARD_FP_IF("raftlog/reelect", "the leader hands over and steps down, at its next tick")) {
-        step_aside(rep);
+        hand_over(rep);
     }
     if (disk_hangs(rep)) {
-        rguard__io_wal_turn(rep); /* it may have answered while the loop was busy */
+        run_wal(rep); /* it may have answered while the loop was busy */
     }
     if (disk_hangs(rep)) {
-        rguard__replica_log(rep, RGUARD_LOG_WARN,
-                            "the disk has not answered for %u election timeouts: handing over",
-                            DISK_PATIENCE);
-        step_aside(rep);
+        rguard__say(&rep->node, RGUARD_LOG_WARN,
+                    "the disk has not answered for %u election timeouts: handing over",
+                    DISK_PATIENCE);
+        hand_over(rep);
     }
-    /* A follower's tick does nothing but start elections. D23: not while it stores something. */
-    bool storing = rep->appends_in_flight > 0 && !RGUARD_TEST_OFF("d23");
-    if (!rep->muted &&
-        (rep->raft->state == RAFT_LEADER || (rguard__may_campaign(rep) && !storing)) &&
-        rguard__cure_lone_tick(rep)) {
-        rguard__cure_left_out_tick(rep);
-        rguard__cure_candidate_tick(rep);
-        rep->tick_cb(&rep->io);
+    /* A follower's tick does nothing but start elections. */
+    if (!rep->node.muted && (rguard__leads(rep->raft) || rguard__may_campaign(rep))) {
+        rguard__libraft_tick(&rep->libraft, rep->storage.appends_in_flight > 0);
     }
-}
-
-void rguard__turn_timer(void *user, enum rguard_timer which)
-{
-    rguard_replica *rep = user;
-    if (rep->asking && which == RGUARD_TIMER_TICK) {
-        rguard__founding_tick(rep);
-    }
-    if (!rep->started || rep->close_cb != NULL) {
-        return;
-    }
-    rguard__turn_begin(rep);
-    switch (which) {
-        case RGUARD_TIMER_TICK:
-            rguard__turn_tick(rep);
-            break;
-        case RGUARD_TIMER_PROBE:
-            rguard__probation_ask(rep);
-            break;
-        case RGUARD_TIMER_SOON:
-            rguard__io_sends_failed(rep);
-            rguard__snapshot_refused(rep);
-            rguard__reads_issue(rep);
-            break;
-        case RGUARD_TIMER_HANDOVER: /* settling polls; a close has waited long enough */
-            if (rep->closing) {
-                rguard__turn_end(rep);
-                rguard__replica_finish_close(rep);
-                return;
-            }
-            break;
-        case RGUARD_TIMER_WAL: /* settling processes the log */
-        case RGUARD_TIMER_COUNT:
-        default:
-            break;
-    }
-    rguard__turn_end(rep);
-}
-
-void rguard__turn_readable(void *user)
-{
-    rguard__turn_begin(user);
-    rguard__turn_end(user);
 }

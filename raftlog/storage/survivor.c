@@ -1,12 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A majority is gone for good, and one member makes a new cluster of itself.
  *
- * Invariant: at every moment the directory is either a member of the old cluster, or of the new one, or of the new
- * one and without a vote. First the new id and the mark that something is missing, in one durable write; then a
- * term that nobody has seen; then the configuration; then the mark goes. What a crash leaves is gone on with.
+ * Invariant: at every moment the directory is either a member of the old cluster, or of the new
+ * one, or of the new one and without a vote. First the new id and the mark that something is
+ * missing, in one durable write; then a term that nobody has seen; then the configuration; then the
+ * mark goes. What a crash leaves is gone on with.
  *
- * The new cluster has another id, so whoever comes back of the old one is refused, and its data is left alone. */
-#include "raftlog/raftlog_internal.h"
+ * The new cluster has another id, so whoever comes back of the old one is refused, and its data is
+ * left alone. */
+#include "raftlog/storage/storage.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -39,7 +41,9 @@ static int find_configuration(struct rguard_survivor *s, struct raft_snapshot *s
     }
     struct raft_buffer buf = {.base = malloc(rec.len > 0 ? rec.len : 1), .len = rec.len};
     int rv = buf.base == NULL ? -ENOMEM : rguard_wal_read(s->wal, i, &rec, buf.base, buf.len);
-    rv = rv == 0 ? rguard__conf_of_entry(&buf, &s->conf) : rv;
+    if (rv == 0) {
+        rv = rguard__conf_of_entry(&buf, &s->conf);
+    }
     free(buf.base);
     return rv;
 }
@@ -72,7 +76,8 @@ static int look_around(struct rguard_survivor *s, const char *dir, char *why, si
     return rv == 0 ? 0 : explain(why, cap, rv, "");
 }
 
-/* A log without its metadata is good enough for a new cluster: no vote of the old one counts there. */
+/* A log without its metadata is good enough for a new cluster: no vote of the old one counts
+ * there. */
 static int open_log(struct rguard_survivor *s, const char *dir, bool look)
 {
     struct rguard_wal_options options = {
@@ -123,13 +128,9 @@ int rguard__survivor_open(struct rguard_survivor *s, const char *dir, bool look,
 
 static int append_configuration(struct rguard_survivor *s, uint64_t term)
 {
-    struct raft_configuration alone;
+    struct raft_server self = {s->report.node_id, (char *)(uintptr_t)s->address, RAFT_VOTER};
     struct raft_buffer buf;
-    raft_configuration_init(&alone);
-    int rv = raft_configuration_add(&alone, s->report.node_id, s->address, RAFT_VOTER);
-    rv = rv == 0 ? rguard__conf_entry(&alone, &buf) : rv;
-    raft_configuration_close(&alone);
-    if (rv != 0) {
+    if (rguard__conf_entry(&(struct raft_configuration){&self, 1}, &buf) != 0) {
         return -ENOMEM;
     }
     const struct rguard_wal_record rec = {.index = rguard_wal_last_index(s->wal) + 1,
@@ -137,8 +138,10 @@ static int append_configuration(struct rguard_survivor *s, uint64_t term)
                                           .type = RAFT_CHANGE,
                                           .len = (uint32_t)buf.len,
                                           .data = buf.base};
-    rv = rguard_wal_append(s->wal, &rec, 1, NULL, NULL);
-    rv = rv == 0 ? rguard_wal_flush(s->wal) : rv;
+    int rv = rguard_wal_append(s->wal, &rec, 1, NULL, NULL);
+    if (rv == 0) {
+        rv = rguard_wal_flush(s->wal);
+    }
     raft_free(buf.base);
     return rv;
 }
@@ -156,12 +159,23 @@ int rguard__survivor_found(struct rguard_survivor *s, uint64_t cluster)
         m.returning = HALF_DONE;
         rv = rguard_wal_member_set(s->wal, &m);
     }
+    if (rv != 0) {
+        return rv;
+    }
     rguard_wal_meta_get(s->wal, &term, &vote);
-    rv = rv == 0 ? rguard_wal_meta_set(s->wal, term + 1, s->report.node_id) : rv;
-    rv = rv == 0 ? append_configuration(s, term + 1) : rv;
+    rv = rguard_wal_meta_set(s->wal, term + 1, s->report.node_id);
+    if (rv != 0) {
+        return rv;
+    }
+    rv = append_configuration(s, term + 1);
+    if (rv != 0) {
+        return rv;
+    }
     m.returning = 0;
-    rv = rv == 0 ? rguard_wal_member_set(s->wal, &m) : rv;
-    s->member = rv == 0 ? m : s->member;
+    rv = rguard_wal_member_set(s->wal, &m);
+    if (rv == 0) {
+        s->member = m;
+    }
     return rv;
 }
 

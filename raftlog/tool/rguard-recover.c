@@ -2,7 +2,7 @@
 /* rguard-recover: what a member has, when a majority of its cluster is gone for good; and a new cluster of it alone.
  *
  * Invariant: nothing is written without --new-cluster and --accept-data-loss together. */
-#include "raftlog/raftlog_internal.h"
+#include "raftlog/storage/storage.h"
 
 #include <errno.h>
 #include <getopt.h>

@@ -7,7 +7,7 @@
 #include "fuzz.h"
 
 #include "disk_sim.h"
-#include "raftlog_internal.h"
+#include "raftlog/replica/replica.h"
 #include "wal/repair/repair.h"
 
 #include <stdlib.h>
@@ -45,7 +45,7 @@ static int count_frame(struct rguard_channel *c, uint64_t to, uint16_t type,
     (void)n;
     (void)sent;
     (void)user;
-    RGUARD_ASSERT(!node.rep.muted);
+    RGUARD_ASSERT(!node.rep.node.muted);
     node.sent++;
     return 0;
 }
@@ -60,7 +60,7 @@ static void note_cluster(struct rguard_channel *c, uint64_t id, uint64_t peer)
 {
     (void)c;
     (void)peer;
-    RGUARD_ASSERT(id == node.rep.identity.member.cluster);
+    RGUARD_ASSERT(id == node.rep.node.member.cluster);
 }
 
 static uint64_t no_time(struct rguard_channel *c)
@@ -112,16 +112,17 @@ static void start(uint8_t flags)
     node.raft.configuration = (struct raft_configuration){node.servers, 2};
     node.raft.state = (flags & LEADS) != 0 ? RAFT_LEADER : RAFT_FOLLOWER;
     node.raft.leader_state.progress = node.progress;
-    rep->raft = &node.raft;
-    rep->channel = &node.channel;
-    rep->net = &ops;
-    rep->nonce = 4;
-    rep->opt.id = 1;
-    rep->started = true;
-    rep->wal = wal;
-    rguard__identity_open(rep);
+    rep->node.opt.raft = &node.raft;
+    rguard__replica_wire(rep);
+    rep->node.channel = &node.channel;
+    rep->node.net = &ops;
+    rep->node.nonce = 4;
+    rep->node.opt.id = 1;
+    rep->node.started = true;
+    rep->node.wal = wal;
+    rguard__identity_open(&rep->peers);
     if ((flags & NAMED) != 0) {
-        rguard__identity_take(rep, OURS);
+        rguard__identity_take(&rep->peers, OURS);
     }
 }
 
@@ -129,19 +130,19 @@ static void happen(enum event event)
 {
     switch (event) {
         case TICK:
-            rguard__contacts_tick(&node.rep);
+            rguard__contacts_tick(&node.rep.peers);
             break;
         case REBOOT:
             node.boot += 2;
             break;
         case MUTE:
-            node.rep.muted = true;
+            node.rep.node.muted = true;
             break;
         case SPEAK:
-            node.rep.muted = false;
+            node.rep.node.muted = false;
             break;
         case LISTEN:
-            (void)rguard__contact_listens(&node.rep, 2, RAFT_IO_APPEND_ENTRIES);
+            (void)rguard__contact_listens(&node.rep.peers, 2, RAFT_IO_APPEND_ENTRIES);
             break;
         case EVENTS:
         default:
@@ -156,7 +157,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     }
     start(data[0]);
     for (size_t at = 1; at < size;) {
-        uint64_t cluster = node.rep.identity.member.cluster;
+        uint64_t cluster = node.rep.node.member.cluster;
         uint8_t type = data[at++];
         size_t len = type < EVENTS || at == size ? 0 : data[at++];
         len = len < size - at ? len : size - at;
@@ -164,13 +165,13 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         if (type < EVENTS) {
             happen(type);
         } else {
-            (void)rguard__contact_frame(&node.rep, 2, type, data + at, len);
+            (void)rguard__contact_frame(&node.rep.peers, 2, type, data + at, len);
         }
         at += len;
         RGUARD_ASSERT(node.sent <= 2);
-        RGUARD_ASSERT(cluster == 0 || cluster == node.rep.identity.member.cluster);
+        RGUARD_ASSERT(cluster == 0 || cluster == node.rep.node.member.cluster);
     }
-    RGUARD_ASSERT(rguard_wal_first_index(node.rep.wal) == TRIMMED + 1);
-    RGUARD_ASSERT(rguard_wal_last_index(node.rep.wal) == RECORDS);
+    RGUARD_ASSERT(rguard_wal_first_index(node.rep.node.wal) == TRIMMED + 1);
+    RGUARD_ASSERT(rguard_wal_last_index(node.rep.node.wal) == RECORDS);
     return 0;
 }

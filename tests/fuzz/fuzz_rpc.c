@@ -2,7 +2,7 @@
 /* Frames from peers: byte 0 is the frame's type, the rest its body. What decodes must encode
  * again, to no more bytes. */
 #include "fuzz.h"
-#include "raftlog_internal.h"
+#include "raftlog/peers/peers.h"
 
 #include <stdlib.h>
 #include <string.h>

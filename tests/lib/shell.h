@@ -4,10 +4,8 @@
 
 /* The shell of a replica: what the parts of raftlog/ look at, filled by hand. The struct raft is
  * never given to libraft; its public fields say what the test wants libraft to have decided. What
- * the parts hand to libraft is caught. Node 1 of 3 unless the test says otherwise.
- *
- * For unit tests, which see raftlog_internal.h. */
-#include "raftlog_internal.h"
+ * the parts hand to libraft is caught. Node 1 of 3 unless the test says otherwise. */
+#include "raftlog/replica/replica.h"
 
 #include <signal.h>
 #include <stdio.h>
@@ -18,6 +16,7 @@
 #include <unistd.h>
 
 #include "fake_channel.h"
+#include "sh.h"
 
 #define SHELL_SERVERS  5
 #define SHELL_ENTRIES  64
@@ -83,30 +82,49 @@ static inline void shell_init(struct shell *s, uint64_t id, unsigned n)
     s->raft.log.size = SHELL_ENTRIES;
     s->raft.state = RAFT_FOLLOWER;
     s->raft.current_term = 2;
-    s->rep.raft = &s->raft;
-    s->rep.channel = &s->net.base;
-    s->rep.net = s->net.base.ops;
-    s->rep.nonce = SHELL_NONCE(id);
-    s->rep.opt.id = id;
-    s->rep.opt.election_ms = SHELL_ELECTION;
-    s->rep.opt.heartbeat_ms = 30;
-    s->rep.opt.log = shell_log;
-    s->rep.opt.log_user = s;
-    s->rep.io.data = s;
-    s->rep.io.impl = &s->rep;
-    s->rep.recv_cb = shell_recv;
-    s->rep.ladder = RGUARD_LADDER_SERVING;
-    s->rep.started = true;
+    s->rep.node.opt.raft = &s->raft;
+    rguard__replica_wire(&s->rep);
+    s->rep.node.channel = &s->net.base;
+    s->rep.node.net = s->net.base.ops;
+    s->rep.node.nonce = SHELL_NONCE(id);
+    s->rep.node.opt.id = id;
+    s->rep.node.opt.election_ms = SHELL_ELECTION;
+    s->rep.node.opt.heartbeat_ms = 30;
+    s->rep.node.opt.log = shell_log;
+    s->rep.node.opt.log_user = s;
+    s->rep.libraft.io.data = s;
+    s->rep.libraft.io.impl = &s->rep;
+    s->rep.libraft.recv_cb = shell_recv;
+    s->rep.node.started = true;
     /* As if everything happened inside an outer turn: settling is the test's to do. */
-    s->rep.turn_depth = 1;
+    s->rep.turn.depth = 1;
+}
+
+/* Gives it a real log, and a place for snapshots, in @dir. */
+static inline void shell_open(struct shell *s, const char *dir, const char *backend)
+{
+    struct rguard_node *node = &s->rep.node;
+    const struct rguard_wal_options options = {
+        .size = sizeof options, .backend = backend, .segment_bytes = 1u << 20};
+    if (rguard_wal_open(dir, &options, &node->wal, NULL) != 0 ||
+        (node->disk == NULL && rguard__disk_open(dir, "sync", &node->disk) != 0)) {
+        abort();
+    }
+    rguard__identity_open(&s->rep.peers);
 }
 
 static inline void shell_fini(struct shell *s)
 {
-    rguard__handover_close(&s->rep);
+    rguard__unhook_violations(&s->rep);
+    rguard_wal_close(s->rep.node.wal);
+    if (s->rep.node.disk != NULL) {
+        s->rep.node.disk->ops->destroy(s->rep.node.disk);
+    }
     fake_channel_fini(&s->net);
-    raft_configuration_close(&s->rep.base_conf);
-    free(s->rep.digests);
+    rguard__storage_free(&s->rep.storage);
+    rguard__sends_free(&s->rep);
+    free(s->rep.peers.out.bytes);
+    raft_configuration_close(&s->rep.libraft.base_conf);
 }
 
 /* Appends one entry of @term to libraft's log in memory; @stored says whether it is on disk too. */

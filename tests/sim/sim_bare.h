@@ -14,7 +14,7 @@
 
 #include <raftguard/disk.h>
 
-#include "raftlog_internal.h"
+#include "raftlog/peers/peers.h"
 #include "sim.h"
 
 struct bare_job;

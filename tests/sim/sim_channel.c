@@ -10,7 +10,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "raftlog_internal.h"
+#include "raftlog/peers/peers.h"
 
 struct channel
 {

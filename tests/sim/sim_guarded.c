@@ -9,7 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "raftlog_internal.h"
+#include "raftlog/replica/replica.h"
 #include "wal/repair/repair.h"
 
 #define ENTRY_BYTES (24u * 1024u)
@@ -165,8 +165,8 @@ static void guarded_drop(struct node *n)
 {
     rguard_replica *rep = replica_of(n);
     if (rep != NULL) {
-        rguard__handover_close(rep);
-        rguard_window_destroy(rep->window);
+        rguard__unhook_violations(rep);
+        rguard_window_destroy(rep->apply.window);
         rguard_guard_fini();
     }
     kv_engine_close(n->engine);
@@ -232,31 +232,31 @@ static uint64_t guarded_leader(const struct node *n)
 static bool guarded_may_ack(const struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
-    return !rep->muted &&
-           (rep->ladder == RGUARD_LADDER_SERVING || rep->ladder == RGUARD_LADDER_PROBATION);
+    return !rep->node.muted && (rep->node.ladder == RGUARD_LADDER_SERVING ||
+                                rep->node.ladder == RGUARD_LADDER_PROBATION);
 }
 
 static bool guarded_votes(const struct node *n)
 {
-    return !replica_of(n)->asking && !rguard__is_learner(replica_of(n));
+    return !replica_of(n)->peers.founding.asking && !rguard__is_learner(&replica_of(n)->node);
 }
 
 static void guarded_promised(const struct node *n, struct promise *p)
 {
     const rguard_replica *rep = replica_of(n);
     const struct raft *r = n->raft;
-    uint64_t last = rep->wal != NULL ? rguard_wal_last_index(rep->wal) : 0;
+    uint64_t last = rep->node.wal != NULL ? rguard_wal_last_index(rep->node.wal) : 0;
     p->last = r->last_stored < last ? r->last_stored : last;
     p->last_term = rguard__log_term(r, p->last);
-    if (rep->wal != NULL) {
-        rguard_wal_meta_get(rep->wal, &p->term, &p->vote);
+    if (rep->node.wal != NULL) {
+        rguard_wal_meta_get(rep->node.wal, &p->term, &p->vote);
     }
 }
 
 static uint64_t guarded_notices(const struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
-    return rep != NULL ? rep->notices_sent : 0;
+    return rep != NULL ? rep->peers.handover.notices_sent : 0;
 }
 
 /* As handover.c lays it out. */
@@ -273,18 +273,18 @@ static bool guarded_notice(const uint8_t *bytes, size_t len, uint64_t *leader, u
 static const char *guarded_state(const struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
-    return rep != NULL ? rguard_ladder_state_name(rep->ladder) : "?";
+    return rep != NULL ? rguard_ladder_state_name(rep->node.ladder) : "?";
 }
 
 /* A candidate by notice has one from the leader of its term. */
 static void check_notice(struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
-    const struct rguard_handover_state *h = &rep->handover;
-    if (rep->elections_by_notice == n->noticed_seen) {
+    const struct rguard_handover_state *h = &rep->peers.handover;
+    if (rep->peers.handover.elections == n->noticed_seen) {
         return;
     }
-    n->noticed_seen = rep->elections_by_notice;
+    n->noticed_seen = rep->peers.handover.elections;
     if (!oracle_noticed(n->w, h->wanted_leader, h->wanted_term)) {
         world_fail(n->w, RUN_SAFETY,
                    "node %u campaigns by notice of node %llu in term %llu, which has sent none",
@@ -299,18 +299,18 @@ static void check_rewind(struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
     struct rguard_violation v;
-    if (rep->reloads != n->reloads_seen) {
-        n->w->count.reloads += rep->reloads - n->reloads_seen;
-        n->reloads_seen = rep->reloads;
+    if (rep->recovery.reloads != n->reloads_seen) {
+        n->w->count.reloads += rep->recovery.reloads - n->reloads_seen;
+        n->reloads_seen = rep->recovery.reloads;
         oracle_memory(n);
     }
-    if (rep->rewinds == n->rewinds_seen) {
+    if (rep->recovery.rewinds == n->rewinds_seen) {
         return;
     }
-    n->w->count.rewinds += rep->rewinds - n->rewinds_seen;
-    n->rewinds_seen = rep->rewinds;
-    for (size_t i = 0; i < rep->engine.n_arenas; i++) {
-        if (rguard_check(rep->engine.arenas[i], RGUARD_CHECK_FULL, &v) != 0) {
+    n->w->count.rewinds += rep->recovery.rewinds - n->rewinds_seen;
+    n->rewinds_seen = rep->recovery.rewinds;
+    for (size_t i = 0; i < rep->apply.engine.n_arenas; i++) {
+        if (rguard_check(rep->apply.engine.arenas[i], RGUARD_CHECK_FULL, &v) != 0) {
             return;
         }
     }
@@ -341,8 +341,8 @@ static bool somebody_learns(const struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
     bool learns = false;
-    for (unsigned i = 0; i < rep->n_contacts; i++) {
-        learns = learns || rep->contacts[i].about.returning != 0;
+    for (unsigned i = 0; i < rep->peers.n_contacts; i++) {
+        learns = learns || rep->peers.contacts[i].about.returning != 0;
     }
     return learns && n->raft->state == RAFT_LEADER;
 }
@@ -373,12 +373,12 @@ static void check_stored(struct node *n)
     const rguard_replica *rep = replica_of(n);
     const struct raft *r = n->raft;
     struct rguard_wal_record rec = {.term = 0};
-    if (rep->dead || rep->wal == NULL || r->snapshot.put.data != NULL ||
+    if (rep->node.dead || rep->node.wal == NULL || r->snapshot.put.data != NULL ||
         r->last_stored <= r->log.snapshot.last_index || n->lied || n->hurt) {
         return;
     }
     uint64_t term = rguard__log_term(r, r->last_stored);
-    if (rguard_wal_stat(rep->wal, r->last_stored, &rec) != 0 || rec.term != term) {
+    if (rguard_wal_stat(rep->node.wal, r->last_stored, &rec) != 0 || rec.term != term) {
         world_fail(n->w, RUN_SAFETY, "node %u calls entry %llu of term %llu stored",
                    (unsigned)n->id, r->last_stored, (unsigned long long)term);
     }
@@ -388,10 +388,11 @@ static void check_stored(struct node *n)
 static void check_name(struct node *n)
 {
     struct guarded *g = n->sut;
-    const struct rguard_identity *i = &g->rep->identity;
+    const struct rguard_identity *i = &g->rep->peers.identity;
     /* Whoever is silent when a cluster is founded does not matter. */
     bool new_name = n->raft->state == RAFT_LEADER && i->named_at != g->named_at &&
-                    i->named_at > 2 && i->named_at == log_last(n->raft) && i->member.cluster == 0;
+                    i->named_at > 2 && i->named_at == log_last(n->raft) &&
+                    g->rep->node.member.cluster == 0;
     g->named_at = i->named_at;
     for (unsigned k = 0; k < n->w->n && new_name; k++) {
         const struct node *x = &n->w->nodes[k];
@@ -410,23 +411,24 @@ static void guarded_check(struct node *n)
     check_notice(n);
     check_rewind(n);
     check_stored(n);
-    bool mute = rep->ladder != RGUARD_LADDER_SERVING && rep->ladder != RGUARD_LADDER_PROBATION;
-    if (rep->muted != mute) {
+    bool mute =
+        rep->node.ladder != RGUARD_LADDER_SERVING && rep->node.ladder != RGUARD_LADDER_PROBATION;
+    if (rep->node.muted != mute) {
         world_fail(n->w, RUN_SAFETY, "node %u is %s and %smute", (unsigned)n->id,
-                   rguard_ladder_state_name(rep->ladder), rep->muted ? "" : "not ");
+                   rguard_ladder_state_name(rep->node.ladder), rep->node.muted ? "" : "not ");
     }
-    if (rep->ladder == RGUARD_LADDER_POISONED && n->struck < 2) {
+    if (rep->node.ladder == RGUARD_LADDER_POISONED && n->struck < 2) {
         world_fail(n->w, RUN_SAFETY, "node %u is poisoned by a single fault", (unsigned)n->id);
     }
-    if (rep->ladder == RGUARD_LADDER_VIOLATED) {
+    if (rep->node.ladder == RGUARD_LADDER_VIOLATED) {
         world_fail(n->w, RUN_SAFETY, "node %u is violated, and nothing was decided",
                    (unsigned)n->id);
     }
-    if (rep->ladder != RGUARD_LADDER_SERVING && n->raft->state == RAFT_LEADER) {
+    if (rep->node.ladder != RGUARD_LADDER_SERVING && n->raft->state == RAFT_LEADER) {
         world_fail(n->w, RUN_SAFETY, "node %u is %s and leads", (unsigned)n->id,
-                   rguard_ladder_state_name(rep->ladder));
+                   rguard_ladder_state_name(rep->node.ladder));
     }
-    if (rep->dead || rep->turn_depth != 0) {
+    if (rep->node.dead || rep->turn.depth != 0) {
         world_fail(n->w, RUN_SAFETY, "node %u goes on after its end", (unsigned)n->id);
     }
     check_commit_rule(n);

@@ -22,18 +22,17 @@ static void apply_up_to(struct shell *s, uint64_t index)
 {
     while (s->raft.last_applied < index) {
         uint64_t i = ++s->raft.last_applied;
-        s->rep.digests[i % RGUARD_DIGEST_RING] = (struct rguard_digest_at){i, OWN};
+        s->rep.apply.digests.ring[i % RGUARD_DIGEST_RING] = (struct rguard_digest_at){i, OWN};
     }
-    rguard__agreement_settle(&s->rep);
+    rguard__agreement_settle(&s->rep.peers);
 }
 
 static void start(struct shell *s, unsigned n)
 {
     shell_init(s, 1, n);
-    s->rep.digests = calloc(RGUARD_DIGEST_RING, sizeof *s->rep.digests);
-    s->rep.engine.digest = any_digest;
-    s->rep.opt.digest_every = EVERY;
-    s->rep.opt.policy = RGUARD_POLICY_REWIND;
+    s->rep.apply.engine.digest = any_digest;
+    s->rep.apply.digests.every = EVERY;
+    s->rep.node.opt.policy = RGUARD_POLICY_REWIND;
     shell_follow(s, 2, 2);
 }
 
@@ -41,7 +40,7 @@ static void answer(struct shell *s, uint64_t peer, uint64_t index, uint64_t dige
 {
     uint8_t body[24];
     rguard__put64(rguard__put64(rguard__put64(body, index), digest), known);
-    rguard__probation_frame(&s->rep, peer, RGUARD_FRAME_DIGEST, body, sizeof body);
+    rguard__on_frame(&s->rep, peer, RGUARD_FRAME_DIGEST, body, sizeof body);
 }
 
 static void answer_from(struct shell *s, uint64_t peer, uint64_t index, uint64_t digest)
@@ -51,7 +50,8 @@ static void answer_from(struct shell *s, uint64_t peer, uint64_t index, uint64_t
 
 static bool open_at(const struct shell *s, uint64_t index)
 {
-    return s->rep.agreement.index == index && s->net.armed[RGUARD_TIMER_PROBE] == (index != 0);
+    return s->rep.peers.agreement.index == index &&
+           s->net.armed[RGUARD_TIMER_PROBE] == (index != 0);
 }
 
 static void test_every_so_many_entries(void **state)
@@ -66,13 +66,13 @@ static void test_every_so_many_entries(void **state)
     assert_int_equal(rguard__get64(s.net.frames[1].body), EVERY);
     apply_up_to(&s, EVERY + 4);
     assert_int_equal(s.net.n_frames, 2);
-    rguard__probation_ask(&s.rep); /* the timer: nobody has answered */
+    rguard__probe(&s.rep); /* the timer: nobody has answered */
     assert_int_equal(s.net.n_frames, 4);
     answer_from(&s, 3, EVERY - 1, OWN); /* the newest that it has: not the one */
     assert_true(open_at(&s, EVERY));
     answer_from(&s, 3, EVERY, OWN);
     assert_true(open_at(&s, 0));
-    rguard__probation_ask(&s.rep);
+    rguard__probe(&s.rep);
     assert_int_equal(s.net.n_frames, 4);
     apply_up_to(&s, 3 * EVERY);
     assert_true(open_at(&s, 3 * EVERY));
@@ -90,10 +90,10 @@ static void test_the_minority_is_wrong(void **state)
     answer_from(&s, 2, EVERY, OTHER);
     answer_from(&s, 9, EVERY, OTHER); /* and a stranger none */
     answer_from(&s, 3, EVERY, OTHER);
-    assert_int_equal(s.rep.ladder, RGUARD_LADDER_SERVING);
+    assert_int_equal(s.rep.node.ladder, RGUARD_LADDER_SERVING);
     answer_from(&s, 4, EVERY, OTHER);
-    assert_int_equal(s.rep.ladder, RGUARD_LADDER_CONTAINED);
-    assert_true(s.rep.suspect && s.rep.diverged);
+    assert_int_equal(s.rep.node.ladder, RGUARD_LADDER_CONTAINED);
+    assert_true(s.rep.recovery.suspect && s.rep.recovery.diverged);
     assert_non_null(strstr(s.log, "diverged: digest 00000000000000aa at index 10"));
     shell_fini(&s);
 }
@@ -107,7 +107,7 @@ static void test_nobody_knows(void **state)
     answer_from(&s, 2, EVERY, OTHER);
     answer_from(&s, 3, EVERY, OTHER + 1);
     assert_true(open_at(&s, 0));
-    assert_int_equal(s.rep.ladder, RGUARD_LADDER_SERVING);
+    assert_int_equal(s.rep.node.ladder, RGUARD_LADDER_SERVING);
     assert_non_null(strstr(s.log, "no digest at index 10 has a majority"));
     shell_fini(&s);
 }
@@ -123,12 +123,12 @@ static void test_peers_forget(void **state)
     answer(&s, 3, EVERY, 0, 0);
     assert_true(open_at(&s, 0));
     assert_null(strstr(s.log, "has a majority"));
-    assert_int_equal(s.rep.ladder, RGUARD_LADDER_SERVING);
+    assert_int_equal(s.rep.node.ladder, RGUARD_LADDER_SERVING);
     apply_up_to(&s, 2 * EVERY);
     assert_true(open_at(&s, 2 * EVERY));
     answer_from(&s, 2, 2 * EVERY, OTHER);
     answer_from(&s, 3, 2 * EVERY, OTHER);
-    assert_int_equal(s.rep.ladder, RGUARD_LADDER_CONTAINED);
+    assert_int_equal(s.rep.node.ladder, RGUARD_LADDER_CONTAINED);
     shell_fini(&s);
 }
 
@@ -147,7 +147,7 @@ static void test_waits_for_a_snapshot(void **state)
     assert_true(open_at(&s, EVERY));
     s.raft.snapshot.put.data = NULL;
     answer_from(&s, 3, EVERY, OTHER);
-    assert_int_equal(s.rep.ladder, RGUARD_LADDER_CONTAINED);
+    assert_int_equal(s.rep.node.ladder, RGUARD_LADDER_CONTAINED);
     shell_fini(&s);
 }
 
@@ -162,8 +162,8 @@ static void test_entries_faster_than_answers(void **state)
     assert_true(open_at(&s, EVERY));
     apply_up_to(&s, EVERY + RGUARD_DIGEST_RING / 2); /* in one round of proposals */
     assert_true(open_at(&s, EVERY));
-    s.net.now_ms += s.rep.opt.election_ms; /* no answer will come any more */
-    rguard__agreement_settle(&s.rep);
+    s.net.now_ms += s.rep.node.opt.election_ms; /* no answer will come any more */
+    rguard__agreement_settle(&s.rep.peers);
     assert_true(open_at(&s, (EVERY + RGUARD_DIGEST_RING / 2) / EVERY * EVERY));
     shell_fini(&s);
 }
@@ -175,12 +175,12 @@ static void test_a_recovery_ends_the_round(void **state)
     (void)state;
     start(&s, 3);
     apply_up_to(&s, EVERY);
-    s.rep.ladder = RGUARD_LADDER_PROBATION;
-    rguard__agreement_settle(&s.rep);
-    s.rep.ladder = RGUARD_LADDER_SERVING;
+    s.rep.node.ladder = RGUARD_LADDER_PROBATION;
+    rguard__agreement_settle(&s.rep.peers);
+    s.rep.node.ladder = RGUARD_LADDER_SERVING;
     answer_from(&s, 2, EVERY, OTHER);
     answer_from(&s, 3, EVERY, OTHER);
-    assert_int_equal(s.rep.ladder, RGUARD_LADDER_SERVING);
+    assert_int_equal(s.rep.node.ladder, RGUARD_LADDER_SERVING);
     shell_fini(&s);
 }
 

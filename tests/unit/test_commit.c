@@ -16,15 +16,15 @@ static raft_index after(raft_index second, uint64_t from, struct raft_append_ent
         .type = RAFT_IO_APPEND_ENTRIES_RESULT, .server_id = from, .append_entries_result = result};
     struct shell s;
     shell_init(&s, 1, 5);
-    assert_int_equal(rguard__handover_open(&s.rep), 0);
+    assert_int_equal(rguard__hook_violations(&s.rep), 0);
     for (unsigned i = 1; i <= 12; i++) {
         shell_append(&s, i <= 2 ? 2 : 3, i <= 10);
     }
     shell_lead(&s, 3);
     s.raft.configuration.servers[4].role = RAFT_STANDBY;
     s.raft.leader_state.progress = progress;
-    s.rep.cures.barrier_index = 3;
-    rguard__cure_incoming(&s.rep, &m);
+    s.rep.libraft.barrier_index = 3;
+    rguard__before_receiving(&s.rep, &m);
     shell_fini(&s);
     return s.raft.commit_index;
 }

@@ -15,20 +15,22 @@ struct fixture
 {
     struct shell s;
     struct raft_progress progress[3];
+    struct rguard_followers followers;
 };
 
 /* @n applied entries of @bytes each, which count 128 more; a state of nothing has a room of 20 KiB. */
 static void set_up(struct fixture *f, unsigned n, size_t bytes)
 {
     shell_init(&f->s, 1, 3);
-    f->s.rep.seams.log_room = 20 * KIB;
-    f->s.rep.opt.snapshot_threshold = 1000;
+    f->s.rep.node.seams.log_room = 20 * KIB;
+    f->s.rep.node.opt.snapshot_threshold = 1000;
     for (unsigned i = 0; i < n; i++) {
         shell_append(&f->s, 2, true);
         f->s.entries[i].buf.len = bytes;
     }
     f->s.raft.last_applied = n;
-    rguard__compaction_rest(&f->s.rep);
+    rguard__compaction_rest(&f->s.rep.storage);
+    f->followers.n = 0;
     memset(f->progress, 0, sizeof f->progress);
 }
 
@@ -44,13 +46,18 @@ static void based(struct fixture *f, uint64_t index, size_t bytes)
 {
     struct raft_buffer buf = {.len = bytes};
     const struct raft_snapshot s = {.index = index, .bufs = &buf, .n_bufs = 1};
-    rguard__compaction_based(&f->s.rep, &s);
-    rguard__compaction_rest(&f->s.rep);
+    rguard__compaction_based(&f->s.rep.storage, &s);
+    rguard__compaction_rest(&f->s.rep.storage);
+}
+
+static unsigned kept(struct fixture *f, uint64_t index)
+{
+    return rguard__compaction_keep(&f->s.rep.storage, index, &f->followers);
 }
 
 static bool due(struct fixture *f)
 {
-    rguard__compaction_settle(&f->s.rep);
+    rguard__compaction_settle(&f->s.rep.storage);
     return f->s.raft.snapshot.threshold == 1;
 }
 
@@ -78,12 +85,12 @@ static void test_room_grows_with_the_state(void **state)
     assert_true(due(&f));
     based(&f, 0, 121 * KIB);
     assert_false(due(&f));
-    assert_int_equal(rguard__compaction_keep(&f.s.rep, 40), 20); /* half of the room */
+    assert_int_equal(kept(&f, 40), 20); /* half of the room */
     for (unsigned i = 0; i < 40; i++) {
         f.s.entries[i].buf.len = 8 * KIB * KIB - 128;
     }
     based(&f, 0, 1000 * KIB * KIB);
-    assert_int_equal(rguard__compaction_keep(&f.s.rep, 40), 8); /* 64 MiB at most */
+    assert_int_equal(kept(&f, 40), 8); /* 64 MiB at most */
     shell_fini(&f.s);
 }
 
@@ -107,9 +114,9 @@ static void test_one_entry_is_kept(void **state)
     struct fixture f;
     (void)state;
     set_up(&f, 10, 1u << 20);
-    assert_int_equal(rguard__compaction_keep(&f.s.rep, 10), 1);
-    f.s.rep.opt.snapshot_trailing = 4;
-    assert_int_equal(rguard__compaction_keep(&f.s.rep, 10), 4);
+    assert_int_equal(kept(&f, 10), 1);
+    f.s.rep.node.opt.snapshot_trailing = 4;
+    assert_int_equal(kept(&f, 10), 4);
     shell_fini(&f.s);
 }
 
@@ -119,16 +126,16 @@ static void test_kept_for_a_peer(void **state)
     (void)state;
     set_up(&f, 50, ENTRY);
     lead(&f);
-    assert_int_equal(rguard__compaction_keep(&f.s.rep, 50), 5);
+    assert_int_equal(kept(&f, 50), 5);
     f.progress[1].match_index = 30;
-    assert_int_equal(rguard__compaction_keep(&f.s.rep, 50), 21); /* 30, which 31 is sent with */
+    assert_int_equal(kept(&f, 50), 21); /* 30, which 31 is sent with */
     switch_off("log_for_peers");
-    assert_int_equal(rguard__compaction_keep(&f.s.rep, 50), 5);
+    assert_int_equal(kept(&f, 50), 5);
     switch_on();
     f.progress[1].recent_recv = false; /* gone */
-    assert_int_equal(rguard__compaction_keep(&f.s.rep, 50), 5);
+    assert_int_equal(kept(&f, 50), 5);
     f.progress[1] = (struct raft_progress){.match_index = 5, .recent_recv = true};
-    assert_int_equal(rguard__compaction_keep(&f.s.rep, 50), 5); /* more than four rooms behind */
+    assert_int_equal(kept(&f, 50), 5); /* more than four rooms behind */
     shell_fini(&f.s);
 }
 
@@ -140,12 +147,11 @@ static void test_kept_for_who_loads_a_snapshot(void **state)
     set_up(&f, 50, ENTRY);
     lead(&f);
     f.progress[2] = (struct raft_progress){.snapshot_index = 40, .recent_recv = true};
-    assert_int_equal(rguard__compaction_keep(&f.s.rep, 50), 11);
+    assert_int_equal(kept(&f, 50), 11);
     f.progress[2].snapshot_index = 0;
-    assert_int_equal(rguard__compaction_keep(&f.s.rep, 50), 5);
-    f.s.rep.contacts[0] = (struct rguard_contact){.peer = 3, .nonce = SHELL_NONCE(3), .given = 35};
-    f.s.rep.n_contacts = 1;
-    assert_int_equal(rguard__compaction_keep(&f.s.rep, 50), 16);
+    assert_int_equal(kept(&f, 50), 5);
+    f.followers = (struct rguard_followers){{{.peer = 3, .given = 35}}, 1};
+    assert_int_equal(kept(&f, 50), 16);
     shell_fini(&f.s);
 }
 
@@ -158,20 +164,18 @@ static void test_kept_for_who_is_silent(void **state)
     lead(&f);
     f.s.net.now_ms = 100000;
     f.progress[2] = (struct raft_progress){.match_index = 40};
-    assert_int_equal(rguard__compaction_keep(&f.s.rep, 50), 5);
-    struct rguard_contact *c = &f.s.rep.contacts[0];
-    *c = (struct rguard_contact){.peer = 3, .nonce = SHELL_NONCE(3), .heard_ms = 91000};
-    f.s.rep.n_contacts = 1;
-    assert_int_equal(rguard__compaction_keep(&f.s.rep, 50), 11);
+    assert_int_equal(kept(&f, 50), 5);
+    f.followers = (struct rguard_followers){{{.peer = 3, .heard_ms = 91000}}, 1};
+    assert_int_equal(kept(&f, 50), 11);
     f.s.net.now_ms = 101000;
-    assert_int_equal(rguard__compaction_keep(&f.s.rep, 50), 5);
-    struct rguard_install *s = &f.s.rep.cures.installs[2];
+    assert_int_equal(kept(&f, 50), 5);
+    struct rguard_install *s = &f.s.rep.libraft.installs[2];
     *s = (struct rguard_install){.peer = 3, .queued = true};
-    assert_int_equal(rguard__compaction_keep(&f.s.rep, 50), 11); /* on its way */
+    assert_int_equal(kept(&f, 50), 11); /* on its way */
     *s = (struct rguard_install){.peer = 3, .sent_ms = 42000};
-    assert_int_equal(rguard__compaction_keep(&f.s.rep, 50), 11); /* there, and being loaded */
+    assert_int_equal(kept(&f, 50), 11); /* there, and being loaded */
     f.s.net.now_ms = 102000;
-    assert_int_equal(rguard__compaction_keep(&f.s.rep, 50), 5);
+    assert_int_equal(kept(&f, 50), 5);
     shell_fini(&f.s);
 }
 
@@ -181,21 +185,21 @@ static void test_pause_after_a_failure(void **state)
     uint64_t waited = 0;
     (void)state;
     set_up(&f, 1, ENTRY);
-    assert_false(rguard__compaction_pauses(&f.s.rep));
+    assert_false(rguard__compaction_pauses(&f.s.rep.storage));
     for (unsigned i = 0; i < 10; i++) {
         uint64_t began = f.s.net.now_ms;
-        rguard__compaction_failed(&f.s.rep);
-        assert_true(rguard__compaction_pauses(&f.s.rep));
-        while (rguard__compaction_pauses(&f.s.rep)) {
+        rguard__compaction_failed(&f.s.rep.storage);
+        assert_true(rguard__compaction_pauses(&f.s.rep.storage));
+        while (rguard__compaction_pauses(&f.s.rep.storage)) {
             f.s.net.now_ms += 100;
         }
         assert_true(f.s.net.now_ms - began >= waited);
         waited = f.s.net.now_ms - began;
     }
     assert_int_equal(waited, 60000);
-    rguard__compaction_failed(&f.s.rep);
+    rguard__compaction_failed(&f.s.rep.storage);
     based(&f, 1, 0); /* one was stored: no more pauses */
-    assert_false(rguard__compaction_pauses(&f.s.rep));
+    assert_false(rguard__compaction_pauses(&f.s.rep.storage));
     shell_fini(&f.s);
 }
 
@@ -204,9 +208,9 @@ static unsigned entries_until_due(uint64_t id, bool first)
     struct fixture f;
     unsigned n = 0;
     set_up(&f, 20, ENTRY);
-    f.s.rep.opt.id = id;
-    f.s.rep.opt.snapshot_threshold = UINT32_MAX;
-    f.s.rep.compaction.phased = !first;
+    f.s.rep.node.opt.id = id;
+    f.s.rep.node.opt.snapshot_threshold = UINT32_MAX;
+    f.s.rep.storage.compaction.phased = !first;
     do {
         f.s.raft.last_applied = ++n;
     } while (!due(&f));

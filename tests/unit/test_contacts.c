@@ -34,21 +34,15 @@ struct pair
 
 static void open_log(struct node *n)
 {
-    const char *tmp = getenv("TMPDIR");
-    struct rguard_wal_options options = {
-        .size = sizeof options, .backend = "sync", .segment_bytes = 1u << 20};
-    snprintf(n->dir, sizeof n->dir, "%s/rguard-contacts-XXXXXX", tmp != NULL ? tmp : "/tmp");
-    assert_non_null(mkdtemp(n->dir));
-    assert_int_equal(rguard_wal_open(n->dir, &options, &n->s.rep.wal, NULL), 0);
-    rguard__identity_open(&n->s.rep);
+    sh_make_dir(n->dir, sizeof n->dir);
+    shell_open(&n->s, n->dir, "sync");
 }
 
 static void remove_log(struct node *n)
 {
-    char command[160];
-    rguard_wal_close(n->s.rep.wal);
-    snprintf(command, sizeof command, "rm -rf '%s'", n->dir);
-    assert_int_equal(system(command), 0);
+    rguard_wal_close(n->s.rep.node.wal);
+    n->s.rep.node.wal = NULL;
+    assert_int_equal(sh_remove_dir(n->dir), 0);
 }
 
 static int setup(void **state)
@@ -79,7 +73,7 @@ static int teardown(void **state)
 /* Records @from to @to, in place of what was there; that at @odd has another content than usual. */
 static void write_log(struct node *n, uint64_t from, uint64_t to, uint64_t term, uint64_t odd)
 {
-    rguard_wal *wal = n->s.rep.wal;
+    rguard_wal *wal = n->s.rep.node.wal;
     size_t count = (size_t)(to - from + 1);
     struct rguard_wal_record *records = calloc(count, sizeof *records);
     uint64_t *data = calloc(count, sizeof *data);
@@ -116,7 +110,7 @@ static unsigned hand_over(struct node *from, struct node *to)
     memcpy(frames, from->s.net.frames, n * sizeof frames[0]);
     from->s.net.n_frames = 0;
     for (unsigned i = 0; i < n; i++) {
-        rguard__io_frame(&to->s.rep, from->s.raft.id, frames[i].type, frames[i].body,
+        rguard__on_frame(&to->s.rep, from->s.raft.id, frames[i].type, frames[i].body,
                          frames[i].len);
         free(frames[i].body);
     }
@@ -133,8 +127,8 @@ static void exchange(struct pair *p)
 
 static void tick(struct pair *p)
 {
-    rguard__contacts_tick(&p->a.s.rep);
-    rguard__contacts_tick(&p->b.s.rep);
+    rguard__contacts_tick(&p->a.s.rep.peers);
+    rguard__contacts_tick(&p->b.s.rep.peers);
     exchange(p);
 }
 
@@ -143,19 +137,19 @@ static void reboot(struct node *n, struct node *other)
 {
     struct rguard_replica *rep = &n->s.rep;
     fake_channel_drain(&n->s.net, 0);
-    memset(rep->contacts, 0, sizeof rep->contacts);
-    rep->n_contacts = 0;
-    rep->introductions = rep->changed_in = 0;
-    rep->identity = (struct rguard_identity){.busy = false};
-    rguard__identity_open(rep);
+    memset(rep->peers.contacts, 0, sizeof rep->peers.contacts);
+    rep->peers.n_contacts = 0;
+    rep->peers.introductions = rep->peers.changed_in = 0;
+    rep->peers.identity = (struct rguard_identity){0};
+    rguard__identity_open(&rep->peers);
     n->boot += 2;
     other->s.net.peers[0].nonce = n->boot;
 }
 
 static void connect_both(struct pair *p)
 {
-    rguard__io_link(&p->a.s.rep, 2, true);
-    rguard__io_link(&p->b.s.rep, 1, true);
+    rguard__on_link(&p->a.s.rep, 2, true);
+    rguard__on_link(&p->b.s.rep, 1, true);
 }
 
 /* Both have just been started. */
@@ -178,7 +172,7 @@ static bool hears(struct node *n, unsigned short type)
         m.request_vote.term = TERM;
     }
     assert_int_equal(rguard__rpc_encode(&out, &m, 0, 0), 0);
-    rguard__io_frame(&n->s.rep, 3 - n->s.raft.id, type, out.bytes, out.len);
+    rguard__on_frame(&n->s.rep, 3 - n->s.raft.id, type, out.bytes, out.len);
     free(out.bytes);
     bool heard = n->s.n_got == 1;
     n->s.n_got = 0;
@@ -211,13 +205,13 @@ static unsigned complaints(const struct node *n)
 
 static enum rguard_kin kin(struct node *n)
 {
-    return rguard__contact_kin(&n->s.rep, 3 - n->s.raft.id);
+    return rguard__contact_kin(&n->s.rep.peers, 3 - n->s.raft.id);
 }
 
 static uint64_t cluster_of(const struct node *n)
 {
     struct rguard_wal_member m = {.size = sizeof m};
-    rguard_wal_member_get(n->s.rep.wal, &m);
+    rguard_wal_member_get(n->s.rep.node.wal, &m);
     return m.cluster;
 }
 
@@ -229,23 +223,23 @@ static void test_one_id(void **state)
     struct pair *p = *state;
     write_log(&p->a, 1, 9, TERM, 0);
     write_log(&p->b, 1, 5, TERM, 3);
-    rguard__identity_take(&p->a.s.rep, OURS);
-    rguard__identity_take(&p->b.s.rep, OURS);
+    rguard__identity_take(&p->a.s.rep.peers, OURS);
+    rguard__identity_take(&p->b.s.rep.peers, OURS);
     meet(p);
     assert_true(both_listen(p));
-    assert_int_equal(p->a.s.rep.strangers + p->b.s.rep.strangers, 0);
+    assert_int_equal(p->a.s.rep.peers.strangers + p->b.s.rep.peers.strangers, 0);
 }
 
 static void test_two_ids(void **state)
 {
     struct pair *p = *state;
     write_both(p, 9);
-    rguard__identity_take(&p->a.s.rep, OURS);
-    rguard__identity_take(&p->b.s.rep, THEIRS);
+    rguard__identity_take(&p->a.s.rep.peers, OURS);
+    rguard__identity_take(&p->b.s.rep.peers, THEIRS);
     meet(p);
     assert_true(neither_listens(p));
-    assert_false(rguard__contact_speaks(&p->a.s.rep, 2));
-    assert_false(rguard__contact_speaks(&p->b.s.rep, 1));
+    assert_false(rguard__contact_speaks(&p->a.s.rep.peers, 2));
+    assert_false(rguard__contact_speaks(&p->b.s.rep.peers, 1));
     switch_off("cluster_id");
     meet(p);
     assert_true(both_listen(p));
@@ -255,14 +249,14 @@ static void test_two_ids(void **state)
 static void test_a_stranger_is_named_once(void **state)
 {
     struct pair *p = *state;
-    rguard__identity_take(&p->a.s.rep, OURS);
-    rguard__identity_take(&p->b.s.rep, THEIRS);
+    rguard__identity_take(&p->a.s.rep.peers, OURS);
+    rguard__identity_take(&p->b.s.rep.peers, THEIRS);
     meet(p);
     for (unsigned starts = 2; starts <= 5; starts++) {
         reboot(&p->b, &p->a);
-        rguard__contact_introduce(&p->b.s.rep, 1, false);
+        rguard__contact_introduce(&p->b.s.rep.peers, 1, false);
         exchange(p);
-        assert_int_equal(p->a.s.rep.strangers, starts);
+        assert_int_equal(p->a.s.rep.peers.strangers, starts);
     }
     assert_int_equal(complaints(&p->a), 1);
     assert_non_null(strstr(p->a.s.log, "the ids differ"));
@@ -273,14 +267,14 @@ static void test_a_stranger_that_starts_anew(void **state)
 {
     struct pair *p = *state;
     write_both(p, 9);
-    rguard__identity_take(&p->a.s.rep, OURS);
-    rguard__identity_take(&p->b.s.rep, THEIRS);
+    rguard__identity_take(&p->a.s.rep.peers, OURS);
+    rguard__identity_take(&p->b.s.rep.peers, THEIRS);
     meet(p);
     assert_true(neither_listens(p));
     remove_log(&p->b);
     open_log(&p->b);
     reboot(&p->b, &p->a);
-    rguard__identity_lose(&p->b.s.rep);
+    rguard__identity_lose(&p->b.s.rep.peers);
     connect_both(p);
     exchange(p);
     assert_true(listens(&p->a));
@@ -296,13 +290,13 @@ static void test_first_release(void **state)
     write_both(p, 9);
     n->s.net.peers[0].nonce = SHELL_NONCE(2);
     assert_true(listens(n));
-    assert_true(rguard__contact_speaks(&n->s.rep, 2));
-    rguard__identity_take(&n->s.rep, OURS);
+    assert_true(rguard__contact_speaks(&n->s.rep.peers, 2));
+    rguard__identity_take(&n->s.rep.peers, OURS);
     for (unsigned messages = 1; messages <= 5; messages++) {
         assert_false(listens(n));
-        assert_int_equal(n->s.rep.strangers, messages);
+        assert_int_equal(n->s.rep.peers.strangers, messages);
     }
-    assert_false(rguard__contact_speaks(&n->s.rep, 2));
+    assert_false(rguard__contact_speaks(&n->s.rep.peers, 2));
     assert_int_equal(complaints(n), 1);
     assert_non_null(strstr(n->s.log, "upgrade it"));
 }
@@ -312,11 +306,11 @@ static void test_first_release(void **state)
 /* Node 1 is of a cluster. Node 2 is not yet, but its log names one, @named, or proposes one, @proposed. */
 static void meet_a_member(struct pair *p, uint64_t named, uint64_t proposed)
 {
-    rguard__identity_take(&p->a.s.rep, OURS);
+    rguard__identity_take(&p->a.s.rep.peers, OURS);
     reboot(&p->a, &p->b);
     reboot(&p->b, &p->a);
-    p->b.s.rep.identity.named = named;
-    p->b.s.rep.identity.member.proposed = proposed;
+    p->b.s.rep.peers.identity.named = named;
+    p->b.s.rep.node.member.proposed = proposed;
     connect_both(p);
     exchange(p);
 }
@@ -324,7 +318,7 @@ static void meet_a_member(struct pair *p, uint64_t named, uint64_t proposed)
 /* What it has become is told at the end of the turn. */
 static void settle(struct pair *p)
 {
-    rguard__identity_settle(&p->b.s.rep);
+    rguard__identity_settle(&p->b.s.rep.peers);
     exchange(p);
 }
 
@@ -337,9 +331,9 @@ static void test_an_id_that_is_in_the_log(void **state)
         meet_a_member(p, proposed ? 0 : OURS, proposed ? OURS : 0);
         assert_int_equal(cluster_of(&p->b), OURS);
         assert_true(both_listen(p));
-        assert_false(rguard__is_learner(&p->b.s.rep));
+        assert_false(rguard__is_learner(&p->b.s.rep.node));
         const struct rguard_wal_member nobody = {.size = sizeof nobody};
-        assert_int_equal(rguard_wal_member_set(p->b.s.rep.wal, &nobody), 0);
+        assert_int_equal(rguard_wal_member_set(p->b.s.rep.node.wal, &nobody), 0);
     }
 }
 
@@ -367,17 +361,17 @@ static void test_a_founder_beside_a_cluster(void **state)
     write_log(&p->b, 1, 1, TERM, 0);
     meet(p);
     assert_true(both_listen(p));
-    rguard__identity_take(&p->a.s.rep, OURS);
-    rguard__identity_settle(&p->a.s.rep);
+    rguard__identity_take(&p->a.s.rep.peers, OURS);
+    rguard__identity_settle(&p->a.s.rep.peers);
     exchange(p);
-    assert_false(rguard__is_learner(&p->b.s.rep));
+    assert_false(rguard__is_learner(&p->b.s.rep.node));
     write_log(&p->a, 1, 9, TERM, 0);
     switch_off("founders");
     meet(p);
-    assert_false(rguard__is_learner(&p->b.s.rep));
+    assert_false(rguard__is_learner(&p->b.s.rep.node));
     switch_on();
     meet(p);
-    assert_true(rguard__is_learner(&p->b.s.rep));
+    assert_true(rguard__is_learner(&p->b.s.rep.node));
     settle(p);
     assert_true(listens(&p->a));
     assert_int_equal(cluster_of(&p->b), 0);
@@ -392,7 +386,7 @@ static void test_a_cluster_that_gives_way(void **state)
     write_log(&p->a, 1, 9, TERM + 1, 0);
     write_log(&p->b, 1, 3, TERM, 0);
     meet_a_member(p, THEIRS, 0);
-    assert_true(rguard__is_learner(&p->b.s.rep));
+    assert_true(rguard__is_learner(&p->b.s.rep.node));
     settle(p);
     assert_true(listens(&p->a));
     assert_true(hears(&p->b, RAFT_IO_APPEND_ENTRIES));
@@ -406,7 +400,7 @@ static void test_a_cluster_that_does_not(void **state)
     write_log(&p->b, 1, 3, TERM, 3);
     meet_a_member(p, THEIRS, 0);
     assert_true(neither_listens(p));
-    assert_false(rguard__is_learner(&p->b.s.rep));
+    assert_false(rguard__is_learner(&p->b.s.rep.node));
     assert_non_null(strstr(p->b.s.log, "two contents"));
 }
 
@@ -432,13 +426,13 @@ static void test_a_founder_beside_records(void **state)
     struct pair *p = *state;
     write_log(&p->a, 1, LAST, TERM, 0);
     write_log(&p->b, 1, 1, TERM, 0);
-    rguard__identity_propose(&p->a.s.rep, OURS);
-    rguard__identity_propose(&p->b.s.rep, OURS);
+    rguard__identity_propose(&p->a.s.rep.peers, OURS);
+    rguard__identity_propose(&p->b.s.rep.peers, OURS);
     meet(p);
     assert_true(both_listen(p));
-    rguard__identity_propose(&p->b.s.rep, THEIRS);
+    rguard__identity_propose(&p->b.s.rep.peers, THEIRS);
     meet(p);
-    assert_true(rguard__is_learner(&p->b.s.rep));
+    assert_true(rguard__is_learner(&p->b.s.rep.node));
     assert_true(hears(&p->b, RAFT_IO_APPEND_ENTRIES));
 }
 
@@ -535,7 +529,7 @@ static void test_records_are_trimmed_meanwhile(void **state)
     for (unsigned times = 1; times < 10; times++) {
         begin_to_compare(p, times);
         struct node *n = times % 2 == 0 ? &p->a : &p->b;
-        assert_int_equal(rguard_wal_truncate_prefix(n->s.rep.wal, 10 * times), 0);
+        assert_int_equal(rguard_wal_truncate_prefix(n->s.rep.node.wal, 10 * times), 0);
         tick(p);
         tick(p);
         assert_true(both_listen(p));
@@ -551,10 +545,10 @@ static void test_records_are_being_written(void **state)
         .index = 10, .term = TERM, .type = RAFT_COMMAND, .len = sizeof data, .data = &data};
     write_log(&p->a, 1, 9, TERM, 0);
     write_log(&p->b, 1, 10, TERM, 0);
-    assert_int_equal(rguard_wal_append(p->a.s.rep.wal, &tenth, 1, NULL, NULL), 0);
+    assert_int_equal(rguard_wal_append(p->a.s.rep.node.wal, &tenth, 1, NULL, NULL), 0);
     meet(p);
     assert_false(listens(&p->b));
-    assert_int_equal(rguard_wal_flush(p->a.s.rep.wal), 0);
+    assert_int_equal(rguard_wal_flush(p->a.s.rep.node.wal), 0);
     tick(p);
     assert_true(both_listen(p));
 }
@@ -563,7 +557,7 @@ static void test_records_are_being_written(void **state)
 
 static const struct rguard_about *known_of(struct node *n)
 {
-    const struct rguard_contact *c = rguard__contact(&n->s.rep, 3 - n->s.raft.id);
+    const struct rguard_contact *c = rguard__contact(&n->s.rep.peers, 3 - n->s.raft.id);
     assert_non_null(c);
     return &c->about;
 }
@@ -574,17 +568,17 @@ static void test_repeated_until_heard(void **state)
     struct pair *p = *state;
     struct node *n = &p->a;
     meet(p);
-    rguard__identity_take(&n->s.rep, OURS);
-    rguard__identity_settle(&n->s.rep);
+    rguard__identity_take(&n->s.rep.peers, OURS);
+    rguard__identity_settle(&n->s.rep.peers);
     for (unsigned lost = 0; lost < 3; lost++) {
         assert_int_equal(n->s.net.n_frames, 1);
         fake_channel_drain(&n->s.net, 0);
         assert_int_equal(known_of(&p->b)->cluster, 0);
-        rguard__contacts_tick(&n->s.rep);
+        rguard__contacts_tick(&n->s.rep.peers);
     }
     exchange(p);
     assert_int_equal(known_of(&p->b)->cluster, OURS);
-    rguard__contacts_tick(&n->s.rep);
+    rguard__contacts_tick(&n->s.rep.peers);
     assert_int_equal(n->s.net.n_frames, 0);
 }
 
@@ -593,13 +587,13 @@ static void test_an_older_one_comes_late(void **state)
     struct pair *p = *state;
     struct node *n = &p->a;
     meet(p);
-    rguard__contact_introduce(&n->s.rep, 2, false);
+    rguard__contact_introduce(&n->s.rep.peers, 2, false);
     struct fake_frame old = n->s.net.frames[0];
     n->s.net.n_frames = 0;
-    rguard__identity_take(&n->s.rep, OURS);
-    rguard__identity_settle(&n->s.rep);
+    rguard__identity_take(&n->s.rep.peers, OURS);
+    rguard__identity_settle(&n->s.rep.peers);
     exchange(p);
-    rguard__io_frame(&p->b.s.rep, 1, old.type, old.body, old.len);
+    rguard__on_frame(&p->b.s.rep, 1, old.type, old.body, old.len);
     assert_int_equal(known_of(&p->b)->cluster, OURS);
     free(old.body);
 }
@@ -616,12 +610,12 @@ static void test_a_leader_starts_over_with_a_peer(void **state)
     }
     shell_lead(&p->a.s, TERM);
     p->a.s.raft.leader_state.progress = progress;
-    rguard__contact_introduce(&p->b.s.rep, 1, false);
+    rguard__contact_introduce(&p->b.s.rep.peers, 1, false);
     exchange(p);
     assert_int_equal(progress[1].match_index, 9);
-    p->b.s.rep.nonce = p->b.boot;
-    rguard__identity_lose(&p->b.s.rep);
-    rguard__contact_introduce(&p->b.s.rep, 1, false);
+    p->b.s.rep.node.nonce = p->b.boot;
+    rguard__identity_lose(&p->b.s.rep.peers);
+    rguard__contact_introduce(&p->b.s.rep.peers, 1, false);
     exchange(p);
     assert_int_equal(progress[1].match_index, 0);
     assert_int_equal(progress[0].match_index, 9);
@@ -633,15 +627,15 @@ static void test_muted(void **state)
     struct pair *p = *state;
     struct node *n = &p->a;
     write_both(p, 9);
-    n->s.rep.muted = true;
+    n->s.rep.node.muted = true;
     begin_to_compare(p, 0);
     for (unsigned i = 0; i < 5; i++) {
         assert_int_equal(hand_over(n, &p->b), 0);
         hand_over(&p->b, n);
-        rguard__contacts_tick(&n->s.rep);
+        rguard__contacts_tick(&n->s.rep.peers);
     }
     assert_false(listens(&p->b));
-    n->s.rep.muted = false;
+    n->s.rep.node.muted = false;
     assert_false(listens(&p->b));
     exchange(p);
     tick(p);
@@ -675,12 +669,12 @@ static void test_garbage(void **state)
             fake_channel_drain(&p->b.s.net, 0);
         }
         size_t len = scribble(body, sizeof body, &rng);
-        rguard__io_frame(&n->s.rep, 2, types[draw(&rng) % 3], body, len);
+        rguard__on_frame(&n->s.rep, 2, types[draw(&rng) % 3], body, len);
         fake_channel_drain(&n->s.net, 0);
     }
     assert_int_equal(n->s.n_got, 0);
     assert_int_equal(cluster_of(n), 0);
-    assert_int_equal(rguard_wal_last_index(n->s.rep.wal), 100);
+    assert_int_equal(rguard_wal_last_index(n->s.rep.node.wal), 100);
     meet(p);
     assert_true(both_listen(p));
 }
@@ -696,8 +690,8 @@ static void test_records_are_truncated_meanwhile(void **state)
         for (size_t i = 0; i < sizeof from / sizeof from[0]; i++) {
             write_log(&p->a, 2, LAST, TERM, 0);
             begin_to_compare(p, times);
-            assert_int_equal(rguard_wal_truncate_suffix(p->a.s.rep.wal, from[i]), 0);
-            assert_int_equal(rguard_wal_flush(p->a.s.rep.wal), 0);
+            assert_int_equal(rguard_wal_truncate_suffix(p->a.s.rep.node.wal, from[i]), 0);
+            assert_int_equal(rguard_wal_flush(p->a.s.rep.node.wal), 0);
             tick(p);
             tick(p);
             assert_true(both_listen(p));
@@ -712,12 +706,12 @@ static void test_a_refusal_ends_with_the_id(void **state)
     struct pair *p = *state;
     write_log(&p->a, 1, 40, TERM, 0);
     write_log(&p->b, 1, 9, TERM, 0);
-    assert_int_equal(rguard_wal_truncate_prefix(p->a.s.rep.wal, 20), 0);
-    rguard__identity_take(&p->a.s.rep, OURS);
+    assert_int_equal(rguard_wal_truncate_prefix(p->a.s.rep.node.wal, 20), 0);
+    rguard__identity_take(&p->a.s.rep.peers, OURS);
     meet(p);
     assert_true(neither_listens(p));
-    rguard__identity_take(&p->b.s.rep, OURS); /* the entry is applied */
-    rguard__identity_settle(&p->b.s.rep);
+    rguard__identity_take(&p->b.s.rep.peers, OURS); /* the entry is applied */
+    rguard__identity_settle(&p->b.s.rep.peers);
     exchange(p);
     tick(p);
     assert_true(both_listen(p));

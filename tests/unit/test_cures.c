@@ -6,6 +6,7 @@
 #include <stdarg.h>
 #include <stddef.h>
 
+#include "raftlog/libraft/cures.h"
 #include "shell.h"
 
 #include <cmocka.h>
@@ -15,7 +16,7 @@ static int setup(void **state)
     struct shell *s = malloc(sizeof *s);
     shell_init(s, 1, 3);
     *state = s;
-    return rguard__handover_open(&s->rep);
+    return rguard__hook_violations(&s->rep);
 }
 
 static int teardown(void **state)
@@ -53,20 +54,25 @@ static struct raft_message result_of(uint64_t from, raft_term term, raft_index r
                                  .append_entries_result = {term, rejected, last}};
 }
 
+static void settle(struct shell *s)
+{
+    rguard__libraft_settle(&s->rep.libraft, rguard__a_voter_learns(&s->rep.peers));
+}
+
 /* ---- D8: an old leader is remembered, and votes are refused for its sake --------------------- */
 
 /* Whether a request that arrives now would be allowed to disrupt the leader. */
 static bool disrupts(struct shell *s)
 {
     struct raft_message m = vote_request(s->raft.current_term + 1);
-    rguard__cure_incoming(&s->rep, &m);
+    rguard__before_receiving(&s->rep, &m);
     return m.request_vote.disrupt_leader;
 }
 
 static void hear_leader(struct shell *s)
 {
     struct raft_message m = append_of(s->raft.current_term, 0, 0, 0);
-    rguard__cure_incoming(&s->rep, &m);
+    rguard__before_receiving(&s->rep, &m);
 }
 
 static void test_d8_after_an_election_timeout(void **state)
@@ -94,7 +100,7 @@ static void test_d8_snapshot_is_a_sign_of_life(void **state)
                              .install_snapshot = {.term = 2, .last_index = 7, .last_term = 2}};
     shell_follow(s, 2, 2);
     assert_true(disrupts(s)); /* never heard of */
-    rguard__cure_incoming(&s->rep, &m);
+    rguard__before_receiving(&s->rep, &m);
     assert_false(disrupts(s));
 }
 
@@ -108,9 +114,9 @@ static void test_d8_stale_leader_is_no_sign_of_life(void **state)
     struct raft_message append = append_of(4, 0, 0, 0);
     struct raft_message install = {.type = RAFT_IO_INSTALL_SNAPSHOT,
                                    .install_snapshot = {.term = 4, .last_index = 3}};
-    rguard__cure_incoming(&s->rep, &append);
+    rguard__before_receiving(&s->rep, &append);
     assert_true(disrupts(s));
-    rguard__cure_incoming(&s->rep, &install);
+    rguard__before_receiving(&s->rep, &install);
     assert_true(disrupts(s));
 }
 
@@ -135,7 +141,7 @@ static void test_d8_keeps_the_flag_of_others(void **state)
     shell_follow(s, 2, 2);
     hear_leader(s);
     m.request_vote.disrupt_leader = true;
-    rguard__cure_incoming(&s->rep, &m);
+    rguard__before_receiving(&s->rep, &m);
     assert_true(m.request_vote.disrupt_leader);
 }
 
@@ -156,7 +162,7 @@ static void test_commit_reaches_no_further_than_the_message(void **state)
                                                     .prev_log_index = cases[i].prev,
                                                     .leader_commit = cases[i].commit,
                                                     .n_entries = cases[i].n}};
-        rguard__cure_incoming(&s->rep, &m);
+        rguard__before_receiving(&s->rep, &m);
         assert_int_equal(m.append_entries.leader_commit, cases[i].want);
     }
 }
@@ -171,14 +177,14 @@ static void lead_with_barrier(struct shell *s)
     }
     shell_lead(s, 3);
     shell_append(s, 3, false);
-    s->rep.cures.barrier_index = 5;
+    s->rep.libraft.barrier_index = 5;
 }
 
 /* Whether libraft is shown what the peer acknowledged. Held back, it is shown the contact alone. */
 static bool passes(struct shell *s, struct raft_message m)
 {
     uint64_t acked = m.append_entries_result.last_log_index;
-    rguard__cure_incoming(&s->rep, &m);
+    rguard__before_receiving(&s->rep, &m);
     assert_true(m.append_entries_result.last_log_index == acked ||
                 m.append_entries_result.last_log_index == 0);
     return m.append_entries_result.last_log_index == acked;
@@ -189,16 +195,16 @@ static void test_d11_success_waits_for_the_barrier(void **state)
     struct shell *s = *state;
     lead_with_barrier(s);
     assert_false(passes(s, result_of(2, 3, 0, 4)));
-    rguard__cure_settle(&s->rep);
+    settle(s);
     assert_int_equal(s->n_got, 0);
     s->raft.last_stored = 5;
-    rguard__cure_settle(&s->rep);
+    settle(s);
     assert_int_equal(s->n_got, 1);
     assert_int_equal(s->got[0].type, RAFT_IO_APPEND_ENTRIES_RESULT);
     assert_int_equal(s->got[0].server_id, 2);
     assert_int_equal(s->got[0].append_entries_result.last_log_index, 4);
-    assert_int_equal(s->rep.cures.n_held, 0);
-    rguard__cure_settle(&s->rep);
+    assert_int_equal(s->rep.libraft.n_held, 0);
+    settle(s);
     assert_int_equal(s->n_got, 1);                 /* once */
     assert_true(passes(s, result_of(3, 3, 0, 4))); /* from now on nothing waits */
 }
@@ -209,7 +215,7 @@ static void test_d11_switched_off(void **state)
     lead_with_barrier(s);
     switch_off("d11");
     assert_true(passes(s, result_of(2, 3, 0, 4)));
-    assert_int_equal(s->rep.cures.n_held, 0);
+    assert_int_equal(s->rep.libraft.n_held, 0);
 }
 
 /* Before the barrier is even proposed its index is 0: that is no reason to let anything through. */
@@ -217,9 +223,9 @@ static void test_d11_before_the_barrier_exists(void **state)
 {
     struct shell *s = *state;
     lead_with_barrier(s);
-    s->rep.cures.barrier_index = 0;
+    s->rep.libraft.barrier_index = 0;
     assert_false(passes(s, result_of(2, 3, 0, 4)));
-    rguard__cure_settle(&s->rep);
+    settle(s);
     assert_int_equal(s->n_got, 0);
 }
 
@@ -230,7 +236,7 @@ static void test_d11_rejections_and_other_terms_pass(void **state)
     assert_true(passes(s, result_of(2, 3, 4, 2)));
     assert_true(passes(s, result_of(2, 2, 0, 4)));
     assert_true(passes(s, result_of(2, 9, 0, 4)));
-    assert_int_equal(s->rep.cures.n_held, 0);
+    assert_int_equal(s->rep.libraft.n_held, 0);
     shell_follow(s, 2, 3);
     assert_true(passes(s, result_of(2, 3, 0, 4)));
 }
@@ -243,9 +249,9 @@ static void test_d11_latest_of_each_peer(void **state)
     assert_false(passes(s, result_of(3, 3, 0, 1)));
     assert_false(passes(s, result_of(2, 3, 0, 4)));
     assert_false(passes(s, result_of(2, 3, 0, 3))); /* overtaken: results are cumulative */
-    assert_int_equal(s->rep.cures.n_held, 2);
+    assert_int_equal(s->rep.libraft.n_held, 2);
     s->raft.last_stored = 5;
-    rguard__cure_settle(&s->rep);
+    settle(s);
     assert_int_equal(s->n_got, 2);
     for (unsigned i = 0; i < 2; i++) {
         const struct raft_message *m = &s->got[i];
@@ -274,8 +280,8 @@ static void test_d11_keeps_the_address(void **state)
     assert_false(passes(s, m));
     memset(address, 'x', sizeof address - 1);
     s->raft.last_stored = 5;
-    s->rep.recv_cb = remember_address;
-    rguard__cure_settle(&s->rep);
+    s->rep.libraft.recv_cb = remember_address;
+    settle(s);
     assert_string_equal(seen_address, "127.0.0.1:9002");
 }
 
@@ -285,13 +291,13 @@ static void test_d11_lost_leadership_drops_them(void **state)
     lead_with_barrier(s);
     assert_false(passes(s, result_of(2, 3, 0, 4)));
     shell_follow(s, 3, 4);
-    rguard__cure_settle(&s->rep);
-    assert_int_equal(s->rep.cures.n_held, 0);
-    assert_int_equal(s->rep.cures.barrier_index, 0);
+    settle(s);
+    assert_int_equal(s->rep.libraft.n_held, 0);
+    assert_int_equal(s->rep.libraft.barrier_index, 0);
     shell_lead(s, 5);
-    s->rep.cures.barrier_index = 5;
+    s->rep.libraft.barrier_index = 5;
     s->raft.last_stored = 5;
-    rguard__cure_settle(&s->rep);
+    settle(s);
     assert_int_equal(s->n_got, 0);
 }
 
@@ -301,8 +307,8 @@ static void test_d11_nothing_reaches_a_muted_node(void **state)
     lead_with_barrier(s);
     assert_false(passes(s, result_of(2, 3, 0, 4)));
     s->raft.last_stored = 5;
-    s->rep.muted = true;
-    rguard__cure_settle(&s->rep);
+    s->rep.node.muted = true;
+    settle(s);
     assert_int_equal(s->n_got, 0);
 }
 
@@ -318,11 +324,11 @@ static void test_d11_no_room(void **state)
     longer[sizeof longer - 1] = '\0';
     m.server_address = longer;
     assert_false(passes(s, m));
-    assert_int_equal(s->rep.cures.n_held, 0);
+    assert_int_equal(s->rep.libraft.n_held, 0);
     for (uint64_t id = 2; id < 2 + RGUARD_CHANNEL_MAX_PEERS + 2; id++) {
         assert_false(passes(s, result_of(id, 3, 0, 4)));
     }
-    assert_int_equal(s->rep.cures.n_held, RGUARD_CHANNEL_MAX_PEERS);
+    assert_int_equal(s->rep.libraft.n_held, RGUARD_CHANNEL_MAX_PEERS);
 }
 
 /* ---- D13: acknowledging what was never matched ----------------------------------------------- */
@@ -330,14 +336,14 @@ static void test_d11_no_room(void **state)
 static uint64_t sent_index(struct shell *s, raft_term term, raft_index last)
 {
     struct raft_message m = result_of(2, term, 0, last);
-    rguard__cure_outgoing(&s->rep, &m);
+    rguard__libraft_outgoing(&s->rep.libraft, &m);
     return m.append_entries_result.last_log_index;
 }
 
 static void hear(struct shell *s, raft_term term, raft_index prev, raft_term prev_term, unsigned n)
 {
     struct raft_message m = append_of(term, prev, prev_term, n);
-    rguard__cure_incoming(&s->rep, &m);
+    rguard__before_receiving(&s->rep, &m);
 }
 
 /* Old leader with two common entries of term 1 and three of term 2 that nobody else has. */
@@ -400,11 +406,11 @@ static void test_d13_rejections_are_hints(void **state)
     struct shell *s = *state;
     leftovers(s);
     struct raft_message m = result_of(2, 3, 4, 5);
-    rguard__cure_outgoing(&s->rep, &m);
+    rguard__libraft_outgoing(&s->rep.libraft, &m);
     assert_int_equal(m.append_entries_result.last_log_index, 5);
     struct raft_message vote = vote_request(3);
     struct raft_message copy = vote;
-    rguard__cure_outgoing(&s->rep, &vote);
+    rguard__libraft_outgoing(&s->rep.libraft, &vote);
     assert_memory_equal(&vote, &copy, sizeof vote);
 }
 
@@ -414,7 +420,7 @@ static void test_d13_snapshot_matches(void **state)
     struct raft_message m = {.type = RAFT_IO_INSTALL_SNAPSHOT,
                              .install_snapshot = {.term = 3, .last_index = 9, .last_term = 2}};
     leftovers(s);
-    rguard__cure_incoming(&s->rep, &m);
+    rguard__before_receiving(&s->rep, &m);
     assert_int_equal(sent_index(s, 3, 9), 9);
     assert_int_equal(sent_index(s, 3, 12), 9);
 }
@@ -427,7 +433,7 @@ static void test_d13_snapshot_that_does_not_fit(void **state)
                              .install_snapshot = {.term = 3, .last_index = 4, .last_term = 1}};
     leftovers(s);
     switch_off("d26");
-    rguard__cure_incoming(&s->rep, &m);
+    rguard__before_receiving(&s->rep, &m);
     assert_int_equal(sent_index(s, 3, 5), 0);
 }
 
@@ -439,14 +445,14 @@ static void test_d13_snapshot_over_a_leftover(void **state)
                              .install_snapshot = {.term = 4, .last_index = 4, .last_term = 3}};
     leftovers(s);
     s->raft.snapshot.put.data = s;
-    rguard__cure_incoming(&s->rep, &m);
+    rguard__before_receiving(&s->rep, &m);
     assert_int_equal(sent_index(s, 4, 4), 0);
     m.install_snapshot.last_index = 9;
-    rguard__cure_incoming(&s->rep, &m);
+    rguard__before_receiving(&s->rep, &m);
     assert_int_equal(sent_index(s, 4, 5), 0);
     s->raft.snapshot.put.data = NULL;
     m.install_snapshot.last_index = 4;
-    rguard__cure_incoming(&s->rep, &m);
+    rguard__before_receiving(&s->rep, &m);
     assert_int_equal(sent_index(s, 4, 4), 4);
 }
 
@@ -458,7 +464,7 @@ static raft_term answered_term(struct shell *s, raft_term term, bool granted)
         .type = RAFT_IO_REQUEST_VOTE_RESULT,
         .request_vote_result = {
             .term = term, .vote_granted = granted, .pre_vote = raft_tribool_true}};
-    rguard__cure_outgoing(&s->rep, &m);
+    rguard__libraft_outgoing(&s->rep.libraft, &m);
     return m.request_vote_result.term;
 }
 
@@ -501,7 +507,7 @@ static struct raft_append_entries begun(struct shell *s, raft_term term, raft_in
                 .term = 2, .type = RAFT_COMMAND, .buf = {.len = prev + 1 + i}, .batch = batch};
         }
     }
-    rguard__cure_incoming(&s->rep, &m);
+    rguard__before_receiving(&s->rep, &m);
     return *a;
 }
 
@@ -561,18 +567,17 @@ static void test_d22_the_role_is_lent_for_a_vote(void **state)
     struct raft_message m = {.type = RAFT_IO_REQUEST_VOTE};
     struct raft_server *own = &s->raft.configuration.servers[0];
     assert_int_equal(own->id, s->raft.id);
-    assert_int_equal(rguard__cure_lend_vote(&s->rep, &m), -1); /* it is one */
+    assert_int_equal(rguard__lend_vote(&s->rep.libraft, &m), -1); /* it is one */
     own->role = RAFT_SPARE;
-    int role = rguard__cure_lend_vote(&s->rep, &m);
+    int role = rguard__lend_vote(&s->rep.libraft, &m);
     assert_int_equal(own->role, RAFT_VOTER);
-    rguard__cure_return_vote(&s->rep, role);
+    rguard__set_own_role(&s->raft, role);
     assert_int_equal(own->role, RAFT_SPARE);
     m.type = RAFT_IO_TIMEOUT_NOW;
-    assert_int_equal(rguard__cure_lend_vote(&s->rep, &m), -1);
+    assert_int_equal(rguard__lend_vote(&s->rep.libraft, &m), -1);
     m.type = RAFT_IO_REQUEST_VOTE;
     switch_off("d22");
-    assert_int_equal(rguard__cure_lend_vote(&s->rep, &m), -1);
-    rguard__cure_return_vote(&s->rep, -1);
+    assert_int_equal(rguard__lend_vote(&s->rep.libraft, &m), -1);
     assert_int_equal(own->role, RAFT_SPARE);
 }
 
@@ -586,8 +591,8 @@ static void lone(struct shell *s, uint64_t voter)
         s->servers[i].role = i + 1 == voter ? RAFT_VOTER : RAFT_STANDBY;
     }
     rguard__io_init(&s->rep);
-    s->rep.io.data = s;
-    s->rep.meta_term = 4;
+    s->rep.libraft.io.data = s;
+    s->rep.storage.term = 4;
     shell_follow(s, 2, 4);
     s->raft.follower_state.randomized_election_timeout = SHELL_ELECTION;
     s->raft.election_timer_start = s->net.now_ms;
@@ -599,19 +604,19 @@ static void test_d16_a_new_term_first(void **state)
     struct shell *s = *state;
     lone(s, 1);
     s->net.now_ms += SHELL_ELECTION - 1;
-    rguard__cure_lone_tick(&s->rep);
+    rguard__lone_tick(&s->rep.libraft);
     assert_int_equal(s->raft.current_term, 4);
     s->net.now_ms++;
     switch_off("d16");
-    rguard__cure_lone_tick(&s->rep);
+    rguard__lone_tick(&s->rep.libraft);
     assert_int_equal(s->raft.current_term, 4);
     switch_on();
-    rguard__cure_lone_tick(&s->rep);
+    rguard__lone_tick(&s->rep.libraft);
     assert_int_equal(s->raft.current_term, 5);
     assert_int_equal(s->raft.voted_for, 1);
-    assert_int_equal(s->rep.meta_term, 5);
-    assert_int_equal(s->rep.meta_vote, 1);
-    assert_true(s->rep.meta_dirty);
+    assert_int_equal(s->rep.storage.term, 5);
+    assert_int_equal(s->rep.storage.vote, 1);
+    assert_true(s->rep.storage.vote_dirty);
 }
 
 static void test_d16_only_the_only_voter(void **state)
@@ -619,12 +624,12 @@ static void test_d16_only_the_only_voter(void **state)
     struct shell *s = *state;
     lone(s, 3);
     s->net.now_ms += SHELL_ELECTION;
-    rguard__cure_lone_tick(&s->rep);
+    rguard__lone_tick(&s->rep.libraft);
     s->servers[0].role = RAFT_VOTER; /* two of them */
-    rguard__cure_lone_tick(&s->rep);
+    rguard__lone_tick(&s->rep.libraft);
     s->servers[2].role = RAFT_SPARE;
     s->raft.state = RAFT_CANDIDATE;
-    rguard__cure_lone_tick(&s->rep);
+    rguard__lone_tick(&s->rep.libraft);
     assert_int_equal(s->raft.current_term, 4);
 }
 
@@ -633,21 +638,21 @@ static void test_d16_after_a_start(void **state)
 {
     struct shell *s = *state;
     lone(s, 1);
-    assert_false(rguard__cure_lone_start(&s->rep));
+    assert_false(rguard__libraft_started(&s->rep.libraft));
     assert_int_equal(s->n_got, 0);
     shell_lead(s, 4);
     s->net.now_ms = 9 * SHELL_ELECTION;
-    assert_true(rguard__cure_lone_start(&s->rep));
+    assert_true(rguard__libraft_started(&s->rep.libraft));
     assert_int_equal(s->n_got, 1); /* steps down */
     assert_int_equal(s->got[0].append_entries_result.term, 5);
     /* The next tick elects it. */
-    assert_int_equal(s->raft.election_timer_start, s->net.now_ms - 2 * s->rep.opt.election_ms);
+    assert_int_equal(s->raft.election_timer_start, s->net.now_ms - 2 * s->rep.node.opt.election_ms);
 }
 
 static raft_index rejects(struct shell *s, uint64_t from)
 {
     struct raft_message m = result_of(from, s->raft.current_term, 5, 1);
-    rguard__cure_incoming(&s->rep, &m);
+    rguard__before_receiving(&s->rep, &m);
     return m.append_entries_result.rejected;
 }
 
@@ -656,17 +661,17 @@ static void test_d29_a_snapshot_is_on_its_way(void **state)
     struct shell *s = *state;
     shell_lead(s, 7);
     assert_int_equal(rejects(s, 2), 5);
-    struct rguard_install *i = rguard__cure_install(&s->rep, 2);
+    struct rguard_install *i = rguard__install_begin(&s->rep.libraft, 2);
     assert_non_null(i);
-    assert_null(rguard__cure_install(&s->rep, 2)); /* no second copy */
+    assert_null(rguard__install_begin(&s->rep.libraft, 2)); /* no second copy */
     assert_int_equal(rejects(s, 2), UINT64_MAX);
     assert_int_equal(rejects(s, 3), 5);
-    rguard__cure_installed(&s->rep, i, 0);
+    rguard__install_sent(&s->rep.libraft, i, 0);
     assert_int_equal(rejects(s, 2), UINT64_MAX); /* it is being stored */
     s->net.now_ms += 2000;
     assert_int_equal(rejects(s, 2), 5);
-    i = rguard__cure_install(&s->rep, 2);
-    rguard__cure_installed(&s->rep, i, RAFT_NOCONNECTION);
+    i = rguard__install_begin(&s->rep.libraft, 2);
+    rguard__install_sent(&s->rep.libraft, i, RAFT_NOCONNECTION);
     assert_int_equal(rejects(s, 2), 5);
 }
 
@@ -676,18 +681,18 @@ static void test_d29_peers_that_left(void **state)
     struct shell *s = *state;
     shell_lead(s, 7);
     for (uint64_t peer = 10; peer < 10 + RGUARD_CHANNEL_MAX_PEERS; peer++) {
-        rguard__cure_installed(&s->rep, rguard__cure_install(&s->rep, peer), 0);
+        rguard__install_sent(&s->rep.libraft, rguard__install_begin(&s->rep.libraft, peer), 0);
     }
-    assert_null(rguard__cure_install(&s->rep, 2));
+    assert_null(rguard__install_begin(&s->rep.libraft, 2));
     s->net.now_ms += RGUARD_INSTALL_MS;
-    assert_non_null(rguard__cure_install(&s->rep, 2));
+    assert_non_null(rguard__install_begin(&s->rep.libraft, 2));
 }
 
 static void test_d1_step_down(void **state)
 {
     struct shell *s = *state;
     shell_lead(s, 7);
-    rguard__step_down(&s->rep);
+    rguard__step_down(&s->rep.libraft);
     assert_int_equal(s->n_got, 1);
     assert_int_equal(s->got[0].type, RAFT_IO_APPEND_ENTRIES_RESULT);
     assert_int_equal(s->got[0].append_entries_result.term, 8);
@@ -701,7 +706,7 @@ static void test_d1_nobody_else_steps_down(void **state)
     static const unsigned short others[] = {RAFT_FOLLOWER, RAFT_CANDIDATE, RAFT_UNAVAILABLE};
     for (int i = 0; i < 3; i++) {
         s->raft.state = others[i];
-        rguard__step_down(&s->rep);
+        rguard__step_down(&s->rep.libraft);
         assert_int_equal(s->n_got, 0);
     }
 }
@@ -711,10 +716,10 @@ static void test_d1_nobody_else_steps_down(void **state)
 /* Node 3 has said that it has lost something. */
 static void let_learn(struct shell *s)
 {
-    s->rep.contacts[0] = (struct rguard_contact){
+    s->rep.peers.contacts[0] = (struct rguard_contact){
         .peer = 3, .nonce = s->net.base.ops->nonce(&s->net.base, 3), .about = {.returning = 5}};
-    s->rep.n_contacts = 1;
-    assert_ptr_equal(rguard__contact(&s->rep, 3), &s->rep.contacts[0]);
+    s->rep.peers.n_contacts = 1;
+    assert_ptr_equal(rguard__contact(&s->rep.peers, 3), &s->rep.peers.contacts[0]);
 }
 
 static void test_members_stay_while_one_learns(void **state)
@@ -723,14 +728,14 @@ static void test_members_stay_while_one_learns(void **state)
     lead_with_barrier(s);
     s->raft.last_stored = s->raft.commit_index = 5;
     let_learn(s);
-    rguard__cure_settle(&s->rep);
+    settle(s);
     assert_int_equal(s->raft.configuration_uncommitted_index, 5);
-    s->rep.contacts[0].about.returning = 0;
-    rguard__cure_settle(&s->rep);
+    s->rep.peers.contacts[0].about.returning = 0;
+    settle(s);
     assert_int_equal(s->raft.configuration_uncommitted_index, 0);
-    s->rep.contacts[0].about.returning = 5;
+    s->rep.peers.contacts[0].about.returning = 5;
     switch_off("learner_gate");
-    rguard__cure_settle(&s->rep);
+    settle(s);
     assert_int_equal(s->raft.configuration_uncommitted_index, 0);
 }
 
@@ -745,7 +750,7 @@ static void test_a_learner_is_not_promoted(void **state)
     s->raft.leader_state.round_index = 4;
     for (unsigned off = 0; off < 2; off++) {
         struct raft_message m = result_of(3, 3, 0, 4);
-        rguard__cure_incoming(&s->rep, &m);
+        rguard__before_receiving(&s->rep, &m);
         assert_int_equal(m.append_entries_result.last_log_index, off ? 4 : 3);
         switch_off("learner_promoted");
     }

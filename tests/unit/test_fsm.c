@@ -55,30 +55,20 @@ static void start(struct node *n)
     }
     n->s.raft.last_applied = INDEX - 1;
     shell_follow(&n->s, 2, TERM);
-    n->s.rep.engine = (struct rguard_engine){.size = sizeof n->s.rep.engine,
-                                             .user = n,
-                                             .apply = engine_apply,
-                                             .restore = engine_restore};
-    assert_int_equal(rguard__disk_open(n->dir, "sync", &n->s.rep.disk), 0);
-    assert_int_equal(rguard__handover_open(&n->s.rep), 0);
+    n->s.rep.apply.engine = (struct rguard_engine){.size = sizeof n->s.rep.apply.engine,
+                                                   .user = n,
+                                                   .apply = engine_apply,
+                                                   .restore = engine_restore};
+    assert_int_equal(rguard__disk_open(n->dir, "sync", &n->s.rep.node.disk), 0);
+    assert_int_equal(rguard__hook_violations(&n->s.rep), 0);
     rguard__fsm_init(&n->s.rep);
-}
-
-static void stop(struct node *n)
-{
-    n->s.rep.disk->ops->destroy(n->s.rep.disk);
-    shell_fini(&n->s);
 }
 
 static int setup(void **state)
 {
     struct node *n = calloc(1, sizeof *n);
-    const char *tmp = getenv("TMPDIR");
     *state = n;
-    snprintf(n->dir, sizeof n->dir, "%s/rguard-fsm-XXXXXX", tmp != NULL ? tmp : "/tmp");
-    if (mkdtemp(n->dir) == NULL) {
-        return -1;
-    }
+    sh_make_dir(n->dir, sizeof n->dir);
     memcpy(n->bytes + RGUARD_ENVELOPE_BYTES, COMMAND, sizeof COMMAND);
     rguard__envelope_write(n->bytes, COMMAND, sizeof COMMAND);
     start(n);
@@ -88,10 +78,8 @@ static int setup(void **state)
 static int teardown(void **state)
 {
     struct node *n = *state;
-    char command[160];
-    stop(n);
-    snprintf(command, sizeof command, "rm -rf '%s'", n->dir);
-    int rv = system(command);
+    shell_fini(&n->s);
+    int rv = sh_remove_dir(n->dir);
     free(n);
     return rv;
 }
@@ -99,7 +87,7 @@ static int teardown(void **state)
 /* As after a new start of the process in the same directory. */
 static void restart(struct node *n)
 {
-    stop(n);
+    shell_fini(&n->s);
     start(n);
 }
 
@@ -135,11 +123,11 @@ static void refuse_once(struct node *n)
 static void test_first_refusal_is_noted(void **state)
 {
     struct node *n = *state;
-    assert_int_equal(n->s.rep.retry_count, 0);
+    assert_int_equal(n->s.rep.apply.poison.count, 0);
     refuse_once(n);
-    assert_int_equal(n->s.rep.retry_index, INDEX);
-    assert_int_equal(n->s.rep.retry_count, 1);
-    assert_int_equal(n->s.rep.ladder, RGUARD_LADDER_SERVING);
+    assert_int_equal(n->s.rep.apply.poison.index, INDEX);
+    assert_int_equal(n->s.rep.apply.poison.count, 1);
+    assert_int_equal(n->s.rep.node.ladder, RGUARD_LADDER_SERVING);
 }
 
 static void test_second_refusal_is_poison(void **state)
@@ -149,8 +137,8 @@ static void test_second_refusal_is_poison(void **state)
     n->applied = 0;
     assert_int_equal(apply(n), RAFT_SHUTDOWN);
     assert_int_equal(n->applied, 1);
-    assert_int_equal(n->s.rep.ladder, RGUARD_LADDER_POISONED);
-    assert_true(n->s.rep.muted);
+    assert_int_equal(n->s.rep.node.ladder, RGUARD_LADDER_POISONED);
+    assert_true(n->s.rep.node.muted);
     assert_non_null(strstr(n->s.log, "entry 7 of term 5 failed 2 times"));
     n->answer = 0; /* too late in this process */
     n->s.raft.last_applied++;
@@ -158,7 +146,7 @@ static void test_second_refusal_is_poison(void **state)
     assert_int_equal(n->applied, 1);
     n->s.raft.last_applied--;
     restart(n);
-    assert_int_equal(n->s.rep.retry_count, 2);
+    assert_int_equal(n->s.rep.apply.poison.count, 2);
 }
 
 /* A leader steps down before it falls silent, and does not start an election about it again. */
@@ -168,12 +156,12 @@ static void test_poison_on_a_leader(void **state)
     uint8_t datagram[512];
     refuse_once(n);
     shell_lead(&n->s, TERM);
-    rguard__handover_lead(&n->s.rep);
+    rguard__handover_lead(&n->s.rep.peers);
     assert_int_equal(apply(n), RAFT_SHUTDOWN);
     assert_int_equal(n->s.n_got, 1);
     assert_int_equal(n->s.got[0].type, RAFT_IO_APPEND_ENTRIES_RESULT);
     assert_int_equal(n->s.got[0].append_entries_result.term, TERM + 1);
-    assert_int_equal(n->s.rep.ladder, RGUARD_LADDER_POISONED);
+    assert_int_equal(n->s.rep.node.ladder, RGUARD_LADDER_POISONED);
     assert_int_equal(fake_channel_datagram(&n->s.net, 2, datagram, sizeof datagram), 0);
 }
 
@@ -184,12 +172,12 @@ static void test_mended_engine(void **state)
     refuse_once(n);
     n->answer = 0;
     assert_int_equal(apply(n), 0);
-    assert_int_equal(n->s.rep.retry_count, 0);
+    assert_int_equal(n->s.rep.apply.poison.count, 0);
     n->s.raft.last_applied--;
     restart(n);
-    assert_int_equal(n->s.rep.retry_count, 0);
+    assert_int_equal(n->s.rep.apply.poison.count, 0);
     refuse_once(n); /* and counting begins anew */
-    assert_int_equal(n->s.rep.retry_count, 1);
+    assert_int_equal(n->s.rep.apply.poison.count, 1);
 }
 
 /* What is noted is one entry. Another one that is refused has its own first time. */
@@ -205,8 +193,8 @@ static void test_another_entry_is_not_the_same(void **state)
     assert_non_null(strstr(text, "engine cannot apply entry 8"));
     n->s.raft.last_applied--;
     restart(n);
-    assert_int_equal(n->s.rep.retry_index, INDEX + 1);
-    assert_int_equal(n->s.rep.retry_count, 1);
+    assert_int_equal(n->s.rep.apply.poison.index, INDEX + 1);
+    assert_int_equal(n->s.rep.apply.poison.count, 1);
 }
 
 /* A damaged note is no note: the engine is asked again, and nothing is poisoned by rumour. */
@@ -222,7 +210,7 @@ static void test_damaged_note(void **state)
     assert_int_equal(fputc(0x55, f), 0x55);
     fclose(f);
     restart(n);
-    assert_int_equal(n->s.rep.retry_count, 0);
+    assert_int_equal(n->s.rep.apply.poison.count, 0);
 }
 
 /* ---- a snapshot ------------------------------------------------------------------------------ */
@@ -240,7 +228,7 @@ static void restore_in_child(void *user)
 
 static int status_of_restore(struct node *n, bool started, char text[1024])
 {
-    n->s.rep.started = started;
+    n->s.rep.node.started = started;
     return forked(restore_in_child, n, text, 1024);
 }
 
@@ -263,11 +251,11 @@ static void test_snapshot_from_the_leader(void **state)
 {
     struct node *n = *state;
     struct raft_buffer buf = {raft_malloc(4), 4};
-    n->s.rep.agreement.index = 5;
-    n->s.rep.outvoted = true;
+    n->s.rep.peers.agreement.index = 5;
+    n->s.rep.peers.probation.outvoted = true;
     assert_int_equal(n->s.rep.fsm.restore(&n->s.rep.fsm, &buf), 0);
-    assert_int_equal(n->s.rep.agreement.index, 0);
-    assert_false(n->s.rep.outvoted);
+    assert_int_equal(n->s.rep.peers.agreement.index, 0);
+    assert_false(n->s.rep.peers.probation.outvoted);
 }
 
 int main(void)

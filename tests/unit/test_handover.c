@@ -34,11 +34,11 @@ static int setup(void **state)
     shell_follow(&p->follower, 1, TERM);
     shell_lead(&p->leader, TERM);
     *state = p;
-    if (rguard__handover_open(&p->leader.rep) != 0 ||
-        rguard__handover_open(&p->follower.rep) != 0) {
+    if (rguard__hook_violations(&p->leader.rep) != 0 ||
+        rguard__hook_violations(&p->follower.rep) != 0) {
         return -1;
     }
-    rguard__handover_lead(&p->leader.rep);
+    rguard__handover_lead(&p->leader.rep.peers);
     return 0;
 }
 
@@ -65,21 +65,24 @@ static unsigned datagrams(struct shell *s, uint64_t id)
 /* A notice of the leader, as it arrived at node @to. */
 static void take_notice(struct pair *p, uint64_t to)
 {
-    assert_int_equal(rguard__gasp(&p->leader.rep), 2);
+    assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 2);
     p->len = fake_channel_datagram(&p->leader.net, to, p->notice, sizeof p->notice);
     assert_int_equal(p->len, HEAD + 2 * 16);
 }
 
 static void deliver(struct pair *p)
 {
-    rguard__handover_notice(&p->follower.rep, p->notice, p->len);
+    rguard__on_notice(&p->follower.rep, p->notice, p->len);
 }
 
 /* Polls as settling does, and says whether the follower now campaigns. */
 static bool campaigns(struct shell *s)
 {
     unsigned before = s->n_got;
-    rguard__handover_poll(&s->rep);
+    if (rguard__handover_is_due(&s->rep.peers, rguard__may_campaign(&s->rep),
+                                s->rep.storage.appends_in_flight > 0)) {
+        rguard__campaign(&s->rep.libraft);
+    }
     return s->n_got > before;
 }
 
@@ -88,45 +91,45 @@ static bool campaigns(struct shell *s)
 static void test_notice_reaches_everybody_twice(void **state)
 {
     struct pair *p = *state;
-    assert_int_equal(rguard__gasp(&p->leader.rep), 2);
+    assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 2);
     assert_int_equal(datagrams(&p->leader, 2), 2);
     assert_int_equal(datagrams(&p->leader, 3), 2);
-    assert_int_equal(p->leader.rep.notices_sent, 1);
+    assert_int_equal(p->leader.rep.peers.handover.notices_sent, 1);
 }
 
 static void test_once_a_term(void **state)
 {
     struct pair *p = *state;
-    assert_int_equal(rguard__gasp(&p->leader.rep), 2);
-    assert_int_equal(rguard__gasp(&p->leader.rep), 0);
+    assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 2);
+    assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 0);
     assert_int_equal(datagrams(&p->leader, 2), 2);
     shell_lead(&p->leader, TERM + 1);
-    rguard__handover_lead(&p->leader.rep);
-    assert_int_equal(rguard__gasp(&p->leader.rep), 2);
+    rguard__handover_lead(&p->leader.rep.peers);
+    assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 2);
     assert_int_equal(datagrams(&p->leader, 2), 2);
-    assert_int_equal(p->leader.rep.notices_sent, 2);
+    assert_int_equal(p->leader.rep.peers.handover.notices_sent, 2);
 }
 
 static void test_only_a_leader_gasps(void **state)
 {
     struct pair *p = *state;
-    assert_int_equal(rguard__gasp(&p->follower.rep), 0);
-    rguard__handover_follow(&p->leader.rep);
-    assert_int_equal(rguard__gasp(&p->leader.rep), 0);
+    assert_int_equal(rguard__notice_send(&p->follower.rep.peers), 0);
+    rguard__handover_follow(&p->leader.rep.peers);
+    assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 0);
     assert_int_equal(datagrams(&p->leader, 2), 0);
 }
 
 static void test_told_to_tell_nobody(void **state)
 {
     struct pair *p = *state;
-    p->leader.rep.opt.no_notice = true;
-    assert_int_equal(rguard__gasp(&p->leader.rep), 0);
-    p->leader.rep.opt.no_notice = false;
+    p->leader.rep.node.opt.no_notice = true;
+    assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 0);
+    p->leader.rep.node.opt.no_notice = false;
     switch_off("gasp");
-    assert_int_equal(rguard__gasp(&p->leader.rep), 0);
+    assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 0);
     switch_on();
     assert_int_equal(datagrams(&p->leader, 2), 0);
-    assert_int_equal(rguard__gasp(&p->leader.rep), 2);
+    assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 2);
 }
 
 /* Standby nodes and nodes without a socket get none; the count says so. */
@@ -134,15 +137,15 @@ static void test_voters_only(void **state)
 {
     struct pair *p = *state;
     p->leader.servers[2].role = RAFT_STANDBY;
-    rguard__handover_lead(&p->leader.rep);
-    assert_int_equal(rguard__gasp(&p->leader.rep), 1);
+    rguard__handover_lead(&p->leader.rep.peers);
+    assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 1);
     assert_int_equal(datagrams(&p->leader, 3), 0);
 }
 
-/* The first members of struct rguard_gasp. */
-static uint8_t *gasp_page(struct shell *s)
+/* The first members of struct rguard_notice. */
+static uint8_t *notice_page(struct shell *s)
 {
-    return *(uint8_t **)(void *)s->rep.handover.gasp;
+    return *(uint8_t **)(void *)s->rep.peers.handover.notice;
 }
 
 static void scribble(void *user)
@@ -154,7 +157,7 @@ static void test_page_is_read_only(void **state)
 {
     struct pair *p = *state;
     char text[256];
-    int status = forked(scribble, gasp_page(&p->leader), text, sizeof text);
+    int status = forked(scribble, notice_page(&p->leader), text, sizeof text);
     assert_true(died_of(status, SIGSEGV));
 }
 
@@ -162,15 +165,15 @@ static void test_page_is_read_only(void **state)
 static void test_scribbled_page_sends_nothing(void **state)
 {
     struct pair *p = *state;
-    uint8_t *page = gasp_page(&p->leader);
+    uint8_t *page = notice_page(&p->leader);
     assert_int_equal(mprotect(page, 4096, PROT_READ | PROT_WRITE), 0);
     for (unsigned bit = 0; bit < PAGE_USED * 8; bit++) {
         page[bit / 8] ^= (uint8_t)(1u << (bit % 8));
-        assert_int_equal(rguard__gasp(&p->leader.rep), 0);
+        assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 0);
         page[bit / 8] ^= (uint8_t)(1u << (bit % 8));
     }
     assert_int_equal(datagrams(&p->leader, 2) + datagrams(&p->leader, 3), 0);
-    assert_int_equal(rguard__gasp(&p->leader.rep), 2);
+    assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 2);
 }
 
 /* ---- through the real trap ------------------------------------------------------------------- */
@@ -193,7 +196,7 @@ static void die_in_child(void *user)
     }
     switch (d->how) {
         case SIGSEGV:
-            scribble(gasp_page(&d->p->leader));
+            scribble(notice_page(&d->p->leader));
             break;
         case SIGILL:
             __builtin_trap();
@@ -234,7 +237,7 @@ static void test_first_rank_campaigns_at_once(void **state)
     struct pair *p = *state;
     take_notice(p, 2);
     deliver(p);
-    assert_int_equal(p->follower.rep.notices_received, 1);
+    assert_int_equal(p->follower.rep.peers.handover.notices_received, 1);
     assert_true(campaigns(&p->follower));
     const struct raft_message *m = &p->follower.got[0];
     assert_int_equal(m->type, RAFT_IO_TIMEOUT_NOW);
@@ -242,8 +245,8 @@ static void test_first_rank_campaigns_at_once(void **state)
     assert_int_equal(m->timeout_now.term, TERM);
     assert_int_equal(m->timeout_now.last_log_index, 3);
     assert_int_equal(m->timeout_now.last_log_term, TERM - 1);
-    assert_true(p->follower.rep.handover.campaigning);
-    assert_int_equal(p->follower.rep.elections_by_notice, 1);
+    assert_true(p->follower.rep.peers.handover.campaigning);
+    assert_int_equal(p->follower.rep.peers.handover.elections, 1);
     assert_false(campaigns(&p->follower)); /* once */
 }
 
@@ -254,11 +257,11 @@ static void test_duplicates_are_ignored(void **state)
     for (int i = 0; i < 3; i++) {
         deliver(p);
     }
-    assert_int_equal(p->follower.rep.notices_received, 1);
+    assert_int_equal(p->follower.rep.peers.handover.notices_received, 1);
     assert_true(campaigns(&p->follower));
     deliver(p); /* a late copy starts nothing again */
     assert_false(campaigns(&p->follower));
-    assert_int_equal(p->follower.rep.notices_received, 1);
+    assert_int_equal(p->follower.rep.peers.handover.notices_received, 1);
 }
 
 static uint64_t wait_of(struct pair *p, uint64_t id)
@@ -266,10 +269,10 @@ static uint64_t wait_of(struct pair *p, uint64_t id)
     shell_fini(&p->follower);
     shell_init(&p->follower, id, 3);
     shell_follow(&p->follower, 1, TERM);
-    assert_int_equal(rguard__handover_open(&p->follower.rep), 0);
+    assert_int_equal(rguard__hook_violations(&p->follower.rep), 0);
     deliver(p);
-    assert_true(p->follower.rep.handover.wanted);
-    return p->follower.rep.handover.wanted_at_ms - p->follower.net.now_ms;
+    assert_true(p->follower.rep.peers.handover.wanted);
+    return p->follower.rep.peers.handover.wanted_at_ms - p->follower.net.now_ms;
 }
 
 /* Whoever acknowledged more goes first; of equals, the lower id. */
@@ -281,13 +284,13 @@ static void test_ranks(void **state)
     uint64_t step = wait_of(p, 3);
     assert_true(step > 0);
     shell_lead(&p->leader, TERM);
-    rguard__handover_close(&p->leader.rep);
-    assert_int_equal(rguard__handover_open(&p->leader.rep), 0);
-    rguard__handover_lead(&p->leader.rep);
-    rguard__handover_acked(&p->leader.rep, 2, 40);
-    rguard__handover_acked(&p->leader.rep, 3, 41);
-    rguard__handover_acked(&p->leader.rep, 3, 12); /* never backwards */
-    rguard__handover_acked(&p->leader.rep, 9, 99); /* nobody */
+    rguard__unhook_violations(&p->leader.rep);
+    assert_int_equal(rguard__hook_violations(&p->leader.rep), 0);
+    rguard__handover_lead(&p->leader.rep.peers);
+    rguard__handover_acked(&p->leader.rep.peers, 2, 40);
+    rguard__handover_acked(&p->leader.rep.peers, 3, 41);
+    rguard__handover_acked(&p->leader.rep.peers, 3, 12); /* never backwards */
+    rguard__handover_acked(&p->leader.rep.peers, 9, 99); /* nobody */
     datagrams(&p->leader, 2);
     take_notice(p, 2);
     assert_int_equal(wait_of(p, 3), 0);
@@ -319,7 +322,7 @@ static bool stands_in_the_next_term(struct pair *p, raft_id vote, raft_term hear
     s->net.now_ms += step;
     s->raft.current_term = TERM + 1;
     s->raft.voted_for = vote;
-    s->rep.cures.matched_term = heard;
+    s->rep.libraft.matched_term = heard;
     return campaigns(s);
 }
 
@@ -356,12 +359,12 @@ static void test_waits_for_its_own_disk(void **state)
 {
     struct pair *p = *state;
     take_notice(p, 2);
-    p->follower.rep.appends_in_flight = 1;
+    p->follower.rep.storage.appends_in_flight = 1;
     deliver(p);
     assert_false(campaigns(&p->follower));
     p->follower.net.now_ms += 20;
     assert_false(campaigns(&p->follower));
-    p->follower.rep.appends_in_flight = 0; /* the completion is a turn, and polls */
+    p->follower.rep.storage.appends_in_flight = 0; /* the completion is a turn, and polls */
     assert_true(campaigns(&p->follower));
 }
 
@@ -369,12 +372,12 @@ static void test_gives_up_after_an_election_timeout(void **state)
 {
     struct pair *p = *state;
     take_notice(p, 2);
-    p->follower.rep.appends_in_flight = 1;
+    p->follower.rep.storage.appends_in_flight = 1;
     deliver(p);
     p->follower.net.now_ms += SHELL_ELECTION + 1;
-    p->follower.rep.appends_in_flight = 0;
+    p->follower.rep.storage.appends_in_flight = 0;
     assert_false(campaigns(&p->follower));
-    assert_false(p->follower.rep.handover.wanted);
+    assert_false(p->follower.rep.peers.handover.wanted);
 }
 
 /* Between the notice and the own turn: somebody else led, asked, or this node is hurt itself. */
@@ -396,10 +399,10 @@ static void test_what_calls_it_off(void **state)
                 s->raft.state = RAFT_CANDIDATE;
                 break;
             case 3:
-                s->rep.ladder = RGUARD_LADDER_PROBATION;
+                s->rep.node.ladder = RGUARD_LADDER_PROBATION;
                 break;
             case 4:
-                s->rep.closing = true;
+                s->rep.node.closing = true;
                 break;
             case 5:
                 s->raft.follower_state.current_leader.id = 0;
@@ -409,7 +412,7 @@ static void test_what_calls_it_off(void **state)
                 break;
         }
         assert_int_equal(campaigns(s), what == 6);
-        assert_false(s->rep.handover.wanted);
+        assert_false(s->rep.peers.handover.wanted);
     }
 }
 
@@ -434,12 +437,12 @@ static void test_not_from_my_leader(void **state)
     s->raft.voted_for = 3;
     deliver(p);
     s->raft.voted_for = 0;
-    s->rep.started = false;
+    s->rep.node.started = false;
     deliver(p);
-    s->rep.started = true;
-    assert_int_equal(s->rep.notices_received, 0);
+    s->rep.node.started = true;
+    assert_int_equal(s->rep.peers.handover.notices_received, 0);
     deliver(p);
-    assert_int_equal(s->rep.notices_received, 1);
+    assert_int_equal(s->rep.peers.handover.notices_received, 1);
 }
 
 /* A former life of the leader, or a peer that is not connected. */
@@ -452,17 +455,17 @@ static void test_wrong_nonce(void **state)
     deliver(p);
     s->net.peers[0].nonce = 0;
     deliver(p);
-    assert_int_equal(s->rep.notices_received, 0);
+    assert_int_equal(s->rep.peers.handover.notices_received, 0);
     /* A notice that carries nonce 0 does not match the absence of a connection. */
     shell_lead(&p->leader, TERM);
-    p->leader.rep.nonce = 0;
-    rguard__handover_close(&p->leader.rep);
-    assert_int_equal(rguard__handover_open(&p->leader.rep), 0);
-    rguard__handover_lead(&p->leader.rep);
+    p->leader.rep.node.nonce = 0;
+    rguard__unhook_violations(&p->leader.rep);
+    assert_int_equal(rguard__hook_violations(&p->leader.rep), 0);
+    rguard__handover_lead(&p->leader.rep.peers);
     datagrams(&p->leader, 2);
     take_notice(p, 2);
     deliver(p);
-    assert_int_equal(s->rep.notices_received, 0);
+    assert_int_equal(s->rep.peers.handover.notices_received, 0);
 }
 
 static void test_truncated_and_longer(void **state)
@@ -475,10 +478,10 @@ static void test_truncated_and_longer(void **state)
             deliver(p);
         }
     }
-    assert_int_equal(p->follower.rep.notices_received, 0);
+    assert_int_equal(p->follower.rep.peers.handover.notices_received, 0);
     p->len = len;
     deliver(p);
-    assert_int_equal(p->follower.rep.notices_received, 1);
+    assert_int_equal(p->follower.rep.peers.handover.notices_received, 1);
 }
 
 static void test_every_bit_of_the_head(void **state)
@@ -490,7 +493,7 @@ static void test_every_bit_of_the_head(void **state)
         deliver(p);
         p->notice[bit / 8] ^= (uint8_t)(1u << (bit % 8));
     }
-    assert_int_equal(p->follower.rep.notices_received, 0);
+    assert_int_equal(p->follower.rep.peers.handover.notices_received, 0);
 }
 
 /* Garbage of any length, a quarter of it behind a magic word and version that are right. */
@@ -512,8 +515,8 @@ static void test_garbage(void **state)
         }
         deliver(p);
     }
-    assert_int_equal(p->follower.rep.notices_received, 0);
-    assert_false(p->follower.rep.handover.wanted);
+    assert_int_equal(p->follower.rep.peers.handover.notices_received, 0);
+    assert_false(p->follower.rep.peers.handover.wanted);
 }
 
 /* A head that is intact, with more hints than there can be, and as many as it says. */
@@ -525,10 +528,11 @@ static void test_too_many_hints(void **state)
         rguard__put32(p->notice + 12, n);
         memset(p->notice + HEAD, 0xff, sizeof p->notice - HEAD);
         p->len = HEAD + n * 16;
-        uint64_t before = p->follower.rep.notices_received;
-        p->follower.rep.handover.wanted_term = 0;
+        uint64_t before = p->follower.rep.peers.handover.notices_received;
+        p->follower.rep.peers.handover.wanted_term = 0;
         deliver(p);
-        assert_int_equal(p->follower.rep.notices_received - before, n <= RGUARD_CHANNEL_MAX_PEERS);
+        assert_int_equal(p->follower.rep.peers.handover.notices_received - before,
+                         n <= RGUARD_CHANNEL_MAX_PEERS);
     }
 }
 

@@ -35,7 +35,7 @@ struct node
 static uint64_t cluster_of(const struct node *n)
 {
     struct rguard_wal_member m = {.size = sizeof m};
-    rguard_wal_member_get(n->s.rep.wal, &m);
+    rguard_wal_member_get(n->s.rep.node.wal, &m);
     return m.cluster;
 }
 
@@ -52,11 +52,8 @@ static int engine_apply(void *user, uint64_t index, const void *cmd, size_t len,
 
 static void open_log(struct node *n)
 {
-    struct rguard_wal_options options = {
-        .size = sizeof options, .backend = "sync", .segment_bytes = 1u << 20};
-    assert_int_equal(rguard_wal_open(n->dir, &options, &n->s.rep.wal, NULL), 0);
-    n->s.rep.identity = (struct rguard_identity){.busy = false};
-    rguard__identity_open(&n->s.rep);
+    n->s.rep.peers.identity = (struct rguard_identity){0};
+    shell_open(&n->s, n->dir, "sync");
 }
 
 static void on_appended(struct raft_io_append *req, int status)
@@ -68,7 +65,7 @@ static void on_appended(struct raft_io_append *req, int status)
 /* One more entry, in libraft's memory and in the log. @bytes are libraft's from now on. */
 static int append(struct node *n, unsigned short type, void *bytes, size_t len)
 {
-    struct raft_io *io = &n->s.rep.io;
+    struct raft_io *io = &n->s.rep.libraft.io;
     struct raft_entry *own = &n->s.entries[n->s.raft.log.back];
     shell_append(&n->s, n->s.raft.current_term, true);
     own->type = type;
@@ -79,29 +76,27 @@ static int append(struct node *n, unsigned short type, void *bytes, size_t len)
         n->s.raft.log.back--;
         n->s.raft.last_stored--;
     }
-    return rv == 0 ? rguard_wal_flush(n->s.rep.wal) : rv;
+    return rv == 0 ? rguard_wal_flush(n->s.rep.node.wal) : rv;
 }
 
 static int setup(void **state)
 {
     struct node *n = calloc(1, sizeof *n);
     struct rguard_replica *rep = &n->s.rep;
-    const char *tmp = getenv("TMPDIR");
     *state = n;
-    snprintf(n->dir, sizeof n->dir, "%s/rguard-identity-XXXXXX", tmp != NULL ? tmp : "/tmp");
-    assert_non_null(mkdtemp(n->dir));
+    sh_make_dir(n->dir, sizeof n->dir);
     shell_init(&n->s, 1, 3);
     for (unsigned i = 0; i < n->s.net.n_peers; i++) {
         n->s.net.peers[i].nonce = BOOT;
     }
+    n->s.raft.data = n;
     n->s.net.random = 77;
     rguard__io_init(rep);
-    rep->io.data = &n->s;
-    rep->engine = (struct rguard_engine){.size = sizeof rep->engine, .user = n};
-    rep->engine.apply = engine_apply;
+    rep->libraft.io.data = &n->s;
+    rep->apply.engine = (struct rguard_engine){.size = sizeof rep->apply.engine, .user = n};
+    rep->apply.engine.apply = engine_apply;
     open_log(n);
-    assert_int_equal(rguard__disk_open(n->dir, "sync", &rep->disk), 0);
-    assert_int_equal(rguard__handover_open(rep), 0);
+    assert_int_equal(rguard__hook_violations(rep), 0);
     rguard__fsm_init(rep);
     n->s.raft.current_term = 1;
     int rv = append(n, RAFT_CHANGE, raft_calloc(1, 8), 8); /* the founding entry */
@@ -109,29 +104,15 @@ static int setup(void **state)
     return rv;
 }
 
-#define FREE_LIST(head)              \
-    while (rep->head != NULL) {      \
-        void *node = rep->head;      \
-        rep->head = rep->head->next; \
-        free(node);                  \
-    }
-
 static int teardown(void **state)
 {
     struct node *n = *state;
-    struct rguard_replica *rep = &n->s.rep;
-    char command[160];
     switch_on();
-    rguard_wal_close(rep->wal);
     for (size_t i = 0; i < n->s.raft.log.back; i++) {
         raft_free(n->s.entries[i].buf.base);
     }
-    FREE_LIST(append_free)
-    free(rep->records);
-    rep->disk->ops->destroy(rep->disk);
     shell_fini(&n->s);
-    snprintf(command, sizeof command, "rm -rf '%s'", n->dir);
-    int rv = system(command);
+    int rv = sh_remove_dir(n->dir);
     free(n);
     return rv;
 }
@@ -152,13 +133,13 @@ static uint64_t receive(struct node *n, uint32_t kind, uint64_t a, uint64_t b)
     uint8_t *bytes = raft_malloc(RGUARD_SAYS_BYTES);
     write_entry(bytes, kind, a, b);
     assert_int_equal(append(n, RAFT_BARRIER, bytes, RGUARD_SAYS_BYTES), 0);
-    return rguard_wal_last_index(n->s.rep.wal);
+    return rguard_wal_last_index(n->s.rep.node.wal);
 }
 
 static void apply_up_to(struct node *n, uint64_t index)
 {
     n->s.raft.last_applied = n->s.raft.commit_index = index;
-    rguard__identity_settle(&n->s.rep);
+    rguard__identity_settle(&n->s.rep.peers);
 }
 
 static void cut_log(struct node *n, uint64_t from)
@@ -166,20 +147,20 @@ static void cut_log(struct node *n, uint64_t from)
     while (n->s.raft.log.back >= from) {
         raft_free(n->s.entries[--n->s.raft.log.back].buf.base);
     }
-    assert_int_equal(n->s.rep.io.truncate(&n->s.rep.io, from), 0);
+    assert_int_equal(n->s.rep.libraft.io.truncate(&n->s.rep.libraft.io, from), 0);
 }
 
 /* The process starts again; libraft asks for the log. */
 static void restart(struct node *n)
 {
-    struct raft_io *io = &n->s.rep.io;
+    struct raft_io *io = &n->s.rep.libraft.io;
     struct raft_snapshot *snapshot;
     struct raft_entry *entries;
     raft_term term;
     raft_id vote;
     raft_index start;
     size_t count;
-    rguard_wal_close(n->s.rep.wal);
+    rguard_wal_close(n->s.rep.node.wal);
     open_log(n);
     assert_int_equal(io->load(io, &term, &vote, &snapshot, &start, &entries, &count), 0);
     for (size_t i = 0; i < count; i++) {
@@ -192,7 +173,7 @@ static void test_an_id_is_taken_when_it_counts(void **state)
 {
     struct node *n = *state;
     uint64_t at = receive(n, SAYS_CLUSTER, OURS, 0);
-    assert_int_equal(n->s.rep.identity.named, OURS);
+    assert_int_equal(n->s.rep.peers.identity.named, OURS);
     apply_up_to(n, at - 1);
     assert_int_equal(cluster_of(n), 0);
     apply_up_to(n, at);
@@ -218,8 +199,8 @@ static void test_known_again_after_a_restart(void **state)
     struct node *n = *state;
     uint64_t at = receive(n, SAYS_CLUSTER, OURS, 0);
     restart(n);
-    assert_int_equal(n->s.rep.identity.named_at, at);
-    assert_int_equal(n->s.rep.identity.named, OURS);
+    assert_int_equal(n->s.rep.peers.identity.named_at, at);
+    assert_int_equal(n->s.rep.peers.identity.named, OURS);
     assert_int_equal(cluster_of(n), 0);
 }
 
@@ -239,9 +220,9 @@ static void test_truncated_entries_say_nothing(void **state)
     struct node *n = *state;
     uint64_t at = receive(n, SAYS_CLUSTER, OURS, 0);
     cut_log(n, at + 1); /* nothing */
-    assert_int_equal(n->s.rep.identity.named, OURS);
+    assert_int_equal(n->s.rep.peers.identity.named, OURS);
     cut_log(n, at);
-    assert_int_equal(n->s.rep.identity.named, 0);
+    assert_int_equal(n->s.rep.peers.identity.named, 0);
     assert_int_equal(receive(n, SAYS_CLUSTER, THEIRS, 0), at);
     apply_up_to(n, at);
     assert_int_equal(cluster_of(n), THEIRS);
@@ -250,10 +231,11 @@ static void test_truncated_entries_say_nothing(void **state)
 static bool says_something(struct node *n, uint8_t *bytes, size_t len)
 {
     const struct raft_buffer buf = {.base = bytes, .len = len};
-    const struct rguard_identity before = n->s.rep.identity;
-    rguard__says_note(&n->s.rep, 2, &buf);
-    bool noted = memcmp(&before, &n->s.rep.identity, sizeof before) != 0;
-    n->s.rep.identity = before;
+    const struct rguard_identity before = n->s.rep.peers.identity;
+    rguard__says_note(&n->s.rep.peers, 2, &(struct raft_entry){.type = RAFT_BARRIER, .buf = buf},
+                      1);
+    bool noted = memcmp(&before, &n->s.rep.peers.identity, sizeof before) != 0;
+    n->s.rep.peers.identity = before;
     return noted;
 }
 
@@ -261,9 +243,9 @@ static void test_damaged_entries_say_nothing(void **state)
 {
     struct node *n = *state;
     uint8_t bytes[RGUARD_SAYS_BYTES];
-    rguard__identity_lose(&n->s.rep);
+    rguard__identity_lose(&n->s.rep.peers);
     for (uint32_t kind = SAYS_CLUSTER; kind <= SAYS_MAYBE; kind++) {
-        write_entry(bytes, kind, 1, n->s.rep.identity.member.returning);
+        write_entry(bytes, kind, 1, n->s.rep.node.member.returning);
         assert_true(says_something(n, bytes, sizeof bytes));
         for (size_t len = 0; len < sizeof bytes; len++) {
             assert_false(says_something(n, bytes, len));
@@ -294,11 +276,10 @@ static void test_other_barriers_say_nothing(void **state)
 /* Stands in for libraft's, which does the same with its own log. */
 int raft_barrier(struct raft *r, struct raft_barrier *req, raft_barrier_cb cb)
 {
-    rguard_replica *rep = req->data;
     void *bytes = raft_calloc(1, 8);
     req->index = rguard__log_last(r) + 1;
     req->cb = cb;
-    int rv = append((struct node *)rep->io.data, RAFT_BARRIER, bytes, 8);
+    int rv = append(r->data, RAFT_BARRIER, bytes, 8);
     if (rv != 0) {
         raft_free(bytes);
     }
@@ -311,16 +292,16 @@ static void lead(struct node *n)
     struct rguard_replica *rep = &n->s.rep;
     shell_lead(&n->s, TERM);
     n->s.raft.leader_state.progress = n->progress;
-    rep->cures.barrier_index = 1;
+    rep->libraft.barrier_index = 1;
     for (unsigned i = 0; i < 3; i++) {
         n->progress[i].match_index = 1;
     }
     for (unsigned i = 0; i < 2; i++) {
-        rep->contacts[i] = (struct rguard_contact){
+        rep->peers.contacts[i] = (struct rguard_contact){
             .peer = i + 2, .nonce = BOOT, .kin = RGUARD_KIN_SAME, .about.last = 1};
-        rep->contacts[i].about.cluster = rep->identity.member.cluster;
+        rep->peers.contacts[i].about.cluster = rep->node.member.cluster;
     }
-    rep->n_contacts = 2;
+    rep->peers.n_contacts = 2;
 }
 
 static void on_barrier(struct raft_barrier *req, int status)
@@ -333,16 +314,16 @@ static void on_barrier(struct raft_barrier *req, int status)
 static int begin_term(struct node *n)
 {
     struct rguard_replica *rep = &n->s.rep;
-    rep->term_barrier.data = rep;
-    rguard__identity_lead(rep);
-    int rv = raft_barrier(&n->s.raft, &rep->term_barrier, on_barrier);
-    rep->identity.saying = false;
+    rep->libraft.term_barrier.request.data = rep;
+    rguard__identity_lead(&rep->peers);
+    int rv = raft_barrier(&n->s.raft, &rep->libraft.term_barrier.request, on_barrier);
+    rep->peers.identity.saying = false;
     return rv;
 }
 
 static uint64_t last_index(const struct node *n)
 {
-    return rguard_wal_last_index(n->s.rep.wal);
+    return rguard_wal_last_index(n->s.rep.node.wal);
 }
 
 /* Is the last entry the one that says this, on the disk and for those whom libraft sends it to? */
@@ -352,7 +333,8 @@ static void assert_said(struct node *n, uint32_t kind, uint64_t a, uint64_t b)
     struct rguard_wal_record rec;
     const struct raft_entry *own = rguard__log_entry(&n->s.raft, last_index(n));
     write_entry(expected, kind, a, b);
-    assert_int_equal(rguard_wal_read(n->s.rep.wal, last_index(n), &rec, stored, sizeof stored), 0);
+    assert_int_equal(rguard_wal_read(n->s.rep.node.wal, last_index(n), &rec, stored, sizeof stored),
+                     0);
     assert_int_equal(rec.type, RAFT_BARRIER);
     assert_int_equal(rec.len, sizeof stored);
     assert_memory_equal(stored, expected, sizeof expected);
@@ -364,12 +346,12 @@ static void test_a_new_cluster_is_named(void **state)
 {
     struct node *n = *state;
     lead(n);
-    n->s.rep.n_contacts = 0;    /* they have nothing to remember */
-    n->s.raft.current_term = 2; /* the first that anybody can have led */
+    n->s.rep.peers.n_contacts = 0; /* they have nothing to remember */
+    n->s.raft.current_term = 2;    /* the first that anybody can have led */
     assert_int_equal(begin_term(n), 0);
-    assert_int_equal(n->s.rep.identity.named_at, 2);
-    assert_int_not_equal(n->s.rep.identity.named, 0);
-    assert_said(n, SAYS_CLUSTER, n->s.rep.identity.named, 0);
+    assert_int_equal(n->s.rep.peers.identity.named_at, 2);
+    assert_int_not_equal(n->s.rep.peers.identity.named, 0);
+    assert_said(n, SAYS_CLUSTER, n->s.rep.peers.identity.named, 0);
     assert_int_equal(begin_term(n), 0); /* once */
     assert_int_equal(rguard__log_entry(&n->s.raft, 3)->buf.len, 8);
 }
@@ -379,9 +361,9 @@ static void test_a_cluster_that_is_not_new(void **state)
 {
     struct node *n = *state;
     lead(n);
-    n->s.rep.n_contacts = 0;
+    n->s.rep.peers.n_contacts = 0;
     assert_int_equal(begin_term(n), 0);
-    assert_int_equal(n->s.rep.identity.named, 0);
+    assert_int_equal(n->s.rep.peers.identity.named, 0);
 }
 
 /* Members of the first release could not follow. */
@@ -391,9 +373,9 @@ static void test_a_cluster_that_cannot_be_named(void **state)
     lead(n);
     n->s.net.peers[1].nonce = SHELL_NONCE(3);
     assert_int_equal(begin_term(n), 0);
-    rguard__identity_settle(&n->s.rep);
+    rguard__identity_settle(&n->s.rep.peers);
     assert_int_equal(last_index(n), 2);
-    assert_int_equal(n->s.rep.identity.named, 0);
+    assert_int_equal(n->s.rep.peers.identity.named, 0);
     switch_off("all_know");
     assert_int_equal(begin_term(n), 0);
     assert_int_equal(last_index(n), 3);
@@ -406,20 +388,20 @@ static void test_an_entry_that_is_refused(void **state)
     lead(n);
     n->s.raft.current_term = 0; /* the log takes none of an older term */
     assert_int_equal(begin_term(n), RAFT_IOERR);
-    assert_int_equal(n->s.rep.identity.named, 0);
+    assert_int_equal(n->s.rep.peers.identity.named, 0);
     assert_int_equal(last_index(n), 1);
 }
 
 /* What was said is committed, and everybody has it. */
 static void commit(struct node *n)
 {
-    struct rguard_identity *i = &n->s.rep.identity;
+    struct rguard_identity *i = &n->s.rep.peers.identity;
     for (unsigned k = 0; k < 3; k++) {
         n->progress[k].match_index = last_index(n);
     }
     n->s.raft.commit_index = n->s.raft.last_applied = last_index(n);
-    if (i->busy) {
-        i->barrier.cb(&i->barrier, 0);
+    if (i->barrier.busy) {
+        i->barrier.request.cb(&i->barrier.request, 0);
     }
 }
 
@@ -428,36 +410,36 @@ static void commit(struct node *n)
 static void test_an_old_cluster_is_named_in_two_steps(void **state)
 {
     struct node *n = *state;
-    struct rguard_identity *i = &n->s.rep.identity;
+    struct rguard_identity *i = &n->s.rep.peers.identity;
     assert_int_equal(append(n, RAFT_BARRIER, raft_calloc(1, 8), 8), 0);
     lead(n);
-    n->s.rep.cures.barrier_index = 2;
+    n->s.rep.libraft.barrier_index = 2;
     commit(n);
-    rguard__identity_settle(&n->s.rep);
+    rguard__identity_settle(&n->s.rep.peers);
     assert_int_equal(last_index(n), 2);
-    rguard__identity_tick(&n->s.rep);
+    rguard__identity_tick(&n->s.rep.peers);
     assert_int_equal(last_index(n), 3);
     uint64_t id = i->proposed;
     assert_said(n, SAYS_MAYBE, id, 0);
     commit(n);
-    rguard__identity_settle(&n->s.rep);
-    assert_int_equal(i->member.proposed, id);
+    rguard__identity_settle(&n->s.rep.peers);
+    assert_int_equal(n->s.rep.node.member.proposed, id);
 
-    n->s.rep.contacts[0].about.named = id; /* the other one was sent a snapshot instead */
-    rguard__identity_settle(&n->s.rep);
+    n->s.rep.peers.contacts[0].about.named = id; /* the other one was sent a snapshot instead */
+    rguard__identity_settle(&n->s.rep.peers);
     assert_int_equal(last_index(n), 3);
-    rguard__identity_tick(&n->s.rep);
+    rguard__identity_tick(&n->s.rep.peers);
     assert_int_equal(last_index(n), 4);
     assert_said(n, SAYS_MAYBE, id, 0);
     commit(n);
 
-    n->s.rep.contacts[1].about.named = id;
-    rguard__identity_settle(&n->s.rep);
+    n->s.rep.peers.contacts[1].about.named = id;
+    rguard__identity_settle(&n->s.rep.peers);
     assert_int_equal(last_index(n), 5);
     assert_said(n, SAYS_CLUSTER, id, 0);
     assert_int_equal(cluster_of(n), 0);
     commit(n);
-    rguard__identity_settle(&n->s.rep);
+    rguard__identity_settle(&n->s.rep.peers);
     assert_int_equal(cluster_of(n), id);
     assert_int_equal(last_index(n), 5);
 }
@@ -468,22 +450,22 @@ static void test_an_old_cluster_is_named_in_two_steps(void **state)
 static void test_a_leader_says_who_is_back(void **state)
 {
     struct node *n = *state;
-    rguard__identity_take(&n->s.rep, OURS);
-    rguard__identity_settle(&n->s.rep);
+    rguard__identity_take(&n->s.rep.peers, OURS);
+    rguard__identity_settle(&n->s.rep.peers);
     lead(n);
-    n->s.rep.contacts[1].about.returning = 6;
+    n->s.rep.peers.contacts[1].about.returning = 6;
     n->progress[2].match_index = 0;
-    rguard__identity_settle(&n->s.rep);
+    rguard__identity_settle(&n->s.rep.peers);
     assert_int_equal(last_index(n), 1);
     n->progress[2].match_index = 1;
-    rguard__identity_settle(&n->s.rep);
+    rguard__identity_settle(&n->s.rep.peers);
     assert_int_equal(last_index(n), 2);
     assert_said(n, SAYS_BACK, 3, 6);
     commit(n);
-    rguard__identity_settle(&n->s.rep);
+    rguard__identity_settle(&n->s.rep.peers);
     assert_int_equal(last_index(n), 2);
     n->progress[2].match_index = 3;
-    rguard__identity_settle(&n->s.rep);
+    rguard__identity_settle(&n->s.rep.peers);
     assert_int_equal(last_index(n), 3);
     assert_said(n, SAYS_BACK, 3, 6);
 }
@@ -491,55 +473,55 @@ static void test_a_leader_says_who_is_back(void **state)
 static void test_whole_by_its_own_entry(void **state)
 {
     struct node *n = *state;
-    rguard__identity_lose(&n->s.rep);
-    uint64_t loss = n->s.rep.identity.member.returning;
-    assert_true(rguard__is_learner(&n->s.rep));
+    rguard__identity_lose(&n->s.rep.peers);
+    uint64_t loss = n->s.rep.node.member.returning;
+    assert_true(rguard__is_learner(&n->s.rep.node));
     apply_up_to(n, receive(n, SAYS_BACK, 2, loss));     /* somebody else */
     apply_up_to(n, receive(n, SAYS_BACK, 1, loss - 2)); /* an older loss */
-    assert_true(rguard__is_learner(&n->s.rep));
+    assert_true(rguard__is_learner(&n->s.rep.node));
     uint64_t at = receive(n, SAYS_BACK, 1, loss);
     apply_up_to(n, at - 1);
-    assert_true(rguard__is_learner(&n->s.rep));
+    assert_true(rguard__is_learner(&n->s.rep.node));
     restart(n);
-    assert_true(rguard__is_learner(&n->s.rep));
+    assert_true(rguard__is_learner(&n->s.rep.node));
     apply_up_to(n, at);
-    assert_false(rguard__is_learner(&n->s.rep));
+    assert_false(rguard__is_learner(&n->s.rep.node));
     restart(n);
-    assert_false(rguard__is_learner(&n->s.rep));
+    assert_false(rguard__is_learner(&n->s.rep.node));
 }
 
 /* The other one of two has everything: what it says counts as soon as it is on the disk. */
 static void test_whole_by_the_word_of_one(void **state)
 {
     struct node *n = *state;
-    rguard__identity_lose(&n->s.rep);
-    uint64_t at = receive(n, SAYS_BACK_2, 1, n->s.rep.identity.member.returning);
+    rguard__identity_lose(&n->s.rep.peers);
+    uint64_t at = receive(n, SAYS_BACK_2, 1, n->s.rep.node.member.returning);
     n->s.raft.last_stored = at - 1;
-    rguard__identity_settle(&n->s.rep);
-    assert_true(rguard__is_learner(&n->s.rep));
+    rguard__identity_settle(&n->s.rep.peers);
+    assert_true(rguard__is_learner(&n->s.rep.node));
     n->s.raft.last_stored = at;
-    rguard__identity_settle(&n->s.rep);
-    assert_false(rguard__is_learner(&n->s.rep));
+    rguard__identity_settle(&n->s.rep.peers);
+    assert_false(rguard__is_learner(&n->s.rep.node));
     n->s.raft.configuration.n = 2;
     n->s.raft.commit_index = at;
-    rguard__identity_take(&n->s.rep, OURS);
+    rguard__identity_take(&n->s.rep.peers, OURS);
     lead(n);
-    n->s.rep.contacts[0].about.returning = 6;
-    rguard__identity_settle(&n->s.rep);
+    n->s.rep.peers.contacts[0].about.returning = 6;
+    rguard__identity_settle(&n->s.rep.peers);
     assert_said(n, SAYS_BACK_2, 2, 6);
 }
 
 static void test_not_whole_by_a_truncated_entry(void **state)
 {
     struct node *n = *state;
-    rguard__identity_lose(&n->s.rep);
-    uint64_t at = receive(n, SAYS_BACK, 1, n->s.rep.identity.member.returning);
+    rguard__identity_lose(&n->s.rep.peers);
+    uint64_t at = receive(n, SAYS_BACK, 1, n->s.rep.node.member.returning);
     cut_log(n, at);
     apply_up_to(n, receive(n, SAYS_CLUSTER, OURS, 0));
-    assert_true(rguard__is_learner(&n->s.rep));
+    assert_true(rguard__is_learner(&n->s.rep.node));
     switch_off("whole"); /* level with who leads: as good as whole? */
     apply_up_to(n, at);
-    assert_false(rguard__is_learner(&n->s.rep));
+    assert_false(rguard__is_learner(&n->s.rep.node));
 }
 
 /* ---- what it may do meanwhile ---------------------------------------------------------------- */
@@ -548,7 +530,7 @@ static uint64_t acknowledges(struct node *n)
 {
     struct raft_message m = {.type = RAFT_IO_APPEND_ENTRIES_RESULT,
                              .append_entries_result = {.term = TERM, .last_log_index = 9}};
-    rguard__cure_outgoing(&n->s.rep, &m);
+    rguard__libraft_outgoing(&n->s.rep.libraft, &m);
     return m.append_entries_result.last_log_index;
 }
 
@@ -556,11 +538,11 @@ static uint64_t acknowledges(struct node *n)
 static void test_a_learner_acknowledges_what_is_committed(void **state)
 {
     struct node *n = *state;
-    n->s.rep.cures.matched_term = TERM;
-    n->s.rep.cures.matched_index = 9;
-    n->s.rep.cures.committed = 4;
+    n->s.rep.libraft.matched_term = TERM;
+    n->s.rep.libraft.matched_index = 9;
+    n->s.rep.libraft.committed = 4;
     assert_int_equal(acknowledges(n), 9);
-    rguard__identity_lose(&n->s.rep);
+    rguard__identity_lose(&n->s.rep.peers);
     assert_int_equal(acknowledges(n), 4);
     switch_off("learner_acks");
     assert_int_equal(acknowledges(n), 9);
@@ -572,7 +554,7 @@ static bool considers_a_vote(struct node *n)
                              .server_id = 2,
                              .request_vote = {.term = TERM + 1, .candidate_id = 2}};
     n->s.n_got = 0;
-    rguard__io_deliver(&n->s.rep, &m);
+    rguard__deliver(&n->s.rep, &m);
     return n->s.n_got == 1;
 }
 
@@ -582,7 +564,7 @@ static void test_a_learner_has_no_vote(void **state)
     struct node *n = *state;
     assert_true(considers_a_vote(n));
     assert_true(rguard__may_campaign(&n->s.rep));
-    rguard__identity_lose(&n->s.rep);
+    rguard__identity_lose(&n->s.rep.peers);
     assert_false(considers_a_vote(n));
     assert_false(rguard__may_campaign(&n->s.rep));
     switch_off("learner_votes");
@@ -600,18 +582,18 @@ static void test_who_asks(void **state)
 {
     struct node *n = *state;
     struct rguard_replica *rep = &n->s.rep;
-    rep->opt.n_peers = 3;
-    assert_false(rguard__must_ask(rep)); /* it has the founding entry */
+    rep->node.opt.n_peers = 3;
+    assert_false(rguard__must_ask(&rep->peers)); /* it has the founding entry */
     cut_log(n, 1);
-    assert_true(rguard__must_ask(rep));
+    assert_true(rguard__must_ask(&rep->peers));
     switch_off("ask_first");
-    assert_false(rguard__must_ask(rep));
+    assert_false(rguard__must_ask(&rep->peers));
     switch_on();
-    rep->opt.n_peers = 1;
-    assert_false(rguard__must_ask(rep));
-    rep->opt.n_peers = 3;
-    assert_int_equal(rguard_wal_meta_set(rep->wal, 1, 2), 0);
-    assert_false(rguard__must_ask(rep));
+    rep->node.opt.n_peers = 1;
+    assert_false(rguard__must_ask(&rep->peers));
+    rep->node.opt.n_peers = 3;
+    assert_int_equal(rguard_wal_meta_set(rep->node.wal, 1, 2), 0);
+    assert_false(rguard__must_ask(&rep->peers));
 }
 
 static void on_put(struct raft_io_snapshot_put *req, int status)
@@ -624,7 +606,7 @@ static void on_put(struct raft_io_snapshot_put *req, int status)
 static void test_a_proposal_is_remembered(void **state)
 {
     struct node *n = *state;
-    struct raft_io *io = &n->s.rep.io;
+    struct raft_io *io = &n->s.rep.libraft.io;
     struct raft_io_snapshot_put req;
     struct raft_buffer data = {.base = raft_calloc(1, 8), .len = 8};
     const struct raft_snapshot snapshot = {.index = receive(n, SAYS_MAYBE, OURS, 0),
@@ -633,12 +615,12 @@ static void test_a_proposal_is_remembered(void **state)
                                            .configuration_index = 1,
                                            .bufs = &data,
                                            .n_bufs = 1};
-    rguard__identity_settle(&n->s.rep);
+    rguard__identity_settle(&n->s.rep.peers);
     assert_int_equal(io->snapshot_put(io, 0, &req, &snapshot, on_put), 0);
     fake_channel_run(&n->s.net);
     raft_free(data.base);
-    rguard__identity_open(&n->s.rep);
-    assert_int_equal(n->s.rep.identity.member.proposed, OURS);
+    rguard__identity_open(&n->s.rep.peers);
+    assert_int_equal(n->s.rep.node.member.proposed, OURS);
 }
 
 int main(void)

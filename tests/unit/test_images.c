@@ -26,16 +26,17 @@ static uint64_t time_to_an_image(bool restores)
     assert_int_equal(rguard_arena_create(&options, &arena), 0);
     assert_int_equal(rguard_alloc(arena, 9u << 20, &slot), 0);
     shell_init(&s, 1, 3);
-    s.rep.engine = (struct rguard_engine){
+    s.rep.apply.engine = (struct rguard_engine){
         .restore = restores ? restore : NULL, .arenas = &arena, .n_arenas = 1};
-    s.rep.opt.image_every = 1;
+    s.rep.node.opt.image_every = 1;
     s.raft.last_applied = 1;
-    assert_int_equal(rguard__images_open(&s.rep), 0);
-    for (rguard__images_take(&s.rep); s.rep.image_index == 0 && ms < 10000; ms++) {
+    assert_int_equal(rguard__images_open(&s.rep.apply), 0);
+    for (rguard__images_take(&s.rep.apply, &(struct rguard_violation){0});
+         s.rep.apply.images.index == 0 && ms < 10000; ms++) {
         s.net.now_ms++;
-        rguard__images_take(&s.rep);
+        rguard__images_take(&s.rep.apply, &(struct rguard_violation){0});
     }
-    rguard__images_close(&s.rep);
+    rguard__images_close(&s.rep.apply);
     rguard_arena_destroy(arena);
     shell_fini(&s);
     return ms;

@@ -26,62 +26,35 @@ struct node
 
 /* ---- life ------------------------------------------------------------------------------------ */
 
-static void open_log(struct node *n)
-{
-    struct rguard_wal_options options = {.size = sizeof options};
-    struct rguard_wal_report report = {.size = sizeof report};
-    assert_int_equal(rguard_wal_open(n->dir, &options, &n->s.rep.wal, &report), 0);
-}
-
 static int setup(void **state)
 {
     struct node *n = calloc(1, sizeof *n);
-    const char *tmp = getenv("TMPDIR");
     *state = n;
-    snprintf(n->dir, sizeof n->dir, "%s/rguard-io-XXXXXX", tmp != NULL ? tmp : "/tmp");
-    if (mkdtemp(n->dir) == NULL) {
-        return -1;
-    }
+    sh_make_dir(n->dir, sizeof n->dir);
     shell_init(&n->s, 1, 3);
     rguard__io_init(&n->s.rep);
-    n->s.rep.io.data = &n->s;
-    open_log(n);
-    if (rguard__disk_open(n->dir, "sync", &n->s.rep.disk) != 0 ||
-        rguard__handover_open(&n->s.rep) != 0) {
+    n->s.rep.libraft.io.data = &n->s;
+    shell_open(&n->s, n->dir, NULL);
+    if (rguard__hook_violations(&n->s.rep) != 0) {
         return -1;
     }
     shell_follow(&n->s, 2, TERM);
     return 0;
 }
 
-#define FREE_LIST(head)              \
-    while (rep->head != NULL) {      \
-        void *node = rep->head;      \
-        rep->head = rep->head->next; \
-        free(node);                  \
-    }
-
 static int teardown(void **state)
 {
     struct node *n = *state;
     struct rguard_replica *rep = &n->s.rep;
-    char command[160];
     switch_on();
     rguard_fp_off_all();
     for (unsigned i = 0; i < n->s.n_got; i++) {
         rguard__rpc_discard(&n->s.got[i]);
     }
     fake_channel_drain(&n->s.net, -ECANCELED);
-    rguard__io_sends_failed(rep);
-    rguard_wal_close(rep->wal);
-    FREE_LIST(append_free)
-    FREE_LIST(sending_free)
-    free(rep->out.bytes);
-    free(rep->records);
-    rep->disk->ops->destroy(rep->disk);
+    rguard__sends_failed(rep);
     shell_fini(&n->s);
-    snprintf(command, sizeof command, "rm -rf '%s'", n->dir);
-    int rv = system(command);
+    int rv = sh_remove_dir(n->dir);
     free(n);
     return rv;
 }
@@ -114,13 +87,13 @@ static void send_message(struct node *n, const struct raft_message *m)
 {
     struct raft_io_send *req = &n->reqs[n->n_reqs++];
     *req = (struct raft_io_send){.data = n};
-    assert_int_equal(n->s.rep.io.send(&n->s.rep.io, req, m, on_sent), 0);
+    assert_int_equal(n->s.rep.libraft.io.send(&n->s.rep.libraft.io, req, m, on_sent), 0);
 }
 
 static void assert_on_disk(struct node *n, uint64_t term, uint64_t vote)
 {
     uint64_t t, v;
-    rguard_wal_meta_get(n->s.rep.wal, &t, &v);
+    rguard_wal_meta_get(n->s.rep.node.wal, &t, &v);
     assert_int_equal(t, term);
     assert_int_equal(v, vote);
 }
@@ -128,7 +101,7 @@ static void assert_on_disk(struct node *n, uint64_t term, uint64_t vote)
 static void test_one_vote_a_term(void **state)
 {
     struct node *n = *state;
-    struct raft_io *io = &n->s.rep.io;
+    struct raft_io *io = &n->s.rep.libraft.io;
     assert_int_equal(io->set_term(io, TERM), 0);
     assert_int_equal(io->set_vote(io, 2), 0);
     assert_int_equal(io->set_vote(io, 2), 0); /* the same again is the same vote */
@@ -138,7 +111,7 @@ static void test_one_vote_a_term(void **state)
     assert_int_equal(io->set_term(io, TERM - 1), RAFT_INVALID);
     assert_int_equal(io->set_term(io, TERM + 1), 0);
     assert_int_equal(io->set_vote(io, 3), 0);
-    assert_int_equal(rguard__io_meta_flush(&n->s.rep), 0);
+    assert_int_equal(rguard__store_vote(&n->s.rep), 0);
     assert_on_disk(n, TERM + 1, 3);
 }
 
@@ -146,7 +119,7 @@ static void test_one_vote_a_term(void **state)
 static void test_nothing_overtakes_the_vote(void **state)
 {
     struct node *n = *state;
-    struct raft_io *io = &n->s.rep.io;
+    struct raft_io *io = &n->s.rep.libraft.io;
     struct raft_message m = vote_for(n, 2);
     io->set_term(io, TERM + 1);
     io->set_vote(io, 1);
@@ -159,16 +132,16 @@ static void test_nothing_overtakes_the_vote(void **state)
 static void test_vote_that_cannot_be_written(void **state)
 {
     struct node *n = *state;
-    struct raft_io *io = &n->s.rep.io;
+    struct raft_io *io = &n->s.rep.libraft.io;
     struct raft_message m = vote_for(n, 2);
     assert_int_equal(rguard_fp_set("wal/meta", "errno(EIO)", NULL), 0);
     io->set_term(io, TERM + 1);
     io->set_vote(io, 1);
     send_message(n, &m);
     assert_int_equal(n->s.net.n_frames, 0); /* nothing leaves */
-    assert_true(n->s.rep.dead);
-    assert_true(n->s.rep.muted);
-    assert_int_equal(n->s.rep.ladder, RGUARD_LADDER_CONTAINED);
+    assert_true(n->s.rep.node.dead);
+    assert_true(n->s.rep.node.muted);
+    assert_int_equal(n->s.rep.node.ladder, RGUARD_LADDER_CONTAINED);
     rguard_fp_off_all();
     send_message(n, &m);
     assert_int_equal(n->s.net.n_frames, 0); /* nor later */
@@ -205,11 +178,11 @@ static void test_failure_is_reported_later(void **state)
     send_message(n, &m);
     assert_int_equal(n->sent_calls, 0);
     assert_true(n->s.net.armed[RGUARD_TIMER_SOON]);
-    rguard__io_sends_failed(&n->s.rep);
+    rguard__sends_failed(&n->s.rep);
     assert_int_equal(n->sent_calls, 1);
     assert_int_equal(n->sent_status, RAFT_NOCONNECTION);
-    assert_int_equal(n->s.rep.send_dropped, 1);
-    rguard__io_sends_failed(&n->s.rep);
+    assert_int_equal(n->s.rep.pending.send_dropped, 1);
+    rguard__sends_failed(&n->s.rep);
     assert_int_equal(n->sent_calls, 1);
 }
 
@@ -220,10 +193,10 @@ static void test_what_never_leaves(void **state)
         .type = RAFT_IO_TIMEOUT_NOW, .server_id = 2, .server_address = n->s.addresses[1]};
     struct raft_message vote = vote_for(n, 2);
     send_message(n, &timeout_now); /* D14 */
-    n->s.rep.muted = true;
+    n->s.rep.node.muted = true;
     send_message(n, &vote);
     assert_int_equal(n->s.net.n_frames, 0);
-    rguard__io_sends_failed(&n->s.rep);
+    rguard__sends_failed(&n->s.rep);
     assert_int_equal(n->sent_calls, 2);
     assert_int_equal(n->sent_status, RAFT_NOCONNECTION);
 }
@@ -237,8 +210,8 @@ static void test_results_are_clamped(void **state)
                              .server_address = n->s.addresses[1],
                              .append_entries_result = {TERM, 0, 9}},
                         in;
-    n->s.rep.cures.matched_term = TERM;
-    n->s.rep.cures.matched_index = 4;
+    n->s.rep.libraft.matched_term = TERM;
+    n->s.rep.libraft.matched_index = 4;
     send_message(n, &m);
     const struct fake_frame *f = &n->s.net.frames[0];
     assert_int_equal(rguard__rpc_decode(f->type, f->body, f->len, &in), 0);
@@ -321,29 +294,29 @@ static void test_vote_is_repeated_on_a_new_link(void **state)
 {
     struct node *n = *state;
     struct raft_message m = vote_for(n, 2);
-    rguard__io_link(&n->s.rep, 3, true);
+    rguard__on_link(&n->s.rep, 3, true);
     n->s.raft.state = RAFT_CANDIDATE;
-    rguard__io_link(&n->s.rep, 3, true); /* has not asked anybody */
+    rguard__on_link(&n->s.rep, 3, true); /* has not asked anybody */
     assert_int_equal(votes_asked(n), 0);
     send_message(n, &m);
     n->s.raft.current_term = TERM + 1;
     n->s.raft.candidate_state.in_pre_vote = false;
-    rguard__io_link(&n->s.rep, 3, false);
+    rguard__on_link(&n->s.rep, 3, false);
     assert_int_equal(votes_asked(n), 1);
-    rguard__io_link(&n->s.rep, 3, true);
+    rguard__on_link(&n->s.rep, 3, true);
     assert_int_equal(votes_asked(n), 2);
     assert_int_equal(n->s.net.frames[n->s.net.n_frames - 1].to, 3);
     n->s.raft.current_term = TERM; /* a pre-vote names the term that would come */
-    rguard__io_link(&n->s.rep, 3, true);
+    rguard__on_link(&n->s.rep, 3, true);
     assert_int_equal(votes_asked(n), 2);
     n->s.raft.candidate_state.in_pre_vote = true;
-    rguard__io_link(&n->s.rep, 3, true);
+    rguard__on_link(&n->s.rep, 3, true);
     assert_int_equal(votes_asked(n), 3);
-    n->s.rep.ladder = RGUARD_LADDER_PROBATION;
-    rguard__io_link(&n->s.rep, 3, true);
-    n->s.rep.ladder = RGUARD_LADDER_SERVING;
+    n->s.rep.node.ladder = RGUARD_LADDER_PROBATION;
+    rguard__on_link(&n->s.rep, 3, true);
+    n->s.rep.node.ladder = RGUARD_LADDER_SERVING;
     n->s.raft.state = RAFT_FOLLOWER;
-    rguard__io_link(&n->s.rep, 3, true);
+    rguard__on_link(&n->s.rep, 3, true);
     assert_int_equal(votes_asked(n), 3);
 }
 
@@ -362,8 +335,9 @@ static int append(struct node *n, uint8_t *bytes, struct raft_io_append *req)
 {
     struct raft_entry entry = {.term = TERM, .type = RAFT_COMMAND, .buf = {bytes, BYTES}};
     *req = (struct raft_io_append){.data = n};
-    n->s.raft.log.offset = rguard_wal_last_index(n->s.rep.wal) + 1; /* libraft has it already */
-    return n->s.rep.io.append(&n->s.rep.io, req, &entry, 1, on_appended);
+    n->s.raft.log.offset =
+        rguard_wal_last_index(n->s.rep.node.wal) + 1; /* libraft has it already */
+    return n->s.rep.libraft.io.append(&n->s.rep.libraft.io, req, &entry, 1, on_appended);
 }
 
 static void test_append(void **state)
@@ -373,19 +347,19 @@ static void test_append(void **state)
     struct raft_io_append first, second;
     uint8_t bytes[BYTES];
     fill(bytes);
-    rep->io.set_term(&rep->io, TERM);
+    rep->libraft.io.set_term(&rep->libraft.io, TERM);
     assert_int_equal(append(n, bytes, &first), 0);
     assert_on_disk(n, TERM, 0); /* the term is older than its entries */
     assert_int_equal(append(n, bytes, &second), 0);
     assert_int_equal(n->append_calls, 0);
-    assert_int_equal(rep->appends_in_flight, 2);
-    assert_int_equal(rguard_wal_flush(rep->wal), 0);
+    assert_int_equal(rep->storage.appends_in_flight, 2);
+    assert_int_equal(rguard_wal_flush(rep->node.wal), 0);
     assert_int_equal(n->append_calls, 2);
     assert_int_equal(n->append_status, 0);
-    assert_int_equal(rep->appends_in_flight, 0);
-    assert_int_equal(rguard_wal_last_index(rep->wal), 2);
-    assert_int_equal(rep->io.truncate(&rep->io, 2), 0);
-    assert_int_equal(rguard_wal_last_index(rep->wal), 1);
+    assert_int_equal(rep->storage.appends_in_flight, 0);
+    assert_int_equal(rguard_wal_last_index(rep->node.wal), 2);
+    assert_int_equal(rep->libraft.io.truncate(&rep->libraft.io, 2), 0);
+    assert_int_equal(rguard_wal_last_index(rep->node.wal), 1);
 }
 
 /* D1, D2: nobody is told of a failed write but the followers, by notice. The process then ends. */
@@ -401,12 +375,12 @@ static void on_death(void *user)
 static int truncate_configuration(struct node *n)
 {
     struct rguard_replica *rep = &n->s.rep;
-    rep->seams.die = on_death;
+    rep->node.seams.die = on_death;
     n->s.raft.configuration_index = 2;
     if (setjmp(died) != 0) {
         return 1;
     }
-    assert_int_equal(rep->io.truncate(&rep->io, 2), 0);
+    assert_int_equal(rep->libraft.io.truncate(&rep->libraft.io, 2), 0);
     return 0;
 }
 
@@ -416,19 +390,19 @@ static void test_truncated_configuration(void **state)
     struct node *n = *state;
     struct rguard_wal_record recs[2] = {{.index = 1, .term = 1, .type = RAFT_CHANGE},
                                         {.index = 2, .term = 1, .type = RAFT_CHANGE}};
-    assert_int_equal(rguard_wal_append(n->s.rep.wal, recs, 2, NULL, NULL), 0);
-    assert_int_equal(rguard_wal_flush(n->s.rep.wal), 0);
+    assert_int_equal(rguard_wal_append(n->s.rep.node.wal, recs, 2, NULL, NULL), 0);
+    assert_int_equal(rguard_wal_flush(n->s.rep.node.wal), 0);
     switch_off("d15");
     assert_int_equal(truncate_configuration(n), 0);
     switch_on();
-    assert_int_equal(rguard_wal_append(n->s.rep.wal, &recs[1], 1, NULL, NULL), 0);
+    assert_int_equal(rguard_wal_append(n->s.rep.node.wal, &recs[1], 1, NULL, NULL), 0);
     assert_int_equal(truncate_configuration(n), 1);
     struct rguard_wal_stats stats = {.size = sizeof stats};
-    assert_int_equal(rguard_wal_stats(n->s.rep.wal, &stats), 0);
+    assert_int_equal(rguard_wal_stats(n->s.rep.node.wal, &stats), 0);
     assert_int_equal(stats.in_flight_records, 0); /* durable before the end */
-    rguard_wal_close(n->s.rep.wal);
-    open_log(n);
-    assert_int_equal(rguard_wal_last_index(n->s.rep.wal), 1);
+    rguard_wal_close(n->s.rep.node.wal);
+    shell_open(&n->s, n->dir, NULL);
+    assert_int_equal(rguard_wal_last_index(n->s.rep.node.wal), 1);
 }
 
 /* A leader has entry 3 replaced. 0: libraft may go on, 1: the process starts over. */
@@ -442,13 +416,13 @@ static int overrule_third(struct node *n, raft_index committed_configuration)
                                                 .prev_log_term = 2,
                                                 .entries = &entry,
                                                 .n_entries = 1}};
-    n->s.rep.seams.die = on_death;
+    n->s.rep.node.seams.die = on_death;
     n->s.raft.configuration_index = committed_configuration;
     n->s.raft.configuration_uncommitted_index = 3;
     if (setjmp(died) != 0) {
         return 1;
     }
-    rguard__cure_incoming(&n->s.rep, &m);
+    rguard__before_receiving(&n->s.rep, &m);
     return 0;
 }
 
@@ -464,11 +438,11 @@ static void test_truncated_configuration_after_another(void **state)
         shell_append(&n->s, recs[i].term, true);
         n->s.entries[i].type = RAFT_CHANGE;
     }
-    assert_int_equal(rguard_wal_append(n->s.rep.wal, recs, 3, NULL, NULL), 0);
+    assert_int_equal(rguard_wal_append(n->s.rep.node.wal, recs, 3, NULL, NULL), 0);
     assert_int_equal(overrule_third(n, 2), 0);
-    assert_int_equal(rguard_wal_last_index(n->s.rep.wal), 3); /* libraft's to truncate */
+    assert_int_equal(rguard_wal_last_index(n->s.rep.node.wal), 3); /* libraft's to truncate */
     assert_int_equal(overrule_third(n, 1), 1);
-    assert_int_equal(rguard_wal_last_index(n->s.rep.wal), 2);
+    assert_int_equal(rguard_wal_last_index(n->s.rep.node.wal), 2);
 }
 
 /* 0: libraft gets the message, 1: the process starts over. */
@@ -478,11 +452,11 @@ static int send_snapshot(struct node *n, raft_index last, raft_term last_term)
         .type = RAFT_IO_INSTALL_SNAPSHOT,
         .server_id = 2,
         .install_snapshot = {.term = TERM, .last_index = last, .last_term = last_term}};
-    n->s.rep.seams.die = on_death;
+    n->s.rep.node.seams.die = on_death;
     if (setjmp(died) != 0) {
         return 1;
     }
-    rguard__cure_incoming(&n->s.rep, &m);
+    rguard__before_receiving(&n->s.rep, &m);
     return 0;
 }
 
@@ -497,16 +471,16 @@ static void test_snapshot_behind_leftovers(void **state)
             .index = i + 1, .term = i == 0 ? 1 : 3, .type = RAFT_BARRIER};
         shell_append(&n->s, recs[i].term, true);
     }
-    assert_int_equal(rguard_wal_append(n->s.rep.wal, recs, 3, NULL, NULL), 0);
+    assert_int_equal(rguard_wal_append(n->s.rep.node.wal, recs, 3, NULL, NULL), 0);
     assert_int_equal(send_snapshot(n, 3, 3), 0); /* it is there */
     assert_int_equal(send_snapshot(n, 3, 4), 0); /* libraft installs it */
     assert_int_equal(send_snapshot(n, 9, 2), 0);
     switch_off("d26");
     assert_int_equal(send_snapshot(n, 2, 2), 0);
     switch_on();
-    assert_int_equal(rguard_wal_last_index(n->s.rep.wal), 3);
+    assert_int_equal(rguard_wal_last_index(n->s.rep.node.wal), 3);
     assert_int_equal(send_snapshot(n, 2, 2), 1);
-    assert_int_equal(rguard_wal_last_index(n->s.rep.wal), 1);
+    assert_int_equal(rguard_wal_last_index(n->s.rep.node.wal), 1);
 }
 
 static void test_failed_write_is_the_last_word(void **state)
@@ -518,20 +492,20 @@ static void test_failed_write_is_the_last_word(void **state)
     uint8_t bytes[BYTES], datagram[512];
     fill(bytes);
     shell_lead(&n->s, TERM);
-    rguard__handover_lead(rep);
+    rguard__handover_lead(&rep->peers);
     assert_int_equal(rguard_fp_set("wal/write", "errno(EIO)", NULL), 0);
     assert_int_equal(append(n, bytes, &first), 0);
-    rguard_wal_flush(rep->wal);
+    rguard_wal_flush(rep->node.wal);
     rguard_fp_off_all();
     assert_int_equal(n->append_calls, 0); /* a leader that reports it lets replicas diverge */
     assert_int_equal(n->s.n_got, 0);
-    assert_true(rep->dead);
-    assert_true(rep->muted);
-    assert_int_equal(rep->ladder, RGUARD_LADDER_CONTAINED);
+    assert_true(rep->node.dead);
+    assert_true(rep->node.muted);
+    assert_int_equal(rep->node.ladder, RGUARD_LADDER_CONTAINED);
     assert_true(fake_channel_datagram(&n->s.net, 2, datagram, sizeof datagram) > 0);
     assert_true(fake_channel_datagram(&n->s.net, 3, datagram, sizeof datagram) > 0);
     assert_int_equal(append(n, bytes, &second), RAFT_IOERR);
-    assert_int_equal(rep->io.truncate(&rep->io, 1), RAFT_IOERR);
+    assert_int_equal(rep->libraft.io.truncate(&rep->libraft.io, 1), RAFT_IOERR);
     send_message(n, &vote);
     assert_int_equal(n->s.net.n_frames, 0);
 }
@@ -542,9 +516,9 @@ static void test_muted_appends_nothing(void **state)
     struct raft_io_append req;
     uint8_t bytes[BYTES];
     fill(bytes);
-    n->s.rep.muted = true;
+    n->s.rep.node.muted = true;
     assert_int_equal(append(n, bytes, &req), RAFT_IOERR);
-    assert_int_equal(rguard_wal_last_index(n->s.rep.wal), 0);
+    assert_int_equal(rguard_wal_last_index(n->s.rep.node.wal), 0);
     assert_int_equal(n->append_calls, 0);
 }
 
@@ -593,8 +567,9 @@ static void append_apart(void *user)
     uint8_t bytes[BYTES];
     fill(bytes);
     struct raft_entry entry = {.term = TERM, .type = RAFT_COMMAND, .buf = {bytes, BYTES}};
-    n->s.raft.log.offset = rguard_wal_last_index(n->s.rep.wal) + 1 + (uint64_t)a->shift;
-    _exit(n->s.rep.io.append(&n->s.rep.io, &req, &entry, 1, on_appended) == 0 ? 0 : 1);
+    n->s.raft.log.offset = rguard_wal_last_index(n->s.rep.node.wal) + 1 + (uint64_t)a->shift;
+    _exit(n->s.rep.libraft.io.append(&n->s.rep.libraft.io, &req, &entry, 1, on_appended) == 0 ? 0
+                                                                                              : 1);
 }
 
 /* An entry goes to the index that libraft gave it, or nowhere: shifted by one it would still match
@@ -623,7 +598,7 @@ static void receive(struct node *n, uint64_t peer, bool flip)
                              .append_entries = {TERM, 0, 0, 0, &entry, 1}};
     assert_int_equal(rguard__rpc_encode(&out, &m, 0, 1), 0);
     out.bytes[out.len - 1] ^= flip ? 1 : 0;
-    rguard__io_frame(&n->s.rep, peer, RAFT_IO_APPEND_ENTRIES, out.bytes, out.len);
+    rguard__on_frame(&n->s.rep, peer, RAFT_IO_APPEND_ENTRIES, out.bytes, out.len);
     free(out.bytes);
 }
 
@@ -636,7 +611,7 @@ static void test_delivery(void **state)
     assert_int_equal(n->s.got[0].server_id, 2);
     assert_string_equal(n->s.got[0].server_address, "127.0.0.1:9002");
     assert_int_equal(n->s.got[0].append_entries.n_entries, 1);
-    assert_int_equal(n->s.rep.cures.matched_index, 1); /* the cures have seen it */
+    assert_int_equal(n->s.rep.libraft.matched_index, 1); /* the cures have seen it */
 }
 
 /* D12, at the follower: dropped and counted before libraft sees it. */
@@ -645,8 +620,8 @@ static void test_damage_on_arrival(void **state)
     struct node *n = *state;
     receive(n, 2, true);
     assert_int_equal(n->s.n_got, 0);
-    assert_int_equal(n->s.rep.bad_envelopes, 1);
-    assert_int_equal(n->s.rep.cures.matched_index, 0); /* and nothing was matched */
+    assert_int_equal(n->s.rep.peers.bad_envelopes, 1);
+    assert_int_equal(n->s.rep.libraft.matched_index, 0); /* and nothing was matched */
     switch_off("envelope");
     receive(n, 2, true);
     assert_int_equal(n->s.n_got, 1);
@@ -657,18 +632,18 @@ static void test_what_is_not_delivered(void **state)
 {
     struct node *n = *state;
     struct rguard_replica *rep = &n->s.rep;
-    rep->muted = true;
+    rep->node.muted = true;
     receive(n, 2, false);
-    rep->muted = false;
-    rep->dead = true;
+    rep->node.muted = false;
+    rep->node.dead = true;
     receive(n, 2, false);
-    rep->dead = false;
-    rep->started = false;
+    rep->node.dead = false;
+    rep->node.started = false;
     receive(n, 2, false);
-    rep->started = true;
+    rep->node.started = true;
     receive(n, 77, false);
     for (unsigned type = 0; type < 20; type++) {
-        rguard__io_frame(rep, 2, (uint16_t)type, (const uint8_t *)"garbage", 7);
+        rguard__on_frame(rep, 2, (uint16_t)type, (const uint8_t *)"garbage", 7);
     }
     assert_int_equal(n->s.n_got, 0);
     receive(n, 2, false);
@@ -681,15 +656,15 @@ static void test_votes_for_a_replica_on_probation(void **state)
     struct node *n = *state;
     struct raft_message m = {.type = RAFT_IO_REQUEST_VOTE_RESULT,
                              .request_vote_result = {.term = TERM, .vote_granted = true}};
-    n->s.rep.ladder = RGUARD_LADDER_PROBATION;
-    rguard__io_deliver(&n->s.rep, &m);
+    n->s.rep.node.ladder = RGUARD_LADDER_PROBATION;
+    rguard__deliver(&n->s.rep, &m);
     assert_int_equal(n->s.n_got, 0);
     m.request_vote_result.vote_granted = false;
-    rguard__io_deliver(&n->s.rep, &m);
+    rguard__deliver(&n->s.rep, &m);
     assert_int_equal(n->s.n_got, 1);
-    n->s.rep.ladder = RGUARD_LADDER_SERVING;
+    n->s.rep.node.ladder = RGUARD_LADDER_SERVING;
     m.request_vote_result.vote_granted = true;
-    rguard__io_deliver(&n->s.rep, &m);
+    rguard__deliver(&n->s.rep, &m);
     assert_int_equal(n->s.n_got, 2);
 }
 
@@ -710,7 +685,7 @@ static struct loaded load(struct node *n)
     struct loaded l;
     struct raft_snapshot *snapshot = NULL;
     struct raft_entry *entries = NULL;
-    struct raft_io *io = &n->s.rep.io;
+    struct raft_io *io = &n->s.rep.libraft.io;
     l.rv = io->load(io, &l.term, &l.vote, &snapshot, &l.start, &entries, &l.n);
     if (l.rv == 0) {
         l.type = l.n > 0 ? entries[0].type : 0;
@@ -726,7 +701,7 @@ static struct loaded load(struct node *n)
 static void test_bootstrap_once(void **state)
 {
     struct node *n = *state;
-    struct raft_io *io = &n->s.rep.io;
+    struct raft_io *io = &n->s.rep.libraft.io;
     assert_int_equal(io->bootstrap(io, &n->s.raft.configuration), 0);
     assert_int_equal(io->bootstrap(io, &n->s.raft.configuration), RAFT_CANTBOOTSTRAP);
     struct loaded l = load(n);
@@ -738,20 +713,20 @@ static void test_bootstrap_once(void **state)
     assert_int_equal(l.type, RAFT_CHANGE);
     io->set_term(io, 1);
     io->set_vote(io, 3);
-    assert_int_equal(rguard__io_meta_flush(&n->s.rep), 0);
-    rguard_wal_close(n->s.rep.wal);
-    open_log(n);
-    n->s.rep.meta_vote = 0;
+    assert_int_equal(rguard__store_vote(&n->s.rep), 0);
+    rguard_wal_close(n->s.rep.node.wal);
+    shell_open(&n->s, n->dir, NULL);
+    n->s.rep.storage.vote = 0;
     l = load(n);
     assert_int_equal(l.vote, 3);
-    assert_int_equal(n->s.rep.meta_vote, 3); /* remembered over the restart */
+    assert_int_equal(n->s.rep.storage.vote, 3); /* remembered over the restart */
     assert_int_equal(io->set_vote(io, 2), RAFT_INVALID);
 }
 
 static int bootstrap_after(struct node *n, uint64_t term, uint64_t vote)
 {
-    assert_int_equal(rguard_wal_meta_set(n->s.rep.wal, term, vote), 0);
-    return n->s.rep.io.bootstrap(&n->s.rep.io, &n->s.raft.configuration);
+    assert_int_equal(rguard_wal_meta_set(n->s.rep.node.wal, term, vote), 0);
+    return n->s.rep.libraft.io.bootstrap(&n->s.rep.libraft.io, &n->s.raft.configuration);
 }
 
 /* Killed between term 1 and the first entry: no vote, no entry, nobody was told anything. */
@@ -770,14 +745,14 @@ static void test_bootstrap_of_a_node_that_voted(void **state)
 {
     struct node *n = *state;
     assert_int_equal(bootstrap_after(n, 1, 2), RAFT_CANTBOOTSTRAP);
-    assert_int_equal(rguard_wal_last_index(n->s.rep.wal), 0);
+    assert_int_equal(rguard_wal_last_index(n->s.rep.node.wal), 0);
 }
 
 static void test_bootstrap_of_a_later_term(void **state)
 {
     struct node *n = *state;
     assert_int_equal(bootstrap_after(n, 2, 0), RAFT_CANTBOOTSTRAP);
-    assert_int_equal(rguard_wal_last_index(n->s.rep.wal), 0);
+    assert_int_equal(rguard_wal_last_index(n->s.rep.node.wal), 0);
 }
 
 /* Damaged before it was written, so that the log's own checksum is right. */
@@ -789,8 +764,8 @@ static void test_damaged_command_in_the_log(void **state)
     bytes[BYTES - 1] ^= 1;
     struct rguard_wal_record rec = {
         .index = 1, .term = 1, .type = RAFT_COMMAND, .len = BYTES, .data = bytes};
-    assert_int_equal(rguard_wal_append(n->s.rep.wal, &rec, 1, NULL, NULL), 0);
-    assert_int_equal(rguard_wal_flush(n->s.rep.wal), 0);
+    assert_int_equal(rguard_wal_append(n->s.rep.node.wal, &rec, 1, NULL, NULL), 0);
+    assert_int_equal(rguard_wal_flush(n->s.rep.node.wal), 0);
     assert_int_equal(load(n).rv, RAFT_CORRUPT);
     switch_off("envelope");
     assert_int_equal(load(n).rv, 0);

@@ -23,7 +23,7 @@ static void applied(struct shell *s, uint64_t index, bool command)
 {
     s->raft.last_applied = index;
     if (command) {
-        s->rep.digests[index % RGUARD_DIGEST_RING] =
+        s->rep.apply.digests.ring[index % RGUARD_DIGEST_RING] =
             (struct rguard_digest_at){index, digest_of(index)};
     }
 }
@@ -32,14 +32,13 @@ static void applied(struct shell *s, uint64_t index, bool command)
 static void on_probation(struct shell *s, unsigned n)
 {
     shell_init(s, 1, n);
-    s->rep.digests = calloc(RGUARD_DIGEST_RING, sizeof *s->rep.digests);
-    s->rep.engine.digest = any_digest;
+    s->rep.apply.engine.digest = any_digest;
     for (uint64_t i = 1; i <= 10; i++) {
         applied(s, i, true);
     }
     shell_follow(s, n > 1 ? 2 : 1, 2);
-    s->rep.ladder = RGUARD_LADDER_PROBATION;
-    rguard__probation_begin(&s->rep);
+    s->rep.node.ladder = RGUARD_LADDER_PROBATION;
+    rguard__probation_begin(&s->rep.peers);
 }
 
 static void answer_from(struct shell *s, uint64_t peer, uint64_t index, uint64_t digest,
@@ -47,12 +46,12 @@ static void answer_from(struct shell *s, uint64_t peer, uint64_t index, uint64_t
 {
     uint8_t body[24];
     rguard__put64(rguard__put64(rguard__put64(body, index), digest), known);
-    rguard__probation_frame(&s->rep, peer, RGUARD_FRAME_DIGEST, body, sizeof body);
+    rguard__on_frame(&s->rep, peer, RGUARD_FRAME_DIGEST, body, sizeof body);
 }
 
 static bool over(const struct shell *s)
 {
-    return s->rep.ladder == RGUARD_LADDER_SERVING;
+    return s->rep.node.ladder == RGUARD_LADDER_SERVING;
 }
 
 static void test_asks_everybody_from_the_loop(void **state)
@@ -63,7 +62,7 @@ static void test_asks_everybody_from_the_loop(void **state)
     assert_int_equal(s.net.n_frames, 0); /* begin is called inside libraft */
     assert_true(s.net.armed[RGUARD_TIMER_PROBE]);
     assert_int_equal(s.net.due_ms[RGUARD_TIMER_PROBE], s.net.now_ms);
-    rguard__probation_ask(&s.rep);
+    rguard__probe(&s.rep);
     assert_int_equal(s.net.n_frames, 2);
     for (unsigned i = 0; i < 2; i++) {
         assert_int_equal(s.net.frames[i].to, 2 + i);
@@ -71,7 +70,7 @@ static void test_asks_everybody_from_the_loop(void **state)
         assert_int_equal(s.net.frames[i].len, 8);
         assert_int_equal(rguard__get64(s.net.frames[i].body), 10);
     }
-    assert_int_equal(s.net.due_ms[RGUARD_TIMER_PROBE], s.net.now_ms + s.rep.opt.heartbeat_ms);
+    assert_int_equal(s.net.due_ms[RGUARD_TIMER_PROBE], s.net.now_ms + s.rep.node.opt.heartbeat_ms);
     shell_fini(&s);
 }
 
@@ -80,7 +79,7 @@ static void test_one_of_three_is_enough(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 3);
-    rguard__probation_ask(&s.rep);
+    rguard__probe(&s.rep);
     answer_from(&s, 3, 10, digest_of(10), 1);
     assert_true(over(&s));
     assert_false(s.net.armed[RGUARD_TIMER_PROBE]);
@@ -92,7 +91,7 @@ static void test_two_of_five(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 5);
-    rguard__probation_ask(&s.rep);
+    rguard__probe(&s.rep);
     assert_int_equal(s.net.n_frames, 4);
     answer_from(&s, 3, 10, digest_of(10), 1);
     assert_false(over(&s));
@@ -110,7 +109,7 @@ static void test_alone(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 1);
-    rguard__probation_ask(&s.rep);
+    rguard__probe(&s.rep);
     assert_true(over(&s));
     assert_int_equal(s.net.n_frames, 0);
     shell_fini(&s);
@@ -123,7 +122,7 @@ static void test_what_does_not_count(void **state)
     uint8_t body[64] = {0};
     (void)state;
     on_probation(&s, 3);
-    rguard__probation_ask(&s.rep);
+    rguard__probe(&s.rep);
     answer_from(&s, 2, 9, digest_of(9), 0);
     answer_from(&s, 2, 10, digest_of(10), 2);
     answer_from(&s, 2, 9, digest_of(9), 1);
@@ -132,10 +131,10 @@ static void test_what_does_not_count(void **state)
     rguard__put64(rguard__put64(rguard__put64(body, 10), digest_of(10)), 1);
     for (size_t len = 0; len < sizeof body; len++) {
         if (len != 24) {
-            rguard__probation_frame(&s.rep, 2, RGUARD_FRAME_DIGEST, body, len);
+            rguard__on_frame(&s.rep, 2, RGUARD_FRAME_DIGEST, body, len);
         }
         if (len != 8) {
-            rguard__probation_frame(&s.rep, 2, RGUARD_FRAME_DIGEST_ASK, body, len);
+            rguard__on_frame(&s.rep, 2, RGUARD_FRAME_DIGEST_ASK, body, len);
         }
     }
     assert_false(over(&s));
@@ -151,11 +150,11 @@ static void test_peers_forget(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 3);
-    rguard__probation_ask(&s.rep);
+    rguard__probe(&s.rep);
     answer_from(&s, 2, 10, 0, 0);
     assert_false(over(&s));
     applied(&s, 12, true);
-    rguard__probation_ask(&s.rep);
+    rguard__probe(&s.rep);
     assert_int_equal(rguard__get64(s.net.frames[s.net.n_frames - 1].body), 12);
     answer_from(&s, 2, 12, digest_of(12), 1);
     assert_true(over(&s));
@@ -167,10 +166,10 @@ static void test_one_forgets_the_others_count(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 5);
-    rguard__probation_ask(&s.rep);
+    rguard__probe(&s.rep);
     answer_from(&s, 3, 10, digest_of(10), 1);
     answer_from(&s, 2, 10, 0, 0);
-    rguard__probation_ask(&s.rep); /* there is no newer entry */
+    rguard__probe(&s.rep); /* there is no newer entry */
     assert_false(over(&s));
     answer_from(&s, 4, 10, digest_of(10), 1);
     assert_true(over(&s));
@@ -180,7 +179,7 @@ static void test_one_forgets_the_others_count(void **state)
 static void ask_again(void *user)
 {
     struct shell *s = user;
-    rguard__probation_ask(&s->rep);
+    rguard__probe(&s->rep);
 }
 
 /* The peer was sent a snapshot of more than this replica has applied, and its log is too short to lead. A
@@ -191,16 +190,16 @@ static void test_nothing_in_common_and_nobody_leads(void **state)
     char text[1024];
     (void)state;
     on_probation(&s, 3);
-    rguard__probation_ask(&s.rep);
+    rguard__probe(&s.rep);
     answer_from(&s, 2, 10, 0, 0);
-    rguard__probation_ask(&s.rep);
-    s.net.now_ms += 3 * s.rep.opt.election_ms;
-    rguard__probation_ask(&s.rep);
+    rguard__probe(&s.rep);
+    s.net.now_ms += 3 * s.rep.node.opt.election_ms;
+    rguard__probe(&s.rep);
     answer_from(&s, 2, 10, 0, 0);
     assert_true(died_of(forked(ask_again, &s, text, sizeof text), SIGABRT));
     assert_non_null(strstr(text, "nothing that can be compared"));
-    s.rep.outvoted = true;
-    rguard__probation_ask(&s.rep);
+    s.rep.peers.probation.outvoted = true;
+    rguard__probe(&s.rep);
     assert_false(over(&s));
     shell_fini(&s);
 }
@@ -212,12 +211,12 @@ static void test_older_index_when_nobody_leads(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 3);
-    rguard__probation_ask(&s.rep);
-    s.net.now_ms += 3 * s.rep.opt.election_ms - 1;
+    rguard__probe(&s.rep);
+    s.net.now_ms += 3 * s.rep.node.opt.election_ms - 1;
     answer_from(&s, 2, 9, digest_of(9), 1);
     assert_false(over(&s));
-    s.rep.cures.leader_heard_ms = s.net.now_ms;
-    s.net.now_ms += 3 * s.rep.opt.election_ms - 1;
+    s.rep.libraft.leader_heard_ms = s.net.now_ms;
+    s.net.now_ms += 3 * s.rep.node.opt.election_ms - 1;
     answer_from(&s, 2, 9, digest_of(9), 1);
     assert_false(over(&s));
     s.net.now_ms++;
@@ -239,28 +238,20 @@ static void disagree(void *user)
 static void test_disagreement_ends_the_process(void **state)
 {
     struct shell s;
-    char text[1024], dir[] = "/tmp/rguard-probation-XXXXXX", command[128];
-    const struct rguard_wal_options options = {.size = sizeof options, .backend = "sync"};
-    struct rguard_wal_report report = {.size = sizeof report};
+    char text[1024], dir[128];
     (void)state;
     on_probation(&s, 5);
-    assert_non_null(mkdtemp(dir));
-    assert_int_equal(rguard_wal_open(dir, &options, &s.rep.wal, &report), 0);
-    assert_int_equal(rguard__disk_open(dir, "sync", &s.rep.disk), 0);
-    snprintf(command, sizeof command, "touch %s/snapshot-%020d-%020d", dir, 8, 2);
-    assert_int_equal(system(command), 0);
-    rguard__probation_ask(&s.rep);
+    sh_make_dir(dir, sizeof dir);
+    shell_open(&s, dir, "sync");
+    assert_int_equal(sh_run("touch %s/snapshot-%020d-%020d", dir, 8, 2), 0);
+    rguard__probe(&s.rep);
     answer_from(&s, 3, 10, digest_of(10), 1);
     assert_true(died_of(forked(disagree, &s, text, sizeof text), SIGABRT));
     assert_non_null(strstr(text, "diverged"));
     assert_non_null(strstr(text, "the process ends"));
-    snprintf(command, sizeof command, "! ls %s/snapshot-*  2>&-", dir);
-    assert_int_equal(system(command), 0);
-    rguard_wal_close(s.rep.wal);
-    s.rep.disk->ops->destroy(s.rep.disk);
-    snprintf(command, sizeof command, "rm -r %s", dir);
-    assert_int_equal(system(command), 0);
+    assert_int_equal(sh_count_names(dir, "snapshot-"), 0);
     shell_fini(&s);
+    assert_int_equal(sh_remove_dir(dir), 0);
 }
 
 /* The next process would come to the same state. It does not lead until somebody agrees. */
@@ -269,15 +260,15 @@ static void test_made_anew_and_still_outvoted(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 3);
-    s.rep.outvoted = true;
-    rguard__probation_ask(&s.rep);
+    s.rep.peers.probation.outvoted = true;
+    rguard__probe(&s.rep);
     answer_from(&s, 2, 10, digest_of(10) ^ 1, 1);
     answer_from(&s, 3, 10, digest_of(10) ^ 1, 1);
     assert_false(over(&s));
     assert_non_null(strstr(s.log, "this replica does not lead"));
     answer_from(&s, 3, 10, digest_of(10), 1); /* it has been made anew as well */
     assert_true(over(&s));
-    assert_false(s.rep.outvoted);
+    assert_false(s.rep.peers.probation.outvoted);
     shell_fini(&s);
 }
 
@@ -287,11 +278,11 @@ static void test_outvoted_and_right_again(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 3);
-    s.rep.outvoted = true;
-    rguard__probation_ask(&s.rep);
+    s.rep.peers.probation.outvoted = true;
+    rguard__probe(&s.rep);
     answer_from(&s, 2, 10, digest_of(10) ^ 1, 1);
     applied(&s, 12, true);
-    rguard__probation_ask(&s.rep);
+    rguard__probe(&s.rep);
     answer_from(&s, 2, 12, digest_of(12), 1);
     assert_true(over(&s));
     shell_fini(&s);
@@ -309,11 +300,11 @@ static void test_peer_is_too_old(void **state)
     char text[1024];
     (void)state;
     on_probation(&s, 3);
-    rguard__probation_ask(&s.rep);
-    s.rep.digests[5] = (struct rguard_digest_at){0, 0};
-    s.net.now_ms += 3 * s.rep.opt.election_ms;
+    rguard__probe(&s.rep);
+    s.rep.apply.digests.ring[5] = (struct rguard_digest_at){0, 0};
+    s.net.now_ms += 3 * s.rep.node.opt.election_ms;
     assert_true(died_of(forked(hear_of_entry_5, &s, text, sizeof text), SIGABRT));
-    s.rep.outvoted = true; /* the next process would lead, with the same state */
+    s.rep.peers.probation.outvoted = true; /* the next process would lead, with the same state */
     assert_int_equal(forked(hear_of_entry_5, &s, text, sizeof text), 0);
     shell_fini(&s);
 }
@@ -323,7 +314,7 @@ static void test_disagreement_outside_probation_is_somebody_elses(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 3);
-    rguard__probation_ask(&s.rep);
+    rguard__probe(&s.rep);
     answer_from(&s, 2, 10, digest_of(10), 1);
     assert_true(over(&s));
     answer_from(&s, 3, 10, digest_of(10) ^ 1, 1); /* late; its own probation will tell it */
@@ -334,7 +325,7 @@ static void test_disagreement_outside_probation_is_somebody_elses(void **state)
 static uint64_t asked_about(struct shell *s)
 {
     fake_channel_drain(&s->net, 0);
-    rguard__probation_ask(&s->rep);
+    rguard__probe(&s->rep);
     assert_true(s->net.n_frames > 0);
     return rguard__get64(s->net.frames[0].body);
 }
@@ -383,19 +374,19 @@ static void test_every_entry_has_a_digest(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 3);
-    s.rep.digest = 77;
-    s.rep.digest_index = 0; /* as after a snapshot: nobody knows what lies before */
+    s.rep.apply.digests.present = 77;
+    s.rep.apply.digests.index = 0; /* as after a snapshot: nobody knows what lies before */
     s.raft.last_applied = 20;
-    rguard__digest_note(&s.rep);
-    assert_null(rguard__digest_at(&s.rep, 19));
-    uint64_t before = rguard__digest_at(&s.rep, 20)->digest;
+    rguard__digest_settle(&s.rep.apply);
+    assert_null(rguard__digest_at(&s.rep.apply.digests, 19));
+    uint64_t before = rguard__digest_at(&s.rep.apply.digests, 20)->digest;
     s.raft.last_applied = 24;
-    rguard__digest_note(&s.rep);
+    rguard__digest_settle(&s.rep.apply);
     for (uint64_t i = 21; i < 24; i++) {
-        assert_non_null(rguard__digest_at(&s.rep, i));
-        assert_int_equal(rguard__digest_at(&s.rep, i)->digest, before);
+        assert_non_null(rguard__digest_at(&s.rep.apply.digests, i));
+        assert_int_equal(rguard__digest_at(&s.rep.apply.digests, i)->digest, before);
     }
-    assert_non_null(rguard__digest_at(&s.rep, 24));
+    assert_non_null(rguard__digest_at(&s.rep.apply.digests, 24));
     shell_fini(&s);
 }
 
@@ -404,8 +395,8 @@ static void test_without_a_digest(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 3);
-    s.rep.engine.digest = NULL;
-    rguard__probation_ask(&s.rep);
+    s.rep.apply.engine.digest = NULL;
+    rguard__probe(&s.rep);
     assert_true(over(&s));
     assert_non_null(strstr(s.log, "without a comparison"));
     shell_fini(&s);
@@ -416,11 +407,11 @@ static void test_stays_silent_when_not_asked_for(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 3);
-    s.rep.ladder = RGUARD_LADDER_SERVING;
-    rguard__probation_ask(&s.rep); /* a timer that was late */
-    s.rep.ladder = RGUARD_LADDER_PROBATION;
-    s.rep.closing = true;
-    rguard__probation_ask(&s.rep);
+    s.rep.node.ladder = RGUARD_LADDER_SERVING;
+    rguard__probe(&s.rep); /* a timer that was late */
+    s.rep.node.ladder = RGUARD_LADDER_PROBATION;
+    s.rep.node.closing = true;
+    rguard__probe(&s.rep);
     assert_int_equal(s.net.n_frames, 0);
     shell_fini(&s);
 }
@@ -432,7 +423,7 @@ static const struct fake_frame *reply(struct shell *s, uint64_t index)
     uint8_t body[8];
     fake_channel_drain(&s->net, 0);
     rguard__put64(body, index);
-    rguard__probation_frame(&s->rep, 3, RGUARD_FRAME_DIGEST_ASK, body, sizeof body);
+    rguard__on_frame(&s->rep, 3, RGUARD_FRAME_DIGEST_ASK, body, sizeof body);
     assert_int_equal(s->net.n_frames, 1);
     assert_int_equal(s->net.frames[0].to, 3);
     assert_int_equal(s->net.frames[0].type, RGUARD_FRAME_DIGEST);
@@ -452,7 +443,7 @@ static void ask(struct shell *s, uint64_t peer, uint64_t index)
 {
     uint8_t body[8];
     rguard__put64(body, index);
-    rguard__probation_frame(&s->rep, peer, RGUARD_FRAME_DIGEST_ASK, body, sizeof body);
+    rguard__on_frame(&s->rep, peer, RGUARD_FRAME_DIGEST_ASK, body, sizeof body);
 }
 
 /* What is not applied yet is answered when it is; only the last question of a peer counts. */
@@ -461,7 +452,7 @@ static void test_answers_later_what_it_does_not_know_yet(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 3);
-    s.rep.ladder = RGUARD_LADDER_SERVING;
+    s.rep.node.ladder = RGUARD_LADDER_SERVING;
     fake_channel_drain(&s.net, 0);
     ask(&s, 3, UINT64_MAX);
     ask(&s, 3, 12);
@@ -470,17 +461,18 @@ static void test_answers_later_what_it_does_not_know_yet(void **state)
     assert_int_equal(rguard__get64(s.net.frames[2].body), 10);
     assert_int_equal(rguard__get64(s.net.frames[2].body + 8), digest_of(10));
     fake_channel_drain(&s.net, 0);
-    rguard__probation_settle(&s.rep);
+    rguard__witness_settle(&s.rep.peers);
     assert_int_equal(s.net.n_frames, 0);
     s.raft.last_applied = 11;
-    s.rep.digests[11 % RGUARD_DIGEST_RING] = (struct rguard_digest_at){11, digest_of(11)};
-    rguard__probation_settle(&s.rep);
+    s.rep.apply.digests.ring[11 % RGUARD_DIGEST_RING] =
+        (struct rguard_digest_at){11, digest_of(11)};
+    rguard__witness_settle(&s.rep.peers);
     assert_int_equal(s.net.n_frames, 1);
     assert_int_equal(s.net.frames[0].to, 2);
     assert_int_equal(rguard__get64(s.net.frames[0].body + 8), digest_of(11));
     s.raft.last_applied = 12; /* a barrier: it has no digest */
-    rguard__probation_settle(&s.rep);
-    rguard__probation_settle(&s.rep);
+    rguard__witness_settle(&s.rep.peers);
+    rguard__witness_settle(&s.rep.peers);
     assert_int_equal(s.net.n_frames, 2);
     assert_int_equal(s.net.frames[1].to, 3);
     assert_int_equal(rguard__get64(s.net.frames[1].body + 16), 0);
@@ -492,13 +484,13 @@ static void test_answers_what_it_knows(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 3);
-    s.rep.ladder = RGUARD_LADDER_SERVING;
+    s.rep.node.ladder = RGUARD_LADDER_SERVING;
     assert_reply(&s, 10, true);
     assert_reply(&s, 1, true);
     assert_reply(&s, 0, false);
-    s.rep.ladder = RGUARD_LADDER_PROBATION; /* testifies too */
+    s.rep.node.ladder = RGUARD_LADDER_PROBATION; /* testifies too */
     assert_reply(&s, 10, true);
-    s.rep.muted = true; /* says nothing at all */
+    s.rep.node.muted = true; /* says nothing at all */
     fake_channel_drain(&s.net, 0);
     ask(&s, 3, 10);
     assert_int_equal(s.net.n_frames, 0);

@@ -107,8 +107,8 @@ static void append(struct node *n, uint64_t index, bool stored)
     const struct rguard_wal_record r = {
         .index = index, .term = TERM, .type = e->type, .len = BYTES, .data = n->bytes[index]};
     if (stored) {
-        assert_int_equal(rguard_wal_append(n->s.rep.wal, &r, 1, NULL, NULL), 0);
-        assert_int_equal(rguard_wal_flush(n->s.rep.wal), 0);
+        assert_int_equal(rguard_wal_append(n->s.rep.node.wal, &r, 1, NULL, NULL), 0);
+        assert_int_equal(rguard_wal_flush(n->s.rep.node.wal), 0);
     }
 }
 
@@ -125,43 +125,39 @@ static void open_window(struct node *n)
 {
     const struct rguard_window_options window = {
         .size = sizeof window, .arenas = &n->arena, .n_arenas = 1};
-    assert_int_equal(rguard_window_create(&window, &n->s.rep.window), 0);
+    assert_int_equal(rguard_window_create(&window, &n->s.rep.apply.window), 0);
 }
 
 /* A follower that has applied ENTRIES; the one after them is in the log. */
 static int setup_sealed(void **state, int seal)
 {
     struct node *n = calloc(1, sizeof *n);
-    const struct rguard_wal_options wal = {.size = sizeof wal, .backend = "sync"};
     const struct rguard_arena_options arena = {.size = sizeof arena,
                                                .name = "sum",
                                                .bytes = 65536,
                                                .slots = RGUARD_SLOTS_PACKED,
                                                .seal = seal};
-    struct rguard_wal_report report = {.size = sizeof report};
     rguard_replica *rep = &n->s.rep;
     *state = n;
-    snprintf(n->dir, sizeof n->dir, "/tmp/rguard-reload-XXXXXX");
-    if (mkdtemp(n->dir) == NULL || rguard_arena_create(&arena, &n->arena) != 0) {
+    sh_make_dir(n->dir, sizeof n->dir);
+    if (rguard_arena_create(&arena, &n->arena) != 0) {
         return -1;
     }
     shell_init(&n->s, 1, 3);
     rguard__io_init(rep);
-    rep->io.data = &n->s; /* what libraft would receive is caught there */
-    rep->opt.policy = RGUARD_POLICY_REWIND;
-    rep->opt.snapshot_trailing = 1;
-    rep->digests = calloc(RGUARD_DIGEST_RING, sizeof *rep->digests);
-    rep->engine = (struct rguard_engine){.size = sizeof rep->engine,
-                                         .user = n,
-                                         .apply = engine_apply,
-                                         .restore = engine_restore,
-                                         .digest = engine_digest,
-                                         .arenas = &n->arena,
-                                         .n_arenas = 1};
+    rep->libraft.io.data = &n->s; /* what libraft would receive is caught there */
+    rep->node.opt.policy = RGUARD_POLICY_REWIND;
+    rep->node.opt.snapshot_trailing = 1;
+    rep->apply.engine = (struct rguard_engine){.size = sizeof rep->apply.engine,
+                                               .user = n,
+                                               .apply = engine_apply,
+                                               .restore = engine_restore,
+                                               .digest = engine_digest,
+                                               .arenas = &n->arena,
+                                               .n_arenas = 1};
     assert_int_equal(engine_restore(n, NULL, 0), 0);
-    assert_int_equal(rguard_wal_open(n->dir, &wal, &rep->wal, &report), 0);
-    assert_int_equal(rguard__disk_open(n->dir, "sync", &rep->disk), 0);
-    assert_int_equal(rguard__handover_open(rep), 0);
+    shell_open(&n->s, n->dir, "sync");
+    assert_int_equal(rguard__hook_violations(rep), 0);
     open_window(n);
     rguard__fsm_init(rep);
     shell_follow(&n->s, 2, TERM);
@@ -190,14 +186,10 @@ static int setup_audited(void **state)
 static int teardown(void **state)
 {
     struct node *n = *state;
-    char command[160];
-    rguard_wal_close(n->s.rep.wal);
-    rguard_window_destroy(n->s.rep.window);
-    n->s.rep.disk->ops->destroy(n->s.rep.disk);
+    rguard_window_destroy(n->s.rep.apply.window);
     shell_fini(&n->s);
     rguard_arena_destroy(n->arena);
-    snprintf(command, sizeof command, "rm -rf '%s'", n->dir);
-    int rv = system(command);
+    int rv = sh_remove_dir(n->dir);
     free(n);
     return rv;
 }
@@ -218,7 +210,7 @@ static void put_snapshot(struct node *n, uint64_t index, uint64_t sum)
                                     .configuration_index = 1,
                                     .bufs = &buf,
                                     .n_bufs = 1};
-    assert_int_equal(rguard__snapshot_put(&n->s.rep.io, 1, &req, &s, on_put), 0);
+    assert_int_equal(rguard__snapshot_put(&n->s.rep.libraft.io, 1, &req, &s, on_put), 0);
     fake_channel_run(&n->s.net);
     assert_int_equal(status, 0);
 }
@@ -233,10 +225,11 @@ static void damage(struct node *n)
 
 static void is_healed(struct node *n, uint64_t reloads)
 {
-    const struct rguard_digest_at *d = rguard__digest_at(&n->s.rep, n->s.raft.last_applied);
+    const struct rguard_digest_at *d =
+        rguard__digest_at(&n->s.rep.apply.digests, n->s.raft.last_applied);
     assert_int_equal(*n->sum, sum_of(n->s.raft.last_applied));
-    assert_int_equal(n->s.rep.ladder, RGUARD_LADDER_PROBATION);
-    assert_int_equal(n->s.rep.reloads, reloads);
+    assert_int_equal(n->s.rep.node.ladder, RGUARD_LADDER_PROBATION);
+    assert_int_equal(n->s.rep.recovery.reloads, reloads);
     assert_non_null(d);
     assert_int_equal(d->digest, *n->sum);
 }
@@ -248,14 +241,14 @@ static void test_from_the_log(void **state)
 {
     struct node *n = *state;
     damage(n);
-    assert_true(n->s.rep.muted);
-    assert_int_equal(n->s.rep.ladder, RGUARD_LADDER_CONTAINED);
+    assert_true(n->s.rep.node.muted);
+    assert_int_equal(n->s.rep.node.ladder, RGUARD_LADDER_CONTAINED);
     assert_int_equal(rguard_replica_read(&n->s.rep, NULL, NULL), RGUARD_ESTATE);
     rguard__heal(&n->s.rep);
     is_healed(n, 1);
     rguard__heal(&n->s.rep); /* nothing is left to heal */
     is_healed(n, 1);
-    assert_int_equal(rguard__digest_at(&n->s.rep, BARRIER)->digest, sum_of(BARRIER));
+    assert_int_equal(rguard__digest_at(&n->s.rep.apply.digests, BARRIER)->digest, sum_of(BARRIER));
 }
 
 static void test_before_the_next_apply(void **state)
@@ -281,11 +274,11 @@ static void test_found_while_settling(void **state)
                                         .type = RAFT_COMMAND,
                                         .len = BYTES,
                                         .data = n->bytes[1]};
-    assert_int_equal(rguard_wal_append(n->s.rep.wal, &r, 1, damage_when_durable, n), 0);
-    n->s.rep.turn_depth = 0;
+    assert_int_equal(rguard_wal_append(n->s.rep.node.wal, &r, 1, damage_when_durable, n), 0);
+    n->s.rep.turn.depth = 0;
     rguard__turn_begin(&n->s.rep);
     rguard__turn_end(&n->s.rep);
-    n->s.rep.turn_depth = 1;
+    n->s.rep.turn.depth = 1;
     is_healed(n, 1);
 }
 
@@ -307,22 +300,22 @@ static void test_after_a_divergence(void **state)
     struct node *n = *state;
     struct raft_snapshot *left;
     put_snapshot(n, 8, 2000 + sum_of(8));
-    n->s.rep.diverged = true;
+    n->s.rep.recovery.diverged = true;
     damage(n);
     rguard__heal(&n->s.rep);
     is_healed(n, 1);
-    assert_false(n->s.rep.diverged);
-    assert_int_equal(rguard__snapshot_load(&n->s.rep, &left), 0);
+    assert_false(n->s.rep.recovery.diverged);
+    assert_int_equal(rguard__snapshot_load(&n->s.rep.storage, &left), 0);
     assert_null(left);
     put_snapshot(n, 3, 1000 + sum_of(3));
     put_snapshot(n, 8, 2000 + sum_of(8)); /* with two of them, the log loses its beginning */
-    assert_int_equal(rguard_wal_first_index(n->s.rep.wal), 3);
-    n->s.rep.ladder = RGUARD_LADDER_SERVING;
-    n->s.rep.diverged = true;
+    assert_int_equal(rguard_wal_first_index(n->s.rep.node.wal), 3);
+    n->s.rep.node.ladder = RGUARD_LADDER_SERVING;
+    n->s.rep.recovery.diverged = true;
     damage(n);
     rguard__heal(&n->s.rep);
     assert_int_equal(*n->sum, 1000 + sum_of(ENTRIES));
-    assert_int_equal(rguard__snapshot_load(&n->s.rep, &left), 0);
+    assert_int_equal(rguard__snapshot_load(&n->s.rep.storage, &left), 0);
     assert_int_equal(left->index, 3);
     rguard__snapshot_free(left);
 }
@@ -334,7 +327,7 @@ static void test_leader_with_an_entry_in_memory(void **state)
     uint8_t datagram[512];
     assert_int_equal(apply(n), 0); /* not stored */
     shell_lead(&n->s, TERM);
-    rguard__handover_lead(&n->s.rep);
+    rguard__handover_lead(&n->s.rep.peers);
     damage(n);
     assert_int_not_equal(fake_channel_datagram(&n->s.net, 2, datagram, sizeof datagram), 0);
     assert_int_equal(n->s.n_got, 0);
@@ -352,8 +345,8 @@ static void test_imprecise_in_apply(void **state)
     n->deeds = 1;
     assert_int_equal(apply(n), 0);
     is_healed(n, 1);
-    assert_int_equal(n->s.rep.rewinds, 0);
-    assert_int_equal(n->s.rep.retry_count, 0);
+    assert_int_equal(n->s.rep.recovery.rewinds, 0);
+    assert_int_equal(n->s.rep.apply.poison.count, 0);
 }
 
 static void heal_in_child(void *user)
@@ -385,7 +378,7 @@ static void dies(struct node *n, void (*fn)(void *user), const char *words)
 static void test_without_every_entry_it_dies(void **state)
 {
     struct node *n = *state;
-    assert_int_equal(rguard_wal_truncate_prefix(n->s.rep.wal, 2), 0);
+    assert_int_equal(rguard_wal_truncate_prefix(n->s.rep.node.wal, 2), 0);
     dies(n, heal_in_child, "the state cannot be made anew");
 }
 
@@ -401,14 +394,14 @@ static void test_snapshot_from_the_future(void **state)
 static void test_policy_abort(void **state)
 {
     struct node *n = *state;
-    n->s.rep.opt.policy = RGUARD_POLICY_ABORT;
+    n->s.rep.node.opt.policy = RGUARD_POLICY_ABORT;
     dies(n, heal_in_child, "policy is abort");
 }
 
 static void diverge_in_child(void *user)
 {
     struct node *n = user;
-    n->s.rep.diverged = true;
+    n->s.rep.recovery.diverged = true;
     heal_in_child(n);
 }
 
@@ -419,9 +412,9 @@ static void test_abort_after_a_divergence(void **state)
     struct raft_snapshot *left;
     put_snapshot(n, 3, sum_of(3));
     put_snapshot(n, 8, 2000 + sum_of(8));
-    n->s.rep.opt.policy = RGUARD_POLICY_ABORT;
+    n->s.rep.node.opt.policy = RGUARD_POLICY_ABORT;
     dies(n, diverge_in_child, "policy is abort");
-    assert_int_equal(rguard__snapshot_load(&n->s.rep, &left), 0);
+    assert_int_equal(rguard__snapshot_load(&n->s.rep.storage, &left), 0);
     assert_int_equal(left->index, 3);
     rguard__snapshot_free(left);
 }
@@ -431,12 +424,12 @@ static void behind_the_snapshot(void *user)
     struct node *n = user;
     uint8_t body[24];
     heal_in_child(n);
-    rguard__probation_ask(&n->s.rep);
+    rguard__probe(&n->s.rep);
     rguard__put64(rguard__put64(rguard__put64(body, 8), sum_of(8)), 1);
-    rguard__probation_frame(&n->s.rep, 3, RGUARD_FRAME_DIGEST, body, sizeof body);
-    assert_int_equal(n->s.rep.ladder, RGUARD_LADDER_PROBATION); /* somebody may lead yet */
+    rguard__on_frame(&n->s.rep, 3, RGUARD_FRAME_DIGEST, body, sizeof body);
+    assert_int_equal(n->s.rep.node.ladder, RGUARD_LADDER_PROBATION); /* somebody may lead yet */
     n->s.net.now_ms += 100 * SHELL_ELECTION;
-    rguard__probation_frame(&n->s.rep, 3, RGUARD_FRAME_DIGEST, body, sizeof body);
+    rguard__on_frame(&n->s.rep, 3, RGUARD_FRAME_DIGEST, body, sizeof body);
 }
 
 /* Only this replica can lead, and nobody can confirm its state: a new process need not ask. */
@@ -458,7 +451,7 @@ static int restore_nothing(void *user, const void *data, size_t len)
 static void diverge_without_memory(void *user)
 {
     struct node *n = user;
-    n->s.rep.engine.restore = restore_nothing;
+    n->s.rep.apply.engine.restore = restore_nothing;
     diverge_in_child(n);
 }
 
@@ -470,7 +463,7 @@ static void test_failure_after_a_divergence(void **state)
     put_snapshot(n, 3, sum_of(3));
     put_snapshot(n, 8, 2000 + sum_of(8));
     dies(n, diverge_without_memory, "the state cannot be made anew");
-    assert_int_equal(rguard__snapshot_load(&n->s.rep, &left), 0);
+    assert_int_equal(rguard__snapshot_load(&n->s.rep.storage, &left), 0);
     assert_int_equal(left->index, 3);
     rguard__snapshot_free(left);
 }
@@ -483,10 +476,10 @@ static void test_second_fault_is_poison(void **state)
     n->deeds = 100; /* also while the entries before it are applied again */
     dies(n, apply_in_child, "the state cannot be made anew");
     n->deeds = 1;
-    n->s.rep.retry_index = ENTRIES + 1; /* as the new process finds it noted */
-    n->s.rep.retry_count = 1;
+    n->s.rep.apply.poison.index = ENTRIES + 1; /* as the new process finds it noted */
+    n->s.rep.apply.poison.count = 1;
     assert_int_equal(apply(n), RAFT_SHUTDOWN);
-    assert_int_equal(n->s.rep.ladder, RGUARD_LADDER_POISONED);
+    assert_int_equal(n->s.rep.node.ladder, RGUARD_LADDER_POISONED);
 }
 
 /* The engine's content, checked as guard.h has it: against a sum that is kept beside it. */
@@ -514,13 +507,13 @@ static bool reads_right(struct node *n)
 static void image_of_last(struct node *n)
 {
     rguard_replica *rep = &n->s.rep;
-    rep->opt.image_every = 4;
-    assert_int_equal(rguard__images_open(rep), 0);
-    rguard__images_take(rep);
-    assert_int_equal(rep->image_index, ENTRIES);
+    rep->node.opt.image_every = 4;
+    assert_int_equal(rguard__images_open(&rep->apply), 0);
+    rguard__images_take(&rep->apply, &(struct rguard_violation){0});
+    assert_int_equal(rep->apply.images.index, ENTRIES);
     assert_int_equal(apply(n), 0); /* not in the log: from libraft's memory */
-    rguard__images_take(rep);
-    assert_int_equal(rep->image_index, ENTRIES); /* not yet the next one */
+    rguard__images_take(&rep->apply, &(struct rguard_violation){0});
+    assert_int_equal(rep->apply.images.index, ENTRIES); /* not yet the next one */
 }
 
 static void test_from_an_image(void **state)
@@ -533,7 +526,7 @@ static void test_from_an_image(void **state)
     rguard__heal(rep);
     is_healed(n, 1);
     assert_non_null(strstr(n->s.log, "the image at 12 and the log up to 13"));
-    rguard__images_close(rep);
+    rguard__images_close(&rep->apply);
 }
 
 /* What is no longer what it was, or another replica's majority calls wrong, is not gone back to. */
@@ -542,21 +535,21 @@ static void test_images_that_are_not_used(void **state)
     struct node *n = *state;
     rguard_replica *rep = &n->s.rep;
     image_of_last(n);
-    rep->image_digest ^= 1;
+    rep->apply.images.digest ^= 1;
     damage(n);
     rguard__heal(rep);
     is_healed(n, 1);
     assert_non_null(strstr(n->s.log, "the snapshot at 0 and the log up to 13"));
-    assert_int_equal(rep->image_index, 0);
-    rep->ladder = RGUARD_LADDER_SERVING;
-    rguard__images_take(rep);
-    assert_int_equal(rep->image_index, ENTRIES + 1);
-    rep->diverged = true;
+    assert_int_equal(rep->apply.images.index, 0);
+    rep->node.ladder = RGUARD_LADDER_SERVING;
+    rguard__images_take(&rep->apply, &(struct rguard_violation){0});
+    assert_int_equal(rep->apply.images.index, ENTRIES + 1);
+    rep->recovery.diverged = true;
     damage(n);
     rguard__heal(rep);
     is_healed(n, 2);
     assert_null(strstr(n->s.log, "the image at"));
-    rguard__images_close(rep);
+    rguard__images_close(&rep->apply);
 }
 
 /* So it is when an entry's owner is called back: libraft counts that entry as applied only afterwards. */
@@ -581,16 +574,16 @@ static void test_a_value_is_not_looked_for_in_images(void **state)
     struct node *n = *state;
     rguard_replica *rep = &n->s.rep;
     image_of_last(n);
-    rep->image_next = 0;
+    rep->apply.images.next = 0;
     (void)rguard_touch(n->sum, sizeof *n->sum);
     *n->sum ^= 1u << 20;
-    rguard__images_take(rep);
-    assert_int_equal(rep->image_index, ENTRIES + 1);
+    rguard__images_take(&rep->apply, &(struct rguard_violation){0});
+    assert_int_equal(rep->apply.images.index, ENTRIES + 1);
     assert_true(reads_right(n));
-    assert_int_equal(rep->image_index, 0);
+    assert_int_equal(rep->apply.images.index, 0);
     rguard__heal(rep);
     is_healed(n, 1);
-    rguard__images_close(rep);
+    rguard__images_close(&rep->apply);
 }
 
 static int apply_checked(void *user, uint64_t index, const void *cmd, size_t len, void **result)
@@ -604,16 +597,16 @@ static void test_an_entry_meets_a_value_that_an_image_has(void **state)
 {
     struct node *n = *state;
     rguard_replica *rep = &n->s.rep;
-    rep->opt.image_every = 4;
-    assert_int_equal(rguard__images_open(rep), 0);
+    rep->node.opt.image_every = 4;
+    assert_int_equal(rguard__images_open(&rep->apply), 0);
     (void)rguard_touch(n->sum, sizeof *n->sum);
     *n->sum ^= 1u << 20;
-    rguard__images_take(rep);
-    assert_int_equal(rep->image_index, ENTRIES);
-    rep->engine.apply = apply_checked;
+    rguard__images_take(&rep->apply, &(struct rguard_violation){0});
+    assert_int_equal(rep->apply.images.index, ENTRIES);
+    rep->apply.engine.apply = apply_checked;
     assert_int_equal(apply(n), 0);
     is_healed(n, 1);
-    rguard__images_close(rep);
+    rguard__images_close(&rep->apply);
 }
 
 /* No canary shows it, and the next window's audit does not see it any more. */
@@ -628,14 +621,14 @@ static void test_an_undeclared_write_before_an_image(void **state)
         skip();
     }
     image_of_last(n);
-    rep->image_next = 0;
+    rep->apply.images.next = 0;
     *n->sum ^= 1u << 20;
-    rguard__images_take(rep);
-    assert_true(rep->suspect);
-    assert_int_equal(rep->image_index, 0);
-    rguard__heal(rep);
+    rep->turn.depth = 0;
+    rguard__turn(rep);
+    assert_int_equal(rep->recovery.violations, 1);
+    assert_int_equal(rep->apply.images.index, 0);
     is_healed(n, 1);
-    rguard__images_close(rep);
+    rguard__images_close(&rep->apply);
 }
 
 __attribute__((no_sanitize("address"))) static int apply_over_the_edge(void *user, uint64_t index,
@@ -659,15 +652,15 @@ static void test_damage_by_the_engine_is_poison(void **state)
 {
     struct node *n = *state;
     rguard_replica *rep = &n->s.rep;
-    rep->engine.apply = apply_over_the_edge;
+    rep->apply.engine.apply = apply_over_the_edge;
     damage(n);
     rguard__heal(rep);
-    assert_int_equal(rep->ladder, RGUARD_LADDER_POISONED);
-    assert_int_equal(rep->reloads, 1);
+    assert_int_equal(rep->node.ladder, RGUARD_LADDER_POISONED);
+    assert_int_equal(rep->recovery.reloads, 1);
     assert_non_null(strstr(n->s.log, "the engine errs"));
     assert_int_equal(apply(n), RAFT_SHUTDOWN);
     rguard__heal(rep);
-    assert_int_equal(rep->reloads, 1);
+    assert_int_equal(rep->recovery.reloads, 1);
 }
 
 /* Who stores to addresses that are nobody's may have hit more than the arenas. */
@@ -699,7 +692,7 @@ static void test_reads(void **state)
     struct node *n = *state;
     rguard_replica *rep = &n->s.rep;
     unsigned bad = 1;
-    rep->turn_depth = 0;
+    rep->turn.depth = 0;
     assert_int_equal(rguard_replica_read(rep, read_badly, &bad), 7);
     is_healed(n, 1);
     assert_int_equal(rguard_replica_read(rep, read_badly, &bad), 7);
@@ -708,7 +701,7 @@ static void test_reads(void **state)
     assert_int_equal(rguard_replica_read(rep, read_badly, &bad), RGUARD_EVIOLATION);
     assert_int_equal(bad, 97);
     is_healed(n, 2);
-    rep->turn_depth = 1;
+    rep->turn.depth = 1;
     damage(n); /* the next state may do better */
     rguard__heal(rep);
     bad = 1;
@@ -726,14 +719,14 @@ static void test_reads_in_a_turn(void **state)
     assert_true(reads_right(n));
     assert_int_equal(n->s.raft.state, RAFT_LEADER);
     assert_int_equal(n->s.n_got, 0);
-    assert_true(rep->muted);
+    assert_true(rep->node.muted);
     assert_true(reads_right(n));
-    assert_int_equal(rep->reloads, 1);
+    assert_int_equal(rep->recovery.reloads, 1);
     rguard__heal(rep);
     assert_int_equal(n->s.n_got, 1); /* libraft is told of a later term */
     is_healed(n, 1);
     shell_follow(&n->s, 2, TERM);
-    rep->ladder = RGUARD_LADDER_SERVING;
+    rep->node.ladder = RGUARD_LADDER_SERVING;
     *n->sum ^= 1;
     assert_true(reads_right(n));
     assert_int_equal(apply(n), 0); /* the next entry heals as well */
@@ -758,7 +751,7 @@ static void test_no_read_while_stepping_down(void **state)
 {
     struct node *n = *state;
     shell_lead(&n->s, TERM);
-    n->s.rep.recv_cb = read_in_step_down;
+    n->s.rep.libraft.recv_cb = read_in_step_down;
     damage(n);
     rguard__heal(&n->s.rep);
     assert_int_equal(n->read_rv, RGUARD_ESTATE);

@@ -35,8 +35,8 @@ static void assert_refused(struct shell *s, int error)
     assert_int_equal(rguard_read_barrier(&s->rep, on_read, &calls), error);
     assert_int_equal(rguard_handover(&s->rep), error);
     assert_int_equal(calls, 0);
-    assert_int_equal(s->rep.inflight_bytes, 0);
-    assert_null(s->rep.reads_waiting);
+    assert_int_equal(s->rep.requests.inflight_bytes, 0);
+    assert_null(s->rep.requests.reads_waiting);
 }
 
 static void start(struct shell *s)
@@ -45,9 +45,9 @@ static void start(struct shell *s)
     shell_init(s, 1, 3);
     shell_lead(s, 5);
     s->raft.leader_state.progress = (struct raft_progress *)(void *)&freed_with_the_role;
-    s->rep.opt.max_entry_bytes = 4096;
-    s->rep.opt.max_inflight_bytes = 8192;
-    s->rep.reads_waiting_tail = &s->rep.reads_waiting;
+    s->rep.node.opt.max_entry_bytes = 4096;
+    s->rep.node.opt.max_inflight_bytes = 8192;
+    s->rep.requests.reads_waiting_tail = &s->rep.requests.reads_waiting;
 }
 
 static void test_no_leader(void **state)
@@ -81,13 +81,13 @@ static void test_leader_that_must_not(void **state)
     struct shell s;
     (void)state;
     start(&s);
-    s.rep.muted = true;
+    s.rep.node.muted = true;
     assert_refused(&s, RGUARD_ESTATE);
-    s.rep.muted = false;
-    s.rep.closing = true;
+    s.rep.node.muted = false;
+    s.rep.node.closing = true;
     assert_refused(&s, RGUARD_ESTATE);
-    s.rep.closing = false;
-    s.rep.started = false;
+    s.rep.node.closing = false;
+    s.rep.node.started = false;
     assert_refused(&s, RGUARD_ESTATE);
     shell_fini(&s);
 }
@@ -100,9 +100,9 @@ static void test_leader_serves(void **state)
     (void)state;
     start(&s);
     assert_int_equal(rguard_read_barrier(&s.rep, on_read, &calls), 0);
-    assert_non_null(s.rep.reads_waiting);
+    assert_non_null(s.rep.requests.reads_waiting);
     assert_true(s.net.armed[RGUARD_TIMER_SOON]);
-    free(s.rep.reads_waiting);
+    free(s.rep.requests.reads_waiting);
     shell_fini(&s);
 }
 
@@ -115,9 +115,9 @@ static void test_bounds(void **state)
     start(&s);
     size_t most = 4096 - RGUARD_ENVELOPE_BYTES;
     assert_int_equal(rguard_propose(&s.rep, bytes, most + 1, on_applied, &calls), RGUARD_ETOOBIG);
-    s.rep.inflight_bytes = 4097;
+    s.rep.requests.inflight_bytes = 4097;
     assert_int_equal(rguard_propose(&s.rep, bytes, most, on_applied, &calls), RGUARD_EBUSY);
-    assert_int_equal(s.rep.inflight_bytes, 4097);
+    assert_int_equal(s.rep.requests.inflight_bytes, 4097);
     assert_int_equal(calls, 0);
     shell_fini(&s);
 }
@@ -133,7 +133,7 @@ static void test_silent_leader_is_not_named(void **state)
     shell_follow(&s, 2, 5);
     m.append_entries.term = 5;
     s.net.now_ms += 10 * SHELL_ELECTION;
-    rguard__cure_incoming(&s.rep, &m);
+    rguard__before_receiving(&s.rep, &m);
     s.net.now_ms += 2 * SHELL_ELECTION - 1;
     assert_int_equal(rguard_replica_info(&s.rep, &info), 0);
     assert_int_equal(info.leader_id, 2);
@@ -263,7 +263,7 @@ static void test_info_of_another_release(void **state)
     struct shell s;
     (void)state;
     start(&s);
-    s.rep.strangers = 7;
+    s.rep.peers.strangers = 7;
     for (size_t i = 0; i < sizeof sizes / sizeof sizes[0]; i++) {
         memset(&out, 0xa5, sizeof out);
         out.info.size = sizes[i];

@@ -10,7 +10,7 @@
 #include <raftguard/failpoint.h>
 
 #include "cluster.h"
-#include "raftlog_internal.h"
+#include "raftlog/replica/replica.h"
 
 static struct cluster c;
 
@@ -103,7 +103,7 @@ static void propose_two_rounds(void)
     assert_int_equal(rguard_propose(leader->rep, indexes, 8, note_index, indexes), 0);
     rguard__round_flush(leader->rep);
     rguard__turn_begin(leader->rep);
-    assert_int_equal(rguard_wal_flush(leader->rep->wal), 0);
+    assert_int_equal(rguard_wal_flush(leader->rep->node.wal), 0);
     rguard__turn_end(leader->rep);
     leader->rep->round.left_ms = UINT64_MAX / 2;
     propose_all();
@@ -134,7 +134,7 @@ static void test_what_waits_leaves_before_a_fault(void **state)
     assert_int_equal(rguard_fp_set("test/apply", "1*double_free", NULL), 0);
     propose_two_rounds();
     assert_true(cluster_until(&c, some_are_answered, 5000));
-    assert_int_equal(leader->rep->rewinds, 1);
+    assert_int_equal(leader->rep->recovery.rewinds, 1);
     assert_int_equal(longest, N);
 }
 
@@ -144,7 +144,7 @@ static bool remembers_over_a_long_round(void)
     const unsigned n = RGUARD_DIGEST_RING + 1100;
     const uint64_t asked = (leader->raft.last_applied / 1024 + 1) * 1024;
     assert_int_equal(cluster_write(&c, n, 1), n);
-    return rguard__digest_at(leader->rep, asked) != NULL;
+    return rguard__digest_at(&leader->rep->apply.digests, asked) != NULL;
 }
 
 static void test_digests_outlast_a_long_round(void **state)

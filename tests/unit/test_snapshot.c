@@ -30,13 +30,6 @@ struct store
 
 /* ---- life ------------------------------------------------------------------------------------ */
 
-static void open_wal(struct store *t)
-{
-    struct rguard_wal_options options = {.size = sizeof options, .backend = "sync"};
-    struct rguard_wal_report report = {.size = sizeof report};
-    assert_int_equal(rguard_wal_open(t->dir, &options, &t->s.rep.wal, &report), 0);
-}
-
 static int setup(void **state)
 {
     struct store *t = calloc(1, sizeof *t);
@@ -51,8 +44,8 @@ static int setup(void **state)
     }
     shell_init(&t->s, 1, 3);
     rguard__io_init(&t->s.rep);
-    open_wal(t);
-    return rguard__disk_open(t->dir, "sync", &t->s.rep.disk);
+    shell_open(&t->s, t->dir, "sync");
+    return 0;
 }
 
 static int each_file(struct store *t, int (*fn)(struct store *t, const char *name))
@@ -75,25 +68,13 @@ static int remove_file(struct store *t, const char *name)
     return unlink(path) == 0 || rmdir(path) == 0;
 }
 
-static void free_snapshot(struct raft_snapshot *s)
-{
-    if (s != NULL) {
-        raft_configuration_close(&s->configuration);
-        raft_free(s->bufs[0].base);
-        raft_free(s->bufs);
-        raft_free(s);
-    }
-}
-
 static int teardown(void **state)
 {
     struct store *t = *state;
-    rguard_wal_close(t->s.rep.wal);
-    t->s.rep.disk->ops->destroy(t->s.rep.disk);
     shell_fini(&t->s);
     each_file(t, remove_file);
     int rv = rmdir(t->dir);
-    free_snapshot(t->got);
+    rguard__snapshot_free(t->got);
     free(t);
     return rv;
 }
@@ -112,7 +93,7 @@ static void on_get(struct raft_io_snapshot_get *req, struct raft_snapshot *snaps
     struct store *t = req->data;
     t->get_done++;
     t->get_status = status;
-    free_snapshot(t->got);
+    rguard__snapshot_free(t->got);
     t->got = snapshot;
 }
 
@@ -132,7 +113,7 @@ static int put(struct store *t, uint64_t index, uint64_t term, unsigned trailing
         bufs[i] = (struct raft_buffer){(void *)(uintptr_t)text, strlen(text)};
     }
     unsigned before = t->put_done;
-    assert_int_equal(rguard__snapshot_put(&t->s.rep.io, trailing, &req, &s, on_put), 0);
+    assert_int_equal(rguard__snapshot_put(&t->s.rep.libraft.io, trailing, &req, &s, on_put), 0);
     assert_int_equal(t->put_done, before); /* heartbeats go on meanwhile */
     fake_channel_run(&t->s.net);
     assert_int_equal(t->put_done, before + 1);
@@ -143,7 +124,7 @@ static int get(struct store *t)
 {
     struct raft_io_snapshot_get req = {.data = t};
     unsigned before = t->get_done;
-    assert_int_equal(rguard__snapshot_get(&t->s.rep.io, &req, on_get), 0);
+    assert_int_equal(rguard__snapshot_get(&t->s.rep.libraft.io, &req, on_get), 0);
     assert_int_equal(t->get_done, before);
     fake_channel_run(&t->s.net);
     assert_int_equal(t->get_done, before + 1);
@@ -154,10 +135,10 @@ static int get(struct store *t)
 static int64_t load(struct store *t)
 {
     struct raft_snapshot *s = NULL;
-    int rv = rguard__snapshot_load(&t->s.rep, &s);
+    int rv = rguard__snapshot_load(&t->s.rep.storage, &s);
     int64_t index = rv != 0 ? rv : s != NULL ? (int64_t)s->index : 0;
     assert_true(rv == 0 || s == NULL);
-    free_snapshot(s);
+    rguard__snapshot_free(s);
     return index;
 }
 
@@ -310,7 +291,7 @@ static void test_every_bit_of_the_contents(void **state)
     size_t len;
     put(t, 9, 2, 10, DATA, 1);
     name_of(name, 9, 2);
-    struct rguard_disk *d = t->s.rep.disk;
+    struct rguard_disk *d = t->s.rep.node.disk;
     assert_int_equal(rguard__disk_read_file(d, name, 1u << 20, &data, &len), 0);
     struct iovec iov = {data, len};
     for (size_t bit = 0; bit < len * 8; bit += bit < 64 * 8 ? 1 : 9) {
@@ -400,13 +381,14 @@ static void test_no_worker(void **state)
     struct raft_io_snapshot_get get_req = {.data = t};
     struct raft_snapshot s = {.index = 1, .term = 1};
     t->s.net.n_work = FAKE_WORK;
-    assert_int_equal(rguard__snapshot_put(&t->s.rep.io, 0, &put_req, &s, on_put), RAFT_NOMEM);
-    assert_int_equal(rguard__snapshot_put(&t->s.rep.io, 1, &put_req, &s, on_put), 0);
+    assert_int_equal(rguard__snapshot_put(&t->s.rep.libraft.io, 0, &put_req, &s, on_put),
+                     RAFT_NOMEM);
+    assert_int_equal(rguard__snapshot_put(&t->s.rep.libraft.io, 1, &put_req, &s, on_put), 0);
     assert_int_equal(t->put_done, 0);
     rguard__snapshot_refused(&t->s.rep);
     assert_int_equal(t->put_done, 1);
     assert_int_equal(t->put_status, RAFT_IOERR);
-    assert_int_equal(rguard__snapshot_get(&t->s.rep.io, &get_req, on_get), RAFT_IOERR);
+    assert_int_equal(rguard__snapshot_get(&t->s.rep.libraft.io, &get_req, on_get), RAFT_IOERR);
     t->s.net.n_work = 0;
     assert_int_equal(t->get_done, 0);
 }
@@ -418,14 +400,14 @@ static void test_one_is_read_at_a_time(void **state)
     struct raft_io_snapshot_get reqs[4] = {{.data = t}, {.data = t}, {.data = t}, {.data = t}};
     assert_int_equal(put(t, 5, 1, 1, DATA, 1), 0);
     for (int i = 0; i < 4; i++) {
-        assert_int_equal(rguard__snapshot_get(&t->s.rep.io, &reqs[i], on_get), 0);
+        assert_int_equal(rguard__snapshot_get(&t->s.rep.libraft.io, &reqs[i], on_get), 0);
         assert_int_equal(t->s.net.n_work, 1);
     }
     fake_channel_run(&t->s.net);
     assert_int_equal(t->get_done, 4);
     assert_int_equal(t->get_status, 0); /* the last who asked is served last */
     assert_non_null(t->got);
-    assert_false(t->s.rep.get_running);
+    assert_false(t->s.rep.pending.get_running);
 }
 
 /* ---- log and snapshot ------------------------------------------------------------------------ */
@@ -435,19 +417,19 @@ static void append(struct store *t, uint64_t from, uint64_t to, uint64_t term)
     for (uint64_t i = from; i <= to; i++) {
         struct rguard_wal_record rec = {
             .index = i, .term = term, .type = RAFT_BARRIER, .len = 8, .data = "barrier."};
-        assert_int_equal(rguard_wal_append(t->s.rep.wal, &rec, 1, NULL, NULL), 0);
+        assert_int_equal(rguard_wal_append(t->s.rep.node.wal, &rec, 1, NULL, NULL), 0);
     }
-    assert_int_equal(rguard_wal_flush(t->s.rep.wal), 0);
+    assert_int_equal(rguard_wal_flush(t->s.rep.node.wal), 0);
 }
 
 static uint64_t first(struct store *t)
 {
-    return rguard_wal_first_index(t->s.rep.wal);
+    return rguard_wal_first_index(t->s.rep.node.wal);
 }
 
 static uint64_t last(struct store *t)
 {
-    return rguard_wal_last_index(t->s.rep.wal);
+    return rguard_wal_last_index(t->s.rep.node.wal);
 }
 
 /* What libraft is given at a start: the index of the snapshot, where the log begins, how long it
@@ -461,7 +443,7 @@ struct loaded
 
 static struct loaded start(struct store *t)
 {
-    struct raft_io *io = &t->s.rep.io;
+    struct raft_io *io = &t->s.rep.libraft.io;
     raft_term term;
     raft_id vote;
     struct raft_snapshot *s = NULL;
@@ -477,7 +459,7 @@ static struct loaded start(struct store *t)
             raft_free(entries[i].batch);
         }
         raft_free(entries);
-        free_snapshot(s);
+        rguard__snapshot_free(s);
     }
     return l;
 }
@@ -495,7 +477,7 @@ static void test_log_reaches_back_to_the_older_one(void **state)
 {
     struct store *t = *state;
     char newest[256];
-    t->s.rep.opt.snapshot_trailing = 10;
+    t->s.rep.node.opt.snapshot_trailing = 10;
     append(t, 1, 100, 2);
     put(t, 40, 2, 10, DATA, 1);
     assert_int_equal(first(t), 1); /* one snapshot is no reason to forget anything */
@@ -514,7 +496,7 @@ static void test_log_reaches_back_to_the_older_one(void **state)
 static void test_short_log_is_not_trimmed(void **state)
 {
     struct store *t = *state;
-    t->s.rep.opt.snapshot_trailing = 10;
+    t->s.rep.node.opt.snapshot_trailing = 10;
     append(t, 1, 30, 2);
     put(t, 8, 2, 10, DATA, 1);
     put(t, 20, 2, 10, DATA, 1);
@@ -606,8 +588,8 @@ static void lead_on_damaged_snapshot(struct store *t, struct raft_entry *change)
     assert_int_equal(rguard__conf_entry(&two, &change->buf), 0);
     t->s.entries[1] = *change;
     t->s.raft.configuration = two;
-    t->s.rep.engine.snapshot = present;
-    t->s.rep.snapshot_barrier_busy =
+    t->s.rep.apply.engine.snapshot = present;
+    t->s.rep.libraft.snapshot_barrier.busy =
         true; /* another file is on its way, and waits for a majority */
     shell_lead(&t->s, 2);
 }
@@ -633,9 +615,9 @@ static void test_present_state_for_a_damaged_one(void **state)
     t->s.raft.last_applied = 2; /* older than what libraft has asked for */
     assert_int_equal(get(t), RAFT_IOERR);
     t->s.raft.last_applied = 4;
-    t->s.rep.muted = true;
+    t->s.rep.node.muted = true;
     assert_int_equal(get(t), RAFT_IOERR);
-    t->s.rep.muted = false;
+    t->s.rep.node.muted = false;
     shell_follow(&t->s, 2, 3);
     assert_int_equal(get(t), RAFT_IOERR);
     raft_free(change.buf.base);
@@ -652,8 +634,8 @@ static void test_present_state_for_a_dropped_one(void **state)
     t->s.raft.log.snapshot.last_term = 2;
     shell_append(&t->s, 2, true);
     shell_append(&t->s, 2, true);
-    t->s.rep.engine.snapshot = present;
-    t->s.rep.snapshot_barrier_busy = true;
+    t->s.rep.apply.engine.snapshot = present;
+    t->s.rep.libraft.snapshot_barrier.busy = true;
     shell_lead(&t->s, 2);
     t->s.raft.last_applied = 5;
     assert_int_equal(get(t), 0);
@@ -671,10 +653,10 @@ static void test_a_newer_one_is_being_stored(void **state)
     struct raft_io_snapshot_get req = {.data = t};
     put(t, 3, 1, 10, DATA, 1);
     t->s.raft.log.snapshot.last_index = 3;
-    t->s.rep.engine.snapshot = present;
+    t->s.rep.apply.engine.snapshot = present;
     shell_lead(&t->s, 2);
     t->s.raft.last_applied = 5;
-    assert_int_equal(rguard__snapshot_get(&t->s.rep.io, &req, on_get), 0);
+    assert_int_equal(rguard__snapshot_get(&t->s.rep.libraft.io, &req, on_get), 0);
     t->s.raft.log.snapshot.last_index = 5;
     fake_channel_run(&t->s.net);
     assert_int_equal(t->got->index, 3);
@@ -701,13 +683,13 @@ static void test_dropped_ones_do_not_come_back(void **state)
     struct store *t = *state;
     put(t, 3, 1, 10, DATA, 1);
     put(t, 5, 1, 10, DATA, 1);
-    below = t->s.rep.disk->ops;
+    below = t->s.rep.node.disk->ops;
     struct rguard_disk_ops counted = *below;
     counted.unlink = counted_unlink;
     counted.sync_dir = counted_sync_dir;
-    t->s.rep.disk->ops = &counted;
-    rguard__snapshot_drop_after(&t->s.rep, 3);
-    t->s.rep.disk->ops = below;
+    t->s.rep.node.disk->ops = &counted;
+    rguard__snapshot_drop_after(&t->s.rep.storage, 3);
+    t->s.rep.node.disk->ops = below;
     assert_int_equal(unlinked, 1);
     assert_int_equal(unlinked_for_good, 1);
     assert_int_equal(get(t), 0);
@@ -724,18 +706,13 @@ struct failing
     bool closing;
 };
 
-static void on_closed(struct raft_io *io)
-{
-    (void)io;
-}
-
 static void fail_to_put(void *user)
 {
     struct failing *f = user;
     char path[512];
     snprintf(path, sizeof path, "%s/tmp-snapshot-%020u-%020u", f->t->dir, 9u, 2u);
     if (f->closing) {
-        f->t->s.rep.close_cb = on_closed;
+        f->t->s.rep.node.ended = true;
     }
     if (f->log_fails ? rguard_fp_set("wal/write", "errno(EIO)", NULL) != 0
                      : mkdir(path, 0700) != 0 && errno != EEXIST) {

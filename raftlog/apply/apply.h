@@ -1,0 +1,129 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The engine's state: entries go into it inside a window, copies come out of it, and it can be
+ * loaded again.
+ *
+ * This room finds damage and says so: RGUARD_EVIOLATION, with the record in @v. What follows from
+ * it is decided in replica/recovery.c. */
+#ifndef RGUARD_RAFTLOG_APPLY_H
+#define RGUARD_RAFTLOG_APPLY_H
+
+#include "raftlog/libraft/view.h"
+
+/* An entry with its enveloped command. */
+struct rguard_command
+{
+    uint64_t term, index;
+    struct raft_buffer buf;
+};
+
+struct rguard_poison
+{
+    uint64_t index; /* of the entry that failed last */
+    unsigned count;
+};
+
+struct rguard_images
+{
+    rguard_image **each;    /* one an arena; NULL: none are wanted */
+    uint64_t index, digest; /* of the state in them; index 0: they are void */
+    uint64_t next;          /* entry at which new ones are due */
+    uint64_t pause_ms;      /* no step before */
+};
+
+struct rguard_frozen
+{
+    struct raft_buffer slice; /* the last one read; base NULL: no snapshot is under way */
+    size_t left;              /* bytes */
+    uint64_t read_at;         /* last entry applied when that slice was read */
+    size_t arena, unchecked;  /* that is being checked, from its end; bytes of it */
+    bool held;                /* by the engine */
+};
+
+struct rguard_apply
+{
+    const struct rguard_node *node;
+    const struct raft *raft;
+    struct rguard_engine engine;
+    rguard_window *window; /* NULL when the engine keeps no arenas */
+
+    struct rguard_command command; /* that the engine was given last */
+    void *result;
+    volatile bool applying;
+    uint64_t bad_envelopes;
+
+    struct rguard_poison poison;
+    struct rguard_images images;
+    struct rguard_frozen frozen;
+    struct rguard_digests digests;
+};
+
+/* ---- entry.c --------------------------------------------------------------------------------- */
+
+/* 0 and ap->result; RGUARD_EVIOLATION, and the window has undone what it could; or the engine's own
+ * error. */
+int rguard__apply(struct rguard_apply *ap, const struct rguard_command *c,
+                  struct rguard_violation *v);
+/* The same for an entry that was applied before, on the way back to last_applied. */
+int rguard__apply_again(struct rguard_apply *ap, const struct rguard_command *c);
+/* 0: the envelope of @c is intact, or that of its *@copy from the log on disk, which the caller
+ * frees. */
+int rguard__verify_command(const struct rguard_apply *ap, struct rguard_command *c, void **copy);
+
+/* ---- state.c --------------------------------------------------------------------------------- */
+
+int rguard__apply_open(struct rguard_apply *ap, char *errmsg, size_t cap);
+void rguard__apply_close(struct rguard_apply *ap);
+/* 0 for an engine that has none. */
+uint64_t rguard__engine_digest(const struct rguard_apply *ap);
+/* The state is that after entry @index. */
+void rguard__digest_remember(struct rguard_apply *ap, uint64_t index);
+void rguard__digest_settle(struct rguard_apply *ap);
+bool rguard__arenas_intact(const struct rguard_apply *ap, struct rguard_violation *v);
+/* The state in memory from malloc(), or, @sliced, only its length: the bytes come from frozen.c.
+ * The engine's error. */
+int rguard__serialise(struct rguard_apply *ap, bool sliced, struct raft_buffer *out);
+/* Says that the engine made no snapshot. True, and @v: because it has found damage. */
+bool rguard__no_snapshot(const struct rguard_apply *ap, int why, struct rguard_violation *v);
+/* The state of a snapshot from libraft. */
+int rguard__restore(struct rguard_apply *ap, const struct raft_buffer *buf);
+
+/* ---- reload.c -------------------------------------------------------------------------------- */
+
+bool rguard__reload_helps(const struct rguard_violation *v);
+/* The state of entry @to. After an error the arenas may hold anything. *@base: the entry of the
+ * image. */
+int rguard__reload_from_image(struct rguard_apply *ap, uint64_t to, uint64_t *base);
+/* @s NULL: from the empty state. @s is not needed for the replay, which is the second half. */
+int rguard__reload_snapshot(struct rguard_apply *ap, const struct raft_snapshot *s, uint64_t to);
+int rguard__replay(struct rguard_apply *ap, uint64_t base, uint64_t to);
+
+/* ---- images.c -------------------------------------------------------------------------------- */
+
+int rguard__images_open(struct rguard_apply *ap);
+void rguard__images_close(struct rguard_apply *ap);
+/* A step, if it is time. */
+int rguard__images_take(struct rguard_apply *ap, struct rguard_violation *v);
+/* The state has come from somewhere else. */
+void rguard__images_void(struct rguard_apply *ap);
+/* 0: the state is that of entry *@index. */
+int rguard__images_restore(struct rguard_apply *ap, uint64_t *index);
+
+/* ---- frozen.c -------------------------------------------------------------------------------- */
+
+int rguard__frozen_begin(struct rguard_apply *ap, size_t *len);
+/* Into frozen.slice. RGUARD_ECANCELED, RGUARD_EVIOLATION: the snapshot is given up. */
+int rguard__frozen_next(struct rguard_apply *ap, bool *last, struct rguard_violation *v);
+/* Unless all has been read, the snapshot is given up. */
+void rguard__frozen_thaw(struct rguard_apply *ap);
+void rguard__frozen_end(struct rguard_apply *ap);
+
+/* ---- poison.c -------------------------------------------------------------------------------- */
+
+void rguard__poison_load(struct rguard_apply *ap);
+/* How often entry @index has failed, this time included. */
+unsigned rguard__poison_count(struct rguard_apply *ap, uint64_t index);
+void rguard__poison_store(struct rguard_apply *ap, uint64_t term);
+/* Entry @index has been applied after all. */
+void rguard__poison_clear(struct rguard_apply *ap, uint64_t index);
+
+#endif

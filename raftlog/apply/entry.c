@@ -1,0 +1,102 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* One entry into the engine: its envelope is checked, the engine applies it inside a window over
+ * its arenas, and the window checks what was touched. */
+#include "raftlog/apply/apply.h"
+
+#include <raftguard/failpoint.h>
+
+#include <errno.h>
+#include <stdlib.h>
+
+static int call_engine(void *user)
+{
+    struct rguard_apply *ap = user;
+    const struct rguard_command *c = &ap->command;
+    ap->result = NULL;
+    return ap->engine.apply(ap->engine.user, c->index,
+                            (const uint8_t *)c->buf.base + RGUARD_ENVELOPE_BYTES,
+                            c->buf.len - RGUARD_ENVELOPE_BYTES, &ap->result);
+}
+
+static bool is_intact(const struct rguard_command *c)
+{
+    return rguard__envelope_check(c->buf.base, c->buf.len) == 0;
+}
+
+static int apply_in_window(void *user)
+{
+    struct rguard_apply *ap = user;
+    if (RGUARD_FP_IF("raftlog/rollback",
+                     "roll back to last_applied as after a precise violation")) {
+        rguard_window_raise(RGUARD_V_INJECTED);
+    }
+    if (!is_intact(&ap->command)) {
+        ap->bad_envelopes++;
+        rguard_window_raise(RGUARD_V_ENVELOPE);
+    }
+    return call_engine(ap);
+}
+
+/* An engine without arenas has nothing to roll back: its violations are found, not undone. */
+static int apply_bare(struct rguard_apply *ap, uint64_t term, uint64_t index,
+                      struct rguard_violation *v)
+{
+    if (!is_intact(&ap->command)) {
+        ap->bad_envelopes++;
+        *v = (struct rguard_violation){.kind = RGUARD_V_ENVELOPE,
+                                       .class_ = RGUARD_CLASS_PRECISE,
+                                       .term = term,
+                                       .index = index};
+        return RGUARD_EVIOLATION;
+    }
+    return call_engine(ap);
+}
+
+int rguard__apply(struct rguard_apply *ap, const struct rguard_command *c,
+                  struct rguard_violation *v)
+{
+    ap->command = *c;
+    ap->applying = true;
+    int rv = ap->window != NULL
+                 ? rguard_window_run(ap->window, c->term, c->index, apply_in_window, ap, v)
+                 : apply_bare(ap, c->term, c->index, v);
+    ap->applying = false;
+    return rv;
+}
+
+int rguard__apply_again(struct rguard_apply *ap, const struct rguard_command *c)
+{
+    struct rguard_violation v;
+    if (!is_intact(c)) {
+        return RGUARD_ECHECKSUM;
+    }
+    ap->command = *c;
+    int rv = ap->window != NULL
+                 ? rguard_window_run(ap->window, c->term, c->index, call_engine, ap, &v)
+                 : call_engine(ap);
+    if (rv == RGUARD_EVIOLATION) {
+        rguard__say_violation(ap->node, &v);
+    } else if (rv == 0) {
+        rguard__digest_remember(ap, c->index);
+    }
+    return rv;
+}
+
+int rguard__verify_command(const struct rguard_apply *ap, struct rguard_command *c, void **copy)
+{
+    struct rguard_wal_record rec;
+    if (is_intact(c)) {
+        return 0;
+    }
+    int rv = rguard_wal_stat(ap->node->wal, c->index, &rec);
+    if (rv != 0) {
+        return rv;
+    }
+    *copy = malloc(rec.len > 0 ? rec.len : 1);
+    if (*copy == NULL) {
+        return -ENOMEM;
+    }
+    c->buf = (struct raft_buffer){*copy, rec.len};
+    rv = rguard_wal_read(ap->node->wal, c->index, &rec, *copy, rec.len);
+    return rv == 0 && !is_intact(c) ? RGUARD_ECHECKSUM : rv;
+}

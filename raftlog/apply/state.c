@@ -1,0 +1,105 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The engine's state as a whole: its guards, its digest, and the way into a snapshot and back. */
+#include "raftlog/apply/apply.h"
+
+#include <raftguard/failpoint.h>
+
+int rguard__apply_open(struct rguard_apply *ap, char *errmsg, size_t cap)
+{
+    struct rguard_guard_options guard = {.size = sizeof guard,
+                                         .keep_signals = ap->node->opt.keep_signals};
+    int rv = rguard_guard_init(&guard);
+    if (rv != 0) {
+        return rguard__fail(errmsg, cap, rv, "fault trap: %s", rguard_strerror(rv));
+    }
+    if (ap->engine.n_arenas > 0) {
+        struct rguard_window_options window = {
+            .size = sizeof window, .arenas = ap->engine.arenas, .n_arenas = ap->engine.n_arenas};
+        rv = rguard_window_create(&window, &ap->window);
+        if (rv != 0) {
+            rguard_guard_fini();
+            return rguard__fail(errmsg, cap, rv, "window over the engine's arenas: %s",
+                                rguard_strerror(rv));
+        }
+    }
+    rv = rguard__images_open(ap);
+    if (rv != 0) {
+        rguard__apply_close(ap);
+        return rguard__fail(errmsg, cap, rv, "images of the engine's arenas: %s",
+                            rguard_strerror(rv));
+    }
+    return 0;
+}
+
+void rguard__apply_close(struct rguard_apply *ap)
+{
+    rguard__images_close(ap);
+    rguard_window_destroy(ap->window);
+    rguard_guard_fini();
+}
+
+uint64_t rguard__engine_digest(const struct rguard_apply *ap)
+{
+    return ap->engine.digest != NULL ? ap->engine.digest(ap->engine.user) : 0;
+}
+
+void rguard__digest_remember(struct rguard_apply *ap, uint64_t index)
+{
+    if (ap->engine.digest != NULL) {
+        rguard__digests_add(&ap->digests, index, rguard__engine_digest(ap));
+    }
+}
+
+/* After a turn: also where a snapshot, a barrier or a configuration was the last step. */
+void rguard__digest_settle(struct rguard_apply *ap)
+{
+    uint64_t applied = rguard__applied(ap->raft);
+    if (!ap->node->muted && applied != 0 && rguard__digest_at(&ap->digests, applied) == NULL) {
+        rguard__digest_remember(ap, applied);
+    }
+}
+
+bool rguard__arenas_intact(const struct rguard_apply *ap, struct rguard_violation *v)
+{
+    for (size_t i = 0; i < ap->engine.n_arenas; i++) {
+        if (rguard_check(ap->engine.arenas[i], RGUARD_CHECK_FULL, v) != 0) {
+            return false;
+        }
+    }
+    return true;
+}
+
+int rguard__serialise(struct rguard_apply *ap, bool sliced, struct raft_buffer *out)
+{
+    struct raft_buffer state = {.base = NULL};
+    int rv = sliced ? rguard__frozen_begin(ap, &state.len)
+                    : ap->engine.snapshot(ap->engine.user, &state.base, &state.len);
+    if (rv == 0) {
+        *out = state;
+    }
+    return rv;
+}
+
+bool rguard__no_snapshot(const struct rguard_apply *ap, int why, struct rguard_violation *v)
+{
+    rguard__say(ap->node, RGUARD_LOG_WARN, "engine made no snapshot: %s", rguard_strerror(why));
+    *v = (struct rguard_violation){.kind = RGUARD_V_DIGEST, .class_ = RGUARD_CLASS_IMPRECISE};
+    return why == RGUARD_ECHECKSUM || why == RGUARD_ECANARY || why == RGUARD_EVIOLATION;
+}
+
+int rguard__restore(struct rguard_apply *ap, const struct raft_buffer *buf)
+{
+    rguard__images_void(ap);
+    int rv = RGUARD_FP_NEGERR("raftlog/snapshot.restore", "the engine refuses a snapshot");
+    if (rv != 0) {
+        return rv;
+    }
+    rv = ap->engine.restore(ap->engine.user, buf->base, buf->len);
+    if (rv != 0) {
+        return rv;
+    }
+    ap->digests.present = rguard__engine_digest(ap);
+    rguard__digests_forget(
+        &ap->digests); /* of another state, for which this one must not testify */
+    return 0;
+}

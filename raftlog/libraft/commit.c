@@ -1,0 +1,183 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Cures for: an acknowledged write is lost, or none is acknowledged.
+ *
+ * For example, a follower holds entries 8 and 9 of a dead leader. The new leader sends entry 7;
+ * stock libraft answers "I have up to 9", and the leader commits its own 8 and 9 on the strength of
+ * that. Here the answer says 7 (D13).
+ *
+ * Tests: tests/unit/test_cures.c, test_commit.c, tests/sim/schedules/{d11,figure8,d13}.sched. */
+#include "raftlog/libraft/cures.h"
+
+#include <raftguard/testing.h>
+
+#include <string.h>
+
+/* ---- D11: a write that a new leader has committed is overwritten ----------------------------- */
+
+/* A new leader commits entries of older terms by counting replicas (Raft 5.4.2, figure 8).
+ * Successful results are held back until the leader's own-term barrier is durable: from then on
+ * libraft counts at an index of its own term. Results are cumulative, so the latest of each peer is
+ * enough; libraft is shown one that acknowledges nothing, because a leader that hears from nobody
+ * for an election timeout steps down. Rejections always pass. */
+
+static bool must_hold(const struct rguard_libraft *lr, const struct raft_message *m)
+{
+    const struct raft *r = lr->raft;
+    return r->state == RAFT_LEADER && m->append_entries_result.rejected == 0 &&
+           m->append_entries_result.term == r->current_term &&
+           (lr->barrier_index == 0 || r->last_stored < lr->barrier_index) &&
+           !RGUARD_TEST_OFF("d11");
+}
+
+static void hold(struct rguard_libraft *lr, const struct raft_message *m)
+{
+    unsigned i = 0;
+    while (i < lr->n_held && lr->held[i].server_id != m->server_id) {
+        i++;
+    }
+    if (i == RGUARD_CHANNEL_MAX_PEERS || strlen(m->server_address) >= RGUARD_MAX_ADDRESS) {
+        return; /* as if it had been lost; the next heartbeat asks again */
+    }
+    if (i < lr->n_held && lr->held[i].append_entries_result.last_log_index >
+                              m->append_entries_result.last_log_index) {
+        return;
+    }
+    lr->held[i] = *m;
+    strcpy(lr->held_address[i], m->server_address);
+    lr->held[i].server_address = lr->held_address[i];
+    lr->n_held += i == lr->n_held;
+}
+
+void rguard__hold_success(struct rguard_libraft *lr, struct raft_message *m)
+{
+    if (must_hold(lr, m)) {
+        hold(lr, m);
+        m->append_entries_result.last_log_index = 0; /* contact, and nothing else */
+    }
+}
+
+void rguard__release_successes(struct rguard_libraft *lr)
+{
+    struct raft *r = lr->raft;
+    if (r->state != RAFT_LEADER) {
+        lr->n_held = 0;
+        lr->barrier_index = 0;
+        return;
+    }
+    if (lr->barrier_index == 0 || r->last_stored < lr->barrier_index) {
+        return;
+    }
+    while (lr->n_held > 0 && !lr->node->muted) {
+        struct raft_message m = lr->held[--lr->n_held];
+        char address[RGUARD_MAX_ADDRESS];
+        strcpy(address, lr->held_address[lr->n_held]);
+        m.server_address = address;
+        lr->recv_cb(&lr->io, &m);
+    }
+}
+
+/* ---- D13: a follower acknowledges what it was never sent ------------------------------------- */
+
+/* A follower acknowledges everything it has stored, leftovers of an older term included. Its
+ * results are clamped to what the leader of this term has really matched. */
+
+static void matched_up_to(struct rguard_libraft *lr, uint64_t term, uint64_t index)
+{
+    if (lr->matched_term != term) {
+        lr->matched_term = term;
+        lr->matched_index = 0;
+    }
+    if (lr->matched_index < index) {
+        lr->matched_index = index;
+    }
+}
+
+void rguard__leader_spoke(struct rguard_libraft *lr, const struct raft_message *m)
+{
+    struct raft *r = lr->raft;
+    if (m->type == RAFT_IO_APPEND_ENTRIES) {
+        const struct raft_append_entries *a = &m->append_entries;
+        if (a->term < r->current_term) {
+            return;
+        }
+        lr->leader_heard_ms = rguard__now(lr->node);
+        matched_up_to(lr, a->term, 0);
+        if (rguard__log_matches(r, a->prev_log_index, a->prev_log_term)) {
+            matched_up_to(lr, a->term, a->prev_log_index + a->n_entries);
+        }
+    } else {
+        const struct raft_install_snapshot *s = &m->install_snapshot;
+        if (s->term < r->current_term) {
+            return;
+        }
+        lr->leader_heard_ms = rguard__now(lr->node);
+        lr->committed = lr->committed < s->last_index ? s->last_index : lr->committed;
+        raft_term local = rguard__log_term(r, s->last_index);
+        /* It is there, or libraft is about to install it. */
+        if (local == s->last_term || s->last_index <= r->log.snapshot.last_index ||
+            (local < s->last_term && !rguard__has_snapshot_to_store(r))) {
+            matched_up_to(lr, s->term, s->last_index);
+        }
+    }
+}
+
+void rguard__clamp_success(const struct rguard_libraft *lr, struct raft_append_entries_result *a)
+{
+    if (a->rejected != 0 || RGUARD_TEST_OFF("d13")) {
+        return;
+    }
+    uint64_t matched = lr->matched_term == a->term ? lr->matched_index : 0;
+    if (a->last_log_index > matched) {
+        a->last_log_index = matched;
+    }
+    /* Who has forgotten something counts for no commit (peers/naming.c). */
+    if (a->last_log_index > lr->committed && rguard__is_learner(lr->node) &&
+        !RGUARD_TEST_OFF("learner_acks")) {
+        a->last_log_index = lr->committed;
+    }
+}
+
+/* ---- a follower applies what a dead leader left behind --------------------------------------- */
+
+/* Figure 3.1: commitIndex = min(leaderCommit, index of last new entry). libraft 0.15 takes
+ * everything it has stored for new, which is only true of a message that reaches to the end of the
+ * leader's log; the frames that a large one is split into do not. */
+void rguard__clamp_commit(struct rguard_libraft *lr, struct raft_append_entries *a)
+{
+    raft_index last_new = a->prev_log_index + a->n_entries;
+    if (a->term >= lr->raft->current_term && a->leader_commit > lr->committed) {
+        lr->committed = a->leader_commit;
+    }
+    if (a->leader_commit > last_new) {
+        a->leader_commit = last_new;
+    }
+}
+
+/* ---- D30: under load nothing is committed ---------------------------------------------------- */
+
+/* A leader asks only whether a majority has the last entry that it has stored itself. While
+ * proposals keep coming and its disk is faster than the way to the others and back, it commits
+ * nothing. It is asked of each entry that a peer acknowledges. */
+
+/* libraft applies what is committed here when it is given @m, which is news to it. */
+void rguard__commit_acknowledged(struct raft *r, const struct raft_message *m)
+{
+    const struct raft_append_entries_result *a = &m->append_entries_result;
+    const raft_index index = a->last_log_index;
+    unsigned holders = 0;
+    bool news = false;
+    if (r->state != RAFT_LEADER || a->term != r->current_term || a->rejected != 0 ||
+        index <= r->commit_index || index >= r->last_stored ||
+        rguard__log_term(r, index) != r->current_term || RGUARD_TEST_OFF("d30")) {
+        return;
+    }
+    for (unsigned i = 0; i < r->configuration.n; i++) {
+        const struct raft_server *s = &r->configuration.servers[i];
+        bool known = r->leader_state.progress[i].match_index >= index;
+        news = news || (s->id == m->server_id && !known);
+        holders += s->role == RAFT_VOTER && (known || s->id == m->server_id);
+    }
+    if (news && holders > rguard__conf_voters(&r->configuration) / 2) {
+        r->commit_index = index;
+    }
+}

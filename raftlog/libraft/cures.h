@@ -1,0 +1,59 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The cures, for doors.c and orders.c. Each is explained where it is defined.
+ *
+ * @source Ongaro 2014, sections 3.6.2, 4.2.3; Ongaro 2015, bug in single-server membership changes;
+ * canonical/raft 0.15.0 recv_append_entries.c, recv_request_vote.c, recv_request_vote_result.c,
+ * replication.c, progress.c, convert.c. */
+#ifndef RGUARD_RAFTLOG_CURES_H
+#define RGUARD_RAFTLOG_CURES_H
+
+#include "raftlog/libraft/libraft.h"
+
+#define RGUARD_INSTALL_MS 2000u /* libraft waits for the answer to a snapshot */
+
+/* Its own or the leader's: libraft ignores others meanwhile. */
+static inline bool rguard__has_snapshot_to_store(const struct raft *r)
+{
+    return r->snapshot.put.data != NULL || r->snapshot.pending.term != 0;
+}
+
+/* commit.c */
+void rguard__hold_success(struct rguard_libraft *lr, struct raft_message *m);
+void rguard__release_successes(struct rguard_libraft *lr);
+void rguard__leader_spoke(struct rguard_libraft *lr, const struct raft_message *m);
+void rguard__clamp_success(const struct rguard_libraft *lr, struct raft_append_entries_result *a);
+void rguard__clamp_commit(struct rguard_libraft *lr, struct raft_append_entries *a);
+void rguard__commit_acknowledged(struct raft *r, const struct raft_message *m);
+
+/* elections.c */
+void rguard__allow_disruption(const struct rguard_libraft *lr, struct raft_request_vote *v);
+bool rguard__lone_tick(struct rguard_libraft *lr);
+void rguard__lone_candidate(struct rguard_libraft *lr);
+void rguard__left_out_tick(struct rguard_libraft *lr);
+raft_index rguard__hide_stored(struct rguard_libraft *lr, const struct raft_message *m);
+void rguard__tell_own_term(const struct raft *r, struct raft_request_vote_result *v);
+void rguard__set_own_role(struct raft *r, int role);
+int rguard__lend_vote(struct rguard_libraft *lr, const struct raft_message *m);
+void rguard__begin_with_pre_vote(struct rguard_libraft *lr);
+
+/* members.c */
+struct rguard_restart rguard__spare_rollback(const struct raft *r,
+                                             const struct raft_append_entries *a);
+void rguard__hold_changes(struct rguard_libraft *lr, raft_index index);
+void rguard__allow_changes(struct rguard_libraft *lr);
+void rguard__not_caught_up(struct rguard_libraft *lr, struct raft_append_entries_result *a,
+                           uint64_t peer);
+void rguard__forget_applied_change(struct raft *r);
+
+/* snapshots.c */
+void rguard__begin_at_snapshot(const struct raft *r, struct raft_append_entries *a);
+struct rguard_restart rguard__drop_leftovers(const struct raft *r,
+                                             const struct raft_install_snapshot *s);
+void rguard__spare_install(struct rguard_libraft *lr, struct raft_message *m);
+
+/* log.c */
+bool rguard__log_matches(const struct raft *r, raft_index index, raft_term term);
+void rguard__log_unbatch(struct raft *r);
+bool rguard__comes_back(const struct raft *r, const struct raft_append_entries *a);
+
+#endif

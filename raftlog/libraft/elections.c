@@ -1,0 +1,211 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Cures for: nobody leads, two lead, or no leader stays.
+ *
+ * For example, a member is cut off, loses an election, and from then on raises its term without
+ * asking first. When the network heals it deposes a healthy leader. Here each new attempt begins
+ * with a pre-vote (D28).
+ *
+ * The rule of one vote a term (D5, D14) is the storage's. Tests: tests/unit/test_cures.c, and the
+ * schedules of the same numbers in tests/sim/schedules. */
+#include "raftlog/libraft/cures.h"
+
+#include <raftguard/testing.h>
+
+#include <stdlib.h>
+#include <string.h>
+
+/* ---- D8: a dead leader is replaced late ------------------------------------------------------ */
+
+/* A vote is refused for as long as an old leader is remembered. When that leader has been silent
+ * for a full election timeout, the request is marked as allowed to disrupt it. Never on a
+ * leader. */
+
+static bool leader_is_silent(const struct rguard_libraft *lr)
+{
+    return rguard__now(lr->node) - lr->leader_heard_ms >= lr->node->opt.election_ms;
+}
+
+void rguard__allow_disruption(const struct rguard_libraft *lr, struct raft_request_vote *v)
+{
+    if (lr->raft->state == RAFT_FOLLOWER && leader_is_silent(lr) && !RGUARD_TEST_OFF("d8")) {
+        v->disrupt_leader = true;
+    }
+}
+
+/* ---- D16: one term has two histories --------------------------------------------------------- */
+
+/* A server that is its cluster's only voter takes the lead without an election: in the term it is
+ * in, which may have had another leader, and in the same term again after a restart, although
+ * standbys may hold entries of that term that it has not got any more. It is given a new term and
+ * its own vote first. */
+
+static bool lone_voter(const struct raft *r)
+{
+    return rguard__conf_lone(&r->configuration, r->id);
+}
+
+/* Is libraft about to make itself the leader, at this tick? False: it is too early, and libraft,
+ * which looks at the clock later, must not find that it is time. */
+bool rguard__lone_tick(struct rguard_libraft *lr)
+{
+    const struct raft *r = lr->raft;
+    if (r->state != RAFT_FOLLOWER || !lone_voter(r) || RGUARD_TEST_OFF("d16")) {
+        return true;
+    }
+    if (rguard__now(lr->node) - r->election_timer_start <
+        r->follower_state.randomized_election_timeout) {
+        return false;
+    }
+    rguard__lone_candidate(lr);
+    return true;
+}
+
+/* The same by a notice. */
+void rguard__lone_candidate(struct rguard_libraft *lr)
+{
+    struct raft *r = lr->raft;
+    if (r->state != RAFT_FOLLOWER || !lone_voter(r) || RGUARD_TEST_OFF("d16")) {
+        return;
+    }
+    if (lr->io.set_term(&lr->io, r->current_term + 1) == 0 &&
+        lr->io.set_vote(&lr->io, r->id) == 0) {
+        r->current_term++;
+        r->voted_for = r->id;
+    }
+}
+
+/* ---- D17: nobody leads after a removal that was cut short ------------------------------------ */
+
+/* A server stands for election only if its newest configuration makes it a voter. Where it alone
+ * has the entry that leaves it out, the others need its vote, its log is the longest, and nobody
+ * leads, for ever. It stands until it knows that entry to be committed, and does not count itself
+ * (4.2.2). A libraft that was built with assertions aborts there; Debian's is not. */
+
+/* By a configuration that may never be committed, where the one before it made it a voter. */
+static bool is_left_out(const struct rguard_libraft *lr)
+{
+    const struct raft *r = lr->raft;
+    struct raft_configuration before;
+    raft_index last = rguard__log_configuration(r, r->commit_index + 1, rguard__log_last(r));
+    if (last == 0 || rguard__conf_votes(&r->configuration, r->id) ||
+        rguard__conf_voters(&r->configuration) == 0) {
+        return false;
+    }
+    last = rguard__log_configuration(r, 1, last - 1);
+    if (last == 0) {
+        return rguard__conf_votes(&lr->base_conf, r->id);
+    }
+    if (rguard__conf_of_entry(&rguard__log_entry(r, last)->buf, &before) != 0) {
+        return false;
+    }
+    bool voted = rguard__conf_votes(&before, r->id);
+    raft_configuration_close(&before);
+    return voted;
+}
+
+/* libraft makes itself a candidate at this tick, as a voter that it is for so long only. */
+void rguard__left_out_tick(struct rguard_libraft *lr)
+{
+    struct raft *r = lr->raft;
+    const struct raft_configuration own = r->configuration;
+    if (r->state != RAFT_FOLLOWER || RGUARD_TEST_OFF("d17") ||
+        rguard__now(lr->node) - r->election_timer_start <
+            r->follower_state.randomized_election_timeout ||
+        !is_left_out(lr)) {
+        return;
+    }
+    struct raft_server *servers = calloc(own.n + 1u, sizeof *servers);
+    if (servers == NULL) {
+        return;
+    }
+    unsigned self = 0;
+    memcpy(servers, own.servers, own.n * sizeof *servers);
+    while (self < own.n && servers[self].id != r->id) {
+        self++;
+    }
+    servers[self] = (struct raft_server){.id = r->id, .address = r->address, .role = RAFT_VOTER};
+    r->configuration.servers = servers;
+    r->configuration.n = self == own.n ? own.n + 1 : own.n;
+    lr->tick_cb(&lr->io);
+    r->configuration = own;
+    free(servers);
+    if (r->state == RAFT_CANDIDATE) { /* its own vote does not count */
+        memset(r->candidate_state.votes, 0,
+               rguard__conf_voters(&own) * sizeof *r->candidate_state.votes);
+    }
+}
+
+/* A new leader with one voter takes itself for that one, and everything it has stored for
+ * committed. What it has stored is to be given back after @m. */
+raft_index rguard__hide_stored(struct rguard_libraft *lr, const struct raft_message *m)
+{
+    struct raft *r = lr->raft;
+    raft_index stored = r->last_stored;
+    if (m->type == RAFT_IO_REQUEST_VOTE_RESULT && r->state == RAFT_CANDIDATE &&
+        !rguard__conf_votes(&r->configuration, r->id)) {
+        r->last_stored = 0;
+        return stored;
+    }
+    return 0;
+}
+
+/* ---- D18: nobody leads, because the longest log has an old term ------------------------------ */
+
+/* A pre-vote is refused with the term of the request. A node with the longest log and an old term
+ * never hears of the new one, is refused for it, and refuses everybody else: nobody leads, for
+ * ever. A refusal carries the own term where that is higher. */
+
+void rguard__tell_own_term(const struct raft *r, struct raft_request_vote_result *v)
+{
+    if (!v->vote_granted && v->term < r->current_term && !RGUARD_TEST_OFF("d18")) {
+        v->term = r->current_term;
+    }
+}
+
+/* ---- D22: nobody leads after a promotion that was cut short ---------------------------------- */
+
+/* A server votes only if its own configuration makes it a voter. One that was made a voter by an
+ * entry which it has not got yet is needed for that entry's majority, and refuses. Who counts is
+ * the candidate's affair (4.1.1): the server is lent the role while it looks at the request. */
+
+void rguard__set_own_role(struct raft *r, int role)
+{
+    for (unsigned i = 0; i < r->configuration.n; i++) {
+        if (r->configuration.servers[i].id == r->id) {
+            r->configuration.servers[i].role = role;
+        }
+    }
+}
+
+/* The role to give back after @m; -1: none was lent. */
+int rguard__lend_vote(struct rguard_libraft *lr, const struct raft_message *m)
+{
+    struct raft *r = lr->raft;
+    for (unsigned i = 0; i < r->configuration.n; i++) {
+        const struct raft_server *s = &r->configuration.servers[i];
+        if (m->type == RAFT_IO_REQUEST_VOTE && s->id == r->id && s->role != RAFT_VOTER &&
+            !RGUARD_TEST_OFF("d22")) {
+            int role = s->role;
+            rguard__set_own_role(r, RAFT_VOTER);
+            return role;
+        }
+    }
+    return -1;
+}
+
+/* ---- D28: one member deposes every leader ---------------------------------------------------- */
+
+/* A candidate whose election has failed goes on without a pre-vote, one by notice also with the
+ * right to disrupt a leader: alone, or removed without knowing, it deposes every leader. It begins
+ * again with a pre-vote. */
+
+void rguard__begin_with_pre_vote(struct rguard_libraft *lr)
+{
+    struct raft *r = lr->raft;
+    if (r->state == RAFT_CANDIDATE && !RGUARD_TEST_OFF("d28") &&
+        rguard__now(lr->node) - r->election_timer_start >=
+            r->candidate_state.randomized_election_timeout) {
+        r->candidate_state.disrupt_leader = false;
+        r->candidate_state.in_pre_vote = r->pre_vote;
+    }
+}

@@ -1,0 +1,180 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What libraft is told to do. Where it has no call for that, it is handed the message that makes
+ * it. */
+#include "raftlog/libraft/cures.h"
+
+#include <raftguard/testing.h>
+
+#include <dlfcn.h>
+#include <limits.h>
+#include <string.h>
+
+/* ---- start ----------------------------------------------------------------------------------- */
+
+/* struct raft is read and written here: another layout would be memory corruption by ourselves. */
+int rguard__libraft_check(char *errmsg, size_t cap)
+{
+    Dl_info info;
+    if (dlsym(RTLD_DEFAULT, "raft_version_number") != NULL ||
+        (dladdr((void *)(uintptr_t)raft_init, &info) != 0 && info.dli_fname != NULL &&
+         strstr(info.dli_fname, "libraft.so") != NULL &&
+         strstr(info.dli_fname, "libraft.so.2") == NULL)) {
+        return rguard__fail(
+            errmsg, cap, RGUARD_EUNSUPPORTED,
+            "libraft is not version 0.15 (libraft.so.2), which this build was made for");
+    }
+    return 0;
+}
+
+int rguard__libraft_init(struct rguard_libraft *lr, struct raft_fsm *fsm)
+{
+    struct raft *r = lr->raft;
+    int rv = raft_init(r, &lr->io, fsm, lr->node->opt.id, lr->node->opt.address);
+    if (rv != 0) {
+        return rv;
+    }
+    raft_set_election_timeout(r, lr->node->opt.election_ms);
+    raft_set_heartbeat_timeout(r, lr->node->opt.heartbeat_ms);
+    raft_set_snapshot_threshold(r, lr->node->opt.snapshot_threshold);
+    raft_set_snapshot_trailing(r, UINT_MAX); /* storage/compaction.c drops a few at a time */
+    raft_set_install_snapshot_timeout(r, RGUARD_INSTALL_MS);
+    raft_set_pre_vote(r, true);
+    return 0;
+}
+
+/* The only voter is about to be made a leader, who takes all that it has stored for committed. A
+ * learner may be alone only because its configuration is an old one. */
+void rguard__libraft_starting(struct rguard_libraft *lr, raft_io_tick_cb tick, raft_io_recv_cb recv)
+{
+    struct raft *r = lr->raft;
+    lr->tick_cb = tick;
+    lr->recv_cb = recv;
+    if (rguard__conf_lone(&r->configuration, r->id) && rguard__is_learner(lr->node)) {
+        rguard__set_own_role(r, RAFT_STANDBY);
+        lr->lone_learner = true;
+    }
+}
+
+/* D16: raft_start() has made the only voter a leader without an election. */
+bool rguard__libraft_started(struct rguard_libraft *lr)
+{
+    rguard__log_unbatch(lr->raft);
+    if (lr->lone_learner) {
+        rguard__set_own_role(lr->raft, RAFT_VOTER);
+    }
+    if (lr->raft->state != RAFT_LEADER || RGUARD_TEST_OFF("d16")) {
+        return false;
+    }
+    rguard__step_down(lr);
+    lr->raft->election_timer_start =
+        rguard__now(lr->node) - UINT64_C(2) * lr->node->opt.election_ms;
+    return true;
+}
+
+/* ---- a leader -------------------------------------------------------------------------------- */
+
+static void on_barrier(struct raft_barrier *req, int status)
+{
+    struct rguard_barrier *b = req->data;
+    (void)status;
+    b->busy = false;
+}
+
+int rguard__barrier(struct raft *r, struct rguard_barrier *b)
+{
+    RGUARD_ASSERT(!b->busy);
+    b->request.data = b;
+    int rv = raft_barrier(r, &b->request, on_barrier);
+    b->busy = rv == 0;
+    return rv;
+}
+
+/* D11 and D20 wait for this entry. It also makes entries of older terms commit without traffic. */
+int rguard__libraft_lead(struct rguard_libraft *lr, bool room)
+{
+    lr->n_held = 0;
+    lr->barrier_index = 0;
+    if (!room) {
+        return 0;
+    }
+    int rv = rguard__barrier(lr->raft, &lr->term_barrier);
+    if (rv != 0) {
+        return rv;
+    }
+    lr->barrier_index = lr->term_barrier.request.index;
+    if (!RGUARD_TEST_OFF("d20")) {
+        rguard__hold_changes(lr, lr->barrier_index);
+    }
+    return 0;
+}
+
+/* libraft would send the entry to each peer in a message of its own: it is shown none. */
+int rguard__libraft_propose(struct rguard_libraft *lr, struct raft_apply *req,
+                            const struct raft_buffer *buf, raft_apply_cb cb)
+{
+    struct raft *r = lr->raft;
+    const unsigned members = r->configuration.n;
+    r->configuration.n = RGUARD_TEST_OFF("together") ? members : 0;
+    int rv = raft_apply(r, req, buf, 1, cb);
+    r->configuration.n = members;
+    return rv;
+}
+
+/* A leader's tick sends each peer what it lacks; all else in it goes by the clock, not by the count
+ * of ticks. */
+void rguard__libraft_send_all(struct rguard_libraft *lr)
+{
+    lr->tick_cb(&lr->io);
+}
+
+/* libraft takes a snapshot when it applies an entry and enough have been applied: one is, now. */
+void rguard__snapshot_renew(struct rguard_libraft *lr)
+{
+    struct raft *r = lr->raft;
+    if (r->state != RAFT_LEADER || lr->node->muted || lr->node->dead || lr->snapshot_barrier.busy ||
+        lr->node->ended || RGUARD_TEST_OFF("snapshot_renew")) {
+        return;
+    }
+    raft_set_snapshot_threshold(r, 1);
+    (void)rguard__barrier(r, &lr->snapshot_barrier);
+}
+
+/* D1, a leader whose disk or memory has failed goes on leading. It is shown a result with a higher
+ * term. */
+void rguard__step_down(struct rguard_libraft *lr)
+{
+    struct raft *r = lr->raft;
+    if (r->state != RAFT_LEADER) {
+        return;
+    }
+    struct raft_message m = {.type = RAFT_IO_APPEND_ENTRIES_RESULT,
+                             .server_id = r->id,
+                             .server_address = r->address,
+                             .append_entries_result = {.term = r->current_term + 1}};
+    lr->recv_cb(&lr->io, &m);
+}
+
+/* ---- a follower ------------------------------------------------------------------------------ */
+
+void rguard__campaign(struct rguard_libraft *lr)
+{
+    const struct raft *r = lr->raft;
+    raft_index last = rguard__log_last(r);
+    rguard__lone_candidate(lr);
+    struct raft_message m = {.type = RAFT_IO_TIMEOUT_NOW,
+                             .server_id = r->follower_state.current_leader.id,
+                             .server_address = r->follower_state.current_leader.address,
+                             .timeout_now = {.term = r->current_term,
+                                             .last_log_index = last,
+                                             .last_log_term = rguard__log_term(r, last)}};
+    lr->recv_cb(&lr->io, &m);
+}
+
+/* Nobody else can lead, and there is no leader whose silence has to be waited for: the next tick
+ * elects it. */
+void rguard__campaign_if_alone(struct raft *r)
+{
+    if (r->state == RAFT_FOLLOWER && rguard__conf_lone(&r->configuration, r->id)) {
+        r->follower_state.randomized_election_timeout = 0;
+    }
+}

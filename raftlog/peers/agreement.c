@@ -1,0 +1,142 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Agreement: an engine that has computed something wrong cannot know it. So every digest_every
+ * entries each replica asks the others for their digest at the same entry, and judges only itself.
+ *
+ * For example, at entry 2048 node 3 has digest B and hears A from nodes 1 and 2. Those two hear A
+ * from each other and go on; node 3 is outvoted, and reloads its state.
+ *
+ *     a majority of the voters has its digest      agreed
+ *     a majority has another one, all the same     outvoted
+ *     all have answered, and neither               said once: nobody can know who is right
+ *     the same, and some no longer remember        decided by the next comparison */
+#include "raftlog/peers/peers.h"
+
+#include <raftguard/testing.h>
+
+/* ---- asking ---------------------------------------------------------------------------------- */
+
+void rguard__agreement_settle(struct rguard_peers *ps)
+{
+    struct rguard_agreement *a = &ps->agreement;
+    uint64_t applied = rguard__applied(ps->raft),
+             index = rguard__last_milestone(ps->digests, rguard__applied(ps->raft));
+    if (ps->node->ladder != RGUARD_LADDER_SERVING) {
+        a->index = 0; /* it was about a state that is being given up */
+        return;
+    }
+    /* A comparison stays open until it is decided, or is old by count and clock: entries may come
+     * faster than answers. */
+    if (index <= a->last || ps->node->closing ||
+        (a->index != 0 && (applied - a->index < RGUARD_DIGEST_RING / 2 ||
+                           rguard__now(ps->node) - a->began_ms < ps->node->opt.election_ms))) {
+        return;
+    }
+    const struct rguard_digest_at *d = rguard__digest_at(ps->digests, index);
+    a->last = index;
+    a->index = 0;
+    a->n_heard = 0;
+    if (d != NULL &&
+        rguard__conf_voters(rguard__members(ps->raft)) > 1) { /* a snapshot may have led past it */
+        a->index = index;
+        a->digest = d->digest;
+        a->began_ms = rguard__now(ps->node);
+        rguard__witness_ask(ps, index);
+    }
+}
+
+void rguard__agreement_ask(struct rguard_peers *ps)
+{
+    if (ps->node->ladder == RGUARD_LADDER_SERVING && ps->agreement.index != 0 &&
+        !ps->node->closing) {
+        rguard__witness_ask(ps, ps->agreement.index);
+    }
+}
+
+/* ---- counting -------------------------------------------------------------------------------- */
+
+static void conclude(struct rguard_peers *ps)
+{
+    ps->agreement.index = 0;
+    rguard__disarm(ps->node, RGUARD_TIMER_PROBE);
+}
+
+/* How many of those that have answered have @digest. */
+static unsigned with_digest(const struct rguard_agreement *a, uint64_t digest)
+{
+    unsigned n = 0;
+    for (unsigned i = 0; i < a->n_heard; i++) {
+        n += a->heard[i].known && a->heard[i].digest == digest;
+    }
+    return n;
+}
+
+static const struct rguard_digest_heard *majority(const struct rguard_agreement *a, unsigned n)
+{
+    for (unsigned i = 0; i < a->n_heard; i++) {
+        if (a->heard[i].known && with_digest(a, a->heard[i].digest) > n / 2) {
+            return &a->heard[i];
+        }
+    }
+    return NULL;
+}
+
+static bool all_remember(const struct rguard_agreement *a)
+{
+    unsigned n = 0;
+    for (unsigned i = 0; i < a->n_heard; i++) {
+        n += a->heard[i].known;
+    }
+    return n == a->n_heard;
+}
+
+static enum rguard_verdict outvoted(struct rguard_peers *ps, uint64_t digest)
+{
+    const struct rguard_agreement *a = &ps->agreement;
+    /* What is being stored may hold the error; which snapshots there are is known when it is
+     * done. */
+    if (rguard__stores_snapshot(ps->raft) || RGUARD_TEST_OFF("agreement")) {
+        return RGUARD_VERDICT_DOUBTED;
+    }
+    rguard__say(ps->node, RGUARD_LOG_ERROR,
+                "diverged: digest %016llx at index %llu, a majority has %016llx",
+                (unsigned long long)a->digest, (unsigned long long)a->index,
+                (unsigned long long)digest);
+    conclude(ps);
+    ps->probation.outvoted = true;
+    return RGUARD_VERDICT_OUTVOTED;
+}
+
+enum rguard_verdict rguard__agreement_hear(struct rguard_peers *ps,
+                                           struct rguard_digest_heard heard)
+{
+    struct rguard_agreement *a = &ps->agreement;
+    unsigned n = rguard__conf_voters(rguard__members(ps->raft)), i = 0;
+    if (a->index == 0 || heard.index != a->index || ps->node->ladder != RGUARD_LADDER_SERVING ||
+        !rguard__conf_votes(rguard__members(ps->raft), heard.peer)) {
+        return RGUARD_VERDICT_NONE;
+    }
+    while (i < a->n_heard && a->heard[i].peer != heard.peer) {
+        i++;
+    }
+    if (i == RGUARD_CHANNEL_MAX_PEERS) {
+        return RGUARD_VERDICT_NONE;
+    }
+    a->heard[i] = heard;
+    a->n_heard += i == a->n_heard;
+    bool self = rguard__conf_votes(rguard__members(ps->raft), ps->node->opt.id);
+    const struct rguard_digest_heard *others = majority(a, n);
+    if (with_digest(a, a->digest) + self > n / 2) {
+        conclude(ps);
+    } else if (others != NULL) {
+        return outvoted(ps, others->digest);
+    } else if (a->n_heard + self >= n) {
+        if (all_remember(a)) {
+            rguard__say(ps->node, RGUARD_LOG_ERROR,
+                        "no digest at index %llu has a majority: the replicas differ, or "
+                        "the engine's digest depends on more than the content",
+                        (unsigned long long)heard.index);
+        }
+        conclude(ps);
+    }
+    return RGUARD_VERDICT_NONE;
+}

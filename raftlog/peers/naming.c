@@ -1,0 +1,206 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What a leader says in the log: the cluster's id, and that a member which had lost records is
+ * whole again.
+ *
+ * THE ID. Every member makes its own copy of the first entry, so none of them can choose an id for
+ * all: a leader does, in the log. The entries that say something are barriers, so that a release
+ * which knows nothing of ids passes over them. The leader proposes an id when every member knows
+ * ids; when every member has the proposal in its metadata, a second entry says that it counts. From
+ * then on a release that knows no ids is refused by the metadata, by snapshots, frames and notices;
+ * until then everything is as it was. A member that was away when the second entry came remembers
+ * the proposal, and so knows the id for its own. A cluster that has just been founded is named at
+ * once. Two leaders may name two; the entry that is committed first counts, and the id never
+ * changes.
+ *
+ * Invariant: a node has the id on its disk before it applies the first command behind that entry.
+ * So a directory without an id whose log names one has answered no client.
+ *
+ * COMING BACK. A member that has lost records, or all of them, may have voted, and acknowledged
+ * entries that nobody else has. Until somebody has made up for that it is a learner: it stores and
+ * applies what a leader sends, but
+ *     - grants no vote and does not stand;
+ *     - acknowledges nothing that is not committed already, so that it never counts for a commit.
+ * A leader that hears of it says so in the log. When that entry is committed, a majority of the
+ * *others* has it, and every leader from then on has it, and all that was committed before it;
+ * whoever counted on what was forgotten cannot win any more, or is of an older term. So who has
+ * applied that entry is whole, and votes again.
+ *
+ * Of two voters the one that has not forgotten has everything, and nobody else could have been
+ * elected: its word is enough, and counts as soon as the entry is stored. */
+#include "raftlog/peers/peers.h"
+
+#include <raftguard/testing.h>
+
+/* ---- a leader speaks ------------------------------------------------------------------------- */
+
+/* The index of the entry, or 0. */
+static uint64_t say(struct rguard_peers *ps, uint32_t kind, uint64_t a, uint64_t b)
+{
+    struct rguard_identity *i = &ps->identity;
+    rguard__says_next(ps, kind, a, b);
+    int rv = rguard__barrier(ps->raft, &i->barrier);
+    i->saying = false;
+    return rv == 0 ? i->barrier.request.index : 0;
+}
+
+static uint64_t new_id(struct rguard_peers *ps)
+{
+    uint64_t high = ps->node->net->random(ps->node->channel);
+    uint64_t low = ps->node->net->random(ps->node->channel);
+    return high << 32 | low | 1;
+}
+
+/* Does every member know ids, and @proposed (0: none) for the one that may come? Where there is
+ * nothing to remember yet, those that are @silent do not matter. Nor does one with the records of
+ * another cluster: only an id keeps it out when these are no longer there to compare. */
+static bool all_know(struct rguard_peers *ps, uint64_t proposed, bool silent)
+{
+    const struct raft *r = ps->raft;
+    for (unsigned i = 0; i < rguard__members(r)->n; i++) {
+        const struct raft_server *s = &rguard__members(r)->servers[i];
+        if (s->id == ps->node->opt.id) {
+            continue;
+        }
+        const struct rguard_contact *c = rguard__contact(ps, s->id);
+        enum rguard_kin kin = rguard__contact_kin(ps, s->id);
+        bool knows = kin == RGUARD_KIN_REFUSED ||
+                     (kin == RGUARD_KIN_SAME && c != NULL &&
+                      (proposed == 0 || s->role == RAFT_SPARE || c->about.named == proposed));
+        if (!knows && !(silent && kin == RGUARD_KIN_UNKNOWN)) {
+            return RGUARD_TEST_OFF("all_know");
+        }
+    }
+    return true;
+}
+
+static bool has_no_name(const struct rguard_peers *ps)
+{
+    return ps->node->member.cluster == 0 && ps->identity.named_at == 0;
+}
+
+/* Nobody can have led before the first election: a member that is away has the founding entry and
+ * nothing else. With an entry of its own, and no id, it would be taken for a stranger. */
+static bool is_new(const struct rguard_peers *ps)
+{
+    const struct raft *r = ps->raft;
+    return rguard__log_last(r) <= 1 && (rguard__term(r) <= 2 || RGUARD_TEST_OFF("is_new"));
+}
+
+void rguard__identity_lead(struct rguard_peers *ps)
+{
+    const struct raft *r = ps->raft;
+    bool lone = rguard__members(r)->n == 1;
+    rguard__contacts_unsaid(ps);
+    if (has_no_name(ps) && (lone || is_new(ps)) && all_know(ps, 0, true)) {
+        uint64_t id = ps->node->member.proposed != 0 ? ps->node->member.proposed : new_id(ps);
+        rguard__says_next(ps, RGUARD_SAYS_CLUSTER, id, 0);
+    }
+}
+
+/* A proposal is repeated for members that a snapshot has taken past it. */
+static void name_the_cluster(struct rguard_peers *ps, bool tick)
+{
+    uint64_t id = ps->node->member.proposed;
+    if (!has_no_name(ps) || ps->libraft->barrier_index == 0 || !all_know(ps, 0, false)) {
+        return;
+    }
+    if (id != 0 && all_know(ps, id, false)) {
+        (void)say(ps, RGUARD_SAYS_CLUSTER, id, 0);
+    } else if (tick) {
+        (void)say(ps, RGUARD_SAYS_MAYBE, id != 0 ? id : new_id(ps), 0);
+    }
+}
+
+/* As far as everybody knows: a configuration that is not committed may not stay. */
+static bool is_one_of_two(const struct rguard_peers *ps)
+{
+    const struct raft *r = ps->raft;
+    return rguard__conf_voters(rguard__members(r)) == 2 &&
+           rguard__conf_votes(rguard__members(r), ps->node->opt.id) &&
+           rguard__log_configuration(r, rguard__committed(r) + 1, rguard__log_last(r)) == 0;
+}
+
+/* Those that have come back are told of as soon as they receive something, and again, at a tick, if
+ * a snapshot has taken them past the entry that did. */
+static void say_who_is_back(struct rguard_peers *ps, bool tick)
+{
+    const struct raft *r = ps->raft;
+    for (unsigned i = 0; i < ps->n_contacts && !ps->identity.barrier.busy; i++) {
+        struct rguard_contact *c = &ps->contacts[i];
+        if (c->about.returning == 0 || c->kin != RGUARD_KIN_SAME ||
+            rguard__contact(ps, c->peer) != c) {
+            continue;
+        }
+        uint64_t has = rguard__progress(r, c->peer).has;
+        if (has > c->said_at || (tick && c->said_at != 0 && has == c->said_at)) {
+            bool pair = is_one_of_two(ps) && rguard__conf_votes(rguard__members(r), c->peer);
+            c->said_at =
+                say(ps, pair ? RGUARD_SAYS_BACK_2 : RGUARD_SAYS_BACK, c->peer, c->about.returning);
+        }
+    }
+}
+
+void rguard__identity_tick(struct rguard_peers *ps)
+{
+    if (rguard__leads(ps->raft) && !ps->node->muted && !ps->identity.barrier.busy) {
+        name_the_cluster(ps, true);
+        say_who_is_back(ps, true);
+    }
+}
+
+/* ---- every member listens -------------------------------------------------------------------- */
+
+void rguard__identity_applied(struct rguard_peers *ps)
+{
+    const struct rguard_identity *i = &ps->identity;
+    if (i->named_at != 0 && rguard__applied(ps->raft) >= i->named_at &&
+        ps->node->member.cluster == 0) {
+        rguard__identity_take(ps, i->named);
+    }
+}
+
+static void remember_proposal(struct rguard_peers *ps)
+{
+    const struct rguard_identity *i = &ps->identity;
+    if (i->proposed != 0 && i->proposed != ps->node->member.proposed &&
+        ps->node->member.cluster == 0 && rguard__stored(ps->raft) >= i->proposed_at) {
+        rguard__identity_propose(ps, i->proposed);
+    }
+}
+
+void rguard__identity_settle(struct rguard_peers *ps)
+{
+    struct rguard_identity *i = &ps->identity;
+    const struct raft *r = ps->raft;
+    rguard__identity_applied(ps);
+    remember_proposal(ps);
+    if (rguard__applied(r) > 0 && rguard__applied(r) >= ps->libraft->committed &&
+        RGUARD_TEST_OFF("whole")) {
+        rguard__identity_whole(ps); /* a planted bug: level with somebody who says that he leads */
+    }
+    if (i->back_at != 0 &&
+        (i->back_stored ? rguard__stored(r) : rguard__applied(r)) >= i->back_at) {
+        i->back_at = 0;
+        rguard__identity_whole(ps);
+    }
+    if (rguard__leads(r) && rguard__is_learner(ps->node)) {
+        rguard__step_down(ps->libraft); /* of a cluster that was only being founded */
+    }
+    if (ps->node->member.cluster != 0 && ps->node->member.company == 0 &&
+        rguard__members(r)->n > 1) {
+        rguard__identity_remember_others(ps);
+    }
+    if (rguard__leads(r) && !ps->node->muted && !i->barrier.busy) {
+        name_the_cluster(ps, false);
+        say_who_is_back(ps, false);
+    }
+    if (i->changed && !ps->node->muted) {
+        i->changed = false;
+        if (rguard__leads(r)) {
+            rguard__handover_lead(ps); /* notices name the cluster */
+        }
+        ps->changed_in = ps->introductions + 1;
+        rguard__contacts_judge(ps);
+        rguard__contact_introduce(ps, 0, true);
+    }
+}

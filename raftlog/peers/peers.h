@@ -1,0 +1,282 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What nodes say to each other beside Raft, and the connections for all of it.
+ *
+ *     who belongs together     identity.c, contacts.c, naming.c, founding.c
+ *     a leader that must go    handover.c
+ *     is my state right?       witness.c, probation.c, agreement.c
+ *     the wire                 messages.c, rpc.c, frame.c, channel_*.c
+ *
+ * This room talks and finds out. It returns what it has found, and the conductor acts on it. */
+#ifndef RGUARD_RAFTLOG_PEERS_H
+#define RGUARD_RAFTLOG_PEERS_H
+
+#include "raftlog/peers/wire.h"
+
+#define RGUARD_SAYS_BYTES 32u
+/* What a node can do: it knows cluster ids, and members that come back. */
+#define RGUARD_CAN_CLUSTER 1u
+
+/* Kinds of entries that say something (identity.c). */
+enum {
+    RGUARD_SAYS_CLUSTER = 1,
+    RGUARD_SAYS_BACK = 2,
+    RGUARD_SAYS_BACK_2 = 3,
+    RGUARD_SAYS_MAYBE = 4
+};
+
+struct rguard_identity
+{
+    uint64_t named_at, named;       /* entry that names the cluster, and the id; 0: none */
+    uint64_t proposed_at, proposed; /* entry that may be about to, likewise */
+    uint64_t back_at;               /* entry that makes this member whole; 0: none */
+    bool back_stored;               /* and it does so as soon as it is on the disk */
+    bool changed;                   /* the peers have not been told */
+    /* of a leader */
+    uint8_t says[RGUARD_SAYS_BYTES]; /* by the next barrier, while saying */
+    bool saying;
+    struct rguard_barrier barrier;
+};
+
+enum rguard_kin {
+    RGUARD_KIN_UNKNOWN,
+    RGUARD_KIN_FIRST_RELEASE,
+    RGUARD_KIN_COMPARING, /* records are */
+    RGUARD_KIN_PROVING,   /* it has to find out that its records are ours */
+    RGUARD_KIN_SAME,      /* cluster */
+    RGUARD_KIN_REFUSED
+};
+
+struct rguard_about /* what a node says of itself */
+{
+    bool fresh;   /* has nothing and has promised nothing */
+    bool founder; /* since the start that it is speaking of */
+    uint64_t can, cluster, returning, named, committed, last;
+    uint64_t heard; /* introduction of this node that it has heard */
+};
+
+struct rguard_contact
+{
+    uint64_t peer, nonce; /* of the boot that the rest is about */
+    uint32_t serial;      /* of the introduction */
+    bool met_fresh;       /* it had nothing when this node first heard of that boot */
+    struct rguard_about about;
+    enum rguard_kin kin;
+    uint64_t from;       /* records before it are the same */
+    uint64_t differs;    /* up to this record one is not; 0: not known */
+    uint64_t refused_as; /* cluster + 1 of the refusal that was logged */
+    uint64_t said_at;    /* entry that says that it is back */
+    uint64_t heard_ms;
+    uint64_t given; /* last entry of the snapshot that it was sent; 0: none */
+};
+
+struct rguard_founding
+{
+    bool asking;  /* the directory is empty, and libraft has not been started */
+    bool founder; /* it was empty, and this boot has founded a cluster */
+    bool history; /* others have a cluster */
+    uint64_t since_ms;
+    uint64_t shut_out_ms; /* by a peer, for the last time; 0: never */
+};
+
+struct rguard_handover_state
+{
+    struct rguard_notice *notice;
+    bool wanted;          /* a valid notice was received and has not been acted on */
+    uint64_t wanted_term; /* term and leader it spoke of */
+    uint64_t wanted_leader;
+    uint64_t wanted_at_ms; /* own rank's turn */
+    uint64_t give_up_ms;
+    bool campaigning; /* the present candidacy began by notice */
+    uint64_t notices_sent, notices_received, elections;
+};
+
+struct rguard_digest_asked
+{
+    uint64_t peer, index;
+};
+
+/* Questions of peers that cannot be answered yet. */
+struct rguard_witness
+{
+    struct rguard_digest_asked asked[RGUARD_CHANNEL_MAX_PEERS];
+    unsigned n_asked;
+};
+
+struct rguard_probation
+{
+    uint64_t began_ms;
+    uint64_t index;  /* asked about */
+    uint64_t digest; /* own, at that index */
+    uint64_t agreed[RGUARD_CHANNEL_MAX_PEERS];
+    unsigned n_agreed;
+    bool told;      /* that somebody disagrees */
+    bool forgotten; /* by a peer: no use to wait */
+    bool outvoted;  /* reloaded because a majority differs; none has agreed since */
+};
+
+struct rguard_digest_heard
+{
+    uint64_t peer, index, digest;
+    bool known; /* false: it no longer remembers */
+};
+
+struct rguard_agreement
+{
+    uint64_t last;          /* newest entry that a comparison was about */
+    uint64_t index, digest; /* of the comparison that is open, and the own; 0: none is */
+    uint64_t began_ms;
+    struct rguard_digest_heard heard[RGUARD_CHANNEL_MAX_PEERS];
+    unsigned n_heard;
+};
+
+struct rguard_peers
+{
+    struct rguard_node *node;
+    struct raft *raft;
+    struct rguard_libraft *libraft;
+    const struct rguard_digests *digests;
+
+    struct rguard_identity identity;
+    struct rguard_contact contacts[RGUARD_CHANNEL_MAX_PEERS];
+    unsigned n_contacts;
+    uint32_t introductions, changed_in; /* sent so far; the first that says all that holds now */
+    uint64_t strangers;                 /* introductions that were refused */
+    struct rguard_founding founding;
+
+    struct rguard_handover_state handover;
+
+    struct rguard_witness witness;
+    struct rguard_probation probation;
+    struct rguard_agreement agreement;
+
+    bool connected; /* the channel has been started */
+    struct rguard_rpc_out out;
+    struct raft_message vote; /* last RequestVote of the present candidacy, for reconnects */
+    uint64_t bad_envelopes;
+};
+
+/* ---- identity.c ------------------------------------------------------------------------------ */
+
+void rguard__identity_open(struct rguard_peers *ps);
+/* It has nothing, and has promised nothing. */
+bool rguard__is_fresh(const struct rguard_peers *ps);
+/* If it has none yet; 0: nothing. */
+void rguard__identity_take(struct rguard_peers *ps, uint64_t cluster);
+void rguard__identity_propose(struct rguard_peers *ps, uint64_t cluster);
+void rguard__identity_remember_others(struct rguard_peers *ps);
+/* It may have forgotten what it promised; it has not, or that has been made up for. */
+void rguard__identity_lose(struct rguard_peers *ps);
+void rguard__identity_whole(struct rguard_peers *ps);
+/* The next barrier is to say this. */
+void rguard__says_next(struct rguard_peers *ps, uint32_t kind, uint64_t a, uint64_t b);
+/* These entries are in the log; so are those on disk before @end; those from @from on no longer
+ * are. */
+void rguard__says_note(struct rguard_peers *ps, uint64_t first, const struct raft_entry *entries,
+                       size_t n);
+int rguard__says_read(struct rguard_peers *ps, uint64_t end);
+void rguard__says_cut(struct rguard_peers *ps, uint64_t from);
+
+/* ---- contacts.c ------------------------------------------------------------------------------ */
+
+struct rguard_contact *rguard__contact(struct rguard_peers *ps, uint64_t peer);
+enum rguard_kin rguard__contact_kin(const struct rguard_peers *ps, uint64_t peer);
+bool rguard__contact_learns(struct rguard_peers *ps, uint64_t peer);
+bool rguard__a_voter_learns(struct rguard_peers *ps);
+/* @peer 0: to all. */
+void rguard__contact_introduce(struct rguard_peers *ps, uint64_t peer, bool asks);
+/* On a new connection. */
+void rguard__contact_greet(struct rguard_peers *ps, uint64_t peer);
+/* False: the frame is none of these. */
+bool rguard__contact_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
+                           const uint8_t *body, size_t len);
+/* Is a frame taken from @peer? Is it sent any? */
+bool rguard__contact_listens(struct rguard_peers *ps, uint64_t peer, uint16_t type);
+bool rguard__contact_speaks(const struct rguard_peers *ps, uint64_t peer);
+/* This node has become somebody else. */
+void rguard__contacts_judge(struct rguard_peers *ps);
+void rguard__contacts_unsaid(struct rguard_peers *ps);
+void rguard__contacts_tick(struct rguard_peers *ps);
+
+/* ---- naming.c -------------------------------------------------------------------------------- */
+
+/* Before the first entry of the own term. */
+void rguard__identity_lead(struct rguard_peers *ps);
+/* Before a command is applied. */
+void rguard__identity_applied(struct rguard_peers *ps);
+void rguard__identity_settle(struct rguard_peers *ps);
+void rguard__identity_tick(struct rguard_peers *ps);
+
+/* ---- founding.c ------------------------------------------------------------------------------ */
+
+enum rguard_beginning { RGUARD_BEGIN_NOT_YET, RGUARD_BEGIN_FOUND, RGUARD_BEGIN_JOIN };
+
+bool rguard__must_ask(const struct rguard_peers *ps);
+void rguard__founding_begin(struct rguard_peers *ps);
+enum rguard_beginning rguard__founding_poll(struct rguard_peers *ps);
+enum rguard_beginning rguard__founding_tick(struct rguard_peers *ps);
+enum rguard_beginning rguard__founding_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type);
+void rguard__founding_stranger(struct rguard_peers *ps);
+void rguard__founding_shut_out(struct rguard_peers *ps, uint64_t peer);
+
+/* ---- handover.c ------------------------------------------------------------------------------ */
+
+int rguard__handover_open(struct rguard_peers *ps);
+void rguard__handover_close(struct rguard_peers *ps);
+/* This node has become the leader; it leads on, perhaps others; it no longer leads. */
+void rguard__handover_lead(struct rguard_peers *ps);
+void rguard__handover_members(struct rguard_peers *ps);
+void rguard__handover_follow(struct rguard_peers *ps);
+void rguard__handover_acked(struct rguard_peers *ps, uint64_t peer, uint64_t index);
+bool rguard__handover_helps(const struct rguard_peers *ps);
+/* Once a term, unless rearmed. Async-signal-safe. How many peers it has reached. */
+unsigned rguard__notice_send(struct rguard_peers *ps);
+void rguard__notice_rearm(struct rguard_peers *ps);
+/* True: it is a notice of the leader, and news. */
+bool rguard__notice_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len);
+/* True: this node is to stand for election now. */
+bool rguard__handover_is_due(struct rguard_peers *ps, bool may_campaign, bool storing);
+
+/* ---- witness.c, probation.c, agreement.c ----------------------------------------------------- */
+
+/* What the peers' digests say of the own state. */
+enum rguard_verdict {
+    RGUARD_VERDICT_NONE,
+    RGUARD_VERDICT_CLEARED, /* a quorum agrees: probation is over */
+    RGUARD_VERDICT_DOUBTED, /* one of the next two, once no snapshot is being stored */
+    RGUARD_VERDICT_DIFFERS, /* from a peer's, after a rollback */
+    RGUARD_VERDICT_OUTVOTED /* a majority has another one */
+};
+
+void rguard__witness_ask(struct rguard_peers *ps, uint64_t index);
+/* Answers a question. True: the frame is an answer, now in *@heard. */
+bool rguard__witness_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
+                           const uint8_t *body, size_t len, struct rguard_digest_heard *heard);
+void rguard__witness_settle(struct rguard_peers *ps);
+/* The state has been replaced: what was asked and found out is about another one. */
+void rguard__comparisons_void(struct rguard_peers *ps);
+
+void rguard__probation_begin(struct rguard_peers *ps);
+enum rguard_verdict rguard__probation_ask(struct rguard_peers *ps);
+enum rguard_verdict rguard__probation_hear(struct rguard_peers *ps,
+                                           struct rguard_digest_heard heard);
+
+void rguard__agreement_settle(struct rguard_peers *ps);
+void rguard__agreement_ask(struct rguard_peers *ps);
+enum rguard_verdict rguard__agreement_hear(struct rguard_peers *ps,
+                                           struct rguard_digest_heard heard);
+
+/* ---- messages.c ------------------------------------------------------------------------------ */
+
+/* To everybody who is known. */
+int rguard__connect(struct rguard_peers *ps);
+/* *@frames counts those that were queued; each ends in a call of @sent. */
+int rguard__message_send(struct rguard_peers *ps, const struct raft_message *m,
+                         rguard_channel_sent sent, void *user, unsigned *frames);
+/* Has the last RequestVote been one of the present candidacy? Then @peer can be sent it again. */
+bool rguard__seeks_votes(const struct rguard_peers *ps);
+void rguard__ask_vote_again(struct rguard_peers *ps, uint64_t peer);
+/* False: dropped, with a line in the log. */
+bool rguard__message_open(struct rguard_peers *ps, uint64_t peer, uint16_t type,
+                          const uint8_t *body, size_t len, struct raft_message *m);
+
+#endif

@@ -1,0 +1,61 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What goes over a connection: frames, and libraft's messages in them. */
+#ifndef RGUARD_RAFTLOG_WIRE_H
+#define RGUARD_RAFTLOG_WIRE_H
+
+#include "raftlog/libraft/libraft.h"
+
+enum {
+    /* 1..6 are libraft's RAFT_IO_ codes. */
+    RGUARD_FRAME_HELLO = 16,      /* opens a connection; body: the announced address */
+    RGUARD_FRAME_DIGEST_ASK = 17, /* u64 index */
+    RGUARD_FRAME_DIGEST = 18,     /* u64 index, u64 digest, u64 known */
+    /* contacts.c. The first of them is a question about a digest that is too long to be one: the
+     * first release passes over it in silence. It is never sent the others. */
+    RGUARD_FRAME_ABOUT = RGUARD_FRAME_DIGEST_ASK,
+    RGUARD_FRAME_RECORDS_ASK = 19,
+    RGUARD_FRAME_RECORDS = 20
+};
+
+#define RGUARD_FRAME_CHUNK (1u << 20) /* usual size of the frames of one AppendEntries */
+#define RGUARD_MAX_ENTRIES 65536u     /* in one frame */
+
+#define RGUARD_FRAME_HEAD 40u
+
+struct rguard_frame
+{
+    uint16_t type;
+    uint64_t from, to, nonce; /* of the sender's boot */
+    size_t len;
+    const uint8_t *body; /* output of open() */
+    uint64_t cluster;    /* that it names; 0: none */
+};
+
+/* Writes the header before the body of f->len bytes that stands at @bytes + RGUARD_FRAME_HEAD. */
+void rguard__frame_seal(uint8_t *bytes, const struct rguard_frame *f);
+/* Bytes of the frame at @bytes with its header, 0 when more must arrive to know, or a negative
+ * error: this is no frame for us. @known: a HELLO has come. */
+int64_t rguard__frame_measure(const struct rguard_channel_config *cfg, bool known,
+                              const uint8_t *bytes, size_t have);
+/* 0, or RGUARD_ECHECKSUM, also when it names another cluster than @cluster. @bytes has been
+ * measured, and all of it is there. */
+int rguard__frame_open(const uint8_t *bytes, uint64_t cluster, struct rguard_frame *out);
+
+struct rguard_rpc_out
+{
+    uint8_t *bytes; /* malloc()ed, kept and grown between messages */
+    size_t len, cap;
+};
+
+/* Encodes everything of @m but, for AppendEntries, only entries [first, first + n) with the
+ * matching prev index and term, and, for InstallSnapshot, all but the data, which follows as it is.
+ */
+int rguard__rpc_encode(struct rguard_rpc_out *out, const struct raft_message *m, unsigned first,
+                       unsigned n);
+
+/* Decodes a frame. Entries, configuration and snapshot data are raft_malloc()ed and belong to
+ * libraft once the message is delivered, else to rguard__rpc_discard(). RGUARD_EPROTO, -ENOMEM. */
+int rguard__rpc_decode(uint16_t type, const uint8_t *body, size_t len, struct raft_message *out);
+void rguard__rpc_discard(struct raft_message *m);
+
+#endif

@@ -1,0 +1,182 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Events of the loop: frames, notices, connections, timers. Each goes to the part that it is for,
+ * and what is for libraft is a turn. */
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
+
+/* ---- a message for libraft ------------------------------------------------------------------- */
+
+/* It was a candidate already when it was rolled back: nothing that it had asked for makes it
+ * lead. */
+static bool late_vote(const rguard_replica *rep, const struct raft_message *m)
+{
+    if (m->type == RAFT_IO_REQUEST_VOTE && rguard__is_learner(&rep->node) &&
+        !RGUARD_TEST_OFF("learner_votes")) {
+        return true; /* it may have voted already, and forgotten */
+    }
+    return m->type == RAFT_IO_REQUEST_VOTE_RESULT && m->request_vote_result.vote_granted &&
+           !rguard__may_campaign(rep) && !RGUARD_TEST_OFF("late_vote");
+}
+
+void rguard__before_receiving(rguard_replica *rep, struct raft_message *m)
+{
+    if (m->type == RAFT_IO_APPEND_ENTRIES_RESULT && rguard__leads(rep->raft) &&
+        m->append_entries_result.rejected == 0) {
+        rguard__handover_acked(&rep->peers, m->server_id, m->append_entries_result.last_log_index);
+    }
+    struct rguard_restart restart = rguard__libraft_incoming(
+        &rep->libraft, m, rguard__contact_learns(&rep->peers, m->server_id));
+    if (restart.index != 0 && rguard_wal_truncate_suffix(rep->node.wal, restart.index) == 0) {
+        rguard__start_over(rep, restart.why);
+    }
+}
+
+void rguard__deliver(rguard_replica *rep, struct raft_message *m)
+{
+    bool mute = rep->node.muted && !RGUARD_TEST_OFF("mute");
+    if (mute || rep->node.dead || rep->libraft.recv_cb == NULL || rep->node.ended ||
+        late_vote(rep, m) || rguard__libraft_must_wait(&rep->libraft, m)) {
+        rguard__rpc_discard(m);
+        return;
+    }
+    if (RGUARD_FP_IF("raftlog/receive",
+                     "a message from a peer is dropped before libraft sees it")) {
+        rguard__rpc_discard(m);
+        return;
+    }
+    rguard__round_hear(rep, m);
+    rguard__before_receiving(rep, m);
+    rguard__libraft_receive(&rep->libraft, m);
+}
+
+/* ---- from peers ------------------------------------------------------------------------------ */
+
+static void on_digest(rguard_replica *rep, struct rguard_digest_heard heard)
+{
+    rguard__follow_verdict(rep, rguard__probation_hear(&rep->peers, heard));
+    rguard__follow_verdict(rep, rguard__agreement_hear(&rep->peers, heard));
+    if (rep->recovery.suspect) {
+        rguard__turn(rep);
+    }
+}
+
+void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *body, size_t len)
+{
+    rguard_replica *rep = user;
+    struct rguard_digest_heard heard;
+    struct raft_message m;
+    if (rguard__contact_frame(&rep->peers, peer, type, body, len)) {
+        rguard__replica_begin(rep, rguard__founding_poll(&rep->peers));
+        rguard__turn(rep);
+        return;
+    }
+    rguard__replica_begin(rep, rguard__founding_frame(&rep->peers, peer, type));
+    if (!rep->node.started || !rguard__contact_listens(&rep->peers, peer, type)) {
+        return;
+    }
+    if (type == RGUARD_FRAME_DIGEST_ASK || type == RGUARD_FRAME_DIGEST) {
+        if (rguard__witness_frame(&rep->peers, peer, type, body, len, &heard)) {
+            on_digest(rep, heard);
+        }
+    } else if (rguard__message_open(&rep->peers, peer, type, body, len, &m)) {
+        rguard__turn_begin(rep);
+        rguard__deliver(rep, &m);
+        rguard__turn_end(rep);
+    }
+}
+
+void rguard__on_notice(void *user, const uint8_t *bytes, size_t len)
+{
+    rguard_replica *rep = user;
+    if (rguard__notice_receive(&rep->peers, bytes, len)) {
+        rguard__turn(rep);
+    }
+}
+
+/* A node says who it is before anything else. A candidate repeats its request on a fresh
+ * connection: it is idempotent, and the first one may have gone into a connection whose other end
+ * had just died. */
+void rguard__on_link(void *user, uint64_t peer, bool up)
+{
+    rguard_replica *rep = user;
+    if (!up) {
+        rguard__founding_shut_out(&rep->peers, peer);
+        return;
+    }
+    rguard__contact_greet(&rep->peers, peer);
+    if (rguard__seeks_votes(&rep->peers) && rguard__may_campaign(rep) &&
+        rguard__store_vote(rep) == 0) {
+        rguard__ask_vote_again(&rep->peers, peer);
+    }
+}
+
+static void on_stranger(void *user, uint64_t id)
+{
+    rguard_replica *rep = user;
+    (void)id;
+    rguard__founding_stranger(&rep->peers);
+}
+
+/* ---- from this machine ----------------------------------------------------------------------- */
+
+static void on_timer(void *user, enum rguard_timer which)
+{
+    rguard_replica *rep = user;
+    if (rep->peers.founding.asking && which == RGUARD_TIMER_TICK) {
+        rguard__replica_begin(rep, rguard__founding_tick(&rep->peers));
+    }
+    if (!rep->node.started || rep->node.ended) {
+        return;
+    }
+    rguard__turn_begin(rep);
+    switch (which) {
+        case RGUARD_TIMER_TICK:
+            rguard__turn_tick(rep);
+            break;
+        case RGUARD_TIMER_PROBE:
+            rguard__probe(rep);
+            break;
+        case RGUARD_TIMER_SOON:
+            rguard__sends_failed(rep);
+            rguard__snapshot_refused(rep);
+            rguard__reads_issue(rep);
+            break;
+        case RGUARD_TIMER_HANDOVER: /* settling campaigns; a close has waited long enough */
+            if (rep->node.closing) {
+                rguard__turn_end(rep);
+                rguard__replica_finish_close(rep);
+                return;
+            }
+            break;
+        case RGUARD_TIMER_WAL: /* settling processes the log */
+        case RGUARD_TIMER_COUNT:
+        default:
+            break;
+    }
+    rguard__turn_end(rep);
+}
+
+static void on_wal_readable(void *user)
+{
+    rguard__turn(user);
+}
+
+static void on_log(void *user, int level, const char *line)
+{
+    const rguard_replica *rep = user;
+    rguard__say(&rep->node, level, "%s", line);
+}
+
+struct rguard_channel_events rguard__events(rguard_replica *rep)
+{
+    return (struct rguard_channel_events){.user = rep,
+                                          .frame = rguard__on_frame,
+                                          .notice = rguard__on_notice,
+                                          .stranger = on_stranger,
+                                          .link = rguard__on_link,
+                                          .timer = on_timer,
+                                          .readable = on_wal_readable,
+                                          .log = on_log};
+}

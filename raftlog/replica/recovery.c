@@ -1,0 +1,308 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What follows when the engine's state is damaged. Always in this order: a leader sends its notice,
+ * the replica falls mute and steps down, the state is rolled back, and it is on probation until the
+ * peers confirm it.
+ *
+ * For example, entry 17 overruns a buffer on the leader. The notice leaves from the signal handler.
+ * The window undoes its writes, the digest is that of entry 16 again, and entry 17 is applied once
+ * more.
+ *
+ *     found                                      what follows
+ *     in an apply, PRECISE                       rewind
+ *     in an apply, IMPRECISE; or between two     reload, from an image or the newest snapshot
+ *     a majority has another digest              reload, from the oldest snapshot
+ *     again on that entry, or after a reload     POISONED: the engine errs, and would on every replica
+ *     anything else, or the policy is to abort   the process ends */
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
+#include <raftguard/trace.h>
+
+/* ---- the notice ------------------------------------------------------------------------------ */
+
+/* Called by guard's trap. Async-signal-safe: reads two pages, send(2). */
+static void on_violation(void *user, const struct rguard_violation *v)
+{
+    rguard_replica *rep = user;
+    if (v->kind == RGUARD_V_SELFTEST || (v->class_ != RGUARD_CLASS_FATAL && !rep->apply.applying)) {
+        return;
+    }
+    rguard__notice_send(&rep->peers);
+}
+
+int rguard__hook_violations(rguard_replica *rep)
+{
+    int rv = rguard__handover_open(&rep->peers);
+    if (rv != 0) {
+        return rv;
+    }
+    rv = rguard_guard_hook_add(on_violation, rep);
+    if (rv != 0) {
+        rguard__handover_close(&rep->peers);
+    }
+    return rv;
+}
+
+void rguard__unhook_violations(rguard_replica *rep)
+{
+    rguard_guard_hook_remove(on_violation, rep);
+    rguard__handover_close(&rep->peers);
+}
+
+/* ---- in an apply ----------------------------------------------------------------------------- */
+
+/* The entry failed for the second time: an engine bug that every replica shares must end as quiet
+ * unavailability, with the log intact, not as a cascade of elections. */
+static void poison(rguard_replica *rep, uint64_t term, uint64_t index)
+{
+    rguard__poison_store(&rep->apply, term);
+    rguard__ladder_move(rep, RGUARD_LADDER_CONTAINED);
+    rguard__step_down(&rep->libraft);
+    rguard__ladder_move(rep, RGUARD_LADDER_POISONED);
+    rguard__say(
+        &rep->node, RGUARD_LOG_ERROR,
+        "poisoned: entry %llu of term %llu failed %u times; nothing is applied any more, the "
+        "log is intact; mend the engine, then restart",
+        (unsigned long long)index, (unsigned long long)term, rep->apply.poison.count);
+}
+
+/* The engine itself says that it cannot: the first time a new process may do better. */
+static void refused_entry(rguard_replica *rep, int rv, uint64_t term, uint64_t index)
+{
+    rguard__say(&rep->node, RGUARD_LOG_ERROR, "engine cannot apply entry %llu: %s (%d)",
+                (unsigned long long)index, rguard_strerror(rv), rv);
+    rguard__poison_count(&rep->apply, index);
+    rguard__ladder_move(rep, RGUARD_LADDER_VIOLATED);
+    if (rep->apply.poison.count > 1) {
+        poison(rep, term, index);
+        return;
+    }
+    rguard__poison_store(&rep->apply, term);
+    rguard__node_die(&rep->node, "a replica that skips an entry has diverged");
+}
+
+/* The window has undone everything. False: what is there now is not what was there before. */
+static bool rewound(rguard_replica *rep, uint64_t term, uint64_t index)
+{
+    uint64_t digest = rguard__engine_digest(&rep->apply);
+    if (digest != rep->apply.digests.present && rep->apply.engine.digest != NULL &&
+        !RGUARD_TEST_OFF("rewind_check")) {
+        rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                    "the digest after the rollback is not the one of last_applied");
+        return false;
+    }
+    rguard__ladder_move(rep, RGUARD_LADDER_ROLLED_BACK);
+    rep->recovery.rewinds++;
+    rguard_trace(RGUARD_TRACE_ROLLED_BACK, term, index - 1, digest, 1);
+    return true;
+}
+
+static void roll_back(rguard_replica *rep, struct rguard_command *c, struct rguard_violation *v,
+                      void **copy)
+{
+    const uint64_t term = c->term, index = c->index;
+    rep->recovery.violations++;
+    rguard__frozen_thaw(&rep->apply);
+    v->repeat = rguard__poison_count(&rep->apply, index) - 1;
+    rguard__say_violation(&rep->node, v);
+    rguard__ladder_move(rep, RGUARD_LADDER_VIOLATED);
+    if (rep->apply.poison.count > 1) {
+        poison(rep, term, index);
+        return;
+    }
+    bool undone = v->class_ == RGUARD_CLASS_PRECISE || RGUARD_TEST_OFF("rewind_check");
+    if (rep->node.opt.policy != RGUARD_POLICY_REWIND || !(undone || rguard__reload_helps(v))) {
+        rguard__poison_store(&rep->apply, term);
+        rguard__node_die(&rep->node, rep->node.opt.policy != RGUARD_POLICY_REWIND
+                                         ? "policy is abort"
+                                         : "what else was hit is not known");
+    }
+    rguard__ladder_move(rep, RGUARD_LADDER_CONTAINED);
+    rguard__step_down(&rep->libraft);
+    int rv = rguard__verify_command(&rep->apply, c, copy);
+    rguard_trace(RGUARD_TRACE_WAL_VERIFIED, term, index, 0, index);
+    if (rv != 0) {
+        rguard__node_die(&rep->node,
+                         "the entry is damaged in memory and cannot be read from the log");
+    }
+    if (!undone || !rewound(rep, term, index)) {
+        rguard__poison_store(&rep->apply, term); /* a replay may end the process */
+        if (v->kind == RGUARD_V_VALUE) {
+            rguard__images_void(&rep->apply); /* copies of the memory that it was found in */
+        }
+        rguard__reload(rep, rguard__applied(rep->raft));
+    }
+}
+
+bool rguard__recover_entry(rguard_replica *rep, struct rguard_command *c, int rv,
+                           struct rguard_violation *v, void **copy)
+{
+    if (rv == RGUARD_EVIOLATION) {
+        roll_back(rep, c, v, copy);
+    } else {
+        refused_entry(rep, rv, c->term, c->index);
+    }
+    return rep->node.ladder != RGUARD_LADDER_POISONED;
+}
+
+/* ---- between two applies --------------------------------------------------------------------- */
+
+/* An image is a copy of memory. Who found a content that was never stored found it there, too. */
+static bool may_be_in_images(const struct rguard_violation *v)
+{
+    return (v->kind == RGUARD_V_VALUE || v->kind == RGUARD_V_DIGEST) &&
+           !RGUARD_TEST_OFF("image_value");
+}
+
+/* libraft may be half way through something: the rest waits until it has returned, or applies the
+ * next entry. */
+void rguard__suspect(rguard_replica *rep, struct rguard_violation *v)
+{
+    v->term = rguard__term(rep->raft);
+    v->index = rguard__applied(rep->raft);
+    rguard__say_violation(&rep->node, v);
+    rep->recovery.violations++;
+    rguard__frozen_thaw(&rep->apply);
+    if (rep->node.muted) {
+        return; /* poisoned, or about to end */
+    }
+    rguard__notice_send(&rep->peers);
+    rguard__ladder_move(rep, RGUARD_LADDER_VIOLATED);
+    if (rep->node.opt.policy != RGUARD_POLICY_REWIND) {
+        if (rep->recovery.diverged) {
+            rguard__snapshot_distrust(&rep->storage);
+        }
+        rguard__node_die(&rep->node, "policy is abort");
+    }
+    rguard__ladder_move(rep, RGUARD_LADDER_CONTAINED);
+    if (may_be_in_images(v)) {
+        rguard__images_void(&rep->apply);
+    }
+    rep->recovery.suspect = true;
+}
+
+/* The engine errs, and every replica has the same damage: to reload after each entry, or to hand
+ * over to the next one that does, would never end. */
+static void errs_by_itself(rguard_replica *rep, const struct rguard_violation *v)
+{
+    rguard__say_violation(&rep->node, v);
+    rguard__ladder_move(rep, RGUARD_LADDER_POISONED);
+    rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                "poisoned: a state that was just made anew is damaged: the engine errs, not the "
+                "memory; nothing is applied any more, the log is intact; mend the engine, then "
+                "restart");
+}
+
+void rguard__heal(rguard_replica *rep)
+{
+    struct rguard_violation v;
+    if (!rep->recovery.suspect) {
+        return;
+    }
+    rep->recovery.suspect = false;
+    rguard__step_down(&rep->libraft);
+    if (rep->node.ladder == RGUARD_LADDER_CONTAINED) { /* no read has done it */
+        rguard__reload(rep, rguard__applied(rep->raft));
+    }
+    if (!rguard__arenas_intact(&rep->apply, &v)) {
+        errs_by_itself(rep, &v);
+        return;
+    }
+    rguard__begin_probation(rep);
+}
+
+/* ---- reload ---------------------------------------------------------------------------------- */
+
+static int from_snapshot(rguard_replica *rep, uint64_t to, uint64_t *base)
+{
+    struct raft_snapshot *s = NULL;
+    if (rep->apply.engine.restore == NULL) {
+        return RGUARD_ENOTSUP;
+    }
+    int rv = rep->recovery.diverged ? rguard__snapshot_load_oldest(&rep->storage, &s)
+                                    : rguard__snapshot_load(&rep->storage, &s);
+    if (rv != 0) {
+        return rv;
+    }
+    *base = s != NULL ? s->index : 0;
+    rv = rguard__reload_snapshot(&rep->apply, s, to);
+    rguard__snapshot_free(s);
+    if (rv != 0) {
+        return rv;
+    }
+    rv = rguard__replay(&rep->apply, *base, to);
+    if (rv == 0 && rep->recovery.diverged) {
+        rguard__snapshot_drop_after(&rep->storage, *base);
+        rep->recovery.diverged = false;
+    }
+    return rv;
+}
+
+void rguard__reload(rguard_replica *rep, uint64_t to)
+{
+    const struct raft *r = rep->raft;
+    uint64_t began_ms = rguard__now(&rep->node);
+    uint64_t digest = rep->apply.digests.present, base = 0;
+    RGUARD_FP_POINT("raftlog/reload", "before the state is made anew from snapshot and log");
+    /* A replica that differs has images of the same kind. */
+    bool image = !rep->recovery.diverged && rguard__reload_from_image(&rep->apply, to, &base) == 0;
+    int rv = image ? 0 : from_snapshot(rep, to, &base);
+    if (rv != 0) {
+        rguard__say(&rep->node, RGUARD_LOG_ERROR, "the state cannot be made anew: %s",
+                    rep->apply.engine.restore == NULL ? "the engine has no restore()"
+                                                      : rguard_strerror(rv));
+        if (rep->recovery.diverged) {
+            rguard__snapshot_distrust(&rep->storage);
+        }
+        rguard__node_die(&rep->node, "the state can no longer be trusted");
+    }
+    rguard_trace(RGUARD_TRACE_WAL_VERIFIED, rguard__term(r), to, 0, to);
+    rguard__ladder_move(rep, RGUARD_LADDER_LOG_VERIFIED);
+    rguard__ladder_move(rep, RGUARD_LADDER_ROLLED_BACK);
+    rep->recovery.reloads++;
+    rep->recovery.misreads = false; /* that was of the state before */
+    rguard_trace(RGUARD_TRACE_ROLLED_BACK, rguard__term(r), to, rep->apply.digests.present, 2);
+    rguard__say(&rep->node, RGUARD_LOG_WARN,
+                "state made anew in %llu ms from the %s at %llu and the log up to %llu%s",
+                (unsigned long long)(rguard__now(&rep->node) - began_ms),
+                image ? "image" : "snapshot", (unsigned long long)base, (unsigned long long)to,
+                digest != rep->apply.digests.present ? "; it had another digest before" : "");
+}
+
+/* ---- what the peers say ---------------------------------------------------------------------- */
+
+void rguard__begin_probation(rguard_replica *rep)
+{
+    rguard__ladder_move(rep, RGUARD_LADDER_PROBATION);
+    rguard__probation_begin(&rep->peers);
+}
+
+void rguard__probe(rguard_replica *rep)
+{
+    rguard__agreement_ask(&rep->peers);
+    rguard__follow_verdict(rep, rguard__probation_ask(&rep->peers));
+}
+
+void rguard__follow_verdict(rguard_replica *rep, enum rguard_verdict verdict)
+{
+    struct rguard_violation v = {.kind = RGUARD_V_DIGEST, .class_ = RGUARD_CLASS_DIVERGED};
+    switch (verdict) {
+        case RGUARD_VERDICT_NONE:
+            break;
+        case RGUARD_VERDICT_CLEARED:
+            rguard__ladder_move(rep, RGUARD_LADDER_SERVING);
+            rguard__campaign_if_alone(rep->raft);
+            break;
+        case RGUARD_VERDICT_DOUBTED:
+            rguard__frozen_thaw(&rep->apply); /* that snapshot may hold the error */
+            break;
+        case RGUARD_VERDICT_OUTVOTED:
+            rep->recovery.diverged = true;
+            rguard__suspect(rep, &v);
+            break;
+        case RGUARD_VERDICT_DIFFERS:
+            rguard__snapshot_distrust(&rep->storage);
+            rguard__node_die(&rep->node, "content digest differs from a peer's after a rollback");
+    }
+}

@@ -1,0 +1,193 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The conductor: the only room that knows every part. Events come in, the parts say what they have
+ * found, and what follows is decided here. Begin with turn.c. */
+#ifndef RGUARD_RAFTLOG_REPLICA_H
+#define RGUARD_RAFTLOG_REPLICA_H
+
+#include "raftlog/apply/apply.h"
+#include "raftlog/peers/peers.h"
+#include "raftlog/storage/storage.h"
+
+struct rguard_turn
+{
+    unsigned depth;
+    unsigned tick_ms;
+    /* What everybody was last told. */
+    int role;
+    uint64_t term, leader;
+};
+
+struct rguard_round
+{
+    uint64_t first;         /* entry of the one that has not left; 0: there is none */
+    uint64_t left, left_ms; /* last entry of the one before, and when */
+    uint64_t acked;         /* by a peer, before it was committed */
+    bool waits;             /* a turn has found that it is not time yet */
+};
+
+struct rguard_requests
+{
+    size_t inflight_bytes;
+    struct rguard_propose_req *propose_free;
+    struct rguard_read_req *reads_waiting, **reads_waiting_tail, *reads_running, *read_free;
+    struct raft_barrier read_barrier;
+    bool read_barrier_busy;
+};
+
+struct rguard_recovery
+{
+    bool suspect;  /* the state is damaged, and is reloaded before anything else uses it */
+    bool diverged; /* and the newest snapshot may be of the same kind */
+    bool misreads; /* reads fail on a state that was just reloaded: the engine errs */
+    uint64_t violations, rewinds, reloads;
+};
+
+/* Requests of libraft that wait for their callback. */
+struct rguard_pending
+{
+    struct rguard_sending *sending_free, *sends_failed;
+    uint64_t send_dropped;
+    struct rguard_get *gets_waiting; /* the last first, for the one that is running */
+    bool get_running;
+    struct raft_io_snapshot_put *put_refused; /* to be told that it failed; NULL: none is */
+    raft_io_snapshot_put_cb put_refused_cb;
+};
+
+struct rguard_closing
+{
+    raft_io_close_cb io_closed;
+    raft_close_cb raft_closed;
+    int wal_status;
+    void (*closed)(void *user);
+    void *user;
+};
+
+struct rguard_replica
+{
+    struct rguard_node node; /* first: its last words are the replica's */
+    struct rguard_peer given_peers[RGUARD_CHANNEL_MAX_PEERS];
+    struct raft *raft;
+    struct raft_fsm fsm;
+
+    /* The parts. */
+    struct rguard_libraft libraft;
+    struct rguard_storage storage;
+    struct rguard_peers peers;
+    struct rguard_apply apply;
+
+    /* The conductor's own. */
+    struct rguard_turn turn;
+    struct rguard_round round;
+    struct rguard_requests requests;
+    struct rguard_recovery recovery;
+    struct rguard_pending pending;
+    struct rguard_closing close;
+};
+
+/* ---- options.c, open.c, start.c, close.c ----------------------------------------------------- */
+
+int rguard__options_take(rguard_replica *rep, const struct rguard_replica_options *given,
+                         char *errmsg, size_t cap);
+int rguard__replica_open(const struct rguard_replica_options *given,
+                         const struct rguard_seams *seams, rguard_replica **out, char *errmsg,
+                         size_t errmsg_cap);
+/* Gives each part what it may know. */
+void rguard__replica_wire(rguard_replica *rep);
+/* An empty directory has asked its peers. Ends the process if it cannot @begin as they say. */
+void rguard__replica_begin(rguard_replica *rep, enum rguard_beginning begin);
+void rguard__replica_free(rguard_replica *rep);
+
+/* ---- turn.c ---------------------------------------------------------------------------------- */
+
+/* Every call from the loop into libraft stands between these; the outermost end settles. */
+void rguard__turn_begin(rguard_replica *rep);
+void rguard__turn_end(rguard_replica *rep);
+/* Ends without that: a later turn settles. */
+void rguard__turn_leave(rguard_replica *rep);
+/* A turn that only settles. */
+void rguard__turn(rguard_replica *rep);
+void rguard__turn_tick(rguard_replica *rep);
+/* After the last turn of a replica that is closing. */
+void rguard__replica_finish_close(rguard_replica *rep);
+
+/* ---- events.c: from the channel -------------------------------------------------------------- */
+
+struct rguard_channel_events rguard__events(rguard_replica *rep);
+void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *body, size_t len);
+void rguard__on_link(void *user, uint64_t peer, bool up);
+void rguard__on_notice(void *user, const uint8_t *bytes, size_t len);
+/* Into libraft, inside a turn. */
+void rguard__deliver(rguard_replica *rep, struct raft_message *m);
+void rguard__before_receiving(rguard_replica *rep, struct raft_message *m);
+
+/* ---- round.c --------------------------------------------------------------------------------- */
+
+/* Entry @index has been proposed; 0: that has failed. */
+void rguard__round_add(rguard_replica *rep, uint64_t index);
+/* It leaves, if it is time. */
+void rguard__round_settle(rguard_replica *rep);
+/* It is: before a planned notice. */
+void rguard__round_flush(rguard_replica *rep);
+/* Before libraft hears of a peer's answer, or of the own disk's. */
+void rguard__round_hear(rguard_replica *rep, const struct raft_message *m);
+void rguard__round_stored(rguard_replica *rep);
+/* libraft answers each late acknowledgement with whatever is new. Is @m just that? */
+bool rguard__round_holds(const rguard_replica *rep, const struct raft_message *m);
+
+/* ---- requests.c ------------------------------------------------------------------------------ */
+
+void rguard__reads_issue(rguard_replica *rep);
+void rguard__reads_cancel(rguard_replica *rep);
+void rguard__requests_free(rguard_replica *rep);
+
+/* ---- io.c, send.c, snapshots.c, fsm.c: what libraft calls ------------------------------------ */
+
+void rguard__io_init(rguard_replica *rep);
+int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
+                    const struct raft_message *message, raft_io_send_cb cb);
+void rguard__sends_failed(rguard_replica *rep);
+void rguard__sends_free(rguard_replica *rep);
+int rguard__snapshot_put(struct raft_io *io, unsigned trailing, struct raft_io_snapshot_put *req,
+                         const struct raft_snapshot *snapshot, raft_io_snapshot_put_cb cb);
+void rguard__snapshot_refused(rguard_replica *rep);
+int rguard__snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *req,
+                         raft_io_snapshot_get_cb cb);
+void rguard__fsm_init(rguard_replica *rep);
+/* The engine's state for a snapshot; RAFT_BUSY: not now. */
+int rguard__take_state(rguard_replica *rep, bool sliced, struct raft_buffer *out);
+
+/* ---- ladder.c -------------------------------------------------------------------------------- */
+
+bool rguard__ladder_allows(uint32_t from, uint32_t to);
+/* Asserts that the move is allowed. */
+void rguard__ladder_move(rguard_replica *rep, uint32_t to);
+bool rguard__may_campaign(const rguard_replica *rep);
+
+/* ---- recovery.c: the state is damaged -------------------------------------------------------- */
+
+/* From now on, and until it is undone, a violation sends the notice from the signal handler. */
+int rguard__hook_violations(rguard_replica *rep);
+void rguard__unhook_violations(rguard_replica *rep);
+/* Applying @c has ended in @rv. True: it may be applied again. False: the replica is POISONED. */
+bool rguard__recover_entry(rguard_replica *rep, struct rguard_command *c, int rv,
+                           struct rguard_violation *v, void **copy);
+/* Damage was found between two applies: contained at once, healed when libraft has returned. */
+void rguard__suspect(rguard_replica *rep, struct rguard_violation *v);
+void rguard__heal(rguard_replica *rep);
+/* CONTAINED to ROLLED_BACK, with the state of entry @to. Does not return when that cannot be
+ * had. */
+void rguard__reload(rguard_replica *rep, uint64_t to);
+void rguard__begin_probation(rguard_replica *rep);
+/* Asks the peers for their digests again; acts on what they say. */
+void rguard__probe(rguard_replica *rep);
+void rguard__follow_verdict(rguard_replica *rep, enum rguard_verdict verdict);
+
+/* ---- fatal.c: the process cannot go on ------------------------------------------------------- */
+
+void rguard__last_words(struct rguard_node *node, const char *why);
+void rguard__storage_failed(rguard_replica *rep, int status, const char *what);
+/* Term and vote become durable, or the storage has failed. */
+int rguard__store_vote(rguard_replica *rep);
+__attribute__((noreturn)) void rguard__start_over(rguard_replica *rep, const char *why);
+
+#endif

@@ -1,0 +1,121 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* libraft sends a message. Nothing leaves before the vote is durable, or while the replica is
+ * contained.
+ *
+ * libraft hears of the outcome from the loop, never at once: version 0.15 frees an AppendEntries
+ * twice when the answer to it cannot be sent. */
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <stdlib.h>
+
+/* One message on its way to libraft's callback; AppendEntries may be several frames. */
+struct rguard_sending
+{
+    struct raft_io_send *req;
+    raft_io_send_cb cb;
+    rguard_replica *rep;
+    struct rguard_install *install; /* NULL: it is no snapshot */
+    unsigned parts;                 /* frames not yet written */
+    int status;
+    struct rguard_sending *next;
+};
+
+static struct rguard_sending *sending_get(rguard_replica *rep)
+{
+    struct rguard_sending *s = rep->pending.sending_free;
+    if (s != NULL) {
+        rep->pending.sending_free = s->next;
+        return s;
+    }
+    return malloc(sizeof *s);
+}
+
+static void sending_finish(rguard_replica *rep, struct rguard_sending *s)
+{
+    struct raft_io_send *req = s->req;
+    raft_io_send_cb cb = s->cb;
+    int status = s->status == 0 ? 0 : RAFT_NOCONNECTION;
+    if (s->install != NULL) {
+        rguard__install_sent(&rep->libraft, s->install, status);
+    }
+    s->next = rep->pending.sending_free;
+    rep->pending.sending_free = s;
+    if (cb != NULL) {
+        cb(req, status);
+    }
+}
+
+static void sending_part_done(void *user, int status)
+{
+    struct rguard_sending *s = user;
+    s->status = status != 0 ? status : s->status;
+    if (--s->parts > 0) {
+        return;
+    }
+    rguard_replica *rep = s->rep;
+    rguard__turn_begin(rep);
+    sending_finish(rep, s);
+    rguard__turn_end(rep);
+}
+
+/* Nothing was queued: libraft hears of it from the loop. */
+static void sending_over(rguard_replica *rep, struct rguard_sending *s, int status)
+{
+    rep->pending.send_dropped += status != 0;
+    s->status = status;
+    s->next = rep->pending.sends_failed;
+    rep->pending.sends_failed = s;
+    rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
+}
+
+void rguard__sends_failed(rguard_replica *rep)
+{
+    while (rep->pending.sends_failed != NULL) {
+        struct rguard_sending *s = rep->pending.sends_failed;
+        rep->pending.sends_failed = s->next;
+        sending_finish(rep, s);
+    }
+}
+
+int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
+                    const struct raft_message *message, raft_io_send_cb cb)
+{
+    rguard_replica *rep = io->impl;
+    struct raft_message m = *message;
+    if (rguard__round_holds(rep, &m)) {
+        return RAFT_NOCONNECTION; /* said at once, it leaves the peer's progress as it was */
+    }
+    struct rguard_sending *s = sending_get(rep);
+    if (s == NULL) {
+        return RAFT_NOMEM;
+    }
+    *s = (struct rguard_sending){.req = req, .cb = cb, .rep = rep};
+    if (m.type == RAFT_IO_TIMEOUT_NOW || !rguard__contact_speaks(&rep->peers, m.server_id) ||
+        rguard__store_vote(rep) != 0 || (rep->node.muted && !RGUARD_TEST_OFF("mute")) ||
+        RGUARD_FP_IF("raftlog/send", "a message to a peer is dropped instead of being sent")) {
+        sending_over(rep, s, -ENOTCONN);
+        return 0;
+    }
+    if (m.type == RAFT_IO_INSTALL_SNAPSHOT) {
+        s->install = rguard__install_begin(&rep->libraft, m.server_id);
+        if (s->install == NULL) {
+            sending_over(rep, s, 0);
+            return 0;
+        }
+    }
+    rguard__libraft_outgoing(&rep->libraft, &m);
+    s->status = rguard__message_send(&rep->peers, &m, sending_part_done, s, &s->parts);
+    if (s->parts == 0) {
+        sending_over(rep, s, -ENOTCONN);
+    }
+    return 0;
+}
+
+void rguard__sends_free(rguard_replica *rep)
+{
+    RGUARD_FREE_LIST(rep->pending.sending_free)
+}

@@ -1,0 +1,104 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Which snapshot is loaded. As a rule the newest valid one; a damaged one is reported, and kept. A
+ * replica that differs from the others takes the oldest, because the newer ones may hold its
+ * error. */
+#include "raftlog/storage/snapshot_file.h"
+
+#include <errno.h>
+
+/* A damaged newest one is an error unless an older one can take its place with the log reaching
+ * back to it, which the caller checks. */
+int rguard__snapshot_newest(struct rguard_disk *d, const struct rguard_wal_member *own,
+                            struct raft_snapshot **out, struct rguard_snapshot_note *note)
+{
+    struct listing l;
+    int rv = rguard__snapshots_list(d, &l);
+    *out = NULL;
+    *note = (struct rguard_snapshot_note){.why = 0};
+    if (rv != 0) {
+        return rv;
+    }
+    for (int i = 0; i < l.n; i++) {
+        rv = rguard__snapshot_read(d, &l.files[i], own, out);
+        if (rv == 0) {
+            note->cluster = l.files[i].cluster;
+            return 0;
+        }
+        if (note->why == 0) {
+            note->why = rv;
+            rguard__snapshot_name(note->bad, l.files[i].index, l.files[i].term);
+        }
+    }
+    return l.n > 0 ? rv : 0;
+}
+
+int rguard__snapshot_load(struct rguard_storage *st, struct raft_snapshot **out)
+{
+    struct rguard_snapshot_note note;
+    int rv = rguard__snapshot_newest(st->node->disk, &st->node->member, out, &note);
+    if ((rv == RGUARD_ECORRUPT || rv == RGUARD_ECHECKSUM || rv == RGUARD_EFOREIGN || rv == -EIO) &&
+        rguard_wal_first_index(st->node->wal) == 1) {
+        rv = 0; /* the log has everything */
+    }
+    if (note.why == -EIO && *out != NULL && rguard__log_begins(st->node) > (*out)->index + 1) {
+        /* the older one is of no use, and the next start may read the newer */
+        rguard__snapshot_free(*out);
+        *out = NULL;
+        return -EIO;
+    }
+    if (note.why != 0) {
+        rguard__say(st->node, RGUARD_LOG_ERROR,
+                    "%s is damaged, or another cluster's, and is kept as it is%s", note.bad,
+                    rv != 0        ? ""
+                    : *out != NULL ? "; an older snapshot is used"
+                                   : "; the whole log is replayed");
+    }
+    return rv;
+}
+
+int rguard__snapshot_load_oldest(struct rguard_storage *st, struct raft_snapshot **out)
+{
+    struct listing l;
+    uint64_t first = rguard__log_begins(st->node);
+    int rv = rguard__snapshots_list(st->node->disk, &l);
+    *out = NULL;
+    if (rv != 0 || first == 1) {
+        return rv;
+    }
+    for (int i = l.n - 1; i >= 0; i--) {
+        if (first <= l.files[i].index + 1 &&
+            rguard__snapshot_read(st->node->disk, &l.files[i], &st->node->member, out) == 0) {
+            return 0;
+        }
+    }
+    return RGUARD_ECORRUPT;
+}
+
+void rguard__snapshot_drop_after(struct rguard_storage *st, uint64_t index)
+{
+    struct listing l;
+    char name[64];
+    int rv = rguard__snapshots_list(st->node->disk, &l);
+    for (int i = 0; rv == 0 && i < l.n && l.files[i].index > index; i++) {
+        rguard__snapshot_name(name, l.files[i].index, l.files[i].term);
+        rv = st->node->disk->ops->unlink(st->node->disk, name);
+    }
+    if (rv == 0) {
+        rv = st->node->disk->ops->sync_dir(st->node->disk);
+    }
+    if (rv != 0) {
+        rguard__say(st->node, RGUARD_LOG_ERROR,
+                    "snapshots after index %llu may hold a wrong state and cannot be "
+                    "removed for good, a restart may load one: %s",
+                    (unsigned long long)index, rguard_strerror(rv));
+    }
+}
+
+void rguard__snapshot_distrust(struct rguard_storage *st)
+{
+    struct raft_snapshot *s = NULL;
+    if (rguard__snapshot_load_oldest(st, &s) == 0) {
+        rguard__snapshot_drop_after(st, s != NULL ? s->index : 0);
+        rguard__snapshot_free(s);
+    }
+}

@@ -1,0 +1,205 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What a replica keeps in its directory: term and vote, the log, snapshots, and how much of each.
+ *
+ * Errors are returned. That a failed write ends the process is the conductor's decision. */
+#ifndef RGUARD_RAFTLOG_STORAGE_H
+#define RGUARD_RAFTLOG_STORAGE_H
+
+#include "raftlog/libraft/libraft.h"
+
+#define RGUARD_MAX_SNAPSHOT ((size_t)1 << 30)
+
+struct rguard_compaction
+{
+    uint64_t counted;     /* applied entry */
+    uint64_t bytes;       /* that the entries up to it take since the last snapshot */
+    uint64_t state_bytes; /* size of that snapshot */
+    uint64_t shed_to;     /* entries up to this one are to leave memory */
+    uint64_t retry_ms;    /* after a failure */
+    uint64_t failed_at;   /* when this was the last entry applied */
+    bool yielded;         /* the log has given room back since the last snapshot */
+    bool phased;          /* a snapshot was taken since the start */
+    unsigned pause_ms;
+    unsigned tight; /* the disk is: 1, 2: the log gets half of its room, a quarter */
+};
+
+/* Entries on their way to the disk. */
+struct rguard_append
+{
+    void *user;
+    struct raft_io_append *req;
+    raft_io_append_cb cb;
+    struct rguard_append *next;
+};
+
+struct rguard_storage
+{
+    const struct rguard_node *node;
+    struct raft *raft;
+    struct rguard_libraft *libraft;
+
+    uint64_t term, vote;
+    bool vote_dirty; /* they are newer in memory than on disk: nothing may leave */
+
+    unsigned appends_in_flight;
+    uint64_t append_moved_ms; /* when the first was queued, or the one before it done */
+    int lack;                 /* that the log waits for, as it was last said */
+    struct rguard_append *append_free;
+    struct rguard_wal_record *records;
+    size_t records_cap;
+
+    struct rguard_compaction compaction;
+};
+
+/* ---- open.c ---------------------------------------------------------------------------------- */
+
+/* Gives @node its wal and its disk. Damage is mended where nothing is lost by it. */
+int rguard__storage_open(struct rguard_node *node, char *errmsg, size_t cap);
+void rguard__say_backend(struct rguard_node *node);
+/* The seams of a real directory. */
+int rguard__real_log(void *user, const char *dir, const struct rguard_wal_options *options,
+                     rguard_wal **out, struct rguard_wal_report *report);
+int rguard__real_disk(void *user, const char *dir, struct rguard_disk **out);
+
+/* ---- log.c ----------------------------------------------------------------------------------- */
+
+/* In memory; a libraft error. flush() makes both durable in one write. */
+int rguard__set_term(struct rguard_storage *st, raft_term term);
+int rguard__set_vote(struct rguard_storage *st, raft_id id);
+int rguard__vote_flush(struct rguard_storage *st);
+/* Room for an append of @n entries, or NULL. It goes back by drop(), or by done() once it was
+ * begun. */
+struct rguard_append *rguard__append_new(struct rguard_storage *st, unsigned n);
+void rguard__append_drop(struct rguard_storage *st, struct rguard_append *a);
+int rguard__append_begin(struct rguard_storage *st, struct rguard_append *a,
+                         const struct raft_entry *entries, unsigned n,
+                         void (*done)(void *a, int status));
+void rguard__append_done(struct rguard_storage *st, struct rguard_append *a);
+void rguard__say_lack(struct rguard_storage *st);
+void rguard__storage_free(struct rguard_storage *st);
+
+/* ---- load.c ---------------------------------------------------------------------------------- */
+
+/* The newest snapshot or NULL, with the log made to fit it, and the *@first entry that libraft is
+ * to get. */
+int rguard__load_base(struct rguard_storage *st, struct raft_snapshot **out, raft_index *first);
+int rguard__load_log(struct rguard_storage *st, raft_index first, struct raft_entry **out,
+                     size_t *n_out);
+/* The first entry of a new cluster; a libraft error. */
+int rguard__bootstrap(struct rguard_storage *st, const struct raft_configuration *conf);
+
+/* ---- snapshot_file.c, snapshots.c ------------------------------------------------------------ */
+
+struct rguard_snapshot_note
+{
+    char bad[64];     /* name of the newest one, if it is not valid */
+    int why;          /* 0: it is */
+    uint64_t cluster; /* that the one which was loaded names */
+};
+
+/* Of the state in it. */
+uint64_t rguard__snapshot_bytes(const struct raft_snapshot *s);
+/* NULL: nothing. */
+void rguard__snapshot_free(struct raft_snapshot *s);
+/* The newest valid one of @own, or 0 and NULL when there is none at all. Any thread. */
+int rguard__snapshot_newest(struct rguard_disk *d, const struct rguard_wal_member *own,
+                            struct raft_snapshot **out, struct rguard_snapshot_note *note);
+/* The same, where the log can be replayed from it. */
+int rguard__snapshot_load(struct rguard_storage *st, struct raft_snapshot **out);
+/* The oldest state that the log can be replayed from; NULL: the empty one. */
+int rguard__snapshot_load_oldest(struct rguard_storage *st, struct raft_snapshot **out);
+void rguard__snapshot_drop_after(struct rguard_storage *st, uint64_t index);
+/* The state is wrong, and the newest ones may hold it: the next process starts from the oldest. */
+void rguard__snapshot_distrust(struct rguard_storage *st);
+
+/* ---- snapshot_put.c -------------------------------------------------------------------------- */
+
+/* A file that is being written. Its head comes last: it has the checksum of the data. */
+struct rguard_snapshot_writer
+{
+    struct rguard_draft *draft; /* NULL: not begun */
+    uint32_t conf_crc, data_crc;
+};
+
+/* A snapshot on its way to the disk. */
+struct rguard_put
+{
+    const struct raft_snapshot *snapshot;
+    bool installs;                  /* it has come from the leader, and replaces the log */
+    const struct raft_buffer *bufs; /* to be written next: the snapshot's own, or a slice */
+    bool last;                      /* nothing follows them */
+    int status;
+
+    struct rguard_disk *disk;
+    struct rguard_wal_member own;
+    struct rguard_snapshot_writer writer;
+    uint64_t needs; /* room on the disk, when it is stored */
+    unsigned tight;
+    uint64_t instead; /* there was no room: the snapshot that is good enough; 0: none */
+    bool log_reset;   /* the entries in the log have gone */
+};
+
+/* What a leader has heard from its peers, and sent them. */
+struct rguard_followers
+{
+    struct rguard_follower
+    {
+        uint64_t peer, heard_ms;
+        uint64_t given; /* last entry of the snapshot that it was sent; 0: none */
+    } each[RGUARD_CHANNEL_MAX_PEERS];
+    unsigned n;
+};
+
+struct rguard_put rguard__put_begin(const struct rguard_storage *st, const struct raft_snapshot *s,
+                                    bool installs);
+/* Writes p->bufs, on any thread. After an error in p->status, what there is of the file goes. */
+void rguard__put_write(struct rguard_put *p);
+/* After the last write: the log is trimmed, or the next attempt prepared. */
+void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
+                     const struct rguard_followers *f);
+/* At the start, which may find the disk full; @s: the newest one, or NULL. */
+void rguard__snapshot_make_room(struct rguard_storage *st, const struct raft_snapshot *s);
+
+/* ---- compaction.c ---------------------------------------------------------------------------- */
+
+/* Is a snapshot due? */
+void rguard__compaction_settle(struct rguard_storage *st);
+/* None is. */
+void rguard__compaction_rest(struct rguard_storage *st);
+/* There is one. */
+void rguard__compaction_based(struct rguard_storage *st, const struct raft_snapshot *s);
+void rguard__compaction_failed(struct rguard_storage *st);
+void rguard__compaction_tick(struct rguard_storage *st);
+bool rguard__compaction_pauses(const struct rguard_storage *st);
+/* How many entries, the one at @index included, stay in front of a snapshot that ends there. */
+unsigned rguard__compaction_keep(struct rguard_storage *st, raft_index index,
+                                 const struct rguard_followers *all);
+/* The first entry that libraft is given at the start, when its snapshot ends at @index. */
+uint64_t rguard__compaction_begin(const struct rguard_storage *st, uint64_t index);
+/* Bytes that the disk needs for the log as it grows behind a snapshot of @state bytes, and for the
+ * next one. */
+uint64_t rguard__compaction_needs(const struct rguard_storage *st, uint64_t state);
+unsigned rguard__compaction_tight(uint64_t needs, uint64_t free);
+/* Is there room for @bytes more in the log? 0, RGUARD_EBUSY (not yet) or -ENOSPC. */
+int rguard__compaction_takes(const struct rguard_storage *st, uint64_t bytes);
+
+/* ---- survivor.c: a majority is gone for good, and this member goes on alone ------------------ */
+
+struct rguard_survivor
+{
+    rguard_wal *wal;
+    struct rguard_wal_report report;
+    struct rguard_wal_member member;
+    struct raft_configuration conf;            /* the last one that it knows */
+    const char *address;                       /* its own in there; NULL: it is no member */
+    uint64_t snapshot_index, snapshot_cluster; /* 0: none; 0: it names none */
+    bool half_done;                            /* a new cluster was begun, and not finished */
+    bool forgetful;                            /* the metadata is lost */
+};
+
+int rguard__survivor_open(struct rguard_survivor *s, const char *dir, bool look, char *why,
+                          size_t cap);
+int rguard__survivor_found(struct rguard_survivor *s, uint64_t cluster);
+int rguard__survivor_close(struct rguard_survivor *s);
+
+#endif

@@ -1,0 +1,78 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What any part asks of its node: a line in the program's log, the time, a timer, the end. */
+#include "raftlog/support/support.h"
+
+#include <raftguard/testing.h>
+
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+void rguard__say(const struct rguard_node *node, int level, const char *fmt, ...)
+{
+    char line[768];
+    va_list args;
+    if (node->opt.log == NULL) {
+        return;
+    }
+    va_start(args, fmt);
+    vsnprintf(line, sizeof line, fmt, args);
+    va_end(args);
+    node->opt.log(node->opt.log_user, level, line);
+}
+
+void rguard__say_violation(const struct rguard_node *node, const struct rguard_violation *v)
+{
+    char text[512];
+    rguard_violation_text(v, text, sizeof text);
+    rguard__say(node, RGUARD_LOG_ERROR, "%s", text);
+}
+
+int rguard__fail(char *errmsg, size_t cap, int rv, const char *fmt, ...)
+{
+    va_list args;
+    if (errmsg != NULL && cap > 0) {
+        va_start(args, fmt);
+        vsnprintf(errmsg, cap, fmt, args);
+        va_end(args);
+    }
+    return rv;
+}
+
+void rguard__node_die(struct rguard_node *node, const char *why)
+{
+    node->last_words(node, why);
+    abort();
+}
+
+uint64_t rguard__now(const struct rguard_node *node)
+{
+    return node->net->now_ms(node->channel);
+}
+
+void rguard__arm(const struct rguard_node *node, enum rguard_timer which, uint64_t ms)
+{
+    node->net->arm(node->channel, which, ms);
+}
+
+void rguard__disarm(const struct rguard_node *node, enum rguard_timer which)
+{
+    node->net->disarm(node->channel, which);
+}
+
+void rguard__tell(const struct rguard_node *node, uint64_t peer, uint16_t type, void *body,
+                  size_t len)
+{
+    (void)node->net->send(node->channel, peer, type, &(struct iovec){body, len}, 1, NULL, NULL);
+}
+
+bool rguard__is_learner(const struct rguard_node *node)
+{
+    return node->member.returning != 0 && !RGUARD_TEST_OFF("learner");
+}
+
+uint64_t rguard__log_begins(const struct rguard_node *node)
+{
+    uint64_t first = rguard_wal_first_index(node->wal);
+    return first != 0 ? first : rguard_wal_last_index(node->wal) + 1;
+}

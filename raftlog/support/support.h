@@ -1,0 +1,123 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What every room of raftlog stands on: the node, little-endian bytes, envelopes, recent
+ * digests. */
+#ifndef RGUARD_RAFTLOG_SUPPORT_H
+#define RGUARD_RAFTLOG_SUPPORT_H
+
+#include <raftguard/channel.h>
+#include <raftguard/disk.h>
+#include <raftguard/raftlog.h>
+#include <raftguard/wal.h>
+
+#define RGUARD_MAX_ADDRESS 64u
+
+#define RGUARD_FREE_LIST(head) \
+    while ((head) != NULL) {   \
+        void *first = (head);  \
+        (head) = (head)->next; \
+        free(first);           \
+    }
+
+/* ---- node.c ---------------------------------------------------------------------------------- */
+
+/* What a replica stands on. rguard_replica_open() takes the operating system; a simulator puts a
+ * disk in memory, a virtual network and its own idea of death in its place. */
+struct rguard_seams
+{
+    void *user;
+    int (*open_log)(void *user, const char *dir, const struct rguard_wal_options *options,
+                    rguard_wal **out, struct rguard_wal_report *report);
+    int (*open_disk)(void *user, const char *dir, struct rguard_disk **out); /* for snapshots */
+    int (*open_channel)(void *user, const struct rguard_channel_config *config,
+                        struct rguard_channel **out);
+    int (*nonce)(void *user, uint64_t *out); /* random, of this boot */
+    void (*die)(void *user);                 /* does not return */
+    size_t frame_chunk; /* an AppendEntries is split into frames of this size */
+    size_t log_room;    /* of an empty state (compaction.c); 0: as it is there */
+    size_t slice_bytes; /* of a snapshot (frozen.c); likewise */
+};
+
+/* Who this node is, what it runs on, and how it is. Every part reads it; the conductor changes
+ * it. */
+struct rguard_node
+{
+    struct rguard_replica_options opt;
+    struct rguard_seams seams;
+    struct rguard_channel *channel;
+    const struct rguard_channel_ops *net;
+    rguard_wal *wal;
+    struct rguard_disk *disk;        /* for snapshots and other small files */
+    struct rguard_wal_member member; /* as on disk; peers/identity.c keeps it */
+    uint64_t nonce;                  /* of this boot */
+
+    uint32_t ladder;
+    bool muted; /* CONTAINED and beyond: sends, acknowledges and receives nothing */
+    bool started, closing;
+    bool ended; /* libraft has been closed, or is about to be */
+    bool dead;  /* the storage has failed: this turn is the last */
+
+    /* The one way up from a part. It does not come back. */
+    void (*last_words)(struct rguard_node *node, const char *why);
+};
+
+void rguard__say(const struct rguard_node *node, int level, const char *fmt, ...)
+    __attribute__((format(printf, 3, 4)));
+void rguard__say_violation(const struct rguard_node *node, const struct rguard_violation *v);
+/* Puts the text into @errmsg, which may be NULL, and returns @rv. */
+int rguard__fail(char *errmsg, size_t cap, int rv, const char *fmt, ...)
+    __attribute__((format(printf, 4, 5)));
+/* Says why, sends the notice if this node leads, and ends the process. */
+__attribute__((noreturn)) void rguard__node_die(struct rguard_node *node, const char *why);
+uint64_t rguard__now(const struct rguard_node *node);
+void rguard__arm(const struct rguard_node *node, enum rguard_timer which, uint64_t ms);
+void rguard__disarm(const struct rguard_node *node, enum rguard_timer which);
+/* A frame that may be lost: nobody hears whether it has left. */
+void rguard__tell(const struct rguard_node *node, uint64_t peer, uint16_t type, void *body,
+                  size_t len);
+/* It may have forgotten what it promised (peers/naming.c). */
+bool rguard__is_learner(const struct rguard_node *node);
+/* The first entry that the log on disk has, or would have next. */
+uint64_t rguard__log_begins(const struct rguard_node *node);
+
+/* ---- bytes.c: every access to bytes of a file or a peer goes through these ------------------- */
+
+uint8_t *rguard__put32(uint8_t *p, uint32_t v);
+uint8_t *rguard__put64(uint8_t *p, uint64_t v);
+uint32_t rguard__get32(const uint8_t *p);
+uint64_t rguard__get64(const uint8_t *p);
+
+/* ---- envelope.c ------------------------------------------------------------------------------ */
+
+#define RGUARD_ENVELOPE_BYTES 16u
+void rguard__envelope_write(uint8_t *head, const void *cmd, size_t len);
+/* 0, or RGUARD_ECHECKSUM when @buf is not one intact envelope. */
+int rguard__envelope_check(const void *buf, size_t len);
+bool rguard__entries_intact(const struct raft_entry *entries, unsigned n);
+
+/* ---- digests.c ------------------------------------------------------------------------------- */
+
+#define RGUARD_DIGEST_RING 8192u
+#define RGUARD_MILESTONES  1024u
+
+struct rguard_digest_at
+{
+    uint64_t index, digest;
+};
+
+struct rguard_digests
+{
+    uint64_t every;   /* entries from one milestone to the next */
+    uint64_t present; /* of the state as it is */
+    uint64_t index;   /* of the newest one remembered; 0: none since a snapshot */
+    struct rguard_digest_at ring[RGUARD_DIGEST_RING];
+    struct rguard_digest_at milestones[RGUARD_MILESTONES];
+};
+
+void rguard__digests_add(struct rguard_digests *d, uint64_t index, uint64_t digest);
+void rguard__digests_forget(struct rguard_digests *d);
+/* NULL: not known, or not any more. */
+const struct rguard_digest_at *rguard__digest_at(const struct rguard_digests *d, uint64_t index);
+const struct rguard_digest_at *rguard__digest_newest(const struct rguard_digests *d, uint64_t upto);
+uint64_t rguard__last_milestone(const struct rguard_digests *d, uint64_t upto);
+
+#endif
