@@ -103,7 +103,7 @@ endif
 FLOORS   := guard failpoints wal raftlog
 # in_floors PATTERN: what matches on any floor, and in its rooms
 in_floors = $(wildcard $(addsuffix /$(1),$(FLOORS)) $(addsuffix /*/$(1),$(FLOORS)))
-HEADERS  := $(filter-out %_internal.h,$(wildcard $(addsuffix /*.h,$(FLOORS))))
+HEADERS  := $(wildcard $(addsuffix /*.h,$(FLOORS)))
 # In the stage for our own folders, but not installed: seams and test switches.
 PRIVATE  := disk.h testing.h channel.h
 STAGED   := $(addprefix $(BUILD)/include/raftguard/,$(notdir $(HEADERS)))
@@ -162,7 +162,7 @@ help:
 	@echo "make kernels    Debian's own kernel in an emulated machine: eight kinds of disk, protection keys (2 minutes)"
 	@echo "make arm64      the same cross-compiled for arm64, with all unit tests of guard, failpoints and wal"
 	@echo "make bare       the first two commands of the README on a bare Debian 12 in build/bare (root; 15 minutes)"
-	@echo "make lint       format, include direction, function length, cppcheck, shellcheck, flake8"
+	@echo "make lint       format, arrows between rooms, function length, cppcheck, shellcheck, flake8"
 	@echo "make format     clang-format the sources in place"
 	@echo "make install    DESTDIR= PREFIX=/usr/local; without failpoints unless FAILPOINTS=1"
 	@echo "make uninstall  removes what install put there (same DESTDIR, PREFIX)"
@@ -416,8 +416,8 @@ arm64: $(BUILD)/has-arm64
 bare: $(BUILD)/has-bare
 	@bash tests/lib/bare.sh $(BUILD)
 
-lint: headers $(BUILD)/has-lint
-	@sh tests/lib/lint.sh
+lint: built $(BUILD)/has-lint
+	@sh tests/lib/lint.sh $(B)/obj
 
 SOURCES = $(shell git ls-files -co --exclude-standard '*.c' '*.h' '*.cpp' '*.hpp')
 format: $(BUILD)/has-lint

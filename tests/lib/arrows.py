@@ -13,11 +13,8 @@ from pathlib import Path
 # From the bottom up. Rooms joined by | lie side by side, and do not know each other.
 HOUSE = {
     "guard": "support violation memory window fault",
-
     "failpoints": "language sites control tool",
-
     "wal": "disk log recovery repair tool",
-
     "raftlog": "support libraft apply|storage|peers replica tool",
 }
 LARGEST_CIRCLE = 3

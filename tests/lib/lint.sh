@@ -42,9 +42,13 @@ direction=$(
     forbid wal 'raftguard/(raftlog|channel)\.h|raft\.h|raft/|uv\.h|sodium|isa-l'
     forbid wal 'liburing' wal/disk/uring.c
     forbid raftlog 'liburing|isa-l'
-    forbid examples '[a-z_/]*_internal\.h'
+    forbid examples '(guard|failpoints|wal|raftlog)/'
 )
 for f in $direction; do complain "$f: includes a header from the wrong side of the house"; done
+python3 tests/lib/arrows.py "${1:-build/obj}" || bad=1
+if grep -rnP '\b(r|raft)->(?!data\b)' raftlog --exclude-dir=libraft --exclude-dir=tool --exclude=rpc.c; then
+    complain "only raftlog/libraft looks into a struct raft"
+fi
 
 # A function of more than 70 lines says why in the line above it ("/* long: ... */"); tables are exempt.
 for f in $(echo "$files" | grep '\.c$'); do
