@@ -125,8 +125,8 @@ void rguard__turn(rguard_replica *rep)
 void rguard__replica_finish_close(rguard_replica *rep)
 {
     if (!rep->node.ended) {
-        rep->node.ended =
-            true; /* before libraft tells the owners of requests, who may begin a turn */
+        /* before libraft tells the owners of requests, who may begin a turn */
+        rep->node.ended = true;
         rguard__handover_follow(&rep->peers);
         raft_close(rep->raft, rep->close.raft_closed);
     }

@@ -99,8 +99,8 @@ void rguard__compaction_rest(struct rguard_storage *st)
 static uint64_t head_start(const struct rguard_storage *st)
 {
     uint64_t eighths = (st->node->opt.id - 1) * 3 % 8;
-    bool by_size =
-        st->node->opt.snapshot_threshold == UINT_MAX; /* else the program has said when */
+    /* else the program has said when */
+    bool by_size = st->node->opt.snapshot_threshold == UINT_MAX;
     return st->compaction.phased || !by_size ? 0 : room(st) / 8 * eighths;
 }
 

@@ -83,7 +83,7 @@ static void wrapped_recv(struct raft_io *io, struct raft_message *m)
 {
     struct server *s = server_of(io);
     if (w.cures != 0) {
-        rguard__cure_incoming(&s->rep, m);
+        rguard__before_receiving(&s->rep, m);
     }
     s->recv(io, m);
 }
@@ -93,7 +93,7 @@ static int wrapped_start(struct raft_io *io, unsigned msecs, raft_io_tick_cb tic
 {
     struct server *s = server_of(io);
     s->recv = recv;
-    s->rep.recv_cb = recv;
+    s->rep.libraft.recv_cb = recv;
     return s->stock.start(io, msecs, tick, wrapped_recv);
 }
 
@@ -103,7 +103,7 @@ static int wrapped_send(struct raft_io *io, struct raft_io_send *req,
     struct server *s = server_of(io);
     struct raft_message m = *message;
     if (w.cures != 0) {
-        rguard__cure_outgoing(&s->rep, &m);
+        rguard__libraft_outgoing(&s->rep.libraft, &m);
     }
     if (m.type == RAFT_IO_APPEND_ENTRIES && s->max_entries > 0 &&
         m.append_entries.n_entries > s->max_entries) {
@@ -129,14 +129,14 @@ static int wrapped_append(struct raft_io *io, struct raft_io_append *req,
 static int wrapped_set_term(struct raft_io *io, raft_term term)
 {
     struct server *s = server_of(io);
-    int rv = w.cures != 0 ? s->rep.io.set_term(&s->rep.io, term) : 0;
+    int rv = w.cures != 0 ? s->rep.libraft.io.set_term(&s->rep.libraft.io, term) : 0;
     return rv != 0 ? rv : s->stock.set_term(io, term);
 }
 
 static int wrapped_set_vote(struct raft_io *io, raft_id id)
 {
     struct server *s = server_of(io);
-    int rv = w.cures != 0 ? s->rep.io.set_vote(&s->rep.io, id) : 0;
+    int rv = w.cures != 0 ? s->rep.libraft.io.set_vote(&s->rep.libraft.io, id) : 0;
     return rv != 0 ? rv : s->stock.set_vote(io, id);
 }
 
@@ -180,12 +180,12 @@ static void settle(struct raft_fixture *f, struct raft_fixture_event *event)
         s->seen_term = s->raft->current_term;
         if (changed && s->raft->state == RAFT_LEADER && (w.cures & BARRIER) != 0) {
             struct raft_barrier *b = &s->barriers[s->n_barriers++ % 16];
-            s->rep.cures.n_held = 0;
+            s->rep.libraft.n_held = 0;
             if (raft_barrier(s->raft, b, on_barrier) == 0) {
-                s->rep.cures.barrier_index = b->index;
+                s->rep.libraft.barrier_index = b->index;
             }
         }
-        rguard__cure_settle(&s->rep);
+        rguard__libraft_settle(&s->rep.libraft, false);
     }
 }
 
@@ -305,14 +305,14 @@ static void boot(unsigned cures)
         s->io->set_term = wrapped_set_term;
         s->io->set_vote = wrapped_set_vote;
         raft_set_pre_vote(s->raft, true);
-        s->rep.raft = s->raft;
+        s->rep.node.opt.raft = s->raft;
         rguard__io_init(&s->rep);
-        s->rep.io.data = s->raft;
-        s->rep.channel = &w.channel;
-        s->rep.net = w.channel.ops;
-        s->rep.opt.election_ms = ELECTION;
-        s->rep.ladder = RGUARD_LADDER_SERVING;
-        assert_int_equal(rguard__handover_open(&s->rep), 0);
+        s->rep.libraft.io.data = s->raft;
+        s->rep.node.channel = &w.channel;
+        s->rep.node.net = w.channel.ops;
+        s->rep.node.opt.election_ms = ELECTION;
+        rguard__replica_wire(&s->rep);
+        assert_int_equal(rguard__handover_open(&s->rep.peers), 0);
     }
     raft_fixture_hook(&w.f, settle);
     assert_int_equal(raft_fixture_configuration(&w.f, SERVERS, &conf), 0);
@@ -332,7 +332,7 @@ static void shut_down(void)
     }
     switch_on();
     for (unsigned i = 0; i < SERVERS; i++) {
-        rguard__handover_close(&w.servers[i].rep);
+        rguard__handover_close(&w.servers[i].rep.peers);
         if (w.servers[i].held_req != NULL) {
             report_held_append(&w.servers[i]); /* libraft frees what it holds */
         }
@@ -476,7 +476,7 @@ static void test_d1_step_down(void **state)
     (void)state;
     boot(OURS);
     struct command *second = failing_append();
-    rguard__step_down(&w.servers[0].rep);
+    rguard__step_down(&w.servers[0].rep.libraft);
     assert_int_equal(raft_state(w.servers[0].raft), RAFT_FOLLOWER);
     assert_int_equal(second->status, RAFT_LEADERSHIPLOST); /* "nobody knows" */
     report_held_append(&w.servers[0]);

@@ -107,7 +107,7 @@ static int help(void)
         "verify, dump and export write nothing into DIR and take no lock; they work on a log that\n"
         "is in use. repair and import want the log for themselves.\n"
         "\n"
-        "      --json      print JSON instead; its keys are explained in wal/README.md\n"
+        "      --json      print JSON instead; its keys are explained in docs/rguard-wal.md\n"
         "  -h, --help      this text\n"
         "      --version   version\n"
         "\n"
