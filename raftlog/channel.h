@@ -15,6 +15,7 @@
  * only after their checksum has been verified; notices arrive any number of times in any order. */
 
 #define RGUARD_CHANNEL_MAX_PEERS 16
+#define RGUARD_ENQUIRY_BYTES     8192u /* at most, and so has its answer */
 
 /* Timers are numbered, one-shot and restartable; each has one meaning. */
 enum rguard_timer {
@@ -38,6 +39,10 @@ struct rguard_channel_events
     void (*link)(void *user, uint64_t peer, bool up);
     void (*timer)(void *user, enum rguard_timer which);
     void (*readable)(void *user); /* the descriptor given to watch() */
+    /* Node @from, peer or not, has called enquire(). Returns the length of @answer; 0: none. May be
+     * NULL. */
+    size_t (*enquiry)(void *user, uint64_t from, const uint8_t *body, size_t len, uint8_t *answer);
+    void (*answer)(void *user, uint64_t from, const uint8_t *body, size_t len);
     void (*log)(void *user, int level, const char *line);
 };
 
@@ -51,12 +56,20 @@ struct rguard_channel_ops
     int (*start)(struct rguard_channel *c);
     /* Adds or updates a peer; connecting is the channel's business. */
     int (*peer)(struct rguard_channel *c, uint64_t id, const char *address);
+    /* @id is a peer no more: its connections end, without a link event, and its place is free. */
+    void (*forget)(struct rguard_channel *c, uint64_t id);
+    /* Would peer() take @address? 0, -EINVAL, RGUARD_EREFUSED. */
+    int (*check)(struct rguard_channel *c, const char *address);
+    /* One question to whoever listens at @address, on a connection of its own that is authenticated
+     * like any other. There may be no answer. While one to that address is open, the next is
+     * dropped. */
+    void (*enquire)(struct rguard_channel *c, const char *address, const void *body, size_t len);
     /* Copies the frame and returns; @sent runs later, from the loop. -ENOTCONN, RGUARD_EBUSY,
      * RGUARD_ETOOBIG: @sent does not run. */
     int (*send)(struct rguard_channel *c, uint64_t peer, uint16_t type, const struct iovec *iov,
                 int n, rguard_channel_sent sent, void *user);
-    /* This node is of cluster @id. So is @peer (0: nobody yet): frames to it name the cluster, as long as the
-     * present connection lives. */
+    /* This node is of cluster @id. So is @peer (0: nobody yet): frames to it name the cluster, as
+     * long as the present connection lives. */
     void (*cluster)(struct rguard_channel *c, uint64_t id, uint64_t peer);
     /* Boot nonce that @peer announced on its present connection, 0 when there is none. */
     uint64_t (*nonce)(struct rguard_channel *c, uint64_t peer);

@@ -157,6 +157,26 @@ struct rguard_replica_options
     /* Gets each line, with an enum rguard_log_level. NULL: silent. */
     void (*log)(void *user, int level, const char *line);
     void *log_user;
+
+    /* Where to listen, if that is not @address: "0.0.0.0:7101", say. */
+    const char *bind;
+    /* TLS among the peers (docs/security.md): a file of cluster keys, or three PEM files. With
+     * neither, only loopback addresses are served. */
+    const char *key_file;
+    const char *cert_file, *cert_key_file, *ca_file;
+
+    /* Instead of @peers: the address of any member. With an empty directory this node asks to be
+     * added there, as a standby. It also lets a member start at another @address than its own log
+     * has (RGUARD_CHANGE_MOVE). */
+    const char *join;
+    /* Called with @log_user, from the loop, when a leader has said that this node is no member any
+     * more. It may close the replica. If it does not, or is NULL, the node waits to be added
+     * again. */
+    void (*removed)(void *user);
+
+    /* Called with @log_user for each event: one JSON object, without a line end
+     * (docs/monitoring.md). NULL: none. */
+    void (*event)(void *user, const char *json);
 };
 
 /* Opens the directory (recovery, verification), binds the sockets and does raft_init(). The structs
@@ -240,6 +260,76 @@ RGUARD_API int rguard_replica_read(rguard_replica *rep, int (*body)(void *user),
  * RGUARD_ESTATE: contained, closing, or no peer was reached. */
 RGUARD_API int rguard_handover(rguard_replica *rep);
 
+/* ---- members --------------------------------------------------------------------------------- */
+
+#define RGUARD_MAX_MEMBERS 16
+
+struct rguard_member
+{
+    uint64_t id;
+    const char *address;
+    /* Its options.announce; NULL: not known. */
+    const char *announce;
+    /* Else it is a standby: it is sent everything, and counts for no majority. */
+    bool votes;
+    bool leads;
+    /* It is this node, or connected; on the leader: and has answered within an election timeout. */
+    bool alive;
+    /* RGUARD_STANDING_LEARNER. */
+    bool learns;
+    /* Committed entries that it has not acknowledged. Only the leader knows; elsewhere 0. */
+    uint64_t lag;
+};
+
+/* Calls @each for every member, as this node's log has them; @member is valid during the call.
+ * Returns 0, or RGUARD_EBUSY after the same calls while a change is under way, which may still be
+ * undone. */
+typedef void (*rguard_member_cb)(void *user, const struct rguard_member *member);
+RGUARD_API int rguard_members(rguard_replica *rep, rguard_member_cb each, void *user);
+
+enum rguard_change_kind {
+    /* @id at @address becomes a standby. */
+    RGUARD_CHANGE_ADD = 1,
+    /* Standby @id gets a vote. */
+    RGUARD_CHANGE_PROMOTE = 2,
+    /* Voter @id becomes a standby. */
+    RGUARD_CHANGE_DEMOTE = 3,
+    RGUARD_CHANGE_REMOVE = 4,
+    /* Standby @by is promoted, then voter @id removed. */
+    RGUARD_CHANGE_REPLACE = 5,
+    /* @id is at @address from now on. */
+    RGUARD_CHANGE_MOVE = 6,
+    /* Voter @id becomes the leader. Until it has every entry, for an election timeout at most,
+     * proposals are answered RGUARD_EBUSY. */
+    RGUARD_CHANGE_LEAD = 7
+};
+
+struct rguard_change
+{
+    /* sizeof(struct rguard_change) */
+    size_t size;
+    /* enum rguard_change_kind */
+    int kind;
+    uint64_t id, by;
+    const char *address;
+};
+
+/* @status 0: done. RGUARD_ELOST: leadership has gone elsewhere first; the next leader finishes or
+ * undoes the change, and rguard_members() there shows which. -ETIMEDOUT: nobody has taken the
+ * lead. */
+typedef void (*rguard_change_cb)(void *user, int status);
+
+/* Begins a change on the leader; @cb (may be NULL) runs later, from the loop. After an error it
+ * will not run, and @errmsg (may be NULL) has the reason:
+ *   RGUARD_ENOTLEADER, RGUARD_ESTATE  as for a proposal
+ *   RGUARD_EBUSY      try again: another change is under way, or the standby is still catching up
+ *   RGUARD_EREFUSED   it would leave no voter, or no majority alive
+ *   -ENOENT, -EEXIST  no such member; that id or address is taken, or it is so already
+ *   -EINVAL, RGUARD_ETOOBIG */
+RGUARD_API int rguard_members_change(rguard_replica *rep, const struct rguard_change *change,
+                                     rguard_change_cb cb, void *user, char *errmsg,
+                                     size_t errmsg_cap);
+
 /* ---- a look inside --------------------------------------------------------------------------- */
 
 enum rguard_role {
@@ -277,7 +367,9 @@ enum rguard_standing {
     RGUARD_STANDING_ASKING = 1,
     /* It may have forgotten what it promised, and has no vote until a leader has made up for
      * that. */
-    RGUARD_STANDING_LEARNER = 2
+    RGUARD_STANDING_LEARNER = 2,
+    /* A leader has said that it is no member. */
+    RGUARD_STANDING_REMOVED = 3
 };
 
 RGUARD_API const char *rguard_standing_name(uint64_t standing);
