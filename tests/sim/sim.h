@@ -225,7 +225,6 @@ struct node
 
     /* Disk. */
     struct sim_disk *disk;
-    struct mount_sim *log_mount;
     vtime slow;   /* added to each completion */
     vtime blocks; /* what a call takes that waits for the disk */
     bool lacks;   /* descriptors, and memory to begin a write */
@@ -431,7 +430,6 @@ void schedule_free(struct schedule *s);
 void schedule_print(const struct schedule *s, FILE *to);
 /* 0, or -1 with @why. */
 int schedule_read(struct schedule *s, FILE *from, char *why, size_t cap);
-const char *step_name(enum step_kind kind);
 bool schedule_sane(const struct schedule *s, const struct step *x); /* its arguments make sense */
 void step_text(const struct step *s, char *text, size_t cap);
 

@@ -27,11 +27,6 @@ static const struct
 #undef STEP_ROW
 };
 
-const char *step_name(enum step_kind kind)
-{
-    return kinds[kind].name;
-}
-
 /* ---- the list ---------------------------------------------------------------------------------- */
 
 /* Steps of one moment stay in their order. */
