@@ -226,6 +226,17 @@ static unsigned entries_since_snapshot(void)
     return found ? last - snapshot : UINT_MAX;
 }
 
+/* A snapshot is stored beside the writes, which may outrun it: they pause for one under way. */
+static bool snapshot_is_fresh(void)
+{
+    for (double end = lab_now() + 1; lab_now() < end; lab_nap()) {
+        if (entries_since_snapshot() <= 150) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* What is in the snapshot is nowhere else, and it was made by the first of three clusters. */
 static void test_twice_between_two_snapshots(void **state)
 {
@@ -238,7 +249,7 @@ static void test_twice_between_two_snapshots(void **state)
     lab.nodes[0].peers = alone;
     lab_start(&lab, 0);
     lab_must_set_many(&lab, 0, keys, big_then_smaller, acked);
-    while (entries_since_snapshot() > 150) { /* the next one is far away then */
+    while (!snapshot_is_fresh()) { /* the next one is far away then */
         REQUIRE(keys < MANY + 1000);
         lab_must_set_many(&lab, keys, keys + 50, big_then_smaller, acked);
         keys += 50;
