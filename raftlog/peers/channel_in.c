@@ -94,6 +94,8 @@ static void in_frame(struct incoming *in, const uint8_t *bytes)
     struct rguard_frame f;
     if (rguard__frame_open(bytes, c->cluster, &f) != 0) {
         in_reject(in, "checksum of a frame does not match");
+    } else if (f.type == RGUARD_FRAME_ENQUIRY && in->peer == NULL) {
+        rguard__uvc_answer(in, &f);
     } else if (f.to != c->cfg.id) {
         in_reject(in, "frame is meant for another node");
     } else if (f.type == RGUARD_FRAME_HELLO) {

@@ -199,7 +199,7 @@ static void on_connected(uv_connect_t *req, int status)
 void rguard__uvc_connect(struct peer *p)
 {
     struct uvc *c = p->c;
-    if (c->closing || p->out != NULL) {
+    if (c->closing || p->out != NULL || p->id == 0) {
         return;
     }
     uv_connect_t *req = malloc(sizeof *req);
@@ -221,14 +221,21 @@ void rguard__uvc_connect(struct peer *p)
     }
 }
 
-static int open_notice_fd(const struct sockaddr_in *sa)
+void rguard__uvc_forget(struct rguard_channel *base, uint64_t id)
 {
-    int fd = socket(AF_INET, SOCK_DGRAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
-    if (fd >= 0 && connect(fd, (const struct sockaddr *)sa, sizeof *sa) != 0) {
-        close(fd);
-        fd = -1;
+    struct peer *p = rguard__uvc_find(uvc_of(base), id);
+    const struct sockaddr nowhere = {.sa_family = AF_UNSPEC};
+    if (p == NULL || p->c->closing) {
+        return;
     }
-    return fd;
+    if (p->in != NULL) {
+        rguard__uvc_hang_up(p->in);
+    }
+    p->id = 0;
+    p->up = false;
+    p->announced[0] = '\0';
+    rguard__uvc_drop(p);
+    (void)connect(p->notice_fd, &nowhere, sizeof nowhere);
 }
 
 int rguard__uvc_peer(struct rguard_channel *base, uint64_t id, const char *address)
@@ -246,6 +253,9 @@ int rguard__uvc_peer(struct rguard_channel *base, uint64_t id, const char *addre
     if (id == c->cfg.id) {
         return 0;
     }
+    for (unsigned i = 0; p == NULL && i < c->n_peers; i++) {
+        p = c->peers[i]->id == 0 ? c->peers[i] : NULL;
+    }
     if (p == NULL) {
         if (c->n_peers == RGUARD_CHANNEL_MAX_PEERS) {
             return RGUARD_ETOOBIG;
@@ -255,19 +265,19 @@ int rguard__uvc_peer(struct rguard_channel *base, uint64_t id, const char *addre
             return -ENOMEM;
         }
         p->c = c;
-        p->id = id;
-        p->notice_fd = -1;
+        p->notice_fd = socket(AF_INET, SOCK_DGRAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
         uv_timer_init(c->loop, &p->retry);
         c->refs++;
         c->peers[c->n_peers++] = p;
     } else {
+        p->up = false;
         rguard__uvc_drop(p);
-        close(p->notice_fd);
     }
+    p->id = id;
     p->retry.data = p;
     strcpy(p->address, address);
     p->sa = sa;
-    p->notice_fd = open_notice_fd(&sa);
+    (void)connect(p->notice_fd, (const struct sockaddr *)&sa, sizeof sa);
     if (c->started) {
         rguard__uvc_connect(p);
     }

@@ -67,7 +67,7 @@ static void embedded_closed(uv_handle_t *h)
 struct peer *rguard__uvc_find(struct uvc *c, uint64_t id)
 {
     for (unsigned i = 0; i < c->n_peers; i++) {
-        if (c->peers[i]->id == id) {
+        if (c->peers[i]->id == id && id != 0) {
             return c->peers[i];
         }
     }
@@ -79,7 +79,7 @@ int rguard__uvc_address(const char *text, struct sockaddr_in *sa)
     char host[RGUARD_MAX_ADDRESS];
     const char *colon = strrchr(text, ':');
     char *end = NULL;
-    if (colon == NULL || (size_t)(colon - text) >= sizeof host) {
+    if (colon == NULL || strlen(text) >= sizeof host) {
         return -EINVAL;
     }
     memcpy(host, text, (size_t)(colon - text));
@@ -243,6 +243,13 @@ static uint64_t uvc_bad_frames(struct rguard_channel *base)
     return uvc_of(base)->bad_frames;
 }
 
+static int uvc_check(struct rguard_channel *base, const char *address)
+{
+    struct sockaddr_in sa;
+    (void)base;
+    return rguard__uvc_address(address, &sa);
+}
+
 static int uvc_notice_fd(struct rguard_channel *base, uint64_t id)
 {
     struct peer *p = rguard__uvc_find(uvc_of(base), id);
@@ -286,6 +293,9 @@ static void uvc_close(struct rguard_channel *base, void (*closed)(void *), void 
             close(p->notice_fd);
         }
     }
+    for (unsigned i = 0; i < MAX_ENQUIRIES; i++) {
+        rguard__uvc_enquiry_end(c->enquiries[i]);
+    }
     for (struct incoming *in = c->incoming; in != NULL; in = in->next) {
         rguard__uvc_hang_up(in);
     }
@@ -294,6 +304,9 @@ static void uvc_close(struct rguard_channel *base, void (*closed)(void *), void 
 static const struct rguard_channel_ops ops = {
     .start = uvc_start,
     .peer = rguard__uvc_peer,
+    .forget = rguard__uvc_forget,
+    .check = uvc_check,
+    .enquire = rguard__uvc_enquire,
     .send = rguard__uvc_send,
     .cluster = uvc_cluster,
     .nonce = uvc_nonce,

@@ -8,6 +8,8 @@
 
 #include <uv.h>
 
+#define MAX_ENQUIRIES 32u
+
 struct outgoing_frame
 {
     uv_write_t req;
@@ -64,6 +66,7 @@ struct uvc
     unsigned n_peers;
     struct incoming *incoming;
     unsigned n_incoming;
+    struct enquiry *enquiries[MAX_ENQUIRIES];
     struct outgoing_frame *free_frames;
     uint64_t bad_frames, rng, cluster;
     bool started, closing;
@@ -92,6 +95,14 @@ void rguard__uvc_connect(struct peer *p);
 void rguard__uvc_drop(struct peer *p);
 int rguard__uvc_send(struct rguard_channel *base, uint64_t to, uint16_t type,
                      const struct iovec *iov, int n, rguard_channel_sent sent, void *user);
+
+void rguard__uvc_forget(struct rguard_channel *base, uint64_t id);
+
+/* channel_enquiry.c */
+void rguard__uvc_enquire(struct rguard_channel *base, const char *address, const void *body,
+                         size_t len);
+void rguard__uvc_enquiry_end(struct enquiry *e);
+void rguard__uvc_answer(struct incoming *in, const struct rguard_frame *asked);
 
 /* channel_in.c */
 int rguard__uvc_listen(struct uvc *c);

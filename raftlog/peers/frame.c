@@ -53,7 +53,9 @@ int64_t rguard__frame_measure(const struct rguard_channel_config *cfg, bool know
     if (version != FRAME_PLAIN && version != FRAME_CLUSTER) {
         return RGUARD_EUNSUPPORTED;
     }
-    if (!known) {
+    if (type == RGUARD_FRAME_ENQUIRY || type == RGUARD_FRAME_ANSWER) {
+        cap = RGUARD_ENQUIRY_BYTES;
+    } else if (!known) {
         cap = RGUARD_MAX_ADDRESS; /* nothing but HELLO is expected */
     } else if (type == RAFT_IO_INSTALL_SNAPSHOT) {
         cap = cfg->max_snapshot;

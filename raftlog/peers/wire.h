@@ -14,7 +14,10 @@ enum {
      * first release passes over it in silence. It is never sent the others. */
     RGUARD_FRAME_ABOUT = RGUARD_FRAME_DIGEST_ASK,
     RGUARD_FRAME_RECORDS_ASK = 19,
-    RGUARD_FRAME_RECORDS = 20
+    RGUARD_FRAME_RECORDS = 20,
+    /* Instead of a HELLO, to node 0; and the only frame that ever goes back. */
+    RGUARD_FRAME_ENQUIRY = 32,
+    RGUARD_FRAME_ANSWER = 33
 };
 
 #define RGUARD_FRAME_CHUNK (1u << 20) /* usual size of the frames of one AppendEntries */
