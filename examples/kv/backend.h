@@ -18,8 +18,12 @@ struct kv_backend_options
     struct kv_engine *engine;
     const char *dir;
     uint64_t id;
-    const char *address;  /* raft, "host:port" */
-    const char *announce; /* RESP, "host:port"; other nodes send clients there */
+    const char *address;     /* raft, "host:port" */
+    const char *announce;    /* RESP, "host:port"; other nodes send clients there */
+    const char *bind, *join; /* these and the files: NULL, or as in rguard_replica_options */
+    const char *key_file, *cert, *cert_key, *ca;
+    void (*removed)(void *user); /* NULL: it waits to be added again */
+    void *user;
     const struct rguard_peer *peers;
     size_t n_peers;
     unsigned election_ms, heartbeat_ms;

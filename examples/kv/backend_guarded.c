@@ -130,6 +130,38 @@ static struct rguard_engine engine_of(const struct kv_backend_options *o)
     return engine;
 }
 
+static struct rguard_replica_options options_of(const struct kv_backend_options *o,
+                                                struct kv_backend *b)
+{
+    const struct rguard_replica_options options = {.size = sizeof options,
+                                                   .raft = &b->raft,
+                                                   .loop = o->loop,
+                                                   .dir = o->dir,
+                                                   .id = o->id,
+                                                   .address = o->address,
+                                                   .announce = o->announce,
+                                                   .peers = o->peers,
+                                                   .n_peers = o->n_peers,
+                                                   .engine = &b->engine,
+                                                   .election_ms = o->election_ms,
+                                                   .heartbeat_ms = o->heartbeat_ms,
+                                                   .snapshot_threshold = o->snapshot_threshold,
+                                                   .digest_every = o->digest_every,
+                                                   .image_every = o->image_every,
+                                                   .policy = RGUARD_POLICY_REWIND,
+                                                   .no_notice = o->no_notice,
+                                                   .bind = o->bind,
+                                                   .join = o->join,
+                                                   .key_file = o->key_file,
+                                                   .cert_file = o->cert,
+                                                   .cert_key_file = o->cert_key,
+                                                   .ca_file = o->ca,
+                                                   .removed = o->removed,
+                                                   .log_user = o->user,
+                                                   .log = to_log};
+    return options;
+}
+
 static int guarded_open(const struct kv_backend_options *o, struct kv_backend **out, char *errmsg,
                         size_t cap)
 {
@@ -153,24 +185,7 @@ static int guarded_open(const struct kv_backend_options *o, struct kv_backend **
         return rc;
     }
     b->engine = engine_of(o);
-    const struct rguard_replica_options options = {.size = sizeof options,
-                                                   .raft = &b->raft,
-                                                   .loop = o->loop,
-                                                   .dir = o->dir,
-                                                   .id = o->id,
-                                                   .address = o->address,
-                                                   .announce = o->announce,
-                                                   .peers = o->peers,
-                                                   .n_peers = o->n_peers,
-                                                   .engine = &b->engine,
-                                                   .election_ms = o->election_ms,
-                                                   .heartbeat_ms = o->heartbeat_ms,
-                                                   .snapshot_threshold = o->snapshot_threshold,
-                                                   .digest_every = o->digest_every,
-                                                   .image_every = o->image_every,
-                                                   .policy = RGUARD_POLICY_REWIND,
-                                                   .no_notice = o->no_notice,
-                                                   .log = to_log};
+    const struct rguard_replica_options options = options_of(o, b);
     rc = rguard_replica_open(&options, &b->replica, errmsg, cap);
     if (rc != 0) {
         rguard_guard_fini();

@@ -23,6 +23,7 @@
 
 #include "server.h"
 
+#include "address.h"
 #include "commands.h"
 #include "log.h"
 
@@ -82,7 +83,7 @@ struct kv_server
 {
     struct kv_context ctx;
     uv_loop_t *loop;
-    struct sockaddr_in address;
+    struct sockaddr_storage address;
     uv_tcp_t listener;
     uv_prepare_t turn;
     uv_timer_t linger; /* before the server stops: until it listens again */
@@ -155,15 +156,16 @@ static void stop_listening(struct kv_server *s)
 int kv_server_open(const struct kv_server_options *options, struct kv_server **out, char *errmsg,
                    size_t cap)
 {
-    char host[32];
-    const char *colon = strchr(options->listen, ':');
+    struct addrinfo *found = NULL;
     struct kv_server *s = calloc(1, sizeof *s);
-    if (s == NULL || colon == NULL || (size_t)(colon - options->listen) >= sizeof host) {
-        snprintf(errmsg, cap, "%s: not host:port, or out of memory", options->listen);
+    const char *wrong = s != NULL ? kv_address_resolve(options->listen, &found) : "out of memory";
+    if (wrong != NULL) {
+        snprintf(errmsg, cap, "%s: %s", options->listen, wrong);
         free(s);
         return -EINVAL;
     }
-    snprintf(host, sizeof host, "%.*s", (int)(colon - options->listen), options->listen);
+    memcpy(&s->address, found->ai_addr, found->ai_addrlen);
+    freeaddrinfo(found);
     s->ctx = (struct kv_context){.engine = options->engine,
                                  .room = malloc(KV_MAX_VALUE),
                                  .shutdown = options->shutdown,
@@ -176,10 +178,7 @@ int kv_server_open(const struct kv_server_options *options, struct kv_server **o
     uv_timer_init(s->loop, &s->linger);
     s->listener.data = s->turn.data = s->linger.data = s;
     s->handles = 3;
-    int rc = s->ctx.room != NULL ? uv_ip4_addr(host, atoi(colon + 1), &s->address) : UV_ENOMEM;
-    if (rc == 0) {
-        rc = start_listening(s);
-    }
+    int rc = s->ctx.room != NULL ? start_listening(s) : UV_ENOMEM;
     if (rc == 0) {
         rc = uv_prepare_start(&s->turn, on_turn);
     }

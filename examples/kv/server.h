@@ -11,7 +11,7 @@ struct kv_server;
 struct kv_server_options
 {
     uv_loop_t *loop;
-    const char *listen; /* "host:port", numeric IPv4 */
+    const char *listen; /* "host:port" */
     struct kv_engine *engine;
     unsigned max_clients;         /* 0 = 1024 */
     void (*shutdown)(void *user); /* a client sent SHUTDOWN */

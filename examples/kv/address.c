@@ -1,0 +1,84 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/*     address = ( name | IPv4 | "[" IPv6 "]" ) ":" port
+ *
+ * What is accepted has no blank, quote or control character, so it can be printed anywhere. */
+
+#include "address.h"
+
+#include <arpa/inet.h>
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define NUMERIC "0123456789."
+#define LETTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ-_"
+
+bool kv_number(const char *text, uint64_t min, uint64_t max, uint64_t *out)
+{
+    char *end = NULL;
+    errno = 0;
+    unsigned long long v = strtoull(text, &end, 10);
+    if (text[0] < '0' || text[0] > '9' || *end != '\0' || errno != 0 || v < min || v > max) {
+        return false;
+    }
+    *out = v;
+    return true;
+}
+
+static bool is_host(const char *host, bool bracketed)
+{
+    struct in6_addr unused;
+    if (bracketed || host[strspn(host, NUMERIC)] == '\0') {
+        return inet_pton(bracketed ? AF_INET6 : AF_INET, host, &unused) == 1;
+    }
+    return host[0] != '.' && host[0] != '-' && host[strspn(host, NUMERIC LETTERS)] == '\0';
+}
+
+bool kv_address_split(const char *text, char host[KV_HOST_CAP], uint16_t *port)
+{
+    uint64_t number = 0;
+    const char *colon = strrchr(text, ':');
+    if (colon == NULL || colon - text >= KV_HOST_CAP || !kv_number(colon + 1, 1, 65535, &number)) {
+        return false;
+    }
+    bool bracketed = text[0] == '[' && colon[-1] == ']';
+    int skip = bracketed ? 1 : 0;
+    snprintf(host, KV_HOST_CAP, "%.*s", (int)(colon - text) - 2 * skip, text + skip);
+    *port = (uint16_t)number;
+    return is_host(host, bracketed);
+}
+
+bool kv_address(const char *text, char out[KV_ADDRESS_CAP])
+{
+    char host[KV_HOST_CAP];
+    uint16_t port = 0;
+    if (!kv_address_split(text, host, &port)) {
+        return false;
+    }
+    snprintf(out, KV_ADDRESS_CAP, text[0] == '[' ? "[%s]:%u" : "%s:%u",
+             strcmp(host, "localhost") == 0 ? "127.0.0.1" : host, (unsigned)port);
+    return true;
+}
+
+const char *kv_address_resolve(const char *text, struct addrinfo **out)
+{
+    const struct addrinfo hints = {.ai_flags = AI_NUMERICSERV, .ai_socktype = SOCK_STREAM};
+    char host[KV_HOST_CAP];
+    uint16_t port = 0;
+    if (!kv_address_split(text, host, &port)) {
+        return KV_NO_ADDRESS;
+    }
+    int rc = getaddrinfo(host, strrchr(text, ':') + 1, &hints, out);
+    return rc == 0 ? NULL : gai_strerror(rc);
+}
+
+bool kv_address_is_loopback(const struct sockaddr_storage *address)
+{
+    if (address->ss_family == AF_INET) {
+        return ntohl(((const struct sockaddr_in *)address)->sin_addr.s_addr) >> 24 == 127;
+    }
+    const struct in6_addr *v6 = &((const struct sockaddr_in6 *)address)->sin6_addr;
+    return IN6_IS_ADDR_LOOPBACK(v6) || (IN6_IS_ADDR_V4MAPPED(v6) && v6->s6_addr[12] == 127);
+}

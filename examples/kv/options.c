@@ -1,0 +1,309 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* A node's command line: each option by itself, then whether they fit together. Nothing is opened
+ * and no name is looked up here. */
+
+#include "options.h"
+
+#include <getopt.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define LONG(c) (256 + (c)) /* of an option: no letter is one */
+
+static const char usage[] =
+    "usage: rguard-kv --id N --listen HOST:PORT --peers 1=HOST:PORT,2=HOST:PORT,... --dir D "
+    "[options]\n"
+    "       rguard-kv --id N --listen HOST:PORT --address HOST:PORT --join HOST:PORT --dir D ...\n"
+    "\n"
+    "One node of a replicated key-value store on raftguard. Clients speak RESP (redis-cli,\n"
+    "redis-benchmark): PING ECHO GET SET DEL EXISTS DBSIZE INFO ROLE CONFIG GET COMMAND CLIENT\n"
+    "SELECT FLUSHALL SHUTDOWN QUIT. GET, EXISTS and DBSIZE are linearizable.\n"
+    "\n"
+    "  --id N                this node, one of --peers\n"
+    "  --listen HOST:PORT    RESP; the other nodes send clients here with -MOVED\n"
+    "  --peers ID=HOST:PORT,...  raft addresses of all nodes, this one included; an empty "
+    "directory\n"
+    "                        joins or founds with them. Notices use UDP on the same port\n"
+    "  --address HOST:PORT   instead of --peers: this node's raft address\n"
+    "  --join HOST:PORT      with --address: the raft address of a member, to be added there\n"
+    "  --bind HOST:PORT      where to listen for peers, if not at the raft address\n"
+    "  --announce HOST:PORT  where clients are sent, if not to --listen\n"
+    "  --key-file F          TLS among the peers, by a cluster key\n"
+    "  --cert F --cert-key F --ca F  or by certificates. With neither: loopback only\n"
+    "  --when-removed wait|exit  when this node is no member any more; default wait\n"
+    "  --dir D               log, metadata and snapshots of this node; created if it is missing, "
+    "else\n"
+    "                        empty or this node's\n"
+    "  --engine arena|lmdb   arena is the default; lmdb is not in this build\n"
+    "  --election MS         election timeout, default 1000\n"
+    "  --heartbeat MS        default 100, at most half of the election timeout\n"
+    "  --snapshot-threshold N  entries after which there is a snapshot in any case\n"
+    "  --digest-every N      entries between two comparisons of the replicas' contents\n"
+    "  --image-every N       entries between two images of memory, to heal from (256; 0: none)\n"
+    "  --handover gasp|timeout  timeout: a failing leader tells nobody (for measurements)\n"
+    "  --guards on|off       off: no windows, scrub, images or comparisons (for measurements)\n"
+    "  --raft guarded|bare   bare: the same server and engine on stock libraft with raft_uv, "
+    "without\n"
+    "                        trap, windows and checks. A baseline to measure against, not for "
+    "data\n"
+    "  --trace FILE          records events into a ring of 16 MiB, see rguard-converge\n"
+    "  -h, --help, --version\n"
+    "\n"
+    "A host is a name, an IPv4 or an [IPv6] address. RGUARD_FAILPOINTS arms fault sites.\n"
+    "SIGTERM closes cleanly, a second one ends at once.\n"
+    "Exit codes: 0 closed cleanly, 1 could not run, 3 removed from the cluster, 64 bad usage,\n"
+    "78 bad RGUARD_FAILPOINTS.\n";
+
+static const struct option options[] = {{"id", required_argument, NULL, LONG('i')},
+                                        {"listen", required_argument, NULL, LONG('l')},
+                                        {"peers", required_argument, NULL, LONG('p')},
+                                        {"dir", required_argument, NULL, LONG('d')},
+                                        {"engine", required_argument, NULL, LONG('e')},
+                                        {"election", required_argument, NULL, LONG('E')},
+                                        {"heartbeat", required_argument, NULL, LONG('H')},
+                                        {"snapshot-threshold", required_argument, NULL, LONG('s')},
+                                        {"digest-every", required_argument, NULL, LONG('g')},
+                                        {"image-every", required_argument, NULL, LONG('I')},
+                                        {"handover", required_argument, NULL, LONG('o')},
+                                        {"guards", required_argument, NULL, LONG('G')},
+                                        {"raft", required_argument, NULL, LONG('r')},
+                                        {"trace", required_argument, NULL, LONG('t')},
+                                        {"announce", required_argument, NULL, LONG('A')},
+                                        {"address", required_argument, NULL, LONG('a')},
+                                        {"join", required_argument, NULL, LONG('j')},
+                                        {"bind", required_argument, NULL, LONG('b')},
+                                        {"key-file", required_argument, NULL, LONG('k')},
+                                        {"cert", required_argument, NULL, LONG('c')},
+                                        {"cert-key", required_argument, NULL, LONG('K')},
+                                        {"ca", required_argument, NULL, LONG('C')},
+                                        {"when-removed", required_argument, NULL, LONG('w')},
+                                        {"help", no_argument, NULL, 'h'},
+                                        {"version", no_argument, NULL, LONG('v')},
+                                        {NULL, 0, NULL, 0}};
+
+int kv_complain(int code, const char *what, const char *why)
+{
+    fprintf(stderr, "rguard-kv: %s: %s\n", what, why);
+    return code;
+}
+
+static bool to_unsigned(const char *text, unsigned max, unsigned *out)
+{
+    uint64_t v = 0;
+    if (!kv_number(text, 1, max, &v)) {
+        return false;
+    }
+    *out = (unsigned)v;
+    return true;
+}
+
+/* NULL, or what is wrong. */
+static const char *parse_peers(const char *text, struct kv_settings *set)
+{
+    char copy[RGUARD_MAX_MEMBERS * (KV_ADDRESS_CAP + 24)], *save = NULL;
+    if (strlen(text) >= sizeof copy) {
+        return "too long";
+    }
+    strcpy(copy, text);
+    set->n_peers = 0;
+    for (char *one = strtok_r(copy, ",", &save); one != NULL; one = strtok_r(NULL, ",", &save)) {
+        struct rguard_peer *peer = &set->peers[set->n_peers];
+        char *equals = strchr(one, '=');
+        if (set->n_peers == RGUARD_MAX_MEMBERS) {
+            return "more than 16 nodes";
+        }
+        if (equals == NULL) {
+            return "expected ID=HOST:PORT,ID=HOST:PORT,...";
+        }
+        *equals = '\0';
+        if (!kv_number(one, 1, UINT64_MAX, &peer->id)) {
+            return "an id is a number from 1 on";
+        }
+        if (!kv_address(equals + 1, set->peer_address[set->n_peers])) {
+            return "an address is " KV_NO_ADDRESS;
+        }
+        peer->address = set->peer_address[set->n_peers];
+        for (size_t i = 0; i < set->n_peers; i++) {
+            if (set->peers[i].id == peer->id || strcmp(set->peers[i].address, peer->address) == 0) {
+                return "an id or an address is there twice";
+            }
+        }
+        set->n_peers++;
+    }
+    return set->n_peers > 0 ? NULL : "no nodes";
+}
+
+static const char *own_address(const struct kv_settings *set)
+{
+    for (size_t i = 0; i < set->n_peers; i++) {
+        if (set->peers[i].id == set->id) {
+            return set->peers[i].address;
+        }
+    }
+    return NULL;
+}
+
+static int check_protection(const struct kv_settings *set)
+{
+    bool certified = set->cert != NULL;
+    if (certified != (set->cert_key != NULL) || certified != (set->ca != NULL)) {
+        return kv_complain(EXIT_USAGE, "usage", "--cert, --cert-key and --ca go together");
+    }
+    if (certified && set->key_file != NULL) {
+        return kv_complain(EXIT_USAGE, "--key-file", "either this or --cert");
+    }
+    if (set->bare &&
+        (certified || set->key_file != NULL || set->n_peers == 0 || set->bind[0] != '\0')) {
+        return kv_complain(EXIT_USAGE, "--raft bare", "needs --peers, and has no TLS or --bind");
+    }
+    return -1;
+}
+
+/* Also fills in what follows from other options. */
+static int check_settings(struct kv_settings *set)
+{
+    if (set->id == 0 || set->listen[0] == '\0' || set->dir == NULL ||
+        (set->n_peers == 0 && set->address[0] == '\0')) {
+        return kv_complain(EXIT_USAGE, "usage",
+                           "--id, --listen, --peers and --dir are needed, "
+                           "or --address for --peers (--help)");
+    }
+    if (set->n_peers > 0) {
+        const char *own = own_address(set);
+        if (own == NULL) {
+            return kv_complain(EXIT_USAGE, "--peers", "this node's --id is not among them");
+        }
+        if (set->address[0] != '\0' || set->join[0] != '\0') {
+            return kv_complain(EXIT_USAGE, "--peers", "either this or --address and --join");
+        }
+        memmove(set->address, own, sizeof set->address);
+    }
+    if (set->announce == NULL) {
+        set->announce = set->listen;
+    }
+    if (strcmp(set->address, set->join) == 0) {
+        return kv_complain(EXIT_USAGE, "--join", "must be the address of another node");
+    }
+    if (strcmp(set->address, set->listen) == 0) {
+        return kv_complain(EXIT_USAGE, "--listen", "RESP and raft need different ports");
+    }
+    if (set->heartbeat_ms * 2 > set->election_ms) {
+        return kv_complain(EXIT_USAGE, "--heartbeat", "must be at most half of --election");
+    }
+    return check_protection(set);
+}
+
+static const char *take_address(const char *arg, char out[KV_ADDRESS_CAP])
+{
+    return kv_address(arg, out) ? NULL : KV_NO_ADDRESS;
+}
+
+static const char *take_path(const char *arg, const char **out)
+{
+    *out = arg;
+    return arg[0] != '\0' ? NULL : "empty";
+}
+
+static const char *take_network_option(struct kv_settings *set, int c, const char *arg)
+{
+    char unused[KV_ADDRESS_CAP];
+    switch (c) {
+        case 'l':
+            return take_address(arg, set->listen);
+        case 'A':
+            set->announce = arg; /* as it is spelt, which is how a certificate has it */
+            return take_address(arg, unused);
+        case 'p':
+            return parse_peers(arg, set);
+        case 'a':
+            return take_address(arg, set->address);
+        case 'j':
+            return take_address(arg, set->join);
+        case 'b':
+            return take_address(arg, set->bind);
+        case 'k':
+            return take_path(arg, &set->key_file);
+        case 'c':
+            return take_path(arg, &set->cert);
+        case 'K':
+            return take_path(arg, &set->cert_key);
+        case 'C':
+            return take_path(arg, &set->ca);
+        default:
+            set->exit_when_removed = strcmp(arg, "exit") == 0;
+            return set->exit_when_removed || strcmp(arg, "wait") == 0 ? NULL : "wait or exit";
+    }
+}
+
+/* NULL, or what is wrong with @arg of option @c. */
+static const char *take_option(struct kv_settings *set, int c, const char *arg)
+{
+    switch (c) {
+        case 'i':
+            return kv_number(arg, 1, UINT64_MAX, &set->id) ? NULL : "not a number from 1 on";
+        case 'd':
+            return take_path(arg, &set->dir);
+        case 'e':
+            if (strcmp(arg, "lmdb") == 0) {
+                return "the lmdb engine is not in this build; use arena";
+            }
+            return strcmp(arg, "arena") == 0 ? NULL : "arena or lmdb";
+        case 'E':
+            return to_unsigned(arg, 600000, &set->election_ms) ? NULL : "not 1 to 600000 ms";
+        case 'H':
+            return to_unsigned(arg, 600000, &set->heartbeat_ms) ? NULL : "not 1 to 600000 ms";
+        case 's':
+            return to_unsigned(arg, 1u << 30, &set->snapshot_threshold) ? NULL : "not a number";
+        case 'g':
+            return to_unsigned(arg, 1u << 30, &set->digest_every) ? NULL : "not a number";
+        case 'I':
+            return kv_number(arg, 0, 1u << 30, &set->image_every) ? NULL : "not a number";
+        case 'o':
+            set->no_notice = strcmp(arg, "timeout") == 0;
+            return set->no_notice || strcmp(arg, "gasp") == 0 ? NULL : "gasp or timeout";
+        case 'G':
+            set->unguarded = strcmp(arg, "off") == 0;
+            return set->unguarded || strcmp(arg, "on") == 0 ? NULL : "on or off";
+        case 'r':
+            set->bare = strcmp(arg, "bare") == 0;
+            return set->bare || strcmp(arg, "guarded") == 0 ? NULL : "guarded or bare";
+        case 't':
+            set->trace = arg;
+            return NULL;
+        default:
+            return take_network_option(set, c, arg);
+    }
+}
+
+int kv_options_parse(int argc, char **argv, struct kv_settings *set)
+{
+    int c, which = 0;
+    opterr = 0;
+    while ((c = getopt_long(argc, argv, ":h", options, &which)) != -1) {
+        if (c == 'h') {
+            return fputs(usage, stdout) < 0 ? EXIT_FAILURE : 0;
+        }
+        if (c == LONG('v')) {
+            printf("rguard-kv %s\n", rguard_version());
+            return 0;
+        }
+        if (c == '?' || c == ':') {
+            char letter[3] = {'-', (char)optopt, '\0'};
+            return kv_complain(
+                EXIT_USAGE, optopt > 0 && optopt < LONG(0) ? letter : argv[optind - 1],
+                c == ':' ? "needs a value" : "no such option (see rguard-kv --help)");
+        }
+        const char *wrong = take_option(set, c - LONG(0), optarg);
+        if (wrong != NULL) {
+            char what[256];
+            snprintf(what, sizeof what, "--%s %s", options[which].name, optarg);
+            return kv_complain(EXIT_USAGE, what, wrong);
+        }
+    }
+    if (optind < argc) {
+        return kv_complain(EXIT_USAGE, argv[optind], "unexpected argument");
+    }
+    return check_settings(set);
+}

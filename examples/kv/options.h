@@ -1,0 +1,37 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#ifndef KV_OPTIONS_H
+#define KV_OPTIONS_H
+
+#include "address.h"
+
+#include <raftguard/raftlog.h>
+
+/* A node's command line. */
+
+#define EXIT_REMOVED 3
+#define EXIT_USAGE   64
+#define EXIT_SPEC    78
+
+/* What was not given is NULL or empty. */
+struct kv_settings
+{
+    uint64_t id;
+    char listen[KV_ADDRESS_CAP], peer_address[RGUARD_MAX_MEMBERS][KV_ADDRESS_CAP];
+    char address[KV_ADDRESS_CAP], bind[KV_ADDRESS_CAP], join[KV_ADDRESS_CAP];
+    struct rguard_peer peers[RGUARD_MAX_MEMBERS];
+    size_t n_peers;
+    const char *dir, *trace;
+    const char *announce;
+    const char *key_file, *cert, *cert_key, *ca;
+    unsigned election_ms, heartbeat_ms, snapshot_threshold, digest_every;
+    uint64_t image_every;
+    bool no_notice, bare, unguarded, exit_when_removed;
+};
+
+/* -1: go on; otherwise the exit code, and all has been said. */
+int kv_options_parse(int argc, char **argv, struct kv_settings *set);
+
+/* One line on standard error. Returns @code. */
+int kv_complain(int code, const char *what, const char *why);
+
+#endif
