@@ -33,14 +33,20 @@ bool rguard__conf_lone(const struct raft_configuration *conf, raft_id id)
     return rguard__conf_voters(conf) == 1 && rguard__conf_votes(conf, id);
 }
 
-const char *rguard__conf_address(const struct raft_configuration *conf, uint64_t id)
+const struct raft_server *rguard__conf_find(const struct raft_configuration *conf, raft_id id)
 {
     for (unsigned i = 0; i < conf->n; i++) {
         if (conf->servers[i].id == id) {
-            return conf->servers[i].address;
+            return &conf->servers[i];
         }
     }
     return NULL;
+}
+
+const char *rguard__conf_address(const struct raft_configuration *conf, uint64_t id)
+{
+    const struct raft_server *s = rguard__conf_find(conf, id);
+    return s != NULL ? s->address : NULL;
 }
 
 int rguard__conf_copy(const struct raft_configuration *from, struct raft_configuration *to)

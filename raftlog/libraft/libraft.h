@@ -132,6 +132,15 @@ bool rguard__leaves_no_voter(struct rguard_libraft *lr, const struct raft_entry 
 struct rguard_restart rguard__libraft_truncated(const struct raft *r, raft_index index);
 bool rguard__may_snapshot(const struct rguard_libraft *lr);
 
+/* ---- configure.c ----------------------------------------------------------------------------- */
+
+/* No change is under way. A leader knows that only when it has applied an entry of its term. */
+bool rguard__members_committed(const struct rguard_libraft *lr);
+/* Then it may go on to @next, which has a voter and differs in at most one. Not from inside
+ * libraft. */
+int rguard__configure(struct rguard_libraft *lr, const struct raft_configuration *next,
+                      struct raft_change *req, raft_change_cb cb);
+
 /* ---- snapshots.c ----------------------------------------------------------------------------- */
 
 /* @s is what the log stands on from now on. */
@@ -149,6 +158,7 @@ bool rguard__conf_votes(const struct raft_configuration *conf, raft_id id);
 /* @id is the only voter. */
 bool rguard__conf_lone(const struct raft_configuration *conf, raft_id id);
 /* NULL: no member. */
+const struct raft_server *rguard__conf_find(const struct raft_configuration *conf, raft_id id);
 const char *rguard__conf_address(const struct raft_configuration *conf, uint64_t id);
 int rguard__conf_copy(const struct raft_configuration *from, struct raft_configuration *to);
 /* As snapshots and messages have it. */

@@ -46,6 +46,7 @@
 #define NOTICE_BYTES   40u
 #define HINT_BYTES     16u
 #define NOTICE_MAX     (NOTICE_BYTES + HINT_BYTES * RGUARD_CHANNEL_MAX_PEERS)
+#define HEIR           UINT64_MAX /* as a hint: nobody else is to stand */
 #define STEP_MS        8u
 
 /* One page, read-only but for the moment of arming. */
@@ -203,6 +204,14 @@ void rguard__handover_acked(struct rguard_peers *ps, uint64_t peer, uint64_t ind
     }
 }
 
+void rguard__notice_heir(struct rguard_peers *ps, uint64_t heir)
+{
+    rguard__handover_acked(ps, heir, HEIR);
+    rguard__notice_send(ps);
+    rguard__notice_rearm(ps);
+    rguard__handover_lead(ps); /* the next notice is for all again */
+}
+
 /* Has a majority stored what this leader has not? */
 bool rguard__handover_helps(const struct rguard_peers *ps)
 {
@@ -237,6 +246,16 @@ static unsigned own_rank(uint64_t self, const uint8_t *hints, uint32_t n)
         }
     }
     return rank;
+}
+
+static bool names_another(uint64_t self, const uint8_t *hints, uint32_t n)
+{
+    for (uint32_t i = 0; i < n; i++) {
+        if (rguard__get64(hints + i * HINT_BYTES + 8) == HEIR) {
+            return rguard__get64(hints + i * HINT_BYTES) != self;
+        }
+    }
+    return false;
 }
 
 /* @return the number of hints, or negative when the datagram is not a notice of this cluster. */
@@ -291,6 +310,7 @@ bool rguard__notice_receive(struct rguard_peers *ps, const uint8_t *bytes, size_
     }
     if (!still_follows(ps, term, leader) || nonce == 0 ||
         nonce != ps->node->net->nonce(ps->node->channel, leader) ||
+        names_another(ps->node->opt.id, bytes + NOTICE_BYTES, (uint32_t)n) ||
         (h->wanted_term == term && h->wanted_leader == leader)) {
         return false;
     }

@@ -6,7 +6,8 @@
  *         1 cluster    a: its id
  *         2 returned   a: member, b: which loss of its memory (struct rguard_wal_member)
  *         3 the same, of two voters
- *         4 proposed   a: an id */
+ *         4 proposed   a: an id
+ *         5 replace    a: voter that is to go, b: standby that the next entry promotes */
 #include "raftlog/peers/peers.h"
 
 #include <raftguard/crc32c.h>
@@ -30,12 +31,33 @@ void rguard__says_next(struct rguard_peers *ps, uint32_t kind, uint64_t a, uint6
     rguard__put32(p + 12, says_crc(p));
 }
 
+static bool says_something(const struct raft_buffer *buf)
+{
+    const uint8_t *p = buf->base;
+    return buf->len == RGUARD_SAYS_BYTES && rguard__get64(p) == SAYS_MAGIC &&
+           rguard__get32(p + 12) == says_crc(p);
+}
+
+uint64_t rguard__says_replaced(const struct rguard_peers *ps)
+{
+    const struct raft *r = ps->raft;
+    const raft_index change = rguard__log_configuration(r, 1, rguard__log_last(r));
+    const struct raft_entry *e = change > 0 ? rguard__log_entry(r, change - 1) : NULL;
+    if (e == NULL || e->type != RAFT_BARRIER || e->term != rguard__log_term(r, change) ||
+        !says_something(&e->buf)) {
+        return 0;
+    }
+    const uint8_t *p = e->buf.base;
+    bool promoted = rguard__get32(p + 8) == RGUARD_SAYS_REPLACE &&
+                    rguard__conf_votes(rguard__members(r), rguard__get64(p + 24));
+    return promoted ? rguard__get64(p + 16) : 0;
+}
+
 static void note(struct rguard_peers *ps, uint64_t index, const struct raft_buffer *buf)
 {
     struct rguard_identity *i = &ps->identity;
     const uint8_t *p = buf->base;
-    if (buf->len != RGUARD_SAYS_BYTES || rguard__get64(p) != SAYS_MAGIC ||
-        rguard__get32(p + 12) != says_crc(p)) {
+    if (!says_something(buf)) {
         return;
     }
     uint32_t kind = rguard__get32(p + 8);
@@ -46,7 +68,7 @@ static void note(struct rguard_peers *ps, uint64_t index, const struct raft_buff
     } else if (kind == RGUARD_SAYS_MAYBE) {
         i->proposed_at = index;
         i->proposed = a;
-    } else if (kind != RGUARD_SAYS_CLUSTER && a == ps->node->opt.id &&
+    } else if ((kind == RGUARD_SAYS_BACK || kind == RGUARD_SAYS_BACK_2) && a == ps->node->opt.id &&
                b == ps->node->member.returning) {
         i->back_at = index;
         i->back_stored = kind == RGUARD_SAYS_BACK_2;

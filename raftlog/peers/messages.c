@@ -5,27 +5,6 @@
 
 #include <raftguard/failpoint.h>
 
-int rguard__connect(struct rguard_peers *ps)
-{
-    const struct raft *r = ps->raft;
-    /* Those whom the last configuration in the log has left out may lead all the same: it need not
-     * be committed. */
-    for (size_t i = 0; i < ps->node->opt.n_peers; i++) {
-        ps->node->net->peer(ps->node->channel, ps->node->opt.peers[i].id,
-                            ps->node->opt.peers[i].address);
-    }
-    for (unsigned i = 0; i < rguard__members(r)->n; i++) {
-        ps->node->net->peer(ps->node->channel, rguard__members(r)->servers[i].id,
-                            rguard__members(r)->servers[i].address);
-    }
-    if (ps->connected) {
-        return 0;
-    }
-    ps->connected = true;
-    int rv = ps->node->net->watch(ps->node->channel, rguard_wal_fd(ps->node->wal));
-    return rv == 0 ? ps->node->net->start(ps->node->channel) : rv;
-}
-
 /* ---- out ------------------------------------------------------------------------------------- */
 
 static int send_frame(struct rguard_peers *ps, const struct raft_message *m, unsigned first,
@@ -77,7 +56,7 @@ int rguard__message_send(struct rguard_peers *ps, const struct raft_message *m,
     if (c != NULL) {
         c->given = m->install_snapshot.last_index;
     }
-    ps->node->net->peer(ps->node->channel, m->server_id, m->server_address);
+    rguard__reach(ps, m->server_id);
     do {
         unsigned n = entries > 0 ? chunk(ps, &m->append_entries, first) : 0;
         int rv = send_frame(ps, m, first, n, sent, user);
@@ -105,19 +84,10 @@ void rguard__ask_vote_again(struct rguard_peers *ps, uint64_t peer)
 
 /* ---- in -------------------------------------------------------------------------------------- */
 
-static const char *address_of(const struct rguard_peers *ps, uint64_t id)
-{
-    const char *address = rguard__conf_address(rguard__members(ps->raft), id);
-    for (size_t i = 0; address == NULL && i < ps->node->opt.n_peers; i++) {
-        address = ps->node->opt.peers[i].id == id ? ps->node->opt.peers[i].address : NULL;
-    }
-    return address;
-}
-
 bool rguard__message_open(struct rguard_peers *ps, uint64_t peer, uint16_t type,
                           const uint8_t *body, size_t len, struct raft_message *m)
 {
-    const char *address = address_of(ps, peer);
+    const char *address = rguard__address_of(ps, peer);
     int rv = address != NULL ? rguard__rpc_decode(type, body, len, m) : RGUARD_EPROTO;
     if (rv != 0) {
         rguard__say(ps->node, RGUARD_LOG_WARN, "message of type %u from peer %llu dropped: %s",

@@ -33,8 +33,7 @@
 
 /* ---- a leader speaks ------------------------------------------------------------------------- */
 
-/* The index of the entry, or 0. */
-static uint64_t say(struct rguard_peers *ps, uint32_t kind, uint64_t a, uint64_t b)
+uint64_t rguard__says_append(struct rguard_peers *ps, uint32_t kind, uint64_t a, uint64_t b)
 {
     struct rguard_identity *i = &ps->identity;
     rguard__says_next(ps, kind, a, b);
@@ -105,9 +104,9 @@ static void name_the_cluster(struct rguard_peers *ps, bool tick)
         return;
     }
     if (id != 0 && all_know(ps, id, false)) {
-        (void)say(ps, RGUARD_SAYS_CLUSTER, id, 0);
+        (void)rguard__says_append(ps, RGUARD_SAYS_CLUSTER, id, 0);
     } else if (tick) {
-        (void)say(ps, RGUARD_SAYS_MAYBE, id != 0 ? id : new_id(ps), 0);
+        (void)rguard__says_append(ps, RGUARD_SAYS_MAYBE, id != 0 ? id : new_id(ps), 0);
     }
 }
 
@@ -134,8 +133,8 @@ static void say_who_is_back(struct rguard_peers *ps, bool tick)
         uint64_t has = rguard__progress(r, c->peer).has;
         if (has > c->said_at || (tick && c->said_at != 0 && has == c->said_at)) {
             bool pair = is_one_of_two(ps) && rguard__conf_votes(rguard__members(r), c->peer);
-            c->said_at =
-                say(ps, pair ? RGUARD_SAYS_BACK_2 : RGUARD_SAYS_BACK, c->peer, c->about.returning);
+            c->said_at = rguard__says_append(ps, pair ? RGUARD_SAYS_BACK_2 : RGUARD_SAYS_BACK,
+                                             c->peer, c->about.returning);
         }
     }
 }

@@ -2,6 +2,7 @@
 /* What nodes say to each other beside Raft, and the connections for all of it.
  *
  *     who belongs together     identity.c, contacts.c, naming.c, founding.c
+ *     where the members are    addresses.c, enquiry.c, card.c
  *     a leader that must go    handover.c
  *     is my state right?       witness.c, probation.c, agreement.c
  *     the wire                 messages.c, rpc.c, frame.c, channel_*.c
@@ -21,7 +22,8 @@ enum {
     RGUARD_SAYS_CLUSTER = 1,
     RGUARD_SAYS_BACK = 2,
     RGUARD_SAYS_BACK_2 = 3,
-    RGUARD_SAYS_MAYBE = 4
+    RGUARD_SAYS_MAYBE = 4,
+    RGUARD_SAYS_REPLACE = 5
 };
 
 struct rguard_identity
@@ -76,6 +78,31 @@ struct rguard_founding
     bool history; /* others have a cluster */
     uint64_t since_ms;
     uint64_t shut_out_ms; /* by a peer, for the last time; 0: never */
+};
+
+struct rguard_card
+{
+    bool joins; /* a new node, the only one in @members, asks to be added */
+    bool final; /* of a leader, and no change is under way */
+    uint64_t cluster, last_term, last_index;
+    uint64_t echo; /* the answer repeats that of the question */
+    struct raft_configuration members;
+};
+
+struct rguard_enquiry
+{
+    bool joining, removed;
+    struct rguard_card newest;   /* of all that were seen */
+    uint64_t heard_ms;           /* from a leader, as of the last tick */
+    uint64_t quiet_ms, pause_ms; /* since then, and until the next question: counted in ticks */
+    bool said_waits, said_elsewhere, said_foreign;
+};
+
+/* A member that the channel has been told of. */
+struct rguard_reached
+{
+    uint64_t id;
+    char address[RGUARD_MAX_ADDRESS];
 };
 
 struct rguard_handover_state
@@ -143,6 +170,10 @@ struct rguard_peers
     uint64_t strangers;                 /* introductions that were refused */
     struct rguard_founding founding;
 
+    struct rguard_enquiry enquiry;
+    struct rguard_reached reached[RGUARD_CHANNEL_MAX_PEERS];
+    unsigned n_reached;
+
     struct rguard_handover_state handover;
 
     struct rguard_witness witness;
@@ -169,6 +200,8 @@ void rguard__identity_lose(struct rguard_peers *ps);
 void rguard__identity_whole(struct rguard_peers *ps);
 /* The next barrier is to say this. */
 void rguard__says_next(struct rguard_peers *ps, uint32_t kind, uint64_t a, uint64_t b);
+/* The voter that a replacement has yet to remove; 0: none. Looks through the log. */
+uint64_t rguard__says_replaced(const struct rguard_peers *ps);
 /* These entries are in the log; so are those on disk before @end; those from @from on no longer
  * are. */
 void rguard__says_note(struct rguard_peers *ps, uint64_t first, const struct raft_entry *entries,
@@ -199,6 +232,8 @@ void rguard__contacts_tick(struct rguard_peers *ps);
 
 /* ---- naming.c -------------------------------------------------------------------------------- */
 
+/* Appends an entry that says something. Its index, or 0. Not while identity.barrier is busy. */
+uint64_t rguard__says_append(struct rguard_peers *ps, uint32_t kind, uint64_t a, uint64_t b);
 /* Before the first entry of the own term. */
 void rguard__identity_lead(struct rguard_peers *ps);
 /* Before a command is applied. */
@@ -218,6 +253,32 @@ enum rguard_beginning rguard__founding_frame(struct rguard_peers *ps, uint64_t p
 void rguard__founding_stranger(struct rguard_peers *ps);
 void rguard__founding_shut_out(struct rguard_peers *ps, uint64_t peer);
 
+/* ---- addresses.c ----------------------------------------------------------------------------- */
+
+/* Is that log more up to date than one which ends so? */
+bool rguard__is_ahead(const struct rguard_card *card, uint64_t term, uint64_t index);
+const struct raft_configuration *rguard__newest_members(const struct rguard_peers *ps);
+/* NULL: not known. */
+const char *rguard__address_of(const struct rguard_peers *ps, uint64_t id);
+/* The channel is told of one node; of all members; of everybody who is known, and started. */
+void rguard__reach(struct rguard_peers *ps, uint64_t id);
+void rguard__reach_members(struct rguard_peers *ps);
+int rguard__connect(struct rguard_peers *ps);
+void rguard__addresses_tick(struct rguard_peers *ps);
+
+/* ---- card.c, enquiry.c ----------------------------------------------------------------------- */
+
+/* Into RGUARD_ENQUIRY_BYTES; 0: it does not fit. */
+size_t rguard__card_write(const struct rguard_card *card, uint8_t *bytes);
+/* The caller closes its members. */
+int rguard__card_read(const uint8_t *bytes, size_t len, struct rguard_card *card);
+
+void rguard__enquiry_tick(struct rguard_peers *ps);
+size_t rguard__enquiry_answer(struct rguard_peers *ps, const struct rguard_card *card,
+                              uint8_t *answer);
+/* True: this node has been removed, and that is news. */
+bool rguard__enquiry_hear(struct rguard_peers *ps, uint64_t from, const struct rguard_card *card);
+
 /* ---- handover.c ------------------------------------------------------------------------------ */
 
 int rguard__handover_open(struct rguard_peers *ps);
@@ -231,6 +292,8 @@ bool rguard__handover_helps(const struct rguard_peers *ps);
 /* Once a term, unless rearmed. Async-signal-safe. How many peers it has reached. */
 unsigned rguard__notice_send(struct rguard_peers *ps);
 void rguard__notice_rearm(struct rguard_peers *ps);
+/* A notice on which only @heir stands for election. */
+void rguard__notice_heir(struct rguard_peers *ps, uint64_t heir);
 /* True: it is a notice of the leader, and news. */
 bool rguard__notice_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len);
 /* True: this node is to stand for election now. */
@@ -267,8 +330,6 @@ enum rguard_verdict rguard__agreement_hear(struct rguard_peers *ps,
 
 /* ---- messages.c ------------------------------------------------------------------------------ */
 
-/* To everybody who is known. */
-int rguard__connect(struct rguard_peers *ps);
 /* *@frames counts those that were queued; each ends in a call of @sent. */
 int rguard__message_send(struct rguard_peers *ps, const struct raft_message *m,
                          rguard_channel_sent sent, void *user, unsigned *frames);

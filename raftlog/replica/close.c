@@ -12,6 +12,7 @@ static void on_raft_closed(struct raft *r)
     void (*closed)(void *user) = rep->close.closed;
     void *user = rep->close.user;
     rguard__reads_cancel(rep);
+    rguard__changes_cancel(rep);
     if (rep->close.wal_status != 0) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "the log was not closed cleanly: %s",
                     rguard_strerror(rep->close.wal_status));
@@ -57,6 +58,7 @@ void rguard__replica_free(rguard_replica *rep)
         rep->node.disk->ops->destroy(rep->node.disk);
     }
     raft_configuration_close(&rep->libraft.base_conf);
+    raft_configuration_close(&rep->peers.enquiry.newest.members);
     free(rep->peers.out.bytes);
     free(rep);
 }

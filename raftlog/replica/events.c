@@ -112,6 +112,41 @@ void rguard__on_link(void *user, uint64_t peer, bool up)
     }
 }
 
+static bool takes_cards(const rguard_replica *rep)
+{
+    return rep->node.started && !rep->node.closing && !rep->node.muted;
+}
+
+static size_t on_enquiry(void *user, uint64_t from, const uint8_t *body, size_t len,
+                         uint8_t *answer)
+{
+    rguard_replica *rep = user;
+    struct rguard_card card;
+    if (!takes_cards(rep) || rguard__card_read(body, len, &card) != 0) {
+        return 0;
+    }
+    size_t n = rguard__enquiry_answer(&rep->peers, &card, answer);
+    if (n > 0 && card.joins && (card.cluster == 0 || card.cluster == rep->node.member.cluster)) {
+        rguard__admit(rep, from, rguard__conf_address(&card.members, from));
+    }
+    raft_configuration_close(&card.members);
+    return n;
+}
+
+static void on_answer(void *user, uint64_t from, const uint8_t *body, size_t len)
+{
+    rguard_replica *rep = user;
+    struct rguard_card card;
+    if (!takes_cards(rep) || rguard__card_read(body, len, &card) != 0) {
+        return;
+    }
+    bool removed = rguard__enquiry_hear(&rep->peers, from, &card);
+    raft_configuration_close(&card.members);
+    if (removed && rep->node.opt.removed != NULL) {
+        rep->node.opt.removed(rep->node.opt.log_user);
+    }
+}
+
 static void on_stranger(void *user, uint64_t id)
 {
     rguard_replica *rep = user;
@@ -175,6 +210,8 @@ struct rguard_channel_events rguard__events(rguard_replica *rep)
                                           .frame = rguard__on_frame,
                                           .notice = rguard__on_notice,
                                           .stranger = on_stranger,
+                                          .enquiry = on_enquiry,
+                                          .answer = on_answer,
                                           .link = rguard__on_link,
                                           .timer = on_timer,
                                           .readable = on_wal_readable,

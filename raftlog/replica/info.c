@@ -13,6 +13,9 @@ static int role_of(const rguard_replica *rep)
         (rguard__role(rep->raft) == RAFT_UNAVAILABLE && !rep->peers.founding.asking)) {
         return RGUARD_ROLE_CONTAINED;
     }
+    if (rep->peers.enquiry.removed) {
+        return RGUARD_ROLE_FOLLOWER;
+    }
     return rguard__leads(rep->raft)                    ? RGUARD_ROLE_LEADER
            : rguard__role(rep->raft) == RAFT_CANDIDATE ? RGUARD_ROLE_CANDIDATE
                                                        : RGUARD_ROLE_FOLLOWER;
@@ -38,6 +41,7 @@ static uint64_t known_leader(const rguard_replica *rep)
 static uint64_t standing(const rguard_replica *rep)
 {
     return rep->peers.founding.asking       ? RGUARD_STANDING_ASKING
+           : rep->peers.enquiry.removed     ? RGUARD_STANDING_REMOVED
            : rguard__is_learner(&rep->node) ? RGUARD_STANDING_LEARNER
                                             : RGUARD_STANDING_MEMBER;
 }
@@ -91,6 +95,6 @@ const char *rguard_role_name(int role)
 
 const char *rguard_standing_name(uint64_t standing)
 {
-    static const char *const names[] = {"member", "asking", "learner"};
-    return standing <= RGUARD_STANDING_LEARNER ? names[standing] : "unknown";
+    static const char *const names[] = {"member", "asking", "learner", "removed"};
+    return standing <= RGUARD_STANDING_REMOVED ? names[standing] : "unknown";
 }

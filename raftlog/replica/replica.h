@@ -34,6 +34,30 @@ struct rguard_requests
     bool read_barrier_busy;
 };
 
+struct rguard_changes
+{
+    enum {
+        RGUARD_CHANGE_NONE,
+        RGUARD_CHANGE_WANTED,
+        RGUARD_CHANGE_UNDER_WAY,
+        RGUARD_CHANGE_OVER
+    } step;
+    struct rguard_change change;
+    char address[RGUARD_MAX_ADDRESS];
+    rguard_change_cb cb;
+    void *user;
+    struct raft_change request;
+    uint64_t term, waited_ms;
+    int status;
+
+    uint64_t owed,
+        owed_term;         /* voter that a replacement has yet to remove, as found in that term */
+    uint64_t not_admitted; /* node of which that was said last */
+    /* A member is level if it has what was committed half an election timeout ago, or a whole
+     * one. */
+    uint64_t committed_before, committed_lately, marked_ms;
+};
+
 struct rguard_recovery
 {
     bool suspect;  /* the state is damaged, and is reloaded before anything else uses it */
@@ -79,6 +103,7 @@ struct rguard_replica
     struct rguard_turn turn;
     struct rguard_round round;
     struct rguard_requests requests;
+    struct rguard_changes changes;
     struct rguard_recovery recovery;
     struct rguard_pending pending;
     struct rguard_closing close;
@@ -139,6 +164,26 @@ bool rguard__round_holds(const rguard_replica *rep, const struct raft_message *m
 void rguard__reads_issue(rguard_replica *rep);
 void rguard__reads_cancel(rguard_replica *rep);
 void rguard__requests_free(rguard_replica *rep);
+
+/* ---- members.c, changes.c -------------------------------------------------------------------- */
+
+/* The members after a change, or why it is refused. */
+struct rguard_plan
+{
+    struct raft_configuration next;
+    struct raft_server servers[RGUARD_MAX_MEMBERS];
+    char why[128];
+};
+
+struct rguard_member rguard__member(rguard_replica *rep, const struct raft_server *s);
+int rguard__plan(rguard_replica *rep, const struct rguard_change *c, struct rguard_plan *plan);
+/* A new node asks to join. */
+void rguard__admit(rguard_replica *rep, uint64_t id, const char *address);
+/* Leadership is going to a named node: the log must not grow. */
+bool rguard__awaits_heir(const rguard_replica *rep);
+void rguard__changes_settle(rguard_replica *rep);
+void rguard__changes_tick(rguard_replica *rep);
+void rguard__changes_cancel(rguard_replica *rep);
 
 /* ---- io.c, send.c, snapshots.c, fsm.c: what libraft calls ------------------------------------ */
 

@@ -153,7 +153,8 @@ static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, s
     if (rv != 0) {
         return rv;
     }
-    return rep->requests.inflight_bytes + bytes > rep->node.opt.max_inflight_bytes
+    return rguard__awaits_heir(rep) ||
+                   rep->requests.inflight_bytes + bytes > rep->node.opt.max_inflight_bytes
                ? RGUARD_EBUSY
                : disk_takes(rep, bytes);
 }
@@ -217,7 +218,8 @@ static void on_read_barrier(struct raft_barrier *req, int status)
  * alone needs none. */
 void rguard__reads_issue(rguard_replica *rep)
 {
-    if (rep->requests.read_barrier_busy || rep->requests.reads_waiting == NULL) {
+    if (rguard__awaits_heir(rep) || rep->requests.read_barrier_busy ||
+        rep->requests.reads_waiting == NULL) {
         return;
     }
     int rv = may_serve(rep);

@@ -41,6 +41,9 @@ static int compare_addresses(rguard_replica *rep, char *errmsg, size_t cap)
 {
     const struct raft_configuration *conf = rguard__members(rep->raft);
     const char *own = rguard__conf_address(conf, rep->node.opt.id);
+    if (rep->node.opt.join != NULL) {
+        return 0; /* the cluster is asked, whose log may be ahead of this one */
+    }
     if (conf->n == 0) {
         rguard__say(
             &rep->node, RGUARD_LOG_WARN,
@@ -51,7 +54,8 @@ static int compare_addresses(rguard_replica *rep, char *errmsg, size_t cap)
     }
     if (own != NULL && strcmp(own, rep->node.opt.address) != 0) {
         return rguard__fail(errmsg, cap, RGUARD_EREFUSED,
-                            "own address is %s, but the cluster in %s knows this node as %s",
+                            "own address is %s, but the cluster in %s knows this node as %s; a "
+                            "member that has been moved starts with an address to join",
                             rep->node.opt.address, rep->node.opt.dir, own);
     }
     for (size_t i = 0; i < rep->node.opt.n_peers; i++) {
@@ -129,6 +133,14 @@ int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
     if (rep->node.started || rep->peers.founding.asking || rep->node.closing) {
         return rguard__fail(errmsg, errmsg_cap, RGUARD_ESTATE, "already started");
     }
+    const char *join = rep->node.opt.join;
+    if (join != NULL &&
+        (rep->node.opt.n_peers != 0 || rep->node.net->check(rep->node.channel, join) != 0)) {
+        return rguard__fail(errmsg, errmsg_cap, -EINVAL,
+                            "join %s: wants host:port, TLS off loopback, and no list of peers",
+                            join);
+    }
+    rep->peers.enquiry.joining = join != NULL && rguard_wal_last_index(rep->node.wal) == 0;
     if (!rguard__must_ask(&rep->peers)) {
         bool empty = rguard_wal_last_index(rep->node.wal) == 0 && rguard__is_fresh(&rep->peers);
         return take_part(rep, empty, errmsg, errmsg_cap);

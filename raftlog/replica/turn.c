@@ -15,7 +15,7 @@
  *     its state is damaged                    recovery.c
  *     its disk fails, or its process ends     fatal.c
  *     its disk hangs, or it has been removed  here
- *     the program asks, or closes it          requests.c, close.c */
+ *     the program asks, or closes it          requests.c, changes.c, close.c */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
@@ -54,6 +54,7 @@ static void pass(rguard_replica *rep)
     follow_role(rep);
     rguard__libraft_settle(&rep->libraft, rguard__a_voter_learns(&rep->peers));
     rguard__identity_settle(&rep->peers);
+    rguard__changes_settle(rep);
     if (rguard__handover_is_due(&rep->peers, rguard__may_campaign(rep),
                                 rep->storage.appends_in_flight > 0)) {
         rguard__campaign(&rep->libraft);
@@ -274,6 +275,9 @@ void rguard__turn_tick(rguard_replica *rep)
     rguard__arm(&rep->node, RGUARD_TIMER_TICK, rep->turn.tick_ms);
     rguard__contacts_tick(&rep->peers);
     rguard__identity_tick(&rep->peers);
+    rguard__enquiry_tick(&rep->peers);
+    rguard__addresses_tick(&rep->peers);
+    rguard__changes_tick(rep);
     rguard__say_lack(&rep->storage);
     rguard__compaction_tick(&rep->storage);
     RGUARD_FP_POINT("raftlog/tick",

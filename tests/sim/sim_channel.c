@@ -51,6 +51,8 @@ struct work
     void *user;
 };
 
+void net_send_alone(struct node *n, uint64_t to, struct packet *p);
+void net_forget(struct node *n, uint64_t peer);
 void net_reject(struct node *n, uint64_t from);
 int net_notice_fd(struct node *n, uint64_t to);
 
@@ -246,11 +248,46 @@ void channel_frame(struct node *n, struct packet *p)
     }
 }
 
+/* Enquiries travel as notices do, which is worse than on a connection. They are frames, for the checksum. */
+enum { ENQUIRY = 100, ANSWER };
+
+static void send_alone(struct channel *c, uint64_t to, uint16_t type, const void *body, size_t len)
+{
+    struct packet *p = world_grab(1, sizeof *p + RGUARD_FRAME_HEAD + len);
+    memcpy(p->bytes + RGUARD_FRAME_HEAD, body, len);
+    rguard__frame_seal(
+        p->bytes, &(struct rguard_frame){.type = type, .from = c->cfg.id, .to = to, .len = len});
+    p->len = RGUARD_FRAME_HEAD + len;
+    net_send_alone(c->n, to, p);
+}
+
+static void c_enquire(struct rguard_channel *base, const char *address, const void *body,
+                      size_t len)
+{
+    struct channel *c = channel_of(base);
+    for (uint64_t id = 1; id <= c->n->w->n && !c->old; id++) {
+        if (strcmp(address, world_node(c->n->w, id)->address) == 0) {
+            send_alone(c, id, ENQUIRY, body, len);
+        }
+    }
+}
+
 static void notice_turn(struct node *n, void *arg)
 {
     const struct packet *p = arg;
-    const struct rguard_channel_events *e = &n->channel->cfg.events;
-    e->notice(e->user, p->bytes, p->len);
+    struct channel *c = n->channel;
+    const struct rguard_channel_events *e = &c->cfg.events;
+    uint8_t answer[RGUARD_ENQUIRY_BYTES];
+    struct rguard_frame f;
+    if (rguard__frame_measure(&c->cfg, true, p->bytes, p->len) != (int64_t)p->len ||
+        rguard__frame_open(p->bytes, 0, &f) != 0 || c->old) {
+        e->notice(e->user, p->bytes, p->len);
+    } else if (f.type == ANSWER) {
+        e->answer(e->user, f.from, f.body, f.len);
+    } else {
+        size_t len = e->enquiry(e->user, f.from, f.body, f.len, answer);
+        send_alone(c, f.from, ANSWER, answer, len);
+    }
 }
 
 void channel_notice(struct node *n, const struct packet *p)
@@ -436,6 +473,20 @@ static int c_peer(struct rguard_channel *base, uint64_t id, const char *address)
     return 0;
 }
 
+static void c_forget(struct rguard_channel *base, uint64_t id)
+{
+    struct channel *c = channel_of(base);
+    c->peers[id] = false;
+    net_forget(c->n, id);
+}
+
+static int c_check(struct rguard_channel *base, const char *address)
+{
+    (void)base;
+    (void)address;
+    return 0;
+}
+
 static void c_cluster(struct rguard_channel *base, uint64_t id, uint64_t peer)
 {
     struct channel *c = channel_of(base);
@@ -517,6 +568,9 @@ void on_closed(struct world *w, struct event *e)
 static const struct rguard_channel_ops ops = {
     .start = c_start,
     .peer = c_peer,
+    .forget = c_forget,
+    .check = c_check,
+    .enquire = c_enquire,
     .send = c_send,
     .cluster = c_cluster,
     .nonce = c_nonce,

@@ -194,26 +194,30 @@ void on_hangup(struct world *w, struct event *e)
     }
 }
 
+static void hang_up(struct node *n, uint64_t id)
+{
+    struct world *w = n->w;
+    struct wire *in = net_wire(w, id, n->id), *out = net_wire(w, n->id, id);
+    if (in->in_boot == n->boot && in->up) {
+        tell(w, id, n->id, in->accepted, false);
+    }
+    in->in_boot = 0;
+    in->nonce = 0;
+    if (out->up && !out->cut) {
+        struct event *e = world_at(w, w->now + travel(out), EV_HANGUP, world_node(w, id));
+        e->a = n->id;
+        e->b = out->number;
+    }
+    out->up = false;
+}
+
 /* The process at @n is gone, and its kernel closes what it had open. */
 void net_node_gone(struct node *n)
 {
-    struct world *w = n->w;
-    for (uint64_t id = 1; id <= w->n; id++) {
-        struct wire *in = net_wire(w, id, n->id), *out = net_wire(w, n->id, id);
-        if (id == n->id) {
-            continue;
+    for (uint64_t id = 1; id <= n->w->n; id++) {
+        if (id != n->id) {
+            hang_up(n, id);
         }
-        if (in->in_boot == n->boot && in->up) {
-            tell(w, id, n->id, in->accepted, false);
-        }
-        in->in_boot = 0;
-        in->nonce = 0;
-        if (out->up && !out->cut) {
-            struct event *e = world_at(w, w->now + travel(out), EV_HANGUP, world_node(w, id));
-            e->a = n->id;
-            e->b = out->number;
-        }
-        out->up = false;
     }
 }
 
@@ -233,6 +237,20 @@ void net_reject(struct node *n, uint64_t from)
     tell(n->w, from, n->id, x->accepted, false);
     x->in_boot = 0;
     x->nonce = 0;
+}
+
+void net_send_alone(struct node *n, uint64_t to, struct packet *p)
+{
+    p->from = n->id;
+    p->to = to;
+    carry(n->w, EV_NOTICE, p, false);
+}
+
+void net_forget(struct node *n, uint64_t peer)
+{
+    struct wire *out = net_wire(n->w, n->id, peer);
+    hang_up(n, peer);
+    out->number++; /* no attempt that is under way counts */
 }
 
 void on_frame(struct world *w, struct event *e)
