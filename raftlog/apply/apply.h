@@ -34,7 +34,7 @@ struct rguard_frozen
 {
     struct raft_buffer slice; /* the last one read; base NULL: no snapshot is under way */
     size_t left;              /* bytes */
-    uint64_t read_at;         /* last entry applied when that slice was read */
+    uint64_t bytes_then;      /* applied, when that slice was read */
     size_t arena, unchecked;  /* that is being checked, from its end; bytes of it */
     bool held;                /* by the engine */
 };
@@ -49,7 +49,7 @@ struct rguard_apply
     struct rguard_command command; /* that the engine was given last */
     void *result;
     volatile bool applying;
-    uint64_t bad_envelopes;
+    uint64_t applied_bytes, bad_envelopes;
 
     struct rguard_poison poison;
     struct rguard_images images;

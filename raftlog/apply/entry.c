@@ -56,6 +56,7 @@ int rguard__apply(struct rguard_apply *ap, const struct rguard_command *c,
                   struct rguard_violation *v)
 {
     ap->command = *c;
+    ap->applied_bytes += c->buf.len;
     ap->applying = true;
     int rv = ap->window != NULL
                  ? rguard_window_run(ap->window, c->term, c->index, apply_in_window, ap, v)

@@ -19,7 +19,7 @@
 #include <stdlib.h>
 
 #define SLICE_BYTES (1u << 20) /* at most */
-#define PER_ENTRY   1024u
+#define PACE        8u         /* times the bytes that are applied */
 #define CHECK_BYTES (2u << 20)
 
 static size_t slice_bytes(const struct rguard_apply *ap)
@@ -36,7 +36,7 @@ int rguard__frozen_begin(struct rguard_apply *ap, size_t *len)
         return rv;
     }
     ap->frozen = (struct rguard_frozen){
-        .slice.base = room, .left = *len, .read_at = rguard__applied(ap->raft), .held = true};
+        .slice.base = room, .left = *len, .bytes_then = ap->applied_bytes, .held = true};
     return 0;
 }
 
@@ -68,7 +68,7 @@ static bool check_part(struct rguard_apply *ap, struct rguard_violation *v)
 static size_t next_bytes(const struct rguard_apply *ap)
 {
     const struct rguard_frozen *f = &ap->frozen;
-    uint64_t bytes = slice_bytes(ap) / 8 + (rguard__applied(ap->raft) - f->read_at) * PER_ENTRY;
+    uint64_t bytes = slice_bytes(ap) / 8 + (ap->applied_bytes - f->bytes_then) * PACE;
     bytes = bytes < slice_bytes(ap) ? bytes : slice_bytes(ap);
     return bytes < f->left ? bytes : f->left;
 }
@@ -80,7 +80,7 @@ int rguard__frozen_next(struct rguard_apply *ap, bool *last, struct rguard_viola
         return RGUARD_ECANCELED;
     }
     f->slice.len = next_bytes(ap);
-    f->read_at = rguard__applied(ap->raft);
+    f->bytes_then = ap->applied_bytes;
     f->left -= f->slice.len;
     int rv =
         f->slice.len > 0 ? ap->engine.read_frozen(ap->engine.user, f->slice.base, f->slice.len) : 0;
