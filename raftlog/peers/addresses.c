@@ -112,7 +112,7 @@ void rguard__addresses_tick(struct rguard_peers *ps)
         const uint64_t id = ps->reached[i].id;
         bool left =
             rguard__conf_find(rguard__members(ps->raft), id) == NULL && members_are_final(ps);
-        if ((left || ps->enquiry.removed) && !RGUARD_TEST_OFF("forget")) {
+        if (left || ps->enquiry.removed) {
             ps->node->net->forget(ps->node->channel, id);
             ps->reached[i] = ps->reached[--ps->n_reached];
         }

@@ -16,11 +16,6 @@
 #include "cluster.h"
 #include "lab.h"
 
-static bool alike(struct cluster *c)
-{
-    return cluster_has_leader(c) && cluster_alike(c);
-}
-
 static void on_cancelled(void *user, int status, void *result, uint64_t index)
 {
     unsigned *acked = user;
@@ -59,7 +54,7 @@ static void test_old_leader_comes_back_with_a_tail(void **state)
     }
     assert_true(cluster_until(&c, cluster_has_leader, 5000));
     write_common(&c, 1);
-    assert_true(cluster_until(&c, alike, 5000));
+    assert_true(cluster_until(&c, cluster_is_level, 5000));
     unsigned old = (unsigned)cluster_leader(&c), one = (old + 1) % 3, other = (old + 2) % 3;
     cluster_down(&c, one);
     cluster_down(&c, other);
@@ -77,7 +72,7 @@ static void test_old_leader_comes_back_with_a_tail(void **state)
     write_common(&c, 2);
     for (int life = 0; life < 2; life++) {
         cluster_up(&c, old);
-        assert_true(cluster_until(&c, alike, 10000));
+        assert_true(cluster_until(&c, cluster_is_level, 10000));
         assert_int_equal(cluster_info(&c, old).violations, 0);
         cluster_down(&c, old);
     }

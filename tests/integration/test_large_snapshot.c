@@ -9,11 +9,6 @@
 
 #include "cluster.h"
 
-static bool alike(struct cluster *c)
-{
-    return cluster_has_leader(c) && cluster_alike(c);
-}
-
 static void test_large_snapshot(void **state)
 {
     struct cluster c;
@@ -33,7 +28,7 @@ static void test_large_snapshot(void **state)
     assert_int_equal(cluster_write(&c, 250, 1), 250);
     cluster_run(&c, 1500);
     cluster_up(&c, away);
-    assert_true(cluster_until(&c, alike, 60000));
+    assert_true(cluster_until(&c, cluster_is_level, 60000));
     cluster_destroy(&c);
 }
 

@@ -168,7 +168,7 @@ static void on_log(void *user, int level, const char *line)
 void cluster_init(struct cluster *c, unsigned n)
 {
     memset(c, 0, sizeof *c);
-    c->n = n;
+    c->n = c->founders = n;
     c->election_ms = 150;
     c->heartbeat_ms = 15;
     c->verbose = getenv("RGUARD_TEST_VERBOSE") != NULL;
@@ -192,6 +192,12 @@ void cluster_init(struct cluster *c, unsigned n)
     }
 }
 
+static void on_removed(void *user)
+{
+    struct test_node *node = user;
+    node->removals++;
+}
+
 void cluster_up(struct cluster *c, unsigned i)
 {
     struct test_node *node = &c->nodes[i];
@@ -210,7 +216,9 @@ void cluster_up(struct cluster *c, unsigned i)
                                        .id = i + 1,
                                        .address = node->address,
                                        .peers = c->peers,
-                                       .n_peers = c->n,
+                                       .n_peers = node->join != NULL ? 0 : c->founders,
+                                       .join = node->join,
+                                       .removed = on_removed,
                                        .engine = &node->engine.engine,
                                        .election_ms = c->election_ms,
                                        .heartbeat_ms = c->heartbeat_ms,
@@ -398,4 +406,9 @@ unsigned cluster_write(struct cluster *c, unsigned n, uint64_t value)
     c->acked += b.acked;
     c->lost += accepted - b.acked;
     return b.acked;
+}
+
+bool cluster_is_level(struct cluster *c)
+{
+    return cluster_has_leader(c) && cluster_alike(c);
 }

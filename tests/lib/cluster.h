@@ -31,6 +31,8 @@ struct test_node
     rguard_replica *rep;
     struct test_engine engine;
     char address[32], dir[128];
+    const char *join;  /* instead of the peers */
+    unsigned removals; /* that it was told of */
     bool up, closed;
 };
 
@@ -38,6 +40,7 @@ struct cluster
 {
     uv_loop_t loop;
     unsigned n, election_ms, heartbeat_ms, snapshot_threshold, snapshot_trailing;
+    unsigned founders;     /* the first so many nodes are the peers */
     size_t command_bytes;  /* of each increment: the value, and ballast up to this */
     size_t snapshot_bytes; /* ballast in each */
     bool slices;           /* they are made in */
@@ -72,5 +75,6 @@ unsigned cluster_propose(struct cluster *c, unsigned i, unsigned n, uint64_t val
 unsigned cluster_write(struct cluster *c, unsigned n, uint64_t value);
 bool cluster_alike(struct cluster *c); /* all that are up: same applied index, same digest */
 bool cluster_has_leader(struct cluster *c);
+bool cluster_is_level(struct cluster *c); /* both */
 
 #endif

@@ -162,6 +162,8 @@ struct system
     int (*propose)(struct node *n, struct op *op, const void *cmd, size_t len);
     int (*read)(struct node *n, struct op *op);
     int (*handover)(struct node *n);
+    /* As rguard_members_change(). NULL: there are only libraft's calls. */
+    void (*change)(struct node *n, int kind, uint64_t id, uint64_t by);
     /* Looks for memory that changed although nobody wrote it; RGUARD_EVIOLATION: there was some. NULL:
      * it has no eyes for that. */
     int (*scrub)(struct node *n);
@@ -386,6 +388,7 @@ void channel_describe(const struct node *n, char *text, size_t cap); /* timers t
     X(FOREIGN, "foreign", 3)   /* node, 0 with an id 1 without, restart ms: another cluster's */   \
     X(CUT_LOG, "cut_log", 2)   /* node, restart ms: a log that is refused is cut */                \
     X(RELEASE, "release", 2)   /* node, 1 the first one 0 this one: it is started on that */       \
+    X(MEMBER, "member", 3)     /* node*, enum rguard_change_kind, by: through raftguard's call */  \
     X(LACK, "lack", 2)         /* node*, 1 no descriptor and no memory for its disk 0 again */
 
 enum step_kind {

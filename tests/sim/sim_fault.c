@@ -207,6 +207,12 @@ static void handover_turn(struct node *n, void *arg)
     (void)n->w->system->handover(n);
 }
 
+static void member_turn(struct node *n, void *arg)
+{
+    const uint64_t *a = ((const struct step *)arg)->arg;
+    n->w->system->change(n, (int)a[1], a[0] != 0 ? a[0] : n->id, a[2]);
+}
+
 struct change
 {
     struct raft_change req; /* first */
@@ -485,6 +491,11 @@ static bool hit_cluster(struct world *w, struct node *n, const struct step *s)
         case STEP_HANDOVER:
             if (leader != NULL && node_free(leader) <= w->now) {
                 node_enter(leader, handover_turn, NULL);
+            }
+            return true;
+        case STEP_MEMBER:
+            if (leader != NULL && node_free(leader) <= w->now && w->system->change != NULL) {
+                node_enter(leader, member_turn, (void *)(uintptr_t)s);
             }
             return true;
         case STEP_REMOVE:

@@ -216,6 +216,19 @@ static int guarded_handover(struct node *n)
     return rguard_handover(replica_of(n));
 }
 
+static void on_changed(void *user, int status)
+{
+    struct world *w = user;
+    w->count.changes += status == 0;
+}
+
+static void guarded_change(struct node *n, int kind, uint64_t id, uint64_t by)
+{
+    const struct rguard_change c = {sizeof c, kind, id, by, world_node(n->w, id)->address};
+    (void)rguard_members_change(replica_of(n), &c, kind != RGUARD_CHANGE_LEAD ? on_changed : NULL,
+                                n->w, NULL, 0);
+}
+
 static int guarded_scrub(struct node *n)
 {
     return rguard_replica_scrub(replica_of(n), 0);
@@ -445,6 +458,7 @@ const struct system system_guarded = {
     .propose = guarded_propose,
     .read = guarded_read,
     .handover = guarded_handover,
+    .change = guarded_change,
     .scrub = guarded_scrub,
     .leader = guarded_leader,
     .check = guarded_check,

@@ -14,6 +14,8 @@
  * part of a replica yet. Everything else may strike everybody. */
 #include "sim.h"
 
+#include <raftguard/raftlog.h>
+
 #include <stdlib.h>
 #include <string.h>
 
@@ -105,6 +107,7 @@ bool schedule_sane(const struct schedule *s, const struct step *x)
         case STEP_REMOVE:
         case STEP_ADD:
         case STEP_ROLE:
+        case STEP_MEMBER:
         case STEP_EMPTY:
         case STEP_LACK:
             return x->arg[0] <= s->nodes;
@@ -598,6 +601,33 @@ static void make_shortage(struct maker *m)
     }
 }
 
+/* An operator at work, in every other seed; now and then the leader dies in the middle of a change. Where nodes
+ * may be lost for good, only one of those loses its vote: a majority has to be left. */
+static void make_members(struct maker *m)
+{
+    m->random = sim_fork(m->s->seed, 8);
+    for (uint64_t n = below(m, 2) == 0 ? 1 + below(m, 8) : 0; n > 0; n--) {
+        vtime at = 300 * MS + below(m, m->s->end - 300 * MS);
+        uint64_t id = m->victims != 0 ? any_victim(m) : any_node(m);
+        uint64_t other = m->victims != 0 ? any_victim(m) : some_node(m);
+        uint64_t heir = any_node(m), how = below(m, 4);
+        const uint64_t steps[][3] = {
+            {id, how & 1 ? RGUARD_CHANGE_REMOVE : RGUARD_CHANGE_DEMOTE},
+            {id, RGUARD_CHANGE_ADD},
+            {other, how & 2 ? RGUARD_CHANGE_REPLACE : RGUARD_CHANGE_ADD, id},
+            {id, RGUARD_CHANGE_PROMOTE},
+            {heir, RGUARD_CHANGE_LEAD}};
+        for (size_t i = 0; i < sizeof steps / sizeof steps[0]; i++) {
+            vtime soon = below(m, 3 * MS), pause = below(m, 250 * MS);
+            put(m, at, STEP_MEMBER, steps[i][0], steps[i][1], steps[i][2], 0);
+            if (below(m, 12) == 0) {
+                put(m, at + soon, STEP_KILL, 0, pause / MS + 1, 0, 0);
+            }
+            at += pause;
+        }
+    }
+}
+
 void schedule_generate(struct schedule *s, uint64_t seed, unsigned nodes, bool faults)
 {
     struct maker m = {.s = s, .random = sim_fork(seed, 1)};
@@ -634,6 +664,7 @@ void schedule_generate(struct schedule *s, uint64_t seed, unsigned nodes, bool f
         make_directories(&m);
         make_shortage(&m);
         make_releases(&m);
+        make_members(&m);
     }
     schedule_sort(s);
 }

@@ -1,0 +1,240 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Changes of members on real replicas: nodes 1 to 3 found a cluster, which node 1 leads; 4 and 5 are spare. */
+#include <errno.h>
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+
+#include "cluster.h"
+#include "shell.h"
+
+#include <cmocka.h>
+
+static struct cluster c;
+static char why[256], listing[128];
+static int outcome;
+
+#define NODE(id) (&c.nodes[(id)-1])
+#define PENDING  1
+#define AWAIT(condition)                                \
+    for (unsigned waited = 0; !(condition); waited++) { \
+        assert_true(waited < 4000);                     \
+        cluster_run(&c, 5);                             \
+    }
+
+static unsigned leader(void)
+{
+    AWAIT(cluster_has_leader(&c))
+    return (unsigned)cluster_leader(&c) + 1;
+}
+
+static void on_changed(void *user, int status)
+{
+    (void)user;
+    outcome = status;
+}
+
+static int begin(int kind, uint64_t id, uint64_t by, const char *address)
+{
+    const struct rguard_change change = {sizeof change, kind, id, by, address};
+    outcome = PENDING;
+    return rguard_members_change(NODE(leader())->rep, &change, on_changed, NULL, why, sizeof why);
+}
+
+static int change(int kind, uint64_t id, uint64_t by, const char *address)
+{
+    int rv;
+    AWAIT((rv = begin(kind, id, by, address)) != RGUARD_EBUSY)
+    AWAIT(rv != 0 || outcome != PENDING)
+    return rv != 0 ? rv : outcome;
+}
+
+static void must(int kind, uint64_t id)
+{
+    assert_int_equal(change(kind, id, 0, NODE(id)->address), 0);
+}
+
+static void list_one(void *user, const struct rguard_member *m)
+{
+    (void)user;
+    sprintf(strchr(listing, '\0'), " %u%s%s", (unsigned)m->id, m->votes ? "" : "s",
+            m->alive ? "" : "-");
+}
+
+/* "1 2- 4s": 2 is not alive, 4 is a standby, and no change is under way. */
+static bool members_are(const char *expected)
+{
+    listing[0] = '\0';
+    return rguard_members(NODE(leader())->rep, list_one, NULL) == 0 &&
+           strcmp(listing + 1, expected) == 0;
+}
+
+static void all_take_writes(void)
+{
+    assert_int_equal(cluster_write(&c, 30, 1), 30);
+    AWAIT(cluster_is_level(&c))
+}
+
+static void join(unsigned id, unsigned via)
+{
+    NODE(id)->join = NODE(via)->address;
+    cluster_up(&c, id - 1);
+    AWAIT(cluster_is_level(&c) && cluster_info(&c, id - 1).standing == RGUARD_STANDING_MEMBER)
+}
+
+static int set_up(void **state)
+{
+    (void)state;
+    cluster_init(&c, 5);
+    c.founders = 3;
+    c.election_ms = 300;
+    c.snapshot_threshold = 20;
+    c.snapshot_trailing = 5;
+    for (unsigned i = 0; i < c.founders; i++) {
+        cluster_up(&c, i);
+    }
+    AWAIT(members_are("1 2 3") && cluster_info(&c, 2).cluster != 0)
+    if (leader() != 1) {
+        must(RGUARD_CHANGE_LEAD, 1);
+    }
+    all_take_writes();
+    return 0;
+}
+
+static int tear_down(void **state)
+{
+    (void)state;
+    switch_on();
+    cluster_destroy(&c);
+    return 0;
+}
+
+static void a_node_joins_by_a_follower_and_replaces_the_leader(void **state)
+{
+    (void)state;
+    join(4, 2);
+    AWAIT(members_are("1 2 3 4s"))
+    assert_int_equal(change(RGUARD_CHANGE_REPLACE, 1, 4, NULL), 0);
+    AWAIT(members_are("2 3 4") && NODE(1)->removals == 1)
+    assert_int_equal(cluster_info(&c, 0).standing, RGUARD_STANDING_REMOVED);
+    must(RGUARD_CHANGE_ADD, 1); /* it has waited */
+    all_take_writes();
+    must(RGUARD_CHANGE_PROMOTE, 1);
+    must(RGUARD_CHANGE_LEAD, 1);
+    assert_int_equal(leader(), 1);
+    assert_int_equal(NODE(4)->removals, 0);
+}
+
+static void what_is_refused(void **state)
+{
+    (void)state;
+    assert_int_equal(change(RGUARD_CHANGE_REMOVE, 9, 0, NULL), -ENOENT);
+    assert_int_equal(change(RGUARD_CHANGE_ADD, 2, 0, NODE(4)->address), -EEXIST);
+    assert_int_equal(change(RGUARD_CHANGE_ADD, 4, 0, NODE(2)->address), -EEXIST);
+    assert_int_equal(change(RGUARD_CHANGE_ADD, 4, 0, "no port"), -EINVAL);
+    assert_int_equal(change(RGUARD_CHANGE_MOVE, 2, 0, NULL), -EINVAL);
+    assert_int_equal(change(99, 2, 0, NULL), -EINVAL);
+    cluster_down(&c, 2);
+    AWAIT(members_are("1 2 3-"))
+    assert_int_equal(change(RGUARD_CHANGE_DEMOTE, 2, 0, NULL), RGUARD_EREFUSED);
+    assert_int_equal(change(RGUARD_CHANGE_MOVE, 2, 0, NODE(4)->address), RGUARD_EREFUSED);
+    assert_int_equal(change(RGUARD_CHANGE_REMOVE, 2, 0, NULL), RGUARD_EREFUSED);
+    assert_string_equal(why, "only 1 of 2 voters would be alive, which is no majority");
+    must(RGUARD_CHANGE_REMOVE, 3);
+    must(RGUARD_CHANGE_DEMOTE, 2);
+    assert_int_equal(change(RGUARD_CHANGE_REMOVE, 1, 0, NULL), RGUARD_EREFUSED);
+    assert_string_equal(why, "that is the last voter");
+    all_take_writes();
+    cluster_up(&c, 2); /* it was down when it was removed */
+    AWAIT(NODE(3)->removals == 1)
+}
+
+static void without_the_rule_the_majority_is_lost(void **state)
+{
+    (void)state;
+    cluster_down(&c, 2);
+    switch_off("majority_alive");
+    assert_int_equal(change(RGUARD_CHANGE_REMOVE, 2, 0, NULL), RGUARD_ELOST);
+    assert_false(cluster_has_leader(&c));
+}
+
+/* More of them than the channel has places. */
+static void standbys_that_never_come_are_in_nobodys_way(void **state)
+{
+    (void)state;
+    for (uint64_t id = 10; id < 30; id++) {
+        assert_int_equal(change(RGUARD_CHANGE_ADD, id, 0, NODE(5)->address), 0);
+        assert_int_equal(begin(RGUARD_CHANGE_PROMOTE, id, 0, NULL), RGUARD_EBUSY);
+        assert_int_equal(change(RGUARD_CHANGE_REMOVE, id, 0, NULL), 0);
+    }
+    must(RGUARD_CHANGE_ADD, 5);
+    join(4, 1);
+    must(RGUARD_CHANGE_PROMOTE, 4);
+    AWAIT(members_are("1 2 3 5s- 4"))
+}
+
+static void a_member_moves_and_finds_a_leader_that_it_never_knew(void **state)
+{
+    (void)state;
+    cluster_down(&c, 2);
+    memcpy(NODE(3)->address, NODE(5)->address, sizeof NODE(3)->address);
+    must(RGUARD_CHANGE_MOVE, 3);
+    join(4, 1);
+    must(RGUARD_CHANGE_PROMOTE, 4);
+    must(RGUARD_CHANGE_LEAD, 4);
+    NODE(3)->join = NODE(2)->address;
+    switch_off("hearsay");
+    cluster_up(&c, 2);
+    assert_false(cluster_until(&c, cluster_is_level, 3 * c.election_ms));
+    switch_on();
+    all_take_writes();
+    AWAIT(members_are("1 2 3 4"))
+}
+
+static void the_next_leader_finishes_a_replacement(void **state)
+{
+    (void)state;
+    join(4, 1);
+    switch_off("finish_replacement");
+    AWAIT(begin(RGUARD_CHANGE_REPLACE, 3, 4, NULL) == 0)
+    while (!rguard__conf_votes(&NODE(1)->raft.configuration, 4)) {
+        uv_run(&c.loop, UV_RUN_NOWAIT);
+    }
+    cluster_down(&c, 0);
+    assert_int_equal(outcome, RGUARD_ELOST);
+    AWAIT(members_are("1- 2 3 4"))
+    switch_on();
+    AWAIT(members_are("1- 2 4") && NODE(3)->removals == 1)
+}
+
+/* A leader's word that node 3 is no member, from before what node 3 has heard since. */
+static void an_old_word_removes_nobody(void **state)
+{
+    struct rguard_peers *ps = &NODE(3)->rep->peers;
+    const struct rguard_card old = {.final = true,
+                                    .cluster = cluster_info(&c, 2).cluster,
+                                    .last_term = 1,
+                                    .last_index = 1,
+                                    .echo = ps->libraft->leader_heard_ms,
+                                    .members = {NODE(3)->raft.configuration.servers, 2}};
+    (void)state;
+    assert_false(rguard__enquiry_hear(ps, 1, &old));
+    switch_off("last_word");
+    assert_true(rguard__enquiry_hear(ps, 1, &old));
+}
+
+#define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        TEST(a_node_joins_by_a_follower_and_replaces_the_leader),
+        TEST(what_is_refused),
+        TEST(without_the_rule_the_majority_is_lost),
+        TEST(standbys_that_never_come_are_in_nobodys_way),
+        TEST(a_member_moves_and_finds_a_leader_that_it_never_knew),
+        TEST(the_next_leader_finishes_a_replacement),
+        TEST(an_old_word_removes_nobody),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
