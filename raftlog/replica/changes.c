@@ -3,7 +3,7 @@
  *
  *     NONE -> WANTED -> UNDER_WAY -> OVER -> NONE
  *
- * Each move is made when a turn settles, never inside libraft, which holds pointers into its
+ * An entry is appended from the loop, never inside libraft, which holds pointers into its
  * configuration.
  *
  * A change is one entry, so Raft itself finishes or undoes it when the leader dies. Only a
@@ -133,7 +133,8 @@ static void end(struct rguard_changes *c, int status)
 
 static void on_committed(struct raft_change *req, int status)
 {
-    struct rguard_changes *c = req->data;
+    rguard_replica *rep = req->data;
+    struct rguard_changes *c = &rep->changes;
     if (status != 0 || c->change.kind != RGUARD_CHANGE_REPLACE) {
         end(c, status == 0 ? 0 : RGUARD_ELOST);
         return;
@@ -141,6 +142,7 @@ static void on_committed(struct raft_change *req, int status)
     c->owed = c->change.id;
     c->change.kind = RGUARD_CHANGE_REMOVE;
     c->step = RGUARD_CHANGE_WANTED;
+    rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
 }
 
 static int append(rguard_replica *rep)
@@ -153,13 +155,13 @@ static int append(rguard_replica *rep)
     }
     if (!rguard__members_committed(&rep->libraft) ||
         (replaces && rep->peers.identity.barrier.busy)) {
-        return 0; /* in a later turn */
+        return 0; /* at a later tick */
     }
     int rv = rguard__plan(rep, &c->change, &plan);
     if (rv != 0) {
         return rv;
     }
-    c->request.data = c;
+    c->request.data = rep;
     if ((replaces &&
          rguard__says_append(&rep->peers, RGUARD_SAYS_REPLACE, c->change.id, c->change.by) == 0) ||
         rguard__configure(&rep->libraft, &plan.next, &c->request, on_committed) != 0) {
@@ -168,6 +170,15 @@ static int append(rguard_replica *rep)
     c->owed = 0;
     c->step = RGUARD_CHANGE_UNDER_WAY;
     return 0;
+}
+
+void rguard__changes_append(rguard_replica *rep)
+{
+    int rv =
+        rep->changes.step == RGUARD_CHANGE_WANTED && !rguard__awaits_heir(rep) ? append(rep) : 0;
+    if (rv != 0) {
+        end(&rep->changes, rv);
+    }
 }
 
 bool rguard__awaits_heir(const rguard_replica *rep)
@@ -210,11 +221,6 @@ void rguard__changes_settle(rguard_replica *rep)
     struct rguard_changes *c = &rep->changes;
     if (rguard__awaits_heir(rep)) {
         hand_over(rep);
-    } else if (c->step == RGUARD_CHANGE_WANTED) {
-        int rv = append(rep);
-        if (rv != 0) {
-            end(c, rv);
-        }
     }
     if (c->step == RGUARD_CHANGE_OVER) {
         rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0); /* for reads that have waited */
@@ -233,6 +239,7 @@ void rguard__changes_tick(rguard_replica *rep)
         c->committed_lately = rguard__committed(rep->raft);
     }
     finish_replacement(rep);
+    rguard__changes_append(rep);
 }
 
 void rguard__changes_cancel(rguard_replica *rep)

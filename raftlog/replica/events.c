@@ -177,6 +177,7 @@ static void on_timer(void *user, enum rguard_timer which)
             rguard__sends_failed(rep);
             rguard__snapshot_refused(rep);
             rguard__reads_issue(rep);
+            rguard__changes_append(rep);
             break;
         case RGUARD_TIMER_HANDOVER: /* settling campaigns; a close has waited long enough */
             if (rep->node.closing) {

@@ -181,6 +181,7 @@ int rguard__plan(rguard_replica *rep, const struct rguard_change *c, struct rgua
 void rguard__admit(rguard_replica *rep, uint64_t id, const char *address);
 /* Leadership is going to a named node: the log must not grow. */
 bool rguard__awaits_heir(const rguard_replica *rep);
+void rguard__changes_append(rguard_replica *rep);
 void rguard__changes_settle(rguard_replica *rep);
 void rguard__changes_tick(rguard_replica *rep);
 void rguard__changes_cancel(rguard_replica *rep);
