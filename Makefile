@@ -236,7 +236,7 @@ $(B)/bin/rguard-fp: $(FP_TOOL:%.c=$(B)/obj/%.o) $(B)/libraftguard.a
 $(B)/bin/rguard-wal: $(WAL_TOOL:%.c=$(B)/obj/%.o) $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	$(call link,$(WAL_TOOL:%.c=$(B)/obj/%.o))
-$(B)/bin/rguard-recover: $(B)/obj/raftlog/tool/rguard-recover.o $(B)/libraftguard.a
+$(B)/bin/rguard-recover $(B)/bin/rguard-backup: $(B)/bin/%: $(B)/obj/raftlog/tool/%.o $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	$(call link,$<)
 $(B)/bin/rguard-kv: $(KV_SRC:%.c=$(B)/obj/%.o) $(B)/libraftguard.a
@@ -428,7 +428,7 @@ format: $(BUILD)/has-lint
 # Two variants, so that neither kind of build is ever taken for the other.
 RELEASE  := $(if $(filter 1,$(FAILPOINTS)),release-failpoints,release)
 R        := $(BUILD)/$(RELEASE)
-INSTALLED := rguard-wal rguard-fp rguard-doctor rguard-recover
+INSTALLED := rguard-wal rguard-fp rguard-doctor rguard-recover rguard-backup
 install:
 	@rm -f $(R)/raftguard.pc
 	@$(MAKE) --no-print-directory VARIANT=$(RELEASE) lib $(addprefix $(R)/bin/,$(INSTALLED))

@@ -2,6 +2,7 @@
 #ifndef RGUARD_DISK_H
 #define RGUARD_DISK_H
 
+#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <sys/uio.h>
@@ -68,6 +69,10 @@ struct rguard_disk_ops
     /* unlink(), with the room given back piece by piece: all at once it holds up every write to the
      * device. Sleeps about a millisecond for each MiB. NULL: there is only unlink(). */
     int (*wear_away)(struct rguard_disk *d, const char *name);
+    /* Does a reader rely on the file staying as it is? NULL: nobody can. */
+    bool (*held)(struct rguard_disk *d, struct rguard_file *f);
+    /* The file `meta` may be older than the segments, and nothing is wrong. */
+    bool meta_lags;
 };
 
 struct rguard_disk
@@ -81,6 +86,13 @@ struct rguard_disk
 int rguard__disk_open(const char *dir, const char *backend, struct rguard_disk **out);
 /* 0, or the error with which io_uring is refused now. */
 int rguard__disk_uring_refused(void);
+
+/* Opens the log in @dir to be read as it is now, whatever its owner does from then on. *@disk, which
+ * is the log's, also has the files whose names begin with @also. An error may be that of a race. */
+struct rguard_wal;
+struct rguard_wal_report;
+int rguard__wal_open_still(const char *dir, const char *also, struct rguard_wal **out,
+                           struct rguard_disk **disk, struct rguard_wal_report *report);
 
 /* Whole small files, for snapshots: write goes to "tmp-<name>", is synced, renamed and the
  * directory synced before it returns; read allocates *buf with malloc (at most @max bytes, else

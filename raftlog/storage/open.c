@@ -180,6 +180,10 @@ int rguard__real_log(void *user, const char *dir, const struct rguard_wal_option
 {
     char name[64];
     (void)user;
+    if (rguard__half_restored(dir)) {
+        return rguard__fail(report->message, sizeof report->message, RGUARD_EREFUSED,
+                            RGUARD_HALF_RESTORED);
+    }
     if (is_somebody_elses(dir, name)) {
         snprintf(report->message, sizeof report->message,
                  "has no log, but other files (%s): a new node needs an empty directory", name);

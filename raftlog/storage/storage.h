@@ -183,6 +183,18 @@ unsigned rguard__compaction_tight(uint64_t needs, uint64_t free);
 /* Is there room for @bytes more in the log? 0, RGUARD_EBUSY (not yet) or -ENOSPC. */
 int rguard__compaction_takes(const struct rguard_storage *st, uint64_t bytes);
 
+/* ---- peer_list.c, restore.c ------------------------------------------------------------------ */
+
+/* Cuts up @list, into which @peers point then. Returns how many they are; 0: it is no list. */
+size_t rguard__peers_parse(char *list, struct rguard_peer peers[RGUARD_MAX_MEMBERS]);
+/* Checked, as voters, by id. @conf is to be closed in any case. */
+int rguard__conf_of_peers(const struct rguard_peer *peers, size_t n, uint64_t own,
+                          struct raft_configuration *conf, char *errmsg, size_t cap);
+
+#define RGUARD_HALF_RESTORED \
+    "a restore has not finished here: empty the directory and restore again"
+bool rguard__half_restored(const char *dir);
+
 /* ---- survivor.c: a majority is gone for good, and this member goes on alone ------------------ */
 
 struct rguard_survivor

@@ -94,6 +94,9 @@ static int open_log(struct rguard_survivor *s, const char *dir, bool look)
 int rguard__survivor_open(struct rguard_survivor *s, const char *dir, bool look, char *why,
                           size_t cap)
 {
+    if (rguard__half_restored(dir)) {
+        return explain(why, cap, RGUARD_EREFUSED, RGUARD_HALF_RESTORED);
+    }
     int rv = look ? 0 : rguard__survivor_open(s, dir, true, why, cap);
     if (rv != 0) {
         return rv; /* an open for writing would make a log where there is none */

@@ -14,6 +14,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/file.h>
 #include <sys/ioctl.h>
 #include <sys/resource.h>
 #include <sys/stat.h>
@@ -200,6 +201,21 @@ int rguard__posix_unlink(struct rguard_disk *d, const char *name)
 int rguard__posix_sync_dir(struct rguard_disk *d)
 {
     return fsync(dir_of(d)) != 0 ? -errno : 0;
+}
+
+void rguard__posix_hold(struct rguard_file *f)
+{
+    (void)flock(f->fd, LOCK_SH | LOCK_NB);
+}
+
+bool rguard__posix_held(struct rguard_disk *d, struct rguard_file *f)
+{
+    (void)d;
+    if (flock(f->fd, LOCK_EX | LOCK_NB) != 0) {
+        return errno == EWOULDBLOCK;
+    }
+    (void)flock(f->fd, LOCK_UN);
+    return false;
 }
 
 /* Its size if nobody else can see the file any more, else 0: a backup may have linked it, or be

@@ -46,6 +46,9 @@ int rguard__posix_sync_dir(struct rguard_disk *d);
 int rguard__posix_list(struct rguard_disk *d, int (*fn)(void *user, const char *name), void *user);
 int rguard__posix_zero(struct rguard_disk *d, struct rguard_file *f, uint64_t len, uint64_t offset);
 uint64_t rguard__posix_room(struct rguard_disk *d);
+bool rguard__posix_held(struct rguard_disk *d, struct rguard_file *f);
+/* Until it is closed, where the file system has locks. */
+void rguard__posix_hold(struct rguard_file *f);
 
 /* These, for the table of a back end. */
 #define POSIX_OPS                                                                               \
@@ -53,7 +56,7 @@ uint64_t rguard__posix_room(struct rguard_disk *d);
     .read = rguard__posix_read, .write = rguard__posix_write, .sync = rguard__posix_sync,       \
     .rename = rguard__posix_rename, .unlink = rguard__posix_unlink,                             \
     .sync_dir = rguard__posix_sync_dir, .list = rguard__posix_list, .zero = rguard__posix_zero, \
-    .room = rguard__posix_room
+    .room = rguard__posix_room, .held = rguard__posix_held
 
 /* -EFBIG where the write would reach beyond RLIMIT_FSIZE; else 0. The kernel is not asked, because
  * it answers with SIGXFSZ, which ends the process. To be called before any write. */

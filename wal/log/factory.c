@@ -54,7 +54,7 @@ static void discard(struct wal_factory *f)
     }
 }
 
-/* Takes the oldest freed file that has the right size and removes those that have not. */
+/* Takes the oldest freed file that has the right size and no reader, and removes the others. */
 static bool recycle(struct wal_factory *f)
 {
     const struct rguard_disk_ops *ops = f->disk->ops;
@@ -63,7 +63,8 @@ static bool recycle(struct wal_factory *f)
         uint64_t sequence = f->freed++;
         rguard__wal_segment_name(sequence, name);
         int rc = ops->open(f->disk, name, O_RDWR, &f->file);
-        if (rc == 0 && ops->size(f->disk, f->file) == (int64_t)f->segment.bytes) {
+        if (rc == 0 && ops->size(f->disk, f->file) == (int64_t)f->segment.bytes &&
+            (ops->held == NULL || !ops->held(f->disk, f->file))) {
             f->old_name = sequence;
             return true;
         }

@@ -69,7 +69,7 @@ void rguard__wal_check_generation(struct wal_scan *s, const struct wal_batch_hea
                                   uint64_t offset)
 {
     if (h->meta_generation > s->meta.generation && (s->conditions & WAL_C_META) == 0 &&
-        s->have_meta) {
+        s->have_meta && !s->disk->ops->meta_lags) {
         rguard__wal_find(s, WAL_C_STALE_META, h->segment, offset,
                          "term and vote in meta are older than the log: generation %" PRIu64
                          " of term %" PRIu64 ", written under generation %" PRIu64,

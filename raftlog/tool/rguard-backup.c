@@ -1,0 +1,171 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* rguard-backup: the functions of backup.h as a command. It overwrites nothing. */
+#include "raftlog/storage/storage.h"
+
+#include <raftguard/backup.h>
+#include <raftguard/failpoint.h>
+
+#include <ctype.h>
+#include <errno.h>
+#include <getopt.h>
+#include <inttypes.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/resource.h>
+#include <time.h>
+
+enum { GO_ON = -1, CODE_DONE = 0, CODE_FAILED = 1, CODE_USAGE = 64 };
+
+static const char usage[] =
+    "usage: rguard-backup save DIR FILE\n"
+    "       rguard-backup check FILE\n"
+    "       rguard-backup restore FILE DIR --id N --peers 1=HOST:PORT,... [--cluster ID]\n"
+    "\n"
+    "  save        what the node of DIR, running or not, has on its disk, into a new FILE\n"
+    "  check       reads all of FILE\n"
+    "  restore     makes DIR, empty or missing, that of member N of a new cluster\n"
+    "  --peers     all members of that cluster\n"
+    "  --cluster   the member with the lowest id is restored first, and prints the cluster's\n"
+    "              new id. Each of the others is given it here, once\n"
+    "  --json      prints JSON\n"
+    "  -h, --help, --version\n"
+    "\n"
+    "exit: 0 done, 1 could not, 64 bad usage\n";
+
+struct args
+{
+    struct rguard_restore to;
+    struct rguard_peer peers[RGUARD_MAX_MEMBERS];
+    bool json;
+};
+
+static int misused(const char *what, const char *why)
+{
+    (void)fprintf(stderr, "rguard-backup: %s: %s (see rguard-backup --help)\n", what, why);
+    return CODE_USAGE;
+}
+
+static int failed(const char *why)
+{
+    (void)fprintf(stderr, "rguard-backup: %s\n", why);
+    return CODE_FAILED;
+}
+
+static void show(const struct rguard_backup_info *i, bool json)
+{
+    char when[64] = "?";
+    const struct tm *tm = gmtime(&(time_t){(time_t)i->taken_at});
+    if (tm != NULL) {
+        (void)strftime(when, sizeof when, "%FT%TZ", tm);
+    }
+    (void)printf(json ? "{\"cluster\": \"%016" PRIx64 "\", \"node_id\": %" PRIu64
+                        ", \"taken_at\": \"%s\", \"last_term\": %" PRIu64
+                        ", \"last_index\": %" PRIu64 ", \"snapshot_index\": %" PRIu64 "}\n"
+                      : "cluster %016" PRIx64 "\nnode %" PRIu64 ", as of %s\nlast term %" PRIu64
+                        ", last index %" PRIu64 "; snapshot at %" PRIu64 "\n",
+                 i->cluster, i->node, when, i->last_term, i->last_index, i->snapshot_index);
+}
+
+static int run(struct args *a, int n, char **words)
+{
+    struct rguard_backup_info info = {.size = sizeof info};
+    char why[1024];
+    int rv;
+    if (n == 3 && strcmp(words[0], "restore") == 0) {
+        if (a->to.id == 0 || a->to.n_peers == 0) {
+            return misused("restore", "needs --id and --peers");
+        }
+        a->to.dir = words[2];
+        rv = rguard_backup_restore(words[1], &a->to, &info, why, sizeof why);
+    } else if (a->to.id != 0 || a->to.n_peers != 0 || a->to.cluster != 0) {
+        return misused("--id, --peers, --cluster", "only with restore FILE DIR");
+    } else if (n == 3 && strcmp(words[0], "save") == 0) {
+        rv = rguard_backup_save(words[1], words[2], &info, why, sizeof why);
+    } else if (n == 2 && strcmp(words[0], "check") == 0) {
+        rv = rguard_backup_check(words[1], &info, why, sizeof why);
+    } else {
+        return misused("usage", "save DIR FILE, check FILE or restore FILE DIR");
+    }
+    if (rv != 0) {
+        return failed(why);
+    }
+    show(&info, a->json);
+    return CODE_DONE;
+}
+
+/* ---- options --------------------------------------------------------------------------------- */
+
+/* 0: it is none. */
+static uint64_t number(const char *text, int base)
+{
+    char *end;
+    errno = 0;
+    uint64_t n = strtoull(text, &end, base);
+    return isxdigit((unsigned char)text[0]) && *end == '\0' && errno == 0 ? n : 0;
+}
+
+static int take_option(struct args *a, int c, const char *word)
+{
+    switch (c) {
+        case 'i':
+            a->to.id = number(optarg, 10);
+            return a->to.id != 0 ? GO_ON : misused("--id", "not a number from 1 on");
+        case 'c':
+            a->to.cluster = number(optarg, 16);
+            return a->to.cluster != 0 ? GO_ON : misused("--cluster", "not 16 hex digits");
+        case 'p':
+            a->to.n_peers = rguard__peers_parse(optarg, a->peers);
+            return a->to.n_peers != 0 ? GO_ON : misused("--peers", "not 1 to 16 ID=HOST:PORT");
+        case 'j':
+            a->json = true;
+            return GO_ON;
+        case 'h':
+            (void)fputs(usage, stdout);
+            return CODE_DONE;
+        case 'v':
+            (void)printf("rguard-backup %s\n", rguard_version());
+            return CODE_DONE;
+        default:
+            return misused(word, c == ':' ? "needs a value" : "no such option");
+    }
+}
+
+/* A long log has many segments, and a file that grows too large is an error like any other. */
+static void mind_limits(void)
+{
+    struct rlimit files;
+    if (getrlimit(RLIMIT_NOFILE, &files) == 0) {
+        files.rlim_cur = files.rlim_max;
+        (void)setrlimit(RLIMIT_NOFILE, &files);
+    }
+    (void)signal(SIGXFSZ, SIG_IGN);
+}
+
+int main(int argc, char **argv)
+{
+    static const struct option longs[] = {{"id", required_argument, NULL, 'i'},
+                                          {"peers", required_argument, NULL, 'p'},
+                                          {"cluster", required_argument, NULL, 'c'},
+                                          {"json", no_argument, NULL, 'j'},
+                                          {"help", no_argument, NULL, 'h'},
+                                          {"version", no_argument, NULL, 'v'},
+                                          {NULL, 0, NULL, 0}};
+    struct args a = {.to = {.size = sizeof a.to, .peers = a.peers}};
+    int code = GO_ON;
+#ifdef RGUARD_TESTING /* elsewhere the variables are meant for the node */
+    struct rguard_fp_error error;
+    if (rguard_fp_init_from_env(&error) != 0) {
+        return failed(error.message);
+    }
+#endif
+    mind_limits();
+    for (int c; code == GO_ON && (c = getopt_long(argc, argv, ":h", longs, NULL)) != -1;) {
+        code = take_option(&a, c, argv[optind - 1]);
+    }
+    if (code == GO_ON) {
+        code = run(&a, argc - optind, argv + optind);
+    }
+    return fflush(stdout) == 0 && !ferror(stdout) ? code : failed("standard output: not written");
+}
