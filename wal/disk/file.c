@@ -94,7 +94,9 @@ static int write_blocks(struct rguard_draft *w, uint8_t *blocks, size_t bytes, u
 {
     struct rguard_fp_io io = INJECT_IO(blocks, bytes, offset);
     int fired = RGUARD_FP_IO("wal/file", "a piece of a small file, a snapshot's for one", 0, &io);
-    return rguard__inject_write(w->disk, w->file, &io, blocks, fired);
+    int rc = rguard__inject_write(w->disk, w->file, &io, blocks, fired);
+    /* A write that fills the disk half way comes back short, which is called -EIO. */
+    return rc == -EIO && !fits(w->disk, bytes) ? -ENOSPC : rc;
 }
 
 /* Less than a full buffer is the end of the file. */
