@@ -92,6 +92,43 @@ static void what_nobody_vouches_for_is_refused(void **state)
     }
 }
 
+/* Records 4 to 6 have the terms 1, 2, 2, and a peer that errs gives 5 the term @term. */
+static int put_three(rguard_wal *w, uint64_t term)
+{
+    const uint64_t terms[] = {1, 1, term, 2};
+    int rc = 0;
+    for (uint64_t i = 1; i <= 3 && rc == 0; i++) {
+        struct rguard_wal_record r = {.index = 3 + i, .term = terms[i], .type = 1};
+        rc = rguard_wal_repair_put(w, &r, terms[i - 1], 99);
+    }
+    return rc;
+}
+
+static void a_rejected_term_is_forgotten(void **state)
+{
+    struct fixture *f = *state;
+    struct rguard_wal_record r[12];
+    remove_tree(f->dir);
+    make_dir(f->dir);
+    rguard_wal *w = open_damaged(f->dir);
+    for (uint64_t i = 0; i < 12; i++) {
+        r[i] = (struct rguard_wal_record){.index = i + 1, .term = i < 4 ? 1 : 2, .type = 1};
+    }
+    for (size_t i = 0; i < 12; i += 3) {
+        assert_int_equal(rguard_wal_append(w, r + i, 3, NULL, NULL), 0);
+        assert_int_equal(rguard_wal_flush(w), 0);
+    }
+    assert_int_equal(rguard_wal_close(w), 0);
+    zero(f->dir, FIRST_SEGMENT, batch_at[0] + 4096, 4096);
+    w = open_damaged(f->dir);
+    assert_int_equal(put_three(w, 1), RGUARD_ECHECKSUM);
+    assert_int_equal(rguard_wal_close(w), 0);
+    w = open_damaged(f->dir);
+    assert_int_equal(put_three(w, 2), 0);
+    assert_int_equal(count_faults(w), 0);
+    assert_int_equal(rguard_wal_close(w), 0);
+}
+
 /* Two neighbours, of which the first cannot be named: a batch stands in for it, and the second is
  * restored to the byte. */
 static void a_batch_stands_in_for_what_has_no_name(void **state)
@@ -706,6 +743,7 @@ int main(void)
         T(the_identical_record_and_no_other),
         T(a_read_only_log_is_not_repaired),
         T(what_nobody_vouches_for_is_refused),
+        T(a_rejected_term_is_forgotten),
         T(a_batch_stands_in_for_what_has_no_name),
         T(what_needs_no_peer_is_repaired_by_the_open),
         T(a_lost_truncation_is_not_forgotten),

@@ -15,12 +15,13 @@
 /* A record that a damaged place held. */
 struct wal_lost_record
 {
-    struct rguard_wal_record id; /* data: what repair_put() brought, on the heap */
-    bool known;                  /* term, type, len and crc in id have survived */
-    bool intact;                 /* its bytes have, too */
-    bool live;                   /* it is still part of the log */
-    bool needed;                 /* ... and it is damaged */
-    uint32_t offset;             /* of the bytes in the batch, where known */
+    struct rguard_wal_record id;   /* data: what repair_put() brought, on the heap */
+    struct rguard_wal_record left; /* id as it was before that */
+    bool known;                    /* term, type, len and crc in id have survived */
+    bool intact;                   /* its bytes have, too */
+    bool live;                     /* it is still part of the log */
+    bool needed;                   /* ... and it is damaged */
+    uint32_t offset;               /* of the bytes in the batch, where known */
 };
 
 /* Where a batch goes that is written by a repair. */

@@ -76,6 +76,9 @@ static int keep(struct wal_lost_record *r, const struct rguard_wal_record *recor
     if (record->len > 0) {
         memcpy(copy, record->data, record->len);
     }
+    if (r->id.data == NULL) {
+        r->left = r->id;
+    }
     free((void *)(uintptr_t)r->id.data);
     r->id = *record;
     r->id.data = copy;
@@ -190,9 +193,9 @@ bool rguard__wal_collected(const struct wal_fault *f)
 static void let_go(struct wal_fault *f, bool known_too)
 {
     for (size_t i = 0; i < f->n; i++) {
-        if (known_too || !f->records[i].known) {
+        if (f->records[i].id.data != NULL && (known_too || !f->records[i].known)) {
             free((void *)(uintptr_t)f->records[i].id.data);
-            f->records[i].id.data = NULL;
+            f->records[i].id = f->records[i].left;
         }
     }
     if (is_lost_tail(f)) {
