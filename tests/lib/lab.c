@@ -385,7 +385,8 @@ void lab_require_all(const struct lab *l, int keys)
     int leader = lab_leader(l);
     for (int k = 0; k < keys; k++) {
         char value[16];
-        require_value(l, &leader, (unsigned)k, value, (size_t)sprintf(value, "v%d", k));
+        int len = sprintf(value, "v%d", k);
+        require_value(l, &leader, (unsigned)k, value, (size_t)len);
     }
 }
 

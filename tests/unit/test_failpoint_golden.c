@@ -94,7 +94,8 @@ static void models_examples_mean_the_same(void **state)
     assert_int_equal(rguard_fp_check(config_of_readmes, NULL), 0);
 }
 
-/* Declared differences: what a model takes and we do not, each with its place. README.md says why. */
+/* Declared differences: what a model takes and we do not, each with its place. 
+ * docs/failpoints.md says why. */
 static const struct difference
 {
     const char *from;
