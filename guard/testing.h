@@ -16,7 +16,7 @@
  * wal: wal_crc acked_lsn repair_identity repair_prev lack reserve streams file_limit file_room leftovers
  * dir_lock fork_lock read_lost hold
  *
- * backups: backup_crc restoring
+ * backups and new addresses: backup_crc restoring moves_hear
  *
  * raftlog: frame_crc envelope gasp agreement snapshot_renew snapshot_present d1 d2 d8 d11 d13 d15
  * d16 d18 d19 d20 d22 d23 d24 d25 old_leader muted_read read_anew read_applied image_value log_room

@@ -63,6 +63,15 @@ RGUARD_API int rguard_backup_restore(const char *file, const struct rguard_resto
                                      struct rguard_backup_info *info, char *errmsg,
                                      size_t errmsg_cap);
 
+/* For each directory of a cluster that is down, when all addresses change: @peers has every member
+ * with its new address. The node goes by them until a leader has put them into the log. It may be
+ * repeated. @errmsg does not name the directory.
+ *   RGUARD_ELOCKED    the node is running
+ *   -EINVAL           a member is missing, or an address is none, or there twice
+ *   RGUARD_EREFUSED   it is no member of a cluster that has an id */
+RGUARD_API int rguard_readdress(const char *dir, const struct rguard_peer *peers, size_t n_peers,
+                                char *errmsg, size_t errmsg_cap);
+
 #ifdef __cplusplus
 }
 #endif

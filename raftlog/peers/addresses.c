@@ -3,7 +3,7 @@
  *
  * The cluster's log is the truth. As a rule that is the own log; a node that is behind goes by the
  * members that a longer one has (enquiry.c), until its own has come as far. The options count for
- * whoever is in neither. */
+ * whoever is in neither. An operator's list of new addresses goes before all of them (moves.c). */
 #include "raftlog/peers/peers.h"
 
 #include <raftguard/testing.h>
@@ -41,7 +41,7 @@ const char *rguard__address_of(const struct rguard_peers *ps, uint64_t id)
     for (size_t i = 0; address == NULL && i < o->n_peers; i++) {
         address = o->peers[i].id == id ? o->peers[i].address : NULL;
     }
-    return address;
+    return rguard__moved(ps, id, address);
 }
 
 static void remember(struct rguard_peers *ps, uint64_t id, const char *address)

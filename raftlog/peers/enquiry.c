@@ -26,6 +26,7 @@ static struct rguard_card own_card(const struct rguard_peers *ps, uint64_t echo)
     const raft_index last = rguard__log_last(ps->raft);
     return (struct rguard_card){
         .final = rguard__leads(ps->raft) && rguard__members_committed(ps->libraft),
+        .moving = ps->moves.list.n > 0,
         .cluster = ps->node->member.cluster,
         .last_term = rguard__log_term(ps->raft, last),
         .last_index = last,
@@ -55,8 +56,10 @@ static void ask_each(struct rguard_peers *ps, const struct raft_configuration *m
                      const uint8_t *bytes, size_t len)
 {
     for (unsigned i = 0; i < members->n; i++) {
-        if (members->servers[i].id != ps->node->opt.id) {
-            ps->node->net->enquire(ps->node->channel, members->servers[i].address, bytes, len);
+        const struct raft_server *s = &members->servers[i];
+        if (s->id != ps->node->opt.id) {
+            ps->node->net->enquire(ps->node->channel, rguard__moved(ps, s->id, s->address), bytes,
+                                   len);
         }
     }
 }
@@ -75,6 +78,7 @@ static void ask_around(struct rguard_peers *ps)
     if (o->join != NULL) {
         ps->node->net->enquire(ps->node->channel, o->join, bytes, len);
     }
+    ask_each(ps, &ps->moves.list, bytes, len);
     ask_each(ps, rguard__newest_members(ps), bytes, len);
     if (rguard__newest_members(ps) != rguard__members(ps->raft)) {
         ask_each(ps, rguard__members(ps->raft), bytes, len);
@@ -93,7 +97,7 @@ void rguard__enquiry_tick(struct rguard_peers *ps)
     /* The first release knows no enquiries, and none of it is left in a cluster that has an id. */
     bool lost = e->quiet_ms >= (uint64_t)PATIENCE * o->election_ms &&
                 (ps->node->member.cluster != 0 || o->join != NULL);
-    if (!(lost || e->joining) || e->pause_ms > 0 || ps->node->muted) {
+    if (!(lost || rguard__is_moving(ps) || e->joining) || e->pause_ms > 0 || ps->node->muted) {
         return;
     }
     if (lost && e->joining && !e->said_waits) {
@@ -164,8 +168,9 @@ bool rguard__enquiry_hear(struct rguard_peers *ps, uint64_t from, const struct r
         return false;
     }
     learn(ps, card);
+    rguard__moves_hear(ps, card);
     const char *address = rguard__conf_address(&card->members, ps->node->opt.id);
-    if (address != NULL && card->final) {
+    if (address != NULL && card->final && !card->moving) {
         is_listed(ps, address);
     }
     if (address != NULL || e->joining || e->removed || ps->node->member.cluster == 0 ||

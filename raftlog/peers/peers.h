@@ -82,8 +82,9 @@ struct rguard_founding
 
 struct rguard_card
 {
-    bool joins; /* a new node, the only one in @members, asks to be added */
-    bool final; /* of a leader, and no change is under way */
+    bool joins;  /* a new node, the only one in @members, asks to be added */
+    bool moving; /* its addresses may be old ones (moves.c) */
+    bool final;  /* of a leader, and no change is under way */
     uint64_t cluster, last_term, last_index;
     uint64_t echo; /* the answer repeats that of the question */
     struct raft_configuration members;
@@ -156,6 +157,12 @@ struct rguard_agreement
     unsigned n_heard;
 };
 
+struct rguard_moves
+{
+    struct raft_configuration list; /* empty: there is no file */
+    uint64_t done_by;               /* the cluster's log has them up to this entry; 0: not known */
+};
+
 struct rguard_peers
 {
     struct rguard_node *node;
@@ -170,6 +177,7 @@ struct rguard_peers
     uint64_t strangers;                 /* introductions that were refused */
     struct rguard_founding founding;
 
+    struct rguard_moves moves;
     struct rguard_enquiry enquiry;
     struct rguard_reached reached[RGUARD_CHANNEL_MAX_PEERS];
     unsigned n_reached;
@@ -252,6 +260,18 @@ enum rguard_beginning rguard__founding_tick(struct rguard_peers *ps);
 enum rguard_beginning rguard__founding_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type);
 void rguard__founding_stranger(struct rguard_peers *ps);
 void rguard__founding_shut_out(struct rguard_peers *ps, uint64_t peer);
+
+/* ---- moves.c --------------------------------------------------------------------------------- */
+
+int rguard__moves_load(struct rguard_peers *ps, char *errmsg, size_t cap);
+/* A list of new addresses is in force. */
+bool rguard__is_moving(const struct rguard_peers *ps);
+/* Where it has member @id; else @address. */
+const char *rguard__moved(const struct rguard_peers *ps, uint64_t id, const char *address);
+/* It differs from the log. */
+bool rguard__moves_due(const struct rguard_peers *ps);
+void rguard__moves_hear(struct rguard_peers *ps, const struct rguard_card *card);
+void rguard__moves_tick(struct rguard_peers *ps);
 
 /* ---- addresses.c ----------------------------------------------------------------------------- */
 

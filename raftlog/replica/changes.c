@@ -52,6 +52,19 @@ static void want(rguard_replica *rep, const struct rguard_change *change, rguard
     rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
 }
 
+/* A move to no address in particular is that of all members. */
+static void finish_moves(rguard_replica *rep)
+{
+    const struct rguard_change all = {
+        .kind = RGUARD_CHANGE_MOVE, .id = rep->node.opt.id, .address = ""};
+    struct rguard_plan plan;
+    if (rguard__moves_due(&rep->peers) && may_change(rep) && is_idle(rep) &&
+        rguard__plan_moves(rep, &plan) == 0) {
+        rguard__say(&rep->node, RGUARD_LOG_INFO, "putting the new addresses into the log");
+        want(rep, &all, NULL, NULL);
+    }
+}
+
 /* As soon as that leaves a majority alive. Any other change takes its place. */
 static void finish_replacement(rguard_replica *rep)
 {
@@ -72,6 +85,13 @@ static void finish_replacement(rguard_replica *rep)
     }
 }
 
+static void finish_what_is_owed(rguard_replica *rep)
+{
+    finish_replacement(rep);
+    rguard__moves_tick(&rep->peers); /* or its list would undo the next move */
+    finish_moves(rep);
+}
+
 /* ---- requests -------------------------------------------------------------------------------- */
 
 int rguard_members(rguard_replica *rep, rguard_member_cb each, void *user)
@@ -81,7 +101,7 @@ int rguard_members(rguard_replica *rep, rguard_member_cb each, void *user)
         const struct rguard_member m = rguard__member(rep, &members->servers[i]);
         each(user, &m);
     }
-    finish_replacement(rep);
+    finish_what_is_owed(rep);
     return is_idle(rep) && (rep->changes.owed == 0 || !rguard__leads(rep->raft)) ? 0 : RGUARD_EBUSY;
 }
 
@@ -96,7 +116,7 @@ int rguard_members_change(rguard_replica *rep, const struct rguard_change *chang
         int why = rep->node.muted || rep->node.closing ? RGUARD_ESTATE : RGUARD_ENOTLEADER;
         return rguard__fail(errmsg, errmsg_cap, why, "%s", rguard_strerror(why));
     }
-    finish_replacement(rep);
+    finish_what_is_owed(rep);
     if (!is_idle(rep)) {
         return rguard__fail(errmsg, errmsg_cap, RGUARD_EBUSY,
                             "another change is under way, or the leader has committed nothing yet");
@@ -157,7 +177,8 @@ static int append(rguard_replica *rep)
         (replaces && rep->peers.identity.barrier.busy)) {
         return 0; /* at a later tick */
     }
-    int rv = rguard__plan(rep, &c->change, &plan);
+    const bool moves_all = c->change.kind == RGUARD_CHANGE_MOVE && c->address[0] == '\0';
+    int rv = moves_all ? rguard__plan_moves(rep, &plan) : rguard__plan(rep, &c->change, &plan);
     if (rv != 0) {
         return rv;
     }
@@ -238,7 +259,7 @@ void rguard__changes_tick(rguard_replica *rep)
         c->committed_before = c->committed_lately;
         c->committed_lately = rguard__committed(rep->raft);
     }
-    finish_replacement(rep);
+    finish_what_is_owed(rep);
     rguard__changes_append(rep);
 }
 

@@ -59,6 +59,7 @@ void rguard__replica_free(rguard_replica *rep)
     }
     raft_configuration_close(&rep->libraft.base_conf);
     raft_configuration_close(&rep->peers.enquiry.newest.members);
+    raft_configuration_close(&rep->peers.moves.list);
     free(rep->peers.out.bytes);
     free(rep);
 }

@@ -186,3 +186,17 @@ int rguard__plan(rguard_replica *rep, const struct rguard_change *c, struct rgua
     int rv = c->kind == RGUARD_CHANGE_ADD ? add(rep, c, plan) : change_one(rep, c, plan);
     return rv != 0 ? rv : check_majority(rep, c->kind == RGUARD_CHANGE_MOVE ? c->id : 0, 0, plan);
 }
+
+int rguard__plan_moves(rguard_replica *rep, struct rguard_plan *plan)
+{
+    const struct raft_configuration *now = rguard__members(rep->raft);
+    int rv = now->n > RGUARD_MAX_MEMBERS ? RGUARD_ETOOBIG : 0;
+    plan->next = (struct raft_configuration){plan->servers, 0};
+    for (unsigned i = 0; i < now->n && rv == 0; i++) {
+        struct raft_server s = now->servers[i];
+        s.address = (char *)(uintptr_t)rguard__moved(&rep->peers, s.id, s.address);
+        rv = check_address(rep, s.address, plan);
+        plan->servers[plan->next.n++] = s;
+    }
+    return rv;
+}

@@ -94,6 +94,10 @@ int rguard__replica_open(const struct rguard_replica_options *given,
     if (rv != 0) {
         goto err_after_guard;
     }
+    rv = rguard__moves_load(&rep->peers, errmsg, errmsg_cap);
+    if (rv != 0) {
+        goto err_after_guard;
+    }
     rguard__identity_open(&rep->peers);
     rv = rguard__hook_violations(rep);
     if (rv != 0) {

@@ -177,6 +177,8 @@ struct rguard_plan
 
 struct rguard_member rguard__member(rguard_replica *rep, const struct raft_server *s);
 int rguard__plan(rguard_replica *rep, const struct rguard_change *c, struct rguard_plan *plan);
+/* Every member to where peers/moves.c has it. */
+int rguard__plan_moves(rguard_replica *rep, struct rguard_plan *plan);
 /* A new node asks to join. */
 void rguard__admit(rguard_replica *rep, uint64_t id, const char *address);
 /* Leadership is going to a named node: the log must not grow. */

@@ -35,12 +35,17 @@ static int bootstrap(rguard_replica *rep)
     return rv;
 }
 
+static const char *known_address(const rguard_replica *rep, uint64_t id)
+{
+    return rguard__moved(&rep->peers, id, rguard__conf_address(rguard__members(rep->raft), id));
+}
+
 /* The configuration in the log decides. A node that listens elsewhere would wait for ever to be
  * called; other differences are worth a line. */
 static int compare_addresses(rguard_replica *rep, char *errmsg, size_t cap)
 {
     const struct raft_configuration *conf = rguard__members(rep->raft);
-    const char *own = rguard__conf_address(conf, rep->node.opt.id);
+    const char *own = known_address(rep, rep->node.opt.id);
     if (rep->node.opt.join != NULL) {
         return 0; /* the cluster is asked, whose log may be ahead of this one */
     }
@@ -59,7 +64,7 @@ static int compare_addresses(rguard_replica *rep, char *errmsg, size_t cap)
                             rep->node.opt.address, rep->node.opt.dir, own);
     }
     for (size_t i = 0; i < rep->node.opt.n_peers; i++) {
-        const char *known = rguard__conf_address(conf, rep->node.opt.peers[i].id);
+        const char *known = known_address(rep, rep->node.opt.peers[i].id);
         if (known == NULL || strcmp(known, rep->node.opt.peers[i].address) != 0) {
             rguard__say(&rep->node, RGUARD_LOG_WARN,
                         "peer %llu is given as %s, but the cluster knows %s; that decides",

@@ -11,6 +11,10 @@
 
 #define RGUARD_MAX_ADDRESS 64u
 
+/* New addresses that the log does not have yet, as a configuration (peers/moves.c). */
+#define RGUARD_MOVES_FILE  "addresses"
+#define RGUARD_MOVES_BYTES (4 + RGUARD_MAX_MEMBERS * (16 + RGUARD_MAX_ADDRESS))
+
 #define RGUARD_FREE_LIST(head) \
     while ((head) != NULL) {   \
         void *first = (head);  \

@@ -1,8 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* rguard-recover: what a member has, when a majority of its cluster is gone for good; and a new cluster of it alone.
+ * Or new addresses, when all have changed.
  *
- * Invariant: nothing is written without --new-cluster and --accept-data-loss together. */
+ * Invariant: no entry is written without --new-cluster and --accept-data-loss together. */
 #include "raftlog/storage/storage.h"
+
+#include <raftguard/backup.h>
 
 #include <errno.h>
 #include <getopt.h>
@@ -17,6 +20,7 @@ enum { CODE_DONE = 0, CODE_FAILED = 1, CODE_UNCONFIRMED = 2, CODE_USAGE = 64 };
 static const char usage[] =
     "usage: rguard-recover DIR [--json]\n"
     "       rguard-recover DIR --new-cluster --accept-data-loss\n"
+    "       rguard-recover DIR --addresses 1=HOST:PORT,2=HOST:PORT,...\n"
     "\n"
     "For the day on which a majority of a cluster is gone and will not come back. Ask every member "
     "that is left:\n"
@@ -31,6 +35,8 @@ static const char usage[] =
     "  --accept-data-loss  writes that only the others had are lost, and writes that were never\n"
     "                      acknowledged may appear; without it --new-cluster says so and does "
     "nothing\n"
+    "  --addresses         for another day, on which all addresses change: give every directory\n"
+    "                      the same list of all members. The cluster stays, and nothing is lost\n"
     "      --json          prints JSON\n"
     "  -h, --help, --version\n"
     "\n"
@@ -39,6 +45,7 @@ static const char usage[] =
 struct args
 {
     const char *dir;
+    char *addresses;
     bool json, found, accept;
 };
 
@@ -115,9 +122,25 @@ static int found(const struct args *a, struct rguard_survivor *s)
         return complain(a->dir, rguard_strerror(rv), CODE_FAILED);
     }
     (void)printf("now cluster %016" PRIx64
-                 ", of this node alone. Start it; then add members with raft_add(), each with "
+                 ", of this node alone. Start it; then let the others join, each with "
                  "an empty directory. Never start the others on their old ones\n",
                  s->member.cluster);
+    return CODE_DONE;
+}
+
+static int readdress(const struct args *a)
+{
+    struct rguard_peer peers[RGUARD_MAX_MEMBERS];
+    char why[512];
+    size_t n = rguard__peers_parse(a->addresses, peers);
+    if (n == 0 || a->json || a->found) {
+        return complain("--addresses", "1 to 16 ID=HOST:PORT, and no other option", CODE_USAGE);
+    }
+    if (rguard_readdress(a->dir, peers, n, why, sizeof why) != 0) {
+        return complain(a->dir, why, CODE_FAILED);
+    }
+    (void)printf("%s has the new addresses; start the nodes when every directory has them\n",
+                 a->dir);
     return CODE_DONE;
 }
 
@@ -140,16 +163,20 @@ static int run(const struct args *a)
 /* -1: go on. */
 static int parse(int argc, char **argv, struct args *a)
 {
-    static const struct option longs[] = {
-        {"new-cluster", no_argument, NULL, 'n'}, {"accept-data-loss", no_argument, NULL, 'a'},
-        {"json", no_argument, NULL, 'j'},        {"help", no_argument, NULL, 'h'},
-        {"version", no_argument, NULL, 'v'},     {NULL, 0, NULL, 0}};
+    static const struct option longs[] = {{"new-cluster", no_argument, NULL, 'n'},
+                                          {"accept-data-loss", no_argument, NULL, 'a'},
+                                          {"json", no_argument, NULL, 'j'},
+                                          {"help", no_argument, NULL, 'h'},
+                                          {"version", no_argument, NULL, 'v'},
+                                          {"addresses", required_argument, NULL, 'A'},
+                                          {NULL, 0, NULL, 0}};
     int c;
     opterr = 0;
     while ((c = getopt_long(argc, argv, "h", longs, NULL)) != -1) {
         a->found = a->found || c == 'n';
         a->accept = a->accept || c == 'a';
         a->json = a->json || c == 'j';
+        a->addresses = c == 'A' ? optarg : a->addresses;
         if (c == 'h') {
             return fputs(usage, stdout) < 0 ? CODE_FAILED : CODE_DONE;
         }
@@ -158,8 +185,10 @@ static int parse(int argc, char **argv, struct args *a)
             return CODE_DONE;
         }
         if (c == '?') {
-            return complain(argv[optind - 1], "no such option (see rguard-recover --help)",
-                            CODE_USAGE);
+            return complain(
+                argv[optind - 1],
+                optopt == 'A' ? "needs a value" : "no such option (see rguard-recover --help)",
+                CODE_USAGE);
         }
     }
     if (optind + 1 != argc || argv[optind][0] == '\0') {
@@ -179,7 +208,7 @@ int main(int argc, char **argv)
 {
     struct args a = {.dir = NULL};
     int code = parse(argc, argv, &a);
-    code = code < 0 ? run(&a) : code;
+    code = code >= 0 ? code : a.addresses != NULL ? readdress(&a) : run(&a);
     if (fflush(stdout) != 0 || ferror(stdout)) {
         return complain("standard output", "could not be written", CODE_FAILED);
     }
