@@ -175,7 +175,7 @@ struct rguard_replica_options
     void (*removed)(void *user);
 
     /* Called with @log_user for each event: one JSON object, without a line end
-     * (docs/monitoring.md). NULL: none. */
+     * (docs/monitoring.md), valid during the call. It must not call the replica. NULL: none. */
     void (*event)(void *user, const char *json);
 };
 
@@ -408,6 +408,11 @@ struct rguard_replica_info
 
 /* Fills as much as @info->size says; -EINVAL when that is no size. */
 RGUARD_API int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *info);
+
+/* Writes the metrics of docs/monitoring.md as Prometheus text, with a NUL; 16 KiB are enough in this
+ * release. Returns the length that was needed, as snprintf() does; -EINVAL; RGUARD_ESTATE: closing.
+ * It lists the directory, and reads no file. */
+RGUARD_API int rguard_replica_metrics(rguard_replica *rep, char *buf, size_t cap);
 
 #ifdef __cplusplus
 }

@@ -41,7 +41,7 @@ struct rguard_frozen
 
 struct rguard_apply
 {
-    const struct rguard_node *node;
+    struct rguard_node *node;
     const struct raft *raft;
     struct rguard_engine engine;
     rguard_window *window; /* NULL when the engine keeps no arenas */

@@ -11,6 +11,7 @@ void rguard__last_words(struct rguard_node *node, const char *why)
     if (rguard__ladder_allows(rep->node.ladder, RGUARD_LADDER_GASPED)) {
         rguard__ladder_move(rep, RGUARD_LADDER_GASPED);
     }
+    rguard__monitor_end(rep, why);
     if (rep->node.seams.die != NULL) {
         rep->node.seams.die(rep->node.seams.user);
     }

@@ -38,6 +38,7 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
     if (rep->node.ladder == RGUARD_LADDER_POISONED) {
         return RAFT_SHUTDOWN;
     }
+    rguard__latency_applying(&rep->latency);
     RGUARD_FP_CONTEXT(RGUARD_FP_KEY_INDEX, index);
     RGUARD_FP_POINT("raftlog/apply", "before a committed command is applied");
     if (!apply_or_recover(rep, (struct rguard_command){term, index, *buf})) {

@@ -7,7 +7,7 @@
 #include <errno.h>
 #include <string.h>
 
-static int role_of(const rguard_replica *rep)
+int rguard__public_role(const rguard_replica *rep)
 {
     if (rep->node.muted ||
         (rguard__role(rep->raft) == RAFT_UNAVAILABLE && !rep->peers.founding.asking)) {
@@ -38,7 +38,7 @@ static uint64_t known_leader(const rguard_replica *rep)
                : leader;
 }
 
-static uint64_t standing(const rguard_replica *rep)
+uint64_t rguard__standing(const rguard_replica *rep)
 {
     return rep->peers.founding.asking       ? RGUARD_STANDING_ASKING
            : rep->peers.enquiry.removed     ? RGUARD_STANDING_REMOVED
@@ -56,7 +56,7 @@ int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
     uint64_t leader = known_leader(rep);
     struct rguard_replica_info info = {
         .size = size,
-        .role = role_of(rep),
+        .role = rguard__public_role(rep),
         .ladder = rep->node.ladder,
         .term = rguard__term(r),
         .last_index = rguard__log_last(r),
@@ -74,7 +74,7 @@ int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
         .send_dropped = rep->pending.send_dropped,
         .inflight_bytes = rep->requests.inflight_bytes,
         .cluster = rep->node.member.cluster,
-        .standing = standing(rep),
+        .standing = rguard__standing(rep),
         .strangers = rep->peers.strangers};
     if (rep->node.channel != NULL) {
         info.bad_frames = rep->node.net->bad_frames(rep->node.channel);

@@ -18,7 +18,7 @@
  *     GASPED        muted; the notice is out and the process is about to end
  *     POISONED      muted; one entry failed twice, the log is intact, nothing is applied any more
  *
- * Every move is stamped into the trace ring. */
+ * Every move is stamped into the trace ring, and is an event and a probe (monitor.c). */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
@@ -89,6 +89,7 @@ void rguard__ladder_move(rguard_replica *rep, uint32_t to)
     rep->node.ladder = to;
     rguard_trace(RGUARD_TRACE_LADDER, rguard__term(rep->raft), rguard__applied(rep->raft), from,
                  to);
+    rguard__monitor_ladder(rep, from, to);
     if (to == RGUARD_LADDER_CONTAINED) {
         rguard_trace(RGUARD_TRACE_CONTAINED, rguard__term(rep->raft), rguard__applied(rep->raft), 0,
                      0);

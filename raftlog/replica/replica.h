@@ -6,6 +6,7 @@
 
 #include "raftlog/apply/apply.h"
 #include "raftlog/peers/peers.h"
+#include "raftlog/replica/monitor.h"
 #include "raftlog/storage/storage.h"
 
 struct rguard_turn
@@ -107,6 +108,8 @@ struct rguard_replica
     struct rguard_recovery recovery;
     struct rguard_pending pending;
     struct rguard_closing close;
+    struct rguard_monitor monitor;
+    struct rguard_latency latency;
 };
 
 /* ---- options.c, open.c, start.c, close.c ----------------------------------------------------- */
@@ -203,6 +206,12 @@ int rguard__snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *req,
 void rguard__fsm_init(rguard_replica *rep);
 /* The engine's state for a snapshot; RAFT_BUSY: not now. */
 int rguard__take_state(rguard_replica *rep, bool sliced, struct raft_buffer *out);
+
+/* ---- info.c ---------------------------------------------------------------------------------- */
+
+/* An enum rguard_role, an enum rguard_standing. */
+int rguard__public_role(const rguard_replica *rep);
+uint64_t rguard__standing(const rguard_replica *rep);
 
 /* ---- ladder.c -------------------------------------------------------------------------------- */
 

@@ -22,6 +22,7 @@ struct rguard_propose_req
     rguard_propose_cb cb;
     void *user;
     size_t bytes;
+    uint64_t proposed_ns;
     struct rguard_propose_req *next;
 };
 
@@ -62,6 +63,9 @@ static void on_applied(struct raft_apply *apply, int status, void *result)
     rguard_propose_cb cb = req->cb;
     void *user = req->user;
     uint64_t index = apply->index;
+    if (status == 0) {
+        rguard__latency_acknowledged(&rep->latency, req->proposed_ns);
+    }
     rep->requests.inflight_bytes -= req->bytes;
     req->next = rep->requests.propose_free;
     rep->requests.propose_free = req;
@@ -116,6 +120,7 @@ static int propose_one(rguard_replica *rep, const struct rguard_proposal *p)
     rguard__envelope_write(buf.base, p->cmd, p->len);
     *req = (struct rguard_propose_req){.rep = rep, .cb = p->cb, .user = p->user, .bytes = bytes};
     req->apply.data = req;
+    req->proposed_ns = rguard__latency_proposed(&rep->latency);
     rguard__turn_begin(rep);
     rv = from_raft(rguard__libraft_propose(&rep->libraft, &req->apply, &buf, on_applied));
     rguard__turn_leave(rep);

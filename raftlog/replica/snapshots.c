@@ -37,6 +37,7 @@ static void put_over(struct put *p)
     rguard_replica *rep = p->rep;
     const struct rguard_followers all = followers(rep);
     rguard__put_end(&rep->storage, &p->file, &all);
+    rguard__monitor_snapshot(rep, &p->file);
     if (p->file.log_reset) {
         rguard__says_cut(&rep->peers, 0);
     }

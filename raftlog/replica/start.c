@@ -159,5 +159,6 @@ int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
         return rguard__fail(errmsg, errmsg_cap, rv, "connections: %s", rguard_strerror(rv));
     }
     rguard__founding_begin(&rep->peers);
+    rguard__monitor(rep);
     return 0;
 }

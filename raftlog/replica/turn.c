@@ -48,9 +48,11 @@ static void pass(rguard_replica *rep)
      * here. */
     rguard__round_settle(rep);
     run_wal(rep);
+    rguard__latency_settle(&rep->latency);
 
     /* Damage first: healing steps down, and everything below goes by the role. */
     rguard__heal(rep);
+    rguard__monitor(rep);
     follow_role(rep);
     rguard__libraft_settle(&rep->libraft, rguard__a_voter_learns(&rep->peers));
     rguard__identity_settle(&rep->peers);
@@ -65,6 +67,7 @@ static void pass(rguard_replica *rep)
 static void settle(rguard_replica *rep)
 {
     struct rguard_violation v;
+    rguard__latency_settle(&rep->latency);
     if (rguard__images_take(&rep->apply, &v) != 0) {
         rguard__suspect(rep, &v);
     }

@@ -78,6 +78,7 @@ static int open_mended(struct rguard_node *node, struct rguard_wal_options wal,
         return refused;
     }
     node->wal = opened;
+    node->mended = n;
     report->last_index = rguard_wal_last_index(opened);
     report->message[0] = '\0'; /* that is what was refused */
     rguard__say(

@@ -21,11 +21,14 @@ void rguard__say(const struct rguard_node *node, int level, const char *fmt, ...
     node->opt.log(node->opt.log_user, level, line);
 }
 
-void rguard__say_violation(const struct rguard_node *node, const struct rguard_violation *v)
+void rguard__say_violation(struct rguard_node *node, const struct rguard_violation *v)
 {
-    char text[512];
+    char text[512], json[RGUARD_EVENT_BYTES];
     rguard_violation_text(v, text, sizeof text);
     rguard__say(node, RGUARD_LOG_ERROR, "%s", text);
+    rguard_violation_json(v, json, sizeof json);
+    rguard__event(node, "violation", "\"violation\":%s", json);
+    node->violations[v->kind < RGUARD_KINDS ? v->kind : RGUARD_V_NONE]++;
 }
 
 int rguard__fail(char *errmsg, size_t cap, int rv, const char *fmt, ...)

@@ -41,6 +41,9 @@ struct rguard_seams
     size_t slice_bytes; /* of a snapshot (frozen.c); likewise */
 };
 
+#define RGUARD_ONE_MORE(name, value, text) +1
+enum { RGUARD_KINDS = 0 RGUARD_VIOLATION_KINDS(RGUARD_ONE_MORE) };
+
 /* Who this node is, what it runs on, and how it is. Every part reads it; the conductor changes
  * it. */
 struct rguard_node
@@ -60,13 +63,17 @@ struct rguard_node
     bool ended; /* libraft has been closed, or is about to be */
     bool dead;  /* the storage has failed: this turn is the last */
 
+    uint64_t violations[RGUARD_KINDS];
+    uint64_t mended; /* places of the log, when it was opened */
+
     /* The one way up from a part. It does not come back. */
     void (*last_words)(struct rguard_node *node, const char *why);
 };
 
 void rguard__say(const struct rguard_node *node, int level, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
-void rguard__say_violation(const struct rguard_node *node, const struct rguard_violation *v);
+/* In the log, as an event, and in the count of its kind. */
+void rguard__say_violation(struct rguard_node *node, const struct rguard_violation *v);
 /* Puts the text into @errmsg, which may be NULL, and returns @rv. */
 int rguard__fail(char *errmsg, size_t cap, int rv, const char *fmt, ...)
     __attribute__((format(printf, 4, 5)));
@@ -82,6 +89,25 @@ void rguard__tell(const struct rguard_node *node, uint64_t peer, uint16_t type, 
 bool rguard__is_learner(const struct rguard_node *node);
 /* The first entry that the log on disk has, or would have next. */
 uint64_t rguard__log_begins(const struct rguard_node *node);
+
+/* ---- text.c ---------------------------------------------------------------------------------- */
+
+#define RGUARD_EVENT_BYTES 8192u
+
+struct rguard_text
+{
+    char *buf;
+    size_t cap;
+    size_t len; /* that is needed, as snprintf() counts */
+};
+
+void rguard__text_add(struct rguard_text *t, const char *fmt, ...)
+    __attribute__((format(printf, 2, 3)));
+/* As a JSON string, whatever bytes @s has. */
+void rguard__text_quote(struct rguard_text *t, const char *s);
+/* For options.event. @fmt gives the object's own members; at RGUARD_EVENT_BYTES they are left out. */
+void rguard__event(const struct rguard_node *node, const char *name, const char *fmt, ...)
+    __attribute__((format(printf, 3, 4)));
 
 /* ---- bytes.c: every access to bytes of a file or a peer goes through these ------------------- */
 

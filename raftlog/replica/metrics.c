@@ -1,0 +1,271 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A replica in Prometheus's text format, version 0.0.4. docs/monitoring.md lists the names.
+ *
+ * Every counter is there from the start, so that its first step shows as an increase. What is not
+ * known has no sample. Labels hold numbers and our own words only: nothing needs escaping. */
+#include "raftlog/replica/replica.h"
+
+#include <dirent.h>
+#include <errno.h>
+#include <fnmatch.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <sys/stat.h>
+
+struct page
+{
+    struct rguard_text text;
+    const char *name; /* of the family that is being written */
+};
+
+struct roster
+{
+    struct rguard_member each[RGUARD_MAX_MEMBERS];
+    unsigned n;
+};
+
+/* ---- the format ------------------------------------------------------------------------------ */
+
+static void family(struct page *p, const char *type, const char *name, const char *help)
+{
+    p->name = name;
+    rguard__text_add(&p->text, "# HELP raftguard_%s %s\n# TYPE raftguard_%s %s\n", name, help, name,
+                     type);
+}
+
+static void sample(struct page *p, const char *suffix, uint64_t value)
+{
+    rguard__text_add(&p->text, "raftguard_%s%s %" PRIu64 "\n", p->name, suffix, value);
+}
+
+static void labelled(struct page *p, const char *label, const char *word, uint64_t value)
+{
+    rguard__text_add(&p->text, "raftguard_%s{%s=\"%s\"} %" PRIu64 "\n", p->name, label, word,
+                     value);
+}
+
+static void of_member(struct page *p, const struct rguard_member *m, uint64_t value)
+{
+    char id[24];
+    snprintf(id, sizeof id, "%" PRIu64, m->id);
+    labelled(p, "member", id, value);
+}
+
+static void gauge(struct page *p, const char *name, uint64_t value, const char *help)
+{
+    family(p, "gauge", name, help);
+    sample(p, "", value);
+}
+
+static void counter(struct page *p, const char *name, uint64_t value, const char *help)
+{
+    family(p, "counter", name, help);
+    sample(p, "", value);
+}
+
+/* Not by %g, which writes a comma in some locales. */
+static const char *seconds(char out[32], uint64_t us)
+{
+    int n = snprintf(out, 32, "%" PRIu64 ".%06" PRIu64, us / 1000000, us % 1000000);
+    while (out[n - 1] == '0') {
+        n--;
+    }
+    out[out[n - 1] == '.' ? n - 1 : n] = '\0';
+    return out;
+}
+
+static void duration(struct page *p, const char *suffix, uint64_t us)
+{
+    char s[32];
+    rguard__text_add(&p->text, "raftguard_%s%s %s\n", p->name, suffix, seconds(s, us));
+}
+
+static void histogram(struct page *p, const char *name, const struct rguard_histogram *h,
+                      const char *help)
+{
+    char s[32];
+    uint64_t count = 0;
+    family(p, "histogram", name, help);
+    for (unsigned i = 0; i <= RGUARD_BUCKETS; i++) {
+        count += h->counts[i];
+        rguard__text_add(&p->text, "raftguard_%s_bucket{le=\"%s\"} %" PRIu64 "\n", name,
+                         i < RGUARD_BUCKETS ? seconds(s, rguard__bucket_ns(i) / 1000) : "+Inf",
+                         count);
+    }
+    duration(p, "_sum", (uint64_t)(h->sum_ns / 1000));
+    sample(p, "_count", count);
+}
+
+/* ---- the metrics ----------------------------------------------------------------------------- */
+
+static void identity(struct page *p, const rguard_replica *rep,
+                     const struct rguard_replica_info *info)
+{
+    family(p, "gauge", "info", "Which node this is; always 1.");
+    rguard__text_add(&p->text,
+                     "raftguard_info{id=\"%" PRIu64 "\",cluster_id=\"%016" PRIx64
+                     "\",version=\"%s\"} 1\n",
+                     rep->node.opt.id, info->cluster, rguard_version());
+    family(p, "gauge", "role", "1 for the role that this node has.");
+    for (int role = RGUARD_ROLE_FOLLOWER; role <= RGUARD_ROLE_CONTAINED; role++) {
+        labelled(p, "role", rguard_role_name(role), role == info->role);
+    }
+    family(p, "gauge", "standing", "1 for its standing in the cluster.");
+    for (uint64_t s = 0; s <= RGUARD_STANDING_REMOVED; s++) {
+        labelled(p, "standing", rguard_standing_name(s), s == info->standing);
+    }
+}
+
+static void leadership(struct page *p, const rguard_replica *rep,
+                       const struct rguard_replica_info *info)
+{
+    gauge(p, "term", info->term, "The current term.");
+    gauge(p, "has_leader", info->leader_id != 0, "1 if a leader is known.");
+    counter(p, "leader_changes_total", rep->monitor.leader_changes, "Times a leader became known.");
+    family(p, "counter", "elections_total", "Elections that this node stood for.");
+    for (enum rguard_cause c = 0; c < RGUARD_CAUSES; c++) {
+        labelled(p, "cause", rguard__cause_name(c), rep->monitor.elections[c]);
+    }
+    family(p, "counter", "handovers_total", "Notices of handover.");
+    labelled(p, "notice", "sent", info->notices_sent);
+    labelled(p, "notice", "received", info->notices_received);
+}
+
+static void entries(struct page *p, const rguard_replica *rep,
+                    const struct rguard_replica_info *info)
+{
+    gauge(p, "last_index", info->last_index, "The last entry in the log.");
+    gauge(p, "commit_index", info->commit_index, "The last entry known to be committed.");
+    gauge(p, "applied_index", info->applied_index, "The last entry applied.");
+    gauge(p, "inflight_bytes", info->inflight_bytes, "Proposed and not yet answered.");
+    histogram(p, "commit_duration_seconds", &rep->latency.commit,
+              "From a proposal on this node to its commit.");
+    histogram(p, "apply_duration_seconds", &rep->latency.apply,
+              "From a command's commit until all that were committed with it are applied.");
+}
+
+static uint64_t size_of_files(DIR *dir, const char *pattern)
+{
+    uint64_t bytes = 0;
+    struct stat st;
+    rewinddir(dir);
+    for (const struct dirent *e; (e = readdir(dir)) != NULL;) {
+        if (fnmatch(pattern, e->d_name, 0) == 0 && fstatat(dirfd(dir), e->d_name, &st, 0) == 0) {
+            bytes += (uint64_t)st.st_size;
+        }
+    }
+    return bytes;
+}
+
+static void storage(struct page *p, const rguard_replica *rep)
+{
+    struct rguard_wal_stats wal = {.size = sizeof wal};
+    (void)rguard_wal_stats(rep->node.wal, &wal);
+    counter(p, "log_written_bytes_total", wal.bytes, "Written to the log, with padding.");
+    counter(p, "log_batches_total", wal.batches, "Durable writes to the log.");
+    gauge(p, "snapshot_index", rguard__snapshot_index(rep->raft), "The last entry in a snapshot.");
+    family(p, "counter", "snapshots_total", "Snapshots that were to be stored.");
+    for (enum rguard_outcome o = 0; o < RGUARD_OUTCOMES; o++) {
+        labelled(p, "outcome", rguard__outcome_name(o), rep->monitor.snapshots[o]);
+    }
+    DIR *dir = opendir(rep->node.opt.dir);
+    if (dir != NULL) {
+        gauge(p, "log_bytes", size_of_files(dir, "*.wal"), "Size of the log's segments.");
+        gauge(p, "snapshot_bytes", size_of_files(dir, "snapshot-*"), "Size of the snapshot files.");
+        closedir(dir);
+    }
+}
+
+static void recovery(struct page *p, const rguard_replica *rep,
+                     const struct rguard_replica_info *info)
+{
+    family(p, "gauge", "ladder", "1 for the state of recovery that this node is in.");
+    for (uint32_t state = 0; state <= RGUARD_LADDER_POISONED; state++) {
+        labelled(p, "state", rguard_ladder_state_name(state), state == info->ladder);
+    }
+    family(p, "counter", "violations_total", "Memory errors that the replica has dealt with.");
+    for (uint32_t kind = RGUARD_V_NONE + 1; kind < RGUARD_KINDS; kind++) {
+        labelled(p, "kind", rguard_violation_kind_name(kind), rep->node.violations[kind]);
+    }
+    family(p, "counter", "repairs_total", "Rollbacks, and places of the log mended at the start.");
+    labelled(p, "kind", "rewind", info->rewinds);
+    labelled(p, "kind", "reload", info->reloads);
+    labelled(p, "kind", "log", rep->node.mended);
+}
+
+static void scrub(struct page *p, const struct rguard_engine *engine)
+{
+    uint64_t age_ns = 0, bytes = 0;
+    for (size_t i = 0; i < engine->n_arenas; i++) {
+        struct rguard_arena_stats s = {.size = sizeof s};
+        (void)rguard_arena_stats(engine->arenas[i], &s);
+        age_ns = s.scrub_age_ns > age_ns ? s.scrub_age_ns : age_ns;
+        bytes += s.live_bytes;
+    }
+    gauge(p, "arena_bytes", bytes, "Allocated in the engine's arenas.");
+    if (engine->n_arenas > 0 && age_ns != UINT64_MAX) {
+        family(p, "gauge", "scrub_age_seconds", "Every page in use was checked within this time.");
+        duration(p, "", age_ns / 1000);
+    }
+}
+
+static void enrol(void *user, const struct rguard_member *member)
+{
+    struct roster *all = user;
+    if (all->n < RGUARD_MAX_MEMBERS) {
+        all->each[all->n++] = *member;
+    }
+}
+
+static void members(struct page *p, rguard_replica *rep)
+{
+    struct roster all = {.n = 0};
+    bool changing = rguard_members(rep, enrol, &all) == RGUARD_EBUSY;
+    gauge(p, "members_changing", changing, "1 while a change of members is under way.");
+    family(p, "gauge", "member_up", "1 if this node is in touch with the member.");
+    for (unsigned i = 0; i < all.n; i++) {
+        of_member(p, &all.each[i], all.each[i].alive);
+    }
+    family(p, "gauge", "member_voter", "1 for a voter, 0 for a standby.");
+    for (unsigned i = 0; i < all.n; i++) {
+        of_member(p, &all.each[i], all.each[i].votes);
+    }
+    if (!rguard__leads(rep->raft)) {
+        return;
+    }
+    family(p, "gauge", "member_lag_entries", "Committed, and not acknowledged by the member.");
+    for (unsigned i = 0; i < all.n; i++) {
+        of_member(p, &all.each[i], all.each[i].lag);
+    }
+}
+
+static void wire(struct page *p, const struct rguard_replica_info *info)
+{
+    gauge(p, "peers_connected", info->peers_connected, "Peers that this node can send to.");
+    counter(p, "bad_frames_total", info->bad_frames, "Frames that were refused.");
+    counter(p, "bad_envelopes_total", info->bad_envelopes, "Commands with a wrong checksum.");
+    counter(p, "dropped_messages_total", info->send_dropped, "Messages that could not be sent.");
+    counter(p, "strangers_total", info->strangers, "Refusals of nodes of other clusters.");
+}
+
+int rguard_replica_metrics(rguard_replica *rep, char *buf, size_t cap)
+{
+    struct page p = {.text = {buf, cap, 0}};
+    struct rguard_replica_info info = {.size = sizeof info};
+    if (buf == NULL && cap > 0) {
+        return -EINVAL;
+    }
+    if (rep->node.closing) {
+        return RGUARD_ESTATE;
+    }
+    (void)rguard_replica_info(rep, &info);
+    identity(&p, rep, &info);
+    leadership(&p, rep, &info);
+    entries(&p, rep, &info);
+    storage(&p, rep);
+    recovery(&p, rep, &info);
+    scrub(&p, &rep->apply.engine);
+    members(&p, rep);
+    wire(&p, &info);
+    return (int)p.text.len;
+}
