@@ -14,10 +14,10 @@ JOBS     ?= $(shell nproc 2>/dev/null || echo 2)
 # Debian packages: what something cannot do without, and what it can do more with. The build installs its
 # own, everything else installs its own when it is first asked for (has-*, below). Whatever has a header
 # that the library includes when it is there belongs to the build.
-NEEDED_build := gcc libc6-dev make libraft-dev libuv1-dev liburing-dev libsodium-dev
+NEEDED_build := gcc libc6-dev make libraft-dev libuv1-dev liburing-dev libsodium-dev libmicrohttpd-dev
 WANTED_build := libisal-dev systemtap-sdt-dev valgrind
 NEEDED_tests := libcmocka-dev
-WANTED_tests := git btrfs-progs clang-14 libclang-rt-14-dev lld-14 redis-tools python3 pkg-config
+WANTED_tests := git btrfs-progs clang-14 libclang-rt-14-dev lld-14 redis-tools curl python3 pkg-config
 NEEDED_chaos := redis-tools
 WANTED_bench := libfiu-dev fiu-utils
 NEEDED_cluster := python3 redis-tools
@@ -30,7 +30,7 @@ NEEDED_kernels := qemu-system-x86 busybox cpio kmod e2fsprogs xfsprogs btrfs-pro
 NEEDED_arm64 := gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-system-arm cpio kmod
 # Those for arm64 are not installed either, but unpacked into build/arm64/sysroot.
 SYSROOT_arm64 := libc6-dev libraft-dev libuv1-dev liburing-dev libsodium-dev libisal-dev systemtap-sdt-dev \
-    libcmocka-dev busybox e2fsprogs xfsprogs btrfs-progs dmsetup binutils
+    libmicrohttpd-dev libcmocka-dev busybox e2fsprogs xfsprogs btrfs-progs dmsetup binutils
 # For the examples in C++, Go and Rust. Nothing installs them by itself but CI: they are large.
 NEEDED_languages := g++ clang-14 golang-go rustc bindgen
 WANTED_languages := clang-tidy-14 rustfmt
@@ -241,7 +241,7 @@ $(B)/bin/rguard-recover $(B)/bin/rguard-backup: $(B)/bin/%: $(B)/obj/raftlog/too
 	$(call link,$<)
 $(B)/bin/rguard-kv: $(KV_SRC:%.c=$(B)/obj/%.o) $(B)/libraftguard.a
 	@mkdir -p $(@D)
-	$(call link,$(KV_SRC:%.c=$(B)/obj/%.o))
+	$(call link,$(KV_SRC:%.c=$(B)/obj/%.o),-lmicrohttpd)
 $(B)/bin/rguard-converge: $(CONV_SRC:%.c=$(B)/obj/%.o) $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	$(call link,$(CONV_SRC:%.c=$(B)/obj/%.o),-lm)
@@ -258,7 +258,7 @@ $(TESTLIB_OBJ) $(TESTS:$(B)/%=$(B)/obj/%.o): | $(BUILD)/has-tests
 KV_UNIT_OBJ := $(patsubst %.c,$(B)/obj/%.o,$(filter-out examples/kv/main.c,$(KV_SRC)))
 $(B)/tests/%: $(B)/obj/tests/%.o $(TESTLIB_OBJ) $(KV_UNIT_OBJ) $(B)/libraftguard.a
 	@mkdir -p $(@D)
-	$(call link,$< $(TESTLIB_OBJ) $(KV_UNIT_OBJ),-lcmocka -lm)
+	$(call link,$< $(TESTLIB_OBJ) $(KV_UNIT_OBJ),-lcmocka -lmicrohttpd -lm)
 # So are the pure parts of the harness.
 CONV_UNIT_OBJ := $(patsubst %.c,$(B)/obj/%.o,$(filter-out \
     $(addprefix tests/converge/,main.c run.c cluster.c evidence.c),$(CONV_SRC)))
@@ -428,7 +428,10 @@ format: $(BUILD)/has-lint
 # Two variants, so that neither kind of build is ever taken for the other.
 RELEASE  := $(if $(filter 1,$(FAILPOINTS)),release-failpoints,release)
 R        := $(BUILD)/$(RELEASE)
-INSTALLED := rguard-wal rguard-fp rguard-doctor rguard-recover rguard-backup
+INSTALLED := rguard-kv rguard-wal rguard-fp rguard-doctor rguard-recover rguard-backup
+UNIT     := $(DESTDIR)$(PREFIX)/lib/systemd/system/rguard-kv@.service
+SYSUSERS := $(DESTDIR)$(PREFIX)/lib/sysusers.d/raftguard.conf
+SHARE    := $(DESTDIR)$(PREFIX)/share/raftguard
 install:
 	@rm -f $(R)/raftguard.pc
 	@$(MAKE) --no-print-directory VARIANT=$(RELEASE) lib $(addprefix $(R)/bin/,$(INSTALLED))
@@ -439,8 +442,14 @@ install:
 	install -m 644 $(R)/raftguard.pc $(DESTDIR)$(LIBDIR)/pkgconfig/
 	install -m 644 $(filter-out $(addprefix %/,$(PRIVATE)),$(HEADERS)) $(DESTDIR)$(PREFIX)/include/raftguard/
 	install -m 755 $(addprefix $(R)/bin/,$(INSTALLED)) $(DESTDIR)$(PREFIX)/bin/
+	install -D -m 644 deploy/rguard-kv@.service $(UNIT)
+	sed -i 's|/usr/local|$(PREFIX)|' $(UNIT)
+	install -D -m 644 deploy/sysusers.conf $(SYSUSERS)
+	install -D -m 644 -t $(SHARE) $(addprefix deploy/,alerts.yml dashboard.json node.conf recovery.bt)
 
 uninstall:
+	rm -f $(UNIT) $(SYSUSERS)
+	rm -rf $(SHARE)
 	rm -f $(DESTDIR)$(LIBDIR)/libraftguard.a $(DESTDIR)$(LIBDIR)/librguard-foreign.so $(DESTDIR)$(LIBDIR)/libraftguard.so.0 $(DESTDIR)$(LIBDIR)/libraftguard.so
 	rm -f $(DESTDIR)$(LIBDIR)/pkgconfig/raftguard.pc
 	rm -rf $(DESTDIR)$(PREFIX)/include/raftguard

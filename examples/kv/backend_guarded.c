@@ -5,6 +5,7 @@
 
 #include "backend.h"
 #include "log.h"
+#include "monitor.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -54,6 +55,7 @@ static void on_timer_closed(uv_handle_t *timer)
 
 static void guarded_close(struct kv_backend *b, void (*cb)(void *user), void *user)
 {
+    kv_http_show(NULL);
     b->closed = cb;
     b->user = user;
     uv_close((uv_handle_t *)&b->scrub, on_timer_closed);
@@ -133,32 +135,34 @@ static struct rguard_engine engine_of(const struct kv_backend_options *o)
 static struct rguard_replica_options options_of(const struct kv_backend_options *o,
                                                 struct kv_backend *b)
 {
-    const struct rguard_replica_options options = {.size = sizeof options,
-                                                   .raft = &b->raft,
-                                                   .loop = o->loop,
-                                                   .dir = o->dir,
-                                                   .id = o->id,
-                                                   .address = o->address,
-                                                   .announce = o->announce,
-                                                   .peers = o->peers,
-                                                   .n_peers = o->n_peers,
-                                                   .engine = &b->engine,
-                                                   .election_ms = o->election_ms,
-                                                   .heartbeat_ms = o->heartbeat_ms,
-                                                   .snapshot_threshold = o->snapshot_threshold,
-                                                   .digest_every = o->digest_every,
-                                                   .image_every = o->image_every,
-                                                   .policy = RGUARD_POLICY_REWIND,
-                                                   .no_notice = o->no_notice,
-                                                   .bind = o->bind,
-                                                   .join = o->join,
-                                                   .key_file = o->key_file,
-                                                   .cert_file = o->cert,
-                                                   .cert_key_file = o->cert_key,
-                                                   .ca_file = o->ca,
-                                                   .removed = o->removed,
-                                                   .log_user = o->user,
-                                                   .log = to_log};
+    const struct rguard_replica_options options = {
+        .size = sizeof options,
+        .raft = &b->raft,
+        .loop = o->loop,
+        .dir = o->dir,
+        .id = o->id,
+        .address = o->address,
+        .announce = o->announce,
+        .peers = o->peers,
+        .n_peers = o->n_peers,
+        .engine = &b->engine,
+        .election_ms = o->election_ms,
+        .heartbeat_ms = o->heartbeat_ms,
+        .snapshot_threshold = o->snapshot_threshold,
+        .digest_every = o->digest_every,
+        .image_every = o->image_every,
+        .policy = RGUARD_POLICY_REWIND,
+        .no_notice = o->no_notice,
+        .bind = o->bind,
+        .join = o->join,
+        .key_file = o->key_file,
+        .cert_file = o->cert,
+        .cert_key_file = o->cert_key,
+        .ca_file = o->ca,
+        .removed = o->removed,
+        .log_user = o->user,
+        .event = kv_events_wanted() ? kv_events_write : NULL,
+        .log = to_log};
     return options;
 }
 
@@ -203,6 +207,7 @@ static int guarded_open(const struct kv_backend_options *o, struct kv_backend **
         }
         return rc;
     }
+    kv_http_show(b->replica);
     *out = b;
     return uv_timer_start(&b->scrub, on_scrub, SCRUB_MS, SCRUB_MS);
 }

@@ -10,6 +10,7 @@
 
 #include "backend.h"
 #include "log.h"
+#include "monitor.h"
 #include "options.h"
 #include "server.h"
 
@@ -155,6 +156,8 @@ static void end(void *user)
     struct program *p = user;
     if (!p->ending) {
         p->ending = true;
+        kv_systemd_stopping();
+        kv_http_close();
         kv_server_stop(p->server);
         p->ops->close(p->backend, on_backend_closed, p);
     }
@@ -231,12 +234,29 @@ static int open_all(struct program *p, const struct kv_settings *set, char *errm
     return 0;
 }
 
+static int open_monitor(struct program *p, const struct kv_settings *set, char *errmsg, size_t cap)
+{
+    int rc = set->events != NULL ? kv_events_open(set->events) : 0;
+    if (rc != 0) {
+        snprintf(errmsg, cap, "--events %s: %s", set->events, rguard_strerror(rc));
+        return -1;
+    }
+    const char *wrong = set->metrics[0] != '\0' ? kv_http_open(&p->loop, set->metrics) : NULL;
+    if (wrong != NULL) {
+        snprintf(errmsg, cap, "--metrics %s: %s", set->metrics, wrong);
+        return -1;
+    }
+    return 0;
+}
+
 static int run(struct program *p, const struct kv_settings *set)
 {
     char errmsg[512] = "unknown";
     p->ops = set->bare ? &kv_backend_bare : &kv_backend_guarded;
     uv_loop_init(&p->loop);
-    if (open_all(p, set, errmsg, sizeof errmsg) != 0) {
+    if (open_monitor(p, set, errmsg, sizeof errmsg) != 0 ||
+        open_all(p, set, errmsg, sizeof errmsg) != 0) {
+        kv_http_close();
         fprintf(stderr, "rguard-kv: %s\n", errmsg);
         p->code = EXIT_FAILURE;
     } else {
@@ -249,6 +269,7 @@ static int run(struct program *p, const struct kv_settings *set)
         uv_prepare_start(&p->turn, on_turn);
         kv_log(RGUARD_LOG_INFO, "%s node, RESP on %s, raft on %s, data in %s", p->ops->name,
                set->listen, set->address, set->dir);
+        kv_systemd_ready(&p->loop);
     }
     uv_run(&p->loop, UV_RUN_DEFAULT);
     log_violations(p);

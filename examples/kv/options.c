@@ -48,6 +48,8 @@ static const char usage[] =
     "without\n"
     "                        trap, windows and checks. A baseline to measure against, not for "
     "data\n"
+    "  --metrics HOST:PORT   HTTP without a password: /metrics, /health, /ready\n"
+    "  --events FILE         appends a JSON line for each election, violation, snapshot, ...\n"
     "  --trace FILE          records events into a ring of 16 MiB, see rguard-converge\n"
     "  -h, --help, --version\n"
     "\n"
@@ -69,6 +71,8 @@ static const struct option options[] = {{"id", required_argument, NULL, LONG('i'
                                         {"handover", required_argument, NULL, LONG('o')},
                                         {"guards", required_argument, NULL, LONG('G')},
                                         {"raft", required_argument, NULL, LONG('r')},
+                                        {"metrics", required_argument, NULL, LONG('M')},
+                                        {"events", required_argument, NULL, LONG('V')},
                                         {"trace", required_argument, NULL, LONG('t')},
                                         {"announce", required_argument, NULL, LONG('A')},
                                         {"address", required_argument, NULL, LONG('a')},
@@ -189,6 +193,9 @@ static int check_settings(struct kv_settings *set)
     if (strcmp(set->address, set->listen) == 0) {
         return kv_complain(EXIT_USAGE, "--listen", "RESP and raft need different ports");
     }
+    if (set->bare && (set->metrics[0] != '\0' || set->events != NULL)) {
+        return kv_complain(EXIT_USAGE, "--raft bare", "has no --metrics or --events");
+    }
     if (set->heartbeat_ms * 2 > set->election_ms) {
         return kv_complain(EXIT_USAGE, "--heartbeat", "must be at most half of --election");
     }
@@ -269,6 +276,10 @@ static const char *take_option(struct kv_settings *set, int c, const char *arg)
         case 'r':
             set->bare = strcmp(arg, "bare") == 0;
             return set->bare || strcmp(arg, "guarded") == 0 ? NULL : "guarded or bare";
+        case 'M':
+            return take_address(arg, set->metrics);
+        case 'V':
+            return take_path(arg, &set->events);
         case 't':
             set->trace = arg;
             return NULL;

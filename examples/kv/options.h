@@ -18,6 +18,8 @@ struct kv_settings
     uint64_t id;
     char listen[KV_ADDRESS_CAP], peer_address[RGUARD_MAX_MEMBERS][KV_ADDRESS_CAP];
     char address[KV_ADDRESS_CAP], bind[KV_ADDRESS_CAP], join[KV_ADDRESS_CAP];
+    char metrics[KV_ADDRESS_CAP];
+    const char *events;
     struct rguard_peer peers[RGUARD_MAX_MEMBERS];
     size_t n_peers;
     const char *dir, *trace;

@@ -1,0 +1,255 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* /metrics, /health and /ready. libmicrohttpd speaks HTTP, on the node's own loop: an answer proves
+ * that the loop runs.
+ *
+ * What clients can cost is bounded. Time: one is accepted every ACCEPT_MS, for one request. Memory:
+ * there are SEATS of them, with CLIENT_BYTES and one page each. A newcomer takes the seat that was
+ * given longest ago, so slow clients cannot keep a supervisor out. */
+
+#include "address.h"
+#include "monitor.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <microhttpd.h>
+#include <raftguard/testing.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define SEATS        32u
+#define BACKLOG      128
+#define ACCEPT_MS    4u
+#define IDLE_SECONDS 5u
+#define CLIENT_BYTES ((size_t)16 << 10)
+#define PAGE_BYTES   (32u << 10)
+
+static struct
+{
+    struct MHD_Daemon *daemon;
+    rguard_replica *replica;
+    uv_tcp_t listener;
+    uv_timer_t accept, due;
+    uv_poll_t poll;
+    struct MHD_Connection *seats[SEATS];
+    unsigned next_seat;
+} http;
+
+/* ---- pages ----------------------------------------------------------------------------------- */
+
+static enum MHD_Result reply(struct MHD_Connection *c, unsigned status, const char *text)
+{
+    struct MHD_Response *r =
+        MHD_create_response_from_buffer(strlen(text), (void *)text, MHD_RESPMEM_MUST_COPY);
+    if (r == NULL) {
+        return MHD_NO;
+    }
+    MHD_add_response_header(r, "Content-Type", "text/plain; version=0.0.4; charset=utf-8");
+    MHD_add_response_header(r, "Allow", "GET, HEAD");
+    MHD_add_response_header(r, "Connection", "close");
+    enum MHD_Result queued = MHD_queue_response(c, status, r);
+    MHD_destroy_response(r);
+    return queued;
+}
+
+static enum MHD_Result metrics(struct MHD_Connection *c)
+{
+    static char page[PAGE_BYTES];
+    size_t at =
+        (size_t)snprintf(page, sizeof page,
+                         "# HELP raftguard_dropped_events_total Events that could not be written.\n"
+                         "# TYPE raftguard_dropped_events_total counter\n"
+                         "raftguard_dropped_events_total %" PRIu64 "\n",
+                         kv_events_dropped());
+    int n = rguard_replica_metrics(http.replica, page + at, sizeof page - at);
+    if (n < 0 || at + (size_t)n >= sizeof page) {
+        return reply(c, MHD_HTTP_INTERNAL_SERVER_ERROR, "no metrics\n");
+    }
+    return reply(c, MHD_HTTP_OK, page);
+}
+
+/* @objection NULL: there is none. */
+static enum MHD_Result verdict(struct MHD_Connection *c, const char *objection)
+{
+    char line[64];
+    snprintf(line, sizeof line, "%s\n", objection != NULL ? objection : "ok");
+    return reply(c, objection != NULL ? MHD_HTTP_SERVICE_UNAVAILABLE : MHD_HTTP_OK, line);
+}
+
+static const char *why_not_ready(const struct rguard_replica_info *info)
+{
+    if (info->ladder != RGUARD_LADDER_SERVING) {
+        return rguard_ladder_state_name(info->ladder);
+    }
+    if (info->standing != RGUARD_STANDING_MEMBER) {
+        return rguard_standing_name(info->standing);
+    }
+    return info->leader_id == 0 ? "no leader" : NULL;
+}
+
+static enum MHD_Result on_request(void *user, struct MHD_Connection *c, const char *path,
+                                  const char *method, const char *version, const char *body,
+                                  size_t *body_len, void **state)
+{
+    struct rguard_replica_info info = {.size = sizeof info};
+    (void)user, (void)version, (void)body, (void)body_len, (void)state;
+    if (strcmp(method, "GET") != 0 && strcmp(method, "HEAD") != 0) {
+        return reply(c, MHD_HTTP_METHOD_NOT_ALLOWED, "GET or HEAD\n");
+    }
+    if (http.replica == NULL) {
+        return verdict(c, "not running");
+    }
+    if (strcmp(path, "/metrics") == 0) {
+        return metrics(c);
+    }
+    (void)rguard_replica_info(http.replica, &info);
+    if (strcmp(path, "/health") == 0) {
+        return verdict(c, info.ladder == RGUARD_LADDER_POISONED ? "poisoned" : NULL);
+    }
+    if (strcmp(path, "/ready") == 0) {
+        return verdict(c, why_not_ready(&info));
+    }
+    return reply(c, MHD_HTTP_NOT_FOUND, "/metrics, /health or /ready\n");
+}
+
+/* ---- clients --------------------------------------------------------------------------------- */
+
+static void serve(uv_timer_t *due)
+{
+    MHD_UNSIGNED_LONG_LONG ms;
+    MHD_run(http.daemon);
+    if (MHD_get_timeout(http.daemon, &ms) == MHD_YES) {
+        uv_timer_start(due, serve, ms + 1, 0); /* with 0 libuv would run nothing else */
+    }
+}
+
+static void on_readable(uv_poll_t *poll, int status, int events)
+{
+    (void)poll, (void)status, (void)events;
+    serve(&http.due);
+}
+
+static void on_client(void *user, struct MHD_Connection *c, void **state,
+                      enum MHD_ConnectionNotificationCode what)
+{
+    struct MHD_Connection **seat = *state;
+    (void)user;
+    if (what == MHD_CONNECTION_NOTIFY_CLOSED) {
+        *seat = *seat == c ? NULL : *seat;
+        return;
+    }
+    *state = seat = &http.seats[http.next_seat++ % SEATS];
+    if (*seat != NULL && !RGUARD_TEST_OFF("http_seats")) {
+        shutdown(MHD_get_connection_info(*seat, MHD_CONNECTION_INFO_CONNECTION_FD)->connect_fd,
+                 SHUT_RDWR);
+    }
+    *seat = c;
+}
+
+static void free_handle(uv_handle_t *handle)
+{
+    free(handle);
+}
+
+static void hand_to_daemon(const uv_tcp_t *tcp)
+{
+    struct sockaddr_storage from;
+    int fd, len = sizeof from;
+    if (uv_tcp_getpeername(tcp, (struct sockaddr *)&from, &len) != 0 ||
+        uv_fileno((const uv_handle_t *)tcp, &fd) != 0) {
+        return;
+    }
+    int copy = fcntl(fd, F_DUPFD_CLOEXEC, 0);
+    if (copy >= 0) {
+        MHD_add_connection(http.daemon, copy, (struct sockaddr *)&from, (socklen_t)len);
+    }
+}
+
+static void accept_one(uv_timer_t *timer)
+{
+    uv_tcp_t *tcp = malloc(sizeof *tcp);
+    if (tcp == NULL) {
+        return; /* the timer repeats */
+    }
+    uv_timer_stop(timer);
+    uv_tcp_init(timer->loop, tcp);
+    if (uv_accept((uv_stream_t *)&http.listener, (uv_stream_t *)tcp) == 0) {
+        hand_to_daemon(tcp);
+    }
+    uv_close((uv_handle_t *)tcp, free_handle);
+    serve(&http.due);
+}
+
+/* libuv offers no other connection until this one is accepted. */
+static void on_connection(uv_stream_t *listener, int status)
+{
+    (void)listener;
+    if (status == 0) {
+        uv_timer_start(&http.accept, accept_one, ACCEPT_MS, ACCEPT_MS);
+    }
+}
+
+/* ---- life ------------------------------------------------------------------------------------ */
+
+static int listen_at(uv_loop_t *loop, const struct sockaddr *address)
+{
+    struct MHD_Daemon *daemon = MHD_start_daemon(
+        MHD_USE_EPOLL | MHD_USE_NO_LISTEN_SOCKET, 0, NULL, NULL, on_request, NULL,
+        MHD_OPTION_CONNECTION_LIMIT, 2 * SEATS, /* with those that are leaving */
+        MHD_OPTION_CONNECTION_MEMORY_LIMIT, CLIENT_BYTES, MHD_OPTION_CONNECTION_TIMEOUT,
+        IDLE_SECONDS, MHD_OPTION_NOTIFY_CONNECTION, on_client, NULL, MHD_OPTION_END);
+    if (daemon == NULL) {
+        return -ENOMEM;
+    }
+    int fd = MHD_get_daemon_info(daemon, MHD_DAEMON_INFO_EPOLL_FD)->epoll_fd;
+    int rc = uv_poll_init(loop, &http.poll, fd);
+    if (rc != 0) {
+        MHD_stop_daemon(daemon);
+        return rc;
+    }
+    http.daemon = daemon;
+    uv_poll_start(&http.poll, UV_READABLE, on_readable);
+    uv_timer_init(loop, &http.accept);
+    uv_timer_init(loop, &http.due);
+    uv_tcp_init(loop, &http.listener);
+    rc = uv_tcp_bind(&http.listener, address, 0);
+    if (rc == 0) {
+        rc = uv_listen((uv_stream_t *)&http.listener, BACKLOG, on_connection);
+    }
+    if (rc != 0) {
+        kv_http_close();
+    }
+    return rc;
+}
+
+const char *kv_http_open(uv_loop_t *loop, const char *address)
+{
+    struct addrinfo *found;
+    const char *wrong = kv_address_resolve(address, &found);
+    if (wrong != NULL) {
+        return wrong;
+    }
+    int rc = listen_at(loop, found->ai_addr);
+    freeaddrinfo(found);
+    return rc != 0 ? uv_strerror(rc) : NULL;
+}
+
+void kv_http_show(rguard_replica *replica)
+{
+    http.replica = replica;
+}
+
+void kv_http_close(void)
+{
+    if (http.daemon == NULL) {
+        return;
+    }
+    uv_close((uv_handle_t *)&http.listener, NULL);
+    uv_close((uv_handle_t *)&http.accept, NULL);
+    uv_close((uv_handle_t *)&http.due, NULL);
+    uv_close((uv_handle_t *)&http.poll, NULL);
+    MHD_stop_daemon(http.daemon);
+    http.daemon = NULL;
+}
