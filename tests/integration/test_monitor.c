@@ -1,0 +1,79 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Metrics and events: the library's text here, running nodes in monitor.py. */
+#include <errno.h>
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <cmocka.h>
+
+#include "cluster.h"
+#include "shell.h"
+
+static void keep(void *user, const char *json)
+{
+    (void)user;
+    snprintf(sh_output, sizeof sh_output, "%s", json);
+}
+
+static void test_an_event_is_json_whatever_its_text(void **state)
+{
+    static rguard_replica rep = {.node.opt.event = keep};
+    static char endless[2 * RGUARD_EVENT_BYTES];
+    (void)state;
+    rguard__monitor_end(&rep, "a\"\\\n\xff");
+    sh_printed("\"reason\":\"a\\u0022\\u005c\\u000a\\u00ff\"}");
+    rguard__monitor_end(&rep, memset(endless, 'x', sizeof endless - 1));
+    sh_printed("\"fatal\",\"truncated\":true}");
+    switch_off("escape");
+    rguard__monitor_end(&rep, "\n");
+    switch_on();
+    sh_printed("\n");
+}
+
+static void test_metrics_are_cut_as_by_snprintf(void **state)
+{
+    static struct cluster c;
+    char small[7];
+    (void)state;
+    cluster_init(&c, 1);
+    cluster_up(&c, 0);
+    assert_in_range(rguard_replica_metrics(c.nodes[0].rep, NULL, 0), 1000, 12000);
+    assert_in_range(rguard_replica_metrics(c.nodes[0].rep, small, sizeof small), 1000, 12000);
+    assert_string_equal(small, "# HELP");
+    assert_int_equal(rguard_replica_metrics(c.nodes[0].rep, NULL, 1), -EINVAL);
+    cluster_destroy(&c);
+}
+
+static void test_the_probe_is_in_the_program(void **state)
+{
+    (void)state;
+#if __has_include(<sys/sdt.h>)
+    sh_exited(sh_run("readelf -n %s/rguard-kv", sh_testing_bin()), 0);
+    sh_printed("Name: ladder");
+#else
+    skip();
+#endif
+}
+
+static void test_nodes_from_outside(void **state)
+{
+    (void)state;
+    if (sh_run("command -v python3") != 0) {
+        print_message("needs python3\n");
+        skip();
+    }
+    sh_exited(sh_run("python3 tests/integration/monitor.py"), 0);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_an_event_is_json_whatever_its_text),
+        cmocka_unit_test(test_metrics_are_cut_as_by_snprintf),
+        cmocka_unit_test(test_the_probe_is_in_the_program),
+        cmocka_unit_test(test_nodes_from_outside),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
