@@ -16,6 +16,8 @@
 
 #define RGUARD_CHANNEL_MAX_PEERS 16
 #define RGUARD_ENQUIRY_BYTES     8192u /* at most, and so has its answer */
+#define RGUARD_NOTICE_HEAD       40u   /* the bytes of a notice that its code is about */
+#define RGUARD_NOTICE_CODE       40u
 
 /* Timers are numbered, one-shot and restartable; each has one meaning. */
 enum rguard_timer {
@@ -33,6 +35,9 @@ struct rguard_channel_events
     /* @body is valid during the call. */
     void (*frame)(void *user, uint64_t peer, uint16_t type, const uint8_t *body, size_t len);
     void (*notice)(void *user, const uint8_t *bytes, size_t len);
+    /* What notice_fd() and notice_code() have given holds no longer. Also from within peer() and
+     * forget(). May be NULL. */
+    void (*notice_stale)(void *user);
     /* A node that is no peer wants to talk; it is refused. May be NULL. */
     void (*stranger)(void *user, uint64_t id);
     /* A connection in the sending direction came up or went down. */
@@ -58,7 +63,7 @@ struct rguard_channel_ops
     int (*peer)(struct rguard_channel *c, uint64_t id, const char *address);
     /* @id is a peer no more: its connections end, without a link event, and its place is free. */
     void (*forget)(struct rguard_channel *c, uint64_t id);
-    /* Would peer() take @address? 0, -EINVAL, RGUARD_EREFUSED. */
+    /* Would peer() take @address? 0, -EINVAL, RGUARD_EREFUSED. A name is not looked up. */
     int (*check)(struct rguard_channel *c, const char *address);
     /* One question to whoever listens at @address, on a connection of its own that is authenticated
      * like any other. There may be no answer. While one to that address is open, the next is
@@ -79,6 +84,17 @@ struct rguard_channel_ops
     uint64_t (*bad_frames)(struct rguard_channel *c);
     /* A connected datagram descriptor for send(2) from a signal handler, -1 when there is none. */
     int (*notice_fd)(struct rguard_channel *c, uint64_t peer);
+    /* The next three are NULL in a channel that knows no TLS.
+     * The @code with which @peer takes one notice that begins with @head. Returns its length: 0 in
+     * plain text. */
+    size_t (*notice_code)(struct rguard_channel *c, uint64_t peer, const uint8_t *head,
+                          uint8_t *code);
+    /* Is it from that boot of @peer, whose connection may have ended since? True only once for a
+     * @code (NULL: it has none). */
+    bool (*notice_is_from)(struct rguard_channel *c, uint64_t peer, uint64_t nonce,
+                           const uint8_t *head, const uint8_t *code);
+    /* See rguard_replica_reload_keys(). */
+    int (*reload_keys)(struct rguard_channel *c, char *errmsg, size_t cap);
     void (*arm)(struct rguard_channel *c, enum rguard_timer which, uint64_t ms);
     void (*disarm)(struct rguard_channel *c, enum rguard_timer which);
     uint64_t (*now_ms)(struct rguard_channel *c);
@@ -97,21 +113,32 @@ struct rguard_channel
     const struct rguard_channel_ops *ops;
 };
 
+/* Either @key, or the other three, or none. */
+struct rguard_tls_files
+{
+    const char *key, *cert, *cert_key, *ca;
+};
+
 struct rguard_channel_config
 {
     uint64_t id;          /* own */
     uint64_t nonce;       /* of this boot */
-    const char *address;  /* own "a.b.c.d:port" */
+    const char *address;  /* own "host:port" */
     const char *announce; /* NULL or what peers are told */
     size_t max_frame;     /* largest body accepted or sent, snapshots excepted */
     size_t max_snapshot;
     struct rguard_channel_events events;
+    const char *bind; /* NULL: address */
+    struct rguard_tls_files tls;
+    unsigned timeout_ms;   /* for a handshake, and for a path that is dead; 0 = 5000 */
+    unsigned max_retry_ms; /* longest pause between two calls to a peer */
+    char *errmsg;          /* NULL, or for the reason why it cannot be opened */
+    size_t errmsg_cap;
 };
 
 struct uv_loop_s;
 
-/* Binds TCP and UDP; RGUARD_EREFUSED when the address is not a loopback one (frames carry no MAC
- * without a cluster key), -EADDRINUSE, -EINVAL. */
+/* Reads the keys, and binds TCP and UDP. RGUARD_EREFUSED: no keys, and not a loopback address. */
 int rguard__channel_uv(struct uv_loop_s *loop, const struct rguard_channel_config *config,
                        struct rguard_channel **out);
 

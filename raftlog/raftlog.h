@@ -96,7 +96,7 @@ struct rguard_peer
 {
     /* > 0 */
     uint64_t id;
-    /* "host:port", numeric IPv4 */
+    /* "host:port": a name, an IPv4 address, or an IPv6 address in brackets. */
     const char *address;
 };
 
@@ -195,6 +195,17 @@ RGUARD_API int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t er
 /* Closes cleanly (a leader hands over by notice first); @cb runs from the loop when all handles are
  * closed and the struct raft and the replica are gone. Valid in any state after open. */
 RGUARD_API void rguard_replica_close(rguard_replica *rep, void (*cb)(void *user), void *user);
+
+/* ---- keys (docs/security.md) ----------------------------------------------------------------- */
+
+/* Makes a file of mode 0600 with a new cluster key, for options.key_file. -EEXIST: nothing is ever
+ * overwritten. From any thread. */
+RGUARD_API int rguard_keygen(const char *path, char *errmsg, size_t errmsg_cap);
+
+/* Reads the files of keys or certificates again; without any it does nothing. Connections that
+ * rest on a key or an authority that is gone end; the others stay. After an error all is as it
+ * was, and @errmsg (may be NULL) has the reason. */
+RGUARD_API int rguard_replica_reload_keys(rguard_replica *rep, char *errmsg, size_t errmsg_cap);
 
 /* ---- requests -------------------------------------------------------------------------------- */
 

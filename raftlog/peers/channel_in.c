@@ -1,171 +1,132 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Connections from the peers, and the frames on them.
+/* The listener, and the links that it accepts.
  *
  * A frame is delivered if and only if it is sound, the receiver is this node, and sender and nonce
- * are those of the HELLO that opened the connection. Anything else closes the connection and is
- * counted. A buffer grows with the bytes that have arrived, never with the length they claim. A
- * newer connection of the same peer replaces the older one, so that a restarted peer is heard at
- * once. */
+ * are those of the HELLO that opened the link. Anything else ends the link and is counted. A newer
+ * link of the same peer replaces the older one, so that a restarted peer is heard at once.
+ *
+ * Until its HELLO a caller is a stranger. Strangers have a deadline and a limited number of places,
+ * and a newcomer always gets one. */
 #include "raftlog/peers/channel_uv.h"
 
 #include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
 
-#include <stdlib.h>
 #include <string.h>
 
-#define MAX_INCOMING 64u
-#define FIRST_BUFFER (64u * 1024u)
-#define DEAF_MS      500u /* without a descriptor for a new connection */
+#define MAX_STRANGERS 64u
+#define DEAF_MS       500u /* without a descriptor for a new connection */
 
-/* ---- one connection -------------------------------------------------------------------------- */
+/* ---- peers ----------------------------------------------------------------------------------- */
 
-static void in_closed(uv_handle_t *h)
+static bool take_announce(struct peer *p, const struct rguard_frame *f)
 {
-    struct incoming *in = h->data;
-    struct uvc *c = in->c;
-    struct incoming **link = &c->incoming;
-    while (*link != in) {
-        link = &(*link)->next;
+    if (f->len >= sizeof p->announced || memchr(f->body, '\0', f->len) != NULL) {
+        return false;
     }
-    *link = in->next;
-    c->n_incoming--;
-    free(in->buf);
-    free(in);
-    rguard__uvc_unref(c);
+    memcpy(p->announced, f->body, f->len);
+    p->announced[f->len] = '\0';
+    return true;
 }
 
-void rguard__uvc_hang_up(struct incoming *in)
+static void on_frame(struct link *l, const struct rguard_frame *f)
 {
-    if (in->closing) {
-        return;
-    }
-    in->closing = true;
-    if (in->peer != NULL && in->peer->in == in) {
-        in->peer->in = NULL;
-        in->peer->nonce = 0;
-    }
-    uv_close((uv_handle_t *)&in->tcp, in_closed);
-}
-
-static void in_reject_from(struct incoming *in, uint64_t id, const char *why)
-{
-    struct uvc *c = in->c;
-    if (c->bad_frames++ < 16) { /* a hostile peer must not fill the log */
-        rguard__uvc_say(c, RGUARD_LOG_WARN, "connection from %s%llu dropped: %s",
-                        in->peer != NULL ? "peer " : "unknown peer ", (unsigned long long)id, why);
-    }
-    rguard__uvc_hang_up(in);
-}
-
-static void in_reject(struct incoming *in, const char *why)
-{
-    in_reject_from(in, in->peer != NULL ? in->peer->id : 0, why);
-}
-
-static void in_hello(struct incoming *in, uint64_t from, uint64_t nonce, const uint8_t *body,
-                     size_t len)
-{
-    struct peer *p = rguard__uvc_find(in->c, from);
-    if (in->peer != NULL) { /* a peer points to its connection: one connection, one peer */
-        in_reject(in, "second HELLO");
-        return;
-    }
-    if (p == NULL || len >= sizeof p->announced || memchr(body, '\0', len) != NULL) {
-        if (in->c->cfg.events.stranger != NULL) {
-            in->c->cfg.events.stranger(in->c->cfg.events.user, from);
-        }
-        in_reject_from(in, from, "HELLO from a node that is not a member");
-        return;
-    }
-    if (p->in != NULL) {
-        rguard__uvc_hang_up(p->in);
-    }
-    in->peer = p;
-    in->nonce = nonce;
-    p->in = in;
-    p->nonce = nonce;
-    memcpy(p->announced, body, len);
-    p->announced[len] = '\0';
-}
-
-static void in_frame(struct incoming *in, const uint8_t *bytes)
-{
-    struct uvc *c = in->c;
-    struct rguard_frame f;
-    if (rguard__frame_open(bytes, c->cluster, &f) != 0) {
-        in_reject(in, "checksum of a frame does not match");
-    } else if (f.type == RGUARD_FRAME_ENQUIRY && in->peer == NULL) {
-        rguard__uvc_answer(in, &f);
-    } else if (f.to != c->cfg.id) {
-        in_reject(in, "frame is meant for another node");
-    } else if (f.type == RGUARD_FRAME_HELLO) {
-        in_hello(in, f.from, f.nonce, f.body, f.len);
-    } else if (in->peer == NULL || in->peer->id != f.from || in->nonce != f.nonce) {
-        in_reject(in, "frame without or against its HELLO");
+    const struct rguard_channel_config *cfg = &l->c->cfg;
+    struct peer *p = l->peer;
+    if (f->type == RGUARD_FRAME_HELLO) {
+        rguard__link_reject(l, "second HELLO");
+    } else if (f->to != cfg->id || f->from != p->id || f->nonce != p->nonce) {
+        rguard__link_reject(l, "frame against its HELLO");
+    } else if (f->type == RGUARD_FRAME_ANNOUNCE) {
+        (void)take_announce(p, f);
     } else {
-        c->cfg.events.frame(c->cfg.events.user, f.from, f.type, f.body, f.len);
+        p->heard = true;
+        cfg->events.frame(cfg->events.user, f->from, f->type, f->body, f->len);
     }
 }
 
-static void in_parse(struct incoming *in)
+static void on_ended(struct link *l)
 {
-    size_t at = 0;
-    while (!in->closing && !in->c->closing) {
-        int64_t n =
-            rguard__frame_measure(&in->c->cfg, in->peer != NULL, in->buf + at, in->have - at);
-        if (n < 0) {
-            in_reject(in, n == RGUARD_EUNSUPPORTED ? "peer speaks another version of the protocol"
-                          : n == RGUARD_ETOOBIG    ? "frame is longer than the limit"
-                                                   : "not a raftguard frame");
-            return;
-        }
-        if (n == 0 || (size_t)n > in->have - at) {
-            break;
-        }
-        in_frame(in, in->buf + at);
-        at += (size_t)n;
-    }
-    if (at > 0) {
-        memmove(in->buf, in->buf + at, in->have - at);
-        in->have -= at;
-    }
+    l->peer->in = NULL;
 }
 
-static void in_alloc(uv_handle_t *h, size_t suggested, uv_buf_t *buf)
+static void welcome(struct link *l, struct peer *p, uint64_t nonce)
 {
-    struct incoming *in = h->data;
-    (void)suggested;
-    if (in->have == in->cap) { /* full of bytes that did arrive: double */
-        size_t cap = in->cap == 0 ? FIRST_BUFFER : in->cap * 2;
-        uint8_t *bytes = realloc(in->buf, cap);
-        if (bytes == NULL) {
-            *buf = uv_buf_init(NULL, 0); /* libuv reports UV_ENOBUFS */
-            return;
-        }
-        in->buf = bytes;
-        in->cap = cap;
-    } else if (in->have == 0 && in->cap > (4u << 20)) { /* give a snapshot's memory back */
-        uint8_t *bytes = realloc(in->buf, FIRST_BUFFER);
-        if (bytes != NULL) {
-            in->buf = bytes;
-            in->cap = FIRST_BUFFER;
-        }
-    }
-    *buf = uv_buf_init((char *)in->buf + in->have, (unsigned)(in->cap - in->have));
+    static const struct link_role receiving = {.frame = on_frame, .ended = on_ended};
+    bool restarted = p->nonce != nonce;
+    rguard__link_end(p->in);
+    l->role = &receiving;
+    l->peer = p;
+    l->deadline_ms = 0;
+    p->in = l;
+    p->nonce = nonce;
+    rguard__uvc_notices_from(p);
+    rguard__uvc_call_back(p, restarted);
 }
 
-static void on_in_read(uv_stream_t *s, ssize_t n, const uv_buf_t *buf)
+/* ---- strangers ------------------------------------------------------------------------------- */
+
+static void turn_away(struct link *l, uint64_t id)
 {
-    struct incoming *in = s->data;
-    (void)buf;
-    if (n < 0) {
-        rguard__uvc_hang_up(in);
+    const struct rguard_channel_events *events = &l->c->cfg.events;
+    char why[80];
+    if (events->stranger != NULL) {
+        events->stranger(events->user, id);
+    }
+    snprintf(why, sizeof why, "HELLO from node %llu, which is not a member",
+             (unsigned long long)id);
+    rguard__link_reject(l, why);
+}
+
+static void on_first_frame(struct link *l, const struct rguard_frame *f)
+{
+    struct peer *p = rguard__uvc_find(l->c, f->from);
+    if (!rguard__link_admits(l, f->from)) {
         return;
     }
-    (void)RGUARD_FP_DAMAGE("raftlog/frame.in", "bytes from a peer, before any of them is looked at",
-                           0, in->buf + in->have, (size_t)n);
-    in->have += (size_t)n;
-    in_parse(in);
+    if (f->type == RGUARD_FRAME_ENQUIRY) {
+        rguard__uvc_answer(l, f);
+    } else if (f->type != RGUARD_FRAME_HELLO) {
+        rguard__link_reject(l, "frame without a HELLO");
+    } else if (f->to != l->c->cfg.id) {
+        rguard__link_reject(l, "frame is meant for another node");
+    } else if (p == NULL || !take_announce(p, f)) {
+        turn_away(l, f->from);
+    } else {
+        welcome(l, p, f->nonce);
+    }
+}
+
+/* The oldest has to go, of those in mid-handshake or of the others, whichever are more: a member
+ * far away is not pushed out by any number of idle connections. */
+static void make_room(struct uvc *c, struct link *newcomer)
+{
+    struct link *oldest[2] = {NULL, NULL};
+    unsigned n[2] = {0, 0};
+    for (struct link *l = c->links; l != NULL; l = l->next) {
+        bool stranger = !l->session.calls && l->peer == NULL && l->state != LINK_ENDED;
+        if (stranger && n[l->replied]++ == 0) {
+            oldest[l->replied] = l;
+        }
+    }
+    if (n[0] + n[1] > MAX_STRANGERS) {
+        rguard__link_reject(RGUARD_TEST_OFF("make_room") ? newcomer : oldest[n[1] > n[0]],
+                            "too many connections");
+    }
+}
+
+static void take_call(struct link *l)
+{
+    union rguard_endpoint from;
+    int len = sizeof from;
+    if (uv_accept((uv_stream_t *)&l->c->listener, (uv_stream_t *)&l->tcp) != 0 ||
+        uv_tcp_getpeername(&l->tcp, &from.any, &len) != 0) {
+        rguard__link_end(l);
+        return;
+    }
+    uv_ip_name(&from.any, l->address, sizeof l->address);
+    rguard__link_connected(l);
+    make_room(l->c, l);
 }
 
 /* ---- the listener ---------------------------------------------------------------------------- */
@@ -202,39 +163,24 @@ void rguard__uvc_unlisten(struct uvc *c)
  * a listener. */
 static void on_connection(uv_stream_t *listener, int status)
 {
+    static const struct link_role stranger = {.frame = on_first_frame};
     struct uvc *c = listener->data;
     if (c->closing) {
         return;
     }
     RGUARD_FP_POINT("raftlog/accept", "before a connection from a peer is taken");
-    struct incoming *in = status == 0 ? calloc(1, sizeof *in) : NULL;
-    if (in == NULL) {
+    struct link *l = status == 0 ? rguard__link_new(c, &stranger) : NULL;
+    if (l == NULL) {
         rguard__uvc_say(c, RGUARD_LOG_WARN, "no connections from peers for %u ms: %s", DEAF_MS,
                         status != 0 ? uv_strerror(status) : "out of memory");
         rguard__uvc_unlisten(c);
         return;
     }
-    uv_tcp_init(c->loop, &in->tcp);
-    c->refs++;
-    c->n_incoming++;
-    in->c = c;
-    in->tcp.data = in;
-    in->next = c->incoming;
-    c->incoming = in;
-    if (uv_accept(listener, (uv_stream_t *)&in->tcp) != 0) {
-        rguard__uvc_hang_up(in);
-    } else if (c->n_incoming > MAX_INCOMING) {
-        in_reject(in, "too many connections");
-    } else {
-        uv_tcp_nodelay(&in->tcp, 1);
-        if (uv_read_start((uv_stream_t *)&in->tcp, in_alloc, on_in_read) != 0) {
-            rguard__uvc_hang_up(in);
-        }
-    }
+    take_call(l);
 }
 
 int rguard__uvc_listen(struct uvc *c)
 {
-    int rv = uv_tcp_bind(&c->listener, (const struct sockaddr *)&c->self, 0);
+    int rv = uv_tcp_bind(&c->listener, &c->self.any, 0);
     return rv != 0 ? rv : uv_listen((uv_stream_t *)&c->listener, 128, on_connection);
 }

@@ -1,17 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The channel's life, and what it offers beside connections: notices, timers, the clock, the log's
+/* The channel's life, and what it offers beside connections: timers, the clock, the log's
  * descriptor, work. */
 #include "raftlog/peers/channel_uv.h"
 
 #include <raftguard/testing.h>
 
 #include <errno.h>
-#include <stdarg.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/random.h>
 #include <unistd.h>
+
+#define TIMEOUT_MS 5000u
 
 struct work_item
 {
@@ -22,92 +22,7 @@ struct work_item
     void *user;
 };
 
-void rguard__uvc_say(struct uvc *c, int level, const char *fmt, ...)
-{
-    char line[256];
-    va_list args;
-    if (c->cfg.events.log == NULL) {
-        return;
-    }
-    va_start(args, fmt);
-    vsnprintf(line, sizeof line, fmt, args);
-    va_end(args);
-    c->cfg.events.log(c->cfg.events.user, level, line);
-}
-
-void rguard__uvc_unref(struct uvc *c)
-{
-    RGUARD_ASSERT(c->refs > 0);
-    c->refs--;
-    if (c->refs > 0 || !c->closing) {
-        return;
-    }
-    for (unsigned i = 0; i < c->n_peers; i++) {
-        free(c->peers[i]);
-    }
-    while (c->free_frames != NULL) {
-        struct outgoing_frame *f = c->free_frames;
-        c->free_frames = f->next;
-        free(f->bytes);
-        free(f);
-    }
-    void (*closed)(void *user) = c->closed;
-    void *user = c->closed_user;
-    free(c);
-    if (closed != NULL) {
-        closed(user);
-    }
-}
-
-static void embedded_closed(uv_handle_t *h)
-{
-    rguard__uvc_unref(h->data);
-}
-
-struct peer *rguard__uvc_find(struct uvc *c, uint64_t id)
-{
-    for (unsigned i = 0; i < c->n_peers; i++) {
-        if (c->peers[i]->id == id && id != 0) {
-            return c->peers[i];
-        }
-    }
-    return NULL;
-}
-
-int rguard__uvc_address(const char *text, struct sockaddr_in *sa)
-{
-    char host[RGUARD_MAX_ADDRESS];
-    const char *colon = strrchr(text, ':');
-    char *end = NULL;
-    if (colon == NULL || strlen(text) >= sizeof host) {
-        return -EINVAL;
-    }
-    memcpy(host, text, (size_t)(colon - text));
-    host[colon - text] = '\0';
-    long port = strtol(colon + 1, &end, 10);
-    if (end == colon + 1 || *end != '\0' || port < 1 || port > 65535 ||
-        uv_ip4_addr(host, (int)port, sa) != 0) {
-        return -EINVAL;
-    }
-    return (ntohl(sa->sin_addr.s_addr) >> 24) == 127 ? 0 : RGUARD_EREFUSED;
-}
-/* ---- notices, timers, descriptor, work ------------------------------------------------------- */
-
-static void udp_alloc(uv_handle_t *h, size_t suggested, uv_buf_t *buf)
-{
-    struct uvc *c = h->data;
-    (void)suggested;
-    *buf = uv_buf_init(c->datagram, sizeof c->datagram);
-}
-
-static void on_datagram(uv_udp_t *u, ssize_t n, const uv_buf_t *buf, const struct sockaddr *from,
-                        unsigned flags)
-{
-    struct uvc *c = u->data;
-    if (n > 0 && from != NULL && (flags & UV_UDP_PARTIAL) == 0 && !c->closing) {
-        c->cfg.events.notice(c->cfg.events.user, (const uint8_t *)buf->base, (size_t)n);
-    }
-}
+/* ---- timers, descriptor, work ---------------------------------------------------------------- */
 
 static void on_timer(uv_timer_t *t)
 {
@@ -206,6 +121,8 @@ static int uvc_work(struct rguard_channel *base, void (*work)(void *), void (*do
     return 0;
 }
 
+/* ---- what is known of peers ------------------------------------------------------------------ */
+
 static void uvc_cluster(struct rguard_channel *base, uint64_t id, uint64_t peer)
 {
     struct uvc *c = uvc_of(base);
@@ -219,7 +136,7 @@ static void uvc_cluster(struct rguard_channel *base, uint64_t id, uint64_t peer)
 static uint64_t uvc_nonce(struct rguard_channel *base, uint64_t id)
 {
     struct peer *p = rguard__uvc_find(uvc_of(base), id);
-    return p != NULL ? p->nonce : 0;
+    return p != NULL && p->in != NULL ? p->nonce : 0;
 }
 
 static const char *uvc_announced(struct rguard_channel *base, uint64_t id)
@@ -232,8 +149,8 @@ static unsigned uvc_connected(struct rguard_channel *base)
 {
     struct uvc *c = uvc_of(base);
     unsigned n = 0;
-    for (unsigned i = 0; i < c->n_peers; i++) {
-        n += c->peers[i]->up && c->peers[i]->in != NULL;
+    FOR_EACH_PLACE (p, c) {
+        n += p->up && p->in != NULL;
     }
     return n;
 }
@@ -243,17 +160,62 @@ static uint64_t uvc_bad_frames(struct rguard_channel *base)
     return uvc_of(base)->bad_frames;
 }
 
-static int uvc_check(struct rguard_channel *base, const char *address)
+/* ---- keys ------------------------------------------------------------------------------------ */
+
+/* Of a link that has ended nobody can tell any more what it was made with. */
+static void keep_to_keys(struct uvc *c)
 {
-    struct sockaddr_in sa;
-    (void)base;
-    return rguard__uvc_address(address, &sa);
+    for (struct link *l = c->links; l != NULL; l = l->next) {
+        if (l->state != LINK_ENDED && !rguard__session_carry_over(&l->session, c->tls)) {
+            rguard__link_end(l);
+        }
+    }
+    FOR_EACH_PLACE (p, c) {
+        p->from.valid &= p->in != NULL;
+        p->attempt = p->retry_ms = 0;
+        if (!p->up) {
+            rguard__uvc_notices_stop(p);
+            rguard__uvc_call(p);
+        }
+    }
+    c->enquiry_attempt = 0;
 }
 
-static int uvc_notice_fd(struct rguard_channel *base, uint64_t id)
+static int uvc_reload_keys(struct rguard_channel *base, char *errmsg, size_t cap)
 {
-    struct peer *p = rguard__uvc_find(uvc_of(base), id);
-    return p != NULL ? p->notice_fd : -1;
+    struct uvc *c = uvc_of(base);
+    struct rguard_tls *old = c->tls, *fresh;
+    if (old == NULL) {
+        return 0;
+    }
+    int rv = rguard__tls_load(&c->cfg.tls, c->cfg.id, &fresh, errmsg, cap);
+    if (rv != 0) {
+        return rv;
+    }
+    if (fresh->flaw != NULL) {
+        rv = rguard__fail(errmsg, cap, -EINVAL, "certificate %s: %s", c->cfg.tls.cert, fresh->flaw);
+        rguard__tls_free(fresh);
+        return rv;
+    }
+    c->tls = fresh;
+    memset(c->complaints, 0, sizeof c->complaints); /* what is still wrong is worth saying again */
+    keep_to_keys(c);
+    rguard__tls_free(old);
+    return 0;
+}
+
+/* A node with a flawed certificate starts: the clock may be wrong, and a reload can mend it. */
+static int load_keys(struct uvc *c, char *errmsg, size_t cap)
+{
+    if (c->cfg.tls.key == NULL && c->cfg.tls.cert == NULL) {
+        return 0;
+    }
+    int rv = rguard__tls_load(&c->cfg.tls, c->cfg.id, &c->tls, errmsg, cap);
+    if (rv == 0 && c->tls->flaw != NULL) {
+        rguard__uvc_say(c, RGUARD_LOG_ERROR, "peers will refuse certificate %s: %s",
+                        c->cfg.tls.cert, c->tls->flaw);
+    }
+    return rv;
 }
 
 /* ---- life ------------------------------------------------------------------------------------ */
@@ -262,10 +224,41 @@ static int uvc_start(struct rguard_channel *base)
 {
     struct uvc *c = uvc_of(base);
     c->started = true;
-    for (unsigned i = 0; i < c->n_peers; i++) {
-        rguard__uvc_connect(c->peers[i]);
+    FOR_EACH_PLACE (p, c) {
+        rguard__uvc_call(p);
     }
     return 0;
+}
+
+static void for_each_timer(struct uvc *c, void (*visit)(struct uvc *c, uv_timer_t *t))
+{
+    visit(c, &c->listen_again);
+    visit(c, &c->deadlines);
+    visit(c, &c->rest);
+    for (int i = 0; i < RGUARD_TIMER_COUNT; i++) {
+        visit(c, &c->timers[i]);
+    }
+    FOR_EACH_PLACE (p, c) {
+        visit(c, &p->retry);
+    }
+}
+
+static void open_timer(struct uvc *c, uv_timer_t *t)
+{
+    uv_timer_init(c->loop, t);
+    t->data = c;
+    c->refs++;
+}
+
+static void embedded_closed(uv_handle_t *h)
+{
+    rguard__uvc_unref(h->data);
+}
+
+static void close_timer(struct uvc *c, uv_timer_t *t)
+{
+    t->data = c;
+    uv_close((uv_handle_t *)t, embedded_closed);
 }
 
 static void uvc_close(struct rguard_channel *base, void (*closed)(void *), void *user)
@@ -276,28 +269,13 @@ static void uvc_close(struct rguard_channel *base, void (*closed)(void *), void 
     c->closed = closed;
     c->closed_user = user;
     rguard__uvc_unlisten(c);
-    uv_close((uv_handle_t *)&c->listen_again, embedded_closed);
     uv_close((uv_handle_t *)&c->udp, embedded_closed);
     if (c->polling) {
         uv_close((uv_handle_t *)&c->poll, embedded_closed);
     }
-    for (int i = 0; i < RGUARD_TIMER_COUNT; i++) {
-        uv_close((uv_handle_t *)&c->timers[i], embedded_closed);
-    }
-    for (unsigned i = 0; i < c->n_peers; i++) {
-        struct peer *p = c->peers[i];
-        p->retry.data = c;
-        uv_close((uv_handle_t *)&p->retry, embedded_closed);
-        rguard__uvc_drop(p);
-        if (p->notice_fd >= 0) {
-            close(p->notice_fd);
-        }
-    }
-    for (unsigned i = 0; i < MAX_ENQUIRIES; i++) {
-        rguard__uvc_enquiry_end(c->enquiries[i]);
-    }
-    for (struct incoming *in = c->incoming; in != NULL; in = in->next) {
-        rguard__uvc_hang_up(in);
+    for_each_timer(c, close_timer);
+    for (struct link *l = c->links; l != NULL; l = l->next) {
+        rguard__link_end(l);
     }
 }
 
@@ -305,7 +283,7 @@ static const struct rguard_channel_ops ops = {
     .start = uvc_start,
     .peer = rguard__uvc_peer,
     .forget = rguard__uvc_forget,
-    .check = uvc_check,
+    .check = rguard__uvc_check,
     .enquire = rguard__uvc_enquire,
     .send = rguard__uvc_send,
     .cluster = uvc_cluster,
@@ -313,7 +291,10 @@ static const struct rguard_channel_ops ops = {
     .announced = uvc_announced,
     .connected = uvc_connected,
     .bad_frames = uvc_bad_frames,
-    .notice_fd = uvc_notice_fd,
+    .notice_fd = rguard__uvc_notice_fd,
+    .notice_code = rguard__uvc_notice_code,
+    .notice_is_from = rguard__uvc_notice_is_from,
+    .reload_keys = uvc_reload_keys,
     .arm = uvc_arm,
     .disarm = uvc_disarm,
     .now_ms = uvc_now_ms,
@@ -323,16 +304,76 @@ static const struct rguard_channel_ops ops = {
     .close = uvc_close,
 };
 
-static int bind_sockets(struct uvc *c)
+static bool is_of_this_machine(const union rguard_endpoint *e)
 {
+    int fd = socket(e->any.sa_family, SOCK_DGRAM | SOCK_CLOEXEC, 0);
+    if (fd < 0) {
+        return false;
+    }
+    bool ours = bind(fd, &e->any, sizeof *e) == 0 || errno != EADDRNOTAVAIL;
+    close(fd);
+    return ours;
+}
+
+static int refuse_address(const char *address, int rv, char *errmsg, size_t cap)
+{
+    return rguard__fail(errmsg, cap, rv, "raft address %s %s", address,
+                        rv == RGUARD_EREFUSED ? NOT_LOOPBACK : NOT_AN_ADDRESS);
+}
+
+/* The one lookup that is waited for. */
+static int find_self(struct uvc *c, char *errmsg, size_t cap)
+{
+    struct rguard_endpoints e;
+    int rv = rguard__uvc_check(&c->base, c->cfg.address);
+    if (rv != 0) {
+        return refuse_address(c->cfg.address, rv, errmsg, cap);
+    }
+    if (rguard__address_parse(c->cfg.bind, &e) != 0) {
+        return refuse_address(c->cfg.bind, -EINVAL, errmsg, cap);
+    }
+    rguard__address_resolve(c->cfg.bind, &e);
+    if (e.n == 0) {
+        return rguard__fail(errmsg, cap, -EADDRNOTAVAIL, "raft address %s: %s", c->cfg.bind,
+                            gai_strerror(e.error));
+    }
+    if (!rguard__uvc_serves(c, &e)) {
+        return refuse_address(c->cfg.bind, RGUARD_EREFUSED, errmsg, cap);
+    }
+    unsigned i = 0;
+    while (i + 1 < e.n && !is_of_this_machine(&e.at[i])) {
+        i++;
+    }
+    c->self = e.at[i];
+    return 0;
+}
+
+/* What needs no handles. */
+static int prepare(struct uvc *c, char *errmsg, size_t cap)
+{
+    c->base.ops = &ops;
+    c->cfg.bind = c->cfg.bind != NULL ? c->cfg.bind : c->cfg.address;
+    c->cfg.timeout_ms = c->cfg.timeout_ms != 0 ? c->cfg.timeout_ms : TIMEOUT_MS;
+    FOR_EACH_PLACE (p, c) {
+        p->c = c;
+        p->notice_fd = -1;
+    }
+    if (getrandom(&c->rng, sizeof c->rng, 0) != (ssize_t)sizeof c->rng) {
+        return rguard__fail(errmsg, cap, -EIO, "out of randomness");
+    }
+    int rv = load_keys(c, errmsg, cap);
+    return rv != 0 ? rv : find_self(c, errmsg, cap);
+}
+
+static int open_handles(struct uvc *c)
+{
+    uv_tcp_init(c->loop, &c->listener);
+    uv_udp_init(c->loop, &c->udp);
+    c->listener.data = c->udp.data = c;
+    c->refs = 2;
+    for_each_timer(c, open_timer);
     int rv = rguard__uvc_listen(c);
-    if (rv == 0) {
-        rv = uv_udp_bind(&c->udp, (const struct sockaddr *)&c->self, 0);
-    }
-    if (rv == 0) {
-        rv = uv_udp_recv_start(&c->udp, udp_alloc, on_datagram);
-    }
-    return rv;
+    return rv != 0 ? rv : rguard__uvc_notices_listen(c);
 }
 
 int rguard__channel_uv(uv_loop_t *loop, const struct rguard_channel_config *config,
@@ -340,30 +381,20 @@ int rguard__channel_uv(uv_loop_t *loop, const struct rguard_channel_config *conf
 {
     struct uvc *c = calloc(1, sizeof *c);
     if (c == NULL) {
-        return -ENOMEM;
+        return rguard__fail(config->errmsg, config->errmsg_cap, -ENOMEM, "out of memory");
     }
-    c->base.ops = &ops;
     c->cfg = *config;
     c->loop = loop;
-    int rv = rguard__uvc_address(config->address, &c->self);
-    if (rv == 0 && getrandom(&c->rng, sizeof c->rng, 0) != (ssize_t)sizeof c->rng) {
-        rv = -EIO;
-    }
+    int rv = prepare(c, config->errmsg, config->errmsg_cap);
     if (rv != 0) {
+        rguard__tls_free(c->tls);
         free(c);
         return rv;
     }
-    uv_tcp_init(loop, &c->listener);
-    uv_timer_init(loop, &c->listen_again);
-    uv_udp_init(loop, &c->udp);
-    c->listener.data = c->listen_again.data = c->udp.data = c;
-    c->refs = 3 + RGUARD_TIMER_COUNT;
-    for (int i = 0; i < RGUARD_TIMER_COUNT; i++) {
-        uv_timer_init(loop, &c->timers[i]);
-        c->timers[i].data = c;
-    }
-    rv = bind_sockets(c);
+    rv = open_handles(c);
     if (rv != 0) {
+        rguard__fail(config->errmsg, config->errmsg_cap, rv, "raft address %s: %s", c->cfg.bind,
+                     rguard_strerror(rv));
         uvc_close(&c->base, NULL, NULL);
         return rv;
     }

@@ -7,7 +7,7 @@
  * A frame is sound if and only if magic and version are ours, the length is within the cap of its
  * type, and the checksum over header (without itself) and body matches. In version 2 it is seeded
  * with the id of the cluster, so a frame of another one is not sound; version 1 names none. Until a
- * HELLO has come nothing longer than one is taken. */
+ * HELLO has come nothing longer than one, or than an enquiry, is taken. */
 #include "raftlog/peers/wire.h"
 
 #include <raftguard/crc32c.h>
@@ -37,6 +37,17 @@ void rguard__frame_seal(uint8_t *bytes, const struct rguard_frame *f)
     rguard__put32(bytes + 12, frame_crc(bytes, f->len, f->cluster));
 }
 
+size_t rguard__frame_limit(const struct rguard_channel_config *cfg, bool known, uint16_t type)
+{
+    if (type == RGUARD_FRAME_ENQUIRY || type == RGUARD_FRAME_ANSWER) {
+        return RGUARD_ENQUIRY_BYTES;
+    }
+    if (!known) {
+        return RGUARD_MAX_ADDRESS; /* of a HELLO */
+    }
+    return type == RAFT_IO_INSTALL_SNAPSHOT ? cfg->max_snapshot : cfg->max_frame;
+}
+
 int64_t rguard__frame_measure(const struct rguard_channel_config *cfg, bool known,
                               const uint8_t *bytes, size_t have)
 {
@@ -45,20 +56,13 @@ int64_t rguard__frame_measure(const struct rguard_channel_config *cfg, bool know
     }
     uint32_t len = rguard__get32(bytes + 8);
     uint16_t type = (uint16_t)(rguard__get32(bytes + 4) >> 16);
-    size_t cap = cfg->max_frame;
+    size_t cap = rguard__frame_limit(cfg, known, type);
     if (rguard__get32(bytes) != FRAME_MAGIC) {
         return RGUARD_EPROTO;
     }
     uint32_t version = rguard__get32(bytes + 4) & 0xffffu;
     if (version != FRAME_PLAIN && version != FRAME_CLUSTER) {
         return RGUARD_EUNSUPPORTED;
-    }
-    if (type == RGUARD_FRAME_ENQUIRY || type == RGUARD_FRAME_ANSWER) {
-        cap = RGUARD_ENQUIRY_BYTES;
-    } else if (!known) {
-        cap = RGUARD_MAX_ADDRESS; /* nothing but HELLO is expected */
-    } else if (type == RAFT_IO_INSTALL_SNAPSHOT) {
-        cap = cfg->max_snapshot;
     }
     return len > cap ? RGUARD_ETOOBIG : (int64_t)len + RGUARD_FRAME_HEAD;
 }

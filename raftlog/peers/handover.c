@@ -23,10 +23,12 @@
  *
  *     datagram = {magic u32, version u32, crc u32, n_hints u32, leader u64, nonce u64, term u64}
  *                n_hints x {id u64, acked u64}
+ *                with TLS: a code for this receiver (channel_notice.c)
  *     crc covers everything before the hints, with itself and n_hints zero. In version 2, and only there, it is
  *     seeded with the id of the cluster.
  *
- * There is no MAC yet: the channel therefore binds to loopback only. */
+ * The code is about the same bytes as the crc. It cannot cover the hints, which change after it is
+ * prepared. */
 #include "raftlog/peers/peers.h"
 
 #include <raftguard/crc32c.h>
@@ -43,11 +45,18 @@
 #define NOTICE_MAGIC   0x314e4752u /* "RGN1" */
 #define NOTICE_PLAIN   1u          /* versions */
 #define NOTICE_CLUSTER 2u
-#define NOTICE_BYTES   40u
+#define NOTICE_BYTES   RGUARD_NOTICE_HEAD
 #define HINT_BYTES     16u
-#define NOTICE_MAX     (NOTICE_BYTES + HINT_BYTES * RGUARD_CHANNEL_MAX_PEERS)
+#define NOTICE_MAX     (NOTICE_BYTES + HINT_BYTES * RGUARD_CHANNEL_MAX_PEERS + RGUARD_NOTICE_CODE)
 #define HEIR           UINT64_MAX /* as a hint: nobody else is to stand */
 #define STEP_MS        8u
+
+struct receiver
+{
+    int fd;
+    uint32_t code_len;
+    uint8_t code[RGUARD_NOTICE_CODE];
+};
 
 /* One page, read-only but for the moment of arming. */
 struct notice_page
@@ -57,7 +66,7 @@ struct notice_page
     uint64_t term;
     uint32_t n;
     uint32_t reserved;
-    int fds[RGUARD_CHANNEL_MAX_PEERS];
+    struct receiver to[RGUARD_CHANNEL_MAX_PEERS];
     uint8_t notice[NOTICE_BYTES];
 };
 
@@ -115,11 +124,13 @@ unsigned rguard__notice_send(struct rguard_peers *ps)
         uint8_t *at = rguard__put64(bytes + NOTICE_BYTES + i * HINT_BYTES, g->hint_id[i]);
         rguard__put64(at, g->hint_acked[i]);
     }
+    size_t len = NOTICE_BYTES + n * HINT_BYTES;
     unsigned reached = 0;
     for (int round = 0; round < 2; round++) {
         for (uint32_t i = 0; i < p->n; i++) {
-            ssize_t sent =
-                send(p->fds[i], bytes, NOTICE_BYTES + n * HINT_BYTES, MSG_DONTWAIT | MSG_NOSIGNAL);
+            const struct receiver *to = &p->to[i];
+            memcpy(bytes + len, to->code, sizeof to->code);
+            ssize_t sent = send(to->fd, bytes, len + to->code_len, MSG_DONTWAIT | MSG_NOSIGNAL);
             reached += round == 0 && sent > 0;
         }
     }
@@ -128,10 +139,41 @@ unsigned rguard__notice_send(struct rguard_peers *ps)
     return reached;
 }
 
+/* Addresses the notice in @page to the voters, and seals it. */
+static void arm(struct rguard_peers *ps, struct notice_page *page)
+{
+    struct rguard_notice *g = ps->handover.notice;
+    const struct rguard_node *node = ps->node;
+    page->n = 0;
+    for (uint32_t i = 0; i < g->n_hints; i++) {
+        struct receiver to = {.fd = node->net->notice_fd(node->channel, g->hint_id[i])};
+        if (to.fd < 0) {
+            continue;
+        }
+        if (node->net->notice_code != NULL) {
+            to.code_len = (uint32_t)node->net->notice_code(node->channel, g->hint_id[i],
+                                                           page->notice, to.code);
+        }
+        page->to[page->n++] = to;
+    }
+    page_write(g, page);
+}
+
+void rguard__notice_renew(struct rguard_peers *ps)
+{
+    const struct rguard_notice *g = ps->handover.notice;
+    if (g != NULL && g->page->armed && page_check(g->page) == g->page->check &&
+        !RGUARD_TEST_OFF("notice_renew")) {
+        struct notice_page page = *g->page;
+        arm(ps, &page);
+    }
+}
+
 /* Nobody may have heard it, or been able to lead: a fault in the same term is told all the same. */
 void rguard__notice_rearm(struct rguard_peers *ps)
 {
     if (ps->handover.notice != NULL && !RGUARD_TEST_OFF("gasp_again")) {
+        rguard__notice_renew(ps); /* a code is good once */
         ps->handover.notice->spent_term = 0;
     }
 }
@@ -145,12 +187,8 @@ void rguard__handover_lead(struct rguard_peers *ps)
     for (unsigned i = 0; i < rguard__members(r)->n; i++) {
         const struct raft_server *s = &rguard__members(r)->servers[i];
         if (s->id == ps->node->opt.id || s->role != RAFT_VOTER ||
-            page.n == RGUARD_CHANNEL_MAX_PEERS) {
+            g->n_hints == RGUARD_CHANNEL_MAX_PEERS) {
             continue;
-        }
-        int fd = ps->node->net->notice_fd(ps->node->channel, s->id);
-        if (fd >= 0) {
-            page.fds[page.n++] = fd;
         }
         g->hint_id[g->n_hints] = s->id;
         g->hint_acked[g->n_hints++] = 0;
@@ -164,7 +202,7 @@ void rguard__handover_lead(struct rguard_peers *ps)
     p = rguard__put64(p, ps->node->nonce);
     rguard__put64(p, rguard__term(r));
     rguard__put32(page.notice + 8, notice_crc(page.notice, cluster));
-    page_write(g, &page);
+    arm(ps, &page);
 }
 
 /* Who votes has changed under this leader: others are told. */
@@ -274,13 +312,28 @@ static int notice_parse(const uint8_t *bytes, size_t len, const struct rguard_pe
         return RGUARD_EPROTO;
     }
     uint32_t n = rguard__get32(bytes + 12);
-    if (n > RGUARD_CHANNEL_MAX_PEERS || len != NOTICE_BYTES + (size_t)n * HINT_BYTES) {
+    size_t bare = NOTICE_BYTES + (size_t)n * HINT_BYTES;
+    if (n > RGUARD_CHANNEL_MAX_PEERS || (len != bare && len != bare + RGUARD_NOTICE_CODE)) {
         return RGUARD_EPROTO;
     }
     memcpy(head, bytes, NOTICE_BYTES);
     rguard__put32(head + 8, 0);
     rguard__put32(head + 12, 0);
     return notice_crc(head, cluster) == rguard__get32(bytes + 8) ? (int)n : RGUARD_ECHECKSUM;
+}
+
+static bool is_from(const struct rguard_node *node, uint64_t leader, uint64_t nonce,
+                    const uint8_t *bytes, size_t len)
+{
+    size_t bare = NOTICE_BYTES + rguard__get32(bytes + 12) * HINT_BYTES;
+    const uint8_t *code = len > bare ? bytes + bare : NULL;
+    uint8_t head[NOTICE_BYTES];
+    if (node->net->notice_is_from == NULL) {
+        return code == NULL && nonce != 0 && nonce == node->net->nonce(node->channel, leader);
+    }
+    memcpy(head, bytes, sizeof head);
+    rguard__put32(head + 12, 0);
+    return node->net->notice_is_from(node->channel, leader, nonce, head, code);
 }
 
 static bool still_follows(const struct rguard_peers *ps, uint64_t term, uint64_t leader)
@@ -308,8 +361,7 @@ bool rguard__notice_receive(struct rguard_peers *ps, const uint8_t *bytes, size_
         leader = rguard__followed(ps->raft);
         nonce = leader != 0 ? ps->node->net->nonce(ps->node->channel, leader) : 0;
     }
-    if (!still_follows(ps, term, leader) || nonce == 0 ||
-        nonce != ps->node->net->nonce(ps->node->channel, leader) ||
+    if (!is_from(ps->node, leader, nonce, bytes, len) || !still_follows(ps, term, leader) ||
         names_another(ps->node->opt.id, bytes + NOTICE_BYTES, (uint32_t)n) ||
         (h->wanted_term == term && h->wanted_leader == leader)) {
         return false;

@@ -5,7 +5,7 @@
  *     where the members are    addresses.c, enquiry.c, card.c
  *     a leader that must go    handover.c
  *     is my state right?       witness.c, probation.c, agreement.c
- *     the wire                 messages.c, rpc.c, frame.c, channel_*.c
+ *     the wire                 messages.c, rpc.c, frame.c, and all that channel_uv.h lists
  *
  * This room talks and finds out. It returns what it has found, and the conductor acts on it. */
 #ifndef RGUARD_RAFTLOG_PEERS_H
@@ -314,6 +314,8 @@ unsigned rguard__notice_send(struct rguard_peers *ps);
 void rguard__notice_rearm(struct rguard_peers *ps);
 /* A notice on which only @heir stands for election. */
 void rguard__notice_heir(struct rguard_peers *ps, uint64_t heir);
+/* The same notice, with the descriptors and codes that the channel has now. */
+void rguard__notice_renew(struct rguard_peers *ps);
 /* True: it is a notice of the leader, and news. */
 bool rguard__notice_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len);
 /* True: this node is to stand for election now. */

@@ -17,7 +17,8 @@ enum {
     RGUARD_FRAME_RECORDS = 20,
     /* Instead of a HELLO, to node 0; and the only frame that ever goes back. */
     RGUARD_FRAME_ENQUIRY = 32,
-    RGUARD_FRAME_ANSWER = 33
+    RGUARD_FRAME_ANSWER = 33,
+    RGUARD_FRAME_ANNOUNCE = 34 /* after a HELLO for which the address is too long */
 };
 
 #define RGUARD_FRAME_CHUNK (1u << 20) /* usual size of the frames of one AppendEntries */
@@ -36,6 +37,8 @@ struct rguard_frame
 
 /* Writes the header before the body of f->len bytes that stands at @bytes + RGUARD_FRAME_HEAD. */
 void rguard__frame_seal(uint8_t *bytes, const struct rguard_frame *f);
+/* The longest body of that type. */
+size_t rguard__frame_limit(const struct rguard_channel_config *cfg, bool known, uint16_t type);
 /* Bytes of the frame at @bytes with its header, 0 when more must arrive to know, or a negative
  * error: this is no frame for us. @known: a HELLO has come. */
 int64_t rguard__frame_measure(const struct rguard_channel_config *cfg, bool known,

@@ -95,6 +95,12 @@ void rguard__on_notice(void *user, const uint8_t *bytes, size_t len)
     }
 }
 
+static void on_notice_stale(void *user)
+{
+    rguard_replica *rep = user;
+    rguard__notice_renew(&rep->peers);
+}
+
 /* A node says who it is before anything else. A candidate repeats its request on a fresh
  * connection: it is idempotent, and the first one may have gone into a connection whose other end
  * had just died. */
@@ -210,6 +216,7 @@ struct rguard_channel_events rguard__events(rguard_replica *rep)
     return (struct rguard_channel_events){.user = rep,
                                           .frame = rguard__on_frame,
                                           .notice = rguard__on_notice,
+                                          .notice_stale = on_notice_stale,
                                           .stranger = on_stranger,
                                           .enquiry = on_enquiry,
                                           .answer = on_answer,

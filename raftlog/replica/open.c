@@ -8,6 +8,7 @@
 #include <errno.h>
 #include <signal.h>
 #include <stdlib.h>
+#include <sys/param.h>
 #include <sys/random.h>
 
 void rguard__replica_wire(rguard_replica *rep)
@@ -50,23 +51,25 @@ static int prepare(rguard_replica *rep, const struct rguard_replica_options *giv
 
 static int open_channel(rguard_replica *rep, char *errmsg, size_t cap)
 {
+    const struct rguard_replica_options *o = &rep->node.opt;
     struct rguard_channel_config config = {
-        .id = rep->node.opt.id,
+        .id = o->id,
         .nonce = rep->node.nonce,
-        .address = rep->node.opt.address,
-        .announce = rep->node.opt.announce,
-        .max_frame = rep->node.opt.max_entry_bytes + RGUARD_FRAME_CHUNK + (1u << 20),
+        .address = o->address,
+        .announce = o->announce,
+        .max_frame = o->max_entry_bytes + RGUARD_FRAME_CHUNK + (1u << 20),
         .max_snapshot = RGUARD_MAX_SNAPSHOT,
-        .events = rguard__events(rep)};
+        .events = rguard__events(rep),
+        .bind = o->bind,
+        .tls = {o->key_file, o->cert_file, o->cert_key_file, o->ca_file},
+        .timeout_ms = 5 * MAX(o->election_ms, 1000),
+        /* Often enough for a founder to see that it is being shut out (peers/founding.c). */
+        .max_retry_ms = MIN(o->election_ms, 1000) / 2,
+        .errmsg = errmsg,
+        .errmsg_cap = cap};
     int rv = rep->node.seams.open_channel(rep->node.seams.user, &config, &rep->node.channel);
-    if (rv == RGUARD_EREFUSED) {
-        return rguard__fail(errmsg, cap, rv,
-                            "raft address %s is not a loopback one; frames carry no MAC yet",
-                            rep->node.opt.address);
-    }
     if (rv != 0) {
-        return rguard__fail(errmsg, cap, rv, "raft address %s: %s", rep->node.opt.address,
-                            rguard_strerror(rv));
+        return rv;
     }
     rep->node.net = rep->node.channel->ops;
     rep->node.net->cluster(rep->node.channel, rep->node.member.cluster, 0);
@@ -157,4 +160,12 @@ int rguard_replica_open(const struct rguard_replica_options *options, rguard_rep
     return options->loop == NULL
                ? rguard__fail(errmsg, errmsg_cap, -EINVAL, "option missing or wrong: loop")
                : rguard__replica_open(options, &real, out, errmsg, errmsg_cap);
+}
+
+int rguard_replica_reload_keys(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
+{
+    if (rep->node.closing) {
+        return rguard__fail(errmsg, errmsg_cap, RGUARD_ESTATE, "the replica is closing");
+    }
+    return rep->node.net->reload_keys(rep->node.channel, errmsg, errmsg_cap);
 }

@@ -71,6 +71,10 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
            o->engine->freeze == NULL || (o->engine->read_frozen != NULL &&
                                          o->engine->thaw != NULL && o->engine->snapshot != NULL))
     NEEDED("policy", o->policy == RGUARD_POLICY_ABORT || o->policy == RGUARD_POLICY_REWIND)
+    NEEDED("cert_file, cert_key_file and ca_file go together",
+           (o->cert_file == NULL) == (o->cert_key_file == NULL) &&
+               (o->cert_file == NULL) == (o->ca_file == NULL))
+    NEEDED("either key_file or cert_file", o->key_file == NULL || o->cert_file == NULL)
 #undef NEEDED
     if (o->n_peers > RGUARD_CHANNEL_MAX_PEERS || strlen(o->address) >= RGUARD_MAX_ADDRESS ||
         (o->announce != NULL && strlen(o->announce) >= RGUARD_MAX_ADDRESS)) {

@@ -9,7 +9,7 @@
 #include <raftguard/raftlog.h>
 #include <raftguard/wal.h>
 
-#define RGUARD_MAX_ADDRESS 64u
+#define RGUARD_MAX_ADDRESS 264u /* the longest host name, a port, a NUL */
 
 /* New addresses that the log does not have yet, as a configuration (peers/moves.c). */
 #define RGUARD_MOVES_FILE  "addresses"

@@ -108,11 +108,22 @@ static int try_address(struct world *w, const char *address)
 static void test_addresses(void **state)
 {
     struct world *w = *state;
-    static const char *const malformed[] = {
-        "",      "127.0.0.1",     "127.0.0.1:", "127.0.0.1:0", "127.0.0.1:65536", "localhost:1",
-        ":9001", "127.0.0.1:90x", "127.0.0:1x", "[::1]:9001"};
+    static const char *const malformed[] = {"",
+                                            "127.0.0.1",
+                                            "127.0.0.1:",
+                                            "127.0.0.1:0",
+                                            "127.0.0.1:65536",
+                                            "two words:1",
+                                            "a..b:1",
+                                            "127.0.0:1",
+                                            "[]:1",
+                                            "[localhost]:1",
+                                            ":9001",
+                                            "127.0.0.1:90x",
+                                            "127.0.0:1x",
+                                            "::1:9001"};
     static const char *const foreign[] = {"0.0.0.0:9001", "10.0.0.1:9001", "8.8.8.8:9001",
-                                          "128.0.0.1:9001"};
+                                          "128.0.0.1:9001", "[::]:9001"};
     char address[256];
     for (size_t i = 0; i < sizeof malformed / sizeof malformed[0]; i++) {
         assert_int_equal(try_address(w, malformed[i]), -EINVAL);
