@@ -14,12 +14,14 @@ JOBS     ?= $(shell nproc 2>/dev/null || echo 2)
 # Debian packages: what something cannot do without, and what it can do more with. The build installs its
 # own, everything else installs its own when it is first asked for (has-*, below). Whatever has a header
 # that the library includes when it is there belongs to the build.
-NEEDED_build := gcc libc6-dev make libraft-dev libuv1-dev liburing-dev libssl-dev libsodium-dev libmicrohttpd-dev
+NEEDED_build := gcc libc6-dev make libraft-dev libuv1-dev liburing-dev libssl-dev libmicrohttpd-dev
 WANTED_build := libisal-dev systemtap-sdt-dev valgrind
-NEEDED_tests := libcmocka-dev
+NEEDED_tests := libcmocka-dev openssl
 WANTED_tests := git btrfs-progs clang-14 libclang-rt-14-dev lld-14 redis-tools curl python3 pkg-config
+# For building the first release.
+WANTED_tests += libsodium-dev
 NEEDED_chaos := redis-tools
-WANTED_bench := libfiu-dev fiu-utils
+WANTED_bench := libfiu-dev fiu-utils libsodium23
 NEEDED_cluster := python3 redis-tools
 NEEDED_fuzz  := clang-14 libclang-rt-14-dev
 NEEDED_lint  := python3
@@ -29,7 +31,7 @@ NEEDED_bare  := debootstrap git
 NEEDED_kernels := qemu-system-x86 busybox cpio kmod e2fsprogs xfsprogs btrfs-progs dmsetup
 NEEDED_arm64 := gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-system-arm cpio kmod
 # Those for arm64 are not installed either, but unpacked into build/arm64/sysroot.
-SYSROOT_arm64 := libc6-dev libraft-dev libuv1-dev liburing-dev libssl-dev libsodium-dev libisal-dev systemtap-sdt-dev \
+SYSROOT_arm64 := libc6-dev libraft-dev libuv1-dev liburing-dev libssl-dev libisal-dev systemtap-sdt-dev \
     libmicrohttpd-dev libcmocka-dev busybox e2fsprogs xfsprogs btrfs-progs dmsetup binutils
 # For the examples in C++, Go and Rust. Nothing installs them by itself but CI: they are large.
 NEEDED_languages := g++ clang-14 golang-go rustc bindgen
@@ -71,7 +73,7 @@ WARN     := -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prototypes -
 OPT      ?= -O2 -g
 CFLAGS   += -std=c11 -D_GNU_SOURCE $(OPT) $(WARN) -fPIC -fvisibility=hidden -fno-omit-frame-pointer -pthread
 CPPFLAGS += -iquote . -I$(BUILD)/include $(if $(HAVE_ISAL),-DRGUARD_HAVE_ISAL)
-LDLIBS   := -lraft -luv -luring -lssl -lcrypto -lsodium $(if $(HAVE_ISAL),-lisal) -pthread
+LDLIBS   := -lraft -luv -luring -lssl -lcrypto $(if $(HAVE_ISAL),-lisal) -pthread
 LDFLAGS  += -rdynamic
 
 ifeq ($(VARIANT),testing)
@@ -220,7 +222,7 @@ $(B)/raftguard.pc: Makefile guard/version.h
 	@printf '%s\n' 'prefix=$(PREFIX)' 'libdir=$(LIBDIR)' 'includedir=$${prefix}/include' '' 'Name: raftguard' \
 	    'Description: memory-safety guard and fault convergence for libraft state machines' \
 	    'Version: $(VERSION)' 'Requires: raft libuv' \
-	    'Requires.private: liburing libssl libcrypto libsodium$(if $(HAVE_ISAL), libisal)' \
+	    'Requires.private: liburing libssl libcrypto$(if $(HAVE_ISAL), libisal)' \
 	    'Libs: -L$${libdir} -lraftguard' 'Cflags: -I$${includedir}' > $@
 
 tools: $(TOOLS)

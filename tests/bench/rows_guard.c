@@ -3,12 +3,12 @@
  * that does part of the job. */
 #include "bench.h"
 
+#include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <math.h>
 #include <setjmp.h>
 #include <signal.h>
-#include <sodium.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
@@ -189,6 +189,23 @@ static double malloc_trial(void *context)
     return each(from, 20000);
 }
 
+static void *(*sodium_malloc)(size_t size);
+static void (*sodium_free)(void *p);
+
+/* Only this anchor needs it, so the build does not. */
+static bool load_sodium(void)
+{
+    void *library = dlopen("libsodium.so.23", RTLD_NOW);
+    int (*sodium_init)(void);
+    if (library == NULL) {
+        return false;
+    }
+    *(void **)&sodium_init = dlsym(library, "sodium_init");
+    *(void **)&sodium_malloc = dlsym(library, "sodium_malloc");
+    *(void **)&sodium_free = dlsym(library, "sodium_free");
+    return sodium_init() >= 0;
+}
+
 static double sodium_trial(void *context)
 {
     (void)context;
@@ -213,8 +230,12 @@ int bench_guard_slot_packed(struct bench *b)
 
 int bench_guard_slot_guarded(struct bench *b)
 {
+    if (!load_sodium()) {
+        bench_note(b, "libsodium is not installed (libsodium23)");
+        return BENCH_SKIPPED;
+    }
     sb.arena = make_arena("bench", 16 * MIB, RGUARD_SLOTS_GUARDED, RGUARD_SEAL_CANARY);
-    if (sb.arena == NULL || sodium_init() < 0) {
+    if (sb.arena == NULL) {
         return bench_failed(b, "arena", -ENOMEM);
     }
     return bench_interleave(b, slot_trial, sodium_trial, &sb);

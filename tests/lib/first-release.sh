@@ -11,6 +11,10 @@ if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
     echo "raftguard: commit $commit, the first release, is not in this history; tests against it are skipped"
     exit 0
 fi
+if [ ! -e /usr/include/sodium.h ]; then
+    echo "raftguard: the first release needs libsodium-dev; tests against it are skipped"
+    exit 0
+fi
 rm -rf "$to"; mkdir -p "$to/src"
 git archive -o "$to/src.tar" "$commit"
 # Files as old as the commit, or newer than the clock says, would mislead make: -m.

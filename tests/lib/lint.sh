@@ -36,10 +36,10 @@ forbid() {
         while read -r f; do [ "$f" = "${3:-}" ] || echo "$f"; done
 }
 direction=$(
-    forbid guard 'raftguard/(failpoint|wal|disk|raftlog|channel)\.h|raft\.h|raft/|uv\.h|sodium|liburing'
+    forbid guard 'raftguard/(failpoint|wal|disk|raftlog|channel)\.h|raft\.h|raft/|uv\.h|openssl|liburing'
     forbid guard 'isa-l' guard/support/crc32c_isal.c
-    forbid failpoints 'raftguard/(wal|disk|raftlog|channel)\.h|raft\.h|raft/|uv\.h|sodium|liburing|isa-l'
-    forbid wal 'raftguard/(raftlog|channel)\.h|raft\.h|raft/|uv\.h|sodium|isa-l'
+    forbid failpoints 'raftguard/(wal|disk|raftlog|channel)\.h|raft\.h|raft/|uv\.h|openssl|liburing|isa-l'
+    forbid wal 'raftguard/(raftlog|channel)\.h|raft\.h|raft/|uv\.h|openssl|isa-l'
     forbid wal 'liburing' wal/disk/uring.c
     forbid raftlog 'liburing|isa-l'
     forbid examples '(guard|failpoints|wal|raftlog)/'
