@@ -141,6 +141,9 @@ static void build_command(const struct cv_cluster *c, unsigned id, struct comman
     if (c->bare) {
         word(k, "--raft");
         word(k, "bare");
+    } else if (o->key_file != NULL) {
+        word(k, "--key-file");
+        word(k, "%s", o->key_file);
     }
 }
 

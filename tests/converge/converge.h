@@ -47,6 +47,7 @@ struct cv_options
     uint64_t seed;
     bool baseline_libraft, timeout_handover, keep, json;
     const char *engine, *out, *kv; /* kv: path of rguard-kv */
+    const char *key_file;          /* absolute; NULL: plain text */
     char command[1024];            /* the line that repeats this */
 };
 

@@ -6,6 +6,7 @@
 #include <errno.h>
 #include <getopt.h>
 #include <inttypes.h>
+#include <limits.h>
 #include <math.h>
 #include <raftguard/version.h>
 #include <signal.h>
@@ -49,6 +50,7 @@ static const char help[] =
     "  --seed S                    decides keys, jitter, victims and order; default random\n"
     "  --baseline none|libraft|all the same engine on libraft without raftguard, interleaved\n"
     "  --handover gasp|timeout     timeout: a failing leader tells nobody\n"
+    "  --key-file F                TLS among raftguard's nodes (rguard-kv keygen F)\n"
     "  --out DIR                   report.html, report.txt, run.json, summary.svg;\n"
     "                              default build/converge\n"
     "  --keep                      keep the data of every run, not only of failed ones\n"
@@ -165,6 +167,16 @@ static void parse_baseline(struct cv_options *o, const char *text)
     }
 }
 
+/* The nodes run in another directory. */
+static void parse_key_file(struct cv_options *o, const char *text)
+{
+    static char path[PATH_MAX];
+    o->key_file = realpath(text, path);
+    if (o->key_file == NULL) {
+        usage_error("--key-file: %s: %s", text, strerror(errno));
+    }
+}
+
 static void parse_engine(struct cv_options *o, const char *text)
 {
     if (strcmp(text, "lmdb") == 0) {
@@ -209,6 +221,9 @@ static void parse_one(struct cv_options *o, int which, const char *arg)
         case 'h':
             o->timeout_handover = one_of("handover", arg, "gasp", "timeout");
             break;
+        case 'K':
+            parse_key_file(o, arg);
+            break;
         case 'o':
             o->out = arg;
             break;
@@ -230,6 +245,7 @@ static const struct option long_options[] = {{"fault", required_argument, NULL, 
                                              {"seed", required_argument, NULL, LONG('s')},
                                              {"baseline", required_argument, NULL, LONG('b')},
                                              {"handover", required_argument, NULL, LONG('h')},
+                                             {"key-file", required_argument, NULL, LONG('K')},
                                              {"out", required_argument, NULL, LONG('o')},
                                              {"keep", no_argument, NULL, LONG('k')},
                                              {"json", no_argument, NULL, LONG('j')},
@@ -280,11 +296,12 @@ static void replay_line(struct cv_options *o)
     }
     snprintf(o->command, sizeof o->command,
              "rguard-converge --fault %s --role %s --runs %u --nodes %u --engine %s --election %u "
-             "--heartbeat %u --baseline %s --handover %s --seed 0x%" PRIx64 " --out %s%s",
+             "--heartbeat %u --baseline %s --handover %s --seed 0x%" PRIx64 " --out %s%s%s%s",
              faults, o->roles[0] && o->roles[1] ? "both" : cv_role_name(o->roles[0] ? 0 : 1),
              o->runs, o->nodes, o->engine, o->election_ms, o->heartbeat_ms,
              o->baseline_libraft ? "libraft" : "none", o->timeout_handover ? "timeout" : "gasp",
-             o->seed, o->out, o->keep ? " --keep" : "");
+             o->seed, o->out, o->keep ? " --keep" : "", o->key_file != NULL ? " --key-file " : "",
+             o->key_file != NULL ? o->key_file : "");
 }
 
 /* ---- environment ----------------------------------------------------------------------------- */

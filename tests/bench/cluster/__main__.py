@@ -25,9 +25,10 @@ PACED = "half the pipelined rate, offered"
 P99_GOAL = 10  # ms
 
 # options: of rguard-kv, None for etcd. longer: so many times, for several snapshots in each run.
-System = collections.namedtuple("System", "label keys options longer")
+System = collections.namedtuple("System", "label keys options longer tls", defaults=[False])
 SYSTEMS = {"guarded": System("raftguard, 10,000 keys", SMALL, [], 1),
            "off": System("the same, guards off", SMALL, ["--guards", "off"], 1),
+           "tls": System("raftguard with TLS, 10,000 keys", SMALL, [], 1, tls=True),
            "1m": System("raftguard, 1,000,000 keys", 1_000_000, [], 2),
            "10m": System("raftguard, 10,000,000 keys", 10_000_000, [], 5),
            "bare": System("libraft and raft_uv, 10,000 keys", SMALL, ["--raft", "bare"], 1),
@@ -75,6 +76,8 @@ def run(system, args, folder):
     keys, seconds = system.keys, args.seconds * system.longer
     with (clusters.Etcd(folder) if system.options is None
           else clusters.Kv(folder, args.kv, system.options + args.kv_options)) as cluster:
+        if system.tls:
+            cluster.use_key()
         cluster.start()
         cluster.fill(keys)
         for load in loads.LOADS if keys == SMALL else [loads.PIPELINED]:

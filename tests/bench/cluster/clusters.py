@@ -69,6 +69,10 @@ class Kv(Cluster):
         super().__init__(folder)
         self.program, self.options = program, options
 
+    def use_key(self):
+        subprocess.run([self.program, "keygen", self.folder / "key"], stdout=subprocess.DEVNULL)
+        self.options = [*self.options, "--key-file", self.folder / "key"]
+
     def command(self, i):
         peers = ",".join(f"{k + 1}={HOST}:{port}" for k, port in enumerate(self.peer_ports))
         return [self.program, "--id", str(i + 1), "--listen", f"{HOST}:{self.ports[i]}",
