@@ -9,8 +9,9 @@
 
 static void check(const char *command)
 {
-    if (system("{ command -v python3 && command -v redis-cli; } >/dev/null") != 0) {
-        print_message("needs python3 and redis-tools\n");
+    if (system("{ command -v python3 && command -v redis-cli && command -v curl; } >/dev/null") !=
+        0) {
+        print_message("needs python3, redis-tools and curl\n");
         skip();
     }
     assert_int_equal(system(command), 0);
