@@ -74,11 +74,35 @@ const char *kv_address_resolve(const char *text, struct addrinfo **out)
     return rc == 0 ? NULL : gai_strerror(rc);
 }
 
+/* IPv4 as ::ffff:a.b.c.d */
+static struct in6_addr host_of(const struct sockaddr_storage *address)
+{
+    struct in6_addr mapped = {.s6_addr = {[10] = 0xff, [11] = 0xff}};
+    if (address->ss_family != AF_INET) {
+        return ((const struct sockaddr_in6 *)address)->sin6_addr;
+    }
+    memcpy(&mapped.s6_addr[12], &((const struct sockaddr_in *)address)->sin_addr, 4);
+    return mapped;
+}
+
 bool kv_address_is_loopback(const struct sockaddr_storage *address)
 {
-    if (address->ss_family == AF_INET) {
-        return ntohl(((const struct sockaddr_in *)address)->sin_addr.s_addr) >> 24 == 127;
+    const struct in6_addr host = host_of(address);
+    return IN6_IS_ADDR_LOOPBACK(&host) || (IN6_IS_ADDR_V4MAPPED(&host) && host.s6_addr[12] == 127);
+}
+
+bool kv_address_same_host(const struct sockaddr_storage *a, const struct sockaddr_storage *b)
+{
+    const struct in6_addr one = host_of(a), other = host_of(b);
+    return IN6_ARE_ADDR_EQUAL(&one, &other);
+}
+
+unsigned kv_address_hash(const struct sockaddr_storage *address)
+{
+    const struct in6_addr host = host_of(address);
+    unsigned hash = 0;
+    for (int i = 0; i < (IN6_IS_ADDR_V4MAPPED(&host) ? 16 : 8); i++) {
+        hash = hash * 31 + host.s6_addr[i];
     }
-    const struct in6_addr *v6 = &((const struct sockaddr_in6 *)address)->sin6_addr;
-    return IN6_IS_ADDR_LOOPBACK(v6) || (IN6_IS_ADDR_V4MAPPED(v6) && v6->s6_addr[12] == 127);
+    return hash;
 }

@@ -26,4 +26,8 @@ const char *kv_address_resolve(const char *text, struct addrinfo **out);
 
 bool kv_address_is_loopback(const struct sockaddr_storage *address);
 
+/* These two disregard the port. The hash is the same for a whole /64 of IPv6. */
+bool kv_address_same_host(const struct sockaddr_storage *a, const struct sockaddr_storage *b);
+unsigned kv_address_hash(const struct sockaddr_storage *address);
+
 #endif

@@ -58,6 +58,11 @@ struct kv_backend_ops
     void (*info)(struct kv_backend *b, struct kv_backend_info *info);
     /* Counters of its own for INFO, "name:value\r\n" each. */
     void (*counters)(struct kv_backend *b, char *buf, size_t cap);
+    /* rguard_members(), rguard_members_change(), rguard_replica_reload_keys(); NULL if bare. */
+    int (*members)(struct kv_backend *b, rguard_member_cb each, void *user);
+    int (*change)(struct kv_backend *b, const struct rguard_change *change, rguard_change_cb cb,
+                  void *user, char *errmsg, size_t cap);
+    int (*reload_keys)(struct kv_backend *b, char *errmsg, size_t cap);
 };
 
 extern const struct kv_backend_ops kv_backend_bare, kv_backend_guarded;

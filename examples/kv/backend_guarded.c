@@ -269,6 +269,22 @@ static void guarded_counters(struct kv_backend *b, char *buf, size_t cap)
              (unsigned long long)i.strangers);
 }
 
+static int guarded_members(struct kv_backend *b, rguard_member_cb each, void *user)
+{
+    return rguard_members(b->replica, each, user);
+}
+
+static int guarded_change(struct kv_backend *b, const struct rguard_change *change,
+                          rguard_change_cb cb, void *user, char *errmsg, size_t cap)
+{
+    return rguard_members_change(b->replica, change, cb, user, errmsg, cap);
+}
+
+static int guarded_reload_keys(struct kv_backend *b, char *errmsg, size_t cap)
+{
+    return rguard_replica_reload_keys(b->replica, errmsg, cap);
+}
+
 const struct kv_backend_ops kv_backend_guarded = {
     .name = "guarded",
     .open = guarded_open,
@@ -278,4 +294,7 @@ const struct kv_backend_ops kv_backend_guarded = {
     .look = guarded_look,
     .info = guarded_info,
     .counters = guarded_counters,
+    .members = guarded_members,
+    .change = guarded_change,
+    .reload_keys = guarded_reload_keys,
 };

@@ -28,7 +28,7 @@
     static void name(struct kv_context *ctx, const struct kv_slice *argv, unsigned argc, \
                      struct resp_out *out)
 
-static bool is_word(struct kv_slice arg, const char *word)
+bool kv_is_word(struct kv_slice arg, const char *word)
 {
     return arg.len == strlen(word) && strncasecmp(arg.data, word, arg.len) == 0;
 }
@@ -175,6 +175,7 @@ RUN(run_info)
         "digest_incremental:%016llx\r\ndigest_source:%s\r\nraft:%s\r\n%s"
         "# Server\r\nprocess_id:%ld\r\nconnected_clients:%u\r\nconnections_received:%llu\r\n"
         "connections_refused:%llu\r\nprotocol_errors:%llu\r\nwrites_acknowledged:%llu\r\n"
+        "auth_failures:%llu\r\ntls_failures:%llu\r\n"
         "# Data\r\nkeys:%llu\r\nbytes:%llu\r\nvalue_pages:%llu\r\n",
         role_name(info.role), (unsigned long long)info.term, (unsigned long long)info.applied_index,
         (unsigned long long)info.commit_index, (unsigned long long)info.last_index,
@@ -183,7 +184,8 @@ RUN(run_info)
         (unsigned long long)incremental, l.cheap ? "memory" : "incremental", ctx->ops->name,
         counters, (long)getpid(), ctx->clients, (unsigned long long)ctx->connections,
         (unsigned long long)ctx->refused, (unsigned long long)ctx->protocol_errors,
-        (unsigned long long)ctx->acked, (unsigned long long)l.stats.keys,
+        (unsigned long long)ctx->acked, (unsigned long long)ctx->auth_failures,
+        (unsigned long long)ctx->tls_failures, (unsigned long long)l.stats.keys,
         (unsigned long long)l.stats.bytes, (unsigned long long)l.stats.pages);
     resp_bulk(out, text, n < 0 ? 0 : (size_t)n < sizeof text ? (size_t)n : sizeof text - 1);
 }
@@ -226,12 +228,12 @@ RUN(run_config)
 {
     static const char *const known[][2] = {{"save", ""}, {"appendonly", "yes"}, {"maxmemory", "0"}};
     (void)ctx;
-    if (argc < 3 || !is_word(argv[1], "GET")) {
+    if (argc < 3 || !kv_is_word(argv[1], "GET")) {
         resp_error(out, "ERR only CONFIG GET is supported; options are given on the command line");
         return;
     }
     for (size_t i = 0; i < sizeof known / sizeof known[0]; i++) {
-        if (is_word(argv[2], known[i][0])) {
+        if (kv_is_word(argv[2], known[i][0])) {
             resp_array(out, 2);
             resp_bulk(out, known[i][0], strlen(known[i][0]));
             resp_bulk(out, known[i][1], strlen(known[i][1]));
@@ -244,7 +246,7 @@ RUN(run_config)
 RUN(run_client)
 {
     (void)ctx;
-    if (argc >= 3 && (is_word(argv[1], "SETNAME") || is_word(argv[1], "SETINFO"))) {
+    if (argc >= 3 && (kv_is_word(argv[1], "SETNAME") || kv_is_word(argv[1], "SETINFO"))) {
         resp_simple(out, "OK");
     } else {
         resp_error(out, "ERR only CLIENT SETNAME and CLIENT SETINFO are supported");
@@ -255,7 +257,7 @@ RUN(run_select)
 {
     (void)ctx;
     (void)argc;
-    if (is_word(argv[1], "0")) {
+    if (kv_is_word(argv[1], "0")) {
         resp_simple(out, "OK");
     } else {
         resp_error(out, "ERR DB index is out of range: there is only 0");
@@ -282,22 +284,24 @@ static void run_command(struct kv_context *ctx, const struct kv_slice *argv, uns
                         struct resp_out *out);
 
 static const struct kv_command commands[] = {
-    {"GET", KV_READ, 2, 2, 0, false, run_get},
-    {"SET", KV_WRITE, 3, 3, KV_OP_SET, false, NULL},
-    {"DEL", KV_WRITE, 2, KV_MAX_ARGS, KV_OP_DEL, false, NULL},
-    {"EXISTS", KV_READ, 2, KV_MAX_ARGS, 0, false, run_exists},
-    {"DBSIZE", KV_READ, 1, 1, 0, false, run_dbsize},
-    {"FLUSHALL", KV_WRITE, 1, 1, KV_OP_FLUSH, false, NULL},
-    {"PING", KV_NOW, 1, 2, 0, false, run_ping},
-    {"ECHO", KV_NOW, 2, 2, 0, false, run_echo},
-    {"INFO", KV_NOW, 1, KV_MAX_ARGS, 0, false, run_info},
-    {"ROLE", KV_NOW, 1, 1, 0, false, run_role},
-    {"CONFIG", KV_NOW, 2, KV_MAX_ARGS, 0, false, run_config},
-    {"COMMAND", KV_NOW, 1, KV_MAX_ARGS, 0, false, run_command},
-    {"CLIENT", KV_NOW, 2, KV_MAX_ARGS, 0, false, run_client},
-    {"SELECT", KV_NOW, 2, 2, 0, false, run_select},
-    {"QUIT", KV_NOW, 1, KV_MAX_ARGS, 0, true, run_quit},
-    {"SHUTDOWN", KV_NOW, 1, KV_MAX_ARGS, 0, true, run_shutdown},
+    {"GET", KV_READ, KV_MAY_READ, 2, 2, 0, false, run_get},
+    {"SET", KV_WRITE, KV_MAY_WRITE, 3, 3, KV_OP_SET, false, NULL},
+    {"DEL", KV_WRITE, KV_MAY_WRITE, 2, KV_MAX_ARGS, KV_OP_DEL, false, NULL},
+    {"EXISTS", KV_READ, KV_MAY_READ, 2, KV_MAX_ARGS, 0, false, run_exists},
+    {"DBSIZE", KV_READ, KV_MAY_READ, 1, 1, 0, false, run_dbsize},
+    {"FLUSHALL", KV_WRITE, KV_MAY_OPERATE, 1, 1, KV_OP_FLUSH, false, NULL},
+    {"PING", KV_NOW, KV_MAY_READ, 1, 2, 0, false, run_ping},
+    {"ECHO", KV_NOW, KV_MAY_READ, 2, 2, 0, false, run_echo},
+    {"INFO", KV_NOW, KV_MAY_READ, 1, KV_MAX_ARGS, 0, false, run_info},
+    {"ROLE", KV_NOW, KV_MAY_READ, 1, 1, 0, false, run_role},
+    {"CONFIG", KV_NOW, KV_MAY_READ, 2, KV_MAX_ARGS, 0, false, run_config},
+    {"COMMAND", KV_NOW, KV_MAY_READ, 1, KV_MAX_ARGS, 0, false, run_command},
+    {"CLIENT", KV_NOW, KV_MAY_READ, 2, KV_MAX_ARGS, 0, false, run_client},
+    {"SELECT", KV_NOW, KV_MAY_READ, 2, 2, 0, false, run_select},
+    {"QUIT", KV_NOW, KV_MAY_NOTHING, 1, KV_MAX_ARGS, 0, true, run_quit},
+    {"SHUTDOWN", KV_NOW, KV_MAY_OPERATE, 1, KV_MAX_ARGS, 0, true, run_shutdown},
+    {"AUTH", KV_AUTH, KV_MAY_NOTHING, 2, 3, 0, false, NULL},
+    {"MEMBER", KV_MEMBER, KV_MAY_OPERATE, 2, 4, 0, false, NULL},
 };
 #define N_COMMANDS (sizeof commands / sizeof commands[0])
 
@@ -306,7 +310,7 @@ static void run_command(struct kv_context *ctx, const struct kv_slice *argv, uns
                         struct resp_out *out)
 {
     (void)ctx;
-    if (argc == 2 && is_word(argv[1], "COUNT")) {
+    if (argc == 2 && kv_is_word(argv[1], "COUNT")) {
         resp_integer(out, (int64_t)N_COMMANDS);
     } else {
         resp_array(out, 0);
@@ -318,7 +322,7 @@ const struct kv_command *kv_command_find(const struct kv_slice *argv, unsigned a
 {
     const struct kv_command *c = NULL;
     for (size_t i = 0; i < N_COMMANDS && c == NULL; i++) {
-        c = is_word(argv[0], commands[i].name) ? &commands[i] : NULL;
+        c = kv_is_word(argv[0], commands[i].name) ? &commands[i] : NULL;
     }
     if (c == NULL) {
         resp_error(out, "ERR unknown command '%.*s'", argv[0].len > 64 ? 64 : (int)argv[0].len,
@@ -333,8 +337,9 @@ const struct kv_command *kv_command_find(const struct kv_slice *argv, unsigned a
         resp_error(out, "ERR wrong number of arguments for '%s' command", c->name);
         return NULL;
     }
+    bool has_keys = c->class_ == KV_READ || c->class_ == KV_WRITE;
     unsigned keys_end = c->op == KV_OP_SET ? 2 : argc;
-    for (unsigned i = 1; c->class_ != KV_NOW && i < keys_end; i++) {
+    for (unsigned i = 1; has_keys && i < keys_end; i++) {
         if (argv[i].len > KV_MAX_KEY) {
             resp_error(out, "ERR key is longer than %d bytes", KV_MAX_KEY);
             return NULL;

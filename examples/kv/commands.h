@@ -4,6 +4,7 @@
 
 #include "backend.h"
 #include "resp.h"
+#include "users.h"
 
 /* The commands: names, arity, what they replicate, what they answer. No sockets, no order; those
  * are the server's. */
@@ -17,26 +18,32 @@ struct kv_context
     void (*shutdown)(void *user); /* SHUTDOWN was asked for */
     void *user;
     uint64_t acked; /* writes answered with success */
-    uint64_t connections, refused, protocol_errors;
+    uint64_t connections, refused, protocol_errors, auth_failures, tls_failures;
     unsigned clients;
 };
 
 enum kv_class {
-    KV_NOW,   /* answered as soon as everything before it is */
-    KV_READ,  /* and when a read barrier that began after it has passed */
-    KV_WRITE, /* and when it is applied */
+    KV_NOW,    /* answered as soon as everything before it is */
+    KV_READ,   /* and when a read barrier that began after it has passed */
+    KV_WRITE,  /* and when it is applied */
+    KV_AUTH,   /* by auth.c */
+    KV_MEMBER, /* by member.c */
 };
 
 struct kv_command
 {
     const char *name; /* upper case */
     enum kv_class class_;
+    enum kv_right needs;
     unsigned min, max; /* arguments, the name included */
     enum kv_op op;     /* KV_WRITE: what is proposed, its arguments are argv[1..] */
     bool closes;       /* the connection ends behind the reply */
     void (*run)(struct kv_context *ctx, const struct kv_slice *argv, unsigned argc,
-                struct resp_out *out); /* not KV_WRITE */
+                struct resp_out *out); /* KV_NOW and KV_READ */
 };
+
+/* In any case of letters. */
+bool kv_is_word(struct kv_slice arg, const char *word);
 
 /* The command of a request, or NULL when it must not run; then @out has got the error. */
 const struct kv_command *kv_command_find(const struct kv_slice *argv, unsigned argc,

@@ -13,6 +13,7 @@
 #include "monitor.h"
 #include "options.h"
 #include "server.h"
+#include "tools.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -30,12 +31,13 @@
 struct program
 {
     uv_loop_t loop;
-    uv_signal_t term, interrupt;
+    uv_signal_t term, interrupt, hangup;
     uv_prepare_t turn;
     struct kv_engine *engine;
     struct kv_server *server;
     struct kv_backend *backend;
     const struct kv_backend_ops *ops;
+    bool keyed; /* the peers speak TLS */
     bool ending;
     int code; /* of the exit */
 };
@@ -57,12 +59,11 @@ static void open_streams(void)
     }
 }
 
-int main(int argc, char **argv)
+static int run_node(int argc, char **argv)
 {
     static struct program program;
     struct kv_settings set = {.election_ms = 1000, .heartbeat_ms = 100, .image_every = 256};
     struct rguard_fp_error error;
-    open_streams();
     int rc = rguard_fp_init_from_env(&error);
     if (rc != 0 && rc != RGUARD_ENOTSUP) {
         if (rc != RGUARD_ESPEC && rc != RGUARD_EUNKNOWN && rc != RGUARD_EREFUSED) {
@@ -76,7 +77,7 @@ int main(int argc, char **argv)
     if (rc >= 0) {
         return rc;
     }
-    signal(SIGPIPE, SIG_IGN);
+    signal(SIGHUP, SIG_IGN);  /* until there is something to read again */
     signal(SIGXFSZ, SIG_IGN); /* of standard error, when that is a file at its limit */
     kv_log_node(set.id);
     rc = set.trace != NULL ? rguard_trace_open(set.trace, TRACE_RECORDS) : 0;
@@ -87,6 +88,25 @@ int main(int argc, char **argv)
     rguard_trace_close();
     rguard_fp_fini();
     return rc;
+}
+
+int main(int argc, char **argv)
+{
+    static const struct
+    {
+        const char *name;
+        int (*run)(int argc, char **argv);
+    } tools[] = {{"keygen", kv_tool_keygen}, {"user", kv_tool_user}, {"member", kv_tool_member}};
+    open_streams();
+    signal(SIGPIPE, SIG_IGN);
+    for (size_t i = 0; argc > 1 && i < sizeof tools / sizeof tools[0]; i++) {
+        if (strcmp(argv[1], tools[i].name) == 0) {
+            int code = tools[i].run(argc - 1, argv + 1);
+            return fflush(stdout) == 0 ? code
+                                       : kv_complain(EXIT_FAILURE, "output", strerror(errno));
+        }
+    }
+    return run_node(argc, argv);
 }
 
 /* ---- running --------------------------------------------------------------------------------- */
@@ -137,11 +157,34 @@ static void on_signal(uv_signal_t *handle, int signum)
     end(p);
 }
 
+static void on_hangup(uv_signal_t *handle, int signum)
+{
+    const struct program *p = handle->data;
+    char errmsg[512];
+    bool all = true;
+    (void)signum;
+    if (p->ending) {
+        return;
+    }
+    if (p->keyed && p->ops->reload_keys(p->backend, errmsg, sizeof errmsg) != 0) {
+        kv_log(RGUARD_LOG_ERROR, "SIGHUP: %s; what was read before stays in use", errmsg);
+        all = false;
+    }
+    if (kv_server_reload(p->server, errmsg, sizeof errmsg) != 0) {
+        kv_log(RGUARD_LOG_ERROR, "SIGHUP: %s; what was read before stays in use", errmsg);
+        all = false;
+    }
+    if (all) {
+        kv_log(RGUARD_LOG_INFO, "SIGHUP: keys, certificates and users were read again");
+    }
+}
+
 static void on_server_closed(void *user)
 {
     struct program *p = user;
     uv_close((uv_handle_t *)&p->term, NULL);
     uv_close((uv_handle_t *)&p->interrupt, NULL);
+    uv_close((uv_handle_t *)&p->hangup, NULL);
     uv_close((uv_handle_t *)&p->turn, NULL);
 }
 
@@ -182,8 +225,12 @@ static void on_removed(void *user)
 
 static int open_all(struct program *p, const struct kv_settings *set, char *errmsg, size_t cap)
 {
-    struct kv_server_options server = {
-        .loop = &p->loop, .listen = set->listen, .shutdown = on_shutdown, .user = p};
+    struct kv_server_options server = {.loop = &p->loop,
+                                       .listen = set->listen,
+                                       .files = {set->client_cert, set->client_key, set->users},
+                                       .one_machine = !p->keyed,
+                                       .shutdown = on_shutdown,
+                                       .user = p};
     struct kv_backend_options backend = {.loop = &p->loop,
                                          .dir = set->dir,
                                          .id = set->id,
@@ -253,6 +300,7 @@ static int run(struct program *p, const struct kv_settings *set)
 {
     char errmsg[512] = "unknown";
     p->ops = set->bare ? &kv_backend_bare : &kv_backend_guarded;
+    p->keyed = set->key_file != NULL || set->cert != NULL;
     uv_loop_init(&p->loop);
     if (open_monitor(p, set, errmsg, sizeof errmsg) != 0 ||
         open_all(p, set, errmsg, sizeof errmsg) != 0) {
@@ -262,10 +310,12 @@ static int run(struct program *p, const struct kv_settings *set)
     } else {
         uv_signal_init(&p->loop, &p->term);
         uv_signal_init(&p->loop, &p->interrupt);
+        uv_signal_init(&p->loop, &p->hangup);
         uv_prepare_init(&p->loop, &p->turn);
-        p->term.data = p->interrupt.data = p->turn.data = p;
+        p->term.data = p->interrupt.data = p->hangup.data = p->turn.data = p;
         uv_signal_start(&p->term, on_signal, SIGTERM);
         uv_signal_start(&p->interrupt, on_signal, SIGINT);
+        uv_signal_start(&p->hangup, on_hangup, SIGHUP);
         uv_prepare_start(&p->turn, on_turn);
         kv_log(RGUARD_LOG_INFO, "%s node, RESP on %s, raft on %s, data in %s", p->ops->name,
                set->listen, set->address, set->dir);

@@ -16,10 +16,13 @@ static const char usage[] =
     "usage: rguard-kv --id N --listen HOST:PORT --peers 1=HOST:PORT,2=HOST:PORT,... --dir D "
     "[options]\n"
     "       rguard-kv --id N --listen HOST:PORT --address HOST:PORT --join HOST:PORT --dir D ...\n"
+    "       rguard-kv keygen FILE                     makes a cluster key\n"
+    "       rguard-kv user NAME read|write|operate    makes a line for --users\n"
+    "       rguard-kv member --help                   lists and changes members\n"
     "\n"
     "One node of a replicated key-value store on raftguard. Clients speak RESP (redis-cli,\n"
     "redis-benchmark): PING ECHO GET SET DEL EXISTS DBSIZE INFO ROLE CONFIG GET COMMAND CLIENT\n"
-    "SELECT FLUSHALL SHUTDOWN QUIT. GET, EXISTS and DBSIZE are linearizable.\n"
+    "SELECT FLUSHALL SHUTDOWN QUIT AUTH MEMBER. GET, EXISTS and DBSIZE are linearizable.\n"
     "\n"
     "  --id N                this node, one of --peers\n"
     "  --listen HOST:PORT    RESP; the other nodes send clients here with -MOVED\n"
@@ -32,6 +35,8 @@ static const char usage[] =
     "  --announce HOST:PORT  where clients are sent, if not to --listen\n"
     "  --key-file F          TLS among the peers, by a cluster key\n"
     "  --cert F --cert-key F --ca F  or by certificates. With neither: loopback only\n"
+    "  --client-cert F --client-key F  TLS for clients: the certificate that they are shown\n"
+    "  --users F             clients must AUTH. Off loopback, both this and TLS are needed\n"
     "  --when-removed wait|exit  when this node is no member any more; default wait\n"
     "  --dir D               log, metadata and snapshots of this node; created if it is missing, "
     "else\n"
@@ -54,38 +59,44 @@ static const char usage[] =
     "  -h, --help, --version\n"
     "\n"
     "A host is a name, an IPv4 or an [IPv6] address. RGUARD_FAILPOINTS arms fault sites.\n"
+    "SIGHUP reads keys, certificates and users again.\n"
     "SIGTERM closes cleanly, a second one ends at once.\n"
     "Exit codes: 0 closed cleanly, 1 could not run, 3 removed from the cluster, 64 bad usage,\n"
     "78 bad RGUARD_FAILPOINTS.\n";
 
-static const struct option options[] = {{"id", required_argument, NULL, LONG('i')},
-                                        {"listen", required_argument, NULL, LONG('l')},
-                                        {"peers", required_argument, NULL, LONG('p')},
-                                        {"dir", required_argument, NULL, LONG('d')},
-                                        {"engine", required_argument, NULL, LONG('e')},
-                                        {"election", required_argument, NULL, LONG('E')},
-                                        {"heartbeat", required_argument, NULL, LONG('H')},
-                                        {"snapshot-threshold", required_argument, NULL, LONG('s')},
-                                        {"digest-every", required_argument, NULL, LONG('g')},
-                                        {"image-every", required_argument, NULL, LONG('I')},
-                                        {"handover", required_argument, NULL, LONG('o')},
-                                        {"guards", required_argument, NULL, LONG('G')},
-                                        {"raft", required_argument, NULL, LONG('r')},
-                                        {"metrics", required_argument, NULL, LONG('M')},
-                                        {"events", required_argument, NULL, LONG('V')},
-                                        {"trace", required_argument, NULL, LONG('t')},
-                                        {"announce", required_argument, NULL, LONG('A')},
-                                        {"address", required_argument, NULL, LONG('a')},
-                                        {"join", required_argument, NULL, LONG('j')},
-                                        {"bind", required_argument, NULL, LONG('b')},
-                                        {"key-file", required_argument, NULL, LONG('k')},
-                                        {"cert", required_argument, NULL, LONG('c')},
-                                        {"cert-key", required_argument, NULL, LONG('K')},
-                                        {"ca", required_argument, NULL, LONG('C')},
-                                        {"when-removed", required_argument, NULL, LONG('w')},
-                                        {"help", no_argument, NULL, 'h'},
-                                        {"version", no_argument, NULL, LONG('v')},
-                                        {NULL, 0, NULL, 0}};
+static const struct option options[] = {
+    {"id", required_argument, NULL, LONG('i')},
+    {"listen", required_argument, NULL, LONG('l')},
+    {"peers", required_argument, NULL, LONG('p')},
+    {"dir", required_argument, NULL, LONG('d')},
+    {"engine", required_argument, NULL, LONG('e')},
+    {"election", required_argument, NULL, LONG('E')},
+    {"heartbeat", required_argument, NULL, LONG('H')},
+    {"snapshot-threshold", required_argument, NULL, LONG('s')},
+    {"digest-every", required_argument, NULL, LONG('g')},
+    {"image-every", required_argument, NULL, LONG('I')},
+    {"handover", required_argument, NULL, LONG('o')},
+    {"guards", required_argument, NULL, LONG('G')},
+    {"raft", required_argument, NULL, LONG('r')},
+    {"metrics", required_argument, NULL, LONG('M')},
+    {"events", required_argument, NULL, LONG('V')},
+    {"trace", required_argument, NULL, LONG('t')},
+    {"announce", required_argument, NULL, LONG('A')},
+    {"address", required_argument, NULL, LONG('a')},
+    {"join", required_argument, NULL, LONG('j')},
+    {"bind", required_argument, NULL, LONG('b')},
+    {"key-file", required_argument, NULL, LONG('k')},
+    {"cert", required_argument, NULL, LONG('c')},
+    {"cert-key", required_argument, NULL, LONG('K')},
+    {"ca", required_argument, NULL, LONG('C')},
+    {"when-removed", required_argument, NULL, LONG('w')},
+    {"client-cert", required_argument, NULL, LONG('x')},
+    {"client-key", required_argument, NULL, LONG('X')},
+    {"users", required_argument, NULL, LONG('u')},
+    {"help", no_argument, NULL, 'h'},
+    {"version", no_argument, NULL, LONG('v')},
+    {NULL, 0, NULL, 0},
+};
 
 int kv_complain(int code, const char *what, const char *why)
 {
@@ -154,6 +165,9 @@ static int check_protection(const struct kv_settings *set)
     bool certified = set->cert != NULL;
     if (certified != (set->cert_key != NULL) || certified != (set->ca != NULL)) {
         return kv_complain(EXIT_USAGE, "usage", "--cert, --cert-key and --ca go together");
+    }
+    if ((set->client_cert != NULL) != (set->client_key != NULL)) {
+        return kv_complain(EXIT_USAGE, "usage", "--client-cert and --client-key go together");
     }
     if (certified && set->key_file != NULL) {
         return kv_complain(EXIT_USAGE, "--key-file", "either this or --cert");
@@ -238,6 +252,12 @@ static const char *take_network_option(struct kv_settings *set, int c, const cha
             return take_path(arg, &set->cert_key);
         case 'C':
             return take_path(arg, &set->ca);
+        case 'x':
+            return take_path(arg, &set->client_cert);
+        case 'X':
+            return take_path(arg, &set->client_key);
+        case 'u':
+            return take_path(arg, &set->users);
         default:
             set->exit_when_removed = strcmp(arg, "exit") == 0;
             return set->exit_when_removed || strcmp(arg, "wait") == 0 ? NULL : "wait or exit";

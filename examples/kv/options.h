@@ -25,6 +25,7 @@ struct kv_settings
     const char *dir, *trace;
     const char *announce;
     const char *key_file, *cert, *cert_key, *ca;
+    const char *client_cert, *client_key, *users;
     unsigned election_ms, heartbeat_ms, snapshot_threshold, digest_every;
     uint64_t image_every;
     bool no_notice, bare, unguarded, exit_when_removed;

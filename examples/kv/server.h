@@ -8,10 +8,19 @@
 
 struct kv_server;
 
+/* Each may be NULL. The names must outlive the server. */
+struct kv_server_files
+{
+    const char *cert, *key, *users;
+};
+
 struct kv_server_options
 {
     uv_loop_t *loop;
     const char *listen; /* "host:port" */
+    struct kv_server_files files;
+    /* The peers are on loopback. Without files, any address is then taken, for local clients. */
+    bool one_machine;
     struct kv_engine *engine;
     unsigned max_clients;         /* 0 = 1024 */
     void (*shutdown)(void *user); /* a client sent SHUTDOWN */
@@ -25,6 +34,10 @@ int kv_server_open(const struct kv_server_options *options, struct kv_server **o
 /* Whom to propose to and read from. Before the loop runs. */
 void kv_server_attach(struct kv_server *s, const struct kv_backend_ops *ops,
                       struct kv_backend *backend);
+
+/* Reads the certificate and the users again; if one is faulty, that one stays as it was. A user
+ * whose line has changed or gone is disconnected. */
+int kv_server_reload(struct kv_server *s, char *errmsg, size_t cap);
 
 /* Accepts nobody and reads nothing from now on; what was read is still answered. */
 void kv_server_stop(struct kv_server *s);

@@ -1,0 +1,176 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* AUTH, and what a connection may do.
+ *
+ *     AUTH -> waits for its turn -+- the password was proven before ---+-> reply
+ *                                 +- the slow hash, on another thread -+
+ *
+ * Invariants:
+ *  - One hash is computed at a time and none on the loop, so guessing takes one processor at most.
+ *  - Every wrong guess costs a whole hash, whether its user exists or not. Even a proven password
+ *    waits for its turn: or the lack of a quick answer would be a quick answer.
+ *  - The host that has not failed for longest is next, so a guesser delays mostly itself. */
+
+#include "client.h"
+
+#include <raftguard/testing.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define MAX_FAILURES 3  /* of one connection */
+#define MAX_UNHEARD  16 /* commands before AUTH */
+
+struct attempt
+{
+    uv_work_t work;
+    struct client *client;
+    struct kv_user user; /* a copy, as the file may be read again. Without a name: none such */
+    struct kv_password password;
+    uint8_t proof[KV_HASH_BYTES];
+    bool right;
+};
+
+static void check_next(struct kv_server *s);
+
+bool kv_auth_hears(struct client *c, struct kv_slice name, struct resp_out *out)
+{
+    if (kv_is_word(name, "AUTH") || kv_is_word(name, "QUIT")) {
+        return true;
+    }
+    resp_error(out, "NOAUTH Authentication required.");
+    c->deaf = ++c->stay.unheard == MAX_UNHEARD;
+    return false;
+}
+
+void kv_auth_begin(struct client *c, const struct kv_slice *argv, unsigned argc)
+{
+    struct kv_server *s = c->server;
+    struct kv_slice name = argc == 3 ? argv[1] : (struct kv_slice){"default", strlen("default")};
+    struct kv_slice password = argv[argc - 1];
+    if (s->auth.users == NULL) {
+        resp_error(&c->out, "ERR AUTH is not needed: this node has no --users");
+        return;
+    }
+    struct attempt *a = calloc(1, sizeof *a);
+    if (a == NULL) {
+        kv_client_close(c);
+        return;
+    }
+    const struct kv_user *user = kv_users_find(s->auth.users, name.data, name.len);
+    a->work.data = a;
+    a->client = c;
+    a->user.rounds = s->auth.users->all[0].rounds;
+    /* HMAC pads its key with zeros, and would take them at the end of a password for none. */
+    if (user != NULL && password.len <= KV_MAX_PASSWORD &&
+        memchr(password.data, 0, password.len) == NULL) {
+        a->user = *user;
+        a->password.len = password.len;
+        memcpy(a->password.text, password.data, password.len);
+    }
+    c->attempt = a;
+    kv_client_pause(c);
+    check_next(s);
+}
+
+static void end_attempt(struct client *c)
+{
+    OPENSSL_cleanse(c->attempt, sizeof *c->attempt);
+    free(c->attempt);
+    c->attempt = NULL;
+    kv_client_resume(c);
+}
+
+void kv_auth_cancel(struct client *c)
+{
+    if (c->attempt != NULL && c->attempt != c->server->auth.hashing) {
+        end_attempt(c);
+    }
+}
+
+void kv_auth_use(struct kv_server *s, struct kv_users *users)
+{
+    free(s->auth.users);
+    s->auth.users = users;
+    for (struct client *c = s->clients; c != NULL; c = c->next) {
+        if (c->user.right != KV_MAY_NOTHING && kv_users_same(users, &c->user) == NULL &&
+            !RGUARD_TEST_OFF("kv_revoke")) {
+            kv_client_dismiss(c);
+        }
+    }
+}
+
+/* ---- one attempt after the other ------------------------------------------------------------- */
+
+static uint64_t *last_failure(const struct client *c)
+{
+    return &c->server->auth.last_failure[kv_address_hash(&c->from) % AUTH_HOSTS];
+}
+
+static void conclude(struct attempt *a)
+{
+    struct client *c = a->client;
+    struct kv_server *s = c->server;
+    struct kv_user *user = a->right ? kv_users_same(s->auth.users, &a->user) : NULL;
+    if (user != NULL) {
+        c->user = a->user;
+        user->proven = true;
+        memcpy(user->proof, a->proof, sizeof user->proof);
+        kv_lobby_leave(c);
+        resp_simple(&c->out, "OK");
+    } else {
+        *last_failure(c) = ++s->ctx.auth_failures;
+        c->deaf |= ++c->auth_failures == MAX_FAILURES;
+        kv_lobby_complain(c, "has failed to log in as ",
+                          a->user.name[0] != '\0' ? a->user.name : "an unknown user");
+        resp_error(&c->out, "WRONGPASS invalid username-password pair");
+    }
+    end_attempt(c);
+}
+
+static void hash_slowly(uv_work_t *work)
+{
+    struct attempt *a = work->data;
+    uint8_t hash[KV_HASH_BYTES];
+    a->right = kv_user_hash(&a->user, &a->password, a->user.rounds, hash) &&
+               CRYPTO_memcmp(hash, a->user.hash, sizeof hash) == 0;
+    OPENSSL_thread_stop(); /* libuv's threads end after OpenSSL has */
+}
+
+static void on_hashed(uv_work_t *work, int status)
+{
+    struct attempt *a = work->data;
+    struct kv_server *s = a->client->server;
+    (void)status;
+    s->auth.hashing = NULL;
+    conclude(a);
+    check_next(s);
+    kv_server_end_if_empty(s);
+}
+
+/* Among equals, that of the oldest connection. */
+static struct attempt *whose_turn(const struct kv_server *s)
+{
+    const struct client *best = NULL;
+    for (const struct client *c = s->clients; c != NULL; c = c->next) {
+        if (c->attempt != NULL && (best == NULL || *last_failure(c) <= *last_failure(best) ||
+                                   RGUARD_TEST_OFF("kv_fair"))) {
+            best = c;
+        }
+    }
+    return best != NULL ? best->attempt : NULL;
+}
+
+static void check_next(struct kv_server *s)
+{
+    struct attempt *a;
+    while (s->auth.hashing == NULL && (a = whose_turn(s)) != NULL) {
+        const struct kv_user *user = kv_users_same(s->auth.users, &a->user);
+        a->right = kv_user_hash(&a->user, &a->password, 1, a->proof) && user != NULL &&
+                   user->proven && CRYPTO_memcmp(a->proof, user->proof, sizeof a->proof) == 0;
+        if (!a->right && uv_queue_work(s->loop, &a->work, hash_slowly, on_hashed) == 0) {
+            s->auth.hashing = a;
+        } else {
+            conclude(a);
+        }
+    }
+}

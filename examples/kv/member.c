@@ -1,0 +1,112 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* MEMBER: the list, and changes. Its errors mean what those of a write mean (commands.c).
+ *
+ * LIST is a read. Behind its barrier the leader has committed whatever it inherited, so a change
+ * of an earlier leader that the list does not show will never happen. */
+
+#include "client.h"
+#include "log.h"
+#include "roster.h"
+
+#include <string.h>
+
+static void list(struct client *c)
+{
+    const struct kv_context *ctx = &c->server->ctx;
+    struct resp_out text = {0};
+    int rc = ctx->ops->members(ctx->backend, kv_roster_line, &text);
+    if (rc == RGUARD_EBUSY) {
+        resp_raw(&text, KV_ROSTER_CHANGING, strlen(KV_ROSTER_CHANGING));
+    }
+    if (rc == 0 || rc == RGUARD_EBUSY) {
+        resp_bulk(&c->out, text.data, text.len);
+    } else {
+        kv_reply_failed(&c->server->ctx, KV_READ, rc, &c->out);
+    }
+    c->out.failed |= text.failed;
+    resp_out_free(&text);
+}
+
+static void on_barrier(void *user, int status)
+{
+    struct client *c = user;
+    if (status == 0) {
+        list(c);
+    } else {
+        kv_reply_failed(&c->server->ctx, KV_READ, status, &c->out);
+    }
+    kv_client_resume(c);
+}
+
+static void list_as_leader(struct client *c)
+{
+    const struct kv_context *ctx = &c->server->ctx;
+    kv_client_pause(c);
+    int rc = ctx->ops->read(ctx->backend, on_barrier, c);
+    if (rc != 0) {
+        on_barrier(c, rc);
+    }
+}
+
+static void on_changed(void *user, int status)
+{
+    struct client *c = user;
+    struct kv_server *s = c->server;
+    if (status == 0) {
+        resp_simple(&c->out, "OK");
+    } else if (status == -ETIMEDOUT) {
+        resp_error(&c->out, "ERR that member has not taken the lead in time");
+    } else {
+        resp_error(&c->out, "UNKNOWN outcome: %s; see MEMBER LIST", rguard_strerror(status));
+    }
+    kv_client_resume(c);
+    s->changes--;
+    for (struct client *held = s->clients; held != NULL; held = held->next) {
+        kv_client_due(held);
+    }
+}
+
+static void change(struct client *c, char *const *words, unsigned n)
+{
+    struct kv_server *s = c->server;
+    struct kv_change wanted;
+    char why[256] = "";
+    const char *wrong = kv_change_parse(words, n, &wanted);
+    if (wrong != NULL) {
+        resp_error(&c->out, "ERR %s", wrong);
+        return;
+    }
+    int rc = s->ctx.ops->change(s->ctx.backend, &wanted.what, on_changed, c, why, sizeof why);
+    if (rc == RGUARD_ENOTLEADER || rc == RGUARD_ESTATE) {
+        kv_reply_failed(&s->ctx, KV_WRITE, rc, &c->out);
+    } else if (rc != 0) {
+        resp_error(&c->out, "%s %s", rc == RGUARD_EBUSY ? "BUSY" : "ERR", why);
+    } else {
+        kv_log(RGUARD_LOG_INFO, "MEMBER %s from %s", wanted.text,
+               c->user.name[0] != '\0' ? c->user.name : "a client");
+        s->changes++;
+        kv_client_pause(c);
+    }
+}
+
+void kv_member_begin(struct client *c, const struct kv_slice *argv, unsigned argc)
+{
+    char text[KV_CHANGE_WORDS][KV_ADDRESS_CAP] = {""}, *words[] = {text[0], text[1], text[2]};
+    for (unsigned i = 1; i < argc && i <= KV_CHANGE_WORDS; i++) {
+        if (argv[i].len < KV_ADDRESS_CAP && memchr(argv[i].data, '\0', argv[i].len) == NULL) {
+            memcpy(text[i - 1], argv[i].data, argv[i].len); /* else empty, and refused as that */
+        }
+    }
+    if (c->server->ctx.ops->members == NULL) {
+        resp_error(&c->out, "ERR the members of a bare cluster are fixed");
+    } else if (!kv_is_word(argv[1], "LIST")) {
+        change(c, words, argc - 1);
+    } else if (argc == 2) {
+        list_as_leader(c);
+    } else if (argc == 3 && kv_is_word(argv[2], "LOCAL")) {
+        list(c);
+    } else {
+        resp_error(&c->out, "ERR expected list, or list local");
+    }
+}

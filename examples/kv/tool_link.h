@@ -1,0 +1,44 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#ifndef KV_TOOL_LINK_H
+#define KV_TOOL_LINK_H
+
+#include "roster.h"
+#include "tls.h"
+#include "users.h"
+
+/* The operator's connection to one node. Every call blocks, but not beyond the deadline. */
+
+struct kv_link
+{
+    SSL_CTX *tls;     /* NULL: plain text */
+    const char *user; /* NULL: no AUTH */
+    struct kv_password password;
+    uint64_t deadline_ms;
+    BIO *bio;                 /* NULL: not connected */
+    char text[KV_ROSTER_CAP]; /* the last reply, or what has gone wrong */
+};
+
+enum kv_reply {
+    KV_REPLY_OK,
+    KV_REPLY_ERROR,   /* the node's */
+    KV_REPLY_NONE,    /* the node is down, silent or has hung up */
+    KV_REPLY_HOPELESS /* trying again will not help */
+};
+
+/* Connects, verifies that the certificate bears the host of @address, and logs in. */
+enum kv_reply kv_link_open(struct kv_link *link, const char *address);
+
+/* Sends MEMBER with @words, and waits for the reply. */
+enum kv_reply kv_link_ask(struct kv_link *link, const char *words);
+
+/* The second half of that. */
+enum kv_reply kv_link_receive(struct kv_link *link);
+
+/* Does the text begin with @prefix? */
+bool kv_link_says(const struct kv_link *link, const char *prefix);
+
+void kv_link_close(struct kv_link *link);
+
+uint64_t kv_now_ms(void);
+
+#endif

@@ -1,0 +1,215 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* rguard-kv member: its command line, and how it prints the list. */
+
+#include "options.h"
+#include "tool_errand.h"
+#include "tools.h"
+
+#include <errno.h>
+#include <getopt.h>
+#include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
+#include <strings.h>
+
+static const char usage[] =
+    "usage: rguard-kv member --at HOST:PORT[,HOST:PORT...] [options] COMMAND\n"
+    "\n"
+    "Lists and changes the members of a cluster. Finds the leader, and waits while it is busy.\n"
+    "\n"
+    "  list [--json] [--local]  --local: what the node itself knows, also without a leader\n"
+    "  add ID HOST:PORT      a standby, at its raft address\n"
+    "  promote ID            gives a standby a vote, when it has caught up\n"
+    "  demote ID             makes a voter a standby\n"
+    "  remove ID\n"
+    "  replace OLD NEW       promotes standby NEW, then removes OLD\n"
+    "  move ID HOST:PORT     changes a raft address\n"
+    "  lead ID               hands leadership to a voter\n"
+    "\n"
+    "  --at HOST:PORT,...    the client port of any member, or of several\n"
+    "  --tls-ca F            use TLS, and trust this authority\n"
+    "  --user NAME --password-file F  an operator; the password is the first line\n"
+    "  --timeout SECONDS     default 30\n"
+    "\n"
+    "Exit codes: 0 done, 1 could not run or log in, 2 refused, 3 undone by the next leader,\n"
+    "4 timed out with nothing changed, 5 outcome not known, 64 bad usage.\n";
+
+static const struct option options[] = {
+    {"at", required_argument, NULL, 'a'},
+    {"tls-ca", required_argument, NULL, 'c'},
+    {"user", required_argument, NULL, 'u'},
+    {"password-file", required_argument, NULL, 'p'},
+    {"timeout", required_argument, NULL, 't'},
+    {"json", no_argument, NULL, 'j'},
+    {"local", no_argument, NULL, 'l'},
+    {"help", no_argument, NULL, 'h'},
+    {NULL, 0, NULL, 0},
+};
+
+struct wish
+{
+    char *at;
+    const char *ca, *user, *password_file, *timeout;
+    bool list, json, local;
+    struct kv_change change;
+};
+
+/* ---- the command line: -1 to go on, or the exit code ----------------------------------------- */
+
+static int parse_command(char **words, unsigned n, struct wish *w)
+{
+    if (w->at == NULL || n == 0) {
+        return kv_complain(EXIT_USAGE, "member", "--at and a command are needed (--help)");
+    }
+    if ((w->user == NULL) != (w->password_file == NULL)) {
+        return kv_complain(EXIT_USAGE, "member", "--user and --password-file go together");
+    }
+    w->list = strcasecmp(words[0], "list") == 0;
+    if (w->list) {
+        return n == 1 ? -1 : kv_complain(EXIT_USAGE, words[1], "unexpected argument");
+    }
+    const char *wrong = w->json || w->local ? "--json and --local are for list"
+                                            : kv_change_parse(words, n, &w->change);
+    return wrong == NULL ? -1 : kv_complain(EXIT_USAGE, words[0], wrong);
+}
+
+static int parse(int argc, char **argv, struct wish *w)
+{
+    opterr = 0;
+    for (;;) {
+        switch (getopt_long(argc, argv, ":h", options, NULL)) {
+            case -1:
+                return parse_command(argv + optind, (unsigned)(argc - optind), w);
+            case 'a':
+                w->at = optarg;
+                break;
+            case 'c':
+                w->ca = optarg;
+                break;
+            case 'u':
+                w->user = optarg;
+                break;
+            case 'p':
+                w->password_file = optarg;
+                break;
+            case 't':
+                w->timeout = optarg;
+                break;
+            case 'j':
+                w->json = true;
+                break;
+            case 'l':
+                w->local = true;
+                break;
+            case 'h':
+                return fputs(usage, stdout) < 0 ? EXIT_FAILURE : 0;
+            case ':':
+                return kv_complain(EXIT_USAGE, argv[optind - 1], "needs a value");
+            default:
+                return kv_complain(EXIT_USAGE, argv[optind - 1], "no such option (--help)");
+        }
+    }
+}
+
+static const char *load_password(const char *path, struct kv_password *password)
+{
+    FILE *file = fopen(path, "re");
+    if (file == NULL) {
+        return strerror(errno);
+    }
+    const char *wrong = kv_password_read(file, password);
+    fclose(file);
+    return wrong;
+}
+
+static int prepare(struct wish *w, struct kv_errand *e)
+{
+    char errmsg[256];
+    uint64_t seconds = 0;
+    if (!kv_number(w->timeout, 1, 86400, &seconds)) {
+        return kv_complain(EXIT_USAGE, "--timeout", "not 1 to 86400 seconds");
+    }
+    while (w->at != NULL) {
+        if (kv_errand_learn(e, strsep(&w->at, ",")) < 0) {
+            return kv_complain(EXIT_USAGE, "--at", KV_NO_ADDRESS);
+        }
+    }
+    const char *wrong = w->user != NULL ? load_password(w->password_file, &e->link.password) : NULL;
+    if (wrong != NULL) {
+        return kv_complain(EXIT_FAILURE, w->password_file, wrong);
+    }
+    if (w->ca != NULL && (e->link.tls = kv_tls_client(w->ca, errmsg, sizeof errmsg)) == NULL) {
+        return kv_complain(EXIT_FAILURE, w->ca, errmsg);
+    }
+    e->link.user = w->user;
+    e->link.deadline_ms = kv_now_ms() + 1000 * seconds;
+    return -1;
+}
+
+/* ---- the list -------------------------------------------------------------------------------- */
+
+static const char *role_of(const struct kv_member *m)
+{
+    return m->leads ? "leader" : m->votes ? "voter" : "standby";
+}
+
+static const char *state_of(const struct kv_member *m)
+{
+    return !m->alive ? "down" : m->learns ? "learner" : "up";
+}
+
+static void print_table(const struct kv_roster *roster)
+{
+    int width = (int)strlen("ADDRESS");
+    for (const struct kv_member *m = roster->all; m < roster->all + roster->n; m++) {
+        width = (int)strlen(m->address) > width ? (int)strlen(m->address) : width;
+    }
+    printf("ID  ROLE     STATE    LAG     %-*s  CLIENTS\n", width, "ADDRESS");
+    for (const struct kv_member *m = roster->all; m < roster->all + roster->n; m++) {
+        printf("%-3" PRIu64 " %-8s %-8s %-7" PRIu64 " %-*s  %s\n", m->id, role_of(m), state_of(m),
+               m->lag, width, m->address, m->announce);
+    }
+    if (roster->changing) {
+        puts("A change is under way, and may still be undone.");
+    }
+}
+
+static const char *truth(bool value)
+{
+    return value ? "true" : "false";
+}
+
+static void print_json(const struct kv_roster *roster)
+{
+    printf("{\"changing\":%s,\"members\":[", truth(roster->changing));
+    for (const struct kv_member *m = roster->all; m < roster->all + roster->n; m++) {
+        bool announced = strcmp(m->announce, "-") != 0;
+        printf("%s{\"id\":%" PRIu64 ",\"address\":\"%s\",", m > roster->all ? "," : "", m->id,
+               m->address);
+        printf(announced ? "\"announce\":\"%s\"," : "\"announce\":%s,",
+               announced ? m->announce : "null");
+        printf("\"votes\":%s,\"leads\":%s,\"alive\":%s,\"learns\":%s,\"lag\":%" PRIu64 "}",
+               truth(m->votes), truth(m->leads), truth(m->alive), truth(m->learns), m->lag);
+    }
+    puts("]}");
+}
+
+int kv_tool_member(int argc, char **argv)
+{
+    static struct kv_errand errand;
+    struct wish wish = {.timeout = "30"};
+    int code = parse(argc, argv, &wish);
+    code = code >= 0 ? code : prepare(&wish, &errand);
+    if (code >= 0) {
+        return code;
+    }
+    code =
+        wish.list ? kv_errand_list(&errand, wish.local) : kv_errand_change(&errand, &wish.change);
+    if (code == 0 && wish.list) {
+        (wish.json ? print_json : print_table)(&errand.roster);
+    }
+    kv_link_close(&errand.link);
+    SSL_CTX_free(errand.link.tls);
+    return code;
+}

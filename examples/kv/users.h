@@ -1,0 +1,62 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#ifndef KV_USERS_H
+#define KV_USERS_H
+
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+
+/* Who may use the client port: the users file, and the hashes of passwords. */
+
+#define KV_MAX_USERS    256
+#define KV_MAX_NAME     64
+#define KV_MAX_PASSWORD 512
+#define KV_HASH_BYTES   32
+#define KV_ROUNDS       600000u
+
+/* Each includes those before it. */
+enum kv_right { KV_MAY_NOTHING, KV_MAY_READ, KV_MAY_WRITE, KV_MAY_OPERATE };
+
+struct kv_user
+{
+    char name[KV_MAX_NAME + 1];
+    enum kv_right right;
+    unsigned rounds;
+    uint8_t salt[16], hash[KV_HASH_BYTES];
+    bool proven;                  /* the password has been given since the file was read */
+    uint8_t proof[KV_HASH_BYTES]; /* then: its hash after one round; in memory only */
+};
+
+struct kv_users
+{
+    unsigned n;
+    struct kv_user all[KV_MAX_USERS];
+};
+
+struct kv_password
+{
+    size_t len;
+    char text[KV_MAX_PASSWORD + 1];
+};
+
+/* At least one user, for free(); or NULL, and @errmsg explains. */
+struct kv_users *kv_users_load(const char *path, char *errmsg, size_t cap);
+
+/* These return NULL, or what is wrong. */
+const char *kv_users_read(FILE *file, struct kv_users *users, unsigned *line_number);
+const char *kv_user_init(struct kv_user *user, const char *name, const char *right);
+const char *kv_password_read(FILE *file, struct kv_password *password); /* the first line */
+
+struct kv_user *kv_users_find(struct kv_users *users, const char *name, size_t len);
+
+/* The one whose line says the same as that of @user, or NULL. */
+struct kv_user *kv_users_same(struct kv_users *users, const struct kv_user *user);
+
+/* With @user's salt. KV_ROUNDS take a good part of a second. Any thread. */
+bool kv_user_hash(const struct kv_user *user, const struct kv_password *password, unsigned rounds,
+                  uint8_t out[KV_HASH_BYTES]);
+
+void kv_user_print(const struct kv_user *user, FILE *file);
+const char *kv_right_name(enum kv_right right);
+
+#endif
