@@ -1,0 +1,34 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The client port of rguard-kv and the operator's commands. The scripts in kv/ do the work. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stdint.h>
+#include <string.h>
+
+#include <cmocka.h>
+
+#include "sh.h"
+
+#define GROUP(name) {name, run, NULL, NULL, (char[]){name}}
+
+static void run(void **state)
+{
+    if (sh_run("for t in python3 redis-cli openssl ip; do command -v $t || exit; done") != 0) {
+        print_message("needs python3, redis-tools, openssl and iproute2\n");
+        skip();
+    }
+    sh_exited(sh_run("python3 -B tests/integration/kv/%s -v", (const char *)*state), 0);
+    if (strstr(sh_output, "Ran 0 tests") != NULL) {
+        print_message("%s", sh_output);
+        skip();
+    }
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        GROUP("port.py Tls"), GROUP("port.py Users"), GROUP("port.py Strangers"),
+        GROUP("port.py OffLoopback"), GROUP("members.py Changes"), GROUP("members.py LeaderDies"),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
