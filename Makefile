@@ -17,7 +17,7 @@ JOBS     ?= $(shell nproc 2>/dev/null || echo 2)
 NEEDED_build := gcc libc6-dev make libraft-dev libuv1-dev liburing-dev libssl-dev libmicrohttpd-dev
 WANTED_build := libisal-dev systemtap-sdt-dev valgrind
 NEEDED_tests := libcmocka-dev openssl
-WANTED_tests := git btrfs-progs clang-14 libclang-rt-14-dev lld-14 redis-tools curl python3 pkg-config
+WANTED_tests := git btrfs-progs clang-14 libclang-rt-14-dev lld-14 redis-tools curl iproute2 python3 pkg-config
 # For building the first release.
 WANTED_tests += libsodium-dev
 NEEDED_chaos := redis-tools
@@ -283,7 +283,8 @@ $(B)/bin/rguard-bench: $(BENCH_OBJ) $(B)/libraftguard.a
 	$(call link,$(BENCH_OBJ),$(if $(HAVE_FIU),-lfiu) -lm)
 
 # A target is linked with libFuzzer, or with a driver that replays a corpus.
-FUZZ_OBJ := $(patsubst %,$(B)/obj/tests/sim/%.o,disk_sim disk_sim_mount dump) $(B)/obj/examples/kv/resp.o
+FUZZ_OBJ := $(patsubst %,$(B)/obj/tests/sim/%.o,disk_sim disk_sim_mount dump) \
+    $(patsubst %,$(B)/obj/examples/kv/%.o,address resp roster tls tool_link users)
 $(B)/fuzz/%: $(B)/obj/tests/fuzz/%.o $(FUZZ_OBJ) $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	$(call link,-fsanitize=fuzzer $< $(FUZZ_OBJ))

@@ -23,6 +23,8 @@
  * log_for_peers snapshot_pause is_new cover tight disk_takes; d1 and d2 for wal as well, which must go on, too; d14 is the
  * simulator's, which then calls what raftlog never does
  *
+ * examples/kv: kv_rights kv_revoke kv_fair kv_share kv_evict kv_stranger_bytes kv_local kv_host kv_hold
+ *
  * Planted bugs, which the model oracle of the log must find: no_sync (simulated disk) early_ack
  * drop_corrupt ignore_salt second_vote (wal); which rguard-sim must find, too: keep_vote log_match
  * mute notice_check read_index rewind_check replay apply_again apply_status unknown snapshot_crc

@@ -9,7 +9,13 @@
 
 #include "sh.h"
 
-#define GROUP(name) {name, run, NULL, NULL, (char[]){name}}
+#define GROUP(name)                     \
+    {                                   \
+        name, run, NULL, NULL, (char[]) \
+        {                               \
+            name                        \
+        }                               \
+    }
 
 static void run(void **state)
 {
@@ -27,7 +33,7 @@ static void run(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        GROUP("port.py Tls"), GROUP("port.py Users"), GROUP("port.py Strangers"),
+        GROUP("port.py Tls"),         GROUP("port.py Users"),      GROUP("port.py Strangers"),
         GROUP("port.py OffLoopback"), GROUP("members.py Changes"), GROUP("members.py LeaderDies"),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
