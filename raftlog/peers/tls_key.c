@@ -58,6 +58,8 @@ static int offer_key(SSL *ssl, const EVP_MD *md, const uint8_t **name, size_t *l
 {
     const struct rguard_session *s = SSL_get_app_data(ssl);
     (void)md; /* all our suites have the same */
+    /* No authority is trusted: whoever shows a certificate instead is refused. */
+    SSL_set_verify(ssl, SSL_VERIFY_PEER, NULL);
     *psk = choose(ssl, s->tls->keys.key[s->attempt % s->tls->keys.n]);
     *name = s->key_name;
     *len = sizeof s->key_name;
@@ -79,8 +81,6 @@ void rguard__tls_use_keys(struct rguard_tls *tls)
 {
     SSL_CTX_set_psk_use_session_callback(tls->ctx, offer_key);
     SSL_CTX_set_psk_find_session_callback(tls->ctx, find_key);
-    /* No authority is trusted: whoever shows a certificate instead is refused. */
-    SSL_CTX_set_verify(tls->ctx, SSL_VERIFY_PEER, NULL);
 }
 
 bool rguard__key_is_trusted(const struct rguard_session *s)
