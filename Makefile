@@ -20,6 +20,8 @@ NEEDED_tests := libcmocka-dev openssl
 WANTED_tests := git btrfs-progs clang-14 libclang-rt-14-dev lld-14 redis-tools curl iproute2 python3 pkg-config
 # For building the first release.
 WANTED_tests += libsodium-dev
+NEEDED_hosts := python3 redis-tools openssl iproute2 nftables vde-switch vde-wirefilter
+WANTED_tests += $(NEEDED_hosts)
 NEEDED_chaos := redis-tools
 WANTED_bench := libfiu-dev fiu-utils libsodium23
 NEEDED_cluster := python3 redis-tools
@@ -134,7 +136,7 @@ TOOLS    := $(patsubst %.c,$(B)/bin/%,$(notdir $(wildcard $(TOOL_SRC)))) \
             $(if $(BENCH_SRC),$(B)/bin/rguard-bench) $(if $(wildcard examples/dropin.c),$(B)/bin/dropin)
 TESTS    := $(UNIT_SRC:tests/%.c=$(B)/tests/%) $(INTEG_SRC:tests/%.c=$(B)/tests/%)
 
-.PHONY: all built help deps headers lib tools tests test chaos sim converge bench bench-cluster compare lint format install uninstall clean asan-ci tsan-ci unit-tests first-release bare kernels arm64 guest soak fuzz
+.PHONY: all built help deps headers lib tools tests test chaos hosts sim converge bench bench-cluster compare lint format install uninstall clean asan-ci tsan-ci unit-tests first-release bare kernels arm64 guest soak fuzz
 .DELETE_ON_ERROR:
 # Objects that only a pattern names are kept. For all targets it would make stamps that are missing (headers*,
 # commit-*) count as made.
@@ -152,6 +154,7 @@ help:
 	@echo "make test       every fast test; ends with 'N passed, N failed' (T=pattern picks some)"
 	@echo "make converge   the main job: inject faults into a real cluster, time it, write build/converge/"
 	@echo "make chaos      faults by name under a real cluster with load, one script each (SEED=N CHAOS='ctrl disk-full')"
+	@echo "make hosts      clusters in network namespaces: partitions, loss, delay, changes of members (10 minutes)"
 	@echo "make bench      each figure beside its anchor as a ratio; writes build/bench/bench.json (2 minutes)"
 	@echo "make bench-cluster  writes a second on three nodes, beside libraft and etcd (15 minutes, 11 GiB)"
 	@echo "make compare    libraft's own disk and ours through seven disk faults: who loses what, who is told"
@@ -341,6 +344,10 @@ converge: built
 # Scripts against three real nodes; build/chaos/junit.xml. SEED=N repeats a run, CHAOS='NAME ...' picks.
 chaos: built $(BUILD)/has-chaos
 	@bash failpoints/chaos/run.sh --bin $(B)/bin --out $(BUILD)/chaos $(if $(filter command% environment%,$(origin SEED)),--seed $(SEED)) $(CHAOS)
+
+hosts: built $(BUILD)/has-hosts
+	+@$(PARALLEL) VARIANT=testing tools
+	RGUARD_BIN=$(B)/bin RGUARD_TESTING_BIN=$(BUILD)/testing/bin python3 -B tests/hosts all
 
 bench: $(BUILD)/has-bench
 	+@$(PARALLEL) $(B)/bin/rguard-bench

@@ -30,11 +30,15 @@ int main(void)
 {
     static char wal_dir[] = "wal_dir", rpc[] = "rpc", resp[] = "resp", failpoint[] = "failpoint",
                 contacts[] = "contacts";
-    static char kv_text[] = "kv_text";
+    static char backup[] = "backup", kv_text[] = "kv_text";
     const struct CMUnitTest tests[] = {
-        {"wal_dir", replay, NULL, NULL, wal_dir},   {"rpc", replay, NULL, NULL, rpc},
-        {"resp", replay, NULL, NULL, resp},         {"failpoint", replay, NULL, NULL, failpoint},
-        {"contacts", replay, NULL, NULL, contacts}, {"kv_text", replay, NULL, NULL, kv_text},
+        {"backup", replay, NULL, NULL, backup},
+        {"wal_dir", replay, NULL, NULL, wal_dir},
+        {"rpc", replay, NULL, NULL, rpc},
+        {"resp", replay, NULL, NULL, resp},
+        {"failpoint", replay, NULL, NULL, failpoint},
+        {"contacts", replay, NULL, NULL, contacts},
+        {"kv_text", replay, NULL, NULL, kv_text},
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

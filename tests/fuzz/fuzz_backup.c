@@ -1,0 +1,38 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A backup file, with its checksums turned off to reach the code behind them; and the same bytes as
+ * a list of peers. */
+#include "fuzz.h"
+#include "raftlog/storage/backup_file.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+static void as_backup(const uint8_t *data, size_t size)
+{
+    struct rguard_backup b = {.file = fmemopen((void *)(uintptr_t)data, size, "r"), .left = size};
+    RGUARD_ASSERT(b.file != NULL);
+    RGUARD_ASSERT(rguard__backup_read(&b, NULL) != 0 || b.info.snapshot_bytes < size);
+    fclose(b.file);
+}
+
+static void as_peers(const uint8_t *data, size_t size)
+{
+    struct rguard_peer peers[RGUARD_MAX_MEMBERS];
+    struct raft_configuration conf;
+    char *list = strndup((const char *)data, size);
+    if (rguard__conf_of_peers(peers, rguard__peers_parse(list, peers), 1, &conf, NULL, 0) == 0) {
+        RGUARD_ASSERT(rguard__conf_size(&conf) <= RGUARD_MOVES_BYTES);
+    }
+    raft_configuration_close(&conf);
+    free(list);
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    setenv("RGUARD_TEST_OFF", "backup_crc", 0);
+    if (size > 0) {
+        as_backup(data, size);
+        as_peers(data, size);
+    }
+    return 0;
+}

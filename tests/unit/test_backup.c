@@ -1,0 +1,154 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* backup.h on small directories. With running nodes: tests/hosts/offline.py. */
+#include "raftlog/storage/backup_file.h"
+#include "sh.h"
+
+#include <raftguard/failpoint.h>
+
+#include <errno.h>
+#include <fcntl.h>
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#include <cmocka.h>
+
+static char folder[256];
+static const struct rguard_peer self = {1, "127.0.0.1:7101"};
+static const struct rguard_restore to = {sizeof to, "node", 1, &self, 1, 0};
+
+/* A state at entry 7, and one command. */
+static int setup(void **state)
+{
+    uint8_t command[RGUARD_ENVELOPE_BYTES + 3] = {0};
+    const struct rguard_wal_record entry = {
+        .term = 3, .type = RAFT_COMMAND, .len = sizeof command, .data = command};
+    (void)state;
+    sh_make_dir(folder, sizeof folder);
+    assert_int_equal(chdir(folder), 0);
+    struct rguard_backup b = {.file = fopen("backup", "w"),
+                              .info = {.snapshot_index = 7,
+                                       .snapshot_term = 2,
+                                       .snapshot_bytes = 5,
+                                       .last_index = 8,
+                                       .last_term = 3}};
+    rguard__envelope_write(command, command + RGUARD_ENVELOPE_BYTES, 3);
+    assert_int_equal(rguard__backup_put_head(&b, (const uint8_t *)"state"), 0);
+    assert_int_equal(rguard__backup_put_entry(&b, &entry), 0);
+    return fclose(b.file);
+}
+
+static int teardown(void **state)
+{
+    (void)state;
+    unsetenv("RGUARD_TEST_OFF");
+    return chdir("/") | sh_remove_dir(folder);
+}
+
+static void test_what_is_restored_can_be_saved(void **state)
+{
+    struct rguard_backup_info made = {.size = sizeof made}, saved = made;
+    (void)state;
+    assert_int_equal(rguard_backup_restore("backup", &to, &made, NULL, 0), 0);
+    assert_int_equal(rguard_readdress("node", &(struct rguard_peer){1, "[::1]:1"}, 1, NULL, 0), 0);
+    assert_int_equal(rguard_backup_save("node", "again", &saved, NULL, 0), 0);
+    made.taken_at = saved.taken_at;
+    assert_memory_equal(&made, &saved, sizeof made);
+    sh_exited(sh_run("rm again node/snapshot-*"), 0);
+    assert_int_equal(rguard_backup_save("node", "again", NULL, NULL, 0), RGUARD_ECORRUPT);
+}
+
+static unsigned unnoticed_flips(int fd)
+{
+    unsigned n = 0;
+    uint8_t byte;
+    for (off_t bit = 0; pread(fd, &byte, 1, bit / 8) == 1; bit++) {
+        assert_int_equal(pwrite(fd, &(uint8_t){(uint8_t)(byte ^ 1u << bit % 8)}, 1, bit / 8), 1);
+        n += rguard_backup_check("backup", NULL, NULL, 0) == 0;
+        assert_int_equal(pwrite(fd, &byte, 1, bit / 8), 1);
+    }
+    return n;
+}
+
+static void test_every_flip_and_cut_is_found(void **state)
+{
+    const int fd = open("backup", O_RDWR);
+    const off_t whole = lseek(fd, 0, SEEK_END);
+    (void)state;
+    assert_int_equal(unnoticed_flips(fd), 0);
+    setenv("RGUARD_TEST_OFF", "backup_crc", 1);
+    assert_int_not_equal(unnoticed_flips(fd), 0);
+    for (off_t size = whole + 1; size >= 0; size--) {
+        assert_int_equal(ftruncate(fd, size), 0);
+        assert_int_equal(rguard_backup_check("backup", NULL, NULL, 0) == 0, size == whole);
+    }
+    close(fd);
+}
+
+static void test_half_a_restore_does_not_open(void **state)
+{
+    struct rguard_wal_report report = {.size = sizeof report};
+    rguard_wal *wal;
+    (void)state;
+    assert_int_equal(rguard_fp_set("wal/file.rename", "1*errno(EIO)", NULL), 0);
+    assert_int_equal(rguard_backup_restore("backup", &to, NULL, NULL, 0), -EIO);
+    assert_int_equal(rguard__real_log(NULL, "node", NULL, &wal, &report), RGUARD_EREFUSED);
+    setenv("RGUARD_TEST_OFF", "restoring", 1);
+    assert_int_equal(rguard__real_log(NULL, "node", NULL, &wal, &report), 0);
+    assert_int_equal(rguard_wal_close(wal), 0);
+}
+
+static void append(rguard_wal *wal, unsigned n)
+{
+    while (n-- > 0) {
+        const struct rguard_wal_record r = {
+            .index = rguard_wal_last_index(wal) + 1, .term = 1, .len = 4, .data = "data"};
+        assert_int_equal(rguard_wal_append(wal, &r, 1, NULL, NULL), 0);
+        assert_int_equal(rguard_wal_flush(wal), 0);
+    }
+}
+
+static unsigned lost_to_a_slow_reader(void)
+{
+    const struct rguard_wal_options small = {.size = sizeof small, .segment_bytes = 16384};
+    struct rguard_wal_record r;
+    struct rguard_disk *disk;
+    rguard_wal *writer, *reader;
+    char data[4];
+    unsigned lost = 0;
+    sh_exited(sh_run("rm -rf log; mkdir log"), 0);
+    assert_int_equal(rguard_wal_open("log", &small, &writer, NULL), 0);
+    append(writer, 20);
+    assert_int_equal(rguard__wal_open_still("log", "snapshot-", &reader, &disk, NULL), 0);
+    for (uint64_t i = 1; i <= 20; i++) {
+        assert_int_equal(rguard_wal_truncate_prefix(writer, i), 0);
+        append(writer, 1);
+    }
+    assert_int_equal(rguard_wal_close(writer), 0);
+    for (uint64_t i = 1; i <= 20; i++) {
+        lost += rguard_wal_read(reader, i, &r, data, sizeof data) != 0;
+    }
+    assert_int_equal(rguard_wal_close(reader), 0);
+    return lost;
+}
+
+static void test_segments_that_are_read_are_not_recycled(void **state)
+{
+    (void)state;
+    assert_int_equal(lost_to_a_slow_reader(), 0);
+    setenv("RGUARD_TEST_OFF", "hold", 1);
+    assert_int_not_equal(lost_to_a_slow_reader(), 0);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test_setup_teardown(test_what_is_restored_can_be_saved, setup, teardown),
+        cmocka_unit_test_setup_teardown(test_every_flip_and_cut_is_found, setup, teardown),
+        cmocka_unit_test_setup_teardown(test_half_a_restore_does_not_open, setup, teardown),
+        cmocka_unit_test_setup_teardown(test_segments_that_are_read_are_not_recycled, setup,
+                                        teardown),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
