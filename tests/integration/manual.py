@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Holds the manual to what it says. usage: manual.py names | manual.py commands [SHELL]
+"""Holds the manual to what it says. usage: manual.py names | manual.py commands [SHELL] | manual.py machines
 
 names: the links, source paths, make targets and rguard_ names of every page exist.
 
@@ -9,6 +9,8 @@ commands: the blocks of a page run as one script under `sh -e`, in a temporary s
     ```output       is what the block before it prints. "..." is any text in a line, or alone any number of lines
     ```sh not-run   is only parsed
     ```c FILE       is appended to FILE, for a command to compile
+
+machines: the same for the pages that use ssh, which `commands` leaves out. Only for tests/hosts, which has machines.
 
 Run it at the top of the checkout. Exit code 1, with a line for each finding.
 """
@@ -127,8 +129,12 @@ def try_page(page, shell, folder):
         yield f"\n{commands[len(printed)]}-- fails:\n{rest}"
 
 
-def try_pages(shell="sh"):
-    for page in PAGES:
+def uses_ssh(page):
+    return any(kind == "sh" and re.search(r"\b(ssh|scp) ", body) for kind, body in BLOCK.findall(page.read_text()))
+
+
+def try_pages(shell="sh", machines=False):
+    for page in (page for page in PAGES if uses_ssh(page) == machines):
         with tempfile.TemporaryDirectory(prefix="rguard-manual-") as folder:
             yield from (f"{page}: {finding}" for finding in try_page(page, shell, Path(folder)))
 
@@ -139,5 +145,7 @@ match sys.argv[1:]:
         sys.exit("\n".join(names()) or 0)
     case ["commands"] | ["commands", _]:
         sys.exit("\n".join(try_pages(*sys.argv[2:])) or 0)
+    case ["machines"] if "RGUARD_TEST_MACHINES" in os.environ:
+        sys.exit("\n".join(try_pages(machines=True)) or 0)
     case _:
         sys.exit(__doc__)
