@@ -29,10 +29,11 @@
 
 /* Larger pieces leave more appends alone, and hold up those that they meet for longer. */
 #define ZERO_STEP (256u * 1024u)
-#define PAUSE_MS  10u   /* between two of them, while there is time */
-#define KEEP      2u    /* freed files that may always wait to be recycled */
-#define RETRY_MS  1000u /* after a failure, as long as nobody waits */
-#define YIELD_MS  5000u /* for whoever needs the room */
+#define PAUSE_MS  10u                 /* between two of them, while there is time */
+#define PLENTY    (UINT64_C(2) << 30) /* of room on the disk: more than any snapshot needs */
+#define KEEP      2u                  /* freed files that may always wait to be recycled */
+#define RETRY_MS  1000u               /* after a failure, as long as nobody waits */
+#define YIELD_MS  5000u               /* for whoever needs the room */
 
 int rguard__wal_factory_open(rguard_wal *w)
 {
@@ -333,7 +334,7 @@ static enum step next_step(const rguard_wal *w)
         return STEP_BEGIN;
     }
     /* A log whose front is dropped again and again will need about as many as it has. */
-    size_t most = w->segments.n > KEEP ? w->segments.n : KEEP;
+    size_t most = f->roomy && w->segments.n > KEEP ? w->segments.n : KEEP;
     bool keep = !f->closing && rguard__wal_now_ms(w) >= f->retry_ms; /* else the disk is full */
     return f->free_to - oldest_freed(f) > (keep ? most : 0) ? STEP_REMOVE : STEP_NONE;
 }
@@ -451,6 +452,7 @@ void rguard__wal_factory_free(rguard_wal *w, uint64_t first, uint64_t end)
     struct wal_factory *f = &w->factory;
     f->free_from = f->free_to == 0 ? first : f->free_from; /* what follows is joined to it */
     f->free_to = end;
+    f->roomy = w->disk->ops->room == NULL || w->disk->ops->room(w->disk) >= PLENTY;
 }
 
 /* At a clean close: a spare that was begun is finished, so that what the directory holds does not

@@ -37,6 +37,7 @@ struct wal_factory
     uint64_t retry_ms;           /* not before, unless a batch waits */
     uint64_t yields_until_ms;    /* the room is somebody else's */
     uint64_t pause_until_ms;     /* no more zeros before, unless the log hurries */
+    bool roomy;                  /* the disk was, when files were freed last */
     uint64_t free_from, free_to; /* handed over to freed, freed_end with the next piece of work */
 };
 
