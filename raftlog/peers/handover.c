@@ -340,9 +340,7 @@ static bool still_follows(const struct rguard_peers *ps, uint64_t term, uint64_t
 {
     const struct raft *r = ps->raft;
     return rguard__role(r) == RAFT_FOLLOWER && rguard__term(r) == term &&
-           rguard__followed(r) == leader &&
-           (rguard__voted_for(r) == 0 || rguard__voted_for(r) == leader ||
-            rguard__voted_for(r) == ps->node->opt.id);
+           rguard__followed(r) == leader;
 }
 
 bool rguard__notice_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len)

@@ -393,6 +393,7 @@ static void test_what_calls_it_off(void **state)
                 shell_follow(s, 2, TERM + 1);
                 break;
             case 1:
+                s->raft.current_term = TERM + 1;
                 s->raft.voted_for = 2;
                 break;
             case 2:
@@ -408,7 +409,7 @@ static void test_what_calls_it_off(void **state)
                 s->raft.follower_state.current_leader.id = 0;
                 break;
             default:
-                s->raft.voted_for = 1; /* for that leader: no obstacle */
+                s->raft.voted_for = 2; /* for who lost this term: no obstacle */
                 break;
         }
         assert_int_equal(campaigns(s), what == 6);
@@ -434,9 +435,6 @@ static void test_not_from_my_leader(void **state)
     s->raft.state = RAFT_LEADER;
     deliver(p);
     shell_follow(s, 1, TERM);
-    s->raft.voted_for = 3;
-    deliver(p);
-    s->raft.voted_for = 0;
     s->rep.node.started = false;
     deliver(p);
     s->rep.node.started = true;
