@@ -294,7 +294,7 @@ struct rguard_member
 
 /* Calls @each for every member, as this node's log has them; @member is valid during the call.
  * Returns 0, or RGUARD_EBUSY after the same calls while a change is under way, which may still be
- * undone. */
+ * undone. RGUARD_ESTATE: the replica is closed. */
 typedef void (*rguard_member_cb)(void *user, const struct rguard_member *member);
 RGUARD_API int rguard_members(rguard_replica *rep, rguard_member_cb each, void *user);
 

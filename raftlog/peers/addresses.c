@@ -73,6 +73,10 @@ void rguard__reach(struct rguard_peers *ps, uint64_t id)
 void rguard__reach_members(struct rguard_peers *ps)
 {
     const struct raft_configuration *members = rguard__newest_members(ps);
+    const char *own = rguard__conf_address(members, ps->node->opt.id);
+    if (ps->enquiry.joining && (own == NULL || strcmp(own, ps->node->opt.address) != 0)) {
+        return; /* it would be refused, or take the connections of the member that has this id */
+    }
     for (unsigned i = 0; i < members->n && !ps->enquiry.removed; i++) {
         rguard__reach(ps, members->servers[i].id);
     }

@@ -489,6 +489,9 @@ bool rguard__contact_listens(struct rguard_peers *ps, uint64_t peer, uint16_t ty
         return false;
     }
     c->heard_ms = rguard__now(ps->node);
+    if (type == RAFT_IO_APPEND_ENTRIES_RESULT || type == RAFT_IO_REQUEST_VOTE_RESULT) {
+        c->answered_ms = c->heard_ms;
+    }
     bool leads = type == RAFT_IO_APPEND_ENTRIES || type == RAFT_IO_INSTALL_SNAPSHOT;
     if (c->kin == RGUARD_KIN_SAME && leads) {
         rguard__identity_take(ps, c->about.cluster);

@@ -89,11 +89,16 @@ void rguard__enquiry_tick(struct rguard_peers *ps)
 {
     struct rguard_enquiry *e = &ps->enquiry;
     const struct rguard_replica_options *o = &ps->node->opt;
-    bool led = rguard__leads(ps->raft) || ps->libraft->leader_heard_ms != e->heard_ms;
+    /* A leader that has moved is heard, but the answers go to its old address. */
+    bool stuck =
+        rguard__committed(ps->raft) == e->committed && e->committed < ps->libraft->committed;
+    bool heard = rguard__leads(ps->raft) || ps->libraft->leader_heard_ms != e->heard_ms;
+    bool led = rguard__leads(ps->raft) || (heard && !stuck);
+    e->committed = rguard__committed(ps->raft);
     e->heard_ms = ps->libraft->leader_heard_ms;
     e->quiet_ms = led ? 0 : e->quiet_ms + o->heartbeat_ms;
     e->pause_ms -= e->pause_ms < o->heartbeat_ms ? e->pause_ms : o->heartbeat_ms;
-    e->removed = e->removed && !led;
+    e->removed = e->removed && !heard;
     /* The first release knows no enquiries, and none of it is left in a cluster that has an id. */
     bool lost = e->quiet_ms >= (uint64_t)PATIENCE * o->election_ms &&
                 (ps->node->member.cluster != 0 || o->join != NULL);
@@ -138,12 +143,12 @@ static bool is_last_word(const struct rguard_peers *ps, const struct rguard_card
             RGUARD_TEST_OFF("last_word"));
 }
 
-static void is_listed(struct rguard_peers *ps, const char *address)
+static void is_listed(struct rguard_peers *ps, const char *address, bool final)
 {
     const struct rguard_replica_options *o = &ps->node->opt;
     if (strcmp(address, o->address) == 0) {
-        ps->enquiry.joining = false;
-    } else if (!ps->enquiry.said_elsewhere) {
+        ps->enquiry.joining = ps->enquiry.joining && !final;
+    } else if (!ps->enquiry.said_elsewhere && (final || ps->enquiry.joining)) {
         ps->enquiry.said_elsewhere = true;
         rguard__say(ps->node, RGUARD_LOG_ERROR,
                     "the cluster has member %" PRIu64
@@ -170,8 +175,8 @@ bool rguard__enquiry_hear(struct rguard_peers *ps, uint64_t from, const struct r
     learn(ps, card);
     rguard__moves_hear(ps, card);
     const char *address = rguard__conf_address(&card->members, ps->node->opt.id);
-    if (address != NULL && card->final && !card->moving) {
-        is_listed(ps, address);
+    if (address != NULL && !card->moving) {
+        is_listed(ps, address, card->final);
     }
     if (address != NULL || e->joining || e->removed || ps->node->member.cluster == 0 ||
         !is_last_word(ps, card)) {

@@ -68,7 +68,8 @@ struct rguard_contact
     uint64_t refused_as; /* cluster + 1 of the refusal that was logged */
     uint64_t said_at;    /* entry that says that it is back */
     uint64_t heard_ms;
-    uint64_t given; /* last entry of the snapshot that it was sent; 0: none */
+    uint64_t answered_ms; /* last sign that it hears this node; 0: none */
+    uint64_t given;       /* last entry of the snapshot that it was sent; 0: none */
 };
 
 struct rguard_founding
@@ -95,6 +96,7 @@ struct rguard_enquiry
     bool joining, removed;
     struct rguard_card newest;   /* of all that were seen */
     uint64_t heard_ms;           /* from a leader, as of the last tick */
+    uint64_t committed;          /* likewise */
     uint64_t quiet_ms, pause_ms; /* since then, and until the next question: counted in ticks */
     bool said_waits, said_elsewhere, said_foreign;
 };

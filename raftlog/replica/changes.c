@@ -77,6 +77,7 @@ static void finish_replacement(rguard_replica *rep)
         c->owed_term = rguard__term(rep->raft);
         c->owed = rguard__says_replaced(&rep->peers);
     }
+    c->owed = rguard__conf_votes(rguard__members(rep->raft), c->owed) ? c->owed : 0;
     const struct rguard_change removal = {.kind = RGUARD_CHANGE_REMOVE, .id = c->owed};
     if (c->owed != 0 && rguard__plan(rep, &removal, &plan) == 0) {
         rguard__say(&rep->node, RGUARD_LOG_INFO, "finishing the replacement of member %" PRIu64,
@@ -97,7 +98,10 @@ static void finish_what_is_owed(rguard_replica *rep)
 int rguard_members(rguard_replica *rep, rguard_member_cb each, void *user)
 {
     const struct raft_configuration *members = rguard__members(rep->raft);
-    for (unsigned i = 0; i < members->n && !rep->node.ended; i++) {
+    if (rep->node.ended) {
+        return RGUARD_ESTATE;
+    }
+    for (unsigned i = 0; i < members->n; i++) {
         const struct rguard_member m = rguard__member(rep, &members->servers[i]);
         each(user, &m);
     }
@@ -133,7 +137,8 @@ void rguard__admit(rguard_replica *rep, uint64_t id, const char *address)
 {
     const struct rguard_change add = {sizeof add, RGUARD_CHANGE_ADD, id, 0, address};
     char why[128];
-    if (!may_change(rep) || rguard__conf_find(rguard__members(rep->raft), id) != NULL) {
+    if (!may_change(rep) || rep->changes.owed != 0 ||
+        rguard__conf_find(rguard__members(rep->raft), id) != NULL) {
         return;
     }
     int rv = rguard_members_change(rep, &add, NULL, NULL, why, sizeof why);
@@ -155,6 +160,10 @@ static void on_committed(struct raft_change *req, int status)
 {
     rguard_replica *rep = req->data;
     struct rguard_changes *c = &rep->changes;
+    struct rguard_contact *member = rguard__contact(&rep->peers, c->change.id);
+    if (c->change.kind == RGUARD_CHANGE_MOVE && member != NULL) {
+        member->answered_ms = 0; /* that was at the old address */
+    }
     if (status != 0 || c->change.kind != RGUARD_CHANGE_REPLACE) {
         end(c, status == 0 ? 0 : RGUARD_ELOST);
         return;
@@ -180,7 +189,7 @@ static int append(rguard_replica *rep)
     const bool moves_all = c->change.kind == RGUARD_CHANGE_MOVE && c->address[0] == '\0';
     int rv = moves_all ? rguard__plan_moves(rep, &plan) : rguard__plan(rep, &c->change, &plan);
     if (rv != 0) {
-        return rv;
+        return c->owed == c->change.id ? RGUARD_ELOST : rv; /* it is still owed */
     }
     c->request.data = rep;
     if ((replaces &&
@@ -209,7 +218,7 @@ bool rguard__awaits_heir(const rguard_replica *rep)
 }
 
 /* The heir is told when it has every entry, so that nobody can refuse it a vote. */
-static void hand_over(rguard_replica *rep)
+static void await_heir(rguard_replica *rep)
 {
     struct rguard_changes *c = &rep->changes;
     const struct raft *r = rep->raft;
@@ -241,7 +250,7 @@ void rguard__changes_settle(rguard_replica *rep)
 {
     struct rguard_changes *c = &rep->changes;
     if (rguard__awaits_heir(rep)) {
-        hand_over(rep);
+        await_heir(rep);
     }
     if (c->step == RGUARD_CHANGE_OVER) {
         rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0); /* for reads that have waited */

@@ -30,10 +30,10 @@ struct rguard_member rguard__member(rguard_replica *rep, const struct raft_serve
     if (rguard__takes_proposals(rep->raft)) {
         const struct rguard_contact *c = rguard__contact(&rep->peers, s->id);
         const struct rguard_progress p = rguard__progress(rep->raft, s->id);
-        m.alive =
-            m.alive && (c == NULL ? p.answers
-                                  : c->kin == RGUARD_KIN_SAME &&
-                                        rguard__now(node) - c->heard_ms < node->opt.election_ms);
+        if (c != NULL) { /* of the first release only the connection is known */
+            m.alive = c->kin == RGUARD_KIN_SAME && c->answered_ms != 0 &&
+                      rguard__now(node) - c->answered_ms < node->opt.election_ms;
+        }
         m.lag = p.has < rguard__committed(rep->raft) ? rguard__committed(rep->raft) - p.has : 0;
     }
     return m;
@@ -49,6 +49,9 @@ static int check_address(rguard_replica *rep, const char *address, struct rguard
     if (rv != 0) {
         return REFUSE(-EINVAL, rv == RGUARD_EREFUSED ? "an address off loopback needs TLS"
                                                      : "the address is not host:port");
+    }
+    if (rep->node.member.cluster == 0) { /* and so there are no enquiries */
+        return REFUSE(RGUARD_EBUSY, "the cluster has no id yet: upgrade and start all members");
     }
     for (unsigned i = 0; i < plan->next.n; i++) {
         if (strcmp(plan->servers[i].address, address) == 0) {
@@ -127,6 +130,9 @@ static int promote(rguard_replica *rep, uint64_t id, struct rguard_plan *plan)
     if (s->role == RAFT_VOTER) {
         return REFUSE(-EEXIST, "member %" PRIu64 " votes already", id);
     }
+    if (s->role == RAFT_SPARE) {
+        return REFUSE(-EINVAL, "member %" PRIu64 " is sent nothing: demote makes it a standby", id);
+    }
     s->role = RAFT_VOTER;
     return check_level(rep, s, plan);
 }
@@ -167,6 +173,9 @@ static int change_one(rguard_replica *rep, const struct rguard_change *c, struct
             s->address = (char *)(uintptr_t)c->address;
             return rv;
         default:
+            if (rep->node.opt.no_notice) {
+                return REFUSE(RGUARD_EREFUSED, "notices are switched off");
+            }
             return self ? REFUSE(-EEXIST, "member %llu leads already", s->id)
                         : check_level(rep, s, plan);
     }

@@ -191,6 +191,35 @@ static void a_member_moves_and_finds_a_leader_that_it_never_knew(void **state)
     AWAIT(members_are("1 2 3 4"))
 }
 
+static void a_leader_that_has_moved_is_found(void **state)
+{
+    (void)state;
+    join(4, 1);
+    must(RGUARD_CHANGE_PROMOTE, 4);
+    must(RGUARD_CHANGE_DEMOTE, 3);
+    cluster_down(&c, 2);
+    assert_int_equal(change(RGUARD_CHANGE_MOVE, 4, 0, NODE(5)->address), 0);
+    cluster_run(&c,
+                3 * c.election_ms); /* it calls for votes from where it was, and hears nothing */
+    assert_int_equal(change(RGUARD_CHANGE_REMOVE, 2, 0, NULL), RGUARD_EREFUSED);
+    cluster_down(&c, 3);
+    memcpy(NODE(4)->address, NODE(5)->address, sizeof NODE(4)->address);
+    cluster_up(&c, 3);
+    must(RGUARD_CHANGE_LEAD, 4);
+    cluster_up(&c, 2);
+    all_take_writes();
+}
+
+static void a_new_node_with_a_members_id_calls_nobody(void **state)
+{
+    (void)state;
+    assert_int_equal(change(RGUARD_CHANGE_ADD, 4, 0, NODE(5)->address), 0);
+    NODE(4)->join = NODE(2)->address;
+    cluster_up(&c, 3);
+    AWAIT(NODE(4)->rep->peers.enquiry.said_elsewhere)
+    assert_int_equal(NODE(4)->rep->peers.n_reached, 0);
+}
+
 static void the_next_leader_finishes_a_replacement(void **state)
 {
     (void)state;
@@ -233,6 +262,8 @@ int main(void)
         TEST(without_the_rule_the_majority_is_lost),
         TEST(standbys_that_never_come_are_in_nobodys_way),
         TEST(a_member_moves_and_finds_a_leader_that_it_never_knew),
+        TEST(a_leader_that_has_moved_is_found),
+        TEST(a_new_node_with_a_members_id_calls_nobody),
         TEST(the_next_leader_finishes_a_replacement),
         TEST(an_old_word_removes_nobody),
     };
