@@ -48,7 +48,7 @@
 #define NOTICE_BYTES   RGUARD_NOTICE_HEAD
 #define HINT_BYTES     16u
 #define NOTICE_MAX     (NOTICE_BYTES + HINT_BYTES * RGUARD_CHANNEL_MAX_PEERS + RGUARD_NOTICE_CODE)
-#define HEIR           UINT64_MAX /* as a hint: nobody else is to stand */
+#define HEIR           UINT64_C(0x5249454852494548) /* as a hint: nobody else is to stand */
 #define STEP_MS        8u
 
 struct receiver
