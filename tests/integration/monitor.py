@@ -115,7 +115,7 @@ class Monitor(unittest.TestCase):
                 self.assertRegex(page, f"\n{name}[ {{]")
 
     def test_recovery(self):
-        node = self.alone(RGUARD_FAILPOINTS="kv/apply=1*overrun(16)")
+        node = self.alone(RGUARD_FAILPOINTS="kv/apply=1*double_free")
         node.file.rename(self.dir / "rotated")
         until(node.write)
         until(lambda: node.events("ladder", "to") == ["violated", "contained", "rolled_back", "probation", "serving"])
@@ -124,7 +124,7 @@ class Monitor(unittest.TestCase):
         self.assertEqual(node.metrics()['repairs_total{kind="rewind"}'], 1)
 
     def test_poisoned(self):
-        node = self.alone(RGUARD_FAILPOINTS="kv/apply=overrun(16)")
+        node = self.alone(RGUARD_FAILPOINTS="kv/apply=double_free")
         node.write()
         until(lambda: node.get("/health") == node.get("/ready") == (503, "poisoned\n"))
 
