@@ -36,7 +36,9 @@ def on_machines(network, size, by, tls, delay, *names):
     c = Cluster(network, range(1, int(size) + 1), by, tls, election=300 + 14 * ms).start()
     faults.slowness(c, ms)
     for name in names or FAULTS + ["renumbering"] * (by == "name"):
+        began = time.monotonic()
         getattr(faults, name)(c)
+        print(f"{name}: {time.monotonic() - began:.1f} s", flush=True)
     c.verify()
 
 

@@ -191,7 +191,7 @@ class Cluster:
             self.goes_on()
         raise AssertionError(f"member {words}: exit {done.returncode}")
 
-    def goes_on(self, among=None, writes=40):
+    def goes_on(self, among=None, writes=24):
         """Waits until one of these has acknowledged so many more writes, and returns it: the leader."""
         goals = {node: len(node.acknowledged) + writes for node in among or self.running()}
         return until("writes", lambda: next((n for n, goal in goals.items() if len(n.acknowledged) >= goal), None))

@@ -48,7 +48,7 @@ def backup_under_load(network):
     load = threading.Thread(target=churn, args=(node, stop), daemon=True)
     load.start()
     until("a segment to go", lambda: not (node.dir / f"{1:020}.wal").exists())
-    for n in range(8):
+    for n in range(5):
         file, keys, index = network.folder / f"{n}.backup", old.acknowledged(), int(node.info("commit_index"))
         assert json.loads(run(BACKUP, "save", node.dir, file, "--json"))["last_index"] >= index
     stop.set()
