@@ -319,6 +319,9 @@ static int run(struct program *p, const struct kv_settings *set)
         uv_prepare_start(&p->turn, on_turn);
         kv_log(RGUARD_LOG_INFO, "%s node, RESP on %s, raft on %s, data in %s", p->ops->name,
                set->listen, set->address, set->dir);
+        if (strncmp(set->announce, "0.0.0.0:", 8) == 0 || strncmp(set->announce, "[::]:", 5) == 0) {
+            kv_log(RGUARD_LOG_WARN, "clients are redirected to %s: give --announce", set->announce);
+        }
         kv_systemd_ready(&p->loop);
     }
     uv_run(&p->loop, UV_RUN_DEFAULT);

@@ -199,7 +199,7 @@ static int check_settings(struct kv_settings *set)
         memmove(set->address, own, sizeof set->address);
     }
     if (set->announce == NULL) {
-        set->announce = set->listen;
+        set->announce = set->client_cert != NULL ? set->listen_as_given : set->listen;
     }
     if (strcmp(set->address, set->join) == 0) {
         return kv_complain(EXIT_USAGE, "--join", "must be the address of another node");
@@ -232,6 +232,7 @@ static const char *take_network_option(struct kv_settings *set, int c, const cha
     char unused[KV_ADDRESS_CAP];
     switch (c) {
         case 'l':
+            set->listen_as_given = arg;
             return take_address(arg, set->listen);
         case 'A':
             set->announce = arg; /* as it is spelt, which is how a certificate has it */

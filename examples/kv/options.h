@@ -23,7 +23,7 @@ struct kv_settings
     struct rguard_peer peers[RGUARD_MAX_MEMBERS];
     size_t n_peers;
     const char *dir, *trace;
-    const char *announce;
+    const char *announce, *listen_as_given;
     const char *key_file, *cert, *cert_key, *ca;
     const char *client_cert, *client_key, *users;
     unsigned election_ms, heartbeat_ms, snapshot_threshold, digest_every;
