@@ -2,8 +2,8 @@
 
 /* AUTH, and what a connection may do.
  *
- *     AUTH -> waits for its turn -+- the password was proven before ---+-> reply
- *                                 +- the slow hash, on another thread -+
+ *     AUTH -> its turn -> another thread -+- the password was proven before -+-> reply
+ *                                         +- the slow hash ------------------+
  *
  * Invariants:
  *  - One hash is computed at a time and none on the loop, so guessing takes one processor at most.
@@ -127,16 +127,21 @@ static void conclude(struct attempt *a)
     end_attempt(c);
 }
 
-static void hash_slowly(uv_work_t *work)
+static void check(uv_work_t *work)
 {
     struct attempt *a = work->data;
+    const struct kv_user *user = &a->user;
     uint8_t hash[KV_HASH_BYTES];
-    a->right = kv_user_hash(&a->user, &a->password, a->user.rounds, hash) &&
-               CRYPTO_memcmp(hash, a->user.hash, sizeof hash) == 0;
+    a->right = kv_user_hash(user, &a->password, 1, a->proof) && user->proven &&
+               CRYPTO_memcmp(a->proof, user->proof, sizeof a->proof) == 0;
+    if (!a->right) {
+        a->right = kv_user_hash(user, &a->password, user->rounds, hash) &&
+                   CRYPTO_memcmp(hash, user->hash, sizeof hash) == 0;
+    }
     OPENSSL_thread_stop(); /* libuv's threads end after OpenSSL has */
 }
 
-static void on_hashed(uv_work_t *work, int status)
+static void on_checked(uv_work_t *work, int status)
 {
     struct attempt *a = work->data;
     struct kv_server *s = a->client->server;
@@ -162,15 +167,14 @@ static struct attempt *whose_turn(const struct kv_server *s)
 
 static void check_next(struct kv_server *s)
 {
-    struct attempt *a;
-    while (s->auth.hashing == NULL && (a = whose_turn(s)) != NULL) {
-        const struct kv_user *user = kv_users_same(s->auth.users, &a->user);
-        a->right = kv_user_hash(&a->user, &a->password, 1, a->proof) && user != NULL &&
-                   user->proven && CRYPTO_memcmp(a->proof, user->proof, sizeof a->proof) == 0;
-        if (!a->right && uv_queue_work(s->loop, &a->work, hash_slowly, on_hashed) == 0) {
-            s->auth.hashing = a;
-        } else {
-            conclude(a);
-        }
+    struct attempt *a = s->auth.hashing == NULL ? whose_turn(s) : NULL;
+    if (a == NULL) {
+        return;
     }
+    const struct kv_user *user = kv_users_same(s->auth.users, &a->user);
+    if (user != NULL) {
+        a->user = *user; /* it may have been proven meanwhile */
+    }
+    s->auth.hashing = a;
+    (void)uv_queue_work(s->loop, &a->work, check, on_checked);
 }
