@@ -10,6 +10,7 @@
 #include "log.h"
 
 #include <raftguard/testing.h>
+#include <time.h>
 
 #define TICK_MS   10
 #define SHARE_NS  3000000
@@ -66,6 +67,14 @@ bool kv_lobby_evict(struct kv_server *s)
     return true;
 }
 
+/* By the wall clock, strangers would pay for other programs on a busy machine. */
+static uint64_t processor_ns(void)
+{
+    struct timespec used = {0};
+    (void)clock_gettime(CLOCK_THREAD_CPUTIME_ID, &used);
+    return (uint64_t)used.tv_sec * 1000000000 + (uint64_t)used.tv_nsec;
+}
+
 void kv_lobby_serve(struct client *c)
 {
     struct lobby *lobby = &c->server->lobby;
@@ -76,10 +85,9 @@ void kv_lobby_serve(struct client *c)
     }
     c->stay.put_off = lobby->spent_ns >= SHARE_NS && !RGUARD_TEST_OFF("kv_share");
     if (!c->stay.put_off) {
-        uint64_t start = uv_hrtime();
+        uint64_t start = processor_ns();
         kv_client_serve(c);
-        uint64_t spent = uv_hrtime() - start;
-        lobby->spent_ns += spent < 10 * SHARE_NS ? spent : 10 * SHARE_NS; /* more was a pause */
+        lobby->spent_ns += processor_ns() - start;
     }
 }
 

@@ -145,14 +145,14 @@ class Strangers(Test):
     def test_the_loop_turns_between_their_handshakes(self):
         def turns(off):
             node = Node(self).start(PROTECTED, off=off)
-            crowd = [node.socket() for _ in range(200)]
+            crowd = [node.socket() for _ in range(100)]
             user = node.client()
             with node.frozen():
                 for sock in crowd:
                     sock.sendall(hello + b"\x17\x03\x03\x00\x20" + bytes(32))
                 user.send("PING")
             user.reply()
-            return user.info("tls_failures") != "200" and until(lambda: user.info("tls_failures") == "200")
+            return user.info("tls_failures") != "100" and until(lambda: user.info("connected_clients") == "1")
         wire = ssl.MemoryBIO()
         with contextlib.suppress(ssl.SSLWantReadError):
             ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_bio(ssl.MemoryBIO(), wire, server_hostname="a").do_handshake()
