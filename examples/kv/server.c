@@ -259,8 +259,9 @@ static bool leaves_descriptors(const uv_tcp_t *tcp)
 static bool is_local(const struct client *c)
 {
     struct sockaddr_storage to;
+    int len = sizeof to;
     return kv_address_is_loopback(&c->from) ||
-           (uv_tcp_getsockname(&c->tcp, (struct sockaddr *)&to, &(int){sizeof to}) == 0 &&
+           (uv_tcp_getsockname(&c->tcp, (struct sockaddr *)&to, &len) == 0 &&
             kv_address_same_host(&c->from, &to));
 }
 
@@ -268,7 +269,8 @@ static bool is_local(const struct client *c)
 static const char *refusal(struct client *c)
 {
     struct kv_server *s = c->server;
-    (void)uv_tcp_getpeername(&c->tcp, (struct sockaddr *)&c->from, &(int){sizeof c->from});
+    int len = sizeof c->from;
+    (void)uv_tcp_getpeername(&c->tcp, (struct sockaddr *)&c->from, &len);
     if (s->local_only && !is_local(c) && !RGUARD_TEST_OFF("kv_local")) {
         return DENIED;
     }
