@@ -32,7 +32,8 @@ bool rguard__uvc_is_news(struct uvc *c, const char *who, const char *what)
     uint32_t about = rguard_crc32c(rguard_crc32c(0, who, strlen(who)), what, strlen(what));
     uint64_t now = uv_now(c->loop);
     struct complaint *place = NULL;
-    for (struct complaint *k = c->complaints; k < c->complaints + MAX_COMPLAINTS; k++) {
+    struct complaint *list = c->complaints[who[0] == '\0'];
+    for (struct complaint *k = list; k < list + MAX_COMPLAINTS; k++) {
         if (k->quiet_until_ms <= now) {
             place = k;
         } else if (k->about == about) {

@@ -133,7 +133,7 @@ struct uvc
     struct peer peers[RGUARD_CHANNEL_MAX_PEERS];
     struct link *links; /* the oldest first */
     struct parcel *free_parcels;
-    struct complaint complaints[MAX_COMPLAINTS];
+    struct complaint complaints[2][MAX_COMPLAINTS]; /* about peers, about strangers */
     uint64_t bad_frames, rng, cluster;
     uint64_t shaking_ns; /* spent on callers' handshakes since the last rest */
     unsigned enquiry_attempt;
@@ -156,7 +156,7 @@ static inline struct uvc *uvc_of(struct rguard_channel *c)
 /* channel_base.c */
 __attribute__((format(printf, 3, 4))) void rguard__uvc_say(struct uvc *c, int level,
                                                            const char *fmt, ...);
-/* True once a minute for the same two texts. */
+/* True once a minute for the same two texts. @who "": a stranger. */
 bool rguard__uvc_is_news(struct uvc *c, const char *who, const char *what);
 /* A handle is closed, or work done; the last one frees a channel that is closing. */
 void rguard__uvc_unref(struct uvc *c);
