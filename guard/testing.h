@@ -25,6 +25,9 @@
  *
  * examples/kv: kv_rights kv_revoke kv_fair kv_share kv_evict kv_stranger_bytes kv_local kv_host kv_hold
  *
+ * the channel: key_mode cert_names withdrawn notice_code notice_serial notice_renew quiet make_room
+ * call_back lasting_keys
+ *
  * Planted bugs, which the model oracle of the log must find: no_sync (simulated disk) early_ack
  * drop_corrupt ignore_salt second_vote (wal); which rguard-sim must find, too: keep_vote log_match
  * mute notice_check read_index rewind_check replay apply_again apply_status unknown snapshot_crc

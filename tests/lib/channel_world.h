@@ -41,6 +41,10 @@ struct node
     enum rguard_timer last_timer;
     uint8_t notice[256];
     size_t notice_len;
+    unsigned enquiries, answers;
+    char log[8192];
+    struct shell *shell;               /* NULL, or who prepares notices */
+    struct rguard_channel_config more; /* what open_node() does not set */
 };
 
 struct world
@@ -92,6 +96,41 @@ static inline void on_readable(void *user)
     (void)user;
 }
 
+static inline size_t on_enquiry(void *user, uint64_t from, const uint8_t *body, size_t len,
+                                uint8_t *answer)
+{
+    struct node *n = user;
+    n->enquiries++;
+    n->last_peer = from;
+    memcpy(answer, body, len);
+    return len;
+}
+
+static inline void on_answer(void *user, uint64_t from, const uint8_t *body, size_t len)
+{
+    struct node *n = user;
+    (void)body;
+    n->answers++;
+    n->last_peer = from;
+    n->last_len = len;
+}
+
+static inline void on_notice_stale(void *user)
+{
+    struct node *n = user;
+    if (n->shell != NULL) {
+        rguard__notice_renew(&n->shell->rep.peers);
+    }
+}
+
+static inline void on_log(void *user, int level, const char *line)
+{
+    struct node *n = user;
+    size_t at = strlen(n->log);
+    (void)level;
+    snprintf(n->log + at, sizeof n->log - at, "%s\n", line);
+}
+
 static inline void on_sent(void *user, int status)
 {
     struct world *w = user;
@@ -127,18 +166,22 @@ static inline uint16_t free_port(void)
 
 static inline int open_node(struct node *n, const char *address, uint64_t nonce, size_t max_frame)
 {
-    struct rguard_channel_config config = {.id = n->id,
-                                           .nonce = nonce,
-                                           .address = address,
-                                           .announce = n->id == 1 ? "one.example:6379" : NULL,
-                                           .max_frame = max_frame,
-                                           .max_snapshot = 2 * max_frame,
-                                           .events = {.user = n,
-                                                      .frame = on_frame,
-                                                      .notice = on_notice,
-                                                      .link = on_link,
-                                                      .timer = on_timer,
-                                                      .readable = on_readable}};
+    struct rguard_channel_config config = n->more;
+    config.id = n->id;
+    config.nonce = nonce;
+    config.address = address;
+    config.max_frame = max_frame;
+    config.max_snapshot = 2 * max_frame;
+    config.events = (struct rguard_channel_events){.user = n,
+                                                   .frame = on_frame,
+                                                   .notice = on_notice,
+                                                   .notice_stale = on_notice_stale,
+                                                   .link = on_link,
+                                                   .timer = on_timer,
+                                                   .readable = on_readable,
+                                                   .enquiry = on_enquiry,
+                                                   .answer = on_answer,
+                                                   .log = on_log};
     n->closed = false;
     return rguard__channel_uv(&n->w->loop, &config, &n->c);
 }
@@ -181,7 +224,7 @@ static inline int setup_sized(void **state, size_t max_frame)
     char third[32];
     *state = w;
     uv_loop_init(&w->loop);
-    w->a = (struct node){.w = w, .id = 1};
+    w->a = (struct node){.w = w, .id = 1, .more.announce = "one.example:6379"};
     w->b = (struct node){.w = w, .id = 2};
     snprintf(w->a.address, sizeof w->a.address, "127.0.0.1:%u", free_port());
     snprintf(w->b.address, sizeof w->b.address, "127.0.0.1:%u", free_port());
@@ -227,6 +270,16 @@ static inline int send_bytes(struct node *n, uint64_t to, uint16_t type, const v
     struct iovec iov[2] = {{(void *)(uintptr_t)bytes, len / 2},
                            {(uint8_t *)(uintptr_t)bytes + len / 2, len - len / 2}};
     return n->c->ops->send(n->c, to, type, iov, 2, on_sent, n->w);
+}
+
+static inline int raw_connect(const char *address)
+{
+    struct sockaddr_in sa = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
+    sa.sin_port = htons((uint16_t)atoi(strrchr(address, ':') + 1));
+    int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    assert_int_equal(connect(fd, (struct sockaddr *)&sa, sizeof sa), 0);
+    fcntl(fd, F_SETFL, O_NONBLOCK);
+    return fd;
 }
 
 static unsigned wanted_frames;

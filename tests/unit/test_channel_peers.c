@@ -8,16 +8,6 @@
 
 /* ---- node 3: anything goes ------------------------------------------------------------------- */
 
-static int raw_connect(const char *address)
-{
-    struct sockaddr_in sa = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
-    sa.sin_port = htons((uint16_t)atoi(strrchr(address, ':') + 1));
-    int fd = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
-    assert_int_equal(connect(fd, (struct sockaddr *)&sa, sizeof sa), 0);
-    fcntl(fd, F_SETFL, O_NONBLOCK);
-    return fd;
-}
-
 struct raw
 {
     uint8_t bytes[HEAD + 3 * MAX_FRAME];
@@ -309,7 +299,7 @@ static void test_too_many_connections(void **state)
     for (int i = 0; i < 80; i++) {
         dropped += raw_dropped(w, fds[i], NULL, 0);
     }
-    assert_in_range(dropped, 10, 20); /* 64 are kept, the good one among them */
+    assert_in_range(dropped, 10, 20); /* 64 are kept */
     assert_still_works(w);
     for (int i = 0; i < 80; i++) {
         close(fds[i]);

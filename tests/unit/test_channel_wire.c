@@ -1,0 +1,273 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A wire that cannot be trusted, between two nodes with a key. The test carries node 1's bytes and
+ * notices to node 2, and not always as they were. */
+#include "channel_pair.h"
+
+#define TEXT   "attack at dawn"
+#define RECORD (HEAD + sizeof TEXT + 22) /* of a frame with that text */
+#define TERM   7u
+
+/* ---- connections ----------------------------------------------------------------------------- */
+
+struct wire
+{
+    int from, to;
+    uint8_t opening[2048]; /* node 1's part of the handshake, and its HELLO */
+    size_t opening_len;
+    uint8_t held[3 * RECORD]; /* three frames that node 2 has not seen */
+};
+
+static size_t carry(int from, int to, uint8_t *bytes, size_t cap)
+{
+    ssize_t n = recv(from, bytes, cap, MSG_DONTWAIT);
+    return n > 0 ? (size_t)send(to, bytes, (size_t)n, 0) : 0;
+}
+
+static bool carried_opening(struct world *w, struct wire *x)
+{
+    uint8_t back[2048];
+    x->opening_len +=
+        carry(x->from, x->to, x->opening + x->opening_len, sizeof x->opening - x->opening_len);
+    carry(x->to, x->from, back, sizeof back);
+    return w->b.c->ops->nonce(w->b.c, 1) != 0;
+}
+
+static void lay(struct world *w, struct wire *x)
+{
+    struct sockaddr_in sa = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
+    socklen_t len = sizeof sa;
+    char address[32];
+    int listener = socket(AF_INET, SOCK_STREAM, 0);
+    assert_int_equal(bind(listener, (struct sockaddr *)&sa, len) || listen(listener, 1) ||
+                         getsockname(listener, (struct sockaddr *)&sa, &len),
+                     0);
+    snprintf(address, sizeof address, "127.0.0.1:%u", ntohs(sa.sin_port));
+    call(&w->a, 2, address);
+    call(&w->b, 1, w->a.address);
+    *x = (struct wire){.from = accept(listener, NULL, NULL), .to = raw_connect(w->b.address)};
+    setsockopt(x->to, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
+    close(listener);
+    AWAIT(w, carried_opening(w, x) && both_connected(w))
+    for (int i = 0; i < 3; i++) {
+        assert_int_equal(send_bytes(&w->a, 2, SOME_TYPE, TEXT, sizeof TEXT), 0);
+    }
+    assert_int_equal(recv(x->from, x->held, sizeof x->held, MSG_WAITALL), sizeof x->held);
+    assert_null(memmem(x->held, sizeof x->held, TEXT, sizeof TEXT));
+}
+
+/* Zeros follow, so that a length that was raised is satisfied. */
+static void assert_dropped_after(struct world *w, struct wire *x, unsigned sound)
+{
+    static const uint8_t zeros[512];
+    uint64_t before = counted(&w->b);
+    w->b.frames = 0;
+    send(x->to, x->held, sizeof x->held, 0);
+    send(x->to, zeros, sizeof zeros, 0);
+    AWAIT(w, w->b.c->ops->nonce(w->b.c, 1) == 0)
+    assert_int_equal(counted(&w->b), before + 1);
+    assert_int_equal(w->b.frames, sound);
+    w->a.c->ops->forget(w->a.c, 2);
+    w->b.c->ops->forget(w->b.c, 1);
+    close(x->from);
+    close(x->to);
+}
+
+static void test_altered_and_cut(void **state)
+{
+    struct wire x;
+    switch_off("frame_crc"); /* it is TLS that finds them */
+    start_both(*state, KEY("red"), KEY("red"));
+    lay(*state, &x);
+    assert_dropped_after(*state, &x, 3);
+    for (size_t at = RECORD; at < 2 * RECORD; at++) {
+        lay(*state, &x);
+        x.held[at] ^= 1;
+        assert_dropped_after(*state, &x, 1);
+    }
+    for (size_t len = 1; len <= RECORD; len += RECORD / 4) {
+        lay(*state, &x);
+        memmove(x.held + RECORD + 8, x.held + RECORD + 8 + len, 2 * RECORD - 8 - len);
+        assert_dropped_after(*state, &x, 1);
+    }
+}
+
+static void test_repeated_and_reordered(void **state)
+{
+    static const size_t orders[][3] = {{0, 0, 1}, {0, 2, 1}};
+    struct wire x;
+    start_both(*state, KEY("red"), KEY("red"));
+    for (size_t i = 0; i < 2; i++) {
+        lay(*state, &x);
+        const struct wire sent = x;
+        for (size_t k = 0; k < 3; k++) {
+            memcpy(x.held + k * RECORD, sent.held + orders[i][k] * RECORD, RECORD);
+        }
+        assert_dropped_after(*state, &x, 1);
+    }
+}
+
+static void test_whole_connection_repeated(void **state)
+{
+    struct world *w = *state;
+    struct wire x;
+    start_both(w, KEY("red"), KEY("red"));
+    lay(w, &x);
+    int again = raw_connect(w->b.address);
+    send(again, x.opening, x.opening_len, 0);
+    send(again, x.held, sizeof x.held, 0);
+    AWAIT(w, counted(&w->b) == 1)
+    close(again);
+    assert_int_equal(w->b.frames, 0);
+    assert_dropped_after(w, &x, 3);
+}
+
+/* ---- notices --------------------------------------------------------------------------------- */
+
+static struct shell leader, follower;
+
+static void put_on(struct shell *s, struct node *n)
+{
+    shell_init(s, n->id, 2);
+    s->rep.node.channel = n->c;
+    s->rep.node.net = n->c->ops;
+    s->rep.node.nonce = NONCE(n->id);
+    n->shell = s;
+    assert_int_equal(rguard__hook_violations(&s->rep), 0);
+}
+
+/* Node 1 leads before there is any session. */
+static int setup_leader(void **state)
+{
+    setup_pair(state);
+    struct world *w = *state;
+    start_both(w, KEY("red"), KEY("red"));
+    put_on(&leader, &w->a);
+    put_on(&follower, &w->b);
+    shell_lead(&leader, TERM);
+    shell_follow(&follower, 1, TERM);
+    rguard__handover_lead(&leader.rep.peers);
+    introduce(w);
+    AWAIT(w, both_connected(w))
+    return 0;
+}
+
+static int teardown_leader(void **state)
+{
+    shell_fini(&leader);
+    shell_fini(&follower);
+    return teardown(state);
+}
+
+static void catch_notice(struct world *w)
+{
+    w->b.notices = 0;
+    assert_int_equal(rguard__notice_send(&leader.rep.peers), 1);
+    rguard__notice_rearm(&leader.rep.peers);
+    AWAIT(w, w->b.notices == 2)
+}
+
+static bool is_taken(const struct world *w)
+{
+    follower.rep.peers.handover.wanted_term = 0; /* it has given up on the last one */
+    return rguard__notice_receive(&follower.rep.peers, w->b.notice, w->b.notice_len);
+}
+
+static void test_notice_is_good_once(void **state)
+{
+    for (int i = 0; i < 2; i++) {
+        catch_notice(*state);
+        assert_true(is_taken(*state));
+        assert_false(is_taken(*state));
+    }
+    switch_off("notice_serial");
+    assert_true(is_taken(*state));
+}
+
+static void test_notice_altered(void **state)
+{
+    struct world *w = *state;
+    catch_notice(w);
+    for (size_t at = w->b.notice_len - RGUARD_NOTICE_CODE; at < w->b.notice_len; at++) {
+        w->b.notice[at] ^= 0x10;
+        assert_false(is_taken(w));
+        w->b.notice[at] ^= 0x10;
+    }
+    w->b.notice_len -= RGUARD_NOTICE_CODE;
+    assert_false(is_taken(w));
+    w->b.notice_len += RGUARD_NOTICE_CODE;
+    assert_int_equal(counted(&w->b), RGUARD_NOTICE_CODE + 1);
+    switch_off("notice_code");
+    w->b.notice[w->b.notice_len - 1] ^= 1;
+    assert_true(is_taken(w));
+}
+
+static void test_notice_reflected_or_of_another_term(void **state)
+{
+    struct world *w = *state;
+    const struct rguard_channel_ops *ops = w->a.c->ops;
+    uint8_t head[RGUARD_NOTICE_HEAD] = {[32] = TERM}, later[RGUARD_NOTICE_HEAD] = {[32] = TERM + 1};
+    uint8_t code[RGUARD_NOTICE_CODE];
+    ops->notice_code(w->a.c, 2, head, code);
+    assert_false(ops->notice_is_from(w->a.c, 2, NONCE(2), head, code));
+    assert_false(ops->notice_is_from(w->b.c, 1, NONCE(1), later, code));
+    assert_true(ops->notice_is_from(w->b.c, 1, NONCE(1), head, code));
+}
+
+static void new_sessions(struct world *w)
+{
+    w->b.c->ops->forget(w->b.c, 1);
+    introduce(w);
+    AWAIT(w, both_connected(w))
+}
+
+static void test_notice_belongs_to_its_session(void **state)
+{
+    catch_notice(*state);
+    new_sessions(*state);
+    assert_false(is_taken(*state));
+    catch_notice(*state);
+    assert_true(is_taken(*state));
+    switch_off("notice_renew");
+    new_sessions(*state);
+    catch_notice(*state);
+    assert_false(is_taken(*state));
+}
+
+static void test_notice_outlives_the_connections(void **state)
+{
+    struct world *w = *state;
+    catch_notice(w);
+    stop(&w->a);
+    AWAIT(w, w->b.c->ops->nonce(w->b.c, 1) == 0)
+    assert_true(is_taken(w));
+}
+
+static void test_notice_to_a_forgotten_peer(void **state)
+{
+    struct world *w = *state;
+    int fd = w->a.c->ops->notice_fd(w->a.c, 2);
+    w->a.c->ops->forget(w->a.c, 2);
+    assert_int_equal(send(fd, "x", 1, 0), -1);
+    assert_int_equal(errno, EDESTADDRREQ); /* open, and leading nowhere */
+    assert_int_equal(w->a.downs, 0);
+    call(&w->a, 3, w->b.address); /* takes its place */
+    AWAIT(w, w->a.ups >= 2)
+    assert_int_equal(rguard__notice_send(&leader.rep.peers), 0);
+}
+
+int main(void)
+{
+#define NOTICE_TEST(name) cmocka_unit_test_setup_teardown(name, setup_leader, teardown_leader)
+    const struct CMUnitTest tests[] = {
+        PAIR_TEST(test_altered_and_cut),
+        PAIR_TEST(test_repeated_and_reordered),
+        PAIR_TEST(test_whole_connection_repeated),
+        NOTICE_TEST(test_notice_is_good_once),
+        NOTICE_TEST(test_notice_altered),
+        NOTICE_TEST(test_notice_reflected_or_of_another_term),
+        NOTICE_TEST(test_notice_belongs_to_its_session),
+        NOTICE_TEST(test_notice_outlives_the_connections),
+        NOTICE_TEST(test_notice_to_a_forgotten_peer),
+    };
+    return cmocka_run_group_tests_name("channel_wire", tests, make_credentials, remove_credentials);
+}
