@@ -28,17 +28,11 @@ static void replay(void **state)
 
 int main(void)
 {
-    static char wal_dir[] = "wal_dir", rpc[] = "rpc", resp[] = "resp", failpoint[] = "failpoint",
-                contacts[] = "contacts";
-    static char backup[] = "backup", kv_text[] = "kv_text";
+#define TARGET(name) ((struct CMUnitTest){name, replay, NULL, NULL, (char[]){name}})
     const struct CMUnitTest tests[] = {
-        {"backup", replay, NULL, NULL, backup},
-        {"wal_dir", replay, NULL, NULL, wal_dir},
-        {"rpc", replay, NULL, NULL, rpc},
-        {"resp", replay, NULL, NULL, resp},
-        {"failpoint", replay, NULL, NULL, failpoint},
-        {"contacts", replay, NULL, NULL, contacts},
-        {"kv_text", replay, NULL, NULL, kv_text},
+        TARGET("backup"),    TARGET("contacts"), TARGET("failpoint"), TARGET("frame"),
+        TARGET("handshake"), TARGET("kv_text"),  TARGET("resp"),      TARGET("rpc"),
+        TARGET("settings"),  TARGET("wal_dir"),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
