@@ -67,7 +67,7 @@ static void count(void *times)
 static void test_slow_resolver_holds_nothing_up(void **state)
 {
     struct world *w = *state;
-    atomic_uint steps = 0;
+    static atomic_uint steps;
     connect_both(w, PLAIN, PLAIN);
     resolver_hangs = true;
     for (uint64_t id = 3; id < 11; id++) {
