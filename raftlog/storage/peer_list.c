@@ -1,52 +1,36 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The members that an operator names for a directory whose node is not running.
  *
- *     list    = id "=" address { "," id "=" address }
- *     address = ( name | IPv4 | "[" IPv6 "]" ) ":" port
+ *     list = id "=" address { "," id "=" address }
  *
  * No name is looked up: the machines may not exist yet. */
 #include "raftlog/storage/storage.h"
+#include "raftlog/support/address.h"
 
-#include <arpa/inet.h>
 #include <errno.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-#define NUMERIC "0123456789."
-#define LETTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ-_"
-
-/* 0: @text does not begin with a number that is followed by @stop. */
-static uint64_t number(const char *text, char stop)
+/* 0: it has none. */
+static uint64_t id_of(const char *item)
 {
     char *end;
     errno = 0;
-    uint64_t n = strtoull(text, &end, 10);
-    return text[0] >= '1' && text[0] <= '9' && *end == stop && errno == 0 ? n : 0;
+    uint64_t id = strtoull(item, &end, 10);
+    return item[0] >= '0' && item[0] <= '9' && *end == '=' && errno == 0 ? id : 0;
 }
 
 static bool is_address(const char *text)
 {
-    char host[RGUARD_MAX_ADDRESS];
-    struct in6_addr unused;
-    const char *colon = strrchr(text, ':');
-    uint64_t port = colon != NULL ? number(colon + 1, '\0') : 0;
-    if (port == 0 || port > UINT16_MAX || strlen(text) >= sizeof host) {
-        return false;
-    }
-    int bracket = text[0] == '[' && colon[-1] == ']';
-    snprintf(host, sizeof host, "%.*s", (int)(colon - text) - 2 * bracket, text + bracket);
-    if (bracket || host[strspn(host, NUMERIC)] == '\0') {
-        return inet_pton(bracket ? AF_INET6 : AF_INET, host, &unused) == 1;
-    }
-    return host[strspn(host, NUMERIC LETTERS)] == '\0';
+    struct rguard_endpoints e;
+    return rguard__address_parse(text, &e) == 0 && !rguard__is_wildcard(&e);
 }
 
 size_t rguard__peers_parse(char *list, struct rguard_peer peers[RGUARD_MAX_MEMBERS])
 {
     size_t n = 0;
     for (char *item; (item = strsep(&list, ",")) != NULL; n++) {
-        uint64_t id = number(item, '=');
+        uint64_t id = id_of(item);
         if (id == 0 || n == RGUARD_MAX_MEMBERS) {
             return 0;
         }
