@@ -154,7 +154,7 @@ help:
 	@echo "make test       every fast test; ends with 'N passed, N failed' (T=pattern picks some)"
 	@echo "make converge   the main job: inject faults into a real cluster, time it, write build/converge/"
 	@echo "make chaos      faults by name under a real cluster with load, one script each (SEED=N CHAOS='ctrl disk-full')"
-	@echo "make hosts      clusters in network namespaces: partitions, loss, delay, changes of members (10 minutes)"
+	@echo "make hosts      clusters in network namespaces: partitions, loss, delay, changes of members (20 minutes)"
 	@echo "make bench      each figure beside its anchor as a ratio; writes build/bench/bench.json (2 minutes)"
 	@echo "make bench-cluster  writes a second on three nodes, beside libraft and etcd (15 minutes, 11 GiB)"
 	@echo "make compare    libraft's own disk and ours through seven disk faults: who loses what, who is told"
