@@ -59,6 +59,13 @@ static void open_streams(void)
     }
 }
 
+/* Else SIGHUP ends the process, as it does any that has nothing to read again. */
+static bool reloads(const struct kv_settings *set)
+{
+    return set->key_file != NULL || set->cert != NULL || set->client_cert != NULL ||
+           set->users != NULL || getenv("NOTIFY_SOCKET") != NULL;
+}
+
 static int run_node(int argc, char **argv)
 {
     static struct program program;
@@ -77,7 +84,9 @@ static int run_node(int argc, char **argv)
     if (rc >= 0) {
         return rc;
     }
-    signal(SIGHUP, SIG_IGN);  /* until there is something to read again */
+    if (reloads(&set)) {
+        signal(SIGHUP, SIG_IGN); /* until the files have been read once */
+    }
     signal(SIGXFSZ, SIG_IGN); /* of standard error, when that is a file at its limit */
     kv_log_node(set.id);
     rc = set.trace != NULL ? rguard_trace_open(set.trace, TRACE_RECORDS) : 0;
@@ -315,7 +324,9 @@ static int run(struct program *p, const struct kv_settings *set)
         p->term.data = p->interrupt.data = p->hangup.data = p->turn.data = p;
         uv_signal_start(&p->term, on_signal, SIGTERM);
         uv_signal_start(&p->interrupt, on_signal, SIGINT);
-        uv_signal_start(&p->hangup, on_hangup, SIGHUP);
+        if (reloads(set)) {
+            uv_signal_start(&p->hangup, on_hangup, SIGHUP);
+        }
         uv_prepare_start(&p->turn, on_turn);
         kv_log(RGUARD_LOG_INFO, "%s node, RESP on %s, raft on %s, data in %s", p->ops->name,
                set->listen, set->address, set->dir);
