@@ -33,7 +33,8 @@ void rguard__left_out_tick(struct rguard_libraft *lr);
 raft_index rguard__hide_stored(struct rguard_libraft *lr, const struct raft_message *m);
 void rguard__tell_own_term(const struct raft *r, struct raft_request_vote_result *v);
 void rguard__set_own_role(struct raft *r, int role);
-int rguard__lend_vote(struct rguard_libraft *lr, const struct raft_message *m);
+void rguard__end_pose(struct raft *r, struct raft_configuration own);
+bool rguard__lend_vote(struct raft *r, const struct raft_message *m);
 void rguard__begin_with_pre_vote(struct rguard_libraft *lr);
 
 /* members.c */

@@ -57,14 +57,15 @@ struct rguard_restart rguard__libraft_incoming(struct rguard_libraft *lr, struct
 
 void rguard__libraft_receive(struct rguard_libraft *lr, struct raft_message *m)
 {
-    int role = rguard__lend_vote(lr, m);
+    const struct raft_configuration own = lr->raft->configuration;
+    bool poses = rguard__lend_vote(lr->raft, m);
     raft_index stored = rguard__hide_stored(lr, m);
     lr->recv_cb(&lr->io, m);
     if (stored != 0) {
         lr->raft->last_stored = stored;
     }
-    if (role >= 0) {
-        rguard__set_own_role(lr->raft, role);
+    if (poses) {
+        rguard__end_pose(lr->raft, own);
     }
 }
 

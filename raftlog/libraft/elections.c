@@ -103,6 +103,30 @@ static bool is_left_out(const struct rguard_libraft *lr)
     return voted;
 }
 
+/* Until rguard__end_pose() the members are the same, but this server is a voter among them. */
+static bool pose_as_voter(struct raft *r)
+{
+    const struct raft_configuration own = r->configuration;
+    struct raft_server *servers = calloc(own.n + 1u, sizeof *servers);
+    unsigned self = own.n;
+    if (servers == NULL) {
+        return false;
+    }
+    for (unsigned i = 0; i < own.n; i++) {
+        servers[i] = own.servers[i];
+        self = servers[i].id == r->id ? i : self;
+    }
+    servers[self] = (struct raft_server){.id = r->id, .address = r->address, .role = RAFT_VOTER};
+    r->configuration = (struct raft_configuration){servers, own.n + (self == own.n)};
+    return true;
+}
+
+void rguard__end_pose(struct raft *r, struct raft_configuration own)
+{
+    free(r->configuration.servers);
+    r->configuration = own;
+}
+
 /* libraft makes itself a candidate at this tick, as a voter that it is for so long only. */
 void rguard__left_out_tick(struct rguard_libraft *lr)
 {
@@ -114,21 +138,11 @@ void rguard__left_out_tick(struct rguard_libraft *lr)
         !is_left_out(lr)) {
         return;
     }
-    struct raft_server *servers = calloc(own.n + 1u, sizeof *servers);
-    if (servers == NULL) {
+    if (!pose_as_voter(r)) {
         return;
     }
-    unsigned self = 0;
-    memcpy(servers, own.servers, own.n * sizeof *servers);
-    while (self < own.n && servers[self].id != r->id) {
-        self++;
-    }
-    servers[self] = (struct raft_server){.id = r->id, .address = r->address, .role = RAFT_VOTER};
-    r->configuration.servers = servers;
-    r->configuration.n = self == own.n ? own.n + 1 : own.n;
     lr->tick_cb(&lr->io);
-    r->configuration = own;
-    free(servers);
+    rguard__end_pose(r, own);
     if (r->state == RAFT_CANDIDATE) { /* its own vote does not count */
         memset(r->candidate_state.votes, 0,
                rguard__conf_voters(&own) * sizeof *r->candidate_state.votes);
@@ -177,20 +191,11 @@ void rguard__set_own_role(struct raft *r, int role)
     }
 }
 
-/* The role to give back after @m; -1: none was lent. */
-int rguard__lend_vote(struct rguard_libraft *lr, const struct raft_message *m)
+/* Also where it is no member at all, by a removal that only its own log has. True: it poses. */
+bool rguard__lend_vote(struct raft *r, const struct raft_message *m)
 {
-    struct raft *r = lr->raft;
-    for (unsigned i = 0; i < r->configuration.n; i++) {
-        const struct raft_server *s = &r->configuration.servers[i];
-        if (m->type == RAFT_IO_REQUEST_VOTE && s->id == r->id && s->role != RAFT_VOTER &&
-            !RGUARD_TEST_OFF("d22")) {
-            int role = s->role;
-            rguard__set_own_role(r, RAFT_VOTER);
-            return role;
-        }
-    }
-    return -1;
+    return m->type == RAFT_IO_REQUEST_VOTE && !rguard__conf_votes(&r->configuration, r->id) &&
+           !RGUARD_TEST_OFF("d22") && pose_as_voter(r);
 }
 
 /* ---- D28: one member deposes every leader ---------------------------------------------------- */

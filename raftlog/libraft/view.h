@@ -66,12 +66,6 @@ static inline const struct raft_configuration *rguard__members(const struct raft
     return &r->configuration;
 }
 
-/* On a leader with no change under way: the entry of that. */
-static inline raft_index rguard__members_index(const struct raft *r)
-{
-    return r->configuration_index;
-}
-
 /* The last entry that has left memory. */
 static inline raft_index rguard__log_offset(const struct raft *r)
 {

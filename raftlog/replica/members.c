@@ -68,10 +68,7 @@ static int check_level(rguard_replica *rep, const struct raft_server *s, struct 
     if (!m.alive) {
         return REFUSE(RGUARD_EBUSY, "member %llu does not answer", s->id);
     }
-    /* libraft gives no vote on a node whose own log does not list it. */
-    bool knows = has >= rguard__members_index(rep->raft) || RGUARD_TEST_OFF("knows_itself");
-    if (m.learns || !knows || has < rep->changes.committed_before ||
-        has < rep->libraft.barrier_index) {
+    if (m.learns || has < rep->changes.committed_before || has < rep->libraft.barrier_index) {
         return REFUSE(RGUARD_EBUSY, "member %llu is still catching up, %" PRIu64 " entries behind",
                       s->id, m.lag);
     }

@@ -142,7 +142,7 @@ static void found_on_replicas(void **state)
     found("new_voters", "new_voters", LIVENESS);
     found("removed", "removed", LIVENESS);
     found("gasp_again", "gasp_again", LIVENESS);
-    found("knows_itself", "knows_itself", LIVENESS);
+    found("d22-unlisted", "d22", LIVENESS);
     found("deaf", "deaf", LIVENESS);
     found("last_voter", "last_voter", LIVENESS);
 }

@@ -564,21 +564,21 @@ static void test_d19_other_messages_stay(void **state)
 static void test_d22_the_role_is_lent_for_a_vote(void **state)
 {
     struct shell *s = *state;
+    const struct raft_configuration own = s->raft.configuration;
     struct raft_message m = {.type = RAFT_IO_REQUEST_VOTE};
-    struct raft_server *own = &s->raft.configuration.servers[0];
-    assert_int_equal(own->id, s->raft.id);
-    assert_int_equal(rguard__lend_vote(&s->rep.libraft, &m), -1); /* it is one */
-    own->role = RAFT_SPARE;
-    int role = rguard__lend_vote(&s->rep.libraft, &m);
-    assert_int_equal(own->role, RAFT_VOTER);
-    rguard__set_own_role(&s->raft, role);
-    assert_int_equal(own->role, RAFT_SPARE);
-    m.type = RAFT_IO_TIMEOUT_NOW;
-    assert_int_equal(rguard__lend_vote(&s->rep.libraft, &m), -1);
-    m.type = RAFT_IO_REQUEST_VOTE;
+    assert_false(rguard__lend_vote(&s->raft, &m)); /* it is a voter */
+    s->servers[0].role = RAFT_STANDBY;
+    for (int listed = 1; listed >= 0; listed--) {
+        s->servers[0].id = listed ? 1 : 9;
+        assert_true(rguard__lend_vote(&s->raft, &m));
+        assert_true(rguard__conf_votes(&s->raft.configuration, 1));
+        rguard__end_pose(&s->raft, own);
+        assert_false(rguard__conf_votes(&s->raft.configuration, 1));
+    }
+    assert_false(
+        rguard__lend_vote(&s->raft, &(struct raft_message){.type = RAFT_IO_APPEND_ENTRIES}));
     switch_off("d22");
-    assert_int_equal(rguard__lend_vote(&s->rep.libraft, &m), -1);
-    assert_int_equal(own->role, RAFT_SPARE);
+    assert_false(rguard__lend_vote(&s->raft, &m));
 }
 
 /* ---- D1: stepping down before a failed append is reported ------------------------------------ */
