@@ -1,17 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What nodes say to each other beside Raft, and the connections for all of it.
+/* What nodes say to each other beside Raft.
  *
  *     who belongs together     identity.c, contacts.c, naming.c, founding.c
- *     where the members are    addresses.c, enquiry.c, card.c
+ *     where the members are    addresses.c, enquiry.c, card.c, moves.c
  *     a leader that must go    handover.c
  *     is my state right?       witness.c, probation.c, agreement.c
- *     the wire                 messages.c, rpc.c, frame.c, and all that channel_uv.h lists
+ *     libraft's own messages   messages.c
  *
  * This room talks and finds out. It returns what it has found, and the conductor acts on it. */
 #ifndef RGUARD_RAFTLOG_PEERS_H
 #define RGUARD_RAFTLOG_PEERS_H
 
-#include "raftlog/peers/wire.h"
+#include "raftlog/wire/wire.h"
 
 #define RGUARD_SAYS_BYTES 32u
 /* What a node can do: it knows cluster ids, and members that come back. */

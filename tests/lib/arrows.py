@@ -15,7 +15,7 @@ HOUSE = {
     "guard": "support violation memory window fault",
     "failpoints": "language sites control tool",
     "wal": "disk log recovery repair tool",
-    "raftlog": "support libraft apply|storage|peers replica tool",
+    "raftlog": "support libraft wire apply|storage|peers replica tool",
 }
 LARGEST_CIRCLE = 3
 

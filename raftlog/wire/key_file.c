@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The file of cluster keys: one or two lines of 64 hexadecimal digits, for its owner's eyes only.
  * Blank lines and those that begin with # say nothing. */
-#include "raftlog/peers/tls.h"
+#include "raftlog/wire/tls.h"
 
 #include <raftguard/testing.h>
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* From an address to a connection: a name is looked up anew, and its endpoints are tried in turn. */
-#include "raftlog/peers/channel_uv.h"
+#include "raftlog/wire/channel_uv.h"
 
 #include <raftguard/failpoint.h>
 

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* What all parts of the channel use: the log, the count of references, peers by id, and the rule
  * that plain text stays on loopback. */
-#include "raftlog/peers/channel_uv.h"
+#include "raftlog/wire/channel_uv.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/testing.h>

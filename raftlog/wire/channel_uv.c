@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The channel's life, and what it offers beside connections: timers, the clock, the log's
  * descriptor, work. */
-#include "raftlog/peers/channel_uv.h"
+#include "raftlog/wire/channel_uv.h"
 
 #include <raftguard/testing.h>
 

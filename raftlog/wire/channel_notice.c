@@ -9,7 +9,7 @@
  *
  * A signal handler on any thread may hold a peer's descriptor. So it stays open as long as the
  * channel does, and only the socket behind it is exchanged. */
-#include "raftlog/peers/channel_uv.h"
+#include "raftlog/wire/channel_uv.h"
 
 #include <raftguard/testing.h>
 

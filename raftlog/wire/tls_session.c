@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* One TLS session: its handshake, its records, and plain words for why it has failed. OpenSSL reads
  * from the owner's buffer and writes to the owner's function, with no buffer in between. */
-#include "raftlog/peers/tls.h"
+#include "raftlog/wire/tls.h"
 
 #include <raftguard/testing.h>
 

@@ -7,7 +7,7 @@
  *
  * Until its HELLO a caller is a stranger. Strangers have a deadline and a limited number of places,
  * and a newcomer always gets one. */
-#include "raftlog/peers/channel_uv.h"
+#include "raftlog/wire/channel_uv.h"
 
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>

@@ -5,7 +5,7 @@
  *     accepted:                            SHAKING -> READY
  *
  * Its role hears of the end once, and at once. Its memory goes when libuv has closed the socket. */
-#include "raftlog/peers/channel_uv.h"
+#include "raftlog/wire/channel_uv.h"
 
 #include <stdlib.h>
 

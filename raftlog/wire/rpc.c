@@ -13,7 +13,7 @@
  *                        n x {term u64, type u32, len u32}; the entries' bytes, one after the other
  *   AppendEntriesResult  term, rejected, last_index u64
  *   InstallSnapshot      term, last_index, last_term, conf_index u64; conf_len u32; conf; data */
-#include "raftlog/peers/wire.h"
+#include "raftlog/wire/wire.h"
 
 #include <errno.h>
 #include <stdlib.h>

@@ -2,7 +2,7 @@
 /* Host names are looked up on a thread of their own. In libuv's pool a resolver that does not answer
  * would hold up snapshots, and the closing of the replica. The thread shares no memory with the
  * loop: question and answer go through a pair of sockets, so either side can leave at any time. */
-#include "raftlog/peers/channel_uv.h"
+#include "raftlog/wire/channel_uv.h"
 
 #include <errno.h>
 #include <signal.h>

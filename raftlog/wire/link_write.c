@@ -7,7 +7,7 @@
  * The room at the start is what TLS will add, so the records never catch up with the text. A large
  * frame is encrypted a slice at a time, as the socket takes it: a snapshot needs no second buffer and
  * does not hold up the loop. Later frames wait behind it. */
-#include "raftlog/peers/channel_uv.h"
+#include "raftlog/wire/channel_uv.h"
 
 #include <raftguard/failpoint.h>
 

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What goes over a connection: frames, and libraft's messages in them. */
+/* What goes over a connection: frames, and libraft's messages in them. The connections
+ * themselves stand behind channel.h; channel_uv.h has their map. */
 #ifndef RGUARD_RAFTLOG_WIRE_H
 #define RGUARD_RAFTLOG_WIRE_H
 

@@ -4,7 +4,7 @@
  *
  * Two values are derived from a key: its name, which the caller sends in the clear, and the secret
  * that TLS is given. */
-#include "raftlog/peers/tls.h"
+#include "raftlog/wire/tls.h"
 
 #include <openssl/hmac.h>
 #include <string.h>

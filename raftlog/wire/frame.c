@@ -8,7 +8,7 @@
  * type, and the checksum over header (without itself) and body matches. In version 2 it is seeded
  * with the id of the cluster, so a frame of another one is not sound; version 1 names none. Until a
  * HELLO has come nothing longer than one, or than an enquiry, is taken. */
-#include "raftlog/peers/wire.h"
+#include "raftlog/wire/wire.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/testing.h>

@@ -4,7 +4,7 @@
  * With TLS no byte reaches the frame parser before both ends are authenticated. A frame that is not
  * sound ends the link and is counted. A buffer grows with the bytes that have arrived, never with
  * the length they claim. */
-#include "raftlog/peers/channel_uv.h"
+#include "raftlog/wire/channel_uv.h"
 
 #include <raftguard/failpoint.h>
 

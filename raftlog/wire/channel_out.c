@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Who the peers are, and the links to them. A link opens with a HELLO. When it ends the peer is
  * called again, after a pause that doubles while calls fail; but at once when the peer calls. */
-#include "raftlog/peers/channel_uv.h"
+#include "raftlog/wire/channel_uv.h"
 
 #include <raftguard/testing.h>
 

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Enquiries: one question to an address, and perhaps an answer, on a link of their own. Such a link
  * keeps the deadline of its handshake. */
-#include "raftlog/peers/channel_uv.h"
+#include "raftlog/wire/channel_uv.h"
 
 #include <string.h>
 

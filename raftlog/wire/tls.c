@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* What a node trusts, and what both forms of authentication have in common: TLS 1.3 alone, no
  * resumption, no early data, and a protocol name (ALPN) without which a caller is shown nothing. */
-#include "raftlog/peers/tls.h"
+#include "raftlog/wire/tls.h"
 
 #include <raftguard/testing.h>
 

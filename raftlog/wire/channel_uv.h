@@ -16,9 +16,9 @@
 #ifndef RGUARD_RAFTLOG_CHANNEL_UV_H
 #define RGUARD_RAFTLOG_CHANNEL_UV_H
 
-#include "raftlog/peers/tls.h"
-#include "raftlog/peers/wire.h"
 #include "raftlog/support/address.h"
+#include "raftlog/wire/tls.h"
+#include "raftlog/wire/wire.h"
 
 #include <uv.h>
 

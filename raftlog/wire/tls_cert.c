@@ -4,7 +4,7 @@
  * A certificate is that of node 3 if and only if one of the authorities vouches for it and it has
  * the DNS name "raftguard-3" + domain. The domain is what follows the id in this node's own
  * certificate, such as ".orders.example.com": it tells clusters of one authority apart. */
-#include "raftlog/peers/tls.h"
+#include "raftlog/wire/tls.h"
 
 #include <raftguard/testing.h>
 
