@@ -127,10 +127,11 @@ class Network:
         ip(f"link add {m}link up type bridge mcast_snooping 0\nlink set {m} master {m}link\n"
            f"tuntap add {m}near mode tap\nlink set {m}near up master {m}link\n"
            f"tuntap add {m}far mode tap\nlink set {m}far up master lan\n")
-        quiet = {"stdin": subprocess.PIPE, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
+        quiet = {"stdin": subprocess.PIPE, "stdout": open(self.folder / "wires.log", "a"), "stderr": subprocess.STDOUT}
         self.wires.append(subprocess.Popen(["vde_switch", "--hub", "--tap", f"{m}near", "--sock", hub], **quiet))
-        until("the hub", (hub / "ctl").exists)
+        until("the hub", lambda: f"{hub}/ctl" in run("ss", "--unix", "state", "listening"))
         self.wires.append(subprocess.Popen(["wirefilter", "-v", f"{hub}:tap://{m}far", "-d", str(ms)], **quiet))
+        until("the wire", lambda: "LOWER_UP" in run("ip", "link", "show", f"{m}far"))
 
 
 class Local:
