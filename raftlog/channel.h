@@ -81,6 +81,8 @@ struct rguard_channel_ops
     /* The application address that @peer announced, NULL when not known. */
     const char *(*announced)(struct rguard_channel *c, uint64_t peer);
     unsigned (*connected)(struct rguard_channel *c);
+    /* To the farthest peer that is connected. May be NULL. */
+    unsigned (*round_trip_ms)(struct rguard_channel *c);
     uint64_t (*bad_frames)(struct rguard_channel *c);
     /* A connected datagram descriptor for send(2) from a signal handler, -1 when there is none. */
     int (*notice_fd)(struct rguard_channel *c, uint64_t peer);

@@ -286,6 +286,13 @@ static unsigned own_rank(uint64_t self, const uint8_t *hints, uint32_t n)
     return rank;
 }
 
+/* Long enough to hear from the rank before: two that stand at once split the vote. */
+static uint64_t step_ms(const struct rguard_node *node)
+{
+    return STEP_MS +
+           (node->net->round_trip_ms != NULL ? node->net->round_trip_ms(node->channel) : 0);
+}
+
 static bool names_another(uint64_t self, const uint8_t *hints, uint32_t n)
 {
     for (uint32_t i = 0; i < n; i++) {
@@ -370,7 +377,7 @@ bool rguard__notice_receive(struct rguard_peers *ps, const uint8_t *bytes, size_
     h->wanted = true;
     h->wanted_term = term;
     h->wanted_leader = leader;
-    h->wanted_at_ms = rguard__now(ps->node) + (uint64_t)rank * STEP_MS;
+    h->wanted_at_ms = rguard__now(ps->node) + (rank > 0 ? rank * step_ms(ps->node) : 0);
     h->give_up_ms = h->wanted_at_ms + ps->node->opt.election_ms;
     return true;
 }

@@ -155,6 +155,19 @@ static unsigned uvc_connected(struct rguard_channel *base)
     return n;
 }
 
+static unsigned uvc_round_trip_ms(struct rguard_channel *base)
+{
+    unsigned most = 0;
+    FOR_EACH_PLACE (p, uvc_of(base)) {
+        int fd;
+        if (p->out != NULL && uv_fileno((uv_handle_t *)&p->out->tcp, &fd) == 0) {
+            unsigned ms = rguard__round_trip_ms(fd);
+            most = ms > most ? ms : most;
+        }
+    }
+    return most;
+}
+
 static uint64_t uvc_bad_frames(struct rguard_channel *base)
 {
     return uvc_of(base)->bad_frames;
@@ -290,6 +303,7 @@ static const struct rguard_channel_ops ops = {
     .nonce = uvc_nonce,
     .announced = uvc_announced,
     .connected = uvc_connected,
+    .round_trip_ms = uvc_round_trip_ms,
     .bad_frames = uvc_bad_frames,
     .notice_fd = rguard__uvc_notice_fd,
     .notice_code = rguard__uvc_notice_code,

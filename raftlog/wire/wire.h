@@ -65,4 +65,7 @@ int rguard__rpc_encode(struct rguard_rpc_out *out, const struct raft_message *m,
 int rguard__rpc_decode(uint16_t type, const uint8_t *body, size_t len, struct raft_message *out);
 void rguard__rpc_discard(struct raft_message *m);
 
+/* Of a TCP socket; 0: under a millisecond, or not known. */
+unsigned rguard__round_trip_ms(int fd);
+
 #endif

@@ -35,7 +35,7 @@ def on_machines(network, size, by, tls, delay, *names):
     network.link_ms = ms / 2
     c = Cluster(network, range(1, int(size) + 1), by, tls, election=300 + 14 * ms).start()
     faults.slowness(c, ms)
-    for name in names or FAULTS + ["renumbering"] * (by == "name"):
+    for name in names or FAULTS + ["renumbering"] * (by == "name") + ["handover"] * (ms >= 50):
         began = time.monotonic()
         getattr(faults, name)(c)
         print(f"{name}: {time.monotonic() - began:.1f} s", flush=True)

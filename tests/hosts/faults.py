@@ -68,6 +68,22 @@ def loss(c):
     heal(c)
 
 
+def handover(c):
+    """A leader closes. Its followers stand one after the other, however far apart they are."""
+    leader, *others = c.roles()
+
+    def stood():
+        return sum(int(node.info("elections_by_notice")) for node in others)
+
+    before = stood()
+    leader.process.terminate()
+    leader.ended()
+    c.goes_on(others)
+    assert 0 < stood() - before < len(others), stood() - before
+    leader.start()
+    heal(c)
+
+
 def change(c, *words):
     c.member(*words)
     c.goes_on()

@@ -312,6 +312,27 @@ static void test_rank_waits_its_turn(void **state)
     assert_true(campaigns(s));
 }
 
+static unsigned far_away(struct rguard_channel *c)
+{
+    (void)c;
+    return 100;
+}
+
+static void test_a_step_includes_the_round_trip(void **state)
+{
+    struct pair *p = *state;
+    static struct rguard_channel_ops ops;
+    take_notice(p, 3);
+    uint64_t near = wait_of(p, 3);
+    ops = *p->follower.rep.node.net;
+    ops.round_trip_ms = far_away;
+    p->follower.rep.node.net = &ops;
+    p->follower.rep.peers.handover.wanted_term = 0;
+    deliver(p);
+    assert_int_equal(p->follower.rep.peers.handover.wanted_at_ms - p->follower.net.now_ms,
+                     near + 100);
+}
+
 /* Rank 1, when the next term has begun and the last leader to speak was that of @heard. */
 static bool stands_in_the_next_term(struct pair *p, raft_id vote, raft_term heard)
 {
@@ -561,6 +582,7 @@ int main(void)
         HANDOVER_TEST(test_every_bit_of_the_head),
         HANDOVER_TEST(test_garbage),
         HANDOVER_TEST(test_too_many_hints),
+        HANDOVER_TEST(test_a_step_includes_the_round_trip),
     };
     return cmocka_run_group_tests_name("handover", tests, NULL, NULL);
 }
