@@ -79,6 +79,13 @@ static void ask_around(struct rguard_peers *ps)
         ps->node->net->enquire(ps->node->channel, o->join, bytes, len);
     }
     ask_each(ps, &ps->moves.list, bytes, len);
+    /* A snapshot may have brought addresses that are older than those of the options. */
+    for (size_t i = 0; i < o->n_peers; i++) {
+        const char *known = rguard__address_of(ps, o->peers[i].id);
+        if (o->peers[i].id != o->id && strcmp(known, o->peers[i].address) != 0) {
+            ps->node->net->enquire(ps->node->channel, o->peers[i].address, bytes, len);
+        }
+    }
     ask_each(ps, rguard__newest_members(ps), bytes, len);
     if (rguard__newest_members(ps) != rguard__members(ps->raft)) {
         ask_each(ps, rguard__members(ps->raft), bytes, len);
@@ -152,7 +159,7 @@ static void is_listed(struct rguard_peers *ps, const char *address, bool final)
         ps->enquiry.said_elsewhere = true;
         rguard__say(ps->node, RGUARD_LOG_ERROR,
                     "the cluster has member %" PRIu64
-                    " at %s, not at %s: move it, or give a new node another id",
+                    " at %s, not at %s: start it there, or move it; a new node needs another id",
                     o->id, address, o->address);
     }
 }

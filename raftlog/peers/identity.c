@@ -185,6 +185,9 @@ void rguard__identity_lose(struct rguard_peers *ps)
     next.returning = ps->node->nonce;
     next.company = 1;
     save(ps, next);
+    if (ps->enquiry.joining) {
+        return; /* nothing is amiss */
+    }
     rguard__say(
         ps->node, RGUARD_LOG_WARN,
         "there is a cluster, and this node has no records of it: it may have lost them, and has no "
@@ -199,6 +202,6 @@ void rguard__identity_whole(struct rguard_peers *ps)
     }
     next.returning = 0;
     save(ps, next);
-    rguard__say(ps->node, RGUARD_LOG_INFO, "whole up to entry %llu: this member votes",
+    rguard__say(ps->node, RGUARD_LOG_INFO, "whole up to entry %llu: no learner any more",
                 rguard__applied(ps->raft));
 }

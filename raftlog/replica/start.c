@@ -41,7 +41,7 @@ static const char *known_address(const rguard_replica *rep, uint64_t id)
 }
 
 /* The configuration in the log decides. A node that listens elsewhere would wait for ever to be
- * called; other differences are worth a line. */
+ * called; other differences are worth a line. A learner's log may end before its own move. */
 static int compare_addresses(rguard_replica *rep, char *errmsg, size_t cap)
 {
     const struct raft_configuration *conf = rguard__members(rep->raft);
@@ -57,10 +57,11 @@ static int compare_addresses(rguard_replica *rep, char *errmsg, size_t cap)
             rep->node.opt.dir);
         return 0;
     }
-    if (own != NULL && strcmp(own, rep->node.opt.address) != 0) {
+    if (own != NULL && !rguard__is_learner(&rep->node) && strcmp(own, rep->node.opt.address) != 0) {
         return rguard__fail(errmsg, cap, RGUARD_EREFUSED,
                             "own address is %s, but the cluster in %s knows this node as %s; a "
-                            "member that has been moved starts with an address to join",
+                            "member that has been moved starts with an address to join, and if all "
+                            "have, see rguard-recover --addresses",
                             rep->node.opt.address, rep->node.opt.dir, own);
     }
     for (size_t i = 0; i < rep->node.opt.n_peers; i++) {

@@ -69,11 +69,11 @@ static void welcome(struct link *l, struct peer *p, uint64_t nonce)
 static void turn_away(struct link *l, uint64_t id)
 {
     const struct rguard_channel_events *events = &l->c->cfg.events;
-    char why[80];
+    char why[96];
     if (events->stranger != NULL) {
         events->stranger(events->user, id);
     }
-    snprintf(why, sizeof why, "HELLO from node %llu, which is not a member",
+    snprintf(why, sizeof why, "HELLO from node %llu, which is not a member as known here",
              (unsigned long long)id);
     rguard__link_reject(l, why);
 }

@@ -189,6 +189,27 @@ def addresses_of_a_latecomer(network):
     settled(c)
 
 
+def addresses_and_an_emptied_member(network):
+    """The snapshot that it is sent has the old ones."""
+    c = Cluster(network, [1, 2, 3], snapshots=100).start()
+    c.goes_on(writes=300)
+    with c.goes_on().client() as client:
+        client.ask(*[["SET", "ballast", "x" * 1_000_000]] * 10)  # the log no longer begins at 1
+    c.goes_on(writes=300)
+    c.kill()
+    c.options += ["--snapshot-threshold", 10**6]
+    for node in c.members:
+        node.port += 1
+    readdress(c)
+    emptied = c.start().roles()[-1]
+    until("the lists to go", lambda: not any((node.dir / "addresses").exists() for node in c.members))
+    emptied.kill()
+    run("rm", "-r", emptied.dir)
+    emptied.start()
+    until("it to be whole", lambda: emptied.info("standing") == "member")
+    c.verify()
+
+
 def address_of_a_lone_member(network):
     c = Cluster(network, [1]).start()
     c.kill()
@@ -198,4 +219,5 @@ def address_of_a_lone_member(network):
 
 
 CASES = (backup_under_load, restored_clusters_are_new, backup_refusals,
-         addresses_with_unequal_logs, addresses_of_a_latecomer, address_of_a_lone_member)
+         addresses_with_unequal_logs, addresses_of_a_latecomer, addresses_and_an_emptied_member,
+         address_of_a_lone_member)

@@ -23,6 +23,7 @@ static struct trial
     {.name = "restored_clusters_are_new"},
     {.name = "addresses_of_a_latecomer"},
     {.name = "addresses_with_unequal_logs"},
+    {.name = "addresses_and_an_emptied_member"},
     {.name = "backup_under_load"},
     {.name = "3-name-key-1ms-one_way-changes-renumbering"},
     {.name = "5-ipv6-certificates-10ms-partition-partial-replacement"},

@@ -174,7 +174,7 @@ static void test_one_that_was_emptied_is_a_member_again(void **state)
     REQUIRE(lab_run(&lab, "ls %d/snapshot-*", emptied) == 0);
     REQUIRE(lab_count_in_log(&lab, emptied - 1, "this node waits for a leader that knows it",
                              "no vote until") == 1);
-    REQUIRE(lab_count_in_log(&lab, emptied - 1, "whole up to entry", "this member votes") == 1);
+    REQUIRE(lab_count_in_log(&lab, emptied - 1, "whole up to entry", "no learner any more") == 1);
     lab_kill(&lab, other - 1);
     lab_must_set_many(&lab, 5000, 5100, eight, acked);
     lab_kill(&lab, leader - 1);
