@@ -86,11 +86,11 @@ static int set_up(void **state)
 {
     (void)state;
     cluster_init(&c, 5);
-    c.founders = 3;
+    c.spare = 2;
     c.election_ms = 300;
     c.snapshot_threshold = 20;
     c.snapshot_trailing = 5;
-    for (unsigned i = 0; i < c.founders; i++) {
+    for (unsigned i = 0; i < 3; i++) {
         cluster_up(&c, i);
     }
     AWAIT(members_are("1 2 3") && cluster_info(&c, 2).cluster != 0)

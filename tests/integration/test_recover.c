@@ -240,7 +240,7 @@ static bool snapshot_is_fresh(void)
 /* What is in the snapshot is nowhere else, and it was made by the first of three clusters. */
 static void test_twice_between_two_snapshots(void **state)
 {
-    static uint8_t acked[MANY + 1000];
+    static uint8_t acked[MANY + 3000];
     static char alone[32];
     unsigned keys = MANY;
     (void)state;
@@ -249,8 +249,9 @@ static void test_twice_between_two_snapshots(void **state)
     lab.nodes[0].peers = alone;
     lab_start(&lab, 0);
     lab_must_set_many(&lab, 0, keys, big_then_smaller, acked);
-    while (!snapshot_is_fresh()) { /* the next one is far away then */
-        REQUIRE(keys < MANY + 1000);
+    /* Until both snapshots are past all that, and the next one is far away. */
+    while (!snapshot_is_fresh() || keys < MANY + 700) {
+        REQUIRE(keys < MANY + 3000);
         lab_must_set_many(&lab, keys, keys + 50, big_then_smaller, acked);
         keys += 50;
     }

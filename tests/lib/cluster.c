@@ -168,7 +168,7 @@ static void on_log(void *user, int level, const char *line)
 void cluster_init(struct cluster *c, unsigned n)
 {
     memset(c, 0, sizeof *c);
-    c->n = c->founders = n;
+    c->n = n;
     c->election_ms = 150;
     c->heartbeat_ms = 15;
     c->verbose = getenv("RGUARD_TEST_VERBOSE") != NULL;
@@ -216,7 +216,7 @@ void cluster_up(struct cluster *c, unsigned i)
                                        .id = i + 1,
                                        .address = node->address,
                                        .peers = c->peers,
-                                       .n_peers = node->join != NULL ? 0 : c->founders,
+                                       .n_peers = node->join != NULL ? 0 : c->n - c->spare,
                                        .join = node->join,
                                        .removed = on_removed,
                                        .engine = &node->engine.engine,

@@ -40,7 +40,7 @@ struct cluster
 {
     uv_loop_t loop;
     unsigned n, election_ms, heartbeat_ms, snapshot_threshold, snapshot_trailing;
-    unsigned founders;     /* the first so many nodes are the peers */
+    unsigned spare;        /* the last so many nodes are not among the peers */
     size_t command_bytes;  /* of each increment: the value, and ballast up to this */
     size_t snapshot_bytes; /* ballast in each */
     bool slices;           /* they are made in */
