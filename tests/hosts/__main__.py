@@ -32,7 +32,7 @@ MATRIX = [f"{size}-{by}-{tls}-{ms}ms" for (size, ms, by), tls in
 
 def on_machines(network, size, by, tls, delay, *names):
     ms = int(delay.removesuffix("ms"))
-    network.link_ms = ms / 2
+    network.link_ms = (ms + 1) // 2  # of each of the two links; wirefilter drops fractions
     c = Cluster(network, range(1, int(size) + 1), by, tls, election=300 + 14 * ms).start()
     faults.slowness(c, ms)
     for name in names or FAULTS + ["renumbering"] * (by == "name") + ["handover"] * (ms >= 50):

@@ -153,4 +153,4 @@ def slowness(c, ms):
             client.ask(["PING"])
         took = (time.monotonic() - began) * 100
         print(f"a round trip over one link: {took:.1f} ms")
-        assert took >= ms / 2
+        assert took >= ms * 0.75
