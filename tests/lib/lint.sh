@@ -46,7 +46,8 @@ direction=$(
 )
 for f in $direction; do complain "$f: includes a header from the wrong side of the house"; done
 python3 tests/lib/arrows.py "${1:-build/obj}" || bad=1
-if grep -rnP '\b(r|raft)->(?!data\b)' raftlog --exclude-dir=libraft --exclude-dir=tool --exclude=rpc.c; then
+fields='state|current_term|voted_for|log|configuration\w*|commit_index|last_(applied|stored)|\w+_state|snapshot'
+if grep -rnP "\braft->(?!data\b)|\br->($fields)\b" raftlog --exclude-dir=libraft; then
     complain "only raftlog/libraft looks into a struct raft"
 fi
 
