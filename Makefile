@@ -156,7 +156,7 @@ help:
 	@echo "make chaos      faults by name under a real cluster with load, one script each (SEED=N CHAOS='ctrl disk-full')"
 	@echo "make hosts      clusters in network namespaces: partitions, loss, delay, changes of members (20 minutes)"
 	@echo "make bench      each figure beside its anchor as a ratio; writes build/bench/bench.json (2 minutes)"
-	@echo "make bench-cluster  writes a second on three nodes, beside libraft and etcd (15 minutes, 11 GiB)"
+	@echo "make bench-cluster  writes a second on three nodes, beside libraft and etcd (17 minutes, 11 GiB)"
 	@echo "make compare    libraft's own disk and ours through seven disk faults: who loses what, who is told"
 	@echo "make sim        simulated clusters under every fault, from a seed (SEEDS=1000 SEED=1)"
 	@echo "make soak       the log against its model, then an hour of the simulator (SOAK_SECONDS=3600 or"
