@@ -52,10 +52,11 @@ make_root() {
     git clone -q --no-hardlinks . "$root$tree" && inside 'apt-get update'
 }
 
-# inside COMMAND: as root types it in the tree there.
+# inside COMMAND: as root types it in the tree there. The root is a mount, or tests could make no namespaces in it.
 inside() {
     echo "\$ $1" >>"$log"
-    apart sh -c 'mount --rbind /dev "$0/dev" && mount --rbind /sys "$0/sys" && mount -t proc proc "$0/proc" &&
+    apart sh -c 'mount --bind "$0" "$0" &&
+        mount --rbind /dev "$0/dev" && mount --rbind /sys "$0/sys" && mount -t proc proc "$0/proc" &&
         chroot "$0" env -i HOME=/root TERM=dumb PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
             ${http_proxy:+http_proxy="$http_proxy"} ${https_proxy:+https_proxy="$https_proxy"} bash -c "$1"
         exit $?' "$root" "cd $tree && $1"
