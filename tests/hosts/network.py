@@ -75,7 +75,7 @@ class Machine:
                                   stdout=subprocess.PIPE)
         assert holder.stdout.readline()
         self.name, self.home = f"m{n}", Path(f"/proc/{holder.pid}/cwd")
-        self.enter = ["nsenter", f"--target={holder.pid}", "--net", "--mount", "--wd"]
+        self.enter = ["nsenter", "--root", f"--target={holder.pid}", "--net", "--mount", "--wd"]
         ip(f"link add m{n} up master lan type veth peer name eth0 netns {holder.pid}")
         self.renumber(n)
 
