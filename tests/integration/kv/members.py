@@ -16,6 +16,9 @@ class Cluster(Test):
         for node in nodes:
             node.start(flags, "--peers " + ",".join(f"{n.id}={n.address}" for n in nodes), off)
         leader, = until(lambda: [n for n in nodes if n.ask("MEMBER LIST").count("alive=1 learns=0") == 3][-1:])
+        # Until then a change may be refused as busy.
+        until(lambda: all("member of cluster" in node.log.read_text() for node in nodes)
+              and leader.ask("MEMBER LIST").count("lag=0") == 3)
         return sorted(nodes, key=lambda node: node != leader)
 
 
