@@ -3,7 +3,7 @@
  * fixture that comes with it (virtual time, memory for a disk), and then, on the very same
  * schedule, with our cure between libraft and the fixture:
  *
- *     libraft  <->  [wrapped send, append, recv: rguard__cure_*()]  <->  fixture's raft_io
+ *     libraft  <->  [wrapped send, append, recv: the cures]  <->  fixture's raft_io
  *
  * What must hold is the same every time: the commands applied by any two servers are the beginning
  * of one history, and what a client was told is done is in it. On the bare side that must fail: if
