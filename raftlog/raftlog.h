@@ -34,7 +34,39 @@ typedef struct rguard_replica rguard_replica;
 
 /* ---- what an engine implements --------------------------------------------------------------- */
 
-/* Only apply is required. All calls come from the loop thread. */
+/* The bytes of a snapshot on their way to its file, or from it (docs/snapshots.md). A stream is
+ * valid during the call that was given it, on that thread. It is buffered: small pieces are cheap.
+ * The first error stays, and is what that call should return; RGUARD_ECANCELED: the snapshot is not
+ * wanted any more. */
+typedef struct rguard_stream rguard_stream;
+RGUARD_API int rguard_stream_write(rguard_stream *out, const void *data, size_t len);
+/* Exactly @len bytes. RGUARD_EPROTO: fewer are left. */
+RGUARD_API int rguard_stream_read(rguard_stream *in, void *buf, size_t len);
+
+enum rguard_load_reason {
+    RGUARD_LOAD_START = 1,
+    /* The replica is too far behind for the log. */
+    RGUARD_LOAD_LEADER = 2,
+    /* The present state is damaged, or differs from the others'. */
+    RGUARD_LOAD_REPAIR = 3
+};
+
+/* A snapshot that is to replace the state. */
+struct rguard_load
+{
+    size_t size;
+    /* Its last entry; 0, with no bytes: the empty state. */
+    uint64_t index;
+    uint64_t bytes;
+    /* enum rguard_load_reason */
+    int reason;
+    /* In load(), one of the two: its bytes, or a directory with what view_files() made. The files
+     * are durable and may be renamed away; what is left is removed. */
+    rguard_stream *stream;
+    const char *dir;
+};
+
+/* Only apply is required. Calls come from the loop thread, unless it says otherwise. */
 struct rguard_engine
 {
     /* sizeof(struct rguard_engine) */
@@ -76,6 +108,29 @@ struct rguard_engine
     int (*freeze)(void *user, size_t *len);
     int (*read_frozen)(void *user, void *buf, size_t len);
     void (*thaw)(void *user);
+
+    /* Instead of snapshot() and freeze(), for a state that another thread can read while entries
+     * are applied. view_open() pins the state after entry @index, cheaply: a read transaction, say.
+     * Then, ON A WORKER THREAD, view_write() writes it to @out, or view_files() puts plain files
+     * into the empty directory @dir; an engine has one of the two. view_close() follows every
+     * view_open() that succeeded, when the worker has returned. There is one view at a time, and
+     * none during a load. Errors are those of snapshot(). */
+    int (*view_open)(void *user, uint64_t index, void **view);
+    int (*view_write)(void *user, void *view, rguard_stream *out);
+    int (*view_files)(void *user, void *view, const char *dir);
+    void (*view_close)(void *user, void *view);
+
+    /* Instead of restore(): load() replaces the whole state, by a snapshot whose checksums have
+     * been verified. For RGUARD_LOAD_LEADER it runs ON A WORKER THREAD. After an error the replica
+     * does not start, or the process ends.
+     *
+     * The other two are optional. load_begin() comes first, and refuses the snapshot by an error:
+     * nothing has changed then, and a leader offers it again; a start or a repair fails. Otherwise
+     * load_end() follows, with the outcome. Between them the engine gets no call but load(),
+     * rguard_replica_read() answers RGUARD_ESTATE, and the program must leave the state alone. */
+    int (*load_begin)(void *user, const struct rguard_load *what);
+    int (*load)(void *user, const struct rguard_load *what);
+    void (*load_end)(void *user, int status);
 };
 
 /* ---- open, start, close ---------------------------------------------------------------------- */
