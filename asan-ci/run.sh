@@ -6,7 +6,7 @@ set -u
 build=${1:-build}
 . asan-ci/lib.sh
 ${MAKE:-make} --no-print-directory headers >/dev/null || exit 1
-${MAKE:-make} --no-print-directory -j"$(nproc)" VARIANT=asan tests || exit 1
+${MAKE:-make} --no-print-directory -j"$(nproc)" VARIANT=asan unit-tests tools || exit 1
 
 out=$(mktemp -d); trap 'rm -rf "$out"' EXIT; trap 'exit 130' INT TERM
 ASAN_OPTIONS=$(asan_options) bash tests/lib/run-tests.sh "$build" asan unit/ 2>&1 | tee "$out/tests"
