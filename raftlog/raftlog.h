@@ -66,6 +66,15 @@ struct rguard_load
     const char *dir;
 };
 
+/* Where a durable state stands. The engine stores all of it, and need not look into it. */
+struct rguard_mark
+{
+    /* Of the last entry that the state has. */
+    uint64_t index, term;
+    /* Whose state it is, and since which load. */
+    uint64_t origin, generation;
+};
+
 /* Only apply is required. Calls come from the loop thread, unless it says otherwise. */
 struct rguard_engine
 {
@@ -131,6 +140,22 @@ struct rguard_engine
     int (*load_begin)(void *user, const struct rguard_load *what);
     int (*load)(void *user, const struct rguard_load *what);
     void (*load_end)(void *user, int status);
+
+    /* For a state outside the arenas (docs/disk-engines.md): apply() leaves its transaction open,
+     * and one of these ends it when the window has closed. Either may also come while none is open.
+     * An error of commit() ends the process. rollback() follows an error of apply() or a violation,
+     * but not one after which nothing can be trusted, such as a wild store. With it apply() and
+     * reads run in a window even without arenas, and there are no images. */
+    int (*commit)(void *user, const struct rguard_mark *mark);
+    void (*rollback)(void *user);
+
+    /* For a state that outlives the process; needs commit(), and restore() or load(). commit()
+     * stores its mark in the same transaction, and need not sync: after a crash the state may be
+     * that of any earlier commit. durable() is called once, by rguard_replica_start(), and gives the
+     * mark of the state that is there; it leaves @mark zero if there is none. Entries up to it are
+     * not applied again. A state that does not fit snapshot and log is replaced; with one of another
+     * directory the start fails, RGUARD_EFOREIGN. */
+    int (*durable)(void *user, struct rguard_mark *mark);
 };
 
 /* ---- open, start, close ---------------------------------------------------------------------- */
@@ -319,7 +344,7 @@ RGUARD_API int rguard_replica_scrub(rguard_replica *rep, size_t max_bytes);
  *
  * RGUARD_EVIOLATION: the second run has met damage, too, so that the engine errs and not the
  * memory; reads cause no further reload then. RGUARD_ESTATE: the state is waiting to be
- * reloaded. */
+ * reloaded, or is durable and the replay has not reached it. */
 RGUARD_API int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user);
 
 /* Hands leadership over by notice, as after a fault but without one. RGUARD_ENOTLEADER;

@@ -39,18 +39,28 @@ struct rguard_frozen
     bool held;                /* by the engine */
 };
 
+struct rguard_durable
+{
+    uint64_t origin, generation; /* of the directory */
+    struct rguard_mark found;    /* at the start */
+    uint64_t kept;               /* entry of that state; 0: it has been replaced */
+    uint64_t marked;             /* entry of the last mark */
+};
+
 struct rguard_apply
 {
     struct rguard_node *node;
     const struct raft *raft;
     struct rguard_engine engine;
-    rguard_window *window; /* NULL when the engine keeps no arenas */
+    rguard_window *window;  /* NULL when the engine has neither arenas nor rollback() */
+    rguard_arena *stand_in; /* for a window without any */
 
     struct rguard_command command; /* that the engine was given last */
     void *result;
     volatile bool applying;
     uint64_t applied_bytes, bad_envelopes;
 
+    struct rguard_durable durable;
     struct rguard_poison poison;
     struct rguard_images images;
     struct rguard_frozen frozen;
@@ -96,6 +106,20 @@ int rguard__reload_from_image(struct rguard_apply *ap, uint64_t to, uint64_t *ba
 /* @s NULL: from the empty state. @s is not needed for the replay, which is the second half. */
 int rguard__reload_snapshot(struct rguard_apply *ap, const struct raft_snapshot *s, uint64_t to);
 int rguard__replay(struct rguard_apply *ap, uint64_t base, uint64_t to);
+
+/* ---- durable.c ------------------------------------------------------------------------------- */
+
+/* Asks the engine for its mark, and refuses a stranger's. */
+int rguard__durable_open(struct rguard_apply *ap, char *errmsg, size_t cap);
+/* True: the state stays, instead of the snapshot of entry @index (0: there is none). */
+bool rguard__durable_keep(struct rguard_apply *ap, uint64_t index, uint64_t term);
+/* It has entries that libraft has yet to replay. */
+bool rguard__durable_ahead(const struct rguard_apply *ap);
+/* The state is that after this entry. Does not return if the engine fails. */
+void rguard__commit(struct rguard_apply *ap, uint64_t index, uint64_t term);
+void rguard__durable_settle(struct rguard_apply *ap);
+/* Before the state is replaced, or when it is distrusted: no later start keeps it. */
+int rguard__durable_void(struct rguard_apply *ap);
 
 /* ---- images.c -------------------------------------------------------------------------------- */
 

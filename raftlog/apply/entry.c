@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* One entry into the engine: its envelope is checked, the engine applies it inside a window over
- * its arenas, and the window checks what was touched. */
+ * its arenas, and the window checks what was touched. Then its transaction, if it has any, is ended. */
 #include "raftlog/apply/apply.h"
 
 #include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>
@@ -52,6 +53,18 @@ static int apply_bare(struct rguard_apply *ap, uint64_t term, uint64_t index,
     return call_engine(ap);
 }
 
+/* An engine that has run wild is not entered again. */
+static void end_transaction(struct rguard_apply *ap, int rv, const struct rguard_violation *v)
+{
+    if (rv == 0) {
+        rguard__commit(ap, ap->command.index, ap->command.term);
+    } else if (ap->engine.rollback != NULL &&
+               (rv != RGUARD_EVIOLATION || rguard__reload_helps(v)) &&
+               !RGUARD_TEST_OFF("rollback_hook")) {
+        ap->engine.rollback(ap->engine.user);
+    }
+}
+
 int rguard__apply(struct rguard_apply *ap, const struct rguard_command *c,
                   struct rguard_violation *v)
 {
@@ -62,6 +75,7 @@ int rguard__apply(struct rguard_apply *ap, const struct rguard_command *c,
                  ? rguard_window_run(ap->window, c->term, c->index, apply_in_window, ap, v)
                  : apply_bare(ap, c->term, c->index, v);
     ap->applying = false;
+    end_transaction(ap, rv, v);
     return rv;
 }
 
@@ -75,6 +89,7 @@ int rguard__apply_again(struct rguard_apply *ap, const struct rguard_command *c)
     int rv = ap->window != NULL
                  ? rguard_window_run(ap->window, c->term, c->index, call_engine, ap, &v)
                  : call_engine(ap);
+    end_transaction(ap, rv, &v);
     if (rv == RGUARD_EVIOLATION) {
         rguard__say_violation(ap->node, &v);
     } else if (rv == 0) {

@@ -25,7 +25,8 @@
 int rguard__images_open(struct rguard_apply *ap)
 {
     size_t n = ap->engine.n_arenas;
-    if (ap->node->opt.image_every == 0 || n == 0) {
+    if (ap->node->opt.image_every == 0 || n == 0 || ap->engine.commit != NULL ||
+        ap->engine.rollback != NULL) {
         return 0;
     }
     ap->images.each = calloc(n, sizeof(rguard_image *));

@@ -89,6 +89,10 @@ int rguard__reload_from_image(struct rguard_apply *ap, uint64_t to, uint64_t *ba
 int rguard__reload_snapshot(struct rguard_apply *ap, const struct raft_snapshot *s, uint64_t to)
 {
     rguard__images_void(ap);
+    int rv = rguard__durable_void(ap);
+    if (rv != 0) {
+        return rv;
+    }
     if (s == NULL) {
         return ap->engine.restore(ap->engine.user, NULL, 0);
     }

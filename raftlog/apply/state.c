@@ -4,6 +4,23 @@
 
 #include <raftguard/failpoint.h>
 
+static int open_window(struct rguard_apply *ap)
+{
+    struct rguard_window_options window = {
+        .size = sizeof window, .arenas = ap->engine.arenas, .n_arenas = ap->engine.n_arenas};
+    if (window.n_arenas == 0 && ap->engine.rollback != NULL) {
+        const struct rguard_arena_options empty = {
+            .size = sizeof empty, .name = "none", .bytes = 1};
+        int rv = rguard_arena_create(&empty, &ap->stand_in);
+        if (rv != 0) {
+            return rv;
+        }
+        window.arenas = &ap->stand_in;
+        window.n_arenas = 1;
+    }
+    return window.n_arenas > 0 ? rguard_window_create(&window, &ap->window) : 0;
+}
+
 int rguard__apply_open(struct rguard_apply *ap, char *errmsg, size_t cap)
 {
     struct rguard_guard_options guard = {.size = sizeof guard,
@@ -12,15 +29,11 @@ int rguard__apply_open(struct rguard_apply *ap, char *errmsg, size_t cap)
     if (rv != 0) {
         return rguard__fail(errmsg, cap, rv, "fault trap: %s", rguard_strerror(rv));
     }
-    if (ap->engine.n_arenas > 0) {
-        struct rguard_window_options window = {
-            .size = sizeof window, .arenas = ap->engine.arenas, .n_arenas = ap->engine.n_arenas};
-        rv = rguard_window_create(&window, &ap->window);
-        if (rv != 0) {
-            rguard_guard_fini();
-            return rguard__fail(errmsg, cap, rv, "window over the engine's arenas: %s",
-                                rguard_strerror(rv));
-        }
+    rv = open_window(ap);
+    if (rv != 0) {
+        rguard__apply_close(ap);
+        return rguard__fail(errmsg, cap, rv, "window over the engine's arenas: %s",
+                            rguard_strerror(rv));
     }
     rv = rguard__images_open(ap);
     if (rv != 0) {
@@ -35,6 +48,7 @@ void rguard__apply_close(struct rguard_apply *ap)
 {
     rguard__images_close(ap);
     rguard_window_destroy(ap->window);
+    rguard_arena_destroy(ap->stand_in);
     rguard_guard_fini();
 }
 
@@ -54,7 +68,8 @@ void rguard__digest_remember(struct rguard_apply *ap, uint64_t index)
 void rguard__digest_settle(struct rguard_apply *ap)
 {
     uint64_t applied = rguard__applied(ap->raft);
-    if (!ap->node->muted && applied != 0 && rguard__digest_at(&ap->digests, applied) == NULL) {
+    if (!ap->node->muted && applied != 0 && !rguard__durable_ahead(ap) &&
+        rguard__digest_at(&ap->digests, applied) == NULL) {
         rguard__digest_remember(ap, applied);
     }
 }
@@ -91,7 +106,7 @@ int rguard__restore(struct rguard_apply *ap, const struct raft_buffer *buf)
 {
     rguard__images_void(ap);
     int rv = RGUARD_FP_NEGERR("raftlog/snapshot.restore", "the engine refuses a snapshot");
-    if (rv != 0) {
+    if (rv != 0 || (rv = rguard__durable_void(ap)) != 0) {
         return rv;
     }
     rv = ap->engine.restore(ap->engine.user, buf->base, buf->len);

@@ -9,6 +9,8 @@
  * them asked again. */
 #include "raftlog/peers/peers.h"
 
+#include <sys/param.h>
+
 void rguard__witness_ask(struct rguard_peers *ps, uint64_t index)
 {
     const struct raft *r = ps->raft;
@@ -44,10 +46,11 @@ static void answer(struct rguard_peers *ps, uint64_t peer, uint64_t index)
 static void asked(struct rguard_peers *ps, uint64_t peer, uint64_t index)
 {
     struct rguard_witness *w = &ps->witness;
-    const struct rguard_digest_at *d =
-        rguard__digest_newest(ps->digests, rguard__applied(ps->raft));
+    /* A durable state may be ahead of the replay, which goes nowhere while nobody leads. */
+    const uint64_t reached = MAX(rguard__applied(ps->raft), ps->digests->index);
+    const struct rguard_digest_at *d = rguard__digest_newest(ps->digests, reached);
     unsigned i = 0;
-    if (index <= rguard__applied(ps->raft)) {
+    if (index <= reached) {
         answer(ps, peer, index);
         return;
     }

@@ -8,6 +8,9 @@ void rguard__last_words(struct rguard_node *node, const char *why)
     rguard_replica *rep = (rguard_replica *)node;
     rguard__say(&rep->node, RGUARD_LOG_ERROR, "the process ends: %s", why);
     rguard__notice_send(&rep->peers);
+    if (rep->node.ladder != RGUARD_LADDER_SERVING && !rep->node.dead) {
+        (void)rguard__durable_void(&rep->apply); /* in doubt: the next process makes it anew */
+    }
     if (rguard__ladder_allows(rep->node.ladder, RGUARD_LADDER_GASPED)) {
         rguard__ladder_move(rep, RGUARD_LADDER_GASPED);
     }

@@ -38,6 +38,11 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
     if (rep->node.ladder == RGUARD_LADDER_POISONED) {
         return RAFT_SHUTDOWN;
     }
+    if (rguard__durable_ahead(&rep->apply)) {
+        rep->apply.applied_bytes += buf->len;
+        *result = NULL; /* it was proposed in another run */
+        return 0;
+    }
     rguard__latency_applying(&rep->latency);
     RGUARD_FP_CONTEXT(RGUARD_FP_KEY_INDEX, index);
     RGUARD_FP_POINT("raftlog/apply", "before a committed command is applied");
@@ -57,7 +62,8 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
 
 int rguard__take_state(rguard_replica *rep, bool sliced, struct raft_buffer *out)
 {
-    if (rep->apply.engine.snapshot == NULL || rep->node.muted) {
+    if (rep->apply.engine.snapshot == NULL || rep->node.muted ||
+        rguard__durable_ahead(&rep->apply)) {
         return RAFT_BUSY;
     }
     RGUARD_FP_POINT("raftlog/snapshot.make", "before the engine is asked for a snapshot");
@@ -110,6 +116,17 @@ static int fsm_snapshot_finalize(struct raft_fsm *fsm, struct raft_buffer *bufs[
     return 0;
 }
 
+/* libraft restores a snapshot, but takes it for granted that the state is empty without one. */
+int rguard__first_state(rguard_replica *rep, const struct raft_snapshot *s)
+{
+    struct rguard_apply *ap = &rep->apply;
+    const bool kept = rguard__durable_keep(ap, s != NULL ? s->index : 0, s != NULL ? s->term : 0);
+    if (kept || s != NULL || ap->engine.durable == NULL) {
+        return 0;
+    }
+    return rguard__restore(ap, &(struct raft_buffer){NULL, 0});
+}
+
 /* Owns the buffer on success only; on failure libraft frees it. */
 static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf)
 {
@@ -117,7 +134,8 @@ static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf)
     if (rep->apply.engine.restore == NULL) {
         return RAFT_INVALID;
     }
-    int rv = rguard__restore(&rep->apply, buf);
+    const bool kept = !rep->node.started && rep->apply.durable.kept != 0;
+    int rv = kept ? 0 : rguard__restore(&rep->apply, buf);
     if (rv != 0) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "engine refused the snapshot: %s",
                     rguard_strerror(rv));

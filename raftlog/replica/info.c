@@ -6,6 +6,7 @@
 
 #include <errno.h>
 #include <string.h>
+#include <sys/param.h>
 
 int rguard__public_role(const rguard_replica *rep)
 {
@@ -60,8 +61,8 @@ int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
         .ladder = rep->node.ladder,
         .term = rguard__term(r),
         .last_index = rguard__log_last(r),
-        .commit_index = rguard__committed(r),
-        .applied_index = rguard__applied(r),
+        .commit_index = MAX(rguard__committed(r), rep->apply.durable.kept),
+        .applied_index = MAX(rguard__applied(r), rep->apply.durable.kept),
         .digest = rep->apply.digests.present,
         .leader_id = leader,
         .violations = rep->recovery.violations,

@@ -148,7 +148,7 @@ static int io_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
         return load_failed(io, rv);
     }
     rv = rguard__says_read(&rep->peers, *start_index);
-    if (rv != 0) {
+    if (rv != 0 || (rv = rguard__first_state(rep, s)) != 0) {
         goto err;
     }
     rv = rguard__load_log(&rep->storage, *start_index, entries, n_entries);

@@ -70,6 +70,9 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
     NEEDED("engine->freeze goes with read_frozen, thaw and snapshot",
            o->engine->freeze == NULL || (o->engine->read_frozen != NULL &&
                                          o->engine->thaw != NULL && o->engine->snapshot != NULL))
+    NEEDED("engine->durable goes with commit, and restore or load",
+           o->engine->durable == NULL || (o->engine->commit != NULL &&
+                                          (o->engine->restore != NULL || o->engine->load != NULL)))
     NEEDED("policy", o->policy == RGUARD_POLICY_ABORT || o->policy == RGUARD_POLICY_REWIND)
     NEEDED("cert_file, cert_key_file and ca_file go together",
            (o->cert_file == NULL) == (o->cert_key_file == NULL) &&

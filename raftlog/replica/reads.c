@@ -44,6 +44,13 @@ static bool may_read(const rguard_replica *rep)
            rep->node.ladder == RGUARD_LADDER_POISONED;
 }
 
+/* A durable state is there before the replica has judged it, and before the replay reaches it. */
+static bool is_early(const rguard_replica *rep)
+{
+    return rep->apply.engine.durable != NULL &&
+           (!rep->node.started || rguard__durable_ahead(&rep->apply));
+}
+
 /* A read that fails again on a state that was just reloaded has not met damage: the engine errs. It
  * would do so on every replica, one after the other, so that from then on only its caller is
  * told. */
@@ -67,7 +74,7 @@ static int read_anew(rguard_replica *rep, int (*body)(void *user), void *user)
 int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user)
 {
     struct rguard_violation v;
-    if (!may_read(rep)) {
+    if (!may_read(rep) || is_early(rep)) {
         return RGUARD_ESTATE;
     }
     if (rep->apply.window == NULL) {

@@ -204,6 +204,8 @@ void rguard__snapshot_refused(rguard_replica *rep);
 int rguard__snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *req,
                          raft_io_snapshot_get_cb cb);
 void rguard__fsm_init(rguard_replica *rep);
+/* libraft is about to start from @s, which may be NULL. */
+int rguard__first_state(rguard_replica *rep, const struct raft_snapshot *s);
 /* The engine's state for a snapshot; RAFT_BUSY: not now. */
 int rguard__take_state(rguard_replica *rep, bool sliced, struct raft_buffer *out);
 

@@ -8,6 +8,7 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 
 static int by_id(const void *a, const void *b)
 {
@@ -112,7 +113,8 @@ static int take_part(rguard_replica *rep, bool found, char *errmsg, size_t errms
         return rv;
     }
     log_recovery(rep, began_ms);
-    rguard_trace(RGUARD_TRACE_ROLLED_BACK, rguard__term(rep->raft), rguard__applied(rep->raft),
+    rguard_trace(RGUARD_TRACE_ROLLED_BACK, rguard__term(rep->raft),
+                 MAX(rguard__applied(rep->raft), rep->apply.durable.kept),
                  rep->apply.digests.present, 3);
     rep->node.started = true;
     rep->turn.role = RAFT_UNAVAILABLE;
@@ -146,6 +148,10 @@ int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
                             "join %s: wants host:port, TLS off loopback, and no list of peers",
                             join);
     }
+    int rv = rguard__durable_open(&rep->apply, errmsg, errmsg_cap);
+    if (rv != 0) {
+        return rv;
+    }
     rep->peers.enquiry.joining = join != NULL && rguard_wal_last_index(rep->node.wal) == 0;
     if (!rguard__must_ask(&rep->peers)) {
         bool empty = rguard_wal_last_index(rep->node.wal) == 0 && rguard__is_fresh(&rep->peers);
@@ -155,7 +161,7 @@ int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
         rguard__identity_lose(&rep->peers);
         return take_part(rep, false, errmsg, errmsg_cap);
     }
-    int rv = rguard__connect(&rep->peers);
+    rv = rguard__connect(&rep->peers);
     if (rv != 0) {
         return rguard__fail(errmsg, errmsg_cap, rv, "connections: %s", rguard_strerror(rv));
     }

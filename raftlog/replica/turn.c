@@ -83,6 +83,7 @@ static void settle(rguard_replica *rep)
 
     /* What follows from the entries that were applied. */
     rguard__compaction_settle(&rep->storage);
+    rguard__durable_settle(&rep->apply);
     rguard__digest_settle(&rep->apply);
     rguard__witness_settle(&rep->peers);
     rguard__agreement_settle(&rep->peers);

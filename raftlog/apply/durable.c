@@ -1,0 +1,155 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A state that outlives the process. The engine keeps a mark with it; at the start:
+ *
+ *     the mark is                                   the state is
+ *     of another origin than the directory          refused, and left alone
+ *     missing, or of another generation             replaced: a load was cut short, or it was distrusted
+ *     behind the snapshot                           replaced
+ *     of an entry that the log does not have        replaced: the log decides what has happened
+ *     good, but an entry failed in the last run     replaced: it may be what the entry failed on
+ *     good                                          kept
+ *
+ * libraft replays the log behind its snapshot all the same. Until it reaches the mark, the state is
+ * AHEAD: entries pass the engine by, and nothing is read or taken from it.
+ *
+ *     file "durable" = {origin u64, generation u64}
+ *
+ * Invariant: a new generation is on the disk before a load changes the state, and in a mark only
+ * after the load has succeeded. So no mark vouches for half a state, whatever the engine has
+ * synced. */
+#include "raftlog/apply/apply.h"
+
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <stdlib.h>
+
+#define DURABLE_FILE  "durable"
+#define DURABLE_BYTES 16u
+
+/* ---- at the start ---------------------------------------------------------------------------- */
+
+static int read_file(struct rguard_apply *ap)
+{
+    void *data;
+    size_t len;
+    int rv = rguard__disk_read_file(ap->node->disk, DURABLE_FILE, DURABLE_BYTES, &data, &len);
+    if (rv != 0) {
+        return rv;
+    }
+    if (len == DURABLE_BYTES) {
+        ap->durable.origin = rguard__get64(data);
+        ap->durable.generation = rguard__get64((const uint8_t *)data + 8);
+    }
+    free(data);
+    return len == DURABLE_BYTES ? 0 : RGUARD_ECHECKSUM;
+}
+
+int rguard__durable_open(struct rguard_apply *ap, char *errmsg, size_t cap)
+{
+    struct rguard_durable *d = &ap->durable;
+    if (ap->engine.durable == NULL) {
+        return 0;
+    }
+    int rv = ap->engine.durable(ap->engine.user, &d->found);
+    if (rv != 0) {
+        return rguard__fail(errmsg, cap, rv, "the engine does not say what its state has: %s",
+                            rguard_strerror(rv));
+    }
+    d->origin = ap->node->nonce;
+    rv = read_file(ap);
+    if (d->found.index == 0 || d->found.origin == d->origin || RGUARD_TEST_OFF("durable_origin")) {
+        return 0;
+    }
+    return rguard__fail(
+        errmsg, cap, RGUARD_EFOREIGN,
+        "the engine's state, at entry %llu, does not belong to %s%s; it is left as "
+        "it is: give the engine its own state, or an empty one",
+        (unsigned long long)d->found.index, ap->node->opt.dir,
+        rv != 0 && rv != -ENOENT ? ", or its file " DURABLE_FILE " is damaged" : "");
+}
+
+/* NULL: there is none. */
+static const char *objection(const struct rguard_apply *ap, uint64_t index, uint64_t term)
+{
+    const struct rguard_mark *m = &ap->durable.found;
+    struct rguard_wal_record rec = {.term = term};
+    if (m->generation != ap->durable.generation && !RGUARD_TEST_OFF("durable_generation")) {
+        return "it had been given up";
+    }
+    if (m->index < index) {
+        return "the snapshot is newer";
+    }
+    bool logged = m->index == index || rguard_wal_stat(ap->node->wal, m->index, &rec) == 0;
+    if ((!logged || rec.term != m->term) && !RGUARD_TEST_OFF("durable_log")) {
+        return "the log does not have that entry";
+    }
+    return ap->poison.count > 0 && ap->poison.index > m->index ? "an entry has failed on it" : NULL;
+}
+
+bool rguard__durable_keep(struct rguard_apply *ap, uint64_t index, uint64_t term)
+{
+    const unsigned long long has = ap->durable.found.index;
+    if (has == 0) {
+        return false;
+    }
+    const char *why = objection(ap, index, term);
+    if (why != NULL) {
+        rguard__say(ap->node, RGUARD_LOG_WARN, "the engine's state at entry %llu is replaced: %s",
+                    has, why);
+        return false;
+    }
+    rguard__say(ap->node, RGUARD_LOG_INFO, "the engine's state at entry %llu is kept", has);
+    rguard__digest_remember(ap, has);
+    ap->durable.kept = ap->durable.marked = has;
+    return true;
+}
+
+bool rguard__durable_ahead(const struct rguard_apply *ap)
+{
+    return rguard__applied(ap->raft) < ap->durable.kept && !RGUARD_TEST_OFF("durable_ahead");
+}
+
+/* ---- while it runs --------------------------------------------------------------------------- */
+
+void rguard__commit(struct rguard_apply *ap, uint64_t index, uint64_t term)
+{
+    const struct rguard_mark mark = {index, term, ap->durable.origin, ap->durable.generation};
+    int rv = ap->engine.commit != NULL ? ap->engine.commit(ap->engine.user, &mark) : 0;
+    if (rv != 0) {
+        rguard__say(ap->node, RGUARD_LOG_ERROR, "engine cannot commit entry %llu: %s (%d)",
+                    (unsigned long long)index, rguard_strerror(rv), rv);
+        rguard__node_die(ap->node, "the engine's storage failed");
+    }
+    ap->durable.marked = index;
+}
+
+/* A snapshot that was loaded, or one that ends with a barrier, is newer than the last mark. */
+void rguard__durable_settle(struct rguard_apply *ap)
+{
+    const uint64_t applied = rguard__applied(ap->raft), snapshot = rguard__snapshot_index(ap->raft);
+    if (ap->durable.marked < snapshot && snapshot <= applied && !ap->node->muted &&
+        !rguard__installing(ap->raft)) {
+        rguard__commit(ap, applied, rguard__log_term(ap->raft, applied));
+    }
+}
+
+int rguard__durable_void(struct rguard_apply *ap)
+{
+    struct rguard_durable *d = &ap->durable;
+    uint8_t bytes[DURABLE_BYTES];
+    if (ap->engine.durable == NULL) {
+        return 0;
+    }
+    d->kept = d->marked = 0;
+    d->generation += ap->node->nonce; /* copies of the directory do not come to the same ones */
+    rguard__put64(rguard__put64(bytes, d->origin), d->generation);
+    int rv = rguard__disk_write_file(ap->node->disk, DURABLE_FILE,
+                                     &(struct iovec){bytes, sizeof bytes}, 1);
+    if (rv != 0) {
+        rguard__say(ap->node, RGUARD_LOG_ERROR,
+                    "cannot note that the engine's state is given up, a restart may keep it: %s",
+                    rguard_strerror(rv));
+    }
+    return rv;
+}
