@@ -14,7 +14,7 @@ JOBS     ?= $(shell nproc 2>/dev/null || echo 2)
 # Debian packages: what something cannot do without, and what it can do more with. The build installs its
 # own, everything else installs its own when it is first asked for (has-*, below). Whatever has a header
 # that the library includes when it is there belongs to the build.
-NEEDED_build := gcc libc6-dev make libraft-dev libuv1-dev liburing-dev libssl-dev libmicrohttpd-dev
+NEEDED_build := gcc libc6-dev make libraft-dev libuv1-dev liburing-dev libssl-dev libmicrohttpd-dev liblmdb-dev
 WANTED_build := libisal-dev systemtap-sdt-dev valgrind
 NEEDED_tests := libcmocka-dev openssl
 WANTED_tests := git btrfs-progs clang-14 libclang-rt-14-dev lld-14 redis-tools curl iproute2 python3 pkg-config
@@ -34,7 +34,7 @@ NEEDED_kernels := qemu-system-x86 busybox cpio kmod e2fsprogs xfsprogs btrfs-pro
 NEEDED_arm64 := gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-system-arm cpio kmod
 # Those for arm64 are not installed either, but unpacked into build/arm64/sysroot.
 SYSROOT_arm64 := libc6-dev libraft-dev libuv1-dev liburing-dev libssl-dev libisal-dev systemtap-sdt-dev \
-    libmicrohttpd-dev libcmocka-dev busybox e2fsprogs xfsprogs btrfs-progs dmsetup binutils
+    libmicrohttpd-dev liblmdb-dev libcmocka-dev busybox e2fsprogs xfsprogs btrfs-progs dmsetup binutils
 # For the examples in C++, Go and Rust. Nothing installs them by itself but CI: they are large.
 NEEDED_languages := g++ clang-14 golang-go rustc bindgen
 WANTED_languages := clang-tidy-14 rustfmt
@@ -246,7 +246,7 @@ $(B)/bin/rguard-recover $(B)/bin/rguard-backup: $(B)/bin/%: $(B)/obj/raftlog/too
 	$(call link,$<)
 $(B)/bin/rguard-kv: $(KV_SRC:%.c=$(B)/obj/%.o) $(B)/libraftguard.a
 	@mkdir -p $(@D)
-	$(call link,$(KV_SRC:%.c=$(B)/obj/%.o),-lmicrohttpd)
+	$(call link,$(KV_SRC:%.c=$(B)/obj/%.o),-lmicrohttpd -llmdb)
 $(B)/bin/rguard-converge: $(CONV_SRC:%.c=$(B)/obj/%.o) $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	$(call link,$(CONV_SRC:%.c=$(B)/obj/%.o),-lm)
@@ -263,7 +263,7 @@ $(TESTLIB_OBJ) $(TESTS:$(B)/%=$(B)/obj/%.o): | $(BUILD)/has-tests
 KV_UNIT_OBJ := $(patsubst %.c,$(B)/obj/%.o,$(filter-out examples/kv/main.c,$(KV_SRC)))
 $(B)/tests/%: $(B)/obj/tests/%.o $(TESTLIB_OBJ) $(KV_UNIT_OBJ) $(B)/libraftguard.a
 	@mkdir -p $(@D)
-	$(call link,$< $(TESTLIB_OBJ) $(KV_UNIT_OBJ),-lcmocka -lmicrohttpd -lm)
+	$(call link,$< $(TESTLIB_OBJ) $(KV_UNIT_OBJ),-lcmocka -lmicrohttpd -llmdb -lm)
 # So are the pure parts of the harness.
 CONV_UNIT_OBJ := $(patsubst %.c,$(B)/obj/%.o,$(filter-out \
     $(addprefix tests/converge/,main.c run.c cluster.c evidence.c),$(CONV_SRC)))

@@ -2,7 +2,7 @@
 #ifndef KV_BACKEND_H
 #define KV_BACKEND_H
 
-#include "engine.h"
+#include "store.h"
 
 #include <raftguard/raftlog.h>
 #include <uv.h>
@@ -15,7 +15,7 @@ struct kv_backend;
 struct kv_backend_options
 {
     uv_loop_t *loop;
-    struct kv_engine *engine;
+    const struct kv_store *store;
     const char *dir;
     uint64_t id;
     const char *address;     /* raft, "host:port" */

@@ -373,7 +373,7 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
 {
     struct kv_backend *b = fsm->data;
     uint64_t index = b->raft.last_applied + 1;
-    int rc = kv_engine_apply(b->options.engine, index, buf->base, buf->len, result);
+    int rc = kv_engine_apply(b->options.store->engine.user, index, buf->base, buf->len, result);
     if (rc != 0) {
         kv_log(RGUARD_LOG_ERROR, "entry %llu cannot be applied: %s", (unsigned long long)index,
                rguard_strerror(rc));
@@ -381,7 +381,7 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
     }
     watch_role(b);
     rguard_trace(RGUARD_TRACE_APPLIED, b->raft.current_term, index,
-                 kv_engine_digest(b->options.engine), 0);
+                 kv_engine_digest(b->options.store->engine.user), 0);
     return 0;
 }
 
@@ -389,7 +389,8 @@ static int fsm_snapshot(struct raft_fsm *fsm, struct raft_buffer *bufs[], unsign
 {
     struct kv_backend *b = fsm->data;
     struct raft_buffer *one = raft_malloc(sizeof *one);
-    int rc = one != NULL ? kv_engine_snapshot(b->options.engine, &one->base, &one->len) : -ENOMEM;
+    int rc = one != NULL ? kv_engine_snapshot(b->options.store->engine.user, &one->base, &one->len)
+                         : -ENOMEM;
     if (rc != 0) {
         kv_log(RGUARD_LOG_ERROR, "no snapshot: %s", rguard_strerror(rc));
         raft_free(one);
@@ -403,7 +404,7 @@ static int fsm_snapshot(struct raft_fsm *fsm, struct raft_buffer *bufs[], unsign
 static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf)
 {
     struct kv_backend *b = fsm->data;
-    int rc = kv_engine_restore(b->options.engine, buf->base, buf->len);
+    int rc = kv_engine_restore(b->options.store->engine.user, buf->base, buf->len);
     if (rc != 0) {
         kv_log(RGUARD_LOG_ERROR, "snapshot cannot be restored: %s", rguard_strerror(rc));
         return RAFT_CORRUPT; /* libraft frees the buffer */

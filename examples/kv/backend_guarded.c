@@ -21,6 +21,7 @@
 struct kv_backend
 {
     struct raft raft; /* the replica's to initialise */
+    const struct kv_store *store;
     struct rguard_engine engine;
     rguard_replica *replica;
     uv_timer_t scrub;
@@ -83,10 +84,13 @@ static void on_scrub(uv_timer_t *timer)
     struct kv_backend *b = timer->data;
     uint64_t passes, age_ns, findings;
     (void)rguard_replica_scrub(b->replica, SCRUB_BYTES); /* what it finds, it deals with */
+    if (b->store->scrub != NULL) {
+        (void)rguard_replica_read(b->replica, b->store->scrub, b->engine.user);
+    }
     scrub_stats(b, &passes, &age_ns, &findings);
-    if (passes != b->scrub_passes) {
+    if (passes != b->scrub_passes && b->store->at_rest != NULL) {
         b->scrub_passes = passes;
-        kv_engine_at_rest(b->engine.user);
+        b->store->at_rest(b->engine.user);
     }
 }
 
@@ -117,17 +121,10 @@ static int install_trap(const char *dir, char *errmsg, size_t cap)
 
 static struct rguard_engine engine_of(const struct kv_backend_options *o)
 {
-    struct rguard_engine engine = {.size = sizeof engine,
-                                   .user = o->engine,
-                                   .apply = kv_engine_apply,
-                                   .snapshot = kv_engine_snapshot,
-                                   .restore = kv_engine_restore,
-                                   .freeze = kv_engine_freeze,
-                                   .read_frozen = kv_engine_read_frozen,
-                                   .thaw = kv_engine_thaw};
-    if (!o->unguarded) {
-        engine.digest = kv_engine_digest;
-        engine.arenas = kv_engine_arenas(o->engine, &engine.n_arenas);
+    struct rguard_engine engine = o->store->engine;
+    if (o->unguarded) {
+        engine.digest = NULL;
+        engine.n_arenas = 0;
     }
     return engine;
 }
@@ -166,6 +163,16 @@ static struct rguard_replica_options options_of(const struct kv_backend_options 
     return options;
 }
 
+static int start(struct kv_backend *b, const char *dir, char *errmsg, size_t cap)
+{
+    int rc = b->store->attach != NULL ? b->store->attach(b->engine.user, dir) : 0;
+    if (rc != 0) {
+        snprintf(errmsg, cap, "%s/%s: %s", dir, b->store->name, rguard_strerror(rc));
+        return rc;
+    }
+    return rguard_replica_start(b->replica, errmsg, cap);
+}
+
 static int guarded_open(const struct kv_backend_options *o, struct kv_backend **out, char *errmsg,
                         size_t cap)
 {
@@ -188,6 +195,7 @@ static int guarded_open(const struct kv_backend_options *o, struct kv_backend **
         free(b);
         return rc;
     }
+    b->store = o->store;
     b->engine = engine_of(o);
     const struct rguard_replica_options options = options_of(o, b);
     rc = rguard_replica_open(&options, &b->replica, errmsg, cap);
@@ -199,7 +207,7 @@ static int guarded_open(const struct kv_backend_options *o, struct kv_backend **
     b->open = 2;
     uv_timer_init(o->loop, &b->scrub);
     b->scrub.data = b;
-    rc = rguard_replica_start(b->replica, errmsg, cap);
+    rc = start(b, o->dir, errmsg, cap);
     if (rc != 0) {
         guarded_close(b, flag_closed, &closed);
         while (!closed) {

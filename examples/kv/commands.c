@@ -49,6 +49,7 @@ static void get_info(const struct kv_context *ctx, struct kv_backend_info *info)
 struct look
 {
     const struct kv_context *ctx;
+    const struct kv_store *store;
     const struct kv_slice *argv;
     unsigned argc;
     int64_t found; /* values */
@@ -62,6 +63,7 @@ struct look
 static int look(struct kv_context *ctx, int (*body)(void *user), struct look *l)
 {
     l->ctx = ctx;
+    l->store = ctx->store;
     return ctx->backend != NULL ? ctx->ops->look(ctx->backend, body, l) : body(l);
 }
 
@@ -71,7 +73,7 @@ static int look_for_keys(void *user)
     int rv = 0;
     l->found = 0;
     for (unsigned i = 1; i < l->argc && rv >= 0; i++) {
-        rv = kv_engine_read(l->ctx->engine, l->argv[i], NULL, NULL);
+        rv = l->store->read(l->store->engine.user, l->argv[i], NULL, NULL);
         l->found += rv;
     }
     return rv < 0 ? rv : 0;
@@ -80,7 +82,7 @@ static int look_for_keys(void *user)
 static int look_at_value(void *user)
 {
     struct look *l = user;
-    int rv = kv_engine_read(l->ctx->engine, l->argv[1], l->ctx->room, &l->len);
+    int rv = l->store->read(l->store->engine.user, l->argv[1], l->ctx->room, &l->len);
     l->found = rv;
     return rv < 0 ? rv : 0;
 }
@@ -88,7 +90,7 @@ static int look_at_value(void *user)
 static int look_at_counters(void *user)
 {
     struct look *l = user;
-    return kv_engine_stats(l->ctx->engine, &l->stats);
+    return l->store->stats(l->store->engine.user, &l->stats);
 }
 
 static int look_at_all(void *user)
@@ -96,8 +98,9 @@ static int look_at_all(void *user)
     struct look *l = user;
     int rv = look_at_counters(l);
     l->cheap = l->stats.keys <= DIGEST_KEYS && l->stats.bytes <= DIGEST_BYTES;
-    l->digest = l->cheap ? kv_engine_digest_memory(l->ctx->engine) : 0;
-    if (l->cheap && l->digest != kv_engine_digest(l->ctx->engine) && !RGUARD_TEST_OFF("kv_info")) {
+    l->digest = l->cheap ? l->store->digest_memory(l->store->engine.user) : 0;
+    if (l->cheap && l->digest != l->store->engine.digest(l->store->engine.user) &&
+        !RGUARD_TEST_OFF("kv_info")) {
         return rguard_window_raise(RGUARD_V_VALUE); /* the state is reloaded, and looked at again */
     }
     return rv;
@@ -166,7 +169,7 @@ RUN(run_info)
     if (ctx->backend != NULL) {
         ctx->ops->counters(ctx->backend, counters, sizeof counters);
     }
-    uint64_t incremental = kv_engine_digest(ctx->engine);
+    uint64_t incremental = ctx->store->engine.digest(ctx->store->engine.user);
     uint64_t digest = l.cheap ? l.digest : incremental;
     int n = snprintf(
         text, sizeof text,
@@ -176,7 +179,7 @@ RUN(run_info)
         "# Server\r\nprocess_id:%ld\r\nconnected_clients:%u\r\nconnections_received:%llu\r\n"
         "connections_refused:%llu\r\nprotocol_errors:%llu\r\nwrites_acknowledged:%llu\r\n"
         "auth_failures:%llu\r\ntls_failures:%llu\r\n"
-        "# Data\r\nkeys:%llu\r\nbytes:%llu\r\nvalue_pages:%llu\r\n",
+        "# Data\r\nengine:%s\r\nkeys:%llu\r\nbytes:%llu\r\nvalue_pages:%llu\r\n",
         role_name(info.role), (unsigned long long)info.term, (unsigned long long)info.applied_index,
         (unsigned long long)info.commit_index, (unsigned long long)info.last_index,
         (unsigned long long)info.leader_id,
@@ -185,7 +188,7 @@ RUN(run_info)
         counters, (long)getpid(), ctx->clients, (unsigned long long)ctx->connections,
         (unsigned long long)ctx->refused, (unsigned long long)ctx->protocol_errors,
         (unsigned long long)ctx->acked, (unsigned long long)ctx->auth_failures,
-        (unsigned long long)ctx->tls_failures, (unsigned long long)l.stats.keys,
+        (unsigned long long)ctx->tls_failures, ctx->store->name, (unsigned long long)l.stats.keys,
         (unsigned long long)l.stats.bytes, (unsigned long long)l.stats.pages);
     resp_bulk(out, text, n < 0 ? 0 : (size_t)n < sizeof text ? (size_t)n : sizeof text - 1);
 }
@@ -352,8 +355,9 @@ enum kv_op kv_command_op(const struct kv_context *ctx, const struct kv_command *
 {
     struct kv_backend_info info;
     get_info(ctx, &info);
-    bool wide = command->op == KV_OP_SET && info.upgraded &&
-                kv_engine_needs_wide(ctx->engine, info.last_index - info.applied_index);
+    bool wide =
+        command->op == KV_OP_SET && info.upgraded &&
+        ctx->store->needs_wide(ctx->store->engine.user, info.last_index - info.applied_index);
     return wide ? KV_OP_SET_WIDE : command->op;
 }
 

@@ -11,7 +11,7 @@
 
 struct kv_context
 {
-    struct kv_engine *engine;
+    const struct kv_store *store;
     const struct kv_backend_ops *ops;
     struct kv_backend *backend;
     unsigned char *room;          /* of KV_MAX_VALUE bytes: a value on its way out of the arena */

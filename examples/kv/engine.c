@@ -210,31 +210,45 @@ static int store_value(struct kv_engine *e, struct kv_slice value, unsigned char
     return 0;
 }
 
+enum kv_result_code kv_fits(const struct kv_engine_limits *limits, enum kv_op op, bool new_key,
+                            const struct kv_engine_stats *after)
+{
+    if (op == KV_OP_SET && new_key && after->keys > limits->keys) {
+        return KV_TOO_MANY_KEYS;
+    }
+    if (op == KV_OP_SET && after->pages > limits->pages) {
+        return KV_FULL;
+    }
+    const uint64_t bytes = after->bytes + after->keys * KV_PAIR_BYTES;
+    return after->keys > KV_MAX_KEYS || bytes > limits->bytes ? KV_TOO_LARGE : KV_OK;
+}
+
 static enum kv_result_code fits(const struct kv_engine *e, enum kv_op op, const struct kv_node *old,
                                 size_t key_len, size_t value_len)
 {
     const struct kv_root *r = e->table.root;
     const size_t old_len = old != NULL ? old->value_len : 0;
-    const uint64_t keys = r->keys + (old == NULL);
-    const uint64_t bytes = r->bytes + (old == NULL ? key_len : 0) + value_len - old_len;
-    if (op == KV_OP_SET && old == NULL && keys > e->settings->keys) {
-        return KV_TOO_MANY_KEYS;
-    }
-    if (op == KV_OP_SET &&
-        r->pages + kv_pages(value_len) - kv_pages(old_len) > e->settings->pages) {
-        return KV_FULL;
-    }
-    return keys > KV_MAX_KEYS || bytes + keys * KV_PAIR_BYTES > e->settings->bytes ? KV_TOO_LARGE
-                                                                                   : KV_OK;
+    const struct kv_engine_stats after = {
+        .keys = r->keys + (old == NULL),
+        .bytes = r->bytes + (old == NULL ? key_len : 0) + value_len - old_len,
+        .pages = r->pages + kv_pages(value_len) - kv_pages(old_len)};
+    return kv_fits(e->settings, op, old == NULL, &after);
+}
+
+bool kv_needs_wide(const struct kv_engine_limits *limits, const struct kv_engine_stats *now,
+                   uint64_t pending)
+{
+    return now->keys + pending > limits->keys / 2 || now->pages + pending > limits->pages / 2;
 }
 
 bool kv_engine_needs_wide(const struct kv_engine *e, uint64_t pending)
 {
     const struct kv_root *r = e->table.root;
-    return r->keys + pending > e->limits.keys / 2 || r->pages + pending > e->limits.pages / 2;
+    return kv_needs_wide(&e->limits, &(struct kv_engine_stats){r->keys, r->bytes, r->pages},
+                         pending);
 }
 
-static int stray(struct kv_engine *e, const char *deed, const unsigned char *value, size_t len)
+static void stray(struct kv_engine *e, unsigned char *value, size_t len)
 {
     const struct kv_stray s = {.nodes = NODES(e),
                                .values = VALUES(e),
@@ -242,7 +256,8 @@ static int stray(struct kv_engine *e, const char *deed, const unsigned char *val
                                .value_len = len,
                                .sealed = (volatile char *)e->settings,
                                .elsewhere = (volatile char *)&e->table.directory[1]};
-    return kv_stray(deed, &s);
+    kv_stray_in_value(VALUES(e), value, len);
+    kv_stray(&s);
 }
 
 static int apply_set(struct kv_engine *e, enum kv_op op, struct kv_slice key, struct kv_slice value,
@@ -251,10 +266,7 @@ static int apply_set(struct kv_engine *e, enum kv_op op, struct kv_slice key, st
     unsigned char *slot = NULL;
     struct kv_place at;
     int rc = kv_table_find(&e->table, key, &at);
-    value.len -= RGUARD_FP_IF("kv/errs",
-                              "a wrong result, with all sums right: only the other "
-                              "replicas can tell") &&
-                 value.len > 0;
+    value.len = kv_stray_length(value.len);
     if (rc != 0) {
         return rc;
     }
@@ -269,17 +281,8 @@ static int apply_set(struct kv_engine *e, enum kv_op op, struct kv_slice key, st
     if (rc != 0) {
         return rc;
     }
-    if (slot != NULL &&
-        RGUARD_FP_MUTATE("kv/apply", "a value was stored, the table does not know it yet",
-                         RGUARD_FP_CAN_DOUBLE_FREE, slot, value.len) == RGUARD_FP_DOUBLE_FREE) {
-        (void)rguard_free(VALUES(e), slot);
-        (void)rguard_free(VALUES(e), slot); /* and the table takes it all the same */
-    }
-    const char *deed = RGUARD_FP_TEXT("kv/stray", "a value was stored; the engine errs (stray.c)");
-    if (deed != NULL) {
-        rc = stray(e, deed, slot, value.len);
-    }
-    return rc != 0 ? rc : kv_table_put(&e->table, &at, key, value, slot);
+    stray(e, slot, value.len);
+    return kv_table_put(&e->table, &at, key, value, slot);
 }
 
 static int apply_del(struct kv_engine *e, const void *cmd, unsigned n, void **result)
@@ -401,8 +404,7 @@ void kv_engine_at_rest(struct kv_engine *e)
     }
     e->at_rest = kv_share((struct kv_slice){&value.data, sizeof value.data}, value);
     if (value.len > 0 && e->at_rest == before) {
-        (void)RGUARD_FP_DAMAGE("kv/rest", "a value that nobody writes, after a scrub of all", 0,
-                               (void *)(uintptr_t)value.data, value.len);
+        kv_stray_at_rest((void *)(uintptr_t)value.data, value.len);
     }
 }
 

@@ -137,4 +137,10 @@ struct kv_engine_stats
 };
 int kv_engine_stats(const struct kv_engine *e, struct kv_engine_stats *stats); /* a read */
 
+/* The limits, for any engine: the result of a SET that would lead to @after; kv_engine_needs_wide(). */
+enum kv_result_code kv_fits(const struct kv_engine_limits *limits, enum kv_op op, bool new_key,
+                            const struct kv_engine_stats *after);
+bool kv_needs_wide(const struct kv_engine_limits *limits, const struct kv_engine_stats *now,
+                   uint64_t pending);
+
 #endif

@@ -33,7 +33,7 @@ struct program
     uv_loop_t loop;
     uv_signal_t term, interrupt, hangup;
     uv_prepare_t turn;
-    struct kv_engine *engine;
+    struct kv_store store;
     struct kv_server *server;
     struct kv_backend *backend;
     const struct kv_backend_ops *ops;
@@ -232,6 +232,21 @@ static void on_removed(void *user)
     end(p);
 }
 
+static int open_store(const struct kv_settings *set, struct kv_store *store)
+{
+    const struct kv_engine_limits limits = {.detect = kv_detect_parse(getenv("RGUARD_KV_DETECT")),
+                                            .unguarded = set->unguarded};
+    struct kv_engine *engine;
+    if (set->lmdb) {
+        return kv_store_lmdb(limits.detect, store);
+    }
+    int rc = kv_engine_open(&limits, &engine);
+    if (rc == 0) {
+        *store = kv_store_arena(engine);
+    }
+    return rc;
+}
+
 static int open_all(struct program *p, const struct kv_settings *set, char *errmsg, size_t cap)
 {
     struct kv_server_options server = {.loop = &p->loop,
@@ -262,15 +277,13 @@ static int open_all(struct program *p, const struct kv_settings *set, char *errm
                                          .image_every = (unsigned)set->image_every,
                                          .no_notice = set->no_notice,
                                          .unguarded = set->unguarded};
-    const struct kv_engine_limits limits = {.detect = kv_detect_parse(getenv("RGUARD_KV_DETECT")),
-                                            .unguarded = set->unguarded};
-    int rc = kv_engine_open(&limits, &p->engine);
+    int rc = open_store(set, &p->store);
     if (rc != 0) {
         snprintf(errmsg, cap, "engine: %s%s", rguard_strerror(rc),
                  rc == -ENOMEM ? "; it needs 20 GiB of address space (ulimit -v)" : "");
         return rc;
     }
-    server.engine = backend.engine = p->engine;
+    server.store = backend.store = &p->store;
     rc = kv_server_open(&server, &p->server, errmsg, cap);
     if (rc != 0) {
         return rc;
@@ -337,7 +350,9 @@ static int run(struct program *p, const struct kv_settings *set)
     }
     uv_run(&p->loop, UV_RUN_DEFAULT);
     log_violations(p);
-    kv_engine_close(p->engine);
+    if (p->store.close != NULL) {
+        p->store.close(p->store.engine.user);
+    }
     (void)uv_loop_close(&p->loop);
     return p->code;
 }

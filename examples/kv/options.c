@@ -41,7 +41,7 @@ static const char usage[] =
     "  --dir D               log, metadata and snapshots of this node; created if it is missing, "
     "else\n"
     "                        empty or this node's\n"
-    "  --engine arena|lmdb   arena is the default; lmdb is not in this build\n"
+    "  --engine arena|lmdb   the state in memory (default), or on disk in D/lmdb\n"
     "  --election MS         election timeout, default 1000\n"
     "  --heartbeat MS        default 100, at most half of the election timeout\n"
     "  --snapshot-threshold N  entries after which there is a snapshot in any case\n"
@@ -210,6 +210,9 @@ static int check_settings(struct kv_settings *set)
     if (set->bare && (set->metrics[0] != '\0' || set->events != NULL)) {
         return kv_complain(EXIT_USAGE, "--raft bare", "has no --metrics or --events");
     }
+    if (set->lmdb && (set->bare || set->unguarded)) {
+        return kv_complain(EXIT_USAGE, "--engine lmdb", "has no --raft bare or --guards off");
+    }
     if (set->heartbeat_ms * 2 > set->election_ms) {
         return kv_complain(EXIT_USAGE, "--heartbeat", "must be at most half of --election");
     }
@@ -274,10 +277,8 @@ static const char *take_option(struct kv_settings *set, int c, const char *arg)
         case 'd':
             return take_path(arg, &set->dir);
         case 'e':
-            if (strcmp(arg, "lmdb") == 0) {
-                return "the lmdb engine is not in this build; use arena";
-            }
-            return strcmp(arg, "arena") == 0 ? NULL : "arena or lmdb";
+            set->lmdb = strcmp(arg, "lmdb") == 0;
+            return set->lmdb || strcmp(arg, "arena") == 0 ? NULL : "arena or lmdb";
         case 'E':
             return to_unsigned(arg, 600000, &set->election_ms) ? NULL : "not 1 to 600000 ms";
         case 'H':

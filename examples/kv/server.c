@@ -134,7 +134,7 @@ int kv_server_open(const struct kv_server_options *options, struct kv_server **o
         free_server(s);
         return -EINVAL;
     }
-    s->ctx = (struct kv_context){.engine = options->engine,
+    s->ctx = (struct kv_context){.store = options->store,
                                  .room = malloc(KV_MAX_VALUE),
                                  .shutdown = options->shutdown,
                                  .user = options->user};

@@ -24,8 +24,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define SNAPSHOT_MAGIC 0x31504e53564b4752ULL /* "RGKVSNP1" */
-
 /* ---- writing --------------------------------------------------------------------------------- */
 
 static struct kv_slice append(struct kv_snapshot *s, struct kv_slice piece)
@@ -45,7 +43,7 @@ static int begin(struct kv_snapshot *s, struct kv_table *t)
     }
     size_t size =
         (KV_SNAPSHOT_HEADER + t->root->bytes + t->root->keys * KV_PAIR_BYTES + 7) & ~(size_t)7;
-    const uint64_t header[4] = {SNAPSHOT_MAGIC, t->root->keys, size, t->root->digest};
+    const uint64_t header[4] = {KV_SNAPSHOT_MAGIC, t->root->keys, size, t->root->digest};
     *s = (struct kv_snapshot){.table = t, .root = *t->root, .size = size, .bytes = malloc(size)};
     if (s->bytes == NULL) {
         return -ENOMEM;
@@ -205,7 +203,7 @@ int kv_snapshot_check(const void *data, size_t len, uint64_t *keys)
         return RGUARD_EPROTO;
     }
     memcpy(header, p, sizeof header);
-    if (header[0] != SNAPSHOT_MAGIC || header[1] > KV_MAX_KEYS || header[2] != len) {
+    if (header[0] != KV_SNAPSHOT_MAGIC || header[1] > KV_MAX_KEYS || header[2] != len) {
         return RGUARD_EPROTO;
     }
     for (uint64_t i = 0; i < header[1]; i++) {

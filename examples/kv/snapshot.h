@@ -6,6 +6,8 @@
 
 /* The table as bytes (snapshot.c). RGUARD_ECHECKSUM: its memory is not what its commands were. */
 
+#define KV_SNAPSHOT_MAGIC 0x31504e53564b4752ULL /* "RGKVSNP1" */
+
 struct kv_snapshot
 {
     struct kv_table *table;

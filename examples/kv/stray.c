@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What the engine does wrong when the failpoint kv/stray asks for it: the memory faults of
- * rguard-converge that an overrun or a double free of kv/apply cannot show.
+/* What either engine does wrong when a failpoint asks for it: the memory faults of rguard-converge.
  *
  *     fp set kv/stray '1*return(use_after_free)'
  *
@@ -9,7 +8,7 @@
  * without one. */
 #include "stray.h"
 
-#include <errno.h>
+#include <raftguard/failpoint.h>
 #include <string.h>
 
 static __attribute__((noinline)) int descend(volatile char *above, unsigned depth)
@@ -44,12 +43,15 @@ static bool is(const char *deed, const char *name)
     return strcmp(deed, name) == 0;
 }
 
-int kv_stray(const char *deed, const struct kv_stray *s)
+void kv_stray(const struct kv_stray *s)
 {
-    if (is(deed, "oob_read")) {
-        return s->value != NULL ? s->value[s->value_len] & 0 : 0;
+    const char *deed = RGUARD_FP_TEXT("kv/stray", "a value was stored; the engine errs (stray.c)");
+    if (deed == NULL) {
+        return;
     }
-    if (is(deed, "use_after_free")) {
+    if (is(deed, "oob_read") && s->value != NULL) {
+        (void)s->value[s->value_len];
+    } else if (is(deed, "use_after_free")) {
         use_after_free(s);
     } else if (is(deed, "canary_smash")) {
         canary_smash(s);
@@ -59,9 +61,31 @@ int kv_stray(const char *deed, const struct kv_stray *s)
         *s->elsewhere ^= 1;
     } else if (is(deed, "stack_overflow")) {
         volatile char top[1] = {1};
-        return descend(top, 1u << 20) & 0;
+        (void)descend(top, 1u << 20);
     } else if (is(deed, "wild_pointer")) {
         *(volatile char *)(uintptr_t)(16 + (s->value_len & 7)) = 1;
     }
-    return 0;
+}
+
+void kv_stray_in_value(rguard_arena *values, void *slot, size_t len)
+{
+    if (slot != NULL &&
+        RGUARD_FP_MUTATE("kv/apply", "a value was stored, the table does not know it yet",
+                         RGUARD_FP_CAN_DOUBLE_FREE, slot, len) == RGUARD_FP_DOUBLE_FREE) {
+        (void)rguard_free(values, slot);
+        (void)rguard_free(values, slot); /* and the table takes it all the same */
+    }
+}
+
+size_t kv_stray_length(size_t len)
+{
+    const bool errs = RGUARD_FP_IF(
+        "kv/errs", "a wrong result, with all sums right: only the other replicas can tell");
+    return errs && len > 0 ? len - 1 : len;
+}
+
+void kv_stray_at_rest(void *value, size_t len)
+{
+    (void)RGUARD_FP_DAMAGE("kv/rest", "a value that nobody writes, after a scrub of all", 0, value,
+                           len);
 }

@@ -40,6 +40,7 @@ usage: ${0##*/} [--seed N] [--keep] [--bin DIR]
   --seed N   of every choice the script and the failpoints make; default: random, and printed
   --keep     leave the directory with logs, journals and data
   --bin DIR  where rguard-kv and rguard-fp are; default \$RGUARD_BIN, else build/bin
+RGUARD_TEST_ENGINE=lmdb runs the nodes on that engine.
 exit: 0 passed, 1 failed, 64 bad usage, 130 interrupted
 TEXT
 }
@@ -189,6 +190,7 @@ start() {
     env RGUARD_FAILPOINTS_SOCK="n$n.sock" RGUARD_FAILPOINTS_JOURNAL="n$n.journal" RGUARD_FAILPOINTS_NODE="n$n" \
         RGUARD_FAILPOINTS_SEED="$SEED" "$@" setpriv --pdeathsig KILL \
         "$BIN/rguard-kv" --id "$n" --listen "127.0.0.1:${PORT[n]}" --peers "${peers#,}" --dir "n$n" \
+        --engine "${RGUARD_TEST_ENGINE:-arena}" \
         --election $ELECTION_MS --heartbeat $HEARTBEAT_MS {TICK}<&- 3>&- >>"n$n.log" 2>&1 &
     PID[n]=$! UP[n]=1 MUTE[n]=0
 }

@@ -199,6 +199,14 @@ static void skip_under_asan(void)
 #endif
 }
 
+/* What lies in arenas with one engine lies in the database with the other. */
+static void skip_on_lmdb(void)
+{
+    if (lab_on_lmdb(&lab)) {
+        skip();
+    }
+}
+
 /* The engine really overruns, or frees twice, inside apply; the node goes on and agrees. */
 static void test_memory_faults_are_rolled_back(void **state)
 {
@@ -253,6 +261,7 @@ static void share_a_slot(const char *off, int *node, int *other)
 {
     skip_under_asan();
     int leader = lab_begin(&lab, "guarded", off), key = 0;
+    skip_on_lmdb();
     *node = (leader + 1) % LAB_NODES;
     *other = (leader + 2) % LAB_NODES;
     lab_must_set(&lab, &leader, key++);
@@ -286,21 +295,24 @@ static void test_info_notices_what_differs(void **state)
  * the process: it is reloaded in place. */
 static void test_damage_is_healed_in_place(void **state)
 {
-    static const struct
-    {
-        const char *site, *program, *record;
-        bool follower; /* can be hit, too: only leaders read */
-    } faults[] = {{"kv/rest", "1*bitflip", "violation=page_digest class=imprecise", true},
-                  {"kv/stray", "1*return(canary_smash)", "violation=canary class=imprecise", true},
-                  {"kv/misread", "1*return(1)", "violation=slot_guard", false}};
     int key = 0, reloads[LAB_NODES] = {0};
     (void)state;
     skip_under_asan();
     int leader = lab_begin(&lab, "guarded", "kv_info"); /* which would find it first */
+    const bool lmdb = lab_on_lmdb(&lab);                /* its reads meet no guard page */
+    const struct
+    {
+        const char *site, *program, *record;
+        bool follower; /* can be hit, too: only leaders read */
+    } faults[] = {
+        {"kv/rest", "1*bitflip",
+         lmdb ? "violation=value class=imprecise" : "violation=page_digest class=imprecise", true},
+        {"kv/stray", "1*return(canary_smash)", "violation=canary class=imprecise", true},
+        {"kv/misread", "1*return(1)", "violation=slot_guard", false}};
     while (key < 20) {
         lab_must_set(&lab, &leader, key++);
     }
-    for (size_t f = 0; f < sizeof faults / sizeof faults[0]; f++) {
+    for (size_t f = 0; f < sizeof faults / sizeof faults[0] - lmdb; f++) {
         for (int follower = 0; follower <= (faults[f].follower ? 1 : 0); follower++) {
             char healed[16] = "";
             leader = lab_leader(&lab);
@@ -379,6 +391,7 @@ static void test_without_the_scrubber_a_flip_stays(void **state)
 {
     (void)state;
     int leader = lab_begin(&lab, "guarded", "scrub,kv_info");
+    skip_on_lmdb();
     int node = (leader + 1) % LAB_NODES, other = (leader + 2) % LAB_NODES;
     lab_must_set(&lab, &leader, 0);
     lab_arm(&lab, node, "kv/rest", "1*bitflip");
@@ -391,6 +404,7 @@ static void test_without_the_trap_a_bad_read_is_the_end(void **state)
     (void)state;
     skip_under_asan();
     int leader = lab_begin(&lab, "guarded", "trap");
+    skip_on_lmdb();
     lab_must_set(&lab, &leader, 0);
     lab_arm(&lab, leader, "kv/misread", "1*return(1)");
     lab_ask(&lab, leader, "GET k0");
@@ -466,7 +480,7 @@ static void refuse_usage(const char *listen_on, char *alone, char *dir)
     REFUSE(64, "--bogus: no such option", NULL, "--bogus");
     REFUSE(64, "-x: no such option", NULL, "--id", "1", "-xh");
     REFUSE(64, "needs a value", NULL, "--id");
-    REFUSE(64, "lmdb", NULL, "--engine", "lmdb");
+    REFUSE(64, "arena or lmdb", NULL, "--engine", "rocks");
     REFUSE(64, "--peers", NULL, "--peers", "1=nowhere");
     REFUSE(64, "not among them", NULL, "--id", "9", "--listen", at, "--peers", alone, "--dir", dir,
            "--raft", "bare");

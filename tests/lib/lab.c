@@ -87,6 +87,12 @@ int lab_wait(pid_t pid)
     return -1;
 }
 
+bool lab_on_lmdb(const struct lab *l)
+{
+    const char *engine = getenv("RGUARD_TEST_ENGINE");
+    return engine != NULL && strcmp(engine, "lmdb") == 0 && strcmp(l->mode, "bare") != 0;
+}
+
 void lab_start(struct lab *l, int i)
 {
     const struct lab_node *node = &l->nodes[i];
@@ -114,6 +120,8 @@ void lab_start(struct lab *l, int i)
                     "300",
                     "--digest-every",
                     "50",
+                    "--engine",
+                    lab_on_lmdb(l) && node->release == NULL ? "lmdb" : "arena",
                     NULL};
     snprintf(sock, sizeof sock, "%s/sock%d", l->dir, i + 1);
     const char *env[] = {"RGUARD_FAILPOINTS_SOCK", sock, "RGUARD_TEST_OFF", l->off, NULL};

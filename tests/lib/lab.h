@@ -64,7 +64,8 @@ int lab_set_up(void **state);
 /* lab_make() and lab_start_all(), with the detectors @off (or NULL). Returns the leader. */
 int lab_begin(struct lab *l, const char *mode, const char *off);
 void lab_make(struct lab *l, const char *mode);
-int lab_tear_down(void **state); /* for cmocka: of the global lab */
+int lab_tear_down(void **state);       /* for cmocka: of the global lab */
+bool lab_on_lmdb(const struct lab *l); /* by RGUARD_TEST_ENGINE */
 void lab_start(struct lab *l, int i);
 void lab_start_all(struct lab *l);
 void lab_kill(struct lab *l, int i);

@@ -69,7 +69,8 @@ static void test_wide_only_where_needed_and_understood(void **state)
 {
     struct kv_engine *e = open_with((struct kv_engine_limits){.keys = 4, .bytes = 6 * 20});
     const struct kv_backend_ops ops = {.info = say};
-    const struct kv_context ctx = {.engine = e, .ops = &ops, .backend = (void *)&said};
+    const struct kv_store store = kv_store_arena(e);
+    const struct kv_context ctx = {.store = &store, .ops = &ops, .backend = (void *)&said};
     const struct kv_command command = {.op = KV_OP_SET};
     (void)state;
     said.upgraded = true;

@@ -14,6 +14,7 @@ import unittest
 from pathlib import Path
 
 BIN = Path(os.environ.get("RGUARD_TESTING_BIN", "build/testing/bin")).resolve()
+ENGINE = os.environ.get("RGUARD_TEST_ENGINE", "arena")
 PATIENCE = 30
 PORTS = iter(random.sample(range(20000, 30000), 10000))
 TLS = "--client-cert node.pem --client-key node.key"
@@ -90,8 +91,8 @@ class Node:
         self.log = Path(f"{self.port}.log")
 
     def line(self, flags, peers=None):
-        return (f"rguard-kv --id {self.id} --dir {self.port} --listen {self.at} --election 500 --heartbeat 20 {flags} "
-                + (peers or f"--peers {self.id}={self.address}"))
+        return (f"rguard-kv --id {self.id} --dir {self.port} --listen {self.at} --election 500 --heartbeat 20 "
+                f"--engine {ENGINE} {flags} " + (peers or f"--peers {self.id}={self.address}"))
 
     def start(self, flags="", peers=None, off=""):
         self.flags = flags
