@@ -19,6 +19,10 @@
  *     rv == RGUARD_EVIOLATION: if v.class_ is PRECISE, it is as if apply had not run;
  *                              if not, do not trust the arenas
  *
+ * THE COMMONEST MISTAKE is a write without rguard_touch(), which no rewind takes back. Run your
+ * tests with RGUARD_STRICT=1 in the environment: the process ends at such a store in
+ * rguard_window_run(), and prints file, line, slot and the declaration that is missing.
+ *
  * Sections: violations, process, arenas, slots, checks, images, windows, inside a window, limits.
  *
  * Errors:  an int is 0 or negative (error.h), unless something else is said.
@@ -71,7 +75,7 @@ typedef struct rguard_window rguard_window;
     X(RGUARD_V_USE_AFTER_FREE, 15, "use_after_free")     \
     /* store into a sealed arena */                      \
     X(RGUARD_V_SEALED_WRITE, 16, "sealed_write")         \
-    /* audit: written, not touched */                    \
+    /* written, not touched */                           \
     X(RGUARD_V_UNDECLARED_WRITE, 17, "undeclared_write") \
     /* the thread's stack ended */                       \
     X(RGUARD_V_STACK_OVERFLOW, 18, "stack_overflow")     \
@@ -154,7 +158,7 @@ struct rguard_violation
     uint32_t n_alloc_frames, n_free_frames;
     uint64_t alloc_frames[RGUARD_SLOT_FRAMES];
     uint64_t free_frames[RGUARD_SLOT_FRAMES];
-    /* UNDECLARED_WRITE: how many pages; the first is at address. */
+    /* UNDECLARED_WRITE: how many pages; the first is at address. 0: the very byte is. */
     uint32_t pages;
     /* FOREIGN_CALL: the function's name. */
     char what[20];
@@ -175,6 +179,10 @@ RGUARD_API int rguard_violation_json(const struct rguard_violation *v, char *buf
 /* The same line, then the backtrace with what dladdr(3) knows of each address, and who allocated
  * and freed the slot. Each line ends with a newline. */
 RGUARD_API int rguard_violation_report(const struct rguard_violation *v, char *buf, size_t cap);
+
+/* For UNDECLARED_WRITE and PAGE_DIGEST, one line that names the slot and the remedy; else "". Call
+ * it before the arena changes again. Returns as rguard_violation_text() does. */
+RGUARD_API int rguard_violation_advice(const struct rguard_violation *v, char *buf, size_t cap);
 
 /* Takes the oldest violation from the process's ring of 64. Any thread.
  *
@@ -484,7 +492,8 @@ RGUARD_API int rguard_check_range(const rguard_arena *a, size_t offset, size_t l
  *
  * @max_bytes: a further limit, or 0.
  * Errors:     RGUARD_ESTATE inside a window; RGUARD_ECHECKSUM at the first page that changed, with
- *             a PAGE_DIGEST violation in @out unless that is NULL.
+ *             a PAGE_DIGEST violation in @out unless that is NULL. Its access is WRITE if more
+ *             than one bit has changed.
  * Cost:       ~0.3 us a page; 16 bytes for each page of address space. */
 RGUARD_API int rguard_scrub_step(rguard_arena *a, size_t max_bytes, struct rguard_violation *out);
 
@@ -532,6 +541,12 @@ RGUARD_API int rguard_image_step(rguard_image *image, size_t max_pages, uint64_t
  * Errors: RGUARD_ESTATE when @image is not valid, RGUARD_ECHECKSUM when a page of it fails its
  *         digest: nothing was changed. After any other error, reset the arena. */
 RGUARD_API int rguard_image_restore(rguard_image *image, int scope);
+
+/* Is the arena still what @image says, wherever nothing was declared since? If not, and no canary
+ * shows an overrun there, a bit has flipped or an image of scope DECLARED has missed a write.
+ *
+ * Cost: ~0.3 us a page. */
+RGUARD_API bool rguard_image_agrees(const rguard_image *image);
 
 struct rguard_image_info
 {
@@ -599,6 +614,14 @@ RGUARD_API void rguard_window_destroy(rguard_window *w);
  * Cost:    ~30 ns, with an rguard_touch() of 128 bytes. */
 RGUARD_API int rguard_window_run(rguard_window *w, uint64_t term, uint64_t index,
                                  int (*body)(void *user), void *user, struct rguard_violation *v);
+
+/* While @on, rguard_window_run() checks that each byte of an object was declared before it changes.
+ * The first that was not is an IMPRECISE violation of kind UNDECLARED_WRITE. Nothing is found once
+ * the undo log is full. Neither the kernel nor another thread can write to the arenas meanwhile.
+ *
+ * Errors: -EINVAL; RGUARD_ENOTSUP under Valgrind, and unless SIGSEGV comes to the trap first.
+ * Cost:   as an MPROTECT seal, and a signal for each page that is written. */
+RGUARD_API int rguard_window_examine(rguard_window *w, bool on);
 
 /* The same for reading. Arenas stay sealed, rguard_alloc() and rguard_free() answer RGUARD_ESTATE,
  * rguard_touch() -EFAULT. Nothing is audited or rewound. A fault is a violation like any other. */
@@ -676,7 +699,8 @@ RGUARD_API void rguard_foreign_call(const char *what, const void *pc);
  *   for a page.
  * - A store through a stale pointer: it traps in quarantined arenas. Elsewhere it is found in the
  *   slot's first 16 bytes, when the slot is handed out again.
- * - A write that was not declared survives a rewind. Only AUDIT arenas find it at commit.
+ * - A write that was not declared survives a rewind. Only AUDIT arenas, examined windows and
+ *   RGUARD_STRICT=1 find it at once.
  * - A flipped bit in an object: by a scrub. */
 
 /* KERNELS BEFORE 6.13

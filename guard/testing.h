@@ -11,7 +11,9 @@
  * Names in use, a paragraph for each room:
  *
  * guard: guard_pages magic canary double_free trap undo quarantine seal audit stack io scrub expect
- * commit_check
+ * commit_check examine
+ *
+ * undeclared writes: rewind_proof image_proof findings stop_with_peers
  *
  * wal: wal_crc acked_lsn repair_identity repair_prev lack reserve streams file_limit file_room leftovers
  * dir_lock fork_lock read_lost hold

@@ -10,6 +10,7 @@
 #if defined(__x86_64__)
 #define PAGE_FAULT  14
 #define ERROR_WRITE 2
+#define TRAP_FLAG   0x100
 
 static uint32_t access_of(const mcontext_t *mc)
 {
@@ -24,6 +25,17 @@ static void read_registers(const mcontext_t *mc, struct rguard__signal *s)
     s->pc = (uintptr_t)mc->gregs[REG_RIP];
     s->sp = (uintptr_t)mc->gregs[REG_RSP];
     s->fp = (uintptr_t)mc->gregs[REG_RBP];
+}
+
+RGUARD__RAW uintptr_t rguard__leaf_caller(const struct rguard__signal *s)
+{
+    return *(const uintptr_t *)s->sp;
+}
+
+void rguard__single_step(const struct rguard__signal *s, bool on)
+{
+    greg_t *flags = &((ucontext_t *)s->context)->uc_mcontext.gregs[REG_EFL];
+    *flags = on ? *flags | TRAP_FLAG : *flags & ~TRAP_FLAG;
 }
 
 #elif defined(__aarch64__)
@@ -59,6 +71,16 @@ static void read_registers(const mcontext_t *mc, struct rguard__signal *s)
     s->pc = (uintptr_t)mc->pc;
     s->sp = (uintptr_t)mc->sp;
     s->fp = (uintptr_t)mc->regs[29];
+}
+
+uintptr_t rguard__leaf_caller(const struct rguard__signal *s)
+{
+    return (uintptr_t)((const ucontext_t *)s->context)->uc_mcontext.regs[30];
+}
+
+void rguard__single_step(const struct rguard__signal *s, bool on)
+{
+    (void)s, (void)on;
 }
 
 #else

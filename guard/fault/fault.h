@@ -26,6 +26,12 @@ struct rguard__signal
 
 struct rguard__signal rguard__signal_read(int signo, siginfo_t *info, void *context);
 
+/* Where the interrupted function returns to, if it has no frame. */
+uintptr_t rguard__leaf_caller(const struct rguard__signal *s);
+
+/* Whether SIGTRAP follows each instruction of the interrupted code. On arm64 it never does. */
+void rguard__single_step(const struct rguard__signal *s, bool on);
+
 /* ---- trap.c, attribute.c --------------------------------------------------------------------- */
 
 struct rguard__trap_options
@@ -37,6 +43,9 @@ extern struct rguard__trap_options rguard__trap_options;
 
 /* The handler. */
 void rguard__trap(int signo, siginfo_t *info, void *context);
+
+/* That for single steps, in strict mode. */
+void rguard__trap_step(int signo, siginfo_t *info, void *context);
 
 /* Gives @v the kind, the provisional class and the arena that go with its address and access. */
 void rguard__attribute(struct rguard_violation *v, int signo);

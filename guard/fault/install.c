@@ -8,8 +8,22 @@
 #include <raftguard/crc32c.h>
 
 #include <errno.h>
+#include <sys/auxv.h>
 
 static unsigned users;
+
+static void set_strict(bool on)
+{
+#if defined(__x86_64__)
+    static struct sigaction before;
+    const struct sigaction step = {.sa_sigaction = rguard__trap_step,
+                                   .sa_flags = SA_ONSTACK | SA_SIGINFO | SA_NODEFER};
+    if (on != rguard__strict) {
+        (void)sigaction(SIGTRAP, on ? &step : &before, on ? &before : NULL);
+    }
+#endif
+    rguard__strict = on;
+}
 
 static int install(void)
 {
@@ -23,6 +37,8 @@ static int install(void)
         return rv;
     }
     rguard__trap_installed = true;
+    rguard__trap_handler = rguard__trap;
+    set_strict(getauxval(AT_SECURE) == 0 && rguard__env_lists("RGUARD_STRICT", "1"));
     if (rguard__can_repair(rguard__previous(SIGSEGV))) {
         rguard__watch_start();
         rguard__ask_watch_exit();
@@ -68,6 +84,7 @@ void rguard_guard_fini(void)
         rguard__watch_stop();
         rguard__handlers_remove();
         rguard__trap_installed = false;
+        set_strict(false);
     }
     rguard__crash_path("");
     rguard__trap_options.share_signals = false;

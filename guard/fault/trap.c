@@ -2,6 +2,7 @@
 /* The signal handler. It asks, in this order:
  *
  *     a thread's first read under a protection key?     let it read
+ *     a store in a window that is being examined?       repeat it, if it is declared
  *     handed back by a handler that we called?          to the one below both
  *     a fault inside a handler or a hook?               to the kernel
  *     sent, and the program ignores it or wants it?     as the program says
@@ -20,7 +21,7 @@
  *
  *     calls: _longjmp clock_gettime close getpid gettid memcmp memcpy memset open process_vm_readv
  *     calls: pthread_getcpuclockid pthread_self pthread_sigmask sigaction sigaddset sigismember
- *     calls: syscall timerfd_settime write
+ *     calls: mprotect syscall timerfd_settime write
  */
 #include "guard/fault/fault.h"
 
@@ -143,6 +144,64 @@ static void on_violation(const struct rguard__signal *s, int saved_errno)
     }
 }
 
+/* ---- stores in a window that is being examined (window/examine.c) ---------------------------- */
+
+static RGUARD__PER_THREAD uintptr_t stepping; /* over the store at this pc */
+
+/* @w->hit was found when the store at @pc was interrupted, and may be about an earlier one. */
+__attribute__((noreturn)) static void land_undeclared(const rguard_window *w,
+                                                      struct rguard__signal s, uintptr_t pc,
+                                                      int saved_errno)
+{
+    struct rguard_violation v = w->hit;
+    v.signo = v.pc == pc ? SIGSEGV : 0;
+    s.fp = v.pc == pc ? s.fp : 0;
+    s.pc = v.pc;
+    rguard__thread.handling = 1;
+    land(&s, &v, saved_errno);
+}
+
+static bool in_an_arena(uintptr_t address)
+{
+    return rguard__arena_at(address, RGUARD__PUBLIC) != NULL ||
+           rguard__arena_at(address, RGUARD__HIDDEN) != NULL;
+}
+
+static bool granted_store(const struct rguard__signal *s, int saved_errno)
+{
+    rguard_window *w = rguard__running_window();
+    if (w == NULL || w->examination == NULL || s->signo != SIGSEGV || !s->located ||
+        s->access == RGUARD_ACCESS_READ || !in_an_arena((uintptr_t)s->info->si_addr)) {
+        return false;
+    }
+    const struct rguard__store store = {(uintptr_t)s->info->si_addr, s->pc, rguard__leaf_caller(s)};
+    enum rguard__store_is is = rguard__examine_store(w, store);
+    if (is == RGUARD__STORE_UNDECLARED) {
+        land_undeclared(w, *s, s->pc, saved_errno);
+    }
+    stepping = s->pc;
+    rguard__single_step(s, rguard__strict && is == RGUARD__STORE_BEGINS_WELL);
+    return is != RGUARD__STORE_FAULT;
+}
+
+void rguard__trap_step(int signo, siginfo_t *info, void *context)
+{
+    const struct rguard__signal s = rguard__signal_read(signo, info, context);
+    rguard_window *w = rguard__running_window();
+    if (w == NULL || w->examination == NULL || info->si_code != TRAP_TRACE) {
+        rguard__default_action(signo, true);
+        return;
+    }
+    if (s.pc == stepping) {
+        return; /* one round of a string instruction */
+    }
+    rguard__rights_resume(context);
+    rguard__single_step(&s, false);
+    if (!rguard__examine_review(w)) {
+        land_undeclared(w, s, stepping, errno);
+    }
+}
+
 /* ---- the handler ----------------------------------------------------------------------------- */
 
 void rguard__trap(int signo, siginfo_t *info, void *context)
@@ -153,6 +212,9 @@ void rguard__trap(int signo, siginfo_t *info, void *context)
         return;
     }
     rguard__rights_resume(context);
+    if (granted_store(&s, saved_errno)) {
+        return;
+    }
     if (rguard__called_back(&s)) {
         hand_down(&s);
         return;

@@ -86,6 +86,7 @@ struct rguard__scrubber
 {
     struct rguard__page_digest *digests; /* NULL until the first step */
     uint32_t next;                       /* page */
+    uint32_t change;                     /* of the last digest */
     uint64_t rate, credit;               /* bytes a second, and bytes that are due */
     uint64_t last, pass_began;           /* times: of the last step, of this pass's first */
     uint64_t covered;                    /* every page was looked at since; 0: no pass yet */

@@ -477,6 +477,22 @@ int rguard_image_restore(rguard_image *i, int scope)
     return rv;
 }
 
+bool rguard_image_agrees(const rguard_image *i)
+{
+    struct rguard__slot bad;
+    if (i == NULL || !i->valid || i->arena->layout != i->state.layout) {
+        return false;
+    }
+    bool agrees = true;
+    rguard__enter();
+    for (uint32_t page = 0; page < i->state.used_pages && agrees; page++) {
+        agrees = i->arena->stamps[page] >= i->epoch || !differs(i, page) ||
+                 !rguard__slots_check(i->arena, page, page, &bad);
+    }
+    rguard__leave();
+    return agrees;
+}
+
 int rguard_image_info(const rguard_image *i, struct rguard_image_info *info)
 {
     if (i == NULL || info == NULL || info->size < sizeof info->size) {

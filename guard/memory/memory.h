@@ -89,6 +89,9 @@ int rguard__seal_close(rguard_arena *a);
 int rguard__seal_open_window(rguard_arena *a, bool new_batch);
 void rguard__seal_close_window(rguard_arena *a);
 
+/* Sets the protection of the view that stores go through, inside a bracket. */
+int rguard__seal_stores(const rguard_arena *a, int prot);
+
 /* Lets this thread read @a, also when it is older than the arena's protection key. */
 void rguard__seal_read(const rguard_arena *a);
 

@@ -16,6 +16,7 @@
 #include <sys/mman.h>
 
 #define DEFAULT_RATE ((uint64_t)64 << 20)
+#define POLYNOMIAL   0x82f63b78u /* of CRC32C, reflected */
 #define SECOND       1000000000u
 
 struct rguard__page_digest
@@ -52,6 +53,19 @@ static uint64_t allowance(rguard_arena *a, uint64_t now)
     return a->scrub.credit;
 }
 
+/* A CRC is linear: one flipped bit changes it by a value that depends on the bit's place alone. */
+static bool is_one_bit(uint32_t change)
+{
+    uint32_t of_bit = 1;
+    for (size_t i = 0; i < 8 * rguard__page; i++) {
+        of_bit = of_bit >> 1 ^ (of_bit % 2 != 0 ? POLYNOMIAL : 0);
+        if (of_bit == change) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* False: it changed although nobody declared that. */
 static bool look_at(rguard_arena *a, uint32_t page)
 {
@@ -64,6 +78,7 @@ static bool look_at(rguard_arena *a, uint32_t page)
     bool good =
         d->stamp != a->stamps[page] || d->crc == crc || RGUARD__IS_OFF(a->off, RGUARD__OFF_SCRUB);
     d->stamp = a->stamps[page];
+    a->scrub.change = d->crc ^ crc;
     d->crc = crc; /* said once */
     return good;
 }
@@ -147,6 +162,7 @@ int rguard_scrub_step(rguard_arena *a, size_t max_bytes, struct rguard_violation
     rguard__violation_init(&v, RGUARD_V_PAGE_DIGEST, RGUARD_CLASS_IMPRECISE, a, bad,
                            (uintptr_t)__builtin_return_address(0));
     v.pages = 1;
+    v.access = is_one_bit(a->scrub.change) ? RGUARD_ACCESS_UNKNOWN : RGUARD_ACCESS_WRITE;
     rguard__report(&v, out);
     return RGUARD_ECHECKSUM;
 }

@@ -54,6 +54,14 @@ static int protect(const rguard_arena *a, int prot)
     return mprotect(a->map, a->map_bytes, prot) == 0 ? 0 : -errno;
 }
 
+int rguard__seal_stores(const rguard_arena *a, int prot)
+{
+    if (a->alias == 0) {
+        return protect(a, prot);
+    }
+    return mprotect(a->hidden, a->hidden_bytes, prot) == 0 ? 0 : -errno;
+}
+
 /* ---- one bracket ----------------------------------------------------------------------------- */
 
 static int open_seal(rguard_arena *a)

@@ -143,6 +143,7 @@ static int careful_alloc(rguard_arena *a, size_t len, void **out, uintptr_t pc)
     if (__builtin_expect(closed(a), 0)) {
         return RGUARD_ESTATE;
     }
+    rguard__review(a->window);
     rguard__enter();
     void *obj;
     int rv = rguard__slot_take(a, len, &obj);
@@ -158,6 +159,7 @@ static int careful_alloc(rguard_arena *a, size_t len, void **out, uintptr_t pc)
     if (a->traces != NULL) {
         rguard__slot_trace(a, obj, RGUARD__TRACE_ALLOC, pc);
     }
+    rguard__review(a->window); /* closes the pages that we have written */
     rguard__leave();
     *out = obj;
     return 0;
@@ -192,6 +194,7 @@ static int careful_free(rguard_arena *a, void *p, uintptr_t pc)
     if (__builtin_expect(closed(a), 0)) {
         return RGUARD_ESTATE;
     }
+    rguard__review(a->window);
     rguard__enter();
     struct rguard__slot s;
     int rv = free_check(a, p, &s);
@@ -210,6 +213,7 @@ static int careful_free(rguard_arena *a, void *p, uintptr_t pc)
     if (a->traces != NULL) {
         rguard__slot_trace(a, p, RGUARD__TRACE_FREE, pc);
     }
+    rguard__review(a->window);
     rguard__leave();
     return 0;
 }

@@ -16,7 +16,7 @@ static uint32_t class_of(uint32_t kind)
     return in_time ? RGUARD_CLASS_PRECISE : RGUARD_CLASS_IMPRECISE;
 }
 
-__attribute__((noreturn)) static void leave_window(rguard_window *w)
+void rguard__window_leave(rguard_window *w)
 {
     w->mode = RGUARD__BRACKET; /* a fault in a hook must not land here */
     rguard__detected(&w->hit);
@@ -28,7 +28,7 @@ void rguard__raise(const struct rguard_violation *v, struct rguard_violation *ou
     rguard_window *w = rguard__running_window();
     if (w != NULL) {
         w->hit = *v;
-        leave_window(w);
+        rguard__window_leave(w);
     }
     rguard__report(v, out);
 }
@@ -64,5 +64,5 @@ int rguard_window_raise(uint32_t kind)
     }
     rguard__violation_init(&w->hit, kind, class_of(kind), NULL, 0,
                            (uintptr_t)__builtin_return_address(0));
-    leave_window(w);
+    rguard__window_leave(w);
 }

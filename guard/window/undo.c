@@ -83,6 +83,7 @@ static inline bool append(rguard_window *w, uint32_t kind, const void *p, size_t
     size_t data = padded(len);
     size_t need = sizeof(struct change) + data + (size_t)(w->n_changes + 1) * sizeof(uint32_t);
     if (need > w->log_cap - w->log_used) {
+        w->overflowed = true;
         return false;
     }
     struct change *ch = (struct change *)(void *)(w->log + w->log_used);
@@ -147,6 +148,7 @@ int rguard_touch(void *p, size_t len)
         stamp_outside(p, len);
         return 0;
     }
+    rguard__review(w);
     rguard__enter();
     size_t into;
     rguard_arena *a = rguard__window_arena(w, (uintptr_t)p);
@@ -185,6 +187,21 @@ static const struct change *change_at(const rguard_window *w, uint32_t nth)
         return NULL;
     }
     return ch;
+}
+
+size_t rguard__undo_covers(const rguard_window *w, const struct rguard__slot *s, const uint8_t *p)
+{
+    for (uint32_t i = w->n_changes; i-- > 0;) {
+        const struct change *ch = change_place(w, i);
+        if (ch == NULL || object_of(ch) != (uintptr_t)s->obj) {
+            continue;
+        }
+        size_t len = kind_of(ch) == RGUARD__UNDO_ALLOC ? s->len : len_of(ch);
+        if ((uintptr_t)p - ch->address < len) {
+            return ch->address + len - (uintptr_t)p;
+        }
+    }
+    return 0;
 }
 
 /* Takes one change back. False: it, or the slot it speaks of, is damaged. */

@@ -22,7 +22,8 @@
 #define CANARY_LOW   0x72677569616c6f77u
 #define CANARY_HIGH  0x7267756968696768u
 
-bool rguard__trap_installed;
+bool rguard__trap_installed, rguard__strict;
+void (*rguard__trap_handler)(int signo, siginfo_t *info, void *context);
 
 /* ---- create, destroy ------------------------------------------------------------------------- */
 
@@ -193,7 +194,7 @@ static int open_window(rguard_window *w, uint64_t term, uint64_t index, bool rea
     w->log_used = 0;
     w->n_changes = 0;
     w->n_frees = 0;
-    w->broken = false;
+    w->broken = w->overflowed = false;
     w->broken_at = w->broken_pc = 0;
     w->reported = false;
     w->out = out;
@@ -292,7 +293,29 @@ static int landed(uint64_t low, uint64_t high)
         high != w->canary_high) {
         rguard__die(&w->hit);
     }
+    if (w->examination != NULL && w->hit.kind == RGUARD_V_UNDECLARED_WRITE) {
+        rguard__blame_caller(&w->hit, w->hit_caller);
+        if (rguard__strict) {
+            rguard__strict_stop(&w->hit);
+        }
+    }
+    rguard__examine_end(w);
     return close_violated(w);
+}
+
+static int run_examined(rguard_window *w, int (*body)(void *user), void *user)
+{
+    if (w->reading || !rguard__can_examine()) {
+        return body(user);
+    }
+    int rv = rguard__examine_begin(w);
+    if (rv != 0) {
+        return rv;
+    }
+    rv = body(user);
+    rguard__review(rguard__running_window());
+    rguard__examine_end(w);
+    return rv;
 }
 
 static int run(rguard_window *w, uint64_t term, uint64_t index, int (*body)(void *user), void *user,
@@ -315,7 +338,7 @@ static int run(rguard_window *w, uint64_t term, uint64_t index, int (*body)(void
         return landed(frame.low, frame.high);
     }
     w->mode = RGUARD__RUNNING;
-    int body_rv = body(user);
+    int body_rv = w->examined || rguard__strict ? run_examined(w, body, user) : body(user);
     /* A body that forked comes back in the child too, where the window is disabled and holds
      * nothing. */
     rv = __builtin_expect(rguard__thread.window == w, 1) ? finish(w, body_rv) : RGUARD_ESTATE;

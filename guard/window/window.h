@@ -41,16 +41,21 @@ struct rguard_window
     bool reading;                    /* arenas stay sealed, nothing may change */
     volatile bool reported;          /* ASan reported a store and went on; hit says which */
 
+    bool examined;                           /* by rguard_window_examine() */
+    struct rguard__examination *examination; /* while the body of such a run does; else NULL */
+
     /* The undo log. */
     uint8_t *log;
     size_t log_cap, log_used;
     uint32_t n_changes, n_frees;
     bool broken;                    /* something is missing from it: no rewind */
+    bool overflowed;                /* for want of room */
     uintptr_t broken_at, broken_pc; /* the first such range, and who declared it */
 
     /* The last violation. */
     struct rguard_violation *out; /* where the caller wants it, or NULL */
     struct rguard_violation hit;
+    uintptr_t hit_caller;         /* of a store that an examination has found */
     uint64_t bad_term, bad_index; /* its entry */
     uint32_t bad_count;           /* violations in a row on that one */
 
@@ -61,6 +66,8 @@ struct rguard_window
 /* Set by whoever installs the trap: the first window of each thread then makes that ready for
  * it. */
 extern bool rguard__trap_installed;
+extern void (*rguard__trap_handler)(int signo, siginfo_t *info, void *context);
+extern bool rguard__strict; /* RGUARD_STRICT: every run is examined, and a finding is the end */
 
 /* The window whose body is running on this thread, or NULL. Signal-safe. */
 static inline rguard_window *rguard__running_window(void)
@@ -120,6 +127,36 @@ bool rguard__undo_surroundings(const rguard_window *w);
 /* Was the last byte of @s declared, or the slot handed out or taken back? */
 bool rguard__undo_reaches_end(const rguard_window *w, const struct rguard__slot *s);
 
+/* How many bytes from @p on, in the object of @s, are declared by one change. Signal-safe. */
+size_t rguard__undo_covers(const rguard_window *w, const struct rguard__slot *s, const uint8_t *p);
+
+/* ---- examine.c, advice.c --------------------------------------------------------------------- */
+
+struct rguard__store
+{
+    uintptr_t address, pc;
+    uintptr_t caller; /* if the function at pc has no frame */
+};
+
+enum rguard__store_is {
+    RGUARD__STORE_FAULT,       /* also without the examination */
+    RGUARD__STORE_UNDECLARED,  /* or an earlier one was: w->hit says which */
+    RGUARD__STORE_BEGINS_WELL, /* it may be repeated; a review shows how far it went */
+    RGUARD__STORE_SAFE         /* it may be repeated */
+};
+
+bool rguard__can_examine(void);
+int rguard__examine_begin(rguard_window *w);
+void rguard__examine_end(rguard_window *w);
+
+/* Both signal-safe. A review that fails has filled w->hit. */
+enum rguard__store_is rguard__examine_store(rguard_window *w, struct rguard__store store);
+bool rguard__examine_review(rguard_window *w);
+
+/* A store by memcpy() and its like is put down to their @caller. */
+void rguard__blame_caller(struct rguard_violation *v, uintptr_t caller);
+__attribute__((noreturn)) void rguard__strict_stop(struct rguard_violation *v);
+
 /* ---- verdict.c ------------------------------------------------------------------------------- */
 
 /* Compares what was written with what was declared. The first arena where they differ, or where
@@ -136,6 +173,17 @@ void rguard__raise(const struct rguard_violation *v, struct rguard_violation *ou
 
 /* Raises the violation that goes with @err, an error of an allocation or a free. Returns @err. */
 int rguard__refuse(const rguard_arena *a, int err, uintptr_t address, uintptr_t pc);
+
+/* Ends the running window @w with @w->hit. */
+__attribute__((noreturn)) void rguard__window_leave(rguard_window *w);
+
+/* If @w, which may be NULL, is being examined: a review, which may end it. */
+static inline void rguard__review(rguard_window *w)
+{
+    if (w != NULL && __builtin_expect(w->examination != NULL, 0) && !rguard__examine_review(w)) {
+        rguard__window_leave(w);
+    }
+}
 
 #pragma GCC visibility pop
 

@@ -1,0 +1,143 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What the author of an engine is told about a write that nobody declared: the slot, the store and
+ * the remedy. In strict mode also file and line, for which addr2line(1) is asked; then the process
+ * ends. Nothing here runs in a signal handler. */
+#include "guard/window/window.h"
+
+#include <dlfcn.h>
+#include <errno.h>
+#include <inttypes.h>
+#include <link.h>
+#include <spawn.h>
+#include <stdio.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#define SHOWN_FRAMES 4u
+
+/* An instruction, as addr2line takes it. */
+struct place
+{
+    const char *file; /* "": the program itself */
+    uint64_t offset;
+};
+
+static struct place place_of(uint64_t pc)
+{
+    Dl_info info;
+    struct link_map *map;
+    if (dladdr1((const void *)(uintptr_t)pc, &info, (void **)&map, RTLD_DL_LINKMAP) == 0) {
+        return (struct place){"", pc};
+    }
+    return (struct place){map->l_name, pc - map->l_addr};
+}
+
+/* ---- one line -------------------------------------------------------------------------------- */
+
+static int about_byte(const struct rguard_violation *v, char *buf, size_t cap)
+{
+    struct rguard_owner o = {.size = sizeof o};
+    const struct place store = place_of(v->pc);
+    if (rguard_owner((const void *)(uintptr_t)v->address, &o) != 0 || o.object == NULL) {
+        return 0;
+    }
+    return snprintf(buf, cap,
+                    "undeclared write to byte %" PRId64
+                    " of the slot %p (%zu bytes) in arena %s, "
+                    "by %s %s+0x%" PRIx64
+                    ": call rguard_touch(slot, %zu) before it, or declare a "
+                    "part that holds all it writes%s",
+                    o.offset, o.object, o.len, o.name,
+                    v->signo != 0 ? "the store at" : "a store at or after",
+                    store.file[0] != '\0' ? store.file : program_invocation_short_name,
+                    store.offset, o.len, rguard__strict ? "" : "; RGUARD_STRICT=1 shows the line");
+}
+
+static int about_page(const struct rguard_violation *v, char *buf, size_t cap)
+{
+    const rguard_arena *a = rguard__arena_at(v->address, RGUARD__PUBLIC);
+    struct rguard__slot s, first = {0};
+    char others[48] = "";
+    unsigned n = 0;
+    rguard__enter();
+    for (uintptr_t at = v->address; a != NULL && at < v->address + rguard__page &&
+                                    rguard__slot_find(a, at, &s) && (uintptr_t)s.end > at;
+         at = (uintptr_t)s.end) {
+        if (s.sane && s.state == RGUARD__LIVE && n++ == 0) {
+            first = s;
+        }
+    }
+    rguard__leave();
+    if (n == 0) {
+        return 0;
+    }
+    if (n > 1) {
+        snprintf(others, sizeof others, ", or one of the %u behind it,", n - 1);
+    }
+    return snprintf(buf, cap,
+                    "the slot %p (%zu bytes) in arena %s%s has changed undeclared: %scall "
+                    "rguard_touch() before each write; RGUARD_STRICT=1 finds the store in apply, "
+                    "RGUARD_SEAL_MPROTECT outside",
+                    (void *)first.obj, first.len, a->name, others,
+                    v->access != RGUARD_ACCESS_WRITE ? "unless a bit has flipped, " : "");
+}
+
+int rguard_violation_advice(const struct rguard_violation *v, char *buf, size_t cap)
+{
+    if (v == NULL || (buf == NULL && cap > 0)) {
+        return -EINVAL;
+    }
+    if (cap > 0) {
+        buf[0] = '\0';
+    }
+    if (v->kind != RGUARD_V_UNDECLARED_WRITE && v->kind != RGUARD_V_PAGE_DIGEST) {
+        return 0;
+    }
+    return v->pages > 0 ? about_page(v, buf, cap) : about_byte(v, buf, cap);
+}
+
+/* ---- the store ------------------------------------------------------------------------------- */
+
+void rguard__blame_caller(struct rguard_violation *v, uintptr_t caller)
+{
+    Dl_info info;
+    if (strstr(place_of(v->pc).file, "/libc.so") != NULL &&
+        dladdr((const void *)caller, &info) != 0) {
+        v->pc = v->frames[0] = caller - 1;
+    }
+}
+
+static void print_source(uint64_t pc)
+{
+    const struct place p = place_of(pc);
+    char tool[] = "addr2line", flags[] = "-Cfipe", file[4096], offset[24];
+    char *const argv[] = {tool, flags, file, offset, NULL}, *const no_environment[] = {NULL};
+    posix_spawn_file_actions_t actions;
+    pid_t pid;
+    if (p.file[0] != '\0') {
+        snprintf(file, sizeof file, "%s", p.file);
+    } else {
+        snprintf(file, sizeof file, "/proc/%d/exe", (int)getpid());
+    }
+    snprintf(offset, sizeof offset, "0x%" PRIx64, p.offset);
+    posix_spawn_file_actions_init(&actions);
+    posix_spawn_file_actions_adddup2(&actions, STDERR_FILENO, STDOUT_FILENO);
+    dprintf(STDERR_FILENO, "    ");
+    if (posix_spawnp(&pid, tool, &actions, NULL, argv, no_environment) == 0) {
+        (void)waitpid(pid, NULL, 0);
+    } else {
+        dprintf(STDERR_FILENO, "%s+%s (file and line need addr2line)\n", p.file, offset);
+    }
+    posix_spawn_file_actions_destroy(&actions);
+}
+
+void rguard__strict_stop(struct rguard_violation *v)
+{
+    char advice[512];
+    (void)rguard_violation_advice(v, advice, sizeof advice);
+    dprintf(STDERR_FILENO, "raftguard: entry %" PRIu64 ": %s\n", v->index, advice);
+    for (uint32_t i = 0; i < v->n_frames && i < SHOWN_FRAMES; i++) {
+        print_source(v->frames[i] - (i > 0)); /* a return address may be of the next line */
+    }
+    rguard__die(v);
+}

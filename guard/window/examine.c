@@ -1,0 +1,209 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A window that is examined: was every byte declared before it was written?
+ *
+ * The arenas are read-only while the body runs, so that the first store to a page is trapped.
+ *
+ *     its address is not declared    found, before the store has happened
+ *     else                           the page is copied and made writable, and the store repeated
+ *     review                         open pages are compared with their copies, and closed again
+ *
+ * A review comes before anything more is declared, and when the body returns. In strict mode the
+ * trap adds one after each single store, where the processor lets it.
+ *
+ * Invariant: between two reviews the declarations stay the same. Only bytes of objects are judged:
+ * canaries, slack and free slots have their own detectors. */
+#include "guard/window/window.h"
+
+#include <errno.h>
+#include <sys/mman.h>
+
+#define OPEN_PAGES 32u /* more than one instruction can store to */
+
+struct open_page
+{
+    const rguard_arena *arena;
+    uint8_t *at;
+    struct rguard__store first;
+};
+
+struct rguard__examination
+{
+    uint32_t n_open;
+    struct open_page open[OPEN_PAGES];
+    uint8_t copies[];
+};
+
+static size_t examination_bytes(void)
+{
+    return sizeof(struct rguard__examination) + OPEN_PAGES * rguard__page;
+}
+
+/* ---- begin, end ------------------------------------------------------------------------------ */
+
+/* Valgrind does not keep the registers that repeating a store needs. */
+bool rguard__can_examine(void)
+{
+    struct sigaction act;
+    return rguard__trap_installed && !rguard__valgrind && sigaction(SIGSEGV, NULL, &act) == 0 &&
+           act.sa_sigaction == rguard__trap_handler;
+}
+
+int rguard_window_examine(rguard_window *w, bool on)
+{
+    if (w == NULL) {
+        return -EINVAL;
+    }
+    if (on && !rguard__can_examine()) {
+        return RGUARD_ENOTSUP;
+    }
+    w->examined = on && !RGUARD_TEST_OFF("examine");
+    return 0;
+}
+
+int rguard__examine_begin(rguard_window *w)
+{
+    w->examination = rguard__control_map(examination_bytes());
+    int rv = w->examination != NULL ? 0 : -ENOMEM;
+    for (uint32_t i = 0; i < w->n_arenas && rv == 0; i++) {
+        rv = rguard__seal_stores(w->arenas[i], PROT_READ);
+    }
+    if (rv != 0) {
+        rguard__examine_end(w);
+    }
+    return rv;
+}
+
+void rguard__examine_end(rguard_window *w)
+{
+    if (w->examination == NULL) {
+        return;
+    }
+    rguard__control_unmap(w->examination, examination_bytes());
+    w->examination = NULL;
+    for (uint32_t i = 0; i < w->n_arenas; i++) {
+        RGUARD_ASSERT(rguard__seal_stores(w->arenas[i], PROT_READ | PROT_WRITE) == 0);
+    }
+}
+
+/* ---- judging --------------------------------------------------------------------------------- */
+
+/* How many bytes from @p on may be written; 0: that one is an object's, and not declared. */
+static size_t allowed(const rguard_window *w, const rguard_arena *a, const uint8_t *p)
+{
+    struct rguard__slot s;
+    if (w->overflowed) {
+        return rguard__page; /* what was declared is not known any more */
+    }
+    bool of_object = rguard__slot_find(a, (uintptr_t)p, &s) && s.sane && p >= s.obj &&
+                     p < s.obj + s.len && (s.state == RGUARD__LIVE || s.state == RGUARD__DYING);
+    return of_object ? rguard__undo_covers(w, &s, p) : 1;
+}
+
+static void accuse(rguard_window *w, const struct open_page *page, const uint8_t *p)
+{
+    struct rguard_violation *v = &w->hit;
+    memset(v, 0, sizeof *v);
+    v->kind = RGUARD_V_UNDECLARED_WRITE;
+    v->class_ = RGUARD_CLASS_IMPRECISE;
+    v->access = RGUARD_ACCESS_WRITE;
+    v->address = (uintptr_t)p;
+    v->pc = v->frames[v->n_frames++] = page->first.pc;
+    w->hit_caller = page->first.caller;
+    rguard__name_arena(v, page->arena);
+    rguard__violation_now(v);
+}
+
+/* A guard page, or a slot in quarantine: its protection is not ours to change. */
+static bool out_of_reach(const rguard_arena *a, const uint8_t *p)
+{
+    size_t page = rguard__page_of(a, (uintptr_t)p);
+    const struct rguard__page *span = rguard__guarded_span(a->pages, page);
+    if (span == NULL) {
+        return false;
+    }
+    return page == rguard__guard_page(span) ? a->pages[page].state != RGUARD__NO_GUARD
+                                            : rguard__span_hidden(a, span);
+}
+
+RGUARD__RAW static bool page_passes(rguard_window *w, const struct open_page *page,
+                                    const uint8_t *copy)
+{
+    for (size_t i = 0, step; i < rguard__page; i += step) {
+        step = page->at[i] == copy[i] ? 1 : allowed(w, page->arena, page->at + i);
+        if (step == 0) {
+            accuse(w, page, page->at + i);
+            return false;
+        }
+    }
+    return true;
+}
+
+bool rguard__examine_review(rguard_window *w)
+{
+    struct rguard__examination *x = w->examination;
+    const bool ours = rguard__thread.in_library != 0;
+    for (uint32_t i = 0; i < x->n_open; i++) {
+        const struct open_page *page = &x->open[i];
+        if (out_of_reach(page->arena, page->at)) {
+            continue;
+        }
+        if (!ours && !page_passes(w, page, x->copies + i * rguard__page)) {
+            return false;
+        }
+        (void)mprotect(page->at + page->arena->alias, rguard__page, PROT_READ);
+    }
+    x->n_open = 0;
+    return true;
+}
+
+/* ---- a store was trapped --------------------------------------------------------------------- */
+
+/* The arena whose writable view has @address, or NULL. */
+static const rguard_arena *target(const rguard_window *w, uintptr_t address)
+{
+    for (uint32_t i = 0; i < w->n_arenas; i++) {
+        if (rguard__in_body(w->arenas[i], address - (uintptr_t)w->arenas[i]->alias)) {
+            return w->arenas[i];
+        }
+    }
+    return NULL;
+}
+
+static bool is_open(const struct rguard__examination *x, const uint8_t *at)
+{
+    for (uint32_t i = 0; i < x->n_open; i++) {
+        if (x->open[i].at == at) {
+            return true;
+        }
+    }
+    return false;
+}
+
+enum rguard__store_is rguard__examine_store(rguard_window *w, struct rguard__store store)
+{
+    struct rguard__examination *x = w->examination;
+    const bool ours = rguard__thread.in_library != 0;
+    const rguard_arena *a = target(w, store.address);
+    if (a == NULL) {
+        return RGUARD__STORE_FAULT;
+    }
+    const uint8_t *p = (const uint8_t *)store.address - a->alias;
+    const struct open_page page = {a, rguard__page_at(a, rguard__page_of(a, (uintptr_t)p)), store};
+    if (is_open(x, page.at) || (!ours && out_of_reach(a, p))) {
+        return RGUARD__STORE_FAULT;
+    }
+    if (!ours && allowed(w, a, p) == 0) {
+        accuse(w, &page, p);
+        return RGUARD__STORE_UNDECLARED;
+    }
+    if (x->n_open == OPEN_PAGES && !rguard__examine_review(w)) {
+        return RGUARD__STORE_UNDECLARED;
+    }
+    if (mprotect(page.at + a->alias, rguard__page, PROT_READ | PROT_WRITE) != 0) {
+        return RGUARD__STORE_FAULT;
+    }
+    rguard__raw_copy(x->copies + x->n_open * rguard__page, page.at, rguard__page);
+    x->open[x->n_open++] = page;
+    return ours || allowed(w, a, page.at) >= rguard__page ? RGUARD__STORE_SAFE
+                                                          : RGUARD__STORE_BEGINS_WELL;
+}
