@@ -16,6 +16,11 @@ static int apply(void *sum, uint64_t index, const void *cmd, size_t len, void **
     return 0;
 }
 
+static uint64_t digest(void *sum) /* a rewind is checked by it */
+{
+    return *(uint64_t *)sum;
+}
+
 static void applied(void *user, int status, void *sum, uint64_t index)
 {
     (void)user;
@@ -40,8 +45,12 @@ int main(int argc, char **argv)
     if (rc == 0) {
         *sum = 0;
     }
-    struct rguard_engine engine = {
-        .size = sizeof engine, .user = sum, .apply = apply, .arenas = &arena, .n_arenas = 1};
+    struct rguard_engine engine = {.size = sizeof engine,
+                                   .user = sum,
+                                   .apply = apply,
+                                   .digest = digest,
+                                   .arenas = &arena,
+                                   .n_arenas = 1};
     struct rguard_replica_options options = {.size = sizeof options,
                                              .raft = &raft,
                                              .loop = uv_default_loop(),

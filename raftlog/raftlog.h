@@ -18,6 +18,12 @@ extern "C" {
  * recovery must be able to repeat them. Everything runs on the thread of one libuv loop; no
  * function here may be called from another thread or from a signal handler.
  *
+ * DECLARE EVERY WRITE to an arena with rguard_touch(), before it. Forgetting that is the commonest
+ * mistake, and nothing shows it until a rollback or the scrubber does. So run your tests with
+ * RGUARD_STRICT=1: the process ends at the store, and prints file, line, slot and the declaration
+ * that is missing. In production the log names the slot; a rollback that fails its checks is not
+ * used; and where the alarm would repeat, the replicas stop with their logs intact.
+ *
  * SIGNALS. rguard_replica_open() installs the trap of guard.h (SIGSEGV, SIGBUS, SIGILL, SIGFPE,
  * SIGABRT, on arm64 SIGTRAP; chained) unless options.keep_signals, and ignores SIGPIPE unless
  * options.keep_sigpipe (libraft's peers die of it otherwise). Nothing else is touched. A fault
@@ -165,8 +171,8 @@ enum rguard_policy {
     /* Record, notice, abort: a supervisor restarts the process. */
     RGUARD_POLICY_ABORT = 0,
     /* The process goes on. A PRECISE violation is rewound: the engine must declare every write with
-     * rguard_touch(). After an IMPRECISE one the state is reloaded: all of it must lie in the
-     * arenas, or be set by restore(). */
+     * rguard_touch(), and have a digest() to check that by. Else, and after an IMPRECISE one, the
+     * state is reloaded: all of it must lie in the arenas, or be set by restore(). */
     RGUARD_POLICY_REWIND = 1
 };
 

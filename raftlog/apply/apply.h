@@ -19,7 +19,16 @@ struct rguard_command
 struct rguard_poison
 {
     uint64_t index; /* of the entry that failed last */
-    unsigned count;
+    unsigned count; /* 0: it is only the last suspect of declared.c */
+};
+
+struct rguard_declared
+{
+    uint64_t last_suspect; /* entry; 0: none is blamed */
+    bool retries, retried; /* the next window follows a rollback; the last one did */
+    bool engine_ran;       /* in the last window */
+    bool forgets;          /* a retry has shown it: no rewind and no image is trusted any more */
+    bool convicted;        /* a suspect has: the replica stops, and its state is of no entry */
 };
 
 struct rguard_images
@@ -62,6 +71,7 @@ struct rguard_apply
 
     struct rguard_durable durable;
     struct rguard_poison poison;
+    struct rguard_declared declared;
     struct rguard_images images;
     struct rguard_frozen frozen;
     struct rguard_digests digests;
@@ -140,6 +150,13 @@ int rguard__frozen_next(struct rguard_apply *ap, bool *last, struct rguard_viola
 /* Unless all has been read, the snapshot is given up. */
 void rguard__frozen_thaw(struct rguard_apply *ap);
 void rguard__frozen_end(struct rguard_apply *ap);
+
+/* ---- declared.c ------------------------------------------------------------------------------ */
+
+/* rguard_window_run() for ap->command, examined if there is a reason. */
+int rguard__run_window(struct rguard_apply *ap, int (*body)(void *ap), struct rguard_violation *v);
+/* Why the rewind of the last window cannot be trusted, or NULL. */
+const char *rguard__rewind_doubt(struct rguard_apply *ap);
 
 /* ---- poison.c -------------------------------------------------------------------------------- */
 

@@ -14,6 +14,7 @@ static int call_engine(void *user)
     struct rguard_apply *ap = user;
     const struct rguard_command *c = &ap->command;
     ap->result = NULL;
+    ap->declared.engine_ran = true;
     return ap->engine.apply(ap->engine.user, c->index,
                             (const uint8_t *)c->buf.base + RGUARD_ENVELOPE_BYTES,
                             c->buf.len - RGUARD_ENVELOPE_BYTES, &ap->result);
@@ -71,9 +72,8 @@ int rguard__apply(struct rguard_apply *ap, const struct rguard_command *c,
     ap->command = *c;
     ap->applied_bytes += c->buf.len;
     ap->applying = true;
-    int rv = ap->window != NULL
-                 ? rguard_window_run(ap->window, c->term, c->index, apply_in_window, ap, v)
-                 : apply_bare(ap, c->term, c->index, v);
+    int rv = ap->window != NULL ? rguard__run_window(ap, apply_in_window, v)
+                                : apply_bare(ap, c->term, c->index, v);
     ap->applying = false;
     end_transaction(ap, rv, v);
     return rv;
@@ -86,9 +86,7 @@ int rguard__apply_again(struct rguard_apply *ap, const struct rguard_command *c)
         return RGUARD_ECHECKSUM;
     }
     ap->command = *c;
-    int rv = ap->window != NULL
-                 ? rguard_window_run(ap->window, c->term, c->index, call_engine, ap, &v)
-                 : call_engine(ap);
+    int rv = ap->window != NULL ? rguard__run_window(ap, call_engine, &v) : call_engine(ap);
     end_transaction(ap, rv, &v);
     if (rv == RGUARD_EVIOLATION) {
         rguard__say_violation(ap->node, &v);

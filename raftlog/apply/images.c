@@ -16,6 +16,8 @@
  * itself. */
 #include "raftlog/apply/apply.h"
 
+#include <raftguard/testing.h>
+
 #include <errno.h>
 #include <stdlib.h>
 
@@ -99,10 +101,20 @@ int rguard__images_take(struct rguard_apply *ap, struct rguard_violation *v)
     return rv == RGUARD_EVIOLATION || !rguard__arenas_intact(ap, v) ? RGUARD_EVIOLATION : 0;
 }
 
+/* They have only what was declared. A page that differs otherwise may be right as it is now. */
+static bool complete(const struct rguard_apply *ap)
+{
+    bool all = !ap->declared.forgets;
+    for (size_t i = 0; i < ap->engine.n_arenas && all; i++) {
+        all = rguard_image_agrees(ap->images.each[i]);
+    }
+    return all || RGUARD_TEST_OFF("image_proof");
+}
+
 int rguard__images_restore(struct rguard_apply *ap, uint64_t *index)
 {
     uint64_t at = ap->images.index;
-    int rv = at == 0 || at > rguard__applied(ap->raft) ? RGUARD_ESTATE : 0;
+    int rv = at == 0 || at > rguard__applied(ap->raft) || !complete(ap) ? RGUARD_ESTATE : 0;
     for (size_t i = 0; i < ap->engine.n_arenas && rv == 0; i++) {
         rv = rguard_image_restore(ap->images.each[i], RGUARD_IMAGE_ALL);
     }

@@ -26,6 +26,7 @@ void rguard__poison_load(struct rguard_apply *ap)
         rguard__get32(p + 28) == rguard_crc32c(0, p, POISON_BYTES - 4)) {
         ap->poison.index = rguard__get64(p + 8);
         ap->poison.count = rguard__get32(p + 24);
+        ap->declared.last_suspect = ap->poison.count == 0 ? ap->poison.index : 0;
     }
     free(data);
 }
@@ -56,7 +57,7 @@ unsigned rguard__poison_count(struct rguard_apply *ap, uint64_t index)
 
 void rguard__poison_clear(struct rguard_apply *ap, uint64_t index)
 {
-    if (ap->poison.index == index && ap->poison.count > 0) {
+    if (ap->poison.index == index) {
         ap->poison = (struct rguard_poison){0};
         ap->node->disk->ops->unlink(ap->node->disk, POISON_FILE);
     }

@@ -41,9 +41,10 @@
 #define TOO_OLD     UINT64_MAX
 
 enum {
-    ABOUT_ASKS = 1,   /* and wants to hear of you */
-    ABOUT_FRESH = 2,  /* has nothing, and has promised nothing */
-    ABOUT_FOUNDER = 4 /* has founded a cluster since it was started */
+    ABOUT_ASKS = 1,    /* and wants to hear of you */
+    ABOUT_FRESH = 2,   /* has nothing, and has promised nothing */
+    ABOUT_FOUNDER = 4, /* has founded a cluster since it was started */
+    ABOUT_STOPPED = 8  /* for its engine's undeclared writes: the last that it says */
 };
 
 /* As far as this node knows: after a start that is what its snapshot covers. */
@@ -246,9 +247,11 @@ static void introduce(struct rguard_peers *ps, uint64_t peer, bool asks)
     const struct rguard_identity *own = &ps->identity;
     uint8_t body[ABOUT_BYTES];
     uint8_t *p = rguard__put32(body, ++ps->introductions);
-    p = rguard__put32(p, (asks ? (uint32_t)ABOUT_ASKS : 0u) |
-                             (ps->founding.founder ? (uint32_t)ABOUT_FOUNDER : 0u) |
-                             (rguard__is_fresh(ps) ? (uint32_t)ABOUT_FRESH : 0u));
+    p = rguard__put32(
+        p, (asks ? (uint32_t)ABOUT_ASKS : 0u) |
+               (ps->node->ladder == RGUARD_LADDER_POISONED ? (uint32_t)ABOUT_STOPPED : 0u) |
+               (ps->founding.founder ? (uint32_t)ABOUT_FOUNDER : 0u) |
+               (rguard__is_fresh(ps) ? (uint32_t)ABOUT_FRESH : 0u));
     p = rguard__put64(p, RGUARD_CAN_CLUSTER);
     p = rguard__put64(p, ps->node->member.cluster);
     p = rguard__put64(p, ps->node->member.returning);
@@ -281,6 +284,24 @@ void rguard__contact_introduce(struct rguard_peers *ps, uint64_t peer, bool asks
     }
 }
 
+void rguard__contacts_tell_stopped(struct rguard_peers *ps)
+{
+    for (unsigned i = 0; i < ps->n_contacts; i++) {
+        introduce(ps, ps->contacts[i].peer, false);
+    }
+}
+
+unsigned rguard__contacts_stopped(struct rguard_peers *ps)
+{
+    unsigned n = 0;
+    for (unsigned i = 0; i < ps->n_contacts; i++) {
+        const struct rguard_contact *c = &ps->contacts[i];
+        n += c->about.stopped && c->kin == RGUARD_KIN_SAME && rguard__contact(ps, c->peer) == c &&
+             rguard__conf_votes(rguard__members(ps->raft), c->peer);
+    }
+    return n;
+}
+
 void rguard__contact_greet(struct rguard_peers *ps, uint64_t peer)
 {
     const struct rguard_contact *c = rguard__contact(ps, peer);
@@ -301,6 +322,7 @@ static void hear(struct rguard_peers *ps, uint64_t peer, const uint8_t *p)
     }
     struct rguard_about about = {.fresh = (rguard__get32(p + 4) & ABOUT_FRESH) != 0,
                                  .founder = (rguard__get32(p + 4) & ABOUT_FOUNDER) != 0,
+                                 .stopped = (rguard__get32(p + 4) & ABOUT_STOPPED) != 0,
                                  .can = rguard__get64(p + 8),
                                  .cluster = rguard__get64(p + 16),
                                  .returning = rguard__get64(p + 24),

@@ -54,6 +54,7 @@ struct rguard_about /* what a node says of itself */
     bool founder; /* since the start that it is speaking of */
     uint64_t can, cluster, returning, named, committed, last;
     uint64_t heard; /* introduction of this node that it has heard */
+    bool stopped;   /* replica/undeclared.c */
 };
 
 struct rguard_contact
@@ -239,6 +240,9 @@ bool rguard__contact_speaks(const struct rguard_peers *ps, uint64_t peer);
 void rguard__contacts_judge(struct rguard_peers *ps);
 void rguard__contacts_unsaid(struct rguard_peers *ps);
 void rguard__contacts_tick(struct rguard_peers *ps);
+/* This replica has stopped for undeclared writes; how many voters have said so. */
+void rguard__contacts_tell_stopped(struct rguard_peers *ps);
+unsigned rguard__contacts_stopped(struct rguard_peers *ps);
 
 /* ---- naming.c -------------------------------------------------------------------------------- */
 

@@ -41,7 +41,7 @@ static int read_once(rguard_replica *rep, int (*body)(void *user), void *user,
 static bool may_read(const rguard_replica *rep)
 {
     return !rep->node.muted || rep->node.ladder == RGUARD_LADDER_ROLLED_BACK ||
-           rep->node.ladder == RGUARD_LADDER_POISONED;
+           (rep->node.ladder == RGUARD_LADDER_POISONED && !rep->apply.declared.convicted);
 }
 
 /* A durable state is there before the replica has judged it, and before the replay reaches it. */
@@ -62,7 +62,7 @@ static int read_anew(rguard_replica *rep, int (*body)(void *user), void *user)
     rguard__reload(rep, rep->apply.command.index > last && !RGUARD_TEST_OFF("read_applied")
                             ? rep->apply.command.index
                             : last);
-    int rv = read_once(rep, body, user, &v);
+    int rv = may_read(rep) ? read_once(rep, body, user, &v) : RGUARD_ESTATE;
     if (rv == RGUARD_EVIOLATION) {
         rep->recovery.misreads = true;
         rguard__say(&rep->node, RGUARD_LOG_ERROR,

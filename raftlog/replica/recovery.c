@@ -8,7 +8,7 @@
  * more.
  *
  *     found                                      what follows
- *     in an apply, PRECISE                       rewind
+ *     in an apply, PRECISE                       rewind, if it passes apply/declared.c; else reload
  *     in an apply, IMPRECISE; or between two     reload, from an image or the newest snapshot
  *     a majority has another digest              reload, from the oldest snapshot
  *     again on that entry, or after a reload     POISONED: the engine errs, and would on every replica
@@ -82,14 +82,13 @@ static void refused_entry(rguard_replica *rep, int rv, uint64_t term, uint64_t i
     rguard__node_die(&rep->node, "a replica that skips an entry has diverged");
 }
 
-/* The window has undone everything. False: what is there now is not what was there before. */
+/* The window has undone everything. False: what is there now may not be what was there before. */
 static bool rewound(rguard_replica *rep, uint64_t term, uint64_t index)
 {
     uint64_t digest = rguard__engine_digest(&rep->apply);
-    if (digest != rep->apply.digests.present && rep->apply.engine.digest != NULL &&
-        !RGUARD_TEST_OFF("rewind_check")) {
-        rguard__say(&rep->node, RGUARD_LOG_ERROR,
-                    "the digest after the rollback is not the one of last_applied");
+    const char *doubt = rguard__rewind_doubt(&rep->apply);
+    if (doubt != NULL) {
+        rguard__say(&rep->node, RGUARD_LOG_ERROR, "the rewind is not trusted: %s", doubt);
         return false;
     }
     rguard__ladder_move(rep, RGUARD_LADDER_ROLLED_BACK);
@@ -104,12 +103,20 @@ static void roll_back(rguard_replica *rep, struct rguard_command *c, struct rgua
     const uint64_t term = c->term, index = c->index;
     rep->recovery.violations++;
     rguard__frozen_thaw(&rep->apply);
-    v->repeat = rguard__poison_count(&rep->apply, index) - 1;
+    /* Then it is the rollback that has failed, and not the entry once more. */
+    const bool incomplete = rep->apply.declared.retried && v->kind == RGUARD_V_UNDECLARED_WRITE;
+    v->repeat = incomplete ? 1 : rguard__poison_count(&rep->apply, index) - 1;
     rguard__say_violation(&rep->node, v);
     rguard__ladder_move(rep, RGUARD_LADDER_VIOLATED);
+    if (rguard__stop_if_undeclared(rep)) {
+        return;
+    }
     if (rep->apply.poison.count > 1) {
         poison(rep, term, index);
         return;
+    }
+    if (!incomplete) {
+        rguard__blame_entries(rep, v);
     }
     bool undone = v->class_ == RGUARD_CLASS_PRECISE || RGUARD_TEST_OFF("rewind_check");
     if (rep->node.opt.policy != RGUARD_POLICY_REWIND || !(undone || rguard__reload_helps(v))) {
@@ -133,6 +140,7 @@ static void roll_back(rguard_replica *rep, struct rguard_command *c, struct rgua
         }
         rguard__reload(rep, rguard__applied(rep->raft));
     }
+    rep->apply.declared.retries = !rguard__stop_if_undeclared(rep) && !rep->apply.declared.forgets;
 }
 
 bool rguard__recover_entry(rguard_replica *rep, struct rguard_command *c, int rv,
@@ -169,6 +177,7 @@ void rguard__suspect(rguard_replica *rep, struct rguard_violation *v)
     }
     rguard__notice_send(&rep->peers);
     rguard__ladder_move(rep, RGUARD_LADDER_VIOLATED);
+    rguard__blame_entries(rep, v);
     if (rep->node.opt.policy != RGUARD_POLICY_REWIND) {
         if (rep->recovery.diverged) {
             rguard__snapshot_distrust(&rep->storage);
@@ -204,6 +213,9 @@ void rguard__heal(rguard_replica *rep)
     rguard__step_down(&rep->libraft);
     if (rep->node.ladder == RGUARD_LADDER_CONTAINED) { /* no read has done it */
         rguard__reload(rep, rguard__applied(rep->raft));
+    }
+    if (rguard__stop_if_undeclared(rep)) {
+        return;
     }
     if (!rguard__arenas_intact(&rep->apply, &v)) {
         errs_by_itself(rep, &v);
@@ -248,6 +260,9 @@ void rguard__reload(rguard_replica *rep, uint64_t to)
     /* A replica that differs has images of the same kind. */
     bool image = !rep->recovery.diverged && rguard__reload_from_image(&rep->apply, to, &base) == 0;
     int rv = image ? 0 : from_snapshot(rep, to, &base);
+    if (rep->apply.declared.convicted) {
+        return;
+    }
     if (rv != 0) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "the state cannot be made anew: %s",
                     rep->apply.engine.restore == NULL ? "the engine has no restore()"

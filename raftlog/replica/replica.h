@@ -65,6 +65,8 @@ struct rguard_recovery
     bool diverged; /* and the newest snapshot may be of the same kind */
     bool misreads; /* reads fail on a state that was just reloaded: the engine errs */
     uint64_t violations, rewinds, reloads;
+    unsigned findings;   /* of undeclared changes, in a row */
+    uint64_t finding_ms; /* the last one */
 };
 
 /* Requests of libraft that wait for their callback. */
@@ -234,12 +236,20 @@ bool rguard__recover_entry(rguard_replica *rep, struct rguard_command *c, int rv
 void rguard__suspect(rguard_replica *rep, struct rguard_violation *v);
 void rguard__heal(rguard_replica *rep);
 /* CONTAINED to ROLLED_BACK, with the state of entry @to. Does not return when that cannot be
- * had. */
+ * had. Stays CONTAINED when the replay convicts the engine (apply/declared.c). */
 void rguard__reload(rguard_replica *rep, uint64_t to);
 void rguard__begin_probation(rguard_replica *rep);
 /* Asks the peers for their digests again; acts on what they say. */
 void rguard__probe(rguard_replica *rep);
 void rguard__follow_verdict(rguard_replica *rep, enum rguard_verdict verdict);
+
+/* ---- undeclared.c: the engine forgets rguard_touch() ----------------------------------------- */
+
+/* If @v may come of that, the entries up to its own are examined when they are applied again. */
+void rguard__blame_entries(rguard_replica *rep, const struct rguard_violation *v);
+/* True: the replica is POISONED now. */
+bool rguard__stop_if_undeclared(rguard_replica *rep);
+void rguard__stop_with_peers(rguard_replica *rep);
 
 /* ---- fatal.c: the process cannot go on ------------------------------------------------------- */
 

@@ -26,6 +26,9 @@ void rguard__say_violation(struct rguard_node *node, const struct rguard_violati
     char text[512], json[RGUARD_EVENT_BYTES];
     rguard_violation_text(v, text, sizeof text);
     rguard__say(node, RGUARD_LOG_ERROR, "%s", text);
+    if (rguard_violation_advice(v, text, sizeof text) > 0) {
+        rguard__say(node, RGUARD_LOG_ERROR, "%s", text);
+    }
     rguard_violation_json(v, json, sizeof json);
     rguard__event(node, "violation", "\"violation\":%s", json);
     node->violations[v->kind < RGUARD_KINDS ? v->kind : RGUARD_V_NONE]++;

@@ -134,7 +134,7 @@ static void test_what_waits_leaves_before_a_fault(void **state)
     assert_int_equal(rguard_fp_set("test/apply", "1*double_free", NULL), 0);
     propose_two_rounds();
     assert_true(cluster_until(&c, some_are_answered, 5000));
-    assert_int_equal(leader->rep->recovery.rewinds, 1);
+    assert_int_equal(leader->rep->recovery.violations, 1);
     assert_int_equal(longest, N);
 }
 
