@@ -29,7 +29,9 @@ extern "C" {
  * options.keep_sigpipe (libraft's peers die of it otherwise). Nothing else is touched. A fault
  * outside apply that the program's own handler repairs, as those of a JVM and of Go do, is none if
  * that handler was there first: the leader stays leader, and nothing has to be set. Any other is
- * told to the peers and ends the process; how they are told apart stands at rguard_guard_init(). */
+ * told to the peers and ends the process; how they are told apart stands at rguard_guard_init().
+ * It leaves a record in options.dir, which the next open logs, unless the program has a crash_file
+ * of its own; and, unless options.log is NULL, a line with the functions on standard error. */
 
 #ifdef __cplusplus
 extern "C" {

@@ -9,11 +9,9 @@
 
 #include <errno.h>
 #include <inttypes.h>
-#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
-#include <unistd.h>
 
 #define SCRUB_MS    10u        /* the arenas' rates say how much that is */
 #define SCRUB_BYTES (4u << 20) /* at most, however late the timer is */
@@ -43,7 +41,6 @@ static void on_closed(void *user)
     void (*closed)(void *) = b->closed;
     void *closed_user = b->user;
     if (--b->open == 0) {
-        rguard_guard_fini();
         free(b);
         closed(closed_user);
     }
@@ -97,26 +94,6 @@ static void on_scrub(uv_timer_t *timer)
 static void flag_closed(void *user)
 {
     *(bool *)user = true;
-}
-
-/* A fault outside a window ends the process; what it was is found, and logged, by the next one. */
-static int install_trap(const char *dir, char *errmsg, size_t cap)
-{
-    char crash[512], line[512];
-    struct rguard_violation v;
-    struct rguard_guard_options options = {.size = sizeof options, .crash_file = crash};
-    snprintf(crash, sizeof crash, "%s/crash", dir);
-    if (rguard_crash_read(crash, &v) == 0) {
-        (void)rguard_violation_text(&v, line, sizeof line);
-        kv_log(RGUARD_LOG_ERROR, "the last run ended by: %s%s", line,
-               v.signo == SIGABRT ? " (an abort; what was logged before it says why)" : "");
-        (void)unlink(crash);
-    }
-    int rc = rguard_guard_init(&options);
-    if (rc != 0) {
-        snprintf(errmsg, cap, "fault trap: %s", rguard_strerror(rc));
-    }
-    return rc;
 }
 
 static struct rguard_engine engine_of(const struct kv_backend_options *o)
@@ -190,17 +167,11 @@ static int guarded_open(const struct kv_backend_options *o, struct kv_backend **
         free(b);
         return RGUARD_EFOREIGN;
     }
-    int rc = install_trap(o->dir, errmsg, cap);
-    if (rc != 0) {
-        free(b);
-        return rc;
-    }
     b->store = o->store;
     b->engine = engine_of(o);
     const struct rguard_replica_options options = options_of(o, b);
-    rc = rguard_replica_open(&options, &b->replica, errmsg, cap);
+    int rc = rguard_replica_open(&options, &b->replica, errmsg, cap);
     if (rc != 0) {
-        rguard_guard_fini();
         free(b);
         return rc;
     }

@@ -4,6 +4,7 @@
  *
  * Invariant: whatever the handler needs is made before it can run. */
 #include "guard/fault/fault.h"
+#include "guard/violation/crash.h"
 
 #include <raftguard/crc32c.h>
 
@@ -87,6 +88,7 @@ void rguard_guard_fini(void)
         set_strict(false);
     }
     rguard__crash_path("");
+    rguard__crash_aloud(false);
     rguard__trap_options.share_signals = false;
 }
 

@@ -22,6 +22,11 @@
  *     calls: _longjmp clock_gettime close getpid gettid memcmp memcpy memset open process_vm_readv
  *     calls: pthread_getcpuclockid pthread_self pthread_sigmask sigaction sigaddset sigismember
  *     calls: mprotect syscall timerfd_settime write
+ *
+ * And for the names of functions, when a process with a replica is ending and its record is written
+ * (the unwinder does take a lock, in a program that has registered generated code with it):
+ *
+ *     calls: _dl_find_object _Unwind_Backtrace lseek mmap munmap strlen writev
  */
 #include "guard/fault/fault.h"
 

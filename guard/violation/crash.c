@@ -1,7 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The last words of a process, and how the next one reads them.
  *
- * Invariant: a crash file is believed only when it is whole and its checksum passes. */
+ *     crash file = struct rguard__crash; in that of a replica, then the names of the functions
+ *
+ * Invariant: a record is believed only when it is whole and its checksum passes. */
+#include "guard/violation/crash.h"
 #include "guard/violation/violation.h"
 
 #include <raftguard/crc32c.h>
@@ -10,13 +13,32 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
+#include <sys/uio.h>
 #include <unistd.h>
 
 static char crash_path[RGUARD__CRASH_PATH_MAX];
+static bool offered; /* that path was, by a replica */
+static bool is_aloud;
 
 void rguard__crash_path(const char *path)
 {
     memcpy(crash_path, path, strlen(path) + 1);
+    offered = false;
+}
+
+bool rguard__crash_offer(const char *path)
+{
+    if ((crash_path[0] != '\0' && !offered) || strlen(path) >= sizeof crash_path) {
+        return false;
+    }
+    rguard__crash_path(path);
+    offered = true;
+    return true;
+}
+
+void rguard__crash_aloud(bool aloud)
+{
+    is_aloud = aloud;
 }
 
 static void write_crash_file(const struct rguard_violation *v)
@@ -39,6 +61,31 @@ static void write_crash_file(const struct rguard_violation *v)
     }
 }
 
+static struct iovec text(const char *s)
+{
+    return (struct iovec){(void *)(uintptr_t)s, strlen(s)};
+}
+
+static void tell_names(const struct rguard_violation *v)
+{
+    char names[RGUARD__NAMES_BYTES];
+    if (!offered && !is_aloud) {
+        return;
+    }
+    rguard__names_of_fault(v, names);
+    int fd = offered ? open(crash_path, O_WRONLY | O_APPEND | O_CLOEXEC) : -1;
+    if (fd >= 0) {
+        (void)!write(fd, names, strlen(names));
+        close(fd);
+    }
+    const struct iovec line[] = {text("raftguard: fatal fault ("),
+                                 text(rguard_violation_kind_name(v->kind)), text(") in "),
+                                 text(names), text("\n")};
+    if (is_aloud) {
+        (void)!writev(STDERR_FILENO, line, sizeof line / sizeof line[0]);
+    }
+}
+
 /* Hooks first: nobody waits for a backtrace to tell the peers. */
 void rguard__fatal(struct rguard_violation *v, int signo, uintptr_t fp)
 {
@@ -49,6 +96,7 @@ void rguard__fatal(struct rguard_violation *v, int signo, uintptr_t fp)
         rguard_trace(RGUARD_TRACE_DIED, v->term, v->index, (uint64_t)signo, 0);
         rguard__record(v);
         write_crash_file(v);
+        tell_names(v);
     }
 }
 
@@ -82,4 +130,18 @@ int rguard_crash_read(const char *path, struct rguard_violation *out)
     }
     *out = crash.v;
     return 0;
+}
+
+void rguard__crash_names(const char *path, char out[RGUARD__NAMES_BYTES])
+{
+    memset(out, 0, RGUARD__NAMES_BYTES);
+    int fd = open(path, O_RDONLY | O_CLOEXEC);
+    if (fd < 0) {
+        return;
+    }
+    ssize_t n = pread(fd, out, RGUARD__NAMES_BYTES - 1, sizeof(struct rguard__crash));
+    close(fd);
+    for (ssize_t i = 0; i < n; i++) {
+        out[i] = out[i] < ' ' || out[i] > '~' ? '?' : out[i];
+    }
 }

@@ -3,6 +3,34 @@
  * which verifies the log and replays it. */
 #include "raftlog/replica/replica.h"
 
+#include "guard/violation/crash.h"
+
+#include <limits.h>
+#include <signal.h>
+#include <stdio.h>
+#include <unistd.h>
+
+/* A fault outside a window ends the process in a signal handler, which cannot call the program's
+ * log. It writes to standard error and to a file, and that is logged here, by the next process. */
+void rguard__expect_faults(const struct rguard_node *node, const char *dir)
+{
+    char path[PATH_MAX + 1], text[512], names[RGUARD__NAMES_BYTES];
+    struct rguard_violation v;
+    if (node->opt.log != NULL) {
+        rguard__crash_aloud(true);
+    }
+    snprintf(path, sizeof path, "%s/crash", dir);
+    if (!rguard__crash_offer(path) || node->opt.log == NULL || rguard_crash_read(path, &v) != 0) {
+        return;
+    }
+    (void)rguard_violation_text(&v, text, sizeof text);
+    rguard__crash_names(path, names);
+    rguard__say(node, RGUARD_LOG_ERROR, "the last run ended by: %s%s%s%s", text,
+                names[0] != '\0' ? " in " : "", names,
+                v.signo == SIGABRT ? " (an abort; what was logged before it says why)" : "");
+    (void)unlink(path);
+}
+
 void rguard__last_words(struct rguard_node *node, const char *why)
 {
     rguard_replica *rep = (rguard_replica *)node;

@@ -97,6 +97,9 @@ int rguard__replica_open(const struct rguard_replica_options *given,
     if (rv != 0) {
         goto err_after_guard;
     }
+    if (seams->open_disk == rguard__real_disk) {
+        rguard__expect_faults(&rep->node, rep->node.opt.dir);
+    }
     rv = rguard__moves_load(&rep->peers, errmsg, errmsg_cap);
     if (rv != 0) {
         goto err_after_guard;

@@ -253,6 +253,8 @@ void rguard__stop_with_peers(rguard_replica *rep);
 
 /* ---- fatal.c: the process cannot go on ------------------------------------------------------- */
 
+/* Logs what has ended the last process, and sees to it that this one leaves a record in @dir. */
+void rguard__expect_faults(const struct rguard_node *node, const char *dir);
 void rguard__last_words(struct rguard_node *node, const char *why);
 void rguard__storage_failed(rguard_replica *rep, int status, const char *what);
 /* Term and vote become durable, or the storage has failed. */

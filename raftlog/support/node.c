@@ -2,6 +2,8 @@
 /* What any part asks of its node: a line in the program's log, the time, a timer, the end. */
 #include "raftlog/support/support.h"
 
+#include "guard/violation/crash.h"
+
 #include <raftguard/testing.h>
 
 #include <stdarg.h>
@@ -21,6 +23,18 @@ void rguard__say(const struct rguard_node *node, int level, const char *fmt, ...
     node->opt.log(node->opt.log_user, level, line);
 }
 
+/* It reads the program's file: not where a rewind is about to take microseconds. */
+static void say_where(const struct rguard_node *node, const struct rguard_violation *v)
+{
+    char names[RGUARD__NAMES_BYTES];
+    const bool rewinds = v->class_ == RGUARD_CLASS_PRECISE && v->repeat == 0 &&
+                         node->opt.policy == RGUARD_POLICY_REWIND;
+    if (v->n_frames > 0 && !rewinds && node->seams.die == NULL) {
+        rguard__names(v->frames, v->n_frames, names);
+        rguard__say(node, RGUARD_LOG_ERROR, "that was in %s", names);
+    }
+}
+
 void rguard__say_violation(struct rguard_node *node, const struct rguard_violation *v)
 {
     char text[512], json[RGUARD_EVENT_BYTES];
@@ -29,6 +43,7 @@ void rguard__say_violation(struct rguard_node *node, const struct rguard_violati
     if (rguard_violation_advice(v, text, sizeof text) > 0) {
         rguard__say(node, RGUARD_LOG_ERROR, "%s", text);
     }
+    say_where(node, v);
     rguard_violation_json(v, json, sizeof json);
     rguard__event(node, "violation", "\"violation\":%s", json);
     node->violations[v->kind < RGUARD_KINDS ? v->kind : RGUARD_V_NONE]++;
@@ -48,6 +63,7 @@ int rguard__fail(char *errmsg, size_t cap, int rv, const char *fmt, ...)
 void rguard__node_die(struct rguard_node *node, const char *why)
 {
     node->last_words(node, why);
+    rguard__crash_aloud(false); /* all has been said */
     abort();
 }
 
