@@ -63,7 +63,11 @@ int rguard_window_examine(rguard_window *w, bool on)
 int rguard__examine_begin(rguard_window *w)
 {
     w->examination = rguard__control_map(examination_bytes());
-    int rv = w->examination != NULL ? 0 : -ENOMEM;
+    if (w->examination == NULL) {
+        return -ENOMEM;
+    }
+    w->review = rguard__examine_review;
+    int rv = 0;
     for (uint32_t i = 0; i < w->n_arenas && rv == 0; i++) {
         rv = rguard__seal_stores(w->arenas[i], PROT_READ);
     }
@@ -80,6 +84,7 @@ void rguard__examine_end(rguard_window *w)
     }
     rguard__control_unmap(w->examination, examination_bytes());
     w->examination = NULL;
+    w->review = NULL;
     for (uint32_t i = 0; i < w->n_arenas; i++) {
         RGUARD_ASSERT(rguard__seal_stores(w->arenas[i], PROT_READ | PROT_WRITE) == 0);
     }

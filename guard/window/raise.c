@@ -7,6 +7,9 @@
 
 #include <raftguard/crc32c.h>
 
+bool rguard__trap_installed, rguard__strict;
+void (*rguard__trap_handler)(int signo, siginfo_t *info, void *context);
+
 /* Some kinds stop the bad thing before it happens. */
 static uint32_t class_of(uint32_t kind)
 {

@@ -22,9 +22,6 @@
 #define CANARY_LOW   0x72677569616c6f77u
 #define CANARY_HIGH  0x7267756968696768u
 
-bool rguard__trap_installed, rguard__strict;
-void (*rguard__trap_handler)(int signo, siginfo_t *info, void *context);
-
 /* ---- create, destroy ------------------------------------------------------------------------- */
 
 int rguard_window_create(const struct rguard_window_options *options, rguard_window **out)

@@ -41,7 +41,8 @@ struct rguard_window
     bool reading;                    /* arenas stay sealed, nothing may change */
     volatile bool reported;          /* ASan reported a store and went on; hit says which */
 
-    bool examined;                           /* by rguard_window_examine() */
+    bool examined;                    /* by rguard_window_examine() */
+    bool (*review)(rguard_window *w); /* while one runs, rguard__examine_review(); else NULL */
     struct rguard__examination *examination; /* while the body of such a run does; else NULL */
 
     /* The undo log. */
@@ -180,7 +181,7 @@ __attribute__((noreturn)) void rguard__window_leave(rguard_window *w);
 /* If @w, which may be NULL, is being examined: a review, which may end it. */
 static inline void rguard__review(rguard_window *w)
 {
-    if (w != NULL && __builtin_expect(w->examination != NULL, 0) && !rguard__examine_review(w)) {
+    if (w != NULL && __builtin_expect(w->review != NULL, 0) && !w->review(w)) {
         rguard__window_leave(w);
     }
 }

@@ -69,8 +69,9 @@ void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *b
     struct raft_message m;
     if (rguard__contact_frame(&rep->peers, peer, type, body, len)) {
         rguard__replica_begin(rep, rguard__founding_poll(&rep->peers));
+        rguard__turn_begin(rep);
         rguard__stop_with_peers(rep);
-        rguard__turn(rep);
+        rguard__turn_end(rep);
         return;
     }
     rguard__replica_begin(rep, rguard__founding_frame(&rep->peers, peer, type));

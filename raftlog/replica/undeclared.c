@@ -66,8 +66,6 @@ void rguard__stop_with_peers(rguard_replica *rep)
         rguard__contacts_stopped(&rep->peers) < 2 || RGUARD_TEST_OFF("stop_with_peers")) {
         return;
     }
-    rguard__turn_begin(rep);
     rguard__frozen_thaw(&rep->apply);
     stop(rep, "two peers have stopped for undeclared writes, and their logs name the slot");
-    rguard__turn_end(rep);
 }
