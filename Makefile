@@ -133,7 +133,7 @@ INTEG_SRC := $(wildcard tests/integration/test_*.c)
 TOOLS    := $(patsubst %.c,$(B)/bin/%,$(notdir $(wildcard $(TOOL_SRC)))) \
             $(if $(KV_SRC),$(B)/bin/rguard-kv) $(if $(CONV_SRC),$(B)/bin/rguard-converge) \
             $(if $(COMPARE_SRC),$(B)/bin/rguard-wal-compare) \
-            $(if $(BENCH_SRC),$(B)/bin/rguard-bench) $(if $(wildcard examples/dropin.c),$(B)/bin/dropin)
+            $(if $(BENCH_SRC),$(B)/bin/rguard-bench) $(B)/bin/example-node $(if $(wildcard examples/dropin.c),$(B)/bin/dropin)
 TESTS    := $(UNIT_SRC:tests/%.c=$(B)/tests/%) $(INTEG_SRC:tests/%.c=$(B)/tests/%)
 
 .PHONY: all built help deps headers lib tools tests test chaos hosts sim converge bench bench-cluster compare lint format install uninstall clean asan-ci tsan-ci unit-tests first-release bare kernels arm64 guest soak fuzz
@@ -253,6 +253,9 @@ $(B)/bin/rguard-converge: $(CONV_SRC:%.c=$(B)/obj/%.o) $(B)/libraftguard.a
 $(B)/bin/rguard-wal-compare: $(COMPARE_SRC:%.c=$(B)/obj/%.o) $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	$(call link,$(COMPARE_SRC:%.c=$(B)/obj/%.o))
+$(B)/bin/example-node: $(B)/obj/examples/node.o $(B)/obj/examples/kv/resp.o $(B)/libraftguard.a
+	@mkdir -p $(@D)
+	$(call link,$(filter %.o,$^))
 $(B)/bin/dropin: $(B)/obj/examples/dropin.o $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	$(call link,$<)
@@ -264,9 +267,8 @@ KV_UNIT_OBJ := $(patsubst %.c,$(B)/obj/%.o,$(filter-out examples/kv/main.c,$(KV_
 $(B)/tests/%: $(B)/obj/tests/%.o $(TESTLIB_OBJ) $(KV_UNIT_OBJ) $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	$(call link,$< $(TESTLIB_OBJ) $(KV_UNIT_OBJ),-lcmocka -lmicrohttpd -llmdb -lm)
-# So are the pure parts of the harness.
-CONV_UNIT_OBJ := $(patsubst %.c,$(B)/obj/%.o,$(filter-out \
-    $(addprefix tests/converge/,main.c run.c cluster.c evidence.c),$(CONV_SRC)))
+# So is the harness.
+CONV_UNIT_OBJ := $(patsubst %.c,$(B)/obj/%.o,$(filter-out tests/converge/main.c,$(CONV_SRC)))
 $(B)/obj/tests/unit/test_converge_%.o: CPPFLAGS += -Itests/converge
 $(B)/tests/unit/test_converge_%: $(B)/obj/tests/unit/test_converge_%.o $(CONV_UNIT_OBJ) $(B)/libraftguard.a
 	@mkdir -p $(@D)
@@ -338,7 +340,7 @@ test: built
 
 # Which run is under way goes to standard error: 2>&1 lets a pipe see it as well.
 converge: built
-	$(B)/bin/rguard-converge --fault oob_write,double_free,kill --role leader --runs 12 \
+	$(B)/bin/rguard-converge --fault oob_write,double_free,kill --role leader --engine both --runs 12 \
 	    --election 150 --heartbeat 15 --baseline libraft --out $(BUILD)/converge 2>&1
 
 # Scripts against three real nodes; build/chaos/junit.xml. SEED=N repeats a run, CHAOS='NAME ...' picks.

@@ -9,6 +9,7 @@
  *
  * A curve rises by the share of all runs, so one that ends half way up says that the others never
  * came back. */
+#include <stdio.h>
 #include <stdlib.h>
 
 #include "svg.h"
@@ -19,8 +20,7 @@
 static void name_curve(const struct cv_row *row, int y, struct cv_text *out)
 {
     struct cv_summary w = cv_summarise(&row->write_recovery);
-    cv_text_add(out, "<text class='%s' y='%d'>%s: ", cv_system_name(row->system), y,
-                cv_system_words(row->system));
+    cv_text_add(out, "<text class='%s' y='%d'>%s: ", cv_row_color(row), y, cv_row_words(row));
     if (w.n == 0) {
         cv_text_add(out, "%s</text>\n", row->unnoticed == row->n_runs ? "not noticed" : "never");
     } else {
@@ -35,7 +35,9 @@ static void curve(struct cv_scale s, const struct cv_row *row, int y, struct cv_
     if (v == NULL) {
         return;
     }
-    cv_svg_path_begin(row->system == CV_RAFTGUARD ? "curve own" : "curve bare", y, PLOT, out);
+    char style[32];
+    snprintf(style, sizeof style, "curve %s", cv_row_color(row));
+    cv_svg_path_begin(style, y, PLOT, out);
     cv_text_add(out, "M%.2f %d", cv_percent(s, v[0]), PLOT);
     for (size_t i = 0; i < row->write_recovery.n; i++) {
         double share = (double)(i + 1) / (double)row->n_runs;
@@ -49,7 +51,7 @@ void cv_svg_cdf(const struct cv_report *r, size_t first, struct cv_text *out)
 {
     struct cv_scale s = cv_scale_of(r);
     const struct cv_row *rows = &r->rows[first];
-    int n = cv_baseline_of(r, first) != NULL ? 2 : 1, top = n * LINE + 8;
+    int n = (int)cv_case_rows(r, first), top = n * LINE + 8;
     cv_svg_open(top + PLOT + CV_AXIS_HEIGHT, "Share of the runs in which writes were back", out);
     cv_text_add(out, "<rect class='track' width='100%%' y='%d' height='%d'/>\n", top, PLOT);
     if (r->options->election_ms <= s.end) {

@@ -36,6 +36,7 @@
 #include "reply.h"
 
 #define RING_RECORDS (1u << 16)
+#define READY_MS     15000u
 #define MAX_STARTS   20u
 
 static void fail(const char *what, const char *why)
@@ -91,8 +92,8 @@ static unsigned free_port(const struct cv_cluster *c)
 
 struct command
 {
-    char words[24][320];
-    char *argv[25];
+    char words[32][1100];
+    char *argv[33];
     size_t n;
 };
 
@@ -119,7 +120,16 @@ static void build_command(const struct cv_cluster *c, unsigned id, struct comman
     char ring[64];
     cv_ring_path(&c->nodes[id - 1].ring, ring, sizeof ring);
     *k = (struct command){.n = 0};
-    word(k, "rguard-kv");
+    if (c->engine == CV_OWN) {
+        word(k, "/bin/sh");
+        word(k, "-c");
+        word(k, "exec %s \"$@\"", o->node);
+        word(k, "sh");
+    } else {
+        word(k, "%s", o->kv);
+        word(k, "--engine");
+        word(k, "%s", cv_engine_name(c->engine));
+    }
     word(k, "--id");
     word(k, "%u", id);
     word(k, "--listen");
@@ -127,18 +137,18 @@ static void build_command(const struct cv_cluster *c, unsigned id, struct comman
     word(k, "--peers");
     word(k, "%s", peers);
     word(k, "--dir");
-    word(k, "n%u", id);
-    word(k, "--engine");
-    word(k, "%s", o->engine);
+    word(k, "%s/n%u", c->dir, id);
     word(k, "--election");
     word(k, "%u", o->election_ms);
     word(k, "--heartbeat");
     word(k, "%u", o->heartbeat_ms);
     word(k, "--trace");
     word(k, "%s", ring);
-    word(k, "--handover");
-    word(k, "%s", o->timeout_handover ? "timeout" : "gasp");
-    if (c->bare) {
+    if (o->timeout_handover) {
+        word(k, "--handover");
+        word(k, "timeout");
+    }
+    if (c->system == CV_LIBRAFT) {
         word(k, "--raft");
         word(k, "bare");
     } else if (o->key_file != NULL) {
@@ -156,22 +166,22 @@ static void child(const struct cv_cluster *c, unsigned id, pid_t parent, struct 
     sigprocmask(SIG_SETMASK, &none, NULL);
     setpgid(0, 0);
     prctl(PR_SET_PDEATHSIG, SIGKILL);
-    if (getppid() != parent || fchdir(c->dir_fd) != 0) {
+    if (getppid() != parent || (c->engine != CV_OWN && fchdir(c->dir_fd) != 0)) {
         _exit(127);
     }
     setrlimit(RLIMIT_CORE, &(struct rlimit){0, 0});
     snprintf(buf, sizeof buf, "n%u.log", id);
-    int log = open(buf, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0644);
+    int log = openat(c->dir_fd, buf, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0644);
     int null = open("/dev/null", O_RDWR | O_CLOEXEC);
     if (log < 0 || null < 0 || dup2(null, 0) < 0 || dup2(log, 1) < 0 || dup2(log, 2) < 0) {
         _exit(127);
     }
-    snprintf(buf, sizeof buf, "n%u.fp", id);
+    snprintf(buf, sizeof buf, "/proc/%d/fd/%d/n%u.fp", (int)parent, c->dir_fd, id);
     unlink(buf);
     setenv("RGUARD_FAILPOINTS_SOCK", buf, 1);
     setenv("RGUARD_KV_DETECT", c->detect != NULL ? c->detect : "", 1);
-    execv(c->options->kv, k->argv);
-    dprintf(2, "rguard-converge: %s: %s\n", c->options->kv, strerror(errno));
+    execv(k->argv[0], k->argv);
+    dprintf(2, "rguard-converge: %s: %s\n", k->argv[0], strerror(errno));
     _exit(127);
 }
 
@@ -211,9 +221,11 @@ bool cv_cluster_reap(struct cv_cluster *c, unsigned *node, int *status)
 
 /* ---- the whole ------------------------------------------------------------------------------- */
 
-int cv_cluster_open(struct cv_cluster *c, const struct cv_options *o, bool bare, const char *detect)
+int cv_cluster_open(struct cv_cluster *c, const struct cv_options *o, int system, int engine,
+                    const char *detect)
 {
-    *c = (struct cv_cluster){.options = o, .bare = bare, .detect = detect, .dir_fd = -1};
+    *c = (struct cv_cluster){
+        .options = o, .system = system, .engine = engine, .detect = detect, .dir_fd = -1};
     for (unsigned i = 0; i < o->nodes; i++) {
         c->nodes[i] = (struct cv_node){.id = i + 1, .fp_fd = -1, .ring.fd = -1};
     }
@@ -268,57 +280,87 @@ static void last_line(const struct cv_cluster *c, unsigned id, char *buf, size_t
     }
 }
 
-/* true when one leads, the others follow it and nobody misses a peer. */
-static bool is_ready(struct cv_cluster *c, unsigned *leader, uint64_t *term)
+/* A line that a node may leave out. */
+static bool denies(const char *info, const char *name, const char *value)
 {
-    unsigned leaders = 0;
-    uint64_t first_term = 0;
-    for (unsigned i = 0; i < c->n; i++) {
-        char info[8192], role[24];
-        uint64_t t, peers;
-        if (cv_info(c->nodes[i].port, 200, info, sizeof info) != 0 ||
-            !cv_info_text(info, "role", role, sizeof role) || !cv_info_uint(info, "term", 10, &t)) {
-            return false;
-        }
-        if (strcmp(role, "leader") == 0) {
-            leaders++;
-            *leader = i + 1;
-            *term = t;
-        } else if (strcmp(role, "follower") != 0) {
-            return false;
-        }
-        first_term = i == 0 ? t : first_term;
-        if (t != first_term ||
-            (cv_info_uint(info, "peers_connected", 10, &peers) && peers + 1 < c->n)) {
-            return false;
-        }
-    }
-    return leaders == 1;
+    char said[24];
+    return cv_info_text(info, name, said, sizeof said) && strcmp(said, value) != 0;
 }
 
-int cv_cluster_ready(struct cv_cluster *c, unsigned timeout_ms, unsigned *leader, uint64_t *term)
+int cv_cluster_status(const struct cv_cluster *c, unsigned id, struct cv_status *s)
 {
-    uint64_t deadline = cv_now() + timeout_ms * 1000000ull;
-    while (cv_now() < deadline) {
+    char info[8192], role[24] = "";
+    uint64_t peers = c->n;
+    *s = (struct cv_status){.wrong = "a bulk string"};
+    int rv = cv_info(c->nodes[id - 1].port, 200, info, sizeof info);
+    if (rv != 0) {
+        return rv;
+    }
+    s->wrong = !cv_info_text(info, "role", role, sizeof role) ? "a line role:WORD"
+               : !cv_info_uint(info, "term", 10, &s->term)    ? "a line term:NUMBER"
+               : !cv_info_uint(info, "applied_index", 10, &s->applied)
+                   ? "a line applied_index:NUMBER"
+               : !cv_info_uint(info, "digest", 16, &s->digest) ? "a line digest:HEX"
+                                                               : NULL;
+    (void)cv_info_uint(info, "peers_connected", 10, &peers);
+    s->leads = strcmp(role, "leader") == 0;
+    s->whole = (s->leads || strcmp(role, "follower") == 0) && peers + 1 >= c->n &&
+               !denies(info, "ladder", "serving") && !denies(info, "standing", "member");
+    return s->wrong != NULL ? -EPROTO : 0;
+}
+
+/* 0 when one leads and all are whole in its term. Else @why says what is missing. */
+static int readiness(const struct cv_cluster *c, unsigned *leader, uint64_t *term, char *why,
+                     size_t cap)
+{
+    unsigned leaders = 0;
+    snprintf(why, cap, "no leader with all nodes behind it in time");
+    for (unsigned id = 1; id <= c->n; id++) {
+        struct cv_status s;
+        int rv = cv_cluster_status(c, id, &s);
+        if (rv != 0) {
+            snprintf(why, cap,
+                     rv == -EPROTO ? "node %u answers INFO without %s"
+                                   : "node %u does not answer INFO: %s",
+                     id, rv == -EPROTO ? s.wrong : strerror(-rv));
+            return rv;
+        }
+        if (!s.whole || (id > 1 && s.term != *term)) {
+            return -EAGAIN;
+        }
+        *term = s.term;
+        if (s.leads) {
+            *leader = id;
+            leaders++;
+        }
+    }
+    return leaders == 1 ? 0 : -EAGAIN;
+}
+
+int cv_cluster_ready(struct cv_cluster *c, unsigned *leader, uint64_t *term)
+{
+    char why[400] = "";
+    uint64_t deadline = cv_now() + (READY_MS + 5ull * c->options->election_ms) * 1000000u;
+    for (int rv = 0; rv != -EPROTO && cv_now() < deadline;) {
         if (cv_interrupted) {
             return CV_INTERRUPTED;
         }
         unsigned id;
         int status;
         if (cv_cluster_reap(c, &id, &status)) {
-            char why[400];
             last_line(c, id, why, sizeof why);
             fprintf(stderr, "rguard-converge: node %u: ended with %s %d before the run began: %s\n",
                     id, WIFEXITED(status) ? "status" : "signal",
                     WIFEXITED(status) ? WEXITSTATUS(status) : WTERMSIG(status), why);
             return -1;
         }
-        if (is_ready(c, leader, term)) {
+        rv = readiness(c, leader, term, why, sizeof why);
+        if (rv == 0) {
             return 0;
         }
         pause_ms(5);
     }
-    fail("cluster", "no leader with all nodes behind it in time");
+    fail("cluster", why);
     return -1;
 }
 
@@ -359,6 +401,18 @@ int cv_cluster_arm(struct cv_cluster *c, unsigned id, const char *site, const ch
         return -1;
     }
     return 0;
+}
+
+int cv_cluster_takes(struct cv_cluster *c, unsigned id, const char *site, const char *program)
+{
+    char line[1024] = "";
+    const int *fd = &c->nodes[id - 1].fp_fd;
+    if (*fd < 0 && cv_cluster_attach(c, id) != 0) {
+        return -1;
+    }
+    dprintf(*fd, "set %s %s[node=99]\n", site, program); /* there is no such node */
+    poll(&(struct pollfd){.fd = *fd, .events = POLLIN}, 1, 5000);
+    return recv(*fd, line, sizeof line - 1, 0) > 0 && strstr(line, "\"ok\":true") != NULL;
 }
 
 int cv_cluster_armed(struct cv_cluster *c, unsigned id)

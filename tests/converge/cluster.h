@@ -20,10 +20,18 @@ struct cv_node
     int fp_fd; /* connection to its failpoint socket, -1 */
 };
 
+struct cv_status
+{
+    bool leads;
+    bool whole; /* leads or follows, serves, votes, and misses no peer */
+    uint64_t term, applied, digest;
+    const char *wrong;
+};
+
 struct cv_cluster
 {
     const struct cv_options *options;
-    bool bare;          /* the baseline: the same engine on libraft without us */
+    int system, engine;
     const char *detect; /* the engine's optional detectors, a list; NULL: none */
     unsigned n;
     char dir[512]; /* absolute */
@@ -32,12 +40,12 @@ struct cv_cluster
 };
 
 /* Directory, ports, rings and processes. 0 or negative after a message on stderr. */
-int cv_cluster_open(struct cv_cluster *c, const struct cv_options *o, bool bare,
+int cv_cluster_open(struct cv_cluster *c, const struct cv_options *o, int system, int engine,
                     const char *detect);
 
 /* Waits until one node leads, every other one follows it, and all are connected. 0, CV_INTERRUPTED,
  * or -1 after a message. */
-int cv_cluster_ready(struct cv_cluster *c, unsigned timeout_ms, unsigned *leader, uint64_t *term);
+int cv_cluster_ready(struct cv_cluster *c, unsigned *leader, uint64_t *term);
 
 /* One process that ended since the last call: its node and wait status. false: none. */
 bool cv_cluster_reap(struct cv_cluster *c, unsigned *node, int *status);
@@ -51,6 +59,12 @@ int cv_cluster_attach(struct cv_cluster *c, unsigned id);
  * no answer yet, negative: refused, explained on stderr. */
 int cv_cluster_arm(struct cv_cluster *c, unsigned id, const char *site, const char *program);
 int cv_cluster_armed(struct cv_cluster *c, unsigned id);
+
+/* Would node @id take @program at @site? 1, 0, or negative after a message. */
+int cv_cluster_takes(struct cv_cluster *c, unsigned id, const char *site, const char *program);
+
+/* What a node says about itself. -EPROTO: it has answered wrongly, and s->wrong says how. */
+int cv_cluster_status(const struct cv_cluster *c, unsigned id, struct cv_status *s);
 
 /* Reads every ring into @ev. */
 void cv_cluster_trace(struct cv_cluster *c, struct cv_events *ev);

@@ -35,20 +35,27 @@ bool cv_fault_reserved(const char *name, size_t len);
 
 enum cv_system { CV_RAFTGUARD = 0, CV_LIBRAFT };
 enum cv_role { CV_LEADER = 0, CV_FOLLOWER };
+enum cv_engine { CV_ARENA = 0, CV_LMDB, CV_OWN /* the program of --node */, CV_ENGINES };
+const char *cv_engine_name(int engine);
 const char *cv_system_name(int system);
 const char *cv_role_name(int role);
 
+#define CV_MAX_FAULTS 64
+
 struct cv_options
 {
-    const struct cv_fault *faults[32];
+    const struct cv_fault *faults[CV_MAX_FAULTS];
     size_t n_faults;
+    bool all_faults; /* none was asked for by name */
+    bool engines[CV_ENGINES];
     bool roles[2]; /* by enum cv_role */
     unsigned runs, nodes, election_ms, heartbeat_ms;
     uint64_t seed;
     bool baseline_libraft, timeout_handover, keep, json;
     const char *engine, *out, *kv; /* kv: path of rguard-kv */
     const char *key_file;          /* absolute; NULL: plain text */
-    char command[1024];            /* the line that repeats this */
+    const char *node;              /* a line of sh; NULL: none */
+    char command[4096];            /* the line that repeats this */
 };
 
 /* Phases of one run in ms, NaN where not applicable. A new leader was told (handover) or found out
@@ -88,7 +95,7 @@ struct cv_timeline
 
 struct cv_row
 {
-    int system, role;
+    int system, engine, role;
     const struct cv_fault *fault;
     struct cv_run *runs;
     size_t n_runs, cap_runs;
@@ -129,8 +136,12 @@ void cv_commit(char *buf, size_t cap); /* of the tree that the executable stands
  * not be brought up (explained on stderr). The trial is filled for the timeline and is the caller's
  * to free. */
 #define CV_INTERRUPTED 130
-int cv_run_once(const struct cv_options *o, int system, int role, const struct cv_fault *fault,
-                unsigned number, uint64_t seed, struct cv_run *out, struct cv_trial *trial);
+int cv_run_once(const struct cv_options *o, const struct cv_row *row, unsigned number,
+                uint64_t seed, struct cv_run *out, struct cv_trial *trial);
+
+/* ---- interview.c: does the program of --node answer as it must? Sets @lacks for each of o->faults
+ * whose failpoint it has not. Results as of a run. */
+int cv_interview(const struct cv_options *o, bool *lacks);
 
 /* ---- rows.c: adding up */
 void cv_row_add(struct cv_row *row, const struct cv_run *run, const struct cv_trial *trial);
@@ -139,7 +150,8 @@ void cv_row_free(struct cv_row *row);
 bool cv_row_lists(const struct cv_row *row, size_t run);
 /* Did most of the write recovery pass before the fault was found, while writes went on? */
 bool cv_row_found_late(const struct cv_row *row);
-/* A case is one fault at one role: a row of raftguard, and behind it that of libraft or none. */
+/* A case is one fault at one role: a row for each engine, and behind them the baselines. */
+size_t cv_case_rows(const struct cv_report *r, size_t first);
 bool cv_begins_case(const struct cv_report *r, size_t row);
 const struct cv_row *cv_baseline_of(const struct cv_report *r, size_t row);
 /* Derived figures of one run. */
@@ -156,7 +168,7 @@ struct cv_figure
 /* "0.040", "3.1", "127": enough digits for the size; "-" for NaN. */
 struct cv_figure cv_figure(double ms);
 struct cv_figure cv_lost_figure(const struct cv_row *row);
-const char *cv_system_words(int system);
+const char *cv_row_words(const struct cv_row *row);
 /* "Leader hit by a double free" */
 void cv_say_case(const struct cv_row *row, struct cv_text *out);
 /* The first line is the story of the first case, then the totals of all. */

@@ -108,3 +108,9 @@ const char *cv_role_name(int role)
 {
     return role == CV_LEADER ? "leader" : "follower";
 }
+
+const char *cv_engine_name(int engine)
+{
+    static const char *const names[] = {"arena", "lmdb", "own"};
+    return names[engine];
+}

@@ -11,9 +11,9 @@
 
 static const char style[] =
     ":root{color-scheme:light dark;--bg:#ffffff;--fg:#1c2026;--dim:#59626d;--line:#dde1e6;"
-    "--good:#cfe9d6;--warn:#fbe3b3;--bad:#f6c1bd;--own:#1f6fd0;--bare:#b8570a;--grey:#c9d1db}\n"
+    "--good:#cfe9d6;--warn:#fbe3b3;--bad:#f6c1bd;--own:#1f6fd0;--grey:#c9d1db}\n"
     "@media(prefers-color-scheme:dark){:root{--bg:#14171b;--fg:#e4e8ed;--dim:#a5afba;"
-    "--line:#2d333b;--good:#1d4a2f;--warn:#57431a;--bad:#632723;--own:#6cb0ff;--bare:#ff9d4d;"
+    "--line:#2d333b;--good:#1d4a2f;--warn:#57431a;--bad:#632723;--own:#6cb0ff;"
     "--grey:#434c58}}\n"
     "body{background:var(--bg);color:var(--fg);font:15px/1.5 system-ui,'DejaVu Sans',sans-serif;"
     "max-width:760px;margin:20px auto;padding:0 16px;overflow-wrap:break-word}\n"
@@ -28,7 +28,7 @@ static const char style[] =
     "padding-top:10px}\n"
     ".bad{background:var(--bad)}.good{background:var(--good)}.warn{background:var(--warn)}\n"
     "svg{display:block;overflow:visible}path{fill:none;vector-effect:non-scaling-stroke}\n"
-    ".curve{stroke-width:2}.own{stroke:var(--own)}.bare{stroke:var(--bare)}\n"
+    "path.curve{stroke-width:2;stroke:currentColor;fill:none}\n"
     ".timeout{stroke:var(--dim);stroke-dasharray:3 3}.ack{stroke:#2fa36a;stroke-width:1.5}\n"
     ".blue{--c:var(--own)}.grey{--c:var(--grey)}.ink{--c:var(--fg)}.red{--c:#dc4a52}"
     ".yellow{--c:#dba514}.green{--c:#2fa36a}.violet{--c:#8a78e8}.pink{--c:#cc62b8}"
@@ -57,7 +57,6 @@ static void recovery_cells(const struct cv_row *row, struct cv_text *out)
 {
     struct cv_summary w = cv_summarise(&row->write_recovery);
     cell(out, w.p50);
-    cell(out, w.min);
     cell(out, w.p95);
     cell(out, w.p99);
     cell(out, w.max);
@@ -92,7 +91,7 @@ static const struct table verdicts = {
 
 static const struct table recovery = {
     "Write recovery, ms",
-    {"median", "min", "p95", "p99", "max", "gap"},
+    {"median", "p95", "p99", "max", "gap"},
     "From the fault to the first write that was sent after it and acknowledged; in a newer term, "
     "if the leader was hit. p99 is given from 1000 runs on. Gap: the longest time without any "
     "acknowledged write, from the fault to the end of the load.",
@@ -108,18 +107,19 @@ static const struct table convergence = {
 static void table(const struct cv_report *r, const struct table *t, struct cv_text *out)
 {
     size_t columns = 0;
-    cv_text_add(out, "<h2>%s</h2>\n<table><tr><th></th>", t->title);
+    cv_text_add(out, "<h2>%s</h2>\n<table><tr><th></th><th>engine</th>", t->title);
     while (t->heads[columns] != NULL) {
         cv_text_add(out, "<th>%s</th>", t->heads[columns++]);
     }
     cv_text_add(out, "</tr>\n");
     for (size_t i = 0; i < r->n_rows; i++) {
         if (cv_begins_case(r, i)) {
-            cv_text_add(out, "<tr><th colspan='%zu'>", columns + 1);
+            cv_text_add(out, "<tr><th colspan='%zu'>", columns + 2);
             cv_say_case(&r->rows[i], out);
             cv_text_add(out, "</th></tr>\n");
         }
-        cv_text_add(out, "<tr><td>%s</td>", cv_system_name(r->rows[i].system));
+        cv_text_add(out, "<tr><td>%s</td><td>%s</td>", cv_system_name(r->rows[i].system),
+                    cv_engine_name(r->rows[i].engine));
         t->cells(&r->rows[i], out);
         cv_text_add(out, "</tr>\n");
     }
@@ -159,8 +159,8 @@ static void problems(const struct cv_report *r, struct cv_text *out)
             }
             cv_text_add(out, any ? "" : "<h2>Runs that were not correct</h2><ul>\n");
             any = true;
-            cv_text_add(out, "<li>run %u, %s %s/%s: <b>%s</b>", run->number,
-                        cv_system_name(row->system), cv_role_name(row->role), row->fault->name,
+            cv_text_add(out, "<li>run %u, %s %s/%s: <b>%s</b>", run->number, cv_row_words(row),
+                        cv_role_name(row->role), row->fault->name,
                         cv_verdict_name(run->judgement.verdict));
             for (unsigned n = 0; n < run->judgement.n_reasons; n++) {
                 cv_text_add(out, "<br>");
@@ -197,7 +197,7 @@ static void cases(const struct cv_report *r, struct cv_text *out)
                         r->options->election_ms <= cv_scale_of(r).end ? "Dashed, the" : "The",
                         r->options->election_ms);
         }
-        cv_text_add(out, "<h3>The worst run of %s (run %u)</h3>\n", cv_system_words(row->system),
+        cv_text_add(out, "<h3>The worst run of %s (run %u)</h3>\n", cv_row_words(row),
                     row->worst.number);
         if (row->worst.times.unnoticed) {
             cv_text_add(out, "<p>Nothing noticed the fault. The node went on with it.</p>\n");
@@ -219,7 +219,7 @@ static void circumstances(const struct cv_report *r, struct cv_text *out)
     cv_text_html(out, m->kernel);
     cv_text_add(out,
                 ", %s, load %.2f; commit %s. 4 KiB durable write p50 %.0f p99 %.0f &micro;s, "
-                "loopback round trip p50 %.0f p99 %.0f &micro;s. %u nodes, %s engine, election %u "
+                "loopback round trip p50 %.0f p99 %.0f &micro;s. %u nodes, engine: %s, election %u "
                 "ms, heartbeat %u ms, handover by %s, %u writes/s offered to each node.</p>\n",
                 m->fs, m->load1, r->commit, cv_quantile(f, m->fsync_us.n, 0.5),
                 cv_quantile(f, m->fsync_us.n, 0.99), cv_quantile(t, m->rtt_us.n, 0.5),

@@ -44,7 +44,8 @@ static const char help[] =
     "  --role leader|follower|both where; default leader\n"
     "  --runs N                    runs of each row, default 12\n"
     "  --nodes N                   3 to 7, default 3\n"
-    "  --engine arena              state machine of rguard-kv\n"
+    "  --engine arena|lmdb|both    state machine of rguard-kv; default arena, with --node none\n"
+    "  --node CMD                  your own program, see docs/converge.md\n"
     "  --election MS               election timeout, default 150\n"
     "  --heartbeat MS              default 15\n"
     "  --seed S                    decides keys, jitter, victims and order; default random\n"
@@ -97,7 +98,8 @@ static void list_json(FILE *to)
 static void parse_faults(struct cv_options *o, const char *text)
 {
     o->n_faults = 0;
-    if (strcmp(text, "all") == 0) {
+    o->all_faults = strcmp(text, "all") == 0;
+    if (o->all_faults) {
         for (const struct cv_fault *f = cv_faults; f->name != NULL; f++) {
             o->faults[o->n_faults++] = f;
         }
@@ -179,13 +181,22 @@ static void parse_key_file(struct cv_options *o, const char *text)
 
 static void parse_engine(struct cv_options *o, const char *text)
 {
-    if (strcmp(text, "lmdb") == 0) {
-        usage_error("--engine: lmdb is not offered by this version; arena");
+    bool both = strcmp(text, "both") == 0;
+    o->engines[CV_ARENA] = both || strcmp(text, "arena") == 0;
+    o->engines[CV_LMDB] = both || strcmp(text, "lmdb") == 0;
+    if (!o->engines[CV_ARENA] && !o->engines[CV_LMDB]) {
+        usage_error("--engine: '%s' is none of arena, lmdb, both", text);
     }
-    if (strcmp(text, "arena") != 0) {
-        usage_error("--engine: '%s' is neither arena nor lmdb", text);
+    o->engine = text;
+}
+
+static void parse_node(struct cv_options *o, const char *text)
+{
+    if (text[strspn(text, " ")] == '\0' || strlen(text) > 1000) {
+        usage_error("--node: a command of 1 to 1000 bytes is needed");
     }
-    o->engine = "arena";
+    o->node = text;
+    o->engines[CV_OWN] = true;
 }
 
 static void parse_one(struct cv_options *o, int which, const char *arg)
@@ -205,6 +216,9 @@ static void parse_one(struct cv_options *o, int which, const char *arg)
             break;
         case 'e':
             parse_engine(o, arg);
+            break;
+        case 'c':
+            parse_node(o, arg);
             break;
         case 'E':
             o->election_ms = (unsigned)parse_number("election", arg, 10, 20, 60000);
@@ -240,6 +254,7 @@ static const struct option long_options[] = {{"fault", required_argument, NULL, 
                                              {"runs", required_argument, NULL, LONG('n')},
                                              {"nodes", required_argument, NULL, LONG('N')},
                                              {"engine", required_argument, NULL, LONG('e')},
+                                             {"node", required_argument, NULL, LONG('c')},
                                              {"election", required_argument, NULL, LONG('E')},
                                              {"heartbeat", required_argument, NULL, LONG('H')},
                                              {"seed", required_argument, NULL, LONG('s')},
@@ -280,28 +295,50 @@ static void parse(struct cv_options *o, int argc, char **argv)
         (o->json ? list_json : list_faults)(stdout);
         exit(0);
     }
+    if (o->engine == NULL) {
+        o->engines[CV_ARENA] = o->node == NULL;
+        o->engine = cv_engine_name(o->node == NULL ? CV_ARENA : CV_OWN);
+    }
     if (o->election_ms < 3 * o->heartbeat_ms) {
         usage_error("--election %u must be at least three times --heartbeat %u", o->election_ms,
                     o->heartbeat_ms);
     }
 }
 
+/* " --name value", quoted for sh where it must be; nothing for NULL. */
+static void replay_option(struct cv_text *t, const char *name, const char *value)
+{
+    if (value == NULL) {
+        return;
+    }
+    const char *quote = strpbrk(value, " \t\n'\"\\$`&|;<>()*?[#~") != NULL ? "'" : "";
+    cv_text_add(t, " --%s %s", name, quote);
+    for (; *value != '\0'; value++) {
+        cv_text_add(t, *value == '\'' ? "'\\'%c" : "%c", *value);
+    }
+    cv_text_add(t, "%s", quote);
+}
+
 /* The line that repeats this invocation, seed included. */
 static void replay_line(struct cv_options *o)
 {
-    char faults[400] = "";
-    for (size_t i = 0; i < o->n_faults; i++) {
-        size_t at = strlen(faults);
-        snprintf(faults + at, sizeof faults - at, "%s%s", i == 0 ? "" : ",", o->faults[i]->name);
+    struct cv_text t = {0};
+    cv_text_add(&t, "rguard-converge --fault %s", o->all_faults ? "all" : "");
+    for (size_t i = 0; i < o->n_faults && !o->all_faults; i++) {
+        cv_text_add(&t, "%s%s", i == 0 ? "" : ",", o->faults[i]->name);
     }
-    snprintf(o->command, sizeof o->command,
-             "rguard-converge --fault %s --role %s --runs %u --nodes %u --engine %s --election %u "
-             "--heartbeat %u --baseline %s --handover %s --seed 0x%" PRIx64 " --out %s%s%s%s",
-             faults, o->roles[0] && o->roles[1] ? "both" : cv_role_name(o->roles[0] ? 0 : 1),
-             o->runs, o->nodes, o->engine, o->election_ms, o->heartbeat_ms,
-             o->baseline_libraft ? "libraft" : "none", o->timeout_handover ? "timeout" : "gasp",
-             o->seed, o->out, o->keep ? " --keep" : "", o->key_file != NULL ? " --key-file " : "",
-             o->key_file != NULL ? o->key_file : "");
+    replay_option(&t, "role", o->roles[0] && o->roles[1] ? "both" : cv_role_name(o->roles[1]));
+    cv_text_add(&t, " --runs %u --nodes %u", o->runs, o->nodes);
+    replay_option(&t, "engine", o->engines[CV_ARENA] || o->engines[CV_LMDB] ? o->engine : NULL);
+    replay_option(&t, "node", o->node);
+    cv_text_add(&t, " --election %u --heartbeat %u", o->election_ms, o->heartbeat_ms);
+    replay_option(&t, "baseline", o->baseline_libraft ? "libraft" : "none");
+    replay_option(&t, "handover", o->timeout_handover ? "timeout" : "gasp");
+    cv_text_add(&t, " --seed 0x%" PRIx64, o->seed);
+    replay_option(&t, "out", o->out);
+    replay_option(&t, "key-file", o->key_file);
+    snprintf(o->command, sizeof o->command, "%s%s", t.data, o->keep ? " --keep" : "");
+    cv_text_free(&t);
 }
 
 /* ---- environment ----------------------------------------------------------------------------- */
@@ -374,22 +411,34 @@ static int make_dirs(const char *path)
 
 /* ---- runs ------------------------------------------------------------------------------------ */
 
-static void make_rows(struct cv_report *r)
+static void make_case(struct cv_report *r, const struct cv_fault *f, int role, bool own_lacks)
 {
     const struct cv_options *o = r->options;
-    r->rows = calloc(o->n_faults * 4, sizeof *r->rows);
-    for (size_t f = 0; f < o->n_faults && r->rows != NULL; f++) {
-        bool baseline = o->baseline_libraft && o->faults[f]->baseline;
+    for (int engine = 0; engine < CV_ENGINES; engine++) {
+        if (o->engines[engine] && !(engine == CV_OWN && own_lacks)) {
+            r->rows[r->n_rows++] = (struct cv_row){.engine = engine, .role = role, .fault = f};
+        }
+    }
+    if (o->baseline_libraft && f->baseline) {
+        r->rows[r->n_rows++] = (struct cv_row){.system = CV_LIBRAFT, .role = role, .fault = f};
+    }
+}
+
+static int make_rows(struct cv_report *r)
+{
+    const struct cv_options *o = r->options;
+    bool lacks[CV_MAX_FAULTS] = {false};
+    int rv = o->node != NULL ? cv_interview(o, lacks) : 0;
+    r->rows = cv_grow(NULL, o->n_faults * 2 * (CV_ENGINES + 2) * sizeof *r->rows);
+    for (size_t f = 0; f < o->n_faults; f++) {
         for (int role = CV_LEADER; role <= CV_FOLLOWER; role++) {
-            for (int system = CV_RAFTGUARD; system <= CV_LIBRAFT; system++) {
-                if (o->roles[role] && (system == CV_RAFTGUARD || baseline)) {
-                    r->rows[r->n_rows++] =
-                        (struct cv_row){.system = system, .role = role, .fault = o->faults[f]};
-                }
+            if (o->roles[role]) {
+                make_case(r, o->faults[f], role, lacks[f]);
             }
         }
     }
     r->planned = r->n_rows * o->runs;
+    return rv;
 }
 
 /* Those that an interruption left without any run. */
@@ -418,8 +467,8 @@ static void say_plan(const struct cv_report *r)
 static void say_which(const struct cv_row *row, unsigned done, size_t total)
 {
     fprintf(stderr, "[%u/%zu] %s, %s at %s", done, total,
-            row->system == CV_LIBRAFT ? "bare libraft" : cv_system_name(row->system),
-            row->fault->name, row->role == CV_LEADER ? "the leader" : "a follower");
+            row->system == CV_LIBRAFT ? "bare libraft" : cv_row_words(row), row->fault->name,
+            row->role == CV_LEADER ? "the leader" : "a follower");
 }
 
 /* What is under way is for who sits before a terminal; the line of its result takes its place. */
@@ -466,8 +515,7 @@ static int run_row(const struct cv_report *r, struct cv_row *row, unsigned done,
         struct cv_run run;
         struct cv_trial trial;
         say_start(row, done, r->planned);
-        int rv = cv_run_once(o, row->system, row->role, row->fault, done, cv_random(&seed), &run,
-                             &trial);
+        int rv = cv_run_once(o, row, done, cv_random(&seed), &run, &trial);
         if (rv == 0) {
             cv_row_add(row, &run, &trial);
             say_result(row, &run, done, r->planned);
@@ -551,10 +599,12 @@ static int converge(struct cv_options *o)
         return 1;
     }
     cv_commit(report.commit, sizeof report.commit);
-    make_rows(&report);
     fprintf(stderr, "replay: %s\n", o->command);
-    say_plan(&report);
-    rv = run_all(&report);
+    rv = make_rows(&report);
+    if (rv == 0) {
+        say_plan(&report);
+        rv = run_all(&report);
+    }
     int code = rv == 0 ? cv_exit_code(&report) : rv == CV_INTERRUPTED ? CV_INTERRUPTED : 1;
     if (code == CV_INTERRUPTED) {
         say_interrupted(&report);
@@ -580,7 +630,6 @@ int main(int argc, char **argv)
                            .nodes = 3,
                            .election_ms = 150,
                            .heartbeat_ms = 15,
-                           .engine = "arena",
                            .out = "build/converge"};
     char kv[600];
     parse_faults(&o, "all");

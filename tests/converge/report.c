@@ -78,6 +78,7 @@ static void json_row(struct cv_json *j, const struct cv_row *row)
 {
     cv_json_open(j, NULL, '{');
     cv_json_string(j, "system", cv_system_name(row->system));
+    cv_json_string(j, "engine", cv_engine_name(row->engine));
     cv_json_string(j, "fault", row->fault->name);
     cv_json_string(j, "role", cv_role_name(row->role));
     cv_json_uint(j, "runs", row->n_runs);
@@ -148,6 +149,7 @@ void cv_report_json(const struct cv_report *r, struct cv_text *out)
     cv_json_open(&j, "config", '{');
     cv_json_uint(&j, "nodes", o->nodes);
     cv_json_string(&j, "engine", o->engine);
+    cv_json_string(&j, "node", o->node);
     cv_json_uint(&j, "election_ms", o->election_ms);
     cv_json_uint(&j, "heartbeat_ms", o->heartbeat_ms);
     cv_json_uint(&j, "offered_per_node_per_s", CV_RATE_PER_NODE);
@@ -191,9 +193,9 @@ static void text_row(const struct cv_row *row, int width, struct cv_text *out)
 {
     struct cv_summary w = cv_summarise(&row->write_recovery);
     struct cv_summary c = cv_summarise(&row->convergence);
-    cv_text_add(out, "%-10s %-*s %-9s %4zu %7u %7u %6u", cv_system_name(row->system), width,
-                row->fault->name, cv_role_name(row->role), row->n_runs, row->correct,
-                row->unavailable, row->unsafe);
+    cv_text_add(out, "%-10s %-6s %-*s %-9s %4zu %7u %7u %6u", cv_system_name(row->system),
+                cv_engine_name(row->engine), width, row->fault->name, cv_role_name(row->role),
+                row->n_runs, row->correct, row->unavailable, row->unsafe);
     cell(out, w.min, 7);
     cell(out, w.p50, 7);
     cell(out, w.p95, 7);
@@ -227,13 +229,14 @@ static void text_row(const struct cv_row *row, int width, struct cv_text *out)
 static void text_table(const struct cv_report *r, struct cv_text *out)
 {
     int width = name_width(r);
-    cv_text_add(out, "%*s %39s  |%24s  |%8s  |\n", 49 + width, "", "write recovery ms",
+    cv_text_add(out, "%*s %39s  |%24s  |%8s  |\n", 56 + width, "", "write recovery ms",
                 "convergence ms", "gap ms");
-    cv_text_add(out,
-                "%-10s %-*s %-9s %4s %7s %7s %6s %7s %7s %7s %7s %7s  | %7s %7s %7s  | %7s  | %7s "
-                "%4s  %s\n",
-                "system", width, "fault", "role", "runs", "correct", "unavail", "unsafe", "min",
-                "p50", "p95", "p99", "max", "p50", "p95", "max", "max", "acked", "lost", "fast");
+    cv_text_add(
+        out,
+        "%-10s %-6s %-*s %-9s %4s %7s %7s %6s %7s %7s %7s %7s %7s  | %7s %7s %7s  | %7s  | %7s "
+        "%4s  %s\n",
+        "system", "engine", width, "fault", "role", "runs", "correct", "unavail", "unsafe", "min",
+        "p50", "p95", "p99", "max", "p50", "p95", "max", "max", "acked", "lost", "fast");
     for (size_t i = 0; i < r->n_rows; i++) {
         text_row(&r->rows[i], width, out);
     }
@@ -242,15 +245,15 @@ static void text_table(const struct cv_report *r, struct cv_text *out)
 static void text_phases(const struct cv_report *r, struct cv_text *out)
 {
     int width = name_width(r);
-    cv_text_add(out, "\nphases, median ms\n%-10s %-*s %-9s %8s %8s %8s %8s %8s %8s\n", "system",
-                width, "fault", "role", "detect", "contain", "verify", "rollback", "handover",
-                "election");
+    cv_text_add(out, "\nphases, median ms\n%-10s %-6s %-*s %-9s %8s %8s %8s %8s %8s %8s\n",
+                "system", "engine", width, "fault", "role", "detect", "contain", "verify",
+                "rollback", "handover", "election");
     for (size_t i = 0; i < r->n_rows; i++) {
         const struct cv_row *row = &r->rows[i];
         const struct cv_samples *p[] = {&row->detect,   &row->contain,  &row->verify,
                                         &row->rollback, &row->handover, &row->election};
-        cv_text_add(out, "%-10s %-*s %-9s", cv_system_name(row->system), width, row->fault->name,
-                    cv_role_name(row->role));
+        cv_text_add(out, "%-10s %-6s %-*s %-9s", cv_system_name(row->system),
+                    cv_engine_name(row->engine), width, row->fault->name, cv_role_name(row->role));
         for (size_t k = 0; k < sizeof p / sizeof *p; k++) {
             double ms = cv_summarise(p[k]).p50;
             if (isfinite(ms)) {
@@ -275,7 +278,7 @@ static void text_problems(const struct cv_report *r, struct cv_text *out)
             }
             cv_text_add(out, any ? "" : "\nruns that were not correct\n");
             any = true;
-            cv_text_add(out, "run %u, %s %s/%s: %s\n", run->number, cv_system_name(row->system),
+            cv_text_add(out, "run %u, %s %s/%s: %s\n", run->number, cv_row_words(row),
                         cv_role_name(row->role), row->fault->name,
                         cv_verdict_name(run->judgement.verdict));
             for (unsigned n = 0; n < run->judgement.n_reasons; n++) {
@@ -313,7 +316,7 @@ void cv_report_text(const struct cv_report *r, struct cv_text *out)
     text_problems(r, out);
     cv_text_add(
         out,
-        "\n%u nodes, %s engine, election %u ms, heartbeat %u ms, handover by %s, %u writes/s "
+        "\n%u nodes, engine: %s, election %u ms, heartbeat %u ms, handover by %s, %u writes/s "
         "offered to each node\n",
         o->nodes, o->engine, o->election_ms, o->heartbeat_ms,
         o->timeout_handover ? "timeout" : "notice", CV_RATE_PER_NODE);

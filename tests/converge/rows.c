@@ -196,9 +196,23 @@ bool cv_begins_case(const struct cv_report *r, size_t row)
            r->rows[row].role != r->rows[row - 1].role;
 }
 
+size_t cv_case_rows(const struct cv_report *r, size_t first)
+{
+    size_t n = 1;
+    while (first + n < r->n_rows && !cv_begins_case(r, first + n)) {
+        n++;
+    }
+    return n;
+}
+
 const struct cv_row *cv_baseline_of(const struct cv_report *r, size_t row)
 {
-    return row + 1 < r->n_rows && !cv_begins_case(r, row + 1) ? &r->rows[row + 1] : NULL;
+    for (size_t i = 1; i < cv_case_rows(r, row); i++) {
+        if (r->rows[row + i].system != CV_RAFTGUARD) {
+            return &r->rows[row + i];
+        }
+    }
+    return NULL;
 }
 
 void cv_row_free(struct cv_row *row)

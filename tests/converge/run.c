@@ -19,7 +19,6 @@
 #include "load.h"
 #include "reply.h"
 
-#define READY_MS      15000u
 #define WARM_UP_MS    300u
 #define WARM_UP_ACKS  50u
 #define WARM_LIMIT_MS 5000u
@@ -282,20 +281,21 @@ static unsigned choose_victim(const struct cv_trial *t, uint64_t *rng)
     return k < t->leader0 ? k : k + 1;
 }
 
-int cv_run_once(const struct cv_options *o, int system, int role, const struct cv_fault *fault,
-                unsigned number, uint64_t seed, struct cv_run *out, struct cv_trial *trial)
+int cv_run_once(const struct cv_options *o, const struct cv_row *row, unsigned number,
+                uint64_t seed, struct cv_run *out, struct cv_trial *trial)
 {
+    const struct cv_fault *fault = row->fault;
     *out = (struct cv_run){.number = number};
     *trial = (struct cv_trial){.nodes = o->nodes,
-                               .leader_fault = role == CV_LEADER,
-                               .guarded = system == CV_RAFTGUARD,
+                               .leader_fault = row->role == CV_LEADER,
+                               .guarded = row->system == CV_RAFTGUARD,
                                .fault_class = fault->fault_class};
     struct session s = {.o = o, .fault = fault, .t = trial};
     unsigned ports[CV_MAX_NODES];
     bool keep = false;
-    s.error = cv_cluster_open(&s.cluster, o, system == CV_LIBRAFT, fault->detect);
+    s.error = cv_cluster_open(&s.cluster, o, row->system, row->engine, fault->detect);
     if (s.error == 0) {
-        s.error = cv_cluster_ready(&s.cluster, READY_MS, &trial->leader0, &trial->term0);
+        s.error = cv_cluster_ready(&s.cluster, &trial->leader0, &trial->term0);
     }
     if (s.error != 0) {
         goto out;

@@ -13,7 +13,7 @@
 
 #define WIDTH  380 /* of summary.svg: a telephone shows it at about its size */
 #define MARGIN 14
-#define FIGURE 92 /* where the words behind a system's name begin */
+#define FIGURE 112 /* where the words behind a system's name begin */
 #define LINE   17
 
 /* Each of these draws from @y down and returns where it has ended. */
@@ -32,7 +32,7 @@ static int alarm_line(unsigned n, const char *what, const struct cv_row *row, in
 static int median_bar(struct cv_scale s, const struct cv_row *row, int y, struct cv_text *out)
 {
     struct cv_summary w = cv_summarise(&row->write_recovery);
-    const char *color = cv_system_name(row->system);
+    const char *color = cv_row_color(row);
     cv_text_add(out, "<text x='%d' y='%d'><tspan class='strong %s'>%s ms</tspan>", FIGURE, y + LINE,
                 color, cv_figure(w.p50).text);
     if (row->role == CV_FOLLOWER) {
@@ -53,7 +53,7 @@ static int median_bar(struct cv_scale s, const struct cv_row *row, int y, struct
 
 static int draw_row(struct cv_scale s, const struct cv_row *row, int y, struct cv_text *out)
 {
-    cv_text_add(out, "<text y='%d'>%s</text>\n", y + LINE, cv_system_words(row->system));
+    cv_text_add(out, "<text y='%d'>%s</text>\n", y + LINE, cv_row_words(row));
     if (row->write_recovery.n != 0 && row->unnoticed < row->n_runs) {
         y = median_bar(s, row, y, out);
     }

@@ -11,10 +11,18 @@ const char cv_svg_style[] =
     "text{font-family:system-ui,'DejaVu Sans',sans-serif;font-size:13px;fill:#1c2026}\n"
     ".paper{fill:#ffffff}.track{fill:#eef1f4}.tick{stroke:#59626d}.strong{font-weight:700}\n"
     ".dim{fill:#59626d;font-size:12px}.alarm{fill:#b5303a}\n"
-    ".raftguard{fill:#1f6fd0}.libraft{fill:#b8570a}\n"
+    ".raftguard,.lmdb,.own,.libraft,.rival{fill:currentColor}.raftguard{color:#1f6fd0}"
+    ".lmdb{color:#0b7d78}.own{color:#7347c9}.libraft{color:#b8570a}.rival{color:#a83a86}\n"
     "@media(prefers-color-scheme:dark){text{fill:#e4e8ed}.paper{fill:#14171b}.track{fill:#242a31}"
     ".tick{stroke:#a5afba}.dim{fill:#a5afba}.alarm{fill:#ff7b80}"
-    ".raftguard{fill:#6cb0ff}.libraft{fill:#ff9d4d}}\n";
+    ".raftguard{color:#6cb0ff}.lmdb{color:#45cfc6}.own{color:#b69cff}.libraft{color:#ff9d4d}"
+    ".rival{color:#f08fd2}}\n";
+
+const char *cv_row_color(const struct cv_row *row)
+{
+    bool by_engine = row->system == CV_RAFTGUARD && row->engine != CV_ARENA;
+    return by_engine ? cv_engine_name(row->engine) : cv_system_name(row->system);
+}
 
 struct cv_scale cv_scale_for(double ms)
 {

@@ -29,6 +29,7 @@ double cv_percent(struct cv_scale s, double ms);
 
 /* The CSS of what summary.svg and the page share, light and dark. */
 extern const char cv_svg_style[];
+const char *cv_row_color(const struct cv_row *row); /* a class of it */
 
 void cv_svg_open(int height, const char *label, struct cv_text *out);
 void cv_svg_bar(struct cv_scale s, double from_ms, double to_ms, const char *color, int y,

@@ -30,9 +30,10 @@ struct cv_figure cv_lost_figure(const struct cv_row *row)
     return f;
 }
 
-const char *cv_system_words(int system)
+const char *cv_row_words(const struct cv_row *row)
 {
-    return system == CV_RAFTGUARD ? "raftguard" : "libraft alone";
+    static const char *const guarded[] = {"raftguard", "raftguard+lmdb", "your node"};
+    return row->system == CV_RAFTGUARD ? guarded[row->engine] : "libraft alone";
 }
 
 void cv_say_case(const struct cv_row *row, struct cv_text *out)
@@ -83,10 +84,10 @@ void cv_say_story(const struct cv_report *r, struct cv_text *out)
     cv_text_add(out, "%s%s of %u nodes was hit by %s. With %s, ",
                 cv_exit_code(r) != 0 ? "FAILED: " : "",
                 row->role == CV_LEADER ? "The leader" : "A follower in a cluster",
-                r->options->nodes, row->fault->words, cv_system_words(row->system));
+                r->options->nodes, row->fault->words, cv_row_words(row));
     bool again = say_cost(row, false, out);
     if (baseline != NULL) {
-        cv_text_add(out, "; with %s, ", cv_system_words(baseline->system));
+        cv_text_add(out, "; with %s, ", cv_row_words(baseline));
         say_cost(baseline, again, out);
     }
     cv_text_add(out, ".");

@@ -139,7 +139,7 @@ static void bad_usage_is_64(void **state)
     sh_printed("etcd is not offered by this version");
     static const char *const bad[] = {
         "--wrong",      "--runs",         "--runs 0",      "--runs -1",         "--runs 3x",
-        "--nodes 2",    "--nodes 8",      "--role none",   "--engine lmdb",     "--handover maybe",
+        "--nodes 2",    "--nodes 8",      "--role none",   "--node=",           "--handover maybe",
         "--baseline x", "--election 0",   "stray",         "--seed zz",         "--fault ",
         "-x",           "--heartbeat 99", "--engine none", "--fault oob_write,"};
     for (size_t i = 0; i < sizeof bad / sizeof *bad; i++) {
@@ -257,6 +257,42 @@ static void a_fault_without_a_baseline(void **state)
     sh_printed("1/1 raftguard runs correct");
 }
 
+/* ---- an author's program --------------------------------------------------------------------- */
+
+static int run_node(const char *node, const char *args)
+{
+    return sh_run("\"$RGUARD_BIN\"/rguard-converge --node \"%s\" --runs 1 --out %s %s", node, out,
+                  args);
+}
+
+static void an_own_node_has_its_row(void **state)
+{
+    (void)state;
+    sh_exited(run_node("$RGUARD_BIN/example-node", "--fault oob_write"), 0);
+    sh_printed("raftguard  own    oob_write");
+    sh_read(out, "run.json");
+    sh_printed("\"engine\": \"own\"");
+    sh_printed("\"logs_checked\": 3");
+    sh_read(out, "report.html");
+    sh_printed("<td>raftguard</td><td>own</td>");
+}
+
+static void a_wrong_node_is_told_what_is_wrong(void **state)
+{
+    (void)state;
+    static const char *const cases[][2] = {
+        {"./nowhere", "ended with status 127 before the run began"},
+        {"$RGUARD_BIN/example-node", "no failpoint kv/apply that takes 1*double_free"},
+        {"python3 tests/integration/wrong_node.py info", "answers INFO without a line digest:HEX"},
+        {"python3 tests/integration/wrong_node.py set", "SET k v with ':1\\r\\n' instead of '+OK"},
+        {"python3 tests/integration/wrong_node.py trace", "its trace is empty"}};
+    for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
+        sh_exited(run_node(cases[i][0], "--fault double_free"), 1);
+        sh_printed(cases[i][1]);
+    }
+    assert_int_equal(sh_count_names(out, "run"), 0);
+}
+
 /* ---- interruption ---------------------------------------------------------------------------- */
 
 /* Waits until all three nodes of a run are there. */
@@ -356,6 +392,8 @@ int main(void)
         RUN(a_killed_follower_and_the_baseline),
         RUN(libraft_does_not_notice_a_double_free),
         RUN(a_fault_without_a_baseline),
+        RUN(an_own_node_has_its_row),
+        RUN(a_wrong_node_is_told_what_is_wrong),
         RUN(ctrl_c_leaves_nothing),
         RUN(ctrl_c_reports_what_is_complete),
         RUN(ctrl_c_before_the_evidence_is_in),

@@ -260,8 +260,8 @@ static void every_curve_is_named(void **state)
     (void)state;
     struct cv_text t = {0};
     cv_report_html(&report, &t);
-    assert_int_equal(count(t.data, "class='curve own'"), 3);
-    assert_int_equal(count(t.data, "class='curve bare'"), 3);
+    assert_int_equal(count(t.data, "class='curve raftguard'"), 3);
+    assert_int_equal(count(t.data, "class='curve libraft'"), 3);
     for (size_t f = 0; f < 3; f++) {
         char name[64];
         snprintf(name, sizeof name, ">%s</code>", cv_faults[f].name);
@@ -294,7 +294,7 @@ static void the_page_fits_a_telephone(void **state)
     struct cv_text t = {0};
     cv_report_html(&report, &t);
     assert_int_equal(count(t.data, "viewBox"), count(t.data, "'none'><path"));
-    assert_int_equal(count(t.data, "<tr><th></th><th>median</th>"), 2);
+    assert_int_equal(count(t.data, "<tr><th></th><th>engine</th><th>median</th>"), 2);
     for (char *line = strtok(t.data, "\n"); line != NULL; line = strtok(NULL, "\n")) {
         assert_in_range(count(line, "<td"), 0, 7);
     }

@@ -1,0 +1,123 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Before an author's program is measured, one cluster of it is asked everything that the runs will
+ * rely on. A wrong answer is named here; later it would pass for a lost write or a slow recovery. */
+#include <errno.h>
+#include <poll.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "cluster.h"
+#include "reply.h"
+
+#define PATIENCE_NS 5000000000u
+
+static const struct question
+{
+    const char *words, *request, *expected;
+} questions[] = {
+    {"GET of a missing key", "*2\r\n$3\r\nGET\r\n$1\r\nx\r\n", "$-1\r\n"},
+    {"SET k v", "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n", "+OK\r\n"},
+    {"GET k", "*2\r\n$3\r\nGET\r\n$1\r\nk\r\n", "$1\r\nv\r\n"},
+};
+
+static void quote(const char *bytes, size_t len)
+{
+    fputc('\'', stderr);
+    for (size_t i = 0; i < len && i < 100; i++) {
+        if (bytes[i] == '\r' || bytes[i] == '\n') {
+            fputs(bytes[i] == '\r' ? "\\r" : "\\n", stderr);
+        } else {
+            fputc(bytes[i] >= ' ' && bytes[i] <= '~' ? bytes[i] : '?', stderr);
+        }
+    }
+    fputc('\'', stderr);
+}
+
+/* -EAGAIN: an error came back, as from one that has just lost the lead. */
+static int ask_once(unsigned port, const struct question *q, uint64_t deadline)
+{
+    struct cv_conn conn;
+    struct cv_reply r = {0};
+    int rv = cv_conn_open(&conn, port);
+    rv = rv == 0 ? cv_conn_send(&conn, q->request, strlen(q->request)) : rv;
+    rv = rv == 0 ? cv_conn_reply(&conn, cv_now() + PATIENCE_NS, &r) : rv;
+    if (rv == 0 && r.type == '-' && cv_now() < deadline) {
+        rv = -EAGAIN;
+    } else if (conn.len != strlen(q->expected) || memcmp(conn.buf, q->expected, conn.len) != 0) {
+        fprintf(stderr, "rguard-converge: --node: the leader answers %s with ", q->words);
+        quote(conn.buf, conn.len);
+        fputs(" instead of ", stderr);
+        quote(q->expected, strlen(q->expected));
+        fputc('\n', stderr);
+        rv = -1;
+    }
+    cv_conn_close(&conn);
+    return rv;
+}
+
+static int ask(struct cv_cluster *c, const struct question *q)
+{
+    for (uint64_t deadline = cv_now() + PATIENCE_NS, term;; poll(NULL, 0, 10)) {
+        unsigned leader;
+        int rv = cv_cluster_ready(c, &leader, &term);
+        rv = rv == 0 ? ask_once(c->nodes[leader - 1].port, q, deadline) : rv;
+        if (rv != -EAGAIN) {
+            return rv;
+        }
+    }
+}
+
+static int check_trace(struct cv_cluster *c)
+{
+    struct cv_events ev[CV_MAX_NODES] = {0};
+    bool traced = false, digested = false;
+    cv_cluster_trace(c, ev);
+    for (unsigned n = 0; n < c->n; n++) {
+        for (size_t i = 0; i < ev[n].n; i++) {
+            traced = true;
+            digested |= ev[n].v[i].event == RGUARD_TRACE_APPLIED && ev[n].v[i].a != 0;
+        }
+        cv_events_free(&ev[n]);
+    }
+    if (!digested) {
+        fprintf(stderr, "rguard-converge: --node: %s\n",
+                traced ? "a SET left no digest in the trace: the engine needs digest()"
+                       : "its trace is empty: pass the value of --trace to rguard_trace_open()");
+    }
+    return digested ? 0 : -1;
+}
+
+static int check_sites(struct cv_cluster *c, bool *lacks)
+{
+    const struct cv_options *o = c->options;
+    for (size_t i = 0; i < o->n_faults; i++) {
+        const struct cv_fault *f = o->faults[i];
+        int takes = f->failpoint != NULL ? cv_cluster_takes(c, 1, f->failpoint, f->program) : 1;
+        if (takes == 0) {
+            fprintf(stderr,
+                    "rguard-converge: --node: no %s: it has no failpoint %s that takes %s\n",
+                    f->name, f->failpoint, f->program);
+        }
+        if (takes < 0 || (takes == 0 && !o->all_faults)) {
+            return -1;
+        }
+        lacks[i] = takes == 0;
+    }
+    return 0;
+}
+
+int cv_interview(const struct cv_options *o, bool *lacks)
+{
+    struct cv_cluster c;
+    int rv = cv_cluster_open(&c, o, CV_RAFTGUARD, CV_OWN, 0);
+    for (size_t i = 0; rv == 0 && i < sizeof questions / sizeof *questions; i++) {
+        rv = ask(&c, &questions[i]);
+    }
+    rv = rv == 0 ? check_trace(&c) : rv;
+    rv = rv == 0 ? check_sites(&c, lacks) : rv;
+    cv_cluster_close(&c, false);
+    if (rv < 0) {
+        fputs("rguard-converge: docs/converge.md says what a node must do\n", stderr);
+    }
+    return rv;
+}
