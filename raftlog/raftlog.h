@@ -120,8 +120,7 @@ struct rguard_engine
      * next @len of them, as the state was then, although entries are applied between the calls.
      * thaw() follows every freeze() that succeeded: after the last slice, or when the snapshot is
      * given up, as after any violation; so it must not look into the arenas. Errors are those of
-     * snapshot(), which is still called, frozen or not, when a follower needs one and the file is
-     * damaged. */
+     * snapshot(). */
     int (*freeze)(void *user, size_t *len);
     int (*read_frozen)(void *user, void *buf, size_t len);
     void (*thaw)(void *user);
@@ -265,6 +264,9 @@ struct rguard_replica_options
     /* Called with @log_user for each event: one JSON object, without a line end
      * (docs/monitoring.md), valid during the call. It must not call the replica. NULL: none. */
     void (*event)(void *user, const char *json);
+
+    /* How fast a snapshot goes to a follower while this node also serves clients; 0 = 128 MiB. */
+    uint64_t transfer_bytes_per_second;
 };
 
 /* Opens the directory (recovery, verification), binds the sockets and does raft_init(). The structs

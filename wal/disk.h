@@ -113,6 +113,11 @@ int rguard__draft_add(struct rguard_draft *w, const void *data, size_t len);
 int rguard__draft_amend(struct rguard_draft *w, const void *head, size_t len);
 int rguard__draft_end(struct rguard_draft *w, int status);
 
+/* Opens such a file to be read piece by piece; its contents have *@len bytes. Their CRC is not
+ * checked: they need one of their own. */
+int rguard__disk_open_file(struct rguard_disk *d, const char *name, struct rguard_file **out,
+                           uint64_t *len);
+
 /* Removes what processes that were killed have left of raftlog's files: "tmp-poison" and
  * "tmp-snapshot-<index>-<term>". Nobody may be writing one. */
 void rguard__disk_remove_leftovers(struct rguard_disk *d);

@@ -9,6 +9,10 @@
 
 #include "raftlog/libraft/view.h"
 
+#include <pthread.h>
+
+struct rguard_apply;
+
 /* An entry with its enveloped command. */
 struct rguard_command
 {
@@ -41,7 +45,7 @@ struct rguard_images
 
 struct rguard_frozen
 {
-    struct raft_buffer slice; /* the last one read; base NULL: no snapshot is under way */
+    struct raft_buffer slice; /* the last one read */
     size_t left;              /* bytes */
     uint64_t bytes_then;      /* applied, when that slice was read */
     size_t arena, unchecked;  /* that is being checked, from its end; bytes of it */
@@ -54,6 +58,35 @@ struct rguard_durable
     struct rguard_mark found;    /* at the start */
     uint64_t kept;               /* entry of that state; 0: it has been replaced */
     uint64_t marked;             /* entry of the last mark */
+};
+
+struct rguard_view
+{
+    void *handle; /* the engine's */
+    bool open;
+    atomic_bool canceled;
+    pthread_mutex_t in_use; /* by the worker */
+};
+
+/* The library's own replicated state, which goes into every snapshot. Both run on the loop; NULL:
+ * there is none. */
+struct rguard_section
+{
+    /* From malloc(), at most RGUARD_MAX_SECTION. While a member is of a release that knows no
+     * sections, it must be empty. */
+    int (*take)(struct rguard_apply *ap, struct raft_buffer *out);
+    /* At every load. @len 0: the snapshot has none. */
+    int (*give)(struct rguard_apply *ap, const void *bytes, size_t len);
+};
+
+struct rguard_loading
+{
+    struct rguard_load what; /* reason 0: nothing is being loaded */
+    bool keeps;              /* the engine keeps its state: only the section is loaded */
+    atomic_bool canceled;
+    int status;
+    struct raft_buffer section;
+    struct raft_buffer whole; /* for restore() */
 };
 
 struct rguard_apply
@@ -74,6 +107,9 @@ struct rguard_apply
     struct rguard_declared declared;
     struct rguard_images images;
     struct rguard_frozen frozen;
+    struct rguard_view view;
+    struct rguard_section section;
+    struct rguard_loading loading;
     struct rguard_digests digests;
 };
 
@@ -99,13 +135,32 @@ uint64_t rguard__engine_digest(const struct rguard_apply *ap);
 void rguard__digest_remember(struct rguard_apply *ap, uint64_t index);
 void rguard__digest_settle(struct rguard_apply *ap);
 bool rguard__arenas_intact(const struct rguard_apply *ap, struct rguard_violation *v);
-/* The state in memory from malloc(), or, @sliced, only its length: the bytes come from frozen.c.
- * The engine's error. */
-int rguard__serialise(struct rguard_apply *ap, bool sliced, struct raft_buffer *out);
+/* The state in memory from malloc(), or only its length if that is known: the bytes then come from
+ * frozen.c or view.c. The engine's error. */
+int rguard__serialise(struct rguard_apply *ap, struct raft_buffer *out);
+bool rguard__in_one_piece(const struct rguard_apply *ap);
 /* Says that the engine made no snapshot. True, and @v: because it has found damage. */
 bool rguard__no_snapshot(const struct rguard_apply *ap, int why, struct rguard_violation *v);
-/* The state of a snapshot from libraft. */
-int rguard__restore(struct rguard_apply *ap, const struct raft_buffer *buf);
+
+/* ---- loading.c ------------------------------------------------------------------------------- */
+
+bool rguard__can_load(const struct rguard_apply *ap);
+/* An error: the engine refuses, and nothing has changed. Else end() follows. */
+int rguard__loading_begin(struct rguard_apply *ap, int reason, uint64_t index, uint64_t bytes);
+/* On any thread. */
+int rguard__loading_read(struct rguard_apply *ap, rguard_stream *in, bool files);
+/* Returns the outcome, loading.status included. */
+int rguard__loading_end(struct rguard_apply *ap);
+/* Another thread may be replacing the state: nothing may look at it. */
+bool rguard__state_is_away(const struct rguard_apply *ap);
+
+/* ---- view.c ---------------------------------------------------------------------------------- */
+
+int rguard__view_open(struct rguard_apply *ap);
+/* On the worker. */
+int rguard__view_write(struct rguard_apply *ap, rguard_stream *out);
+/* Stops the worker, and waits for it. */
+void rguard__view_close(struct rguard_apply *ap);
 
 /* ---- reload.c -------------------------------------------------------------------------------- */
 
@@ -113,14 +168,15 @@ bool rguard__reload_helps(const struct rguard_violation *v);
 /* The state of entry @to. After an error the arenas may hold anything. *@base: the entry of the
  * image. */
 int rguard__reload_from_image(struct rguard_apply *ap, uint64_t to, uint64_t *base);
-/* @s NULL: from the empty state. @s is not needed for the replay, which is the second half. */
-int rguard__reload_snapshot(struct rguard_apply *ap, const struct raft_snapshot *s, uint64_t to);
+/* The same from the state of entry @base. */
 int rguard__replay(struct rguard_apply *ap, uint64_t base, uint64_t to);
 
 /* ---- durable.c ------------------------------------------------------------------------------- */
 
 /* Asks the engine for its mark, and refuses a stranger's. */
 int rguard__durable_open(struct rguard_apply *ap, char *errmsg, size_t cap);
+/* It will stay instead of any snapshot up to this entry. */
+uint64_t rguard__durable_covers(const struct rguard_apply *ap);
 /* True: the state stays, instead of the snapshot of entry @index (0: there is none). */
 bool rguard__durable_keep(struct rguard_apply *ap, uint64_t index, uint64_t term);
 /* It has entries that libraft has yet to replay. */

@@ -87,6 +87,11 @@ static const char *objection(const struct rguard_apply *ap, uint64_t index, uint
     return ap->poison.count > 0 && ap->poison.index > m->index ? "an entry has failed on it" : NULL;
 }
 
+uint64_t rguard__durable_covers(const struct rguard_apply *ap)
+{
+    return objection(ap, 0, 0) == NULL ? ap->durable.found.index : 0;
+}
+
 bool rguard__durable_keep(struct rguard_apply *ap, uint64_t index, uint64_t term)
 {
     const unsigned long long has = ap->durable.found.index;

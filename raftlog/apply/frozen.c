@@ -6,7 +6,7 @@
  *     worker                 | write       |       | write       |             | write, sync, rename
  *
  * Then the arenas are checked, in parts as well. Not before: what hit a slot after its check would
- * be in the file.
+ * be in the file. A view (view.c) has no slices, but the same check.
  *
  * Invariant: a file gets its name only when every byte was read and every slot checked with no
  * violation in between. Any violation thaws the state before it is healed, and the snapshot comes
@@ -29,6 +29,11 @@ static size_t slice_bytes(const struct rguard_apply *ap)
 
 int rguard__frozen_begin(struct rguard_apply *ap, size_t *len)
 {
+    if (ap->engine.view_open != NULL) {
+        int refused = rguard__view_open(ap);
+        ap->frozen = (struct rguard_frozen){.held = refused == 0};
+        return refused;
+    }
     void *room = malloc(slice_bytes(ap));
     int rv = room != NULL ? ap->engine.freeze(ap->engine.user, len) : -ENOMEM;
     if (rv != 0) {
@@ -99,15 +104,23 @@ int rguard__frozen_next(struct rguard_apply *ap, bool *last, struct rguard_viola
 
 void rguard__frozen_thaw(struct rguard_apply *ap)
 {
-    if (ap->frozen.held) {
-        ap->frozen.held = false;
+    if (!ap->frozen.held) {
+        return;
+    }
+    ap->frozen.held = false;
+    if (ap->engine.view_open == NULL) {
         ap->engine.thaw(ap->engine.user);
+    } else if (ap->engine.n_arenas > 0) {
+        rguard__view_close(ap); /* an image may be about to overwrite what it reads */
+    } else {
+        atomic_store(&ap->view.canceled, true);
     }
 }
 
 void rguard__frozen_end(struct rguard_apply *ap)
 {
     rguard__frozen_thaw(ap);
+    rguard__view_close(ap);
     free(ap->frozen.slice.base);
     ap->frozen.slice.base = NULL;
 }

@@ -62,7 +62,7 @@ void rguard__images_void(struct rguard_apply *ap)
  * image. */
 static int step(struct rguard_apply *ap, uint64_t *pages)
 {
-    const size_t most = ap->engine.restore != NULL ? STEP_PAGES : SIZE_MAX;
+    const size_t most = rguard__can_load(ap) ? STEP_PAGES : SIZE_MAX;
     bool more = false;
     for (size_t i = 0; i < ap->engine.n_arenas; i++) {
         struct rguard_image_info info = {.size = sizeof info};
@@ -82,7 +82,8 @@ int rguard__images_take(struct rguard_apply *ap, struct rguard_violation *v)
 {
     uint64_t applied = rguard__applied(ap->raft), pages = 0;
     if (ap->images.each == NULL || ap->node->muted || ap->node->closing || applied == 0 ||
-        applied < ap->images.next || rguard__now(ap->node) < ap->images.pause_ms) {
+        rguard__state_is_away(ap) || applied < ap->images.next ||
+        rguard__now(ap->node) < ap->images.pause_ms) {
         return 0;
     }
     int rv = step(ap, &pages);

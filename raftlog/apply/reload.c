@@ -85,19 +85,3 @@ int rguard__reload_from_image(struct rguard_apply *ap, uint64_t to, uint64_t *ba
     int rv = rguard__images_restore(ap, base);
     return rv != 0 ? rv : rguard__replay(ap, *base, to);
 }
-
-int rguard__reload_snapshot(struct rguard_apply *ap, const struct raft_snapshot *s, uint64_t to)
-{
-    rguard__images_void(ap);
-    int rv = rguard__durable_void(ap);
-    if (rv != 0) {
-        return rv;
-    }
-    if (s == NULL) {
-        return ap->engine.restore(ap->engine.user, NULL, 0);
-    }
-    if (s->index > to) {
-        return RGUARD_ESTATE; /* the leader's, stored, and about to replace everything */
-    }
-    return ap->engine.restore(ap->engine.user, s->bufs[0].base, s->bufs[0].len);
-}

@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The engine's state as a whole: its guards, its digest, and the way into a snapshot and back. */
+/* The engine's state as a whole: its guards, its digest, and the way into a snapshot. */
 #include "raftlog/apply/apply.h"
-
-#include <raftguard/failpoint.h>
 
 static int open_window(struct rguard_apply *ap)
 {
@@ -29,6 +27,7 @@ int rguard__apply_open(struct rguard_apply *ap, char *errmsg, size_t cap)
     if (rv != 0) {
         return rguard__fail(errmsg, cap, rv, "fault trap: %s", rguard_strerror(rv));
     }
+    ap->view.in_use = (pthread_mutex_t)PTHREAD_MUTEX_INITIALIZER;
     rv = open_window(ap);
     if (rv != 0) {
         rguard__apply_close(ap);
@@ -54,6 +53,9 @@ void rguard__apply_close(struct rguard_apply *ap)
 
 uint64_t rguard__engine_digest(const struct rguard_apply *ap)
 {
+    if (rguard__state_is_away(ap)) {
+        return ap->digests.present;
+    }
     return ap->engine.digest != NULL ? ap->engine.digest(ap->engine.user) : 0;
 }
 
@@ -84,11 +86,17 @@ bool rguard__arenas_intact(const struct rguard_apply *ap, struct rguard_violatio
     return true;
 }
 
-int rguard__serialise(struct rguard_apply *ap, bool sliced, struct raft_buffer *out)
+bool rguard__in_one_piece(const struct rguard_apply *ap)
+{
+    return ap->engine.freeze == NULL && ap->engine.view_open == NULL;
+}
+
+int rguard__serialise(struct rguard_apply *ap, struct raft_buffer *out)
 {
     struct raft_buffer state = {.base = NULL};
-    int rv = sliced ? rguard__frozen_begin(ap, &state.len)
-                    : ap->engine.snapshot(ap->engine.user, &state.base, &state.len);
+    int rv = rguard__in_one_piece(ap)
+                 ? ap->engine.snapshot(ap->engine.user, &state.base, &state.len)
+                 : rguard__frozen_begin(ap, &state.len);
     if (rv == 0) {
         *out = state;
     }
@@ -100,21 +108,4 @@ bool rguard__no_snapshot(const struct rguard_apply *ap, int why, struct rguard_v
     rguard__say(ap->node, RGUARD_LOG_WARN, "engine made no snapshot: %s", rguard_strerror(why));
     *v = (struct rguard_violation){.kind = RGUARD_V_DIGEST, .class_ = RGUARD_CLASS_IMPRECISE};
     return why == RGUARD_ECHECKSUM || why == RGUARD_ECANARY || why == RGUARD_EVIOLATION;
-}
-
-int rguard__restore(struct rguard_apply *ap, const struct raft_buffer *buf)
-{
-    rguard__images_void(ap);
-    int rv = RGUARD_FP_NEGERR("raftlog/snapshot.restore", "the engine refuses a snapshot");
-    if (rv != 0 || (rv = rguard__durable_void(ap)) != 0) {
-        return rv;
-    }
-    rv = ap->engine.restore(ap->engine.user, buf->base, buf->len);
-    if (rv != 0) {
-        return rv;
-    }
-    ap->digests.present = rguard__engine_digest(ap);
-    rguard__digests_forget(
-        &ap->digests); /* of another state, for which this one must not testify */
-    return 0;
 }

@@ -60,6 +60,7 @@ struct rguard_libraft
     /* The configuration in the snapshot that the log stands on; empty: not known. */
     struct raft_configuration base_conf;
     uint64_t base_conf_index;
+    bool describes; /* the members of the snapshot that is being begun are not libraft's choice */
     struct rguard_barrier snapshot_barrier;
     struct rguard_install installs[RGUARD_CHANNEL_MAX_PEERS];
 };
@@ -119,6 +120,8 @@ bool rguard__log_drop_first(struct raft *r);
 /* Gives the barrier that was just appended other bytes, and returns those that it had. */
 struct raft_buffer rguard__log_swap_last(struct raft *r, const struct raft_entry *copy,
                                          struct raft_buffer buf);
+/* libraft goes on waiting for @peer to acknowledge a snapshot, the one at @index; 0: it stops. */
+void rguard__await_snapshot(struct rguard_libraft *lr, uint64_t peer, raft_index index);
 /* @peer has lost what it had acknowledged. */
 void rguard__forget_progress(struct rguard_libraft *lr, uint64_t peer);
 
@@ -145,8 +148,10 @@ int rguard__configure(struct rguard_libraft *lr, const struct raft_configuration
 
 /* @s is what the log stands on from now on. */
 void rguard__snapshot_base(struct rguard_libraft *lr, const struct raft_snapshot *s);
-/* Index, term and configuration of the last applied entry. */
-int rguard__snapshot_describe(const struct rguard_libraft *lr, struct raft_snapshot *s);
+/* Takes one without waiting for an entry, unless one is being stored. Not from inside libraft. */
+void rguard__snapshot_now(struct rguard_libraft *lr);
+/* Would libraft replace its log by @s, once it stores no other? If not, it needs none of the data. */
+bool rguard__lacks_snapshot(const struct raft *r, const struct raft_install_snapshot *s);
 /* A snapshot begins its way to @peer; NULL: another one is still on it. */
 struct rguard_install *rguard__install_begin(struct rguard_libraft *lr, uint64_t peer);
 void rguard__install_sent(struct rguard_libraft *lr, struct rguard_install *i, int status);

@@ -15,8 +15,20 @@ static struct raft_progress *find(const struct raft *r, raft_id peer)
 struct rguard_progress rguard__progress(const struct raft *r, raft_id peer)
 {
     const struct raft_progress *p = find(r, peer);
-    return p != NULL ? (struct rguard_progress){p->match_index, p->snapshot_index, p->recent_recv}
+    return p != NULL ? (struct rguard_progress){p->match_index, p->snapshot_index, p->recent_recv,
+                                                p->next_index}
                      : (struct rguard_progress){0};
+}
+
+void rguard__await_snapshot(struct rguard_libraft *lr, uint64_t peer, raft_index index)
+{
+    enum { PROBE, PIPELINE, SNAPSHOT }; /* libraft keeps them to itself */
+    struct raft_progress *p = find(lr->raft, peer);
+    if (p != NULL && p->state == SNAPSHOT) {
+        p->state = index != 0 ? SNAPSHOT : PROBE;
+        p->snapshot_index = index;
+        p->snapshot_last_send = rguard__now(lr->node);
+    }
 }
 
 /* A leader would not send again what the peer once had. */

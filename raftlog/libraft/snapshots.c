@@ -130,7 +130,8 @@ void rguard__snapshot_base(struct rguard_libraft *lr, const struct raft_snapshot
     lr->base_conf_index = s->configuration_index;
 }
 
-int rguard__snapshot_describe(const struct rguard_libraft *lr, struct raft_snapshot *s)
+/* With the last configuration up to last_applied, not the one in force (D24). */
+static int describe(const struct rguard_libraft *lr, struct raft_snapshot *s)
 {
     const struct raft *r = lr->raft;
     s->index = r->last_applied;
@@ -141,4 +142,55 @@ int rguard__snapshot_describe(const struct rguard_libraft *lr, struct raft_snaps
                  ? rguard__conf_of_entry(&rguard__log_entry(r, index)->buf, &s->configuration)
                  : rguard__conf_copy(&lr->base_conf, &s->configuration);
     return rv == 0 && s->configuration.n == 0 ? RGUARD_ESTATE : rv;
+}
+
+/* ---- a snapshot without a new entry ---------------------------------------------------------- */
+
+/* libraft takes one only when an entry is committed, and the follower that waits for it may be needed
+ * for that. These are its own steps, but that no entry leaves the log (storage/compaction.c). */
+
+static void taken(struct raft_io_snapshot_put *req, int status)
+{
+    struct raft *r = req->data;
+    struct raft_snapshot *s = &r->snapshot.pending;
+    if (status == 0) {
+        r->log.snapshot.last_index = s->index;
+        r->log.snapshot.last_term = s->term;
+    }
+    raft_configuration_close(&s->configuration);
+    r->fsm->snapshot_finalize(r->fsm, &s->bufs, &s->n_bufs);
+    s->term = 0;
+    req->data = NULL;
+}
+
+void rguard__snapshot_now(struct rguard_libraft *lr)
+{
+    struct raft *r = lr->raft;
+    struct raft_snapshot s = {.index = 0};
+    if (rguard__has_snapshot_to_store(r) || rguard__log_term(r, r->last_applied) == 0) {
+        return;
+    }
+    lr->describes = true;
+    bool made = describe(lr, &s) == 0 && r->fsm->snapshot(r->fsm, &s.bufs, &s.n_bufs) == 0;
+    lr->describes = false;
+    if (!made) {
+        raft_configuration_close(&s.configuration);
+        return;
+    }
+    r->snapshot.pending = s;
+    r->snapshot.put.data = r;
+    int rv = lr->io.snapshot_put(&lr->io, r->snapshot.trailing, &r->snapshot.put,
+                                 &r->snapshot.pending, taken);
+    if (rv != 0) {
+        taken(&r->snapshot.put, rv);
+    }
+}
+
+/* ---- one from the leader --------------------------------------------------------------------- */
+
+bool rguard__lacks_snapshot(const struct raft *r, const struct raft_install_snapshot *s)
+{
+    raft_term own = rguard__log_term(r, s->last_index);
+    return s->term >= r->current_term && s->last_index > r->log.snapshot.last_index &&
+           (own == 0 || own < s->last_term);
 }

@@ -109,6 +109,7 @@ struct rguard_progress
     raft_index has;      /* acknowledged */
     raft_index snapshot; /* that it is being sent */
     bool answers;        /* since the last election timeout */
+    raft_index next;     /* to be sent */
 };
 
 /* All zero for one that is no member. */

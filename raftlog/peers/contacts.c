@@ -252,7 +252,7 @@ static void introduce(struct rguard_peers *ps, uint64_t peer, bool asks)
                (ps->node->ladder == RGUARD_LADDER_POISONED ? (uint32_t)ABOUT_STOPPED : 0u) |
                (ps->founding.founder ? (uint32_t)ABOUT_FOUNDER : 0u) |
                (rguard__is_fresh(ps) ? (uint32_t)ABOUT_FRESH : 0u));
-    p = rguard__put64(p, RGUARD_CAN_CLUSTER);
+    p = rguard__put64(p, RGUARD_CAN_CLUSTER | RGUARD_CAN_CHUNKS);
     p = rguard__put64(p, ps->node->member.cluster);
     p = rguard__put64(p, ps->node->member.returning);
     p = rguard__put64(p, own->named != 0 ? own->named : ps->node->member.proposed);
@@ -514,7 +514,8 @@ bool rguard__contact_listens(struct rguard_peers *ps, uint64_t peer, uint16_t ty
     if (type == RAFT_IO_APPEND_ENTRIES_RESULT || type == RAFT_IO_REQUEST_VOTE_RESULT) {
         c->answered_ms = c->heard_ms;
     }
-    bool leads = type == RAFT_IO_APPEND_ENTRIES || type == RAFT_IO_INSTALL_SNAPSHOT;
+    bool leads = type == RAFT_IO_APPEND_ENTRIES || type == RAFT_IO_INSTALL_SNAPSHOT ||
+                 type == RGUARD_FRAME_OFFER;
     if (c->kin == RGUARD_KIN_SAME && leads) {
         rguard__identity_take(ps, c->about.cluster);
     }

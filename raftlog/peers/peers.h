@@ -16,6 +16,7 @@
 #define RGUARD_SAYS_BYTES 32u
 /* What a node can do: it knows cluster ids, and members that come back. */
 #define RGUARD_CAN_CLUSTER 1u
+#define RGUARD_CAN_CHUNKS  16u /* wire/transfer.h, and snapshots of any form */
 
 /* Kinds of entries that say something (identity.c). */
 enum {

@@ -53,6 +53,8 @@ void rguard__replica_free(rguard_replica *rep)
 {
     rguard__requests_free(rep);
     rguard__sends_free(rep);
+    rguard__feeds_free(rep);
+    rguard__intake_free(rep);
     rguard__storage_free(&rep->storage);
     if (rep->node.disk != NULL) {
         rep->node.disk->ops->destroy(rep->node.disk);

@@ -46,6 +46,10 @@ void rguard__deliver(rguard_replica *rep, struct raft_message *m)
         rguard__rpc_discard(m);
         return;
     }
+    if (m->type == RAFT_IO_INSTALL_SNAPSHOT && !rguard__snapshot_admit(rep, &m->install_snapshot)) {
+        rguard__rpc_discard(m);
+        return;
+    }
     rguard__round_hear(rep, m);
     rguard__before_receiving(rep, m);
     rguard__libraft_receive(&rep->libraft, m);
@@ -55,11 +59,35 @@ void rguard__deliver(rguard_replica *rep, struct raft_message *m)
 
 static void on_digest(rguard_replica *rep, struct rguard_digest_heard heard)
 {
+    if (rguard__state_is_away(&rep->apply)) {
+        return;
+    }
     rguard__follow_verdict(rep, rguard__probation_hear(&rep->peers, heard));
     rguard__follow_verdict(rep, rguard__agreement_hear(&rep->peers, heard));
     if (rep->recovery.suspect) {
         rguard__turn(rep);
     }
+}
+
+static void on_transfer(rguard_replica *rep, uint64_t peer, uint16_t type, const uint8_t *body,
+                        size_t len)
+{
+    struct rguard_transfer t;
+    int rv = rguard__transfer_decode(body, len, &t);
+    if (rv != 0) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN, "part of a snapshot from peer %llu dropped: %s",
+                    (unsigned long long)peer, rguard_strerror(rv));
+        return;
+    }
+    rguard__turn_begin(rep);
+    if (type == RGUARD_FRAME_OFFER) {
+        rguard__intake_offer(rep, peer, &t);
+    } else if (type == RGUARD_FRAME_WANT) {
+        rguard__feed_want(rep, peer, &t);
+    } else {
+        rguard__intake_part(rep, peer, &t);
+    }
+    rguard__turn_end(rep);
 }
 
 void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *body, size_t len)
@@ -82,6 +110,8 @@ void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *b
         if (rguard__witness_frame(&rep->peers, peer, type, body, len, &heard)) {
             on_digest(rep, heard);
         }
+    } else if (type >= RGUARD_FRAME_OFFER && type <= RGUARD_FRAME_PART) {
+        on_transfer(rep, peer, type, body, len);
     } else if (rguard__message_open(&rep->peers, peer, type, body, len, &m)) {
         rguard__turn_begin(rep);
         rguard__deliver(rep, &m);

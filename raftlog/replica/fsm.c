@@ -60,9 +60,10 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
     return 0;
 }
 
-int rguard__take_state(rguard_replica *rep, bool sliced, struct raft_buffer *out)
+static int take_state(rguard_replica *rep, struct raft_buffer *out)
 {
-    if (rep->apply.engine.snapshot == NULL || rep->node.muted ||
+    const bool sliced = !rguard__in_one_piece(&rep->apply);
+    if ((!sliced && rep->apply.engine.snapshot == NULL) || rep->node.muted ||
         rguard__durable_ahead(&rep->apply)) {
         return RAFT_BUSY;
     }
@@ -72,7 +73,7 @@ int rguard__take_state(rguard_replica *rep, bool sliced, struct raft_buffer *out
         rguard__suspect(rep, &v);
         return RAFT_BUSY;
     }
-    int rv = rguard__serialise(&rep->apply, sliced, out);
+    int rv = rguard__serialise(&rep->apply, out);
     if (rv != 0) {
         rguard__compaction_failed(&rep->storage); /* the next one may, too */
         if (rguard__no_snapshot(&rep->apply, rv, &v)) {
@@ -87,14 +88,15 @@ int rguard__take_state(rguard_replica *rep, bool sliced, struct raft_buffer *out
 static int fsm_snapshot(struct raft_fsm *fsm, struct raft_buffer *bufs[], unsigned *n_bufs)
 {
     rguard_replica *rep = fsm->data;
-    if (!rguard__may_snapshot(&rep->libraft) || rguard__compaction_pauses(&rep->storage)) {
+    if (!rguard__may_snapshot(&rep->libraft) || rguard__compaction_pauses(&rep->storage) ||
+        rep->transfers.intake != NULL) {
         return RAFT_BUSY;
     }
     *bufs = raft_malloc(sizeof **bufs);
     if (*bufs == NULL) {
         return RAFT_NOMEM;
     }
-    int rv = rguard__take_state(rep, rep->apply.engine.freeze != NULL, *bufs);
+    int rv = take_state(rep, *bufs);
     if (rv != 0) {
         raft_free(*bufs);
         return rv;
@@ -121,21 +123,28 @@ int rguard__first_state(rguard_replica *rep, const struct raft_snapshot *s)
 {
     struct rguard_apply *ap = &rep->apply;
     const bool kept = rguard__durable_keep(ap, s != NULL ? s->index : 0, s != NULL ? s->term : 0);
+    ap->loading.keeps = kept && s != NULL;
     if (kept || s != NULL || ap->engine.durable == NULL) {
         return 0;
     }
-    return rguard__restore(ap, &(struct raft_buffer){NULL, 0});
+    return rguard__load_now(rep, RGUARD_LOAD_START, 0, 0);
 }
 
-/* Owns the buffer on success only; on failure libraft frees it. */
+/* The data is in a file; one from the leader has been read by now (snapshots.c). Owns the buffer on
+ * success only; on failure libraft frees it. */
 static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf)
 {
     rguard_replica *rep = fsm->data;
-    if (rep->apply.engine.restore == NULL) {
+    if (!rguard__can_load(&rep->apply)) {
         return RAFT_INVALID;
     }
-    const bool kept = !rep->node.started && rep->apply.durable.kept != 0;
-    int rv = kept ? 0 : rguard__restore(&rep->apply, buf);
+    int rv = RGUARD_FP_NEGERR("raftlog/snapshot.restore", "the engine refuses a snapshot");
+    if (rv == 0) {
+        rv = rep->node.started
+                 ? rguard__loading_end(&rep->apply)
+                 : rguard__load_now(rep, RGUARD_LOAD_START, rep->transfers.first_index,
+                                    rep->transfers.first_term);
+    }
     if (rv != 0) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "engine refused the snapshot: %s",
                     rguard_strerror(rv));

@@ -143,7 +143,9 @@ static int io_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
 {
     rguard_replica *rep = io->impl;
     struct raft_snapshot *s;
+    rep->storage.unread = rguard__durable_covers(&rep->apply);
     int rv = rguard__load_base(&rep->storage, &s, start_index);
+    rep->storage.unread = 0;
     if (rv != 0) {
         return load_failed(io, rv);
     }
@@ -159,6 +161,10 @@ static int io_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
     *term = rep->storage.term;
     *voted_for = rep->storage.vote;
     *snapshot = s;
+    if (s != NULL) {
+        rep->transfers.first_index = s->index;
+        rep->transfers.first_term = s->term;
+    }
     return 0;
 err:
     rguard__snapshot_free(s);

@@ -58,7 +58,7 @@ static int open_channel(rguard_replica *rep, char *errmsg, size_t cap)
         .address = o->address,
         .announce = o->announce,
         .max_frame = o->max_entry_bytes + RGUARD_FRAME_CHUNK + (1u << 20),
-        .max_snapshot = RGUARD_MAX_SNAPSHOT,
+        .max_snapshot = RGUARD_MAX_ONE_PIECE,
         .events = rguard__events(rep),
         .bind = o->bind,
         .tls = {o->key_file, o->cert_file, o->cert_key_file, o->ca_file},

@@ -73,6 +73,14 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
     NEEDED("engine->durable goes with commit, and restore or load",
            o->engine->durable == NULL || (o->engine->commit != NULL &&
                                           (o->engine->restore != NULL || o->engine->load != NULL)))
+    NEEDED("engine->view_open goes with view_close, and either view_write or view_files",
+           (o->engine->view_open != NULL) == (o->engine->view_close != NULL) &&
+               (o->engine->view_open != NULL) ==
+                   (o->engine->view_write != NULL) + (o->engine->view_files != NULL))
+    NEEDED(
+        "engine->view_files, load_begin and load_end need load",
+        o->engine->load != NULL || (o->engine->view_files == NULL &&
+                                    o->engine->load_begin == NULL && o->engine->load_end == NULL))
     NEEDED("policy", o->policy == RGUARD_POLICY_ABORT || o->policy == RGUARD_POLICY_REWIND)
     NEEDED("cert_file, cert_key_file and ca_file go together",
            (o->cert_file == NULL) == (o->cert_key_file == NULL) &&
@@ -128,6 +136,7 @@ static void copy_options(rguard_replica *rep, const struct rguard_replica_option
     DEFAULT(digest_every, 1024);
     DEFAULT(max_inflight_bytes, (size_t)64 << 20);
     DEFAULT(max_entry_bytes, (size_t)8 << 20);
+    DEFAULT(transfer_bytes_per_second, (uint64_t)128 << 20);
 #undef DEFAULT
 }
 

@@ -11,7 +11,8 @@
 int rguard_replica_scrub(rguard_replica *rep, size_t max_bytes)
 {
     struct rguard_violation v;
-    if (!rep->node.started || rep->node.closing || rep->node.muted || rep->turn.depth != 0) {
+    if (!rep->node.started || rep->node.closing || rep->node.muted || rep->turn.depth != 0 ||
+        rguard__state_is_away(&rep->apply)) {
         return RGUARD_ESTATE;
     }
     for (size_t i = 0; i < rep->apply.engine.n_arenas; i++) {
@@ -74,7 +75,7 @@ static int read_anew(rguard_replica *rep, int (*body)(void *user), void *user)
 int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user)
 {
     struct rguard_violation v;
-    if (!may_read(rep) || is_early(rep)) {
+    if (!may_read(rep) || is_early(rep) || rguard__state_is_away(&rep->apply)) {
         return RGUARD_ESTATE;
     }
     if (rep->apply.window == NULL) {

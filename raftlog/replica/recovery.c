@@ -229,7 +229,7 @@ void rguard__heal(rguard_replica *rep)
 static int from_snapshot(rguard_replica *rep, uint64_t to, uint64_t *base)
 {
     struct raft_snapshot *s = NULL;
-    if (rep->apply.engine.restore == NULL) {
+    if (!rguard__can_load(&rep->apply)) {
         return RGUARD_ENOTSUP;
     }
     int rv = rep->recovery.diverged ? rguard__snapshot_load_oldest(&rep->storage, &s)
@@ -238,7 +238,8 @@ static int from_snapshot(rguard_replica *rep, uint64_t to, uint64_t *base)
         return rv;
     }
     *base = s != NULL ? s->index : 0;
-    rv = rguard__reload_snapshot(&rep->apply, s, to);
+    rv = *base <= to ? rguard__load_now(rep, RGUARD_LOAD_REPAIR, *base, s != NULL ? s->term : 0)
+                     : RGUARD_ESTATE;
     rguard__snapshot_free(s);
     if (rv != 0) {
         return rv;
@@ -264,9 +265,9 @@ void rguard__reload(rguard_replica *rep, uint64_t to)
         return;
     }
     if (rv != 0) {
-        rguard__say(&rep->node, RGUARD_LOG_ERROR, "the state cannot be made anew: %s",
-                    rep->apply.engine.restore == NULL ? "the engine has no restore()"
-                                                      : rguard_strerror(rv));
+        rguard__say(
+            &rep->node, RGUARD_LOG_ERROR, "the state cannot be made anew: %s",
+            !rguard__can_load(&rep->apply) ? "the engine has no restore()" : rguard_strerror(rv));
         if (rep->recovery.diverged) {
             rguard__snapshot_distrust(&rep->storage);
         }

@@ -8,6 +8,7 @@
 #include "raftlog/peers/peers.h"
 #include "raftlog/replica/monitor.h"
 #include "raftlog/storage/storage.h"
+#include "raftlog/wire/transfer.h"
 
 struct rguard_turn
 {
@@ -74,10 +75,17 @@ struct rguard_pending
 {
     struct rguard_sending *sending_free, *sends_failed;
     uint64_t send_dropped;
-    struct rguard_get *gets_waiting; /* the last first, for the one that is running */
-    bool get_running;
     struct raft_io_snapshot_put *put_refused; /* to be told that it failed; NULL: none is */
     raft_io_snapshot_put_cb put_refused_cb;
+};
+
+struct rguard_transfers
+{
+    struct rguard_feed *feeds;        /* one for each follower that is sent a snapshot */
+    bool doubt;                       /* a file could not be sent: the next is verified first */
+    struct rguard_intake *intake;     /* NULL: none is coming in */
+    uint64_t pause_ms;                /* no offer is taken before */
+    uint64_t first_index, first_term; /* of the snapshot that libraft starts with */
 };
 
 struct rguard_closing
@@ -109,6 +117,7 @@ struct rguard_replica
     struct rguard_changes changes;
     struct rguard_recovery recovery;
     struct rguard_pending pending;
+    struct rguard_transfers transfers;
     struct rguard_closing close;
     struct rguard_monitor monitor;
     struct rguard_latency latency;
@@ -208,8 +217,28 @@ int rguard__snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *req,
 void rguard__fsm_init(rguard_replica *rep);
 /* libraft is about to start from @s, which may be NULL. */
 int rguard__first_state(rguard_replica *rep, const struct raft_snapshot *s);
-/* The engine's state for a snapshot; RAFT_BUSY: not now. */
-int rguard__take_state(rguard_replica *rep, bool sliced, struct raft_buffer *out);
+/* Before libraft gets @s. False: it must not, because the engine refuses. */
+bool rguard__snapshot_admit(rguard_replica *rep, const struct raft_install_snapshot *s);
+/* The state becomes that of a snapshot, now; @index 0: the empty one. */
+int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t term);
+
+/* ---- feed.c, intake.c: a snapshot goes from a leader to a follower --------------------------- */
+
+/* Unless @peer is being sent one. */
+int rguard__feed_begin(rguard_replica *rep, uint64_t peer);
+void rguard__feed_want(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want);
+void rguard__feeds_tick(rguard_replica *rep);
+/* The index of the oldest one that is being sent, or UINT64_MAX. */
+uint64_t rguard__feeds_oldest(const rguard_replica *rep);
+void rguard__feeds_free(rguard_replica *rep);
+
+void rguard__intake_offer(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer);
+void rguard__intake_part(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *part);
+void rguard__intake_tick(rguard_replica *rep);
+/* The file of the snapshot that libraft has just been given. It lacks only its name. */
+struct rguard_snapshot_writer rguard__intake_take(rguard_replica *rep);
+void rguard__intake_drop(rguard_replica *rep);
+void rguard__intake_free(rguard_replica *rep);
 
 /* ---- info.c ---------------------------------------------------------------------------------- */
 

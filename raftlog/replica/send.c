@@ -18,8 +18,7 @@ struct rguard_sending
     struct raft_io_send *req;
     raft_io_send_cb cb;
     rguard_replica *rep;
-    struct rguard_install *install; /* NULL: it is no snapshot */
-    unsigned parts;                 /* frames not yet written */
+    unsigned parts; /* frames not yet written */
     int status;
     struct rguard_sending *next;
 };
@@ -39,9 +38,6 @@ static void sending_finish(rguard_replica *rep, struct rguard_sending *s)
     struct raft_io_send *req = s->req;
     raft_io_send_cb cb = s->cb;
     int status = s->status == 0 ? 0 : RAFT_NOCONNECTION;
-    if (s->install != NULL) {
-        rguard__install_sent(&rep->libraft, s->install, status);
-    }
     s->next = rep->pending.sending_free;
     rep->pending.sending_free = s;
     if (cb != NULL) {
@@ -101,11 +97,8 @@ int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
         return 0;
     }
     if (m.type == RAFT_IO_INSTALL_SNAPSHOT) {
-        s->install = rguard__install_begin(&rep->libraft, m.server_id);
-        if (s->install == NULL) {
-            sending_over(rep, s, 0);
-            return 0;
-        }
+        sending_over(rep, s, rguard__feed_begin(rep, m.server_id));
+        return 0;
     }
     rguard__libraft_outgoing(&rep->libraft, &m);
     s->status = rguard__message_send(&rep->peers, &m, sending_part_done, s, &s->parts);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* libraft stores a snapshot, or wants one for a follower. Files are written and read on a worker,
- * so that heartbeats go on. */
+/* Snapshots between the engine and their files. libraft says when, and sees none of the data. While
+ * the replica runs, files are written and read on a worker, so that heartbeats go on. */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
@@ -8,7 +8,71 @@
 
 #include <errno.h>
 #include <stdlib.h>
-#include <string.h>
+
+/* ---- loading one ----------------------------------------------------------------------------- */
+
+/* Any thread. What the engine leaves unread is read for the checksum's sake. */
+static int read_into_state(struct rguard_apply *ap, struct rguard_snapshot_reader *r)
+{
+    rguard_stream in = {.read = rguard__reader_read, .user = r};
+    int rv = ap->loading.status != 0 ? ap->loading.status
+                                     : rguard__reader_section(r, &ap->loading.section);
+    if (rv != 0 || ap->loading.keeps) {
+        return rv;
+    }
+    rv = rguard__loading_read(ap, &in, r->head.form.files != 0);
+    return rv != 0 ? rv : rguard__reader_read(r, NULL, r->head.bytes - r->at);
+}
+
+int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t term)
+{
+    struct rguard_snapshot_reader r = {.file = NULL};
+    int rv = index != 0 ? rguard__reader_open(&r, rep->node.disk, index, term) : 0;
+    if (rv == 0) {
+        rv = rguard__loading_begin(&rep->apply, reason, index, r.head.bytes - r.head.form.section);
+    }
+    if (rv == 0) {
+        rep->apply.loading.status = read_into_state(&rep->apply, &r);
+        rv = rguard__loading_end(&rep->apply);
+    }
+    rguard__reader_close(&r);
+    return rv;
+}
+
+/* On the worker. The disk has to give back what it was given before the state is given up. */
+static int load_stored(rguard_replica *rep, const struct raft_snapshot *s)
+{
+    struct rguard_snapshot_reader r;
+    int rv = rguard__reader_open(&r, rep->node.disk, s->index, s->term);
+    if (rv == 0 && rep->apply.engine.load != NULL) {
+        rv = rguard__reader_read(&r, NULL, r.head.bytes);
+        r.at = r.checked = r.crc = 0;
+    }
+    if (rv == 0) {
+        rv = read_into_state(&rep->apply, &r);
+    }
+    rguard__reader_close(&r);
+    return rv;
+}
+
+/* The engine is asked now: libraft empties its log as soon as it sees the message. */
+bool rguard__snapshot_admit(rguard_replica *rep, const struct raft_install_snapshot *s)
+{
+    if (!rguard__lacks_snapshot(rep->raft, s) || rguard__stores_snapshot(rep->raft)) {
+        return true;
+    }
+    if (s->data.base != NULL && rep->transfers.intake != NULL) {
+        rguard__intake_drop(rep); /* its file may have the same name; this one is sent again */
+        return false;
+    }
+    int rv = rguard__loading_begin(&rep->apply, RGUARD_LOAD_LEADER, s->last_index, s->data.len);
+    if (rv != 0) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN, "engine refuses the snapshot at %llu: %s",
+                    s->last_index, rguard_strerror(rv));
+        rep->transfers.pause_ms = rguard__now(&rep->node) + rep->node.opt.election_ms;
+    }
+    return rv == 0;
+}
 
 /* ---- storing one ----------------------------------------------------------------------------- */
 
@@ -18,6 +82,8 @@ struct put
     struct raft_io_snapshot_put *req;
     raft_io_snapshot_put_cb cb;
     struct rguard_put file;
+    bool views;  /* the worker has a view to write */
+    int refusal; /* of the engine, in there */
 };
 
 static struct rguard_followers followers(rguard_replica *rep)
@@ -32,10 +98,21 @@ static struct rguard_followers followers(rguard_replica *rep)
     return all;
 }
 
+static void put_free(struct put *p)
+{
+    (void)rguard__writer_end(&p->file.writer, RGUARD_ECANCELED);
+    free(p->file.section.base);
+    free(p);
+}
+
 static void put_over(struct put *p)
 {
     rguard_replica *rep = p->rep;
     const struct rguard_followers all = followers(rep);
+    struct raft_buffer *bufs = p->file.snapshot->bufs;
+    if (p->file.status == 0 && p->file.snapshot->n_bufs == 1) {
+        bufs->len = p->file.writer.head.bytes; /* that of a view was not known */
+    }
     rguard__put_end(&rep->storage, &p->file, &all);
     rguard__monitor_snapshot(rep, &p->file);
     if (p->file.log_reset) {
@@ -47,13 +124,28 @@ static void put_over(struct put *p)
         rguard__node_die(&rep->node, "a snapshot that replaces the log could not be stored");
     }
     p->cb(p->req, p->file.status == 0 ? 0 : RAFT_IOERR);
-    free(p);
+    if (p->file.installs && rep->apply.loading.what.reason != 0) { /* libraft has been closed */
+        rep->apply.loading.status = RGUARD_ECANCELED;
+        (void)rguard__loading_end(&rep->apply);
+        raft_free(bufs); /* and forgets them */
+    }
+    put_free(p);
 }
 
 static void put_work(void *user)
 {
     struct put *p = user;
+    struct rguard_apply *ap = &p->rep->apply;
     rguard__put_write(&p->file);
+    if (p->file.status == 0 && p->views) {
+        rguard_stream out = {.write = rguard__writer_add, .user = &p->file.writer};
+        p->file.status = rguard__view_write(ap, &out);
+        p->refusal = out.status == 0 ? p->file.status : 0;
+        rguard__put_write(&p->file);
+    }
+    if (p->file.status == 0 && p->file.installs && ap->loading.what.reason != 0) {
+        ap->loading.status = load_stored(p->rep, p->file.snapshot);
+    }
 }
 
 static void put_done(void *user);
@@ -63,7 +155,8 @@ static int put_next(struct put *p)
 {
     rguard_replica *rep = p->rep;
     struct rguard_violation v;
-    if (!p->file.last) {
+    p->file.spared = rguard__feeds_oldest(rep);
+    if (!p->file.last && !p->views) {
         p->file.status = rguard__frozen_next(&rep->apply, &p->file.last, &v);
     }
     if (p->file.status == RGUARD_EVIOLATION) {
@@ -77,7 +170,13 @@ static void put_done(void *user)
 {
     struct put *p = user;
     rguard_replica *rep = p->rep;
+    struct rguard_violation v;
     rguard__turn_begin(rep);
+    p->views = false;
+    if (p->refusal != 0 && rep->apply.frozen.held && !rep->node.ended &&
+        rguard__no_snapshot(&rep->apply, p->refusal, &v)) {
+        rguard__suspect(rep, &v);
+    }
     if (p->file.status != 0 || p->file.last) {
         put_over(p);
     } else if (put_next(p) != 0) {
@@ -112,6 +211,25 @@ static int refuse_put(rguard_replica *rep, unsigned trailing, struct raft_io_sna
     return 0;
 }
 
+/* Where the data comes from, if it is not in libraft's buffer. */
+static int find_data(struct put *p)
+{
+    struct rguard_apply *ap = &p->rep->apply;
+    if (p->file.installs) {
+        if (p->file.snapshot->n_bufs == 1 && p->file.bufs->base == NULL) {
+            p->file.writer = rguard__intake_take(p->rep);
+        }
+        return 0;
+    }
+    if (ap->frozen.held) {
+        p->views = ap->view.open;
+        p->file.files = ap->engine.view_files != NULL;
+        p->file.bufs = &ap->frozen.slice;
+        p->file.last = false;
+    }
+    return ap->section.take != NULL ? ap->section.take(ap, &p->file.section) : 0;
+}
+
 int rguard__snapshot_put(struct raft_io *io, unsigned trailing, struct raft_io_snapshot_put *req,
                          const struct raft_snapshot *snapshot, raft_io_snapshot_put_cb cb)
 {
@@ -120,13 +238,12 @@ int rguard__snapshot_put(struct raft_io *io, unsigned trailing, struct raft_io_s
     if (p == NULL) {
         return refuse_put(rep, trailing, req, cb);
     }
-    *p = (struct put){rep, req, cb, rguard__put_begin(&rep->storage, snapshot, trailing == 0)};
-    if (rep->apply.frozen.slice.base != NULL) {
-        p->file.bufs = &rep->apply.frozen.slice;
-        p->file.last = false;
-    }
-    if (put_next(p) != 0) {
-        free(p);
+    *p = (struct put){.rep = rep,
+                      .req = req,
+                      .cb = cb,
+                      .file = rguard__put_begin(&rep->storage, snapshot, trailing == 0)};
+    if (find_data(p) != 0 || put_next(p) != 0) {
+        put_free(p);
         return refuse_put(rep, trailing, req, cb);
     }
     /* cppcheck-suppress memleak ; put_done() frees it */
@@ -135,167 +252,15 @@ int rguard__snapshot_put(struct raft_io *io, unsigned trailing, struct raft_io_s
 
 /* ---- one for a follower ---------------------------------------------------------------------- */
 
-/* It is the newest file; one is read at a time.
- *
- * A leader that finds its newest one damaged when a follower needs it sends the state that it has
- * in memory, and has another file made. The older one mostly would not do: libraft has dropped the
- * entries that follow it from its log in memory, and would offer the follower the same snapshot for
- * ever. To wait for the other file would not do, either: libraft makes one when an entry is
- * committed, and that follower may be needed for the majority.
- *
- * Why that is safe: it is what a snapshot taken at this moment would hold. The state is that of
- * last_applied, so all of it is committed; the leader's log has every entry that follows; the
- * configuration is the last one up to last_applied, not the one in force, which may never be
- * committed (D24). It is newer than the one that libraft has asked for, which is all that libraft's
- * bookkeeping wants to know, and nothing on this node changes by it. */
-
-/* The state of last_applied as a snapshot that is in no file, or NULL. */
-static struct raft_snapshot *present_state(rguard_replica *rep)
-{
-    const struct raft *r = rep->raft;
-    struct raft_buffer state = {.base = NULL};
-    if (!rguard__leads(r) || rep->node.dead || rep->node.ended ||
-        rguard__applied(r) < rguard__snapshot_index(r) ||
-        rguard__log_term(r, rguard__applied(r)) == 0 || RGUARD_TEST_OFF("snapshot_renew") ||
-        RGUARD_TEST_OFF("snapshot_present")) {
-        return NULL;
-    }
-    struct raft_snapshot *s = raft_calloc(1, sizeof *s);
-    if (s == NULL) {
-        return NULL;
-    }
-    s->n_bufs = 1;
-    s->bufs = raft_calloc(1, sizeof *s->bufs);
-    if (s->bufs == NULL || rguard__snapshot_describe(&rep->libraft, s) != 0 ||
-        rguard__take_state(rep, false, &state) != 0) {
-        goto err;
-    }
-    s->bufs[0].base = raft_malloc(state.len > 0 ? state.len : 1); /* libraft gives it back */
-    if (s->bufs[0].base == NULL) {
-        goto err;
-    }
-    s->bufs[0].len = state.len;
-    memcpy(s->bufs[0].base, state.base, state.len);
-    free(state.base);
-    return s;
-err:
-    free(state.base);
-    raft_configuration_close(&s->configuration);
-    raft_free(s->bufs);
-    raft_free(s);
-    return NULL;
-}
-
-struct rguard_get
-{
-    rguard_replica *rep;
-    struct raft_io_snapshot_get *req;
-    raft_io_snapshot_get_cb cb;
-    struct raft_snapshot *snapshot;
-    raft_index wanted; /* libraft waits for an answer that covers the newest one it knew of */
-    struct rguard_wal_member own;
-    struct rguard_snapshot_note note;
-    int status;
-    struct rguard_get *next;
-};
-
-static void get_work(void *user)
-{
-    struct rguard_get *g = user;
-    g->status = RGUARD_FP_NEGERR("raftlog/snapshot.get", "before a snapshot is read to be sent");
-    g->status = g->status == 0
-                    ? rguard__snapshot_newest(g->rep->node.disk, &g->own, &g->snapshot, &g->note)
-                    : g->status;
-}
-
-/* Damaged, or dropped because the replica had diverged: what follows an older one need not be in
- * libraft's log. */
-static void replace_damaged(struct rguard_get *g)
-{
-    rguard_replica *rep = g->rep;
-    struct raft_snapshot *present = present_state(rep);
-    if (present != NULL ||
-        (g->snapshot != NULL && g->snapshot->index < rguard__log_offset(rep->raft))) {
-        rguard__snapshot_free(g->snapshot);
-        g->snapshot = present;
-    }
-}
-
-static int get_begin(struct rguard_get *g);
-
-/* libraft asks again at each heartbeat to a peer that is down, and would have all workers read. The
- * last who asked meanwhile may be another peer's; the others are sent nothing, and libraft asks
- * again. */
-static void get_next(rguard_replica *rep)
-{
-    struct rguard_get *g = rep->pending.gets_waiting;
-    rep->pending.gets_waiting = NULL;
-    rep->pending.get_running = false;
-    if (g != NULL && !rep->node.ended && get_begin(g) == 0) {
-        g = g->next;
-    }
-    while (g != NULL) {
-        struct rguard_get *next = g->next;
-        g->cb(g->req, NULL, RAFT_BUSY);
-        free(g);
-        g = next;
-    }
-}
-
-static void get_done(void *user)
-{
-    struct rguard_get *g = user;
-    rguard_replica *rep = g->rep;
-    rguard__turn_begin(rep);
-    bool damaged = g->note.why != 0;
-    bool dropped =
-        g->status == 0 && !damaged && (g->snapshot == NULL || g->snapshot->index < g->wanted);
-    if (damaged) {
-        rguard__say(&rep->node, RGUARD_LOG_ERROR, "%s is damaged: another one is made",
-                    g->note.bad);
-    }
-    if (damaged || dropped) {
-        replace_damaged(g);
-    }
-    g->cb(g->req, g->snapshot, g->snapshot != NULL ? 0 : RAFT_IOERR);
-    if (damaged || dropped) {
-        rguard__snapshot_renew(&rep->libraft);
-    }
-    free(g);
-    get_next(rep);
-    rguard__turn_end(rep);
-}
-
-static int get_begin(struct rguard_get *g)
-{
-    rguard_replica *rep = g->rep;
-    int rv = rep->node.net->work(rep->node.channel, get_work, get_done, g);
-    rep->pending.get_running = rv == 0;
-    return rv;
-}
-
+/* libraft gets an empty one. When it sends that, feed.c learns for whom it is. */
 int rguard__snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *req,
                          raft_io_snapshot_get_cb cb)
 {
-    rguard_replica *rep = io->impl;
-    struct rguard_get *g = calloc(1, sizeof *g);
-    if (g == NULL) {
+    struct raft_snapshot *s = rguard__snapshot_new();
+    (void)io;
+    if (s == NULL) {
         return RAFT_NOMEM;
     }
-    *g = (struct rguard_get){.rep = rep,
-                             .req = req,
-                             .cb = cb,
-                             .wanted = rguard__snapshot_index(rep->raft),
-                             .own = rep->node.member};
-    if (rep->pending.get_running && !RGUARD_TEST_OFF("one_get")) {
-        g->next = rep->pending.gets_waiting;
-        rep->pending.gets_waiting = g;
-        return 0;
-    }
-    if (get_begin(g) != 0) {
-        free(g);
-        return RAFT_IOERR;
-    }
-    /* cppcheck-suppress memleak ; get_done() frees it */
+    cb(req, s, 0);
     return 0;
 }

@@ -141,6 +141,9 @@ int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
     if (rep->node.started || rep->peers.founding.asking || rep->node.closing) {
         return rguard__fail(errmsg, errmsg_cap, RGUARD_ESTATE, "already started");
     }
+    if (rep->apply.engine.view_files != NULL) {
+        rguard__bundle_remove(rep->node.opt.dir);
+    }
     const char *join = rep->node.opt.join;
     if (join != NULL &&
         (rep->node.opt.n_peers != 0 || rep->node.net->check(rep->node.channel, join) != 0)) {

@@ -132,6 +132,8 @@ void rguard__replica_finish_close(rguard_replica *rep)
     if (!rep->node.ended) {
         /* before libraft tells the owners of requests, who may begin a turn */
         rep->node.ended = true;
+        atomic_store(&rep->apply.view.canceled, true);
+        atomic_store(&rep->apply.loading.canceled, true);
         rguard__handover_follow(&rep->peers);
         raft_close(rep->raft, rep->close.raft_closed);
     }
@@ -284,6 +286,8 @@ void rguard__turn_tick(rguard_replica *rep)
     rguard__changes_tick(rep);
     rguard__say_lack(&rep->storage);
     rguard__compaction_tick(&rep->storage);
+    rguard__feeds_tick(rep);
+    rguard__intake_tick(rep);
     RGUARD_FP_POINT("raftlog/tick",
                     "the loop's tick: what waits here stops heartbeats and elections");
     if (rguard__leads(rep->raft) &&

@@ -20,11 +20,13 @@ struct source
 {
     rguard_wal *wal;
     struct raft_snapshot *snapshot; /* NULL: the log has everything */
+    struct rguard_snapshot_reader reader;
     struct rguard_backup_info info;
 };
 
 static void source_close(struct source *s)
 {
+    rguard__reader_close(&s->reader);
     rguard__snapshot_free(s->snapshot);
     (void)rguard_wal_close(s->wal);
 }
@@ -68,6 +70,9 @@ static int source_open(struct source *s, const char *dir, char *errmsg, size_t c
     s->info.last_term = report.last_term;
     rv = rguard__snapshot_newest(disk, &member, &s->snapshot, &note);
     if (s->snapshot != NULL) {
+        rv = rguard__reader_open(&s->reader, disk, s->snapshot->index, s->snapshot->term);
+    }
+    if (s->snapshot != NULL && rv == 0) {
         begin_at_snapshot(s);
     }
     if (s->info.snapshot_index >= report.base_index) {
@@ -97,16 +102,18 @@ static int copy_entry(struct rguard_backup *b, rguard_wal *wal, uint64_t index)
 }
 
 /* Closes @fd. */
-static int copy_all(const struct source *s, int fd)
+static int copy_all(struct source *s, int fd)
 {
-    struct rguard_backup b = {.file = fdopen(fd, "w"), .info = s->info};
+    struct rguard_backup b = {
+        .file = fdopen(fd, "w"), .info = s->info, .form = s->reader.head.form};
+    rguard_stream state = {.read = rguard__reader_read, .user = &s->reader};
     if (b.file == NULL) {
         close(fd);
         return -ENOMEM;
     }
     int rv = RGUARD_FP_NEGERR("raftlog/backup", "a directory is held, and nothing copied yet");
     if (rv == 0) {
-        rv = rguard__backup_put_head(&b, s->snapshot != NULL ? s->snapshot->bufs[0].base : NULL);
+        rv = rguard__backup_put_head(&b, &state);
     }
     for (uint64_t i = s->info.snapshot_index + 1; i <= s->info.last_index && rv == 0; i++) {
         rv = copy_entry(&b, s->wal, i);
@@ -127,7 +134,7 @@ static int give_name(const char *draft, const char *file)
     return rv == 0 ? rguard__sync_name(file) : -errno;
 }
 
-static int write_file(const struct source *s, const char *file)
+static int write_file(struct source *s, const char *file)
 {
     char draft[PATH_MAX];
     if (snprintf(draft, sizeof draft, "%s.part-XXXXXX", file) >= (int)sizeof draft) {

@@ -3,6 +3,7 @@
  *
  *     [magic "RGBACKUP", version u64]
  *     [cluster, node, time, index, term and bytes of the snapshot, last index and term: u64 each]
+ *     [form of the state]                          in version 2, written only if it is not plain
  *     [1 MiB of the state] ... [its rest]
  *     [term u64, type u32, length u32] [data]      for each entry behind the snapshot
  *
@@ -23,7 +24,8 @@
 #include <unistd.h>
 
 #define MAGIC       0x50554b4341424752ULL
-#define VERSION     1u
+#define PLAIN       1u /* versions */
+#define WITH_FORM   2u
 #define STATE_PIECE (1u << 20)
 
 static size_t state_piece(const struct rguard_backup *b, uint64_t at)
@@ -42,10 +44,25 @@ static int put(struct rguard_backup *b, const void *piece, size_t len)
     return fwrite(piece, 1, len, b->file) == len && fwrite(crc, 4, 1, b->file) == 1 ? 0 : -errno;
 }
 
-int rguard__backup_put_head(struct rguard_backup *b, const uint8_t *state)
+static int put_state(struct rguard_backup *b, rguard_stream *state)
 {
-    uint8_t kind[16], head[64];
-    rguard__put64(rguard__put64(kind, MAGIC), VERSION);
+    void *piece = malloc(state_piece(b, 0) + 1);
+    int rv = piece != NULL ? 0 : -ENOMEM;
+    for (uint64_t at = 0; at < b->info.snapshot_bytes && rv == 0; at += STATE_PIECE) {
+        rv = rguard_stream_read(state, piece, state_piece(b, at));
+        if (rv == 0) {
+            rv = put(b, piece, state_piece(b, at));
+        }
+    }
+    free(piece);
+    return rv;
+}
+
+int rguard__backup_put_head(struct rguard_backup *b, rguard_stream *state)
+{
+    uint8_t kind[16], head[64], form[8];
+    const bool plain = rguard__form_is_plain(b->form);
+    rguard__put64(rguard__put64(kind, MAGIC), plain ? PLAIN : WITH_FORM);
     uint8_t *p = rguard__put64(head, b->info.cluster);
     p = rguard__put64(p, b->info.node);
     p = rguard__put64(p, b->info.taken_at);
@@ -58,10 +75,11 @@ int rguard__backup_put_head(struct rguard_backup *b, const uint8_t *state)
     if (rv == 0) {
         rv = put(b, head, sizeof head);
     }
-    for (uint64_t at = 0; at < b->info.snapshot_bytes && rv == 0; at += STATE_PIECE) {
-        rv = put(b, state + at, state_piece(b, at));
+    if (rv == 0 && !plain) {
+        rguard__form_put(form, b->form);
+        rv = put(b, form, sizeof form);
     }
-    return rv;
+    return rv != 0 ? rv : put_state(b, state);
 }
 
 int rguard__backup_put_entry(struct rguard_backup *b, const struct rguard_wal_record *entry)
@@ -101,14 +119,15 @@ static int get(struct rguard_backup *b, void *piece, size_t len)
     return 0;
 }
 
-static int get_kind(struct rguard_backup *b)
+static int get_kind(struct rguard_backup *b, uint64_t *version)
 {
     uint8_t kind[16] = {0};
     int rv = get(b, kind, sizeof kind);
     if (rguard__get64(kind) != MAGIC && !ferror(b->file)) {
         return RGUARD_EFOREIGN;
     }
-    return rv == 0 && rguard__get64(kind + 8) != VERSION ? RGUARD_EUNSUPPORTED : rv;
+    *version = rguard__get64(kind + 8);
+    return rv == 0 && *version != PLAIN && *version != WITH_FORM ? RGUARD_EUNSUPPORTED : rv;
 }
 
 static int get_head(struct rguard_backup *b)
@@ -130,8 +149,16 @@ static int get_head(struct rguard_backup *b)
     bool sane = i->last_index > 0 && i->last_index < INT64_MAX && i->last_term < INT64_MAX &&
                 i->snapshot_index <= i->last_index &&
                 (i->snapshot_index == 0) == (i->snapshot_term == 0) &&
-                i->snapshot_bytes <= (i->snapshot_index != 0 ? RGUARD_MAX_SNAPSHOT : 0);
+                i->snapshot_bytes <= (i->snapshot_index != 0 ? INT64_MAX : 0);
     return sane ? 0 : RGUARD_ECHECKSUM;
+}
+
+static int get_form(struct rguard_backup *b)
+{
+    uint8_t form[8];
+    int rv = get(b, form, sizeof form);
+    return rv == 0 && !rguard__form_get(form, b->info.snapshot_bytes, &b->form) ? RGUARD_ECHECKSUM
+                                                                                : rv;
 }
 
 static int get_state(struct rguard_backup *b, const struct rguard_backup_sink *sink)
@@ -186,9 +213,13 @@ static int get_data(struct rguard_backup *b, struct rguard_wal_record e,
 
 int rguard__backup_read(struct rguard_backup *b, const struct rguard_backup_sink *sink)
 {
-    int rv = get_kind(b);
+    uint64_t version = 0;
+    int rv = get_kind(b, &version);
     if (rv == 0) {
         rv = get_head(b);
+    }
+    if (rv == 0 && version == WITH_FORM) {
+        rv = get_form(b);
     }
     if (rv == 0) {
         rv = get_state(b, sink);

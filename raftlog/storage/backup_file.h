@@ -17,10 +17,11 @@ struct rguard_backup
     uint64_t left; /* bytes that have not been read */
     uint32_t crc;  /* of the pieces so far */
     struct rguard_backup_info info;
+    struct rguard_form form; /* of the state */
 };
 
 /* b->info and the @state that it tells of; then each entry. */
-int rguard__backup_put_head(struct rguard_backup *b, const uint8_t *state);
+int rguard__backup_put_head(struct rguard_backup *b, rguard_stream *state);
 int rguard__backup_put_entry(struct rguard_backup *b, const struct rguard_wal_record *entry);
 
 /* Gets what has been verified, for the time of the call. An error ends the reading. */

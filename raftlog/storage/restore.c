@@ -88,7 +88,8 @@ static int choose_id(struct restore *r, char *errmsg, size_t cap)
 static int take_state(void *user, const struct raft_buffer *piece)
 {
     struct restore *r = user;
-    return r->writer.draft != NULL ? rguard__snapshot_write_data(&r->writer, piece) : -ESTALE;
+    return r->writer.draft != NULL ? rguard__writer_add(&r->writer, piece->base, piece->len)
+                                   : -ESTALE;
 }
 
 static void written(void *data, int status)
@@ -156,15 +157,12 @@ static int copy_with_snapshot(struct restore *r, const char *file)
                                     .n_bufs = 1};
     int rv = rguard_wal_reset(r->wal, s.index, s.term);
     if (rv == 0) {
-        rv = rguard__snapshot_write_conf(&r->writer, r->disk, &s, true);
+        rv = rguard__writer_begin(&r->writer, r->disk, &s, r->cluster, r->backup.form);
     }
     if (rv == 0) {
         rv = copy(r, file);
     }
-    if (rv == 0) {
-        rv = rguard__snapshot_write_head(&r->writer, &s, r->cluster);
-    }
-    return r->writer.draft != NULL ? rguard__draft_end(r->writer.draft, rv) : rv;
+    return rguard__writer_end(&r->writer, rv);
 }
 
 static int fill(struct restore *r, const char *file)

@@ -8,7 +8,7 @@
  *            24  data length u64          52  crc32c of the other bytes of the head
  *
  * In version 2 the head has 8 bytes more, the id of the cluster; version 1 is written until there
- * is one.
+ * is one. Version 3 has another 8, the struct rguard_form, and is written only if that is not plain.
  *
  * A snapshot is valid if and only if all three checksums match and the lengths add up to the
  * file. */
@@ -25,6 +25,10 @@
 
 #define SNAPSHOT_MAGIC 0x313050414e534752ULL
 #define HEAD_BYTES     64u
+#define VERSIONS       3u
+#define LONGEST_HEAD   (HEAD_BYTES + 16)
+#define BLOCK          4096u
+#define READ_BYTES     (1u << 20) /* at a time; no configuration is longer */
 
 void rguard__snapshot_name(char name[64], uint64_t index, uint64_t term)
 {
@@ -62,15 +66,24 @@ int rguard__snapshots_list(struct rguard_disk *d, struct listing *l)
     return rv;
 }
 
-/* Of the version that names its cluster, or does not. */
-static size_t head_bytes(bool named)
+static uint32_t version_of(const struct rguard_snapshot_head *h)
 {
-    return named ? HEAD_BYTES + 8 : HEAD_BYTES;
+    return !rguard__form_is_plain(h->form) ? 3 : h->cluster != 0 ? 2 : 1;
 }
 
-static uint32_t head_crc(const uint8_t *head, bool named)
+static size_t head_bytes(uint32_t version)
 {
-    return rguard_crc32c(rguard_crc32c(0, head, 52), head + 56, head_bytes(named) - 56);
+    return version >= 1 && version <= VERSIONS ? HEAD_BYTES + 8 * (version - 1) : HEAD_BYTES;
+}
+
+static uint32_t head_crc(const uint8_t *head, uint32_t version)
+{
+    return rguard_crc32c(rguard_crc32c(0, head, 52), head + 56, head_bytes(version) - 56);
+}
+
+static uint64_t data_begins(const struct rguard_snapshot_head *h)
+{
+    return head_bytes(version_of(h)) + h->conf_bytes;
 }
 
 uint64_t rguard__snapshot_bytes(const struct raft_snapshot *s)
@@ -84,171 +97,267 @@ uint64_t rguard__snapshot_bytes(const struct raft_snapshot *s)
 
 /* ---- writing --------------------------------------------------------------------------------- */
 
-int rguard__snapshot_write_conf(struct rguard_snapshot_writer *w, struct rguard_disk *d,
-                                const struct raft_snapshot *s, bool named)
+int rguard__writer_begin(struct rguard_snapshot_writer *w, struct rguard_disk *d,
+                         const struct raft_snapshot *s, uint64_t cluster, struct rguard_form form)
 {
     char name[64];
-    const size_t head = head_bytes(named), conf = rguard__conf_size(&s->configuration);
-    if (rguard__snapshot_bytes(s) > RGUARD_MAX_SNAPSHOT) {
-        return -EFBIG;
-    }
-    uint8_t *bytes = calloc(1, head + conf);
+    *w =
+        (struct rguard_snapshot_writer){.head = {.index = s->index,
+                                                 .term = s->term,
+                                                 .cluster = cluster,
+                                                 .conf_index = s->configuration_index,
+                                                 .conf_bytes = rguard__conf_size(&s->configuration),
+                                                 .form = form}};
+    const size_t len = data_begins(&w->head);
+    uint8_t *bytes = calloc(1, len);
     if (bytes == NULL) {
         return -ENOMEM;
     }
-    rguard__conf_encode(bytes + head, &s->configuration);
-    *w = (struct rguard_snapshot_writer){.conf_crc = rguard_crc32c(0, bytes + head, conf)};
+    uint8_t *conf = bytes + len - w->head.conf_bytes;
+    rguard__conf_encode(conf, &s->configuration);
+    w->head.conf_crc = rguard_crc32c(0, conf, w->head.conf_bytes);
     rguard__snapshot_name(name, s->index, s->term);
-    int rv = rguard__draft_begin(d, name, head + conf + rguard__snapshot_bytes(s), &w->draft);
+    int rv = rguard__draft_begin(d, name, len + rguard__snapshot_bytes(s), &w->draft);
     if (rv == 0) {
-        rv = rguard__draft_add(w->draft, bytes, head + conf);
+        rv = rguard__draft_add(w->draft, bytes, len);
     }
     free(bytes);
     return rv;
 }
 
-int rguard__snapshot_write_data(struct rguard_snapshot_writer *w, const struct raft_buffer *buf)
+int rguard__writer_add(void *writer, const void *data, size_t len)
 {
-    w->data_crc = rguard_crc32c(w->data_crc, buf->base, buf->len);
-    return rguard__draft_add(w->draft, buf->base, buf->len);
+    struct rguard_snapshot_writer *w = writer;
+    w->head.crc = rguard_crc32c(w->head.crc, data, len);
+    w->head.bytes += len;
+    return rguard__draft_add(w->draft, data, len);
 }
 
-int rguard__snapshot_write_head(const struct rguard_snapshot_writer *w,
-                                const struct raft_snapshot *s, uint64_t cluster)
+static int write_head(const struct rguard_snapshot_writer *w)
 {
-    uint8_t head[HEAD_BYTES + 8];
-    bool named = cluster != 0;
+    const struct rguard_snapshot_head *h = &w->head;
+    uint8_t head[LONGEST_HEAD];
     uint8_t *p = rguard__put64(head, SNAPSHOT_MAGIC);
-    p = rguard__put64(p, s->index);
-    p = rguard__put64(p, s->term);
-    p = rguard__put64(p, rguard__snapshot_bytes(s));
-    p = rguard__put64(p, s->configuration_index);
-    p = rguard__put64(p, rguard__conf_size(&s->configuration));
-    p = rguard__put32(p, named ? 2 : 1);
-    rguard__put32(head + 56, w->conf_crc);
-    rguard__put32(head + 60, w->data_crc);
-    rguard__put64(head + HEAD_BYTES, cluster);
-    rguard__put32(p, head_crc(head, named));
-    return rguard__draft_amend(w->draft, head, head_bytes(named));
+    p = rguard__put64(p, h->index);
+    p = rguard__put64(p, h->term);
+    p = rguard__put64(p, h->bytes);
+    p = rguard__put64(p, h->conf_index);
+    p = rguard__put64(p, h->conf_bytes);
+    p = rguard__put32(p, version_of(h));
+    rguard__put32(head + 56, h->conf_crc);
+    rguard__put32(head + 60, h->crc);
+    rguard__form_put(rguard__put64(head + HEAD_BYTES, h->cluster), h->form);
+    rguard__put32(p, head_crc(head, version_of(h)));
+    return rguard__draft_amend(w->draft, head, head_bytes(version_of(h)));
+}
+
+int rguard__writer_end(struct rguard_snapshot_writer *w, int status)
+{
+    if (w->draft != NULL) {
+        status = rguard__draft_end(w->draft, status != 0 ? status : write_head(w));
+        w->draft = NULL;
+    }
+    return status;
 }
 
 /* ---- reading --------------------------------------------------------------------------------- */
 
-/* @return 0 when the three checksums match; *head is where the configuration begins. */
-static int validate(const uint8_t *p, size_t len, struct found *f, size_t *head)
+/* Brings the byte at @offset of the file into r->blocks. */
+static int fetch(struct rguard_snapshot_reader *r, uint64_t offset)
 {
-    bool named = len >= HEAD_BYTES && rguard__get32(p + 48) == 2;
-    *head = head_bytes(named);
-    if (len < *head || rguard__get64(p) != SNAPSHOT_MAGIC ||
-        rguard__get32(p + 52) != head_crc(p, named)) {
-        return RGUARD_ECORRUPT;
+    if (offset >= r->from && offset < r->to) {
+        return 0;
     }
-    if (rguard__get32(p + 48) < 1 || rguard__get32(p + 48) > 2) {
-        return RGUARD_EUNSUPPORTED;
+    r->from = r->to = offset / BLOCK * BLOCK;
+    int64_t got = r->disk->ops->read(r->disk, r->file, r->blocks, r->cap, r->from);
+    if (got < BLOCK) {
+        return got < 0 ? (int)got : RGUARD_ECORRUPT;
     }
-    uint64_t data_len = rguard__get64(p + 24);
-    uint64_t conf_len = rguard__get64(p + 40);
-    size_t rest = len - *head;
-    if (rguard__get64(p + 8) != f->index || rguard__get64(p + 16) != f->term || conf_len > rest ||
-        data_len != rest - conf_len ||
-        rguard_crc32c(0, p + *head, conf_len) != rguard__get32(p + 56) ||
-        (rguard_crc32c(0, p + *head + conf_len, data_len) != rguard__get32(p + 60) &&
-         !RGUARD_TEST_OFF("snapshot_crc"))) {
-        return RGUARD_ECORRUPT;
-    }
-    f->cluster = named ? rguard__get64(p + HEAD_BYTES) : 0;
+    r->to += (uint64_t)got;
     return 0;
 }
 
+/* Of a file with @len bytes, whose first blocks have been fetched. */
+static int read_head(struct rguard_snapshot_reader *r, uint64_t len)
+{
+    const uint8_t *p = r->blocks;
+    const uint32_t version = rguard__get32(p + 48);
+    const size_t head = head_bytes(version);
+    struct rguard_snapshot_head *h = &r->head;
+    if (rguard__get64(p) != SNAPSHOT_MAGIC || rguard__get32(p + 52) != head_crc(p, version)) {
+        return RGUARD_ECORRUPT;
+    }
+    if (version < 1 || version > VERSIONS) {
+        return RGUARD_EUNSUPPORTED;
+    }
+    *h = (struct rguard_snapshot_head){.index = rguard__get64(p + 8),
+                                       .term = rguard__get64(p + 16),
+                                       .bytes = rguard__get64(p + 24),
+                                       .conf_index = rguard__get64(p + 32),
+                                       .conf_bytes = rguard__get64(p + 40),
+                                       .conf_crc = rguard__get32(p + 56),
+                                       .crc = rguard__get32(p + 60),
+                                       .cluster = version > 1 ? rguard__get64(p + 64) : 0};
+    if ((version > 2 && !rguard__form_get(p + 72, h->bytes, &h->form)) ||
+        version != version_of(h) || h->conf_bytes > r->to - head || h->bytes > len ||
+        data_begins(h) != len - h->bytes ||
+        rguard_crc32c(0, p + head, h->conf_bytes) != h->conf_crc) {
+        return RGUARD_ECORRUPT;
+    }
+    struct raft_configuration conf;
+    int rv = rguard__conf_decode(p + head, h->conf_bytes, &conf);
+    if (rv == 0) {
+        r->conf = conf;
+    }
+    return rv;
+}
+
+int rguard__reader_open(struct rguard_snapshot_reader *r, struct rguard_disk *d, uint64_t index,
+                        uint64_t term)
+{
+    char name[64];
+    uint64_t len;
+    *r = (struct rguard_snapshot_reader){.disk = d};
+    rguard__snapshot_name(name, index, term);
+    int rv = rguard__disk_open_file(d, name, &r->file, &len);
+    if (rv != 0) {
+        return rv;
+    }
+    r->cap = len < READ_BYTES ? (len / BLOCK + 1) * BLOCK : READ_BYTES;
+    r->blocks = aligned_alloc(BLOCK, r->cap);
+    rv = r->blocks != NULL ? fetch(r, 0) : -ENOMEM;
+    if (rv == 0) {
+        rv = read_head(r, len);
+    }
+    return rv == 0 && (r->head.index != index || r->head.term != term) ? RGUARD_ECORRUPT : rv;
+}
+
+/* Adds to the checksum what the blocks have of the data, if they follow what is in it. */
+static void check_blocks(struct rguard_snapshot_reader *r)
+{
+    const uint64_t next = data_begins(&r->head) + r->checked, left = r->head.bytes - r->checked;
+    if (next >= r->from && next < r->to) {
+        size_t len = r->to - next < left ? r->to - next : left;
+        r->crc = rguard_crc32c(r->crc, r->blocks + (next - r->from), len);
+        r->checked += len;
+    }
+}
+
+int rguard__reader_read(void *reader, void *buf, size_t len)
+{
+    struct rguard_snapshot_reader *r = reader;
+    if (len > r->head.bytes - r->at) {
+        return RGUARD_EPROTO;
+    }
+    for (size_t take; len > 0; len -= take) {
+        const uint64_t offset = data_begins(&r->head) + r->at;
+        int rv = fetch(r, offset);
+        if (rv != 0) {
+            return rv;
+        }
+        check_blocks(r);
+        take = r->to - offset < len ? r->to - offset : len;
+        buf = buf != NULL ? mempcpy(buf, r->blocks + (offset - r->from), take) : NULL;
+        r->at += take;
+    }
+    bool damaged = r->checked == r->head.bytes && r->crc != r->head.crc;
+    return damaged && !RGUARD_TEST_OFF("snapshot_crc") ? RGUARD_ECORRUPT : 0;
+}
+
+int rguard__reader_section(struct rguard_snapshot_reader *r, struct raft_buffer *out)
+{
+    *out = (struct raft_buffer){NULL, 0};
+    if (r->head.form.section == 0) {
+        return 0;
+    }
+    const size_t len = r->head.form.section - 4;
+    uint8_t *bytes = malloc(len + 4);
+    int rv = bytes != NULL ? rguard__reader_read(r, bytes, len + 4) : -ENOMEM;
+    if (rv != 0 || rguard_crc32c(0, bytes, len) != rguard__get32(bytes + len)) {
+        free(bytes);
+        return rv != 0 ? rv : RGUARD_ECORRUPT;
+    }
+    *out = (struct raft_buffer){bytes, len};
+    return 0;
+}
+
+void rguard__reader_close(struct rguard_snapshot_reader *r)
+{
+    if (r->file != NULL) {
+        r->disk->ops->close(r->disk, r->file);
+    }
+    raft_configuration_close(&r->conf);
+    free(r->blocks);
+    *r = (struct rguard_snapshot_reader){.file = NULL};
+}
+
+/* ---- as libraft sees one --------------------------------------------------------------------- */
+
 /* Of this cluster, of the one that it was made from, or of no cluster yet. */
-bool rguard__snapshot_is_ours(const struct rguard_wal_member *own, uint64_t cluster)
+static bool is_ours(const struct rguard_wal_member *own, uint64_t cluster)
 {
     return cluster == 0 || own->cluster == 0 || cluster == own->cluster || cluster == own->former;
 }
 
-static int parse(const uint8_t *p, size_t len, struct found *f, const struct rguard_wal_member *own,
-                 struct raft_snapshot **out)
+static int verify(struct rguard_snapshot_reader *r, bool whole)
 {
-    size_t head;
-    int rv = validate(p, len, f, &head);
-    if (rv == 0 && !rguard__snapshot_is_ours(own, f->cluster)) {
-        rv = RGUARD_EFOREIGN;
+    struct raft_buffer section;
+    int rv = rguard__reader_section(r, &section);
+    free(section.base);
+    return rv == 0 && whole ? rguard__reader_read(r, NULL, r->head.bytes - r->at) : rv;
+}
+
+struct raft_snapshot *rguard__snapshot_new(void)
+{
+    struct raft_snapshot *s = raft_malloc(sizeof *s);
+    struct raft_buffer *data = raft_calloc(1, sizeof *data);
+    if (s == NULL || data == NULL) {
+        raft_free(s);
+        raft_free(data);
+        return NULL;
     }
-    if (rv != 0) {
-        return rv;
-    }
-    size_t conf_len = rguard__get64(p + 40);
-    size_t data_len = rguard__get64(p + 24);
-    struct raft_snapshot *s = raft_calloc(1, sizeof *s);
-    if (s == NULL) {
-        return -ENOMEM;
-    }
-    s->index = f->index;
-    s->term = f->term;
-    s->configuration_index = rguard__get64(p + 32);
-    rv = rguard__conf_decode(p + head, conf_len, &s->configuration);
-    if (rv != 0) {
-        goto err;
-    }
-    rv = -ENOMEM;
-    s->bufs = raft_malloc(sizeof *s->bufs);
-    if (s->bufs == NULL) {
-        goto err_after_conf;
-    }
-    s->bufs[0].len = data_len;
-    s->bufs[0].base = raft_malloc(data_len > 0 ? data_len : 1);
-    if (s->bufs[0].base == NULL) {
-        goto err_after_bufs;
-    }
-    memcpy(s->bufs[0].base, p + head + conf_len, data_len);
-    s->n_bufs = 1;
-    *out = s;
-    return 0;
-err_after_bufs:
-    raft_free(s->bufs);
-err_after_conf:
-    raft_configuration_close(&s->configuration);
-err:
-    raft_free(s);
-    return rv;
+    *s = (struct raft_snapshot){.bufs = data, .n_bufs = 1};
+    return s;
 }
 
 void rguard__snapshot_free(struct raft_snapshot *s)
 {
     if (s != NULL) {
         raft_configuration_close(&s->configuration);
-        raft_free(s->bufs[0].base);
         raft_free(s->bufs);
         raft_free(s);
     }
 }
 
-int rguard__snapshot_read(struct rguard_disk *d, struct found *f,
-                          const struct rguard_wal_member *own, struct raft_snapshot **out)
+static int describe(struct rguard_snapshot_reader *r, struct raft_snapshot **out)
 {
-    char name[64];
-    void *data;
-    size_t len;
-    rguard__snapshot_name(name, f->index, f->term);
-    int rv = rguard__disk_read_file(d, name, RGUARD_MAX_SNAPSHOT + (1u << 20), &data, &len);
-    if (rv != 0) {
-        return rv;
+    struct raft_snapshot *s = rguard__snapshot_new();
+    if (s == NULL) {
+        return -ENOMEM;
     }
-    rv = parse(data, len, f, own, out);
-    free(data);
-    return rv;
+    s->index = r->head.index;
+    s->term = r->head.term;
+    s->configuration_index = r->head.conf_index;
+    s->configuration = r->conf;
+    raft_configuration_init(&r->conf);
+    s->bufs[0].len = r->head.bytes;
+    *out = s;
+    return 0;
 }
 
-bool rguard__snapshot_reads_back(struct rguard_disk *d, struct found *f)
+int rguard__snapshot_read(struct rguard_disk *d, struct found *f,
+                          const struct rguard_wal_member *own, bool whole,
+                          struct raft_snapshot **out)
 {
-    char name[64];
-    void *data;
-    size_t len, head;
-    rguard__snapshot_name(name, f->index, f->term);
-    if (rguard__disk_read_file(d, name, RGUARD_MAX_SNAPSHOT + (1u << 20), &data, &len) != 0) {
-        return false;
+    struct rguard_snapshot_reader r;
+    int rv = rguard__reader_open(&r, d, f->index, f->term);
+    if (rv == 0) {
+        f->cluster = r.head.cluster;
+        rv = is_ours(own, f->cluster) ? verify(&r, whole) : RGUARD_EFOREIGN;
     }
-    bool good = validate(data, len, f, &head) == 0;
-    free(data);
-    return good;
+    if (rv == 0 && out != NULL) {
+        rv = describe(&r, out);
+    }
+    rguard__reader_close(&r);
+    return rv;
 }

@@ -22,16 +22,9 @@ struct listing
 void rguard__snapshot_name(char name[64], uint64_t index, uint64_t term);
 /* Newest first. */
 int rguard__snapshots_list(struct rguard_disk *d, struct listing *l);
+/* @whole: with the data verified. @out may be NULL. */
 int rguard__snapshot_read(struct rguard_disk *d, struct found *f,
-                          const struct rguard_wal_member *own, struct raft_snapshot **out);
-bool rguard__snapshot_reads_back(struct rguard_disk *d, struct found *f);
-bool rguard__snapshot_is_ours(const struct rguard_wal_member *own, uint64_t cluster);
-
-/* In this order. */
-int rguard__snapshot_write_conf(struct rguard_snapshot_writer *w, struct rguard_disk *d,
-                                const struct raft_snapshot *s, bool named);
-int rguard__snapshot_write_data(struct rguard_snapshot_writer *w, const struct raft_buffer *buf);
-int rguard__snapshot_write_head(const struct rguard_snapshot_writer *w,
-                                const struct raft_snapshot *s, uint64_t cluster);
+                          const struct rguard_wal_member *own, bool whole,
+                          struct raft_snapshot **out);
 
 #endif

@@ -3,6 +3,7 @@
  * older one. On a disk with little room only the newest stays, after it has been read back. */
 #include "raftlog/storage/snapshot_file.h"
 
+#include <raftguard/crc32c.h>
 #include <raftguard/failpoint.h>
 
 #include <errno.h>
@@ -30,14 +31,11 @@ static void drop(struct rguard_disk *d, const struct listing *l, uint64_t below,
     }
 }
 
-/* Removes those before the newest that is ours and can be read, and returns its index; 0: there is
- * none. */
-static uint64_t keep_one(struct rguard_disk *d, const struct rguard_wal_member *own)
+uint64_t rguard__snapshot_keep_one(struct rguard_disk *d, const struct rguard_wal_member *own)
 {
     struct listing l;
     for (int i = 0; rguard__snapshots_list(d, &l) == 0 && i < l.n; i++) {
-        if (rguard__snapshot_reads_back(d, &l.files[i]) &&
-            rguard__snapshot_is_ours(own, l.files[i].cluster)) {
+        if (rguard__snapshot_read(d, &l.files[i], own, true, NULL) == 0) {
             drop(d, &l, l.files[i].index, false);
             return l.files[i].index;
         }
@@ -65,7 +63,13 @@ void rguard__snapshot_make_room(struct rguard_storage *st, const struct raft_sna
     struct listing l;
     uint64_t needs = rguard__compaction_needs(st, s != NULL ? rguard__snapshot_bytes(s) : 0);
     st->compaction.tight = rguard__compaction_tight(needs, room(st->node->disk));
-    if (st->compaction.tight > 0 && s != NULL && rguard__snapshots_list(st->node->disk, &l) == 0) {
+    if (st->compaction.tight == 0 || s == NULL) {
+        return;
+    }
+    struct found f = {.index = s->index, .term = s->term};
+    bool verified = s->index > st->unread ||
+                    rguard__snapshot_read(st->node->disk, &f, &st->node->member, true, NULL) == 0;
+    if (verified && rguard__snapshots_list(st->node->disk, &l) == 0) {
         drop(st->node->disk, &l, s->index, false);
         rely_on(st, s->index);
     }
@@ -96,27 +100,54 @@ struct rguard_put rguard__put_begin(const struct rguard_storage *st, const struc
                                .last = true,
                                .disk = st->node->disk,
                                .own = st->node->member,
-                               .needs = rguard__compaction_needs(st, rguard__snapshot_bytes(s))};
+                               .spared = UINT64_MAX,
+                               .storage = st};
+}
+
+static int begin_file(struct rguard_put *p)
+{
+    uint8_t crc[4];
+    const size_t len = p->section.len;
+    const struct rguard_form form = {len > 0 ? (uint32_t)(len + sizeof crc) : 0, p->files};
+    int rv = len <= RGUARD_MAX_SECTION
+                 ? rguard__writer_begin(&p->writer, p->disk, p->snapshot, p->own.cluster, form)
+                 : -EFBIG;
+    if (rv != 0 || len == 0) {
+        return rv;
+    }
+    rguard__put32(crc, rguard_crc32c(0, p->section.base, len));
+    rv = rguard__writer_add(&p->writer, p->section.base, len);
+    return rv != 0 ? rv : rguard__writer_add(&p->writer, crc, sizeof crc);
 }
 
 /* With an error as @rv, or from here, what there is of the file goes. */
 static int store(struct rguard_put *p, int rv)
 {
-    struct rguard_snapshot_writer *w = &p->writer;
-    if (rv == 0 && w->draft == NULL) {
-        rv = rguard__snapshot_write_conf(w, p->disk, p->snapshot, p->own.cluster != 0);
+    if (rv == 0 && p->writer.draft == NULL) {
+        rv = begin_file(p);
     }
-    for (unsigned i = 0; i < p->snapshot->n_bufs && rv == 0; i++) {
-        rv = rguard__snapshot_write_data(w, &p->bufs[i]);
+    for (unsigned i = 0; i < p->snapshot->n_bufs && rv == 0 && p->bufs[i].base != NULL; i++) {
+        rv = rguard__writer_add(&p->writer, p->bufs[i].base, p->bufs[i].len);
     }
-    if (rv == 0 && p->last) {
-        rv = rguard__snapshot_write_head(w, p->snapshot, p->own.cluster);
+    return rv != 0 || p->last ? rguard__writer_end(&p->writer, rv) : 0;
+}
+
+static void drop_older(struct rguard_put *p)
+{
+    struct rguard_disk *d = p->disk;
+    struct found stored = {.index = p->snapshot->index, .term = p->snapshot->term};
+    struct listing l;
+    if (rguard__snapshots_list(d, &l) != 0) {
+        return;
     }
-    if ((rv != 0 || p->last) && w->draft != NULL) {
-        rv = rguard__draft_end(w->draft, rv);
-        w->draft = NULL;
+    unsigned tight = rguard__compaction_tight(
+        rguard__compaction_needs(p->storage, p->writer.head.bytes), room(d));
+    if (tight > 0 && rguard__snapshot_read(d, &stored, &p->own, true, NULL) == 0) {
+        p->tight = tight;
+        drop(d, &l, stored.index, false);
+    } else if (l.n > 1) {
+        drop(d, &l, l.files[1].index < p->spared ? l.files[1].index : p->spared, !p->installs);
     }
-    return rv;
 }
 
 void rguard__put_write(struct rguard_put *p)
@@ -129,19 +160,11 @@ void rguard__put_write(struct rguard_put *p)
     }
     p->status = store(p, p->status);
     if (p->status == -ENOSPC) {
-        p->instead = keep_one(d, &p->own);
+        p->instead = rguard__snapshot_keep_one(d, &p->own);
         p->status = p->instead != 0 && first ? store(p, 0) : p->status;
     }
-    struct found stored = {.index = p->snapshot->index, .term = p->snapshot->term};
-    struct listing l;
-    if (p->status == 0 && p->last && rguard__snapshots_list(d, &l) == 0) {
-        p->tight = rguard__compaction_tight(p->needs, room(d));
-        p->tight = p->tight > 0 && rguard__snapshot_reads_back(d, &stored) ? p->tight : 0;
-        drop(d, &l,
-             p->tight > 0 ? stored.index
-             : l.n > 1    ? l.files[1].index
-                          : 0,
-             p->tight == 0 && !p->installs);
+    if (p->status == 0 && p->last) {
+        drop_older(p);
     }
 }
 

@@ -8,8 +8,9 @@
 
 /* A damaged newest one is an error unless an older one can take its place with the log reaching
  * back to it, which the caller checks. */
-int rguard__snapshot_newest(struct rguard_disk *d, const struct rguard_wal_member *own,
-                            struct raft_snapshot **out, struct rguard_snapshot_note *note)
+int rguard__snapshot_find(struct rguard_disk *d, const struct rguard_wal_member *own,
+                          uint64_t unread, struct raft_snapshot **out,
+                          struct rguard_snapshot_note *note)
 {
     struct listing l;
     int rv = rguard__snapshots_list(d, &l);
@@ -19,7 +20,7 @@ int rguard__snapshot_newest(struct rguard_disk *d, const struct rguard_wal_membe
         return rv;
     }
     for (int i = 0; i < l.n; i++) {
-        rv = rguard__snapshot_read(d, &l.files[i], own, out);
+        rv = rguard__snapshot_read(d, &l.files[i], own, l.files[i].index > unread, out);
         if (rv == 0) {
             note->cluster = l.files[i].cluster;
             return 0;
@@ -32,10 +33,16 @@ int rguard__snapshot_newest(struct rguard_disk *d, const struct rguard_wal_membe
     return l.n > 0 ? rv : 0;
 }
 
+int rguard__snapshot_newest(struct rguard_disk *d, const struct rguard_wal_member *own,
+                            struct raft_snapshot **out, struct rguard_snapshot_note *note)
+{
+    return rguard__snapshot_find(d, own, 0, out, note);
+}
+
 int rguard__snapshot_load(struct rguard_storage *st, struct raft_snapshot **out)
 {
     struct rguard_snapshot_note note;
-    int rv = rguard__snapshot_newest(st->node->disk, &st->node->member, out, &note);
+    int rv = rguard__snapshot_find(st->node->disk, &st->node->member, st->unread, out, &note);
     if ((rv == RGUARD_ECORRUPT || rv == RGUARD_ECHECKSUM || rv == RGUARD_EFOREIGN || rv == -EIO) &&
         rguard_wal_first_index(st->node->wal) == 1) {
         rv = 0; /* the log has everything */
@@ -67,7 +74,7 @@ int rguard__snapshot_load_oldest(struct rguard_storage *st, struct raft_snapshot
     }
     for (int i = l.n - 1; i >= 0; i--) {
         if (first <= l.files[i].index + 1 &&
-            rguard__snapshot_read(st->node->disk, &l.files[i], &st->node->member, out) == 0) {
+            rguard__snapshot_read(st->node->disk, &l.files[i], &st->node->member, true, out) == 0) {
             return 0;
         }
     }

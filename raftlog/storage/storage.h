@@ -7,8 +7,6 @@
 
 #include "raftlog/libraft/libraft.h"
 
-#define RGUARD_MAX_SNAPSHOT ((size_t)1 << 30)
-
 struct rguard_compaction
 {
     uint64_t counted;     /* applied entry */
@@ -49,6 +47,7 @@ struct rguard_storage
     size_t records_cap;
 
     struct rguard_compaction compaction;
+    uint64_t unread; /* the data of snapshots up to this entry is not needed, and not verified */
 };
 
 /* ---- open.c ---------------------------------------------------------------------------------- */
@@ -88,7 +87,59 @@ int rguard__load_log(struct rguard_storage *st, raft_index first, struct raft_en
 /* The first entry of a new cluster; a libraft error. */
 int rguard__bootstrap(struct rguard_storage *st, const struct raft_configuration *conf);
 
-/* ---- snapshot_file.c, snapshots.c ------------------------------------------------------------ */
+/* ---- snapshot_file.c: any thread ------------------------------------------------------------- */
+
+struct rguard_snapshot_head
+{
+    uint64_t index, term, cluster;
+    uint64_t conf_index, conf_bytes;
+    uint64_t bytes; /* of the data */
+    uint32_t conf_crc, crc;
+    struct rguard_form form;
+};
+
+/* A file that is being written. Its head comes last: it has length and checksum of the data. */
+struct rguard_snapshot_writer
+{
+    struct rguard_draft *draft; /* NULL: not begun */
+    struct rguard_snapshot_head head;
+};
+
+/* -ENOSPC unless there is room for as much data as @s tells of. */
+int rguard__writer_begin(struct rguard_snapshot_writer *w, struct rguard_disk *d,
+                         const struct raft_snapshot *s, uint64_t cluster, struct rguard_form form);
+int rguard__writer_add(void *writer, const void *data, size_t len);
+/* In any case. With @status 0 the file gets its name; with an error, which is returned, it goes. */
+int rguard__writer_end(struct rguard_snapshot_writer *w, int status);
+
+struct rguard_snapshot_reader
+{
+    struct rguard_snapshot_head head;
+    struct raft_configuration conf;
+    uint64_t at; /* in the data: what is read next; may be set */
+
+    struct rguard_disk *disk;
+    struct rguard_file *file;
+    uint8_t *blocks; /* of the file, from..to */
+    size_t cap;
+    uint64_t from, to;
+    uint64_t checked; /* the data before it is in @crc */
+    uint32_t crc;
+};
+
+/* Verifies head and configuration. It is to be closed in any case. */
+int rguard__reader_open(struct rguard_snapshot_reader *r, struct rguard_disk *d, uint64_t index,
+                        uint64_t term);
+/* Who has left nothing out gets RGUARD_ECORRUPT instead of the last bytes of damaged data. @buf may
+ * be NULL. */
+int rguard__reader_read(void *reader, void *buf, size_t len);
+/* Read first: the library's own state, verified, from malloc(); it may be empty. */
+int rguard__reader_section(struct rguard_snapshot_reader *r, struct raft_buffer *out);
+void rguard__reader_close(struct rguard_snapshot_reader *r);
+
+/* ---- snapshots.c ----------------------------------------------------------------------------- */
+
+/* A struct raft_snapshot from here has the length of the data, but no data: that stays on disk. */
 
 struct rguard_snapshot_note
 {
@@ -99,11 +150,17 @@ struct rguard_snapshot_note
 
 /* Of the state in it. */
 uint64_t rguard__snapshot_bytes(const struct raft_snapshot *s);
+/* An empty one, or NULL. */
+struct raft_snapshot *rguard__snapshot_new(void);
 /* NULL: nothing. */
 void rguard__snapshot_free(struct raft_snapshot *s);
 /* The newest valid one of @own, or 0 and NULL when there is none at all. Any thread. */
 int rguard__snapshot_newest(struct rguard_disk *d, const struct rguard_wal_member *own,
                             struct raft_snapshot **out, struct rguard_snapshot_note *note);
+/* The same, but the data of those up to entry @unread is not verified. */
+int rguard__snapshot_find(struct rguard_disk *d, const struct rguard_wal_member *own,
+                          uint64_t unread, struct raft_snapshot **out,
+                          struct rguard_snapshot_note *note);
 /* The same, where the log can be replayed from it. */
 int rguard__snapshot_load(struct rguard_storage *st, struct raft_snapshot **out);
 /* The oldest state that the log can be replayed from; NULL: the empty one. */
@@ -114,13 +171,6 @@ void rguard__snapshot_distrust(struct rguard_storage *st);
 
 /* ---- snapshot_put.c -------------------------------------------------------------------------- */
 
-/* A file that is being written. Its head comes last: it has the checksum of the data. */
-struct rguard_snapshot_writer
-{
-    struct rguard_draft *draft; /* NULL: not begun */
-    uint32_t conf_crc, data_crc;
-};
-
 /* A snapshot on its way to the disk. */
 struct rguard_put
 {
@@ -129,11 +179,14 @@ struct rguard_put
     const struct raft_buffer *bufs; /* to be written next: the snapshot's own, or a slice */
     bool last;                      /* nothing follows them */
     int status;
+    struct raft_buffer section; /* the library's own state */
+    bool files;                 /* the engine's is a bundle */
+    uint64_t spared;            /* snapshots from this entry on are being sent */
 
     struct rguard_disk *disk;
     struct rguard_wal_member own;
     struct rguard_snapshot_writer writer;
-    uint64_t needs; /* room on the disk, when it is stored */
+    const struct rguard_storage *storage;
     unsigned tight;
     uint64_t instead; /* there was no room: the snapshot that is good enough; 0: none */
     bool log_reset;   /* the entries in the log have gone */
@@ -154,6 +207,9 @@ struct rguard_put rguard__put_begin(const struct rguard_storage *st, const struc
                                     bool installs);
 /* Writes p->bufs, on any thread. After an error in p->status, what there is of the file goes. */
 void rguard__put_write(struct rguard_put *p);
+/* Removes those before the newest that is ours and can be read, and returns its index; 0: there is
+ * none. Any thread. */
+uint64_t rguard__snapshot_keep_one(struct rguard_disk *d, const struct rguard_wal_member *own);
 /* After the last write: the log is trimmed, or the next attempt prepared. */
 void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
                      const struct rguard_followers *f);

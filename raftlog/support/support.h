@@ -9,6 +9,8 @@
 #include <raftguard/raftlog.h>
 #include <raftguard/wal.h>
 
+#include <stdatomic.h>
+
 #define RGUARD_MAX_ADDRESS 264u /* the longest host name, a port, a NUL */
 
 /* New addresses that the log does not have yet, as a configuration (peers/moves.c). */
@@ -39,6 +41,7 @@ struct rguard_seams
     size_t frame_chunk; /* an AppendEntries is split into frames of this size */
     size_t log_room;    /* of an empty state (compaction.c); 0: as it is there */
     size_t slice_bytes; /* of a snapshot (frozen.c); likewise */
+    size_t chunk_bytes; /* of one on its way to a follower (wire/transfer.c); likewise */
 };
 
 #define RGUARD_ONE_MORE(name, value, text) +1
@@ -115,6 +118,43 @@ uint8_t *rguard__put32(uint8_t *p, uint32_t v);
 uint8_t *rguard__put64(uint8_t *p, uint64_t v);
 uint32_t rguard__get32(const uint8_t *p);
 uint64_t rguard__get64(const uint8_t *p);
+
+/* ---- stream.c -------------------------------------------------------------------------------- */
+
+#define RGUARD_MAX_SECTION (32u << 20)
+
+/* What the data of a snapshot is made of. All zero: of the engine's bytes alone. */
+struct rguard_form
+{
+    uint32_t section; /* bytes in front of them: the library's own state, and its CRC32C */
+    uint32_t files;   /* 1: they are a bundle */
+};
+
+bool rguard__form_is_plain(struct rguard_form form);
+/* In 8 bytes. False: no data of @bytes has that form. */
+uint8_t *rguard__form_put(uint8_t *p, struct rguard_form form);
+bool rguard__form_get(const uint8_t *p, uint64_t bytes, struct rguard_form *form);
+
+struct rguard_stream
+{
+    /* One of the two. */
+    int (*write)(void *user, const void *data, size_t len);
+    int (*read)(void *user, void *buf, size_t len);
+    void *user;
+    const atomic_bool *canceled; /* by another thread; may be NULL */
+    int status;
+};
+
+/* ---- bundle.c: a directory of files as a stream ---------------------------------------------- */
+
+/* Has @fill put files into a directory under @parent, and writes them to @out. */
+int rguard__bundle_pack(const char *parent, int (*fill)(void *user, const char *dir), void *user,
+                        rguard_stream *out);
+/* Makes such a directory of the @bytes in @in, for the time of @use. */
+int rguard__bundle_unpack(const char *parent, rguard_stream *in, uint64_t bytes,
+                          int (*use)(void *user, const char *dir), void *user);
+/* What a process that was killed has left of either. */
+void rguard__bundle_remove(const char *parent);
 
 /* ---- envelope.c ------------------------------------------------------------------------------ */
 

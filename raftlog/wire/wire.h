@@ -16,6 +16,10 @@ enum {
     RGUARD_FRAME_ABOUT = RGUARD_FRAME_DIGEST_ASK,
     RGUARD_FRAME_RECORDS_ASK = 19,
     RGUARD_FRAME_RECORDS = 20,
+    /* transfer.c; only to a peer with RGUARD_CAN_CHUNKS. */
+    RGUARD_FRAME_OFFER = 24,
+    RGUARD_FRAME_WANT = 25,
+    RGUARD_FRAME_PART = 26,
     /* Instead of a HELLO, to node 0; and the only frame that ever goes back. */
     RGUARD_FRAME_ENQUIRY = 32,
     RGUARD_FRAME_ANSWER = 33,
@@ -24,6 +28,9 @@ enum {
 
 #define RGUARD_FRAME_CHUNK (1u << 20) /* usual size of the frames of one AppendEntries */
 #define RGUARD_MAX_ENTRIES 65536u     /* in one frame */
+
+#define RGUARD_MAX_ONE_PIECE \
+    ((size_t)1 << 30) /* an InstallSnapshot, for a peer that knows no chunks */
 
 #define RGUARD_FRAME_HEAD 40u
 

@@ -184,13 +184,17 @@ static const char *frame_name(uint16_t type)
                                         "vote", "snapshot", "timeout"};
     return type < sizeof names / sizeof names[0] ? names[type]
            : type == RGUARD_FRAME_HELLO          ? "hello"
+           : type == RGUARD_FRAME_OFFER          ? "offer"
+           : type == RGUARD_FRAME_WANT           ? "want"
+           : type == RGUARD_FRAME_PART           ? "part"
                                                  : "digest";
 }
 
 /* What a trace says about a frame. */
 static void describe(struct world *w, const struct rguard_frame *f)
 {
-    w->count.installs += f->type == RAFT_IO_INSTALL_SNAPSHOT;
+    w->count.installs += f->type == RAFT_IO_INSTALL_SNAPSHOT ||
+                         (f->type == RGUARD_FRAME_PART && rguard__get64(f->body + 32) == 0);
     if (!w->notes) {
         return;
     }

@@ -14,6 +14,7 @@
 
 #define ENTRY_BYTES (24u * 1024u)
 #define SLICE_BYTES 1000u
+#define CHUNK_BYTES 1500u
 #define FRAME_BYTES (4u * 1024u)
 
 struct guarded
@@ -152,6 +153,7 @@ static int guarded_boot(struct node *n)
                                        .die = die,
                                        .frame_chunk = FRAME_BYTES,
                                        .slice_bytes = SLICE_BYTES,
+                                       .chunk_bytes = CHUNK_BYTES,
                                        .log_room = by_size ? w->schedule->trailing * 512u : 0};
     rv = rguard__replica_open(&options, &seams, &g->rep, n->why, sizeof n->why);
     if (rv == 0) {

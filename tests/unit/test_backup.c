@@ -10,6 +10,7 @@
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdlib.h>
+#include <string.h>
 #include <unistd.h>
 
 #include <cmocka.h>
@@ -17,6 +18,13 @@
 static char folder[256];
 static const struct rguard_peer self = {1, "127.0.0.1:7101"};
 static const struct rguard_restore to = {sizeof to, "node", 1, &self, 1, 0};
+
+static int read_state(void *user, void *buf, size_t len)
+{
+    (void)user;
+    memcpy(buf, "state", len);
+    return 0;
+}
 
 /* A state at entry 7, and one command. */
 static int setup(void **state)
@@ -34,7 +42,7 @@ static int setup(void **state)
                                        .last_index = 8,
                                        .last_term = 3}};
     rguard__envelope_write(command, command + RGUARD_ENVELOPE_BYTES, 3);
-    assert_int_equal(rguard__backup_put_head(&b, (const uint8_t *)"state"), 0);
+    assert_int_equal(rguard__backup_put_head(&b, &(rguard_stream){.read = read_state}), 0);
     assert_int_equal(rguard__backup_put_entry(&b, &entry), 0);
     return fclose(b.file);
 }

@@ -23,8 +23,8 @@ struct store
 {
     struct shell s;
     char dir[128];
-    unsigned put_done, get_done;
-    int put_status, get_status;
+    unsigned put_done;
+    int put_status;
     struct raft_snapshot *got;
 };
 
@@ -88,15 +88,6 @@ static void on_put(struct raft_io_snapshot_put *req, int status)
     t->put_status = status;
 }
 
-static void on_get(struct raft_io_snapshot_get *req, struct raft_snapshot *snapshot, int status)
-{
-    struct store *t = req->data;
-    t->get_done++;
-    t->get_status = status;
-    rguard__snapshot_free(t->got);
-    t->got = snapshot;
-}
-
 /* Puts @n_bufs buffers with the same @text in them and waits for it. */
 static int put(struct store *t, uint64_t index, uint64_t term, unsigned trailing, const char *text,
                unsigned n_bufs)
@@ -122,13 +113,10 @@ static int put(struct store *t, uint64_t index, uint64_t term, unsigned trailing
 
 static int get(struct store *t)
 {
-    struct raft_io_snapshot_get req = {.data = t};
-    unsigned before = t->get_done;
-    assert_int_equal(rguard__snapshot_get(&t->s.rep.libraft.io, &req, on_get), 0);
-    assert_int_equal(t->get_done, before);
-    fake_channel_run(&t->s.net);
-    assert_int_equal(t->get_done, before + 1);
-    return t->get_status;
+    struct rguard_snapshot_note note;
+    rguard__snapshot_free(t->got);
+    (void)rguard__snapshot_newest(t->s.rep.node.disk, &t->s.rep.node.member, &t->got, &note);
+    return t->got != NULL ? 0 : RAFT_IOERR;
 }
 
 /* @return index of the snapshot that a start would use, 0 without one, negative on error. */
@@ -142,9 +130,11 @@ static int64_t load(struct store *t)
     return index;
 }
 
-static void assert_snapshot(const struct raft_snapshot *s, uint64_t index, uint64_t term,
-                            const char *data)
+static void assert_snapshot(const struct store *t, uint64_t index, uint64_t term, const char *data)
 {
+    const struct raft_snapshot *s = t->got;
+    struct rguard_snapshot_reader r;
+    char bytes[256];
     assert_non_null(s);
     assert_int_equal(s->index, index);
     assert_int_equal(s->term, term);
@@ -155,7 +145,10 @@ static void assert_snapshot(const struct raft_snapshot *s, uint64_t index, uint6
     assert_int_equal(s->configuration.servers[2].role, RAFT_VOTER);
     assert_int_equal(s->n_bufs, 1);
     assert_int_equal(s->bufs[0].len, strlen(data));
-    assert_memory_equal(s->bufs[0].base, data, strlen(data));
+    assert_int_equal(rguard__reader_open(&r, t->s.rep.node.disk, index, term), 0);
+    assert_int_equal(rguard__reader_read(&r, bytes, strlen(data)), 0);
+    rguard__reader_close(&r);
+    assert_memory_equal(bytes, data, strlen(data));
 }
 
 static void test_nothing_there(void **state)
@@ -171,17 +164,17 @@ static void test_round_trip(void **state)
     struct store *t = *state;
     assert_int_equal(put(t, 77, 5, 0, DATA, 1), 0);
     assert_int_equal(get(t), 0);
-    assert_snapshot(t->got, 77, 5, DATA);
+    assert_snapshot(t, 77, 5, DATA);
     assert_int_equal(load(t), 77);
     assert_int_equal(put(t, 78, 5, 0, DATA, 3), 0);
     assert_int_equal(get(t), 0);
-    assert_snapshot(t->got, 78, 5, DATA DATA DATA);
+    assert_snapshot(t, 78, 5, DATA DATA DATA);
     assert_int_equal(put(t, 79, 6, 0, "", 1), 0);
     assert_int_equal(get(t), 0);
-    assert_snapshot(t->got, 79, 6, "");
+    assert_snapshot(t, 79, 6, "");
     assert_int_equal(put(t, 80, 6, 0, DATA, 0), 0); /* no buffer at all */
     assert_int_equal(get(t), 0);
-    assert_snapshot(t->got, 80, 6, "");
+    assert_snapshot(t, 80, 6, "");
 }
 
 static int is_snapshot(struct store *t, const char *name)
@@ -242,7 +235,7 @@ static void test_damaged_newest_falls_back(void **state)
     assert_non_null(strstr(t->s.log, "an older snapshot is used"));
     assert_int_equal(access(newest, F_OK), 0); /* evidence: kept */
     assert_int_equal(get(t), 0);
-    assert_snapshot(t->got, 100, 2, "the older one");
+    assert_snapshot(t, 100, 2, "the older one");
     flip(older, 70, 3);
     assert_true(load(t) < 0); /* two, and neither is whole: that is not an empty node */
     assert_int_equal(get(t), RAFT_IOERR);
@@ -378,7 +371,6 @@ static void test_no_worker(void **state)
 {
     struct store *t = *state;
     struct raft_io_snapshot_put put_req = {.data = t};
-    struct raft_io_snapshot_get get_req = {.data = t};
     struct raft_snapshot s = {.index = 1, .term = 1};
     t->s.net.n_work = FAKE_WORK;
     assert_int_equal(rguard__snapshot_put(&t->s.rep.libraft.io, 0, &put_req, &s, on_put),
@@ -388,26 +380,7 @@ static void test_no_worker(void **state)
     rguard__snapshot_refused(&t->s.rep);
     assert_int_equal(t->put_done, 1);
     assert_int_equal(t->put_status, RAFT_IOERR);
-    assert_int_equal(rguard__snapshot_get(&t->s.rep.libraft.io, &get_req, on_get), RAFT_IOERR);
     t->s.net.n_work = 0;
-    assert_int_equal(t->get_done, 0);
-}
-
-/* libraft asks once a heartbeat where a peer is down: one worker is busy with it, not all. */
-static void test_one_is_read_at_a_time(void **state)
-{
-    struct store *t = *state;
-    struct raft_io_snapshot_get reqs[4] = {{.data = t}, {.data = t}, {.data = t}, {.data = t}};
-    assert_int_equal(put(t, 5, 1, 1, DATA, 1), 0);
-    for (int i = 0; i < 4; i++) {
-        assert_int_equal(rguard__snapshot_get(&t->s.rep.libraft.io, &reqs[i], on_get), 0);
-        assert_int_equal(t->s.net.n_work, 1);
-    }
-    fake_channel_run(&t->s.net);
-    assert_int_equal(t->get_done, 4);
-    assert_int_equal(t->get_status, 0); /* the last who asked is served last */
-    assert_non_null(t->got);
-    assert_false(t->s.rep.pending.get_running);
 }
 
 /* ---- log and snapshot ------------------------------------------------------------------------ */
@@ -562,106 +535,6 @@ static void test_only_a_damaged_snapshot(void **state)
     assert_start(t, 0, 1, 30); /* the log has everything */
 }
 
-/* ---- a damaged one is needed ------------------------------------------------------------------ */
-
-static int present(void *user, void **data, size_t *len)
-{
-    (void)user;
-    *data = strdup("the state in memory");
-    *len = strlen(*data);
-    return 0;
-}
-
-/* The log stands on a snapshot at 3, which is damaged; entry 5 leaves server 3 out. */
-static void lead_on_damaged_snapshot(struct store *t, struct raft_entry *change)
-{
-    const struct raft_configuration two = {t->s.servers, 2};
-    char path[256];
-    put(t, 3, 1, 10, DATA, 1);
-    path_of(t, path, 3, 1);
-    flip(path, 70, 3);
-    t->s.raft.log.offset = t->s.raft.log.snapshot.last_index = 3;
-    t->s.raft.log.snapshot.last_term = 1;
-    shell_append(&t->s, 2, true);
-    shell_append(&t->s, 2, true);
-    *change = (struct raft_entry){.term = 2, .type = RAFT_CHANGE};
-    assert_int_equal(rguard__conf_entry(&two, &change->buf), 0);
-    t->s.entries[1] = *change;
-    t->s.raft.configuration = two;
-    t->s.rep.apply.engine.snapshot = present;
-    t->s.rep.libraft.snapshot_barrier.busy =
-        true; /* another file is on its way, and waits for a majority */
-    shell_lead(&t->s, 2);
-}
-
-/* A leader then sends what it has in memory, with the members of that moment: not those in force, who
- * may never be committed. */
-static void test_present_state_for_a_damaged_one(void **state)
-{
-    struct store *t = *state;
-    struct raft_entry change;
-    lead_on_damaged_snapshot(t, &change);
-    t->s.raft.last_applied = 3;
-    assert_int_equal(get(t), 0);
-    assert_snapshot(t->got, 3, 1, "the state in memory");
-    t->s.raft.last_applied = 4;
-    assert_int_equal(get(t), 0);
-    assert_snapshot(t->got, 4, 2, "the state in memory");
-    t->s.raft.last_applied = 5;
-    assert_int_equal(get(t), 0);
-    assert_int_equal(t->got->index, 5);
-    assert_int_equal(t->got->configuration_index, 5);
-    assert_int_equal(t->got->configuration.n, 2);
-    t->s.raft.last_applied = 2; /* older than what libraft has asked for */
-    assert_int_equal(get(t), RAFT_IOERR);
-    t->s.raft.last_applied = 4;
-    t->s.rep.node.muted = true;
-    assert_int_equal(get(t), RAFT_IOERR);
-    t->s.rep.node.muted = false;
-    shell_follow(&t->s, 2, 3);
-    assert_int_equal(get(t), RAFT_IOERR);
-    raft_free(change.buf.base);
-}
-
-/* A replica that had diverged has dropped its newest one. libraft does not know: it waits for an answer that
- * covers that one, and would send the older one for ever, though its log reaches back to it. */
-static void test_present_state_for_a_dropped_one(void **state)
-{
-    struct store *t = *state;
-    put(t, 3, 1, 10, DATA, 1);
-    t->s.raft.log.offset = 3;
-    t->s.raft.log.snapshot.last_index = 4;
-    t->s.raft.log.snapshot.last_term = 2;
-    shell_append(&t->s, 2, true);
-    shell_append(&t->s, 2, true);
-    t->s.rep.apply.engine.snapshot = present;
-    t->s.rep.libraft.snapshot_barrier.busy = true;
-    shell_lead(&t->s, 2);
-    t->s.raft.last_applied = 5;
-    assert_int_equal(get(t), 0);
-    assert_snapshot(t->got, 5, 2, "the state in memory");
-    t->s.raft.log.snapshot.last_index = 3; /* the one that it has */
-    t->s.raft.log.snapshot.last_term = 1;
-    assert_int_equal(get(t), 0);
-    assert_int_equal(t->got->index, 3);
-}
-
-/* A newer one that is stored while this one is read is not missed: libraft asked for this one. */
-static void test_a_newer_one_is_being_stored(void **state)
-{
-    struct store *t = *state;
-    struct raft_io_snapshot_get req = {.data = t};
-    put(t, 3, 1, 10, DATA, 1);
-    t->s.raft.log.snapshot.last_index = 3;
-    t->s.rep.apply.engine.snapshot = present;
-    shell_lead(&t->s, 2);
-    t->s.raft.last_applied = 5;
-    assert_int_equal(rguard__snapshot_get(&t->s.rep.libraft.io, &req, on_get), 0);
-    t->s.raft.log.snapshot.last_index = 5;
-    fake_channel_run(&t->s.net);
-    assert_int_equal(t->got->index, 3);
-}
-
 static unsigned unlinked, unlinked_for_good;
 static const struct rguard_disk_ops *below;
 
@@ -764,7 +637,6 @@ int main(void)
         SNAPSHOT_TEST(test_leftover_is_overwritten),
         SNAPSHOT_TEST(test_put_that_fails),
         SNAPSHOT_TEST(test_no_worker),
-        SNAPSHOT_TEST(test_one_is_read_at_a_time),
         SNAPSHOT_TEST(test_log_reaches_back_to_the_older_one),
         SNAPSHOT_TEST(test_short_log_is_not_trimmed),
         SNAPSHOT_TEST(test_installed_snapshot_replaces_the_log),
@@ -772,9 +644,6 @@ int main(void)
         SNAPSHOT_TEST(test_log_that_ends_before_the_snapshot),
         SNAPSHOT_TEST(test_gaps_are_corrupt),
         SNAPSHOT_TEST(test_only_a_damaged_snapshot),
-        SNAPSHOT_TEST(test_present_state_for_a_damaged_one),
-        SNAPSHOT_TEST(test_present_state_for_a_dropped_one),
-        SNAPSHOT_TEST(test_a_newer_one_is_being_stored),
         SNAPSHOT_TEST(test_dropped_ones_do_not_come_back),
         SNAPSHOT_TEST(test_install_that_fails_ends_the_process),
         SNAPSHOT_TEST(test_other_failures_do_not),

@@ -259,6 +259,40 @@ int rguard__disk_read_file(struct rguard_disk *d, const char *name, size_t max, 
     return rc;
 }
 
+static int read_length(struct rguard_disk *d, struct rguard_file *f, uint64_t *len)
+{
+    _Alignas(DISK_BLOCK) uint8_t last[DISK_BLOCK];
+    struct trailer t;
+    int64_t size = d->ops->size(d, f);
+    if (size <= 0 || size % DISK_BLOCK != 0) {
+        return size < 0 ? (int)size : RGUARD_ECHECKSUM;
+    }
+    int64_t got = d->ops->read(d, f, last, DISK_BLOCK, (uint64_t)size - DISK_BLOCK);
+    if (got != DISK_BLOCK) {
+        return got < 0 ? (int)got : RGUARD_ECHECKSUM;
+    }
+    memcpy(&t, last + DISK_BLOCK - sizeof t, sizeof t);
+    *len = t.length;
+    return t.magic == FILE_MAGIC && t.length <= (uint64_t)size - sizeof t ? 0 : RGUARD_ECHECKSUM;
+}
+
+int rguard__disk_open_file(struct rguard_disk *d, const char *name, struct rguard_file **out,
+                           uint64_t *len)
+{
+    struct rguard_file *f;
+    int rc = d->ops->open(d, name, O_RDONLY, &f);
+    if (rc != 0) {
+        return rc;
+    }
+    rc = read_length(d, f, len);
+    if (rc != 0) {
+        d->ops->close(d, f);
+        return rc;
+    }
+    *out = f;
+    return 0;
+}
+
 /* ---- what a crash leaves ---- */
 
 /* '#' is any digit. */

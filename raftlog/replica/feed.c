@@ -1,0 +1,396 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A leader sends its newest snapshot to a follower (wire/transfer.h). A worker reads one chunk at a
+ * time, so that whatever else the loop has to do comes between two of them.
+ *
+ * A feed outlives a broken connection, and newer snapshots: its file stays, and so does the log
+ * behind it (storage/compaction.c). It ends when the follower has acknowledged the snapshot, or is
+ * gone, or the log has gone after all. If need be, libraft then asks for another.
+ *
+ * A peer of a release that knows no chunks is sent all of it in one frame. */
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/crc32c.h>
+#include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <stdlib.h>
+
+#define PATIENCE 30u /* election timeouts, with a follower that says nothing */
+
+struct rguard_feed
+{
+    rguard_replica *rep;
+    struct rguard_feed *next;
+    struct rguard_install *install;
+    uint64_t peer, term;
+    bool one_piece;
+    bool busy; /* the worker has it, or the channel */
+
+    struct rguard_transfer place; /* what is sent next, and how far; round 0: not open yet */
+    uint64_t heard_ms;
+    uint64_t applied; /* at the last tick */
+    int64_t budget;   /* bytes until the next one */
+
+    /* The worker's, while it is busy. */
+    struct rguard_wal_member own;
+    bool verifies;
+    struct rguard_snapshot_note note;
+    struct rguard_snapshot_reader reader;
+    uint8_t *bytes;
+    struct rguard_transfer part;
+    int status;
+};
+
+static void feed_free(struct rguard_feed *f)
+{
+    struct rguard_feed **link = &f->rep->transfers.feeds;
+    while (*link != f) {
+        link = &(*link)->next;
+    }
+    *link = f->next;
+    rguard__reader_close(&f->reader);
+    free(f->bytes);
+    free(f);
+}
+
+/* @status 0: libraft has an answer to wait for. */
+static void feed_end(struct rguard_feed *f, int status)
+{
+    rguard__install_sent(&f->rep->libraft, f->install, status);
+    if (status != 0) {
+        rguard__await_snapshot(&f->rep->libraft, f->peer, 0);
+    }
+    feed_free(f);
+}
+
+static bool still_leads(const struct rguard_feed *f)
+{
+    const rguard_replica *rep = f->rep;
+    return rguard__leads(rep->raft) && rguard__term(rep->raft) == f->term && !rep->node.muted &&
+           !rep->node.ended && !rep->node.dead;
+}
+
+static bool takes_chunks(rguard_replica *rep, uint64_t peer)
+{
+    const struct rguard_contact *c = rguard__contact(&rep->peers, peer);
+    return c != NULL && (c->about.can & RGUARD_CAN_CHUNKS) != 0 && !RGUARD_TEST_OFF("chunks");
+}
+
+static bool is_known(rguard_replica *rep, uint64_t peer)
+{
+    return rguard__contact_kin(&rep->peers, peer) != RGUARD_KIN_UNKNOWN;
+}
+
+static struct raft_message message(const struct rguard_feed *f)
+{
+    const struct rguard_snapshot_head *h = &f->reader.head;
+    return (struct raft_message){.type = RAFT_IO_INSTALL_SNAPSHOT,
+                                 .server_id = f->peer,
+                                 .install_snapshot = {.term = f->term,
+                                                      .last_index = h->index,
+                                                      .last_term = h->term,
+                                                      .conf = f->reader.conf,
+                                                      .conf_index = h->conf_index}};
+}
+
+static void cannot_send(struct rguard_feed *f)
+{
+    rguard__say(&f->rep->node, RGUARD_LOG_ERROR, "no snapshot is sent to peer %llu: %s",
+                (unsigned long long)f->peer,
+                f->status == RGUARD_ENOTSUP ? "its release cannot take this one; upgrade it"
+                                            : rguard_strerror(f->status));
+    f->rep->transfers.doubt |= f->status != RGUARD_ENOTSUP;
+    feed_end(f, f->status == RGUARD_ECORRUPT ? f->status : 0); /* else after libraft's timeout */
+}
+
+/* ---- chunks ---------------------------------------------------------------------------------- */
+
+static void offer(struct rguard_feed *f)
+{
+    rguard_replica *rep = f->rep;
+    const struct raft_message m = message(f);
+    struct rguard_transfer t = f->place;
+    if (takes_chunks(rep, f->peer) && rguard__rpc_encode(&rep->peers.out, &m, 0, 0) == 0) {
+        rguard__contact(&rep->peers, f->peer)->given = t.index;
+        t.rest = rep->peers.out.bytes;
+        t.len = rep->peers.out.len;
+        t.rest_crc = rguard_crc32c(0, t.rest, t.len);
+        (void)rguard__transfer_send(&rep->node, f->peer, RGUARD_FRAME_OFFER, &t);
+    }
+}
+
+static void read_work(void *user)
+{
+    struct rguard_feed *f = user;
+    f->reader.at = f->part.at;
+    f->status = rguard__reader_read(&f->reader, f->bytes, f->part.len);
+    f->part.rest_crc = f->status == 0 ? rguard_crc32c(0, f->bytes, f->part.len) : 0;
+}
+
+static void read_next(struct rguard_feed *f);
+
+static void read_done(void *user)
+{
+    struct rguard_feed *f = user;
+    f->busy = false;
+    if (f->status != 0) {
+        cannot_send(f);
+        return;
+    }
+    if (f->part.at == f->place.at && still_leads(f)) {
+        (void)RGUARD_FP_DAMAGE("raftlog/snapshot.chunk", "a chunk of a snapshot, before it is sent",
+                               0, f->bytes, f->part.len);
+        if (!takes_chunks(f->rep, f->peer) ||
+            rguard__transfer_send(&f->rep->node, f->peer, RGUARD_FRAME_PART, &f->part) != 0) {
+            f->place.upto = 0; /* until it asks again */
+            return;
+        }
+        f->place.at += f->part.len;
+        f->budget -= (int64_t)f->part.len;
+    }
+    read_next(f);
+}
+
+static void read_next(struct rguard_feed *f)
+{
+    const struct rguard_node *node = &f->rep->node;
+    if (f->busy || !still_leads(f) || f->place.at >= f->place.upto || f->budget <= 0) {
+        return;
+    }
+    const uint64_t wanted = f->place.upto - f->place.at;
+    f->part = f->place;
+    f->part.rest = f->bytes;
+    f->part.len = wanted < rguard__chunk_bytes(node) ? wanted : rguard__chunk_bytes(node);
+    f->busy = node->net->work(node->channel, read_work, read_done, f) == 0;
+}
+
+void rguard__feed_want(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want)
+{
+    struct rguard_feed *f = rep->transfers.feeds;
+    while (f != NULL && f->peer != peer) {
+        f = f->next;
+    }
+    if (f == NULL || f->place.round == 0 || !rguard__same_data(&f->place, want)) {
+        return;
+    }
+    if (want->round == f->place.round) {
+        f->place.round++;
+        f->place.at = want->at;
+    }
+    f->place.upto = want->upto;
+    read_next(f);
+}
+
+/* A leader that has applied nothing since the last tick has no clients to spare. */
+static void renew_budget(struct rguard_feed *f)
+{
+    const struct rguard_replica_options *o = &f->rep->node.opt;
+    const uint64_t applied = rguard__applied(f->rep->raft);
+    const uint64_t per_ms = o->transfer_bytes_per_second / 1000 + 1;
+    const int64_t debt = f->budget < 0 ? f->budget : 0;
+    bool unlimited = applied == f->applied || per_ms > INT32_MAX || RGUARD_TEST_OFF("throttle");
+    f->budget = unlimited ? INT64_MAX : debt + (int64_t)(per_ms * o->heartbeat_ms);
+    f->applied = applied;
+}
+
+/* ---- one piece ------------------------------------------------------------------------------- */
+
+static int read_piece(struct rguard_feed *f)
+{
+    const struct rguard_snapshot_head *h = &f->reader.head;
+    if (!rguard__form_is_plain(h->form) || h->bytes > RGUARD_MAX_ONE_PIECE - RGUARD_ENQUIRY_BYTES) {
+        return RGUARD_ENOTSUP;
+    }
+    f->bytes = malloc(h->bytes + 1);
+    return f->bytes != NULL ? rguard__reader_read(&f->reader, f->bytes, h->bytes) : -ENOMEM;
+}
+
+static void piece_sent(void *user, int status)
+{
+    feed_end(user, status);
+}
+
+static void send_piece(struct rguard_feed *f)
+{
+    struct raft_message m = message(f);
+    unsigned frames = 0;
+    m.install_snapshot.data = (struct raft_buffer){f->bytes, f->reader.head.bytes};
+    int rv = rguard__message_send(&f->rep->peers, &m, piece_sent, f, &frames);
+    free(f->bytes);
+    f->bytes = NULL;
+    f->busy = true;
+    if (rv != 0) {
+        feed_end(f, rv);
+    }
+}
+
+/* ---- begin and end --------------------------------------------------------------------------- */
+
+/* Damaged data shows at the last chunk. Only after that is a file read once more beforehand. */
+static void open_work(void *user)
+{
+    struct rguard_feed *f = user;
+    const struct rguard_node *node = &f->rep->node;
+    struct raft_snapshot *s = NULL;
+    f->status = RGUARD_FP_NEGERR("raftlog/snapshot.get", "before a snapshot is read to be sent");
+    if (f->status == 0) {
+        (void)rguard__snapshot_find(node->disk, &f->own, f->verifies ? 0 : UINT64_MAX, &s,
+                                    &f->note);
+    }
+    if (s == NULL) {
+        return;
+    }
+    f->status = rguard__reader_open(&f->reader, node->disk, s->index, s->term);
+    rguard__snapshot_free(s);
+    if (f->status == 0 && f->one_piece) {
+        f->status = read_piece(f);
+    } else if (f->status == 0) {
+        f->bytes = malloc(rguard__chunk_bytes(node));
+        f->status = f->bytes != NULL ? 0 : -ENOMEM;
+    }
+}
+
+static bool log_follows(const struct rguard_feed *f)
+{
+    return f->reader.head.index != 0 && rguard__log_term(f->rep->raft, f->reader.head.index) != 0;
+}
+
+/* The newest one is damaged, or was dropped because the replica had diverged. */
+static void make_another(const struct rguard_feed *f)
+{
+    rguard_replica *rep = f->rep;
+    if (f->note.why != 0) {
+        rguard__say(&rep->node, RGUARD_LOG_ERROR, "%s is damaged: another one is made",
+                    f->note.bad);
+    }
+    if (!RGUARD_TEST_OFF("snapshot_renew") && !RGUARD_TEST_OFF("snapshot_present")) {
+        rguard__snapshot_now(&rep->libraft);
+    }
+}
+
+static void opened(struct rguard_feed *f)
+{
+    rguard_replica *rep = f->rep;
+    const struct rguard_snapshot_head *h = &f->reader.head;
+    const bool bad = f->note.why != 0 || !log_follows(f);
+    rep->transfers.doubt = bad || (rep->transfers.doubt && !f->verifies);
+    if (bad) {
+        make_another(f);
+    }
+    if (!still_leads(f) || !log_follows(f)) {
+        feed_end(f, RGUARD_ECANCELED);
+        return;
+    }
+    rguard__await_snapshot(&rep->libraft, f->peer, h->index);
+    if (f->one_piece) {
+        send_piece(f);
+        return;
+    }
+    f->place = (struct rguard_transfer){
+        .index = h->index, .bytes = h->bytes, .form = h->form, .crc = h->crc, .round = 1};
+    f->heard_ms = rguard__now(&rep->node);
+    renew_budget(f);
+    offer(f);
+}
+
+static void open_done(void *user)
+{
+    struct rguard_feed *f = user;
+    rguard_replica *rep = f->rep;
+    f->busy = false;
+    rguard__turn_begin(rep);
+    if (!still_leads(f)) {
+        feed_end(f, RGUARD_ECANCELED);
+    } else if (f->status != 0) {
+        cannot_send(f);
+    } else {
+        opened(f);
+    }
+    rguard__turn_end(rep);
+}
+
+int rguard__feed_begin(rguard_replica *rep, uint64_t peer)
+{
+    bool renews = rep->transfers.doubt &&
+                  (rguard__stores_snapshot(rep->raft) || rguard__compaction_pauses(&rep->storage));
+    if (!is_known(rep, peer) || renews) {
+        return RGUARD_EBUSY;
+    }
+    struct rguard_feed *f = malloc(sizeof *f);
+    if (f == NULL) {
+        return -ENOMEM;
+    }
+    *f = (struct rguard_feed){.rep = rep,
+                              .next = rep->transfers.feeds,
+                              .install = rguard__install_begin(&rep->libraft, peer),
+                              .peer = peer,
+                              .term = rguard__term(rep->raft),
+                              .one_piece = !takes_chunks(rep, peer),
+                              .busy = true,
+                              .own = rep->node.member,
+                              .verifies = rep->transfers.doubt};
+    if (f->install == NULL) {
+        free(f);
+        return 0;
+    }
+    rep->transfers.feeds = f;
+    int rv = rep->node.net->work(rep->node.channel, open_work, open_done, f);
+    if (rv != 0) {
+        feed_end(f, rv);
+    }
+    return rv;
+}
+
+static bool is_over(const struct rguard_feed *f)
+{
+    rguard_replica *rep = f->rep;
+    const struct rguard_progress p = rguard__progress(rep->raft, f->peer);
+    bool acknowledged = p.has >= f->place.index && p.next > f->place.index;
+    bool gone =
+        p.next == 0 || (is_known(rep, f->peer) && !takes_chunks(rep, f->peer)) ||
+        rguard__now(&rep->node) - f->heard_ms > (uint64_t)PATIENCE * rep->node.opt.election_ms;
+    return !still_leads(f) || acknowledged || gone || !log_follows(f);
+}
+
+static void tick(struct rguard_feed *f)
+{
+    const struct rguard_contact *c = rguard__contact(&f->rep->peers, f->peer);
+    f->heard_ms = c != NULL && c->heard_ms > f->heard_ms ? c->heard_ms : f->heard_ms;
+    if (!is_over(f)) {
+        rguard__await_snapshot(&f->rep->libraft, f->peer, f->place.index);
+        renew_budget(f);
+        offer(f);
+        read_next(f);
+    } else if (f->busy) {
+        f->budget = 0;
+    } else {
+        feed_end(f, RGUARD_ECANCELED);
+    }
+}
+
+void rguard__feeds_tick(rguard_replica *rep)
+{
+    for (struct rguard_feed *f = rep->transfers.feeds, *next; f != NULL; f = next) {
+        next = f->next;
+        if (f->place.round != 0) {
+            tick(f);
+        }
+    }
+}
+
+uint64_t rguard__feeds_oldest(const rguard_replica *rep)
+{
+    uint64_t oldest = UINT64_MAX;
+    for (const struct rguard_feed *f = rep->transfers.feeds; f != NULL; f = f->next) {
+        oldest = f->place.round != 0 && f->place.index < oldest ? f->place.index : oldest;
+    }
+    return RGUARD_TEST_OFF("spare_file") ? UINT64_MAX : oldest;
+}
+
+void rguard__feeds_free(rguard_replica *rep)
+{
+    while (rep->transfers.feeds != NULL) {
+        feed_free(rep->transfers.feeds);
+    }
+}
