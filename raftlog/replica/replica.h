@@ -272,6 +272,15 @@ void rguard__begin_probation(rguard_replica *rep);
 void rguard__probe(rguard_replica *rep);
 void rguard__follow_verdict(rguard_replica *rep, enum rguard_verdict verdict);
 
+/* ---- healing.c: the directory is damaged ----------------------------------------------------- */
+
+/* The state is wrong, and a reload has not helped. The replica goes on as it is, and asks the leader
+ * at every tick; when that permits, the process ends, and the next one gives up log and snapshots
+ * (no other file) and is a learner. May be called again. False: this replica does not re-sync. */
+bool rguard__resync(rguard_replica *rep);
+/* That has been done, and no process has run for an hour since. */
+bool rguard__was_resynced(const rguard_replica *rep);
+
 /* ---- undeclared.c: the engine forgets rguard_touch() ----------------------------------------- */
 
 /* If @v may come of that, the entries up to its own are examined when they are applied again. */
