@@ -315,6 +315,7 @@ static bool refuse_queue(rguard_wal *w, int err)
     rguard__wal_fail_queue(w, SIZE_MAX, err);
     w->refused = err;
     w->refusals++;
+    w->idle_since_ms = rguard__wal_now_ms(w); /* or a MARK would be tried again without a pause */
     w->lacks = 0;
     w->tail_index = w->base_index;
     w->tail_term = w->base_term;
