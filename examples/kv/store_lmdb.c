@@ -437,10 +437,6 @@ static int scrub(void *user)
 
 /* ---- a snapshot is taken; snapshot.c has the format ------------------------------------------ */
 
-/* Streams in memory, for snapshot() and restore(). */
-#define rguard_stream_write(s, p, n) (fwrite(p, 1, n, (FILE *)(s)) == (n) ? 0 : -ENOMEM)
-#define rguard_stream_read(s, p, n)  (fread(p, 1, n, (FILE *)(s)) == (n) ? 0 : RGUARD_EPROTO)
-
 struct writing
 {
     rguard_stream *out;
@@ -581,9 +577,7 @@ static int load_pairs(struct db *db, const struct rguard_load *what)
 /* A write transaction belongs to its thread: the loop gives up its batch, and takes a new one. */
 static int load_begin(void *user, const struct rguard_load *what)
 {
-    if (what->dir != NULL) {
-        return RGUARD_EPROTO;
-    }
+    (void)what;
     abort_batch(user);
     return 0;
 }
@@ -607,29 +601,6 @@ static void load_end(void *user, int status)
     if (status == 0 && lay_out(user) == 0) {
         (void)begin_batch(user);
     }
-}
-
-static int snapshot(void *user, void **data, size_t *len)
-{
-    int rc = view_open(user, 0, NULL);
-    if (rc == 0) {
-        FILE *out = open_memstream((char **)data, len);
-        rc = view_write(user, NULL, (rguard_stream *)out);
-        fclose(out);
-        view_close(user, NULL);
-    }
-    return rc;
-}
-
-static int restore(void *user, const void *data, size_t len)
-{
-    FILE *in = fmemopen((void *)(uintptr_t)data, len, "r");
-    const struct rguard_load what = {.bytes = len, .stream = (rguard_stream *)in};
-    (void)load_begin(user, &what);
-    int rc = load(user, &what);
-    load_end(user, rc);
-    fclose(in);
-    return rc;
 }
 
 /* ---- start and end --------------------------------------------------------------------------- */
@@ -661,13 +632,23 @@ static void this_boot(char word[WORD_BYTES])
     }
 }
 
+/* LMDB would meet the end of such a file by SIGBUS. */
+static bool is_cut(const struct db *db)
+{
+    MDB_stat tree;
+    struct stat file;
+    return mdb_env_stat(db->env, &tree) != 0 || stat(db->path, &file) != 0 ||
+           (size_t)file.st_size / tree.ms_psize <
+               2 + tree.ms_branch_pages + tree.ms_leaf_pages + tree.ms_overflow_pages;
+}
+
 static bool open_old_file(struct db *db, const char *state, const char *boot)
 {
     struct pair root;
     const bool synced = memcmp(state, closed, WORD_BYTES) == 0;
     const bool cached =
         memcmp(state, boot, WORD_BYTES) == 0 && memcmp(boot, doubted, WORD_BYTES) != 0;
-    if (!(synced || cached || RGUARD_TEST_OFF("lmdb_boot")) || open_file(db) != 0 ||
+    if (!(synced || cached || RGUARD_TEST_OFF("lmdb_boot")) || open_file(db) != 0 || is_cut(db) ||
         get(db, db->batch, root_name, &root) != 0 || root.value.len != sizeof db->root) {
         return false;
     }
@@ -763,8 +744,12 @@ int kv_store_lmdb(unsigned detect, struct kv_store *out)
         .rollback = rollback,
         .durable = durable,
         .digest = digest,
-        .snapshot = snapshot,
-        .restore = restore};
+        .view_open = view_open,
+        .view_write = view_write,
+        .view_close = view_close,
+        .load_begin = load_begin,
+        .load = load,
+        .load_end = load_end};
     *out = (struct kv_store){.name = "lmdb",
                              .engine = engine,
                              .attach = attach,

@@ -134,7 +134,7 @@ void rguard__durable_settle(struct rguard_apply *ap)
 {
     const uint64_t applied = rguard__applied(ap->raft), snapshot = rguard__snapshot_index(ap->raft);
     if (ap->durable.marked < snapshot && snapshot <= applied && !ap->node->muted &&
-        !rguard__installing(ap->raft)) {
+        ap->loading.what.reason == 0) {
         rguard__commit(ap, applied, rguard__log_term(ap->raft, applied));
     }
 }

@@ -555,6 +555,17 @@ static void test_bad_starts_guarded(void **state)
     refuse_bad_starts("guarded");
 }
 
+static int choose_lmdb(void **state)
+{
+    (void)state;
+    return setenv("RGUARD_TEST_ENGINE", "lmdb", 1);
+}
+
+#define ON_LMDB(test)                                            \
+    {                                                            \
+#test " on lmdb", test, choose_lmdb, lab_tear_down, NULL \
+    }
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -578,6 +589,9 @@ int main(void)
         cmocka_unit_test_teardown(test_a_log_of_no_node, lab_tear_down),
         cmocka_unit_test_teardown(test_bad_starts_guarded, lab_tear_down),
         cmocka_unit_test_teardown(test_bad_starts_bare, lab_tear_down),
+        /* Last, for the choice stays. */
+        ON_LMDB(test_memory_faults_are_rolled_back),
+        ON_LMDB(test_damage_is_healed_in_place),
     };
     return cmocka_run_group_tests(tests, lab_set_up, NULL);
 }
