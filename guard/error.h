@@ -34,7 +34,11 @@
     X(RGUARD_ELOCKED, -20021, "directory is in use by another process")                            \
     X(RGUARD_ECANCELED, -20022, "canceled by close")                                               \
     X(RGUARD_ELOST, -20023, "leadership was lost; whether the command commits is unknown")         \
-    X(RGUARD_EREFUSED, -20024, "refused by policy or capability")
+    X(RGUARD_EREFUSED, -20024, "refused by policy or capability")                                  \
+    X(RGUARD_EEVICTED, -20025,                                                                     \
+      "client is not known any more; an earlier try may have been applied")                        \
+    X(RGUARD_ENOANSWER, -20026, "client has used this number or a higher one; the answer is gone") \
+    X(RGUARD_EOLDMEMBER, -20027, "a member is too old for this, or has not been heard from yet")
 
 enum rguard_error {
 #define RGUARD_ERROR_ENUM(name, value, text) name = value,

@@ -13,6 +13,8 @@
  * guard: guard_pages magic canary double_free trap undo quarantine seal audit stack io scrub expect
  * commit_check examine
  *
+ * writes that are tried again: once seat_crc get_seat clients_load can_tickets old_member
+ *
  * undeclared writes: rewind_proof image_proof findings stop_with_peers
  *
  * wal: wal_crc acked_lsn repair_identity repair_prev lack reserve streams file_limit file_room leftovers

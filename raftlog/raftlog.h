@@ -163,6 +163,13 @@ struct rguard_engine
      * not applied again. A state that does not fit snapshot and log is replaced; with one of another
      * directory the start fails, RGUARD_EFOREIGN. */
     int (*durable)(void *user, struct rguard_mark *mark);
+
+    /* What rguard_propose_once() needs of a durable engine, whose replay computes no answers: an
+     * array of RGUARD_MAX_CLIENTS records of RGUARD_SEAT_BYTES, outside its snapshots and digest. A
+     * load may drop them. put_seat() comes between apply() and commit(), and belongs to their
+     * transaction; its error ends the process. get_seat() fails where nothing was put. */
+    int (*put_seat)(void *user, uint32_t seat, const void *record);
+    int (*get_seat)(void *user, uint32_t seat, void *record);
 };
 
 /* ---- open, start, close ---------------------------------------------------------------------- */
@@ -327,6 +334,38 @@ struct rguard_proposal
  * the rest. */
 RGUARD_API int rguard_proposev(rguard_replica *rep, const struct rguard_proposal *proposals,
                                size_t n, size_t *taken);
+
+/* Writes that may be tried again (docs/retries.md). These limits are part of the log's format. */
+#define RGUARD_MAX_CLIENTS 16384u
+#define RGUARD_MAX_ANSWER  96u
+#define RGUARD_SEAT_BYTES  128u
+
+/* Proposes a new client. The result for @cb points to its id, a uint64_t below 2^63. Beyond
+ * RGUARD_MAX_CLIENTS, the one whose last write is oldest is evicted. Errors: those of
+ * rguard_propose(); RGUARD_EOLDMEMBER; RGUARD_ENOTSUP for a durable engine without seats. */
+RGUARD_API int rguard_register_client(rguard_replica *rep, rguard_propose_cb cb, void *user);
+
+struct rguard_once
+{
+    /* sizeof(struct rguard_once) */
+    size_t size;
+    /* 0, with number 0: the command is applied each time, but refused while a member is too old. */
+    uint64_t client;
+    /* From 1, higher for each new command of the client, the same for each try. */
+    uint64_t number;
+    /* How many bytes at apply()'s *result are the answer, at most RGUARD_MAX_ANSWER. 0: the value of
+     * the pointer itself is. Other replicas give that answer too: it must hold no address. */
+    size_t answer_bytes;
+};
+
+/* As rguard_propose(), with 24 bytes less for the command. If the client's last write had this
+ * number, the engine is not called, and @cb gets that write's index and answer, read-only. Nor is it
+ * called when the status for @cb is
+ *   RGUARD_EEVICTED    no such client: whether an earlier try was applied is not known
+ *   RGUARD_ENOANSWER   the client has gone on to a higher number
+ * Errors: -EINVAL, and those of rguard_register_client(). */
+RGUARD_API int rguard_propose_once(rguard_replica *rep, const struct rguard_once *once,
+                                   const void *cmd, size_t len, rguard_propose_cb cb, void *user);
 
 /* Linearizable read: @cb runs with status 0 when this node was the leader at some moment after the
  * call and has applied everything that was committed then. Reads of one loop turn share one

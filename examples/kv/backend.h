@@ -63,6 +63,10 @@ struct kv_backend_ops
     int (*change)(struct kv_backend *b, const struct rguard_change *change, rguard_change_cb cb,
                   void *user, char *errmsg, size_t cap);
     int (*reload_keys)(struct kv_backend *b, char *errmsg, size_t cap);
+    /* rguard_register_client(), rguard_propose_once(); NULL if bare. */
+    int (*register_client)(struct kv_backend *b, rguard_propose_cb cb, void *user);
+    int (*propose_once)(struct kv_backend *b, const struct rguard_once *once, const void *cmd,
+                        size_t len, rguard_propose_cb cb, void *user);
 };
 
 extern const struct kv_backend_ops kv_backend_bare, kv_backend_guarded;

@@ -197,6 +197,17 @@ static int guarded_propose(struct kv_backend *b, const void *cmd, size_t len, rg
     return rguard_propose(b->replica, cmd, len, cb, user);
 }
 
+static int guarded_register_client(struct kv_backend *b, rguard_propose_cb cb, void *user)
+{
+    return rguard_register_client(b->replica, cb, user);
+}
+
+static int guarded_propose_once(struct kv_backend *b, const struct rguard_once *once,
+                                const void *cmd, size_t len, rguard_propose_cb cb, void *user)
+{
+    return rguard_propose_once(b->replica, once, cmd, len, cb, user);
+}
+
 static int guarded_read(struct kv_backend *b, rguard_read_cb cb, void *user)
 {
     return rguard_read_barrier(b->replica, cb, user);
@@ -269,6 +280,8 @@ const struct kv_backend_ops kv_backend_guarded = {
     .open = guarded_open,
     .close = guarded_close,
     .propose = guarded_propose,
+    .register_client = guarded_register_client,
+    .propose_once = guarded_propose_once,
     .read = guarded_read,
     .look = guarded_look,
     .info = guarded_info,

@@ -87,7 +87,8 @@ struct kv_server
     void *scratch;                 /* one encoded command */
     size_t scratch_cap;
     struct kv_slice argv[RESP_MAX_ARGS];
-    unsigned changes; /* of members, under way */
+    struct rguard_once once; /* goes with argv */
+    unsigned changes;        /* of members, under way */
     struct kv_server_files files;
     SSL_CTX *tls;    /* NULL: plain text */
     bool local_only; /* it listens off loopback, without protection */

@@ -7,6 +7,7 @@
  *     -CLUSTERDOWN ...      not carried out; no leader is known, or this replica is contained
  *     -BUSY ...             not carried out; try again
  *     -ERR, -OOM ...        not carried out, and will not be
+ *     -EVICTED, -NOANSWER   ONCE: not carried out now; an earlier try may have been
  *     -UNKNOWN outcome ...  a write that may or may not take effect */
 
 #include "commands.h"
@@ -290,6 +291,8 @@ static const struct kv_command commands[] = {
     {"GET", KV_READ, KV_MAY_READ, 2, 2, 0, false, run_get},
     {"SET", KV_WRITE, KV_MAY_WRITE, 3, 3, KV_OP_SET, false, NULL},
     {"DEL", KV_WRITE, KV_MAY_WRITE, 2, KV_MAX_ARGS, KV_OP_DEL, false, NULL},
+    {"INCR", KV_WRITE, KV_MAY_WRITE, 2, 2, KV_OP_INCR, false, NULL},
+    {"REGISTER", KV_WRITE, KV_MAY_WRITE, 1, 1, 0, false, NULL},
     {"EXISTS", KV_READ, KV_MAY_READ, 2, KV_MAX_ARGS, 0, false, run_exists},
     {"DBSIZE", KV_READ, KV_MAY_READ, 1, 1, 0, false, run_dbsize},
     {"FLUSHALL", KV_WRITE, KV_MAY_OPERATE, 1, 1, KV_OP_FLUSH, false, NULL},
@@ -351,6 +354,31 @@ const struct kv_command *kv_command_find(const struct kv_slice *argv, unsigned a
     return c;
 }
 
+const struct kv_command *kv_command_find_once(struct kv_slice *argv, unsigned *argc,
+                                              struct rguard_once *once, struct resp_out *out)
+{
+    int64_t client, number;
+    *once = (struct rguard_once){.size = sizeof *once};
+    if (!kv_is_word(argv[0], "ONCE")) {
+        return kv_command_find(argv, *argc, out);
+    }
+    if (*argc < 4 || !kv_integer(argv[1], &client) || !kv_integer(argv[2], &number) || client < 1 ||
+        number < 1) {
+        resp_error(out, "ERR ONCE takes an id from REGISTER, a number from 1 on, and a write");
+        return NULL;
+    }
+    once->client = (uint64_t)client;
+    once->number = (uint64_t)number;
+    *argc -= 3;
+    memmove(argv, argv + 3, *argc * sizeof *argv);
+    const struct kv_command *c = kv_command_find(argv, *argc, out);
+    if (c != NULL && c->op == 0) {
+        resp_error(out, "ERR ONCE is for writes, and %s is none", c->name);
+        return NULL;
+    }
+    return c;
+}
+
 enum kv_op kv_command_op(const struct kv_context *ctx, const struct kv_command *command)
 {
     struct kv_backend_info info;
@@ -372,8 +400,11 @@ void kv_reply_applied(struct kv_context *ctx, uint64_t index, const void *result
             resp_simple(out, "OK");
             break;
         case KV_COUNT:
-            resp_integer(out, (int64_t)kv_result_count(result));
+            resp_integer(out, kv_result_count(result));
             break;
+        case KV_NO_NUMBER:
+            resp_error(out, "ERR value is not an integer or out of range");
+            return;
         case KV_TOO_MANY_KEYS:
             resp_error(out, "OOM no more than %u keys are stored" UNTIL_UPGRADED, KV_NARROW_KEYS);
             return;
@@ -412,6 +443,11 @@ void kv_reply_failed(struct kv_context *ctx, enum kv_class class_, int status, s
         resp_error(out, "UNKNOWN outcome: leadership was lost before the write was confirmed");
     } else if (lost || status == RGUARD_ENOTLEADER || status == RGUARD_EVIOLATION) {
         reply_moved(ctx, out);
+    } else if (status == RGUARD_EEVICTED || status == RGUARD_ENOANSWER) {
+        resp_error(out, "%s %s", status == RGUARD_EEVICTED ? "EVICTED" : "NOANSWER",
+                   rguard_strerror(status));
+    } else if (status == RGUARD_EOLDMEMBER) {
+        resp_error(out, "CLUSTERDOWN %s", rguard_strerror(status));
     } else if (status == RGUARD_EBUSY) {
         resp_error(out, "BUSY too much is in flight, try again");
     } else if (status == RGUARD_ESTATE || status == RGUARD_EPOISONED) {

@@ -36,7 +36,7 @@ struct kv_command
     enum kv_class class_;
     enum kv_right needs;
     unsigned min, max; /* arguments, the name included */
-    enum kv_op op;     /* KV_WRITE: what is proposed, its arguments are argv[1..] */
+    enum kv_op op;     /* KV_WRITE: what is proposed, with argv[1..]; 0: a new client */
     bool closes;       /* the connection ends behind the reply */
     void (*run)(struct kv_context *ctx, const struct kv_slice *argv, unsigned argc,
                 struct resp_out *out); /* KV_NOW and KV_READ */
@@ -48,6 +48,11 @@ bool kv_is_word(struct kv_slice arg, const char *word);
 /* The command of a request, or NULL when it must not run; then @out has got the error. */
 const struct kv_command *kv_command_find(const struct kv_slice *argv, unsigned argc,
                                          struct resp_out *out);
+
+/* Takes "ONCE client number" off the front of a request into @once, whose client is 0 without it.
+ * Then as kv_command_find(). */
+const struct kv_command *kv_command_find_once(struct kv_slice *argv, unsigned *argc,
+                                              struct rguard_once *once, struct resp_out *out);
 
 /* What a write is proposed as. */
 enum kv_op kv_command_op(const struct kv_context *ctx, const struct kv_command *command);

@@ -4,7 +4,11 @@
 
 #include "engine.h"
 
+#include <inttypes.h>
+#include <stdio.h>
 #include <string.h>
+
+#define MAX_COUNT 9999999999999999
 
 size_t kv_command_size(const struct kv_slice *args, unsigned n)
 {
@@ -80,7 +84,7 @@ int kv_command_check(const void *cmd, size_t len, enum kv_op *op, unsigned *n)
         at += sizeof arg + arg;
     }
     bool fits = (set && argc == 2) || (p[0] == KV_OP_DEL && argc >= 1 && argc <= KV_MAX_ARGS) ||
-                (p[0] == KV_OP_FLUSH && argc == 0);
+                (p[0] == KV_OP_FLUSH && argc == 0) || (p[0] == KV_OP_INCR && argc == 1);
     if (!fits || at != length) {
         return RGUARD_EPROTO;
     }
@@ -94,7 +98,36 @@ enum kv_result_code kv_result_code(const void *result)
     return (enum kv_result_code)((uintptr_t)result & 0xff);
 }
 
-uint64_t kv_result_count(const void *result)
+int64_t kv_result_count(const void *result)
 {
-    return (uint64_t)(uintptr_t)result >> 8;
+    return (intptr_t)result >> 8;
+}
+
+bool kv_integer(struct kv_slice text, int64_t *out)
+{
+    const char *s = text.data;
+    const bool negative = text.len > 0 && s[0] == '-';
+    int64_t n = 0;
+    if (text.len == negative || (s[negative] == '0' && text.len > 1)) {
+        return false;
+    }
+    for (size_t i = negative; i < text.len; i++) {
+        if (s[i] < '0' || s[i] > '9' || n > (INT64_MAX - (s[i] - '0')) / 10) {
+            return false;
+        }
+        n = n * 10 + (s[i] - '0');
+    }
+    *out = negative ? -n : n;
+    return true;
+}
+
+struct kv_increment kv_increment(const struct kv_slice *old)
+{
+    struct kv_increment next = {.result = (void *)(uintptr_t)KV_NO_NUMBER};
+    int64_t n = 0;
+    if (old == NULL || (kv_integer(*old, &n) && n >= -MAX_COUNT && n < MAX_COUNT)) {
+        next.len = (size_t)snprintf(next.text, sizeof next.text, "%" PRId64, n + 1);
+        next.result = (void *)((uintptr_t)(n + 1) << 8 | KV_COUNT);
+    }
+    return next;
 }

@@ -285,6 +285,28 @@ static int apply_set(struct kv_engine *e, enum kv_op op, struct kv_slice key, st
     return kv_table_put(&e->table, &at, key, value, slot);
 }
 
+static int apply_incr(struct kv_engine *e, struct kv_slice key, void **result)
+{
+    struct kv_place at;
+    struct kv_slice old = {NULL, 0};
+    int rc = kv_table_find(&e->table, key, &at);
+    if (rc == 0 && at.node != NULL) {
+        old = kv_node_value(at.node);
+        rc = rguard_expect(old.data, old.len, at.node->value_sum);
+    }
+    if (rc != 0) {
+        return rc;
+    }
+    const struct kv_increment next = kv_increment(at.node != NULL ? &old : NULL);
+    *result = next.result;
+    if (next.len == 0) {
+        return 0;
+    }
+    rc = apply_set(e, KV_OP_SET_WIDE, key, (struct kv_slice){next.text, next.len}, result);
+    *result = kv_result_code(*result) == KV_OK ? next.result : *result;
+    return rc;
+}
+
 static int apply_del(struct kv_engine *e, const void *cmd, unsigned n, void **result)
 {
     uintptr_t removed = 0;
@@ -318,6 +340,9 @@ int kv_engine_apply(void *user, uint64_t index, const void *cmd, size_t len, voi
     int rc = kv_table_check(&e->table);
     if (rc != 0) {
         return rc;
+    }
+    if (op == KV_OP_INCR) {
+        return apply_incr(e, kv_command_next(cmd, &cursor), result);
     }
     if (op == KV_OP_SET || op == KV_OP_SET_WIDE) {
         struct kv_slice key = kv_command_next(cmd, &cursor);

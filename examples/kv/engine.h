@@ -29,12 +29,12 @@ struct kv_engine;
  *     8  n x { u32 length, bytes }
  *     .. zeros up to a multiple of 8 (stock raft_uv damages its log on any other size)
  *
- * SET has key and value, DEL one key or more, FLUSH nothing.
+ * SET has key and value, DEL one key or more, INCR one key, FLUSH nothing.
  *
  * A SET that release 0.1 has refused is in its log, and has to be refused whenever that is replayed. So SET keeps the
  * narrow limits for good, and SET_WIDE, which 0.1 does not know, is the same without them. */
 #define KV_COMMAND_HEADER 8u
-enum kv_op { KV_OP_SET = 1, KV_OP_DEL = 2, KV_OP_FLUSH = 3, KV_OP_SET_WIDE = 4 };
+enum kv_op { KV_OP_SET = 1, KV_OP_DEL = 2, KV_OP_FLUSH = 3, KV_OP_SET_WIDE = 4, KV_OP_INCR = 5 };
 
 struct kv_slice
 {
@@ -66,14 +66,28 @@ unsigned kv_detect_parse(const char *list); /* NULL: none */
 /* A result travels in the pointer itself: nothing to allocate, nothing to keep alive. */
 enum kv_result_code {
     KV_OK = 0,
-    KV_COUNT = 1,         /* DEL: how many keys were removed */
+    KV_COUNT = 1,         /* DEL: how many keys were removed; INCR: the new value */
     KV_MALFORMED = 2,     /* not a command of this engine */
     KV_TOO_MANY_KEYS = 3, /* KV_NARROW_KEYS */
     KV_FULL = 4,          /* KV_NARROW_PAGES */
-    KV_TOO_LARGE = 5      /* KV_MAX_KEYS or KV_MAX_BYTES */
+    KV_TOO_LARGE = 5,     /* KV_MAX_KEYS or KV_MAX_BYTES */
+    KV_NO_NUMBER = 6      /* INCR */
 };
 enum kv_result_code kv_result_code(const void *result);
-uint64_t kv_result_count(const void *result);
+int64_t kv_result_count(const void *result);
+
+/* False unless @text is a number as printf() writes it. */
+bool kv_integer(struct kv_slice text, int64_t *out);
+
+/* What INCR makes of a value. It counts up to 16 digits, which a result can hold. */
+struct kv_increment
+{
+    char text[24];
+    size_t len; /* 0: it is refused */
+    void *result;
+};
+/* @old NULL: there is no such key. */
+struct kv_increment kv_increment(const struct kv_slice *old);
 
 /* ---- the engine ------------------------------------------------------------------------------ */
 

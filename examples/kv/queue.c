@@ -37,6 +37,7 @@ struct op
     int status;
     void *result;
     uint64_t index;
+    uint64_t registered;   /* the id that REGISTER has got */
     size_t len;            /* what it counts for in client->queued */
     unsigned char bytes[]; /* arguments, encoded as a command; empty for a write */
 };
@@ -121,6 +122,14 @@ static void on_applied(void *user, int status, void *result, uint64_t index)
     complete(op, status);
 }
 
+static void on_registered(void *user, int status, void *id, uint64_t index)
+{
+    struct op *op = user;
+    (void)index;
+    op->registered = status == 0 ? *(const uint64_t *)id : 0;
+    complete(op, status);
+}
+
 static void on_barrier(void *user, int status)
 {
     struct kv_server *s = user;
@@ -164,13 +173,29 @@ static size_t encode(struct kv_server *s, enum kv_op op, const struct kv_slice *
     return size;
 }
 
+/* An INCR without a client goes the way of ONCE, too: a member that is too old for one would take
+ * the other for malformed, and differ. */
+static int submit(struct kv_server *s, struct op *op)
+{
+    const struct kv_backend_ops *ops = s->ctx.ops;
+    const bool bare = ops->propose_once == NULL;
+    if (op->command->op == 0) {
+        return bare ? RGUARD_ENOTSUP : ops->register_client(s->ctx.backend, on_registered, op);
+    }
+    if (s->once.client == 0 && (bare || op->command->op != KV_OP_INCR)) {
+        return ops->propose(s->ctx.backend, s->scratch, op->len, on_applied, op);
+    }
+    return bare ? RGUARD_ENOTSUP
+                : ops->propose_once(s->ctx.backend, &s->once, s->scratch, op->len, on_applied, op);
+}
+
 /* While leadership is handed over the backend is busy. The end of that makes every client due. */
 static bool propose(struct client *c, struct op *op)
 {
     struct kv_server *s = c->server;
     op->waiting = true;
     c->waiting++;
-    int rc = s->ctx.ops->propose(s->ctx.backend, s->scratch, op->len, on_applied, op);
+    int rc = submit(s, op);
     if (rc == RGUARD_EBUSY && s->changes > 0 && !RGUARD_TEST_OFF("kv_hold")) {
         c->waiting--;
         free(op);
@@ -222,13 +247,13 @@ static bool begin(struct client *c, const struct kv_command *command, unsigned a
 }
 
 /* The command in s->argv, or NULL when @c may not run it; then @out has got the error. */
-static const struct kv_command *permitted(struct client *c, unsigned argc, struct resp_out *out)
+static const struct kv_command *permitted(struct client *c, unsigned *argc, struct resp_out *out)
 {
-    const struct kv_slice *argv = c->server->argv;
+    struct kv_slice *argv = c->server->argv;
     if (c->user.right == KV_MAY_NOTHING && !kv_auth_hears(c, argv[0], out)) {
         return NULL;
     }
-    const struct kv_command *command = kv_command_find(argv, argc, out);
+    const struct kv_command *command = kv_command_find_once(argv, argc, &c->server->once, out);
     if (command != NULL && c->user.right < command->needs && !RGUARD_TEST_OFF("kv_rights")) {
         resp_error(out, "NOPERM %s needs a user who may %s", command->name,
                    kv_right_name(command->needs));
@@ -268,10 +293,11 @@ void kv_queue_parse(struct client *c)
         for (unsigned i = 0; i < request.argc; i++) {
             s->argv[i] = (struct kv_slice){request.argv[i].data, request.argv[i].len};
         }
-        const struct kv_command *command = permitted(c, request.argc, &text);
+        unsigned argc = request.argc;
+        const struct kv_command *command = permitted(c, &argc, &text);
         if (command == NULL) {
             add_reply(c, &text);
-        } else if (!begin(c, command, request.argc)) {
+        } else if (!begin(c, command, argc)) {
             c->held = request;
             return;
         }
@@ -285,6 +311,8 @@ static void reply(struct kv_server *s, struct op *op, struct resp_out *out)
         resp_raw(out, op->bytes, op->len);
     } else if (op->status != 0) {
         kv_reply_failed(&s->ctx, command->class_, op->status, out);
+    } else if (op->registered != 0) {
+        resp_integer(out, (int64_t)op->registered);
     } else if (command->class_ == KV_WRITE) {
         kv_reply_applied(&s->ctx, op->index, op->result, out);
     } else {

@@ -73,7 +73,7 @@ struct db
     char path[PATH_MAX];
     int state_fd;
     MDB_env *env;
-    MDB_dbi dbi;
+    MDB_dbi dbi, seats;     /* apart, for FLUSHALL keeps the answers to clients */
     MDB_txn *batch, *entry; /* the second is nested in the first, which is always open */
     size_t batch_bytes;
     uint64_t batch_began_ns;
@@ -244,6 +244,23 @@ static int apply_set(struct db *db, enum kv_op op, struct pair p, void **result)
     return store_pair(db, &name, p);
 }
 
+static int apply_incr(struct db *db, struct kv_slice key, void **result)
+{
+    struct pair old;
+    int rc = get(db, db->entry, name_of(key), &old);
+    if (rc != 0 && rc != -ENOENT) {
+        return rc;
+    }
+    const struct kv_increment next = kv_increment(rc == 0 ? &old.value : NULL);
+    *result = next.result;
+    if (next.len == 0) {
+        return 0;
+    }
+    rc = apply_set(db, KV_OP_SET_WIDE, (struct pair){key, {next.text, next.len}}, result);
+    *result = kv_result_code(*result) == KV_OK ? next.result : *result;
+    return rc;
+}
+
 static int apply_del(struct db *db, const void *cmd, unsigned n, void **result)
 {
     uintptr_t removed = 0;
@@ -290,6 +307,9 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
         return checked(mdb_drop(db->entry, db->dbi, 0));
     }
     const struct kv_slice key = kv_command_next(cmd, &cursor);
+    if (op == KV_OP_INCR) {
+        return apply_incr(db, key, result);
+    }
     return apply_set(db, op, (struct pair){key, kv_command_next(cmd, &cursor)}, result);
 }
 
@@ -297,7 +317,11 @@ static int begin_batch(struct db *db)
 {
     db->batch_bytes = 0;
     db->batch_began_ns = uv_hrtime();
-    return checked(mdb_txn_begin(db->env, NULL, 0, &db->batch));
+    int rc = mdb_txn_begin(db->env, NULL, 0, &db->batch);
+    if (rc != 0 || (rc = mdb_dbi_open(db->batch, "pairs", MDB_CREATE, &db->dbi)) != 0) {
+        return checked(rc);
+    }
+    return checked(mdb_dbi_open(db->batch, "seats", MDB_CREATE, &db->seats));
 }
 
 static void abort_batch(struct db *db)
@@ -344,6 +368,26 @@ static void rollback(void *user)
 static int durable(void *user, struct rguard_mark *mark)
 {
     *mark = ((const struct db *)user)->root.mark;
+    return 0;
+}
+
+static int put_seat(void *user, uint32_t seat, const void *record)
+{
+    struct db *db = user;
+    MDB_val value = {RGUARD_SEAT_BYTES, (void *)(uintptr_t)record};
+    MDB_txn *txn = db->entry != NULL ? db->entry : db->batch; /* a malformed command has none */
+    return checked(mdb_put(txn, db->seats, &(MDB_val){sizeof seat, &seat}, &value, 0));
+}
+
+static int get_seat(void *user, uint32_t seat, void *record)
+{
+    const struct db *db = user;
+    MDB_val value;
+    if (mdb_get(db->batch, db->seats, &(MDB_val){sizeof seat, &seat}, &value) != 0 ||
+        value.mv_size != RGUARD_SEAT_BYTES) {
+        return -ENOENT;
+    }
+    memcpy(record, value.mv_data, value.mv_size);
     return 0;
 }
 
@@ -499,11 +543,11 @@ static int open_file(struct db *db)
 {
     int rc = mdb_env_create(&db->env);
     if (rc != 0 || (rc = mdb_env_set_mapsize(db->env, MAP_BYTES)) != 0 ||
+        (rc = mdb_env_set_maxdbs(db->env, 2)) != 0 ||
         (rc = mdb_env_open(db->env, db->path, MDB_NOSUBDIR | MDB_NOSYNC | MDB_NOTLS, 0600)) != 0) {
         return checked(rc);
     }
-    rc = begin_batch(db);
-    return rc != 0 ? rc : checked(mdb_dbi_open(db->batch, NULL, 0, &db->dbi));
+    return begin_batch(db);
 }
 
 static int open_new_file(struct db *db)
@@ -743,6 +787,8 @@ int kv_store_lmdb(unsigned detect, struct kv_store *out)
         .commit = commit,
         .rollback = rollback,
         .durable = durable,
+        .put_seat = put_seat,
+        .get_seat = get_seat,
         .digest = digest,
         .view_open = view_open,
         .view_write = view_write,

@@ -35,6 +35,16 @@ struct rguard_declared
     bool convicted;        /* a suspect has: the replica stops, and its state is of no entry */
 };
 
+struct rguard_clients
+{
+    struct raft_buffer table, image; /* the second goes with the arenas' images */
+    size_t room;                     /* of the table */
+    bool imaged;                     /* they are the same */
+    /* For the proposer of the last entry. */
+    int status;
+    uint64_t index, registered;
+};
+
 struct rguard_images
 {
     rguard_image **each;    /* one an arena; NULL: none are wanted */
@@ -103,6 +113,7 @@ struct rguard_apply
     uint64_t applied_bytes, bad_envelopes;
 
     struct rguard_durable durable;
+    struct rguard_clients clients;
     struct rguard_poison poison;
     struct rguard_declared declared;
     struct rguard_images images;
@@ -121,6 +132,8 @@ int rguard__apply(struct rguard_apply *ap, const struct rguard_command *c,
                   struct rguard_violation *v);
 /* The same for an entry that was applied before, on the way back to last_applied. */
 int rguard__apply_again(struct rguard_apply *ap, const struct rguard_command *c);
+/* For an entry that a durable state has already. */
+void rguard__pass_by(struct rguard_apply *ap, struct rguard_command c);
 /* 0: the envelope of @c is intact, or that of its *@copy from the log on disk, which the caller
  * frees. */
 int rguard__verify_command(const struct rguard_apply *ap, struct rguard_command *c, void **copy);
@@ -206,6 +219,19 @@ int rguard__frozen_next(struct rguard_apply *ap, bool *last, struct rguard_viola
 /* Unless all has been read, the snapshot is given up. */
 void rguard__frozen_thaw(struct rguard_apply *ap);
 void rguard__frozen_end(struct rguard_apply *ap);
+
+/* ---- clients.c ------------------------------------------------------------------------------- */
+
+/* Is ap->command for the engine? Changes nothing. */
+bool rguard__clients_admit(const struct rguard_apply *ap);
+/* Its window has closed well; or a durable state has had it in an earlier run. */
+void rguard__clients_applied(struct rguard_apply *ap);
+void rguard__clients_passed(struct rguard_apply *ap);
+/* The table as a snapshot's section, from malloc(), and back. It is empty until it is used. */
+int rguard__clients_take(struct rguard_apply *ap, struct raft_buffer *out);
+int rguard__clients_give(struct rguard_apply *ap, const void *bytes, size_t len);
+int rguard__clients_image(struct rguard_apply *ap);
+void rguard__clients_free(struct rguard_apply *ap);
 
 /* ---- declared.c ------------------------------------------------------------------------------ */
 

@@ -13,11 +13,15 @@ static int call_engine(void *user)
 {
     struct rguard_apply *ap = user;
     const struct rguard_command *c = &ap->command;
+    const size_t head =
+        RGUARD_ENVELOPE_BYTES + (rguard__has_ticket(&c->buf) ? RGUARD_TICKET_BYTES : 0);
     ap->result = NULL;
+    if (!rguard__clients_admit(ap)) {
+        return 0;
+    }
     ap->declared.engine_ran = true;
-    return ap->engine.apply(ap->engine.user, c->index,
-                            (const uint8_t *)c->buf.base + RGUARD_ENVELOPE_BYTES,
-                            c->buf.len - RGUARD_ENVELOPE_BYTES, &ap->result);
+    return ap->engine.apply(ap->engine.user, c->index, (const uint8_t *)c->buf.base + head,
+                            c->buf.len - head, &ap->result);
 }
 
 static bool is_intact(const struct rguard_command *c)
@@ -58,6 +62,7 @@ static int apply_bare(struct rguard_apply *ap, uint64_t term, uint64_t index,
 static void end_transaction(struct rguard_apply *ap, int rv, const struct rguard_violation *v)
 {
     if (rv == 0) {
+        rguard__clients_applied(ap);
         rguard__commit(ap, ap->command.index, ap->command.term);
     } else if (ap->engine.rollback != NULL &&
                (rv != RGUARD_EVIOLATION || rguard__reload_helps(v)) &&
@@ -94,6 +99,18 @@ int rguard__apply_again(struct rguard_apply *ap, const struct rguard_command *c)
         rguard__digest_remember(ap, c->index);
     }
     return rv;
+}
+
+void rguard__pass_by(struct rguard_apply *ap, struct rguard_command c)
+{
+    void *copy = NULL;
+    if (rguard__verify_command(ap, &c, &copy) != 0) {
+        rguard__node_die(ap->node, "an entry is damaged in memory and cannot be read from the log");
+    }
+    ap->command = c;
+    ap->applied_bytes += c.buf.len;
+    rguard__clients_passed(ap);
+    free(copy);
 }
 
 int rguard__verify_command(const struct rguard_apply *ap, struct rguard_command *c, void **copy)

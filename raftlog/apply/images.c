@@ -75,7 +75,7 @@ static int step(struct rguard_apply *ap, uint64_t *pages)
         *pages += info.pages_taken;
         more = more || rv == -EAGAIN;
     }
-    return more ? -EAGAIN : 0;
+    return more ? -EAGAIN : rguard__clients_image(ap);
 }
 
 int rguard__images_take(struct rguard_apply *ap, struct rguard_violation *v)
@@ -121,6 +121,9 @@ int rguard__images_restore(struct rguard_apply *ap, uint64_t *index)
     }
     if (rv == 0 && rguard__engine_digest(ap) != ap->images.digest) {
         rv = RGUARD_ECHECKSUM;
+    }
+    if (rv == 0) {
+        rv = rguard__clients_give(ap, ap->clients.image.base, ap->clients.image.len);
     }
     if (rv == 0) {
         *index = at;

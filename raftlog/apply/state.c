@@ -23,6 +23,7 @@ int rguard__apply_open(struct rguard_apply *ap, char *errmsg, size_t cap)
 {
     struct rguard_guard_options guard = {.size = sizeof guard,
                                          .keep_signals = ap->node->opt.keep_signals};
+    ap->section = (struct rguard_section){rguard__clients_take, rguard__clients_give};
     int rv = rguard_guard_init(&guard);
     if (rv != 0) {
         return rguard__fail(errmsg, cap, rv, "fault trap: %s", rguard_strerror(rv));
@@ -46,6 +47,7 @@ int rguard__apply_open(struct rguard_apply *ap, char *errmsg, size_t cap)
 void rguard__apply_close(struct rguard_apply *ap)
 {
     rguard__images_close(ap);
+    rguard__clients_free(ap);
     rguard_window_destroy(ap->window);
     rguard_arena_destroy(ap->stand_in);
     rguard_guard_fini();

@@ -89,6 +89,23 @@ bool rguard__contact_learns(struct rguard_peers *ps, uint64_t peer)
     return c != NULL && c->about.returning != 0;
 }
 
+bool rguard__contact_lacks(struct rguard_peers *ps, uint64_t peer, uint64_t what)
+{
+    const struct rguard_contact *c = rguard__contact(ps, peer);
+    return rguard__contact_kin(ps, peer) == RGUARD_KIN_FIRST_RELEASE ||
+           (c != NULL && (c->about.can & what) == 0);
+}
+
+bool rguard__contact_could(const struct rguard_peers *ps, uint64_t peer, uint64_t what)
+{
+    for (unsigned i = 0; i < ps->n_contacts; i++) {
+        if (ps->contacts[i].peer == peer) {
+            return (ps->contacts[i].about.can & what) != 0;
+        }
+    }
+    return false;
+}
+
 bool rguard__a_voter_learns(struct rguard_peers *ps)
 {
     for (unsigned i = 0; i < ps->n_contacts; i++) {
@@ -252,7 +269,8 @@ static void introduce(struct rguard_peers *ps, uint64_t peer, bool asks)
                (ps->node->ladder == RGUARD_LADDER_POISONED ? (uint32_t)ABOUT_STOPPED : 0u) |
                (ps->founding.founder ? (uint32_t)ABOUT_FOUNDER : 0u) |
                (rguard__is_fresh(ps) ? (uint32_t)ABOUT_FRESH : 0u));
-    p = rguard__put64(p, RGUARD_CAN_CLUSTER | RGUARD_CAN_CHUNKS);
+    p = rguard__put64(p, RGUARD_CAN_CLUSTER | RGUARD_CAN_CHUNKS |
+                             (RGUARD_TEST_OFF("can_tickets") ? 0 : RGUARD_CAN_TICKETS));
     p = rguard__put64(p, ps->node->member.cluster);
     p = rguard__put64(p, ps->node->member.returning);
     p = rguard__put64(p, own->named != 0 ? own->named : ps->node->member.proposed);

@@ -17,6 +17,7 @@
 /* What a node can do: it knows cluster ids, and members that come back. */
 #define RGUARD_CAN_CLUSTER 1u
 #define RGUARD_CAN_CHUNKS  16u /* wire/transfer.h, and snapshots of any form */
+#define RGUARD_CAN_TICKETS 64u /* support/envelope.c */
 
 /* Kinds of entries that say something (identity.c). */
 enum {
@@ -241,6 +242,9 @@ bool rguard__contact_speaks(const struct rguard_peers *ps, uint64_t peer);
 void rguard__contacts_judge(struct rguard_peers *ps);
 void rguard__contacts_unsaid(struct rguard_peers *ps);
 void rguard__contacts_tick(struct rguard_peers *ps);
+/* Has the present boot of @peer shown that it cannot do @what? Could the last one heard do it? */
+bool rguard__contact_lacks(struct rguard_peers *ps, uint64_t peer, uint64_t what);
+bool rguard__contact_could(const struct rguard_peers *ps, uint64_t peer, uint64_t what);
 /* This replica has stopped for undeclared writes; how many voters have said so. */
 void rguard__contacts_tell_stopped(struct rguard_peers *ps);
 unsigned rguard__contacts_stopped(struct rguard_peers *ps);

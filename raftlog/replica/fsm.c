@@ -39,7 +39,7 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
         return RAFT_SHUTDOWN;
     }
     if (rguard__durable_ahead(&rep->apply)) {
-        rep->apply.applied_bytes += buf->len;
+        rguard__pass_by(&rep->apply, (struct rguard_command){term, index, *buf});
         *result = NULL; /* it was proposed in another run */
         return 0;
     }

@@ -30,6 +30,7 @@ struct rguard_round
 struct rguard_requests
 {
     size_t inflight_bytes;
+    uint64_t old_member; /* of which that was said last */
     struct rguard_propose_req *propose_free;
     struct rguard_read_req *reads_waiting, **reads_waiting_tail, *reads_running, *read_free;
     struct raft_barrier read_barrier;

@@ -22,6 +22,7 @@ struct rguard_propose_req
     rguard_propose_cb cb;
     void *user;
     size_t bytes;
+    bool has_ticket;
     uint64_t proposed_ns;
     struct rguard_propose_req *next;
 };
@@ -70,7 +71,12 @@ static void on_applied(struct raft_apply *apply, int status, void *result)
     req->next = rep->requests.propose_free;
     rep->requests.propose_free = req;
     status = RGUARD_TEST_OFF("apply_status") ? 0 : status;
-    cb(user, from_raft(status), status == 0 ? result : NULL, index);
+    status = from_raft(status);
+    if (status == 0 && req->has_ticket) { /* its entry is the one that was applied last */
+        status = rep->apply.clients.status;
+        index = rep->apply.clients.index;
+    }
+    cb(user, status, status == 0 ? result : NULL, index);
 }
 
 static struct rguard_propose_req *propose_get(rguard_replica *rep)
@@ -105,9 +111,12 @@ static int disk_takes(const rguard_replica *rep, size_t bytes)
     return alone ? rguard__compaction_takes(&rep->storage, all + all / 32 + kept) : 0;
 }
 
-static int propose_one(rguard_replica *rep, const struct rguard_proposal *p)
+/* @t may be NULL. */
+static int propose_one(rguard_replica *rep, const struct rguard_proposal *p,
+                       const struct rguard_ticket *t)
 {
-    size_t bytes = RGUARD_ENVELOPE_BYTES + p->len;
+    const size_t head = RGUARD_ENVELOPE_BYTES + (t != NULL ? RGUARD_TICKET_BYTES : 0);
+    size_t bytes = head + p->len;
     struct rguard_propose_req *req = propose_get(rep);
     struct raft_buffer buf = {.base = raft_malloc(bytes), .len = bytes};
     int rv = -ENOMEM;
@@ -115,10 +124,15 @@ static int propose_one(rguard_replica *rep, const struct rguard_proposal *p)
         goto err;
     }
     if (p->len > 0) {
-        memcpy((uint8_t *)buf.base + RGUARD_ENVELOPE_BYTES, p->cmd, p->len);
+        memcpy((uint8_t *)buf.base + head, p->cmd, p->len);
     }
-    rguard__envelope_write(buf.base, p->cmd, p->len);
-    *req = (struct rguard_propose_req){.rep = rep, .cb = p->cb, .user = p->user, .bytes = bytes};
+    if (t != NULL) {
+        rguard__ticket_write(buf.base, t, p->cmd, p->len);
+    } else {
+        rguard__envelope_write(buf.base, p->cmd, p->len);
+    }
+    *req = (struct rguard_propose_req){
+        .rep = rep, .cb = p->cb, .user = p->user, .bytes = bytes, .has_ticket = t != NULL};
     req->apply.data = req;
     req->proposed_ns = rguard__latency_proposed(&rep->latency);
     rguard__turn_begin(rep);
@@ -138,7 +152,8 @@ err:
     return rv;
 }
 
-static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, size_t n)
+static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, size_t n,
+                 size_t head)
 {
     size_t bytes = 0;
     int rv = may_serve(rep);
@@ -146,10 +161,11 @@ static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, s
         return rv;
     }
     for (size_t i = 0; i < n; i++) {
-        if (proposals[i].len > rep->node.opt.max_entry_bytes - RGUARD_ENVELOPE_BYTES) {
+        if (head > rep->node.opt.max_entry_bytes ||
+            proposals[i].len > rep->node.opt.max_entry_bytes - head) {
             return RGUARD_ETOOBIG;
         }
-        bytes += RGUARD_ENVELOPE_BYTES + proposals[i].len;
+        bytes += head + proposals[i].len;
     }
     if (n > 1 && bytes > rep->node.opt.max_inflight_bytes) {
         return RGUARD_ETOOBIG; /* no use to try again */
@@ -167,9 +183,9 @@ static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, s
 int rguard_proposev(rguard_replica *rep, const struct rguard_proposal *proposals, size_t n,
                     size_t *taken)
 {
-    int rv = admit(rep, proposals, n);
+    int rv = admit(rep, proposals, n, RGUARD_ENVELOPE_BYTES);
     for (*taken = 0; rv == 0 && *taken < n; *taken += rv == 0) {
-        rv = propose_one(rep, &proposals[*taken]);
+        rv = propose_one(rep, &proposals[*taken], NULL);
     }
     return rv;
 }
@@ -179,6 +195,66 @@ int rguard_propose(rguard_replica *rep, const void *cmd, size_t len, rguard_prop
 {
     size_t taken;
     return rguard_proposev(rep, &(struct rguard_proposal){cmd, len, cb, user}, 1, &taken);
+}
+
+/* ---- proposals that may be tried again (apply/clients.c) ------------------------------------- */
+
+/* A member that may not know tickets, or 0. Once there has been one, all members have known them,
+ * and one that is away holds nothing up. */
+static uint64_t old_member(rguard_replica *rep)
+{
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    for (unsigned i = 0; i < members->n; i++) {
+        const uint64_t id = members->servers[i].id;
+        const bool vouched = rep->apply.clients.table.len > 0 ||
+                             rguard__contact_could(&rep->peers, id, RGUARD_CAN_TICKETS);
+        if (id != rep->node.opt.id &&
+            (!vouched || rguard__contact_lacks(&rep->peers, id, RGUARD_CAN_TICKETS))) {
+            return id;
+        }
+    }
+    return 0;
+}
+
+static int propose_with(rguard_replica *rep, const struct rguard_proposal *p,
+                        const struct rguard_ticket *t)
+{
+    const struct rguard_engine *e = &rep->apply.engine;
+    if (e->durable != NULL && (e->put_seat == NULL || e->get_seat == NULL)) {
+        return RGUARD_ENOTSUP;
+    }
+    int rv = admit(rep, p, 1, RGUARD_ENVELOPE_BYTES + RGUARD_TICKET_BYTES);
+    if (rv != 0) {
+        return rv;
+    }
+    const uint64_t old = RGUARD_TEST_OFF("old_member") ? 0 : old_member(rep);
+    if (old != 0 && old != rep->requests.old_member) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN,
+                    "writes with a client's id are refused until member %llu is up with a release "
+                    "that knows them, or is removed",
+                    (unsigned long long)old);
+    }
+    rep->requests.old_member = old;
+    return old != 0 ? RGUARD_EOLDMEMBER : propose_one(rep, p, t);
+}
+
+int rguard_register_client(rguard_replica *rep, rguard_propose_cb cb, void *user)
+{
+    struct rguard_ticket t = {.registers = true};
+    int rv = rep->node.seams.nonce(rep->node.seams.user, &t.number);
+    return rv != 0 ? rv : propose_with(rep, &(struct rguard_proposal){"", 0, cb, user}, &t);
+}
+
+int rguard_propose_once(rguard_replica *rep, const struct rguard_once *once, const void *cmd,
+                        size_t len, rguard_propose_cb cb, void *user)
+{
+    if (once == NULL || once->size < sizeof *once || once->answer_bytes > RGUARD_MAX_ANSWER ||
+        (once->client == 0) != (once->number == 0)) {
+        return -EINVAL;
+    }
+    const struct rguard_ticket t = {once->client, once->number, (uint32_t)once->answer_bytes,
+                                    false};
+    return propose_with(rep, &(struct rguard_proposal){cmd, len, cb, user}, &t);
 }
 
 /* ---- reads ----------------------------------------------------------------------------------- */

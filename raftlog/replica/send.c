@@ -77,6 +77,22 @@ void rguard__sends_failed(rguard_replica *rep)
     }
 }
 
+/* A member that came with an older release after the first ticket waits there for its upgrade. */
+static bool is_too_new(rguard_replica *rep, const struct raft_message *m)
+{
+    if (m->type != RAFT_IO_APPEND_ENTRIES ||
+        !rguard__contact_lacks(&rep->peers, m->server_id, RGUARD_CAN_TICKETS)) {
+        return false;
+    }
+    for (unsigned i = 0; i < m->append_entries.n_entries; i++) {
+        const struct raft_entry *e = &m->append_entries.entries[i];
+        if (e->type == RAFT_COMMAND && rguard__has_ticket(&e->buf)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
                     const struct raft_message *message, raft_io_send_cb cb)
 {
@@ -91,7 +107,8 @@ int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
     }
     *s = (struct rguard_sending){.req = req, .cb = cb, .rep = rep};
     if (m.type == RAFT_IO_TIMEOUT_NOW || !rguard__contact_speaks(&rep->peers, m.server_id) ||
-        rguard__store_vote(rep) != 0 || (rep->node.muted && !RGUARD_TEST_OFF("mute")) ||
+        is_too_new(rep, &m) || rguard__store_vote(rep) != 0 ||
+        (rep->node.muted && !RGUARD_TEST_OFF("mute")) ||
         RGUARD_FP_IF("raftlog/send", "a message to a peer is dropped instead of being sent")) {
         sending_over(rep, s, -ENOTCONN);
         return 0;

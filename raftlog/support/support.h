@@ -164,6 +164,22 @@ void rguard__envelope_write(uint8_t *head, const void *cmd, size_t len);
 int rguard__envelope_check(const void *buf, size_t len);
 bool rguard__entries_intact(const struct raft_entry *entries, unsigned n);
 
+/* Whose write a command is (apply/clients.c). */
+struct rguard_ticket
+{
+    uint64_t client, number;
+    uint32_t answer_bytes;
+    bool registers; /* a client: there is no command, and the number is random */
+};
+
+#define RGUARD_TICKET_BYTES 24u
+/* An envelope and @t behind it. */
+void rguard__ticket_write(uint8_t *head, const struct rguard_ticket *t, const void *cmd,
+                          size_t len);
+bool rguard__has_ticket(const struct raft_buffer *entry);
+/* False: it has none. */
+bool rguard__ticket_read(const struct raft_buffer *entry, struct rguard_ticket *t);
+
 /* ---- digests.c ------------------------------------------------------------------------------- */
 
 #define RGUARD_DIGEST_RING 8192u

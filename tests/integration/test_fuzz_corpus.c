@@ -32,7 +32,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TARGET("backup"),    TARGET("contacts"), TARGET("failpoint"), TARGET("frame"),
         TARGET("handshake"), TARGET("kv_text"),  TARGET("resp"),      TARGET("rpc"),
-        TARGET("settings"),  TARGET("wal_dir"),  TARGET("elf"),
+        TARGET("settings"),  TARGET("wal_dir"),  TARGET("elf"),       TARGET("clients"),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -66,7 +66,7 @@ static inline uint64_t del(struct kv_engine *e, const char *key)
     const struct kv_slice args[] = {text(key)};
     void *result = apply(e, KV_OP_DEL, args, 1);
     assert_int_equal(kv_result_code(result), KV_COUNT);
-    return kv_result_count(result);
+    return (uint64_t)kv_result_count(result);
 }
 
 static inline void expect(const struct kv_engine *e, const char *key, const char *value)

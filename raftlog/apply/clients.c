@@ -1,0 +1,280 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The table of clients: for each one, the number of its last write and the answer to it.
+ *
+ *     the entry's ticket                the engine     the proposer gets
+ *     registers                         is passed by   an id, in a new seat or the one idle longest
+ *     has an id that is in no seat      is passed by   RGUARD_EEVICTED
+ *     has a higher number, or no id     applies it     the engine's answer
+ *     has the same number               is passed by   the answer that was kept
+ *     has a lower one                   is passed by   RGUARD_ENOANSWER
+ *
+ * An id is its seat's number under random bits from the entry. So it is not given out again, not
+ * even by a cluster that was restored from an older backup. In memory as in a snapshot:
+ *
+ *     table  {magic u64, 0 u64} seat ...                  no bytes before the first ticket
+ *     seat   {crc32c of the rest u32, form u32, id, number, index u64, answer}
+ *
+ * Invariant: the table follows from the log alone, and changes only after an entry's window has
+ * closed well. So a rewind has nothing to undo here.
+ *
+ * @source Ongaro 2014, section 6.3 */
+#include "raftlog/apply/apply.h"
+
+#include <raftguard/crc32c.h>
+#include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define TABLE_MAGIC 0x3153544e4c434752u /* "RGCLNTS1" */
+#define HEAD_BYTES  16u
+#define ID_BIT      ((uint64_t)1 << 62) /* an id is positive, also for who has signed numbers only */
+
+enum { FORM = 4, ID = 8, NUMBER = 16, INDEX = 24, ANSWER = 32 };
+enum { FORM_LOST, FORM_POINTER, FORM_BYTES };
+
+_Static_assert(ANSWER + RGUARD_MAX_ANSWER == RGUARD_SEAT_BYTES, "a seat");
+
+/* ---- seats ----------------------------------------------------------------------------------- */
+
+static size_t n_seats(const struct raft_buffer *table)
+{
+    return table->len / RGUARD_SEAT_BYTES;
+}
+
+static uint8_t *seat_at(const struct raft_buffer *table, size_t i)
+{
+    return (uint8_t *)table->base + HEAD_BYTES + i * RGUARD_SEAT_BYTES;
+}
+
+static uint32_t place_of(uint64_t id)
+{
+    return (uint32_t)(id % RGUARD_MAX_CLIENTS);
+}
+
+static uint32_t crc_of(const uint8_t *seat)
+{
+    return rguard_crc32c(0, seat + FORM, RGUARD_SEAT_BYTES - FORM);
+}
+
+static bool is_whole(const uint8_t *seat)
+{
+    return rguard__get32(seat) == crc_of(seat) || RGUARD_TEST_OFF("seat_crc");
+}
+
+/* The next process has it from snapshot and log. */
+static uint8_t *checked_seat(const struct rguard_apply *ap, size_t i)
+{
+    uint8_t *seat = seat_at(&ap->clients.table, i);
+    if (!is_whole(seat)) {
+        rguard__node_die(ap->node, "the table of clients is damaged");
+    }
+    return seat;
+}
+
+static void occupy(uint8_t *seat, uint64_t id, uint64_t number, uint64_t index)
+{
+    memset(seat, 0, RGUARD_SEAT_BYTES);
+    rguard__put64(seat + ID, id);
+    rguard__put64(seat + NUMBER, number);
+    rguard__put64(seat + INDEX, index);
+    rguard__put32(seat, crc_of(seat));
+}
+
+static uint8_t *grow(struct rguard_apply *ap, size_t bytes)
+{
+    struct raft_buffer *table = &ap->clients.table;
+    if (table->len + bytes > ap->clients.room) {
+        const size_t n = n_seats(table) * 2 + 1;
+        ap->clients.room =
+            HEAD_BYTES + (n < RGUARD_MAX_CLIENTS ? n : RGUARD_MAX_CLIENTS) * RGUARD_SEAT_BYTES;
+        void *grown = realloc(table->base, ap->clients.room);
+        if (grown == NULL) {
+            rguard__node_die(ap->node, "no memory for the table of clients");
+        }
+        table->base = grown;
+    }
+    table->len += bytes;
+    return memset((uint8_t *)table->base + table->len - bytes, 0, bytes);
+}
+
+static size_t idle_longest(const struct rguard_apply *ap)
+{
+    uint64_t oldest = UINT64_MAX;
+    size_t found = 0;
+    for (size_t i = 0; i < RGUARD_MAX_CLIENTS; i++) {
+        const uint64_t index = rguard__get64(checked_seat(ap, i) + INDEX);
+        if (index < oldest) {
+            oldest = index;
+            found = i;
+        }
+    }
+    return found;
+}
+
+/* ---- one entry ------------------------------------------------------------------------------- */
+
+bool rguard__clients_admit(const struct rguard_apply *ap)
+{
+    struct rguard_ticket t;
+    if (!rguard__ticket_read(&ap->command.buf, &t) || (!t.registers && t.client == 0)) {
+        return true;
+    }
+    if (t.registers || place_of(t.client) >= n_seats(&ap->clients.table)) {
+        return false;
+    }
+    const uint8_t *seat = seat_at(&ap->clients.table, place_of(t.client));
+    return is_whole(seat) && rguard__get64(seat + ID) == t.client &&
+           (t.number > rguard__get64(seat + NUMBER) || RGUARD_TEST_OFF("once"));
+}
+
+static void enrol(struct rguard_apply *ap, uint64_t random)
+{
+    size_t i = n_seats(&ap->clients.table);
+    if (i < RGUARD_MAX_CLIENTS) {
+        (void)grow(ap, RGUARD_SEAT_BYTES);
+    } else {
+        i = idle_longest(ap);
+    }
+    ap->clients.registered = ID_BIT + random * RGUARD_MAX_CLIENTS % ID_BIT + i;
+    occupy(seat_at(&ap->clients.table, i), ap->clients.registered, 0, ap->command.index);
+    ap->result = &ap->clients.registered;
+}
+
+static void answer_again(struct rguard_apply *ap, uint8_t *seat, uint64_t number)
+{
+    const uint32_t form = rguard__get32(seat + FORM);
+    if (number != rguard__get64(seat + NUMBER) || form == FORM_LOST) {
+        ap->clients.status = RGUARD_ENOANSWER;
+        return;
+    }
+    ap->clients.index = rguard__get64(seat + INDEX);
+    ap->result =
+        form == FORM_BYTES ? seat + ANSWER : (void *)(uintptr_t)rguard__get64(seat + ANSWER);
+}
+
+/* The seat that waits for the engine's answer; NULL: there is nothing to keep. */
+static uint8_t *advance(struct rguard_apply *ap, struct rguard_ticket *t)
+{
+    struct rguard_clients *c = &ap->clients;
+    c->status = 0;
+    c->index = ap->command.index;
+    if (!rguard__ticket_read(&ap->command.buf, t)) {
+        return NULL;
+    }
+    c->imaged = false;
+    if (c->table.len == 0) {
+        rguard__put64(grow(ap, HEAD_BYTES), TABLE_MAGIC);
+    }
+    if (t->registers) {
+        enrol(ap, t->number);
+    }
+    if (t->registers || t->client == 0) {
+        return NULL;
+    }
+    uint8_t *seat =
+        place_of(t->client) < n_seats(&c->table) ? checked_seat(ap, place_of(t->client)) : NULL;
+    if (seat == NULL || rguard__get64(seat + ID) != t->client) {
+        c->status = RGUARD_EEVICTED;
+        return NULL;
+    }
+    if (t->number <= rguard__get64(seat + NUMBER)) {
+        answer_again(ap, seat, t->number);
+        return NULL;
+    }
+    occupy(seat, t->client, t->number, c->index);
+    return seat;
+}
+
+void rguard__clients_applied(struct rguard_apply *ap)
+{
+    struct rguard_ticket t;
+    uint8_t *seat = advance(ap, &t);
+    if (seat == NULL) {
+        return;
+    }
+    if (t.answer_bytes > 0 && ap->result != NULL) {
+        rguard__put32(seat + FORM, FORM_BYTES);
+        memcpy(seat + ANSWER, ap->result, t.answer_bytes);
+    } else {
+        rguard__put32(seat + FORM, FORM_POINTER);
+        rguard__put64(seat + ANSWER, (uintptr_t)ap->result);
+    }
+    rguard__put32(seat, crc_of(seat));
+    if (ap->engine.put_seat != NULL &&
+        ap->engine.put_seat(ap->engine.user, place_of(t.client), seat) != 0) {
+        rguard__node_die(ap->node, "the engine cannot store a client's answer");
+    }
+    if (RGUARD_FP_IF("raftlog/seat", "a bit flips in the number of a client's last write")) {
+        seat[NUMBER] ^= 1;
+    }
+}
+
+/* Where the engine has a later answer, the replay comes to that one before any proposer asks. */
+void rguard__clients_passed(struct rguard_apply *ap)
+{
+    struct rguard_ticket t;
+    uint8_t *seat = advance(ap, &t), kept[RGUARD_SEAT_BYTES];
+    if (seat != NULL && ap->engine.get_seat != NULL && !RGUARD_TEST_OFF("get_seat") &&
+        ap->engine.get_seat(ap->engine.user, place_of(t.client), kept) == 0 && is_whole(kept) &&
+        memcmp(kept + ID, seat + ID, ANSWER - ID) == 0) {
+        memcpy(seat, kept, sizeof kept);
+    }
+}
+
+/* ---- the whole table ------------------------------------------------------------------------- */
+
+static int replace(struct raft_buffer *to, const void *bytes, size_t len)
+{
+    void *copy = len > 0 ? malloc(len) : NULL;
+    if (len > 0 && copy == NULL) {
+        return -ENOMEM;
+    }
+    free(to->base);
+    *to = (struct raft_buffer){len > 0 ? memcpy(copy, bytes, len) : NULL, len};
+    return 0;
+}
+
+int rguard__clients_take(struct rguard_apply *ap, struct raft_buffer *out)
+{
+    for (size_t i = 0; i < n_seats(&ap->clients.table); i++) {
+        (void)checked_seat(ap, i);
+    }
+    *out = (struct raft_buffer){NULL, 0};
+    return replace(out, ap->clients.table.base, ap->clients.table.len);
+}
+
+int rguard__clients_give(struct rguard_apply *ap, const void *bytes, size_t len)
+{
+    const struct raft_buffer given = {(void *)(uintptr_t)bytes, len};
+    if (len > 0 && (len % RGUARD_SEAT_BYTES != HEAD_BYTES || n_seats(&given) > RGUARD_MAX_CLIENTS ||
+                    rguard__get64(bytes) != TABLE_MAGIC)) {
+        return RGUARD_EUNSUPPORTED;
+    }
+    for (size_t i = 0; i < n_seats(&given); i++) {
+        if (!is_whole(seat_at(&given, i))) {
+            return RGUARD_ECHECKSUM;
+        }
+    }
+    int rv = RGUARD_TEST_OFF("clients_load") ? 0 : replace(&ap->clients.table, bytes, len);
+    ap->clients.room = ap->clients.table.len;
+    ap->clients.imaged = false;
+    return rv;
+}
+
+int rguard__clients_image(struct rguard_apply *ap)
+{
+    struct rguard_clients *c = &ap->clients;
+    int rv = c->imaged ? 0 : replace(&c->image, c->table.base, c->table.len);
+    c->imaged = rv == 0;
+    return rv;
+}
+
+void rguard__clients_free(struct rguard_apply *ap)
+{
+    free(ap->clients.table.base);
+    free(ap->clients.image.base);
+    ap->clients = (struct rguard_clients){.room = 0};
+}
