@@ -23,6 +23,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -66,6 +67,14 @@ static bool reloads(const struct kv_settings *set)
            set->users != NULL || getenv("NOTIFY_SOCKET") != NULL;
 }
 
+/* For measurements: the kernel takes long to clear such a process away. */
+static bool take_ballast(size_t bytes)
+{
+    void *p = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    (void)madvise(p, bytes, MADV_NOHUGEPAGE);
+    return p != MAP_FAILED && madvise(p, bytes, MADV_POPULATE_WRITE) == 0;
+}
+
 static int run_node(int argc, char **argv)
 {
     static struct program program;
@@ -88,6 +97,9 @@ static int run_node(int argc, char **argv)
         signal(SIGHUP, SIG_IGN); /* until the files have been read once */
     }
     signal(SIGXFSZ, SIG_IGN); /* of standard error, when that is a file at its limit */
+    if (RGUARD_FP_IF("kv/ballast", "at the start: 1 GiB more resident") && !take_ballast(1 << 30)) {
+        return kv_complain(EXIT_FAILURE, "kv/ballast", strerror(errno));
+    }
     kv_log_node(set.id);
     rc = set.trace != NULL ? rguard_trace_open(set.trace, TRACE_RECORDS) : 0;
     if (rc != 0) {

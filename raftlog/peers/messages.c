@@ -59,6 +59,9 @@ int rguard__message_send(struct rguard_peers *ps, const struct raft_message *m,
     rguard__reach(ps, m->server_id);
     do {
         unsigned n = entries > 0 ? chunk(ps, &m->append_entries, first) : 0;
+        if (RGUARD_FP_IF("raftlog/duplicate", "a message to a peer is sent twice")) {
+            (void)send_frame(ps, m, first, n, NULL, NULL);
+        }
         int rv = send_frame(ps, m, first, n, sent, user);
         if (rv != 0) {
             return rv;

@@ -29,6 +29,7 @@ struct disk_thread
 static int write_now(void *user)
 {
     struct disk_thread *t = user;
+    RGUARD_FP_POINT("wal/device", "on the thread back end, a write is with the device");
     return rguard__posix_write(&t->posix.base, t->file, t->buf, t->len, t->offset);
 }
 
