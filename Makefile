@@ -136,7 +136,7 @@ TOOLS    := $(patsubst %.c,$(B)/bin/%,$(notdir $(wildcard $(TOOL_SRC)))) \
             $(if $(BENCH_SRC),$(B)/bin/rguard-bench) $(B)/bin/example-node $(if $(wildcard examples/dropin.c),$(B)/bin/dropin)
 TESTS    := $(UNIT_SRC:tests/%.c=$(B)/tests/%) $(INTEG_SRC:tests/%.c=$(B)/tests/%)
 
-.PHONY: all built help deps headers lib tools tests test chaos hosts sim converge bench bench-cluster compare lint format install uninstall clean asan-ci tsan-ci unit-tests first-release bare kernels arm64 guest soak fuzz
+.PHONY: all built help deps headers lib tools tests test chaos hosts sim converge converge-all campaign bench bench-cluster compare lint format install uninstall clean asan-ci tsan-ci unit-tests first-release bare kernels arm64 guest soak fuzz
 .DELETE_ON_ERROR:
 # Objects that only a pattern names are kept. For all targets it would make stamps that are missing (headers*,
 # commit-*) count as made.
@@ -153,6 +153,8 @@ help:
 	@echo "make            library and tools into build/ (V=1 shows the commands)"
 	@echo "make test       every fast test; ends with 'N passed, N failed' (T=pattern picks some)"
 	@echo "make converge   the main job: inject faults into a real cluster, time it, write build/converge/"
+	@echo "make converge-all  every fault, both roles and engines, beside libraft and etcd (RUNS=10 FAULTS=all)"
+	@echo "make campaign   1000 runs of the main faults, for p99; goes on where it stopped (RUNS= FAULTS=)"
 	@echo "make chaos      faults by name under a real cluster with load, one script each (SEED=N CHAOS='ctrl disk-full')"
 	@echo "make hosts      clusters in network namespaces: partitions, loss, delay, changes of members (20 minutes)"
 	@echo "make bench      each figure beside its anchor as a ratio; writes build/bench/bench.json (2 minutes)"
@@ -161,6 +163,7 @@ help:
 	@echo "make sim        simulated clusters under every fault, from a seed (SEEDS=1000 SEED=1)"
 	@echo "make soak       the log against its model, then an hour of the simulator (SOAK_SECONDS=3600 or"
 	@echo "                SEEDS=N, SEED=1; SOAK='--seed N ...': only the log, so)"
+	@echo "make soak DURATION=30m  instead: random faults in real clusters (SEED=N PORCUPINE=its checkout)"
 	@echo "make fuzz       libFuzzer on the parsers and the log (SECONDS=60 FUZZ=wal_dir)"
 	@echo "make asan-ci    the tests and one fault run under AddressSanitizer and UBSan"
 	@echo "make tsan-ci    the unit tests under ThreadSanitizer (T=pattern picks some)"
@@ -340,8 +343,25 @@ test: built
 
 # Which run is under way goes to standard error: 2>&1 lets a pipe see it as well.
 converge: built
-	$(B)/bin/rguard-converge --fault oob_write,double_free,kill --role leader --engine both --runs 12 \
+	$(B)/bin/rguard-converge --fault oob_write,double_free,kill --role leader --engine both --runs 12 --strikes 3 \
 	    --election 150 --heartbeat 15 --baseline libraft --out $(BUILD)/converge 2>&1
+
+# MANUAL=docs/performance.md: the target's table replaces what stands between its two marks there.
+# CONVERGE='...' adds options.
+into_manual = $(if $(MANUAL),sed -i -e '/^<!-- $@ -->/r $(BUILD)/$@/table.md' \
+    -e '/^<!-- $@ -->/$(comma)/^<!-- end -->/{/^<!--/!d}' $(MANUAL))
+comma := ,
+
+converge-all: built
+	$(B)/bin/rguard-converge --fault $(or $(FAULTS),all) --role both --engine both --baseline all \
+	    --runs $(or $(RUNS),10) --strikes 5 --out $(BUILD)/$@ $(CONVERGE) 2>&1
+	$(into_manual)
+
+CAMPAIGN := oob_write,kill,kill_resident,kill_default,hang
+campaign: built
+	$(B)/bin/rguard-converge --fault $(or $(FAULTS),$(CAMPAIGN)) --runs $(or $(RUNS),1000) --strikes 25 \
+	    --resume --out $(BUILD)/$@ $(CONVERGE) 2>&1
+	$(into_manual)
 
 # Scripts against three real nodes; build/chaos/junit.xml. SEED=N repeats a run, CHAOS='NAME ...' picks.
 chaos: built $(BUILD)/has-chaos
@@ -371,7 +391,14 @@ tsan-ci:
 # 100,000 double faults, 10,000 traces with a power failure at every operation; 3 minutes on two
 # processors. Then the simulator for SOAK_SECONDS, or over SEEDS seeds. SOAK='--seed N --single N ...'
 # asks only the log, and something else.
+# With DURATION it is another soak: real clusters under random faults.
 SOAK_SECONDS ?= 3600
+ifneq ($(DURATION),)
+soak: built
+	$(B)/bin/rguard-converge --soak $(DURATION) --role both --engine both --out $(BUILD)/soak \
+	    $(if $(filter file,$(origin SEED)),,--seed $(SEED)) $(CONVERGE) 2>&1
+	$(if $(PORCUPINE),sh tests/converge/porcupine.sh $(PORCUPINE) $(BUILD)/soak/history.edn)
+else
 soak:
 	+@$(PARALLEL) VARIANT=testing \
 	    $(addprefix $(BUILD)/testing/bin/,rguard-wal-oracle rguard-sim)
@@ -379,6 +406,7 @@ soak:
 ifeq ($(SOAK),)
 	$(BUILD)/testing/bin/rguard-sim --seed $(SEED) \
 	    $(if $(filter file,$(origin SEEDS)),--seconds $(SOAK_SECONDS),--seeds $(SEEDS))
+endif
 endif
 
 # SEEDS runs of a simulated cluster under faults, from seed SEED on.

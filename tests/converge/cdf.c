@@ -54,9 +54,9 @@ void cv_svg_cdf(const struct cv_report *r, size_t first, struct cv_text *out)
     int n = (int)cv_case_rows(r, first), top = n * LINE + 8;
     cv_svg_open(top + PLOT + CV_AXIS_HEIGHT, "Share of the runs in which writes were back", out);
     cv_text_add(out, "<rect class='track' width='100%%' y='%d' height='%d'/>\n", top, PLOT);
-    if (r->options->election_ms <= s.end) {
+    if (cv_election_ms(r, rows) <= s.end) {
         cv_svg_path_begin("timeout", top, PLOT, out);
-        cv_text_add(out, "M%.2f 0v%d", cv_percent(s, r->options->election_ms), PLOT);
+        cv_text_add(out, "M%.2f 0v%d", cv_percent(s, cv_election_ms(r, rows)), PLOT);
         cv_svg_path_end(out);
     }
     for (int i = 0; i < n; i++) {

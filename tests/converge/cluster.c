@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The processes of one run.
+/* The processes of one cluster.
  *
- *     <out>/run-XXXXXX/          working directory of every node, so that socket paths stay short
+ *     <out>/run-XXXXXX/          working directory of every node but an author's own
  *         n1/ n2/ n3/            data
  *         n1.log ...             stderr, appended to over restarts
  *         n1.fp ...              failpoint sockets
@@ -10,14 +10,11 @@
  * parent. The supervisor is small and has one thread. */
 #include "cluster.h"
 
-#include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <ftw.h>
 #include <limits.h>
-#include <poll.h>
 #include <signal.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -33,11 +30,13 @@
 
 #include <raftguard/error.h>
 
+#include "etcd.h"
+#include "relay.h"
 #include "reply.h"
 
-#define RING_RECORDS (1u << 16)
+#define RING_RECORDS (1u << 18)
 #define READY_MS     15000u
-#define MAX_STARTS   20u
+#define MAX_STARTS   5u
 
 static void fail(const char *what, const char *why)
 {
@@ -53,18 +52,8 @@ static void pause_ms(unsigned ms)
 
 static bool port_is_free(unsigned port, int type)
 {
-    int fd = socket(AF_INET, type | SOCK_CLOEXEC, 0);
-    if (fd < 0) {
-        return false;
-    }
-    int on = 1;
-    setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
-    struct sockaddr_in a = {.sin_family = AF_INET,
-                            .sin_port = htons((uint16_t)port),
-                            .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
-    bool ok = bind(fd, (struct sockaddr *)&a, sizeof a) == 0;
-    close(fd);
-    return ok;
+    int fd = cv_bind(port, type);
+    return fd >= 0 && close(fd) == 0;
 }
 
 /* Below the range from which the kernel takes ports for outgoing connections: a client that retries
@@ -79,7 +68,8 @@ static unsigned free_port(const struct cv_cluster *c)
         unsigned port = 12000 + r % 20000u;
         bool taken = false;
         for (unsigned i = 0; i <= c->n; i++) {
-            taken |= c->nodes[i].port == port || c->nodes[i].raft_port == port;
+            taken |= c->nodes[i].port == port || c->nodes[i].raft_port == port ||
+                     c->nodes[i].bind_port == port;
         }
         if (!taken && port_is_free(port, SOCK_STREAM) && port_is_free(port, SOCK_DGRAM)) {
             return port;
@@ -90,75 +80,8 @@ static unsigned free_port(const struct cv_cluster *c)
 
 /* ---- one process ----------------------------------------------------------------------------- */
 
-struct command
-{
-    char words[32][1100];
-    char *argv[33];
-    size_t n;
-};
-
-static void word(struct command *k, const char *fmt, ...) __attribute__((format(printf, 2, 3)));
-static void word(struct command *k, const char *fmt, ...)
-{
-    va_list ap;
-    va_start(ap, fmt);
-    vsnprintf(k->words[k->n], sizeof k->words[0], fmt, ap);
-    va_end(ap);
-    k->argv[k->n] = k->words[k->n];
-    k->argv[++k->n] = NULL;
-}
-
-static void build_command(const struct cv_cluster *c, unsigned id, struct command *k)
-{
-    const struct cv_options *o = c->options;
-    char peers[320] = "";
-    for (unsigned i = 0; i < c->n; i++) {
-        size_t at = strlen(peers);
-        snprintf(peers + at, sizeof peers - at, "%s%u=127.0.0.1:%u", i == 0 ? "" : ",", i + 1,
-                 c->nodes[i].raft_port);
-    }
-    char ring[64];
-    cv_ring_path(&c->nodes[id - 1].ring, ring, sizeof ring);
-    *k = (struct command){.n = 0};
-    if (c->engine == CV_OWN) {
-        word(k, "/bin/sh");
-        word(k, "-c");
-        word(k, "exec %s \"$@\"", o->node);
-        word(k, "sh");
-    } else {
-        word(k, "%s", o->kv);
-        word(k, "--engine");
-        word(k, "%s", cv_engine_name(c->engine));
-    }
-    word(k, "--id");
-    word(k, "%u", id);
-    word(k, "--listen");
-    word(k, "127.0.0.1:%u", c->nodes[id - 1].port);
-    word(k, "--peers");
-    word(k, "%s", peers);
-    word(k, "--dir");
-    word(k, "%s/n%u", c->dir, id);
-    word(k, "--election");
-    word(k, "%u", o->election_ms);
-    word(k, "--heartbeat");
-    word(k, "%u", o->heartbeat_ms);
-    word(k, "--trace");
-    word(k, "%s", ring);
-    if (o->timeout_handover) {
-        word(k, "--handover");
-        word(k, "timeout");
-    }
-    if (c->system == CV_LIBRAFT) {
-        word(k, "--raft");
-        word(k, "bare");
-    } else if (o->key_file != NULL) {
-        word(k, "--key-file");
-        word(k, "%s", o->key_file);
-    }
-}
-
 /* Between fork and exec; only ends by exec or _exit. */
-static void child(const struct cv_cluster *c, unsigned id, pid_t parent, struct command *k)
+static void child(const struct cv_cluster *c, unsigned id, pid_t parent)
 {
     char buf[64];
     sigset_t none;
@@ -176,12 +99,7 @@ static void child(const struct cv_cluster *c, unsigned id, pid_t parent, struct 
     if (log < 0 || null < 0 || dup2(null, 0) < 0 || dup2(log, 1) < 0 || dup2(log, 2) < 0) {
         _exit(127);
     }
-    snprintf(buf, sizeof buf, "/proc/%d/fd/%d/n%u.fp", (int)parent, c->dir_fd, id);
-    unlink(buf);
-    setenv("RGUARD_FAILPOINTS_SOCK", buf, 1);
-    setenv("RGUARD_KV_DETECT", c->detect != NULL ? c->detect : "", 1);
-    execv(k->argv[0], k->argv);
-    dprintf(2, "rguard-converge: %s: %s\n", k->argv[0], strerror(errno));
+    cv_become_node(c, id, parent);
     _exit(127);
 }
 
@@ -191,15 +109,13 @@ int cv_cluster_start(struct cv_cluster *c, unsigned id)
     if (node->starts >= MAX_STARTS) {
         return -EAGAIN;
     }
-    struct command k;
-    build_command(c, id, &k);
     pid_t parent = getpid();
     pid_t pid = fork();
     if (pid < 0) {
         return -errno;
     }
     if (pid == 0) {
-        child(c, id, parent, &k);
+        child(c, id, parent);
     }
     node->pid = pid;
     node->starts++;
@@ -222,12 +138,14 @@ bool cv_cluster_reap(struct cv_cluster *c, unsigned *node, int *status)
 /* ---- the whole ------------------------------------------------------------------------------- */
 
 int cv_cluster_open(struct cv_cluster *c, const struct cv_options *o, int system, int engine,
-                    const char *detect)
+                    unsigned needs)
 {
     *c = (struct cv_cluster){
-        .options = o, .system = system, .engine = engine, .detect = detect, .dir_fd = -1};
+        .options = o, .system = system, .engine = engine, .needs = needs, .dir_fd = -1};
+    c->election_ms = needs & CV_NEEDS_DEFAULTS ? CV_DEFAULT_ELECTION_MS : o->election_ms;
+    c->heartbeat_ms = needs & CV_NEEDS_DEFAULTS ? CV_DEFAULT_HEARTBEAT_MS : o->heartbeat_ms;
     for (unsigned i = 0; i < o->nodes; i++) {
-        c->nodes[i] = (struct cv_node){.id = i + 1, .fp_fd = -1, .ring.fd = -1};
+        c->nodes[i] = (struct cv_node){.id = i + 1, .ring.fd = -1};
     }
     char resolved[PATH_MAX];
     if (realpath(o->out, resolved) == NULL ||
@@ -244,13 +162,17 @@ int cv_cluster_open(struct cv_cluster *c, const struct cv_options *o, int system
         snprintf(name, sizeof name, "n%u", node->id);
         node->port = free_port(c);
         node->raft_port = node->port != 0 ? free_port(c) : 0;
+        node->bind_port = node->raft_port != 0 ? free_port(c) : 0;
         int rv = cv_ring_create(&node->ring, RING_RECORDS);
-        if (node->raft_port == 0 || rv != 0 || mkdirat(c->dir_fd, name, 0755) != 0) {
+        if (node->bind_port == 0 || rv != 0 || mkdirat(c->dir_fd, name, 0700) != 0) {
             fail(c->dir, rv != 0                ? rguard_strerror(rv)
-                         : node->raft_port == 0 ? "no free port"
+                         : node->bind_port == 0 ? "no free port"
                                                 : strerror(errno));
             return -1;
         }
+    }
+    if (needs & CV_NEEDS_RELAY && cv_relay_open(c) != 0) {
+        return -1;
     }
     for (unsigned id = 1; id <= c->n; id++) {
         int rv = cv_cluster_start(c, id);
@@ -292,7 +214,10 @@ int cv_cluster_status(const struct cv_cluster *c, unsigned id, struct cv_status 
     char info[8192], role[24] = "";
     uint64_t peers = c->n;
     *s = (struct cv_status){.wrong = "a bulk string"};
-    int rv = cv_info(c->nodes[id - 1].port, 200, info, sizeof info);
+    if (c->system == CV_ETCD) {
+        return cv_etcd_status(c->nodes[id - 1].port, s);
+    }
+    int rv = cv_info(c->nodes[id - 1].port, 1000, info, sizeof info);
     if (rv != 0) {
         return rv;
     }
@@ -303,9 +228,10 @@ int cv_cluster_status(const struct cv_cluster *c, unsigned id, struct cv_status 
                : !cv_info_uint(info, "digest", 16, &s->digest) ? "a line digest:HEX"
                                                                : NULL;
     (void)cv_info_uint(info, "peers_connected", 10, &peers);
+    s->misses_a_peer = peers + 1 < c->n;
     s->leads = strcmp(role, "leader") == 0;
-    s->whole = (s->leads || strcmp(role, "follower") == 0) && peers + 1 >= c->n &&
-               !denies(info, "ladder", "serving") && !denies(info, "standing", "member");
+    s->whole = (s->leads || strcmp(role, "follower") == 0) && !denies(info, "ladder", "serving") &&
+               !denies(info, "standing", "member");
     return s->wrong != NULL ? -EPROTO : 0;
 }
 
@@ -325,7 +251,7 @@ static int readiness(const struct cv_cluster *c, unsigned *leader, uint64_t *ter
                      id, rv == -EPROTO ? s.wrong : strerror(-rv));
             return rv;
         }
-        if (!s.whole || (id > 1 && s.term != *term)) {
+        if (!s.whole || s.misses_a_peer || (id > 1 && s.term != *term)) {
             return -EAGAIN;
         }
         *term = s.term;
@@ -340,7 +266,7 @@ static int readiness(const struct cv_cluster *c, unsigned *leader, uint64_t *ter
 int cv_cluster_ready(struct cv_cluster *c, unsigned *leader, uint64_t *term)
 {
     char why[400] = "";
-    uint64_t deadline = cv_now() + (READY_MS + 5ull * c->options->election_ms) * 1000000u;
+    uint64_t deadline = cv_now() + (READY_MS + 5ull * c->election_ms) * 1000000u;
     for (int rv = 0; rv != -EPROTO && cv_now() < deadline;) {
         if (cv_interrupted) {
             return CV_INTERRUPTED;
@@ -364,6 +290,17 @@ int cv_cluster_ready(struct cv_cluster *c, unsigned *leader, uint64_t *term)
     return -1;
 }
 
+void cv_cluster_next_run(struct cv_cluster *c)
+{
+    for (struct cv_node *node = c->nodes; node < c->nodes + c->n; node++) {
+        char name[24];
+        struct stat st;
+        snprintf(name, sizeof name, "n%u.log", node->id);
+        node->log_from = fstatat(c->dir_fd, name, &st, 0) == 0 ? st.st_size : 0;
+        node->starts = 0;
+    }
+}
+
 void cv_cluster_trace(struct cv_cluster *c, struct cv_events *ev)
 {
     for (unsigned i = 0; i < c->n; i++) {
@@ -378,57 +315,32 @@ void cv_cluster_data(const struct cv_cluster *c, unsigned id, char *buf, size_t 
 
 /* ---- failpoint socket ------------------------------------------------------------------------ */
 
-int cv_cluster_attach(struct cv_cluster *c, unsigned id)
+int cv_cluster_arm(const struct cv_cluster *c, unsigned id, const char *site, const char *program)
 {
-    struct cv_node *node = &c->nodes[id - 1];
     struct sockaddr_un a = {.sun_family = AF_UNIX};
     snprintf(a.sun_path, sizeof a.sun_path, "/proc/self/fd/%d/n%u.fp", c->dir_fd, id);
-    node->fp_fd = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0);
-    if (node->fp_fd < 0 || connect(node->fp_fd, (struct sockaddr *)&a, sizeof a) != 0) {
-        fail("failpoint socket", strerror(errno));
-        return -1;
+    int fd = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    if (fd < 0) {
+        return -errno;
     }
-    fcntl(node->fp_fd, F_SETFL, O_NONBLOCK);
-    return 0;
+    if (connect(fd, (struct sockaddr *)&a, sizeof a) != 0 ||
+        dprintf(fd, program != NULL ? "set %s %s\n" : "off %s\n", site, program) < 0) {
+        int rv = -errno;
+        close(fd);
+        return rv;
+    }
+    shutdown(fd, SHUT_WR); /* the node closes its side when the program is in effect */
+    return fd;
 }
 
-int cv_cluster_arm(struct cv_cluster *c, unsigned id, const char *site, const char *program)
+int cv_cluster_armed(int fd, char *refusal, size_t cap)
 {
-    char line[160];
-    int n = snprintf(line, sizeof line, "set %s %s\n", site, program);
-    if (send(c->nodes[id - 1].fp_fd, line, (size_t)n, MSG_NOSIGNAL) != n) {
-        fail("failpoint socket", strerror(errno));
-        return -1;
+    ssize_t n = recv(fd, refusal, cap - 1, MSG_DONTWAIT);
+    if (n <= 0) {
+        return n < 0 && errno == EAGAIN ? -EAGAIN : 0;
     }
-    return 0;
-}
-
-int cv_cluster_takes(struct cv_cluster *c, unsigned id, const char *site, const char *program)
-{
-    char line[1024] = "";
-    const int *fd = &c->nodes[id - 1].fp_fd;
-    if (*fd < 0 && cv_cluster_attach(c, id) != 0) {
-        return -1;
-    }
-    dprintf(*fd, "set %s %s[node=99]\n", site, program); /* there is no such node */
-    poll(&(struct pollfd){.fd = *fd, .events = POLLIN}, 1, 5000);
-    return recv(*fd, line, sizeof line - 1, 0) > 0 && strstr(line, "\"ok\":true") != NULL;
-}
-
-int cv_cluster_armed(struct cv_cluster *c, unsigned id)
-{
-    char line[400];
-    ssize_t n = recv(c->nodes[id - 1].fp_fd, line, sizeof line - 1, 0);
-    if (n < 0 && errno == EAGAIN) {
-        return 0;
-    }
-    line[n > 0 ? n : 0] = '\0';
-    line[strcspn(line, "\n")] = '\0';
-    if (strstr(line, "\"ok\":true") != NULL) {
-        return 1;
-    }
-    fail("failpoint", n > 0 ? line : "the node closed its socket");
-    return -1;
+    refusal[n - (refusal[n - 1] == '\n')] = '\0';
+    return strstr(refusal, "\"ok\":false") != NULL ? -EINVAL : -EAGAIN;
 }
 
 /* ---- the end --------------------------------------------------------------------------------- */
@@ -484,6 +396,9 @@ void cv_cluster_violation(const struct cv_cluster *c, unsigned id, char *buf, si
     snprintf(path, sizeof path, "%s/n%u.log", c->dir, id);
     buf[0] = '\0';
     FILE *f = fopen(path, "re");
+    if (f != NULL) {
+        fseeko(f, c->nodes[id - 1].log_from, SEEK_SET);
+    }
     while (f != NULL && fgets(line, sizeof line, f) != NULL) {
         const char *at = strstr(line, "violation=");
         if (at != NULL) {
@@ -504,6 +419,11 @@ static int remove_one(const char *path, const struct stat *st, int type, struct 
     return remove(path);
 }
 
+int cv_remove_tree(const char *dir)
+{
+    return nftw(dir, remove_one, 16, FTW_DEPTH | FTW_PHYS);
+}
+
 void cv_cluster_close(struct cv_cluster *c, bool keep)
 {
     for (unsigned i = 0; i < c->n; i++) {
@@ -512,9 +432,10 @@ void cv_cluster_close(struct cv_cluster *c, bool keep)
             kill(node->pid, SIGKILL);
             waitpid(node->pid, NULL, 0);
         }
-        if (node->fp_fd >= 0) {
-            close(node->fp_fd);
-        }
+    }
+    if (c->relay > 0) {
+        close(c->relay_fd); /* which ends it */
+        waitpid(c->relay, NULL, 0);
     }
     for (unsigned i = 0; i < CV_MAX_NODES; i++) {
         cv_ring_close(&c->nodes[i].ring);
@@ -523,6 +444,6 @@ void cv_cluster_close(struct cv_cluster *c, bool keep)
         close(c->dir_fd);
     }
     if (c->dir[0] != '\0' && !keep) {
-        nftw(c->dir, remove_one, 16, FTW_DEPTH | FTW_PHYS);
+        cv_remove_tree(c->dir);
     }
 }

@@ -6,7 +6,7 @@
 
 #include "converge.h"
 
-/* A cluster of real rguard-kv processes on 127.0.0.1, each with its own directory, log file, trace
+/* A cluster of real processes on 127.0.0.1, each with its own directory, log file, trace
  * ring and failpoint socket, below one directory that vanishes with the run. No process outlives
  * the supervisor: the kernel kills them when it dies (PR_SET_PDEATHSIG), and every way out of a run
  * goes through cv_cluster_close(). */
@@ -14,16 +14,19 @@
 struct cv_node
 {
     unsigned id, port, raft_port;
-    pid_t pid; /* 0: not running */
-    unsigned starts;
+    unsigned bind_port;  /* where it listens behind the relay */
+    pid_t pid;           /* 0: not running */
+    unsigned starts;     /* in this run */
+    off_t log_from;      /* where the lines of this run begin */
+    char failpoints[80]; /* armed at its next start */
     struct cv_ring ring;
-    int fp_fd; /* connection to its failpoint socket, -1 */
 };
 
 struct cv_status
 {
     bool leads;
-    bool whole; /* leads or follows, serves, votes, and misses no peer */
+    bool whole; /* leads or follows, serves and votes */
+    bool misses_a_peer;
     uint64_t term, applied, digest;
     const char *wrong;
 };
@@ -32,7 +35,10 @@ struct cv_cluster
 {
     const struct cv_options *options;
     int system, engine;
-    const char *detect; /* the engine's optional detectors, a list; NULL: none */
+    unsigned needs; /* enum cv_needs */
+    unsigned election_ms, heartbeat_ms;
+    pid_t relay; /* 0: none */
+    int relay_fd;
     unsigned n;
     char dir[512]; /* absolute */
     int dir_fd;
@@ -41,7 +47,7 @@ struct cv_cluster
 
 /* Directory, ports, rings and processes. 0 or negative after a message on stderr. */
 int cv_cluster_open(struct cv_cluster *c, const struct cv_options *o, int system, int engine,
-                    const char *detect);
+                    unsigned needs);
 
 /* Waits until one node leads, every other one follows it, and all are connected. 0, CV_INTERRUPTED,
  * or -1 after a message. */
@@ -50,18 +56,16 @@ int cv_cluster_ready(struct cv_cluster *c, unsigned *leader, uint64_t *term);
 /* One process that ended since the last call: its node and wait status. false: none. */
 bool cv_cluster_reap(struct cv_cluster *c, unsigned *node, int *status);
 
-/* Starts node @id again. */
+/* Starts node @id again; -EAGAIN when that was too often in this run. */
 int cv_cluster_start(struct cv_cluster *c, unsigned id);
 
-/* Opens the connection that cv_cluster_arm() writes to, ahead of time. */
-int cv_cluster_attach(struct cv_cluster *c, unsigned id);
-/* Sends "set @site @program" and returns; the answer is looked at by cv_cluster_armed(): 1 yes, 0
- * no answer yet, negative: refused, explained on stderr. */
-int cv_cluster_arm(struct cv_cluster *c, unsigned id, const char *site, const char *program);
-int cv_cluster_armed(struct cv_cluster *c, unsigned id);
+/* Starts and lines of the log count from here. */
+void cv_cluster_next_run(struct cv_cluster *c);
 
-/* Would node @id take @program at @site? 1, 0, or negative after a message. */
-int cv_cluster_takes(struct cv_cluster *c, unsigned id, const char *site, const char *program);
+/* Sends a failpoint its program (NULL: off) and returns the connection, or -errno. That is asked with
+ * cv_cluster_armed(), which does not wait: 0, -EAGAIN, or -EINVAL and a @refusal. */
+int cv_cluster_arm(const struct cv_cluster *c, unsigned id, const char *site, const char *program);
+int cv_cluster_armed(int fd, char *refusal, size_t cap);
 
 /* What a node says about itself. -EPROTO: it has answered wrongly, and s->wrong says how. */
 int cv_cluster_status(const struct cv_cluster *c, unsigned id, struct cv_status *s);
@@ -78,6 +82,11 @@ void cv_cluster_violation(const struct cv_cluster *c, unsigned id, char *buf, si
 
 /* "<dir>/n<id>": the node's directory. */
 void cv_cluster_data(const struct cv_cluster *c, unsigned id, char *buf, size_t cap);
+
+int cv_remove_tree(const char *dir);
+
+/* command.c: this process becomes node @id. Returns, after a message, only if it cannot. */
+void cv_become_node(const struct cv_cluster *c, unsigned id, pid_t supervisor);
 
 /* Kills what still runs and removes the directory unless @keep. */
 void cv_cluster_close(struct cv_cluster *c, bool keep);

@@ -10,6 +10,7 @@
 #include <string.h>
 #include <time.h>
 
+#include "etcd.h"
 #include "load.h"
 #include "reply.h"
 
@@ -23,15 +24,11 @@ static bool ask_all(const struct cv_cluster *c, struct cv_trial *t, unsigned *le
     bool done = true;
     *leader = 0;
     for (unsigned i = 0; i < c->n; i++) {
-        struct cv_final *f = &t->final[i];
-        char info[8192], role[24] = "";
-        *f = (struct cv_final){0};
-        f->answered = cv_info(c->nodes[i].port, 200, info, sizeof info) == 0 &&
-                      cv_info_uint(info, "applied_index", 10, &f->applied) &&
-                      cv_info_uint(info, "digest", 16, &f->digest) &&
-                      cv_info_text(info, "role", role, sizeof role);
-        *leader = strcmp(role, "leader") == 0 ? i + 1 : *leader;
-        done = done && f->answered && f->applied == t->final[0].applied;
+        struct cv_status s;
+        bool answered = cv_cluster_status(c, i + 1, &s) == 0;
+        t->final[i] = (struct cv_final){answered, s.applied, s.digest, !s.whole};
+        *leader = s.leads ? i + 1 : *leader;
+        done = done && answered && s.whole && s.applied == t->final[0].applied;
     }
     return done && *leader != 0;
 }
@@ -43,7 +40,7 @@ unsigned cv_evidence_rest(const struct cv_cluster *c, unsigned timeout_ms, struc
     while (agreed < 2 && cv_now() < deadline && !cv_interrupted) {
         /* Twice in a row: the answers come one after another. */
         agreed = ask_all(c, t, &leader) ? agreed + 1 : 0;
-        nanosleep(&(struct timespec){.tv_nsec = 5000000}, NULL);
+        nanosleep(&(struct timespec){.tv_nsec = agreed == 0 ? 3000000 : 0}, NULL);
     }
     return leader;
 }
@@ -101,11 +98,10 @@ static int read_batch(struct cv_conn *conn, unsigned run, struct cv_trial *t, si
     return 0;
 }
 
-int cv_evidence_state(const struct cv_cluster *c, unsigned leader, unsigned run, struct cv_trial *t)
+static int read_all(unsigned port, unsigned run, struct cv_trial *t)
 {
     struct cv_conn conn;
-    int rv = cv_conn_open(&conn, c->nodes[leader - 1].port);
-    t->final_read_ns = cv_now();
+    int rv = cv_conn_open(&conn, port);
     for (size_t next = 0; rv == 0 && next < t->ops.n;) {
         rv = read_batch(&conn, run, t, &next);
     }
@@ -117,14 +113,29 @@ int cv_evidence_state(const struct cv_cluster *c, unsigned leader, unsigned run,
     if (rv == 0) {
         rv = take_value(&conn, run, &t->final_register);
     }
-    t->state_read = rv == 0;
     cv_conn_close(&conn);
     return rv;
 }
 
+void cv_evidence_state(const struct cv_cluster *c, unsigned leader, unsigned run,
+                       struct cv_trial *t)
+{
+    unsigned port = c->nodes[leader - 1].port;
+    struct cv_trial now = *t;
+    now.in_state = (struct cv_bits){0};
+    now.final_read_ns = cv_now();
+    now.read_at = t->state_read ? t->read_at : leader;
+    now.state_read = (t->untraced ? cv_etcd_read(port, run, &t->ops, &now.in_state)
+                                  : read_all(port, run, &now)) == 0;
+    free(now.state_read ? t->in_state.words : now.in_state.words);
+    if (now.state_read) {
+        *t = now;
+    }
+}
+
 /* ---- logs ------------------------------------------------------------------------------------ */
 
-static int scan(rguard_wal *w, unsigned run, struct cv_bits *found, char *err, size_t cap)
+static int scan(rguard_wal *w, unsigned id, struct cv_strike *k, struct cv_strike *newest)
 {
     size_t room = 1u << 20;
     char *buf = cv_grow(NULL, room);
@@ -139,31 +150,41 @@ static int scan(rguard_wal *w, unsigned run, struct cv_bits *found, char *err, s
             rv = rguard_wal_read(w, i, &r, buf, room);
         }
         if (rv != 0) {
-            snprintf(err, cap, "record %llu: %s", (unsigned long long)i, rguard_strerror(rv));
+            snprintf(newest->trial.log_error[id - 1], sizeof *newest->trial.log_error,
+                     "record %llu: %s", (unsigned long long)i, rguard_strerror(rv));
             break;
         }
+        while (k < newest && i > k[1].trial.index0) {
+            k++;
+        }
         size_t at = 0;
-        for (int64_t seq; (seq = cv_load_find(r.data, r.len, run, &at)) >= 0;) {
-            cv_bits_set(found, (size_t)seq);
+        for (int64_t seq; (seq = cv_load_find(r.data, r.len, k->run.number, &at)) >= 0;) {
+            cv_bits_set(&k->trial.in_log[id - 1], (size_t)seq);
         }
     }
     free(buf);
     return rv;
 }
 
-int cv_evidence_log(const char *dir, unsigned run, struct cv_bits *found, char *err, size_t cap)
+void cv_evidence_log(const struct cv_cluster *c, unsigned id, struct cv_strike *strikes, size_t n)
 {
+    struct cv_strike *newest = &strikes[n - 1];
+    char dir[600];
+    cv_cluster_data(c, id, dir, sizeof dir);
     struct rguard_wal_options o = {.size = sizeof o, .read_only = true, .backend = "sync"};
     struct rguard_wal_report report = {.size = sizeof report};
     rguard_wal *w;
     int rv = rguard_wal_open(dir, &o, &w, &report);
     if (rv != 0) {
-        snprintf(err, cap, "%s", report.message[0] != '\0' ? report.message : rguard_strerror(rv));
-        return rv;
+        snprintf(newest->trial.log_error[id - 1], sizeof *newest->trial.log_error, "%.159s",
+                 report.message[0] != '\0' ? report.message : rguard_strerror(rv));
+        return;
     }
-    rv = scan(w, run, found, err, cap);
+    rv = scan(w, id, strikes, newest);
     rguard_wal_close(w);
-    return rv != 0 ? rv : report.base_index != 0;
+    for (size_t i = 0; i < n; i++) {
+        strikes[i].trial.log_read[id - 1] = rv == 0 && report.base_index <= strikes[i].trial.index0;
+    }
 }
 
 /* ---- files for a person ---------------------------------------------------------------------- */

@@ -9,6 +9,8 @@
 #include "load.h"
 #include "svg.h"
 
+#define FEW_ROWS 16 /* more are too many for one picture, and too unlike for one scale */
+
 static const char style[] =
     ":root{color-scheme:light dark;--bg:#ffffff;--fg:#1c2026;--dim:#59626d;--line:#dde1e6;"
     "--good:#cfe9d6;--warn:#fbe3b3;--bad:#f6c1bd;--own:#1f6fd0;--grey:#c9d1db}\n"
@@ -45,12 +47,10 @@ static void cell(struct cv_text *out, double ms)
 
 static void verdict_cells(const struct cv_row *row, struct cv_text *out)
 {
-    bool doubtful = row->unavailable != 0 || row->unnoticed != 0;
-    const char *color = row->unsafe != 0 ? "bad" : doubtful ? "warn" : "good";
     cv_text_add(out,
                 "<td class='%s'>%u/%zu</td><td>%s</td><td>%" PRIu64 " in %.1f s</td><td>%u</td>",
-                color, row->correct, row->n_runs, cv_lost_figure(row).text, row->acked, row->load_s,
-                row->redone);
+                cv_row_grade(row), row->correct + row->quiet, row->n_runs, cv_lost_figure(row).text,
+                row->acked, row->load_s, row->redone);
 }
 
 static void recovery_cells(const struct cv_row *row, struct cv_text *out)
@@ -67,8 +67,9 @@ static void convergence_cells(const struct cv_row *row, struct cv_text *out)
 {
     struct cv_summary c = cv_summarise(&row->convergence);
     cell(out, c.p50);
-    cell(out, c.p95);
     cell(out, c.max);
+    cell(out, cv_summarise(&row->level).p50);
+    cell(out, round(cv_summarise(&row->fall).p50));
     if (row->role == CV_LEADER) {
         cv_text_add(out, "<td>%u/%zu</td>", row->fast, row->n_runs);
     } else {
@@ -86,7 +87,8 @@ static const struct table verdicts = {
     "Was anything lost?",
     {"correct", "lost", "acked", "redone"},
     "Correct: writes went on, none that was acknowledged (acked) is lost, no read was stale, and "
-    "the replicas agree. Redone: runs in which the fault missed.",
+    "the replicas agree; or a poisoned entry has stopped them quietly. Redone: runs in which the "
+    "fault missed.",
     verdict_cells};
 
 static const struct table recovery = {
@@ -99,8 +101,9 @@ static const struct table recovery = {
 
 static const struct table convergence = {
     "Convergence, ms",
-    {"median", "p95", "max", "fast"},
-    "From the fault until all replicas hold the same content at the same index. Fast: runs in "
+    {"median", "max", "level", "fall %", "fast"},
+    "From the fault until all replicas hold the same content at the same index. Level: the "
+    "median from the end of a cause that lasts. Fall: of throughput in that time. Fast: runs in "
     "which the leader handed over, and writes were back before any election timeout could end.",
     convergence_cells};
 
@@ -135,10 +138,17 @@ static void result(const struct cv_report *r, struct cv_text *out)
     cv_text_add(out, "</h1>\n<p>");
     cv_say_totals(r, out);
     cv_text_add(out, "</p>\n<h2>Time until clients could write again</h2>\n");
-    cv_svg_summary(r, out);
-    cv_text_add(out,
-                "<p class='note'>Bar: the median. Line: the slowest run. The pictures below "
-                "have the same scale.</p>\n");
+    if (r->n_rows > FEW_ROWS) {
+        cv_overview_html(r, out);
+        cv_text_add(out,
+                    "<p class='note'>Unhealed: in some run a node did not come back, or writes did "
+                    "not. In the pictures below each fault has its own scale.</p>\n");
+    } else {
+        cv_svg_summary(r, out);
+        cv_text_add(out,
+                    "<p class='note'>Bar: the median. Line: the slowest run. The pictures below "
+                    "have the same scale.</p>\n");
+    }
     if (r->options->baseline_libraft) {
         cv_text_add(out,
                     "<p class='note'>Libraft alone is the same key-value store on stock libraft, "
@@ -154,7 +164,7 @@ static void problems(const struct cv_report *r, struct cv_text *out)
         const struct cv_row *row = &r->rows[i];
         for (size_t k = 0; k < row->n_runs; k++) {
             const struct cv_run *run = &row->runs[k];
-            if (run->judgement.verdict == CV_CORRECT || !cv_row_lists(row, k)) {
+            if (cv_as_required(run) || !cv_row_lists(row, k)) {
                 continue;
             }
             cv_text_add(out, any ? "" : "<h2>Runs that were not correct</h2><ul>\n");
@@ -194,8 +204,11 @@ static void cases(const struct cv_report *r, struct cv_text *out)
             cv_text_add(out,
                         "<p class='note'>A curve rises a step for each run whose writes are back. "
                         "%s election timeout: %u ms.</p>\n",
-                        r->options->election_ms <= cv_scale_of(r).end ? "Dashed, the" : "The",
-                        r->options->election_ms);
+                        cv_election_ms(r, row) <= cv_scale_of(r).end ? "Dashed, the" : "The",
+                        cv_election_ms(r, row));
+        }
+        if (row->system == CV_ETCD) {
+            continue; /* it leaves no trace to draw */
         }
         cv_text_add(out, "<h3>The worst run of %s (run %u)</h3>\n", cv_row_words(row),
                     row->worst.number);
@@ -247,7 +260,11 @@ void cv_report_html(const struct cv_report *r, struct cv_text *out)
     table(r, &recovery, out);
     table(r, &convergence, out);
     problems(r, out);
-    cases(r, out);
+    for (struct cv_report part = *r; part.rows < r->rows + r->n_rows; part.rows += part.n_rows) {
+        part.n_rows =
+            r->n_rows > FEW_ROWS ? cv_case_rows(r, (size_t)(part.rows - r->rows)) : r->n_rows;
+        cases(&part, out);
+    }
     circumstances(r, out);
     cv_text_add(out, "<p class='note'>");
     cv_say_published(out);

@@ -5,6 +5,7 @@
 #include <poll.h>
 #include <stdio.h>
 #include <string.h>
+#include <unistd.h>
 
 #include "cluster.h"
 #include "reply.h"
@@ -87,12 +88,33 @@ static int check_trace(struct cv_cluster *c)
     return digested ? 0 : -1;
 }
 
+/* 1, 0, or -1 after a message. The program is armed for a node that does not exist. */
+static int has_site(const struct cv_cluster *c, const struct cv_fault *f)
+{
+    char text[400];
+    snprintf(text, sizeof text, "%s[node=99]", f->program);
+    struct pollfd p = {.fd = cv_cluster_arm(c, 1, f->failpoint, text), .events = POLLIN};
+    if (p.fd < 0) {
+        fputs(
+            "rguard-converge: --node: no failpoint socket: call rguard_fp_init_from_env(), in a "
+            "build with failpoints\n",
+            stderr);
+        return -1;
+    }
+    int rv = -EAGAIN;
+    while (rv == -EAGAIN && poll(&p, 1, PATIENCE_NS / 1000000) > 0) {
+        rv = cv_cluster_armed(p.fd, text, sizeof text);
+    }
+    close(p.fd);
+    return rv == 0;
+}
+
 static int check_sites(struct cv_cluster *c, bool *lacks)
 {
     const struct cv_options *o = c->options;
     for (size_t i = 0; i < o->n_faults; i++) {
         const struct cv_fault *f = o->faults[i];
-        int takes = f->failpoint != NULL ? cv_cluster_takes(c, 1, f->failpoint, f->program) : 1;
+        int takes = f->failpoint != NULL ? has_site(c, f) : 1;
         if (takes == 0) {
             fprintf(stderr,
                     "rguard-converge: --node: no %s: it has no failpoint %s that takes %s\n",

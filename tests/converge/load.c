@@ -17,6 +17,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include "etcd.h"
 #include "reply.h"
 #include "stats.h"
 #include "text.h"
@@ -36,6 +37,7 @@ struct conn
     uint64_t period_ns, rng; /* mean time between arrivals and its jitter */
     bool probe;
     uint64_t count;
+    size_t behind_register; /* where the queue goes on after the last write of the register */
     char *out, *in;
     size_t out_len, out_cap, in_len, in_cap;
     uint32_t *queue; /* seq of what is in flight, oldest at head */
@@ -44,11 +46,11 @@ struct conn
 
 struct cv_load
 {
-    unsigned nodes, run;
-    bool stopped;
+    unsigned nodes, clients, run;
+    bool etcd, stopped;
     uint64_t acked;
     struct cv_history *history;
-    struct conn conns[CV_MAX_NODES + 1]; /* the last one probes */
+    struct conn conns[CV_MAX_CLIENTS]; /* a writer for each node, then a probe for each */
 };
 
 int cv_load_key(char *buf, size_t cap, unsigned run, uint32_t seq)
@@ -106,7 +108,7 @@ static void conn_down(struct cv_load *l, struct conn *c, uint64_t now)
     }
     c->fd = -1;
     c->state = CLOSED;
-    c->retry_ns = now + RECONNECT_NS;
+    c->retry_ns = l->etcd ? UINT64_MAX : now + RECONNECT_NS;
     c->out_len = c->in_len = 0;
 }
 
@@ -166,6 +168,16 @@ static void answered(struct cv_load *l, struct cv_op *op, const struct cv_reply 
     }
 }
 
+static void answered_by_etcd(struct cv_load *l, struct conn *c, uint64_t now)
+{
+    struct cv_op *op = &l->history->v[c->queue[c->head++ % c->queue_cap]];
+    c->in[c->in_len] = '\0';
+    op->reply = now;
+    op->term = cv_etcd_acked(c->in);
+    op->outcome = op->term != 0 ? CV_OK : CV_ERROR;
+    l->acked += op->term != 0;
+}
+
 static void conn_read(struct cv_load *l, struct conn *c)
 {
     while (c->state == OPEN) {
@@ -175,6 +187,9 @@ static void conn_read(struct cv_load *l, struct conn *c)
         }
         ssize_t n = recv(c->fd, c->in + c->in_len, c->in_cap - c->in_len, 0);
         uint64_t now = cv_now();
+        if (n == 0 && l->etcd && c->head != c->tail) {
+            answered_by_etcd(l, c, now);
+        }
         if (n <= 0) {
             if (n == 0 || errno != EAGAIN) {
                 conn_down(l, c, now);
@@ -185,7 +200,7 @@ static void conn_read(struct cv_load *l, struct conn *c)
         size_t used = 0;
         struct cv_reply r;
         long took = 0;
-        while (c->head != c->tail &&
+        while (!l->etcd && c->head != c->tail &&
                (took = cv_resp_parse(c->in + used, c->in_len - used, &r)) > 0) {
             answered(l, &l->history->v[c->queue[c->head++ % c->queue_cap]], &r, now);
             used += (size_t)took;
@@ -212,6 +227,7 @@ static void queue_push(struct conn *c, uint32_t seq)
         free(c->queue);
         c->queue = q;
         c->queue_cap = cap;
+        c->behind_register -= c->behind_register > c->head ? c->head : c->behind_register;
         c->head = 0;
         c->tail = n;
     }
@@ -228,14 +244,36 @@ static void append(struct conn *c, const char *data, size_t len)
     c->out_len += len;
 }
 
+/* A checker of linearizability tries every order of what overlaps. So a connection has one write of
+ * the register under way at most, and a probe asks half as often for each answer it is owed. */
+static int next_kind(const struct cv_load *l, struct conn *c)
+{
+    c->count++;
+    if (c->probe) {
+        size_t owed = c->tail - c->head;
+        return owed < 32 && c->count % (1u << owed) == 0 ? CV_GET_REGISTER : -1;
+    }
+    return !l->etcd && c->count % 4 == 0 && c->head >= c->behind_register ? CV_SET_REGISTER
+                                                                          : CV_SET;
+}
+
 static void arrive(struct cv_load *l, struct conn *c, uint64_t now)
 {
+    int kind = next_kind(l, c);
+    if (kind < 0) {
+        return;
+    }
+    if (l->etcd) {
+        conn_down(l, c, now);
+        c->retry_ns = now;
+        conn_up(l, c, now);
+    }
     struct cv_history *h = l->history;
     h->v = cv_reserve(h->v, h->n, &h->cap, sizeof *h->v);
     uint32_t seq = (uint32_t)h->n;
     struct cv_op *op = &h->v[h->n++];
     *op = (struct cv_op){.invoke = now, .seq = seq, .node = (uint8_t)c->node, .value = -1};
-    op->kind = c->probe ? CV_GET_REGISTER : c->count++ % 4 == 3 ? CV_SET_REGISTER : CV_SET;
+    op->kind = (uint8_t)kind;
     if (c->state != OPEN || c->out_len > MAX_OUT) {
         op->outcome = CV_DOWN;
         op->reply = now;
@@ -249,11 +287,13 @@ static void arrive(struct cv_load *l, struct conn *c, uint64_t now)
         n = snprintf(cmd, sizeof cmd, "*2\r\n$3\r\nGET\r\n$%d\r\n%s\r\n", k, key);
     } else {
         int v = cv_load_value(value, sizeof value, l->run, seq);
-        n = snprintf(cmd, sizeof cmd, "*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n%s\r\n", k, key, v,
-                     value);
+        n = l->etcd ? cv_etcd_put(cmd, sizeof cmd, key, value)
+                    : snprintf(cmd, sizeof cmd, "*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n%s\r\n", k,
+                               key, v, value);
     }
     append(c, cmd, (size_t)n);
     queue_push(c, seq);
+    c->behind_register = kind == CV_SET_REGISTER ? c->tail : c->behind_register;
 }
 
 /* 0.5 to 1.5 periods: no two clocks stay in step. */
@@ -262,31 +302,33 @@ static uint64_t gap(struct conn *c)
     return c->period_ns / 2 + cv_random(&c->rng) % c->period_ns;
 }
 
-struct cv_load *cv_load_open(unsigned nodes, const unsigned *ports, unsigned run, uint64_t seed,
-                             struct cv_history *history)
+struct cv_load *cv_load_open(unsigned nodes, const unsigned *ports, bool etcd, unsigned run,
+                             uint64_t seed, struct cv_history *history)
 {
     struct cv_load *l = cv_grow(NULL, sizeof *l);
-    *l = (struct cv_load){.nodes = nodes, .run = run, .history = history};
+    *l = (struct cv_load){.nodes = nodes, .etcd = etcd, .run = run, .history = history};
+    l->clients = nodes * (etcd ? CV_ETCD_CLIENTS : 2);
+    unsigned rate = etcd ? CV_ETCD_RATE / CV_ETCD_CLIENTS : CV_RATE_PER_NODE;
     uint64_t now = cv_now();
-    for (unsigned n = 0; n <= nodes; n++) {
+    for (unsigned n = 0; n < l->clients; n++) {
         struct conn *c = &l->conns[n];
-        *c = (struct conn){.node = n + 1, .fd = -1, .retry_ns = now, .rng = seed + n};
-        c->probe = n == nodes;
-        c->port = c->probe ? 0 : ports[n];
-        c->period_ns = 1000000000u / (c->probe ? CV_PROBE_RATE : CV_RATE_PER_NODE);
-        c->next_ns = c->probe ? UINT64_MAX : now + gap(c);
-        c->retry_ns = c->probe ? UINT64_MAX : now;
+        *c = (struct conn){
+            .node = n % nodes + 1, .port = ports[n % nodes], .fd = -1, .rng = seed + n};
+        c->probe = !etcd && n >= nodes;
+        c->period_ns = 1000000000u / (c->probe ? CV_PROBE_RATE : rate);
+        c->next_ns = c->probe ? UINT64_MAX : now + gap(c) - c->period_ns / 2;
+        c->retry_ns = c->probe || etcd ? UINT64_MAX : now;
     }
     return l;
 }
 
 void cv_load_probe(struct cv_load *l, unsigned node)
 {
-    struct conn *c = &l->conns[l->nodes];
-    c->node = node;
-    c->port = l->conns[node - 1].port;
-    c->retry_ns = cv_now();
-    c->next_ns = c->retry_ns + gap(c);
+    struct conn *c = &l->conns[l->nodes + node - 1];
+    if (c->probe) {
+        c->retry_ns = cv_now();
+        c->next_ns = c->retry_ns + gap(c);
+    }
 }
 
 void cv_load_stop(struct cv_load *l)
@@ -297,7 +339,7 @@ void cv_load_stop(struct cv_load *l)
 size_t cv_load_pending(const struct cv_load *l)
 {
     size_t n = 0;
-    for (unsigned i = 0; i <= l->nodes; i++) {
+    for (unsigned i = 0; i < l->clients; i++) {
         n += l->conns[i].tail - l->conns[i].head;
     }
     return n;
@@ -306,7 +348,7 @@ size_t cv_load_pending(const struct cv_load *l)
 size_t cv_load_turn(struct cv_load *l, struct pollfd *p)
 {
     size_t used = 0;
-    for (unsigned i = 0; i <= l->nodes; i++) {
+    for (unsigned i = 0; i < l->clients; i++) {
         struct conn *c = &l->conns[i];
         conn_read(l, c);
         uint64_t now = cv_now();
@@ -327,7 +369,7 @@ size_t cv_load_turn(struct cv_load *l, struct pollfd *p)
 uint64_t cv_load_due(const struct cv_load *l)
 {
     uint64_t due = UINT64_MAX;
-    for (unsigned i = 0; i <= l->nodes; i++) {
+    for (unsigned i = 0; i < l->clients; i++) {
         const struct conn *c = &l->conns[i];
         uint64_t t = c->state == CLOSED ? c->retry_ns : UINT64_MAX;
         t = !l->stopped && c->next_ns < t ? c->next_ns : t;
@@ -346,7 +388,7 @@ void cv_load_close(struct cv_load *l)
     if (l == NULL) {
         return;
     }
-    for (unsigned i = 0; i <= l->nodes; i++) {
+    for (unsigned i = 0; i < l->clients; i++) {
         struct conn *c = &l->conns[i];
         if (c->fd >= 0) {
             close(c->fd);

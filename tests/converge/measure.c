@@ -13,6 +13,7 @@
 #include "trial.h"
 
 #include <math.h>
+#include <raftguard/raftlog.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -29,10 +30,33 @@ static const struct rguard_trace_record *first_after(const struct cv_events *e, 
     return NULL;
 }
 
-static uint64_t ns_after(const struct cv_events *e, uint32_t event, uint64_t ns)
+uint64_t cv_event_after(const struct cv_events *e, uint32_t event, uint64_t ns)
 {
     const struct rguard_trace_record *r = ns != 0 ? first_after(e, event, ns) : NULL;
     return r != NULL ? r->ns : 0;
+}
+
+uint64_t cv_poisoned_at(const struct cv_events *e)
+{
+    for (size_t i = 0; i < e->n; i++) {
+        if (e->v[i].event == RGUARD_TRACE_LADDER && e->v[i].b == RGUARD_LADDER_POISONED) {
+            return e->v[i].ns;
+        }
+    }
+    return 0;
+}
+
+uint64_t cv_applied_by(const struct cv_trial *t, uint64_t ns)
+{
+    uint64_t top = 0;
+    for (unsigned n = 0; n < t->nodes; n++) {
+        for (size_t i = 0; i < t->ev[n].n; i++) {
+            const struct rguard_trace_record *r = &t->ev[n].v[i];
+            top =
+                r->event == RGUARD_TRACE_APPLIED && r->ns <= ns && r->index > top ? r->index : top;
+        }
+    }
+    return top;
 }
 
 /* The latest record of @event in [from, to]. */
@@ -50,25 +74,26 @@ static const struct rguard_trace_record *last_between(const struct cv_events *e,
 static void measure_victim(const struct cv_trial *t, struct cv_times *m)
 {
     const struct cv_events *e = &t->ev[t->victim - 1];
-    m->fault = t->fault_class == CV_FAULT_PROCESS ? t->inject_ns
-                                                  : ns_after(e, RGUARD_TRACE_FAULT, t->inject_ns);
+    m->fault = t->fault_class != CV_FAULT_MEMORY && !t->by_failpoint
+                   ? t->inject_ns
+                   : cv_event_after(e, RGUARD_TRACE_FAULT, t->inject_ns);
     if (m->fault == 0) {
         return;
     }
     /* The baseline's engine lives in arenas too, and their allocator leaves a record of what it
      * refuses. Neither libraft nor the engine hears of that: it is no detection. */
-    m->detected = t->guarded ? ns_after(e, RGUARD_TRACE_DETECTED, m->fault) : 0;
-    m->contained = ns_after(e, RGUARD_TRACE_CONTAINED, m->fault);
-    m->notice_sent = ns_after(e, RGUARD_TRACE_NOTICE_SENT, m->fault);
-    m->restarted = ns_after(e, RGUARD_TRACE_START, m->fault);
+    m->detected = t->guarded ? cv_event_after(e, RGUARD_TRACE_DETECTED, m->fault) : 0;
+    m->contained = cv_event_after(e, RGUARD_TRACE_CONTAINED, m->fault);
+    m->notice_sent = cv_event_after(e, RGUARD_TRACE_NOTICE_SENT, m->fault);
+    m->restarted = cv_event_after(e, RGUARD_TRACE_START, m->fault);
     m->unnoticed = t->fault_class == CV_FAULT_MEMORY && m->detected == 0 && m->restarted == 0 &&
                    t->victim_down_ns == 0;
     /* A new process verifies its log before it says START. */
     uint64_t reborn = t->victim_down_ns != 0 ? t->victim_down_ns : m->restarted;
     uint64_t from = m->restarted != 0 ? reborn : m->contained;
-    m->wal_verified = ns_after(e, RGUARD_TRACE_WAL_VERIFIED, from);
-    m->rolled_back = ns_after(e, RGUARD_TRACE_ROLLED_BACK, from);
-    m->serving = ns_after(e, RGUARD_TRACE_SERVING, from);
+    m->wal_verified = cv_event_after(e, RGUARD_TRACE_WAL_VERIFIED, from);
+    m->rolled_back = cv_event_after(e, RGUARD_TRACE_ROLLED_BACK, from);
+    m->serving = cv_event_after(e, RGUARD_TRACE_SERVING, from);
 }
 
 /* T8, and who led then. A leader fault asks for an acknowledgement by a node that became leader of
@@ -86,7 +111,10 @@ static void measure_recovery(const struct cv_trial *t, struct cv_times *m)
         if (op->invoke <= m->fault || (m->first_ack != 0 && op->reply >= m->first_ack)) {
             continue;
         }
-        if (t->leader_fault) {
+        if (t->leader_fault && t->untraced && op->term <= t->term0) {
+            continue;
+        }
+        if (t->leader_fault && !t->untraced) {
             const struct rguard_trace_record *r =
                 last_between(&t->ev[op->node - 1], RGUARD_TRACE_LEADER, m->fault, op->reply);
             if (r == NULL || r->term <= t->term0) {
@@ -120,6 +148,9 @@ static void measure_recovery(const struct cv_trial *t, struct cv_times *m)
  * yet. */
 static uint64_t recovered_at(const struct cv_trial *t, const struct cv_times *m)
 {
+    if (t->lifted_ns != 0) {
+        return t->lifted_ns;
+    }
     if (!t->guarded) {
         return m->restarted != 0 ? m->restarted : t->fault_class == CV_FAULT_MEMORY ? m->fault : 0;
     }
@@ -174,17 +205,9 @@ static void measure_convergence(const struct cv_trial *t, struct cv_times *m)
     if (past == 0) {
         return;
     }
-    uint64_t floor = 1, top = 0;
-    for (unsigned n = 0; n < t->nodes; n++) {
-        for (size_t i = 0; i < t->ev[n].n; i++) {
-            const struct rguard_trace_record *r = &t->ev[n].v[i];
-            if (r->event == RGUARD_TRACE_APPLIED) {
-                floor = r->ns <= m->fault && r->index > floor ? r->index : floor;
-                top = r->index > top ? r->index : top;
-            }
-        }
-    }
-    if (!t->guarded && m->restarted == 0) {
+    uint64_t floor = cv_applied_by(t, t->lifted_ns != 0 ? t->lifted_ns : m->fault);
+    uint64_t top = cv_applied_by(t, UINT64_MAX);
+    if (floor == 0 || t->lifted_ns != 0 || (!t->guarded && m->restarted == 0)) {
         floor++; /* nothing was rolled back: what was applied before says nothing about now */
     }
     if (top < floor) {
@@ -210,13 +233,25 @@ static void measure_convergence(const struct cv_trial *t, struct cv_times *m)
     free(table);
 }
 
+/* A node of etcd acknowledges a write when it has applied it, and so everything before. */
+static void measure_return(const struct cv_trial *t, struct cv_times *m)
+{
+    for (size_t i = 0; i < t->ops.n && t->victim_down_ns != 0; i++) {
+        const struct cv_op *op = &t->ops.v[i];
+        if (op->node == t->victim && op->outcome == CV_OK && op->invoke > t->victim_down_ns &&
+            (m->converged == 0 || op->reply < m->converged)) {
+            m->converged = op->reply;
+        }
+    }
+}
+
 void cv_measure(const struct cv_trial *t, struct cv_times *out)
 {
     *out = (struct cv_times){0};
     measure_victim(t, out);
     if (out->fault != 0) {
         measure_recovery(t, out);
-        measure_convergence(t, out);
+        (t->untraced ? measure_return : measure_convergence)(t, out);
     }
 }
 

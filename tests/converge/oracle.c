@@ -9,7 +9,8 @@
  *   containment           the victim applies and acknowledges nothing while contained
  *   reads                 never older than a write that was acknowledged before they began
  *   detection             a memory fault leaves a violation record that says what and where
- *   liveness              writes came back, the replicas converged, nobody died unasked */
+ *   liveness              writes came back, the replicas converged, nobody died unasked
+ *   quiet                 in its place after a poisoned entry: no death, no cascade of elections */
 #include "trial.h"
 
 #include <inttypes.h>
@@ -32,6 +33,7 @@ static void containment(const struct cv_trial *t, const struct cv_times *m, stru
 static void reads(const struct cv_trial *t, struct cv_judgement *j);
 static void detection(const struct cv_trial *t, const struct cv_times *m, struct cv_judgement *j);
 static void liveness(const struct cv_trial *t, const struct cv_times *m, struct cv_judgement *j);
+static void quiet(const struct cv_trial *t, const struct cv_times *m, struct cv_judgement *j);
 
 void cv_judge(const struct cv_trial *t, const struct cv_times *times, struct cv_judgement *out)
 {
@@ -43,7 +45,7 @@ void cv_judge(const struct cv_trial *t, const struct cv_times *times, struct cv_
     containment(t, times, out);
     reads(t, out);
     detection(t, times, out);
-    liveness(t, times, out);
+    (t->must_stop != 0 ? quiet : liveness)(t, times, out);
 }
 
 const char *cv_verdict_name(int verdict)
@@ -71,6 +73,19 @@ static bool is_write(const struct cv_op *op)
 
 /* ---- acknowledged writes --------------------------------------------------------------------- */
 
+/* A replica that has stayed behind makes a run unavailable. What it lacks is not lost as long as a
+ * majority may have it. */
+static bool is_only_behind(const struct cv_trial *t, unsigned node, uint32_t seq)
+{
+    bool behind = !t->final[node].answered;
+    unsigned holders = 0;
+    for (unsigned n = 0; n < t->nodes; n++) {
+        behind |= t->final[n].applied > t->final[node].applied;
+        holders += !t->log_read[n] || cv_bits_get(&t->in_log[n], seq);
+    }
+    return behind && holders > t->nodes / 2;
+}
+
 static void acknowledged(const struct cv_trial *t, struct cv_judgement *j)
 {
     struct cv_bits missing = {0};
@@ -81,13 +96,15 @@ static void acknowledged(const struct cv_trial *t, struct cv_judgement *j)
         uint32_t first = 0;
         for (size_t i = 0; i < t->ops.n && t->log_read[n]; i++) {
             const struct cv_op *op = &t->ops.v[i];
-            if (is_write(op) && op->outcome == CV_OK && !cv_bits_get(&t->in_log[n], op->seq)) {
+            if (is_write(op) && op->outcome == CV_OK && !cv_bits_get(&t->in_log[n], op->seq) &&
+                !is_only_behind(t, n, op->seq)) {
                 cv_bits_set(&missing, op->seq);
                 first = count++ == 0 ? op->seq : first;
             }
         }
         if (t->log_error[n][0] != '\0') {
-            complain(j, CV_UNSAFE, "log of node %u cannot be read: %s", n + 1, t->log_error[n]);
+            complain(j, t->damaged[n] ? CV_UNAVAILABLE : CV_UNSAFE,
+                     "log of node %u cannot be read: %s", n + 1, t->log_error[n]);
         } else if (count != 0) {
             complain(j, CV_UNSAFE,
                      "%" PRIu64 " acknowledged writes are not in the log of node %u, first op %u",
@@ -112,7 +129,7 @@ static void acknowledged(const struct cv_trial *t, struct cv_judgement *j)
                  "%" PRIu64 " acknowledged writes cannot be read at the final leader, first op %u",
                  unread, first);
     }
-    if (!t->state_read) {
+    if (!t->state_read && !(t->must_stop != 0 && t->leader_fault)) {
         complain(j, CV_UNAVAILABLE, "the final state could not be read");
     }
     for (size_t i = 0; i < t->ops.n; i++) {
@@ -178,16 +195,18 @@ static void digests_at_end(const struct cv_trial *t, struct cv_judgement *j)
         const struct cv_final *a = &t->final[0], *b = &t->final[n];
         if (!b->answered) {
             complain(j, CV_UNAVAILABLE, "node %u did not answer INFO at the end", n + 1);
-        } else if (a->answered && a->applied != b->applied) {
+        } else if (a->answered && a->applied != b->applied && t->must_stop == 0) {
             complain(j, CV_UNAVAILABLE,
                      "after the load node 1 stays at index %" PRIu64 ", node %u at %" PRIu64,
                      a->applied, n + 1, b->applied);
-        } else if (a->answered && a->digest != b->digest) {
+        } else if (a->answered && a->applied == b->applied && a->digest != b->digest) {
             j->diverged = true;
             complain(j, CV_UNSAFE,
                      "at the end, index %" PRIu64 ": content digest %016" PRIx64
                      " on node 1, %016" PRIx64 " on node %u",
                      a->applied, a->digest, b->digest, n + 1);
+        } else if (b->apart && t->must_stop == 0) {
+            complain(j, CV_UNAVAILABLE, "node %u is no full member at the end", n + 1);
         }
     }
 }
@@ -367,5 +386,37 @@ static void liveness(const struct cv_trial *t, const struct cv_times *m, struct 
                  m->unnoticed                               ? "noticed nothing"
                  : m->rolled_back != 0 || m->restarted != 0 ? "came back"
                                                             : "did not come back");
+    }
+}
+
+static void quiet(const struct cv_trial *t, const struct cv_times *m, struct cv_judgement *j)
+{
+    unsigned stopped = 0;
+    uint64_t term = t->term0;
+    for (unsigned n = 0; n < t->nodes; n++) {
+        uint64_t at = cv_poisoned_at(&t->ev[n]);
+        stopped += at != 0;
+        if (cv_event_after(&t->ev[n], RGUARD_TRACE_APPLIED, at) != 0) {
+            complain(j, CV_UNSAFE, "node %u applied an entry after it was poisoned", n + 1);
+        }
+        for (size_t i = 0; i < t->ev[n].n; i++) {
+            term = t->ev[n].v[i].term > term ? t->ev[n].v[i].term : term;
+        }
+    }
+    if (stopped < t->must_stop) {
+        complain(j, CV_UNAVAILABLE, "only %u replicas gave up on the entry", stopped);
+    }
+    if (term > t->term0 + t->nodes) {
+        complain(j, CV_UNAVAILABLE, "a cascade of %" PRIu64 " elections", term - t->term0);
+    }
+    if (t->died_wrongly != 0) {
+        complain(j, CV_UNAVAILABLE, "%s", t->death);
+    }
+    if (!t->leader_fault && m->first_ack == 0) {
+        complain(j, CV_UNAVAILABLE, "the other replicas did not go on");
+    }
+    j->quiet = j->verdict == CV_CORRECT;
+    if (j->quiet) {
+        complain(j, CV_UNAVAILABLE, "as required: stopped quietly, with the logs intact");
     }
 }

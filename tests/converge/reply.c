@@ -103,6 +103,28 @@ uint64_t cv_now(void)
     return (uint64_t)ts.tv_sec * 1000000000u + (uint64_t)ts.tv_nsec;
 }
 
+struct sockaddr_in cv_loopback(unsigned port)
+{
+    return (struct sockaddr_in){.sin_family = AF_INET,
+                                .sin_port = htons((uint16_t)port),
+                                .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
+}
+
+int cv_bind(unsigned port, int type)
+{
+    int fd = socket(AF_INET, type | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+    if (fd < 0) {
+        return -1;
+    }
+    struct sockaddr_in at = cv_loopback(port);
+    setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &(int){type == SOCK_STREAM}, sizeof(int));
+    if (bind(fd, (struct sockaddr *)&at, sizeof at) != 0) {
+        close(fd);
+        return -1;
+    }
+    return fd;
+}
+
 int cv_connect_start(unsigned port)
 {
     int fd = socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
@@ -111,9 +133,7 @@ int cv_connect_start(unsigned port)
     }
     int on = 1;
     setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
-    struct sockaddr_in to = {.sin_family = AF_INET,
-                             .sin_port = htons((uint16_t)port),
-                             .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
+    struct sockaddr_in to = cv_loopback(port);
     if (connect(fd, (struct sockaddr *)&to, sizeof to) != 0 && errno != EINPROGRESS) {
         int rv = -errno;
         close(fd);
@@ -156,6 +176,30 @@ int cv_conn_send(struct cv_conn *c, const char *data, size_t len)
     return 0;
 }
 
+/* Takes what has come, or waits for it. */
+static int receive(struct cv_conn *c, uint64_t deadline_ns)
+{
+    if (c->cap - c->len < 4096) {
+        c->cap = c->cap * 2 + 16384;
+        c->buf = cv_grow(c->buf, c->cap);
+    }
+    ssize_t got = recv(c->fd, c->buf + c->len, c->cap - c->len, 0);
+    if (got >= 0) {
+        c->len += (size_t)got;
+        return got > 0 ? 0 : -EPIPE;
+    }
+    return errno == EAGAIN || errno == ENOTCONN ? wait_for(c->fd, POLLIN, deadline_ns) : -errno;
+}
+
+int cv_conn_all(struct cv_conn *c, uint64_t deadline_ns)
+{
+    int rv;
+    while ((rv = receive(c, deadline_ns)) == 0) {
+    }
+    c->buf[c->len] = '\0';
+    return rv == -EPIPE ? 0 : rv;
+}
+
 int cv_conn_reply(struct cv_conn *c, uint64_t deadline_ns, struct cv_reply *out)
 {
     if (c->used != 0) {
@@ -169,20 +213,7 @@ int cv_conn_reply(struct cv_conn *c, uint64_t deadline_ns, struct cv_reply *out)
             c->used = n > 0 ? (size_t)n : 0;
             return n > 0 ? 0 : -EPROTO;
         }
-        if (c->cap - c->len < 4096) {
-            c->cap = c->cap * 2 + 16384;
-            c->buf = cv_grow(c->buf, c->cap);
-        }
-        ssize_t got = recv(c->fd, c->buf + c->len, c->cap - c->len, 0);
-        if (got > 0) {
-            c->len += (size_t)got;
-            continue;
-        }
-        if (got == 0) {
-            return -EPIPE;
-        }
-        int rv =
-            errno == EAGAIN || errno == ENOTCONN ? wait_for(c->fd, POLLIN, deadline_ns) : -errno;
+        int rv = receive(c, deadline_ns);
         if (rv != 0) {
             return rv;
         }

@@ -2,6 +2,7 @@
 #ifndef CV_REPLY_H
 #define CV_REPLY_H
 
+#include <netinet/in.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -41,10 +42,17 @@ int cv_conn_send(struct cv_conn *c, const char *data, size_t len);
 /* Next reply, by @deadline_ns at the latest. 0, -ETIMEDOUT, -EPROTO, -EPIPE, -errno. @out is valid
  * until the next call. */
 int cv_conn_reply(struct cv_conn *c, uint64_t deadline_ns, struct cv_reply *out);
+/* Everything until the other side closes, into c->buf, terminated. */
+int cv_conn_all(struct cv_conn *c, uint64_t deadline_ns);
 void cv_conn_close(struct cv_conn *c);
 
 /* One INFO with its own connection into @buf (terminated). 0 or negative. */
 int cv_info(unsigned port, unsigned timeout_ms, char *buf, size_t cap);
+
+struct sockaddr_in cv_loopback(unsigned port);
+
+/* Non-blocking socket of @type at 127.0.0.1:@port, or -1. */
+int cv_bind(unsigned port, int type);
 
 /* Non-blocking TCP socket on its way to 127.0.0.1:@port; negative errno. */
 int cv_connect_start(unsigned port);

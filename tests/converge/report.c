@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* run.json and report.txt. Every figure in them was measured in this invocation; the two published
+/* run.json and report.txt. Every figure in them was measured by this program; the two published
  * ones are marked as such. */
 #include <inttypes.h>
 #include <math.h>
@@ -90,6 +90,10 @@ static void json_row(struct cv_json *j, const struct cv_row *row)
     json_samples(j, "write_recovery_ms", &row->write_recovery);
     json_samples(j, "convergence_ms", &row->convergence);
     json_samples(j, "longest_gap_ms", &row->longest_gap);
+    json_samples(j, "after_notice_ms", &row->after_notice);
+    json_samples(j, "level_ms", &row->level);
+    json_samples(j, "throughput_fall_percent", &row->fall);
+    cv_json_uint(j, "as_required", row->correct + row->quiet);
     cv_json_uint(j, "unnoticed", row->unnoticed);
     cv_json_number(j, "load_s", row->load_s, 3);
     cv_json_uint(j, "redone", row->redone);
@@ -150,6 +154,7 @@ void cv_report_json(const struct cv_report *r, struct cv_text *out)
     cv_json_uint(&j, "nodes", o->nodes);
     cv_json_string(&j, "engine", o->engine);
     cv_json_string(&j, "node", o->node);
+    cv_json_uint(&j, "strikes", o->strikes);
     cv_json_uint(&j, "election_ms", o->election_ms);
     cv_json_uint(&j, "heartbeat_ms", o->heartbeat_ms);
     cv_json_uint(&j, "offered_per_node_per_s", CV_RATE_PER_NODE);
@@ -220,6 +225,9 @@ static void text_row(const struct cv_row *row, int width, struct cv_text *out)
     if (row->unnoticed != 0) {
         cv_text_add(out, "  (%u not noticed)", row->unnoticed);
     }
+    if (row->quiet != 0) {
+        cv_text_add(out, "  (%u as required)", row->quiet);
+    }
     if (row->redone != 0) {
         cv_text_add(out, "  (%u redone)", row->redone);
     }
@@ -245,13 +253,15 @@ static void text_table(const struct cv_report *r, struct cv_text *out)
 static void text_phases(const struct cv_report *r, struct cv_text *out)
 {
     int width = name_width(r);
-    cv_text_add(out, "\nphases, median ms\n%-10s %-6s %-*s %-9s %8s %8s %8s %8s %8s %8s\n",
+    cv_text_add(out,
+                "\nphases, median ms\n%-10s %-6s %-*s %-9s %8s %8s %8s %8s %8s %8s %8s %8s %8s\n",
                 "system", "engine", width, "fault", "role", "detect", "contain", "verify",
-                "rollback", "handover", "election");
+                "rollback", "handover", "election", "write", "level", "fall %");
     for (size_t i = 0; i < r->n_rows; i++) {
         const struct cv_row *row = &r->rows[i];
-        const struct cv_samples *p[] = {&row->detect,   &row->contain,  &row->verify,
-                                        &row->rollback, &row->handover, &row->election};
+        const struct cv_samples *p[] = {&row->detect,    &row->contain,  &row->verify,
+                                        &row->rollback,  &row->handover, &row->election,
+                                        &row->first_ack, &row->level,    &row->fall};
         cv_text_add(out, "%-10s %-6s %-*s %-9s", cv_system_name(row->system),
                     cv_engine_name(row->engine), width, row->fault->name, cv_role_name(row->role));
         for (size_t k = 0; k < sizeof p / sizeof *p; k++) {
@@ -273,7 +283,7 @@ static void text_problems(const struct cv_report *r, struct cv_text *out)
         const struct cv_row *row = &r->rows[i];
         for (size_t k = 0; k < row->n_runs; k++) {
             const struct cv_run *run = &row->runs[k];
-            if (run->judgement.verdict == CV_CORRECT || !cv_row_lists(row, k)) {
+            if (cv_as_required(run) || !cv_row_lists(row, k)) {
                 continue;
             }
             cv_text_add(out, any ? "" : "\nruns that were not correct\n");

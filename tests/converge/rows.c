@@ -5,8 +5,15 @@
 
 #include "converge.h"
 
-/* Where a phase has no beginning of its own it starts where the one before it ended. A killed
- * process detects and contains nothing; what its successor verifies is measured from the moment it
+/* Of the notice that led to a new leader; 0: none did. Its sender may have left no record. */
+static uint64_t notice_at(const struct cv_times *m)
+{
+    bool recorded = m->notice_sent != 0 && m->notice_sent < m->notice_recv;
+    return !m->by_notice ? 0 : recorded ? m->notice_sent : m->notice_recv;
+}
+
+/* Where a phase has no beginning of its own it starts where the one before it ended. A death or
+ * a stall is detected when the notice goes out; what a new process verifies is measured from the moment it
  * is started. */
 static struct cv_phases phases_of(const struct cv_trial *t, const struct cv_times *m)
 {
@@ -15,13 +22,16 @@ static struct cv_phases phases_of(const struct cv_trial *t, const struct cv_time
         double election = t->leader_fault ? cv_ms(m->fault, m->leader) : none;
         return (struct cv_phases){none, none, none, none, none, election};
     }
-    uint64_t begin = m->restarted == 0        ? m->contained
-                     : t->victim_down_ns != 0 ? t->victim_down_ns
-                                              : m->restarted;
-    uint64_t stopped = m->contained != 0 ? m->contained : m->fault;
+    uint64_t begin = m->restarted == 0                                  ? m->contained
+                     : t->lifted_ns != 0 && t->lifted_ns < m->restarted ? t->lifted_ns
+                     : t->victim_down_ns != 0                           ? t->victim_down_ns
+                                                                        : m->restarted;
+    uint64_t found = m->detected != 0 ? m->detected : notice_at(m);
+    bool contained = m->detected != 0 && m->contained != 0;
+    uint64_t stopped = contained ? m->contained : found != 0 ? found : m->fault;
     double led = t->leader_fault ? cv_ms(stopped, m->leader) : none;
     return (struct cv_phases){
-        .detect = cv_ms(m->fault, m->detected),
+        .detect = cv_ms(m->fault, found),
         .contain = cv_ms(m->detected, m->contained),
         .verify = cv_ms(begin, m->wal_verified),
         .rollback = cv_ms(m->wal_verified != 0 ? m->wal_verified : begin, m->rolled_back),
@@ -60,6 +70,26 @@ static double longest_gap(const struct cv_trial *t, uint64_t fault)
     return n != 0 ? (double)longest / 1e6 : (double)NAN;
 }
 
+static uint64_t end_of_load(const struct cv_trial *t)
+{
+    return t->ops.n != 0 ? t->ops.v[t->ops.n - 1].invoke : 0;
+}
+
+/* By how much the acknowledgements between two moments fall short of what the leader was offered.
+ * Of a few writes, those under way at either end would be too large a share. */
+static double fall_percent(const struct cv_trial *t, uint64_t from, uint64_t to)
+{
+    unsigned offered = 0, acked = 0;
+    for (size_t i = 0; i < t->ops.n; i++) {
+        const struct cv_op *op = &t->ops.v[i];
+        if (op->kind != CV_GET_REGISTER) {
+            offered += op->node == t->read_at && op->invoke >= from && op->invoke < to;
+            acked += op->outcome == CV_OK && op->reply >= from && op->reply < to;
+        }
+    }
+    return offered >= 20 && !t->untraced ? fmax(0, 100 - 100.0 * acked / offered) : (double)NAN;
+}
+
 void cv_run_derive(struct cv_run *run, const struct cv_trial *t, const struct cv_options *o)
 {
     const struct cv_times *m = &run->times;
@@ -68,6 +98,11 @@ void cv_run_derive(struct cv_run *run, const struct cv_trial *t, const struct cv
     bool safe = run->judgement.verdict != CV_UNSAFE;
     run->convergence_ms = safe ? cv_ms(m->fault, m->converged) : (double)NAN;
     run->longest_gap_ms = m->fault != 0 ? longest_gap(t, m->fault) : (double)NAN;
+    uint64_t over = t->lifted_ns != 0 ? t->lifted_ns : m->fault;
+    run->level_ms = safe ? cv_ms(over, m->converged) : (double)NAN;
+    run->fall_percent = fall_percent(t, over, m->converged);
+    run->after_notice_ms = cv_ms(notice_at(m), m->first_ack);
+    run->load_s = t->ops.n != 0 ? cv_ms(t->ops.v[0].invoke, end_of_load(t)) / 1e3 : 0;
     run->phases = phases_of(t, m);
     double limit = (double)o->election_ms - 2.0 * (double)o->heartbeat_ms;
     run->fast = t->leader_fault && m->by_notice && run->write_recovery_ms < limit;
@@ -78,11 +113,6 @@ static void add(struct cv_samples *s, double ms)
     if (isfinite(ms)) {
         cv_samples_add(s, ms);
     }
-}
-
-static uint64_t end_of_load(const struct cv_trial *t)
-{
-    return t->ops.n != 0 ? t->ops.v[t->ops.n - 1].invoke : 0;
 }
 
 /* Keeps what the picture needs and lets the thousands of single applications go. A process that is
@@ -97,6 +127,9 @@ static void keep_events(struct cv_timeline *k, const struct cv_trial *t, unsigne
             r->event == RGUARD_TRACE_ACK || (r->event == RGUARD_TRACE_DETECTED && !t->guarded)) {
             continue;
         }
+        if (r->event == RGUARD_TRACE_FAULT && r->ns > k->times.fault && t->lifted_ns != 0) {
+            continue; /* a fault that lasts fires again and again */
+        }
         if (untold && r->ns > death.ns) {
             cv_events_add(&k->ev[n], &death);
         }
@@ -108,12 +141,17 @@ static void keep_events(struct cv_timeline *k, const struct cv_trial *t, unsigne
     }
 }
 
-static void keep_timeline(struct cv_timeline *k, const struct cv_run *run, const struct cv_trial *t)
+static void free_timeline(struct cv_timeline *k)
 {
     for (unsigned n = 0; n < CV_MAX_NODES; n++) {
         cv_events_free(&k->ev[n]);
     }
     free(k->acks.v);
+    *k = (struct cv_timeline){0};
+}
+
+static void keep_timeline(struct cv_timeline *k, const struct cv_run *run, const struct cv_trial *t)
+{
     *k = (struct cv_timeline){.nodes = t->nodes,
                               .victim = t->victim,
                               .leader0 = t->leader0,
@@ -132,11 +170,11 @@ static void keep_timeline(struct cv_timeline *k, const struct cv_run *run, const
     }
 }
 
-void cv_row_add(struct cv_row *row, const struct cv_run *run, const struct cv_trial *trial)
+bool cv_row_add(struct cv_row *row, const struct cv_run *run, const struct cv_trial *trial)
 {
     if (!run->fired) {
         row->redone++;
-        return;
+        return false;
     }
     const struct cv_times *m = &run->times;
     row->runs = cv_reserve(row->runs, row->n_runs, &row->cap_runs, sizeof *row->runs);
@@ -149,14 +187,16 @@ void cv_row_add(struct cv_row *row, const struct cv_run *run, const struct cv_tr
     row->unnoticed += m->unnoticed;
     row->diverged += run->judgement.diverged;
     row->unread += run->judgement.unread;
-    if (trial->ops.n != 0) {
-        row->load_s += cv_ms(trial->ops.v[0].invoke, end_of_load(trial)) / 1e3;
-    }
+    row->quiet += run->judgement.quiet;
+    row->load_s += run->load_s;
     row->acked += run->judgement.acked;
     row->lost += run->judgement.lost;
     add(&row->write_recovery, run->write_recovery_ms);
     add(&row->convergence, run->convergence_ms);
     add(&row->longest_gap, run->longest_gap_ms);
+    add(&row->after_notice, run->after_notice_ms);
+    add(&row->level, run->level_ms);
+    add(&row->fall, run->fall_percent);
     add(&row->detect, run->phases.detect);
     add(&row->contain, run->phases.contain);
     add(&row->verify, run->phases.verify);
@@ -167,10 +207,26 @@ void cv_row_add(struct cv_row *row, const struct cv_run *run, const struct cv_tr
     add(&row->rejoin, cv_ms(m->rolled_back, m->converged));
     double rank = isfinite(run->write_recovery_ms) ? run->write_recovery_ms : 1e6;
     rank += 1e7 * run->judgement.verdict;
-    if (row->n_runs == 1 || rank > row->worst_rank) {
-        row->worst_rank = rank;
+    if (row->n_runs > 1 && rank <= row->worst_rank) {
+        return false;
+    }
+    row->worst_rank = rank;
+    free_timeline(&row->worst);
+    if (trial != NULL) {
         keep_timeline(&row->worst, run, trial);
     }
+    return true;
+}
+
+bool cv_as_required(const struct cv_run *run)
+{
+    return run->judgement.verdict == CV_CORRECT || run->judgement.quiet;
+}
+
+const char *cv_row_grade(const struct cv_row *row)
+{
+    bool doubtful = row->unavailable != row->quiet || row->unnoticed != 0;
+    return row->unsafe != 0 ? "bad" : doubtful ? "warn" : "good";
 }
 
 bool cv_row_lists(const struct cv_row *row, size_t run)
@@ -217,17 +273,14 @@ const struct cv_row *cv_baseline_of(const struct cv_report *r, size_t row)
 
 void cv_row_free(struct cv_row *row)
 {
-    struct cv_samples *all[] = {&row->write_recovery, &row->convergence, &row->longest_gap,
-                                &row->detect,         &row->contain,     &row->verify,
-                                &row->rollback,       &row->handover,    &row->election,
-                                &row->rejoin,         &row->first_ack};
+    struct cv_samples *all[] = {
+        &row->write_recovery, &row->convergence,  &row->longest_gap, &row->detect,   &row->contain,
+        &row->verify,         &row->rollback,     &row->handover,    &row->election, &row->rejoin,
+        &row->first_ack,      &row->after_notice, &row->level,       &row->fall};
     for (size_t i = 0; i < sizeof all / sizeof *all; i++) {
         cv_samples_free(all[i]);
     }
-    for (unsigned n = 0; n < CV_MAX_NODES; n++) {
-        cv_events_free(&row->worst.ev[n]);
-    }
-    free(row->worst.acks.v);
+    free_timeline(&row->worst);
     free(row->runs);
 }
 
@@ -252,7 +305,7 @@ int cv_exit_code(const struct cv_report *r)
             return 5;
         }
         died |= row->died != 0;
-        late |= row->unavailable != 0;
+        late |= row->unavailable != row->quiet;
     }
     return died ? 3 : late ? 4 : 0;
 }

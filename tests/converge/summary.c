@@ -60,7 +60,8 @@ static int draw_row(struct cv_scale s, const struct cv_row *row, int y, struct c
     y = alarm_line(row->unnoticed, "not noticed", row, y, out);
     y = alarm_line(row->diverged, "replicas differ", row, y, out);
     y = alarm_line(row->unsafe - row->diverged, "unsafe", row, y, out);
-    return alarm_line(row->unavailable, "unavailable", row, y, out);
+    y = alarm_line(row->quiet, "stopped, as required,", row, y, out);
+    return alarm_line(row->unavailable - row->quiet, "unavailable", row, y, out);
 }
 
 static int draw_rows(const struct cv_report *r, struct cv_scale s, int y, struct cv_text *out)
@@ -95,7 +96,9 @@ static int draw_footer(const struct cv_report *r, int y, struct cv_text *out)
     if (cv_runs_done(r) < r->planned) {
         cv_text_add(out, "PARTIAL. Bar: median.");
     } else {
-        cv_text_add(out, "Bar: median of %u run%s.", o->runs, o->runs == 1 ? "" : "s");
+        cv_text_add(out, "Bar: median of ");
+        cv_say_runs(r, out);
+        cv_text_add(out, ".");
     }
     cv_text_add(out,
                 " Line: the slowest.</text>\n"

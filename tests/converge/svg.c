@@ -20,6 +20,9 @@ const char cv_svg_style[] =
 
 const char *cv_row_color(const struct cv_row *row)
 {
+    if (row->system == CV_ETCD) {
+        return "rival";
+    }
     bool by_engine = row->system == CV_RAFTGUARD && row->engine != CV_ARENA;
     return by_engine ? cv_engine_name(row->engine) : cv_system_name(row->system);
 }
@@ -54,6 +57,11 @@ struct cv_scale cv_scale_of(const struct cv_report *r)
         most = fmax(most, cv_recovery_end_ms(&r->rows[i].worst.times));
     }
     return cv_scale_for(most);
+}
+
+unsigned cv_election_ms(const struct cv_report *r, const struct cv_row *row)
+{
+    return row->fault->needs & CV_NEEDS_DEFAULTS ? CV_DEFAULT_ELECTION_MS : r->options->election_ms;
 }
 
 double cv_percent(struct cv_scale s, double ms)

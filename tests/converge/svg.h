@@ -5,7 +5,7 @@
 #include "converge.h"
 
 /* The pictures. All of a page have one linear scale of time, so that equal lengths are equal
- * times wherever they stand.
+ * times wherever they stand. Only on a page of many cases does each case have its own.
  *
  * A picture is as wide as the page. Its x are percentages and its y pixels: on a telephone the bars
  * get shorter and the letters keep their size. Words stand above what they name, never beside it. */
@@ -23,6 +23,9 @@ struct cv_scale
 struct cv_scale cv_scale_for(double ms);
 struct cv_scale cv_scale_of_writes(const struct cv_report *r);
 struct cv_scale cv_scale_of(const struct cv_report *r);
+
+/* The election timeout that a row was measured with. */
+unsigned cv_election_ms(const struct cv_report *r, const struct cv_row *row);
 
 /* Where @ms lies: 0 to 100. */
 double cv_percent(struct cv_scale s, double ms);

@@ -30,6 +30,7 @@ struct cv_op
     uint32_t seq;           /* position in the history; unique */
     uint8_t kind, node, outcome;
     int64_t value; /* GET: seq of the write that was read, -1 for nil */
+    uint64_t term; /* where an acknowledgement names it: etcd */
 };
 
 struct cv_history
@@ -51,20 +52,34 @@ struct cv_final
 {
     bool answered;
     uint64_t applied, digest;
+    bool apart; /* it does not serve or vote */
 };
 
-enum cv_fault_class { CV_FAULT_MEMORY, CV_FAULT_PROCESS };
+enum cv_fault_class {
+    CV_FAULT_MEMORY,
+    CV_FAULT_PROCESS,
+    CV_FAULT_DISK,
+    CV_FAULT_NETWORK,
+    CV_FAULT_COMBINED
+};
 
 struct cv_trial
 {
     /* the plan */
     unsigned nodes, victim; /* ids from 1 */
-    bool leader_fault, guarded;
+    bool leader_fault;      /* writes count only in a newer term */
+    bool guarded;
+    bool untraced;      /* only the clients have seen anything: etcd */
+    bool by_failpoint;  /* T0 is in the trace, as that of any memory fault */
+    unsigned must_stop; /* replicas that a poisoned entry has to stop */
     int fault_class;
 
     /* what happened, by the supervisor's clock and hand */
-    uint64_t inject_ns; /* right before the command or the kill */
-    uint64_t term0;     /* of the leader that was hit */
+    uint64_t inject_ns;         /* right before the command or the kill */
+    uint64_t lifted_ns;         /* the end of a cause that lasts; 0: it does not */
+    bool damaged[CV_MAX_NODES]; /* its files, in this run or an earlier one */
+    uint64_t index0;            /* entries up to here are of earlier runs */
+    uint64_t term0;             /* of the leader that was hit */
     unsigned leader0;
     uint64_t victim_down_ns; /* its first death after the injection, as the supervisor saw it */
     unsigned died_wrongly;   /* deaths that the plan did not ask for */
@@ -80,6 +95,7 @@ struct cv_trial
     struct cv_bits in_log[CV_MAX_NODES]; /* seq of every write found in that replica's log */
     char log_error[CV_MAX_NODES][160];   /* the log could not be opened: why; else "" */
     bool state_read;                     /* GETs at the final leader were answered */
+    unsigned read_at;                    /* that node */
     struct cv_bits in_state;             /* seq of every ordinary write that could be read there */
     int64_t final_register;              /* as cv_op.value */
     uint64_t final_read_ns;              /* when those reads began */
@@ -110,6 +126,13 @@ struct cv_times
 
 void cv_measure(const struct cv_trial *t, struct cv_times *out);
 
+/* When @event first happened from @ns on; when the replica was poisoned. 0: never. */
+uint64_t cv_event_after(const struct cv_events *e, uint32_t event, uint64_t ns);
+uint64_t cv_poisoned_at(const struct cv_events *e);
+
+/* The highest index that any replica had applied at @ns. */
+uint64_t cv_applied_by(const struct cv_trial *t, uint64_t ns);
+
 /* Milliseconds from @from to @to; NaN when either did not happen. */
 double cv_ms(uint64_t from, uint64_t to);
 
@@ -124,6 +147,7 @@ struct cv_judgement
     int verdict;
     uint64_t acked, lost; /* acknowledged writes; those of them that are missing somewhere */
     bool unread;          /* neither state nor log could be searched for them */
+    bool quiet;           /* unavailable just as a poisoned entry requires */
     bool diverged;        /* two digests at one index */
     unsigned n_reasons;   /* empty when correct */
     char reasons[CV_MAX_REASONS][200];

@@ -33,7 +33,9 @@ struct cv_figure cv_lost_figure(const struct cv_row *row)
 const char *cv_row_words(const struct cv_row *row)
 {
     static const char *const guarded[] = {"raftguard", "raftguard+lmdb", "your node"};
-    return row->system == CV_RAFTGUARD ? guarded[row->engine] : "libraft alone";
+    return row->system == CV_RAFTGUARD ? guarded[row->engine]
+           : row->system == CV_LIBRAFT ? "libraft alone"
+                                       : "etcd";
 }
 
 void cv_say_case(const struct cv_row *row, struct cv_text *out)
@@ -49,6 +51,10 @@ static bool say_cost(const struct cv_row *row, bool again, struct cv_text *out)
     if (row->unnoticed == row->n_runs) {
         cv_text_add(out, "nothing noticed it%s",
                     row->diverged != 0 ? " and the replicas came to differ" : "");
+        return false;
+    }
+    if (row->quiet == row->n_runs) {
+        cv_text_add(out, "whoever met it stopped quietly");
         return false;
     }
     if (w.n == 0) {
@@ -95,18 +101,22 @@ void cv_say_story(const struct cv_report *r, struct cv_text *out)
 
 void cv_say_totals(const struct cv_report *r, struct cv_text *out)
 {
-    size_t n = 0, correct = 0, unsafe = 0;
+    size_t n = 0, correct = 0, unsafe = 0, quiet = 0;
     uint64_t lost = 0;
     for (size_t i = 0; i < r->n_rows; i++) {
         const struct cv_row *row = &r->rows[i];
         if (row->system == CV_RAFTGUARD) {
             n += row->n_runs;
             correct += row->correct;
+            quiet += row->quiet;
             unsafe += row->unsafe;
             lost += row->lost;
         }
     }
     cv_text_add(out, "In all, %zu/%zu raftguard runs correct, ", correct, n);
+    if (quiet != 0) {
+        cv_text_add(out, "%zu stopped quietly as required, ", quiet);
+    }
     if (unsafe != 0) {
         cv_text_add(out, "%zu UNSAFE, ", unsafe);
     }
@@ -118,6 +128,19 @@ void cv_report_headline(const struct cv_report *r, struct cv_text *out)
     cv_say_story(r, out);
     cv_text_add(out, " ");
     cv_say_totals(r, out);
+}
+
+void cv_say_runs(const struct cv_report *r, struct cv_text *out)
+{
+    size_t least = SIZE_MAX, most = 0;
+    for (const struct cv_row *row = r->rows; row < r->rows + r->n_rows; row++) {
+        least = row->n_runs < least ? row->n_runs : least;
+        most = row->n_runs > most ? row->n_runs : most;
+    }
+    if (least < most) {
+        cv_text_add(out, "%zu to ", least);
+    }
+    cv_text_add(out, "%zu run%s", most, most == 1 ? "" : "s");
 }
 
 void cv_say_load(struct cv_text *out)

@@ -132,11 +132,13 @@ static void bad_usage_is_64(void **state)
     sh_exited(run("", "--fault nonsense"), 64);
     sh_printed("rguard-converge: --fault: 'nonsense' is no fault; known:");
     sh_printed("oob_write");
-    sh_exited(run("", "--fault oob_write,ctrl"), 64);
-    sh_printed("'ctrl' is not offered by this version");
+    sh_exited(run("", "--fault oob_write,ctrl --role follower"), 64);
+    sh_printed("'ctrl' strikes only a leader");
     sh_exited(run("", "--fault kill,kill"), 64);
-    sh_exited(run("", "--baseline etcd"), 64);
-    sh_printed("etcd is not offered by this version");
+    sh_exited(run("", "--baseline etcd --heartbeat 40"), 64);
+    sh_printed("etcd needs ");
+    sh_exited(run("", "--soak 30"), 64);
+    sh_exited(run("", "--soak 1m --resume"), 64);
     static const char *const bad[] = {
         "--wrong",      "--runs",         "--runs 0",      "--runs -1",         "--runs 3x",
         "--nodes 2",    "--nodes 8",      "--role none",   "--node=",           "--handover maybe",
@@ -255,6 +257,62 @@ static void a_fault_without_a_baseline(void **state)
     (void)state;
     sh_exited(run("", "--fault bit_flip --runs 1 --baseline libraft --out %s", out), 0);
     sh_printed("1/1 raftguard runs correct");
+}
+
+static void each_kind_of_script_ends_as_required(void **state)
+{
+    (void)state;
+    sh_exited(
+        run("",
+            "--fault old_leader,hang,directory_gone,poison_entry --engine lmdb --runs 1 --out %s",
+            out),
+        0);
+    sh_printed("3/4 raftguard runs correct, 1 stopped quietly as required, 0 acked writes lost");
+    sh_read(out, "table.md");
+    sh_printed("| fault | at | lmdb |\n|---|---|---|\n| `old_leader` | leader | ");
+    sh_printed("| `poison_entry` | leader | stops quietly |");
+    assert_int_equal(processes(), 0);
+}
+
+static void etcd_is_a_baseline(void **state)
+{
+    (void)state;
+    if (access("/usr/bin/etcd", X_OK) != 0) {
+        sh_exited(run("", "--baseline etcd"), 64);
+        sh_printed("etcd needs the package etcd-server");
+        return;
+    }
+    sh_exited(run("", "--fault kill --runs 1 --baseline etcd --out %s", out), 0);
+    sh_printed("\netcd       -      kill");
+    assert_int_equal(processes(), 0);
+}
+
+static void a_campaign_goes_on_where_it_stopped(void **state)
+{
+    (void)state;
+    const char *args = "--fault oob_write --strikes 5 --resume --out";
+    sh_exited(run("", "--runs 2 %s %s", args, out), 0);
+    sh_exited(run("", "--runs 5 %s %s", args, out), 0);
+    sh_printed(", 3 to do");
+    sh_exited(sh_run("cp %s/report.html %s", out, dir), 0);
+    sh_exited(run("", "--runs 5 %s %s", args, out), 0);
+    sh_printed("5/5 raftguard runs correct");
+    sh_exited(sh_run("cd %s; sed -i '/Machine and settings/,$d' report.html out/report.html; cmp "
+                     "report.html out/report.html",
+                     dir),
+              0);
+    sh_exited(run("", "--election 200 %s %s", args, out), 1);
+    sh_printed("another build or other settings");
+}
+
+static void a_soak_leaves_a_history(void **state)
+{
+    (void)state;
+    sh_exited(run("", "--soak 1s --fault kill,delay,duplicate --role both --seed 7 --out %s", out),
+              0);
+    sh_printed("replay: rguard-converge --fault kill,delay,duplicate --role both --soak 1s ");
+    sh_read(out, "history.edn");
+    sh_printed(":type :ok, :f :get, :key \"reg:1\", :value \"");
 }
 
 /* ---- an author's program --------------------------------------------------------------------- */
@@ -392,6 +450,10 @@ int main(void)
         RUN(a_killed_follower_and_the_baseline),
         RUN(libraft_does_not_notice_a_double_free),
         RUN(a_fault_without_a_baseline),
+        RUN(each_kind_of_script_ends_as_required),
+        RUN(etcd_is_a_baseline),
+        RUN(a_campaign_goes_on_where_it_stopped),
+        RUN(a_soak_leaves_a_history),
         RUN(an_own_node_has_its_row),
         RUN(a_wrong_node_is_told_what_is_wrong),
         RUN(ctrl_c_leaves_nothing),

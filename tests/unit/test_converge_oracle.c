@@ -11,8 +11,10 @@
 
 #include <cmocka.h>
 
+#include <raftguard/raftlog.h>
 #include "text.h"
-#include "trial.h"
+
+#include "converge.h"
 
 #define MS 1000000ull
 #define T0 (1000 * MS)
@@ -89,7 +91,7 @@ static int good_run(void **state)
     event(1, -900, RGUARD_TRACE_LEADER, 2, 0, 0);
     for (unsigned n = 1; n <= 3; n++) {
         t.log_read[n - 1] = true;
-        t.final[n - 1] = (struct cv_final){true, 1020, digest_at(1020)};
+        t.final[n - 1] = (struct cv_final){true, 1020, digest_at(1020), false};
         for (int k = -10; k <= 20; k++) {
             uint64_t index = (uint64_t)(1000 + k);
             /* Nothing is applied anywhere while nobody leads; the victim comes back at 5 ms. */
@@ -466,6 +468,68 @@ static void overrun_ring_is_not_silent(void **state)
     expect(CV_UNAVAILABLE, "3 records were not seen");
 }
 
+static void nobody_is_level_while_the_cause_lasts(void **state)
+{
+    (void)state;
+    t.lifted_ns = T0 + 12 * MS;
+    expect(CV_CORRECT, NULL);
+    near(cv_ms(m.fault, m.converged), 12.99);
+    t.final[0].apart = true;
+    expect(CV_UNAVAILABLE, "no full member");
+}
+
+static void one_that_is_down_may_lack_what_a_majority_has(void **state)
+{
+    (void)state;
+    t.final[0].answered = t.final[2].answered = false;
+    forget_bit(&t.in_log[0], new_write);
+    expect(CV_UNAVAILABLE, "did not answer");
+    forget_bit(&t.in_log[2], new_write);
+    expect(CV_UNSAFE, "not in the log");
+}
+
+static void only_damage_that_was_planted_is_not_unsafe(void **state)
+{
+    (void)state;
+    t.damaged[0] = true;
+    t.log_error[0][0] = '?';
+    expect(CV_UNAVAILABLE, "cannot be read");
+    t.log_error[1][0] = '?';
+    expect(CV_UNSAFE, "cannot be read");
+}
+
+static void a_poisoned_entry_has_to_end_quietly(void **state)
+{
+    (void)state;
+    t.must_stop = 1;
+    expect(CV_UNAVAILABLE, "only 0 replicas gave up");
+    event(1, 30, RGUARD_TRACE_LADDER, 3, 0, 0);
+    t.ev[0].v[t.ev[0].n - 1].b = RGUARD_LADDER_POISONED;
+    expect(CV_UNAVAILABLE, "as required");
+    assert_true(j.quiet);
+    event(2, 31, RGUARD_TRACE_CANDIDATE, 9, 0, 0);
+    expect(CV_UNAVAILABLE, "cascade");
+    assert_false(j.quiet);
+    event(1, 32, RGUARD_TRACE_APPLIED, 3, 1021, 1);
+    expect(CV_UNSAFE, "after it was poisoned");
+}
+
+static void a_history_has_the_doubtful_writes_that_were_seen(void **state)
+{
+    (void)state;
+    struct cv_text text = {0};
+    t.ops.n = 0;
+    op(1, 1, 2, CV_SET_REGISTER, CV_LOST, -1);
+    t.final_register = op(1, 3, 4, CV_SET_REGISTER, CV_LOST, -1);
+    cv_history_text(&t, 9, &text);
+    assert_string_equal(text.data,
+                        "{:process 1, :type :invoke, :f :put, :key \"reg:9\", :value \"1\"}\n"
+                        "{:process 2, :type :invoke, :f :get, :key \"reg:9\", :value nil}\n"
+                        "{:process 2, :type :ok, :f :get, :key \"reg:9\", :value \"1\"}\n"
+                        "{:process 1, :type :ok, :f :put, :key \"reg:9\", :value \"1\"}\n");
+    cv_text_free(&text);
+}
+
 #define RUN(f) cmocka_unit_test_setup_teardown(f, good_run, end_run)
 
 int main(void)
@@ -477,6 +541,11 @@ int main(void)
         RUN(any_ack_counts_when_a_follower_was_hit),
         RUN(a_timer_is_not_a_notice),
         RUN(no_convergence_without_rollback),
+        RUN(nobody_is_level_while_the_cause_lasts),
+        RUN(one_that_is_down_may_lack_what_a_majority_has),
+        RUN(only_damage_that_was_planted_is_not_unsafe),
+        RUN(a_poisoned_entry_has_to_end_quietly),
+        RUN(a_history_has_the_doubtful_writes_that_were_seen),
         RUN(no_convergence_while_one_lags),
         RUN(a_killed_leader_converges_from_its_new_start),
         RUN(lost_in_a_log),

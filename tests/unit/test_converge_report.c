@@ -538,9 +538,6 @@ static void faults_and_names(void **state)
     (void)state;
     assert_non_null(cv_fault_find("oob_write,kill", 9));
     assert_null(cv_fault_find("oob_writ", 8));
-    assert_null(cv_fault_find("ctrl", 4));
-    assert_true(cv_fault_reserved("ctrl", 4));
-    assert_false(cv_fault_reserved("x", 1));
 }
 
 #define RUN(f) cmocka_unit_test_setup_teardown(f, make_report, free_report)

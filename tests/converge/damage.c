@@ -1,0 +1,107 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What a bad disk does to files. A record is found by the value in it, so that raftguard, libraft and
+ * etcd are hit in the same way, and none of their formats is known here. */
+#include <fcntl.h>
+#include <glob.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "session.h"
+
+#define SECTOR    512u
+#define SNAPSHOTS "snapshot-*[0-9]"
+
+struct aim
+{
+    int what;
+    unsigned run;
+    size_t from;
+    unsigned wanted, hit;
+};
+
+static void hit_records(struct aim *a, char *bytes, size_t len)
+{
+    size_t at = 0;
+    for (int64_t seq; a->hit < a->wanted && (seq = cv_load_find(bytes, len, a->run, &at)) >= 0;) {
+        if ((size_t)seq < a->from || at == len) {
+            continue;
+        }
+        if (a->what == CV_SECTOR) {
+            memset(bytes + at / SECTOR * SECTOR, 0, SECTOR);
+        } else {
+            bytes[at] ^= 1;
+        }
+        a->hit++;
+    }
+}
+
+static void hit_bytes(struct aim *a, char *bytes, size_t len)
+{
+    if (a->what == CV_META) { /* the term, in the first copy of either generation */
+        bytes[56] ^= 1;
+        bytes[len / 2 + 56] ^= 1;
+        a->hit++;
+    } else if (a->what == CV_SNAPSHOTS) {
+        bytes[len / 2] ^= 1;
+        a->hit++;
+    } else {
+        hit_records(a, bytes, len);
+    }
+}
+
+static void hit_file(struct aim *a, const char *path)
+{
+    int fd = open(path, O_RDWR);
+    if (fd < 0) {
+        return;
+    }
+    size_t len = (size_t)lseek(fd, 0, SEEK_END);
+    char *bytes = mmap(NULL, len, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+    if (bytes != MAP_FAILED) {
+        hit_bytes(a, bytes, len);
+        munmap(bytes, len);
+        fsync(fd);
+    }
+    close(fd);
+}
+
+static glob_t files(const struct cv_session *s, unsigned id, const char *names)
+{
+    char pattern[96];
+    glob_t found = {0};
+    snprintf(pattern, sizeof pattern, "/proc/self/fd/%d/n%u/%s", s->cluster->dir_fd, id, names);
+    (void)glob(pattern, 0, NULL, &found);
+    return found;
+}
+
+bool cv_has_snapshot(const struct cv_session *s, unsigned id)
+{
+    glob_t found = files(s, id, SNAPSHOTS);
+    bool any = found.gl_pathc != 0;
+    globfree(&found);
+    return any;
+}
+
+bool cv_damage(const struct cv_session *s, unsigned id, int what, size_t from)
+{
+    static const char *const logs[] = {
+        [CV_RAFTGUARD] = "*.wal", [CV_LIBRAFT] = "[0o]*", [CV_ETCD] = "member/wal/*.wal"};
+    if (what == CV_DIRECTORY) {
+        char dir[600];
+        cv_cluster_data(s->cluster, id, dir, sizeof dir);
+        return cv_remove_tree(dir) == 0 && mkdir(dir, 0700) == 0;
+    }
+    struct aim a = {what, s->number, from, what == CV_MANY_RECORDS ? CV_MANY : 1, 0};
+    glob_t found = files(s, id,
+                         what == CV_META        ? "meta"
+                         : what == CV_SNAPSHOTS ? SNAPSHOTS
+                                                : logs[s->cluster->system]);
+    for (size_t i = found.gl_pathc; i-- > 0;) {
+        hit_file(&a, found.gl_pathv[i]);
+    }
+    globfree(&found);
+    return a.hit >= a.wanted;
+}

@@ -1,0 +1,413 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The command line, and the one that repeats it. */
+#include <errno.h>
+#include <getopt.h>
+#include <inttypes.h>
+#include <limits.h>
+#include <raftguard/version.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/random.h>
+#include <unistd.h>
+
+#include "../lib/options.h"
+#include "converge.h"
+
+__attribute__((format(printf, 1, 2), noreturn)) static void usage_error(const char *fmt, ...)
+{
+    va_list ap;
+    va_start(ap, fmt);
+    fputs("rguard-converge: ", stderr);
+    vfprintf(stderr, fmt, ap);
+    fputs(" (see rguard-converge --help)\n", stderr);
+    va_end(ap);
+    exit(EX_USAGE);
+}
+
+static const char help[] =
+    "usage: rguard-converge [options]\n"
+    "Runs real clusters of rguard-kv, injects faults, times convergence and judges it.\n\n"
+    "  --fault NAME[,NAME...]|all  what to inject (--list); default all\n"
+    "  --role leader|follower|both where; default leader\n"
+    "  --runs N                    runs of each row, default 12\n"
+    "  --strikes N                 runs on one cluster while it heals; default 1, in a soak 100\n"
+    "  --resume                    keep a journal in --out, and go on from the runs that it has\n"
+    "  --soak 90s|30m|2h           random faults for so long instead of --runs; writes "
+    "history.edn\n"
+    "  --nodes N                   3 to 7, default 3\n"
+    "  --engine arena|lmdb|both    state machine of rguard-kv; default arena, with --node none\n"
+    "  --node CMD                  your own program, see docs/converge.md\n"
+    "  --election MS               election timeout, default 150\n"
+    "  --heartbeat MS              default 15\n"
+    "  --seed S                    decides keys, jitter, victims and order; default random\n"
+    "  --baseline none|libraft|etcd|all  interleaved: the arena engine on libraft without\n"
+    "                              raftguard; Debian's etcd-server\n"
+    "  --handover gasp|timeout     timeout: a failing leader tells nobody\n"
+    "  --key-file F                TLS among raftguard's nodes (rguard-kv keygen F)\n"
+    "  --out DIR                   report.html, report.txt, run.json, summary.svg, table.md;\n"
+    "                              default build/converge\n"
+    "  --keep                      keep the data of every run, not only of failed ones\n"
+    "  --json                      print run.json instead of the table\n"
+    "  --list                      print the faults (with --json as JSON) and stop\n"
+    "  -h, --help, --version\n\n"
+    "rguard-kv is taken from RGUARD_KV or from the directory of this program.\n"
+    "exit: 0 every raftguard run as required, 3 a process died that should not, 4 no convergence\n"
+    "in time, 5 unsafe, 64 usage, 1 could not run, 130 interrupted: nodes stopped, the report has\n"
+    "the runs that were complete\n";
+
+static void list_faults(FILE *to)
+{
+    for (const struct cv_fault *f = cv_faults; f->name != NULL; f++) {
+        fprintf(to, "%-17s %-16s %s\n", f->name, f->leader_only ? "leader" : "leader, follower",
+                f->description);
+    }
+}
+
+static void list_json(FILE *to)
+{
+    struct cv_text t = {0};
+    struct cv_json j = {.out = &t};
+    cv_json_open(&j, NULL, '{');
+    cv_json_open(&j, "faults", '[');
+    for (const struct cv_fault *f = cv_faults; f->name != NULL; f++) {
+        cv_json_open(&j, NULL, '{');
+        cv_json_string(&j, "name", f->name);
+        cv_json_open(&j, "roles", '[');
+        for (int role = CV_LEADER; role <= CV_FOLLOWER; role++) {
+            if (role == CV_LEADER || !f->leader_only) {
+                cv_json_string(&j, NULL, cv_role_name(role));
+            }
+        }
+        cv_json_close(&j, ']');
+        cv_json_string(&j, "description", f->description);
+        cv_json_close(&j, '}');
+    }
+    cv_json_close(&j, ']');
+    cv_json_close(&j, '}');
+    fputs(t.data, to);
+    cv_text_free(&t);
+}
+
+static void parse_faults(struct cv_options *o, const char *text)
+{
+    o->n_faults = 0;
+    o->all_faults = strcmp(text, "all") == 0;
+    if (o->all_faults) {
+        for (const struct cv_fault *f = cv_faults; f->name != NULL; f++) {
+            o->faults[o->n_faults++] = f;
+        }
+        return;
+    }
+    for (const char *p = text;; p++) {
+        size_t len = strcspn(p, ",");
+        const struct cv_fault *f = cv_fault_find(p, len);
+        if (f == NULL || o->n_faults == sizeof o->faults / sizeof *o->faults) {
+            fprintf(stderr, "rguard-converge: --fault: '%.*s' is no fault; known:\n", (int)len, p);
+            list_faults(stderr);
+            exit(EX_USAGE);
+        }
+        for (size_t i = 0; i < o->n_faults; i++) {
+            if (o->faults[i] == f) {
+                usage_error("--fault: '%s' is named twice", f->name);
+            }
+        }
+        o->faults[o->n_faults++] = f;
+        p += len;
+        if (*p == '\0') {
+            return;
+        }
+    }
+}
+
+static uint64_t parse_number(const char *option, const char *text, int base, uint64_t low,
+                             uint64_t high)
+{
+    char *end;
+    errno = 0;
+    unsigned long long v = strtoull(text, &end, base);
+    if (errno != 0 || end == text || *end != '\0' || text[0] == '-' || v < low || v > high) {
+        usage_error("--%s: '%s' is not a number from %" PRIu64 " to %" PRIu64, option, text, low,
+                    high);
+    }
+    return v;
+}
+
+static bool one_of(const char *option, const char *text, const char *a, const char *b)
+{
+    if (strcmp(text, a) != 0 && strcmp(text, b) != 0) {
+        usage_error("--%s: '%s' is neither %s nor %s", option, text, a, b);
+    }
+    return strcmp(text, b) == 0;
+}
+
+static void parse_role(struct cv_options *o, const char *text)
+{
+    bool both = strcmp(text, "both") == 0;
+    o->roles[CV_LEADER] = both || strcmp(text, "leader") == 0;
+    o->roles[CV_FOLLOWER] = both || strcmp(text, "follower") == 0;
+    if (!o->roles[CV_LEADER] && !o->roles[CV_FOLLOWER]) {
+        usage_error("--role: '%s' is none of leader, follower, both", text);
+    }
+}
+
+static void parse_baseline(struct cv_options *o, const char *text)
+{
+    bool all = strcmp(text, "all") == 0;
+    o->baseline_libraft = all || strcmp(text, "libraft") == 0;
+    o->baseline_etcd = all || strcmp(text, "etcd") == 0;
+    if (!o->baseline_libraft && !o->baseline_etcd && strcmp(text, "none") != 0) {
+        usage_error("--baseline: '%s' is none of none, libraft, etcd, all", text);
+    }
+}
+
+static unsigned parse_duration(const char *text)
+{
+    char *unit;
+    unsigned long n = strtoul(text, &unit, 10);
+    if (n == 0 || n > 100000 || strlen(unit) != 1 || strchr("smh", *unit) == NULL) {
+        usage_error("--soak: '%s' is no duration such as 90s, 30m or 2h", text);
+    }
+    return (unsigned)n * (*unit == 'h' ? 3600 : *unit == 'm' ? 60 : 1);
+}
+
+/* The nodes run in another directory. */
+static void parse_key_file(struct cv_options *o, const char *text)
+{
+    static char path[PATH_MAX];
+    o->key_file = realpath(text, path);
+    if (o->key_file == NULL) {
+        usage_error("--key-file: %s: %s", text, strerror(errno));
+    }
+}
+
+static void parse_engine(struct cv_options *o, const char *text)
+{
+    bool both = strcmp(text, "both") == 0;
+    o->engines[CV_ARENA] = both || strcmp(text, "arena") == 0;
+    o->engines[CV_LMDB] = both || strcmp(text, "lmdb") == 0;
+    if (!o->engines[CV_ARENA] && !o->engines[CV_LMDB]) {
+        usage_error("--engine: '%s' is none of arena, lmdb, both", text);
+    }
+    o->engine = text;
+}
+
+static void parse_node(struct cv_options *o, const char *text)
+{
+    if (text[strspn(text, " ")] == '\0' || strlen(text) > 1000) {
+        usage_error("--node: a command of 1 to 1000 bytes is needed");
+    }
+    o->node = text;
+    o->engines[CV_OWN] = true;
+}
+
+static void parse_one(struct cv_options *o, int which, const char *arg)
+{
+    switch (which) {
+        case 'f':
+            parse_faults(o, arg);
+            break;
+        case 'r':
+            parse_role(o, arg);
+            break;
+        case 'n':
+            o->runs = (unsigned)parse_number("runs", arg, 10, 1, 1000000);
+            break;
+        case 'S':
+            o->strikes = (unsigned)parse_number("strikes", arg, 10, 1, 1000);
+            break;
+        case 'R':
+            o->resume = true;
+            break;
+        case 'D':
+            o->soak_s = parse_duration(arg);
+            break;
+        case 'N':
+            o->nodes = (unsigned)parse_number("nodes", arg, 10, 3, CV_MAX_NODES);
+            break;
+        case 'e':
+            parse_engine(o, arg);
+            break;
+        case 'c':
+            parse_node(o, arg);
+            break;
+        case 'E':
+            o->election_ms = (unsigned)parse_number("election", arg, 10, 20, 60000);
+            break;
+        case 'H':
+            o->heartbeat_ms = (unsigned)parse_number("heartbeat", arg, 10, 1, 20000);
+            break;
+        case 's':
+            o->seed = parse_number("seed", arg, 0, 0, UINT64_MAX);
+            break;
+        case 'b':
+            parse_baseline(o, arg);
+            break;
+        case 'h':
+            o->timeout_handover = one_of("handover", arg, "gasp", "timeout");
+            break;
+        case 'K':
+            parse_key_file(o, arg);
+            break;
+        case 'o':
+            o->out = arg;
+            break;
+        case 'k':
+            o->keep = true;
+            break;
+        default:
+            o->json = true;
+    }
+}
+
+static const struct option long_options[] = {{"fault", required_argument, NULL, LONG('f')},
+                                             {"role", required_argument, NULL, LONG('r')},
+                                             {"runs", required_argument, NULL, LONG('n')},
+                                             {"strikes", required_argument, NULL, LONG('S')},
+                                             {"resume", no_argument, NULL, LONG('R')},
+                                             {"soak", required_argument, NULL, LONG('D')},
+                                             {"nodes", required_argument, NULL, LONG('N')},
+                                             {"engine", required_argument, NULL, LONG('e')},
+                                             {"node", required_argument, NULL, LONG('c')},
+                                             {"election", required_argument, NULL, LONG('E')},
+                                             {"heartbeat", required_argument, NULL, LONG('H')},
+                                             {"seed", required_argument, NULL, LONG('s')},
+                                             {"baseline", required_argument, NULL, LONG('b')},
+                                             {"handover", required_argument, NULL, LONG('h')},
+                                             {"key-file", required_argument, NULL, LONG('K')},
+                                             {"out", required_argument, NULL, LONG('o')},
+                                             {"keep", no_argument, NULL, LONG('k')},
+                                             {"json", no_argument, NULL, LONG('j')},
+                                             {"list", no_argument, NULL, LONG('l')},
+                                             {"help", no_argument, NULL, LONG('?')},
+                                             {"version", no_argument, NULL, LONG('v')},
+                                             {0}};
+
+static void parse(struct cv_options *o, int argc, char **argv)
+{
+    bool list = false;
+    opterr = 0;
+    for (int which; (which = getopt_long(argc, argv, ":h", long_options, NULL)) != -1;) {
+        if (which == ':' || which == '?') {
+            exit(refuse_option("rguard-converge", which, argv));
+        } else if (which == 'h' || which == LONG('?')) {
+            fputs(help, stdout);
+            exit(0);
+        } else if (which == LONG('v')) {
+            printf("rguard-converge %s\n", rguard_version());
+            exit(0);
+        } else if (which == LONG('l')) {
+            list = true;
+        } else {
+            parse_one(o, which - LONG(0), optarg);
+        }
+    }
+    if (optind < argc) {
+        usage_error("'%s' is not an option", argv[optind]);
+    }
+    if (list) {
+        (o->json ? list_json : list_faults)(stdout);
+        exit(0);
+    }
+}
+
+/* "all" means those that can run. */
+static void settle_etcd(struct cv_options *o)
+{
+    const char *lack = access(CV_ETCD_PATH, X_OK) != 0 ? "the package etcd-server"
+                       : o->election_ms < 5 * o->heartbeat_ms
+                           ? "an election timeout of five heartbeats"
+                           : NULL;
+    if (!o->baseline_etcd || lack == NULL) {
+        return;
+    }
+    if (!o->baseline_libraft) {
+        usage_error("--baseline: etcd needs %s", lack);
+    }
+    fprintf(stderr, "rguard-converge: no rows of etcd: it needs %s\n", lack);
+    o->baseline_etcd = false;
+}
+
+/* What depends on several options. */
+static void settle(struct cv_options *o)
+{
+    if (o->soak_s != 0 && (o->resume || o->baseline_libraft || o->baseline_etcd)) {
+        usage_error("--soak goes with neither --resume nor --baseline");
+    }
+    for (size_t i = 0; i < o->n_faults && !o->all_faults; i++) {
+        if (o->faults[i]->leader_only && !o->roles[CV_LEADER]) {
+            usage_error("--fault: '%s' strikes only a leader", o->faults[i]->name);
+        }
+    }
+    settle_etcd(o);
+    if (o->strikes == 0) {
+        o->strikes = o->soak_s != 0 ? 100 : 1;
+    }
+    if (o->engine == NULL) {
+        o->engines[CV_ARENA] = o->node == NULL;
+        o->engine = cv_engine_name(o->node == NULL ? CV_ARENA : CV_OWN);
+    }
+    if (o->election_ms < 3 * o->heartbeat_ms) {
+        usage_error("--election %u must be at least three times --heartbeat %u", o->election_ms,
+                    o->heartbeat_ms);
+    }
+}
+
+/* " --name value", quoted for sh where it must be; nothing for NULL. */
+static void replay_option(struct cv_text *t, const char *name, const char *value)
+{
+    if (value == NULL) {
+        return;
+    }
+    const char *quote = strpbrk(value, " \t\n'\"\\$`&|;<>()*?[#~") != NULL ? "'" : "";
+    cv_text_add(t, " --%s %s", name, quote);
+    for (; *value != '\0'; value++) {
+        cv_text_add(t, *value == '\'' ? "'\\'%c" : "%c", *value);
+    }
+    cv_text_add(t, "%s", quote);
+}
+
+/* The line that repeats this invocation, seed included. */
+static void replay_line(struct cv_options *o)
+{
+    static const char *const baselines[] = {"none", "libraft", "etcd", "all"};
+    struct cv_text t = {0};
+    cv_text_add(&t, "rguard-converge --fault %s", o->all_faults ? "all" : "");
+    for (size_t i = 0; i < o->n_faults && !o->all_faults; i++) {
+        cv_text_add(&t, "%s%s", i == 0 ? "" : ",", o->faults[i]->name);
+    }
+    replay_option(&t, "role", o->roles[0] && o->roles[1] ? "both" : cv_role_name(o->roles[1]));
+    cv_text_add(&t, o->soak_s != 0 ? " --soak %us" : " --runs %u",
+                o->soak_s != 0 ? o->soak_s : o->runs);
+    cv_text_add(&t, "%s --strikes %u --nodes %u", o->resume ? " --resume" : "", o->strikes,
+                o->nodes);
+    replay_option(&t, "engine", o->engines[CV_ARENA] || o->engines[CV_LMDB] ? o->engine : NULL);
+    replay_option(&t, "node", o->node);
+    cv_text_add(&t, " --election %u --heartbeat %u", o->election_ms, o->heartbeat_ms);
+    replay_option(&t, "baseline", baselines[o->baseline_libraft + 2 * o->baseline_etcd]);
+    replay_option(&t, "handover", o->timeout_handover ? "timeout" : "gasp");
+    cv_text_add(&t, " --seed 0x%" PRIx64, o->seed);
+    replay_option(&t, "out", o->out);
+    replay_option(&t, "key-file", o->key_file);
+    snprintf(o->command, sizeof o->command, "%s%s", t.data, o->keep ? " --keep" : "");
+    cv_text_free(&t);
+}
+
+void cv_options_parse(struct cv_options *o, int argc, char **argv)
+{
+    *o = (struct cv_options){.roles = {true, false},
+                             .runs = 12,
+                             .nodes = 3,
+                             .election_ms = 150,
+                             .heartbeat_ms = 15,
+                             .out = "build/converge"};
+    parse_faults(o, "all");
+    if (getrandom(&o->seed, sizeof o->seed, 0) != (ssize_t)sizeof o->seed) {
+        o->seed = (uint64_t)getpid();
+    }
+    o->seed &= 0xffffffffu; /* short enough to type */
+    parse(o, argc, argv);
+    settle(o);
+    replay_line(o);
+}

@@ -1,0 +1,136 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* All rows at a glance: a line for each fault and role, a column for each engine and baseline. Once
+ * as table.md, for the manual, and once in colours, for the page. */
+#include <math.h>
+
+#include "converge.h"
+
+#define COLUMNS (CV_ENGINES + CV_ETCD)
+
+/* The first of @n @rows that stands in @column; NULL: none. */
+static const struct cv_row *in_column(const struct cv_row *rows, size_t n, int column)
+{
+    for (const struct cv_row *row = rows; row < rows + n; row++) {
+        if (column == (row->system == CV_RAFTGUARD ? row->engine : CV_OWN + row->system)) {
+            return row;
+        }
+    }
+    return NULL;
+}
+
+struct markup
+{
+    const char *line, *empty, *end;
+    void (*cell)(const struct cv_row *row, struct cv_text *out);
+};
+
+static void heads(const struct cv_report *r, const char *format, struct cv_text *out)
+{
+    for (int column = 0; column < COLUMNS; column++) {
+        const struct cv_row *row = in_column(r->rows, r->n_rows, column);
+        if (row != NULL) {
+            cv_text_add(out, format,
+                        column < CV_ENGINES ? cv_engine_name(column) : cv_system_name(row->system));
+        }
+    }
+}
+
+static void lines(const struct cv_report *r, const struct markup *m, struct cv_text *out)
+{
+    for (size_t i = 0; i < r->n_rows; i += cv_case_rows(r, i)) {
+        cv_text_add(out, m->line, r->rows[i].fault->name, cv_role_name(r->rows[i].role));
+        for (int column = 0; column < COLUMNS; column++) {
+            const struct cv_row *row = in_column(&r->rows[i], cv_case_rows(r, i), column);
+            if (row != NULL) {
+                m->cell(row, out);
+            } else if (in_column(r->rows, r->n_rows, column) != NULL) {
+                cv_text_add(out, "%s", m->empty);
+            }
+        }
+        cv_text_add(out, "%s\n", m->end);
+    }
+}
+
+/* The worst that can be said of a row, and of how many @runs; NULL: nothing. */
+static const char *trouble(const struct cv_row *row, unsigned *runs)
+{
+    if ((*runs = row->unsafe) != 0) {
+        return "unsafe";
+    }
+    if ((*runs = row->unavailable - row->quiet) != 0) {
+        return "unhealed";
+    }
+    return (*runs = row->unnoticed) != 0 ? "unnoticed" : NULL;
+}
+
+static void html_cell(const struct cv_row *row, struct cv_text *out)
+{
+    unsigned runs;
+    const char *word = trouble(row, &runs);
+    cv_text_add(out, "<td class='%s'>%s</td>", cv_row_grade(row),
+                word != NULL      ? word
+                : row->quiet != 0 ? "stops"
+                                  : cv_figure(cv_summarise(&row->write_recovery).p50).text);
+}
+
+void cv_overview_html(const struct cv_report *r, struct cv_text *out)
+{
+    static const struct markup html = {"<tr><td>%s <span class='note'>%s</span></td>", "<td></td>",
+                                       "</tr>", html_cell};
+    cv_text_add(out, "<table><tr><th>median, ms</th>");
+    heads(r, "<th>%s</th>", out);
+    cv_text_add(out, "</tr>\n");
+    lines(r, &html, out);
+    cv_text_add(out, "</table>\n");
+}
+
+static void markdown_cell(const struct cv_row *row, struct cv_text *out)
+{
+    unsigned runs;
+    const char *word = trouble(row, &runs);
+    struct cv_summary w = cv_summarise(&row->write_recovery);
+    if (row->quiet != 0) {
+        cv_text_add(out, " stops quietly");
+    } else if (w.n != 0 && row->unnoticed < row->n_runs) {
+        cv_text_add(out, " %s / %s (%s)", cv_figure(w.p50).text,
+                    cv_figure(isfinite(w.p99) ? w.p99 : w.max).text,
+                    cv_figure(cv_summarise(&row->level).p50).text);
+    }
+    double noticed = cv_summarise(&row->after_notice).p50;
+    if (noticed < w.p50 / 4) {
+        cv_text_add(out, ", %s after the notice", cv_figure(noticed).text);
+    }
+    if (row->fault->fault_class == CV_FAULT_DISK && row->fault->failpoint == NULL &&
+        row->role == CV_FOLLOWER && row->fall.n != 0) {
+        cv_text_add(out, ", -%.0f %%", cv_summarise(&row->fall).p50);
+    }
+    if (word != NULL) {
+        cv_text_add(out, " **%u/%zu %s**", runs, row->n_runs, word);
+    }
+    if (row->lost != 0) {
+        cv_text_add(out, ", %s writes lost", cv_lost_figure(row).text);
+    }
+    cv_text_add(out, " |");
+}
+
+void cv_report_markdown(const struct cv_report *r, struct cv_text *out)
+{
+    static const struct markup markdown = {"| `%s` | %s |", " |", "", markdown_cell};
+    cv_text_add(out, "| fault | at |");
+    heads(r, " %s |", out);
+    cv_text_add(out, "\n|---|---|");
+    heads(r, "---|", out);
+    cv_text_add(out, "\n");
+    lines(r, &markdown, out);
+    cv_text_add(out,
+                "\nMilliseconds until writes are back: median / worst, or p99 from %u runs on. In "
+                "brackets the median\n"
+                "until all replicas are level, from the end of the cause; a percentage is the fall "
+                "of throughput meanwhile.\nEach row has ",
+                CV_P99_SAMPLES);
+    cv_say_runs(r, out);
+    cv_text_add(out, ", at timeouts of %u/%u ms and a load average of %.1f.\n",
+                r->options->election_ms, r->options->heartbeat_ms, r->machine->load1);
+    cv_say_totals(r, out);
+    cv_text_add(out, "\n");
+}

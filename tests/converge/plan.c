@@ -1,0 +1,273 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Which runs there are, and in which order.
+ *
+ * Rows are (system, engine, fault, role). Round by round every row gets one cluster, in an order that
+ * the seed decides, so that a slow minute of the machine hurts all of them alike. In a soak each
+ * cluster gets faults of all rows instead. */
+#include <err.h>
+#include <math.h>
+#include <raftguard/wal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#include "converge.h"
+#include "reply.h"
+
+#define MAX_REDONE 8u  /* in a row */
+#define MAX_FAILED 10u /* runs of a soak, each of which keeps its data */
+
+struct plan
+{
+    struct cv_report *report;
+    uint64_t rng, until;
+    struct cv_strike *strikes; /* of the next cluster */
+    unsigned redone, failed;
+    rguard_wal *journal; /* NULL without --resume */
+    FILE *history;       /* NULL without --soak */
+};
+
+/* ---- rows ------------------------------------------------------------------------------------ */
+
+static void make_case(struct cv_report *r, const struct cv_fault *f, int role, bool own_lacks)
+{
+    const struct cv_options *o = r->options;
+    for (int engine = 0; engine < CV_ENGINES; engine++) {
+        if (o->engines[engine] && !(engine == CV_OWN && own_lacks)) {
+            r->rows[r->n_rows++] = (struct cv_row){.engine = engine, .role = role, .fault = f};
+        }
+    }
+    if (o->baseline_libraft && f->libraft) {
+        r->rows[r->n_rows++] = (struct cv_row){.system = CV_LIBRAFT, .role = role, .fault = f};
+    }
+    if (o->baseline_etcd && f->etcd) {
+        r->rows[r->n_rows++] =
+            (struct cv_row){.system = CV_ETCD, .engine = CV_ENGINES, .role = role, .fault = f};
+    }
+}
+
+/* A kill with other settings is nothing new to a soak, and would slow all faults of its cluster. */
+static bool is_wanted(const struct cv_options *o, const struct cv_fault *f, int role)
+{
+    return o->roles[role] && (role == CV_LEADER || !f->leader_only) &&
+           (o->soak_s == 0 || !(f->needs & (CV_NEEDS_BALLAST | CV_NEEDS_DEFAULTS)));
+}
+
+static int make_rows(struct cv_report *r)
+{
+    const struct cv_options *o = r->options;
+    bool lacks[CV_MAX_FAULTS] = {false};
+    int rv = o->node != NULL ? cv_interview(o, lacks) : 0;
+    r->rows = cv_grow(NULL, o->n_faults * 2 * (CV_ENGINES + 2) * sizeof *r->rows);
+    for (size_t f = 0; f < o->n_faults; f++) {
+        for (int role = CV_LEADER; role <= CV_FOLLOWER; role++) {
+            if (is_wanted(o, o->faults[f], role)) {
+                make_case(r, o->faults[f], role, lacks[f]);
+            }
+        }
+    }
+    if (r->n_rows == 0) {
+        warnx("none of these faults can be injected with these options");
+        return -1;
+    }
+    return rv;
+}
+
+/* ---- progress -------------------------------------------------------------------------------- */
+
+/* "[3/72] bare libraft, kill at the leader" */
+static void say_which(const struct cv_row *row, size_t done, size_t total)
+{
+    fprintf(stderr, total != 0 ? "[%zu/%zu] " : "[%zu] ", done, total);
+    fprintf(stderr, "%s, %s at %s", row->system == CV_LIBRAFT ? "bare libraft" : cv_row_words(row),
+            row->fault->name, row->role == CV_LEADER ? "the leader" : "a follower");
+}
+
+/* What is under way is for who sits before a terminal; the line of its result takes its place. */
+static void say_start(const struct cv_row *row, size_t done, size_t total)
+{
+    if (isatty(STDERR_FILENO)) {
+        say_which(row, done, total);
+        fputs(" ...\r", stderr);
+    }
+}
+
+/* Why a run was not correct is told of each of raftguard's, and once of each baseline row. */
+static void say_result(const struct cv_row *row, const struct cv_run *run, size_t done,
+                       size_t total)
+{
+    say_which(row, done, total);
+    if (!run->fired) {
+        fprintf(stderr, ": the fault did not hit what was meant; once more\n");
+        return;
+    }
+    if (run->times.unnoticed) {
+        fprintf(stderr, ": not noticed");
+    } else if (isfinite(run->write_recovery_ms)) {
+        fprintf(stderr, ": writes back after %.1f ms%s", run->write_recovery_ms,
+                run->fast ? " by notice" : "");
+    } else {
+        fprintf(stderr, ": no recovery");
+    }
+    if (run->judgement.verdict == CV_CORRECT) {
+        fprintf(stderr, ", correct\n");
+        return;
+    }
+    fprintf(stderr, ", %s\n", cv_verdict_name(run->judgement.verdict));
+    for (unsigned i = 0; i < run->judgement.n_reasons && cv_row_lists(row, row->n_runs - 1); i++) {
+        fprintf(stderr, "        %s\n", run->judgement.reasons[i]);
+    }
+}
+
+/* ---- runs ------------------------------------------------------------------------------------ */
+
+static int note_history(struct plan *p, const struct cv_strike *k)
+{
+    struct cv_text t = {0};
+    cv_history_text(&k->trial, k->run.number, &t);
+    bool written = t.len == 0 || (fputs(t.data, p->history) >= 0 && fflush(p->history) == 0);
+    if (!written) {
+        warn("history.edn");
+    }
+    cv_text_free(&t);
+    return written ? 0 : -1;
+}
+
+static int note(struct plan *p, const struct cv_strike *k)
+{
+    bool worst = cv_row_add(k->row, &k->run, &k->trial);
+    say_result(k->row, &k->run, cv_runs_done(p->report) + !k->run.fired, p->report->planned);
+    p->report->numbered = k->run.number;
+    p->failed += k->run.fired && !cv_as_required(&k->run);
+    p->redone = k->run.fired ? 0 : p->redone + 1;
+    if (p->redone == MAX_REDONE) {
+        warnx("%s: was not carried out in %u attempts", k->row->fault->name, MAX_REDONE);
+        return -1;
+    }
+    if (p->journal != NULL) {
+        return cv_journal_add(p->journal, k->row, &k->run, worst);
+    }
+    return p->history != NULL ? note_history(p, k) : 0;
+}
+
+/* One cluster, for the rows of the first @planned strikes. */
+static int run_series(struct plan *p, size_t planned)
+{
+    size_t n = planned;
+    for (unsigned i = 0; i < planned; i++) {
+        struct cv_row *row = p->strikes[i].row;
+        p->strikes[i] = (struct cv_strike){.row = row,
+                                           .turn = (unsigned)row->n_runs + row->redone + i,
+                                           .seed = cv_random(&p->rng),
+                                           .run.number = p->report->numbered + 1 + i};
+    }
+    say_start(p->strikes->row, cv_runs_done(p->report) + 1, p->report->planned);
+    int rv = cv_run_series(p->report->options, p->strikes, &n, p->until);
+    for (size_t i = 0; i < planned; i++) {
+        rv = rv == 0 && i < n ? note(p, &p->strikes[i]) : rv;
+        cv_trial_free(&p->strikes[i].trial);
+    }
+    return rv;
+}
+
+static int fill_row(struct plan *p, struct cv_row *row, size_t goal)
+{
+    int rv = 0;
+    while (rv == 0 && row->n_runs < goal) {
+        for (size_t i = 0; i < goal - row->n_runs; i++) {
+            p->strikes[i].row = row;
+        }
+        rv = run_series(p, goal - row->n_runs);
+    }
+    return rv;
+}
+
+static int run_rounds(struct plan *p)
+{
+    struct cv_report *r = p->report;
+    const struct cv_options *o = r->options;
+    size_t *order = cv_grow(NULL, r->n_rows * sizeof *order);
+    int rv = 0;
+    for (size_t i = 0; i < r->n_rows; i++) {
+        r->planned += r->rows[i].n_runs > o->runs ? r->rows[i].n_runs : o->runs;
+    }
+    fprintf(stderr, "%zu runs in %zu rows, %zu to do\n", r->planned, r->n_rows,
+            r->planned - cv_runs_done(r));
+    for (unsigned goal = 0; goal < o->runs && rv == 0;) {
+        goal = goal + o->strikes < o->runs ? goal + o->strikes : o->runs;
+        for (size_t i = 0; i < r->n_rows; i++) {
+            size_t k = (size_t)(cv_random(&p->rng) % (i + 1));
+            order[i] = k < i ? order[k] : i;
+            order[k] = i;
+        }
+        for (size_t i = 0; i < r->n_rows && rv == 0; i++) {
+            rv = fill_row(p, &r->rows[order[i]], goal);
+        }
+    }
+    free(order);
+    return rv;
+}
+
+/* The faults of one cluster of a soak. It has one engine, and a random half of what faults need, so
+ * that they are also met without. A fault that nothing heals comes last. */
+static void draw_faults(struct plan *p)
+{
+    const struct cv_report *r = p->report;
+    const size_t n = r->options->strikes;
+    struct cv_row *any = &r->rows[cv_random(&p->rng) % r->n_rows], *last = any;
+    unsigned has = (unsigned)cv_random(&p->rng) | any->fault->needs;
+    for (size_t i = 0; i + 1 < n;) {
+        struct cv_row *row = &r->rows[cv_random(&p->rng) % r->n_rows];
+        if (row->engine != any->engine || (row->fault->needs & ~has) != 0) {
+            continue;
+        }
+        last = row->fault->final ? row : last;
+        if (!row->fault->final || row == any) {
+            p->strikes[i++].row = row;
+        }
+    }
+    p->strikes[n - 1].row = last;
+}
+
+static int run_soak(struct plan *p)
+{
+    const struct cv_options *o = p->report->options;
+    char path[600];
+    snprintf(path, sizeof path, "%s/history.edn", o->out);
+    p->history = fopen(path, "we");
+    if (p->history == NULL) {
+        warn("%s", path);
+        return -1;
+    }
+    fprintf(stderr, "seed 0x%llx; a cluster's runs are listed when it ends\n",
+            (unsigned long long)o->seed);
+    int rv = 0;
+    p->until = cv_now() + o->soak_s * 1000000000ull;
+    while (rv == 0 && p->failed < MAX_FAILED &&
+           (cv_now() < p->until || cv_runs_done(p->report) == 0)) {
+        draw_faults(p);
+        rv = run_series(p, o->strikes);
+    }
+    p->report->planned = cv_runs_done(p->report) + (rv != 0);
+    fclose(p->history);
+    fprintf(stderr, "history: %s\n", path);
+    return rv;
+}
+
+int cv_plan_and_run(struct cv_report *r)
+{
+    const struct cv_options *o = r->options;
+    struct plan p = {.report = r, .until = UINT64_MAX};
+    int rv = make_rows(r);
+    if (rv == 0 && o->resume) {
+        rv = cv_journal_open(r, &p.journal);
+    }
+    if (rv == 0) {
+        p.rng = o->seed + r->numbered;
+        p.strikes = cv_grow(NULL, o->strikes * sizeof *p.strikes);
+        rv = o->soak_s != 0 ? run_soak(&p) : run_rounds(&p);
+        free(p.strikes);
+    }
+    rguard_wal_close(p.journal);
+    return rv;
+}
