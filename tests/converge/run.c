@@ -84,7 +84,8 @@ static void watch(struct cv_session *s, bool last)
 static void collect(struct cv_session *s)
 {
     struct cv_trial *t = s->t;
-    unsigned ms = has_recovered(s) && !is_hopeless(s) ? cv_patience_ms(s) : s->cluster->election_ms;
+    bool hope = !is_hopeless(s) && (t->guarded || has_recovered(s));
+    unsigned ms = hope ? cv_patience_ms(s) : s->cluster->election_ms;
     for (unsigned tries = 0; tries < 3 && !t->state_read; tries++) {
         unsigned leader = cv_evidence_rest(s->cluster, ms, t);
         if (leader == 0) {
@@ -119,7 +120,16 @@ static bool led_otherwise(const struct cv_trial *t, uint64_t before_ns)
     return false;
 }
 
-/* A run whose fault missed is done again, unless that would hide a loss or a crash. */
+static bool is_stuck(const struct cv_trial *t)
+{
+    bool stuck = !t->state_read;
+    for (const struct cv_final *f = t->final; f < t->final + t->nodes; f++) {
+        stuck |= f->apart || f->applied != t->final->applied;
+    }
+    return stuck && t->must_stop == 0;
+}
+
+/* A run whose fault missed is done again, unless that would hide a loss, a crash or a standstill. */
 static void judge(const struct cv_cluster *c, struct cv_strike *k)
 {
     const struct cv_trial *t = &k->trial;
@@ -128,7 +138,7 @@ static void judge(const struct cv_cluster *c, struct cv_strike *k)
     cv_judge(t, &out->times, &out->judgement);
     out->died = t->died_wrongly != 0;
     out->fired = (!k->missed && out->times.fault != 0 && !led_otherwise(t, out->times.fault)) ||
-                 (t->guarded && (out->died || out->judgement.verdict == CV_UNSAFE));
+                 (t->guarded && (out->died || is_stuck(t) || out->judgement.verdict == CV_UNSAFE));
     out->victim = t->victim;
     out->trace_lost = t->lost_records;
     out->logs_checked = 0;

@@ -19,7 +19,7 @@
 #include "session.h"
 
 #define SOME_WRITES  20u
-#define LADDER_MOVES 6u /* of a rewind */
+#define LADDER_MOVES 5u /* of a rewind */
 
 /* ---- steps ----------------------------------------------------------------------------------- */
 
@@ -115,8 +115,11 @@ static const char *site(const struct cv_session *s)
 static void arm_at_start(struct cv_session *s, bool on)
 {
     struct cv_node *victim = node(s, s->t->victim);
-    snprintf(victim->failpoints, sizeof victim->failpoints, on ? "%s=%s" : "", site(s),
-             s->fault->program);
+    victim->failpoints[0] = '\0';
+    if (on) {
+        snprintf(victim->failpoints, sizeof victim->failpoints, "%s=%s", site(s),
+                 s->fault->program);
+    }
 }
 
 static void await_firing(struct cv_session *s, uint64_t since)
