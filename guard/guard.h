@@ -236,7 +236,7 @@ typedef void (*rguard_violation_hook)(void *user, const struct rguard_violation 
  * sends its notice from one. One thread at a time adds and removes.
  *
  * @user:  must outlive a call that another thread has begun: remove does not wait for it.
- * Errors: -EINVAL; RGUARD_EBUSY beyond 8 hooks. */
+ * Errors: -EINVAL; RGUARD_EBUSY beyond 4096 hooks. */
 RGUARD_API int rguard_guard_hook_add(rguard_violation_hook hook, void *user);
 RGUARD_API void rguard_guard_hook_remove(rguard_violation_hook hook, void *user);
 
@@ -341,7 +341,7 @@ struct rguard_arena_options
 
 /* Maps an arena. It is the caller's until it is destroyed.
  *
- * Errors: -EINVAL, -ENOMEM; RGUARD_ESTATE inside a window; RGUARD_EBUSY beyond 256 arenas. */
+ * Errors: -EINVAL, -ENOMEM; RGUARD_ESTATE inside a window; RGUARD_EBUSY beyond 65536 arenas. */
 RGUARD_API int rguard_arena_create(const struct rguard_arena_options *options, rguard_arena **out);
 
 /* Unmaps it; every pointer into it dies. Not inside a window, and after the windows that were

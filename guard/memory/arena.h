@@ -11,7 +11,8 @@
  * between pages are page numbers + 1, so that 0 is none. */
 #include "guard/support/support.h"
 
-#define RGUARD__ARENAS          256u
+#define RGUARD__ARENAS          65536u
+#define RGUARD__WINDOW_ARENAS   256u
 #define RGUARD__GROUP           32u
 #define RGUARD__SLOT_MAX        ((size_t)16 << 20)
 #define RGUARD__PACKED_CLASSES  79u

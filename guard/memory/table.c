@@ -19,6 +19,7 @@ struct place
 struct table
 {
     uint32_t used; /* places that ever were: nobody looks further */
+    uint32_t hint; /* where the search for a free one begins */
     struct place places[RGUARD__ARENAS];
 };
 
@@ -65,7 +66,9 @@ static void set_range(struct place *p, enum rguard__view view, const uint8_t *fr
 int rguard__table_add(rguard_arena *a)
 {
     struct table *t = table;
-    for (uint32_t i = 0; i < RGUARD__ARENAS; i++) {
+    const uint32_t hint = __atomic_load_n(&t->hint, __ATOMIC_ACQUIRE);
+    for (uint32_t k = 0; k < RGUARD__ARENAS; k++) {
+        const uint32_t i = (hint + k) % RGUARD__ARENAS;
         struct place *p = &t->places[i];
         uint32_t below = i; /* places are taken from below */
         rguard_arena *nobody = NULL;
@@ -76,6 +79,7 @@ int rguard__table_add(rguard_arena *a)
             continue;
         }
         a->id = i + 1;
+        __atomic_store_n(&t->hint, i, __ATOMIC_RELEASE);
         set_range(p, RGUARD__PUBLIC, a->map, a->map_bytes);
         if (a->alias != 0) { /* with the guards of its control mapping */
             set_range(p, RGUARD__HIDDEN, a->hidden - rguard__page,
@@ -93,6 +97,7 @@ void rguard__table_remove(const rguard_arena *a)
     __atomic_add_fetch(&p->turn, 1, __ATOMIC_RELEASE);
     set_range(p, RGUARD__HIDDEN, NULL, 0);
     __atomic_store_n(&p->arena, NULL, __ATOMIC_RELEASE);
+    __atomic_store_n(&table->hint, 0, __ATOMIC_RELEASE);
 }
 
 void rguard__table_remove_hidden(const rguard_arena *a)

@@ -15,7 +15,7 @@
 #define HAVE_SDT 1
 #endif
 
-#define MAX_HOOKS 8u
+#define MAX_HOOKS 4096u
 
 struct hook
 {
@@ -25,6 +25,7 @@ struct hook
 };
 
 static struct hook hooks[MAX_HOOKS];
+static unsigned used; /* places that ever were: nobody looks further */
 
 void rguard__violation_now(struct rguard_violation *v)
 {
@@ -60,7 +61,7 @@ void rguard__detected(const struct rguard_violation *v)
     }
     probe(v);
     rguard_trace(RGUARD_TRACE_DETECTED, v->term, v->index, v->kind, v->class_);
-    for (unsigned i = 0; i < MAX_HOOKS; i++) {
+    for (unsigned i = 0; i < __atomic_load_n(&used, __ATOMIC_ACQUIRE); i++) {
         const struct hook *h = &hooks[i];
         uint64_t turn = __atomic_load_n(&h->turn, __ATOMIC_ACQUIRE);
         rguard_violation_hook fn = __atomic_load_n(&h->fn, __ATOMIC_ACQUIRE);
@@ -90,6 +91,7 @@ int rguard_guard_hook_add(rguard_violation_hook hook, void *user)
             __atomic_store_n(&hooks[i].fn, hook, __ATOMIC_RELEASE);
             __atomic_store_n(&hooks[i].user, user, __ATOMIC_RELEASE);
             __atomic_add_fetch(&hooks[i].turn, 1, __ATOMIC_RELEASE);
+            __atomic_store_n(&used, i < used ? used : i + 1, __ATOMIC_RELEASE);
             return 0;
         }
     }
@@ -98,7 +100,7 @@ int rguard_guard_hook_add(rguard_violation_hook hook, void *user)
 
 void rguard_guard_hook_remove(rguard_violation_hook hook, void *user)
 {
-    for (unsigned i = 0; i < MAX_HOOKS; i++) {
+    for (unsigned i = 0; i < used; i++) {
         if (hooks[i].turn % 2 != 0 && hooks[i].fn == hook && hooks[i].user == user) {
             __atomic_add_fetch(&hooks[i].turn, 1, __ATOMIC_RELEASE);
             return;

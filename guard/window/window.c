@@ -28,8 +28,8 @@ int rguard_window_create(const struct rguard_window_options *options, rguard_win
 {
     if (options == NULL || out == NULL ||
         options->size < offsetof(struct rguard_window_options, audit_every) ||
-        options->arenas == NULL || options->n_arenas == 0 || options->n_arenas > RGUARD__ARENAS ||
-        options->undo_bytes > MAX_UNDO) {
+        options->arenas == NULL || options->n_arenas == 0 ||
+        options->n_arenas > RGUARD__WINDOW_ARENAS || options->undo_bytes > MAX_UNDO) {
         return -EINVAL;
     }
     for (size_t i = 0; i < options->n_arenas; i++) {

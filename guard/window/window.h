@@ -60,7 +60,7 @@ struct rguard_window
     uint64_t bad_term, bad_index; /* its entry */
     uint32_t bad_count;           /* violations in a row on that one */
 
-    rguard_arena *arenas[RGUARD__ARENAS];
+    rguard_arena *arenas[RGUARD__WINDOW_ARENAS];
     uint64_t canary_high;
 };
 

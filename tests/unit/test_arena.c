@@ -187,21 +187,26 @@ static void test_bad_options(void **state)
     rguard_arena_destroy(NULL);
 }
 
-static void test_256_arenas_and_no_more(void **state)
+/* Most places are filled without a mapping: not every kernel allows as many. */
+static void test_65536_arenas_and_no_more(void **state)
 {
     (void)state;
-    rguard_arena *many[RGUARD__ARENAS] = {NULL};
+    static rguard_arena *many[1000], unmapped;
+    const uint32_t real = 1000 + 2; /* and the two of the set-up */
     struct rguard_arena_options o = {.size = sizeof o, .bytes = 4096};
-    size_t n = 0;
-    int rv = 0;
-    while (n < RGUARD__ARENAS && (rv = rguard_arena_create(&o, &many[n])) == 0) {
-        n++;
+    for (size_t i = 0; i < 1000; i++) {
+        assert_int_equal(rguard_arena_create(&o, &many[i]), 0);
     }
-    assert_int_equal(n, RGUARD__ARENAS - 2); /* and the two of the set-up */
-    assert_int_equal(rv, RGUARD_EBUSY);
+    for (uint32_t n = real; n < RGUARD__ARENAS; n++) {
+        assert_int_equal(rguard__table_add(&unmapped), 0);
+    }
+    assert_int_equal(rguard_arena_create(&o, &many[0]), RGUARD_EBUSY);
     rguard_arena_destroy(many[0]);
     assert_int_equal(rguard_arena_create(&o, &many[0]), 0);
-    for (size_t i = 0; i < n; i++) {
+    for (; unmapped.id > real; unmapped.id--) {
+        rguard__table_remove(&unmapped);
+    }
+    for (size_t i = 0; i < 1000; i++) {
         rguard_arena_destroy(many[i]);
     }
 }
@@ -511,7 +516,7 @@ int main(void)
         TEST(test_full_arena_says_so_and_goes_on),
         TEST(test_reset_is_a_fresh_arena),
         TEST(test_bad_options),
-        TEST(test_256_arenas_and_no_more),
+        TEST(test_65536_arenas_and_no_more),
         TEST(test_double_free_is_refused),
         TEST(test_double_free_of_packed_slots_of_every_length),
         TEST(test_double_free_goes_through_with_the_detector_off),

@@ -734,11 +734,11 @@ static void test_hooks_see_every_violation_at_once(void **state)
     rguard_guard_hook_remove(hook, &one);
     rguard_free(arenas[0], s.p + 1);
     assert_int_equal(hooked, 4);
-    for (int i = 0; i < 8; i++) {
+    for (int i = 0; i < 4096; i++) {
         assert_int_equal(rguard_guard_hook_add(hook, &one), 0);
     }
     assert_int_equal(rguard_guard_hook_add(hook, &one), RGUARD_EBUSY);
-    for (int i = 0; i < 8; i++) {
+    for (int i = 0; i < 4096; i++) {
         rguard_guard_hook_remove(hook, &one);
     }
 }
