@@ -109,7 +109,7 @@ FLOORS   := guard failpoints wal raftlog
 in_floors = $(wildcard $(addsuffix /$(1),$(FLOORS)) $(addsuffix /*/$(1),$(FLOORS)))
 HEADERS  := $(wildcard $(addsuffix /*.h,$(FLOORS)))
 # In the stage for our own folders, but not installed: seams and test switches.
-PRIVATE  := disk.h testing.h channel.h
+PRIVATE  := disk.h shared.h testing.h channel.h
 STAGED   := $(addprefix $(BUILD)/include/raftguard/,$(notdir $(HEADERS)))
 
 TOOL_SRC := $(call in_floors,rguard-*.c)

@@ -84,6 +84,10 @@ struct rguard_disk
 /* Opens directory @dir. @backend "uring", "thread", "sync", or NULL: uring, or thread where
  * io_uring is refused. -EINVAL: no such back end. */
 int rguard__disk_open(const char *dir, const char *backend, struct rguard_disk **out);
+/* The same without a descriptor, and with synchronous operations only. Its first sync_dir() also
+ * makes the name of @dir durable. */
+int rguard__disk_folder(const char *dir, struct rguard_disk **out);
+int rguard__sync_dir_at(int dirfd, const char *path);
 /* 0, or the error with which io_uring is refused now. */
 int rguard__disk_uring_refused(void);
 

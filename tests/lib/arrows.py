@@ -14,8 +14,8 @@ from pathlib import Path
 HOUSE = {
     "guard": "support violation memory window fault",
     "failpoints": "language sites control tool",
-    "wal": "disk log recovery repair tool",
-    "raftlog": "support libraft wire apply|storage|peers replica tool",
+    "wal": "disk log recovery repair shared tool",
+    "raftlog": "support libraft wire apply|storage|peers host replica tool",
 }
 LARGEST_CIRCLE = 3
 

@@ -51,12 +51,14 @@ bool rguard__posix_held(struct rguard_disk *d, struct rguard_file *f);
 void rguard__posix_hold(struct rguard_file *f);
 
 /* These, for the table of a back end. */
-#define POSIX_OPS                                                                               \
-    .open = rguard__posix_open, .close = rguard__posix_close, .size = rguard__posix_size,       \
-    .read = rguard__posix_read, .write = rguard__posix_write, .sync = rguard__posix_sync,       \
-    .rename = rguard__posix_rename, .unlink = rguard__posix_unlink,                             \
-    .sync_dir = rguard__posix_sync_dir, .list = rguard__posix_list, .zero = rguard__posix_zero, \
-    .room = rguard__posix_room, .held = rguard__posix_held
+#define POSIX_FILE_OPS                                                                    \
+    .close = rguard__posix_close, .size = rguard__posix_size, .read = rguard__posix_read, \
+    .write = rguard__posix_write, .sync = rguard__posix_sync, .zero = rguard__posix_zero, \
+    .held = rguard__posix_held
+#define POSIX_OPS                                                                       \
+    POSIX_FILE_OPS, .open = rguard__posix_open, .rename = rguard__posix_rename,         \
+                    .unlink = rguard__posix_unlink, .sync_dir = rguard__posix_sync_dir, \
+                    .list = rguard__posix_list, .room = rguard__posix_room
 
 /* -EFBIG where the write would reach beyond RLIMIT_FSIZE; else 0. The kernel is not asked, because
  * it answers with SIGXFSZ, which ends the process. To be called before any write. */

@@ -96,6 +96,9 @@ int rguard_wal_append(rguard_wal *w, const struct rguard_wal_record *records, si
     if (rc != 0) {
         return rc;
     }
+    if (w->lane != NULL) {
+        return w->lane->append(w, records, n, cb, user);
+    }
     rc = rguard__wal_index_reserve(&w->index, w->reserved + n);
     if (rc != 0) {
         return rc;

@@ -279,6 +279,7 @@ static void on_written(void *user, int status)
 
 void rguard_wal_wait_for_room(rguard_wal *w, bool wait)
 {
+    w = w->trunk != NULL ? w->trunk : w;
     w->waits_for_room = wait;
 }
 

@@ -394,6 +394,7 @@ int rguard__wal_factory_make(rguard_wal *w)
 
 void rguard_wal_yield(rguard_wal *w)
 {
+    w = w->trunk != NULL ? w->trunk : w;
     struct wal_factory *f = &w->factory;
     f->retry_ms = f->yields_until_ms = rguard__wal_now_ms(w) + YIELD_MS;
     rguard__wal_factory_turn(w);

@@ -14,8 +14,26 @@
 #include "wal/log/queue.h"
 #include "wal/log/segment.h"
 
+/* A handle may be a lane of another log (shared.h). These do its work then. */
+struct wal_lane_ops
+{
+    int (*append)(rguard_wal *w, const struct rguard_wal_record *records, size_t n,
+                  rguard_wal_append_cb cb, void *user);
+    int (*process)(rguard_wal *w);
+    int (*flush)(rguard_wal *w);
+    int (*keep)(rguard_wal *w, uint64_t base, uint64_t last); /* either truncation */
+    int (*reset)(rguard_wal *w, uint64_t index, uint64_t term);
+    int (*stat)(const rguard_wal *w, uint64_t index, struct rguard_wal_record *out);
+    int (*read)(rguard_wal *w, uint64_t index, void *buf);
+    int (*meta_write)(rguard_wal *w, const struct wal_meta *next);
+    int (*close)(rguard_wal *w);
+};
+
 struct rguard_wal
 {
+    const struct wal_lane_ops *lane; /* NULL: it has files of its own */
+    rguard_wal *trunk;               /* likewise */
+
     struct rguard_disk *disk;
     struct wal_lock *lock; /* NULL: none */
     struct rguard_wal_options options;

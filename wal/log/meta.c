@@ -88,6 +88,9 @@ static int write_slot(rguard_wal *w, uint64_t offset)
  * unknown until it is read again. */
 int rguard__wal_meta_write(rguard_wal *w, const struct wal_meta *next)
 {
+    if (w->lane != NULL) {
+        return w->lane->meta_write(w, next);
+    }
     struct wal_meta m = *next;
     m.generation = w->meta.generation + 1;
     m.acked_lsn = w->acked_lsn;

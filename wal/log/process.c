@@ -50,6 +50,9 @@ static int reap(rguard_wal *w, bool wait)
 
 int rguard_wal_process(rguard_wal *w)
 {
+    if (w->lane != NULL) {
+        return w->lane->process(w);
+    }
     (void)reap(w, false);
     rguard__wal_acknowledge(w);
     if (idle(w) && mark_wanted(w) &&
@@ -85,6 +88,9 @@ static void sit_out(rguard_wal *w)
  * it is the caller who holds what is lacking. */
 int rguard_wal_flush(rguard_wal *w)
 {
+    if (w->lane != NULL) {
+        return w->lane->flush(w);
+    }
     const uint64_t before = w->refusals, last = w->queued;
     unsigned lacks = 0;
     while (w->delivered < last || w->in_flight) {
@@ -125,7 +131,7 @@ static int mark_timeout_ms(const rguard_wal *w)
 
 int rguard_wal_timeout_ms(const rguard_wal *w)
 {
-    if (w->in_flight) {
+    if (w->in_flight || w->lane != NULL) {
         return -1;
     }
     if (is_put_off(w) && w->done.head == NULL) {

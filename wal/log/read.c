@@ -17,6 +17,9 @@
 
 int rguard_wal_stat(const rguard_wal *w, uint64_t index, struct rguard_wal_record *out)
 {
+    if (w->lane != NULL) {
+        return w->lane->stat(w, index, out);
+    }
     const struct wal_locator *loc = rguard__wal_index_get(&w->index, index);
     if (loc == NULL) {
         return -ENOENT;
@@ -127,26 +130,34 @@ static int fetch(rguard_wal *w, uint64_t index, const struct wal_locator *loc)
     return 0;
 }
 
+static int copy_out(rguard_wal *w, uint64_t index, void *buf)
+{
+    const struct wal_locator *loc = rguard__wal_index_get(&w->index, index);
+    int rc = fetch(w, index, loc);
+    if (rc == 0) {
+        memcpy(buf, w->read_buf + (loc->lsn - w->read_from), loc->len);
+    }
+    return rc;
+}
+
 int rguard_wal_read(rguard_wal *w, uint64_t index, struct rguard_wal_record *out, void *buf,
                     size_t cap)
 {
-    const struct wal_locator *loc = rguard__wal_index_get(&w->index, index);
     int rc = rguard_wal_stat(w, index, out);
     if (rc != 0) {
         return rc;
     }
     out->data = buf;
-    if (loc->len > cap) {
+    if (out->len > cap) {
         return -ENOSPC;
     }
-    if (loc->len > 0) {
-        rc = fetch(w, index, loc);
+    if (out->len > 0) {
+        rc = w->lane != NULL ? w->lane->read(w, index, buf) : copy_out(w, index, buf);
         if (rc != 0) {
             return rc;
         }
-        memcpy(buf, w->read_buf + (loc->lsn - w->read_from), loc->len);
     }
     w->read_next = index + 1;
-    bool good = rguard_crc32c(0, buf, loc->len) == loc->crc || RGUARD_TEST_OFF("wal_crc");
+    bool good = rguard_crc32c(0, buf, out->len) == out->crc || RGUARD_TEST_OFF("wal_crc");
     return good ? 0 : RGUARD_ECHECKSUM;
 }

@@ -64,6 +64,7 @@ int rguard__wal_segment_room(rguard_wal *w, uint64_t bytes)
 
 uint64_t rguard_wal_room(const rguard_wal *w)
 {
+    w = w->trunk != NULL ? w->trunk : w;
     if (w->segments.n == 0) {
         return 0;
     }

@@ -85,6 +85,9 @@ int rguard_wal_close(rguard_wal *w)
         return RGUARD_ESTATE;
     }
     w->closing = true;
+    if (w->lane != NULL) {
+        return w->lane->close(w);
+    }
     if (!w->options.read_only && !w->damaged) {
         rc = close_cleanly(w);
         rguard__wal_cancel(w);

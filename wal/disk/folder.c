@@ -1,0 +1,131 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A disk that holds no descriptor, for those who have thousands: its directory is opened for each
+ * operation. It has only the synchronous ones. */
+#include "wal/disk/posix.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+struct disk_folder
+{
+    struct disk_posix posix; /* first; for what needs no directory */
+    atomic_bool rooted;      /* its own name is durable */
+    char path[];
+};
+
+static void without_reserve(struct disk_posix *d, int dirfd)
+{
+    d->dirfd = dirfd;
+    for (size_t i = 0; i < DISK_RESERVE; i++) {
+        atomic_init(&d->reserve[i], -1);
+    }
+}
+
+static bool enter(const struct rguard_disk *d, struct disk_posix *in)
+{
+    const struct disk_folder *f = (const struct disk_folder *)d;
+    in->base = *d;
+    without_reserve(in, open(f->path, O_RDONLY | O_DIRECTORY | O_CLOEXEC));
+    return in->dirfd >= 0;
+}
+
+static int leave(struct disk_posix *in, int rc)
+{
+    rguard__posix_fini(in);
+    return rc;
+}
+
+static int folder_open(struct rguard_disk *d, const char *name, int flags, struct rguard_file **out)
+{
+    struct disk_posix in;
+    return enter(d, &in) ? leave(&in, rguard__posix_open(&in.base, name, flags, out)) : -errno;
+}
+
+static int folder_rename(struct rguard_disk *d, const char *from, const char *to)
+{
+    struct disk_posix in;
+    return enter(d, &in) ? leave(&in, rguard__posix_rename(&in.base, from, to)) : -errno;
+}
+
+static int folder_unlink(struct rguard_disk *d, const char *name)
+{
+    struct disk_posix in;
+    return enter(d, &in) ? leave(&in, rguard__posix_unlink(&in.base, name)) : -errno;
+}
+
+static int folder_wear_away(struct rguard_disk *d, const char *name)
+{
+    struct disk_posix in;
+    return enter(d, &in) ? leave(&in, rguard__posix_wear_away(&in.base, name)) : -errno;
+}
+
+static int folder_list(struct rguard_disk *d, int (*fn)(void *user, const char *name), void *user)
+{
+    struct disk_posix in;
+    return enter(d, &in) ? leave(&in, rguard__posix_list(&in.base, fn, user)) : -errno;
+}
+
+int rguard__sync_dir_at(int dirfd, const char *path)
+{
+    int fd = openat(dirfd, path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    if (fd < 0) {
+        return -errno;
+    }
+    int rc = fsync(fd) != 0 ? -errno : 0;
+    close(fd);
+    return rc;
+}
+
+static int folder_sync_dir(struct rguard_disk *d)
+{
+    struct disk_folder *f = (struct disk_folder *)d;
+    struct disk_posix in;
+    if (!enter(d, &in)) {
+        return -errno;
+    }
+    int rc = f->rooted ? 0 : rguard__sync_dir_at(in.dirfd, "..");
+    f->rooted = rc == 0;
+    return leave(&in, rc != 0 ? rc : rguard__posix_sync_dir(&in.base));
+}
+
+static uint64_t folder_room(struct rguard_disk *d)
+{
+    struct disk_posix in;
+    if (!enter(d, &in)) {
+        return UINT64_MAX;
+    }
+    uint64_t room = rguard__posix_room(&in.base);
+    rguard__posix_fini(&in);
+    return room;
+}
+
+static void folder_destroy(struct rguard_disk *d)
+{
+    free(d);
+}
+
+int rguard__disk_folder(const char *dir, struct rguard_disk **out)
+{
+    static const struct rguard_disk_ops ops = {.name = "folder",
+                                               POSIX_FILE_OPS,
+                                               .open = folder_open,
+                                               .rename = folder_rename,
+                                               .unlink = folder_unlink,
+                                               .wear_away = folder_wear_away,
+                                               .list = folder_list,
+                                               .sync_dir = folder_sync_dir,
+                                               .room = folder_room,
+                                               .destroy = folder_destroy};
+    struct disk_folder *f = calloc(1, sizeof *f + strlen(dir) + 1);
+    if (f == NULL) {
+        return -ENOMEM;
+    }
+    strcpy(f->path, dir);
+    without_reserve(&f->posix, -1);
+    f->posix.base.ops = &ops;
+    *out = &f->posix.base;
+    return 0;
+}
