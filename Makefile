@@ -133,10 +133,11 @@ INTEG_SRC := $(wildcard tests/integration/test_*.c)
 TOOLS    := $(patsubst %.c,$(B)/bin/%,$(notdir $(wildcard $(TOOL_SRC)))) \
             $(if $(KV_SRC),$(B)/bin/rguard-kv) $(if $(CONV_SRC),$(B)/bin/rguard-converge) \
             $(if $(COMPARE_SRC),$(B)/bin/rguard-wal-compare) \
-            $(if $(BENCH_SRC),$(B)/bin/rguard-bench) $(B)/bin/example-node $(if $(wildcard examples/dropin.c),$(B)/bin/dropin)
+            $(if $(BENCH_SRC),$(B)/bin/rguard-bench) $(B)/bin/example-node $(if $(wildcard examples/dropin.c),$(B)/bin/dropin) \
+            $(B)/bin/shards
 TESTS    := $(UNIT_SRC:tests/%.c=$(B)/tests/%) $(INTEG_SRC:tests/%.c=$(B)/tests/%)
 
-.PHONY: all built help deps headers lib tools tests test chaos hosts sim converge converge-all campaign bench bench-cluster compare lint format install uninstall clean asan-ci tsan-ci unit-tests first-release bare kernels arm64 guest soak fuzz
+.PHONY: all built help deps headers lib tools tests test chaos hosts sim converge converge-all campaign bench bench-cluster groups compare lint format install uninstall clean asan-ci tsan-ci unit-tests first-release bare kernels arm64 guest soak fuzz
 .DELETE_ON_ERROR:
 # Objects that only a pattern names are kept. For all targets it would make stamps that are missing (headers*,
 # commit-*) count as made.
@@ -159,6 +160,7 @@ help:
 	@echo "make hosts      clusters in network namespaces: partitions, loss, delay, changes of members (20 minutes)"
 	@echo "make bench      each figure beside its anchor as a ratio; writes build/bench/bench.json (2 minutes)"
 	@echo "make bench-cluster  writes a second on three nodes, beside libraft and etcd (17 minutes, 11 GiB)"
+	@echo "make groups     1,000 groups in each of three processes: costs, handover, kills (RUN='--seconds 1800')"
 	@echo "make compare    libraft's own disk and ours through seven disk faults: who loses what, who is told"
 	@echo "make sim        simulated clusters under every fault, from a seed (SEEDS=1000 SEED=1)"
 	@echo "make soak       the log against its model, then an hour of the simulator (SOAK_SECONDS=3600 or"
@@ -259,7 +261,7 @@ $(B)/bin/rguard-wal-compare: $(COMPARE_SRC:%.c=$(B)/obj/%.o) $(B)/libraftguard.a
 $(B)/bin/example-node: $(B)/obj/examples/node.o $(B)/obj/examples/kv/resp.o $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	$(call link,$(filter %.o,$^))
-$(B)/bin/dropin: $(B)/obj/examples/dropin.o $(B)/libraftguard.a
+$(B)/bin/dropin $(B)/bin/shards: $(B)/bin/%: $(B)/obj/examples/%.o $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	$(call link,$<)
 
@@ -270,7 +272,11 @@ KV_UNIT_OBJ := $(patsubst %.c,$(B)/obj/%.o,$(filter-out examples/kv/main.c,$(KV_
 $(B)/tests/%: $(B)/obj/tests/%.o $(TESTLIB_OBJ) $(KV_UNIT_OBJ) $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	$(call link,$< $(TESTLIB_OBJ) $(KV_UNIT_OBJ),-lcmocka -lmicrohttpd -llmdb -lm)
-# So is the harness.
+# Lanes are tested on the simulated disk.
+$(B)/tests/unit/test_lanes: $(patsubst %,$(B)/obj/tests/%.o,unit/test_lanes sim/disk_sim sim/disk_sim_mount) $(B)/libraftguard.a
+	@mkdir -p $(@D)
+	$(call link,$(filter %.o,$^),-lcmocka)
+# The harness is tested as a unit, too.
 CONV_UNIT_OBJ := $(patsubst %.c,$(B)/obj/%.o,$(filter-out tests/converge/main.c,$(CONV_SRC)))
 $(B)/obj/tests/unit/test_converge_%.o: CPPFLAGS += -Itests/converge
 $(B)/tests/unit/test_converge_%: $(B)/obj/tests/unit/test_converge_%.o $(CONV_UNIT_OBJ) $(B)/libraftguard.a
@@ -378,6 +384,10 @@ bench: $(BUILD)/has-bench
 # BENCH='--only guarded bare --rounds 1' for less; BENCH=--help.
 bench-cluster: built $(BUILD)/has-cluster
 	python3 -B tests/bench/cluster --kv $(B)/bin/rguard-kv --out $(BUILD)/bench-cluster $(BENCH)
+
+# RUN='--groups 100 --seconds 1800' for another run; RUN=--help.
+groups: built $(BUILD)/has-cluster
+	python3 -B tests/groups/run.py --shards $(B)/bin/shards --dir $(BUILD) $(RUN)
 
 compare: built
 	$(B)/bin/rguard-wal-compare

@@ -29,6 +29,8 @@
  *
  * examples/kv: kv_rights kv_revoke kv_fair kv_share kv_evict kv_stranger_bytes kv_local kv_host kv_hold
  *
+ * hosts and lanes: host_votes host_wakes host_notice lane_copy lane_loss
+ *
  * the channel: key_mode cert_names withdrawn notice_code notice_serial notice_renew quiet make_room
  * call_back lasting_keys
  *

@@ -49,6 +49,10 @@ struct rguard_channel_events
     size_t (*enquiry)(void *user, uint64_t from, const uint8_t *body, size_t len, uint8_t *answer);
     void (*answer)(void *user, uint64_t from, const uint8_t *body, size_t len);
     void (*log)(void *user, int level, const char *line);
+    /* Only on a host. The process of @peer has said that it ends. */
+    void (*gone)(void *user, uint64_t peer);
+    /* Only on a host. The leader, if there is nothing to do but heartbeats; else 0. */
+    uint64_t (*calm)(void *user);
 };
 
 typedef void (*rguard_channel_sent)(void *user, int status); /* 0 or a negative error */
@@ -86,6 +90,8 @@ struct rguard_channel_ops
     uint64_t (*bad_frames)(struct rguard_channel *c);
     /* A connected datagram descriptor for send(2) from a signal handler, -1 when there is none. */
     int (*notice_fd)(struct rguard_channel *c, uint64_t peer);
+    /* On a host instead of that, and not from a signal handler: the notice goes as a frame does. */
+    int (*notice)(struct rguard_channel *c, uint64_t peer, void *bytes, size_t len);
     /* The next three are NULL in a channel that knows no TLS.
      * The @code with which @peer takes one notice that begins with @head. Returns its length: 0 in
      * plain text. */

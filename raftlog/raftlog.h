@@ -38,6 +38,7 @@ extern "C" {
 #endif
 
 struct uv_loop_s;
+struct rguard_host;
 typedef struct rguard_replica rguard_replica;
 
 /* ---- what an engine implements --------------------------------------------------------------- */
@@ -274,6 +275,11 @@ struct rguard_replica_options
 
     /* How fast a snapshot goes to a follower while this node also serves clients; 0 = 128 MiB. */
     uint64_t transfer_bytes_per_second;
+
+    /* For many groups in one process (host.h): the host, and the id of this one, > 0. Loop,
+     * directory, id, addresses, timeouts and keys are the host's then. */
+    struct rguard_host *host;
+    uint64_t group;
 };
 
 /* Opens the directory (recovery, verification), binds the sockets and does raft_init(). The structs

@@ -27,7 +27,7 @@ void rguard__agreement_settle(struct rguard_peers *ps)
     /* A comparison stays open until it is decided, or is old by count and clock: entries may come
      * faster than answers. */
     if (index <= a->last || ps->node->closing ||
-        (a->index != 0 && (applied - a->index < RGUARD_DIGEST_RING / 2 ||
+        (a->index != 0 && (applied - a->index < ps->digests->n / 2 ||
                            rguard__now(ps->node) - a->began_ms < ps->node->opt.election_ms))) {
         return;
     }

@@ -14,6 +14,9 @@
  *      k steps later, unless it has voted or a new leader has shown up. The vote rules still decide:
  *      a notice can start an election, never win one.
  *
+ * On a host, steps 1 and 2 are the host's, for all groups at once (host/last_words.c). A leader whose
+ * process goes on gives its notice to the channel.
+ *
  * Failure modes
  *   notice lost on every path: the election timeout, as without a notice.
  *   rank 0 dead, muted or on probation: rank 1, one step later.
@@ -73,7 +76,7 @@ struct notice_page
 struct rguard_notice
 {
     struct notice_page *page;
-    size_t bytes;
+    size_t bytes; /* of its mapping; 0: on a host, where it has none */
     /* Not sealed: written with every acknowledgement. A hint, not a promise. */
     uint64_t hint_id[RGUARD_CHANNEL_MAX_PEERS];
     uint64_t hint_acked[RGUARD_CHANNEL_MAX_PEERS];
@@ -94,12 +97,17 @@ static uint32_t page_check(const struct notice_page *p)
     return rguard_crc32c(0, &p->armed, sizeof *p - offsetof(struct notice_page, armed));
 }
 
+static bool protect(const struct rguard_notice *g, int how)
+{
+    return g->bytes == 0 || mprotect(g->page, g->bytes, how) == 0;
+}
+
 static void page_write(struct rguard_notice *g, const struct notice_page *content)
 {
-    if (mprotect(g->page, g->bytes, PROT_READ | PROT_WRITE) == 0) {
+    if (protect(g, PROT_READ | PROT_WRITE)) {
         *g->page = *content;
         g->page->check = page_check(g->page);
-        mprotect(g->page, g->bytes, PROT_READ);
+        protect(g, PROT_READ);
     }
 }
 
@@ -126,6 +134,9 @@ unsigned rguard__notice_send(struct rguard_peers *ps)
     }
     size_t len = NOTICE_BYTES + n * HINT_BYTES;
     unsigned reached = 0;
+    for (uint32_t i = 0; i < n && g->bytes == 0 && ps->node->channel != NULL; i++) {
+        reached += ps->node->net->notice(ps->node->channel, g->hint_id[i], bytes, len) == 0;
+    }
     for (int round = 0; round < 2; round++) {
         for (uint32_t i = 0; i < p->n; i++) {
             const struct receiver *to = &p->to[i];
@@ -145,7 +156,7 @@ static void arm(struct rguard_peers *ps, struct notice_page *page)
     struct rguard_notice *g = ps->handover.notice;
     const struct rguard_node *node = ps->node;
     page->n = 0;
-    for (uint32_t i = 0; i < g->n_hints; i++) {
+    for (uint32_t i = 0; i < g->n_hints && g->bytes != 0; i++) {
         struct receiver to = {.fd = node->net->notice_fd(node->channel, g->hint_id[i])};
         if (to.fd < 0) {
             continue;
@@ -350,9 +361,26 @@ static bool still_follows(const struct rguard_peers *ps, uint64_t term, uint64_t
            rguard__followed(r) == leader;
 }
 
-bool rguard__notice_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len)
+/* False: it is no news, or not of this node's leader. */
+static bool queue_up(struct rguard_peers *ps, uint64_t term, uint64_t leader, unsigned rank)
 {
     struct rguard_handover_state *h = &ps->handover;
+    if (!still_follows(ps, term, leader) ||
+        (h->wanted_term == term && h->wanted_leader == leader)) {
+        return false;
+    }
+    ps->handover.notices_received++;
+    rguard_trace(RGUARD_TRACE_NOTICE_RECV, term, rguard__log_last(ps->raft), leader, rank);
+    h->wanted = true;
+    h->wanted_term = term;
+    h->wanted_leader = leader;
+    h->wanted_at_ms = rguard__now(ps->node) + (rank > 0 ? rank * step_ms(ps->node) : 0);
+    h->give_up_ms = h->wanted_at_ms + ps->node->opt.election_ms;
+    return true;
+}
+
+bool rguard__notice_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len)
+{
     int n = notice_parse(bytes, len, ps);
     if (n < 0 || !ps->node->started ||
         RGUARD_FP_IF("raftlog/notice", "a leader's notice is lost")) {
@@ -366,20 +394,26 @@ bool rguard__notice_receive(struct rguard_peers *ps, const uint8_t *bytes, size_
         leader = rguard__followed(ps->raft);
         nonce = leader != 0 ? ps->node->net->nonce(ps->node->channel, leader) : 0;
     }
-    if (!is_from(ps->node, leader, nonce, bytes, len) || !still_follows(ps, term, leader) ||
-        names_another(ps->node->opt.id, bytes + NOTICE_BYTES, (uint32_t)n) ||
-        (h->wanted_term == term && h->wanted_leader == leader)) {
-        return false;
+    return is_from(ps->node, leader, nonce, bytes, len) &&
+           !names_another(ps->node->opt.id, bytes + NOTICE_BYTES, (uint32_t)n) &&
+           queue_up(ps, term, leader,
+                    own_rank(ps->node->opt.id, bytes + NOTICE_BYTES, (uint32_t)n));
+}
+
+/* There are no hints. The ranks turn with the group's id, so that the heirs share the groups. */
+bool rguard__leader_is_gone(struct rguard_peers *ps, uint64_t peer)
+{
+    const struct raft_configuration *members = rguard__members(ps->raft);
+    const uint64_t self = ps->node->opt.id;
+    unsigned heirs = 0, before = 0;
+    for (unsigned i = 0; i < members->n; i++) {
+        const struct raft_server *s = &members->servers[i];
+        heirs += s->id != peer && s->role == RAFT_VOTER;
+        before += s->id != peer && s->role == RAFT_VOTER && s->id < self;
     }
-    unsigned rank = own_rank(ps->node->opt.id, bytes + NOTICE_BYTES, (uint32_t)n);
-    ps->handover.notices_received++;
-    rguard_trace(RGUARD_TRACE_NOTICE_RECV, term, rguard__log_last(ps->raft), leader, rank);
-    h->wanted = true;
-    h->wanted_term = term;
-    h->wanted_leader = leader;
-    h->wanted_at_ms = rguard__now(ps->node) + (rank > 0 ? rank * step_ms(ps->node) : 0);
-    h->give_up_ms = h->wanted_at_ms + ps->node->opt.election_ms;
-    return true;
+    return heirs > 0 && rguard__conf_votes(members, self) && !ps->node->opt.no_notice &&
+           queue_up(ps, rguard__term(ps->raft), peer,
+                    (unsigned)((before + ps->node->opt.group % heirs) % heirs));
 }
 
 /* A later term has begun in which this node has neither voted nor heard a leader. */
@@ -427,10 +461,12 @@ int rguard__handover_open(struct rguard_peers *ps)
     if (g == NULL) {
         return -ENOMEM;
     }
-    g->bytes = 4096;
+    g->bytes = ps->node->opt.host == NULL ? 4096 : 0;
     _Static_assert(sizeof(struct notice_page) <= 4096, "the notice fits one page");
-    g->page = mmap(NULL, g->bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
-    if (g->page == MAP_FAILED) {
+    g->page = g->bytes == 0 ? malloc(sizeof *g->page)
+                            : mmap(NULL, g->bytes, PROT_READ | PROT_WRITE,
+                                   MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    if (g->page == MAP_FAILED || g->page == NULL) {
         free(g);
         return -ENOMEM;
     }
@@ -446,6 +482,10 @@ void rguard__handover_close(struct rguard_peers *ps)
         return;
     }
     ps->handover.notice = NULL;
-    munmap(g->page, g->bytes);
+    if (g->bytes == 0) {
+        free(g->page);
+    } else {
+        munmap(g->page, g->bytes);
+    }
     free(g);
 }

@@ -312,6 +312,8 @@ bool rguard__enquiry_hear(struct rguard_peers *ps, uint64_t from, const struct r
 
 /* ---- handover.c ------------------------------------------------------------------------------ */
 
+/* The host of @peer ends. True: that was the leader, and this is as good as its notice. */
+bool rguard__leader_is_gone(struct rguard_peers *ps, uint64_t peer);
 int rguard__handover_open(struct rguard_peers *ps);
 void rguard__handover_close(struct rguard_peers *ps);
 /* This node has become the leader; it leads on, perhaps others; it no longer leads. */

@@ -53,12 +53,12 @@ static void choose_index(struct rguard_peers *ps)
     uint64_t applied = rguard__applied(ps->raft);
     bool forgotten = p->forgotten;
     p->forgotten = false;
-    if (p->index != 0 && !forgotten && applied - p->index < RGUARD_DIGEST_RING / 2) {
+    if (p->index != 0 && !forgotten && applied - p->index < ps->digests->n / 2) {
         return;
     }
     const struct rguard_digest_at *d = rguard__digest_at(
         ps->digests, rguard__last_milestone(ps->digests, rguard__applied(ps->raft)));
-    if (d == NULL || p->index == 0 || d->index < p->index + RGUARD_DIGEST_RING / 2) {
+    if (d == NULL || p->index == 0 || d->index < p->index + ps->digests->n / 2) {
         d = rguard__digest_newest(
             ps->digests,
             rguard__applied(ps->raft)); /* entries do not come so fast that the peers forget it */

@@ -63,5 +63,9 @@ void rguard__replica_free(rguard_replica *rep)
     raft_configuration_close(&rep->peers.enquiry.newest.members);
     raft_configuration_close(&rep->peers.moves.list);
     free(rep->peers.out.bytes);
+    free(rep->apply.digests.ring);
+    if (rep->node.seams.release != NULL) {
+        rep->node.seams.release(rep->node.seams.user);
+    }
     free(rep);
 }

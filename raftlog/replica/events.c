@@ -127,6 +127,14 @@ void rguard__on_notice(void *user, const uint8_t *bytes, size_t len)
     }
 }
 
+static void on_gone(void *user, uint64_t peer)
+{
+    rguard_replica *rep = user;
+    if (rguard__leader_is_gone(&rep->peers, peer)) {
+        rguard__turn(rep);
+    }
+}
+
 static void on_notice_stale(void *user)
 {
     rguard_replica *rep = user;
@@ -255,5 +263,7 @@ struct rguard_channel_events rguard__events(rguard_replica *rep)
                                           .link = rguard__on_link,
                                           .timer = on_timer,
                                           .readable = on_wal_readable,
+                                          .gone = on_gone,
+                                          .calm = rguard__calm,
                                           .log = on_log};
 }

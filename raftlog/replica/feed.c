@@ -7,6 +7,7 @@
  * gone, or the log has gone after all. If need be, libraft then asks for another.
  *
  * A peer of a release that knows no chunks is sent all of it in one frame. */
+#include "raftlog/host/admit.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/crc32c.h>
@@ -49,6 +50,7 @@ static void feed_free(struct rguard_feed *f)
         link = &(*link)->next;
     }
     *link = f->next;
+    rguard__count_feed(&f->rep->node, f->peer, false);
     rguard__reader_close(&f->reader);
     free(f->bytes);
     free(f);
@@ -314,7 +316,7 @@ int rguard__feed_begin(rguard_replica *rep, uint64_t peer)
 {
     bool renews = rep->transfers.doubt &&
                   (rguard__stores_snapshot(rep->raft) || rguard__compaction_pauses(&rep->storage));
-    if (!is_known(rep, peer) || renews) {
+    if (!is_known(rep, peer) || renews || !rguard__may_feed(&rep->node, peer)) {
         return RGUARD_EBUSY;
     }
     struct rguard_feed *f = malloc(sizeof *f);
@@ -335,6 +337,7 @@ int rguard__feed_begin(rguard_replica *rep, uint64_t peer)
         return 0;
     }
     rep->transfers.feeds = f;
+    rguard__count_feed(&rep->node, peer, true);
     int rv = rep->node.net->work(rep->node.channel, open_work, open_done, f);
     if (rv != 0) {
         feed_end(f, rv);

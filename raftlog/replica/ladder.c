@@ -89,6 +89,9 @@ void rguard__ladder_move(rguard_replica *rep, uint32_t to)
     rep->node.ladder = to;
     rguard_trace(RGUARD_TRACE_LADDER, rguard__term(rep->raft), rguard__applied(rep->raft), from,
                  to);
+    if (to == RGUARD_LADDER_VIOLATED && rep->node.opt.host != NULL) {
+        rguard__notice_send(&rep->peers); /* no signal handler has */
+    }
     rguard__monitor_ladder(rep, from, to);
     if (to == RGUARD_LADDER_CONTAINED) {
         rguard_trace(RGUARD_TRACE_CONTAINED, rguard__term(rep->raft), rguard__applied(rep->raft), 0,

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Opening a replica: options, guards, directory, sockets, libraft. After a failure nothing is left
  * open. */
+#include "raftlog/host/admit.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/trace.h>
@@ -21,11 +22,13 @@ void rguard__replica_wire(rguard_replica *rep)
     rep->apply.raft = rep->libraft.raft = rep->storage.raft = rep->peers.raft = rep->raft;
     rep->storage.libraft = rep->peers.libraft = &rep->libraft;
     rep->peers.digests = &rep->apply.digests;
+    rep->apply.digests.n =
+        rep->node.seams.digest_ring != 0 ? rep->node.seams.digest_ring : RGUARD_DIGEST_RING;
     rep->apply.digests.every = rep->node.opt.digest_every;
     rep->requests.reads_waiting_tail = &rep->requests.reads_waiting;
 }
 
-/* What needs no undoing. */
+/* What needs no undoing but rguard__replica_free(). */
 static int prepare(rguard_replica *rep, const struct rguard_replica_options *given, char *errmsg,
                    size_t cap)
 {
@@ -38,7 +41,9 @@ static int prepare(rguard_replica *rep, const struct rguard_replica_options *giv
         return rv;
     }
     rguard__replica_wire(rep);
-    if (rep->node.seams.nonce(rep->node.seams.user, &rep->node.nonce) != 0) {
+    struct rguard_digests *d = &rep->apply.digests;
+    d->ring = calloc(RGUARD_DIGEST_ROOM(d->n), sizeof *d->ring);
+    if (d->ring == NULL || rep->node.seams.nonce(rep->node.seams.user, &rep->node.nonce) != 0) {
         return rguard__fail(errmsg, cap, -ENOMEM, "out of memory or of randomness");
     }
     rep->node.nonce &= ~UINT64_C(1); /* odd ones are of the first release (peers/contacts.c) */
@@ -98,7 +103,7 @@ int rguard__replica_open(const struct rguard_replica_options *given,
         goto err_after_guard;
     }
     if (seams->open_disk == rguard__real_disk) {
-        rguard__expect_faults(&rep->node, rep->node.opt.dir);
+        rguard__expect_faults(&rep->node, rguard__top_dir(&rep->node));
     }
     rv = rguard__moves_load(&rep->peers, errmsg, errmsg_cap);
     if (rv != 0) {
@@ -107,7 +112,9 @@ int rguard__replica_open(const struct rguard_replica_options *given,
     rguard__identity_open(&rep->peers);
     rv = rguard__hook_violations(rep);
     if (rv != 0) {
-        rguard__fail(errmsg, errmsg_cap, rv, "notice page: %s", rguard_strerror(rv));
+        rguard__fail(errmsg, errmsg_cap, rv, "%s",
+                     rv == RGUARD_EBUSY ? "too many replicas in one process: put them on a host"
+                                        : "out of memory");
         goto err_after_guard;
     }
     rv = open_channel(rep, errmsg, errmsg_cap);
@@ -160,7 +167,9 @@ int rguard_replica_open(const struct rguard_replica_options *options, rguard_rep
                                       .open_disk = rguard__real_disk,
                                       .open_channel = real_channel,
                                       .nonce = real_nonce};
-    return options->loop == NULL
+    const bool hosted =
+        options->size > offsetof(struct rguard_replica_options, group) && options->host != NULL;
+    return options->loop == NULL && !hosted
                ? rguard__fail(errmsg, errmsg_cap, -EINVAL, "option missing or wrong: loop")
                : rguard__replica_open(options, &real, out, errmsg, errmsg_cap);
 }

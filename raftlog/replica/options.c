@@ -1,44 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The program's options: taken whatever release it was compiled for, checked, and given their
  * defaults. */
+#include "raftlog/host/admit.h"
 #include "raftlog/replica/replica.h"
 
 #include <errno.h>
 #include <limits.h>
 #include <string.h>
 
-#define ELECTION_MS  1000u
-#define HEARTBEAT_MS 100u
-
 /* Sizes in the first release. */
 #define FIRST_OPTIONS (offsetof(struct rguard_replica_options, log_user) + sizeof(void *))
 #define FIRST_ENGINE  (offsetof(struct rguard_engine, n_arenas) + sizeof(size_t))
 
-/* A struct of the caller, who may have been compiled for an older or a newer release: fields that
- * it does not have are 0, fields that this release does not have must be. */
-static int take_struct(void *out, size_t size, const void *in, size_t least)
-{
-    size_t given;
-    memcpy(&given, in, sizeof given);
-    if (given < least || given > 4096) {
-        return -EINVAL;
-    }
-    memcpy(out, in, given < size ? given : size);
-    for (size_t i = size; i < given; i++) {
-        if (((const char *)in)[i] != 0) {
-            return RGUARD_EUNSUPPORTED;
-        }
-    }
-    return 0;
-}
-
 static int take_options(struct rguard_replica_options *o, struct rguard_engine *engine,
                         const struct rguard_replica_options *given, char *errmsg, size_t cap)
 {
-    int rv = take_struct(o, sizeof *o, given, FIRST_OPTIONS);
+    int rv = rguard__take_struct(o, sizeof *o, given, FIRST_OPTIONS);
     const char *what = "options";
     if (rv == 0 && o->engine != NULL) {
-        rv = take_struct(engine, sizeof *engine, o->engine, FIRST_ENGINE);
+        rv = rguard__take_struct(engine, sizeof *engine, o->engine, FIRST_ENGINE);
         o->engine = engine;
         what = "options.engine";
     }
@@ -113,8 +93,8 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
         return rguard__fail(errmsg, cap, -EINVAL, "own id %llu is not among the peers",
                             (unsigned long long)o->id);
     }
-    if ((o->heartbeat_ms != 0 ? o->heartbeat_ms : HEARTBEAT_MS) >=
-        (o->election_ms != 0 ? o->election_ms : ELECTION_MS)) {
+    if ((o->heartbeat_ms != 0 ? o->heartbeat_ms : RGUARD_HEARTBEAT_MS) >=
+        (o->election_ms != 0 ? o->election_ms : RGUARD_ELECTION_MS)) {
         return rguard__fail(errmsg, cap, -EINVAL,
                             "heartbeat must be shorter than the election timeout");
     }
@@ -130,12 +110,12 @@ static void copy_options(rguard_replica *rep, const struct rguard_replica_option
     }
     rep->node.opt.peers = rep->given_peers;
 #define DEFAULT(field, value) rep->node.opt.field = o->field != 0 ? o->field : (value)
-    DEFAULT(election_ms, ELECTION_MS);
-    DEFAULT(heartbeat_ms, HEARTBEAT_MS);
+    DEFAULT(election_ms, RGUARD_ELECTION_MS);
+    DEFAULT(heartbeat_ms, RGUARD_HEARTBEAT_MS);
     DEFAULT(snapshot_threshold, UINT_MAX);
     DEFAULT(digest_every, 1024);
     DEFAULT(max_inflight_bytes, (size_t)64 << 20);
-    DEFAULT(max_entry_bytes, (size_t)8 << 20);
+    DEFAULT(max_entry_bytes, RGUARD_ENTRY_BYTES);
     DEFAULT(transfer_bytes_per_second, (uint64_t)128 << 20);
 #undef DEFAULT
 }
@@ -146,6 +126,9 @@ int rguard__options_take(rguard_replica *rep, const struct rguard_replica_option
     struct rguard_replica_options o = {0};
     struct rguard_engine engine = {0};
     int rv = take_options(&o, &engine, given, errmsg, cap);
+    if (rv == 0 && (o.host != NULL || o.group != 0)) {
+        rv = rguard__host_admit(&o, &rep->node.seams, errmsg, cap);
+    }
     if (rv != 0) {
         return rv;
     }

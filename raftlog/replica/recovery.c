@@ -34,7 +34,7 @@ static void on_violation(void *user, const struct rguard_violation *v)
 int rguard__hook_violations(rguard_replica *rep)
 {
     int rv = rguard__handover_open(&rep->peers);
-    if (rv != 0) {
+    if (rv != 0 || rep->node.opt.host != NULL) { /* there ladder.c sends it */
         return rv;
     }
     rv = rguard_guard_hook_add(on_violation, rep);

@@ -160,6 +160,10 @@ void rguard__on_notice(void *user, const uint8_t *bytes, size_t len);
 void rguard__deliver(rguard_replica *rep, struct raft_message *m);
 void rguard__before_receiving(rguard_replica *rep, struct raft_message *m);
 
+/* ---- calm.c ---------------------------------------------------------------------------------- */
+
+uint64_t rguard__calm(void *user);
+
 /* ---- round.c --------------------------------------------------------------------------------- */
 
 /* Entry @index has been proposed; 0: that has failed. */

@@ -8,12 +8,17 @@
 
 #include <string.h>
 
+static struct rguard_digest_at *milestone(const struct rguard_digests *d, uint64_t index)
+{
+    return &d->ring[d->n + index / d->every % (RGUARD_DIGEST_ROOM(d->n) - d->n)];
+}
+
 static void keep(struct rguard_digests *d, uint64_t index)
 {
     const struct rguard_digest_at at = {.index = index, .digest = d->present};
-    d->ring[index % RGUARD_DIGEST_RING] = at;
+    d->ring[index & (d->n - 1)] = at;
     if (d->every != 0 && index % d->every == 0 && !RGUARD_TEST_OFF("milestones")) {
-        d->milestones[index / d->every % RGUARD_MILESTONES] = at;
+        *milestone(d, index) = at;
     }
 }
 
@@ -21,7 +26,7 @@ static void keep(struct rguard_digests *d, uint64_t index)
  * any of them. */
 void rguard__digests_add(struct rguard_digests *d, uint64_t index, uint64_t digest)
 {
-    bool follows = d->index != 0 && d->index < index && index - d->index < RGUARD_DIGEST_RING;
+    bool follows = d->index != 0 && d->index < index && index - d->index < d->n;
     for (uint64_t i = d->index + 1; follows && i < index; i++) {
         keep(d, i);
     }
@@ -32,23 +37,22 @@ void rguard__digests_add(struct rguard_digests *d, uint64_t index, uint64_t dige
 
 void rguard__digests_forget(struct rguard_digests *d)
 {
-    memset(d->ring, 0, sizeof d->ring);
-    memset(d->milestones, 0, sizeof d->milestones);
+    memset(d->ring, 0, RGUARD_DIGEST_ROOM(d->n) * sizeof *d->ring);
     d->index = 0;
 }
 
 const struct rguard_digest_at *rguard__digest_at(const struct rguard_digests *d, uint64_t index)
 {
-    const struct rguard_digest_at *at = &d->ring[index % RGUARD_DIGEST_RING];
+    const struct rguard_digest_at *at = &d->ring[index & (d->n - 1)];
     if (at->index != index && d->every != 0) {
-        at = &d->milestones[index / d->every % RGUARD_MILESTONES];
+        at = milestone(d, index);
     }
     return index != 0 && at->index == index ? at : NULL;
 }
 
 const struct rguard_digest_at *rguard__digest_newest(const struct rguard_digests *d, uint64_t upto)
 {
-    uint64_t oldest = upto > RGUARD_DIGEST_RING ? upto - RGUARD_DIGEST_RING : 0;
+    uint64_t oldest = upto > d->n ? upto - d->n : 0;
     while (upto > oldest && rguard__digest_at(d, upto) == NULL) {
         upto--;
     }

@@ -6,9 +6,11 @@
 
 #include <raftguard/testing.h>
 
+#include <errno.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 void rguard__say(const struct rguard_node *node, int level, const char *fmt, ...)
 {
@@ -58,6 +60,22 @@ int rguard__fail(char *errmsg, size_t cap, int rv, const char *fmt, ...)
         va_end(args);
     }
     return rv;
+}
+
+int rguard__take_struct(void *out, size_t size, const void *in, size_t least)
+{
+    size_t given;
+    memcpy(&given, in, sizeof given);
+    if (given < least || given > 4096) {
+        return -EINVAL;
+    }
+    memcpy(out, in, given < size ? given : size);
+    for (size_t i = size; i < given; i++) {
+        if (((const char *)in)[i] != 0) {
+            return RGUARD_EUNSUPPORTED;
+        }
+    }
+    return 0;
 }
 
 void rguard__node_die(struct rguard_node *node, const char *why)

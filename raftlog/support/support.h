@@ -13,6 +13,11 @@
 
 #define RGUARD_MAX_ADDRESS 264u /* the longest host name, a port, a NUL */
 
+/* Where the options say 0. */
+#define RGUARD_ELECTION_MS  1000u
+#define RGUARD_HEARTBEAT_MS 100u
+#define RGUARD_ENTRY_BYTES  ((size_t)8 << 20)
+
 /* New addresses that the log does not have yet, as a configuration (peers/moves.c). */
 #define RGUARD_MOVES_FILE  "addresses"
 #define RGUARD_MOVES_BYTES (4 + RGUARD_MAX_MEMBERS * (16 + RGUARD_MAX_ADDRESS))
@@ -38,6 +43,8 @@ struct rguard_seams
                         struct rguard_channel **out);
     int (*nonce)(void *user, uint64_t *out); /* random, of this boot */
     void (*die)(void *user);                 /* does not return */
+    void (*release)(void *user);             /* the replica is gone; may be NULL */
+    size_t digest_ring;                      /* 0: RGUARD_DIGEST_RING */
     size_t frame_chunk; /* an AppendEntries is split into frames of this size */
     size_t log_room;    /* of an empty state (compaction.c); 0: as it is there */
     size_t slice_bytes; /* of a snapshot (frozen.c); likewise */
@@ -80,6 +87,9 @@ void rguard__say_violation(struct rguard_node *node, const struct rguard_violati
 /* Puts the text into @errmsg, which may be NULL, and returns @rv. */
 int rguard__fail(char *errmsg, size_t cap, int rv, const char *fmt, ...)
     __attribute__((format(printf, 4, 5)));
+/* A struct of the caller, who may have been compiled for an older or a newer release: fields that
+ * it does not have are 0, fields that this release does not have must be. */
+int rguard__take_struct(void *out, size_t size, const void *in, size_t least);
 /* Says why, sends the notice if this node leads, and ends the process. */
 __attribute__((noreturn)) void rguard__node_die(struct rguard_node *node, const char *why);
 uint64_t rguard__now(const struct rguard_node *node);
@@ -182,8 +192,8 @@ bool rguard__ticket_read(const struct raft_buffer *entry, struct rguard_ticket *
 
 /* ---- digests.c ------------------------------------------------------------------------------- */
 
-#define RGUARD_DIGEST_RING 8192u
-#define RGUARD_MILESTONES  1024u
+#define RGUARD_DIGEST_RING       8192u
+#define RGUARD_DIGEST_ROOM(ring) ((ring) + (ring) / 8) /* with the milestones */
 
 struct rguard_digest_at
 {
@@ -192,11 +202,11 @@ struct rguard_digest_at
 
 struct rguard_digests
 {
-    uint64_t every;   /* entries from one milestone to the next */
-    uint64_t present; /* of the state as it is */
-    uint64_t index;   /* of the newest one remembered; 0: none since a snapshot */
-    struct rguard_digest_at ring[RGUARD_DIGEST_RING];
-    struct rguard_digest_at milestones[RGUARD_MILESTONES];
+    uint64_t every;                /* entries from one milestone to the next */
+    uint64_t present;              /* of the state as it is */
+    uint64_t index;                /* of the newest one remembered; 0: none since a snapshot */
+    size_t n;                      /* in the ring: a power of two */
+    struct rguard_digest_at *ring; /* RGUARD_DIGEST_ROOM(n) of them */
 };
 
 void rguard__digests_add(struct rguard_digests *d, uint64_t index, uint64_t digest);

@@ -30,9 +30,10 @@ int main(void)
 {
 #define TARGET(name) ((struct CMUnitTest){name, replay, NULL, NULL, (char[]){name}})
     const struct CMUnitTest tests[] = {
-        TARGET("backup"),    TARGET("contacts"), TARGET("failpoint"), TARGET("frame"),
-        TARGET("handshake"), TARGET("kv_text"),  TARGET("resp"),      TARGET("rpc"),
-        TARGET("settings"),  TARGET("wal_dir"),  TARGET("elf"),       TARGET("clients"),
+        TARGET("backup"),  TARGET("contacts"),  TARGET("failpoint"), TARGET("frame"),
+        TARGET("groups"),  TARGET("handshake"), TARGET("kv_text"),   TARGET("resp"),
+        TARGET("rpc"),     TARGET("settings"),  TARGET("wal_dir"),   TARGET("elf"),
+        TARGET("clients"),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

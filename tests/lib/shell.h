@@ -28,6 +28,7 @@ struct shell
 {
     struct rguard_replica rep;
     struct raft raft;
+    struct rguard_digest_at digests[RGUARD_DIGEST_ROOM(RGUARD_DIGEST_RING)];
     struct fake_channel net;
     struct raft_server servers[SHELL_SERVERS];
     char addresses[SHELL_SERVERS][32];
@@ -84,6 +85,7 @@ static inline void shell_init(struct shell *s, uint64_t id, unsigned n)
     s->raft.current_term = 2;
     s->rep.node.opt.raft = &s->raft;
     rguard__replica_wire(&s->rep);
+    s->rep.apply.digests.ring = s->digests;
     s->rep.node.channel = &s->net.base;
     s->rep.node.net = s->net.base.ops;
     s->rep.node.nonce = SHELL_NONCE(id);

@@ -1,0 +1,72 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The messages of a convoy. Each is also put into a trunk as a record of its type: if lanes are
+ * found there, all that they claim to have is read, and they are found again. */
+#include "disk_sim.h"
+#include "fuzz.h"
+#include "raftlog/host/hosting.h"
+#include "wal/repair/repair.h"
+
+#include <string.h>
+
+static void wake(void *owner)
+{
+    (void)owner;
+}
+
+static void read_lane(struct rguard_shared *s, uint64_t id)
+{
+    static uint8_t buf[1 << 16];
+    struct rguard_wal_record r;
+    rguard_wal *lane;
+    RGUARD_ASSERT(rguard__lane_open(s, id, s, &lane) == 0);
+    const uint64_t last = rguard_wal_last_index(lane);
+    for (uint64_t i = rguard_wal_first_index(lane); i != 0 && i <= last; i++) {
+        RGUARD_ASSERT(rguard_wal_read(lane, i, &r, buf, sizeof buf) != -ENOENT);
+        RGUARD_ASSERT(rguard_wal_process(lane) == 0); /* the rest from the disk */
+    }
+    RGUARD_ASSERT(last == 0 || rguard_wal_truncate_prefix(lane, last - 1) == 0);
+    RGUARD_ASSERT(rguard_wal_close(lane) == 0);
+}
+
+static bool has_lanes(rguard_wal *trunk)
+{
+    struct rguard_shared *s;
+    if (rguard__shared_open(trunk, wake, &s) != 0) {
+        return false;
+    }
+    for (uint64_t id = 0; (id = rguard__shared_next(s, id)) != 0;) {
+        read_lane(s, id);
+        rguard__shared_process(s);
+    }
+    rguard__shared_close(s);
+    return true;
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    const struct rguard_wal_options o = {.size = sizeof o, .segment_bytes = 16384, .seed = 1};
+    struct rguard_wal_report report = {.size = sizeof report};
+    struct sim_disk *disk = sim_disk_new(1);
+    struct rguard_disk *mount;
+    rguard_wal *trunk;
+    struct message m;
+    sim_disk_mount(disk, &mount);
+    RGUARD_ASSERT(rguard__wal_open_disk(mount, &o, &trunk, &report) == 0);
+    for (const uint8_t *at = data; size > 0 && rguard__convoy_next(&at, data + size, &m);) {
+        uint8_t head[MESSAGE_HEAD];
+        const struct rguard_wal_record r = {.index = rguard_wal_last_index(trunk) + 1,
+                                            .type = m.type & UINT16_MAX,
+                                            .len = (uint32_t)m.len,
+                                            .data = m.body};
+        rguard__convoy_put(head, &m);
+        RGUARD_ASSERT(memcmp(head, m.body - sizeof head, sizeof head) == 0);
+        RGUARD_ASSERT(rguard_wal_append(trunk, &r, 1, NULL, NULL) == 0);
+    }
+    RGUARD_ASSERT(rguard_wal_flush(trunk) == 0);
+    if (has_lanes(trunk)) {
+        RGUARD_ASSERT(has_lanes(trunk));
+    }
+    rguard_wal_close(trunk);
+    sim_disk_free(disk);
+    return 0;
+}

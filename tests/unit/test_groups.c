@@ -1,0 +1,511 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Real hosts with TLS, in one process. Each has a loop of its own, so that one can stand still. */
+#include "raftlog/host/hosting.h"
+
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/resource.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include <cmocka.h>
+
+#include "sh.h"
+
+enum { HOSTS = 4, FOUNDERS = 3, GROUPS = 12, PATIENCE_S = 40 };
+
+struct shard
+{
+    struct raft raft;
+    struct rguard_engine engine;
+    rguard_replica *rep;
+    rguard_arena *arena;
+    uint64_t *value;
+    bool overruns;
+};
+
+static struct machine
+{
+    uv_loop_t loop;
+    rguard_host *host;
+    char dir[300], address[32];
+    bool stands_still;
+    struct shard shards[GROUPS + 1];
+} machines[HOSTS];
+
+static char top[256], key[300], why[256];
+static struct rguard_peer founders[FOUNDERS];
+static size_t snapshot_bytes;
+
+/* ---- an engine that keeps the last value ---- */
+
+__attribute__((no_sanitize("address"), noinline)) static void store_past(volatile uint64_t *value)
+{
+    value[1] = 1;
+}
+
+static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
+{
+    struct shard *s = user;
+    (void)index, (void)result;
+    rguard_touch(s->value, len);
+    memcpy(s->value, cmd, len);
+    if (s->overruns) {
+        *(volatile bool *)&s->overruns = false;
+        store_past(s->value);
+    }
+    return 0;
+}
+
+static int snapshot(void *user, void **data, size_t *len)
+{
+    *len = snapshot_bytes;
+    *data = memcpy(calloc(1, *len), ((struct shard *)user)->value, 8);
+    return 0;
+}
+
+static int restore(void *user, const void *data, size_t len)
+{
+    struct shard *s = user;
+    assert_int_equal(rguard_arena_reset(s->arena), 0);
+    assert_int_equal(rguard_alloc(s->arena, 8, (void **)&s->value), 0);
+    memcpy(s->value, len > 0 ? data : &len, 8);
+    return 0;
+}
+
+static uint64_t digest(void *user)
+{
+    return *((struct shard *)user)->value;
+}
+
+/* ---- machines ---- */
+
+static void run_loops(void)
+{
+    for (struct machine *m = machines; m < machines + HOSTS; m++) {
+        if (!m->stands_still) {
+            uv_run(&m->loop, UV_RUN_NOWAIT);
+        }
+    }
+    usleep(200);
+}
+
+#define UNTIL(condition)                                                  \
+    for (time_t end = time(NULL) + PATIENCE_S; !(condition); run_loops()) \
+        if (time(NULL) > end)                                             \
+    fail_msg("never: %s", #condition)
+
+static void run_beats(const struct machine *m, unsigned n)
+{
+    const uint64_t last = m->host->beats + n;
+    UNTIL(m->host->beats >= last);
+}
+
+/* Free for TCP and UDP, on a loopback address that no other process uses. */
+static void make_address(char address[32])
+{
+    struct sockaddr_in at = {.sin_family = AF_INET};
+    at.sin_addr.s_addr = htonl(0x7f400000u + (unsigned)getpid());
+    for (bool taken = true; taken;) {
+        const int tcp = socket(AF_INET, SOCK_STREAM, 0), udp = socket(AF_INET, SOCK_DGRAM, 0);
+        socklen_t len = sizeof at;
+        at.sin_port = 0;
+        assert_int_equal(bind(tcp, (struct sockaddr *)&at, len), 0);
+        assert_int_equal(getsockname(tcp, (struct sockaddr *)&at, &len), 0);
+        taken = bind(udp, (struct sockaddr *)&at, len) != 0;
+        close(tcp);
+        close(udp);
+    }
+    snprintf(address, 32, "%s:%u", inet_ntoa(at.sin_addr), ntohs(at.sin_port));
+}
+
+static struct rguard_host_options host_options(struct machine *m)
+{
+    return (struct rguard_host_options){.size = sizeof(struct rguard_host_options),
+                                        .loop = &m->loop,
+                                        .dir = m->dir,
+                                        .id = (uint64_t)(m - machines) + 1,
+                                        .address = m->address,
+                                        .election_ms = 200,
+                                        .heartbeat_ms = 20,
+                                        .max_entry_bytes = 4096,
+                                        .wal_segment_bytes = 256 << 10,
+                                        .key_file = key};
+}
+
+static void open_host(struct machine *m)
+{
+    const struct rguard_host_options o = host_options(m);
+    assert_int_equal(rguard_host_open(&o, &m->host, why, sizeof why), 0);
+}
+
+static void open_replica(struct shard *s, struct rguard_replica_options o)
+{
+    const struct rguard_arena_options memory = {
+        .size = sizeof memory, .bytes = 1 << 16, .slots = RGUARD_SLOTS_GUARDED};
+    s->engine = (struct rguard_engine){.size = sizeof s->engine,
+                                       .user = s,
+                                       .apply = apply,
+                                       .snapshot = snapshot,
+                                       .restore = restore,
+                                       .digest = digest,
+                                       .arenas = &s->arena,
+                                       .n_arenas = 1};
+    assert_int_equal(rguard_arena_create(&memory, &s->arena), 0);
+    restore(s, NULL, 0);
+    o.size = sizeof o;
+    o.raft = &s->raft;
+    o.engine = &s->engine;
+    o.policy = RGUARD_POLICY_REWIND;
+    o.snapshot_threshold = 16;
+    o.snapshot_trailing = 2;
+    if (rguard_replica_open(&o, &s->rep, why, sizeof why) != 0 ||
+        rguard_replica_start(s->rep, why, sizeof why) != 0) {
+        fail_msg("%s", why);
+    }
+}
+
+static void open_group(struct machine *m, uint64_t g)
+{
+    struct rguard_replica_options o = {.host = m->host, .group = g, .peers = founders};
+    o.n_peers = m < machines + FOUNDERS ? FOUNDERS : 0;
+    o.join = o.n_peers == 0 ? machines[0].address : NULL;
+    open_replica(&m->shards[g], o);
+}
+
+static void on_closed(void *user)
+{
+    struct shard *s = user;
+    rguard_arena_destroy(s->arena);
+    s->rep = NULL;
+}
+
+static void close_replica(struct shard *s)
+{
+    rguard_replica_close(s->rep, on_closed, s);
+    UNTIL(s->rep == NULL);
+}
+
+static void close_host(struct machine *m)
+{
+    for (struct shard *s = m->shards; s <= m->shards + GROUPS; s++) {
+        if (s->rep != NULL) {
+            rguard_replica_close(s->rep, on_closed, s);
+        }
+    }
+    UNTIL(rguard_host_close(m->host, NULL, NULL) == 0);
+    UNTIL(!uv_loop_alive(&m->loop));
+}
+
+/* ---- groups ---- */
+
+static struct rguard_replica_info info(const struct machine *m, uint64_t g)
+{
+    struct rguard_replica_info i = {.size = sizeof i};
+    if (m->shards[g].rep != NULL) {
+        rguard_replica_info(m->shards[g].rep, &i);
+    }
+    return i;
+}
+
+static struct machine *leader(uint64_t g)
+{
+    for (struct machine *m = machines; m < machines + HOSTS; m++) {
+        if (!m->stands_still && info(m, g).role == RGUARD_ROLE_LEADER) {
+            return m;
+        }
+    }
+    return NULL;
+}
+
+static struct machine *beside(const struct machine *m, int n)
+{
+    return &machines[(m - machines + n) % FOUNDERS];
+}
+
+static void on_applied(void *user, int status, void *result, uint64_t index)
+{
+    (void)result, (void)index;
+    *(int *)user = status;
+}
+
+static bool try_to_set(uint64_t g, uint64_t value)
+{
+    int status = 1;
+    const struct machine *m = leader(g);
+    if (m != NULL && rguard_propose(m->shards[g].rep, &value, 8, on_applied, &status) == 0) {
+        UNTIL(status != 1);
+    }
+    return status == 0;
+}
+
+static bool all_rest(void)
+{
+    for (const struct machine *m = machines; m < machines + HOSTS; m++) {
+        struct rguard_host_info i = {.size = sizeof i};
+        if (rguard_host_info(m->host, &i) != 0 || i.resting != i.groups) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static void found(uint64_t groups)
+{
+    for (uint64_t i = 0; i < groups * FOUNDERS; i++) {
+        open_group(&machines[i % FOUNDERS], i / FOUNDERS + 1);
+    }
+    UNTIL(all_rest());
+}
+
+/* ---- tests ---- */
+
+static void test_a_memory_fault_steps_down_one_group(void **state)
+{
+    uint64_t terms[GROUPS + 1];
+    (void)state;
+    found(GROUPS);
+    struct machine *m = leader(1);
+    for (uint64_t g = 1; g <= GROUPS; g++) {
+        terms[g] = info(m, g).term;
+    }
+    m->shards[1].overruns = true;
+    UNTIL(try_to_set(1, 7));
+    UNTIL(all_rest());
+    assert_int_equal(info(m, 1).rewinds, 1);
+    assert_int_equal(info(m, 1).digest, 7);
+    assert_true(info(beside(m, 1), 1).notices_received + info(beside(m, 2), 1).notices_received);
+    for (uint64_t g = 1; g <= GROUPS; g++) {
+        assert_int_equal(info(m, g).term > terms[g], g == 1);
+    }
+}
+
+static void test_the_last_words_of_a_host_hand_over_all(void **state)
+{
+    (void)state;
+    found(GROUPS);
+    struct machine *m = leader(1);
+    m->stands_still = true;
+    setenv("RGUARD_TEST_OFF", "host_wakes,host_notice", 1);
+    rguard__host_notice_send(m->host);
+    run_beats(beside(m, 1), 25);
+    assert_null(leader(1));
+    setenv("RGUARD_TEST_OFF", "host_wakes", 1);
+    rguard__host_notice_send(m->host);
+    for (uint64_t g = 1; g <= GROUPS; g++) {
+        UNTIL(try_to_set(g, 1));
+    }
+    assert_true(info(beside(m, 1), 1).elections_by_notice +
+                info(beside(m, 2), 1).elections_by_notice);
+}
+
+static void test_silence_wakes_followers_and_leaders(void **state)
+{
+    (void)state;
+    found(1);
+    struct machine *m = leader(1);
+    m->stands_still = true;
+    UNTIL(try_to_set(1, 5));
+    m->stands_still = false;
+    UNTIL(all_rest() && info(m, 1).digest == 5);
+    m = leader(1);
+    beside(m, 1)->stands_still = beside(m, 2)->stands_still = true;
+    UNTIL(leader(1) == NULL);
+}
+
+/* Does anybody hear of a new term that no disk has? */
+static bool a_vote_overtakes_its_write(void)
+{
+    UNTIL(all_rest());
+    const struct machine *m = leader(1);
+    const uint64_t term = info(m, 1).term;
+    for (int i = 0; i < FOUNDERS; i++) {
+        rguard_wal *trunk = machines[i].host->node.wal;
+        rguard__shared_flush(machines[i].host->shared);
+        rguard_wal_hold(trunk, rguard_wal_last_index(trunk) + 1);
+    }
+    assert_int_equal(rguard_handover(m->shards[1].rep), 0);
+    UNTIL(info(beside(m, 1), 1).term > term || info(beside(m, 2), 1).term > term);
+    run_beats(m, 5);
+    for (int i = 0; i < FOUNDERS; i++) {
+        rguard_wal_hold(machines[i].host->node.wal, 0);
+    }
+    return info(m, 1).term > term;
+}
+
+static void test_no_message_leaves_before_the_vote_is_durable(void **state)
+{
+    (void)state;
+    found(1);
+    assert_false(a_vote_overtakes_its_write());
+    setenv("RGUARD_TEST_OFF", "host_votes", 1);
+    assert_true(a_vote_overtakes_its_write());
+}
+
+static void test_a_group_is_closed_deleted_and_sent_a_snapshot(void **state)
+{
+    struct machine *m = &machines[1];
+    (void)state;
+    snapshot_bytes = 3 << 20; /* more than a convoy takes */
+    found(2);
+    for (uint64_t value = 1; value <= 20; value++) {
+        UNTIL(try_to_set(2, value));
+    }
+    UNTIL(all_rest());
+    close_replica(&m->shards[2]);
+    open_group(m, 2);
+    UNTIL(info(m, 2).digest == 20);
+    assert_int_equal(rguard_host_delete_group(m->host, 2), RGUARD_EBUSY);
+    close_replica(&m->shards[2]);
+    assert_int_equal(rguard_host_delete_group(m->host, 2), 0);
+    assert_int_equal(rguard_host_delete_group(m->host, 2), -ENOENT);
+    sh_run("ls %s/groups", m->dir);
+    assert_string_equal(sh_output, "1\n");
+    open_group(m, 2);
+    assert_int_equal(info(m, 2).standing, RGUARD_STANDING_ASKING);
+    UNTIL(info(m, 2).digest == 20 && info(m, 2).standing == RGUARD_STANDING_MEMBER);
+}
+
+static void test_a_deletion_that_was_cut_short_is_finished(void **state)
+{
+    (void)state;
+    open_group(machines, 1);
+    open_group(machines, 2);
+    close_host(machines);
+    sh_exited(sh_run("cd %s/groups && mv 1 1.deleted", machines->dir), 0);
+    open_host(machines);
+    assert_int_equal(rguard_host_next_group(machines->host, 0), 2);
+    assert_int_equal(rguard_host_next_group(machines->host, 2), 0);
+}
+
+static bool try_to_replace(uint64_t g)
+{
+    const struct rguard_change c = {sizeof c, RGUARD_CHANGE_REPLACE, .id = 1, .by = HOSTS};
+    if (leader(g) != NULL) {
+        (void)rguard_members_change(leader(g)->shards[g].rep, &c, NULL, NULL, NULL, 0);
+    }
+    return info(machines, g).standing == RGUARD_STANDING_REMOVED;
+}
+
+static void test_groups_move_to_a_new_host(void **state)
+{
+    struct machine *m = &machines[FOUNDERS];
+    (void)state;
+    found(3);
+    open_group(m, 1);
+    open_group(m, 2);
+    UNTIL(try_to_replace(1) + try_to_replace(2) == 2);
+    for (uint64_t g = 1; g <= 2; g++) {
+        close_replica(&machines->shards[g]);
+        UNTIL(try_to_set(g, g));
+        UNTIL(info(m, g).digest == g);
+    }
+    UNTIL(try_to_set(3, 3));
+    UNTIL(all_rest());
+    assert_int_equal(info(machines, 3).digest, 3);
+}
+
+static void test_what_is_refused(void **state)
+{
+    struct rguard_host_options h = host_options(machines);
+    struct rguard_replica_options o = {.size = sizeof o, .host = machines->host};
+    rguard_replica *rep;
+    rguard_host *host;
+    (void)state;
+    assert_int_equal(rguard_host_open(&h, &host, why, sizeof why), RGUARD_ELOCKED);
+    h.dir = top;
+    assert_int_equal(rguard_host_open(&h, &host, why, sizeof why), RGUARD_EFOREIGN);
+    h.id = 0;
+    assert_int_equal(rguard_host_open(&h, &host, why, sizeof why), -EINVAL);
+    assert_int_equal(rguard_replica_open(&o, &rep, why, sizeof why), -EINVAL);
+    assert_non_null(strstr(why, "group"));
+    o.group = 1;
+    assert_int_equal(rguard_replica_open(&o, &rep, why, sizeof why), -EINVAL);
+    assert_int_equal(rguard_host_next_group(o.host, 0), 0);
+    open_group(machines, 1);
+    assert_int_equal(rguard_replica_open(&o, &rep, why, sizeof why), RGUARD_ELOCKED);
+    assert_int_equal(rguard_host_close(o.host, NULL, NULL), RGUARD_EBUSY);
+}
+
+static void test_a_hundred_replicas_without_a_host(void **state)
+{
+    static struct shard lone[100];
+    static char dirs[100][300], addresses[100][32];
+    struct rlimit files;
+    (void)state;
+    getrlimit(RLIMIT_NOFILE, &files);
+    files.rlim_cur = files.rlim_max;
+    if (files.rlim_max < 4096 || setrlimit(RLIMIT_NOFILE, &files) != 0) {
+        skip();
+    }
+    for (unsigned i = 0; i < 100; i++) {
+        const struct rguard_peer self = {1, addresses[i]};
+        snprintf(dirs[i], sizeof dirs[i], "%s/lone-%u", top, i);
+        mkdir(dirs[i], 0700);
+        make_address(addresses[i]);
+        open_replica(&lone[i], (struct rguard_replica_options){.loop = &machines->loop,
+                                                               .dir = dirs[i],
+                                                               .id = 1,
+                                                               .address = self.address,
+                                                               .peers = &self,
+                                                               .n_peers = 1,
+                                                               .wal_segment_bytes = 64 << 10});
+    }
+    for (unsigned i = 0; i < 100; i++) {
+        close_replica(&lone[i]);
+    }
+}
+
+static int set_up(void **state)
+{
+    (void)state;
+    memset(machines, 0, sizeof machines);
+    snapshot_bytes = 8;
+    sh_make_dir(top, sizeof top);
+    snprintf(key, sizeof key, "%s/key", top);
+    assert_int_equal(rguard_keygen(key, NULL, 0), 0);
+    for (unsigned i = 0; i < HOSTS; i++) {
+        struct machine *m = &machines[i];
+        snprintf(m->dir, sizeof m->dir, "%s/%u", top, i);
+        mkdir(m->dir, 0700);
+        make_address(m->address);
+        uv_loop_init(&m->loop);
+        open_host(m);
+    }
+    for (unsigned i = 0; i < FOUNDERS; i++) {
+        founders[i] = (struct rguard_peer){i + 1, machines[i].address};
+    }
+    return 0;
+}
+
+static int tear_down(void **state)
+{
+    (void)state;
+    unsetenv("RGUARD_TEST_OFF");
+    for (struct machine *m = machines; m < machines + HOSTS; m++) {
+        m->stands_still = false;
+        close_host(m);
+        m->stands_still = true;
+        assert_int_equal(uv_loop_close(&m->loop), 0);
+    }
+    return sh_remove_dir(top);
+}
+
+int main(void)
+{
+#define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
+    const struct CMUnitTest tests[] = {
+        TEST(test_a_memory_fault_steps_down_one_group),
+        TEST(test_the_last_words_of_a_host_hand_over_all),
+        TEST(test_silence_wakes_followers_and_leaders),
+        TEST(test_no_message_leaves_before_the_vote_is_durable),
+        TEST(test_a_group_is_closed_deleted_and_sent_a_snapshot),
+        TEST(test_a_deletion_that_was_cut_short_is_finished),
+        TEST(test_groups_move_to_a_new_host),
+        TEST(test_what_is_refused),
+        TEST(test_a_hundred_replicas_without_a_host),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
