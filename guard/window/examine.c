@@ -12,6 +12,7 @@
  *
  * Invariant: between two reviews the declarations stay the same. Only bytes of objects are judged:
  * canaries, slack and free slots have their own detectors. */
+#include "guard/memory/packed.h"
 #include "guard/window/window.h"
 
 #include <errno.h>
@@ -134,6 +135,10 @@ RGUARD__RAW static bool page_passes(rguard_window *w, const struct open_page *pa
                                     const uint8_t *copy)
 {
     for (size_t i = 0, step; i < rguard__page; i += step) {
+        if (i % 8 == 0 && rguard__word(page->at + i) == rguard__word(copy + i)) {
+            step = 8;
+            continue;
+        }
         step = page->at[i] == copy[i] ? 1 : allowed(w, page->arena, page->at + i);
         if (step == 0) {
             accuse(w, page, page->at + i);

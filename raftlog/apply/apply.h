@@ -29,6 +29,7 @@ struct rguard_poison
 struct rguard_declared
 {
     uint64_t last_suspect; /* entry; 0: none is blamed */
+    bool few;              /* before it are suspects, too */
     bool retries, retried; /* the next window follows a rollback; the last one did */
     bool engine_ran;       /* in the last window */
     bool forgets;          /* a retry has shown it: no rewind and no image is trusted any more */

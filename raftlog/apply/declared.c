@@ -9,13 +9,14 @@
 #include <raftguard/testing.h>
 
 #define MOST_SUSPECTS 256u
+#define FEW_SUSPECTS  8u
 #define SUSPECT_BYTES ((uint64_t)512 << 20) /* of arenas, protected for all of them together */
 
 static bool is_suspect(const struct rguard_apply *ap, uint64_t index)
 {
     const uint64_t last = ap->declared.last_suspect;
     uint64_t used = 0;
-    if (index > last || last - index >= MOST_SUSPECTS) {
+    if (index > last || last - index >= (ap->declared.few ? FEW_SUSPECTS : MOST_SUSPECTS)) {
         return false;
     }
     for (size_t i = 0; i < ap->engine.n_arenas; i++) {

@@ -35,12 +35,15 @@ void rguard__blame_entries(rguard_replica *rep, const struct rguard_violation *v
     if (v->kind != RGUARD_V_PAGE_DIGEST && v->kind != RGUARD_V_UNDECLARED_WRITE) {
         return;
     }
+    /* An audit knows the entry, and a single bit is seldom an engine's doing. */
+    const bool old_store = v->kind == RGUARD_V_PAGE_DIGEST && v->access == RGUARD_ACCESS_WRITE;
+    rep->apply.declared.few = !old_store;
     rep->apply.declared.last_suspect = v->index;
     if (rep->node.opt.policy != RGUARD_POLICY_REWIND) { /* the next process examines them */
         rep->apply.poison = (struct rguard_poison){.index = v->index};
         rguard__poison_store(&rep->apply, v->term);
     }
-    if (v->kind != RGUARD_V_PAGE_DIGEST || v->access != RGUARD_ACCESS_WRITE) {
+    if (!old_store) {
         return;
     }
     r->findings = rguard__now(&rep->node) - r->finding_ms < IN_A_ROW_MS ? r->findings + 1 : 1;

@@ -214,7 +214,7 @@ static int run_ledger(void)
     while (cluster_until(&c, at_rest, PATIENCE) && stopped(&c) == 0) {
         for (unsigned i = 0; i < (has("two") ? 2 : c.n) && has("scrub"); i++) {
             (void)rguard_replica_scrub(c.nodes[i].rep, 0);
-            ledgers[i].neighbour->sum += is("outside") ? 7 : 0;
+            ledgers[i].neighbour->sum += is("outside") ? 7 : has("flips");
             (void)rguard_replica_scrub(c.nodes[i].rep, 0);
         }
         if (*ledgers[0].entries >= WRITES || !cluster_until(&c, at_rest, PATIENCE) ||
@@ -320,6 +320,7 @@ static void the_scrubber_stops_all_at_its_first_finding(void **state)
     sh_printed("reloads 0");
     sh_printed("undeclared write to byte 8 of the slot");
     expect("", "right", "alone,scrub,digest", "stopped 0, sum 6, reloads 0");
+    expect("", "right", "alone,scrub,flips", "stopped 0, sum 6, reloads 7");
 }
 
 static void writes_outside_apply_end_the_reloads(void **state)

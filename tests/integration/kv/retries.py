@@ -10,6 +10,7 @@ from nodes import BIN, ENGINE, Node, Test, until
 MAX_CLIENTS = 16384
 KILLS = int(os.environ.get("RGUARD_TEST_KILLS", 3))
 QUICK = "--election 150 --heartbeat 15 "
+any_engine = unittest.skipIf(ENGINE != "arena", "the engine has no part in it")
 
 
 class Retries(Test):
@@ -63,6 +64,7 @@ class Alone(Retries):
                             (f"{once} 7 REGISTER", "-ERR ONCE"), (f"{once} 7 INCR", "-ERR wrong")]:
             self.assertEqual(node.ask(line)[:len(reply)], reply, line)
 
+    @any_engine
     def test_the_client_that_was_idle_longest_is_evicted(self):
         node, busy = self.begin()
         idle, client = self.register(), node.client()
@@ -128,6 +130,7 @@ class Alone(Retries):
         self.assertEqual(new.ask(f"{once} 1 INCR n"), ":1")
         self.assertRegex(new.ask(f"{later} 1 INCR n"), "^-EVICTED")
 
+    @any_engine
     def test_a_flipped_bit_applies_nothing_twice(self):
         def holds(off):
             node, once = self.begin(off=off)
@@ -188,6 +191,7 @@ class Cluster(Retries):
         self.assertEqual(self.insist("GET n"), "1")
         self.assertIn("receiving the snapshot", node.log.read_text())
 
+    @any_engine
     def test_refused_while_a_member_is_too_old(self):
         self.begin("", "", "can_tickets")
         for line in "REGISTER", "INCR n":
@@ -198,6 +202,7 @@ class Cluster(Retries):
         self.start(self.nodes[2])
         self.assertEqual(self.insist(f"{self.register()} 1 INCR n"), ":1")
 
+    @any_engine
     def test_not_refused_without_the_check(self):
         self.begin("old_member", "old_member", "can_tickets")
         self.assertEqual(self.insist(f"{self.register()} 1 INCR n"), ":1")
