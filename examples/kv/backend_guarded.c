@@ -60,11 +60,23 @@ static void guarded_close(struct kv_backend *b, void (*cb)(void *user), void *us
     rguard_replica_close(b->replica, on_closed, b);
 }
 
+static int nothing(void *user)
+{
+    (void)user;
+    return 0;
+}
+
 /* How often the scrubber has been through all of the state, and how long ago at least each page was
  * looked at; UINT64_MAX: not yet. */
 static void scrub_stats(const struct kv_backend *b, uint64_t *passes, uint64_t *age_ns,
                         uint64_t *findings)
 {
+    if (rguard_replica_read(b->replica, nothing, NULL) == RGUARD_ESTATE) {
+        *passes = b->scrub_passes; /* a worker may be loading the arenas */
+        *age_ns = UINT64_MAX;
+        *findings = 0;
+        return;
+    }
     *passes = b->engine.n_arenas > 0 ? UINT64_MAX : 0;
     *age_ns = *findings = 0;
     for (size_t i = 0; i < b->engine.n_arenas; i++) {

@@ -61,7 +61,7 @@ struct look
 };
 
 /* After the backend has closed there is no window any more, but replies that are still to be given. */
-static int look(struct kv_context *ctx, int (*body)(void *user), struct look *l)
+static int look(const struct kv_context *ctx, int (*body)(void *user), struct look *l)
 {
     l->ctx = ctx;
     l->store = ctx->store;
@@ -165,12 +165,12 @@ RUN(run_info)
     struct look l = {.argc = 0};
     (void)argv; /* a section's name is accepted and everything is answered */
     (void)argc;
-    (void)look(ctx, look_at_all, &l);
+    const bool there = look(ctx, look_at_all, &l) != RGUARD_ESTATE; /* a worker may be loading it */
     get_info(ctx, &info);
     if (ctx->backend != NULL) {
         ctx->ops->counters(ctx->backend, counters, sizeof counters);
     }
-    uint64_t incremental = ctx->store->engine.digest(ctx->store->engine.user);
+    uint64_t incremental = there ? ctx->store->engine.digest(ctx->store->engine.user) : 0;
     uint64_t digest = l.cheap ? l.digest : incremental;
     int n = snprintf(
         text, sizeof text,
@@ -385,6 +385,7 @@ enum kv_op kv_command_op(const struct kv_context *ctx, const struct kv_command *
     get_info(ctx, &info);
     bool wide =
         command->op == KV_OP_SET && info.upgraded &&
+        (info.role == RGUARD_ROLE_LEADER || look(ctx, look_at_counters, &(struct look){0}) == 0) &&
         ctx->store->needs_wide(ctx->store->engine.user, info.last_index - info.applied_index);
     return wide ? KV_OP_SET_WIDE : command->op;
 }

@@ -19,6 +19,7 @@
 
 #include <errno.h>
 #include <raftguard/failpoint.h>
+#include <raftguard/raftlog.h>
 #include <raftguard/testing.h>
 #include <stdlib.h>
 #include <string.h>
@@ -465,45 +466,49 @@ void kv_engine_thaw(void *user)
     kv_snapshot_thaw(&((struct kv_engine *)user)->frozen);
 }
 
-static int restore_pair(struct kv_engine *e, struct kv_slice key, struct kv_slice value)
+static int restore_none(void *user, uint64_t keys)
 {
+    struct kv_engine *e = user;
+    int rc = rguard_arena_reset(VALUES(e));
+    return rc != 0 || (rc = rguard_arena_reset(NODES(e))) != 0 ? rc
+                                                               : kv_table_lay_out(&e->table, keys);
+}
+
+static int restore_pair(void *user, struct kv_slice key, struct kv_slice value)
+{
+    struct kv_engine *e = user;
     struct kv_place at;
     unsigned char *slot = NULL;
     int rc = kv_table_find(&e->table, key, &at);
-    if (rc == 0 && kv_table_keeps_apart(&e->table, &at, value.len)) {
+    if (rc != 0 || at.node != NULL) {
+        return rc != 0 ? rc : RGUARD_EPROTO; /* a key is there twice */
+    }
+    if (kv_table_keeps_apart(&e->table, &at, value.len)) {
         rc = store_value(e, value, &slot);
     }
     return rc != 0 ? rc : kv_table_put(&e->table, &at, key, value, slot);
 }
 
-static int restore_pairs(struct kv_engine *e, const void *data, size_t len, uint64_t keys)
+static int restore(struct kv_engine *e, struct kv_source from)
 {
-    size_t at = KV_SNAPSHOT_HEADER;
-    int rc = rguard_arena_reset(VALUES(e));
-    if (rc != 0 || (rc = rguard_arena_reset(NODES(e))) != 0 ||
-        (rc = kv_table_lay_out(&e->table, keys)) != 0) {
+    RGUARD_FP_POINT("kv/restore", "before a snapshot replaces everything");
+    int rc = set_up(e, true);
+    if (rc != 0) {
         return rc;
     }
-    for (uint64_t i = 0; i < keys; i++) {
-        struct kv_slice key, value;
-        rc = kv_snapshot_next(data, len, &at, &key, &value);
-        if (rc != 0 || (rc = restore_pair(e, key, value)) != 0) {
-            return rc;
-        }
-    }
-    return e->table.root->keys != keys ? RGUARD_EPROTO : 0; /* a key was there twice */
+    rc = kv_snapshot_parse(from, &(struct kv_sink){e, restore_none, restore_pair});
+    (void)set_up(e, false);
+    return rc;
 }
 
 int kv_engine_restore(void *user, const void *data, size_t len)
 {
-    struct kv_engine *e = user;
-    uint64_t keys = 0;
-    RGUARD_FP_POINT("kv/restore", "before a snapshot replaces everything");
-    int rc = len > 0 ? kv_snapshot_check(data, len, &keys) : 0;
-    if (rc != 0 || (rc = set_up(e, true)) != 0) {
-        return rc;
-    }
-    rc = restore_pairs(e, data, len, keys);
-    (void)set_up(e, false);
-    return rc;
+    const struct kv_source from = {.bytes = data, .left = len};
+    int rc = kv_snapshot_parse(from, NULL); /* before the present state is thrown away */
+    return rc != 0 ? rc : restore(user, from);
+}
+
+int kv_engine_load(void *user, const struct rguard_load *what)
+{
+    return restore(user, (struct kv_source){.stream = what->stream, .left = what->bytes});
 }

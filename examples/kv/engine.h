@@ -7,13 +7,14 @@
 /* The arena engine: a hash table of byte strings whose every byte lives in guarded memory. */
 
 struct kv_engine;
+struct rguard_load;
 
 /* What a command, and the state, may hold. The same on every replica, or they would diverge. */
 #define KV_MAX_KEY    512
 #define KV_MAX_VALUE  (1u << 20)
 #define KV_MAX_ARGS   1024
 #define KV_MAX_KEYS   (1u << 24)
-#define KV_MAX_BYTES  (1023u << 20) /* of keys and values together: a snapshot has at most 1 GiB */
+#define KV_MAX_BYTES  (1023u << 20) /* of keys and values together */
 #define KV_PAIR_BYTES 8u            /* that each key counts for on top */
 
 /* The limits of release 0.1. */
@@ -114,6 +115,7 @@ rguard_arena **kv_engine_arenas(struct kv_engine *e, size_t *n);
 /* The calls of struct rguard_engine (raftlog.h); @user is the struct kv_engine. */
 int kv_engine_apply(void *user, uint64_t index, const void *cmd, size_t len, void **result);
 int kv_engine_snapshot(void *user, void **data, size_t *len);
+int kv_engine_load(void *user, const struct rguard_load *what);
 int kv_engine_restore(void *user, const void *data, size_t len);
 uint64_t kv_engine_digest(void *user);
 int kv_engine_freeze(void *user, size_t *len);

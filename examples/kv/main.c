@@ -32,6 +32,7 @@
 struct program
 {
     uv_loop_t loop;
+    int64_t stretch_us, cpu_us; /* RGUARD_KV_STRETCH; used by the loop until its last pass */
     uv_signal_t term, interrupt, hangup;
     uv_prepare_t turn;
     struct kv_store store;
@@ -163,9 +164,23 @@ static void log_violations(const struct program *p)
     }
 }
 
+static void log_stretch(struct program *p)
+{
+    struct timespec used;
+    if (p->stretch_us <= 0 || clock_gettime(CLOCK_THREAD_CPUTIME_ID, &used) != 0) {
+        return;
+    }
+    const int64_t before = p->cpu_us;
+    p->cpu_us = used.tv_sec * 1000000 + used.tv_nsec / 1000;
+    if (before != 0 && p->cpu_us - before >= p->stretch_us) {
+        kv_log(RGUARD_LOG_INFO, "a pass of the loop took %lld us", (long long)(p->cpu_us - before));
+    }
+}
+
 static void on_turn(uv_prepare_t *turn)
 {
     log_violations(turn->data);
+    log_stretch(turn->data);
 }
 
 static void on_signal(uv_signal_t *handle, int signum)
@@ -352,6 +367,8 @@ static int run(struct program *p, const struct kv_settings *set)
         if (reloads(set)) {
             uv_signal_start(&p->hangup, on_hangup, SIGHUP);
         }
+        const char *stretch = getenv("RGUARD_KV_STRETCH");
+        p->stretch_us = stretch != NULL ? strtoll(stretch, NULL, 10) : 0;
         uv_prepare_start(&p->turn, on_turn);
         kv_log(RGUARD_LOG_INFO, "%s node, RESP on %s, raft on %s, data in %s", p->ops->name,
                set->listen, set->address, set->dir);

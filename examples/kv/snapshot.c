@@ -20,6 +20,7 @@
 
 #include <errno.h>
 #include <raftguard/failpoint.h>
+#include <raftguard/raftlog.h>
 #include <raftguard/testing.h>
 #include <stdlib.h>
 #include <string.h>
@@ -175,48 +176,56 @@ void kv_snapshot_thaw(struct kv_snapshot *s)
 
 /* ---- reading --------------------------------------------------------------------------------- */
 
-int kv_snapshot_next(const unsigned char *p, size_t len, size_t *at, struct kv_slice *key,
-                     struct kv_slice *value)
+static int take(struct kv_source *from, void *buf, size_t len)
 {
-    uint32_t lengths[2];
-    if (len - *at < sizeof lengths) {
+    if (len > from->left) {
         return RGUARD_EPROTO;
     }
-    memcpy(lengths, p + *at, sizeof lengths);
-    *at += sizeof lengths;
-    if (lengths[0] > KV_MAX_KEY || lengths[1] > KV_MAX_VALUE ||
-        (size_t)lengths[0] + lengths[1] > len - *at) {
-        return RGUARD_EPROTO;
+    from->left -= len;
+    if (from->stream != NULL) {
+        return rguard_stream_read(from->stream, buf, len);
     }
-    *key = (struct kv_slice){p + *at, lengths[0]};
-    *value = (struct kv_slice){p + *at + lengths[0], lengths[1]};
-    *at += (size_t)lengths[0] + lengths[1];
+    memcpy(buf, from->bytes, len);
+    from->bytes += len;
     return 0;
 }
 
-int kv_snapshot_check(const void *data, size_t len, uint64_t *keys)
+static int parse_pair(struct kv_source *from, const struct kv_sink *to, char *room,
+                      uint64_t *digest)
 {
-    const unsigned char *p = data;
-    uint64_t header[4] = {0}, digest = 0;
-    size_t at = KV_SNAPSHOT_HEADER;
-    if (len < KV_SNAPSHOT_HEADER) {
-        return RGUARD_EPROTO;
+    uint32_t lengths[2];
+    int rc = take(from, lengths, sizeof lengths);
+    if (rc != 0 || lengths[0] > KV_MAX_KEY || lengths[1] > KV_MAX_VALUE) {
+        return rc != 0 ? rc : RGUARD_EPROTO;
     }
-    memcpy(header, p, sizeof header);
-    if (header[0] != KV_SNAPSHOT_MAGIC || header[1] > KV_MAX_KEYS || header[2] != len) {
-        return RGUARD_EPROTO;
+    rc = take(from, room, lengths[0] + lengths[1]);
+    if (rc != 0) {
+        return rc;
     }
-    for (uint64_t i = 0; i < header[1]; i++) {
-        struct kv_slice key, value;
-        int rc = kv_snapshot_next(p, len, &at, &key, &value);
-        if (rc != 0) {
-            return rc;
-        }
-        digest += kv_share(key, value);
+    const struct kv_slice key = {room, lengths[0]}, value = {room + lengths[0], lengths[1]};
+    *digest += kv_share(key, value);
+    return to != NULL ? to->pair(to->user, key, value) : 0;
+}
+
+int kv_snapshot_parse(struct kv_source from, const struct kv_sink *to)
+{
+    const uint64_t len = from.left, longest = KV_MAX_KEY + KV_MAX_VALUE;
+    uint64_t header[4] = {KV_SNAPSHOT_MAGIC}, digest = 0;
+    int rc = len > 0 ? take(&from, header, sizeof header) : 0;
+    if (rc != 0 || header[0] != KV_SNAPSHOT_MAGIC || header[1] > KV_MAX_KEYS || header[2] != len) {
+        return rc != 0 ? rc : RGUARD_EPROTO;
     }
-    if (len - at > 7) {
-        return RGUARD_EPROTO;
+    char *room = malloc(len < longest ? len + 1 : longest);
+    if (room == NULL) {
+        return -ENOMEM;
     }
-    *keys = header[1];
+    rc = to != NULL ? to->begin(to->user, header[1]) : 0;
+    for (uint64_t i = 0; i < header[1] && rc == 0; i++) {
+        rc = parse_pair(&from, to, room, &digest);
+    }
+    free(room);
+    if (rc != 0 || from.left > 7) {
+        return rc != 0 ? rc : RGUARD_EPROTO;
+    }
     return digest == header[3] || RGUARD_TEST_OFF("snapshot_crc") ? 0 : RGUARD_ECHECKSUM;
 }

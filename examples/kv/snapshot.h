@@ -28,12 +28,24 @@ int kv_snapshot_freeze(struct kv_snapshot *s, struct kv_table *t);
 int kv_snapshot_read(struct kv_snapshot *s, void *buf, size_t len);
 void kv_snapshot_thaw(struct kv_snapshot *s);
 
-/* Everything that can be known before the present state is thrown away. */
-int kv_snapshot_check(const void *data, size_t len, uint64_t *keys);
-
-/* The pair at *@at, which starts as KV_SNAPSHOT_HEADER and is moved on; RGUARD_EPROTO when it does not fit. */
 #define KV_SNAPSHOT_HEADER 32u
-int kv_snapshot_next(const unsigned char *p, size_t len, size_t *at, struct kv_slice *key,
-                     struct kv_slice *value);
+
+/* A snapshot in a stream, or else in memory. No bytes: the empty state. */
+struct kv_source
+{
+    struct rguard_stream *stream;
+    const unsigned char *bytes;
+    uint64_t left;
+};
+
+struct kv_sink
+{
+    void *user;
+    int (*begin)(void *user, uint64_t keys);
+    int (*pair)(void *user, struct kv_slice key, struct kv_slice value);
+};
+
+/* @to NULL: it is only checked. RGUARD_EPROTO; RGUARD_ECHECKSUM, behind the last pair. */
+int kv_snapshot_parse(struct kv_source from, const struct kv_sink *to);
 
 #endif

@@ -42,6 +42,7 @@ struct kv_store kv_store_arena(struct kv_engine *e)
                                    .digest = kv_engine_digest,
                                    .snapshot = kv_engine_snapshot,
                                    .restore = kv_engine_restore,
+                                   .load = kv_engine_load,
                                    .freeze = kv_engine_freeze,
                                    .read_frozen = kv_engine_read_frozen,
                                    .thaw = kv_engine_thaw};

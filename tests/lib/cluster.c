@@ -227,6 +227,9 @@ void cluster_up(struct cluster *c, unsigned i)
                                        .policy = RGUARD_POLICY_REWIND,
                                        .log = on_log,
                                        .log_user = node};
+    if (c->prepare != NULL) {
+        c->prepare(node, &o);
+    }
     int rv = rguard_replica_open(&o, &node->rep, err, sizeof err);
     if (rv != 0) {
         fail_msg("open of node %u: %d %s", i + 1, rv, err);

@@ -44,6 +44,8 @@ struct cluster
     size_t command_bytes;  /* of each increment: the value, and ballast up to this */
     size_t snapshot_bytes; /* ballast in each */
     bool slices;           /* they are made in */
+    /* NULL, or the last word on engine and options. */
+    void (*prepare)(struct test_node *node, struct rguard_replica_options *o);
     char dir[96];
     struct rguard_peer peers[CLUSTER_MAX];
     struct test_node nodes[CLUSTER_MAX];

@@ -102,7 +102,9 @@ static int open_engine(struct node *n, struct guarded *g)
                                            .digest = kv_engine_digest};
         g->engine.arenas = kv_engine_arenas(n->engine, &g->engine.n_arenas);
     }
-    if ((n->w->schedule->seed + n->id) % 2 == 0) { /* the others make snapshots in one piece */
+    if ((n->w->schedule->seed + n->id) % 2 ==
+        0) { /* the others make and restore snapshots in one piece */
+        g->engine.load = kv_engine_load;
         g->engine.freeze = kv_engine_freeze;
         g->engine.read_frozen = kv_engine_read_frozen;
         g->engine.thaw = kv_engine_thaw;

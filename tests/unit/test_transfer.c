@@ -1,0 +1,473 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A snapshot from a view on the leader to load() on a follower, among real replicas. The test holds
+ * the transfer at a byte of its choice, and then has something go wrong. */
+#include <errno.h>
+#include <fcntl.h>
+#include <glob.h>
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+
+#include "cluster.h"
+#include "shell.h"
+
+#include <raftguard/backup.h>
+#include <raftguard/failpoint.h>
+
+#include <cmocka.h>
+
+#define STATE 24u /* bytes of the engine's */
+#define WORDS 300000u
+#define BYTES (STATE + WORDS * sizeof(uint32_t))
+#define CHUNK 20000u
+#define EVERY 20u /* entries, a snapshot */
+
+#define UNTIL(condition)                              \
+    for (unsigned tries = 0; !(condition); tries++) { \
+        assert_true(tries < 15000);                   \
+        cluster_run(&c, 2);                           \
+    }
+
+static struct cluster c;
+static const unsigned leader = 0, away = 2;
+static const struct rguard_channel_ops *real;
+static struct rguard_channel_ops watched;
+
+static struct
+{
+    bool files, refuses;
+    uint64_t hold_at, lose_at; /* chunks from there on cannot be sent; the one there is lost */
+    uint64_t sent;             /* bytes in chunks */
+    unsigned pieces, refusals, begun, ended;
+    struct rguard_load last;
+    atomic_bool loads_wait, views_wait, waiting;
+} t;
+
+/* ---- the engine ------------------------------------------------------------------------------ */
+
+static int view_open(void *user, uint64_t index, void **view)
+{
+    const struct test_engine *e = user;
+    (void)index;
+    *view = memcpy(malloc(STATE), e->state, STATE);
+    return 0;
+}
+
+/* It overlooks every error. */
+static int view_write(void *user, void *view, rguard_stream *out)
+{
+    (void)user;
+    while (t.views_wait && rguard_stream_write(out, NULL, 0) == 0) {
+        t.waiting = true;
+        usleep(1000);
+    }
+    (void)rguard_stream_write(out, view, STATE);
+    for (uint32_t i = 0; i < WORDS; i++) {
+        (void)rguard_stream_write(out, &i, sizeof i);
+    }
+    return 0;
+}
+
+static int open_in(const char *dir, const char *name, int flags)
+{
+    char path[256];
+    snprintf(path, sizeof path, "%s/%s", dir, name);
+    return open(path, flags | O_CLOEXEC, 0600);
+}
+
+static int view_files(void *user, void *view, const char *dir)
+{
+    (void)user;
+    int fd = open_in(dir, "state", O_WRONLY | O_CREAT | O_EXCL);
+    ssize_t n = pwrite(fd, view, STATE, WORDS);
+    close(fd);
+    return n == STATE ? close(open_in(dir, "empty", O_WRONLY | O_CREAT)) : -EIO;
+}
+
+static void view_close(void *user, void *view)
+{
+    (void)user;
+    free(view);
+}
+
+static int load_begin(void *user, const struct rguard_load *what)
+{
+    (void)user;
+    t.last = *what;
+    ++*(t.refuses ? &t.refusals : &t.begun);
+    return t.refuses ? RGUARD_EREFUSED : 0;
+}
+
+static int load(void *user, const struct rguard_load *what)
+{
+    struct test_engine *e = user;
+    if (what->dir != NULL) {
+        int fd = open_in(what->dir, "state", O_RDONLY);
+        ssize_t n = pread(fd, e->state, STATE, WORDS);
+        close(fd);
+        return n == STATE ? close(open_in(what->dir, "empty", O_RDONLY)) : -EIO;
+    }
+    while (t.loads_wait && rguard_stream_read(what->stream, NULL, 0) == 0) {
+        t.waiting = true;
+        usleep(1000);
+    }
+    int rv = rguard_stream_read(what->stream, e->state, STATE);
+    for (uint32_t i = 0, word = 0; i < WORDS && rv == 0; i++) {
+        rv = rguard_stream_read(what->stream, &word, sizeof word) != 0 || word != i ? -EIO : 0;
+    }
+    return rv;
+}
+
+static void load_end(void *user, int status)
+{
+    (void)user;
+    (void)status;
+    t.ended++;
+}
+
+static void prepare(struct test_node *node, struct rguard_replica_options *o)
+{
+    struct rguard_engine *e = &node->engine.engine;
+    e->snapshot = NULL;
+    e->restore = NULL;
+    e->view_open = view_open;
+    e->view_write = t.files ? NULL : view_write;
+    e->view_files = t.files ? view_files : NULL;
+    e->view_close = view_close;
+    e->load_begin = load_begin;
+    e->load = load;
+    e->load_end = load_end;
+    o->wal_segment_bytes = 1u << 20;
+    o->max_entry_bytes = 4096;
+    o->election_ms = o->id == leader + 1 ? 150 : 60000;
+}
+
+/* ---- the cluster ----------------------------------------------------------------------------- */
+
+static rguard_replica *rep(unsigned i)
+{
+    return c.nodes[i].rep;
+}
+
+static int watch_send(struct rguard_channel *ch, uint64_t peer, uint16_t type,
+                      const struct iovec *iov, int n, rguard_channel_sent sent, void *user)
+{
+    t.pieces += type == RAFT_IO_INSTALL_SNAPSHOT;
+    if (type == RGUARD_FRAME_PART) {
+        const uint64_t at = rguard__get64((const uint8_t *)iov[0].iov_base + 32);
+        if (at >= t.hold_at) {
+            return -ENOTCONN;
+        }
+        if (at >= t.lose_at) {
+            t.lose_at = UINT64_MAX;
+            return 0;
+        }
+        t.sent += iov[1].iov_len;
+    }
+    return real->send(ch, peer, type, iov, n, sent, user);
+}
+
+static void up(unsigned i)
+{
+    cluster_up(&c, i);
+    real = rep(i)->node.net;
+    watched = *real;
+    watched.send = watch_send;
+    rep(i)->node.net = &watched;
+    rep(i)->node.seams.chunk_bytes = CHUNK;
+}
+
+static void next_snapshot(void)
+{
+    const uint64_t before = rguard__snapshot_index(rep(leader)->raft);
+    assert_int_equal(cluster_write(&c, EVERY, 7), EVERY);
+    UNTIL(rguard__snapshot_index(rep(leader)->raft) > before &&
+          !rguard__stores_snapshot(rep(leader)->raft))
+}
+
+/* One member is down, and the log has left it behind. However slow the machine, the leader stays. */
+static int setup(void **state)
+{
+    memset(&t, 0, sizeof t);
+    t.files = *state != NULL;
+    t.hold_at = t.lose_at = UINT64_MAX;
+    cluster_init(&c, 3);
+    c.prepare = prepare;
+    c.snapshot_threshold = EVERY;
+    c.snapshot_trailing = 2;
+    for (unsigned i = 0; i < c.n; i++) {
+        up(i);
+    }
+    UNTIL(cluster_is_level(&c) && cluster_info(&c, away).cluster != 0)
+    raft_set_election_timeout(rep(leader)->raft, 60000);
+    rep(leader)->node.opt.election_ms = 60000;
+    cluster_down(&c, away);
+    switch_off("log_for_peers");
+    next_snapshot();
+    next_snapshot();
+    switch_on();
+    return 0;
+}
+
+static int teardown(void **state)
+{
+    (void)state;
+    switch_on();
+    for (unsigned i = 0; i < c.n; i++) {
+        if (c.nodes[i].up) {
+            rep(i)->node.opt.election_ms = 2; /* nobody waits for a successor */
+        }
+    }
+    cluster_destroy(&c);
+    return t.begun != t.ended;
+}
+
+static void come_back(void)
+{
+    up(away);
+    rep(away)->node.opt.election_ms = 150; /* the pause after a failure */
+}
+
+static void hold_half_way(void)
+{
+    t.hold_at = BYTES / 2;
+    come_back();
+    UNTIL(t.sent >= t.hold_at)
+}
+
+static void finish(void)
+{
+    t.hold_at = UINT64_MAX;
+    UNTIL(cluster_is_level(&c))
+    UNTIL(rep(leader)->transfers.feeds == NULL && rep(away)->transfers.intake == NULL)
+}
+
+/* How many there are, and the @last one. */
+static size_t files(unsigned i, const char *pattern, char last[256])
+{
+    glob_t g;
+    snprintf(last, 256, "%s/%s", c.nodes[i].dir, pattern);
+    if (glob(last, 0, NULL, &g) != 0) {
+        return 0;
+    }
+    const size_t n = g.gl_pathc;
+    snprintf(last, 256, "%s", g.gl_pathv[n - 1]);
+    globfree(&g);
+    return n;
+}
+
+static int nothing(void *user)
+{
+    (void)user;
+    return 0;
+}
+
+static void damage_state(unsigned i)
+{
+    struct rguard_violation v = {.kind = RGUARD_V_VALUE, .class_ = RGUARD_CLASS_IMPRECISE};
+    rguard__suspect(rep(i), &v);
+    rguard__turn(rep(i));
+}
+
+/* ---- tests ----------------------------------------------------------------------------------- */
+
+static void test_three_reasons(void **state)
+{
+    (void)state;
+    come_back();
+    finish();
+    assert_int_equal(t.last.reason, RGUARD_LOAD_LEADER);
+    assert_int_equal(t.last.index, rguard__snapshot_index(rep(leader)->raft));
+    assert_int_equal(t.last.bytes, t.sent);
+    cluster_down(&c, away);
+    come_back();
+    assert_int_equal(t.last.reason, RGUARD_LOAD_START);
+    finish();
+    damage_state(away);
+    assert_int_equal(t.last.reason, RGUARD_LOAD_REPAIR);
+    finish();
+}
+
+/* The backup has to keep the snapshot's form. */
+static void test_files(void **state)
+{
+    char path[256];
+    test_three_reasons(state);
+    assert_int_equal(files(away, "tmp-files", path), 0);
+    const uint64_t digest = cluster_info(&c, leader).digest;
+    snprintf(path, sizeof path, "%s/backup", c.dir);
+    assert_int_equal(rguard_backup_save(c.nodes[leader].dir, path, NULL, NULL, 0), 0);
+    rep(leader)->node.opt.election_ms = 2;
+    for (unsigned i = c.n; i-- > 0;) {
+        cluster_down(&c, i);
+    }
+    c.n = 1;
+    strcat(c.nodes[0].dir, "-restored");
+    const struct rguard_restore to = {sizeof to, c.nodes[0].dir, 1, c.peers, 1, 0};
+    assert_int_equal(rguard_backup_restore(path, &to, NULL, NULL, 0), 0);
+    up(0);
+    UNTIL(cluster_info(&c, 0).digest == digest)
+}
+
+static void test_resumes(void **state)
+{
+    (void)state;
+    hold_half_way();
+    real->forget(rep(leader)->node.channel, away + 1);
+    assert_int_equal(real->peer(rep(leader)->node.channel, away + 1, c.nodes[away].address), 0);
+    t.lose_at = BYTES * 3 / 4;
+    finish();
+    assert_in_range(t.sent, BYTES, BYTES + 2 * RGUARD_WINDOW_CHUNKS * CHUNK);
+}
+
+static void test_outlives_newer_snapshots(void **state)
+{
+    char path[256];
+    (void)state;
+    hold_half_way();
+    next_snapshot();
+    next_snapshot();
+    assert_int_equal(files(leader, "snapshot-*", path), 3);
+    finish();
+    assert_int_equal(t.sent, BYTES);
+    next_snapshot();
+    assert_int_equal(files(leader, "snapshot-*", path), 2);
+}
+
+static void test_damaged_chunk(void **state)
+{
+    (void)state;
+    assert_int_equal(rguard_fp_set("raftlog/snapshot.chunk", "1*bitflip(3)", NULL), 0);
+    come_back();
+    finish();
+    assert_in_range(t.sent, BYTES + 1, BYTES + RGUARD_WINDOW_CHUNKS * CHUNK);
+}
+
+/* Without the chunk's own checksum, that of the whole finds it, and all is sent again. */
+static void test_damaged_chunk_unchecked(void **state)
+{
+    (void)state;
+    switch_off("chunk_crc");
+    assert_int_equal(rguard_fp_set("raftlog/snapshot.chunk", "1*bitflip(3)", NULL), 0);
+    come_back();
+    finish();
+    assert_int_equal(t.sent, 2 * BYTES);
+    assert_int_equal(t.begun, 1);
+}
+
+/* Nothing can be committed without the follower that waits for it. */
+static void test_damaged_file(void **state)
+{
+    char path[256];
+    (void)state;
+    cluster_down(&c, 1);
+    UNTIL(files(leader, "snapshot-*", path) == 2)
+    int fd = open(path, O_WRONLY | O_CLOEXEC);
+    assert_int_equal(pwrite(fd, "rot", 3, BYTES - 100), 3);
+    close(fd);
+    come_back();
+    finish();
+    assert_int_equal(t.begun, 1);
+}
+
+static void test_dropped_files(void **state)
+{
+    (void)state;
+    cluster_down(&c, 1);
+    rguard__snapshot_drop_after(&rep(leader)->storage, 0);
+    come_back();
+    finish();
+}
+
+static void test_refused(void **state)
+{
+    char path[256];
+    (void)state;
+    t.refuses = true;
+    come_back();
+    const uint64_t last = cluster_info(&c, away).last_index;
+    UNTIL(t.refusals >= 2)
+    assert_int_equal(cluster_info(&c, away).last_index, last);
+    assert_int_equal(files(away, "snapshot-*", path), 0);
+    t.refuses = false;
+    finish();
+    assert_int_equal(t.sent, BYTES);
+}
+
+static void test_answers_while_it_loads(void **state)
+{
+    (void)state;
+    t.loads_wait = true;
+    come_back();
+    UNTIL(t.waiting)
+    const uint64_t since = rguard__now(&rep(leader)->node);
+    UNTIL(rguard__contact(&rep(leader)->peers, away + 1)->answered_ms > since + 50)
+    assert_int_equal(rguard_replica_read(rep(away), nothing, NULL), RGUARD_ESTATE);
+    assert_int_equal(rguard_replica_scrub(rep(away), 0), RGUARD_ESTATE);
+    cluster_down(&c, away); /* which cuts the load short */
+    t.loads_wait = false;
+    come_back();
+    finish();
+    assert_int_equal(t.sent, BYTES);
+}
+
+static void test_view_is_given_up(void **state)
+{
+    (void)state;
+    UNTIL(cluster_is_level(&c) && !rguard__stores_snapshot(rep(1)->raft))
+    const uint64_t before = rguard__snapshot_index(rep(1)->raft);
+    t.views_wait = true;
+    rguard__snapshot_now(&rep(1)->libraft);
+    UNTIL(t.waiting)
+    damage_state(1);
+    UNTIL(rep(1)->monitor.snapshots[RGUARD_NOT_STORED] == 1)
+    assert_int_equal(rguard__snapshot_index(rep(1)->raft), before);
+}
+
+/* A chunk for each tick before which an entry was applied. */
+static void test_throttled(void **state)
+{
+    (void)state;
+    hold_half_way();
+    rep(leader)->node.opt.transfer_bytes_per_second = (CHUNK - 100) * 1000 / c.heartbeat_ms;
+    rguard__disarm(&rep(leader)->node, RGUARD_TIMER_TICK);
+    assert_int_equal(cluster_write(&c, 1, 7), 1);
+    const uint64_t before = t.sent;
+    t.hold_at = UINT64_MAX;
+    rguard__feeds_tick(rep(leader));
+    UNTIL(t.sent > before)
+    cluster_run(&c, 50);
+    assert_in_range(t.sent - before, 1, 2 * CHUNK);
+    rguard__arm(&rep(leader)->node, RGUARD_TIMER_TICK, 0);
+    finish();
+}
+
+static void test_one_piece(void **state)
+{
+    (void)state;
+    switch_off("chunks");
+    come_back();
+    finish();
+    assert_true(t.pieces > 0 && t.sent == 0);
+}
+
+int main(void)
+{
+#define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
+    const struct CMUnitTest tests[] = {
+        TEST(test_three_reasons),
+        cmocka_unit_test_prestate_setup_teardown(test_files, setup, teardown, &t),
+        TEST(test_resumes),
+        TEST(test_outlives_newer_snapshots),
+        TEST(test_damaged_chunk),
+        TEST(test_damaged_chunk_unchecked),
+        TEST(test_damaged_file),
+        TEST(test_dropped_files),
+        TEST(test_refused),
+        TEST(test_answers_while_it_loads),
+        TEST(test_view_is_given_up),
+        TEST(test_throttled),
+        TEST(test_one_piece),
+    };
+    return cmocka_run_group_tests_name("transfer", tests, NULL, NULL);
+}
