@@ -27,7 +27,7 @@ struct rguard_backup_info
 
 /* Writes what the node of @dir, running or not, has on its disk into the new @file, mode 0600. The
  * file gets its name when it is durable and has been read back. The node is not held up. Takes a
- * descriptor for each segment, and memory for twice the snapshot and four segments.
+ * descriptor for each segment, and memory for four segments.
  *   -EEXIST           @file is there
  *   RGUARD_EREFUSED   the node is a learner, or has no entries
  *   as of rguard_wal_open(), for a directory that is damaged */
