@@ -160,6 +160,7 @@ help:
 	@echo "make hosts      clusters in network namespaces: partitions, loss, delay, changes of members (20 minutes)"
 	@echo "make bench      each figure beside its anchor as a ratio; writes build/bench/bench.json (2 minutes)"
 	@echo "make bench-cluster  writes a second on three nodes, beside libraft and etcd (17 minutes, 11 GiB)"
+	@echo "                    with SIZE=1G: stalls, catching up, restart and memory at that size of state"
 	@echo "make groups     1,000 groups in each of three processes: costs, handover, kills (RUN='--seconds 1800')"
 	@echo "make compare    libraft's own disk and ours through seven disk faults: who loses what, who is told"
 	@echo "make sim        simulated clusters under every fault, from a seed (SEEDS=1000 SEED=1)"
@@ -383,7 +384,7 @@ bench: $(BUILD)/has-bench
 
 # BENCH='--only guarded bare --rounds 1' for less; BENCH=--help.
 bench-cluster: built $(BUILD)/has-cluster
-	python3 -B tests/bench/cluster --kv $(B)/bin/rguard-kv --out $(BUILD)/bench-cluster $(BENCH)
+	python3 -B tests/bench/cluster --kv $(B)/bin/rguard-kv --out $(BUILD)/bench-cluster $(if $(SIZE),--size $(SIZE)) $(BENCH)
 
 # RUN='--groups 100 --seconds 1800' for another run; RUN=--help.
 groups: built $(BUILD)/has-cluster

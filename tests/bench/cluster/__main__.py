@@ -17,6 +17,7 @@ import tempfile
 from pathlib import Path
 
 import clusters
+import large
 import loads
 import report
 
@@ -55,10 +56,13 @@ def arguments():
     parser.add_argument("--only", nargs="+", choices=SYSTEMS, default=list(SYSTEMS))
     parser.add_argument("--rounds", type=int, default=3, help="(%(default)s)")
     parser.add_argument("--seconds", type=float, default=3, help="of a load at 10,000 keys (%(default)s)")
+    parser.add_argument("--size", type=large.size, metavar="100M|1G",
+                        help="measure snapshots of such a state instead, into large-BYTES.{json,txt}")
+    parser.add_argument("--engines", nargs="+", choices=large.ENGINES, default=large.ENGINES, help="for --size")
     args = parser.parse_args()
     if args.rounds < 1 or not 0 < args.seconds <= 30:
         parser.error("--rounds is at least 1, --seconds above 0 and at most 30")
-    if "etcd" in args.only and not (shutil.which("etcd") and shutil.which("etcdctl")):
+    if not args.size and "etcd" in args.only and not (shutil.which("etcd") and shutil.which("etcdctl")):
         say("etcd is left out: apt-get install etcd-server etcd-client")
         args.only = [name for name in args.only if name != "etcd"] or sys.exit(1)
     return args
@@ -108,6 +112,8 @@ def main():
     machine = {"processors": os.cpu_count(), "kernel": os.uname().release, "load_before": os.getloadavg()[0]}
     runs = {load: {} for load in [*(load.name for load in loads.LOADS), PACED]}
     args.out.mkdir(parents=True, exist_ok=True)
+    if args.size:
+        return large.main(args, machine, say)
     for turn in range(args.rounds):
         for name in args.only:
             say(f"round {turn + 1} of {args.rounds}: {SYSTEMS[name].label}")

@@ -32,14 +32,18 @@ class Cluster(contextlib.AbstractContextManager):
             node.kill()
             node.wait()
 
+    def spawn(self, i):
+        with open(self.folder / f"{i}.log", "a") as log:
+            return subprocess.Popen(self.command(i), stdout=log, stderr=log)
+
     def start(self):
+        self.nodes.clear()
         for i in range(3):
-            with open(self.folder / f"{i}.log", "w") as log:
-                self.nodes.append(subprocess.Popen(self.command(i), stdout=log, stderr=log))
+            self.nodes.append(self.spawn(i))
         self.port = self.wait_for("a leader", self.leader)
 
-    def wait_for(self, what, look):
-        end = time.monotonic() + PATIENCE
+    def wait_for(self, what, look, patience=PATIENCE):
+        end = time.monotonic() + patience
         while time.monotonic() < end:
             for i, node in enumerate(self.nodes):
                 if node.poll() is not None:
@@ -48,8 +52,8 @@ class Cluster(contextlib.AbstractContextManager):
             with contextlib.suppress(OSError, subprocess.CalledProcessError):
                 if found := look():
                     return found
-            time.sleep(0.1)
-        raise Failure(f"waited {PATIENCE} s for {what}")
+            time.sleep(0.02)
+        raise Failure(f"waited {patience} s for {what}")
 
     def proc(self, name):
         return [Path(f"/proc/{node.pid}/{name}").read_text() for node in self.nodes]

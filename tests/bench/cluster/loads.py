@@ -50,9 +50,9 @@ def info(port):
         return dict(line.strip().split(":", 1) for line in s.makefile() if ":" in line)
 
 
-def sets(keys):
+def sets(keys, size=64):
     """Under the names that redis-benchmark uses."""
-    command = b"*3\r\n$3\r\nSET\r\n$16\r\nkey:%012d\r\n$64\r\n" + b"v" * 64 + b"\r\n"
+    command = b"*3\r\n$3\r\nSET\r\n$16\r\nkey:%012d\r\n" + b"$%d\r\n%s\r\n" % (size, b"v" * size)
     return b"".join(command % key for key in keys)
 
 
@@ -64,11 +64,11 @@ def receive_oks(s):
     return len(data)
 
 
-def fill(port, keys):
+def fill(port, keys, size=64):
     with connect(port) as s:
         answered = 0
         for first in range(0, keys, 1000):
-            s.sendall(sets(range(first, min(first + 1000, keys))))
+            s.sendall(sets(range(first, min(first + 1000, keys)), size))
             while answered < first * len(OK):
                 answered += receive_oks(s)
         while answered < keys * len(OK):
