@@ -316,7 +316,7 @@ RGUARD_API int rguard_replica_reload_keys(rguard_replica *rep, char *errmsg, siz
 typedef void (*rguard_propose_cb)(void *user, int status, void *result, uint64_t index);
 
 /* Proposes a command; it is copied into a checksummed envelope. RGUARD_ENOTLEADER, RGUARD_EBUSY,
- * RGUARD_ETOOBIG, RGUARD_ESTATE (contained, poisoned), -ENOSPC (the disk of a node that is alone is
+ * RGUARD_ETOOBIG, RGUARD_ESTATE (contained, poisoned), -ENOSPC (this disk or a majority of them is
  * full; small commands are taken a little longer): the callback will not run.
  *
  * What is proposed before the caller returns to the loop goes to the disk in one write and to each

@@ -412,9 +412,10 @@ RGUARD_API uint64_t rguard_wal_room(const rguard_wal *w);
 /* Gives the room of spare and freed segments back to the disk for some seconds. */
 RGUARD_API void rguard_wal_yield(rguard_wal *w);
 
-/* For an owner that is about to make room: while @wait is set, an append for which the disk has
- * none waits up to 30 s instead of being refused at once. */
+/* While @wait is set, an append for which the disk has no room waits for it instead of being refused.
+ * Only a flush gives up, after 10 s, and a close. is_full(): one is waiting now. */
 RGUARD_API void rguard_wal_wait_for_room(rguard_wal *w, bool wait);
+RGUARD_API bool rguard_wal_is_full(const rguard_wal *w);
 
 /* ---- state ----------------------------------------------------------------------------------- */
 

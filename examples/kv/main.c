@@ -41,7 +41,8 @@ struct program
     const struct kv_backend_ops *ops;
     bool keyed; /* the peers speak TLS */
     bool ending;
-    int code; /* of the exit */
+    bool no_room, waited; /* to start; that has been said */
+    int code;             /* of the exit */
 };
 
 static int make_directory(const char *dir);
@@ -107,6 +108,11 @@ static int run_node(int argc, char **argv)
         return kv_complain(EXIT_FAILURE, set.trace, rguard_strerror(rc));
     }
     rc = run(&program, &set);
+    while (program.no_room) {
+        sleep(1);
+        program = (struct program){.waited = true};
+        rc = run(&program, &set);
+    }
     rguard_trace_close();
     rguard_fp_fini();
     return rc;
@@ -351,10 +357,13 @@ static int run(struct program *p, const struct kv_settings *set)
     p->ops = set->bare ? &kv_backend_bare : &kv_backend_guarded;
     p->keyed = set->key_file != NULL || set->cert != NULL;
     uv_loop_init(&p->loop);
-    if (open_monitor(p, set, errmsg, sizeof errmsg) != 0 ||
-        open_all(p, set, errmsg, sizeof errmsg) != 0) {
+    int rc = open_monitor(p, set, errmsg, sizeof errmsg);
+    if (rc != 0 || (rc = open_all(p, set, errmsg, sizeof errmsg)) != 0) {
         kv_http_close();
-        fprintf(stderr, "rguard-kv: %s\n", errmsg);
+        p->no_room = rc == -ENOSPC || rc == -EDQUOT;
+        if (!p->no_room || !p->waited) {
+            fprintf(stderr, "rguard-kv: %s%s\n", errmsg, p->no_room ? "; waiting for room" : "");
+        }
         p->code = EXIT_FAILURE;
     } else {
         uv_signal_init(&p->loop, &p->term);

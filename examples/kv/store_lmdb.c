@@ -30,7 +30,9 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 #include <uv.h>
 
@@ -75,7 +77,7 @@ struct db
     MDB_env *env;
     MDB_dbi dbi, seats;     /* apart, for FLUSHALL keeps the answers to clients */
     MDB_txn *batch, *entry; /* the second is nested in the first, which is always open */
-    size_t batch_bytes;
+    size_t batch_bytes, batch_changes;
     uint64_t batch_began_ns;
     struct root root; /* as of the last commit */
 
@@ -132,6 +134,7 @@ static int put(struct db *db, MDB_txn *txn, struct name name, struct pair p, uin
     void *at = mempcpy(record.mv_data, head, sizeof head);
     memcpy(mempcpy(at, p.key.data, p.key.len), p.value.data, p.value.len);
     db->batch_bytes += PAGE + record.mv_size;
+    db->batch_changes++;
     return 0;
 }
 
@@ -279,6 +282,7 @@ static int apply_del(struct db *db, const void *cmd, unsigned n, void **result)
         }
     }
     db->batch_bytes += removed * PAGE;
+    db->batch_changes += removed;
     *result = (void *)(removed << 8 | KV_COUNT);
     return 0;
 }
@@ -315,7 +319,7 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
 
 static int begin_batch(struct db *db)
 {
-    db->batch_bytes = 0;
+    db->batch_bytes = db->batch_changes = 0;
     db->batch_began_ns = uv_hrtime();
     int rc = mdb_txn_begin(db->env, NULL, 0, &db->batch);
     if (rc != 0 || (rc = mdb_dbi_open(db->batch, "pairs", MDB_CREATE, &db->dbi)) != 0) {
@@ -328,6 +332,34 @@ static void abort_batch(struct db *db)
 {
     mdb_txn_abort(db->batch);
     db->batch = db->entry = NULL;
+}
+
+/* A commit that meets a full disk loses the batch. So the file is given its blocks first: for the
+ * records, for a path through the tree to each, and for the list of free pages. Without them the
+ * batch stays in memory; the log has its entries, and soon takes no more. */
+static bool has_room(const struct db *db)
+{
+    MDB_envinfo info;
+    MDB_stat tree;
+    struct stat file;
+    struct statvfs disk;
+    int fd;
+    if (mdb_env_info(db->env, &info) != 0 || mdb_stat(db->batch, db->dbi, &tree) != 0 ||
+        mdb_env_get_fd(db->env, &fd) != 0 || fstat(fd, &file) != 0 || fstatvfs(fd, &disk) != 0 ||
+        disk.f_blocks == 0 || RGUARD_TEST_OFF("lmdb_room")) {
+        return true;
+    }
+    const size_t records = db->batch_bytes - db->batch_changes * PAGE;
+    const size_t paths = MIN(db->batch_changes * (tree.ms_depth + 1), info.me_last_pgno);
+    const size_t used = (info.me_last_pgno + 1) * tree.ms_psize;
+    const size_t more = 3 * records + (paths + 16) * tree.ms_psize + used / 256;
+    const size_t has = (size_t)file.st_blocks * 512;
+    if (used + more <= has) {
+        return true;
+    }
+    return used + more - has <= disk.f_bavail * disk.f_frsize &&
+           (fallocate(fd, FALLOC_FL_KEEP_SIZE, (off_t)used, (off_t)more) == 0 ||
+            (errno != ENOSPC && errno != EDQUOT));
 }
 
 /* Writes the batch and begins the next. After an error there is none, and all that follows fails. */
@@ -355,7 +387,7 @@ static int commit(void *user, const struct rguard_mark *mark)
     }
     db->root = (struct root){*mark, *db->counters};
     const bool due = db->batch_bytes >= BATCH_BYTES || uv_hrtime() - db->batch_began_ns >= BATCH_NS;
-    return loaded || due ? flush(db) : 0;
+    return (loaded || due) && has_room(db) ? flush(db) : 0;
 }
 
 static void rollback(void *user)
@@ -492,7 +524,7 @@ static int view_open(void *user, uint64_t index, void **view)
     struct db *db = user;
     (void)index;
     (void)view;
-    int rc = flush(db);
+    int rc = has_room(db) ? flush(db) : -ENOSPC;
     db->viewed = db->root.counters;
     return rc != 0 ? rc : checked(mdb_txn_begin(db->env, NULL, MDB_RDONLY, &db->view));
 }
@@ -596,7 +628,10 @@ static int load_pair(struct db *db, rguard_stream *in, char *room)
     const struct name name = name_of(p.key);
     count(&db->root.counters, p, 1);
     rc = put(db, db->batch, name, p, sum_of(&name, p));
-    return rc == 0 && db->batch_bytes >= BATCH_BYTES ? flush(db) : rc;
+    if (rc != 0 || db->batch_bytes < BATCH_BYTES) {
+        return rc;
+    }
+    return has_room(db) ? flush(db) : -ENOSPC;
 }
 
 static int load_pairs(struct db *db, const struct rguard_load *what)
@@ -615,7 +650,10 @@ static int load_pairs(struct db *db, const struct rguard_load *what)
     if (rc != 0) {
         return rc;
     }
-    return db->root.counters.digest == header[3] ? flush(db) : RGUARD_ECHECKSUM;
+    if (db->root.counters.digest != header[3]) {
+        return RGUARD_ECHECKSUM;
+    }
+    return has_room(db) ? flush(db) : -ENOSPC;
 }
 
 /* A write transaction belongs to its thread: the loop gives up its batch, and takes a new one. */
@@ -731,7 +769,7 @@ static int attach(void *user, const char *dir)
 static void close_db(void *user)
 {
     struct db *db = user;
-    if (db->batch != NULL && flush(db) == 0) {
+    if (db->batch != NULL && (!has_room(db) || flush(db) == 0)) {
         (void)set_state(db, mdb_env_sync(db->env, 1) == 0 ? closed : doubted);
     }
     abort_batch(db);

@@ -1,21 +1,17 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# disk-full: the disk under the leader is full, is full still when it is started again, and then has room.
-# Expected: the leader hands over and ends, and so does the new life; the others go on; with room it comes back.
+# disk-full: the disk under the leader is full, and then has room.
+# Expected: the leader hands over and stays; the others go on; with room it catches up.
 . "${BASH_SOURCE[0]%/*}/lib.sh"
 begin "$@"
 start_cluster
 load_start
 await_leader
 old=$LEADER
+term=$TERM
 arm "$old" wal/append 'errno(ENOSPC)'
-await_death "$old"
-((STATUS != 0)) || fail "node $old ended with status 0"
-await_leader_beyond "$TERM"
-expect_fault "$old" wal/append
-start "$old" RGUARD_FAILPOINTS='wal/append=errno(ENOSPC)'
-await_death "$old"
+await_leader_beyond "$term"
 await_acks 50
-start "$old"
+fp "$old" off wal/append >/dev/null || fail "node $old does not answer"
 await_caught_up "$old"
 end

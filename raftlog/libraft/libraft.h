@@ -61,7 +61,6 @@ struct rguard_libraft
     struct raft_configuration base_conf;
     uint64_t base_conf_index;
     bool describes; /* the members of the snapshot that is being begun are not libraft's choice */
-    struct rguard_barrier snapshot_barrier;
     struct rguard_install installs[RGUARD_CHANNEL_MAX_PEERS];
 };
 
@@ -110,8 +109,6 @@ void rguard__step_down(struct rguard_libraft *lr);
 /* A follower stands for election, now. */
 void rguard__campaign(struct rguard_libraft *lr);
 void rguard__campaign_if_alone(struct raft *r);
-/* A leader takes a snapshot, now. */
-void rguard__snapshot_renew(struct rguard_libraft *lr);
 
 /* ---- log.c, progress.c ----------------------------------------------------------------------- */
 

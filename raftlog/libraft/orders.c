@@ -127,18 +127,6 @@ void rguard__libraft_send_all(struct rguard_libraft *lr)
     lr->tick_cb(&lr->io);
 }
 
-/* libraft takes a snapshot when it applies an entry and enough have been applied: one is, now. */
-void rguard__snapshot_renew(struct rguard_libraft *lr)
-{
-    struct raft *r = lr->raft;
-    if (r->state != RAFT_LEADER || lr->node->muted || lr->node->dead || lr->snapshot_barrier.busy ||
-        lr->node->ended || RGUARD_TEST_OFF("snapshot_renew")) {
-        return;
-    }
-    raft_set_snapshot_threshold(r, 1);
-    (void)rguard__barrier(r, &lr->snapshot_barrier);
-}
-
 /* D1, a leader whose disk or memory has failed goes on leading. It is shown a result with a higher
  * term. */
 void rguard__step_down(struct rguard_libraft *lr)

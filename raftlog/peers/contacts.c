@@ -269,7 +269,7 @@ static void introduce(struct rguard_peers *ps, uint64_t peer, bool asks)
                (ps->node->ladder == RGUARD_LADDER_POISONED ? (uint32_t)ABOUT_STOPPED : 0u) |
                (ps->founding.founder ? (uint32_t)ABOUT_FOUNDER : 0u) |
                (rguard__is_fresh(ps) ? (uint32_t)ABOUT_FRESH : 0u));
-    p = rguard__put64(p, RGUARD_CAN_CLUSTER | RGUARD_CAN_CHUNKS |
+    p = rguard__put64(p, RGUARD_CAN_CLUSTER | RGUARD_CAN_ROOM | RGUARD_CAN_CHUNKS |
                              (RGUARD_TEST_OFF("can_tickets") ? 0 : RGUARD_CAN_TICKETS));
     p = rguard__put64(p, ps->node->member.cluster);
     p = rguard__put64(p, ps->node->member.returning);

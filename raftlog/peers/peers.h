@@ -5,6 +5,7 @@
  *     where the members are    addresses.c, enquiry.c, card.c, moves.c
  *     a leader that must go    handover.c
  *     is my state right?       witness.c, probation.c, agreement.c
+ *     whose disk is full       room.c
  *     libraft's own messages   messages.c
  *
  * This room talks and finds out. It returns what it has found, and the conductor acts on it. */
@@ -16,8 +17,9 @@
 #define RGUARD_SAYS_BYTES 32u
 /* What a node can do: it knows cluster ids, and members that come back. */
 #define RGUARD_CAN_CLUSTER 1u
-#define RGUARD_CAN_CHUNKS  16u /* wire/transfer.h, and snapshots of any form */
-#define RGUARD_CAN_TICKETS 64u /* support/envelope.c */
+#define RGUARD_CAN_ROOM    512u /* room.c */
+#define RGUARD_CAN_CHUNKS  16u  /* wire/transfer.h, and snapshots of any form */
+#define RGUARD_CAN_TICKETS 64u  /* support/envelope.c */
 
 /* Kinds of entries that say something (identity.c). */
 enum {
@@ -71,8 +73,10 @@ struct rguard_contact
     uint64_t refused_as; /* cluster + 1 of the refusal that was logged */
     uint64_t said_at;    /* entry that says that it is back */
     uint64_t heard_ms;
-    uint64_t answered_ms; /* last sign that it hears this node; 0: none */
-    uint64_t given;       /* last entry of the snapshot that it was sent; 0: none */
+    uint64_t answered_ms;         /* last sign that it hears this node; 0: none */
+    uint64_t room, room_until_ms; /* bytes that its log can take, and how long that holds */
+    uint64_t called;              /* the last roll call that it has answered */
+    uint64_t given;               /* last entry of the snapshot that it was sent; 0: none */
 };
 
 struct rguard_founding
@@ -193,7 +197,8 @@ struct rguard_peers
     struct rguard_probation probation;
     struct rguard_agreement agreement;
 
-    bool connected; /* the channel has been started */
+    uint64_t roll_call; /* number of the last one */
+    bool connected;     /* the channel has been started */
     struct rguard_rpc_out out;
     struct raft_message vote; /* last RequestVote of the present candidacy, for reconnects */
     uint64_t bad_envelopes;
@@ -362,6 +367,17 @@ void rguard__agreement_settle(struct rguard_peers *ps);
 void rguard__agreement_ask(struct rguard_peers *ps);
 enum rguard_verdict rguard__agreement_hear(struct rguard_peers *ps,
                                            struct rguard_digest_heard heard);
+
+/* ---- room.c ---------------------------------------------------------------------------------- */
+
+/* This node's log can take so many @bytes; UINT64_MAX: enough. */
+void rguard__room_tell(struct rguard_peers *ps, uint64_t peer, uint64_t bytes);
+uint64_t rguard__room_of(struct rguard_peers *ps, uint64_t peer);
+void rguard__room_frame(struct rguard_peers *ps, uint64_t peer, const uint8_t *body, size_t len);
+/* A leader begins a roll call; asks again; has the answers of a majority. */
+void rguard__roll_call_begin(struct rguard_peers *ps);
+void rguard__roll_call_ask(struct rguard_peers *ps);
+bool rguard__roll_call_passed(struct rguard_peers *ps);
 
 /* ---- messages.c ------------------------------------------------------------------------------ */
 

@@ -50,6 +50,7 @@ void rguard__deliver(rguard_replica *rep, struct raft_message *m)
         rguard__rpc_discard(m);
         return;
     }
+    rguard__full_incoming(rep, m);
     rguard__round_hear(rep, m);
     rguard__before_receiving(rep, m);
     rguard__libraft_receive(&rep->libraft, m);
@@ -112,6 +113,9 @@ void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *b
         }
     } else if (type >= RGUARD_FRAME_OFFER && type <= RGUARD_FRAME_PART) {
         on_transfer(rep, peer, type, body, len);
+    } else if (type == RGUARD_FRAME_ROOM) {
+        rguard__room_frame(&rep->peers, peer, body, len);
+        rguard__turn(rep);
     } else if (rguard__message_open(&rep->peers, peer, type, body, len, &m)) {
         rguard__turn_begin(rep);
         rguard__deliver(rep, &m);

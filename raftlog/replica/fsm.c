@@ -11,6 +11,7 @@
 #include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
+#include <errno.h>
 #include <stdlib.h>
 
 static bool apply_or_recover(rguard_replica *rep, struct rguard_command c)
@@ -152,6 +153,7 @@ static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf)
                 .started) { /* libraft 0.15 would go on with a log that the state does not fit */
             rguard__node_die(&rep->node, "a snapshot from the leader cannot be restored");
         }
+        rep->full.now = rv == -ENOSPC;
         return RAFT_MALFORMED;
     }
     rguard__comparisons_void(&rep->peers);

@@ -156,6 +156,9 @@ static void write_done(void *user)
         rguard__turn_end(rep);
         return;
     }
+    if (in->status == -ENOSPC) {
+        rguard__full_of_snapshot(rep, in->data.bytes);
+    }
     if (!in->dropped) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR,
                     "snapshot at index %llu from the leader not stored: %s",
@@ -199,7 +202,8 @@ static struct rguard_intake *intake_new(rguard_replica *rep, const struct rguard
 static void take_offer(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer,
                        struct raft_install_snapshot *s)
 {
-    if (rep->transfers.intake == NULL && !rguard__installing(rep->raft)) {
+    if (rep->transfers.intake == NULL && !rguard__installing(rep->raft) &&
+        rguard__full_takes_snapshot(rep, offer->bytes)) {
         rep->transfers.intake = intake_new(rep, offer, s);
     }
     struct rguard_intake *in = rep->transfers.intake;

@@ -3,7 +3,7 @@
  * rest.
  *
  * libraft 0.15 is never told of a failed write: after two of them it truncates at an index that is
- * gone, and crashes. The process ends instead (fatal.c). */
+ * gone, and crashes. The process ends instead (fatal.c); a full disk is waited for (full.c). */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
@@ -131,6 +131,8 @@ static int io_truncate(struct raft_io *io, raft_index index)
 
 static int load_failed(struct raft_io *io, int rv)
 {
+    rguard_replica *rep = io->impl;
+    rep->full.now = rv == -ENOSPC;
     snprintf(io->errmsg, sizeof io->errmsg, "%s", rguard_strerror(rv));
     return rv == RGUARD_ECORRUPT || rv == RGUARD_ECHECKSUM ? RAFT_CORRUPT
            : rv == -ENOMEM                                 ? RAFT_NOMEM
@@ -196,6 +198,7 @@ static int io_start(struct raft_io *io, unsigned msecs, raft_io_tick_cb tick, ra
 {
     rguard_replica *rep = io->impl;
     rep->turn.tick_ms = msecs;
+    rguard_wal_wait_for_room(rep->node.wal, !goes_on() && !RGUARD_TEST_OFF("full_waits"));
     if (rguard__connect(&rep->peers) != 0) {
         return RAFT_IOERR;
     }

@@ -106,5 +106,5 @@ bool rguard__may_campaign(const rguard_replica *rep)
 {
     return rep->node.ladder == RGUARD_LADDER_SERVING && !rep->node.closing &&
            !rguard__is_learner(&rep->node) && !rep->peers.enquiry.removed &&
-           !rguard__installing(rep->raft);
+           !rguard__installing(rep->raft) && !rguard__full_holds_back(rep);
 }

@@ -163,6 +163,9 @@ static void storage(struct page *p, const rguard_replica *rep)
     (void)rguard_wal_stats(rep->node.wal, &wal);
     counter(p, "log_written_bytes_total", wal.bytes, "Written to the log, with padding.");
     counter(p, "log_batches_total", wal.batches, "Durable writes to the log.");
+    gauge(p, "disk_full", rep->full.now, "1 while this node takes only what fits.");
+    counter(p, "disk_filled_total", rep->full.times, "Times the disk became full.");
+    counter(p, "no_space_total", rep->full.refused, "Calls to propose refused for lack of room.");
     gauge(p, "snapshot_index", rguard__snapshot_index(rep->raft), "The last entry in a snapshot.");
     family(p, "counter", "snapshots_total", "Snapshots that were to be stored.");
     for (enum rguard_outcome o = 0; o < RGUARD_OUTCOMES; o++) {

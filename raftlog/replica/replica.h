@@ -35,6 +35,7 @@ struct rguard_requests
     struct rguard_read_req *reads_waiting, **reads_waiting_tail, *reads_running, *read_free;
     struct raft_barrier read_barrier;
     bool read_barrier_busy;
+    uint64_t call_term; /* the running reads wait for a roll call, begun in this term; 0: none */
 };
 
 struct rguard_changes
@@ -69,6 +70,14 @@ struct rguard_recovery
     uint64_t violations, rewinds, reloads;
     unsigned findings;   /* of undeclared changes, in a row */
     uint64_t finding_ms; /* the last one */
+};
+
+struct rguard_full
+{
+    bool now;
+    uint64_t since_ms;
+    uint64_t wanted, file; /* bytes for which there was no room: in the log; for a snapshot */
+    uint64_t times, refused;
 };
 
 /* Requests of libraft that wait for their callback. */
@@ -117,6 +126,7 @@ struct rguard_replica
     struct rguard_requests requests;
     struct rguard_changes changes;
     struct rguard_recovery recovery;
+    struct rguard_full full;
     struct rguard_pending pending;
     struct rguard_transfers transfers;
     struct rguard_closing close;
@@ -181,6 +191,8 @@ bool rguard__round_holds(const rguard_replica *rep, const struct raft_message *m
 /* ---- requests.c ------------------------------------------------------------------------------ */
 
 void rguard__reads_issue(rguard_replica *rep);
+void rguard__reads_settle(rguard_replica *rep);
+void rguard__reads_tick(rguard_replica *rep);
 void rguard__reads_cancel(rguard_replica *rep);
 void rguard__requests_free(rguard_replica *rep);
 
@@ -244,6 +256,23 @@ void rguard__intake_tick(rguard_replica *rep);
 struct rguard_snapshot_writer rguard__intake_take(rguard_replica *rep);
 void rguard__intake_drop(rguard_replica *rep);
 void rguard__intake_free(rguard_replica *rep);
+
+/* ---- full.c: the disk is --------------------------------------------------------------------- */
+
+void rguard__full_settle(rguard_replica *rep);
+void rguard__full_tick(rguard_replica *rep);
+/* From standing for election. */
+bool rguard__full_holds_back(const rguard_replica *rep);
+/* Proposals of so many bytes: 0, RGUARD_EBUSY (not yet) or -ENOSPC. */
+int rguard__full_admit(rguard_replica *rep, size_t bytes);
+bool rguard__full_spares_barriers(rguard_replica *rep);
+/* @m loses the entries for which its receiver has no room. */
+void rguard__full_outgoing(rguard_replica *rep, struct raft_message *m);
+void rguard__full_incoming(rguard_replica *rep, struct raft_message *m);
+/* A leader's snapshot has not fitted; is another attempt of use; may it replace log and state? */
+void rguard__full_of_snapshot(rguard_replica *rep, uint64_t bytes);
+bool rguard__full_takes_snapshot(rguard_replica *rep, uint64_t bytes);
+bool rguard__full_installs(rguard_replica *rep, const struct raft_install_snapshot *s);
 
 /* ---- info.c ---------------------------------------------------------------------------------- */
 

@@ -34,10 +34,6 @@ struct rguard_read_req
     struct rguard_read_req *next;
 };
 
-#define SMALL            4096u /* a command that may still be taken when the disk is full */
-#define KEPT_FOR_SMALL   (1u << 20)
-#define KEPT_FOR_LIBRAFT (256u << 10)
-
 /* ---- proposals ------------------------------------------------------------------------------- */
 
 static int from_raft(int status)
@@ -98,17 +94,6 @@ static int may_serve(const rguard_replica *rep)
         return RGUARD_ESTATE;
     }
     return rguard__takes_proposals(rep->raft) ? 0 : RGUARD_ENOTLEADER;
-}
-
-/* A node alone would end by what its disk does not take, and again after every start, and nobody
- * could read. What is left is for small commands, which may delete something, and for libraft. */
-static int disk_takes(const rguard_replica *rep, size_t bytes)
-{
-    bool alone = rguard__leads_alone(&rep->libraft) && !RGUARD_TEST_OFF("disk_takes");
-    uint64_t kept = bytes > SMALL ? KEPT_FOR_SMALL : KEPT_FOR_LIBRAFT;
-    uint64_t all = rep->requests.inflight_bytes + bytes;
-    rguard_wal_wait_for_room(rep->node.wal, alone); /* nobody else could go on */
-    return alone ? rguard__compaction_takes(&rep->storage, all + all / 32 + kept) : 0;
 }
 
 /* @t may be NULL. */
@@ -177,7 +162,7 @@ static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, s
     return rguard__awaits_heir(rep) ||
                    rep->requests.inflight_bytes + bytes > rep->node.opt.max_inflight_bytes
                ? RGUARD_EBUSY
-               : disk_takes(rep, bytes);
+               : rguard__full_admit(rep, bytes);
 }
 
 int rguard_proposev(rguard_replica *rep, const struct rguard_proposal *proposals, size_t n,
@@ -280,12 +265,11 @@ static struct rguard_read_req *reads_take(rguard_replica *rep)
     return list;
 }
 
-static void on_read_barrier(struct raft_barrier *req, int status)
+static void reads_confirmed(rguard_replica *rep, int status)
 {
-    rguard_replica *rep = req->data;
     struct rguard_read_req *list = rep->requests.reads_running;
     rep->requests.reads_running = NULL;
-    rep->requests.read_barrier_busy = false;
+    rep->requests.call_term = 0;
     if (rep->requests.reads_waiting != NULL) {
         rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
     }
@@ -295,15 +279,71 @@ static void on_read_barrier(struct raft_barrier *req, int status)
     reads_complete(rep, list, status == 0 && !contained ? 0 : RGUARD_ENOTLEADER);
 }
 
+static void on_read_barrier(struct raft_barrier *req, int status)
+{
+    rguard_replica *rep = req->data;
+    rep->requests.read_barrier_busy = false;
+    if (rep->requests.call_term == 0) { /* else those that run may have arrived after it */
+        reads_confirmed(rep, status);
+    }
+}
+
+static void call_the_roll(rguard_replica *rep)
+{
+    rep->requests.call_term = rguard__term(rep->raft);
+    rguard__roll_call_begin(&rep->peers);
+}
+
+/* A leader has all that was ever acknowledged once it has applied an entry of its own term. */
+void rguard__reads_settle(rguard_replica *rep)
+{
+    const struct raft *r = rep->raft;
+    const uint64_t term = rep->requests.call_term;
+    if (term == 0) {
+        return;
+    }
+    if (!rguard__leads(r) || rguard__term(r) != term) {
+        reads_confirmed(rep, RAFT_LEADERSHIPLOST);
+    } else if (rguard__log_term(r, rguard__applied(r)) == term &&
+               rguard__applied(r) == rguard__committed(r) &&
+               rguard__roll_call_passed(&rep->peers)) {
+        reads_confirmed(rep, 0);
+    }
+}
+
+/* A barrier may be stuck behind what does not fit. Peers of a release that knows no roll call never
+ * answer one: when there is room again, the callers are told to try again. */
+void rguard__reads_tick(rguard_replica *rep)
+{
+    struct rguard_requests *q = &rep->requests;
+    if (q->reads_running == NULL || !rguard__leads(rep->raft)) {
+        return;
+    }
+    const bool spares = rguard__full_spares_barriers(rep);
+    if (q->call_term == 0 && spares) {
+        call_the_roll(rep);
+    } else if (q->call_term != 0 && (spares || q->read_barrier_busy)) {
+        rguard__roll_call_ask(&rep->peers);
+    } else if (q->call_term != 0) {
+        reads_confirmed(rep, RAFT_CANCELED);
+    }
+}
+
 /* Everything that waits now shares one barrier, appended after they all arrived. A node that leads
- * alone needs none. */
+ * alone needs none; where disks are full, a roll call takes its place. */
 void rguard__reads_issue(rguard_replica *rep)
 {
-    if (rguard__awaits_heir(rep) || rep->requests.read_barrier_busy ||
+    if (rguard__awaits_heir(rep) || rep->requests.reads_running != NULL ||
         rep->requests.reads_waiting == NULL) {
         return;
     }
     int rv = may_serve(rep);
+    if (rv == 0 && !rguard__leads_alone(&rep->libraft) &&
+        (rep->requests.read_barrier_busy || rguard__full_spares_barriers(rep))) {
+        rep->requests.reads_running = reads_take(rep);
+        call_the_roll(rep);
+        return;
+    }
     if (rv == 0 && !rguard__leads_alone(&rep->libraft)) {
         rep->requests.read_barrier.data = rep;
         rep->requests.read_barrier_busy = true;
@@ -347,7 +387,7 @@ int rguard_read_barrier(rguard_replica *rep, rguard_read_cb cb, void *user)
         }
     }
     *req = (struct rguard_read_req){.cb = cb, .user = user};
-    if (rep->requests.reads_waiting == NULL && !rep->requests.read_barrier_busy) {
+    if (rep->requests.reads_waiting == NULL && rep->requests.reads_running == NULL) {
         rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
     }
     *rep->requests.reads_waiting_tail = req;

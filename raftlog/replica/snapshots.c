@@ -65,6 +65,9 @@ bool rguard__snapshot_admit(rguard_replica *rep, const struct raft_install_snaps
         rguard__intake_drop(rep); /* its file may have the same name; this one is sent again */
         return false;
     }
+    if (!rguard__full_installs(rep, s)) {
+        return false;
+    }
     int rv = rguard__loading_begin(&rep->apply, RGUARD_LOAD_LEADER, s->last_index, s->data.len);
     if (rv != 0) {
         rguard__say(&rep->node, RGUARD_LOG_WARN, "engine refuses the snapshot at %llu: %s",

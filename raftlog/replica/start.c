@@ -105,7 +105,10 @@ static int take_part(rguard_replica *rep, bool found, char *errmsg, size_t errms
             (unsigned long long)rep->apply.poison.index);
     }
     if (rv != 0) {
-        return rguard__fail(errmsg, errmsg_cap, rv == RAFT_CORRUPT ? RGUARD_ECORRUPT : -EIO,
+        return rguard__fail(errmsg, errmsg_cap,
+                            rv == RAFT_CORRUPT ? RGUARD_ECORRUPT
+                            : rep->full.now    ? -ENOSPC
+                                               : -EIO,
                             "raft_start: %s: %s", raft_strerror(rv), raft_errmsg(rep->raft));
     }
     rv = compare_addresses(rep, errmsg, errmsg_cap);

@@ -15,6 +15,7 @@
  *     its state is damaged                    recovery.c
  *     its disk fails, or its process ends     fatal.c
  *     its disk hangs, or it has been removed  here
+ *     its disk is full                        full.c
  *     the program asks, or closes it          requests.c, changes.c, close.c */
 #include "raftlog/replica/replica.h"
 
@@ -52,10 +53,12 @@ static void pass(rguard_replica *rep)
 
     /* Damage first: healing steps down, and everything below goes by the role. */
     rguard__heal(rep);
+    rguard__full_settle(rep);
     rguard__monitor(rep);
     follow_role(rep);
     rguard__libraft_settle(&rep->libraft, rguard__a_voter_learns(&rep->peers));
     rguard__identity_settle(&rep->peers);
+    rguard__reads_settle(rep);
     rguard__changes_settle(rep);
     if (rguard__handover_is_due(&rep->peers, rguard__may_campaign(rep),
                                 rep->storage.appends_in_flight > 0)) {
@@ -286,6 +289,8 @@ void rguard__turn_tick(rguard_replica *rep)
     rguard__changes_tick(rep);
     rguard__say_lack(&rep->storage);
     rguard__compaction_tick(&rep->storage);
+    rguard__full_tick(rep);
+    rguard__reads_tick(rep);
     rguard__feeds_tick(rep);
     rguard__intake_tick(rep);
     RGUARD_FP_POINT("raftlog/tick",

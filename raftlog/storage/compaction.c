@@ -23,14 +23,15 @@
 
 #include <errno.h>
 #include <limits.h>
+#include <sys/param.h>
 
 #define ENTRY_BYTES   128u
 #define LEAST_ROOM    (16u << 20)
 #define MOST_KEPT     (64u << 20)
-#define FOR_PEERS     4u          /* times the room */
-#define SEGMENT       (8u << 20)  /* of the log, by default */
-#define BARRIER       (64u << 10) /* bytes that the log has to have left for one */
-#define SHED          512u        /* entries that a turn frees, beyond twice those it has applied */
+#define FOR_PEERS     4u         /* times the room */
+#define SEGMENT       (8u << 20) /* of the log, by default */
+#define RESERVE       (1u << 20)
+#define SHED          512u /* entries that a turn frees, beyond twice those it has applied */
 #define PAUSE_MS      1000u
 #define LONGEST_PAUSE 60000u
 #define PATIENCE_MS   10000u /* with a peer that says nothing ... */
@@ -60,21 +61,42 @@ uint64_t rguard__compaction_needs(const struct rguard_storage *st, uint64_t stat
     return LEAST_ROOM + state / 2 + state + 2 * segment_bytes(st);
 }
 
-/* What has no place yet needs one more segment, beside the rest of a snapshot that is being stored.
- * When that is done there may be room. */
-int rguard__compaction_takes(const struct rguard_storage *st, uint64_t bytes)
+uint64_t rguard__disk_room(const struct rguard_storage *st)
 {
-    const struct rguard_disk_ops *ops = st->node->disk->ops;
-    const struct raft *r = st->raft;
-    uint64_t left = rguard_wal_room(st->node->wal);
-    bool storing = rguard__stores_snapshot(r);
-    uint64_t rest = storing ? st->compaction.state_bytes : 0;
-    if (bytes <= left || ops->room == NULL ||
-        ops->room(st->node->disk) >= bytes - left + segment_bytes(st) + rest) {
+    struct rguard_disk *d = st->node->disk;
+    return d->ops->room != NULL ? d->ops->room(d) : UINT64_MAX;
+}
+
+/* What has no place yet needs one more segment, beside the rest of a snapshot that is being
+ * stored. */
+uint64_t rguard__log_room(const struct rguard_storage *st, uint64_t most)
+{
+    const uint64_t placed = rguard_wal_room(st->node->wal);
+    if (rguard_wal_is_full(st->node->wal)) {
         return 0;
     }
-    return storing || (rguard__snapshot_is_due(r) && !rguard__compaction_pauses(st)) ? RGUARD_EBUSY
-                                                                                     : -ENOSPC;
+    if (most <= placed) {
+        return most;
+    }
+    const uint64_t rest = rguard__stores_snapshot(st->raft) ? st->compaction.state_bytes : 0;
+    const uint64_t free = rguard__disk_room(st), needed = segment_bytes(st) + rest;
+    return placed + MIN(free - MIN(free, needed), most - placed);
+}
+
+uint64_t rguard__log_reserve(const struct rguard_storage *st)
+{
+    return MIN(segment_bytes(st) / 4, RESERVE);
+}
+
+int rguard__compaction_takes(const struct rguard_storage *st, uint64_t bytes)
+{
+    const struct raft *r = st->raft;
+    if (rguard__log_room(st, bytes) == bytes) {
+        return 0;
+    }
+    bool due = rguard__snapshot_is_due(r) && !rguard__compaction_pauses(st) &&
+               rguard__applied(r) > st->compaction.failed_at;
+    return due || rguard__stores_snapshot(r) ? RGUARD_EBUSY : -ENOSPC;
 }
 
 unsigned rguard__compaction_tight(uint64_t needs, uint64_t free)
@@ -150,9 +172,9 @@ void rguard__compaction_tick(struct rguard_storage *st)
     const struct raft *r = st->raft;
     if (rguard__snapshot_is_due(r) &&
         rguard__compaction_takes(st, st->node->opt.max_entry_bytes) != 0 &&
-        rguard__applied(r) > st->compaction.failed_at && !rguard__compaction_pauses(st) &&
-        rguard_wal_room(st->node->wal) >= BARRIER) {
-        rguard__snapshot_renew(st->libraft);
+        rguard__applied(r) > st->compaction.failed_at &&
+        rguard__applied(r) > rguard__snapshot_index(r)) {
+        rguard__snapshot_now(st->libraft);
     }
 }
 

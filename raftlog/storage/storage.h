@@ -236,6 +236,10 @@ uint64_t rguard__compaction_begin(const struct rguard_storage *st, uint64_t inde
  * next one. */
 uint64_t rguard__compaction_needs(const struct rguard_storage *st, uint64_t state);
 unsigned rguard__compaction_tight(uint64_t needs, uint64_t free);
+/* Free bytes; how many of @most more the log can take; how many of those are not for everybody. */
+uint64_t rguard__disk_room(const struct rguard_storage *st);
+uint64_t rguard__log_room(const struct rguard_storage *st, uint64_t most);
+uint64_t rguard__log_reserve(const struct rguard_storage *st);
 /* Is there room for @bytes more in the log? 0, RGUARD_EBUSY (not yet) or -ENOSPC. */
 int rguard__compaction_takes(const struct rguard_storage *st, uint64_t bytes);
 

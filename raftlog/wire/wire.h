@@ -20,6 +20,7 @@ enum {
     RGUARD_FRAME_OFFER = 24,
     RGUARD_FRAME_WANT = 25,
     RGUARD_FRAME_PART = 26,
+    RGUARD_FRAME_ROOM = 29,   /* peers/room.c; only to a peer with RGUARD_CAN_ROOM */
     RGUARD_FRAME_CONVOY = 31, /* between hosts: host/convoy.c */
     /* Instead of a HELLO, to node 0; and the only frame that ever goes back. */
     RGUARD_FRAME_ENQUIRY = 32,

@@ -73,7 +73,7 @@ void sim__resize(struct sim_disk *s, struct inode *in, size_t size)
 bool sim__has_room(const struct sim_disk *s, const struct inode *in, uint64_t end)
 {
     uint64_t more = end > in->size ? end - in->size : 0;
-    return s->capacity == 0 || s->used + more <= s->capacity;
+    return s->capacity == 0 || more == 0 || s->used + more <= s->capacity;
 }
 
 static bool zeros(const uint8_t *p, size_t len)

@@ -77,6 +77,10 @@ static void on_log(void *user, int level, const char *line)
     if (level >= RGUARD_LOG_ERROR) {
         snprintf(n->why, sizeof n->why, "%s", line);
     }
+    if (n->plans == 0 && strstr(line, "storage failed") != NULL &&
+        strstr(line, strerror(ENOSPC)) != NULL && !replica_of(n)->node.closing) {
+        world_fail(w, RUN_LIVENESS, "node %u ends because its disk is full", (unsigned)n->id);
+    }
     if (w->verbose) {
         printf("%*s[%u] %s\n", 12, "", (unsigned)n->id, line);
     }

@@ -601,6 +601,19 @@ static void make_shortage(struct maker *m)
     }
 }
 
+/* Several disks, or all, are full at the same time. */
+static void make_full_disks(struct maker *m)
+{
+    m->random = sim_fork(m->s->seed, 41);
+    vtime at = 150 * MS + below(m, m->s->end - 150 * MS);
+    uint64_t n = below(m, 6) == 0 ? 1 + below(m, m->s->nodes) : 0;
+    for (uint64_t node = 1; node <= n; node++) {
+        uint64_t room = 1 + below(m, 100000), lasts = below(m, 1500 * MS);
+        put(m, at, STEP_FULL, node, room, 0, 0);
+        put(m, at + lasts, STEP_FULL, node, 0, 0, 0);
+    }
+}
+
 /* An operator at work, in every other seed; now and then the leader dies in the middle of a change. Where nodes
  * may be lost for good, only one of those loses its vote: a majority has to be left. */
 static void make_members(struct maker *m)
@@ -663,6 +676,7 @@ void schedule_generate(struct schedule *s, uint64_t seed, unsigned nodes, bool f
         make_flips(&m);
         make_directories(&m);
         make_shortage(&m);
+        make_full_disks(&m);
         make_releases(&m);
         make_members(&m);
     }

@@ -6,7 +6,7 @@
  * What a failure means depends on whether the kernel has been given anything:
  *
  *     not yet, descriptors or memory are lacking    put off: the queue waits
- *     not yet, the disk is full                     refused: the queue is sent back
+ *     not yet, the disk is full                     refused: the queue is sent back; or put off
  *     anything else                                 poisoned: nothing is written any more
  *
  * Invariant: one write is in flight at a time, and one that has failed is never tried again,
@@ -283,12 +283,18 @@ void rguard_wal_wait_for_room(rguard_wal *w, bool wait)
     w->waits_for_room = wait;
 }
 
+bool rguard_wal_is_full(const rguard_wal *w)
+{
+    w = w->trunk != NULL ? w->trunk : w;
+    return w->put_off && is_full(w->stats.segment_error);
+}
+
 /* Nothing of the batch has happened: it is measured and built anew. */
 static bool put_off(rguard_wal *w, int err)
 {
-    bool full = w->waits_for_room && is_full(err);
+    bool full = w->waits_for_room && !w->closing && is_full(err);
     unsigned turns = full ? FULL_TURNS : 1; /* to make a segment again writes most of it */
-    w->lacks += turns;
+    w->lacks += !full;
     if (w->poisoned != 0 || (!is_lack(err) && !full) || w->lacks > LACK_LIMIT ||
         RGUARD_TEST_OFF("lack")) {
         return false;

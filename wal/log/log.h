@@ -140,6 +140,8 @@ void rguard__wal_queue_free(rguard_wal *w);
 
 /* Begins the next batch, if one can be begun. @last_try: a lack is not waited out any longer. */
 void rguard__wal_submit(rguard_wal *w, bool last_try);
+/* rguard_wal_flush(), which may end early when an append waits for room. */
+int rguard__wal_drain(rguard_wal *w, bool until_full);
 
 /* ---- switch.c ---- */
 

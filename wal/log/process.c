@@ -86,14 +86,14 @@ static void sit_out(rguard_wal *w)
 
 /* What callbacks append meanwhile may wait: there would be no end to it. Nor is there to a lack, if
  * it is the caller who holds what is lacking. */
-int rguard_wal_flush(rguard_wal *w)
+int rguard__wal_drain(rguard_wal *w, bool until_full)
 {
     if (w->lane != NULL) {
         return w->lane->flush(w);
     }
     const uint64_t before = w->refusals, last = w->queued;
     unsigned lacks = 0;
-    while (w->delivered < last || w->in_flight) {
+    while ((w->delivered < last || w->in_flight) && !(until_full && rguard_wal_is_full(w))) {
         if (is_put_off(w)) {
             sit_out(w);
             lacks++;
@@ -111,6 +111,11 @@ int rguard_wal_flush(rguard_wal *w)
         return RGUARD_EPOISONED;
     }
     return w->refusals != before ? w->refused : 0;
+}
+
+int rguard_wal_flush(rguard_wal *w)
+{
+    return rguard__wal_drain(w, false);
 }
 
 /* ---- waiting in the caller's loop ---- */

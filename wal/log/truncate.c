@@ -87,6 +87,17 @@ static int prune(rguard_wal *w)
     return 0;
 }
 
+/* Appends that wait for room are not in the way of what makes room, if they lie behind @index. */
+static bool only_appends_behind(const rguard_wal *w, uint64_t index)
+{
+    for (const struct wal_request *r = w->queue.head; r != NULL; r = r->next) {
+        if (r->type == WAL_TRUNC || r->type == WAL_RESET) {
+            return false;
+        }
+    }
+    return index < w->index.first + w->index.n;
+}
+
 int rguard_wal_truncate_prefix(rguard_wal *w, uint64_t upto_index)
 {
     int rc = writable(w);
@@ -102,13 +113,16 @@ int rguard_wal_truncate_prefix(rguard_wal *w, uint64_t upto_index)
     if (w->lane != NULL) {
         return w->lane->keep(w, upto_index, w->tail_index);
     }
-    if (w->put_off) {
+    if (w->put_off && !rguard_wal_is_full(w)) {
         return RGUARD_EBUSY;
     }
     /* It may be queued; and a truncation that is must be durable before what it voids is gone. */
-    rc = rguard_wal_flush(w);
+    rc = rguard__wal_drain(w, true);
     if (rc != 0) {
         return rc;
+    }
+    if (rguard_wal_is_full(w) && !only_appends_behind(w, upto_index)) {
+        return RGUARD_EBUSY;
     }
     const struct wal_locator *loc = rguard__wal_index_get(&w->index, upto_index);
     if (loc == NULL) {

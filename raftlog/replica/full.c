@@ -1,0 +1,232 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A full disk. The node takes only what it can store, and goes on when there is room.
+ *
+ *     any node     votes, for that needs no room; stands for election only if nobody else does
+ *     a follower   drops entries that do not fit, as if they were lost, and tells its leader
+ *     a leader     hands over if the others can do without it. Else, and while a majority is full,
+ *                  it refuses proposals, and confirms reads by a roll call (peers/room.c)
+ *
+ * The log's last room is a reserve, given out in this order:
+ *
+ *     ... any command | small ones, which may delete | first entries of terms | truncations |
+ *                     1                             1/4                      1/16           0
+ *
+ * All that is an estimate. An append that finds no room after all waits in the log, as for a slow
+ * disk: libraft never hears of a failure (D1, D2). */
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <sys/param.h>
+
+#define SMALL      4096u
+#define RECORD     64u          /* bytes beside an entry's own */
+#define FILE_END   (256u << 10) /* that is gathered before it is written */
+#define RELUCTANCE 3u           /* election timeouts */
+
+static uint64_t reserve(const rguard_replica *rep)
+{
+    return rguard__log_reserve(&rep->storage);
+}
+
+static bool lacks(const rguard_replica *rep, uint64_t bytes)
+{
+    return rguard__log_room(&rep->storage, bytes) < bytes;
+}
+
+/* ---- full, and no longer --------------------------------------------------------------------- */
+
+/* With some distance, so that it does not change back and forth. */
+static bool is_full(const rguard_replica *rep)
+{
+    const struct rguard_full *f = &rep->full;
+    return lacks(rep, MAX(f->wanted, 2 * reserve(rep)) + (f->now ? reserve(rep) : 0)) ||
+           (f->file != 0 && rguard__disk_room(&rep->storage) < f->file);
+}
+
+static void tell_leader(rguard_replica *rep)
+{
+    const uint64_t room = rep->full.now ? rguard__log_room(&rep->storage, UINT32_MAX) : UINT64_MAX;
+    rguard__room_tell(&rep->peers, rguard__followed(rep->raft), room);
+}
+
+static void change(rguard_replica *rep, bool full)
+{
+    struct rguard_full *f = &rep->full;
+    f->now = full;
+    f->times += full;
+    f->since_ms = rguard__now(&rep->node);
+    rguard__event(&rep->node, "disk", "\"full\":%s", full ? "true" : "false");
+    rguard__say(&rep->node, RGUARD_LOG_WARN,
+                full ? "the disk is full: this node takes only what fits, until there is room"
+                     : "the disk has room again");
+    if (!full) {
+        f->wanted = f->file = 0;
+    }
+    tell_leader(rep);
+}
+
+/* Voters beside this one that have room for @bytes; with @ready only those that can be counted on. */
+static unsigned others_with_room(rguard_replica *rep, uint64_t bytes, bool ready)
+{
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    unsigned n = 0;
+    for (unsigned i = 0; i < members->n; i++) {
+        const struct raft_server *s = &members->servers[i];
+        if (s->id == rep->node.opt.id || s->role != RAFT_VOTER ||
+            rguard__room_of(&rep->peers, s->id) < bytes) {
+            continue;
+        }
+        if (!ready) {
+            n++;
+            continue;
+        }
+        const struct rguard_member m = rguard__member(rep, s);
+        n += m.alive && !m.learns && rguard__progress(rep->raft, s->id).has != 0;
+    }
+    return n;
+}
+
+static unsigned half(const rguard_replica *rep)
+{
+    return rguard__conf_voters(rguard__members(rep->raft)) / 2;
+}
+
+void rguard__full_settle(rguard_replica *rep)
+{
+    if (rep->node.wal == NULL || rep->node.dead || rep->node.closing) {
+        return;
+    }
+    if (!rep->full.now && is_full(rep)) {
+        change(rep, true);
+    }
+    if (rep->full.now && rguard__leads(rep->raft) &&
+        others_with_room(rep, UINT64_MAX, true) > half(rep) && !RGUARD_TEST_OFF("full_leader")) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN, "the others have room: handing over");
+        rguard__round_flush(rep);
+        rguard__round_settle(rep);
+        rguard__notice_send(&rep->peers);
+        rguard__step_down(&rep->libraft);
+        rep->full.since_ms = rguard__now(&rep->node);
+    }
+}
+
+void rguard__full_tick(rguard_replica *rep)
+{
+    if (rguard__leads(rep->raft)) {
+        rep->full.file = 0;
+    }
+    if (rep->full.now && !is_full(rep)) {
+        change(rep, false);
+    }
+}
+
+/* Its log may be the only one that is long enough, or all may be full. */
+bool rguard__full_holds_back(const rguard_replica *rep)
+{
+    return rep->full.now && half(rep) > 0 &&
+           rguard__now(&rep->node) - MAX(rep->full.since_ms, rep->libraft.leader_heard_ms) <
+               (uint64_t)RELUCTANCE * rep->node.opt.election_ms;
+}
+
+/* ---- a leader -------------------------------------------------------------------------------- */
+
+static bool majority_lacks(rguard_replica *rep, uint64_t bytes)
+{
+    return others_with_room(rep, bytes, false) < half(rep);
+}
+
+int rguard__full_admit(rguard_replica *rep, size_t bytes)
+{
+    const uint64_t all = rep->requests.inflight_bytes + bytes;
+    const uint64_t kept = reserve(rep) / (bytes > SMALL ? 1 : 4), needed = all + all / 32 + kept;
+    int rv = RGUARD_TEST_OFF("disk_takes") ? 0 : rguard__compaction_takes(&rep->storage, needed);
+    if (rv != 0) {
+        rep->full.wanted = bytes + bytes / 32 + kept;
+    }
+    rv = rv == 0 && majority_lacks(rep, needed) ? -ENOSPC : rv;
+    rep->full.refused += rv == -ENOSPC;
+    return rv;
+}
+
+bool rguard__full_spares_barriers(rguard_replica *rep)
+{
+    return (rep->full.now || majority_lacks(rep, UINT64_MAX)) && !RGUARD_TEST_OFF("full_reads");
+}
+
+static uint64_t cost(const struct raft_entry *e)
+{
+    return RECORD + e->buf.len + e->buf.len / 32;
+}
+
+static unsigned that_fit(const rguard_replica *rep, const struct raft_append_entries *a,
+                         uint64_t room)
+{
+    uint64_t bytes = reserve(rep) / 16;
+    unsigned n = 0;
+    while (n < a->n_entries && (bytes += cost(&a->entries[n])) <= room) {
+        n++;
+    }
+    return n;
+}
+
+/* libraft would send all that the peer lacks, at every heartbeat. */
+void rguard__full_outgoing(rguard_replica *rep, struct raft_message *m)
+{
+    const uint64_t room = rguard__room_of(&rep->peers, m->server_id);
+    if (m->type == RAFT_IO_APPEND_ENTRIES && room != UINT64_MAX) {
+        m->append_entries.n_entries = that_fit(rep, &m->append_entries, room);
+    }
+}
+
+/* ---- a follower ------------------------------------------------------------------------------ */
+
+/* Without its entries the message is a heartbeat. The leader hears of the room before the answer. */
+void rguard__full_incoming(rguard_replica *rep, struct raft_message *m)
+{
+    struct raft_append_entries *a = &m->append_entries;
+    if (m->type != RAFT_IO_APPEND_ENTRIES || !rep->full.now) {
+        return;
+    }
+    const uint64_t room = rguard__log_room(&rep->storage, UINT32_MAX);
+    const unsigned n = that_fit(rep, a, room);
+    if (n == 0) {
+        const struct raft_append_entries head = *a;
+        rguard__rpc_discard(m);
+        *a = head;
+        a->entries = NULL;
+    }
+    a->n_entries = n;
+    rguard__room_tell(&rep->peers, m->server_id, room);
+}
+
+void rguard__full_of_snapshot(rguard_replica *rep, uint64_t bytes)
+{
+    rep->full.file = bytes + reserve(rep);
+}
+
+bool rguard__full_takes_snapshot(rguard_replica *rep, uint64_t bytes)
+{
+    if (rep->full.file != 0) {
+        rguard__full_of_snapshot(rep, bytes); /* the leader's may have shrunk */
+    }
+    return rep->full.file == 0 || rguard__disk_room(&rep->storage) >= rep->full.file;
+}
+
+/* There is no way back from there. The end of the file has yet to be written, the log to be reset,
+ * and a state on disk to grow by what it lacks: twice that, for its pages. */
+bool rguard__full_installs(rguard_replica *rep, const struct raft_install_snapshot *s)
+{
+    const uint64_t growth = s->data.len - MIN(s->data.len, rep->storage.compaction.state_bytes);
+    const uint64_t unwritten = s->data.base != NULL ? s->data.len : MIN(s->data.len, FILE_END);
+    const uint64_t bytes = unwritten + (rep->apply.engine.durable != NULL ? 2 * growth : 0);
+    const bool log_takes =
+        !lacks(rep, SMALL) && !(rep->full.now && rep->storage.appends_in_flight > 0);
+    if ((log_takes && rguard__disk_room(&rep->storage) >= bytes + reserve(rep)) ||
+        RGUARD_TEST_OFF("full_install")) {
+        return true;
+    }
+    rguard__full_of_snapshot(rep, bytes);
+    return false;
+}
