@@ -24,7 +24,7 @@ static const char style[] =
     "h3{font-size:14px;margin:20px 0 2px}p{margin:6px 0}ul{padding-left:18px}\n"
     ".note{color:var(--dim)}.note,summary,li,code,table{font-size:13px}summary{cursor:pointer}\n"
     "details[open]{border:1px solid var(--line);border-radius:6px;padding:8px}\n"
-    "table{border-collapse:collapse;width:100%}td,th{padding:3px 4px;text-align:right}\n"
+    "table{border-collapse:collapse;width:100%}td,th{padding:3px;text-align:right}\n"
     "td{border-top:1px solid var(--line)}tr>:first-child{text-align:left;padding-left:0}\n"
     "th{font-weight:400;color:var(--dim)}th[colspan]{font-weight:700;color:inherit;"
     "padding-top:10px}\n"
@@ -148,6 +148,12 @@ static void result(const struct cv_report *r, struct cv_text *out)
         cv_text_add(out,
                     "<p class='note'>Bar: the median. Line: the slowest run. The pictures below "
                     "have the same scale.</p>\n");
+    }
+    if (r->options->baseline_etcd) {
+        cv_text_add(out,
+                    "<p class='note'>etcd has the same timeouts, and is offered %u writes/s at "
+                    "each node through its JSON gateway.</p>\n",
+                    CV_ETCD_RATE);
     }
     if (r->options->baseline_libraft) {
         cv_text_add(out,

@@ -100,7 +100,7 @@ void cv_run_derive(struct cv_run *run, const struct cv_trial *t, const struct cv
     run->longest_gap_ms = m->fault != 0 ? longest_gap(t, m->fault) : (double)NAN;
     uint64_t over = t->lifted_ns != 0 ? t->lifted_ns : m->fault;
     run->level_ms = safe ? cv_ms(over, m->converged) : (double)NAN;
-    run->fall_percent = fall_percent(t, over, m->converged);
+    run->fall_percent = t->lifted_ns != 0 ? fall_percent(t, over, m->converged) : (double)NAN;
     run->after_notice_ms = cv_ms(notice_at(m), m->first_ack);
     run->load_s = t->ops.n != 0 ? cv_ms(t->ops.v[0].invoke, end_of_load(t)) / 1e3 : 0;
     run->phases = phases_of(t, m);

@@ -12,7 +12,7 @@
 #include "reply.h"
 
 #define PATIENCE_MS 10000u
-#define BASELINE_MS 2500u /* it may be beyond repair; that need not take long to say */
+#define BASELINE_MS 5000u /* it may be beyond repair; that need not take long to say */
 #define MEASURE_NS  5000000u
 #define IDLE_NS     1000000u
 

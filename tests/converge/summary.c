@@ -103,8 +103,9 @@ static int draw_footer(const struct cv_report *r, int y, struct cv_text *out)
     cv_text_add(out,
                 " Line: the slowest.</text>\n"
                 "<text class='dim' y='%d'>%u nodes on one machine, election timeout %u ms,</text>\n"
-                "<text class='dim' y='%d'>a fixed %u writes/s offered to each.</text>\n",
-                y + 2 * LINE, o->nodes, o->election_ms, y + 3 * LINE, CV_RATE_PER_NODE);
+                "<text class='dim' y='%d'>a fixed %u writes/s offered to each%s.</text>\n",
+                y + 2 * LINE, o->nodes, o->election_ms, y + 3 * LINE, CV_RATE_PER_NODE,
+                o->baseline_etcd ? "; fewer to etcd" : "");
     return y + 3 * LINE;
 }
 
