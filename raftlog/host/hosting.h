@@ -86,7 +86,7 @@ struct rguard_host
     int stuck; /* as it was said last */
     bool said_full;
     struct neighbour neighbours[NEIGHBOURS];
-    TAILQ_HEAD(, group) groups, agenda;
+    TAILQ_HEAD(groups, group) groups, agenda;
     size_t n_groups, n_listed, n_resting;
     uint64_t beats;
     unsigned round_trip_ms; /* at the last one */

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Real hosts with TLS, in one process. Each has a loop of its own, so that one can stand still. */
+#include "guard/support/checkers.h"
 #include "raftlog/host/hosting.h"
 
 #include <setjmp.h>
@@ -41,9 +42,12 @@ static size_t snapshot_bytes;
 
 /* ---- an engine that keeps the last value ---- */
 
-__attribute__((no_sanitize("address"), noinline)) static void store_past(volatile uint64_t *value)
+static void misbehave(const struct shard *s)
 {
-    value[1] = 1;
+    if (RGUARD__ASAN) { /* there no signal is survived */
+        rguard_free(s->arena, (char *)s->value + 1);
+    }
+    ((volatile uint64_t *)s->value)[1] = 1;
 }
 
 static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
@@ -54,7 +58,7 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
     memcpy(s->value, cmd, len);
     if (s->overruns) {
         *(volatile bool *)&s->overruns = false;
-        store_past(s->value);
+        misbehave(s);
     }
     return 0;
 }
@@ -141,6 +145,14 @@ static void open_host(struct machine *m)
     assert_int_equal(rguard_host_open(&o, &m->host, why, sizeof why), 0);
 }
 
+static void say(void *user, int level, const char *line)
+{
+    (void)user;
+    if (level == RGUARD_LOG_ERROR) {
+        fprintf(stderr, "# %s\n", line);
+    }
+}
+
 static void open_replica(struct shard *s, struct rguard_replica_options o)
 {
     const struct rguard_arena_options memory = {
@@ -156,6 +168,7 @@ static void open_replica(struct shard *s, struct rguard_replica_options o)
     assert_int_equal(rguard_arena_create(&memory, &s->arena), 0);
     restore(s, NULL, 0);
     o.size = sizeof o;
+    o.log = say;
     o.raft = &s->raft;
     o.engine = &s->engine;
     o.policy = RGUARD_POLICY_REWIND;
@@ -233,7 +246,8 @@ static void on_applied(void *user, int status, void *result, uint64_t index)
 
 static bool try_to_set(uint64_t g, uint64_t value)
 {
-    int status = 1;
+    static int status;
+    status = 1;
     const struct machine *m = leader(g);
     if (m != NULL && rguard_propose(m->shards[g].rep, &value, 8, on_applied, &status) == 0) {
         UNTIL(status != 1);

@@ -3,8 +3,7 @@
  * after some call, and not one before the last flush. */
 #include "tests/sim/disk_sim.h"
 #include "wal/repair/repair.h"
-
-#include <raftguard/shared.h>
+#include "wal/shared/lanes.h"
 
 #include <errno.h>
 #include <setjmp.h>
@@ -257,6 +256,38 @@ static void test_a_failed_write_poisons_all(void **state)
     assert_int_equal(append(1), RGUARD_EPOISONED);
 }
 
+static void churn(void)
+{
+    for (int i = 0; i < 50; i++) {
+        assert_int_equal(append(1), 0);
+        assert_int_equal(rguard_wal_reset(w.lanes[1], w.models[1].last, 0), 0);
+        w.log.shared->again_ms = 0;
+        rguard__shared_process(w.log.shared);
+    }
+}
+
+static void test_a_rotten_record_is_not_swept_while_it_counts(void **state)
+{
+    (void)state;
+    assert_int_equal(append(0), 0);
+    flush();
+    for (size_t i = 0, size; sim_file_name(w.disk, i) != NULL; i++) {
+        uint8_t *bytes = sim_file(w.disk, sim_file_name(w.disk, i), &size);
+        uint8_t *value = size > 0 ? memmem(bytes, size, &w.models[0].values[1], 8) : NULL;
+        if (value != NULL) {
+            *value ^= 1;
+        }
+    }
+    churn();
+    assert_int_equal(rguard__shared_stuck(w.log.shared), RGUARD_ECHECKSUM);
+    assert_int_equal(w.log.trunk->segments.v[0].sequence, 1);
+    assert_int_equal(rguard_wal_truncate_prefix(w.lanes[0], 1), 0);
+    churn();
+    assert_int_equal(rguard__shared_stuck(w.log.shared), 0);
+    stop();
+    start();
+}
+
 static uint64_t returning_after_restart(void)
 {
     struct rguard_wal_member m = {.size = sizeof m};
@@ -307,6 +338,7 @@ int main(void)
         TEST(test_no_power_failure_loses_anything_and_an_idle_lane_holds_no_segment),
         TEST(test_without_copies_the_oracle_sees_a_loss),
         TEST(test_a_failed_write_poisons_all),
+        TEST(test_a_rotten_record_is_not_swept_while_it_counts),
         TEST(test_a_cut_of_the_trunk_is_a_loss_in_every_lane),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

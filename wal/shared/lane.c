@@ -87,7 +87,7 @@ static int lane_flush(rguard_wal *wal)
 
 static int lane_keep(rguard_wal *wal, uint64_t base, uint64_t last)
 {
-    const struct place *p = place_at(lane_of(wal), base);
+    const struct place *p = place_in(lane_of(wal), base);
     wal->base_term = p != NULL ? p->term : wal->base_term;
     rguard__lane_keep(lane_of(wal), base, last);
     return rguard__write_state(lane_of(wal));
@@ -104,7 +104,7 @@ static int lane_reset(rguard_wal *wal, uint64_t index, uint64_t term)
 static int lane_stat(const rguard_wal *wal, uint64_t index, struct rguard_wal_record *out)
 {
     const struct lane *l = (const struct lane *)wal;
-    const struct place *p = place_at(l, index);
+    const struct place *p = place_in(l, index);
     if (p == NULL || p->at > l->shared->durable) {
         return -ENOENT;
     }
@@ -115,7 +115,7 @@ static int lane_stat(const rguard_wal *wal, uint64_t index, struct rguard_wal_re
 
 static int lane_read(rguard_wal *wal, uint64_t index, void *buf)
 {
-    const struct place *p = place_at(lane_of(wal), index);
+    const struct place *p = place_in(lane_of(wal), index);
     struct trunk_record r;
     if (p->loaded != NULL) {
         memcpy(buf, p->loaded, p->len);

@@ -70,7 +70,7 @@ struct lane
     size_t capacity;
     bool loaded;                           /* some place may be */
     uint64_t state_at, promised, appended; /* in the trunk */
-    STAILQ_HEAD(, write) done;
+    STAILQ_HEAD(writes, write) done;
 };
 
 struct lane_ref
@@ -111,7 +111,7 @@ static inline size_t places_of(const struct lane *l)
     return (size_t)(l->wal.tail_index - l->wal.base_index);
 }
 
-static inline struct place *place_at(const struct lane *l, uint64_t index)
+static inline struct place *place_in(const struct lane *l, uint64_t index)
 {
     bool has = l != NULL && index > l->wal.base_index && index <= l->wal.tail_index;
     return has ? &l->places[index - l->wal.base_index - 1] : NULL;

@@ -78,7 +78,7 @@ static int take_entry(struct rguard_shared *s, uint64_t at, const struct trunk_r
 {
     const struct lane_entry *e = &r->entry;
     struct lane *l = rguard__lane_find(s, r->lane);
-    struct place *p = r->type == LANE_ENTRY ? place_at(l, e->index) : NULL;
+    struct place *p = r->type == LANE_ENTRY ? place_in(l, e->index) : NULL;
     if (p == NULL) {
         return 0;
     }

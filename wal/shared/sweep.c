@@ -70,7 +70,7 @@ static int pass(struct rguard_shared *s, uint64_t at)
     if (l != NULL && l->state_at == at) {
         return rguard__write_state(l);
     }
-    const struct place *p = r.type == LANE_ENTRY ? place_at(l, r.entry.index) : NULL;
+    const struct place *p = r.type == LANE_ENTRY ? place_in(l, r.entry.index) : NULL;
     if (p == NULL || p->at != at || RGUARD_TEST_OFF("lane_copy")) {
         return 0;
     }

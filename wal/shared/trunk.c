@@ -52,7 +52,7 @@ static void move_to_copy(const struct write *w)
 {
     struct lane_entry e;
     memcpy(&e, w->records[0].data, sizeof e);
-    struct place *p = place_at(w->lane, e.index);
+    struct place *p = place_in(w->lane, e.index);
     if (p != NULL && p->at == w->copies) {
         p->at = w->last;
     }
