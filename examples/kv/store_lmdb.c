@@ -126,8 +126,9 @@ static uint32_t sum_of(const struct name *name, struct pair p)
 static int put(struct db *db, MDB_txn *txn, struct name name, struct pair p, uint32_t sum)
 {
     const uint32_t head[2] = {sum, (uint32_t)p.key.len};
+    MDB_val key = {name.len, name.bytes};
     MDB_val record = {.mv_size = sizeof head + p.key.len + p.value.len};
-    int rc = checked(mdb_put(txn, db->dbi, &(MDB_val){name.len, name.bytes}, &record, MDB_RESERVE));
+    int rc = checked(mdb_put(txn, db->dbi, &key, &record, MDB_RESERVE));
     if (rc != 0) {
         return rc;
     }
@@ -151,14 +152,14 @@ static int unpack(const struct name *name, MDB_val record, struct pair *p)
     }
     const char *key = (const char *)record.mv_data + sizeof head;
     *p = (struct pair){{key, head[1]}, {key + head[1], len - head[1]}};
-    return sum_of(name, *p) == head[0] ? 0 : checked(MDB_CORRUPTED);
+    return sum_of(name, *p) == head[0] || RGUARD_TEST_OFF("lmdb_sum") ? 0 : checked(MDB_CORRUPTED);
 }
 
 /* -ENOENT: there is none. @p is valid until the next change. */
 static int get(const struct db *db, MDB_txn *txn, struct name name, struct pair *p)
 {
-    MDB_val record;
-    int rc = checked(mdb_get(txn, db->dbi, &(MDB_val){name.len, name.bytes}, &record));
+    MDB_val key = {name.len, name.bytes}, record;
+    int rc = checked(mdb_get(txn, db->dbi, &key, &record));
     return rc != 0 ? rc : unpack(&name, record, p);
 }
 
@@ -270,11 +271,12 @@ static int apply_del(struct db *db, const void *cmd, unsigned n, void **result)
     size_t cursor = KV_COMMAND_HEADER;
     for (unsigned i = 0; i < n; i++) {
         struct name name = name_of(kv_command_next(cmd, &cursor));
+        MDB_val key = {name.len, name.bytes};
         struct pair old;
         int rc = get(db, db->entry, name, &old);
         if (rc == 0) {
             count(db->counters, old, -1);
-            rc = checked(mdb_del(db->entry, db->dbi, &(MDB_val){name.len, name.bytes}, NULL));
+            rc = checked(mdb_del(db->entry, db->dbi, &key, NULL));
             removed++;
         }
         if (rc != 0 && rc != -ENOENT) {
@@ -406,17 +408,16 @@ static int durable(void *user, struct rguard_mark *mark)
 static int put_seat(void *user, uint32_t seat, const void *record)
 {
     struct db *db = user;
-    MDB_val value = {RGUARD_SEAT_BYTES, (void *)(uintptr_t)record};
+    MDB_val key = {sizeof seat, &seat}, value = {RGUARD_SEAT_BYTES, (void *)(uintptr_t)record};
     MDB_txn *txn = db->entry != NULL ? db->entry : db->batch; /* a malformed command has none */
-    return checked(mdb_put(txn, db->seats, &(MDB_val){sizeof seat, &seat}, &value, 0));
+    return checked(mdb_put(txn, db->seats, &key, &value, 0));
 }
 
 static int get_seat(void *user, uint32_t seat, void *record)
 {
     const struct db *db = user;
-    MDB_val value;
-    if (mdb_get(db->batch, db->seats, &(MDB_val){sizeof seat, &seat}, &value) != 0 ||
-        value.mv_size != RGUARD_SEAT_BYTES) {
+    MDB_val key = {sizeof seat, &seat}, value;
+    if (mdb_get(db->batch, db->seats, &key, &value) != 0 || value.mv_size != RGUARD_SEAT_BYTES) {
         return -ENOENT;
     }
     memcpy(record, value.mv_data, value.mv_size);
@@ -571,6 +572,17 @@ static void view_close(void *user, void *view)
 
 /* ---- a snapshot is loaded: into a new file, for the old one may be damaged ------------------- */
 
+/* LMDB would meet the end of such a file by SIGBUS. One whose last pages were freed before they were
+ * written looks the same, which costs only a load. */
+static bool is_cut(const struct db *db)
+{
+    MDB_envinfo info;
+    MDB_stat tree;
+    struct stat file;
+    return mdb_env_info(db->env, &info) != 0 || mdb_env_stat(db->env, &tree) != 0 ||
+           stat(db->path, &file) != 0 || (size_t)file.st_size / tree.ms_psize <= info.me_last_pgno;
+}
+
 static int open_file(struct db *db)
 {
     int rc = mdb_env_create(&db->env);
@@ -579,7 +591,7 @@ static int open_file(struct db *db)
         (rc = mdb_env_open(db->env, db->path, MDB_NOSUBDIR | MDB_NOSYNC | MDB_NOTLS, 0600)) != 0) {
         return checked(rc);
     }
-    return begin_batch(db);
+    return is_cut(db) ? RGUARD_ECHECKSUM : begin_batch(db);
 }
 
 static int open_new_file(struct db *db)
@@ -714,23 +726,13 @@ static void this_boot(char word[WORD_BYTES])
     }
 }
 
-/* LMDB would meet the end of such a file by SIGBUS. */
-static bool is_cut(const struct db *db)
-{
-    MDB_stat tree;
-    struct stat file;
-    return mdb_env_stat(db->env, &tree) != 0 || stat(db->path, &file) != 0 ||
-           (size_t)file.st_size / tree.ms_psize <
-               2 + tree.ms_branch_pages + tree.ms_leaf_pages + tree.ms_overflow_pages;
-}
-
 static bool open_old_file(struct db *db, const char *state, const char *boot)
 {
     struct pair root;
     const bool synced = memcmp(state, closed, WORD_BYTES) == 0;
     const bool cached =
         memcmp(state, boot, WORD_BYTES) == 0 && memcmp(boot, doubted, WORD_BYTES) != 0;
-    if (!(synced || cached || RGUARD_TEST_OFF("lmdb_boot")) || open_file(db) != 0 || is_cut(db) ||
+    if (!(synced || cached || RGUARD_TEST_OFF("lmdb_boot")) || open_file(db) != 0 ||
         get(db, db->batch, root_name, &root) != 0 || root.value.len != sizeof db->root) {
         return false;
     }

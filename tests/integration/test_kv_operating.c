@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The client port of rguard-kv and the operator's commands. The scripts in kv/ do the work. */
+/* rguard-kv: the client port, the operator's commands, LMDB. The scripts in kv/ do the work.
+ * RGUARD_TEST_KILLS=200 makes lmdb.py the long form. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdint.h>
@@ -35,6 +36,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         GROUP("port.py Tls"),         GROUP("port.py Users"),      GROUP("port.py Strangers"),
         GROUP("port.py OffLoopback"), GROUP("members.py Changes"), GROUP("members.py LeaderDies"),
+        GROUP("lmdb.py Kills"),       GROUP("lmdb.py Files"),      GROUP("lmdb.py BesideArenas"),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

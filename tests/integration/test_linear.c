@@ -105,6 +105,9 @@ static void stop_clients(void)
 static void run(const char *off)
 {
     int leader = lab_begin(&lab, "guarded", off);
+    if (off != NULL && lab_on_lmdb(&lab)) {
+        skip(); /* its check is another one, and kv/lmdb.py goes without it */
+    }
     lab_arm(&lab, leader, "kv/node", "1*bitflip(1)"); /* one of the keys */
     t.history = history_new(OPS);
     t.stop = false;
