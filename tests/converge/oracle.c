@@ -234,15 +234,17 @@ static void leaders(const struct cv_trial *t, struct cv_judgement *j)
 
 /* Until the rollback nothing is applied; until the replica takes part again, nothing acknowledged. An
  * answer that was on its way when containment began proves nothing, so on the clients' side only
- * writes count that were also sent inside. */
+ * writes count that were also sent inside, and on the node's no entry that it had applied before the
+ * fault. */
 static void containment(const struct cv_trial *t, const struct cv_times *m, struct cv_judgement *j)
 {
     const struct cv_events *e = &t->ev[t->victim - 1];
-    uint64_t until = UINT64_MAX;
+    uint64_t until = UINT64_MAX, sound = 0;
     bool rolled_back = false;
     const char *what = NULL;
     for (size_t i = 0; i < e->n && until == UINT64_MAX && m->contained != 0; i++) {
         const struct rguard_trace_record *r = &e->v[i];
+        sound = r->event == RGUARD_TRACE_APPLIED && r->ns < m->fault ? r->index : sound;
         if (r->ns < m->contained) {
             continue;
         }
@@ -251,7 +253,8 @@ static void containment(const struct cv_trial *t, const struct cv_times *m, stru
                           (r->event == RGUARD_TRACE_LADDER && r->b == RGUARD_LADDER_PROBATION);
         until = takes_part ? r->ns : until;
         rolled_back |= r->event == RGUARD_TRACE_ROLLED_BACK;
-        if (r->event == RGUARD_TRACE_ACK || (r->event == RGUARD_TRACE_APPLIED && !rolled_back)) {
+        if ((r->event == RGUARD_TRACE_ACK && r->index > sound) ||
+            (r->event == RGUARD_TRACE_APPLIED && !rolled_back)) {
             what = rguard_trace_event_name(r->event);
         }
     }

@@ -39,9 +39,10 @@ long cv_resp_parse(const char *data, size_t len, struct cv_reply *out)
     if (data[0] != '$') {
         return (long)line;
     }
-    char *rest;
-    long n = strtol(data + 1, &rest, 10);
-    if (rest != end - 1 || rest == data + 1 || n < -1 || n > MAX_BULK) {
+    char digits[24] = "", *rest;
+    memcpy(digits, out->text, out->len < sizeof digits ? out->len : 0);
+    long n = strtol(digits, &rest, 10);
+    if (rest == digits || (size_t)(rest - digits) != out->len || n < -1 || n > MAX_BULK) {
         return -1;
     }
     if (n == -1) {

@@ -345,6 +345,8 @@ static void applied_while_contained(void **state)
 static void acknowledged_before_it_takes_part(void **state)
 {
     (void)state;
+    event(1, 4.4, RGUARD_TRACE_ACK, 2, 1000, 6); /* was on its way before the fault */
+    expect(CV_CORRECT, NULL);
     event(1, 4.5, RGUARD_TRACE_ACK, 2, 1001, 7); /* after the rollback, still muted */
     expect(CV_UNSAFE, "recorded 'ack' while it was contained");
 }
