@@ -309,7 +309,8 @@ static bool matches(const char *name, const char *pattern)
 /* The names that raftlog gives its files, and no others: a person's tmp-notes stays. */
 static int find_leftover(void *user, const char *name)
 {
-    if (!matches(name, "tmp-poison") &&
+    if (!matches(name, "tmp-poison") && !matches(name, "tmp-healing") &&
+        !matches(name, "tmp-meta") && !matches(name, "tmp-quarantine") &&
         !matches(name, "tmp-snapshot-####################-####################")) {
         return 0;
     }

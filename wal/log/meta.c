@@ -27,8 +27,9 @@ static void seal_slot(uint8_t *block, const struct wal_meta *m, uint32_t slot)
     memcpy(block, &copy, sizeof copy);
 }
 
-static int fill_and_name(struct rguard_disk *disk, struct rguard_file *f, const uint8_t *slots)
+static int fill_and_name(rguard_wal *w, struct rguard_file *f, const uint8_t *slots)
 {
+    struct rguard_disk *disk = w->disk;
     int rc = disk->ops->zero(disk, f, 0, 0); /* a vote must not fail for lack of room */
     if (rc != 0) {
         return rc;
@@ -42,10 +43,13 @@ static int fill_and_name(struct rguard_disk *disk, struct rguard_file *f, const 
         return rc;
     }
     rc = disk->ops->rename(disk, "tmp-meta", "meta");
-    if (rc != 0) {
-        return rc;
+    if (rc == 0) {
+        rc = disk->ops->sync_dir(disk);
     }
-    return disk->ops->sync_dir(disk);
+    if (rc != 0 && w->meta_file != NULL) {
+        rguard__wal_poison(w, rc); /* which of the two files has the name is not known */
+    }
+    return rc;
 }
 
 /* Both pairs, in a file that gets its name when it is complete. */
@@ -64,7 +68,7 @@ int rguard__wal_meta_create(rguard_wal *w)
     struct rguard_file *f = NULL;
     int rc = ops->open(w->disk, "tmp-meta", O_RDWR | O_CREAT | O_TRUNC, &f);
     if (rc == 0) {
-        rc = fill_and_name(w->disk, f, slots);
+        rc = fill_and_name(w, f, slots);
     }
     if (rc == 0) {
         w->meta_file = f;

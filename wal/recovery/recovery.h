@@ -20,7 +20,9 @@ struct wal_damage
 {
     struct wal_fault_list faults;
     struct wal_journal journal;
+    size_t at_open;     /* how many faults there were */
     bool hopeless;      /* what no repair brings back is lost: the log is only to be read */
+    bool forgetful;     /* of a ruin: term and vote are among that */
     uint64_t scrub_lsn; /* where the scrubber goes on; 0: at the start */
     struct wal_batch_header scrub_prev; /* the batch before that */
 };

@@ -31,8 +31,7 @@ static int encode_record(struct wal_encoder *e, const struct wal_lost_record *r,
 
 /* ---- the batch that was there ---- */
 
-/* Every record of the batch can be had. */
-static bool is_exact(const struct wal_fault *f)
+bool rguard__wal_is_exact(const struct wal_fault *f)
 {
     for (size_t i = 0; i < f->n; i++) {
         if (!f->records[i].intact && f->records[i].id.data == NULL) {
@@ -42,7 +41,7 @@ static bool is_exact(const struct wal_fault *f)
     return true;
 }
 
-static int build_exact(const struct wal_fault *f, const uint8_t *old, struct wal_patch *p)
+int rguard__wal_build_exact(const struct wal_fault *f, const uint8_t *old, struct wal_patch *p)
 {
     struct wal_place place = {f->h.uuid, f->h.segment, f->h.salt, f->h.lsn, f->h.length};
     struct wal_encoder e;
@@ -184,7 +183,8 @@ static int build_known(rguard_wal *w, const struct wal_fault *f, struct wal_patc
         old == NULL || bad == NULL ? -ENOMEM : rguard__wal_read_place(w->disk, f, old, bad, &n_bad);
     if (rc == 0) {
         p->n = f->n;
-        rc = is_exact(f) ? build_exact(f, old, p) : build_stand_in(w, f, &f->prev, old, true, p);
+        rc = rguard__wal_is_exact(f) ? rguard__wal_build_exact(f, old, p)
+                                     : build_stand_in(w, f, &f->prev, old, true, p);
     }
     free(old);
     free(bad);

@@ -3,7 +3,8 @@
  * only the identical one is taken. Where it has not, the peer has to vouch for it: it is committed,
  * and its term goes with those of its neighbours.
  *
- * Invariant: a record is in the journal before it counts, so that no crash loses it. */
+ * Invariant: a record that is put is in the journal before it counts, so that no crash loses it.
+ * One that is only offered can be fetched again. */
 #include "wal/repair/repair.h"
 
 #include <raftguard/crc32c.h>
@@ -176,6 +177,22 @@ int rguard__wal_collect(rguard_wal *w, const struct rguard_wal_record *record, u
     bool last = is_lost_tail(f) ? record->index >= committed : rguard__wal_collected(f);
     *complete = last ? f : NULL;
     return 0;
+}
+
+int rguard__wal_offer(rguard_wal *w, const struct rguard_wal_record *record, uint64_t prev_term)
+{
+    struct wal_fault *f;
+    struct wal_lost_record *r = rguard__wal_fault_find(&w->damage->faults, record->index, &f);
+    if (r == NULL || w->options.read_only || record->type > UINT16_MAX || record->data == NULL) {
+        return -EINVAL;
+    }
+    struct rguard_wal_record brought = *record;
+    brought.crc = rguard_crc32c(0, record->data, record->len);
+    int rc = judge(f, r, &brought, UINT64_MAX);
+    if (rc == 0) {
+        rc = judge_predecessor(w, f, r, &brought, prev_term);
+    }
+    return rc != 0 ? rc : keep(r, &brought);
 }
 
 bool rguard__wal_collected(const struct wal_fault *f)

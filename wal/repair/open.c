@@ -26,6 +26,7 @@ static int adopt_and_mend(rguard_wal *w, struct wal_scan *s)
 {
     w->damage->hopeless = !rguard__wal_openable(s);
     int rc = rguard__wal_adopt_damaged(w, s);
+    w->damage->at_open = w->damage->faults.n;
     if (rc != 0 || w->options.read_only) {
         return rc;
     }

@@ -158,12 +158,8 @@ static bool waits_for_nobody(const rguard_wal *w, const struct wal_fault *f)
 
 /* One pass over the list of faults. When more damage comes to light, the new list gets a pass of
  * its own first. A place whose records turn out wrong stays as damaged as it is. */
-int rguard__wal_mend_damaged(rguard_wal *w)
+static int mend_ready(rguard_wal *w)
 {
-    int rc = rguard__wal_recollect(w);
-    if (rc != 0) {
-        return rc;
-    }
     size_t next[PASSES] = {0}; /* of each pass: the fault whose turn it is */
     for (int pass = 0; pass >= 0 && w->damaged;) {
         if (next[pass] >= w->damage->faults.n) {
@@ -171,7 +167,7 @@ int rguard__wal_mend_damaged(rguard_wal *w)
             continue;
         }
         struct wal_fault *f = &w->damage->faults.v[next[pass]++];
-        rc = waits_for_nobody(w, f) ? mend_and_finish(w, f) : 0;
+        int rc = waits_for_nobody(w, f) ? mend_and_finish(w, f) : 0;
         if (rc < 0 && !wrong_records(rc)) {
             return rc;
         }
@@ -180,6 +176,27 @@ int rguard__wal_mend_damaged(rguard_wal *w)
         }
     }
     return 0;
+}
+
+int rguard__wal_mend_damaged(rguard_wal *w)
+{
+    int rc = rguard__wal_recollect(w);
+    return rc != 0 ? rc : mend_ready(w);
+}
+
+int rguard__wal_mend_offered(rguard_wal *w)
+{
+    if (w->poisoned != 0 || w->options.read_only) {
+        return w->poisoned != 0 ? RGUARD_EPOISONED : -EROFS;
+    }
+    if (!w->damaged) {
+        return rguard__wal_mend_in_use(w);
+    }
+    int rc = rguard__wal_mend_runs(w);
+    if (rc == 0) {
+        rc = finish(w);
+    }
+    return rc < 0 ? rc : mend_ready(w);
 }
 
 /* ---- ... and in a log that is in use, which is never scanned again ---- */

@@ -8,13 +8,12 @@
  *
  * rguard_wal_open() is here as well, above recovery, because an open may end in a repair. */
 #include "wal/recovery/recovery.h"
+#include "wal/repair/member.h"
 
-/* ---- open.c, drop_tail.c: the public calls on any disk, which they take over in any case ---- */
+/* ---- open.c: the public call on any disk, which it takes over in any case ---- */
 
 int rguard__wal_open_disk(struct rguard_disk *disk, const struct rguard_wal_options *options,
                           rguard_wal **out, struct rguard_wal_report *report);
-int rguard__wal_drop_tail_disk(struct rguard_disk *disk, const struct rguard_wal_options *options,
-                               bool accept, struct rguard_wal_report *report);
 
 /* ---- repair.c: mending every place for which no record has to come ---- */
 
@@ -52,11 +51,22 @@ bool rguard__wal_all_fit(const struct wal_fault *f);
 /* A patch for each piece of @f; the caller frees their buffers in any case. RGUARD_ECHECKSUM,
  * RGUARD_ETOOBIG: these are not the records that stood there. */
 int rguard__wal_build(rguard_wal *w, const struct wal_fault *f, struct wal_patch patches[2]);
+/* Every record of a known batch can be had; then this builds it, with @old as it is on the disk. */
+bool rguard__wal_is_exact(const struct wal_fault *f);
+int rguard__wal_build_exact(const struct wal_fault *f, const uint8_t *old, struct wal_patch *p);
 
 /* ---- rewrite.c ---- */
 
 /* Writes the patches over @f, or zeros over strays. 0: the place is whole. */
 int rguard__wal_rewrite(rguard_wal *w, struct wal_fault *f, const struct wal_patch patches[2]);
+/* Two of its steps. */
+int rguard__wal_write_through_journal(rguard_wal *w, const struct wal_fault *f,
+                                      const struct wal_patch patches[2]);
+void rguard__wal_update_index(rguard_wal *w, const struct wal_fault *f, const struct wal_patch *p);
+
+/* ---- run.c ---- */
+
+int rguard__wal_mend_runs(rguard_wal *w);
 
 /* ---- quarantine.c ---- */
 

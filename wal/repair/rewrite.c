@@ -19,8 +19,6 @@
 
 static int note_debts(rguard_wal *w);
 static int prepare_tail(rguard_wal *w, const struct wal_fault *f);
-static int write_through_journal(rguard_wal *w, const struct wal_fault *f,
-                                 const struct wal_patch patches[2]);
 static int read_back(rguard_wal *w, const struct wal_fault *f, const struct wal_patch patches[2]);
 
 static int note(rguard_wal *w, const struct wal_fault *f, enum wal_journal_kind kind)
@@ -39,7 +37,7 @@ int rguard__wal_rewrite(rguard_wal *w, struct wal_fault *f, const struct wal_pat
     if (rc != 0) {
         return rc;
     }
-    rc = write_through_journal(w, f, patches);
+    rc = rguard__wal_write_through_journal(w, f, patches);
     if (!is_strays(f)) {
         RGUARD_FP_POINT("wal/repair.write",
                         "the repair is in the journal, the place is not checked yet");
@@ -170,8 +168,8 @@ static int write_place(rguard_wal *w, const struct wal_fault *f, const struct wa
     return 0;
 }
 
-static int write_through_journal(rguard_wal *w, const struct wal_fault *f,
-                                 const struct wal_patch patches[2])
+int rguard__wal_write_through_journal(rguard_wal *w, const struct wal_fault *f,
+                                      const struct wal_patch patches[2])
 {
     int rc = write_place(w, f, patches, TO_JOURNAL);
     if (rc != 0) {
@@ -211,7 +209,7 @@ static int verify(rguard_wal *w, const struct wal_patch *p)
 }
 
 /* The records can be read again. */
-static void update_index(rguard_wal *w, const struct wal_fault *f, const struct wal_patch *p)
+void rguard__wal_update_index(rguard_wal *w, const struct wal_fault *f, const struct wal_patch *p)
 {
     const struct wal_table_row *t = rguard__wal_batch_table(p->buf, &p->h);
     for (uint32_t i = 0; i < p->h.n_records; i++) {
@@ -233,7 +231,7 @@ static int read_back(rguard_wal *w, const struct wal_fault *f, const struct wal_
     }
     /* The records of a tail enter the index with the next scan. */
     for (size_t i = 0; i < f->n_pieces && !f->tail; i++) {
-        update_index(w, f, &patches[i]);
+        rguard__wal_update_index(w, f, &patches[i]);
     }
     return 0;
 }

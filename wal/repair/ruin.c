@@ -1,0 +1,190 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A log that nobody can mend, and the empty one that takes its place. Each step is durable before
+ * the next:
+ *
+ *   1. new metadata keeps term and vote, says that the member is returning, and names a first
+ *      segment that cannot exist;
+ *   2. segments and snapshots are renamed to "quarantine-<name>";
+ *   3. a new log is made, whose metadata comes last.
+ *
+ * Invariant: from 1 until the end of 3 the directory is a ruin that knows its term and vote. So a
+ * crash leaves neither half of the old log nor a node that has promised nothing. */
+#include "wal/repair/repair.h"
+
+#include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <string.h>
+
+#define QUARANTINE "quarantine-"
+#define NO_SEGMENT (UINT64_C(1) << 40)
+#define NAME_BYTES 80
+#define SPARE_ROOM (64u << 20)
+
+static int take_remains(rguard_wal *w, struct wal_scan *s)
+{
+    if (s->error != 0 || (s->conditions & (WAL_C_VERSION | WAL_C_FOREIGN)) != 0) {
+        return rguard__wal_scan_result(s);
+    }
+    w->damaged = w->damage->hopeless = true;
+    w->damage->forgetful =
+        (s->conditions & (WAL_C_META | WAL_C_STALE_META)) != 0 || s->meta.generation == 0;
+    w->meta = s->meta;
+    return rguard__wal_readable(s) ? rguard__wal_adopt_damaged(w, s) : 0;
+}
+
+int rguard__wal_open_ruin(struct rguard_disk *disk, const char *dir,
+                          const struct rguard_wal_options *options, rguard_wal **out)
+{
+    rguard_wal *w;
+    int rc = rguard__wal_new(disk, options, &w, NULL);
+    if (rc != 0) {
+        return rc;
+    }
+    struct wal_scan s = {.disk = disk, .options = &w->options};
+    w->options.read_only = true;
+    rc = dir != NULL ? rguard__wal_take_lock(dir, &w->lock) : 0;
+    if (rc == 0) {
+        rguard__wal_scan(&s);
+        rc = take_remains(w, &s);
+    }
+    rguard__wal_scan_free(&s);
+    if (rc != 0) {
+        rguard__wal_release(w);
+        return rc;
+    }
+    *out = w;
+    return 0;
+}
+
+bool rguard__wal_is_forgetful(const rguard_wal *ruin)
+{
+    return ruin->damage->forgetful;
+}
+
+/* ---- the quarantine ---- */
+
+static bool begins(const char *name, const char *with)
+{
+    return strncmp(name, with, strlen(with)) == 0;
+}
+
+static int find_quarantined(void *found, const char *name)
+{
+    if (begins(name, QUARANTINE) && strlen(name) < NAME_BYTES) {
+        strcpy(found, name);
+    }
+    return 0;
+}
+
+static int find_given_up(void *found, const char *name)
+{
+    bool ours = rguard__wal_segment_parse(name) != 0 || begins(name, "snapshot-") ||
+                strcmp(name, "repair") == 0;
+    if (ours && strlen(name) + strlen(QUARANTINE) < NAME_BYTES) {
+        strcpy(found, name);
+    }
+    return 0;
+}
+
+static int64_t size_of(struct rguard_disk *d, const char *name)
+{
+    struct rguard_file *f;
+    int64_t size = d->ops->open(d, name, O_RDONLY, &f);
+    if (size == 0) {
+        size = d->ops->size(d, f);
+        d->ops->close(d, f);
+    }
+    return size;
+}
+
+static int clear(struct rguard_disk *d)
+{
+    for (;;) {
+        char name[NAME_BYTES] = "";
+        int rc = d->ops->list(d, find_quarantined, name);
+        if (rc != 0 || name[0] == '\0' || (rc = d->ops->unlink(d, name)) != 0) {
+            return rc;
+        }
+    }
+}
+
+int rguard__wal_clear_quarantine(const rguard_wal *ruin)
+{
+    return ruin->meta.first_segment == NO_SEGMENT ? 0 : clear(ruin->disk);
+}
+
+/* A name that is taken: this is the segment of a step 3 that was cut short. The copy is kept only
+ * if it leaves room for as much again. */
+static int put_aside(struct rguard_disk *d)
+{
+    uint64_t bytes = SPARE_ROOM;
+    for (;;) {
+        char aside[sizeof QUARANTINE + NAME_BYTES] = QUARANTINE;
+        char *name = aside + strlen(QUARANTINE);
+        int rc = d->ops->list(d, find_given_up, name);
+        if (rc != 0 || name[0] == '\0') {
+            return rc == 0 && d->ops->room != NULL && d->ops->room(d) < bytes ? clear(d) : rc;
+        }
+        int64_t size = size_of(d, name);
+        bytes += size > 0 ? (uint64_t)size : 0;
+        rc = size_of(d, aside) >= 0 ? d->ops->unlink(d, name) : d->ops->rename(d, name, aside);
+        if (rc != 0) {
+            return rc;
+        }
+    }
+}
+
+/* ---- starting over ---- */
+
+static void inherit_promises(rguard_wal *w, const rguard_wal *ruin, uint64_t cluster, uint64_t term)
+{
+    struct wal_meta *m = &w->meta;
+    *m = ruin->meta;
+    m->acked_lsn = m->base_index = m->base_term = m->base_lsn = m->clean = 0;
+    m->first_segment = NO_SEGMENT;
+    m->node_id = w->options.node_id;
+    m->cluster = cluster;
+    m->company = 1;
+    rguard__wal_random(w, &m->returning, sizeof m->returning);
+    m->returning = RGUARD_TEST_OFF("resync_learner") ? 0 : m->returning | 1;
+    if (ruin->damage->forgetful) {
+        m->term = m->term > term ? m->term : term;
+        m->vote = m->node_id;
+    }
+    if (RGUARD_TEST_OFF("resync_vote")) {
+        m->vote = 0;
+    }
+}
+
+static int start_over(rguard_wal *w)
+{
+    int rc = RGUARD_TEST_OFF("resync_order") ? 0 : rguard__wal_meta_create(w);
+    if (rc != 0) {
+        return rc;
+    }
+    rguard__wal_close_files(w);
+    RGUARD_FP_POINT("wal/start_over", "a log has been given up, and its files are still there");
+    rc = put_aside(w->disk);
+    if (rc == 0) {
+        rc = w->disk->ops->sync_dir(w->disk);
+    }
+    return rc != 0 ? rc : rguard__wal_create(w, &(struct wal_scan){.empty = true});
+}
+
+int rguard__wal_start_over(struct rguard_disk *disk, const struct rguard_wal_options *options,
+                           const rguard_wal *ruin, uint64_t cluster, uint64_t term)
+{
+    rguard_wal *w;
+    int rc = rguard__wal_new(disk, options, &w, NULL);
+    if (rc != 0) {
+        return rc;
+    }
+    inherit_promises(w, ruin, cluster, term);
+    rc = start_over(w);
+    rguard__wal_release(w);
+    return rc;
+}

@@ -1,0 +1,101 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Which records a log misses, and whether another log has just those.
+ *
+ * Index and term name a record, and all before it. So a record whose term has survived is its own
+ * anchor, and any other has the next one whose term has. Nobody needs to know what is committed. */
+#include "wal/repair/repair.h"
+
+#include <raftguard/testing.h>
+
+static bool can_be_asked_for(const rguard_wal *w, const struct wal_fault *f)
+{
+    return !w->damage->hopeless && !is_lost_tail(f) && !is_beyond_repair(f);
+}
+
+static bool is_missing(const struct wal_lost_record *r)
+{
+    return r->needed && r->id.data == NULL;
+}
+
+struct rguard_lack rguard__wal_lack(const rguard_wal *w)
+{
+    struct rguard_lack lack = {.at_open = w->damage->at_open,
+                               .hopeless = w->damage->hopeless || w->poisoned != 0};
+    for (size_t i = 0; i < w->damage->faults.n; i++) {
+        const struct wal_fault *f = &w->damage->faults.v[i];
+        if (f->whole) {
+            continue;
+        }
+        lack.places++;
+        lack.hopeless = lack.hopeless || !can_be_asked_for(w, f);
+        lack.last = f->pub.last_index > lack.last ? f->pub.last_index : lack.last;
+        for (size_t k = 0; k < f->n; k++) {
+            lack.records += is_missing(&f->records[k]);
+        }
+    }
+    if (w->damaged && lack.places == 0) {
+        lack.places = 1; /* only a scan declares it whole */
+    }
+    return lack;
+}
+
+bool rguard__wal_misses(const rguard_wal *w, uint64_t index)
+{
+    struct wal_fault *f;
+    const struct wal_lost_record *r = rguard__wal_fault_find(&w->damage->faults, index, &f);
+    return r != NULL && is_missing(r);
+}
+
+uint64_t rguard__wal_term(const rguard_wal *w, uint64_t index)
+{
+    const struct wal_locator *loc = rguard__wal_index_get(&w->index, index);
+    if (loc == NULL) {
+        return index == w->base_index ? w->base_term : 0;
+    }
+    if (loc->term != 0 || loc->fault == 0 || loc->fault > w->damage->faults.n) {
+        return loc->term;
+    }
+    const struct wal_fault *f = &w->damage->faults.v[loc->fault - 1];
+    return f->pub.last_index == index ? f->pub.term : 0;
+}
+
+size_t rguard__wal_wants(const rguard_wal *w, uint64_t from, struct rguard_want *out, size_t cap)
+{
+    size_t n = 0;
+    for (size_t i = 0; i < w->damage->faults.n && n < cap; i++) {
+        const struct wal_fault *f = &w->damage->faults.v[i];
+        uint64_t anchor = 0;
+        for (size_t k = 0; k < f->n && n < cap && !f->whole && can_be_asked_for(w, f); k++) {
+            const uint64_t index = f->records[k].id.index;
+            if (index < from || !is_missing(&f->records[k])) {
+                continue;
+            }
+            anchor = anchor > index ? anchor : index;
+            while (anchor < w->tail_index && rguard__wal_term(w, anchor) == 0) {
+                anchor++;
+            }
+            out[n++] = (struct rguard_want){index, anchor, rguard__wal_term(w, anchor)};
+        }
+    }
+    return n;
+}
+
+bool rguard__wal_matches(const rguard_wal *w, struct rguard_want want)
+{
+    if (RGUARD_TEST_OFF("anchor")) {
+        return true;
+    }
+    if (w->damage->hopeless || want.term == 0 || want.anchor < want.index ||
+        rguard__wal_term(w, want.anchor) != want.term) {
+        return false;
+    }
+    /* A stretch that is lost in between may have held a truncation. */
+    for (size_t i = 0; w->damaged && i < w->damage->faults.n; i++) {
+        const struct wal_fault *f = &w->damage->faults.v[i];
+        if (!f->whole && !is_known_batch(f) && f->pub.first_index > want.index &&
+            f->pub.first_index <= want.anchor) {
+            return false;
+        }
+    }
+    return true;
+}
