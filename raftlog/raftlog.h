@@ -185,6 +185,23 @@ enum rguard_policy {
     RGUARD_POLICY_REWIND = 1
 };
 
+/* What a replica does whose directory is damaged. */
+enum rguard_repair {
+    /* It heals from its peers. One that knows of none refuses to start. */
+    RGUARD_REPAIR_AUTO = 0,
+    /* It refuses to start, and does not scrub. It still helps others. */
+    RGUARD_REPAIR_OFF = 1
+};
+
+/* What it does after the last batch of its log was dropped as torn. */
+enum rguard_torn_tail {
+    /* It votes. Risk: a device that has lost an acknowledged write looks the same. */
+    RGUARD_TORN_VOTE = 0,
+    /* It first hears from a leader, or from all voters, where their logs end. Risk: after a power
+     * failure that one voter does not survive, nobody may be elected. */
+    RGUARD_TORN_WAIT = 1
+};
+
 enum rguard_log_level { RGUARD_LOG_DEBUG, RGUARD_LOG_INFO, RGUARD_LOG_WARN, RGUARD_LOG_ERROR };
 
 struct rguard_peer
@@ -280,6 +297,11 @@ struct rguard_replica_options
      * directory, id, addresses, timeouts and keys are the host's then. */
     struct rguard_host *host;
     uint64_t group;
+
+    /* enum rguard_repair, enum rguard_torn_tail (docs/healing.md). Not for groups on a host. */
+    int repair, torn_tail;
+    /* How fast the directory is read in search of rot; 0 = 1 MiB, UINT64_MAX: not at all. */
+    uint64_t scrub_bytes_per_second;
 };
 
 /* Opens the directory (recovery, verification), binds the sockets and does raft_init(). The structs

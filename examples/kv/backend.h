@@ -29,7 +29,7 @@ struct kv_backend_options
     unsigned election_ms, heartbeat_ms;
     unsigned snapshot_threshold, digest_every; /* 0 = default */
     unsigned image_every;                      /* 0 = none */
-    bool no_notice;
+    bool no_notice, no_repair, torn_waits;
     bool unguarded; /* no windows, scrub, images or comparisons */
 };
 

@@ -139,6 +139,8 @@ static struct rguard_replica_options options_of(const struct kv_backend_options 
         .image_every = o->image_every,
         .policy = RGUARD_POLICY_REWIND,
         .no_notice = o->no_notice,
+        .repair = o->no_repair ? RGUARD_REPAIR_OFF : RGUARD_REPAIR_AUTO,
+        .torn_tail = o->torn_waits ? RGUARD_TORN_WAIT : RGUARD_TORN_VOTE,
         .bind = o->bind,
         .join = o->join,
         .key_file = o->key_file,

@@ -309,6 +309,8 @@ static int open_all(struct program *p, const struct kv_settings *set, char *errm
                                          .digest_every = set->digest_every,
                                          .image_every = (unsigned)set->image_every,
                                          .no_notice = set->no_notice,
+                                         .no_repair = set->no_repair,
+                                         .torn_waits = set->torn_waits,
                                          .unguarded = set->unguarded};
     int rc = open_store(set, &p->store);
     if (rc != 0) {

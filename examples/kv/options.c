@@ -47,6 +47,8 @@ static const char usage[] =
     "  --snapshot-threshold N  entries after which there is a snapshot in any case\n"
     "  --digest-every N      entries between two comparisons of the replicas' contents\n"
     "  --image-every N       entries between two images of memory, to heal from (256; 0: none)\n"
+    "  --repair auto|off     off: refuses to start on a damaged directory\n"
+    "  --torn-tail vote|wait  wait: after a torn write, asks the others before it votes\n"
     "  --handover gasp|timeout  timeout: a failing leader tells nobody (for measurements)\n"
     "  --guards on|off       off: no windows, scrub, images or comparisons (for measurements)\n"
     "  --raft guarded|bare   bare: the same server and engine on stock libraft with raft_uv, "
@@ -76,6 +78,8 @@ static const struct option options[] = {
     {"digest-every", required_argument, NULL, LONG('g')},
     {"image-every", required_argument, NULL, LONG('I')},
     {"handover", required_argument, NULL, LONG('o')},
+    {"repair", required_argument, NULL, LONG('Y')},
+    {"torn-tail", required_argument, NULL, LONG('y')},
     {"guards", required_argument, NULL, LONG('G')},
     {"raft", required_argument, NULL, LONG('r')},
     {"metrics", required_argument, NULL, LONG('M')},
@@ -292,6 +296,12 @@ static const char *take_option(struct kv_settings *set, int c, const char *arg)
         case 'o':
             set->no_notice = strcmp(arg, "timeout") == 0;
             return set->no_notice || strcmp(arg, "gasp") == 0 ? NULL : "gasp or timeout";
+        case 'Y':
+            set->no_repair = strcmp(arg, "off") == 0;
+            return set->no_repair || strcmp(arg, "auto") == 0 ? NULL : "auto or off";
+        case 'y':
+            set->torn_waits = strcmp(arg, "wait") == 0;
+            return set->torn_waits || strcmp(arg, "vote") == 0 ? NULL : "vote or wait";
         case 'G':
             set->unguarded = strcmp(arg, "off") == 0;
             return set->unguarded || strcmp(arg, "on") == 0 ? NULL : "on or off";

@@ -91,12 +91,16 @@ int rguard__connect(struct rguard_peers *ps)
         rguard__reach(ps, node->opt.peers[i].id);
     }
     rguard__reach_members(ps);
-    if (ps->connected) {
-        return 0;
+    int rv = 0;
+    if (!ps->watching && !rguard__is_healing(node)) {
+        ps->watching = true;
+        rv = node->net->watch(node->channel, rguard_wal_fd(node->wal));
+    }
+    if (rv != 0 || ps->connected) {
+        return rv;
     }
     ps->connected = true;
-    int rv = node->net->watch(node->channel, rguard_wal_fd(node->wal));
-    return rv == 0 ? node->net->start(node->channel) : rv;
+    return node->net->start(node->channel);
 }
 
 /* Who is not among the members is needed no more. Without an id there are no enquiries to find it

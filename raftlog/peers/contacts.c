@@ -213,6 +213,9 @@ static void join(struct rguard_peers *ps, const struct rguard_contact *c)
 
 static void consider(struct rguard_peers *ps, struct rguard_contact *c)
 {
+    if (rguard__is_healing(ps->node)) {
+        return; /* all are judged when the log is whole */
+    }
     enum rguard_kin kin = judge(ps, c);
     if (kin == RGUARD_KIN_REFUSED) {
         refuse(ps, c,
@@ -269,7 +272,7 @@ static void introduce(struct rguard_peers *ps, uint64_t peer, bool asks)
                (ps->node->ladder == RGUARD_LADDER_POISONED ? (uint32_t)ABOUT_STOPPED : 0u) |
                (ps->founding.founder ? (uint32_t)ABOUT_FOUNDER : 0u) |
                (rguard__is_fresh(ps) ? (uint32_t)ABOUT_FRESH : 0u));
-    p = rguard__put64(p, RGUARD_CAN_CLUSTER | RGUARD_CAN_ROOM | RGUARD_CAN_CHUNKS |
+    p = rguard__put64(p, RGUARD_CAN_CLUSTER | RGUARD_CAN_AID | RGUARD_CAN_ROOM | RGUARD_CAN_CHUNKS |
                              (RGUARD_TEST_OFF("can_tickets") ? 0 : RGUARD_CAN_TICKETS));
     p = rguard__put64(p, ps->node->member.cluster);
     p = rguard__put64(p, ps->node->member.returning);
@@ -283,7 +286,7 @@ static void introduce(struct rguard_peers *ps, uint64_t peer, bool asks)
 void rguard__contact_introduce(struct rguard_peers *ps, uint64_t peer, bool asks)
 {
     const struct raft *r = ps->raft;
-    if (ps->node->muted || ps->node->wal == NULL) {
+    if (rguard__is_silent(ps->node) || ps->node->wal == NULL) {
         return; /* who hears from this node later will ask */
     }
     if (peer != 0) {

@@ -109,7 +109,8 @@ void rguard__enquiry_tick(struct rguard_peers *ps)
     /* The first release knows no enquiries, and none of it is left in a cluster that has an id. */
     bool lost = e->quiet_ms >= (uint64_t)PATIENCE * o->election_ms &&
                 (ps->node->member.cluster != 0 || o->join != NULL);
-    if (!(lost || rguard__is_moving(ps) || e->joining) || e->pause_ms > 0 || ps->node->muted) {
+    if (!(lost || rguard__is_moving(ps) || e->joining) || e->pause_ms > 0 ||
+        rguard__is_silent(ps->node)) {
         return;
     }
     if (lost && e->joining && !e->said_waits) {

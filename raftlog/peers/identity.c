@@ -142,7 +142,7 @@ bool rguard__is_fresh(const struct rguard_peers *ps)
     uint64_t term, vote;
     rguard_wal_meta_get(ps->node->wal, &term, &vote);
     uint64_t last = rguard_wal_last_index(ps->node->wal);
-    return term <= 1 && vote == 0 && m->cluster == 0 &&
+    return ps->node->damage == RGUARD_DAMAGE_NONE && term <= 1 && vote == 0 && m->cluster == 0 &&
            (m->returning == 0 ? last <= 1 : last == 0 && !ps->node->started);
 }
 

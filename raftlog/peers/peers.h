@@ -6,6 +6,7 @@
  *     a leader that must go    handover.c
  *     is my state right?       witness.c, probation.c, agreement.c
  *     whose disk is full       room.c
+ *     a damaged directory      aid.h
  *     libraft's own messages   messages.c
  *
  * This room talks and finds out. It returns what it has found, and the conductor acts on it. */
@@ -17,9 +18,10 @@
 #define RGUARD_SAYS_BYTES 32u
 /* What a node can do: it knows cluster ids, and members that come back. */
 #define RGUARD_CAN_CLUSTER 1u
-#define RGUARD_CAN_ROOM    512u /* room.c */
-#define RGUARD_CAN_CHUNKS  16u  /* wire/transfer.h, and snapshots of any form */
-#define RGUARD_CAN_TICKETS 64u  /* support/envelope.c */
+#define RGUARD_CAN_AID     1024u /* wire/aid.h */
+#define RGUARD_CAN_ROOM    512u  /* room.c */
+#define RGUARD_CAN_CHUNKS  16u   /* wire/transfer.h, and snapshots of any form */
+#define RGUARD_CAN_TICKETS 64u   /* support/envelope.c */
 
 /* Kinds of entries that say something (identity.c). */
 enum {
@@ -198,6 +200,7 @@ struct rguard_peers
     struct rguard_agreement agreement;
 
     uint64_t roll_call; /* number of the last one */
+    bool watching;      /* the descriptor of the log, which healing may replace */
     bool connected;     /* the channel has been started */
     struct rguard_rpc_out out;
     struct raft_message vote; /* last RequestVote of the present candidacy, for reconnects */

@@ -55,6 +55,8 @@ void rguard__replica_free(rguard_replica *rep)
     rguard__sends_free(rep);
     rguard__feeds_free(rep);
     rguard__intake_free(rep);
+    rguard__reader_close(&rep->healing.scrub.snapshot);
+    raft_configuration_close(&rep->healing.notes.members);
     rguard__storage_free(&rep->storage);
     if (rep->node.disk != NULL) {
         rep->node.disk->ops->destroy(rep->node.disk);

@@ -16,6 +16,9 @@ static bool late_vote(const rguard_replica *rep, const struct raft_message *m)
         !RGUARD_TEST_OFF("learner_votes")) {
         return true; /* it may have voted already, and forgotten */
     }
+    if (m->type == RAFT_IO_REQUEST_VOTE) {
+        return !rguard__may_vote_for(rep, &m->request_vote);
+    }
     return m->type == RAFT_IO_REQUEST_VOTE_RESULT && m->request_vote_result.vote_granted &&
            !rguard__may_campaign(rep) && !RGUARD_TEST_OFF("late_vote");
 }
@@ -91,12 +94,30 @@ static void on_transfer(rguard_replica *rep, uint64_t peer, uint16_t type, const
     rguard__turn_end(rep);
 }
 
+static void begin_if(rguard_replica *rep, bool healed)
+{
+    rguard__replica_begin(rep, healed ? RGUARD_BEGIN_JOIN : RGUARD_BEGIN_NOT_YET);
+}
+
+static void on_aid(rguard_replica *rep, uint64_t peer, const uint8_t *body, size_t len)
+{
+    rguard__turn_begin(rep);
+    bool healed = rguard__healing_frame(rep, peer, body, len);
+    rguard__turn_end(rep);
+    begin_if(rep, healed);
+}
+
 void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *body, size_t len)
 {
     rguard_replica *rep = user;
     struct rguard_digest_heard heard;
     struct raft_message m;
+    if (type == RGUARD_FRAME_AID) {
+        on_aid(rep, peer, body, len);
+        return;
+    }
     if (rguard__contact_frame(&rep->peers, peer, type, body, len)) {
+        begin_if(rep, rguard__healing_step(rep, false));
         rguard__replica_begin(rep, rguard__founding_poll(&rep->peers));
         rguard__turn_begin(rep);
         rguard__stop_with_peers(rep);
@@ -187,7 +208,8 @@ static void on_answer(void *user, uint64_t from, const uint8_t *body, size_t len
 {
     rguard_replica *rep = user;
     struct rguard_card card;
-    if (!takes_cards(rep) || rguard__card_read(body, len, &card) != 0) {
+    bool heals = rguard__is_healing(&rep->node) && !rep->node.closing;
+    if (!(takes_cards(rep) || heals) || rguard__card_read(body, len, &card) != 0) {
         return;
     }
     bool removed = rguard__enquiry_hear(&rep->peers, from, &card);
@@ -212,6 +234,7 @@ static void on_timer(void *user, enum rguard_timer which)
     if (rep->peers.founding.asking && which == RGUARD_TIMER_TICK) {
         rguard__replica_begin(rep, rguard__founding_tick(&rep->peers));
     }
+    begin_if(rep, which == RGUARD_TIMER_TICK && rguard__healing_step(rep, true));
     if (!rep->node.started || rep->node.ended) {
         return;
     }

@@ -2,10 +2,10 @@
 /* The recovery ladder: which state may follow which, and what must hold in each.
  *
  *     SERVING -> VIOLATED -> CONTAINED -> LOG_VERIFIED -> ROLLED_BACK -> PROBATION -> SERVING
- *                   |           |  |            |-> REPAIRING --^
- *                   |           |  |            |-> RESYNCING --^
  *                   |           |  +-- PRECISE: ROLLED_BACK
  *                   +-----------+--> GASPED -> (process ends)          POISONED (applies nothing)
+ *
+ *     at the start: SERVING -> REPAIRING [-> RESYNCING] -> SERVING
  *
  *     SERVING       takes part in everything
  *     VIOLATED      a violation is recorded; nothing has been decided
@@ -13,8 +13,8 @@
  *     LOG_VERIFIED  muted; the log on disk has been checked
  *     ROLLED_BACK   muted; the state is the one of last_applied
  *     PROBATION     votes and acknowledges, no candidate, until its digest agrees with a quorum
- *     REPAIRING     muted; missing entries are fetched
- *     RESYNCING     muted; started over from a peer
+ *     REPAIRING     libraft is not started; missing records are fetched (healing.c)
+ *     RESYNCING     the same, and the leader is asked for a re-sync
  *     GASPED        muted; the notice is out and the process is about to end
  *     POISONED      muted; one entry failed twice, the log is intact, nothing is applied any more
  *
@@ -34,7 +34,9 @@ static const struct
     bool muted;   /* invariant: rep->node.muted is this */
     bool decides; /* VIOLATED only: muted may still be either */
 } states[] = {
-    [RGUARD_LADDER_SERVING] = {"serving", BIT(RGUARD_LADDER_VIOLATED) | BIT(RGUARD_LADDER_GASPED),
+    [RGUARD_LADDER_SERVING] = {"serving",
+                               BIT(RGUARD_LADDER_REPAIRING) | BIT(RGUARD_LADDER_VIOLATED) |
+                                   BIT(RGUARD_LADDER_GASPED),
                                false, false},
     [RGUARD_LADDER_VIOLATED] = {"violated",
                                 BIT(RGUARD_LADDER_CONTAINED) | BIT(RGUARD_LADDER_GASPED), false,
@@ -44,8 +46,7 @@ static const struct
                                      BIT(RGUARD_LADDER_GASPED) | BIT(RGUARD_LADDER_POISONED),
                                  true, false},
     [RGUARD_LADDER_LOG_VERIFIED] = {"log_verified",
-                                    BIT(RGUARD_LADDER_ROLLED_BACK) | BIT(RGUARD_LADDER_REPAIRING) |
-                                        BIT(RGUARD_LADDER_RESYNCING) | BIT(RGUARD_LADDER_GASPED),
+                                    BIT(RGUARD_LADDER_ROLLED_BACK) | BIT(RGUARD_LADDER_GASPED),
                                     true, false},
     [RGUARD_LADDER_ROLLED_BACK] = {"rolled_back",
                                    BIT(RGUARD_LADDER_PROBATION) | BIT(RGUARD_LADDER_VIOLATED) |
@@ -56,11 +57,11 @@ static const struct
                                      BIT(RGUARD_LADDER_GASPED),
                                  false, false},
     [RGUARD_LADDER_REPAIRING] = {"repairing",
-                                 BIT(RGUARD_LADDER_ROLLED_BACK) | BIT(RGUARD_LADDER_RESYNCING) |
+                                 BIT(RGUARD_LADDER_SERVING) | BIT(RGUARD_LADDER_RESYNCING) |
                                      BIT(RGUARD_LADDER_GASPED),
                                  true, false},
     [RGUARD_LADDER_RESYNCING] = {"resyncing",
-                                 BIT(RGUARD_LADDER_ROLLED_BACK) | BIT(RGUARD_LADDER_GASPED), true,
+                                 BIT(RGUARD_LADDER_SERVING) | BIT(RGUARD_LADDER_GASPED), true,
                                  false},
     [RGUARD_LADDER_GASPED] = {"gasped", 0, true, false},
     [RGUARD_LADDER_POISONED] = {"poisoned", BIT(RGUARD_LADDER_GASPED), true, false},
@@ -106,5 +107,6 @@ bool rguard__may_campaign(const rguard_replica *rep)
 {
     return rep->node.ladder == RGUARD_LADDER_SERVING && !rep->node.closing &&
            !rguard__is_learner(&rep->node) && !rep->peers.enquiry.removed &&
-           !rguard__installing(rep->raft) && !rguard__full_holds_back(rep);
+           (rep->healing.notes.flags & RGUARD_NOTE_TORN) == 0 && !rguard__installing(rep->raft) &&
+           !rguard__full_holds_back(rep);
 }

@@ -190,10 +190,23 @@ static void recovery(struct page *p, const rguard_replica *rep,
     for (uint32_t kind = RGUARD_V_NONE + 1; kind < RGUARD_KINDS; kind++) {
         labelled(p, "kind", rguard_violation_kind_name(kind), rep->node.violations[kind]);
     }
-    family(p, "counter", "repairs_total", "Rollbacks, and places of the log mended at the start.");
+    family(p, "counter", "repairs_total", "Rollbacks, and repairs of the directory.");
     labelled(p, "kind", "rewind", info->rewinds);
     labelled(p, "kind", "reload", info->reloads);
     labelled(p, "kind", "log", rep->node.mended);
+    const struct rguard_healing *h = &rep->healing;
+    labelled(p, "kind", "meta", h->scrub.metas);
+    labelled(p, "kind", "snapshot", h->scrub.snapshots);
+    labelled(p, "kind", "resync", h->resyncs);
+    family(p, "counter", "repair_records_total", "Records that were traded to mend a log.");
+    labelled(p, "direction", "fetched", h->fetch.fetched);
+    labelled(p, "direction", "served", h->fetch.served);
+    counter(p, "repair_refused_total", h->refused,
+            "Frames about a repair: damaged, wrong or late.");
+    counter(p, "disk_scrub_rounds_total", h->scrub.rounds, "Times that the directory was read.");
+    gauge(p, "log_damaged_places",
+          rguard__heals(&rep->node) ? rguard__wal_lack(rep->node.wal).places : 0,
+          "Places of the log that wait for a repair.");
 }
 
 static void scrub(struct page *p, const struct rguard_engine *engine)

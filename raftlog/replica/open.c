@@ -130,6 +130,7 @@ int rguard__replica_open(const struct rguard_replica_options *given,
         goto err_after_handover;
     }
     rep->raft->data = rep;
+    rguard__healing_open(rep);
     rguard__say_backend(&rep->node);
     rguard_trace(RGUARD_TRACE_START, 0, 0, rep->node.opt.id, 0);
     *out = rep;
@@ -165,6 +166,7 @@ int rguard_replica_open(const struct rguard_replica_options *options, rguard_rep
     const struct rguard_seams real = {.user = options->loop,
                                       .open_log = rguard__real_log,
                                       .open_disk = rguard__real_disk,
+                                      .open_ruin = rguard__real_ruin,
                                       .open_channel = real_channel,
                                       .nonce = real_nonce};
     const bool hosted =

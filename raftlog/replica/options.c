@@ -61,6 +61,9 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
         "engine->view_files, load_begin and load_end need load",
         o->engine->load != NULL || (o->engine->view_files == NULL &&
                                     o->engine->load_begin == NULL && o->engine->load_end == NULL))
+    NEEDED("repair", o->repair == RGUARD_REPAIR_AUTO || o->repair == RGUARD_REPAIR_OFF)
+    NEEDED("torn_tail", o->torn_tail == RGUARD_TORN_VOTE || o->torn_tail == RGUARD_TORN_WAIT)
+    NEEDED("torn_tail: not on a host", o->torn_tail == RGUARD_TORN_VOTE || o->host == NULL)
     NEEDED("policy", o->policy == RGUARD_POLICY_ABORT || o->policy == RGUARD_POLICY_REWIND)
     NEEDED("cert_file, cert_key_file and ca_file go together",
            (o->cert_file == NULL) == (o->cert_key_file == NULL) &&
@@ -114,6 +117,7 @@ static void copy_options(rguard_replica *rep, const struct rguard_replica_option
     DEFAULT(heartbeat_ms, RGUARD_HEARTBEAT_MS);
     DEFAULT(snapshot_threshold, UINT_MAX);
     DEFAULT(digest_every, 1024);
+    DEFAULT(scrub_bytes_per_second, 1u << 20);
     DEFAULT(max_inflight_bytes, (size_t)64 << 20);
     DEFAULT(max_entry_bytes, RGUARD_ENTRY_BYTES);
     DEFAULT(transfer_bytes_per_second, (uint64_t)128 << 20);

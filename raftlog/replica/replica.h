@@ -6,6 +6,7 @@
 
 #include "raftlog/apply/apply.h"
 #include "raftlog/peers/peers.h"
+#include "raftlog/replica/healing.h"
 #include "raftlog/replica/monitor.h"
 #include "raftlog/storage/storage.h"
 #include "raftlog/wire/transfer.h"
@@ -127,6 +128,7 @@ struct rguard_replica
     struct rguard_changes changes;
     struct rguard_recovery recovery;
     struct rguard_full full;
+    struct rguard_healing healing;
     struct rguard_pending pending;
     struct rguard_transfers transfers;
     struct rguard_closing close;
@@ -305,15 +307,6 @@ void rguard__begin_probation(rguard_replica *rep);
 /* Asks the peers for their digests again; acts on what they say. */
 void rguard__probe(rguard_replica *rep);
 void rguard__follow_verdict(rguard_replica *rep, enum rguard_verdict verdict);
-
-/* ---- healing.c: the directory is damaged ----------------------------------------------------- */
-
-/* The state is wrong, and a reload has not helped. The replica goes on as it is, and asks the leader
- * at every tick; when that permits, the process ends, and the next one gives up log and snapshots
- * (no other file) and is a learner. May be called again. False: this replica does not re-sync. */
-bool rguard__resync(rguard_replica *rep);
-/* That has been done, and no process has run for an hour since. */
-bool rguard__was_resynced(const rguard_replica *rep);
 
 /* ---- undeclared.c: the engine forgets rguard_touch() ----------------------------------------- */
 

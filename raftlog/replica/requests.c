@@ -87,7 +87,7 @@ static struct rguard_propose_req *propose_get(rguard_replica *rep)
 
 static int may_serve(const rguard_replica *rep)
 {
-    if (rep->peers.founding.asking) {
+    if (rep->peers.founding.asking || rguard__is_healing(&rep->node)) {
         return RGUARD_ENOTLEADER;
     }
     if (!rep->node.started || rep->node.closing || rep->node.muted) {

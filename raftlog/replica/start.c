@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Starting a replica. One with a log replays it at once. An empty one first asks its peers whether
- * there is a cluster (peers/founding.c), and begins when it knows. */
+ * there is a cluster (peers/founding.c), and begins when it knows. A damaged one heals first
+ * (healing.c). */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/trace.h>
@@ -90,6 +91,9 @@ static void log_recovery(rguard_replica *rep, uint64_t began_ms)
 
 static int take_part(rguard_replica *rep, bool found, char *errmsg, size_t errmsg_cap)
 {
+    if (rep->node.damage != RGUARD_DAMAGE_NONE) {
+        return rguard__healing_begin(rep, errmsg, errmsg_cap);
+    }
     uint64_t began_ms = rguard__now(&rep->node);
     int rv = found ? bootstrap(rep) : 0;
     if (rv != 0) {
@@ -97,6 +101,11 @@ static int take_part(rguard_replica *rep, bool found, char *errmsg, size_t errms
     }
     rep->apply.digests.present = rguard__engine_digest(&rep->apply);
     rv = raft_start(rep->raft);
+    if (rv != 0 && rep->storage.baseless && rguard__heals(&rep->node) &&
+        rguard__has_somebody_to_ask(&rep->node, rep->node.wal)) {
+        rep->node.damage = RGUARD_DAMAGE_SNAPSHOT;
+        return rguard__healing_begin(rep, errmsg, errmsg_cap);
+    }
     if (rv != 0 && rep->node.ladder == RGUARD_LADDER_POISONED) {
         return rguard__fail(
             errmsg, errmsg_cap, -EIO,
@@ -141,7 +150,8 @@ void rguard__replica_begin(rguard_replica *rep, enum rguard_beginning begin)
 
 int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
 {
-    if (rep->node.started || rep->peers.founding.asking || rep->node.closing) {
+    if (rep->node.started || rep->peers.founding.asking || rguard__is_healing(&rep->node) ||
+        rep->node.closing) {
         return rguard__fail(errmsg, errmsg_cap, RGUARD_ESTATE, "already started");
     }
     if (rep->apply.engine.view_files != NULL) {
@@ -158,7 +168,9 @@ int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
     if (rv != 0) {
         return rv;
     }
-    rep->peers.enquiry.joining = join != NULL && rguard_wal_last_index(rep->node.wal) == 0;
+    rep->peers.enquiry.joining = join != NULL && rep->node.damage == RGUARD_DAMAGE_NONE &&
+                                 rep->healing.notes.members.n == 0 &&
+                                 rguard_wal_last_index(rep->node.wal) == 0;
     if (!rguard__must_ask(&rep->peers)) {
         bool empty = rguard_wal_last_index(rep->node.wal) == 0 && rguard__is_fresh(&rep->peers);
         return take_part(rep, empty, errmsg, errmsg_cap);

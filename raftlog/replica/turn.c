@@ -287,6 +287,7 @@ void rguard__turn_tick(rguard_replica *rep)
     rguard__enquiry_tick(&rep->peers);
     rguard__addresses_tick(&rep->peers);
     rguard__changes_tick(rep);
+    rguard__healing_tick(rep);
     rguard__say_lack(&rep->storage);
     rguard__compaction_tick(&rep->storage);
     rguard__full_tick(rep);

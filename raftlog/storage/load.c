@@ -44,10 +44,15 @@ int rguard__load_base(struct rguard_storage *st, struct raft_snapshot **out, raf
 {
     struct raft_snapshot *s;
     int rv = rguard__snapshot_load(st, &s);
+    if (rv == -EIO) {
+        rv = rguard__snapshot_load(st, &s); /* a bad moment of the device is no damage */
+    }
+    st->baseless = rv == RGUARD_ECORRUPT || rv == RGUARD_ECHECKSUM || rv == -EIO;
     if (rv != 0) {
         return rv;
     }
     rv = reconcile(st, s);
+    st->baseless = rv == RGUARD_ECORRUPT;
     if (rv != 0) {
         rguard__snapshot_free(s);
         return rv;

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Opening a replica's directory. A damaged log is mended if no record is missing, or if the newest
- * snapshot has all that are. Any other damage is left as it is, and the node refuses to start. */
-#include "raftlog/storage/storage.h"
+ * snapshot has all that are. Any other damage is left to the peers (replica/healing.c). With
+ * nobody to ask it stays as it is, and the node refuses to start. */
+#include "raftlog/storage/damage.h"
 
-#include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
 #include <dirent.h>
@@ -18,86 +18,143 @@ static int open_disk(struct rguard_node *node) /* for snapshots */
                               : node->seams.open_disk(node->seams.user, node->opt.dir, &node->disk);
 }
 
-/* How many places of the log are damaged, and in how many of them records are missing. */
-static size_t damaged_places(const rguard_wal *wal, size_t *missing)
+static int open_log(struct rguard_node *node, struct rguard_wal_options o,
+                    struct rguard_wal_report *report)
 {
-    size_t n = 0;
-    (void)rguard_wal_faults(wal, NULL, 0, &n);
-    struct rguard_wal_fault *faults = calloc(n + 1, sizeof *faults);
-    *missing = n;
-    if (faults != NULL && rguard_wal_faults(wal, faults, n, &n) == 0) {
-        *missing = 0;
-        for (size_t i = 0; i < n; i++) {
-            *missing += faults[i].first_index != 0;
-        }
-    }
-    free(faults);
-    return n;
+    node->wal = NULL;
+    return node->seams.open_log(node->seams.user, node->opt.dir, &o, &node->wal, report);
 }
 
-/* The newest snapshot has records that the log has lost: the log begins behind it from now on. */
-static int cover(struct rguard_node *node, rguard_wal *opened)
+static int open_damaged(struct rguard_node *node, bool read_only, struct rguard_wal_report *report)
 {
-    struct rguard_snapshot_note note;
-    struct rguard_wal_member own = {.size = sizeof own};
-    struct raft_snapshot *s = NULL;
-    rguard_wal_member_get(opened, &own);
-    if (open_disk(node) != 0 || rguard__snapshot_newest(node->disk, &own, &s, &note) != 0 ||
-        s == NULL) {
-        return RGUARD_ECORRUPT;
+    struct rguard_wal_options o = rguard__log_options(node);
+    o.open_damaged = true;
+    o.read_only = read_only;
+    *report = (struct rguard_wal_report){.size = sizeof *report};
+    return open_log(node, o, report);
+}
+
+static int open_ruin(struct rguard_node *node)
+{
+    const struct rguard_wal_options o = rguard__log_options(node);
+    return node->seams.open_ruin(node->seams.user, node->opt.dir, &o, &node->wal);
+}
+
+static void close_log(struct rguard_node *node)
+{
+    (void)rguard_wal_close(node->wal);
+    node->wal = NULL;
+}
+
+static bool is_damage(const struct rguard_wal_report *r)
+{
+    return r->verdict == RGUARD_WAL_SUSPECT_TAIL || r->verdict == RGUARD_WAL_CORRUPT ||
+           r->verdict == RGUARD_WAL_UNREADABLE;
+}
+
+/* These two only look. */
+static bool peers_may_help(struct rguard_node *node)
+{
+    bool may = rguard__heals(node) &&
+               (rguard__has_somebody_to_ask(node, NULL) ||
+                (open_ruin(node) == 0 && rguard__has_somebody_to_ask(node, node->wal)));
+    close_log(node);
+    return may;
+}
+
+static bool needs_no_help(struct rguard_node *node)
+{
+    struct rguard_wal_report look;
+    if (open_damaged(node, true, &look) != 0) {
+        return false;
     }
-    int rv =
-        RGUARD_TEST_OFF("cover") ? RGUARD_ECORRUPT : rguard_wal_cover(opened, s->index, s->term);
-    rguard__snapshot_free(s);
+    const struct rguard_lack lack = rguard__wal_lack(node->wal);
+    bool mendable = lack.places != 0 && ((lack.last == 0 && !lack.hopeless) ||
+                                         rguard__cover(node, node->wal) == -EROFS);
+    close_log(node);
+    return mendable;
+}
+
+static bool mend(struct rguard_node *node)
+{
+    const bool missing = rguard__wal_lack(node->wal).places != 0;
+    if (missing && rguard__cover(node, node->wal) != 0) {
+        return false;
+    }
+    const size_t n = rguard__wal_lack(node->wal).at_open;
+    node->mended += n;
+    rguard__say(node, RGUARD_LOG_WARN, "log: %zu damaged place%s mended: %s", n, n == 1 ? "" : "s",
+                missing ? "the snapshot has what was lost there" : "no record was missing there");
+    return true;
+}
+
+/* The log has been @refused, as @report says. Returns that, unless the node can go on or the system
+ * has failed. */
+static int open_anyway(struct rguard_node *node, struct rguard_wal_report *report, int refused)
+{
+    struct rguard_wal_report again;
+    int rv = is_damage(report) ? open_disk(node) : refused;
+    if (rv != 0) {
+        return rv;
+    }
+    const bool helped = peers_may_help(node);
+    if (!helped && !needs_no_help(node)) {
+        return refused;
+    }
+    rv = open_damaged(node, false, &again);
+    if (rv == 0 && mend(node)) {
+        report->last_index = rguard_wal_last_index(node->wal);
+        report->message[0] = '\0';
+        return 0;
+    }
+    if (!helped) {
+        close_log(node);
+        return refused;
+    }
+    if (rv != 0 && is_damage(&again) && rv != -ENOSPC && rv != -ENOMEM && rv != -EMFILE) {
+        rv = open_ruin(node);
+    }
+    char *advice = rv != 0 ? report->message : strstr(report->message, "; nothing was changed");
+    if (advice != NULL) {
+        *advice = '\0'; /* nobody needs to follow it */
+    }
+    node->damage = RGUARD_DAMAGE_LOG;
     return rv;
 }
 
-static int open_mended(struct rguard_node *node, struct rguard_wal_options wal,
-                       struct rguard_wal_report *report, int refused)
+/* Before the open drops a torn batch, after which nothing would tell. Damage may hide one. */
+static int note_tear(struct rguard_node *node)
 {
-    struct rguard_wal_report look = {.size = sizeof look};
-    rguard_wal *opened;
-    size_t missing, left, n;
-    bool damage = report->verdict == RGUARD_WAL_SUSPECT_TAIL ||
-                  report->verdict == RGUARD_WAL_CORRUPT || report->verdict == RGUARD_WAL_UNREADABLE;
-    wal.open_damaged = wal.read_only = true;
-    if (!damage ||
-        node->seams.open_log(node->seams.user, node->opt.dir, &wal, &opened, &look) != 0) {
-        return refused;
+    struct rguard_wal_report look;
+    struct rguard_notes notes;
+    if (node->opt.torn_tail != RGUARD_TORN_WAIT || node->seams.open_ruin == NULL) {
+        return 0;
     }
-    n = damaged_places(opened, &missing);
-    bool mendable = n != 0 && (missing == 0 || cover(node, opened) == -EROFS);
-    rguard_wal_close(opened);
-    wal.read_only = false;
-    if (!mendable ||
-        node->seams.open_log(node->seams.user, node->opt.dir, &wal, &opened, &look) != 0) {
-        return refused;
+    int rv = open_damaged(node, true, &look);
+    close_log(node);
+    if (look.verdict != RGUARD_WAL_TORN_TAIL && !is_damage(&look)) {
+        return look.verdict == RGUARD_WAL_CLEAN_END ? rv : 0;
     }
-    if ((missing != 0 && cover(node, opened) != 0) || damaged_places(opened, &left) != 0) {
-        rguard_wal_close(opened); /* takes no appends */
-        return refused;
+    rv = open_disk(node);
+    if (rv == 0) {
+        rguard__notes_load(node, &notes);
+        notes.flags |= RGUARD_NOTE_TORN;
+        rv = rguard__notes_store(node, &notes);
+        raft_configuration_close(&notes.members);
     }
-    node->wal = opened;
-    node->mended = n;
-    report->last_index = rguard_wal_last_index(opened);
-    report->message[0] = '\0'; /* that is what was refused */
-    rguard__say(
-        node, RGUARD_LOG_WARN, "log: %zu damaged place%s mended: %s", n, n == 1 ? "" : "s",
-        missing != 0 ? "the snapshot has what was lost there" : "no record was missing there");
-    return 0;
+    return rv;
 }
 
 int rguard__storage_open(struct rguard_node *node, char *errmsg, size_t cap)
 {
-    struct rguard_wal_options wal = {.size = sizeof wal,
-                                     .node_id = node->opt.id,
-                                     .segment_bytes = node->opt.wal_segment_bytes,
-                                     .max_record_bytes = node->opt.max_entry_bytes,
-                                     .backend = node->opt.wal_backend};
     struct rguard_wal_report report = {.size = sizeof report};
-    int rv = node->seams.open_log(node->seams.user, node->opt.dir, &wal, &node->wal, &report);
+    node->damage = RGUARD_DAMAGE_NONE;
+    int rv = note_tear(node);
+    if (rv == 0) {
+        rv = open_log(node, rguard__log_options(node), &report);
+    }
     if (rv != 0) {
-        rv = open_mended(node, wal, &report, rv);
+        rv = open_anyway(node, &report, rv);
     }
     rguard_trace(RGUARD_TRACE_WAL_VERIFIED, report.term, report.last_index, report.verdict,
                  report.last_index);
@@ -141,7 +198,7 @@ void rguard__say_backend(struct rguard_node *node)
 static bool may_precede_a_log(const char *name)
 {
     static const char *const exact[] = {".",      "..",    "lost+found", "lock",
-                                        "poison", "crash", "repair"};
+                                        "poison", "crash", "healing",    "repair"};
     static const char *const begin[] = {"tmp-", "snapshot-", "quarantine-"};
     for (size_t i = 0; i < sizeof exact / sizeof exact[0]; i++) {
         if (strcmp(name, exact[i]) == 0) {
@@ -192,6 +249,14 @@ int rguard__real_log(void *user, const char *dir, const struct rguard_wal_option
         return RGUARD_EFOREIGN;
     }
     return rguard_wal_open(dir, options, out, report);
+}
+
+int rguard__real_ruin(void *user, const char *dir, const struct rguard_wal_options *options,
+                      rguard_wal **out)
+{
+    struct rguard_disk *disk;
+    int rv = rguard__real_disk(user, dir, &disk);
+    return rv != 0 ? rv : rguard__wal_open_ruin(disk, dir, options, out);
 }
 
 int rguard__real_disk(void *user, const char *dir, struct rguard_disk **out)

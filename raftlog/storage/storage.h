@@ -47,17 +47,21 @@ struct rguard_storage
     size_t records_cap;
 
     struct rguard_compaction compaction;
+    bool baseless;   /* the last load has found no snapshot that the log can stand on */
     uint64_t unread; /* the data of snapshots up to this entry is not needed, and not verified */
 };
 
 /* ---- open.c ---------------------------------------------------------------------------------- */
 
-/* Gives @node its wal and its disk. Damage is mended where nothing is lost by it. */
+/* Gives @node its wal and its disk. Damage is mended where nothing is lost by it; what is left to
+ * the peers is in node->damage. */
 int rguard__storage_open(struct rguard_node *node, char *errmsg, size_t cap);
 void rguard__say_backend(struct rguard_node *node);
 /* The seams of a real directory. */
 int rguard__real_log(void *user, const char *dir, const struct rguard_wal_options *options,
                      rguard_wal **out, struct rguard_wal_report *report);
+int rguard__real_ruin(void *user, const char *dir, const struct rguard_wal_options *options,
+                      rguard_wal **out);
 int rguard__real_disk(void *user, const char *dir, struct rguard_disk **out);
 
 /* ---- log.c ----------------------------------------------------------------------------------- */

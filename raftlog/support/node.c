@@ -106,6 +106,21 @@ void rguard__tell(const struct rguard_node *node, uint64_t peer, uint16_t type, 
     (void)node->net->send(node->channel, peer, type, &(struct iovec){body, len}, 1, NULL, NULL);
 }
 
+bool rguard__heals(const struct rguard_node *node)
+{
+    return node->seams.open_ruin != NULL && node->opt.repair == RGUARD_REPAIR_AUTO;
+}
+
+bool rguard__is_healing(const struct rguard_node *node)
+{
+    return node->ladder == RGUARD_LADDER_REPAIRING || node->ladder == RGUARD_LADDER_RESYNCING;
+}
+
+bool rguard__is_silent(const struct rguard_node *node)
+{
+    return node->muted && !rguard__is_healing(node);
+}
+
 bool rguard__is_learner(const struct rguard_node *node)
 {
     return node->member.returning != 0 && !RGUARD_TEST_OFF("learner");

@@ -39,6 +39,9 @@ struct rguard_seams
     int (*open_log)(void *user, const char *dir, const struct rguard_wal_options *options,
                     rguard_wal **out, struct rguard_wal_report *report);
     int (*open_disk)(void *user, const char *dir, struct rguard_disk **out); /* for snapshots */
+    /* rguard__wal_open_ruin(). NULL: the log is not this replica's own, and it does not heal. */
+    int (*open_ruin)(void *user, const char *dir, const struct rguard_wal_options *options,
+                     rguard_wal **out);
     int (*open_channel)(void *user, const struct rguard_channel_config *config,
                         struct rguard_channel **out);
     int (*nonce)(void *user, uint64_t *out); /* random, of this boot */
@@ -74,7 +77,14 @@ struct rguard_node
     bool dead;  /* the storage has failed: this turn is the last */
 
     uint64_t violations[RGUARD_KINDS];
-    uint64_t mended; /* places of the log, when it was opened */
+    uint64_t mended; /* places of the log */
+    /* What keeps libraft from being started (replica/healing.c). */
+    enum {
+        RGUARD_DAMAGE_NONE,
+        RGUARD_DAMAGE_LOG,
+        RGUARD_DAMAGE_SNAPSHOT,
+        RGUARD_DAMAGE_STATE
+    } damage;
 
     /* The one way up from a part. It does not come back. */
     void (*last_words)(struct rguard_node *node, const char *why);
@@ -98,6 +108,11 @@ void rguard__disarm(const struct rguard_node *node, enum rguard_timer which);
 /* A frame that may be lost: nobody hears whether it has left. */
 void rguard__tell(const struct rguard_node *node, uint64_t peer, uint16_t type, void *body,
                   size_t len);
+/* It mends its directory if that is damaged; it is doing so, instead of running libraft. */
+bool rguard__heals(const struct rguard_node *node);
+bool rguard__is_healing(const struct rguard_node *node);
+/* Muted for another reason than that. */
+bool rguard__is_silent(const struct rguard_node *node);
 /* It may have forgotten what it promised (peers/naming.c). */
 bool rguard__is_learner(const struct rguard_node *node);
 /* The first entry that the log on disk has, or would have next. */

@@ -2,7 +2,9 @@
 /* Frames from peers: byte 0 is the frame's type, the rest its body. What decodes must encode
  * again, to no more bytes. */
 #include "fuzz.h"
-#include "raftlog/peers/peers.h"
+#include "raftlog/peers/aid.h"
+
+#include <raftguard/crc32c.h>
 
 #include <stdlib.h>
 #include <string.h>
@@ -17,6 +19,24 @@ static void as_a_card(const uint8_t *data, size_t size)
     }
 }
 
+/* With its checksum made right, and of the kind that the type says. */
+static void as_aid(uint8_t kind, const uint8_t *data, size_t size)
+{
+    struct rguard_aid a = {.kind = kind, .items = data, .len = size};
+    struct rguard_copy copy;
+    uint8_t *body = malloc(RGUARD_AID_HEAD + size);
+    rguard__aid_head(body, &a);
+    memcpy(body + RGUARD_AID_HEAD, data, size);
+    (void)rguard__aid_read(data, size, &a);
+    if (rguard__aid_read(body, RGUARD_AID_HEAD + size, &a) && kind == RGUARD_AID_COPIES) {
+        while (rguard__copy_next(&a, &copy)) {
+            (void)rguard_crc32c(0, copy.record.data, copy.record.len);
+        }
+        RGUARD_ASSERT(a.len == 0);
+    }
+    free(body);
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct raft_message m;
@@ -24,6 +44,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         return 0;
     }
     as_a_card(data + 1, size - 1);
+    as_aid(data[0], data + 1, size - 1);
     memset(&m, 0, sizeof m);
     (void)rguard__envelope_check(data + 1, size - 1);
     if (rguard__rpc_decode(data[0], data + 1, size - 1, &m) != 0) {

@@ -167,6 +167,8 @@ struct system
     /* Looks for memory that changed although nobody wrote it; RGUARD_EVIOLATION: there was some. NULL:
      * it has no eyes for that. */
     int (*scrub)(struct node *n);
+    /* rguard__resync(). NULL: it does not heal. */
+    void (*resync)(struct node *n, void *unused);
     /* Whom it sends its clients to; 0: it does not know. */
     uint64_t (*leader)(const struct node *n);
     /* Invariants of its own, after every event. */
@@ -239,9 +241,19 @@ struct node
     bool unlink_fails;   /* one of them is of a removal: a leftover may outlive a start */
     bool torn;           /* by the power failure that it starts from */
     struct other *other; /* another future of its log; NULL: none */
-    bool hurt;           /* faults have damaged its disk: it may refuse to start */
-    bool lied;           /* not only at rest: what it called durable may be gone without a trace */
-    char verdict[160];   /* of the last opening that failed */
+    struct
+    {
+        bool unjudged;      /* it heals, and what it has kept is looked at afterwards */
+        bool gave_up;       /* records, and may not vote as if it had them */
+        bool by_records;    /* peers have all that it misses: it needs no leader */
+        bool waits;         /* RGUARD_TORN_WAIT */
+        uint64_t committed; /* when it began */
+        uint64_t permitted, permitted_in,
+            permitted_until; /* as a leader: whom, its boot, its clock */
+    } heal;
+    bool hurt;         /* faults have damaged its disk: it may refuse to start */
+    bool lied;         /* not only at rest: what it called durable may be gone without a trace */
+    char verdict[160]; /* of the last opening that failed */
 
     /* Network. */
     struct channel *channel;
@@ -389,6 +401,8 @@ void channel_describe(const struct node *n, char *text, size_t cap); /* timers t
     X(CUT_LOG, "cut_log", 2)   /* node, restart ms: a log that is refused is cut */                \
     X(RELEASE, "release", 2)   /* node, 1 the first one 0 this one: it is started on that */       \
     X(MEMBER, "member", 3)     /* node*, enum rguard_change_kind, by: through raftguard's call */  \
+    X(DAMAGE, "damage", 4)     /* node*, enum damage, chance, restart ms (0: it runs on) */        \
+    X(RESYNC, "resync", 1)     /* node*: it asks for one, as if its state were wrong */            \
     X(LACK, "lack", 2)         /* node*, 1 no descriptor and no memory for its disk 0 again */
 
 enum step_kind {
@@ -661,5 +675,29 @@ bool schedule_shrink(struct schedule *s, const struct run_options *o, const stru
 /* libraft's log in memory. */
 const struct raft_entry *log_entry(const struct raft *r, uint64_t index); /* NULL: not in it */
 uint64_t log_last(const struct raft *r);
+
+/* ---- sim_heal.c ------------------------------------------------------------------------------ */
+
+enum damage {
+    DAMAGE_RECORDS,   /* some, from one batch on */
+    DAMAGE_HEADER,    /* of a batch, with its table */
+    DAMAGE_STRETCH,   /* several batches */
+    DAMAGE_TAIL,      /* the header of the last one */
+    DAMAGE_META,      /* all copies */
+    DAMAGE_SEGMENT,   /* a file is gone */
+    DAMAGE_SNAPSHOTS, /* all */
+    DAMAGE_OWN_SHARE, /* records that all have, and other ones on each node */
+    DAMAGE_TEAR /* acknowledged records look torn; the node has RGUARD_TORN_WAIT from now on */
+};
+
+void heal_damage(struct node *n, const struct step *s);
+/* It runs, and libraft does not yet. */
+bool node_heals(const struct node *n);
+void heal_begins(struct node *n);
+/* Sees every frame. True: it may leave although the node acknowledges nothing. */
+bool heal_may_send(struct node *n, uint64_t to, uint16_t type, const struct iovec *iov);
+void heal_gives_up(struct node *n, bool forgetful);
+/* Takes from its promise what it has given up by the rules. */
+void heal_excuse(struct node *n);
 
 #endif

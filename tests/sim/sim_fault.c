@@ -63,7 +63,7 @@ static uint8_t *pick(struct node *n, uint64_t chance, const char **name, size_t 
     const char *kind = chance / 16 % 8 == 0 ? "meta" : chance / 16 % 8 < 4 ? "snapshot-" : ".wal";
     for (size_t i = 0; sim_file_name(n->disk, i) != NULL && count < 64; i++) {
         const char *f = sim_file_name(n->disk, i);
-        if (strstr(f, kind) != NULL) {
+        if (strstr(f, kind) != NULL && strstr(f, "quarantine") == NULL) {
             names[count++] = f;
         }
     }
@@ -452,6 +452,14 @@ static bool hit_disk(struct world *w, struct node *n, const struct step *s)
             return true;
         case STEP_UNREADABLE:
             step_unreadable(n, s->arg[1]);
+            return true;
+        case STEP_DAMAGE:
+            heal_damage(n, s);
+            return true;
+        case STEP_RESYNC:
+            if (node_up(n) && n->raft != NULL && w->system->resync != NULL && !w->mixed) {
+                node_enter(n, w->system->resync, NULL);
+            }
             return true;
         case STEP_STALE:
             stale_part(n, s->arg[1]);

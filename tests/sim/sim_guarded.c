@@ -52,6 +52,20 @@ static int open_disk(void *user, const char *dir, struct rguard_disk **out)
     return node_mount(user, false, out);
 }
 
+static int open_ruin(void *user, const char *dir, const struct rguard_wal_options *options,
+                     rguard_wal **out)
+{
+    struct rguard_disk *disk;
+    int rv = open_disk(user, dir, &disk);
+    if (rv == 0) {
+        rv = rguard__wal_open_ruin(disk, NULL, options, out);
+    }
+    if (rv == 0 && node_heals(user)) {
+        heal_gives_up(user, rguard__wal_is_forgetful(*out));
+    }
+    return rv;
+}
+
 static int open_channel(void *user, const struct rguard_channel_config *config,
                         struct rguard_channel **out)
 {
@@ -148,12 +162,14 @@ static int guarded_boot(struct node *n)
         .digest_every = w->schedule->digests,
         .max_entry_bytes = ENTRY_BYTES,
         .wal_segment_bytes = SIM_SEGMENT_BYTES,
+        .torn_tail = n->heal.waits ? RGUARD_TORN_WAIT : RGUARD_TORN_VOTE,
         .policy = RGUARD_POLICY_REWIND,
         .log = on_log,
         .log_user = n};
     const struct rguard_seams seams = {.user = n,
                                        .open_log = open_log,
                                        .open_disk = open_disk,
+                                       .open_ruin = open_ruin,
                                        .open_channel = open_channel,
                                        .nonce = nonce,
                                        .die = die,
@@ -242,6 +258,14 @@ static int guarded_scrub(struct node *n)
     return rguard_replica_scrub(replica_of(n), 0);
 }
 
+static void guarded_resync(struct node *n, void *unused)
+{
+    (void)unused;
+    if (replica_of(n)->node.started) {
+        (void)rguard__resync(replica_of(n));
+    }
+}
+
 static uint64_t guarded_leader(const struct node *n)
 {
     struct rguard_replica_info info = {.size = sizeof info};
@@ -259,7 +283,8 @@ static bool guarded_may_ack(const struct node *n)
 
 static bool guarded_votes(const struct node *n)
 {
-    return !replica_of(n)->peers.founding.asking && !rguard__is_learner(&replica_of(n)->node);
+    return (replica_of(n)->healing.notes.flags & RGUARD_NOTE_TORN) == 0 &&
+           !replica_of(n)->peers.founding.asking && !rguard__is_learner(&replica_of(n)->node);
 }
 
 static void guarded_promised(const struct node *n, struct promise *p)
@@ -468,6 +493,7 @@ const struct system system_guarded = {
     .handover = guarded_handover,
     .change = guarded_change,
     .scrub = guarded_scrub,
+    .resync = guarded_resync,
     .leader = guarded_leader,
     .check = guarded_check,
     .may_ack = guarded_may_ack,

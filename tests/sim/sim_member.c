@@ -224,6 +224,9 @@ static void step_cut_log(struct node *n, vtime after)
 {
     struct rguard_wal_report report = {.size = sizeof report};
     struct rguard_disk *mount;
+    if (node_heals(n) && n->hurt && !n->lied && !somebody_is_old(n->w)) {
+        node_break(n, "somebody does not wait for it to heal");
+    }
     if (n->state != NODE_BROKEN || n->lied || somebody_is_old(n->w)) {
         return; /* what a disk has lost without a trace no cut can know of */
     }

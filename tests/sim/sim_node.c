@@ -172,7 +172,13 @@ static void enter_boot(struct node *n, void *arg)
     *(int *)arg = n->w->system->boot(n);
 }
 
-/* It does not start. A log that nobody has damaged must open; a bad moment may pass. */
+/* Damaged, and with nobody to heal from. */
+static bool may_stay_down(const struct node *n)
+{
+    return n->hurt && (n->w->system->resync == NULL || n->w->n == 1);
+}
+
+/* It does not start. Any other node must; a bad moment may pass. */
 static void refused(struct node *n, int rc)
 {
     struct world *w = n->w;
@@ -182,14 +188,13 @@ static void refused(struct node *n, int rc)
     sim_disk_kill(n->disk);
     gone(n);
     bool passing = rc == -EIO || rc == -ENOSPC || rc == -EMFILE || rc == -ENOMEM;
-    if (passing && (!n->hurt || n->boot_failures < BOOT_TRIES)) {
+    if (passing && (!may_stay_down(n) || n->boot_failures < BOOT_TRIES)) {
         vtime after = 20 * MS + sim_below(&n->supervisor_random, 100 * MS);
         world_at(w, w->now + after, EV_BOOT, n);
-    } else if (n->hurt) {
+    } else if (may_stay_down(n)) {
         node_break(n, n->why);
     } else {
-        world_fail(w, RUN_SAFETY, "node %u refuses what nobody has damaged: %s", (unsigned)n->id,
-                   n->why);
+        world_fail(w, RUN_SAFETY, "node %u refuses to start: %s", (unsigned)n->id, n->why);
     }
 }
 
@@ -215,7 +220,7 @@ void node_boot(struct node *n)
     stale_lay(n, true);
     n->torn = false;
     if (!alive) {
-        if (++n->boot_failures > BOOT_TRIES && n->hurt) {
+        if (++n->boot_failures > BOOT_TRIES && may_stay_down(n)) {
             node_break(n, n->why);
         }
         return;

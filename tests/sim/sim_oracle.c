@@ -148,7 +148,7 @@ static uint64_t version_at(const struct model *m, unsigned key, uint64_t index)
 static bool stores(const struct node *n, uint64_t index, uint64_t term)
 {
     const struct raft *r = n->raft;
-    if (!node_up(n) || n->booting || r == NULL || index <= n->had) {
+    if (!node_up(n) || n->booting || r == NULL || node_heals(n) || index <= n->had) {
         return true; /* or it had it, when it said so */
     }
     const struct raft_entry *e = log_entry(r, index);
@@ -444,12 +444,20 @@ static void check_content(struct node *n)
 
 void oracle_promise(struct node *n)
 {
-    n->w->system->promised(n, &n->promise);
+    if (!n->heal.unjudged) {
+        n->w->system->promised(n, &n->promise);
+    }
 }
 
 void oracle_node(struct node *n)
 {
     struct world *w = n->w;
+    if (n->heal.unjudged && !node_heals(n)) {
+        oracle_boot(n);
+    }
+    if (n->heal.unjudged || !node_up(n)) {
+        return;
+    }
     if (n->foreign != 0) {
         member_foreign(n);
         return;
@@ -473,7 +481,7 @@ void oracle_node(struct node *n)
 
 /* It has started: what it promised is there, on its disk and in libraft. A disk that lied about its
  * writes may have lost it; then it has used up a part of the fault budget, and stays away. One that
- * was damaged at rest is found out: such a node refuses to start. */
+ * was damaged at rest is found out: such a node heals first. */
 /* What a process that is gone had begun to write. */
 static void check_leftovers(struct node *n)
 {
@@ -491,6 +499,11 @@ void oracle_boot(struct node *n)
     const struct promise *was = &n->promise;
     const struct raft *r = n->raft;
     const char *lost = NULL;
+    if (node_heals(n)) {
+        heal_begins(n);
+        return;
+    }
+    heal_excuse(n);
     check_leftovers(n);
     n->w->system->promised(n, &now);
     const struct raft_entry *e = log_entry(r, was->last);

@@ -464,6 +464,17 @@ static void make_upgrade(struct maker *m)
     }
 }
 
+/* Every log is damaged, each in other records: nobody can lead before they have mended each other. */
+static void make_all_rot(struct maker *m)
+{
+    m->s->threshold = m->s->trailing = 100000;
+    for (uint64_t id = 1; id <= m->s->nodes; id++) {
+        uint64_t chance = between(m, 0, 1000), restart = between(m, 1, 300);
+        put(m, 200, STEP_DAMAGE, id, DAMAGE_OWN_SHARE, chance, restart);
+    }
+    pass(m, 400, 700);
+}
+
 static const struct profile
 {
     const char *name, *what;
@@ -484,6 +495,7 @@ static const struct profile
     {"errs", "wrong results, which only the others can notice", make_errs, 5},
     {"probation", "a replica on probation, and the leader dies", make_probation, 3},
     {"rot", "a disk that rots, and is read", make_rot, 5},
+    {"all_rot", "all logs are damaged, in different records", make_all_rot, 5},
     {"directories", "a member's directory is lost", make_directories, 5},
     {"amnesia", "one of two that have a write forgets it, the other one ends", make_amnesia, 3},
     {"old_term", "a member forgets the term, and meets its old leader", make_old_term, 3},

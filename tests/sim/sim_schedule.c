@@ -10,8 +10,8 @@
  * of everything would never reach, a run with nothing but pauses and crashes does.
  *
  * The budget. Faults that a disk does not report (lost, torn and misdirected writes, rot, unreadable
- * sectors) strike only as many nodes as the cluster can do without for good: repair from peers is not
- * part of a replica yet. Everything else may strike everybody. */
+ * sectors) strike only as many nodes as the cluster can do without: what no peer has takes a leader
+ * to heal. Everything else may strike everybody. */
 #include "sim.h"
 
 #include <raftguard/raftlog.h>
@@ -641,6 +641,26 @@ static void make_members(struct maker *m)
     }
 }
 
+/* Damage to heal from: often two kinds at once, or while the leader goes. */
+static void make_damage(struct maker *m)
+{
+    m->random = sim_fork(m->s->seed, 40);
+    for (uint64_t n = below(m, 3) == 0 ? 1 + below(m, 3) : 0; n > 0; n--) {
+        vtime at = 300 * MS + below(m, m->s->end - 300 * MS), later = below(m, 100 * MS);
+        uint64_t node = any_victim(m), after = below(m, 4) == 0 ? 0 : restart_ms(m);
+        for (uint64_t k = 1 + below(m, 2); k > 0 && node != 0; k--) {
+            uint64_t what = below(m, DAMAGE_OWN_SHARE), chance = below(m, 1000);
+            put(m, at, STEP_DAMAGE, node, what, chance, after);
+        }
+        uint64_t with = below(m, 4), other = any_node(m);
+        if (with == 0) {
+            put(m, at + after * MS + later, STEP_KILL, 0, 100, 0, 0);
+        } else if (with == 1) {
+            put(m, at + later, STEP_RESYNC, other, 0, 0, 0);
+        }
+    }
+}
+
 void schedule_generate(struct schedule *s, uint64_t seed, unsigned nodes, bool faults)
 {
     struct maker m = {.s = s, .random = sim_fork(seed, 1)};
@@ -679,6 +699,7 @@ void schedule_generate(struct schedule *s, uint64_t seed, unsigned nodes, bool f
         make_full_disks(&m);
         make_releases(&m);
         make_members(&m);
+        make_damage(&m);
     }
     schedule_sort(s);
 }

@@ -202,7 +202,9 @@ static bool is_missing(const struct node *n)
 {
     bool votes =
         !node_up(n) || n->raft == NULL || n->w->system->votes == NULL || n->w->system->votes(n);
-    return n->state == NODE_BROKEN || n->foreign != 0 || ((n->emptied || n->w->mixed) && !votes);
+    return n->state == NODE_BROKEN || n->foreign != 0 ||
+           (node_heals(n) && n->hurt && !n->heal.by_records) ||
+           ((n->emptied || n->w->mixed) && !votes);
 }
 
 /* Removals may leave a cluster whose majority has lost its disks: within the budget when the disks were

@@ -35,10 +35,9 @@ static const struct move drawn[] = {
     {LOG_VERIFIED, ROLLED_BACK},
     {ROLLED_BACK, PROBATION},
     {PROBATION, SERVING},
-    {LOG_VERIFIED, REPAIRING},
-    {REPAIRING, ROLLED_BACK},
-    {LOG_VERIFIED, RESYNCING},
-    {RESYNCING, ROLLED_BACK},
+    {SERVING, REPAIRING},
+    {REPAIRING, SERVING},
+    {RESYNCING, SERVING},
     {CONTAINED, ROLLED_BACK}, /* PRECISE: only the entry's checksum is looked at again */
     {VIOLATED, GASPED},
     {CONTAINED, GASPED},

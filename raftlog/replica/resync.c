@@ -1,0 +1,180 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Re-sync: a member gives up what cannot be mended, and a leader sends it all again.
+ *
+ *     1. it waits, the longer the more re-syncs it has had lately;
+ *     2. the leader permits it (peers/permit.c);
+ *     3. the log is cut before its damage, or goes as a whole with the snapshots
+ *        (storage/remains.c); term and vote stay;
+ *     4. libraft starts, as a learner (peers/naming.c).
+ *
+ * Invariant: a permit counts only in the process that has asked for it, and in which libraft has
+ * never run. So the cluster has shown that it works without this member since its last promise. A
+ * running replica that gets one ends, and the next process asks again. */
+#include "raftlog/replica/replica.h"
+
+#include <sys/param.h>
+
+#define MOST_RECENT 7u   /* the pause doubles with each */
+#define FORGIVEN    100u /* election timeouts, for one of them */
+#define HOUR_MS     3600000u
+
+/* ---- what the last process has left ---------------------------------------------------------- */
+
+/* As hearsay, which any log and any card is ahead of (peers/addresses.c). */
+void rguard__recall_members(rguard_replica *rep)
+{
+    struct rguard_card *newest = &rep->peers.enquiry.newest;
+    if (newest->members.n > 0) {
+        return;
+    }
+    raft_configuration_close(&newest->members);
+    const uint64_t cluster = rguard__last_members(&rep->node, rep->node.wal, &newest->members);
+    newest->last_index = 1;
+    if (rep->node.member.cluster == 0 && rguard__wal_is_forgetful(rep->node.wal)) {
+        rep->node.member.cluster = cluster;
+        rep->node.net->cluster(rep->node.channel, cluster, 0);
+    }
+}
+
+void rguard__healing_open(rguard_replica *rep)
+{
+    struct rguard_healing *h = &rep->healing;
+    if (rep->node.seams.open_ruin == NULL) {
+        return;
+    }
+    rguard__notes_load(&rep->node, &h->notes);
+    h->since_ms = h->forgiven_ms = rguard__now(&rep->node);
+    if (rep->node.opt.torn_tail != RGUARD_TORN_WAIT) {
+        h->notes.flags &= ~(uint32_t)RGUARD_NOTE_TORN;
+    }
+    if ((h->notes.flags & RGUARD_NOTE_DIVERGED) != 0 && rguard__heals(&rep->node) &&
+        rep->node.damage == RGUARD_DAMAGE_NONE) {
+        rep->node.damage = RGUARD_DAMAGE_STATE;
+    }
+    if (h->notes.members.n > 0 && rguard_wal_last_index(rep->node.wal) == 0) {
+        rguard__recall_members(rep);
+    }
+}
+
+/* ---- asking ---------------------------------------------------------------------------------- */
+
+bool rguard__resync(rguard_replica *rep)
+{
+    rep->healing.diverged = rguard__heals(&rep->node);
+    return rep->healing.diverged;
+}
+
+bool rguard__was_resynced(const rguard_replica *rep)
+{
+    return (rep->healing.notes.flags & RGUARD_NOTE_RESYNCED) != 0;
+}
+
+uint64_t rguard__resync_pause(const rguard_replica *rep)
+{
+    const uint32_t recent = MIN(rep->healing.notes.resyncs, MOST_RECENT);
+    return recent == 0 ? 0 : (uint64_t)rep->node.opt.election_ms << (recent - 1);
+}
+
+static uint64_t echo(const rguard_replica *rep)
+{
+    return rep->node.nonce + rep->healing.resyncs;
+}
+
+void rguard__resync_ask(rguard_replica *rep)
+{
+    if (rguard__now(&rep->node) - rep->healing.since_ms < rguard__resync_pause(rep)) {
+        return;
+    }
+    if (rep->node.ladder == RGUARD_LADDER_REPAIRING) {
+        rguard__ladder_move(rep, RGUARD_LADDER_RESYNCING);
+    }
+    rguard__aid_send(&rep->peers, 0,
+                     (struct rguard_aid){.kind = RGUARD_AID_MAY_I, .echo = echo(rep)});
+}
+
+/* A directory that has no id yet, or has lost it, follows any leader that counts it as a member.
+ * Not one of the first release, which may be all that is left of another cluster. */
+bool rguard__resync_is_permitted(const rguard_replica *rep, const struct rguard_aid *a)
+{
+    const struct rguard_wal_member *m = &rep->node.member;
+    bool asked = rep->node.ladder == RGUARD_LADDER_RESYNCING || rep->healing.diverged;
+    bool unbound = m->cluster == 0 && (m->proposed != 0 || m->returning != 0 ||
+                                       rguard__wal_is_forgetful(rep->node.wal));
+    return a->kind == RGUARD_AID_YOU_MAY && asked && a->echo == echo(rep) &&
+           (unbound || rguard__aid_is_ours(&rep->peers, a));
+}
+
+void rguard__resync_tick(rguard_replica *rep)
+{
+    struct rguard_healing *h = &rep->healing;
+    const uint64_t now = rguard__now(&rep->node);
+    if (h->diverged) {
+        rguard__resync_ask(rep);
+    } else if (h->notes.resyncs > 0 &&
+               now - h->forgiven_ms > (uint64_t)FORGIVEN * rep->node.opt.election_ms) {
+        h->forgiven_ms = now;
+        h->notes.resyncs--;
+        (void)rguard__notes_store(&rep->node, &h->notes);
+    } else if (rguard__was_resynced(rep) && now - h->since_ms > HOUR_MS) {
+        h->notes.flags &= ~(uint32_t)RGUARD_NOTE_RESYNCED;
+        (void)rguard__notes_store(&rep->node, &h->notes);
+    }
+}
+
+/* ---- permitted ------------------------------------------------------------------------------- */
+
+static int note_attempt(rguard_replica *rep)
+{
+    struct rguard_notes *notes = &rep->healing.notes;
+    struct raft_configuration members;
+    if (rguard__conf_copy(rguard__newest_members(&rep->peers), &members) == 0) {
+        raft_configuration_close(&notes->members);
+        notes->members = members;
+    }
+    notes->resyncs = MIN(notes->resyncs + 1, MOST_RECENT);
+    return rguard__notes_store(&rep->node, notes);
+}
+
+static void start_anew(rguard_replica *rep, uint64_t term)
+{
+    struct rguard_healing *h = &rep->healing;
+    const bool diverged = (h->notes.flags & RGUARD_NOTE_DIVERGED) != 0;
+    bool all = diverged || rep->node.damage != RGUARD_DAMAGE_LOG || h->resyncs > 0;
+    char why[512] = "";
+    int rv = rguard__give_up(&rep->node, term, &all);
+    if (rv == 0) {
+        rv = rguard__storage_open(&rep->node, why, sizeof why);
+    }
+    if (rv != 0) {
+        rguard__say(&rep->node, RGUARD_LOG_ERROR, "re-sync: %s %s", rguard_strerror(rv), why);
+        rguard__node_die(&rep->node, "its storage failed");
+    }
+    if (diverged) {
+        h->notes.flags = RGUARD_NOTE_RESYNCED;
+        (void)rguard__notes_store(&rep->node, &h->notes);
+    }
+    rguard__identity_open(&rep->peers);
+    h->resyncs++;
+    h->forgiven_ms = rguard__now(&rep->node);
+    const unsigned long long kept = rguard_wal_last_index(rep->node.wal);
+    rguard__say(&rep->node, RGUARD_LOG_WARN,
+                "re-sync: %s given up, the leader sends all behind entry %llu",
+                all ? "log and snapshots are" : "the end of the log is", kept);
+    rguard__event(&rep->node, "resync", "\"kept\":%llu", kept);
+}
+
+bool rguard__resync_now(rguard_replica *rep, uint64_t term)
+{
+    struct rguard_healing *h = &rep->healing;
+    if (rep->node.started) {
+        h->notes.flags |= RGUARD_NOTE_DIVERGED;
+        if (rguard__notes_store(&rep->node, &h->notes) == 0) {
+            rguard__node_die(&rep->node, "its state is wrong, and the next process re-syncs");
+        }
+    } else if (note_attempt(rep) == 0) {
+        start_anew(rep, term);
+        return true;
+    }
+    h->since_ms = rguard__now(&rep->node);
+    return false;
+}

@@ -1,0 +1,284 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Real replicas in one process heal real directories. Crashes and bad luck are the simulator's
+ * (tests/sim/sim_heal.c). */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdio.h>
+
+#include <fcntl.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#include <cmocka.h>
+
+#include "cluster.h"
+#include "raftlog/replica/replica.h"
+#include "sh.h"
+#include "wal/log/log.h"
+
+#define PATIENCE_MS 20000
+
+static bool is_healed(struct cluster *c)
+{
+    for (unsigned i = 0; i < c->n; i++) {
+        if (c->nodes[i].up && (cluster_info(c, i).standing != RGUARD_STANDING_MEMBER ||
+                               cluster_info(c, i).ladder != RGUARD_LADDER_SERVING)) {
+            return false;
+        }
+    }
+    return cluster_is_level(c);
+}
+
+static void write_singly(struct cluster *c, unsigned n)
+{
+    while (n > 0) {
+        assert_true(cluster_until(c, is_healed, PATIENCE_MS));
+        n -= cluster_write(c, 1, n);
+    }
+    assert_true(cluster_until(c, is_healed, PATIENCE_MS));
+}
+
+static void start(struct cluster *c, unsigned snapshot_threshold)
+{
+    cluster_init(c, 3);
+    c->heartbeat_ms = 3;
+    c->snapshot_threshold = c->snapshot_trailing = snapshot_threshold;
+    for (unsigned i = 0; i < 3; i++) {
+        cluster_up(c, i);
+    }
+    write_singly(c, 40);
+}
+
+/* Flips a bit of each record, or zeroes the block that it lies in. All are in the first segment. */
+static void damage(struct cluster *c, unsigned i, uint64_t first, uint64_t last, bool block)
+{
+    const rguard_wal *w = c->nodes[i].rep->node.wal;
+    char name[WAL_NAME_MAX], path[256];
+    rguard__wal_segment_name(w->segments.v[0].sequence, name);
+    snprintf(path, sizeof path, "%s/%s", c->nodes[i].dir, name);
+    int fd = open(path, O_RDWR | O_SYNC);
+    for (uint64_t index = first; index <= last; index++) {
+        const uint64_t at =
+            rguard__wal_index_get(&w->index, index)->lsn - w->segments.v[0].first_lsn;
+        uint8_t bytes[WAL_BLOCK] = {0};
+        if (!block) {
+            assert_int_equal(pread(fd, bytes, WAL_BLOCK, (off_t)(at - at % WAL_BLOCK)), WAL_BLOCK);
+            bytes[at % WAL_BLOCK] ^= 1;
+        }
+        assert_int_equal(pwrite(fd, bytes, WAL_BLOCK, (off_t)(at - at % WAL_BLOCK)), WAL_BLOCK);
+    }
+    close(fd);
+}
+
+static struct rguard_healing *healing(struct cluster *c, unsigned i)
+{
+    return &c->nodes[i].rep->healing;
+}
+
+static void scrub(struct cluster *c, unsigned i, bool on)
+{
+    c->nodes[i].rep->node.opt.scrub_bytes_per_second = on ? 1u << 30 : UINT64_MAX;
+}
+
+static void finish(struct cluster *c)
+{
+    write_singly(c, 1);
+    for (unsigned i = 0; i < c->n; i++) {
+        if (c->nodes[i].up) {
+            cluster_down(c, i);
+        }
+        sh_exited(sh_run("%s/rguard-wal verify %s", sh_testing_bin(), c->nodes[i].dir), 0);
+    }
+    cluster_destroy(c);
+}
+
+/* ---- records --------------------------------------------------------------------------------- */
+
+static void test_all_mend_each_other_without_a_leader(void **state)
+{
+    struct cluster c;
+    (void)state;
+    start(&c, 0);
+    for (unsigned i = 0; i < 3; i++) {
+        scrub(&c, i, false);
+        damage(&c, i, 5 + 10 * i, 9 + 10 * i, i > 0);
+        cluster_down(&c, i);
+    }
+    for (unsigned i = 0; i < 3; i++) {
+        cluster_up(&c, i);
+        assert_int_equal(cluster_info(&c, i).ladder, RGUARD_LADDER_REPAIRING);
+    }
+    assert_true(cluster_until(&c, is_healed, PATIENCE_MS));
+    for (unsigned i = 0; i < 3; i++) {
+        assert_int_equal(healing(&c, i)->fetch.fetched, 5);
+        assert_int_equal(healing(&c, i)->resyncs, 0);
+    }
+    finish(&c);
+}
+
+static bool has_scrubbed(struct cluster *c)
+{
+    const struct rguard_scrub *s = &healing(c, 0)->scrub;
+    return c->nodes[0].rep->node.mended > 0 && s->metas > 0 && s->snapshots > 0 &&
+           rguard__wal_lack(c->nodes[0].rep->node.wal).places == 0;
+}
+
+static bool stores_nothing(struct cluster *c)
+{
+    return !rguard__stores_snapshot(&c->nodes[0].raft);
+}
+
+#define SPOIL(files) \
+    "for f in " files "; do printf spoilt | dd of=$f bs=1 seek=70 conv=notrunc,fsync; done"
+
+static void test_the_scrub_mends_log_meta_and_snapshot(void **state)
+{
+    struct cluster c;
+    (void)state;
+    start(&c, 30);
+    assert_true(cluster_until(&c, stores_nothing, PATIENCE_MS));
+    damage(&c, 0, 33, 37, true);
+    sh_exited(sh_run("cd %s && rm meta && " SPOIL("snapshot-*"), c.nodes[0].dir), 0);
+    scrub(&c, 0, true);
+    assert_true(cluster_until(&c, has_scrubbed, PATIENCE_MS));
+    write_singly(&c, 2);
+    assert_true(cluster_until(&c, stores_nothing, PATIENCE_MS));
+    cluster_down(&c, 0);
+    cluster_up(&c, 0);
+    assert_true(rguard__snapshot_index(&c.nodes[0].raft) > 40);
+    finish(&c);
+}
+
+/* ---- re-sync --------------------------------------------------------------------------------- */
+
+static void test_what_cannot_be_mended_waits_for_a_leader(void **state)
+{
+    static const char *const harms[] = {"rm meta", SPOIL("snapshot-*"), "rm 0*.wal"};
+    struct cluster c;
+    char page[32768];
+    (void)state;
+    start(&c, 8);
+    const char *dir = c.nodes[0].dir;
+    for (unsigned k = 0; k < 3; k++) {
+        const uint64_t term = cluster_info(&c, 0).term;
+        cluster_down(&c, 0);
+        cluster_down(&c, 1);
+        sh_exited(sh_run("cd %s && %s && ls >../before", dir, harms[k]), 0);
+        cluster_up(&c, 0);
+        cluster_run(&c, 100);
+        assert_true(rguard__is_healing(&c.nodes[0].rep->node));
+        assert_int_equal(healing(&c, 0)->notes.resyncs, k);
+        rguard_replica_metrics(c.nodes[0].rep, page, sizeof page);
+        assert_non_null(strstr(page, "repairs_total{kind=\"resync\"} 0"));
+        sh_exited(sh_run("cd %s && ls | diff - ../before", dir), 0);
+        cluster_up(&c, 1);
+        write_singly(&c, 1);
+        assert_int_equal(healing(&c, 0)->resyncs, 1);
+        assert_true(cluster_info(&c, 0).term >= term);
+        sh_exited(sh_run("ls %s/quarantine-snapshot-*", dir), 0);
+    }
+    assert_int_not_equal(sh_run("ls %s/quarantine-*.wal", dir), 0); /* only the last one is kept */
+    finish(&c);
+}
+
+/* ---- bad answers ----------------------------------------------------------------------------- */
+
+#define BAD_ANSWERS 10000u
+#define WAYS        8u
+
+static const struct rguard_channel_ops *honest;
+static unsigned bad_sent;
+
+/* Sends the answer @a of the test's own node, gone wrong in one way. */
+static void send_wrong(struct rguard_channel *ch, uint64_t to, struct rguard_aid a, unsigned way)
+{
+    static uint8_t body[RGUARD_AID_HEAD + 4096];
+    uint8_t *items = memcpy(body + RGUARD_AID_HEAD, a.items, a.len);
+    const size_t chance = (size_t)random();
+    a.items = items;
+    a.echo -= way == 0 ? 1 + chance % 3 : 0;         /* repeated, from an earlier question */
+    a.len -= way == 1 ? 1 + chance % 16 : 0;         /* cut, with a good checksum */
+    a.index += way == 2 ? 1000 : 0;                  /* to another question */
+    a.kind = way == 3 ? RGUARD_AID_YOU_MAY : a.kind; /* a permit that nobody has asked for */
+    a.len = way == 3 ? 0 : a.len;
+    if (way == WAYS - 1) { /* well made, and the record is another */
+        uint8_t *data = items + RGUARD_COPY_HEAD;
+        const size_t len = rguard__get32(items + 28);
+        data[len - 1] ^= (uint8_t)(1 + chance % 255);
+        rguard__envelope_write(data, data + RGUARD_ENVELOPE_BYTES, len - RGUARD_ENVELOPE_BYTES);
+        a.len = RGUARD_COPY_HEAD + len;
+    }
+    rguard__aid_head(body, &a);
+    struct iovec iov = {body, RGUARD_AID_HEAD + a.len};
+    body[chance % iov.iov_len] ^= way == 4 || way == 5 ? 4 : 0;
+    iov.iov_len = way == 6 ? chance % iov.iov_len : iov.iov_len;
+    bad_sent += honest->send(ch, to, RGUARD_FRAME_AID, &iov, 1, NULL, NULL) == 0;
+}
+
+static int send_badly(struct rguard_channel *ch, uint64_t to, uint16_t type,
+                      const struct iovec *iov, int n, rguard_channel_sent sent, void *user)
+{
+    uint8_t body[RGUARD_AID_HEAD + 4096];
+    struct rguard_aid a;
+    if (type != RGUARD_FRAME_AID) {
+        return honest->send(ch, to, type, iov, n, sent, user);
+    }
+    if (n < 2) {
+        return 0; /* nor does a true permit end the test */
+    }
+    memcpy(mempcpy(body, iov[0].iov_base, iov[0].iov_len), iov[1].iov_base, iov[1].iov_len);
+    assert_true(rguard__aid_read(body, iov[0].iov_len + iov[1].iov_len, &a));
+    for (unsigned i = 0; i < 1000 && bad_sent < BAD_ANSWERS; i++) {
+        send_wrong(ch, to, a, i * WAYS / 1000); /* the last way closes the question */
+    }
+    return 0;
+}
+
+static bool has_refused_all(struct cluster *c)
+{
+    return healing(c, 0)->refused >= BAD_ANSWERS;
+}
+
+static void test_bad_answers_are_counted_and_do_nothing(void **state)
+{
+    struct cluster c;
+    (void)state;
+    start(&c, 0);
+    scrub(&c, 0, false);
+    damage(&c, 0, 20, 30, false);
+    cluster_down(&c, 0);
+    write_singly(&c, 1);
+    honest = c.nodes[1].rep->node.net;
+    struct rguard_channel_ops bad = *honest;
+    bad.send = send_badly;
+    for (unsigned i = 1; i < 3; i++) {
+        c.nodes[i].rep->node.net = &bad;
+        raft_set_election_timeout(&c.nodes[i].raft, 60000); /* not by a busy machine */
+        c.nodes[i].raft.follower_state.randomized_election_timeout +=
+            rguard__leads(&c.nodes[i].raft) ? 0 : 60000;
+    }
+    const uint64_t term = cluster_info(&c, 1).term;
+    sh_exited(sh_run("cd %s && cksum *.wal meta >../before", c.nodes[0].dir), 0);
+    cluster_up(&c, 0);
+    assert_true(cluster_until(&c, has_refused_all, PATIENCE_MS));
+    assert_int_equal(bad_sent, BAD_ANSWERS);
+    assert_int_equal(healing(&c, 0)->refused, BAD_ANSWERS);
+    assert_int_equal(healing(&c, 0)->fetch.fetched, 0);
+    assert_int_equal(cluster_info(&c, 1).term, term);
+    sh_exited(sh_run("cd %s && cksum *.wal meta | diff - ../before", c.nodes[0].dir), 0);
+    c.nodes[1].rep->node.net = c.nodes[2].rep->node.net = honest;
+    finish(&c);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_all_mend_each_other_without_a_leader),
+        cmocka_unit_test(test_the_scrub_mends_log_meta_and_snapshot),
+        cmocka_unit_test(test_what_cannot_be_mended_waits_for_a_leader),
+        cmocka_unit_test(test_bad_answers_are_counted_and_do_nothing),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

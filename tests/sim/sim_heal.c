@@ -1,0 +1,209 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Damage that is aimed at the ways in which a replica heals, and what must hold while it does:
+ *
+ *     it sends nothing of libraft's
+ *     it gives up nothing before the others have committed an entry without it
+ *     a leader does not permit that to two at once
+ *     afterwards it has all that it had promised, or its term and vote and is a learner
+ *
+ * The power fails in every third repair and re-sync, at any operation of the disk. */
+#include "sim.h"
+
+#include <string.h>
+
+#include "raftlog/wire/aid.h"
+#include "wal/log/segment.h"
+
+#define MOST_BATCHES 4096
+
+/* ---- damage ---------------------------------------------------------------------------------- */
+
+struct batch
+{
+    uint8_t *at;
+    struct wal_batch_header h;
+    const char *file;
+};
+
+/* Of the present life of each segment, in the order of the log. */
+static size_t find_batches(const struct node *n, struct batch *all)
+{
+    size_t count = 0, size;
+    const char *file;
+    for (size_t i = 0; (file = sim_file_name(n->disk, i)) != NULL; i++) {
+        uint8_t *data = sim_file(n->disk, file, &size);
+        const uint64_t sequence = rguard__wal_segment_parse(file);
+        for (size_t at = 0; at + WAL_BLOCK <= size && count < MOST_BATCHES; at += WAL_BLOCK) {
+            struct batch b = {.at = data + at, .file = file};
+            memcpy(&b.h, b.at, sizeof b.h);
+            if (sequence == 0 || b.h.magic != WAL_BATCH_MAGIC || b.h.segment != sequence ||
+                !rguard__wal_header_sane(&b.h, size - at)) {
+                continue;
+            }
+            size_t k = count++;
+            for (; k > 0 && all[k - 1].h.lsn > b.h.lsn; k--) {
+                all[k] = all[k - 1];
+            }
+            all[k] = b;
+        }
+    }
+    return count;
+}
+
+/* Every record up to @last whose index is @rest modulo @every. */
+static void flip_records(const struct batch *b, uint64_t every, uint64_t rest, uint64_t last)
+{
+    const struct wal_table_row *t = rguard__wal_batch_table(b->at, &b->h);
+    for (uint32_t i = 0; i < b->h.n_records; i++) {
+        if (t[i].index % every == rest && t[i].index <= last && t[i].offset < b->h.length) {
+            b->at[t[i].offset] += 1;
+        }
+    }
+}
+
+static void spoil_files(struct node *n, const char *prefix, size_t offset)
+{
+    const char *file;
+    for (size_t i = 0, size; (file = sim_file_name(n->disk, i)) != NULL; i++) {
+        uint8_t *data = sim_file(n->disk, file, &size);
+        for (size_t at = offset; at < size && strstr(file, prefix) == file; at += WAL_BLOCK) {
+            data[at] += 1;
+        }
+    }
+}
+
+/* What every node has, and nobody is going to truncate. */
+static uint64_t everywhere(const struct world *w)
+{
+    uint64_t last = w->model.n;
+    for (unsigned i = 0; i < w->n; i++) {
+        last = w->nodes[i].seen_commit < last ? w->nodes[i].seen_commit : last;
+    }
+    return last;
+}
+
+/* The last two batches are left to prove that the others were acknowledged. */
+static void damage(struct node *n, enum damage what, uint64_t chance)
+{
+    static struct batch all[MOST_BATCHES];
+    const size_t count = find_batches(n, all);
+    if (count < 8) {
+        return;
+    }
+    const struct batch *last = &all[count - 1], *some = &all[count - 6 - chance % (count - 6)];
+    n->hurt = true;
+    n->heal.by_records = what == DAMAGE_OWN_SHARE;
+    switch (what) {
+        case DAMAGE_RECORDS:
+        case DAMAGE_OWN_SHARE:
+            for (const struct batch *b = some; b <= last; b++) {
+                flip_records(b, n->w->n, n->id - 1,
+                             n->heal.by_records ? everywhere(n->w) : UINT64_MAX);
+            }
+            break;
+        case DAMAGE_HEADER:
+            memset(some->at, 0, WAL_SECTOR);
+            break;
+        case DAMAGE_STRETCH:
+            for (size_t i = 0; i < 4; i++) {
+                memset(some[i].at, 0, some[i].h.length);
+            }
+            break;
+        case DAMAGE_TAIL:
+            memset(last->at, 0x5a, WAL_SECTOR);
+            break;
+        case DAMAGE_META:
+            spoil_files(n, "meta", 64);
+            break;
+        case DAMAGE_SEGMENT:
+            if (some->h.segment != last->h.segment) {
+                sim_file_remove(n->disk, some->file);
+            }
+            break;
+        case DAMAGE_SNAPSHOTS:
+            spoil_files(n, "snapshot-", 100);
+            break;
+        case DAMAGE_TEAR:
+            while (last > all && last->h.n_records == 0) {
+                memset(last->at, 0, last->h.length);
+                last--;
+            }
+            memset(last->at + WAL_SECTOR, 0, last->h.length - WAL_SECTOR);
+            n->heal.waits = n->heal.gave_up = true;
+            break;
+    }
+}
+
+void heal_damage(struct node *n, const struct step *s)
+{
+    if (n->state == NODE_BROKEN || n->foreign != 0 || n->w->mixed || n->w->system->resync == NULL) {
+        return;
+    }
+    if (s->arg[3] != 0) {
+        node_crash(n, DEATH_END, SIM_CRASH_ALL, s->arg[3] * MS);
+    }
+    damage(n, (enum damage)s->arg[1], s->arg[2]);
+}
+
+/* ---- what must hold -------------------------------------------------------------------------- */
+
+bool node_heals(const struct node *n)
+{
+    const char *state = node_up(n) ? n->w->system->state(n) : "";
+    return strcmp(state, "repairing") == 0 || strcmp(state, "resyncing") == 0;
+}
+
+static void perhaps_crash(struct node *n)
+{
+    if (!n->w->healing && sim_below(&n->supervisor_random, 3) == 0) {
+        n->crash_ops = 1 + sim_below(&n->supervisor_random, 48);
+        n->crash_how = (enum sim_crash)sim_below(&n->supervisor_random, 4);
+        n->restart_after = 10 * MS;
+    }
+}
+
+void heal_begins(struct node *n)
+{
+    n->heal.unjudged = true;
+    n->heal.committed = n->w->model.n;
+    perhaps_crash(n);
+}
+
+bool heal_may_send(struct node *n, uint64_t to, uint16_t type, const struct iovec *iov)
+{
+    if (type == RGUARD_FRAME_AID &&
+        rguard__get32((const uint8_t *)iov->iov_base + 4) == RGUARD_AID_YOU_MAY) {
+        if (n->heal.permitted != to && node_clock(n) < n->heal.permitted_until &&
+            n->heal.permitted_in == n->boot) {
+            world_fail(n->w, RUN_SAFETY, "node %u lets nodes %u and %u re-sync at once",
+                       (unsigned)n->id, (unsigned)n->heal.permitted, (unsigned)to);
+        }
+        n->heal.permitted = to;
+        n->heal.permitted_in = n->boot;
+        n->heal.permitted_until = node_clock(n) + ELECTION_MS * MS;
+    }
+    return (type == RGUARD_FRAME_AID || type == RGUARD_FRAME_ABOUT) && node_heals(n);
+}
+
+void heal_gives_up(struct node *n, bool forgetful)
+{
+    if (n->w->model.n == n->heal.committed || n->foreign != 0) {
+        world_fail(n->w, RUN_SAFETY, "node %u gives up its log, and nobody is known to have it all",
+                   (unsigned)n->id);
+    }
+    if (forgetful) {
+        n->promise.term = n->promise.vote = 0;
+    }
+    n->heal.gave_up = n->emptied = true;
+    n->other = NULL;
+    perhaps_crash(n);
+}
+
+void heal_excuse(struct node *n)
+{
+    if (n->heal.gave_up && !n->w->system->votes(n)) {
+        n->had = n->promise.last > n->had ? n->promise.last : n->had;
+        n->promise.last = 0;
+    }
+    n->heal.gave_up = n->heal.unjudged = false;
+}
