@@ -16,7 +16,7 @@ enum {
     RGUARD_FRAME_ABOUT = RGUARD_FRAME_DIGEST_ASK,
     RGUARD_FRAME_RECORDS_ASK = 19,
     RGUARD_FRAME_RECORDS = 20,
-    RGUARD_FRAME_AID = 29, /* aid.h */
+    RGUARD_FRAME_AID = 23, /* aid.h */
     /* transfer.c; only to a peer with RGUARD_CAN_CHUNKS. */
     RGUARD_FRAME_OFFER = 24,
     RGUARD_FRAME_WANT = 25,
