@@ -143,30 +143,26 @@ int rguard__verify_command(const struct rguard_apply *ap, struct rguard_command 
 
 int rguard__apply_open(struct rguard_apply *ap, char *errmsg, size_t cap);
 void rguard__apply_close(struct rguard_apply *ap);
+bool rguard__can_load(const struct rguard_apply *ap);
+/* Another thread may be replacing the state: nothing may look at it. */
+bool rguard__state_is_away(const struct rguard_apply *ap);
 /* 0 for an engine that has none. */
 uint64_t rguard__engine_digest(const struct rguard_apply *ap);
 /* The state is that after entry @index. */
 void rguard__digest_remember(struct rguard_apply *ap, uint64_t index);
 void rguard__digest_settle(struct rguard_apply *ap);
 bool rguard__arenas_intact(const struct rguard_apply *ap, struct rguard_violation *v);
-/* The state in memory from malloc(), or only its length if that is known: the bytes then come from
- * frozen.c or view.c. The engine's error. */
-int rguard__serialise(struct rguard_apply *ap, struct raft_buffer *out);
-bool rguard__in_one_piece(const struct rguard_apply *ap);
 /* Says that the engine made no snapshot. True, and @v: because it has found damage. */
 bool rguard__no_snapshot(const struct rguard_apply *ap, int why, struct rguard_violation *v);
 
 /* ---- loading.c ------------------------------------------------------------------------------- */
 
-bool rguard__can_load(const struct rguard_apply *ap);
 /* An error: the engine refuses, and nothing has changed. Else end() follows. */
 int rguard__loading_begin(struct rguard_apply *ap, int reason, uint64_t index, uint64_t bytes);
 /* On any thread. */
 int rguard__loading_read(struct rguard_apply *ap, rguard_stream *in, bool files);
 /* Returns the outcome, loading.status included. */
 int rguard__loading_end(struct rguard_apply *ap);
-/* Another thread may be replacing the state: nothing may look at it. */
-bool rguard__state_is_away(const struct rguard_apply *ap);
 
 /* ---- view.c ---------------------------------------------------------------------------------- */
 
@@ -214,7 +210,10 @@ int rguard__images_restore(struct rguard_apply *ap, uint64_t *index);
 
 /* ---- frozen.c -------------------------------------------------------------------------------- */
 
-int rguard__frozen_begin(struct rguard_apply *ap, size_t *len);
+/* The state in memory from malloc(), or only its length if that is known: the bytes then come from
+ * next() or view.c. The engine's error. */
+int rguard__serialise(struct rguard_apply *ap, struct raft_buffer *out);
+bool rguard__in_one_piece(const struct rguard_apply *ap);
 /* Into frozen.slice. RGUARD_ECANCELED, RGUARD_EVIOLATION: the snapshot is given up. */
 int rguard__frozen_next(struct rguard_apply *ap, bool *last, struct rguard_violation *v);
 /* Unless all has been read, the snapshot is given up. */

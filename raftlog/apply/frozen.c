@@ -27,7 +27,7 @@ static size_t slice_bytes(const struct rguard_apply *ap)
     return ap->node->seams.slice_bytes != 0 ? ap->node->seams.slice_bytes : SLICE_BYTES;
 }
 
-int rguard__frozen_begin(struct rguard_apply *ap, size_t *len)
+static int freeze(struct rguard_apply *ap, size_t *len)
 {
     if (ap->engine.view_open != NULL) {
         int refused = rguard__view_open(ap);
@@ -43,6 +43,23 @@ int rguard__frozen_begin(struct rguard_apply *ap, size_t *len)
     ap->frozen = (struct rguard_frozen){
         .slice.base = room, .left = *len, .bytes_then = ap->applied_bytes, .held = true};
     return 0;
+}
+
+bool rguard__in_one_piece(const struct rguard_apply *ap)
+{
+    return ap->engine.freeze == NULL && ap->engine.view_open == NULL;
+}
+
+int rguard__serialise(struct rguard_apply *ap, struct raft_buffer *out)
+{
+    struct raft_buffer state = {.base = NULL};
+    int rv = rguard__in_one_piece(ap)
+                 ? ap->engine.snapshot(ap->engine.user, &state.base, &state.len)
+                 : freeze(ap, &state.len);
+    if (rv == 0) {
+        *out = state;
+    }
+    return rv;
 }
 
 /* An arena is checked as far as it was in use when its turn came: it may grow faster than this

@@ -6,21 +6,8 @@
  *     with restore()                        all of it into memory    restore() */
 #include "raftlog/apply/apply.h"
 
-#include <raftguard/testing.h>
-
 #include <errno.h>
 #include <stdlib.h>
-
-bool rguard__can_load(const struct rguard_apply *ap)
-{
-    return ap->engine.load != NULL || ap->engine.restore != NULL;
-}
-
-bool rguard__state_is_away(const struct rguard_apply *ap)
-{
-    return ap->loading.what.reason != 0 && ap->engine.load != NULL &&
-           !RGUARD_TEST_OFF("state_away");
-}
 
 int rguard__loading_begin(struct rguard_apply *ap, int reason, uint64_t index, uint64_t bytes)
 {

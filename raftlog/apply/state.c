@@ -2,6 +2,8 @@
 /* The engine's state as a whole: its guards, its digest, and the way into a snapshot. */
 #include "raftlog/apply/apply.h"
 
+#include <raftguard/testing.h>
+
 static int open_window(struct rguard_apply *ap)
 {
     struct rguard_window_options window = {
@@ -53,6 +55,17 @@ void rguard__apply_close(struct rguard_apply *ap)
     rguard_guard_fini();
 }
 
+bool rguard__can_load(const struct rguard_apply *ap)
+{
+    return ap->engine.load != NULL || ap->engine.restore != NULL;
+}
+
+bool rguard__state_is_away(const struct rguard_apply *ap)
+{
+    return ap->loading.what.reason != 0 && ap->engine.load != NULL &&
+           !RGUARD_TEST_OFF("state_away");
+}
+
 uint64_t rguard__engine_digest(const struct rguard_apply *ap)
 {
     if (rguard__state_is_away(ap)) {
@@ -86,23 +99,6 @@ bool rguard__arenas_intact(const struct rguard_apply *ap, struct rguard_violatio
         }
     }
     return true;
-}
-
-bool rguard__in_one_piece(const struct rguard_apply *ap)
-{
-    return ap->engine.freeze == NULL && ap->engine.view_open == NULL;
-}
-
-int rguard__serialise(struct rguard_apply *ap, struct raft_buffer *out)
-{
-    struct raft_buffer state = {.base = NULL};
-    int rv = rguard__in_one_piece(ap)
-                 ? ap->engine.snapshot(ap->engine.user, &state.base, &state.len)
-                 : rguard__frozen_begin(ap, &state.len);
-    if (rv == 0) {
-        *out = state;
-    }
-    return rv;
 }
 
 bool rguard__no_snapshot(const struct rguard_apply *ap, int why, struct rguard_violation *v)

@@ -241,6 +241,8 @@ static void on_timer(void *user, enum rguard_timer which)
     rguard__turn_begin(rep);
     switch (which) {
         case RGUARD_TIMER_TICK:
+            rguard__feeds_tick(rep);
+            rguard__intake_tick(rep);
             rguard__turn_tick(rep);
             break;
         case RGUARD_TIMER_PROBE:

@@ -15,7 +15,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define PATIENCE 600u /* election timeouts without an offer */
+#define PATIENCE  600u /* election timeouts without an offer */
+#define DOUBLINGS 5u   /* of the pause after a failure: each attempt costs the leader */
 
 struct rguard_intake
 {
@@ -120,6 +121,7 @@ struct rguard_snapshot_writer rguard__intake_take(rguard_replica *rep)
     RGUARD_ASSERT(in != NULL && !in->busy && in->written == in->data.bytes);
     const struct rguard_snapshot_writer writer = in->writer;
     in->writer.draft = NULL;
+    rep->transfers.failures = 0;
     rguard__intake_free(rep);
     return writer;
 }
@@ -164,7 +166,9 @@ static void write_done(void *user)
                     "snapshot at index %llu from the leader not stored: %s",
                     in->snapshot.last_index, rguard_strerror(in->status));
         rep->monitor.snapshots[RGUARD_NOT_STORED]++;
-        rep->transfers.pause_ms = rguard__now(&rep->node) + rep->node.opt.election_ms;
+        rep->transfers.pause_ms = rguard__now(&rep->node) +
+                                  ((uint64_t)rep->node.opt.election_ms << rep->transfers.failures);
+        rep->transfers.failures += rep->transfers.failures < DOUBLINGS;
     }
     rguard__intake_free(rep);
 }

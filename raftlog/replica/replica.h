@@ -96,6 +96,7 @@ struct rguard_transfers
     bool doubt;                       /* a file could not be sent: the next is verified first */
     struct rguard_intake *intake;     /* NULL: none is coming in */
     uint64_t pause_ms;                /* no offer is taken before */
+    unsigned failures;                /* of intakes, in a row */
     uint64_t first_index, first_term; /* of the snapshot that libraft starts with */
 };
 

@@ -292,8 +292,6 @@ void rguard__turn_tick(rguard_replica *rep)
     rguard__compaction_tick(&rep->storage);
     rguard__full_tick(rep);
     rguard__reads_tick(rep);
-    rguard__feeds_tick(rep);
-    rguard__intake_tick(rep);
     RGUARD_FP_POINT("raftlog/tick",
                     "the loop's tick: what waits here stops heartbeats and elections");
     if (rguard__leads(rep->raft) &&

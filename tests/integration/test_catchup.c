@@ -109,8 +109,11 @@ static void test_no_room_for_the_snapshot(void **state)
 
     lab_start(&lab, full);
     lab_limit_files(&lab, full, DISK);
-    lab_await_exit(&lab, full, 128 + SIGABRT);
-    REQUIRE(lab_count_in_log(&lab, full, "not stored", "File too large") == 1);
+    for (int n = 0; lab_count_in_log(&lab, full, "not stored", "File too large") < 2; n++) {
+        REQUIRE(n < 3000); /* it stays up, and tries again */
+        usleep(10000);
+    }
+    lab_kill(&lab, full);
 
     lab_start(&lab, full);
     lab_require_equal(&lab);

@@ -55,6 +55,8 @@ class Cluster(clusters.Kv):
         self.options = options
         self.start()
         self.wait_for("equal replicas", lambda: all(self.is_level(i) for i in range(3)), PATIENCE)
+        time.sleep(2)  # a long replay may cost the first leader its place
+        self.port = self.wait_for("a leader", self.leader)
 
     def applied(self, i):
         return int(loads.info(self.ports[i])["applied_index"])
