@@ -13,6 +13,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#define NEARBY_BYTES (1024u * 1024u)
+
 /* ---- a known batch ---- */
 
 int rguard__wal_read_place(struct rguard_disk *disk, const struct wal_fault *f, uint8_t *buf,
@@ -95,7 +97,46 @@ static void classify(struct wal_fault *f, const uint8_t *states, size_t n_bad)
     }
 }
 
-static int examine_known(struct rguard_disk *disk, struct wal_fault *f)
+/* A stretch of a segment with several damaged batches, read at once. */
+struct nearby
+{
+    uint8_t *buf;
+    size_t capacity;
+    uint64_t from, to;
+    bool readable;
+};
+
+static void read_nearby(const struct wal_scan *s, const struct wal_fault *f, struct nearby *near)
+{
+    uint8_t bad[NEARBY_BYTES / WAL_SECTOR] = {0};
+    size_t n_bad = 0;
+    struct wal_fault all = *f;
+    for (const struct wal_fault *g = f + 1;
+         g < s->faults.v + s->faults.n && g->segment.sequence == f->segment.sequence &&
+         g->h.lsn > f->h.lsn && g->h.lsn + g->h.length - f->h.lsn <= NEARBY_BYTES;
+         g++) {
+        all.h.length = (uint32_t)(g->h.lsn + g->h.length - f->h.lsn);
+    }
+    near->from = f->h.lsn;
+    near->to = f->h.lsn + all.h.length;
+    near->readable =
+        all.h.length > f->h.length && grow_buffer(&near->buf, &near->capacity, all.h.length) == 0 &&
+        rguard__wal_read_place(s->disk, &all, near->buf, bad, &n_bad) == 0 && n_bad == 0;
+}
+
+static bool copy_nearby(const struct wal_scan *s, const struct wal_fault *f, struct nearby *near,
+                        uint8_t *to)
+{
+    if (f->h.lsn < near->from || f->h.lsn + f->h.length > near->to) {
+        read_nearby(s, f, near);
+    }
+    if (near->readable) {
+        memcpy(to, near->buf + (f->h.lsn - near->from), f->h.length);
+    }
+    return near->readable;
+}
+
+static int examine_known(const struct wal_scan *s, struct wal_fault *f, struct nearby *near)
 {
     const uint32_t sectors = f->h.length / WAL_SECTOR;
     uint8_t *buf = aligned_alloc(WAL_BLOCK, f->h.length);
@@ -108,7 +149,7 @@ static int examine_known(struct rguard_disk *disk, struct wal_fault *f)
     f->n = f->h.n_records;
     uint8_t *bad = states + sectors;
     size_t n_bad = 0;
-    rc = rguard__wal_read_place(disk, f, buf, bad, &n_bad);
+    rc = copy_nearby(s, f, near, buf) ? 0 : rguard__wal_read_place(s->disk, f, buf, bad, &n_bad);
     if (rc != 0) {
         goto free_buffers;
     }
@@ -172,20 +213,20 @@ static void match_with_index(struct wal_scan *s, struct wal_fault *f, uint32_t i
 
 int rguard__wal_examine(struct wal_scan *s)
 {
-    for (size_t i = 0; i < s->faults.n; i++) {
+    struct nearby near = {.buf = NULL};
+    int rc = 0;
+    for (size_t i = 0; i < s->faults.n && rc == 0; i++) {
         struct wal_fault *f = &s->faults.v[i];
         if (rguard__wal_stranger(s, f->pub.lsn, f->pub.bytes) != NULL) {
             f->pub.kind = RGUARD_WAL_FAULT_MISDIRECTED;
         }
-        int rc = is_known_batch(f) ? examine_known(s->disk, f) : examine_lost(f);
+        rc = is_known_batch(f) ? examine_known(s, f, &near) : examine_lost(f);
         if (rc == 0) {
             match_with_index(s, f, (uint32_t)i + 1);
         }
         rguard__wal_fault_narrow(f);
         rguard__wal_fault_text(f);
-        if (rc != 0) {
-            return rc;
-        }
     }
-    return 0;
+    free(near.buf);
+    return rc;
 }
