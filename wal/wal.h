@@ -127,7 +127,8 @@ struct rguard_wal_report
  * the defaults. @report NULL: not wanted. Reads every segment.
  *
  * A writer holds flock() on the directory and on the file `lock` in it; a child of fork() does
- * not. It removes what a killed process has left: `tmp-poison` and
+ * not. It removes what a killed process has left: `tmp-poison`, `tmp-healing`,
+ * `tmp-meta`, `tmp-quarantine` and
  * `tmp-snapshot-<20 digits>-<20 digits>`. If the log is refused, *@out is untouched, no byte of it
  * has changed, and @report says why.
  *

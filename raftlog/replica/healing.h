@@ -44,7 +44,9 @@ void rguard__healing_open(rguard_replica *rep);
  * at every tick; when that permits, the process ends, and the next one gives up log and snapshots
  * (no other file) and is a learner. May be called again. False: this replica does not re-sync. */
 bool rguard__resync(rguard_replica *rep);
-/* That has been done, and no process has run for an hour since. */
+/* The state has turned out right after all. */
+void rguard__resync_cancel(rguard_replica *rep);
+/* One for a wrong state has been done, and no process has run for an hour since. */
 bool rguard__was_resynced(const rguard_replica *rep);
 /* How long this process waits before it asks. */
 uint64_t rguard__resync_pause(const rguard_replica *rep);

@@ -64,6 +64,16 @@ bool rguard__resync(rguard_replica *rep)
     return rep->healing.diverged;
 }
 
+void rguard__resync_cancel(rguard_replica *rep)
+{
+    struct rguard_healing *h = &rep->healing;
+    h->diverged = false;
+    if ((h->notes.flags & RGUARD_NOTE_DIVERGED) != 0) {
+        h->notes.flags &= ~(uint32_t)RGUARD_NOTE_DIVERGED;
+        (void)rguard__notes_store(&rep->node, &h->notes);
+    }
+}
+
 bool rguard__was_resynced(const rguard_replica *rep)
 {
     return (rep->healing.notes.flags & RGUARD_NOTE_RESYNCED) != 0;
