@@ -27,10 +27,9 @@ static void end_round(struct rguard_storage *st, struct rguard_scrub *s, int rv)
     if (s->bad_snapshot != index) {
         s->bad_snapshot = index;
         s->snapshots++;
-        found(st, "snapshot", "a new one is taken after the next entry");
+        found(st, "snapshot", "a new one is taken");
     }
-    raft_set_snapshot_threshold(st->raft, 1);
-    rguard__snapshot_renew(st->libraft);
+    rguard__snapshot_now(st->libraft);
 }
 
 static void snapshot_step(struct rguard_storage *st, struct rguard_scrub *s)
