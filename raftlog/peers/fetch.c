@@ -8,7 +8,6 @@
 #include "raftlog/peers/aid.h"
 
 #include <raftguard/crc32c.h>
-#include <raftguard/testing.h>
 
 #include <stdlib.h>
 #include <string.h>
@@ -157,8 +156,7 @@ bool rguard__fetch_hear(struct rguard_peers *ps, struct rguard_fetch *f, uint64_
                         struct rguard_aid a)
 {
     struct rguard_source *s = &f->sources[rguard__contact(ps, peer) - ps->contacts];
-    if (s->echo == 0 || (a.echo != s->echo && !RGUARD_TEST_OFF("fetch_echo")) ||
-        a.index < s->first || a.index > s->last) {
+    if (s->echo == 0 || a.echo != s->echo || a.index < s->first || a.index > s->last) {
         return false;
     }
     s->echo = 0;

@@ -15,13 +15,29 @@
 #define REMINDER_MS 10000u
 #define PATIENCE    10u /* election timeouts */
 
+/* Each attempt that the disk spoils makes the journal longer. */
+static bool rests(const rguard_replica *rep)
+{
+    return rguard__now(&rep->node) - rep->healing.tried_ms < rep->healing.rest_ms;
+}
+
 /* Mends what has been offered to the log, which lacked @before until then. */
 static void mend(rguard_replica *rep, struct rguard_lack before)
 {
+    struct rguard_healing *h = &rep->healing;
+    if (rests(rep)) {
+        return;
+    }
     int rv = rguard__wal_mend_offered(rep->node.wal);
+    h->rest_ms = rv == 0 ? 0 : 2 * h->rest_ms + rep->node.opt.heartbeat_ms;
+    h->tried_ms = rguard__now(&rep->node);
+    if (rv != 0) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN, "log: a repair has failed: %s",
+                    rguard_strerror(rv));
+    }
     const struct rguard_lack now = rguard__wal_lack(rep->node.wal);
     if (rv == 0 && now.records < before.records) {
-        rguard__fetch_gained(&rep->healing.fetch);
+        rguard__fetch_gained(&h->fetch);
     }
     if (now.places < before.places) {
         rep->node.mended += before.places - now.places;
@@ -106,7 +122,7 @@ bool rguard__healing_step(rguard_replica *rep, bool tick)
         h->uncovered = lack.records;
         (void)rguard__cover(&rep->node, rep->node.wal);
     }
-    if (tick && lack.places > 0 && lack.records == 0 && !lack.hopeless) {
+    if (tick && lack.places > 0 && (lack.records == 0 || h->rest_ms != 0) && !lack.hopeless) {
         mend(rep, lack); /* the disk has refused it before */
     }
     if (is_whole(rep) || has_waited_enough(rep)) {
@@ -166,11 +182,11 @@ void rguard__healing_tick(rguard_replica *rep)
     if ((rep->healing.notes.flags & RGUARD_NOTE_TORN) != 0) {
         make_up_for_tear(rep);
     }
-    if (rguard__heals(&rep->node)) {
+    if (rguard__heals(&rep->node) && !rests(rep)) {
         rguard__scrub_tick(&rep->storage, &rep->healing.scrub);
         mend_in_use(rep);
-        rguard__resync_tick(rep);
     }
+    rguard__resync_tick(rep);
 }
 
 /* ---- from peers ------------------------------------------------------------------------------ */

@@ -14,11 +14,12 @@ struct rguard_healing
     struct rguard_tails tails;
     struct rguard_scrub scrub;
 
-    uint64_t since_ms;    /* it has been waiting to start, or running */
-    uint64_t forgiven_ms; /* a recent re-sync was, for the last time */
-    uint64_t said_ms;     /* that it still waits */
-    size_t uncovered;     /* records that were missing when the snapshot did not help */
-    bool diverged;        /* a running replica asks for a re-sync */
+    uint64_t since_ms;          /* it has been waiting to start, or running */
+    uint64_t forgiven_ms;       /* a recent re-sync was, for the last time */
+    uint64_t said_ms;           /* that it still waits */
+    uint64_t tried_ms, rest_ms; /* the last repair, and the pause if it failed */
+    size_t uncovered;           /* records that were missing when the snapshot did not help */
+    bool diverged;              /* a running replica asks for a re-sync */
     uint64_t resyncs, refused;
 };
 

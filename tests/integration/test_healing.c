@@ -161,6 +161,7 @@ static void test_what_cannot_be_mended_waits_for_a_leader(void **state)
     (void)state;
     start(&c, 8);
     const char *dir = c.nodes[0].dir;
+    c.spare = 3; /* no peers are given: what is left of the directory must tell */
     for (unsigned k = 0; k < 3; k++) {
         const uint64_t term = cluster_info(&c, 0).term;
         cluster_down(&c, 0);

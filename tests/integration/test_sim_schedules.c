@@ -147,6 +147,19 @@ static void found_on_replicas(void **state)
     found("last_voter", "last_voter", LIVENESS);
 }
 
+static void rules_of_healing(void **state)
+{
+    (void)state;
+    found("anchor", "anchor,repair_prev", SAFETY);
+    found("resync", "resync_learner", SAFETY);
+    found("resync", "resync_vote", SAFETY);
+    found("resync", "resync_order", SAFETY);
+    found("resync_alone", "resync_majority", SAFETY);
+    found("resync_two", "resync_turn", SAFETY);
+    found("torn_wait", "torn_wait", SAFETY);
+    expect(GREEN, "", "--profile all_rot --seeds 10");
+}
+
 static unsigned long acknowledged(const char *name, const char *off)
 {
     char arguments[128];
@@ -242,6 +255,7 @@ int main(void)
         cmocka_unit_test(d16),
         cmocka_unit_test(d20),
         cmocka_unit_test(found_on_replicas),
+        cmocka_unit_test(rules_of_healing),
         cmocka_unit_test(work_gets_done),
         cmocka_unit_test(probation_ends),
         cmocka_unit_test(time_passes),

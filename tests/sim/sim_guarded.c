@@ -163,6 +163,7 @@ static int guarded_boot(struct node *n)
         .max_entry_bytes = ENTRY_BYTES,
         .wal_segment_bytes = SIM_SEGMENT_BYTES,
         .torn_tail = n->heal.waits ? RGUARD_TORN_WAIT : RGUARD_TORN_VOTE,
+        .scrub_bytes_per_second = w->schedule->seed % 2 == 0 ? UINT64_MAX : 0, /* it hides faults */
         .policy = RGUARD_POLICY_REWIND,
         .log = on_log,
         .log_user = n};
@@ -180,6 +181,9 @@ static int guarded_boot(struct node *n)
     rv = rguard__replica_open(&options, &seams, &g->rep, n->why, sizeof n->why);
     if (rv == 0) {
         rv = rguard_replica_start(g->rep, n->why, sizeof n->why);
+    }
+    if (rv == 0 && node_heals(n) && g->rep->node.damage != RGUARD_DAMAGE_STATE && !n->hurt) {
+        world_fail(w, RUN_SAFETY, "node %u heals what nobody has damaged", (unsigned)n->id);
     }
     n->raft = rv == 0 ? &g->raft : NULL;
     return rv;

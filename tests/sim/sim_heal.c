@@ -105,6 +105,10 @@ static void damage(struct node *n, enum damage what, uint64_t chance)
             memset(some->at, 0, WAL_SECTOR);
             break;
         case DAMAGE_STRETCH:
+            while (chance % 2 == 0 && some > all &&
+                   (some[-1].h.n_records == 0 || some[-1].h.last_term == n->promise.last_term)) {
+                some--; /* where a term begins, others may have other records */
+            }
             for (size_t i = 0; i < 4; i++) {
                 memset(some[i].at, 0, some[i].h.length);
             }
@@ -194,7 +198,7 @@ void heal_gives_up(struct node *n, bool forgetful)
     if (forgetful) {
         n->promise.term = n->promise.vote = 0;
     }
-    n->heal.gave_up = n->emptied = true;
+    n->heal.gave_up = n->emptied = n->hurt = true; /* a crash leaves a ruin */
     n->other = NULL;
     perhaps_crash(n);
 }

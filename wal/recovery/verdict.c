@@ -137,7 +137,8 @@ enum rguard_wal_verdict rguard__wal_verdict(uint32_t conditions, const char **ad
     if (advice != NULL) {
         *advice = row->advice;
     }
-    if (row->verdict == RGUARD_WAL_CORRUPT && RGUARD_TEST_OFF("drop_corrupt")) {
+    if (row->verdict == RGUARD_WAL_CORRUPT && (conditions & WAL_C_SEGMENT) == 0 &&
+        RGUARD_TEST_OFF("drop_corrupt")) {
         return RGUARD_WAL_TORN_TAIL; /* a planted bug */
     }
     return (enum rguard_wal_verdict)row->verdict;
