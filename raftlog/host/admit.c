@@ -94,6 +94,9 @@ static int check(const struct rguard_replica_options *o, char *errmsg, size_t ca
         return rguard__fail(errmsg, cap, -EINVAL,
                             "option missing or wrong: directory and keys are the host's");
     }
+    if (o->torn_tail == RGUARD_TORN_WAIT) {
+        return rguard__fail(errmsg, cap, RGUARD_ENOTSUP, "RGUARD_TORN_WAIT needs a log of its own");
+    }
     if (o->host->node.closing) {
         return rguard__fail(errmsg, cap, RGUARD_ESTATE, "the host is closing");
     }
@@ -123,6 +126,7 @@ int rguard__host_admit(struct rguard_replica_options *o, struct rguard_seams *se
     impose(g, o);
     seams->user = g;
     seams->open_log = open_log;
+    seams->open_ruin = NULL;
     seams->open_disk = open_disk;
     seams->open_channel = open_channel;
     seams->die = die;
