@@ -153,7 +153,7 @@ static void say(void *user, int level, const char *line)
     }
 }
 
-static void open_replica(struct shard *s, struct rguard_replica_options o)
+static int try_to_open(struct shard *s, struct rguard_replica_options o)
 {
     const struct rguard_arena_options memory = {
         .size = sizeof memory, .bytes = 1 << 16, .slots = RGUARD_SLOTS_GUARDED};
@@ -174,8 +174,13 @@ static void open_replica(struct shard *s, struct rguard_replica_options o)
     o.policy = RGUARD_POLICY_REWIND;
     o.snapshot_threshold = 16;
     o.snapshot_trailing = 2;
-    if (rguard_replica_open(&o, &s->rep, why, sizeof why) != 0 ||
-        rguard_replica_start(s->rep, why, sizeof why) != 0) {
+    int rv = rguard_replica_open(&o, &s->rep, why, sizeof why);
+    return rv != 0 ? rv : rguard_replica_start(s->rep, why, sizeof why);
+}
+
+static void open_replica(struct shard *s, struct rguard_replica_options o)
+{
+    if (try_to_open(s, o) != 0) {
         fail_msg("%s", why);
     }
 }
@@ -382,6 +387,24 @@ static void test_a_group_is_closed_deleted_and_sent_a_snapshot(void **state)
     UNTIL(info(m, 2).digest == 20 && info(m, 2).standing == RGUARD_STANDING_MEMBER);
 }
 
+/* A lone replica would give up its log, and make a new one in its directory. */
+static void test_a_group_without_its_snapshots_does_not_start(void **state)
+{
+    const struct rguard_replica_options o = {
+        .host = machines->host, .group = 1, .peers = founders, .n_peers = FOUNDERS};
+    (void)state;
+    found(1);
+    const struct group *g = rguard__lane_owner(o.host->shared, 1);
+    UNTIL(try_to_set(1, 7) && rguard_wal_first_index(g->lane) > 1);
+    close_replica(&machines->shards[1]);
+    sh_exited(sh_run("rm %s/groups/1/snapshot-*", machines->dir), 0);
+    assert_int_equal(try_to_open(&machines->shards[1], o), RGUARD_ECORRUPT);
+    close_replica(&machines->shards[1]);
+    assert_int_equal(rguard_host_delete_group(o.host, 1), 0);
+    open_group(machines, 1);
+    UNTIL(info(machines, 1).digest == 7);
+}
+
 static void test_a_deletion_that_was_cut_short_is_finished(void **state)
 {
     (void)state;
@@ -516,6 +539,7 @@ int main(void)
         TEST(test_silence_wakes_followers_and_leaders),
         TEST(test_no_message_leaves_before_the_vote_is_durable),
         TEST(test_a_group_is_closed_deleted_and_sent_a_snapshot),
+        TEST(test_a_group_without_its_snapshots_does_not_start),
         TEST(test_a_deletion_that_was_cut_short_is_finished),
         TEST(test_groups_move_to_a_new_host),
         TEST(test_what_is_refused),
