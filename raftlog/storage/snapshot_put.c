@@ -132,6 +132,18 @@ static int store(struct rguard_put *p, int rv)
     return rv != 0 || p->last ? rguard__writer_end(&p->writer, rv) : 0;
 }
 
+static void leave_out(struct listing *l, uint64_t index)
+{
+    int n = 0;
+    for (int i = 0; i < l->n; i++) {
+        if (l->files[i].index != index) {
+            l->files[n++] = l->files[i];
+        }
+    }
+    l->n = n;
+}
+
+/* Who is reading a file that goes keeps its bytes until it closes it. */
 static void drop_older(struct rguard_put *p)
 {
     struct rguard_disk *d = p->disk;
@@ -146,7 +158,9 @@ static void drop_older(struct rguard_put *p)
         p->tight = tight;
         drop(d, &l, stored.index, false);
     } else if (l.n > 1) {
-        drop(d, &l, l.files[1].index < p->spared ? l.files[1].index : p->spared, !p->installs);
+        const uint64_t second = l.files[1].index;
+        leave_out(&l, p->spared);
+        drop(d, &l, second, !p->installs);
     }
 }
 

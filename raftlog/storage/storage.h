@@ -185,7 +185,7 @@ struct rguard_put
     int status;
     struct raft_buffer section; /* the library's own state */
     bool files;                 /* the engine's is a bundle */
-    uint64_t spared;            /* snapshots from this entry on are being sent */
+    uint64_t spared;            /* the snapshot at this entry is being sent */
 
     struct rguard_disk *disk;
     struct rguard_wal_member own;

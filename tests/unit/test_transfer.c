@@ -325,9 +325,10 @@ static void test_outlives_newer_snapshots(void **state)
     char path[256];
     (void)state;
     hold_half_way();
-    next_snapshot();
-    next_snapshot();
-    assert_int_equal(files(leader, "snapshot-*", path), 3);
+    for (int i = 0; i < 3; i++) {
+        next_snapshot();
+    }
+    assert_int_equal(files(leader, "snapshot-*", path), 3); /* the newest two, and that one */
     finish();
     assert_int_equal(t.sent, BYTES);
     next_snapshot();
