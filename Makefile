@@ -201,6 +201,10 @@ $(B)/obj/%.o: %.c $(BUILD)/config.mk | $(STAGED)
 # This floor has no sites, and so no use for the constructor by which failpoint.h registers them.
 $(B)/obj/failpoints/%.o: CPPFLAGS += -DRGUARD_FP_ITSELF_
 
+# The watcher's process has no C library, and no runtime of any other kind.
+$(B)/obj/raftlog/watch/vigil.o: override CFLAGS := $(filter-out --coverage -pg -fprofile-% -ftrivial-auto-var-init=%,$(CFLAGS)) \
+    -ffreestanding -fno-sanitize=all -fno-stack-protector -fno-lto
+
 # The simulator drives the log from behind its seam.
 $(B)/obj/tests/sim/%.o: CPPFLAGS += -Iwal
 $(B)/obj/tests/fuzz/%.o: CPPFLAGS += $(addprefix -I,$(FLOORS)) -Itests/sim -Iexamples/kv
@@ -379,7 +383,7 @@ hosts: built $(BUILD)/has-hosts
 	RGUARD_BIN=$(B)/bin RGUARD_TESTING_BIN=$(BUILD)/testing/bin python3 -B tests/hosts all
 
 bench: $(BUILD)/has-bench
-	+@$(PARALLEL) $(B)/bin/rguard-bench
+	+@$(PARALLEL) $(B)/bin/rguard-bench $(B)/bin/rguard-kv
 	$(B)/bin/rguard-bench --dir $(BUILD)/bench
 
 # BENCH='--only guarded bare --rounds 1' for less; BENCH=--help.

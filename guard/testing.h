@@ -31,6 +31,8 @@
  *
  * hosts and lanes: host_votes host_wakes host_notice lane_copy lane_loss
  *
+ * the watcher and stalls: watcher stall_waiting stall_learn stall_grace path_lost rematch
+ *
  * the channel: key_mode cert_names withdrawn notice_code notice_serial notice_renew quiet make_room
  * call_back lasting_keys
  *

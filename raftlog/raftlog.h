@@ -302,6 +302,14 @@ struct rguard_replica_options
     int repair, torn_tail;
     /* How fast the directory is read in search of rot; 0 = 1 MiB, UINT64_MAX: not at all. */
     uint64_t scrub_bytes_per_second;
+
+    /* A leader hands over at once also when it is killed or its loop hangs, and sooner when its disk
+     * or network stalls (docs/recovery.md). It costs the loop one thread and one small process, which
+     * raises no SIGCHLD and is not seen by wait(). Where that cannot be had, the log says so. */
+    bool watch;
+    /* How long the loop may stand still then; 0 = a sixth of election_ms, from 25 to 100. The first
+     * replica of a loop decides. */
+    unsigned stall_ms;
 };
 
 /* Opens the directory (recovery, verification), binds the sockets and does raft_init(). The structs

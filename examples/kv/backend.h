@@ -26,10 +26,10 @@ struct kv_backend_options
     void *user;
     const struct rguard_peer *peers;
     size_t n_peers;
-    unsigned election_ms, heartbeat_ms;
+    unsigned election_ms, heartbeat_ms, stall_ms;
     unsigned snapshot_threshold, digest_every; /* 0 = default */
     unsigned image_every;                      /* 0 = none */
-    bool no_notice, no_repair, torn_waits;
+    bool no_notice, no_repair, torn_waits, unwatched;
     bool unguarded; /* no windows, scrub, images or comparisons */
 };
 

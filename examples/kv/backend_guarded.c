@@ -141,6 +141,8 @@ static struct rguard_replica_options options_of(const struct kv_backend_options 
         .no_notice = o->no_notice,
         .repair = o->no_repair ? RGUARD_REPAIR_OFF : RGUARD_REPAIR_AUTO,
         .torn_tail = o->torn_waits ? RGUARD_TORN_WAIT : RGUARD_TORN_VOTE,
+        .watch = !o->unwatched && !o->no_notice,
+        .stall_ms = o->stall_ms,
         .bind = o->bind,
         .join = o->join,
         .key_file = o->key_file,

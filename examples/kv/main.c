@@ -311,6 +311,8 @@ static int open_all(struct program *p, const struct kv_settings *set, char *errm
                                          .no_notice = set->no_notice,
                                          .no_repair = set->no_repair,
                                          .torn_waits = set->torn_waits,
+                                         .unwatched = set->unwatched,
+                                         .stall_ms = set->stall_ms,
                                          .unguarded = set->unguarded};
     int rc = open_store(set, &p->store);
     if (rc != 0) {

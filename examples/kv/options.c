@@ -44,6 +44,8 @@ static const char usage[] =
     "  --engine arena|lmdb   the state in memory (default), or on disk in D/lmdb\n"
     "  --election MS         election timeout, default 1000\n"
     "  --heartbeat MS        default 100, at most half of the election timeout\n"
+    "  --watch on|off|MS     a small process hands over for a leader that is killed, or whose\n"
+    "                        loop stands still for MS; default on: 25 to 100, by --election\n"
     "  --snapshot-threshold N  entries after which there is a snapshot in any case\n"
     "  --digest-every N      entries between two comparisons of the replicas' contents\n"
     "  --image-every N       entries between two images of memory, to heal from (256; 0: none)\n"
@@ -74,6 +76,7 @@ static const struct option options[] = {
     {"engine", required_argument, NULL, LONG('e')},
     {"election", required_argument, NULL, LONG('E')},
     {"heartbeat", required_argument, NULL, LONG('H')},
+    {"watch", required_argument, NULL, LONG('W')},
     {"snapshot-threshold", required_argument, NULL, LONG('s')},
     {"digest-every", required_argument, NULL, LONG('g')},
     {"image-every", required_argument, NULL, LONG('I')},
@@ -289,6 +292,13 @@ static const char *take_option(struct kv_settings *set, int c, const char *arg)
             return to_unsigned(arg, 600000, &set->heartbeat_ms) ? NULL : "not 1 to 600000 ms";
         case 's':
             return to_unsigned(arg, 1u << 30, &set->snapshot_threshold) ? NULL : "not a number";
+        case 'W':
+            set->unwatched = strcmp(arg, "off") == 0;
+            set->stall_ms = 0;
+            return set->unwatched || strcmp(arg, "on") == 0 ||
+                           to_unsigned(arg, 600000, &set->stall_ms)
+                       ? NULL
+                       : "on, off, or 1 to 600000 ms";
         case 'g':
             return to_unsigned(arg, 1u << 30, &set->digest_every) ? NULL : "not a number";
         case 'I':

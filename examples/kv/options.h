@@ -26,9 +26,9 @@ struct kv_settings
     const char *announce, *listen_as_given;
     const char *key_file, *cert, *cert_key, *ca;
     const char *client_cert, *client_key, *users;
-    unsigned election_ms, heartbeat_ms, snapshot_threshold, digest_every;
+    unsigned election_ms, heartbeat_ms, stall_ms, snapshot_threshold, digest_every;
     uint64_t image_every;
-    bool no_notice, no_repair, torn_waits, bare, lmdb, unguarded, exit_when_removed;
+    bool no_notice, no_repair, torn_waits, unwatched, bare, lmdb, unguarded, exit_when_removed;
 };
 
 /* -1: go on; otherwise the exit code, and all has been said. */

@@ -108,6 +108,8 @@ int rguard__barrier(struct raft *r, struct rguard_barrier *b);
 void rguard__step_down(struct rguard_libraft *lr);
 /* A follower stands for election, now. */
 void rguard__campaign(struct rguard_libraft *lr);
+/* So does a candidate, with a pre-vote. */
+void rguard__campaign_again(struct rguard_libraft *lr);
 void rguard__campaign_if_alone(struct raft *r);
 
 /* ---- log.c, progress.c ----------------------------------------------------------------------- */

@@ -158,6 +158,13 @@ void rguard__campaign(struct rguard_libraft *lr)
     lr->recv_cb(&lr->io, &m);
 }
 
+void rguard__campaign_again(struct rguard_libraft *lr)
+{
+    lr->raft->candidate_state.in_pre_vote = true;
+    lr->raft->candidate_state.randomized_election_timeout = 0;
+    lr->tick_cb(&lr->io);
+}
+
 /* Nobody else can lead, and there is no leader whose silence has to be waited for: the next tick
  * elects it. */
 void rguard__campaign_if_alone(struct raft *r)

@@ -5,7 +5,8 @@
  *   1. On becoming leader the notice of this term is built into a page of its own, which is then
  *      made read-only: the fault that the notice will report cannot scribble over it.
  *   2. A violation: the hook, in the signal handler, checks the page's check word and send()s the
- *      notice to every peer, twice. Nothing else happens there.
+ *      notice to every peer, twice. Nothing else happens there. A leader that is killed or hangs
+ *      has left a copy with its watcher (watch/watch.h).
  *   3. A follower takes a notice for real only if it comes from the leader it follows, in the term
  *      it is in, with the boot nonce of that leader's connection. It finds its rank among the
  *      followers by the acknowledged indexes that travel along (nonsense in them can only cost
@@ -21,6 +22,7 @@
  *   notice lost on every path: the election timeout, as without a notice.
  *   rank 0 dead, muted or on probation: rank 1, one step later.
  *   the notice overtakes the last entries, and rank 0 is refused for its shorter log: the same.
+ *   rank 0 is slow, and rank 1 stands in the same term: rematch.c.
  *   own append in flight: libraft 0.15 would campaign with entries that are not durable; the
  *   campaign waits for the completion.
  *
@@ -33,6 +35,7 @@
  * The code is about the same bytes as the crc. It cannot cover the hints, which change after it is
  * prepared. */
 #include "raftlog/peers/peers.h"
+#include "raftlog/watch/watch.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/failpoint.h>
@@ -54,13 +57,6 @@
 #define HEIR           UINT64_C(0x5249454852494548) /* as a hint: nobody else is to stand */
 #define STEP_MS        8u
 
-struct receiver
-{
-    int fd;
-    uint32_t code_len;
-    uint8_t code[RGUARD_NOTICE_CODE];
-};
-
 /* One page, read-only but for the moment of arming. */
 struct notice_page
 {
@@ -69,7 +65,7 @@ struct notice_page
     uint64_t term;
     uint32_t n;
     uint32_t reserved;
-    struct receiver to[RGUARD_CHANNEL_MAX_PEERS];
+    struct rguard_receiver to[RGUARD_CHANNEL_MAX_PEERS];
     uint8_t notice[NOTICE_BYTES];
 };
 
@@ -139,7 +135,7 @@ unsigned rguard__notice_send(struct rguard_peers *ps)
     }
     for (int round = 0; round < 2; round++) {
         for (uint32_t i = 0; i < p->n; i++) {
-            const struct receiver *to = &p->to[i];
+            const struct rguard_receiver *to = &p->to[i];
             memcpy(bytes + len, to->code, sizeof to->code);
             ssize_t sent = send(to->fd, bytes, len + to->code_len, MSG_DONTWAIT | MSG_NOSIGNAL);
             reached += round == 0 && sent > 0;
@@ -150,6 +146,18 @@ unsigned rguard__notice_send(struct rguard_peers *ps)
     return reached;
 }
 
+static void copy_to_watcher(const struct rguard_peers *ps, const struct notice_page *page)
+{
+    const struct rguard_notice *g = ps->handover.notice;
+    uint8_t head[NOTICE_BYTES];
+    memcpy(head, page->notice, sizeof head);
+    rguard__put32(head + 12, g->n_hints);
+    for (uint32_t i = 0; i < g->n_hints; i++) {
+        rguard__watch_hint(ps->node, i, g->hint_id[i], g->hint_acked[i]);
+    }
+    rguard__watch_entrust(ps->node, head, g->n_hints, page->to, page->n);
+}
+
 /* Addresses the notice in @page to the voters, and seals it. */
 static void arm(struct rguard_peers *ps, struct notice_page *page)
 {
@@ -157,7 +165,7 @@ static void arm(struct rguard_peers *ps, struct notice_page *page)
     const struct rguard_node *node = ps->node;
     page->n = 0;
     for (uint32_t i = 0; i < g->n_hints && g->bytes != 0; i++) {
-        struct receiver to = {.fd = node->net->notice_fd(node->channel, g->hint_id[i])};
+        struct rguard_receiver to = {.fd = node->net->notice_fd(node->channel, g->hint_id[i])};
         if (to.fd < 0) {
             continue;
         }
@@ -168,6 +176,7 @@ static void arm(struct rguard_peers *ps, struct notice_page *page)
         page->to[page->n++] = to;
     }
     page_write(g, page);
+    copy_to_watcher(ps, page);
 }
 
 void rguard__notice_renew(struct rguard_peers *ps)
@@ -240,6 +249,7 @@ void rguard__handover_follow(struct rguard_peers *ps)
     struct notice_page disarmed = {0};
     if (ps->handover.notice->page->armed) {
         page_write(ps->handover.notice, &disarmed);
+        copy_to_watcher(ps, &disarmed);
     }
 }
 
@@ -249,6 +259,7 @@ void rguard__handover_acked(struct rguard_peers *ps, uint64_t peer, uint64_t ind
     for (uint32_t i = 0; i < g->n_hints; i++) {
         if (g->hint_id[i] == peer && g->hint_acked[i] < index) {
             g->hint_acked[i] = index;
+            rguard__watch_hint(ps->node, i, peer, index);
         }
     }
 }
@@ -298,7 +309,7 @@ static unsigned own_rank(uint64_t self, const uint8_t *hints, uint32_t n)
 }
 
 /* Long enough to hear from the rank before: two that stand at once split the vote. */
-static uint64_t step_ms(const struct rguard_node *node)
+uint64_t rguard__handover_step_ms(const struct rguard_node *node)
 {
     return STEP_MS +
            (node->net->round_trip_ms != NULL ? node->net->round_trip_ms(node->channel) : 0);
@@ -354,11 +365,15 @@ static bool is_from(const struct rguard_node *node, uint64_t leader, uint64_t no
     return node->net->notice_is_from(node->channel, leader, nonce, head, code);
 }
 
+/* Also in a later term in which it has neither voted nor heard a leader: it has refused an heir,
+ * whose request may even have overtaken the notice. */
 static bool still_follows(const struct rguard_peers *ps, uint64_t term, uint64_t leader)
 {
     const struct raft *r = ps->raft;
-    return rguard__role(r) == RAFT_FOLLOWER && rguard__term(r) == term &&
-           rguard__followed(r) == leader;
+    const bool refused = rguard__voted_for(r) == 0 && ps->libraft->matched_term == term &&
+                         !RGUARD_TEST_OFF("short_heir");
+    return rguard__role(r) == RAFT_FOLLOWER && rguard__followed(r) == leader &&
+           (rguard__term(r) == term || refused);
 }
 
 /* False: it is no news, or not of this node's leader. */
@@ -374,7 +389,8 @@ static bool queue_up(struct rguard_peers *ps, uint64_t term, uint64_t leader, un
     h->wanted = true;
     h->wanted_term = term;
     h->wanted_leader = leader;
-    h->wanted_at_ms = rguard__now(ps->node) + (rank > 0 ? rank * step_ms(ps->node) : 0);
+    h->wanted_at_ms =
+        rguard__now(ps->node) + (rank > 0 ? rank * rguard__handover_step_ms(ps->node) : 0);
     h->give_up_ms = h->wanted_at_ms + ps->node->opt.election_ms;
     return true;
 }
@@ -416,15 +432,6 @@ bool rguard__leader_is_gone(struct rguard_peers *ps, uint64_t peer)
                     (unsigned)((before + ps->node->opt.group % heirs) % heirs));
 }
 
-/* A later term has begun in which this node has neither voted nor heard a leader. */
-static bool refused_the_heir(const struct rguard_peers *ps)
-{
-    const struct raft *r = ps->raft;
-    const struct rguard_handover_state *h = &ps->handover;
-    return still_follows(ps, rguard__term(r), h->wanted_leader) && rguard__voted_for(r) == 0 &&
-           ps->libraft->matched_term == h->wanted_term && !RGUARD_TEST_OFF("short_heir");
-}
-
 bool rguard__handover_is_due(struct rguard_peers *ps, bool may_campaign, bool storing)
 {
     struct rguard_handover_state *h = &ps->handover;
@@ -432,8 +439,8 @@ bool rguard__handover_is_due(struct rguard_peers *ps, bool may_campaign, bool st
         return false;
     }
     uint64_t now = rguard__now(ps->node);
-    if (!(still_follows(ps, h->wanted_term, h->wanted_leader) || refused_the_heir(ps)) ||
-        !may_campaign || now > h->give_up_ms) {
+    if (!still_follows(ps, h->wanted_term, h->wanted_leader) || !may_campaign ||
+        now > h->give_up_ms) {
         h->wanted = false;
         h->wanted_term = RGUARD_TEST_OFF("deaf") ? h->wanted_term : 0; /* hears the next one */
         return false;
@@ -448,6 +455,7 @@ bool rguard__handover_is_due(struct rguard_peers *ps, bool may_campaign, bool st
     RGUARD_FP_POINT("raftlog/handover", "before a follower stands for election by notice");
     h->wanted = false;
     h->campaigning = true;
+    h->stood_ms = now;
     ps->handover.elections++;
     return true;
 }

@@ -126,7 +126,8 @@ struct rguard_handover_state
     uint64_t wanted_at_ms; /* own rank's turn */
     uint64_t give_up_ms;
     bool campaigning; /* the present candidacy began by notice */
-    uint64_t notices_sent, notices_received, elections;
+    uint64_t stood_ms, split_term, rematch_ms;
+    uint64_t notices_sent, notices_received, notices_ignored, elections;
 };
 
 struct rguard_digest_asked
@@ -341,6 +342,14 @@ void rguard__notice_renew(struct rguard_peers *ps);
 bool rguard__notice_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len);
 /* True: this node is to stand for election now. */
 bool rguard__handover_is_due(struct rguard_peers *ps, bool may_campaign, bool storing);
+/* From one rank to the next. */
+uint64_t rguard__handover_step_ms(const struct rguard_node *node);
+
+/* ---- rematch.c ------------------------------------------------------------------------------- */
+
+void rguard__rematch_hear(struct rguard_peers *ps, const struct raft_request_vote *rival);
+/* True: this candidate is to stand again now. */
+bool rguard__rematch_is_due(struct rguard_peers *ps, bool may_campaign);
 
 /* ---- witness.c, probation.c, agreement.c ----------------------------------------------------- */
 

@@ -29,6 +29,9 @@ void rguard__before_receiving(rguard_replica *rep, struct raft_message *m)
         m->append_entries_result.rejected == 0) {
         rguard__handover_acked(&rep->peers, m->server_id, m->append_entries_result.last_log_index);
     }
+    if (m->type == RAFT_IO_REQUEST_VOTE) {
+        rguard__rematch_hear(&rep->peers, &m->request_vote);
+    }
     struct rguard_restart restart = rguard__libraft_incoming(
         &rep->libraft, m, rguard__contact_learns(&rep->peers, m->server_id));
     if (restart.index != 0 && rguard_wal_truncate_suffix(rep->node.wal, restart.index) == 0) {
@@ -128,6 +131,7 @@ void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *b
     if (!rep->node.started || !rguard__contact_listens(&rep->peers, peer, type)) {
         return;
     }
+    rguard__path_hear(rep, peer);
     if (type == RGUARD_FRAME_DIGEST_ASK || type == RGUARD_FRAME_DIGEST) {
         if (rguard__witness_frame(&rep->peers, peer, type, body, len, &heard)) {
             on_digest(rep, heard);
@@ -147,9 +151,12 @@ void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *b
 void rguard__on_notice(void *user, const uint8_t *bytes, size_t len)
 {
     rguard_replica *rep = user;
-    if (rguard__notice_receive(&rep->peers, bytes, len)) {
-        rguard__turn(rep);
+    if (!rguard__notice_receive(&rep->peers, bytes, len)) {
+        rep->peers.handover.notices_ignored++;
+        return;
     }
+    rguard__patience_grace(rguard__patience(rep), rguard__now(&rep->node));
+    rguard__turn(rep);
 }
 
 static void on_gone(void *user, uint64_t peer)

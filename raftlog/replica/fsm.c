@@ -34,6 +34,7 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
     rguard_replica *rep = fsm->data;
     uint64_t index = rguard__applied(rep->raft) + 1; /* libraft 0.15 passes no index */
     uint64_t term = rguard__log_term(rep->raft, index);
+    rguard__watch_pulse(&rep->node);
     rguard__identity_applied(&rep->peers);
     rguard__heal(rep);
     if (rep->node.ladder == RGUARD_LADDER_POISONED) {

@@ -129,6 +129,13 @@ static void leadership(struct page *p, const rguard_replica *rep,
     family(p, "counter", "handovers_total", "Notices of handover.");
     labelled(p, "notice", "sent", info->notices_sent);
     labelled(p, "notice", "received", info->notices_received);
+    counter(p, "notices_ignored_total", rep->peers.handover.notices_ignored,
+            "Datagrams that were malformed, forged, out of date or repeated.");
+    family(p, "counter", "stalls_total", "Stalls for which this node handed over.");
+    for (enum rguard_stall s = 0; s < RGUARD_STALLS; s++) {
+        labelled(p, "of", rguard__stall_name(s), rep->fitness.stalls[s]);
+    }
+    gauge(p, "watched", rguard__is_watched(&rep->node), "1 while its watcher runs.");
 }
 
 static void entries(struct page *p, const rguard_replica *rep,

@@ -25,6 +25,7 @@ void rguard__replica_wire(rguard_replica *rep)
     rep->apply.digests.n =
         rep->node.seams.digest_ring != 0 ? rep->node.seams.digest_ring : RGUARD_DIGEST_RING;
     rep->apply.digests.every = rep->node.opt.digest_every;
+    rep->fitness.patience = rguard__patience_of(&rep->node.opt);
     rep->requests.reads_waiting_tail = &rep->requests.reads_waiting;
 }
 
@@ -130,6 +131,7 @@ int rguard__replica_open(const struct rguard_replica_options *given,
         goto err_after_handover;
     }
     rep->raft->data = rep;
+    rguard__watch_open(&rep->node, rguard__loop_stalled, rep);
     rguard__healing_open(rep);
     rguard__say_backend(&rep->node);
     rguard_trace(RGUARD_TRACE_START, 0, 0, rep->node.opt.id, 0);

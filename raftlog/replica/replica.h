@@ -9,6 +9,7 @@
 #include "raftlog/replica/healing.h"
 #include "raftlog/replica/monitor.h"
 #include "raftlog/storage/storage.h"
+#include "raftlog/watch/watch.h"
 #include "raftlog/wire/transfer.h"
 
 struct rguard_turn
@@ -18,6 +19,17 @@ struct rguard_turn
     /* What everybody was last told. */
     int role;
     uint64_t term, leader;
+};
+
+enum rguard_stall { RGUARD_STALL_LOOP, RGUARD_STALL_DISK, RGUARD_STALL_PATH, RGUARD_STALLS };
+
+struct rguard_fitness
+{
+    struct rguard_patience patience; /* where there is no watcher */
+    uint64_t behind_since_ms;        /* the disk, behind a majority's; 0: it is not */
+    unsigned heard, lonely_ticks;    /* since a majority last was: members, by their places */
+    bool path_told;
+    uint64_t stalls[RGUARD_STALLS];
 };
 
 struct rguard_round
@@ -124,6 +136,7 @@ struct rguard_replica
 
     /* The conductor's own. */
     struct rguard_turn turn;
+    struct rguard_fitness fitness;
     struct rguard_round round;
     struct rguard_requests requests;
     struct rguard_changes changes;
@@ -162,6 +175,17 @@ void rguard__turn(rguard_replica *rep);
 void rguard__turn_tick(rguard_replica *rep);
 /* After the last turn of a replica that is closing. */
 void rguard__replica_finish_close(rguard_replica *rep);
+
+/* ---- fitness.c ------------------------------------------------------------------------------- */
+
+const char *rguard__stall_name(enum rguard_stall what);
+struct rguard_patience *rguard__patience(rguard_replica *rep);
+void rguard__loop_stalled(void *replica);
+/* At each tick. If so, the caller hands over and calls the second. */
+bool rguard__disk_hangs(rguard_replica *rep);
+void rguard__disk_stalled(rguard_replica *rep);
+void rguard__path_hear(rguard_replica *rep, uint64_t peer);
+void rguard__path_tick(rguard_replica *rep);
 
 /* ---- events.c: from the channel -------------------------------------------------------------- */
 

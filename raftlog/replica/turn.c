@@ -14,8 +14,10 @@
  * A leader hands over, by rguard__notice_send(), when
  *     its state is damaged                    recovery.c
  *     its disk fails, or its process ends     fatal.c
- *     its disk hangs, or it has been removed  here
  *     its disk is full                        full.c
+ *     its disk or its network stalls          fitness.c
+ *     it is killed, or its loop stalls        the watcher, with a copy of the notice
+ *     it has been removed                     here
  *     the program asks, or closes it          requests.c, changes.c, close.c */
 #include "raftlog/replica/replica.h"
 
@@ -23,9 +25,8 @@
 #include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
-#define MOST_PASSES   64
-#define DISK_PATIENCE 3u /* election timeouts */
-#define BARRIER_ROOM  (64u << 10)
+#define MOST_PASSES  64
+#define BARRIER_ROOM (64u << 10)
 
 /* What one pass may change, so that another is needed. */
 struct fingerprint
@@ -63,6 +64,8 @@ static void pass(rguard_replica *rep)
     if (rguard__handover_is_due(&rep->peers, rguard__may_campaign(rep),
                                 rep->storage.appends_in_flight > 0)) {
         rguard__campaign(&rep->libraft);
+    } else if (rguard__rematch_is_due(&rep->peers, rguard__may_campaign(rep))) {
+        rguard__campaign_again(&rep->libraft);
     }
     rguard__store_vote(rep);
 }
@@ -104,6 +107,7 @@ static void settle(rguard_replica *rep)
 void rguard__turn_begin(rguard_replica *rep)
 {
     rep->turn.depth++;
+    rguard__watch_pulse(&rep->node);
     RGUARD_FP_CONTEXT(RGUARD_FP_KEY_NODE, rep->node.opt.id);
     RGUARD_FP_CONTEXT(RGUARD_FP_KEY_ROLE,
                       rep->node.muted ? RGUARD_FP_ROLE_CONTAINED : rguard__role(rep->raft));
@@ -138,6 +142,7 @@ void rguard__replica_finish_close(rguard_replica *rep)
         atomic_store(&rep->apply.view.canceled, true);
         atomic_store(&rep->apply.loading.canceled, true);
         rguard__handover_follow(&rep->peers);
+        rguard__watch_close(&rep->node);
         raft_close(rep->raft, rep->close.raft_closed);
     }
 }
@@ -261,18 +266,6 @@ static void end_if_failed(rguard_replica *rep)
 
 /* ---- a tick ---------------------------------------------------------------------------------- */
 
-/* libraft commits nothing that the leader itself has not stored: one whose disk does not answer is
- * in everybody's way, while its heartbeats go on. Not where the others' disks are no faster: each
- * leader would make room for the next, and nobody commit anything. */
-static bool disk_hangs(const rguard_replica *rep)
-{
-    return rguard__leads(rep->raft) && rep->storage.appends_in_flight > 0 &&
-           rguard__handover_helps(&rep->peers) &&
-           rguard__now(&rep->node) - rep->storage.append_moved_ms >=
-               (uint64_t)DISK_PATIENCE * rep->node.opt.election_ms &&
-           !RGUARD_TEST_OFF("disk_hangs");
-}
-
 static void hand_over(rguard_replica *rep)
 {
     rguard__notice_send(&rep->peers);
@@ -298,15 +291,14 @@ void rguard__turn_tick(rguard_replica *rep)
         RGUARD_FP_IF("raftlog/reelect", "the leader hands over and steps down, at its next tick")) {
         hand_over(rep);
     }
-    if (disk_hangs(rep)) {
+    if (rguard__disk_hangs(rep)) {
         run_wal(rep); /* it may have answered while the loop was busy */
     }
-    if (disk_hangs(rep)) {
-        rguard__say(&rep->node, RGUARD_LOG_WARN,
-                    "the disk has not answered for %u election timeouts: handing over",
-                    DISK_PATIENCE);
+    if (rguard__disk_hangs(rep)) {
         hand_over(rep);
+        rguard__disk_stalled(rep);
     }
+    rguard__path_tick(rep);
     /* A follower's tick does nothing but start elections. */
     if (!rep->node.muted && (rguard__leads(rep->raft) || rguard__may_campaign(rep))) {
         rguard__libraft_tick(&rep->libraft, rep->storage.appends_in_flight > 0);

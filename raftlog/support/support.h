@@ -52,6 +52,8 @@ struct rguard_seams
     size_t log_room;    /* of an empty state (compaction.c); 0: as it is there */
     size_t slice_bytes; /* of a snapshot (frozen.c); likewise */
     size_t chunk_bytes; /* of one on its way to a follower (wire/transfer.c); likewise */
+
+    struct rguard_watcher *watcher; /* of the loop; NULL: none */
 };
 
 #define RGUARD_ONE_MORE(name, value, text) +1
@@ -66,6 +68,7 @@ struct rguard_node
     struct rguard_channel *channel;
     const struct rguard_channel_ops *net;
     rguard_wal *wal;
+    struct rguard_seat *seat;        /* with the watcher; NULL: none of its own */
     struct rguard_disk *disk;        /* for snapshots and other small files */
     struct rguard_wal_member member; /* as on disk; peers/identity.c keeps it */
     uint64_t nonce;                  /* of this boot */

@@ -136,8 +136,9 @@ static void on_datagram(uv_udp_t *u, ssize_t n, const uv_buf_t *buf, const struc
                         unsigned flags)
 {
     struct uvc *c = u->data;
-    if (n > 0 && from != NULL && (flags & UV_UDP_PARTIAL) == 0 && !c->closing) {
-        c->cfg.events.notice(c->cfg.events.user, (const uint8_t *)buf->base, (size_t)n);
+    if (n >= 0 && from != NULL && !c->closing) {
+        const size_t len = (flags & UV_UDP_PARTIAL) == 0 ? (size_t)n : 0; /* only to be counted */
+        c->cfg.events.notice(c->cfg.events.user, (const uint8_t *)buf->base, len);
     }
 }
 

@@ -186,6 +186,7 @@ int bench_guard_rewind_declared(struct bench *b);
 int bench_guard_rewind_audited(struct bench *b);
 int bench_guard_fault(struct bench *b);
 int bench_guard_recoveries(struct bench *b);
+int bench_idle_node(struct bench *b);
 
 /* ---- rows_fp.c */
 

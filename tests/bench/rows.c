@@ -39,5 +39,6 @@ const struct bench_row bench_rows[] = {
      bench_guard_rewind_audited},
     {"guard.fault_to_landed", "us", "signal and longjmp", "ratio<=3", bench_guard_fault},
     {"guard.recoveries", "in a row", "1,000,000", "ratio>=1", bench_guard_recoveries},
+    {"raftlog.idle_cost", "% core", "1 % of a core", "ratio<=1", bench_idle_node},
     {0},
 };

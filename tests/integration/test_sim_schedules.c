@@ -143,6 +143,13 @@ static void found_on_replicas(void **state)
     found("removed", "removed", LIVENESS);
     found("gasp_again", "gasp_again", LIVENESS);
     found("d22-unlisted", "d22", LIVENESS);
+    found("watcher_kill", "watcher", LIVENESS);
+    found("watcher_hang", "watcher", LIVENESS);
+    found("rematch", "rematch", LIVENESS);
+    found("stall_grace", "stall_grace", LIVENESS);
+    found("stall_learn", "stall_learn", LIVENESS);
+    found("stall_disk", "disk_hangs", LIVENESS);
+    found("stall_path", "path_lost", LIVENESS);
     found("deaf", "deaf", LIVENESS);
     found("last_voter", "last_voter", LIVENESS);
 }

@@ -14,6 +14,7 @@
  *     sim_guarded.c   what runs in a node: rguard_replica behind struct rguard_seams
  *     sim_bare*.c     what else can: stock libraft, to find what raftlog takes away
  *     sim_mount.c     a node's disk: disk_sim with latency and a clock
+ *     sim_watch.c     the watcher of each node
  *     sim_net.c       the network: connections, frames, notices and what becomes of them
  *     sim_channel.c   the replica's end of it: struct rguard_channel_ops
  *     sim_schedule.c  steps of the fault schedule: generated, printed, read back
@@ -91,25 +92,27 @@ struct node;
 /* ---- events ------------------------------------------------------------------------------------ */
 
 /* name, text in a trace. Each has a handler, on_<name>(), in the table in sim_world.c. */
-#define EVENTS(X)                                                    \
-    X(TIMER, timer)     /* a = enum rguard_timer, b = its number */  \
-    X(FRAME, frame)     /* p = struct packet */                      \
-    X(NOTICE, notice)   /* p = struct packet */                      \
-    X(CONNECT, connect) /* a = from, b = connection */               \
-    X(LINK, link)       /* a = to, b = connection, c = 1: up */      \
-    X(HANGUP, hangup)   /* a = from, b = connection */               \
-    X(RETRY, retry)     /* a = to, b = connection */                 \
-    X(SENT, sent)       /* p = struct channel: what it has sent */   \
-    X(DISK, disk)       /* something may be complete */              \
-    X(WORK, work)       /* p = struct work; c = 1: it is done */     \
-    X(CLOSED, closed)   /* the channel has been closed */            \
-    X(BOOT, boot)       /* the supervisor starts the process */      \
-    X(CALL, call)       /* p = struct op, arrives at the node */     \
-    X(REPLY, reply)     /* p = struct op, a = client */              \
-    X(CLIENT, client)   /* a = client, b = op it waits for */        \
-    X(STEP, step)       /* a = index into the schedule */            \
-    X(LED, led)         /* a = ms since a step asked for a leader */ \
-    X(CHANGED, changed) /* a membership change ended, for a trace */ \
+#define EVENTS(X)                                                      \
+    X(TIMER, timer)     /* a = enum rguard_timer, b = its number */    \
+    X(FRAME, frame)     /* p = struct packet */                        \
+    X(NOTICE, notice)   /* p = struct packet */                        \
+    X(CONNECT, connect) /* a = from, b = connection */                 \
+    X(LINK, link)       /* a = to, b = connection, c = 1: up */        \
+    X(HANGUP, hangup)   /* a = from, b = connection */                 \
+    X(RETRY, retry)     /* a = to, b = connection */                   \
+    X(SENT, sent)       /* p = struct channel: what it has sent */     \
+    X(DISK, disk)       /* something may be complete */                \
+    X(WORK, work)       /* p = struct work; c = 1: it is done */       \
+    X(CLOSED, closed)   /* the channel has been closed */              \
+    X(BOOT, boot)       /* the supervisor starts the process */        \
+    X(CALL, call)       /* p = struct op, arrives at the node */       \
+    X(REPLY, reply)     /* p = struct op, a = client */                \
+    X(CLIENT, client)   /* a = client, b = op it waits for */          \
+    X(STEP, step)       /* a = index into the schedule */              \
+    X(LED, led)         /* a = ms since a step asked for a leader */   \
+    X(STALL, stall)     /* a = node, b = its boot: patience is over */ \
+    X(RESUME, resume)   /* a = ms that its loop has hung */            \
+    X(CHANGED, changed) /* a membership change ended, for a trace */   \
     X(EARLY, early)     /* a = node that a new leader is to remove, b = how often it was asked */
 
 enum event_kind {
@@ -366,16 +369,19 @@ void channel_describe(const struct node *n, char *text, size_t cap); /* timers t
 /* name, number of arguments, meaning. The node comes first, where there is one; 0: whoever leads at
  * that moment, for those marked with a star. */
 #define STEPS(X)                                                                                   \
-    X(CRASH, "crash", 3)           /* node*, enum sim_crash, restart ms: power fails */            \
-    X(CRASH_AT, "crash_at", 4)     /* node*, disk operations from now, enum sim_crash, restart */  \
-    X(KILL, "kill", 2)             /* node*, restart ms */                                         \
-    X(STOP, "stop", 2)             /* node*, restart ms: clean end */                              \
-    X(PAUSE, "pause", 2)           /* node*, ms */                                                 \
-    X(RATE, "rate", 2)             /* node, 1000000 + ppm */                                       \
-    X(SLOW, "slow", 2)             /* node*, us on each completion; node 0 us 0: nobody */         \
-    X(DISK, "disk", 4)             /* node*, enum sim_op, enum sim_fault_kind, skip */             \
-    X(FULL, "full", 2)             /* node, bytes left; 0: room again */                           \
-    X(ROT, "rot", 2)               /* node, chance: one bit of its log, at rest */                 \
+    X(CRASH, "crash", 3)       /* node*, enum sim_crash, restart ms: power fails */                \
+    X(CRASH_AT, "crash_at", 4) /* node*, disk operations from now, enum sim_crash, restart */      \
+    X(KILL, "kill", 2)         /* node*, restart ms */                                             \
+    X(STOP, "stop", 2)         /* node*, restart ms: clean end */                                  \
+    X(PAUSE, "pause", 2)       /* node*, ms */                                                     \
+    X(WATCH, "watch", 0)       /* from now on every node has a watcher */                          \
+    X(HANG, "hang", 2)         /* node*, ms: a pause of the loop alone, which a watcher sees */    \
+    X(TERM, "term", 2) /* least, most: by which the term has risen since the last such step */     \
+    X(RATE, "rate", 2) /* node, 1000000 + ppm */                                                   \
+    X(SLOW, "slow", 2) /* node*, us on each completion; node 0 us 0: nobody */                     \
+    X(DISK, "disk", 4) /* node*, enum sim_op, enum sim_fault_kind, skip */                         \
+    X(FULL, "full", 2) /* node, bytes left; 0: room again */                                       \
+    X(ROT, "rot", 2)   /* node, chance: one bit of its log, at rest */                             \
     X(UNREADABLE, "unreadable", 2) /* node, chance: one sector of its log */                       \
     X(STALE, "stale", 2) /* node, chance: blocks of another epoch will be behind the end */        \
     X(CUT, "cut", 2)     /* from, to */                                                            \
@@ -453,6 +459,9 @@ void step_text(const struct step *s, char *text, size_t cap);
 void member_step(struct world *w, struct node *n, const struct step *s);
 void member_prepare(struct node *n); /* before a boot */
 void member_foreign(struct node *n); /* after each event at one */
+/* False: @s is no step of sim_watch.c. */
+bool watch_step(struct world *w, struct node *n, const struct step *s);
+void watch_tell(struct node *n);
 void step_do(struct world *w, const struct step *s);
 void world_mend_engines(struct world *w); /* those that are poisoned start again */
 void world_heal(struct world *w);         /* no fault is left; every node that may run is started */
@@ -592,6 +601,8 @@ struct world
     unsigned n;
     struct node nodes[MAX_NODES];
     struct wire wires[MAX_NODES][MAX_NODES];
+    bool watched;
+    uint64_t marked_term;
     struct packet *captured[32]; /* notices, to be replayed */
     unsigned n_captured;
 

@@ -404,6 +404,7 @@ static bool hit_process(struct world *w, struct node *n, const struct step *s)
             step_crash_at(n, s);
             return true;
         case STEP_KILL:
+            watch_tell(n);
             node_crash(n, DEATH_END, SIM_CRASH_ALL, s->arg[1] * MS);
             return true;
         case STEP_STOP:
@@ -541,6 +542,9 @@ void step_do(struct world *w, const struct step *s)
     struct node *n = s->arg[0] != 0 ? world_node(w, s->arg[0]) : world_leader(w);
     if (n == NULL && s->kind == STEP_SLOW && s->arg[1] == 0) {
         n = &w->nodes[0]; /* whoever leads: nobody is slow any more */
+    }
+    if (watch_step(w, n, s)) {
+        return;
     }
     if (n == NULL && names_a_node(s->kind)) {
         return; /* nobody leads */

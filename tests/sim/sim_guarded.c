@@ -165,6 +165,7 @@ static int guarded_boot(struct node *n)
         .torn_tail = n->heal.waits ? RGUARD_TORN_WAIT : RGUARD_TORN_VOTE,
         .scrub_bytes_per_second = w->schedule->seed % 2 == 0 ? UINT64_MAX : 0, /* it hides faults */
         .policy = RGUARD_POLICY_REWIND,
+        .watch = w->watched && !n->old,
         .log = on_log,
         .log_user = n};
     const struct rguard_seams seams = {.user = n,

@@ -94,12 +94,15 @@ bool schedule_sane(const struct schedule *s, const struct step *x)
         case STEP_HANDOVER:
         case STEP_PARTITION:
         case STEP_LEADER:
+        case STEP_WATCH:
+        case STEP_TERM:
         case STEP_CLOCK:
         case STEP_LOSE:
             return true;
         case STEP_KILL:
         case STEP_STOP:
         case STEP_PAUSE:
+        case STEP_HANG:
         case STEP_SLOW:
         case STEP_BLOCK:
         case STEP_MEMORY:
@@ -661,6 +664,21 @@ static void make_damage(struct maker *m)
     }
 }
 
+/* Half of the runs have watchers. Every other hang comes just when something else goes wrong. */
+static void make_hangs(struct maker *m)
+{
+    m->random = sim_fork(m->s->seed, 57);
+    if (below(m, 2) == 0) {
+        return;
+    }
+    put(m, MS, STEP_WATCH, 0, 0, 0, 0);
+    for (uint64_t left = below(m, 4); left > 0; left--) {
+        uint64_t node = some_node(m), ms = 10 + below(m, 300), other = below(m, m->s->n);
+        vtime any = below(m, m->s->end), soon = m->s->steps[other].at + below(m, 20 * MS);
+        put(m, left % 2 == 0 ? any : soon, STEP_HANG, node, ms, 0, 0);
+    }
+}
+
 void schedule_generate(struct schedule *s, uint64_t seed, unsigned nodes, bool faults)
 {
     struct maker m = {.s = s, .random = sim_fork(seed, 1)};
@@ -700,6 +718,7 @@ void schedule_generate(struct schedule *s, uint64_t seed, unsigned nodes, bool f
         make_releases(&m);
         make_members(&m);
         make_damage(&m);
+        make_hangs(&m);
     }
     schedule_sort(s);
 }

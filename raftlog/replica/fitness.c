@@ -1,0 +1,129 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A leader that lives, but cannot do its work. Its heartbeats may go on, so no follower would ever
+ * stand: it has to find that out itself.
+ *
+ *     what stalls   who notices   with options.watch        without
+ *     the loop      the watcher   its patience              the followers' timeout
+ *     the disk      a tick        twice that                three election timeouts
+ *     the path      a tick        ten times, or a timeout   libraft, in one or two timeouts */
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/testing.h>
+
+#include <sys/param.h>
+
+#define DISK_ELECTIONS 3u
+#define DISK_PATIENCES 2u
+#define PATH_PATIENCES 10u
+#define PATH_TICKS     4u /* at least */
+
+const char *rguard__stall_name(enum rguard_stall what)
+{
+    static const char *const names[RGUARD_STALLS] = {"loop", "disk", "path"};
+    return names[what];
+}
+
+static void report(rguard_replica *rep, enum rguard_stall what, const char *line)
+{
+    rep->fitness.stalls[what]++;
+    rguard__say(&rep->node, RGUARD_LOG_WARN, "%s", line);
+    rguard__event(&rep->node, "stall", "\"of\":\"%s\"", rguard__stall_name(what));
+}
+
+struct rguard_patience *rguard__patience(rguard_replica *rep)
+{
+    struct rguard_patience *of_loop = rguard__watch_patience(&rep->node);
+    return of_loop != NULL ? of_loop : &rep->fitness.patience;
+}
+
+static uint64_t patience_ms(rguard_replica *rep)
+{
+    return rep->node.opt.watch ? rguard__patience_ms(rguard__patience(rep), rguard__now(&rep->node))
+                               : RGUARD_ENDLESS;
+}
+
+/* ---- the loop -------------------------------------------------------------------------------- */
+
+/* It leads on until it hears of an heir: there may be none. */
+void rguard__loop_stalled(void *replica)
+{
+    rguard_replica *rep = replica;
+    report(rep, RGUARD_STALL_LOOP, "the loop has stood still: the watcher has told the followers");
+    rep->peers.handover.notices_sent++;
+    rguard__notice_renew(&rep->peers); /* a code is good once */
+}
+
+/* ---- the disk -------------------------------------------------------------------------------- */
+
+/* libraft commits nothing that the leader itself has not stored. But where the others' disks are no
+ * faster, each leader would make room for the next, and nobody commit anything: what counts is the
+ * time for which they have been ahead. */
+bool rguard__disk_hangs(rguard_replica *rep)
+{
+    struct rguard_fitness *f = &rep->fitness;
+    if (!rguard__leads(rep->raft) || rep->storage.appends_in_flight == 0 ||
+        !rguard__handover_helps(&rep->peers) || RGUARD_TEST_OFF("disk_hangs")) {
+        f->behind_since_ms = 0;
+        return false;
+    }
+    const uint64_t now = rguard__now(&rep->node), moved = rep->storage.append_moved_ms;
+    if (f->behind_since_ms <= moved) {
+        f->behind_since_ms = now;
+    }
+    return now - f->behind_since_ms >= DISK_PATIENCES * patience_ms(rep) ||
+           now - moved >= (uint64_t)DISK_ELECTIONS * rep->node.opt.election_ms;
+}
+
+void rguard__disk_stalled(rguard_replica *rep)
+{
+    const uint64_t now = rguard__now(&rep->node);
+    report(rep, RGUARD_STALL_DISK, "the disk has not answered, and the others' have: handing over");
+    rguard__patience_learn(rguard__patience(rep),
+                           (now - rep->fitness.behind_since_ms) / DISK_PATIENCES, now);
+}
+
+/* ---- the path -------------------------------------------------------------------------------- */
+
+void rguard__path_hear(rguard_replica *rep, uint64_t peer)
+{
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    for (unsigned i = 0; i < MIN(members->n, RGUARD_MAX_MEMBERS); i++) {
+        rep->fitness.heard |= members->servers[i].id == peer ? 1u << i : 0;
+    }
+}
+
+static bool has_heard_majority(const rguard_replica *rep)
+{
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    unsigned heard = 0;
+    for (unsigned i = 0; i < MIN(members->n, RGUARD_MAX_MEMBERS); i++) {
+        const struct raft_server *s = &members->servers[i];
+        heard += s->role == RAFT_VOTER &&
+                 (s->id == rep->node.opt.id || (rep->fitness.heard >> i & 1) != 0);
+    }
+    return heard > rguard__conf_voters(members) / 2;
+}
+
+/* Datagrams may get through where nothing comes back. It counts ticks, so that a pause of its own
+ * is not taken for the others' silence; nor is a write that its own disk has not finished either.
+ * Stepping down is left to libraft. */
+void rguard__path_tick(rguard_replica *rep)
+{
+    struct rguard_fitness *f = &rep->fitness;
+    const struct rguard_replica_options *o = &rep->node.opt;
+    if (!o->watch || !rguard__leads(rep->raft) || has_heard_majority(rep) ||
+        rguard__conf_voters(rguard__members(rep->raft)) < 3 || RGUARD_TEST_OFF("path_lost")) {
+        f->heard = f->lonely_ticks = 0;
+        f->path_told = false;
+        return;
+    }
+    f->lonely_ticks += rep->storage.appends_in_flight == 0 ||
+                       rguard__now(&rep->node) - rep->storage.append_moved_ms < o->heartbeat_ms;
+    const uint64_t limit_ms = MIN(PATH_PATIENCES * patience_ms(rep), o->election_ms);
+    if (!f->path_told && f->lonely_ticks >= MAX(limit_ms / o->heartbeat_ms, PATH_TICKS)) {
+        f->path_told = true;
+        rguard__notice_send(&rep->peers);
+        rguard__notice_rearm(&rep->peers);
+        report(rep, RGUARD_STALL_PATH, "no majority answers: handing over");
+    }
+}

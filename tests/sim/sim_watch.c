@@ -1,0 +1,108 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The watcher of a node. Its process is imitated; the notice and the patience are the replica's
+ * own. A `pause` or a power failure takes the whole machine, and is told to nobody. */
+#include "sim.h"
+
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/testing.h>
+
+static rguard_replica *replica_of(const struct node *n)
+{
+    return n->w->system == &system_guarded && node_up(n) && n->raft != NULL ? n->raft->data : NULL;
+}
+
+static rguard_replica *watched(const struct node *n)
+{
+    rguard_replica *rep = replica_of(n);
+    return rep != NULL && rep->node.opt.watch && !rep->node.ended ? rep : NULL;
+}
+
+/* Whether or not the replica has sent it before, or will again. */
+void watch_tell(struct node *n)
+{
+    rguard_replica *rep = watched(n);
+    if (rep != NULL && !RGUARD_TEST_OFF("watcher")) {
+        rguard__notice_rearm(&rep->peers);
+        rguard__notice_send(&rep->peers);
+        rguard__notice_rearm(&rep->peers);
+        net_collect_notices(n);
+    }
+}
+
+void on_stall(struct world *w, struct event *e)
+{
+    struct node *n = world_node(w, e->a);
+    if (n->boot == e->b) {
+        watch_tell(n);
+    }
+}
+
+void on_resume(struct world *w, struct event *e)
+{
+    rguard_replica *rep = watched(e->node);
+    (void)w;
+    if (rep != NULL) {
+        rguard__patience_learn(rguard__patience(rep), e->a, node_clock(e->node) / MS);
+    }
+}
+
+static void hang(struct world *w, struct node *n, uint64_t ms)
+{
+    rguard_replica *rep = watched(n);
+    n->paused_until = w->now + ms * MS;
+    if (rep == NULL) {
+        return;
+    }
+    const uint64_t patience = rguard__patience_ms(rguard__patience(rep), node_clock(n) / MS);
+    if (patience < ms) {
+        struct event *e = world_at(w, w->now + patience * MS, EV_STALL, NULL);
+        e->a = n->id;
+        e->b = n->boot;
+    }
+    world_at(w, n->paused_until, EV_RESUME, n)->a = ms;
+}
+
+static void watch_all(struct world *w)
+{
+    w->watched = true;
+    for (unsigned i = 0; i < w->n; i++) {
+        rguard_replica *rep = replica_of(&w->nodes[i]);
+        if (rep != NULL) {
+            rep->node.opt.watch = !w->nodes[i].old;
+        }
+    }
+}
+
+static void check_term(struct world *w, uint64_t least, uint64_t most)
+{
+    uint64_t term = w->marked_term;
+    for (unsigned i = 0; i < w->n; i++) {
+        term = w->nodes[i].seen_term > term ? w->nodes[i].seen_term : term;
+    }
+    const uint64_t risen = term - w->marked_term;
+    if (risen < least || risen > most) {
+        world_fail(w, RUN_LIVENESS, "%u new terms, not %u to %u", (unsigned)risen, (unsigned)least,
+                   (unsigned)most);
+    }
+    w->marked_term = term;
+}
+
+bool watch_step(struct world *w, struct node *n, const struct step *s)
+{
+    switch (s->kind) {
+        case STEP_WATCH:
+            watch_all(w);
+            return true;
+        case STEP_HANG:
+            if (n != NULL && node_up(n)) {
+                hang(w, n, s->arg[1]);
+            }
+            return true;
+        case STEP_TERM:
+            check_term(w, s->arg[0], s->arg[1]);
+            return true;
+        default:
+            return false;
+    }
+}
