@@ -269,6 +269,7 @@ int main(int argc, char **argv)
                                                 .id = id,
                                                 .address = argv[3 + id],
                                                 .group_log_bytes = 64 << 10,
+                                                .watch = true,
                                                 .log = say};
     shards = calloc(n_shards, sizeof *shards);
     must(shards != NULL ? rguard_host_open(&options, &host, why, sizeof why) : -ENOMEM);

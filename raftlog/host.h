@@ -43,6 +43,10 @@ struct rguard_host_options
     /* For what concerns no single group. */
     void (*log)(void *user, int level, const char *line);
     void *log_user;
+
+    /* One watcher for all groups. */
+    bool watch;
+    unsigned stall_ms;
 };
 
 /* Opens the directory, verifies the log and binds the sockets. The struct is copied; its strings
@@ -69,6 +73,10 @@ struct rguard_host_info
     uint64_t hosts_connected;
     /* Durable writes to the log since the open, and their bytes. */
     uint64_t log_syncs, log_bytes;
+    /* Datagrams that were malformed, forged or out of date. */
+    uint64_t notices_ignored;
+    /* Of the loop, for which the watcher has handed over. */
+    uint64_t stalls;
 };
 
 /* Fills as much as @info->size says; -EINVAL when that is no size. */

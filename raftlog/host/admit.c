@@ -80,6 +80,7 @@ static void impose(const struct group *g, struct rguard_replica_options *o)
     o->announce = host->announce;
     o->election_ms = host->election_ms;
     o->heartbeat_ms = host->heartbeat_ms;
+    o->watch = false;
     o->max_entry_bytes = host->max_entry_bytes;
     o->wal_segment_bytes = host->wal_segment_bytes;
 }
@@ -96,6 +97,9 @@ static int check(const struct rguard_replica_options *o, char *errmsg, size_t ca
     }
     if (o->torn_tail == RGUARD_TORN_WAIT) {
         return rguard__fail(errmsg, cap, RGUARD_ENOTSUP, "RGUARD_TORN_WAIT needs a log of its own");
+    }
+    if (o->watch && !o->host->opt.watch) {
+        return rguard__fail(errmsg, cap, -EINVAL, "option missing or wrong: watch is the host's");
     }
     if (o->host->node.closing) {
         return rguard__fail(errmsg, cap, RGUARD_ESTATE, "the host is closing");
@@ -131,6 +135,7 @@ int rguard__host_admit(struct rguard_replica_options *o, struct rguard_seams *se
     seams->open_channel = open_channel;
     seams->die = die;
     seams->release = release;
+    seams->watcher = g->host->node.seams.watcher;
     seams->log_room = g->host->opt.group_log_bytes;
     seams->digest_ring = DIGEST_RING;
     return 0;

@@ -50,6 +50,10 @@ static int take_options(rguard_host *h, const struct rguard_host_options *given,
     o->group_log_bytes = o->group_log_bytes != 0 ? o->group_log_bytes : GROUP_LOG_BYTES;
     /* The trunk takes any length: it copies what was written under other options. */
     h->node.opt = (struct rguard_replica_options){.dir = h->log_dir,
+                                                  .loop = o->loop,
+                                                  .election_ms = o->election_ms,
+                                                  .watch = o->watch,
+                                                  .stall_ms = o->stall_ms,
                                                   .id = o->id,
                                                   .max_entry_bytes = LARGEST_RECORD,
                                                   .wal_backend = o->wal_backend,
@@ -136,6 +140,7 @@ int rguard_host_open(const struct rguard_host_options *options, rguard_host **ou
         free(h);
         return rv;
     }
+    rguard__watch_open(&h->node, rguard__host_stalled, h);
     uv_idle_init(h->opt.loop, &h->idle);
     h->idle.data = h;
     h->pass = rguard__host_pass;
@@ -177,6 +182,7 @@ int rguard_host_close(rguard_host *h, void (*cb)(void *user), void *user)
     h->node.closing = true;
     h->closed = cb;
     h->closed_user = user;
+    rguard__watch_close(&h->node);
     uv_close((uv_handle_t *)&h->idle, on_idle_closed);
     return 0;
 }
@@ -196,7 +202,9 @@ int rguard_host_info(const rguard_host *h, struct rguard_host_info *out)
         .resting = h->n_resting,
         .hosts_connected = h->node.net->connected(h->node.channel),
         .log_syncs = log.batches,
-        .log_bytes = log.bytes};
+        .log_bytes = log.bytes,
+        .notices_ignored = h->notices_ignored,
+        .stalls = h->stalls};
     memcpy(out, &info, info.size);
     return 0;
 }

@@ -15,6 +15,7 @@
 #ifndef RGUARD_RAFTLOG_HOSTING_H
 #define RGUARD_RAFTLOG_HOSTING_H
 
+#include "raftlog/watch/watch.h"
 #include "raftlog/wire/wire.h"
 
 #include <raftguard/host.h>
@@ -93,6 +94,7 @@ struct rguard_host
     uv_idle_t idle;
     uv_idle_cb pass;
     struct last_words *last_words;
+    uint64_t notices_ignored, stalls;
     void (*closed)(void *user);
     void *closed_user;
 };
@@ -197,6 +199,8 @@ bool rguard__rest_receives(struct group *g, const struct neighbour *from, uint32
 int rguard__host_notice_open(rguard_host *h);
 void rguard__host_notice_close(rguard_host *h);
 void rguard__host_notice_renew(void *host);
+/* The watcher has sent it. */
+void rguard__host_stalled(void *host);
 /* Async-signal-safe. */
 void rguard__host_notice_send(const rguard_host *h);
 void rguard__host_notice_receive(void *host, const uint8_t *bytes, size_t len);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A process that ends hands over all its groups with one datagram to each neighbour. Like a lone
- * leader's (peers/handover.c) it is made beforehand, on a page that no stray store can reach.
+ * leader's (peers/handover.c) it is made beforehand, on a page that no stray store can reach. The
+ * watcher has a copy.
  *
  *     datagram = {magic u64, host u64, boot nonce u64, 16 zeros}, with TLS a code (channel_notice.c)
  *
@@ -48,6 +49,22 @@ static void on_violation(void *page, const struct rguard_violation *v)
     }
 }
 
+static void copy_to_watcher(const rguard_host *h, const struct last_words *words)
+{
+    struct rguard_receiver to[NEIGHBOURS] = {0};
+    const uint8_t *head = words->to[0].bytes;
+    uint32_t n = 0;
+    for (unsigned i = 0; i < NEIGHBOURS; i++) {
+        if (words->to[i].len > 0) {
+            head = words->to[i].bytes;
+            to[n].fd = words->to[i].fd;
+            to[n].code_len = (uint32_t)words->to[i].len - RGUARD_NOTICE_HEAD;
+            memcpy(to[n++].code, head + RGUARD_NOTICE_HEAD, RGUARD_NOTICE_CODE);
+        }
+    }
+    rguard__watch_entrust(&h->node, head, 0, to, n);
+}
+
 void rguard__host_notice_renew(void *host)
 {
     const rguard_host *h = host;
@@ -64,23 +81,41 @@ void rguard__host_notice_renew(void *host)
             words.to[i].len = RGUARD_NOTICE_HEAD + code;
         }
     }
+    copy_to_watcher(h, &words);
     if (mprotect(h->last_words, sizeof words, PROT_READ | PROT_WRITE) == 0) {
         *h->last_words = words;
         mprotect(h->last_words, sizeof words, PROT_READ);
     }
 }
 
+void rguard__host_stalled(void *host)
+{
+    rguard_host *h = host;
+    h->stalls++;
+    rguard__say(&h->node, RGUARD_LOG_WARN,
+                "the loop has stood still: the watcher has told the other hosts");
+    rguard__host_notice_renew(h); /* a code is good once */
+}
+
+static bool is_genuine(const rguard_host *h, const uint8_t *bytes, size_t len)
+{
+    const bool coded = len == RGUARD_NOTICE_HEAD + RGUARD_NOTICE_CODE;
+    return (len == RGUARD_NOTICE_HEAD || coded) && rguard__get64(bytes) == MAGIC &&
+           h->node.net->notice_is_from(h->node.channel, rguard__get64(bytes + 8),
+                                       rguard__get64(bytes + 16), bytes,
+                                       coded ? bytes + RGUARD_NOTICE_HEAD : NULL);
+}
+
 void rguard__host_notice_receive(void *host, const uint8_t *bytes, size_t len)
 {
-    const rguard_host *h = host;
-    const bool coded = len == RGUARD_NOTICE_HEAD + RGUARD_NOTICE_CODE;
-    if ((len != RGUARD_NOTICE_HEAD && !coded) || rguard__get64(bytes) != MAGIC) {
+    rguard_host *h = host;
+    if (!is_genuine(h, bytes, len)) {
+        h->notices_ignored++;
         return;
     }
     const uint64_t id = rguard__get64(bytes + 8);
-    if (!h->node.net->notice_is_from(h->node.channel, id, rguard__get64(bytes + 16), bytes,
-                                     coded ? bytes + RGUARD_NOTICE_HEAD : NULL)) {
-        return;
+    if (h->node.seat != NULL) {
+        rguard__patience_grace(rguard__watch_patience(&h->node), rguard__now(&h->node));
     }
     FOR_EACH_GROUP (g, h) {
         if (takes_events(g) && rguard__peer_of(g, id) != NULL) {

@@ -136,10 +136,14 @@ static void on_datagram(uv_udp_t *u, ssize_t n, const uv_buf_t *buf, const struc
                         unsigned flags)
 {
     struct uvc *c = u->data;
-    if (n >= 0 && from != NULL && !c->closing) {
-        const size_t len = (flags & UV_UDP_PARTIAL) == 0 ? (size_t)n : 0; /* only to be counted */
-        c->cfg.events.notice(c->cfg.events.user, (const uint8_t *)buf->base, len);
+    if (n < 0 || from == NULL || c->closing) {
+        return;
     }
+    if ((flags & UV_UDP_PARTIAL) != 0) {
+        c->bad_frames++;
+        return;
+    }
+    c->cfg.events.notice(c->cfg.events.user, (const uint8_t *)buf->base, (size_t)n);
 }
 
 int rguard__uvc_notices_listen(struct uvc *c)

@@ -236,16 +236,16 @@ def measure_load(c, seconds):
     say("syncs of a node's log per write", f"{(c.syncs() - syncs) / (c.writes - writes):.4f}")
 
 
-def measure_handover(c):
+def measure_handover(c, how):
     def wait():
         took = c.until("new leaders", lambda: sum(info.led for info in c.infos()) == len(c.groups))
-        say(f"handover of {victim.info.led} groups after SIGABRT",
+        say(f"handover of {victim.info.led} groups after {how.name}",
             f"{1000 * took:.0f} ms, {c.syncs() - syncs:.0f} syncs")
 
     c.come_to_rest()
     victim = max(c.nodes, key=lambda node: node.info.led)
     syncs = sum(node.info.syncs for node in c.nodes if node is not victim) / 2
-    c.kill(victim, signal.SIGABRT, wait)
+    c.kill(victim, how, wait)
     victim.start()
 
 
@@ -296,7 +296,8 @@ def main():
         if args.measure:
             measure_idle(c, args.measure)
             measure_load(c, args.measure)
-            measure_handover(c)
+            measure_handover(c, signal.SIGABRT)
+            measure_handover(c, signal.SIGKILL)
         kill_at_random(c, args.seconds)
     except Failure as failure:
         sys.exit(f"{failure}\ndata and logs are in {folder}")

@@ -336,9 +336,10 @@ struct wire /* from one node to another */
     /* The connection, as its sender and its receiver see it. */
     uint64_t number; /* of the last attempt */
     bool up;
-    uint64_t accepted; /* number of the last one that the receiver has accepted */
-    uint32_t in_boot;  /* boot of the receiver that did; 0: it is closed */
-    uint64_t nonce;    /* by HELLO, on the accepted connection; 0: none yet */
+    uint64_t accepted;   /* number of the last one that the receiver has accepted */
+    uint32_t in_boot;    /* boot of the receiver that did; 0: it is closed */
+    uint64_t nonce;      /* by HELLO, on the accepted connection; 0: none yet */
+    uint64_t last_nonce; /* outlasts the connection */
     char announced[32];
 };
 

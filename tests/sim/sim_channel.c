@@ -174,6 +174,7 @@ static void hello(struct wire *x, const struct rguard_frame *f)
 {
     size_t len = f->len < sizeof x->announced - 1 ? f->len : sizeof x->announced - 1;
     x->nonce = f->nonce;
+    x->last_nonce = f->nonce;
     memcpy(x->announced, f->body, len);
     x->announced[len] = '\0';
 }
@@ -507,6 +508,16 @@ static uint64_t c_nonce(struct rguard_channel *base, uint64_t id)
     return nonce != 0 ? nonce | c->old : 0;
 }
 
+/* The end of a connection may overtake the notice. */
+static bool c_notice_is_from(struct rguard_channel *base, uint64_t id, uint64_t nonce,
+                             const uint8_t *head, const uint8_t *code)
+{
+    struct channel *c = channel_of(base);
+    (void)head;
+    return code == NULL && nonce != 0 && id >= 1 && id <= c->n->w->n &&
+           nonce == (c->old ? c_nonce(base, id) : net_wire(c->n->w, id, c->cfg.id)->last_nonce);
+}
+
 static const char *c_announced(struct rguard_channel *base, uint64_t id)
 {
     struct channel *c = channel_of(base);
@@ -582,6 +593,7 @@ static const struct rguard_channel_ops ops = {
     .connected = c_connected,
     .bad_frames = c_bad_frames,
     .notice_fd = c_notice_fd,
+    .notice_is_from = c_notice_is_from,
     .arm = c_arm,
     .disarm = c_disarm,
     .now_ms = c_now_ms,

@@ -83,7 +83,7 @@ class Handover(Cluster):
         self.assertEqual([metric(n, 'handovers_total{notice="received"}') for n in others], [0, 0])
 
     def test_a_hung_loop(self):
-        leader, *others = self.cluster()
+        leader, *others = self.cluster(off="path_lost")
         self.fail_at(leader, "raftlog/tick", "hang")
         self.heir(others)
         self.fail_at(leader, "raftlog/tick", "off")
@@ -110,16 +110,16 @@ class Handover(Cluster):
                 for pid in hog.pid, leader.process.pid:
                     os.sched_setaffinity(pid, {min(os.sched_getaffinity(0))})
                 os.sched_setscheduler(leader.process.pid, os.SCHED_IDLE, os.sched_param(0))
-                return wait(lambda: metric(follower, "notices_ignored_total"))
+                before = metric(follower, "notices_ignored_total")
+                return wait(lambda: metric(follower, "notices_ignored_total") - before)
             finally:
                 hog.kill()
 
         def in_a_second(count):
-            before = count()
             time.sleep(1)
-            return count() - before
+            return count()
 
-        if proc("self", "schedstat")[:2] in ("", "0 "):
+        if proc("self", "schedstat") in ("", "0 0 0\n"):
             self.skipTest("the kernel does not count waits for a processor")
         self.assertFalse(told_while_starved("", in_a_second))
         self.assertTrue(told_while_starved("stall_waiting", until))
@@ -194,12 +194,12 @@ class Notices(Cluster):
 
     def test_ten_thousand_with_tls(self):
         run("rguard-kv keygen key")
-        leader, follower, absent = self.cluster("--key-file key --watch 700")
+        leader, follower, absent = self.cluster("--key-file key --watch 700", off="path_lost")
         notice = self.overhear(leader, follower, absent)
         self.flood(leader, follower, self.spoilt(notice, 8000) + [notice] * 2000)
 
     def test_ten_thousand_in_plain_text(self):
-        leader, follower, absent = self.cluster("--watch 700")
+        leader, follower, absent = self.cluster("--watch 700", off="path_lost")
         notice = self.overhear(leader, follower, absent)
         self.flood(leader, follower, self.spoilt(notice, 8000))
         with socket.socket(type=socket.SOCK_DGRAM) as mouth:

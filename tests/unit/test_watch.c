@@ -1,0 +1,152 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The watcher beside a program: what it sends, and that the program does not meet it. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <cmocka.h>
+
+#include "raftlog/watch/board.h"
+#include "raftlog/watch/watch.h"
+
+#include <errno.h>
+#include <string.h>
+#include <sys/wait.h>
+#include <unistd.h>
+#include <uv.h>
+
+static uv_loop_t loop;
+static struct rguard_node nodes[2];
+static int ear, mouth, told;
+
+static int setup(void **state)
+{
+    union rguard_endpoint at = {
+        .v4 = {.sin_family = AF_INET, .sin_addr = {htonl(INADDR_LOOPBACK)}}};
+    socklen_t len = sizeof at;
+    (void)state;
+    alarm(60);
+    ear = socket(AF_INET, SOCK_DGRAM, 0);
+    mouth = socket(AF_INET, SOCK_DGRAM, 0);
+    return bind(ear, &at.any, len) || getsockname(ear, &at.any, &len) ||
+           connect(mouth, &at.any, len);
+}
+
+static int teardown(void **state)
+{
+    (void)state;
+    return close(ear) | close(mouth);
+}
+
+static void count(void *user)
+{
+    ++*(int *)user;
+}
+
+/* Their letters begin with a and b. */
+static void open_both(unsigned stall_ms)
+{
+    uv_loop_init(&loop);
+    for (int i = 0; i < 2; i++) {
+        nodes[i].opt =
+            (struct rguard_replica_options){.loop = &loop, .watch = true, .stall_ms = stall_ms};
+        rguard__watch_open(&nodes[i], count, &told);
+        assert_true(rguard__is_watched(&nodes[i]));
+    }
+    uv_run(&loop, UV_RUN_NOWAIT);
+    for (int i = 0; i < 2; i++) {
+        const uint8_t head[RGUARD_NOTICE_HEAD] = {(uint8_t)('a' + i)};
+        rguard__watch_entrust(&nodes[i], head, 0, &(struct rguard_receiver){.fd = mouth}, 1);
+    }
+}
+
+static void close_both(void)
+{
+    rguard__watch_close(&nodes[0]);
+    rguard__watch_close(&nodes[1]);
+    uv_run(&loop, UV_RUN_DEFAULT);
+    assert_int_equal(uv_loop_close(&loop), 0);
+}
+
+static char hear(int flags)
+{
+    char first = 0;
+    (void)recv(ear, &first, 1, flags);
+    return first;
+}
+
+static void test_one_for_a_loop_and_unseen(void **state)
+{
+    sigset_t child, pending;
+    (void)state;
+    sigemptyset(&child);
+    sigaddset(&child, SIGCHLD);
+    sigprocmask(SIG_BLOCK, &child, NULL);
+    open_both(600000);
+    assert_ptr_equal(nodes[0].seams.watcher, nodes[1].seams.watcher);
+    assert_true(wait(NULL) == -1 && errno == ECHILD);
+    close_both();
+    assert_true(waitpid(-1, NULL, __WALL) == -1 && errno == ECHILD);
+    sigpending(&pending);
+    assert_false(sigismember(&pending, SIGCHLD));
+    assert_int_equal(hear(MSG_DONTWAIT), 0);
+}
+
+static void test_a_loop_that_spins(void **state)
+{
+    (void)state;
+    open_both(25);
+    while (hear(MSG_DONTWAIT) != 'b') {
+    }
+    uv_run(&loop, UV_RUN_NOWAIT);
+    assert_int_equal(told, 2);
+    close_both();
+}
+
+static char first_heard_after(void (*last_deed)(void))
+{
+    const pid_t pid = fork();
+    if (pid == 0) {
+        open_both(600000);
+        last_deed();
+        raise(SIGKILL);
+    }
+    assert_int_equal(waitpid(pid, NULL, 0), pid);
+    return hear(0);
+}
+
+static void close_first(void)
+{
+    rguard__watch_close(&nodes[0]);
+}
+
+static void damage_first(void)
+{
+    const struct keeper *k = (const void *)nodes[0].seams.watcher; /* its first member */
+    k->board->seats[0].letter.head[9] ^= 1;
+}
+
+static void test_a_closed_node_is_not_spoken_for(void **state)
+{
+    (void)state;
+    assert_int_equal(first_heard_after(close_first), 'b');
+}
+
+static void test_a_damaged_letter_is_not_sent(void **state)
+{
+    (void)state;
+    assert_int_equal(first_heard_after(damage_first), 'b');
+}
+
+int main(void)
+{
+#define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
+    const struct CMUnitTest tests[] = {
+        TEST(test_one_for_a_loop_and_unseen),
+        TEST(test_a_loop_that_spins),
+        TEST(test_a_closed_node_is_not_spoken_for),
+        TEST(test_a_damaged_letter_is_not_sent),
+    };
+    return cmocka_run_group_tests_name("watch", tests, NULL, NULL);
+}
