@@ -180,8 +180,8 @@ enum rguard_policy {
     /* Record, notice, abort: a supervisor restarts the process. */
     RGUARD_POLICY_ABORT = 0,
     /* The process goes on. A PRECISE violation is rewound: the engine must declare every write with
-     * rguard_touch(), and have a digest() to check that by. Else, and after an IMPRECISE one, the
-     * state is reloaded: all of it must lie in the arenas, or be set by restore(). */
+     * rguard_touch(). After an IMPRECISE one, or with restore() but no digest() to check a rewind
+     * by, the state is reloaded: all of it must lie in the arenas, or be set by restore(). */
     RGUARD_POLICY_REWIND = 1
 };
 

@@ -155,8 +155,8 @@ static void start(struct cluster *c, unsigned i)
     l->engine = (struct rguard_engine){.size = sizeof l->engine,
                                        .user = l,
                                        .apply = apply,
-                                       .snapshot = no_snapshot,
-                                       .restore = make_empty,
+                                       .snapshot = has("minimal") ? NULL : no_snapshot,
+                                       .restore = has("minimal") ? NULL : make_empty,
                                        .digest = has("digest") ? digest : NULL,
                                        .arenas = &l->arena,
                                        .n_arenas = 1};
@@ -305,6 +305,12 @@ static void no_rewind_without_a_digest(void **state)
     expect("RGUARD_TEST_OFF=examine,rewind_proof", "missing", "alone,fault", "sum 7");
 }
 
+static void an_engine_of_apply_alone_is_rewound(void **state)
+{
+    (void)state;
+    expect("", "right", "alone,fault,minimal", "stopped 0, sum 6, reloads 0");
+}
+
 static void no_image_leaves_a_wrong_sum(void **state)
 {
     (void)state;
@@ -368,6 +374,7 @@ int main(int argc, char **argv)
         cmocka_unit_test(strict_mode_takes_every_arena),
         cmocka_unit_test(no_rewind_leaves_a_wrong_sum),
         cmocka_unit_test(no_rewind_without_a_digest),
+        cmocka_unit_test(an_engine_of_apply_alone_is_rewound),
         cmocka_unit_test(no_image_leaves_a_wrong_sum),
         cmocka_unit_test(the_scrubber_stops_all_at_its_first_finding),
         cmocka_unit_test(writes_outside_apply_end_the_reloads),
