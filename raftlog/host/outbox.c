@@ -28,6 +28,7 @@ struct convoy
 {
     TAILQ_ENTRY(convoy) link;
     struct neighbour *to;
+    uint64_t serial;
     uint64_t awaits; /* this record of the log */
     bool sealed;
     uint8_t *bytes;
@@ -48,15 +49,17 @@ bool rguard__may_speak(const struct group *g)
 
 /* ---- in -------------------------------------------------------------------------------------- */
 
+/* A gap in the serials stands where a message was lost: behind all that were posted before it. */
 static struct convoy *open_convoy(struct neighbour *n)
 {
     struct convoy *c = TAILQ_LAST(&n->waiting, convoys);
-    if (c != NULL && !c->sealed && c->len < FULL) {
+    if (c != NULL && !c->sealed && c->len < FULL && c->serial == n->serial_out) {
         return c;
     }
     c = calloc(1, sizeof *c);
     if (c != NULL) {
         c->to = n;
+        c->serial = ++n->serial_out;
         n->queued += sizeof *c;
         TAILQ_INSERT_TAIL(&n->waiting, c, link);
         rguard__pass_soon(n->host);
@@ -173,7 +176,7 @@ static void send_off(struct neighbour *n, struct convoy *c)
     const struct rguard_node *node = &n->host->node;
     uint8_t head[CONVOY_HEAD];
     const struct iovec iov[] = {{head, sizeof head}, {c->bytes, c->len}};
-    rguard__put64(head, ++n->serial_out);
+    rguard__put64(head, c->serial);
     TAILQ_REMOVE(&n->waiting, c, link);
     TAILQ_INSERT_TAIL(&n->leaving, c, link);
     int rv = n->up ? node->net->send(node->channel, n->id, RGUARD_FRAME_CONVOY, iov, 2, on_left, c)

@@ -334,6 +334,24 @@ static void test_silence_wakes_followers_and_leaders(void **state)
     UNTIL(leader(1) == NULL);
 }
 
+/* Its REST has not left yet, and the queues take nothing behind it. */
+static void test_nobody_rests_with_a_leader_whose_farewell_was_lost(void **state)
+{
+    (void)state;
+    found(2); /* the other one keeps the connections */
+    struct machine *m = leader(1);
+    struct group *g = rguard__lane_owner(m->host->shared, 1);
+    rguard__post_to(g, g->peers, MESSAGE_REST, NULL, 0);
+    FOR_EACH_NEIGHBOUR (n, m->host) {
+        n->queued += 1u << 30;
+    }
+    close_replica(&m->shards[1]);
+    FOR_EACH_NEIGHBOUR (n, m->host) {
+        n->queued -= 1u << 30;
+    }
+    UNTIL(try_to_set(1, 5));
+}
+
 /* Does anybody hear of a new term that no disk has? */
 static bool a_vote_overtakes_its_write(void)
 {
@@ -537,6 +555,7 @@ int main(void)
         TEST(test_a_memory_fault_steps_down_one_group),
         TEST(test_the_last_words_of_a_host_hand_over_all),
         TEST(test_silence_wakes_followers_and_leaders),
+        TEST(test_nobody_rests_with_a_leader_whose_farewell_was_lost),
         TEST(test_no_message_leaves_before_the_vote_is_durable),
         TEST(test_a_group_is_closed_deleted_and_sent_a_snapshot),
         TEST(test_a_group_without_its_snapshots_does_not_start),
