@@ -33,7 +33,8 @@ static bool others_have(struct rguard_peers *ps, uint64_t peer, uint64_t index)
         have += s->role == RAFT_VOTER && s->id != peer && has >= index &&
                 !rguard__contact_learns(ps, s->id);
     }
-    return have > rguard__conf_voters(members) / 2 || RGUARD_TEST_OFF("resync_majority");
+    return (have > rguard__conf_voters(members) / 2 && rguard__committed(ps->raft) >= index) ||
+           RGUARD_TEST_OFF("resync_majority");
 }
 
 void rguard__permit_consider(struct rguard_peers *ps, struct rguard_permit *p, uint64_t peer,

@@ -90,9 +90,19 @@ static uint64_t echo(const rguard_replica *rep)
     return rep->node.nonce + rep->healing.resyncs;
 }
 
+/* A directory that is about to get an id, or has lost it, follows any leader that counts it as a
+ * member. Not one of the first release, which may be all that is left of another cluster. */
+static bool is_nameless(const rguard_replica *rep)
+{
+    const struct rguard_wal_member *m = &rep->node.member;
+    return m->cluster == 0 && m->proposed == 0 && m->returning == 0 &&
+           !rguard__wal_is_forgetful(rep->node.wal);
+}
+
 void rguard__resync_ask(rguard_replica *rep)
 {
-    if (rguard__now(&rep->node) - rep->healing.since_ms < rguard__resync_pause(rep)) {
+    if (is_nameless(rep) ||
+        rguard__now(&rep->node) - rep->healing.since_ms < rguard__resync_pause(rep)) {
         return;
     }
     if (rep->node.ladder == RGUARD_LADDER_REPAIRING) {
@@ -102,16 +112,12 @@ void rguard__resync_ask(rguard_replica *rep)
                      (struct rguard_aid){.kind = RGUARD_AID_MAY_I, .echo = echo(rep)});
 }
 
-/* A directory that has no id yet, or has lost it, follows any leader that counts it as a member.
- * Not one of the first release, which may be all that is left of another cluster. */
 bool rguard__resync_is_permitted(const rguard_replica *rep, const struct rguard_aid *a)
 {
-    const struct rguard_wal_member *m = &rep->node.member;
-    bool asked = rep->node.ladder == RGUARD_LADDER_RESYNCING || rep->healing.diverged;
-    bool unbound = m->cluster == 0 && (m->proposed != 0 || m->returning != 0 ||
-                                       rguard__wal_is_forgetful(rep->node.wal));
+    bool asked =
+        rep->node.ladder == RGUARD_LADDER_RESYNCING || (rep->healing.diverged && !is_nameless(rep));
     return a->kind == RGUARD_AID_YOU_MAY && asked && a->echo == echo(rep) &&
-           (unbound || rguard__aid_is_ours(&rep->peers, a));
+           (rep->node.member.cluster == 0 || rguard__aid_is_ours(&rep->peers, a));
 }
 
 void rguard__resync_tick(rguard_replica *rep)

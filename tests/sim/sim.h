@@ -249,6 +249,7 @@ struct node
         bool unjudged;      /* it heals, and what it has kept is looked at afterwards */
         bool gave_up;       /* records, and may not vote as if it had them */
         bool by_records;    /* peers have all that it misses: it needs no leader */
+        bool nameless;      /* a directory of the first release: it does not re-sync */
         bool waits;         /* RGUARD_TORN_WAIT */
         uint64_t committed; /* when it began */
         uint64_t permitted, permitted_in,

@@ -186,6 +186,8 @@ static int guarded_boot(struct node *n)
     if (rv == 0 && node_heals(n) && g->rep->node.damage != RGUARD_DAMAGE_STATE && !n->hurt) {
         world_fail(w, RUN_SAFETY, "node %u heals what nobody has damaged", (unsigned)n->id);
     }
+    n->heal.nameless = rv == 0 && w->mixed && g->rep->node.member.cluster == 0 &&
+                       g->rep->node.member.proposed == 0;
     n->raft = rv == 0 ? &g->raft : NULL;
     return rv;
 }

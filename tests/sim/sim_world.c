@@ -268,7 +268,8 @@ static const struct node *not_converged(const struct world *w)
     for (unsigned i = 0; i < leader->raft->configuration.n; i++) {
         const struct raft_server *s = &leader->raft->configuration.servers[i];
         const struct node *n = &w->nodes[s->id - 1];
-        if (s->role != RAFT_VOTER || n->state == NODE_BROKEN || n->foreign != 0) {
+        if (s->role != RAFT_VOTER || n->state == NODE_BROKEN || n->foreign != 0 ||
+            (n->heal.nameless && node_heals(n))) {
             continue;
         }
         if (!node_up(n) || n->raft == NULL || w->last_ok == NULL ||
