@@ -7,13 +7,45 @@
  *
  *     a majority of the voters has its digest      agreed
  *     a majority has another one, all the same     outvoted
- *     all have answered, and neither               said once: nobody can know who is right
- *     the same, and some no longer remember        decided by the next comparison */
+ *     neither, and one differs                     a tie: it is named, and nobody is changed
+ *     neither, and some no longer remember         decided by the next comparison
+ *
+ * On probation there is a comparison only for one that was outvoted and differs again. */
 #include "raftlog/peers/peers.h"
 
 #include <raftguard/testing.h>
 
+#include <inttypes.h>
+
 /* ---- asking ---------------------------------------------------------------------------------- */
+
+static void name_tie(struct rguard_peers *ps);
+
+static bool compares(const struct rguard_peers *ps)
+{
+    return ps->node->ladder == RGUARD_LADDER_SERVING ||
+           (ps->node->ladder == RGUARD_LADDER_PROBATION && ps->probation.outvoted != 0);
+}
+
+static bool is_old(const struct rguard_peers *ps)
+{
+    return rguard__now(ps->node) - ps->agreement.began_ms >= ps->node->opt.election_ms;
+}
+
+void rguard__agreement_open(struct rguard_peers *ps, struct rguard_digest_at own)
+{
+    struct rguard_agreement *a = &ps->agreement;
+    if (a->index != 0 || !compares(ps)) {
+        return;
+    }
+    a->index = own.index;
+    a->digest = own.digest;
+    a->n_heard = 0;
+    a->began_ms = rguard__now(ps->node);
+    if (ps->node->ladder == RGUARD_LADDER_SERVING) { /* else the timer runs */
+        rguard__arm(ps->node, RGUARD_TIMER_PROBE, ps->node->opt.heartbeat_ms);
+    }
+}
 
 void rguard__agreement_settle(struct rguard_peers *ps)
 {
@@ -21,35 +53,35 @@ void rguard__agreement_settle(struct rguard_peers *ps)
     uint64_t applied = rguard__applied(ps->raft),
              index = rguard__last_milestone(ps->digests, rguard__applied(ps->raft));
     if (ps->node->ladder != RGUARD_LADDER_SERVING) {
-        a->index = 0; /* it was about a state that is being given up */
+        a->index = compares(ps) ? a->index : 0; /* it was about a state that is being given up */
         return;
     }
     /* A comparison stays open until it is decided, or is old by count and clock: entries may come
      * faster than answers. */
     if (index <= a->last || ps->node->closing ||
-        (a->index != 0 && (applied - a->index < ps->digests->n / 2 ||
-                           rguard__now(ps->node) - a->began_ms < ps->node->opt.election_ms))) {
+        (a->index != 0 && (applied - a->index < ps->digests->n / 2 || !is_old(ps)))) {
         return;
     }
     const struct rguard_digest_at *d = rguard__digest_at(ps->digests, index);
+    name_tie(ps);
     a->last = index;
     a->index = 0;
-    a->n_heard = 0;
     if (d != NULL &&
         rguard__conf_voters(rguard__members(ps->raft)) > 1) { /* a snapshot may have led past it */
-        a->index = index;
-        a->digest = d->digest;
-        a->began_ms = rguard__now(ps->node);
-        rguard__witness_ask(ps, index);
+        rguard__agreement_open(ps, *d);
+        rguard__witness_ask_once(ps, index);
     }
 }
 
 void rguard__agreement_ask(struct rguard_peers *ps)
 {
-    if (ps->node->ladder == RGUARD_LADDER_SERVING && ps->agreement.index != 0 &&
-        !ps->node->closing) {
-        rguard__witness_ask(ps, ps->agreement.index);
+    if (!compares(ps) || ps->agreement.index == 0 || ps->node->closing) {
+        return;
     }
+    if (is_old(ps)) {
+        name_tie(ps); /* until those answer who could decide it */
+    }
+    rguard__witness_ask(ps, ps->agreement.index);
 }
 
 /* ---- counting -------------------------------------------------------------------------------- */
@@ -57,7 +89,9 @@ void rguard__agreement_ask(struct rguard_peers *ps)
 static void conclude(struct rguard_peers *ps)
 {
     ps->agreement.index = 0;
-    rguard__disarm(ps->node, RGUARD_TIMER_PROBE);
+    if (ps->node->ladder == RGUARD_LADDER_SERVING) {
+        rguard__disarm(ps->node, RGUARD_TIMER_PROBE);
+    }
 }
 
 /* How many of those that have answered have @digest. */
@@ -80,29 +114,57 @@ static const struct rguard_digest_heard *majority(const struct rguard_agreement 
     return NULL;
 }
 
-static bool all_remember(const struct rguard_agreement *a)
+/* Once, until a comparison has a majority again. */
+static void name_tie(struct rguard_peers *ps)
 {
-    unsigned n = 0;
-    for (unsigned i = 0; i < a->n_heard; i++) {
-        n += a->heard[i].known;
+    struct rguard_agreement *a = &ps->agreement;
+    char list[48 * (RGUARD_CHANNEL_MAX_PEERS + 1)];
+    struct rguard_text text = {list, sizeof list, 0};
+    bool differs = false;
+    if (a->index == 0 || a->tie != 0 ||
+        majority(a, rguard__conf_voters(rguard__members(ps->raft))) != NULL) {
+        return;
     }
-    return n == a->n_heard;
+    rguard__text_add(&text, "\"%" PRIu64 "\":\"%016" PRIx64 "\"", ps->node->opt.id, a->digest);
+    for (const struct rguard_digest_heard *h = a->heard; h < a->heard + a->n_heard; h++) {
+        if (h->known) {
+            differs = differs || h->digest != a->digest;
+            rguard__text_add(&text, ",\"%" PRIu64 "\":\"%016" PRIx64 "\"", h->peer, h->digest);
+        }
+    }
+    if (!differs) {
+        return;
+    }
+    a->tie = a->index;
+    a->ties++;
+    rguard__event(ps->node, "tie", "\"index\":%" PRIu64 ",\"digests\":{%s}", a->index, list);
+    rguard__say(ps->node, RGUARD_LOG_ERROR,
+                "a tie: no digest at index %" PRIu64
+                " has a majority: the replicas differ, or the "
+                "engine's digest depends on more than the content; by node: %s",
+                a->index, list);
 }
 
 static enum rguard_verdict outvoted(struct rguard_peers *ps, uint64_t digest)
 {
-    const struct rguard_agreement *a = &ps->agreement;
+    struct rguard_agreement *a = &ps->agreement;
     /* What is being stored may hold the error; which snapshots there are is known when it is
      * done. */
     if (rguard__stores_snapshot(ps->raft) || RGUARD_TEST_OFF("agreement")) {
         return RGUARD_VERDICT_DOUBTED;
     }
+    a->tie = 0;
+    if (ps->probation.outvoted != 0) {
+        conclude(ps);
+        return RGUARD_VERDICT_STILL_OUTVOTED;
+    }
     rguard__say(ps->node, RGUARD_LOG_ERROR,
                 "diverged: digest %016llx at index %llu, a majority has %016llx",
                 (unsigned long long)a->digest, (unsigned long long)a->index,
                 (unsigned long long)digest);
+    a->lost++;
+    ps->probation.outvoted = a->index;
     conclude(ps);
-    ps->probation.outvoted = true;
     return RGUARD_VERDICT_OUTVOTED;
 }
 
@@ -111,7 +173,7 @@ enum rguard_verdict rguard__agreement_hear(struct rguard_peers *ps,
 {
     struct rguard_agreement *a = &ps->agreement;
     unsigned n = rguard__conf_voters(rguard__members(ps->raft)), i = 0;
-    if (a->index == 0 || heard.index != a->index || ps->node->ladder != RGUARD_LADDER_SERVING ||
+    if (a->index == 0 || heard.index != a->index || !compares(ps) ||
         !rguard__conf_votes(rguard__members(ps->raft), heard.peer)) {
         return RGUARD_VERDICT_NONE;
     }
@@ -124,18 +186,15 @@ enum rguard_verdict rguard__agreement_hear(struct rguard_peers *ps,
     a->heard[i] = heard;
     a->n_heard += i == a->n_heard;
     bool self = rguard__conf_votes(rguard__members(ps->raft), ps->node->opt.id);
-    const struct rguard_digest_heard *others = majority(a, n);
+    const struct rguard_digest_heard *others = majority(a, RGUARD_TEST_OFF("tie") ? 0 : n);
     if (with_digest(a, a->digest) + self > n / 2) {
+        a->tie = 0;
+        a->agreed++;
         conclude(ps);
     } else if (others != NULL) {
         return outvoted(ps, others->digest);
     } else if (a->n_heard + self >= n) {
-        if (all_remember(a)) {
-            rguard__say(ps->node, RGUARD_LOG_ERROR,
-                        "no digest at index %llu has a majority: the replicas differ, or "
-                        "the engine's digest depends on more than the content",
-                        (unsigned long long)heard.index);
-        }
+        name_tie(ps);
         conclude(ps);
     }
     return RGUARD_VERDICT_NONE;

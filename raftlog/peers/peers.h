@@ -4,7 +4,7 @@
  *     who belongs together     identity.c, contacts.c, naming.c, founding.c
  *     where the members are    addresses.c, enquiry.c, card.c, moves.c
  *     a leader that must go    handover.c
- *     is my state right?       witness.c, probation.c, agreement.c
+ *     is my state right?       witness.c, probation.c, agreement.c, vouch.c
  *     whose disk is full       room.c
  *     a damaged directory      aid.h
  *     libraft's own messages   messages.c
@@ -149,9 +149,9 @@ struct rguard_probation
     uint64_t digest; /* own, at that index */
     uint64_t agreed[RGUARD_CHANNEL_MAX_PEERS];
     unsigned n_agreed;
-    bool told;      /* that somebody disagrees */
-    bool forgotten; /* by a peer: no use to wait */
-    bool outvoted;  /* reloaded because a majority differs; none has agreed since */
+    bool told;         /* that somebody disagrees */
+    bool forgotten;    /* by a peer: no use to wait */
+    uint64_t outvoted; /* entry at which a majority has differed; 0: one has agreed since */
 };
 
 struct rguard_digest_heard
@@ -167,6 +167,16 @@ struct rguard_agreement
     uint64_t began_ms;
     struct rguard_digest_heard heard[RGUARD_CHANNEL_MAX_PEERS];
     unsigned n_heard;
+    uint64_t tie; /* entry at which no digest had a majority; 0: one has had since */
+    uint64_t agreed, lost, ties;
+};
+
+struct rguard_vouch
+{
+    struct rguard_digest_at own;
+    uint64_t began_ms;
+    bool open, given;
+    bool disputed, forgotten; /* by a peer */
 };
 
 struct rguard_moves
@@ -199,6 +209,7 @@ struct rguard_peers
     struct rguard_witness witness;
     struct rguard_probation probation;
     struct rguard_agreement agreement;
+    struct rguard_vouch vouch;
 
     uint64_t roll_call; /* number of the last one */
     bool watching;      /* the descriptor of the log, which healing may replace */
@@ -356,13 +367,15 @@ bool rguard__rematch_is_due(struct rguard_peers *ps, bool may_campaign);
 /* What the peers' digests say of the own state. */
 enum rguard_verdict {
     RGUARD_VERDICT_NONE,
-    RGUARD_VERDICT_CLEARED, /* a quorum agrees: probation is over */
-    RGUARD_VERDICT_DOUBTED, /* one of the next two, once no snapshot is being stored */
-    RGUARD_VERDICT_DIFFERS, /* from a peer's, after a rollback */
-    RGUARD_VERDICT_OUTVOTED /* a majority has another one */
+    RGUARD_VERDICT_CLEARED,       /* a quorum agrees: probation is over */
+    RGUARD_VERDICT_DOUBTED,       /* one of the following, once no snapshot is being stored */
+    RGUARD_VERDICT_DIFFERS,       /* from a peer's, after a rollback */
+    RGUARD_VERDICT_OUTVOTED,      /* a majority has another one */
+    RGUARD_VERDICT_STILL_OUTVOTED /* also after a reload */
 };
 
 void rguard__witness_ask(struct rguard_peers *ps, uint64_t index);
+void rguard__witness_ask_once(struct rguard_peers *ps, uint64_t index);
 /* Answers a question. True: the frame is an answer, now in *@heard. */
 bool rguard__witness_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
                            const uint8_t *body, size_t len, struct rguard_digest_heard *heard);
@@ -375,10 +388,20 @@ enum rguard_verdict rguard__probation_ask(struct rguard_peers *ps);
 enum rguard_verdict rguard__probation_hear(struct rguard_peers *ps,
                                            struct rguard_digest_heard heard);
 
+/* A peer differs there: a comparison out of turn, unless one is open. */
+void rguard__agreement_open(struct rguard_peers *ps, struct rguard_digest_at own);
 void rguard__agreement_settle(struct rguard_peers *ps);
 void rguard__agreement_ask(struct rguard_peers *ps);
 enum rguard_verdict rguard__agreement_hear(struct rguard_peers *ps,
                                            struct rguard_digest_heard heard);
+
+/* ---- vouch.c --------------------------------------------------------------------------------- */
+
+bool rguard__needs_vouching(const struct rguard_peers *ps);
+void rguard__vouch_begin(struct rguard_peers *ps, struct rguard_digest_at own);
+void rguard__vouch_tick(struct rguard_peers *ps);
+/* True: that peer vouches. */
+bool rguard__vouch_hear(struct rguard_peers *ps, struct rguard_digest_heard heard);
 
 /* ---- room.c ---------------------------------------------------------------------------------- */
 

@@ -9,10 +9,9 @@
  *  2. Voters that agree are counted, until they are a quorum.
  *  3. One peer that disagrees is enough to give up the state: the next process loads it from snapshot and log.
  *
- * A replica that was reloaded because a majority differs (agreement.c) would do the same in its
- * next process. Its snapshots may be wrong, or the majority may have the leader's error from a
- * snapshot; nobody here can know. It stays on probation, says what an operator can do, and asks
- * about newer entries: what is wrong may be overwritten.
+ * A replica that was outvoted (agreement.c) is cleared only by that entry or a later one. If it differs
+ * again, it takes a majority to say so. Meanwhile it asks about newer entries: what is wrong may be
+ * overwritten.
  *
  * The peers may be unable to reach the entry: this replica alone knows that it is committed, and
  * only it can lead. When nobody has led for some election timeouts, the newest entry that a peer
@@ -21,7 +20,8 @@
 
 #include <raftguard/trace.h>
 
-#define PATIENCE 3u /* election timeouts */
+#define PATIENCE 3u  /* election timeouts */
+#define DEADLOCK 10u /* likewise */
 
 static enum rguard_verdict clear_if_quorum(struct rguard_peers *ps);
 
@@ -31,17 +31,40 @@ static enum rguard_verdict clear_if_quorum(struct rguard_peers *ps);
 void rguard__probation_begin(struct rguard_peers *ps)
 {
     ps->probation.began_ms = rguard__now(ps->node);
+    ps->agreement.index = 0;
     ps->probation.index = 0;
     ps->probation.n_agreed = 0;
     ps->probation.told = false;
     rguard__arm(ps->node, RGUARD_TIMER_PROBE, 0);
 }
 
-static bool nobody_leads(const struct rguard_peers *ps)
+static bool leaderless(const struct rguard_peers *ps, uint64_t timeouts)
 {
     uint64_t since = ps->probation.began_ms;
     since = ps->libraft->leader_heard_ms > since ? ps->libraft->leader_heard_ms : since;
-    return rguard__now(ps->node) - since >= (uint64_t)PATIENCE * ps->node->opt.election_ms;
+    return rguard__now(ps->node) - since >= timeouts * ps->node->opt.election_ms;
+}
+
+static bool nobody_leads(const struct rguard_peers *ps)
+{
+    return leaderless(ps, PATIENCE);
+}
+
+/* After a restart of all, nobody reaches the disputed entry without a leader. If every voter is
+ * there and none of them can be that, this one has to: its state is made anew, and nobody differs. */
+static bool deadlocked(struct rguard_peers *ps)
+{
+    const struct raft_configuration *members = rguard__members(ps->raft);
+    if (ps->probation.outvoted == 0 || ps->probation.told || !leaderless(ps, DEADLOCK)) {
+        return false;
+    }
+    unsigned here = 0;
+    for (unsigned i = 0; i < ps->n_contacts; i++) {
+        const struct rguard_contact *c = &ps->contacts[i];
+        here += rguard__conf_votes(members, c->peer) &&
+                rguard__now(ps->node) - c->heard_ms < ps->node->opt.election_ms;
+    }
+    return here + 1 == rguard__conf_voters(members);
 }
 
 /* The index stays the same until peers can no longer know it, so that slow ones catch up with it.
@@ -51,7 +74,7 @@ static void choose_index(struct rguard_peers *ps)
 {
     struct rguard_probation *p = &ps->probation;
     uint64_t applied = rguard__applied(ps->raft);
-    bool forgotten = p->forgotten;
+    bool forgotten = p->forgotten || p->index < p->outvoted;
     p->forgotten = false;
     if (p->index != 0 && !forgotten && applied - p->index < ps->digests->n / 2) {
         return;
@@ -81,9 +104,11 @@ enum rguard_verdict rguard__probation_ask(struct rguard_peers *ps)
         return RGUARD_VERDICT_NONE;
     }
     choose_index(ps);
-    if (ps->node->opt.engine->digest == NULL || p->index == 0) {
-        rguard__say(ps->node, RGUARD_LOG_WARN,
-                    "probation ends without a comparison: the engine has no digest");
+    const bool blind = ps->node->opt.engine->digest == NULL || (p->index == 0 && p->outvoted == 0);
+    if (blind || deadlocked(ps)) {
+        rguard__say(ps->node, RGUARD_LOG_WARN, "probation ends without a comparison: %s",
+                    blind ? "the engine has no digest" : "nobody else can lead");
+        p->index = 0;
         p->n_agreed = rguard__conf_voters(rguard__members(ps->raft));
     }
     enum rguard_verdict verdict = clear_if_quorum(ps);
@@ -98,12 +123,13 @@ enum rguard_verdict rguard__probation_ask(struct rguard_peers *ps)
 static enum rguard_verdict clear_if_quorum(struct rguard_peers *ps)
 {
     struct rguard_probation *p = &ps->probation;
-    if (p->n_agreed + 1 <= rguard__conf_voters(rguard__members(ps->raft)) / 2) {
+    const unsigned voters = rguard__conf_voters(rguard__members(ps->raft));
+    if (voters == 0 || p->n_agreed + 1 <= voters / 2) {
         return RGUARD_VERDICT_NONE;
     }
     rguard_trace(RGUARD_TRACE_PROBATION_END, rguard__term(ps->raft), p->index, p->digest, p->index);
     rguard__disarm(ps->node, RGUARD_TIMER_PROBE);
-    ps->probation.outvoted = false;
+    p->outvoted = ps->agreement.index = ps->agreement.tie = 0;
     if (ps->node->opt.engine->digest != NULL && p->index != 0) {
         rguard__say(ps->node, RGUARD_LOG_INFO,
                     "probation ended: digest %016llx at index %llu agrees",
@@ -134,6 +160,7 @@ static enum rguard_verdict disagrees(struct rguard_peers *ps, uint64_t peer,
 {
     struct rguard_probation *p = &ps->probation;
     p->forgotten = p->forgotten || p->outvoted; /* what is wrong there may be overwritten since */
+    rguard__agreement_open(ps, *own);
     if (p->told || (rguard__stores_snapshot(ps->raft) && !p->outvoted)) {
         return p->outvoted ? RGUARD_VERDICT_NONE : RGUARD_VERDICT_DOUBTED;
     }
@@ -143,8 +170,7 @@ static enum rguard_verdict disagrees(struct rguard_peers *ps, uint64_t peer,
                 (unsigned long long)own->digest, (unsigned long long)own->index,
                 (unsigned long long)peer, (unsigned long long)digest,
                 p->outvoted ? ", also now that the state was made anew: this replica does "
-                              "not lead; if the others are right, start it empty while "
-                              "all of them are up"
+                              "not lead"
                             : "");
     return p->outvoted ? RGUARD_VERDICT_NONE : RGUARD_VERDICT_DIFFERS;
 }
@@ -156,7 +182,7 @@ enum rguard_verdict rguard__probation_hear(struct rguard_peers *ps,
     const struct rguard_digest_at *own = rguard__digest_at(ps->digests, heard.index);
     p->forgotten = p->forgotten || (!heard.known && heard.index == p->index);
     if (!heard.known || ps->node->ladder != RGUARD_LADDER_PROBATION || heard.index > p->index ||
-        (heard.index < p->index && !nobody_leads(ps))) {
+        heard.index < p->outvoted || (heard.index < p->index && !nobody_leads(ps))) {
         return RGUARD_VERDICT_NONE;
     }
     if (own != NULL) {

@@ -11,7 +11,7 @@
 
 #include <sys/param.h>
 
-void rguard__witness_ask(struct rguard_peers *ps, uint64_t index)
+void rguard__witness_ask_once(struct rguard_peers *ps, uint64_t index)
 {
     const struct raft *r = ps->raft;
     uint8_t body[8];
@@ -22,6 +22,11 @@ void rguard__witness_ask(struct rguard_peers *ps, uint64_t index)
                          sizeof body);
         }
     }
+}
+
+void rguard__witness_ask(struct rguard_peers *ps, uint64_t index)
+{
+    rguard__witness_ask_once(ps, index);
     rguard__arm(ps->node, RGUARD_TIMER_PROBE, ps->node->opt.heartbeat_ms);
 }
 
@@ -99,5 +104,4 @@ bool rguard__witness_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type
 void rguard__comparisons_void(struct rguard_peers *ps)
 {
     ps->probation.index = ps->agreement.index = 0;
-    ps->probation.outvoted = false;
 }

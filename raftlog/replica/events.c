@@ -69,9 +69,10 @@ static void on_digest(rguard_replica *rep, struct rguard_digest_heard heard)
     if (rguard__state_is_away(&rep->apply)) {
         return;
     }
+    const bool vouches = rguard__vouch_hear(&rep->peers, heard);
     rguard__follow_verdict(rep, rguard__probation_hear(&rep->peers, heard));
     rguard__follow_verdict(rep, rguard__agreement_hear(&rep->peers, heard));
-    if (rep->recovery.suspect) {
+    if (rep->recovery.suspect || vouches) {
         rguard__turn(rep);
     }
 }

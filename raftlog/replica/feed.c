@@ -258,7 +258,7 @@ static bool log_follows(const struct rguard_feed *f)
     return f->reader.head.index != 0 && rguard__log_term(f->rep->raft, f->reader.head.index) != 0;
 }
 
-/* The newest one is damaged, or was dropped because the replica had diverged. */
+/* The newest one is damaged or withheld, or was dropped because the replica had diverged. */
 static void make_another(const struct rguard_feed *f)
 {
     rguard_replica *rep = f->rep;
@@ -275,12 +275,14 @@ static void opened(struct rguard_feed *f)
 {
     rguard_replica *rep = f->rep;
     const struct rguard_snapshot_head *h = &f->reader.head;
-    const bool bad = f->note.why != 0 || !log_follows(f);
+    const bool usable =
+        log_follows(f) && (rep->content.withheld == 0 || RGUARD_TEST_OFF("withheld"));
+    const bool bad = f->note.why != 0 || !usable;
     rep->transfers.doubt = bad || (rep->transfers.doubt && !f->verifies);
     if (bad) {
         make_another(f);
     }
-    if (!still_leads(f) || !log_follows(f)) {
+    if (!still_leads(f) || !usable) {
         feed_end(f, RGUARD_ECANCELED);
         return;
     }

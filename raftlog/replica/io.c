@@ -152,7 +152,8 @@ static int io_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
         return load_failed(io, rv);
     }
     rv = rguard__says_read(&rep->peers, *start_index);
-    if (rv != 0 || (rv = rguard__first_state(rep, s)) != 0) {
+    if (rv != 0 || (rv = rguard__content_load(rep)) != 0 ||
+        (rv = rguard__first_state(rep, s)) != 0) {
         goto err;
     }
     rv = rguard__load_log(&rep->storage, *start_index, entries, n_entries);
@@ -225,6 +226,7 @@ static void io_channel_closed(void *user)
 static void io_close(struct raft_io *io, raft_io_close_cb cb)
 {
     rguard_replica *rep = io->impl;
+    rguard__snapshot_settle(rep);
     rep->close.io_closed = cb;
     rep->node.net->close(rep->node.channel, io_channel_closed, rep);
 }

@@ -216,6 +216,20 @@ static void recovery(struct page *p, const rguard_replica *rep,
           "Places of the log that wait for a repair.");
 }
 
+static void content(struct page *p, const rguard_replica *rep)
+{
+    const struct rguard_agreement *a = &rep->peers.agreement;
+    family(p, "counter", "comparisons_total", "Of the digest with those of the other voters.");
+    labelled(p, "outcome", "agreed", a->agreed);
+    labelled(p, "outcome", "outvoted", a->lost);
+    labelled(p, "outcome", "tie", a->ties);
+    family(p, "gauge", "content_doubt", "1 for each reason to doubt this node's content.");
+    labelled(p, "reason", "outvoted", rep->peers.probation.outvoted != 0);
+    labelled(p, "reason", "tie", a->tie != 0);
+    labelled(p, "reason", "withheld", rep->content.withheld != 0);
+    labelled(p, "reason", "not_deterministic", rep->content.stopped);
+}
+
 static void scrub(struct page *p, const struct rguard_engine *engine)
 {
     uint64_t age_ns = 0, bytes = 0;
@@ -287,6 +301,7 @@ int rguard_replica_metrics(rguard_replica *rep, char *buf, size_t cap)
     entries(&p, rep, &info);
     storage(&p, rep);
     recovery(&p, rep, &info);
+    content(&p, rep);
     scrub(&p, &rep->apply.engine);
     members(&p, rep);
     wire(&p, &info);

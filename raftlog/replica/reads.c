@@ -42,7 +42,8 @@ static int read_once(rguard_replica *rep, int (*body)(void *user), void *user,
 static bool may_read(const rguard_replica *rep)
 {
     return !rep->node.muted || rep->node.ladder == RGUARD_LADDER_ROLLED_BACK ||
-           (rep->node.ladder == RGUARD_LADDER_POISONED && !rep->apply.declared.convicted);
+           (rep->node.ladder == RGUARD_LADDER_POISONED && !rep->apply.declared.convicted &&
+            !rep->content.stopped);
 }
 
 /* A durable state is there before the replica has judged it, and before the replay reaches it. */

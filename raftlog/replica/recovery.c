@@ -10,7 +10,7 @@
  *     found                                      what follows
  *     in an apply, PRECISE                       rewind, if it passes apply/declared.c; else reload
  *     in an apply, IMPRECISE; or between two     reload, from an image or the newest snapshot
- *     a majority has another digest              reload, from the oldest snapshot
+ *     a majority has another digest              reload, from the oldest snapshot (content.c)
  *     again on that entry, or after a reload     POISONED: the engine errs, and would on every replica
  *     anything else, or the policy is to abort   the process ends */
 #include "raftlog/replica/replica.h"
@@ -291,6 +291,7 @@ void rguard__reload(rguard_replica *rep, uint64_t to)
 void rguard__begin_probation(rguard_replica *rep)
 {
     rguard__ladder_move(rep, RGUARD_LADDER_PROBATION);
+    rep->content.doubted = true;
     rguard__probation_begin(&rep->peers);
 }
 
@@ -307,13 +308,19 @@ void rguard__follow_verdict(rguard_replica *rep, enum rguard_verdict verdict)
         case RGUARD_VERDICT_NONE:
             break;
         case RGUARD_VERDICT_CLEARED:
+            rguard__content_cleared(rep);
             rguard__ladder_move(rep, RGUARD_LADDER_SERVING);
             rguard__campaign_if_alone(rep->raft);
             break;
         case RGUARD_VERDICT_DOUBTED:
+            rep->content.doubted = true;
             rguard__frozen_thaw(&rep->apply); /* that snapshot may hold the error */
             break;
+        case RGUARD_VERDICT_STILL_OUTVOTED:
+            rguard__content_still_outvoted(rep);
+            break;
         case RGUARD_VERDICT_OUTVOTED:
+            rguard__content_outvoted(rep);
             rep->recovery.diverged = true;
             rguard__suspect(rep, &v);
             break;

@@ -85,6 +85,15 @@ struct rguard_recovery
     uint64_t finding_ms; /* the last one */
 };
 
+struct rguard_content
+{
+    uint64_t noted;    /* entry at which the directory says that it was outvoted; 0: none */
+    uint64_t withheld; /* entry of a stored snapshot that nobody has vouched for; 0: none */
+    bool resyncs, stopped;
+    struct put *waiting; /* snapshot, for a peer to vouch (snapshots.c) */
+    bool doubted;        /* the state that it was taken from */
+};
+
 struct rguard_full
 {
     bool now;
@@ -143,6 +152,7 @@ struct rguard_replica
     struct rguard_recovery recovery;
     struct rguard_full full;
     struct rguard_healing healing;
+    struct rguard_content content;
     struct rguard_pending pending;
     struct rguard_transfers transfers;
     struct rguard_closing close;
@@ -256,6 +266,8 @@ void rguard__sends_free(rguard_replica *rep);
 int rguard__snapshot_put(struct raft_io *io, unsigned trailing, struct raft_io_snapshot_put *req,
                          const struct raft_snapshot *snapshot, raft_io_snapshot_put_cb cb);
 void rguard__snapshot_refused(rguard_replica *rep);
+/* One that waits for a peer to vouch goes on, if that is decided. */
+void rguard__snapshot_settle(rguard_replica *rep);
 int rguard__snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *req,
                          raft_io_snapshot_get_cb cb);
 void rguard__fsm_init(rguard_replica *rep);
@@ -283,6 +295,22 @@ void rguard__intake_tick(rguard_replica *rep);
 struct rguard_snapshot_writer rguard__intake_take(rguard_replica *rep);
 void rguard__intake_drop(rguard_replica *rep);
 void rguard__intake_free(rguard_replica *rep);
+
+/* ---- content.c: the state is not the others' ------------------------------------------------- */
+
+enum rguard_fate { RGUARD_FATE_GIVEN_UP, RGUARD_FATE_WITHHELD, RGUARD_FATE_TRUSTED };
+
+/* What earlier runs have noted; what follows from it, once libraft has started. */
+int rguard__content_load(rguard_replica *rep);
+void rguard__content_resume(rguard_replica *rep);
+void rguard__content_outvoted(rguard_replica *rep);
+void rguard__content_still_outvoted(rguard_replica *rep);
+void rguard__content_cleared(rguard_replica *rep);
+void rguard__content_tick(rguard_replica *rep);
+/* Of the snapshot that the peers were asked about. */
+enum rguard_fate rguard__content_fate(rguard_replica *rep);
+/* No snapshot that was withheld is left. */
+void rguard__content_trusted(rguard_replica *rep);
 
 /* ---- full.c: the disk is --------------------------------------------------------------------- */
 

@@ -118,6 +118,9 @@ static void put_over(struct put *p)
     }
     rguard__put_end(&rep->storage, &p->file, &all);
     rguard__monitor_snapshot(rep, &p->file);
+    if (p->file.status == 0 && p->file.alone && p->file.tight != 0) {
+        rguard__content_trusted(rep);
+    }
     if (p->file.log_reset) {
         rguard__says_cut(&rep->peers, 0);
     }
@@ -190,6 +193,38 @@ static void put_done(void *user)
     rguard__turn_end(rep);
 }
 
+static int put_first(struct put *p)
+{
+    rguard_replica *rep = p->rep;
+    p->file.alone = rep->content.withheld != 0;
+    if (p->file.installs || !rguard__needs_vouching(&rep->peers)) {
+        return put_next(p);
+    }
+    rep->content.waiting = p;
+    rep->content.doubted = false;
+    rguard__vouch_begin(&rep->peers, (struct rguard_digest_at){p->file.snapshot->index,
+                                                               rguard__engine_digest(&rep->apply)});
+    return 0;
+}
+
+void rguard__snapshot_settle(rguard_replica *rep)
+{
+    struct put *p = rep->content.waiting;
+    const bool moot = rep->content.doubted || rep->node.muted || rep->node.ended;
+    if (p == NULL || (rep->peers.vouch.open && !moot)) {
+        return;
+    }
+    const enum rguard_fate fate = moot ? RGUARD_FATE_GIVEN_UP : rguard__content_fate(rep);
+    rep->content.waiting = NULL;
+    rep->peers.vouch.open = false;
+    p->file.alone = p->file.alone && fate == RGUARD_FATE_TRUSTED;
+    if (fate == RGUARD_FATE_GIVEN_UP || put_next(p) != 0) {
+        p->file.status = RGUARD_ECANCELED;
+        put_over(p);
+        rguard__compaction_soon(&rep->storage);
+    }
+}
+
 void rguard__snapshot_refused(rguard_replica *rep)
 {
     struct raft_io_snapshot_put *req = rep->pending.put_refused;
@@ -245,7 +280,7 @@ int rguard__snapshot_put(struct raft_io *io, unsigned trailing, struct raft_io_s
                       .req = req,
                       .cb = cb,
                       .file = rguard__put_begin(&rep->storage, snapshot, trailing == 0)};
-    if (find_data(p) != 0 || put_next(p) != 0) {
+    if (find_data(p) != 0 || put_first(p) != 0) {
         put_free(p);
         return refuse_put(rep, trailing, req, cb);
     }

@@ -131,7 +131,9 @@ static int take_part(rguard_replica *rep, bool found, char *errmsg, size_t errms
     rep->node.started = true;
     rep->turn.role = RAFT_UNAVAILABLE;
     rguard__turn_begin(rep);
-    if (rguard__libraft_started(&rep->libraft)) {
+    const bool lone = rguard__libraft_started(&rep->libraft);
+    rguard__content_resume(rep);
+    if (lone) {
         rguard__turn_tick(rep); /* a lone voter leads when this function returns */
     }
     rguard__turn_end(rep);

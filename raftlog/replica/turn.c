@@ -59,6 +59,7 @@ static void pass(rguard_replica *rep)
     follow_role(rep);
     rguard__libraft_settle(&rep->libraft, rguard__a_voter_learns(&rep->peers));
     rguard__identity_settle(&rep->peers);
+    rguard__snapshot_settle(rep);
     rguard__reads_settle(rep);
     rguard__changes_settle(rep);
     if (rguard__handover_is_due(&rep->peers, rguard__may_campaign(rep),
@@ -285,6 +286,7 @@ void rguard__turn_tick(rguard_replica *rep)
     rguard__compaction_tick(&rep->storage);
     rguard__full_tick(rep);
     rguard__reads_tick(rep);
+    rguard__content_tick(rep);
     RGUARD_FP_POINT("raftlog/tick",
                     "the loop's tick: what waits here stops heartbeats and elections");
     if (rguard__leads(rep->raft) &&

@@ -165,6 +165,18 @@ void rguard__compaction_failed(struct rguard_storage *st)
     c->failed_at = rguard__applied(st->raft);
 }
 
+void rguard__compaction_soon(struct rguard_storage *st)
+{
+    st->compaction.pause_ms = 0;
+    st->compaction.failed_at = 0;
+    st->compaction.retry_ms = rguard__now(st->node) + st->node->opt.election_ms;
+}
+
+bool rguard__compaction_overdue(const struct rguard_storage *st)
+{
+    return st->compaction.bytes / FOR_PEERS >= MAX(room(st), RESERVE);
+}
+
 /* A full disk takes no commands, and libraft no snapshot without one, which may be what makes room.
  * Nothing is gained by another attempt while the state is the same. */
 void rguard__compaction_tick(struct rguard_storage *st)

@@ -154,6 +154,7 @@ static void drop_older(struct rguard_put *p)
     }
     unsigned tight = rguard__compaction_tight(
         rguard__compaction_needs(p->storage, p->writer.head.bytes), room(d));
+    tight += p->alone && tight == 0;
     if (tight > 0 && rguard__snapshot_read(d, &stored, &p->own, true, NULL) == 0) {
         p->tight = tight;
         drop(d, &l, stored.index, false);

@@ -186,6 +186,7 @@ struct rguard_put
     struct raft_buffer section; /* the library's own state */
     bool files;                 /* the engine's is a bundle */
     uint64_t spared;            /* the snapshot at this entry is being sent */
+    bool alone;                 /* older ones are to go; .tight says that they have */
 
     struct rguard_disk *disk;
     struct rguard_wal_member own;
@@ -220,6 +221,13 @@ void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
 /* At the start, which may find the disk full; @s: the newest one, or NULL. */
 void rguard__snapshot_make_room(struct rguard_storage *st, const struct raft_snapshot *s);
 
+/* ---- reminders.c ----------------------------------------------------------------------------- */
+
+/* *@index 0: there is none. */
+int rguard__reminder_find(const struct rguard_storage *st, const char *word, uint64_t *index);
+int rguard__reminder_make(const struct rguard_storage *st, const char *word, uint64_t index);
+void rguard__reminder_drop(const struct rguard_storage *st, const char *word);
+
 /* ---- compaction.c ---------------------------------------------------------------------------- */
 
 /* Is a snapshot due? */
@@ -229,6 +237,10 @@ void rguard__compaction_rest(struct rguard_storage *st);
 /* There is one. */
 void rguard__compaction_based(struct rguard_storage *st, const struct raft_snapshot *s);
 void rguard__compaction_failed(struct rguard_storage *st);
+/* That was not the disk's fault: the pause does not grow. */
+void rguard__compaction_soon(struct rguard_storage *st);
+/* The log has grown as far as it may. */
+bool rguard__compaction_overdue(const struct rguard_storage *st);
 void rguard__compaction_tick(struct rguard_storage *st);
 bool rguard__compaction_pauses(const struct rguard_storage *st);
 /* How many entries, the one at @index included, stay in front of a snapshot that ends there. */

@@ -188,6 +188,22 @@ static void work_gets_done(void **state)
     assert_true(acknowledged("slow_disks", "") > acknowledged("slow_disks", "slow_disks") + 20);
 }
 
+static void full_disks(void **state)
+{
+    (void)state;
+    found("full_all", "full_waits", LIVENESS);
+    found("full_reads", "roll_call", SAFETY);
+    assert_true(acknowledged("full_leader", "") > acknowledged("full_leader", "full_leader") * 2);
+}
+
+static void wrong_content(void **state)
+{
+    (void)state;
+    found("wrong_snapshot", "vouch", SAFETY);
+    found("wrong_snapshot", "tie", SAFETY);
+    found("not_deterministic", "outvoted", SAFETY);
+}
+
 /* Found by reading; red without their mends, which have no switch: 15 of a hundred seeds, and this one. */
 static void probation_ends(void **state)
 {
@@ -264,6 +280,8 @@ int main(void)
         cmocka_unit_test(found_on_replicas),
         cmocka_unit_test(rules_of_healing),
         cmocka_unit_test(work_gets_done),
+        cmocka_unit_test(full_disks),
+        cmocka_unit_test(wrong_content),
         cmocka_unit_test(probation_ends),
         cmocka_unit_test(time_passes),
         cmocka_unit_test(found_by_chance),

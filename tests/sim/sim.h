@@ -268,7 +268,9 @@ struct node
     const char *failpoint; /* armed during its events until it strikes; NULL: none */
     char program[32];
     uint64_t fired_before;
-    unsigned struck; /* faults of its memory, so far */
+    bool erred, always_errs; /* it was made to; in every entry, until the faults end */
+    bool outvoted;           /* as of its last event */
+    unsigned struck;         /* faults of its memory, so far */
 
     /* Its directory, and what runs on it. */
     bool old;         /* the first release */
@@ -392,7 +394,7 @@ void channel_describe(const struct node *n, char *text, size_t cap); /* timers t
                                     * leader's bit over */ \
     X(NET, "net", 7)             /* from, to (0 0: all), drop, duplicate, reorder, flip, us */     \
     X(MEMORY, "memory", 2) /* node*, 0 overrun 1 double free 2 rollback 3 canary 4 twice, or  \
-                                  * 5: it applies an entry wrongly, and cannot know */    \
+                                  * 5: it applies an entry wrongly, and cannot know; 6: all */    \
     X(FLIP, "flip", 2)     /* node*, chance: one bit of a value; the scrubber comes by */          \
     X(HANDOVER, "handover", 0) /* whoever leads */                                                 \
     X(FORGE, "forge", 2)       /* node, which of the captured notices */                           \

@@ -179,12 +179,16 @@ static bool somebody_errs(const struct world *w)
 
 static void step_memory(struct node *n, uint64_t what)
 {
-    if (!node_up(n) || n->engine == NULL || n->w->system->envelope == 0 ||
+    const bool always = what == 6;
+    what = always ? 5 : what;
+    if (!node_up(n) || n->engine == NULL || n->w->system->envelope == 0 || n->always_errs ||
         (what == 5 && somebody_errs(n->w))) {
         return; /* nobody would notice on a bare one */
     }
     n->w->errs = n->w->errs || what == 5;
-    n->struck += what == 5 ? 0 : what == 4 ? 2 : 1;
+    n->erred = n->erred || what == 5;
+    n->always_errs = always;
+    n->struck += what == 4 || always ? 2 : what == 5 ? 0 : 1;
     if (what == 3) {
         smash(n);
         return;
@@ -193,6 +197,7 @@ static void step_memory(struct node *n, uint64_t what)
     n->failpoint = what == 2 ? "raftlog/rollback" : what == 5 ? "kv/errs" : "kv/apply";
     snprintf(n->program, sizeof n->program, "%s",
              what == 2   ? "1*return(1)"
+             : always    ? "return(1)"
              : what == 5 ? "1*return(1)"
              : what == 4 ? "2*double_free"
              : overrun   ? "1*overrun(16)"
@@ -565,6 +570,7 @@ static void heal_node(struct node *n)
     n->lacks = false;
     n->crash_ops = 0;
     n->failpoint = NULL;
+    n->always_errs = false;
     n->paused_until = n->busy_until = 0;
     n->boot_failures = 0;
     node_set_rate(n, 0);

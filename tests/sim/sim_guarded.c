@@ -22,6 +22,7 @@ struct guarded
     struct raft raft;
     struct rguard_engine engine;
     rguard_replica *rep;
+    bool checked;                  /* since this start */
     uint64_t led_term, led_commit; /* as of the event before */
     uint64_t named_at;             /* likewise: entry that names the cluster */
     struct raft_transfer transfer; /* D14 without its cure */
@@ -457,6 +458,29 @@ static void check_name(struct node *n)
     }
 }
 
+/* Only who has erred is outvoted, and no start ends that. */
+static void check_outvoted(struct node *n)
+{
+    struct guarded *g = n->sut;
+    const bool outvoted = g->rep->peers.probation.outvoted != 0;
+    if (!g->rep->node.started) {
+        return;
+    }
+    if (outvoted && !n->erred) {
+        world_fail(n->w, RUN_SAFETY, "node %u is right, and outvoted", (unsigned)n->id);
+    }
+    /* The power may have failed in the event that cleared it; then the note is gone. */
+    if (!g->checked && n->outvoted && !outvoted && (n->always_errs || g->rep->content.noted != 0) &&
+        !n->emptied && !n->lied) {
+        world_fail(n->w, RUN_SAFETY, "node %u has forgotten that it was outvoted", (unsigned)n->id);
+    }
+    if (g->rep->content.resyncs && rguard__was_resynced(g->rep)) {
+        world_fail(n->w, RUN_LIVENESS, "node %u re-syncs again and again", (unsigned)n->id);
+    }
+    g->checked = true;
+    n->outvoted = outvoted && n->plans == 0 && !n->lacks;
+}
+
 /* The ladder, between two events. */
 static void guarded_check(struct node *n)
 {
@@ -464,6 +488,7 @@ static void guarded_check(struct node *n)
     check_notice(n);
     check_rewind(n);
     check_stored(n);
+    check_outvoted(n);
     bool mute =
         rep->node.ladder != RGUARD_LADDER_SERVING && rep->node.ladder != RGUARD_LADDER_PROBATION;
     if (rep->node.muted != mute) {

@@ -60,7 +60,7 @@ void node_failpoint(struct node *n, bool on)
         return;
     }
     (void)rguard_fp_off(n->failpoint);
-    if (fired(n->failpoint) != n->fired_before) {
+    if (fired(n->failpoint) != n->fired_before && !n->always_errs) {
         n->failpoint = NULL; /* it has struck */
     }
 }

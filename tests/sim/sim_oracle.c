@@ -362,7 +362,7 @@ static bool is_right(const struct node *n)
 }
 
 /* All could decide about @n: everybody is there, two of them vote, and nobody else is wrong. Steps let one err
- * at a time, so that a second one has it from a snapshot of the first. */
+ * at a time. */
 static bool decidable(const struct node *n)
 {
     const struct world *w = n->w;
@@ -393,7 +393,7 @@ static bool majority_has_applied(const struct node *n, uint64_t index)
 }
 
 /* Somebody has applied an entry wrongly. Its own checks cannot tell; the others can, and soon. Once that was
- * not possible for a moment, a snapshot may hold the error, and nobody can know any more. */
+ * not possible for a moment, the time is not taken any more. */
 static bool errs(struct node *n)
 {
     uint64_t applied = n->raft->last_applied;
@@ -401,6 +401,10 @@ static bool errs(struct node *n)
     if (!n->w->errs || is_right(n)) {
         n->wrong_since = 0;
         return false;
+    }
+    if (!n->erred) {
+        world_fail(n->w, RUN_SAFETY, "node %u has another one's error after entry %llu",
+                   (unsigned)n->id, UINT(applied));
     }
     if (n->wrong_since == 0) {
         n->wrong_since = applied;

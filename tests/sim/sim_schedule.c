@@ -520,11 +520,11 @@ static void make_flips(struct maker *m)
         uint64_t node = some_node(m), chance = sim_random(&m->random);
         put(m, at, STEP_FLIP, node, chance, 0, 0);
     }
-    n = below(m, 16) == 0 ? 1 + below(m, 5) : 0;
+    n = below(m, 8) == 0 ? 1 + below(m, 5) : 0;
     for (uint64_t i = 0; i < n; i++) {
         vtime at = 150 * MS + below(m, m->s->end - 150 * MS);
         uint64_t node = some_node(m);
-        put(m, at, STEP_MEMORY, node, 5, 0, 0);
+        put(m, at, STEP_MEMORY, node, n == 1 ? 6 : 5, 0, 0);
         m->s->digests = 24;
     }
 }

@@ -12,6 +12,8 @@
 #define OWN   0xaau
 #define OTHER 0xbbu
 
+static char dir[128]; /* for the note of one that is outvoted */
+
 static uint64_t any_digest(void *user)
 {
     (void)user;
@@ -30,6 +32,7 @@ static void apply_up_to(struct shell *s, uint64_t index)
 static void start(struct shell *s, unsigned n)
 {
     shell_init(s, 1, n);
+    assert_int_equal(rguard__disk_open(dir, "sync", &s->rep.node.disk), 0);
     s->rep.apply.engine.digest = any_digest;
     s->rep.apply.digests.every = EVERY;
     s->rep.node.opt.policy = RGUARD_POLICY_REWIND;
@@ -122,7 +125,7 @@ static void test_peers_forget(void **state)
     answer_from(&s, 2, EVERY, OTHER);
     answer(&s, 3, EVERY, 0, 0);
     assert_true(open_at(&s, 0));
-    assert_null(strstr(s.log, "has a majority"));
+    assert_non_null(strstr(s.log, "\"1\":\"00000000000000aa\",\"2\":\"00000000000000bb\"\n"));
     assert_int_equal(s.rep.node.ladder, RGUARD_LADDER_SERVING);
     apply_up_to(&s, 2 * EVERY);
     assert_true(open_at(&s, 2 * EVERY));
@@ -195,5 +198,7 @@ int main(void)
         cmocka_unit_test(test_entries_faster_than_answers),
         cmocka_unit_test(test_a_recovery_ends_the_round),
     };
-    return cmocka_run_group_tests_name("agreement", tests, NULL, NULL);
+    sh_make_dir(dir, sizeof dir);
+    int failed = cmocka_run_group_tests_name("agreement", tests, NULL, NULL);
+    return sh_remove_dir(dir) != 0 || failed != 0;
 }

@@ -255,7 +255,7 @@ static void test_snapshot_from_the_leader(void **state)
     n->s.rep.peers.probation.outvoted = true;
     assert_int_equal(n->s.rep.fsm.restore(&n->s.rep.fsm, &buf), 0);
     assert_int_equal(n->s.rep.peers.agreement.index, 0);
-    assert_false(n->s.rep.peers.probation.outvoted);
+    assert_true(n->s.rep.peers.probation.outvoted); /* until a quorum agrees */
 }
 
 int main(void)

@@ -1,0 +1,143 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A replica whose content is not the others'. Each time that a majority differs, it goes a step on:
+ *
+ *     reload, from the oldest snapshot  ->  re-sync, from the leader  ->  stop: not deterministic
+ *
+ * Invariant: from the first of them until a quorum agrees, it is on probation, in any process.
+ * Invariant: a snapshot is sent only if a peer has vouched for it (peers/vouch.c). Without that
+ *
+ *     as a rule                                        it is given up, and the log stays
+ *     the log may not grow any more                    it is stored, and withheld from peers
+ *     it replaces a damaged one, and nobody disputes   it is stored: the follower that waits for it
+ *                                                      may be the only one who is there */
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/testing.h>
+
+#include <inttypes.h>
+
+#define OUTVOTED "outvoted"
+#define WITHHELD "withheld"
+
+int rguard__content_load(rguard_replica *rep)
+{
+    struct rguard_content *c = &rep->content;
+    int rv = rguard__reminder_find(&rep->storage, OUTVOTED, &c->noted);
+    return rv != 0 ? rv : rguard__reminder_find(&rep->storage, WITHHELD, &c->withheld);
+}
+
+/* ---- outvoted -------------------------------------------------------------------------------- */
+
+void rguard__content_resume(rguard_replica *rep)
+{
+    if (rep->content.noted == 0 || RGUARD_TEST_OFF("outvoted")) {
+        return;
+    }
+    rguard__say(&rep->node, RGUARD_LOG_WARN,
+                "outvoted at index %" PRIu64 " in an earlier run: on probation",
+                rep->content.noted);
+    rep->peers.probation.outvoted = rep->content.noted;
+    if (rep->node.ladder == RGUARD_LADDER_SERVING) { /* the start has been the rollback */
+        rguard__ladder_move(rep, RGUARD_LADDER_VIOLATED);
+        rguard__ladder_move(rep, RGUARD_LADDER_CONTAINED);
+        rguard__ladder_move(rep, RGUARD_LADDER_ROLLED_BACK);
+        rguard__ladder_move(rep, RGUARD_LADDER_PROBATION);
+        rguard__probation_begin(&rep->peers);
+    }
+}
+
+/* Again at every tick, if it has failed. */
+static int note(rguard_replica *rep)
+{
+    const uint64_t index = rep->peers.probation.outvoted;
+    if (index <= rep->content.noted) {
+        return 0;
+    }
+    int rv = rguard__reminder_make(&rep->storage, OUTVOTED, index);
+    rep->content.noted = rv == 0 ? index : 0;
+    return rv;
+}
+
+static void announce(const rguard_replica *rep, const char *step)
+{
+    rguard__event(&rep->node, "outvoted", "\"index\":%" PRIu64 ",\"step\":\"%s\"",
+                  rep->peers.probation.outvoted, step);
+}
+
+void rguard__content_outvoted(rguard_replica *rep)
+{
+    int rv = note(rep);
+    if (rv != 0) {
+        rguard__say(&rep->node, RGUARD_LOG_ERROR, "cannot note that yet: %s", rguard_strerror(rv));
+    }
+    announce(rep, "reload");
+}
+
+static void stop(rguard_replica *rep)
+{
+    rep->content.stopped = true;
+    announce(rep, "stop");
+    rguard__ladder_move(rep, RGUARD_LADDER_VIOLATED);
+    rguard__ladder_move(rep, RGUARD_LADDER_CONTAINED);
+    rguard__ladder_move(rep, RGUARD_LADDER_POISONED);
+    (void)rguard__durable_void(&rep->apply);
+    rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                "poisoned: the engine is not deterministic: from the leader's data it comes to "
+                "another digest than the majority; nothing is applied any more, the log is intact; "
+                "mend the engine, then restart");
+}
+
+void rguard__content_still_outvoted(rguard_replica *rep)
+{
+    if (rguard__was_resynced(rep) && !RGUARD_TEST_OFF("deterministic")) {
+        stop(rep);
+    } else if (rguard__resync(rep) && !rep->content.resyncs) {
+        rep->content.resyncs = true;
+        announce(rep, "resync");
+    }
+}
+
+void rguard__content_cleared(rguard_replica *rep)
+{
+    if (rep->content.noted != 0) {
+        rguard__reminder_drop(&rep->storage, OUTVOTED);
+        rep->content.noted = 0;
+    }
+}
+
+void rguard__content_tick(rguard_replica *rep)
+{
+    (void)note(rep);
+    rguard__vouch_tick(&rep->peers);
+}
+
+/* ---- snapshots ------------------------------------------------------------------------------- */
+
+enum rguard_fate rguard__content_fate(rguard_replica *rep)
+{
+    struct rguard_content *c = &rep->content;
+    const struct rguard_vouch *v = &rep->peers.vouch;
+    if (v->given) {
+        return RGUARD_FATE_TRUSTED;
+    }
+    rguard__say(&rep->node, RGUARD_LOG_WARN, "nobody vouches for the snapshot at %" PRIu64 ": %s",
+                v->own.index, v->disputed ? "a peer has another digest" : "no peer has the entry");
+    if (rep->transfers.doubt && rguard__leads(rep->raft) && !v->disputed && c->withheld == 0 &&
+        rep->peers.agreement.tie == 0) {
+        return RGUARD_FATE_TRUSTED;
+    }
+    if (!rguard__compaction_overdue(&rep->storage) ||
+        (c->withheld == 0 && rguard__reminder_make(&rep->storage, WITHHELD, v->own.index) != 0)) {
+        return RGUARD_FATE_GIVEN_UP;
+    }
+    c->withheld = v->own.index;
+    rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                "it is stored for the log's sake, and sent to nobody");
+    return RGUARD_FATE_WITHHELD;
+}
+
+void rguard__content_trusted(rguard_replica *rep)
+{
+    rguard__reminder_drop(&rep->storage, WITHHELD);
+    rep->content.withheld = 0;
+}
