@@ -15,6 +15,10 @@
  *
  * writes that are tried again: once seat_crc get_seat clients_load can_tickets old_member
  *
+ * a full disk: full_waits full_leader full_reads full_install roll_call lmdb_room
+ *
+ * content: outvoted vouch withheld tie deterministic
+ *
  * undeclared writes: rewind_proof image_proof findings stop_with_peers
  *
  * wal: wal_crc acked_lsn repair_identity repair_prev lack reserve streams file_limit file_room leftovers

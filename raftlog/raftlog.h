@@ -245,7 +245,8 @@ struct rguard_replica_options
     /* Entries that are kept in front of a snapshot. 0: half of that size, at most 64 MiB. */
     unsigned snapshot_trailing;
     /* Entries between two comparisons of engine.digest among the replicas; 0 = 1024, UINT_MAX:
-     * none. A replica that differs from a majority is reloaded. */
+     * none. A replica that differs from a majority is reloaded, and a snapshot needs a peer that
+     * agrees (docs/agreement.md). */
     unsigned digest_every;
     /* Entries between two images of the arenas; 0: none. A reload from an image takes milliseconds.
      * Images double the memory that the arenas use, and all of the state must lie in these. At most
