@@ -119,7 +119,7 @@ void rguard__say_lack(struct rguard_storage *st)
     struct rguard_wal_stats s = {.size = sizeof s};
     int lack =
         st->appends_in_flight > 0 && rguard_wal_stats(st->node->wal, &s) == 0 ? s.segment_error : 0;
-    if (lack != 0 && lack != st->lack) {
+    if (lack != 0 && lack != -ENOSPC && lack != st->lack) { /* that is for replica/full.c */
         rguard__say(st->node, RGUARD_LOG_WARN, "the log waits, it cannot write yet: %s",
                     rguard_strerror(lack));
     }
