@@ -15,7 +15,7 @@
  *
  * writes that are tried again: once seat_crc get_seat clients_load can_tickets old_member
  *
- * a full disk: full_waits full_leader full_reads full_install roll_call lmdb_room
+ * a full disk: full_waits full_leader full_install roll_call lmdb_room
  *
  * content: outvoted vouch withheld tie deterministic
  *

@@ -99,6 +99,8 @@ void rguard__content_still_outvoted(rguard_replica *rep)
 
 void rguard__content_cleared(rguard_replica *rep)
 {
+    rep->content.resyncs = false;
+    rguard__resync_cancel(rep);
     if (rep->content.noted != 0) {
         rguard__reminder_drop(&rep->storage, OUTVOTED);
         rep->content.noted = 0;

@@ -152,7 +152,7 @@ int rguard__full_admit(rguard_replica *rep, size_t bytes)
 
 bool rguard__full_spares_barriers(rguard_replica *rep)
 {
-    return (rep->full.now || majority_lacks(rep, UINT64_MAX)) && !RGUARD_TEST_OFF("full_reads");
+    return rep->full.now || majority_lacks(rep, UINT64_MAX);
 }
 
 static uint64_t cost(const struct raft_entry *e)

@@ -202,6 +202,7 @@ static void wrong_content(void **state)
     found("wrong_snapshot", "vouch", SAFETY);
     found("wrong_snapshot", "tie", SAFETY);
     found("not_deterministic", "outvoted", SAFETY);
+    found("not_deterministic", "deterministic", LIVENESS);
 }
 
 /* Found by reading; red without their mends, which have no switch: 15 of a hundred seeds, and this one. */

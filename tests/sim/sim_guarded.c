@@ -470,8 +470,8 @@ static void check_outvoted(struct node *n)
         world_fail(n->w, RUN_SAFETY, "node %u is right, and outvoted", (unsigned)n->id);
     }
     /* The power may have failed in the event that cleared it; then the note is gone. */
-    if (!g->checked && n->outvoted && !outvoted && (n->always_errs || g->rep->content.noted != 0) &&
-        !n->emptied && !n->lied) {
+    const bool noted = g->rep->content.noted != 0 || (n->always_errs && !n->emptied && !n->lied);
+    if (!g->checked && n->outvoted && !outvoted && noted) {
         world_fail(n->w, RUN_SAFETY, "node %u has forgotten that it was outvoted", (unsigned)n->id);
     }
     if (g->rep->content.resyncs && rguard__was_resynced(g->rep)) {

@@ -273,7 +273,8 @@ static const struct node *not_converged(const struct world *w)
             continue;
         }
         if (!node_up(n) || n->raft == NULL || w->last_ok == NULL ||
-            n->raft->last_applied < w->last_ok->index || !w->system->may_ack(n) || is_missing(n)) {
+            n->raft->last_applied < w->last_ok->index || !w->system->may_ack(n) || n->outvoted ||
+            is_missing(n)) {
             return n;
         }
     }

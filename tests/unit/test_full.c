@@ -1,0 +1,119 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What a node with a full disk takes, and whose answer to a roll call counts. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+
+#include "shell.h"
+
+#include <cmocka.h>
+
+enum { LEFT, CALL, HERE };
+
+static struct shell s;
+static char dir[128];
+static uint64_t free_bytes;
+
+static uint64_t room(struct rguard_disk *d)
+{
+    (void)d;
+    return free_bytes;
+}
+
+static int set_up(void **state)
+{
+    static struct rguard_disk_ops ops;
+    (void)state;
+    shell_init(&s, 1, 3);
+    sh_make_dir(dir, sizeof dir);
+    shell_open(&s, dir, "sync");
+    ops = *s.rep.node.disk->ops;
+    ops.room = room;
+    s.rep.node.disk->ops = &ops;
+    s.rep.peers.contacts[s.rep.peers.n_contacts++] =
+        (struct rguard_contact){.peer = 2, .nonce = SHELL_NONCE(2), .about.can = RGUARD_CAN_ROOM};
+    free_bytes = 0;
+    rguard__full_settle(&s.rep);
+    return !s.rep.full.now;
+}
+
+static int tear_down(void **state)
+{
+    (void)state;
+    switch_on();
+    shell_fini(&s);
+    return sh_remove_dir(dir);
+}
+
+static void hear(uint64_t kind, uint64_t a, uint64_t b)
+{
+    uint8_t body[24];
+    rguard__put64(rguard__put64(rguard__put64(body, kind), a), b);
+    rguard__room_frame(&s.rep.peers, 2, body, sizeof body);
+}
+
+static void test_only_what_fits_is_taken_and_sent(void **state)
+{
+    struct raft_entry entries[] = {{.buf.len = 500000}, {.buf.len = 500000}};
+    struct raft_message m = {.type = RAFT_IO_APPEND_ENTRIES,
+                             .server_id = 2,
+                             .append_entries = {.entries = entries, .n_entries = 2}};
+    (void)state;
+    rguard__full_incoming(&s.rep, &m);
+    assert_int_equal(m.append_entries.n_entries, 1);
+    hear(LEFT, 100000, 0);
+    rguard__full_outgoing(&s.rep, &m);
+    assert_int_equal(m.append_entries.n_entries, 0);
+    s.net.now_ms += SHELL_ELECTION; /* the word that there is room may have been lost */
+    assert_int_equal(rguard__room_of(&s.rep.peers, 2), UINT64_MAX);
+}
+
+static void test_the_log_is_not_given_up_without_room(void **state)
+{
+    const struct raft_install_snapshot snapshot = {
+        .term = 2, .last_index = 9, .last_term = 2, .data.len = 1u << 20};
+    (void)state;
+    assert_false(rguard__snapshot_admit(&s.rep, &snapshot));
+    free_bytes = 2u << 20;
+    assert_true(rguard__full_installs(&s.rep, &snapshot));
+    free_bytes = 0;
+    switch_off("full_install");
+    assert_true(rguard__snapshot_admit(&s.rep, &snapshot));
+}
+
+static void test_old_answers_confirm_no_read(void **state)
+{
+    (void)state;
+    rguard__roll_call_begin(&s.rep.peers);
+    hear(HERE, 2, 1);
+    assert_true(rguard__roll_call_passed(&s.rep.peers));
+    rguard__roll_call_begin(&s.rep.peers);
+    hear(HERE, 2, 1);
+    hear(HERE, 1, 2);
+    assert_false(rguard__roll_call_passed(&s.rep.peers));
+}
+
+static void test_who_answers_a_roll_call(void **state)
+{
+    (void)state;
+    hear(CALL, 1, 7); /* of a leader that is none any more */
+    assert_int_equal(s.net.n_frames, 0);
+    hear(CALL, 2, 7);
+    assert_int_equal(s.net.n_frames, 1);
+    s.rep.node.member.returning = 1;
+    hear(CALL, 2, 8);
+    assert_int_equal(s.net.n_frames, 1);
+}
+
+#define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        TEST(test_only_what_fits_is_taken_and_sent),
+        TEST(test_the_log_is_not_given_up_without_room),
+        TEST(test_old_answers_confirm_no_read),
+        TEST(test_who_answers_a_roll_call),
+    };
+    return cmocka_run_group_tests_name("full", tests, NULL, NULL);
+}
