@@ -164,6 +164,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         node.sent = 0;
         if (type < EVENTS) {
             happen(type);
+        } else if (type == RGUARD_FRAME_ROOM) {
+            rguard__room_frame(&node.rep.peers, 2, data + at, len);
         } else {
             (void)rguard__contact_frame(&node.rep.peers, 2, type, data + at, len);
         }
