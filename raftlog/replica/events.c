@@ -73,7 +73,9 @@ static void on_digest(rguard_replica *rep, struct rguard_digest_heard heard)
     rguard__follow_verdict(rep, rguard__probation_hear(&rep->peers, heard));
     rguard__follow_verdict(rep, rguard__agreement_hear(&rep->peers, heard));
     if (rep->recovery.suspect || vouches) {
-        rguard__turn(rep);
+        rguard__turn_begin(rep);
+        rguard__snapshot_settle(rep);
+        rguard__turn_end(rep);
     }
 }
 
@@ -140,8 +142,10 @@ void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *b
     } else if (type >= RGUARD_FRAME_OFFER && type <= RGUARD_FRAME_PART) {
         on_transfer(rep, peer, type, body, len);
     } else if (type == RGUARD_FRAME_ROOM) {
+        rguard__turn_begin(rep);
         rguard__room_frame(&rep->peers, peer, body, len);
-        rguard__turn(rep);
+        rguard__reads_settle(rep);
+        rguard__turn_end(rep);
     } else if (rguard__message_open(&rep->peers, peer, type, body, len, &m)) {
         rguard__turn_begin(rep);
         rguard__deliver(rep, &m);
@@ -252,6 +256,8 @@ static void on_timer(void *user, enum rguard_timer which)
             rguard__feeds_tick(rep);
             rguard__intake_tick(rep);
             rguard__turn_tick(rep);
+            rguard__reads_tick(rep);
+            rguard__snapshot_settle(rep);
             break;
         case RGUARD_TIMER_PROBE:
             rguard__probe(rep);

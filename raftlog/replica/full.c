@@ -93,23 +93,21 @@ static unsigned half(const rguard_replica *rep)
     return rguard__conf_voters(rguard__members(rep->raft)) / 2;
 }
 
-void rguard__full_settle(rguard_replica *rep)
+bool rguard__full_settle(rguard_replica *rep)
 {
     if (rep->node.wal == NULL || rep->node.dead || rep->node.closing) {
-        return;
+        return false;
     }
     if (!rep->full.now && is_full(rep)) {
         change(rep, true);
     }
-    if (rep->full.now && rguard__leads(rep->raft) &&
-        others_with_room(rep, UINT64_MAX, true) > half(rep) && !RGUARD_TEST_OFF("full_leader")) {
-        rguard__say(&rep->node, RGUARD_LOG_WARN, "the others have room: handing over");
-        rguard__round_flush(rep);
-        rguard__round_settle(rep);
-        rguard__notice_send(&rep->peers);
-        rguard__step_down(&rep->libraft);
-        rep->full.since_ms = rguard__now(&rep->node);
+    if (!rep->full.now || !rguard__leads(rep->raft) ||
+        others_with_room(rep, UINT64_MAX, true) <= half(rep) || RGUARD_TEST_OFF("full_leader")) {
+        return false;
     }
+    rguard__say(&rep->node, RGUARD_LOG_WARN, "the others have room: handing over");
+    rep->full.since_ms = rguard__now(&rep->node);
+    return true;
 }
 
 void rguard__full_tick(rguard_replica *rep)

@@ -314,7 +314,8 @@ void rguard__content_trusted(rguard_replica *rep);
 
 /* ---- full.c: the disk is --------------------------------------------------------------------- */
 
-void rguard__full_settle(rguard_replica *rep);
+/* True: it leads, and is to hand over. */
+bool rguard__full_settle(rguard_replica *rep);
 void rguard__full_tick(rguard_replica *rep);
 /* From standing for election. */
 bool rguard__full_holds_back(const rguard_replica *rep);

@@ -316,6 +316,7 @@ void rguard__reads_settle(rguard_replica *rep)
 void rguard__reads_tick(rguard_replica *rep)
 {
     struct rguard_requests *q = &rep->requests;
+    rguard__reads_settle(rep);
     if (q->reads_running == NULL || !rguard__leads(rep->raft)) {
         return;
     }

@@ -43,6 +43,7 @@ static void run_wal(rguard_replica *rep);
 static void arm_wal(rguard_replica *rep);
 static void follow_role(rguard_replica *rep);
 static void end_if_failed(rguard_replica *rep);
+static void hand_over(rguard_replica *rep);
 
 static void pass(rguard_replica *rep)
 {
@@ -54,13 +55,15 @@ static void pass(rguard_replica *rep)
 
     /* Damage first: healing steps down, and everything below goes by the role. */
     rguard__heal(rep);
-    rguard__full_settle(rep);
+    if (rguard__full_settle(rep)) {
+        rguard__round_flush(rep);
+        rguard__round_settle(rep);
+        hand_over(rep);
+    }
     rguard__monitor(rep);
     follow_role(rep);
     rguard__libraft_settle(&rep->libraft, rguard__a_voter_learns(&rep->peers));
     rguard__identity_settle(&rep->peers);
-    rguard__snapshot_settle(rep);
-    rguard__reads_settle(rep);
     rguard__changes_settle(rep);
     if (rguard__handover_is_due(&rep->peers, rguard__may_campaign(rep),
                                 rep->storage.appends_in_flight > 0)) {
@@ -285,7 +288,6 @@ void rguard__turn_tick(rguard_replica *rep)
     rguard__say_lack(&rep->storage);
     rguard__compaction_tick(&rep->storage);
     rguard__full_tick(rep);
-    rguard__reads_tick(rep);
     rguard__content_tick(rep);
     RGUARD_FP_POINT("raftlog/tick",
                     "the loop's tick: what waits here stops heartbeats and elections");
