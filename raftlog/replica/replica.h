@@ -277,6 +277,7 @@ int rguard__first_state(rguard_replica *rep, const struct raft_snapshot *s);
 bool rguard__snapshot_admit(rguard_replica *rep, const struct raft_install_snapshot *s);
 /* The state becomes that of a snapshot, now; @index 0: the empty one. */
 int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t term);
+int rguard__load_stored(rguard_replica *rep, const struct raft_snapshot *s);
 
 /* ---- feed.c, intake.c: a snapshot goes from a leader to a follower --------------------------- */
 
