@@ -16,6 +16,7 @@
 #include <raftguard/testing.h>
 
 #include <inttypes.h>
+#include <sys/param.h>
 
 /* ---- asking ---------------------------------------------------------------------------------- */
 
@@ -104,10 +105,12 @@ static unsigned with_digest(const struct rguard_agreement *a, uint64_t digest)
     return n;
 }
 
+/* One against one is a tie, also where that one is the only voter. */
 static const struct rguard_digest_heard *majority(const struct rguard_agreement *a, unsigned n)
 {
+    const unsigned too_few = RGUARD_TEST_OFF("tie") ? 0 : MAX(n / 2, 1);
     for (unsigned i = 0; i < a->n_heard; i++) {
-        if (a->heard[i].known && with_digest(a, a->heard[i].digest) > n / 2) {
+        if (a->heard[i].known && with_digest(a, a->heard[i].digest) > too_few) {
             return &a->heard[i];
         }
     }
@@ -186,7 +189,7 @@ enum rguard_verdict rguard__agreement_hear(struct rguard_peers *ps,
     a->heard[i] = heard;
     a->n_heard += i == a->n_heard;
     bool self = rguard__conf_votes(rguard__members(ps->raft), ps->node->opt.id);
-    const struct rguard_digest_heard *others = majority(a, RGUARD_TEST_OFF("tie") ? 0 : n);
+    const struct rguard_digest_heard *others = majority(a, n);
     if (with_digest(a, a->digest) + self > n / 2) {
         a->tie = 0;
         a->agreed++;

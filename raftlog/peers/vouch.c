@@ -58,7 +58,9 @@ bool rguard__vouch_hear(struct rguard_peers *ps, struct rguard_digest_heard hear
     }
     if (heard.digest != own->digest) {
         v->disputed = true;
-        rguard__agreement_open(ps, *own);
+        if (own->index >= ps->agreement.last) { /* else a later entry has been compared */
+            rguard__agreement_open(ps, *own);
+        }
         return false;
     }
     v->given = exact || (v->forgotten && !v->disputed);

@@ -458,6 +458,20 @@ static void check_name(struct node *n)
     }
 }
 
+/* The limits of vouching (docs/agreement.md): from then on anybody may have this node's error. */
+static void allow_for_limits(struct node *n)
+{
+    const rguard_replica *rep = replica_of(n);
+    const struct rguard_vouch *v = &rep->peers.vouch;
+    const bool wrong = v->own.index != 0 && v->own.index <= n->w->model.n &&
+                       v->own.digest != n->w->model.v[v->own.index - 1].digest;
+    const bool unasked = wrong && !v->disputed && (v->given ? v->forgotten : rep->transfers.doubt);
+    const bool lone = n->wrong_since != 0 && rguard__conf_lone(&n->raft->configuration, n->id);
+    for (unsigned i = 0; i < n->w->n && (unasked || lone); i++) {
+        n->w->nodes[i].erred = true;
+    }
+}
+
 /* Only who has erred is outvoted, and no start ends that. */
 static void check_outvoted(struct node *n)
 {
@@ -488,6 +502,7 @@ static void guarded_check(struct node *n)
     check_notice(n);
     check_rewind(n);
     check_stored(n);
+    allow_for_limits(n);
     check_outvoted(n);
     bool mute =
         rep->node.ladder != RGUARD_LADDER_SERVING && rep->node.ladder != RGUARD_LADDER_PROBATION;
