@@ -102,7 +102,7 @@ static void markdown_cell(const struct cv_row *row, struct cv_text *out)
     }
     if (row->fault->fault_class == CV_FAULT_DISK && row->fault->failpoint == NULL &&
         row->role == CV_FOLLOWER && row->fall.n != 0) {
-        cv_text_add(out, ", -%.0f %%", cv_summarise(&row->fall).p50);
+        cv_text_add(out, ", %.0f %%", cv_summarise(&row->fall).p50);
     }
     if (word != NULL) {
         cv_text_add(out, " **%u/%zu %s**", runs, row->n_runs, word);

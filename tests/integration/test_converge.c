@@ -263,8 +263,7 @@ static void each_kind_of_script_ends_as_required(void **state)
 {
     (void)state;
     sh_exited(
-        run("",
-            "--fault old_leader,hang,directory_gone,poison_entry --engine lmdb --runs 1 --out %s",
+        run("", "--fault old_leader,hang,wal_bit_flip,poison_entry --engine lmdb --runs 1 --out %s",
             out),
         0);
     sh_printed("3/4 raftguard runs correct, 1 stopped quietly as required, 0 acked writes lost");
