@@ -28,11 +28,25 @@ void rguard__vouch_begin(struct rguard_peers *ps, struct rguard_digest_at own)
     rguard__witness_ask_once(ps, own.index);
 }
 
+/* A leader knows that, when each peer is gone or waits for a snapshot itself. */
+static bool nobody_can(const struct rguard_peers *ps)
+{
+    const struct raft *r = ps->raft;
+    bool nobody = rguard__leads(r);
+    for (unsigned i = 0; nobody && i < rguard__members(r)->n; i++) {
+        const uint64_t id = rguard__members(r)->servers[i].id;
+        const struct rguard_progress p = rguard__progress(r, id);
+        nobody = id == ps->node->opt.id || ps->node->net->nonce(ps->node->channel, id) == 0 ||
+                 p.next <= rguard__log_offset(r);
+    }
+    return nobody;
+}
+
 void rguard__vouch_tick(struct rguard_peers *ps)
 {
     struct rguard_vouch *v = &ps->vouch;
     const uint64_t applied = rguard__applied(ps->raft);
-    v->open = v->open && !ps->node->muted &&
+    v->open = v->open && !ps->node->muted && !nobody_can(ps) &&
               rguard__now(ps->node) - v->began_ms < (uint64_t)PATIENCE * ps->node->opt.election_ms;
     if (!v->open) {
         return;
