@@ -3,11 +3,13 @@
  * peers still have what it has hit: the log, the metadata, the newest snapshot. */
 #include "raftlog/storage/damage.h"
 #include "raftlog/storage/snapshot_file.h"
+#include "raftlog/watch/watch.h"
 
 #include <errno.h>
 #include <sys/param.h>
 
 #define STEP_BYTES (256u << 10)
+#define STEP_MS    500u /* that a busy disk may need for them */
 
 static void found(const struct rguard_storage *st, const char *file, const char *remedy)
 {
@@ -84,9 +86,11 @@ void rguard__scrub_tick(struct rguard_storage *st, struct rguard_scrub *s)
     }
     const bool just_started = s->next_ms == 0;
     s->next_ms = now + UINT64_C(1000) * STEP_BYTES / rate + 1;
+    rguard__watch_excuse(st->node, STEP_MS);
     if (s->snapshot.file != NULL) {
         snapshot_step(st, s);
     } else if (!just_started) {
         log_step(st, s);
     }
+    rguard__watch_pulse(st->node);
 }

@@ -57,11 +57,16 @@ static void pulse(struct rguard_watcher *w, uint64_t sleep_ms)
     atomic_store_explicit(&b->patience_ns, patience * MS, memory_order_release);
 }
 
-void rguard__watch_pulse(const struct rguard_node *node)
+void rguard__watch_excuse(const struct rguard_node *node, uint64_t ms)
 {
     if (node->seams.watcher != NULL && node->seams.watcher->busy_since_ms != 0) {
-        pulse(node->seams.watcher, 0);
+        pulse(node->seams.watcher, ms);
     }
+}
+
+void rguard__watch_pulse(const struct rguard_node *node)
+{
+    rguard__watch_excuse(node, 0);
 }
 
 /* By the name that it has in /proc, which may be of another namespace. */

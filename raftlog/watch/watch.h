@@ -53,6 +53,8 @@ void rguard__watch_entrust(const struct rguard_node *node, const uint8_t *head, 
 void rguard__watch_hint(const struct rguard_node *node, uint32_t i, uint64_t id, uint64_t acked);
 /* The loop gets on with its work. */
 void rguard__watch_pulse(const struct rguard_node *node);
+/* The same, before a blocking call that is not worth an election: it may take @ms more. */
+void rguard__watch_excuse(const struct rguard_node *node, uint64_t ms);
 /* That of the loop, or NULL. */
 struct rguard_patience *rguard__watch_patience(const struct rguard_node *node);
 bool rguard__is_watched(const struct rguard_node *node);
