@@ -5,6 +5,9 @@
 #include <raftguard/trace.h>
 
 #include <stdlib.h>
+#include <sys/param.h>
+
+#define HEIR_MS 1000u /* one who has not come by then is closing, too */
 
 static void on_raft_closed(struct raft *r)
 {
@@ -39,7 +42,7 @@ void rguard_replica_close(rguard_replica *rep, void (*cb)(void *user), void *use
     rep->close.closed = cb;
     rep->close.user = user;
     if (rep->node.started && rguard__leads(rep->raft) && rguard__notice_send(&rep->peers) > 0) {
-        rguard__arm(&rep->node, RGUARD_TIMER_HANDOVER, rep->node.opt.election_ms / 2);
+        rguard__arm(&rep->node, RGUARD_TIMER_HANDOVER, MIN(rep->node.opt.election_ms / 2, HEIR_MS));
         return;
     }
     if (rep->node.started) {
