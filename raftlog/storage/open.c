@@ -55,9 +55,8 @@ static bool is_damage(const struct rguard_wal_report *r)
 /* These two only look. */
 static bool peers_may_help(struct rguard_node *node)
 {
-    bool may = rguard__heals(node) &&
-               (rguard__has_somebody_to_ask(node, NULL) ||
-                (open_ruin(node) == 0 && rguard__has_somebody_to_ask(node, node->wal)));
+    bool may =
+        rguard__heals(node) && open_ruin(node) == 0 && rguard__has_somebody_to_ask(node, node->wal);
     close_log(node);
     return may;
 }
@@ -75,7 +74,7 @@ static bool needs_no_help(struct rguard_node *node)
     return mendable;
 }
 
-static bool mend(struct rguard_node *node)
+static bool mend(struct rguard_node *node, struct rguard_wal_report *report)
 {
     const bool missing = rguard__wal_lack(node->wal).places != 0;
     if (missing && rguard__cover(node, node->wal) != 0) {
@@ -83,35 +82,51 @@ static bool mend(struct rguard_node *node)
     }
     const size_t n = rguard__wal_lack(node->wal).at_open;
     node->mended += n;
+    report->last_index = rguard_wal_last_index(node->wal);
+    report->message[0] = '\0';
     rguard__say(node, RGUARD_LOG_WARN, "log: %zu damaged place%s mended: %s", n, n == 1 ? "" : "s",
                 missing ? "the snapshot has what was lost there" : "no record was missing there");
     return true;
 }
 
-/* The log has been @refused, as @report says. Returns that, unless the node can go on or the system
- * has failed. */
-static int open_anyway(struct rguard_node *node, struct rguard_wal_report *report, int refused)
+/* Most nodes know their peers, and need not read the log twice. The others change nothing in one
+ * that they refuse. */
+static int open_as_it_is(struct rguard_node *node, struct rguard_wal_report *report, bool *helped)
 {
     struct rguard_wal_report again;
-    int rv = is_damage(report) ? open_disk(node) : refused;
-    if (rv != 0) {
+    *helped = rguard__heals(node) && rguard__has_somebody_to_ask(node, NULL);
+    if (*helped) {
+        return open_damaged(node, false, report);
+    }
+    int rv = open_log(node, rguard__log_options(node), report);
+    if (rv == 0 || !is_damage(report) || open_disk(node) != 0) {
         return rv;
     }
-    const bool helped = peers_may_help(node);
-    if (!helped && !needs_no_help(node)) {
-        return refused;
+    *helped = peers_may_help(node);
+    if (*helped) {
+        return open_damaged(node, false, report);
     }
-    rv = open_damaged(node, false, &again);
-    if (rv == 0 && mend(node)) {
-        report->last_index = rguard_wal_last_index(node->wal);
-        report->message[0] = '\0';
+    if (needs_no_help(node) && open_damaged(node, false, &again) == 0 && mend(node, report)) {
         return 0;
     }
-    if (!helped) {
+    close_log(node);
+    return rv;
+}
+
+/* @report tells of damage, and @rv whether the log could be opened with it. */
+static int keep_damaged(struct rguard_node *node, struct rguard_wal_report *report, int rv)
+{
+    if (report->verdict == RGUARD_WAL_UNREADABLE) { /* it may be a bad moment of the device */
         close_log(node);
-        return refused;
+        rv = open_damaged(node, false, report);
     }
-    if (rv != 0 && is_damage(&again) && rv != -ENOSPC && rv != -ENOMEM && rv != -EMFILE) {
+    if (!is_damage(report)) {
+        return rv;
+    }
+    if (rv == 0 && (rv = open_disk(node)) == 0 && mend(node, report)) {
+        return 0;
+    }
+    if (node->wal == NULL && rv != -ENOSPC && rv != -ENOMEM && rv != -EMFILE) {
         rv = open_ruin(node);
     }
     char *advice = rv != 0 ? report->message : strstr(report->message, "; nothing was changed");
@@ -148,13 +163,14 @@ static int note_tear(struct rguard_node *node)
 int rguard__storage_open(struct rguard_node *node, char *errmsg, size_t cap)
 {
     struct rguard_wal_report report = {.size = sizeof report};
+    bool helped = false;
     node->damage = RGUARD_DAMAGE_NONE;
     int rv = note_tear(node);
     if (rv == 0) {
-        rv = open_log(node, rguard__log_options(node), &report);
+        rv = open_as_it_is(node, &report, &helped);
     }
-    if (rv != 0) {
-        rv = open_anyway(node, &report, rv);
+    if (helped && is_damage(&report)) {
+        rv = keep_damaged(node, &report, rv);
     }
     rguard_trace(RGUARD_TRACE_WAL_VERIFIED, report.term, report.last_index, report.verdict,
                  report.last_index);
