@@ -302,7 +302,9 @@ int rguard_replica_metrics(rguard_replica *rep, char *buf, size_t cap)
     storage(&p, rep);
     recovery(&p, rep, &info);
     content(&p, rep);
-    scrub(&p, &rep->apply.engine);
+    if (rep->apply.loading.what.reason == 0) { /* else the arenas may be a worker's */
+        scrub(&p, &rep->apply.engine);
+    }
     members(&p, rep);
     wire(&p, &info);
     return (int)p.text.len;
