@@ -107,7 +107,7 @@ static int give_up(const struct rguard_node *node, const struct rguard_wal_optio
         return rv;
     }
     if (!*all && seams->open_disk(seams->user, node->opt.dir, &disk) == 0 &&
-        rguard__wal_drop_tail_disk(disk, o, true, NULL) == 0) {
+        rguard__wal_give_up_tail(disk, o) == 0) {
         return 0;
     }
     *all = true;

@@ -162,6 +162,7 @@ static void test_what_cannot_be_mended_waits_for_a_leader(void **state)
     start(&c, 8);
     const char *dir = c.nodes[0].dir;
     c.spare = 3; /* no peers are given: what is left of the directory must tell */
+    sh_exited(sh_run("echo cut by a person >%s/quarantine-4096", dir), 0);
     for (unsigned k = 0; k < 3; k++) {
         const uint64_t term = cluster_info(&c, 0).term;
         cluster_down(&c, 0);
@@ -181,6 +182,7 @@ static void test_what_cannot_be_mended_waits_for_a_leader(void **state)
         sh_exited(sh_run("ls %s/quarantine-snapshot-*", dir), 0);
     }
     assert_int_not_equal(sh_run("ls %s/quarantine-*.wal", dir), 0); /* only the last one is kept */
+    sh_exited(sh_run("test -s %s/quarantine-4096", dir), 0);
     finish(&c);
 }
 

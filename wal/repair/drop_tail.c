@@ -101,7 +101,7 @@ static int permit(rguard_wal *w, const struct wal_cut *cut, bool acked)
     return rguard__wal_meta_write(w, &next);
 }
 
-static int drop(rguard_wal *w, struct wal_scan *s, bool acked)
+static int drop(rguard_wal *w, struct wal_scan *s, const char *copy, bool acked)
 {
     struct wal_cut cut = s->cut;
     const struct wal_segment segment = s->segments.v[cut.k];
@@ -114,7 +114,7 @@ static int drop(rguard_wal *w, struct wal_scan *s, bool acked)
     if (rc != 0) {
         return rc;
     }
-    rc = rguard__wal_quarantine(w, &segment, cut.end, files, n);
+    rc = rguard__wal_quarantine(w, copy, &segment, cut.end, files, n);
     if (rc != 0) {
         return rc;
     }
@@ -151,11 +151,12 @@ static int mark(rguard_wal *w, uint64_t left, uint64_t base_index, uint64_t base
     return rc;
 }
 
-static int cut_here(rguard_wal *w, struct wal_scan *s, struct rguard_wal_report *r)
+static int cut_here(rguard_wal *w, struct wal_scan *s, const char *copy,
+                    struct rguard_wal_report *r)
 {
     struct rguard_wal_report again;
     rguard__disk_remove_leftovers(w->disk); /* the copy needs room */
-    int rc = drop(w, s, r->verdict != RGUARD_WAL_TORN_TAIL);
+    int rc = drop(w, s, copy, r->verdict != RGUARD_WAL_TORN_TAIL);
     if (rc != 0) {
         goto explain;
     }
@@ -178,8 +179,8 @@ explain:
     return rc;
 }
 
-int rguard__wal_drop_tail_disk(struct rguard_disk *disk, const struct rguard_wal_options *options,
-                               bool accept, struct rguard_wal_report *report)
+static int drop_tail(struct rguard_disk *disk, const struct rguard_wal_options *options,
+                     const char *copy, bool accept, struct rguard_wal_report *report)
 {
     struct rguard_wal_report r;
     rguard_wal *w;
@@ -192,7 +193,7 @@ int rguard__wal_drop_tail_disk(struct rguard_disk *disk, const struct rguard_wal
     rc = may_cut(&s, accept, &r);
     bool cuts = rc == 0 && r.verdict != RGUARD_WAL_CLEAN_END && !w->options.read_only;
     if (cuts) {
-        rc = cut_here(w, &s, &r);
+        rc = cut_here(w, &s, copy, &r);
     }
     rguard__wal_scan_free(&s);
     rguard__wal_report_out(&r, report);
@@ -201,6 +202,17 @@ int rguard__wal_drop_tail_disk(struct rguard_disk *disk, const struct rguard_wal
     }
     rguard__wal_release(w);
     return rc;
+}
+
+int rguard__wal_drop_tail_disk(struct rguard_disk *disk, const struct rguard_wal_options *options,
+                               bool accept, struct rguard_wal_report *report)
+{
+    return drop_tail(disk, options, WAL_COPY_TO_KEEP, accept, report);
+}
+
+int rguard__wal_give_up_tail(struct rguard_disk *disk, const struct rguard_wal_options *options)
+{
+    return drop_tail(disk, options, WAL_COPY_OF_TAIL, true, NULL);
 }
 
 int rguard_wal_drop_tail(const char *dir, bool accept_data_loss, bool dry_run,

@@ -53,6 +53,8 @@ int rguard__wal_clear_quarantine(const rguard_wal *ruin);
 /* rguard_wal_drop_tail() on any disk. */
 int rguard__wal_drop_tail_disk(struct rguard_disk *disk, const struct rguard_wal_options *options,
                                bool accept, struct rguard_wal_report *report);
+/* The same for a re-sync: a leader has all that goes. */
+int rguard__wal_give_up_tail(struct rguard_disk *disk, const struct rguard_wal_options *options);
 /* Log and snapshots go into quarantine, and an empty log of a returning member of @cluster takes
  * their place. It has the ruin's term and vote; if those are lost, no vote left up to @term. */
 int rguard__wal_start_over(struct rguard_disk *disk, const struct rguard_wal_options *options,

@@ -105,15 +105,15 @@ static int compare_name(void *user, const char *name)
     return 0;
 }
 
-/* "quarantine-<lsn>", or "...-2" when there is one already. */
-static int free_name(rguard_wal *w, uint64_t lsn, char name[64])
+/* "<stem><lsn>", or "...-2" when there is one already. */
+static int free_name(rguard_wal *w, const char *stem, uint64_t lsn, char name[64])
 {
     for (unsigned i = 1; i < 1000; i++) {
         struct names n = {name, false};
         if (i == 1) {
-            (void)snprintf(name, 64, "quarantine-%" PRIu64, lsn);
+            (void)snprintf(name, 64, "%s%" PRIu64, stem, lsn);
         } else {
-            (void)snprintf(name, 64, "quarantine-%" PRIu64 "-%u", lsn, i);
+            (void)snprintf(name, 64, "%s%" PRIu64 "-%u", stem, lsn, i);
         }
         int rc = w->disk->ops->list(w->disk, compare_name, &n);
         if (rc != 0 || !n.taken) {
@@ -139,15 +139,15 @@ static int copy_all(struct copying *c, const struct wal_segment *segment, uint64
     return c->w->disk->ops->sync(c->w->disk, c->to);
 }
 
-int rguard__wal_quarantine(rguard_wal *w, const struct wal_segment *segment, uint64_t lsn,
-                           const uint64_t *others, size_t n)
+int rguard__wal_quarantine(rguard_wal *w, const char *stem, const struct wal_segment *segment,
+                           uint64_t lsn, const uint64_t *others, size_t n)
 {
     const struct rguard_disk_ops *ops = w->disk->ops;
     struct copying c = {.w = w,
                         .buf = aligned_alloc(WAL_BLOCK, WAL_BLOCK + CHUNK),
                         .bad = malloc(CHUNK / WAL_SECTOR)};
     char name[64];
-    int rc = c.buf == NULL || c.bad == NULL ? -ENOMEM : free_name(w, lsn, name);
+    int rc = c.buf == NULL || c.bad == NULL ? -ENOMEM : free_name(w, stem, lsn, name);
     if (rc != 0) {
         goto free_buffers;
     }

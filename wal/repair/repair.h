@@ -71,7 +71,9 @@ int rguard__wal_mend_runs(rguard_wal *w);
 /* ---- quarantine.c ---- */
 
 /* Copies what lies at @lsn of @segment and behind it, and the @n segments named in @others. */
-int rguard__wal_quarantine(rguard_wal *w, const struct wal_segment *segment, uint64_t lsn,
-                           const uint64_t *others, size_t n);
+int rguard__wal_quarantine(rguard_wal *w, const char *stem, const struct wal_segment *segment,
+                           uint64_t lsn, const uint64_t *others, size_t n);
+#define WAL_COPY_TO_KEEP "quarantine-"
+#define WAL_COPY_OF_TAIL "quarantine-tail-" /* the next re-sync removes it */
 
 #endif

@@ -96,7 +96,7 @@ static int quarantine_tail(rguard_wal *w, const struct wal_fault *f)
             others[n++] = w->segments.v[k].sequence;
         }
     }
-    int rc = rguard__wal_quarantine(w, &f->segment, f->pub.lsn, others, n);
+    int rc = rguard__wal_quarantine(w, WAL_COPY_TO_KEEP, &f->segment, f->pub.lsn, others, n);
     free(others);
     return rc;
 }

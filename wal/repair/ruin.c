@@ -72,9 +72,17 @@ static bool begins(const char *name, const char *with)
     return strncmp(name, with, strlen(with)) == 0;
 }
 
+static bool is_given_up(const char *name)
+{
+    return rguard__wal_segment_parse(name) != 0 || begins(name, "snapshot-") ||
+           strcmp(name, "repair") == 0;
+}
+
+/* Only what a re-sync has left. What a person has cut off may be the last copy. */
 static int find_quarantined(void *found, const char *name)
 {
-    if (begins(name, QUARANTINE) && strlen(name) < NAME_BYTES) {
+    if (begins(name, QUARANTINE) && strlen(name) < NAME_BYTES &&
+        (begins(name, WAL_COPY_OF_TAIL) || is_given_up(name + strlen(QUARANTINE)))) {
         strcpy(found, name);
     }
     return 0;
@@ -82,9 +90,7 @@ static int find_quarantined(void *found, const char *name)
 
 static int find_given_up(void *found, const char *name)
 {
-    bool ours = rguard__wal_segment_parse(name) != 0 || begins(name, "snapshot-") ||
-                strcmp(name, "repair") == 0;
-    if (ours && strlen(name) + strlen(QUARANTINE) < NAME_BYTES) {
+    if (is_given_up(name) && strlen(name) + strlen(QUARANTINE) < NAME_BYTES) {
         strcpy(found, name);
     }
     return 0;
