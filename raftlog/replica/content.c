@@ -22,8 +22,8 @@
 int rguard__content_load(rguard_replica *rep)
 {
     struct rguard_content *c = &rep->content;
-    int rv = rguard__reminder_find(&rep->storage, OUTVOTED, &c->noted);
-    return rv != 0 ? rv : rguard__reminder_find(&rep->storage, WITHHELD, &c->withheld);
+    int rv = rguard__reminder_find(&rep->node, OUTVOTED, &c->noted);
+    return rv != 0 ? rv : rguard__reminder_find(&rep->node, WITHHELD, &c->withheld);
 }
 
 /* ---- outvoted -------------------------------------------------------------------------------- */
@@ -53,7 +53,7 @@ static int note(rguard_replica *rep)
     if (index <= rep->content.noted) {
         return 0;
     }
-    int rv = rguard__reminder_make(&rep->storage, OUTVOTED, index);
+    int rv = rguard__reminder_make(&rep->node, OUTVOTED, index);
     rep->content.noted = rv == 0 ? index : 0;
     return rv;
 }
@@ -102,7 +102,7 @@ void rguard__content_cleared(rguard_replica *rep)
     rep->content.resyncs = false;
     rguard__resync_cancel(rep);
     if (rep->content.noted != 0) {
-        rguard__reminder_drop(&rep->storage, OUTVOTED);
+        rguard__reminder_drop(&rep->node, OUTVOTED);
         rep->content.noted = 0;
     }
 }
@@ -129,7 +129,7 @@ enum rguard_fate rguard__content_fate(rguard_replica *rep)
         return RGUARD_FATE_TRUSTED;
     }
     if (!rguard__compaction_overdue(&rep->storage) ||
-        (c->withheld == 0 && rguard__reminder_make(&rep->storage, WITHHELD, v->own.index) != 0)) {
+        (c->withheld == 0 && rguard__reminder_make(&rep->node, WITHHELD, v->own.index) != 0)) {
         return RGUARD_FATE_GIVEN_UP;
     }
     c->withheld = v->own.index;
@@ -140,6 +140,6 @@ enum rguard_fate rguard__content_fate(rguard_replica *rep)
 
 void rguard__content_trusted(rguard_replica *rep)
 {
-    rguard__reminder_drop(&rep->storage, WITHHELD);
+    rguard__reminder_drop(&rep->node, WITHHELD);
     rep->content.withheld = 0;
 }

@@ -154,9 +154,8 @@ static void mend_in_use(rguard_replica *rep)
 
 bool rguard__may_vote_for(const rguard_replica *rep, const struct raft_request_vote *v)
 {
-    return (rep->healing.notes.flags & RGUARD_NOTE_TORN) == 0 ||
-           rguard__tails_within(&rep->peers, &rep->healing.tails, v->last_log_term,
-                                v->last_log_index);
+    return !rep->healing.torn || rguard__tails_within(&rep->peers, &rep->healing.tails,
+                                                      v->last_log_term, v->last_log_index);
 }
 
 static void make_up_for_tear(rguard_replica *rep)
@@ -168,8 +167,8 @@ static void make_up_for_tear(rguard_replica *rep)
         rguard__tails_ask(&rep->peers);
         return;
     }
-    h->notes.flags &= ~(uint32_t)RGUARD_NOTE_TORN;
-    (void)rguard__notes_store(&rep->node, &h->notes);
+    h->torn = false;
+    rguard__reminder_drop(&rep->node, RGUARD_REMINDER_TORN);
     rguard__say(&rep->node, RGUARD_LOG_INFO,
                 "the torn tail is made up for: this node votes freely");
 }
@@ -179,7 +178,7 @@ void rguard__healing_tick(rguard_replica *rep)
     if (rep->node.muted || rep->node.closing) {
         return;
     }
-    if ((rep->healing.notes.flags & RGUARD_NOTE_TORN) != 0) {
+    if (rep->healing.torn) {
         make_up_for_tear(rep);
     }
     if (rguard__heals(&rep->node) && !rests(rep)) {

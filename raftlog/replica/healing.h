@@ -19,6 +19,7 @@ struct rguard_healing
     uint64_t said_ms;           /* that it still waits */
     uint64_t tried_ms, rest_ms; /* the last repair, and the pause if it failed */
     size_t uncovered;           /* records that were missing when the snapshot did not help */
+    bool torn;                  /* it votes by RGUARD_TORN_WAIT */
     bool diverged;              /* a running replica asks for a re-sync */
     uint64_t resyncs, refused;
 };

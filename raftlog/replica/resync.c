@@ -44,8 +44,9 @@ void rguard__healing_open(rguard_replica *rep)
     }
     rguard__notes_load(&rep->node, &h->notes);
     h->since_ms = h->forgiven_ms = rguard__now(&rep->node);
-    if (rep->node.opt.torn_tail != RGUARD_TORN_WAIT) {
-        h->notes.flags &= ~(uint32_t)RGUARD_NOTE_TORN;
+    if (rep->node.opt.torn_tail == RGUARD_TORN_WAIT) {
+        uint64_t at;
+        h->torn = rguard__reminder_find(&rep->node, RGUARD_REMINDER_TORN, &at) != 0 || at != 0;
     }
     if ((h->notes.flags & RGUARD_NOTE_DIVERGED) != 0 && rguard__heals(&rep->node) &&
         rep->node.damage == RGUARD_DAMAGE_NONE) {

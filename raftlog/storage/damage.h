@@ -6,10 +6,12 @@
 #include "raftlog/storage/storage.h"
 #include "wal/repair/member.h"
 
+/* A reminder: the log may have lost its last batch (peers/tails.c). */
+#define RGUARD_REMINDER_TORN "torn"
+
 /* ---- notes.c --------------------------------------------------------------------------------- */
 
 enum {
-    RGUARD_NOTE_TORN = 1,     /* the log may have lost its last batch (peers/tails.c) */
     RGUARD_NOTE_DIVERGED = 2, /* the state is wrong: the next start asks for a re-sync */
     RGUARD_NOTE_RESYNCED = 4  /* and has got it */
 };

@@ -141,7 +141,6 @@ static int keep_damaged(struct rguard_node *node, struct rguard_wal_report *repo
 static int note_tear(struct rguard_node *node)
 {
     struct rguard_wal_report look;
-    struct rguard_notes notes;
     if (node->opt.torn_tail != RGUARD_TORN_WAIT || node->seams.open_ruin == NULL) {
         return 0;
     }
@@ -151,13 +150,7 @@ static int note_tear(struct rguard_node *node)
         return look.verdict == RGUARD_WAL_CLEAN_END ? rv : 0;
     }
     rv = open_disk(node);
-    if (rv == 0) {
-        rguard__notes_load(node, &notes);
-        notes.flags |= RGUARD_NOTE_TORN;
-        rv = rguard__notes_store(node, &notes);
-        raft_configuration_close(&notes.members);
-    }
-    return rv;
+    return rv != 0 ? rv : rguard__reminder_make(node, RGUARD_REMINDER_TORN, look.last_index + 1);
 }
 
 int rguard__storage_open(struct rguard_node *node, char *errmsg, size_t cap)
@@ -215,7 +208,7 @@ static bool may_precede_a_log(const char *name)
 {
     static const char *const exact[] = {".",      "..",    "lost+found", "lock",
                                         "poison", "crash", "healing",    "repair"};
-    static const char *const begin[] = {"tmp-", "snapshot-", "quarantine-"};
+    static const char *const begin[] = {"tmp-", "snapshot-", "quarantine-", "torn-"};
     for (size_t i = 0; i < sizeof exact / sizeof exact[0]; i++) {
         if (strcmp(name, exact[i]) == 0) {
             return true;

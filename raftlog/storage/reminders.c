@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What the next process has to know about the state: a word and an entry, as the name of an empty
+/* What the next process has to know of state or log: a word and an entry, as the name of an empty
  * file. That cannot be torn, and needs no block of a disk that is full. */
 #include "raftlog/storage/storage.h"
 
@@ -35,17 +35,17 @@ static int look_at(void *user, const char *file)
     return 0;
 }
 
-int rguard__reminder_find(const struct rguard_storage *st, const char *word, uint64_t *index)
+int rguard__reminder_find(const struct rguard_node *node, const char *word, uint64_t *index)
 {
     struct search s = {word, 0};
-    int rv = st->node->disk->ops->list(st->node->disk, look_at, &s);
+    int rv = node->disk->ops->list(node->disk, look_at, &s);
     *index = s.index;
     return rv;
 }
 
-int rguard__reminder_make(const struct rguard_storage *st, const char *word, uint64_t index)
+int rguard__reminder_make(const struct rguard_node *node, const char *word, uint64_t index)
 {
-    struct rguard_disk *d = st->node->disk;
+    struct rguard_disk *d = node->disk;
     struct rguard_file *f;
     char name[NAME_BYTES];
     int rv = d->ops->open(d, name_of(name, word, index), O_RDWR | O_CREAT, &f);
@@ -57,13 +57,13 @@ int rguard__reminder_make(const struct rguard_storage *st, const char *word, uin
 }
 
 /* What was removed before goes first. One that stays, or comes back, costs one more comparison. */
-void rguard__reminder_drop(const struct rguard_storage *st, const char *word)
+void rguard__reminder_drop(const struct rguard_node *node, const char *word)
 {
-    struct rguard_disk *d = st->node->disk;
+    struct rguard_disk *d = node->disk;
     char name[NAME_BYTES];
     uint64_t index;
     int rv = d->ops->sync_dir(d);
-    while (rv == 0 && rguard__reminder_find(st, word, &index) == 0 && index != 0) {
+    while (rv == 0 && rguard__reminder_find(node, word, &index) == 0 && index != 0) {
         rv = d->ops->unlink(d, name_of(name, word, index));
     }
 }

@@ -224,9 +224,9 @@ void rguard__snapshot_make_room(struct rguard_storage *st, const struct raft_sna
 /* ---- reminders.c ----------------------------------------------------------------------------- */
 
 /* *@index 0: there is none. */
-int rguard__reminder_find(const struct rguard_storage *st, const char *word, uint64_t *index);
-int rguard__reminder_make(const struct rguard_storage *st, const char *word, uint64_t index);
-void rguard__reminder_drop(const struct rguard_storage *st, const char *word);
+int rguard__reminder_find(const struct rguard_node *node, const char *word, uint64_t *index);
+int rguard__reminder_make(const struct rguard_node *node, const char *word, uint64_t index);
+void rguard__reminder_drop(const struct rguard_node *node, const char *word);
 
 /* ---- compaction.c ---------------------------------------------------------------------------- */
 

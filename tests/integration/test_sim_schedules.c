@@ -188,12 +188,19 @@ static void work_gets_done(void **state)
     assert_true(acknowledged("slow_disks", "") > acknowledged("slow_disks", "slow_disks") + 20);
 }
 
+static bool stays_up(const char *name, const char *off)
+{
+    (void)acknowledged(name, off);
+    return strstr(sh_output, " 0 processes ended by themselves, 0 starts refused") != NULL;
+}
+
 static void full_disks(void **state)
 {
     (void)state;
     found("full_all", "full_waits", LIVENESS);
     found("full_reads", "roll_call", SAFETY);
     assert_true(acknowledged("full_leader", "") > acknowledged("full_leader", "full_leader") * 2);
+    assert_true(stays_up("full_torn", ""));
 }
 
 static void wrong_content(void **state)

@@ -291,8 +291,8 @@ static bool guarded_may_ack(const struct node *n)
 
 static bool guarded_votes(const struct node *n)
 {
-    return (replica_of(n)->healing.notes.flags & RGUARD_NOTE_TORN) == 0 &&
-           !replica_of(n)->peers.founding.asking && !rguard__is_learner(&replica_of(n)->node);
+    return !replica_of(n)->healing.torn && !replica_of(n)->peers.founding.asking &&
+           !rguard__is_learner(&replica_of(n)->node);
 }
 
 static void guarded_promised(const struct node *n, struct promise *p)
