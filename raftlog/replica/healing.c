@@ -12,8 +12,16 @@
  * mended beside its work. */
 #include "raftlog/replica/replica.h"
 
+#include <raftguard/testing.h>
+
+#define LEAST_ROOM  (64u << 10)
 #define REMINDER_MS 10000u
 #define PATIENCE    10u /* election timeouts */
+
+bool rguard__has_room_to_heal(const rguard_replica *rep)
+{
+    return rguard__disk_room(&rep->storage) >= LEAST_ROOM || RGUARD_TEST_OFF("healing_room");
+}
 
 /* Each attempt that the disk spoils makes the journal longer. */
 static bool rests(const rguard_replica *rep)
@@ -25,7 +33,7 @@ static bool rests(const rguard_replica *rep)
 static void mend(rguard_replica *rep, struct rguard_lack before)
 {
     struct rguard_healing *h = &rep->healing;
-    if (rests(rep)) {
+    if (rests(rep) || (h->rest_ms != 0 && !rguard__has_room_to_heal(rep))) {
         return;
     }
     int rv = rguard__wal_mend_offered(rep->node.wal);
@@ -100,10 +108,12 @@ static void keep_in_touch(rguard_replica *rep, struct rguard_lack lack)
     rguard__enquiry_tick(&rep->peers);
     if (rguard__now(&rep->node) - rep->healing.said_ms >= REMINDER_MS) {
         rep->healing.said_ms = rguard__now(&rep->node);
-        rguard__say(&rep->node, RGUARD_LOG_ERROR,
-                    "not healed yet: waiting for %sa leader with a majority of the others; nothing "
-                    "has been given up",
-                    lack.records > 0 && !lack.hopeless ? "a peer that has the records, or " : "");
+        rguard__say(
+            &rep->node, RGUARD_LOG_ERROR,
+            "not healed yet: waiting for %s%sa leader with a majority of the others; nothing "
+            "has been given up",
+            rguard__has_room_to_heal(rep) ? "" : "room on the disk, and for ",
+            lack.records > 0 && !lack.hopeless ? "a peer that has the records, or " : "");
     }
 }
 

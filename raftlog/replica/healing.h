@@ -26,6 +26,8 @@ struct rguard_healing
 
 /* ---- healing.c ------------------------------------------------------------------------------- */
 
+/* For the notes and new metadata, which are written before anything is freed. */
+bool rguard__has_room_to_heal(const rguard_replica *rep);
 /* Instead of starting libraft. */
 int rguard__healing_begin(rguard_replica *rep, char *errmsg, size_t cap);
 /* These two return true when libraft is to be started now. */

@@ -102,7 +102,7 @@ static bool is_nameless(const rguard_replica *rep)
 
 void rguard__resync_ask(rguard_replica *rep)
 {
-    if (is_nameless(rep) ||
+    if (is_nameless(rep) || !rguard__has_room_to_heal(rep) ||
         rguard__now(&rep->node) - rep->healing.since_ms < rguard__resync_pause(rep)) {
         return;
     }
