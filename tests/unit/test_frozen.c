@@ -54,12 +54,19 @@ static size_t files(void)
     return n;
 }
 
+static bool has_paused(struct cluster *cluster)
+{
+    (void)cluster;
+    return rguard_fp_wait("wal/file", RGUARD_FP_EVENT_PAUSED, 1, 0) == 0;
+}
+
 /* The worker waits in its first write. */
 static void begin(void)
 {
-    assert_int_equal(rguard_fp_set("wal/file", "pause", NULL), 0);
+    assert_int_equal(rguard_fp_set("wal/file", "1*pause", NULL), 0);
     assert_int_equal(cluster_write(&c, THRESHOLD, 1), THRESHOLD);
     assert_non_null(engine->frozen);
+    assert_true(cluster_until(&c, has_paused, 5000));
 }
 
 static size_t files_in_the_end(void)

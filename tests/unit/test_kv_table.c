@@ -63,6 +63,7 @@ static void say(struct kv_backend *b, struct kv_backend_info *info)
 {
     (void)b;
     *info = said;
+    info->role = RGUARD_ROLE_LEADER;
 }
 
 static void test_wide_only_where_needed_and_understood(void **state)
