@@ -362,6 +362,7 @@ int main(int argc, char **argv)
         .key_file = flag(argv, "--key-file", false),
         .no_notice = flag(argv, "--handover", false) != NULL,
         .policy = RGUARD_POLICY_REWIND,
+        .watch = true,
         .log = to_log};
     for (char *list = flag(argv, "--peers", true);
          list != NULL && o.n_peers < RGUARD_MAX_MEMBERS;) {

@@ -39,9 +39,10 @@ struct cv_fault
     int how;                         /* for the script: enum cv_damage or cv_weather */
     unsigned needs;
     bool leader_only;
-    bool dies;          /* the victim may end by itself and come back once: rung R3 */
-    bool mild;          /* a leader may stay */
-    bool final;         /* the cluster is not meant to heal */
+    bool dies;    /* the victim may end by itself and come back once: rung R3 */
+    bool mild;    /* a leader may stay */
+    bool teaches; /* nodes grow more patient by it: each run that is timed needs a new cluster */
+    bool final;   /* the cluster is not meant to heal */
     bool libraft, etcd; /* has a row of that baseline */
 };
 

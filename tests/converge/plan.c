@@ -174,10 +174,11 @@ static int fill_row(struct plan *p, struct cv_row *row, size_t goal)
 {
     int rv = 0;
     while (rv == 0 && row->n_runs < goal) {
-        for (size_t i = 0; i < goal - row->n_runs; i++) {
+        size_t n = row->fault->teaches ? 1 : goal - row->n_runs;
+        for (size_t i = 0; i < n; i++) {
             p->strikes[i].row = row;
         }
-        rv = run_series(p, goal - row->n_runs);
+        rv = run_series(p, n);
     }
     return rv;
 }

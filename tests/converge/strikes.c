@@ -261,7 +261,9 @@ void cv_ctrl(struct cv_session *s)
         }
         bring_back(s, (leader + k) % n + 1);
     }
-    CV_AWAIT(s, s->times.first_ack != 0, 6 * s->cluster->election_ms);
+    /* A baseline takes longer than that just to start and elect. */
+    CV_AWAIT(s, s->times.first_ack != 0,
+             s->t->guarded ? 6 * s->cluster->election_ms : cv_patience_ms(s));
     lift(s);
     bring_back(s, leader);
 }

@@ -23,6 +23,7 @@
 static char dir[64];  /* of this test */
 static char out[96];  /* --out */
 static pid_t running; /* the tool while it runs: a failing test must not leave it behind */
+static pid_t newest;  /* the last node that processes() has seen */
 
 static void pause_ms(long ms)
 {
@@ -78,6 +79,7 @@ static pid_t start(const char *off, const char *args)
         _exit(127);
     }
     running = pid;
+    newest = 0;
     return pid;
 }
 
@@ -101,9 +103,22 @@ static int run(const char *off, const char *fmt, ...)
     return finish(start(off, args));
 }
 
-static pid_t newest; /* the last one that processes() has seen */
+/* And not a node's watcher, which shares its working directory for a moment. */
+static bool is_node(const char *pid)
+{
+    char path[300];
+    int parent = 0;
+    snprintf(path, sizeof path, "/proc/%s/stat", pid);
+    FILE *f = fopen(path, "re");
+    if (f == NULL) {
+        return false;
+    }
+    bool known = fscanf(f, "%*d %*s %*c %d", &parent) == 1;
+    fclose(f);
+    return known && parent == running;
+}
 
-/* Processes whose working directory lies below ours. */
+/* Processes whose working directory lies below ours; while the tool runs, only its nodes. */
 static unsigned processes(void)
 {
     unsigned n = 0;
@@ -114,7 +129,7 @@ static unsigned processes(void)
         snprintf(link, sizeof link, "/proc/%s/cwd", e->d_name);
         ssize_t len = readlink(link, cwd, sizeof cwd - 1);
         cwd[len > 0 ? len : 0] = '\0';
-        if (strncmp(cwd, dir, strlen(dir)) == 0) {
+        if (strncmp(cwd, dir, strlen(dir)) == 0 && (running == 0 || is_node(e->d_name))) {
             pid_t pid = (pid_t)strtol(e->d_name, NULL, 10);
             newest = pid > newest ? pid : newest;
             n++;
@@ -409,7 +424,7 @@ static void ctrl_c_before_the_evidence_is_in(void **state)
         (void)processes();
     }
     assert_int_not_equal(newest, last); /* the victim is back */
-    pause_ms(150);                      /* and has caught up; the load goes on for 200 ms */
+    pause_ms(100);                      /* and has caught up; the load goes on for 200 ms */
     assert_int_equal(kill(newest, SIGSTOP), 0);
     pause_ms(1500);
     kill(pid, SIGINT);
