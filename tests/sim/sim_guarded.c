@@ -472,6 +472,19 @@ static void allow_for_limits(struct node *n)
     }
 }
 
+/* A majority was made to err, and has told @n a wrong digest: one that lags may repeat another's error. */
+static bool majority_has_erred(struct node *n)
+{
+    const struct rguard_agreement *a = &replica_of(n)->peers.agreement;
+    const struct world *w = n->w;
+    unsigned wrong = 0;
+    for (const struct rguard_digest_heard *h = a->heard; h < a->heard + a->n_heard; h++) {
+        wrong += h->known && w->nodes[h->peer - 1].erred && h->index <= w->model.n &&
+                 h->digest != w->model.v[h->index - 1].digest;
+    }
+    return wrong >= 2 && wrong > rguard__conf_voters(&n->raft->configuration) / 2;
+}
+
 /* Only who has erred is outvoted, and no start ends that. */
 static void check_outvoted(struct node *n)
 {
@@ -480,6 +493,7 @@ static void check_outvoted(struct node *n)
     if (!g->rep->node.started) {
         return;
     }
+    n->erred = n->erred || (outvoted && majority_has_erred(n));
     if (outvoted && !n->erred) {
         world_fail(n->w, RUN_SAFETY, "node %u is right, and outvoted", (unsigned)n->id);
     }

@@ -378,23 +378,45 @@ static bool decidable(const struct node *n)
     return good == w->n && others >= 2;
 }
 
+/* The first entry from @index on at which replicas compare. */
+static uint64_t compared_at(const struct world *w, uint64_t index)
+{
+    const uint64_t every = w->schedule->digests;
+    return every == 0 ? index : (index + every - 1) / every * every;
+}
+
+static bool reaches(const struct node *from, const struct node *to)
+{
+    const struct wire *x = &from->w->wires[from->id - 1][to->id - 1];
+    return x->up && !x->cut;
+}
+
+/* @x has a digest that shows @n's error, and can say so. A snapshot may have led it past the first. */
+static bool can_testify(const struct node *x, const struct node *n)
+{
+    const uint64_t offset = x->raft->log.offset;
+    const uint64_t index = compared_at(n->w, offset > n->wrong_since ? offset : n->wrong_since);
+    return x->raft->last_applied >= index && x->paused_until <= n->w->now && reaches(n, x) &&
+           reaches(x, n);
+}
+
 /* Of @n's voters, without itself; all nodes are up. */
-static bool majority_has_applied(const struct node *n, uint64_t index)
+static bool majority_can_testify(const struct node *n)
 {
     const struct raft_configuration *c = &n->raft->configuration;
-    unsigned voters = 0, applied = 0;
+    unsigned voters = 0, witnesses = 0;
     for (unsigned i = 0; i < c->n; i++) {
         const struct node *x = &n->w->nodes[c->servers[i].id - 1];
         bool votes = c->servers[i].role == RAFT_VOTER;
         voters += votes;
-        applied += votes && x != n && x->raft->last_applied >= index;
+        witnesses += votes && x != n && can_testify(x, n);
     }
-    return applied > voters / 2;
+    return witnesses > voters / 2;
 }
 
 /* Somebody has applied an entry wrongly. Its own checks cannot tell; the others can, and soon. Once that was
- * not possible for a moment, the time is not taken any more. */
-static bool errs(struct node *n)
+ * not possible for a moment, the time is not taken any more. @from: what it had applied before. */
+static bool errs(struct node *n, uint64_t from)
 {
     uint64_t applied = n->raft->last_applied;
     uint64_t soon = 2 * n->w->schedule->digests + 6;
@@ -411,7 +433,12 @@ static bool errs(struct node *n)
         n->wrong_from = n->w->now;
     }
     n->w->unknowable = n->w->unknowable || !decidable(n);
-    if (!n->w->unknowable && !majority_has_applied(n, n->wrong_since)) {
+    if (!n->w->unknowable &&
+        (from < compared_at(n->w, n->wrong_since) || !majority_can_testify(n))) {
+        n->wrong_from = 0;
+        return true;
+    }
+    if (n->wrong_from == 0) {
         n->wrong_from = n->w->now; /* its time runs from when it can be outvoted */
     }
     if (!n->w->unknowable && applied - n->wrong_since > soon &&
@@ -436,7 +463,7 @@ static void check_content(struct node *n)
     }
     uint64_t from = n->seen_applied;
     n->seen_applied = applied;
-    if (errs(n)) {
+    if (errs(n, from)) {
         return;
     }
     check_values(n, keys_written(w, from, applied));
@@ -592,7 +619,7 @@ void oracle_op(struct op *op)
 void oracle_memory(struct node *n)
 {
     const struct model_entry *x = model_at(n->w, n->raft->last_applied);
-    if (x == NULL || !n->w->system->may_ack(n) || errs(n)) {
+    if (x == NULL || !n->w->system->may_ack(n) || errs(n, n->seen_applied)) {
         return;
     }
     check_values(n, ALL_KEYS);
