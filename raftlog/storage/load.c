@@ -86,6 +86,9 @@ static int load_entries(struct rguard_storage *st, uint64_t first, struct raft_e
         entries[i].batch = data; /* what a start that fails frees */
         entries[i].buf = (struct raft_buffer){data, rec.len};
         rv = rguard_wal_read(st->node->wal, first + i, &rec, data, rec.len);
+        if (rv == RGUARD_ECHECKSUM && !RGUARD_TEST_OFF("load_again")) {
+            return -EIO; /* it was whole at the open; the next one judges it, and may heal it */
+        }
         if (rv != 0) {
             return rv;
         }

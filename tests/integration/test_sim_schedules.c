@@ -158,6 +158,11 @@ static void rules_of_healing(void **state)
 {
     (void)state;
     found("anchor", "anchor,repair_prev", SAFETY);
+    expect(GREEN, "", "--schedule tests/sim/schedules/cut_revives.sched");
+    expect(SAFETY, "cut_revives", "--schedule tests/sim/schedules/cut_revives.sched");
+    found("cut_whole", "cut_whole", CRASH);
+    found("read_poisoned", "read_poisoned", CRASH);
+    found("load_again", "load_again", SAFETY);
     found("resync", "resync_learner", SAFETY);
     found("resync", "resync_vote", SAFETY);
     found("resync", "resync_order", SAFETY);

@@ -83,6 +83,9 @@ static int fetch(rguard_wal *w, uint64_t index, const struct wal_locator *loc)
         return 0;
     }
     const struct wal_segment *segment = rguard__wal_segments_find(&w->segments, loc->lsn);
+    if (segment == NULL && w->poisoned != 0 && !RGUARD_TEST_OFF("read_poisoned")) {
+        return RGUARD_EPOISONED; /* a repair that failed has left the handle without files */
+    }
     RGUARD_ASSERT(segment != NULL);
     uint64_t from = loc->lsn / WAL_BLOCK * WAL_BLOCK;
     uint64_t until = (loc->lsn + loc->len + WAL_BLOCK - 1) / WAL_BLOCK * WAL_BLOCK;

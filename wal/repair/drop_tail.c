@@ -7,6 +7,8 @@
  * cut. */
 #include "wal/repair/repair.h"
 
+#include <raftguard/testing.h>
+
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
@@ -70,6 +72,18 @@ static int may_cut(const struct wal_scan *s, bool accept, struct rguard_wal_repo
     tell(s, &s->cut, r);
     bool acked = r->verdict == RGUARD_WAL_CORRUPT || r->verdict == RGUARD_WAL_UNREADABLE;
     return acked && !accept ? RGUARD_EREFUSED : 0;
+}
+
+/* The base is younger than the cut, and a truncation may lie between them: the cut would bring
+ * records of another history back, behind a base that they do not follow. */
+static bool may_revive(const struct wal_scan *s)
+{
+    const struct wal_cut *cut = &s->cut;
+    if (cut->last_index <= s->base_index || cut->end >= s->base_lsn ||
+        cut->last_term == s->base_term || RGUARD_TEST_OFF("cut_revives")) {
+        return false;
+    }
+    return s->last.cut_lsn >= cut->end || s->end <= s->base_lsn;
 }
 
 /* ---- the cut ---- */
@@ -161,6 +175,9 @@ static int cut_here(rguard_wal *w, struct wal_scan *s, const char *copy,
         goto explain;
     }
     rc = rguard__wal_readopt(w, &again);
+    if (rc == 0 && w->damaged && !RGUARD_TEST_OFF("cut_whole")) {
+        rc = RGUARD_ECORRUPT; /* a write of the cut was lost, or has hit what was to stay */
+    }
     if (rc != 0 && again.message[0] != '\0') {
         memcpy(r->message, again.message, sizeof r->message);
         return rc;
@@ -191,6 +208,9 @@ static int drop_tail(struct rguard_disk *disk, const struct rguard_wal_options *
     struct wal_scan s = {.disk = disk, .options = &w->options};
     rguard__wal_survey(&s, &r);
     rc = may_cut(&s, accept, &r);
+    if (rc == 0 && strcmp(copy, WAL_COPY_OF_TAIL) == 0 && may_revive(&s)) {
+        rc = RGUARD_ECORRUPT; /* a re-sync can do without the whole log */
+    }
     bool cuts = rc == 0 && r.verdict != RGUARD_WAL_CLEAN_END && !w->options.read_only;
     if (cuts) {
         rc = cut_here(w, &s, copy, &r);
