@@ -271,6 +271,17 @@ static void make_another(const struct rguard_feed *f)
     }
 }
 
+/* libraft starts from entry 1 with a peer that it could not reach, and so from a snapshot. None is
+ * stored during a dispute, which that peer may have to decide: it is asked where its log ends. */
+static void try_the_log(const struct rguard_feed *f)
+{
+    rguard_replica *rep = f->rep;
+    if (rep->peers.vouch.disputed && rguard__progress(rep->raft, f->peer).next == 1 &&
+        !RGUARD_TEST_OFF("try_the_log")) {
+        rguard__forget_progress(&rep->libraft, f->peer);
+    }
+}
+
 static void opened(struct rguard_feed *f)
 {
     rguard_replica *rep = f->rep;
@@ -279,6 +290,9 @@ static void opened(struct rguard_feed *f)
         log_follows(f) && (rep->content.withheld == 0 || RGUARD_TEST_OFF("withheld"));
     const bool bad = f->note.why != 0 || !usable;
     rep->transfers.doubt = bad || (rep->transfers.doubt && !f->verifies);
+    if (!usable && rep->content.withheld == 0) {
+        try_the_log(f);
+    }
     if (bad) {
         make_another(f);
     }

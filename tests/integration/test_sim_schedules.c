@@ -214,6 +214,7 @@ static void wrong_content(void **state)
     (void)state;
     found("wrong_snapshot", "vouch", SAFETY);
     found("wrong_snapshot", "tie", SAFETY);
+    found("third_decides", "try_the_log", LIVENESS);
     found("not_deterministic", "outvoted", SAFETY);
     found("not_deterministic", "deterministic", LIVENESS);
 }
