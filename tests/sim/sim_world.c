@@ -228,6 +228,42 @@ static bool majority_is_broken(const struct world *w)
     return broken > 0 && 2 * (voters - broken) <= voters;
 }
 
+/* Then no log is open that could say who counts. */
+static bool all_are_missing(const struct world *w)
+{
+    unsigned missing = 0;
+    for (unsigned i = 0; i < w->n; i++) {
+        missing += node_heals(&w->nodes[i]) && is_missing(&w->nodes[i]);
+    }
+    return missing == w->n;
+}
+
+/* Not one of two voters, and nobody while a damaged member keeps the cluster from getting its id. */
+static bool can_resync(const struct node *n)
+{
+    const struct raft_configuration *c = &n->raft->configuration;
+    unsigned voters = 0;
+    for (unsigned i = 0; i < c->n; i++) {
+        const struct node *x = &n->w->nodes[c->servers[i].id - 1];
+        if (n->heal.nameless && x->heal.nameless && node_heals(x)) {
+            return false;
+        }
+        voters += c->servers[i].role == RAFT_VOTER;
+    }
+    return voters != 2;
+}
+
+/* Its engine has erred in the reload too. The operator, who has mended that, starts it again. */
+static void restart_outvoted(struct world *w)
+{
+    for (unsigned i = 0; i < w->n; i++) {
+        struct node *n = &w->nodes[i];
+        if (node_up(n) && n->raft != NULL && n->outvoted && n->wrong_since != 0 && !can_resync(n)) {
+            node_crash(n, DEATH_END, SIM_CRASH_ALL, 10 * MS);
+        }
+    }
+}
+
 /* No fault is left. A write is acknowledged, and everybody has applied it. */
 static void heal_and_converge(struct world *w)
 {
@@ -238,12 +274,16 @@ static void heal_and_converge(struct world *w)
     while (!w->over && w->now < limit) {
         run_until(w, w->now + LOOK);
         world_mend_engines(w); /* a fault from before may have been found only now */
+        if ((w->now - began) / LOOK == LIVENESS / 2 / LOOK) {
+            restart_outvoted(w);
+        }
         if (w->last_ok != NULL && not_converged(w) == NULL) {
             w->count.healing_ms = (w->now - began) / MS;
             return;
         }
     }
-    if (w->over || (w->count.broken > 0 && w->schedule->beyond) || majority_is_broken(w)) {
+    if (w->over || (w->count.broken > 0 && w->schedule->beyond) || majority_is_broken(w) ||
+        all_are_missing(w)) {
         w->count.unavailable += !w->over;
         return;
     }
