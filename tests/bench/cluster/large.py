@@ -146,7 +146,8 @@ def restart(c, i):
 
 def run(args, engine, folder):
     keys, options = args.size // PAIR, ["--engine", engine, "--image-every", "0", *args.kv_options]
-    with Cluster(folder, args.kv, [*options, "--election", "3000"]) as c:  # the filling is not measured
+    patient = ["--election", "3000", "--watch", "off"]  # the filling swamps the disk, and is not measured
+    with Cluster(folder, args.kv, [*options, *patient]) as c:
         c.start()
         loads.fill(c.port, keys, VALUE)
         c.restart_with([*options, "--snapshot-threshold", str(RATE)])
