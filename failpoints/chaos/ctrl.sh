@@ -2,9 +2,10 @@
 # SPDX-License-Identifier: Apache-2.0
 # ctrl: a follower's disk has lost a write of its log, the other follower lags, the leader is down: acknowledged writes are whole only there.
 # Expected: the damaged one refuses to start, the lagging one does not lead, no write is acknowledged: unavailable, nothing lost.
-# When the old leader is back, all that was acknowledged is. (Repair of the damaged log from the peers is not built: it stays out.)
+# When the old leader is back, all that was acknowledged is.
 . "${BASH_SOURCE[0]%/*}/lib.sh"
 begin "$@"
+REPAIR=off # or the scrub mends the log before the kill; rguard-converge has this fault with repair
 start_cluster
 load_start
 await_leader

@@ -190,7 +190,7 @@ start() {
     env RGUARD_FAILPOINTS_SOCK="n$n.sock" RGUARD_FAILPOINTS_JOURNAL="n$n.journal" RGUARD_FAILPOINTS_NODE="n$n" \
         RGUARD_FAILPOINTS_SEED="$SEED" "$@" setpriv --pdeathsig KILL \
         "$BIN/rguard-kv" --id "$n" --listen "127.0.0.1:${PORT[n]}" --peers "${peers#,}" --dir "n$n" \
-        --engine "${RGUARD_TEST_ENGINE:-arena}" \
+        --engine "${RGUARD_TEST_ENGINE:-arena}" ${REPAIR:+--repair "$REPAIR"} \
         --election $ELECTION_MS --heartbeat $HEARTBEAT_MS {TICK}<&- 3>&- >>"n$n.log" 2>&1 &
     PID[n]=$! UP[n]=1 MUTE[n]=0
 }
