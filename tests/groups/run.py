@@ -266,7 +266,8 @@ def kill_at_random(c, seconds):
     c.check_all()
     c.come_to_rest()
     for node in c.nodes:
-        if "digest" in node.log.read_text():
+        lines = node.log.read_text().splitlines()  # an abort names the function that it has hit
+        if any("digest" in line and "(signal)" not in line and "violation=signal" not in line for line in lines):
             raise Failure(f"node {node.number} has had another digest than its peers")
     say("kills", f"{kills}, under {c.writes - writes} acknowledged writes; none lost in any group")
     say("MiB resident", "  ".join(str(node.kib("VmRSS") >> 10) for node in c.nodes))
