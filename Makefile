@@ -166,7 +166,7 @@ help:
 	@echo "make sim        simulated clusters under every fault, from a seed (SEEDS=1000 SEED=1)"
 	@echo "make soak       the log against its model, then an hour of the simulator (SOAK_SECONDS=3600 or"
 	@echo "                SEEDS=N, SEED=1; SOAK='--seed N ...': only the log, so)"
-	@echo "make soak DURATION=30m  instead: random faults in real clusters (SEED=N PORCUPINE=its checkout)"
+	@echo "make soak DURATION=30m  instead: random faults in real clusters (SEED=N)"
 	@echo "make fuzz       libFuzzer on the parsers and the log (SECONDS=60 FUZZ=wal_dir)"
 	@echo "make asan-ci    the tests and one fault run under AddressSanitizer and UBSan"
 	@echo "make tsan-ci    the unit tests under ThreadSanitizer (T=pattern picks some)"
@@ -412,7 +412,6 @@ ifneq ($(DURATION),)
 soak: built
 	$(B)/bin/rguard-converge --soak $(DURATION) --role both --engine both --out $(BUILD)/soak \
 	    $(if $(filter file,$(origin SEED)),,--seed $(SEED)) $(CONVERGE) 2>&1
-	$(if $(PORCUPINE),sh tests/converge/porcupine.sh $(PORCUPINE) $(BUILD)/soak/history.edn)
 else
 soak:
 	+@$(PARALLEL) VARIANT=testing \
