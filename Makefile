@@ -22,6 +22,9 @@ WANTED_tests := git btrfs-progs clang-14 libclang-rt-14-dev lld-14 redis-tools c
 WANTED_tests += libsodium-dev
 NEEDED_hosts := python3 redis-tools openssl iproute2 nftables vde-switch vde-wirefilter
 WANTED_tests += $(NEEDED_hosts)
+# What the replies of rguard-kv are compared with.
+WANTED_tests += redis-server
+NEEDED_clients := python3 python3-redis redis-tools openssl $(if $(shell command -v npm),,nodejs npm)
 NEEDED_chaos := redis-tools
 WANTED_bench := libfiu-dev fiu-utils libsodium23
 NEEDED_cluster := python3 redis-tools
@@ -119,7 +122,9 @@ WAL_TOOL := $(wildcard wal/tool/*.c)
 FP_TOOL  := $(wildcard failpoints/tool/*.c)
 LIB_SRC  := $(filter-out $(TOOL_SRC) $(WAL_TOOL) $(FP_TOOL) $(FOREIGN),$(call in_floors,*.c))
 LIB_OBJ  := $(LIB_SRC:%.c=$(B)/obj/%.o)
-KV_SRC   := $(wildcard examples/kv/*.c)
+KV_SRC   := $(wildcard examples/kv/*.c examples/kv/*/*.c)
+# kv_objects PATTERNS: those of the sources in examples/kv that match
+kv_objects = $(patsubst %.c,$(B)/obj/%.o,$(wildcard $(1:%=examples/kv/%.c)))
 CONV_SRC := $(wildcard tests/converge/*.c)
 BENCH_SRC := $(wildcard tests/bench/*.c)
 COMPARE_SRC := $(wildcard tests/compare/*.c)
@@ -207,9 +212,9 @@ $(B)/obj/raftlog/watch/vigil.o: override CFLAGS := $(filter-out --coverage -pg -
 
 # The simulator drives the log from behind its seam.
 $(B)/obj/tests/sim/%.o: CPPFLAGS += -Iwal
-$(B)/obj/tests/fuzz/%.o: CPPFLAGS += $(addprefix -I,$(FLOORS)) -Itests/sim -Iexamples/kv
+$(B)/obj/tests/fuzz/%.o: CPPFLAGS += $(addprefix -I,$(FLOORS)) -Itests/sim
 # Only the file's own room is on the include path for internal headers; unit tests see every room.
-$(B)/obj/tests/unit/%.o: CPPFLAGS += $(addprefix -I,$(FLOORS)) -Itests/lib -Iexamples/kv
+$(B)/obj/tests/unit/%.o: CPPFLAGS += $(addprefix -I,$(FLOORS)) -Itests/lib
 $(B)/obj/tests/integration/%.o: CPPFLAGS += -Itests/lib
 # It damages our own log where the format says things are.
 $(B)/obj/tests/compare/%.o: CPPFLAGS += -Iwal
@@ -263,7 +268,7 @@ $(B)/bin/rguard-converge: $(CONV_SRC:%.c=$(B)/obj/%.o) $(B)/libraftguard.a
 $(B)/bin/rguard-wal-compare: $(COMPARE_SRC:%.c=$(B)/obj/%.o) $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	$(call link,$(COMPARE_SRC:%.c=$(B)/obj/%.o))
-$(B)/bin/example-node: $(B)/obj/examples/node.o $(B)/obj/examples/kv/resp.o $(B)/libraftguard.a
+$(B)/bin/example-node: $(B)/obj/examples/node.o $(B)/obj/examples/kv/support/resp.o $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	$(call link,$(filter %.o,$^))
 $(B)/bin/dropin $(B)/bin/shards: $(B)/bin/%: $(B)/obj/examples/%.o $(B)/libraftguard.a
@@ -303,7 +308,7 @@ $(B)/bin/rguard-bench: $(BENCH_OBJ) $(B)/libraftguard.a
 
 # A target is linked with libFuzzer, or with a driver that replays a corpus.
 FUZZ_OBJ := $(patsubst %,$(B)/obj/tests/sim/%.o,disk_sim disk_sim_mount dump) \
-    $(patsubst %,$(B)/obj/examples/kv/%.o,address resp roster tls tool_link users)
+    $(call kv_objects,arena/* data/* support/* tool/link)
 $(B)/fuzz/%: $(B)/obj/tests/fuzz/%.o $(FUZZ_OBJ) $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	$(call link,-fsanitize=fuzzer $< $(FUZZ_OBJ))
@@ -319,8 +324,8 @@ $(B)/bin/rguard-wal-oracle: $(SIM_SRC:%.c=$(B)/obj/%.o) $(B)/libraftguard.a
 # Real replicas on a simulated world; it names the commit whose traces it makes.
 COMMIT   := $(or $(shell git describe --always --dirty --abbrev=12 2>/dev/null),unknown)
 RSIM_OBJ := $(RSIM_SRC:%.c=$(B)/obj/%.o) $(patsubst %,$(B)/obj/tests/sim/%.o,disk_sim disk_sim_mount) \
-    $(patsubst %,$(B)/obj/examples/kv/%.o,encoding engine snapshot stray table)
-$(RSIM_SRC:%.c=$(B)/obj/%.o): CPPFLAGS += -Iraftlog -Iexamples/kv
+    $(call kv_objects,arena/* data/* support/resp)
+$(RSIM_SRC:%.c=$(B)/obj/%.o): CPPFLAGS += -Iraftlog
 $(B)/obj/tests/sim/sim_main.o: CPPFLAGS += -DRGUARD_SIM_COMMIT='"$(COMMIT)"'
 $(B)/obj/tests/sim/sim_main.o: $(B)/commit-$(COMMIT)
 $(B)/commit-$(COMMIT):

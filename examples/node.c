@@ -12,7 +12,7 @@
 #include <string.h>
 #include <uv.h>
 
-#include "kv/resp.h"
+#include "kv/support/resp.h"
 
 #define PAIRS 32768u
 

@@ -8,12 +8,12 @@
  * Invariant: whatever can be refused is refused before the step that could do damage: nothing is
  * opened on a bad option, and the directory is not touched when the RESP port is taken. */
 
-#include "backend.h"
-#include "log.h"
-#include "monitor.h"
-#include "options.h"
-#include "server.h"
-#include "tools.h"
+#include "examples/kv/backend/backend.h"
+#include "examples/kv/monitor/monitor.h"
+#include "examples/kv/server/server.h"
+#include "examples/kv/support/log.h"
+#include "examples/kv/support/options.h"
+#include "examples/kv/tool/tools.h"
 
 #include <errno.h>
 #include <fcntl.h>

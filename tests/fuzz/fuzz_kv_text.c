@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The same bytes as a users file, as the words of a change, and as a reply to MEMBER LIST. */
+#include "examples/kv/tool/link.h"
 #include "fuzz.h"
-#include "tool_link.h"
 
 #include <stdlib.h>
 #include <string.h>

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Requests from clients, arriving in pieces whose size byte 0 decides. */
+#include "examples/kv/support/resp.h"
 #include "fuzz.h"
-#include "resp.h"
 
 #include <string.h>
 

@@ -60,7 +60,7 @@
 #include <stdio.h>
 #include <sys/types.h>
 
-#include "engine.h"
+#include "examples/kv/arena/engine.h"
 
 #if defined(__SANITIZE_ADDRESS__)
 #define SIM_ASAN

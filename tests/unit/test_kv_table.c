@@ -4,7 +4,7 @@
 
 #include "test_kv_util.h"
 
-#include "commands.h"
+#include "examples/kv/server/commands.h"
 
 static unsigned char bytes[20000];
 

@@ -10,7 +10,7 @@
 #include "server.h"
 
 #include "client.h"
-#include "log.h"
+#include "examples/kv/support/log.h"
 
 #include <raftguard/testing.h>
 #include <stdio.h>

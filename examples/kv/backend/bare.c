@@ -16,7 +16,7 @@
  * notice. */
 
 #include "backend.h"
-#include "log.h"
+#include "examples/kv/support/log.h"
 
 #include <dirent.h>
 #include <errno.h>

@@ -14,10 +14,10 @@
  *  - What an entry changes lies in its transaction, or in an arena and is declared.
  *  - A file that a loss of power may have torn is never opened. */
 
-#include "log.h"
-#include "snapshot.h"
-#include "store.h"
-#include "stray.h"
+#include "examples/kv/data/store.h"
+#include "examples/kv/arena/snapshot.h"
+#include "examples/kv/data/stray.h"
+#include "examples/kv/support/log.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -4,8 +4,8 @@
  * because the engine declares every write to its arenas (engine.c). */
 
 #include "backend.h"
-#include "log.h"
-#include "monitor.h"
+#include "examples/kv/monitor/monitor.h"
+#include "examples/kv/support/log.h"
 
 #include <errno.h>
 #include <inttypes.h>

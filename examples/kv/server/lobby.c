@@ -7,7 +7,7 @@
  * oldest gives its place to a newcomer when the server is full. */
 
 #include "client.h"
-#include "log.h"
+#include "examples/kv/support/log.h"
 
 #include <raftguard/testing.h>
 #include <time.h>

@@ -2,7 +2,7 @@
 #ifndef KV_SERVER_H
 #define KV_SERVER_H
 
-#include "backend.h"
+#include "examples/kv/backend/backend.h"
 
 /* RESP over TCP for many clients on one loop. */
 

@@ -6,7 +6,7 @@
  * leader: the nodes that could elect one may be waiting for this start to end. The watchdog is fed
  * by a timer of the loop, so it starves when the loop hangs. */
 
-#include "log.h"
+#include "examples/kv/support/log.h"
 #include "monitor.h"
 
 #include <errno.h>

@@ -2,8 +2,8 @@
 
 /* rguard-kv member: its command line, and how it prints the list. */
 
-#include "options.h"
-#include "tool_errand.h"
+#include "errand.h"
+#include "examples/kv/support/options.h"
 #include "tools.h"
 
 #include <errno.h>

@@ -5,7 +5,7 @@
  * A file that was renamed or removed is made anew: rotating needs no signal. What a full disk or
  * pipe does not take is dropped and counted. */
 
-#include "log.h"
+#include "examples/kv/support/log.h"
 #include "monitor.h"
 
 #include <errno.h>

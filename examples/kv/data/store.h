@@ -2,11 +2,11 @@
 #ifndef KV_STORE_H
 #define KV_STORE_H
 
-#include "engine.h"
+#include "examples/kv/arena/engine.h"
 
 #include <raftguard/raftlog.h>
 
-/* An engine as the server sees it: the one in arenas (store_arena.c), or LMDB (store_lmdb.c). Both
+/* An engine as the server sees it: the one in arenas (arena/store.c), or LMDB (lmdb/store.c). Both
  * take the same commands, and have the same digests and snapshots. Every call gets engine.user. */
 struct kv_store
 {

@@ -3,9 +3,9 @@
 /* rguard-kv keygen and rguard-kv user: a cluster key, and a line of the users file. No secret is
  * ever an argument, where every process could read it. */
 
-#include "options.h"
+#include "examples/kv/support/options.h"
+#include "examples/kv/support/users.h"
 #include "tools.h"
-#include "users.h"
 
 #include <errno.h>
 #include <openssl/rand.h>

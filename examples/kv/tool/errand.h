@@ -2,7 +2,7 @@
 #ifndef KV_TOOL_ERRAND_H
 #define KV_TOOL_ERRAND_H
 
-#include "tool_link.h"
+#include "link.h"
 
 /* What the operator wants, carried to whichever node leads. The functions return an exit code, and
  * have explained any but 0 on standard error. */

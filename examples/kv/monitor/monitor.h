@@ -8,7 +8,7 @@
 /* How the process is seen from outside (docs/monitoring.md). Like its log, it has one of each. What
  * was not opened may be closed all the same. */
 
-/* ---- monitor_http.c: /metrics, /health, /ready ----------------------------------------------- */
+/* ---- monitor/http.c: /metrics, /health, /ready ----------------------------------------------- */
 
 /* NULL, or what is wrong. */
 const char *kv_http_open(uv_loop_t *loop, const char *address);
@@ -16,7 +16,7 @@ const char *kv_http_open(uv_loop_t *loop, const char *address);
 void kv_http_show(rguard_replica *replica);
 void kv_http_close(void);
 
-/* ---- monitor_events.c: JSON lines in a file -------------------------------------------------- */
+/* ---- monitor/events.c: JSON lines in a file -------------------------------------------------- */
 
 /* For the rest of the process; @path must live as long. 0 or -errno. */
 int kv_events_open(const char *path);
@@ -25,7 +25,7 @@ bool kv_events_wanted(void);
 void kv_events_write(void *user, const char *json);
 uint64_t kv_events_dropped(void);
 
-/* ---- monitor_systemd.c: nothing happens without NOTIFY_SOCKET -------------------------------- */
+/* ---- monitor/systemd.c: nothing happens without NOTIFY_SOCKET -------------------------------- */
 
 void kv_systemd_ready(uv_loop_t *loop);
 void kv_systemd_stopping(void);

@@ -2,9 +2,9 @@
 #ifndef KV_COMMANDS_H
 #define KV_COMMANDS_H
 
-#include "backend.h"
-#include "resp.h"
-#include "users.h"
+#include "examples/kv/backend/backend.h"
+#include "examples/kv/support/resp.h"
+#include "examples/kv/support/users.h"
 
 /* The commands: names, arity, what they replicate, what they answer. No sockets, no order; those
  * are the server's. */

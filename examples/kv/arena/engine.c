@@ -14,8 +14,8 @@
  * apply runs inside the replica's window: no malloc, no lock, no I/O (guard.h). */
 
 #include "engine.h"
+#include "examples/kv/data/stray.h"
 #include "snapshot.h"
-#include "stray.h"
 
 #include <errno.h>
 #include <raftguard/failpoint.h>

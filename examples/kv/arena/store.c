@@ -2,7 +2,7 @@
 
 /* The arena engine (engine.c) as a store. */
 
-#include "store.h"
+#include "examples/kv/data/store.h"
 
 static void close_engine(void *user)
 {

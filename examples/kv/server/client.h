@@ -2,10 +2,10 @@
 #ifndef KV_CLIENT_H
 #define KV_CLIENT_H
 
-#include "address.h"
 #include "commands.h"
+#include "examples/kv/support/address.h"
+#include "examples/kv/support/tls.h"
 #include "server.h"
-#include "tls.h"
 
 #include <sys/queue.h>
 

@@ -7,9 +7,9 @@
  * Invariant: a change is sent again only after a reply that says it was not carried out. The list
  * comes first because it tells whom to ask when the leader dies. */
 
-#include "tool_errand.h"
+#include "errand.h"
 
-#include "options.h"
+#include "examples/kv/support/options.h"
 
 #include <stdlib.h>
 #include <string.h>

@@ -2,9 +2,9 @@
 #ifndef KV_TOOL_LINK_H
 #define KV_TOOL_LINK_H
 
-#include "roster.h"
-#include "tls.h"
-#include "users.h"
+#include "examples/kv/support/roster.h"
+#include "examples/kv/support/tls.h"
+#include "examples/kv/support/users.h"
 
 /* The operator's connection to one node. Every call blocks, but not beyond the deadline. */
 

@@ -6,8 +6,8 @@
  * of an earlier leader that the list does not show will never happen. */
 
 #include "client.h"
-#include "log.h"
-#include "roster.h"
+#include "examples/kv/support/log.h"
+#include "examples/kv/support/roster.h"
 
 #include <string.h>
 

@@ -7,7 +7,7 @@
  * there are SEATS of them, with CLIENT_BYTES and one page each. A newcomer takes the seat that was
  * given longest ago, so slow clients cannot keep a supervisor out. */
 
-#include "address.h"
+#include "examples/kv/support/address.h"
 #include "monitor.h"
 
 #include <errno.h>

@@ -2,13 +2,13 @@
 #ifndef KV_BACKEND_H
 #define KV_BACKEND_H
 
-#include "store.h"
+#include "examples/kv/data/store.h"
 
 #include <raftguard/raftlog.h>
 #include <uv.h>
 
-/* What replicates the engine: raftguard's replica (backend_guarded.c), or, to measure against,
- * stock libraft on its own raft_uv (backend_bare.c). The server knows only this. */
+/* What replicates the engine: raftguard's replica (backend/guarded.c), or, to measure against,
+ * stock libraft on its own raft_uv (backend/bare.c). The server knows only this. */
 
 struct kv_backend;
 

@@ -2,7 +2,7 @@
 
 /* Commands as they stand in the log, and their results; engine.h has the layout. */
 
-#include "engine.h"
+#include "examples/kv/arena/engine.h"
 
 #include <inttypes.h>
 #include <stdio.h>
