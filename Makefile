@@ -163,6 +163,7 @@ help:
 	@echo "make campaign   1000 runs of the main faults, for p99; goes on where it stopped (RUNS= FAULTS=)"
 	@echo "make chaos      faults by name under a real cluster with load, one script each (SEED=N CHAOS='ctrl disk-full')"
 	@echo "make hosts      clusters in network namespaces: partitions, loss, delay, changes of members (20 minutes)"
+	@echo "make clients    rguard-kv with redis-py and the newest node-redis and ioredis, which it installs"
 	@echo "make bench      each figure beside its anchor as a ratio; writes build/bench/bench.json (2 minutes)"
 	@echo "make bench-cluster  writes a second on three nodes, beside libraft and etcd (17 minutes, 11 GiB)"
 	@echo "                    with SIZE=1G: stalls, catching up, restart and memory at that size of state"
@@ -386,6 +387,11 @@ chaos: built $(BUILD)/has-chaos
 hosts: built $(BUILD)/has-hosts
 	+@$(PARALLEL) VARIANT=testing tools
 	RGUARD_BIN=$(B)/bin RGUARD_TESTING_BIN=$(BUILD)/testing/bin python3 -B tests/hosts all
+
+.PHONY: clients
+clients: $(BUILD)/has-clients
+	+@$(PARALLEL) $(B)/bin/rguard-kv
+	@RGUARD_TESTING_BIN=$(B)/bin sh tests/clients/run.sh $(BUILD)/clients
 
 bench: $(BUILD)/has-bench
 	+@$(PARALLEL) $(B)/bin/rguard-bench $(B)/bin/rguard-kv
