@@ -32,6 +32,7 @@
  * simulator's, which then calls what raftlog never does
  *
  * examples/kv: kv_rights kv_revoke kv_fair kv_share kv_evict kv_stranger_bytes kv_local kv_host kv_hold
+ * kv_reap kv_sweep kv_watch kv_watch_term kv_effort kv_version; for engine.version: too_new
  *
  * hosts and lanes: host_votes host_wakes host_notice lane_copy lane_loss
  *

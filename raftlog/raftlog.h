@@ -171,6 +171,9 @@ struct rguard_engine
      * transaction; its error ends the process. get_seat() fails where nothing was put. */
     int (*put_seat)(void *user, uint32_t seat, const void *record);
     int (*get_seat)(void *user, uint32_t seat, void *record);
+
+    /* Raise it, up to 65535, when apply() learns new commands: see struct rguard_once. */
+    uint64_t version;
 };
 
 /* ---- open, start, close ---------------------------------------------------------------------- */
@@ -393,6 +396,9 @@ struct rguard_once
     /* How many bytes at apply()'s *result are the answer, at most RGUARD_MAX_ANSWER. 0: the value of
      * the pointer itself is. Other replicas give that answer too: it must hold no address. */
     size_t answer_bytes;
+    /* The engine.version that the command needs. The first such command is refused until all members
+     * have it. From then on, one that has less is sent neither these entries nor a snapshot. */
+    uint64_t version;
 };
 
 /* As rguard_propose(), with 24 bytes less for the command. If the client's last write had this

@@ -227,6 +227,8 @@ bool rguard__clients_admit(const struct rguard_apply *ap);
 /* Its window has closed well; or a durable state has had it in an earlier run. */
 void rguard__clients_applied(struct rguard_apply *ap);
 void rguard__clients_passed(struct rguard_apply *ap);
+/* The highest engine.version that an applied entry has needed. */
+uint64_t rguard__version_in_use(const struct rguard_apply *ap);
 /* The table as a snapshot's section, from malloc(), and back. It is empty until it is used. */
 int rguard__clients_take(struct rguard_apply *ap, struct raft_buffer *out);
 int rguard__clients_give(struct rguard_apply *ap, const void *bytes, size_t len);

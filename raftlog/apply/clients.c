@@ -11,7 +11,7 @@
  * An id is its seat's number under random bits from the entry. So it is not given out again, not
  * even by a cluster that was restored from an older backup. In memory as in a snapshot:
  *
- *     table  {magic u64, 0 u64} seat ...                  no bytes before the first ticket
+ *     table  {magic u64, version in use u64} seat ...     no bytes before the first ticket
  *     seat   {crc32c of the rest u32, form u32, id, number, index u64, answer}
  *
  * Invariant: the table follows from the log alone, and changes only after an entry's window has
@@ -30,6 +30,7 @@
 
 #define TABLE_MAGIC 0x3153544e4c434752u /* "RGCLNTS1" */
 #define HEAD_BYTES  16u
+#define VERSION_AT  8u
 #define ID_BIT      ((uint64_t)1 << 62) /* an id is positive, also for who has signed numbers only */
 
 enum { FORM = 4, ID = 8, NUMBER = 16, INDEX = 24, ANSWER = 32 };
@@ -116,6 +117,12 @@ static size_t idle_longest(const struct rguard_apply *ap)
 
 /* ---- one entry ------------------------------------------------------------------------------- */
 
+uint64_t rguard__version_in_use(const struct rguard_apply *ap)
+{
+    const struct raft_buffer *table = &ap->clients.table;
+    return table->len > 0 ? rguard__get64((const uint8_t *)table->base + VERSION_AT) : 0;
+}
+
 bool rguard__clients_admit(const struct rguard_apply *ap)
 {
     struct rguard_ticket t;
@@ -167,6 +174,9 @@ static uint8_t *advance(struct rguard_apply *ap, struct rguard_ticket *t)
     c->imaged = false;
     if (c->table.len == 0) {
         rguard__put64(grow(ap, HEAD_BYTES), TABLE_MAGIC);
+    }
+    if (t->version > rguard__version_in_use(ap)) {
+        rguard__put64((uint8_t *)c->table.base + VERSION_AT, t->version);
     }
     if (t->registers) {
         enrol(ap, t->number);
@@ -250,7 +260,8 @@ int rguard__clients_give(struct rguard_apply *ap, const void *bytes, size_t len)
 {
     const struct raft_buffer given = {(void *)(uintptr_t)bytes, len};
     if (len > 0 && (len % RGUARD_SEAT_BYTES != HEAD_BYTES || n_seats(&given) > RGUARD_MAX_CLIENTS ||
-                    rguard__get64(bytes) != TABLE_MAGIC)) {
+                    rguard__get64(bytes) != TABLE_MAGIC ||
+                    rguard__get64((const uint8_t *)bytes + VERSION_AT) > ap->engine.version)) {
         return RGUARD_EUNSUPPORTED;
     }
     for (size_t i = 0; i < n_seats(&given); i++) {

@@ -13,9 +13,13 @@ static int call_engine(void *user)
 {
     struct rguard_apply *ap = user;
     const struct rguard_command *c = &ap->command;
+    struct rguard_ticket t = {.version = 0};
     const size_t head =
-        RGUARD_ENVELOPE_BYTES + (rguard__has_ticket(&c->buf) ? RGUARD_TICKET_BYTES : 0);
+        RGUARD_ENVELOPE_BYTES + (rguard__ticket_read(&c->buf, &t) ? RGUARD_TICKET_BYTES : 0);
     ap->result = NULL;
+    if (t.version > ap->engine.version) {
+        return RGUARD_EUNSUPPORTED;
+    }
     if (!rguard__clients_admit(ap)) {
         return 0;
     }

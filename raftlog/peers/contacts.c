@@ -96,14 +96,24 @@ bool rguard__contact_lacks(struct rguard_peers *ps, uint64_t peer, uint64_t what
            (c != NULL && (c->about.can & what) == 0);
 }
 
-bool rguard__contact_could(const struct rguard_peers *ps, uint64_t peer, uint64_t what)
+static uint64_t last_said(const struct rguard_peers *ps, uint64_t peer)
 {
     for (unsigned i = 0; i < ps->n_contacts; i++) {
         if (ps->contacts[i].peer == peer) {
-            return (ps->contacts[i].about.can & what) != 0;
+            return ps->contacts[i].about.can;
         }
     }
-    return false;
+    return 0;
+}
+
+bool rguard__contact_could(const struct rguard_peers *ps, uint64_t peer, uint64_t what)
+{
+    return (last_said(ps, peer) & what) != 0;
+}
+
+uint64_t rguard__contact_version(const struct rguard_peers *ps, uint64_t peer)
+{
+    return last_said(ps, peer) >> RGUARD_CAN_VERSION_SHIFT;
 }
 
 bool rguard__a_voter_learns(struct rguard_peers *ps)
@@ -273,6 +283,7 @@ static void introduce(struct rguard_peers *ps, uint64_t peer, bool asks)
                (ps->founding.founder ? (uint32_t)ABOUT_FOUNDER : 0u) |
                (rguard__is_fresh(ps) ? (uint32_t)ABOUT_FRESH : 0u));
     p = rguard__put64(p, RGUARD_CAN_CLUSTER | RGUARD_CAN_AID | RGUARD_CAN_ROOM | RGUARD_CAN_CHUNKS |
+                             ps->node->opt.engine->version << RGUARD_CAN_VERSION_SHIFT |
                              (RGUARD_TEST_OFF("can_tickets") ? 0 : RGUARD_CAN_TICKETS));
     p = rguard__put64(p, ps->node->member.cluster);
     p = rguard__put64(p, ps->node->member.returning);

@@ -22,6 +22,8 @@
 #define RGUARD_CAN_ROOM    512u  /* room.c */
 #define RGUARD_CAN_CHUNKS  16u   /* wire/transfer.h, and snapshots of any form */
 #define RGUARD_CAN_TICKETS 64u   /* support/envelope.c */
+/* The bits from this one on are its engine.version. */
+#define RGUARD_CAN_VERSION_SHIFT 48
 
 /* Kinds of entries that say something (identity.c). */
 enum {
@@ -265,6 +267,8 @@ void rguard__contacts_tick(struct rguard_peers *ps);
 /* Has the present boot of @peer shown that it cannot do @what? Could the last one heard do it? */
 bool rguard__contact_lacks(struct rguard_peers *ps, uint64_t peer, uint64_t what);
 bool rguard__contact_could(const struct rguard_peers *ps, uint64_t peer, uint64_t what);
+/* The engine.version that it had when it was last heard of; 0 if it never was. */
+uint64_t rguard__contact_version(const struct rguard_peers *ps, uint64_t peer);
 /* This replica has stopped for undeclared writes; how many voters have said so. */
 void rguard__contacts_tell_stopped(struct rguard_peers *ps);
 unsigned rguard__contacts_stopped(struct rguard_peers *ps);

@@ -318,6 +318,10 @@ static void open_done(void *user)
     rguard_replica *rep = f->rep;
     f->busy = false;
     rguard__turn_begin(rep);
+    if (rguard__contact_version(&rep->peers, f->peer) < rguard__version_in_use(&rep->apply) &&
+        !RGUARD_TEST_OFF("too_new")) {
+        f->status = RGUARD_ENOTSUP;
+    }
     if (!still_leads(f)) {
         feed_end(f, RGUARD_ECANCELED);
     } else if (f->status != 0) {

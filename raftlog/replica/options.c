@@ -69,6 +69,7 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
            (o->cert_file == NULL) == (o->cert_key_file == NULL) &&
                (o->cert_file == NULL) == (o->ca_file == NULL))
     NEEDED("either key_file or cert_file", o->key_file == NULL || o->cert_file == NULL)
+    NEEDED("engine.version", o->engine->version <= UINT16_MAX)
 #undef NEEDED
     if (o->n_peers > RGUARD_CHANNEL_MAX_PEERS || strlen(o->address) >= RGUARD_MAX_ADDRESS ||
         (o->announce != NULL && strlen(o->announce) >= RGUARD_MAX_ADDRESS)) {

@@ -184,17 +184,19 @@ int rguard_propose(rguard_replica *rep, const void *cmd, size_t len, rguard_prop
 
 /* ---- proposals that may be tried again (apply/clients.c) ------------------------------------- */
 
-/* A member that may not know tickets, or 0. Once there has been one, all members have known them,
- * and one that is away holds nothing up. */
-static uint64_t old_member(rguard_replica *rep)
+/* A member that may not know tickets, or @version of the engine; or 0. Once there has been such an
+ * entry, all members have known them, and one that is away holds nothing up. */
+static uint64_t old_member(rguard_replica *rep, uint64_t version)
 {
     const struct raft_configuration *members = rguard__members(rep->raft);
     for (unsigned i = 0; i < members->n; i++) {
         const uint64_t id = members->servers[i].id;
         const bool vouched = rep->apply.clients.table.len > 0 ||
                              rguard__contact_could(&rep->peers, id, RGUARD_CAN_TICKETS);
+        const bool behind = version > rguard__version_in_use(&rep->apply) &&
+                            version > rguard__contact_version(&rep->peers, id);
         if (id != rep->node.opt.id &&
-            (!vouched || rguard__contact_lacks(&rep->peers, id, RGUARD_CAN_TICKETS))) {
+            (!vouched || behind || rguard__contact_lacks(&rep->peers, id, RGUARD_CAN_TICKETS))) {
             return id;
         }
     }
@@ -212,14 +214,15 @@ static int propose_with(rguard_replica *rep, const struct rguard_proposal *p,
     if (rv != 0) {
         return rv;
     }
-    const uint64_t old = RGUARD_TEST_OFF("old_member") ? 0 : old_member(rep);
+    const uint64_t old = RGUARD_TEST_OFF("old_member") ? 0 : old_member(rep, t->version);
     if (old != 0 && old != rep->requests.old_member) {
         rguard__say(&rep->node, RGUARD_LOG_WARN,
-                    "writes with a client's id are refused until member %llu is up with a release "
+                    "%s are refused until member %llu is up with a release "
                     "that knows them, or is removed",
+                    t->version > 0 ? "the engine's newer commands" : "writes with a client's id",
                     (unsigned long long)old);
+        rep->requests.old_member = old;
     }
-    rep->requests.old_member = old;
     return old != 0 ? RGUARD_EOLDMEMBER : propose_one(rep, p, t);
 }
 
@@ -233,12 +236,16 @@ int rguard_register_client(rguard_replica *rep, rguard_propose_cb cb, void *user
 int rguard_propose_once(rguard_replica *rep, const struct rguard_once *once, const void *cmd,
                         size_t len, rguard_propose_cb cb, void *user)
 {
-    if (once == NULL || once->size < sizeof *once || once->answer_bytes > RGUARD_MAX_ANSWER ||
-        (once->client == 0) != (once->number == 0)) {
+    if (once == NULL || once->size < offsetof(struct rguard_once, version) ||
+        once->answer_bytes > RGUARD_MAX_ANSWER || (once->client == 0) != (once->number == 0)) {
         return -EINVAL;
     }
-    const struct rguard_ticket t = {once->client, once->number, (uint32_t)once->answer_bytes,
-                                    false};
+    const uint64_t version = once->size >= sizeof *once ? once->version : 0;
+    if (version > rep->apply.engine.version) {
+        return -EINVAL;
+    }
+    const struct rguard_ticket t = {once->client, once->number, (uint32_t)once->answer_bytes, false,
+                                    (uint16_t)version};
     return propose_with(rep, &(struct rguard_proposal){cmd, len, cb, user}, &t);
 }
 

@@ -80,13 +80,20 @@ void rguard__sends_failed(rguard_replica *rep)
 /* A member that came with an older release after the first ticket waits there for its upgrade. */
 static bool is_too_new(rguard_replica *rep, const struct raft_message *m)
 {
-    if (m->type != RAFT_IO_APPEND_ENTRIES ||
-        !rguard__contact_lacks(&rep->peers, m->server_id, RGUARD_CAN_TICKETS)) {
+    if (m->type != RAFT_IO_APPEND_ENTRIES || RGUARD_TEST_OFF("too_new")) {
+        return false;
+    }
+    const bool lacks = rguard__contact_lacks(&rep->peers, m->server_id, RGUARD_CAN_TICKETS);
+    const uint64_t version = rguard__contact_version(&rep->peers, m->server_id);
+    if (!lacks && (version >= rep->apply.engine.version ||
+                   rguard__contact(&rep->peers, m->server_id) == NULL)) {
         return false;
     }
     for (unsigned i = 0; i < m->append_entries.n_entries; i++) {
         const struct raft_entry *e = &m->append_entries.entries[i];
-        if (e->type == RAFT_COMMAND && rguard__has_ticket(&e->buf)) {
+        struct rguard_ticket t;
+        if (e->type == RAFT_COMMAND && rguard__ticket_read(&e->buf, &t) &&
+            (lacks || t.version > version)) {
             return true;
         }
     }

@@ -3,10 +3,11 @@
  * memory, wire and disk:
  *
  *     {magic u32, crc32c(length, command) u32, length u32, 0 u32} command
- *     {magic u32, crc32c(the rest) u32, length u32, 1 u32} ticket command
+ *     {magic u32, crc32c(the rest) u32, length u32, 1 + version u32} ticket command
  *     ticket = {client u64, number u64, bytes of the answer u32, registers u32}
  *
- * The second has another magic, so that a release that knows no tickets never applies one. */
+ * The second has another magic, so that a release that knows no tickets never applies one. A
+ * release that knows no versions takes only a 1 there. */
 #include "raftlog/support/support.h"
 
 #include <raftguard/crc32c.h>
@@ -31,8 +32,8 @@ void rguard__envelope_write(uint8_t *head, const void *cmd, size_t len)
 void rguard__ticket_write(uint8_t *head, const struct rguard_ticket *t, const void *cmd, size_t len)
 {
     rguard__put32(head, TICKET_MAGIC);
-    uint8_t *ticket =
-        rguard__put32(rguard__put32(head + 8, (uint32_t)len + RGUARD_TICKET_BYTES), 1);
+    uint8_t *ticket = rguard__put32(rguard__put32(head + 8, (uint32_t)len + RGUARD_TICKET_BYTES),
+                                    1u + t->version);
     uint8_t *p = rguard__put64(rguard__put64(ticket, t->client), t->number);
     rguard__put32(rguard__put32(p, t->answer_bytes), t->registers);
     rguard__put32(head + 4,
@@ -52,7 +53,7 @@ bool rguard__ticket_read(const struct raft_buffer *entry, struct rguard_ticket *
     }
     const uint8_t *p = (const uint8_t *)entry->base + RGUARD_ENVELOPE_BYTES;
     *t = (struct rguard_ticket){rguard__get64(p), rguard__get64(p + 8), rguard__get32(p + 16),
-                                rguard__get32(p + 20) != 0};
+                                rguard__get32(p + 20) != 0, (uint16_t)(rguard__get32(p - 4) - 1)};
     return true;
 }
 
@@ -60,7 +61,7 @@ static bool is_of_known_kind(const uint8_t *head, size_t len)
 {
     struct rguard_ticket t;
     if (rguard__ticket_read(&(struct raft_buffer){(void *)(uintptr_t)head, len}, &t)) {
-        return rguard__get32(head + 12) == 1 && t.answer_bytes <= RGUARD_MAX_ANSWER;
+        return rguard__get32(head + 12) == 1u + t.version && t.answer_bytes <= RGUARD_MAX_ANSWER;
     }
     return rguard__get32(head) == ENVELOPE_MAGIC && rguard__get32(head + 12) == 0;
 }

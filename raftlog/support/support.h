@@ -197,7 +197,8 @@ struct rguard_ticket
 {
     uint64_t client, number;
     uint32_t answer_bytes;
-    bool registers; /* a client: there is no command, and the number is random */
+    bool registers;   /* a client: there is no command, and the number is random */
+    uint16_t version; /* of the engine, that the command needs */
 };
 
 #define RGUARD_TICKET_BYTES 24u

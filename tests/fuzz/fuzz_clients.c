@@ -13,7 +13,7 @@ static void apply(const uint8_t *ticket)
 {
     static uint8_t answer[RGUARD_MAX_ANSWER], entry[RGUARD_ENVELOPE_BYTES + RGUARD_TICKET_BYTES];
     const struct rguard_ticket t = {rguard__get64(ticket), rguard__get64(ticket + 8), ticket[16],
-                                    ticket[20] % 2};
+                                    ticket[20] % 2, 0};
     rguard__ticket_write(entry, &t, "", 0);
     if (rguard__envelope_check(entry, sizeof entry) != 0) {
         return;

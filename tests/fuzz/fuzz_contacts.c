@@ -118,6 +118,7 @@ static void start(uint8_t flags)
     rep->node.net = &ops;
     rep->node.nonce = 4;
     rep->node.opt.id = 1;
+    rep->node.opt.engine = &rep->apply.engine;
     rep->node.started = true;
     rep->node.wal = wal;
     rguard__identity_open(&rep->peers);
