@@ -20,6 +20,8 @@ NEEDED_tests := libcmocka-dev openssl
 WANTED_tests := git btrfs-progs clang-14 libclang-rt-14-dev lld-14 redis-tools curl iproute2 python3 pkg-config
 # For building the first release.
 WANTED_tests += libsodium-dev
+# For the test of the ABI's lint.
+WANTED_tests += abigail-tools
 NEEDED_hosts := python3 redis-tools openssl iproute2 nftables vde-switch vde-wirefilter
 WANTED_tests += $(NEEDED_hosts)
 # What the replies of rguard-kv are compared with.
@@ -29,7 +31,12 @@ NEEDED_chaos := redis-tools
 WANTED_bench := libfiu-dev fiu-utils libsodium23
 NEEDED_cluster := python3 redis-tools
 NEEDED_fuzz  := clang-14 libclang-rt-14-dev
-NEEDED_lint  := python3
+NEEDED_lint  := python3 abigail-tools
+NEEDED_install := python3
+NEEDED_static := liblz4-dev
+NEEDED_deb   := build-essential debhelper $(WANTED_build) $(NEEDED_install)
+NEEDED_lintian := lintian
+NEEDED_installed := g++ pkg-config cmake man-db zsh redis-tools curl
 WANTED_lint  := git clang-format-14 cppcheck shellcheck flake8
 NEEDED_bare  := debootstrap git
 # The kernel itself is taken out of its package, and not installed.
@@ -53,7 +60,7 @@ endif
 
 # The first make on a machine writes config.mk after it has seen that every package is there; make then
 # reads it and starts over, so nothing below runs before its dependencies exist.
-ifeq ($(filter clean help deps,$(MAKECMDGOALS)),)
+ifneq ($(filter-out clean help deps dist uninstall,$(or $(MAKECMDGOALS),all)),)
 include $(BUILD)/config.mk
 endif
 
@@ -73,6 +80,9 @@ $(BUILD)/has-%: Makefile
 	@mkdir -p $(BUILD)
 	@sh tests/lib/deps.sh '$(NEEDED_$*)' '$(WANTED_$*)'
 	@touch $@
+
+# The user's flags, from the command line or the environment, are set aside here and added after ours.
+$(foreach f,CPPFLAGS CFLAGS LDFLAGS LDLIBS,$(eval export GIVEN_$f := $$(or $$($f),$$(value GIVEN_$f))) $(eval override undefine $f))
 
 WARN     := -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wstrict-prototypes -Werror
 OPT      ?= -O2 -g
@@ -103,9 +113,19 @@ SANITIZE := -fsanitize=fuzzer-no-link,address,undefined -fno-sanitize-recover=un
 CFLAGS   += $(SANITIZE)
 LDFLAGS  += $(SANITIZE)
 endif
-ifeq ($(VARIANT),release)
+ifneq ($(filter-out 0 1,$(FAILPOINTS)),)
+$(error FAILPOINTS is 0 or 1, not '$(FAILPOINTS)')
+endif
+ifeq ($(or $(FAILPOINTS),$(if $(filter release,$(VARIANT)),0)),0)
 CPPFLAGS += -DRGUARD_NO_FAILPOINTS
 endif
+$(foreach f,CPPFLAGS CFLAGS LDFLAGS LDLIBS,$(eval $f += $$(GIVEN_$f)))
+
+# note FILE,TEXT: the command that writes it. unless_noted FILE,TEXT: a prerequisite that is new unless FILE has TEXT.
+note     = printf '%s\n' '$(subst ','\'',$(strip $(2)))' > $(1)
+unless_noted = $(if $(subst [$(strip $(file <$(1)))],,[$(strip $(2))]),FORCE)
+.PHONY: FORCE
+.SECONDEXPANSION:
 
 FLOORS   := guard failpoints wal raftlog
 # in_floors PATTERN: what matches on any floor, and in its rooms
@@ -144,8 +164,8 @@ TESTS    := $(UNIT_SRC:tests/%.c=$(B)/tests/%) $(INTEG_SRC:tests/%.c=$(B)/tests/
 
 .PHONY: all built help deps headers lib tools tests test chaos hosts sim converge converge-all campaign bench bench-cluster groups compare lint format install uninstall clean asan-ci tsan-ci unit-tests first-release bare kernels arm64 guest soak fuzz
 .DELETE_ON_ERROR:
-# Objects that only a pattern names are kept. For all targets it would make stamps that are missing (headers*,
-# commit-*) count as made.
+# Objects that only a pattern names are kept. For all targets it would make stamps that are missing (headers*)
+# count as made.
 .SECONDARY: $(patsubst %.c,$(B)/obj/%.o,$(wildcard tests/fuzz/*.c))
 
 all: lib tools
@@ -156,7 +176,7 @@ built:
 	+@$(PARALLEL) all
 
 help:
-	@echo "make            library and tools into build/ (V=1 shows the commands)"
+	@echo "make            library and tools into build/ (V=1 shows the commands; CFLAGS= adds flags; FAILPOINTS=0)"
 	@echo "make test       every fast test; ends with 'N passed, N failed' (T=pattern picks some)"
 	@echo "make converge   the main job: inject faults into a real cluster, time it, write build/converge/"
 	@echo "make converge-all  every fault, both roles and engines, beside libraft and etcd (RUNS=10 FAULTS=all)"
@@ -179,10 +199,15 @@ help:
 	@echo "make kernels    Debian's own kernel in an emulated machine: eight kinds of disk, protection keys (2 minutes)"
 	@echo "make arm64      the same cross-compiled for arm64, with all unit tests of guard, failpoints and wal"
 	@echo "make bare       the first two commands of the README on a bare Debian 12 in build/bare (root; 15 minutes)"
-	@echo "make lint       format, arrows between rooms, function length, cppcheck, shellcheck, flake8"
+	@echo "make lint       format, arrows between rooms, the ABI, function length, cppcheck, shellcheck, flake8"
 	@echo "make format     clang-format the sources in place"
 	@echo "make install    DESTDIR= PREFIX=/usr/local; without failpoints unless FAILPOINTS=1"
 	@echo "make uninstall  removes what install put there (same DESTDIR, PREFIX)"
+	@echo "make deb        Debian packages into build/deb/"
+	@echo "make dist       the sources of the last commit as build/raftguard-$(VERSION).tar.gz"
+	@echo "make static     build/static/rguard-kv, which needs no other file"
+	@echo "make install-check  installs into a temporary folder, uses that and removes it; tries the static rguard-kv"
+	@echo "make bare-install   the same on a bare Debian 12, from the packages, a git URL and the tarball (root)"
 	@echo "make deps       installs every missing Debian package now (root or sudo), else prints the command"
 	@echo "make clean      removes build/"
 
@@ -200,9 +225,12 @@ $(foreach h,$(HEADERS),$(eval $(call stage_rule,$(h))))
 
 lib: $(B)/libraftguard.a $(B)/libraftguard.so.0 $(B)/raftguard.pc $(B)/librguard-foreign.so
 
-$(B)/obj/%.o: %.c $(BUILD)/config.mk | $(STAGED)
-	@mkdir -p $(@D)
-	$(call say,cc,$<) $(CC) $(CPPFLAGS) $(CFLAGS) -MMD -MP -c $< -o $@
+# An object is made anew when its own command changes.
+COMPILE  = $(CC) $(CPPFLAGS) $(CFLAGS)
+$(B)/obj/%.o: %.c $(HEADERS_SEEN) $$(call unless_noted,$$@.flags,$$(COMPILE)) | $(STAGED)
+	@mkdir -p $(@D); rm -f $@.flags
+	$(call say,cc,$<) $(COMPILE) -MMD -MP -c $< -o $@
+	@$(call note,$@.flags,$(COMPILE))
 
 # This floor has no sites, and so no use for the constructor by which failpoint.h registers them.
 $(B)/obj/failpoints/%.o: CPPFLAGS += -DRGUARD_FP_ITSELF_
@@ -220,29 +248,23 @@ $(B)/obj/tests/integration/%.o: CPPFLAGS += -Itests/lib
 # It damages our own log where the format says things are.
 $(B)/obj/tests/compare/%.o: CPPFLAGS += -Iwal
 
-$(B)/libraftguard.a: $(LIB_OBJ)
+# Programs depend on the linker's flags through the archive.
+$(B)/link.flags: TEXT := $(AR) $(LDFLAGS) $(LDLIBS) $(LIB_SRC)
+$(B)/raftguard.map: TEXT := RAFTGUARD_0.1 { global: rguard_[!_]*; local: *; };
+$(B)/link.flags $(B)/raftguard.map: $$(call unless_noted,$$@,$$(TEXT))
+	@mkdir -p $(@D); $(call note,$@,$(TEXT))
+
+$(B)/libraftguard.a: $(LIB_OBJ) $(B)/link.flags
 	@rm -f $@
-	$(AR) qcs $@ $^
+	$(AR) qcs $@ $(LIB_OBJ)
 
-$(B)/raftguard.map: Makefile
-	@mkdir -p $(@D)
-	@printf 'RAFTGUARD_0.1 { global: rguard_[!_]*; local: *; };\n' > $@
-
-$(B)/libraftguard.so.0: $(LIB_OBJ) $(B)/raftguard.map
+$(B)/libraftguard.so.0: $(LIB_OBJ) $(B)/raftguard.map $(B)/link.flags
 	$(CC) $(CFLAGS) $(filter-out -rdynamic,$(LDFLAGS)) -shared -Wl,-soname,libraftguard.so.0 \
 	    $(if $(SANITIZE),,-Wl,-z,defs) -Wl,--version-script=$(B)/raftguard.map $(LIB_OBJ) $(LDLIBS) -o $@
 	@ln -sf libraftguard.so.0 $(B)/libraftguard.so
 
-$(B)/librguard-foreign.so: $(FOREIGN:%.c=$(B)/obj/%.o)
+$(B)/librguard-foreign.so: $(FOREIGN:%.c=$(B)/obj/%.o) $(B)/link.flags
 	$(CC) $(CFLAGS) $(filter-out -rdynamic,$(LDFLAGS)) -shared $< -ldl -o $@
-
-$(B)/raftguard.pc: Makefile guard/version.h
-	@mkdir -p $(@D)
-	@printf '%s\n' 'prefix=$(PREFIX)' 'libdir=$(LIBDIR)' 'includedir=$${prefix}/include' '' 'Name: raftguard' \
-	    'Description: memory-safety guard and fault convergence for libraft state machines' \
-	    'Version: $(VERSION)' 'Requires: raft libuv' \
-	    'Requires.private: liburing libssl libcrypto$(if $(HAVE_ISAL), libisal)' \
-	    'Libs: -L$${libdir} -lraftguard' 'Cflags: -I$${includedir}' > $@
 
 tools: $(TOOLS)
 
@@ -300,9 +322,6 @@ BENCH_OBJ := $(BENCH_SRC:%.c=$(B)/obj/%.o) \
 $(B)/obj/tests/bench/%.o: CPPFLAGS += -Iguard -Iwal $(if $(HAVE_FIU),-DRGUARD_HAVE_FIU)
 # libfiu is there from the first make bench on.
 HAVE_FIU := $(call have,fiu-control.h,1)
-$(B)/obj/tests/bench/rows_fp.o: $(B)/fiu-$(or $(HAVE_FIU),0)
-$(B)/fiu-$(or $(HAVE_FIU),0):
-	@mkdir -p $(@D); rm -f $(B)/fiu-?; touch $@
 $(B)/bin/rguard-bench: $(BENCH_OBJ) $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	$(call link,$(BENCH_OBJ),$(if $(HAVE_FIU),-lfiu) -lm)
@@ -328,9 +347,6 @@ RSIM_OBJ := $(RSIM_SRC:%.c=$(B)/obj/%.o) $(patsubst %,$(B)/obj/tests/sim/%.o,dis
     $(call kv_objects,arena/* data/* support/resp)
 $(RSIM_SRC:%.c=$(B)/obj/%.o): CPPFLAGS += -Iraftlog
 $(B)/obj/tests/sim/sim_main.o: CPPFLAGS += -DRGUARD_SIM_COMMIT='"$(COMMIT)"'
-$(B)/obj/tests/sim/sim_main.o: $(B)/commit-$(COMMIT)
-$(B)/commit-$(COMMIT):
-	@mkdir -p $(@D); rm -f $(B)/commit-*; touch $@
 $(B)/bin/rguard-sim: $(RSIM_OBJ) $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	$(call link,$(RSIM_OBJ))
@@ -346,6 +362,7 @@ tests: $(PICKED) $(if $(filter $(B)/tests/integration/%,$(PICKED)),tools) $(B)/l
     $(call needed_by,test_fuzz_corpus,$(REPLAYS))
 
 # Programs built against the first release, and data that it wrote, must go on working.
+first-release: MAKEOVERRIDES :=
 first-release: $(BUILD)/has-tests
 	+@sh tests/lib/first-release.sh $(BUILD)
 
@@ -490,35 +507,7 @@ format: $(BUILD)/has-lint
 	! command -v rustfmt >/dev/null || rustfmt examples/rust/map.rs
 	! command -v gofmt >/dev/null || gofmt -w examples/cgo
 
-# Two variants, so that neither kind of build is ever taken for the other.
-RELEASE  := $(if $(filter 1,$(FAILPOINTS)),release-failpoints,release)
-R        := $(BUILD)/$(RELEASE)
-INSTALLED := rguard-kv rguard-wal rguard-fp rguard-doctor rguard-recover rguard-backup
-UNIT     := $(DESTDIR)$(PREFIX)/lib/systemd/system/rguard-kv@.service
-SYSUSERS := $(DESTDIR)$(PREFIX)/lib/sysusers.d/raftguard.conf
-SHARE    := $(DESTDIR)$(PREFIX)/share/raftguard
-install:
-	@rm -f $(R)/raftguard.pc
-	@$(MAKE) --no-print-directory VARIANT=$(RELEASE) lib $(addprefix $(R)/bin/,$(INSTALLED))
-	install -d $(DESTDIR)$(LIBDIR)/pkgconfig $(DESTDIR)$(PREFIX)/include/raftguard $(DESTDIR)$(PREFIX)/bin
-	install -m 644 $(R)/libraftguard.a $(DESTDIR)$(LIBDIR)/
-	install -m 755 $(R)/libraftguard.so.0 $(R)/librguard-foreign.so $(DESTDIR)$(LIBDIR)/
-	ln -sf libraftguard.so.0 $(DESTDIR)$(LIBDIR)/libraftguard.so
-	install -m 644 $(R)/raftguard.pc $(DESTDIR)$(LIBDIR)/pkgconfig/
-	install -m 644 $(filter-out $(addprefix %/,$(PRIVATE)),$(HEADERS)) $(DESTDIR)$(PREFIX)/include/raftguard/
-	install -m 755 $(addprefix $(R)/bin/,$(INSTALLED)) $(DESTDIR)$(PREFIX)/bin/
-	install -D -m 644 deploy/rguard-kv@.service $(UNIT)
-	sed -i 's|/usr/local|$(PREFIX)|' $(UNIT)
-	install -D -m 644 deploy/sysusers.conf $(SYSUSERS)
-	install -D -m 644 -t $(SHARE) $(addprefix deploy/,alerts.yml dashboard.json node.conf recovery.bt)
-
-uninstall:
-	rm -f $(UNIT) $(SYSUSERS)
-	rm -rf $(SHARE)
-	rm -f $(DESTDIR)$(LIBDIR)/libraftguard.a $(DESTDIR)$(LIBDIR)/librguard-foreign.so $(DESTDIR)$(LIBDIR)/libraftguard.so.0 $(DESTDIR)$(LIBDIR)/libraftguard.so
-	rm -f $(DESTDIR)$(LIBDIR)/pkgconfig/raftguard.pc
-	rm -rf $(DESTDIR)$(PREFIX)/include/raftguard
-	rm -f $(addprefix $(DESTDIR)$(PREFIX)/bin/,$(INSTALLED))
+include deploy/install.mk
 
 clean:
 	rm -rf $(BUILD)

@@ -3,6 +3,7 @@
 # make bare: does what the README says on a Debian 12 that has nothing yet, so that no package of this machine helps.
 # It makes that Debian in BUILD/bare (debootstrap, minbase), clones the committed tree with its history into it, runs
 # the README's first two commands there and times each. BUILD/bare.log has what they print. usage: bare.sh BUILD
+# make bare-install: instead installs there in each way, uses that and removes it. usage: bare.sh BUILD DIST PACKAGES
 # shellcheck disable=SC2016 # what stands in single quotes is for apt, or for a shell inside
 set -u
 root=$1/bare log=$1/bare.log tree=/root/raftguard worker=''
@@ -64,7 +65,16 @@ inside() {
 
 rm -rf --one-file-system "$root"; mkdir -p "$root"; : >"$log"
 try "a Debian 12 in $root" make_root
-try 'apt-get install -y make && make converge' inside 'apt-get install -y make && make converge'
-try 'make test' inside 'make test'
-tail -n 1 "$log"
+if [ $# -eq 1 ]; then
+    try 'apt-get install -y make && make converge' inside 'apt-get install -y make && make converge'
+    try 'make test' inside 'make test'
+    tail -n 1 "$log"
+else
+    check='RGUARD_FIRST_RELEASE=/root/4f00214 bash tests/install'
+    try 'what is to be installed' cp -a "$1"/deb/*.deb "$1/$2.tar.gz" "$1/4f00214" "$root/root/"
+    try 'from the packages' inside "$check/from-packages.sh /root $3"
+    try 'from the tarball' inside "cd && tar -xf $2.tar.gz && cd $2 && $check/from-source.sh /usr/local"
+    try 'from a git URL' inside "sh tests/lib/deps.sh git && cd && git clone --depth 1 file://$tree clone && cd clone &&
+        $check/from-source.sh /usr/local"
+fi
 clear_up

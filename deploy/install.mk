@@ -1,0 +1,113 @@
+# SPDX-License-Identifier: Apache-2.0
+# The part of the Makefile by which raftguard leaves the checkout: install, deb, dist, static (docs/install.md).
+
+.PHONY: installable deb dist static install-check bare-install
+
+UNITDIR  ?= $(PREFIX)/lib/systemd/system
+ZSHDIR   ?= $(PREFIX)/share/zsh/site-functions
+MAN      ?= 1
+
+INSTALLED := rguard-kv rguard-wal rguard-fp rguard-doctor rguard-recover rguard-backup
+PRELOADS := librguard-foreign.so
+PUBLIC   := $(filter-out $(addprefix %/,$(PRIVATE)),$(HEADERS))
+# The main job needs an rguard-kv with failpoints, and finds it beside itself: both live in libexec.
+MAIN_JOB := rguard-converge rguard-kv
+COMMANDS := $(INSTALLED) rguard-converge
+# All else has no failpoints, unless the user has decided for the whole build.
+RELEASE  := $(if $(FAILPOINTS),,release)
+R        := $(BUILD)$(RELEASE:%=/%)
+
+# ---- for pkg-config and CMake
+
+LINK_PC  := raftguard.pc raftguard-static.pc
+LINK_CMAKE := raftguard-config.cmake raftguard-config-version.cmake
+FILL     := sed -e 's|@PREFIX@|$(PREFIX)|; s|@LIBDIR@|$(LIBDIR)|; s|@VERSION@|$(VERSION)|' \
+    -e 's|@PRIVATE@|liburing libssl libcrypto$(if $(HAVE_ISAL), libisal)|'
+$(addprefix $(B)/,$(LINK_PC) $(LINK_CMAKE)): $(B)/%: deploy/link/%.in $$(call unless_noted,$$@.flags,$$(FILL))
+	@mkdir -p $(@D); rm -f $@ $@.flags
+	$(FILL) $< > $@
+	@$(call note,$@.flags,$(FILL))
+
+# ---- install
+
+TO       := $(DESTDIR)$(PREFIX)
+TO_LIB   := $(DESTDIR)$(LIBDIR)
+
+installable: $(if $(filter 1,$(MAN)),$(BUILD)/has-install)
+	+@$(PARALLEL) VARIANT= $(MAIN_JOB:%=$(BUILD)/bin/%)
+	+@$(PARALLEL) VARIANT=$(RELEASE) lib $(addprefix $(R)/,$(INSTALLED:%=bin/%) $(LINK_PC) $(LINK_CMAKE))
+
+install: installable
+	install -D -m 644 -t '$(TO_LIB)' $(addprefix $(R)/,libraftguard.a $(PRELOADS))
+	install -m 644 $(R)/libraftguard.so.0 '$(TO_LIB)/libraftguard.so.$(VERSION)'
+	ln -sf libraftguard.so.$(VERSION) '$(TO_LIB)/libraftguard.so.0'
+	ln -sf libraftguard.so.0 '$(TO_LIB)/libraftguard.so'
+	install -D -m 644 -t '$(TO_LIB)/pkgconfig' $(LINK_PC:%=$(R)/%)
+	install -D -m 644 -t '$(TO_LIB)/cmake/raftguard' $(LINK_CMAKE:%=$(R)/%)
+	install -D -m 644 -t '$(TO)/include/raftguard' $(PUBLIC)
+	install -D -t '$(TO)/bin' $(INSTALLED:%=$(R)/bin/%)
+	install -D -t '$(TO)/libexec/raftguard' $(MAIN_JOB:%=$(BUILD)/bin/%)
+	ln -sf ../libexec/raftguard/rguard-converge '$(TO)/bin/'
+	install -D -m 644 -t '$(DESTDIR)$(UNITDIR)' deploy/rguard-kv@.service
+	sed -i 's|/usr/local|$(PREFIX)|' '$(DESTDIR)$(UNITDIR)/rguard-kv@.service'
+	install -D -m 644 deploy/sysusers.conf '$(TO)/lib/sysusers.d/raftguard.conf'
+	install -D -m 644 -t '$(TO)/share/raftguard' $(addprefix deploy/,alerts.yml dashboard.json node.conf recovery.bt)
+	chmod 755 '$(TO)/share/raftguard/recovery.bt'
+	install -D -m 644 -t '$(TO)/share/doc/raftguard' README.md CHANGELOG.md
+	install -D -m 644 -t '$(TO)/share/doc/raftguard/docs' docs/*.md docs/*.svg
+ifeq ($(MAN),1)
+	python3 -B deploy/manuals --version $(VERSION) --date $(DATE) --docs '$(PREFIX)/share/doc/raftguard' \
+	    --share '$(TO)/share' --zsh '$(DESTDIR)$(ZSHDIR)' --headers $(PUBLIC) --tools $(COMMANDS:%='$(TO)/bin/%')
+endif
+
+uninstall:
+	rm -rf $(foreach d,include libexec share share/doc,'$(TO)/$d/raftguard') '$(TO_LIB)/cmake/raftguard'
+	rm -f $(addprefix '$(TO_LIB)'/,libraftguard.a libraftguard.so libraftguard.so.0* $(PRELOADS) $(LINK_PC:%=pkgconfig/%))
+	rm -f '$(DESTDIR)$(UNITDIR)/rguard-kv@.service' '$(TO)/lib/sysusers.d/raftguard.conf'
+	rm -f $(foreach c,$(COMMANDS),'$(DESTDIR)$(ZSHDIR)/_$c' \
+	    $(addprefix '$(TO)'/,bin/$c share/man/man1/$c.1 share/bash-completion/completions/$c))
+	rm -f '$(TO)'/share/man/man3/raftguard-*.3 '$(TO)'/share/man/man3/rguard_*.3
+
+# ---- tarball and packages
+
+# Of the last commit, which is also that of the files in a tarball.
+DATE     = $(or $(SOURCE_DATE_EPOCH),$(shell [ -e .git ] && git log -1 --format=%ct 2>/dev/null || stat -c %Y Makefile))
+DIST     := raftguard-$(VERSION)
+dist:
+	@[ -e .git ] || { echo "raftguard: make dist needs a git checkout" >&2; exit 1; }
+	@git diff --quiet HEAD || echo "raftguard: what is not committed is left out" >&2
+	@mkdir -p $(BUILD)
+	$(call say,tar,$(BUILD)/$(DIST).tar.gz) git -c tar.umask=022 archive --prefix=$(DIST)/ -o $(BUILD)/$(DIST).tar.gz HEAD
+
+# In a copy of the tree, where debian/ can be at the top.
+DEB      := $(BUILD)/deb/$(DIST)
+deb: $(BUILD)/has-deb
+	rm -rf $(BUILD)/deb; mkdir -p $(DEB)
+	cp -a Makefile LICENSE README.md CHANGELOG.md $(FLOORS) asan-ci deploy docs examples tests deploy/debian $(DEB)
+	printf 'raftguard ($(VERSION)) unstable; urgency=medium\n\n  * See CHANGELOG.md in raftguard-doc.\n\n -- %s  %s\n' \
+	    "$$(sed -n 's/^Maintainer: //p' deploy/debian/control)" "$$(date -uR -d @$(DATE))" > $(DEB)/debian/changelog
+	cd $(DEB) && env -u MAKEFLAGS -u BUILD $(foreach f,CPPFLAGS CFLAGS LDFLAGS,-u $f) \
+	    $(foreach f,CPPFLAGS CFLAGS LDFLAGS,DEB_$f_APPEND="$$GIVEN_$f") dpkg-buildpackage -b --no-sign -J$(JOBS)
+	@ls $(BUILD)/deb/*.deb
+
+# ---- rguard-kv in one file
+
+static: $(BUILD)/has-static
+	+@$(PARALLEL) VARIANT=$(RELEASE) $(R)/bin/rguard-kv-static
+	install -D $(R)/bin/rguard-kv-static $(BUILD)/static/rguard-kv
+
+# Debian has no archive of libisal: the file that would choose it is compiled once more.
+$(B)/bin/rguard-kv-static: deploy/static.sh $(KV_SRC:%.c=$(B)/obj/%.o) $(B)/libraftguard.a
+	@mkdir -p $(@D)
+	$(call say,ld,$@) sh $< $(COMPILE) $(filter-out -rdynamic,$(LDFLAGS)) -URGUARD_HAVE_ISAL guard/support/crc32c.c \
+	    $(filter %.o %.a,$^) $(patsubst -luv,-luv_a,$(filter-out -lisal,$(LDLIBS))) -llz4 -lmicrohttpd -llmdb -o $@
+
+# ---- checks
+
+install-check: $(BUILD)/has-installed static
+	+@bash tests/install/from-source.sh
+	@bash tests/install/static.sh $(BUILD)/static/rguard-kv
+
+bare-install: $(BUILD)/has-bare $(BUILD)/has-lintian deb dist first-release
+	lintian --fail-on error,warning $(BUILD)/deb/*.changes
+	@bash tests/lib/bare.sh $(BUILD) $(DIST) '$(NEEDED_installed)'

@@ -1,0 +1,93 @@
+#!/bin/bash
+# SPDX-License-Identifier: Apache-2.0
+# Uses an installed raftguard as its users do. usage: use.sh PREFIX [PART...]
+# RGUARD_FIRST_RELEASE: the folder of make first-release.
+# shellcheck disable=SC2046 # pkg-config's flags, to be split into words
+# shellcheck source=lib.sh
+. "$(dirname "$0")/lib.sh"
+prefix=$1; shift
+if [[ $prefix != /usr && $prefix != /usr/local ]]; then
+    export PATH=$prefix/bin:$PATH PKG_CONFIG_PATH=$prefix/lib/pkgconfig LD_LIBRARY_PATH=$prefix/lib CMAKE_PREFIX_PATH=$prefix
+fi
+unset MAKEFLAGS
+cd "$work"
+cp "$here"/{CMakeLists.txt,user.c} .; cp user.c user.cpp
+
+main_job() {
+    RGUARD_FAILPOINTS=kv/ballast=return prints '*has no failpoints*' \
+        timeout 10 rguard-kv --id 1 --listen "$host:7201" --peers "1=$host:7101" --dir data
+    rguard-converge --fault oob_write,double_free,kill --runs 1 --out report >log 2>&1 || { cat log; false; }
+    test -s report/report.html
+}
+
+# runs PROGRAM...: each on the library that its name says.
+runs() {
+    for program; do
+        mkdir "$program.data"
+        timeout 60 "./$program" "$program.data" "$host:7101"
+        loaded=$(ldd "$program" | awk '/libraftguard/ { print $3 }' | xargs -r realpath)
+        case $program in *static) test -z "$loaded" ;; *) prints "$prefix/lib/*" echo "$loaded" ;; esac
+    done
+}
+
+by_pkg_config() {
+    for header in "$prefix"/include/raftguard/*.h; do
+        cc -std=c11 -Wall -Werror -fsyntax-only $(pkg-config --cflags raftguard) "$header"
+        c++ -Wall -Werror -fsyntax-only $(pkg-config --cflags raftguard) "$header"
+    done
+    cc user.c $(pkg-config --cflags --libs raftguard) -o c-shared
+    cc user.c $(pkg-config --cflags --libs raftguard-static) -o c-static
+    c++ user.cpp $(pkg-config --cflags --libs raftguard) -o cpp-shared
+    c++ user.cpp $(pkg-config --cflags --libs raftguard-static) -o cpp-static
+    runs {c,cpp}-{shared,static}
+    for preload in "$(pkg-config --variable=libdir raftguard)"/librguard-*.so; do
+        prints '' env LD_PRELOAD="${preload##*/}" ./c-shared c-shared.data "$host:7101"
+    done
+}
+
+by_cmake() {
+    cmake -B cmake >/dev/null
+    cmake --build cmake >/dev/null
+    runs cmake/{c,cpp}-{shared,static}
+}
+
+first_release() {
+    cc user.c -I"$RGUARD_FIRST_RELEASE/include" -L"$RGUARD_FIRST_RELEASE" -Wl,--allow-shlib-undefined \
+        -lraftguard -luv -o old-shared
+    runs old-shared
+}
+
+words() { grep -oE '[A-Za-z0-9_]+' | tr '[:upper:]' '[:lower:]' | sort -u; }
+
+# has_all SECTION PAGE: it renders without a warning, and has every word of the input.
+has_all() {
+    words | grep -vxE 'usage|codes?' >wanted
+    MANWIDTH=100 man --warnings -M "$prefix/share/man" "$@" 2>warnings | words >shown
+    prints '' cat warnings
+    prints '' comm -23 wanted shown
+}
+
+man_pages() {
+    for tool in "$prefix"/bin/rguard-*; do
+        "$tool" --help | has_all 1 "${tool##*/}"
+    done
+    for header in "$prefix"/include/raftguard/*.h; do
+        sed -nE '1d; /-- behind the macros/q; s/^RGUARD_API//p; /^ *\/?\* /p' "$header" |
+            has_all 3 "raftguard-$(basename "$header" .h)"
+    done
+    prints '*/raftguard-guard.3*' man -M "$prefix/share/man" -w rguard_touch
+}
+
+completions() {
+    for shell in bash zsh; do
+        prints $'rguard-wal verify CMakeLists.txt --json\nrguard-kv --engine lmdb\nrguard-kv member promote' \
+            timeout 60 zsh "$here/type.zsh" "$shell" "$prefix/share" \
+            $'rguard-wal ver\tCMakeL\t--js\t' $'rguard-kv --eng\tl\t' $'rguard-kv mem\tpro\t'
+    done
+}
+
+[ $# -gt 0 ] || set -- main_job by_pkg_config by_cmake man_pages completions ${RGUARD_FIRST_RELEASE:+first_release}
+for part; do
+    "$part"
+    echo "ok   $part"
+done

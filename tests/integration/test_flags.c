@@ -1,0 +1,89 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What the Makefile does with flags, on a copy of it and a library of one file. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stdbool.h>
+#include <string.h>
+
+#include <cmocka.h>
+
+#include "sh.h"
+
+static char dir[128];
+
+static int make(const char *environment, const char *arguments)
+{
+    return sh_run(
+        "cd %s && env -i PATH=\"$PATH\" %s make V=1 NEEDED_build= WANTED_build= %s "
+        "build/libraftguard.so.0",
+        dir, environment, arguments);
+}
+
+static bool compiles(const char *environment, const char *arguments)
+{
+    sh_exited(make(environment, arguments), 0);
+    return strstr(sh_output, "-c guard/one.c") != NULL;
+}
+
+static int set_up(void **state)
+{
+    (void)state;
+    sh_make_dir(dir, sizeof dir);
+    return sh_run(
+               "cp -r --parents Makefile deploy guard/version.h tests/lib/deps.sh %s && "
+               "echo 'int one;' >%s/guard/one.c",
+               dir, dir) ||
+           make("", "");
+}
+
+static int tear_down(void **state)
+{
+    (void)state;
+    return sh_remove_dir(dir);
+}
+
+static void the_users_flags_follow_ours(void **state)
+{
+    const char *flags = "CFLAGS=\"-O1 -DA='a, %#b'\" CPPFLAGS=-DB";
+    (void)state;
+    assert_true(compiles("", flags));
+    sh_printed("-DB -std=c11");
+    sh_printed("-pthread -O1 -DA='a, %#b' -MMD");
+    assert_false(compiles(flags, ""));
+    assert_false(compiles(flags, "-n built TOOLS=")); /* a make inside make */
+    assert_true(compiles("", ""));
+    assert_false(compiles("", "LDFLAGS=-Wl,-z,now"));
+    sh_printed("-Wl,-z,now -shared");
+}
+
+static void failpoints_can_be_left_out(void **state)
+{
+    (void)state;
+    assert_false(compiles("", "FAILPOINTS=1"));
+    assert_true(compiles("", "FAILPOINTS=0"));
+    sh_printed("-DRGUARD_NO_FAILPOINTS");
+    sh_exited(make("", "FAILPOINTS=no"), 2);
+    sh_printed("FAILPOINTS is 0 or 1");
+}
+
+static void an_edit_rebuilds_only_if_it_changes_a_flag(void **state)
+{
+    (void)state;
+    sh_exited(sh_run("echo '# nothing' >>%s/Makefile", dir), 0);
+    sh_exited(make("", ""), 0);
+    sh_printed("is up to date");
+    sh_exited(sh_run("echo '$(B)/obj/guard/%%.o: CPPFLAGS += -DA' >>%s/Makefile", dir), 0);
+    assert_true(compiles("", ""));
+    assert_false(compiles("", ""));
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test_setup_teardown(the_users_flags_follow_ours, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(failpoints_can_be_left_out, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(an_edit_rebuilds_only_if_it_changes_a_flag, set_up,
+                                        tear_down),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
