@@ -15,6 +15,8 @@ JOBS     ?= $(shell nproc 2>/dev/null || echo 2)
 # own, everything else installs its own when it is first asked for (has-*, below). Whatever has a header
 # that the library includes when it is there belongs to the build.
 NEEDED_build := gcc libc6-dev make libraft-dev libuv1-dev liburing-dev libssl-dev libmicrohttpd-dev liblmdb-dev
+# For rguard-wal and rguard-fp; the library links neither.
+NEEDED_build += libjson-c-dev liblz4-dev
 WANTED_build := libisal-dev systemtap-sdt-dev valgrind
 NEEDED_tests := libcmocka-dev openssl
 WANTED_tests := git btrfs-progs clang-14 libclang-rt-14-dev lld-14 redis-tools curl iproute2 python3 pkg-config
@@ -27,6 +29,8 @@ WANTED_tests += $(NEEDED_hosts)
 # What the replies of rguard-kv are compared with.
 WANTED_tests += redis-server
 NEEDED_clients := python3 python3-redis redis-tools openssl $(if $(shell command -v npm),,nodejs npm)
+# For snapshots of raft_uv.
+WANTED_tests += lz4
 NEEDED_chaos := redis-tools
 WANTED_bench := libfiu-dev fiu-utils libsodium23
 NEEDED_cluster := python3 redis-tools
@@ -44,7 +48,7 @@ NEEDED_kernels := qemu-system-x86 busybox cpio kmod e2fsprogs xfsprogs btrfs-pro
 NEEDED_arm64 := gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-system-arm cpio kmod
 # Those for arm64 are not installed either, but unpacked into build/arm64/sysroot.
 SYSROOT_arm64 := libc6-dev libraft-dev libuv1-dev liburing-dev libssl-dev libisal-dev systemtap-sdt-dev \
-    libmicrohttpd-dev liblmdb-dev libcmocka-dev busybox e2fsprogs xfsprogs btrfs-progs dmsetup binutils
+    libmicrohttpd-dev liblmdb-dev libcmocka-dev busybox e2fsprogs xfsprogs btrfs-progs dmsetup binutils libjson-c-dev liblz4-dev
 # For the examples in C++, Go and Rust. Nothing installs them by itself but CI: they are large.
 NEEDED_languages := g++ clang-14 golang-go rustc bindgen
 WANTED_languages := clang-tidy-14 rustfmt
@@ -138,7 +142,7 @@ STAGED   := $(addprefix $(BUILD)/include/raftguard/,$(notdir $(HEADERS)))
 TOOL_SRC := $(call in_floors,rguard-*.c)
 # A preload library of its own: it stands in for malloc, locks and I/O.
 FOREIGN  := $(call in_floors,foreign.c)
-WAL_TOOL := $(wildcard wal/tool/*.c)
+WAL_TOOL := $(wildcard wal/tool/*.c raftlog/migrate/*.c) raftlog/tool/rguard-wal.c
 FP_TOOL  := $(wildcard failpoints/tool/*.c)
 LIB_SRC  := $(filter-out $(TOOL_SRC) $(WAL_TOOL) $(FP_TOOL) $(FOREIGN),$(call in_floors,*.c))
 LIB_OBJ  := $(LIB_SRC:%.c=$(B)/obj/%.o)
@@ -275,10 +279,13 @@ $(B)/bin/rguard-doctor: $(B)/obj/raftlog/tool/rguard-doctor.o $(B)/libraftguard.
 	$(call link,$<)
 $(B)/bin/rguard-fp: $(FP_TOOL:%.c=$(B)/obj/%.o) $(B)/libraftguard.a
 	@mkdir -p $(@D)
-	$(call link,$(FP_TOOL:%.c=$(B)/obj/%.o))
+	$(call link,$(FP_TOOL:%.c=$(B)/obj/%.o),-ljson-c)
 $(B)/bin/rguard-wal: $(WAL_TOOL:%.c=$(B)/obj/%.o) $(B)/libraftguard.a
 	@mkdir -p $(@D)
-	$(call link,$(WAL_TOOL:%.c=$(B)/obj/%.o))
+	$(call link,$(WAL_TOOL:%.c=$(B)/obj/%.o),-ljson-c -llz4)
+$(B)/bin/uv-counter: $(B)/obj/tests/migrate/counter.o $(B)/libraftguard.a
+	@mkdir -p $(@D)
+	$(call link,$<)
 $(B)/bin/rguard-recover $(B)/bin/rguard-backup: $(B)/bin/%: $(B)/obj/raftlog/tool/%.o $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	$(call link,$<)
@@ -328,13 +335,14 @@ $(B)/bin/rguard-bench: $(BENCH_OBJ) $(B)/libraftguard.a
 
 # A target is linked with libFuzzer, or with a driver that replays a corpus.
 FUZZ_OBJ := $(patsubst %,$(B)/obj/tests/sim/%.o,disk_sim disk_sim_mount dump) \
-    $(call kv_objects,arena/* data/* support/* tool/link)
+    $(call kv_objects,arena/* data/* support/* tool/link) \
+    $(B)/obj/wal/tool/input.o $(B)/obj/raftlog/migrate/format.o
 $(B)/fuzz/%: $(B)/obj/tests/fuzz/%.o $(FUZZ_OBJ) $(B)/libraftguard.a
 	@mkdir -p $(@D)
-	$(call link,-fsanitize=fuzzer $< $(FUZZ_OBJ))
+	$(call link,-fsanitize=fuzzer $< $(FUZZ_OBJ),-ljson-c)
 $(B)/replay/%: $(B)/obj/tests/fuzz/%.o $(B)/obj/tests/fuzz/driver.o $(FUZZ_OBJ) $(B)/libraftguard.a
 	@mkdir -p $(@D)
-	$(call link,$< $(B)/obj/tests/fuzz/driver.o $(FUZZ_OBJ))
+	$(call link,$< $(B)/obj/tests/fuzz/driver.o $(FUZZ_OBJ),-ljson-c)
 REPLAYS  := $(FUZZ_SRC:tests/fuzz/%.c=$(B)/replay/%)
 
 $(B)/bin/rguard-wal-oracle: $(SIM_SRC:%.c=$(B)/obj/%.o) $(B)/libraftguard.a
@@ -357,6 +365,7 @@ PICKED   := $(if $(T),$(foreach t,$(TESTS),$(if $(findstring $(T),$(t)),$(t))),$
 needed_by = $(if $(strip $(foreach t,$(1),$(filter %/$(t),$(PICKED)))),$(2))
 tests: $(PICKED) $(if $(filter $(B)/tests/integration/%,$(PICKED)),tools) $(B)/librguard-foreign.so \
     $(call needed_by,test_wal_oracle,$(B)/bin/rguard-wal-oracle) \
+    $(call needed_by,test_foreign_files,$(B)/bin/uv-counter $(B)/bin/rguard-sim) \
     $(call needed_by,test_guard_tools,$(B)/tests/unit/test_guard_matrix) \
     $(call needed_by,test_sim test_sim_schedules test_manual,$(B)/bin/rguard-sim) \
     $(call needed_by,test_fuzz_corpus,$(REPLAYS))

@@ -15,7 +15,7 @@ HOUSE = {
     "guard": "support violation memory window fault",
     "failpoints": "language sites control tool",
     "wal": "disk log recovery repair shared tool",
-    "raftlog": "support libraft watch|wire apply|storage|peers host replica tool",
+    "raftlog": "support libraft watch|wire apply|storage|peers host replica|migrate tool",
 }
 LARGEST_CIRCLE = 3
 

@@ -3,14 +3,15 @@
 #define RGUARD_WAL_TOOL_TOOL_H
 
 /* The room tool: rguard-wal, with which a person looks at a log and mends it. Not in the library.
+ * Its main() is in raftlog/tool, because with --raft-uv it deals with snapshots, too.
  *
- *     rguard-wal.c   arguments, which command
  *     look.c         verify, dump
  *     faults.c       what is damaged
  *     remedy.c       what to do about it
  *     repair.c       repair
  *     export.c       export
  *     import.c       import
+ *     input.c        the records that it reads
  *     fill.c         fill
  *     say.c          what they print in common */
 #include "wal/recovery/recovery.h"
@@ -18,6 +19,7 @@
 #include <signal.h>
 #include <stdbool.h>
 #include <stdint.h>
+#include <stdio.h>
 
 enum tool_code {
     CODE_CLEAN = 0,
@@ -42,6 +44,9 @@ struct tool_args
     const char *in;                      /* import; NULL: standard input */
     uint64_t records, size, seed, batch; /* fill */
     bool no_close;
+    const char *raft_uv; /* import, export: the other directory */
+    uint64_t id;
+    bool replica;
 };
 
 /* One function per command; each returns the exit code. */
@@ -71,6 +76,20 @@ struct tool_frame
     uint32_t reserved;
 };
 _Static_assert(sizeof(struct tool_frame) == 40, "what --help says");
+
+/* What export wrote, in either form. Starts as the file alone. */
+struct tool_input
+{
+    FILE *file;
+    uint64_t newlines, records; /* so far */
+    uint64_t line;              /* of the last record, or of what is wrong; 0: it is binary */
+    char why[192];
+};
+/* The data of the next record, to be freed. NULL at the end, or with a reason in @in->why. */
+uint8_t *tool_input_next(struct tool_input *in, struct rguard_wal_record *r);
+/* Puts the place and the reason into @in->why, and returns false. */
+bool tool_input_refuse(struct tool_input *in, const char *fmt, ...)
+    __attribute__((format(printf, 2, 3)));
 
 /* What is damaged in a log, as rguard_wal_faults() says it. */
 struct tool_faults

@@ -5,7 +5,7 @@
  * Invariant: the only commands that change a log with a node's id are repair, whose --drop-tail
  * alone takes a record away, and import, which puts back what was taken out. verify, dump and
  * export do not even take the lock. The exit code is the verdict (the table in usage()). */
-#include "wal/tool/tool.h"
+#include "raftlog/migrate/migrate.h"
 
 #include <raftguard/failpoint.h>
 #include <raftguard/version.h>
@@ -33,7 +33,10 @@ enum option_bit {
     OPT_NO_CLOSE = 1 << 19,
     OPT_VERSION = 1 << 20,
     OPT_HELP = 1 << 21,
-    OPT_IN = 1 << 22
+    OPT_IN = 1 << 22,
+    OPT_RAFT_UV = 1 << 23,
+    OPT_ID = 1 << 24,
+    OPT_REPLICA = 1 << 25
 };
 
 static const struct command
@@ -47,6 +50,9 @@ static const struct command
     {"repair", tool_repair, OPT_JSON | OPT_DROP_TAIL | OPT_ACCEPT},
     {"export", tool_export, OPT_JSON | OPT_FROM | OPT_TO | OPT_OUT | OPT_BINARY},
     {"import", tool_import, OPT_JSON | OPT_IN},
+    {"export", migrate_export, OPT_RAFT_UV | OPT_JSON},
+    {"import", migrate_import,
+     OPT_RAFT_UV | OPT_JSON | OPT_ID | OPT_REPLICA | OPT_DROP_TAIL | OPT_ACCEPT},
     {"fill", tool_fill, OPT_JSON | OPT_RECORDS | OPT_SIZE | OPT_SEED | OPT_BATCH | OPT_NO_CLOSE}};
 
 static const struct option longs[] = {{"json", no_argument, NULL, OPT_JSON},
@@ -64,6 +70,9 @@ static const struct option longs[] = {{"json", no_argument, NULL, OPT_JSON},
                                       {"seed", required_argument, NULL, OPT_SEED},
                                       {"batch", required_argument, NULL, OPT_BATCH},
                                       {"no-close", no_argument, NULL, OPT_NO_CLOSE},
+                                      {"raft-uv", required_argument, NULL, OPT_RAFT_UV},
+                                      {"id", required_argument, NULL, OPT_ID},
+                                      {"replica", no_argument, NULL, OPT_REPLICA},
                                       {NULL, 0, NULL, 0}};
 
 static int help(void)
@@ -74,6 +83,9 @@ static int help(void)
         "       rguard-wal repair DIR [--drop-tail [--accept-data-loss]] [--json]\n"
         "       rguard-wal export DIR [--from I] [--to J] [--out FILE] [--json | --binary]\n"
         "       rguard-wal import DIR [--in FILE] [--json]\n"
+        "       rguard-wal import DIR --raft-uv OLD [--id N] [--replica]\n"
+        "                  [--drop-tail [--accept-data-loss]] [--json]\n"
+        "       rguard-wal export DIR --raft-uv NEW [--json]\n"
         "       rguard-wal fill DIR [--records N] [--size B] [--seed S] [--batch K] [--no-close] "
         "[--json]\n"
         "\n"
@@ -107,6 +119,11 @@ static int help(void)
         "verify, dump and export write nothing into DIR and take no lock; they work on a log that\n"
         "is in use. repair and import want the log for themselves.\n"
         "\n"
+        "      --raft-uv D import makes the new directory DIR of D, which libraft's raft_uv "
+        "wrote;\n"
+        "                  export makes the new directory D for raft_uv. Stop the node first\n"
+        "      --id N      whose directory it is; not needed for a cluster of one\n"
+        "      --replica   for rguard_replica_open() instead of rguard_storage_init()\n"
         "      --json      print JSON instead; its keys are explained in docs/rguard-wal.md\n"
         "  -h, --help      this text\n"
         "      --version   version\n"
@@ -156,6 +173,14 @@ static const char *take(struct tool_args *a, unsigned opt)
         case OPT_IN:
             a->in = optarg;
             return optarg[0] != '\0' ? NULL : "not the name of a file";
+        case OPT_RAFT_UV:
+            a->raft_uv = optarg;
+            return optarg[0] != '\0' ? NULL : "not the name of a directory";
+        case OPT_ID:
+            return number(optarg, 1, UINT64_MAX, &a->id) ? NULL : natural;
+        case OPT_REPLICA:
+            a->replica = true;
+            return NULL;
         case OPT_BINARY:
             a->binary = true;
             return NULL;
@@ -229,7 +254,8 @@ static int parse_command(int n, char **words, unsigned given, struct tool_args *
         return misuse("usage", "verify, dump, repair, export, import or fill, and a directory");
     }
     for (size_t i = 0; i < sizeof commands / sizeof commands[0]; i++) {
-        *command = strcmp(words[0], commands[i].name) == 0 ? &commands[i] : *command;
+        const bool meant = (commands[i].options & ~given & OPT_RAFT_UV) == 0;
+        *command = meant && strcmp(words[0], commands[i].name) == 0 ? &commands[i] : *command;
     }
     if (*command == NULL) {
         return misuse(words[0], "no such command");
