@@ -70,6 +70,21 @@ static int fail_path(struct rguard_fp_error *err, int code, const char *name, co
     return rguard__fp_error(err, code, 0, 0, "%s: %.60s: %.60s", name, path, rguard_strerror(code));
 }
 
+static int plan_lines(const char *name, char *text, size_t len, struct fp_plan **plan,
+                      struct rguard_fp_error *err)
+{
+    struct rguard_fp_error why = {strlen(text), 1, "a NUL byte; save the file as UTF-8"};
+    for (char *cr = text; (cr = strchr(cr, '\r')) != NULL; cr++) {
+        *cr = cr[1] == '\n' ? ' ' : '\n'; /* by itself it ends a line, too, and so a comment */
+    }
+    int rv = strlen(text) != len ? RGUARD_ESPEC : rguard__fp_plan(NULL, text, plan, &why);
+    if (rv == 0) {
+        return 0;
+    }
+    return rguard__fp_error(err, rv, why.offset, why.length, "%s: line %zu: %s", name,
+                            rguard__fp_position(text, why.offset).line, why.message);
+}
+
 /* At most as long as any config. */
 static int plan_file(struct fp_plan **plan, struct rguard_fp_error *err)
 {
@@ -89,10 +104,8 @@ static int plan_file(struct fp_plan **plan, struct rguard_fp_error *err)
         rv = fail_path(err, -ENOMEM, name, path);
     } else if (ferror(f)) {
         rv = rguard__fp_error(err, -EIO, 0, 0, "%s: %.60s: cannot be read", name, path);
-    } else if (strlen(text) != n) {
-        rv = rguard__fp_error(err, RGUARD_ESPEC, strlen(text), 1, "%s: a NUL byte", name);
     } else {
-        rv = rguard__fp_plan(NULL, text, plan, err);
+        rv = plan_lines(name, text, n, plan, err);
     }
     free(text);
     fclose(f);

@@ -32,6 +32,10 @@ void rguard__fp_skip_blanks(struct cursor *c)
 {
     for (; c->pos < c->len; c->pos++) {
         char byte = c->text[c->pos];
+        if (rguard__fp_bom(c->text + c->pos) != 0) { /* on any line: files are joined by cat */
+            c->pos += 2;
+            continue;
+        }
         if (c->config && byte == '#') {
             const char *end = memchr(c->text + c->pos, '\n', c->len - c->pos);
             c->pos = (end == NULL ? c->len : (size_t)(end - c->text)) - 1;

@@ -248,6 +248,7 @@ void rguard__fp_config_free(struct fp_config *config)
 /* Only in a config does a name stand before a "=", or "order" before a name. */
 static bool looks_like_config(const char *text)
 {
+    text += rguard__fp_bom(text);
     while (fp_blank(*text)) {
         text++;
     }

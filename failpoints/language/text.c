@@ -118,6 +118,21 @@ int rguard__fp_error(struct rguard_fp_error *err, int code, size_t offset, size_
     return code;
 }
 
+struct fp_position rguard__fp_position(const char *text, size_t offset)
+{
+    struct fp_position at = {1, 1};
+    for (size_t i = rguard__fp_bom(text); i < offset && text[i] != '\0'; i++) {
+        at.line += text[i] == '\n';
+        at.column = text[i] == '\n' ? 1 : at.column + 1;
+    }
+    return at;
+}
+
+size_t rguard__fp_bom(const char *text)
+{
+    return strncmp(text, "\xef\xbb\xbf", 3) == 0 ? 3 : 0;
+}
+
 bool rguard__fp_number(const char *word, uint64_t most, uint64_t *value)
 {
     char *end;

@@ -25,6 +25,15 @@ void rguard__fp_put_string(struct fp_buf *buf, const char *text);
 int rguard__fp_error(struct rguard_fp_error *err, int code, size_t offset, size_t length,
                      const char *fmt, ...) __attribute__((format(printf, 5, 6)));
 
+/* Of a byte in a text, from 1 on. */
+struct fp_position
+{
+    size_t line, column;
+};
+struct fp_position rguard__fp_position(const char *text, size_t offset);
+/* The length of the byte-order mark that @text begins with, or 0. */
+size_t rguard__fp_bom(const char *text);
+
 /* Is all of @word a decimal number up to @most? */
 bool rguard__fp_number(const char *word, uint64_t most, uint64_t *value);
 

@@ -1,84 +1,40 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Enough JSON for the replies of commands.c: objects, arrays, strings, numbers, true, false. Every
- * function takes the start of a value and never reads past the NUL. */
+/* Replies of commands.c, fresh or as somebody has saved them, read by json-c. */
 #include "failpoints/tool/tool.h"
 
+#include <stdio.h>
 #include <string.h>
 
-static const char *skip_string(const char *p)
+json_object *fp_json_parse(const char *name, const char *text)
 {
-    for (p++; *p != '\0' && *p != '"'; p++) {
-        p += *p == '\\' && p[1] != '\0';
+    json_tokener *parser = json_tokener_new();
+    if (parser == NULL) {
+        fprintf(stderr, "rguard-fp: %s: out of memory\n", name);
+        return NULL;
     }
-    return *p == '"' ? p + 1 : p;
+    text += rguard__fp_bom(text);
+    json_object *value = json_tokener_parse_ex(parser, text, -1);
+    if (value == NULL) {
+        const enum json_tokener_error error = json_tokener_get_error(parser);
+        fprintf(stderr, "rguard-fp: %s: line %zu: not a JSON object in UTF-8: %s\n", name,
+                rguard__fp_position(text, json_tokener_get_parse_end(parser)).line,
+                error == json_tokener_success ? "null" : json_tokener_error_desc(error));
+    }
+    json_tokener_free(parser);
+    return value;
 }
 
-static const char *skip(const char *p)
+const char *fp_json_text(const json_object *object, const char *key)
 {
-    if (*p == '"') {
-        return skip_string(p);
+    char *text = (char *)(uintptr_t)json_object_get_string(json_object_object_get(object, key));
+    for (char *p = text; p != NULL && *p != '\0'; p++) {
+        *p = (unsigned char)*p < ' ' ? ' ' : *p;
     }
-    if (*p != '{' && *p != '[') {
-        return p + strcspn(p, ",]}");
-    }
-    int depth = 0;
-    do {
-        if (*p == '"') {
-            p = skip_string(p);
-            continue;
-        }
-        depth += (*p == '{' || *p == '[') - (*p == '}' || *p == ']');
-        p++;
-    } while (depth > 0 && *p != '\0');
-    return p;
+    return text != NULL ? text : "";
 }
 
-const char *fp_json_member(const char *p, const char *key)
+json_object *fp_json_at(const json_object *object, const char *key, size_t i)
 {
-    size_t len = strlen(key);
-    if (*p != '{') {
-        return "";
-    }
-    p++;
-    while (*p == '"') {
-        const char *name = p + 1;
-        p = skip_string(p);
-        bool found = (size_t)(p - name) == len + 1 && memcmp(name, key, len) == 0;
-        p += *p == ':';
-        if (found) {
-            return p;
-        }
-        p = fp_json_next(p);
-    }
-    return "";
-}
-
-const char *fp_json_first(const char *p, const char *key)
-{
-    p = fp_json_member(p, key);
-    return p + (*p == '[');
-}
-
-const char *fp_json_next(const char *p)
-{
-    p = skip(p);
-    return p + (*p == ',');
-}
-
-char *fp_json_unquote(const char *p, char *out, size_t cap)
-{
-    size_t n = 0;
-    if (*p == '"') {
-        for (p++; *p != '\0' && *p != '"' && n + 1 < cap; p++) {
-            if (*p == '\\' && p[1] == 'u' && strnlen(p, 6) == 6) {
-                out[n++] = ' '; /* control bytes, which is all that we escape this way */
-                p += 5;
-                continue;
-            }
-            p += *p == '\\' && p[1] != '\0';
-            out[n++] = *p;
-        }
-    }
-    out[n] = '\0';
-    return out;
+    const json_object *array = json_object_object_get(object, key);
+    return json_object_is_type(array, json_type_array) ? json_object_array_get_idx(array, i) : NULL;
 }

@@ -113,11 +113,10 @@ static bool option(struct plan *p, const char *name, char *value)
 }
 
 /* Is there a site of that name in what `rguard-fp --json list` printed? */
-static bool listed(const char *list, const char *site)
+static bool listed(const json_object *list, const char *site)
 {
-    for (const char *s = fp_json_first(list, "sites"); *s == '{'; s = fp_json_next(s)) {
-        char name[FP_MAX_NAME + 1];
-        if (strcmp(fp_json_unquote(fp_json_member(s, "name"), name, sizeof name), site) == 0) {
+    for (size_t i = 0; fp_json_at(list, "sites", i) != NULL; i++) {
+        if (strcmp(fp_json_text(fp_json_at(list, "sites", i), "name"), site) == 0) {
             return true;
         }
     }
@@ -134,7 +133,9 @@ static void digest(struct plan *p, const char *text)
 static int choose_recipes(struct plan *p)
 {
     size_t len;
-    char *list = p->catalog == NULL ? NULL : fp_tool_read_file(p->catalog, 16u << 20, &len);
+    char *text = p->catalog == NULL ? NULL : fp_tool_read_file(p->catalog, 16u << 20, &len);
+    json_object *list = text == NULL ? NULL : fp_json_parse(p->catalog, text);
+    free(text);
     if (p->catalog != NULL && list == NULL) {
         return CODE_FAILED;
     }
@@ -146,7 +147,7 @@ static int choose_recipes(struct plan *p)
             digest(p, recipes[i].program);
         }
     }
-    free(list);
+    json_object_put(list);
     if (p->n_usable == 0) {
         fprintf(stderr, "rguard-fp: plan: the catalogue has no site that a recipe is for\n");
         return CODE_UNKNOWN;

@@ -27,11 +27,15 @@ static int request(const struct options *o, const char *path, const char *node, 
     if (o->json) {
         printf("%s\n", reply.data);
     }
-    if (strncmp(fp_json_member(reply.data, "ok"), "true", 4) != 0) {
-        rv = fp_tool_show_error(reply.data, node, argc, argv);
+    json_object *said = fp_json_parse(path, reply.data);
+    if (said == NULL) {
+        rv = CODE_FAILED;
+    } else if (strcmp(fp_json_text(said, "ok"), "true") != 0) {
+        rv = fp_tool_show_error(said, node, argc, argv);
     } else if (!o->json) {
-        fp_tool_show(argv[0], node, reply.data);
+        fp_tool_show(argv[0], node, said);
     }
+    json_object_put(said);
 out:
     free(reply.data);
     return rv;
@@ -47,12 +51,14 @@ static bool has_role(const char *path, const char *role)
 {
     char *list[] = {(char *)(uintptr_t) "list"};
     struct fp_buf reply = {0};
-    char is[32] = "";
+    bool has = false;
     if (fp_tool_ask(path, 1, list, 0, &reply) == CODE_OK) {
-        fp_json_unquote(fp_json_member(reply.data, "role"), is, sizeof is);
+        json_object *said = fp_json_parse(path, reply.data);
+        has = strcmp(fp_json_text(said, "role"), role) == 0;
+        json_object_put(said);
     }
     free(reply.data);
-    return strcmp(is, role) == 0;
+    return has;
 }
 
 /* Is the node one that -n asks for? */

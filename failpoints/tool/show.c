@@ -29,30 +29,34 @@ static void point_at(const char *text, size_t offset, size_t length)
 void fp_tool_complain_spec(const char *command, const char *text, const char *message,
                            size_t offset, size_t length)
 {
-    fprintf(stderr, "rguard-fp: %s: col %zu: %s\n", command, offset + 1, message);
+    const struct fp_position at = rguard__fp_position(text, offset);
+    fprintf(stderr, "rguard-fp: %s: ", command);
+    if (strchr(text, '\n') != NULL) {
+        fprintf(stderr, "line %zu, ", at.line);
+    }
+    fprintf(stderr, "col %zu: %s\n", at.column, message);
     point_at(text, offset, length);
 }
 
-static uint64_t number(const char *reply, const char *key)
+static uint64_t number(const json_object *reply, const char *key)
 {
-    return strtoull(fp_json_member(reply, key), NULL, 10);
+    return strtoull(fp_json_text(reply, key), NULL, 10);
 }
 
-static bool has_words(const char *object, const char *key)
+static bool has_words(const json_object *object, const char *key)
 {
-    return *fp_json_first(object, key) == '"';
+    return fp_json_at(object, key, 0) != NULL;
 }
 
 /* A blank before each. */
-static void show_words(const char *object, const char *key)
+static void show_words(const json_object *object, const char *key)
 {
-    for (const char *p = fp_json_first(object, key); *p == '"'; p = fp_json_next(p)) {
-        char word[FP_MAX_NAME + 1];
-        printf(" %s", fp_json_unquote(p, word, sizeof word));
+    for (size_t i = 0; fp_json_at(object, key, i) != NULL; i++) {
+        printf(" %s", json_object_get_string(fp_json_at(object, key, i)));
     }
 }
 
-static void show_order(const char *site)
+static void show_order(const json_object *site)
 {
     if (has_words(site, "waits_for")) {
         printf("  waits for");
@@ -60,16 +64,12 @@ static void show_order(const char *site)
     }
 }
 
-static void show_site(const char *site)
+static void show_site(const json_object *site)
 {
-    char name[FP_MAX_NAME + 1];
-    char desc[256];
-    char file[256];
-    char spec[512];
-    fp_json_unquote(fp_json_member(site, "name"), name, sizeof name);
-    fp_json_unquote(fp_json_member(site, "desc"), desc, sizeof desc);
-    fp_json_unquote(fp_json_member(site, "file"), file, sizeof file);
-    fp_json_unquote(fp_json_member(site, "program"), spec, sizeof spec);
+    const char *name = fp_json_text(site, "name");
+    const char *desc = fp_json_text(site, "desc");
+    const char *file = fp_json_text(site, "file");
+    const char *spec = fp_json_text(site, "program");
     printf("%-24s %s:%" PRIu64 "  %s\n", name, file, number(site, "line"), desc);
     if (has_words(site, "can")) {
         printf("%-24s can also", "");
@@ -84,23 +84,21 @@ static void show_site(const char *site)
     }
 }
 
-static void show_list(const char *reply)
+static void show_list(const json_object *reply)
 {
     size_t n = 0;
-    for (const char *p = fp_json_first(reply, "sites"); *p == '{'; p = fp_json_next(p), n++) {
-        show_site(p);
+    for (; fp_json_at(reply, "sites", n) != NULL; n++) {
+        show_site(fp_json_at(reply, "sites", n));
     }
     printf(n == 0 ? "no sites\n"
                   : "every site can: off sleep delay yield pause hang print count panic abort exit "
                     "kill break callback\n");
 }
 
-static void show_stat(const char *reply)
+static void show_stat(const json_object *reply)
 {
-    char name[FP_MAX_NAME + 1];
-    char spec[512];
-    fp_json_unquote(fp_json_member(reply, "name"), name, sizeof name);
-    fp_json_unquote(fp_json_member(reply, "program"), spec, sizeof spec);
+    const char *name = fp_json_text(reply, "name");
+    const char *spec = fp_json_text(reply, "program");
     printf("%s  %s  hits %" PRIu64 "  fired %" PRIu64 "  last_ns %" PRIu64, name,
            spec[0] != '\0' ? spec : "off", number(reply, "hits"), number(reply, "fired"),
            number(reply, "last_ns"));
@@ -112,7 +110,7 @@ static void show_stat(const char *reply)
     putchar('\n');
 }
 
-void fp_tool_show(const char *word, const char *node, const char *reply)
+void fp_tool_show(const char *word, const char *node, const json_object *reply)
 {
     const char *colon = *node != '\0' ? ": " : "";
     if (strcmp(word, "list") == 0) {
@@ -122,12 +120,9 @@ void fp_tool_show(const char *word, const char *node, const char *reply)
         printf("%s%s", node, colon);
         show_stat(reply);
     } else if (strcmp(word, "seed") == 0) {
-        char seed[32];
-        printf("%s%s%s\n", node, colon,
-               fp_json_unquote(fp_json_member(reply, "seed"), seed, sizeof seed));
+        printf("%s%s%s\n", node, colon, fp_json_text(reply, "seed"));
     } else if (strcmp(word, "release") == 0) {
-        const char *n = fp_json_member(reply, "released");
-        printf("%s%sreleased %.*s\n", node, colon, (int)strcspn(n, ",}"), n);
+        printf("%s%sreleased %s\n", node, colon, fp_json_text(reply, "released"));
     }
 }
 
@@ -149,14 +144,12 @@ static int exit_code(const char *code)
     return CODE_FAILED;
 }
 
-int fp_tool_show_error(const char *reply, const char *node, int argc, char **argv)
+int fp_tool_show_error(const json_object *reply, const char *node, int argc, char **argv)
 {
-    char code[64];
-    char message[256];
-    fp_json_unquote(fp_json_member(reply, "code"), code, sizeof code);
-    fp_json_unquote(fp_json_member(reply, "error"), message, sizeof message);
+    const char *code = fp_json_text(reply, "code");
+    const char *message = fp_json_text(reply, "error");
     bool ends_in_spec = argc == (strcmp(argv[0], "configure") == 0 ? 2 : 3);
-    if (ends_in_spec && *fp_json_member(reply, "offset") != '\0') {
+    if (ends_in_spec && *fp_json_text(reply, "offset") != '\0') {
         fp_tool_complain_spec(argv[0], argv[argc - 1], message, number(reply, "offset"),
                               number(reply, "length"));
     } else {

@@ -10,6 +10,8 @@
  * A function that returns int returns an exit code, and has said on stderr what was wrong. */
 #include "failpoints/language/language.h"
 
+#include <json-c/json.h>
+
 enum code {
     CODE_OK = 0,
     CODE_FAILED = 1,
@@ -48,20 +50,20 @@ int fp_tool_ask(const char *path, int argc, char **argv, int64_t patience_ms, st
 /* ---- show.c ---------------------------------------------------------------------------------- */
 
 /* @node: who said so, "" when only one was asked. */
-void fp_tool_show(const char *word, const char *node, const char *reply);
-int fp_tool_show_error(const char *reply, const char *node, int argc, char **argv);
+void fp_tool_show(const char *word, const char *node, const json_object *reply);
+int fp_tool_show_error(const json_object *reply, const char *node, int argc, char **argv);
 void fp_tool_complain_spec(const char *command, const char *text, const char *message,
                            size_t offset, size_t length);
 
 /* ---- json.c ---------------------------------------------------------------------------------- */
 
-/* The value of @key in the object at @p; "" when there is none. */
-const char *fp_json_member(const char *p, const char *key);
-/* The first element of the array that is the value of @key, and the one after @p. */
-const char *fp_json_first(const char *p, const char *key);
-const char *fp_json_next(const char *p);
-/* The string at @p without quotes and escapes, cut to fit. Returns @out. */
-char *fp_json_unquote(const char *p, char *out, size_t cap);
+/* The first value in @text, for json_object_put(). NULL after a complaint about @name, with the
+ * line. */
+json_object *fp_json_parse(const char *name, const char *text);
+/* The value of @key as one line: its control bytes become blanks. "" when there is none. */
+const char *fp_json_text(const json_object *object, const char *key);
+/* Element @i of the array that is the value of @key, or NULL. */
+json_object *fp_json_at(const json_object *object, const char *key, size_t i);
 
 /* ---- input.c --------------------------------------------------------------------------------- */
 

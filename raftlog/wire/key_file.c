@@ -55,7 +55,8 @@ static const char *parse_line(const char *at, const char *end, struct rguard_key
         return "there may be two keys at most";
     }
     if (end - at != KEY_DIGITS || !decode(at, keys->key[keys->n])) {
-        return "a key is 64 hexadecimal digits";
+        return memchr(at, '\0', (size_t)(end - at)) != NULL ? "not text; save it as UTF-8"
+                                                            : "a key is 64 hexadecimal digits";
     }
     keys->n++;
     return NULL;

@@ -337,7 +337,7 @@ static void tool_without_failpoints_checks(void **state)
 {
     (void)state;
     need_compiler();
-    compile("-O1 -DRGUARD_NO_FAILPOINTS", "failpoints/tool/*.c", "fp");
+    compile("-O1 -DRGUARD_NO_FAILPOINTS", "failpoints/tool/*.c -ljson-c", "fp");
     assert_int_equal(shell("%s/fp check 5*return", dir), 0);
     assert_int_equal(shell("%s/fp check 5*retrun", dir), 2);
     assert_int_equal(shell("%s/fp -s %s/none list", dir, dir), 7);

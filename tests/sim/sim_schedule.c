@@ -16,8 +16,11 @@
 
 #include <raftguard/raftlog.h>
 
+#include <errno.h>
 #include <stdlib.h>
 #include <string.h>
+
+#define BLANKS " \t\r\n"
 
 static const struct
 {
@@ -133,70 +136,107 @@ bool schedule_sane(const struct schedule *s, const struct step *x)
     }
 }
 
-static int read_step(struct schedule *s, char *line)
+static bool is_number(const char *word, uint64_t *value)
 {
-    struct step x = {0};
-    char *save = NULL, *end;
-    char *at = strtok_r(line, " \n", &save);
-    char *name = strtok_r(NULL, " \n", &save);
-    if (at == NULL || at[0] == '#') {
-        return 0;
-    }
-    x.at = strtoull(at, &end, 10) * MS;
-    if (*end == '.') {
-        char digits[7] = "000000";
-        size_t n = strspn(end + 1, "0123456789");
-        memcpy(digits, end + 1, n < 6 ? n : 6);
-        x.at += strtoull(digits, NULL, 10);
-    }
-    for (x.kind = 0; name != NULL && x.kind < STEP_KINDS; x.kind++) {
-        if (strcmp(name, kinds[x.kind].name) == 0) {
-            break;
-        }
-    }
-    if (name == NULL || x.kind == STEP_KINDS) {
-        return -1;
-    }
-    for (unsigned i = 0; i < kinds[x.kind].args; i++) {
-        char *word = strtok_r(NULL, " \n", &save);
-        if (word == NULL) {
-            return -1;
-        }
-        x.arg[i] = strtoull(word, NULL, 10);
-    }
-    if (!schedule_sane(s, &x)) {
-        return -1;
-    }
-    schedule_add(s, &x);
-    return 0;
+    errno = 0;
+    *value = strtoull(word, NULL, 10);
+    return word[0] != '\0' && word[strspn(word, "0123456789")] == '\0' && errno == 0;
 }
 
-int schedule_read(struct schedule *s, FILE *from, char *why, size_t cap)
+static bool is_time(char *word, vtime *at)
 {
-    char line[512];
+    char digits[7] = "000000";
+    uint64_t ms, rest;
+    const char *whole = strsep(&word, ".");
+    if (word != NULL) {
+        memcpy(digits, word, strnlen(word, 6));
+    }
+    if (!is_number(whole, &ms) || !is_number(digits, &rest)) {
+        return false;
+    }
+    *at = ms * MS + rest;
+    return true;
+}
+
+/* These return NULL, or what is wrong with the line. */
+static const char *read_step(struct schedule *s, char *line)
+{
+    struct step x = {0};
+    char *save = NULL;
+    if (!is_time(strtok_r(line, BLANKS, &save), &x.at)) {
+        return "a step begins with its time in ms";
+    }
+    const char *word = strtok_r(NULL, BLANKS, &save);
+    while (word != NULL && x.kind < STEP_KINDS && strcmp(word, kinds[x.kind].name) != 0) {
+        x.kind++;
+    }
+    if (word == NULL || x.kind == STEP_KINDS) {
+        return "no such step";
+    }
+    for (unsigned i = 0; i < kinds[x.kind].args; i++) {
+        word = strtok_r(NULL, BLANKS, &save);
+        if (word == NULL || !is_number(word, &x.arg[i])) {
+            return "an argument is missing, or not a number";
+        }
+    }
+    if (!schedule_sane(s, &x)) {
+        return "no such node, or a value out of range";
+    }
+    schedule_add(s, &x);
+    return NULL;
+}
+
+static const char *read_settings(struct schedule *s, const char *line)
+{
     unsigned long long seed, end;
     int beyond;
-    unsigned number = 2;
-    memset(s, 0, sizeof *s);
-    if (fgets(line, sizeof line, from) == NULL || strcmp(line, "rguard-sim schedule\n") != 0 ||
-        fscanf(from,
+    if (sscanf(line,
                "seed %llu nodes %u beyond %d end %llu threshold %u trailing %u think %u images %u "
-               "digests %u\n",
+               "digests %u",
                &seed, &s->nodes, &beyond, &end, &s->threshold, &s->trailing, &s->think_us,
-               &s->images, &s->digests) != 9 ||
-        s->nodes < 1 || s->nodes > MAX_NODES) {
-        snprintf(why, cap, "does not begin like a schedule");
-        return -1;
+               &s->images, &s->digests) != 9) {
+        return "expected seed, nodes and the other settings";
     }
     s->seed = seed;
     s->beyond = beyond != 0;
     s->end = end * MS;
-    while (fgets(line, sizeof line, from) != NULL) {
-        number++;
-        if (read_step(s, line) != 0) {
-            snprintf(why, cap, "line %u is not a step", number);
-            return -1;
+    return s->nodes < 1 || s->nodes > MAX_NODES ? "too few or too many nodes" : NULL;
+}
+
+/* Without a byte-order mark, a comment and blanks at either end. */
+static char *trimmed(char *line)
+{
+    size_t len = strcspn(line, "#");
+    while (len > 0 && strchr(BLANKS, line[len - 1]) != NULL) {
+        len--;
+    }
+    line[len] = '\0';
+    return line + strspn(line, BLANKS "\xef\xbb\xbf");
+}
+
+int schedule_read(struct schedule *s, FILE *from, char *why, size_t cap)
+{
+    static const char no_title[] = "does not begin like a schedule (UTF-8, with LF or CRLF)";
+    char buffer[4096];
+    const char *wrong = NULL;
+    unsigned number = 0, taken = 0;
+    memset(s, 0, sizeof *s);
+    for (; wrong == NULL && fgets(buffer, sizeof buffer, from) != NULL; number++) {
+        const bool too_long = strlen(buffer) == sizeof buffer - 1;
+        char *line = trimmed(buffer);
+        if (too_long) {
+            wrong = "too long";
+        } else if (*line != '\0' && ++taken == 1) {
+            wrong = strcmp(line, "rguard-sim schedule") != 0 ? no_title : NULL;
+        } else if (*line != '\0') {
+            wrong = taken == 2 ? read_settings(s, line) : read_step(s, line);
         }
+    }
+    if (wrong != NULL || taken < 2) {
+        snprintf(why, cap, "line %u: %s", number + (wrong == NULL),
+                 wrong != NULL ? wrong : no_title);
+        schedule_free(s);
+        return -1;
     }
     schedule_sort(s);
     return 0;

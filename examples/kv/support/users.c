@@ -28,7 +28,7 @@ static const char *read_line(FILE *file, char line[LINE_CAP])
     size_t len = 0;
     for (int c = getc(file); c != EOF && c != '\n'; c = getc(file)) {
         if (c == '\0' || len == LINE_CAP - 1) {
-            return c == '\0' ? "not text" : "the line is too long";
+            return c == '\0' ? "not text; save it as UTF-8" : "the line is too long";
         }
         line[len++] = (char)c;
     }
@@ -51,9 +51,13 @@ static const char *take_line(char *line, struct kv_users *users)
     char *field[FIELDS + 1], *save = NULL;
     struct kv_user user;
     uint64_t rounds = 0;
+    const char *cr = strchr(line, '\r');
+    if (cr != NULL && cr[strspn(cr, " \t\r")] != '\0') { /* a comment would swallow what follows */
+        return "lines must end with LF or CRLF";
+    }
     line[strcspn(line, "#")] = '\0';
     for (int i = 0; i <= FIELDS; i++) {
-        field[i] = strtok_r(i == 0 ? line : NULL, " \t", &save);
+        field[i] = strtok_r(i == 0 ? line : NULL, " \t\r", &save);
     }
     if (field[0] == NULL) {
         return NULL;
@@ -179,6 +183,13 @@ const char *kv_password_read(FILE *file, struct kv_password *password)
     password->len = strlen(line);
     memcpy(password->text, line, password->len + 1);
     return NULL;
+}
+
+void kv_password_warn(const struct kv_password *password, const char *from)
+{
+    if (isblank((unsigned char)password->text[password->len - 1])) {
+        fprintf(stderr, "rguard-kv: %s:1: the blank at the end is part of the password\n", from);
+    }
 }
 
 bool kv_user_hash(const struct kv_user *user, const struct kv_password *password, unsigned rounds,

@@ -46,6 +46,8 @@ struct kv_users *kv_users_load(const char *path, char *errmsg, size_t cap);
 const char *kv_users_read(FILE *file, struct kv_users *users, unsigned *line_number);
 const char *kv_user_init(struct kv_user *user, const char *name, const char *right);
 const char *kv_password_read(FILE *file, struct kv_password *password); /* the first line */
+/* Of a blank at its end, which nobody sees. */
+void kv_password_warn(const struct kv_password *password, const char *from);
 
 struct kv_user *kv_users_find(struct kv_users *users, const char *name, size_t len);
 

@@ -120,6 +120,9 @@ static const char *load_password(const char *path, struct kv_password *password)
     }
     const char *wrong = kv_password_read(file, password);
     fclose(file);
+    if (wrong == NULL) {
+        kv_password_warn(password, path);
+    }
     return wrong;
 }
 

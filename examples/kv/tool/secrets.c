@@ -59,6 +59,7 @@ int kv_tool_user(int argc, char **argv)
     if (wrong != NULL) {
         return kv_complain(EXIT_FAILURE, "standard input", wrong);
     }
+    kv_password_warn(&password, "standard input");
     if (RAND_bytes(user.salt, sizeof user.salt) != 1 ||
         !kv_user_hash(&user, &password, user.rounds, user.hash)) {
         return kv_complain(EXIT_FAILURE, "user", "OpenSSL cannot make the hash");
