@@ -376,6 +376,42 @@ static void drop_tail_below_the_base(void **state)
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
+/* Records up to 20, the last five of term 2, and more that are lost. Then the base becomes 11: by a
+ * snapshot of @another history, or of this one. */
+static void lose_the_end_before_a_base(struct fixture *f, bool another)
+{
+    struct rguard_wal_options o = recover_options();
+    fresh(f, KILLED);
+    rguard_wal *w = must_open(f, &o);
+    append_range(w, RECORDS + 1, 20, 2, 100, 5);
+    const uint64_t from = w->end;
+    append_range(w, 21, 22, 2, 100, 2);
+    assert_int_equal(another ? rguard_wal_reset(w, 11, 3) : rguard_wal_truncate_prefix(w, 11), 0);
+    const uint64_t to = w->end + 2 * WAL_BLOCK;
+    assert_int_equal(rguard_wal_close(w), 0);
+    zero(f->dir, FIRST_SEGMENT, from, to - from);
+}
+
+static void drop_tail_revives_nothing(void **state)
+{
+    struct fixture *f = *state;
+    struct rguard_wal_report r = {.size = sizeof r};
+    lose_the_end_before_a_base(f, true);
+    const uint32_t before = dir_sum(f->dir);
+    assert_int_equal(rguard_wal_drop_tail(f->dir, true, true, &r), RGUARD_ECORRUPT);
+    assert_int_equal(rguard_wal_drop_tail(f->dir, true, false, &r), RGUARD_ECORRUPT);
+    assert_non_null(strstr(r.message, "bring back records 12 to 20"));
+    assert_int_equal(dir_sum(f->dir), before);
+    setenv("RGUARD_TEST_OFF", "cut_revives", 1);
+    const int rc = rguard_wal_drop_tail(f->dir, true, false, &r);
+    unsetenv("RGUARD_TEST_OFF");
+    assert_true(rc == 0 && r.last_index == 20);
+
+    lose_the_end_before_a_base(f, false);
+    assert_int_equal(rguard_wal_drop_tail(f->dir, true, false, &r), 0);
+    assert_int_equal(r.last_index, 20);
+}
+
 /* The records behind a snapshot outlive damage before it, wherever that lies. */
 static void a_snapshot_covers_what_is_damaged(void **state)
 {
@@ -538,6 +574,7 @@ int main(void)
         T(drop_tail_cuts_before_the_first_damage),
         T(drop_tail_of_tails),
         T(drop_tail_below_the_base),
+        T(drop_tail_revives_nothing),
         T(a_snapshot_covers_what_is_damaged),
         T(metadata_is_made_anew),
         T(drop_tail_over_several_segments),

@@ -47,7 +47,9 @@ void rguard__wal_scan_failed(struct wal_scan *s, int error, const char *name)
 void rguard__wal_mark_cut(struct wal_scan *s)
 {
     if (!s->cut.known) {
+        const struct wal_locator *base = rguard__wal_index_get(&s->index, s->meta.base_index);
         s->cut.known = true;
+        s->cut.has_meta_base = base != NULL && base->term == s->meta.base_term;
         s->cut.k = s->last_segment;
         s->cut.end = s->last.lsn != 0 ? s->end : 0;
         s->cut.segment = s->segments.n > 0 ? s->segments.v[s->last_segment].sequence : 0;

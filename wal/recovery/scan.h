@@ -61,7 +61,8 @@ struct wal_owed
 struct wal_cut
 {
     bool known;
-    uint64_t end; /* 0: nothing is left */
+    bool has_meta_base; /* the record that the metadata names as the base is left, with its term */
+    uint64_t end;       /* 0: nothing is left */
     uint64_t last_index, last_term;
     uint64_t segment; /* sequence */
     size_t k;         /* ... into segments */

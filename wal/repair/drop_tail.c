@@ -53,6 +53,26 @@ static void tell(const struct wal_scan *s, const struct wal_cut *cut, struct rgu
     }
 }
 
+/* What the cut leaves has the base's own record, or ends in its term. */
+static bool follows_base(const struct wal_scan *s)
+{
+    return s->cut.last_term == s->base_term ||
+           (s->cut.has_meta_base && s->base_lsn == s->meta.base_lsn);
+}
+
+/* The base is younger than the cut, and a truncation may lie between them: the cut would bring
+ * records of another history back, behind a base that they do not follow. To void them again takes
+ * a write after the cut, and a crash may come between the two. */
+static bool may_revive(const struct wal_scan *s)
+{
+    const struct wal_cut *cut = &s->cut;
+    if (cut->last_index <= s->base_index || cut->end >= s->base_lsn || follows_base(s) ||
+        RGUARD_TEST_OFF("cut_revives")) {
+        return false;
+    }
+    return s->last.cut_lsn >= cut->end || s->last.type == WAL_RESET || s->end <= s->base_lsn;
+}
+
 /* 0: it may be cut, or need not be. */
 static int may_cut(const struct wal_scan *s, bool accept, struct rguard_wal_report *r)
 {
@@ -69,21 +89,16 @@ static int may_cut(const struct wal_scan *s, bool accept, struct rguard_wal_repo
     if (s->conditions == 0 || r->verdict == RGUARD_WAL_CLEAN_END) {
         return 0;
     }
+    if (may_revive(s)) {
+        char range[64];
+        rguard__wal_range(s->base_index + 1, s->cut.last_index, range, sizeof range);
+        (void)snprintf(r->message, sizeof r->message,
+                       "a cut would bring back %s, which a snapshot may have made void", range);
+        return RGUARD_ECORRUPT;
+    }
     tell(s, &s->cut, r);
     bool acked = r->verdict == RGUARD_WAL_CORRUPT || r->verdict == RGUARD_WAL_UNREADABLE;
     return acked && !accept ? RGUARD_EREFUSED : 0;
-}
-
-/* The base is younger than the cut, and a truncation may lie between them: the cut would bring
- * records of another history back, behind a base that they do not follow. */
-static bool may_revive(const struct wal_scan *s)
-{
-    const struct wal_cut *cut = &s->cut;
-    if (cut->last_index <= s->base_index || cut->end >= s->base_lsn ||
-        cut->last_term == s->base_term || RGUARD_TEST_OFF("cut_revives")) {
-        return false;
-    }
-    return s->last.cut_lsn >= cut->end || s->end <= s->base_lsn;
 }
 
 /* ---- the cut ---- */
@@ -208,9 +223,6 @@ static int drop_tail(struct rguard_disk *disk, const struct rguard_wal_options *
     struct wal_scan s = {.disk = disk, .options = &w->options};
     rguard__wal_survey(&s, &r);
     rc = may_cut(&s, accept, &r);
-    if (rc == 0 && strcmp(copy, WAL_COPY_OF_TAIL) == 0 && may_revive(&s)) {
-        rc = RGUARD_ECORRUPT; /* a re-sync can do without the whole log */
-    }
     bool cuts = rc == 0 && r.verdict != RGUARD_WAL_CLEAN_END && !w->options.read_only;
     if (cuts) {
         rc = cut_here(w, &s, copy, &r);
