@@ -284,8 +284,10 @@ static void explain(const struct wal_scan *s, struct rguard_wal_report *r, const
     rguard__wal_segment_name(f->segment, name);
     rguard__wal_range(first, last, range + 2, sizeof range - 2);
     (void)snprintf(r->file, sizeof r->file, "%s", name);
-    (void)snprintf(r->message, sizeof r->message, "%s offset %" PRIu64 "%s: %.120s; %s", name,
-                   f->offset, first != 0 ? range : "", f->what, advice);
+    (void)snprintf(r->message, sizeof r->message, "%s offset %" PRIu64 "%s: %.120s; ", name,
+                   f->offset, first != 0 ? range : "", f->what);
+    const size_t len = strlen(r->message); /* the advice gets what room is left */
+    (void)snprintf(r->message + len, sizeof r->message - len, "%s", advice);
 }
 
 void rguard__wal_report(const struct wal_scan *s, struct rguard_wal_report *r)
