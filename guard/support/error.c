@@ -75,10 +75,9 @@ void rguard__assert_failed(const char *file, int line, const char *expr)
 int rguard__env_lists(const char *variable, const char *name)
 {
     const char *list = getenv(variable);
-    size_t len = strlen(name);
     while (list != NULL && *list != '\0') {
         size_t n = strcspn(list, ",");
-        if (n == len && memcmp(list, name, n) == 0) {
+        if (n == strlen(name) && memcmp(list, name, n) == 0) {
             return 1;
         }
         list += n;

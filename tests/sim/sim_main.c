@@ -28,7 +28,8 @@ struct options
     unsigned shrink;  /* seconds */
     unsigned seconds; /* 0: no limit */
     const char *schedule, *save, *profile;
-    bool seeded; /* the seed was asked for */
+    struct schedule given; /* what that file has */
+    bool seeded;           /* the seed was asked for */
     bool verbose, json, print, keep_going, twice, calm, bare;
 };
 
@@ -84,7 +85,6 @@ static void usage(FILE *to)
 
 static int make_schedule(const struct options *o, uint64_t seed, struct schedule *s)
 {
-    char why[80];
     if (o->profile != NULL) {
         return schedule_profile(s, o->profile, seed, o->nodes);
     }
@@ -92,13 +92,26 @@ static int make_schedule(const struct options *o, uint64_t seed, struct schedule
         schedule_generate(s, seed, o->nodes, !o->calm);
         return 0;
     }
+    *s = o->given;
+    s->seed = o->seeded ? seed : s->seed;
+    s->steps = NULL;
+    s->n = s->capacity = 0;
+    for (size_t i = 0; i < o->given.n; i++) {
+        schedule_add(s, &o->given.steps[i]);
+    }
+    return 0;
+}
+
+/* Only once: it may come from a pipe. */
+static int read_schedule(struct options *o)
+{
+    char why[80];
     FILE *f = strcmp(o->schedule, "-") == 0 ? stdin : fopen(o->schedule, "re");
     if (f == NULL) {
         fprintf(stderr, "rguard-sim: %s: %s\n", o->schedule, strerror(errno));
         return -1;
     }
-    int rc = schedule_read(s, f, why, sizeof why);
-    s->seed = o->seeded ? seed : s->seed;
+    int rc = schedule_read(&o->given, f, why, sizeof why);
     if (rc != 0) {
         fprintf(stderr, "rguard-sim: %s: %s\n", o->schedule, why);
     }
@@ -562,6 +575,9 @@ int main(int argc, char **argv)
         return strcmp(o.profile, "list") == 0 ? 0 : 64;
     }
     schedule_free(&none);
+    if (o.schedule != NULL && read_schedule(&o) != 0) {
+        return 1;
+    }
     o.seeds = o.seeds != 0 ? o.seeds : o.schedule != NULL ? 1 : 100;
     if (o.shrink == UINT_MAX) {
         o.shrink = o.seeds == 1 ? SHRINK_SECONDS : 0;

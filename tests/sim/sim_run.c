@@ -50,12 +50,26 @@ static void keep_memory(void)
     free(all);
 }
 
+/* Each RGUARD_TEST_OFF() searches the environment. */
+static void shorten_environment(void)
+{
+    char **kept = environ;
+    for (char **v = environ; *v != NULL; v++) {
+        if (strncmp(*v, "RGUARD_", 7) == 0) {
+            *kept++ = *v;
+        }
+    }
+    *kept = NULL;
+    environ = kept == environ ? NULL : environ;
+}
+
 static void run(const struct schedule *s, const struct run_options *o, struct result *out)
 {
     struct world *w = world_grab(1, sizeof *w);
     alarm(o->seconds != 0 ? o->seconds : RUN_SECONDS);
     limit_memory();
     keep_memory();
+    shorten_environment();
     world_run(w, s, o->system, o->verbose, o->report);
     out->outcome = w->outcome;
     out->digest = w->trace.digest;
