@@ -14,6 +14,9 @@
  *
  *     file "durable" = {origin u64, generation u64}
  *
+ * The origin is also in the name of an empty file. If "durable" is lost, that still says whose the
+ * state is, but not its generation: it is replaced.
+ *
  * Invariant: a new generation is on the disk before a load changes the state, and in a mark only
  * after the load has succeeded. So no mark vouches for half a state, whatever the engine has
  * synced. */
@@ -26,6 +29,7 @@
 
 #define DURABLE_FILE  "durable"
 #define DURABLE_BYTES 16u
+#define ORIGIN        "origin"
 
 /* ---- at the start ---------------------------------------------------------------------------- */
 
@@ -45,6 +49,26 @@ static int read_file(struct rguard_apply *ap)
     return len == DURABLE_BYTES ? 0 : RGUARD_ECHECKSUM;
 }
 
+/* Returns what is wrong with the file. */
+static int recall_origin(struct rguard_apply *ap)
+{
+    struct rguard_durable *d = &ap->durable;
+    uint64_t named;
+    (void)rguard__reminder_find(ap->node, ORIGIN, &named);
+    d->origin = named != 0 && !RGUARD_TEST_OFF("durable_name") ? named : ap->node->nonce;
+    int rv = read_file(ap);
+    if (rv != 0 && d->found.index != 0 && d->found.origin == d->origin) {
+        rguard__say(ap->node, RGUARD_LOG_WARN,
+                    "the file " DURABLE_FILE " is damaged (%s): the engine's state is given up",
+                    rguard_strerror(rv));
+        d->generation = d->found.generation + ap->node->nonce;
+    }
+    if (named == 0 && (rv == 0 || d->found.index == 0)) {
+        (void)rguard__reminder_make(ap->node, ORIGIN, d->origin); /* else at the next start */
+    }
+    return rv;
+}
+
 int rguard__durable_open(struct rguard_apply *ap, char *errmsg, size_t cap)
 {
     struct rguard_durable *d = &ap->durable;
@@ -56,8 +80,7 @@ int rguard__durable_open(struct rguard_apply *ap, char *errmsg, size_t cap)
         return rguard__fail(errmsg, cap, rv, "the engine does not say what its state has: %s",
                             rguard_strerror(rv));
     }
-    d->origin = ap->node->nonce;
-    rv = read_file(ap);
+    rv = recall_origin(ap);
     if (d->found.index == 0 || d->found.origin == d->origin || RGUARD_TEST_OFF("durable_origin")) {
         return 0;
     }

@@ -221,13 +221,6 @@ void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
 /* At the start, which may find the disk full; @s: the newest one, or NULL. */
 void rguard__snapshot_make_room(struct rguard_storage *st, const struct raft_snapshot *s);
 
-/* ---- reminders.c ----------------------------------------------------------------------------- */
-
-/* *@index 0: there is none. */
-int rguard__reminder_find(const struct rguard_node *node, const char *word, uint64_t *index);
-int rguard__reminder_make(const struct rguard_node *node, const char *word, uint64_t index);
-void rguard__reminder_drop(const struct rguard_node *node, const char *word);
-
 /* ---- compaction.c ---------------------------------------------------------------------------- */
 
 /* Is a snapshot due? */

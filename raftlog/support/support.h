@@ -209,6 +209,13 @@ bool rguard__has_ticket(const struct raft_buffer *entry);
 /* False: it has none. */
 bool rguard__ticket_read(const struct raft_buffer *entry, struct rguard_ticket *t);
 
+/* ---- reminders.c ----------------------------------------------------------------------------- */
+
+/* *@index 0: there is none. */
+int rguard__reminder_find(const struct rguard_node *node, const char *word, uint64_t *index);
+int rguard__reminder_make(const struct rguard_node *node, const char *word, uint64_t index);
+void rguard__reminder_drop(const struct rguard_node *node, const char *word);
+
 /* ---- digests.c ------------------------------------------------------------------------------- */
 
 #define RGUARD_DIGEST_RING       8192u

@@ -308,6 +308,22 @@ static void test_a_stranger_is_left_alone(void **state)
     RUN(0, .writes = 1, .off = "durable_origin");
 }
 
+static void test_its_file_is_damaged(void **state)
+{
+    (void)state;
+    RUN(0, .writes = 5);
+    lab_expect(&lab, 0, "", "printf spoilt | dd of=1/durable conv=notrunc");
+    RUN(REFUSED, .writes = 1, .off = "durable_name");
+    db->mark.origin++; /* a stranger */
+    RUN(REFUSED, .writes = 1);
+    db->mark.origin--;
+    db->count = 99; /* it may have been given up */
+    RUN(0, .writes = 1);
+    assert_int_equal(db->count, 6);
+    RUN(0, .writes = 1);
+    sh_printed("is kept");
+}
+
 static void test_killed_in_a_restore(void **state)
 {
     (void)state;
@@ -374,6 +390,7 @@ int main(void)
         CASE(test_commits_that_were_not_synced),
         CASE(test_ahead_of_the_log),
         CASE(test_a_stranger_is_left_alone),
+        CASE(test_its_file_is_damaged),
         CASE(test_killed_in_a_restore),
         CASE(test_a_transaction_is_rolled_back),
         CASE(test_a_fault_in_any_call_is_named),

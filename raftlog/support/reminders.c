@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* What the next process has to know of state or log: a word and an entry, as the name of an empty
  * file. That cannot be torn, and needs no block of a disk that is full. */
-#include "raftlog/storage/storage.h"
+#include "raftlog/support/support.h"
 
 #include <fcntl.h>
 #include <inttypes.h>
