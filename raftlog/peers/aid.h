@@ -48,8 +48,9 @@ bool rguard__fetch_is_vain(struct rguard_peers *ps, const struct rguard_fetch *f
 
 struct rguard_permit
 {
-    uint64_t peer, echo, since_ms; /* whose turn it is */
-    uint64_t term, proof;          /* entry that the others must have */
+    uint64_t peer, echo, since_ms;  /* whose turn it is */
+    uint64_t term, proof;           /* entry that the others must have */
+    uint64_t learners, learners_ms; /* who is in the way, and since when */
     struct rguard_barrier barrier;
     bool given;
 };

@@ -7,18 +7,43 @@
  * The member stays in the configuration and comes back as a learner (naming.c). To remove it would
  * make the majority smaller just when a copy is missing.
  *
- * Invariant: one at a time. Nobody gets a turn while another has it, or while a voter learns. */
+ * Invariant: one at a time. Nobody gets a turn while another has it, or while a voter learns,
+ * unless that takes so long that it may never end. The majority is needed in any case. */
 #include "raftlog/peers/aid.h"
 
 #include <raftguard/testing.h>
 
-#define TURN 4u /* election timeouts: for the proof, and then until it is known as a learner */
+#define TURN  4u  /* election timeouts: for the proof, and then until it is known as a learner */
+#define STUCK 50u /* election timeouts for which the same learners hold others up */
 
-static bool is_its_turn(struct rguard_peers *ps, const struct rguard_permit *p, uint64_t peer)
+/* One number for the present returns of all voters; 0: none learns. */
+static uint64_t learners(struct rguard_peers *ps)
+{
+    uint64_t all = 0;
+    for (const struct rguard_contact *c = ps->contacts; c < ps->contacts + ps->n_contacts; c++) {
+        if (rguard__contact_learns(ps, c->peer) &&
+            rguard__conf_votes(rguard__members(ps->raft), c->peer)) {
+            all += c->about.returning;
+        }
+    }
+    return all;
+}
+
+static bool waits_for_learners(struct rguard_peers *ps, struct rguard_permit *p)
+{
+    const uint64_t now = rguard__now(ps->node), present = learners(ps);
+    if (present != p->learners || RGUARD_TEST_OFF("resync_stuck")) {
+        p->learners = present;
+        p->learners_ms = now;
+    }
+    return present != 0 && now - p->learners_ms < (uint64_t)STUCK * ps->node->opt.election_ms;
+}
+
+static bool is_its_turn(struct rguard_peers *ps, struct rguard_permit *p, uint64_t peer)
 {
     bool taken = p->peer != 0 && p->peer != peer &&
                  rguard__now(ps->node) - p->since_ms < (uint64_t)TURN * ps->node->opt.election_ms;
-    return (!taken && (rguard__contact_learns(ps, peer) || !rguard__a_voter_learns(ps))) ||
+    return (!taken && (rguard__contact_learns(ps, peer) || !waits_for_learners(ps, p))) ||
            RGUARD_TEST_OFF("resync_turn");
 }
 

@@ -3,6 +3,8 @@
  *
  *     reload, from the oldest snapshot  ->  re-sync, from the leader  ->  stop: not deterministic
  *
+ * While it gets no re-sync, it tries the reload again, more and more rarely.
+ *
  * Invariant: from the first of them until a quorum agrees, it is on probation, in any process.
  * Invariant: a snapshot is sent only if a peer has vouched for it (peers/vouch.c). Without that
  *
@@ -18,6 +20,7 @@
 
 #define OUTVOTED "outvoted"
 #define WITHHELD "withheld"
+#define RETRY    20u /* election timeouts, doubled each time */
 
 int rguard__content_load(rguard_replica *rep)
 {
@@ -100,6 +103,7 @@ void rguard__content_still_outvoted(rguard_replica *rep)
 void rguard__content_cleared(rguard_replica *rep)
 {
     rep->content.resyncs = false;
+    rep->content.retries = 0;
     rguard__resync_cancel(rep);
     if (rep->content.noted != 0) {
         rguard__reminder_drop(&rep->node, OUTVOTED);
@@ -107,13 +111,30 @@ void rguard__content_cleared(rguard_replica *rep)
     }
 }
 
-void rguard__content_tick(rguard_replica *rep)
+/* The error may have been a passing one, in the reload too. */
+static void reload_again(rguard_replica *rep)
 {
-    (void)note(rep);
-    rguard__vouch_tick(&rep->peers);
+    const struct rguard_probation *p = &rep->peers.probation;
+    const uint64_t pause = (uint64_t)RETRY * rep->node.opt.election_ms << rep->content.retries;
+    if (p->outvoted == 0 || !p->told || rep->node.opt.policy != RGUARD_POLICY_REWIND ||
+        !rguard__can_load(&rep->apply) || rguard__now(&rep->node) - p->began_ms < pause ||
+        RGUARD_TEST_OFF("reload_again")) {
+        return;
+    }
+    rep->content.retries++;
+    rguard__follow_verdict(rep, RGUARD_VERDICT_OUTVOTED);
 }
 
 /* ---- snapshots ------------------------------------------------------------------------------- */
+
+/* With a full disk it cannot reach an entry that the peers still remember. A dispute is different:
+ * the log is what decides it. */
+static bool log_must_go(const rguard_replica *rep)
+{
+    const struct rguard_vouch *v = &rep->peers.vouch;
+    return rguard__compaction_overdue(&rep->storage) ||
+           (rep->full.now && v->forgotten && !v->disputed && !RGUARD_TEST_OFF("full_unvouched"));
+}
 
 enum rguard_fate rguard__content_fate(rguard_replica *rep)
 {
@@ -128,11 +149,12 @@ enum rguard_fate rguard__content_fate(rguard_replica *rep)
         rep->peers.agreement.tie == 0) {
         return RGUARD_FATE_TRUSTED;
     }
-    if (!rguard__compaction_overdue(&rep->storage) ||
+    if (!log_must_go(rep) ||
         (c->withheld == 0 && rguard__reminder_make(&rep->node, WITHHELD, v->own.index) != 0)) {
         return RGUARD_FATE_GIVEN_UP;
     }
     c->withheld = v->own.index;
+    c->agreed = rep->peers.agreement.agreed;
     rguard__say(&rep->node, RGUARD_LOG_ERROR,
                 "it is stored for the log's sake, and sent to nobody");
     return RGUARD_FATE_WITHHELD;
@@ -142,4 +164,33 @@ void rguard__content_trusted(rguard_replica *rep)
 {
     rguard__reminder_drop(&rep->node, WITHHELD);
     rep->content.withheld = 0;
+}
+
+/* A majority has agreed since, so one of it would vouch. When a follower needs the snapshot, it may
+ * be the only one who is there. */
+static void renew_withheld(rguard_replica *rep)
+{
+    struct rguard_content *c = &rep->content;
+    if (c->withheld == 0 || c->agreed == rep->peers.agreement.agreed ||
+        rguard__compaction_pauses(&rep->storage) || RGUARD_TEST_OFF("withheld_renew")) {
+        return;
+    }
+    c->agreed = rep->peers.agreement.agreed;
+    rguard__snapshot_now(&rep->libraft);
+}
+
+/* ---- both ------------------------------------------------------------------------------------ */
+
+void rguard__content_tick(rguard_replica *rep)
+{
+    (void)note(rep);
+    rguard__vouch_tick(&rep->peers);
+    if (rep->node.closing || rguard__stores_snapshot(rep->raft)) {
+        return;
+    }
+    if (rep->node.ladder == RGUARD_LADDER_SERVING) {
+        renew_withheld(rep);
+    } else if (rep->node.ladder == RGUARD_LADDER_PROBATION) {
+        reload_again(rep);
+    }
 }

@@ -16,7 +16,8 @@
 
 #define LEAST_ROOM  (64u << 10)
 #define REMINDER_MS 10000u
-#define PATIENCE    10u /* election timeouts */
+#define SERVING_MS  500u /* that a busy disk may need for the records of one answer */
+#define PATIENCE    10u  /* election timeouts */
 
 bool rguard__has_room_to_heal(const rguard_replica *rep)
 {
@@ -83,6 +84,7 @@ int rguard__healing_begin(rguard_replica *rep, char *errmsg, size_t cap)
 static bool end_healing(rguard_replica *rep)
 {
     rguard__ladder_move(rep, RGUARD_LADDER_SERVING);
+    rguard__say_backend(&rep->node);
     rep->peers.identity.changed = true;
     return true;
 }
@@ -217,7 +219,9 @@ static bool hear(rguard_replica *rep, uint64_t peer, const struct rguard_aid *a)
     struct rguard_healing *h = &rep->healing;
     switch (a->kind) {
         case RGUARD_AID_WANTS:
+            rguard__watch_excuse(&rep->node, SERVING_MS);
             rguard__fetch_serve(&rep->peers, &h->fetch, peer, *a);
+            rguard__watch_pulse(&rep->node);
             return true;
         case RGUARD_AID_COPIES:
             return take_copies(rep, peer, a);

@@ -133,7 +133,9 @@ int rguard__replica_open(const struct rguard_replica_options *given,
     rep->raft->data = rep;
     rguard__watch_open(&rep->node, rguard__loop_stalled, rep);
     rguard__healing_open(rep);
-    rguard__say_backend(&rep->node);
+    if (rep->node.damage == RGUARD_DAMAGE_NONE) { /* else the log may be opened anew */
+        rguard__say_backend(&rep->node);
+    }
     rguard_trace(RGUARD_TRACE_START, 0, 0, rep->node.opt.id, 0);
     *out = rep;
     return 0;

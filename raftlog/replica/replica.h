@@ -89,6 +89,8 @@ struct rguard_content
 {
     uint64_t noted;    /* entry at which the directory says that it was outvoted; 0: none */
     uint64_t withheld; /* entry of a stored snapshot that nobody has vouched for; 0: none */
+    uint64_t agreed;   /* comparisons won when that was stored, or last tried again */
+    unsigned retries;  /* of the reload */
     bool resyncs, stopped;
     struct put *waiting; /* snapshot, for a peer to vouch (snapshots.c) */
     bool doubted;        /* the state that it was taken from */

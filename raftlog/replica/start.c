@@ -52,11 +52,11 @@ static int compare_addresses(rguard_replica *rep, char *errmsg, size_t cap)
         return 0; /* the cluster is asked, whose log may be ahead of this one */
     }
     if (conf->n == 0) {
-        rguard__say(
-            &rep->node, RGUARD_LOG_WARN,
-            "%s is empty: this node waits for a leader that knows it, and has no vote until it "
-            "has everything",
-            rep->node.opt.dir);
+        rguard__say(&rep->node, RGUARD_LOG_WARN,
+                    "%s %s: this node waits for a leader that knows it, and has no vote until it "
+                    "has everything",
+                    rep->node.opt.dir,
+                    rep->healing.notes.resyncs > 0 ? "has a new log" : "is empty");
         return 0;
     }
     if (own != NULL && !rguard__is_learner(&rep->node) && strcmp(own, rep->node.opt.address) != 0) {

@@ -15,6 +15,7 @@
 
 #include "cluster.h"
 #include "raftlog/replica/replica.h"
+#include "raftlog/watch/board.h"
 #include "sh.h"
 #include "wal/log/log.h"
 
@@ -186,12 +187,117 @@ static void test_what_cannot_be_mended_waits_for_a_leader(void **state)
     finish(&c);
 }
 
+static unsigned false_lines;
+
+static void count_false(void *user, int level, const char *line)
+{
+    (void)user, (void)level;
+    false_lines += strstr(line, "back end sync") != NULL || strstr(line, " is empty") != NULL;
+}
+
+static void listen_to(struct test_node *node, struct rguard_replica_options *o)
+{
+    (void)node;
+    o->log = count_false;
+    o->wal_backend = "thread";
+}
+
+static void test_what_it_says_without_metadata(void **state)
+{
+    struct cluster c;
+    (void)state;
+    start(&c, 0);
+    cluster_down(&c, 0);
+    sh_exited(sh_run("rm %s/meta", c.nodes[0].dir), 0);
+    c.prepare = listen_to;
+    cluster_up(&c, 0);
+    finish(&c);
+    assert_int_equal(false_lines, 0);
+}
+
+/* ---- a withheld snapshot --------------------------------------------------------------------- */
+
+static void compare_often(struct test_node *node, struct rguard_replica_options *o)
+{
+    (void)node;
+    o->digest_every = 4;
+}
+
+static bool withholds_nothing(struct cluster *c)
+{
+    return c->nodes[0].rep->content.withheld == 0;
+}
+
+static void test_a_withheld_snapshot_is_renewed(void **state)
+{
+    struct cluster c;
+    (void)state;
+    start(&c, 0);
+    cluster_down(&c, 0);
+    sh_exited(sh_run("touch %s/withheld-30", c.nodes[0].dir), 0);
+    c.prepare = compare_often;
+    setenv("RGUARD_TEST_OFF", "withheld_renew", 1);
+    cluster_up(&c, 0);
+    write_singly(&c, 12);
+    unsetenv("RGUARD_TEST_OFF");
+    assert_false(withholds_nothing(&c));
+    for (unsigned ms = 0; !cluster_until(&c, withholds_nothing, 100); ms += 100) {
+        assert_true(ms < PATIENCE_MS);
+        write_singly(&c, 1);
+    }
+    finish(&c);
+}
+
+/* ---- the watcher ----------------------------------------------------------------------------- */
+
+#define STALL_MS 600000u
+
+static const struct rguard_channel_ops *honest;
+static const struct keeper *keeper;
+static bool excused;
+
+static void be_watched(struct test_node *node, struct rguard_replica_options *o)
+{
+    (void)node;
+    o->watch = true;
+    o->stall_ms = STALL_MS;
+}
+
+static int note_patience(struct rguard_channel *ch, uint64_t to, uint16_t type,
+                         const struct iovec *iov, int n, rguard_channel_sent sent, void *user)
+{
+    excused |= type == RGUARD_FRAME_AID &&
+               keeper->board->patience_ns >= (STALL_MS + 500) * UINT64_C(1000000);
+    return honest->send(ch, to, type, iov, n, sent, user);
+}
+
+static void test_reading_for_a_peer_is_no_stall(void **state)
+{
+    struct cluster c;
+    (void)state;
+    start(&c, 0);
+    scrub(&c, 0, false);
+    damage(&c, 0, 5, 5, false);
+    for (unsigned i = 0; i < 3; i++) {
+        cluster_down(&c, i);
+    }
+    c.prepare = be_watched;
+    cluster_up(&c, 1);
+    keeper = (const void *)c.nodes[1].rep->node.seams.watcher; /* its first member */
+    honest = c.nodes[1].rep->node.net;
+    struct rguard_channel_ops noting = *honest;
+    noting.send = note_patience;
+    c.nodes[1].rep->node.net = &noting;
+    cluster_up(&c, 0);
+    finish(&c);
+    assert_true(excused);
+}
+
 /* ---- bad answers ----------------------------------------------------------------------------- */
 
 #define BAD_ANSWERS 10000u
 #define WAYS        8u
 
-static const struct rguard_channel_ops *honest;
 static unsigned bad_sent;
 
 /* Sends the answer @a of the test's own node, gone wrong in one way. */
@@ -281,6 +387,9 @@ int main(void)
         cmocka_unit_test(test_all_mend_each_other_without_a_leader),
         cmocka_unit_test(test_the_scrub_mends_log_meta_and_snapshot),
         cmocka_unit_test(test_what_cannot_be_mended_waits_for_a_leader),
+        cmocka_unit_test(test_what_it_says_without_metadata),
+        cmocka_unit_test(test_a_withheld_snapshot_is_renewed),
+        cmocka_unit_test(test_reading_for_a_peer_is_no_stall),
         cmocka_unit_test(test_bad_answers_are_counted_and_do_nothing),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* What a node with a full disk takes, and whose answer to a roll call counts. */
+#include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -81,6 +82,26 @@ static void test_the_log_is_not_given_up_without_room(void **state)
     assert_true(rguard__snapshot_admit(&s.rep, &snapshot));
 }
 
+static void test_a_proposal_that_does_not_fit(void **state)
+{
+    (void)state;
+    s.rep.storage.compaction.failed_at = UINT64_MAX; /* no snapshot will help */
+    assert_int_equal(rguard__full_admit(&s.rep, 4u << 20), -ENOSPC);
+    switch_off("disk_takes");
+    assert_int_equal(rguard__full_admit(&s.rep, 4u << 20), 0);
+}
+
+static void test_a_snapshot_that_nobody_remembers(void **state)
+{
+    (void)state;
+    s.rep.peers.vouch = (struct rguard_vouch){.own.index = 9, .forgotten = true, .disputed = true};
+    assert_int_equal(rguard__content_fate(&s.rep), RGUARD_FATE_GIVEN_UP);
+    s.rep.peers.vouch.disputed = false;
+    assert_int_equal(rguard__content_fate(&s.rep), RGUARD_FATE_WITHHELD);
+    switch_off("full_unvouched");
+    assert_int_equal(rguard__content_fate(&s.rep), RGUARD_FATE_GIVEN_UP);
+}
+
 static void test_old_answers_confirm_no_read(void **state)
 {
     (void)state;
@@ -112,6 +133,8 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST(test_only_what_fits_is_taken_and_sent),
         TEST(test_the_log_is_not_given_up_without_room),
+        TEST(test_a_proposal_that_does_not_fit),
+        TEST(test_a_snapshot_that_nobody_remembers),
         TEST(test_old_answers_confirm_no_read),
         TEST(test_who_answers_a_roll_call),
     };

@@ -335,6 +335,17 @@ static void test_outlives_newer_snapshots(void **state)
     assert_int_equal(files(leader, "snapshot-*", path), 2);
 }
 
+static void test_else_its_file_goes(void **state)
+{
+    char path[256];
+    (void)state;
+    switch_off("spare_file");
+    hold_half_way();
+    next_snapshot();
+    next_snapshot();
+    assert_int_equal(files(leader, "snapshot-*", path), 2);
+}
+
 static void test_damaged_chunk(void **state)
 {
     (void)state;
@@ -405,6 +416,9 @@ static void test_answers_while_it_loads(void **state)
     UNTIL(rguard__contact(&rep(leader)->peers, away + 1)->answered_ms > since + 50)
     assert_int_equal(rguard_replica_read(rep(away), nothing, NULL), RGUARD_ESTATE);
     assert_int_equal(rguard_replica_scrub(rep(away), 0), RGUARD_ESTATE);
+    switch_off("state_away");
+    assert_int_equal(rguard_replica_read(rep(away), nothing, NULL), 0);
+    switch_on();
     cluster_down(&c, away); /* which cuts the load short */
     t.loads_wait = false;
     come_back();
@@ -439,6 +453,10 @@ static void test_throttled(void **state)
     UNTIL(t.sent > before)
     cluster_run(&c, 50);
     assert_in_range(t.sent - before, 1, 2 * CHUNK);
+    switch_off("throttle");
+    assert_int_equal(cluster_write(&c, 1, 7), 1);
+    rguard__feeds_tick(rep(leader));
+    UNTIL(t.sent >= BYTES)
     rguard__arm(&rep(leader)->node, RGUARD_TIMER_TICK, 0);
     finish();
 }
@@ -460,6 +478,7 @@ int main(void)
         cmocka_unit_test_prestate_setup_teardown(test_files, setup, teardown, &t),
         TEST(test_resumes),
         TEST(test_outlives_newer_snapshots),
+        TEST(test_else_its_file_goes),
         TEST(test_damaged_chunk),
         TEST(test_damaged_chunk_unchecked),
         TEST(test_damaged_file),
