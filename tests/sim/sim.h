@@ -284,6 +284,7 @@ struct node
 
     /* The oracle's. */
     uint64_t seen_commit, seen_applied, seen_term, seen_last;
+    uint64_t skipped_to;  /* the last snapshot that it has loaded */
     uint64_t wrong_since; /* entry; 0: its content is right */
     vtime wrong_from;
     uint64_t *log_terms; /* of the entries up to seen_last */

@@ -209,6 +209,7 @@ void node_boot(struct node *n)
     n->w->count.boots++;
     n->state = NODE_UP;
     n->seen_commit = n->seen_applied = n->seen_term = n->seen_last = n->wrong_since = 0;
+    n->skipped_to = 0;
     n->seen_state = 0;
     n->notices_seen = n->noticed_seen = n->rewinds_seen = n->reloads_seen = 0;
     n->why[0] = '\0';

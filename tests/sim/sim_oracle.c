@@ -394,8 +394,8 @@ static bool reaches(const struct node *from, const struct node *to)
 /* @x has a digest that shows @n's error, and can say so. A snapshot may have led it past the first. */
 static bool can_testify(const struct node *x, const struct node *n)
 {
-    const uint64_t offset = x->raft->log.offset;
-    const uint64_t index = compared_at(n->w, offset > n->wrong_since ? offset : n->wrong_since);
+    const uint64_t first = x->skipped_to > n->wrong_since ? x->skipped_to : n->wrong_since;
+    const uint64_t index = compared_at(n->w, first);
     return x->raft->last_applied >= index && x->paused_until <= n->w->now && reaches(n, x) &&
            reaches(x, n);
 }
@@ -457,6 +457,9 @@ static void check_content(struct node *n)
     if (applied > n->raft->commit_index) {
         world_fail(w, RUN_SAFETY, "node %u has applied entry %llu, committed are %llu",
                    (unsigned)n->id, UINT(applied), UINT(n->raft->commit_index));
+    }
+    if (n->seen_applied < n->raft->log.snapshot.last_index) {
+        n->skipped_to = n->raft->log.snapshot.last_index;
     }
     if (applied == n->seen_applied || x == NULL || !w->system->may_ack(n)) {
         return;

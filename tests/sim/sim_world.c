@@ -33,13 +33,6 @@ static bool before(const struct event *a, const struct event *b)
     return a->at != b->at ? a->at < b->at : a->seq < b->seq;
 }
 
-static void swap(struct event *a, struct event *b)
-{
-    struct event c = *a;
-    *a = *b;
-    *b = c;
-}
-
 static struct event *heap_push(struct world *w, const struct event *e)
 {
     if (w->n_events == w->heap_capacity) {
@@ -50,29 +43,26 @@ static struct event *heap_push(struct world *w, const struct event *e)
         }
     }
     size_t i = w->n_events++;
-    w->heap[i] = *e;
-    while (i > 0 && before(&w->heap[i], &w->heap[(i - 1) / 2])) {
-        swap(&w->heap[i], &w->heap[(i - 1) / 2]);
-        i = (i - 1) / 2;
+    for (; i > 0 && before(e, &w->heap[(i - 1) / 2]); i = (i - 1) / 2) {
+        w->heap[i] = w->heap[(i - 1) / 2];
     }
+    w->heap[i] = *e;
     return &w->heap[i];
 }
 
 static struct event heap_pop(struct world *w)
 {
-    struct event first = w->heap[0];
-    w->heap[0] = w->heap[--w->n_events];
-    for (size_t i = 0;;) {
-        size_t least = i, left = 2 * i + 1;
-        for (size_t k = left; k < left + 2 && k < w->n_events; k++) {
-            least = before(&w->heap[k], &w->heap[least]) ? k : least;
+    const struct event first = w->heap[0], *last = &w->heap[--w->n_events];
+    size_t i = 0;
+    for (size_t k = 1; k < w->n_events; i = k, k = 2 * k + 1) {
+        k += k + 1 < w->n_events && before(&w->heap[k + 1], &w->heap[k]);
+        if (!before(&w->heap[k], last)) {
+            break;
         }
-        if (least == i) {
-            return first;
-        }
-        swap(&w->heap[i], &w->heap[least]);
-        i = least;
+        w->heap[i] = w->heap[k];
     }
+    w->heap[i] = *last;
+    return first;
 }
 
 static bool outlives(enum event_kind kind)
@@ -235,33 +225,7 @@ static bool all_are_missing(const struct world *w)
     for (unsigned i = 0; i < w->n; i++) {
         missing += node_heals(&w->nodes[i]) && is_missing(&w->nodes[i]);
     }
-    return missing == w->n;
-}
-
-/* Not one of two voters, and nobody while a damaged member keeps the cluster from getting its id. */
-static bool can_resync(const struct node *n)
-{
-    const struct raft_configuration *c = &n->raft->configuration;
-    unsigned voters = 0;
-    for (unsigned i = 0; i < c->n; i++) {
-        const struct node *x = &n->w->nodes[c->servers[i].id - 1];
-        if (n->heal.nameless && x->heal.nameless && node_heals(x)) {
-            return false;
-        }
-        voters += c->servers[i].role == RAFT_VOTER;
-    }
-    return voters != 2;
-}
-
-/* Its engine has erred in the reload too. The operator, who has mended that, starts it again. */
-static void restart_outvoted(struct world *w)
-{
-    for (unsigned i = 0; i < w->n; i++) {
-        struct node *n = &w->nodes[i];
-        if (node_up(n) && n->raft != NULL && n->outvoted && n->wrong_since != 0 && !can_resync(n)) {
-            node_crash(n, DEATH_END, SIM_CRASH_ALL, 10 * MS);
-        }
-    }
+    return missing == w->n && w->schedule->beyond;
 }
 
 /* No fault is left. A write is acknowledged, and everybody has applied it. */
@@ -274,9 +238,6 @@ static void heal_and_converge(struct world *w)
     while (!w->over && w->now < limit) {
         run_until(w, w->now + LOOK);
         world_mend_engines(w); /* a fault from before may have been found only now */
-        if ((w->now - began) / LOOK == LIVENESS / 2 / LOOK) {
-            restart_outvoted(w);
-        }
         if (w->last_ok != NULL && not_converged(w) == NULL) {
             w->count.healing_ms = (w->now - began) / MS;
             return;
