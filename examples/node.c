@@ -6,6 +6,7 @@
 #include <err.h>
 #include <raftguard/crc32c.h>
 #include <raftguard/failpoint.h>
+#include <raftguard/plant.h>
 #include <raftguard/raftlog.h>
 #include <raftguard/trace.h>
 #include <stdlib.h>
@@ -71,6 +72,7 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
     }
     memcpy(copy, cmd, len);
     (void)RGUARD_FP_MUTATE("kv/apply", "a pair has been copied", 0, copy, len);
+    RGUARD_FP_PLANT();
     struct pair *p = *result = place_of(copy->key);
     if (p != NULL) {
         rguard_touch(p, sizeof *p);
@@ -300,6 +302,12 @@ static void serve(const char *port)
 
 /* ---- flags ----------------------------------------------------------------------------------- */
 
+static const char usage[] =
+    "usage: example-node --id N --dir D --listen HOST:PORT --peers 1=HOST:PORT,...\n"
+    "                    --election MS --heartbeat MS --trace FILE [--bind HOST:PORT]\n"
+    "                    [--snapshot-threshold N] [--key-file F] [--handover timeout]\n"
+    "A node to copy from. rguard-converge --node and asan-ci/run --node start it with these flags.";
+
 static char *flag(char **argv, const char *name, bool needed)
 {
     for (argv++; argv[0] != NULL && argv[1] != NULL; argv += 2) {
@@ -308,7 +316,7 @@ static char *flag(char **argv, const char *name, bool needed)
         }
     }
     if (needed) {
-        errx(64, "%s is missing; this program is for rguard-converge --node", name);
+        errx(64, "%s is missing (see --help)", name);
     }
     return NULL;
 }
@@ -335,7 +343,9 @@ static void to_log(void *user, int level, const char *line)
 
 int main(int argc, char **argv)
 {
-    (void)argc;
+    if (argc == 2 && (strcmp(argv[1], "--help") == 0 || strcmp(argv[1], "-h") == 0)) {
+        return puts(usage) < 0;
+    }
     static struct raft raft;
     struct rguard_peer peers[RGUARD_MAX_MEMBERS];
     const struct rguard_arena_options memory = {

@@ -9,6 +9,7 @@
 #include "stray.h"
 
 #include <raftguard/failpoint.h>
+#include <raftguard/plant.h>
 #include <string.h>
 
 static __attribute__((noinline)) int descend(volatile char *above, unsigned depth)
@@ -45,6 +46,7 @@ static bool is(const char *deed, const char *name)
 
 void kv_stray(const struct kv_stray *s)
 {
+    RGUARD_FP_PLANT();
     const char *deed = RGUARD_FP_TEXT("kv/stray", "a value was stored; the engine errs (stray.c)");
     if (deed == NULL) {
         return;

@@ -1,0 +1,92 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#ifndef RGUARD_PLANT_H
+#define RGUARD_PLANT_H
+
+#include <raftguard/failpoint.h>
+
+/* Planted faults, by which a sanitizer shows that it sees an engine (docs/sanitizers.md).
+ *
+ *     RGUARD_FP_PLANT();                                  in apply()
+ *     rguard-fp set kv/plant '1*return(data_race)'        or use_after_free, leak, bad_shift,
+ *                                                         uninitialised
+ *
+ * The faults stand in this header so that they are compiled with the engine's flags: from inside
+ * the library they would be reported even if the engine were not instrumented. None of them touches
+ * the engine's state. Off, it costs what any site does. */
+
+#ifdef RGUARD_NO_FAILPOINTS
+#define RGUARD_FP_PLANT() ((void)0)
+#else
+
+#include <pthread.h>
+#include <sched.h>
+#include <stdlib.h>
+#include <string.h>
+
+/* Statement: the site kv/plant. */
+#define RGUARD_FP_PLANT()                                                               \
+    do {                                                                                \
+        const char *rguard_fault_ = RGUARD_FP_TEXT("kv/plant", "a command is applied"); \
+        if (rguard_fault_ != NULL) {                                                    \
+            rguard_plant_(rguard_fault_);                                               \
+            __asm__ volatile(""); /* no tail call: a report names the caller */         \
+        }                                                                               \
+    } while (0)
+
+/* ---- behind the macro ------------------------------------------------------------------------ */
+
+/* @p, of which no compiler or analyser knows anything afterwards. */
+static __attribute__((unused)) volatile int *rguard_plant_hide_(void *p)
+{
+    __asm__ volatile("" : "+r"(p));
+    return (volatile int *)p;
+}
+
+static __attribute__((unused)) void *rguard_plant_rival_(void *words)
+{
+    rguard_plant_hide_(words)[0] = 1;
+    __atomic_store_n(&rguard_plant_hide_(words)[2], 1, __ATOMIC_RELAXED);
+    return NULL;
+}
+
+/* One store after the other, but with nothing that orders them: two at once can escape TSan. */
+static __attribute__((unused)) void rguard_plant_race_(void)
+{
+    int words[3] = {0, 0, 0};
+    pthread_t rival;
+    if (pthread_create(&rival, NULL, rguard_plant_rival_, words) != 0) {
+        return;
+    }
+    while (__atomic_load_n(&words[2], __ATOMIC_RELAXED) == 0) {
+        sched_yield();
+    }
+    rguard_plant_hide_(words)[0] = 2;
+    pthread_join(rival, NULL);
+}
+
+static __attribute__((unused, noinline)) void rguard_plant_(const char *fault)
+{
+    void *block = malloc(sizeof(int));
+    volatile int *word = rguard_plant_hide_(block), bits = 64;
+    if (block == NULL) {
+        return;
+    }
+    if (strcmp(fault, "uninitialised") == 0 && *word == 1) {
+        sched_yield();
+    }
+    free(block);
+    if (strcmp(fault, "use_after_free") == 0) {
+        bits = *word;
+    } else if (strcmp(fault, "bad_shift") == 0) {
+        bits = 1 << *rguard_plant_hide_((void *)(uintptr_t)&bits);
+    } else if (strcmp(fault, "data_race") == 0) {
+        rguard_plant_race_();
+    } else if (strcmp(fault, "leak") == 0) {
+        for (int i = 0; i < 64; i++) { /* a stale copy of its address would hide a single one */
+            (void)rguard_plant_hide_(malloc(sizeof(int)));
+        }
+    }
+}
+
+#endif
+#endif
