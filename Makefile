@@ -166,7 +166,7 @@ TOOLS    := $(patsubst %.c,$(B)/bin/%,$(notdir $(wildcard $(TOOL_SRC)))) \
             $(B)/bin/shards
 TESTS    := $(UNIT_SRC:tests/%.c=$(B)/tests/%) $(INTEG_SRC:tests/%.c=$(B)/tests/%)
 
-.PHONY: all built help deps headers lib tools tests test chaos hosts sim converge converge-all campaign bench bench-cluster groups compare lint format install uninstall clean asan-ci tsan-ci unit-tests first-release bare kernels arm64 guest soak fuzz
+.PHONY: all built help deps headers lib tools tests test chaos hosts sim converge converge-all campaign bench bench-cluster groups compare lint format install uninstall clean asan-ci tsan-ci sanitize unit-tests first-release bare kernels arm64 guest soak fuzz
 .DELETE_ON_ERROR:
 # Objects that only a pattern names are kept. For all targets it would make stamps that are missing (headers*)
 # count as made.
@@ -198,8 +198,9 @@ help:
 	@echo "                SEEDS=N, SEED=1; SOAK='--seed N ...': only the log, so)"
 	@echo "make soak DURATION=30m  instead: random faults in real clusters (SEED=N)"
 	@echo "make fuzz       libFuzzer on the parsers and the log (SECONDS=60 FUZZ=wal_dir)"
-	@echo "make asan-ci    the tests and one fault run under AddressSanitizer and UBSan"
-	@echo "make tsan-ci    the unit tests under ThreadSanitizer (T=pattern picks some)"
+	@echo "make asan-ci    the unit tests and planted faults under AddressSanitizer and UBSan"
+	@echo "make tsan-ci    the unit tests under ThreadSanitizer (T=pattern picks some; T=threads)"
+	@echo "make sanitize   clusters of rguard-kv under ASan, UBSan, TSan and Valgrind (ALL=1: more)"
 	@echo "make kernels    Debian's own kernel in an emulated machine: eight kinds of disk, protection keys (2 minutes)"
 	@echo "make arm64      the same cross-compiled for arm64, with all unit tests of guard, failpoints and wal"
 	@echo "make bare       the first two commands of the README on a bare Debian 12 in build/bare (root; 15 minutes)"
@@ -438,6 +439,8 @@ asan-ci:
 	@sh asan-ci/run.sh $(BUILD)
 tsan-ci:
 	@sh asan-ci/tsan.sh $(BUILD) '$(T)'
+sanitize:
+	@sh asan-ci/clusters.sh $(BUILD) $(if $(ALL),all)
 
 # What the log has promised is there or reported, whatever the disk does: a million single faults,
 # 100,000 double faults, 10,000 traces with a power failure at every operation; 3 minutes on two

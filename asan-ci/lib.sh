@@ -1,8 +1,29 @@
 # SPDX-License-Identifier: Apache-2.0
-# Shared by the scripts in this folder: sanitizer options from options/*.txt, one per line.
+# shellcheck shell=sh
+# Shared by the scripts in this folder: sanitizer options from options/*.txt, one per line; builds; the sum.
 options_of() { grep -v '^#' "asan-ci/options/$1.txt" | paste -sd: -; }
-export LSAN_OPTIONS="suppressions=$PWD/asan-ci/supp/lsan.supp:print_suppressions=0"
-asan_options() { # asan_options [LOG_PREFIX]
-    if [ -n "${1:-}" ]; then echo "$(options_of asan):log_path=$1"; else options_of asan; fi
+asan_options() { options_of asan; }
+LSAN_OPTIONS="suppressions='$PWD/asan-ci/supp/lsan.supp':print_suppressions=0"
+UBSAN_OPTIONS=$(options_of ubsan)
+export LSAN_OPTIONS UBSAN_OPTIONS
+
+begin() { # BUILD
+    build=$1; passed=0; failed=0
+    out=$(mktemp -d); trap 'rm -rf "$out"' EXIT; trap 'exit 130' INT TERM
+    make_it headers "$build/has-cluster"
 }
-export UBSAN_OPTIONS="$(options_of ubsan)"
+
+make_it() { ${MAKE:-make} --no-print-directory -j"${JOBS:-$(nproc)}" BUILD="$build" "$@" || exit 1; }
+
+# Runs a command that ends with "N passed, N failed". Any other end, or nothing done, is a failure.
+counted() {
+    "$@" 2>&1 | tee "$out/printed"
+    counts=$(sed -n '$s/^\([0-9]*\) passed, \([0-9]*\) failed.*/\1 \2/p' "$out/printed")
+    case $counts in '' | '0 0') counts='0 1' ;; esac
+    passed=$((passed + ${counts% *})); failed=$((failed + ${counts#* }))
+}
+
+end() {
+    echo "$passed passed, $failed failed"
+    [ "$failed" -eq 0 ]
+}

@@ -1,10 +1,32 @@
 #!/bin/sh
 # SPDX-License-Identifier: Apache-2.0
-# make tsan-ci: the unit tests under ThreadSanitizer. A race is a failure of the test that had it.
-# usage: tsan.sh BUILD [PATTERN]
+# make tsan-ci: tests under ThreadSanitizer. A race in any process that a test starts is a failure.
+# usage: tsan.sh BUILD [PATTERN | threads | integration/NAME]        PATTERN picks among the unit tests
+# shellcheck disable=SC2086 # lists, to be split into words
 set -u
-build=${1:-build}
 . asan-ci/lib.sh
-${MAKE:-make} --no-print-directory headers >/dev/null || exit 1
-${MAKE:-make} --no-print-directory -j"$(nproc)" VARIANT=tsan T="${2:-}" unit-tests || exit 1
-TSAN_OPTIONS=$(options_of tsan) exec bash tests/lib/run-tests.sh "$build" tsan "unit/${2:-}"
+begin "${1:-build}"
+
+# The workers of log, snapshots and channel; the watcher; hosts; the lock-free parts of guard and failpoints.
+THREADS='unit/test_watch'
+case ${2:-} in
+    threads) tests=$THREADS ;;
+    integration/*) tests=$2 ;;
+    *) tests=$(cd tests && printf '%s\n' unit/test_*.c | sed 's/\.c$//' | grep -F -e "${2:-}") ;;
+esac
+[ -n "$tests" ] || { echo "tsan.sh: no unit test has '$2' in its name" >&2; exit 64; }
+targets=$(for test in $tests; do echo "$build/tsan/tests/$test"; done)
+case $tests in *integration/*) targets="$targets $build/tsan/bin/rguard-kv $build/tsan/bin/rguard-fp
+    $build/tsan/bin/rguard-wal $build/tsan/bin/rguard-backup $build/tsan/bin/shards" ;;
+esac
+make_it VARIANT=tsan lib $targets
+
+# gcc 12's runtime cannot start if vm.mmap_rnd_bits is above 28.
+fixed='setarch -R'; $fixed true 2>/dev/null || fixed=
+counted $fixed env TSAN_OPTIONS="$(options_of tsan):log_path='$out/report'" RGUARD_TEST_PROGRAMS="$tests" \
+    RGUARD_BIN="$(realpath "$build/tsan")/bin" bash tests/lib/run-tests.sh "$build" tsan
+for report in "$out"/report.*; do
+    grep -qs 'WARNING: ThreadSanitizer\|FATAL: ' "$report" || continue
+    head -n 100 "$report"; failed=$((failed + 1))
+done
+end

@@ -92,6 +92,7 @@ def matches(expected, printed):
 def run(shell, commands, folder):
     """What each block has printed, and last what followed: the output of the block that did not end well, if any."""
     (folder / "build").symlink_to(Path(os.environ.get("RGUARD_BIN", "build/bin")).resolve().parent)
+    (folder / "asan-ci").symlink_to(Path("asan-ci").resolve())
     (folder / "page.sh").write_text(PRELUDE + "".join(f"{c}[ $? = 0 ]\necho '{END}'\n" for c in commands))
     with open(folder / "printed", "a") as out:
         script = subprocess.Popen([shell, "-e", "page.sh"], cwd=folder, env={**os.environ, "TMPDIR": str(folder)},

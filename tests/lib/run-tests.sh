@@ -1,7 +1,7 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
 # Runs every test program of a build, one on each processor, and adds up their TAP lines.
-# usage: run-tests.sh BUILD VARIANT [PATTERN]
+# usage: run-tests.sh BUILD VARIANT [PATTERN]     RGUARD_TEST_PROGRAMS="unit/test_wal ...": only among these
 # A program that crashes, times out or reports nothing counts as one failure.
 build=$1; variant=$2; pattern=$3
 limit=${RGUARD_TEST_SECONDS:-300}
@@ -15,7 +15,7 @@ logs=$(mktemp -d); trap 'rm -rf "$logs"' EXIT
 # A program gets a process group of its own from timeout, so that an interrupt has to be handed on.
 trap '{ kill "${!running[@]}"; wait; } 2>/dev/null; echo interrupted >&2; exit 130' INT TERM HUP
 export CMOCKA_MESSAGE_OUTPUT=TAP
-export RGUARD_BIN="$PWD/$build/bin" RGUARD_TESTING_BIN="$PWD/$build/$variant/bin"
+export RGUARD_BIN="${RGUARD_BIN:-$PWD/$build/bin}" RGUARD_TESTING_BIN="$PWD/$build/$variant/bin"
 # Not set where there is no history to build it from (first-release.sh).
 first="$PWD/$build/4f00214"; [ ! -e "$first/complete" ] || export RGUARD_FIRST_RELEASE="$first"
 
@@ -61,8 +61,8 @@ until_fewer_than() {
 }
 
 # The long ones first, so that the short ones fill the gaps.
-for source in tests/integration/test_*.c tests/unit/test_*.c; do
-    program=$build/$variant/${source%.c}
+for source in ${RGUARD_TEST_PROGRAMS:-$(cd tests && echo integration/test_*.c unit/test_*.c)}; do
+    program=$build/$variant/tests/${source%.c}
     [[ -x $program && $program == *"$pattern"* ]] || continue
     until_fewer_than "$at_once"
     start "${program#"$build/$variant/tests/"}"

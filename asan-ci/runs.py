@@ -1,0 +1,131 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The runs under one tool, and their verdicts.
+
+Invariant: silence proves nothing. A clean run passes only if the tool then reports a fault in the engine's own code."""
+import shutil
+import time
+from dataclasses import dataclass, field
+
+import findings
+import tools
+from cluster import BATCH, Cluster
+from node import Trouble, Unfit
+
+PASSED, FAILED, UNFIT, SKIPPED = "passed", "FAILED", "UNFIT", "skipped"
+
+
+@dataclass
+class Row:
+    tool: tools.Tool
+    run: str
+    verdict: str
+    why: str
+    seconds: float = 0
+    place: findings.Frame = None
+    planted: findings.Finding = None
+    bugs: list = field(default_factory=list)  # the findings that nobody planted
+    logs: str = ""
+
+    @property
+    def passed(self):
+        return self.verdict == PASSED
+
+
+def check_build(cluster):
+    """On one node, and never under Valgrind, which a sanitizer's shadow memory would swamp."""
+    tool = cluster.tool
+    if tool is tools.VALGRIND and not shutil.which("valgrind"):
+        raise Unfit("valgrind is not installed")
+    node = cluster.start(1, tools.fixed_addresses())
+    cluster.await_start(node)
+    present = tools.sanitizers_in(node.process.pid)
+    if tool is not tools.VALGRIND and tool not in present:
+        raise Unfit(f"not instrumented: build it with {tool.build}; a wrapper script must exec it")
+    if tool is tools.VALGRIND and (tools.ASAN in present or tools.TSAN in present):
+        raise Unfit("built with a sanitizer: Valgrind needs an ordinary build")
+    cluster.stop(node, any_status=True)
+
+
+def clean_run(cluster):
+    third = -(-cluster.options.writes // 3)
+    check_build(cluster)
+    cluster.found()
+    cluster.write(third - 1)
+    for distance in 1, 0:  # a follower, then the leader
+        node = cluster.nodes[(cluster.leader().number - 1 + distance) % 3 + 1]
+        cluster.stop(node)
+        cluster.write(third)
+        cluster.rejoin(node)
+    cluster.stop(*cluster.nodes.values())
+
+
+def arm(node, fault):
+    answer = node.failpoints(f"set {fault.site.name} {fault.program}")
+    if not answer:
+        raise Unfit("no failpoint socket: call rguard_fp_init_from_env(), in a build with failpoints")
+    if not answer["ok"]:
+        raise Unfit(f"no failpoint {fault.site.name} that takes {fault.program}: put {fault.site.macro} into apply()")
+    node.may_end = True
+
+
+def fault_run(cluster, fault):
+    cluster.has_failpoints = True
+    cluster.found()
+    cluster.write(BATCH)
+    victim = cluster.leader()
+    arm(victim, fault)
+    cluster.write(BATCH)
+    cluster.until("the victim to end or get level", lambda: victim.status() or cluster.is_level())
+    if victim.failpoints(f"wait {fault.site.name} fired 1 1").get("ok") is False:
+        raise Unfit(f"no SET reaches the failpoint {fault.site.name}")
+    cluster.stop(victim, any_status=True)  # a leak is reported only now
+    cluster.rejoin(victim)
+    cluster.stop(*cluster.nodes.values())
+
+
+def sort_findings(row, cluster, fault):
+    bugs = {}
+    for node in cluster.all_nodes:
+        for finding in findings.read(node.log, node.process.pid, cluster.options.source):
+            if fault and fault.explains(finding):
+                row.planted = row.planted or finding
+            elif not (fault is tools.OOB_WRITE and finding.kind == "violation"):  # the guard sees that one too
+                bugs.setdefault((finding.kind, finding.place()), finding)
+    # The guard repeats what ASan or Valgrind have said, without the place.
+    row.bugs = [bug for bug in bugs.values() if bug.kind != "violation" or len(bugs) == 1]
+
+
+def judge(tool, options, fault=None):
+    row, began = Row(tool, fault.name if fault else "clean", PASSED, ""), time.monotonic()
+    cluster = Cluster(tool, row.run, options)
+    try:
+        with cluster:
+            fault_run(cluster, fault) if fault else clean_run(cluster)
+    except Trouble as trouble:
+        row.verdict, row.why = UNFIT if isinstance(trouble, Unfit) else FAILED, str(trouble)
+    row.seconds, row.logs = time.monotonic() - began, f"{options.out / tool.name / row.run}.*.log"
+    sort_findings(row, cluster, fault)
+    if row.bugs:
+        row.verdict, row.why, row.place = FAILED, row.bugs[0].kind, row.bugs[0].place()
+    elif row.passed and not fault:
+        row.why = f"no report in {cluster.writes} writes"
+    elif row.passed and row.planted:
+        row.why, row.place = row.planted.kind, row.planted.place(above=fault.site.function)
+    elif row.passed:
+        row.verdict = FAILED
+        row.why = f"not reported: is {fault.site.owner} compiled with {tool.build}, and nothing suppressed?"
+    return row
+
+
+def under(tool, options):
+    logs = options.out / tool.name
+    logs.mkdir(exist_ok=True)
+    for old in logs.glob("*.node[123].[0-9].log"):
+        old.unlink()
+    clean = judge(tool, options)
+    if not clean.passed:
+        return [clean, *(Row(tool, fault.name, SKIPPED, "needs a clean run") for fault in tool.faults)]
+    rows = [judge(tool, options, fault) for fault in tool.faults]
+    if not any(row.planted for row, fault in zip(rows, tool.faults) if fault.site is tools.PLANT):
+        clean.verdict, clean.why = UNFIT, f"{clean.why}, but nothing shows that the tool sees the engine"
+    return [clean, *rows]
