@@ -1,7 +1,7 @@
 #!/bin/sh
 # SPDX-License-Identifier: Apache-2.0
-# make lint: format, include direction, licence lines, function length, cppcheck, shellcheck; the examples in C++, Go and
-# Rust with their own tools. Prints every finding.
+# make lint: format, include direction, the ABI, licence lines, function length, cppcheck, shellcheck; the examples in
+# C++, Go and Rust with their own tools. Prints every finding.
 # shellcheck disable=SC2046 # lists of files, to be split into words
 bad=0
 complain() { echo "lint: $*" >&2; bad=1; }
@@ -27,7 +27,8 @@ for f in $(git ls-files -co --exclude-standard '*.sh'); do
     esac
 done
 if command -v shellcheck >/dev/null; then
-    shellcheck -x -P SCRIPTDIR failpoints/chaos/*.sh tests/integration/*.sh tests/kernels/*.sh tests/lib/*.sh .ci/run || bad=1
+    shellcheck -x -P SCRIPTDIR failpoints/chaos/*.sh tests/integration/*.sh tests/kernels/*.sh tests/lib/*.sh .ci/run \
+        deploy/*.sh tests/install/*.sh || bad=1
 else echo "lint: shellcheck is not installed; not run"; fi
 
 # forbid ROOM PATTERN [EXCEPT]: no file of ROOM but EXCEPT may include a header that matches PATTERN
@@ -46,6 +47,8 @@ direction=$(
 )
 for f in $direction; do complain "$f: includes a header from the wrong side of the house"; done
 python3 tests/lib/arrows.py "${1:-build/obj}" || bad=1
+build=$(dirname "${1:-build/obj}")
+python3 tests/lib/abi.py "$build/include" "$build/libraftguard.so.0" tests/fixtures/*.abi || bad=1
 fields='state|current_term|voted_for|log|configuration\w*|commit_index|last_(applied|stored)|\w+_state|snapshot'
 if grep -rnP "\braft->(?!data\b)|\br->($fields)\b" raftlog --exclude-dir=libraft; then
     complain "only raftlog/libraft looks into a struct raft"
