@@ -1,16 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A sharded store in the small: many groups on one host, each with a counter in an arena.
- *
- *     shards DIR GROUPS ID ADDRESS...       the addresses of all nodes; ID counts from 1
- *
- * It reads commands from a pipe or a terminal, one a line, and ends when these do:
- *
- *     add GROUP N     ok GROUP N COUNT SUM      it was the COUNTth addition there; 0 only looks
- *                     no GROUP N LEADER         nothing was done; LEADER 0: none is known
- *                     lost GROUP N              it may have been done
- *     info            info GROUPS RESTING LED SYNCS
- *
- * SHARDS_SNAPSHOT_EVERY sets the entries between two snapshots of a group. */
+/* A sharded store in the small: many groups on one host, each with a counter in an arena. */
 #include <raftguard/host.h>
 
 #include <errno.h>
@@ -19,6 +8,15 @@
 #include <string.h>
 #include <unistd.h>
 #include <uv.h>
+
+static const char usage[] =
+    "usage: shards DIR GROUPS ID ADDRESS...   the addresses of all nodes; ID counts from 1\n\n"
+    "It reads commands from a pipe or a terminal, one a line, and ends when these do:\n\n"
+    "  add GROUP N   ok GROUP N COUNT SUM     it was the COUNTth addition there; 0 only looks\n"
+    "                no GROUP N LEADER        nothing was done; LEADER 0: none is known\n"
+    "                lost GROUP N             it may have been done\n"
+    "  info          info GROUPS RESTING LED SYNCS\n\n"
+    "SHARDS_SNAPSHOT_EVERY sets the entries between two snapshots of a group.\n";
 
 struct counter
 {
@@ -248,6 +246,10 @@ static void before_waiting(uv_prepare_t *handle)
 
 int main(int argc, char **argv)
 {
+    if (argc == 2 && (strcmp(argv[1], "--help") == 0 || strcmp(argv[1], "-h") == 0)) {
+        fputs(usage, stdout);
+        return 0;
+    }
     struct rguard_peer peers[RGUARD_MAX_MEMBERS];
     const size_t n_peers = argc > 4 ? (size_t)argc - 4 : 0;
     const uint64_t id = n_peers > 0 ? strtoul(argv[3], NULL, 10) : 0;
@@ -257,7 +259,7 @@ int main(int argc, char **argv)
     n_shards = n_peers > 0 ? strtoul(argv[2], NULL, 10) : 0;
     if (n_shards == 0 || id == 0 || id > n_peers || n_peers > RGUARD_MAX_MEMBERS ||
         uv_poll_init(loop, &input, STDIN_FILENO) != 0) {
-        fputs("usage: COMMANDS | shards DIR GROUPS ID ADDRESS...\n", stderr);
+        fputs(usage, stderr);
         return 64;
     }
     for (size_t i = 0; i < n_peers; i++) {

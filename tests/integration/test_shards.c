@@ -24,8 +24,17 @@ static void test_kills_lose_no_write(void **state)
     sh_printed("none lost in any group");
 }
 
+static void test_help_is_no_error(void **state)
+{
+    (void)state;
+    sh_exited(sh_run("%s/shards --help 2>/dev/null", sh_testing_bin()), 0);
+    sh_printed("usage: shards");
+    sh_exited(sh_run("%s/shards --wrong", sh_testing_bin()), 64);
+}
+
 int main(void)
 {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(test_kills_lose_no_write)};
+    const struct CMUnitTest tests[] = {cmocka_unit_test(test_kills_lose_no_write),
+                                       cmocka_unit_test(test_help_is_no_error)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
