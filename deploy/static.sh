@@ -4,10 +4,8 @@
 set -eu
 work=$(mktemp -d); trap 'rm -rf "$work"' EXIT
 
-# OpenSSL's unwind tables would be a tenth of the file, and nothing is ever thrown through it.
-for archive in libssl.a libcrypto.a; do
-    "$("$1" -print-prog-name=objcopy)" -R .eh_frame "$("$1" -print-file-name=$archive)" "$work/$archive"
-done
+# Unwind tables would be an eighth of the file. Only the C library needs its own; our backtraces follow frame pointers.
+echo 'SECTIONS { /DISCARD/ : { EXCLUDE_FILE(*libc.a: *libgcc*.a: *crt*.o) *(.eh_frame) } } INSERT AFTER .bss' >"$work/small.ld"
 
 # libmicrohttpd refers to GnuTLS, which Debian's archives do not suffice to link. For plain HTTP it only starts and
 # ends it; any other call aborts.
@@ -16,6 +14,6 @@ done
 
 # glibc warns of each function that could load a module. It has those for /etc/hosts and DNS built in.
 status=0
-"$@" "$work/no-gnutls.c" -L"$work" -static -s -Wl,--gc-sections,--eh-frame-hdr 2>"$work/said" || status=$?
+"$@" "$work/no-gnutls.c" -static -s -Wl,--gc-sections -T "$work/small.ld" 2>"$work/said" || status=$?
 grep -v -e 'in statically linked applications' -e ': in function' "$work/said" >&2 || :
 exit $status

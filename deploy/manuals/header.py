@@ -14,14 +14,14 @@ ITEM = re.compile(r"(-|\d\.|@\w+:|[A-Z][a-z]+:) +(.*)")
 
 
 def functions(source):
-    return [name for _, name, _ in FUNCTION.findall(source)]
+    return [name for _, code in pieces(source) for _, name, _ in FUNCTION.findall(code)]
 
 
 def pieces(source):
     """(comment, code), without what only the compiler needs."""
+    source = re.sub(r"(/\* -+ behind the macros .*\n)(?s:.*)", r"\1/* Only in the header. */\n", source)
     for needless in (r"\A.*\n#ifndef .*\n#define .*\n", r"^#ifdef __cplusplus\n.*\n#endif\n", r"^#include.*\n",
-                     r"^/\* -+ behind the macros (?s:.*)", r"^#else\n(?s:.*?)^#endif\n", r"^#(if|endif).*\n",
-                     r"(?<=\{)\n#define .*\n.*\n#undef .*\n"):
+                     r"^#else\n(?s:.*?)^#endif\n", r"^#(if|endif).*\n", r"(?<=\{)\n#define .*\n.*\n#undef .*\n"):
         source = re.sub(needless, "", source, flags=re.M)
     for comment, code in PIECE.findall(source):
         if comment or code:
@@ -31,7 +31,7 @@ def pieces(source):
 def summary(source):
     """The first clause of the opening comment."""
     opening = " ".join(next(pieces(source))[0].split())
-    return re.match(r".{16,}?(?=[.:;] | \(|\.$)", opening)[0]
+    return re.match(r".{16,90}?(?=[.:;] | \(|\.$)|.*?(?= that |[.,] |$)", opening)[0]
 
 
 def paragraph(text):

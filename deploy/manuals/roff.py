@@ -16,7 +16,7 @@ def bold(text):
 def prose(text):
     """Options and functions are bold, and @parameters italic."""
     text = re.sub(r"\\-\\-\w(?:\w|\\-)*|\b\w+(?=\(\d?\))", r"\\fB\g<0>\\fR", escape(" ".join(text.split())))
-    return re.sub(r"(?<!\w)@(\w+)", r"\\fI\1\\fR", text)
+    return re.sub(r"(?<![\w[])@(\w+)", r"\\fI\1\\fR", text)
 
 
 def syntax(text):
@@ -26,4 +26,4 @@ def syntax(text):
 
 
 def verbatim(lines):
-    return [".EX", *map(escape, lines), ".EE"]
+    return [".EX", *map(escape, lines), ".EE", ".nh"]

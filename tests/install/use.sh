@@ -14,8 +14,7 @@ cd "$work"
 cp "$here"/{CMakeLists.txt,user.c} .; cp user.c user.cpp
 
 main_job() {
-    RGUARD_FAILPOINTS=kv/ballast=return prints '*has no failpoints*' \
-        timeout 10 rguard-kv --id 1 --listen "$host:7201" --peers "1=$host:7101" --dir data
+    prints "$prefix/libexec/raftguard/rguard-kv" grep -l rguard_fp_sites "$prefix"/{bin,libexec/raftguard}/rguard-kv
     rguard-converge --fault oob_write,double_free,kill --runs 1 --out report >log 2>&1 || { cat log; false; }
     test -s report/report.html
 }
