@@ -116,11 +116,13 @@ uint64_t rguard__contact_version(const struct rguard_peers *ps, uint64_t peer)
     return last_said(ps, peer) >> RGUARD_CAN_VERSION_SHIFT;
 }
 
+/* One that has nothing is a learner as soon as it hears of the cluster. */
 bool rguard__a_voter_learns(struct rguard_peers *ps)
 {
     for (unsigned i = 0; i < ps->n_contacts; i++) {
         const struct rguard_contact *c = &ps->contacts[i];
-        if (c->about.returning != 0 && rguard__contact(ps, c->peer) == c &&
+        const bool empty = c->about.fresh && !RGUARD_TEST_OFF("empty_voter");
+        if ((c->about.returning != 0 || empty) && rguard__contact(ps, c->peer) == c &&
             rguard__conf_votes(rguard__members(ps->raft), c->peer)) {
             return true;
         }

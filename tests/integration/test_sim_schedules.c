@@ -159,7 +159,7 @@ static void rules_of_healing(void **state)
     (void)state;
     found("anchor", "anchor,repair_prev", SAFETY);
     expect(GREEN, "", "--schedule tests/sim/schedules/cut_revives.sched");
-    expect(SAFETY, "cut_revives", "--schedule tests/sim/schedules/cut_revives.sched");
+    found("empty_voter", "empty_voter", LIVENESS);
     found("cut_whole", "cut_whole", CRASH);
     found("read_poisoned", "read_poisoned", CRASH);
     found("load_again", "load_again", SAFETY);
@@ -170,6 +170,21 @@ static void rules_of_healing(void **state)
     found("resync_two", "resync_turn", SAFETY);
     found("torn_wait", "torn_wait", SAFETY);
     expect(GREEN, "", "--profile all_rot --seeds 10");
+}
+
+/* Before the disk of node 2 works again. */
+static bool third_resyncs(const char *off)
+{
+    return simulate(off,
+                    "--schedule tests/sim/schedules/resync_stuck.sched --verbose | "
+                    "sed '/-- slow 2 0/,$d' | grep 'member 3 may re-sync'") == 0;
+}
+
+static void a_stuck_learner(void **state)
+{
+    (void)state;
+    expect(GREEN, "", "--schedule - --seeds 2 <tests/sim/schedules/resync_stuck.sched");
+    assert_true(third_resyncs("") && !third_resyncs("resync_stuck"));
 }
 
 static unsigned long acknowledged(const char *name, const char *off)
@@ -215,6 +230,7 @@ static void wrong_content(void **state)
     found("wrong_snapshot", "vouch", SAFETY);
     found("wrong_snapshot", "tie", SAFETY);
     found("third_decides", "try_the_log", LIVENESS);
+    found("reload_again", "reload_again", LIVENESS);
     found("not_deterministic", "outvoted", SAFETY);
     found("not_deterministic", "deterministic", LIVENESS);
 }
@@ -294,6 +310,7 @@ int main(void)
         cmocka_unit_test(d20),
         cmocka_unit_test(found_on_replicas),
         cmocka_unit_test(rules_of_healing),
+        cmocka_unit_test(a_stuck_learner),
         cmocka_unit_test(work_gets_done),
         cmocka_unit_test(full_disks),
         cmocka_unit_test(wrong_content),

@@ -356,6 +356,7 @@ static void check_rewind(struct node *n)
     if (rep->recovery.reloads != n->reloads_seen) {
         n->w->count.reloads += rep->recovery.reloads - n->reloads_seen;
         n->reloads_seen = rep->recovery.reloads;
+        n->skipped_to = n->raft->log.snapshot.last_index;
         oracle_memory(n);
     }
     if (rep->recovery.rewinds == n->rewinds_seen) {
@@ -390,13 +391,14 @@ static void check_commit_rule(struct node *n)
     }
 }
 
-/* A leader lets nobody change the members while one of them learns. */
+/* A leader lets nobody change the members while one of them learns, or is about to. */
 static bool somebody_learns(const struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
     bool learns = false;
     for (unsigned i = 0; i < rep->peers.n_contacts; i++) {
-        learns = learns || rep->peers.contacts[i].about.returning != 0;
+        const struct rguard_about *a = &rep->peers.contacts[i].about;
+        learns = learns || a->returning != 0 || a->fresh;
     }
     return learns && n->raft->state == RAFT_LEADER;
 }
