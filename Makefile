@@ -73,12 +73,21 @@ have     = $(if $(wildcard $(SYSROOT)/usr/include/$(1) $(SYSROOT)/usr/include/*-
 # Objects depend on which optional headers there are: when one comes or goes this is another file, and
 # config.mk and all objects are made anew.
 HEADERS_SEEN := $(BUILD)/headers$(call have,isa-l/crc.h,-isal)$(call have,sys/sdt.h,-sdt)$(call have,valgrind/memcheck.h,-valgrind)
+# The same for libraft. LIBRAFT is a built tree or an install prefix, in the place of the system's.
+ifneq ($(LIBRAFT),)
+override LIBRAFT := $(abspath $(or $(wildcard $(LIBRAFT)),$(LIBRAFT)))
+export LIBRAFT
+NEEDED_build := $(filter-out libraft-dev,$(NEEDED_build))
+endif
+RAFT_H   := $(addsuffix /include/raft.h,$(or $(LIBRAFT),$(SYSROOT)/usr/local $(SYSROOT)/usr))
+HEADERS_SEEN := $(HEADERS_SEEN)-raft$(firstword $(shell echo $(LIBRAFT) | cat - $(wildcard $(RAFT_H)) | cksum))
 $(HEADERS_SEEN):
 	@mkdir -p $(BUILD); rm -f $(BUILD)/headers*; touch $@
 
 $(BUILD)/config.mk: Makefile $(HEADERS_SEEN)
 	@sh tests/lib/deps.sh '$(NEEDED_build)' '$(WANTED_build)'
-	@if [ -e $(SYSROOT)/usr/include/isa-l/crc.h ]; then echo 'HAVE_ISAL := 1'; fi > $@.tmp; mv $@.tmp $@
+	@CC='$(CC)' sh raftlog/libraft/find.sh '$(LIBRAFT)' > $@.tmp
+	@if [ -e $(SYSROOT)/usr/include/isa-l/crc.h ]; then echo 'HAVE_ISAL := 1'; fi >> $@.tmp; mv $@.tmp $@
 
 $(BUILD)/has-%: Makefile
 	@mkdir -p $(BUILD)
@@ -94,6 +103,16 @@ CFLAGS   += -std=c11 -D_GNU_SOURCE $(OPT) $(WARN) -fPIC -fvisibility=hidden -fno
 CPPFLAGS += -iquote . -I$(BUILD)/include $(if $(HAVE_ISAL),-DRGUARD_HAVE_ISAL)
 LDLIBS   := -lraft -luv -luring -lssl -lcrypto $(if $(HAVE_ISAL),-lisal) -pthread
 LDFLAGS  += -rdynamic
+
+ifneq ($(LIBRAFT),)
+RAFT_CFLAGS := -isystem $(LIBRAFT)/include
+RAFT_LIBS := -L$(LIBRAFT_LIBDIR) -Wl,-rpath,$(LIBRAFT_LIBDIR) -lraft
+CPPFLAGS += $(RAFT_CFLAGS)
+LDLIBS   := $(patsubst -lraft,$(RAFT_LIBS),$(LDLIBS))
+# For the programs that tests compile themselves.
+RAFT_ENV := C_INCLUDE_PATH=$(LIBRAFT)/include CPLUS_INCLUDE_PATH=$(LIBRAFT)/include \
+    LIBRARY_PATH=$(LIBRAFT_LIBDIR) LD_LIBRARY_PATH=$(LIBRAFT_LIBDIR)
+endif
 
 ifeq ($(VARIANT),testing)
 CPPFLAGS += -DRGUARD_TESTING
@@ -145,6 +164,7 @@ FOREIGN  := $(call in_floors,foreign.c)
 WAL_TOOL := $(wildcard wal/tool/*.c raftlog/migrate/*.c) raftlog/tool/rguard-wal.c
 FP_TOOL  := $(wildcard failpoints/tool/*.c)
 LIB_SRC  := $(filter-out $(TOOL_SRC) $(WAL_TOOL) $(FP_TOOL) $(FOREIGN),$(call in_floors,*.c))
+LIB_SRC  += $(wildcard raftlog/libraft/$(LIBRAFT_VERSION)/*.c)
 LIB_OBJ  := $(LIB_SRC:%.c=$(B)/obj/%.o)
 KV_SRC   := $(wildcard examples/kv/*.c examples/kv/*/*.c)
 # kv_objects PATTERNS: those of the sources in examples/kv that match
@@ -181,6 +201,7 @@ built:
 
 help:
 	@echo "make            library and tools into build/ (V=1 shows the commands; CFLAGS= adds flags; FAILPOINTS=0)"
+	@echo "                LIBRAFT=FOLDER, with any target: a libraft that you have built (docs/libraft.md)"
 	@echo "make test       every fast test; ends with 'N passed, N failed' (T=pattern picks some)"
 	@echo "make converge   the main job: inject faults into a real cluster, time it, write build/converge/"
 	@echo "make converge-all  every fault, both roles and engines, beside libraft and etcd (RUNS=10 FAULTS=all)"
@@ -383,7 +404,7 @@ unit-tests: $(filter $(B)/tests/unit/%,$(PICKED)) $(B)/librguard-foreign.so
 test: built
 	+@$(if $(call needed_by,test_release test_upgrade test_identity,yes),$(PARALLEL) first-release)
 	+@$(PARALLEL) VARIANT=testing T='$(T)' tests
-	@bash tests/lib/run-tests.sh $(BUILD) testing '$(T)'
+	@$(RAFT_ENV) bash tests/lib/run-tests.sh $(BUILD) testing '$(T)'
 
 # Which run is under way goes to standard error: 2>&1 lets a pipe see it as well.
 converge: built

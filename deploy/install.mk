@@ -22,7 +22,8 @@ R        := $(BUILD)$(RELEASE:%=/%)
 LINK_PC  := raftguard.pc raftguard-static.pc
 LINK_CMAKE := raftguard-config.cmake raftguard-config-version.cmake
 FILL     := sed -e 's|@PREFIX@|$(PREFIX)|; s|@LIBDIR@|$(LIBDIR)|; s|@VERSION@|$(VERSION)|' \
-    -e 's|@PRIVATE@|liburing libssl libcrypto$(if $(HAVE_ISAL), libisal)|'
+    -e 's|@PRIVATE@|liburing libssl libcrypto$(if $(HAVE_ISAL), libisal)|' \
+    $(if $(LIBRAFT),-e '/^Requires:/s| raft | |; /^Libs:/s|$$| $(RAFT_LIBS)|; /^Cflags:/s|$$| -I$(LIBRAFT)/include|')
 $(addprefix $(B)/,$(LINK_PC) $(LINK_CMAKE)): $(B)/%: deploy/link/%.in $$(call unless_noted,$$@.flags,$$(FILL))
 	@mkdir -p $(@D); rm -f $@ $@.flags
 	$(FILL) $< > $@

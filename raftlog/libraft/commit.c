@@ -114,7 +114,7 @@ void rguard__leader_spoke(struct rguard_libraft *lr, const struct raft_message *
         lr->committed = lr->committed < s->last_index ? s->last_index : lr->committed;
         raft_term local = rguard__log_term(r, s->last_index);
         /* It is there, or libraft is about to install it. */
-        if (local == s->last_term || s->last_index <= r->log.snapshot.last_index ||
+        if (local == s->last_term || s->last_index <= rguard__snapshot_index(r) ||
             (local < s->last_term && !rguard__has_snapshot_to_store(r))) {
             matched_up_to(lr, s->term, s->last_index);
         }

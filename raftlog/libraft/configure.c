@@ -15,7 +15,7 @@ bool rguard__members_committed(const struct rguard_libraft *lr)
         return rguard__log_configuration(r, r->commit_index + 1, rguard__log_last(r)) == 0;
     }
     return lr->barrier_index != 0 && r->last_applied >= lr->barrier_index &&
-           (change == 0 || change == lr->change_gate) && r->leader_state.change == NULL;
+           (change == 0 || change == lr->change_gate) && RGUARD_RAFT_CHANGE(r) == NULL;
 }
 
 static struct raft_progress *progress_for(const struct raft *r,
@@ -48,7 +48,7 @@ static int write_down(struct raft *r, struct raft_change *req, raft_change_cb cb
     }
     const raft_index has = r->leader_state.progress[i].match_index;
     r->configuration.servers[i].role = RAFT_STANDBY;
-    r->leader_state.progress[i].match_index = rguard__log_last(r); /* nothing to wait for */
+    rguard__peer_has(&r->leader_state.progress[i], rguard__log_last(r)); /* nothing to wait for */
     int rv = raft_assign(r, req, r->configuration.servers[i].id, RAFT_VOTER, cb);
     r->leader_state.progress[i].match_index = has;
     return rv;
@@ -69,7 +69,7 @@ int rguard__configure(struct rguard_libraft *lr, const struct raft_configuration
     int rv = write_down(r, req, cb);
     if (rv != 0) {
         swap(r, &conf, &progress);
-        r->leader_state.change = NULL;
+        RGUARD_RAFT_CHANGE(r) = NULL;
     }
     raft_configuration_close(&conf);
     raft_free(progress);

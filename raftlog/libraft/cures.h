@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The cures, for doors.c and orders.c. Each is explained where it is defined.
+/* The cures, for doors.c, orders.c and the adapters. Each is explained where it is defined.
  *
  * @source Ongaro 2014, sections 3.6.2, 4.2.3; Ongaro 2015, bug in single-server membership changes;
  * canonical/raft 0.15.0 recv_append_entries.c, recv_request_vote.c, recv_request_vote_result.c,
@@ -11,11 +11,19 @@
 
 #define RGUARD_INSTALL_MS 2000u /* libraft waits for the answer to a snapshot */
 
+#define RGUARD_OWNER(p, type, field) ((type *)(void *)((char *)(p)-offsetof(type, field)))
+
 /* Its own or the leader's: libraft ignores others meanwhile. */
 static inline bool rguard__has_snapshot_to_store(const struct raft *r)
 {
-    return r->snapshot.put.data != NULL || r->snapshot.pending.term != 0;
+    return RGUARD_RAFT_PUT(r).data != NULL || RGUARD_RAFT_PENDING(r).term != 0;
 }
+
+/* adapter.c: raft_init() */
+int rguard__adapter_init(struct rguard_libraft *lr, struct raft_fsm *fsm);
+
+/* progress.c. NULL: no member, or this is no leader. */
+struct raft_progress *rguard__peer(const struct raft *r, raft_id peer);
 
 /* commit.c */
 void rguard__hold_success(struct rguard_libraft *lr, struct raft_message *m);
@@ -30,7 +38,7 @@ void rguard__allow_disruption(const struct rguard_libraft *lr, struct raft_reque
 bool rguard__lone_tick(struct rguard_libraft *lr);
 void rguard__lone_candidate(struct rguard_libraft *lr);
 void rguard__left_out_tick(struct rguard_libraft *lr);
-raft_index rguard__hide_stored(struct rguard_libraft *lr, const struct raft_message *m);
+void rguard__candidate_step(struct rguard_libraft *lr, struct raft_message *m);
 void rguard__tell_own_term(const struct raft *r, struct raft_request_vote_result *v);
 void rguard__set_own_role(struct raft *r, int role);
 void rguard__end_pose(struct raft *r, struct raft_configuration own);
@@ -51,6 +59,8 @@ void rguard__begin_at_snapshot(const struct raft *r, struct raft_append_entries 
 struct rguard_restart rguard__drop_leftovers(const struct raft *r,
                                              const struct raft_install_snapshot *s);
 void rguard__spare_install(struct rguard_libraft *lr, struct raft_message *m);
+/* Of what is applied. @s has the members, and is used up. */
+void rguard__snapshot_take(struct rguard_libraft *lr, struct raft_snapshot s);
 
 /* log.c */
 bool rguard__log_matches(const struct raft *r, raft_index index, raft_term term);

@@ -57,13 +57,13 @@ struct rguard_restart rguard__libraft_incoming(struct rguard_libraft *lr, struct
 
 void rguard__libraft_receive(struct rguard_libraft *lr, struct raft_message *m)
 {
+    if (m->type == RAFT_IO_REQUEST_VOTE_RESULT && lr->raft->state == RAFT_CANDIDATE) {
+        rguard__candidate_step(lr, m);
+        return;
+    }
     const struct raft_configuration own = lr->raft->configuration;
     bool poses = rguard__lend_vote(lr->raft, m);
-    raft_index stored = rguard__hide_stored(lr, m);
     lr->recv_cb(&lr->io, m);
-    if (stored != 0) {
-        lr->raft->last_stored = stored;
-    }
     if (poses) {
         rguard__end_pose(lr->raft, own);
     }
@@ -86,9 +86,14 @@ void rguard__libraft_tick(struct rguard_libraft *lr, bool storing)
     if (storing && !rguard__leads(lr->raft) && !RGUARD_TEST_OFF("d23")) {
         return;
     }
-    if (rguard__lone_tick(lr)) {
-        rguard__left_out_tick(lr);
-        rguard__begin_with_pre_vote(lr);
+    if (!rguard__lone_tick(lr)) {
+        return;
+    }
+    rguard__left_out_tick(lr);
+    rguard__begin_with_pre_vote(lr);
+    if (lr->raft->state == RAFT_CANDIDATE) {
+        rguard__candidate_step(lr, NULL);
+    } else {
         lr->tick_cb(&lr->io);
     }
 }

@@ -12,7 +12,6 @@
 #include <raftguard/testing.h>
 
 #include <stdlib.h>
-#include <string.h>
 
 /* ---- D8: a dead leader is replaced late ------------------------------------------------------ */
 
@@ -79,7 +78,7 @@ void rguard__lone_candidate(struct rguard_libraft *lr)
 /* A server stands for election only if its newest configuration makes it a voter. Where it alone
  * has the entry that leaves it out, the others need its vote, its log is the longest, and nobody
  * leads, for ever. It stands until it knows that entry to be committed, and does not count itself
- * (4.2.2). A libraft that was built with assertions aborts there; Debian's is not. */
+ * (4.2.2). */
 
 /* By a configuration that may never be committed, where the one before it made it a voter. */
 static bool is_left_out(const struct rguard_libraft *lr)
@@ -143,24 +142,39 @@ void rguard__left_out_tick(struct rguard_libraft *lr)
     }
     lr->tick_cb(&lr->io);
     rguard__end_pose(r, own);
-    if (r->state == RAFT_CANDIDATE) { /* its own vote does not count */
-        memset(r->candidate_state.votes, 0,
-               rguard__conf_voters(&own) * sizeof *r->candidate_state.votes);
-    }
 }
 
-/* A new leader with one voter takes itself for that one, and everything it has stored for
- * committed. What it has stored is to be given back after @m. */
-raft_index rguard__hide_stored(struct rguard_libraft *lr, const struct raft_message *m)
+/* It is to win with a majority of the real @voters. Where they are odd in number, its pose has
+ * raised the majority by one, which its own vote makes up for. */
+static void even_out_own_vote(struct raft *r, unsigned voters)
+{
+    unsigned self = 0;
+    for (const struct raft_server *s = r->configuration.servers; s->id != r->id; s++) {
+        self += s->role == RAFT_VOTER;
+    }
+    RGUARD_RAFT_VOTE(r, self) = voters % 2 == 1;
+}
+
+/* A candidate gets a vote's result, or with NULL a tick. libraft knows none that is no voter. */
+void rguard__candidate_step(struct rguard_libraft *lr, struct raft_message *m)
 {
     struct raft *r = lr->raft;
-    raft_index stored = r->last_stored;
-    if (m->type == RAFT_IO_REQUEST_VOTE_RESULT && r->state == RAFT_CANDIDATE &&
-        !rguard__conf_votes(&r->configuration, r->id)) {
-        r->last_stored = 0;
-        return stored;
+    const struct raft_configuration own = r->configuration;
+    const bool left_out = !rguard__conf_votes(&own, r->id);
+    if (left_out) {
+        if (!pose_as_voter(r)) {
+            return;
+        }
+        even_out_own_vote(r, rguard__conf_voters(&own));
     }
-    return 0;
+    if (m != NULL) {
+        lr->recv_cb(&lr->io, m);
+    } else {
+        lr->tick_cb(&lr->io);
+    }
+    if (left_out) {
+        rguard__end_pose(r, own);
+    }
 }
 
 /* ---- D18: nobody leads, because the longest log has an old term ------------------------------ */

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* libraft 0.15: the only room that knows its structs, and where its defects are cured. Another
- * version of libraft is another room with this face.
+/* libraft: the only room that knows its structs, and where its defects are cured. The cures are the
+ * same for every version; version.h says where the versions differ.
  *
  * The conductor goes through five doors (doors.c): before a message is received, receiving it,
  * before one is sent, a tick, after a turn. The cures behind them are sorted by what a user would
@@ -35,11 +35,12 @@ struct rguard_barrier
 
 struct rguard_libraft
 {
-    const struct rguard_node *node;
+    struct rguard_node *node;
     struct raft *raft;
     struct raft_io io;
     raft_io_tick_cb tick_cb;
     raft_io_recv_cb recv_cb;
+    struct rguard_adapter adapter;
 
     /* What leaders have said to this follower. */
     uint64_t leader_heard_ms;
@@ -87,9 +88,15 @@ void rguard__libraft_tick(struct rguard_libraft *lr, bool storing);
 /* 5. After a turn. */
 void rguard__libraft_settle(struct rguard_libraft *lr, bool a_voter_learns);
 
-/* ---- orders.c: what libraft is told to do ---------------------------------------------------- */
+/* ---- check.c, and the version's adapter.c ---------------------------------------------------- */
 
 int rguard__libraft_check(char *errmsg, size_t cap);
+/* In the place of raft_start() and raft_close(). */
+int rguard__libraft_start(struct rguard_libraft *lr);
+void rguard__libraft_close(struct rguard_libraft *lr, raft_close_cb cb);
+
+/* ---- orders.c: what libraft is told to do ---------------------------------------------------- */
+
 int rguard__libraft_init(struct rguard_libraft *lr, struct raft_fsm *fsm);
 /* Inside raft_start(), when the log is loaded. */
 void rguard__libraft_starting(struct rguard_libraft *lr, raft_io_tick_cb tick,

@@ -6,14 +6,14 @@
 
 raft_index rguard__log_last(const struct raft *r)
 {
-    const struct raft_log *l = &r->log;
+    const struct raft_log *l = RGUARD_RAFT_LOG(r);
     size_t n = l->front <= l->back ? l->back - l->front : l->size - l->front + l->back;
     return l->offset + n;
 }
 
 const struct raft_entry *rguard__log_entry(const struct raft *r, raft_index index)
 {
-    const struct raft_log *l = &r->log;
+    const struct raft_log *l = RGUARD_RAFT_LOG(r);
     if (index <= l->offset || index > rguard__log_last(r)) {
         return NULL;
     }
@@ -23,8 +23,8 @@ const struct raft_entry *rguard__log_entry(const struct raft *r, raft_index inde
 
 raft_term rguard__log_term(const struct raft *r, raft_index index)
 {
-    if (index != 0 && index == r->log.snapshot.last_index) {
-        return r->log.snapshot.last_term;
+    if (index != 0 && index == rguard__snapshot_index(r)) {
+        return RGUARD_RAFT_LOG(r)->snapshot.last_term;
     }
     const struct raft_entry *e = rguard__log_entry(r, index);
     return e != NULL ? e->term : 0;
@@ -43,7 +43,7 @@ static bool is_configuration(const struct raft *r, raft_index index)
 
 raft_index rguard__log_configuration(const struct raft *r, raft_index from, raft_index to)
 {
-    from = from > r->log.offset ? from : r->log.offset + 1;
+    from = from > rguard__log_offset(r) ? from : rguard__log_offset(r) + 1;
     while (to >= from && !is_configuration(r, to)) {
         to--;
     }
@@ -67,7 +67,7 @@ struct raft_buffer rguard__log_swap_last(struct raft *r, const struct raft_entry
  * batch. */
 void rguard__log_unbatch(struct raft *r)
 {
-    struct raft_log *l = &r->log;
+    struct raft_log *l = RGUARD_RAFT_LOG(r);
     for (size_t i = l->front; i != l->back; i = (i + 1) % l->size) {
         l->entries[i].batch = NULL;
     }
@@ -77,7 +77,7 @@ void rguard__log_unbatch(struct raft *r)
  * still in use. */
 bool rguard__log_drop_first(struct raft *r)
 {
-    struct raft_log *l = &r->log;
+    struct raft_log *l = RGUARD_RAFT_LOG(r);
     struct raft_entry *e = &l->entries[l->front];
     struct raft_entry_ref *ref = &l->refs[l->offset % l->refs_size];
     if (ref->next != NULL) {
@@ -89,6 +89,7 @@ bool rguard__log_drop_first(struct raft *r)
     }
     l->front = l->front + 1 < l->size ? l->front + 1 : 0;
     l->offset++;
+    rguard__note_dropped(r);
     return true;
 }
 
@@ -115,8 +116,8 @@ bool rguard__comes_back(const struct raft *r, const struct raft_append_entries *
     }
     for (unsigned i = 0; i < a->n_entries; i++) {
         raft_index index = a->prev_log_index + 1 + i;
-        if (index > r->log.offset && rguard__log_term(r, index) != a->entries[i].term &&
-            is_referenced(&r->log, index, a->entries[i].term)) {
+        if (index > rguard__log_offset(r) && rguard__log_term(r, index) != a->entries[i].term &&
+            is_referenced(RGUARD_RAFT_LOG(r), index, a->entries[i].term)) {
             return true;
         }
     }

@@ -45,8 +45,8 @@ static raft_index conflict(const struct raft *r, const struct raft_append_entrie
 static bool stays_in_force(const struct raft *r, raft_index index)
 {
     if (r->configuration_uncommitted_index >= index) {
-        return r->configuration_index != rguard__log_configuration(r, 1, index - 1) ||
-               r->configuration_index == 0;
+        return RGUARD_RAFT_CONF_INDEX(r) != rguard__log_configuration(r, 1, index - 1) ||
+               RGUARD_RAFT_CONF_INDEX(r) == 0;
     }
     return rguard__log_configuration(r, index, rguard__log_last(r)) != 0;
 }
@@ -63,7 +63,7 @@ struct rguard_restart rguard__spare_rollback(const struct raft *r,
 
 struct rguard_restart rguard__libraft_truncated(const struct raft *r, raft_index index)
 {
-    bool lost = index <= r->configuration_index && !RGUARD_TEST_OFF("d15");
+    bool lost = index <= RGUARD_RAFT_CONF_INDEX(r) && !RGUARD_TEST_OFF("d15");
     return (struct rguard_restart){lost ? index : 0, LOST_CONFIGURATION};
 }
 
@@ -138,14 +138,14 @@ bool rguard__leaves_no_voter(struct rguard_libraft *lr, const struct raft_entry 
     struct raft_configuration conf;
     unsigned voters;
     if (r->state != RAFT_LEADER || n != 1 || entries[0].type != RAFT_CHANGE ||
-        r->leader_state.change == NULL || RGUARD_TEST_OFF("last_voter") ||
+        RGUARD_RAFT_CHANGE(r) == NULL || RGUARD_TEST_OFF("last_voter") ||
         rguard__conf_of_entry(&entries[0].buf, &conf) != 0) {
         return false;
     }
     voters = rguard__conf_voters(&conf);
     raft_configuration_close(&conf);
     if (voters == 0) {
-        r->leader_state.change = NULL;
+        RGUARD_RAFT_CHANGE(r) = NULL;
     }
     return voters == 0;
 }

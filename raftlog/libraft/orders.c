@@ -5,31 +5,14 @@
 
 #include <raftguard/testing.h>
 
-#include <dlfcn.h>
 #include <limits.h>
-#include <string.h>
 
 /* ---- start ----------------------------------------------------------------------------------- */
-
-/* struct raft is read and written here: another layout would be memory corruption by ourselves. */
-int rguard__libraft_check(char *errmsg, size_t cap)
-{
-    Dl_info info;
-    if (dlsym(RTLD_DEFAULT, "raft_version_number") != NULL ||
-        (dladdr((void *)(uintptr_t)raft_init, &info) != 0 && info.dli_fname != NULL &&
-         strstr(info.dli_fname, "libraft.so") != NULL &&
-         strstr(info.dli_fname, "libraft.so.2") == NULL)) {
-        return rguard__fail(
-            errmsg, cap, RGUARD_EUNSUPPORTED,
-            "libraft is not version 0.15 (libraft.so.2), which this build was made for");
-    }
-    return 0;
-}
 
 int rguard__libraft_init(struct rguard_libraft *lr, struct raft_fsm *fsm)
 {
     struct raft *r = lr->raft;
-    int rv = raft_init(r, &lr->io, fsm, lr->node->opt.id, lr->node->opt.address);
+    int rv = rguard__adapter_init(lr, fsm);
     if (rv != 0) {
         return rv;
     }
@@ -108,15 +91,19 @@ int rguard__libraft_lead(struct rguard_libraft *lr, bool room)
     return 0;
 }
 
-/* libraft would send the entry to each peer in a message of its own: it is shown none. */
+/* libraft would send the entry to each peer in a message of its own: it is shown none, nor a
+ * promotion of one. */
 int rguard__libraft_propose(struct rguard_libraft *lr, struct raft_apply *req,
                             const struct raft_buffer *buf, raft_apply_cb cb)
 {
     struct raft *r = lr->raft;
     const unsigned members = r->configuration.n;
+    struct raft_change *change = RGUARD_RAFT_CHANGE(r);
+    RGUARD_RAFT_CHANGE(r) = NULL;
     r->configuration.n = RGUARD_TEST_OFF("together") ? members : 0;
     int rv = raft_apply(r, req, buf, 1, cb);
     r->configuration.n = members;
+    RGUARD_RAFT_CHANGE(r) = change;
     return rv;
 }
 
@@ -162,7 +149,7 @@ void rguard__campaign_again(struct rguard_libraft *lr)
 {
     lr->raft->candidate_state.in_pre_vote = true;
     lr->raft->candidate_state.randomized_election_timeout = 0;
-    lr->tick_cb(&lr->io);
+    rguard__candidate_step(lr, NULL);
 }
 
 /* Nobody else can lead, and there is no leader whose silence has to be waited for: the next tick

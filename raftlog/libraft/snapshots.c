@@ -21,9 +21,9 @@
 
 void rguard__begin_at_snapshot(const struct raft *r, struct raft_append_entries *a)
 {
-    raft_index base = r->log.snapshot.last_index;
-    bool known =
-        a->prev_log_index == 0 ? r->log.offset == 0 : rguard__log_term(r, a->prev_log_index) != 0;
+    raft_index base = rguard__snapshot_index(r);
+    bool known = a->prev_log_index == 0 ? rguard__log_offset(r) == 0
+                                        : rguard__log_term(r, a->prev_log_index) != 0;
     if (a->term < r->current_term || a->prev_log_index >= base || known || rguard__installing(r) ||
         RGUARD_TEST_OFF("d19")) {
         return;
@@ -39,7 +39,7 @@ void rguard__begin_at_snapshot(const struct raft *r, struct raft_append_entries 
         a->n_entries = 0;
     }
     a->prev_log_index = base;
-    a->prev_log_term = r->log.snapshot.last_term;
+    a->prev_log_term = RGUARD_RAFT_LOG(r)->snapshot.last_term;
 }
 
 /* ---- D26: leftovers keep a snapshot out ------------------------------------------------------ */
@@ -134,8 +134,6 @@ void rguard__snapshot_base(struct rguard_libraft *lr, const struct raft_snapshot
 static int describe(const struct rguard_libraft *lr, struct raft_snapshot *s)
 {
     const struct raft *r = lr->raft;
-    s->index = r->last_applied;
-    s->term = rguard__log_term(r, r->last_applied);
     raft_index index = rguard__log_configuration(r, 1, r->last_applied);
     s->configuration_index = index != 0 ? index : lr->base_conf_index;
     int rv = index != 0
@@ -152,10 +150,11 @@ static int describe(const struct rguard_libraft *lr, struct raft_snapshot *s)
 static void taken(struct raft_io_snapshot_put *req, int status)
 {
     struct raft *r = req->data;
-    struct raft_snapshot *s = &r->snapshot.pending;
+    struct raft_snapshot *s = &RGUARD_RAFT_PENDING(r);
     if (status == 0) {
-        r->log.snapshot.last_index = s->index;
-        r->log.snapshot.last_term = s->term;
+        RGUARD_RAFT_LOG(r)->snapshot.last_index = s->index;
+        RGUARD_RAFT_LOG(r)->snapshot.last_term = s->term;
+        rguard__note_snapshot(r, s);
     }
     raft_configuration_close(&s->configuration);
     r->fsm->snapshot_finalize(r->fsm, &s->bufs, &s->n_bufs);
@@ -163,27 +162,35 @@ static void taken(struct raft_io_snapshot_put *req, int status)
     req->data = NULL;
 }
 
-void rguard__snapshot_now(struct rguard_libraft *lr)
+void rguard__snapshot_take(struct rguard_libraft *lr, struct raft_snapshot s)
 {
     struct raft *r = lr->raft;
-    struct raft_snapshot s = {.index = 0};
-    if (rguard__has_snapshot_to_store(r) || rguard__log_term(r, r->last_applied) == 0) {
-        return;
-    }
-    lr->describes = true;
-    bool made = describe(lr, &s) == 0 && r->fsm->snapshot(r->fsm, &s.bufs, &s.n_bufs) == 0;
-    lr->describes = false;
-    if (!made) {
+    s.index = r->last_applied;
+    s.term = rguard__log_term(r, r->last_applied);
+    if (r->fsm->snapshot(r->fsm, &s.bufs, &s.n_bufs) != 0) {
         raft_configuration_close(&s.configuration);
         return;
     }
-    r->snapshot.pending = s;
-    r->snapshot.put.data = r;
-    int rv = lr->io.snapshot_put(&lr->io, r->snapshot.trailing, &r->snapshot.put,
-                                 &r->snapshot.pending, taken);
+    RGUARD_RAFT_PENDING(r) = s;
+    RGUARD_RAFT_PUT(r).data = r;
+    int rv = lr->io.snapshot_put(&lr->io, RGUARD_RAFT_TRAILING(r), &RGUARD_RAFT_PUT(r),
+                                 &RGUARD_RAFT_PENDING(r), taken);
     if (rv != 0) {
-        taken(&r->snapshot.put, rv);
+        taken(&RGUARD_RAFT_PUT(r), rv);
     }
+}
+
+void rguard__snapshot_now(struct rguard_libraft *lr)
+{
+    const struct raft *r = lr->raft;
+    struct raft_snapshot s = {.index = 0};
+    if (rguard__has_snapshot_to_store(r) || rguard__log_term(r, r->last_applied) == 0 ||
+        describe(lr, &s) != 0) {
+        return;
+    }
+    lr->describes = true;
+    rguard__snapshot_take(lr, s);
+    lr->describes = false;
 }
 
 /* ---- one from the leader --------------------------------------------------------------------- */
@@ -191,6 +198,6 @@ void rguard__snapshot_now(struct rguard_libraft *lr)
 bool rguard__lacks_snapshot(const struct raft *r, const struct raft_install_snapshot *s)
 {
     raft_term own = rguard__log_term(r, s->last_index);
-    return s->term >= r->current_term && s->last_index > r->log.snapshot.last_index &&
+    return s->term >= r->current_term && s->last_index > rguard__snapshot_index(r) &&
            (own == 0 || own < s->last_term);
 }

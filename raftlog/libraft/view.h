@@ -3,6 +3,7 @@
 #ifndef RGUARD_RAFTLOG_VIEW_H
 #define RGUARD_RAFTLOG_VIEW_H
 
+#include "raftlog/libraft/version.h"
 #include "raftlog/support/support.h"
 
 /* RAFT_FOLLOWER, RAFT_CANDIDATE, RAFT_LEADER or RAFT_UNAVAILABLE. */
@@ -69,22 +70,22 @@ static inline const struct raft_configuration *rguard__members(const struct raft
 /* The last entry that has left memory. */
 static inline raft_index rguard__log_offset(const struct raft *r)
 {
-    return r->log.offset;
+    return RGUARD_RAFT_LOG(r)->offset;
 }
 
 static inline raft_index rguard__snapshot_index(const struct raft *r)
 {
-    return r->log.snapshot.last_index;
+    return RGUARD_RAFT_LOG(r)->snapshot.last_index;
 }
 
 static inline bool rguard__snapshot_is_due(const struct raft *r)
 {
-    return r->snapshot.threshold == 1;
+    return RGUARD_RAFT_THRESHOLD(r) == 1;
 }
 
 static inline bool rguard__stores_snapshot(const struct raft *r)
 {
-    return r->snapshot.put.data != NULL;
+    return RGUARD_RAFT_PUT(r).data != NULL;
 }
 
 /* While a snapshot from the leader is being stored, libraft's log is a promise: neither the log on

@@ -21,7 +21,7 @@ static int send_frame(struct rguard_peers *ps, const struct raft_message *m, uns
     if (m->type == RAFT_IO_INSTALL_SNAPSHOT) {
         iov[1] = (struct iovec){m->install_snapshot.data.base, m->install_snapshot.data.len};
     }
-    return ps->node->net->send(ps->node->channel, m->server_id, m->type, iov,
+    return ps->node->net->send(ps->node->channel, m->server_id, (uint16_t)m->type, iov,
                                m->type == RAFT_IO_INSTALL_SNAPSHOT ? 2 : 1, sent, user);
 }
 

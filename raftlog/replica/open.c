@@ -18,7 +18,7 @@ void rguard__replica_wire(rguard_replica *rep)
     rep->node.opt.engine = &rep->apply.engine;
     rep->node.ladder = RGUARD_LADDER_SERVING;
     rep->raft = rep->node.opt.raft;
-    rep->libraft.node = rep->storage.node = rep->apply.node = rep->peers.node = &rep->node;
+    rep->storage.node = rep->apply.node = rep->peers.node = rep->libraft.node = &rep->node;
     rep->apply.raft = rep->libraft.raft = rep->storage.raft = rep->peers.raft = rep->raft;
     rep->storage.libraft = rep->peers.libraft = &rep->libraft;
     rep->peers.digests = &rep->apply.digests;

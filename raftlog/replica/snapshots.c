@@ -89,7 +89,7 @@ static void put_over(struct put *p)
     if (p->file.installs && rep->apply.loading.what.reason != 0) { /* libraft has been closed */
         rep->apply.loading.status = RGUARD_ECANCELED;
         (void)rguard__loading_end(&rep->apply);
-        raft_free(bufs); /* and forgets them */
+        rguard__free_forgotten(bufs);
     }
     put_free(p);
 }
@@ -250,11 +250,12 @@ int rguard__snapshot_put(struct raft_io *io, unsigned trailing, struct raft_io_s
 int rguard__snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *req,
                          raft_io_snapshot_get_cb cb)
 {
+    const rguard_replica *rep = io->impl;
     struct raft_snapshot *s = rguard__snapshot_new();
-    (void)io;
     if (s == NULL) {
         return RAFT_NOMEM;
     }
+    s->index = rguard__snapshot_index(rep->raft);
     cb(req, s, 0);
     return 0;
 }

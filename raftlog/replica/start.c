@@ -100,7 +100,7 @@ static int take_part(rguard_replica *rep, bool found, char *errmsg, size_t errms
         return rguard__fail(errmsg, errmsg_cap, -EIO, "bootstrap: %s", raft_strerror(rv));
     }
     rep->apply.digests.present = rguard__engine_digest(&rep->apply);
-    rv = raft_start(rep->raft);
+    rv = rguard__libraft_start(&rep->libraft);
     if (rv != 0 && rep->storage.baseless && rguard__heals(&rep->node) &&
         rguard__has_somebody_to_ask(&rep->node, rep->node.wal)) {
         rep->node.damage = RGUARD_DAMAGE_SNAPSHOT;

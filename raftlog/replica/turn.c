@@ -147,7 +147,7 @@ void rguard__replica_finish_close(rguard_replica *rep)
         atomic_store(&rep->apply.loading.canceled, true);
         rguard__handover_follow(&rep->peers);
         rguard__watch_close(&rep->node);
-        raft_close(rep->raft, rep->close.raft_closed);
+        rguard__libraft_close(&rep->libraft, rep->close.raft_closed);
     }
 }
 

@@ -8,7 +8,7 @@
  * never used.
  *
  *   RequestVote          term, candidate, last_index, last_term u64; flags u32 (1 disrupt, 2 pre-vote)
- *   RequestVoteResult    term u64; granted u32; pre_vote u32
+ *   RequestVoteResult    term u64; granted u32; kind u32 (0 not said, 1 pre-vote, 2 vote)
  *   AppendEntries        term, prev_index, prev_term, commit u64; n u32;
  *                        n x {term u64, type u32, len u32}; the entries' bytes, one after the other
  *   AppendEntriesResult  term, rejected, last_index u64
@@ -129,7 +129,7 @@ int rguard__rpc_encode(struct rguard_rpc_out *out, const struct raft_message *m,
             const struct raft_request_vote_result *v = &m->request_vote_result;
             p = rguard__put64(p, v->term);
             p = rguard__put32(p, v->vote_granted);
-            p = rguard__put32(p, (uint32_t)v->pre_vote);
+            p = rguard__put32(p, rguard__vote_kind(v));
             break;
         }
         default:
@@ -224,12 +224,12 @@ static int decode_install(const uint8_t *p, size_t len, struct raft_install_snap
 
 static int decode_vote_result(const uint8_t *p, size_t len, struct raft_request_vote_result *v)
 {
-    if (len != 16 || rguard__get32(p + 8) > 1 || rguard__get32(p + 12) > raft_tribool_false) {
+    if (len != 16 || rguard__get32(p + 8) > 1 || rguard__get32(p + 12) > 2) {
         return RGUARD_EPROTO;
     }
     v->term = rguard__get64(p);
     v->vote_granted = rguard__get32(p + 8) != 0;
-    v->pre_vote = (raft_tribool)rguard__get32(p + 12);
+    rguard__set_vote_kind(v, rguard__get32(p + 12));
     return 0;
 }
 

@@ -105,6 +105,9 @@ static int uv_start(struct uv_bench *u)
     if (rc != 0) {
         return bench_failed(u->b, "uv_loop_init", rc);
     }
+#ifdef RAFT_VERSION_NUMBER
+    u->transport.version = 1;
+#endif
     rc = raft_uv_tcp_init(&u->transport, &u->loop);
     if (rc == 0) {
         rc = raft_uv_init(&u->io, &u->loop, dir, &u->transport);

@@ -13,6 +13,7 @@
  *                              version counts
  */
 #include "compare.h"
+#include "raftlog/libraft/version.h"
 
 #include <raft.h>
 #include <raft/uv.h>
@@ -114,6 +115,9 @@ static int node_init(const char *dir, struct state *out)
     (void)signal(SIGPIPE, SIG_IGN);
     int rv = uv_loop_init(&node.loop);
     if (rv == 0) {
+#ifdef RAFT_VERSION_NUMBER
+        node.transport.version = 1;
+#endif
         rv = raft_uv_tcp_init(&node.transport, &node.loop);
     }
     if (rv == 0) {
@@ -295,5 +299,5 @@ static int raft_uv_damage(const char *dir, enum fault fault)
     }
 }
 
-const struct product product_raft_uv = {"libraft", "libraft 0.15, raft_uv", raft_uv_write,
-                                        raft_uv_damage, raft_uv_reopen};
+const struct product product_raft_uv = {"libraft", "libraft " RGUARD_LIBRAFT_NAME ", raft_uv",
+                                        raft_uv_write, raft_uv_damage, raft_uv_reopen};

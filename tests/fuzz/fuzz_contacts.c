@@ -24,6 +24,7 @@ struct node
 {
     struct rguard_replica rep;
     struct raft raft;
+    struct raft_log log;
     struct raft_server servers[2];
     struct raft_progress progress[2];
     struct rguard_channel channel;
@@ -108,6 +109,9 @@ static void start(uint8_t flags)
     node.boot = 2;
     node.servers[0] = (struct raft_server){1, first, RAFT_VOTER};
     node.servers[1] = (struct raft_server){2, second, RAFT_VOTER};
+#if RGUARD_LIBRAFT > 15
+    RGUARD_RAFT_LOG(&node.raft) = &node.log;
+#endif
     node.raft.id = 1;
     node.raft.configuration = (struct raft_configuration){node.servers, 2};
     node.raft.state = (flags & LEADS) != 0 ? RAFT_LEADER : RAFT_FOLLOWER;

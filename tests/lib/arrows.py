@@ -62,6 +62,8 @@ def circles(arrows):
 
 def findings(objects):
     files = {f for floor in HOUSE for f in Path(floor).rglob("*.[ch]")}
+    # Of the folders for versions of libraft, only one is built.
+    files -= {f for f in Path("raftlog/libraft").glob("*/*.c") if not (objects / f.with_suffix(".o")).exists()}
     astray = {f for f in files if room_of(f) not in HEIGHT or (f.suffix == ".c" and len(f.parts) == 2)}
     yield from (f"{f}: lies in no room" for f in astray)
     arrows = [*includes(files - astray), *calls(files - astray, objects)]

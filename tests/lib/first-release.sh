@@ -15,6 +15,10 @@ if [ ! -e /usr/include/sodium.h ]; then
     echo "raftguard: the first release needs libsodium-dev; tests against it are skipped"
     exit 0
 fi
+if [ "$(sh raftlog/libraft/find.sh 2>/dev/null)" != 'LIBRAFT_VERSION := 0.15' ]; then
+    echo "raftguard: the first release needs libraft 0.15 installed; tests against it are skipped"
+    exit 0
+fi
 rm -rf "$to"; mkdir -p "$to/src"
 git archive -o "$to/src.tar" "$commit"
 # Files as old as the commit, or newer than the clock says, would mislead make: -m.

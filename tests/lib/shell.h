@@ -28,6 +28,7 @@ struct shell
 {
     struct rguard_replica rep;
     struct raft raft;
+    struct raft_log raft_log;
     struct rguard_digest_at digests[RGUARD_DIGEST_ROOM(RGUARD_DIGEST_RING)];
     struct fake_channel net;
     struct raft_server servers[SHELL_SERVERS];
@@ -79,8 +80,11 @@ static inline void shell_init(struct shell *s, uint64_t id, unsigned n)
     s->raft.id = id;
     s->raft.address = s->addresses[id - 1];
     s->raft.configuration = (struct raft_configuration){s->servers, n};
-    s->raft.log.entries = s->entries;
-    s->raft.log.size = SHELL_ENTRIES;
+#if RGUARD_LIBRAFT > 15
+    RGUARD_RAFT_LOG(&s->raft) = &s->raft_log;
+#endif
+    RGUARD_RAFT_LOG(&s->raft)->entries = s->entries;
+    RGUARD_RAFT_LOG(&s->raft)->size = SHELL_ENTRIES;
     s->raft.state = RAFT_FOLLOWER;
     s->raft.current_term = 2;
     s->rep.node.opt.raft = &s->raft;
@@ -132,7 +136,7 @@ static inline void shell_fini(struct shell *s)
 /* Appends one entry of @term to libraft's log in memory; @stored says whether it is on disk too. */
 static inline void shell_append(struct shell *s, raft_term term, bool stored)
 {
-    struct raft_log *l = &s->raft.log;
+    struct raft_log *l = RGUARD_RAFT_LOG(&s->raft);
     l->entries[l->back] = (struct raft_entry){.term = term, .type = RAFT_COMMAND};
     l->back = (l->back + 1) % l->size;
     if (stored) {

@@ -104,6 +104,9 @@ static void open_storage(const char *kind, const char *dir)
 {
     static struct raft_uv_transport transport;
     memcpy(&transport, &(int){1}, sizeof(int)); /* its version, where it has one */
+#ifdef RAFT_VERSION_NUMBER
+    transport.version = 1;
+#endif
     OK(raft_uv_tcp_init(&transport, uv_default_loop()));
     OK(raft_uv_init(&io, uv_default_loop(), dir, &transport));
     raft_uv_set_segment_size(&io, 64 << 10);

@@ -48,6 +48,7 @@
  * ANOTHER SYSTEM UNDER TEST: a struct system (see there). */
 
 #include "disk_sim.h"
+#include "raftlog/libraft/view.h"
 #include "random.h"
 
 #include <raft.h>

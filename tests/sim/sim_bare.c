@@ -22,6 +22,7 @@ static struct bare *sut(const struct node *n)
 static void turn_end(struct bare *b)
 {
     bare_disk_turn(b);
+    rguard__answer_requests(&b->raft);
     if (b->started && !b->closing && b->raft.state == RAFT_UNAVAILABLE) {
         snprintf(b->n->why, sizeof b->n->why, "libraft is unavailable: %.200s", b->raft.errmsg);
         node_die(b->n);
@@ -214,6 +215,9 @@ static int start(struct bare *b, bool fresh)
     if (rv != 0) {
         return rv;
     }
+#if RGUARD_LIBRAFT >= 22
+    b->io.capacity = UINT16_MAX;
+#endif
     raft_set_election_timeout(r, ELECTION_MS);
     raft_set_heartbeat_timeout(r, HEARTBEAT_MS);
     raft_set_snapshot_threshold(r, s->threshold != 0 ? s->threshold : s->trailing);

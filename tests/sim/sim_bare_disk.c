@@ -551,7 +551,7 @@ static void drop_first(struct loaded *l, size_t n)
  * entry there; of the rest the trailing part stays. */
 static void fit(struct bare *b, struct loaded *l, const struct raft_snapshot *s)
 {
-    uint64_t last = l->first + l->n - 1, trailing = b->raft.snapshot.trailing;
+    uint64_t last = l->first + l->n - 1, trailing = RGUARD_RAFT_TRAILING(&b->raft);
     bool there = l->n > 0 && s->index >= l->first && s->index <= last;
     if ((there && l->v[s->index - l->first].term != s->term) || last < s->index) {
         l->n = 0;

@@ -69,7 +69,7 @@ static int io_send(struct raft_io *io, struct raft_io_send *req, const struct ra
         iov[1] = (struct iovec){m->install_snapshot.data.base, m->install_snapshot.data.len};
     }
     if (rv == 0) {
-        rv = b->channel->ops->send(b->channel, m->server_id, m->type, iov,
+        rv = b->channel->ops->send(b->channel, m->server_id, (uint16_t)m->type, iov,
                                    m->type == RAFT_IO_INSTALL_SNAPSHOT ? 2 : 1, sent, s);
     }
     if (rv != 0) {
@@ -87,8 +87,9 @@ static int decode(uint16_t type, const uint8_t *body, size_t len, struct raft_me
     }
     memset(m, 0, sizeof *m);
     m->type = type;
-    m->timeout_now = (struct raft_timeout_now){rguard__get64(body), rguard__get64(body + 8),
-                                               rguard__get64(body + 16)};
+    m->timeout_now.term = rguard__get64(body);
+    m->timeout_now.last_log_index = rguard__get64(body + 8);
+    m->timeout_now.last_log_term = rguard__get64(body + 16);
     return len == 24 ? 0 : RGUARD_EPROTO;
 }
 

@@ -356,7 +356,7 @@ static void check_rewind(struct node *n)
     if (rep->recovery.reloads != n->reloads_seen) {
         n->w->count.reloads += rep->recovery.reloads - n->reloads_seen;
         n->reloads_seen = rep->recovery.reloads;
-        n->skipped_to = n->raft->log.snapshot.last_index;
+        n->skipped_to = rguard__snapshot_index(n->raft);
         oracle_memory(n);
     }
     if (rep->recovery.rewinds == n->rewinds_seen) {
@@ -429,8 +429,8 @@ static void check_stored(struct node *n)
     const rguard_replica *rep = replica_of(n);
     const struct raft *r = n->raft;
     struct rguard_wal_record rec = {.term = 0};
-    if (rep->node.dead || rep->node.wal == NULL || r->snapshot.put.data != NULL ||
-        r->last_stored <= r->log.snapshot.last_index || n->lied || n->hurt) {
+    if (rep->node.dead || rep->node.wal == NULL || RGUARD_RAFT_PUT(r).data != NULL ||
+        r->last_stored <= rguard__snapshot_index(r) || n->lied || n->hurt) {
         return;
     }
     uint64_t term = rguard__log_term(r, r->last_stored);

@@ -26,9 +26,9 @@ struct named_entry
 static uint64_t term_at(const struct raft *r, uint64_t index)
 {
     const struct raft_entry *e = log_entry(r, index);
-    return e != NULL                             ? e->term
-           : index == r->log.snapshot.last_index ? r->log.snapshot.last_term
-                                                 : 0;
+    return e != NULL                            ? e->term
+           : index == rguard__snapshot_index(r) ? RGUARD_RAFT_LOG(r)->snapshot.last_term
+                                                : 0;
 }
 
 static void *longer(void *v, size_t *n, uint64_t index, size_t size)
@@ -79,7 +79,7 @@ void oracle_log(struct node *n, bool all)
     const struct raft *r = n->raft;
     uint64_t last = log_last(r);
     n->log_terms = longer(n->log_terms, &n->n_log_terms, last, sizeof *n->log_terms);
-    for (uint64_t i = last; i > r->log.offset && !n->w->over; i--) {
+    for (uint64_t i = last; i > rguard__log_offset(r) && !n->w->over; i--) {
         const struct raft_entry *e = log_entry(r, i);
         if (!all && i <= n->seen_last && n->log_terms[i] == e->term) {
             break;

@@ -184,7 +184,8 @@ static bool comparable(const struct node *n, size_t count)
     bool all = true;
     for (unsigned i = 0; i < n->w->n; i++) {
         const struct node *x = &n->w->nodes[i];
-        all = all && (x == n || (node_up(x) && x->raft != NULL && x->raft->log.offset < count - 1));
+        all = all && (x == n ||
+                      (node_up(x) && x->raft != NULL && rguard__log_offset(x->raft) < count - 1));
     }
     return all;
 }

@@ -152,7 +152,7 @@ static bool stores(const struct node *n, uint64_t index, uint64_t term)
         return true; /* or it had it, when it said so */
     }
     const struct raft_entry *e = log_entry(r, index);
-    return index <= r->log.snapshot.last_index ||
+    return index <= rguard__snapshot_index(r) ||
            (e != NULL && e->term == term && index <= r->last_stored);
 }
 
@@ -211,7 +211,7 @@ static void check_complete(struct node *n)
 {
     struct world *w = n->w;
     const struct raft *r = n->raft;
-    for (uint64_t i = r->log.offset + 1; i <= w->model.n; i++) {
+    for (uint64_t i = rguard__log_offset(r) + 1; i <= w->model.n; i++) {
         const struct model_entry *x = model_at(w, i);
         const struct raft_entry *e = log_entry(r, i);
         if (x->committed_in < r->current_term && (e == NULL || e->term != x->term)) {
@@ -286,13 +286,13 @@ static void check_leader(struct node *n)
 /* The checksum of the last configuration that the node has, committed or not; 0: it is being stored. */
 static uint32_t last_members(const struct world *w, const struct raft *r)
 {
-    for (uint64_t i = log_last(r); i > r->log.offset; i--) {
+    for (uint64_t i = log_last(r); i > rguard__log_offset(r); i--) {
         const struct raft_entry *e = log_entry(r, i);
         if (e->type == RAFT_CHANGE) {
             return i <= r->last_stored ? members_crc(&e->buf) : 0;
         }
     }
-    for (uint64_t i = r->log.offset; i > 0; i--) {
+    for (uint64_t i = rguard__log_offset(r); i > 0; i--) {
         if (model_at(w, i) != NULL && model_at(w, i)->type == RAFT_CHANGE) {
             return model_at(w, i)->members;
         }
@@ -458,8 +458,8 @@ static void check_content(struct node *n)
         world_fail(w, RUN_SAFETY, "node %u has applied entry %llu, committed are %llu",
                    (unsigned)n->id, UINT(applied), UINT(n->raft->commit_index));
     }
-    if (n->seen_applied < n->raft->log.snapshot.last_index) {
-        n->skipped_to = n->raft->log.snapshot.last_index;
+    if (n->seen_applied < rguard__snapshot_index(n->raft)) {
+        n->skipped_to = rguard__snapshot_index(n->raft);
     }
     if (applied == n->seen_applied || x == NULL || !w->system->may_ack(n)) {
         return;

@@ -316,13 +316,13 @@ void world_run(struct world *w, const struct schedule *s, const struct system *s
 
 uint64_t log_last(const struct raft *r)
 {
-    const struct raft_log *l = &r->log;
+    const struct raft_log *l = RGUARD_RAFT_LOG(r);
     return l->offset + (l->front <= l->back ? l->back - l->front : l->size - l->front + l->back);
 }
 
 const struct raft_entry *log_entry(const struct raft *r, uint64_t index)
 {
-    const struct raft_log *l = &r->log;
+    const struct raft_log *l = RGUARD_RAFT_LOG(r);
     if (index <= l->offset || index > log_last(r)) {
         return NULL;
     }

@@ -142,13 +142,13 @@ static void test_waits_for_a_snapshot(void **state)
     (void)state;
     start(&s, 5);
     apply_up_to(&s, EVERY);
-    s.raft.snapshot.put.data = &s;
+    RGUARD_RAFT_PUT(&s.raft).data = &s;
     answer_from(&s, 2, EVERY, OTHER);
     answer_from(&s, 3, EVERY, OTHER);
     answer_from(&s, 4, EVERY, OTHER);
     answer(&s, 5, EVERY, 0, 0); /* the last one does not know: the others have decided */
     assert_true(open_at(&s, EVERY));
-    s.raft.snapshot.put.data = NULL;
+    RGUARD_RAFT_PUT(&s.raft).data = NULL;
     answer_from(&s, 3, EVERY, OTHER);
     assert_int_equal(s.rep.node.ladder, RGUARD_LADDER_CONTAINED);
     shell_fini(&s);

@@ -29,7 +29,7 @@ static raft_index after(raft_index second, uint64_t from, struct raft_append_ent
     return s.raft.commit_index;
 }
 
-#define RESULT(term, rejected, last) ((struct raft_append_entries_result){term, rejected, last})
+#define RESULT(of, rejected, last) ((struct raft_append_entries_result){.term = of, rejected, last})
 
 static void test_what_a_majority_has(void **state)
 {

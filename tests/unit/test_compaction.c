@@ -8,6 +8,12 @@
 
 #include <cmocka.h>
 
+#if RGUARD_LIBRAFT < 22
+#define HEARD recent_recv
+#else
+#define HEARD last_recv
+#endif
+
 #define KIB   1024u
 #define ENTRY (2 * KIB - 128) /* counts as 2 KiB */
 
@@ -38,8 +44,7 @@ static void lead(struct fixture *f)
 {
     shell_lead(&f->s, 2);
     f->s.raft.leader_state.progress = f->progress;
-    f->progress[1] = f->progress[2] =
-        (struct raft_progress){.match_index = 50, .recent_recv = true};
+    f->progress[1] = f->progress[2] = (struct raft_progress){.match_index = 50, .HEARD = 1};
 }
 
 static void based(struct fixture *f, uint64_t index, size_t bytes)
@@ -58,7 +63,7 @@ static unsigned kept(struct fixture *f, uint64_t index)
 static bool due(struct fixture *f)
 {
     rguard__compaction_settle(&f->s.rep.storage);
-    return f->s.raft.snapshot.threshold == 1;
+    return RGUARD_RAFT_THRESHOLD(&f->s.raft) == 1;
 }
 
 static void test_due_by_size(void **state)
@@ -132,9 +137,9 @@ static void test_kept_for_a_peer(void **state)
     switch_off("log_for_peers");
     assert_int_equal(kept(&f, 50), 5);
     switch_on();
-    f.progress[1].recent_recv = false; /* gone */
+    f.progress[1].HEARD = 0; /* gone */
     assert_int_equal(kept(&f, 50), 5);
-    f.progress[1] = (struct raft_progress){.match_index = 5, .recent_recv = true};
+    f.progress[1] = (struct raft_progress){.match_index = 5, .HEARD = 1};
     assert_int_equal(kept(&f, 50), 5); /* more than four rooms behind */
     shell_fini(&f.s);
 }
@@ -146,7 +151,7 @@ static void test_kept_for_who_loads_a_snapshot(void **state)
     (void)state;
     set_up(&f, 50, ENTRY);
     lead(&f);
-    f.progress[2] = (struct raft_progress){.snapshot_index = 40, .recent_recv = true};
+    f.progress[2] = (struct raft_progress){.snapshot_index = 40, .HEARD = 1};
     assert_int_equal(kept(&f, 50), 11);
     f.progress[2].snapshot_index = 0;
     assert_int_equal(kept(&f, 50), 5);

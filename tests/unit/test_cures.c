@@ -51,7 +51,7 @@ static struct raft_message result_of(uint64_t from, raft_term term, raft_index r
     return (struct raft_message){.type = RAFT_IO_APPEND_ENTRIES_RESULT,
                                  .server_id = from,
                                  .server_address = addresses[from],
-                                 .append_entries_result = {term, rejected, last}};
+                                 .append_entries_result = {.term = term, rejected, last}};
 }
 
 static void settle(struct shell *s)
@@ -444,13 +444,13 @@ static void test_d13_snapshot_over_a_leftover(void **state)
     struct raft_message m = {.type = RAFT_IO_INSTALL_SNAPSHOT,
                              .install_snapshot = {.term = 4, .last_index = 4, .last_term = 3}};
     leftovers(s);
-    s->raft.snapshot.put.data = s;
+    RGUARD_RAFT_PUT(&s->raft).data = s;
     rguard__before_receiving(&s->rep, &m);
     assert_int_equal(sent_index(s, 4, 4), 0);
     m.install_snapshot.last_index = 9;
     rguard__before_receiving(&s->rep, &m);
     assert_int_equal(sent_index(s, 4, 5), 0);
-    s->raft.snapshot.put.data = NULL;
+    RGUARD_RAFT_PUT(&s->raft).data = NULL;
     m.install_snapshot.last_index = 4;
     rguard__before_receiving(&s->rep, &m);
     assert_int_equal(sent_index(s, 4, 4), 4);
@@ -460,10 +460,9 @@ static void test_d13_snapshot_over_a_leftover(void **state)
 
 static raft_term answered_term(struct shell *s, raft_term term, bool granted)
 {
-    struct raft_message m = {
-        .type = RAFT_IO_REQUEST_VOTE_RESULT,
-        .request_vote_result = {
-            .term = term, .vote_granted = granted, .pre_vote = raft_tribool_true}};
+    struct raft_message m = {.type = RAFT_IO_REQUEST_VOTE_RESULT,
+                             .request_vote_result = {.term = term, .vote_granted = granted}};
+    rguard__set_vote_kind(&m.request_vote_result, 1);
     rguard__libraft_outgoing(&s->rep.libraft, &m);
     return m.request_vote_result.term;
 }
@@ -485,9 +484,9 @@ static void test_d18_a_refusal_carries_the_term(void **state)
 static void behind_snapshot(struct shell *s, unsigned n)
 {
     shell_follow(s, 2, 3);
-    s->raft.log.offset = 100;
-    s->raft.log.snapshot.last_index = 100;
-    s->raft.log.snapshot.last_term = 2;
+    RGUARD_RAFT_LOG(&s->raft)->offset = 100;
+    RGUARD_RAFT_LOG(&s->raft)->snapshot.last_index = 100;
+    RGUARD_RAFT_LOG(&s->raft)->snapshot.last_term = 2;
     for (unsigned i = 0; i < n; i++) {
         shell_append(s, 2, true);
     }
@@ -547,13 +546,13 @@ static void test_d19_other_messages_stay(void **state)
     drop(&a);
     a = begun(s, 2, 97, 1, 0); /* of an old term: it is refused */
     assert_int_equal(a.prev_log_index, 97);
-    s->raft.snapshot.put.data = s; /* its own: libraft takes entries */
+    RGUARD_RAFT_PUT(&s->raft).data = s; /* its own: libraft takes entries */
     a = begun(s, 3, 97, 1, 0);
     assert_int_equal(a.prev_log_index, 100);
     s->raft.last_stored = 0; /* the leader's, not durable yet */
     a = begun(s, 3, 97, 1, 0);
     assert_int_equal(a.prev_log_index, 97);
-    s->raft.snapshot.put.data = NULL;
+    RGUARD_RAFT_PUT(&s->raft).data = NULL;
     switch_off("d19");
     a = begun(s, 3, 97, 1, 0);
     assert_int_equal(a.prev_log_index, 97);

@@ -8,6 +8,8 @@
 
 #include <cmocka.h>
 
+#include "raftlog/libraft/view.h"
+
 #include <raftguard/failpoint.h>
 
 #include "cluster.h"
@@ -41,7 +43,7 @@ static int tear_down(void **state)
 
 static bool is_over(struct cluster *cluster)
 {
-    return cluster->nodes[0].raft.snapshot.put.data == NULL;
+    return RGUARD_RAFT_PUT(&cluster->nodes[0].raft).data == NULL;
 }
 
 static size_t files(void)
@@ -93,12 +95,12 @@ static void test_entries_pass_and_the_file_is_whole(void **state)
 
 static bool has_begun_to_shed(struct cluster *cluster)
 {
-    return cluster->nodes[0].raft.log.offset > 0;
+    return rguard__log_offset(&cluster->nodes[0].raft) > 0;
 }
 
 static bool has_shed(struct cluster *cluster)
 {
-    const struct raft_log *log = &cluster->nodes[0].raft.log;
+    const struct raft_log *log = RGUARD_RAFT_LOG(&cluster->nodes[0].raft);
     return log->offset == log->snapshot.last_index - 10;
 }
 

@@ -66,14 +66,14 @@ static void on_appended(struct raft_io_append *req, int status)
 static int append(struct node *n, unsigned short type, void *bytes, size_t len)
 {
     struct raft_io *io = &n->s.rep.libraft.io;
-    struct raft_entry *own = &n->s.entries[n->s.raft.log.back];
+    struct raft_entry *own = &n->s.entries[RGUARD_RAFT_LOG(&n->s.raft)->back];
     shell_append(&n->s, n->s.raft.current_term, true);
     own->type = type;
     own->buf = (struct raft_buffer){.base = bytes, .len = len};
     struct raft_entry entry = *own;
     int rv = io->append(io, &n->reqs[n->n_reqs++], &entry, 1, on_appended);
     if (rv != 0) {
-        n->s.raft.log.back--;
+        RGUARD_RAFT_LOG(&n->s.raft)->back--;
         n->s.raft.last_stored--;
     }
     return rv == 0 ? rguard_wal_flush(n->s.rep.node.wal) : rv;
@@ -108,7 +108,7 @@ static int teardown(void **state)
 {
     struct node *n = *state;
     switch_on();
-    for (size_t i = 0; i < n->s.raft.log.back; i++) {
+    for (size_t i = 0; i < RGUARD_RAFT_LOG(&n->s.raft)->back; i++) {
         raft_free(n->s.entries[i].buf.base);
     }
     shell_fini(&n->s);
@@ -144,8 +144,8 @@ static void apply_up_to(struct node *n, uint64_t index)
 
 static void cut_log(struct node *n, uint64_t from)
 {
-    while (n->s.raft.log.back >= from) {
-        raft_free(n->s.entries[--n->s.raft.log.back].buf.base);
+    while (RGUARD_RAFT_LOG(&n->s.raft)->back >= from) {
+        raft_free(n->s.entries[--RGUARD_RAFT_LOG(&n->s.raft)->back].buf.base);
     }
     assert_int_equal(n->s.rep.libraft.io.truncate(&n->s.rep.libraft.io, from), 0);
 }

@@ -208,7 +208,7 @@ static void test_results_are_clamped(void **state)
     struct raft_message m = {.type = RAFT_IO_APPEND_ENTRIES_RESULT,
                              .server_id = 2,
                              .server_address = n->s.addresses[1],
-                             .append_entries_result = {TERM, 0, 9}},
+                             .append_entries_result = {.term = TERM, 0, 9}},
                         in;
     n->s.rep.libraft.matched_term = TERM;
     n->s.rep.libraft.matched_index = 4;
@@ -231,7 +231,7 @@ static void test_long_append_is_split(void **state)
     struct raft_message m = {.type = RAFT_IO_APPEND_ENTRIES,
                              .server_id = 2,
                              .server_address = n->s.addresses[1],
-                             .append_entries = {TERM, 10, 1, 9, entries, 5}};
+                             .append_entries = {.term = TERM, 10, 1, 9, entries, 5}};
     send_message(n, &m);
     assert_int_equal(n->s.net.n_frames, 3);
     unsigned at = 0;
@@ -268,7 +268,7 @@ static void test_shortest_and_longest(void **state)
     struct raft_message m = {.type = RAFT_IO_APPEND_ENTRIES,
                              .server_id = 2,
                              .server_address = n->s.addresses[1],
-                             .append_entries = {TERM, 10, 1, 9, &entry, 1}};
+                             .append_entries = {.term = TERM, 10, 1, 9, &entry, 1}};
     send_message(n, &m);
     m.append_entries.n_entries = 0;
     m.append_entries.entries = NULL;
@@ -335,7 +335,7 @@ static int append(struct node *n, uint8_t *bytes, struct raft_io_append *req)
 {
     struct raft_entry entry = {.term = TERM, .type = RAFT_COMMAND, .buf = {bytes, BYTES}};
     *req = (struct raft_io_append){.data = n};
-    n->s.raft.log.offset =
+    RGUARD_RAFT_LOG(&n->s.raft)->offset =
         rguard_wal_last_index(n->s.rep.node.wal) + 1; /* libraft has it already */
     return n->s.rep.libraft.io.append(&n->s.rep.libraft.io, req, &entry, 1, on_appended);
 }
@@ -376,7 +376,7 @@ static int truncate_configuration(struct node *n)
 {
     struct rguard_replica *rep = &n->s.rep;
     rep->node.seams.die = on_death;
-    n->s.raft.configuration_index = 2;
+    RGUARD_RAFT_CONF_INDEX(&n->s.raft) = 2;
     if (setjmp(died) != 0) {
         return 1;
     }
@@ -417,7 +417,7 @@ static int overrule_third(struct node *n, raft_index committed_configuration)
                                                 .entries = &entry,
                                                 .n_entries = 1}};
     n->s.rep.node.seams.die = on_death;
-    n->s.raft.configuration_index = committed_configuration;
+    RGUARD_RAFT_CONF_INDEX(&n->s.raft) = committed_configuration;
     n->s.raft.configuration_uncommitted_index = 3;
     if (setjmp(died) != 0) {
         return 1;
@@ -567,7 +567,8 @@ static void append_apart(void *user)
     uint8_t bytes[BYTES];
     fill(bytes);
     struct raft_entry entry = {.term = TERM, .type = RAFT_COMMAND, .buf = {bytes, BYTES}};
-    n->s.raft.log.offset = rguard_wal_last_index(n->s.rep.node.wal) + 1 + (uint64_t)a->shift;
+    RGUARD_RAFT_LOG(&n->s.raft)->offset =
+        rguard_wal_last_index(n->s.rep.node.wal) + 1 + (uint64_t)a->shift;
     _exit(n->s.rep.libraft.io.append(&n->s.rep.libraft.io, &req, &entry, 1, on_appended) == 0 ? 0
                                                                                               : 1);
 }
@@ -595,7 +596,7 @@ static void receive(struct node *n, uint64_t peer, bool flip)
     fill(bytes);
     struct raft_entry entry = {.term = TERM, .type = RAFT_COMMAND, .buf = {bytes, BYTES}};
     struct raft_message m = {.type = RAFT_IO_APPEND_ENTRIES,
-                             .append_entries = {TERM, 0, 0, 0, &entry, 1}};
+                             .append_entries = {.term = TERM, 0, 0, 0, &entry, 1}};
     assert_int_equal(rguard__rpc_encode(&out, &m, 0, 1), 0);
     out.bytes[out.len - 1] ^= flip ? 1 : 0;
     rguard__on_frame(&n->s.rep, peer, RAFT_IO_APPEND_ENTRIES, out.bytes, out.len);
@@ -688,7 +689,7 @@ static struct loaded load(struct node *n)
     struct raft_io *io = &n->s.rep.libraft.io;
     l.rv = io->load(io, &l.term, &l.vote, &snapshot, &l.start, &entries, &l.n);
     if (l.rv == 0) {
-        l.type = l.n > 0 ? entries[0].type : 0;
+        l.type = l.n > 0 ? (unsigned short)entries[0].type : 0;
         for (size_t i = 0; i < l.n; i++) {
             raft_free(entries[i].batch);
         }

@@ -148,12 +148,12 @@ static void test_no_candidate_while_installing(void **state)
     struct raft_snapshot own = {.index = 9, .term = 2};
     (void)state;
     shell_init(&s, 1, 3);
-    s.raft.snapshot.put.data = &own;
+    RGUARD_RAFT_PUT(&s.raft).data = &own;
     s.raft.last_stored = 0;
     assert_false(rguard__may_campaign(&s.rep));
     s.raft.last_stored = 9; /* one of its own, with the log still there */
     assert_true(rguard__may_campaign(&s.rep));
-    s.raft.snapshot.put.data = NULL;
+    RGUARD_RAFT_PUT(&s.raft).data = NULL;
     s.raft.last_stored = 0; /* nothing is stored: a fresh node */
     assert_true(rguard__may_campaign(&s.rep));
     shell_fini(&s);

@@ -15,6 +15,7 @@
 #include <stddef.h>
 
 #include "shell.h"
+#include "versions.h"
 
 #include <cmocka.h>
 
@@ -284,10 +285,13 @@ static void select_cures(unsigned cures)
 static void boot(unsigned cures)
 {
     struct raft_configuration conf;
+    ONLY_WITH_0_15();
     memset(&w, 0, sizeof w);
     select_cures(cures);
     w.channel.ops = &clock_only;
+#if RGUARD_LIBRAFT == 15
     assert_int_equal(raft_fixture_initialize(&w.f), 0);
+#endif
     for (unsigned i = 0; i < SERVERS; i++) {
         struct server *s = &w.servers[i];
         s->fsm = (struct raft_fsm){.version = 1,
@@ -297,7 +301,7 @@ static void boot(unsigned cures)
                                    .restore = fsm_restore};
         assert_int_equal(raft_fixture_grow(&w.f, &s->fsm), 0);
         s->raft = raft_fixture_get(&w.f, i);
-        s->io = &w.f.servers[i].io;
+        s->io = s->raft->io;
         s->stock = *s->io;
         s->io->start = wrapped_start;
         s->io->send = wrapped_send;
@@ -388,7 +392,7 @@ static void part(void)
     }
     run(4 * ELECTION);
     for (unsigned i = 0; i < SERVERS; i++) {
-        assert_true(!w.f.servers[i].alive || raft_state(w.servers[i].raft) != RAFT_LEADER);
+        assert_true(!raft_fixture_alive(&w.f, i) || raft_state(w.servers[i].raft) != RAFT_LEADER);
     }
 }
 
@@ -692,8 +696,8 @@ static void transfer_and_notice(void *user)
     struct raft_message m = {
         .type = RAFT_IO_TIMEOUT_NOW,
         .server_id = 1,
-        .server_address = w.f.servers[0].address,
-        .timeout_now = {heir->current_term, last, rguard__log_term(heir, last)}};
+        .server_address = w.servers[0].raft->address,
+        .timeout_now = {.term = heir->current_term, last, rguard__log_term(heir, last)}};
     static struct raft_transfer transfer;
     (void)user;
     if (raft_transfer(w.servers[0].raft, &transfer, 2, NULL) != 0) {

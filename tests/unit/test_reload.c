@@ -96,7 +96,7 @@ static uint64_t sum_of(uint64_t last)
 /* Entry @index in libraft's memory and, when @stored, in the log. */
 static void append(struct node *n, uint64_t index, bool stored)
 {
-    struct raft_log *l = &n->s.raft.log;
+    struct raft_log *l = RGUARD_RAFT_LOG(&n->s.raft);
     uint64_t number = index * index;
     memcpy(n->bytes[index] + RGUARD_ENVELOPE_BYTES, &number, sizeof number);
     rguard__envelope_write(n->bytes[index], &number, sizeof number);

@@ -199,13 +199,14 @@ static void samples_take(struct sample s[SAMPLES])
     struct raft_message append = append_message(entries, SAMPLE_ENTRIES);
     struct raft_message heartbeat = append_message(NULL, 0);
     struct raft_message result = {.type = RAFT_IO_APPEND_ENTRIES_RESULT,
-                                  .append_entries_result = {3, 4, 5}};
+                                  .append_entries_result = {.term = 3, 4, 5}};
     struct raft_message vote = {.type = RAFT_IO_REQUEST_VOTE,
-                                .request_vote = {3, 1, 4, 2, true, false}};
+                                .request_vote = {.term = 3, 1, 4, 2, true, false}};
     struct raft_message answer = {.type = RAFT_IO_REQUEST_VOTE_RESULT,
-                                  .request_vote_result = {3, true, raft_tribool_true}};
+                                  .request_vote_result = {.term = 3, true}};
+    rguard__set_vote_kind(&answer.request_vote_result, 1);
     struct raft_message install = {.type = RAFT_IO_INSTALL_SNAPSHOT,
-                                   .install_snapshot = {9, 100, 8, conf, 50, {NULL, 0}}};
+                                   .install_snapshot = {.term = 9, 100, 8, conf, 50, {NULL, 0}}};
     sample_take(&s[0], &append, SAMPLE_ENTRIES, NULL, 0);
     sample_take(&s[1], &heartbeat, 0, NULL, 0);
     sample_take(&s[2], &result, 0, NULL, 0);
@@ -231,7 +232,7 @@ static void test_fixed_messages(void **state)
     struct raft_message in;
     (void)state;
     struct raft_message result = {.type = RAFT_IO_APPEND_ENTRIES_RESULT,
-                                  .append_entries_result = {UINT64_MAX, 1ull << 40, 77}};
+                                  .append_entries_result = {.term = UINT64_MAX, 1ull << 40, 77}};
     assert_int_equal(rguard__rpc_encode(&out, &result, 0, 0), 0);
     assert_int_equal(rguard__rpc_decode(result.type, out.bytes, out.len, &in), 0);
     assert_int_equal(in.type, result.type);
@@ -241,7 +242,7 @@ static void test_fixed_messages(void **state)
     for (int flags = 0; flags < 4; flags++) {
         struct raft_message vote = {
             .type = RAFT_IO_REQUEST_VOTE,
-            .request_vote = {5, 1ull << 63, 12, 4, (flags & 1) != 0, (flags & 2) != 0}};
+            .request_vote = {.term = 5, 1ull << 63, 12, 4, (flags & 1) != 0, (flags & 2) != 0}};
         assert_int_equal(rguard__rpc_encode(&out, &vote, 0, 0), 0);
         assert_int_equal(rguard__rpc_decode(vote.type, out.bytes, out.len, &in), 0);
         assert_int_equal(in.request_vote.term, 5);
@@ -253,12 +254,13 @@ static void test_fixed_messages(void **state)
     }
     for (int k = 0; k < 6; k++) {
         struct raft_message answer = {.type = RAFT_IO_REQUEST_VOTE_RESULT,
-                                      .request_vote_result = {6, k % 2, (raft_tribool)(k / 2)}};
+                                      .request_vote_result = {.term = 6, k % 2}};
+        rguard__set_vote_kind(&answer.request_vote_result, (uint32_t)k / 2);
         assert_int_equal(rguard__rpc_encode(&out, &answer, 0, 0), 0);
         assert_int_equal(rguard__rpc_decode(answer.type, out.bytes, out.len, &in), 0);
         assert_int_equal(in.request_vote_result.term, 6);
         assert_int_equal(in.request_vote_result.vote_granted, k % 2);
-        assert_int_equal(in.request_vote_result.pre_vote, k / 2);
+        assert_int_equal(rguard__vote_kind(&in.request_vote_result), k / 2);
     }
     free(out.bytes);
 }
@@ -267,7 +269,7 @@ static void test_fixed_messages(void **state)
 static void test_timeout_now_refused(void **state)
 {
     struct rguard_rpc_out out = {0};
-    struct raft_message m = {.type = RAFT_IO_TIMEOUT_NOW, .timeout_now = {3, 4, 2}}, in;
+    struct raft_message m = {.type = RAFT_IO_TIMEOUT_NOW, .timeout_now = {.term = 3, 4, 2}}, in;
     uint8_t bytes[64] = {0};
     (void)state;
     assert_int_equal(rguard__rpc_encode(&out, &m, 0, 0), -EINVAL);
@@ -389,7 +391,7 @@ static void test_install_snapshot(void **state)
     for (size_t data = 0; data < 40; data += 13) {
         struct raft_configuration conf = conf_of(3);
         struct raft_message m = {.type = RAFT_IO_INSTALL_SNAPSHOT,
-                                 .install_snapshot = {9, 100, 8, conf, 50, {NULL, data}}};
+                                 .install_snapshot = {.term = 9, 100, 8, conf, 50, {NULL, data}}};
         assert_int_equal(rguard__rpc_encode(&out, &m, 0, 0), 0);
         size_t len = out.len + data;
         uint8_t *bytes = malloc(len);

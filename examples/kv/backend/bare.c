@@ -116,6 +116,9 @@ static int bare_open(const struct kv_backend_options *options, struct kv_backend
     if (rc != 0) {
         goto close_marker;
     }
+#ifdef RAFT_VERSION_NUMBER
+    b->transport.version = 1;
+#endif
     if (raft_uv_tcp_init(&b->transport, options->loop) != 0 ||
         raft_uv_init(&b->io, options->loop, options->dir, &b->transport) != 0) {
         snprintf(errmsg, cap, "%s: %s", options->dir, b->io.errmsg);

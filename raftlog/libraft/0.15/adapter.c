@@ -1,0 +1,18 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* libraft 0.15 is taken as it is. */
+#include "raftlog/libraft/cures.h"
+
+int rguard__adapter_init(struct rguard_libraft *lr, struct raft_fsm *fsm)
+{
+    return raft_init(lr->raft, &lr->io, fsm, lr->node->opt.id, lr->node->opt.address);
+}
+
+int rguard__libraft_start(struct rguard_libraft *lr)
+{
+    return raft_start(lr->raft);
+}
+
+void rguard__libraft_close(struct rguard_libraft *lr, raft_close_cb cb)
+{
+    raft_close(lr->raft, cb);
+}

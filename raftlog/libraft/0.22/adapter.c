@@ -1,0 +1,176 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The ways into libraft 0.22: its start and end, a tick, a message. adapter.h has the picture. */
+#include "raftlog/libraft/0.22/adapter.h"
+
+#include <raftguard/testing.h>
+
+#include <limits.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/param.h>
+
+static void tick(struct raft_io *io);
+static void receive(struct raft_io *io, struct raft_message *m);
+
+int rguard__adapter_init(struct rguard_libraft *lr, struct raft_fsm *fsm)
+{
+    struct raft *r = lr->raft;
+    memset(r, 0, sizeof *r);
+    rguard__adapt_io(lr);
+    int rv = raft_init(r, &lr->adapter.io, fsm, lr->node->opt.id, lr->node->opt.address);
+    if (rv != 0) {
+        return rv;
+    }
+    r->state = RAFT_UNAVAILABLE;
+    r->legacy.step_cb = rguard__legacy_stepped;
+    raft_set_capacity_threshold(r, 0);         /* replica/full.c sees to full disks */
+    raft_set_max_inflight_entries(r, INT_MAX); /* and options.max_inflight_bytes to this */
+    if (getenv("LIBRAFT_TRACE") == NULL) {
+        r->tracer = NULL; /* it would format every line, into a buffer that all threads share */
+    }
+    return 0;
+}
+
+int rguard__libraft_start(struct rguard_libraft *lr)
+{
+    struct raft *r = lr->raft;
+    struct rguard_adapter *a = &lr->adapter;
+    r->state = RAFT_FOLLOWER;
+    rguard__legacy_enter(lr);
+    int rv = raft_start(r);
+    rv = rv == 0 && !a->stepped ? RAFT_MALFORMED : rv; /* it keeps that step's error to itself */
+    if (r->state == RAFT_LEADER && (rv != 0 || lr->lone_learner)) {
+        rguard__resign(r);
+        a->committed = MAX(r->last_applied, 1);
+    }
+    if (rv != 0) {
+        r->state = RAFT_UNAVAILABLE;
+        a->inside = false;
+        return rv;
+    }
+    a->tick = lr->tick_cb;
+    a->recv = lr->recv_cb;
+    lr->tick_cb = tick;
+    lr->recv_cb = receive;
+    return rguard__legacy_leave(lr);
+}
+
+void rguard__libraft_close(struct rguard_libraft *lr, raft_close_cb cb)
+{
+    if (lr->raft->state == RAFT_UNAVAILABLE) {
+        lr->raft->state = RAFT_FOLLOWER;
+    }
+    raft_close(lr->raft, cb);
+}
+
+/* ---- a tick ---------------------------------------------------------------------------------- */
+
+/* D33: at every tick a leader gives up on each peer that it has not heard since the last one. It
+ * sends again what is on its way, a snapshot too, and then nothing for a heartbeat. Until an
+ * election timeout has passed, all count as heard. */
+static void tick_patiently(struct rguard_libraft *lr)
+{
+    struct raft *r = lr->raft;
+    const raft_time since = r->election_timer_start;
+    for (unsigned i = 0; i < r->configuration.n; i++) {
+        struct raft_progress *p = &r->leader_state.progress[i];
+        p->last_recv = p->last_recv == RGUARD_RAFT_NEVER ? 0 : p->last_recv;
+    }
+    r->election_timer_start = 0;
+    lr->adapter.tick(r->io);
+    r->election_timer_start = since;
+}
+
+static void tick(struct raft_io *io)
+{
+    struct rguard_libraft *lr = RGUARD_OWNER(io, struct rguard_libraft, io);
+    struct raft *r = lr->raft;
+    if (r->state == RAFT_UNAVAILABLE ||
+        (r->state == RAFT_FOLLOWER && !rguard__conf_votes(&r->configuration, r->id))) {
+        return; /* it would only restart the timer that D17 goes by */
+    }
+    rguard__legacy_enter(lr);
+    if (r->state == RAFT_LEADER && !RGUARD_TEST_OFF("d33") &&
+        rguard__now(lr->node) - r->election_timer_start < r->election_timeout) {
+        tick_patiently(lr);
+    } else {
+        lr->adapter.tick(r->io);
+    }
+    (void)rguard__legacy_leave(lr);
+}
+
+/* ---- a message ------------------------------------------------------------------------------- */
+
+static bool overrules(const struct raft *r, raft_index index, raft_term term)
+{
+    const raft_term own = rguard__log_term(r, index);
+    return index <= r->commit_index && own != 0 && own != term;
+}
+
+/* libraft would free such a message twice, and go on. */
+static bool overrules_committed(const struct raft *r, const struct raft_append_entries *a)
+{
+    bool does = overrules(r, a->prev_log_index, a->prev_log_term);
+    for (unsigned i = 0; !does && i < a->n_entries && a->prev_log_index + i < r->commit_index;
+         i++) {
+        does = overrules(r, a->prev_log_index + 1 + i, a->entries[i].term);
+    }
+    return does;
+}
+
+/* A peer says that it has less than it has acknowledged. libraft would count the entries on their
+ * way to it as fewer than none, and send no more. */
+static void believe_refusal(const struct raft *r, const struct raft_message *m)
+{
+    const struct raft_append_entries_result *a = &m->append_entries_result;
+    struct raft_progress *p = rguard__peer(r, m->server_id);
+    if (p != NULL && a->term == r->current_term && p->state == RGUARD_PROBE && a->rejected != 0 &&
+        a->rejected == p->next_index - 1) {
+        p->match_index = MIN(p->match_index, MIN(a->rejected - 1, a->last_log_index));
+    }
+}
+
+/* False: @m is dropped. */
+static bool prepare(struct rguard_libraft *lr, struct raft_message *m)
+{
+    const struct raft *r = lr->raft;
+    switch (m->type) {
+        case RAFT_APPEND_ENTRIES:
+            lr->adapter.stale = m->append_entries.term < r->current_term;
+            if (!lr->adapter.stale && overrules_committed(r, &m->append_entries)) {
+                rguard__node_die(lr->node, "the leader's log contradicts a committed entry");
+            }
+            return true;
+        case RAFT_APPEND_ENTRIES_RESULT:
+            believe_refusal(r, m);
+            return true;
+        case RAFT_INSTALL_SNAPSHOT:
+            if (rguard__has_snapshot_to_store(r)) { /* D34: it would crash when that is stored */
+                raft_configuration_close(&m->install_snapshot.conf);
+                raft_free(m->install_snapshot.data.base);
+                return false;
+            }
+            lr->adapter.stale = m->install_snapshot.term < r->current_term;
+            return true;
+        case RAFT_REQUEST_VOTE_RESULT: /* D36: it would look into a candidate's state */
+            return r->state == RAFT_CANDIDATE || RGUARD_TEST_OFF("d36");
+        default:
+            return true;
+    }
+}
+
+static void receive(struct raft_io *io, struct raft_message *m)
+{
+    struct rguard_libraft *lr = RGUARD_OWNER(io, struct rguard_libraft, io);
+    if (!prepare(lr, m)) {
+        return;
+    }
+    rguard__legacy_enter(lr);
+    lr->adapter.recv(lr->raft->io, m);
+    lr->adapter.stale = false;
+    if (!lr->raft->legacy.closing &&
+        (!lr->adapter.stepped || raft_last_index(lr->raft) != rguard__log_last(lr->raft))) {
+        rguard__node_die(lr->node, "libraft cannot continue"); /* it has swallowed an error */
+    }
+    (void)rguard__legacy_leave(lr);
+}

@@ -1,0 +1,177 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The raft_io that the legacy layer is given, in front of the conductor's. The core has moved on by
+ * the time it is called, so that no error may go back: it is made good here, or ends the process. */
+#include "raftlog/libraft/0.22/adapter.h"
+
+#include <raftguard/testing.h>
+
+#include <sys/param.h>
+
+/* ---- messages -------------------------------------------------------------------------------- */
+
+/* D35: the answer to a message of an older term names whatever index was on the stack. */
+static void define_index(const struct rguard_libraft *lr, struct raft_append_entries_result *a)
+{
+    if (lr->adapter.stale && !RGUARD_TEST_OFF("d35")) {
+        a->last_log_index = a->rejected != 0 ? rguard__log_last(lr->raft) : 0;
+    }
+}
+
+static void take_back_message(const struct raft *r, const struct raft_message *m)
+{
+    struct raft_progress *p = rguard__peer(r, m->server_id);
+    if (p != NULL && m->type == RAFT_APPEND_ENTRIES) {
+        p->next_index = m->append_entries.prev_log_index + 1;
+        p->last_send = RGUARD_RAFT_NEVER;
+    }
+}
+
+/* The only voter would speak from inside raft_start(), in a term that is not its own (D16). */
+static int io_send(struct raft_io *io, struct raft_io_send *req, const struct raft_message *message,
+                   raft_io_send_cb cb)
+{
+    struct rguard_libraft *lr = rguard__adapted(io);
+    struct raft_message m = *message;
+    if (m.type == RAFT_APPEND_ENTRIES_RESULT) {
+        define_index(lr, &m.append_entries_result);
+    }
+    if (lr->recv_cb == NULL || lr->io.send(&lr->io, req, &m, cb) != 0) {
+        take_back_message(lr->raft, &m);
+        cb(req, RAFT_NOCONNECTION);
+    }
+    return 0;
+}
+
+/* ---- entries --------------------------------------------------------------------------------- */
+
+struct append
+{
+    struct raft_io_append own, *req;
+    raft_io_append_cb cb;
+};
+
+/* It is called before every append. */
+static int io_truncate(struct raft_io *io, raft_index index)
+{
+    struct rguard_libraft *lr = rguard__adapted(io);
+    if (index <= lr->adapter.last) {
+        (void)lr->io.truncate(&lr->io, index); /* after a failure, this turn ends the process */
+    }
+    return 0;
+}
+
+static void appended(struct raft_io_append *own, int status)
+{
+    const struct append a = *(struct append *)own;
+    raft_free(own);
+    rguard__legacy_enter(a.own.data);
+    a.cb(a.req, status);
+    (void)rguard__legacy_leave(a.own.data);
+}
+
+/* D32: a follower files a configuration under the first index of the message that brought it. It
+ * then keeps the configuration when the entry is truncated, and never sees it committed. */
+static void place_configuration(struct raft *r, unsigned n)
+{
+    const raft_index last = rguard__log_last(r);
+    const raft_index index = rguard__log_configuration(r, last - n + 1, last);
+    if (index != 0 && !RGUARD_TEST_OFF("d32")) {
+        r->configuration_uncommitted_index = index;
+    }
+}
+
+/* raft_assign() restores the role. The legacy layer drops the entry, but not its bytes. */
+static void take_back_role(struct raft *r, const struct raft_entry *e)
+{
+    struct raft_trail *t = &r->trail;
+    const unsigned newest = (t->back + t->size - 1) % t->size;
+    const raft_index last = --t->records[newest].index;
+    if (last == t->offset || rguard__log_term(r, last) != e->term) {
+        t->back = newest;
+    }
+    for (unsigned i = 0; i < r->configuration.n; i++) {
+        struct raft_progress *p = &r->leader_state.progress[i];
+        p->next_index = MIN(p->next_index, last + 1);
+    }
+    r->configuration_uncommitted_index = 0;
+    raft_free(e->buf.base);
+}
+
+static int io_append(struct raft_io *io, struct raft_io_append *req,
+                     const struct raft_entry entries[], unsigned n, raft_io_append_cb cb)
+{
+    struct rguard_libraft *lr = rguard__adapted(io);
+    struct append *a = raft_malloc(sizeof *a);
+    if (a == NULL) {
+        rguard__node_die(lr->node, "out of memory");
+    }
+    *a = (struct append){.own.data = lr, .req = req, .cb = cb};
+    place_configuration(lr->raft, n);
+    int rv = lr->io.append(&lr->io, &a->own, entries, n, appended);
+    if (rv == 0) {
+        return 0;
+    }
+    raft_free(a);
+    if (rv == RAFT_BADROLE) {
+        take_back_role(lr->raft, entries);
+        return rv;
+    }
+    if (!lr->node->dead) {
+        rguard__node_die(lr->node, "libraft cannot take back an entry that was refused");
+    }
+    return 0; /* this turn ends the process */
+}
+
+/* ---- a snapshot from the leader -------------------------------------------------------------- */
+
+static void installed(struct raft_io_snapshot_put *own, int status)
+{
+    struct raft *r = RGUARD_OWNER(own, struct raft, snapshot._put);
+    struct raft_io_snapshot_put *req = own->data;
+    own->data = NULL;
+    rguard__legacy_enter(rguard__adapted(r->io));
+    req->cb(req, r->legacy.closing ? RAFT_CANCELED : status);
+    (void)rguard__legacy_leave(rguard__adapted(r->io));
+}
+
+static int io_install(struct raft_io *io, unsigned trailing, struct raft_io_snapshot_put *req,
+                      const struct raft_snapshot *s, raft_io_snapshot_put_cb cb)
+{
+    struct rguard_libraft *lr = rguard__adapted(io);
+    req->cb = cb;
+    RGUARD_RAFT_PUT(lr->raft).data = req;
+    if (lr->io.snapshot_put(&lr->io, trailing, &RGUARD_RAFT_PUT(lr->raft), s, installed) != 0) {
+        rguard__node_die(lr->node, "a snapshot that replaces the log could not be stored");
+    }
+    return 0;
+}
+
+/* ---- the clock, and the end ------------------------------------------------------------------ */
+
+/* libraft asserts that it never steps back, which the simulator's may. */
+static raft_time io_time(struct raft_io *io)
+{
+    struct rguard_libraft *lr = rguard__adapted(io);
+    const raft_time now = lr->io.time(&lr->io);
+    return MAX(now, lr->raft->now);
+}
+
+static void io_close(struct raft_io *io, raft_io_close_cb cb)
+{
+    struct rguard_libraft *lr = rguard__adapted(io);
+    lr->raft->state = RAFT_UNAVAILABLE;
+    lr->io.close(&lr->io, cb);
+}
+
+void rguard__adapt_io(struct rguard_libraft *lr)
+{
+    struct raft_io *io = &lr->adapter.io;
+    lr->io.data = lr->raft;
+    *io = lr->io;
+    io->send = io_send;
+    io->truncate = io_truncate;
+    io->append = io_append;
+    io->snapshot_put = io_install;
+    io->time = io_time;
+    io->close = io_close;
+}
