@@ -8,6 +8,7 @@
  * Invariant: whatever can be refused is refused before the step that could do damage: nothing is
  * opened on a bad option, and the directory is not touched when the RESP port is taken. */
 
+#include "examples/kv/arena/engine.h"
 #include "examples/kv/backend/backend.h"
 #include "examples/kv/monitor/monitor.h"
 #include "examples/kv/server/server.h"
@@ -35,7 +36,7 @@ struct program
     int64_t stretch_us, cpu_us; /* RGUARD_KV_STRETCH; used by the loop until its last pass */
     uv_signal_t term, interrupt, hangup;
     uv_prepare_t turn;
-    struct kv_store store;
+    struct kv_store *store;
     struct kv_server *server;
     struct kv_backend *backend;
     const struct kv_backend_ops *ops;
@@ -265,7 +266,7 @@ static void on_removed(void *user)
     end(p);
 }
 
-static int open_store(const struct kv_settings *set, struct kv_store *store)
+static int open_store(const struct kv_settings *set, struct kv_store **store)
 {
     const struct kv_engine_limits limits = {.detect = kv_detect_parse(getenv("RGUARD_KV_DETECT")),
                                             .unguarded = set->unguarded};
@@ -283,6 +284,7 @@ static int open_store(const struct kv_settings *set, struct kv_store *store)
 static int open_all(struct program *p, const struct kv_settings *set, char *errmsg, size_t cap)
 {
     struct kv_server_options server = {.loop = &p->loop,
+                                       .id = set->id,
                                        .listen = set->listen,
                                        .files = {set->client_cert, set->client_key, set->users},
                                        .one_machine = !p->keyed,
@@ -320,7 +322,7 @@ static int open_all(struct program *p, const struct kv_settings *set, char *errm
                  rc == -ENOMEM ? "; it needs 20 GiB of address space (ulimit -v)" : "");
         return rc;
     }
-    server.store = backend.store = &p->store;
+    backend.store = server.store = p->store;
     rc = kv_server_open(&server, &p->server, errmsg, cap);
     if (rc != 0) {
         return rc;
@@ -392,8 +394,8 @@ static int run(struct program *p, const struct kv_settings *set)
     }
     uv_run(&p->loop, UV_RUN_DEFAULT);
     log_violations(p);
-    if (p->store.close != NULL) {
-        p->store.close(p->store.engine.user);
+    if (p->store != NULL) {
+        p->store->close(p->store->engine.user);
     }
     (void)uv_loop_close(&p->loop);
     return p->code;

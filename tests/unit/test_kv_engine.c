@@ -6,6 +6,21 @@
 
 #include "guard/memory/arena.h" /* where an arena's bytes are */
 
+/* 1: there is such a key, and its value is in @room. */
+static int read_value(const struct kv_engine *engine, struct kv_slice key, void *room, size_t *len)
+{
+    void *e = (void *)(uintptr_t)engine;
+    const struct kv_store *store = kv_store_arena(e);
+    struct kv_place at;
+    int rc = store->check(e);
+    if (rc != 0 || (rc = store->find(e, key, &at)) != 0 || !at.there) {
+        return rc;
+    }
+    *len = at.pair.value.len;
+    rc = store->copy(e, &at, room);
+    return rc != 0 ? rc : 1;
+}
+
 static void test_commands(void **state)
 {
     struct kv_engine *e = open_engine();
@@ -22,7 +37,7 @@ static void test_commands(void **state)
     const struct kv_slice keys[] = {text("a"), text("nope"), text("b"), text("a")};
     assert_int_equal(kv_result_count(apply(e, KV_OP_DEL, keys, 4)), 2);
     expect(e, "a", NULL);
-    kv_engine_stats(e, &stats);
+    stats = kv_store_arena(e)->stats(e);
     assert_int_equal(stats.keys, 1);
     assert_int_equal(stats.bytes, 0);
     assert_int_equal(stats.pages, 0);
@@ -32,7 +47,7 @@ static void test_commands(void **state)
     assert_int_equal(kv_engine_digest(e), 0);
     expect_honest_digest(e);
     expect(e, "x", NULL);
-    kv_engine_stats(e, &stats);
+    stats = kv_store_arena(e)->stats(e);
     assert_int_equal(stats.keys, 0);
     kv_engine_close(e);
 }
@@ -459,7 +474,7 @@ static int cancel_every_command(const char *off)
         struct kv_engine_stats stats;
         entry.cmd = encode(commands[i].op, args, commands[i].n, &entry.len);
         int rc = rguard_window_run(w, 1, 1, run_and_cancel, &entry, &v);
-        kv_engine_stats(e, &stats);
+        stats = kv_store_arena(e)->stats(e);
         if (rc != -ECANCELED || kv_engine_digest(e) != before ||
             kv_engine_digest_memory(e) != before || stats.keys != 500 || !holds(e, "1", "1")) {
             return DAMAGED;
@@ -512,14 +527,14 @@ static int child_of(int (*body)(void), const char *off)
 /* Whatever is answered is right. @return how many answers were refused, -1: one was wrong. */
 static int ask_everything(struct kv_engine *e, const void *snapshot, size_t size)
 {
-    static unsigned char room[KV_MAX_VALUE];
+    static unsigned char room[KV_SHORT_VALUE];
     struct kv_engine_stats stats;
     void *data = NULL;
     size_t len = 0;
     int refused = 0;
     for (unsigned i = 0; i < 2 * FLIP_KEYS; i++) {
         const char key[] = {'k', (char)('0' + i)};
-        int rc = kv_engine_read(e, (struct kv_slice){key, sizeof key}, room, &len);
+        int rc = read_value(e, (struct kv_slice){key, sizeof key}, room, &len);
         bool right =
             i < FLIP_KEYS ? rc == 1 && len == i && memcmp(room, "value", len) == 0 : rc == 0;
         if (!right && rc != RGUARD_ECHECKSUM) {
@@ -527,7 +542,8 @@ static int ask_everything(struct kv_engine *e, const void *snapshot, size_t size
         }
         refused += !right;
     }
-    int rc = kv_engine_stats(e, &stats);
+    stats = kv_store_arena(e)->stats(e);
+    int rc = kv_store_arena(e)->check(e);
     refused += rc != 0;
     bool right = rc != 0 || stats.keys == FLIP_KEYS;
     rc = kv_engine_snapshot(e, &data, &len);
@@ -589,7 +605,7 @@ static int flip_every_bit(void)
     kv_engine_close(e);
     /* two segments of two buckets; of each node link, sums, lengths and key; two addresses of values, and two
      * values; the root */
-    return noticed == 8 * (6 * 8 + (int)FLIP_KEYS * (20 + 2) + 2 * 8 + 3 + 4 + 44) ? ROLLED_BACK
+    return noticed == 8 * (6 * 8 + (int)FLIP_KEYS * (20 + 2) + 2 * 8 + 3 + 4 + 48) ? ROLLED_BACK
                                                                                    : WRONG;
 }
 
@@ -597,14 +613,14 @@ struct question
 {
     const struct kv_engine *engine;
     const char *key;
-    unsigned char room[KV_MAX_VALUE];
+    unsigned char room[KV_SHORT_VALUE];
     size_t len;
 };
 
 static int ask(void *user)
 {
     struct question *q = user;
-    return kv_engine_read(q->engine, text(q->key), q->room, &q->len);
+    return read_value(q->engine, text(q->key), q->room, &q->len);
 }
 
 /* @site damages what SET b stores, in a window that commits. Then b is read, and written again. */

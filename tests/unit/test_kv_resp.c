@@ -104,16 +104,16 @@ static void test_the_first_bad_byte_ends_it(void **state)
         {"*-\r\n", "!invalid multibulk length"},
         {"* 1\r\n", "!invalid multibulk length"},
         {"*1\n$4\nPING\n", "!invalid multibulk length"},
-        {"*1025\r\n", "!invalid multibulk length"},
+        {"*16777217\r\n", "!invalid multibulk length"},
         {"*99999999999999999999999999\r\n", "!invalid multibulk length"},
         {"*1111111111111111111111111111111111111111111", "!invalid multibulk length"},
         {"*1\r\n:4\r\n", "!expected '$'"},
         {"*1\r\n$-1\r\n", "!invalid bulk length"},
-        {"*1\r\n$1048577\r\n", "!invalid bulk length, at most 1 MiB"},
-        {"*1\r\n$9223372036854775807\r\n", "!invalid bulk length, at most 1 MiB"},
-        {"*1\r\n$18446744073709551615\r\n", "!invalid bulk length, at most 1 MiB"},
+        {"*1\r\n$4294967296\r\n", "!invalid bulk length"},
+        {"*1\r\n$9223372036854775807\r\n", "!invalid bulk length"},
+        {"*1\r\n$18446744073709551615\r\n", "!invalid bulk length"},
         {"*1\r\n$4\r\nPINGxx", "!expected CRLF after bulk string"},
-        {"PING\r\n*1\r\n$x\r\n", "[PING]!invalid bulk length, at most 1 MiB"},
+        {"PING\r\n*1\r\n$x\r\n", "[PING]!invalid bulk length"},
         {"set \"a\r\n", "!unbalanced quotes in request"},
         {"set \"a\"b\r\n", "!unbalanced quotes in request"},
     };
@@ -141,7 +141,7 @@ static void test_announced_lengths_cost_nothing(void **state)
     feed(&p, "\r\n", 2);
     assert_int_equal(resp_next(&p, &r), RESP_REQUEST);
     assert_int_equal(r.argc, 3);
-    assert_int_equal(r.argv[2].len, RESP_MAX_BULK);
+    assert_int_equal(r.argv[2].len, 1u << 20);
     assert_int_equal(resp_next(&p, &r), RESP_MORE);
     assert_int_equal(resp_pending(&p), 0);
     feed(&p, "PING\r\n", 6);
@@ -150,27 +150,37 @@ static void test_announced_lengths_cost_nothing(void **state)
     resp_free(&p);
 }
 
-static void test_requests_have_a_size_in_all(void **state)
+static void pass_over(unsigned argc, size_t len)
 {
-    static const char arg[] = "$65536\r\n";
+    static const char zeros[50000];
+    char head[32];
     struct resp_parser p;
     struct resp_request r;
-    int status = RESP_MORE;
-    (void)state;
     resp_init(&p);
-    feed(&p, "*1024\r\n", 7);
-    char *bytes = calloc(1, 65536);
-    for (int i = 0; i < 100 && status == RESP_MORE; i++) {
-        feed(&p, arg, sizeof arg - 1);
-        feed(&p, bytes, 65536);
+    feed(&p, head, (size_t)sprintf(head, "*%u\r\n", argc));
+    for (unsigned i = 0; i < argc; i++) {
+        feed(&p, head, (size_t)sprintf(head, "$%zu\r\n", len));
+        for (size_t at = 0; at < len; at += sizeof zeros) {
+            feed(&p, zeros, len - at < sizeof zeros ? len - at : sizeof zeros);
+            assert_int_equal(resp_next(&p, &r), RESP_MORE);
+            assert_true(p.cap <= 2 * RESP_MAX_REQUEST);
+        }
         feed(&p, "\r\n", 2);
-        status = resp_next(&p, &r);
     }
-    assert_int_equal(status, RESP_ERROR);
-    assert_string_equal(p.error, "request too big");
-    assert_true(p.cap <= 2 * RESP_MAX_REQUEST);
-    free(bytes);
+    feed(&p, "PING\r\n", 6);
+    assert_int_equal(resp_next(&p, &r), RESP_TOO_BIG);
+    assert_int_equal(resp_next(&p, &r), RESP_REQUEST);
+    assert_int_equal(r.argc, 1);
+    assert_memory_equal(r.argv[0].data, "PING", 4);
     resp_free(&p);
+}
+
+static void test_requests_have_a_size_in_all(void **state)
+{
+    (void)state;
+    pass_over(1024, 65536);
+    pass_over(2, 3 * RESP_MAX_REQUEST);
+    pass_over(RESP_MAX_ARGS + 1, 1);
 }
 
 static void test_inline_has_a_size(void **state)
@@ -188,14 +198,6 @@ static void test_inline_has_a_size(void **state)
     }
     assert_int_equal(status, RESP_ERROR);
     assert_string_equal(p.error, "too big inline request");
-    resp_free(&p);
-    resp_init(&p);
-    for (int i = 0; i < 1100; i++) {
-        feed(&p, "a ", 2);
-    }
-    feed(&p, "\n", 1);
-    assert_int_equal(resp_next(&p, &r), RESP_ERROR);
-    assert_string_equal(p.error, "too many arguments in inline request");
     resp_free(&p);
 }
 

@@ -4,7 +4,7 @@
 
 #include "test_kv_util.h"
 
-#include "examples/kv/server/commands.h"
+#include "examples/kv/server/context.h"
 
 static unsigned char bytes[20000];
 
@@ -70,23 +70,20 @@ static void test_wide_only_where_needed_and_understood(void **state)
 {
     struct kv_engine *e = open_with((struct kv_engine_limits){.keys = 4, .bytes = 6 * 20});
     const struct kv_backend_ops ops = {.info = say};
-    const struct kv_store store = kv_store_arena(e);
-    const struct kv_context ctx = {.store = &store, .ops = &ops, .backend = (void *)&said};
-    const struct kv_command command = {.op = KV_OP_SET};
+    const struct kv_context ctx = {
+        .store = kv_store_arena(e), .ops = &ops, .backend = (void *)&said};
     (void)state;
     said.upgraded = true;
-    assert_int_equal(kv_command_op(&ctx, &command), KV_OP_SET);
+    assert_int_equal(kv_set_op(&ctx), KV_OP_SET);
     said.last_index = 4; /* on their way */
-    assert_int_equal(kv_command_op(&ctx, &command), KV_OP_SET_WIDE);
+    assert_int_equal(kv_set_op(&ctx), KV_OP_SET_WIDE);
     said = (struct kv_backend_info){.upgraded = false};
     for (uint64_t key = 0; key < 5; key++) {
-        assert_int_equal(set_as(e, kv_command_op(&ctx, &command), key, 4),
-                         key < 4 ? KV_OK : KV_TOO_MANY_KEYS);
+        assert_int_equal(set_as(e, kv_set_op(&ctx), key, 4), key < 4 ? KV_OK : KV_TOO_MANY_KEYS);
     }
     said.upgraded = true;
     for (uint64_t key = 4; key < 7; key++) {
-        assert_int_equal(set_as(e, kv_command_op(&ctx, &command), key, 4),
-                         key < 6 ? KV_OK : KV_TOO_LARGE);
+        assert_int_equal(set_as(e, kv_set_op(&ctx), key, 4), key < 6 ? KV_OK : KV_TOO_LARGE);
     }
     assert_int_equal(set_as(e, KV_OP_SET_WIDE, 0, 5), KV_TOO_LARGE);
     assert_int_equal(set_as(e, KV_OP_SET_WIDE, 0, 4), KV_OK);

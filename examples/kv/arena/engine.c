@@ -6,10 +6,8 @@
  *  - All state, the counters and the digest included, lives in the two arenas, and every write to memory that
  *    existed before the window is declared with rguard_touch() first. So an aborted window leaves exactly the state
  *    before it, and nothing outside the arenas needs to be put back.
- *  - Every value of a command is first stored at a guard page, so that a store past its end is stopped and rolled
- *    back, whatever the state holds. It is the table's affair whether it stays there.
- *  - Whether a command fits is decided by counting, never by asking an allocator: replicas with a different past
- *    refuse the same commands.
+ *  - A value that is put as guarded is first stored at a guard page, so that a store past its end is stopped and
+ *    rolled back, whatever the state holds. It is the table's affair whether it stays there.
  *
  * apply runs inside the replica's window: no malloc, no lock, no I/O (guard.h). */
 
@@ -40,6 +38,7 @@
 
 struct kv_engine
 {
+    struct kv_store store;
     rguard_arena *arenas[2];
     struct kv_table table;
     struct kv_snapshot frozen;
@@ -49,8 +48,11 @@ struct kv_engine
     uint64_t at_rest;                  /* what kv_engine_at_rest() saw the last time */
 };
 
-#define NODES(e)  ((e)->arenas[0])
-#define VALUES(e) ((e)->arenas[1])
+#define NODES(e)    ((e)->arenas[0])
+#define VALUES(e)   ((e)->arenas[1])
+#define TABLE(user) (&((struct kv_engine *)(user))->table)
+
+static int make_store(struct kv_engine *e);
 
 /* ---- life ------------------------------------------------------------------------------------ */
 
@@ -163,7 +165,7 @@ int kv_engine_open(const struct kv_engine_limits *limits, struct kv_engine **out
                                                 .seal = seal};
     int rc = rguard_arena_create(&nodes, &NODES(e));
     if (rc != 0 || (rc = rguard_arena_create(&values, &VALUES(e))) != 0 ||
-        (rc = seal_settings(e)) != 0 || (rc = make_table(e)) != 0) {
+        (rc = seal_settings(e)) != 0 || (rc = make_table(e)) != 0 || (rc = make_store(e)) != 0) {
         kv_engine_close(e);
         return rc;
     }
@@ -178,6 +180,7 @@ void kv_engine_close(struct kv_engine *e)
         rguard_arena_destroy(e->settings_arena);
         rguard_arena_destroy(VALUES(e));
         rguard_arena_destroy(NODES(e));
+        kv_desk_free(e->store.desk);
         free(e);
     }
 }
@@ -188,7 +191,7 @@ rguard_arena **kv_engine_arenas(struct kv_engine *e, size_t *n)
     return e->arenas;
 }
 
-/* ---- commands -------------------------------------------------------------------------------- */
+/* ---- writes ---------------------------------------------------------------------------------- */
 
 /* A new slot that holds @value; NULL in *@out for an empty one. */
 static int store_value(struct kv_engine *e, struct kv_slice value, unsigned char **out)
@@ -211,44 +214,6 @@ static int store_value(struct kv_engine *e, struct kv_slice value, unsigned char
     return 0;
 }
 
-enum kv_result_code kv_fits(const struct kv_engine_limits *limits, enum kv_op op, bool new_key,
-                            const struct kv_engine_stats *after)
-{
-    if (op == KV_OP_SET && new_key && after->keys > limits->keys) {
-        return KV_TOO_MANY_KEYS;
-    }
-    if (op == KV_OP_SET && after->pages > limits->pages) {
-        return KV_FULL;
-    }
-    const uint64_t bytes = after->bytes + after->keys * KV_PAIR_BYTES;
-    return after->keys > KV_MAX_KEYS || bytes > limits->bytes ? KV_TOO_LARGE : KV_OK;
-}
-
-static enum kv_result_code fits(const struct kv_engine *e, enum kv_op op, const struct kv_node *old,
-                                size_t key_len, size_t value_len)
-{
-    const struct kv_root *r = e->table.root;
-    const size_t old_len = old != NULL ? old->value_len : 0;
-    const struct kv_engine_stats after = {
-        .keys = r->keys + (old == NULL),
-        .bytes = r->bytes + (old == NULL ? key_len : 0) + value_len - old_len,
-        .pages = r->pages + kv_pages(value_len) - kv_pages(old_len)};
-    return kv_fits(e->settings, op, old == NULL, &after);
-}
-
-bool kv_needs_wide(const struct kv_engine_limits *limits, const struct kv_engine_stats *now,
-                   uint64_t pending)
-{
-    return now->keys + pending > limits->keys / 2 || now->pages + pending > limits->pages / 2;
-}
-
-bool kv_engine_needs_wide(const struct kv_engine *e, uint64_t pending)
-{
-    const struct kv_root *r = e->table.root;
-    return kv_needs_wide(&e->limits, &(struct kv_engine_stats){r->keys, r->bytes, r->pages},
-                         pending);
-}
-
 static void stray(struct kv_engine *e, unsigned char *value, size_t len)
 {
     const struct kv_stray s = {.nodes = NODES(e),
@@ -261,138 +226,76 @@ static void stray(struct kv_engine *e, unsigned char *value, size_t len)
     kv_stray(&s);
 }
 
-static int apply_set(struct kv_engine *e, enum kv_op op, struct kv_slice key, struct kv_slice value,
-                     void **result)
+static int put(void *user, struct kv_place *at, const struct kv_pair *p, bool guarded)
 {
+    struct kv_engine *e = user;
     unsigned char *slot = NULL;
-    struct kv_place at;
-    int rc = kv_table_find(&e->table, key, &at);
-    value.len = kv_stray_length(value.len);
+    const bool at_a_guard = (guarded && !e->limits.unguarded) || p->value.len >= KV_LARGE;
+    int rc = at_a_guard ? store_value(e, p->value, &slot) : 0;
     if (rc != 0) {
         return rc;
     }
-    enum kv_result_code code = fits(e, op, at.node, key.len, value.len);
-    *result = (void *)(uintptr_t)code;
-    if (code != KV_OK) {
-        return 0;
-    }
-    if (!e->limits.unguarded || kv_table_keeps_apart(&e->table, &at, value.len)) {
-        rc = store_value(e, value, &slot);
-    }
-    if (rc != 0) {
-        return rc;
-    }
-    stray(e, slot, value.len);
-    return kv_table_put(&e->table, &at, key, value, slot);
+    stray(e, slot, p->value.len);
+    return kv_table_put(&e->table, at, p, slot);
 }
 
-static int apply_incr(struct kv_engine *e, struct kv_slice key, void **result)
+static int remove_pair(void *user, const struct kv_place *at)
 {
-    struct kv_place at;
-    struct kv_slice old = {NULL, 0};
-    int rc = kv_table_find(&e->table, key, &at);
-    if (rc == 0 && at.node != NULL) {
-        old = kv_node_value(at.node);
-        rc = rguard_expect(old.data, old.len, at.node->value_sum);
-    }
-    if (rc != 0) {
-        return rc;
-    }
-    const struct kv_increment next = kv_increment(at.node != NULL ? &old : NULL);
-    *result = next.result;
-    if (next.len == 0) {
-        return 0;
-    }
-    rc = apply_set(e, KV_OP_SET_WIDE, key, (struct kv_slice){next.text, next.len}, result);
-    *result = kv_result_code(*result) == KV_OK ? next.result : *result;
-    return rc;
+    return kv_table_remove(TABLE(user), at);
 }
 
-static int apply_del(struct kv_engine *e, const void *cmd, unsigned n, void **result)
+static int clear(void *user)
 {
-    uintptr_t removed = 0;
-    size_t cursor = KV_COMMAND_HEADER;
-    for (unsigned i = 0; i < n; i++) {
-        struct kv_place at;
-        int rc = kv_table_find(&e->table, kv_command_next(cmd, &cursor), &at);
-        if (rc == 0 && at.node != NULL) {
-            rc = kv_table_remove(&e->table, &at);
-            removed++;
-        }
-        if (rc != 0) {
-            return rc;
-        }
-    }
-    *result = (void *)(removed << 8 | KV_COUNT);
-    return 0;
+    return kv_table_clear(TABLE(user));
 }
 
 int kv_engine_apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
 {
-    struct kv_engine *e = user;
-    enum kv_op op;
-    unsigned n = 0;
-    size_t cursor = KV_COMMAND_HEADER;
     (void)index;
-    if (kv_command_check(cmd, len, &op, &n) != 0) {
-        *result = (void *)(uintptr_t)KV_MALFORMED; /* every replica says so: nothing diverges */
-        return 0;
-    }
-    int rc = kv_table_check(&e->table);
-    if (rc != 0) {
-        return rc;
-    }
-    if (op == KV_OP_INCR) {
-        return apply_incr(e, kv_command_next(cmd, &cursor), result);
-    }
-    if (op == KV_OP_SET || op == KV_OP_SET_WIDE) {
-        struct kv_slice key = kv_command_next(cmd, &cursor);
-        return apply_set(e, op, key, kv_command_next(cmd, &cursor), result);
-    }
-    *result = (void *)(uintptr_t)KV_OK;
-    return op == KV_OP_DEL ? apply_del(e, cmd, n, result) : kv_table_clear(&e->table);
+    return kv_apply(kv_store_arena(user), cmd, len, result);
 }
 
 /* ---- reads ----------------------------------------------------------------------------------- */
 
-static int look_up(const struct kv_engine *e, struct kv_slice key, const struct kv_node **out)
+static int check(void *user)
 {
-    struct kv_place at = {.node = NULL};
-    RGUARD_FP_POINT("kv/read", "a read, before it looks into the table");
-    int rc = kv_table_check(&e->table);
-    if (rc != 0) {
-        return rc;
+    return kv_table_check(TABLE(user));
+}
+
+static struct kv_engine_stats stats(void *user)
+{
+    return kv_table_stats(TABLE(user));
+}
+
+static int find(void *user, struct kv_slice key, struct kv_place *at)
+{
+    return kv_table_find(TABLE(user), key, at);
+}
+
+static int copy(void *user, const struct kv_place *at, void *to)
+{
+    const struct kv_slice value = at->pair.value;
+    (void)user;
+    if (RGUARD_FP_IF("kv/misread", "a read goes past the end of its value") && value.len > 0) {
+        (void)((const volatile unsigned char *)value.data)[value.len];
     }
-    rc = kv_table_find(&e->table, key, &at);
-    *out = at.node;
-    return rc;
+    return rguard_expect(memcpy(to, value.data, value.len), value.len, at->node->value_sum);
+}
+
+static int scan(void *user, uint64_t *cursor, kv_scan_cb visit, void *visitor)
+{
+    return kv_table_scan(TABLE(user), cursor, visit, visitor);
 }
 
 bool kv_engine_get(const struct kv_engine *e, const void *key, size_t len, struct kv_slice *value)
 {
-    const struct kv_node *n;
-    if (look_up(e, (struct kv_slice){key, len}, &n) != 0 || n == NULL) {
+    struct kv_place at;
+    if (kv_table_check(&e->table) != 0 ||
+        kv_table_find(&e->table, (struct kv_slice){key, len}, &at) != 0 || !at.there) {
         return false;
     }
-    *value = kv_node_value(n);
+    *value = at.pair.value;
     return true;
-}
-
-int kv_engine_read(const struct kv_engine *e, struct kv_slice key, void *room, size_t *len)
-{
-    const struct kv_node *n;
-    int rc = look_up(e, key, &n);
-    if (rc != 0 || n == NULL || room == NULL) {
-        return rc != 0 ? rc : n != NULL;
-    }
-    struct kv_slice value = kv_node_value(n);
-    if (RGUARD_FP_IF("kv/misread", "a read goes past the end of its value") && value.len > 0) {
-        (void)((const volatile unsigned char *)value.data)[value.len];
-    }
-    memcpy(room, value.data, value.len);
-    *len = value.len;
-    rc = rguard_expect(room, value.len, n->value_sum);
-    return rc != 0 ? rc : 1;
 }
 
 uint64_t kv_engine_digest(void *user)
@@ -402,7 +305,8 @@ uint64_t kv_engine_digest(void *user)
 
 static int add_share(const struct kv_node *n, void *user)
 {
-    *(uint64_t *)user += kv_share(kv_node_key(n), kv_node_value(n));
+    const struct kv_pair p = kv_node_pair(n);
+    *(uint64_t *)user += kv_share(&p);
     return 0;
 }
 
@@ -417,28 +321,22 @@ uint64_t kv_engine_digest_memory(const struct kv_engine *e)
 /* A value with a page of its own if there is one: no neighbour's write takes that page's digest away. */
 static int find_quiet(const struct kv_node *n, void *user)
 {
-    *(struct kv_slice *)user = kv_node_value(n);
+    *(struct kv_slice *)user = kv_node_pair(n).value;
     return n->apart;
 }
 
-void kv_engine_at_rest(struct kv_engine *e)
+void kv_engine_at_rest(void *user)
 {
+    struct kv_engine *e = user;
     struct kv_slice value = {NULL, 0};
     uint64_t before = e->at_rest;
     if (rguard_fp_armed() != 0) {
         (void)kv_table_walk(&e->table, find_quiet, &value);
     }
-    e->at_rest = kv_share((struct kv_slice){&value.data, sizeof value.data}, value);
+    e->at_rest = kv_share(&(struct kv_pair){{&value.data, sizeof value.data}, value, 0});
     if (value.len > 0 && e->at_rest == before) {
         kv_stray_at_rest((void *)(uintptr_t)value.data, value.len);
     }
-}
-
-int kv_engine_stats(const struct kv_engine *e, struct kv_engine_stats *stats)
-{
-    const struct kv_root *r = e->table.root;
-    *stats = (struct kv_engine_stats){r->keys, r->bytes, r->pages};
-    return kv_table_check(&e->table);
 }
 
 /* ---- whole states ---------------------------------------------------------------------------- */
@@ -474,19 +372,19 @@ static int restore_none(void *user, uint64_t keys)
                                                                : kv_table_lay_out(&e->table, keys);
 }
 
-static int restore_pair(void *user, struct kv_slice key, struct kv_slice value)
+static int restore_pair(void *user, const struct kv_pair *p)
 {
     struct kv_engine *e = user;
     struct kv_place at;
     unsigned char *slot = NULL;
-    int rc = kv_table_find(&e->table, key, &at);
+    int rc = kv_table_find(&e->table, p->key, &at);
     if (rc != 0 || at.node != NULL) {
         return rc != 0 ? rc : RGUARD_EPROTO; /* a key is there twice */
     }
-    if (kv_table_keeps_apart(&e->table, &at, value.len)) {
-        rc = store_value(e, value, &slot);
+    if (kv_table_keeps_apart(&e->table, &at, p->value.len)) {
+        rc = store_value(e, p->value, &slot);
     }
-    return rc != 0 ? rc : kv_table_put(&e->table, &at, key, value, slot);
+    return rc != 0 ? rc : kv_table_put(&e->table, &at, p, slot);
 }
 
 static int restore(struct kv_engine *e, struct kv_source from)
@@ -511,4 +409,52 @@ int kv_engine_restore(void *user, const void *data, size_t len)
 int kv_engine_load(void *user, const struct rguard_load *what)
 {
     return restore(user, (struct kv_source){.stream = what->stream, .left = what->bytes});
+}
+
+/* ---- as a store ------------------------------------------------------------------------------ */
+
+static void close_store(void *user)
+{
+    kv_engine_close(user);
+}
+
+static uint64_t digest_memory(void *user)
+{
+    return kv_engine_digest_memory(user);
+}
+
+static int make_store(struct kv_engine *e)
+{
+    struct rguard_engine engine = {.size = sizeof engine,
+                                   .user = e,
+                                   .apply = kv_engine_apply,
+                                   .digest = kv_engine_digest,
+                                   .snapshot = kv_engine_snapshot,
+                                   .restore = kv_engine_restore,
+                                   .load = kv_engine_load,
+                                   .freeze = kv_engine_freeze,
+                                   .read_frozen = kv_engine_read_frozen,
+                                   .thaw = kv_engine_thaw};
+    engine.arenas = kv_engine_arenas(e, &engine.n_arenas);
+    e->store = (struct kv_store){.name = "arena",
+                                 .engine = engine,
+                                 .limits = e->settings,
+                                 .desk = kv_desk_new(),
+                                 .close = close_store,
+                                 .check = check,
+                                 .stats = stats,
+                                 .find = find,
+                                 .copy = copy,
+                                 .scan = scan,
+                                 .put = put,
+                                 .remove = remove_pair,
+                                 .clear = clear,
+                                 .digest_memory = digest_memory,
+                                 .at_rest = kv_engine_at_rest};
+    return e->store.desk != NULL ? 0 : -ENOMEM;
+}
+
+struct kv_store *kv_store_arena(struct kv_engine *e)
+{
+    return &e->store;
 }

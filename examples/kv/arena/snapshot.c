@@ -1,17 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Snapshots.
- *
- *     0   u64 magic
- *     8   u64 keys
- *     16  u64 bytes     of the whole snapshot
- *     24  u64 digest
- *     32  keys x { u32 key length, u32 value length, key, value }
- *     ..  zeros up to a multiple of 8
- *
- * Who stores or sends a snapshot checksums it; the digest here says something else: that memory
- * held what was applied when the snapshot was taken. A replica whose memory is not what its commands were
- * refuses to spread that.
+/* Snapshots of the table; data/pairs.c has the format.
  *
  * Pairs stand in any order. So a frozen table needs no copy: a cursor saves bucket after bucket as the bytes are
  * asked for, and a bucket that is about to change before its turn is saved then. */
@@ -20,7 +9,6 @@
 
 #include <errno.h>
 #include <raftguard/failpoint.h>
-#include <raftguard/raftlog.h>
 #include <raftguard/testing.h>
 #include <stdlib.h>
 #include <string.h>
@@ -42,29 +30,31 @@ static int begin(struct kv_snapshot *s, struct kv_table *t)
     if (rc != 0) {
         return rc;
     }
-    size_t size =
-        (KV_SNAPSHOT_HEADER + t->root->bytes + t->root->keys * KV_PAIR_BYTES + 7) & ~(size_t)7;
-    const uint64_t header[4] = {KV_SNAPSHOT_MAGIC, t->root->keys, size, t->root->digest};
+    const struct kv_engine_stats stats = kv_table_stats(t);
+    const struct kv_snapshot_head header = kv_snapshot_head(&stats, t->root->digest);
+    const size_t size = header.bytes;
     *s = (struct kv_snapshot){.table = t, .root = *t->root, .size = size, .bytes = malloc(size)};
     if (s->bytes == NULL) {
         return -ENOMEM;
     }
-    append(s, (struct kv_slice){header, sizeof header});
+    append(s, (struct kv_slice){&header, sizeof header});
     return 0;
 }
 
 static int save_pair(const struct kv_node *n, void *user)
 {
     struct kv_snapshot *s = user;
-    const uint32_t lengths[2] = {n->key_len, n->value_len};
-    if (sizeof lengths + lengths[0] + lengths[1] > s->size - s->made) {
+    const struct kv_pair p = kv_node_pair(n);
+    struct kv_pair_head head;
+    const size_t head_len = kv_pair_head(&p, &head);
+    if (head_len + p.key.len + p.value.len > s->size - s->made) {
         (void)rguard_window_raise(RGUARD_V_VALUE);
         return RGUARD_ECHECKSUM;
     }
-    append(s, (struct kv_slice){lengths, sizeof lengths});
-    append(s, kv_node_key(n));
-    struct kv_slice value = append(s, kv_node_value(n));
-    s->digest += kv_share(kv_node_key(n), kv_node_value(n));
+    append(s, (struct kv_slice){&head, head_len});
+    append(s, p.key);
+    struct kv_slice value = append(s, p.value);
+    s->digest += kv_share(&p);
     return rguard_expect(value.data, value.len, n->value_sum);
 }
 
@@ -172,60 +162,4 @@ void kv_snapshot_thaw(struct kv_snapshot *s)
     free(s->bytes);
     free(s->saved);
     *s = (struct kv_snapshot){.table = NULL};
-}
-
-/* ---- reading --------------------------------------------------------------------------------- */
-
-static int take(struct kv_source *from, void *buf, size_t len)
-{
-    if (len > from->left) {
-        return RGUARD_EPROTO;
-    }
-    from->left -= len;
-    if (from->stream != NULL) {
-        return rguard_stream_read(from->stream, buf, len);
-    }
-    memcpy(buf, from->bytes, len);
-    from->bytes += len;
-    return 0;
-}
-
-static int parse_pair(struct kv_source *from, const struct kv_sink *to, char *room,
-                      uint64_t *digest)
-{
-    uint32_t lengths[2];
-    int rc = take(from, lengths, sizeof lengths);
-    if (rc != 0 || lengths[0] > KV_MAX_KEY || lengths[1] > KV_MAX_VALUE) {
-        return rc != 0 ? rc : RGUARD_EPROTO;
-    }
-    rc = take(from, room, lengths[0] + lengths[1]);
-    if (rc != 0) {
-        return rc;
-    }
-    const struct kv_slice key = {room, lengths[0]}, value = {room + lengths[0], lengths[1]};
-    *digest += kv_share(key, value);
-    return to != NULL ? to->pair(to->user, key, value) : 0;
-}
-
-int kv_snapshot_parse(struct kv_source from, const struct kv_sink *to)
-{
-    const uint64_t len = from.left, longest = KV_MAX_KEY + KV_MAX_VALUE;
-    uint64_t header[4] = {KV_SNAPSHOT_MAGIC}, digest = 0;
-    int rc = len > 0 ? take(&from, header, sizeof header) : 0;
-    if (rc != 0 || header[0] != KV_SNAPSHOT_MAGIC || header[1] > KV_MAX_KEYS || header[2] != len) {
-        return rc != 0 ? rc : RGUARD_EPROTO;
-    }
-    char *room = malloc(len < longest ? len + 1 : longest);
-    if (room == NULL) {
-        return -ENOMEM;
-    }
-    rc = to != NULL ? to->begin(to->user, header[1]) : 0;
-    for (uint64_t i = 0; i < header[1] && rc == 0; i++) {
-        rc = parse_pair(&from, to, room, &digest);
-    }
-    free(room);
-    if (rc != 0 || from.left > 7) {
-        return rc != 0 ? rc : RGUARD_EPROTO;
-    }
-    return digest == header[3] || RGUARD_TEST_OFF("snapshot_crc") ? 0 : RGUARD_ECHECKSUM;
 }

@@ -6,8 +6,6 @@
 
 /* The table as bytes (snapshot.c). RGUARD_ECHECKSUM: its memory is not what its commands were. */
 
-#define KV_SNAPSHOT_MAGIC 0x31504e53564b4752ULL /* "RGKVSNP1" */
-
 struct kv_snapshot
 {
     struct kv_table *table;
@@ -27,25 +25,5 @@ int kv_snapshot_take(struct kv_table *t, void **data, size_t *len);
 int kv_snapshot_freeze(struct kv_snapshot *s, struct kv_table *t);
 int kv_snapshot_read(struct kv_snapshot *s, void *buf, size_t len);
 void kv_snapshot_thaw(struct kv_snapshot *s);
-
-#define KV_SNAPSHOT_HEADER 32u
-
-/* A snapshot in a stream, or else in memory. No bytes: the empty state. */
-struct kv_source
-{
-    struct rguard_stream *stream;
-    const unsigned char *bytes;
-    uint64_t left;
-};
-
-struct kv_sink
-{
-    void *user;
-    int (*begin)(void *user, uint64_t keys);
-    int (*pair)(void *user, struct kv_slice key, struct kv_slice value);
-};
-
-/* @to NULL: it is only checked. RGUARD_EPROTO; RGUARD_ECHECKSUM, behind the last pair. */
-int kv_snapshot_parse(struct kv_source from, const struct kv_sink *to);
 
 #endif

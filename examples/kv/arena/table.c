@@ -13,7 +13,7 @@
  * The table grows by one bucket for each key, never all at once: the new bucket takes its keys from one other.
  *
  * Invariants:
- *  - root->digest is the sum over all keys of hash(key bytes, value bytes). A share is computed from the bytes *in
+ *  - root->digest is the sum over all keys of hash(key, value, deadline). A share is computed from the bytes *in
  *    the arena* when it is added and again when it is taken away: it describes what GET returns, not what the client
  *    sent, and a bit that flips in between leaves a difference for good.
  *  - Nothing that was damaged is believed. Root and nodes carry a CRC32C, values have theirs in the node, and a link
@@ -29,57 +29,15 @@
 #include <raftguard/testing.h>
 #include <string.h>
 
-#define LARGE        (16u << 10) /* from here on whole pages are at most half as much again */
-#define SAMPLE_EVERY 1024u       /* keys */
+#define SAMPLE_EVERY 1024u /* keys */
 #define MAX_SEGMENTS 2048u
-#define AHEAD        8u /* buckets: about what is walked while memory answers */
+#define AHEAD        8u     /* buckets: about what is walked while memory answers */
+#define SCAN_BUCKETS 16384u /* in one call, however empty they are */
+#define LOW_BITS     20     /* of a length, in value_len */
 
 #define LINK_ADDRESS 0xffffffffffffULL
 #define LINK_END     (0x6b76ULL << 48) /* so that zeros are no link */
 #define NODE_HEAD    offsetof(struct kv_node, bytes)
-
-/* ---- digest ---------------------------------------------------------------------------------- */
-
-static uint64_t mix(uint64_t h)
-{
-    h = (h ^ (h >> 32)) * 0xd6e8feb86659fd93ULL;
-    h = (h ^ (h >> 32)) * 0xd6e8feb86659fd93ULL;
-    return h ^ (h >> 32);
-}
-
-/* Every step is a bijection of h for given data, so two inputs that differ in one word never meet.
- */
-static uint64_t hash(uint64_t h, const void *data, size_t len)
-{
-    const unsigned char *p = data;
-    h = mix(h ^ (len * 0x9e3779b97f4a7c15ULL));
-    for (; len >= sizeof h; p += sizeof h, len -= sizeof h) {
-        uint64_t word;
-        memcpy(&word, p, sizeof word);
-        h = mix(h ^ word);
-    }
-    uint64_t tail = 0;
-    if (len > 0) {
-        memcpy(&tail, p, len);
-        h = mix(h ^ tail);
-    }
-    return h;
-}
-
-static uint64_t hash_key(const void *key, size_t len)
-{
-    return hash(1, key, len);
-}
-
-uint64_t kv_share(struct kv_slice key, struct kv_slice value)
-{
-    return hash(hash_key(key.data, key.len), value.data, value.len);
-}
-
-uint64_t kv_pages(size_t value_len)
-{
-    return (value_len + 4095) / 4096;
-}
 
 /* ---- nodes, and what is believed of them ----------------------------------------------------- */
 
@@ -88,28 +46,47 @@ static size_t before_key(const struct kv_node *n)
     return n->apart ? sizeof(void *) : n->value_len;
 }
 
-static void *slot_of(const struct kv_node *n)
+static size_t from_key_on(const struct kv_node *n)
 {
-    void *slot = NULL;
-    if (n->apart) {
-        memcpy(&slot, n->bytes, sizeof slot);
-    }
-    return slot;
+    return n->key_len + (n->expires ? sizeof(int64_t) : 0);
 }
 
-struct kv_slice kv_node_key(const struct kv_node *n)
+static uint64_t slot_word(const struct kv_node *n)
+{
+    uint64_t word = 0;
+    if (n->apart) {
+        memcpy(&word, n->bytes, sizeof word);
+    }
+    return word;
+}
+
+static void *slot_of(const struct kv_node *n)
+{
+    return (void *)(uintptr_t)(slot_word(n) & LINK_ADDRESS);
+}
+
+static size_t value_len(const struct kv_node *n)
+{
+    return slot_word(n) >> 48 << LOW_BITS | n->value_len;
+}
+
+static struct kv_slice key_of(const struct kv_node *n)
 {
     return (struct kv_slice){n->bytes + before_key(n), n->key_len};
 }
 
-struct kv_slice kv_node_value(const struct kv_node *n)
+struct kv_pair kv_node_pair(const struct kv_node *n)
 {
-    return (struct kv_slice){n->apart ? slot_of(n) : n->bytes, n->value_len};
+    int64_t deadline = 0;
+    if (n->expires) {
+        memcpy(&deadline, n->bytes + before_key(n) + n->key_len, sizeof deadline);
+    }
+    return (struct kv_pair){key_of(n), {n->apart ? slot_of(n) : n->bytes, value_len(n)}, deadline};
 }
 
 static bool is_sample(const struct kv_node *n)
 {
-    return n != NULL && n->apart && n->value_len < LARGE;
+    return n != NULL && n->apart && value_len(n) < KV_LARGE;
 }
 
 static uint32_t sum_of_head(const struct kv_node *n)
@@ -157,10 +134,10 @@ static int follow(kv_link link, struct kv_node **out)
         target(link - 16)); /* canaries and key, beside the head instead of after it */
     __builtin_prefetch(target(link + 64));
     __builtin_prefetch(target(link + 112));
-    if (link != link_to(n) || before_key(n) >= LARGE) {
+    if (link != link_to(n) || before_key(n) >= KV_LARGE) {
         return damaged();
     }
-    return rguard_expect(kv_node_key(n).data, n->key_len, n->sum ^ sum_of_head(n));
+    return rguard_expect(key_of(n).data, from_key_on(n), n->sum ^ sum_of_head(n));
 }
 
 static void sum_root(struct kv_root *r)
@@ -171,6 +148,12 @@ static void sum_root(struct kv_root *r)
 int kv_table_check(const struct kv_table *t)
 {
     return rguard_expect(t->root, offsetof(struct kv_root, sum), t->root->sum);
+}
+
+struct kv_engine_stats kv_table_stats(const struct kv_table *t)
+{
+    return (struct kv_engine_stats){t->root->keys, t->root->bytes, t->root->pages,
+                                    t->root->expiring};
 }
 
 /* ---- buckets --------------------------------------------------------------------------------- */
@@ -186,10 +169,10 @@ static uint32_t top_bit(uint32_t n)
 }
 
 /* Buckets that have been split go by one more bit of the hash. */
-static uint32_t bucket_of(const struct kv_table *t, struct kv_slice key)
+static uint32_t bucket_of(const struct kv_table *t, uint64_t hash)
 {
     uint32_t top = top_bit(t->root->buckets);
-    uint32_t bucket = (uint32_t)hash_key(key.data, key.len) & (2 * top - 1);
+    uint32_t bucket = (uint32_t)hash & (2 * top - 1);
     return bucket < t->root->buckets ? bucket : bucket - top;
 }
 
@@ -246,7 +229,7 @@ static int split(struct kv_table *t)
     kv_table_look_ahead(t, parent);
     t->root->buckets++;
     for (rc = follow(*ends[0], &n); rc == 0 && n != NULL; rc = follow(n->next, &n)) {
-        kv_link **end = &ends[bucket_of(t, kv_node_key(n)) == added];
+        kv_link **end = &ends[bucket_of(t, kv_hash(key_of(n))) == added];
         set_link(*end, link_to(n));
         *end = &n->next;
     }
@@ -277,15 +260,18 @@ int kv_table_lay_out(struct kv_table *t, uint64_t keys)
 
 int kv_table_find(const struct kv_table *t, struct kv_slice key, struct kv_place *at)
 {
-    at->bucket = bucket_of(t, key);
+    at->bucket = bucket_of(t, kv_hash(key));
     int rc = head_of(t, at->bucket, &at->link);
     while (rc == 0 && (rc = follow(*at->link, &at->node)) == 0 && at->node != NULL) {
-        struct kv_slice has = kv_node_key(at->node);
+        struct kv_slice has = key_of(at->node);
         if (has.len == key.len && (key.len == 0 || memcmp(has.data, key.data, key.len) == 0)) {
             break;
         }
         at->link = &at->node->next;
     }
+    at->there = rc == 0 && at->node != NULL;
+    at->pair = at->there ? kv_node_pair(at->node) : (struct kv_pair){.deadline = 0};
+    at->pair.key = key;
     return rc;
 }
 
@@ -330,33 +316,79 @@ int kv_table_walk(const struct kv_table *t, kv_visit visit, void *user)
     return rc;
 }
 
+struct scan
+{
+    kv_scan_cb visit;
+    void *user;
+    bool wanted;
+};
+
+static int scan_node(const struct kv_node *n, void *user)
+{
+    struct scan *s = user;
+    const struct kv_pair p = kv_node_pair(n);
+    s->wanted &= s->visit(s->user, &p);
+    return 0;
+}
+
+/* Adds 1 at the highest bit that @bucket goes by, and carries downwards. */
+static uint32_t behind(const struct kv_table *t, uint32_t bucket)
+{
+    const uint32_t top = top_bit(t->root->buckets);
+    uint32_t bit = (bucket | top) < t->root->buckets ? top : top / 2;
+    for (; (bucket & bit) != 0; bit /= 2) {
+        bucket ^= bit;
+    }
+    return bucket | bit;
+}
+
+/* The cursor is a hash. Ordered by their bits from the lowest on, the hashes of a bucket lie together
+ * in a table of any size: so it may grow or be another replica's, and no key is passed over. */
+int kv_table_scan(const struct kv_table *t, uint64_t *cursor, kv_scan_cb visit, void *user)
+{
+    struct scan s = {visit, user, true};
+    unsigned left = SCAN_BUCKETS;
+    int rc;
+    *cursor = *cursor <= UINT32_MAX ? *cursor : 0; /* one of LMDB's */
+    do {
+        const uint32_t bucket = bucket_of(t, *cursor);
+        rc = kv_table_walk_bucket(t, bucket, scan_node, &s);
+        *cursor = behind(t, bucket);
+    } while (rc == 0 && *cursor != 0 && s.wanted && --left > 0);
+    return rc;
+}
+
 /* ---- writing --------------------------------------------------------------------------------- */
 
 /* Adds what @n holds to the counters (@sign 1), or takes it away (-1). The root is touched. */
 static void account(struct kv_root *r, const struct kv_node *n, int sign)
 {
     uint64_t s = (uint64_t)(int64_t)sign; /* arithmetic modulo 2^64 */
+    const struct kv_pair p = kv_node_pair(n);
     r->keys += s;
-    r->bytes += s * (n->key_len + (uint64_t)n->value_len);
-    r->pages += s * kv_pages(n->value_len);
-    r->digest += s * kv_share(kv_node_key(n), kv_node_value(n));
+    r->bytes += s * (p.key.len + p.value.len);
+    r->pages += s * KV_PAGES(p.value.len);
+    r->digest += s * kv_share(&p);
+    r->expiring += (uint32_t)s * n->expires;
     r->samples += (uint32_t)s * is_sample(n);
 }
 
 bool kv_table_keeps_apart(const struct kv_table *t, const struct kv_place *at, size_t len)
 {
     uint64_t budget = t->unguarded ? 0 : t->samples + t->root->keys / SAMPLE_EVERY;
-    return len >= LARGE || (len > 0 && t->root->samples - is_sample(at->node) < budget);
+    return len >= KV_LARGE || (len > 0 && t->root->samples - is_sample(at->node) < budget);
 }
 
 /* Makes at->node one that has @room bytes before its key, all of them declared: the one that is there, or a new one. */
-static int make_room(struct kv_table *t, struct kv_place *at, struct kv_slice key, size_t room)
+static int make_room(struct kv_table *t, struct kv_place *at, const struct kv_pair *p, size_t room)
 {
+    const struct kv_slice key = p->key;
+    const bool expires = p->deadline != 0;
     struct kv_node *old = at->node;
-    size_t len = NODE_HEAD + room + key.len;
+    size_t len = NODE_HEAD + room + key.len + (expires ? sizeof p->deadline : 0);
     void *slot = NULL;
-    if (old != NULL && before_key(old) == room) {
-        (void)rguard_touch(old, NODE_HEAD + room);
+    if (old != NULL && before_key(old) == room && old->expires == expires) {
+        (void)rguard_touch(old, expires ? len : NODE_HEAD + room);
         return 0;
     }
     int rc = rguard_alloc(t->nodes, len > sizeof *old ? len : sizeof *old, &slot);
@@ -377,20 +409,27 @@ static int make_room(struct kv_table *t, struct kv_place *at, struct kv_slice ke
     return rguard_free(t->nodes, old);
 }
 
-/* What is to be believed of @n from now on. @key and @value are the command's. */
-static void fill(struct kv_node *n, struct kv_slice key, struct kv_slice value,
-                 const unsigned char *slot, bool apart)
+/* What is to be believed of @n from now on. @p is the command's. */
+static void fill(struct kv_node *n, const struct kv_pair *p, const unsigned char *slot, bool apart)
 {
+    const struct kv_slice value = p->value;
+    uint32_t sum = rguard_crc32c(0, p->key.data, p->key.len);
     n->value_sum = rguard_crc32c(0, value.data, value.len);
-    n->value_len = value.len & (2 * KV_MAX_VALUE - 1);
-    n->key_len = key.len & (2 * KV_MAX_KEY - 1);
+    n->value_len = value.len & ((1u << LOW_BITS) - 1);
+    n->key_len = p->key.len & (2 * KV_MAX_KEY - 1);
+    n->expires = p->deadline != 0;
     n->apart = apart;
     if (apart) {
-        memcpy(n->bytes, &slot, sizeof slot);
+        const uint64_t word = (uintptr_t)slot | value.len >> LOW_BITS << 48;
+        memcpy(n->bytes, &word, sizeof word);
     } else if (value.len > 0) {
         memcpy(n->bytes, slot != NULL ? slot : value.data, value.len);
     }
-    n->sum = sum_of_head(n) ^ rguard_crc32c(0, key.data, key.len);
+    if (n->expires) {
+        memcpy(n->bytes + before_key(n) + n->key_len, &p->deadline, sizeof p->deadline);
+        sum = rguard_crc32c(sum, &p->deadline, sizeof p->deadline);
+    }
+    n->sum = sum_of_head(n) ^ sum;
 }
 
 /* The pair at @at, if there is one, is about to go: the root is touched, and only its node is left. */
@@ -405,15 +444,15 @@ static int vacate(struct kv_table *t, const struct kv_place *at)
     return at->node->apart ? rguard_free(t->values, slot_of(at->node)) : 0;
 }
 
-int kv_table_put(struct kv_table *t, struct kv_place *at, struct kv_slice key,
-                 struct kv_slice value, unsigned char *slot)
+int kv_table_put(struct kv_table *t, struct kv_place *at, const struct kv_pair *p,
+                 unsigned char *slot)
 {
-    const bool apart = kv_table_keeps_apart(t, at, value.len);
+    const bool apart = slot != NULL && kv_table_keeps_apart(t, at, p->value.len);
     int rc = vacate(t, at);
-    if (rc != 0 || (rc = make_room(t, at, key, apart ? sizeof slot : value.len)) != 0) {
+    if (rc != 0 || (rc = make_room(t, at, p, apart ? sizeof slot : p->value.len)) != 0) {
         return rc;
     }
-    fill(at->node, key, value, slot, apart);
+    fill(at->node, p, slot, apart);
     if (!apart && slot != NULL) {
         (void)rguard_free(t->values, slot); /* a refusal ends the window */
     }

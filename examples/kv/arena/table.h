@@ -7,6 +7,8 @@
 /* The engine's hash table (table.c), for engine.c and snapshot.c. What meets damage ends the window that is
  * running; where there is none it returns RGUARD_ECHECKSUM. */
 
+#define KV_LARGE (16u << 10) /* from here on whole pages are at most half as much again */
+
 /* An address, and in the 16 bits above it a sum of the others: a link changes when its chain does, and not with
  * the node that it lies in. */
 typedef uint64_t kv_link;
@@ -16,9 +18,12 @@ struct kv_node
     kv_link next;
     uint32_t sum; /* of the rest, but for a value that lies in the node */
     uint32_t value_sum;
-    unsigned value_len : 21, key_len : 10;
-    unsigned apart : 1;    /* the value has a guarded slot */
-    unsigned char bytes[]; /* the value, or the address of that slot; then the key */
+    unsigned value_len : 20, key_len : 10;
+    unsigned expires : 1;
+    unsigned apart : 1; /* the value has a guarded slot */
+    /* The value, or the address of that slot under the upper bits of its length; the key; the
+     * deadline, if it expires. */
+    unsigned char bytes[];
 };
 
 struct kv_root
@@ -26,15 +31,8 @@ struct kv_root
     uint64_t keys, bytes, pages, digest;
     uint32_t buckets;
     uint32_t samples; /* small values that lie apart */
-    uint32_t sum;     /* of all before it */
-};
-
-/* Where a key is, or would be. */
-struct kv_place
-{
-    uint32_t bucket;
-    kv_link *link;
-    struct kv_node *node; /* what that leads to; NULL: there is no such key */
+    uint32_t expiring;
+    uint32_t sum; /* of all before it */
 };
 
 struct kv_table
@@ -57,27 +55,25 @@ int kv_table_lay_out(struct kv_table *t, uint64_t keys);
 
 /* Of the root; comes before all that follows. */
 int kv_table_check(const struct kv_table *t);
+struct kv_engine_stats kv_table_stats(const struct kv_table *t);
 
 int kv_table_find(const struct kv_table *t, struct kv_slice key, struct kv_place *at);
 int kv_table_walk(const struct kv_table *t, kv_visit visit, void *user);
 int kv_table_walk_bucket(const struct kv_table *t, uint32_t bucket, kv_visit visit, void *user);
+int kv_table_scan(const struct kv_table *t, uint64_t *cursor, kv_scan_cb visit, void *user);
 void kv_table_look_ahead(const struct kv_table *t,
                          uint32_t bucket); /* for who goes on to the next ones */
 
 /* Is a value of @len bytes at @at one that keeps its guard page? */
 bool kv_table_keeps_apart(const struct kv_table *t, const struct kv_place *at, size_t len);
 
-/* Makes @value what GET of @key returns. @slot holds a copy in t->values, and is the table's from now on; it may be
- * NULL unless the value is kept apart. @at is void afterwards, as after a removal. */
-int kv_table_put(struct kv_table *t, struct kv_place *at, struct kv_slice key,
-                 struct kv_slice value, unsigned char *slot);
+/* @slot holds a copy of the value in t->values, and is the table's from now on; it may be NULL below
+ * KV_LARGE. @at is void afterwards, as after a removal. */
+int kv_table_put(struct kv_table *t, struct kv_place *at, const struct kv_pair *p,
+                 unsigned char *slot);
 int kv_table_remove(struct kv_table *t, const struct kv_place *at);
 int kv_table_clear(struct kv_table *t);
 
-struct kv_slice kv_node_key(const struct kv_node *n);
-struct kv_slice kv_node_value(const struct kv_node *n);
-
-uint64_t kv_share(struct kv_slice key, struct kv_slice value); /* of a pair in the digest */
-uint64_t kv_pages(size_t value_len);
+struct kv_pair kv_node_pair(const struct kv_node *n);
 
 #endif

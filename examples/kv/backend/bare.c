@@ -16,6 +16,7 @@
  * notice. */
 
 #include "backend.h"
+#include "examples/kv/arena/engine.h"
 #include "examples/kv/support/log.h"
 
 #include <dirent.h>

@@ -9,6 +9,7 @@
 
 #include <errno.h>
 #include <inttypes.h>
+#include <raftguard/testing.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
@@ -111,6 +112,7 @@ static void flag_closed(void *user)
 static struct rguard_engine engine_of(const struct kv_backend_options *o)
 {
     struct rguard_engine engine = o->store->engine;
+    engine.version = RGUARD_TEST_OFF("kv_version") ? 0 : KV_VERSION;
     if (o->unguarded) {
         engine.digest = NULL;
         engine.n_arenas = 0;

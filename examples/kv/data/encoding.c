@@ -1,14 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* Commands as they stand in the log, and their results; engine.h has the layout. */
+/* Commands as they stand in the log, and their results; encoding.h has the layout. */
 
-#include "examples/kv/arena/engine.h"
+#include "encoding.h"
 
-#include <inttypes.h>
-#include <stdio.h>
 #include <string.h>
 
-#define MAX_COUNT 9999999999999999
+static size_t padded(size_t len)
+{
+    return (len + 7) & ~(size_t)7;
+}
 
 size_t kv_command_size(const struct kv_slice *args, unsigned n)
 {
@@ -16,7 +17,7 @@ size_t kv_command_size(const struct kv_slice *args, unsigned n)
     for (unsigned i = 0; i < n; i++) {
         size += sizeof(uint32_t) + args[i].len;
     }
-    return (size + 7) & ~(size_t)7;
+    return padded(size);
 }
 
 void kv_command_encode(void *buf, enum kv_op op, const struct kv_slice *args, unsigned n)
@@ -56,36 +57,43 @@ struct kv_slice kv_command_next(const void *cmd, size_t *cursor)
     return (struct kv_slice){p + sizeof len, len};
 }
 
+/* The length of the command at @p, without padding; 0 unless its arguments fill just that. */
+static size_t measure(const unsigned char *p, size_t len)
+{
+    uint32_t length;
+    size_t at = KV_COMMAND_HEADER;
+    if (len < KV_COMMAND_HEADER) {
+        return 0;
+    }
+    memcpy(&length, p + 4, sizeof length);
+    if (length > len || p[1] != 0) {
+        return 0;
+    }
+    for (unsigned left = kv_command_argc(p); left > 0; left--) {
+        if (at + sizeof(uint32_t) > length) {
+            return 0;
+        }
+        (void)kv_command_next(p, &at);
+    }
+    return at == length ? length : 0;
+}
+
 int kv_command_check(const void *cmd, size_t len, enum kv_op *op, unsigned *n)
 {
     const unsigned char *p = cmd;
-    uint32_t length;
-    uint16_t argc;
-    if (len < KV_COMMAND_HEADER) {
+    const size_t length = measure(p, len);
+    if (length == 0 || len - length > 7) {
         return RGUARD_EPROTO;
     }
-    memcpy(&argc, p + 2, sizeof argc);
-    memcpy(&length, p + 4, sizeof length);
-    if (length < KV_COMMAND_HEADER || length > len || len - length > 7 || p[1] != 0) {
-        return RGUARD_EPROTO;
-    }
+    const unsigned argc = kv_command_argc(p);
     const bool set = p[0] == KV_OP_SET || p[0] == KV_OP_SET_WIDE;
-    size_t at = KV_COMMAND_HEADER;
-    for (unsigned i = 0; i < argc; i++) {
-        uint32_t arg;
-        if (length - at < sizeof arg) {
-            return RGUARD_EPROTO;
-        }
-        memcpy(&arg, p + at, sizeof arg);
-        bool value = set && i == 1;
-        if (arg > (value ? KV_MAX_VALUE : KV_MAX_KEY) || arg > length - at - sizeof arg) {
-            return RGUARD_EPROTO;
-        }
-        at += sizeof arg + arg;
-    }
-    bool fits = (set && argc == 2) || (p[0] == KV_OP_DEL && argc >= 1 && argc <= KV_MAX_ARGS) ||
+    bool fits = (set && argc == 2) || (p[0] == KV_OP_DEL && argc >= 1 && argc <= KV_SHORT_KEYS) ||
                 (p[0] == KV_OP_FLUSH && argc == 0) || (p[0] == KV_OP_INCR && argc == 1);
-    if (!fits || at != length) {
+    size_t at = KV_COMMAND_HEADER;
+    for (unsigned i = 0; i < argc && fits; i++) {
+        fits = kv_command_next(p, &at).len <= (set && i == 1 ? KV_SHORT_VALUE : KV_MAX_KEY);
+    }
+    if (!fits) {
         return RGUARD_EPROTO;
     }
     *op = (enum kv_op)p[0];
@@ -103,6 +111,47 @@ int64_t kv_result_count(const void *result)
     return (intptr_t)result >> 8;
 }
 
+bool kv_transaction_is_whole(const void *bytes, size_t len)
+{
+    struct kv_transaction head;
+    size_t at = sizeof head;
+    if (len < sizeof head || len > KV_MAX_TRANSACTION || len != padded(len)) {
+        return false;
+    }
+    memcpy(&head, bytes, sizeof head);
+    for (unsigned i = 0; i < head.steps; i++) {
+        const size_t length = measure((const unsigned char *)bytes + at, len - at);
+        if (length <= KV_COMMAND_HEADER) {
+            return false;
+        }
+        at += padded(length);
+    }
+    return at == len && head.op == KV_OP_TRANSACTION && head.flags <= (KV_RESP3 | KV_EXEC) &&
+           head.zero == 0 && head.now > 0 && head.now <= KV_MAX_CLOCK;
+}
+
+unsigned kv_step_read(const char **step, struct kv_slice *argv)
+{
+    const unsigned argc = kv_command_argc(*step);
+    size_t at = KV_COMMAND_HEADER;
+    for (unsigned i = 0; i < argc; i++) {
+        argv[i] = kv_command_next(*step, &at);
+    }
+    *step += padded(at);
+    return argc;
+}
+
+bool kv_is_word(struct kv_slice arg, const char *word)
+{
+    const char *s = arg.data;
+    for (size_t i = 0; i < arg.len; i++) {
+        if (word[i] == '\0' || word[i] != (s[i] >= 'a' && s[i] <= 'z' ? s[i] - 'a' + 'A' : s[i])) {
+            return false;
+        }
+    }
+    return word[arg.len] == '\0';
+}
+
 bool kv_integer(struct kv_slice text, int64_t *out)
 {
     const char *s = text.data;
@@ -112,22 +161,11 @@ bool kv_integer(struct kv_slice text, int64_t *out)
         return false;
     }
     for (size_t i = negative; i < text.len; i++) {
-        if (s[i] < '0' || s[i] > '9' || n > (INT64_MAX - (s[i] - '0')) / 10) {
+        if (s[i] < '0' || s[i] > '9' || __builtin_mul_overflow(n, 10, &n) ||
+            __builtin_add_overflow(n, negative ? '0' - s[i] : s[i] - '0', &n)) {
             return false;
         }
-        n = n * 10 + (s[i] - '0');
     }
-    *out = negative ? -n : n;
+    *out = n;
     return true;
-}
-
-struct kv_increment kv_increment(const struct kv_slice *old)
-{
-    struct kv_increment next = {.result = (void *)(uintptr_t)KV_NO_NUMBER};
-    int64_t n = 0;
-    if (old == NULL || (kv_integer(*old, &n) && n >= -MAX_COUNT && n < MAX_COUNT)) {
-        next.len = (size_t)snprintf(next.text, sizeof next.text, "%" PRId64, n + 1);
-        next.result = (void *)((uintptr_t)(n + 1) << 8 | KV_COUNT);
-    }
-    return next;
 }

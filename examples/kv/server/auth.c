@@ -34,7 +34,7 @@ static void check_next(struct kv_server *s);
 
 bool kv_auth_hears(struct client *c, struct kv_slice name, struct resp_out *out)
 {
-    if (kv_is_word(name, "AUTH") || kv_is_word(name, "QUIT")) {
+    if (kv_is_word(name, "AUTH") || kv_is_word(name, "HELLO") || kv_is_word(name, "QUIT")) {
         return true;
     }
     resp_error(out, "NOAUTH Authentication required.");
@@ -42,11 +42,20 @@ bool kv_auth_hears(struct client *c, struct kv_slice name, struct resp_out *out)
     return false;
 }
 
-void kv_auth_begin(struct client *c, const struct kv_slice *argv, unsigned argc)
+void kv_serve_auth(struct call *call)
+{
+    if (call->argc > 3) {
+        kv_say_arity("AUTH", call->out);
+        return;
+    }
+    call->client->greets = false;
+    kv_auth_begin(call->client, call->argc == 3 ? call->argv[1] : KV_WORD("default"),
+                  call->argv[call->argc - 1]);
+}
+
+void kv_auth_begin(struct client *c, struct kv_slice name, struct kv_slice password)
 {
     struct kv_server *s = c->server;
-    struct kv_slice name = argc == 3 ? argv[1] : (struct kv_slice){"default", strlen("default")};
-    struct kv_slice password = argv[argc - 1];
     if (s->auth.users == NULL) {
         resp_error(&c->out, "ERR AUTH is not needed: this node has no --users");
         return;
@@ -116,7 +125,11 @@ static void conclude(struct attempt *a)
         user->proven = true;
         memcpy(user->proof, a->proof, sizeof user->proof);
         kv_lobby_leave(c);
-        resp_simple(&c->out, "OK");
+        if (c->greets) {
+            kv_greet(c);
+        } else {
+            resp_simple(&c->out, "OK");
+        }
     } else {
         *last_failure(c) = ++s->ctx.auth_failures;
         c->deaf |= ++c->auth_failures == MAX_FAILURES;

@@ -35,7 +35,7 @@ struct client *kv_client_new(struct kv_server *s)
     }
     s->clients = c;
     s->ctx.clients++;
-    s->ctx.connections++;
+    c->id = ++s->ctx.connections;
     return c;
 }
 
@@ -51,7 +51,7 @@ void kv_client_due(struct client *c)
 void kv_client_serve(struct client *c)
 {
     kv_queue_answer(c);
-    kv_queue_parse(c);
+    kv_dispatch(c);
     kv_queue_answer(c);
     transmit(c);
 }
@@ -142,6 +142,9 @@ static void on_written(uv_write_t *write, int status)
 {
     struct client *c = write->data;
     c->sending.len = 0;
+    if (c->sending.cap > MAX_QUEUED / 4) {
+        resp_out_free(&c->sending); /* one large reply must not be paid for ever after */
+    }
     if (status != 0) {
         kv_client_close(c);
     } else {
@@ -181,9 +184,6 @@ static void transmit(struct client *c)
         struct resp_out done = c->sending;
         c->sending = c->out;
         c->out = done;
-        if (c->out.cap > MAX_QUEUED / 4) {
-            resp_out_free(&c->out); /* one large reply must not be paid for ever after */
-        }
         uv_buf_t buf = uv_buf_init(c->sending.data, (unsigned)c->sending.len);
         if (uv_write(&c->write, (uv_stream_t *)&c->tcp, &buf, 1, on_written) != 0) {
             kv_client_close(c);
@@ -249,6 +249,7 @@ static void on_client_closed(uv_handle_t *handle)
     }
     s->ctx.clients--;
     resp_free(&c->in);
+    kv_multi_end(c);
     resp_out_free(&c->out);
     resp_out_free(&c->sending);
     SSL_free(c->tls);

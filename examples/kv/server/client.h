@@ -2,17 +2,19 @@
 #ifndef KV_CLIENT_H
 #define KV_CLIENT_H
 
-#include "commands.h"
+#include "context.h"
 #include "examples/kv/support/address.h"
 #include "examples/kv/support/tls.h"
+#include "examples/kv/support/users.h"
 #include "server.h"
 
 #include <sys/queue.h>
 
 /* Inside the server: what its files share. */
 
-#define MAX_QUEUED ((size_t)1 << 20)
-#define AUTH_HOSTS 1024u
+#define MAX_QUEUED    ((size_t)1 << 20)
+#define AUTH_HOSTS    1024u
+#define WATCH_BUCKETS 4096u
 
 /* Of a stranger in the lobby. */
 struct stay
@@ -36,6 +38,29 @@ struct auth
     struct kv_users *users; /* NULL: everybody is an operator */
     struct attempt *hashing;
     uint64_t last_failure[AUTH_HOSTS]; /* its serial number, by the hash of the host */
+};
+
+/* What HELLO and CLIENT set. */
+struct manner
+{
+    bool resp3;
+    char name[256];
+};
+
+/* Between MULTI and EXEC. */
+struct multi
+{
+    bool open, spoiled;
+    bool lists; /* all keys */
+    unsigned steps, traits;
+    struct resp_out transaction;
+};
+
+struct sweep
+{
+    uv_timer_t timer;
+    uint64_t term, cursor;
+    unsigned entries; /* on their way */
 };
 
 struct client
@@ -65,6 +90,11 @@ struct client
     struct attempt *attempt; /* to log in */
     unsigned auth_failures;
     struct kv_user user;
+    uint64_t id;
+    struct manner manner, asked; /* by a HELLO whose password is being checked */
+    bool greets;                 /* there is such a HELLO */
+    struct multi multi;
+    struct watch *watch;
     struct stay stay;
     struct sockaddr_storage from;
 };
@@ -79,16 +109,18 @@ struct kv_server
     uv_timer_t linger; /* before the server stops: until it listens again */
     unsigned max_clients;
     bool stopped;
-    unsigned handles; /* listener, turn, linger, lobby.tick */
+    unsigned handles; /* listener, turn, linger, lobby.tick, sweep.timer */
     struct client *clients;
     struct client *due;
     struct op *reads, **reads_end; /* wait for the next barrier */
     struct op *barrier;            /* wait for the one under way */
-    void *scratch;                 /* one encoded command */
-    size_t scratch_cap;
+    struct resp_out scratch;       /* one encoded command */
     struct kv_slice argv[RESP_MAX_ARGS];
-    struct rguard_once once; /* goes with argv */
-    unsigned changes;        /* of members, under way */
+    LIST_HEAD(watchers, watched) watched[WATCH_BUCKETS];
+    unsigned watches;
+    uint64_t flushes; /* proposed while there were any */
+    struct sweep sweep;
+    unsigned changes; /* of members, under way */
     struct kv_server_files files;
     SSL_CTX *tls;    /* NULL: plain text */
     bool local_only; /* it listens off loopback, without protection */
@@ -96,6 +128,38 @@ struct kv_server
     struct auth auth;
     void (*closed)(void *user);
     void *user;
+};
+
+/* One request. */
+struct call
+{
+    struct client *client;
+    struct kv_context *ctx;
+    struct kv_slice *argv;
+    unsigned argc;
+    struct resp_out *out;
+    struct rguard_once once;
+    const struct kv_command *command;
+    const struct service *service; /* NULL: a command on keys */
+    bool put_off; /* nothing was done; it comes again when the client is next served */
+};
+
+enum timing {
+    IN_TURN,  /* when everything before it is answered */
+    HARMLESS, /* likewise; in MULTI at once, for it changes nothing */
+    LAST,     /* in turn, and the connection ends behind it */
+    ALONE,    /* in turn, and nothing more is parsed until then */
+    AT_ONCE
+};
+
+/* A command that the server answers itself. */
+struct service
+{
+    const char *name;
+    int arity;
+    enum kv_right needs;
+    enum timing timing;
+    void (*run)(struct call *call);
 };
 
 /* server.c */
@@ -112,8 +176,24 @@ void kv_client_release(struct client *c); /* it waits for one thing less; may fr
 void kv_client_dismiss(struct client *c); /* closes it when what has begun is answered */
 void kv_client_close(struct client *c);
 
+/* dispatch.c */
+void kv_dispatch(struct client *c);
+
+/* services.c */
+const struct service *kv_service_find(struct kv_slice name);
+const struct kv_command *kv_public_command(struct kv_slice name);
+bool kv_asks(const struct call *call, const char *subcommand, unsigned argc);
+void kv_say_no_subcommand(const struct call *call);
+
 /* queue.c */
-void kv_queue_parse(struct client *c);
+void kv_queue_reply(struct client *c, struct resp_out *reply); /* frees it */
+void kv_queue_service(struct call *call);
+/* @watch: NULL; the client's, which this read confirms; or that of an EXEC, which is taken over. */
+void kv_queue_read(struct client *c, const struct resp_out *transaction, struct watch *watch);
+/* May put @call off. After an error nothing is queued, and kv_queue_refusal() has the reply. */
+int kv_queue_write(struct call *call, const struct resp_out *entry, unsigned traits);
+void kv_queue_refusal(struct call *call, const struct resp_out *entry, int status);
+void kv_serve_register(struct call *call);
 void kv_queue_answer(struct client *c);
 void kv_queue_drop(struct client *c);
 bool kv_queue_is_full(const struct client *c);
@@ -129,11 +209,52 @@ void kv_lobby_complain(const struct client *c, const char *what, const char *det
 
 /* auth.c. Is a stranger's command looked at? If not, @out has the error. */
 bool kv_auth_hears(struct client *c, struct kv_slice name, struct resp_out *out);
-void kv_auth_begin(struct client *c, const struct kv_slice *argv, unsigned argc);
+void kv_serve_auth(struct call *call);
+void kv_auth_begin(struct client *c, struct kv_slice name, struct kv_slice password);
 void kv_auth_cancel(struct client *c);
 void kv_auth_use(struct kv_server *s, struct kv_users *users); /* takes them over */
 
 /* member.c */
-void kv_member_begin(struct client *c, const struct kv_slice *argv, unsigned argc);
+void kv_serve_member(struct call *call);
+
+/* session.c */
+void kv_greet(struct client *c); /* carries out c->asked */
+void kv_serve_hello(struct call *call);
+void kv_serve_client(struct call *call);
+void kv_serve_ping(struct call *call);
+void kv_serve_echo(struct call *call);
+void kv_serve_select(struct call *call);
+void kv_serve_ok(struct call *call);
+
+/* info.c */
+#define KV_REDIS_VERSION "7.0.0" /* whose commands these are */
+void kv_serve_info(struct call *call);
+void kv_serve_role(struct call *call);
+void kv_serve_config(struct call *call);
+void kv_serve_time(struct call *call);
+
+/* cluster.c */
+unsigned kv_slot(struct kv_slice key);
+unsigned kv_slot_of_entry(const struct kv_context *ctx, const void *entry);
+void kv_serve_cluster(struct call *call);
+
+/* multi.c */
+bool kv_multi_takes(struct call *call); /* false: it is to run now */
+void kv_multi_end(struct client *c);
+void kv_serve_multi(struct call *call);
+void kv_serve_exec(struct call *call);
+void kv_serve_discard(struct call *call);
+
+/* watch.c. A watch may be NULL. */
+void kv_serve_watch(struct call *call);
+void kv_serve_unwatch(struct call *call);
+bool kv_watch_puts_off(struct call *call); /* until every WATCH is answered */
+void kv_watch_confirm(struct watch *w, bool read, int64_t soonest);
+void kv_watch_proposed(struct kv_server *s, const void *entry);
+bool kv_watch_holds(const struct watch *w);
+void kv_watch_free(struct watch *w);
+
+/* sweep.c */
+void kv_sweep_start(struct kv_server *s);
 
 #endif

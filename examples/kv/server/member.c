@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* MEMBER: the list, and changes. Its errors mean what those of a write mean (commands.c).
+/* MEMBER: the list, and changes. Its errors mean what those of a write mean (context.c).
  *
  * LIST is a read. Behind its barrier the leader has committed whatever it inherited, so a change
  * of an earlier leader that the list does not show will never happen. */
@@ -22,7 +22,7 @@ static void list(struct client *c)
     if (rc == 0 || rc == RGUARD_EBUSY) {
         resp_bulk(&c->out, text.data, text.len);
     } else {
-        kv_reply_failed(&c->server->ctx, KV_READ, rc, &c->out);
+        kv_reply_failed(&c->server->ctx, KV_READS, rc, 0, &c->out);
     }
     c->out.failed |= text.failed;
     resp_out_free(&text);
@@ -34,7 +34,7 @@ static void on_barrier(void *user, int status)
     if (status == 0) {
         list(c);
     } else {
-        kv_reply_failed(&c->server->ctx, KV_READ, status, &c->out);
+        kv_reply_failed(&c->server->ctx, KV_READS, status, 0, &c->out);
     }
     kv_client_resume(c);
 }
@@ -79,7 +79,7 @@ static void change(struct client *c, char *const *words, unsigned n)
     }
     int rc = s->ctx.ops->change(s->ctx.backend, &wanted.what, on_changed, c, why, sizeof why);
     if (rc == RGUARD_ENOTLEADER || rc == RGUARD_ESTATE) {
-        kv_reply_failed(&s->ctx, KV_WRITE, rc, &c->out);
+        kv_reply_failed(&s->ctx, KV_WRITES, rc, 0, &c->out);
     } else if (rc != 0) {
         resp_error(&c->out, "%s %s", rc == RGUARD_EBUSY ? "BUSY" : "ERR", why);
     } else {
@@ -90,15 +90,20 @@ static void change(struct client *c, char *const *words, unsigned n)
     }
 }
 
-void kv_member_begin(struct client *c, const struct kv_slice *argv, unsigned argc)
+void kv_serve_member(struct call *call)
 {
+    struct client *c = call->client;
+    const struct kv_slice *argv = call->argv;
+    const unsigned argc = call->argc;
     char text[KV_CHANGE_WORDS][KV_ADDRESS_CAP] = {""}, *words[] = {text[0], text[1], text[2]};
     for (unsigned i = 1; i < argc && i <= KV_CHANGE_WORDS; i++) {
         if (argv[i].len < KV_ADDRESS_CAP && memchr(argv[i].data, '\0', argv[i].len) == NULL) {
             memcpy(text[i - 1], argv[i].data, argv[i].len); /* else empty, and refused as that */
         }
     }
-    if (c->server->ctx.ops->members == NULL) {
+    if (argc > 1 + KV_CHANGE_WORDS) {
+        kv_say_arity("MEMBER", &c->out);
+    } else if (c->server->ctx.ops->members == NULL) {
         resp_error(&c->out, "ERR the members of a bare cluster are fixed");
     } else if (!kv_is_word(argv[1], "LIST")) {
         change(c, words, argc - 1);

@@ -2,7 +2,7 @@
 
 /* The order of a connection's commands.
  *
- *     socket -> resp_next() -> command -+- propose --- applied --+
+ *     socket -> dispatch.c --> command -+- propose --- applied --+
  *                                       +- read ------ barrier --+-> head of the queue -> reply
  *                                       +- at once --------------+
  *
@@ -16,30 +16,46 @@
  * share one barrier, and there is at most one under way.
  *  - A client that sends faster than it reads, or than the cluster applies, is not read: no more
  * than MAX_OPS commands and about MAX_QUEUED bytes of it wait here.
- *  - AUTH and MEMBER run alone: when all before them is answered, and before more is parsed. */
+ *  - A read that meets keys that are due waits for an entry that removes them, and looks again. */
 
 #include "client.h"
 
 #include <raftguard/testing.h>
+#include <raftguard/trace.h>
 #include <stdlib.h>
 #include <string.h>
 
-#define MAX_OPS 1024u
+#define MAX_OPS     1024u
+#define LARGE_REPLY (MAX_QUEUED / 8) /* what a write counts for whose reply may be so */
+
+enum kind { REPLY, SERVICE, READ, WRITE };
 
 /* One command, or one finished reply, that waits for its turn. */
 struct op
 {
-    struct op *next;  /* of the same client */
-    struct op *after; /* in the same batch of reads */
+    struct op *next; /* of the same client */
     struct client *client;
-    const struct kv_command *command; /* NULL: bytes is a reply */
-    bool waiting;                     /* for the backend */
+    enum kind kind;
+    bool waiting;  /* for the backend */
+    bool confirms; /* the client's watch */
     int status;
-    void *result;
-    uint64_t index;
-    uint64_t registered;   /* the id that REGISTER has got */
-    size_t len;            /* what it counts for in client->queued */
-    unsigned char bytes[]; /* arguments, encoded as a command; empty for a write */
+    size_t len;     /* what it counts for in client->queued */
+    uint64_t index; /* of a write's entry; WATCH: the last one that was proposed before it */
+    union
+    {
+        struct
+        {
+            struct op *after;    /* in the same batch of reads */
+            struct watch *watch; /* of an EXEC */
+            int64_t now;         /* of its first look */
+        } read;
+        struct
+        {
+            void *result;          /* of a short command */
+            struct resp_out reply; /* of any other */
+        } write;
+    };
+    char bytes[]; /* the reply; a service's words; a read's transaction */
 };
 
 bool kv_queue_is_full(const struct client *c)
@@ -47,34 +63,46 @@ bool kv_queue_is_full(const struct client *c)
     return c->ops >= MAX_OPS || c->queued + c->out.len + c->sending.len >= MAX_QUEUED;
 }
 
+static void free_op(struct op *op)
+{
+    if (op->kind == READ) {
+        kv_watch_free(op->read.watch);
+    } else if (op->kind == WRITE) {
+        free(op->write.reply.data);
+    }
+    free(op);
+}
+
 void kv_queue_drop(struct client *c)
 {
     for (struct op *op = c->head, *next; op != NULL; op = next) {
         next = op->next;
         if (!op->waiting) {
-            free(op); /* the others are freed when the backend gives them back */
+            free_op(op); /* the others are freed when the backend gives them back */
         }
     }
     c->head = NULL;
 }
 
-static struct op *new_op(struct client *c, const struct kv_command *command, const void *bytes,
-                         size_t len)
+static struct op *new_op(struct client *c, enum kind kind, const struct resp_out *bytes)
 {
-    struct op *op = malloc(sizeof *op + (bytes != NULL ? len : 0));
+    struct op *op = bytes->failed ? NULL : malloc(sizeof *op + bytes->len);
     if (op == NULL) {
         kv_client_close(c); /* an order with a gap in it is no order */
         return NULL;
     }
-    *op = (struct op){.client = c, .command = command, .len = len};
-    if (bytes != NULL) {
-        memcpy(op->bytes, bytes, len);
+    *op = (struct op){.client = c, .kind = kind, .len = bytes->len, .write = {0}};
+    if (bytes->len > 0) {
+        memcpy(op->bytes, bytes->data, bytes->len);
     }
     return op;
 }
 
 static void enqueue(struct client *c, struct op *op)
 {
+    if (op == NULL) {
+        return;
+    }
     if (c->head == NULL) {
         c->head = op;
     } else {
@@ -83,23 +111,13 @@ static void enqueue(struct client *c, struct op *op)
     c->tail = op;
     c->ops++;
     c->queued += op->len;
-    c->reads += op->command != NULL && op->command->class_ == KV_READ ? 1 : 0;
+    c->reads += op->kind == READ;
 }
 
-/* A reply that is known already, in its place. */
-static void add_reply(struct client *c, struct resp_out *reply)
+static void await(struct op *op)
 {
-    if (reply->failed) {
-        kv_client_close(c);
-    } else if (c->head == NULL) {
-        resp_raw(&c->out, reply->data, reply->len);
-    } else {
-        struct op *op = new_op(c, NULL, reply->data, reply->len);
-        if (op != NULL) {
-            enqueue(c, op);
-        }
-    }
-    resp_out_free(reply);
+    op->waiting = true;
+    op->client->waiting++;
 }
 
 /* The backend is done with @op, successfully or not. */
@@ -109,16 +127,69 @@ static void complete(struct op *op, int status)
     op->status = status;
     op->waiting = false;
     if (c->closing) {
-        free(op);
+        free_op(op);
     }
     kv_client_release(c);
+}
+
+static void pass_on(struct client *c, const struct resp_out *reply)
+{
+    c->out.failed |= reply->failed;
+    resp_raw(&c->out, reply->data, reply->len);
+}
+
+void kv_queue_reply(struct client *c, struct resp_out *reply)
+{
+    if (c->head == NULL) {
+        pass_on(c, reply);
+    } else {
+        enqueue(c, new_op(c, REPLY, reply));
+    }
+    resp_out_free(reply);
+}
+
+void kv_queue_service(struct call *call)
+{
+    struct client *c = call->client;
+    kv_encode(&c->server->scratch, 0, call->argv, call->argc);
+    enqueue(c, new_op(c, SERVICE, &c->server->scratch));
+}
+
+static void answer_service(struct client *c, const char *words)
+{
+    struct kv_server *s = c->server;
+    struct call call = {.client = c, .ctx = &s->ctx, .argv = s->argv, .out = &c->out};
+    call.argc = kv_step_read(&words, call.argv);
+    kv_service_find(call.argv[0])->run(&call);
+}
+
+/* ---- writes ---------------------------------------------------------------------------------- */
+
+/* The first try finds all of its reply on the desk; a later one has what was kept, perhaps for a
+ * connection with the other protocol. */
+static void keep_reply(struct op *op, const struct kv_answer *answer)
+{
+    const struct kv_desk *desk = op->client->server->ctx.store->desk;
+    struct resp_out *reply = &op->write.reply;
+    if (answer == &desk->answer) {
+        resp_raw(reply, desk->reply, answer->len);
+    } else if (answer->len > sizeof answer->bytes) {
+        resp_error(reply, "NOANSWER it was carried out, but the reply was too long to keep");
+    } else if (answer->bytes[0] == '_' || memcmp(answer->bytes, "$-", 2) == 0) {
+        resp_nothing(reply, op->client->manner.resp3, '$');
+    } else {
+        resp_raw(reply, answer->bytes, answer->len);
+    }
 }
 
 static void on_applied(void *user, int status, void *result, uint64_t index)
 {
     struct op *op = user;
-    op->result = result;
+    op->write.result = result;
     op->index = index;
+    if (status == 0 && kv_result_answer(result) != NULL && !op->client->closing) {
+        keep_reply(op, result);
+    }
     complete(op, status);
 }
 
@@ -126,8 +197,89 @@ static void on_registered(void *user, int status, void *id, uint64_t index)
 {
     struct op *op = user;
     (void)index;
-    op->registered = status == 0 ? *(const uint64_t *)id : 0;
+    if (status == 0) {
+        resp_integer(&op->write.reply, *(const int64_t *)id);
+    }
     complete(op, status);
+}
+
+/* @entry NULL: a new client. While leadership is handed over the backend is busy; the end of that
+ * makes every client due. */
+int kv_queue_write(struct call *call, const struct resp_out *entry, unsigned traits)
+{
+    struct client *c = call->client;
+    struct kv_context *ctx = call->ctx;
+    call->put_off = c->reads > 0;
+    struct op *op = call->put_off ? NULL : new_op(c, WRITE, &(struct resp_out){0});
+    if (op == NULL) {
+        return 0;
+    }
+    await(op);
+    int rc = entry != NULL ? kv_propose(ctx, call->once, entry, on_applied, op)
+                           : ctx->ops->register_client(ctx->backend, on_registered, op);
+    if (rc != 0) {
+        c->waiting--;
+        free(op);
+        call->put_off = rc == RGUARD_EBUSY && c->server->changes > 0 && !RGUARD_TEST_OFF("kv_hold");
+        return call->put_off ? 0 : rc;
+    }
+    if (entry != NULL) {
+        op->len = entry->len + (traits & KV_GIVES_VALUES ? LARGE_REPLY : 0);
+        kv_watch_proposed(c->server, entry->data);
+    }
+    enqueue(c, op);
+    return 0;
+}
+
+void kv_queue_refusal(struct call *call, const struct resp_out *entry, int status)
+{
+    if (status != 0) {
+        const unsigned slot =
+            entry != NULL && !entry->failed ? kv_slot_of_entry(call->ctx, entry->data) : 0;
+        kv_reply_failed(call->ctx, KV_WRITES, status, slot, call->out);
+    }
+}
+
+void kv_serve_register(struct call *call)
+{
+    const bool bare = call->ctx->ops->register_client == NULL;
+    kv_queue_refusal(call, NULL, bare ? RGUARD_ENOTSUP : kv_queue_write(call, NULL, 0));
+}
+
+static void answer_write(struct client *c, const struct op *op)
+{
+    struct kv_context *ctx = &c->server->ctx;
+    const size_t at = c->out.len;
+    if (op->status != 0) {
+        kv_reply_failed(ctx, KV_WRITES, op->status, 0, &c->out);
+    } else if (op->write.reply.len > 0 || op->write.reply.failed) {
+        pass_on(c, &op->write.reply);
+    } else {
+        kv_say_result(op->write.result, &c->out);
+    }
+    if (op->index != 0 && !c->out.failed && c->out.data[at] != '-') {
+        rguard_trace(RGUARD_TRACE_ACK, kv_info(ctx).term, op->index, ++ctx->acked, 0);
+    }
+}
+
+/* ---- reads ----------------------------------------------------------------------------------- */
+
+void kv_queue_read(struct client *c, const struct resp_out *transaction, struct watch *watch)
+{
+    struct kv_server *s = c->server;
+    const bool confirms = watch != NULL && watch == c->watch;
+    struct op *op = new_op(c, READ, transaction);
+    if (op == NULL) {
+        kv_watch_free(confirms ? NULL : watch);
+        return;
+    }
+    op->confirms = confirms;
+    op->index = confirms ? kv_info(&s->ctx).last_index : 0;
+    op->read.watch = confirms ? NULL : watch;
+    enqueue(c, op);
+    await(op);
+    *s->reads_end = op;
+    s->reads_end = &op->read.after;
 }
 
 static void on_barrier(void *user, int status)
@@ -136,7 +288,7 @@ static void on_barrier(void *user, int status)
     struct op *op = s->barrier;
     s->barrier = NULL;
     while (op != NULL) {
-        struct op *after = op->after;
+        struct op *after = op->read.after;
         complete(op, status);
         op = after;
     }
@@ -157,173 +309,52 @@ void kv_queue_barrier(struct kv_server *s)
     }
 }
 
-/* Encodes @argv into s->scratch. Its length, or 0 when memory ran out. */
-static size_t encode(struct kv_server *s, enum kv_op op, const struct kv_slice *argv, unsigned n)
+static int look(void *user)
 {
-    size_t size = kv_command_size(argv, n);
-    if (size > s->scratch_cap) {
-        void *grown = realloc(s->scratch, size);
-        if (grown == NULL) {
-            return 0;
+    const struct op *op = user;
+    const struct kv_context *ctx = &op->client->server->ctx;
+    return kv_read(ctx->store, ctx->desk, op->bytes);
+}
+
+static void on_reaped(void *user, int status, void *result, uint64_t index)
+{
+    (void)result;
+    (void)index;
+    complete(user, status);
+}
+
+/* False: not yet. Its time stands still meanwhile, or ever more keys could become due. */
+static bool answer_read(struct client *c, struct op *op)
+{
+    struct kv_context *ctx = &c->server->ctx;
+    op->read.now = op->read.now != 0 ? op->read.now : kv_clock();
+    kv_stamp(ctx, op->bytes, op->read.now);
+    int rc = op->status != 0 ? op->status : kv_look(ctx, look, op);
+    if (rc == 0 && ctx->desk->due.n > 0 && !RGUARD_TEST_OFF("kv_reap")) {
+        await(op);
+        rc = kv_propose_reap(ctx, op->read.now, on_reaped, op);
+        if (rc != 0) {
+            complete(op, rc);
         }
-        s->scratch = grown;
-        s->scratch_cap = size;
-    }
-    kv_command_encode(s->scratch, op, argv, n);
-    return size;
-}
-
-/* An INCR without a client goes the way of ONCE, too: a member that is too old for one would take
- * the other for malformed, and differ. */
-static int submit(struct kv_server *s, struct op *op)
-{
-    const struct kv_backend_ops *ops = s->ctx.ops;
-    const bool bare = ops->propose_once == NULL;
-    if (op->command->op == 0) {
-        return bare ? RGUARD_ENOTSUP : ops->register_client(s->ctx.backend, on_registered, op);
-    }
-    if (s->once.client == 0 && (bare || op->command->op != KV_OP_INCR)) {
-        return ops->propose(s->ctx.backend, s->scratch, op->len, on_applied, op);
-    }
-    return bare ? RGUARD_ENOTSUP
-                : ops->propose_once(s->ctx.backend, &s->once, s->scratch, op->len, on_applied, op);
-}
-
-/* While leadership is handed over the backend is busy. The end of that makes every client due. */
-static bool propose(struct client *c, struct op *op)
-{
-    struct kv_server *s = c->server;
-    op->waiting = true;
-    c->waiting++;
-    int rc = submit(s, op);
-    if (rc == RGUARD_EBUSY && s->changes > 0 && !RGUARD_TEST_OFF("kv_hold")) {
-        c->waiting--;
-        free(op);
         return false;
     }
-    enqueue(c, op);
+    if (op->confirms) { /* on a full disk, a barrier may pass entries that are stuck */
+        kv_watch_confirm(
+            c->watch,
+            rc == 0 && kv_info(ctx).applied_index >= op->index && ctx->desk->reply[0] == '+',
+            ctx->desk->soonest);
+    }
     if (rc != 0) {
-        complete(op, rc);
-    }
-    return true;
-}
-
-/* Starts a command of which s->argv holds the arguments. False: not yet. */
-static bool begin(struct client *c, const struct kv_command *command, unsigned argc)
-{
-    struct kv_server *s = c->server;
-    bool write = command->class_ == KV_WRITE;
-    bool alone = command->class_ == KV_AUTH || command->class_ == KV_MEMBER;
-    if ((write && c->reads > 0) || (alone && c->head != NULL)) {
-        return false;
-    }
-    if (alone) {
-        (command->class_ == KV_AUTH ? kv_auth_begin : kv_member_begin)(c, s->argv, argc);
-        return true;
-    }
-    c->deaf = command->closes;
-    if (command->class_ == KV_NOW && c->head == NULL) {
-        command->run(&s->ctx, s->argv, argc, &c->out);
-        return true;
-    }
-    size_t len = write ? encode(s, kv_command_op(&s->ctx, command), s->argv + 1, argc - 1)
-                       : encode(s, command->op, s->argv, argc);
-    struct op *op = len > 0 ? new_op(c, command, write ? NULL : s->scratch, len) : NULL;
-    if (op == NULL) {
-        kv_client_close(c);
-        return true;
-    }
-    if (write) {
-        return propose(c, op);
-    }
-    enqueue(c, op);
-    if (command->class_ == KV_READ) {
-        op->waiting = true;
-        c->waiting++;
-        *s->reads_end = op;
-        s->reads_end = &op->after;
-    }
-    return true;
-}
-
-/* The command in s->argv, or NULL when @c may not run it; then @out has got the error. */
-static const struct kv_command *permitted(struct client *c, unsigned *argc, struct resp_out *out)
-{
-    struct kv_slice *argv = c->server->argv;
-    if (c->user.right == KV_MAY_NOTHING && !kv_auth_hears(c, argv[0], out)) {
-        return NULL;
-    }
-    const struct kv_command *command = kv_command_find_once(argv, argc, &c->server->once, out);
-    if (command != NULL && c->user.right < command->needs && !RGUARD_TEST_OFF("kv_rights")) {
-        resp_error(out, "NOPERM %s needs a user who may %s", command->name,
-                   kv_right_name(command->needs));
-        return NULL;
-    }
-    return command;
-}
-
-void kv_queue_parse(struct client *c)
-{
-    struct kv_server *s = c->server;
-    struct resp_out text = {0};
-    c->more = false;
-    while (!c->closing && !c->deaf && !c->paused) {
-        if (kv_queue_is_full(c)) {
-            c->more = true;
-            return;
-        }
-        struct resp_request request = c->held;
-        int status = request.argc > 0 ? RESP_REQUEST : resp_next(&c->in, &request);
-        c->held.argc = 0;
-        if (status == RESP_MORE && c->tls != NULL && kv_client_decrypt(c)) {
-            continue;
-        }
-        if (status == RESP_MORE) {
-            c->deaf = c->eof;
-            return;
-        }
-        if (status != RESP_REQUEST) {
-            s->ctx.protocol_errors++;
-            resp_error(&text, "ERR Protocol error: %s",
-                       status == RESP_ERROR ? c->in.error : "out of memory");
-            add_reply(c, &text);
-            c->deaf = true;
-            return;
-        }
-        for (unsigned i = 0; i < request.argc; i++) {
-            s->argv[i] = (struct kv_slice){request.argv[i].data, request.argv[i].len};
-        }
-        unsigned argc = request.argc;
-        const struct kv_command *command = permitted(c, &argc, &text);
-        if (command == NULL) {
-            add_reply(c, &text);
-        } else if (!begin(c, command, argc)) {
-            c->held = request;
-            return;
-        }
-    }
-}
-
-static void reply(struct kv_server *s, struct op *op, struct resp_out *out)
-{
-    const struct kv_command *command = op->command;
-    if (command == NULL) {
-        resp_raw(out, op->bytes, op->len);
-    } else if (op->status != 0) {
-        kv_reply_failed(&s->ctx, command->class_, op->status, out);
-    } else if (op->registered != 0) {
-        resp_integer(out, (int64_t)op->registered);
-    } else if (command->class_ == KV_WRITE) {
-        kv_reply_applied(&s->ctx, op->index, op->result, out);
+        kv_reply_failed(ctx, KV_READS, rc, kv_slot_of_entry(ctx, op->bytes), &c->out);
+    } else if (kv_watch_holds(op->read.watch)) {
+        resp_raw(&c->out, ctx->desk->reply, ctx->desk->answer.len);
     } else {
-        size_t cursor = KV_COMMAND_HEADER;
-        unsigned argc = kv_command_argc(op->bytes);
-        for (unsigned i = 0; i < argc; i++) {
-            s->argv[i] = kv_command_next(op->bytes, &cursor);
-        }
-        command->run(&s->ctx, s->argv, argc, out);
+        resp_nothing(&c->out, c->manner.resp3, '*');
     }
+    return true;
 }
+
+/* ---- the head -------------------------------------------------------------------------------- */
 
 /* Answers from the head of the queue on, as far as results and the socket allow. */
 void kv_queue_answer(struct client *c)
@@ -331,11 +362,20 @@ void kv_queue_answer(struct client *c)
     while (!c->closing && c->head != NULL && !c->head->waiting &&
            c->out.len + c->sending.len < MAX_QUEUED) {
         struct op *op = c->head;
+        if (op->kind == READ && !answer_read(c, op)) {
+            return;
+        }
         c->head = op->next;
         c->ops--;
         c->queued -= op->len;
-        c->reads -= op->command != NULL && op->command->class_ == KV_READ ? 1 : 0;
-        reply(c->server, op, &c->out);
-        free(op);
+        c->reads -= op->kind == READ;
+        if (op->kind == WRITE) {
+            answer_write(c, op);
+        } else if (op->kind == SERVICE) {
+            answer_service(c, op->bytes);
+        } else if (op->kind == REPLY) {
+            resp_raw(&c->out, op->bytes, op->len);
+        }
+        free_op(op);
     }
 }

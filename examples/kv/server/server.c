@@ -116,8 +116,8 @@ static void free_server(struct kv_server *s)
 {
     SSL_CTX_free(s->tls);
     free(s->auth.users);
-    free(s->scratch);
-    free(s->ctx.room);
+    resp_out_free(&s->scratch);
+    kv_desk_free(s->ctx.desk);
     free(s);
 }
 
@@ -135,7 +135,8 @@ int kv_server_open(const struct kv_server_options *options, struct kv_server **o
         return -EINVAL;
     }
     s->ctx = (struct kv_context){.store = options->store,
-                                 .room = malloc(KV_MAX_VALUE),
+                                 .desk = kv_desk_new(),
+                                 .id = options->id,
                                  .shutdown = options->shutdown,
                                  .user = options->user};
     s->loop = options->loop;
@@ -147,8 +148,9 @@ int kv_server_open(const struct kv_server_options *options, struct kv_server **o
     uv_timer_init(s->loop, &s->lobby.tick);
     TAILQ_INIT(&s->lobby.strangers);
     s->listener.data = s->lobby.tick.data = s->turn.data = s->linger.data = s;
-    s->handles = 4;
-    int rc = s->ctx.room != NULL ? start_listening(s) : UV_ENOMEM;
+    kv_sweep_start(s);
+    s->handles = 5;
+    int rc = s->ctx.desk != NULL ? start_listening(s) : UV_ENOMEM;
     if (rc == 0) {
         rc = uv_prepare_start(&s->turn, on_turn);
     }
@@ -188,6 +190,7 @@ void kv_server_end_if_empty(struct kv_server *s)
         uv_close((uv_handle_t *)&s->turn, on_handle_closed);
         uv_close((uv_handle_t *)&s->linger, on_handle_closed);
         uv_close((uv_handle_t *)&s->lobby.tick, on_handle_closed);
+        uv_close((uv_handle_t *)&s->sweep.timer, on_handle_closed);
     }
 }
 

@@ -21,7 +21,8 @@ struct kv_server_options
     struct kv_server_files files;
     /* The peers are on loopback. Without files, any address is then taken, for local clients. */
     bool one_machine;
-    const struct kv_store *store;
+    uint64_t id;
+    struct kv_store *store;
     unsigned max_clients;         /* 0 = 1024 */
     void (*shutdown)(void *user); /* a client sent SHUTDOWN */
     void *user;

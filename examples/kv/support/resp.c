@@ -22,10 +22,14 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define READ_ROOM  (16u << 10) /* smallest read that is offered to the socket */
-#define KEEP_CAP   (64u << 10) /* an idle connection keeps no more than this */
-#define MAX_HEADER 32          /* "*1024", "$1048576": longer is garbage */
-#define FIRST_ARGS 8
+#define READ_ROOM   (16u << 10) /* smallest read that is offered to the socket */
+#define KEEP_CAP    (64u << 10) /* an idle connection keeps no more than this */
+#define MAX_HEADER  32          /* "*1024", "$1048576": longer is garbage */
+#define FIRST_ARGS  8
+#define ABSURD_ARGS (1 << 24) /* beyond these, a request is not even passed over */
+#define ABSURD_BULK UINT32_MAX
+
+_Static_assert(RESP_MAX_INLINE / 2 < RESP_MAX_ARGS, "a line has no room for too many words");
 
 static int next_array(struct resp_parser *p);
 static int next_inline(struct resp_parser *p);
@@ -108,7 +112,7 @@ int resp_next(struct resp_parser *p, struct resp_request *out)
         if (resp_pending(p) == 0) {
             return RESP_MORE;
         }
-        if (p->buf[p->start] == '*') {
+        if (p->skips || p->buf[p->start] == '*') {
             status = next_array(p);
         } else {
             status = next_inline(p);
@@ -194,6 +198,16 @@ static int add_arg(struct resp_parser *p, size_t offset, size_t len)
     return RESP_REQUEST;
 }
 
+/* All that has come of the request, up to the end of the present argument. */
+static void drop_bytes(struct resp_parser *p)
+{
+    const size_t have = p->len - p->start - p->pos;
+    const size_t n = have < (size_t)p->bulk ? have : (size_t)p->bulk;
+    p->start += p->pos + n;
+    p->pos = 0;
+    p->bulk -= (int64_t)n;
+}
+
 /* Takes the argument at pos when all of its bytes are there. */
 static int next_bulk(struct resp_parser *p)
 {
@@ -205,17 +219,18 @@ static int next_bulk(struct resp_parser *p)
             return fail(p, "expected '$'");
         }
         int64_t length = 0;
-        int status = read_header(p, RESP_MAX_BULK, "invalid bulk length, at most 1 MiB", &length);
+        int status = read_header(p, ABSURD_BULK, "invalid bulk length", &length);
         if (status != RESP_REQUEST) {
             return status;
         }
         if (length < 0) {
             return fail(p, "invalid bulk length");
         }
-        if (p->pos + (size_t)length + 2 > RESP_MAX_REQUEST) {
-            return fail(p, "request too big");
-        }
+        p->skips |= p->pos + (size_t)length + 2 > RESP_MAX_REQUEST;
         p->bulk = length;
+    }
+    if (p->skips) {
+        drop_bytes(p);
     }
     size_t have = p->len - p->start - p->pos;
     size_t length = (size_t)p->bulk;
@@ -226,7 +241,7 @@ static int next_bulk(struct resp_parser *p)
     if (end[0] != '\r' || end[1] != '\n') {
         return fail(p, "expected CRLF after bulk string");
     }
-    int status = add_arg(p, p->pos, length);
+    int status = p->skips ? RESP_REQUEST : add_arg(p, p->pos, length);
     if (status == RESP_REQUEST) {
         p->pos += length + 2;
         p->bulk = -1;
@@ -237,17 +252,23 @@ static int next_bulk(struct resp_parser *p)
 
 static int next_array(struct resp_parser *p)
 {
-    if (p->pos == 0) {
+    if (p->want == 0) {
         int64_t n = 0;
-        int status = read_header(p, RESP_MAX_ARGS, "invalid multibulk length", &n);
+        int status = read_header(p, ABSURD_ARGS, "invalid multibulk length", &n);
         if (status != RESP_REQUEST) {
             return status;
         }
         p->want = n > 0 ? (unsigned)n : 0;
+        p->skips = n > RESP_MAX_ARGS;
     }
     int status = RESP_REQUEST;
     while (p->want > 0 && status == RESP_REQUEST) {
         status = next_bulk(p);
+    }
+    if (status == RESP_REQUEST && p->skips) {
+        p->skips = false;
+        consume(p);
+        return RESP_TOO_BIG;
     }
     return status;
 }
@@ -332,9 +353,6 @@ static int next_inline(struct resp_parser *p)
         if (length < 0) {
             return fail(p, "unbalanced quotes in request");
         }
-        if (p->argc == RESP_MAX_ARGS) {
-            return fail(p, "too many arguments in inline request");
-        }
         status = add_arg(p, (size_t)(word - base), (size_t)length);
     }
     p->pos = end + 1;
@@ -349,31 +367,59 @@ void resp_out_free(struct resp_out *o)
     memset(o, 0, sizeof *o);
 }
 
-void resp_raw(struct resp_out *o, const void *data, size_t len)
+char *resp_room(struct resp_out *o, size_t len)
 {
     if (o->failed || len == 0) {
-        return;
+        return NULL;
     }
     if (o->cap - o->len < len) {
         size_t cap = o->cap < 512 ? 1024 : o->cap * 2;
         cap = cap < o->len + len ? o->len + len : cap;
-        char *grown = realloc(o->data, cap);
+        char *grown = o->fixed ? NULL : realloc(o->data, cap);
         if (grown == NULL) {
             o->failed = 1;
-            return;
+            return NULL;
         }
         o->data = grown;
         o->cap = cap;
     }
-    memcpy(o->data + o->len, data, len);
     o->len += len;
+    return o->data + o->len - len;
 }
 
+void resp_raw(struct resp_out *o, const void *data, size_t len)
+{
+    char *to = resp_room(o, len);
+    if (to != NULL) {
+        memcpy(to, data, len);
+    }
+}
+
+void resp_print(struct resp_out *o, const char *fmt, ...)
+{
+    char text[1024] = "";
+    va_list ap;
+    va_start(ap, fmt);
+    (void)vsnprintf(text, sizeof text, fmt, ap);
+    va_end(ap);
+    resp_raw(o, text, strlen(text));
+}
+
+/* Without snprintf(), which would be the largest part of a GET. */
 static void put_number(struct resp_out *o, char type, int64_t value)
 {
-    char line[32];
-    int n = snprintf(line, sizeof line, "%c%lld\r\n", type, (long long)value);
-    resp_raw(o, line, (size_t)n);
+    char line[24], *at = line + sizeof line;
+    uint64_t rest = value < 0 ? -(uint64_t)value : (uint64_t)value;
+    *--at = '\n';
+    *--at = '\r';
+    do {
+        *--at = (char)('0' + rest % 10);
+    } while ((rest /= 10) != 0);
+    if (value < 0) {
+        *--at = '-';
+    }
+    *--at = type;
+    resp_raw(o, at, (size_t)(line + sizeof line - at));
 }
 
 void resp_simple(struct resp_out *o, const char *text)
@@ -421,4 +467,56 @@ void resp_null(struct resp_out *o)
 void resp_array(struct resp_out *o, size_t n)
 {
     put_number(o, '*', (int64_t)n);
+}
+
+void resp_string(struct resp_out *o, const char *text)
+{
+    resp_bulk(o, text, strlen(text));
+}
+
+char *resp_bulk_room(struct resp_out *o, size_t len)
+{
+    put_number(o, '$', (int64_t)len);
+    char *room = resp_room(o, len + 2);
+    if (room != NULL) {
+        memcpy(room + len, "\r\n", 2);
+    }
+    return room;
+}
+
+void resp_nothing(struct resp_out *o, bool resp3, char type)
+{
+    if (resp3) {
+        resp_raw(o, "_\r\n", 3);
+    } else {
+        put_number(o, type, -1);
+    }
+}
+
+void resp_map(struct resp_out *o, bool resp3, size_t n)
+{
+    put_number(o, resp3 ? '%' : '*', (int64_t)(resp3 ? n : 2 * n));
+}
+
+void resp_text(struct resp_out *o, bool resp3, struct resp_out *text)
+{
+    const char *format = resp3 ? "txt:" : "";
+    put_number(o, resp3 ? '=' : '$', (int64_t)(strlen(format) + text->len));
+    resp_raw(o, format, strlen(format));
+    resp_raw(o, text->data, text->len);
+    resp_raw(o, "\r\n", 2);
+    o->failed |= text->failed;
+    resp_out_free(text);
+}
+
+void resp_field(struct resp_out *o, const char *name, const char *value)
+{
+    resp_string(o, name);
+    resp_string(o, value);
+}
+
+void resp_number_field(struct resp_out *o, const char *name, int64_t value)
+{
+    resp_string(o, name);
+    resp_integer(o, value);
 }

@@ -58,7 +58,7 @@ class Alone(Retries):
         node, once = self.begin()
         for line, reply in [(f"{once} 5 SET n x", "+OK"), (f"{once} 4 DEL n", "-NOANSWER"),
                             (f"{once} 6 INCR n", "-ERR value"), ("SET n -2", "+OK"), (f"{once} 6 INCR n", "-ERR value"),
-                            ("INCR n", ":-1"), ("SET n " + "9" * 16, "+OK"), ("INCR n", "-ERR value"),
+                            ("INCR n", ":-1"), (f"SET n {2**63 - 1}", "+OK"), ("INCR n", "-ERR increment"),
                             ("ONCE 7 1 INCR n", "-EVICTED"), (f"{once} 0 INCR n", "-ERR ONCE"), ("ONCE", "-ERR ONCE"),
                             (f"{once}0 1 INCR n", "-ERR ONCE"), (f"{once} 7 GET n", "-ERR ONCE"),
                             (f"{once} 7 REGISTER", "-ERR ONCE"), (f"{once} 7 INCR", "-ERR wrong")]:

@@ -1,0 +1,227 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* How commands reach the store: deadlines and limits hold here, for all of them.
+ *
+ * Invariants:
+ *  - Nobody is told that a key has expired before an entry has removed it. So no leader with a slower
+ *    clock can bring it back, and the state needs no clock of its own.
+ *  - Whether a write fits is decided by counting, never by asking an allocator: replicas with a
+ *    different past refuse the same ones. */
+
+#include "run.h"
+#include "stray.h"
+
+#include <raftguard/failpoint.h>
+#include <string.h>
+
+#define GUARDED_VALUES 256u /* of an entry: each holds a page until the window closes */
+
+bool kv_is_due(const struct kv_run *r, const struct kv_pair *p)
+{
+    return p->deadline != 0 && p->deadline < r->now;
+}
+
+void kv_lower_to(int64_t *soonest, int64_t deadline)
+{
+    if (deadline != 0 && deadline < *soonest) {
+        *soonest = deadline;
+    }
+}
+
+bool kv_due_add(struct kv_due *due, struct kv_slice key)
+{
+    if (due->n < KV_MAX_DUE) {
+        due->keys[due->n] =
+            (struct kv_slice){memcpy(due->bytes[due->n], key.data, key.len), key.len};
+        due->n++;
+    }
+    return due->n < KV_MAX_DUE;
+}
+
+bool kv_find(struct kv_run *r, struct kv_slice key, struct kv_place *at)
+{
+    if (!r->logged) {
+        RGUARD_FP_POINT("kv/read", "a read, before it looks into the table");
+    }
+    while (r->rc == 0 && (r->rc = r->store->find(r->store->engine.user, key, at)) == 0) {
+        r->effort += at->pair.value.len;
+        if (!kv_is_due(r, &at->pair)) {
+            kv_lower_to(&r->desk->soonest, at->pair.deadline);
+            return at->there;
+        }
+        if (!r->logged) {
+            (void)kv_due_add(&r->desk->due, key);
+            break;
+        }
+        kv_remove(r, at);
+    }
+    *at = (struct kv_place){.pair.key = key};
+    return false;
+}
+
+struct kv_slice kv_value(struct kv_run *r, const struct kv_place *at)
+{
+    if (r->rc == 0 && at->there) {
+        r->rc = r->store->copy(r->store->engine.user, at, r->desk->value);
+    }
+    return (struct kv_slice){r->desk->value, at->pair.value.len};
+}
+
+void kv_remove(struct kv_run *r, const struct kv_place *at)
+{
+    if (r->rc == 0 && at->there) {
+        r->rc = r->store->remove(r->store->engine.user, at);
+    }
+}
+
+/* ---- limits ---------------------------------------------------------------------------------- */
+
+static enum kv_result_code fits(const struct kv_run *r, bool new_key,
+                                const struct kv_engine_stats *after)
+{
+    const struct kv_engine_limits *limits = r->store->limits;
+    if (r->narrow && new_key && after->keys > limits->keys) {
+        return KV_TOO_MANY_KEYS;
+    }
+    if (r->narrow && after->pages > limits->pages) {
+        return KV_FULL;
+    }
+    const uint64_t bytes = after->bytes + after->keys * KV_PAIR_BYTES;
+    return after->keys > KV_MAX_KEYS || bytes > limits->bytes ? KV_TOO_LARGE : KV_OK;
+}
+
+bool kv_needs_wide(const struct kv_store *store, uint64_t pending)
+{
+    const struct kv_engine_stats now = store->stats(store->engine.user);
+    return now.keys + pending > store->limits->keys / 2 ||
+           now.pages + pending > store->limits->pages / 2;
+}
+
+enum kv_result_code kv_try_put(struct kv_run *r, struct kv_place *at, struct kv_slice value,
+                               int64_t deadline)
+{
+    struct kv_store *store = r->store;
+    const struct kv_pair p = {at->pair.key, {value.data, kv_stray_length(value.len)}, deadline};
+    if (kv_is_due(r, &p)) {
+        kv_remove(r, at);
+        return KV_OK;
+    }
+    struct kv_engine_stats after = store->stats(store->engine.user);
+    if (at->there) {
+        kv_count(&after, &at->pair, -1);
+    }
+    kv_count(&after, &p, 1);
+    const enum kv_result_code code = fits(r, !at->there, &after);
+    if (code != KV_OK || r->rc != 0) {
+        return code;
+    }
+    kv_lower_to(&store->soonest, deadline);
+    r->effort += value.len;
+    r->rc = store->put(store->engine.user, at, &p, r->stored++ < GUARDED_VALUES);
+    return KV_OK;
+}
+
+static bool is_ok(struct kv_run *r, enum kv_result_code code)
+{
+    if (code != KV_OK) {
+        r->out.len = r->begun;
+        kv_say_result((void *)(uintptr_t)code, &r->out);
+    }
+    return code == KV_OK;
+}
+
+bool kv_put(struct kv_run *r, struct kv_place *at, struct kv_slice value, int64_t deadline)
+{
+    return kv_value_fits(r, value.len) && is_ok(r, kv_try_put(r, at, value, deadline));
+}
+
+bool kv_has_room(struct kv_run *r, uint64_t more_keys, uint64_t more_bytes)
+{
+    struct kv_engine_stats after = r->store->stats(r->store->engine.user);
+    after.keys += more_keys;
+    after.bytes += more_bytes;
+    return is_ok(r, fits(r, more_keys > 0, &after));
+}
+
+bool kv_value_fits(struct kv_run *r, uint64_t len)
+{
+    return len <= KV_MAX_VALUE ||
+           kv_refuse(r, "ERR string exceeds maximum allowed size (8000000 bytes)");
+}
+
+bool kv_reply_fits(struct kv_run *r)
+{
+    return r->out.len <= KV_MAX_REPLY || kv_refuse(r, "ERR the reply is larger than 32 MiB");
+}
+
+/* More than any store holds. LMDB checks a value each time that its key is named. */
+bool kv_may_go_on(struct kv_run *r)
+{
+    return r->effort / 2 <= KV_MAX_BYTES || kv_refuse(r, "ERR large keys are named too often");
+}
+
+/* ---- replies --------------------------------------------------------------------------------- */
+
+/* The error takes the place of what the command has said so far. */
+bool kv_refuse(struct kv_run *r, const char *error)
+{
+    r->out.len = r->begun;
+    resp_error(&r->out, "%s", error);
+    return false;
+}
+
+bool kv_take_integer(struct kv_run *r, struct kv_slice word, int64_t *out)
+{
+    return kv_integer(word, out) || kv_refuse(r, KV_NO_INTEGER);
+}
+
+void kv_say_value(struct kv_run *r, const struct kv_place *at)
+{
+    if (!at->there) {
+        resp_nothing(&r->out, r->resp3, '$');
+        return;
+    }
+    char *to = resp_bulk_room(&r->out, at->pair.value.len);
+    if (r->rc == 0 && to != NULL) {
+        r->rc = r->store->copy(r->store->engine.user, at, to);
+    }
+}
+
+void kv_say_done(struct kv_run *r)
+{
+    if (r->command->variant == KV_IF_NEW) {
+        resp_integer(&r->out, 1);
+    } else {
+        resp_simple(&r->out, "OK");
+    }
+}
+
+#define UNTIL_UPGRADED "; more when every member has been up with release 0.2"
+
+void kv_say_result(const void *result, struct resp_out *out)
+{
+    switch (kv_result_code(result)) {
+        case KV_OK:
+            resp_simple(out, "OK");
+            break;
+        case KV_COUNT:
+            resp_integer(out, kv_result_count(result));
+            break;
+        case KV_NO_NUMBER:
+            resp_error(out, KV_NO_INTEGER);
+            break;
+        case KV_TOO_MANY_KEYS:
+            resp_error(out, "OOM no more than %u keys are stored" UNTIL_UPGRADED, KV_NARROW_KEYS);
+            break;
+        case KV_FULL:
+            resp_error(out, "OOM values may fill %u pages of 4 KiB, and they do" UNTIL_UPGRADED,
+                       KV_NARROW_PAGES);
+            break;
+        case KV_TOO_LARGE:
+            resp_error(out, "OOM no more than %u keys and %u MiB are stored", KV_MAX_KEYS,
+                       KV_MAX_BYTES >> 20);
+            break;
+        default:
+            resp_error(out, "ERR malformed command in the log");
+    }
+}

@@ -1,0 +1,155 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Runs an entry, or a read, on any store. All of it happens inside a window: no malloc, no lock, no
+ * I/O (guard.h).
+ *
+ * Invariant: what an entry changes and answers follows from its bytes and the pairs alone. Logs are
+ * replayed by later releases, so that neither may ever change for an entry that can exist. */
+
+#include "run.h"
+
+#include <inttypes.h>
+#include <raftguard/testing.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/mman.h>
+
+#define MAX_COUNT 9999999999999999 /* what the result of a short INCR can hold */
+/* What a window frees is not used again before it closes: a few short APPENDs to a large value would
+ * fill the arenas of all replicas. */
+#define MAX_EFFORT (64u << 20)
+
+struct kv_desk *kv_desk_new(void)
+{
+    void *desk = mmap(NULL, sizeof(struct kv_desk), PROT_READ | PROT_WRITE,
+                      MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
+    if (desk == MAP_FAILED) {
+        return NULL;
+    }
+    (void)madvise(desk, sizeof(struct kv_desk), MADV_NOHUGEPAGE);
+    return desk;
+}
+
+void kv_desk_free(struct kv_desk *desk)
+{
+    if (desk != NULL) {
+        (void)munmap(desk, sizeof *desk);
+    }
+}
+
+/* A second try gets the first one's result, whichever kind that was. No code looks like an address. */
+const struct kv_answer *kv_result_answer(const void *result)
+{
+    return (uintptr_t)result % 8 == 0 ? result : NULL;
+}
+
+/* ---- short commands -------------------------------------------------------------------------- */
+
+static uintptr_t short_incr(struct kv_run *r, struct kv_place *at)
+{
+    char text[24];
+    int64_t n = 0;
+    if (at->there && (!kv_integer(kv_value(r, at), &n) || n < -MAX_COUNT || n >= MAX_COUNT)) {
+        return KV_NO_NUMBER;
+    }
+    const size_t len = (size_t)snprintf(text, sizeof text, "%" PRId64, ++n);
+    const enum kv_result_code code =
+        kv_try_put(r, at, (struct kv_slice){text, len}, at->pair.deadline);
+    return code == KV_OK ? (uintptr_t)n << 8 | KV_COUNT : code;
+}
+
+static uintptr_t run_short(struct kv_run *r, enum kv_op op, const void *cmd, unsigned n)
+{
+    size_t cursor = KV_COMMAND_HEADER;
+    struct kv_place at;
+    if (op == KV_OP_FLUSH) {
+        r->rc = r->store->clear(r->store->engine.user);
+        return KV_OK;
+    }
+    if (op == KV_OP_DEL) {
+        uintptr_t removed = 0;
+        for (unsigned i = 0; i < n; i++) {
+            removed += kv_find(r, kv_command_next(cmd, &cursor), &at);
+            kv_remove(r, &at);
+        }
+        return removed << 8 | KV_COUNT;
+    }
+    r->narrow = op == KV_OP_SET;
+    (void)kv_find(r, kv_command_next(cmd, &cursor), &at);
+    return op == KV_OP_INCR ? short_incr(r, &at)
+                            : kv_try_put(r, &at, kv_command_next(cmd, &cursor), 0);
+}
+
+/* ---- transactions ---------------------------------------------------------------------------- */
+
+/* The order of all keys differs from replica to replica, so no entry may list them. */
+static bool may_run(const struct kv_run *r)
+{
+    const unsigned forbidden = r->logged ? KV_READS | KV_ALL_KEYS : KV_WRITES;
+    return r->command != NULL && (r->command->traits & forbidden) != forbidden;
+}
+
+static void run_step(struct kv_run *r)
+{
+    r->begun = r->out.len;
+    r->command = kv_command_find(r->argv[0]);
+    if (!may_run(r)) {
+        kv_say_result((void *)(uintptr_t)KV_MALFORMED, &r->out);
+    } else if (r->effort > MAX_EFFORT && !RGUARD_TEST_OFF("kv_effort")) {
+        resp_error(&r->out, "ERR the transaction has already gone through 64 MiB of values");
+    } else if (kv_reply_fits(r) && kv_command_takes(r->command, r->argv, r->argc, &r->out)) {
+        r->command->run(r);
+    }
+}
+
+static void run_transaction(struct kv_run *r, const char *bytes)
+{
+    struct kv_transaction head;
+    const char *step = bytes + sizeof head;
+    memcpy(&head, bytes, sizeof head);
+    r->now = head.now;
+    r->resp3 = (head.flags & KV_RESP3) != 0;
+    r->out = (struct resp_out){.data = r->desk->reply, .cap = sizeof r->desk->reply, .fixed = true};
+    r->argv = r->desk->argv;
+    if (head.flags & KV_EXEC) {
+        resp_array(&r->out, head.steps);
+    }
+    for (unsigned i = 0; i < head.steps && r->rc == 0; i++) {
+        r->argc = kv_step_read(&step, r->desk->argv);
+        run_step(r);
+    }
+    r->desk->answer = (struct kv_answer){.len = (uint32_t)r->out.len};
+}
+
+int kv_read(struct kv_store *store, struct kv_desk *desk, const void *transaction)
+{
+    struct kv_run r = {.store = store, .desk = desk, .rc = store->check(store->engine.user)};
+    desk->due.n = 0;
+    desk->soonest = INT64_MAX;
+    run_transaction(&r, transaction);
+    return r.rc;
+}
+
+int kv_apply(struct kv_store *store, const void *cmd, size_t len, void **result)
+{
+    struct kv_run r = {.store = store,
+                       .desk = store->desk,
+                       .logged = true,
+                       .rc = store->check(store->engine.user)};
+    struct kv_answer *answer = &r.desk->answer;
+    enum kv_op op;
+    unsigned n;
+    if (r.rc != 0) {
+        return r.rc;
+    }
+    if (kv_command_check(cmd, len, &op, &n) == 0) {
+        *result = (void *)run_short(&r, op, cmd, n);
+    } else if (kv_transaction_is_whole(cmd, len)) {
+        run_transaction(&r, cmd);
+        memcpy(answer->bytes, r.out.data, answer->len <= sizeof answer->bytes ? answer->len : 0);
+        *result = answer;
+    } else {
+        *result = (void *)(uintptr_t)KV_MALFORMED; /* every replica says so: nothing diverges */
+    }
+    return r.rc;
+}

@@ -1,0 +1,100 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* Commands that set or tell a deadline. What a deadline does is in access.c. */
+
+#include "run.h"
+
+bool kv_take_deadline(struct kv_run *r, struct kv_slice word, int form, int64_t least, int64_t *out)
+{
+    int64_t t;
+    if (!kv_take_integer(r, word, &t)) {
+        return false;
+    }
+    if (t < least || __builtin_mul_overflow(t, form & KV_MS ? 1 : 1000, &t) ||
+        __builtin_add_overflow(t, form & KV_AT ? 0 : r->now, &t)) {
+        resp_error(&r->out, "ERR invalid expire time in '%s' command", kv_lower(r->command->name));
+        return false;
+    }
+    *out = t > 0 ? t : 1; /* 0 would be none */
+    return true;
+}
+
+void kv_set_deadline(struct kv_run *r, struct kv_place *at, int64_t deadline)
+{
+    if (deadline != 0 && deadline <= r->now) {
+        kv_remove(r, at);
+    } else if (deadline != at->pair.deadline) {
+        (void)kv_try_put(r, at, kv_value(r, at), deadline); /* which counts for no limit */
+    }
+}
+
+struct conditions
+{
+    bool nx, xx, gt, lt;
+};
+
+static bool take_conditions(struct kv_run *r, struct conditions *c)
+{
+    for (unsigned i = 3; i < r->argc; i++) {
+        const struct kv_slice word = r->argv[i];
+        bool *which = kv_is_word(word, "NX")   ? &c->nx
+                      : kv_is_word(word, "XX") ? &c->xx
+                      : kv_is_word(word, "GT") ? &c->gt
+                      : kv_is_word(word, "LT") ? &c->lt
+                                               : NULL;
+        if (which == NULL) {
+            resp_error(&r->out, "ERR Unsupported option %.*s", KV_QUOTED(word));
+            return false;
+        }
+        *which = true;
+    }
+    if (c->nx && (c->xx || c->gt || c->lt)) {
+        return kv_refuse(r, "ERR NX and XX, GT or LT options at the same time are not compatible");
+    }
+    return !(c->gt && c->lt) ||
+           kv_refuse(r, "ERR GT and LT options at the same time are not compatible");
+}
+
+static bool allows(struct conditions c, int64_t old, int64_t deadline)
+{
+    return old == 0 ? !c.xx && !c.gt
+                    : !c.nx && (!c.gt || deadline > old) && (!c.lt || deadline < old);
+}
+
+void kv_expire(struct kv_run *r)
+{
+    struct conditions c = {0};
+    struct kv_place at;
+    int64_t deadline;
+    if (!take_conditions(r, &c) ||
+        !kv_take_deadline(r, r->argv[2], r->command->variant, INT64_MIN, &deadline)) {
+        return;
+    }
+    const bool changes = kv_find(r, r->argv[1], &at) && allows(c, at.pair.deadline, deadline);
+    if (changes) {
+        kv_set_deadline(r, &at, deadline);
+    }
+    resp_integer(&r->out, changes);
+}
+
+void kv_persist(struct kv_run *r)
+{
+    struct kv_place at;
+    const bool changes = kv_find(r, r->argv[1], &at) && at.pair.deadline != 0;
+    if (changes) {
+        kv_set_deadline(r, &at, 0);
+    }
+    resp_integer(&r->out, changes);
+}
+
+void kv_ttl(struct kv_run *r)
+{
+    const int form = r->command->variant;
+    struct kv_place at;
+    if (!kv_find(r, r->argv[1], &at) || at.pair.deadline == 0) {
+        resp_integer(&r->out, at.there ? -1 : -2);
+        return;
+    }
+    const int64_t ms = at.pair.deadline - (form & KV_AT ? 0 : r->now);
+    resp_integer(&r->out, form & KV_MS ? ms : ms / 1000 + (ms % 1000 >= 500));
+}

@@ -1,0 +1,168 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The way to the backend, and what a client is told when that fails.
+ *
+ * Errors tell a client what it may conclude:
+ *     -MOVED SLOT HOST:PORT not carried out; that node leads
+ *     -CLUSTERDOWN ...      not carried out; no leader is known, or this replica is contained
+ *     -BUSY ...             not carried out; try again
+ *     -ERR, -OOM ...        not carried out, and will not be
+ *     -EVICTED, -NOANSWER   ONCE: not carried out now; an earlier try may have been
+ *     -UNKNOWN outcome ...  a write that may or may not take effect */
+
+#include "context.h"
+
+#include <errno.h>
+#include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
+#include <string.h>
+#include <sys/param.h>
+#include <time.h>
+
+struct kv_backend_info kv_info(const struct kv_context *ctx)
+{
+    struct kv_backend_info info = {0};
+    if (ctx->backend != NULL) {
+        ctx->ops->info(ctx->backend, &info);
+    }
+    return info;
+}
+
+/* After the backend has closed there is no window any more, but replies that are still to be given. */
+int kv_look(const struct kv_context *ctx, int (*body)(void *user), void *user)
+{
+    return ctx->backend != NULL ? ctx->ops->look(ctx->backend, body, user) : body(user);
+}
+
+int64_t kv_clock(void)
+{
+    struct timespec t = {0};
+    (void)clock_gettime(CLOCK_REALTIME, &t);
+    if (RGUARD_FP_IF("kv/clock", "the clock for deadlines is an hour ahead")) {
+        t.tv_sec += 3600;
+    }
+    return MAX(t.tv_sec * 1000 + t.tv_nsec / 1000000, 1);
+}
+
+/* ---- entries --------------------------------------------------------------------------------- */
+
+static bool append(struct resp_out *to, enum kv_op op, const struct kv_slice *argv, unsigned argc)
+{
+    char *room = resp_room(to, kv_command_size(argv, argc));
+    if (room != NULL) {
+        kv_command_encode(room, op, argv, argc);
+    }
+    return room != NULL;
+}
+
+void kv_encode(struct resp_out *to, enum kv_op op, const struct kv_slice *argv, unsigned argc)
+{
+    to->len = 0;
+    to->failed = 0;
+    (void)append(to, op, argv, argc);
+}
+
+void kv_begin(struct resp_out *to, unsigned flags)
+{
+    const struct kv_transaction head = {.op = KV_OP_TRANSACTION, .flags = (uint8_t)flags};
+    to->len = 0;
+    to->failed = 0;
+    resp_raw(to, &head, sizeof head);
+}
+
+void kv_add_step(struct resp_out *to, const struct kv_slice *argv, unsigned argc)
+{
+    if (append(to, 0, argv, argc)) {
+        ((struct kv_transaction *)to->data)->steps++;
+    }
+}
+
+void kv_stamp(struct kv_context *ctx, void *transaction, int64_t now)
+{
+    if (transaction != NULL) {
+        ((struct kv_transaction *)transaction)->now = now;
+    }
+    ctx->latest = MAX(ctx->latest, now);
+}
+
+/* Only a leader's state is sure not to be with a worker that loads it. Others propose in vain. */
+enum kv_op kv_set_op(const struct kv_context *ctx)
+{
+    const struct kv_backend_info info = kv_info(ctx);
+    const bool wide = info.upgraded && info.role == RGUARD_ROLE_LEADER &&
+                      kv_needs_wide(ctx->store, info.last_index - info.applied_index);
+    return wide ? KV_OP_SET_WIDE : KV_OP_SET;
+}
+
+/* An older member would take what it does not know for malformed, and differ. The short INCR is as
+ * old as tickets are. */
+int kv_propose(struct kv_context *ctx, struct rguard_once once, const struct resp_out *entry,
+               rguard_propose_cb cb, void *user)
+{
+    const bool bare = ctx->ops->propose_once == NULL;
+    if (entry->failed || ctx->backend == NULL) {
+        return entry->failed ? -ENOMEM : RGUARD_ENOTLEADER;
+    }
+    if (entry->len > KV_MAX_TRANSACTION) {
+        return RGUARD_ETOOBIG;
+    }
+    if (once.client == 0 && (bare || entry->data[0] < KV_OP_INCR)) {
+        return ctx->ops->propose(ctx->backend, entry->data, entry->len, cb, user);
+    }
+    once.size = sizeof once;
+    if (entry->data[0] == KV_OP_TRANSACTION) {
+        once.answer_bytes = sizeof(struct kv_answer);
+        once.version = RGUARD_TEST_OFF("kv_version") ? 0 : KV_VERSION;
+    }
+    return bare ? RGUARD_ENOTSUP
+                : ctx->ops->propose_once(ctx->backend, &once, entry->data, entry->len, cb, user);
+}
+
+int kv_propose_reap(struct kv_context *ctx, int64_t now, rguard_propose_cb cb, void *user)
+{
+    struct kv_desk *desk = ctx->desk;
+    struct resp_out entry = {0};
+    desk->argv[0] = KV_WORD("REAP");
+    memcpy(desk->argv + 1, desk->due.keys, desk->due.n * sizeof *desk->argv);
+    kv_begin(&entry, 0);
+    kv_add_step(&entry, desk->argv, 1 + desk->due.n);
+    kv_stamp(ctx, entry.data, now);
+    int rc = kv_propose(ctx, (struct rguard_once){0}, &entry, cb, user);
+    resp_out_free(&entry);
+    return rc;
+}
+
+/* ---- failures -------------------------------------------------------------------------------- */
+
+static void reply_moved(const struct kv_context *ctx, unsigned slot, struct resp_out *out)
+{
+    const struct kv_backend_info info = kv_info(ctx);
+    /* Its own address would send the client round in circles: this node just refused. */
+    if (info.role == RGUARD_ROLE_FOLLOWER && info.leader_announce != NULL) {
+        resp_error(out, "MOVED %u %s", slot, info.leader_announce);
+    } else {
+        resp_error(out, "CLUSTERDOWN no leader is known");
+    }
+}
+
+void kv_reply_failed(const struct kv_context *ctx, unsigned traits, int status, unsigned slot,
+                     struct resp_out *out)
+{
+    bool lost = status == RGUARD_ELOST || status == RGUARD_ECANCELED;
+    if (lost && (traits & KV_WRITES)) {
+        resp_error(out, "UNKNOWN outcome: leadership was lost before the write was confirmed");
+    } else if (lost || status == RGUARD_ENOTLEADER || status == RGUARD_EVIOLATION) {
+        reply_moved(ctx, slot, out);
+    } else if (status == RGUARD_EEVICTED || status == RGUARD_ENOANSWER) {
+        resp_error(out, "%s %s", status == RGUARD_EEVICTED ? "EVICTED" : "NOANSWER",
+                   rguard_strerror(status));
+    } else if (status == RGUARD_EOLDMEMBER) {
+        resp_error(out, "CLUSTERDOWN %s", rguard_strerror(status));
+    } else if (status == RGUARD_EBUSY) {
+        resp_error(out, "BUSY too much is in flight, try again");
+    } else if (status == RGUARD_ESTATE || status == RGUARD_EPOISONED) {
+        resp_error(out, "CLUSTERDOWN this replica is contained: %s", rguard_strerror(status));
+    } else {
+        resp_error(out, "ERR %s", rguard_strerror(status));
+    }
+}

@@ -1,0 +1,205 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* From a connection's bytes to the queue: which command it is, whether it may run, and as what.
+ *
+ * Invariant: every request passes admit(), also one that MULTI only collects. */
+
+#include "client.h"
+
+#include <raftguard/testing.h>
+
+/* Takes "ONCE client number" off the front. */
+static bool take_once(struct call *call)
+{
+    int64_t client, number;
+    if (!kv_is_word(call->argv[0], "ONCE")) {
+        return true;
+    }
+    if (call->argc < 4 || !kv_integer(call->argv[1], &client) ||
+        !kv_integer(call->argv[2], &number) || client < 1 || number < 1) {
+        resp_error(call->out,
+                   "ERR ONCE takes an id from REGISTER, a number from 1 on, and a write");
+        return false;
+    }
+    call->once = (struct rguard_once){.client = (uint64_t)client, .number = (uint64_t)number};
+    call->argv += 3;
+    call->argc -= 3;
+    return true;
+}
+
+static bool permits(struct call *call, const struct kv_command *command, enum kv_right needs)
+{
+    if (!kv_command_takes(command, call->argv, call->argc, call->out)) {
+        return false;
+    }
+    if (call->once.client != 0 && (!(command->traits & KV_WRITES) || call->client->multi.open)) {
+        resp_error(call->out, "ERR ONCE is for single writes, and this %s is none", command->name);
+        return false;
+    }
+    if (call->client->user.right < needs && !RGUARD_TEST_OFF("kv_rights")) {
+        resp_error(call->out, "NOPERM %s needs a user who may %s", command->name,
+                   kv_right_name(needs));
+        return false;
+    }
+    return true;
+}
+
+static enum kv_right right_for(unsigned traits)
+{
+    return !(traits & KV_WRITES)  ? KV_MAY_READ
+           : traits & KV_ALL_KEYS ? KV_MAY_OPERATE
+                                  : KV_MAY_WRITE;
+}
+
+/* Finds the command or the service. False: the error has been said. */
+static bool admit(struct call *call)
+{
+    struct client *c = call->client;
+    if ((c->user.right == KV_MAY_NOTHING && !kv_auth_hears(c, call->argv[0], call->out)) ||
+        !take_once(call)) {
+        return false;
+    }
+    call->command = kv_public_command(call->argv[0]);
+    if (call->command != NULL) {
+        return permits(call, call->command, right_for(call->command->traits));
+    }
+    const struct service *s = call->service = kv_service_find(call->argv[0]);
+    if (s == NULL) {
+        resp_error(call->out, "ERR unknown command '%.*s'", KV_QUOTED(call->argv[0]));
+        return false;
+    }
+    return permits(call, &(struct kv_command){.name = s->name, .arity = s->arity}, s->needs);
+}
+
+/* ---- commands on keys ------------------------------------------------------------------------ */
+
+/* The short commands are faster, and older members know them. But DEL would count keys that are due. */
+static enum kv_op op_of(const struct call *call)
+{
+    const struct kv_store *store = call->ctx->store;
+    if (call->argc == 3 && kv_is_word(call->argv[0], "SET") &&
+        call->argv[2].len <= KV_SHORT_VALUE) {
+        return kv_set_op(call->ctx);
+    }
+    if (call->argc <= KV_SHORT_KEYS && kv_is_word(call->argv[0], "DEL")) {
+        const struct kv_backend_info info = kv_info(call->ctx);
+        const bool timeless =
+            info.role == RGUARD_ROLE_LEADER && store->stats(store->engine.user).expiring == 0;
+        return timeless ? KV_OP_DEL : KV_OP_TRANSACTION;
+    }
+    return call->argc == 1 && (call->command->traits & KV_ALL_KEYS) ? KV_OP_FLUSH
+                                                                    : KV_OP_TRANSACTION;
+}
+
+static const struct resp_out *encode(const struct call *call, enum kv_op op)
+{
+    struct resp_out *entry = &call->client->server->scratch;
+    if (op == KV_OP_TRANSACTION) {
+        kv_begin(entry, call->client->manner.resp3 ? KV_RESP3 : 0);
+        kv_add_step(entry, call->argv, call->argc);
+    } else {
+        kv_encode(entry, op, call->argv + 1, call->argc - 1);
+    }
+    return entry;
+}
+
+static void begin_write(struct call *call)
+{
+    const enum kv_op op = op_of(call);
+    const struct resp_out *entry = encode(call, op);
+    if (op == KV_OP_TRANSACTION) {
+        kv_stamp(call->ctx, entry->data, kv_clock());
+    }
+    int rc = kv_queue_write(call, entry, kv_traits(call->command, call->argv, call->argc));
+    if (rc == RGUARD_EOLDMEMBER && kv_is_word(call->argv[0], "INCR")) {
+        rc = kv_queue_write(call, encode(call, KV_OP_INCR), 0); /* no key has a deadline yet */
+    }
+    kv_queue_refusal(call, entry, rc);
+}
+
+/* ---- requests -------------------------------------------------------------------------------- */
+
+static void begin_service(struct call *call)
+{
+    struct client *c = call->client;
+    const enum timing timing = call->service->timing;
+    c->deaf = timing == LAST;
+    if (timing == AT_ONCE) {
+        call->service->run(call);
+    } else if (c->head == NULL) {
+        call->out = &c->out;
+        call->service->run(call);
+    } else if (timing == ALONE) {
+        call->put_off = true;
+    } else {
+        kv_queue_service(call);
+    }
+}
+
+/* False: not yet. */
+static bool begin(struct client *c, struct resp_request request, struct resp_out *reply)
+{
+    struct kv_server *s = c->server;
+    struct call call = {
+        .client = c, .ctx = &s->ctx, .argv = s->argv, .argc = request.argc, .out = reply};
+    for (unsigned i = 0; i < request.argc; i++) {
+        s->argv[i] = (struct kv_slice){request.argv[i].data, request.argv[i].len};
+    }
+    if (!admit(&call)) {
+        c->multi.spoiled = true;
+    } else if (c->multi.open && kv_multi_takes(&call)) {
+        return true;
+    } else if (call.service != NULL) {
+        begin_service(&call);
+    } else if (call.command->traits & KV_WRITES) {
+        begin_write(&call);
+    } else {
+        kv_queue_read(c, encode(&call, KV_OP_TRANSACTION), NULL);
+    }
+    return !call.put_off;
+}
+
+static void refuse(struct client *c, int status, struct resp_out *reply)
+{
+    if (status == RESP_TOO_BIG) {
+        resp_error(reply, "ERR a request may have %u MiB and %u words, a value %u bytes",
+                   RESP_MAX_REQUEST >> 20, RESP_MAX_ARGS, KV_MAX_VALUE);
+        c->multi.spoiled = true;
+        return;
+    }
+    c->server->ctx.protocol_errors++;
+    resp_error(reply, "ERR Protocol error: %s",
+               status == RESP_ERROR ? c->in.error : "out of memory");
+    c->deaf = true;
+}
+
+void kv_dispatch(struct client *c)
+{
+    struct resp_out reply = {0};
+    c->more = false;
+    while (!c->closing && !c->deaf && !c->paused) {
+        if (kv_queue_is_full(c)) {
+            c->more = true;
+            return;
+        }
+        struct resp_request request = c->held;
+        int status = request.argc > 0 ? RESP_REQUEST : resp_next(&c->in, &request);
+        c->held.argc = 0;
+        if (status == RESP_MORE && c->tls != NULL && kv_client_decrypt(c)) {
+            continue;
+        }
+        if (status == RESP_MORE) {
+            c->deaf = c->eof;
+            return;
+        }
+        if (status != RESP_REQUEST) {
+            refuse(c, status, &reply);
+        } else if (!begin(c, request, &reply)) {
+            c->held = request;
+            return;
+        }
+        if (reply.len > 0 || reply.failed) {
+            kv_queue_reply(c, &reply);
+        }
+    }
+}

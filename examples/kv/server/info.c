@@ -1,0 +1,130 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* What a node says of itself. */
+
+#include "client.h"
+
+#include <inttypes.h>
+#include <raftguard/testing.h>
+#include <string.h>
+#include <unistd.h>
+
+/* INFO recomputes the digest from memory below these, which takes a few milliseconds at most. */
+#define DIGEST_KEYS  (1u << 14)
+#define DIGEST_BYTES (4u << 20)
+
+struct look
+{
+    const struct kv_store *store;
+    struct kv_engine_stats stats;
+    uint64_t digest;
+    bool cheap; /* the digest was computed from memory */
+};
+
+static int look_at_all(void *user)
+{
+    struct look *l = user;
+    int rv = l->store->check(l->store->engine.user);
+    l->stats = l->store->stats(l->store->engine.user);
+    l->cheap = l->stats.keys <= DIGEST_KEYS && l->stats.bytes <= DIGEST_BYTES;
+    l->digest = l->cheap ? l->store->digest_memory(l->store->engine.user) : 0;
+    if (l->cheap && l->digest != l->store->engine.digest(l->store->engine.user) &&
+        !RGUARD_TEST_OFF("kv_info")) {
+        return rguard_window_raise(RGUARD_V_VALUE); /* the state is reloaded, and looked at again */
+    }
+    return rv;
+}
+
+static void count(struct resp_out *text, const char *name, uint64_t n)
+{
+    resp_print(text, "%s:%" PRIu64 "\r\n", name, n);
+}
+
+static void about_replica(const struct kv_context *ctx, struct look *l, struct resp_out *text)
+{
+    char counters[1024] = "";
+    const bool there =
+        kv_look(ctx, look_at_all, l) != RGUARD_ESTATE; /* a worker may be loading it */
+    const struct kv_backend_info info = kv_info(ctx);
+    const uint64_t incremental = there ? ctx->store->engine.digest(ctx->store->engine.user) : 0;
+    if (ctx->backend != NULL) {
+        ctx->ops->counters(ctx->backend, counters, sizeof counters);
+    }
+    resp_print(text, "# Replica\r\nrole:%s\r\n",
+               rguard_role_name(info.role != 0 ? info.role : RGUARD_ROLE_FOLLOWER));
+    count(text, "term", info.term);
+    count(text, "applied_index", info.applied_index);
+    count(text, "commit_index", info.commit_index);
+    count(text, "last_index", info.last_index);
+    count(text, "leader_id", info.leader_id);
+    resp_print(text, "leader:%s\r\n", info.leader_announce != NULL ? info.leader_announce : "");
+    resp_print(text, "digest:%016" PRIx64 "\r\n", l->cheap ? l->digest : incremental);
+    resp_print(text, "digest_incremental:%016" PRIx64 "\r\n", incremental);
+    resp_print(text, "digest_source:%s\r\n", l->cheap ? "memory" : "incremental");
+    resp_print(text, "raft:%s\r\n", ctx->ops->name);
+    resp_raw(text, counters, strlen(counters));
+}
+
+/* A section's name is accepted, and everything is answered. */
+void kv_serve_info(struct call *call)
+{
+    const struct kv_context *ctx = call->ctx;
+    struct look l = {.store = ctx->store};
+    struct resp_out text = {0};
+    about_replica(ctx, &l, &text);
+    resp_print(&text, "# Server\r\nprocess_id:%ld\r\n", (long)getpid());
+    count(&text, "connected_clients", ctx->clients);
+    count(&text, "connections_received", ctx->connections);
+    count(&text, "connections_refused", ctx->refused);
+    count(&text, "protocol_errors", ctx->protocol_errors);
+    count(&text, "writes_acknowledged", ctx->acked);
+    count(&text, "auth_failures", ctx->auth_failures);
+    count(&text, "tls_failures", ctx->tls_failures);
+    resp_print(&text, "redis_version:" KV_REDIS_VERSION "\r\ncluster_enabled:1\r\nloading:0\r\n");
+    resp_print(&text, "# Data\r\nengine:%s\r\n", ctx->store->name);
+    count(&text, "keys", l.stats.keys);
+    count(&text, "bytes", l.stats.bytes);
+    count(&text, "value_pages", l.stats.pages);
+    count(&text, "expiring", l.stats.expiring);
+    resp_text(call->out, call->client->manner.resp3, &text);
+}
+
+void kv_serve_role(struct call *call)
+{
+    const struct kv_backend_info info = kv_info(call->ctx);
+    resp_array(call->out, 4);
+    resp_string(call->out, info.role == RGUARD_ROLE_LEADER ? "leader" : "follower");
+    resp_integer(call->out, (int64_t)info.term);
+    resp_integer(call->out, (int64_t)info.applied_index);
+    resp_string(call->out, info.leader_announce != NULL ? info.leader_announce : "");
+}
+
+void kv_serve_config(struct call *call)
+{
+    static const char *const known[][2] = {{"SAVE", ""}, {"APPENDONLY", "yes"}, {"MAXMEMORY", "0"}};
+    const bool resp3 = call->client->manner.resp3;
+    if (call->argc < 3 || !kv_is_word(call->argv[1], "GET")) {
+        resp_error(call->out,
+                   "ERR only CONFIG GET is supported; options are given on the command line");
+        return;
+    }
+    for (size_t i = 0; i < sizeof known / sizeof known[0]; i++) {
+        if (kv_is_word(call->argv[2], known[i][0])) {
+            resp_map(call->out, resp3, 1);
+            resp_field(call->out, kv_lower(known[i][0]), known[i][1]);
+            return;
+        }
+    }
+    resp_map(call->out, resp3, 0);
+}
+
+void kv_serve_time(struct call *call)
+{
+    const int64_t ms = kv_clock();
+    char seconds[24], micros[24];
+    snprintf(seconds, sizeof seconds, "%" PRId64, ms / 1000);
+    snprintf(micros, sizeof micros, "%" PRId64, ms % 1000 * 1000);
+    resp_array(call->out, 2);
+    resp_string(call->out, seconds);
+    resp_string(call->out, micros);
+}

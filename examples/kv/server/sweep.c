@@ -1,0 +1,110 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The leader looks for keys that are due and that nobody asks for, and proposes to remove them.
+ *
+ * It goes through all keys in small steps, and notes the soonest deadline: until then there is no
+ * further pass. Where many are due it hurries, so that it keeps up with those who write them. */
+
+#include "client.h"
+
+#include <raftguard/testing.h>
+
+#define IDLE_MS     100u
+#define STEP_MS     10u
+#define HURRY_MS    1u
+#define STEP_KEYS   768 /* a KiB of a value counts as one more */
+#define MAX_ENTRIES 8u
+
+struct step
+{
+    struct kv_context *ctx;
+    uint64_t from, to;
+    int64_t now;
+    int64_t seen, due; /* counted as for STEP_KEYS */
+};
+
+static bool see(void *user, const struct kv_pair *p)
+{
+    struct step *step = user;
+    const int64_t weight = 1 + (int64_t)(p->value.len >> 10);
+    kv_lower_to(&step->ctx->store->soonest,
+                p->deadline); /* if it is due, too: its entry may be lost */
+    if (p->deadline != 0 && p->deadline < step->now) {
+        (void)kv_due_add(&step->ctx->desk->due, p->key);
+        step->due += weight;
+    }
+    step->seen += weight;
+    return step->seen < STEP_KEYS;
+}
+
+static int look(void *user)
+{
+    struct step *step = user;
+    const struct kv_store *store = step->ctx->store;
+    step->ctx->desk->due.n = 0;
+    step->to = step->from;
+    int rc = store->check(store->engine.user);
+    return rc != 0 ? rc : store->scan(store->engine.user, &step->to, see, step);
+}
+
+static void on_reaped(void *user, int status, void *result, uint64_t index)
+{
+    (void)status;
+    (void)result;
+    (void)index;
+    ((struct sweep *)user)->entries--;
+}
+
+/* Returns the time until the next one; 0: at once. */
+static unsigned take_step(struct kv_context *ctx, struct sweep *sweep)
+{
+    struct kv_store *store = ctx->store;
+    const struct kv_backend_info info = kv_info(ctx);
+    if (info.role != RGUARD_ROLE_LEADER || store->stats(store->engine.user).expiring == 0) {
+        return IDLE_MS;
+    }
+    if (sweep->term != info.term) { /* a snapshot may have brought any deadline */
+        sweep->term = info.term;
+        sweep->cursor = 0;
+        store->soonest = 0;
+    }
+    struct step step = {.ctx = ctx, .from = sweep->cursor, .now = kv_clock()};
+    if (step.from == 0 && (store->soonest >= step.now || sweep->entries > 0)) {
+        return IDLE_MS;
+    }
+    if (sweep->entries == MAX_ENTRIES) {
+        return HURRY_MS;
+    }
+    store->soonest = step.from == 0 ? INT64_MAX : store->soonest;
+    int rc = kv_look(ctx, look, &step);
+    if (rc == 0 && ctx->desk->due.n > 0) {
+        rc = kv_propose_reap(ctx, step.now, on_reaped, sweep);
+        sweep->entries += rc == 0;
+    }
+    if (rc != 0) {
+        store->soonest = 0;
+        return IDLE_MS;
+    }
+    sweep->cursor = step.to;
+    return step.to == 0 ? IDLE_MS : step.due > step.seen / 8 ? 0 : STEP_MS;
+}
+
+static void on_timer(uv_timer_t *timer)
+{
+    struct kv_server *s = timer->data;
+    unsigned wait_ms = 0;
+    if (s->stopped || RGUARD_TEST_OFF("kv_sweep")) {
+        return;
+    }
+    while (wait_ms == 0) {
+        wait_ms = take_step(&s->ctx, &s->sweep);
+    }
+    uv_timer_start(timer, on_timer, wait_ms, 0);
+}
+
+void kv_sweep_start(struct kv_server *s)
+{
+    uv_timer_init(s->loop, &s->sweep.timer);
+    s->sweep.timer.data = s;
+    uv_timer_start(&s->sweep.timer, on_timer, IDLE_MS, 0);
+}
