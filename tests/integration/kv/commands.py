@@ -1,0 +1,186 @@
+# SPDX-License-Identifier: Apache-2.0
+"""What a comparison with one Redis cannot show: limits, rights, faults, time, and changes of the leader."""
+import binascii
+import os
+import shutil
+import unittest
+
+from nodes import until
+from wire import CALM, WireTest
+
+ENGINES = "--engine arena", "--engine lmdb"
+MAX_VALUE = 8_000_000
+
+
+def mset(prefix, n):
+    return ["MSET", *(word for i in range(n) for word in (f"{prefix}{i}", i))]
+
+
+class Alone(WireTest):
+    def test_large_values_and_deadlines_outlive_the_process(self):
+        value = os.urandom(MAX_VALUE)
+        for engine in ENGINES:
+            client = self.alone(engine + " --snapshot-threshold 4")
+            self.assertEqual(client(["SET", "k", value, "PXAT", 2**50]), "+OK")
+            for request in "APPEND k x", f"SETRANGE k {2**63 - 1} x", ["SET", "k", value * 2], "MGET" + " k" * 6:
+                self.assertRegex(client(request), "^-ERR .*(8000000|32 MiB)")
+            self.assertRegex(client.exec("DEL k", mset("k", 2**15)), "^-EXECABORT")
+            self.node.stop()
+            client = self.wire(self.node.start(CALM + engine))
+            until(lambda: client("PEXPIRETIME k") == 2**50)
+            self.assertTrue(client("GET k") == value)
+
+    def test_a_short_transaction_cannot_fill_the_arena(self):
+        self.only_with("kv_effort", lambda off: "64 MiB" in str(
+            self.alone(off=off).exec("SETRANGE k 2000000 x", *["STRLEN k"] * 40, "APPEND k x")[-1]))
+
+    def test_a_fault_in_a_transaction_rewinds_all_of_it(self):
+        steps = "INCR n", f"PEXPIREAT a {2**51}", "RENAME b c", "PERSIST c", "APPEND n 0", "GETDEL k0", mset("k", 300)
+        outcomes = set()
+        for engine, program in [(ENGINES[0], "off")] + [(engine, "9*off->1*double_free") for engine in ENGINES]:
+            client = self.alone(engine)
+            client.all("SET k0 x", f"SET a 1 PXAT {2**50}", f"SET b 2 PXAT {2**50}")
+            self.arm(self.node, "kv/apply", program)
+            client.exec(*steps)
+            until(lambda: client("GET n") == b"10")
+            self.assertEqual([client.info("rewinds"), client.info("reloads")], [str(int(program != "off")), "0"])
+            outcomes.add(client.info("digest"))
+        client("PERSIST a")
+        self.assertEqual(len(outcomes), 1)
+        self.assertNotIn(client.info("digest"), outcomes)
+
+    def test_rights(self):
+        client = self.alone("--users users")
+        for line in "HELLO 3", "MULTI", "CLUSTER SLOTS", "COMMAND", "HELLO 3 AUTH read wrong", "GET a":
+            self.assertRegex(client(line), "^-NOAUTH|^-WRONGPASS")
+        self.assertEqual(client("HELLO 3 AUTH read secret SETNAME me")[b"proto"], 3)
+        self.assertEqual([client("CLIENT GETNAME"), client.exec("GET a")], [b"me", ["_"]])
+        for name, arity, flags, *_ in client("COMMAND"):
+            request = [name] + [1] * (abs(arity) - 1)
+            if flags == ["+write"]:
+                self.assertRegex(client(request), "^-NOPERM")
+                self.assertRegex(client.exec(request), "^-EXECABORT")
+        client("AUTH write secret")
+        for line in "FLUSHDB", "SHUTDOWN", "AUTH operate secret", "REAP a", "SAY a", "KEYS *":
+            self.assertRegex(client.exec("SET a 1", line), "^-EXECABORT")
+        self.assertEqual(client("DBSIZE"), 0)
+
+    def test_once(self):
+        client = self.alone()
+        once = f"ONCE {client('REGISTER')}"
+        self.assertEqual(client.all(*[f"{once} 1 APPEND k {'x' * 99}"] * 2, f"{once} 1 DEL k"), [99] * 3)
+        self.assertEqual(client(f"{once} 2 GETDEL k"), b"x" * 99)
+        self.assertRegex(client(f"{once} 2 GETDEL k"), "^-NOANSWER")
+        self.assertEqual(client.all(f"{once} 3 GETDEL k", "HELLO 3", f"{once} 3 GETDEL k")[::2], ["$-1", "_"])
+
+    def test_watch(self):
+        def breaks(off):
+            client, other = self.alone(off=off), self.wire(self.node)
+            self.assertEqual(client.all("SET a 1", "WATCH a", "SET b 1", "MULTI", "INCR a", "EXEC")[-1], [2])
+            replies = []
+            for line in "SET a 2", "MSET c 1 a 2", "EXPIRE a 900", "RENAME b a", "FLUSHALL":
+                client("WATCH z a")
+                other(line)
+                replies.append(client.exec("INCR n"))
+            client.all("SET a 1 EX 900", "WATCH a")
+            self.arm(self.node, "kv/clock", "return")
+            self.assertEqual([client.exec("GET z"), client.exec("GET z")], ["*-1", ["$-1"]])
+            client("WATCH until the end")
+            return replies == ["*-1"] * 5
+        self.only_with("kv_watch", breaks)
+
+    def test_keys_that_are_due(self):
+        for engine in ENGINES:
+            client = self.alone(engine, off="kv_sweep")
+            client.exec("SET stays 1", *(f"SET k{i} 5 EX 900" for i in range(1500)))
+            self.arm(self.node, "kv/clock", "return")
+            self.assertEqual(client.all("DBSIZE", "GET k0", "TTL k1", "DEL k2", "INCR k3", "TTL k3", "PERSIST k4"),
+                             [1501, "$-1", -2, 0, 1, -1, 0])
+            self.assertEqual(client.all("KEYS k*", "DBSIZE"), [[b"k3"], 2])
+
+
+class Cluster(WireTest):
+    MIXED = [f"{engine} --snapshot-threshold 16" for engine in (*ENGINES, ENGINES[0])]
+
+    def level(self):
+        clients = list(map(self.wire, self.nodes))
+        until(lambda: len({(client.info("digest"), client.info("applied_index")) for client in clients}) == 1)
+
+    def test_what_a_new_leader_must_not_undo(self):
+        def outcomes(off):
+            first = self.cluster(offs=[f"kv_sweep,{off}"] * 3)
+            client = self.wire(first)
+            until(lambda: client("SET k 1 EX 900") == "+OK")
+            self.arm(first, "kv/clock", "return")
+            self.assertEqual(client.all("GET k", "WATCH w"), ["$-1", "+OK"])
+            seen = self.lead(self.nodes[first.id % 3]).all("GET k", "SET w 1")[0]
+            self.lead(first)
+            return seen, client.exec("INCR w")
+        self.assertEqual(outcomes(""), ("$-1", "*-1"))
+        self.assertEqual(outcomes("kv_reap,kv_watch_term"), (b"1", [2]))
+
+    def test_deadlines_come_with_a_snapshot_and_are_swept(self):
+        self.cluster(self.MIXED)
+        client = self.lead(self.nodes[0])
+        until(lambda: client("SET stays 1 EX 9000") == "+OK")
+        for node, flags in zip(self.nodes[1:], self.MIXED[1:]):
+            client.exec(*(f"SET k{i} 1 EX 900" for i in range(2000)))
+            node.stop()
+            shutil.rmtree(str(node.port))
+            for _ in range(60):
+                client("INCR stays")
+            self.start(node, flags)
+            self.level()
+            self.assertIn("receiving the snapshot", node.log.read_text())
+            self.arm(node, "kv/clock", "return")
+            client = self.lead(node)
+            until(lambda: client("DBSIZE") == 1)
+            self.arm(node, "kv/clock", "off")
+        self.level()
+
+    def test_a_scan_misses_nothing(self):
+        self.cluster(self.MIXED)
+        client = self.lead(self.nodes[0])
+        until(lambda: client(mset("old", 7000)) == "+OK")
+        for heir in 2, 1, 0:
+            cursor, seen, calls = 0, set(), 0
+            while cursor != b"0":
+                cursor, keys = client(["SCAN", cursor, "MATCH", "old*", "COUNT", 900])
+                seen.update(keys)
+                calls += 1
+                client(mset(f"new{heir}.{calls}.", 200))
+                client = self.lead(self.nodes[heir]) if calls == 3 else client
+            self.assertEqual(len(seen), 7000)
+        follower, slot = self.wire(self.nodes[1]), binascii.crc_hqx(b"tag", 0) % 16384
+        until(lambda: follower.all("GET a{tag}", "SET tag 1") == [f"-MOVED {slot} {self.nodes[0].at}"] * 2)
+        self.assertEqual([node[1] for node in follower("CLUSTER SLOTS")[0][2:]], [node.port for node in self.nodes])
+
+    def test_an_older_member_is_sent_nothing_new(self):
+        def spared(off):
+            shy = "--election 60000"
+            leader = self.cluster([self.MIXED[0]] * 2 + [shy], [off, off, "kv_version"])
+            client, old = self.wire(leader), self.nodes[2]
+            until(lambda: client("INCR n") == 1)
+            self.assertRegex(client("SET k 1 EX 900"), "too old")
+            self.assertEqual(client.all("SET k 1", "MGET k", "DEL k"), ["+OK", [b"1"], 1])
+            old.stop()
+            self.start(old, shy)
+            self.level()
+            old.stop()
+            self.assertEqual(client("SET k 1 EX 900"), "+OK")
+            self.start(old, shy, "kv_version")
+            for _ in range(60):
+                client("INCR n")
+            if old.process.poll():
+                return False
+            old.kill()
+            shutil.rmtree(str(old.port))  # now it needs a snapshot
+            self.start(old, shy, "kv_version")
+            heir = self.nodes[leader.id % 2]
+            self.lead(heir)
+            until(lambda: old.process.poll() or "upgrade it" in heir.log.read_text())
+            return old.process.poll() is None
+        self.only_with("too_new", spared)
+
+
+unittest.main()
