@@ -37,7 +37,6 @@ NEEDED_cluster := python3 redis-tools
 NEEDED_fuzz  := clang-14 libclang-rt-14-dev
 NEEDED_lint  := python3 abigail-tools
 NEEDED_install := python3
-NEEDED_static := liblz4-dev
 NEEDED_deb   := build-essential debhelper $(WANTED_build) $(NEEDED_install)
 NEEDED_lintian := lintian
 NEEDED_installed := g++ pkg-config cmake man-db zsh redis-tools curl

@@ -12,14 +12,14 @@ PRELOADS := librguard-foreign.so
 PUBLIC   := $(filter-out $(addprefix %/,$(PRIVATE)),$(HEADERS))
 # The main job needs an rguard-kv with failpoints, and finds it beside itself: both live in libexec.
 MAIN_JOB := rguard-converge rguard-kv
-COMMANDS := $(INSTALLED) rguard-converge
-# All else has no failpoints, unless the user has decided for the whole build.
+COMMANDS := $(INSTALLED) rguard-converge rguard-sanitize
+# They and a second archive have failpoints and all else has none, unless the user has decided for the whole build.
 RELEASE  := $(if $(FAILPOINTS),,release)
 R        := $(BUILD)$(RELEASE:%=/%)
 
 # ---- for pkg-config and CMake
 
-LINK_PC  := raftguard.pc raftguard-static.pc
+LINK_PC  := raftguard.pc raftguard-static.pc raftguard-failpoints.pc
 LINK_CMAKE := raftguard-config.cmake raftguard-config-version.cmake
 FILL     := sed -e 's|@PREFIX@|$(PREFIX)|; s|@LIBDIR@|$(LIBDIR)|; s|@VERSION@|$(VERSION)|' \
     -e 's|@PRIVATE@|liburing libssl libcrypto$(if $(HAVE_ISAL), libisal)|' \
@@ -40,6 +40,7 @@ installable: $(if $(filter 1,$(MAN)),$(BUILD)/has-install)
 
 install: installable
 	install -D -m 644 -t '$(TO_LIB)' $(addprefix $(R)/,libraftguard.a $(PRELOADS))
+	install -m 644 $(BUILD)/libraftguard.a '$(TO_LIB)/libraftguard-failpoints.a'
 	install -m 644 $(R)/libraftguard.so.0 '$(TO_LIB)/libraftguard.so.$(VERSION)'
 	ln -sf libraftguard.so.$(VERSION) '$(TO_LIB)/libraftguard.so.0'
 	ln -sf libraftguard.so.0 '$(TO_LIB)/libraftguard.so'
@@ -49,6 +50,11 @@ install: installable
 	install -D -t '$(TO)/bin' $(INSTALLED:%=$(R)/bin/%)
 	install -D -t '$(TO)/libexec/raftguard' $(MAIN_JOB:%=$(BUILD)/bin/%)
 	ln -sf ../libexec/raftguard/rguard-converge '$(TO)/bin/'
+	for f in asan-ci/*.py asan-ci/options/* asan-ci/recipes/* asan-ci/supp/*; do \
+	    install -D -m 644 $$f '$(TO)/share/raftguard/'$$f || exit; \
+	done
+	install -t '$(TO)/share/raftguard/asan-ci' asan-ci/run
+	ln -sf ../share/raftguard/asan-ci/run '$(TO)/bin/rguard-sanitize'
 	install -D -m 644 -t '$(DESTDIR)$(UNITDIR)' deploy/rguard-kv@.service
 	sed -i 's|/usr/local|$(PREFIX)|' '$(DESTDIR)$(UNITDIR)/rguard-kv@.service'
 	install -D -m 644 deploy/sysusers.conf '$(TO)/lib/sysusers.d/raftguard.conf'
@@ -63,7 +69,7 @@ endif
 
 uninstall:
 	rm -rf $(foreach d,include libexec share share/doc,'$(TO)/$d/raftguard') '$(TO_LIB)/cmake/raftguard'
-	rm -f $(addprefix '$(TO_LIB)'/,libraftguard.a libraftguard.so libraftguard.so.0* $(PRELOADS) $(LINK_PC:%=pkgconfig/%))
+	rm -f $(addprefix '$(TO_LIB)'/,libraftguard.a libraftguard-failpoints.a libraftguard.so* $(PRELOADS) $(LINK_PC:%=pkgconfig/%))
 	rm -f '$(DESTDIR)$(UNITDIR)/rguard-kv@.service' '$(TO)/lib/sysusers.d/raftguard.conf'
 	rm -f $(foreach c,$(COMMANDS),'$(DESTDIR)$(ZSHDIR)/_$c' \
 	    $(addprefix '$(TO)'/,bin/$c share/man/man1/$c.1 share/bash-completion/completions/$c))
@@ -93,7 +99,7 @@ deb: $(BUILD)/has-deb
 
 # ---- rguard-kv in one file
 
-static: $(BUILD)/has-static
+static:
 	+@$(PARALLEL) VARIANT=$(RELEASE) $(R)/bin/rguard-kv-static
 	install -D $(R)/bin/rguard-kv-static $(BUILD)/static/rguard-kv
 

@@ -18,6 +18,7 @@ SUMMARIES = {
     "rguard-fp": "arm and watch the failpoints of a running process",
     "rguard-kv": "replicated key-value server for Redis clients",
     "rguard-recover": "make a new cluster of a member that is left",
+    "rguard-sanitize": "run a node program under the sanitizers, with planted faults",
     "rguard-wal": "verify, repair, export and import a write-ahead log",
 }
 TERM = re.compile(r"( {2,6}(?=-)|  (?=\S))")

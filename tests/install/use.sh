@@ -17,6 +17,7 @@ main_job() {
     prints "$prefix/libexec/raftguard/rguard-kv" grep -l rguard_fp_sites "$prefix"/{bin,libexec/raftguard}/rguard-kv
     rguard-converge --fault oob_write,double_free,kill --runs 1 --out report >log 2>&1 || { cat log; false; }
     test -s report/report.html
+    prints '*UNFIT*not instrumented*' rguard-sanitize --asan rguard-kv
 }
 
 # runs PROGRAM...: each on the library that its name says.
@@ -38,7 +39,9 @@ by_pkg_config() {
     cc user.c $(pkg-config --cflags --libs raftguard-static) -o c-static
     c++ user.cpp $(pkg-config --cflags --libs raftguard) -o cpp-shared
     c++ user.cpp $(pkg-config --cflags --libs raftguard-static) -o cpp-static
-    runs {c,cpp}-{shared,static}
+    cc user.c $(pkg-config --cflags --libs raftguard-failpoints) -o failpoints-static
+    runs {c,cpp}-{shared,static} failpoints-static
+    prints failpoints-static grep -l rguard_fp_sites {c,failpoints}-static
     for preload in "$(pkg-config --variable=libdir raftguard)"/librguard-*.so; do
         prints '' env LD_PRELOAD="${preload##*/}" ./c-shared c-shared.data "$host:7101"
     done
@@ -47,7 +50,7 @@ by_pkg_config() {
 by_cmake() {
     cmake -B cmake >/dev/null
     cmake --build cmake >/dev/null
-    runs cmake/{c,cpp}-{shared,static}
+    runs cmake/{c,cpp}-{shared,static} cmake/failpoints-static
 }
 
 first_release() {
