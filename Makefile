@@ -288,6 +288,7 @@ $(B)/libraftguard.so.0: $(LIB_OBJ) $(B)/raftguard.map $(B)/link.flags
 	    $(if $(SANITIZE),,-Wl,-z,defs) -Wl,--version-script=$(B)/raftguard.map $(LIB_OBJ) $(LDLIBS) -o $@
 	@ln -sf libraftguard.so.0 $(B)/libraftguard.so
 
+$(B)/librguard-%.so: private LDFLAGS += -Wl,-soname,$(@F)
 $(B)/librguard-foreign.so: $(FOREIGN:%.c=$(B)/obj/%.o) $(B)/link.flags
 	$(CC) $(CFLAGS) $(filter-out -rdynamic,$(LDFLAGS)) -shared $< -ldl -o $@
 

@@ -23,7 +23,7 @@ LINK_PC  := raftguard.pc raftguard-static.pc raftguard-failpoints.pc
 LINK_CMAKE := raftguard-config.cmake raftguard-config-version.cmake
 FILL     := sed -e 's|@PREFIX@|$(PREFIX)|; s|@LIBDIR@|$(LIBDIR)|; s|@VERSION@|$(VERSION)|' \
     -e 's|@PRIVATE@|liburing libssl libcrypto$(if $(HAVE_ISAL), libisal)|' \
-    $(if $(LIBRAFT),-e '/^Requires:/s| raft | |; /^Libs:/s|$$| $(RAFT_LIBS)|; /^Cflags:/s|$$| -I$(LIBRAFT)/include|')
+    -e 's|@PUBLIC@|$(if $(LIBRAFT),,raft )libuv|; s|@RAFT_LIBS@|$(RAFT_LIBS)|; s|@RAFT_CFLAGS@|$(LIBRAFT:%=-I%/include)|; s| $$||'
 $(addprefix $(B)/,$(LINK_PC) $(LINK_CMAKE)): $(B)/%: deploy/link/%.in $$(call unless_noted,$$@.flags,$$(FILL))
 	@mkdir -p $(@D); rm -f $@ $@.flags
 	$(FILL) $< > $@
@@ -89,6 +89,7 @@ dist:
 # In a copy of the tree, where debian/ can be at the top.
 DEB      := $(BUILD)/deb/$(DIST)
 deb: $(BUILD)/has-deb
+	@[ -z '$(LIBRAFT)' ] || { echo "raftguard: the packages depend on Debian's libraft; leave LIBRAFT out" >&2; exit 1; }
 	rm -rf $(BUILD)/deb; mkdir -p $(DEB)
 	cp -a Makefile LICENSE README.md CHANGELOG.md $(FLOORS) asan-ci deploy docs examples tests deploy/debian $(DEB)
 	printf 'raftguard ($(VERSION)) unstable; urgency=medium\n\n  * See CHANGELOG.md in raftguard-doc.\n\n -- %s  %s\n' \

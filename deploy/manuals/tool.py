@@ -6,6 +6,7 @@
       TERM  what it means     a command or an option; the meaning goes on in lines that are indented further
     exit: 0 done, 1 ...       to the end of its paragraph
 """
+import os
 import re
 import subprocess
 
@@ -29,7 +30,7 @@ class Help:
 
     def __init__(self, *command):
         self.command = " ".join([command[0].name, *command[1:]])
-        text = subprocess.run([*command, "--help"], check=True, stdout=subprocess.PIPE, text=True).stdout
+        text = subprocess.check_output([*command, "--help"], text=True, env={**os.environ, "COLUMNS": "1000"})
         usage, rest = re.fullmatch(r"usage: (.*\n(?: {7}.*\n)*)((?s:.*))", text).groups()
         self.forms = [columns(form) for form in re.sub(r"\n {8,}", " ", usage).splitlines()]
         exits = re.search(r"\b[Ee]xit(?: codes?)?: (0 (?:.+\n)+)", rest)
@@ -39,7 +40,7 @@ class Help:
 
 
 def columns(line, column=0):
-    """Two blanks part a term from its meaning; so does one in front of the column where the meaning above began."""
+    """Two blanks part a term from its meaning; so does one in front of the column where meanings begin."""
     syntax, _, meaning = line.strip().partition("  ")
     if not meaning and column and re.match(r" [a-z]", line[column - 1:]):
         syntax, meaning = line[:column], line[column:]
@@ -48,8 +49,9 @@ def columns(line, column=0):
 
 def parts(text):
     found, column, before = [], 0, ""
-    for line in text.splitlines():
+    for line, indent_below in re.findall(r"(.*)\n(?=( {8,})?)", text + "\n"):
         if TERM.match(line):
+            column = len(indent_below) or column
             found.append(columns(line, column))
             column = line.rindex(found[-1][1]) if found[-1][1] else column
         elif line.lstrip().startswith("[-") and before and not found[-1][1]:
