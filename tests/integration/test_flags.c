@@ -30,7 +30,8 @@ static int set_up(void **state)
     (void)state;
     sh_make_dir(dir, sizeof dir);
     return sh_run(
-               "cp -r --parents Makefile deploy guard/version.h tests/lib/deps.sh %s && "
+               "cp -r --parents Makefile deploy guard/version.h tests/lib/deps.sh "
+               "raftlog/libraft/find.sh %s && "
                "echo 'int one;' >%s/guard/one.c",
                dir, dir) ||
            make("", "");
