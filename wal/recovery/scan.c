@@ -95,7 +95,8 @@ static bool alien(const char *name)
             return true;
         }
     }
-    return strncmp(name, "open-", 5) == 0 || strncmp(name, "MANIFEST-", 9) == 0;
+    return (strncmp(name, "open-", 5) == 0 && name[5 + strspn(name + 5, "0123456789")] == '\0') ||
+           strncmp(name, "MANIFEST-", 9) == 0;
 }
 
 struct listing
