@@ -31,6 +31,9 @@ WANTED_tests += redis-server
 NEEDED_clients := python3 python3-redis redis-tools openssl $(if $(shell command -v npm),,nodejs npm)
 # For snapshots of raft_uv.
 WANTED_tests += lz4
+# A program that was written for raft_uv.
+NEEDED_tests += libdqlite-dev
+WANTED_tests += go-dqlite
 NEEDED_chaos := redis-tools
 WANTED_bench := libfiu-dev fiu-utils libsodium23
 NEEDED_cluster := python3 redis-tools
@@ -160,9 +163,11 @@ STAGED   := $(addprefix $(BUILD)/include/raftguard/,$(notdir $(HEADERS)))
 TOOL_SRC := $(call in_floors,rguard-*.c)
 # A preload library of its own: it stands in for malloc, locks and I/O.
 FOREIGN  := $(call in_floors,foreign.c)
+# Another: it stands in for raft_uv_init().
+PRELOAD  := raftlog/overlay/preload.c
 WAL_TOOL := $(wildcard wal/tool/*.c raftlog/migrate/*.c) raftlog/tool/rguard-wal.c
 FP_TOOL  := $(wildcard failpoints/tool/*.c)
-LIB_SRC  := $(filter-out $(TOOL_SRC) $(WAL_TOOL) $(FP_TOOL) $(FOREIGN),$(call in_floors,*.c))
+LIB_SRC  := $(filter-out $(TOOL_SRC) $(WAL_TOOL) $(FP_TOOL) $(FOREIGN) $(PRELOAD),$(call in_floors,*.c))
 LIB_SRC  += $(wildcard raftlog/libraft/$(LIBRAFT_VERSION)/*.c)
 LIB_OBJ  := $(LIB_SRC:%.c=$(B)/obj/%.o)
 KV_SRC   := $(wildcard examples/kv/*.c examples/kv/*/*.c)
@@ -213,6 +218,7 @@ help:
 	@echo "                    with SIZE=1G: stalls, catching up, restart and memory at that size of state"
 	@echo "make groups     1,000 groups in each of three processes: costs, handover, kills (RUN='--seconds 1800')"
 	@echo "make compare    libraft's own disk and ours through seven disk faults: who loses what, who is told"
+	@echo "make dqlite     Debian's dqlite on our storage and on raft_uv: a flipped bit, conversion, KILLS=100"
 	@echo "make sim        simulated clusters under every fault, from a seed (SEEDS=1000 SEED=1)"
 	@echo "make soak       the log against its model, then an hour of the simulator (SOAK_SECONDS=3600 or"
 	@echo "                SEEDS=N, SEED=1; SOAK='--seed N ...': only the log, so)"
@@ -291,6 +297,11 @@ $(B)/libraftguard.so.0: $(LIB_OBJ) $(B)/raftguard.map $(B)/link.flags
 $(B)/librguard-%.so: private LDFLAGS += -Wl,-soname,$(@F)
 $(B)/librguard-foreign.so: $(FOREIGN:%.c=$(B)/obj/%.o) $(B)/link.flags
 	$(CC) $(CFLAGS) $(filter-out -rdynamic,$(LDFLAGS)) -shared $< -ldl -o $@
+
+lib: $(B)/librguard-storage.so
+$(B)/librguard-storage.so: $(PRELOAD:%.c=$(B)/obj/%.o) $(B)/libraftguard.a
+	$(CC) $(CFLAGS) $(filter-out -rdynamic,$(LDFLAGS)) -shared $(if $(SANITIZE),,-Wl,-z,defs) \
+	    -Wl,--exclude-libs,ALL,--as-needed $^ $(LDLIBS) -o $@
 
 tools: $(TOOLS)
 
@@ -452,6 +463,22 @@ bench-cluster: built $(BUILD)/has-cluster
 # RUN='--groups 100 --seconds 1800' for another run; RUN=--help.
 groups: built $(BUILD)/has-cluster
 	python3 -B tests/groups/run.py --shards $(B)/bin/shards --dir $(BUILD) $(RUN)
+
+# Debian's dqlite as it is, and with its one call of raft_uv_init() changed. It needs Debian's libraft.
+DQLITE   := bin/dqlite-node bin/dqlite-changed bin/rguard-wal librguard-storage.so
+$(B)/obj/tests/dqlite/node.o: | $(BUILD)/has-tests
+$(B)/bin/dqlite-node: $(B)/obj/tests/dqlite/node.o
+	@mkdir -p $(@D)
+	$(call say,ld,$@) $(CC) $(CFLAGS) $(LDFLAGS) $< -ldqlite -o $@
+$(B)/bin/dqlite-changed: $(B)/obj/tests/dqlite/node.o $(B)/libraftguard.a
+	@mkdir -p $(@D)
+	objcopy --redefine-sym raft_uv_init=rguard_storage_init $$($(CC) -print-file-name=libdqlite.a) $(B)/dqlite.a
+	$(call link,$< $(B)/dqlite.a,-lsqlite3)
+$(B)/tests/integration/test_dqlite: | $(if $(LIBRAFT),,$(addprefix $(B)/,$(DQLITE)))
+.PHONY: dqlite
+dqlite:
+	+@$(PARALLEL) VARIANT=testing $(addprefix $(BUILD)/testing/,$(DQLITE))
+	RGUARD_TESTING_BIN=$(BUILD)/testing/bin python3 -Bu tests/dqlite long $(or $(KILLS),100)
 
 compare: built
 	$(B)/bin/rguard-wal-compare

@@ -8,7 +8,7 @@ ZSHDIR   ?= $(PREFIX)/share/zsh/site-functions
 MAN      ?= 1
 
 INSTALLED := rguard-kv rguard-wal rguard-fp rguard-doctor rguard-recover rguard-backup
-PRELOADS := librguard-foreign.so
+PRELOADS := librguard-foreign.so librguard-storage.so
 PUBLIC   := $(filter-out $(addprefix %/,$(PRIVATE)),$(HEADERS))
 # The main job needs an rguard-kv with failpoints, and finds it beside itself: both live in libexec.
 MAIN_JOB := rguard-converge rguard-kv

@@ -10,9 +10,9 @@
 
 #include <errno.h>
 
-/* Makes log and snapshot fit each other. A crash between a snapshot that came from the leader and
+/* A crash between a snapshot that came from the leader and
  * its RESET leaves a log that is older or of another history: it is dropped as a whole. */
-static int reconcile(struct rguard_storage *st, const struct raft_snapshot *s)
+int rguard__reconcile(struct rguard_storage *st, const struct raft_snapshot *s)
 {
     uint64_t first = rguard_wal_first_index(st->node->wal);
     uint64_t last = rguard_wal_last_index(st->node->wal);
@@ -51,7 +51,7 @@ int rguard__load_base(struct rguard_storage *st, struct raft_snapshot **out, raf
     if (rv != 0) {
         return rv;
     }
-    rv = reconcile(st, s);
+    rv = rguard__reconcile(st, s);
     st->baseless = rv == RGUARD_ECORRUPT;
     if (rv != 0) {
         rguard__snapshot_free(s);

@@ -83,6 +83,8 @@ void rguard__storage_free(struct rguard_storage *st);
 
 /* ---- load.c ---------------------------------------------------------------------------------- */
 
+/* Makes the log fit @s, which may be NULL. RGUARD_ECORRUPT: entries are missing between them. */
+int rguard__reconcile(struct rguard_storage *st, const struct raft_snapshot *s);
 /* The newest snapshot or NULL, with the log made to fit it, and the *@first entry that libraft is
  * to get. */
 int rguard__load_base(struct rguard_storage *st, struct raft_snapshot **out, raft_index *first);

@@ -21,9 +21,10 @@
 #define HEAD_BYTES 12u
 #define PIECE      (32u << 10)
 
-static int path_under(const char *parent, char path[PATH_MAX])
+int rguard__bundle_path(const char *parent, char *path)
 {
-    return snprintf(path, PATH_MAX, "%s/tmp-files", parent) < PATH_MAX ? 0 : -ENAMETOOLONG;
+    return snprintf(path, PATH_MAX, "%s/" RGUARD_BUNDLE_FOLDER, parent) < PATH_MAX ? 0
+                                                                                   : -ENAMETOOLONG;
 }
 
 static int remove_one(const char *path, const struct stat *st, int kind, struct FTW *at)
@@ -37,15 +38,15 @@ static int remove_one(const char *path, const struct stat *st, int kind, struct 
 void rguard__bundle_remove(const char *parent)
 {
     char path[PATH_MAX];
-    if (path_under(parent, path) == 0) {
+    if (rguard__bundle_path(parent, path) == 0) {
         (void)nftw(path, remove_one, 4, FTW_DEPTH | FTW_PHYS);
     }
 }
 
-static int make_empty(const char *parent, char path[PATH_MAX])
+int rguard__bundle_folder(const char *parent, char *path)
 {
     rguard__bundle_remove(parent);
-    int rv = path_under(parent, path);
+    int rv = rguard__bundle_path(parent, path);
     return rv == 0 && mkdir(path, 0700) != 0 ? -errno : rv;
 }
 
@@ -114,7 +115,7 @@ int rguard__bundle_pack(const char *parent, int (*fill)(void *user, const char *
                         rguard_stream *out)
 {
     char path[PATH_MAX];
-    int rv = make_empty(parent, path);
+    int rv = rguard__bundle_folder(parent, path);
     if (rv == 0) {
         rv = fill(user, path);
     }
@@ -190,7 +191,7 @@ int rguard__bundle_unpack(const char *parent, rguard_stream *in, uint64_t bytes,
                           int (*use)(void *user, const char *dir), void *user)
 {
     char path[PATH_MAX];
-    int rv = make_empty(parent, path);
+    int rv = rguard__bundle_folder(parent, path);
     if (rv == 0) {
         rv = unpack(path, in, bytes);
     }

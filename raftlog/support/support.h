@@ -181,7 +181,11 @@ int rguard__bundle_pack(const char *parent, int (*fill)(void *user, const char *
 /* Makes such a directory of the @bytes in @in, for the time of @use. */
 int rguard__bundle_unpack(const char *parent, rguard_stream *in, uint64_t bytes,
                           int (*use)(void *user, const char *dir), void *user);
-/* What a process that was killed has left of either. */
+/* Where that directory is, in PATH_MAX bytes; folder() also makes it, empty. */
+#define RGUARD_BUNDLE_FOLDER "tmp-files"
+int rguard__bundle_path(const char *parent, char *path);
+int rguard__bundle_folder(const char *parent, char *path);
+/* What a process that was killed has left of it. */
 void rguard__bundle_remove(const char *parent);
 
 /* ---- envelope.c ------------------------------------------------------------------------------ */

@@ -9,9 +9,9 @@
 
 static void check(const char *command)
 {
-    if (system("{ command -v python3 && command -v redis-cli && command -v curl; } >/dev/null") !=
-        0) {
-        print_message("needs python3, redis-tools and curl\n");
+    if (system("for t in python3 redis-cli curl dqlite-demo; do command -v $t || exit; done "
+               ">/dev/null") != 0) {
+        print_message("needs python3, redis-tools, curl and go-dqlite\n");
         skip();
     }
     assert_int_equal(system(command), 0);

@@ -15,7 +15,7 @@ HOUSE = {
     "guard": "support violation memory window fault",
     "failpoints": "language sites control tool",
     "wal": "disk log recovery repair shared tool",
-    "raftlog": "support libraft watch|wire apply|storage|peers host replica|migrate tool",
+    "raftlog": "support libraft watch|wire apply|storage|peers host replica|migrate|overlay tool",
 }
 LARGEST_CIRCLE = 3
 
@@ -42,7 +42,8 @@ def calls(files, objects):
     sources = {str(objects / f.with_suffix(".o")): f for f in files if f.suffix == ".c"}
     listing = subprocess.run(["nm", "-AgP", *sources], stdout=subprocess.PIPE, text=True, check=True).stdout
     symbols = [(sources[o], name, kind) for o, name, kind in re.findall(r"^(.*): (\S+) (\S)", listing, re.M)]
-    defined = {(f.parts[0], name): f for f, name, kind in symbols if kind not in "Uwv" and f.name != "foreign.c"}
+    defined = {(f.parts[0], name): f for f, name, kind in symbols
+               if kind not in "Uwv" and f.name not in ("foreign.c", "preload.c")}
     anywhere = {name: f for (_, name), f in defined.items() if name.startswith("rguard_")}
     for file, name, kind in symbols:
         if kind in "Uwv" and (target := defined.get((file.parts[0], name), anywhere.get(name))):

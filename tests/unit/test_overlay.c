@@ -1,0 +1,447 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* rguard_storage_init() on a real directory. The test takes the places of libraft and the network.
+ * Each of these in RGUARD_TEST_OFF turns a case red: uv_refused uv_fence uv_vote uv_stand uv_alone
+ * uv_forgetful uv_hold. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <cmocka.h>
+
+#include "raftlog/overlay/overlay.h"
+#include "sh.h"
+
+#include <raftguard/failpoint.h>
+
+#include <stdlib.h>
+#include <string.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#define OK(call) assert_int_equal(call, 0)
+
+static struct
+{
+    char dir[256];
+    uv_loop_t loop;
+    struct raft_uv_transport transport;
+    struct raft_io io;
+    bool open;
+    struct raft_configuration alone, both;
+
+    raft_io_tick_cb tick; /* of the overlay */
+    raft_io_recv_cb recv;
+    bool passed; /* on to libraft */
+    struct raft_message message;
+    int pending, status;
+
+    raft_term term; /* as loaded */
+    raft_index snapshot, first, last;
+} t;
+
+/* ---- above and below the overlay ---- */
+
+static int network_start(struct raft_io *io, unsigned ms, raft_io_tick_cb tick,
+                         raft_io_recv_cb recv)
+{
+    (void)io, (void)ms;
+    t.tick = tick;
+    t.recv = recv;
+    return 0;
+}
+
+static int network_send(struct raft_io *io, struct raft_io_send *req, const struct raft_message *m,
+                        raft_io_send_cb cb)
+{
+    (void)io, (void)req, (void)cb;
+    t.message = *m;
+    return 0;
+}
+
+static int network_init(struct raft_io *io, uv_loop_t *loop, const char *dir,
+                        struct raft_uv_transport *transport)
+{
+    int rv = raft_uv_init(io, loop, dir, transport);
+    io->start = network_start;
+    io->send = network_send;
+    return rv;
+}
+
+static void on_tick(struct raft_io *io)
+{
+    (void)io;
+    t.passed = true;
+}
+
+static void on_message(struct raft_io *io, struct raft_message *m)
+{
+    t.message = *m;
+    on_tick(io);
+}
+
+static void on_append(struct raft_io_append *req, int status)
+{
+    t.status |= status;
+    free(req);
+    t.pending--;
+}
+
+static void on_put(struct raft_io_snapshot_put *req, int status)
+{
+    (void)req;
+    t.status |= status;
+    t.pending--;
+}
+
+/* ---- steps ---- */
+
+static void stop(void)
+{
+    if (t.open) {
+        t.io.close(&t.io, NULL);
+        OK(uv_run(&t.loop, UV_RUN_DEFAULT));
+        raft_uv_close(&t.io);
+        raft_uv_tcp_close(&t.transport);
+    }
+    t.open = false;
+}
+
+static int init(bool ours)
+{
+    stop();
+    memcpy(&t.transport, &(int){1}, sizeof(int)); /* its version, where it has one */
+    OK(raft_uv_tcp_init(&t.transport, &t.loop));
+    OK(ours ? rguard__overlay_init(network_init, &t.io, &t.loop, t.dir, &t.transport)
+            : raft_uv_init(&t.io, &t.loop, t.dir, &t.transport));
+    if (ours) {
+        rguard__overlay_of(&t.io)->node.opt.wal_segment_bytes = 128 << 10; /* made sooner */
+    }
+    t.open = true;
+    return t.io.init(&t.io, 1, "127.0.0.1:1");
+}
+
+static int restart(void)
+{
+    struct raft_snapshot *s;
+    struct raft_entry *entries;
+    raft_id vote;
+    size_t n;
+    OK(init(true));
+    int rv = t.io.load(&t.io, &t.term, &vote, &s, &t.first, &entries, &n);
+    if (rv != 0) {
+        return rv;
+    }
+    t.last = t.first + n - 1;
+    t.snapshot = s != NULL ? s->index : 0;
+    if (s != NULL) {
+        assert_string_equal(s->bufs[0].base, "state");
+        raft_free(s->bufs[0].base);
+        rguard__snapshot_free(s);
+    }
+    if (n > 0) {
+        raft_free(entries[0].batch);
+        raft_free(entries);
+    }
+    return t.io.start(&t.io, 100, on_tick, on_message);
+}
+
+static void settle(void)
+{
+    while (t.pending > 0) {
+        uv_run(&t.loop, UV_RUN_ONCE);
+    }
+}
+
+static void submit(struct raft_entry e)
+{
+    t.pending++;
+    OK(t.io.append(&t.io, malloc(sizeof(struct raft_io_append)), &e, 1, on_append));
+}
+
+static struct raft_entry command(raft_term term, const char *text)
+{
+    return (struct raft_entry){
+        .term = term, .type = RAFT_COMMAND, .buf = {(void *)(uintptr_t)text, strlen(text)}};
+}
+
+static void append(raft_term term, const char *text)
+{
+    submit(command(term, text));
+    settle();
+}
+
+static void begin_snapshot(raft_index index, unsigned trailing)
+{
+    static char state[] = "state";
+    static struct raft_buffer halves[] = {{state, 2}, {state + 2, 4}};
+    static struct raft_io_snapshot_put req;
+    static struct raft_snapshot s = {.term = 1, .bufs = halves, .n_bufs = 2};
+    s.index = index;
+    s.configuration = t.both;
+    t.pending++;
+    OK(t.io.snapshot_put(&t.io, trailing, &req, &s, on_put));
+}
+
+static int snapshot(raft_index index, unsigned trailing)
+{
+    begin_snapshot(index, trailing);
+    settle();
+    return t.status;
+}
+
+static void four_entries(const struct raft_configuration *members)
+{
+    OK(init(true));
+    OK(t.io.bootstrap(&t.io, members));
+    OK(restart());
+    append(1, "second");
+    append(1, "third");
+    append(1, "fourth");
+}
+
+static void damage(const char *text, const char *files)
+{
+    stop();
+    OK(sh_run("LC_ALL=C sed -i s/%s/X%s/ %s/%s", text, text + 1, t.dir, files));
+}
+
+static bool votes_for(raft_term last_term, raft_index last)
+{
+    t.passed = false;
+    t.recv(&t.io, &(struct raft_message){.type = RAFT_IO_REQUEST_VOTE,
+                                         .request_vote = {.term = 9,
+                                                          .candidate_id = 2,
+                                                          .last_log_term = last_term,
+                                                          .last_log_index = last}});
+    return t.passed;
+}
+
+static bool stands(void)
+{
+    t.passed = false;
+    t.tick(&t.io);
+    t.recv(&t.io, &(struct raft_message){.type = RAFT_IO_TIMEOUT_NOW});
+    return t.passed;
+}
+
+/* ---- cases ---- */
+
+static void test_raft_uvs_directory_is_refused(void **state)
+{
+    (void)state;
+    OK(init(false));
+    OK(t.io.bootstrap(&t.io, &t.both));
+    assert_int_equal(restart(), RAFT_IOERR);
+    assert_non_null(strstr(t.io.errmsg, "rguard-wal import"));
+    OK(sh_run("rm %s/metadata*", t.dir));
+    assert_int_equal(t.io.bootstrap(&t.io, &t.both), RAFT_IOERR);
+    assert_int_equal(sh_count_names(t.dir, "meta"), 0);
+}
+
+static void test_raft_uv_refuses_ours(void **state)
+{
+    (void)state;
+    four_entries(&t.both);
+    assert_int_not_equal(init(false), 0);
+    OK(restart());
+    assert_int_equal(t.last, 4);
+}
+
+static void test_it_votes_as_if_it_had_lost_nothing(void **state)
+{
+    (void)state;
+    four_entries(&t.both);
+    damage("third", "*1.wal");
+    OK(restart());
+    assert_true(t.last == 2 && t.term == 2);
+    append(1, "third");
+    damage("second", "*1.wal"); /* a second loss does not make the first smaller */
+    OK(restart());
+    append(1, "second");
+    append(1, "third");
+    OK(restart());
+    assert_false(stands() || votes_for(1, 3));
+    assert_true(votes_for(1, 4) && votes_for(2, 3) && t.message.request_vote.disrupt_leader);
+    OK(t.io.send(&t.io, NULL, &(struct raft_message){.type = RAFT_IO_REQUEST_VOTE_RESULT}, NULL));
+    assert_int_equal(t.message.request_vote_result.term, t.term);
+    append(1, "fourth");
+    assert_true(stands());
+    OK(restart());
+    assert_true(stands());
+}
+
+static void owes_all_of_its_term(void)
+{
+    OK(restart());
+    OK(restart());
+    assert_false(stands() || votes_for(1, 1000));
+    append(2, "of a later leader");
+    assert_true(stands());
+}
+
+static void test_a_lost_end(void **state)
+{
+    (void)state;
+    four_entries(&t.both);
+    stop();
+    OK(
+        sh_run("cd %s && at=$(grep -abo third *1.wal | cut -d: -f1) && "
+               "dd if=/dev/zero of=$(ls *1.wal) bs=4096 seek=$((at / 4096)) count=16 conv=notrunc",
+               t.dir));
+    owes_all_of_its_term();
+}
+
+static void test_a_cut_by_hand(void **state)
+{
+    (void)state;
+    four_entries(&t.both);
+    damage("third", "*1.wal");
+    OK(rguard_wal_drop_tail(t.dir, true, false, NULL));
+    owes_all_of_its_term();
+}
+
+static void test_a_founder_is_not_alone_again(void **state)
+{
+    struct raft_entry joined = {.term = 1, .type = RAFT_CHANGE};
+    (void)state;
+    four_entries(&t.alone);
+    OK(rguard__conf_entry(&t.both, &joined.buf));
+    submit(joined);
+    damage("third", "*1.wal");
+    raft_free(joined.buf.base);
+    OK(restart());
+    assert_int_equal(t.last, 0);
+    assert_int_equal(t.io.bootstrap(&t.io, &t.alone), RAFT_CANTBOOTSTRAP);
+    assert_false(stands() || votes_for(1, 4));
+}
+
+static void test_the_only_copy_is_given_up_only_by_hand(void **state)
+{
+    (void)state;
+    four_entries(&t.alone);
+    damage("third", "*1.wal");
+    assert_int_equal(restart(), RAFT_CORRUPT);
+    assert_int_equal(sh_count_names(t.dir, "quarantine"), 0);
+    OK(rguard_wal_drop_tail(t.dir, true, false, NULL));
+    assert_int_equal(restart(), RAFT_CORRUPT);
+    OK(t.io.recover(&t.io, &t.alone));
+    OK(rguard_wal_drop_tail(t.dir, false, false, NULL)); /* it is not locked */
+    OK(restart());
+    assert_true(t.last == 3 && stands());
+}
+
+static void test_one_vote_a_term(void **state)
+{
+    (void)state;
+    four_entries(&t.both);
+    OK(t.io.set_term(&t.io, 9));
+    OK(t.io.set_vote(&t.io, 3));
+    OK(restart());
+    assert_false(votes_for(1, 4));
+    stop();
+    OK(sh_run("shred -n 1 %s/meta", t.dir));
+    assert_int_equal(restart(), RAFT_CORRUPT);
+}
+
+static void test_damaged_snapshots(void **state)
+{
+    (void)state;
+    four_entries(&t.both);
+    OK(snapshot(1, 0) || snapshot(2, 0) || snapshot(3, 0));
+    assert_int_equal(sh_count_names(t.dir, "snapshot"), 2);
+    damage("state", "snapshot-*3-*");
+    OK(restart());
+    assert_true(t.snapshot == 2 && t.first == 3 && t.last == 4 && stands());
+    damage("state", "snapshot-*2-*");
+    OK(restart());
+    assert_false(t.last != 0 || stands() || votes_for(1, 3));
+    OK(snapshot(4, 0));
+    assert_true(stands());
+}
+
+static void test_changes_wait_for_a_leaders_snapshot_also_in_a_close(void **state)
+{
+    (void)state;
+    four_entries(&t.both);
+    submit(command(1, "void"));
+    begin_snapshot(50, 0);
+    submit(command(1, "stays"));
+    submit(command(1, "goes"));
+    OK(t.io.truncate(&t.io, 52));
+    OK(restart());
+    assert_true(t.pending == 0 && t.status == 0 && t.snapshot == 50 && t.first == 51 &&
+                t.last == 51);
+}
+
+static void test_what_is_large(void **state)
+{
+    enum { BYTES = 9 << 20 }; /* more than a segment */
+    char *large = memset(calloc(1, BYTES + 1), 'x', BYTES);
+    (void)state;
+    four_entries(&t.both);
+    append(1, large);
+    OK(raft_configuration_add(&t.both, 3, large + BYTES - 300, RAFT_SPARE));
+    free(large);
+    assert_int_equal(snapshot(4, 1), RAFT_TOOBIG);
+    OK(restart());
+    assert_true(t.snapshot == 0 && t.last == 5);
+}
+
+static void test_a_failed_write_ends_the_process(void **state)
+{
+    int status;
+    (void)state;
+    const pid_t child = fork();
+    if (child == 0) {
+        OK(uv_loop_fork(&t.loop));
+        four_entries(&t.both);
+        OK(rguard_fp_set("wal/write", "errno(EIO)", NULL));
+        append(1, "fifth");
+        _exit(0);
+    }
+    assert_int_equal(waitpid(child, &status, 0), child);
+    assert_true(WIFSIGNALED(status) && WTERMSIG(status) == SIGABRT);
+}
+
+static int set_up(void **state)
+{
+    (void)state;
+    memset(&t, 0, sizeof t);
+    sh_make_dir(t.dir, sizeof t.dir);
+    return uv_loop_init(&t.loop) || sh_run("touch %s/open-files.yaml", t.dir) ||
+           raft_configuration_add(&t.alone, 1, "one", RAFT_VOTER) ||
+           rguard__conf_copy(&t.alone, &t.both) ||
+           raft_configuration_add(&t.both, 2, "two", RAFT_VOTER);
+}
+
+static int tear_down(void **state)
+{
+    (void)state;
+    stop();
+    raft_configuration_close(&t.alone);
+    raft_configuration_close(&t.both);
+    return uv_loop_close(&t.loop) || sh_count_names(t.dir, "open-files") != 1 ||
+           sh_remove_dir(t.dir);
+}
+
+#define CASE(test) cmocka_unit_test_setup_teardown(test, set_up, tear_down)
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        CASE(test_raft_uvs_directory_is_refused),
+        CASE(test_raft_uv_refuses_ours),
+        CASE(test_it_votes_as_if_it_had_lost_nothing),
+        CASE(test_a_lost_end),
+        CASE(test_a_cut_by_hand),
+        CASE(test_a_founder_is_not_alone_again),
+        CASE(test_the_only_copy_is_given_up_only_by_hand),
+        CASE(test_one_vote_a_term),
+        CASE(test_damaged_snapshots),
+        CASE(test_changes_wait_for_a_leaders_snapshot_also_in_a_close),
+        CASE(test_what_is_large),
+        CASE(test_a_failed_write_ends_the_process),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
