@@ -14,7 +14,6 @@
 #include <errno.h>
 #include <stdlib.h>
 
-#define OWED       "owed"
 #define OWED_BYTES 16u
 
 bool rguard__debt_open(const struct rguard_overlay *o)
@@ -38,7 +37,7 @@ int rguard__debt_load(struct rguard_overlay *o)
 {
     void *bytes = NULL;
     size_t len = 0;
-    int rv = rguard__disk_read_file(o->node.disk, OWED, OWED_BYTES, &bytes, &len);
+    int rv = rguard__disk_read_file(o->node.disk, RGUARD_OWED_FILE, OWED_BYTES, &bytes, &len);
     if (rv == -ENOENT) {
         o->owed = (struct rguard_log_end){0, 0};
     } else if (rv == 0 && len == OWED_BYTES) {
@@ -64,7 +63,8 @@ int rguard__debt_incur(struct rguard_overlay *o, bool known)
     }
     uint8_t bytes[OWED_BYTES];
     rguard__put64(rguard__put64(bytes, o->owed.term), o->owed.index);
-    return rguard__disk_write_file(o->node.disk, OWED, &(struct iovec){bytes, sizeof bytes}, 1);
+    return rguard__disk_write_file(o->node.disk, RGUARD_OWED_FILE,
+                                   &(struct iovec){bytes, sizeof bytes}, 1);
 }
 
 /* Before anything later is acknowledged: a note that came back would promise too little. */
@@ -75,7 +75,7 @@ static int forget(struct rguard_overlay *o)
     o->node.member.returning = 0;
     int rv = rguard_wal_member_set(o->node.wal, &o->node.member);
     if (rv == 0) {
-        rv = d->ops->unlink(d, OWED);
+        rv = d->ops->unlink(d, RGUARD_OWED_FILE);
     }
     return rv != 0 ? rv : d->ops->sync_dir(d);
 }

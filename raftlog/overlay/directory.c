@@ -17,7 +17,7 @@
 struct contents
 {
     struct rguard_disk *disk;
-    bool log, fence, raft_uv;
+    bool log, owed, fence, raft_uv;
 };
 
 static bool is_fence(struct rguard_disk *d, const char *name)
@@ -39,6 +39,8 @@ static int look_at(void *user, const char *name)
     struct contents *c = user;
     if (strcmp(name, "meta") == 0) {
         c->log = true;
+    } else if (strcmp(name, RGUARD_OWED_FILE) == 0) {
+        c->owed = true;
     } else if (is_fence(c->disk, name)) {
         c->fence = true;
     } else if (fnmatch(theirs, name, FNM_EXTMATCH) == 0) {
@@ -75,6 +77,7 @@ static int open_ours(struct rguard_overlay *o)
     }
     /* The id is not compared: raft_recover() is called under any, and its result is copied. */
     node->opt.id = c.log ? 0 : o->id;
+    node->opt.n_peers = c.owed ? 2 : 0; /* it has peers, though what is left may name none */
     rv = rguard__storage_open(node, o->why, sizeof o->why);
     if (rv != 0) {
         return rv;

@@ -87,6 +87,8 @@ void rguard__overlay_release(struct rguard_overlay *o);
 
 /* ---- debt.c ---- */
 
+#define RGUARD_OWED_FILE "owed"
+
 int rguard__debt_load(struct rguard_overlay *o);
 /* Before anything is given up, durably. @known: the log still shows where it has ended. */
 int rguard__debt_incur(struct rguard_overlay *o, bool known);

@@ -10,8 +10,8 @@
 
 #include <errno.h>
 
-/* A crash between a snapshot that came from the leader and
- * its RESET leaves a log that is older or of another history: it is dropped as a whole. */
+/* A crash between a snapshot that came from the leader and its RESET leaves a log that is older
+ * or of another history: it is dropped as a whole. */
 int rguard__reconcile(struct rguard_storage *st, const struct raft_snapshot *s)
 {
     uint64_t first = rguard_wal_first_index(st->node->wal);

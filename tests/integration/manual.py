@@ -136,6 +136,8 @@ def uses_ssh(page):
 
 def try_pages(shell="sh", machines=False):
     for page in (page for page in PAGES if uses_ssh(page) == machines):
+        if os.environ.get("LIBRAFT") and "dqlite-demo" in page.read_text():
+            continue  # it runs on Debian's libraft only
         with tempfile.TemporaryDirectory(prefix="rguard-manual-") as folder:
             yield from (f"{page}: {finding}" for finding in try_page(page, shell, Path(folder)))
 

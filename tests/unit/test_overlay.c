@@ -314,6 +314,10 @@ static void test_a_founder_is_not_alone_again(void **state)
     assert_int_equal(t.last, 0);
     assert_int_equal(t.io.bootstrap(&t.io, &t.alone), RAFT_CANTBOOTSTRAP);
     assert_false(stands() || votes_for(1, 4));
+    stop();
+    OK(sh_run("rm %s/0*.wal", t.dir)); /* as a crash may leave it */
+    OK(restart());
+    assert_false(stands() || votes_for(1, 4));
 }
 
 static void test_the_only_copy_is_given_up_only_by_hand(void **state)
