@@ -9,6 +9,7 @@
 
 #include <fcntl.h>
 #include <fnmatch.h>
+#include <stdlib.h>
 #include <string.h>
 
 #define FENCE          "metadata1"
@@ -56,6 +57,21 @@ static int open_log(void *user, const char *dir, const struct rguard_wal_options
     return rguard_wal_open(dir, options, out, report);
 }
 
+/* A replica's commands are in envelopes, which the program would take for its own bytes. */
+static bool is_a_replicas(rguard_wal *wal)
+{
+    struct rguard_wal_record r = {.len = 0};
+    uint64_t i = rguard_wal_last_index(wal);
+    while (rguard_wal_stat(wal, i, &r) == 0 && r.type != RAFT_COMMAND) {
+        i--;
+    }
+    void *data = malloc(r.len + 1);
+    const bool wrapped = data != NULL && rguard_wal_read(wal, i, &r, data, r.len) == 0 &&
+                         rguard__envelope_check(data, r.len) == 0;
+    free(data);
+    return wrapped;
+}
+
 static int open_ours(struct rguard_overlay *o)
 {
     char text[] = "This directory is raftguard's. raft_uv needs `rguard-wal export` first.\n";
@@ -81,6 +97,10 @@ static int open_ours(struct rguard_overlay *o)
     rv = rguard__storage_open(node, o->why, sizeof o->why);
     if (rv != 0) {
         return rv;
+    }
+    if (!c.fence && is_a_replicas(node->wal)) {
+        return rguard__fail(o->why, sizeof o->why, RGUARD_EFOREIGN,
+                            "%s: a replica's directory, for rguard_replica_open()", o->dir);
     }
     node->member.size = sizeof node->member;
     rguard_wal_member_get(node->wal, &node->member);
