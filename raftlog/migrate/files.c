@@ -40,7 +40,7 @@ static FILE *open_at(int dir, const char *name, int flags, const char *mode)
 
 int file_open(struct migration *m, const char *name, FILE **out)
 {
-    *out = open_at(m->source, name, O_RDONLY | O_NONBLOCK, "r");
+    *out = open_at(m->source, name, O_RDONLY | O_NONBLOCK | O_NOFOLLOW, "r");
     return *out == NULL ? report_unreadable(m, name) : CODE_CLEAN;
 }
 

@@ -2,6 +2,7 @@
 /* rguard-wal import --raft-uv: what the survey has found becomes a log and a snapshot of ours.
  * Indexes, terms and members stay as they are, so each member of a cluster is imported by itself. */
 #include "raftlog/migrate/migrate.h"
+#include "raftlog/storage/snapshot_file.h"
 
 #include <inttypes.h>
 #include <string.h>
@@ -46,6 +47,10 @@ static int write_snapshot(struct migration *m, struct rguard_disk *disk, const c
     int rv = rguard__writer_begin(&w, disk, &m->snapshot, 0, (struct rguard_form){0, 0});
     const int code = rv != 0 ? report_step(m, rv) : state_import(m, name, &w);
     rv = rguard__writer_end(&w, code != CODE_CLEAN ? RGUARD_ECANCELED : 0);
+    if (rv == 0) { /* read back: not every list of members fits our format */
+        struct found file = {m->snapshot.index, m->snapshot.term, 0};
+        rv = rguard__snapshot_read(disk, &file, &(struct rguard_wal_member){0}, true, NULL);
+    }
     return code != CODE_CLEAN ? code : report_step(m, rv);
 }
 

@@ -8,6 +8,7 @@
  * and the sum at each acknowledgement. */
 #include <raftguard/crc32c.h>
 #include <raftguard/raftlog.h>
+#include <raftguard/storage.h>
 
 #include <err.h>
 #include <raft/uv.h>
@@ -17,7 +18,8 @@
 
 #define IN_FLIGHT   8
 #define STATE_BYTES 200000 /* the sum, and ballast */
-#define OK(call)    ((call) == 0 ? (void)0 : errx(1, "%s: %s %s", #call, raft.errmsg, io.errmsg))
+#define OK(call) \
+    ((call) == 0 ? (void)0 : (warnx("%s: %s %s", #call, raft.errmsg, io.errmsg), _Exit(1)))
 
 static struct raft raft;
 static struct raft_io io, stock;
@@ -103,12 +105,12 @@ static void propose(void)
 static void open_storage(const char *kind, const char *dir)
 {
     static struct raft_uv_transport transport;
-    memcpy(&transport, &(int){1}, sizeof(int)); /* its version, where it has one */
 #ifdef RAFT_VERSION_NUMBER
     transport.version = 1;
 #endif
     OK(raft_uv_tcp_init(&transport, uv_default_loop()));
-    OK(raft_uv_init(&io, uv_default_loop(), dir, &transport));
+    OK((strcmp(kind, "storage") == 0 ? rguard_storage_init : raft_uv_init)(&io, uv_default_loop(),
+                                                                           dir, &transport));
     raft_uv_set_segment_size(&io, 64 << 10);
     (void)raft_uv_set_snapshot_compression(&io, strcmp(kind, "plain") != 0);
     stock = io;
@@ -128,6 +130,9 @@ static int run_libraft(const char *address, unsigned threshold)
     raft_configuration_close(&alone);
     raft_set_snapshot_threshold(&raft, threshold);
     raft_set_snapshot_trailing(&raft, threshold);
+#ifdef RAFT__LEGACY_yes /* cowsql takes segments this small for a full disk */
+    raft_set_capacity_threshold(&raft, 0);
+#endif
     OK(raft_start(&raft));
     while (raft_last_applied(&raft) < raft_last_index(&raft)) {
         uv_run(uv_default_loop(), UV_RUN_ONCE);

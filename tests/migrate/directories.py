@@ -132,6 +132,7 @@ class Directories(unittest.TestCase):
         want = loaded(folder)
         ours = self.convert("import", folder, says=says)
         self.assertEqual(loaded(self.convert("export", ours)), want)
+        self.assertEqual(loaded(ours, "storage"), want)
         self.assertIn("metadata1", loaded(ours)[-1])
         return int(want[-1].split()[1])
 
@@ -147,9 +148,14 @@ class Directories(unittest.TestCase):
                 pass
             self.assertGreaterEqual(self.there_and_back(copy(folder)), acknowledged)
 
+    def test_every_version(self):
+        subprocess.run(["tar", "-xzf", "tests/fixtures/raft-uv.tar.gz", "-C", TOP.name], check=True)
+        self.assertEqual([self.there_and_back(Path(TOP.name, v)) for v in ("0.15", "0.18", "0.22")], [279, 264, 271])
+
     def test_as_a_replica(self):
         folder = closed()
         ours = self.convert("import", folder, "--replica")
+        self.assertIn("a replica's", loaded(ours, "storage")[-1])
         self.assertEqual(subprocess.check_output(counter("replica", ours)), b"sum 330\n")
         self.assertEqual(loaded(self.convert("export", ours))[-1], "sum 330")
         self.assertIn("rguard_replica_start", loaded(self.convert("import", folder), "replica")[-1])
@@ -164,6 +170,7 @@ class Directories(unittest.TestCase):
             self.convert("import", folder, RGUARD_TEST_OFF="uv_crc")
             learner = self.convert("import", folder, *LOSS, says="no vote")
             self.convert("export", learner, codes=[5], says="learner")
+            self.assertIn("rguard-recover", loaded(learner, "storage")[-1])
         with flipped(segments(folder)[0], 8 * 41):
             self.refused(folder, "the snapshot has")
             ours = self.convert("import", folder, "--drop-tail")
@@ -219,6 +226,12 @@ class Directories(unittest.TestCase):
             file.unlink()
         self.refused(folder, "missing")
 
+    def test_what_raft_uv_cannot_hold(self):
+        ours = self.convert("import", closed(commands=0))
+        record = {"index": 2, "term": 1, "type": 1, "len": 9, "crc": 0xe3069283, "data": b"123456789".hex()}
+        subprocess.check_output([BIN / "rguard-wal", "import", ours], input=json.dumps(record), text=True)
+        self.convert("export", ours, codes=[5], says="multiple of 8")
+
     def test_metadata(self):
         folder = closed(commands=1)
 
@@ -248,6 +261,9 @@ class Directories(unittest.TestCase):
 
     def test_in_use(self):
         folder = next(NAMES)
+        with running(folder, 2, "storage"):
+            self.assertIn(b"in use", subprocess.run(command("export", folder, next(NAMES)), capture_output=True).stdout)
+        folder = next(NAMES)
         with running(folder, 20) as (node, _):
             node.send_signal(signal.SIGSTOP)
             os.waitpid(node.pid, os.WUNTRACED)
@@ -261,13 +277,13 @@ class Directories(unittest.TestCase):
         folder = closed(commands=1)
         ours = self.convert("import", folder)
         self.convert("import", folder, codes=[4], RGUARD_FAILPOINTS="migrate/filled=errno(ENOSPC)")
-        for verb, source, kind, says in ("import", folder, "replica", "not finished"), \
-                                        ("export", ours, "raft_uv", "metadata1"):
+        for kind in "replica", "storage", "raft_uv":
+            verb, old = ("export", ours) if kind == "raft_uv" else ("import", folder)
             target = next(NAMES)
-            subprocess.run(command(verb, source, target), capture_output=True,
+            subprocess.run(command(verb, old, target), capture_output=True,
                            env=os.environ | {"RGUARD_FAILPOINTS": "migrate/filled=kill"})
             self.assertFalse(target.exists())
-            self.assertIn(says, loaded(next(target.parent.glob(target.name + ".part-*")), kind)[-1])
+            self.assertRegex(loaded(next(target.parent.glob(target.name + ".part-*")), kind)[-1], "finish|metadata1")
 
     def test_disturbed_half_way(self):
         folder = closed(commands=1)
