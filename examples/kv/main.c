@@ -57,6 +57,7 @@ static void open_streams(void)
     int fd;
     do {
         fd = open("/dev/null", O_RDWR);
+        fd = fd >= 0 ? fd : open("/", O_RDONLY); /* in a root that has nothing */
     } while (fd >= 0 && fd <= STDERR_FILENO);
     if (fd >= 0) {
         close(fd);

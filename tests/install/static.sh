@@ -40,3 +40,8 @@ for engine in arena lmdb; do
     for node in "${nodes[@]}"; do kill "$node"; wait "$node"; done
     echo "ok   static, $engine"
 done
+
+# There is no /dev/null to stand in for closed streams; still no file of the node may get their numbers.
+"${kv[@]}" --id 1 --dir /closed --listen "$host:7201" --peers "1=$host:7101" <&- >&- 2>&- &
+soon_prints OK ask 1 SET key value
+prints '*/root' readlink "/proc/$!/fd/2"
