@@ -19,9 +19,10 @@ def functions(source):
 
 def pieces(source):
     """(comment, code), without what only the compiler needs."""
-    source = re.sub(r"(/\* -+ behind the macros .*\n)(?s:.*)", r"\1/* Only in the header. */\n", source)
+    source = re.sub(r"(/\* -+ behind the macro.*\n)(?s:.*)", r"\1/* Only in the header. */\n", source)
     for needless in (r"\A.*\n#ifndef .*\n#define .*\n", r"^#ifdef __cplusplus\n.*\n#endif\n", r"^#include.*\n",
-                     r"^#else\n(?s:.*?)^#endif\n", r"^#(if|endif).*\n", r"(?<=\{)\n#define .*\n.*\n#undef .*\n"):
+                     r"^#define .* \(\(void\)0\)\n", r"^#(if|else|endif).*\n",
+                     r"(?<=\{)\n#define .*\n.*\n#undef .*\n"):
         source = re.sub(needless, "", source, flags=re.M)
     for comment, code in PIECE.findall(source):
         if comment or code:

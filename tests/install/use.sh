@@ -74,7 +74,7 @@ man_pages() {
         "$tool" --help | has_all 1 "${tool##*/}"
     done
     for header in "$prefix"/include/raftguard/*.h; do
-        sed -nE '1d; /-- behind the macros/q; s/^RGUARD_API//p; /^ *\/?\* /p' "$header" |
+        sed -nE '1d; /-- behind the macro/q; s/^RGUARD_API//p; /^ *\/?\* /p' "$header" |
             has_all 3 "raftguard-$(basename "$header" .h)"
     done
     prints '*/raftguard-guard.3*' man -M "$prefix/share/man" -w rguard_touch
