@@ -118,6 +118,13 @@ static void open_storage(const char *kind, const char *dir)
     io.snapshot_put = store;
 }
 
+/* The raft_uv of 0.15 may report its close twice, and libraft would free everything again. */
+static void closed(struct raft *r)
+{
+    (void)r;
+    exit(0);
+}
+
 static int run_libraft(const char *address, unsigned threshold)
 {
     static struct raft_fsm fsm = {
@@ -144,7 +151,7 @@ static int run_libraft(const char *address, unsigned threshold)
         }
         uv_run(uv_default_loop(), UV_RUN_ONCE);
     }
-    raft_close(&raft, NULL);
+    raft_close(&raft, closed);
     return uv_run(uv_default_loop(), UV_RUN_DEFAULT);
 }
 
