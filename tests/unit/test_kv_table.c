@@ -172,12 +172,39 @@ static void test_no_slices_of_damage(void **state)
     }
 }
 
+/* The first byte of the reply. */
+static char run(struct kv_engine *e, const struct kv_slice *argv, unsigned argc)
+{
+    struct resp_out entry = {0};
+    void *result;
+    kv_begin(&entry, 0);
+    kv_add_step(&entry, argv, argc);
+    kv_stamp(&(struct kv_context){0}, entry.data, 1);
+    assert_int_equal(kv_engine_apply(e, 1, entry.data, entry.len, &result), 0);
+    resp_out_free(&entry);
+    return kv_result_answer(result)->bytes[0];
+}
+
+static void test_a_full_store_takes_all_or_nothing(void **state)
+{
+    struct kv_engine *e = open_with((struct kv_engine_limits){.bytes = 2 + KV_PAIR_BYTES});
+    const struct kv_slice a = text("a"), b = text("b");
+    (void)state;
+    set(e, a, a);
+    assert_int_equal(run(e, (struct kv_slice[]){text("MSET"), a, b, b, b}, 5), '-');
+    assert_int_equal(run(e, (struct kv_slice[]){text("RENAME"), a, text("aa")}, 3), '-');
+    assert_int_equal(run(e, (struct kv_slice[]){text("RENAME"), a, b}, 3), '+');
+    expect(e, "b", "a");
+    kv_engine_close(e);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_memory_follows_the_bytes),
         cmocka_unit_test(test_wide_only_where_needed_and_understood),
         cmocka_unit_test(test_a_frozen_table_is_read_as_it_was),
+        cmocka_unit_test(test_a_full_store_takes_all_or_nothing),
         cmocka_unit_test(test_no_slices_of_damage),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

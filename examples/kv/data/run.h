@@ -13,7 +13,7 @@ struct kv_run
 {
     struct kv_store *store;
     struct kv_desk *desk;
-    int64_t now; /* 0 in a short command: nothing is due */
+    int64_t now; /* 0: nothing is due, as in a short command */
     bool logged; /* it is an entry, and may change the store */
     bool narrow; /* the limits are those of release 0.1 */
     bool resp3;

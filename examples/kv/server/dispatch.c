@@ -105,6 +105,10 @@ static const struct resp_out *encode(const struct call *call, enum kv_op op)
 
 static void begin_write(struct call *call)
 {
+    if (call->client->reads > 0) {
+        call->put_off = true; /* as the queue would say, after the work of encoding */
+        return;
+    }
     const enum kv_op op = op_of(call);
     const struct resp_out *entry = encode(call, op);
     if (op == KV_OP_TRANSACTION) {

@@ -39,7 +39,7 @@ struct op
     bool waiting;  /* for the backend */
     bool confirms; /* the client's watch */
     int status;
-    size_t len;     /* what it counts for in client->queued */
+    uint32_t len;   /* what it counts for in client->queued */
     uint64_t index; /* of a write's entry; WATCH: the last one that was proposed before it */
     union
     {
@@ -51,8 +51,9 @@ struct op
         } read;
         struct
         {
-            void *result;          /* of a short command */
-            struct resp_out reply; /* of any other */
+            void *result; /* of a short command */
+            char *reply;  /* of any other */
+            size_t reply_len;
         } write;
     };
     char bytes[]; /* the reply; a service's words; a read's transaction */
@@ -68,7 +69,7 @@ static void free_op(struct op *op)
     if (op->kind == READ) {
         kv_watch_free(op->read.watch);
     } else if (op->kind == WRITE) {
-        free(op->write.reply.data);
+        free(op->write.reply);
     }
     free(op);
 }
@@ -91,7 +92,7 @@ static struct op *new_op(struct client *c, enum kind kind, const struct resp_out
         kv_client_close(c); /* an order with a gap in it is no order */
         return NULL;
     }
-    *op = (struct op){.client = c, .kind = kind, .len = bytes->len, .write = {0}};
+    *op = (struct op){.client = c, .kind = kind, .len = (uint32_t)bytes->len, .write = {0}};
     if (bytes->len > 0) {
         memcpy(op->bytes, bytes->data, bytes->len);
     }
@@ -132,16 +133,11 @@ static void complete(struct op *op, int status)
     kv_client_release(c);
 }
 
-static void pass_on(struct client *c, const struct resp_out *reply)
-{
-    c->out.failed |= reply->failed;
-    resp_raw(&c->out, reply->data, reply->len);
-}
-
 void kv_queue_reply(struct client *c, struct resp_out *reply)
 {
     if (c->head == NULL) {
-        pass_on(c, reply);
+        c->out.failed |= reply->failed;
+        resp_raw(&c->out, reply->data, reply->len);
     } else {
         enqueue(c, new_op(c, REPLY, reply));
     }
@@ -167,19 +163,26 @@ static void answer_service(struct client *c, const char *words)
 
 /* The first try finds all of its reply on the desk; a later one has what was kept, perhaps for a
  * connection with the other protocol. */
-static void keep_reply(struct op *op, const struct kv_answer *answer)
+static void say_answer(const struct client *c, const struct kv_answer *answer,
+                       struct resp_out *reply)
 {
-    const struct kv_desk *desk = op->client->server->ctx.store->desk;
-    struct resp_out *reply = &op->write.reply;
+    const struct kv_desk *desk = c->server->ctx.store->desk;
     if (answer == &desk->answer) {
         resp_raw(reply, desk->reply, answer->len);
     } else if (answer->len > sizeof answer->bytes) {
         resp_error(reply, "NOANSWER it was carried out, but the reply was too long to keep");
     } else if (answer->bytes[0] == '_' || memcmp(answer->bytes, "$-", 2) == 0) {
-        resp_nothing(reply, op->client->manner.resp3, '$');
+        resp_nothing(reply, c->manner.resp3, '$');
     } else {
         resp_raw(reply, answer->bytes, answer->len);
     }
+}
+
+static void keep_reply(struct op *op, struct resp_out reply)
+{
+    op->client->out.failed |= reply.failed;
+    op->write.reply = reply.data;
+    op->write.reply_len = reply.len;
 }
 
 static void on_applied(void *user, int status, void *result, uint64_t index)
@@ -188,7 +191,9 @@ static void on_applied(void *user, int status, void *result, uint64_t index)
     op->write.result = result;
     op->index = index;
     if (status == 0 && kv_result_answer(result) != NULL && !op->client->closing) {
-        keep_reply(op, result);
+        struct resp_out reply = {0};
+        say_answer(op->client, result, &reply);
+        keep_reply(op, reply);
     }
     complete(op, status);
 }
@@ -198,7 +203,9 @@ static void on_registered(void *user, int status, void *id, uint64_t index)
     struct op *op = user;
     (void)index;
     if (status == 0) {
-        resp_integer(&op->write.reply, *(const int64_t *)id);
+        struct resp_out reply = {0};
+        resp_integer(&reply, *(const int64_t *)id);
+        keep_reply(op, reply);
     }
     complete(op, status);
 }
@@ -224,7 +231,7 @@ int kv_queue_write(struct call *call, const struct resp_out *entry, unsigned tra
         return call->put_off ? 0 : rc;
     }
     if (entry != NULL) {
-        op->len = entry->len + (traits & KV_GIVES_VALUES ? LARGE_REPLY : 0);
+        op->len = (uint32_t)(entry->len + (traits & KV_GIVES_VALUES ? LARGE_REPLY : 0));
         kv_watch_proposed(c->server, entry->data);
     }
     enqueue(c, op);
@@ -252,8 +259,8 @@ static void answer_write(struct client *c, const struct op *op)
     const size_t at = c->out.len;
     if (op->status != 0) {
         kv_reply_failed(ctx, KV_WRITES, op->status, 0, &c->out);
-    } else if (op->write.reply.len > 0 || op->write.reply.failed) {
-        pass_on(c, &op->write.reply);
+    } else if (op->write.reply != NULL) {
+        resp_raw(&c->out, op->write.reply, op->write.reply_len);
     } else {
         kv_say_result(op->write.result, &c->out);
     }
@@ -309,10 +316,15 @@ void kv_queue_barrier(struct kv_server *s)
     }
 }
 
+/* From one look to the next its time stands still, or ever more keys could become due. */
 static int look(void *user)
 {
-    const struct op *op = user;
-    const struct kv_context *ctx = &op->client->server->ctx;
+    struct op *op = user;
+    struct kv_context *ctx = &op->client->server->ctx;
+    if (op->read.now == 0 && ctx->store->stats(ctx->store->engine.user).expiring > 0) {
+        op->read.now = kv_clock();
+        kv_stamp(ctx, op->bytes, op->read.now);
+    }
     return kv_read(ctx->store, ctx->desk, op->bytes);
 }
 
@@ -323,12 +335,10 @@ static void on_reaped(void *user, int status, void *result, uint64_t index)
     complete(user, status);
 }
 
-/* False: not yet. Its time stands still meanwhile, or ever more keys could become due. */
+/* False: not yet. */
 static bool answer_read(struct client *c, struct op *op)
 {
     struct kv_context *ctx = &c->server->ctx;
-    op->read.now = op->read.now != 0 ? op->read.now : kv_clock();
-    kv_stamp(ctx, op->bytes, op->read.now);
     int rc = op->status != 0 ? op->status : kv_look(ctx, look, op);
     if (rc == 0 && ctx->desk->due.n > 0 && !RGUARD_TEST_OFF("kv_reap")) {
         await(op);

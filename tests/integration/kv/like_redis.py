@@ -43,7 +43,7 @@ class Dice(random.Random):
 
     def command(self):
         words = self.words(self.choice(FORMS))
-        return self.choice([words] * 40 + [words[:-1] or words, words + ["x"]])
+        return self.choice([words] * 60 + [words[:-1] or words, words + ["x"], ["FLUSHALL"]])
 
     def requests(self):
         roll = self.random()
