@@ -143,7 +143,7 @@ const char *kv_lower(const char *name)
 {
     static char lower[16];
     size_t n = 0;
-    for (; name[n] != '\0' && n < sizeof lower - 1; n++) {
+    for (; n < sizeof lower - 1 && name[n] != '\0'; n++) {
         lower[n] = (char)tolower(name[n]);
     }
     lower[n] = '\0';

@@ -205,10 +205,11 @@ static int remove_pair(void *user, const struct kv_place *at)
 {
     struct db *db = user;
     struct name name = name_of(at->pair.key);
+    MDB_val key = {name.len, name.bytes};
     db_count(db->counters, at->pair, -1);
     db->batch_bytes += PAGE;
     db->batch_changes++;
-    return db_checked(mdb_del(db->entry, db->dbi, &(MDB_val){name.len, name.bytes}, NULL));
+    return db_checked(mdb_del(db->entry, db->dbi, &key, NULL));
 }
 
 static int clear(void *user)
