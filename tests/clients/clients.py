@@ -53,7 +53,8 @@ class Clients(WireTest):
 
     def test_redis_py_cluster(self):
         def written():
-            with contextlib.suppress(redis.RedisError, redis.exceptions.RedisClusterException):
+            # IndexError: redis-py 4.3 goes on taking the new leader for a replica.
+            with contextlib.suppress(redis.RedisError, redis.exceptions.RedisClusterException, IndexError):
                 return r.set("after", 1)
         node = self.follower()
         with redis.RedisCluster(node.host, node.port) as r:

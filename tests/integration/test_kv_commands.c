@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The commands of rguard-kv. The scripts in kv/ do the work. */
+/* The commands of rguard-kv. The scripts in kv/ do the work.
+ * RGUARD_TEST_SEEDS=1000 makes like_redis.py the long form. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdint.h>
