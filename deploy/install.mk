@@ -38,6 +38,10 @@ installable: $(if $(filter 1,$(MAN)),$(BUILD)/has-install)
 	+@$(PARALLEL) VARIANT= $(MAIN_JOB:%=$(BUILD)/bin/%)
 	+@$(PARALLEL) VARIANT=$(RELEASE) lib $(addprefix $(R)/,$(INSTALLED:%=bin/%) $(LINK_PC) $(LINK_CMAKE))
 
+# In `make -j all install static`, no two makes may work on the same objects.
+installable static: | $(filter all built lib tools,$(MAKECMDGOALS))
+static: | $(filter install,$(MAKECMDGOALS))
+
 install: installable
 	install -D -m 644 -t '$(TO_LIB)' $(addprefix $(R)/,libraftguard.a $(PRELOADS))
 	install -m 644 $(BUILD)/libraftguard.a '$(TO_LIB)/libraftguard-failpoints.a'
