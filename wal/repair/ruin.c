@@ -16,6 +16,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <fnmatch.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -72,10 +73,15 @@ static bool begins(const char *name, const char *with)
     return strncmp(name, with, strlen(with)) == 0;
 }
 
+/* A program may keep files of its own here. */
+static bool is_snapshot(const char *name)
+{
+    return fnmatch("snapshot-+([0-9-])", name, FNM_EXTMATCH) == 0;
+}
+
 static bool is_given_up(const char *name)
 {
-    return rguard__wal_segment_parse(name) != 0 || begins(name, "snapshot-") ||
-           strcmp(name, "repair") == 0;
+    return rguard__wal_segment_parse(name) != 0 || is_snapshot(name) || strcmp(name, "repair") == 0;
 }
 
 /* Only what a re-sync has left. What a person has cut off may be the last copy. */
