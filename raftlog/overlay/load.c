@@ -51,14 +51,24 @@ static int refuse(struct rguard_overlay *o, const char *why, const char *tool)
     return rguard__fail(o->why, sizeof o->why, RGUARD_ECORRUPT, "%s: %s %s", why, tool, o->dir);
 }
 
-/* The log from its first damage on or, if that does not help, @all. */
+static bool is_shortage(int rv)
+{
+    return rv == -ENOSPC || rv == -EDQUOT || rv == -EFBIG || rv == -ENOMEM || rv == -EMFILE ||
+           rv == -ENFILE;
+}
+
+/* The log from its first damage on or, if that does not help, @all. A shortage is no reason for
+ * that: nobody has said that another copy exists. */
 static int put_aside(struct rguard_overlay *o, const rguard_wal *ruin, bool all)
 {
     struct rguard_wal_options options = rguard__log_options(&o->node);
     struct rguard_disk *disk;
-    if (!all && rguard__real_disk(NULL, o->dir, &disk) == 0 &&
-        rguard__wal_give_up_tail(disk, &options) == 0) {
-        return 0;
+    if (!all) {
+        int cut = rguard__real_disk(NULL, o->dir, &disk);
+        cut = cut != 0 ? cut : rguard__wal_give_up_tail(disk, &options);
+        if (cut == 0 || is_shortage(cut)) {
+            return cut;
+        }
     }
     options.node_id = o->id;
     int rv = rguard__real_disk(NULL, o->dir, &disk);

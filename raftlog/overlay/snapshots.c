@@ -19,7 +19,7 @@ struct job
     struct raft_io_snapshot_put *put;
     const struct raft_snapshot *given;
     unsigned trailing;
-    bool installs;  /* it has come from the leader, and replaces the log */
+    bool installs;  /* the log on disk lacks its last entry, as when it is the leader's */
     uint64_t older; /* the other one that stays */
 
     struct raft_io_snapshot_get *get;
@@ -96,6 +96,16 @@ static void write_file(uv_work_t *work)
     j->older = j->status == 0 ? drop_older(d, s->index) : 0;
 }
 
+/* If its last entry was merely still queued, it is the node's own, and what follows must stay. */
+static int install(rguard_wal *wal, const struct raft_snapshot *s)
+{
+    int rv = rguard_wal_flush(wal);
+    if (rv != 0 || rguard__wal_term(wal, s->index) == s->term) {
+        return rv;
+    }
+    return rguard_wal_reset(wal, s->index, s->term);
+}
+
 static void written(uv_work_t *work, int canceled)
 {
     struct job *j = (struct job *)work;
@@ -103,7 +113,7 @@ static void written(uv_work_t *work, int canceled)
     const struct raft_snapshot *s = j->given;
     (void)canceled;
     if (j->installs) { /* libraft has dropped its log already: there is no way back */
-        int rv = j->status != 0 ? j->status : rguard_wal_reset(o->node.wal, s->index, s->term);
+        int rv = j->status != 0 ? j->status : install(o->node.wal, s);
         rguard__overlay_insist(o, rv, "store the leader's snapshot");
         rguard__debt_repay(o, s->index);
         rguard__overlay_resume(o);

@@ -358,7 +358,9 @@ static void test_damaged_snapshots(void **state)
     OK(restart());
     assert_true(t.snapshot == 2 && t.first == 3 && t.last == 4 && stands());
     damage("state", "snapshot-*2-*");
+    OK(sh_run("touch %s/snapshot-policy.yaml", t.dir)); /* the program's */
     OK(restart());
+    OK(sh_run("test -e %s/snapshot-policy.yaml", t.dir));
     assert_false(t.last != 0 || stands() || votes_for(1, 3));
     OK(snapshot(4, 0));
     assert_true(stands());
@@ -376,6 +378,41 @@ static void test_changes_wait_for_a_leaders_snapshot_also_in_a_close(void **stat
     OK(restart());
     assert_true(t.pending == 0 && t.status == 0 && t.snapshot == 50 && t.first == 51 &&
                 t.last == 51);
+}
+
+/* On libraft 0.18 a leader may apply what only its followers have stored. */
+static void test_its_own_snapshot_may_be_ahead_of_the_disk(void **state)
+{
+    (void)state;
+    four_entries(&t.both);
+    submit(command(1, "fifth"));
+    submit(command(1, "sixth"));
+    OK(snapshot(5, 0));
+    OK(restart());
+    assert_true(t.snapshot == 5 && t.last == 6);
+}
+
+static void test_a_full_disk_does_not_cost_the_whole_log(void **state)
+{
+    (void)state;
+    four_entries(&t.both);
+    damage("third", "*1.wal");
+    OK(rguard_fp_set("wal/quarantine", "errno(ENOSPC)", NULL));
+    const int rv = restart();
+    OK(rguard_fp_set("wal/quarantine", "off", NULL));
+    assert_int_equal(rv, RAFT_NOSPACE);
+    OK(restart());
+    assert_true(t.last == 2 && votes_for(1, 4) && !votes_for(1, 3));
+}
+
+static void test_a_log_that_is_gone_is_no_new_one(void **state)
+{
+    (void)state;
+    four_entries(&t.both);
+    stop();
+    OK(sh_run("cd %s && rm meta *.wal", t.dir));
+    assert_int_not_equal(restart(), 0);
+    assert_int_not_equal(t.io.bootstrap(&t.io, &t.alone), 0);
 }
 
 static void test_what_is_large(void **state)
@@ -444,6 +481,9 @@ int main(void)
         CASE(test_one_vote_a_term),
         CASE(test_damaged_snapshots),
         CASE(test_changes_wait_for_a_leaders_snapshot_also_in_a_close),
+        CASE(test_its_own_snapshot_may_be_ahead_of_the_disk),
+        CASE(test_a_full_disk_does_not_cost_the_whole_log),
+        CASE(test_a_log_that_is_gone_is_no_new_one),
         CASE(test_what_is_large),
         CASE(test_a_failed_write_ends_the_process),
     };
