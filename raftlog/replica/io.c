@@ -52,12 +52,17 @@ static void on_appended(void *user, int status)
 }
 
 /* A barrier that is to say something gets its bytes here, and gives them back if it is not
- * taken. */
+ * taken. A leader's other barriers come with eight bytes as malloc() left them, which are for
+ * neither disk nor peers. */
 static int append(rguard_replica *rep, struct rguard_append *a, const struct raft_entry *entries,
                   unsigned n)
 {
     const struct rguard_identity *identity = &rep->peers.identity;
     struct raft_buffer other = {NULL, RGUARD_SAYS_BYTES};
+    if (n == 1 && entries->type == RAFT_BARRIER && entries->buf.len == 8 &&
+        rguard__leads(rep->raft)) {
+        memset(entries->buf.base, 0, entries->buf.len);
+    }
     if (identity->saying) {
         other.base = raft_malloc(other.len);
         if (other.base == NULL) {
