@@ -6,7 +6,10 @@
  * Its barrier has passed, and the state is that of last_applied, whoever leads by now. */
 #include "raftlog/replica/replica.h"
 
+#include "guard/support/checkers.h"
+
 #include <raftguard/testing.h>
+#include <unistd.h>
 
 int rguard_replica_scrub(rguard_replica *rep, size_t max_bytes)
 {
@@ -14,6 +17,10 @@ int rguard_replica_scrub(rguard_replica *rep, size_t max_bytes)
     if (!rep->node.started || rep->node.closing || rep->node.muted || rep->turn.depth != 0 ||
         rguard__state_is_away(&rep->apply)) {
         return RGUARD_ESTATE;
+    }
+    if (rguard__valgrind) { /* to which each word between slots is an error: the loop would starve */
+        const size_t page = (size_t)getpagesize();
+        max_bytes = max_bytes != 0 && max_bytes < page ? max_bytes : page;
     }
     for (size_t i = 0; i < rep->apply.engine.n_arenas; i++) {
         int rv = rguard_scrub_step(rep->apply.engine.arenas[i], max_bytes, &v);

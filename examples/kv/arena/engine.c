@@ -12,6 +12,7 @@
  * apply runs inside the replica's window: no malloc, no lock, no I/O (guard.h). */
 
 #include "engine.h"
+#include "examples/kv/data/space.h"
 #include "examples/kv/data/stray.h"
 #include "snapshot.h"
 
@@ -33,7 +34,7 @@
 #ifdef __SANITIZE_ADDRESS__
 #define ARENA_BYTES ((size_t)160 << 20)
 #else
-#define ARENA_BYTES ((size_t)12 << 30)
+#define ARENA_BYTES KV_SPACE((size_t)12 << 30)
 #endif
 
 struct kv_engine

@@ -11,6 +11,7 @@
  *  - A file that a loss of power may have torn is never opened. */
 
 #include "db.h"
+#include "examples/kv/data/space.h"
 #include "examples/kv/support/log.h"
 
 #include <errno.h>
@@ -26,9 +27,9 @@
 #include <unistd.h>
 #include <uv.h>
 
-#define MAP_BYTES   ((size_t)1 << 37) /* address space, not disk */
-#define ARENA_BYTES ((size_t)1 << 30) /* likewise */
-#define BATCH_BYTES (2u << 20)        /* of pages, roughly */
+#define MAP_BYTES   KV_SPACE((size_t)1 << 37) /* address space, not disk */
+#define ARENA_BYTES ((size_t)1 << 30)         /* likewise */
+#define BATCH_BYTES (2u << 20)                /* of pages, roughly */
 #define BATCH_NS    50000000u
 #define WORD_BYTES  36u /* of a boot id */
 
