@@ -8,7 +8,9 @@ set -u
 begin "${1:-build}"
 
 # The workers of log, snapshots and channel; the watcher; hosts; the lock-free parts of guard and failpoints.
-THREADS='unit/test_watch'
+THREADS='integration/test_durable integration/test_shards unit/test_watch unit/test_groups unit/test_snapshot
+    unit/test_channel_uv unit/test_channel_network unit/test_wal_factory unit/test_wal_platform unit/test_trace unit/test_trap
+    unit/test_conduct unit/test_violation unit/test_failpoint_control unit/test_failpoint_visitor'
 case ${2:-} in
     threads) tests=$THREADS ;;
     integration/*) tests=$2 ;;

@@ -14,9 +14,7 @@
  * the library they would be reported even if the engine were not instrumented. None of them touches
  * the engine's state. Off, it costs what any site does. */
 
-#ifdef RGUARD_NO_FAILPOINTS
-#define RGUARD_FP_PLANT() ((void)0)
-#else
+#ifndef RGUARD_NO_FAILPOINTS
 
 #include <pthread.h>
 #include <sched.h>
@@ -88,5 +86,8 @@ static __attribute__((unused, noinline)) void rguard_plant_(const char *fault)
     }
 }
 
+#else
+#define RGUARD_FP_PLANT() ((void)0)
 #endif
+
 #endif

@@ -210,7 +210,7 @@ static int live(void)
         return REFUSED;
     }
     work(options.loop);
-    return 0; /* and nothing is closed */
+    _exit(0); /* nothing is closed, and a worker may still read what is on this stack */
 }
 
 /* How it has ended; what it has said is in sh_output. */

@@ -290,7 +290,10 @@ static int foreign_program(const char *where)
 static void test_foreign_calls_are_named(void **state)
 {
     (void)state;
-    SKIP_UNDER_ASAN("AddressSanitizer must be in front itself");
+    if (RGUARD__ASAN || RGUARD__TSAN) {
+        print_message("# a sanitizer must be in front itself\n");
+        skip();
+    }
     const char *bin = getenv("RGUARD_TESTING_BIN");
     char library[4096];
     snprintf(library, sizeof library, "%s/../librguard-foreign.so", bin != NULL ? bin : ".");
