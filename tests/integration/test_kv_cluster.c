@@ -23,7 +23,7 @@ static void require_redirects(const struct lab *c, int leader, int follower)
 {
     char moved[64];
     bool redirected = false;
-    snprintf(moved, sizeof moved, "-MOVED 8579 127.0.0.1:%d", c->nodes[leader].port);
+    snprintf(moved, sizeof moved, "-MOVED 0 127.0.0.1:%d", c->nodes[leader].port);
     for (double end = lab_now() + LAB_PATIENCE_S; lab_now() < end && !redirected; lab_nap()) {
         redirected = strcmp(lab_ask(c, follower, "GET k0"), moved) == 0;
     }

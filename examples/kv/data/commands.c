@@ -123,11 +123,16 @@ void kv_each_key(const void *entry, struct kv_slice *argv, kv_key_cb visit, void
     }
 }
 
+bool kv_arity_fits(const struct kv_command *c, unsigned argc)
+{
+    return c->arity > 0 ? (int)argc == c->arity : (int)argc >= -c->arity;
+}
+
 bool kv_command_takes(const struct kv_command *c, const struct kv_slice *argv, unsigned argc,
                       struct resp_out *out)
 {
-    if (c->arity > 0 ? (int)argc != c->arity : (int)argc < -c->arity) {
-        kv_say_arity(c->name, out);
+    if (!kv_arity_fits(c, argc)) {
+        kv_say_arity(kv_lower(c->name), out);
         return false;
     }
     for (unsigned i = 0; (i = kv_next_key(c, argc, i)) != 0;) {
@@ -152,5 +157,5 @@ const char *kv_lower(const char *name)
 
 void kv_say_arity(const char *name, struct resp_out *out)
 {
-    resp_error(out, "ERR wrong number of arguments for '%s' command", kv_lower(name));
+    resp_error(out, "ERR wrong number of arguments for '%s' command", name);
 }

@@ -30,6 +30,7 @@ struct kv_command
 extern const struct kv_command kv_commands[]; /* up to one without a name */
 
 const struct kv_command *kv_command_find(struct kv_slice name);
+bool kv_arity_fits(const struct kv_command *c, unsigned argc);
 /* Checks the number of words and the lengths of keys. If not, @out has got the error. */
 bool kv_command_takes(const struct kv_command *c, const struct kv_slice *argv, unsigned argc,
                       struct resp_out *out);
@@ -37,7 +38,7 @@ bool kv_command_takes(const struct kv_command *c, const struct kv_slice *argv, u
 unsigned kv_traits(const struct kv_command *c, const struct kv_slice *argv, unsigned argc);
 /* The next word behind word @i that is a key, or 0. */
 unsigned kv_next_key(const struct kv_command *c, unsigned argc, unsigned i);
-/* As replies spell a name. Valid until the next call. */
+/* As Redis spells a name. Valid until the next call. */
 const char *kv_lower(const char *name);
 void kv_say_arity(const char *name, struct resp_out *out);
 /* The reply for the result of a short command. */

@@ -119,6 +119,6 @@ bool kv_is_word(struct kv_slice arg, const char *word);
 bool kv_integer(struct kv_slice text, int64_t *out);
 
 /* For "%.*s" in an error. */
-#define KV_QUOTED(word) (int)((word).len < 48 ? (word).len : 48), (const char *)(word).data
+#define KV_QUOTED(word) (int)((word).len < 64 ? (word).len : 64), (const char *)(word).data
 
 #endif

@@ -45,7 +45,7 @@ bool kv_auth_hears(struct client *c, struct kv_slice name, struct resp_out *out)
 void kv_serve_auth(struct call *call)
 {
     if (call->argc > 3) {
-        kv_say_arity("AUTH", call->out);
+        kv_say_call_arity(call, "AUTH");
         return;
     }
     call->client->greets = false;

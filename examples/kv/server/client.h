@@ -93,6 +93,7 @@ struct client
     uint64_t id;
     struct manner manner, asked; /* by a HELLO whose password is being checked */
     bool greets;                 /* there is such a HELLO */
+    bool modern; /* it has introduced itself as no client of release 0.1 could (session.c) */
     struct multi multi;
     struct watch *watch;
     struct stay stay;
@@ -183,6 +184,7 @@ void kv_dispatch(struct client *c);
 const struct service *kv_service_find(struct kv_slice name);
 const struct kv_command *kv_public_command(struct kv_slice name);
 bool kv_asks(const struct call *call, const char *subcommand, unsigned argc);
+void kv_say_call_arity(const struct call *call, const char *name);
 void kv_say_no_subcommand(const struct call *call);
 
 /* queue.c */
@@ -224,6 +226,7 @@ void kv_serve_client(struct call *call);
 void kv_serve_ping(struct call *call);
 void kv_serve_echo(struct call *call);
 void kv_serve_select(struct call *call);
+void kv_serve_readonly(struct call *call);
 void kv_serve_ok(struct call *call);
 
 /* info.c */
@@ -235,7 +238,7 @@ void kv_serve_time(struct call *call);
 
 /* cluster.c */
 unsigned kv_slot(struct kv_slice key);
-unsigned kv_slot_of_entry(const struct kv_context *ctx, const void *entry);
+unsigned kv_slot_of_entry(const struct client *c, const void *entry); /* for -MOVED */
 void kv_serve_cluster(struct call *call);
 
 /* multi.c */

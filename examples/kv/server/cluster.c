@@ -41,10 +41,12 @@ static void note_first(void *user, const struct kv_command *command, const struc
     }
 }
 
-unsigned kv_slot_of_entry(const struct kv_context *ctx, const void *entry)
+unsigned kv_slot_of_entry(const struct client *c, const void *entry)
 {
     unsigned slot = SLOTS;
-    kv_each_key(entry, ctx->desk->argv, note_first, &slot);
+    if (c->modern) {
+        kv_each_key(entry, c->server->ctx.desk->argv, note_first, &slot);
+    }
     return slot % SLOTS;
 }
 
@@ -162,6 +164,7 @@ static void say_info(const struct call *call, const struct shard *shard)
 void kv_serve_cluster(struct call *call)
 {
     struct shard shard;
+    call->client->modern = true;
     survey(call->ctx, &shard);
     if (kv_asks(call, "KEYSLOT", 3)) {
         resp_integer(call->out, kv_slot(call->argv[2]));

@@ -29,11 +29,19 @@ static bool take_once(struct call *call)
 
 static bool permits(struct call *call, const struct kv_command *command, enum kv_right needs)
 {
+    if (!kv_arity_fits(command, call->argc)) {
+        kv_say_call_arity(call, command->name);
+        return false;
+    }
     if (!kv_command_takes(command, call->argv, call->argc, call->out)) {
         return false;
     }
-    if (call->once.client != 0 && (!(command->traits & KV_WRITES) || call->client->multi.open)) {
-        resp_error(call->out, "ERR ONCE is for single writes, and this %s is none", command->name);
+    if (call->once.client != 0 && call->client->multi.open) {
+        resp_error(call->out, "ERR ONCE cannot be in a transaction");
+        return false;
+    }
+    if (call->once.client != 0 && !(command->traits & KV_WRITES)) {
+        resp_error(call->out, "ERR ONCE is for writes, and %s is none", command->name);
         return false;
     }
     if (call->client->user.right < needs && !RGUARD_TEST_OFF("kv_rights")) {

@@ -102,7 +102,7 @@ void kv_serve_member(struct call *call)
         }
     }
     if (argc > 1 + KV_CHANGE_WORDS) {
-        kv_say_arity("MEMBER", &c->out);
+        kv_say_call_arity(call, "MEMBER");
     } else if (c->server->ctx.ops->members == NULL) {
         resp_error(&c->out, "ERR the members of a bare cluster are fixed");
     } else if (!kv_is_word(argv[1], "LIST")) {

@@ -65,7 +65,8 @@ static bool add_command(struct call *call)
     struct multi *m = &call->client->multi;
     const unsigned traits = kv_traits(call->command, call->argv, call->argc);
     if (kv_info(call->ctx).role != RGUARD_ROLE_LEADER) { /* cluster clients expect it here */
-        const unsigned slot = call->command->last_key != 0 ? kv_slot(call->argv[1]) : 0;
+        const unsigned slot =
+            call->client->modern && call->command->last_key != 0 ? kv_slot(call->argv[1]) : 0;
         kv_reply_failed(call->ctx, traits, RGUARD_ENOTLEADER, slot, call->out);
         return false;
     }

@@ -242,7 +242,7 @@ void kv_queue_refusal(struct call *call, const struct resp_out *entry, int statu
 {
     if (status != 0) {
         const unsigned slot =
-            entry != NULL && !entry->failed ? kv_slot_of_entry(call->ctx, entry->data) : 0;
+            entry != NULL && !entry->failed ? kv_slot_of_entry(call->client, entry->data) : 0;
         kv_reply_failed(call->ctx, KV_WRITES, status, slot, call->out);
     }
 }
@@ -355,7 +355,7 @@ static bool answer_read(struct client *c, struct op *op)
             ctx->desk->soonest);
     }
     if (rc != 0) {
-        kv_reply_failed(ctx, KV_READS, rc, kv_slot_of_entry(ctx, op->bytes), &c->out);
+        kv_reply_failed(ctx, KV_READS, rc, kv_slot_of_entry(c, op->bytes), &c->out);
     } else if (kv_watch_holds(op->read.watch)) {
         resp_raw(&c->out, ctx->desk->reply, ctx->desk->answer.len);
     } else {

@@ -29,7 +29,7 @@ static const struct service services[] = {
     {"SELECT", 2, KV_MAY_READ, HARMLESS, kv_serve_select},
     {"COMMAND", -1, KV_MAY_READ, HARMLESS, serve_command},
     {"CLUSTER", -2, KV_MAY_READ, HARMLESS, kv_serve_cluster},
-    {"READONLY", 1, KV_MAY_READ, HARMLESS, kv_serve_ok},
+    {"READONLY", 1, KV_MAY_READ, HARMLESS, kv_serve_readonly},
     {"READWRITE", 1, KV_MAY_READ, HARMLESS, kv_serve_ok},
     {"CLIENT", -2, KV_MAY_READ, IN_TURN, kv_serve_client},
     {"HELLO", -1, KV_MAY_NOTHING, ALONE, kv_serve_hello},
@@ -59,6 +59,11 @@ const struct kv_command *kv_public_command(struct kv_slice name)
 bool kv_asks(const struct call *call, const char *subcommand, unsigned argc)
 {
     return call->argc == argc && kv_is_word(call->argv[1], subcommand);
+}
+
+void kv_say_call_arity(const struct call *call, const char *name)
+{
+    kv_say_arity(call->client->modern ? kv_lower(name) : name, call->out);
 }
 
 void kv_say_no_subcommand(const struct call *call)
@@ -160,7 +165,7 @@ static void serve_command(struct call *call)
         resp_integer(out, (int64_t)n);
     } else if (kv_is_word(call->argv[1], "GETKEYS") && call->argc > 2) {
         list_keys(call->argv + 2, call->argc - 2, out);
-    } else if (kv_is_word(call->argv[1], "DOCS")) {
+    } else if (kv_is_word(call->argv[1], "DOCS") || !call->client->modern) {
         resp_map(out, call->client->manner.resp3, 0);
     } else {
         kv_say_no_subcommand(call);

@@ -1,28 +1,39 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* What a client library says to a new connection. */
+/* What a client library says to a new connection.
+ *
+ * Scripts match the replies of release 0.1, such as "-MOVED 0". Where Redis answers otherwise, only a
+ * modern connection gets that: one that has used HELLO, CLUSTER, READONLY, or more of CLIENT than
+ * 0.1 had. */
 
 #include "client.h"
 
 #include <inttypes.h>
 #include <string.h>
 
-static bool take_name(const struct call *call, struct kv_slice name, struct manner *to)
+/* NULL, or the error. */
+static const char *set_name(struct manner *to, struct kv_slice name)
 {
     const unsigned char *s = name.data;
     if (name.len >= sizeof to->name) {
-        resp_error(call->out, "ERR a client's name may have %zu bytes", sizeof to->name - 1);
-        return false;
+        return "ERR a client's name may have 255 bytes";
     }
     for (size_t i = 0; i < name.len; i++) {
         if (s[i] <= ' ' || s[i] > '~') {
-            resp_error(call->out,
-                       "ERR Client names cannot contain spaces, newlines or special characters.");
-            return false;
+            return "ERR Client names cannot contain spaces, newlines or special characters.";
         }
     }
     *(char *)mempcpy(to->name, s, name.len) = '\0';
-    return true;
+    return NULL;
+}
+
+static bool take_name(const struct call *call, struct kv_slice name, struct manner *to)
+{
+    const char *wrong = set_name(to, name);
+    if (wrong != NULL) {
+        resp_error(call->out, "%s", wrong);
+    }
+    return wrong == NULL;
 }
 
 static bool take_protocol(const struct call *call, struct manner *to)
@@ -73,6 +84,7 @@ void kv_greet(struct client *c)
     const bool leads = kv_info(&c->server->ctx).role == RGUARD_ROLE_LEADER;
     struct resp_out *out = &c->out;
     c->manner = c->asked;
+    c->modern = true;
     resp_map(out, c->manner.resp3, 7);
     resp_field(out, "server", "rguard-kv");
     resp_field(out, "version", KV_REDIS_VERSION);
@@ -88,7 +100,14 @@ void kv_serve_client(struct call *call)
 {
     struct client *c = call->client;
     struct manner *m = &c->manner;
-    if (kv_asks(call, "SETINFO", 4)) {
+    const bool names = kv_is_word(call->argv[1], "SETNAME");
+    c->modern |= !names && !kv_is_word(call->argv[1], "SETINFO");
+    if (!c->modern && call->argc >= 3) {
+        if (names) {
+            (void)set_name(m, call->argv[2]);
+        }
+        kv_serve_ok(call);
+    } else if (kv_asks(call, "SETINFO", 4)) {
         kv_serve_ok(call);
     } else if (kv_asks(call, "SETNAME", 3)) {
         if (take_name(call, call->argv[2], m)) {
@@ -117,7 +136,7 @@ void kv_serve_ping(struct call *call)
     } else if (call->argc == 2) {
         kv_serve_echo(call);
     } else {
-        kv_say_arity("PING", call->out);
+        kv_say_call_arity(call, "PING");
     }
 }
 
@@ -133,6 +152,12 @@ void kv_serve_select(struct call *call)
     } else {
         resp_error(call->out, "ERR DB index is out of range: there is only 0");
     }
+}
+
+void kv_serve_readonly(struct call *call)
+{
+    call->client->modern = true;
+    kv_serve_ok(call);
 }
 
 void kv_serve_ok(struct call *call)

@@ -65,6 +65,14 @@ class Alone(WireTest):
             self.assertRegex(client.exec("SET a 1", line), "^-EXECABORT")
         self.assertEqual(client("DBSIZE"), 0)
 
+    def test_replies_that_scripts_know(self):
+        client = self.alone()
+        for line in "GET", "SET a", "PING a b", "AUTH a b c", "MEMBER a b c d":
+            self.assertEqual(client(line), f"-ERR wrong number of arguments for '{line.split()[0]}' command")
+        self.assertEqual(client.all(["CLIENT", "SETNAME", "a b"], "CLIENT SETINFO a", "COMMAND x"), ["+OK", "+OK", []])
+        self.assertEqual(client("x" * 99), f"-ERR unknown command '{'x' * 64}'")
+        self.assertEqual(client("ONCE 1 1 GET a"), "-ERR ONCE is for writes, and GET is none")
+
     def test_once(self):
         client = self.alone()
         once = f"ONCE {client('REGISTER')}"
@@ -151,8 +159,11 @@ class Cluster(WireTest):
                 client(mset(f"new{heir}.{calls}.", 200))
                 client = self.lead(self.nodes[heir]) if calls == 3 else client
             self.assertEqual(len(seen), 7000)
-        follower, slot = self.wire(self.nodes[1]), binascii.crc_hqx(b"tag", 0) % 16384
-        until(lambda: follower.all("GET a{tag}", "SET tag 1") == [f"-MOVED {slot} {self.nodes[0].at}"] * 2)
+        tag = binascii.crc_hqx(b"tag", 0) % 16384
+        for greeting, slot in [("PING", 0), ("CLIENT SETNAME a", 0), ("CLIENT SETINFO lib-name a", 0),
+                               ("HELLO 2", tag), ("CLIENT ID", tag), ("CLUSTER INFO", tag), ("READONLY", tag)]:
+            follower, moved = self.wire(self.nodes[1]), f"-MOVED {slot} {self.nodes[0].at}"
+            until(lambda: follower.all(greeting, "GET a{tag}", "SET tag 1")[1:] == [moved] * 2)
         self.assertEqual([node[1] for node in follower("CLUSTER SLOTS")[0][2:]], [node.port for node in self.nodes])
 
     def test_an_older_member_is_sent_nothing_new(self):
