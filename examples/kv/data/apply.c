@@ -45,11 +45,32 @@ const struct kv_answer *kv_result_answer(const void *result)
 
 /* ---- short commands -------------------------------------------------------------------------- */
 
+static bool is_long(int64_t n)
+{
+    return n < -MAX_COUNT || n >= MAX_COUNT;
+}
+
+int kv_outgrows_incr(const struct kv_store *store, struct kv_slice key, bool *out)
+{
+    void *user = store->engine.user;
+    struct kv_place at;
+    char text[24];
+    int64_t n;
+    int rc = store->check(user);
+    if (rc != 0 || (rc = store->find(user, key, &at)) != 0) {
+        return rc;
+    }
+    *out = at.there && at.pair.value.len <= sizeof text &&
+           (rc = store->copy(user, &at, text)) == 0 &&
+           kv_integer((struct kv_slice){text, at.pair.value.len}, &n) && is_long(n);
+    return rc;
+}
+
 static uintptr_t short_incr(struct kv_run *r, struct kv_place *at)
 {
     char text[24];
     int64_t n = 0;
-    if (at->there && (!kv_integer(kv_value(r, at), &n) || n < -MAX_COUNT || n >= MAX_COUNT)) {
+    if (at->there && (!kv_integer(kv_value(r, at), &n) || is_long(n))) {
         return KV_NO_NUMBER;
     }
     const size_t len = (size_t)snprintf(text, sizeof text, "%" PRId64, ++n);

@@ -100,6 +100,9 @@ int kv_apply(struct kv_store *store, const void *cmd, size_t len, void **result)
  * to remove these first. */
 int kv_read(struct kv_store *store, struct kv_desk *desk, const void *transaction);
 
+/* Has @key a number that is too long for the short INCR? Inside a window. */
+int kv_outgrows_incr(const struct kv_store *store, struct kv_slice key, bool *out);
+
 /* Might a SET behind @pending commands come near the narrow limits? */
 bool kv_needs_wide(const struct kv_store *store, uint64_t pending);
 

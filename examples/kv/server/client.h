@@ -120,6 +120,7 @@ struct kv_server
     LIST_HEAD(watchers, watched) watched[WATCH_BUCKETS];
     unsigned watches;
     uint64_t flushes; /* proposed while there were any */
+    bool transacted;  /* a transaction was proposed here: there is no way back to keep open */
     struct sweep sweep;
     unsigned changes; /* of members, under way */
     struct kv_server_files files;

@@ -81,19 +81,48 @@ static bool admit(struct call *call)
 
 /* ---- commands on keys ------------------------------------------------------------------------ */
 
-/* The short commands are faster, and older members know them. But DEL would count keys that are due. */
+/* A short DEL or INCR would count keys that are due. */
+static bool is_timeless(const struct kv_context *ctx)
+{
+    return kv_info(ctx).role == RGUARD_ROLE_LEADER &&
+           ctx->store->stats(ctx->store->engine.user).expiring == 0;
+}
+
+struct counter
+{
+    const struct call *call;
+    bool outgrown;
+};
+
+static int look_at_counter(void *user)
+{
+    struct counter *n = user;
+    return kv_outgrows_incr(n->call->ctx->store, n->call->argv[1], &n->outgrown);
+}
+
+/* If a write that is on its way makes the number too long, the short one refuses it. */
+static enum kv_op incr_op(const struct call *call)
+{
+    struct counter n = {.call = call};
+    if (call->client->server->transacted || !is_timeless(call->ctx)) {
+        return KV_OP_TRANSACTION;
+    }
+    return kv_look(call->ctx, look_at_counter, &n) == 0 && n.outgrown ? KV_OP_TRANSACTION
+                                                                      : KV_OP_INCR;
+}
+
+/* The short commands are faster, and leave the way back to an older release open. */
 static enum kv_op op_of(const struct call *call)
 {
-    const struct kv_store *store = call->ctx->store;
     if (call->argc == 3 && kv_is_word(call->argv[0], "SET") &&
         call->argv[2].len <= KV_SHORT_VALUE) {
         return kv_set_op(call->ctx);
     }
     if (call->argc <= KV_SHORT_KEYS && kv_is_word(call->argv[0], "DEL")) {
-        const struct kv_backend_info info = kv_info(call->ctx);
-        const bool timeless =
-            info.role == RGUARD_ROLE_LEADER && store->stats(store->engine.user).expiring == 0;
-        return timeless ? KV_OP_DEL : KV_OP_TRANSACTION;
+        return is_timeless(call->ctx) ? KV_OP_DEL : KV_OP_TRANSACTION;
+    }
+    if (kv_is_word(call->argv[0], "INCR")) {
+        return incr_op(call);
     }
     return call->argc == 1 && (call->command->traits & KV_ALL_KEYS) ? KV_OP_FLUSH
                                                                     : KV_OP_TRANSACTION;

@@ -232,6 +232,7 @@ int kv_queue_write(struct call *call, const struct resp_out *entry, unsigned tra
     }
     if (entry != NULL) {
         op->len = (uint32_t)(entry->len + (traits & KV_GIVES_VALUES ? LARGE_REPLY : 0));
+        c->server->transacted |= entry->data[0] == KV_OP_TRANSACTION;
         kv_watch_proposed(c->server, entry->data);
     }
     enqueue(c, op);

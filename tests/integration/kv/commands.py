@@ -73,6 +73,13 @@ class Alone(WireTest):
         self.assertEqual(client("x" * 99), f"-ERR unknown command '{'x' * 64}'")
         self.assertEqual(client("ONCE 1 1 GET a"), "-ERR ONCE is for writes, and GET is none")
 
+    def test_incr_leaves_the_way_back_open(self):
+        self.assertEqual(self.alone().all("INCR n", "INCR n"), [1, 2])
+        self.node.stop()
+        client = self.wire(self.node.start(CALM, off="kv_version"))
+        until(lambda: client("GET n") == b"2")
+        self.assertEqual([client(f"SET n {2**62}"), client("INCR n")], ["+OK", 2**62 + 1])
+
     def test_once(self):
         client = self.alone()
         once = f"ONCE {client('REGISTER')}"
