@@ -262,6 +262,24 @@ static void test_random_bytes(void **state)
     }
 }
 
+static void test_idle_keeps_no_large_buffer(void **state)
+{
+    static char value[2000000];
+    struct resp_parser p;
+    struct resp_request r;
+    (void)state;
+    resp_init(&p);
+    for (int i = 0; i < 2; i++) {
+        feed(&p, "*1\r\n$2000000\r\n", 14);
+        feed(&p, value, sizeof value);
+        feed(&p, "\r\n", 2);
+        assert_int_equal(resp_next(&p, &r), RESP_REQUEST);
+        assert_int_equal(resp_next(&p, &r), RESP_MORE);
+        assert_true(p.cap < sizeof value);
+    }
+    resp_free(&p);
+}
+
 static void test_replies(void **state)
 {
     struct resp_out o = {0};
@@ -290,6 +308,7 @@ int main(void)
         cmocka_unit_test(test_inline_has_a_size),
         cmocka_unit_test(test_garbage),
         cmocka_unit_test(test_random_bytes),
+        cmocka_unit_test(test_idle_keeps_no_large_buffer),
         cmocka_unit_test(test_replies),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -10,7 +10,8 @@
 #include <sys/param.h>
 
 #define MAX_PATTERN (2 * KV_MAX_KEY)
-#define MAX_COUNT   16384 /* keys that one SCAN looks at */
+#define MAX_COUNT   16384       /* keys that one SCAN looks at */
+#define MAX_WORK    (16u << 20) /* and bytes that it may compare, or that LMDB checks for it */
 
 void kv_del(struct kv_run *r)
 {
@@ -121,6 +122,7 @@ struct listing
     struct kv_slice pattern;
     bool other_type;
     int64_t left; /* keys to look at */
+    uint64_t work;
     size_t listed;
     uint64_t cursor;
 };
@@ -140,7 +142,8 @@ static bool list_key(void *user, const struct kv_pair *p)
             l->listed++;
         }
     }
-    return --l->left > 0;
+    l->work += l->pattern.len * p->key.len + p->value.len;
+    return --l->left > 0 && l->work < MAX_WORK;
 }
 
 static bool list_more(struct kv_run *r, struct listing *l)
@@ -148,6 +151,7 @@ static bool list_more(struct kv_run *r, struct listing *l)
     if (l->pattern.len > MAX_PATTERN) {
         return kv_refuse(r, "ERR pattern is longer than 1024 bytes");
     }
+    l->work = 0;
     r->rc = r->store->scan(r->store->engine.user, &l->cursor, list_key, l);
     return r->rc == 0 && kv_reply_fits(r);
 }

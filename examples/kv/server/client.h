@@ -53,6 +53,7 @@ struct multi
     bool open, spoiled;
     bool lists; /* all keys */
     unsigned steps, traits;
+    unsigned passes; /* over all keys */
     struct resp_out transaction;
 };
 

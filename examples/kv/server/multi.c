@@ -7,6 +7,8 @@
 
 #include "client.h"
 
+#define MAX_PASSES 16u /* a few bytes ask for one, and the loop waits for all */
+
 void kv_serve_multi(struct call *call)
 {
     struct client *c = call->client;
@@ -74,6 +76,10 @@ static bool add_command(struct call *call)
     m->lists |= traits == (KV_READS | KV_ALL_KEYS);
     if (m->lists && (m->traits & KV_WRITES)) {
         resp_error(call->out, "ERR KEYS and SCAN cannot be in one transaction with writes");
+        return false;
+    }
+    if ((traits & KV_ALL_KEYS) && ++m->passes > MAX_PASSES) {
+        resp_error(call->out, "ERR a transaction may have %u commands on all keys", MAX_PASSES);
         return false;
     }
     return add_step(call, call->argv, call->argc);

@@ -16,7 +16,8 @@
  * share one barrier, and there is at most one under way.
  *  - A client that sends faster than it reads, or than the cluster applies, is not read: no more
  * than MAX_OPS commands and about MAX_QUEUED bytes of it wait here.
- *  - A read that meets keys that are due waits for an entry that removes them, and looks again. */
+ *  - A read that meets keys that are due waits for an entry that removes them, and looks again.
+ *  - When a connection's reads have had the loop for SHARE_NS, the next waits for another barrier. */
 
 #include "client.h"
 
@@ -26,6 +27,7 @@
 #include <string.h>
 
 #define MAX_OPS     1024u
+#define SHARE_NS    10000000u
 #define LARGE_REPLY (MAX_QUEUED / 8) /* what a write counts for whose reply may be so */
 
 enum kind { REPLY, SERVICE, READ, WRITE };
@@ -272,6 +274,15 @@ static void answer_write(struct client *c, const struct op *op)
 
 /* ---- reads ----------------------------------------------------------------------------------- */
 
+static void await_barrier(struct op *op)
+{
+    struct kv_server *s = op->client->server;
+    await(op);
+    op->read.after = NULL;
+    *s->reads_end = op;
+    s->reads_end = &op->read.after;
+}
+
 void kv_queue_read(struct client *c, const struct resp_out *transaction, struct watch *watch)
 {
     struct kv_server *s = c->server;
@@ -285,9 +296,7 @@ void kv_queue_read(struct client *c, const struct resp_out *transaction, struct 
     op->index = confirms ? kv_info(&s->ctx).last_index : 0;
     op->read.watch = confirms ? NULL : watch;
     enqueue(c, op);
-    await(op);
-    *s->reads_end = op;
-    s->reads_end = &op->read.after;
+    await_barrier(op);
 }
 
 static void on_barrier(void *user, int status)
@@ -367,12 +376,25 @@ static bool answer_read(struct client *c, struct op *op)
 
 /* ---- the head -------------------------------------------------------------------------------- */
 
+/* The first call starts the clock. */
+static bool has_had_share(uint64_t *since_ns)
+{
+    const uint64_t now = uv_hrtime();
+    *since_ns = *since_ns != 0 ? *since_ns : now;
+    return now - *since_ns > SHARE_NS;
+}
+
 /* Answers from the head of the queue on, as far as results and the socket allow. */
 void kv_queue_answer(struct client *c)
 {
+    uint64_t since_ns = 0;
     while (!c->closing && c->head != NULL && !c->head->waiting &&
            c->out.len + c->sending.len < MAX_QUEUED) {
         struct op *op = c->head;
+        if (op->kind == READ && op->status == 0 && c->reads > 1 && has_had_share(&since_ns)) {
+            await_barrier(op);
+            return;
+        }
         if (op->kind == READ && !answer_read(c, op)) {
             return;
         }

@@ -23,7 +23,8 @@
 #include <string.h>
 
 #define READ_ROOM   (16u << 10) /* smallest read that is offered to the socket */
-#define KEEP_CAP    (64u << 10) /* an idle connection keeps no more than this */
+#define KEEP_CAP    (64u << 10) /* what a larger buffer shrinks to at the next read */
+#define IDLE_CAP    (1u << 20)  /* an idle connection keeps no more than this */
 #define MAX_HEADER  32          /* "*1024", "$1048576": longer is garbage */
 #define FIRST_ARGS  8
 #define ABSURD_ARGS (1 << 24) /* beyond these, a request is not even passed over */
@@ -110,6 +111,9 @@ int resp_next(struct resp_parser *p, struct resp_request *out)
             return RESP_ERROR;
         }
         if (resp_pending(p) == 0) {
+            if (p->want == 0 && p->cap > IDLE_CAP) {
+                resp_free(p);
+            }
             return RESP_MORE;
         }
         if (p->skips || p->buf[p->start] == '*') {

@@ -80,6 +80,15 @@ class Alone(WireTest):
         until(lambda: client("GET n") == b"2")
         self.assertEqual([client(f"SET n {2**62}"), client("INCR n")], ["+OK", 2**62 + 1])
 
+    def test_passes_over_all_keys_are_bounded(self):
+        for engine in ENGINES:
+            client = self.alone(engine)
+            for line in "KEYS *", "FLUSHALL":
+                self.assertRegex(str(client.exec(*[line] * 17)), "^-EXECABORT")
+            client(mset("k" * 500, 100))
+            self.assertNotEqual(client(f"SCAN 0 COUNT 9999 MATCH {'*' * 1000}")[0], b"0")
+            self.assertEqual(len(client(f"KEYS {'*' * 1000}")), 100)
+
     def test_once(self):
         client = self.alone()
         once = f"ONCE {client('REGISTER')}"
@@ -152,6 +161,14 @@ class Cluster(WireTest):
             until(lambda: client("DBSIZE") == 1)
             self.arm(node, "kv/clock", "off")
         self.level()
+
+    def test_slow_reads_in_a_pipeline_let_the_loop_run(self):
+        leader = self.cluster(["--election 1000"] * 3)
+        client = self.wire(leader)
+        self.arm(leader, "kv/read", "sleep(11)")
+        before = int(client.info("last_index"))
+        self.assertEqual(client.all("SET a 1", *["GET a"] * 9, "DEL a"), ["+OK", *[b"1"] * 9, 1])
+        self.assertGreater(int(client.info("last_index")), before + 8)  # barriers between them
 
     def test_a_scan_misses_nothing(self):
         self.cluster(self.MIXED)
