@@ -25,6 +25,7 @@
 #include <raftguard/trace.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 
 #define MAX_OPS     1024u
 #define SHARE_NS    10000000u
@@ -345,24 +346,29 @@ static void on_reaped(void *user, int status, void *result, uint64_t index)
     complete(user, status);
 }
 
+/* The barrier of a node that leads alone, or has a full disk, passes entries that are on their way.
+ * A WATCH has to see those, and gets behind them by an entry of its own. */
+static bool needs_entry(const struct kv_context *ctx, const struct op *op)
+{
+    return (ctx->desk->due.n > 0 && !RGUARD_TEST_OFF("kv_reap")) ||
+           (op->confirms && kv_info(ctx).applied_index < op->index);
+}
+
 /* False: not yet. */
 static bool answer_read(struct client *c, struct op *op)
 {
     struct kv_context *ctx = &c->server->ctx;
     int rc = op->status != 0 ? op->status : kv_look(ctx, look, op);
-    if (rc == 0 && ctx->desk->due.n > 0 && !RGUARD_TEST_OFF("kv_reap")) {
+    if (rc == 0 && needs_entry(ctx, op)) {
         await(op);
-        rc = kv_propose_reap(ctx, op->read.now, on_reaped, op);
+        rc = kv_propose_reap(ctx, MAX(op->read.now, 1), on_reaped, op);
         if (rc != 0) {
             complete(op, rc);
         }
         return false;
     }
-    if (op->confirms) { /* on a full disk, a barrier may pass entries that are stuck */
-        kv_watch_confirm(
-            c->watch,
-            rc == 0 && kv_info(ctx).applied_index >= op->index && ctx->desk->reply[0] == '+',
-            ctx->desk->soonest);
+    if (op->confirms) {
+        kv_watch_confirm(c->watch, rc == 0 && ctx->desk->reply[0] == '+', ctx->desk->soonest);
     }
     if (rc != 0) {
         kv_reply_failed(ctx, KV_READS, rc, kv_slot_of_entry(c, op->bytes), &c->out);

@@ -113,6 +113,13 @@ class Alone(WireTest):
             return replies == ["*-1"] * 5
         self.only_with("kv_watch", breaks)
 
+    def test_a_watch_outlasts_writes_to_other_keys(self):
+        client, other = self.alone(), self.wire(self.node)
+        for n in range(1, 21):
+            other.send(*["SET other 1"] * 100)
+            client("WATCH n")
+            self.assertEqual(client.exec("INCR n"), [n])
+
     def test_keys_that_are_due(self):
         for engine in ENGINES:
             client = self.alone(engine, off="kv_sweep")
