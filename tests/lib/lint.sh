@@ -63,10 +63,11 @@ for f in $(echo "$files" | grep '\.c$'); do
     ' "$f"
 done | { while read -r line; do echo "lint: $line" >&2; found=1; done; [ -z "$found" ]; } || bad=1
 
+# cppcheck does not read raft.h, and would pass over every file that asks for libraft's version.
 if command -v cppcheck >/dev/null; then
     cppcheck --quiet -j "$(nproc)" --std=c11 --enable=warning,portability --inline-suppr --error-exitcode=1 \
         --suppress=missingIncludeSystem --suppress=unknownMacro --suppress=varFuncNullUB --suppress=preprocessorErrorDirective \
-        -D_GNU_SOURCE -I . -I build/include $(echo "$files" | grep '\.c$') || bad=1
+        -D_GNU_SOURCE -DRAFT_NOMEM=1 -I . -I build/include $(echo "$files" | grep '\.c$') || bad=1
 else echo "lint: cppcheck is not installed; not run"; fi
 
 # has TOOL...: whether they are all there
