@@ -213,6 +213,45 @@ static void on_registered(void *user, int status, void *id, uint64_t index)
     complete(op, status);
 }
 
+struct weighing
+{
+    const struct kv_context *ctx;
+    const void *entry;
+    size_t bytes;
+    int rc;
+};
+
+static void weigh_key(void *user, const struct kv_command *command, const struct kv_slice *key)
+{
+    struct weighing *w = user;
+    const struct kv_store *store = w->ctx->store;
+    struct kv_place at;
+    (void)command;
+    if (key != NULL && w->rc == 0 && w->bytes < MAX_QUEUED &&
+        (w->rc = store->find(store->engine.user, *key, &at)) == 0) {
+        w->bytes += at.pair.value.len;
+    }
+}
+
+static int weigh(void *user)
+{
+    struct weighing *w = user;
+    w->rc = w->ctx->store->check(w->ctx->store->engine.user);
+    kv_each_key(w->entry, w->ctx->desk->argv, weigh_key, w);
+    return w->rc;
+}
+
+/* What a write counts for. In a pipeline, so do the values that it meets: a short APPEND copies a
+ * large one, and all that commits together is applied in one turn. */
+static size_t weight_of(const struct client *c, const struct resp_out *entry, unsigned traits)
+{
+    struct weighing w = {.ctx = &c->server->ctx, .entry = entry->data, .bytes = entry->len};
+    if (c->head != NULL && !entry->failed && entry->data[0] == KV_OP_TRANSACTION) {
+        (void)kv_look(w.ctx, weigh, &w);
+    }
+    return w.bytes + (traits & KV_GIVES_VALUES ? LARGE_REPLY : 0);
+}
+
 /* @entry NULL: a new client. While leadership is handed over the backend is busy; the end of that
  * makes every client due. */
 int kv_queue_write(struct call *call, const struct resp_out *entry, unsigned traits)
@@ -224,6 +263,7 @@ int kv_queue_write(struct call *call, const struct resp_out *entry, unsigned tra
     if (op == NULL) {
         return 0;
     }
+    op->len = entry != NULL ? (uint32_t)weight_of(c, entry, traits) : 0;
     await(op);
     int rc = entry != NULL ? kv_propose(ctx, call->once, entry, on_applied, op)
                            : ctx->ops->register_client(ctx->backend, on_registered, op);
@@ -234,7 +274,6 @@ int kv_queue_write(struct call *call, const struct resp_out *entry, unsigned tra
         return call->put_off ? 0 : rc;
     }
     if (entry != NULL) {
-        op->len = (uint32_t)(entry->len + (traits & KV_GIVES_VALUES ? LARGE_REPLY : 0));
         c->server->transacted |= entry->data[0] == KV_OP_TRANSACTION;
         kv_watch_proposed(c->server, entry->data);
     }

@@ -89,6 +89,13 @@ class Alone(WireTest):
             self.assertNotEqual(client(f"SCAN 0 COUNT 9999 MATCH {'*' * 1000}")[0], b"0")
             self.assertEqual(len(client(f"KEYS {'*' * 1000}")), 100)
 
+    def test_few_writes_to_a_large_value_are_on_their_way(self):
+        client = self.alone()
+        client("SETRANGE k 1100000 x")
+        before = int(client.info("last_index"))
+        info = client.all("APPEND k x", "INFO", *["APPEND k x"] * 9)[1]
+        self.assertLess(int(info.split(b"last_index:")[1].split()[0]), before + 6)
+
     def test_once(self):
         client = self.alone()
         once = f"ONCE {client('REGISTER')}"
