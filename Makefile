@@ -474,7 +474,7 @@ $(B)/bin/dqlite-changed: $(B)/obj/tests/dqlite/node.o $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	objcopy --redefine-sym raft_uv_init=rguard_storage_init $$($(CC) -print-file-name=libdqlite.a) $(B)/dqlite.a
 	$(call link,$< $(B)/dqlite.a,-lsqlite3)
-$(B)/tests/integration/test_dqlite: | $(if $(LIBRAFT),,$(addprefix $(B)/,$(DQLITE)))
+$(B)/tests/integration/test_dqlite: | $(if $(LIBRAFT)$(filter-out 0.15,$(LIBRAFT_VERSION)),,$(addprefix $(B)/,$(DQLITE)))
 .PHONY: dqlite
 dqlite:
 	+@$(PARALLEL) VARIANT=testing $(addprefix $(BUILD)/testing/,$(DQLITE))

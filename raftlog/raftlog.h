@@ -6,13 +6,22 @@
 
 #ifdef __cplusplus
 extern "C" {
+#pragma push_macro("static_assert") /* those of libraft 0.22.1 are not valid C++ */
+#pragma GCC diagnostic push
+#ifdef __clang__
+#pragma GCC diagnostic ignored "-Wkeyword-macro"
+#endif
+#undef static_assert
+#define static_assert(...) static_assert(true, "")
 #endif
 #include <raft.h> /* has no C++ guard of its own */
 #ifdef __cplusplus
+#pragma GCC diagnostic pop
+#pragma pop_macro("static_assert")
 }
 #endif
 
-/* raftlog: one guarded replica of a replicated state machine on canonical libraft 0.15.
+/* raftlog: one guarded replica of a replicated state machine on libraft 0.15, 0.18 or 0.22.
  *
  * The replica owns raft_init(), raft_start() and raft_close() of the caller's struct raft, because
  * recovery must be able to repeat them. Everything runs on the thread of one libuv loop; no

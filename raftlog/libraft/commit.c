@@ -137,11 +137,12 @@ void rguard__clamp_success(const struct rguard_libraft *lr, struct raft_append_e
     }
 }
 
-/* ---- a follower applies what a dead leader left behind --------------------------------------- */
+/* ---- D40: a follower applies what a dead leader left behind ---------------------------------- */
 
 /* Figure 3.1: commitIndex = min(leaderCommit, index of last new entry). libraft 0.15 takes
  * everything it has stored for new, which is only true of a message that reaches to the end of the
- * leader's log; the frames that a large one is split into do not. */
+ * leader's log; the frames that a large one is split into do not. 0.22 has the rule, but lets it
+ * lower the index (D37). */
 void rguard__clamp_commit(struct rguard_libraft *lr, struct raft_append_entries *a)
 {
     raft_index last_new = a->prev_log_index + a->n_entries;

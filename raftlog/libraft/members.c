@@ -126,7 +126,7 @@ void rguard__forget_applied_change(struct raft *r)
     }
 }
 
-/* ---- a change leaves nobody who could commit ------------------------------------------------- */
+/* ---- D41: a change leaves nobody who could commit -------------------------------------------- */
 
 /* raft_assign() takes the last voter its vote, and nobody commits anything, or leads, ever again.
  * libraft takes back the role that it has given when it is refused here, but would remember the

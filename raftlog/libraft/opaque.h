@@ -34,6 +34,11 @@ static inline void rguard__set_vote_kind(struct raft_request_vote_result *v, uin
     v->pre_vote = kind == 1;
 }
 
+static inline void rguard__append_lost(struct raft_io_append *req, raft_io_append_cb cb)
+{
+    cb(req, RAFT_CANCELED);
+}
+
 /* What raft_io.snapshot_put was given is freed by libraft, also after raft_close(). */
 static inline void rguard__free_forgotten(const struct raft_buffer *bufs)
 {

@@ -42,7 +42,10 @@ static void on_appended(void *user, int status)
     bool leads = rguard__leads(rep->raft);
     if (status != 0 && !(leads ? RGUARD_TEST_OFF("d1") : RGUARD_TEST_OFF("d2"))) {
         rguard__storage_failed(rep, status, "log append");
-        return; /* the turn that this is part of ends the process */
+        if (rep->node.ended) {
+            rguard__append_lost(a.req, a.cb);
+        }
+        return; /* else the turn that this is part of ends the process */
     }
     RGUARD_FP_POINT("raftlog/appended", "entries are durable, libraft does not know yet");
     if (!rep->node.dead) {

@@ -50,8 +50,8 @@ static int set_up(void **state)
     assert_int_equal(cluster_write(&c, 1, 1), 1);
     assert_true(cluster_until(&c, cluster_alike, 5000));
     leader = &c.nodes[cluster_leader(&c)];
-    real = *leader->raft.io;
-    leader->raft.io->send = measure;
+    real = leader->rep->libraft.io;
+    leader->rep->libraft.io.send = measure;
     answered = longest = 0;
     return 0;
 }

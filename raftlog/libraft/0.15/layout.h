@@ -35,6 +35,13 @@ static inline void rguard__note_snapshot(const struct raft *r, const struct raft
     (void)s;
 }
 
+/* It has failed after raft_close(). This version would not survive to hear of two. */
+static inline void rguard__append_lost(const struct raft_io_append *req, raft_io_append_cb cb)
+{
+    (void)req;
+    (void)cb;
+}
+
 /* Those of a snapshot from the leader that is stored after raft_close(). */
 static inline void rguard__free_forgotten(struct raft_buffer *bufs)
 {

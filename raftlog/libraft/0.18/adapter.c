@@ -3,8 +3,6 @@
  * appends a barrier of its own, and a leader commits what only its followers have stored. */
 #include "raftlog/libraft/cures.h"
 
-#include <raftguard/testing.h>
-
 #include <sys/param.h>
 
 static void receive(struct raft_io *io, struct raft_message *m);
@@ -62,7 +60,7 @@ static bool is_ahead(const struct raft *r, const struct raft_message *m)
     const struct raft_append_entries_result *a = &m->append_entries_result;
     return m->type == RAFT_IO_APPEND_ENTRIES_RESULT && a->term == r->current_term &&
            a->rejected == 0 && a->last_log_index > r->last_stored &&
-           rguard__peer(r, m->server_id) != NULL && !RGUARD_TEST_OFF("stored_first");
+           rguard__peer(r, m->server_id) != NULL;
 }
 
 /* libraft is shown as much as it has stored itself. The rest is noted behind its back, and counts

@@ -2,8 +2,6 @@
 /* The ways into libraft 0.22: its start and end, a tick, a message. adapter.h has the picture. */
 #include "raftlog/libraft/0.22/adapter.h"
 
-#include <raftguard/testing.h>
-
 #include <limits.h>
 #include <stdlib.h>
 #include <string.h>
@@ -90,7 +88,7 @@ static void tick(struct raft_io *io)
         return; /* it would only restart the timer that D17 goes by */
     }
     rguard__legacy_enter(lr);
-    if (r->state == RAFT_LEADER && !RGUARD_TEST_OFF("d33") &&
+    if (r->state == RAFT_LEADER &&
         rguard__now(lr->node) - r->election_timer_start < r->election_timeout) {
         tick_patiently(lr);
     } else {
@@ -107,7 +105,7 @@ static bool overrules(const struct raft *r, raft_index index, raft_term term)
     return index <= r->commit_index && own != 0 && own != term;
 }
 
-/* libraft would free such a message twice, and go on. */
+/* D39: libraft would free such a message twice, and go on. */
 static bool overrules_committed(const struct raft *r, const struct raft_append_entries *a)
 {
     bool does = overrules(r, a->prev_log_index, a->prev_log_term);
@@ -153,7 +151,7 @@ static bool prepare(struct rguard_libraft *lr, struct raft_message *m)
             lr->adapter.stale = m->install_snapshot.term < r->current_term;
             return true;
         case RAFT_REQUEST_VOTE_RESULT: /* D36: it would look into a candidate's state */
-            return r->state == RAFT_CANDIDATE || RGUARD_TEST_OFF("d36");
+            return r->state == RAFT_CANDIDATE;
         default:
             return true;
     }

@@ -44,8 +44,7 @@ int rguard__legacy_leave(struct rguard_libraft *lr)
     if (r->legacy.closing) {
         return 0;
     }
-    const raft_index stored = RGUARD_TEST_OFF("stored_first") ? a->last : r->last_stored;
-    r->commit_index = MAX(a->shown, MIN(a->committed, stored));
+    r->commit_index = MAX(a->shown, MIN(a->committed, r->last_stored));
     rguard__answer_requests(r);
     if (a->applying || r->snapshot.installing || r->last_applied == r->commit_index) {
         return 0;

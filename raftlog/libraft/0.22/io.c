@@ -3,8 +3,6 @@
  * the time it is called, so that no error may go back: it is made good here, or ends the process. */
 #include "raftlog/libraft/0.22/adapter.h"
 
-#include <raftguard/testing.h>
-
 #include <sys/param.h>
 
 /* ---- messages -------------------------------------------------------------------------------- */
@@ -12,7 +10,7 @@
 /* D35: the answer to a message of an older term names whatever index was on the stack. */
 static void define_index(const struct rguard_libraft *lr, struct raft_append_entries_result *a)
 {
-    if (lr->adapter.stale && !RGUARD_TEST_OFF("d35")) {
+    if (lr->adapter.stale) {
         a->last_log_index = a->rejected != 0 ? rguard__log_last(lr->raft) : 0;
     }
 }
@@ -48,6 +46,8 @@ struct append
 {
     struct raft_io_append own, *req;
     raft_io_append_cb cb;
+    raft_term term; /* in which it began */
+    raft_index last;
 };
 
 /* It is called before every append. */
@@ -60,13 +60,46 @@ static int io_truncate(struct raft_io *io, raft_index index)
     return 0;
 }
 
+static bool own_copy_decides(const struct raft *r, raft_index index)
+{
+    unsigned holders = 0;
+    for (unsigned i = 0; i < r->configuration.n; i++) {
+        const struct raft_server *s = &r->configuration.servers[i];
+        holders += s->role == RAFT_VOTER &&
+                   (s->id == r->id || r->leader_state.progress[i].match_index >= index);
+    }
+    return holders > rguard__conf_voters(&r->configuration) / 2;
+}
+
+/* D42: for each entry that it has stored, a leader counts the copies of all uncommitted ones, so
+ * that a round takes the square of its length. Where that can find nothing, the core is not asked:
+ * the legacy layer only lets go of the entries, as it does under a snapshot from the leader. */
+static void note_quietly(struct raft *r, const struct append *a)
+{
+    struct raft_progress *self = rguard__peer(r, r->id);
+    r->last_stored = a->last;
+    if (self != NULL) {
+        self->match_index = a->last;
+    }
+    r->legacy.snapshot_install = true;
+    a->cb(a->req, 0);
+    r->legacy.snapshot_install = false;
+}
+
 static void appended(struct raft_io_append *own, int status)
 {
     const struct append a = *(struct append *)own;
+    struct rguard_libraft *lr = own->data;
+    struct raft *r = lr->raft;
     raft_free(own);
-    rguard__legacy_enter(a.own.data);
-    a.cb(a.req, status);
-    (void)rguard__legacy_leave(a.own.data);
+    rguard__legacy_enter(lr);
+    if (status == 0 && r->state == RAFT_LEADER && r->current_term == a.term &&
+        !own_copy_decides(r, r->last_stored + 1)) {
+        note_quietly(r, &a);
+    } else {
+        a.cb(a.req, status);
+    }
+    (void)rguard__legacy_leave(lr);
 }
 
 /* D32: a follower files a configuration under the first index of the message that brought it. It
@@ -75,7 +108,7 @@ static void place_configuration(struct raft *r, unsigned n)
 {
     const raft_index last = rguard__log_last(r);
     const raft_index index = rguard__log_configuration(r, last - n + 1, last);
-    if (index != 0 && !RGUARD_TEST_OFF("d32")) {
+    if (index != 0) {
         r->configuration_uncommitted_index = index;
     }
 }
@@ -105,7 +138,7 @@ static int io_append(struct raft_io *io, struct raft_io_append *req,
     if (a == NULL) {
         rguard__node_die(lr->node, "out of memory");
     }
-    *a = (struct append){.own.data = lr, .req = req, .cb = cb};
+    *a = (struct append){{.data = lr}, req, cb, lr->raft->current_term, rguard__log_last(lr->raft)};
     place_configuration(lr->raft, n);
     int rv = lr->io.append(&lr->io, &a->own, entries, n, appended);
     if (rv == 0) {
