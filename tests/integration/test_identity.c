@@ -15,6 +15,7 @@
 #include <cmocka.h>
 
 #include "lab.h"
+#include "versions.h"
 
 static void start(int id)
 {
@@ -171,7 +172,8 @@ static void test_one_that_was_emptied_is_a_member_again(void **state)
     empty(emptied);
     start(emptied);
     await(emptied, "standing", "member");
-    REQUIRE(lab_run(&lab, "ls %d/snapshot-*", emptied) == 0);
+    /* libraft 0.22 sends the log instead, as long as it has all of it. */
+    REQUIRE(RGUARD_LIBRAFT == 22 || lab_run(&lab, "ls %d/snapshot-*", emptied) == 0);
     REQUIRE(lab_count_in_log(&lab, emptied - 1, "this node waits for a leader that knows it",
                              "no vote until") == 1);
     REQUIRE(lab_count_in_log(&lab, emptied - 1, "whole up to entry", "no learner any more") == 1);

@@ -11,6 +11,7 @@
 #include <cmocka.h>
 
 #include "lab.h"
+#include "versions.h"
 
 /* ---- programs -------------------------------------------------------------------------------- */
 
@@ -21,6 +22,7 @@
  * library. */
 static void build_against_the_first_release(const char *source)
 {
+    ONLY_WITH_0_15(); /* a program holds the struct raft of the version that it was compiled for */
     (void)lab_first_release();
     sh_exited(lab_run(&lab, "cc -I" OLD "/include %s -o program -L" OLD " -lraftguard -lraft -luv",
                       source),

@@ -19,6 +19,7 @@
 #include <unistd.h>
 
 #include "sh.h"
+#include "versions.h"
 
 #define CRASH    127
 #define LIVENESS 128
@@ -95,6 +96,9 @@ struct bug
 static void planted_bug(void **state)
 {
     const struct bug *b = *state;
+    if (shows_0_15_only(b->off, b->arguments)) {
+        ONLY_WITH_0_15();
+    }
     planted(b->off, b->arguments, b->code);
 }
 
@@ -102,6 +106,7 @@ static void planted_bug(void **state)
 static void shrinks(void **state)
 {
     char file[] = "/tmp/rguard-sim-XXXXXX", command[256];
+    ONLY_WITH_0_15(); /* by D13 */
     int fd = mkstemp(file);
     (void)state;
     assert_true(fd >= 0);
@@ -173,6 +178,7 @@ static void interrupted(void **state)
                                             "--jobs",     "3",       NULL};
     time_t began = time(NULL);
     (void)state;
+    ONLY_WITH_0_15(); /* by D23 */
     int code = interrupt("d23", ": SAFETY: ", shrinks_long);
     if (code != SAFETY || strstr(sh_output, "; stopped before the end\n") == NULL ||
         strstr(sh_output, "\nrguard-sim schedule\n") == NULL) {

@@ -16,6 +16,7 @@
 #include <sys/wait.h>
 
 #include "sh.h"
+#include "versions.h"
 
 enum { GREEN = 0, CRASH = 127, LIVENESS = 128, SAFETY = 129, ANY = -1 };
 
@@ -29,6 +30,9 @@ static int simulate(const char *off, const char *arguments)
 
 static void expect(int code, const char *off, const char *arguments)
 {
+    if (code != GREEN && shows_0_15_only(off, arguments)) {
+        return;
+    }
     int got = simulate(off, arguments);
     if (code == ANY ? got < CRASH : got != code) {
         fail_msg("exit code %d, off '%s': %s\n%s", got, off, arguments, sh_output);

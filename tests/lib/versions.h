@@ -1,9 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* For tests that are about libraft 0.15 itself. tests/sim/defects.py examines the other versions. */
+/* For tests that are about libraft 0.15 itself. test_libraft_stock.c examines all versions. */
 #ifndef RGUARD_TEST_VERSIONS_H
 #define RGUARD_TEST_VERSIONS_H
 
 #include "raftlog/libraft/version.h"
+
+#include <ctype.h>
+#include <string.h>
 
 #define ONLY_WITH_0_15()                                                              \
     do {                                                                              \
@@ -12,5 +15,13 @@
             skip();                                                                   \
         }                                                                             \
     } while (0)
+
+/* A run of the simulator that is made to fail by a defect of 0.15, while this is another version. */
+static inline bool shows_0_15_only(const char *off, const char *arguments)
+{
+    return RGUARD_LIBRAFT != 15 &&
+           ((off[0] == 'd' && isdigit(off[1])) || strcmp(off, "try_the_log") == 0 ||
+            strstr(arguments, "--bare") != NULL);
+}
 
 #endif

@@ -179,7 +179,7 @@ static void sample_take(struct sample *s, const struct raft_message *m, unsigned
 {
     struct rguard_rpc_out out = {0};
     assert_int_equal(rguard__rpc_encode(&out, m, 0, n), 0);
-    s->type = m->type;
+    s->type = (uint16_t)m->type;
     s->len = out.len + tail_len;
     s->bytes = malloc(s->len);
     memcpy(s->bytes, out.bytes, out.len);
@@ -234,7 +234,7 @@ static void test_fixed_messages(void **state)
     struct raft_message result = {.type = RAFT_IO_APPEND_ENTRIES_RESULT,
                                   .append_entries_result = {.term = UINT64_MAX, 1ull << 40, 77}};
     assert_int_equal(rguard__rpc_encode(&out, &result, 0, 0), 0);
-    assert_int_equal(rguard__rpc_decode(result.type, out.bytes, out.len, &in), 0);
+    assert_int_equal(rguard__rpc_decode((uint16_t)result.type, out.bytes, out.len, &in), 0);
     assert_int_equal(in.type, result.type);
     assert_memory_equal(&in.append_entries_result, &result.append_entries_result,
                         sizeof in.append_entries_result);
@@ -244,7 +244,7 @@ static void test_fixed_messages(void **state)
             .type = RAFT_IO_REQUEST_VOTE,
             .request_vote = {.term = 5, 1ull << 63, 12, 4, (flags & 1) != 0, (flags & 2) != 0}};
         assert_int_equal(rguard__rpc_encode(&out, &vote, 0, 0), 0);
-        assert_int_equal(rguard__rpc_decode(vote.type, out.bytes, out.len, &in), 0);
+        assert_int_equal(rguard__rpc_decode((uint16_t)vote.type, out.bytes, out.len, &in), 0);
         assert_int_equal(in.request_vote.term, 5);
         assert_int_equal(in.request_vote.candidate_id, 1ull << 63);
         assert_int_equal(in.request_vote.last_log_index, 12);
@@ -257,7 +257,7 @@ static void test_fixed_messages(void **state)
                                       .request_vote_result = {.term = 6, k % 2}};
         rguard__set_vote_kind(&answer.request_vote_result, (uint32_t)k / 2);
         assert_int_equal(rguard__rpc_encode(&out, &answer, 0, 0), 0);
-        assert_int_equal(rguard__rpc_decode(answer.type, out.bytes, out.len, &in), 0);
+        assert_int_equal(rguard__rpc_decode((uint16_t)answer.type, out.bytes, out.len, &in), 0);
         assert_int_equal(in.request_vote_result.term, 6);
         assert_int_equal(in.request_vote_result.vote_granted, k % 2);
         assert_int_equal(rguard__vote_kind(&in.request_vote_result), k / 2);
@@ -299,7 +299,7 @@ static void test_append_chunks(void **state)
     for (unsigned first = 0; first <= SAMPLE_ENTRIES; first++) {
         for (unsigned n = 0; first + n <= SAMPLE_ENTRIES; n++) {
             assert_int_equal(rguard__rpc_encode(&out, &m, first, n), 0);
-            assert_int_equal(rguard__rpc_decode(m.type, out.bytes, out.len, &in), 0);
+            assert_int_equal(rguard__rpc_decode((uint16_t)m.type, out.bytes, out.len, &in), 0);
             const struct raft_append_entries *a = &in.append_entries;
             assert_int_equal(a->term, 9);
             assert_int_equal(a->leader_commit, 0x1234567890);
@@ -397,7 +397,7 @@ static void test_install_snapshot(void **state)
         uint8_t *bytes = malloc(len);
         memcpy(bytes, out.bytes, out.len);
         memset(bytes + out.len, 'd', data); /* the channel sends it as the second part */
-        assert_int_equal(rguard__rpc_decode(m.type, bytes, len, &in), 0);
+        assert_int_equal(rguard__rpc_decode((uint16_t)m.type, bytes, len, &in), 0);
         assert_int_equal(in.install_snapshot.term, 9);
         assert_int_equal(in.install_snapshot.last_index, 100);
         assert_int_equal(in.install_snapshot.last_term, 8);

@@ -4,6 +4,7 @@ import contextlib
 import os
 import shutil
 import unittest
+from pathlib import Path
 
 from nodes import BIN, ENGINE, Node, Test, until
 
@@ -189,6 +190,8 @@ class Cluster(Retries):
         self.level()
         until(lambda: self.insist(f"MEMBER LEAD {node.id}") and node.ask(f"{once} 1 INCR n") == ":1")
         self.assertEqual(self.insist("GET n"), "1")
+        if "libraft.so.0" in Path(f"/proc/{node.process.pid}/maps").read_text():
+            self.skipTest("libraft 0.22 sends the log instead, as long as it has all of it")
         self.assertIn("receiving the snapshot", node.log.read_text())
 
     @any_engine
