@@ -20,7 +20,10 @@ export RGUARD_BIN="${RGUARD_BIN:-$PWD/$build/bin}" RGUARD_TESTING_BIN="$PWD/$bui
 first="$PWD/$build/4f00214"; [ ! -e "$first/complete" ] || export RGUARD_FIRST_RELEASE="$first"
 
 # A loopback for each, where that is allowed: nobody else takes the port of a node that is restarting.
-apart=(unshare --net sh -c 'ip link set lo up && exec "$@"' sh)
+loopback='ip link set lo up'
+# The raft_uv of 0.18 takes a machine with 127.0.0.1 alone for one without IPv4.
+! grep -qs 'LIBRAFT_VERSION := 0.18' "$build/config.mk" || loopback+=' && ip address add 127.0.0.2/8 dev lo'
+apart=(unshare --net sh -c "$loopback"' && exec "$@"' sh)
 "${apart[@]}" true 2>/dev/null || apart=()
 
 # With the usual signals, not with those of a background job.

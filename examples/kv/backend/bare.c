@@ -18,6 +18,7 @@
 #include "backend.h"
 #include "examples/kv/arena/engine.h"
 #include "examples/kv/support/log.h"
+#include "raftlog/libraft/version.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -376,8 +377,11 @@ static void on_watch(uv_timer_t *timer)
 static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void **result)
 {
     struct kv_backend *b = fsm->data;
+    const struct raft_buffer cmd = *buf;
+    rguard__answer_requests(
+        &b->raft); /* 0.22 waits, but a result lasts only until the next apply */
     uint64_t index = b->raft.last_applied + 1;
-    int rc = kv_engine_apply(b->options.store->engine.user, index, buf->base, buf->len, result);
+    int rc = kv_engine_apply(b->options.store->engine.user, index, cmd.base, cmd.len, result);
     if (rc != 0) {
         kv_log(RGUARD_LOG_ERROR, "entry %llu cannot be applied: %s", (unsigned long long)index,
                rguard_strerror(rc));
