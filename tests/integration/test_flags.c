@@ -51,7 +51,7 @@ static void the_users_flags_follow_ours(void **state)
     sh_printed("-DB -std=c11");
     sh_printed("-pthread -O1 -DA='a, %#b' -MMD");
     assert_false(compiles(flags, ""));
-    assert_false(compiles(flags, "-n built TOOLS=")); /* a make inside make */
+    assert_false(compiles(flags, "--eval 'inner:; $(MAKE) build/libraftguard.so.0' inner"));
     assert_true(compiles("", ""));
     assert_false(compiles("", "LDFLAGS=-Wl,-z,now"));
     sh_printed("-Wl,-z,now -shared");
