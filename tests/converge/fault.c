@@ -29,7 +29,7 @@ const struct cv_fault cv_faults[] = {
      "the engine stores one byte past a packed slot, then frees it", cv_fire,
      .failpoint = "kv/stray", .program = "1*return(canary_smash)", .libraft = true},
     {"bit_flip", "a flipped bit", CV_FAULT_MEMORY,
-     "a bit of a stored value flips, in memory that nobody writes", cv_fire, .failpoint = "kv/rest",
+     "a bit of a stored value flips, in memory that nobody writes", cv_rot, .failpoint = "kv/rest",
      .program = "1*bitflip"},
     {"undeclared_write", "an undeclared write", CV_FAULT_MEMORY,
      "the engine changes a byte of its table that it has not declared", cv_fire,

@@ -141,7 +141,8 @@ static int note(struct plan *p, const struct cv_strike *k)
     p->failed += k->run.fired && !cv_as_required(&k->run);
     p->redone = k->run.fired ? 0 : p->redone + 1;
     if (p->redone == MAX_REDONE) {
-        warnx("%s: was not carried out in %u attempts", k->row->fault->name, MAX_REDONE);
+        warnx("%s: was not carried out in %u attempts%s", k->row->fault->name, MAX_REDONE,
+              k->row->fault->failpoint != NULL ? "; is the node built with failpoints?" : "");
         return -1;
     }
     if (p->journal != NULL) {

@@ -46,7 +46,7 @@ void cv_arm(struct cv_session *s, unsigned id, const char *site, const char *pro
 
 /* ---- strikes.c: the scripts. Each returns when the cause of the fault is over. */
 typedef void cv_script(struct cv_session *s);
-cv_script cv_fire, cv_fire_a_while, cv_kill, cv_stop, cv_bad_weather, cv_damage_at_rest,
+cv_script cv_fire, cv_rot, cv_fire_a_while, cv_kill, cv_stop, cv_bad_weather, cv_damage_at_rest,
     cv_write_astray, cv_fire_at_start, cv_poison, cv_ctrl, cv_old_leader, cv_second_fault;
 
 /* ---- damage.c: to the files of a node that is down */

@@ -19,7 +19,8 @@
 #include "session.h"
 
 #define SOME_WRITES  20u
-#define LADDER_MOVES 5u /* of a rewind */
+#define LADDER_MOVES 5u     /* of a rewind */
+#define SCRUB_MS     20000u /* more than a pass over 1 GiB, at the default rate */
 
 /* ---- steps ----------------------------------------------------------------------------------- */
 
@@ -137,6 +138,19 @@ void cv_fire(struct cv_session *s)
     begin(s);
     cv_arm(s, s->t->victim, site(s), s->fault->program);
     await_firing(s, s->t->inject_ns);
+}
+
+/* The bit flips once the scrubber has seen its page, and is found when it comes by again. Both take
+ * longer as the state grows. A bit that flipped after the wait would have no time to be found. */
+void cv_rot(struct cv_session *s)
+{
+    cv_fire(s);
+    if (s->missed) {
+        cv_arm(s, s->t->victim, site(s), NULL);
+        cv_await_acks(s, SOME_WRITES);
+    }
+    cv_measure(s->t, &s->times);
+    CV_AWAIT(s, !s->times.unnoticed, SCRUB_MS);
 }
 
 /* What is wrong with a disk is still wrong after a restart. */
