@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# shellcheck shell=sh
+# shellcheck shell=sh disable=SC2089,SC2090 # the quotes are for the sanitizer
 # Shared by the scripts in this folder: sanitizer options from options/*.txt, one per line; builds; the sum.
 options_of() { grep -v '^#' "asan-ci/options/$1.txt" | paste -sd: -; }
 asan_options() { options_of asan; }

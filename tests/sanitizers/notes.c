@@ -136,6 +136,7 @@ static bool take(struct client *c, const char *form)
 {
     int end = 0;
     c->bytes[c->len] = '\0';
+    /* cppcheck-suppress wrongPrintfScanfArgNum ; a form takes those that it needs */
     sscanf(c->bytes, form, &end, c->command.key, c->command.text);
     if (end == 0 || strncmp(c->bytes + end, "\r\n", 2) != 0) {
         return false;
