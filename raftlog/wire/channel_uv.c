@@ -30,12 +30,14 @@ static void on_timer(uv_timer_t *t)
     c->cfg.events.timer(c->cfg.events.user, (enum rguard_timer)(t - c->timers));
 }
 
+/* From now, but without uv_update_time(). libuv 1.44 runs timers until none is due by the loop's clock:
+ * if they moved it, ticks that together outlast a heartbeat would keep the loop from ever polling. */
 static void uvc_arm(struct rguard_channel *base, enum rguard_timer which, uint64_t ms)
 {
     struct uvc *c = uvc_of(base);
     if (!c->closing) {
-        uv_update_time(c->loop);
-        uv_timer_start(&c->timers[which], on_timer, ms, 0);
+        const uint64_t lag = ms != 0 ? uv_hrtime() / 1000000u - uv_now(c->loop) : 0;
+        uv_timer_start(&c->timers[which], on_timer, ms + lag, 0);
     }
 }
 

@@ -268,8 +268,11 @@ static void test_timers(void **state)
 {
     struct world *w = *state;
     const struct rguard_channel_ops *ops = w->a.c->ops;
+    const uint64_t loop_time = uv_now(&w->loop);
+    uv_sleep(10);
     uint64_t start = ops->now_ms(w->a.c);
     ops->arm(w->a.c, RGUARD_TIMER_PROBE, 30);
+    assert_int_equal(uv_now(&w->loop), loop_time); /* or slow timers could starve the loop */
     ops->arm(w->a.c, RGUARD_TIMER_SOON, 5);
     ops->disarm(w->a.c, RGUARD_TIMER_SOON);
     assert_int_equal(w->a.timers, 0);

@@ -484,6 +484,7 @@ static void test_what_is_refused(void **state)
     assert_int_equal(rguard_host_close(o.host, NULL, NULL), RGUARD_EBUSY);
 }
 
+/* They do not scrub: on a busy disk, each pass of the loop would wait for a hundred reads. */
 static void test_a_hundred_replicas_without_a_host(void **state)
 {
     static struct shard lone[100];
@@ -506,6 +507,7 @@ static void test_a_hundred_replicas_without_a_host(void **state)
                                                                .address = self.address,
                                                                .peers = &self,
                                                                .n_peers = 1,
+                                                               .scrub_bytes_per_second = UINT64_MAX,
                                                                .wal_segment_bytes = 64 << 10});
     }
     for (unsigned i = 0; i < 100; i++) {
