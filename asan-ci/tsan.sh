@@ -8,20 +8,18 @@ set -u
 begin "${1:-build}"
 
 # The workers of log, snapshots and channel; the watcher; hosts; the lock-free parts of guard and failpoints.
-THREADS='integration/test_durable integration/test_shards unit/test_watch unit/test_groups unit/test_snapshot
-    unit/test_channel_uv unit/test_channel_network unit/test_wal_factory unit/test_wal_platform unit/test_trace unit/test_trap
-    unit/test_conduct unit/test_violation unit/test_failpoint_control unit/test_failpoint_visitor'
+THREADS='unit/test_groups integration/test_shards integration/test_durable unit/test_wal_factory unit/test_watch
+    unit/test_snapshot unit/test_channel_uv unit/test_channel_network unit/test_trace unit/test_trap unit/test_conduct
+    unit/test_violation unit/test_failpoint_control unit/test_failpoint_visitor'
+tools=
 case ${2:-} in
-    threads) tests=$THREADS ;;
-    integration/*) tests=$2 ;;
+    threads) tests=$THREADS; tools=$build/tsan/bin/shards ;;
+    integration/*) tests=$2; tools=tools ;;
     *) tests=$(cd tests && printf '%s\n' unit/test_*.c | sed 's/\.c$//' | grep -F -e "${2:-}") ;;
 esac
 [ -n "$tests" ] || { echo "tsan.sh: no unit test has '$2' in its name" >&2; exit 64; }
 targets=$(for test in $tests; do echo "$build/tsan/tests/$test"; done)
-case $tests in *integration/*) targets="$targets $build/tsan/bin/rguard-kv $build/tsan/bin/rguard-fp
-    $build/tsan/bin/rguard-wal $build/tsan/bin/rguard-backup $build/tsan/bin/shards" ;;
-esac
-make_it VARIANT=tsan lib $targets
+make_it VARIANT=tsan lib $tools $targets
 
 # gcc 12's runtime cannot start if vm.mmap_rnd_bits is above 28.
 fixed='setarch -R'; $fixed true 2>/dev/null || fixed=
