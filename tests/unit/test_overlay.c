@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* rguard_storage_init() on a real directory. The test takes the places of libraft and the network.
  * Each of these in RGUARD_TEST_OFF turns a case red: uv_refused uv_fence uv_vote uv_stand uv_alone
- * uv_forgetful uv_hold. */
+ * uv_forgetful uv_hold uv_keep. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -405,6 +405,18 @@ static void test_a_full_disk_does_not_cost_the_whole_log(void **state)
     assert_true(t.last == 2 && votes_for(1, 4) && !votes_for(1, 3));
 }
 
+static void test_the_old_log_is_not_deleted_for_room(void **state)
+{
+    (void)state;
+    four_entries(&t.both);
+    OK(snapshot(50, 0));
+    damage("state", "snapshot-*");
+    /* A hole, for which the disk has no room a second time. */
+    OK(sh_run("cd %s && truncate -s $(($(stat -f -c %%a*%%S .))) snapshot-0", t.dir));
+    OK(restart());
+    OK(sh_run("cd %s && grep -q Xtate quarantine-snapshot-*50-* && ls quarantine-*.wal", t.dir));
+}
+
 static void test_a_log_that_is_gone_is_no_new_one(void **state)
 {
     (void)state;
@@ -483,6 +495,7 @@ int main(void)
         CASE(test_changes_wait_for_a_leaders_snapshot_also_in_a_close),
         CASE(test_its_own_snapshot_may_be_ahead_of_the_disk),
         CASE(test_a_full_disk_does_not_cost_the_whole_log),
+        CASE(test_the_old_log_is_not_deleted_for_room),
         CASE(test_a_log_that_is_gone_is_no_new_one),
         CASE(test_what_is_large),
         CASE(test_a_failed_write_ends_the_process),

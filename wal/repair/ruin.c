@@ -129,9 +129,9 @@ int rguard__wal_clear_quarantine(const rguard_wal *ruin)
     return ruin->meta.first_segment == NO_SEGMENT ? 0 : clear(ruin->disk);
 }
 
-/* A name that is taken: this is the segment of a step 3 that was cut short. The copy is kept only
- * if it leaves room for as much again. */
-static int put_aside(struct rguard_disk *d)
+/* A name that is taken: this is the segment of a step 3 that was cut short. A @dispensable copy
+ * is kept only if it leaves room for as much again. */
+static int put_aside(struct rguard_disk *d, bool dispensable)
 {
     uint64_t bytes = SPARE_ROOM;
     for (;;) {
@@ -139,7 +139,8 @@ static int put_aside(struct rguard_disk *d)
         char *name = aside + strlen(QUARANTINE);
         int rc = d->ops->list(d, find_given_up, name);
         if (rc != 0 || name[0] == '\0') {
-            return rc == 0 && d->ops->room != NULL && d->ops->room(d) < bytes ? clear(d) : rc;
+            const bool tight = d->ops->room != NULL && d->ops->room(d) < bytes;
+            return rc == 0 && tight && dispensable ? clear(d) : rc;
         }
         int64_t size = size_of(d, name);
         bytes += size > 0 ? (uint64_t)size : 0;
@@ -172,7 +173,7 @@ static void inherit_promises(rguard_wal *w, const rguard_wal *ruin, uint64_t clu
     }
 }
 
-static int start_over(rguard_wal *w)
+static int start_over(rguard_wal *w, bool dispensable)
 {
     int rc = RGUARD_TEST_OFF("resync_order") ? 0 : rguard__wal_meta_create(w);
     if (rc != 0) {
@@ -180,7 +181,7 @@ static int start_over(rguard_wal *w)
     }
     rguard__wal_close_files(w);
     RGUARD_FP_POINT("wal/start_over", "a log has been given up, and its files are still there");
-    rc = put_aside(w->disk);
+    rc = put_aside(w->disk, dispensable);
     if (rc == 0) {
         rc = w->disk->ops->sync_dir(w->disk);
     }
@@ -196,7 +197,8 @@ int rguard__wal_start_over(struct rguard_disk *disk, const struct rguard_wal_opt
         return rc;
     }
     inherit_promises(w, ruin, cluster, term);
-    rc = start_over(w);
+    /* Without a leader's @term, nobody has said that another copy exists. */
+    rc = start_over(w, term != 0 || RGUARD_TEST_OFF("uv_keep"));
     rguard__wal_release(w);
     return rc;
 }
