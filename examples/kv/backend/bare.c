@@ -12,8 +12,7 @@
  *  - The RESP addresses travel between the nodes as small datagrams on the raft port, because
  *    libraft's messages have no room for them.
  *
- * A marker file keeps a bare directory and a guarded one, and two nodes, apart; libraft would not
- * notice. */
+ * A marker file keeps the directories of two nodes apart; libraft would not notice. */
 
 #include "backend.h"
 #include "examples/kv/arena/engine.h"
@@ -175,6 +174,14 @@ static bool is_empty(const char *dir)
     return names == 2; /* "." and ".." */
 }
 
+static bool has_file(const char *dir, const char *name)
+{
+    char path[512];
+    snprintf(path, sizeof path, "%s/%s", dir, name);
+    return access(path, F_OK) == 0;
+}
+
+/* An export may have no marker yet, and an import has brought it along. */
 static int take_directory(struct kv_backend *b, char *errmsg, size_t cap)
 {
     char path[512], text[64] = {0}, mine[64];
@@ -185,7 +192,12 @@ static int take_directory(struct kv_backend *b, char *errmsg, size_t cap)
         return -ENAMETOOLONG;
     }
     snprintf(mine, sizeof mine, "rguard-kv bare node %llu\n", (unsigned long long)b->options.id);
-    b->marker = open(path, O_RDWR | O_CLOEXEC | (is_empty(dir) ? O_CREAT : 0), 0600);
+    if (has_file(dir, "meta") && !has_file(dir, "metadata1")) {
+        snprintf(errmsg, cap, "%s: not a directory of a bare node", dir);
+        return RGUARD_EFOREIGN;
+    }
+    const bool may_mark = is_empty(dir) || has_file(dir, "metadata2");
+    b->marker = open(path, O_RDWR | O_CLOEXEC | (may_mark ? O_CREAT : 0), 0600);
     if (b->marker < 0) {
         int err = errno;
         snprintf(errmsg, cap, err == ENOENT ? "%s: not a directory of a bare node" : "%s: %s", dir,

@@ -171,7 +171,7 @@ static int start(struct kv_backend *b, const char *dir, char *errmsg, size_t cap
 static int guarded_open(const struct kv_backend_options *o, struct kv_backend **out, char *errmsg,
                         size_t cap)
 {
-    char marker[512];
+    char metadata[512];
     struct stat st;
     bool closed = false;
     struct kv_backend *b = calloc(1, sizeof *b);
@@ -179,9 +179,10 @@ static int guarded_open(const struct kv_backend_options *o, struct kv_backend **
         snprintf(errmsg, cap, "out of memory");
         return -ENOMEM;
     }
-    snprintf(marker, sizeof marker, "%s/rguard-kv.bare", o->dir);
-    if (stat(marker, &st) == 0) {
-        snprintf(errmsg, cap, "%s: belongs to a bare node", o->dir);
+    snprintf(metadata, sizeof metadata, "%s/metadata1", o->dir); /* raft_uv's */
+    if (stat(metadata, &st) == 0) {
+        snprintf(errmsg, cap, "%s: belongs to a bare node, or was imported without --replica",
+                 o->dir);
         free(b);
         return RGUARD_EFOREIGN;
     }
