@@ -156,7 +156,8 @@ static const char *unwrap(const struct exporter *ex, struct rguard_wal_record *e
     } else if (ex->replica && e->type == RAFT_COMMAND &&
                rguard__envelope_check(e->data, e->len) == 0) {
         if (rguard__has_ticket(&whole)) {
-            return "is of rguard_propose_once(), and libraft might apply it twice";
+            return "has a client's number or an engine's version (rguard_propose_once()), and "
+                   "libraft checks neither";
         }
         e->data = (const uint8_t *)e->data + RGUARD_ENVELOPE_BYTES;
         e->len -= RGUARD_ENVELOPE_BYTES;

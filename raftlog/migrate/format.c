@@ -300,6 +300,17 @@ void ruv_put_metadata(uint8_t file[RUV_METADATA_BYTES], uint64_t version, uint64
     rguard__put64(rguard__put64(p, term), vote);
 }
 
+const char *ruv_get_members(const struct raft_buffer *conf, struct raft_configuration *members)
+{
+    const uint8_t *p = conf->base; /* format, count, ... */
+    if (rguard__conf_of_entry(conf, members) == 0) {
+        return NULL;
+    }
+    return conf->len >= 9 && p[0] == 1 && rguard__get64(p + 1) > 64
+               ? "more members than the limit of 64"
+               : "the members cannot be read";
+}
+
 const char *ruv_get_snapshot_meta(const struct raft_buffer *file, struct raft_snapshot *s)
 {
     uint8_t *p = file->base, head[RUV_HEAD_BYTES];
@@ -312,8 +323,7 @@ const char *ruv_get_snapshot_meta(const struct raft_buffer *file, struct raft_sn
     if (memcmp(head, p, sizeof head) != 0 && !RGUARD_TEST_OFF("uv_crc")) {
         return "wrong format, length or checksum";
     }
-    return rguard__conf_of_entry(&conf, &s->configuration) != 0 ? "the members cannot be read"
-                                                                : NULL;
+    return ruv_get_members(&conf, &s->configuration);
 }
 
 void ruv_put_snapshot_meta(uint8_t head[RUV_HEAD_BYTES], uint64_t conf_index,

@@ -66,6 +66,7 @@ void ruv_put_head(uint8_t head[RUV_HEAD_BYTES], const struct rguard_wal_record *
 const char *ruv_get_metadata(const struct raft_buffer files[2], uint64_t *term, uint64_t *vote);
 void ruv_put_metadata(uint8_t file[RUV_METADATA_BYTES], uint64_t version, uint64_t term,
                       uint64_t vote);
+const char *ruv_get_members(const struct raft_buffer *conf, struct raft_configuration *members);
 /* Gives @s its configuration. */
 const char *ruv_get_snapshot_meta(const struct raft_buffer *file, struct raft_snapshot *s);
 void ruv_put_snapshot_meta(uint8_t head[RUV_HEAD_BYTES], uint64_t conf_index,

@@ -147,8 +147,7 @@ static int take_entry(struct walk *w, const char *file, const struct rguard_wal_
     } else if (e->type == RAFT_CHANGE && !w->forked) {
         const struct raft_buffer conf = {(void *)(uintptr_t)e->data, e->len};
         raft_configuration_close(&w->s->members);
-        wrong =
-            rguard__conf_of_entry(&conf, &w->s->members) != 0 ? "the members cannot be read" : NULL;
+        wrong = ruv_get_members(&conf, &w->s->members);
     }
     w->term = e->term;
     return wrong != NULL

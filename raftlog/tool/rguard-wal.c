@@ -271,7 +271,9 @@ static int parse_command(int n, char **words, unsigned given, struct tool_args *
         return misuse(words[0], "needs the directory of a log");
     }
     if (n > 2) {
-        return misuse(words[2], "one directory at a time");
+        return misuse(words[2], ((*command)->options & OPT_IN) != 0
+                                    ? "a file to import goes after --in"
+                                    : "one directory at a time");
     }
     if (a->accept_data_loss && !a->drop_tail) {
         return misuse("--accept-data-loss", "only together with --drop-tail");

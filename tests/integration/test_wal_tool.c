@@ -633,7 +633,7 @@ static void repair_mends_what_needs_no_record(void **state)
     assert_non_null(strstr(output, "drop: records 497 to 1000, 503 of them intact; `rguard-wal"));
     assert_non_null(strstr(output, "--from 497 --to 499`"));
     assert_non_null(strstr(output, again));
-    assert_non_null(strstr(output, "a member of a cluster starts anew in an empty directory"));
+    assert_non_null(strstr(output, "a member of a cluster mends itself from its peers"));
     expect(0, run("$W export $D --from 501 > $D.after"));
     remember();
     expect(3, run("$W verify $D")); /* says the same of what is left */

@@ -14,6 +14,7 @@ import socket
 import struct
 import subprocess
 import tempfile
+import time
 import unittest
 from pathlib import Path
 
@@ -112,6 +113,29 @@ def command(verb, source, target, *flags):
     return [BIN / "rguard-wal", verb, ours, "--raft-uv", theirs, "--json", *flags]
 
 
+def said(*words):
+    return subprocess.run([BIN / "rguard-wal", *words], capture_output=True, text=True).stderr
+
+
+def ask_kv(mode, folder, request):
+    """The reply of an rguard-kv that is started for it, or why it does not start."""
+    with socket.socket() as port:
+        port.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        port.bind(("127.0.0.1", 0))
+        with subprocess.Popen([BIN / "rguard-kv", "--raft", mode, "--id", "1", "--dir", folder, "--listen",
+                               "%s:%d" % port.getsockname(), "--peers", "1=%s:%d" % PORT.getsockname()],
+                              stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as node:
+            while node.poll() is None:
+                with contextlib.suppress(ConnectionError), socket.create_connection(port.getsockname()) as client:
+                    client.sendall(request.encode() + b"\r\n")
+                    reply = client.recv(100).decode()
+                    if reply.startswith(("+", "$")):
+                        node.terminate()
+                        return reply
+                time.sleep(0.02)
+            return node.stderr.read()
+
+
 class Directories(unittest.TestCase):
     def convert(self, verb, source, *flags, codes=(0,), says="", **env):
         target, before = next(NAMES), contents(source)
@@ -159,6 +183,31 @@ class Directories(unittest.TestCase):
         self.assertEqual(subprocess.check_output(counter("replica", ours)), b"sum 330\n")
         self.assertEqual(loaded(self.convert("export", ours))[-1], "sum 330")
         self.assertIn("rguard_replica_start", loaded(self.convert("import", folder), "replica")[-1])
+
+    def test_rguard_kv_there_and_back(self):
+        bare = next(NAMES)
+        ask_kv("bare", bare, "SET fruit apricot")
+        self.assertIn("belongs to a bare node", ask_kv("guarded", bare, "GET fruit"))
+        ours = self.convert("import", bare, "--replica")
+        self.assertIn("not a directory of a bare node", ask_kv("bare", ours, "GET fruit"))
+        self.assertIn("apricot", ask_kv("guarded", ours, "GET fruit"))
+        (ours / "rguard-kv.bare").unlink()  # as if it had always been guarded
+        ask_kv("guarded", ours, "SET nut almond")
+        self.assertIn("almond", ask_kv("bare", self.convert("export", ours), "GET nut"))
+        ask_kv("guarded", ours, "SET nut almond EX 1000")
+        self.convert("export", ours, codes=[5], says="an engine's version")
+
+    def test_advice(self):
+        folder = closed(commands=1)
+        self.assertIn("import NEW --raft-uv", said("verify", folder))
+        ours = self.convert("import", folder)
+        self.assertIn("--in", said("import", ours, "saved.jsonl"))
+        with changed(ours / "meta", None):
+            self.assertIn("under another id", said("verify", ours))
+            self.assertNotIn("empty", said("verify", ours))
+        first = segments(folder)[0]
+        with flipped(first, 8 * 41 + 6):  # of the count
+            self.convert("import", folder, codes=[3], says="limit of 64", RGUARD_TEST_OFF="uv_crc")
 
     def test_a_flipped_bit_anywhere_under_a_checksum(self):
         folder = closed()

@@ -26,8 +26,7 @@ struct row
      WAL_C_NOT_CLOSED | WAL_C_MISPLACED)
 #define TAIL (WAL_C_CLOSED | WAL_C_ROTTEN | WAL_C_TORN | WAL_C_STALE)
 
-static const char resync[] =
-    "nothing was changed; a member of a cluster starts anew in an empty directory";
+static const char resync[] = "nothing was changed; keep this directory";
 static const char repair[] = "nothing was changed; `rguard-wal repair` mends it or says what to do";
 static const char dropped[] = "taken for a write that was never acknowledged, and dropped";
 static const char to_drop[] =
@@ -50,7 +49,7 @@ static const struct row verdicts[] = {
 
     /* Not ours: what looks like damage may be somebody's healthy data. */
     {WAL_C_FOREIGN, RGUARD_WAL_FOREIGN, LOST | TAIL,
-     "nothing was changed; use this node's own directory, or an empty one"},
+     "nothing was changed; use this node's own directory"},
 
     /* Term and vote are gone. A node that guesses may vote twice in one term, so this stands above
      * everything that the log itself could still say, above all that it was closed cleanly. */

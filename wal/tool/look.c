@@ -6,9 +6,11 @@
 
 #include <errno.h>
 #include <inttypes.h>
+#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 
 struct batch
 {
@@ -242,6 +244,16 @@ static int show(const struct tool_args *a, bool dump, const struct wal_scan *s,
     return rc == 0 ? code : tool_complain(a->dir, rguard_strerror(rc), CODE_IO);
 }
 
+/* rguard_storage_init() leaves a longer file of that name. */
+static bool is_of_raft_uv(const char *dir)
+{
+    enum { METADATA_BYTES = 32 };
+    char path[PATH_MAX];
+    struct stat st;
+    (void)snprintf(path, sizeof path, "%s/metadata1", dir);
+    return stat(path, &st) == 0 && st.st_size == METADATA_BYTES;
+}
+
 static int look(const struct tool_args *a, bool dump)
 {
     struct rguard_disk *disk = NULL;
@@ -261,6 +273,11 @@ static int look(const struct tool_args *a, bool dump)
     if (s.error == 0 && s.empty) {
         r.verdict = RGUARD_WAL_FOREIGN;
         (void)snprintf(r.message, sizeof r.message, "there is no log in this directory");
+    }
+    if (r.verdict == RGUARD_WAL_FOREIGN && is_of_raft_uv(a->dir)) {
+        (void)snprintf(
+            r.message, sizeof r.message,
+            "a directory of raft_uv; `rguard-wal import NEW --raft-uv DIR` checks and converts it");
     }
     if (view.out_of_memory) {
         s.error = -ENOMEM;

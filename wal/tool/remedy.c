@@ -2,7 +2,8 @@
 /* What to do about a damaged log: verify says it, repair says it of what it could not mend.
  *
  * Invariant: a cut is named only where records are missing, and with what can be saved before
- * it. */
+ * it. Emptying the directory is never advised: on rguard_storage_init() the node would vote as if
+ * it had promised nothing. */
 #include "wal/tool/tool.h"
 
 #include <raftguard/testing.h>
@@ -11,6 +12,8 @@
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
+
+#define MENDS_ITSELF "a member of a cluster mends itself from its peers when it is started"
 
 __attribute__((format(printf, 2, 3))) static void say(struct tool_remedy *m, const char *format,
                                                       ...)
@@ -86,9 +89,8 @@ static void say_cut(struct tool_remedy *m, const char *dir)
         say(m, "start the node first: if a snapshot covers the damage, it mends that by itself");
     }
     if (p->verdict != RGUARD_WAL_TORN_TAIL) {
-        say(m,
-            "a member of a cluster starts anew in an empty directory while a majority is up "
-            "without it (keep this one); a program that has the records from a peer puts "
+        say(m, MENDS_ITSELF
+            "; a program that has the records from a peer puts "
             "them back with rguard_wal_repair_put()");
     }
     char back[128] = "";
@@ -111,8 +113,8 @@ static void say_no_cut(struct tool_remedy *m, const char *dir, const char *why)
     char save[512];
     intact_text(m, dir, save, sizeof save);
     say(m,
-        "%s: a member of a cluster starts anew, in an empty directory, while a majority "
-        "is up without it; keep this one",
+        "%s: " MENDS_ITSELF
+        "; if it refuses, keep the directory, remove the member and add a new one under another id",
         why);
     if (m->intact > 0) {
         say(m, "%" PRIu64 " record%s intact: %s", m->intact, m->intact == 1 ? " is" : "s are",
