@@ -3,6 +3,7 @@
  * DIR must exist. */
 #include <raftguard/raftlog.h>
 #include <stdio.h>
+#include <string.h>
 #include <uv.h>
 
 static rguard_replica *replica;
@@ -30,8 +31,9 @@ static void applied(void *user, int status, void *sum, uint64_t index)
 
 int main(int argc, char **argv)
 {
-    if (argc != 2) {
-        return fputs("usage: dropin DIR (it must exist)\n", stderr), 64;
+    const bool help = argc == 2 && (strcmp(argv[1], "--help") == 0 || strcmp(argv[1], "-h") == 0);
+    if (argc != 2 || help) {
+        return fputs("usage: dropin DIR (it must exist)\n", help ? stdout : stderr), help ? 0 : 64;
     }
     struct raft raft;
     struct rguard_peer self = {1, "127.0.0.1:9001"};

@@ -447,6 +447,7 @@ static void test_usage_is_told(void **state)
 {
     (void)state;
     REQUIRE(sh_run("$RGUARD_BIN/dropin 2>&1 | grep -q '^usage: dropin DIR'") == 0);
+    REQUIRE(sh_run("u=$($RGUARD_BIN/dropin --help) && echo $u | grep -q '^usage: dropin'") == 0);
     REQUIRE(sh_run("$RGUARD_BIN/rguard-kv -h | grep -q '^usage: rguard-kv'") == 0);
 }
 
