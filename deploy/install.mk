@@ -16,6 +16,10 @@ COMMANDS := $(INSTALLED) rguard-converge rguard-sanitize
 # They and a second archive have failpoints and all else has none, unless the user has decided for the whole build.
 RELEASE  := $(if $(FAILPOINTS),,release)
 R        := $(BUILD)$(RELEASE:%=/%)
+# The manual, and what it links to or tells the reader to copy, each at its place in the tree.
+MANUAL   := README.md CHANGELOG.md docs/*.md docs/*.svg $(FLOORS:%=%/README.md) $(HEADERS) wal/*/*.h \
+    tests/fuzz/README.md tests/hosts/README.md asan-ci/recipes/* examples/*.c examples/cgo/*.go examples/cgo/go.mod \
+    examples/cpp/*.?pp examples/rust/*.rs examples/kv/lmdb/store.c examples/kv/support/resp.[ch]
 
 # ---- for pkg-config and CMake
 
@@ -64,8 +68,7 @@ install: installable
 	install -D -m 644 deploy/sysusers.conf '$(TO)/lib/sysusers.d/raftguard.conf'
 	install -D -m 644 -t '$(TO)/share/raftguard' $(addprefix deploy/,alerts.yml dashboard.json node.conf recovery.bt)
 	chmod 755 '$(TO)/share/raftguard/recovery.bt'
-	install -D -m 644 -t '$(TO)/share/doc/raftguard' README.md CHANGELOG.md
-	install -D -m 644 -t '$(TO)/share/doc/raftguard/docs' docs/*.md docs/*.svg
+	for f in $(MANUAL); do install -D -m 644 $$f '$(TO)/share/doc/raftguard/'$$f || exit; done
 ifeq ($(MAN),1)
 	python3 -B deploy/manuals --version $(VERSION) --date $(DATE) --docs '$(PREFIX)/share/doc/raftguard' \
 	    --share '$(TO)/share' --zsh '$(DESTDIR)$(ZSHDIR)' --headers $(PUBLIC) --tools $(COMMANDS:%='$(TO)/bin/%')
