@@ -33,7 +33,7 @@ int main(void)
         TARGET("backup"),  TARGET("contacts"),    TARGET("failpoint"), TARGET("frame"),
         TARGET("groups"),  TARGET("handshake"),   TARGET("kv_text"),   TARGET("resp"),
         TARGET("rpc"),     TARGET("settings"),    TARGET("wal_dir"),   TARGET("elf"),
-        TARGET("clients"), TARGET("kv_commands"), TARGET("import"),
+        TARGET("clients"), TARGET("kv_commands"), TARGET("import"),    TARGET("transfer"),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
