@@ -84,9 +84,9 @@ static bool is_too_new(rguard_replica *rep, const struct raft_message *m)
         return false;
     }
     const bool lacks = rguard__contact_lacks(&rep->peers, m->server_id, RGUARD_CAN_TICKETS);
-    const uint64_t version = rguard__contact_version(&rep->peers, m->server_id);
-    if (!lacks && (version >= rep->apply.engine.version ||
-                   rguard__contact(&rep->peers, m->server_id) == NULL)) {
+    const bool known = rguard__contact(&rep->peers, m->server_id) != NULL;
+    const uint64_t version = known ? rguard__contact_version(&rep->peers, m->server_id) : 0;
+    if (!lacks && version >= rep->apply.engine.version) {
         return false;
     }
     for (unsigned i = 0; i < m->append_entries.n_entries; i++) {
@@ -113,6 +113,10 @@ int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
         return RAFT_NOMEM;
     }
     *s = (struct rguard_sending){.req = req, .cb = cb, .rep = rep};
+    if (rguard__contact_kin(&rep->peers, m.server_id) == RGUARD_KIN_UNKNOWN &&
+        is_too_new(rep, &m)) {
+        m.append_entries.n_entries = 0; /* a heartbeat makes it say which release it has */
+    }
     if (m.type == RAFT_IO_TIMEOUT_NOW || !rguard__contact_speaks(&rep->peers, m.server_id) ||
         is_too_new(rep, &m) || rguard__store_vote(rep) != 0 ||
         (rep->node.muted && !RGUARD_TEST_OFF("mute")) ||
