@@ -43,7 +43,8 @@ direction=$(
     forbid wal 'raftguard/(raftlog|channel)\.h|raft\.h|raft/|uv\.h|openssl|isa-l'
     forbid wal 'liburing' wal/disk/uring.c
     forbid raftlog 'liburing|isa-l'
-    forbid examples '(guard|failpoints|wal|raftlog)/'
+    # The baseline is no example to follow: on 0.22 it cannot run without the cure of D31.
+    forbid examples '(guard|failpoints|wal|raftlog)/' examples/kv/backend/bare.c
 )
 for f in $direction; do complain "$f: includes a header from the wrong side of the house"; done
 python3 tests/lib/arrows.py "${1:-build/obj}" || bad=1

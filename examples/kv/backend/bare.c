@@ -390,8 +390,8 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
 {
     struct kv_backend *b = fsm->data;
     const struct raft_buffer cmd = *buf;
-    rguard__answer_requests(
-        &b->raft); /* 0.22 waits, but a result lasts only until the next apply */
+    /* 0.22 would answer later, but a result lasts only until the next apply. */
+    rguard__answer_requests(&b->raft);
     uint64_t index = b->raft.last_applied + 1;
     int rc = kv_engine_apply(b->options.store->engine.user, index, cmd.base, cmd.len, result);
     if (rc != 0) {
