@@ -206,8 +206,18 @@ static enum rguard_kin judge(const struct rguard_peers *ps, const struct rguard_
 
 static void compare_on(struct rguard_peers *ps, struct rguard_contact *c);
 
+/* A first leader that was restarted before anybody had its entries. Its proposal is another if
+ * founders were restarted too, but the vote shows that the two have met as founders. */
+static bool was_elected_here(const struct rguard_peers *ps, const struct rguard_contact *c)
+{
+    uint64_t term, vote;
+    rguard_wal_meta_get(ps->node->wal, &term, &vote);
+    return vote == c->peer && c->about.cluster == 0 && c->about.committed <= 1 &&
+           !RGUARD_TEST_OFF("first_leader");
+}
+
 /* Of one cluster, and this node has no id yet. */
-static void join(struct rguard_peers *ps, const struct rguard_contact *c)
+static void join(struct rguard_peers *ps, struct rguard_contact *c)
 {
     const struct rguard_identity *own = &ps->identity;
     const struct rguard_about *a = &c->about;
@@ -215,6 +225,7 @@ static void join(struct rguard_peers *ps, const struct rguard_contact *c)
                     ? a->cluster == own->named || a->cluster == ps->node->member.proposed
                     : a->last <= 1 || a->returning != 0 ||
                           (a->named != 0 && a->named == ps->node->member.proposed);
+    c->met_fresh = c->met_fresh || was_elected_here(ps, c); /* the next term forgets the vote */
     if (ours) {
         rguard__identity_take(ps, a->cluster);
     } else if (!has_records(ps) && !c->met_fresh && ps->node->started &&

@@ -164,6 +164,7 @@ static void rules_of_healing(void **state)
     found("anchor", "anchor,repair_prev", SAFETY);
     expect(GREEN, "", "--schedule tests/sim/schedules/cut_revives.sched");
     found("empty_voter", "empty_voter", LIVENESS);
+    found("first_leader", "first_leader", LIVENESS);
     found("cut_whole", "cut_whole", CRASH);
     found("read_poisoned", "read_poisoned", CRASH);
     found("load_again", "load_again", SAFETY);
