@@ -13,7 +13,7 @@ static void the_identical_record_and_no_other(void **state)
             uint64_t index = 3 * (uint64_t)b + 2;
             uint32_t len = batch_len[b];
             uint8_t *data = malloc(len + 1);
-            char name[32];
+            char name[48];
             (void)snprintf(name, sizeof name, "batch %d, ending %d", b, e);
             fresh(f, (enum ending)e);
             flip(f->dir, FIRST_SEGMENT, data_at(b, 1) + 5, 2);
