@@ -20,7 +20,8 @@ def functions(source):
 def pieces(source):
     """(comment, code), without what only the compiler needs."""
     source = re.sub(r"(/\* -+ behind the macro.*\n)(?s:.*)", r"\1/* Only in the header. */\n", source)
-    for needless in (r"\A.*\n#ifndef .*\n#define .*\n", r"^#ifdef __cplusplus\n.*\n#endif\n", r"^#include.*\n",
+    for needless in (r"\A.*\n#ifndef .*\n#define .*\n", r"^#ifdef __clang__\n.*\n#endif\n",
+                     r"^#ifdef __cplusplus\n(?:.+\n)+?#endif\n", r"^#include.*\n",
                      r"^#define .* \(\(void\)0\)\n", r"^#(if|else|endif).*\n",
                      r"(?<=\{)\n#define .*\n.*\n#undef .*\n"):
         source = re.sub(needless, "", source, flags=re.M)

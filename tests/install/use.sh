@@ -77,6 +77,7 @@ man_pages() {
         sed -nE '1d; /-- behind the macro/q; s/^RGUARD_API//p; /^ *\/?\* /p' "$header" |
             has_all 3 "raftguard-$(basename "$header" .h)"
     done
+    lexgrog "$prefix"/share/man/man3/raftguard-* >/dev/null
     prints '*/raftguard-guard.3*' man -M "$prefix/share/man" -w rguard_touch
 }
 
