@@ -137,7 +137,7 @@ static int run_libraft(const char *address, unsigned threshold)
     raft_configuration_close(&alone);
     raft_set_snapshot_threshold(&raft, threshold);
     raft_set_snapshot_trailing(&raft, threshold);
-#ifdef RAFT__LEGACY_yes /* cowsql takes segments this small for a full disk */
+#if RAFT_VERSION_NUMBER >= 2200 /* cowsql takes segments this small for a full disk */
     raft_set_capacity_threshold(&raft, 0);
 #endif
     OK(raft_start(&raft));

@@ -4,6 +4,7 @@ import binascii
 import os
 import shutil
 import unittest
+from pathlib import Path
 
 from nodes import until
 from wire import CALM, WireTest
@@ -140,6 +141,10 @@ class Alone(WireTest):
 class Cluster(WireTest):
     MIXED = [f"{engine} --snapshot-threshold 16" for engine in (*ENGINES, ENGINES[0])]
 
+    def gets_snapshots(self):
+        """libraft 0.22 sends the log instead, as long as it has all of it."""
+        return "libraft.so.0" not in Path(f"/proc/{self.nodes[0].process.pid}/maps").read_text()
+
     def level(self):
         clients = list(map(self.wire, self.nodes))
         until(lambda: len({(client.info("digest"), client.info("applied_index")) for client in clients}) == 1)
@@ -169,7 +174,8 @@ class Cluster(WireTest):
                 client("INCR stays")
             self.start(node, flags)
             self.level()
-            self.assertIn("receiving the snapshot", node.log.read_text())
+            if self.gets_snapshots():
+                self.assertIn("receiving the snapshot", node.log.read_text())
             self.arm(node, "kv/clock", "return")
             client = self.lead(node)
             until(lambda: client("DBSIZE") == 1)
@@ -208,6 +214,8 @@ class Cluster(WireTest):
         def spared(off):
             shy = "--election 60000"
             leader = self.cluster([self.MIXED[0]] * 2 + [shy], [off, off, "kv_version"])
+            if not self.gets_snapshots():
+                self.skipTest("it waits for a snapshot to be refused")
             client, old = self.wire(leader), self.nodes[2]
             until(lambda: client("INCR n") == 1)
             self.assertRegex(client("SET k 1 EX 900"), "too old")
