@@ -128,6 +128,7 @@ bool cv_cluster_reap(struct cv_cluster *c, unsigned *node, int *status)
         struct cv_node *n = &c->nodes[i];
         if (n->pid != 0 && waitpid(n->pid, status, WNOHANG) == n->pid) {
             n->pid = 0;
+            cv_ring_writer_ended(&n->ring);
             *node = n->id;
             return true;
         }

@@ -67,15 +67,18 @@ void cv_ring_read(struct cv_ring *r, struct cv_events *out)
             cv_events_add(out, &copy);
         } else if (seq > r->next + 1 || again > r->next + 1) {
             r->lost++;
-        } else if (!r->stuck) {
-            r->stuck = true;
-            return;
-        } else {
+        } else if (r->next < r->orphans) {
             r->torn++;
+        } else {
+            return;
         }
-        r->stuck = false;
         r->next++;
     }
+}
+
+void cv_ring_writer_ended(struct cv_ring *r)
+{
+    r->orphans = __atomic_load_n(&r->header->head, __ATOMIC_ACQUIRE);
 }
 
 void cv_ring_close(struct cv_ring *r)

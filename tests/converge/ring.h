@@ -26,7 +26,7 @@ struct cv_ring
     uint64_t next; /* number of the record to be read next */
     uint64_t lost; /* overwritten before they were read */
     uint64_t torn; /* claimed by a writer that died before it finished them */
-    bool stuck;    /* record @next was unfinished at the last visit as well */
+    uint64_t orphans; /* records before this one have no writer any more */
 };
 
 /* Makes a fresh ring of @capacity records and maps it. 0 or a negative error. */
@@ -35,9 +35,12 @@ int cv_ring_create(struct cv_ring *r, uint64_t capacity);
 /* Where another process of this user can open the ring. */
 void cv_ring_path(const struct cv_ring *r, char *buf, size_t cap);
 
-/* Appends everything new to @out. A record that is not finished yet stops the reading; at the
- * second visit it is given up as torn. */
+/* Appends everything new to @out. A record that is not finished yet stops the reading for as long as
+ * its writer lives: that may be waiting for a processor. */
 void cv_ring_read(struct cv_ring *r, struct cv_events *out);
+
+/* To be called before the next writer starts. What this one left unfinished is given up as torn. */
+void cv_ring_writer_ended(struct cv_ring *r);
 
 void cv_ring_close(struct cv_ring *r);
 

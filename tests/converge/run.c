@@ -211,7 +211,6 @@ static void collect_at_end(struct cv_cluster *c, struct cv_strike *strikes, size
     }
     last->died_wrongly += bad;
     cv_cluster_trace(c, last->ev);
-    cv_cluster_trace(c, last->ev); /* the second visit gives up torn records */
     for (unsigned id = 1; id <= c->n; id++) {
         cv_evidence_log(c, id, strikes, n);
     }

@@ -88,11 +88,38 @@ static void unfinished_record_is_given_up(void **state)
     h->head++;
     cv_ring_read(&r, &e);
     assert_int_equal(e.n, 2);
+    cv_ring_writer_ended(&r);
     write_records(&r, 50, 1);
     cv_ring_read(&r, &e);
     assert_int_equal(e.n, 3);
     assert_true(e.v[2].index == 50 && r.torn == 1 && r.lost == 0);
     munmap(h, 4096);
+    cv_events_free(&e);
+    cv_ring_close(&r);
+}
+
+static void slow_writer_is_waited_for(void **state)
+{
+    (void)state;
+    struct cv_ring r;
+    struct cv_events e = {0};
+    assert_int_equal(cv_ring_create(&r, CAPACITY), 0);
+    write_records(&r, 0, 2);
+    cv_ring_writer_ended(&r);
+    write_records(&r, 2, 2);
+    char *map = mmap(NULL, r.bytes, PROT_READ | PROT_WRITE, MAP_SHARED, r.fd, 0);
+    assert_true(map != MAP_FAILED);
+    struct rguard_trace_record *third = (struct rguard_trace_record *)(void *)(map + 4096) + 2;
+    third->seq = 0; /* its thread has lost the processor before the last store */
+    for (int visit = 0; visit < 10; visit++) {
+        cv_ring_read(&r, &e);
+    }
+    assert_int_equal(e.n, 2);
+    third->seq = 3;
+    cv_ring_read(&r, &e);
+    assert_int_equal(e.n, 4);
+    assert_true(e.v[2].index == 2 && r.torn == 0);
+    munmap(map, r.bytes);
     cv_events_free(&e);
     cv_ring_close(&r);
 }
@@ -171,6 +198,7 @@ int main(void)
         cmocka_unit_test(records_survive_the_writer),
         cmocka_unit_test(overrun_is_counted),
         cmocka_unit_test(unfinished_record_is_given_up),
+        cmocka_unit_test(slow_writer_is_waited_for),
         cmocka_unit_test(replies_are_whole_or_not_at_all),
         cmocka_unit_test(garbage_is_no_reply),
         cmocka_unit_test(info_fields),
