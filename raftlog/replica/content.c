@@ -145,7 +145,7 @@ enum rguard_fate rguard__content_fate(rguard_replica *rep)
     }
     rguard__say(&rep->node, RGUARD_LOG_WARN, "nobody vouches for the snapshot at %" PRIu64 ": %s",
                 v->own.index, v->disputed ? "a peer has another digest" : "no peer has the entry");
-    if (rep->transfers.doubt && rguard__leads(rep->raft) && !v->disputed && c->withheld == 0 &&
+    if (rep->transfers.awaited && rguard__leads(rep->raft) && !v->disputed && c->withheld == 0 &&
         rep->peers.agreement.tie == 0) {
         return RGUARD_FATE_TRUSTED;
     }

@@ -290,6 +290,7 @@ static void opened(struct rguard_feed *f)
         log_follows(f) && (rep->content.withheld == 0 || RGUARD_TEST_OFF("withheld"));
     const bool bad = f->note.why != 0 || !usable;
     rep->transfers.doubt = bad || (rep->transfers.doubt && !f->verifies);
+    rep->transfers.awaited = !usable;
     if (!usable && rep->content.withheld == 0) {
         try_the_log(f);
     }

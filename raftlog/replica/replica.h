@@ -117,6 +117,7 @@ struct rguard_transfers
 {
     struct rguard_feed *feeds;        /* one for each follower that is sent a snapshot */
     bool doubt;                       /* a file could not be sent: the next is verified first */
+    bool awaited;                     /* none could be sent: a follower waits for the next one */
     struct rguard_intake *intake;     /* NULL: none is coming in */
     uint64_t pause_ms;                /* no offer is taken before */
     unsigned failures;                /* of intakes, in a row */

@@ -74,6 +74,9 @@ static void put_over(struct put *p)
     }
     rguard__put_end(&rep->storage, &p->file, &all);
     rguard__monitor_snapshot(rep, &p->file);
+    if (!RGUARD_TEST_OFF("awaited_once")) {
+        rep->transfers.awaited = false; /* a follower that still waits asks again */
+    }
     if (p->file.status == 0 && p->file.alone && p->file.tight != 0) {
         rguard__content_trusted(rep);
     }

@@ -467,7 +467,8 @@ static void allow_for_limits(struct node *n)
     const struct rguard_vouch *v = &rep->peers.vouch;
     const bool wrong = v->own.index != 0 && v->own.index <= n->w->model.n &&
                        v->own.digest != n->w->model.v[v->own.index - 1].digest;
-    const bool unasked = wrong && !v->disputed && (v->given ? v->forgotten : rep->transfers.doubt);
+    const bool replaces = rep->transfers.awaited && n->raft->state == RAFT_LEADER;
+    const bool unasked = wrong && !v->disputed && (v->given ? v->forgotten : replaces);
     const bool lone = n->wrong_since != 0 && rguard__conf_lone(&n->raft->configuration, n->id);
     for (unsigned i = 0; i < n->w->n && (unasked || lone); i++) {
         n->w->nodes[i].erred = true;
