@@ -79,10 +79,12 @@ static void ask_around(struct rguard_peers *ps)
         ps->node->net->enquire(ps->node->channel, o->join, bytes, len);
     }
     ask_each(ps, &ps->moves.list, bytes, len);
-    /* A snapshot may have brought addresses that are older than those of the options. */
+    /* A snapshot may have brought addresses that are older than those of the options, and an empty
+     * directory has none. */
+    const bool empty = rguard__newest_members(ps)->n == 0;
     for (size_t i = 0; i < o->n_peers; i++) {
         const char *known = rguard__address_of(ps, o->peers[i].id);
-        if (o->peers[i].id != o->id && strcmp(known, o->peers[i].address) != 0) {
+        if (o->peers[i].id != o->id && (empty || strcmp(known, o->peers[i].address) != 0)) {
             ps->node->net->enquire(ps->node->channel, o->peers[i].address, bytes, len);
         }
     }
@@ -90,6 +92,19 @@ static void ask_around(struct rguard_peers *ps)
     if (rguard__newest_members(ps) != rguard__members(ps->raft)) {
         ask_each(ps, rguard__members(ps->raft), bytes, len);
     }
+}
+
+/* The first release knows no enquiries, and none of it is left in a cluster that has an id. A node
+ * that has lost the id with its directory or its metadata goes by what a peer says. */
+static bool is_understood(struct rguard_peers *ps)
+{
+    const struct rguard_node *node = ps->node;
+    const bool forgot = ps->founding.asking || rguard__is_healing(node) || rguard__is_learner(node);
+    bool named = node->member.cluster != 0;
+    for (unsigned i = 0; i < ps->n_contacts && forgot && !RGUARD_TEST_OFF("lost_id"); i++) {
+        named = named || ps->contacts[i].about.cluster != 0;
+    }
+    return named || node->opt.join != NULL;
 }
 
 void rguard__enquiry_tick(struct rguard_peers *ps)
@@ -106,9 +121,7 @@ void rguard__enquiry_tick(struct rguard_peers *ps)
     e->quiet_ms = led ? 0 : e->quiet_ms + o->heartbeat_ms;
     e->pause_ms -= e->pause_ms < o->heartbeat_ms ? e->pause_ms : o->heartbeat_ms;
     e->removed = e->removed && !heard;
-    /* The first release knows no enquiries, and none of it is left in a cluster that has an id. */
-    bool lost = e->quiet_ms >= (uint64_t)PATIENCE * o->election_ms &&
-                (ps->node->member.cluster != 0 || o->join != NULL);
+    bool lost = e->quiet_ms >= (uint64_t)PATIENCE * o->election_ms && is_understood(ps);
     if (!(lost || rguard__is_moving(ps) || e->joining) || e->pause_ms > 0 ||
         rguard__is_silent(ps->node)) {
         return;

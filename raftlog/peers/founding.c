@@ -114,6 +114,7 @@ enum rguard_beginning rguard__founding_tick(struct rguard_peers *ps)
 {
     rguard__arm(ps->node, RGUARD_TIMER_TICK, ps->node->opt.heartbeat_ms);
     rguard__contact_introduce(ps, 0, true); /* the first one may have been lost */
+    rguard__enquiry_tick(ps);               /* the leader may be none of those that it was given */
     return rguard__founding_poll(ps);
 }
 

@@ -220,8 +220,9 @@ static void on_answer(void *user, uint64_t from, const uint8_t *body, size_t len
 {
     rguard_replica *rep = user;
     struct rguard_card card;
-    bool heals = rguard__is_healing(&rep->node) && !rep->node.closing;
-    if (!(takes_cards(rep) || heals) || rguard__card_read(body, len, &card) != 0) {
+    bool waits =
+        (rguard__is_healing(&rep->node) || rep->peers.founding.asking) && !rep->node.closing;
+    if (!(takes_cards(rep) || waits) || rguard__card_read(body, len, &card) != 0) {
         return;
     }
     bool removed = rguard__enquiry_hear(&rep->peers, from, &card);

@@ -56,6 +56,23 @@ class Changes(Cluster):
         self.expect(4, "timed out", f"{tool} --timeout 1 list")
         self.expect(0, "down", f"{tool} list --local")
 
+    def test_a_damaged_node_finds_a_leader_that_was_added_in_its_absence(self):
+        for harm in "rm {}/meta", "rm -r {}":
+            with self.subTest(harm):
+                first, _, damaged = nodes = self.cluster()
+                self.assertEqual(first.ask("SET a 1"), "+OK")
+                damaged.kill()
+                self.expect(0, "^$", harm.format(damaged.port))
+                new = Node(self, 4)
+                new.start("", f"--address {new.address} --join {first.address}")
+                tool = f"rguard-kv member --at {first.at}"
+                until(lambda: "standby  up" in run(f"{tool} list")[1])
+                until(lambda: run(f"{tool} promote 4")[0] == 0)
+                until(lambda: run(f"{tool} lead 4") and new.ask("GET a") == "1")
+                damaged.start("", "--peers " + ",".join(f"{n.id}={n.address}" for n in nodes))
+                until(lambda: new.ask("MEMBER LIST").count("alive=1 learns=0") == 4
+                      and damaged.client().info("digest") == new.client().info("digest"))
+
     def test_refusals(self):
         node = Node(self).start()
         tool = f"rguard-kv member --at {node.at}"
