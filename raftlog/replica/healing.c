@@ -110,12 +110,14 @@ static void keep_in_touch(rguard_replica *rep, struct rguard_lack lack)
     rguard__enquiry_tick(&rep->peers);
     if (rguard__now(&rep->node) - rep->healing.said_ms >= REMINDER_MS) {
         rep->healing.said_ms = rguard__now(&rep->node);
-        rguard__say(
-            &rep->node, RGUARD_LOG_ERROR,
-            "not healed yet: waiting for %s%sa leader with a majority of the others; nothing "
-            "has been given up",
-            rguard__has_room_to_heal(rep) ? "" : "room on the disk, and for ",
-            lack.records > 0 && !lack.hopeless ? "a peer that has the records, or " : "");
+        rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                    "not healed yet: waiting for %s%s%s; nothing has been given up",
+                    rguard__has_room_to_heal(rep) ? "" : "room on the disk, and for ",
+                    lack.records > 0 && !lack.hopeless ? "a peer that has the records, or " : "",
+                    rguard__is_nameless(rep)
+                        ? "a person: a directory of release 0.1 is not re-synced, so move it away "
+                          "and start again"
+                        : "a leader with a majority of the others");
     }
 }
 

@@ -54,6 +54,8 @@ void rguard__resync_cancel(rguard_replica *rep);
 bool rguard__was_resynced(const rguard_replica *rep);
 /* How long this process waits before it asks. */
 uint64_t rguard__resync_pause(const rguard_replica *rep);
+/* Its directory is of the first release, and so gets no re-sync. */
+bool rguard__is_nameless(const rguard_replica *rep);
 void rguard__resync_ask(rguard_replica *rep);
 /* Is @a the answer to that? */
 bool rguard__resync_is_permitted(const rguard_replica *rep, const struct rguard_aid *a);

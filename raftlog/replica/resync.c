@@ -93,7 +93,7 @@ static uint64_t echo(const rguard_replica *rep)
 
 /* A directory that is about to get an id, or has lost it, follows any leader that counts it as a
  * member. Not one of the first release, which may be all that is left of another cluster. */
-static bool is_nameless(const rguard_replica *rep)
+bool rguard__is_nameless(const rguard_replica *rep)
 {
     const struct rguard_wal_member *m = &rep->node.member;
     return m->cluster == 0 && m->proposed == 0 && m->returning == 0 &&
@@ -102,7 +102,7 @@ static bool is_nameless(const rguard_replica *rep)
 
 void rguard__resync_ask(rguard_replica *rep)
 {
-    if (is_nameless(rep) || !rguard__has_room_to_heal(rep) ||
+    if (rguard__is_nameless(rep) || !rguard__has_room_to_heal(rep) ||
         rguard__now(&rep->node) - rep->healing.since_ms < rguard__resync_pause(rep)) {
         return;
     }
@@ -115,8 +115,8 @@ void rguard__resync_ask(rguard_replica *rep)
 
 bool rguard__resync_is_permitted(const rguard_replica *rep, const struct rguard_aid *a)
 {
-    bool asked =
-        rep->node.ladder == RGUARD_LADDER_RESYNCING || (rep->healing.diverged && !is_nameless(rep));
+    bool asked = rep->node.ladder == RGUARD_LADDER_RESYNCING ||
+                 (rep->healing.diverged && !rguard__is_nameless(rep));
     return a->kind == RGUARD_AID_YOU_MAY && asked && a->echo == echo(rep) &&
            (rep->node.member.cluster == 0 || rguard__aid_is_ours(&rep->peers, a));
 }
@@ -188,6 +188,8 @@ bool rguard__resync_now(rguard_replica *rep, uint64_t term)
         if (rguard__notes_store(&rep->node, &h->notes) == 0) {
             rguard__node_die(&rep->node, "its state is wrong, and the next process re-syncs");
         }
+        /* It pauses longer each time, or no other member would ever get its turn. */
+        h->notes.resyncs = MIN(h->notes.resyncs + 1, MOST_RECENT);
     } else if (note_attempt(rep) == 0) {
         start_anew(rep, term);
         return true;

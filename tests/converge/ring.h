@@ -23,9 +23,9 @@ struct cv_ring
     int fd;
     const struct rguard_trace_header *header;
     size_t bytes;
-    uint64_t next; /* number of the record to be read next */
-    uint64_t lost; /* overwritten before they were read */
-    uint64_t torn; /* claimed by a writer that died before it finished them */
+    uint64_t next;    /* number of the record to be read next */
+    uint64_t lost;    /* overwritten before they were read */
+    uint64_t torn;    /* claimed by a writer that died before it finished them */
     uint64_t orphans; /* records before this one have no writer any more */
 };
 

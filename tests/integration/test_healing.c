@@ -187,6 +187,26 @@ static void test_what_cannot_be_mended_waits_for_a_leader(void **state)
     finish(&c);
 }
 
+static unsigned asker;
+
+static bool pauses_longer_than_a_turn(struct cluster *c)
+{
+    const rguard_replica *rep = c->nodes[asker].rep;
+    return rguard__resync_pause(rep) > UINT64_C(4) * rep->node.opt.election_ms;
+}
+
+static void test_who_cannot_use_its_permit_makes_way(void **state)
+{
+    struct cluster c;
+    (void)state;
+    start(&c, 0);
+    asker = rguard__leads(&c.nodes[0].raft) ? 1 : 0;
+    sh_exited(sh_run("mkdir %s/healing", c.nodes[asker].dir), 0); /* no note can be stored */
+    assert_true(rguard__resync(c.nodes[asker].rep));
+    assert_true(cluster_until(&c, pauses_longer_than_a_turn, PATIENCE_MS));
+    cluster_destroy(&c);
+}
+
 static unsigned false_lines;
 
 static void count_false(void *user, int level, const char *line)
@@ -246,6 +266,59 @@ static void test_a_withheld_snapshot_is_renewed(void **state)
         write_singly(&c, 1);
     }
     finish(&c);
+}
+
+/* ---- a snapshot in the place of a damaged one ---------------------------------------------- */
+
+static unsigned leader;
+
+static bool has_none_to_send(struct cluster *c)
+{
+    return c->nodes[leader].rep->transfers.awaited;
+}
+
+static bool leader_stores_nothing(struct cluster *c)
+{
+    return !rguard__stores_snapshot(&c->nodes[leader].raft);
+}
+
+/* The follower that it was made for is gone. Is a later one stored without anybody's word? */
+static bool trusts_a_later_one(void)
+{
+    struct cluster c;
+    start(&c, 8);
+    for (leader = 0; !rguard__leads(&c.nodes[leader].raft); leader++) {
+    }
+    rguard_replica *rep = c.nodes[leader].rep;
+    const unsigned lagging = (leader + 1) % 3, other = (leader + 2) % 3;
+    raft_set_election_timeout(rep->raft, 60000);
+    c.nodes[other].raft.follower_state.randomized_election_timeout = 60000;
+    raft_set_election_timeout(&c.nodes[other].raft, 60000);
+    scrub(&c, leader, false);
+    cluster_down(&c, lagging);
+    write_singly(&c, 40);
+    assert_true(cluster_until(&c, leader_stores_nothing, PATIENCE_MS));
+    sh_exited(sh_run("cd %s && " SPOIL("snapshot-*"), c.nodes[leader].dir), 0);
+    sh_exited(sh_run("rm %s/*", c.nodes[lagging].dir), 0);
+    cluster_up(&c, lagging);
+    assert_true(cluster_until(&c, has_none_to_send, PATIENCE_MS));
+    cluster_down(&c, lagging);
+    write_singly(&c, 20);
+    assert_true(cluster_until(&c, leader_stores_nothing, PATIENCE_MS));
+
+    rep->peers.vouch.given = false;
+    const bool trusts = rguard__content_fate(rep) == RGUARD_FATE_TRUSTED;
+    cluster_destroy(&c);
+    return trusts;
+}
+
+static void test_only_the_replacement_needs_no_word(void **state)
+{
+    (void)state;
+    assert_false(trusts_a_later_one());
+    setenv("RGUARD_TEST_OFF", "awaited_once", 1);
+    assert_true(trusts_a_later_one());
+    unsetenv("RGUARD_TEST_OFF");
 }
 
 /* ---- the watcher ----------------------------------------------------------------------------- */
@@ -387,8 +460,10 @@ int main(void)
         cmocka_unit_test(test_all_mend_each_other_without_a_leader),
         cmocka_unit_test(test_the_scrub_mends_log_meta_and_snapshot),
         cmocka_unit_test(test_what_cannot_be_mended_waits_for_a_leader),
+        cmocka_unit_test(test_who_cannot_use_its_permit_makes_way),
         cmocka_unit_test(test_what_it_says_without_metadata),
         cmocka_unit_test(test_a_withheld_snapshot_is_renewed),
+        cmocka_unit_test(test_only_the_replacement_needs_no_word),
         cmocka_unit_test(test_reading_for_a_peer_is_no_stall),
         cmocka_unit_test(test_bad_answers_are_counted_and_do_nothing),
     };
