@@ -7,13 +7,15 @@
 #include "raftlog/wire/channel_uv.h"
 
 #include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
 
 #include <stdlib.h>
 #include <string.h>
 
-#define FIRST_BUFFER (64u * 1024u)
-#define KEEP_BUFFER  (4u << 20)
-#define SHAKING_MS   10u /* of work for callers' handshakes; then as long a rest from them */
+#define FIRST_BUFFER   (64u * 1024u)
+#define KEEP_BUFFER    (4u << 20)
+#define SLOWEST_PER_MS 10000 /* bytes of plain text, which stays on one machine */
+#define SHAKING_MS     10u   /* of work for callers' handshakes; then as long a rest from them */
 
 static void start_reading(struct link *l);
 
@@ -45,6 +47,23 @@ static size_t take_frame(struct link *l, const uint8_t *bytes, size_t have)
     return (size_t)n;
 }
 
+/* The checksum is judged when all of a frame is there. A length that was raised on its way would
+ * swallow the frames behind it, on a quiet link for hours. TLS finds that by itself, and only it
+ * may cross a slow network. */
+static void await_rest(struct link *l, bool begun)
+{
+    if (l->c->tls != NULL || l->session.calls || l->peer == NULL || l->state != LINK_READY ||
+        RGUARD_TEST_OFF("frame_deadline")) {
+        return;
+    }
+    const int64_t claimed = rguard__frame_measure(&l->c->cfg, true, l->buf, l->have);
+    if (claimed <= 0) {
+        l->deadline_ms = 0;
+    } else if (begun || l->deadline_ms == 0) {
+        rguard__link_deadline(l, l->c->cfg.timeout_ms + (unsigned)(claimed / SLOWEST_PER_MS));
+    }
+}
+
 /* @len more bytes are in the buffer. */
 static void take_text(struct link *l, size_t len)
 {
@@ -59,6 +78,7 @@ static void take_text(struct link *l, size_t len)
         memmove(l->buf, l->buf + at, l->have - at);
         l->have -= at;
     }
+    await_rest(l, at > 0);
 }
 
 /* The free part of the buffer; empty without memory. */

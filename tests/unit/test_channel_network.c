@@ -160,6 +160,39 @@ static void test_silence_has_a_deadline(void **state)
     close(fd);
 }
 
+/* Node 1 says HELLO, and then begins a frame whose length has a bit too many. */
+static int send_raised_length(struct world *w)
+{
+    uint8_t bytes[2 * HEAD];
+    struct rguard_frame f = {.type = HELLO, .from = 1, .to = 2, .nonce = NONCE(1)};
+    rguard__frame_seal(bytes, &f);
+    f.type = SOME_TYPE;
+    rguard__frame_seal(bytes + HEAD, &f);
+    bytes[HEAD + 10] ^= 1;
+    const int fd = raw_connect(w->b.address);
+    assert_int_equal(send(fd, bytes, sizeof bytes, 0), sizeof bytes);
+    AWAIT(w, w->b.c->ops->nonce(w->b.c, 1) != 0)
+    return fd;
+}
+
+static void test_a_raised_length_has_a_deadline(void **state)
+{
+    struct world *w = *state;
+    char byte;
+    w->b.more.timeout_ms = 200;
+    start_both(w, PLAIN, PLAIN);
+    call(&w->b, 1, w->a.address);
+    int fd = send_raised_length(w);
+    AWAIT(w, recv(fd, &byte, 1, MSG_DONTWAIT) == 0 && said(&w->b, "timed out"))
+    close(fd);
+    switch_off("frame_deadline");
+    fd = send_raised_length(w);
+    for (const uint64_t end = uv_hrtime() + 600000000; uv_hrtime() < end; step(w)) {
+    }
+    assert_int_equal(recv(fd, &byte, 1, MSG_DONTWAIT), -1);
+    close(fd);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -170,6 +203,7 @@ int main(void)
         PAIR_TEST(test_peer_that_calls_is_called_at_once),
         PAIR_TEST(test_idle_strangers_keep_nobody_out),
         PAIR_TEST(test_silence_has_a_deadline),
+        PAIR_TEST(test_a_raised_length_has_a_deadline),
     };
     return cmocka_run_group_tests_name("channel_network", tests, make_credentials,
                                        remove_credentials);
