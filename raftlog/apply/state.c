@@ -3,6 +3,7 @@
 #include "raftlog/apply/apply.h"
 
 #include <raftguard/testing.h>
+#include <raftguard/trace.h>
 
 static int open_window(struct rguard_apply *ap)
 {
@@ -105,5 +106,10 @@ bool rguard__no_snapshot(const struct rguard_apply *ap, int why, struct rguard_v
 {
     rguard__say(ap->node, RGUARD_LOG_WARN, "engine made no snapshot: %s", rguard_strerror(why));
     *v = (struct rguard_violation){.kind = RGUARD_V_DIGEST, .class_ = RGUARD_CLASS_IMPRECISE};
-    return why == RGUARD_ECHECKSUM || why == RGUARD_ECANARY || why == RGUARD_EVIOLATION;
+    const bool damaged =
+        why == RGUARD_ECHECKSUM || why == RGUARD_ECANARY || why == RGUARD_EVIOLATION;
+    if (damaged) {
+        rguard_trace(RGUARD_TRACE_DETECTED, 0, 0, v->kind, v->class_);
+    }
+    return damaged;
 }
