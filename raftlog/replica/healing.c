@@ -14,6 +14,8 @@
 
 #include <raftguard/testing.h>
 
+#include <errno.h>
+
 #define LEAST_ROOM  (64u << 10)
 #define REMINDER_MS 10000u
 #define SERVING_MS  500u /* that a busy disk may need for the records of one answer */
@@ -196,7 +198,10 @@ void rguard__healing_tick(rguard_replica *rep)
         make_up_for_tear(rep);
     }
     if (rguard__heals(&rep->node) && !rests(rep)) {
-        rguard__scrub_tick(&rep->storage, &rep->healing.scrub);
+        if (!rguard__scrub_tick(&rep->storage, &rep->healing.scrub)) {
+            rguard__storage_failed(rep, -ENOENT, "the log's file has been deleted");
+            return;
+        }
         mend_in_use(rep);
     }
     rguard__resync_tick(rep);

@@ -167,12 +167,15 @@ static int real_nonce(void *user, uint64_t *out)
 int rguard_replica_open(const struct rguard_replica_options *options, rguard_replica **out,
                         char *errmsg, size_t errmsg_cap)
 {
-    const struct rguard_seams real = {.user = options->loop,
-                                      .open_log = rguard__real_log,
-                                      .open_disk = rguard__real_disk,
-                                      .open_ruin = rguard__real_ruin,
-                                      .open_channel = real_channel,
-                                      .nonce = real_nonce};
+    const bool alone =
+        options->size > offsetof(struct rguard_replica_options, n_peers) && options->n_peers == 1;
+    const struct rguard_seams real = {
+        .user = options->loop,
+        .open_log = alone ? rguard__real_log : rguard__real_member_log,
+        .open_disk = rguard__real_disk,
+        .open_ruin = rguard__real_ruin,
+        .open_channel = real_channel,
+        .nonce = real_nonce};
     const bool hosted =
         options->size > offsetof(struct rguard_replica_options, group) && options->host != NULL;
     return options->loop == NULL && !hosted

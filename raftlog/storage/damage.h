@@ -49,10 +49,11 @@ struct rguard_scrub
     uint64_t next_ms, rounds;
     struct rguard_snapshot_reader snapshot; /* open: it is its turn */
     uint64_t bad_snapshot;                  /* its index */
+    uint64_t gone;                          /* the last segment that was found deleted */
     uint64_t snapshots, metas;              /* that were found damaged */
 };
 
-/* What it finds in the log is listed there. */
-void rguard__scrub_tick(struct rguard_storage *st, struct rguard_scrub *s);
+/* What it finds in the log is listed there. False: the file that the log writes to has been deleted. */
+bool rguard__scrub_tick(struct rguard_storage *st, struct rguard_scrub *s);
 
 #endif

@@ -4,10 +4,12 @@
  * nobody to ask it stays as it is, and the node refuses to start. */
 #include "raftlog/storage/damage.h"
 
+#include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
 #include <dirent.h>
 #include <errno.h>
+#include <fnmatch.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -222,42 +224,73 @@ static bool may_precede_a_log(const char *name)
     return false;
 }
 
-/* Nobody means to begin a node among other files: the directory was named wrongly. Beside a log
- * that is there they are none of our business. @name: one of them. */
-static bool is_somebody_elses(const char *dir, char name[64])
+struct contents
 {
+    bool ours; /* there is a file of a log, if only in quarantine */
+    bool log, snapshots;
+    char other[64]; /* a name that cannot precede a log */
+};
+
+static struct contents contents_of(const char *dir)
+{
+    struct contents c = {.log = false};
     DIR *d = opendir(dir);
-    bool log = false;
-    name[0] = '\0';
     for (const struct dirent *e; d != NULL && (e = readdir(d)) != NULL;) {
         size_t len = strlen(e->d_name);
-        log = log || strcmp(e->d_name, "meta") == 0 ||
-              (len > 4 && strcmp(e->d_name + len - 4, ".wal") == 0);
+        const bool of_log =
+            strcmp(e->d_name, "meta") == 0 || (len > 4 && strcmp(e->d_name + len - 4, ".wal") == 0);
+        c.ours = c.ours || of_log;
+        c.log = c.log || (of_log && !may_precede_a_log(e->d_name));
+        c.snapshots = c.snapshots || fnmatch("snapshot-+([0-9-])", e->d_name, FNM_EXTMATCH) == 0;
         if (!may_precede_a_log(e->d_name)) {
-            snprintf(name, 64, "%.63s", e->d_name);
+            snprintf(c.other, sizeof c.other, "%.63s", e->d_name);
         }
     }
     if (d != NULL) {
         closedir(d);
     }
-    return !log && name[0] != '\0';
+    return c;
+}
+
+static bool has_lost_its_log(const struct contents *c)
+{
+    return !c->log && c->snapshots && !RGUARD_TEST_OFF("lost_log");
 }
 
 int rguard__real_log(void *user, const char *dir, const struct rguard_wal_options *options,
                      rguard_wal **out, struct rguard_wal_report *report)
 {
-    char name[64];
+    const struct contents c = contents_of(dir);
     (void)user;
     if (rguard__half_restored(dir)) {
         return rguard__fail(report->message, sizeof report->message, RGUARD_EREFUSED,
                             RGUARD_HALF_RESTORED);
     }
-    if (is_somebody_elses(dir, name)) {
-        snprintf(report->message, sizeof report->message,
-                 "has no log, but other files (%s): a new node needs an empty directory", name);
-        return RGUARD_EFOREIGN;
+    /* Nobody means to begin a node among other files: the directory was named wrongly. Beside a log
+     * that is there they are none of our business. */
+    if (!c.ours && c.other[0] != '\0') {
+        return rguard__fail(report->message, sizeof report->message, RGUARD_EFOREIGN,
+                            "has no log, but other files (%s): a new node needs an empty directory",
+                            c.other);
     }
-    return rguard_wal_open(dir, options, out, report);
+    int rv = rguard_wal_open(dir, options, out, report);
+    if (rv == 0 && has_lost_its_log(&c)) {
+        snprintf(report->message, sizeof report->message,
+                 "only snapshots were left: whatever was written after the newest is lost here");
+    }
+    return rv;
+}
+
+int rguard__real_member_log(void *user, const char *dir, const struct rguard_wal_options *options,
+                            rguard_wal **out, struct rguard_wal_report *report)
+{
+    const struct contents c = contents_of(dir);
+    if (!has_lost_its_log(&c) || rguard__half_restored(dir)) {
+        return rguard__real_log(user, dir, options, out, report);
+    }
+    report->verdict = RGUARD_WAL_CORRUPT;
+    return rguard__fail(report->message, sizeof report->message, RGUARD_ECORRUPT,
+                        "only snapshots are left of the log; nothing was changed");
 }
 
 int rguard__real_ruin(void *user, const char *dir, const struct rguard_wal_options *options,

@@ -87,6 +87,7 @@ void rguard__snapshot_drop_after(struct rguard_storage *st, uint64_t index)
     char name[64];
     int rv = rguard__snapshots_list(st->node->disk, &l);
     for (int i = 0; rv == 0 && i < l.n && l.files[i].index > index; i++) {
+        st->dropped = l.files[i].index > st->dropped ? l.files[i].index : st->dropped;
         rguard__snapshot_name(name, l.files[i].index, l.files[i].term);
         rv = st->node->disk->ops->unlink(st->node->disk, name);
     }

@@ -47,8 +47,9 @@ struct rguard_storage
     size_t records_cap;
 
     struct rguard_compaction compaction;
-    bool baseless;   /* the last load has found no snapshot that the log can stand on */
-    uint64_t unread; /* the data of snapshots up to this entry is not needed, and not verified */
+    bool baseless;    /* the last load has found no snapshot that the log can stand on */
+    uint64_t dropped; /* the newest snapshot that was removed as wrong */
+    uint64_t unread;  /* the data of snapshots up to this entry is not needed, and not verified */
 };
 
 /* ---- open.c ---------------------------------------------------------------------------------- */
@@ -60,6 +61,9 @@ void rguard__say_backend(struct rguard_node *node);
 /* The seams of a real directory. */
 int rguard__real_log(void *user, const char *dir, const struct rguard_wal_options *options,
                      rguard_wal **out, struct rguard_wal_report *report);
+/* For a node with peers: snapshots without a log are damage, and no place to begin a new one. */
+int rguard__real_member_log(void *user, const char *dir, const struct rguard_wal_options *options,
+                            rguard_wal **out, struct rguard_wal_report *report);
 int rguard__real_ruin(void *user, const char *dir, const struct rguard_wal_options *options,
                       rguard_wal **out);
 int rguard__real_disk(void *user, const char *dir, struct rguard_disk **out);

@@ -152,11 +152,58 @@ static void test_the_scrub_mends_log_meta_and_snapshot(void **state)
     finish(&c);
 }
 
+static void small_segments(struct test_node *node, struct rguard_replica_options *o)
+{
+    (void)node;
+    o->wal_segment_bytes = 256u << 10;
+    o->max_entry_bytes = 16u << 10;
+}
+
+static bool all_have_snapshots(struct cluster *c)
+{
+    bool all = true;
+    for (unsigned i = 0; i < c->n; i++) {
+        all =
+            all && rguard__snapshot_index(&c->nodes[i].raft) > 0 && healing(c, i)->scrub.rounds > 0;
+    }
+    return all;
+}
+
+static void test_an_old_segment_is_deleted_on_all_nodes(void **state)
+{
+    struct cluster c;
+    (void)state;
+    cluster_init(&c, 3);
+    c.heartbeat_ms = 3;
+    c.prepare = small_segments;
+    for (unsigned i = 0; i < 3; i++) {
+        cluster_up(&c, i);
+        scrub(&c, i, false);
+    }
+    for (unsigned i = 0; i < 3; i++) {
+        while (c.nodes[i].rep->node.wal->segments.n < 3) {
+            write_singly(&c, 10);
+        }
+    }
+    for (unsigned i = 0; i < 3; i++) {
+        sh_exited(sh_run("rm %s/*01.wal", c.nodes[i].dir), 0);
+        scrub(&c, i, true);
+    }
+    assert_true(cluster_until(&c, all_have_snapshots, PATIENCE_MS));
+    for (unsigned i = 0; i < 3; i++) {
+        write_singly(&c, 1);
+        cluster_down(&c, i);
+        cluster_up(&c, i);
+    }
+    finish(&c);
+}
+
 /* ---- re-sync --------------------------------------------------------------------------------- */
 
 static void test_what_cannot_be_mended_waits_for_a_leader(void **state)
 {
-    static const char *const harms[] = {"rm meta", SPOIL("snapshot-*"), "rm 0*.wal"};
+    static const char *const harms[] = {"rm meta", SPOIL("snapshot-*"), "rm meta 0*.wal",
+                                        "rm 0*.wal"};
     struct cluster c;
     char page[32768];
     (void)state;
@@ -164,7 +211,7 @@ static void test_what_cannot_be_mended_waits_for_a_leader(void **state)
     const char *dir = c.nodes[0].dir;
     c.spare = 3; /* no peers are given: what is left of the directory must tell */
     sh_exited(sh_run("echo cut by a person >%s/quarantine-4096", dir), 0);
-    for (unsigned k = 0; k < 3; k++) {
+    for (unsigned k = 0; k < 4; k++) {
         const uint64_t term = cluster_info(&c, 0).term;
         cluster_down(&c, 0);
         cluster_down(&c, 1);
@@ -459,6 +506,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_all_mend_each_other_without_a_leader),
         cmocka_unit_test(test_the_scrub_mends_log_meta_and_snapshot),
+        cmocka_unit_test(test_an_old_segment_is_deleted_on_all_nodes),
         cmocka_unit_test(test_what_cannot_be_mended_waits_for_a_leader),
         cmocka_unit_test(test_who_cannot_use_its_permit_makes_way),
         cmocka_unit_test(test_what_it_says_without_metadata),

@@ -38,6 +38,7 @@ int main(void)
         GROUP("port.py OffLoopback"), GROUP("members.py Changes"), GROUP("members.py LeaderDies"),
         GROUP("lmdb.py Kills"),       GROUP("lmdb.py Files"),      GROUP("lmdb.py BesideArenas"),
         GROUP("watcher.py Handover"), GROUP("watcher.py Process"), GROUP("watcher.py Notices"),
+        GROUP("deleted.py Deleted"),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -36,6 +36,14 @@ uint64_t rguard__wal_term(const rguard_wal *w, uint64_t index);
 int rguard__wal_offer(rguard_wal *w, const struct rguard_wal_record *record, uint64_t prev_term);
 int rguard__wal_mend_offered(rguard_wal *w);
 
+/* ---- scrub.c ---- */
+
+/* After a step has ended with -ENOENT: the scrub goes on behind the segment that it was in. Returns
+ * its number, or 0 for the last one. */
+uint64_t rguard__wal_scrub_skip(rguard_wal *w);
+/* The segment that is being written has lost its name: a restart would not find what goes there. */
+bool rguard__wal_is_unlinked(const rguard_wal *w);
+
 /* ---- scrub_meta.c ---- */
 
 /* 1: the file was damaged, and has been written anew. Else 0 or an error. */

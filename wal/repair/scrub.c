@@ -421,3 +421,26 @@ int rguard_wal_scrub_step(rguard_wal *w, size_t max_bytes, int *done)
     }
     return found > 0 ? RGUARD_ECORRUPT : rc < 0 ? rc : 0;
 }
+
+/* ---- files that are gone ---- */
+
+uint64_t rguard__wal_scrub_skip(rguard_wal *w)
+{
+    const struct wal_segment *g = rguard__wal_segments_find(&w->segments, w->damage->scrub_lsn);
+    if (g == NULL || g == current_segment(w)) {
+        return 0;
+    }
+    w->damage->scrub_lsn = g[1].first_lsn + WAL_FIRST_BATCH;
+    memset(&w->damage->scrub_prev, 0, sizeof w->damage->scrub_prev);
+    return g->sequence;
+}
+
+bool rguard__wal_is_unlinked(const rguard_wal *w)
+{
+    struct rguard_file *f;
+    const int rc = rguard__wal_segment_open(w->disk, current_segment(w)->sequence, O_RDONLY, &f);
+    if (rc == 0) {
+        w->disk->ops->close(w->disk, f);
+    }
+    return rc == -ENOENT;
+}

@@ -122,4 +122,5 @@ class LeaderDies(Cluster):
         self.interrupt("raftlog/send", 1, 3, "undone by the next leader")
 
 
-unittest.main()
+if __name__ == "__main__":
+    unittest.main()

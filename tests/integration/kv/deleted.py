@@ -1,0 +1,98 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Somebody deletes files of a node, while it runs or before it starts."""
+import subprocess
+import unittest
+from pathlib import Path
+
+from members import Cluster
+from nodes import PATIENCE, run, until
+
+SNAPSHOTS = "--snapshot-threshold 10"
+ALL_BUT_SNAPSHOTS = "[!s]*"
+
+
+def files(node, *patterns):
+    return [file for pattern in patterns for file in Path(str(node.port)).glob(pattern)]
+
+
+def delete(node, *patterns):
+    for file in files(node, *patterns):
+        run(f"rm -rf {file}")
+
+
+def peers(nodes):
+    return "--peers " + ",".join(f"{n.id}={n.address}" for n in nodes)
+
+
+def fill(leader, nodes):
+    """Until all have the key a in a snapshot."""
+    until(lambda: leader.ask("SET a 1") == "+OK")
+    index = int(leader.client().info("applied_index"))
+    until(lambda: leader.ask("SET b 1") and all(
+        any(int(file.name.split("-")[1]) >= index for file in files(node, "snapshot-*")) for node in nodes))
+
+
+class Deleted(Cluster):
+    def test_a_leader_does_not_write_into_a_deleted_log(self):
+        def ends(off):
+            leader, *others = nodes = self.cluster(off=off)
+            self.assertEqual(leader.ask("SET a 1"), "+OK")
+            delete(leader, "*.wal")
+            try:
+                leader.process.wait(2 if off else PATIENCE)
+            except subprocess.TimeoutExpired:
+                return False
+            self.assertIn("the log's file has been deleted", leader.log.read_text())
+            leader.start("", peers(nodes))
+            until(lambda: any(n.ask("MEMBER LIST").count("learns=0") == 3 and n.ask("GET a") == "1" for n in nodes))
+            until(lambda: leader.client().info("digest") == others[0].client().info("digest"))
+            return True
+
+        self.only_with("deleted", ends)
+
+    def test_a_deleted_snapshot_is_replaced(self):
+        leader, *_ = nodes = self.cluster(SNAPSHOTS)
+        fill(leader, nodes)
+        until(lambda: delete(leader, "snapshot-*") or "the snapshot is damaged" in leader.log.read_text())
+        until(lambda: files(leader, "snapshot-*"))
+
+    def test_a_member_that_has_lost_its_log_heals(self):
+        leader, victim, _ = nodes = self.cluster(SNAPSHOTS)
+        fill(leader, nodes)
+        victim.kill()
+        delete(victim, "meta", "*.wal")
+        victim.start(SNAPSHOTS, peers(nodes))
+        until(lambda: "no learner any more" in victim.log.read_text()
+              and victim.client().info("digest") == leader.client().info("digest"))
+
+    def test_snapshots_alone_found_no_cluster(self):
+        def waits(off):
+            nodes = self.cluster(SNAPSHOTS)
+            fill(nodes[0], nodes)
+            for node in nodes:
+                node.kill()
+                delete(node, ALL_BUT_SNAPSHOTS)
+            code, said = (1, "only snapshots") if off else run(nodes[0].line("--repair off", peers(nodes)))
+            self.assertEqual((code, "only snapshots" in said), (1, True), said)
+            for node in nodes:
+                node.start("", peers(nodes), off)
+            return not any(files(node, "meta") for node in nodes)
+
+        self.only_with("lost_log", waits)
+
+    def test_the_way_out_of_snapshots_alone(self):
+        leader, *_ = nodes = self.cluster(SNAPSHOTS)
+        fill(leader, nodes)
+        for node in nodes:
+            node.kill()
+        delete(leader, ALL_BUT_SNAPSHOTS)
+        leader.start()
+        self.assertIn("whatever was written after the newest is lost", leader.log.read_text())
+        leader.stop()
+        self.expect(0, "cluster", f"rguard-recover {leader.port} --new-cluster --accept-data-loss")
+        leader.start()
+        until(lambda: leader.ask("GET a") == "1")
+
+
+if __name__ == "__main__":
+    unittest.main()
