@@ -101,7 +101,7 @@ static bool is_understood(struct rguard_peers *ps)
     const struct rguard_node *node = ps->node;
     const bool forgot = ps->founding.asking || rguard__is_healing(node) || rguard__is_learner(node);
     bool named = node->member.cluster != 0;
-    for (unsigned i = 0; i < ps->n_contacts && forgot && !RGUARD_TEST_OFF("lost_id"); i++) {
+    for (unsigned i = 0; i < ps->n_contacts && forgot; i++) {
         named = named || ps->contacts[i].about.cluster != 0;
     }
     return named || node->opt.join != NULL;
