@@ -76,6 +76,8 @@ static void node_command(const struct cv_cluster *c, const struct cv_node *node,
     }
     if (c->needs & CV_NEEDS_SNAPSHOTS) {
         flag("--snapshot-threshold", "300");
+    } else if (c->needs & CV_NEEDS_AUDIT) {
+        flag("--snapshot-threshold", "5000"); /* a start audits each entry behind the snapshot */
     }
     if (c->system == CV_LIBRAFT) {
         flag("--raft", "bare");
