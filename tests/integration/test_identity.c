@@ -214,6 +214,7 @@ static void test_an_acknowledged_write_is_not_outvoted(void **state)
     (void)state;
     forget_a_write(NULL);
     await(forgets, "standing", "asking");
+    await(never, "standing", "member"); /* it listens */
     lab_require_no_leader(&lab);
     start(keeps);
     lab_require_all(&lab, 2);

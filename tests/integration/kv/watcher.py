@@ -105,12 +105,12 @@ class Handover(Cluster):
             leader, follower, other = self.cluster("--watch 10" if off else "", f"stall_learn,path_lost,{off}")
             for node in follower, other:
                 self.fail_at(node, "raftlog/notice", "return(1)")
+            before = metric(follower, "notices_ignored_total")  # a starved loop may be told of only once
             hog = self.enterContext(subprocess.Popen(["sh", "-c", "while :; do :; done"]))
             try:
                 for pid in hog.pid, leader.process.pid:
                     os.sched_setaffinity(pid, {min(os.sched_getaffinity(0))})
                 os.sched_setscheduler(leader.process.pid, os.SCHED_IDLE, os.sched_param(0))
-                before = metric(follower, "notices_ignored_total")
                 return wait(lambda: metric(follower, "notices_ignored_total") - before)
             finally:
                 hog.kill()
