@@ -267,6 +267,12 @@ $(B)/obj/%.o: %.c $(HEADERS_SEEN) $$(call unless_noted,$$@.flags,$$(COMPILE)) | 
 # This floor has no sites, and so no use for the constructor by which failpoint.h registers them.
 $(B)/obj/failpoints/%.o: CPPFLAGS += -DRGUARD_FP_ITSELF_
 
+# A test build knows the name of every switch in the sources, and refuses any other.
+ifneq ($(filter -DRGUARD_TESTING,$(CPPFLAGS)),)
+SWITCH_NAMES := $(shell sh tests/lib/switches.sh | sed 's/.*/"&",/' | tr -d '\n')
+$(B)/obj/guard/support/testing.o: CPPFLAGS += -DRGUARD_SWITCH_NAMES='$(SWITCH_NAMES)'
+endif
+
 # The watcher's process has no C library, and no runtime of any other kind.
 $(B)/obj/raftlog/watch/vigil.o: override CFLAGS := $(filter-out --coverage -pg -fprofile-% -ftrivial-auto-var-init=%,$(CFLAGS)) \
     -ffreestanding -fno-sanitize=all -fno-stack-protector -fno-lto

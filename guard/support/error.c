@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Error codes, version, assertions and the test switches: what every other file leans on. */
+/* Error codes, version and assertions: what every other file leans on. */
 #include <raftguard/error.h>
 #include <raftguard/testing.h>
 
@@ -85,10 +85,3 @@ int rguard__env_lists(const char *variable, const char *name)
     }
     return 0;
 }
-
-#ifdef RGUARD_TESTING
-int rguard__test_off(const char *name)
-{
-    return rguard__env_lists("RGUARD_TEST_OFF", name);
-}
-#endif

@@ -43,27 +43,20 @@ void rguard__check_forced(void)
 #ifdef RGUARD_TESTING
 uint32_t rguard__off_flags(void)
 {
-    static const struct
-    {
-        const char *name;
-        uint32_t bit;
-    } table[] = {{"guard_pages", RGUARD__OFF_GUARDS},
-                 {"magic", RGUARD__OFF_MAGIC},
-                 {"canary", RGUARD__OFF_CANARY},
-                 {"double_free", RGUARD__OFF_DOUBLE_FREE},
-                 {"trap", RGUARD__OFF_TRAP},
-                 {"undo", RGUARD__OFF_UNDO},
-                 {"quarantine", RGUARD__OFF_QUARANTINE},
-                 {"seal", RGUARD__OFF_SEAL},
-                 {"audit", RGUARD__OFF_AUDIT},
-                 {"stack", RGUARD__OFF_STACK},
-                 {"io", RGUARD__OFF_IO},
-                 {"scrub", RGUARD__OFF_SCRUB},
-                 {"commit_check", RGUARD__OFF_COMMIT}};
     uint32_t flags = 0;
-    for (size_t i = 0; i < sizeof table / sizeof table[0]; i++) {
-        flags |= rguard__test_off(table[i].name) ? table[i].bit : 0;
-    }
+    flags |= RGUARD_TEST_OFF("guard_pages") ? RGUARD__OFF_GUARDS : 0;
+    flags |= RGUARD_TEST_OFF("magic") ? RGUARD__OFF_MAGIC : 0;
+    flags |= RGUARD_TEST_OFF("canary") ? RGUARD__OFF_CANARY : 0;
+    flags |= RGUARD_TEST_OFF("double_free") ? RGUARD__OFF_DOUBLE_FREE : 0;
+    flags |= RGUARD_TEST_OFF("trap") ? RGUARD__OFF_TRAP : 0;
+    flags |= RGUARD_TEST_OFF("undo") ? RGUARD__OFF_UNDO : 0;
+    flags |= RGUARD_TEST_OFF("quarantine") ? RGUARD__OFF_QUARANTINE : 0;
+    flags |= RGUARD_TEST_OFF("seal") ? RGUARD__OFF_SEAL : 0;
+    flags |= RGUARD_TEST_OFF("audit") ? RGUARD__OFF_AUDIT : 0;
+    flags |= RGUARD_TEST_OFF("stack") ? RGUARD__OFF_STACK : 0;
+    flags |= RGUARD_TEST_OFF("io") ? RGUARD__OFF_IO : 0;
+    flags |= RGUARD_TEST_OFF("scrub") ? RGUARD__OFF_SCRUB : 0;
+    flags |= RGUARD_TEST_OFF("commit_check") ? RGUARD__OFF_COMMIT : 0;
     return flags;
 }
 #endif

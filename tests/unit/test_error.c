@@ -93,20 +93,6 @@ static void test_failed_assertion_names_its_place_and_aborts(void **state)
     assert_exits(in_child(child_assert), 0);
 }
 
-static void test_switches_match_whole_names_only(void **state)
-{
-    (void)state;
-    setenv("RGUARD_TEST_OFF", "magic,,double_free,undo", 1);
-    assert_true(rguard__test_off("magic"));
-    assert_true(rguard__test_off("double_free"));
-    assert_true(rguard__test_off("undo"));
-    assert_false(rguard__test_off("double"));
-    assert_false(rguard__test_off("free"));
-    assert_false(rguard__test_off("trap"));
-    unsetenv("RGUARD_TEST_OFF");
-    assert_false(rguard__test_off("magic"));
-}
-
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -116,7 +102,6 @@ int main(void)
         cmocka_unit_test(test_nonsense_is_unknown),
         cmocka_unit_test(test_version),
         cmocka_unit_test(test_failed_assertion_names_its_place_and_aborts),
-        cmocka_unit_test(test_switches_match_whole_names_only),
     };
     return cmocka_run_group_tests_name("error", tests, NULL, NULL);
 }
