@@ -37,13 +37,14 @@ WANTED_tests += go-dqlite
 NEEDED_chaos := redis-tools
 WANTED_bench := libfiu-dev fiu-utils libsodium23
 NEEDED_cluster := python3 redis-tools
+NEEDED_mutants := python3
 NEEDED_fuzz  := clang-14 libclang-rt-14-dev
 NEEDED_lint  := python3 abigail-tools
 NEEDED_install := python3
 NEEDED_deb   := build-essential debhelper $(WANTED_build) $(NEEDED_install)
 NEEDED_lintian := lintian
 NEEDED_installed := g++ pkg-config cmake man-db zsh redis-tools curl
-WANTED_lint  := git clang-format-14 cppcheck shellcheck flake8
+WANTED_lint  := git clang-format-14 cppcheck shellcheck flake8 mypy
 NEEDED_bare  := debootstrap git
 # The kernel itself is taken out of its package, and not installed.
 NEEDED_kernels := qemu-system-x86 busybox cpio kmod e2fsprogs xfsprogs btrfs-progs dmsetup
@@ -208,6 +209,7 @@ help:
 	@echo "make            library and tools into build/ (V=1 shows the commands; CFLAGS= adds flags; FAILPOINTS=0)"
 	@echo "                LIBRAFT=FOLDER, with any target: a libraft that you have built (docs/libraft.md)"
 	@echo "make test       every fast test; ends with 'N passed, N failed' (T=pattern picks some)"
+	@echo "make mutants    names the test switches that no test notices; resumes (SWITCHES='d1 tie' T=pattern)"
 	@echo "make converge   the main job: inject faults into a real cluster, time it, write build/converge/"
 	@echo "make converge-all  every fault, both roles and engines, beside libraft and etcd (RUNS=10 FAULTS=all)"
 	@echo "make campaign   1000 runs of the main faults, for p99; goes on where it stopped (RUNS= FAULTS=)"
@@ -231,7 +233,7 @@ help:
 	@echo "make kernels    Debian's own kernel in an emulated machine: eight kinds of disk, protection keys (2 minutes)"
 	@echo "make arm64      the same cross-compiled for arm64, with all unit tests of guard, failpoints and wal"
 	@echo "make bare       the first two commands of the README on a bare Debian 12 in build/bare (root; 15 minutes)"
-	@echo "make lint       format, arrows between rooms, the ABI, function length, cppcheck, shellcheck, flake8"
+	@echo "make lint       format, arrows between rooms, the ABI, function length, cppcheck, shellcheck, flake8, mypy"
 	@echo "make format     clang-format the sources in place"
 	@echo "make install    DESTDIR= PREFIX=/usr/local; without failpoints unless FAILPOINTS=1"
 	@echo "make uninstall  removes what install put there (same DESTDIR, PREFIX)"
@@ -423,6 +425,13 @@ test: built
 	+@$(if $(call needed_by,test_release test_upgrade test_identity,yes),$(PARALLEL) first-release)
 	+@$(PARALLEL) VARIANT=testing T='$(T)' tests
 	@$(RAFT_ENV) bash tests/lib/run-tests.sh $(BUILD) testing '$(T)'
+
+# Every test switch in turn is held off until some test fails. SWITCHES picks switches, T picks programs.
+.PHONY: mutants
+mutants: built $(BUILD)/has-mutants
+	+@$(if $(call needed_by,test_release test_upgrade test_identity,yes),$(PARALLEL) first-release)
+	+@$(PARALLEL) VARIANT=testing T='$(T)' tests
+	@$(RAFT_ENV) python3 -B tests/lib/mutants.py $(BUILD) --jobs $(JOBS) --pattern '$(T)' $(SWITCHES)
 
 # Which run is under way goes to standard error: 2>&1 lets a pipe see it as well.
 converge: built

@@ -131,7 +131,7 @@ def cluster(*storages, snapshots=1024):
             yield c
         except Exception:
             for node in c.nodes:
-                print(f"node {node.id}, {node.storage}, exit {node.process.poll()}:\n{node.log.read_text()[-2000:]}")
+                print(f"node {node.id}, {node.storage}, exit {node.process.poll()}:\n{node.log.read_text()}")
             raise
         finally:
             for node in c.nodes:

@@ -58,7 +58,7 @@ def one(case):
     with tempfile.TemporaryDirectory(prefix="rguard-hosts-") as folder:
         code = subprocess.run([*enter, sys.executable, "-B", sys.argv[0], "--inside", case, folder]).returncode
         for log in sorted(Path(folder).glob("*.log")) if code not in (0, SKIPPED) else []:
-            print(f"-- {log.name}", *log.read_text().splitlines()[-6:], sep="\n")
+            print(f"-- {log.name}", *log.read_text().splitlines(), sep="\n")
     return code
 
 

@@ -15,7 +15,7 @@ static void run(void **script)
         print_message("needs python3 and lz4\n");
         skip();
     }
-    sh_exited(sh_run("python3 tests/%s", (const char *)*script), 0);
+    sh_unittest("tests/%s", (const char *)*script);
 }
 
 int main(void)

@@ -3,8 +3,8 @@
  * RGUARD_TEST_SEEDS=1000 makes like_redis.py the long form. */
 #include <setjmp.h>
 #include <stdarg.h>
+#include <stddef.h>
 #include <stdint.h>
-#include <string.h>
 
 #include <cmocka.h>
 
@@ -12,16 +12,7 @@
 
 static void run(void **state)
 {
-    if (sh_run("command -v python3") != 0) {
-        print_message("needs python3\n");
-        skip();
-    }
-    sh_exited(sh_run("ulimit -c 0; python3 -B tests/integration/kv/%s -v", (const char *)*state),
-              0);
-    if (strstr(sh_output, "Ran 0 tests") != NULL) {
-        print_message("%s", sh_output);
-        skip();
-    }
+    sh_unittest("tests/integration/kv/%s", (const char *)*state);
 }
 
 int main(void)

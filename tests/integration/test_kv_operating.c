@@ -3,8 +3,8 @@
  * RGUARD_TEST_KILLS=200 makes lmdb.py the long form. */
 #include <setjmp.h>
 #include <stdarg.h>
+#include <stddef.h>
 #include <stdint.h>
-#include <string.h>
 
 #include <cmocka.h>
 
@@ -24,11 +24,7 @@ static void run(void **state)
         print_message("needs python3, redis-tools, openssl and iproute2\n");
         skip();
     }
-    sh_exited(sh_run("python3 -B tests/integration/kv/%s -v", (const char *)*state), 0);
-    if (strstr(sh_output, "Ran 0 tests") != NULL) {
-        print_message("%s", sh_output);
-        skip();
-    }
+    sh_unittest("tests/integration/kv/%s", (const char *)*state);
 }
 
 int main(void)

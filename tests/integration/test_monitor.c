@@ -60,11 +60,7 @@ static void test_the_probe_is_in_the_program(void **state)
 static void test_nodes_from_outside(void **state)
 {
     (void)state;
-    if (sh_run("command -v python3") != 0) {
-        print_message("needs python3\n");
-        skip();
-    }
-    sh_exited(sh_run("python3 tests/integration/monitor.py"), 0);
+    sh_unittest("tests/integration/monitor.py");
 }
 
 int main(void)

@@ -4,6 +4,7 @@
 #include <stdarg.h>
 #include <stddef.h>
 #include <stdint.h>
+#include <stdlib.h>
 
 #include <cmocka.h>
 
@@ -69,10 +70,8 @@ static void with_engine(void **state)
     if (sh_run("command -v python3 && command -v openssl") != 0) {
         skip();
     }
-    sh_exited(
-        sh_run("ulimit -c 0; RGUARD_TEST_ENGINE=%s python3 -B tests/integration/kv/retries.py",
-               (const char *)*state),
-        0);
+    setenv("RGUARD_TEST_ENGINE", *state, 1);
+    sh_unittest("tests/integration/kv/retries.py");
 }
 
 int main(void)

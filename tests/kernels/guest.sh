@@ -16,7 +16,7 @@ now() { cut -d. -f1 /proc/uptime; }
 try() {
     local name=$1 start; start=$(now); shift
     if "$@" >/tmp/log 2>&1; then passed=$((passed + 1)); echo "ok   $name, $(($(now) - start)) s"
-    else echo "FAIL $name: exit $?"; failed=$((failed + 1)); grep -v '^ok ' /tmp/log | tail -n 60; fi
+    else echo "FAIL $name: exit $?"; failed=$((failed + 1)); grep -v '^ok ' /tmp/log; fi
 }
 # unit PROGRAM DISK: names the tests that were skipped, with what they said before.
 unit() {

@@ -83,6 +83,9 @@ fi
 if has flake8; then
     flake8 --max-line-length 120 $(echo "$others" | grep '\.py$') || bad=1
 fi
+if has mypy; then
+    mypy --strict --no-error-summary --cache-dir "$build/mypy" tests/lib/mutants.py tests/lib/suite.py || bad=1
+fi
 if has rustfmt; then
     rustfmt --check examples/rust/map.rs || bad=1
 fi

@@ -3,6 +3,8 @@
 # Runs every test program of a build, one on each processor, and adds up their TAP lines.
 # usage: run-tests.sh BUILD VARIANT [PATTERN]     RGUARD_TEST_PROGRAMS="unit/test_wal ...": only among these
 # A program that crashes, times out or reports nothing counts as one failure.
+# Each program's output stays in BUILD/VARIANT/logs, or in RGUARD_TEST_LOGS, and is printed whole if it fails.
+# Its child processes add TAP lines of their own to the file that RGUARD_TEST_TAP names.
 build=$1; variant=$2; pattern=$3
 limit=${RGUARD_TEST_SECONDS:-300}
 # They share one disk, and in RGUARD_TEST_DIR they fill it.
@@ -11,7 +13,9 @@ at_once=$(nproc); [ "$at_once" -le 4 ] || at_once=4
 at_once=${RGUARD_TEST_JOBS:-$at_once}
 passed=0; failed=0; skipped=0
 declare -A running=() began=()
-logs=$(mktemp -d); trap 'rm -rf "$logs"' EXIT
+logs=${RGUARD_TEST_LOGS:-$build/$variant/logs}; mkdir -p "$logs" || exit
+# The files are written here first, so that two runs at a time do not count each other's lines.
+scratch=$(mktemp -d); trap 'rm -rf "$scratch"' EXIT
 # A program gets a process group of its own from timeout, so that an interrupt has to be handed on.
 trap '{ kill "${!running[@]}"; wait; } 2>/dev/null; echo interrupted >&2; exit 130' INT TERM HUP
 export CMOCKA_MESSAGE_OUTPUT=TAP
@@ -28,21 +32,24 @@ apart=(unshare --net sh -c "$loopback"' && exec "$@"' sh)
 
 # With the usual signals, not with those of a background job.
 start() { # NAME
-    timeout -k 5 "$limit" env --default-signal=INT,QUIT "${apart[@]}" "$build/$variant/tests/$1" \
-        >"$logs/${1/\//-}" 2>&1 &
+    local log=$scratch/${1/\//-}.log
+    : >"$log.tap"
+    RGUARD_TEST_TAP=$log.tap timeout -k 5 "$limit" env --default-signal=INT,QUIT "${apart[@]}" \
+        "$build/$variant/tests/$1" >"$log" 2>&1 &
     running[$!]=$1; began[$1]=$SECONDS
 }
 
 count() { # NAME EXIT-CODE
-    local name=$1 rc=$2 log=$logs/${1/\//-} ok bad skip
+    local name=$1 rc=$2 log=$scratch/${1/\//-}.log ok bad skip
+    cat "$log.tap" >>"$log"; cp "$log" "$logs/"
     # cmocka 1.1.5 prints a skipped test as "not ok N # SKIP name".
-    skip=$(grep -c '^\(not \)*ok .*# SKIP' "$log")
-    ok=$(grep '^ok ' "$log" | grep -vc '# SKIP'); bad=$(grep '^not ok ' "$log" | grep -vc '# SKIP')
+    skip=$(grep -ac '^\(not \)*ok .*# SKIP' "$log")
+    ok=$(grep -a '^ok ' "$log" | grep -avc '# SKIP'); bad=$(grep -a '^not ok ' "$log" | grep -avc '# SKIP')
     if [ "$rc" -ne 0 ] && [ "$bad" -eq 0 ]; then bad=1; fi
     if [ "$rc" -eq 0 ] && [ $((ok + skip)) -eq 0 ]; then bad=1; fi
     passed=$((passed + ok)); failed=$((failed + bad)); skipped=$((skipped + skip))
     if [ "$bad" -gt 0 ]; then
-        echo "FAIL $build/$variant/tests/$name (exit $rc)"; tail -n 60 "$log"
+        echo "FAIL $build/$variant/tests/$name (exit $rc)"; cat "$log"
     else
         echo "ok   $name: $ok tests, $((SECONDS - began[$name])) s"
     fi

@@ -19,11 +19,28 @@
 
 char sh_output[1 << 16];
 
+/* What did not fit into sh_output, or NULL. A failure shows it too. */
+static char *overflow;
+
+/* This takes the place of cmocka's function, which cuts the message of fail_msg() at 1 KiB. */
+void print_error(const char *const format, ...)
+{
+    va_list ap;
+    va_start(ap, format);
+    vfprintf(stderr, format, ap);
+    va_end(ap);
+}
+
 static void take_output(int fd)
 {
     ssize_t n = 0;
+    free(overflow);
+    overflow = NULL;
     if (fd >= 0) {
         n = pread(fd, sh_output, sizeof sh_output - 1, 0);
+        const off_t more = n == sizeof sh_output - 1 ? lseek(fd, 0, SEEK_END) - n : 0;
+        overflow = more > 0 ? calloc(1, (size_t)more + 1) : NULL;
+        assert_true(overflow == NULL || pread(fd, overflow, (size_t)more, n) >= 0);
         close(fd);
     }
     sh_output[n > 0 ? n : 0] = '\0';
@@ -61,15 +78,38 @@ const char *sh_read(const char *dir, const char *name)
 void sh_printed(const char *words)
 {
     if (strstr(sh_output, words) == NULL) {
-        fail_msg("'%s' was not printed; this was: %s", words, sh_output);
+        fail_msg("'%s' was not printed; this was: %s%s", words, sh_output,
+                 overflow != NULL ? overflow : "");
     }
 }
 
 void sh_exited(int got, int expected)
 {
     if (got != expected) {
-        fail_msg("exit code %d instead of %d: %s", got, expected, sh_output);
+        fail_msg("exit code %d instead of %d: %s%s", got, expected, sh_output,
+                 overflow != NULL ? overflow : "");
     }
+}
+
+void sh_unittest(const char *fmt, ...)
+{
+    enum { SKIPPED = 77 };
+    char script[1024];
+    va_list ap;
+    va_start(ap, fmt);
+    int len = vsnprintf(script, sizeof script, fmt, ap);
+    va_end(ap);
+    assert_true((size_t)len < sizeof script);
+    if (sh_run("command -v python3") != 0) {
+        print_message("needs python3\n");
+        skip();
+    }
+    const int code = sh_run("ulimit -Sc 0; python3 -Bu tests/lib/suite.py %s -v", script);
+    if (code == SKIPPED) {
+        fputs(sh_output, stdout);
+        skip();
+    }
+    sh_exited(code, 0);
 }
 
 const char *sh_testing_bin(void)

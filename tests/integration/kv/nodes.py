@@ -29,7 +29,7 @@ def until(condition):
             if result := condition():
                 return result
         time.sleep(0.01)
-    raise TimeoutError("".join(log.read_text()[-1500:] for log in Path().glob("*.log")))
+    raise TimeoutError("".join(f"\n-- {log}\n{log.read_text()}" for log in Path().glob("*.log")))
 
 
 def free_port():

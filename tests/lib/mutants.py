@@ -1,0 +1,214 @@
+# SPDX-License-Identifier: Apache-2.0
+"""make mutants: switches off each test switch in turn, and names those that no test notices.
+
+A mutant is the testing build with one switch held off by RGUARD_TEST_MUTANT (guard/support/testing.c). A test kills
+it by passing without the mutation, failing with it, passing without it again and failing with it again. A test that
+fails by chance or under load is unlikely to keep to that pattern.
+
+Each program first runs once unmutated. That survey shows which of its tests pass, how long it takes and which switches
+it reads. A mutant is tried only on programs that read its switch: first those whose sources name it, then the quickest,
+until one kills it. Programs are surveyed only when they are needed.
+
+Surveys and verdicts are kept in BUILD/mutants/state.json, so that a second run goes on where the first was stopped.
+They are dropped when a program or a script has changed. Exit code 0: every mutant was killed, 1: some were not.
+"""
+import argparse
+import hashlib
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections import defaultdict
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import NamedTuple
+
+# A program that exits with 0 has passed this test too, so that a crash after its last test counts.
+EXIT = "(exit code)"
+UNIT_GUESS_S, INTEGRATION_GUESS_S = 2.0, 60.0
+
+
+class Run(NamedTuple):
+    passed: list[str]
+    skipped: list[str]
+    reached: list[str]
+    seconds: float
+
+    def misses(self, tests: list[str]) -> list[str]:
+        """Returns those of the tests that have failed in this run, or were never reached."""
+        return [test for test in tests if test not in self.passed + self.skipped]
+
+
+class Campaign:
+    def __init__(self, build: Path, switches: list[str], programs: list[str]) -> None:
+        self.build, self.switches, self.programs = build, switches, programs
+        self.folder = build / "mutants"
+        self.folder.mkdir(exist_ok=True)
+        self.sources = {program: sources_of(program) for program in programs}
+        self.surveys: dict[str, Run] = {}
+        self.kills: dict[str, str] = {}
+        self.spared: dict[str, list[str]] = {}
+        self.lock = threading.Lock()
+        self.surveying: dict[str, threading.Lock] = defaultdict(threading.Lock)
+        self.runners: set[subprocess.Popen[bytes]] = set()
+        self.stopped = False
+        self.stamp = stamp_of(build)
+        state = self.folder / "state.json"
+        if state.exists() and (saved := json.loads(state.read_text()))["stamp"] == self.stamp:
+            self.surveys = {program: Run(*run) for program, run in saved["surveys"].items()}
+            self.kills, self.spared = saved["kills"], saved["spared"]
+
+    def judge(self, switch: str) -> bool:
+        """Tries programs until one kills the mutant, prints the verdict, and returns whether one did."""
+        left = [program for program in self.programs if program not in self.spared.get(switch, [])]
+        naming = {program for program in left if re.search(rf"""["'=,]{switch}["', ]""", self.sources[program])}
+        while left and switch not in self.kills:
+            program = min(left, key=lambda program: (program not in naming, self.cost(program), program))
+            left.remove(program)
+            killers = self.killers(switch, program)
+            with self.lock:
+                if killers:
+                    self.kills[switch] = f"{program}: {killers[0]}"
+                else:
+                    self.spared.setdefault(switch, []).append(program)
+                self.save()
+        if switch in self.kills:
+            print(f"killed    {switch} by {self.kills[switch]}\n", end="", flush=True)
+        else:
+            readers = sum(switch in self.surveys[program].reached for program in self.programs)
+            print(f"SURVIVED  {switch}: {readers} of {len(self.programs)} programs read it\n", end="", flush=True)
+        return switch in self.kills
+
+    def cost(self, program: str) -> float:
+        if program in self.surveys:
+            return self.surveys[program].seconds
+        return UNIT_GUESS_S if program.startswith("unit/") else INTEGRATION_GUESS_S
+
+    def killers(self, switch: str, program: str) -> list[str]:
+        survey = self.survey(program)
+        if switch not in survey.reached:
+            return []
+        limit = 30 + 4 * survey.seconds
+        tests = self.run(program, switch, limit).misses(survey.passed)
+        if tests:
+            control = self.run(program, "", limit)
+            tests = [test for test in tests if test in control.passed]
+        return self.run(program, switch, limit).misses(tests) if tests else []
+
+    def survey(self, program: str) -> Run:
+        with self.lock:
+            surveying = self.surveying[program]
+        with surveying:
+            if program not in self.surveys:
+                run = self.run(program, "", float(os.environ.get("RGUARD_TEST_SECONDS", 300)))
+                if EXIT not in run.passed:
+                    print(f"note      {program} fails unmutated; only its passing tests count\n", end="", flush=True)
+                with self.lock:
+                    self.surveys[program] = run
+                    self.save()
+        return self.surveys[program]
+
+    def run(self, program: str, mutant: str, limit_s: float) -> Run:
+        """Runs one program as `make test` does, except that every tool comes from the testing build."""
+        logs = self.folder / (mutant or "unmutated")
+        with tempfile.TemporaryDirectory(prefix="rguard-", ignore_cleanup_errors=True) as name:
+            scratch = Path(name)
+            scratch.chmod(0o755)
+            (scratch / "reached").write_bytes(bytes(len(self.switches)))
+            env = {**os.environ, "RGUARD_TEST_PROGRAMS": program, "RGUARD_TEST_MUTANT": mutant, "TMPDIR": name,
+                   "RGUARD_TEST_REACHED": f"{name}/reached", "RGUARD_TEST_LOGS": f"{name}/logs",
+                   "RGUARD_TEST_SECONDS": str(int(limit_s)), "RGUARD_BIN": str(self.build.resolve() / "testing/bin")}
+            began = time.monotonic()
+            code = self.execute(["bash", "tests/lib/run-tests.sh", str(self.build), "testing"], env)
+            log = scratch / "logs" / f"{program.replace('/', '-')}.log"
+            text = log.read_text(errors="replace")
+            reached = [switch for switch, byte in zip(self.switches, (scratch / "reached").read_bytes()) if byte]
+        logs.mkdir(exist_ok=True)
+        (logs / log.name).write_text(text)
+        return Run(re.findall(r"^ok \d+ - (.+)", text, re.M) + [EXIT] * (code == 0),
+                   re.findall(r"^(?:not )?ok .*# SKIP (.+)", text, re.M), reached, time.monotonic() - began)
+
+    def execute(self, command: list[str], env: dict[str, str]) -> int:
+        """Returns the exit code. A run that was interrupted raises instead, so that it is never taken for a kill."""
+        with self.lock:
+            if self.stopped:
+                raise KeyboardInterrupt
+            runner = subprocess.Popen(command, env=env, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
+                                      start_new_session=True)
+            self.runners.add(runner)
+        code = runner.wait()
+        with self.lock:
+            self.runners.remove(runner)
+            if self.stopped:
+                raise KeyboardInterrupt
+        return code
+
+    def stop(self) -> None:
+        with self.lock:
+            self.stopped = True
+            for runner in self.runners:
+                runner.terminate()
+
+    def save(self) -> None:
+        assert self.lock.locked()
+        draft = self.folder / "state.tmp"
+        draft.write_text(json.dumps({"stamp": self.stamp, "surveys": self.surveys, "kills": self.kills,
+                                     "spared": self.spared}))
+        draft.replace(self.folder / "state.json")
+
+
+def sources_of(program: str) -> str:
+    """Returns the text of a test program and of the Python scripts that it mentions."""
+    source = Path(f"tests/{program}.c")
+    text = source.read_text() if source.exists() else ""
+    scripts = [script for script in Path("tests").rglob("*.py")
+               if script.name in text or f"tests/{script.parent.name} " in text]
+    return text + "".join(script.read_text() for script in scripts)
+
+
+def stamp_of(build: Path) -> str:
+    """Returns a value that changes whenever a program or a script of the tests does."""
+    files = [*build.glob("testing/tests/*/*"), *build.glob("testing/bin/*"), *Path("tests").rglob("*.py"),
+             *Path("tests").rglob("*.sh"), *Path("failpoints/chaos").glob("*.sh")]
+    return hashlib.sha256(repr([(str(file), file.stat().st_mtime_ns) for file in sorted(files)]).encode()).hexdigest()
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("build", type=Path)
+    parser.add_argument("switch", nargs="*", help="default: all")
+    parser.add_argument("--pattern", default="", help="only programs whose names contain this")
+    parser.add_argument("--jobs", type=int, default=2, help="mutants at a time")
+    args = parser.parse_intermixed_args()
+    switches = subprocess.check_output(["sh", "tests/lib/switches.sh"], text=True).split()
+    if unknown := sorted(set(args.switch) - set(switches)):
+        parser.error(f"there is no test switch named {', '.join(unknown)}")
+    everything = [f"{source.parent.name}/{source.stem}" for kind in ("unit", "integration")
+                  for source in Path("tests", kind).glob("test_*.c")]
+    programs = [program for program in os.environ.get("RGUARD_TEST_PROGRAMS", "").split() or everything
+                if args.pattern in program and (args.build / "testing/tests" / program).exists()]
+    if not programs:
+        parser.error("no test program is built, or none matches")
+    campaign, chosen = Campaign(args.build, switches, programs), list(dict.fromkeys(args.switch)) or switches
+    for number in signal.SIGTERM, signal.SIGHUP:
+        signal.signal(number, signal.default_int_handler)
+    with ThreadPoolExecutor(args.jobs) as pool:
+        try:
+            survivors = [switch for switch, killed in zip(chosen, pool.map(campaign.judge, chosen)) if not killed]
+        except KeyboardInterrupt:
+            print("interrupted; the same command goes on from here", file=sys.stderr)
+            return 130
+        finally:
+            campaign.stop()
+    print(f"{len(chosen)} of {len(switches)} switches tried, {len(chosen) - len(survivors)} killed, "
+          f"{len(survivors)} survived{': ' if survivors else ''}{' '.join(survivors)}")
+    return 1 if survivors else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
