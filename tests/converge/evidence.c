@@ -64,8 +64,7 @@ static int take_value(struct cv_conn *conn, unsigned run, int64_t *seq)
     if (r.type != '$') {
         return -EPROTO;
     }
-    size_t at = 0;
-    *seq = r.nil ? -1 : cv_load_find(r.text, r.len, run, &at);
+    *seq = r.nil ? -1 : cv_load_read(r.text, r.len, run);
     return 0;
 }
 

@@ -36,7 +36,11 @@ static void print(const struct line *l, unsigned run, struct cv_text *out)
     long long value = get ? l->op->value : l->op->seq;
     cv_text_add(out, "{:process %u, :type :%s, :f :%s, :key \"reg:%u\", :value ", l->op->seq,
                 l->returns ? "ok" : "invoke", get ? "get" : "put", run);
-    cv_text_add(out, get && !l->returns ? "nil}\n" : value < 0 ? "\"\"}\n" : "\"%lld\"}\n", value);
+    cv_text_add(out,
+                get && !l->returns ? "nil}\n"
+                : value == -1      ? "\"\"}\n"
+                                   : "\"%lld\"}\n",
+                value);
 }
 
 void cv_history_text(const struct cv_trial *t, unsigned run, struct cv_text *out)

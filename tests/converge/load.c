@@ -94,6 +94,17 @@ int64_t cv_load_find(const char *data, size_t len, unsigned run, size_t *at)
     return -1;
 }
 
+int64_t cv_load_read(const char *data, size_t len, unsigned run)
+{
+    char sent[VALUE_BYTES + 1];
+    size_t at = 0;
+    const int64_t seq = cv_load_find(data, len, run, &at);
+    const bool same = seq >= 0 &&
+                      (size_t)cv_load_value(sent, sizeof sent, run, (uint32_t)seq) == len &&
+                      memcmp(sent, data, len) == 0;
+    return same ? seq : CV_GARBAGE;
+}
+
 /* ---- connection ------------------------------------------------------------------------------ */
 
 static void conn_down(struct cv_load *l, struct conn *c, uint64_t now)
@@ -161,8 +172,7 @@ static void answered(struct cv_load *l, struct cv_op *op, const struct cv_reply 
     }
     op->outcome = CV_OK;
     if (op->kind == CV_GET_REGISTER) {
-        size_t at = 0;
-        op->value = r->nil ? -1 : cv_load_find(r->text, r->len, l->run, &at);
+        op->value = r->nil ? -1 : cv_load_read(r->text, r->len, l->run);
     } else {
         l->acked++;
     }

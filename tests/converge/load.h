@@ -56,4 +56,7 @@ int cv_load_value(char *buf, size_t cap, unsigned run, uint32_t seq);
 /* Finds the next value of @run in @data from *@at on and moves *@at behind it. -1: none. */
 int64_t cv_load_find(const char *data, size_t len, unsigned run, size_t *at);
 
+/* Returns the seq of the write whose value is exactly the @len bytes at @data, or CV_GARBAGE. */
+int64_t cv_load_read(const char *data, size_t len, unsigned run);
+
 #endif

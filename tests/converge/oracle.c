@@ -7,7 +7,8 @@
  *   digests               equal wherever two replicas applied the same index, and at the end
  *   leaders               one per term
  *   containment           the victim applies and acknowledges nothing while contained
- *   reads                 never older than a write that was acknowledged before they began
+ *   reads                 return what was written, and nothing older than a write that was
+ *                         acknowledged before they began
  *   detection             a memory fault leaves a violation record that says what and where
  *   liveness              writes came back, the replicas converged, nobody died unasked
  *   quiet                 in its place after a poisoned entry: no death, no cascade of elections */
@@ -280,6 +281,18 @@ static int by_reply(const void *a, const void *b)
     return (x->reply > y->reply) - (x->reply < y->reply);
 }
 
+/* Returns true if a read that was answered at @ended may have found @value: nil, or a write to the
+ * register that had been sent by then and was not refused. */
+static bool was_written(const struct cv_history *h, int64_t value, uint64_t ended)
+{
+    if (value < 0 || (uint64_t)value >= h->n) {
+        return value == -1;
+    }
+    const struct cv_op *w = &h->v[value];
+    return w->kind == CV_SET_REGISTER && w->invoke <= ended && w->outcome != CV_MOVED &&
+           w->outcome != CV_DOWN;
+}
+
 /* Real-time order only, so that concurrent writes never raise a false alarm: a read is stale when
  * some write w2 was acknowledged before the read began, and what the read returned was acknowledged
  * before w2 began (nil is older than every write). */
@@ -288,8 +301,7 @@ static bool stale(const struct cv_op *w, size_t n, const struct cv_history *h, u
 {
     uint64_t value_reply = 0;
     if (value >= 0) {
-        if ((uint64_t)value >= h->n || h->v[value].kind != CV_SET_REGISTER ||
-            h->v[value].outcome != CV_OK) {
+        if (h->v[value].outcome != CV_OK) {
             return false; /* outcome of that write is not known: no claim */
         }
         value_reply = h->v[value].reply;
@@ -319,8 +331,15 @@ static void reads(const struct cv_trial *t, struct cv_judgement *j)
     uint32_t newer = 0;
     for (size_t i = 0; i < t->ops.n; i++) {
         const struct cv_op *r = &t->ops.v[i];
-        if (r->kind == CV_GET_REGISTER && r->outcome == CV_OK &&
-            stale(w, n, &t->ops, r->invoke, r->value, &newer)) {
+        if (r->kind != CV_GET_REGISTER || r->outcome != CV_OK) {
+            continue;
+        }
+        if (!was_written(&t->ops, r->value, r->reply)) {
+            complain(j, CV_UNSAFE, "op %u read a value at node %u that nobody wrote (%lld)", r->seq,
+                     r->node, (long long)r->value);
+            break;
+        }
+        if (stale(w, n, &t->ops, r->invoke, r->value, &newer)) {
             complain(j, CV_UNSAFE,
                      "stale read at node %u: op %u returned write %lld after write %u had been "
                      "acknowledged",
@@ -328,7 +347,10 @@ static void reads(const struct cv_trial *t, struct cv_judgement *j)
             break;
         }
     }
-    if (t->state_read && stale(w, n, &t->ops, t->final_read_ns, t->final_register, &newer)) {
+    if (t->state_read && !was_written(&t->ops, t->final_register, UINT64_MAX)) {
+        complain(j, CV_UNSAFE, "the final register holds a value that nobody wrote (%lld)",
+                 (long long)t->final_register);
+    } else if (t->state_read && stale(w, n, &t->ops, t->final_read_ns, t->final_register, &newer)) {
         complain(j, CV_UNSAFE, "the final register holds write %lld, but %u was acknowledged later",
                  (long long)t->final_register, newer);
     }

@@ -24,12 +24,15 @@ enum cv_outcome {
  * "reg:<run>", and its value is its seq; probes read that key at the old leader. */
 enum cv_kind { CV_SET = 0, CV_SET_REGISTER, CV_GET_REGISTER };
 
+/* The value of a read that returned bytes which no write of this run has sent. */
+#define CV_GARBAGE (-2)
+
 struct cv_op
 {
     uint64_t invoke, reply; /* CLOCK_MONOTONIC ns; reply 0 while pending */
     uint32_t seq;           /* position in the history; unique */
     uint8_t kind, node, outcome;
-    int64_t value; /* GET: seq of the write that was read, -1 for nil */
+    int64_t value; /* GET: seq of the write that was read, -1 for nil, or CV_GARBAGE */
     uint64_t term; /* where an acknowledgement names it: etcd */
 };
 

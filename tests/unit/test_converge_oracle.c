@@ -15,6 +15,7 @@
 #include "text.h"
 
 #include "converge.h"
+#include "load.h"
 
 #define MS 1000000ull
 #define T0 (1000 * MS)
@@ -406,6 +407,45 @@ static void old_final_register(void **state)
     expect(CV_UNSAFE, "final register");
 }
 
+static void a_value_that_nobody_wrote(void **state)
+{
+    (void)state;
+    const int64_t values[] = {CV_GARBAGE, 1000, op(2, 3.6, 3.7, CV_SET, CV_OK, -1),
+                              op(1, 3.6, 3.7, CV_SET_REGISTER, CV_MOVED, -1),
+                              op(1, 3.6, 3.6, CV_SET_REGISTER, CV_DOWN, -1)};
+    const uint32_t read = op(2, 4, 4.2, CV_GET_REGISTER, CV_OK, new_write);
+    for (size_t i = 0; i < sizeof values / sizeof values[0]; i++) {
+        t.ops.v[read].value = values[i];
+        t.final_register = new_write;
+        expect(CV_UNSAFE, "at node 2 that nobody wrote");
+        t.ops.v[read].value = new_write;
+        t.final_register = values[i];
+        expect(CV_UNSAFE, "holds a value that nobody wrote");
+    }
+}
+
+static void a_doubtful_write_may_be_read_once_it_was_sent(void **state)
+{
+    (void)state;
+    const uint32_t doubtful = op(2, 5, 6, CV_SET_REGISTER, CV_LOST, -1);
+    op(2, 4, 5.5, CV_GET_REGISTER, CV_OK, doubtful);
+    expect(CV_CORRECT, NULL);
+    op(2, 4, 4.5, CV_GET_REGISTER, CV_OK, doubtful);
+    expect(CV_UNSAFE, "nobody wrote");
+}
+
+static void a_reply_with_one_wrong_byte_is_garbage(void **state)
+{
+    char value[128];
+    const size_t len = (size_t)cv_load_value(value, sizeof value, 9, 17);
+    (void)state;
+    assert_int_equal(cv_load_read(value, len, 9), 17);
+    assert_int_equal(cv_load_read(value, len, 8), CV_GARBAGE);
+    assert_int_equal(cv_load_read(value, len - 1, 9), CV_GARBAGE);
+    value[len - 1] ^= 1;
+    assert_int_equal(cv_load_read(value, len, 9), CV_GARBAGE);
+}
+
 static void nothing_noticed(void **state)
 {
     (void)state;
@@ -567,6 +607,9 @@ int main(void)
         RUN(nil_after_a_write_is_stale),
         RUN(concurrent_read_may_be_old),
         RUN(old_final_register),
+        RUN(a_value_that_nobody_wrote),
+        RUN(a_doubtful_write_may_be_read_once_it_was_sent),
+        RUN(a_reply_with_one_wrong_byte_is_garbage),
         RUN(nothing_noticed),
         RUN(a_baseline_that_serves_on_is_not_unavailable),
         RUN(record_without_the_address),
