@@ -7,6 +7,8 @@
  * there. */
 #include "raftlog/libraft/cures.h"
 
+#include <raftguard/testing.h>
+
 bool rguard__members_committed(const struct rguard_libraft *lr)
 {
     const struct raft *r = lr->raft;
@@ -14,7 +16,8 @@ bool rguard__members_committed(const struct rguard_libraft *lr)
     if (r->state != RAFT_LEADER) {
         return rguard__log_configuration(r, r->commit_index + 1, rguard__log_last(r)) == 0;
     }
-    return lr->barrier_index != 0 && r->last_applied >= lr->barrier_index &&
+    const bool own_term = lr->barrier_index != 0 && r->last_applied >= lr->barrier_index;
+    return (own_term || RGUARD_TEST_OFF("change_own_term")) &&
            (change == 0 || change == lr->change_gate) && RGUARD_RAFT_CHANGE(r) == NULL;
 }
 

@@ -152,7 +152,7 @@ static void even_out_own_vote(struct raft *r, unsigned voters)
     for (const struct raft_server *s = r->configuration.servers; s->id != r->id; s++) {
         self += s->role == RAFT_VOTER;
     }
-    RGUARD_RAFT_VOTE(r, self) = voters % 2 == 1;
+    RGUARD_RAFT_VOTE(r, self) = voters % 2 == 1 || RGUARD_TEST_OFF("removed_vote");
 }
 
 /* A candidate gets a vote's result, or with NULL a tick. libraft knows none that is no voter. */

@@ -96,7 +96,8 @@ bool rguard__leads_alone(const struct rguard_libraft *lr)
 {
     const struct raft *r = lr->raft;
     raft_index change = r->configuration_uncommitted_index;
-    bool stable = change <= r->last_applied || change == lr->change_gate;
+    bool stable =
+        change <= r->last_applied || change == lr->change_gate || RGUARD_TEST_OFF("lone_read");
     return stable && r->state == RAFT_LEADER && rguard__conf_lone(&r->configuration, r->id);
 }
 

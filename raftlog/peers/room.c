@@ -59,7 +59,8 @@ bool rguard__roll_call_passed(struct rguard_peers *ps)
     unsigned here = rguard__conf_votes(members, ps->node->opt.id);
     for (unsigned i = 0; i < ps->n_contacts; i++) {
         const struct rguard_contact *c = &ps->contacts[i];
-        here += c->called == ps->roll_call && rguard__conf_votes(members, c->peer);
+        here += c->called == ps->roll_call &&
+                (rguard__conf_votes(members, c->peer) || RGUARD_TEST_OFF("read_voters"));
     }
     return here > rguard__conf_voters(members) / 2 || RGUARD_TEST_OFF("roll_call");
 }

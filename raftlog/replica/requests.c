@@ -311,7 +311,8 @@ void rguard__reads_settle(rguard_replica *rep)
     }
     if (!rguard__leads(r) || rguard__term(r) != term) {
         reads_confirmed(rep, RAFT_LEADERSHIPLOST);
-    } else if (rguard__log_term(r, rguard__applied(r)) == term &&
+    } else if ((rguard__log_term(r, rguard__applied(r)) == term ||
+                RGUARD_TEST_OFF("read_own_term")) &&
                rguard__applied(r) == rguard__committed(r) &&
                rguard__roll_call_passed(&rep->peers)) {
         reads_confirmed(rep, 0);

@@ -558,6 +558,34 @@ static void test_d19_other_messages_stay(void **state)
     assert_int_equal(a.prev_log_index, 97);
 }
 
+/* ---- D20 ---- */
+
+static bool change_must_wait(struct shell *s)
+{
+    const struct rguard_change removal = {
+        .size = sizeof removal, .kind = RGUARD_CHANGE_REMOVE, .id = 3};
+    const int rv = rguard_members_change(&s->rep, &removal, NULL, NULL, NULL, 0);
+    s->rep.changes.step = RGUARD_CHANGE_NONE;
+    return rv == RGUARD_EBUSY;
+}
+
+/* rguard_members_change() opens the gate that holds libraft's own calls, so it must check for itself. */
+static void test_d20_a_change_waits_for_a_commit_of_the_own_term(void **state)
+{
+    static struct raft_progress progress[3];
+    struct shell *s = *state;
+    lead_with_barrier(s);
+    s->raft.leader_state.progress = progress;
+    s->raft.commit_index = s->raft.last_applied = 4;
+    rguard__hold_changes(&s->rep.libraft, 5);
+    assert_true(change_must_wait(s));
+    switch_off("change_own_term");
+    assert_false(change_must_wait(s));
+    switch_on();
+    s->raft.commit_index = s->raft.last_applied = 5;
+    assert_false(change_must_wait(s));
+}
+
 /* ---- D22 ---- */
 
 static void test_d22_the_role_is_lent_for_a_vote(void **state)
@@ -785,6 +813,7 @@ int main(void)
         CURE_TEST(test_d13_snapshot_matches),
         CURE_TEST(test_d13_snapshot_that_does_not_fit),
         CURE_TEST(test_d13_snapshot_over_a_leftover),
+        CURE_TEST(test_d20_a_change_waits_for_a_commit_of_the_own_term),
         CURE_TEST(test_d22_the_role_is_lent_for_a_vote),
         CURE_TEST(test_d18_a_refusal_carries_the_term),
         CURE_TEST(test_d19_a_message_begins_at_the_snapshot),

@@ -42,6 +42,7 @@ static int tear_down(void **state)
 {
     (void)state;
     switch_on();
+    rguard__requests_free(&s.rep);
     shell_fini(&s);
     return sh_remove_dir(dir);
 }
@@ -114,6 +115,77 @@ static void test_old_answers_confirm_no_read(void **state)
     assert_false(rguard__roll_call_passed(&s.rep.peers));
 }
 
+static void count_read(void *user, int status)
+{
+    *(unsigned *)user += status == 0;
+}
+
+/* The node leads term 3. Its predecessor may have acknowledged entry 4, which is not applied here. */
+static void lead_behind_the_last_leader(void)
+{
+    static struct raft_progress progress[3];
+    s.rep.requests.reads_waiting_tail = &s.rep.requests.reads_waiting;
+    for (int i = 0; i < 4; i++) {
+        shell_append(&s, 2, true);
+    }
+    shell_lead(&s, 3);
+    s.raft.leader_state.progress = progress;
+    shell_append(&s, 3, false);
+    s.raft.commit_index = s.raft.last_applied = 3;
+}
+
+/* Starts a read, and lets node 2 confirm the leadership. Returns whether the read is served. */
+static bool serves_a_read(void)
+{
+    unsigned served = 0;
+    assert_int_equal(rguard_read_barrier(&s.rep, count_read, &served), 0);
+    rguard__reads_issue(&s.rep);
+    hear(HERE, 3, s.rep.peers.roll_call);
+    rguard__reads_settle(&s.rep);
+    rguard__reads_cancel(&s.rep);
+    s.rep.requests.reads_running = NULL;
+    return served == 1;
+}
+
+static void test_a_read_waits_for_a_commit_of_the_own_term(void **state)
+{
+    (void)state;
+    lead_behind_the_last_leader();
+    assert_false(serves_a_read());
+    switch_off("read_own_term");
+    assert_true(serves_a_read());
+    switch_on();
+    s.raft.commit_index = s.raft.last_applied = 5;
+    assert_true(serves_a_read());
+}
+
+static void test_a_standby_confirms_no_read(void **state)
+{
+    (void)state;
+    lead_behind_the_last_leader();
+    s.raft.commit_index = s.raft.last_applied = 5;
+    assert_true(serves_a_read());
+    s.servers[1].role = RAFT_STANDBY;
+    assert_false(serves_a_read());
+    switch_off("read_voters");
+    assert_true(serves_a_read());
+}
+
+/* Entry 4 has made this node the only voter. */
+static void test_a_lone_voter_reads_only_once_the_change_is_applied(void **state)
+{
+    (void)state;
+    lead_behind_the_last_leader();
+    s.servers[1].role = s.servers[2].role = RAFT_STANDBY;
+    s.raft.configuration_uncommitted_index = 4;
+    assert_false(serves_a_read());
+    switch_off("lone_read");
+    assert_true(serves_a_read());
+    switch_on();
+    s.raft.commit_index = s.raft.last_applied = 4;
+    assert_true(serves_a_read());
+}
+
 static void test_who_answers_a_roll_call(void **state)
 {
     (void)state;
@@ -136,6 +208,9 @@ int main(void)
         TEST(test_a_proposal_that_does_not_fit),
         TEST(test_a_snapshot_that_nobody_remembers),
         TEST(test_old_answers_confirm_no_read),
+        TEST(test_a_read_waits_for_a_commit_of_the_own_term),
+        TEST(test_a_standby_confirms_no_read),
+        TEST(test_a_lone_voter_reads_only_once_the_change_is_applied),
         TEST(test_who_answers_a_roll_call),
     };
     return cmocka_run_group_tests_name("full", tests, NULL, NULL);
