@@ -198,6 +198,96 @@ static void test_a_full_store_takes_all_or_nothing(void **state)
     kv_engine_close(e);
 }
 
+/* Applies an EXEC of @lines, which end with NULL. Returns its reply, valid until the next one. */
+static struct kv_slice exec(struct kv_engine *e, unsigned flags, int64_t now,
+                            const char *const *lines)
+{
+    struct resp_out entry = {0};
+    void *result;
+    kv_begin(&entry, KV_EXEC | flags);
+    for (; *lines != NULL; lines++) {
+        struct kv_slice argv[8];
+        unsigned argc = 0;
+        for (const char *at = *lines; *at != '\0'; at += *at == ' ') {
+            argv[argc] = (struct kv_slice){at, strcspn(at, " ")};
+            at += argv[argc++].len;
+        }
+        kv_add_step(&entry, argv, argc);
+    }
+    kv_stamp(&(struct kv_context){0}, entry.data, now);
+    assert_int_equal(kv_engine_apply(e, 1, entry.data, entry.len, &result), 0);
+    resp_out_free(&entry);
+    return (struct kv_slice){kv_store_arena(e)->desk->reply, kv_result_answer(result)->len};
+}
+
+static void test_a_full_store_discards_a_transaction(void **state)
+{
+    static const char oom[] = "-EXECABORT Transaction discarded because of: OOM ";
+    const char *const grows[] = {"FLUSHALL", "SET b 1", "SET c 1", "SET d 1", NULL};
+    struct kv_engine *e = open_with((struct kv_engine_limits){.bytes = 2 * (2 + KV_PAIR_BYTES)});
+    (void)state;
+    set(e, text("a"), text("1"));
+    const uint64_t digest = kv_engine_digest(e);
+    assert_memory_equal(exec(e, KV_ATOMIC, 1, grows).data, oom, strlen(oom));
+    assert_int_equal(kv_engine_digest(e), digest);
+    (void)exec(e, KV_ATOMIC, 1, (const char *[]){"SET b 1", "DEL a", "SET c 2", NULL});
+    expect(e, "c", "2");
+    (void)exec(e, 0, 1, grows); /* An entry of release 0.2 keeps what fitted. */
+    expect(e, "c", "1");
+    expect(e, "d", NULL);
+    kv_engine_close(e);
+}
+
+static void test_the_stage_answers_as_the_store_does(void **state)
+{
+    static const char *const forms[] = {"SET # 12",
+                                        "SET # abcdefgh PX 2",
+                                        "SET # 7 GET KEEPTTL",
+                                        "APPEND # 3",
+                                        "APPEND # 456789",
+                                        "SETRANGE # 1 x",
+                                        "SETRANGE # 40 y",
+                                        "GETRANGE # 1 50",
+                                        "GETRANGE none 0 1",
+                                        "MGET # #",
+                                        "DEL # #",
+                                        "GETDEL #",
+                                        "INCR #",
+                                        "RENAME # #",
+                                        "RENAMENX # #",
+                                        "COPY # # REPLACE",
+                                        "MSET # 1 # 22",
+                                        "MSETNX # 1 # 2",
+                                        "PEXPIRE # 1",
+                                        "PEXPIRE # 0",
+                                        "PERSIST #",
+                                        "PTTL #",
+                                        "SET #  GET",
+                                        "DBSIZE",
+                                        "FLUSHALL"};
+    struct kv_engine *staged = open_engine(), *direct = open_engine();
+    uint64_t seed = 1;
+    (void)state;
+    for (int64_t now = 1; now < 3000; now++) {
+        char words[12][32];
+        const char *lines[13] = {NULL};
+        for (uint64_t i = next_random(&seed) % 12 + 1; i-- > 0;) {
+            lines[i] = strcpy(words[i], forms[next_random(&seed) % (sizeof forms / sizeof *forms)]);
+            for (char *key; (key = strchr(words[i], '#')) != NULL;) {
+                *key = (char)('a' + next_random(&seed) % 5);
+            }
+        }
+        const struct kv_slice got = exec(staged, KV_ATOMIC, now, lines);
+        const struct kv_slice wanted = exec(direct, 0, now, lines);
+        assert_int_equal(got.len, wanted.len);
+        assert_memory_equal(got.data, wanted.data, got.len);
+        assert_int_equal(kv_engine_digest(staged), kv_engine_digest(direct));
+    }
+    expect_honest_digest(staged);
+    kv_engine_close(direct);
+    kv_engine_close(staged);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -205,6 +295,8 @@ int main(void)
         cmocka_unit_test(test_wide_only_where_needed_and_understood),
         cmocka_unit_test(test_a_frozen_table_is_read_as_it_was),
         cmocka_unit_test(test_a_full_store_takes_all_or_nothing),
+        cmocka_unit_test(test_a_full_store_discards_a_transaction),
+        cmocka_unit_test(test_the_stage_answers_as_the_store_does),
         cmocka_unit_test(test_no_slices_of_damage),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

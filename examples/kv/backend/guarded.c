@@ -112,7 +112,9 @@ static void flag_closed(void *user)
 static struct rguard_engine engine_of(const struct kv_backend_options *o)
 {
     struct rguard_engine engine = o->store->engine;
-    engine.version = RGUARD_TEST_OFF("kv_version") ? 0 : KV_VERSION;
+    engine.version = RGUARD_TEST_OFF("kv_version")  ? 0
+                     : RGUARD_TEST_OFF("kv_atomic") ? 1
+                                                    : KV_VERSION;
     if (o->unguarded) {
         engine.digest = NULL;
         engine.n_arenas = 0;

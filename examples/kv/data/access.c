@@ -12,9 +12,9 @@
 #include "stray.h"
 
 #include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
 #include <string.h>
-
-#define GUARDED_VALUES 256u /* of an entry: each holds a page until the window closes */
+#include <sys/param.h>
 
 bool kv_is_due(const struct kv_run *r, const struct kv_pair *p)
 {
@@ -38,12 +38,24 @@ bool kv_due_add(struct kv_due *due, struct kv_slice key)
     return due->n < KV_MAX_DUE;
 }
 
+static int find(struct kv_run *r, struct kv_slice key, struct kv_place *at)
+{
+    return r->stage != NULL ? kv_stage_find(r->stage, key, at)
+                            : r->store->find(r->store->engine.user, key, at);
+}
+
+static int copy(struct kv_run *r, const struct kv_place *at, void *to)
+{
+    return r->stage != NULL ? kv_stage_copy(r->stage, at, to)
+                            : r->store->copy(r->store->engine.user, at, to);
+}
+
 bool kv_find(struct kv_run *r, struct kv_slice key, struct kv_place *at)
 {
     if (!r->logged) {
         RGUARD_FP_POINT("kv/read", "a read, before it looks into the table");
     }
-    while (r->rc == 0 && (r->rc = r->store->find(r->store->engine.user, key, at)) == 0) {
+    while (r->rc == 0 && (r->rc = find(r, key, at)) == 0) {
         r->effort += at->pair.value.len;
         if (!kv_is_due(r, &at->pair)) {
             kv_lower_to(&r->desk->soonest, at->pair.deadline);
@@ -59,19 +71,61 @@ bool kv_find(struct kv_run *r, struct kv_slice key, struct kv_place *at)
     return false;
 }
 
+/* Returns a checked copy of the value at @at, in a buffer that has room for @len bytes. */
+static char *buffer_for(struct kv_run *r, const struct kv_place *at, size_t len)
+{
+    char *buffer = r->desk->value;
+    if (r->rc == 0 && r->stage != NULL && len > 0) {
+        r->rc = kv_stage_buffer(r->stage, at, len, &buffer);
+    } else if (r->rc == 0 && at->there) {
+        r->rc = copy(r, at, buffer);
+    }
+    return buffer;
+}
+
 struct kv_slice kv_value(struct kv_run *r, const struct kv_place *at)
 {
-    if (r->rc == 0 && at->there) {
-        r->rc = r->store->copy(r->store->engine.user, at, r->desk->value);
+    return (struct kv_slice){buffer_for(r, at, at->pair.value.len), at->pair.value.len};
+}
+
+struct kv_slice kv_value_with(struct kv_run *r, const struct kv_place *at, size_t offset,
+                              struct kv_slice part)
+{
+    const size_t had = at->pair.value.len, len = MAX(had, offset + part.len);
+    const size_t gap = offset - MIN(offset, had);
+    char *buffer = buffer_for(r, at, len);
+    memset(buffer + had, 0, gap);
+    memcpy(buffer + offset, part.data, part.len);
+    if (r->stage != NULL) {
+        r->stage->work += gap + part.len;
     }
-    return (struct kv_slice){r->desk->value, at->pair.value.len};
+    return (struct kv_slice){buffer, len};
 }
 
 void kv_remove(struct kv_run *r, const struct kv_place *at)
 {
-    if (r->rc == 0 && at->there) {
+    if (r->rc != 0 || !at->there) {
+        return;
+    }
+    if (r->stage != NULL) {
+        kv_stage_remove(r->stage, at);
+    } else {
         r->rc = r->store->remove(r->store->engine.user, at);
     }
+}
+
+void kv_clear(struct kv_run *r)
+{
+    if (r->stage != NULL) {
+        kv_stage_clear(r->stage);
+    } else {
+        r->rc = r->store->clear(r->store->engine.user);
+    }
+}
+
+struct kv_engine_stats kv_stats(const struct kv_run *r)
+{
+    return r->stage != NULL ? r->stage->stats : r->store->stats(r->store->engine.user);
 }
 
 /* ---- limits ---------------------------------------------------------------------------------- */
@@ -106,7 +160,7 @@ enum kv_result_code kv_try_put(struct kv_run *r, struct kv_place *at, struct kv_
         kv_remove(r, at);
         return KV_OK;
     }
-    struct kv_engine_stats after = store->stats(store->engine.user);
+    struct kv_engine_stats after = kv_stats(r);
     if (at->there) {
         kv_count(&after, &at->pair, -1);
     }
@@ -117,13 +171,18 @@ enum kv_result_code kv_try_put(struct kv_run *r, struct kv_place *at, struct kv_
     }
     kv_lower_to(&store->soonest, deadline);
     r->effort += value.len;
-    r->rc = store->put(store->engine.user, at, &p, r->stored++ < GUARDED_VALUES);
+    if (r->stage != NULL) {
+        kv_stage_put(r->stage, at, &p);
+    } else {
+        r->rc = store->put(store->engine.user, at, &p, r->stored++ < KV_GUARDED_VALUES);
+    }
     return KV_OK;
 }
 
 static bool is_ok(struct kv_run *r, enum kv_result_code code)
 {
     if (code != KV_OK) {
+        r->limited = true;
         r->out.len = r->begun;
         kv_say_result((void *)(uintptr_t)code, &r->out);
     }
@@ -137,27 +196,52 @@ bool kv_put(struct kv_run *r, struct kv_place *at, struct kv_slice value, int64_
 
 bool kv_has_room(struct kv_run *r, uint64_t more_keys, uint64_t more_bytes)
 {
-    struct kv_engine_stats after = r->store->stats(r->store->engine.user);
+    struct kv_engine_stats after = kv_stats(r);
     after.keys += more_keys;
     after.bytes += more_bytes;
     return is_ok(r, fits(r, more_keys > 0, &after));
 }
 
+static bool at_limit(struct kv_run *r, const char *error)
+{
+    r->limited = true;
+    return kv_refuse(r, error);
+}
+
 bool kv_value_fits(struct kv_run *r, uint64_t len)
 {
     return len <= KV_MAX_VALUE ||
-           kv_refuse(r, "ERR string exceeds maximum allowed size (8000000 bytes)");
+           at_limit(r, "ERR string exceeds maximum allowed size (8000000 bytes)");
 }
 
 bool kv_reply_fits(struct kv_run *r)
 {
-    return r->out.len <= KV_MAX_REPLY || kv_refuse(r, "ERR the reply is larger than 32 MiB");
+    return r->out.len <= KV_MAX_REPLY || at_limit(r, "ERR the reply is larger than 32 MiB");
+}
+
+void kv_spend(struct kv_run *r, uint64_t bytes)
+{
+    r->effort += bytes;
+    if (r->stage != NULL) {
+        r->stage->work += bytes;
+    }
+}
+
+static uint64_t work_of(const struct kv_run *r)
+{
+    return r->atomic ? r->stage->work : r->effort;
+}
+
+bool kv_work_fits(struct kv_run *r)
+{
+    return work_of(r) <= KV_MAX_WORK || RGUARD_TEST_OFF("kv_effort") ||
+           at_limit(r, "ERR the transaction has already gone through 64 MiB of values");
 }
 
 /* More than any store holds. LMDB checks a value each time that its key is named. */
 bool kv_may_go_on(struct kv_run *r)
 {
-    return r->effort / 2 <= KV_MAX_BYTES || kv_refuse(r, "ERR large keys are named too often");
+    return work_of(r) / 2 <= KV_MAX_BYTES || at_limit(r, "ERR large keys are named too often");
 }
 
 /* ---- replies --------------------------------------------------------------------------------- */
@@ -183,7 +267,7 @@ void kv_say_value(struct kv_run *r, const struct kv_place *at)
     }
     char *to = resp_bulk_room(&r->out, at->pair.value.len);
     if (r->rc == 0 && to != NULL) {
-        r->rc = r->store->copy(r->store->engine.user, at, to);
+        r->rc = copy(r, at, to);
     }
 }
 

@@ -8,30 +8,36 @@
 
 #include "run.h"
 
+#include <errno.h>
 #include <inttypes.h>
-#include <raftguard/testing.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/mman.h>
 
 #define MAX_COUNT 9999999999999999 /* what the result of a short INCR can hold */
-/* What a window frees is not used again before it closes: a few short APPENDs to a large value would
- * fill the arenas of all replicas. */
-#define MAX_EFFORT (64u << 20)
+
+/* Reserves address space. This takes no lock in the process, so a window may do it. */
+static void *reserve(size_t len)
+{
+    void *p =
+        mmap(NULL, len, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
+    if (p == MAP_FAILED) {
+        return NULL;
+    }
+    (void)madvise(p, len, MADV_NOHUGEPAGE);
+    return p;
+}
 
 struct kv_desk *kv_desk_new(void)
 {
-    void *desk = mmap(NULL, sizeof(struct kv_desk), PROT_READ | PROT_WRITE,
-                      MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
-    if (desk == MAP_FAILED) {
-        return NULL;
-    }
-    (void)madvise(desk, sizeof(struct kv_desk), MADV_NOHUGEPAGE);
-    return desk;
+    return reserve(sizeof(struct kv_desk));
 }
 
 void kv_desk_free(struct kv_desk *desk)
 {
+    if (desk != NULL && desk->stage != NULL) {
+        (void)munmap(desk->stage, sizeof *desk->stage);
+    }
     if (desk != NULL) {
         (void)munmap(desk, sizeof *desk);
     }
@@ -84,7 +90,7 @@ static uintptr_t run_short(struct kv_run *r, enum kv_op op, const void *cmd, uns
     size_t cursor = KV_COMMAND_HEADER;
     struct kv_place at;
     if (op == KV_OP_FLUSH) {
-        r->rc = r->store->clear(r->store->engine.user);
+        kv_clear(r);
         return KV_OK;
     }
     if (op == KV_OP_DEL) {
@@ -116,14 +122,44 @@ static void run_step(struct kv_run *r)
     r->command = kv_command_find(r->argv[0]);
     if (!may_run(r)) {
         kv_say_result((void *)(uintptr_t)KV_MALFORMED, &r->out);
-    } else if (r->effort > MAX_EFFORT && !RGUARD_TEST_OFF("kv_effort")) {
-        resp_error(&r->out, "ERR the transaction has already gone through 64 MiB of values");
-    } else if (kv_reply_fits(r) && kv_command_takes(r->command, r->argv, r->argc, &r->out)) {
+    } else if (kv_work_fits(r) && kv_reply_fits(r) &&
+               kv_command_takes(r->command, r->argv, r->argc, &r->out)) {
         r->command->run(r);
     }
 }
 
-static void run_transaction(struct kv_run *r, const char *bytes)
+/* Replaces the whole reply by one error, which quotes that of the last command. */
+static void say_discarded(struct kv_run *r)
+{
+    char reason[KV_MAX_ERROR];
+    const int len = (int)(r->out.len - r->begun - strlen("-\r\n"));
+    snprintf(reason, sizeof reason, "%.*s", len, r->out.data + r->begun + 1);
+    r->out.len = 0;
+    resp_error(&r->out, "EXECABORT Transaction discarded because of: %s", reason);
+}
+
+static void begin_stage(struct kv_run *r)
+{
+    if (r->desk->stage == NULL && (r->desk->stage = reserve(sizeof *r->stage)) == NULL) {
+        r->rc = -ENOMEM;
+        return;
+    }
+    r->stage = r->desk->stage;
+    kv_stage_begin(r->stage, r->store);
+}
+
+static void end_stage(struct kv_run *r, bool dry)
+{
+    if (r->rc == 0 && r->limited) {
+        say_discarded(r);
+    } else if (r->rc == 0 && r->logged && !dry) {
+        r->rc = kv_stage_commit(r->stage, KV_GUARDED_VALUES);
+    }
+    kv_stage_end(r->stage);
+}
+
+/* With @dry, the store is left as it is. */
+static void run_transaction(struct kv_run *r, const char *bytes, bool dry)
 {
     struct kv_transaction head;
     const char *step = bytes + sizeof head;
@@ -132,12 +168,19 @@ static void run_transaction(struct kv_run *r, const char *bytes)
     r->resp3 = (head.flags & KV_RESP3) != 0;
     r->out = (struct resp_out){.data = r->desk->reply, .cap = sizeof r->desk->reply, .fixed = true};
     r->argv = r->desk->argv;
+    r->atomic = (head.flags & KV_ATOMIC) != 0;
+    if (r->rc == 0 && (r->atomic || dry)) {
+        begin_stage(r);
+    }
     if (head.flags & KV_EXEC) {
         resp_array(&r->out, head.steps);
     }
-    for (unsigned i = 0; i < head.steps && r->rc == 0; i++) {
+    for (unsigned i = 0; i < head.steps && r->rc == 0 && !(r->limited && r->stage != NULL); i++) {
         r->argc = kv_step_read(&step, r->desk->argv);
         run_step(r);
+    }
+    if (r->stage != NULL) {
+        end_stage(r, dry);
     }
     r->desk->answer = (struct kv_answer){.len = (uint32_t)r->out.len};
 }
@@ -147,7 +190,16 @@ int kv_read(struct kv_store *store, struct kv_desk *desk, const void *transactio
     struct kv_run r = {.store = store, .desk = desk, .rc = store->check(store->engine.user)};
     desk->due.n = 0;
     desk->soonest = INT64_MAX;
-    run_transaction(&r, transaction);
+    run_transaction(&r, transaction, false);
+    return r.rc;
+}
+
+int kv_dry_run(struct kv_store *store, struct kv_desk *desk, const void *transaction, bool *stops)
+{
+    struct kv_run r = {
+        .store = store, .desk = desk, .logged = true, .rc = store->check(store->engine.user)};
+    run_transaction(&r, transaction, true);
+    *stops = r.limited;
     return r.rc;
 }
 
@@ -166,7 +218,7 @@ int kv_apply(struct kv_store *store, const void *cmd, size_t len, void **result)
     if (kv_command_check(cmd, len, &op, &n) == 0) {
         *result = (void *)run_short(&r, op, cmd, n);
     } else if (kv_transaction_is_whole(cmd, len)) {
-        run_transaction(&r, cmd);
+        run_transaction(&r, cmd, false);
         memcpy(answer->bytes, r.out.data, answer->len <= sizeof answer->bytes ? answer->len : 0);
         *result = answer;
     } else {

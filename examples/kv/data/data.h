@@ -88,6 +88,7 @@ struct kv_desk
     struct kv_slice argv[KV_MAX_WORDS];
     char value[KV_MAX_VALUE];
     char reply[KV_MAX_REPLY + KV_MAX_TRANSACTION + KV_MAX_WORDS * KV_MAX_ERROR];
+    struct kv_stage *stage; /* The first transaction that needs it maps it. */
 };
 
 struct kv_desk *kv_desk_new(void);
@@ -99,6 +100,10 @@ int kv_apply(struct kv_store *store, const void *cmd, size_t len, void **result)
 /* A transaction that only reads. Its reply is on @desk, and void if keys are due there: an entry has
  * to remove these first. */
 int kv_read(struct kv_store *store, struct kv_desk *desk, const void *transaction);
+
+/* Runs an EXEC that lacks KV_ATOMIC without changing the store, in a read window. Sets *@stops if a
+ * limit would stop it halfway. The error for the client is then the reply on @desk. */
+int kv_dry_run(struct kv_store *store, struct kv_desk *desk, const void *transaction, bool *stops);
 
 /* Has @key a number that is too long for the short INCR? Inside a window. */
 int kv_outgrows_incr(const struct kv_store *store, struct kv_slice key, bool *out);

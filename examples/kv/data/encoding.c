@@ -111,6 +111,11 @@ int64_t kv_result_count(const void *result)
     return (intptr_t)result >> 8;
 }
 
+unsigned kv_transaction_version(const struct kv_transaction *head)
+{
+    return head->flags & KV_ATOMIC ? 2 : 1;
+}
+
 bool kv_transaction_is_whole(const void *bytes, size_t len)
 {
     struct kv_transaction head;
@@ -126,8 +131,9 @@ bool kv_transaction_is_whole(const void *bytes, size_t len)
         }
         at += padded(length);
     }
-    return at == len && head.op == KV_OP_TRANSACTION && head.flags <= (KV_RESP3 | KV_EXEC) &&
-           head.zero == 0 && head.now > 0 && head.now <= KV_MAX_CLOCK;
+    return at == len && head.op == KV_OP_TRANSACTION &&
+           head.flags <= (KV_RESP3 | KV_EXEC | KV_ATOMIC) && head.zero == 0 && head.now > 0 &&
+           head.now <= KV_MAX_CLOCK;
 }
 
 unsigned kv_step_read(const char **step, struct kv_slice *argv)

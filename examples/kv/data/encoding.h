@@ -85,13 +85,16 @@ int64_t kv_result_count(const void *result);
  *     4   u32  0
  *     8   i64  the leader's clock, in ms since 1970
  *     16  steps x { a command as above, with op 0 and the client's words, the name included } */
-#define KV_VERSION         1
+#define KV_VERSION         2
 #define KV_MAX_TRANSACTION ((8u << 20) - 40) /* raftguard's largest, behind a ticket */
 #define KV_MAX_WORDS       UINT16_MAX        /* of a step; also steps */
 #define KV_MAX_CLOCK       (INT64_MAX / 2)
 
 #define KV_RESP3 1
 #define KV_EXEC  2 /* the steps answer as one array */
+/* From KV_VERSION 2 on, a limit discards the whole transaction. Without this flag, as in the logs of
+ * release 0.2, only the steps that meet the limit fail. */
+#define KV_ATOMIC 4
 
 struct kv_transaction
 {
@@ -101,6 +104,9 @@ struct kv_transaction
     int64_t now;
 };
 _Static_assert(sizeof(struct kv_transaction) == 16, "the head of a transaction");
+
+/* Returns the lowest KV_VERSION that can apply a transaction with this head. */
+unsigned kv_transaction_version(const struct kv_transaction *head);
 
 /* Of its head and all lengths. */
 bool kv_transaction_is_whole(const void *bytes, size_t len);

@@ -102,7 +102,7 @@ void kv_copy(struct kv_run *r)
 
 void kv_dbsize(struct kv_run *r)
 {
-    resp_integer(&r->out, (int64_t)r->store->stats(r->store->engine.user).keys);
+    resp_integer(&r->out, (int64_t)kv_stats(r).keys);
 }
 
 void kv_flush(struct kv_run *r)
@@ -112,7 +112,7 @@ void kv_flush(struct kv_run *r)
         resp_error(&r->out, KV_SYNTAX);
         return;
     }
-    r->rc = r->store->clear(r->store->engine.user);
+    kv_clear(r);
     kv_say_done(r);
 }
 
@@ -131,7 +131,7 @@ static bool list_key(void *user, const struct kv_pair *p)
 {
     struct listing *l = user;
     struct kv_run *r = l->run;
-    r->effort += p->key.len + KV_PAIR_BYTES;
+    kv_spend(r, p->key.len + KV_PAIR_BYTES);
     if (r->out.len > KV_MAX_REPLY || r->desk->due.n == KV_MAX_DUE) {
         l->left = 0; /* this reply is void */
     } else if (!l->other_type && kv_glob(l->pattern, p->key)) {

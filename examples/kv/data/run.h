@@ -3,22 +3,29 @@
 #define KV_RUN_H
 
 #include "data.h"
+#include "stage.h"
 
 /* One entry or read while it runs: what commands are written with. */
 
 #define KV_SYNTAX     "ERR syntax error"
 #define KV_NO_INTEGER "ERR value is not an integer or out of range"
 
+/* So many values of an entry meet a guard page. Each holds a page until the window closes. */
+#define KV_GUARDED_VALUES 256u
+
 struct kv_run
 {
     struct kv_store *store;
     struct kv_desk *desk;
-    int64_t now; /* 0: nothing is due, as in a short command */
-    bool logged; /* it is an entry, and may change the store */
-    bool narrow; /* the limits are those of release 0.1 */
+    struct kv_stage *stage; /* Commands go through this if it is set, or else to the store. */
+    int64_t now;            /* 0: nothing is due, as in a short command */
+    bool logged;            /* it is an entry, and may change the store */
+    bool narrow;            /* the limits are those of release 0.1 */
     bool resp3;
+    bool atomic;     /* The transaction has KV_ATOMIC. */
+    bool limited;    /* A command has met a limit. */
     int rc;          /* the store's first error; from then on nothing is found or changed */
-    uint64_t effort; /* bytes of values met so far */
+    uint64_t effort; /* Without KV_ATOMIC, work is the length of a value each time it is met. */
     unsigned stored; /* values so far */
     size_t begun;    /* where this command's reply does, in out */
     struct resp_out out;
@@ -31,8 +38,15 @@ struct kv_run
 bool kv_is_due(const struct kv_run *r, const struct kv_pair *p);
 /* Returns at->there. A key that is due is not. */
 bool kv_find(struct kv_run *r, struct kv_slice key, struct kv_place *at);
-/* A checked copy in desk->value; empty if there is no such key. */
+/* Returns a checked copy, valid until the next call. It is empty if there is no such key. */
 struct kv_slice kv_value(struct kv_run *r, const struct kv_place *at);
+/* Returns that copy with @part written at @offset and any gap zeroed. Pass it to kv_put(). */
+struct kv_slice kv_value_with(struct kv_run *r, const struct kv_place *at, size_t offset,
+                              struct kv_slice part);
+struct kv_engine_stats kv_stats(const struct kv_run *r);
+void kv_clear(struct kv_run *r);
+/* Counts @bytes against the limit of work. */
+void kv_spend(struct kv_run *r, uint64_t bytes);
 enum kv_result_code kv_try_put(struct kv_run *r, struct kv_place *at, struct kv_slice value,
                                int64_t deadline);
 void kv_remove(struct kv_run *r, const struct kv_place *at);
@@ -46,6 +60,7 @@ bool kv_put(struct kv_run *r, struct kv_place *at, struct kv_slice value, int64_
 bool kv_has_room(struct kv_run *r, uint64_t more_keys, uint64_t more_bytes);
 bool kv_value_fits(struct kv_run *r, uint64_t len);
 bool kv_reply_fits(struct kv_run *r);
+bool kv_work_fits(struct kv_run *r); /* It is asked before each command. */
 bool kv_may_go_on(struct kv_run *r); /* to the next of many keys */
 bool kv_take_integer(struct kv_run *r, struct kv_slice word, int64_t *out);
 

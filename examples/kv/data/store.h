@@ -36,6 +36,7 @@ struct kv_place
     uint32_t bucket;     /* these are the arena's */
     uint64_t *link;
     struct kv_node *node;
+    struct kv_staged *staged; /* Only kv_stage_find() sets this. */
 };
 
 /* False: enough. A few more pairs may follow. */

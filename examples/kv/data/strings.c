@@ -4,7 +4,6 @@
 
 #include "run.h"
 
-#include <string.h>
 #include <sys/param.h>
 
 enum {
@@ -190,11 +189,13 @@ void kv_getrange(struct kv_run *r)
         return;
     }
     (void)kv_find(r, r->argv[1], &at);
-    const int64_t len = (int64_t)kv_value(r, &at).len;
+    const struct kv_slice value = kv_value(r, &at);
+    const int64_t len = (int64_t)value.len;
     const bool backwards = to < from && from < 0;
     from = MIN(from < 0 ? MAX(len + from, 0) : from, len);
     to = MIN(to < 0 ? MAX(len + to, 0) : to, len - 1);
-    resp_bulk(&r->out, r->desk->value + from, backwards || to < from ? 0 : (size_t)(to - from + 1));
+    resp_bulk(&r->out, (const char *)value.data + from,
+              backwards || to < from ? 0 : (size_t)(to - from + 1));
 }
 
 static void overwrite(struct kv_run *r, struct kv_place *at, uint64_t offset, struct kv_slice part)
@@ -202,10 +203,7 @@ static void overwrite(struct kv_run *r, struct kv_place *at, uint64_t offset, st
     if (!kv_value_fits(r, offset + part.len)) {
         return;
     }
-    struct kv_slice value = kv_value(r, at);
-    memset(r->desk->value + value.len, 0, offset - MIN(offset, value.len));
-    memcpy(r->desk->value + offset, part.data, part.len);
-    value.len = MAX(value.len, offset + part.len);
+    const struct kv_slice value = kv_value_with(r, at, offset, part);
     if (kv_put(r, at, value, at->pair.deadline)) {
         resp_integer(&r->out, (int64_t)value.len);
     }

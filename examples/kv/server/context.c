@@ -112,7 +112,8 @@ int kv_propose(struct kv_context *ctx, struct rguard_once once, const struct res
     once.size = sizeof once;
     if (entry->data[0] == KV_OP_TRANSACTION) {
         once.answer_bytes = sizeof(struct kv_answer);
-        once.version = RGUARD_TEST_OFF("kv_version") ? 0 : KV_VERSION;
+        once.version =
+            RGUARD_TEST_OFF("kv_version") ? 0 : kv_transaction_version((const void *)entry->data);
     }
     return bare ? RGUARD_ENOTSUP
                 : ctx->ops->propose_once(ctx->backend, &once, entry->data, entry->len, cb, user);

@@ -3,9 +3,11 @@
 /* MULTI collects commands as the steps of one transaction. EXEC makes that one entry, or one read if
  * no step writes.
  *
- * Invariant: after a command that was refused, EXEC carries out nothing. */
+ * Invariant: after a command that was refused, or at a limit, EXEC carries out nothing. */
 
 #include "client.h"
+
+#include <raftguard/testing.h>
 
 #define MAX_PASSES 16u /* a few bytes ask for one, and the loop waits for all */
 
@@ -17,7 +19,8 @@ void kv_serve_multi(struct call *call)
         return;
     }
     c->multi = (struct multi){.open = true};
-    kv_begin(&c->multi.transaction, KV_EXEC | (c->manner.resp3 ? KV_RESP3 : 0));
+    const unsigned atomic = RGUARD_TEST_OFF("kv_atomic") ? 0 : KV_ATOMIC;
+    kv_begin(&c->multi.transaction, KV_EXEC | atomic | (c->manner.resp3 ? KV_RESP3 : 0));
     resp_simple(call->out, "OK");
 }
 
@@ -107,6 +110,52 @@ void kv_serve_discard(struct call *call)
     }
 }
 
+struct dry_run
+{
+    const struct kv_context *ctx;
+    const void *transaction;
+    bool stops;
+};
+
+static int dry_run(void *user)
+{
+    struct dry_run *d = user;
+    return kv_dry_run(d->ctx->store, d->ctx->desk, d->transaction, &d->stops);
+}
+
+/* While a member may run release 0.2, the entry must lack KV_ATOMIC, and a limit could stop it halfway.
+ * So the leader tries it on its own state first, once the connection's earlier writes are in that. */
+static int propose_for_old_members(struct call *call)
+{
+    struct multi *m = &call->client->multi;
+    const struct kv_desk *desk = call->ctx->desk;
+    struct kv_transaction *head = (void *)m->transaction.data;
+    struct dry_run d = {call->ctx, head, false};
+    call->put_off = call->client->head != NULL;
+    if (call->put_off) {
+        return 0;
+    }
+    head->flags ^= KV_ATOMIC;
+    int rc = RGUARD_TEST_OFF("kv_dry_run") ? 0 : kv_look(call->ctx, dry_run, &d);
+    if (rc == 0 && d.stops) {
+        resp_raw(call->out, desk->reply, desk->answer.len);
+    } else if (rc == 0) {
+        rc = kv_queue_write(call, &m->transaction, m->traits);
+    }
+    head->flags ^= KV_ATOMIC; /* A call that was put off comes again. */
+    return rc;
+}
+
+static void propose(struct call *call)
+{
+    const struct multi *m = &call->client->multi;
+    int rc = kv_queue_write(call, &m->transaction, m->traits);
+    if (rc == RGUARD_EOLDMEMBER && kv_transaction_version((const void *)m->transaction.data) > 1) {
+        rc = propose_for_old_members(call);
+    }
+    kv_queue_refusal(call, &m->transaction, rc);
+}
+
 void kv_serve_exec(struct call *call)
 {
     struct client *c = call->client;
@@ -125,7 +174,7 @@ void kv_serve_exec(struct call *call)
     } else if (!kv_watch_holds(watch)) {
         resp_nothing(call->out, c->manner.resp3, '*');
     } else if (m->traits & KV_WRITES) {
-        kv_queue_refusal(call, &m->transaction, kv_queue_write(call, &m->transaction, m->traits));
+        propose(call);
     } else {
         c->watch = NULL;
         kv_queue_read(c, &m->transaction, watch);

@@ -33,7 +33,45 @@ class Alone(WireTest):
 
     def test_a_short_transaction_cannot_fill_the_arena(self):
         self.only_with("kv_effort", lambda off: "64 MiB" in str(
-            self.alone(off=off).exec("SETRANGE k 2000000 x", *["STRLEN k"] * 40, "APPEND k x")[-1]))
+            self.alone(off=off).exec("SETRANGE k 2000000 x", *(f"COPY k {i}" for i in range(40)))))
+
+    def test_a_limit_discards_the_whole_transaction(self):
+        limits = {"64 MiB": [f"COPY big {i}" for i in range(9)], "32 MiB": ["GET big"] * 6, "8000000": ["APPEND big x"]}
+
+        def discarded(engine, reasons, off=""):
+            client = self.alone(engine, off)
+            client.all("MSET from 100 to 0 gone 1", f"SETRANGE big {MAX_VALUE - 1} x")
+            digest = client.info("digest")
+            replies = [client.exec("DECRBY from 30", "DEL gone", *limits[why], "INCRBY to 30") for why in reasons]
+            if client.info("digest") != digest:
+                return False
+            for why, reply in zip(reasons, replies):
+                self.assertRegex(reply, f"^-EXECABORT .*{why}")
+            self.assertRegex(client.exec(*limits["32 MiB"]), "^-EXECABORT")  # This one only reads.
+            self.assertEqual(client.exec("DECR from", "INCR big", "INCR to")[::2], [99, 1])
+            return True
+        for engine in ENGINES:
+            self.assertTrue(discarded(engine, limits))
+        self.assertFalse(discarded("", ["8000000"], off="kv_atomic"))
+
+    def test_only_work_that_is_done_counts(self):
+        lines = [b"line %010d\n" % i for i in range(3000)]
+        for engine in ENGINES:
+            client = self.alone(engine)
+            client("SETRANGE big 999999 x")
+            replies = client.exec(*(["APPEND", key, line] for line in lines for key in ("log", "big")),
+                                  *["STRLEN big", "SETRANGE big 5 y", "GETRANGE big 4 5", "EXPIRE big 900"] * 100)
+            self.assertEqual(replies[-4:], [1048000, 1048000, b"\0y", 1])
+            self.assertEqual(client.all("GET log", "GETRANGE big 1000000 -1"), [b"".join(lines)] * 2)
+
+    def test_entries_of_the_last_release_replay_as_they_were_applied(self):
+        for engine in ENGINES:
+            client = self.alone(engine, off="kv_atomic")
+            client.exec("INCR first", "SETRANGE k 2000000 x", *["STRLEN k"] * 40, "INCR last")
+            self.node.stop()
+            shutil.rmtree(f"{self.node.port}/lmdb", ignore_errors=True)
+            client = self.wire(self.node.start(CALM + engine))
+            until(lambda: client("MGET first last") == [b"1", "$-1"])
 
     def test_a_fault_in_a_transaction_rewinds_all_of_it(self):
         steps = "INCR n", f"PEXPIREAT a {2**51}", "RENAME b c", "PERSIST c", "APPEND n 0", "GETDEL k0", mset("k", 300)
@@ -209,6 +247,24 @@ class Cluster(WireTest):
             follower, moved = self.wire(self.nodes[1]), f"-MOVED {slot} {self.nodes[0].at}"
             until(lambda: follower.all(greeting, "GET a{tag}", "SET tag 1")[1:] == [moved] * 2)
         self.assertEqual([node[1] for node in follower("CLUSTER SLOTS")[0][2:]], [node.port for node in self.nodes])
+
+    def test_transactions_beside_a_member_of_the_last_release(self):
+        def whole(off):
+            shy = "--election 60000"
+            client = self.wire(self.cluster([*ENGINES, shy], [off, off, "kv_atomic"]))
+            until(lambda: client.exec("INCR n") == [1])
+            steps = "INCR n", *["STRLEN k"] * 40, "INCR n"
+            reply = client.all("SETRANGE k 2000000 x", "MULTI", *steps, "EXEC")[-1]
+            self.level()
+            if client("GET n") != b"1":
+                return False
+            self.assertRegex(reply, "^-EXECABORT .*64 MiB")
+            self.nodes[2].stop()
+            self.start(self.nodes[2], shy)
+            until(lambda: client.exec(*steps)[-1] == 3)
+            self.level()
+            return True
+        self.only_with("kv_dry_run", whole)
 
     def test_an_older_member_is_sent_nothing_new(self):
         def spared(off):

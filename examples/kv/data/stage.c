@@ -1,0 +1,191 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+
+/* The write buffer of an atomic transaction.
+ *
+ *     commands --> stage --(first use of a key)--> store->find()
+ *                        --(commit)--------------> store->clear(), put(), remove()
+ *
+ * The keys form a binary tree that branches on the bits of their hash, so an empty stage needs no
+ * table to be cleared. A value gets a buffer when a command needs its bytes, and grows in place.
+ *
+ * Invariants:
+ *  - The store does not change before the commit, so its values stay where find() saw them.
+ *  - The count of work follows from the commands and the pairs alone. It decides whether an entry is
+ *    applied, so it is the same for every engine, and a change to it needs a higher KV_VERSION. */
+
+#include "stage.h"
+
+#include <raftguard/testing.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/param.h>
+
+/* This much of each array stays in memory. Any page size divides it. */
+#define KEPT_BYTES ((uintptr_t)1 << 20)
+
+void kv_stage_begin(struct kv_stage *s, const struct kv_store *store)
+{
+    s->store = store;
+    s->stats = store->stats(store->engine.user);
+    s->work = s->n_bytes = s->n_keys = 0;
+    s->cleared = false;
+}
+
+/* Returns NULL if the stage does not have @key. Then *@link is where it belongs, or NULL at the root. */
+static struct kv_staged *search(struct kv_stage *s, struct kv_slice key, uint32_t **link)
+{
+    uint64_t hash = kv_hash(key);
+    *link = NULL;
+    for (uint32_t i = 0; s->n_keys > 0 && (*link == NULL || i != 0); i = **link, hash >>= 1) {
+        struct kv_staged *k = &s->keys[i];
+        if (k->pair.key.len == key.len && memcmp(k->pair.key.data, key.data, key.len) == 0) {
+            return k;
+        }
+        *link = &k->children[hash & 1];
+    }
+    return NULL;
+}
+
+int kv_stage_find(struct kv_stage *s, struct kv_slice key, struct kv_place *at)
+{
+    uint32_t *link;
+    struct kv_staged *k = search(s, key, &link);
+    if (k == NULL) {
+        struct kv_place stored = {.pair.key = key};
+        int rc = s->cleared ? 0 : s->store->find(s->store->engine.user, key, &stored);
+        if (rc != 0) {
+            return rc;
+        }
+        RGUARD_ASSERT(s->n_keys < KV_STAGE_KEYS);
+        if (link != NULL) {
+            *link = s->n_keys;
+        }
+        k = &s->keys[s->n_keys++];
+        *k = (struct kv_staged){.pair = stored.pair, .node = stored.node, .there = stored.there};
+        s->work += stored.pair.value.len;
+    }
+    *at = (struct kv_place){.there = k->there, .pair = k->pair, .staged = k};
+    return 0;
+}
+
+int kv_stage_copy(const struct kv_stage *s, const struct kv_place *at, void *to)
+{
+    const struct kv_staged *k = at->staged;
+    if (k->pair.value.len == 0) {
+        return 0;
+    }
+    if (k->room > 0) {
+        memcpy(to, k->pair.value.data, k->pair.value.len);
+        return 0;
+    }
+    const struct kv_place stored = {.there = true, .pair = k->pair, .node = k->node};
+    return s->store->copy(s->store->engine.user, &stored, to);
+}
+
+static char *take_bytes(struct kv_stage *s, size_t len)
+{
+    RGUARD_ASSERT(len <= sizeof s->bytes - s->n_bytes);
+    s->n_bytes += len;
+    return s->bytes + s->n_bytes - len;
+}
+
+static char *buffer_of(const struct kv_staged *k)
+{
+    return (char *)(uintptr_t)k->pair.value.data;
+}
+
+void kv_stage_put(struct kv_stage *s, const struct kv_place *at, const struct kv_pair *p)
+{
+    struct kv_staged *k = at->staged;
+    const size_t len = p->value.len;
+    kv_stage_remove(s, at);
+    if (k->room == 0 || k->room < len) {
+        k->pair.value.data = take_bytes(s, len);
+        k->room = (uint32_t)len;
+    }
+    if (p->value.data != k->pair.value.data) {
+        memcpy(buffer_of(k), p->value.data, len);
+        s->work += len;
+    }
+    k->pair.value.len = len;
+    k->pair.deadline = p->deadline;
+    k->there = true;
+    kv_count(&s->stats, &k->pair, 1);
+}
+
+/* The key keeps its buffer for a later value. */
+void kv_stage_remove(struct kv_stage *s, const struct kv_place *at)
+{
+    struct kv_staged *k = at->staged;
+    if (k->there) {
+        kv_count(&s->stats, &k->pair, -1);
+    }
+    k->pair.value.len = 0;
+    k->pair.deadline = 0;
+    k->there = false;
+    k->changed = true;
+}
+
+void kv_stage_clear(struct kv_stage *s)
+{
+    s->stats = (struct kv_engine_stats){0};
+    s->n_keys = 0;
+    s->cleared = true;
+}
+
+/* A buffer that grows is doubled, so that a run of APPENDs moves each byte only a few times. */
+int kv_stage_buffer(struct kv_stage *s, const struct kv_place *at, size_t len, char **out)
+{
+    struct kv_staged *k = at->staged;
+    const size_t has = k->pair.value.len;
+    RGUARD_ASSERT(len > 0 && len >= has && len <= KV_MAX_VALUE);
+    if (k->room < len) {
+        const size_t room = len > has ? MIN(2 * len, KV_MAX_VALUE) : len;
+        char *buffer = take_bytes(s, room);
+        int rc = kv_stage_copy(s, at, buffer);
+        if (rc != 0) {
+            return rc;
+        }
+        s->work += k->room > 0 ? has : 0; /* A value of the store was counted when it was found. */
+        k->pair.value.data = buffer;
+        k->room = (uint32_t)room;
+    }
+    *out = buffer_of(k);
+    return 0;
+}
+
+int kv_stage_commit(const struct kv_stage *s, unsigned guarded)
+{
+    const struct kv_store *store = s->store;
+    void *user = store->engine.user;
+    unsigned stored = 0;
+    int rc = s->cleared ? store->clear(user) : 0;
+    for (uint32_t i = 0; i < s->n_keys && rc == 0; i++) {
+        const struct kv_staged *k = &s->keys[i];
+        struct kv_place at;
+        if (!k->changed || (rc = store->find(user, k->pair.key, &at)) != 0) {
+            continue;
+        }
+        if (k->there) {
+            rc = store->put(user, &at, &k->pair, stored++ < guarded);
+        } else if (at.there) {
+            rc = store->remove(user, &at);
+        }
+    }
+    return rc;
+}
+
+static void release(void *array, size_t used)
+{
+    const uintptr_t from = roundup((uintptr_t)array + KEPT_BYTES, KEPT_BYTES);
+    const uintptr_t to = ((uintptr_t)array + used) / KEPT_BYTES * KEPT_BYTES;
+    if (from < to) {
+        (void)madvise((void *)from, to - from, MADV_DONTNEED);
+    }
+}
+
+void kv_stage_end(struct kv_stage *s)
+{
+    release(s->keys, s->n_keys * sizeof *s->keys);
+    release(s->bytes, s->n_bytes);
+}
