@@ -71,6 +71,10 @@ const char *kv_address_resolve(const char *text, struct addrinfo **out)
         return KV_NO_ADDRESS;
     }
     int rc = getaddrinfo(host, strrchr(text, ':') + 1, &hints, out);
+    /* A bare root has no /etc/hosts. There, too, localhost means what it means to kv_address(). */
+    if (rc != 0 && strcmp(host, "localhost") == 0) {
+        rc = getaddrinfo("127.0.0.1", strrchr(text, ':') + 1, &hints, out);
+    }
     return rc == 0 ? NULL : gai_strerror(rc);
 }
 

@@ -181,6 +181,13 @@ class OffLoopback(Test):
         self.assertEqual(node.start(PROTECTED).client(source=self.THERE)("PING"), "+PONG")
         self.expect(1, "needs --tls-ca", f"rguard-kv member list --at {node.at} --user a --password-file password")
 
+    def test_localhost_needs_no_hosts_file(self):
+        Path("bare").write_text('mount --bind /dev/null /etc/hosts && ! getent hosts localhost && exec "$@"')
+        if run("unshare --mount sh bare true")[0] != 0:
+            self.skipTest("localhost cannot be hidden from the resolver here")
+        node = Node(self).start()
+        self.expect(0, "leader", f"unshare --mount sh bare rguard-kv member list --at localhost:{node.port}")
+
     def test_an_old_command_line_serves_only_its_machine(self):
         def denied(off):
             node = Node(self, host=self.HERE).start(off=off)
