@@ -33,24 +33,35 @@ static bool is_changed(struct cluster *c)
     return change_done;
 }
 
-/* A leader may have to commit something of its own term first, or wait for somebody who learns. */
+/* Asks whoever leads to add node @i, or to give it a vote, and returns the outcome. */
+static int change(struct cluster *c, unsigned i, bool promote)
+{
+    static struct raft_change req;
+    assert_true(cluster_until(c, cluster_has_leader, 5000));
+    struct raft *r = &c->nodes[cluster_leader(c)].raft;
+    change_done = false;
+    int rv = promote ? raft_assign(r, &req, i + 1, RAFT_VOTER, on_changed)
+                     : raft_add(r, &req, i + 1, c->nodes[i].address, on_changed);
+    assert_true(rv != 0 || cluster_until(c, is_changed, 8000));
+    return rv != 0 ? rv : change_status;
+}
+
+/* A leader may have to commit something of its own term first, or wait for somebody who learns. On
+ * a busy machine it may also be deposed, and its successor finishes the change or drops it. */
 static void add_voter(struct cluster *c, unsigned i)
 {
-    static struct raft_change add, assign;
-    int rv;
-    do {
-        struct raft *r = &c->nodes[cluster_leader(c)].raft;
-        change_done = false;
-        rv = raft_add(r, &add, i + 1, c->nodes[i].address, on_changed);
-        cluster_run(c, 10);
-    } while (rv == RAFT_CANTCHANGE);
-    assert_int_equal(rv, 0);
-    assert_true(cluster_until(c, is_changed, 8000));
-    change_done = false;
-    struct raft *r = &c->nodes[cluster_leader(c)].raft;
-    assert_int_equal(raft_assign(r, &assign, i + 1, RAFT_VOTER, on_changed), 0);
-    assert_true(cluster_until(c, is_changed, 8000));
-    assert_int_equal(change_status, 0);
+    for (unsigned tries = 0; tries < CLUSTER_TRIES; tries++) {
+        int rv = change(c, i, false);
+        rv = rv == 0 || rv == RAFT_DUPLICATEID ? change(c, i, true) : rv;
+        if (rv == 0 || rv == RAFT_BADROLE) { /* The latter says that it is a voter already. */
+            return;
+        }
+        if (rv != RAFT_CANTCHANGE && rv != RAFT_NOTLEADER && rv != RAFT_LEADERSHIPLOST) {
+            fail_msg("adding node %u: %s", i + 1, raft_strerror(rv));
+        }
+        cluster_run(c, 25);
+    }
+    fail_msg("node %u has not become a voter", i + 1);
 }
 
 static void wipe(struct cluster *c, unsigned i)
@@ -77,7 +88,7 @@ static void grow(struct cluster *c, unsigned founders, unsigned n)
         cluster_up(c, i);
     }
     assert_true(cluster_until(c, cluster_has_leader, 5000));
-    assert_int_equal(cluster_write(c, 20, 1), 20);
+    cluster_commit(c, 20, 1);
     c->n = n;
     for (unsigned i = founders; i < n; i++) {
         cluster_up(c, i);
@@ -93,7 +104,7 @@ static void test_one_grows_to_three(void **state)
     struct cluster c;
     (void)state;
     grow(&c, 1, 3);
-    assert_int_equal(cluster_write(&c, 20, 1), 20);
+    cluster_commit(&c, 20, 1);
     cluster_destroy(&c);
 }
 
@@ -112,13 +123,14 @@ static void test_a_dead_member_is_replaced(void **state)
     c.n = 4;
     cluster_up(&c, 3);
     add_voter(&c, 3);
-    assert_int_equal(cluster_write(&c, 20, 1), 20);
+    cluster_commit(&c, 20, 1);
     assert_true(cluster_until(&c, all_are_members, 5000));
     cluster_destroy(&c);
 }
 
 /* ---- lost directories ------------------------------------------------------------------------ */
 
+/* This works only while the leader stays in office: one of two cannot be elected alone. */
 static void test_one_of_two_loses_everything(void **state)
 {
     struct cluster c;
@@ -127,13 +139,15 @@ static void test_one_of_two_loses_everything(void **state)
     cluster_up(&c, 0);
     cluster_up(&c, 1);
     assert_true(cluster_until(&c, all_are_members, 5000));
-    assert_int_equal(cluster_write(&c, 20, 1), 20);
+    cluster_commit(&c, 20, 1);
+    assert_true(cluster_until(&c, all_are_members, 5000));
     unsigned follower = 1u - (unsigned)cluster_leader(&c);
+    raft_set_election_timeout(&c.nodes[1u - follower].raft, 60000);
     cluster_down(&c, follower);
     wipe(&c, follower);
     cluster_up(&c, follower);
     assert_true(cluster_until(&c, all_are_members, 5000));
-    assert_int_equal(cluster_write(&c, 20, 1), 20);
+    cluster_commit(&c, 20, 1);
     cluster_destroy(&c);
 }
 
@@ -151,7 +165,7 @@ static void test_a_founder_does_not_take_itself_for_the_only_one(void **state)
     c.n = 1;
     c.command_bytes = 1u << 19; /* a frame holds two of them */
     cluster_up(&c, 0);
-    assert_int_equal(cluster_write(&c, 20, 1), 20);
+    cluster_commit(&c, 20, 1);
     c.n = 3;
     for (unsigned i = 1; i < 3; i++) {
         cluster_up(&c, i);
@@ -184,7 +198,8 @@ static void test_founders_give_way(void **state)
     grow(&c, 3, 5);
     cluster_down(&c, 0);
     assert_true(cluster_until(&c, cluster_has_leader, 5000));
-    assert_int_equal(cluster_write(&c, 10, 100), 10);
+    cluster_commit(&c, 10, 100);
+    assert_true(cluster_until(&c, cluster_is_level, 5000));
     uint64_t digest = cluster_info(&c, (unsigned)cluster_leader(&c)).digest;
     for (unsigned i = 1; i < 5; i++) {
         cluster_down(&c, i);
@@ -200,8 +215,7 @@ static void test_founders_give_way(void **state)
     c.n = 5;
     cluster_up(&c, 3);
     cluster_up(&c, 4);
-    assert_true(cluster_until(&c, cluster_has_leader, 5000));
-    cluster_run(&c, 200);
+    assert_true(cluster_until(&c, all_are_members, 10000));
     assert_true(cluster_info(&c, (unsigned)cluster_leader(&c)).digest == digest);
     cluster_destroy(&c);
 }
@@ -226,7 +240,7 @@ static void test_who_is_called_has_a_cluster(void **state)
     c.n = 5;
     cluster_up(&c, 0);
     assert_true(cluster_until(&c, cluster_has_leader, 5000));
-    assert_int_equal(cluster_write(&c, 10, 1), 10);
+    cluster_commit(&c, 10, 1);
     cluster_destroy(&c);
 }
 

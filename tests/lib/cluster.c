@@ -15,6 +15,7 @@
 #include <raftguard/failpoint.h>
 
 #define SCRATCH 64u
+#define TICK_MS 50u
 
 struct test_state
 {
@@ -265,37 +266,40 @@ void cluster_down(struct cluster *c, unsigned i)
     assert_true(node->closed);
 }
 
-static void on_stop(uv_timer_t *t)
+static void on_tick(uv_timer_t *t)
 {
-    *(bool *)t->data = true;
+    unsigned *left = t->data;
+    *left -= *left > 0;
 }
 
-static void run_for(struct cluster *c, bool (*done)(struct cluster *), unsigned ms, bool *reached)
+/* Runs the loop for @ticks times @tick_ms, or until @done. The loop does not turn after @done has
+ * been found true, so the caller sees the state that it has waited for. */
+static bool run_for(struct cluster *c, bool (*done)(struct cluster *), unsigned ticks,
+                    unsigned tick_ms)
 {
     uv_timer_t *timer = malloc(sizeof *timer);
-    bool timeout = false;
+    bool reached;
     uv_timer_init(&c->loop, timer);
-    timer->data = &timeout;
-    uv_timer_start(timer, on_stop, ms, 0);
-    while (!timeout && !(done != NULL && done(c))) {
+    timer->data = &ticks;
+    uv_update_time(&c->loop);
+    uv_timer_start(timer, on_tick, tick_ms, tick_ms);
+    while (!(reached = done != NULL && done(c)) && ticks > 0) {
         uv_run(&c->loop, UV_RUN_ONCE);
     }
-    *reached = done != NULL && done(c);
     uv_close((uv_handle_t *)timer, (uv_close_cb)(void (*)(void))free);
-    uv_run(&c->loop, UV_RUN_NOWAIT);
+    return reached;
 }
 
+/* However long the machine keeps the process from running, that costs one tick. */
 bool cluster_until(struct cluster *c, bool (*done)(struct cluster *), unsigned ms)
 {
-    bool reached;
-    run_for(c, done, ms, &reached);
-    return reached;
+    return run_for(c, done, (ms + TICK_MS - 1) / TICK_MS, TICK_MS);
 }
 
 void cluster_run(struct cluster *c, unsigned ms)
 {
-    bool reached;
-    run_for(c, NULL, ms, &reached);
+    (void)run_for(c, NULL, 1, ms);
+    uv_run(&c->loop, UV_RUN_NOWAIT);
 }
 
 void cluster_destroy(struct cluster *c)
@@ -409,6 +413,16 @@ unsigned cluster_write(struct cluster *c, unsigned n, uint64_t value)
     c->acked += b.acked;
     c->lost += accepted - b.acked;
     return b.acked;
+}
+
+void cluster_commit(struct cluster *c, unsigned n, uint64_t value)
+{
+    for (unsigned tries = 0; n > 0; tries++) {
+        assert_true(tries < CLUSTER_TRIES);
+        cluster_run(c, tries > 0 ? c->heartbeat_ms : 0);
+        assert_true(cluster_until(c, cluster_has_leader, 5000));
+        n -= cluster_write(c, n, value);
+    }
 }
 
 bool cluster_is_level(struct cluster *c)

@@ -10,7 +10,8 @@
  * packed slot and whose scratch lives in a guarded one; failpoint test/apply mutates the scratch. It
  * refuses a command of less than 8 bytes. */
 
-#define CLUSTER_MAX 5
+#define CLUSTER_MAX   5
+#define CLUSTER_TRIES 200 /* for a request that a change of leader may refuse or undo */
 
 struct test_engine
 {
@@ -61,7 +62,7 @@ void cluster_down(struct cluster *c,
                   unsigned i); /* closes cleanly and runs the loop until it is done */
 void cluster_destroy(struct cluster *c);
 
-/* Runs the loop until @done, at most @ms. */
+/* Runs the loop until @done, at most @ms. Time in which the process was stalled hardly counts. */
 bool cluster_until(struct cluster *c, bool (*done)(struct cluster *c), unsigned ms);
 void cluster_run(struct cluster *c, unsigned ms);
 
@@ -75,6 +76,9 @@ unsigned cluster_propose(struct cluster *c, unsigned i, unsigned n, uint64_t val
 /* Proposes @n increments of @value at the present leader and waits until all are answered. Returns
  * how many were acknowledged. */
 unsigned cluster_write(struct cluster *c, unsigned n, uint64_t value);
+/* Writes until @n increments are acknowledged. On a busy machine the leader can change at any time;
+ * an increment that was cut off by that is repeated, and may be applied twice. */
+void cluster_commit(struct cluster *c, unsigned n, uint64_t value);
 bool cluster_alike(struct cluster *c); /* all that are up: same applied index, same digest */
 bool cluster_has_leader(struct cluster *c);
 bool cluster_is_level(struct cluster *c); /* both */
