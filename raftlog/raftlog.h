@@ -205,9 +205,9 @@ enum rguard_repair {
     RGUARD_REPAIR_OFF = 1
 };
 
-/* What it does after the last batch of its log was dropped as torn. */
+/* What a node does after a crash, when its device may have lost the last writes unnoticed. */
 enum rguard_torn_tail {
-    /* It votes. Risk: a device that has lost an acknowledged write looks the same. */
+    /* It votes at once. Risk: it may lack a write that it acknowledged in its last 100 ms. */
     RGUARD_TORN_VOTE = 0,
     /* It first hears from a leader, or from all voters, where their logs end. Risk: after a power
      * failure that one voter does not survive, nobody may be elected. */
@@ -557,8 +557,8 @@ enum rguard_standing {
     RGUARD_STANDING_MEMBER = 0,
     /* The directory is empty, and it is not known yet whether a cluster exists. */
     RGUARD_STANDING_ASKING = 1,
-    /* It may have forgotten what it promised, and has no vote until a leader has made up for
-     * that. */
+    /* It has lost entries, or all of its directory. Until a leader has sent them again it does not
+     * stand for election, and votes at most for a log that has them (docs/healing.md). */
     RGUARD_STANDING_LEARNER = 2,
     /* A leader has said that it is no member. */
     RGUARD_STANDING_REMOVED = 3

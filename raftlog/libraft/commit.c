@@ -130,9 +130,7 @@ void rguard__clamp_success(const struct rguard_libraft *lr, struct raft_append_e
     if (a->last_log_index > matched) {
         a->last_log_index = matched;
     }
-    /* Who has forgotten something counts for no commit (peers/naming.c). */
-    if (a->last_log_index > lr->committed && rguard__is_learner(lr->node) &&
-        !RGUARD_TEST_OFF("learner_acks")) {
+    if (a->last_log_index > lr->committed && !rguard__counts_for_commit(lr->node)) {
         a->last_log_index = lr->committed;
     }
 }

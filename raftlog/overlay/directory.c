@@ -40,7 +40,7 @@ static int look_at(void *user, const char *name)
     struct contents *c = user;
     if (strcmp(name, "meta") == 0) {
         c->log = true;
-    } else if (strcmp(name, RGUARD_OWED_FILE) == 0) {
+    } else if (strcmp(name, RGUARD_FLOOR_FILE) == 0) {
         c->owed = true;
     } else if (is_fence(c->disk, name)) {
         c->fence = true;
@@ -107,7 +107,7 @@ static int open_ours(struct rguard_overlay *o)
     if (!c.fence && !RGUARD_TEST_OFF("uv_fence")) {
         rv = rguard__disk_write_file(node->disk, FENCE, &(struct iovec){text, sizeof text - 1}, 1);
     }
-    return rv != 0 ? rv : rguard__debt_load(o);
+    return rv != 0 ? rv : rguard__floor_load(node);
 }
 
 int rguard__overlay_open(struct rguard_overlay *o)

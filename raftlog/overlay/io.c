@@ -6,17 +6,11 @@
 #include "raftlog/overlay/overlay.h"
 
 #include <raftguard/storage.h>
-#include <raftguard/testing.h>
 
 #include <stdio.h>
 #include <sys/param.h>
 
 /* ---- elections ------------------------------------------------------------------------------- */
-
-static bool may_stand(const struct rguard_overlay *o)
-{
-    return !rguard__debt_open(o) || RGUARD_TEST_OFF("uv_stand");
-}
 
 static bool may_vote(const struct rguard_overlay *o, const struct raft_request_vote *v)
 {
@@ -25,14 +19,14 @@ static bool may_vote(const struct rguard_overlay *o, const struct raft_request_v
     rguard_wal_meta_get(o->node.wal, &term, &vote);
     /* D14. The log would refuse it, and libraft stop for good. */
     const bool second = !v->pre_vote && v->term == term && vote != 0 && vote != v->candidate_id;
-    return (!second && rguard__debt_covered_by(o, theirs)) || RGUARD_TEST_OFF("uv_vote");
+    return !second && rguard__may_vote_for(&o->node, theirs);
 }
 
 /* All that a follower does at a tick is to stand. */
 static void on_tick(struct raft_io *io)
 {
     struct rguard_overlay *o = rguard__overlay_of(io);
-    if (o->tick != NULL && may_stand(o)) {
+    if (o->tick != NULL && rguard__may_stand(&o->node)) {
         o->tick(io);
     }
 }
@@ -40,14 +34,15 @@ static void on_tick(struct raft_io *io)
 static void on_message(struct raft_io *io, struct raft_message *m)
 {
     struct rguard_overlay *o = rguard__overlay_of(io);
-    if (m->type == RAFT_IO_TIMEOUT_NOW && !may_stand(o)) {
+    if (m->type == RAFT_IO_TIMEOUT_NOW && !rguard__may_stand(&o->node)) {
         return;
     }
     if (m->type == RAFT_IO_REQUEST_VOTE) {
         if (!may_vote(o, &m->request_vote)) {
             return;
         }
-        m->request_vote.disrupt_leader |= !may_stand(o); /* only standing forgets a dead leader */
+        m->request_vote.disrupt_leader |=
+            !rguard__may_stand(&o->node); /* only standing forgets a dead leader */
     }
     o->recv(io, m);
 }
@@ -59,7 +54,7 @@ static int io_send(struct raft_io *io, struct raft_io_send *req, const struct ra
     struct rguard_overlay *o = rguard__overlay_of(io);
     struct raft_message m = *message;
     if (m.type == RAFT_IO_REQUEST_VOTE_RESULT && !m.request_vote_result.vote_granted &&
-        !may_stand(o)) {
+        !rguard__may_stand(&o->node)) {
         uint64_t term, vote;
         rguard_wal_meta_get(o->node.wal, &term, &vote);
         m.request_vote_result.term = MAX(m.request_vote_result.term, term);

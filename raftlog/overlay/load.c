@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* What libraft starts with. A damaged directory is made to look like that of a follower which is
- * behind, so that any leader fills it again; debt.c keeps that safe.
+ * behind, so that any leader fills it again; the vote floor keeps that safe.
  *
  *     found                                  what is given up
  *     records that no snapshot covers        the log from there on
@@ -13,8 +13,6 @@
 
 #include <errno.h>
 #include <sys/param.h>
-
-#define FEW_FAULTS 16u
 
 /* ---- damage ---------------------------------------------------------------------------------- */
 
@@ -33,17 +31,10 @@ static struct voters last_voters(const struct rguard_overlay *o)
     return v;
 }
 
-/* Only where every record still has its index and term. */
-static bool end_is_known(const rguard_wal *wal)
+/* The peers may be stock raft_uv and announce no return, so only a noted floor ever ends. */
+static bool has_noted_floor(const struct rguard_overlay *o)
 {
-    struct rguard_wal_fault faults[FEW_FAULTS] = {{.size = sizeof faults[0]}};
-    size_t n = 0;
-    bool known = !rguard__wal_lack(wal).hopeless &&
-                 rguard_wal_faults(wal, faults, FEW_FAULTS, &n) == 0 && n <= FEW_FAULTS;
-    for (size_t i = 0; known && i < n; i++) {
-        known = faults[i].kind == RGUARD_WAL_FAULT_PAYLOAD;
-    }
-    return known;
+    return o->node.floor.in_file;
 }
 
 static int refuse(struct rguard_overlay *o, const char *why, const char *tool)
@@ -79,7 +70,7 @@ static int give_up(struct rguard_overlay *o, bool all)
 {
     struct rguard_node *node = &o->node;
     const struct rguard_wal_options options = rguard__log_options(node);
-    const bool first = !rguard__debt_open(o);
+    const bool first = !has_noted_floor(o);
     if (rguard__wal_is_forgetful(node->wal) && !RGUARD_TEST_OFF("uv_forgetful")) {
         return refuse(o, "term and vote are lost, so this member must be replaced",
                       "see rguard-wal verify");
@@ -87,7 +78,8 @@ static int give_up(struct rguard_overlay *o, bool all)
     if (first && !last_voters(o).others) {
         return refuse(o, "damaged, and no other voter is known", "see rguard-wal verify");
     }
-    int rv = rguard__debt_incur(o, end_is_known(node->wal));
+    int rv = rguard__floor_is_unknown(node) ? rguard__floor_bound_by_term(node)
+                                            : rguard__floor_raise(node);
     if (rv != 0) {
         return rv;
     }
@@ -128,10 +120,10 @@ static int make_sound(struct rguard_overlay *o, struct raft_snapshot **base)
     if (rv != 0) {
         return rv == RGUARD_ECORRUPT || rv == RGUARD_ECHECKSUM ? start_over(o, base) : rv;
     }
-    rguard__debt_repay(o, rguard_wal_last_index(o->node.wal));
+    rguard__overlay_stored(o, rguard_wal_last_index(o->node.wal));
     const struct voters v = last_voters(o);
     const bool alone = v.self && !v.others && !RGUARD_TEST_OFF("uv_alone");
-    if (rguard__debt_open(o)) {
+    if (has_noted_floor(o)) {
         return alone ? start_over(o, base) : 0;
     }
     if (o->node.member.returning == 0) {
@@ -139,7 +131,7 @@ static int make_sound(struct rguard_overlay *o, struct raft_snapshot **base)
     }
     return alone ? refuse(o, "the log was cut, and names no other voter; if there is none",
                           "rguard-recover")
-                 : rguard__debt_incur(o, false);
+                 : rguard__floor_bound_by_term(&o->node);
 }
 
 /* A leader counts what this node has acknowledged in its term, and need not send it again. A new
@@ -220,7 +212,7 @@ static int io_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
     if (rv == 0) {
         rv = make_sound(o, &base);
     }
-    if (rv == 0 && rguard__debt_open(o)) {
+    if (rv == 0 && has_noted_floor(o)) {
         rv = begin_return(o);
     }
     if (rv == 0 && base != NULL) {
@@ -255,14 +247,13 @@ static int io_bootstrap(struct raft_io *io, const struct raft_configuration *mem
     if (rv != 0) {
         return rv;
     }
-    const bool has_past = o->node.damage != RGUARD_DAMAGE_NONE || rguard__debt_open(o) ||
-                          o->node.member.returning != 0;
+    const bool has_past = o->node.damage != RGUARD_DAMAGE_NONE || rguard__has_floor(&o->node);
     rv = has_past ? RAFT_CANTBOOTSTRAP : rguard__bootstrap(&o->storage, members);
     let_go(o);
     return rv != 0 ? rguard__fail(io->errmsg, sizeof io->errmsg, rv, "%s", raft_strerror(rv)) : 0;
 }
 
-/* In a term of its own, which also settles any debt. */
+/* In a term of its own, which reaches any vote floor. */
 static int append_members(rguard_wal *wal, const struct raft_configuration *members)
 {
     struct raft_buffer buf;
@@ -292,14 +283,11 @@ static int io_recover(struct raft_io *io, const struct raft_configuration *membe
         rv = o->node.damage != RGUARD_DAMAGE_NONE ? refuse(o, "damaged", "see rguard-wal verify")
                                                   : find_base(o, &base);
     }
-    if (rv == 0 && o->node.member.returning != 0) {
-        rv = rguard__debt_incur(o, false);
-    }
     if (rv == 0) {
         rv = append_members(o->node.wal, members);
     }
     if (rv == 0) {
-        rguard__debt_repay(o, rguard_wal_last_index(o->node.wal));
+        rv = rguard__floor_lift(&o->node);
     }
     rguard__snapshot_free(base);
     let_go(o);

@@ -128,7 +128,7 @@ static void appended(void *change, int status)
     struct raft_io_append *req = c->req;
     if (!o->node.closing) {
         rguard__overlay_insist(o, status, "write the log");
-        rguard__debt_repay(o, c->records[c->n - 1].index);
+        rguard__overlay_stored(o, c->records[c->n - 1].index);
     }
     o->was_full = false;
     free(c);

@@ -7,7 +7,6 @@
  *     load.c       load, bootstrap, recover; giving up what is damaged
  *     snapshots.c  snapshots, on libuv's workers
  *     log.c        votes and entries; the log on the event loop
- *     debt.c       what a node that has lost entries owes the others
  *     directory.c  whose directory it is
  *     state.c      from a struct raft_io to its overlay; errors
  *     preload.c    librguard-storage.so
@@ -20,12 +19,6 @@
 
 #include <limits.h>
 #include <raft/uv.h>
-
-/* Where a log ends. */
-struct rguard_log_end
-{
-    uint64_t term, index;
-};
 
 struct rguard_overlay
 {
@@ -41,7 +34,6 @@ struct rguard_overlay
 
     struct rguard_node node; /* its wal is NULL while the directory is closed */
     struct rguard_storage storage;
-    struct rguard_log_end owed; /* index 0: nothing */
 
     bool on_loop; /* these three are */
     uv_poll_t readable;
@@ -85,18 +77,6 @@ void rguard__overlay_resume(struct rguard_overlay *o);
 /* The last user closes the directory, frees @o and tells libraft. */
 void rguard__overlay_release(struct rguard_overlay *o);
 
-/* ---- debt.c ---- */
-
-#define RGUARD_OWED_FILE "owed"
-
-int rguard__debt_load(struct rguard_overlay *o);
-/* Before anything is given up, durably. @known: the log still shows where it has ended. */
-int rguard__debt_incur(struct rguard_overlay *o, bool known);
-/* The log is durable up to @index. */
-void rguard__debt_repay(struct rguard_overlay *o, uint64_t index);
-bool rguard__debt_open(const struct rguard_overlay *o);
-bool rguard__debt_covered_by(const struct rguard_overlay *o, struct rguard_log_end end);
-
 /* ---- directory.c ---- */
 
 /* Nothing happens if it is open, or closed, already. Damage may be left in node.damage. */
@@ -112,5 +92,7 @@ void rguard__overlay_free(struct rguard_overlay *o);
 int rguard__overlay_result(struct rguard_overlay *o, int rv, const char *doing);
 /* Ends the process unless @rv is 0. */
 void rguard__overlay_insist(struct rguard_overlay *o, int rv, const char *doing);
+/* Ends the vote floor if the log, which is durable up to @index, has reached it. */
+void rguard__overlay_stored(struct rguard_overlay *o, uint64_t index);
 
 #endif

@@ -115,7 +115,7 @@ static void written(uv_work_t *work, int canceled)
     if (j->installs) { /* libraft has dropped its log already: there is no way back */
         int rv = j->status != 0 ? j->status : install(o->node.wal, s);
         rguard__overlay_insist(o, rv, "store the leader's snapshot");
-        rguard__debt_repay(o, s->index);
+        rguard__overlay_stored(o, s->index);
         rguard__overlay_resume(o);
     } else if (s->index > j->trailing) { /* if it fails, the next snapshot does it */
         (void)rguard_wal_truncate_prefix(o->node.wal, MIN(j->older, s->index - j->trailing));

@@ -122,3 +122,13 @@ void rguard__overlay_insist(struct rguard_overlay *o, int rv, const char *doing)
         abort();
     }
 }
+
+void rguard__overlay_stored(struct rguard_overlay *o, uint64_t index)
+{
+    const struct rguard_log_end end = {rguard__wal_term(o->node.wal, index), index};
+    if (rguard__has_floor(&o->node) && rguard__floor_is_reached(&o->node, end)) {
+        rguard__overlay_insist(o, rguard__floor_lift(&o->node), "note that the log is whole");
+        rguard__say(&o->node, RGUARD_LOG_WARN, "log: whole again at entry %llu",
+                    (unsigned long long)index);
+    }
+}

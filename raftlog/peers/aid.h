@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Help for a member whose directory is damaged: records (fetch.c), the leader's permit to give up
- * what cannot be mended (permit.c), and where the others' logs end (tails.c). */
+ * what cannot be mended (permit.c), and where the others' logs end (vote_floor.c). */
 #ifndef RGUARD_RAFTLOG_PEERS_AID_H
 #define RGUARD_RAFTLOG_PEERS_AID_H
 
@@ -59,22 +59,12 @@ struct rguard_permit
 void rguard__permit_consider(struct rguard_peers *ps, struct rguard_permit *p, uint64_t peer,
                              uint64_t echo);
 
-/* ---- tails.c --------------------------------------------------------------------------------- */
+/* ---- vote_floor.c ---------------------------------------------------------------------------- */
 
-struct rguard_tails
-{
-    struct rguard_tail
-    {
-        uint64_t peer, term, index;
-    } leader, each[RGUARD_CHANNEL_MAX_PEERS];
-    unsigned n;
-};
-
-void rguard__tails_ask(struct rguard_peers *ps);
-void rguard__tails_answer(struct rguard_peers *ps, uint64_t peer, const struct rguard_aid *a);
-void rguard__tails_hear(struct rguard_tails *t, uint64_t peer, const struct rguard_aid *a);
-/* Has a log that ends so all that this node may have acknowledged and lost? */
-bool rguard__tails_within(const struct rguard_peers *ps, const struct rguard_tails *t,
-                          uint64_t term, uint64_t index);
+/* Asks all peers where their logs end. */
+void rguard__ends_ask(struct rguard_peers *ps);
+void rguard__ends_answer(struct rguard_peers *ps, uint64_t peer, const struct rguard_aid *a);
+/* Notes an answer. Returns false if it is not one to this process, from this cluster. */
+bool rguard__ends_hear(struct rguard_peers *ps, uint64_t peer, const struct rguard_aid *a);
 
 #endif

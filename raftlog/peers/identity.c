@@ -117,23 +117,28 @@ void rguard__says_cut(struct rguard_peers *ps, uint64_t from)
 
 /* ---- in the metadata ------------------------------------------------------------------------- */
 
-static void save(struct rguard_peers *ps, struct rguard_wal_member next)
+static void insist(struct rguard_peers *ps, int rv)
 {
-    next.size = sizeof next;
-    int rv = rguard_wal_member_set(ps->node->wal, &next);
     if (rv != 0) {
         rguard__say(ps->node, RGUARD_LOG_ERROR, "cannot note what this member is: %s",
                     rguard_strerror(rv));
         rguard__node_die(ps->node, "its storage failed");
     }
+}
+
+static void save(struct rguard_peers *ps, struct rguard_wal_member next)
+{
+    next.size = sizeof next;
+    insist(ps, rguard_wal_member_set(ps->node->wal, &next));
     ps->node->member = next;
     ps->identity.changed = true;
 }
 
-void rguard__identity_open(struct rguard_peers *ps)
+int rguard__identity_open(struct rguard_peers *ps)
 {
     ps->node->member.size = sizeof ps->node->member;
     rguard_wal_member_get(ps->node->wal, &ps->node->member);
+    return rguard__floor_load(ps->node);
 }
 
 bool rguard__is_fresh(const struct rguard_peers *ps)
@@ -179,9 +184,11 @@ void rguard__identity_remember_others(struct rguard_peers *ps)
 void rguard__identity_lose(struct rguard_peers *ps)
 {
     struct rguard_wal_member next = ps->node->member;
-    if (next.returning != 0) {
+    if (rguard__floor_is_unknown(ps->node)) {
         return;
     }
+    insist(ps, rguard__floor_forget(ps->node));
+    ps->identity.back_at = 0;
     next.returning = ps->node->nonce;
     next.company = 1;
     save(ps, next);
@@ -196,12 +203,13 @@ void rguard__identity_lose(struct rguard_peers *ps)
 
 void rguard__identity_whole(struct rguard_peers *ps)
 {
-    struct rguard_wal_member next = ps->node->member;
-    if (next.returning == 0) {
+    const bool returning = ps->node->member.returning != 0;
+    if (!returning && !rguard__has_floor(ps->node)) {
         return;
     }
-    next.returning = 0;
-    save(ps, next);
-    rguard__say(ps->node, RGUARD_LOG_INFO, "whole up to entry %llu: no learner any more",
-                rguard__applied(ps->raft));
+    insist(ps, rguard__floor_lift(ps->node));
+    ps->identity.back_at = 0;
+    ps->identity.changed = ps->identity.changed || returning;
+    rguard__say(ps->node, RGUARD_LOG_INFO, "whole up to entry %llu: %s", rguard__stored(ps->raft),
+                returning ? "no learner any more" : "this node votes freely");
 }

@@ -1,8 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What a leader says in the log: the cluster's id, and that a member which had lost records is
- * whole again.
+/* How a leader gives the cluster its id.
  *
- * THE ID. Every member makes its own copy of the first entry, so none of them can choose an id for
+ * Every member makes its own copy of the first entry, so none of them can choose an id for
  * all: a leader does, in the log. The entries that say something are barriers, so that a release
  * which knows nothing of ids passes over them. The leader proposes an id when every member knows
  * ids; when every member has the proposal in its metadata, a second entry says that it counts. From
@@ -13,20 +12,7 @@
  * changes.
  *
  * Invariant: a node has the id on its disk before it applies the first command behind that entry.
- * So a directory without an id whose log names one has answered no client.
- *
- * COMING BACK. A member that has lost records, or all of them, may have voted, and acknowledged
- * entries that nobody else has. Until somebody has made up for that it is a learner: it stores and
- * applies what a leader sends, but
- *     - grants no vote and does not stand;
- *     - acknowledges nothing that is not committed already, so that it never counts for a commit.
- * A leader that hears of it says so in the log. When that entry is committed, a majority of the
- * *others* has it, and every leader from then on has it, and all that was committed before it;
- * whoever counted on what was forgotten cannot win any more, or is of an older term. So who has
- * applied that entry is whole, and votes again.
- *
- * Of two voters the one that has not forgotten has everything, and nobody else could have been
- * elected: its word is enough, and counts as soon as the entry is stored. */
+ * So a directory without an id whose log names one has answered no client. */
 #include "raftlog/peers/peers.h"
 
 #include <raftguard/testing.h>
@@ -110,41 +96,12 @@ static void name_the_cluster(struct rguard_peers *ps, bool tick)
     }
 }
 
-/* As far as everybody knows: a configuration that is not committed may not stay. */
-static bool is_one_of_two(const struct rguard_peers *ps)
-{
-    const struct raft *r = ps->raft;
-    return rguard__conf_voters(rguard__members(r)) == 2 &&
-           rguard__conf_votes(rguard__members(r), ps->node->opt.id) &&
-           rguard__log_configuration(r, rguard__committed(r) + 1, rguard__log_last(r)) == 0;
-}
-
-/* Those that have come back are told of as soon as they receive something, and again, at a tick, if
- * a snapshot has taken them past the entry that did. */
-static void say_who_is_back(struct rguard_peers *ps, bool tick)
-{
-    const struct raft *r = ps->raft;
-    for (unsigned i = 0; i < ps->n_contacts && !ps->identity.barrier.busy; i++) {
-        struct rguard_contact *c = &ps->contacts[i];
-        if (c->about.returning == 0 || c->kin != RGUARD_KIN_SAME ||
-            rguard__contact(ps, c->peer) != c) {
-            continue;
-        }
-        uint64_t has = rguard__progress(r, c->peer).has;
-        if (has > c->said_at || (tick && c->said_at != 0 && has == c->said_at)) {
-            bool pair = is_one_of_two(ps) && rguard__conf_votes(rguard__members(r), c->peer);
-            c->said_at = rguard__says_append(ps, pair ? RGUARD_SAYS_BACK_2 : RGUARD_SAYS_BACK,
-                                             c->peer, c->about.returning);
-        }
-    }
-}
-
 void rguard__identity_tick(struct rguard_peers *ps)
 {
     if (rguard__leads(ps->raft) && !ps->node->muted && !ps->identity.barrier.busy) {
         name_the_cluster(ps, true);
-        say_who_is_back(ps, true);
     }
+    rguard__floor_tick(ps);
 }
 
 /* ---- every member listens -------------------------------------------------------------------- */
@@ -173,25 +130,13 @@ void rguard__identity_settle(struct rguard_peers *ps)
     const struct raft *r = ps->raft;
     rguard__identity_applied(ps);
     remember_proposal(ps);
-    if (rguard__applied(r) > 0 && rguard__applied(r) >= ps->libraft->committed &&
-        RGUARD_TEST_OFF("whole")) {
-        rguard__identity_whole(ps); /* a planted bug: level with somebody who says that he leads */
-    }
-    if (i->back_at != 0 &&
-        (i->back_stored ? rguard__stored(r) : rguard__applied(r)) >= i->back_at) {
-        i->back_at = 0;
-        rguard__identity_whole(ps);
-    }
-    if (rguard__leads(r) && rguard__is_learner(ps->node)) {
-        rguard__step_down(ps->libraft); /* of a cluster that was only being founded */
-    }
+    rguard__floor_settle(ps);
     if (ps->node->member.cluster != 0 && ps->node->member.company == 0 &&
         rguard__members(r)->n > 1) {
         rguard__identity_remember_others(ps);
     }
     if (rguard__leads(r) && !ps->node->muted && !i->barrier.busy) {
         name_the_cluster(ps, false);
-        say_who_is_back(ps, false);
     }
     if (i->changed && !ps->node->muted) {
         i->changed = false;

@@ -6,6 +6,7 @@
  *     a leader that must go    handover.c
  *     is my state right?       witness.c, probation.c, agreement.c, vouch.c
  *     whose disk is full       room.c
+ *     who may vote             vote_floor.c
  *     a damaged directory      aid.h
  *     libraft's own messages   messages.c
  *
@@ -81,6 +82,17 @@ struct rguard_contact
     uint64_t room, room_until_ms; /* bytes that its log can take, and how long that holds */
     uint64_t called;              /* the last roll call that it has answered */
     uint64_t given;               /* last entry of the snapshot that it was sent; 0: none */
+};
+
+/* Where the peers' logs ended when they answered this process. Peer 0 stands for no answer. */
+struct rguard_peer_ends
+{
+    struct rguard_peer_end
+    {
+        uint64_t peer;
+        struct rguard_log_end end;
+    } leader, each[RGUARD_CHANNEL_MAX_PEERS];
+    unsigned n;
 };
 
 struct rguard_founding
@@ -200,6 +212,7 @@ struct rguard_peers
     uint32_t introductions, changed_in; /* sent so far; the first that says all that holds now */
     uint64_t strangers;                 /* introductions that were refused */
     struct rguard_founding founding;
+    struct rguard_peer_ends ends;
 
     struct rguard_moves moves;
     struct rguard_enquiry enquiry;
@@ -223,15 +236,17 @@ struct rguard_peers
 
 /* ---- identity.c ------------------------------------------------------------------------------ */
 
-void rguard__identity_open(struct rguard_peers *ps);
+/* Loads the membership and the vote floor from the directory. */
+int rguard__identity_open(struct rguard_peers *ps);
 /* It has nothing, and has promised nothing. */
 bool rguard__is_fresh(const struct rguard_peers *ps);
 /* If it has none yet; 0: nothing. */
 void rguard__identity_take(struct rguard_peers *ps, uint64_t cluster);
 void rguard__identity_propose(struct rguard_peers *ps, uint64_t cluster);
 void rguard__identity_remember_others(struct rguard_peers *ps);
-/* It may have forgotten what it promised; it has not, or that has been made up for. */
+/* Notes that this node may have lost everything, term and vote included. */
 void rguard__identity_lose(struct rguard_peers *ps);
+/* Ends the vote floor of this node. */
 void rguard__identity_whole(struct rguard_peers *ps);
 /* The next barrier is to say this. */
 void rguard__says_next(struct rguard_peers *ps, uint32_t kind, uint64_t a, uint64_t b);
@@ -283,6 +298,15 @@ void rguard__identity_lead(struct rguard_peers *ps);
 void rguard__identity_applied(struct rguard_peers *ps);
 void rguard__identity_settle(struct rguard_peers *ps);
 void rguard__identity_tick(struct rguard_peers *ps);
+
+/* ---- vote_floor.c ---------------------------------------------------------------------------- */
+
+/* Tells whether the vote floor lets this node consider that request. */
+bool rguard__floor_admits(const struct rguard_peers *ps, const struct raft_request_vote *v);
+/* Ends the floor if the stored log has reached it. Call it before each acknowledgement. */
+void rguard__floor_check(struct rguard_peers *ps);
+void rguard__floor_settle(struct rguard_peers *ps);
+void rguard__floor_tick(struct rguard_peers *ps);
 
 /* ---- founding.c ------------------------------------------------------------------------------ */
 

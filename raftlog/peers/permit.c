@@ -4,7 +4,7 @@
  * learner. This proves that it still leads, so that it has all that was ever committed, and that
  * the cluster works without the member.
  *
- * The member stays in the configuration and comes back as a learner (naming.c). To remove it would
+ * The member stays in the configuration and comes back with a vote floor. To remove it would
  * make the majority smaller just when a copy is missing.
  *
  * Invariant: one at a time. Nobody gets a turn while another has it, or while a voter learns,

@@ -8,16 +8,12 @@
 
 /* ---- a message for libraft ------------------------------------------------------------------- */
 
-/* It was a candidate already when it was rolled back: nothing that it had asked for makes it
- * lead. */
-static bool late_vote(const rguard_replica *rep, const struct raft_message *m)
+/* A request below the vote floor is dropped. So is a vote for a node that was a candidate already
+ * when it was rolled back. */
+static bool is_barred_vote(const rguard_replica *rep, const struct raft_message *m)
 {
-    if (m->type == RAFT_IO_REQUEST_VOTE && rguard__is_learner(&rep->node) &&
-        !RGUARD_TEST_OFF("learner_votes")) {
-        return true; /* it may have voted already, and forgotten */
-    }
     if (m->type == RAFT_IO_REQUEST_VOTE) {
-        return !rguard__may_vote_for(rep, &m->request_vote);
+        return !rguard__floor_admits(&rep->peers, &m->request_vote);
     }
     return m->type == RAFT_IO_REQUEST_VOTE_RESULT && m->request_vote_result.vote_granted &&
            !rguard__may_campaign(rep) && !RGUARD_TEST_OFF("late_vote");
@@ -43,7 +39,7 @@ void rguard__deliver(rguard_replica *rep, struct raft_message *m)
 {
     bool mute = rep->node.muted && !RGUARD_TEST_OFF("mute");
     if (mute || rep->node.dead || rep->libraft.recv_cb == NULL || rep->node.ended ||
-        late_vote(rep, m) || rguard__libraft_must_wait(&rep->libraft, m)) {
+        is_barred_vote(rep, m) || rguard__libraft_must_wait(&rep->libraft, m)) {
         rguard__rpc_discard(m);
         return;
     }

@@ -168,34 +168,10 @@ static void mend_in_use(rguard_replica *rep)
     }
 }
 
-bool rguard__may_vote_for(const rguard_replica *rep, const struct raft_request_vote *v)
-{
-    return !rep->healing.torn || rguard__tails_within(&rep->peers, &rep->healing.tails,
-                                                      v->last_log_term, v->last_log_index);
-}
-
-static void make_up_for_tear(rguard_replica *rep)
-{
-    struct rguard_healing *h = &rep->healing;
-    const uint64_t stored = rguard__stored(rep->raft);
-    if (!rguard__tails_within(&rep->peers, &h->tails, rguard__log_term(rep->raft, stored),
-                              stored)) {
-        rguard__tails_ask(&rep->peers);
-        return;
-    }
-    h->torn = false;
-    rguard__reminder_drop(&rep->node, RGUARD_REMINDER_TORN);
-    rguard__say(&rep->node, RGUARD_LOG_INFO,
-                "the torn tail is made up for: this node votes freely");
-}
-
 void rguard__healing_tick(rguard_replica *rep)
 {
     if (rep->node.muted || rep->node.closing) {
         return;
-    }
-    if (rep->healing.torn) {
-        make_up_for_tear(rep);
     }
     if (rguard__heals(&rep->node) && !rests(rep)) {
         if (!rguard__scrub_tick(&rep->storage, &rep->healing.scrub)) {
@@ -238,16 +214,11 @@ static bool hear(rguard_replica *rep, uint64_t peer, const struct rguard_aid *a)
             }
             return true;
         case RGUARD_AID_ENDS_ASK:
-            rguard__tails_answer(&rep->peers, peer, a);
+            rguard__ends_answer(&rep->peers, peer, a);
             return true;
         case RGUARD_AID_ENDS:
         case RGUARD_AID_LEADS:
-            if (a->echo != rep->node.nonce ||
-                rguard__contact_kin(&rep->peers, peer) != RGUARD_KIN_SAME) {
-                return false;
-            }
-            rguard__tails_hear(&h->tails, peer, a);
-            return true;
+            return rguard__ends_hear(&rep->peers, peer, a);
         default:
             return false;
     }
@@ -268,5 +239,8 @@ bool rguard__healing_frame(rguard_replica *rep, uint64_t peer, const uint8_t *bo
         return rguard__resync_now(rep, a.term) && end_healing(rep);
     }
     rep->healing.refused += !hear(rep, peer, &a);
+    if (rguard__resync_needs_no_grant(rep, &a)) {
+        return rguard__resync_now(rep, 0) && end_healing(rep);
+    }
     return a.kind == RGUARD_AID_COPIES && rguard__healing_step(rep, false);
 }

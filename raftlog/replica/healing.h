@@ -11,7 +11,6 @@ struct rguard_healing
     struct rguard_notes notes;
     struct rguard_fetch fetch;
     struct rguard_permit permit;
-    struct rguard_tails tails;
     struct rguard_scrub scrub;
 
     uint64_t since_ms;          /* it has been waiting to start, or running */
@@ -19,7 +18,6 @@ struct rguard_healing
     uint64_t said_ms;           /* that it still waits */
     uint64_t tried_ms, rest_ms; /* the last repair, and the pause if it failed */
     size_t uncovered;           /* records that were missing when the snapshot did not help */
-    bool torn;                  /* it votes by RGUARD_TORN_WAIT */
     bool diverged;              /* a running replica asks for a re-sync */
     uint64_t resyncs, refused;
 };
@@ -35,8 +33,6 @@ bool rguard__healing_step(rguard_replica *rep, bool tick);
 bool rguard__healing_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body, size_t len);
 /* Of a replica that runs. */
 void rguard__healing_tick(rguard_replica *rep);
-/* False: this node may have acknowledged what the candidate lacks. */
-bool rguard__may_vote_for(const rguard_replica *rep, const struct raft_request_vote *v);
 
 /* ---- resync.c -------------------------------------------------------------------------------- */
 
@@ -59,7 +55,11 @@ bool rguard__is_nameless(const rguard_replica *rep);
 void rguard__resync_ask(rguard_replica *rep);
 /* Is @a the answer to that? */
 bool rguard__resync_is_permitted(const rguard_replica *rep, const struct rguard_aid *a);
-/* False: the disk takes no note of it, and nothing has happened. */
+/* Tells whether @a shows that this node, which has no usable snapshot, may give up its log without
+ * a leader's grant. */
+bool rguard__resync_needs_no_grant(const rguard_replica *rep, const struct rguard_aid *a);
+/* Gives up the log. @term is the leader's, or 0 without a grant. Returns false if the disk takes no
+ * note of it, and nothing has happened. */
 bool rguard__resync_now(rguard_replica *rep, uint64_t term);
 void rguard__resync_tick(rguard_replica *rep);
 

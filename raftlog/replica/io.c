@@ -215,6 +215,7 @@ static int io_start(struct raft_io *io, unsigned msecs, raft_io_tick_cb tick, ra
         rguard__is_learner(&rep->node) && rep->node.member.company == 0) {
         rguard__identity_whole(&rep->peers); /* what it has forgotten it had promised to itself */
     }
+    rguard__floor_check(&rep->peers);
     rguard__libraft_starting(&rep->libraft, tick, recv);
     rguard__arm(&rep->node, RGUARD_TIMER_TICK, msecs);
     return 0;

@@ -106,6 +106,6 @@ void rguard__ladder_move(rguard_replica *rep, uint32_t to)
 bool rguard__may_campaign(const rguard_replica *rep)
 {
     return rep->node.ladder == RGUARD_LADDER_SERVING && !rep->node.closing &&
-           !rguard__is_learner(&rep->node) && !rep->peers.enquiry.removed && !rep->healing.torn &&
+           rguard__may_stand(&rep->node) && !rep->peers.enquiry.removed &&
            !rguard__installing(rep->raft) && !rguard__full_holds_back(rep);
 }

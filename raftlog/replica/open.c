@@ -110,7 +110,12 @@ int rguard__replica_open(const struct rguard_replica_options *given,
     if (rv != 0) {
         goto err_after_guard;
     }
-    rguard__identity_open(&rep->peers);
+    rv = rguard__identity_open(&rep->peers);
+    if (rv != 0) {
+        rguard__fail(errmsg, errmsg_cap, rv, "%s/" RGUARD_FLOOR_FILE ": %s", rep->node.opt.dir,
+                     rguard_strerror(rv));
+        goto err_after_guard;
+    }
     rv = rguard__hook_violations(rep);
     if (rv != 0) {
         rguard__fail(errmsg, errmsg_cap, rv, "%s",

@@ -3,19 +3,27 @@
  *
  *     1. it waits, the longer the more re-syncs it has had lately;
  *     2. the leader permits it (peers/permit.c);
- *     3. the log is cut before its damage, or goes as a whole with the snapshots
+ *     3. it notes its vote floor (support/vote_floor.h);
+ *     4. the log is cut before its damage, or goes as a whole with the snapshots
  *        (storage/remains.c); term and vote stay;
- *     4. libraft starts, as a learner (peers/naming.c).
+ *     5. libraft starts, and the node votes by its floor.
+ *
+ * The floor keeps elections safe; the permit keeps a node from giving up the last copy. A node that
+ * lacks only its snapshots may be needed to elect a leader at all. If no permit comes, it is
+ * content with a running peer whose log reaches as far as its own.
  *
  * Invariant: a permit counts only in the process that has asked for it, and in which libraft has
  * never run. So the cluster has shown that it works without this member since its last promise. A
  * running replica that gets one ends, and the next process asks again. */
 #include "raftlog/replica/replica.h"
 
+#include <raftguard/testing.h>
+
 #include <sys/param.h>
 
 #define MOST_RECENT 7u   /* the pause doubles with each */
 #define FORGIVEN    100u /* election timeouts, for one of them */
+#define GRANT_WAIT  2u   /* election timeouts, for a permit that a node can do without */
 #define HOUR_MS     3600000u
 
 /* ---- what the last process has left ---------------------------------------------------------- */
@@ -44,10 +52,6 @@ void rguard__healing_open(rguard_replica *rep)
     }
     rguard__notes_load(&rep->node, &h->notes);
     h->since_ms = h->forgiven_ms = rguard__now(&rep->node);
-    if (rep->node.opt.torn_tail == RGUARD_TORN_WAIT) {
-        uint64_t at;
-        h->torn = rguard__reminder_find(&rep->node, RGUARD_REMINDER_TORN, &at) != 0 || at != 0;
-    }
     if ((h->notes.flags & RGUARD_NOTE_DIVERGED) != 0 && rguard__heals(&rep->node) &&
         rep->node.damage == RGUARD_DAMAGE_NONE) {
         rep->node.damage = RGUARD_DAMAGE_STATE;
@@ -109,6 +113,9 @@ void rguard__resync_ask(rguard_replica *rep)
     if (rep->node.ladder == RGUARD_LADDER_REPAIRING) {
         rguard__ladder_move(rep, RGUARD_LADDER_RESYNCING);
     }
+    if (!rep->node.started) {
+        rguard__ends_ask(&rep->peers);
+    }
     rguard__aid_send(&rep->peers, 0,
                      (struct rguard_aid){.kind = RGUARD_AID_MAY_I, .echo = echo(rep)});
 }
@@ -119,6 +126,21 @@ bool rguard__resync_is_permitted(const rguard_replica *rep, const struct rguard_
                  (rep->healing.diverged && !rguard__is_nameless(rep));
     return a->kind == RGUARD_AID_YOU_MAY && asked && a->echo == echo(rep) &&
            (rep->node.member.cluster == 0 || rguard__aid_is_ours(&rep->peers, a));
+}
+
+bool rguard__resync_needs_no_grant(const rguard_replica *rep, const struct rguard_aid *a)
+{
+    const struct rguard_node *node = &rep->node;
+    if ((a->kind != RGUARD_AID_ENDS && a->kind != RGUARD_AID_LEADS) || a->echo != node->nonce ||
+        node->ladder != RGUARD_LADDER_RESYNCING || node->damage != RGUARD_DAMAGE_SNAPSHOT ||
+        !rguard__aid_is_ours(&rep->peers, a) || RGUARD_TEST_OFF("resync_unled")) {
+        return false;
+    }
+    const struct rguard_log_end own = rguard__log_end(node);
+    const uint64_t wait = rguard__resync_pause(rep) + (uint64_t)GRANT_WAIT * node->opt.election_ms;
+    return rguard__now(node) - rep->healing.since_ms >= wait && own.term != 0 &&
+           (rguard__log_reaches((struct rguard_log_end){a->term, a->index}, own) ||
+            RGUARD_TEST_OFF("resync_last_copy"));
 }
 
 void rguard__resync_tick(rguard_replica *rep)
@@ -149,7 +171,8 @@ static int note_attempt(rguard_replica *rep)
         notes->members = members;
     }
     notes->resyncs = MIN(notes->resyncs + 1, MOST_RECENT);
-    return rguard__notes_store(&rep->node, notes);
+    int rv = rguard__notes_store(&rep->node, notes);
+    return rv != 0 ? rv : rguard__floor_raise(&rep->node);
 }
 
 static void start_anew(rguard_replica *rep, uint64_t term)
@@ -162,6 +185,9 @@ static void start_anew(rguard_replica *rep, uint64_t term)
     if (rv == 0) {
         rv = rguard__storage_open(&rep->node, why, sizeof why);
     }
+    if (rv == 0) {
+        rv = rguard__identity_open(&rep->peers);
+    }
     if (rv != 0) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "re-sync: %s %s", rguard_strerror(rv), why);
         rguard__node_die(&rep->node, "its storage failed");
@@ -170,7 +196,6 @@ static void start_anew(rguard_replica *rep, uint64_t term)
         h->notes.flags = RGUARD_NOTE_RESYNCED;
         (void)rguard__notes_store(&rep->node, &h->notes);
     }
-    rguard__identity_open(&rep->peers);
     h->resyncs++;
     h->forgiven_ms = rguard__now(&rep->node);
     const unsigned long long kept = rguard_wal_last_index(rep->node.wal);

@@ -128,6 +128,7 @@ int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
         sending_over(rep, s, rguard__feed_begin(rep, m.server_id));
         return 0;
     }
+    rguard__floor_check(&rep->peers);
     rguard__full_outgoing(rep, &m);
     rguard__libraft_outgoing(&rep->libraft, &m);
     s->status = rguard__message_send(&rep->peers, &m, sending_part_done, s, &s->parts);

@@ -6,9 +6,6 @@
 #include "raftlog/storage/storage.h"
 #include "wal/repair/member.h"
 
-/* A reminder: the log may have lost its last batch (peers/tails.c). */
-#define RGUARD_REMINDER_TORN "torn"
-
 /* ---- notes.c --------------------------------------------------------------------------------- */
 
 enum {

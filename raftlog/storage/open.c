@@ -139,7 +139,8 @@ static int keep_damaged(struct rguard_node *node, struct rguard_wal_report *repo
     return rv;
 }
 
-/* Before the open drops a torn batch, after which nothing would tell. Damage may hide one. */
+/* Only a clean close proves that the last writes are there. The reminder comes before the open,
+ * which may drop a torn batch. */
 static int note_tear(struct rguard_node *node)
 {
     struct rguard_wal_report look;
@@ -148,7 +149,9 @@ static int note_tear(struct rguard_node *node)
     }
     int rv = open_damaged(node, true, &look);
     close_log(node);
-    if (look.verdict != RGUARD_WAL_TORN_TAIL && !is_damage(&look)) {
+    const bool crashed = look.verdict == RGUARD_WAL_CLEAN_END && rv == 0 && !look.clean_close &&
+                         look.last_index > 0 && !RGUARD_TEST_OFF("crash_waits");
+    if (look.verdict != RGUARD_WAL_TORN_TAIL && !is_damage(&look) && !crashed) {
         return look.verdict == RGUARD_WAL_CLEAN_END ? rv : 0;
     }
     rv = open_disk(node);

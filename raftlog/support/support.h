@@ -4,6 +4,8 @@
 #ifndef RGUARD_RAFTLOG_SUPPORT_H
 #define RGUARD_RAFTLOG_SUPPORT_H
 
+#include "raftlog/support/vote_floor.h"
+
 #include <raftguard/channel.h>
 #include <raftguard/disk.h>
 #include <raftguard/raftlog.h>
@@ -71,7 +73,8 @@ struct rguard_node
     struct rguard_seat *seat;        /* with the watcher; NULL: none of its own */
     struct rguard_disk *disk;        /* for snapshots and other small files */
     struct rguard_wal_member member; /* as on disk; peers/identity.c keeps it */
-    uint64_t nonce;                  /* of this boot */
+    struct rguard_vote_floor floor;
+    uint64_t nonce; /* of this boot */
 
     uint32_t ladder;
     bool muted; /* CONTAINED and beyond: sends, acknowledges and receives nothing */
@@ -116,7 +119,7 @@ bool rguard__heals(const struct rguard_node *node);
 bool rguard__is_healing(const struct rguard_node *node);
 /* Muted for another reason than that. */
 bool rguard__is_silent(const struct rguard_node *node);
-/* It may have forgotten what it promised (peers/naming.c). */
+/* Tells whether this node has given up entries and has not got them back (vote_floor.h). */
 bool rguard__is_learner(const struct rguard_node *node);
 /* The first entry that the log on disk has, or would have next. */
 uint64_t rguard__log_begins(const struct rguard_node *node);

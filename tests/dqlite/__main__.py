@@ -105,7 +105,7 @@ match sys.argv[1:]:
     case ["long", count]:
         for kind in STOCK, PRELOAD, LINE:
             flip(kind)
-        flip(LINE, "uv_vote,uv_stand")
+        flip(LINE, "floor_votes,floor_stands")
         move(3)
         for kind in PRELOAD, LINE:
             kills(int(count), kind, kind, kind)

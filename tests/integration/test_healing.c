@@ -202,8 +202,8 @@ static void test_an_old_segment_is_deleted_on_all_nodes(void **state)
 
 static void test_what_cannot_be_mended_waits_for_a_leader(void **state)
 {
-    static const char *const harms[] = {"rm meta", SPOIL("snapshot-*"), "rm meta 0*.wal",
-                                        "rm 0*.wal"};
+    static const char *const harms[] = {"rm meta", "rm meta && " SPOIL("snapshot-*"),
+                                        "rm meta 0*.wal", "rm 0*.wal"};
     struct cluster c;
     char page[32768];
     (void)state;
@@ -232,6 +232,86 @@ static void test_what_cannot_be_mended_waits_for_a_leader(void **state)
     assert_int_not_equal(sh_run("ls %s/quarantine-*.wal", dir), 0); /* only the last one is kept */
     sh_exited(sh_run("test -s %s/quarantine-4096", dir), 0);
     finish(&c);
+}
+
+static bool all_store_nothing(struct cluster *c)
+{
+    bool idle = is_healed(c);
+    for (unsigned i = 0; i < c->n; i++) {
+        idle = idle && !rguard__stores_snapshot(&c->nodes[i].raft);
+    }
+    return idle;
+}
+
+/* No leader can permit a re-sync, because it would need the vote of a node that asks for one. */
+static void test_nodes_without_snapshots_elect_the_whole_one(void **state)
+{
+    struct cluster c;
+    (void)state;
+    start(&c, 8);
+    assert_true(cluster_until(&c, all_store_nothing, PATIENCE_MS));
+    const unsigned whole = (unsigned)cluster_leader(&c);
+    const uint64_t applied = rguard__applied(&c.nodes[whole].raft);
+    for (unsigned i = 0; i < 3; i++) {
+        if (i != whole) {
+            cluster_down(&c, i);
+            sh_exited(sh_run("cd %s && " SPOIL("snapshot-*"), c.nodes[i].dir), 0);
+        }
+    }
+    cluster_down(&c, whole);
+    for (unsigned i = 0; i < 3; i++) {
+        cluster_up(&c, i);
+    }
+    write_singly(&c, 1);
+    assert_true(rguard__applied(&c.nodes[whole].raft) > applied);
+    assert_int_equal(healing(&c, whole)->resyncs, 0);
+    assert_int_equal(healing(&c, (whole + 1) % 3)->resyncs, 1);
+    finish(&c);
+}
+
+static void wait_after_a_crash(struct test_node *node, struct rguard_replica_options *o)
+{
+    (void)node;
+    o->torn_tail = RGUARD_TORN_WAIT;
+}
+
+/* Starts node 1, alone, from its directory as it was while it ran or after a clean close. */
+static bool starts_with_a_floor(bool crashed)
+{
+    struct cluster c;
+    start(&c, 0);
+    const char *dir = c.nodes[0].dir;
+    cluster_down(&c, 1);
+    cluster_down(&c, 2);
+    assert_int_equal(rguard_wal_flush(c.nodes[0].rep->node.wal), 0);
+    sh_exited(sh_run("mkdir %s.copy && cd %s && cp meta *.wal %s.copy", dir, dir, dir), 0);
+    cluster_down(&c, 0);
+    if (crashed) {
+        sh_exited(sh_run("rm -r %s && mv %s.copy %s", dir, dir, dir), 0);
+    }
+    c.prepare = wait_after_a_crash;
+    cluster_up(&c, 0);
+    const bool has_floor = rguard__has_floor(&c.nodes[0].rep->node);
+    cluster_up(&c, 1);
+    cluster_up(&c, 2);
+    write_singly(&c, 1);
+    for (unsigned ms = 0; rguard__has_floor(&c.nodes[0].rep->node); ms += 10) {
+        assert_true(ms < PATIENCE_MS);
+        cluster_run(&c, 10);
+    }
+    finish(&c);
+    return has_floor;
+}
+
+/* Writes that a device has lost whole leave a log that looks intact. */
+static void test_only_a_clean_close_spares_a_careful_node_the_wait(void **state)
+{
+    (void)state;
+    assert_false(starts_with_a_floor(false));
+    assert_true(starts_with_a_floor(true));
+    setenv("RGUARD_TEST_OFF", "crash_waits", 1);
+    assert_false(starts_with_a_floor(true));
+    unsetenv("RGUARD_TEST_OFF");
 }
 
 static unsigned asker;
@@ -508,6 +588,8 @@ int main(void)
         cmocka_unit_test(test_the_scrub_mends_log_meta_and_snapshot),
         cmocka_unit_test(test_an_old_segment_is_deleted_on_all_nodes),
         cmocka_unit_test(test_what_cannot_be_mended_waits_for_a_leader),
+        cmocka_unit_test(test_nodes_without_snapshots_elect_the_whole_one),
+        cmocka_unit_test(test_only_a_clean_close_spares_a_careful_node_the_wait),
         cmocka_unit_test(test_who_cannot_use_its_permit_makes_way),
         cmocka_unit_test(test_what_it_says_without_metadata),
         cmocka_unit_test(test_a_withheld_snapshot_is_renewed),

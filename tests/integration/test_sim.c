@@ -257,8 +257,8 @@ static struct bug bugs[] = {
     {"records", "--profile strangers --seeds 60", SAFETY},
     {"ask_first,founders", "--profile lost --seeds 60", SAFETY},
     {"learner", "--profile old_term --seeds 60", SAFETY}, /* who has forgotten something */
-    {"learner_acks", "--profile old_term --seeds 60", SAFETY},
-    {"learner_votes", "--profile amnesia --seeds 600", SAFETY},
+    {"floor_acks", "--profile old_term --seeds 60", SAFETY},
+    {"floor_votes", "--profile amnesia --seeds 600", SAFETY},
     {"whole", "--profile old_term --seeds 60", SAFETY},
     {"d1", "--profile append --seeds 60", 0}, /* the cures */
     {"d2", "--profile follower --seeds 60", SAFETY},

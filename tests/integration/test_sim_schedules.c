@@ -168,12 +168,15 @@ static void rules_of_healing(void **state)
     found("cut_whole", "cut_whole", CRASH);
     found("read_poisoned", "read_poisoned", CRASH);
     found("load_again", "load_again", SAFETY);
-    found("resync", "resync_learner", SAFETY);
+    found("resync", "resync_learner,floor_raise", SAFETY);
+    found("resync_alone", "resync_learner", SAFETY);
     found("resync", "resync_vote", SAFETY);
     found("resync", "resync_order", SAFETY);
     found("resync_alone", "resync_majority", SAFETY);
     found("resync_two", "resync_turn", SAFETY);
     found("torn_wait", "torn_wait", SAFETY);
+    found("snapshots_two", "resync_unled", LIVENESS);
+    found("snapshots_last", "resync_last_copy", SAFETY);
     expect(GREEN, "", "--profile all_rot --seeds 10");
 }
 

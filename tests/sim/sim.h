@@ -250,6 +250,7 @@ struct node
         bool unjudged;      /* it heals, and what it has kept is looked at afterwards */
         bool gave_up;       /* records, and may not vote as if it had them */
         bool by_records;    /* peers have all that it misses: it needs no leader */
+        bool log_is_whole;  /* It lacks only its snapshots. */
         bool nameless;      /* a directory of the first release: it does not re-sync */
         bool waits;         /* RGUARD_TORN_WAIT */
         uint64_t committed; /* when it began */
@@ -714,6 +715,8 @@ void heal_begins(struct node *n);
 /* Sees every frame. True: it may leave although the node acknowledges nothing. */
 bool heal_may_send(struct node *n, uint64_t to, uint16_t type, const struct iovec *iov);
 void heal_gives_up(struct node *n, bool forgetful);
+/* Tells whether @n lacks only snapshots, and a running peer has a log that reaches as far. */
+bool heal_needs_no_leader(const struct node *n);
 /* Takes from its promise what it has given up by the rules. */
 void heal_excuse(struct node *n);
 

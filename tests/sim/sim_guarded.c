@@ -187,6 +187,7 @@ static int guarded_boot(struct node *n)
     if (rv == 0 && node_heals(n) && g->rep->node.damage != RGUARD_DAMAGE_STATE && !n->hurt) {
         world_fail(w, RUN_SAFETY, "node %u heals what nobody has damaged", (unsigned)n->id);
     }
+    n->heal.log_is_whole = rv == 0 && g->rep->node.damage == RGUARD_DAMAGE_SNAPSHOT;
     n->heal.nameless = rv == 0 && w->mixed && g->rep->node.member.cluster == 0 &&
                        g->rep->node.member.proposed == 0;
     n->raft = rv == 0 ? &g->raft : NULL;
@@ -291,8 +292,7 @@ static bool guarded_may_ack(const struct node *n)
 
 static bool guarded_votes(const struct node *n)
 {
-    return !replica_of(n)->healing.torn && !replica_of(n)->peers.founding.asking &&
-           !rguard__is_learner(&replica_of(n)->node);
+    return !replica_of(n)->peers.founding.asking && !rguard__has_floor(&replica_of(n)->node);
 }
 
 static void guarded_promised(const struct node *n, struct promise *p)

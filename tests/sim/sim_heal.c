@@ -2,7 +2,8 @@
 /* Damage that is aimed at the ways in which a replica heals, and what must hold while it does:
  *
  *     it sends nothing of libraft's
- *     it gives up nothing before the others have committed an entry without it
+ *     it gives up nothing before the others have committed an entry without it, unless it lacks
+ *         only snapshots and a running peer has a log that reaches as far
  *     a leader does not permit that to two at once
  *     afterwards it has all that it had promised, or its term and vote and is a learner
  *
@@ -11,6 +12,7 @@
 
 #include <string.h>
 
+#include "raftlog/libraft/libraft.h"
 #include "raftlog/wire/aid.h"
 #include "wal/log/segment.h"
 
@@ -189,9 +191,29 @@ bool heal_may_send(struct node *n, uint64_t to, uint16_t type, const struct iove
     return (type == RGUARD_FRAME_AID || type == RGUARD_FRAME_ABOUT) && node_heals(n);
 }
 
+/* Tells whether a running peer has a log that is as up to date as the one that @n has promised. */
+static bool another_has_it(const struct node *n)
+{
+    const struct rguard_log_end own = {n->promise.last_term, n->promise.last};
+    for (const struct node *x = n->w->nodes; x < n->w->nodes + n->w->n; x++) {
+        const struct raft *r = x != n && node_up(x) && !node_heals(x) ? x->raft : NULL;
+        const uint64_t last = r != NULL ? log_last(r) : 0;
+        if (r != NULL &&
+            rguard__log_reaches((struct rguard_log_end){rguard__log_term(r, last), last}, own)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool heal_needs_no_leader(const struct node *n)
+{
+    return n->heal.log_is_whole && another_has_it(n);
+}
+
 void heal_gives_up(struct node *n, bool forgetful)
 {
-    if (n->w->model.n == n->heal.committed || n->foreign != 0) {
+    if ((n->w->model.n == n->heal.committed && !heal_needs_no_leader(n)) || n->foreign != 0) {
         world_fail(n->w, RUN_SAFETY, "node %u gives up its log, and nobody is known to have it all",
                    (unsigned)n->id);
     }

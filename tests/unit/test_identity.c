@@ -511,6 +511,25 @@ static void test_whole_by_the_word_of_one(void **state)
     assert_said(n, SAYS_BACK_2, 2, 6);
 }
 
+/* The change that has left two voters may yet be overruled by the third. */
+static void test_two_voters_count_only_by_a_committed_change(void **state)
+{
+    struct node *n = *state;
+    n->s.raft.configuration.n = 2;
+    rguard__identity_take(&n->s.rep.peers, OURS);
+    lead(n);
+    n->s.raft.commit_index = 0;
+    n->s.rep.peers.contacts[0].about.returning = 6;
+    rguard__identity_settle(&n->s.rep.peers);
+    assert_said(n, SAYS_BACK, 2, 6);
+    commit(n);
+    n->s.raft.commit_index = 0;
+    rguard__contacts_unsaid(&n->s.rep.peers);
+    switch_off("floor_pair");
+    rguard__identity_settle(&n->s.rep.peers);
+    assert_said(n, SAYS_BACK_2, 2, 6);
+}
+
 static void test_not_whole_by_a_truncated_entry(void **state)
 {
     struct node *n = *state;
@@ -544,7 +563,7 @@ static void test_a_learner_acknowledges_what_is_committed(void **state)
     assert_int_equal(acknowledges(n), 9);
     rguard__identity_lose(&n->s.rep.peers);
     assert_int_equal(acknowledges(n), 4);
-    switch_off("learner_acks");
+    switch_off("floor_acks");
     assert_int_equal(acknowledges(n), 9);
 }
 
@@ -567,7 +586,7 @@ static void test_a_learner_has_no_vote(void **state)
     rguard__identity_lose(&n->s.rep.peers);
     assert_false(considers_a_vote(n));
     assert_false(rguard__may_campaign(&n->s.rep));
-    switch_off("learner_votes");
+    switch_off("floor_votes");
     assert_true(considers_a_vote(n));
     assert_false(rguard__may_campaign(&n->s.rep));
     switch_off("learner"); /* it takes itself for whole */
@@ -642,6 +661,7 @@ int main(void)
         IDENTITY_TEST(test_a_leader_says_who_is_back),
         IDENTITY_TEST(test_whole_by_its_own_entry),
         IDENTITY_TEST(test_whole_by_the_word_of_one),
+        IDENTITY_TEST(test_two_voters_count_only_by_a_committed_change),
         IDENTITY_TEST(test_not_whole_by_a_truncated_entry),
         IDENTITY_TEST(test_a_learner_acknowledges_what_is_committed),
         IDENTITY_TEST(test_a_learner_has_no_vote),

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* rguard_storage_init() on a real directory. The test takes the places of libraft and the network.
- * Each of these in RGUARD_TEST_OFF turns a case red: uv_refused uv_fence uv_vote uv_stand uv_alone
+ * Each of these in RGUARD_TEST_OFF turns a case red: uv_refused uv_fence floor_votes floor_stands uv_alone
  * uv_forgetful uv_hold uv_keep. */
 #include <setjmp.h>
 #include <stdarg.h>
