@@ -38,6 +38,7 @@ NEEDED_chaos := redis-tools
 WANTED_bench := libfiu-dev fiu-utils libsodium23
 NEEDED_cluster := python3 redis-tools
 NEEDED_mutants := python3
+NEEDED_model := spin
 NEEDED_fuzz  := clang-14 libclang-rt-14-dev
 NEEDED_lint  := python3 abigail-tools
 NEEDED_install := python3
@@ -223,6 +224,7 @@ help:
 	@echo "make compare    libraft's own disk and ours through seven disk faults: who loses what, who is told"
 	@echo "make dqlite     Debian's dqlite on our storage and on raft_uv: a flipped bit, conversion, KILLS=100"
 	@echo "make sim        simulated clusters under every fault, from a seed (SEEDS=1000 SEED=1)"
+	@echo "make model      the rule for who may vote, checked by spin (T=pattern picks some cases)"
 	@echo "make soak       the log against its model, then an hour of the simulator (SOAK_SECONDS=3600 or"
 	@echo "                SEEDS=N, SEED=1; SOAK='--seed N ...': only the log, so)"
 	@echo "make soak DURATION=30m  instead: random faults in real clusters (SEED=N)"
@@ -526,6 +528,10 @@ ifeq ($(SOAK),)
 	    $(if $(filter file,$(origin SEEDS)),--seconds $(SOAK_SECONDS),--seeds $(SEEDS))
 endif
 endif
+
+.PHONY: model
+model: $(BUILD)/has-model
+	@sh tests/model/check.sh '$(T)'
 
 # SEEDS runs of a simulated cluster under faults, from seed SEED on.
 SEEDS    ?= 1000

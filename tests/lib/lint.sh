@@ -28,7 +28,7 @@ for f in $(git ls-files -co --exclude-standard '*.sh'); do
 done
 if command -v shellcheck >/dev/null; then
     shellcheck -x -P SCRIPTDIR failpoints/chaos/*.sh tests/integration/*.sh tests/kernels/*.sh tests/lib/*.sh .ci/run \
-        deploy/*.sh tests/install/*.sh || bad=1
+        deploy/*.sh tests/install/*.sh tests/model/*.sh || bad=1
 else echo "lint: shellcheck is not installed; not run"; fi
 
 # forbid ROOM PATTERN [EXCEPT]: no file of ROOM but EXCEPT may include a header that matches PATTERN
