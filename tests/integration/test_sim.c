@@ -71,6 +71,31 @@ static void bad_usage(void **state)
     assert_int_equal(simulate("", "echo nonsense | $SIM --schedule -"), 1);
 }
 
+/* The manual's table has the same excuses, each with the same link to its limit. */
+static void every_excuse_is_in_the_manual(void **state)
+{
+    (void)state;
+    green(
+        "a=$($SIM --refuse list | tr -s ' '); "
+        "b=$(sed -n 's/^| `\\([a-z_]*\\)` |.*](\\(.*\\)) |$/\\1 \\2/p' docs/simulator.md); "
+        "echo \"$a\"; echo \"$b\"; test -n \"$a\" && test \"$a\" = \"$b\"");
+    assert_int_equal(simulate("", "$SIM --refuse nothing"), 64);
+}
+
+/* The leader's disk refuses a write, so its process ends. Without the excuse that is a failure. */
+static void excuses_are_counted(void **state)
+{
+    (void)state;
+    green("$SIM --schedule tests/sim/schedules/d1.sched | grep ' 1 ends_on_disk_error  *docs/'");
+    green("$SIM --schedule tests/sim/schedules/d1.sched --json | grep '\"ends_on_disk_error\":1,'");
+    green("$SIM --calm --seeds 3 | grep '^0 seeds used an excuse'");
+    sh_exited(simulate("",
+                       "$SIM --shrink 0 --schedule tests/sim/schedules/d1.sched "
+                       "--refuse ends_on_disk_error"),
+              LIVENESS);
+    assert_non_null(strstr(sh_output, "ends without a cause"));
+}
+
 /* Exit code @code, or any verdict where it is 0. */
 static void planted(const char *off, const char *arguments, int code)
 {
@@ -279,6 +304,8 @@ int main(void)
         cmocka_unit_test(same_seed_same_trace),
         cmocka_unit_test(printed_schedule_is_the_schedule),
         cmocka_unit_test(bad_usage),
+        cmocka_unit_test(every_excuse_is_in_the_manual),
+        cmocka_unit_test(excuses_are_counted),
         cmocka_unit_test(damaged_snapshot),
         cmocka_unit_test(shrinks),
         cmocka_unit_test(interrupted),

@@ -229,7 +229,8 @@ static void full_disks(void **state)
     found("full_reads", "roll_call", SAFETY);
     assert_true(acknowledged("full_leader", "") > acknowledged("full_leader", "full_leader") * 2);
     assert_true(stays_up("full_torn", ""));
-    assert_true(stays_up("full_resync", "") && !stays_up("full_resync", "healing_room"));
+    assert_true(stays_up("full_resync", ""));
+    found("full_resync", "healing_room", LIVENESS);
 }
 
 static void wrong_content(void **state)

@@ -25,6 +25,8 @@
  *     sim_client.c    clients and their history
  *     sim_oracle.c    what must hold after every event, and at the end
  *     sim_matching.c  one entry for an index and a term, in all logs
+ *     sim_death.c     whether a process that ends itself had a cause
+ *     sim_excuse.c    what the oracles accept and the faults spare, by name
  *     sim_trace.c     the digest of a run, its last events, what is pending
  *
  * ONE SEED DECIDES EVERYTHING. Nothing here reads a clock, an address, a hash of an address or the
@@ -45,11 +47,13 @@
  * TO ADD A FAULT: a line in STEPS, a case in sim_fault.c, a line in the generator.
  * TO ADD AN ORACLE: oracle_node() runs after every event at a node, oracle_end() at the end;
  * world_fail() says what went wrong and ends the run.
+ * TO ACCEPT A LIMIT: state it in the manual, add a line to EXCUSES, and ask excused().
  * ANOTHER SYSTEM UNDER TEST: a struct system (see there). */
 
 #include "disk_sim.h"
 #include "raftlog/libraft/view.h"
 #include "random.h"
+#include "sim_excuse.h"
 
 #include <raft.h>
 #include <raftguard/channel.h>
@@ -207,6 +211,11 @@ struct channel;
 struct mount_sim;
 struct other;
 
+struct digest_seen
+{
+    uint64_t index, digest;
+};
+
 struct node
 {
     struct world *w;
@@ -241,9 +250,11 @@ struct node
     uint64_t crash_ops; /* power fails at the so-many-th operation; 0: never */
     enum sim_crash crash_how;
     vtime restart_after;
-    unsigned plans;      /* of faults, so far */
-    bool unlink_fails;   /* one of them is of a removal: a leftover may outlive a start */
-    bool torn;           /* by the power failure that it starts from */
+    unsigned plans; /* of faults, so far */
+    struct
+    {
+        bool io, full, lack, unlink;
+    } failed;            /* The errors that the disk has returned to the present process. */
     struct other *other; /* another future of its log; NULL: none */
     struct
     {
@@ -270,9 +281,13 @@ struct node
     const char *failpoint; /* armed during its events until it strikes; NULL: none */
     char program[32];
     uint64_t fired_before;
-    bool erred, always_errs; /* it was made to; in every entry, until the faults end */
-    bool outvoted;           /* as of its last event */
-    unsigned struck;         /* faults of its memory, so far */
+    bool erred;        /* Its present state may be wrong by an error of its own. */
+    bool always_errs;  /* It errs in every entry, until the faults end. */
+    uint64_t outvoted; /* The entry at which it is outvoted, as of its last event, or 0. */
+    bool note_failed;  /* Its disk may have refused the note that it is outvoted. */
+    bool on_probation; /* It has been rolled back, and no peer has agreed with it since. */
+    bool resync_asked; /* A step has told the present process to re-sync. */
+    unsigned struck;   /* faults of its memory, so far */
 
     /* Its directory, and what runs on it. */
     bool old;         /* the first release */
@@ -289,6 +304,9 @@ struct node
     uint64_t skipped_to;  /* the last snapshot that it has loaded */
     uint64_t wrong_since; /* entry; 0: its content is right */
     vtime wrong_from;
+    vtime wrong_at;              /* When its content became wrong. */
+    struct digest_seen *digests; /* Every digest that it has had since somebody was made to err. */
+    size_t n_digests, digests_capacity;
     uint64_t *log_terms; /* of the entries up to seen_last */
     size_t n_log_terms;
     int seen_state;
@@ -319,6 +337,9 @@ static inline bool node_up(const struct node *n)
 
 /* Mounts the node's disk, with latency and clock. @log: completions call the channel's readable(). */
 int node_mount(struct node *n, bool log, struct rguard_disk **out);
+
+/* Notes in n->failed that an operation of the disk has returned @status. */
+void node_disk_status(struct node *n, int64_t status);
 
 /* From now on blocks of another future of the log will be behind its end, whenever it is opened. */
 void stale_part(struct node *n, uint64_t chance);
@@ -557,6 +578,12 @@ void oracle_op(struct op *op);    /* it was answered with success */
 void oracle_boot(struct node *n); /* it has started: what it promised is there */
 void oracle_promise(struct node *n);
 void oracle_end(struct world *w);
+/* Judges a process that is ending itself, for the reason in n->why. */
+void oracle_death(struct node *n);
+/* Records the digest of the node's engine, which has just applied the entry @index. */
+void oracle_applied(struct node *n, uint64_t index);
+/* Returns true if the node, in any of its lives, has had a wrong digest at the entry @index. */
+bool oracle_was_wrong(const struct node *n, uint64_t index);
 
 /* ---- trace ------------------------------------------------------------------------------------- */
 
@@ -594,6 +621,7 @@ struct counters
     uint64_t frames, dropped, flipped, notices, crashes, deaths, boots, refused, broken, acked,
         reads, unknown, elections, rewinds, reloads, installs, changes, forged, unavailable;
     uint64_t virtual_ms, healing_ms;
+    uint64_t excused, excuses[EXCUSE_KINDS]; /* A run counts once, for any and for each. */
 };
 
 struct world
@@ -626,15 +654,15 @@ struct world
     sigjmp_buf landing;
     enum death death;
 
-    bool healing;    /* liveness phase */
-    bool changing;   /* a membership change is under way */
-    bool lost;       /* more directories than a cluster can do without */
-    bool mixed;      /* the first release was among them: it makes no learner whole */
-    bool errs;       /* somebody may have applied an entry wrongly */
-    bool unknowable; /* and nobody can say who */
-    uint64_t early;  /* node that the next new leader is to remove; 0: none */
-    vtime look;      /* what a look at the clock takes */
-    bool notes;      /* events say what they were: slower */
+    bool healing;         /* liveness phase */
+    bool changing;        /* a membership change is under way */
+    bool lost;            /* more directories than a cluster can do without */
+    bool mixed;           /* the first release was among them: it makes no learner whole */
+    bool errs;            /* somebody may have applied an entry wrongly */
+    uint64_t unconfirmed; /* The last entry of which a wrong snapshot may be sent unconfirmed. */
+    uint64_t early;       /* node that the next new leader is to remove; 0: none */
+    vtime look;           /* what a look at the clock takes */
+    bool notes;           /* events say what they were: slower */
     bool verbose;
     enum outcome outcome;
     char why[400];

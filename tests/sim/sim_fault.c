@@ -114,7 +114,6 @@ static void step_disk(struct node *n, const struct step *s)
     n->hurt = n->hurt || n->lied;
     if (n->plans < MAX_PLANS) { /* some may have struck already; the disk has room for so many */
         n->plans++;
-        n->unlink_fails = n->unlink_fails || s->arg[1] == SIM_UNLINK;
         sim_disk_plan(n->disk, (enum sim_op)s->arg[1], kind, s->arg[3]);
     }
 }
@@ -172,7 +171,9 @@ static bool somebody_errs(const struct world *w)
 {
     bool errs = false;
     for (unsigned i = 0; i < w->n; i++) {
-        errs = errs || w->nodes[i].failpoint != NULL || w->nodes[i].wrong_since != 0;
+        const struct node *x = &w->nodes[i];
+        errs = errs || (x->failpoint != NULL && strcmp(x->failpoint, "kv/errs") == 0) ||
+               x->wrong_since != 0;
     }
     return errs;
 }
@@ -182,11 +183,10 @@ static void step_memory(struct node *n, uint64_t what)
     const bool always = what == 6;
     what = always ? 5 : what;
     if (!node_up(n) || n->engine == NULL || n->w->system->envelope == 0 || n->always_errs ||
-        (what == 5 && somebody_errs(n->w))) {
+        (what == 5 && somebody_errs(n->w) && excused(n->w, EXCUSE_SECOND_ERROR))) {
         return; /* nobody would notice on a bare one */
     }
     n->w->errs = n->w->errs || what == 5;
-    n->erred = n->erred || what == 5;
     n->always_errs = always;
     n->struck += what == 4 || always ? 2 : what == 5 ? 0 : 1;
     if (what == 3) {
@@ -463,7 +463,9 @@ static bool hit_disk(struct world *w, struct node *n, const struct step *s)
             heal_damage(n, s);
             return true;
         case STEP_RESYNC:
-            if (node_up(n) && n->raft != NULL && w->system->resync != NULL && !w->mixed) {
+            if (node_up(n) && n->raft != NULL && w->system->resync != NULL &&
+                !(w->mixed && excused(w, EXCUSE_OLD_PEERS))) {
+                n->resync_asked = true;
                 node_enter(n, w->system->resync, NULL);
             }
             return true;
@@ -587,7 +589,8 @@ void world_mend_engines(struct world *w)
 {
     for (unsigned i = 0; i < w->n; i++) {
         struct node *n = &w->nodes[i];
-        if (node_up(n) && n->raft != NULL && strcmp(w->system->state(n), "poisoned") == 0) {
+        if (node_up(n) && n->raft != NULL && strcmp(w->system->state(n), "poisoned") == 0 &&
+            excused(w, EXCUSE_POISONED)) {
             node_crash(n, DEATH_END, SIM_CRASH_ALL, 10 * MS);
         }
     }

@@ -92,16 +92,24 @@ static void on_log(void *user, int level, const char *line)
     if (level >= RGUARD_LOG_ERROR) {
         snprintf(n->why, sizeof n->why, "%s", line);
     }
-    if (n->plans == 0 && strstr(line, "storage failed") != NULL &&
-        strstr(line, strerror(ENOSPC)) != NULL && !replica_of(n)->node.closing) {
-        world_fail(w, RUN_LIVENESS, "node %u ends because its disk is full", (unsigned)n->id);
-    }
     if (w->verbose) {
         printf("%*s[%u] %s\n", 12, "", (unsigned)n->id, line);
     }
 }
 
 /* ---- life -------------------------------------------------------------------------------------- */
+
+/* All nodes share one process, and the engine's callbacks know only their engine. */
+static struct world *world;
+
+static int apply(void *engine, uint64_t index, const void *cmd, size_t len, void **result)
+{
+    const int rv = kv_engine_apply(engine, index, cmd, len, result);
+    if (rv == 0 && engine == world->current->engine) {
+        oracle_applied(world->current, index);
+    }
+    return rv;
+}
 
 static int open_engine(struct node *n, struct guarded *g)
 {
@@ -115,7 +123,7 @@ static int open_engine(struct node *n, struct guarded *g)
     if (rv == 0) {
         g->engine = (struct rguard_engine){.size = sizeof g->engine,
                                            .user = n->engine,
-                                           .apply = kv_engine_apply,
+                                           .apply = apply,
                                            .snapshot = kv_engine_snapshot,
                                            .restore = kv_engine_restore,
                                            .digest = kv_engine_digest};
@@ -138,6 +146,7 @@ static int guarded_boot(struct node *n)
     struct rguard_peer peers[MAX_NODES];
     const bool by_size = w->schedule->threshold == 0;
     n->sut = g;
+    world = w;
     int rv = open_engine(n, g);
     if (rv != 0) {
         return rv;
@@ -365,7 +374,8 @@ static void check_rewind(struct node *n)
     n->w->count.rewinds += rep->recovery.rewinds - n->rewinds_seen;
     n->rewinds_seen = rep->recovery.rewinds;
     for (size_t i = 0; i < rep->apply.engine.n_arenas; i++) {
-        if (rguard_check(rep->apply.engine.arenas[i], RGUARD_CHECK_FULL, &v) != 0) {
+        if (rguard_check(rep->apply.engine.arenas[i], RGUARD_CHECK_FULL, &v) != 0 &&
+            excused(n->w, EXCUSE_LATENT_DAMAGE)) {
             return;
         }
     }
@@ -407,7 +417,9 @@ static bool somebody_learns(const struct node *n)
 static void check_changes(struct node *n)
 {
     const struct raft *r = n->raft;
-    if (somebody_learns(n) || r->state == RAFT_UNAVAILABLE) { /* it is being closed */
+    const bool held = somebody_learns(n) &&
+                      r->configuration_uncommitted_index == replica_of(n)->libraft.change_gate;
+    if (r->state == RAFT_UNAVAILABLE) { /* it is being closed */
         return;
     }
     if (r->configuration_uncommitted_index > log_last(r)) {
@@ -416,7 +428,7 @@ static void check_changes(struct node *n)
             (unsigned)n->id, r->configuration_uncommitted_index, (unsigned long long)log_last(r));
     }
     if (r->configuration_uncommitted_index != 0 &&
-        r->configuration_uncommitted_index <= r->last_applied) {
+        r->configuration_uncommitted_index <= r->last_applied && !held) {
         world_fail(n->w, RUN_LIVENESS,
                    "node %u will never change the members: it waits for entry %llu",
                    (unsigned)n->id, r->configuration_uncommitted_index);
@@ -430,7 +442,7 @@ static void check_stored(struct node *n)
     const struct raft *r = n->raft;
     struct rguard_wal_record rec = {.term = 0};
     if (rep->node.dead || rep->node.wal == NULL || RGUARD_RAFT_PUT(r).data != NULL ||
-        r->last_stored <= rguard__snapshot_index(r) || n->lied || n->hurt) {
+        r->last_stored <= rguard__snapshot_index(r)) {
         return;
     }
     uint64_t term = rguard__log_term(r, r->last_stored);
@@ -460,66 +472,67 @@ static void check_name(struct node *n)
     }
 }
 
-/* The limits of vouching (docs/agreement.md): from then on anybody may have this node's error. */
-static void allow_for_limits(struct node *n)
+/* Notes when a wrong snapshot of this node may reach others although no peer has confirmed it. */
+static void note_unconfirmed(struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
     const struct rguard_vouch *v = &rep->peers.vouch;
-    const bool wrong = v->own.index != 0 && v->own.index <= n->w->model.n &&
-                       v->own.digest != n->w->model.v[v->own.index - 1].digest;
+    struct world *w = n->w;
+    const bool wrong = v->own.index != 0 && v->own.index <= w->model.n &&
+                       v->own.digest != w->model.v[v->own.index - 1].digest;
     const bool replaces = rep->transfers.awaited && n->raft->state == RAFT_LEADER;
     const bool unasked = wrong && !v->disputed && (v->given ? v->forgotten : replaces);
     const bool lone = n->wrong_since != 0 && rguard__conf_lone(&n->raft->configuration, n->id);
-    for (unsigned i = 0; i < n->w->n && (unasked || lone); i++) {
-        n->w->nodes[i].erred = true;
-    }
+    const uint64_t index = lone ? n->raft->last_applied : unasked ? v->own.index : 0;
+    w->unconfirmed = index > w->unconfirmed ? index : w->unconfirmed;
 }
 
-/* A majority was made to err, and has told @n a wrong digest: one that lags may repeat another's error. */
-static bool majority_has_erred(struct node *n)
+/* Returns true if a majority of the voters has really been wrong at the entry @index. */
+static bool majority_was_wrong(const struct node *n, uint64_t index)
 {
-    const struct rguard_agreement *a = &replica_of(n)->peers.agreement;
-    const struct world *w = n->w;
     unsigned wrong = 0;
-    for (const struct rguard_digest_heard *h = a->heard; h < a->heard + a->n_heard; h++) {
-        wrong += h->known && w->nodes[h->peer - 1].erred && h->index <= w->model.n &&
-                 h->digest != w->model.v[h->index - 1].digest;
+    for (unsigned i = 0; i < n->w->n; i++) {
+        wrong += oracle_was_wrong(&n->w->nodes[i], index);
     }
     return wrong >= 2 && wrong > rguard__conf_voters(&n->raft->configuration) / 2;
 }
 
-/* Only who has erred is outvoted, and no start ends that. */
+/* A node is outvoted only at an entry at which it was wrong, and no restart ends that. */
 static void check_outvoted(struct node *n)
 {
     struct guarded *g = n->sut;
-    const bool outvoted = g->rep->peers.probation.outvoted != 0;
+    const uint64_t outvoted = g->rep->peers.probation.outvoted;
     if (!g->rep->node.started) {
         return;
     }
-    n->erred = n->erred || (outvoted && majority_has_erred(n));
-    if (outvoted && !n->erred) {
+    if (outvoted != 0 && outvoted != n->outvoted && !oracle_was_wrong(n, outvoted) &&
+        !(majority_was_wrong(n, outvoted) && excused(n->w, EXCUSE_WRONG_MAJORITY))) {
         world_fail(n->w, RUN_SAFETY, "node %u is right, and outvoted", (unsigned)n->id);
     }
     /* The power may have failed in the event that cleared it; then the note is gone. */
-    const bool noted = g->rep->content.noted != 0 || (n->always_errs && !n->emptied && !n->lied);
-    if (!g->checked && n->outvoted && !outvoted && noted) {
+    const bool noted = g->rep->content.noted != 0 || (n->always_errs && !n->emptied);
+    if (!g->checked && n->outvoted != 0 && outvoted == 0 && noted &&
+        !(n->note_failed && excused(n->w, EXCUSE_NOTE_FAILED))) {
         world_fail(n->w, RUN_SAFETY, "node %u has forgotten that it was outvoted", (unsigned)n->id);
     }
     if (g->rep->content.resyncs && rguard__was_resynced(g->rep)) {
         world_fail(n->w, RUN_LIVENESS, "node %u re-syncs again and again", (unsigned)n->id);
     }
+    const bool refused = n->failed.io || n->failed.full || n->failed.lack;
+    n->note_failed = n->lied || (refused && g->rep->content.noted == 0);
     g->checked = true;
-    n->outvoted = outvoted && n->plans == 0 && !n->lacks;
+    n->outvoted = outvoted;
 }
 
 /* The ladder, between two events. */
 static void guarded_check(struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
+    n->on_probation = rep->node.ladder != RGUARD_LADDER_SERVING;
     check_notice(n);
     check_rewind(n);
     check_stored(n);
-    allow_for_limits(n);
+    note_unconfirmed(n);
     check_outvoted(n);
     bool mute =
         rep->node.ladder != RGUARD_LADDER_SERVING && rep->node.ladder != RGUARD_LADDER_PROBATION;

@@ -122,7 +122,7 @@ static void damage(struct node *n, enum damage what, uint64_t chance)
             spoil_files(n, "meta", 64);
             break;
         case DAMAGE_SEGMENT:
-            if (some->h.segment != last->h.segment) {
+            if (some->h.segment != last->h.segment || !excused(n->w, EXCUSE_NEWEST_SEGMENT)) {
                 sim_file_remove(n->disk, some->file);
             }
             break;
@@ -142,7 +142,8 @@ static void damage(struct node *n, enum damage what, uint64_t chance)
 
 void heal_damage(struct node *n, const struct step *s)
 {
-    if (n->state == NODE_BROKEN || n->foreign != 0 || n->w->mixed || n->w->system->resync == NULL) {
+    if (n->state == NODE_BROKEN || n->foreign != 0 || n->w->system->resync == NULL ||
+        (n->w->mixed && excused(n->w, EXCUSE_OLD_PEERS))) {
         return;
     }
     if (s->arg[3] != 0) {

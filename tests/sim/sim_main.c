@@ -74,6 +74,7 @@ static void usage(FILE *to)
         "  --shrink T      look for a shorter schedule that fails in the same way, for T seconds\n"
         "                  (default: 60 when one seed is run, else 0: no); an interrupt ends it\n"
         "  --save F        write the schedule that fails to the file F\n"
+        "  --refuse E      do without the excuse E; --refuse list names them all\n"
         "  --keep-going    name every seed that fails, and go on\n"
         "  --verbose       every event\n"
         "  --json          the summary as JSON\n"
@@ -133,8 +134,8 @@ static struct run_options run_options(const struct options *o, bool verbose, boo
 static void print_again(const char *arguments)
 {
     const char *off = getenv("RGUARD_TEST_OFF");
-    printf("again: %s%s%srguard-sim %s\n", off != NULL ? "RGUARD_TEST_OFF=" : "",
-           off != NULL ? off : "", off != NULL ? " " : "", arguments);
+    printf("again: %s%s%srguard-sim %s%s\n", off != NULL ? "RGUARD_TEST_OFF=" : "",
+           off != NULL ? off : "", off != NULL ? " " : "", arguments, excuse_refusals());
 }
 
 static void print_commands(const struct options *o, uint64_t seed)
@@ -219,19 +220,22 @@ static void summary(const struct options *o, const struct totals *t)
     double speed = t->seconds > 0 ? (double)c->virtual_ms / 1000.0 / t->seconds : 0;
 #define N(field) (unsigned long long)c->field
     if (o->json) {
-        printf("{\"schema\":\"raftguard.sim/1\",\"commit\":\"" RGUARD_SIM_COMMIT
-               "\",\"seeds\":%llu,\"failures\":%llu,\"outcome\":%d,\"seconds\":%.3f,"
-               "\"seeds_per_second\":%.2f,\"simulated_over_wall\":%.2f,\"events\":%llu,\"traces\":"
-               "\"%016llx\","
-               "\"acknowledged\":%llu,\"reads\":%llu,\"unknown\":%llu,\"elections\":%llu,"
-               "\"crashes\":%llu,\"deaths\":%llu,\"refused\":%llu,\"broken\":%llu,"
-               "\"frames\":%llu,\"dropped\":%llu,\"flipped\":%llu,\"notices\":%llu,"
-               "\"forged\":%llu,\"changes\":%llu,\"unavailable\":%llu}\n",
-               (unsigned long long)t->seeds, (unsigned long long)t->failures, (int)t->outcome,
-               t->seconds, rate, speed, (unsigned long long)t->events,
-               (unsigned long long)t->traces, N(acked), N(reads), N(unknown), N(elections),
-               N(crashes), N(deaths), N(refused), N(broken), N(frames), N(dropped), N(flipped),
-               N(notices), N(forged), N(changes), N(unavailable));
+        printf(
+            "{\"schema\":\"raftguard.sim/1\",\"commit\":\"" RGUARD_SIM_COMMIT
+            "\",\"seeds\":%llu,\"failures\":%llu,\"outcome\":%d,\"seconds\":%.3f,"
+            "\"seeds_per_second\":%.2f,\"simulated_over_wall\":%.2f,\"events\":%llu,\"traces\":"
+            "\"%016llx\","
+            "\"acknowledged\":%llu,\"reads\":%llu,\"unknown\":%llu,\"elections\":%llu,"
+            "\"crashes\":%llu,\"deaths\":%llu,\"refused\":%llu,\"broken\":%llu,"
+            "\"frames\":%llu,\"dropped\":%llu,\"flipped\":%llu,\"notices\":%llu,"
+            "\"forged\":%llu,\"changes\":%llu,\"unavailable\":%llu,\"excused\":%llu,\"excuses\":",
+            (unsigned long long)t->seeds, (unsigned long long)t->failures, (int)t->outcome,
+            t->seconds, rate, speed, (unsigned long long)t->events, (unsigned long long)t->traces,
+            N(acked), N(reads), N(unknown), N(elections), N(crashes), N(deaths), N(refused),
+            N(broken), N(frames), N(dropped), N(flipped), N(notices), N(forged), N(changes),
+            N(unavailable), N(excused));
+        excuse_report(c->excuses, true, stdout);
+        printf("}\n");
         return;
     }
     printf(
@@ -254,6 +258,8 @@ static void summary(const struct options *o, const struct totals *t)
         "on average\n",
         N(rewinds), N(reloads), N(installs), (unsigned long long)t->slowest,
         t->seeds > 0 ? (double)c->healing_ms / (double)t->seeds : 0);
+    printf("%llu seeds used an excuse\n", N(excused));
+    excuse_report(c->excuses, false, stdout);
     printf("traces %016llx\n", (unsigned long long)t->traces);
 #undef N
 }
@@ -491,6 +497,15 @@ static void flag(struct options *o, int option)
     }
 }
 
+static void refuse(const char *name)
+{
+    const bool list = strcmp(name, "list") == 0;
+    if (!excuse_refuse(name)) {
+        excuse_list(list ? stdout : stderr);
+        exit(list ? 0 : 64);
+    }
+}
+
 static bool parse(int argc, char **argv, struct options *o)
 {
     static const struct option longs[] = {
@@ -500,7 +515,7 @@ static bool parse(int argc, char **argv, struct options *o)
         {"twice", 0, NULL, 't'},   {"shrink", 1, NULL, 'k'},   {"seconds", 1, NULL, 'T'},
         {"save", 1, NULL, 'o'},    {"calm", 0, NULL, 'c'},     {"bare", 0, NULL, 'b'},
         {"profile", 1, NULL, 'P'}, {"help", 0, NULL, 'h'},     {"version", 0, NULL, 'V'},
-        {NULL, 0, NULL, 0}};
+        {"refuse", 1, NULL, 'R'},  {NULL, 0, NULL, 0}};
     int option;
     uint64_t n = 0;
     while ((option = getopt_long(argc, argv, "h", longs, NULL)) != -1) {
@@ -519,6 +534,9 @@ static bool parse(int argc, char **argv, struct options *o)
                 break;
             case 'P':
                 o->profile = optarg;
+                break;
+            case 'R':
+                refuse(optarg);
                 break;
             case '?':
                 return false;

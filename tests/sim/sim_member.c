@@ -106,7 +106,8 @@ static void step_release(struct node *n, bool old)
     for (unsigned i = 0; i < n->w->n; i++) {
         strange = strange || n->w->nodes[i].foreign != 0;
     }
-    if (n->state == NODE_BROKEN || n->emptied || n->foreign || (strange && old)) {
+    if (n->state == NODE_BROKEN || (old && n->emptied && excused(n->w, EXCUSE_DOWNGRADE)) ||
+        (old && strange && excused(n->w, EXCUSE_NO_CLUSTER_ID))) {
         return; /* the first release would let it vote, and takes another cluster's for a member */
     }
     n->old = old;
@@ -122,7 +123,7 @@ static void start_again(struct node *n, vtime after)
 {
     n->state = NODE_DOWN;
     n->boot_failures = 0;
-    n->hurt = n->lied = n->torn = false;
+    n->hurt = n->lied = false;
     n->seen_commit = 0;
     world_at(n->w, n->w->now + after, EV_BOOT, n);
 }
@@ -141,7 +142,8 @@ static bool others_have_something(const struct node *n)
 /* Nothing of what it has promised is there any more. */
 static bool wipe(struct node *n)
 {
-    if (n->foreign || somebody_is_old(n->w) || !others_have_something(n)) {
+    if (n->foreign || (somebody_is_old(n->w) && excused(n->w, EXCUSE_OLD_PEERS)) ||
+        (!others_have_something(n) && excused(n->w, EXCUSE_EMPTY_MAJORITY))) {
         return false;
     }
     if (node_up(n)) {
@@ -200,7 +202,7 @@ static void step_foreign(struct node *n, bool has_id, vtime after)
     if (count < 3 || !wipe(n)) {
         return;
     }
-    has_id = has_id || !comparable(n, count);
+    has_id = has_id || (!comparable(n, count) && excused(n->w, EXCUSE_NO_CLUSTER_ID));
     rguard_wal *log = open_log(n, 33000);
     RGUARD_ASSERT(log != NULL);
     append_founders(log, w);
@@ -225,11 +227,15 @@ static void step_cut_log(struct node *n, vtime after)
 {
     struct rguard_wal_report report = {.size = sizeof report};
     struct rguard_disk *mount;
-    if (node_heals(n) && n->hurt && !n->lied && !somebody_is_old(n->w)) {
-        node_break(n, "somebody does not wait for it to heal");
+    if (n->state != NODE_BROKEN && !(node_heals(n) && n->hurt)) {
+        return;
     }
-    if (n->state != NODE_BROKEN || n->lied || somebody_is_old(n->w)) {
-        return; /* what a disk has lost without a trace no cut can know of */
+    if ((somebody_is_old(n->w) && excused(n->w, EXCUSE_OLD_PEERS)) ||
+        (n->lied && excused(n->w, EXCUSE_LOST_WRITE))) {
+        return; /* A cut cannot know what a disk has lost without a trace. */
+    }
+    if (n->state != NODE_BROKEN) {
+        node_break(n, "somebody does not wait for it to heal");
     }
     if (sim_disk_mount(n->disk, &mount) != 0 ||
         rguard__wal_drop_tail_disk(mount, options_of(n, 34000), true, &report) != 0) {

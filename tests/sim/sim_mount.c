@@ -38,9 +38,23 @@ static void waits(struct rguard_disk *d)
     n->busy += n->blocks;
 }
 
+void node_disk_status(struct node *n, int64_t status)
+{
+    n->failed.io |= status == -EIO || (status == -ENOSPC && n->plans > 0);
+    n->failed.full |= status == -ENOSPC;
+    n->failed.lack |= status == -EMFILE || status == -ENOMEM;
+}
+
+static int noted(struct rguard_disk *d, int status)
+{
+    node_disk_status(mount_of(d)->n, status);
+    return status;
+}
+
 static int m_open(struct rguard_disk *d, const char *name, int flags, struct rguard_file **out)
 {
-    return mount_of(d)->n->lacks ? -EMFILE : INNER(d)->ops->open(INNER(d), name, flags, out);
+    return noted(d,
+                 mount_of(d)->n->lacks ? -EMFILE : INNER(d)->ops->open(INNER(d), name, flags, out));
 }
 
 static void m_close(struct rguard_disk *d, struct rguard_file *f)
@@ -56,46 +70,50 @@ static int64_t m_size(struct rguard_disk *d, struct rguard_file *f)
 static int64_t m_read(struct rguard_disk *d, struct rguard_file *f, void *buf, size_t len,
                       uint64_t offset)
 {
-    return INNER(d)->ops->read(INNER(d), f, buf, len, offset);
+    const int64_t got = INNER(d)->ops->read(INNER(d), f, buf, len, offset);
+    node_disk_status(mount_of(d)->n, got);
+    return got;
 }
 
 static int m_write(struct rguard_disk *d, struct rguard_file *f, const void *buf, size_t len,
                    uint64_t offset)
 {
     waits(d);
-    return INNER(d)->ops->write(INNER(d), f, buf, len, offset);
+    return noted(d, INNER(d)->ops->write(INNER(d), f, buf, len, offset));
 }
 
 static int m_zero(struct rguard_disk *d, struct rguard_file *f, uint64_t len, uint64_t offset)
 {
-    return INNER(d)->ops->zero(INNER(d), f, len, offset);
+    return noted(d, INNER(d)->ops->zero(INNER(d), f, len, offset));
 }
 
 static int m_sync(struct rguard_disk *d, struct rguard_file *f)
 {
     waits(d);
-    return INNER(d)->ops->sync(INNER(d), f);
+    return noted(d, INNER(d)->ops->sync(INNER(d), f));
 }
 
 static int m_rename(struct rguard_disk *d, const char *from, const char *to)
 {
-    return INNER(d)->ops->rename(INNER(d), from, to);
+    return noted(d, INNER(d)->ops->rename(INNER(d), from, to));
 }
 
 static int m_unlink(struct rguard_disk *d, const char *name)
 {
-    return INNER(d)->ops->unlink(INNER(d), name);
+    const int rc = noted(d, INNER(d)->ops->unlink(INNER(d), name));
+    mount_of(d)->n->failed.unlink |= rc != 0 && rc != -ENOENT;
+    return rc;
 }
 
 static int m_sync_dir(struct rguard_disk *d)
 {
     waits(d);
-    return INNER(d)->ops->sync_dir(INNER(d));
+    return noted(d, INNER(d)->ops->sync_dir(INNER(d)));
 }
 
 static int m_list(struct rguard_disk *d, int (*fn)(void *user, const char *name), void *user)
 {
-    return mount_of(d)->n->lacks ? -EMFILE : INNER(d)->ops->list(INNER(d), fn, user);
+    return noted(d, mount_of(d)->n->lacks ? -EMFILE : INNER(d)->ops->list(INNER(d), fn, user));
 }
 
 static int m_fd(struct rguard_disk *d)
@@ -121,7 +139,7 @@ static int m_write_start(struct rguard_disk *d, struct rguard_file *f, const voi
 {
     struct mount_sim *m = mount_of(d);
     if (m->n->lacks) {
-        return -ENOMEM; /* nothing of it has begun */
+        return noted(d, -ENOMEM); /* nothing of it has begun */
     }
     int rc = m->inner->ops->write_start(m->inner, f, buf, len, offset, cb, user);
     if (rc == 0) {

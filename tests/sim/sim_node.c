@@ -11,6 +11,7 @@
 #include <errno.h>
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
+#include <string.h>
 
 #define BOOT_TRIES 6
 
@@ -60,8 +61,9 @@ void node_failpoint(struct node *n, bool on)
         return;
     }
     (void)rguard_fp_off(n->failpoint);
-    if (fired(n->failpoint) != n->fired_before && !n->always_errs) {
-        n->failpoint = NULL; /* it has struck */
+    if (fired(n->failpoint) != n->fired_before) {
+        n->erred = n->erred || strcmp(n->failpoint, "kv/errs") == 0;
+        n->failpoint = n->always_errs ? n->failpoint : NULL;
     }
 }
 
@@ -94,6 +96,7 @@ bool node_enter(struct node *n, void (*fn)(struct node *n, void *arg), void *arg
     } else {
         w->count.deaths++;
         trace_note(w, "ends: %s", n->why);
+        oracle_death(n);
         node_crash(n, DEATH_END, SIM_CRASH_ALL, after);
     }
     return false;
@@ -110,7 +113,7 @@ _Noreturn void node_die(struct node *n)
 static void on_disk_operation(void *user, const struct sim_event *e)
 {
     struct node *n = user;
-    (void)e;
+    node_disk_status(n, e->done ? e->status : 0);
     if (n->crash_ops > 0 && n->w->current == n && --n->crash_ops == 0) {
         n->w->death = DEATH_POWER;
         siglongjmp(n->w->landing, 1);
@@ -143,7 +146,6 @@ void node_crash(struct node *n, enum death how, enum sim_crash what_remains, vti
     w->count.crashes++;
     if (how == DEATH_POWER) {
         sim_disk_crash(n->disk, what_remains);
-        n->torn = what_remains != SIM_CRASH_ALL && what_remains != SIM_CRASH_NOTHING;
     } else {
         sim_disk_kill(n->disk);
         net_node_gone(n);
@@ -175,7 +177,8 @@ static void enter_boot(struct node *n, void *arg)
 /* Damaged, and with nobody to heal from. */
 static bool may_stay_down(const struct node *n)
 {
-    return n->hurt && (n->w->system->resync == NULL || n->w->n == 1);
+    return n->hurt &&
+           (n->w->system->resync == NULL || (n->w->n == 1 && excused(n->w, EXCUSE_NO_PEER)));
 }
 
 /* It does not start. Any other node must; a bad moment may pass. */
@@ -188,7 +191,7 @@ static void refused(struct node *n, int rc)
     sim_disk_kill(n->disk);
     gone(n);
     bool passing = rc == -EIO || rc == -ENOSPC || rc == -EMFILE || rc == -ENOMEM;
-    if (passing && (!may_stay_down(n) || n->boot_failures < BOOT_TRIES)) {
+    if (passing && (n->boot_failures < BOOT_TRIES || !may_stay_down(n))) {
         vtime after = 20 * MS + sim_below(&n->supervisor_random, 100 * MS);
         world_at(w, w->now + after, EV_BOOT, n);
     } else if (may_stay_down(n)) {
@@ -210,6 +213,8 @@ void node_boot(struct node *n)
     n->state = NODE_UP;
     n->seen_commit = n->seen_applied = n->seen_term = n->seen_last = n->wrong_since = 0;
     n->skipped_to = 0;
+    n->erred = n->on_probation = n->resync_asked = false;
+    memset(&n->failed, 0, sizeof n->failed);
     n->seen_state = 0;
     n->notices_seen = n->noticed_seen = n->rewinds_seen = n->reloads_seen = 0;
     n->why[0] = '\0';
@@ -219,7 +224,6 @@ void node_boot(struct node *n)
     bool alive = node_enter(n, enter_boot, &rc);
     n->booting = false;
     stale_lay(n, true);
-    n->torn = false;
     if (!alive) {
         if (++n->boot_failures > BOOT_TRIES && may_stay_down(n)) {
             node_break(n, n->why);

@@ -144,12 +144,15 @@ static uint64_t version_at(const struct model *m, unsigned key, uint64_t index)
 
 /* ---- after an event ---------------------------------------------------------------------------- */
 
-/* Has it the entry for good? Of a node that does not run nobody knows. */
+/* Returns true if the node has the entry on its disk, or had it there before the disk lost it. */
 static bool stores(const struct node *n, uint64_t index, uint64_t term)
 {
     const struct raft *r = n->raft;
-    if (!node_up(n) || n->booting || r == NULL || node_heals(n) || index <= n->had) {
-        return true; /* or it had it, when it said so */
+    if (index <= n->had) {
+        return true;
+    }
+    if (!node_up(n) || n->booting || r == NULL || node_heals(n)) {
+        return index <= n->promise.last;
     }
     const struct raft_entry *e = log_entry(r, index);
     return index <= rguard__snapshot_index(r) ||
@@ -414,36 +417,82 @@ static bool majority_can_testify(const struct node *n)
     return witnesses > voters / 2;
 }
 
-/* Somebody has applied an entry wrongly. Its own checks cannot tell; the others can, and soon. Once that was
- * not possible for a moment, the time is not taken any more. @from: what it had applied before. */
+void oracle_applied(struct node *n, uint64_t index)
+{
+    if (n->w->errs) {
+        n->digests = grow(n->digests, n->n_digests, &n->digests_capacity, sizeof *n->digests);
+        n->digests[n->n_digests++] = (struct digest_seen){index, kv_engine_digest(n->engine)};
+    }
+}
+
+bool oracle_was_wrong(const struct node *n, uint64_t index)
+{
+    const struct model_entry *x = model_at(n->w, index);
+    uint64_t write = index; /* The engine sees only writes, so the last one decides. */
+    while (x != NULL && write > 1 && model_at(n->w, write)->op == 0) {
+        write--;
+    }
+    for (size_t i = 0; i < n->n_digests && x != NULL; i++) {
+        const struct digest_seen *d = &n->digests[i];
+        if (d->index >= write && d->index <= index && d->digest != x->digest) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* The node's state is wrong, although it has not erred since it was last right. That is accepted
+ * only if one of the snapshots on its disk can have brought an error back. */
+static bool error_is_from_snapshot(const struct node *n)
+{
+    bool own = false, unconfirmed = false;
+    const char *file;
+    for (size_t i = 0; (file = sim_file_name(n->disk, i)) != NULL; i++) {
+        if (strncmp(file, "snapshot-", 9) == 0) {
+            const uint64_t index = strtoull(file + 9, NULL, 10);
+            own = own || oracle_was_wrong(n, index);
+            unconfirmed = unconfirmed || index <= n->w->unconfirmed;
+        }
+    }
+    return own ? excused(n->w, EXCUSE_OWN_SNAPSHOT)
+               : unconfirmed && excused(n->w, EXCUSE_UNCONFIRMED);
+}
+
+/* Returns true if the node's state is wrong because some node was made to err. The node cannot
+ * notice that itself. Its peers must stop it soon, counted from when a majority of them can tell.
+ * @from is the entry that it had applied before this event. */
 static bool errs(struct node *n, uint64_t from)
 {
-    uint64_t applied = n->raft->last_applied;
-    uint64_t soon = 2 * n->w->schedule->digests + 6;
-    if (!n->w->errs || is_right(n)) {
+    struct world *w = n->w;
+    const uint64_t applied = n->raft->last_applied;
+    const uint64_t soon = 2 * w->schedule->digests + 6;
+    if (!w->errs || is_right(n)) {
         n->wrong_since = 0;
+        n->erred = false;
         return false;
     }
-    if (!n->erred) {
-        world_fail(n->w, RUN_SAFETY, "node %u has another one's error after entry %llu",
+    if (!n->erred && !error_is_from_snapshot(n)) {
+        world_fail(w, RUN_SAFETY, "node %u has another one's error after entry %llu",
                    (unsigned)n->id, UINT(applied));
     }
+    n->erred = true;
+    oracle_applied(n, applied);
     if (n->wrong_since == 0) {
         n->wrong_since = applied;
-        n->wrong_from = n->w->now;
+        n->wrong_from = n->wrong_at = w->now;
     }
-    n->w->unknowable = n->w->unknowable || !decidable(n);
-    if (!n->w->unknowable &&
-        (from < compared_at(n->w, n->wrong_since) || !majority_can_testify(n))) {
+    if (!decidable(n) || from < compared_at(w, n->wrong_since) || !majority_can_testify(n)) {
         n->wrong_from = 0;
+    } else if (n->wrong_from == 0) {
+        n->wrong_from = w->now;
+    }
+    if (applied - n->wrong_since <= soon || w->now - n->wrong_at <= 100 * MS ||
+        from < compared_at(w, n->wrong_since) || strcmp(w->system->state(n), "serving") != 0) {
         return true;
     }
-    if (n->wrong_from == 0) {
-        n->wrong_from = n->w->now; /* its time runs from when it can be outvoted */
-    }
-    if (!n->w->unknowable && applied - n->wrong_since > soon &&
-        n->w->now - n->wrong_from > 100 * MS && strcmp(n->w->system->state(n), "serving") == 0) {
-        world_fail(n->w, RUN_SAFETY, "node %u serves what nobody else has, since entry %llu",
+    if ((n->wrong_from != 0 && w->now - n->wrong_from > 100 * MS) ||
+        !excused(w, EXCUSE_UNDECIDED)) {
+        world_fail(w, RUN_SAFETY, "node %u serves what nobody else has, since entry %llu",
                    (unsigned)n->id, UINT(n->wrong_since));
     }
     return true;
@@ -520,7 +569,7 @@ void oracle_node(struct node *n)
 static void check_leftovers(struct node *n)
 {
     for (size_t i = 0; sim_file_name(n->disk, i) != NULL; i++) {
-        if (strncmp(sim_file_name(n->disk, i), "tmp-", 4) == 0 && !n->unlink_fails) {
+        if (strncmp(sim_file_name(n->disk, i), "tmp-", 4) == 0 && !n->failed.unlink) {
             world_fail(n->w, RUN_SAFETY, "node %u keeps %s", (unsigned)n->id,
                        sim_file_name(n->disk, i));
         }
@@ -556,7 +605,7 @@ void oracle_boot(struct node *n)
     if (lost == NULL) {
         return;
     }
-    if (n->lied) {
+    if (n->lied && excused(n->w, EXCUSE_LOST_WRITE)) {
         node_break(n, lost);
         return;
     }
@@ -575,7 +624,8 @@ static void check_read(struct world *w, struct op *op)
     int len = snprintf(key, sizeof key, "k%u", op->key);
     op->value = kv_engine_get(op->node->engine, key, (size_t)len, &value) ? id_of_value(value) : 0;
     uint64_t expected = version_at(&w->model, op->key, op->index);
-    if (op->value != expected && (!w->errs || is_right(op->node))) {
+    if (op->value != expected &&
+        (!w->errs || is_right(op->node) || !excused(w, EXCUSE_WRONG_READ))) {
         world_fail(w, RUN_SAFETY, "op %llu read op %llu in key %u at entry %llu, it holds op %llu",
                    UINT(op->id), UINT(op->value), op->key, UINT(op->index), UINT(expected));
     }

@@ -8,8 +8,8 @@
  *
  * Such blocks have the uuid, segment, position and perhaps the very LSN of what the log may expect
  * there; only the segment's salt tells them from its own. They are never laid into a segment that
- * was there when the two parted: that one has one salt in both. Nor under a batch that is torn: a
- * log may take its missing sectors for rot. When the node has started they are zeros again. */
+ * was there when the two parted: that one has one salt in both. When the node has started they
+ * are zeros again. */
 #include "sim.h"
 
 #include <raftguard/disk.h>
@@ -116,7 +116,7 @@ static void take_away(uint8_t *data, const uint8_t *stale, size_t size)
 
 void stale_lay(struct node *n, bool away)
 {
-    const struct other *x = n->torn ? NULL : n->other;
+    const struct other *x = n->other;
     for (size_t i = 0; x != NULL && sim_file_name(n->disk, i) != NULL; i++) {
         const char *name = sim_file_name(n->disk, i);
         size_t size, other_size;

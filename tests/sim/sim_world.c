@@ -223,7 +223,8 @@ static bool all_are_missing(const struct world *w)
 {
     unsigned missing = 0;
     for (unsigned i = 0; i < w->n; i++) {
-        missing += node_heals(&w->nodes[i]) && is_missing(&w->nodes[i]);
+        const struct node *n = &w->nodes[i];
+        missing += n->state == NODE_BROKEN || (node_heals(n) && is_missing(n));
     }
     return missing == w->n && w->schedule->beyond;
 }
@@ -243,8 +244,8 @@ static void heal_and_converge(struct world *w)
             return;
         }
     }
-    if (w->over || (w->count.broken > 0 && w->schedule->beyond) || majority_is_broken(w) ||
-        all_are_missing(w)) {
+    if (w->over ||
+        ((majority_is_broken(w) || all_are_missing(w)) && excused(w, EXCUSE_NO_MAJORITY))) {
         w->count.unavailable += !w->over;
         return;
     }
@@ -270,7 +271,7 @@ static const struct node *not_converged(const struct world *w)
         const struct raft_server *s = &leader->raft->configuration.servers[i];
         const struct node *n = &w->nodes[s->id - 1];
         if (s->role != RAFT_VOTER || n->state == NODE_BROKEN || n->foreign != 0 ||
-            (n->heal.nameless && node_heals(n))) {
+            (n->heal.nameless && node_heals(n) && excused(n->w, EXCUSE_OLD_DIRECTORY))) {
             continue;
         }
         if (!node_up(n) || n->raft == NULL || w->last_ok == NULL ||

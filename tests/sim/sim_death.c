@@ -1,0 +1,81 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Judges a process that ends itself.
+ *
+ * The supervisor starts such a process again, so no other oracle would notice a replica that ends
+ * for nothing. An end is accepted only if the table below has the reason that the replica gives, and
+ * the cause that belongs to this reason has really struck the node. */
+#include "sim.h"
+
+#include <string.h>
+
+static bool disk_failed(const struct node *n)
+{
+    return n->failed.io;
+}
+
+static bool disk_was_full(const struct node *n)
+{
+    return n->failed.full;
+}
+
+/* A node that first asks its peers finishes its start later, and that can fail like any start. */
+static bool cannot_start(const struct node *n)
+{
+    return n->failed.io || n->failed.full || n->failed.lack;
+}
+
+static bool cannot_read(const struct node *n)
+{
+    return n->failed.io || n->failed.lack || n->hurt;
+}
+
+static bool on_probation(const struct node *n)
+{
+    return n->on_probation;
+}
+
+static bool somebody_differs(const struct node *n)
+{
+    return n->on_probation && n->w->errs;
+}
+
+static bool needs_resync(const struct node *n)
+{
+    return n->outvoted || n->resync_asked;
+}
+
+/* Only the leader of a later term can contradict an entry. */
+static bool has_uncommitted(const struct node *n)
+{
+    return n->raft != NULL && n->raft->commit_index < n->seen_last;
+}
+
+static const struct
+{
+    const char *reason;
+    bool (*cause)(const struct node *n);
+    enum excuse excuse;
+} ends[] = {
+    {"its storage failed", disk_failed, EXCUSE_ENDS_DISK},
+    {"it cannot take part", cannot_start, EXCUSE_ENDS_DISK},
+    {"a snapshot that replaces the log could not be stored", disk_failed, EXCUSE_ENDS_DISK},
+    {"a snapshot that replaces the log could not be stored", disk_was_full, EXCUSE_ENDS_FULL},
+    {"the state can no longer be trusted", cannot_read, EXCUSE_ENDS_RELOAD},
+    {"a snapshot from the leader cannot be restored", cannot_read, EXCUSE_ENDS_RELOAD},
+    {"nobody leads, and a peer", on_probation, EXCUSE_ENDS_PROBATION},
+    {"content digest differs from a peer's", somebody_differs, EXCUSE_ENDS_PROBATION},
+    {"the next process re-syncs", needs_resync, EXCUSE_ENDS_RESYNC},
+    {"not committed", has_uncommitted, EXCUSE_ENDS_TRUNCATION},
+};
+
+void oracle_death(struct node *n)
+{
+    for (size_t i = 0; i < sizeof ends / sizeof ends[0]; i++) {
+        if (strstr(n->why, ends[i].reason) != NULL && ends[i].cause(n) &&
+            excused(n->w, ends[i].excuse)) {
+            return;
+        }
+    }
+    world_fail(n->w, RUN_LIVENESS, "node %u ends without a cause that the manual names: %s",
+               (unsigned)n->id, n->why);
+}

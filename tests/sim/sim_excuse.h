@@ -1,0 +1,66 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#ifndef RGUARD_SIM_EXCUSE_H
+#define RGUARD_SIM_EXCUSE_H
+
+/* An excuse is a place where an oracle accepts what it would otherwise reject, or where a fault is
+ * withheld because raftguard does not promise to survive it. Each one rests on a limit that the
+ * manual states, and goes through excused(), so that the summary can count it. The table in
+ * docs/simulator.md says what each one accepts; a test keeps the two lists equal. */
+
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdio.h>
+
+/* The columns are the constant, the printed name, and the section of the manual with the limit. */
+#define EXCUSES(X)                                                               \
+    X(WRONG_READ, "wrong_read", "agreement.md#limits")                           \
+    X(UNDECIDED, "undecided", "agreement.md#a-tie")                              \
+    X(OWN_SNAPSHOT, "own_snapshot", "agreement.md#snapshots")                    \
+    X(UNCONFIRMED, "unconfirmed_snapshot", "agreement.md#limits")                \
+    X(WRONG_MAJORITY, "wrong_majority", "agreement.md#limits")                   \
+    X(SECOND_ERROR, "second_error", "agreement.md#limits")                       \
+    X(NOTE_FAILED, "note_failed", "agreement.md#limits")                         \
+    X(LATENT_DAMAGE, "latent_damage", "detection.md#not-detected")               \
+    X(POISONED, "poisoned", "recovery.md#what-each-fault-costs")                 \
+    X(LOST_WRITE, "lost_write", "log.md#limits")                                 \
+    X(NEWEST_SEGMENT, "newest_segment", "log.md#limits")                         \
+    X(NO_MAJORITY, "no_majority", "healing.md#limits")                           \
+    X(NO_PEER, "no_peer", "healing.md#limits")                                   \
+    X(OLD_PEERS, "old_peers", "healing.md#limits")                               \
+    X(OLD_DIRECTORY, "old_directory", "healing.md#limits")                       \
+    X(DOWNGRADE, "downgrade", "cluster.md#upgrading-from-01")                    \
+    X(NO_CLUSTER_ID, "no_cluster_id", "cluster.md#upgrading-from-01")            \
+    X(EMPTY_MAJORITY, "empty_majority", "cluster.md#starting")                   \
+    X(ENDS_DISK, "ends_on_disk_error", "recovery.md#what-each-fault-costs")      \
+    X(ENDS_FULL, "ends_on_full_disk", "full-disk.md#limits")                     \
+    X(ENDS_RELOAD, "ends_on_failed_reload", "recovery.md#what-each-fault-costs") \
+    X(ENDS_PROBATION, "ends_on_probation", "recovery.md#limits")                 \
+    X(ENDS_RESYNC, "ends_to_resync", "healing.md")                               \
+    X(ENDS_TRUNCATION, "ends_to_truncate", "libraft.md")
+
+enum excuse {
+#define EXCUSE_ENUM(name, text, limit) EXCUSE_##name,
+    EXCUSES(EXCUSE_ENUM)
+#undef EXCUSE_ENUM
+        EXCUSE_KINDS
+};
+
+struct world;
+
+/* Counts the excuse for this run and returns true. Call it last in a condition, when nothing else
+ * stands between the run and a failure or a fault. Returns false if the excuse is refused. */
+bool excused(struct world *w, enum excuse which);
+
+/* Refuses the excuse @name in all later runs. Returns false if there is no such excuse. */
+bool excuse_refuse(const char *name);
+
+/* Returns the command-line options that repeat the refusals, each after a space. */
+const char *excuse_refusals(void);
+
+/* Prints the name and the limit of every excuse. */
+void excuse_list(FILE *to);
+
+/* Prints how many seeds have used each excuse: a line for each that was used, or a JSON object. */
+void excuse_report(const uint64_t seeds[EXCUSE_KINDS], bool json, FILE *to);
+
+#endif
