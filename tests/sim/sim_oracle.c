@@ -590,9 +590,6 @@ void oracle_boot(struct node *n)
     check_leftovers(n);
     n->w->system->promised(n, &now);
     const struct raft_entry *e = log_entry(r, was->last);
-    if (RGUARD_TEST_OFF("sim_promise")) {
-        return;
-    }
     if (now.last < was->last || (e != NULL && e->term != was->last_term)) {
         lost = "entries that were durable are gone";
     } else if (now.term < was->term ||
