@@ -37,13 +37,13 @@ class Build(unittest.TestCase):
     def setUp(self):
         self.build = Path(self.enterContext(tempfile.TemporaryDirectory()))
         (self.build / "testing/tests/unit").mkdir(parents=True)
-        self.programs = []
+        self.programs = set()
 
     def program(self, name, mode, argument):
         path = self.build / "testing/tests/unit" / name
         path.write_text(f"#!/bin/sh\nexec {PROBE} {mode} '{argument}'\n")
         path.chmod(0o755)
-        self.programs.append(f"unit/{name}")
+        self.programs.add(f"unit/{name}")
 
     def run_on_build(self, *command):
         return run(*command, RGUARD_TEST_PROGRAMS=" ".join(self.programs))
@@ -104,7 +104,9 @@ class Mutants(Build):
             self.assertIn("SURVIVED  d2: 1 of 2 programs read it", said)
             self.assertRegex(said, r"3 of \d+ switches tried, 1 killed, 2 survived: d2 d8\n")
             self.assertEqual(runs.read_text(), "\n" * 4)
-        self.assertEqual(self.mutants("d1")[0], 0)
+        self.program("ignores", "command", f"{PROBE} is-off d2")
+        self.assertEqual(self.mutants("d1", "d2")[0], 0)
+        self.assertEqual(runs.read_text(), "\n" * 4)
         self.assertEqual(self.mutants("d0")[0], 2)
 
     def test_a_failure_with_another_cause_is_no_kill(self):

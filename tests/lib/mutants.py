@@ -10,7 +10,8 @@ it reads. A mutant is tried only on programs that read its switch: first those w
 until one kills it. Programs are surveyed only when they are needed.
 
 Surveys and verdicts are kept in BUILD/mutants/state.json, so that a second run goes on where the first was stopped.
-They are dropped when a program or a script has changed. Exit code 0: every mutant was killed, 1: some were not.
+What is known of a program is dropped when it changes, and everything when a tool or a script does.
+Exit code 0: every mutant was killed, 1: some were not.
 """
 import argparse
 import hashlib
@@ -57,11 +58,14 @@ class Campaign:
         self.surveying: dict[str, threading.Lock] = defaultdict(threading.Lock)
         self.runners: set[subprocess.Popen[bytes]] = set()
         self.stopped = False
-        self.stamp = stamp_of(build)
+        self.stamps = stamps_of(build)
         state = self.folder / "state.json"
-        if state.exists() and (saved := json.loads(state.read_text()))["stamp"] == self.stamp:
-            self.surveys = {program: Run(*run) for program, run in saved["surveys"].items()}
-            self.kills, self.spared = saved["kills"], saved["spared"]
+        if state.exists():
+            saved = json.loads(state.read_text())
+            same = {program for program, stamp in saved["stamps"].items() if self.stamps.get(program) == stamp}
+            self.surveys = {program: Run(*run) for program, run in saved["surveys"].items() if program in same}
+            self.kills = {switch: kill for switch, kill in saved["kills"].items() if kill.split(":")[0] in same}
+            self.spared = {switch: sorted(same.intersection(tried)) for switch, tried in saved["spared"].items()}
 
     def judge(self, switch: str) -> bool:
         """Tries programs until one kills the mutant, prints the verdict, and returns whether one did."""
@@ -157,7 +161,7 @@ class Campaign:
     def save(self) -> None:
         assert self.lock.locked()
         draft = self.folder / "state.tmp"
-        draft.write_text(json.dumps({"stamp": self.stamp, "surveys": self.surveys, "kills": self.kills,
+        draft.write_text(json.dumps({"stamps": self.stamps, "surveys": self.surveys, "kills": self.kills,
                                      "spared": self.spared}))
         draft.replace(self.folder / "state.json")
 
@@ -171,11 +175,13 @@ def sources_of(program: str) -> str:
     return text + "".join(script.read_text() for script in scripts)
 
 
-def stamp_of(build: Path) -> str:
-    """Returns a value that changes whenever a program or a script of the tests does."""
-    files = [*build.glob("testing/tests/*/*"), *build.glob("testing/bin/*"), *Path("tests").rglob("*.py"),
-             *Path("tests").rglob("*.sh"), *Path("failpoints/chaos").glob("*.sh")]
-    return hashlib.sha256(repr([(str(file), file.stat().st_mtime_ns) for file in sorted(files)]).encode()).hexdigest()
+def stamps_of(build: Path) -> dict[str, str]:
+    """Returns a value for each program that changes whenever the program does, or any tool or script."""
+    shared = [*build.glob("testing/bin/*"), *Path("tests").rglob("*.py"), *Path("tests").rglob("*.sh"),
+              *Path("failpoints/chaos").glob("*.sh")]
+    digest = hashlib.sha256(repr([(str(file), file.stat().st_mtime_ns) for file in sorted(shared)]).encode())
+    return {f"{file.parent.name}/{file.name}": f"{file.stat().st_mtime_ns} {digest.hexdigest()}"
+            for file in build.glob("testing/tests/*/*")}
 
 
 def main() -> int:
