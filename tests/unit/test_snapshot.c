@@ -208,6 +208,29 @@ static void test_two_are_kept(void **state)
     assert_int_equal(access(path, F_OK), 0);
 }
 
+static uint64_t one_mebibyte(struct rguard_disk *disk)
+{
+    (void)disk;
+    return 1u << 20;
+}
+
+static void test_one_is_kept_on_a_nearly_full_disk(void **state)
+{
+    struct store *t = *state;
+    static struct rguard_disk_ops nearly_full;
+    nearly_full = *t->s.rep.node.disk->ops;
+    nearly_full.room = one_mebibyte;
+    t->s.rep.node.disk->ops = &nearly_full;
+    assert_int_equal(put(t, 5, 2, 10, DATA, 1), 0);
+    assert_int_equal(put(t, 9, 2, 10, DATA, 1), 0);
+    assert_int_equal(each_file(t, is_snapshot), 1);
+    assert_int_equal(load(t), 9);
+    switch_off("tight");
+    assert_int_equal(put(t, 12, 2, 10, DATA, 1), 0);
+    switch_on();
+    assert_int_equal(each_file(t, is_snapshot), 2);
+}
+
 /* ---- damage ---------------------------------------------------------------------------------- */
 
 static void flip(const char *path, off_t byte, unsigned bit)
@@ -630,6 +653,7 @@ int main(void)
         SNAPSHOT_TEST(test_nothing_there),
         SNAPSHOT_TEST(test_round_trip),
         SNAPSHOT_TEST(test_two_are_kept),
+        SNAPSHOT_TEST(test_one_is_kept_on_a_nearly_full_disk),
         SNAPSHOT_TEST(test_damaged_newest_falls_back),
         SNAPSHOT_TEST(test_every_bit_on_disk),
         SNAPSHOT_TEST(test_every_bit_of_the_contents),

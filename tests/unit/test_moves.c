@@ -1,0 +1,69 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A follower gives up its list of new addresses once a peer shows that the cluster has them. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+
+#include "shell.h"
+
+#include <cmocka.h>
+
+#define LISTED "127.0.0.1:9102"
+#define LATER  "127.0.0.1:9202"
+
+/* Node 1 returns with a list that moves node 2, hears @card, and catches up with its sender.
+ * Returns whether it then follows a later move of node 2 and has deleted the list. */
+static bool gives_up_its_list(struct rguard_card card)
+{
+    struct shell s;
+    char dir[128];
+    shell_init(&s, 1, 3);
+    sh_make_dir(dir, sizeof dir);
+    shell_open(&s, dir, "sync");
+    struct rguard_peers *ps = &s.rep.peers;
+    s.rep.node.opt.address = "127.0.0.1:9101";
+    sh_exited(sh_run("touch %s/" RGUARD_MOVES_FILE, dir), 0);
+    assert_int_equal(raft_configuration_add(&ps->moves.list, 2, LISTED, RAFT_VOTER), 0);
+    assert_string_equal(rguard__moved(ps, 2, LATER), LISTED);
+
+    card.members = s.raft.configuration;
+    card.last_index = 1;
+    rguard__moves_hear(ps, &card);
+    const bool follows = strcmp(rguard__moved(ps, 2, LATER), LATER) == 0;
+    rguard__moves_tick(ps);
+    assert_int_equal(sh_count_names(dir, RGUARD_MOVES_FILE), 1);
+    shell_append(&s, 2, true);
+    s.raft.last_applied = 1;
+    rguard__moves_tick(ps);
+    assert_int_equal(sh_count_names(dir, RGUARD_MOVES_FILE), !follows);
+
+    raft_configuration_close(&ps->moves.list);
+    shell_fini(&s);
+    assert_int_equal(sh_remove_dir(dir), 0);
+    return follows;
+}
+
+static void test_a_leaders_reply_ends_the_list(void **state)
+{
+    (void)state;
+    assert_true(gives_up_its_list((struct rguard_card){.final = true}));
+    switch_off("moves_hear");
+    assert_false(gives_up_its_list((struct rguard_card){.final = true}));
+    switch_on();
+}
+
+static void test_a_reply_with_old_addresses_does_not(void **state)
+{
+    (void)state;
+    assert_false(gives_up_its_list((struct rguard_card){.final = true, .moving = true}));
+    assert_false(gives_up_its_list((struct rguard_card){.final = false}));
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_a_leaders_reply_ends_the_list),
+        cmocka_unit_test(test_a_reply_with_old_addresses_does_not),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
