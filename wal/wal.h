@@ -11,11 +11,13 @@
  * is in flight: whatever is appended meanwhile goes into the next batch. A record is
  * acknowledged when its callback has returned. Each batch notes the address (LSN) up to which
  * that was so, and by this recovery tells a torn tail (never acknowledged, dropped) from
- * corruption (never dropped).
+ * corruption (never dropped). A high-water mark outside the segments follows the log within about
+ * 100 ms, so a log that has lost its end is corrupt too. So is one whose newest segment is missing
+ * or cut short, however recently it was written.
  *
- * What no local log can know: the last batch before a crash may have been acknowledged although
- * it looks torn. It is dropped only if its damaged sectors are zero or stale; otherwise the
- * verdict is SUSPECT_TAIL. The report says which; the voting rule belongs to raftlog.
+ * What no local log can know: batches above the mark may have been acknowledged although they look
+ * torn, or are zeros. They are dropped only if their damaged sectors are zero or stale; otherwise
+ * the verdict is SUSPECT_TAIL. The report says which; the voting rule belongs to raftlog.
  *
  * Results are 0 or a negative error. A field `size` is set by the caller to the size of its
  * struct. */
@@ -56,7 +58,8 @@ struct rguard_wal_options
     /* "uring", "thread" or "sync". NULL: what RGUARD_WAL_BACKEND says, else uring, or thread
      * where io_uring is refused. */
     const char *backend;
-    /* After so much idle time a MARK batch proves the last one acknowledged. 0: 20. */
+    /* After so much idle time a MARK batch proves the last one acknowledged. 0: 20.
+     * A value above 100 is also the delay of the high-water mark. */
     unsigned mark_idle_ms;
     /* Takes no lock, repairs nothing and writes nothing (-EROFS). */
     bool read_only;

@@ -138,11 +138,12 @@ static void usage(void **state)
 int main(void)
 {
     static struct planted bugs[] = {
-        {"no_sync", "crash", 20},          {"early_ack", "crash", 100},
-        {"second_vote", "crash", 100},     {"ignore_salt", "stale", 100},
-        {"drop_corrupt", "single", 100},   {"acked_lsn", "single", 100},
-        {"wal_crc", "single", 100},        {"wal_crc", "scrub", 100},
-        {"repair_identity", "single", 500}};
+        {"no_sync", "crash", 20},           {"early_ack", "crash", 100},
+        {"second_vote", "crash", 100},      {"ignore_salt", "stale", 100},
+        {"drop_corrupt", "single", 100},    {"acked_lsn", "single", 100},
+        {"wal_crc", "single", 100},         {"wal_crc", "scrub", 100},
+        {"repair_identity", "single", 500}, {"high_water", "single", 5000},
+        {"newest_segment", "single", 5000}, {"short_segment", "single", 5000}};
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(power_failures),
         cmocka_unit_test(faults_at_rest),
@@ -157,6 +158,9 @@ int main(void)
         {"planted_wal_crc", red, NULL, NULL, &bugs[6]},
         {"planted_wal_crc_in_use", red, NULL, NULL, &bugs[7]},
         {"planted_repair_identity", red, NULL, NULL, &bugs[8]},
+        {"planted_high_water", red, NULL, NULL, &bugs[9]},
+        {"planted_newest_segment", red, NULL, NULL, &bugs[10]},
+        {"planted_short_segment", red, NULL, NULL, &bugs[11]},
         cmocka_unit_test(replays),
         cmocka_unit_test(usage),
     };

@@ -6,6 +6,7 @@
  *               k >= everything acknowledged, unless
  *                   batch k + 1 was hit, nothing intact proves more than k, what is damaged is zero
  *                   now as a tear leaves it, and TORN_TAIL says so - or nothing at all is left of it
+ *               the high-water mark counts as proof, and a batch that was cut off is never excused
  *     refused   not one byte has changed
  *               something was hit that matters
  *               with one batch hit: the verdict is right, the place is in that batch, and the range
@@ -219,6 +220,9 @@ static const char *judge_state(const struct model *m, const struct damage *d,
     }
     if (d->evidence > k) {
         return "LOST: acknowledged batches are gone, and proof was there";
+    }
+    if (d->cut[k]) {
+        return "LOST: a file is cut short, and that is not reported";
     }
     /* What comes from a file that is not in use, is gone, or has lost its header is of an earlier
      * epoch, as far as anybody can tell: stale, like what a lost write leaves. */

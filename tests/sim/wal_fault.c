@@ -118,7 +118,7 @@ struct fault fault_random(const struct sim_disk *disk, const struct model *m, ui
 static void undo_write(uint8_t *data, const struct fault *f, const struct model *m)
 {
     memset(data + f->offset, 0, f->len);
-    if (strcmp(f->file, "meta") == 0 && f->len == WAL_BLOCK) {
+    if (strcmp(f->file, "meta") == 0 && f->len == WAL_BLOCK && f->offset < WAL_META_BYTES) {
         uint32_t slot = (uint32_t)(f->offset / WAL_BLOCK), n = m->metas.n;
         for (uint32_t i = n; i-- > 0;) {
             if (m->metas.v[i].meta.generation % 2 == slot / 2 && i + 2 < n) {
@@ -241,6 +241,7 @@ void fault_print(const struct fault *f)
 static void hit_meta(struct damage *d, uint64_t offset)
 {
     uint64_t slot = offset / WAL_BLOCK;
+    d->marks_hit = d->marks_hit || (slot >= WAL_META_SLOTS && offset % WAL_BLOCK < SECTOR);
     if (slot < WAL_META_SLOTS && offset % WAL_BLOCK < SECTOR && !d->slot_hit[slot]) {
         d->slot_hit[slot] = true;
         d->slots_hit++;
@@ -288,9 +289,15 @@ static void compare_file(struct damage *d, const struct model *m, const char *fi
             hit_sector(d, m, file, nx, at, memcmp(now, zeros, SECTOR) == 0);
         }
     }
+    for (uint32_t i = 0; i < m->durable && ny >= SECTOR && ny < nx; i++) {
+        const struct model_batch *b = &m->batches[i];
+        if (strcmp(b->file, file) == 0) {
+            d->cut[i] = b->offset + b->length > ny && memcmp(x, y, SECTOR) == 0;
+        }
+    }
 }
 
-/* What untouched batches and slots prove. */
+/* What untouched batches, slots and high-water marks prove. */
 static uint32_t evidence(const struct sim_disk *before, const struct model *m,
                          const struct damage *d)
 {
@@ -308,7 +315,8 @@ static uint32_t evidence(const struct sim_disk *before, const struct model *m,
             most = m->metas.v[i].acked;
         }
     }
-    return most;
+    const uint32_t marked = d->marks_hit || d->slots_hit > 1 ? 0 : model_high_water(m);
+    return marked > most ? marked : most;
 }
 
 void damage_assess(const struct sim_disk *before, const struct sim_disk *after,

@@ -51,12 +51,14 @@ struct damage
     uint32_t evidence;  /* batches that untouched ones and metadata prove to be acknowledged */
     uint32_t slots_hit;
     bool slot_hit[WAL_META_SLOTS];
+    bool marks_hit;   /* A high-water mark has changed. */
     bool headers_hit; /* of segments */
     bool beyond;      /* places of segments where no durable batch is */
     bool files;       /* appeared, disappeared, or changed in size */
     bool hit[MODEL_BATCHES];
     bool headers[MODEL_BATCHES]; /* the first sector of it has changed */
     bool rotten[MODEL_BATCHES];  /* something in it changed to anything but zeros */
+    bool cut[MODEL_BATCHES];     /* Its file still has a header, and ends before the batch does. */
     bool unreadable;
     bool unused_files; /* segments that wait to be recycled */
     bool moved;        /* contents of one place came to another */

@@ -141,6 +141,20 @@ static void meta_started(struct model *m, const struct wal_meta *meta)
     all->v[all->n++] = (struct model_meta){*meta, 0, meta->clean != 0 ? m->durable : m->acked};
 }
 
+static void mark_written(struct model *m, const struct sim_event *e)
+{
+    struct wal_high_water_mark mark;
+    memcpy(&mark, e->buf, sizeof mark);
+    uint32_t covered = 0;
+    while (covered < m->durable && m->batches[covered].lsn < mark.lsn) {
+        covered++;
+    }
+    const struct model_batch *last = covered > 0 ? &m->batches[covered - 1] : NULL;
+    if (!m->recovering && (last == NULL || mark.lsn > last->lsn + last->length)) {
+        break_(m, "the high-water mark is above what is durable");
+    }
+}
+
 void model_event(struct model *m, const struct sim_event *e)
 {
     struct wal_batch_header h;
@@ -148,7 +162,9 @@ void model_event(struct model *m, const struct sim_event *e)
     if (e->op != SIM_WRITE) {
         return;
     }
-    if (strcmp(e->file, "meta") == 0) {
+    if (strcmp(e->file, "meta") == 0 && e->offset >= WAL_META_BYTES) {
+        mark_written(m, e);
+    } else if (strcmp(e->file, "meta") == 0) {
         memcpy(&meta, e->buf, sizeof meta);
         if (!e->done) {
             meta_started(m, &meta);
@@ -205,6 +221,40 @@ void model_ack(struct model *m, uint32_t serial)
 void model_ack_all(struct model *m)
 {
     m->acked = m->n_batches;
+}
+
+static bool is_filler(const struct model_batch *b)
+{
+    return b->type == WAL_MARK || b->type == WAL_CLOSE;
+}
+
+static uint32_t last_change(const struct model *m)
+{
+    uint32_t k = m->acked < m->durable ? m->acked : m->durable;
+    while (k > 0 && is_filler(&m->batches[k - 1])) {
+        k--;
+    }
+    return k;
+}
+
+void model_idle(struct model *m)
+{
+    m->marked = last_change(m);
+}
+
+uint32_t model_high_water(const struct model *m)
+{
+    const uint32_t last = last_change(m);
+    const char *file = last > 0 ? m->batches[last - 1].file : "";
+    const uint64_t first_segment = m->metas.v[m->metas.n - 1].meta.first_segment;
+    if (rguard__wal_segment_parse(file) <= (first_segment > 1 ? first_segment : 1)) {
+        return m->marked;
+    }
+    uint32_t k = 1;
+    while (strcmp(m->batches[k - 1].file, file) != 0) {
+        k++;
+    }
+    return k > m->marked ? k : m->marked;
 }
 
 uint32_t model_floor(const struct model *m)

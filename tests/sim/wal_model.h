@@ -55,6 +55,7 @@ struct model
     uint32_t n_records, written_records;
     struct model_batch batches[MODEL_BATCHES];
     uint32_t n_batches, durable, acked;
+    uint32_t marked;        /* The high-water mark has had the time to cover so many batches. */
     uint32_t acked_records; /* serials below have been acknowledged */
     struct model_metas
     {
@@ -82,6 +83,11 @@ void model_contents(const struct model *m, uint32_t serial, uint8_t *buf);
 /* The callback of the append whose last record is @serial. */
 void model_ack(struct model *m, uint32_t serial);
 void model_ack_all(struct model *m);
+/* The log has been idle for as long as its high-water mark takes. */
+void model_idle(struct model *m);
+/* Returns how many batches the high-water mark must prove: those that it has had the time for, and
+ * the first one of the newest segment in which a change was acknowledged. */
+uint32_t model_high_water(const struct model *m);
 
 /* State @k. */
 const struct model_log *model_log(const struct model *m, uint32_t k);

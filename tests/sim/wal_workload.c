@@ -210,6 +210,23 @@ static int step_mark(struct life *l)
     return rc == 0 ? flush(l) : rc;
 }
 
+/* Time passes until a high-water mark is due. It is written beside the next steps, or the log stays
+ * idle until it has been. */
+static int step_high_water(struct life *l)
+{
+    const bool idle = sim_below(&l->random, 3) != 0;
+    say(l, "high-water mark", idle, 0);
+    int rc = idle ? flush(l) : 0;
+    for (unsigned turns = idle ? 64 : 1; turns > 0 && rc == 0; turns--) {
+        l->wal->high_water.due_ms = 0;
+        rc = rguard_wal_process(l->wal);
+    }
+    if (rc == 0 && idle) {
+        model_idle(l->model);
+    }
+    return rc;
+}
+
 static int step_reopen(struct life *l)
 {
     say(l, "close and open", 0, 0);
@@ -238,8 +255,11 @@ static int step(struct life *l)
     if (dice < 62) {
         return rguard_wal_process(l->wal);
     }
-    if (dice < 76) {
+    if (dice < 72) {
         return flush(l);
+    }
+    if (dice < 76) {
+        return step_high_water(l);
     }
     if (dice < 82) {
         return step_truncate(l);
@@ -283,6 +303,9 @@ int workload_run(struct life *l)
     }
     if (rc == 0 && (l->close || l->quiet)) {
         rc = flush(l);
+    }
+    if (rc == 0 && l->quiet && !l->close && sim_below(&l->random, 3) == 0) {
+        rc = step_high_water(l);
     }
     if (rc == 0 && l->close) {
         say(l, "close", 0, 0);

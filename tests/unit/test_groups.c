@@ -14,6 +14,7 @@
 #include <cmocka.h>
 
 #include "sh.h"
+#include "wal/log/log.h"
 
 enum { HOSTS = 4, FOUNDERS = 3, GROUPS = 12, PATIENCE_S = 40 };
 
@@ -423,6 +424,37 @@ static void test_a_group_without_its_snapshots_does_not_start(void **state)
     UNTIL(info(machines, 1).digest == 7);
 }
 
+static void test_a_log_that_has_lost_its_end_is_refused_until_it_is_cut(void **state)
+{
+    static const char *const harms[] = {
+        "rm $f", "truncate -s 8192 $f",
+        "dd if=/dev/zero of=$f bs=4096 seek=2 count=60 conv=notrunc"};
+    struct machine *m = machines;
+    const struct rguard_host_options o = host_options(m);
+    const rguard_wal *trunk = m->host->node.wal;
+    char log[sizeof m->dir + 8];
+    (void)state;
+    found(1);
+    UNTIL(try_to_set(1, 7) && trunk->last.segment == 2 &&
+          trunk->last.prev_lsn > trunk->segments.v[trunk->segments.n - 1].first_lsn + 8192);
+    UNTIL(all_rest() && trunk->high_water.durable >= trunk->high_water.wanted);
+    sh_exited(sh_run("cp -r %s/log %s/crashed", m->dir, top), 0);
+    close_host(m);
+    snprintf(log, sizeof log, "%s/0/log", top);
+    for (size_t i = 0; i < sizeof harms / sizeof harms[0]; i++) {
+        sh_exited(sh_run("cd %s && rm * && cp %s/crashed/* . && f=$(ls *2.wal) && %s", log, top,
+                         harms[i]),
+                  0);
+        assert_int_equal(rguard_host_open(&o, &m->host, why, sizeof why), RGUARD_ECORRUPT);
+    }
+    assert_int_equal(rguard_wal_drop_tail(log, true, false, NULL), 0);
+    open_host(m);
+    open_group(m, 1);
+    assert_int_not_equal(info(m, 1).standing, RGUARD_STANDING_MEMBER);
+    UNTIL(try_to_set(1, 8));
+    UNTIL(info(m, 1).digest == 8 && info(m, 1).standing == RGUARD_STANDING_MEMBER);
+}
+
 static void test_a_deletion_that_was_cut_short_is_finished(void **state)
 {
     (void)state;
@@ -561,6 +593,7 @@ int main(void)
         TEST(test_no_message_leaves_before_the_vote_is_durable),
         TEST(test_a_group_is_closed_deleted_and_sent_a_snapshot),
         TEST(test_a_group_without_its_snapshots_does_not_start),
+        TEST(test_a_log_that_has_lost_its_end_is_refused_until_it_is_cut),
         TEST(test_a_deletion_that_was_cut_short_is_finished),
         TEST(test_groups_move_to_a_new_host),
         TEST(test_what_is_refused),

@@ -11,6 +11,7 @@
 
 #include "raftlog/overlay/overlay.h"
 #include "sh.h"
+#include "wal/log/log.h"
 
 #include <raftguard/failpoint.h>
 
@@ -292,6 +293,42 @@ static void test_a_lost_end(void **state)
     owes_all_of_its_term();
 }
 
+/* The directory is left as a crash would leave it, and @harm is done to the newest segment $f. */
+static void loses_its_end_in_a_crash(const char *harm)
+{
+    four_entries(&t.both);
+    const rguard_wal *w = rguard__overlay_of(&t.io)->node.wal;
+    while (w->last.segment == 1) {
+        append(1, "one more");
+    }
+    append(1, "the last");
+    while (w->high_water.durable < w->high_water.wanted) {
+        uv_run(&t.loop, UV_RUN_ONCE);
+    }
+    OK(sh_run("cd %s && mkdir crashed && cp meta *.wal crashed", t.dir));
+    stop();
+    OK(sh_run("cd %s && mv crashed/* . && rmdir crashed && f=$(ls *2.wal) && %s", t.dir, harm));
+    owes_all_of_its_term();
+}
+
+static void test_a_crash_and_a_missing_segment(void **state)
+{
+    (void)state;
+    loses_its_end_in_a_crash("rm $f");
+}
+
+static void test_a_crash_and_a_short_segment(void **state)
+{
+    (void)state;
+    loses_its_end_in_a_crash("truncate -s 8192 $f");
+}
+
+static void test_a_crash_and_a_zeroed_end(void **state)
+{
+    (void)state;
+    loses_its_end_in_a_crash("dd if=/dev/zero of=$f bs=4096 seek=2 count=16 conv=notrunc");
+}
+
 static void test_a_cut_by_hand(void **state)
 {
     (void)state;
@@ -487,6 +524,9 @@ int main(void)
         CASE(test_raft_uv_refuses_ours),
         CASE(test_it_votes_as_if_it_had_lost_nothing),
         CASE(test_a_lost_end),
+        CASE(test_a_crash_and_a_missing_segment),
+        CASE(test_a_crash_and_a_short_segment),
+        CASE(test_a_crash_and_a_zeroed_end),
         CASE(test_a_cut_by_hand),
         CASE(test_a_founder_is_not_alone_again),
         CASE(test_the_only_copy_is_given_up_only_by_hand),

@@ -434,10 +434,11 @@ static void a_segment_claims_to_be_larger_than_it_is(void **state)
         assert_int_equal(WEXITSTATUS(status), cases[i].answer);
         assert_true(used.ru_maxrss < 512 * 1024);
     }
-    fresh(f, KILLED); /* what it can have lost is zeros */
+    fresh(f, KILLED); /* It looks like a file that was cut short. */
     claim(f->dir, 1024 * 1024);
     zero(f->dir, FIRST_SEGMENT, 92 * 1024, 4096);
-    opens(f->dir, RGUARD_WAL_CLEAN_END, RECORDS, "1 MiB");
+    struct rguard_wal_report r;
+    refused(f->dir, RGUARD_WAL_CORRUPT, &r, "1 MiB");
 }
 
 int main(void)

@@ -69,6 +69,7 @@ static void rot_is_found_named_and_repaired_in_use(void **state)
     for (uint64_t b = 0; b < 5; b++) {
         append_range(w, 3 * b + 1, 3 * b + 3, 1, batch_len[b], 3);
     }
+    assert_int_equal(rguard__wal_high_water_sync(w), 0); /* Otherwise the first finding does it. */
     for (int b = 0; b < 5; b++) { /* the last one, too: nothing is behind it */
         uint64_t index = 3 * (uint64_t)b + 2;
         uint32_t before = dir_sum(f->dir);
@@ -371,6 +372,7 @@ static void the_last_batches(void **state)
     fresh(f, KILLED);
     rguard_wal *w = must_open(f, &o); /* their headers come from the disk, then from memory */
     for (uint64_t last = RECORDS; last <= RECORDS + 2; last += 2) {
+        assert_int_equal(rguard__wal_high_water_sync(w), 0); /* Otherwise the finding does it. */
         uint32_t before = dir_sum(f->dir);
         uint64_t from = last == RECORDS ? batch_at[3] : batch_at[5];
         zero(f->dir, FIRST_SEGMENT, from, 16384);

@@ -2,6 +2,7 @@
 /* One batch on its way to the disk. What is queued is measured (about 1 MiB at most; a larger
  * record alone), encoded, and given to the disk as one durable write. When that is over, its
  * records enter the index and its requests are done. What arrives meanwhile goes into the next.
+ * The first batch of a segment also waits for the high-water mark (high_water.c).
  *
  * What a failure means depends on whether the kernel has been given anything:
  *
@@ -269,9 +270,26 @@ static void on_written(void *user, int status)
         status = w->poisoned;
     }
     if (status == 0) {
-        commit(w);
+        if (changes_the_log(&w->batch)) {
+            rguard__wal_high_water_raise(w, w->end + w->batch.length);
+        }
+        w->in_flight = w->batch_waits = true;
+        rguard__wal_resume(w);
     } else if (!goes_on() || !refuse_queue(w, status)) {
         give_up(w, status);
+    }
+}
+
+void rguard__wal_resume(rguard_wal *w)
+{
+    if (!w->batch_waits || rguard__wal_high_water_is_urgent(w)) {
+        return;
+    }
+    w->in_flight = w->batch_waits = false;
+    if (w->poisoned == 0) {
+        commit(w);
+    } else {
+        give_up(w, w->poisoned);
     }
 }
 

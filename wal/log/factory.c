@@ -342,7 +342,7 @@ static enum step next_step(const rguard_wal *w)
 void rguard__wal_factory_turn(rguard_wal *w)
 {
     struct wal_factory *f = &w->factory;
-    enum step step = f->running ? STEP_NONE : next_step(w);
+    enum step step = helper_is_busy(w) ? STEP_NONE : next_step(w);
     if (step == STEP_NONE || (f->waiting && f->error != 0)) {
         return;
     }
@@ -364,7 +364,7 @@ void rguard__wal_factory_turn(rguard_wal *w)
 int rguard__wal_factory_timeout_ms(const rguard_wal *w)
 {
     const struct wal_factory *f = &w->factory;
-    if (f->running) {
+    if (helper_is_busy(w)) {
         return -1;
     }
     if (pauses(w)) {

@@ -112,6 +112,29 @@ enum wal_header_state rguard__wal_meta_check(const void *block, uint32_t slot, s
     return state;
 }
 
+void rguard__wal_high_water_encode(uint8_t *block, const struct wal_meta *meta, uint64_t lsn)
+{
+    struct wal_high_water_mark m = {.magic = WAL_HIGH_MAGIC,
+                                    .version = WAL_VERSION,
+                                    .generation = meta->generation,
+                                    .lsn = lsn};
+    memcpy(m.uuid, meta->uuid, WAL_UUID);
+    m.crc = header_crc(&m, sizeof m, 0);
+    memset(block, 0, WAL_BLOCK);
+    memcpy(block, &m, sizeof m);
+}
+
+bool rguard__wal_high_water_decode(const uint8_t *block, const struct wal_meta *meta, uint64_t *lsn)
+{
+    struct wal_high_water_mark m;
+    memcpy(&m, block, sizeof m);
+    const enum wal_header_state state = header_check(&m, sizeof m, WAL_HIGH_MAGIC, 0);
+    const bool counts = state == WAL_HEADER_OK && m.generation == meta->generation &&
+                        memcmp(m.uuid, meta->uuid, WAL_UUID) == 0;
+    *lsn = counts ? m.lsn : 0;
+    return state != WAL_HEADER_BAD;
+}
+
 /* ---- batches ---- */
 
 static uint64_t table_offset(uint64_t length)

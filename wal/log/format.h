@@ -71,6 +71,7 @@ _Static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "the format is the hos
 
 #define WAL_SEGMENT_MAGIC 0x4745534c41574752ULL /* "RGWALSEG" */
 #define WAL_BATCH_MAGIC   0x5441424c41574752ULL /* "RGWALBAT" */
+#define WAL_HIGH_MAGIC    0x4749484c41574752ULL /* "RGWALHIG" */
 #define WAL_META_MAGIC    0x54454d4c41574752ULL /* "RGWALMET" */
 
 #define WAL_SEGMENT_MIN (WAL_OVERHEAD + WAL_BLOCK)
@@ -136,6 +137,12 @@ struct wal_batch_header
     uint8_t reserved[64];
 };
 
+/* A MARK or a CLOSE can be lost without any difference to the records. */
+static inline bool changes_the_log(const struct wal_batch_header *h)
+{
+    return h->type != WAL_MARK && h->type != WAL_CLOSE;
+}
+
 struct wal_table_row
 {
     uint64_t index;
@@ -172,6 +179,23 @@ struct wal_meta
 
 #define WAL_META_SLOTS 4u
 #define WAL_META_BYTES (WAL_META_SLOTS * WAL_BLOCK)
+
+/* A high-water mark (high_water.c). Two blocks behind the slots of the file meta are written in
+ * turn. Releases 0.1 and 0.2 neither make them nor read them. */
+struct wal_high_water_mark
+{
+    uint64_t magic;
+    uint32_t version;
+    uint32_t crc; /* of these 512 bytes with crc = 0 */
+    uint8_t uuid[WAL_UUID];
+    uint64_t generation; /* The mark is void beside any other generation of the metadata. */
+    uint64_t lsn;        /* Every batch below this LSN was durable. */
+    uint8_t reserved[464];
+};
+
+#define WAL_HIGH_WATER_SLOTS 2u
+#define WAL_HIGH_WATER_BYTES (WAL_HIGH_WATER_SLOTS * WAL_BLOCK)
+#define WAL_META_FILE_BYTES  (WAL_META_BYTES + WAL_HIGH_WATER_BYTES)
 
 #define WAL_AT(type, member, at) \
     _Static_assert(offsetof(struct type, member) == (at), #type "." #member)
@@ -248,6 +272,14 @@ WAL_AT(wal_meta, company, 136);
 WAL_AT(wal_meta, proposed, 144);
 WAL_AT(wal_meta, reserved, 152);
 _Static_assert(sizeof(struct wal_meta) == 512, "a slot's contents are one sector");
+WAL_AT(wal_high_water_mark, magic, 0);
+WAL_AT(wal_high_water_mark, version, 8);
+WAL_AT(wal_high_water_mark, crc, 12);
+WAL_AT(wal_high_water_mark, uuid, 16);
+WAL_AT(wal_high_water_mark, generation, 32);
+WAL_AT(wal_high_water_mark, lsn, 40);
+WAL_AT(wal_high_water_mark, reserved, 48);
+_Static_assert(sizeof(struct wal_high_water_mark) == 512, "a high-water mark is one sector");
 
 /* What a header in front of us turns out to be. */
 enum wal_header_state { WAL_HEADER_OK, WAL_HEADER_ZERO, WAL_HEADER_OTHER, WAL_HEADER_BAD };
@@ -284,6 +316,13 @@ enum wal_header_state rguard__wal_segment_check(const void *block, struct wal_se
 void rguard__wal_meta_seal(struct wal_meta *m);
 enum wal_header_state rguard__wal_meta_check(const void *block, uint32_t slot,
                                              struct wal_meta *out);
+
+/* Fills @block with a high-water mark at @lsn that counts beside @meta. */
+void rguard__wal_high_water_encode(uint8_t *block, const struct wal_meta *meta, uint64_t lsn);
+/* Sets *@lsn to the mark in @block, or to 0 if it has none that counts beside @meta. Returns false
+ * if the block is damaged. */
+bool rguard__wal_high_water_decode(const uint8_t *block, const struct wal_meta *meta,
+                                   uint64_t *lsn);
 
 /* What a record of @len bytes takes of the payload of a batch. */
 static inline uint64_t padded_len(uint32_t len)

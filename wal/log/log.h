@@ -10,6 +10,7 @@
  * process.c keeps this going. How a directory becomes such a log is the room recovery's
  * business. */
 #include "wal/log/factory.h"
+#include "wal/log/high_water.h"
 #include "wal/log/index.h"
 #include "wal/log/queue.h"
 #include "wal/log/segment.h"
@@ -42,6 +43,7 @@ struct rguard_wal
     struct wal_meta meta; /* the newest durable generation */
     struct rguard_file *meta_file;
     uint8_t *meta_block; /* one aligned block to write from */
+    struct wal_high_water high_water;
 
     struct wal_segments segments;
     struct rguard_file *file;                /* of the last segment */
@@ -67,6 +69,7 @@ struct rguard_wal
     size_t buf_bytes;
     struct wal_batch_header batch; /* in flight */
     bool in_flight;
+    bool batch_waits; /* The batch is durable, but stays in flight until the mark has passed it. */
     size_t batch_requests; /* how many of the queue it takes records from */
     unsigned delivering;   /* depth of callbacks */
     int poisoned;
@@ -100,6 +103,12 @@ struct rguard_wal
 static inline const struct wal_segment *current_segment(const rguard_wal *w)
 {
     return &w->segments.v[w->segments.n - 1];
+}
+
+/* The disk runs one piece of background work at a time. */
+static inline bool helper_is_busy(const rguard_wal *w)
+{
+    return w->factory.running || w->high_water.running;
 }
 
 /* 0, or why the log takes no append and no truncation. */
@@ -140,6 +149,8 @@ void rguard__wal_queue_free(rguard_wal *w);
 
 /* Begins the next batch, if one can be begun. @last_try: a lack is not waited out any longer. */
 void rguard__wal_submit(rguard_wal *w, bool last_try);
+/* Completes a batch that has waited for the high-water mark, if it need not wait any longer. */
+void rguard__wal_resume(rguard_wal *w);
 /* rguard_wal_flush(), which may end early when an append waits for room. */
 int rguard__wal_drain(rguard_wal *w, bool until_full);
 

@@ -6,8 +6,8 @@
  * older vote.
  *
  *     slot 0   slot 1   slot 2   slot 3
- *     [ generation 2k ] [ generation 2k+1 ]
- *  */
+ *     [ generation 2k ] [ generation 2k+1 ] [ two high-water marks (high_water.c) ]
+ */
 #include "wal/log/log.h"
 
 #include <raftguard/failpoint.h>
@@ -17,6 +17,7 @@
 #include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 
 static void seal_slot(uint8_t *block, const struct wal_meta *m, uint32_t slot)
 {
@@ -34,7 +35,7 @@ static int fill_and_name(rguard_wal *w, struct rguard_file *f, const uint8_t *sl
     if (rc != 0) {
         return rc;
     }
-    rc = disk->ops->write(disk, f, slots, WAL_META_BYTES, 0);
+    rc = disk->ops->write(disk, f, slots, WAL_META_FILE_BYTES, 0);
     if (rc != 0) {
         return rc;
     }
@@ -56,10 +57,13 @@ static int fill_and_name(rguard_wal *w, struct rguard_file *f, const uint8_t *sl
 int rguard__wal_meta_create(rguard_wal *w)
 {
     const struct rguard_disk_ops *ops = w->disk->ops;
-    uint8_t *slots = aligned_alloc(WAL_BLOCK, WAL_META_BYTES);
+    uint8_t *slots = aligned_alloc(WAL_BLOCK, WAL_META_FILE_BYTES);
     if (slots == NULL) {
         return -ENOMEM;
     }
+    RGUARD_ASSERT(!w->high_water.running);
+    memset(slots + WAL_META_BYTES, 0, WAL_HIGH_WATER_BYTES);
+    w->meta.acked_lsn = MAX(w->meta.acked_lsn, w->high_water.wanted);
     const uint64_t first = (w->meta.generation + 1) & ~(uint64_t)1; /* an even one goes first */
     for (uint32_t i = 0; i < WAL_META_SLOTS; i++) {
         w->meta.generation = first + i / 2;
@@ -72,6 +76,7 @@ int rguard__wal_meta_create(rguard_wal *w)
     }
     if (rc == 0) {
         w->meta_file = f;
+        w->high_water.durable = w->meta.acked_lsn;
     } else if (f != NULL) {
         ops->close(w->disk, f);
         (void)ops->unlink(w->disk, "tmp-meta");
@@ -97,7 +102,7 @@ int rguard__wal_meta_write(rguard_wal *w, const struct wal_meta *next)
     }
     struct wal_meta m = *next;
     m.generation = w->meta.generation + 1;
-    m.acked_lsn = w->acked_lsn;
+    m.acked_lsn = MAX(w->acked_lsn, w->high_water.wanted); /* The older marks become void. */
     int rc = RGUARD_FP_NEGERR("wal/meta", "before term, vote or the clean flag are written");
     for (uint32_t i = 0; rc == 0 && i < 2; i++) {
         uint32_t slot = (uint32_t)((2 * m.generation + i) % WAL_META_SLOTS);
@@ -109,6 +114,7 @@ int rguard__wal_meta_write(rguard_wal *w, const struct wal_meta *next)
         return rc;
     }
     w->meta = m;
+    w->high_water.durable = m.acked_lsn;
     return 0;
 }
 

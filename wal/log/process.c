@@ -38,14 +38,22 @@ static bool mark_wanted(const rguard_wal *w)
 
 static int reap(rguard_wal *w, bool wait)
 {
-    if (w->in_flight || w->factory.running) {
-        int rc = w->disk->ops->process(w->disk, wait);
-        if (rc < 0) {
-            rguard__wal_poison(w, rc);
-            return rc;
-        }
+    int rc = 0;
+    if (w->in_flight || helper_is_busy(w)) {
+        rc = w->disk->ops->process(w->disk, wait);
     }
-    return 0;
+    if (rc < 0) {
+        rguard__wal_poison(w, rc);
+    }
+    rguard__wal_resume(w);
+    return rc < 0 ? rc : 0;
+}
+
+/* The high-water mark goes first, because the factory may have work for a long time. */
+static void start_background_work(rguard_wal *w)
+{
+    rguard__wal_high_water_turn(w);
+    rguard__wal_factory_turn(w);
 }
 
 int rguard_wal_process(rguard_wal *w)
@@ -62,7 +70,7 @@ int rguard_wal_process(rguard_wal *w)
     if (!is_held(w)) {
         rguard__wal_submit(w, false);
     }
-    rguard__wal_factory_turn(w);
+    start_background_work(w);
     (void)reap(w, false);
     rguard__wal_acknowledge(w);
     return w->poisoned != 0 ? RGUARD_EPOISONED : 0;
@@ -101,7 +109,7 @@ int rguard__wal_drain(rguard_wal *w, bool until_full)
         if (w->delivered < last) {
             rguard__wal_submit(w, lacks >= LACK_TRIES);
         }
-        rguard__wal_factory_turn(w);
+        start_background_work(w);
         if (reap(w, w->in_flight || w->factory.waiting) != 0) {
             break;
         }
@@ -134,8 +142,16 @@ static int mark_timeout_ms(const rguard_wal *w)
     return waited >= w->options.mark_idle_ms ? 0 : (int)(w->options.mark_idle_ms - waited);
 }
 
+static int sooner(int a_ms, int b_ms)
+{
+    return a_ms < 0 || (b_ms >= 0 && b_ms < a_ms) ? b_ms : a_ms;
+}
+
 int rguard_wal_timeout_ms(const rguard_wal *w)
 {
+    if (w->batch_waits && !helper_is_busy(w)) {
+        return 0;
+    }
     if (w->in_flight || w->lane != NULL) {
         return -1;
     }
@@ -149,7 +165,8 @@ int rguard_wal_timeout_ms(const rguard_wal *w)
     if (w->poisoned != 0 || w->options.read_only || w->damaged) {
         return -1;
     }
-    int factory = rguard__wal_factory_timeout_ms(w);
+    int background =
+        sooner(rguard__wal_factory_timeout_ms(w), rguard__wal_high_water_timeout_ms(w));
     int mark = w->queue.head == NULL ? mark_timeout_ms(w) : -1;
-    return factory < 0 || (mark >= 0 && mark < factory) ? mark : factory;
+    return sooner(background, mark);
 }

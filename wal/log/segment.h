@@ -15,6 +15,7 @@ struct wal_segment
 {
     uint64_t sequence, salt, first_lsn, bytes;
     uint32_t bad_headers; /* WAL_BAD_*: copies that were found damaged */
+    uint32_t missing;     /* The bytes that recovery has found cut off the end of the file. */
 };
 
 void rguard__wal_segment_name(uint64_t sequence, char name[WAL_NAME_MAX]);

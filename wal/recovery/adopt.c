@@ -12,6 +12,7 @@
 #include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 
 /* What a crash left of files in the making. */
 static int remove_leftovers(rguard_wal *w, const struct wal_scan *s)
@@ -42,6 +43,7 @@ static void inherit(rguard_wal *w, struct wal_scan *s)
     w->last_prev = s->last_prev;
     w->end = w->completed_lsn = w->acked_lsn = s->end;
     w->recorded_lsn = s->last.acked_lsn;
+    w->high_water = (struct wal_high_water){.block = w->high_water.block};
 }
 
 /* ---- no log ---- */
@@ -136,6 +138,24 @@ static int mend_copies(rguard_wal *w, const struct wal_scan *s)
     return w->factory.file != NULL ? rguard__wal_mend_headers(w, &w->factory.segment) : 0;
 }
 
+/* The owner counts every record that it finds as acknowledged, so the mark has to cover them. A
+ * crash, or a release without marks, may have left it in an earlier segment. */
+static int adopt_high_water(rguard_wal *w, const struct wal_scan *s)
+{
+    const struct wal_batch_header *last = changes_the_log(&w->last) ? &w->last : &w->last_prev;
+    w->high_water.durable = MIN(MAX(s->meta.acked_lsn, s->high_water), w->end);
+    w->high_water.slot = (s->high_water_slot + 1) % WAL_HIGH_WATER_SLOTS;
+    rguard__wal_high_water_raise(w, last->lsn + last->length);
+    for (uint32_t i = 0; i < WAL_HIGH_WATER_SLOTS; i++) {
+        if ((s->bad_marks & 1u << i) != 0) { /* If this fails, the next mark does it. */
+            rguard__wal_high_water_encode(w->meta_block, &w->meta, w->high_water.durable);
+            (void)w->disk->ops->write(w->disk, w->meta_file, w->meta_block, WAL_BLOCK,
+                                      WAL_META_BYTES + i * WAL_BLOCK);
+        }
+    }
+    return rguard__wal_high_water_is_urgent(w) ? rguard__wal_high_water_sync(w) : 0;
+}
+
 /* A planted bug: what is damaged is cut off, and everything behind it. */
 static void cut_damaged(rguard_wal *w)
 {
@@ -181,6 +201,10 @@ int rguard__wal_adopt(rguard_wal *w, struct wal_scan *s)
         return rc;
     }
     rc = w->disk->ops->open(w->disk, "meta", O_RDWR, &w->meta_file);
+    if (rc != 0) {
+        return rc;
+    }
+    rc = adopt_high_water(w, s);
     if (rc != 0) {
         return rc;
     }

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* After the walk: does the log end where it should, and does it begin where it should? No batch can
- * speak for the last one, so the metadata is asked: its acknowledged address and its clean flag.
+ * speak for the last one, so the metadata is asked: its acknowledged address, its high-water mark
+ * and its clean flag. A file that is cut short is evidence too.
  *
  * Invariant: zeros are a clean end only if nothing says that there was more. */
 #include "wal/recovery/scan.h"
@@ -27,13 +28,69 @@ static bool only_close_is_missing(const struct wal_scan *s)
            s->acked_lsn == g->first_lsn + g->bytes + WAL_FIRST_BATCH + WAL_BLOCK;
 }
 
+/* True if batches that no later batch speaks for may have stood in what segment @k has lost. A
+ * spare whose first block for batches is there, and empty, has never been used. */
+static bool may_have_lost_batches(const struct wal_scan *s, size_t k)
+{
+    const struct wal_segment *g = &s->segments.v[k];
+    if (g->missing <= WAL_BLOCK || k < s->last_segment || s->meta.clean != 0 ||
+        RGUARD_TEST_OFF("short_segment")) {
+        return false;
+    }
+    return k == s->last_segment || s->gap_end > g->first_lsn ||
+           g->bytes - g->missing < WAL_FIRST_BATCH + WAL_BLOCK;
+}
+
+/* A short file is only a warning where a later batch, or a clean close, proves that it has lost
+ * nothing but unused space. */
+static void judge_short_files(struct wal_scan *s, uint64_t segment, uint64_t offset)
+{
+    const bool closed = s->meta.clean != 0 && only_close_is_missing(s);
+    const bool whole = (s->conditions & WAL_C_BEHIND) == 0 && (s->acked_lsn <= s->end || closed);
+    for (size_t k = 0; k < s->segments.n; k++) {
+        const struct wal_segment *g = &s->segments.v[k];
+        const bool unknown = may_have_lost_batches(s, k);
+        if (unknown) {
+            s->lost_until = rguard__wal_segment_limit(g);
+        }
+        if (unknown ||
+            (g->missing != 0 && k == s->last_segment && s->acked_lsn > s->end && !closed)) {
+            rguard__wal_mark_cut(s);
+            rguard__wal_find(s, WAL_C_ACKED, segment, offset,
+                             "segment %" PRIu64 " is cut short, to %" PRIu64 " of %" PRIu64
+                             " bytes",
+                             g->sequence, g->bytes - g->missing, g->bytes);
+        } else if (g->missing != 0 && whole) {
+            rguard__wal_warn(s, g->sequence, g->bytes - g->missing,
+                             "the file has lost its end, where no record was");
+        }
+    }
+}
+
+static void find_lost_end(struct wal_scan *s, uint64_t segment, uint64_t offset)
+{
+    const struct wal_segment *last = s->segments.n > 0 ? &s->segments.v[s->segments.n - 1] : NULL;
+    rguard__wal_mark_cut(s);
+    if (last != NULL && s->acked_lsn > last->first_lsn + last->bytes) {
+        rguard__wal_find(s, WAL_C_ACKED, segment, offset,
+                         "acknowledged batches went on in segment %" PRIu64
+                         ", which is missing or empty",
+                         last->sequence + 1);
+    } else {
+        rguard__wal_find(s, WAL_C_ACKED, segment, offset,
+                         "the log ends below an address that was acknowledged");
+    }
+}
+
 /* What acknowledgements and the clean flag say about the end. */
 static void judge_end(struct wal_scan *s, uint64_t segment, uint64_t offset)
 {
     note_acked(s, s->meta.acked_lsn);
+    note_acked(s, s->high_water);
     if (RGUARD_TEST_OFF("acked_lsn")) {
         return;
     }
+    judge_short_files(s, segment, offset);
     if (s->meta.clean != 0 && s->last.type == WAL_CLOSE && s->acked_lsn <= s->end) {
         s->conditions |= WAL_C_CLOSED;
         rguard__wal_gap_harmless(s);
@@ -47,9 +104,7 @@ static void judge_end(struct wal_scan *s, uint64_t segment, uint64_t offset)
         return;
     }
     if (s->acked_lsn > s->end) {
-        rguard__wal_mark_cut(s);
-        rguard__wal_find(s, WAL_C_ACKED, segment, offset,
-                         "the log ends below an address that was acknowledged");
+        find_lost_end(s, segment, offset);
     }
     if (s->meta.clean != 0 && s->last.type != WAL_CLOSE) {
         rguard__wal_mark_cut(s);

@@ -28,6 +28,7 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 
 /* The headers that were found on the way back, newest first. */
 struct chain
@@ -330,7 +331,7 @@ static bool more_behind(const struct wal_scan *s, uint64_t end)
         return true; /* none is known */
     }
     bool only_close = s->meta.clean != 0 && s->meta.acked_lsn == end + WAL_BLOCK;
-    return !only_close && (s->acked_lsn > end || s->gap_end > end);
+    return !only_close && (s->acked_lsn > end || s->gap_end > end || s->lost_until > end);
 }
 
 /* Every block behind @end that is not zero is a copy of a batch that is known from its own place.
@@ -354,8 +355,8 @@ static void list_lost_tail(struct wal_scan *s, const struct wal_batch_header *pr
                            uint32_t verdict)
 {
     const struct position last = last_of(s);
-    uint64_t until = s->acked_lsn > s->gap_end ? s->acked_lsn : s->gap_end;
-    bool strays = s->acked_lsn <= end && only_strays(s, end);
+    const uint64_t written = MAX(s->acked_lsn, s->lost_until), until = MAX(written, s->gap_end);
+    bool strays = written <= end && only_strays(s, end);
     struct wal_fault f = {
         .pub = {.kind = (s->gap & WAL_C_MISPLACED) != 0 ? RGUARD_WAL_FAULT_MISDIRECTED
                                                         : RGUARD_WAL_FAULT_LOST,

@@ -41,9 +41,10 @@ int rguard__wal_equip(rguard_wal *w)
         return 0; /* taken over a second time, after a repair */
     }
     w->meta_block = aligned_alloc(WAL_BLOCK, WAL_BLOCK);
+    w->high_water.block = aligned_alloc(WAL_BLOCK, WAL_BLOCK);
     w->buf = aligned_alloc(WAL_BLOCK, usual);
     w->buf_bytes = usual;
-    if (w->meta_block == NULL || w->buf == NULL) {
+    if (w->meta_block == NULL || w->high_water.block == NULL || w->buf == NULL) {
         return -ENOMEM;
     }
     int rc = rguard__wal_factory_open(w);
@@ -71,6 +72,7 @@ static int close_cleanly(rguard_wal *w)
             return rc;
         }
     }
+    rguard__wal_high_water_wait(w);
     rguard__wal_factory_finish(w);
     return rguard__wal_meta_clean(w, true);
 }
@@ -99,6 +101,7 @@ int rguard_wal_close(rguard_wal *w)
 void rguard__wal_close_files(rguard_wal *w)
 {
     struct rguard_file **files[] = {&w->file, &w->meta_file, &w->read_file};
+    rguard__wal_high_water_wait(w);
     for (size_t i = 0; i < sizeof files / sizeof files[0]; i++) {
         if (*files[i] != NULL) {
             w->disk->ops->close(w->disk, *files[i]);
@@ -123,6 +126,7 @@ void rguard__wal_release(rguard_wal *w)
     free(w->injected);
     free(w->read_buf);
     free(w->meta_block);
+    free(w->high_water.block);
     free(w->factory.block);
     rguard__wal_drop_lock(w->lock);
     free(w);

@@ -244,6 +244,26 @@ static void check_node(struct wal_scan *s)
     }
 }
 
+/* A damaged mark proves nothing, and the other one is at most one interval older. */
+static void scan_high_water(struct wal_scan *s, struct rguard_file *f)
+{
+    if (rguard__wal_load_file(s, "meta", f, WAL_HIGH_WATER_BYTES, WAL_META_BYTES) < 0) {
+        return;
+    }
+    for (uint32_t i = 0; i < WAL_HIGH_WATER_SLOTS; i++) {
+        uint64_t lsn;
+        if (!rguard__wal_high_water_decode(s->buf + i * WAL_BLOCK, &s->meta, &lsn) ||
+            s->bad[i * WAL_BLOCK / WAL_SECTOR] != 0) {
+            s->bad_marks |= 1u << i;
+            rguard__wal_warn(s, 0, WAL_META_BYTES + i * WAL_BLOCK,
+                             "one copy of the high-water mark is damaged");
+        } else if (lsn > s->high_water) {
+            s->high_water = lsn;
+            s->high_water_slot = i;
+        }
+    }
+}
+
 static void scan_meta(struct wal_scan *s)
 {
     struct rguard_file *f;
@@ -264,6 +284,7 @@ static void scan_meta(struct wal_scan *s)
     if (rguard__wal_load_file(s, "meta", f, WAL_META_BYTES, 0) >= 0) {
         choose_meta(s);
         check_node(s);
+        scan_high_water(s, f);
     }
     s->disk->ops->close(s->disk, f);
 }
@@ -341,7 +362,7 @@ static void push(struct wal_scan *s, struct wal_segments *to, const struct wal_s
 static void take_header(struct wal_scan *s, uint64_t sequence, const struct wal_segment_header *h,
                         int64_t size, uint32_t bad_headers, const char *name)
 {
-    struct wal_segment segment = {sequence, h->salt, h->first_lsn, h->bytes, bad_headers};
+    struct wal_segment segment = {sequence, h->salt, h->first_lsn, h->bytes, bad_headers, 0};
     if (s->have_meta && s->meta.generation > 0 && memcmp(h->uuid, s->meta.uuid, WAL_UUID) != 0) {
         rguard__wal_find(s, WAL_C_FOREIGN, sequence, 0, "%s is part of another log", name);
     } else if (h->sequence != sequence) {
@@ -355,8 +376,10 @@ static void take_header(struct wal_scan *s, uint64_t sequence, const struct wal_
             memcpy(s->meta.uuid, h->uuid, WAL_UUID); /* the metadata is lost; look all the same */
             s->meta.node_id = h->node_id;
         }
-        if ((uint64_t)size != h->bytes) {
-            rguard__wal_warn(s, sequence, h->bytes, "the file is not as long as its header says");
+        if ((uint64_t)size < h->bytes) {
+            segment.missing = (uint32_t)(h->bytes - (uint64_t)size); /* end.c judges it. */
+        } else if ((uint64_t)size > h->bytes) {
+            rguard__wal_warn(s, sequence, h->bytes, "the file is longer than its header says");
         }
         if (bad_headers != 0) {
             rguard__wal_warn(s, sequence, 0, "the header is damaged, its copy is good");
@@ -521,8 +544,10 @@ static void scan_segment(struct wal_scan *s, size_t k)
     if (rguard__wal_load(s, segment->bytes)) {
         struct wal_segment_header h;
         const uint8_t *copy = s->buf + segment->bytes - WAL_BLOCK;
-        if (rguard__wal_segment_check(copy, &h) != WAL_HEADER_OK ||
-            h.sequence != segment->sequence || h.salt != segment->salt) {
+        if (segment->missing != 0) {
+            segment->bad_headers |= WAL_BAD_LAST; /* Writing the copy restores the length. */
+        } else if (rguard__wal_segment_check(copy, &h) != WAL_HEADER_OK ||
+                   h.sequence != segment->sequence || h.salt != segment->salt) {
             segment->bad_headers |= WAL_BAD_LAST;
             rguard__wal_warn(s, segment->sequence, segment->bytes - WAL_BLOCK,
                              "the copy of the header is damaged");

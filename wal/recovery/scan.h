@@ -120,7 +120,10 @@ struct wal_scan
     struct wal_meta meta;
     bool have_meta;
     bool meta_bad_copy;
-    uint64_t *sequences; /* of every segment file, ascending */
+    uint64_t high_water;      /* The highest mark that counts, or 0. */
+    uint32_t high_water_slot; /* The slot that has this mark. */
+    uint32_t bad_marks;       /* One bit for each slot whose mark is damaged. */
+    uint64_t *sequences;      /* of every segment file, ascending */
     size_t n_sequences, sequences_capacity;
     struct wal_segments segments;  /* those with good headers */
     struct wal_segments leftovers; /* unfinished or obsolete files, to be removed */
@@ -142,6 +145,7 @@ struct wal_scan
     uint64_t last_index, last_term;
     uint64_t acked_lsn; /* highest evidence */
     uint64_t batches;
+    uint64_t lost_until; /* A file is cut short, and batches may have reached this LSN; or 0. */
 
     /* What lies behind the end so far: WAL_C_ROTTEN, _TORN, _STALE, _MISPLACED. */
     uint32_t gap;

@@ -73,9 +73,9 @@ static const struct row verdicts[] = {
      * damaged is not the tail, whatever its sectors look like. */
     {WAL_C_BEHIND, RGUARD_WAL_CORRUPT, TAIL, repair},
 
-    /* Nothing valid lies behind, but the metadata or a damaged batch's own header remembers an
-     * acknowledged address beyond the end: acknowledged records are gone, though nothing may be
-     * left to see of them but zeros. */
+    /* Nothing valid lies behind, but the metadata, the high-water mark or a damaged batch's own
+     * header remembers an acknowledged address beyond the end, or the file is cut short: acknowledged
+     * records are gone, though nothing may be left to see of them but zeros. */
     {WAL_C_ACKED, RGUARD_WAL_CORRUPT, TAIL, repair},
 
     /* The clean flag is written after CLOSE and removed before the next batch. If CLOSE is not the

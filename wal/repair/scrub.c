@@ -416,6 +416,9 @@ int rguard_wal_scrub_step(rguard_wal *w, size_t max_bytes, int *done)
     }
     close_file(&s);
     free(s.buf);
+    if (found > 0 || rc == -ENOENT) {
+        (void)rguard__wal_high_water_sync(w); /* The next open is to find the same damage. */
+    }
     if ((found > 0 || *done) && !w->options.read_only && w->poisoned == 0) {
         (void)rguard__wal_mend_in_use(w); /* what fails stays listed */
     }

@@ -184,7 +184,9 @@ static int fill(rguard_wal *w, const struct tool_args *a)
 
 static int open_log(const struct tool_args *a, rguard_wal **w)
 {
+    /* Nothing is written by the clock, so that one seed always gives the same bytes. */
     struct rguard_wal_options options = {.size = sizeof options,
+                                         .mark_idle_ms = UINT32_MAX,
                                          .seed = a->seed != 0 ? a->seed : UINT64_MAX};
     struct rguard_wal_report r = {.size = sizeof r};
     bool made;

@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Somebody deletes files of a node, while it runs or before it starts."""
+import os
 import subprocess
+import time
 import unittest
 from pathlib import Path
 
@@ -49,6 +51,46 @@ class Deleted(Cluster):
             return True
 
         self.only_with("deleted", ends)
+
+    def keeps_what_it_acknowledged(self, harm):
+        """Only the leader and the victim have the writes, and the victim loses the end of its log."""
+        leader, victim, absent = nodes = self.cluster()
+        client = leader.client()
+        while not any(b"second-segment" in file.read_bytes() for file in files(victim, "*2.wal")):
+            for _ in range(10):
+                self.assertEqual(client("SET filler " + "x" * 100000 + "second-segment"), "+OK")
+        absent.kill()
+        for i in range(20):
+            self.assertEqual(client(f"SET paid{i} invoice-{i}-"), "+OK")
+        time.sleep(0.5)  # The high-water mark is due after 100 ms.
+        segment, = files(victim, "*2.wal")
+        leader.kill()
+        harm(victim, segment, segment.read_bytes().index(b"invoice-0-") // 4096 * 4096)
+        self.expect(3, "corrupt: ", f"rguard-wal verify {victim.port}")
+        for node in victim, absent, leader:
+            node.start("", peers(nodes))
+        self.assertIn("the log is damaged", victim.log.read_text())
+        until(lambda: any(node.ask("GET paid19") == "invoice-19-" for node in nodes))
+        until(lambda: len({node.client().info("digest") for node in nodes}) == 1)
+
+    def test_a_node_that_ended_for_a_deleted_segment_misses_it_at_its_next_start(self):
+        def harm(victim, segment, _):
+            segment.unlink()
+            victim.process.wait(PATIENCE)
+
+        self.keeps_what_it_acknowledged(harm)
+
+    def test_a_short_segment_is_healed(self):
+        self.keeps_what_it_acknowledged(lambda victim, segment, at: (victim.kill(), os.truncate(segment, at)))
+
+    def test_a_zeroed_end_is_healed(self):
+        def harm(victim, segment, at):
+            victim.kill()
+            with segment.open("r+b") as file:
+                file.seek(at)
+                file.write(bytes(1 << 20))
+
+        self.keeps_what_it_acknowledged(harm)
 
     def test_a_deleted_snapshot_is_replaced(self):
         leader, *_ = nodes = self.cluster(SNAPSHOTS)
