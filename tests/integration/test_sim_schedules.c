@@ -174,6 +174,8 @@ static void rules_of_healing(void **state)
     found("resync", "resync_order", SAFETY);
     found("resync_alone", "resync_majority", SAFETY);
     found("resync_two", "resync_turn", SAFETY);
+    found("lost_end", "high_water", SAFETY);
+    found("lost_segment", "high_water,newest_segment", SAFETY);
     found("torn_wait", "torn_wait", SAFETY);
     found("snapshots_two", "resync_unled", LIVENESS);
     found("snapshots_last", "resync_last_copy", SAFETY);

@@ -268,8 +268,10 @@ struct node
         uint64_t permitted, permitted_in,
             permitted_until; /* as a leader: whom, its boot, its clock */
     } heal;
-    bool hurt;         /* faults have damaged its disk: it may refuse to start */
-    bool lied;         /* not only at rest: what it called durable may be gone without a trace */
+    bool hurt;     /* faults have damaged its disk: it may refuse to start */
+    bool lied;     /* not only at rest: what it called durable may be gone without a trace */
+    unsigned lies; /* How many writes its disk was told to lose. An ignored sync counts as two. */
+    bool unlinked; /* A segment has been deleted under the present process. */
     char verdict[160]; /* of the last opening that failed */
 
     /* Network. */
@@ -297,6 +299,11 @@ struct node
 
     /* What it has promised: compared when it starts again. */
     struct promise promise;
+    /* Its clock, stopped while it or its disk is held up, and the readings at which it stored each
+     * entry. The high-water mark must keep up with this clock. */
+    uint64_t run_time, run_time_read;
+    uint64_t *stored_at;
+    size_t n_stored_at;
     uint64_t notices_seen, noticed_seen, rewinds_seen, reloads_seen;
 
     /* The oracle's. */
@@ -733,7 +740,8 @@ enum damage {
     DAMAGE_SEGMENT,   /* a file is gone */
     DAMAGE_SNAPSHOTS, /* all */
     DAMAGE_OWN_SHARE, /* records that all have, and other ones on each node */
-    DAMAGE_TEAR /* acknowledged records look torn; the node has RGUARD_TORN_WAIT from now on */
+    DAMAGE_TEAR, /* acknowledged records look torn; the node has RGUARD_TORN_WAIT from now on */
+    DAMAGE_END /* By the chance, the newest segment is deleted, or is cut or zeroed from a batch on. */
 };
 
 void heal_damage(struct node *n, const struct step *s);

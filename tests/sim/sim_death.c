@@ -2,8 +2,8 @@
 /* Judges a process that ends itself.
  *
  * The supervisor starts such a process again, so no other oracle would notice a replica that ends
- * for nothing. An end is accepted only if the table below has the reason that the replica gives, and
- * the cause that belongs to this reason has really struck the node. */
+ * for nothing. An end is accepted only if the table below has the reason that the replica gives,
+ * and the cause that belongs to this reason has really struck the node. */
 #include "sim.h"
 
 #include <string.h>
@@ -27,6 +27,11 @@ static bool cannot_start(const struct node *n)
 static bool cannot_read(const struct node *n)
 {
     return n->failed.io || n->failed.lack || n->hurt;
+}
+
+static bool lost_a_segment(const struct node *n)
+{
+    return n->unlinked;
 }
 
 static bool on_probation(const struct node *n)
@@ -57,6 +62,7 @@ static const struct
     enum excuse excuse;
 } ends[] = {
     {"its storage failed", disk_failed, EXCUSE_ENDS_DISK},
+    {"its storage failed", lost_a_segment, EXCUSE_ENDS_DELETED},
     {"it cannot take part", cannot_start, EXCUSE_ENDS_DISK},
     {"a snapshot that replaces the log could not be stored", disk_failed, EXCUSE_ENDS_DISK},
     {"a snapshot that replaces the log could not be stored", disk_was_full, EXCUSE_ENDS_FULL},

@@ -23,7 +23,7 @@
     X(LATENT_DAMAGE, "latent_damage", "detection.md#not-detected")               \
     X(POISONED, "poisoned", "recovery.md#what-each-fault-costs")                 \
     X(LOST_WRITE, "lost_write", "log.md#limits")                                 \
-    X(NEWEST_SEGMENT, "newest_segment", "log.md#limits")                         \
+    X(REVERTED_DISK, "reverted_disk", "log.md#limits")                           \
     X(NO_MAJORITY, "no_majority", "healing.md#limits")                           \
     X(NO_PEER, "no_peer", "healing.md#limits")                                   \
     X(OLD_PEERS, "old_peers", "healing.md#limits")                               \
@@ -33,6 +33,7 @@
     X(EMPTY_MAJORITY, "empty_majority", "cluster.md#starting")                   \
     X(ENDS_DISK, "ends_on_disk_error", "recovery.md#what-each-fault-costs")      \
     X(ENDS_FULL, "ends_on_full_disk", "full-disk.md#limits")                     \
+    X(ENDS_DELETED, "ends_on_deleted_log", "healing.md#the-scrub")               \
     X(ENDS_RELOAD, "ends_on_failed_reload", "recovery.md#what-each-fault-costs") \
     X(ENDS_PROBATION, "ends_on_probation", "recovery.md#limits")                 \
     X(ENDS_RESYNC, "ends_to_resync", "healing.md")                               \

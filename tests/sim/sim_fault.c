@@ -110,7 +110,8 @@ static void step_disk(struct node *n, const struct step *s)
 {
     enum sim_fault_kind kind = (enum sim_fault_kind)s->arg[2];
     bool sync = s->arg[1] == SIM_SYNC || s->arg[1] == SIM_SYNC_DIR;
-    n->lied = n->lied || kind >= SIM_LOST || (sync && kind != SIM_EIO); /* it does not say so */
+    n->lies += sync ? 2u * (kind != SIM_EIO) : kind >= SIM_LOST; /* it does not say so */
+    n->lied = n->lied || n->lies > 0;
     n->hurt = n->hurt || n->lied;
     if (n->plans < MAX_PLANS) { /* some may have struck already; the disk has room for so many */
         n->plans++;

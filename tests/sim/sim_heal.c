@@ -84,7 +84,32 @@ static uint64_t everywhere(const struct world *w)
     return last;
 }
 
-/* The last two batches are left to prove that the others were acknowledged. */
+static void remove_segment(struct node *n, const struct batch *b)
+{
+    n->unlinked = true;
+    sim_file_remove(n->disk, b->file);
+}
+
+/* The log loses its end, from the batch @from on, or the whole of its newest segment. */
+static void lose_end(struct node *n, const struct batch *from, const struct batch *last,
+                     uint64_t how)
+{
+    while (from->h.segment != last->h.segment) {
+        from++;
+    }
+    if (how == 0) {
+        remove_segment(n, last);
+    } else if (how == 1) {
+        size_t size;
+        const uint8_t *data = sim_file(n->disk, from->file, &size);
+        sim_file_resize(n->disk, from->file, (size_t)(from->at - data));
+    } else {
+        memset(from->at, 0, (size_t)(last->at - from->at) + last->h.length);
+        n->lied = true; /* Only the high-water mark can show this. */
+    }
+}
+
+/* Damage that begins at some batch begins at least six before the end, so that it has room. */
 static void damage(struct node *n, enum damage what, uint64_t chance)
 {
     static struct batch all[MOST_BATCHES];
@@ -122,12 +147,13 @@ static void damage(struct node *n, enum damage what, uint64_t chance)
             spoil_files(n, "meta", 64);
             break;
         case DAMAGE_SEGMENT:
-            if (some->h.segment != last->h.segment || !excused(n->w, EXCUSE_NEWEST_SEGMENT)) {
-                sim_file_remove(n->disk, some->file);
-            }
+            remove_segment(n, some);
             break;
         case DAMAGE_SNAPSHOTS:
             spoil_files(n, "snapshot-", 100);
+            break;
+        case DAMAGE_END:
+            lose_end(n, some, last, chance % 3);
             break;
         case DAMAGE_TEAR:
             while (last > all && last->h.n_records == 0) {

@@ -124,6 +124,7 @@ static void start_again(struct node *n, vtime after)
     n->state = NODE_DOWN;
     n->boot_failures = 0;
     n->hurt = n->lied = false;
+    n->lies = 0;
     n->seen_commit = 0;
     world_at(n->w, n->w->now + after, EV_BOOT, n);
 }
@@ -231,8 +232,8 @@ static void step_cut_log(struct node *n, vtime after)
         return;
     }
     if ((somebody_is_old(n->w) && excused(n->w, EXCUSE_OLD_PEERS)) ||
-        (n->lied && excused(n->w, EXCUSE_LOST_WRITE))) {
-        return; /* A cut cannot know what a disk has lost without a trace. */
+        (n->lies > 1 && excused(n->w, EXCUSE_REVERTED_DISK))) {
+        return; /* A cut keeps term and vote, and cannot know that a disk has reverted them. */
     }
     if (n->state != NODE_BROKEN) {
         node_break(n, "somebody does not wait for it to heal");

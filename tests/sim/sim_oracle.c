@@ -25,7 +25,8 @@
 
 #define UINT(x) ((unsigned long long)(x))
 
-#define MAX_TERM 100000u /* a run has some dozens */
+#define MAX_TERM 100000u    /* a run has some dozens */
+#define MARK_LAG (170 * MS) /* The high-water mark waits for 100 ms, and then for the disk. */
 #define ALL_KEYS ((1u << KEYS) - 1)
 
 void oracle_init(struct world *w)
@@ -525,11 +526,31 @@ static void check_content(struct node *n)
     }
 }
 
+/* Notes the time for the entries from @first up to the last one that the node has promised. */
+static void stamp(struct node *n, uint64_t first)
+{
+    while (n->n_stored_at <= n->promise.last) {
+        n->stored_at = grow(n->stored_at, n->n_stored_at, &n->n_stored_at, sizeof *n->stored_at);
+    }
+    for (uint64_t i = first; i <= n->promise.last; i++) {
+        n->stored_at[i] = n->run_time;
+    }
+}
+
 void oracle_promise(struct node *n)
 {
-    if (!n->heal.unjudged) {
-        n->w->system->promised(n, &n->promise);
+    const struct promise was = n->promise;
+    const uint64_t passed = node_clock(n) - n->run_time_read;
+    if (n->heal.unjudged) {
+        return;
     }
+    n->run_time_read += passed;
+    if (n->slow == 0 && n->blocks == 0 && !n->lacks && passed <= 2 * HEARTBEAT_MS * MS) {
+        n->run_time += passed;
+    }
+    n->w->system->promised(n, &n->promise);
+    const bool replaced = n->promise.last_term != was.last_term && n->promise.last <= was.last;
+    stamp(n, replaced ? n->promise.last : was.last + 1);
 }
 
 void oracle_node(struct node *n)
@@ -562,9 +583,6 @@ void oracle_node(struct node *n)
     oracle_promise(n);
 }
 
-/* It has started: what it promised is there, on its disk and in libraft. A disk that lied about its
- * writes may have lost it; then it has used up a part of the fault budget, and stays away. One that
- * was damaged at rest is found out: such a node heals first. */
 /* What a process that is gone had begun to write. */
 static void check_leftovers(struct node *n)
 {
@@ -576,12 +594,25 @@ static void check_leftovers(struct node *n)
     }
 }
 
+/* Returns true if a stated limit covers that the node has started without something that it had
+ * promised. @entry is the first entry that is gone, or 0 for a term or a vote. */
+static bool loss_is_excused(struct node *n, uint64_t entry)
+{
+    if (n->lied && entry != 0 && n->run_time - n->stored_at[entry] <= MARK_LAG) {
+        return excused(n->w, EXCUSE_LOST_WRITE);
+    }
+    return n->lies > 1 && excused(n->w, EXCUSE_REVERTED_DISK);
+}
+
+/* The node has started, and must have what it promised, on its disk and in libraft. A node that has
+ * found damage heals first. One whose loss is excused stays away, or the run could prove nothing. */
 void oracle_boot(struct node *n)
 {
     struct promise now;
     const struct promise *was = &n->promise;
     const struct raft *r = n->raft;
     const char *lost = NULL;
+    uint64_t entry = 0;
     if (node_heals(n)) {
         heal_begins(n);
         return;
@@ -592,6 +623,7 @@ void oracle_boot(struct node *n)
     const struct raft_entry *e = log_entry(r, was->last);
     if (now.last < was->last || (e != NULL && e->term != was->last_term)) {
         lost = "entries that were durable are gone";
+        entry = now.last < was->last ? now.last + 1 : was->last;
     } else if (now.term < was->term ||
                (r->current_term < was->term && r->state != RAFT_UNAVAILABLE)) { /* it asks first */
         lost = "a term that was durable is gone";
@@ -602,7 +634,7 @@ void oracle_boot(struct node *n)
     if (lost == NULL) {
         return;
     }
-    if (n->lied && excused(n->w, EXCUSE_LOST_WRITE)) {
+    if (loss_is_excused(n, entry)) {
         node_break(n, lost);
         return;
     }

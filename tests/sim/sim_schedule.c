@@ -693,7 +693,8 @@ static void make_damage(struct maker *m)
         uint64_t node = any_victim(m), after = below(m, 4) == 0 ? 0 : restart_ms(m);
         for (uint64_t k = 1 + below(m, 2); k > 0 && node != 0; k--) {
             uint64_t what = below(m, DAMAGE_OWN_SHARE), chance = below(m, 1000);
-            put(m, at, STEP_DAMAGE, node, what, chance, after);
+            const bool at_end = (what == DAMAGE_TAIL || what == DAMAGE_SEGMENT) && chance >= 500;
+            put(m, at, STEP_DAMAGE, node, at_end ? DAMAGE_END : what, chance, after);
         }
         uint64_t with = below(m, 4), other = any_node(m);
         if (with == 0) {
