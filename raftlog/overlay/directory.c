@@ -107,7 +107,11 @@ static int open_ours(struct rguard_overlay *o)
     if (!c.fence && !RGUARD_TEST_OFF("uv_fence")) {
         rv = rguard__disk_write_file(node->disk, FENCE, &(struct iovec){text, sizeof text - 1}, 1);
     }
-    return rv != 0 ? rv : rguard__floor_load(node);
+    rv = rv != 0 ? rv : rguard__floor_load(node);
+    if (rv == 0 && c.owed && !node->floor.in_file) { /* The file is damaged. */
+        rv = rguard__floor_bound_by_term(node);
+    }
+    return rv;
 }
 
 int rguard__overlay_open(struct rguard_overlay *o)

@@ -138,7 +138,8 @@ int rguard__identity_open(struct rguard_peers *ps)
 {
     ps->node->member.size = sizeof ps->node->member;
     rguard_wal_member_get(ps->node->wal, &ps->node->member);
-    return rguard__floor_load(ps->node);
+    int rv = rguard__floor_load(ps->node);
+    return rv != 0 ? rv : rguard__floor_tie(ps->node);
 }
 
 bool rguard__is_fresh(const struct rguard_peers *ps)

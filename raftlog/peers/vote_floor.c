@@ -5,6 +5,9 @@
  * is in the log of every leader of its term or a later one, and in the longest log among all other
  * voters. Only answers to this process count, because it has lost nothing since it started.
  *
+ * A voter that has lost entries cannot tell where its log ended. A node whose floor is only a
+ * precaution goes on without it, or one damaged disk would stop a cluster after a power failure.
+ *
  * RULE 5. A leader that hears of a returning member appends an entry that announces it. The member
  * acknowledges only what is committed, so a majority of the others commits that entry. From then on
  * every leader has it, and no candidate that counted on a forgotten vote can win. Of two voters,
@@ -23,19 +26,18 @@ void rguard__ends_ask(struct rguard_peers *ps)
     rguard__aid_send(ps, 0, ask);
 }
 
-/* A returning member stays silent, because its log may lack what it has helped to commit. */
 void rguard__ends_answer(struct rguard_peers *ps, uint64_t peer, const struct rguard_aid *a)
 {
     const struct raft *r = ps->raft;
-    const bool leads =
-        rguard__leads(r) && (rguard__term(r) >= a->term || RGUARD_TEST_OFF("floor_old_leader"));
+    struct rguard_aid answer = {.kind = RGUARD_AID_LOST, .echo = a->echo};
     if (ps->node->started && (!rguard__is_learner(ps->node) || RGUARD_TEST_OFF("floor_silent"))) {
-        rguard__aid_send(ps, peer,
-                         (struct rguard_aid){.kind = leads ? RGUARD_AID_LEADS : RGUARD_AID_ENDS,
-                                             .echo = a->echo,
-                                             .term = rguard__log_term(r, rguard__log_last(r)),
-                                             .index = rguard__log_last(r)});
+        const bool leads =
+            rguard__leads(r) && (rguard__term(r) >= a->term || RGUARD_TEST_OFF("floor_old_leader"));
+        answer.kind = leads ? RGUARD_AID_LEADS : RGUARD_AID_ENDS;
+        answer.index = rguard__log_last(r);
+        answer.term = rguard__log_term(r, answer.index);
     }
+    rguard__aid_send(ps, peer, answer);
 }
 
 static unsigned place_of(const struct rguard_peer_ends *ends, uint64_t peer)
@@ -60,9 +62,13 @@ bool rguard__ends_hear(struct rguard_peers *ps, uint64_t peer, const struct rgua
     struct rguard_peer_ends *ends = &ps->ends;
     const struct rguard_peer_end heard = {peer, {a->term, a->index}};
     const unsigned i = place_of(ends, peer);
-    if (a->echo != ps->node->nonce ||
-        (rguard__contact_kin(ps, peer) != RGUARD_KIN_SAME && !rguard__aid_is_ours(ps, a))) {
+    const bool lost = a->kind == RGUARD_AID_LOST; /* It may have lost the cluster's id too. */
+    if (a->echo != ps->node->nonce || (!lost && rguard__contact_kin(ps, peer) != RGUARD_KIN_SAME &&
+                                       !rguard__aid_is_ours(ps, a))) {
         return false;
+    }
+    if (lost && (!ps->node->floor.is_precaution || RGUARD_TEST_OFF("floor_precaution"))) {
+        return true;
     }
     if (a->kind == RGUARD_AID_LEADS) {
         keep_shortest(&ends->leader, heard);

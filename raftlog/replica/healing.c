@@ -218,6 +218,7 @@ static bool hear(rguard_replica *rep, uint64_t peer, const struct rguard_aid *a)
             return true;
         case RGUARD_AID_ENDS:
         case RGUARD_AID_LEADS:
+        case RGUARD_AID_LOST:
             return rguard__ends_hear(&rep->peers, peer, a);
         default:
             return false;
@@ -239,7 +240,7 @@ bool rguard__healing_frame(rguard_replica *rep, uint64_t peer, const uint8_t *bo
         return rguard__resync_now(rep, a.term) && end_healing(rep);
     }
     rep->healing.refused += !hear(rep, peer, &a);
-    if (rguard__resync_needs_no_grant(rep, &a)) {
+    if (rguard__resync_needs_no_grant(rep, peer, &a)) {
         return rguard__resync_now(rep, 0) && end_healing(rep);
     }
     return a.kind == RGUARD_AID_COPIES && rguard__healing_step(rep, false);

@@ -55,9 +55,10 @@ bool rguard__is_nameless(const rguard_replica *rep);
 void rguard__resync_ask(rguard_replica *rep);
 /* Is @a the answer to that? */
 bool rguard__resync_is_permitted(const rguard_replica *rep, const struct rguard_aid *a);
-/* Tells whether @a shows that this node, which has no usable snapshot, may give up its log without
+/* Tells whether the answer @a shows that this node, which has no usable snapshot, may give up its log without
  * a leader's grant. */
-bool rguard__resync_needs_no_grant(const rguard_replica *rep, const struct rguard_aid *a);
+bool rguard__resync_needs_no_grant(const rguard_replica *rep, uint64_t peer,
+                                   const struct rguard_aid *a);
 /* Gives up the log. @term is the leader's, or 0 without a grant. Returns false if the disk takes no
  * note of it, and nothing has happened. */
 bool rguard__resync_now(rguard_replica *rep, uint64_t term);

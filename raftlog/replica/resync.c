@@ -10,7 +10,7 @@
  *
  * The floor keeps elections safe; the permit keeps a node from giving up the last copy. A node that
  * lacks only its snapshots may be needed to elect a leader at all. If no permit comes, it is
- * content with a running peer whose log reaches as far as its own.
+ * content with a running voter whose log reaches as far as its own.
  *
  * Invariant: a permit counts only in the process that has asked for it, and in which libraft has
  * never run. So the cluster has shown that it works without this member since its last promise. A
@@ -128,7 +128,8 @@ bool rguard__resync_is_permitted(const rguard_replica *rep, const struct rguard_
            (rep->node.member.cluster == 0 || rguard__aid_is_ours(&rep->peers, a));
 }
 
-bool rguard__resync_needs_no_grant(const rguard_replica *rep, const struct rguard_aid *a)
+bool rguard__resync_needs_no_grant(const rguard_replica *rep, uint64_t peer,
+                                   const struct rguard_aid *a)
 {
     const struct rguard_node *node = &rep->node;
     if ((a->kind != RGUARD_AID_ENDS && a->kind != RGUARD_AID_LEADS) || a->echo != node->nonce ||
@@ -136,11 +137,12 @@ bool rguard__resync_needs_no_grant(const rguard_replica *rep, const struct rguar
         !rguard__aid_is_ours(&rep->peers, a) || RGUARD_TEST_OFF("resync_unled")) {
         return false;
     }
-    const struct rguard_log_end own = rguard__log_end(node);
+    const struct rguard_log_end own = rguard__log_end(node), theirs = {a->term, a->index};
     const uint64_t wait = rguard__resync_pause(rep) + (uint64_t)GRANT_WAIT * node->opt.election_ms;
     return rguard__now(node) - rep->healing.since_ms >= wait && own.term != 0 &&
-           (rguard__log_reaches((struct rguard_log_end){a->term, a->index}, own) ||
-            RGUARD_TEST_OFF("resync_last_copy"));
+           rguard__conf_votes(rguard__newest_members(&rep->peers), peer) &&
+           rguard__floor_is_reached(node, theirs) &&
+           (rguard__log_reaches(theirs, own) || RGUARD_TEST_OFF("resync_last_copy"));
 }
 
 void rguard__resync_tick(rguard_replica *rep)

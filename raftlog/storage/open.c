@@ -155,7 +155,8 @@ static int note_tear(struct rguard_node *node)
         return look.verdict == RGUARD_WAL_CLEAN_END ? rv : 0;
     }
     rv = open_disk(node);
-    return rv != 0 ? rv : rguard__reminder_make(node, RGUARD_REMINDER_TORN, look.last_index + 1);
+    const uint64_t at = RGUARD_NO_SIGN_OF_LOSS + (crashed ? 0 : look.last_index + 1);
+    return rv != 0 ? rv : rguard__reminder_make(node, RGUARD_REMINDER_TORN, at);
 }
 
 int rguard__storage_open(struct rguard_node *node, char *errmsg, size_t cap)

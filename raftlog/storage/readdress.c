@@ -37,12 +37,12 @@ static int check(const struct rguard_survivor *s, const struct raft_configuratio
     return 0;
 }
 
-/* The log is opened for its lock. */
+/* The log is opened for its lock, and only to be read: a clean close would hide a crash. */
 static int store_locked(const char *dir, const struct raft_configuration *list)
 {
     const struct rguard_wal_options options = {.size = sizeof options, .backend = "sync"};
     rguard_wal *wal;
-    int rv = rguard_wal_open(dir, &options, &wal, NULL);
+    int rv = rguard__real_ruin(NULL, dir, &options, &wal);
     if (rv != 0) {
         return rv;
     }

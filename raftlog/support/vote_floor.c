@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The rule of vote_floor.h, and where a directory keeps the floor:
  *
- *     the file `owed`, {term u64, index u64}    that floor
+ *     the file `owed`                           that floor
  *     the reminder `torn-<index>`               the end of the term; a full disk can take it too
  *     `returning` in the metadata, and no file  the floor that no log reaches
  *
- * The last line is the default, so whatever cuts a log without knowing of floors errs on the safe
- * side. */
+ * The file is {term u64, index u64}, and then `returning` u64 once a replica knows it. With another
+ * `returning` it is outdated. So the last line is the default, and whatever cuts a log without
+ * knowing of floors errs on the safe side. */
 #include "raftlog/support/support.h"
 #include "wal/repair/member.h"
 
@@ -16,6 +17,7 @@
 #include <stdlib.h>
 
 #define FLOOR_BYTES 16u
+#define TIED_BYTES  24u
 #define FEW_FAULTS  16u
 
 /* ---- the rule -------------------------------------------------------------------------------- */
@@ -93,33 +95,49 @@ static void raise_to(struct rguard_vote_floor *floor, struct rguard_log_end end)
     }
 }
 
+/* With @returning 0 the file is tied to no loss. */
+static int write_file(struct rguard_node *node, struct rguard_log_end end, uint64_t returning)
+{
+    uint8_t bytes[TIED_BYTES];
+    const struct iovec iov = {bytes, returning != 0 ? TIED_BYTES : FLOOR_BYTES};
+    RGUARD_ASSERT(end.index != 0);
+    rguard__put64(rguard__put64(rguard__put64(bytes, end.term), end.index), returning);
+    node->floor.file_may_exist = true;
+    return rguard__disk_write_file(node->disk, RGUARD_FLOOR_FILE, &iov, 1);
+}
+
 static int store(struct rguard_node *node, struct rguard_log_end end)
 {
-    uint8_t bytes[FLOOR_BYTES];
-    raise_to(&node->floor, end);
-    RGUARD_ASSERT(node->floor.end.index != 0);
-    rguard__put64(rguard__put64(bytes, node->floor.end.term), node->floor.end.index);
-    int rv = rguard__disk_write_file(node->disk, RGUARD_FLOOR_FILE,
-                                     &(struct iovec){bytes, sizeof bytes}, 1);
-    node->floor.in_file = node->floor.in_file || rv == 0;
+    struct rguard_vote_floor next = {
+        .end = node->floor.end, .in_file = true, .file_may_exist = true};
+    raise_to(&next, end);
+    int rv = write_file(node, next.end, 0);
+    if (rv == 0) {
+        node->floor = next;
+    }
     return rv;
 }
 
-/* A damaged file still shows that term and vote were kept. Any other error does not even show that
- * there is a file, so it ends the start. */
+/* A damaged file proves no more than that there was a loss. A replica then falls back on rule 5. */
 static int load_file(struct rguard_node *node)
 {
+    struct rguard_vote_floor *floor = &node->floor;
     void *data = NULL;
     size_t len = 0;
-    int rv = rguard__disk_read_file(node->disk, RGUARD_FLOOR_FILE, FLOOR_BYTES, &data, &len);
+    int rv = rguard__disk_read_file(node->disk, RGUARD_FLOOR_FILE, TIED_BYTES, &data, &len);
     if (rv != 0 && rv != RGUARD_ECHECKSUM && rv != -EFBIG) {
         return rv == -ENOENT ? 0 : rv;
     }
     const uint8_t *p = data;
-    node->floor.in_file = true;
-    node->floor.end = rv == 0 && len == FLOOR_BYTES && rguard__get64(p + 8) != 0
-                          ? (struct rguard_log_end){rguard__get64(p), rguard__get64(p + 8)}
-                          : end_of_term(node->wal);
+    const bool intact = rv == 0 && len >= FLOOR_BYTES && rguard__get64(p + 8) != 0;
+    floor->file_may_exist = true;
+    floor->is_tied = intact && len == TIED_BYTES;
+    floor->in_file =
+        intact && (!floor->is_tied || rguard__get64(p + 16) == node->member.returning ||
+                   RGUARD_TEST_OFF("floor_tied"));
+    if (floor->in_file) {
+        floor->end = (struct rguard_log_end){rguard__get64(p), rguard__get64(p + 8)};
+    }
     free(data);
     return 0;
 }
@@ -129,11 +147,27 @@ int rguard__floor_load(struct rguard_node *node)
     uint64_t at;
     node->floor = (struct rguard_vote_floor){.in_file = false};
     int rv = load_file(node);
-    if (node->opt.torn_tail == RGUARD_TORN_WAIT && !RGUARD_TEST_OFF("torn_wait") &&
-        (rguard__reminder_find(node, RGUARD_REMINDER_TORN, &at) != 0 || at != 0)) {
-        raise_to(&node->floor, end_of_term(node->wal));
+    if (node->opt.torn_tail == RGUARD_TORN_WAIT && !RGUARD_TEST_OFF("torn_wait")) {
+        const bool listed = rguard__reminder_find(node, RGUARD_REMINDER_TORN, &at) == 0;
+        node->floor.is_precaution = listed && at == RGUARD_NO_SIGN_OF_LOSS;
+        if (!listed || at != 0) {
+            raise_to(&node->floor, end_of_term(node->wal));
+        }
     }
     return rv;
+}
+
+/* If the disk takes no new file, the old one still holds the floor. */
+int rguard__floor_tie(struct rguard_node *node)
+{
+    if (node->floor.file_may_exist && node->member.returning == 0) {
+        int rv = rguard__floor_forget(node);
+        return rv != 0 ? rv : rguard__floor_load(node);
+    }
+    if (node->floor.in_file && !node->floor.is_tied) {
+        node->floor.is_tied = write_file(node, node->floor.end, node->member.returning) == 0;
+    }
+    return 0;
 }
 
 int rguard__floor_raise(struct rguard_node *node)
@@ -156,11 +190,16 @@ int rguard__floor_bound_by_term(struct rguard_node *node)
 int rguard__floor_forget(struct rguard_node *node)
 {
     struct rguard_disk *d = node->disk;
-    int rv = node->floor.in_file ? d->ops->unlink(d, RGUARD_FLOOR_FILE) : 0;
-    if (node->floor.in_file && (rv == 0 || rv == -ENOENT)) {
+    if (!node->floor.file_may_exist) {
+        return 0;
+    }
+    int rv = d->ops->unlink(d, RGUARD_FLOOR_FILE);
+    if (rv == 0 || rv == -ENOENT) {
         rv = d->ops->sync_dir(d);
     }
-    node->floor.in_file = node->floor.in_file && rv != 0;
+    if (rv == 0) {
+        node->floor.in_file = node->floor.file_may_exist = false;
+    }
     return rv;
 }
 

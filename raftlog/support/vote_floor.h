@@ -23,6 +23,8 @@
 #define RGUARD_FLOOR_FILE "owed"
 /* The name of the reminder that the last writes before a crash may be missing. */
 #define RGUARD_REMINDER_TORN "torn"
+/* The index in that name after a crash that has left no sign of a loss. Any other is greater. */
+#define RGUARD_NO_SIGN_OF_LOSS 1u
 
 struct rguard_node;
 
@@ -35,7 +37,10 @@ struct rguard_log_end
 struct rguard_vote_floor
 {
     struct rguard_log_end end; /* Its index is 0 if the directory notes no floor. */
-    bool in_file;
+    bool in_file;              /* The file holds the floor. */
+    bool file_may_exist;       /* Also true if the file is outdated, or writing it has failed. */
+    bool is_tied;              /* The file names the loss that it was written for. */
+    bool is_precaution;        /* The only reason is a crash, which has left no sign of a loss. */
 };
 
 /* Tells whether a log that ends at @end is at least as up to date as one that ends at @other. */
@@ -45,6 +50,9 @@ struct rguard_log_end rguard__log_end(const struct rguard_node *node);
 
 /* Reads the floor from the directory. The log and node->member must have been loaded. */
 int rguard__floor_load(struct rguard_node *node);
+/* Ties a loaded floor to node->member.returning, or drops it if nothing was given up after all.
+ * Then a later cut by a tool or an older release cannot inherit a floor that is too low. */
+int rguard__floor_tie(struct rguard_node *node);
 /* Applies rule 1, durably. Call it before any entry is given up. */
 int rguard__floor_raise(struct rguard_node *node);
 /* Deletes the noted floor, so that rule 5 holds while node->member.returning is set. */

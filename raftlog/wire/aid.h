@@ -11,6 +11,7 @@
  *     ENDS_ASK term: the asker's
  *     ENDS     of its last entry
  *     LEADS    the same, from a leader of the asker's term or a later one
+ *     LOST     in the place of ENDS, from a member that is damaged or returning
  *
  * An answer repeats the echo of its question, which is used once. */
 #ifndef RGUARD_RAFTLOG_AID_H
@@ -31,7 +32,8 @@ enum {
     RGUARD_AID_YOU_MAY,
     RGUARD_AID_ENDS_ASK,
     RGUARD_AID_ENDS,
-    RGUARD_AID_LEADS
+    RGUARD_AID_LEADS,
+    RGUARD_AID_LOST
 };
 
 struct rguard_aid

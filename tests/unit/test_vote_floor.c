@@ -73,7 +73,7 @@ static void restart(struct node *n)
 static void give_up(struct node *n, uint64_t index)
 {
     struct rguard_wal_member member = n->node->member;
-    member.returning = 1;
+    member.returning += 2;
     assert_int_equal(rguard__floor_raise(n->node), 0);
     assert_int_equal(rguard_wal_member_set(n->node->wal, &member), 0);
     assert_int_equal(rguard_wal_truncate_suffix(n->node->wal, index), 0);
@@ -161,14 +161,56 @@ static void test_a_second_loss_does_not_lower_the_floor(void **state)
     assert_false(considers(n, 2, ENTRIES - 1));
 }
 
-static void test_a_damaged_floor_is_the_end_of_the_term(void **state)
+static void test_a_damaged_floor_is_out_of_reach(void **state)
 {
     struct node *n = *state;
     give_up(n, 2);
     assert_int_equal(sh_run("printf X | dd of=%s/owed conv=notrunc status=none", n->dir), 0);
     restart(n);
-    assert_false(considers(n, TERM, 999));
-    assert_true(considers(n, TERM + 1, 2));
+    assert_false(considers(n, TERM + 1, 999));
+}
+
+/* A release that knows no floors has let the node catch up, and has then cut its log again. */
+static void test_the_floor_of_an_earlier_loss_does_not_count(void **state)
+{
+    struct node *n = *state;
+    give_up(n, 2);
+    n->node->member.returning = 77;
+    assert_int_equal(rguard_wal_member_set(n->node->wal, &n->node->member), 0);
+    restart(n);
+    assert_false(considers(n, 2, ENTRIES));
+    switch_off("floor_tied");
+    restart(n);
+    assert_true(considers(n, 2, ENTRIES));
+}
+
+static void test_no_floor_stays_if_nothing_was_given_up(void **state)
+{
+    struct node *n = *state;
+    assert_int_equal(rguard__floor_raise(n->node), 0);
+    restart(n);
+    assert_false(rguard__has_floor(n->node));
+}
+
+static void test_only_a_precaution_does_without_a_damaged_voter(void **state)
+{
+    struct node *n = *state;
+    tear(n);
+    hear(n, 2, RGUARD_AID_ENDS, 2, ENTRIES);
+    hear(n, 3, RGUARD_AID_LOST, 0, 0);
+    assert_true(rguard__has_floor(n->node));
+
+    rguard__reminder_drop(n->node, RGUARD_REMINDER_TORN);
+    assert_int_equal(rguard__reminder_make(n->node, RGUARD_REMINDER_TORN, RGUARD_NO_SIGN_OF_LOSS),
+                     0);
+    restart(n);
+    hear(n, 2, RGUARD_AID_ENDS, 2, ENTRIES);
+    switch_off("floor_precaution");
+    hear(n, 3, RGUARD_AID_LOST, 0, 0);
+    assert_true(rguard__has_floor(n->node));
+    switch_on();
+    hear(n, 3, RGUARD_AID_LOST, 0, 0);
+    assert_false(rguard__has_floor(n->node));
 }
 
 static void test_a_deleted_floor_is_out_of_reach(void **state)
@@ -245,7 +287,7 @@ static void test_a_returning_member_does_not_say_where_its_log_ends(void **state
     struct node *n = *state;
     assert_int_equal(answer_to(n, TERM), RGUARD_AID_ENDS);
     give_up(n, 2);
-    assert_int_equal(answer_to(n, TERM), 0);
+    assert_int_equal(answer_to(n, TERM), RGUARD_AID_LOST);
     switch_off("floor_silent");
     assert_int_equal(answer_to(n, TERM), RGUARD_AID_ENDS);
 }
@@ -258,7 +300,10 @@ int main(void)
         FLOOR_TEST(test_without_a_noted_floor_it_votes_for_nobody),
         FLOOR_TEST(test_it_stands_once_its_log_is_back),
         FLOOR_TEST(test_a_second_loss_does_not_lower_the_floor),
-        FLOOR_TEST(test_a_damaged_floor_is_the_end_of_the_term),
+        FLOOR_TEST(test_a_damaged_floor_is_out_of_reach),
+        FLOOR_TEST(test_the_floor_of_an_earlier_loss_does_not_count),
+        FLOOR_TEST(test_no_floor_stays_if_nothing_was_given_up),
+        FLOOR_TEST(test_only_a_precaution_does_without_a_damaged_voter),
         FLOOR_TEST(test_a_deleted_floor_is_out_of_reach),
         FLOOR_TEST(test_a_torn_node_does_not_stand),
         FLOOR_TEST(test_a_leader_lowers_the_floor),
