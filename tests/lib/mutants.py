@@ -6,8 +6,8 @@ it by passing without the mutation, failing with it, passing without it again an
 fails by chance or under load is unlikely to keep to that pattern.
 
 Each program first runs once unmutated. That survey shows which of its tests pass, how long it takes and which switches
-it reads. A mutant is tried only on programs that read its switch: first those whose sources name it, then the quickest,
-until one kills it. Programs are surveyed only when they are needed.
+it reads. A mutant is tried only on programs that read its switch: first those whose sources name it, then those named
+like the file that it is in, then the quickest, until one kills it. Programs are surveyed only when they are needed.
 
 Surveys and verdicts are kept in BUILD/mutants/state.json, so that a second run goes on where the first was stopped.
 What is known of a program is dropped when it changes, and everything when a tool or a script does.
@@ -70,9 +70,11 @@ class Campaign:
     def judge(self, switch: str) -> bool:
         """Tries programs until one kills the mutant, prints the verdict, and returns whether one did."""
         left = [program for program in self.programs if program not in self.spared.get(switch, [])]
-        naming = {program for program in left if re.search(rf"""["'=,]{switch}["', ]""", self.sources[program])}
+        words, name = words_near(switch), re.compile(rf"""["'=,]{switch}["', ]""")
+        rank = {program: (not name.search(self.sources[program]), -len(words & set(program.split("_")[1:])))
+                for program in left}
         while left and switch not in self.kills:
-            program = min(left, key=lambda program: (program not in naming, self.cost(program), program))
+            program = min(left, key=lambda program: (rank[program], self.cost(program), program))
             left.remove(program)
             killers = self.killers(switch, program)
             with self.lock:
@@ -173,6 +175,13 @@ def sources_of(program: str) -> str:
     scripts = [script for script in Path("tests").rglob("*.py")
                if script.name in text or f"tests/{script.parent.name} " in text]
     return text + "".join(script.read_text() for script in scripts)
+
+
+def words_near(switch: str) -> set[str]:
+    """Returns the words in the paths of the files that read a switch, such as wal, disk and lock."""
+    found = subprocess.run(["grep", "-rlF", "--include=*.[ch]", f'OFF("{switch}")', "guard", "failpoints", "wal",
+                            "raftlog", "examples", "tests"], stdout=subprocess.PIPE, text=True)
+    return set(re.findall("[a-z]+", found.stdout))
 
 
 def stamps_of(build: Path) -> dict[str, str]:
