@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Agreement: an engine that has computed something wrong cannot know it. So every digest_every
  * entries each replica asks the others for their digest at the same entry, and judges only itself.
+ * It also asks about the last entry once it has become idle, because no further entry may come.
  *
  * For example, at entry 2048 node 3 has digest B and hears A from nodes 1 and 2. Those two hear A
  * from each other and go on; node 3 is outvoted, and reloads its state.
@@ -16,7 +17,10 @@
 #include <raftguard/testing.h>
 
 #include <inttypes.h>
+#include <limits.h>
 #include <sys/param.h>
+
+#define IDLE_BEATS 2u /* heartbeats without a new entry, after which a replica is idle */
 
 /* ---- asking ---------------------------------------------------------------------------------- */
 
@@ -48,6 +52,21 @@ void rguard__agreement_open(struct rguard_peers *ps, struct rguard_digest_at own
     }
 }
 
+/* Begins the regular comparison at @index, in place of one that is still open. */
+static void compare_at(struct rguard_peers *ps, uint64_t index)
+{
+    struct rguard_agreement *a = &ps->agreement;
+    const struct rguard_digest_at *d = rguard__digest_at(ps->digests, index);
+    name_tie(ps);
+    a->last = index;
+    a->index = 0;
+    if (d != NULL &&
+        rguard__conf_voters(rguard__members(ps->raft)) > 1) { /* a snapshot may have led past it */
+        rguard__agreement_open(ps, *d);
+        rguard__witness_ask_once(ps, index);
+    }
+}
+
 void rguard__agreement_settle(struct rguard_peers *ps)
 {
     struct rguard_agreement *a = &ps->agreement;
@@ -63,14 +82,29 @@ void rguard__agreement_settle(struct rguard_peers *ps)
         (a->index != 0 && (applied - a->index < ps->digests->n / 2 || !is_old(ps)))) {
         return;
     }
-    const struct rguard_digest_at *d = rguard__digest_at(ps->digests, index);
-    name_tie(ps);
-    a->last = index;
-    a->index = 0;
-    if (d != NULL &&
-        rguard__conf_voters(rguard__members(ps->raft)) > 1) { /* a snapshot may have led past it */
-        rguard__agreement_open(ps, *d);
-        rguard__witness_ask_once(ps, index);
+    compare_at(ps, index);
+}
+
+bool rguard__agreement_is_due(const struct rguard_peers *ps)
+{
+    const uint64_t every = ps->digests->every, applied = rguard__applied(ps->raft);
+    return every != 0 && every != UINT_MAX && applied > ps->agreement.last &&
+           ps->node->ladder == RGUARD_LADDER_SERVING && !ps->node->closing &&
+           rguard__conf_voters(rguard__members(ps->raft)) > 1 &&
+           rguard__digest_at(ps->digests, applied) != NULL && !RGUARD_TEST_OFF("idle_digest");
+}
+
+/* Occasional writes cost at most one comparison per election timeout. Without writes there is none. */
+void rguard__agreement_tick(struct rguard_peers *ps)
+{
+    struct rguard_agreement *a = &ps->agreement;
+    const uint64_t now = rguard__now(ps->node), applied = rguard__applied(ps->raft);
+    if (applied != a->applied) {
+        a->applied = applied;
+        a->applied_ms = now;
+    } else if (now - a->applied_ms >= (uint64_t)IDLE_BEATS * ps->node->opt.heartbeat_ms &&
+               is_old(ps) && rguard__agreement_is_due(ps)) {
+        compare_at(ps, applied);
     }
 }
 
@@ -103,6 +137,15 @@ static unsigned with_digest(const struct rguard_agreement *a, uint64_t digest)
         n += a->heard[i].known && a->heard[i].digest == digest;
     }
     return n;
+}
+
+static bool all_remember(const struct rguard_agreement *a)
+{
+    bool all = true;
+    for (unsigned i = 0; i < a->n_heard; i++) {
+        all = all && a->heard[i].known;
+    }
+    return all;
 }
 
 /* One against one is a tie, also where that one is the only voter. */
@@ -157,6 +200,7 @@ static enum rguard_verdict outvoted(struct rguard_peers *ps, uint64_t digest)
         return RGUARD_VERDICT_DOUBTED;
     }
     a->tie = 0;
+    a->undecidable = false;
     if (ps->probation.outvoted != 0) {
         conclude(ps);
         return RGUARD_VERDICT_STILL_OUTVOTED;
@@ -192,12 +236,14 @@ enum rguard_verdict rguard__agreement_hear(struct rguard_peers *ps,
     const struct rguard_digest_heard *others = majority(a, n);
     if (with_digest(a, a->digest) + self > n / 2) {
         a->tie = 0;
+        a->undecidable = false;
         a->agreed++;
         conclude(ps);
     } else if (others != NULL) {
         return outvoted(ps, others->digest);
     } else if (a->n_heard + self >= n) {
         name_tie(ps);
+        a->undecidable = a->undecidable || all_remember(a);
         conclude(ps);
     }
     return RGUARD_VERDICT_NONE;

@@ -181,8 +181,10 @@ struct rguard_agreement
     uint64_t began_ms;
     struct rguard_digest_heard heard[RGUARD_CHANNEL_MAX_PEERS];
     unsigned n_heard;
-    uint64_t tie; /* entry at which no digest had a majority; 0: one has had since */
+    uint64_t tie;     /* entry at which no digest had a majority; 0: one has had since */
+    bool undecidable; /* every voter has taken part in that tie */
     uint64_t agreed, lost, ties;
+    uint64_t applied, applied_ms; /* at the last tick, and since when it has been that entry */
 };
 
 struct rguard_vouch
@@ -419,6 +421,10 @@ enum rguard_verdict rguard__probation_hear(struct rguard_peers *ps,
 /* A peer differs there: a comparison out of turn, unless one is open. */
 void rguard__agreement_open(struct rguard_peers *ps, struct rguard_digest_at own);
 void rguard__agreement_settle(struct rguard_peers *ps);
+/* Compares the last applied entry once the replica has become idle. */
+void rguard__agreement_tick(struct rguard_peers *ps);
+/* True while that comparison has yet to begin. A group on a host does not rest before it. */
+bool rguard__agreement_is_due(const struct rguard_peers *ps);
 void rguard__agreement_ask(struct rguard_peers *ps);
 enum rguard_verdict rguard__agreement_hear(struct rguard_peers *ps,
                                            struct rguard_digest_heard heard);

@@ -15,7 +15,7 @@ static bool has_business(const rguard_replica *rep)
     const struct rguard_peers *ps = &rep->peers;
     return rguard__applied(r) != rguard__log_last(r) || rguard__stores_snapshot(r) ||
            rep->changes.step != RGUARD_CHANGE_NONE || ps->handover.wanted || ps->enquiry.joining ||
-           rep->full.now || rguard__is_moving(ps) || rep->full.now ||
+           rep->full.now || rguard__is_moving(ps) || rguard__agreement_is_due(ps) ||
            rep->requests.reads_running != NULL || rep->transfers.feeds != NULL ||
            rep->transfers.intake != NULL;
 }

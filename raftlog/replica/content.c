@@ -9,7 +9,7 @@
  * Invariant: a snapshot is sent only if a peer has vouched for it (peers/vouch.c). Without that
  *
  *     as a rule                                        it is given up, and the log stays
- *     the log may not grow any more                    it is stored, and withheld from peers
+ *     the log may not grow any more                    it is stored and withheld (backfill.c)
  *     it replaces a damaged one, and nobody disputes   it is stored: the follower that waits for it
  *                                                      may be the only one who is there */
 #include "raftlog/replica/replica.h"
@@ -149,11 +149,12 @@ enum rguard_fate rguard__content_fate(rguard_replica *rep)
         rep->peers.agreement.tie == 0) {
         return RGUARD_FATE_TRUSTED;
     }
-    if (!log_must_go(rep) ||
+    /* A snapshot in front of the first withheld one would pass for confirmed (backfill.c). */
+    if (!log_must_go(rep) || v->own.index < c->withheld ||
         (c->withheld == 0 && rguard__reminder_make(&rep->node, WITHHELD, v->own.index) != 0)) {
         return RGUARD_FATE_GIVEN_UP;
     }
-    c->withheld = v->own.index;
+    c->withheld = c->withheld != 0 ? c->withheld : v->own.index;
     c->agreed = rep->peers.agreement.agreed;
     rguard__say(&rep->node, RGUARD_LOG_ERROR,
                 "it is stored for the log's sake, and sent to nobody");

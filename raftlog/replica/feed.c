@@ -36,6 +36,7 @@ struct rguard_feed
     /* The worker's, while it is busy. */
     struct rguard_wal_member own;
     bool verifies;
+    uint64_t withheld; /* only a snapshot in front of this entry may be sent; 0: any */
     struct rguard_snapshot_note note;
     struct rguard_snapshot_reader reader;
     uint8_t *bytes;
@@ -229,6 +230,11 @@ static void send_piece(struct rguard_feed *f)
 
 /* ---- begin and end --------------------------------------------------------------------------- */
 
+static uint64_t first_withheld(const rguard_replica *rep)
+{
+    return RGUARD_TEST_OFF("withheld") ? 0 : rep->content.withheld;
+}
+
 /* Damaged data shows at the last chunk. Only after that is a file read once more beforehand. */
 static void open_work(void *user)
 {
@@ -236,7 +242,9 @@ static void open_work(void *user)
     const struct rguard_node *node = &f->rep->node;
     struct raft_snapshot *s = NULL;
     f->status = RGUARD_FP_NEGERR("raftlog/snapshot.get", "before a snapshot is read to be sent");
-    if (f->status == 0) {
+    if (f->status == 0 && f->withheld != 0) {
+        s = rguard__snapshot_before(node->disk, &f->own, f->withheld, f->verifies);
+    } else if (f->status == 0) {
         (void)rguard__snapshot_find(node->disk, &f->own, f->verifies ? 0 : UINT64_MAX, &s,
                                     &f->note);
     }
@@ -255,7 +263,10 @@ static void open_work(void *user)
 
 static bool log_follows(const struct rguard_feed *f)
 {
-    return f->reader.head.index != 0 && rguard__log_term(f->rep->raft, f->reader.head.index) != 0;
+    const uint64_t index = f->reader.head.index;
+    const bool on_disk = index < f->rep->content.withheld && /* backfill.c sends it */
+                         rguard__log_begins(&f->rep->node) <= index + 1;
+    return index != 0 && (on_disk || rguard__log_term(f->rep->raft, index) != 0);
 }
 
 /* The newest one is damaged or withheld, or was dropped because the replica had diverged. */
@@ -287,7 +298,7 @@ static void opened(struct rguard_feed *f)
     rguard_replica *rep = f->rep;
     const struct rguard_snapshot_head *h = &f->reader.head;
     const bool usable =
-        log_follows(f) && (rep->content.withheld == 0 || RGUARD_TEST_OFF("withheld"));
+        log_follows(f) && (first_withheld(rep) == 0 || h->index < first_withheld(rep));
     const bool bad = f->note.why != 0 || !usable;
     rep->transfers.doubt = bad || (rep->transfers.doubt && !f->verifies);
     rep->transfers.awaited = !usable;
@@ -337,7 +348,8 @@ int rguard__feed_begin(rguard_replica *rep, uint64_t peer)
 {
     bool renews = rep->transfers.doubt &&
                   (rguard__stores_snapshot(rep->raft) || rguard__compaction_pauses(&rep->storage));
-    if (!is_known(rep, peer) || renews || !rguard__may_feed(&rep->node, peer)) {
+    if (!is_known(rep, peer) || (first_withheld(rep) != 0 && rguard__backfill_send(rep, peer)) ||
+        renews || !rguard__may_feed(&rep->node, peer)) {
         return RGUARD_EBUSY;
     }
     struct rguard_feed *f = malloc(sizeof *f);
@@ -352,6 +364,7 @@ int rguard__feed_begin(rguard_replica *rep, uint64_t peer)
                               .one_piece = !takes_chunks(rep, peer),
                               .busy = true,
                               .own = rep->node.member,
+                              .withheld = first_withheld(rep),
                               .verifies = rep->transfers.doubt};
     if (f->install == NULL) {
         free(f);

@@ -88,7 +88,7 @@ struct rguard_recovery
 struct rguard_content
 {
     uint64_t noted;    /* entry at which the directory says that it was outvoted; 0: none */
-    uint64_t withheld; /* entry of a stored snapshot that nobody has vouched for; 0: none */
+    uint64_t withheld; /* entry of the first snapshot that nobody has vouched for; 0: none */
     uint64_t agreed;   /* comparisons won when that was stored, or last tried again */
     unsigned retries;  /* of the reload */
     bool resyncs, stopped;
@@ -113,8 +113,15 @@ struct rguard_pending
     raft_io_snapshot_put_cb put_refused_cb;
 };
 
+/* The last batch of entries that a follower was sent from the disk. */
+struct rguard_backfill
+{
+    uint64_t peer, first, sent_ms;
+};
+
 struct rguard_transfers
 {
+    struct rguard_backfill backfills[RGUARD_CHANNEL_MAX_PEERS];
     struct rguard_feed *feeds;        /* one for each follower that is sent a snapshot */
     bool doubt;                       /* a file could not be sent: the next is verified first */
     bool awaited;                     /* none could be sent: a follower waits for the next one */
@@ -281,6 +288,14 @@ bool rguard__snapshot_admit(rguard_replica *rep, const struct raft_install_snaps
 /* The state becomes that of a snapshot, now; @index 0: the empty one. */
 int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t term);
 int rguard__load_stored(rguard_replica *rep, const struct raft_snapshot *s);
+
+/* ---- backfill.c: the log on the disk takes the place of a withheld snapshot ------------------ */
+
+/* Makes @put, a withheld snapshot, spare the last confirmed one and the log behind it, as long as
+ * a member could decide the tie and the disk has room. */
+void rguard__backfill_retain(rguard_replica *rep, struct rguard_put *put);
+/* Sends @peer the next entries that it lacks. Returns false if the disk no longer has them. */
+bool rguard__backfill_send(rguard_replica *rep, uint64_t peer);
 
 /* ---- feed.c, intake.c: a snapshot goes from a leader to a follower --------------------------- */
 

@@ -177,6 +177,9 @@ void rguard__snapshot_settle(rguard_replica *rep)
     rep->content.waiting = NULL;
     rep->peers.vouch.open = false;
     p->file.alone = p->file.alone && fate == RGUARD_FATE_TRUSTED;
+    if (fate == RGUARD_FATE_WITHHELD) {
+        rguard__backfill_retain(rep, &p->file);
+    }
     if (fate == RGUARD_FATE_GIVEN_UP || put_next(p) != 0) {
         p->file.status = RGUARD_ECANCELED;
         put_over(p);

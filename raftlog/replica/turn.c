@@ -289,6 +289,7 @@ void rguard__turn_tick(rguard_replica *rep)
     rguard__compaction_tick(&rep->storage);
     rguard__full_tick(rep);
     rguard__content_tick(rep);
+    rguard__agreement_tick(&rep->peers);
     RGUARD_FP_POINT("raftlog/tick",
                     "the loop's tick: what waits here stops heartbeats and elections");
     if (rguard__leads(rep->raft) &&

@@ -161,6 +161,7 @@ static void drop_older(struct rguard_put *p)
     } else if (l.n > 1) {
         const uint64_t second = l.files[1].index;
         leave_out(&l, p->spared);
+        leave_out(&l, p->retained - 1);
         drop(d, &l, second, !p->installs);
     }
 }
@@ -189,7 +190,7 @@ void rguard__put_write(struct rguard_put *p)
  * @trailing entries in front of the OLDER of the two snapshots, so that either can be replayed
  * from, and a member that was away finds records in common (peers/contacts.c). */
 static int trim_log(struct rguard_storage *st, const struct raft_snapshot *s, unsigned trailing,
-                    bool tight)
+                    bool tight, uint64_t retained)
 {
     struct listing l;
     RGUARD_FP_POINT("raftlog/snapshot.trim", "a snapshot is stored, the log before it still there");
@@ -199,6 +200,7 @@ static int trim_log(struct rguard_storage *st, const struct raft_snapshot *s, un
     int rv = rguard__snapshots_list(st->node->disk, &l);
     uint64_t upto = l.n > 1 && !tight ? l.files[1].index : s->index;
     upto = upto < s->index ? upto : s->index;
+    upto = retained != 0 && retained <= upto && !tight ? retained - 1 : upto;
     if (rv != 0 || (l.n < 2 && !tight) || upto <= trailing) {
         return rv;
     }
@@ -217,7 +219,7 @@ void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
     unsigned trailing = p->installs ? 0 : rguard__compaction_keep(st, s->index, f);
     if (p->status == 0 && !st->node->dead) {
         p->log_reset = p->installs;
-        p->status = trim_log(st, s, trailing, p->tight > 0);
+        p->status = trim_log(st, s, trailing, p->tight > 0, p->retained);
     }
     rguard__compaction_rest(st);
     if (p->status == 0) {

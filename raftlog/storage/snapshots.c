@@ -81,6 +81,22 @@ int rguard__snapshot_load_oldest(struct rguard_storage *st, struct raft_snapshot
     return RGUARD_ECORRUPT;
 }
 
+struct raft_snapshot *rguard__snapshot_before(struct rguard_disk *d,
+                                              const struct rguard_wal_member *own, uint64_t index,
+                                              bool verified)
+{
+    struct listing l;
+    struct raft_snapshot *s = NULL;
+    const int rv = rguard__snapshots_list(d, &l);
+    for (int i = 0; rv == 0 && i < l.n; i++) {
+        if (l.files[i].index < index &&
+            rguard__snapshot_read(d, &l.files[i], own, verified, &s) == 0) {
+            return s;
+        }
+    }
+    return NULL;
+}
+
 void rguard__snapshot_drop_after(struct rguard_storage *st, uint64_t index)
 {
     struct listing l;

@@ -175,6 +175,11 @@ int rguard__snapshot_find(struct rguard_disk *d, const struct rguard_wal_member 
 int rguard__snapshot_load(struct rguard_storage *st, struct raft_snapshot **out);
 /* The oldest state that the log can be replayed from; NULL: the empty one. */
 int rguard__snapshot_load_oldest(struct rguard_storage *st, struct raft_snapshot **out);
+/* Returns the newest valid snapshot in front of entry @index, without its data, or NULL. With
+ * @verified all of the file is read. Any thread. */
+struct raft_snapshot *rguard__snapshot_before(struct rguard_disk *d,
+                                              const struct rguard_wal_member *own, uint64_t index,
+                                              bool verified);
 void rguard__snapshot_drop_after(struct rguard_storage *st, uint64_t index);
 /* The state is wrong, and the newest ones may hold it: the next process starts from the oldest. */
 void rguard__snapshot_distrust(struct rguard_storage *st);
@@ -192,6 +197,7 @@ struct rguard_put
     struct raft_buffer section; /* the library's own state */
     bool files;                 /* the engine's is a bundle */
     uint64_t spared;            /* the snapshot at this entry is being sent */
+    uint64_t retained;          /* the log stays from here on, with its snapshot; 0: no need */
     bool alone;                 /* older ones are to go; .tight says that they have */
 
     struct rguard_disk *disk;

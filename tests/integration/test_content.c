@@ -10,8 +10,6 @@
 
 #include "lab.h"
 
-#define VALUE 1000000u
-
 static void start_erring(int i)
 {
     setenv("RGUARD_FAILPOINTS", "kv/errs=return(1)", 1);
@@ -52,54 +50,6 @@ static void test_an_engine_that_is_not_deterministic(void **engine)
     REQUIRE(lab_run(&lab, "ls */outvoted-*") != 0);
 }
 
-/* The leader errs while a node is away, for longer than its log can be kept. Returns that node. */
-static int long_tie(const char *off)
-{
-    static char request[VALUE + 64], reply[64];
-    setenv("RGUARD_TEST_ENGINE", "arena", 1);
-    int leader = lab_begin(&lab, "guarded", off);
-    const int away = (leader + 1) % LAB_NODES, third = (leader + 2) % LAB_NODES;
-    lab_kill(&lab, away);
-    lab_arm(&lab, leader, "kv/errs", "1*return(1)");
-    lab_must_set_keys(&lab, 0, 1);
-    size_t len = lab_large_set(request, "large", 'x', VALUE);
-    memcpy(request + len, "QUIT\r\n", 6);
-    for (int n = 0; lab_run(&lab, "ls %d/snapshot-* %d/snapshot-*", leader + 1, third + 1) != 0;
-         n++) {
-        REQUIRE(n < 100);
-        for (int i = 0; i < 5; i++) {
-            (void)lab_converse(lab.nodes[lab_leader(&lab)].port, request, len + 6, reply,
-                               sizeof reply);
-        }
-    }
-    REQUIRE(says(leader, "a tie") && !says(leader, "diverged") && !says(third, "diverged"));
-    lab_stop(&lab, leader);
-    lab_stop(&lab, third);
-    lab_start_all(&lab);
-    return away;
-}
-
-static void test_a_disputed_snapshot_is_withheld(void **state)
-{
-    (void)state;
-    const int away = long_tie(NULL), leader = lab_leader(&lab);
-    const int before = lab_count_in_log(&lab, leader, "nobody vouches", "");
-    for (double end = lab_now() + LAB_PATIENCE_S;
-         lab_count_in_log(&lab, leader, "nobody vouches", "") < before + 2 && lab_now() < end;) {
-        lab_nap();
-    }
-    REQUIRE(!says(away, "receiving the snapshot"));
-    lab_must_set_keys(&lab, 0, 1); /* overwrites what they differ in */
-    lab_require_equal(&lab);
-    lab_require_all(&lab, 1);
-}
-
-static void test_else_it_spreads(void **state)
-{
-    (void)state;
-    lab_await_log(&lab, long_tie("withheld"), "receiving the snapshot", "");
-}
-
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -107,8 +57,6 @@ int main(void)
          (char[]){"arena"}},
         {"not deterministic, lmdb", test_an_engine_that_is_not_deterministic, NULL, lab_tear_down,
          (char[]){"lmdb"}},
-        cmocka_unit_test_teardown(test_a_disputed_snapshot_is_withheld, lab_tear_down),
-        cmocka_unit_test_teardown(test_else_it_spreads, lab_tear_down),
     };
     return cmocka_run_group_tests_name("content", tests, lab_set_up, NULL);
 }

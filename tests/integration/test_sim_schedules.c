@@ -76,7 +76,7 @@ static void d2(void **state)
 static void d8(void **state)
 {
     (void)state;
-    schedule("d8", 23, LIVENESS, "d8", LIVENESS);
+    schedule("d8", 88, LIVENESS, "d8", LIVENESS);
 }
 
 static void d11(void **state)

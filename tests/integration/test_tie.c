@@ -1,0 +1,232 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* One replica computes one wrong result, and no further fault follows. The others must outvote it,
+ * also if one of them was away for long, and also if nothing more is written. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdlib.h>
+
+#include <cmocka.h>
+
+#include "cluster.h"
+#include "raftlog/replica/replica.h"
+
+#define PATIENCE_MS 20000
+#define QUIET_MS    1000 /* for which something must not happen */
+#define LOG_ROOM    (1u << 20)
+#define COMMAND     (1u << 17)
+
+static struct cluster c;
+static unsigned away, wrong, right;
+
+/* ---- an engine that errs once ---------------------------------------------------------------- */
+
+static int (*apply_rightly)(void *user, uint64_t index, const void *cmd, size_t len, void **result);
+static bool errs_next[3];
+
+static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
+{
+    uint64_t i = 0;
+    while (user != &c.nodes[i].engine) {
+        i++;
+    }
+    const uint64_t misread = 100 + i;
+    const bool errs = errs_next[i];
+    errs_next[i] = false;
+    return apply_rightly(user, index, errs ? &misread : cmd, errs ? sizeof misread : len, result);
+}
+
+static void prepare(struct test_node *node, struct rguard_replica_options *o)
+{
+    apply_rightly = node->engine.engine.apply;
+    node->engine.engine.apply = apply;
+    o->wal_segment_bytes = 1u << 20;
+}
+
+/* ---- steps ----------------------------------------------------------------------------------- */
+
+static rguard_replica *replica(unsigned i)
+{
+    return c.nodes[i].rep;
+}
+
+static void up(unsigned i)
+{
+    cluster_up(&c, i);
+    replica(i)->node.seams.log_room = LOG_ROOM;
+}
+
+static void write_one(void)
+{
+    do {
+        assert_true(cluster_until(&c, cluster_has_leader, PATIENCE_MS));
+    } while (cluster_write(&c, 1, 1) == 0);
+}
+
+static void begin(const char *off)
+{
+    setenv("RGUARD_TEST_OFF", off, 1);
+    cluster_init(&c, 3);
+    c.prepare = prepare;
+    c.command_bytes = COMMAND;
+    for (unsigned i = 0; i < 3; i++) {
+        up(i);
+    }
+    write_one();
+    assert_true(cluster_until(&c, cluster_is_level, PATIENCE_MS));
+    wrong = (unsigned)cluster_leader(&c);
+    away = (wrong + 1) % 3;
+    right = (wrong + 2) % 3;
+}
+
+/* Writes until both replicas that run have stored @n more snapshots. */
+static void write_snapshots(unsigned n)
+{
+    for (unsigned writes = 0; n > 0; n--) {
+        const uint64_t now = cluster_info(&c, wrong).applied_index;
+        while (rguard__snapshot_index(&c.nodes[wrong].raft) <= now ||
+               rguard__snapshot_index(&c.nodes[right].raft) <= now) {
+            assert_true(++writes < 2000);
+            write_one();
+        }
+    }
+}
+
+/* The leader errs while a member is away, for longer than the log stays in memory. Before that,
+ * so many @confirmed snapshots replace the log that the member lacks. */
+static void long_tie(const char *off, unsigned confirmed)
+{
+    begin(off);
+    cluster_down(&c, away);
+    write_snapshots(confirmed);
+    errs_next[wrong] = true;
+    write_snapshots(3);
+    assert_true(replica(wrong)->content.withheld != 0 && replica(right)->content.withheld != 0);
+    assert_true(replica(wrong)->peers.agreement.tie != 0);
+}
+
+static bool all_serve_alike(struct cluster *all)
+{
+    return cluster_is_level(all) && cluster_info(all, wrong).ladder == RGUARD_LADDER_SERVING;
+}
+
+static void require_decided(void)
+{
+    assert_true(cluster_until(&c, all_serve_alike, PATIENCE_MS));
+    assert_int_equal(replica(wrong)->peers.agreement.lost, 1);
+    assert_int_equal(replica(right)->peers.agreement.lost + replica(away)->peers.agreement.lost, 0);
+}
+
+static int finish(void **state)
+{
+    (void)state;
+    cluster_destroy(&c);
+    return unsetenv("RGUARD_TEST_OFF");
+}
+
+/* ---- a member returns ------------------------------------------------------------------------ */
+
+static void test_the_returning_member_decides_from_the_log(void **state)
+{
+    (void)state;
+    long_tie("", 0);
+    up(away);
+    require_decided();
+    assert_int_equal(c.nodes[away].engine.restored, 0);
+
+    write_snapshots(3); /* What was retained goes. */
+    for (unsigned i = 0; i < 3; i++) {
+        assert_int_equal(replica(i)->content.withheld, 0);
+        assert_true(rguard_wal_first_index(replica(i)->node.wal) > 1);
+    }
+}
+
+static void test_it_begins_at_the_last_confirmed_snapshot_also_after_a_restart(void **state)
+{
+    (void)state;
+    long_tie("", 3);
+    cluster_down(&c, wrong);
+    cluster_down(&c, right);
+    for (unsigned i = 0; i < 3; i++) {
+        up(i);
+    }
+    require_decided();
+    assert_true(c.nodes[away].engine.restored > 0);
+}
+
+static void test_without_backfill_the_tie_lasts(void **state)
+{
+    (void)state;
+    long_tie("backfill", 0);
+    up(away);
+    assert_false(cluster_until(&c, cluster_alike, QUIET_MS));
+    assert_int_equal(c.nodes[away].engine.restored, 0);
+}
+
+static bool was_sent_a_snapshot(struct cluster *all)
+{
+    return all->nodes[away].engine.restored > 0;
+}
+
+static void test_a_disputed_snapshot_spreads_unless_withheld(void **state)
+{
+    (void)state;
+    long_tie("withheld", 0);
+    up(away);
+    assert_true(cluster_until(&c, was_sent_a_snapshot, PATIENCE_MS));
+}
+
+static void test_no_log_is_retained_if_all_differ(void **state)
+{
+    (void)state;
+    begin("");
+    errs_next[wrong] = errs_next[away] = true;
+    write_snapshots(3);
+    assert_true(replica(right)->peers.agreement.undecidable);
+    assert_true(rguard_wal_first_index(replica(right)->node.wal) > 1);
+}
+
+/* ---- nothing more is written ----------------------------------------------------------------- */
+
+static void err_in_the_last_entry(const char *off)
+{
+    begin(off);
+    errs_next[wrong] = true;
+    write_one();
+}
+
+static void test_an_idle_cluster_compares_once(void **state)
+{
+    (void)state;
+    err_in_the_last_entry("");
+    require_decided();
+    cluster_run(&c, QUIET_MS / 2);
+    const uint64_t agreed = replica(right)->peers.agreement.agreed,
+                   applied = cluster_info(&c, right).applied_index;
+    cluster_run(&c, QUIET_MS);
+    /* An election under load adds an entry, and so one comparison. */
+    assert_true(replica(right)->peers.agreement.agreed - agreed <=
+                cluster_info(&c, right).applied_index - applied + 1);
+}
+
+static void test_else_the_wrong_result_stays(void **state)
+{
+    (void)state;
+    err_in_the_last_entry("idle_digest");
+    assert_false(cluster_until(&c, cluster_alike, QUIET_MS));
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test_teardown(test_the_returning_member_decides_from_the_log, finish),
+        cmocka_unit_test_teardown(
+            test_it_begins_at_the_last_confirmed_snapshot_also_after_a_restart, finish),
+        cmocka_unit_test_teardown(test_without_backfill_the_tie_lasts, finish),
+        cmocka_unit_test_teardown(test_a_disputed_snapshot_spreads_unless_withheld, finish),
+        cmocka_unit_test_teardown(test_no_log_is_retained_if_all_differ, finish),
+        cmocka_unit_test_teardown(test_an_idle_cluster_compares_once, finish),
+        cmocka_unit_test_teardown(test_else_the_wrong_result_stays, finish),
+    };
+    return cmocka_run_group_tests_name("tie", tests, NULL, NULL);
+}
