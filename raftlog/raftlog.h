@@ -508,7 +508,8 @@ struct rguard_change
 
 /* @status 0: done. RGUARD_ELOST: leadership has gone elsewhere first; the next leader finishes or
  * undoes the change, and rguard_members() there shows which. -ETIMEDOUT: nobody has taken the
- * lead. */
+ * lead. RGUARD_EREFUSED: the majority that the change would leave has not answered within an
+ * election timeout of the request, and nothing has changed. */
 typedef void (*rguard_change_cb)(void *user, int status);
 
 /* Begins a change on the leader; @cb (may be NULL) runs later, from the loop. After an error it

@@ -379,6 +379,7 @@ static void hear(struct rguard_peers *ps, uint64_t peer, const uint8_t *p)
         c->kin = RGUARD_KIN_UNKNOWN;
         c->said_at = 0;
         c->met_fresh = false;
+        c->called = 0;
     }
     c->met_fresh = c->met_fresh || about.fresh;
     if (about.returning != 0 && about.returning != c->about.returning) {

@@ -2,7 +2,7 @@
 /* What nodes say when disks are full. Three frames of three u64:
  *
  *     {LEFT, bytes, 0}       to the leader: my log can take so much. Forgotten unless it is repeated.
- *     {CALL, term, number}   from a leader that has no room for the barrier of a read
+ *     {CALL, term, number}   from a leader that has no room for the barrier of a read, or changes the voters
  *     {HERE, term, number}   the answer of one that is still in that term
  *
  * When a majority has answered a roll call, nobody else had been elected when it began (ReadIndex;
@@ -79,7 +79,7 @@ void rguard__room_frame(struct rguard_peers *ps, uint64_t peer, const uint8_t *b
         c->room_until_ms = rguard__now(ps->node) + ps->node->opt.election_ms;
     } else if (kind == CALL && same_term && !rguard__is_learner(ps->node)) {
         tell(ps, peer, HERE, a, b); /* a learner may have forgotten a later term */
-    } else if (kind == HERE && same_term && b == ps->roll_call) {
+    } else if (kind == HERE && same_term && b <= ps->roll_call && b > c->called) {
         c->called = b;
     }
 }

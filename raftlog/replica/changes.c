@@ -4,7 +4,8 @@
  *     NONE -> WANTED -> UNDER_WAY -> OVER -> NONE
  *
  * An entry is appended from the loop, never inside libraft, which holds pointers into its
- * configuration.
+ * configuration. While a change is WANTED, the voters that it leaves answer a roll call
+ * (members.c).
  *
  * A change is one entry, so Raft itself finishes or undoes it when the leader dies. Only a
  * replacement is two. For example, "3 by 4" appends a note that says so together with the promotion
@@ -48,7 +49,7 @@ static void want(rguard_replica *rep, const struct rguard_change *change, rguard
     c->user = user;
     c->step = RGUARD_CHANGE_WANTED;
     c->term = rguard__term(rep->raft);
-    c->waited_ms = 0;
+    c->waited_ms = c->roll_call = 0;
     rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
 }
 
@@ -171,7 +172,27 @@ static void on_committed(struct raft_change *req, int status)
     c->owed = c->change.id;
     c->change.kind = RGUARD_CHANGE_REMOVE;
     c->step = RGUARD_CHANGE_WANTED;
+    c->roll_call = 0;
     rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
+}
+
+/* Returns 0 when the majority after @plan has answered since the request, RGUARD_EBUSY while it
+ * still may, and RGUARD_EREFUSED after an election timeout. A new standby changes no majority. */
+static int confirm(rguard_replica *rep, struct rguard_plan *plan)
+{
+    struct rguard_changes *c = &rep->changes;
+    if (c->change.kind == RGUARD_CHANGE_ADD || RGUARD_TEST_OFF("fresh_majority")) {
+        return 0;
+    }
+    if (c->roll_call == 0) {
+        rguard__roll_call_begin(&rep->peers);
+        c->roll_call = rep->peers.roll_call;
+        c->waited_ms = 0;
+    }
+    if (rguard__plan_is_confirmed(rep, &c->change, plan, c->roll_call)) {
+        return 0;
+    }
+    return c->waited_ms > rep->node.opt.election_ms ? RGUARD_EREFUSED : RGUARD_EBUSY;
 }
 
 static int append(rguard_replica *rep)
@@ -188,6 +209,12 @@ static int append(rguard_replica *rep)
     }
     const bool moves_all = c->change.kind == RGUARD_CHANGE_MOVE && c->address[0] == '\0';
     int rv = moves_all ? rguard__plan_moves(rep, &plan) : rguard__plan(rep, &c->change, &plan);
+    if (rv == 0 && !moves_all && (rv = confirm(rep, &plan)) == RGUARD_EBUSY) {
+        return 0; /* The next answer or tick tries again. */
+    }
+    if (rv == RGUARD_EBUSY && c->roll_call != 0) {
+        rv = RGUARD_EREFUSED; /* The standby that was to be promoted has stopped answering. */
+    }
     if (rv != 0) {
         return c->owed == c->change.id ? RGUARD_ELOST : rv; /* it is still owed */
     }
@@ -269,6 +296,9 @@ void rguard__changes_tick(rguard_replica *rep)
         c->committed_lately = rguard__committed(rep->raft);
     }
     finish_what_is_owed(rep);
+    if (c->step == RGUARD_CHANGE_WANTED && c->roll_call != 0 && may_change(rep)) {
+        rguard__roll_call_ask(&rep->peers); /* A question or its answer may have been lost. */
+    }
     rguard__changes_append(rep);
 }
 

@@ -141,6 +141,7 @@ void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *b
         rguard__turn_begin(rep);
         rguard__room_frame(&rep->peers, peer, body, len);
         rguard__reads_settle(rep);
+        rguard__changes_append(rep);
         rguard__turn_end(rep);
     } else if (rguard__message_open(&rep->peers, peer, type, body, len, &m)) {
         rguard__turn_begin(rep);

@@ -2,8 +2,9 @@
 /* The members as a leader sees them, and which changes it refuses.
  *
  * Invariant: after a change that is allowed, more than half of the voters are alive and can vote.
- * Nobody is waited for: a standby that is behind is refused its vote, and is in no other change's
- * way. */
+ * A request is judged by the answers of the last election timeout. A member may have hung since, so
+ * the entry is appended only when that majority has also answered a roll call which began after the
+ * request. A standby that is behind is refused its vote, and is in no other change's way. */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/testing.h>
@@ -75,9 +76,17 @@ static int check_level(rguard_replica *rep, const struct raft_server *s, struct 
     return 0;
 }
 
-/* @moved: nobody knows yet whether it answers at its new address. @gone: it is as good as
- * removed. */
-static int check_majority(rguard_replica *rep, uint64_t moved, uint64_t gone,
+/* A member of the first release knows no roll call, so its connection has to do. */
+static bool has_answered(rguard_replica *rep, uint64_t id, uint64_t roll_call)
+{
+    const struct rguard_contact *c = rguard__contact(&rep->peers, id);
+    return id == rep->node.opt.id || rguard__contact_lacks(&rep->peers, id, RGUARD_CAN_ROOM) ||
+           (c != NULL && c->called >= roll_call);
+}
+
+/* Member @moved does not count, as nobody knows whether it answers at its new address. Member @gone
+ * is as good as removed. Unless @roll_call is 0, only those count that have answered it. */
+static int check_majority(rguard_replica *rep, uint64_t moved, uint64_t gone, uint64_t roll_call,
                           struct rguard_plan *plan)
 {
     unsigned voters = 0, alive = 0;
@@ -85,7 +94,8 @@ static int check_majority(rguard_replica *rep, uint64_t moved, uint64_t gone,
         const struct rguard_member m = rguard__member(rep, &plan->servers[i]);
         if (m.votes && m.id != gone) {
             voters++;
-            alive += m.alive && !m.learns && m.id != moved;
+            alive += m.alive && !m.learns && m.id != moved &&
+                     (roll_call == 0 || has_answered(rep, m.id, roll_call));
         }
     }
     if (voters == 0) {
@@ -160,7 +170,7 @@ static int change_one(rguard_replica *rep, const struct rguard_change *c, struct
             return 0;
         case RGUARD_CHANGE_REPLACE:
             rv = promote(rep, c->by, plan);
-            return rv != 0 ? rv : check_majority(rep, 0, c->id, plan);
+            return rv != 0 ? rv : check_majority(rep, 0, c->id, 0, plan);
         case RGUARD_CHANGE_MOVE:
             if (self) {
                 return REFUSE(RGUARD_EREFUSED, "member %llu leads: let another one lead first",
@@ -190,7 +200,18 @@ int rguard__plan(rguard_replica *rep, const struct rguard_change *c, struct rgua
     memcpy(plan->servers, now->servers, now->n * sizeof *now->servers);
     plan->next = (struct raft_configuration){plan->servers, now->n};
     int rv = c->kind == RGUARD_CHANGE_ADD ? add(rep, c, plan) : change_one(rep, c, plan);
-    return rv != 0 ? rv : check_majority(rep, c->kind == RGUARD_CHANGE_MOVE ? c->id : 0, 0, plan);
+    return rv != 0 ? rv
+                   : check_majority(rep, c->kind == RGUARD_CHANGE_MOVE ? c->id : 0, 0, 0, plan);
+}
+
+bool rguard__plan_is_confirmed(rguard_replica *rep, const struct rguard_change *c,
+                               struct rguard_plan *plan, uint64_t roll_call)
+{
+    const uint64_t moved = c->kind == RGUARD_CHANGE_MOVE ? c->id : 0;
+    RGUARD_ASSERT(roll_call != 0);
+    return check_majority(rep, moved, 0, roll_call, plan) == 0 &&
+           (c->kind != RGUARD_CHANGE_REPLACE ||
+            check_majority(rep, 0, c->id, roll_call, plan) == 0);
 }
 
 int rguard__plan_moves(rguard_replica *rep, struct rguard_plan *plan)

@@ -65,6 +65,7 @@ struct rguard_changes
     void *user;
     struct raft_change request;
     uint64_t term, waited_ms;
+    uint64_t roll_call; /* The first roll call after the request; 0 until it has begun. */
     int status;
 
     uint64_t owed,
@@ -255,6 +256,9 @@ struct rguard_plan
 
 struct rguard_member rguard__member(rguard_replica *rep, const struct raft_server *s);
 int rguard__plan(rguard_replica *rep, const struct rguard_change *c, struct rguard_plan *plan);
+/* True when a majority of the voters that @plan leaves has answered @roll_call, or a later one. */
+bool rguard__plan_is_confirmed(rguard_replica *rep, const struct rguard_change *c,
+                               struct rguard_plan *plan, uint64_t roll_call);
 /* Every member to where peers/moves.c has it. */
 int rguard__plan_moves(rguard_replica *rep, struct rguard_plan *plan);
 /* A new node asks to join. */

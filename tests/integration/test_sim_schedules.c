@@ -146,7 +146,7 @@ static void found_on_replicas(void **state)
     found("new_voters", "new_voters", LIVENESS);
     found("removed", "removed", LIVENESS);
     found("gasp_again", "gasp_again", LIVENESS);
-    found("d22-unlisted", "d22", LIVENESS);
+    found("d22-unlisted", "d22,fresh_majority", LIVENESS);
     found("watcher_kill", "watcher", LIVENESS);
     found("watcher_hang", "watcher", LIVENESS);
     found("rematch", "rematch", LIVENESS);

@@ -57,6 +57,8 @@ static void on_changed(void *user, int status)
         resp_simple(&c->out, "OK");
     } else if (status == -ETIMEDOUT) {
         resp_error(&c->out, "ERR that member has not taken the lead in time");
+    } else if (status == RGUARD_EREFUSED) {
+        resp_error(&c->out, "ERR no majority of the voters that would remain has answered");
     } else {
         resp_error(&c->out, "UNKNOWN outcome: %s; see MEMBER LIST", rguard_strerror(status));
     }

@@ -73,6 +73,24 @@ class Changes(Cluster):
                 until(lambda: new.ask("MEMBER LIST").count("alive=1 learns=0") == 4
                       and damaged.client().info("digest") == new.client().info("digest"))
 
+    def test_a_member_that_has_just_hung_counts_for_no_majority(self):
+        leader, hung, other = self.cluster()
+        new = Node(self, 4)
+        new.start("", f"--address {new.address} --join {leader.address}")
+        for words in (f"remove {other.id}", f"demote {other.id}", f"move {other.id} 127.0.0.1:{free_port()}",
+                      f"replace {leader.id} 4"):
+            until(lambda: leader.ask("MEMBER LIST").count("alive=1 learns=0 lag=0") == 4)
+            with hung.frozen(), new.frozen():
+                self.assertRegex(leader.ask(f"MEMBER {words}"), "^-ERR .*majority", words)
+                self.assertEqual(leader.ask("SET a 1"), "+OK", words)
+            self.assertEqual(leader.ask("MEMBER LIST").count("votes=1"), 3, words)
+
+    def test_without_a_fresh_answer_a_removal_costs_the_majority(self):
+        leader, hung, other = self.cluster(off="fresh_majority")
+        with hung.frozen():
+            self.assertRegex(leader.ask(f"MEMBER remove {other.id}"), "^-UNKNOWN")
+            self.assertNotEqual(leader.ask("SET a 1"), "+OK")
+
     def test_refusals(self):
         node = Node(self).start()
         tool = f"rguard-kv member --at {node.at}"
