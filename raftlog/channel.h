@@ -40,6 +40,9 @@ struct rguard_channel_events
     void (*notice_stale)(void *user);
     /* A node that is no peer wants to talk; it is refused. May be NULL. */
     void (*stranger)(void *user, uint64_t id);
+    /* Shows a frame of such a node, beginning with its HELLO. If this returns true, the refusal
+     * waits for the next frame, which is shown as well. May be NULL. */
+    bool (*overhear)(void *user, uint64_t id, uint16_t type, const uint8_t *body, size_t len);
     /* A connection in the sending direction came up or went down. */
     void (*link)(void *user, uint64_t peer, bool up);
     void (*timer)(void *user, enum rguard_timer which);
@@ -82,6 +85,9 @@ struct rguard_channel_ops
     void (*cluster)(struct rguard_channel *c, uint64_t id, uint64_t peer);
     /* Boot nonce that @peer announced on its present connection, 0 when there is none. */
     uint64_t (*nonce)(struct rguard_channel *c, uint64_t peer);
+    /* True if something at the address of @peer has accepted the present or the latest connection,
+     * whatever became of the handshake. May be NULL. */
+    bool (*accepts)(struct rguard_channel *c, uint64_t peer);
     /* The application address that @peer announced, NULL when not known. */
     const char *(*announced)(struct rguard_channel *c, uint64_t peer);
     unsigned (*connected)(struct rguard_channel *c);

@@ -214,6 +214,14 @@ enum rguard_torn_tail {
     RGUARD_TORN_WAIT = 1
 };
 
+/* Whether a replica whose directory is empty may found a cluster (docs/cluster.md). */
+enum rguard_founding_mode {
+    /* It founds one with its peers, unless one of them shows that there is a cluster already. */
+    RGUARD_FOUNDING_AUTO = 0,
+    /* It waits for a leader, however long. Use this for every start after the cluster's first. */
+    RGUARD_FOUNDING_NEVER = 1
+};
+
 enum rguard_log_level { RGUARD_LOG_DEBUG, RGUARD_LOG_INFO, RGUARD_LOG_WARN, RGUARD_LOG_ERROR };
 
 struct rguard_peer
@@ -241,8 +249,8 @@ struct rguard_replica_options
     /* NULL, or the program's own address, which the peers are told. */
     const char *announce;
     /* All voters, this node included. With an empty directory it asks them, and founds a cluster
-     * with them if none has one; alone it does so at once. With no peers it waits to be added to a
-     * cluster. Afterwards the log decides. */
+     * with them if none has one; alone it does so at once (see @founding). With no peers it waits
+     * to be added to a cluster. Afterwards the log decides. */
     const struct rguard_peer *peers;
     size_t n_peers;
     const struct rguard_engine *engine;
@@ -323,6 +331,13 @@ struct rguard_replica_options
     /* How long the loop may stand still then; 0 = a sixth of election_ms, from 25 to 100. The first
      * replica of a loop decides. */
     unsigned stall_ms;
+
+    /* enum rguard_founding_mode */
+    int founding;
+    /* How long an empty replica listens before it founds a cluster; 0: not at all. If a node with
+     * data calls it meanwhile, it founds none. Members call a lost one again after half of
+     * election_ms, and at most 500 ms. Not for groups on a host. */
+    unsigned listen_ms;
 };
 
 /* Opens the directory (recovery, verification), binds the sockets and does raft_init(). The structs

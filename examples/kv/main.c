@@ -25,10 +25,12 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <sys/param.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
 #define TRACE_RECORDS (1u << 18)
+#define FOUNDING_MS   200 /* How much longer than listen_ms() clients may have to wait. */
 
 struct program
 {
@@ -36,6 +38,9 @@ struct program
     int64_t stretch_us, cpu_us; /* RGUARD_KV_STRETCH; used by the loop until its last pass */
     uv_signal_t term, interrupt, hangup;
     uv_prepare_t turn;
+    uv_timer_t ready;
+    uint64_t ready_by_ms; /* Clients are let in then, whether or not a cluster has been founded. */
+    const struct kv_settings *set;
     struct kv_store *store;
     struct kv_server *server;
     struct kv_backend *backend;
@@ -230,6 +235,7 @@ static void on_server_closed(void *user)
     uv_close((uv_handle_t *)&p->interrupt, NULL);
     uv_close((uv_handle_t *)&p->hangup, NULL);
     uv_close((uv_handle_t *)&p->turn, NULL);
+    uv_close((uv_handle_t *)&p->ready, NULL);
 }
 
 static void on_backend_closed(void *user)
@@ -243,6 +249,7 @@ static void end(void *user)
     struct program *p = user;
     if (!p->ending) {
         p->ending = true;
+        uv_timer_stop(&p->ready);
         kv_systemd_stopping();
         kv_http_close();
         kv_server_stop(p->server);
@@ -282,6 +289,14 @@ static int open_store(const struct kv_settings *set, struct kv_store **store)
     return rc;
 }
 
+/* A node that began alone may have got members since, and lost its disk. Those call it again every
+ * half election timeout, or 500 ms, so it listens for half as long again before it founds. */
+static unsigned listen_ms(const struct kv_settings *set)
+{
+    const bool may_found_alone = set->n_peers == 1 && !set->never_found && !set->bare;
+    return may_found_alone ? MIN(set->election_ms, 1000) * 3 / 4 : 0;
+}
+
 static int open_all(struct program *p, const struct kv_settings *set, char *errmsg, size_t cap)
 {
     struct kv_server_options server = {.loop = &p->loop,
@@ -291,32 +306,35 @@ static int open_all(struct program *p, const struct kv_settings *set, char *errm
                                        .one_machine = !p->keyed,
                                        .shutdown = on_shutdown,
                                        .user = p};
-    struct kv_backend_options backend = {.loop = &p->loop,
-                                         .dir = set->dir,
-                                         .id = set->id,
-                                         .address = set->address,
-                                         .announce = set->announce,
-                                         .bind = set->bind[0] != '\0' ? set->bind : NULL,
-                                         .join = set->join[0] != '\0' ? set->join : NULL,
-                                         .key_file = set->key_file,
-                                         .cert = set->cert,
-                                         .cert_key = set->cert_key,
-                                         .ca = set->ca,
-                                         .removed = set->exit_when_removed ? on_removed : NULL,
-                                         .user = p,
-                                         .peers = set->peers,
-                                         .n_peers = set->n_peers,
-                                         .election_ms = set->election_ms,
-                                         .heartbeat_ms = set->heartbeat_ms,
-                                         .snapshot_threshold = set->snapshot_threshold,
-                                         .digest_every = set->digest_every,
-                                         .image_every = (unsigned)set->image_every,
-                                         .no_notice = set->no_notice,
-                                         .no_repair = set->no_repair,
-                                         .torn_waits = set->torn_waits,
-                                         .unwatched = set->unwatched,
-                                         .stall_ms = set->stall_ms,
-                                         .unguarded = set->unguarded};
+    struct kv_backend_options backend = {
+        .loop = &p->loop,
+        .dir = set->dir,
+        .id = set->id,
+        .address = set->address,
+        .announce = set->announce,
+        .bind = set->bind[0] != '\0' ? set->bind : NULL,
+        .join = set->join[0] != '\0' ? set->join : NULL,
+        .key_file = set->key_file,
+        .cert = set->cert,
+        .cert_key = set->cert_key,
+        .ca = set->ca,
+        .removed = set->exit_when_removed ? on_removed : NULL,
+        .user = p,
+        .peers = set->peers,
+        .n_peers = set->n_peers,
+        .election_ms = set->election_ms,
+        .heartbeat_ms = set->heartbeat_ms,
+        .snapshot_threshold = set->snapshot_threshold,
+        .digest_every = set->digest_every,
+        .image_every = (unsigned)set->image_every,
+        .listen_ms = listen_ms(set),
+        .founding = set->never_found ? RGUARD_FOUNDING_NEVER : RGUARD_FOUNDING_AUTO,
+        .no_notice = set->no_notice,
+        .no_repair = set->no_repair,
+        .torn_waits = set->torn_waits,
+        .unwatched = set->unwatched,
+        .stall_ms = set->stall_ms,
+        .unguarded = set->unguarded};
     int rc = open_store(set, &p->store);
     if (rc != 0) {
         snprintf(errmsg, cap, "engine: %s%s", rguard_strerror(rc),
@@ -358,6 +376,38 @@ static int open_monitor(struct program *p, const struct kv_settings *set, char *
     return 0;
 }
 
+/* The first client of a cluster of one finds a leader: it waits while the empty node listens. */
+static void on_ready(uv_timer_t *timer)
+{
+    struct program *p = timer->data;
+    const struct kv_settings *set = p->set;
+    struct kv_backend_info info;
+    p->ops->info(p->backend, &info);
+    const bool listens =
+        listen_ms(set) != 0 && info.last_index == 0 && uv_now(&p->loop) < p->ready_by_ms;
+    kv_server_hold(p->server, listens);
+    if (listens) {
+        uv_timer_start(timer, on_ready, 5, 0);
+        return;
+    }
+    kv_log(RGUARD_LOG_INFO, "%s node, RESP on %s, raft on %s, data in %s", p->ops->name,
+           set->listen, set->address, set->dir);
+    if (strncmp(set->announce, "0.0.0.0:", 8) == 0 || strncmp(set->announce, "[::]:", 5) == 0) {
+        kv_log(RGUARD_LOG_WARN, "clients are redirected to %s: give --announce", set->announce);
+    }
+    kv_systemd_ready(&p->loop);
+}
+
+static void get_ready(struct program *p, const struct kv_settings *set)
+{
+    uv_update_time(&p->loop);
+    p->set = set;
+    p->ready_by_ms = uv_now(&p->loop) + listen_ms(set) + FOUNDING_MS;
+    uv_timer_init(&p->loop, &p->ready);
+    p->ready.data = p;
+    on_ready(&p->ready);
+}
+
 static int run(struct program *p, const struct kv_settings *set)
 {
     char errmsg[512] = "unknown";
@@ -386,12 +436,7 @@ static int run(struct program *p, const struct kv_settings *set)
         const char *stretch = getenv("RGUARD_KV_STRETCH");
         p->stretch_us = stretch != NULL ? strtoll(stretch, NULL, 10) : 0;
         uv_prepare_start(&p->turn, on_turn);
-        kv_log(RGUARD_LOG_INFO, "%s node, RESP on %s, raft on %s, data in %s", p->ops->name,
-               set->listen, set->address, set->dir);
-        if (strncmp(set->announce, "0.0.0.0:", 8) == 0 || strncmp(set->announce, "[::]:", 5) == 0) {
-            kv_log(RGUARD_LOG_WARN, "clients are redirected to %s: give --announce", set->announce);
-        }
-        kv_systemd_ready(&p->loop);
+        get_ready(p, set);
     }
     uv_run(&p->loop, UV_RUN_DEFAULT);
     log_violations(p);

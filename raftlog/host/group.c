@@ -49,6 +49,14 @@ static uint64_t group_nonce(struct rguard_channel *c, uint64_t id)
     return n != NULL && is_heard(n) ? group_of(c)->nonces[n->place] : 0;
 }
 
+/* A host that is heard, and has not opened this group, leaves the group silent. */
+static bool group_accepts(struct rguard_channel *c, uint64_t id)
+{
+    const struct rguard_node *node = &group_of(c)->host->node;
+    return node->net->nonce(node->channel, id) == 0 && node->net->accepts != NULL &&
+           node->net->accepts(node->channel, id);
+}
+
 static unsigned group_connected(struct rguard_channel *c)
 {
     unsigned count = 0;
@@ -251,6 +259,7 @@ const struct rguard_channel_ops rguard__group_ops = {
     .send = group_send,
     .cluster = group_cluster,
     .nonce = group_nonce,
+    .accepts = group_accepts,
     .announced = group_announced,
     .connected = group_connected,
     .round_trip_ms = group_round_trip_ms,

@@ -19,7 +19,9 @@ bool rguard__may_aid(struct rguard_peers *ps, const struct rguard_contact *c)
 
 bool rguard__aid_is_ours(const struct rguard_peers *ps, const struct rguard_aid *a)
 {
-    return a->cluster != 0 && a->cluster == own_name(ps);
+    const bool both_named = ps->node->member.cluster != 0 && (a->cluster & 1) != 0;
+    return both_named ? a->cluster == own_name(ps)
+                      : rguard__same_founders(a->cluster, own_name(ps));
 }
 
 void rguard__aid_send(struct rguard_peers *ps, uint64_t peer, struct rguard_aid a)

@@ -14,9 +14,11 @@
  *     only this node has one                  the other one has to take it, or to become a learner, first
  *     only the other one has one
  *         our log has that id                 it is taken: every member has it in its log before it counts
- *         our log has the founding entry      the same cluster if the other one was as empty when they met;
- *                                             else this node may have lost everything: a learner
+ *         our log has the founding entry      the same cluster if the id begins with our token, or the other one
+ *                                             was as empty when they met; else this node may have lost
+ *                                             everything: a learner
  *         our log names another one           a cluster that was only being founded here: records are compared
+ *         our token, and nothing committed    likewise
  *         else                                refused
  *     neither has one
  *         one has at most the founding entry  nothing to compare, nothing to lose
@@ -197,9 +199,13 @@ static enum rguard_kin judge(const struct rguard_peers *ps, const struct rguard_
         return RGUARD_KIN_SAME;
     }
     if (a->cluster != 0) {
-        return a->cluster == own->named || a->cluster == ps->node->member.proposed ? RGUARD_KIN_SAME
-               : own->named != 0 && own->named_at <= 2 ? RGUARD_KIN_COMPARING
-                                                       : RGUARD_KIN_REFUSED;
+        if (a->cluster == own->named || a->cluster == ps->node->member.proposed) {
+            return RGUARD_KIN_SAME;
+        }
+        const bool was_founding =
+            (own->named != 0 && own->named_at <= 2) ||
+            (rguard__same_founders(a->cluster, ps->node->member.proposed) && committed(ps) <= 1);
+        return was_founding ? RGUARD_KIN_COMPARING : RGUARD_KIN_REFUSED;
     }
     return c->kin == RGUARD_KIN_SAME || a->last <= 1 ? RGUARD_KIN_SAME : RGUARD_KIN_COMPARING;
 }
@@ -221,10 +227,12 @@ static void join(struct rguard_peers *ps, struct rguard_contact *c)
 {
     const struct rguard_identity *own = &ps->identity;
     const struct rguard_about *a = &c->about;
-    bool ours = a->cluster != 0
-                    ? a->cluster == own->named || a->cluster == ps->node->member.proposed
-                    : a->last <= 1 || a->returning != 0 ||
-                          (a->named != 0 && a->named == ps->node->member.proposed);
+    const uint64_t proposed = ps->node->member.proposed;
+    bool ours =
+        a->cluster != 0
+            ? a->cluster == own->named || a->cluster == proposed ||
+                  (!has_records(ps) && rguard__same_founders(a->cluster, proposed))
+            : a->last <= 1 || a->returning != 0 || rguard__same_founders(a->named, proposed);
     c->met_fresh = c->met_fresh || was_elected_here(ps, c); /* the next term forgets the vote */
     if (ours) {
         rguard__identity_take(ps, a->cluster);
@@ -506,6 +514,12 @@ static void hear_records(struct rguard_peers *ps, struct rguard_contact *c, cons
 }
 
 /* ---- frames ---------------------------------------------------------------------------------- */
+
+bool rguard__introduces_data(uint16_t type, const uint8_t *body, size_t len)
+{
+    return type == RGUARD_FRAME_ABOUT && len >= ABOUT_BYTES &&
+           (rguard__get64(body + 16) != 0 || rguard__get64(body + 48) > 1);
+}
 
 bool rguard__contact_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
                            const uint8_t *body, size_t len)

@@ -173,6 +173,11 @@ void rguard__identity_propose(struct rguard_peers *ps, uint64_t cluster)
     save(ps, next);
 }
 
+bool rguard__same_founders(uint64_t a, uint64_t b)
+{
+    return a != 0 && (a == b || (a >> 32 != 0 && a >> 32 == b >> 32));
+}
+
 void rguard__identity_remember_others(struct rguard_peers *ps)
 {
     struct rguard_wal_member next = ps->node->member;

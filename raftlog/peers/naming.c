@@ -11,6 +11,11 @@
  * once. Two leaders may name two; the entry that is committed first counts, and the id never
  * changes.
  *
+ * The upper half of an id is the founders' token (founding.c), by which a founder that has missed
+ * the first election knows its cluster. The leader draws the lower half. So if that founder helps
+ * to found a second cluster, after the others have lost their data, the two ids differ. A token is
+ * even and an id is odd.
+ *
  * Invariant: a node has the id on its disk before it applies the first command behind that entry.
  * So a directory without an id whose log names one has answered no client. */
 #include "raftlog/peers/peers.h"
@@ -30,9 +35,17 @@ uint64_t rguard__says_append(struct rguard_peers *ps, uint32_t kind, uint64_t a,
 
 static uint64_t new_id(struct rguard_peers *ps)
 {
-    uint64_t high = ps->node->net->random(ps->node->channel);
-    uint64_t low = ps->node->net->random(ps->node->channel);
+    const uint64_t token = ps->node->member.proposed >> 32;
+    uint64_t high = token != 0 ? token : ps->node->net->random(ps->node->channel);
+    uint64_t low =
+        token != 0 && RGUARD_TEST_OFF("fresh_id") ? 0 : ps->node->net->random(ps->node->channel);
     return high << 32 | low | 1;
+}
+
+/* The id that a leader has proposed, as far as this node has stored it; 0: none. */
+static uint64_t proposed_id(const struct rguard_peers *ps)
+{
+    return (ps->node->member.proposed & 1) != 0 ? ps->node->member.proposed : 0;
 }
 
 /* Does every member know ids, and @proposed (0: none) for the one that may come? Where there is
@@ -77,7 +90,7 @@ void rguard__identity_lead(struct rguard_peers *ps)
     bool lone = rguard__members(r)->n == 1;
     rguard__contacts_unsaid(ps);
     if (has_no_name(ps) && (lone || is_new(ps)) && all_know(ps, 0, true)) {
-        uint64_t id = ps->node->member.proposed != 0 ? ps->node->member.proposed : new_id(ps);
+        uint64_t id = !is_new(ps) && proposed_id(ps) != 0 ? proposed_id(ps) : new_id(ps);
         rguard__says_next(ps, RGUARD_SAYS_CLUSTER, id, 0);
     }
 }
@@ -85,7 +98,7 @@ void rguard__identity_lead(struct rguard_peers *ps)
 /* A proposal is repeated for members that a snapshot has taken past it. */
 static void name_the_cluster(struct rguard_peers *ps, bool tick)
 {
-    uint64_t id = ps->node->member.proposed;
+    uint64_t id = proposed_id(ps);
     if (!has_no_name(ps) || ps->libraft->barrier_index == 0 || !all_know(ps, 0, false)) {
         return;
     }

@@ -97,11 +97,14 @@ struct rguard_peer_ends
 
 struct rguard_founding
 {
-    bool asking;  /* the directory is empty, and libraft has not been started */
-    bool founder; /* it was empty, and this boot has founded a cluster */
-    bool history; /* others have a cluster */
+    bool asking;    /* the directory is empty, and libraft has not been started */
+    bool founder;   /* it was empty, and this boot has founded a cluster */
+    bool history;   /* others have a cluster */
+    bool claimed;   /* A node with data, which is not among the peers, has called this one. */
+    uint32_t blank; /* Bit i: peer i of the options runs 0.1 and has only its first entry. */
+    uint32_t said;  /* Bit i: the log has said that peer i answers without an introduction. */
     uint64_t since_ms;
-    uint64_t shut_out_ms; /* by a peer, for the last time; 0: never */
+    uint64_t answered_ms; /* When a peer last answered without an introduction; 0: never. */
 };
 
 struct rguard_card
@@ -246,6 +249,8 @@ bool rguard__is_fresh(const struct rguard_peers *ps);
 void rguard__identity_take(struct rguard_peers *ps, uint64_t cluster);
 void rguard__identity_propose(struct rguard_peers *ps, uint64_t cluster);
 void rguard__identity_remember_others(struct rguard_peers *ps);
+/* True if two ids or proposals stem from the same founders (naming.c). */
+bool rguard__same_founders(uint64_t a, uint64_t b);
 /* Notes that this node may have lost everything, term and vote included. */
 void rguard__identity_lose(struct rguard_peers *ps);
 /* Ends the vote floor of this node. */
@@ -274,6 +279,8 @@ void rguard__contact_greet(struct rguard_peers *ps, uint64_t peer);
 /* False: the frame is none of these. */
 bool rguard__contact_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
                            const uint8_t *body, size_t len);
+/* True if the frame is the introduction of a node that has a cluster id or more than one entry. */
+bool rguard__introduces_data(uint16_t type, const uint8_t *body, size_t len);
 /* Is a frame taken from @peer? Is it sent any? */
 bool rguard__contact_listens(struct rguard_peers *ps, uint64_t peer, uint16_t type);
 bool rguard__contact_speaks(const struct rguard_peers *ps, uint64_t peer);
@@ -318,8 +325,12 @@ bool rguard__must_ask(const struct rguard_peers *ps);
 void rguard__founding_begin(struct rguard_peers *ps);
 enum rguard_beginning rguard__founding_poll(struct rguard_peers *ps);
 enum rguard_beginning rguard__founding_tick(struct rguard_peers *ps);
-enum rguard_beginning rguard__founding_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type);
+enum rguard_beginning rguard__founding_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
+                                             const uint8_t *body, size_t len);
 void rguard__founding_stranger(struct rguard_peers *ps);
+/* Takes a frame of a node that is no peer. Returns true if its next frame is wanted too. */
+bool rguard__founding_overhear(struct rguard_peers *ps, uint64_t id, uint16_t type,
+                               const uint8_t *body, size_t len);
 void rguard__founding_shut_out(struct rguard_peers *ps, uint64_t peer);
 
 /* ---- moves.c --------------------------------------------------------------------------------- */

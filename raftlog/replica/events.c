@@ -126,7 +126,7 @@ void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *b
         rguard__turn_end(rep);
         return;
     }
-    rguard__replica_begin(rep, rguard__founding_frame(&rep->peers, peer, type));
+    rguard__replica_begin(rep, rguard__founding_frame(&rep->peers, peer, type, body, len));
     if (!rep->node.started || !rguard__contact_listens(&rep->peers, peer, type)) {
         return;
     }
@@ -236,6 +236,12 @@ static void on_stranger(void *user, uint64_t id)
     rguard__founding_stranger(&rep->peers);
 }
 
+static bool on_overhear(void *user, uint64_t id, uint16_t type, const uint8_t *body, size_t len)
+{
+    rguard_replica *rep = user;
+    return rguard__founding_overhear(&rep->peers, id, type, body, len);
+}
+
 /* ---- from this machine ----------------------------------------------------------------------- */
 
 static void on_timer(void *user, enum rguard_timer which)
@@ -299,6 +305,7 @@ struct rguard_channel_events rguard__events(rguard_replica *rep)
                                           .notice = rguard__on_notice,
                                           .notice_stale = on_notice_stale,
                                           .stranger = on_stranger,
+                                          .overhear = on_overhear,
                                           .enquiry = on_enquiry,
                                           .answer = on_answer,
                                           .link = rguard__on_link,

@@ -64,6 +64,8 @@ static int check_options(const struct rguard_replica_options *o, char *errmsg, s
     NEEDED("repair", o->repair == RGUARD_REPAIR_AUTO || o->repair == RGUARD_REPAIR_OFF)
     NEEDED("torn_tail", o->torn_tail == RGUARD_TORN_VOTE || o->torn_tail == RGUARD_TORN_WAIT)
     NEEDED("torn_tail: not on a host", o->torn_tail == RGUARD_TORN_VOTE || o->host == NULL)
+    NEEDED("founding", o->founding == RGUARD_FOUNDING_AUTO || o->founding == RGUARD_FOUNDING_NEVER)
+    NEEDED("listen_ms: not on a host", o->listen_ms == 0 || o->host == NULL)
     NEEDED("policy", o->policy == RGUARD_POLICY_ABORT || o->policy == RGUARD_POLICY_REWIND)
     NEEDED("cert_file, cert_key_file and ca_file go together",
            (o->cert_file == NULL) == (o->cert_key_file == NULL) &&

@@ -66,12 +66,19 @@ static void welcome(struct link *l, struct peer *p, uint64_t nonce)
 
 /* ---- strangers ------------------------------------------------------------------------------- */
 
-static void turn_away(struct link *l, uint64_t id)
+/* A link that is overheard keeps the deadline of a stranger. */
+static void turn_away(struct link *l, const struct rguard_frame *f)
 {
+    static const struct link_role overheard = {.frame = turn_away};
     const struct rguard_channel_events *events = &l->c->cfg.events;
+    const uint64_t id = f->from;
     char why[96];
     if (events->stranger != NULL) {
         events->stranger(events->user, id);
+    }
+    if (events->overhear != NULL && events->overhear(events->user, id, f->type, f->body, f->len)) {
+        l->role = &overheard;
+        return;
     }
     snprintf(why, sizeof why, "HELLO from node %llu, which is not a member as known here",
              (unsigned long long)id);
@@ -91,7 +98,7 @@ static void on_first_frame(struct link *l, const struct rguard_frame *f)
     } else if (f->to != l->c->cfg.id) {
         rguard__link_reject(l, "frame is meant for another node");
     } else if (p == NULL || !take_announce(p, f)) {
-        turn_away(l, f->from);
+        turn_away(l, f);
     } else {
         welcome(l, p, f->nonce);
     }

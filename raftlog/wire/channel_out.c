@@ -66,6 +66,7 @@ static void on_ended(struct link *l)
     bool was_up = p->up;
     p->out = NULL;
     p->up = p->kin = false;
+    p->accepted = l->accepted;
     if (p->c->closing) {
         return;
     }
@@ -133,6 +134,7 @@ static void leave_address(struct peer *p)
     rguard__link_end(p->out);
     rguard__uvc_notices_stop(p);
     p->retry_ms = p->attempt = 0;
+    p->accepted = false;
 }
 
 static struct peer *free_place(struct uvc *c)

@@ -141,6 +141,12 @@ static uint64_t uvc_nonce(struct rguard_channel *base, uint64_t id)
     return p != NULL && p->in != NULL ? p->nonce : 0;
 }
 
+static bool uvc_accepts(struct rguard_channel *base, uint64_t id)
+{
+    const struct peer *p = rguard__uvc_find(uvc_of(base), id);
+    return p != NULL && (p->accepted || (p->out != NULL && p->out->accepted));
+}
+
 static const char *uvc_announced(struct rguard_channel *base, uint64_t id)
 {
     struct peer *p = rguard__uvc_find(uvc_of(base), id);
@@ -303,6 +309,7 @@ static const struct rguard_channel_ops ops = {
     .send = rguard__uvc_send,
     .cluster = uvc_cluster,
     .nonce = uvc_nonce,
+    .accepts = uvc_accepts,
     .announced = uvc_announced,
     .connected = uvc_connected,
     .round_trip_ms = uvc_round_trip_ms,

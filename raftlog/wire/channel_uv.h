@@ -53,6 +53,7 @@ struct link
     bool replied;                     /* to a handshake */
 
     /* dialling */
+    bool accepted; /* The other end has accepted the TCP connection. */
     struct lookup *lookup;
     struct rguard_endpoints endpoints;
     unsigned tried;
@@ -103,6 +104,7 @@ struct peer
     bool up;        /* out has been reported so */
     bool kin;       /* of our cluster: frames name it */
     bool heard;     /* since out came up */
+    bool accepted;  /* The last call that has ended was accepted. */
     uint64_t nonce; /* of its latest HELLO */
     char announced[RGUARD_MAX_ADDRESS];
     uv_timer_t retry;

@@ -20,6 +20,7 @@ static void on_connected(uv_connect_t *req, int status)
         status = UV_ECONNREFUSED;
     }
     if (status == 0) {
+        l->accepted = true;
         rguard__link_connected(l);
         return;
     }

@@ -283,6 +283,30 @@ static void test_a_majority_is_empty_and_the_rest_silent(void **state)
     require_untouched(1);
 }
 
+/* A survivor of the first release cannot say that it has data, but it answers. */
+static void test_two_emptied_beside_a_survivor_of_the_first_release(void **state)
+{
+    (void)state;
+    lab_make(&lab, "guarded");
+    lab_use_release(&lab, lab_first_release());
+    lab_start_all(&lab);
+    lab_must_set_keys(&lab, 0, 1);
+    lab_require_equal(&lab);
+    stop(1);
+    for (int id = 2; id <= 3; id++) {
+        stop(id);
+        empty(id);
+        lab.nodes[id - 1].release = NULL;
+    }
+    start(1);
+    await(1, "peers_connected", "0"); /* It listens. */
+    start(2);
+    start(3);
+    await(2, "standing", "asking");
+    await(3, "standing", "asking");
+    lab_require_no_leader(&lab);
+}
+
 /* ---- new ones -------------------------------------------------------------------------------- */
 
 /* Nobody has added it yet: it has no entry, not even after six election timeouts. */
@@ -380,6 +404,8 @@ int main(void)
         cmocka_unit_test_teardown(test_the_first_release_lost_it, lab_tear_down),
         cmocka_unit_test_teardown(test_two_emptied_beside_a_survivor, lab_tear_down),
         cmocka_unit_test_teardown(test_a_majority_is_empty_and_the_rest_silent, lab_tear_down),
+        cmocka_unit_test_teardown(test_two_emptied_beside_a_survivor_of_the_first_release,
+                                  lab_tear_down),
         cmocka_unit_test_teardown(test_one_joins_two, lab_tear_down),
         cmocka_unit_test_teardown(test_two_join_one, lab_tear_down),
         cmocka_unit_test_teardown(test_two_found_their_own, lab_tear_down),

@@ -436,6 +436,28 @@ static void test_a_founder_beside_records(void **state)
     assert_true(hears(&p->b, RAFT_IO_APPEND_ENTRIES));
 }
 
+/* Node 2 has the token with which the id of node 1 begins. With the founding entry alone it has only
+ * missed the first election. Committed entries are those of a second cluster. */
+static void test_a_founder_knows_its_cluster_by_the_token(void **state)
+{
+    const uint64_t token = UINT64_C(0xf00d) << 32;
+    struct pair *p = *state;
+    write_log(&p->a, 1, 9, TERM, 0);
+    write_log(&p->b, 1, 3, TERM + 1, 0);
+    rguard__identity_take(&p->a.s.rep.peers, token | OURS);
+    rguard__identity_propose(&p->b.s.rep.peers, token);
+    p->b.s.raft.commit_index = 3;
+    meet(p);
+    assert_true(neither_listens(p));
+    assert_int_equal(cluster_of(&p->b), 0);
+    write_log(&p->b, 1, 1, TERM, 0);
+    p->b.s.raft.commit_index = 1;
+    reboot(&p->b, &p->a);
+    meet(p);
+    assert_int_equal(cluster_of(&p->b), token | OURS);
+    assert_false(rguard__is_learner(&p->b.s.rep.node));
+}
+
 /* Every member has written the founding entry by itself. */
 static void test_founding_entries_may_differ(void **state)
 {
@@ -733,6 +755,7 @@ int main(void)
         CONTACTS_TEST(test_a_cluster_that_does_not),
         CONTACTS_TEST(test_one_log_continues_the_other),
         CONTACTS_TEST(test_a_founder_beside_records),
+        CONTACTS_TEST(test_a_founder_knows_its_cluster_by_the_token),
         CONTACTS_TEST(test_founding_entries_may_differ),
         CONTACTS_TEST(test_forks),
         CONTACTS_TEST(test_forks_in_what_is_committed),

@@ -356,6 +356,46 @@ static void test_a_new_cluster_is_named(void **state)
     assert_int_equal(rguard__log_entry(&n->s.raft, 3)->buf.len, 8);
 }
 
+#define TOKEN UINT64_C(0xf00d00000000)
+
+/* Node 1 is the first leader of those who have founded with TOKEN. Returns the id that it gives. */
+static uint64_t first_id(struct node *n, uint32_t random)
+{
+    n->s.net.random = random;
+    n->s.raft.current_term = 2;
+    assert_int_equal(begin_term(n), 0);
+    const uint64_t id = n->s.rep.peers.identity.named;
+    cut_log(n, 2);
+    return id;
+}
+
+/* A founder that has missed the first history may lead the first term of a second one. */
+static void test_the_first_leader_draws_a_fresh_id(void **state)
+{
+    struct node *n = *state;
+    rguard__identity_propose(&n->s.rep.peers, TOKEN);
+    lead(n);
+    const uint64_t id = first_id(n, 10);
+    assert_true(rguard__same_founders(id, TOKEN));
+    assert_int_not_equal(id, first_id(n, 20));
+    switch_off("fresh_id");
+    assert_int_equal(first_id(n, 10), first_id(n, 20));
+}
+
+/* All founders know the token, but that does not make it an id that they have agreed on. */
+static void test_a_later_leader_proposes_a_fresh_id(void **state)
+{
+    struct node *n = *state;
+    struct rguard_peers *ps = &n->s.rep.peers;
+    rguard__identity_propose(ps, TOKEN);
+    lead(n);
+    ps->contacts[0].about.named = ps->contacts[1].about.named = TOKEN;
+    rguard__identity_tick(ps);
+    assert_int_equal(ps->identity.named, 0);
+    assert_int_not_equal(ps->identity.proposed, TOKEN);
+    assert_true(rguard__same_founders(ps->identity.proposed, TOKEN));
+}
+
 /* Who is away may have led, and has entries that nobody else knows: it could not be told from a stranger. */
 static void test_a_cluster_that_is_not_new(void **state)
 {
@@ -610,6 +650,8 @@ static void test_who_asks(void **state)
     switch_on();
     rep->node.opt.n_peers = 1;
     assert_false(rguard__must_ask(&rep->peers));
+    rep->node.opt.founding = RGUARD_FOUNDING_NEVER;
+    assert_true(rguard__must_ask(&rep->peers));
     rep->node.opt.n_peers = 3;
     assert_int_equal(rguard_wal_meta_set(rep->node.wal, 1, 2), 0);
     assert_false(rguard__must_ask(&rep->peers));
@@ -654,6 +696,8 @@ int main(void)
         IDENTITY_TEST(test_damaged_entries_say_nothing),
         IDENTITY_TEST(test_other_barriers_say_nothing),
         IDENTITY_TEST(test_a_new_cluster_is_named),
+        IDENTITY_TEST(test_the_first_leader_draws_a_fresh_id),
+        IDENTITY_TEST(test_a_later_leader_proposes_a_fresh_id),
         IDENTITY_TEST(test_a_cluster_that_is_not_new),
         IDENTITY_TEST(test_a_cluster_that_cannot_be_named),
         IDENTITY_TEST(test_an_entry_that_is_refused),

@@ -29,6 +29,8 @@ struct kv_backend_options
     unsigned election_ms, heartbeat_ms, stall_ms;
     unsigned snapshot_threshold, digest_every; /* 0 = default */
     unsigned image_every;                      /* 0 = none */
+    unsigned listen_ms; /* This and the next are as in rguard_replica_options. */
+    int founding;
     bool no_notice, no_repair, torn_waits, unwatched;
     bool unguarded; /* no windows, scrub, images or comparisons */
 };

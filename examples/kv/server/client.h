@@ -107,6 +107,7 @@ struct kv_server
     uv_loop_t *loop;
     struct sockaddr_storage address;
     uv_tcp_t listener;
+    bool held, caller_waits; /* See kv_server_hold(). */
     uv_prepare_t turn;
     uv_timer_t linger; /* before the server stops: until it listens again */
     unsigned max_clients;

@@ -172,6 +172,15 @@ void kv_server_attach(struct kv_server *s, const struct kv_backend_ops *ops,
     s->ctx.backend = backend;
 }
 
+void kv_server_hold(struct kv_server *s, bool held)
+{
+    s->held = held;
+    if (!held && s->caller_waits && !uv_is_closing((uv_handle_t *)&s->listener)) {
+        s->caller_waits = false;
+        on_connection((uv_stream_t *)&s->listener, 0);
+    }
+}
+
 void kv_server_stop(struct kv_server *s)
 {
     if (!s->stopped) {
@@ -287,6 +296,10 @@ static const char *refusal(struct client *c)
 static void on_connection(uv_stream_t *stream, int status)
 {
     struct kv_server *s = stream->data;
+    if (s->held && status == 0) {
+        s->caller_waits = true; /* Libuv offers no other connection until this one is accepted. */
+        return;
+    }
     struct client *c = status == 0 ? kv_client_new(s) : NULL;
     if (c == NULL) {
         kv_log(RGUARD_LOG_WARN, "no connections for %d ms: %s", DEAF_MS,

@@ -35,6 +35,8 @@ int kv_server_open(const struct kv_server_options *options, struct kv_server **o
 /* Whom to propose to and read from. Before the loop runs. */
 void kv_server_attach(struct kv_server *s, const struct kv_backend_ops *ops,
                       struct kv_backend *backend);
+/* While the server is @held, new connections wait in the kernel's queue. */
+void kv_server_hold(struct kv_server *s, bool held);
 
 /* Reads the certificate and the users again; if one is faulty, that one stays as it was. A user
  * whose line has changed or gone is disconnected. */

@@ -28,7 +28,10 @@ static const char usage[] =
     "  --listen HOST:PORT    RESP; the other nodes send clients here with -MOVED\n"
     "  --peers ID=HOST:PORT,...  raft addresses of all nodes, this one included; an empty "
     "directory\n"
-    "                        joins or founds with them. Notices use UDP on the same port\n"
+    "                        joins or founds with them. Notices use UDP on the same port.\n"
+    "                        Given more than once, the lists add up\n"
+    "  --founding auto|never  never: an empty directory waits for a leader. Use it for every\n"
+    "                        start after the cluster's first\n"
     "  --address HOST:PORT   instead of --peers: this node's raft address\n"
     "  --join HOST:PORT      with --address: the raft address of a member, to be added there\n"
     "  --bind HOST:PORT      where to listen for peers, if not at the raft address\n"
@@ -72,6 +75,7 @@ static const struct option options[] = {
     {"id", required_argument, NULL, LONG('i')},
     {"listen", required_argument, NULL, LONG('l')},
     {"peers", required_argument, NULL, LONG('p')},
+    {"founding", required_argument, NULL, LONG('f')},
     {"dir", required_argument, NULL, LONG('d')},
     {"engine", required_argument, NULL, LONG('e')},
     {"election", required_argument, NULL, LONG('E')},
@@ -121,7 +125,7 @@ static bool to_unsigned(const char *text, unsigned max, unsigned *out)
     return true;
 }
 
-/* NULL, or what is wrong. */
+/* Adds to the peers of earlier --peers, which @text may repeat. Returns NULL, or what is wrong. */
 static const char *parse_peers(const char *text, struct kv_settings *set)
 {
     char copy[RGUARD_MAX_MEMBERS * (KV_ADDRESS_CAP + 24)], *save = NULL;
@@ -129,32 +133,40 @@ static const char *parse_peers(const char *text, struct kv_settings *set)
         return "too long";
     }
     strcpy(copy, text);
-    set->n_peers = 0;
+    const size_t before = set->n_peers;
     for (char *one = strtok_r(copy, ",", &save); one != NULL; one = strtok_r(NULL, ",", &save)) {
-        struct rguard_peer *peer = &set->peers[set->n_peers];
-        char *equals = strchr(one, '=');
-        if (set->n_peers == RGUARD_MAX_MEMBERS) {
-            return "more than 16 nodes";
-        }
+        char address[KV_ADDRESS_CAP], *equals = strchr(one, '=');
+        uint64_t id = 0;
         if (equals == NULL) {
             return "expected ID=HOST:PORT,ID=HOST:PORT,...";
         }
         *equals = '\0';
-        if (!kv_number(one, 1, UINT64_MAX, &peer->id)) {
+        if (!kv_number(one, 1, UINT64_MAX, &id)) {
             return "an id is a number from 1 on";
         }
-        if (!kv_address(equals + 1, set->peer_address[set->n_peers])) {
+        if (!kv_address(equals + 1, address)) {
             return "an address is " KV_NO_ADDRESS;
         }
-        peer->address = set->peer_address[set->n_peers];
+        bool known = false;
         for (size_t i = 0; i < set->n_peers; i++) {
-            if (set->peers[i].id == peer->id || strcmp(set->peers[i].address, peer->address) == 0) {
+            const bool same_id = set->peers[i].id == id;
+            const bool same_address = strcmp(set->peers[i].address, address) == 0;
+            if (same_id != same_address || (same_id && i >= before)) {
                 return "an id or an address is there twice";
             }
+            known = known || same_id;
         }
+        if (known) {
+            continue;
+        }
+        if (set->n_peers == RGUARD_MAX_MEMBERS) {
+            return "more than 16 nodes";
+        }
+        strcpy(set->peer_address[set->n_peers], address);
+        set->peers[set->n_peers] = (struct rguard_peer){id, set->peer_address[set->n_peers]};
         set->n_peers++;
     }
-    return set->n_peers > 0 ? NULL : "no nodes";
+    return text[strspn(text, ",")] != '\0' ? NULL : "no nodes";
 }
 
 static const char *own_address(const struct kv_settings *set)
@@ -217,6 +229,9 @@ static int check_settings(struct kv_settings *set)
     if (set->bare && (set->metrics[0] != '\0' || set->events != NULL)) {
         return kv_complain(EXIT_USAGE, "--raft bare", "has no --metrics or --events");
     }
+    if (set->bare && set->never_found) {
+        return kv_complain(EXIT_USAGE, "--raft bare", "needs --founding auto");
+    }
     if (set->lmdb && (set->bare || set->unguarded)) {
         return kv_complain(EXIT_USAGE, "--engine lmdb", "has no --raft bare or --guards off");
     }
@@ -249,6 +264,9 @@ static const char *take_network_option(struct kv_settings *set, int c, const cha
             return take_address(arg, unused);
         case 'p':
             return parse_peers(arg, set);
+        case 'f':
+            set->never_found = strcmp(arg, "never") == 0;
+            return set->never_found || strcmp(arg, "auto") == 0 ? NULL : "auto or never";
         case 'a':
             return take_address(arg, set->address);
         case 'j':
