@@ -30,11 +30,11 @@ static void run(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        GROUP("port.py Tls"),         GROUP("port.py Users"),        GROUP("port.py Strangers"),
-        GROUP("port.py OffLoopback"), GROUP("members.py Changes"),   GROUP("members.py LeaderDies"),
-        GROUP("lmdb.py Kills"),       GROUP("lmdb.py Files"),        GROUP("lmdb.py BesideArenas"),
-        GROUP("watcher.py Handover"), GROUP("watcher.py Process"),   GROUP("watcher.py Notices"),
-        GROUP("deleted.py Deleted"),  GROUP("founding.py Founding"),
+        GROUP("port.py Tls"),          GROUP("port.py Users"),       GROUP("port.py Strangers"),
+        GROUP("port.py OffLoopback"),  GROUP("members.py Changes"),  GROUP("members.py LeaderDies"),
+        GROUP("lmdb.py Kills"),        GROUP("lmdb.py Files"),       GROUP("lmdb.py Trees"),
+        GROUP("lmdb.py BesideArenas"), GROUP("watcher.py Handover"), GROUP("watcher.py Process"),
+        GROUP("watcher.py Notices"),   GROUP("deleted.py Deleted"),  GROUP("founding.py Founding"),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -47,6 +47,7 @@ struct db
     int state_fd;
     MDB_env *env;
     MDB_dbi dbi, seats;     /* apart, for FLUSHALL keeps the answers to clients */
+    MDB_dbi sums;           /* This is the checksum index that records.c describes. */
     MDB_txn *batch, *entry; /* the second is nested in the first, which is always open */
     size_t batch_bytes, batch_changes;
     uint64_t batch_began_ns;
@@ -59,6 +60,8 @@ struct db
     MDB_txn *view;
     struct counters viewed;
     struct name scrub_from;
+    /* These count the pairs before scrub_from, as of the last commit and within the open entry. */
+    struct counters scrubbed, scrubbed_in_entry;
     uint64_t scans, serial; /* begun; of the last cursor */
     struct bookmark bookmarks[BOOKMARKS];
 };
@@ -77,7 +80,17 @@ int db_walk(const struct db *db, MDB_txn *txn, struct name *at,
 /* In the batch, outside any entry. */
 int db_put_pair(struct db *db, struct kv_pair p);
 int db_put_root(struct db *db);
-bool db_get_root(struct db *db);
+
+/* Reads db->root. Sets *@indexed unless the checksum index is missing or is of another state. */
+bool db_get_root(struct db *db, bool *indexed);
+
+/* Both read all pairs and compare them with db->root.counters. db_reindex() does not believe the
+ * checksum index, and writes a new one into the batch. They return 0 or an error. */
+int db_verify(struct db *db);
+int db_reindex(struct db *db);
+
+/* Begins the scrub's next pass. */
+void db_restart_scrub(struct db *db);
 
 /* A store with only the calls on pairs. */
 struct kv_store db_records(void);

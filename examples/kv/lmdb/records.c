@@ -6,7 +6,19 @@
  *     'k' key, or 'h' SHA-256(key)       {crc32c u32, key length u32, key, value, [deadline i64]}
  *     'r'                                the same, with a struct root for a value
  *
- * KV_HAS_DEADLINE in the key's length says that there is one. */
+ * KV_HAS_DEADLINE in the key's length says that there is one.
+ *
+ * A record's checksum says nothing about the way to it. A flipped bit in a name, a page header or a
+ * branch page can hide a record, or lead to an older copy in a free page. So a second tree, the
+ * checksum index, holds each name again with the checksum of its current record:
+ *
+ *     'K' key, 'H' SHA-256(key), 'R'     crc32c u32
+ *
+ * The trees share no page, and the capital letter keeps a page of one from passing for the other's.
+ *
+ * Invariants:
+ *  - Both trees change in the same transaction.
+ *  - A lookup or a walk reports a record, or its absence, only if both trees agree. */
 
 #include "db.h"
 #include "examples/kv/data/stray.h"
@@ -17,8 +29,11 @@
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
 #include <string.h>
+#include <sys/param.h>
 
 #define SCRUB_BYTES (32u << 10) /* a step */
+#define LOOKUP_COST 128u        /* The scrub counts so many bytes for finding a pair. */
+#define NODE_BYTES  16u         /* An entry of the index needs about so many besides its name. */
 #define SHORT_ROOT  offsetof(struct root, counters.expiring)
 #define CURSOR_BIT  ((uint64_t)1 << 52) /* above the arena's cursors, and exact in JavaScript */
 
@@ -26,11 +41,67 @@ static const struct name root_name = {1, "r"};
 
 int db_checked(int rc)
 {
-    if (rc == MDB_CORRUPTED || rc == MDB_PAGE_NOTFOUND) {
+    if (rc == MDB_CORRUPTED || rc == MDB_PAGE_NOTFOUND || rc == MDB_CURSOR_FULL ||
+        rc == MDB_PAGE_FULL || rc == MDB_INCOMPATIBLE) {
         (void)rguard_window_raise(RGUARD_V_VALUE);
         return RGUARD_ECHECKSUM;
     }
     return rc >= 0 ? -rc : rc == MDB_NOTFOUND ? -ENOENT : rc == MDB_MAP_FULL ? -ENOSPC : -EIO;
+}
+
+/* ---- the checksum index ---------------------------------------------------------------------- */
+
+/* Returns the index's key for @name. Its bytes are in @room. */
+static MDB_val index_key(const struct name *name, unsigned char room[NAME_BYTES])
+{
+    memcpy(room, name->bytes, name->len);
+    room[0] = name->bytes[0] ^ ('a' ^ 'A');
+    return (MDB_val){name->len, room};
+}
+
+static int index_put(struct db *db, MDB_txn *txn, const struct name *name, uint32_t sum)
+{
+    unsigned char room[NAME_BYTES];
+    MDB_val key = index_key(name, room), value = {sizeof sum, &sum};
+    db->batch_bytes += NODE_BYTES + name->len;
+    return db_checked(mdb_put(txn, db->sums, &key, &value, 0));
+}
+
+static bool is_sum_of(MDB_val sum, const MDB_val *record)
+{
+    return sum.mv_size == sizeof(uint32_t) &&
+           memcmp(sum.mv_data, record->mv_data, sum.mv_size) == 0;
+}
+
+/* Returns whether the index says the same about @name. @record is NULL if none was found. */
+static bool index_agrees(const struct db *db, MDB_txn *txn, const struct name *name,
+                         const MDB_val *record)
+{
+    unsigned char room[NAME_BYTES];
+    MDB_val key = index_key(name, room), sum;
+    const int rc = mdb_get(txn, db->sums, &key, &sum);
+    return record == NULL ? rc == MDB_NOTFOUND : rc == 0 && is_sum_of(sum, record);
+}
+
+/* Moves @index as the cursor on the records has moved, by @op, and returns whether it arrives at
+ * the same place: at @name and @record, or at the end if @record is NULL. */
+static bool index_follows(MDB_cursor *index, MDB_cursor_op op, const struct name *from,
+                          const struct name *name, const MDB_val *record)
+{
+    unsigned char room[2][NAME_BYTES];
+    MDB_val key = op == MDB_SET_RANGE ? index_key(from, room[0]) : (MDB_val){0}, sum;
+    const int rc = mdb_cursor_get(index, &key, &sum, op);
+    if (rc != 0 || record == NULL) {
+        return rc == MDB_NOTFOUND && record == NULL;
+    }
+    const MDB_val wanted = index_key(name, room[1]);
+    return key.mv_size == wanted.mv_size && memcmp(key.mv_data, wanted.mv_data, key.mv_size) == 0 &&
+           is_sum_of(sum, record);
+}
+
+static int require_agreement(bool agrees)
+{
+    return agrees || RGUARD_TEST_OFF("lmdb_index") ? 0 : db_checked(MDB_CORRUPTED);
 }
 
 /* ---- records --------------------------------------------------------------------------------- */
@@ -72,7 +143,7 @@ static int put(struct db *db, MDB_txn *txn, struct name name, struct kv_pair p, 
     memcpy(at, &p.deadline, tail);
     db->batch_bytes += PAGE + record.mv_size;
     db->batch_changes++;
-    return 0;
+    return index_put(db, txn, &name, sum);
 }
 
 static int unpack(const struct name *name, MDB_val record, struct kv_pair *p)
@@ -100,30 +171,72 @@ static int get(const struct db *db, MDB_txn *txn, struct name name, struct kv_pa
 {
     MDB_val key = {name.len, name.bytes}, record;
     int rc = db_checked(mdb_get(txn, db->dbi, &key, &record));
-    return rc != 0 ? rc : unpack(&name, record, p);
+    if (rc == -ENOENT) {
+        rc = require_agreement(index_agrees(db, txn, &name, NULL));
+        return rc != 0 ? rc : -ENOENT;
+    }
+    if (rc != 0 || (rc = unpack(&name, record, p)) != 0) {
+        return rc;
+    }
+    return require_agreement(index_agrees(db, txn, &name, &record));
 }
 
-int db_walk(const struct db *db, MDB_txn *txn, struct name *at,
-            int (*visit)(void *user, struct kv_pair p), void *user)
+/* Moves @cursor by @op, and @index with it unless that is NULL. Sets *@at and *@p to the record that
+ * it finds, or returns -ENOENT at the end. */
+static int step(MDB_cursor *cursor, MDB_cursor *index, MDB_cursor_op op, struct name *at,
+                struct kv_pair *p)
+{
+    MDB_val key = {at->len, at->bytes}, record;
+    struct name found;
+    int rc = db_checked(mdb_cursor_get(cursor, &key, &record, op));
+    if (rc == -ENOENT) {
+        rc = require_agreement(index == NULL || index_follows(index, op, at, NULL, NULL));
+        return rc != 0 ? rc : -ENOENT;
+    }
+    if (rc != 0 || key.mv_size == 0 || key.mv_size > NAME_BYTES) {
+        return rc != 0 ? rc : db_checked(MDB_CORRUPTED);
+    }
+    found.len = key.mv_size;
+    memcpy(found.bytes, key.mv_data, found.len);
+    if ((rc = unpack(&found, record, p)) != 0 ||
+        (rc = require_agreement(index == NULL || index_follows(index, op, at, &found, &record))) !=
+            0) {
+        return rc;
+    }
+    at->len = found.len;
+    memcpy(at->bytes, found.bytes, found.len);
+    return 0;
+}
+
+static int walk(const struct db *db, MDB_txn *txn, MDB_cursor *index, struct name *at,
+                int (*visit)(void *user, struct kv_pair p), void *user)
 {
     MDB_cursor *cursor = NULL;
-    MDB_val name = {at->len, at->bytes}, record;
     int rc = db_checked(mdb_cursor_open(txn, db->dbi, &cursor));
     for (MDB_cursor_op op = MDB_SET_RANGE; rc == 0; op = MDB_NEXT) {
-        struct kv_pair p;
-        rc = mdb_cursor_get(cursor, &name, &record, op);
-        if (rc != 0 || name.mv_size > NAME_BYTES) {
-            rc = rc == MDB_NOTFOUND ? 0 : db_checked(rc != 0 ? rc : MDB_CORRUPTED);
+        struct kv_pair p = {.deadline = 0};
+        rc = step(cursor, index, op, at, &p);
+        if (rc == -ENOENT) {
+            rc = 0;
             break;
         }
-        at->len = name.mv_size;
-        memmove(at->bytes, name.mv_data, at->len);
-        rc = unpack(at, record, &p);
         if (rc == 0 && at->bytes[0] != root_name.bytes[0]) {
             rc = visit(user, p);
         }
     }
     mdb_cursor_close(cursor);
+    return rc;
+}
+
+int db_walk(const struct db *db, MDB_txn *txn, struct name *at,
+            int (*visit)(void *user, struct kv_pair p), void *user)
+{
+    MDB_cursor *index = NULL;
+    int rc = db_checked(mdb_cursor_open(txn, db->sums, &index));
+    if (rc == 0) {
+        rc = walk(db, txn, index, at, visit, user);
+    }
+    mdb_cursor_close(index);
     return rc;
 }
 
@@ -140,14 +253,18 @@ int db_put_root(struct db *db)
     return put(db, db->batch, root_name, root, sum_of(&root_name, root));
 }
 
-bool db_get_root(struct db *db)
+/* Release 0.2 writes no index and leaves one that is there alone, but it does change the root. */
+bool db_get_root(struct db *db, bool *indexed)
 {
+    struct name name = root_name;
+    MDB_val key = {name.len, name.bytes}, record;
     struct kv_pair root;
-    if (get(db, db->batch, root_name, &root) != 0 ||
+    if (mdb_get(db->batch, db->dbi, &key, &record) != 0 || unpack(&name, record, &root) != 0 ||
         (root.value.len != sizeof db->root && root.value.len != SHORT_ROOT)) {
         return false;
     }
     memcpy(&db->root, root.value.data, root.value.len);
+    *indexed = index_agrees(db, db->batch, &name, &record);
     return true;
 }
 
@@ -156,15 +273,82 @@ struct kv_engine_stats db_stats(const struct counters *c)
     return (struct kv_engine_stats){c->keys, c->bytes, c->pages, c->expiring};
 }
 
-void db_count(struct counters *c, struct kv_pair p, int sign)
+/* @share is what the digest changes by. */
+static void add(struct counters *c, struct kv_pair p, int sign, uint64_t share)
 {
     struct kv_engine_stats s = db_stats(c);
     kv_count(&s, &p, sign);
-    *c = (struct counters){s.keys, s.bytes, s.pages, c->digest + (uint64_t)sign * kv_share(&p),
-                           s.expiring};
+    *c = (struct counters){s.keys, s.bytes, s.pages, c->digest + share, s.expiring};
+}
+
+void db_count(struct counters *c, struct kv_pair p, int sign)
+{
+    add(c, p, sign, (uint64_t)sign * kv_share(&p));
+}
+
+/* ---- checks of a whole file ------------------------------------------------------------------ */
+
+struct check
+{
+    struct db *db;
+    struct name at;
+    struct counters counters;
+    size_t spent; /* The scrub counts the bytes of its step here. */
+};
+
+static int count_pair(void *user, struct kv_pair p)
+{
+    db_count(&((struct check *)user)->counters, p, 1);
+    return 0;
+}
+
+static int index_pair(void *user, struct kv_pair p)
+{
+    struct check *c = user;
+    db_count(&c->counters, p, 1);
+    return index_put(c->db, c->db->batch, &c->at, sum_of(&c->at, p));
+}
+
+static int require_equal(const struct counters *a, const struct counters *b)
+{
+    return memcmp(a, b, sizeof *a) == 0 ? 0 : db_checked(MDB_CORRUPTED);
+}
+
+int db_verify(struct db *db)
+{
+    struct check c = {.at = FIRST_NAME};
+    int rc = db_walk(db, db->batch, &c.at, count_pair, &c);
+    return rc != 0 ? rc : require_equal(&c.counters, &db->root.counters);
+}
+
+int db_reindex(struct db *db)
+{
+    struct check c = {.db = db, .at = FIRST_NAME};
+    int rc = db_checked(mdb_drop(db->batch, db->sums, 0));
+    if (rc != 0 || (rc = walk(db, db->batch, NULL, &c.at, index_pair, &c)) != 0 ||
+        (rc = require_equal(&c.counters, &db->root.counters)) != 0) {
+        return rc;
+    }
+    return db_put_root(db);
 }
 
 /* ---- writes: in the transaction of an entry -------------------------------------------------- */
+
+static bool is_before(const struct name *a, const struct name *b)
+{
+    const int order = memcmp(a->bytes, b->bytes, MIN(a->len, b->len));
+    return order != 0 ? order < 0 : a->len < b->len;
+}
+
+/* Counts a pair that comes or goes. If the scrub has passed @name, its totals change too. */
+static void account(struct db *db, const struct name *name, struct kv_pair p, int sign)
+{
+    const uint64_t before = db->counters->digest;
+    db_count(db->counters, p, sign);
+    if (is_before(name, &db->scrub_from)) {
+        add(&db->scrubbed_in_entry, p, sign, db->counters->digest - before);
+    }
+}
 
 /* The value passes through a guarded slot, where an engine would compress or merge it: an overrun
  * is stopped there, and would not be in LMDB's pages. */
@@ -194,9 +378,9 @@ static int put_pair(void *user, struct kv_place *at, const struct kv_pair *p, bo
     struct db *db = user;
     const struct name name = name_of(p->key);
     if (at->there) {
-        db_count(db->counters, at->pair, -1);
+        account(db, &name, at->pair, -1);
     }
-    db_count(db->counters, *p, 1);
+    account(db, &name, *p, 1);
     return guarded && p->value.len > 0 ? store_pair(db, &name, *p)
                                        : put(db, db->entry, name, *p, sum_of(&name, *p));
 }
@@ -205,18 +389,21 @@ static int remove_pair(void *user, const struct kv_place *at)
 {
     struct db *db = user;
     struct name name = name_of(at->pair.key);
-    MDB_val key = {name.len, name.bytes};
-    db_count(db->counters, at->pair, -1);
+    unsigned char room[NAME_BYTES];
+    MDB_val key = {name.len, name.bytes}, in_index = index_key(&name, room);
+    account(db, &name, at->pair, -1);
     db->batch_bytes += PAGE;
     db->batch_changes++;
-    return db_checked(mdb_del(db->entry, db->dbi, &key, NULL));
+    int rc = mdb_del(db->entry, db->dbi, &key, NULL);
+    return db_checked(rc != 0 ? rc : mdb_del(db->entry, db->sums, &in_index, NULL));
 }
 
 static int clear(void *user)
 {
     struct db *db = user;
-    *db->counters = (struct counters){.digest = 0};
-    return db_checked(mdb_drop(db->entry, db->dbi, 0));
+    *db->counters = db->scrubbed_in_entry = (struct counters){.digest = 0};
+    int rc = mdb_drop(db->entry, db->dbi, 0);
+    return db_checked(rc != 0 ? rc : mdb_drop(db->entry, db->sums, 0));
 }
 
 /* ---- reads ----------------------------------------------------------------------------------- */
@@ -300,12 +487,25 @@ static uint64_t digest_anew(void *user)
     return sum;
 }
 
-static int spend(void *user, struct kv_pair p)
+/* ---- the scrub ------------------------------------------------------------------------------- */
+
+/* A walk does not read the keys of branch pages, so each pair is also looked up from the top. */
+static int scrub_pair(void *user, struct kv_pair p)
 {
-    size_t *spent = user;
-    const bool enough = *spent >= SCRUB_BYTES;
-    *spent += 64 + p.key.len + p.value.len;
-    return enough;
+    struct check *c = user;
+    if (c->spent >= SCRUB_BYTES) {
+        return 1;
+    }
+    c->spent += LOOKUP_COST + p.key.len + p.value.len;
+    db_count(&c->counters, p, 1);
+    int rc = RGUARD_TEST_OFF("lmdb_scrub_lookup") ? 0 : get(c->db, c->db->batch, c->at, &p);
+    return rc == -ENOENT ? db_checked(MDB_CORRUPTED) : rc;
+}
+
+void db_restart_scrub(struct db *db)
+{
+    db->scrub_from = FIRST_NAME;
+    db->scrubbed = (struct counters){.digest = 0};
 }
 
 /* For failpoint kv/rest: the value at @name changes in the database, and its sum does not. */
@@ -323,18 +523,28 @@ static int rot(struct db *db, const struct name *name)
     return sum_of(name, p) != sum ? put(db, db->batch, *name, p, sum) : 0;
 }
 
+/* At the end of a pass, the pairs that it has seen must add up to the counters and the digest. */
 static int scrub(void *user)
 {
     struct db *db = user;
-    size_t spent = 0;
-    int rc = db_walk(db, db->batch, &db->scrub_from, spend, &spent);
-    if (rc != 0) {
-        return rc < 0 ? rc : 0;
+    struct check c = {.db = db, .at = db->scrub_from, .counters = db->scrubbed};
+    int rc = check(db);
+    if (rc != 0 || (rc = db_walk(db, db->batch, &c.at, scrub_pair, &c)) < 0) {
+        return rc;
     }
-    db->scrub_from = FIRST_NAME;
-    spent = SCRUB_BYTES;
-    return rguard_fp_armed() != 0 && db_walk(db, db->batch, &db->scrub_from, spend, &spent) > 0
-               ? rot(db, &db->scrub_from)
+    if (rc > 0) {
+        db->scrub_from = c.at;
+        db->scrubbed = c.counters;
+        return 0;
+    }
+    db_restart_scrub(db);
+    if (!RGUARD_TEST_OFF("lmdb_scrub_totals") &&
+        (rc = require_equal(&c.counters, db->counters)) != 0) {
+        return rc;
+    }
+    c = (struct check){.at = FIRST_NAME, .spent = SCRUB_BYTES}; /* This stops at the first pair. */
+    return rguard_fp_armed() != 0 && db_walk(db, db->batch, &c.at, scrub_pair, &c) > 0
+               ? rot(db, &c.at)
                : 0;
 }
 

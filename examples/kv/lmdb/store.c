@@ -44,6 +44,7 @@ static int apply(void *user, uint64_t index, const void *cmd, size_t len, void *
     if (rc != 0 || (rc = rguard_touch(db->counters, sizeof *db->counters)) != 0) {
         return rc;
     }
+    db->scrubbed_in_entry = db->scrubbed;
     return kv_apply(&db->store, cmd, len, result);
 }
 
@@ -52,7 +53,8 @@ static int begin_batch(struct db *db)
     db->batch_bytes = db->batch_changes = 0;
     db->batch_began_ns = uv_hrtime();
     int rc = mdb_txn_begin(db->env, NULL, 0, &db->batch);
-    if (rc != 0 || (rc = mdb_dbi_open(db->batch, "pairs", MDB_CREATE, &db->dbi)) != 0) {
+    if (rc != 0 || (rc = mdb_dbi_open(db->batch, "pairs", MDB_CREATE, &db->dbi)) != 0 ||
+        (rc = mdb_dbi_open(db->batch, "sums", MDB_CREATE, &db->sums)) != 0) {
         return db_checked(rc);
     }
     return db_checked(mdb_dbi_open(db->batch, "seats", MDB_CREATE, &db->seats));
@@ -65,7 +67,7 @@ static void abort_batch(struct db *db)
 }
 
 /* A commit that meets a full disk loses the batch. So the file is given its blocks first: for the
- * records, for a path through the tree to each, and for the list of free pages. Without them the
+ * records, for a path through both trees to each, and for the list of free pages. Without them the
  * batch stays in memory; the log has its entries, and soon takes no more. */
 static bool has_room(const struct db *db)
 {
@@ -80,7 +82,7 @@ static bool has_room(const struct db *db)
         return true;
     }
     const size_t records = db->batch_bytes - db->batch_changes * PAGE;
-    const size_t paths = MIN(db->batch_changes * (tree.ms_depth + 1), info.me_last_pgno);
+    const size_t paths = MIN(db->batch_changes * 2 * (tree.ms_depth + 1), info.me_last_pgno);
     const size_t used = (info.me_last_pgno + 1) * tree.ms_psize;
     const size_t more = 3 * records + (paths + 16) * tree.ms_psize + used / 256;
     const size_t has = (size_t)file.st_blocks * 512;
@@ -109,7 +111,11 @@ static int commit(void *user, const struct rguard_mark *mark)
 {
     struct db *db = user;
     const bool loaded = db->root.mark.index == 0;
-    int rc = db->entry != NULL ? db_checked(mdb_txn_commit(db->entry)) : 0;
+    int rc = 0;
+    if (db->entry != NULL) {
+        db->scrubbed = db->scrubbed_in_entry;
+        rc = db_checked(mdb_txn_commit(db->entry));
+    }
     db->entry = NULL;
     if (rc != 0 || db->batch == NULL) {
         return rc != 0 ? rc : -EIO;
@@ -226,7 +232,7 @@ static int open_file(struct db *db)
 {
     int rc = mdb_env_create(&db->env);
     if (rc != 0 || (rc = mdb_env_set_mapsize(db->env, MAP_BYTES)) != 0 ||
-        (rc = mdb_env_set_maxdbs(db->env, 2)) != 0 ||
+        (rc = mdb_env_set_maxdbs(db->env, 3)) != 0 ||
         (rc = mdb_env_open(db->env, db->path, MDB_NOSUBDIR | MDB_NOSYNC | MDB_NOTLS, 0600)) != 0) {
         return db_checked(rc);
     }
@@ -260,7 +266,7 @@ static int lay_out(struct db *db)
         .keys = KV_NARROW_KEYS, .pages = KV_NARROW_PAGES, .bytes = KV_MAX_BYTES};
     db->counters = counters;
     *db->counters = db->root.counters;
-    db->scrub_from = FIRST_NAME;
+    db_restart_scrub(db);
     return rguard_seal(db->arenas[SETTINGS]);
 }
 
@@ -348,11 +354,17 @@ static bool open_old_file(struct db *db, const char *state, const char *boot)
     const bool synced = memcmp(state, closed, WORD_BYTES) == 0;
     const bool cached =
         memcmp(state, boot, WORD_BYTES) == 0 && memcmp(boot, doubted, WORD_BYTES) != 0;
+    bool indexed = false;
     if (!(synced || cached || RGUARD_TEST_OFF("lmdb_boot")) || open_file(db) != 0 ||
-        !db_get_root(db)) {
+        !db_get_root(db, &indexed)) {
         return false;
     }
-    return synced || db->store.digest_memory(db) == db->root.counters.digest;
+    if (indexed) {
+        return synced || db_verify(db) == 0;
+    }
+    kv_log(RGUARD_LOG_INFO, "%s has no current checksum index: it is read once to build one",
+           db->path);
+    return db_reindex(db) == 0 && (!has_room(db) || flush(db) == 0);
 }
 
 static int attach(void *user, const char *dir)
