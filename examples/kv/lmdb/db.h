@@ -6,6 +6,7 @@
 
 #include <limits.h>
 #include <lmdb.h>
+#include <stdatomic.h>
 
 /* Inside the store on LMDB: what store.c needs of records.c. */
 
@@ -49,6 +50,7 @@ struct db
     MDB_dbi dbi, seats;     /* apart, for FLUSHALL keeps the answers to clients */
     MDB_dbi sums;           /* This is the checksum index that records.c describes. */
     MDB_txn *batch, *entry; /* the second is nested in the first, which is always open */
+    atomic_bool committing; /* A signal handler reads this. */
     size_t batch_bytes, batch_changes;
     uint64_t batch_began_ns;
     struct root root; /* as of the last commit */

@@ -33,6 +33,8 @@
 #define BATCH_NS    50000000u
 #define WORD_BYTES  36u /* of a boot id */
 
+static void doubt_file(const struct db *db);
+
 /* ---- an entry: apply, then commit or rollback ------------------------------------------------ */
 
 static int apply(void *user, uint64_t index, const void *cmd, size_t len, void **result)
@@ -94,15 +96,26 @@ static bool has_room(const struct db *db)
             (errno != ENOSPC && errno != EDQUOT));
 }
 
+/* Ends a commit that had the result @rc, and returns that. */
+static int end_commit(struct db *db, int rc)
+{
+    db->committing = false;
+    if (rc == -EIO || rc == RGUARD_ECHECKSUM) {
+        doubt_file(db);
+    }
+    return rc;
+}
+
 /* Writes the batch and begins the next. After an error there is none, and all that follows fails. */
 static int flush(struct db *db)
 {
+    db->committing = true;
     int rc = db_put_root(db);
     if (rc != 0) {
         abort_batch(db);
-        return rc;
+        return end_commit(db, rc);
     }
-    rc = db_checked(mdb_txn_commit(db->batch));
+    rc = end_commit(db, db_checked(mdb_txn_commit(db->batch)));
     db->batch = NULL;
     return rc != 0 ? rc : begin_batch(db);
 }
@@ -114,7 +127,8 @@ static int commit(void *user, const struct rguard_mark *mark)
     int rc = 0;
     if (db->entry != NULL) {
         db->scrubbed = db->scrubbed_in_entry;
-        rc = db_checked(mdb_txn_commit(db->entry));
+        db->committing = true;
+        rc = end_commit(db, db_checked(mdb_txn_commit(db->entry)));
     }
     db->entry = NULL;
     if (rc != 0 || db->batch == NULL) {
@@ -338,6 +352,23 @@ static int set_state(const struct db *db, const char word[WORD_BYTES])
                : -errno;
 }
 
+/* Some damage to a page's header troubles only a write. The check at the start would pass the file,
+ * and the replay would fail in the same place for ever. A signal handler may call this. */
+static void doubt_file(const struct db *db)
+{
+    if (!RGUARD_TEST_OFF("lmdb_doubt")) {
+        (void)!pwrite(db->state_fd, doubted, WORD_BYTES, 0);
+    }
+}
+
+static void on_violation(void *user, const struct rguard_violation *v)
+{
+    const struct db *db = user;
+    if (v->class_ == RGUARD_CLASS_FATAL && (db->entry != NULL || db->committing)) {
+        doubt_file(db);
+    }
+}
+
 static void this_boot(char word[WORD_BYTES])
 {
     int fd = open("/proc/sys/kernel/random/boot_id", O_RDONLY | O_CLOEXEC);
@@ -385,7 +416,11 @@ static int attach(void *user, const char *dir)
     }
     strcpy(file, "data");
     this_boot(boot);
-    int rc = set_state(db, doubted); /* a damaged file may crash LMDB, but only once */
+    int rc = rguard_guard_hook_add(on_violation, db);
+    if (rc != 0) {
+        return rc;
+    }
+    rc = set_state(db, doubted); /* a damaged file may crash LMDB, but only once */
     if (rc == 0 && !open_old_file(db, state, boot)) {
         if (state[0] != '\0') {
             kv_log(RGUARD_LOG_WARN, "%s may be torn or damaged: it is made anew", db->path);
@@ -404,6 +439,7 @@ static void close_db(void *user)
     abort_batch(db);
     mdb_env_close(db->env);
     if (db->state_fd >= 0) {
+        rguard_guard_hook_remove(on_violation, db);
         close(db->state_fd);
     }
     for (int i = 0; i < N_ARENAS; i++) {

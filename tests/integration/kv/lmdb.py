@@ -290,6 +290,20 @@ class Trees(WireTest):
         time.sleep(0.1)
         self.assertEqual([client.info("violations"), client.info("reloads")], ["1", "0"])
 
+    def test_damage_that_fails_only_writes_ends_one_run(self):
+        def discarded(flag, off=""):
+            file = self.restore()
+            file.flip(file.child(file.branches(b"pairs")[-1]) + 10, flag)  # Each commit writes to this leaf.
+            line, env = self.node.line(CALM + LMDB).split(), {"PATH": str(BIN), "RGUARD_TEST_OFF": off}
+            self.node.process = subprocess.Popen(line, env=env, stderr=subprocess.DEVNULL)
+            until(lambda: self.node.process.poll() is not None or self.node.ask("SET a 1") is None)
+            return Path(f"{self.node.port}/lmdb/state").read_bytes().startswith(b"doubted")
+        overflow, dirty = 0x04, 0x10
+        self.assertFalse(discarded(dirty, off="lmdb_doubt"))
+        for flag in overflow, dirty:
+            self.assertTrue(discarded(flag))
+            self.assertEqual(self.answer("KEYS key*"), self.KEYS)
+
     def test_a_file_without_the_index(self):
         def unindexed():
             file = self.restore()
