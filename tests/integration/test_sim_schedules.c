@@ -176,6 +176,7 @@ static void rules_of_healing(void **state)
     found("resync_two", "resync_turn", SAFETY);
     found("lost_end", "high_water", SAFETY);
     found("lost_segment", "high_water,newest_segment", SAFETY);
+    found("second_cluster", "fresh_id", SAFETY);
     found("torn_wait", "torn_wait", SAFETY);
     found("snapshots_two", "resync_unled", LIVENESS);
     found("snapshots_last", "resync_last_copy", SAFETY);

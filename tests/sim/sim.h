@@ -308,6 +308,7 @@ struct node
 
     /* The oracle's. */
     uint64_t seen_commit, seen_applied, seen_term, seen_last;
+    bool has_led;         /* It has led in its present life. */
     uint64_t skipped_to;  /* the last snapshot that it has loaded */
     uint64_t wrong_since; /* entry; 0: its content is right */
     vtime wrong_from;
@@ -664,6 +665,7 @@ struct world
     bool healing;         /* liveness phase */
     bool changing;        /* a membership change is under way */
     bool lost;            /* more directories than a cluster can do without */
+    bool empty_majority;  /* A majority has had nothing, and may found a second cluster. */
     bool mixed;           /* the first release was among them: it makes no learner whole */
     bool errs;            /* somebody may have applied an entry wrongly */
     uint64_t unconfirmed; /* The last entry of which a wrong snapshot may be sent unconfirmed. */

@@ -129,24 +129,25 @@ static void start_again(struct node *n, vtime after)
     world_at(n->w, n->w->now + after, EV_BOOT, n);
 }
 
-/* One that has never heard of a leader has nothing either: with @n it might be a majority, and found a cluster. */
-static bool others_have_something(const struct node *n)
+/* Returns true if emptying @n leaves a majority with nothing, and one of that majority has never heard
+ * of a leader. Such a node cannot tell the others that there is a cluster. */
+static bool makes_empty_majority(const struct node *n)
 {
-    bool all = true;
-    for (unsigned i = 0; i < n->w->n; i++) {
-        const struct node *x = &n->w->nodes[i];
-        all = all && (x == n || x->promise.last > 1 || x->emptied);
+    unsigned empty = 0, ignorant = 0;
+    for (const struct node *x = n->w->nodes; x < n->w->nodes + n->w->n; x++) {
+        empty += x == n || x->promise.last <= 1;
+        ignorant += x != n && x->promise.last <= 1 && !x->emptied;
     }
-    return all;
+    return ignorant > 0 && empty > n->w->n / 2;
 }
 
 /* Nothing of what it has promised is there any more. */
 static bool wipe(struct node *n)
 {
-    if (n->foreign || (somebody_is_old(n->w) && excused(n->w, EXCUSE_OLD_PEERS)) ||
-        (!others_have_something(n) && excused(n->w, EXCUSE_EMPTY_MAJORITY))) {
+    if (n->foreign || (somebody_is_old(n->w) && excused(n->w, EXCUSE_OLD_PEERS))) {
         return false;
     }
+    n->w->empty_majority = n->w->empty_majority || makes_empty_majority(n);
     if (node_up(n)) {
         node_crash(n, DEATH_END, SIM_CRASH_ALL, 0);
     }

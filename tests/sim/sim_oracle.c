@@ -553,6 +553,28 @@ void oracle_promise(struct node *n)
     stamp(n, replaced ? n->promise.last : was.last + 1);
 }
 
+/* Returns true, and ends the run, if the node has just become the first leader of a second cluster.
+ * The model knows one history only. Entry 2 names a cluster, and the two names must differ. */
+static bool founds_second_cluster(struct node *n)
+{
+    struct world *w = n->w;
+    const bool elected = n->raft->state == RAFT_LEADER && !n->has_led;
+    const struct raft_entry *e = log_entry(n->raft, 2);
+    const struct model_entry *x = model_at(w, 2);
+    n->has_led = n->has_led || elected;
+    if (!elected || !w->empty_majority || w->count.elections == 0 || e == NULL ||
+        e->term != n->raft->current_term) {
+        return false;
+    }
+    if (x != NULL && w->system->envelope != 0 &&
+        x->crc == rguard_crc32c(0, e->buf.base, e->buf.len)) {
+        world_fail(w, RUN_SAFETY, "node %u founds a second cluster with the id of the first",
+                   (unsigned)n->id);
+    }
+    w->over = w->over || excused(w, EXCUSE_EMPTY_MAJORITY);
+    return w->over;
+}
+
 void oracle_node(struct node *n)
 {
     struct world *w = n->w;
@@ -564,6 +586,9 @@ void oracle_node(struct node *n)
     }
     if (n->foreign != 0) {
         member_foreign(n);
+        return;
+    }
+    if (founds_second_cluster(n)) {
         return;
     }
     if (n->raft->current_term < n->seen_term) {

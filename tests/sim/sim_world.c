@@ -194,7 +194,7 @@ static bool is_missing(const struct node *n)
         !node_up(n) || n->raft == NULL || n->w->system->votes == NULL || n->w->system->votes(n);
     return n->state == NODE_BROKEN || n->foreign != 0 ||
            (node_heals(n) && n->hurt && !n->heal.by_records && !heal_needs_no_leader(n)) ||
-           ((n->emptied || n->w->mixed) && !votes);
+           ((n->emptied || n->w->mixed || n->w->empty_majority) && !votes);
 }
 
 /* Removals may leave a cluster whose majority has lost its disks: within the budget when the disks were
