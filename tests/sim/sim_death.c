@@ -8,9 +8,15 @@
 
 #include <string.h>
 
-static bool disk_failed(const struct node *n)
+static bool cannot_write(const struct node *n)
 {
-    return n->failed.io;
+    return n->failed.io || n->failed.lack;
+}
+
+/* A running log outlasts a lack of descriptors. A re-sync, which opens a new one, cannot. */
+static bool log_failed(const struct node *n)
+{
+    return n->failed.io || (n->failed.lack && n->heal.unjudged);
 }
 
 static bool disk_was_full(const struct node *n)
@@ -61,10 +67,10 @@ static const struct
     bool (*cause)(const struct node *n);
     enum excuse excuse;
 } ends[] = {
-    {"its storage failed", disk_failed, EXCUSE_ENDS_DISK},
+    {"its storage failed", log_failed, EXCUSE_ENDS_DISK},
     {"its storage failed", lost_a_segment, EXCUSE_ENDS_DELETED},
     {"it cannot take part", cannot_start, EXCUSE_ENDS_DISK},
-    {"a snapshot that replaces the log could not be stored", disk_failed, EXCUSE_ENDS_DISK},
+    {"a snapshot that replaces the log could not be stored", cannot_write, EXCUSE_ENDS_DISK},
     {"a snapshot that replaces the log could not be stored", disk_was_full, EXCUSE_ENDS_FULL},
     {"the state can no longer be trusted", cannot_read, EXCUSE_ENDS_RELOAD},
     {"a snapshot from the leader cannot be restored", cannot_read, EXCUSE_ENDS_RELOAD},
