@@ -217,7 +217,8 @@ bool rguard__resync_now(rguard_replica *rep, uint64_t term)
         }
         /* It pauses longer each time, or no other member would ever get its turn. */
         h->notes.resyncs = MIN(h->notes.resyncs + 1, MOST_RECENT);
-    } else if (note_attempt(rep) == 0) {
+    } else if ((rguard__has_room_to_heal(rep) || RGUARD_TEST_OFF("resync_room")) &&
+               note_attempt(rep) == 0) { /* The disk may have filled since the node asked. */
         start_anew(rep, term);
         return true;
     }

@@ -234,6 +234,7 @@ static void full_disks(void **state)
     assert_true(stays_up("full_torn", ""));
     assert_true(stays_up("full_resync", ""));
     found("full_resync", "healing_room", LIVENESS);
+    found("full_after_asking", "resync_room", LIVENESS);
 }
 
 static void wrong_content(void **state)
