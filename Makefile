@@ -193,7 +193,7 @@ TOOLS    := $(patsubst %.c,$(B)/bin/%,$(notdir $(wildcard $(TOOL_SRC)))) \
             $(B)/bin/shards
 TESTS    := $(UNIT_SRC:tests/%.c=$(B)/tests/%) $(INTEG_SRC:tests/%.c=$(B)/tests/%)
 
-.PHONY: all built help deps headers lib tools tests test chaos hosts sim converge converge-all campaign bench bench-cluster groups compare lint format install uninstall clean asan-ci tsan-ci sanitize unit-tests first-release bare kernels arm64 guest soak fuzz
+.PHONY: all built help deps headers lib tools tests test chaos hosts sim converge converge-all campaign bench bench-cluster groups compare lint format install uninstall clean asan-ci tsan-ci sanitize unit-tests bare kernels arm64 guest soak fuzz
 .DELETE_ON_ERROR:
 # Objects that only a pattern names are kept. For all targets it would make stamps that are missing (headers*)
 # count as made.
@@ -410,28 +410,32 @@ needed_by = $(if $(strip $(foreach t,$(1),$(filter %/$(t),$(PICKED)))),$(2))
 tests: $(PICKED) $(if $(filter $(B)/tests/integration/%,$(PICKED)),tools) $(B)/librguard-foreign.so \
     $(call needed_by,test_wal_oracle,$(B)/bin/rguard-wal-oracle) \
     $(call needed_by,test_foreign_files,$(B)/bin/uv-counter $(B)/bin/rguard-sim) \
+    $(call needed_by,test_release,$(B)/bin/uv-counter) \
     $(call needed_by,test_guard_tools,$(B)/tests/unit/test_guard_matrix) \
     $(call needed_by,test_sim test_sim_schedules test_manual,$(B)/bin/rguard-sim) \
     $(call needed_by,test_fuzz_corpus,$(REPLAYS))
 
-# Programs built against the first release, and data that it wrote, must go on working.
-first-release: MAKEOVERRIDES :=
-first-release: $(BUILD)/has-tests
-	+@sh tests/lib/first-release.sh $(BUILD)
+# Programs built against an earlier release, and data that it wrote, must go on working. Each has its ABI on file.
+RELEASES := $(patsubst tests/fixtures/%.abi,release-%,$(wildcard tests/fixtures/*.abi))
+.PHONY: releases $(RELEASES)
+releases: $(RELEASES)
+$(RELEASES): MAKEOVERRIDES :=
+$(RELEASES): release-%: $(BUILD)/has-tests
+	+@sh tests/lib/release.sh $(BUILD) $*
 
 unit-tests: $(filter $(B)/tests/unit/%,$(PICKED)) $(B)/librguard-foreign.so
 
 # Tests run on the testing variant, where detectors have off-switches. The ordinary tools are built as
 # well: the integration tests use both.
 test: built
-	+@$(if $(call needed_by,test_release test_upgrade test_identity,yes),$(PARALLEL) first-release)
+	+@$(if $(call needed_by,test_release test_upgrade test_identity,yes),$(PARALLEL) releases)
 	+@$(PARALLEL) VARIANT=testing T='$(T)' tests
 	@$(RAFT_ENV) bash tests/lib/run-tests.sh $(BUILD) testing '$(T)'
 
 # Every test switch in turn is held off until some test fails. SWITCHES picks switches, T picks programs.
 .PHONY: mutants
 mutants: built $(BUILD)/has-mutants
-	+@$(if $(call needed_by,test_release test_upgrade test_identity,yes),$(PARALLEL) first-release)
+	+@$(if $(call needed_by,test_release test_upgrade test_identity,yes),$(PARALLEL) releases)
 	+@$(PARALLEL) VARIANT=testing T='$(T)' tests
 	@$(RAFT_ENV) python3 -B tests/lib/mutants.py $(BUILD) --jobs $(JOBS) --pattern '$(T)' $(SWITCHES)
 

@@ -123,6 +123,6 @@ install-check: $(BUILD)/has-installed static
 	+@bash tests/install/from-source.sh
 	@bash tests/install/static.sh $(BUILD)/static/rguard-kv
 
-bare-install: $(BUILD)/has-bare $(BUILD)/has-lintian deb dist first-release
+bare-install: $(BUILD)/has-bare $(BUILD)/has-lintian deb dist release-4f00214
 	lintian --fail-on error,warning $(BUILD)/deb/*.changes
 	@bash tests/lib/bare.sh $(BUILD) $(DIST) '$(NEEDED_installed)'

@@ -1,7 +1,7 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
 # Uses an installed raftguard as its users do. usage: use.sh PREFIX [PART...]
-# RGUARD_FIRST_RELEASE: the folder of make first-release.
+# RGUARD_FIRST_RELEASE: the folder of make release-4f00214.
 # shellcheck disable=SC2046 # pkg-config's flags, to be split into words
 # shellcheck source=lib.sh
 . "$(dirname "$0")/lib.sh"

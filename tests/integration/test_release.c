@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What the first release promised its users: programs that were compiled against it run with today's
- * library, and today's node starts on the data that its nodes wrote. The programs need that release,
- * built from the history (tests/lib/first-release.sh); the data lies in tests/fixtures. */
+/* What each release promised its users: programs that were compiled against it run with today's
+ * library, and today's programs start on the data that it wrote. The programs need that release,
+ * built from the history (tests/lib/release.sh); the data lies in tests/fixtures. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -15,15 +15,20 @@
 
 /* ---- programs -------------------------------------------------------------------------------- */
 
-#define OLD "$RGUARD_FIRST_RELEASE"
+#define OLD "$RELEASE"
 #define NEW "$(dirname $RGUARD_BIN)"
 
-/* Compiles @source as a user of the first release did, and makes sure that what runs is today's
- * library. */
-static void build_against_the_first_release(const char *source)
+/* @version is the state of a test: "0.1" or "0.2". */
+static void choose_release(const char *version)
 {
     ONLY_WITH_0_15(); /* a program holds the struct raft of the version that it was compiled for */
-    (void)lab_first_release();
+    setenv("RELEASE", strcmp(version, "0.1") == 0 ? lab_first_release() : lab_second_release(), 1);
+}
+
+/* Compiles @source as a user of that release did, and makes sure that what runs is today's
+ * library. */
+static void build_against_the_release(const char *source)
+{
     sh_exited(lab_run(&lab, "cc -I" OLD "/include %s -o program -L" OLD " -lraftguard -lraft -luv",
                       source),
               0);
@@ -36,23 +41,23 @@ static void run(const char *expected)
                "mkdir -p data; LD_LIBRARY_PATH=" NEW " timeout 60 ./program data");
 }
 
-static void test_a_replica_built_against_it(void **state)
+static void test_a_replica_built_against_it(void **version)
 {
     int port;
-    (void)state;
+    choose_release(*version);
     lab_make(&lab, "guarded");
     lab_ports(&port, 1);
     (void)lab_run(&lab, "sed s/9001/%d/ " OLD "/src/examples/dropin.c >dropin.c", port);
-    build_against_the_first_release("dropin.c");
+    build_against_the_release("dropin.c");
     run("success, sum 1\n");
     run("success, sum 2\n");
 }
 
-static void test_a_log_built_against_it(void **state)
+static void test_a_log_built_against_it(void **version)
 {
-    (void)state;
+    choose_release(*version);
     lab_make(&lab, "guarded");
-    build_against_the_first_release("$TREE/tests/integration/release_log.c");
+    build_against_the_release("$TREE/tests/integration/release_log.c");
     run(" clean_end 1:1:one 2:1:two 3:1:three durable 1, records 3, success, whole\n");
     run(" clean_end 1:1:one 2:1:two 3:1:three 4:4:one 5:4:two 6:4:three durable 1, records 3, "
         "success, whole\n");
@@ -97,12 +102,16 @@ static void require_all(int keys)
     }
 }
 
-/* Everything acknowledged is there; it takes writes, closes, and starts again with all of it. */
-static void go_on(const char *fixture, const char *address, int keys)
+static void unpack(const char *fixture)
 {
     lab_make(&lab, "guarded");
+    sh_exited(lab_run(&lab, "tar -xzf $TREE/tests/fixtures/%s.tar.gz", fixture), 0);
+}
+
+/* Everything acknowledged is there; it takes writes, closes, and starts again with all of it. */
+static void go_on(const char *address, int keys)
+{
     snprintf(lab.peers, sizeof lab.peers, "1=%s", address);
-    sh_exited(lab_run(&lab, "tar -xzf $TREE/tests/fixtures/%s", fixture), 0);
     start();
     require_all(keys);
     REQUIRE(strcmp(lab_ask(&lab, 0, "GET a"), "$-1") == 0);
@@ -114,25 +123,96 @@ static void go_on(const char *fixture, const char *address, int keys)
     lab_stop(&lab, 0);
 }
 
-static void test_data_that_it_closed(void **state)
+struct directory
 {
-    (void)state;
-    go_on("4f00214-closed.tar.gz", "127.20.1.1:7101", 300);
+    const char *fixture, *engine, *address;
+    int keys;
+};
+
+static void test_a_directory(void **state)
+{
+    const struct directory *d = *state;
+    setenv("RGUARD_TEST_ENGINE", d->engine, 1);
+    unpack(d->fixture);
+    lab_expect(&lab, 0, "", "rguard-wal verify 1");
+    go_on(d->address, d->keys);
+    REQUIRE(lab_count_in_log(&lab, 0, " error: ", "") == 0);
 }
 
-static void test_data_that_it_was_killed_over(void **state)
+static void test_a_backup(void **state)
 {
     (void)state;
-    go_on("4f00214-killed.tar.gz", "127.20.1.2:7101", 368);
+    setenv("RGUARD_TEST_ENGINE", "arena", 1);
+    lab_make(&lab, "guarded");
+    lab_expect(&lab, 0, "last index 405",
+               "zcat $TREE/tests/fixtures/206130a-backup.gz >backup && rguard-backup check backup");
+    lab_expect(&lab, 0, "", "rguard-backup restore backup 1 --id 1 --peers 1=127.20.1.3:7101");
+    go_on("127.20.1.3:7101", 300);
 }
+
+/* Group g has added up 1 to 15 g. Each start adds 1000 to every group, as soon as it has a leader. */
+static void test_a_shared_log_of_groups(void **state)
+{
+    (void)state;
+    unpack("206130a-groups");
+    for (unsigned starts = 1; starts <= 2; starts++) {
+        sh_exited(lab_run(&lab,
+                          "rm -f out; touch out; "
+                          "{ for i in $(seq 200); do grep -q '^info 4 . 4 ' out && break; "
+                          "echo info; sleep 0.1; done; seq -f 'add %%g 1000' 4; } | "
+                          "timeout 60 shards 1 4 1 127.20.1.6:7101 >out && grep -v ^info out"),
+                  0);
+        for (unsigned g = 1, n = 15; g <= 4; g++, n += 15) {
+            char line[64];
+            snprintf(line, sizeof line, "ok %u 1000 %u %u\n", g, n + starts,
+                     n * (n + 1) / 2 + 1000 * starts);
+            sh_printed(line);
+        }
+    }
+}
+
+/* The checksum is of what 0.2 itself loads: term, vote, snapshot, and every entry. */
+static void test_the_storage_of_a_program_for_raft_uv(void **state)
+{
+    (void)state;
+    unpack("206130a-storage");
+#define COUNTER "timeout 60 $RGUARD_TESTING_BIN/uv-counter storage 1 127.20.1.7:7101 "
+    lab_expect(&lab, 0, "2855282747 11688\nsum 607\nsum 757\n",
+               COUNTER
+               "150 100 >out && grep -v ^sum out | cksum && grep ^sum out | sed -n '1p;$p'");
+    lab_expect(&lab, 0, "sum 757\n", COUNTER "0 100 >out && grep ^sum out");
+}
+
+#define PROGRAM(test, version)                                 \
+    {                                                          \
+#test " " version, test, NULL, lab_tear_down, (char[]) \
+        {                                                      \
+            version                                            \
+        }                                                      \
+    }
+#define DIRECTORY(fixture, ...)                                             \
+    {                                                                       \
+        fixture, test_a_directory, NULL, lab_tear_down, &(struct directory) \
+        {                                                                   \
+            fixture, __VA_ARGS__                                            \
+        }                                                                   \
+    }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test_teardown(test_a_replica_built_against_it, lab_tear_down),
-        cmocka_unit_test_teardown(test_a_log_built_against_it, lab_tear_down),
-        cmocka_unit_test_teardown(test_data_that_it_closed, lab_tear_down),
-        cmocka_unit_test_teardown(test_data_that_it_was_killed_over, lab_tear_down),
+        PROGRAM(test_a_replica_built_against_it, "0.1"),
+        PROGRAM(test_a_replica_built_against_it, "0.2"),
+        PROGRAM(test_a_log_built_against_it, "0.1"),
+        PROGRAM(test_a_log_built_against_it, "0.2"),
+        DIRECTORY("4f00214-closed", "arena", "127.20.1.1:7101", 300),
+        DIRECTORY("4f00214-killed", "arena", "127.20.1.2:7101", 368),
+        DIRECTORY("206130a-closed", "arena", "127.20.1.3:7101", 300),
+        DIRECTORY("206130a-killed", "arena", "127.20.1.4:7101", 321),
+        DIRECTORY("206130a-lmdb", "lmdb", "127.20.1.5:7101", 337),
+        cmocka_unit_test_teardown(test_a_backup, lab_tear_down),
+        cmocka_unit_test_teardown(test_a_shared_log_of_groups, lab_tear_down),
+        cmocka_unit_test_teardown(test_the_storage_of_a_program_for_raft_uv, lab_tear_down),
     };
     return cmocka_run_group_tests(tests, lab_set_up, NULL);
 }

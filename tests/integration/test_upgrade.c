@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* From the first release to this one, node by node, while clients write; and back, as long as one of
- * the members is old. */
+/* From each earlier release to this one, node by node, while clients write. Back to the first release,
+ * as long as one of the members runs it. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -106,11 +106,11 @@ static void let_lead(int i)
     REQUIRE(leader == i);
 }
 
-static void begin_with_the_first_release(void)
+static void begin_with(const char *release)
 {
     memset(&client, 0, sizeof client);
     lab_make(&lab, "guarded");
-    lab_use_release(&lab, lab_first_release());
+    lab_use_release(&lab, release);
     lab_start_all(&lab);
     require_all_is_well();
 }
@@ -139,12 +139,12 @@ static void require_one_id(void)
     }
 }
 
-/* ---- cases ----------------------------------------------------------------------------------- */
+/* ---- from release 0.1 ------------------------------------------------------------------------ */
 
 static void test_one_after_the_other(void **state)
 {
     (void)state;
-    begin_with_the_first_release();
+    begin_with(lab_first_release());
     int old = lab_leader(&lab), one = (old + 1) % LAB_NODES, other = (old + 2) % LAB_NODES;
     start_client();
     replace(one, NULL);
@@ -169,7 +169,7 @@ static void test_one_after_the_other(void **state)
 static void test_one_goes_back(void **state)
 {
     (void)state;
-    begin_with_the_first_release();
+    begin_with(lab_first_release());
     replace(0, NULL);
     replace(1, NULL);
     require_all_is_well();
@@ -191,7 +191,7 @@ static void test_one_goes_back(void **state)
 static void test_no_way_back_from_an_id(void **state)
 {
     (void)state;
-    begin_with_the_first_release();
+    begin_with(lab_first_release());
     for (int i = 0; i < LAB_NODES; i++) {
         replace(i, NULL);
     }
@@ -214,7 +214,7 @@ static void test_no_way_back_from_an_id(void **state)
 static void test_emptied_under_an_old_leader(void **state)
 {
     (void)state;
-    begin_with_the_first_release();
+    begin_with(lab_first_release());
     int old = lab_leader(&lab), emptied = (old + 1) % LAB_NODES, other = (old + 2) % LAB_NODES;
     lab_stop(&lab, emptied);
     REQUIRE(lab_run(&lab, "rm -r %d", emptied + 1) == 0);
@@ -242,6 +242,83 @@ static void test_emptied_under_an_old_leader(void **state)
     require_all_is_well(); /* by the vote of him that was emptied */
 }
 
+/* ---- from release 0.2 ------------------------------------------------------------------------ */
+
+static void begin_with_the_second_release(const char *engine)
+{
+    setenv("RGUARD_TEST_ENGINE", engine, 1);
+    begin_with(lab_second_release());
+    require_one_id();
+}
+
+static void upgrade_under_load(int i)
+{
+    start_client();
+    replace(i, NULL);
+    stop_client();
+    require_all_is_well();
+}
+
+static void test_rolling_upgrade(void **engine)
+{
+    char id[32];
+    begin_with_the_second_release(*engine);
+    REQUIRE(lab_info(&lab, 0, "cluster", id, sizeof id));
+    const int old = lab_leader(&lab), one = (old + 1) % LAB_NODES, other = (old + 2) % LAB_NODES;
+    upgrade_under_load(one);
+    upgrade_under_load(other);
+    let_lead(old); /* with followers that are new */
+    require_all_is_well();
+    let_lead(one); /* with one that is old */
+    require_all_is_well();
+    upgrade_under_load(old);
+    for (int i = 0; i < LAB_NODES; i++) {
+        lab_await(&lab, i, "cluster", id);
+        lab_await(&lab, i, "standing", "member");
+    }
+}
+
+/* All run @of_cluster, except a follower that loses its disk and returns with @of_member. It is sent a
+ * snapshot and regains its vote: the cluster then goes on without its leader. */
+static void empty_a_member(const char *engine, const char *of_cluster, const char *of_member)
+{
+    begin_with_the_second_release(engine);
+    for (int i = 0; i < LAB_NODES && of_cluster == NULL; i++) {
+        replace(i, NULL);
+    }
+    while (client.n_acked < 400) { /* The lab takes a snapshot every 300 entries. */
+        require_all_is_well();
+    }
+    const int emptied = (lab_leader(&lab) + 1) % LAB_NODES;
+    lab_stop(&lab, emptied);
+    REQUIRE(lab_run(&lab, "rm -r %d", emptied + 1) == 0);
+    lab.nodes[emptied].release = of_member;
+    lab_start(&lab, emptied);
+    require_all_is_well();
+    require_one_id();
+    REQUIRE(lab_count_in_log(&lab, emptied, "receiving the snapshot", "") > 0);
+    lab_kill(&lab, lab_leader(&lab));
+    require_all_is_well();
+}
+
+static void test_emptied_under_a_leader_of_the_second_release(void **engine)
+{
+    empty_a_member(*engine, lab_second_release(), NULL);
+}
+
+static void test_emptied_and_of_the_second_release(void **engine)
+{
+    empty_a_member(*engine, NULL, lab_second_release());
+}
+
+#define ON(test, engine)                                   \
+    {                                                      \
+#test ", " engine, test, NULL, tear_down, (char[]) \
+        {                                                  \
+            engine                                         \
+        }                                                  \
+    }
+
 static int tear_down(void **state)
 {
     stop_client();
@@ -255,6 +332,12 @@ int main(void)
         cmocka_unit_test_teardown(test_one_goes_back, tear_down),
         cmocka_unit_test_teardown(test_no_way_back_from_an_id, tear_down),
         cmocka_unit_test_teardown(test_emptied_under_an_old_leader, tear_down),
+        ON(test_rolling_upgrade, "arena"),
+        ON(test_rolling_upgrade, "lmdb"),
+        ON(test_emptied_under_a_leader_of_the_second_release, "arena"),
+        ON(test_emptied_under_a_leader_of_the_second_release, "lmdb"),
+        ON(test_emptied_and_of_the_second_release, "arena"),
+        ON(test_emptied_and_of_the_second_release, "lmdb"),
     };
     return cmocka_run_group_tests_name("upgrade", tests, lab_set_up, NULL);
 }

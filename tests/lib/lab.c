@@ -93,6 +93,8 @@ bool lab_on_lmdb(const struct lab *l)
     return engine != NULL && strcmp(engine, "lmdb") == 0 && strcmp(l->mode, "bare") != 0;
 }
 
+static char first_release[400]; /* Its folder. That release has no LMDB engine. */
+
 void lab_start(struct lab *l, int i)
 {
     const struct lab_node *node = &l->nodes[i];
@@ -121,7 +123,7 @@ void lab_start(struct lab *l, int i)
                     "--digest-every",
                     "50",
                     "--engine",
-                    lab_on_lmdb(l) && node->release == NULL ? "lmdb" : "arena",
+                    lab_on_lmdb(l) && node->release != first_release ? "lmdb" : "arena",
                     NULL};
     snprintf(sock, sizeof sock, "%s/sock%d", l->dir, i + 1);
     const char *env[] = {"RGUARD_FAILPOINTS_SOCK", sock, "RGUARD_TEST_OFF", l->off, NULL};
@@ -462,14 +464,26 @@ void lab_need(const char *tools)
     }
 }
 
-const char *lab_first_release(void)
+static const char *find_release(const char *commit, char *folder, size_t cap)
 {
-    const char *release = getenv("RGUARD_FIRST_RELEASE");
-    if (release == NULL) {
-        print_message("# the first release is not here: RGUARD_FIRST_RELEASE is not set\n");
+    const char *all = getenv("RGUARD_RELEASES");
+    snprintf(folder, cap, "%s/%s", all != NULL ? all : "", commit);
+    if (all == NULL || sh_run("test -e %s/complete", folder) != 0) {
+        print_message("# release %s is not built, or RGUARD_RELEASES is not set\n", commit);
         skip();
     }
-    return release;
+    return folder;
+}
+
+const char *lab_first_release(void)
+{
+    return find_release("4f00214", first_release, sizeof first_release);
+}
+
+const char *lab_second_release(void)
+{
+    static char folder[400];
+    return find_release("206130a", folder, sizeof folder);
 }
 
 void lab_use_release(struct lab *l, const char *release)

@@ -83,8 +83,9 @@ void lab_expect(const struct lab *l, int code, const char *text, const char *com
 /* Skips the test unless all of @tools, with blanks between them, are installed. */
 void lab_need(const char *tools);
 
-/* The folder of the first release; skips the test where there is none. */
+/* The folder of release 0.1, and that of 0.2. Each skips the test where there is none. */
 const char *lab_first_release(void);
+const char *lab_second_release(void);
 /* What all nodes run from their next start on; NULL: this build. */
 void lab_use_release(struct lab *l, const char *release);
 

@@ -1,0 +1,26 @@
+#!/bin/sh
+# SPDX-License-Identifier: Apache-2.0
+# make releases: builds an earlier release from the history, into BUILD/COMMIT: include/, libraftguard.*, bin/rguard-kv,
+# and its sources in src/. The tests of run-tests.sh find these folders in RGUARD_RELEASES. Without the history (a
+# tarball, a shallow clone) nothing is built, and the tests that need it are skipped.
+# usage: release.sh BUILD COMMIT
+set -eu
+commit=$2; to=$1/$commit
+skip() { echo "raftguard: release $commit $1; tests against it are skipped"; exit 0; }
+
+[ ! -e "$to/complete" ] || exit 0
+git cat-file -e "$commit^{commit}" 2>/dev/null || skip 'is not in this history'
+[ "$commit" != 4f00214 ] || [ -e /usr/include/sodium.h ] || skip 'needs libsodium-dev'
+[ "$(sh raftlog/libraft/find.sh 2>/dev/null)" = 'LIBRAFT_VERSION := 0.15' ] || skip 'needs libraft 0.15 installed'
+rm -rf "$to"; mkdir -p "$to/src"
+git archive -o "$to/src.tar" "$commit"
+# Files as old as the commit, or newer than the clock says, would mislead make: -m.
+tar -xmf "$to/src.tar" -C "$to/src"; rm "$to/src.tar"
+# That it is there already keeps the old Makefile from installing packages.
+cp "$1/config.mk" "$to/"
+echo "  cc  release $commit, for tests against it"
+# The optimiser would take most of the time. The first release is small, and has warnings without it.
+optimise=-O0; [ "$commit" != 4f00214 ] || optimise=-O2
+${MAKE:-make} --no-print-directory -C "$to/src" BUILD=.. VARIANT= OPT="$optimise" \
+    ../libraftguard.a ../libraftguard.so.0 ../bin/rguard-kv >"$to/log"
+touch "$to/complete"
