@@ -26,8 +26,9 @@ class Result(unittest.TextTestResult):
 
 def main() -> str | int | None:
     del sys.argv[0]
-    script, code = sys.argv[0], None
-    sys.path[0] = os.path.dirname(os.path.abspath(script))
+    # Tests change their directory, and a traceback still has to find the source lines.
+    script, code = os.path.abspath(sys.argv[0]), None
+    sys.path[0] = os.path.dirname(script)
     unittest.TextTestRunner.resultclass = Result
     try:
         runpy.run_path(script, run_name="__main__")
