@@ -147,8 +147,9 @@ struct rguard_engine
     void (*view_close)(void *user, void *view);
 
     /* Instead of restore(): load() replaces the whole state, by a snapshot whose checksums have
-     * been verified. For RGUARD_LOAD_LEADER it runs ON A WORKER THREAD. After an error the replica
-     * does not start, or the process ends.
+     * been verified. For RGUARD_LOAD_LEADER it runs ON A WORKER THREAD. An error, here or of
+     * restore(), means that the snapshot is damaged, unless it names a shortage or a missing feature
+     * (docs/snapshots.md): load() may then be called again, with an older snapshot or the empty state.
      *
      * The other two are optional. load_begin() comes first, and refuses the snapshot by an error:
      * nothing has changed then, and a leader offers it again; a start or a repair fails. Otherwise
@@ -183,6 +184,15 @@ struct rguard_engine
 
     /* Raise it, up to 65535, when apply() learns new commands: see struct rguard_once. */
     uint64_t version;
+
+    /* Optional, and advised wherever digest() is incremental: a stray write changes a value, but not
+     * such a digest. Computes *@digest anew from the content of a snapshot that this replica has just
+     * made. @what is as for load(), with reason 0; its files must stay as they are. It runs ON A
+     * WORKER THREAD, beside any other call, so it must not touch the state. The snapshot is kept only
+     * if the result is what digest() returned at its entry; without digest(), if there is no error.
+     * Two bad snapshots in a row are an IMPRECISE violation. An error that names a shortage, such as
+     * -ENOMEM, only means "not now". */
+    int (*digest_snapshot)(void *user, const struct rguard_load *what, uint64_t *digest);
 };
 
 /* ---- open, start, close ---------------------------------------------------------------------- */

@@ -115,6 +115,9 @@ int rguard__draft_begin(struct rguard_disk *d, const char *name, uint64_t bytes,
                         struct rguard_draft **out);
 int rguard__draft_add(struct rguard_draft *w, const void *data, size_t len);
 int rguard__draft_amend(struct rguard_draft *w, const void *head, size_t len);
+/* Optional: completes the file, so that it can be read under its temporary *@name until
+ * rguard__draft_end(). Nothing can be added afterwards. */
+int rguard__draft_finish(struct rguard_draft *w, const char **name);
 int rguard__draft_end(struct rguard_draft *w, int status);
 
 /* Opens such a file to be read piece by piece; its contents have *@len bytes. Their CRC is not

@@ -100,6 +100,14 @@ struct rguard_loading
     struct raft_buffer whole; /* for restore() */
 };
 
+/* The comparison of a new snapshot's content with the digest of the state that it was taken from. */
+struct rguard_check
+{
+    uint64_t index, expected;
+    bool failed;          /* the content is not that state; written by the worker */
+    atomic_bool canceled; /* the replica is closing */
+};
+
 struct rguard_apply
 {
     struct rguard_node *node;
@@ -122,6 +130,7 @@ struct rguard_apply
     struct rguard_view view;
     struct rguard_section section;
     struct rguard_loading loading;
+    struct rguard_check check;
     struct rguard_digests digests;
 };
 
@@ -163,6 +172,16 @@ int rguard__loading_begin(struct rguard_apply *ap, int reason, uint64_t index, u
 int rguard__loading_read(struct rguard_apply *ap, rguard_stream *in, bool files);
 /* Returns the outcome, loading.status included. */
 int rguard__loading_end(struct rguard_apply *ap);
+
+/* ---- check.c --------------------------------------------------------------------------------- */
+
+/* Notes the digest that a snapshot of the present state, that after entry @index, must have. */
+void rguard__check_begin(struct rguard_apply *ap, uint64_t index);
+/* Runs engine.digest_snapshot() on the worker. After an error the snapshot must not be kept;
+ * check.failed says whether its content was the reason. */
+int rguard__check_content(struct rguard_apply *ap, struct rguard_load what);
+/* True if this error of an engine blames the snapshot, and not a shortage or a missing feature. */
+bool rguard__blames_snapshot(int error);
 
 /* ---- view.c ---------------------------------------------------------------------------------- */
 

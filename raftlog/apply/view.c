@@ -15,7 +15,8 @@ int rguard__view_open(struct rguard_apply *ap)
 static int make_files(void *user, const char *dir)
 {
     struct rguard_apply *ap = user;
-    return ap->engine.view_files(ap->engine.user, ap->view.handle, dir);
+    int rv = ap->engine.view_files(ap->engine.user, ap->view.handle, dir);
+    return rv != 0 ? rv : rguard__check_content(ap, (struct rguard_load){.dir = dir});
 }
 
 int rguard__view_write(struct rguard_apply *ap, rguard_stream *out)

@@ -31,7 +31,7 @@ bool is_raftguards(const char *name)
 {
     return matches("@(lock|meta|metadata1|repair|healing|poison|crash|durable|tmp-*|quarantine-*)",
                    name) ||
-           matches("@(withheld|origin|snapshot-" NUMBER ")-" NUMBER, name) ||
+           matches("@(withheld|source|refused|origin|snapshot-" NUMBER ")-" NUMBER, name) ||
            matches(NUMBER ".wal", name) || is_unsettled(name);
 }
 

@@ -3,6 +3,7 @@
  *
  *     reload, from the oldest snapshot  ->  re-sync, from the leader  ->  stop: not deterministic
  *
+ * If it has differed since it loaded a member's snapshot, the re-sync takes another's (blame.c).
  * While it gets no re-sync, it tries the reload again, more and more rarely.
  *
  * Invariant: from the first of them until a quorum agrees, it is on probation, in any process.
@@ -25,7 +26,10 @@
 int rguard__content_load(rguard_replica *rep)
 {
     struct rguard_content *c = &rep->content;
-    int rv = rguard__reminder_find(&rep->node, OUTVOTED, &c->noted);
+    int rv = rguard__blame_load(rep);
+    if (rv == 0) {
+        rv = rguard__reminder_find(&rep->node, OUTVOTED, &c->noted);
+    }
     return rv != 0 ? rv : rguard__reminder_find(&rep->node, WITHHELD, &c->withheld);
 }
 
@@ -105,6 +109,7 @@ void rguard__content_cleared(rguard_replica *rep)
     rep->content.resyncs = false;
     rep->content.retries = 0;
     rguard__resync_cancel(rep);
+    rguard__blame_cleared(rep);
     if (rep->content.noted != 0) {
         rguard__reminder_drop(&rep->node, OUTVOTED);
         rep->content.noted = 0;
@@ -186,6 +191,7 @@ void rguard__content_tick(rguard_replica *rep)
 {
     (void)note(rep);
     rguard__vouch_tick(&rep->peers);
+    rguard__blame_tick(rep);
     if (rep->node.closing || rguard__stores_snapshot(rep->raft)) {
         return;
     }

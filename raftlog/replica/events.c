@@ -88,10 +88,10 @@ static void on_transfer(rguard_replica *rep, uint64_t peer, uint16_t type, const
     rguard__turn_begin(rep);
     if (type == RGUARD_FRAME_OFFER) {
         rguard__intake_offer(rep, peer, &t);
-    } else if (type == RGUARD_FRAME_WANT) {
-        rguard__feed_want(rep, peer, &t);
-    } else {
+    } else if (type == RGUARD_FRAME_PART) {
         rguard__intake_part(rep, peer, &t);
+    } else if (!rguard__complaint_hear(rep, peer, &t)) {
+        rguard__feed_want(rep, peer, &t);
     }
     rguard__turn_end(rep);
 }

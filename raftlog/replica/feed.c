@@ -26,7 +26,8 @@ struct rguard_feed
     struct rguard_install *install;
     uint64_t peer, term;
     bool one_piece;
-    bool busy; /* the worker has it, or the channel */
+    bool busy;     /* the worker has it, or the channel */
+    bool rejected; /* a follower could not load its snapshot */
 
     struct rguard_transfer place; /* what is sent next, and how far; round 0: not open yet */
     uint64_t heard_ms;
@@ -168,12 +169,30 @@ static void read_next(struct rguard_feed *f)
     f->busy = node->net->work(node->channel, read_work, read_done, f) == 0;
 }
 
-void rguard__feed_want(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want)
+static struct rguard_feed *feed_of(const rguard_replica *rep, uint64_t peer)
 {
     struct rguard_feed *f = rep->transfers.feeds;
     while (f != NULL && f->peer != peer) {
         f = f->next;
     }
+    return f;
+}
+
+bool rguard__feeds_reject(rguard_replica *rep, uint64_t peer, uint64_t index)
+{
+    struct rguard_feed *f = feed_of(rep, peer);
+    if (f == NULL || f->place.round == 0 || f->place.index != index || f->rejected) {
+        return false;
+    }
+    for (f = rep->transfers.feeds; f != NULL; f = f->next) {
+        f->rejected = f->rejected || f->place.index == index;
+    }
+    return true;
+}
+
+void rguard__feed_want(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want)
+{
+    struct rguard_feed *f = feed_of(rep, peer);
     if (f == NULL || f->place.round == 0 || !rguard__same_data(&f->place, want)) {
         return;
     }
@@ -269,6 +288,13 @@ static bool log_follows(const struct rguard_feed *f)
     return index != 0 && (on_disk || rguard__log_term(f->rep->raft, index) != 0);
 }
 
+/* False if this replica or a follower has failed to load the snapshot at @index. */
+static bool loads(const rguard_replica *rep, uint64_t index)
+{
+    const uint64_t unloadable = rep->storage.unloadable;
+    return index != rep->blame.rejected && (unloadable == 0 || index < unloadable);
+}
+
 /* The newest one is damaged or withheld, or was dropped because the replica had diverged. */
 static void make_another(const struct rguard_feed *f)
 {
@@ -297,8 +323,8 @@ static void opened(struct rguard_feed *f)
 {
     rguard_replica *rep = f->rep;
     const struct rguard_snapshot_head *h = &f->reader.head;
-    const bool usable =
-        log_follows(f) && (first_withheld(rep) == 0 || h->index < first_withheld(rep));
+    const bool usable = log_follows(f) && loads(rep, h->index) &&
+                        (first_withheld(rep) == 0 || h->index < first_withheld(rep));
     const bool bad = f->note.why != 0 || !usable;
     rep->transfers.doubt = bad || (rep->transfers.doubt && !f->verifies);
     rep->transfers.awaited = !usable;
@@ -379,15 +405,20 @@ int rguard__feed_begin(rguard_replica *rep, uint64_t peer)
     return rv;
 }
 
+static bool is_acknowledged(const struct rguard_feed *f)
+{
+    const struct rguard_progress p = rguard__progress(f->rep->raft, f->peer);
+    return p.has >= f->place.index && p.next > f->place.index;
+}
+
 static bool is_over(const struct rguard_feed *f)
 {
     rguard_replica *rep = f->rep;
     const struct rguard_progress p = rguard__progress(rep->raft, f->peer);
-    bool acknowledged = p.has >= f->place.index && p.next > f->place.index;
     bool gone =
         p.next == 0 || (is_known(rep, f->peer) && !takes_chunks(rep, f->peer)) ||
         rguard__now(&rep->node) - f->heard_ms > (uint64_t)PATIENCE * rep->node.opt.election_ms;
-    return !still_leads(f) || acknowledged || gone || !log_follows(f);
+    return !still_leads(f) || is_acknowledged(f) || f->rejected || gone || !log_follows(f);
 }
 
 static void tick(struct rguard_feed *f)
@@ -402,6 +433,9 @@ static void tick(struct rguard_feed *f)
     } else if (f->busy) {
         f->budget = 0;
     } else {
+        if (still_leads(f) && is_acknowledged(f)) {
+            f->rep->blame.complaints = 0;
+        }
         feed_end(f, RGUARD_ECANCELED);
     }
 }

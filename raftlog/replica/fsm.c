@@ -120,20 +120,8 @@ static int fsm_snapshot_finalize(struct raft_fsm *fsm, struct raft_buffer *bufs[
     return 0;
 }
 
-/* libraft restores a snapshot, but takes it for granted that the state is empty without one. */
-int rguard__first_state(rguard_replica *rep, const struct raft_snapshot *s)
-{
-    struct rguard_apply *ap = &rep->apply;
-    const bool kept = rguard__durable_keep(ap, s != NULL ? s->index : 0, s != NULL ? s->term : 0);
-    ap->loading.keeps = kept && s != NULL;
-    if (kept || s != NULL || ap->engine.durable == NULL) {
-        return 0;
-    }
-    return rguard__load_now(rep, RGUARD_LOAD_START, 0, 0);
-}
-
-/* The data is in a file; one from the leader has been read by now (snapshots.c). Owns the buffer on
- * success only; on failure libraft frees it. */
+/* The data is in a file. At the start it has been loaded by now (load.c), and one from the leader
+ * has been read (snapshots.c). Owns the buffer on success only; on failure libraft frees it. */
 static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf)
 {
     rguard_replica *rep = fsm->data;
@@ -141,11 +129,12 @@ static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf)
         return RAFT_INVALID;
     }
     int rv = RGUARD_FP_NEGERR("raftlog/snapshot.restore", "the engine refuses a snapshot");
-    if (rv == 0) {
-        rv = rep->node.started
-                 ? rguard__loading_end(&rep->apply)
-                 : rguard__load_now(rep, RGUARD_LOAD_START, rep->transfers.first_index,
-                                    rep->transfers.first_term);
+    if (rv == 0 && rep->node.started) {
+        const uint64_t index = rep->apply.loading.what.index;
+        rv = rguard__loading_end(&rep->apply);
+        if (index != 0 && rguard__blames_snapshot(rv)) {
+            rguard__blame_unloadable(rep, index, rv);
+        }
     }
     if (rv != 0) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "engine refused the snapshot: %s",

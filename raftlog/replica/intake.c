@@ -239,7 +239,9 @@ void rguard__intake_offer(rguard_replica *rep, uint64_t peer, const struct rguar
         rguard__deliver(rep, &m); /* libraft says so */
         return;
     }
-    take_offer(rep, peer, offer, &m.install_snapshot);
+    if (!rguard__blame_offer(rep, peer, offer)) {
+        take_offer(rep, peer, offer, &m.install_snapshot);
+    }
     rguard__rpc_discard(&m);
 }
 

@@ -153,15 +153,12 @@ static int io_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
 {
     rguard_replica *rep = io->impl;
     struct raft_snapshot *s;
-    rep->storage.unread = rguard__durable_covers(&rep->apply);
-    int rv = rguard__load_base(&rep->storage, &s, start_index);
-    rep->storage.unread = 0;
+    int rv = rguard__load_first(rep, &s, start_index);
     if (rv != 0) {
         return load_failed(io, rv);
     }
     rv = rguard__says_read(&rep->peers, *start_index);
-    if (rv != 0 || (rv = rguard__content_load(rep)) != 0 ||
-        (rv = rguard__first_state(rep, s)) != 0) {
+    if (rv != 0 || (rv = rguard__content_load(rep)) != 0) {
         goto err;
     }
     rv = rguard__load_log(&rep->storage, *start_index, entries, n_entries);
@@ -172,10 +169,6 @@ static int io_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
     *term = rep->storage.term;
     *voted_for = rep->storage.vote;
     *snapshot = s;
-    if (s != NULL) {
-        rep->transfers.first_index = s->index;
-        rep->transfers.first_term = s->term;
-    }
     return 0;
 err:
     rguard__snapshot_free(s);

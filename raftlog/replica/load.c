@@ -1,6 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A snapshot's file becomes the engine's state. */
+/* A snapshot's file becomes the engine's state. One that the engine cannot load is a damaged one:
+ * the file stays, and the next older one is tried. */
 #include "raftlog/replica/replica.h"
+
+#include <raftguard/testing.h>
+
+#include <inttypes.h>
+#include <stdlib.h>
 
 /* Any thread. What the engine leaves unread is read for the checksum's sake. */
 static int read_into_state(struct rguard_apply *ap, struct rguard_snapshot_reader *r)
@@ -25,9 +31,57 @@ int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t t
     if (rv == 0) {
         rep->apply.loading.status = read_into_state(&rep->apply, &r);
         rv = rguard__loading_end(&rep->apply);
+        if (index != 0 && rguard__blames_snapshot(rv) && !RGUARD_TEST_OFF("snapshot_unloadable")) {
+            rep->storage.unloadable = index;
+            rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
+        }
+    }
+    if (rv != 0) {
+        rguard__say(&rep->node, RGUARD_LOG_ERROR, "engine refused the snapshot at %" PRIu64 ": %s",
+                    index, rguard_strerror(rv));
     }
     rguard__reader_close(&r);
     return rv;
+}
+
+/* Without a snapshot libraft takes it for granted that the state is empty. */
+static int first_state(rguard_replica *rep, const struct raft_snapshot *s)
+{
+    struct rguard_apply *ap = &rep->apply;
+    const uint64_t index = s != NULL ? s->index : 0, term = s != NULL ? s->term : 0;
+    const bool kept = rguard__durable_keep(ap, index, term);
+    if (!rguard__can_load(ap) || (s == NULL && (kept || ap->engine.durable == NULL))) {
+        return 0;
+    }
+    ap->loading.keeps = kept;
+    return rguard__load_now(rep, RGUARD_LOAD_START, index, term);
+}
+
+int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_index *first)
+{
+    struct rguard_storage *st = &rep->storage;
+    st->unloadable = 0;
+    for (;;) {
+        struct raft_snapshot *s;
+        st->unread = rguard__durable_covers(&rep->apply);
+        int rv = rguard__load_base(st, &s, first);
+        st->unread = 0;
+        if (rv != 0) {
+            return rv;
+        }
+        rv = first_state(rep, s);
+        if (rv == 0) {
+            *out = s;
+            return 0;
+        }
+        const bool damaged = s != NULL && st->unloadable == s->index;
+        rguard__snapshot_free(s);
+        /* The engine may hold a part of that snapshot, and there may be no other to replace it. */
+        if (!damaged || (rv = rguard__load_now(rep, RGUARD_LOAD_START, 0, 0)) != 0) {
+            return rv;
+        }
+        st->compaction = (struct rguard_compaction){.counted = 0};
+    }
 }
 
 /* On the worker. The disk has to give back what it was given before the state is given up. */
@@ -44,4 +98,25 @@ int rguard__load_stored(rguard_replica *rep, const struct raft_snapshot *s)
     }
     rguard__reader_close(&r);
     return rv;
+}
+
+/* On the worker. If the file's own checksum fails, the disk is to blame and not the state. */
+int rguard__check_stored(void *user, struct rguard_snapshot_reader *r)
+{
+    struct rguard_apply *ap = &((rguard_replica *)user)->apply;
+    rguard_stream in = {.read = rguard__reader_read, .user = r, .canceled = &ap->check.canceled};
+    struct raft_buffer section;
+    int rv = rguard__reader_section(r, &section);
+    free(section.base);
+    if (rv != 0) {
+        return rv;
+    }
+    rv = rguard__check_content(ap,
+                               (struct rguard_load){.bytes = r->head.bytes - r->at, .stream = &in});
+    int disk = in.status != RGUARD_EPROTO ? in.status : 0; /* that is a read beyond the end */
+    if (disk == 0) {
+        disk = rguard__reader_read(r, NULL, r->head.bytes - r->at);
+    }
+    ap->check.failed = ap->check.failed && disk == 0;
+    return disk != 0 ? disk : rv;
 }

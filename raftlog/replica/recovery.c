@@ -261,6 +261,9 @@ void rguard__reload(rguard_replica *rep, uint64_t to)
     /* A replica that differs has images of the same kind. */
     bool image = !rep->recovery.diverged && rguard__reload_from_image(&rep->apply, to, &base) == 0;
     int rv = image ? 0 : from_snapshot(rep, to, &base);
+    if (rv != 0 && base != 0 && base == rep->storage.unloadable && !rep->recovery.diverged) {
+        rv = from_snapshot(rep, to, &base); /* the older one */
+    }
     if (rep->apply.declared.convicted) {
         return;
     }

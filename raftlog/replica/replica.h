@@ -97,6 +97,24 @@ struct rguard_content
     bool doubted;        /* the state that it was taken from */
 };
 
+struct rguard_blame
+{
+    /* As the maker of snapshots. */
+    unsigned bad_content; /* snapshots in a row whose content was not the state's */
+    unsigned complaints;  /* about snapshots that did not load, since one was acknowledged */
+    uint64_t rejected;    /* entry of the snapshot that a follower could not load; 0: none */
+    unsigned handovers;   /* because of complaints */
+    uint64_t handover_ms; /* the next one is not before this time */
+    bool accused;         /* a follower has shown a snapshot to be wrong: a reload is due */
+
+    /* As their receiver. */
+    uint64_t refused;  /* entry of a snapshot that did not load, until its sender is told */
+    uint64_t source;   /* member whose snapshot was loaded, until a majority agrees; 0: none */
+    uint64_t agreed;   /* comparisons won before that load */
+    uint64_t doubted;  /* member whose offers were turned down; 0: none */
+    uint64_t until_ms; /* from this time on they are taken after all */
+};
+
 struct rguard_full
 {
     bool now;
@@ -123,13 +141,12 @@ struct rguard_backfill
 struct rguard_transfers
 {
     struct rguard_backfill backfills[RGUARD_CHANNEL_MAX_PEERS];
-    struct rguard_feed *feeds;        /* one for each follower that is sent a snapshot */
-    bool doubt;                       /* a file could not be sent: the next is verified first */
-    bool awaited;                     /* none could be sent: a follower waits for the next one */
-    struct rguard_intake *intake;     /* NULL: none is coming in */
-    uint64_t pause_ms;                /* no offer is taken before */
-    unsigned failures;                /* of intakes, in a row */
-    uint64_t first_index, first_term; /* of the snapshot that libraft starts with */
+    struct rguard_feed *feeds;    /* one for each follower that is sent a snapshot */
+    bool doubt;                   /* a file could not be sent: the next is verified first */
+    bool awaited;                 /* none could be sent: a follower waits for the next one */
+    struct rguard_intake *intake; /* NULL: none is coming in */
+    uint64_t pause_ms;            /* no offer is taken before */
+    unsigned failures;            /* of intakes, in a row */
 };
 
 struct rguard_closing
@@ -164,6 +181,7 @@ struct rguard_replica
     struct rguard_full full;
     struct rguard_healing healing;
     struct rguard_content content;
+    struct rguard_blame blame;
     struct rguard_pending pending;
     struct rguard_transfers transfers;
     struct rguard_closing close;
@@ -285,13 +303,16 @@ void rguard__snapshot_settle(rguard_replica *rep);
 int rguard__snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *req,
                          raft_io_snapshot_get_cb cb);
 void rguard__fsm_init(rguard_replica *rep);
-/* libraft is about to start from @s, which may be NULL. */
-int rguard__first_state(rguard_replica *rep, const struct raft_snapshot *s);
+/* Gives the engine the newest snapshot that it can load. Returns what rguard__load_base() does. */
+int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_index *first);
 /* Before libraft gets @s. False: it must not, because the engine refuses. */
 bool rguard__snapshot_admit(rguard_replica *rep, const struct raft_install_snapshot *s);
-/* The state becomes that of a snapshot, now; @index 0: the empty one. */
+/* The state becomes that of a snapshot, now; @index 0: the empty one. If the snapshot is to blame
+ * for an error, storage.unloadable becomes @index. */
 int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t term);
 int rguard__load_stored(rguard_replica *rep, const struct raft_snapshot *s);
+/* A rguard_put.check, with the replica as @user. */
+int rguard__check_stored(void *user, struct rguard_snapshot_reader *r);
 
 /* ---- backfill.c: the log on the disk takes the place of a withheld snapshot ------------------ */
 
@@ -306,6 +327,8 @@ bool rguard__backfill_send(rguard_replica *rep, uint64_t peer);
 /* Unless @peer is being sent one. */
 int rguard__feed_begin(rguard_replica *rep, uint64_t peer);
 void rguard__feed_want(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want);
+/* Ends the feeds of the snapshot at @index. Returns false if @peer was not being sent that one. */
+bool rguard__feeds_reject(rguard_replica *rep, uint64_t peer, uint64_t index);
 void rguard__feeds_tick(rguard_replica *rep);
 /* The index of the oldest one that is being sent, or UINT64_MAX. */
 uint64_t rguard__feeds_oldest(const rguard_replica *rep);
@@ -334,6 +357,25 @@ void rguard__content_tick(rguard_replica *rep);
 enum rguard_fate rguard__content_fate(rguard_replica *rep);
 /* No snapshot that was withheld is left. */
 void rguard__content_trusted(rguard_replica *rep);
+
+/* ---- blame.c, complaints.c: a snapshot is bad although its checksums match ------------------- */
+
+/* Reads what earlier runs have noted. */
+int rguard__blame_load(rguard_replica *rep);
+void rguard__blame_tick(rguard_replica *rep);
+/* Call it when an own snapshot has been stored, or has failed. */
+void rguard__blame_made(rguard_replica *rep, const struct rguard_put *put);
+/* Call it when the snapshot of member @sender has replaced the log. */
+void rguard__blame_installed(rguard_replica *rep, uint64_t sender);
+/* Ends the process: the leader's snapshot at @index has failed to load with @error. */
+__attribute__((noreturn)) void rguard__blame_unloadable(rguard_replica *rep, uint64_t index,
+                                                        int error);
+/* Returns true if @offer is turned down; @peer has then been told why. */
+bool rguard__blame_offer(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer);
+/* Call it when a quorum has confirmed the state. */
+void rguard__blame_cleared(rguard_replica *rep);
+/* Returns true if @want is a complaint, which has then been dealt with. */
+bool rguard__complaint_hear(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want);
 
 /* ---- full.c: the disk is --------------------------------------------------------------------- */
 

@@ -41,8 +41,9 @@ struct put
     struct raft_io_snapshot_put *req;
     raft_io_snapshot_put_cb cb;
     struct rguard_put file;
-    bool views;  /* the worker has a view to write */
-    int refusal; /* of the engine, in there */
+    bool views;      /* the worker has a view to write */
+    int refusal;     /* of the engine, in there */
+    uint64_t sender; /* the leader, if the snapshot is from there */
 };
 
 static struct rguard_followers followers(rguard_replica *rep)
@@ -64,6 +65,20 @@ static void put_free(struct put *p)
     free(p);
 }
 
+/* The log on disk has not been replaced yet: without this file the next process starts as this one
+ * has. */
+static void end_if_unloadable(struct put *p)
+{
+    rguard_replica *rep = p->rep;
+    const int error = rep->apply.loading.status;
+    if (p->file.status == 0 && p->file.installs && !rep->node.ended &&
+        rguard__blames_snapshot(error) && !RGUARD_TEST_OFF("snapshot_unloadable")) {
+        (void)rguard__snapshot_remove(&rep->storage, p->file.snapshot);
+        (void)rguard__loading_end(&rep->apply);
+        rguard__blame_unloadable(rep, p->file.snapshot->index, error);
+    }
+}
+
 static void put_over(struct put *p)
 {
     rguard_replica *rep = p->rep;
@@ -72,8 +87,14 @@ static void put_over(struct put *p)
     if (p->file.status == 0 && p->file.snapshot->n_bufs == 1) {
         bufs->len = p->file.writer.head.bytes; /* that of a view was not known */
     }
+    end_if_unloadable(p);
     rguard__put_end(&rep->storage, &p->file, &all);
     rguard__monitor_snapshot(rep, &p->file);
+    if (!p->file.installs) {
+        rguard__blame_made(rep, &p->file);
+    } else if (p->file.status == 0) {
+        rguard__blame_installed(rep, p->sender);
+    }
     if (!RGUARD_TEST_OFF("awaited_once")) {
         rep->transfers.awaited = false; /* a follower that still waits asks again */
     }
@@ -105,7 +126,7 @@ static void put_work(void *user)
     if (p->file.status == 0 && p->views) {
         rguard_stream out = {.write = rguard__writer_add, .user = &p->file.writer};
         p->file.status = rguard__view_write(ap, &out);
-        p->refusal = out.status == 0 ? p->file.status : 0;
+        p->refusal = out.status == 0 && !ap->check.failed ? p->file.status : 0;
         rguard__put_write(&p->file);
     }
     if (p->file.status == 0 && p->file.installs && ap->loading.what.reason != 0) {
@@ -216,6 +237,7 @@ static int find_data(struct put *p)
 {
     struct rguard_apply *ap = &p->rep->apply;
     if (p->file.installs) {
+        p->sender = rguard__followed(p->rep->raft);
         if (p->file.snapshot->n_bufs == 1 && p->file.bufs->base == NULL) {
             p->file.writer = rguard__intake_take(p->rep);
         }
@@ -226,6 +248,11 @@ static int find_data(struct put *p)
         p->file.files = ap->engine.view_files != NULL;
         p->file.bufs = &ap->frozen.slice;
         p->file.last = false;
+    }
+    rguard__check_begin(ap, p->file.snapshot->index);
+    if (ap->engine.digest_snapshot != NULL && !p->file.files) { /* view.c checks those */
+        p->file.check = rguard__check_stored;
+        p->file.user = p->rep;
     }
     return ap->section.take != NULL ? ap->section.take(ap, &p->file.section) : 0;
 }

@@ -145,6 +145,7 @@ void rguard__replica_finish_close(rguard_replica *rep)
         rep->node.ended = true;
         atomic_store(&rep->apply.view.canceled, true);
         atomic_store(&rep->apply.loading.canceled, true);
+        atomic_store(&rep->apply.check.canceled, true);
         rguard__handover_follow(&rep->peers);
         rguard__watch_close(&rep->node);
         rguard__libraft_close(&rep->libraft, rep->close.raft_closed);

@@ -214,7 +214,8 @@ static bool may_precede_a_log(const char *name)
 {
     static const char *const exact[] = {".",      "..",    "lost+found", "lock",
                                         "poison", "crash", "healing",    "repair"};
-    static const char *const begin[] = {"tmp-", "snapshot-", "quarantine-", "torn-"};
+    static const char *const begin[] = {"tmp-",  "snapshot-", "quarantine-",
+                                        "torn-", "source-",   "refused-"};
     for (size_t i = 0; i < sizeof exact / sizeof exact[0]; i++) {
         if (strcmp(name, exact[i]) == 0) {
             return true;

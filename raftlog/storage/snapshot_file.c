@@ -154,7 +154,7 @@ static int write_head(const struct rguard_snapshot_writer *w)
 int rguard__writer_end(struct rguard_snapshot_writer *w, int status)
 {
     if (w->draft != NULL) {
-        status = rguard__draft_end(w->draft, status != 0 ? status : write_head(w));
+        status = rguard__draft_end(w->draft, status != 0 || w->complete ? status : write_head(w));
         w->draft = NULL;
     }
     return status;
@@ -212,13 +212,11 @@ static int read_head(struct rguard_snapshot_reader *r, uint64_t len)
     return rv;
 }
 
-int rguard__reader_open(struct rguard_snapshot_reader *r, struct rguard_disk *d, uint64_t index,
-                        uint64_t term)
+static int open_by_name(struct rguard_snapshot_reader *r, struct rguard_disk *d, const char *name,
+                        uint64_t index, uint64_t term)
 {
-    char name[64];
     uint64_t len;
     *r = (struct rguard_snapshot_reader){.disk = d};
-    rguard__snapshot_name(name, index, term);
     int rv = rguard__disk_open_file(d, name, &r->file, &len);
     if (rv != 0) {
         return rv;
@@ -230,6 +228,27 @@ int rguard__reader_open(struct rguard_snapshot_reader *r, struct rguard_disk *d,
         rv = read_head(r, len);
     }
     return rv == 0 && (r->head.index != index || r->head.term != term) ? RGUARD_ECORRUPT : rv;
+}
+
+int rguard__reader_open(struct rguard_snapshot_reader *r, struct rguard_disk *d, uint64_t index,
+                        uint64_t term)
+{
+    char name[64];
+    rguard__snapshot_name(name, index, term);
+    return open_by_name(r, d, name, index, term);
+}
+
+int rguard__writer_reread(struct rguard_snapshot_writer *w, struct rguard_disk *d,
+                          struct rguard_snapshot_reader *r)
+{
+    const char *name = NULL;
+    *r = (struct rguard_snapshot_reader){.disk = d};
+    w->complete = true;
+    int rv = write_head(w);
+    if (rv == 0) {
+        rv = rguard__draft_finish(w->draft, &name);
+    }
+    return rv != 0 ? rv : open_by_name(r, d, name, w->head.index, w->head.term);
 }
 
 /* Adds to the checksum what the blocks have of the data, if they follow what is in it. */

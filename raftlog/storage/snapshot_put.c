@@ -120,6 +120,17 @@ static int begin_file(struct rguard_put *p)
     return rv != 0 ? rv : rguard__writer_add(&p->writer, crc, sizeof crc);
 }
 
+static int check_file(struct rguard_put *p)
+{
+    struct rguard_snapshot_reader r;
+    int rv = rguard__writer_reread(&p->writer, p->disk, &r);
+    if (rv == 0) {
+        rv = p->check(p->user, &r);
+    }
+    rguard__reader_close(&r);
+    return rv;
+}
+
 /* With an error as @rv, or from here, what there is of the file goes. */
 static int store(struct rguard_put *p, int rv)
 {
@@ -128,6 +139,9 @@ static int store(struct rguard_put *p, int rv)
     }
     for (unsigned i = 0; i < p->snapshot->n_bufs && rv == 0 && p->bufs[i].base != NULL; i++) {
         rv = rguard__writer_add(&p->writer, p->bufs[i].base, p->bufs[i].len);
+    }
+    if (rv == 0 && p->last && p->check != NULL) {
+        rv = check_file(p);
     }
     return rv != 0 || p->last ? rguard__writer_end(&p->writer, rv) : 0;
 }
@@ -215,6 +229,7 @@ void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
     if (p->status == 0) {
         rguard__compaction_based(st, s); /* how much is kept follows from its size */
         st->compaction.tight = p->tight;
+        st->unloadable = s->index >= st->unloadable ? 0 : st->unloadable;
     }
     unsigned trailing = p->installs ? 0 : rguard__compaction_keep(st, s->index, f);
     if (p->status == 0 && !st->node->dead) {

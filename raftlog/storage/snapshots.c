@@ -8,9 +8,8 @@
 
 /* A damaged newest one is an error unless an older one can take its place with the log reaching
  * back to it, which the caller checks. */
-int rguard__snapshot_find(struct rguard_disk *d, const struct rguard_wal_member *own,
-                          uint64_t unread, struct raft_snapshot **out,
-                          struct rguard_snapshot_note *note)
+static int find(struct rguard_disk *d, const struct rguard_wal_member *own, uint64_t unread,
+                uint64_t unloadable, struct raft_snapshot **out, struct rguard_snapshot_note *note)
 {
     struct listing l;
     int rv = rguard__snapshots_list(d, &l);
@@ -20,7 +19,9 @@ int rguard__snapshot_find(struct rguard_disk *d, const struct rguard_wal_member 
         return rv;
     }
     for (int i = 0; i < l.n; i++) {
-        rv = rguard__snapshot_read(d, &l.files[i], own, l.files[i].index > unread, out);
+        rv = unloadable != 0 && l.files[i].index >= unloadable
+                 ? RGUARD_ECORRUPT
+                 : rguard__snapshot_read(d, &l.files[i], own, l.files[i].index > unread, out);
         if (rv == 0) {
             note->cluster = l.files[i].cluster;
             return 0;
@@ -33,6 +34,13 @@ int rguard__snapshot_find(struct rguard_disk *d, const struct rguard_wal_member 
     return l.n > 0 ? rv : 0;
 }
 
+int rguard__snapshot_find(struct rguard_disk *d, const struct rguard_wal_member *own,
+                          uint64_t unread, struct raft_snapshot **out,
+                          struct rguard_snapshot_note *note)
+{
+    return find(d, own, unread, 0, out, note);
+}
+
 int rguard__snapshot_newest(struct rguard_disk *d, const struct rguard_wal_member *own,
                             struct raft_snapshot **out, struct rguard_snapshot_note *note)
 {
@@ -42,7 +50,7 @@ int rguard__snapshot_newest(struct rguard_disk *d, const struct rguard_wal_membe
 int rguard__snapshot_load(struct rguard_storage *st, struct raft_snapshot **out)
 {
     struct rguard_snapshot_note note;
-    int rv = rguard__snapshot_find(st->node->disk, &st->node->member, st->unread, out, &note);
+    int rv = find(st->node->disk, &st->node->member, st->unread, st->unloadable, out, &note);
     if ((rv == RGUARD_ECORRUPT || rv == RGUARD_ECHECKSUM || rv == RGUARD_EFOREIGN || rv == -EIO) &&
         rguard_wal_first_index(st->node->wal) == 1) {
         rv = 0; /* the log has everything */
@@ -116,6 +124,15 @@ void rguard__snapshot_drop_after(struct rguard_storage *st, uint64_t index)
                     "removed for good, a restart may load one: %s",
                     (unsigned long long)index, rguard_strerror(rv));
     }
+}
+
+int rguard__snapshot_remove(struct rguard_storage *st, const struct raft_snapshot *s)
+{
+    struct rguard_disk *d = st->node->disk;
+    char name[64];
+    rguard__snapshot_name(name, s->index, s->term);
+    int rv = d->ops->unlink(d, name);
+    return rv != 0 ? rv : d->ops->sync_dir(d);
 }
 
 void rguard__snapshot_distrust(struct rguard_storage *st)

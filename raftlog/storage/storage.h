@@ -50,6 +50,9 @@ struct rguard_storage
     bool baseless;    /* the last load has found no snapshot that the log can stand on */
     uint64_t dropped; /* the newest snapshot that was removed as wrong */
     uint64_t unread;  /* the data of snapshots up to this entry is not needed, and not verified */
+    /* The oldest snapshot that the engine could not load, or 0. It and newer ones count as damaged
+     * until another has replaced them. */
+    uint64_t unloadable;
 };
 
 /* ---- open.c ---------------------------------------------------------------------------------- */
@@ -113,6 +116,7 @@ struct rguard_snapshot_writer
 {
     struct rguard_draft *draft; /* NULL: not begun */
     struct rguard_snapshot_head head;
+    bool complete; /* the head has been written */
 };
 
 /* -ENOSPC unless there is room for as much data as @s tells of. */
@@ -140,6 +144,9 @@ struct rguard_snapshot_reader
 /* Verifies head and configuration. It is to be closed in any case. */
 int rguard__reader_open(struct rguard_snapshot_reader *r, struct rguard_disk *d, uint64_t index,
                         uint64_t term);
+/* Completes the file of @w without naming it, and opens it like rguard__reader_open(). */
+int rguard__writer_reread(struct rguard_snapshot_writer *w, struct rguard_disk *d,
+                          struct rguard_snapshot_reader *r);
 /* Who has left nothing out gets RGUARD_ECORRUPT instead of the last bytes of damaged data. @buf may
  * be NULL. */
 int rguard__reader_read(void *reader, void *buf, size_t len);
@@ -181,6 +188,8 @@ struct raft_snapshot *rguard__snapshot_before(struct rguard_disk *d,
                                               const struct rguard_wal_member *own, uint64_t index,
                                               bool verified);
 void rguard__snapshot_drop_after(struct rguard_storage *st, uint64_t index);
+/* Removes the file of @s, which has been stored but has not replaced the log yet. */
+int rguard__snapshot_remove(struct rguard_storage *st, const struct raft_snapshot *s);
 /* The state is wrong, and the newest ones may hold it: the next process starts from the oldest. */
 void rguard__snapshot_distrust(struct rguard_storage *st);
 
@@ -199,6 +208,9 @@ struct rguard_put
     uint64_t spared;            /* the snapshot at this entry is being sent */
     uint64_t retained;          /* the log stays from here on, with its snapshot; 0: no need */
     bool alone;                 /* older ones are to go; .tight says that they have */
+    /* If set, reads the complete file before it gets its name. After an error the file goes. */
+    int (*check)(void *user, struct rguard_snapshot_reader *r);
+    void *user;
 
     struct rguard_disk *disk;
     struct rguard_wal_member own;

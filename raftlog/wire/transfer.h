@@ -18,6 +18,12 @@
 #define RGUARD_TRANSFER_HEAD 56u
 #define RGUARD_WINDOW_CHUNKS 8u /* that a follower has room for */
 
+/* A WANT with one of these rounds asks for no bytes: it is a complaint about the snapshots of its
+ * receiver (replica/blame.c). A release that knows no complaints at most pauses its transfer. */
+#define RGUARD_ROUND_UNLOADABLE (UINT64_MAX - 2) /* the engine could not load the offered one */
+#define RGUARD_ROUND_DOUBTED    (UINT64_MAX - 1) /* the last one gave another digest */
+#define RGUARD_ROUND_WRONG      UINT64_MAX       /* and another member's has given the right one */
+
 struct rguard_transfer
 {
     /* Which data: replicas may serialise one state in different ways. */

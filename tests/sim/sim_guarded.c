@@ -135,6 +135,7 @@ static int open_engine(struct node *n, struct guarded *g)
         g->engine.freeze = kv_engine_freeze;
         g->engine.read_frozen = kv_engine_read_frozen;
         g->engine.thaw = kv_engine_thaw;
+        g->engine.digest_snapshot = kv_snapshot_digest;
     }
     return rv;
 }

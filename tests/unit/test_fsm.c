@@ -226,23 +226,21 @@ static void restore_in_child(void *user)
     _exit(rv == 0 ? 0 : rv == RAFT_MALFORMED ? 1 : 2);
 }
 
-static int status_of_restore(struct node *n, bool started, char text[1024])
+static int status_of_restore(struct node *n, char text[1024])
 {
-    n->s.rep.node.started = started;
+    n->s.rep.node.started = true;
     return forked(restore_in_child, n, text, 1024);
 }
 
-/* At a start libraft reports it. Later it would go on with a log that the state does not fit. */
+/* libraft would go on with a log that the state does not fit. */
 static void test_snapshot_that_cannot_be_restored(void **state)
 {
     struct node *n = *state;
     char text[1024];
-    assert_int_equal(status_of_restore(n, true, text), 0);
+    assert_int_equal(status_of_restore(n, text), 0);
     n->answer = -EINVAL;
-    assert_true(died_of(status_of_restore(n, true, text), SIGABRT));
+    assert_true(died_of(status_of_restore(n, text), SIGABRT));
     assert_non_null(strstr(text, "a snapshot from the leader cannot be restored"));
-    int status = status_of_restore(n, false, text);
-    assert_true(WIFEXITED(status) && WEXITSTATUS(status) == 1);
     assert_non_null(strstr(text, "engine refused the snapshot"));
 }
 

@@ -43,6 +43,7 @@ struct rguard_draft
     uint8_t *bounce;        /* one block more than is gathered at a time: the trailer may need it */
     size_t fill;
     uint8_t *first; /* a copy of the file's first block, once that has been written */
+    bool durable;   /* the file is complete, and lacks only its name */
 };
 
 /* To write what will not fit takes the room, for a while, that the log may need. */
@@ -162,10 +163,18 @@ static int make_durable(struct rguard_draft *w)
     return w->disk->ops->sync(w->disk, w->file);
 }
 
+int rguard__draft_finish(struct rguard_draft *w, const char **name)
+{
+    int rc = make_durable(w);
+    w->durable = rc == 0;
+    *name = w->tmp;
+    return rc;
+}
+
 int rguard__draft_end(struct rguard_draft *w, int status)
 {
     struct rguard_disk *d = w->disk;
-    int rc = status != 0 ? status : make_durable(w);
+    int rc = status != 0 || w->durable ? status : make_durable(w);
     d->ops->close(d, w->file);
     if (rc != 0) {
         goto remove;

@@ -115,6 +115,7 @@ static struct rguard_engine engine_of(const struct kv_backend_options *o)
     engine.version = RGUARD_TEST_OFF("kv_version")  ? 0
                      : RGUARD_TEST_OFF("kv_atomic") ? 1
                                                     : KV_VERSION;
+    engine.digest_snapshot = o->unguarded ? NULL : kv_snapshot_digest;
     if (o->unguarded) {
         engine.digest = NULL;
         engine.n_arenas = 0;

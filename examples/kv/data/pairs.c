@@ -124,7 +124,8 @@ static int parse_pair(struct kv_source *from, const struct kv_sink *to, char *ro
     return to != NULL ? to->pair(to->user, &p) : 0;
 }
 
-int kv_snapshot_parse(struct kv_source from, const struct kv_sink *to)
+/* *@sum becomes the digest of the pairs that were read. */
+static int parse(struct kv_source from, const struct kv_sink *to, uint64_t *sum)
 {
     const uint64_t len = from.left, longest = KV_MAX_KEY + KV_MAX_VALUE;
     struct kv_snapshot_head head = {.magic = MAGIC};
@@ -145,5 +146,18 @@ int kv_snapshot_parse(struct kv_source from, const struct kv_sink *to)
     if (rc != 0 || from.left > 7) {
         return rc != 0 ? rc : RGUARD_EPROTO;
     }
+    *sum = digest;
     return digest == head.digest || RGUARD_TEST_OFF("snapshot_crc") ? 0 : RGUARD_ECHECKSUM;
+}
+
+int kv_snapshot_parse(struct kv_source from, const struct kv_sink *to)
+{
+    uint64_t digest;
+    return parse(from, to, &digest);
+}
+
+int kv_snapshot_digest(void *user, const struct rguard_load *what, uint64_t *digest)
+{
+    (void)user;
+    return parse((struct kv_source){.stream = what->stream, .left = what->bytes}, NULL, digest);
 }

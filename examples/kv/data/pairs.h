@@ -61,4 +61,8 @@ struct kv_sink
 /* @to NULL: it is only checked. RGUARD_EPROTO; RGUARD_ECHECKSUM, behind the last pair. */
 int kv_snapshot_parse(struct kv_source from, const struct kv_sink *to);
 
+/* The digest_snapshot() of struct rguard_engine, for every store. */
+struct rguard_load;
+int kv_snapshot_digest(void *user, const struct rguard_load *what, uint64_t *digest);
+
 #endif

@@ -1,0 +1,78 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A follower complains about this replica's snapshots (blame.c has the whole story). The replica
+ * makes another, lets another member lead, or reloads its state. */
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/testing.h>
+
+#include <inttypes.h>
+#include <sys/param.h>
+
+#define PAUSE     4u /* election timeouts between two handovers, doubled each time */
+#define DOUBLINGS 10u
+
+static bool has_successor(rguard_replica *rep, uint64_t follower)
+{
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    for (unsigned i = 0; i < members->n; i++) {
+        const uint64_t id = members->servers[i].id;
+        if (id != rep->node.opt.id && id != follower && rguard__conf_votes(members, id) &&
+            !rguard__contact_learns(&rep->peers, id) &&
+            rep->node.net->nonce(rep->node.channel, id) != 0 &&
+            rguard__progress(rep->raft, id).has >= rguard__committed(rep->raft)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Only a leader sends snapshots, so another member has to lead. */
+static void let_another_send(rguard_replica *rep, uint64_t follower)
+{
+    struct rguard_blame *b = &rep->blame;
+    const uint64_t now = rguard__now(&rep->node);
+    if (!rguard__leads(rep->raft) || now < b->handover_ms || !has_successor(rep, follower)) {
+        return;
+    }
+    b->handover_ms = now + ((uint64_t)PAUSE * rep->node.opt.election_ms << b->handovers);
+    b->handovers = MIN(b->handovers + 1, DOUBLINGS);
+    rguard__say(&rep->node, RGUARD_LOG_WARN,
+                "member %" PRIu64 " needs another member's snapshot: this leader hands over",
+                follower);
+    rguard__round_flush(rep);
+    rguard__round_settle(rep);
+    rguard__notice_send(&rep->peers);
+    rguard__step_down(&rep->libraft);
+}
+
+bool rguard__complaint_hear(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want)
+{
+    struct rguard_blame *b = &rep->blame;
+    if (want->round < RGUARD_ROUND_UNLOADABLE) {
+        return false;
+    }
+    if (rep->node.muted || rep->node.closing) {
+        return true;
+    }
+    if (want->round == RGUARD_ROUND_WRONG) {
+        rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                    "member %" PRIu64
+                    " got a wrong state from this replica's snapshot, and the "
+                    "right one from another member's",
+                    peer);
+        b->accused = !RGUARD_TEST_OFF("snapshot_accused");
+    } else if (want->round == RGUARD_ROUND_DOUBTED) {
+        let_another_send(rep, peer);
+    } else if (rguard__feeds_reject(rep, peer, want->index)) {
+        rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                    "member %" PRIu64 " cannot load the snapshot at %" PRIu64
+                    ": another one is made",
+                    peer, want->index);
+        rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
+        b->rejected = want->index;
+        if (++b->complaints > 1) {
+            let_another_send(rep, peer);
+        }
+    }
+    return true;
+}
