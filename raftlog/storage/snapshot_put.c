@@ -5,6 +5,7 @@
 
 #include <raftguard/crc32c.h>
 #include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
 
 #include <errno.h>
 
@@ -101,6 +102,7 @@ struct rguard_put rguard__put_begin(const struct rguard_storage *st, const struc
                                .disk = st->node->disk,
                                .own = st->node->member,
                                .spared = UINT64_MAX,
+                               .unloadable = st->unloadable,
                                .storage = st};
 }
 
@@ -157,6 +159,20 @@ static void leave_out(struct listing *l, uint64_t index)
     l->n = n;
 }
 
+/* A snapshot that did not load must not take the place of the older one that does. */
+static void drop_unloadable(const struct rguard_put *p)
+{
+    struct listing l;
+    if (p->unloadable == 0 || RGUARD_TEST_OFF("snapshot_replaced") ||
+        rguard__snapshots_list(p->disk, &l) != 0) {
+        return;
+    }
+    while (l.n > 0 && l.files[l.n - 1].index < p->unloadable) {
+        l.n--;
+    }
+    drop(p->disk, &l, p->snapshot->index, false);
+}
+
 /* Who is reading a file that goes keeps its bytes until it closes it. */
 static void drop_older(struct rguard_put *p)
 {
@@ -194,6 +210,7 @@ void rguard__put_write(struct rguard_put *p)
         p->status = p->instead != 0 && first ? store(p, 0) : p->status;
     }
     if (p->status == 0 && p->last) {
+        drop_unloadable(p);
         drop_older(p);
     }
 }

@@ -207,6 +207,7 @@ struct rguard_put
     bool files;                 /* the engine's is a bundle */
     uint64_t spared;            /* the snapshot at this entry is being sent */
     uint64_t retained;          /* the log stays from here on, with its snapshot; 0: no need */
+    uint64_t unloadable;        /* This is a copy of storage.unloadable, for the worker. */
     bool alone;                 /* older ones are to go; .tight says that they have */
     /* If set, reads the complete file before it gets its name. After an error the file goes. */
     int (*check)(void *user, struct rguard_snapshot_reader *r);

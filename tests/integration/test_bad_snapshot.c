@@ -222,6 +222,39 @@ static void test_a_repair_takes_the_older_snapshot(void **state)
     assert_true(cluster_until(&cluster, all_are_right, PATIENCE_MS));
 }
 
+static uint64_t unloadable;
+
+static bool has_replaced_it(struct cluster *c)
+{
+    (void)c;
+    return snapshot_of(0) > unloadable;
+}
+
+/* Node 1 starts from its older snapshot and makes a new one. Returns whether the bad one stays. */
+static bool keeps_the_bad_snapshot(void)
+{
+    begin(STREAM);
+    const uint64_t behind_the_older = sums[0].view + 1;
+    write_until_snapshot(0);
+    cluster_commit(&cluster, 2, 1);
+    assert_true(cluster_until(&cluster, all_are_right, PATIENCE_MS));
+    cluster_down(&cluster, 0);
+    unloadable = snapshot_of(0);
+    sums[0].refuses_from = behind_the_older;
+    cluster_commit(&cluster, 1, 1);
+    cluster_up(&cluster, 0);
+    assert_true(cluster_until(&cluster, has_replaced_it, PATIENCE_MS));
+    cluster_down(&cluster, 0);
+    return sh_run("ls %s/snapshot-%020llu-*", cluster.nodes[0].dir,
+                  (unsigned long long)unloadable) == 0;
+}
+
+static void test_a_snapshot_that_does_not_load_goes_once_it_is_replaced(void **state)
+{
+    (void)state;
+    assert_false(keeps_the_bad_snapshot());
+}
+
 static void test_a_node_whose_snapshots_do_not_load_takes_a_peers(void **state)
 {
     (void)state;
@@ -279,6 +312,7 @@ int main(void)
         {"a stray write, files", test_a_stray_write_is_found_and_undone, NULL, end, &ways[2]},
         cmocka_unit_test_teardown(test_else_it_is_confirmed_and_stored, end),
         cmocka_unit_test_teardown(test_a_repair_takes_the_older_snapshot, end),
+        cmocka_unit_test_teardown(test_a_snapshot_that_does_not_load_goes_once_it_is_replaced, end),
         cmocka_unit_test_teardown(test_a_node_whose_snapshots_do_not_load_takes_a_peers, end),
         cmocka_unit_test_teardown(test_a_shortage_is_no_damage, end),
         cmocka_unit_test(test_with_processes),
