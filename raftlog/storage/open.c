@@ -212,8 +212,8 @@ void rguard__say_backend(struct rguard_node *node)
  * start that was cut short has left, or a log that somebody took away. */
 static bool may_precede_a_log(const char *name)
 {
-    static const char *const exact[] = {".",      "..",    "lost+found", "lock",
-                                        "poison", "crash", "healing",    "repair"};
+    static const char *const exact[] = {
+        ".", "..", "lost+found", "lock", "poison", "crash", "healing", "repair", RGUARD_FLOOR_FILE};
     static const char *const begin[] = {"tmp-",  "snapshot-", "quarantine-",
                                         "torn-", "source-",   "refused-"};
     for (size_t i = 0; i < sizeof exact / sizeof exact[0]; i++) {
