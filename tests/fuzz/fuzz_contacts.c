@@ -125,7 +125,7 @@ static void start(uint8_t flags)
     rep->node.opt.engine = &rep->apply.engine;
     rep->node.started = true;
     rep->node.wal = wal;
-    rguard__identity_open(&rep->peers);
+    rep->node.member = nobody;
     if ((flags & NAMED) != 0) {
         rguard__identity_take(&rep->peers, OURS);
     }

@@ -67,15 +67,19 @@ class BadSnapshot(Cluster):
         self.assertFalse(says(leader, "refused"))
 
     def test_a_start_takes_the_older_snapshot_or_the_log(self):
-        for good, instead in (1, "an older snapshot is used"), (0, "the whole log is replayed"):
+        for good in 1, 0:
             leader, *_ = self.flip(UNCHECKED, good)
             leader.kill()
+            # On a busy machine the founding alone can write enough entries for a snapshot.
+            has_older = len(files(leader, "snapshot-*")) > 1
+            self.assertTrue(has_older or not good)
+            instead = "an older snapshot is used" if has_older else "the whole log is replayed"
             failed = subprocess.run(["env", "RGUARD_TEST_OFF=snapshot_unloadable", f"PATH={BIN}",
                                      *leader.line(FLAGS, peers(self.nodes)).split()],
                                     capture_output=True, text=True, timeout=PATIENCE)
             self.assertEqual((failed.returncode, "refused the snapshot" in failed.stderr), (1, True))
             self.restart(leader)
-            self.assertTrue(says(leader, instead))
+            self.assertIn(instead, leader.log.read_text())
             until(lambda: self.is_right(leader))
 
     def test_a_follower_tells_the_sender(self):
