@@ -197,6 +197,9 @@ static int guarded_boot(struct node *n)
     if (rv == 0 && node_heals(n) && g->rep->node.damage != RGUARD_DAMAGE_STATE && !n->hurt) {
         world_fail(w, RUN_SAFETY, "node %u heals what nobody has damaged", (unsigned)n->id);
     }
+    if (rv == 0 && (g->rep->healing.notes.flags & RGUARD_NOTE_DIVERGED) == 0) {
+        n->resync_asked = false; /* A request outlives the process only by that note. */
+    }
     n->heal.log_is_whole = rv == 0 && g->rep->node.damage == RGUARD_DAMAGE_SNAPSHOT;
     n->heal.nameless = rv == 0 && w->mixed && g->rep->node.member.cluster == 0 &&
                        g->rep->node.member.proposed == 0;
