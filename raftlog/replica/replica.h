@@ -99,7 +99,7 @@ struct rguard_content
 
 struct rguard_blame
 {
-    /* As the maker of snapshots. */
+    /* These fields are about the snapshots that this replica makes. */
     unsigned bad_content; /* snapshots in a row whose content was not the state's */
     unsigned complaints;  /* about snapshots that did not load, since one was acknowledged */
     uint64_t rejected;    /* entry of the snapshot that a follower could not load; 0: none */
