@@ -167,7 +167,7 @@ TOOL_SRC := $(call in_floors,rguard-*.c)
 # A preload library of its own: it stands in for malloc, locks and I/O.
 FOREIGN  := $(call in_floors,foreign.c)
 # Another: it stands in for raft_uv_init().
-PRELOAD  := raftlog/overlay/preload.c
+PRELOAD  := raftlog/uv_storage/preload.c
 WAL_TOOL := $(wildcard wal/tool/*.c raftlog/migrate/*.c) raftlog/tool/rguard-wal.c
 FP_TOOL  := $(wildcard failpoints/tool/*.c)
 LIB_SRC  := $(filter-out $(TOOL_SRC) $(WAL_TOOL) $(FP_TOOL) $(FOREIGN) $(PRELOAD),$(call in_floors,*.c))
@@ -278,7 +278,7 @@ $(B)/obj/guard/support/testing.o: CPPFLAGS += -DRGUARD_SWITCH_NAMES='$(SWITCH_NA
 endif
 
 # The watcher's process has no C library, and no runtime of any other kind.
-$(B)/obj/raftlog/watch/vigil.o: override CFLAGS := $(filter-out --coverage -pg -fprofile-% -ftrivial-auto-var-init=%,$(CFLAGS)) \
+$(B)/obj/raftlog/watchdog/vigil.o: override CFLAGS := $(filter-out --coverage -pg -fprofile-% -ftrivial-auto-var-init=%,$(CFLAGS)) \
     -ffreestanding -fno-sanitize=all -fno-stack-protector -fno-lto
 
 # The simulator drives the log from behind its seam.

@@ -4,7 +4,7 @@
 #define RGUARD_RAFTLOG_VIEW_H
 
 #include "raftlog/libraft/version.h"
-#include "raftlog/support/support.h"
+#include "raftlog/util/support.h"
 
 /* RAFT_FOLLOWER, RAFT_CANDIDATE, RAFT_LEADER or RAFT_UNAVAILABLE. */
 static inline int rguard__role(const struct raft *r)

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Whether a replica could do without ticks: its host lets it rest then (host/rest.c). */
+/* Whether a replica could do without ticks: its host lets it rest then (multiraft/rest.c). */
 #include "raftlog/replica/replica.h"
 
 static bool is_in_good_standing(const rguard_replica *rep)

@@ -7,7 +7,7 @@
  * While it gets no re-sync, it tries the reload again, more and more rarely.
  *
  * Invariant: from the first of them until a quorum agrees, it is on probation, in any process.
- * Invariant: a snapshot is sent only if a peer has vouched for it (peers/vouch.c). Without that
+ * Invariant: a snapshot is sent only if a peer has vouched for it (protocol/vouch.c). Without that
  *
  *     as a rule                                        it is given up, and the log stays
  *     the log may not grow any more                    it is stored and withheld (backfill.c)

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A leader sends its newest snapshot to a follower (wire/transfer.h). A worker reads one chunk at a
+/* A leader sends its newest snapshot to a follower (net/transfer.h). A worker reads one chunk at a
  * time, so that whatever else the loop has to do comes between two of them.
  *
  * A feed outlives a broken connection, and newer snapshots: its file stays, and so does the log
@@ -7,7 +7,7 @@
  * gone, or the log has gone after all. If need be, libraft then asks for another.
  *
  * A peer of a release that knows no chunks is sent all of it in one frame. */
-#include "raftlog/host/admit.h"
+#include "raftlog/multiraft/admit.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/crc32c.h>

@@ -4,7 +4,7 @@
  *     any node     votes, for that needs no room; stands for election only if nobody else does
  *     a follower   drops entries that do not fit, as if they were lost, and tells its leader
  *     a leader     hands over if the others can do without it. Else, and while a majority is full,
- *                  it refuses proposals, and confirms reads by a roll call (peers/room.c)
+ *                  it refuses proposals, and confirms reads by a roll call (protocol/room.c)
  *
  * The log's last room is a reserve, given out in this order:
  *

@@ -3,7 +3,7 @@
 #ifndef RGUARD_RAFTLOG_HEALING_H
 #define RGUARD_RAFTLOG_HEALING_H
 
-#include "raftlog/peers/aid.h"
+#include "raftlog/protocol/aid.h"
 #include "raftlog/storage/damage.h"
 
 struct rguard_healing

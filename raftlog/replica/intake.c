@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A follower takes a snapshot in (wire/transfer.h). Chunks wait in a ring for the worker:
+/* A follower takes a snapshot in (net/transfer.h). Chunks wait in a ring for the worker:
  *
  *     0                      written          received          written + ring         bytes
  *     | in the temporary file   |  in the ring    |  asked for        |                   |

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Opening a replica: options, guards, directory, sockets, libraft. After a failure nothing is left
  * open. */
-#include "raftlog/host/admit.h"
+#include "raftlog/multiraft/admit.h"
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/trace.h>
@@ -47,7 +47,7 @@ static int prepare(rguard_replica *rep, const struct rguard_replica_options *giv
     if (d->ring == NULL || rep->node.seams.nonce(rep->node.seams.user, &rep->node.nonce) != 0) {
         return rguard__fail(errmsg, cap, -ENOMEM, "out of memory or of randomness");
     }
-    rep->node.nonce &= ~UINT64_C(1); /* odd ones are of the first release (peers/contacts.c) */
+    rep->node.nonce &= ~UINT64_C(1); /* odd ones are of the first release (protocol/contacts.c) */
     rep->node.nonce |= 2;            /* 0 means: not connected */
     if (!rep->node.opt.keep_sigpipe) {
         signal(SIGPIPE, SIG_IGN); /* D7 */
@@ -69,7 +69,7 @@ static int open_channel(rguard_replica *rep, char *errmsg, size_t cap)
         .bind = o->bind,
         .tls = {o->key_file, o->cert_file, o->cert_key_file, o->ca_file},
         .timeout_ms = 5 * MAX(o->election_ms, 1000),
-        /* Often enough for a founder to see that it is being shut out (peers/founding.c). */
+        /* Often enough for a founder to see that it is being shut out (protocol/founding.c). */
         .max_retry_ms = MIN(o->election_ms, 1000) / 2,
         .errmsg = errmsg,
         .errmsg_cap = cap};

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The program's options: taken whatever release it was compiled for, checked, and given their
  * defaults. */
-#include "raftlog/host/admit.h"
+#include "raftlog/multiraft/admit.h"
 #include "raftlog/replica/replica.h"
 
 #include <errno.h>

@@ -5,12 +5,12 @@
 #define RGUARD_RAFTLOG_REPLICA_H
 
 #include "raftlog/apply/apply.h"
-#include "raftlog/peers/peers.h"
+#include "raftlog/net/transfer.h"
+#include "raftlog/protocol/peers.h"
 #include "raftlog/replica/healing.h"
 #include "raftlog/replica/monitor.h"
 #include "raftlog/storage/storage.h"
-#include "raftlog/watch/watch.h"
-#include "raftlog/wire/transfer.h"
+#include "raftlog/watchdog/watch.h"
 
 struct rguard_turn
 {
@@ -277,7 +277,7 @@ int rguard__plan(rguard_replica *rep, const struct rguard_change *c, struct rgua
 /* True when a majority of the voters that @plan leaves has answered @roll_call, or a later one. */
 bool rguard__plan_is_confirmed(rguard_replica *rep, const struct rguard_change *c,
                                struct rguard_plan *plan, uint64_t roll_call);
-/* Every member to where peers/moves.c has it. */
+/* Every member to where protocol/moves.c has it. */
 int rguard__plan_moves(rguard_replica *rep, struct rguard_plan *plan);
 /* A new node asks to join. */
 void rguard__admit(rguard_replica *rep, uint64_t id, const char *address);

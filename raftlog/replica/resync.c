@@ -2,8 +2,8 @@
 /* Re-sync: a member gives up what cannot be mended, and a leader sends it all again.
  *
  *     1. it waits, the longer the more re-syncs it has had lately;
- *     2. the leader permits it (peers/permit.c);
- *     3. it notes its vote floor (support/vote_floor.h);
+ *     2. the leader permits it (protocol/permit.c);
+ *     3. it notes its vote floor (util/vote_floor.h);
  *     4. the log is cut before its damage, or goes as a whole with the snapshots
  *        (storage/remains.c); term and vote stay;
  *     5. libraft starts, and the node votes by its floor.
@@ -28,7 +28,7 @@
 
 /* ---- what the last process has left ---------------------------------------------------------- */
 
-/* As hearsay, which any log and any card is ahead of (peers/addresses.c). */
+/* As hearsay, which any log and any card is ahead of (protocol/addresses.c). */
 void rguard__recall_members(rguard_replica *rep)
 {
     struct rguard_card *newest = &rep->peers.enquiry.newest;

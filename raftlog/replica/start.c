@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Starting a replica. One with a log replays it at once. An empty one first asks its peers whether
- * there is a cluster (peers/founding.c), and begins when it knows. A damaged one heals first
+ * there is a cluster (protocol/founding.c), and begins when it knows. A damaged one heals first
  * (healing.c). */
 #include "raftlog/replica/replica.h"
 

@@ -5,7 +5,7 @@
  *
  * No name is looked up: the machines may not exist yet. */
 #include "raftlog/storage/storage.h"
-#include "raftlog/support/address.h"
+#include "raftlog/util/address.h"
 
 #include <errno.h>
 #include <stdlib.h>

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* New addresses for a directory whose node is not running. They go into a file of their own, and
- * the log is left to a leader (peers/moves.c): members have logs of different lengths, so entries
+ * the log is left to a leader (protocol/moves.c): members have logs of different lengths, so entries
  * that each wrote for itself would contradict each other. */
 #include "raftlog/storage/storage.h"
 

@@ -3,7 +3,7 @@
  * peers still have what it has hit: the log, the metadata, the newest snapshot. */
 #include "raftlog/storage/damage.h"
 #include "raftlog/storage/snapshot_file.h"
-#include "raftlog/watch/watch.h"
+#include "raftlog/watchdog/watch.h"
 
 #include <raftguard/testing.h>
 

@@ -219,7 +219,7 @@ void rguard__put_write(struct rguard_put *p)
 
 /* trailing 0: the snapshot came from the leader and replaces the log. Otherwise the log keeps
  * @trailing entries in front of the OLDER of the two snapshots, so that either can be replayed
- * from, and a member that was away finds records in common (peers/contacts.c). */
+ * from, and a member that was away finds records in common (protocol/contacts.c). */
 static int trim_log(struct rguard_storage *st, const struct raft_snapshot *s, unsigned trailing,
                     bool tight, uint64_t retained)
 {

@@ -2,7 +2,7 @@
 /* A stream of frames, before and after a HELLO. Each is tried as it is, and with a right checksum. */
 #include "fuzz.h"
 
-#include "raftlog/wire/wire.h"
+#include "raftlog/net/wire.h"
 
 #include <stdlib.h>
 #include <string.h>

@@ -3,7 +3,7 @@
  * is XORed onto all that two real ends say to each other. */
 #include "fuzz.h"
 
-#include "raftlog/wire/tls.h"
+#include "raftlog/net/tls.h"
 
 #include <openssl/x509v3.h>
 #include <string.h>

@@ -2,7 +2,7 @@
 /* Frames from peers: byte 0 is the frame's type, the rest its body. What decodes must encode
  * again, to no more bytes. */
 #include "fuzz.h"
-#include "raftlog/peers/aid.h"
+#include "raftlog/protocol/aid.h"
 
 #include <raftguard/crc32c.h>
 

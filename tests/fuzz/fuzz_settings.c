@@ -2,8 +2,8 @@
 /* What an operator writes for the channel: the same bytes as a key file, and as an address. */
 #include "fuzz.h"
 
-#include "raftlog/support/address.h"
-#include "raftlog/wire/tls.h"
+#include "raftlog/net/tls.h"
+#include "raftlog/util/address.h"
 
 #include <string.h>
 

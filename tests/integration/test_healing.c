@@ -15,7 +15,7 @@
 
 #include "cluster.h"
 #include "raftlog/replica/replica.h"
-#include "raftlog/watch/board.h"
+#include "raftlog/watchdog/board.h"
 #include "sh.h"
 #include "wal/log/log.h"
 

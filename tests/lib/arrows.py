@@ -15,7 +15,7 @@ HOUSE = {
     "guard": "support violation memory window fault",
     "failpoints": "language sites control tool",
     "wal": "disk log recovery repair shared tool",
-    "raftlog": "support libraft watch|wire apply|storage|peers host replica|migrate|overlay tool",
+    "raftlog": "util libraft watchdog|net apply|storage|protocol multiraft replica|migrate|uv_storage tool",
 }
 LARGEST_CIRCLE = 3
 

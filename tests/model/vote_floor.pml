@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Three Raft nodes under the rule of raftlog/support/vote_floor.h. check.sh runs the model.
+/* Three Raft nodes under the rule of raftlog/util/vote_floor.h. check.sh runs the model.
  *
  * Any node may stand at any time, and a leader may count an acknowledgement long after it was given.
  * Standing and winning are one step: a candidate's log does not change, and a lost election only

@@ -10,7 +10,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "raftlog/peers/peers.h"
+#include "raftlog/protocol/peers.h"
 
 struct channel
 {

@@ -13,7 +13,7 @@
 #include <string.h>
 
 #include "raftlog/libraft/libraft.h"
-#include "raftlog/wire/aid.h"
+#include "raftlog/net/aid.h"
 #include "wal/log/segment.h"
 
 #define MOST_BATCHES 4096

@@ -7,8 +7,8 @@
 
 #include <cmocka.h>
 
-#include "raftlog/watch/board.h"
-#include "raftlog/watch/watch.h"
+#include "raftlog/watchdog/board.h"
+#include "raftlog/watchdog/watch.h"
 
 #include <errno.h>
 #include <string.h>

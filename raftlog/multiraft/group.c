@@ -1,0 +1,276 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The channel of one group. It has no socket and no timer of its own: what a replica asks for is
+ * noted, and done in the host's next pass. */
+#include "raftlog/multiraft/hosting.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/param.h>
+
+#define PASSES_MS     20u /* for two hosts' passes, and a write */
+#define GROUPS_PER_MS 4u
+
+static struct group *group_of(struct rguard_channel *c)
+{
+    return (struct group *)c;
+}
+
+static struct rguard_channel *real(struct rguard_channel *c)
+{
+    return group_of(c)->host->node.channel;
+}
+
+/* ---- peers ----------------------------------------------------------------------------------- */
+
+static int group_peer(struct rguard_channel *c, uint64_t id, const char *address)
+{
+    return rguard__peer_add(group_of(c), id, address);
+}
+
+static void group_forget(struct rguard_channel *c, uint64_t id)
+{
+    struct neighbour *n = rguard__peer_of(group_of(c), id);
+    if (n != NULL) {
+        rguard__wake(group_of(c));
+        rguard__peer_drop(group_of(c), n);
+    }
+}
+
+static bool is_heard(const struct neighbour *n)
+{
+    const struct rguard_node *node = &n->host->node;
+    return n->boot != 0 && n->boot == node->net->nonce(node->channel, n->id);
+}
+
+static uint64_t group_nonce(struct rguard_channel *c, uint64_t id)
+{
+    const struct neighbour *n = rguard__peer_of(group_of(c), id);
+    return n != NULL && is_heard(n) ? group_of(c)->nonces[n->place] : 0;
+}
+
+/* A host that is heard, and has not opened this group, leaves the group silent. */
+static bool group_accepts(struct rguard_channel *c, uint64_t id)
+{
+    const struct rguard_node *node = &group_of(c)->host->node;
+    return node->net->nonce(node->channel, id) == 0 && node->net->accepts != NULL &&
+           node->net->accepts(node->channel, id);
+}
+
+static unsigned group_connected(struct rguard_channel *c)
+{
+    unsigned count = 0;
+    FOR_EACH_NEIGHBOUR (n, group_of(c)->host) {
+        count += n->up && group_nonce(c, n->id) != 0;
+    }
+    return count;
+}
+
+/* It is asked for in a handover, when all groups may be in the queue. */
+static unsigned group_round_trip_ms(struct rguard_channel *c)
+{
+    const rguard_host *h = group_of(c)->host;
+    const unsigned queue = PASSES_MS + (unsigned)h->n_groups / GROUPS_PER_MS;
+    return h->round_trip_ms + MIN(queue, h->opt.election_ms / 4);
+}
+
+/* A convoy is of many clusters. Each message has the nonce under which its sender has introduced
+ * itself, and is judged by that (protocol/contacts.c). */
+static void group_cluster(struct rguard_channel *c, uint64_t id, uint64_t peer)
+{
+    (void)c, (void)id, (void)peer;
+}
+
+/* ---- sending --------------------------------------------------------------------------------- */
+
+static int post(struct group *g, uint64_t peer, uint32_t type, const struct iovec *iov, int parts,
+                rguard_channel_sent sent, void *user)
+{
+    struct neighbour *n = rguard__peer_of(g, peer);
+    if (n == NULL || g->closing) {
+        return -ENOTCONN;
+    }
+    rguard__rest_sends(g, n, type);
+    return rguard__post(g, n, type, iov, parts, sent, user);
+}
+
+static int group_send(struct rguard_channel *c, uint64_t peer, uint16_t type,
+                      const struct iovec *iov, int n, rguard_channel_sent sent, void *user)
+{
+    return post(group_of(c), peer, type, iov, n, sent, user);
+}
+
+static int group_notice(struct rguard_channel *c, uint64_t peer, void *bytes, size_t len)
+{
+    if (group_nonce(c, peer) == 0) {
+        return -ENOTCONN;
+    }
+    return post(group_of(c), peer, MESSAGE_NOTICE, &(struct iovec){bytes, len}, 1, NULL, NULL);
+}
+
+static void group_enquire(struct rguard_channel *c, const char *address, const void *body,
+                          size_t len)
+{
+    struct group *g = group_of(c);
+    const struct message m = {.group = g->id, .type = MESSAGE_ENQUIRY, .len = len};
+    uint8_t bytes[RGUARD_ENQUIRY_BYTES];
+    FOR_EACH_NEIGHBOUR (n, g->host) {
+        if (n->up && is_heard(n) && strcmp(n->address, address) == 0) {
+            rguard__post_to(g, n->bit, m.type, body, len);
+            return;
+        }
+    }
+    if (len <= sizeof bytes - MESSAGE_HEAD && rguard__may_speak(g)) {
+        memcpy(rguard__convoy_put(bytes, &m), body, len);
+        real(c)->ops->enquire(real(c), address, bytes, MESSAGE_HEAD + len);
+    }
+}
+
+/* ---- time ------------------------------------------------------------------------------------ */
+
+/* All groups tick at the host's heartbeat, so that theirs share a convoy. */
+static void group_arm(struct rguard_channel *c, enum rguard_timer which, uint64_t ms)
+{
+    struct group *g = group_of(c);
+    if (which == RGUARD_TIMER_TICK) {
+        g->ticks = true;
+        return;
+    }
+    g->due_ms[which] = ms > 0 ? rguard__now(&g->host->node) + ms : 1;
+    rguard__wake(g);
+    rguard__enlist(g);
+}
+
+static void group_disarm(struct rguard_channel *c, enum rguard_timer which)
+{
+    group_of(c)->ticks &= which != RGUARD_TIMER_TICK;
+    group_of(c)->due_ms[which] = 0;
+}
+
+static uint64_t group_now_ms(struct rguard_channel *c)
+{
+    return rguard__group_now(group_of(c));
+}
+
+/* ---- work ------------------------------------------------------------------------------------ */
+
+struct work
+{
+    struct group *group;
+    void (*work)(void *user), (*done)(void *user);
+    void *user;
+};
+
+static void work_run(void *user)
+{
+    const struct work *w = user;
+    w->work(w->user);
+}
+
+static void work_done(void *user)
+{
+    struct work *w = user;
+    w->done(w->user);
+    w->group->works--;
+    rguard__enlist(w->group);
+    free(w);
+}
+
+/* No file must be of a later term than the log knows. */
+static int group_work(struct rguard_channel *c, void (*work)(void *), void (*done)(void *),
+                      void *user)
+{
+    struct group *g = group_of(c);
+    int rv = rguard__may_speak(g) ? 0 : rguard__shared_flush(g->host->shared);
+    struct work *w = rv == 0 ? malloc(sizeof *w) : NULL;
+    if (w == NULL) {
+        return rv != 0 ? rv : -ENOMEM;
+    }
+    *w = (struct work){g, work, done, user};
+    rv = real(c)->ops->work(real(c), work_run, work_done, w);
+    if (rv != 0) {
+        free(w);
+        return rv;
+    }
+    g->works++;
+    rguard__wake(g);
+    return 0;
+}
+
+/* ---- what is the same for all ---------------------------------------------------------------- */
+
+static int group_check(struct rguard_channel *c, const char *address)
+{
+    return real(c)->ops->check(real(c), address);
+}
+
+static const char *group_announced(struct rguard_channel *c, uint64_t peer)
+{
+    return real(c)->ops->announced(real(c), peer);
+}
+
+static uint64_t group_bad_frames(struct rguard_channel *c)
+{
+    return real(c)->ops->bad_frames(real(c));
+}
+
+static int group_reload_keys(struct rguard_channel *c, char *errmsg, size_t cap)
+{
+    return real(c)->ops->reload_keys(real(c), errmsg, cap);
+}
+
+static uint32_t group_random(struct rguard_channel *c)
+{
+    return real(c)->ops->random(real(c));
+}
+
+static int group_watch(struct rguard_channel *c, int fd)
+{
+    (void)c, (void)fd; /* the host does */
+    return 0;
+}
+
+/* ---- life ------------------------------------------------------------------------------------ */
+
+static int group_start(struct rguard_channel *c)
+{
+    group_of(c)->started = true;
+    rguard__enlist(group_of(c));
+    return 0;
+}
+
+static void group_close(struct rguard_channel *c, void (*closed)(void *), void *user)
+{
+    struct group *g = group_of(c);
+    rguard__wake(g);
+    rguard__post_to(g, g->peers, MESSAGE_CLOSED, NULL, 0);
+    g->closing = true;
+    g->closed = closed;
+    g->closed_user = user;
+    rguard__enlist(g);
+}
+
+const struct rguard_channel_ops rguard__group_ops = {
+    .start = group_start,
+    .peer = group_peer,
+    .forget = group_forget,
+    .check = group_check,
+    .enquire = group_enquire,
+    .send = group_send,
+    .cluster = group_cluster,
+    .nonce = group_nonce,
+    .accepts = group_accepts,
+    .announced = group_announced,
+    .connected = group_connected,
+    .round_trip_ms = group_round_trip_ms,
+    .bad_frames = group_bad_frames,
+    .notice = group_notice,
+    .reload_keys = group_reload_keys,
+    .arm = group_arm,
+    .disarm = group_disarm,
+    .now_ms = group_now_ms,
+    .random = group_random,
+    .watch = group_watch,
+    .work = group_work,
+    .close = group_close,
+};

@@ -1,0 +1,110 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What all parts of the channel use: the log, the count of references, peers by id, and the rule
+ * that plain text stays on loopback. */
+#include "raftlog/net/channel_uv.h"
+
+#include <raftguard/crc32c.h>
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <stdarg.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#define QUIET_MS 60000u
+
+void rguard__uvc_say(struct uvc *c, int level, const char *fmt, ...)
+{
+    char line[512];
+    va_list args;
+    if (c->cfg.events.log == NULL || c->closing) {
+        return;
+    }
+    va_start(args, fmt);
+    vsnprintf(line, sizeof line, fmt, args);
+    va_end(args);
+    c->cfg.events.log(c->cfg.events.user, level, line);
+}
+
+bool rguard__uvc_is_news(struct uvc *c, const char *who, const char *what)
+{
+    uint32_t about = rguard_crc32c(rguard_crc32c(0, who, strlen(who)), what, strlen(what));
+    uint64_t now = uv_now(c->loop);
+    struct complaint *place = NULL;
+    struct complaint *list = c->complaints[who[0] == '\0'];
+    for (struct complaint *k = list; k < list + MAX_COMPLAINTS; k++) {
+        if (k->quiet_until_ms <= now) {
+            place = k;
+        } else if (k->about == about) {
+            return RGUARD_TEST_OFF("quiet");
+        }
+    }
+    if (place != NULL) {
+        *place = (struct complaint){about, now + QUIET_MS};
+    }
+    return place != NULL;
+}
+
+void rguard__uvc_unref(struct uvc *c)
+{
+    RGUARD_ASSERT(c->refs > 0);
+    c->refs--;
+    if (c->refs > 0 || !c->closing) {
+        return;
+    }
+    FOR_EACH_PLACE (p, c) {
+        if (p->notice_fd >= 0) {
+            close(p->notice_fd);
+        }
+    }
+    for (struct parcel *p = c->free_parcels; p != NULL; p = p->next) {
+        free(p->bytes);
+    }
+    RGUARD_FREE_LIST(c->free_parcels)
+    void (*closed)(void *user) = c->closed;
+    void *user = c->closed_user;
+    rguard__tls_free(c->tls);
+    OPENSSL_cleanse(c->peers, sizeof c->peers);
+    free(c);
+    if (closed != NULL) {
+        closed(user);
+    }
+}
+
+struct peer *rguard__uvc_find(struct uvc *c, uint64_t id)
+{
+    FOR_EACH_PLACE (p, c) {
+        if (p->id == id && id != 0) {
+            return p;
+        }
+    }
+    return NULL;
+}
+
+bool rguard__uvc_serves(const struct uvc *c, const struct rguard_endpoints *e)
+{
+    return c->tls != NULL || rguard__all_loopback(e);
+}
+
+int rguard__uvc_check(struct rguard_channel *base, const char *address)
+{
+    struct rguard_endpoints e;
+    if (rguard__address_parse(address, &e) != 0) {
+        return -EINVAL;
+    }
+    if (!rguard__uvc_serves(uvc_of(base), &e)) {
+        return RGUARD_EREFUSED;
+    }
+    return rguard__is_wildcard(&e) ? -EINVAL : 0;
+}
+
+int rguard__uvc_check_aloud(struct uvc *c, const char *address)
+{
+    int rv = rguard__uvc_check(&c->base, address);
+    if (rv != 0 && rguard__uvc_is_news(c, address, "refused")) {
+        rguard__uvc_say(c, RGUARD_LOG_WARN, "address %s %s", address,
+                        rv == RGUARD_EREFUSED ? NOT_LOOPBACK : NOT_AN_ADDRESS);
+    }
+    return rv;
+}

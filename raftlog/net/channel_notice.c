@@ -1,0 +1,153 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The sockets of notices, and the codes that authenticate them.
+ *
+ *     code = {serial u64, HMAC-SHA-256(key, head of the notice | serial)}
+ *
+ * The key is exported from the TLS session in which the sender has called the receiver. So a code
+ * is worth nothing to a third node, in the other direction, or in a later session. Within a
+ * session, serials are taken only in rising order: each once.
+ *
+ * A signal handler on any thread may hold a peer's descriptor. So it stays open as long as the
+ * channel does, and only the socket behind it is exchanged. */
+#include "raftlog/net/channel_uv.h"
+
+#include <raftguard/testing.h>
+
+#include <fcntl.h>
+#include <string.h>
+#include <unistd.h>
+
+#define LABEL "EXPERIMENTAL raftguard notice" /* @source RFC 5705, 4: for private use */
+
+_Static_assert(RGUARD_NOTICE_CODE == 8 + RGUARD_KEY_BYTES, "a serial and an HMAC");
+
+static void take_key(struct notice_key *k, const struct link *l)
+{
+    k->serial = 0;
+    k->valid = l->c->tls == NULL || rguard__session_export(&l->session, LABEL, k->key);
+}
+
+static bool make_code(const struct notice_key *k, const uint8_t *head, uint64_t serial,
+                      uint8_t *code)
+{
+    uint8_t text[RGUARD_NOTICE_HEAD + 8];
+    rguard__put64(mempcpy(text, head, RGUARD_NOTICE_HEAD), serial);
+    return rguard__hmac(k->key, text, sizeof text, rguard__put64(code, serial));
+}
+
+/* ---- sending --------------------------------------------------------------------------------- */
+
+static void tell_change(const struct uvc *c)
+{
+    if (c->cfg.events.notice_stale != NULL && !c->closing) {
+        c->cfg.events.notice_stale(c->cfg.events.user);
+    }
+}
+
+static bool aim(struct peer *p, const union rguard_endpoint *to)
+{
+    int fd = socket(to->any.sa_family, SOCK_DGRAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
+    if (p->notice_fd < 0) {
+        p->notice_fd = fd;
+    } else if (fd >= 0) {
+        (void)dup3(fd, p->notice_fd, O_CLOEXEC);
+        close(fd);
+    }
+    return p->notice_fd >= 0 && connect(p->notice_fd, &to->any, sizeof *to) == 0;
+}
+
+void rguard__uvc_notices_to(struct peer *p)
+{
+    take_key(&p->to, p->out);
+    p->to.valid &= aim(p, &p->out->endpoints.at[p->out->tried - 1]);
+    tell_change(p->c);
+}
+
+void rguard__uvc_notices_stop(struct peer *p)
+{
+    const struct sockaddr nowhere = {.sa_family = AF_UNSPEC};
+    if (p->to.valid) {
+        p->to = (struct notice_key){0};
+        (void)connect(p->notice_fd, &nowhere, sizeof nowhere);
+        tell_change(p->c);
+    }
+}
+
+int rguard__uvc_notice_fd(struct rguard_channel *base, uint64_t id)
+{
+    const struct peer *p = rguard__uvc_find(uvc_of(base), id);
+    return p != NULL && p->to.valid ? p->notice_fd : -1;
+}
+
+size_t rguard__uvc_notice_code(struct rguard_channel *base, uint64_t id, const uint8_t *head,
+                               uint8_t *code)
+{
+    struct peer *p = rguard__uvc_find(uvc_of(base), id);
+    if (p == NULL || !p->to.valid || p->c->tls == NULL) {
+        return 0;
+    }
+    return make_code(&p->to, head, ++p->to.serial, code) ? RGUARD_NOTICE_CODE : 0;
+}
+
+/* ---- receiving ------------------------------------------------------------------------------- */
+
+void rguard__uvc_notices_from(struct peer *p)
+{
+    take_key(&p->from, p->in);
+}
+
+static bool is_genuine(const struct notice_key *k, const uint8_t *head, const uint8_t *code)
+{
+    uint8_t expected[RGUARD_NOTICE_CODE];
+    return code != NULL && make_code(k, head, rguard__get64(code), expected) &&
+           (CRYPTO_memcmp(code, expected, sizeof expected) == 0 || RGUARD_TEST_OFF("notice_code"));
+}
+
+bool rguard__uvc_notice_is_from(struct rguard_channel *base, uint64_t id, uint64_t nonce,
+                                const uint8_t *head, const uint8_t *code)
+{
+    struct uvc *c = uvc_of(base);
+    struct peer *p = rguard__uvc_find(c, id);
+    if (p == NULL || !p->from.valid || p->nonce != nonce) {
+        return false;
+    }
+    if (c->tls == NULL) {
+        return code == NULL;
+    }
+    if (!is_genuine(&p->from, head, code)) {
+        c->bad_frames++;
+        return false;
+    }
+    if (rguard__get64(code) <= p->from.serial && !RGUARD_TEST_OFF("notice_serial")) {
+        return false; /* not counted: every notice is sent twice */
+    }
+    p->from.serial = rguard__get64(code);
+    return true;
+}
+
+static void on_alloc(uv_handle_t *h, size_t suggested, uv_buf_t *buf)
+{
+    struct uvc *c = h->data;
+    (void)suggested;
+    *buf = uv_buf_init(c->datagram, sizeof c->datagram);
+}
+
+static void on_datagram(uv_udp_t *u, ssize_t n, const uv_buf_t *buf, const struct sockaddr *from,
+                        unsigned flags)
+{
+    struct uvc *c = u->data;
+    if (n < 0 || from == NULL || c->closing) {
+        return;
+    }
+    if ((flags & UV_UDP_PARTIAL) != 0) {
+        c->bad_frames++;
+        return;
+    }
+    c->cfg.events.notice(c->cfg.events.user, (const uint8_t *)buf->base, (size_t)n);
+}
+
+int rguard__uvc_notices_listen(struct uvc *c)
+{
+    int rv = uv_udp_bind(&c->udp, &c->self.any, 0);
+    return rv != 0 ? rv : uv_udp_recv_start(&c->udp, on_alloc, on_datagram);
+}

@@ -1,0 +1,426 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The channel's life, and what it offers beside connections: timers, the clock, the log's
+ * descriptor, work. */
+#include "raftlog/net/channel_uv.h"
+
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/random.h>
+#include <unistd.h>
+
+#define TIMEOUT_MS 5000u
+
+struct work_item
+{
+    uv_work_t req;
+    struct uvc *c;
+    void (*work)(void *user);
+    void (*done)(void *user);
+    void *user;
+};
+
+/* ---- timers, descriptor, work ---------------------------------------------------------------- */
+
+static void on_timer(uv_timer_t *t)
+{
+    struct uvc *c = t->data;
+    c->cfg.events.timer(c->cfg.events.user, (enum rguard_timer)(t - c->timers));
+}
+
+/* From now, but without uv_update_time(). libuv 1.44 runs timers until none is due by the loop's clock:
+ * if they moved it, ticks that together outlast a heartbeat would keep the loop from ever polling. */
+static void uvc_arm(struct rguard_channel *base, enum rguard_timer which, uint64_t ms)
+{
+    struct uvc *c = uvc_of(base);
+    if (!c->closing) {
+        const uint64_t lag = ms != 0 ? uv_hrtime() / 1000000u - uv_now(c->loop) : 0;
+        uv_timer_start(&c->timers[which], on_timer, ms + lag, 0);
+    }
+}
+
+static void uvc_disarm(struct rguard_channel *base, enum rguard_timer which)
+{
+    struct uvc *c = uvc_of(base);
+    if (!c->closing) {
+        uv_timer_stop(&c->timers[which]);
+    }
+}
+
+static uint64_t uvc_now_ms(struct rguard_channel *base)
+{
+    (void)base;
+    return uv_hrtime() / 1000000u;
+}
+
+/* splitmix64; seeded from getrandom. @source Steele, Lea, Flood 2014. */
+static uint32_t uvc_random(struct rguard_channel *base)
+{
+    uint64_t z = (uvc_of(base)->rng += 0x9e3779b97f4a7c15u);
+    z = (z ^ (z >> 30)) * 0xbf58476d1ce4e5b9u;
+    z = (z ^ (z >> 27)) * 0x94d049bb133111ebu;
+    return (uint32_t)((z ^ (z >> 31)) >> 16);
+}
+
+static void on_readable(uv_poll_t *p, int status, int events)
+{
+    struct uvc *c = p->data;
+    (void)status;
+    (void)events;
+    c->cfg.events.readable(c->cfg.events.user);
+}
+
+static int uvc_watch(struct rguard_channel *base, int fd)
+{
+    struct uvc *c = uvc_of(base);
+    if (fd < 0) {
+        return 0;
+    }
+    int rv = uv_poll_init(c->loop, &c->poll, fd);
+    if (rv != 0) {
+        return rv;
+    }
+    c->poll.data = c;
+    c->polling = true;
+    c->refs++;
+    return uv_poll_start(&c->poll, UV_READABLE, on_readable);
+}
+
+static void work_run(uv_work_t *req)
+{
+    struct work_item *w = req->data;
+    w->work(w->user);
+}
+
+static void work_done(uv_work_t *req, int status)
+{
+    struct work_item *w = req->data;
+    struct uvc *c = w->c;
+    (void)status;
+    w->done(w->user); /* also while closing: it releases what it holds */
+    free(w);
+    rguard__uvc_unref(c);
+}
+
+static int uvc_work(struct rguard_channel *base, void (*work)(void *), void (*done)(void *),
+                    void *user)
+{
+    struct uvc *c = uvc_of(base);
+    struct work_item *w = malloc(sizeof *w);
+    if (w == NULL) {
+        return -ENOMEM;
+    }
+    *w = (struct work_item){.c = c, .work = work, .done = done, .user = user};
+    w->req.data = w;
+    int rv = uv_queue_work(c->loop, &w->req, work_run, work_done);
+    if (rv != 0) {
+        free(w);
+        return rv;
+    }
+    c->refs++;
+    return 0;
+}
+
+/* ---- what is known of peers ------------------------------------------------------------------ */
+
+static void uvc_cluster(struct rguard_channel *base, uint64_t id, uint64_t peer)
+{
+    struct uvc *c = uvc_of(base);
+    struct peer *p = rguard__uvc_find(c, peer);
+    c->cluster = id;
+    if (p != NULL) {
+        p->kin = p->up;
+    }
+}
+
+static uint64_t uvc_nonce(struct rguard_channel *base, uint64_t id)
+{
+    struct peer *p = rguard__uvc_find(uvc_of(base), id);
+    return p != NULL && p->in != NULL ? p->nonce : 0;
+}
+
+static bool uvc_accepts(struct rguard_channel *base, uint64_t id)
+{
+    const struct peer *p = rguard__uvc_find(uvc_of(base), id);
+    return p != NULL && (p->accepted || (p->out != NULL && p->out->accepted));
+}
+
+static const char *uvc_announced(struct rguard_channel *base, uint64_t id)
+{
+    struct peer *p = rguard__uvc_find(uvc_of(base), id);
+    return p != NULL && p->announced[0] != '\0' ? p->announced : NULL;
+}
+
+static unsigned uvc_connected(struct rguard_channel *base)
+{
+    struct uvc *c = uvc_of(base);
+    unsigned n = 0;
+    FOR_EACH_PLACE (p, c) {
+        n += p->up && p->in != NULL;
+    }
+    return n;
+}
+
+static unsigned uvc_round_trip_ms(struct rguard_channel *base)
+{
+    unsigned most = 0;
+    FOR_EACH_PLACE (p, uvc_of(base)) {
+        int fd;
+        if (p->out != NULL && uv_fileno((uv_handle_t *)&p->out->tcp, &fd) == 0) {
+            unsigned ms = rguard__round_trip_ms(fd);
+            most = ms > most ? ms : most;
+        }
+    }
+    return most;
+}
+
+static uint64_t uvc_bad_frames(struct rguard_channel *base)
+{
+    return uvc_of(base)->bad_frames;
+}
+
+/* ---- keys ------------------------------------------------------------------------------------ */
+
+/* Of a link that has ended nobody can tell any more what it was made with. */
+static void keep_to_keys(struct uvc *c)
+{
+    for (struct link *l = c->links; l != NULL; l = l->next) {
+        if (l->state != LINK_ENDED && !rguard__session_carry_over(&l->session, c->tls)) {
+            rguard__link_end(l);
+        }
+    }
+    FOR_EACH_PLACE (p, c) {
+        p->from.valid &= p->in != NULL;
+        p->attempt = p->retry_ms = 0;
+        if (!p->up) {
+            rguard__uvc_notices_stop(p);
+            rguard__uvc_call(p);
+        }
+    }
+    c->enquiry_attempt = 0;
+}
+
+static int uvc_reload_keys(struct rguard_channel *base, char *errmsg, size_t cap)
+{
+    struct uvc *c = uvc_of(base);
+    struct rguard_tls *old = c->tls, *fresh;
+    if (old == NULL) {
+        return 0;
+    }
+    int rv = rguard__tls_load(&c->cfg.tls, c->cfg.id, &fresh, errmsg, cap);
+    if (rv != 0) {
+        return rv;
+    }
+    if (fresh->flaw != NULL) {
+        rv = rguard__fail(errmsg, cap, -EINVAL, "certificate %s: %s", c->cfg.tls.cert, fresh->flaw);
+        rguard__tls_free(fresh);
+        return rv;
+    }
+    c->tls = fresh;
+    memset(c->complaints, 0, sizeof c->complaints); /* what is still wrong is worth saying again */
+    keep_to_keys(c);
+    rguard__tls_free(old);
+    return 0;
+}
+
+/* A node with a flawed certificate starts: the clock may be wrong, and a reload can mend it. */
+static int load_keys(struct uvc *c, char *errmsg, size_t cap)
+{
+    if (c->cfg.tls.key == NULL && c->cfg.tls.cert == NULL) {
+        return 0;
+    }
+    int rv = rguard__tls_load(&c->cfg.tls, c->cfg.id, &c->tls, errmsg, cap);
+    if (rv == 0 && c->tls->flaw != NULL) {
+        rguard__uvc_say(c, RGUARD_LOG_ERROR, "peers will refuse certificate %s: %s",
+                        c->cfg.tls.cert, c->tls->flaw);
+    }
+    return rv;
+}
+
+/* ---- life ------------------------------------------------------------------------------------ */
+
+static int uvc_start(struct rguard_channel *base)
+{
+    struct uvc *c = uvc_of(base);
+    c->started = true;
+    FOR_EACH_PLACE (p, c) {
+        rguard__uvc_call(p);
+    }
+    return 0;
+}
+
+static void for_each_timer(struct uvc *c, void (*visit)(struct uvc *c, uv_timer_t *t))
+{
+    visit(c, &c->listen_again);
+    visit(c, &c->deadlines);
+    visit(c, &c->rest);
+    for (int i = 0; i < RGUARD_TIMER_COUNT; i++) {
+        visit(c, &c->timers[i]);
+    }
+    FOR_EACH_PLACE (p, c) {
+        visit(c, &p->retry);
+    }
+}
+
+static void open_timer(struct uvc *c, uv_timer_t *t)
+{
+    uv_timer_init(c->loop, t);
+    t->data = c;
+    c->refs++;
+}
+
+static void embedded_closed(uv_handle_t *h)
+{
+    rguard__uvc_unref(h->data);
+}
+
+static void close_timer(struct uvc *c, uv_timer_t *t)
+{
+    t->data = c;
+    uv_close((uv_handle_t *)t, embedded_closed);
+}
+
+static void uvc_close(struct rguard_channel *base, void (*closed)(void *), void *user)
+{
+    struct uvc *c = uvc_of(base);
+    RGUARD_ASSERT(!c->closing);
+    c->closing = true;
+    c->closed = closed;
+    c->closed_user = user;
+    rguard__uvc_unlisten(c);
+    uv_close((uv_handle_t *)&c->udp, embedded_closed);
+    if (c->polling) {
+        uv_close((uv_handle_t *)&c->poll, embedded_closed);
+    }
+    for_each_timer(c, close_timer);
+    for (struct link *l = c->links; l != NULL; l = l->next) {
+        rguard__link_end(l);
+    }
+}
+
+static const struct rguard_channel_ops ops = {
+    .start = uvc_start,
+    .peer = rguard__uvc_peer,
+    .forget = rguard__uvc_forget,
+    .check = rguard__uvc_check,
+    .enquire = rguard__uvc_enquire,
+    .send = rguard__uvc_send,
+    .cluster = uvc_cluster,
+    .nonce = uvc_nonce,
+    .accepts = uvc_accepts,
+    .announced = uvc_announced,
+    .connected = uvc_connected,
+    .round_trip_ms = uvc_round_trip_ms,
+    .bad_frames = uvc_bad_frames,
+    .notice_fd = rguard__uvc_notice_fd,
+    .notice_code = rguard__uvc_notice_code,
+    .notice_is_from = rguard__uvc_notice_is_from,
+    .reload_keys = uvc_reload_keys,
+    .arm = uvc_arm,
+    .disarm = uvc_disarm,
+    .now_ms = uvc_now_ms,
+    .random = uvc_random,
+    .watch = uvc_watch,
+    .work = uvc_work,
+    .close = uvc_close,
+};
+
+static bool is_of_this_machine(const union rguard_endpoint *e)
+{
+    int fd = socket(e->any.sa_family, SOCK_DGRAM | SOCK_CLOEXEC, 0);
+    if (fd < 0) {
+        return false;
+    }
+    bool ours = bind(fd, &e->any, sizeof *e) == 0 || errno != EADDRNOTAVAIL;
+    close(fd);
+    return ours;
+}
+
+static int refuse_address(const char *address, int rv, char *errmsg, size_t cap)
+{
+    return rguard__fail(errmsg, cap, rv, "raft address %s %s", address,
+                        rv == RGUARD_EREFUSED ? NOT_LOOPBACK : NOT_AN_ADDRESS);
+}
+
+/* The one lookup that is waited for. */
+static int find_self(struct uvc *c, char *errmsg, size_t cap)
+{
+    struct rguard_endpoints e;
+    int rv = rguard__uvc_check(&c->base, c->cfg.address);
+    if (rv != 0) {
+        return refuse_address(c->cfg.address, rv, errmsg, cap);
+    }
+    if (rguard__address_parse(c->cfg.bind, &e) != 0) {
+        return refuse_address(c->cfg.bind, -EINVAL, errmsg, cap);
+    }
+    rguard__address_resolve(c->cfg.bind, &e);
+    if (e.n == 0) {
+        return rguard__fail(errmsg, cap, -EADDRNOTAVAIL, "raft address %s: %s", c->cfg.bind,
+                            gai_strerror(e.error));
+    }
+    if (!rguard__uvc_serves(c, &e)) {
+        return refuse_address(c->cfg.bind, RGUARD_EREFUSED, errmsg, cap);
+    }
+    unsigned i = 0;
+    while (i + 1 < e.n && !is_of_this_machine(&e.at[i])) {
+        i++;
+    }
+    c->self = e.at[i];
+    return 0;
+}
+
+/* What needs no handles. */
+static int prepare(struct uvc *c, char *errmsg, size_t cap)
+{
+    c->base.ops = &ops;
+    c->cfg.bind = c->cfg.bind != NULL ? c->cfg.bind : c->cfg.address;
+    c->cfg.timeout_ms = c->cfg.timeout_ms != 0 ? c->cfg.timeout_ms : TIMEOUT_MS;
+    FOR_EACH_PLACE (p, c) {
+        p->c = c;
+        p->notice_fd = -1;
+    }
+    if (getrandom(&c->rng, sizeof c->rng, 0) != (ssize_t)sizeof c->rng) {
+        return rguard__fail(errmsg, cap, -EIO, "out of randomness");
+    }
+    int rv = load_keys(c, errmsg, cap);
+    return rv != 0 ? rv : find_self(c, errmsg, cap);
+}
+
+static int open_handles(struct uvc *c)
+{
+    uv_tcp_init(c->loop, &c->listener);
+    uv_udp_init(c->loop, &c->udp);
+    c->listener.data = c->udp.data = c;
+    c->refs = 2;
+    for_each_timer(c, open_timer);
+    int rv = rguard__uvc_listen(c);
+    return rv != 0 ? rv : rguard__uvc_notices_listen(c);
+}
+
+int rguard__channel_uv(uv_loop_t *loop, const struct rguard_channel_config *config,
+                       struct rguard_channel **out)
+{
+    struct uvc *c = calloc(1, sizeof *c);
+    if (c == NULL) {
+        return rguard__fail(config->errmsg, config->errmsg_cap, -ENOMEM, "out of memory");
+    }
+    c->cfg = *config;
+    c->loop = loop;
+    int rv = prepare(c, config->errmsg, config->errmsg_cap);
+    if (rv != 0) {
+        rguard__tls_free(c->tls);
+        free(c);
+        return rv;
+    }
+    rv = open_handles(c);
+    if (rv != 0) {
+        rguard__fail(config->errmsg, config->errmsg_cap, rv, "raft address %s: %s", c->cfg.bind,
+                     rguard_strerror(rv));
+        uvc_close(&c->base, NULL, NULL);
+        return rv;
+    }
+    *out = &c->base;
+    return 0;
+}

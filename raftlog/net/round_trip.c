@@ -1,0 +1,17 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* How far away the other end of a connection is. The kernel's average includes acknowledgements
+ * that were held back, so its minimum is taken. Only its own header has that, and clashes with
+ * libuv's. */
+#include "raftlog/net/wire.h"
+
+#include <linux/tcp.h>
+#include <netinet/in.h>
+
+unsigned rguard__round_trip_ms(int fd)
+{
+    struct tcp_info info = {0};
+    socklen_t len = sizeof info;
+    bool known =
+        getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &len) == 0 && info.tcpi_min_rtt != UINT32_MAX;
+    return known ? info.tcpi_min_rtt / 1000 : 0;
+}

@@ -1,0 +1,66 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The bytes of OFFER, WANT and PART, which are alike:
+ *
+ *     {index u64, bytes u64, form u64, round u64, at u64, upto u64, crc u32, crc of the rest u32} rest
+ *
+ * The CRC of a chunk is made where it is read from the disk, long before that of its frame. */
+#include "raftlog/net/transfer.h"
+
+#include <raftguard/crc32c.h>
+#include <raftguard/testing.h>
+
+#include <errno.h>
+
+#define CHUNK_BYTES (256u << 10)
+
+size_t rguard__chunk_bytes(const struct rguard_node *node)
+{
+    return node->seams.chunk_bytes != 0 ? node->seams.chunk_bytes : CHUNK_BYTES;
+}
+
+bool rguard__same_data(const struct rguard_transfer *a, const struct rguard_transfer *b)
+{
+    return a->index == b->index && a->bytes == b->bytes && a->crc == b->crc &&
+           a->form.section == b->form.section && a->form.files == b->form.files;
+}
+
+int rguard__transfer_send(const struct rguard_node *node, uint64_t peer, uint16_t type,
+                          const struct rguard_transfer *t)
+{
+    uint8_t head[RGUARD_TRANSFER_HEAD];
+    if (node->muted || node->ended) {
+        return -ENOTCONN;
+    }
+    uint8_t *p = rguard__put64(head, t->index);
+    p = rguard__put64(p, t->bytes);
+    p = rguard__form_put(p, t->form);
+    p = rguard__put64(p, t->round);
+    p = rguard__put64(p, t->at);
+    p = rguard__put64(p, t->upto);
+    rguard__put32(rguard__put32(p, t->crc), t->rest_crc);
+    const struct iovec iov[2] = {{head, sizeof head}, {(void *)(uintptr_t)t->rest, t->len}};
+    return node->net->send(node->channel, peer, type, iov, t->len > 0 ? 2 : 1, NULL, NULL);
+}
+
+int rguard__transfer_decode(const uint8_t *body, size_t len, struct rguard_transfer *t)
+{
+    if (len < RGUARD_TRANSFER_HEAD) {
+        return RGUARD_EPROTO;
+    }
+    *t = (struct rguard_transfer){.index = rguard__get64(body),
+                                  .bytes = rguard__get64(body + 8),
+                                  .round = rguard__get64(body + 24),
+                                  .at = rguard__get64(body + 32),
+                                  .upto = rguard__get64(body + 40),
+                                  .crc = rguard__get32(body + 48),
+                                  .rest_crc = rguard__get32(body + 52),
+                                  .rest = body + RGUARD_TRANSFER_HEAD,
+                                  .len = len - RGUARD_TRANSFER_HEAD};
+    if (!rguard__form_get(body + 16, t->bytes, &t->form) || t->bytes > INT64_MAX ||
+        t->at > t->bytes || t->upto > t->bytes) {
+        return RGUARD_EPROTO;
+    }
+    return rguard_crc32c(0, t->rest, t->len) == t->rest_crc || RGUARD_TEST_OFF("chunk_crc")
+               ? 0
+               : RGUARD_ECHECKSUM;
+}

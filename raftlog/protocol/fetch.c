@@ -1,0 +1,198 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Fetching the records that the log misses. Each peer is swept through all of them, one question at
+ * a time, and passes over those that another is being asked for. A peer need not lead, run or be
+ * whole: it gives what it has, if its log matches (wal/repair/trade.c).
+ *
+ * Invariant: a record leaves only if it has the checksum that it was stored with, and the log is
+ * offered only what answers an open question. */
+#include "raftlog/protocol/aid.h"
+
+#include <raftguard/crc32c.h>
+
+#include <stdlib.h>
+#include <string.h>
+
+#define ANSWER_BYTES (256u << 10) /* unless one record is longer */
+#define SWEEPS       3u
+#define IN_USE       4u /* records at a time while libraft runs: mending holds up the loop */
+
+/* ---- asking ---------------------------------------------------------------------------------- */
+
+static uint64_t behind_open_questions(const struct rguard_peers *ps, const struct rguard_fetch *f,
+                                      uint64_t from)
+{
+    struct rguard_want first;
+    for (unsigned i = 0; i < ps->n_contacts && rguard__wal_wants(ps->node->wal, from, &first, 1);) {
+        const struct rguard_source *s = &f->sources[i];
+        bool taken = s->echo != 0 && first.index >= s->first && first.index <= s->last;
+        from = taken ? s->last + 1 : from;
+        i = taken ? 0 : i + 1;
+    }
+    return from;
+}
+
+/* Only the first sweep shares the work: later ones find out who has what. */
+static void ask(struct rguard_peers *ps, struct rguard_fetch *f, unsigned i)
+{
+    struct rguard_source *s = &f->sources[i];
+    struct rguard_want wants[RGUARD_MOST_WANTS];
+    uint8_t items[RGUARD_MOST_WANTS * RGUARD_WANT_BYTES];
+    const uint64_t from = s->sweeps == 0 ? behind_open_questions(ps, f, s->next) : s->next;
+    const size_t most = ps->node->started ? IN_USE : RGUARD_MOST_WANTS;
+    const size_t n = rguard__wal_wants(ps->node->wal, from, wants, most);
+    if (n == 0) {
+        s->next = 0;
+        s->sweeps++;
+        return;
+    }
+    s->first = s->last = wants[0].index;
+    for (size_t k = 0; k < n; k++) {
+        rguard__want_put(items + k * RGUARD_WANT_BYTES, wants[k]);
+        s->first = wants[k].index < s->first ? wants[k].index : s->first;
+        s->last = wants[k].index > s->last ? wants[k].index : s->last;
+    }
+    s->echo = ps->node->nonce + ++f->questions;
+    s->asked_ms = rguard__now(ps->node);
+    rguard__aid_send(ps, ps->contacts[i].peer,
+                     (struct rguard_aid){.kind = RGUARD_AID_WANTS,
+                                         .echo = s->echo,
+                                         .items = items,
+                                         .len = n * RGUARD_WANT_BYTES});
+}
+
+void rguard__fetch_ask(struct rguard_peers *ps, struct rguard_fetch *f)
+{
+    for (unsigned i = 0; i < ps->n_contacts; i++) {
+        struct rguard_source *s = &f->sources[i];
+        bool due = rguard__now(ps->node) - s->asked_ms >= ps->node->opt.election_ms;
+        if (!rguard__may_aid(ps, &ps->contacts[i])) {
+            *s = (struct rguard_source){.echo = 0};
+            continue;
+        }
+        if (s->echo != 0 && due) {
+            s->echo = 0;
+            s->sweeps++;
+        }
+        if (s->echo == 0 && (s->sweeps < SWEEPS || s->next != 0 || due)) {
+            ask(ps, f, i);
+        }
+    }
+}
+
+bool rguard__fetch_is_vain(struct rguard_peers *ps, const struct rguard_fetch *f)
+{
+    unsigned there = 0, swept = 0;
+    for (unsigned i = 0; i < ps->n_contacts; i++) {
+        if (rguard__may_aid(ps, &ps->contacts[i])) {
+            there++;
+            swept += f->sources[i].sweeps >= SWEEPS;
+        }
+    }
+    return there > 0 && swept == there;
+}
+
+/* ---- giving ---------------------------------------------------------------------------------- */
+
+static const void *in_memory(const struct rguard_peers *ps, const struct rguard_wal_record *r)
+{
+    const struct raft_entry *e = rguard__log_entry(ps->raft, r->index);
+    bool same = e != NULL && e->term == r->term && e->buf.len == r->len &&
+                rguard_crc32c(0, e->buf.base, r->len) == r->crc;
+    return same ? e->buf.base : NULL;
+}
+
+/* Returns the bytes that it has put at @to. */
+static size_t copy_out(struct rguard_peers *ps, struct rguard_wal_record r, uint8_t *to)
+{
+    const void *data = in_memory(ps, &r);
+    if (data != NULL) {
+        memcpy(to + RGUARD_COPY_HEAD, data, r.len);
+    } else if (rguard_wal_read(ps->node->wal, r.index, &r, to + RGUARD_COPY_HEAD, r.len) != 0) {
+        return 0;
+    }
+    rguard__copy_put(to, &(struct rguard_copy){r, rguard__wal_term(ps->node->wal, r.index - 1)});
+    return RGUARD_COPY_HEAD + r.len;
+}
+
+void rguard__fetch_serve(struct rguard_peers *ps, struct rguard_fetch *f, uint64_t peer,
+                         struct rguard_aid a)
+{
+    struct rguard_aid answer = {.kind = RGUARD_AID_COPIES, .echo = a.echo};
+    struct rguard_wal_record r;
+    uint8_t *items = NULL;
+    for (struct rguard_want want; answer.len < ANSWER_BYTES && rguard__want_next(&a, &want);) {
+        answer.index = want.index;
+        if (!rguard__wal_matches(ps->node->wal, want) ||
+            rguard_wal_stat(ps->node->wal, want.index, &r) != 0) {
+            continue;
+        }
+        uint8_t *more = realloc(items, answer.len + RGUARD_COPY_HEAD + r.len);
+        if (more == NULL) {
+            break;
+        }
+        answer.items = items = more;
+        size_t len = copy_out(ps, r, items + answer.len);
+        answer.len += len;
+        f->served += len > 0;
+    }
+    rguard__aid_send(ps, peer, answer);
+    free(items);
+}
+
+/* ---- taking ---------------------------------------------------------------------------------- */
+
+/* Index and term name a record only within one cluster. From a peer that cannot say which is its,
+ * the checksum must be there to judge. */
+static bool take(struct rguard_peers *ps, const struct rguard_copy *c, bool ours)
+{
+    const struct rguard_wal_record *r = &c->record;
+    struct rguard_wal_record known;
+    return (ours || rguard_wal_fault_record(ps->node->wal, r->index, &known) == 0) &&
+           (r->type != RAFT_COMMAND || rguard__envelope_check(r->data, r->len) == 0) &&
+           rguard__wal_offer(ps->node->wal, r, c->prev_term) == 0;
+}
+
+bool rguard__fetch_hear(struct rguard_peers *ps, struct rguard_fetch *f, uint64_t peer,
+                        struct rguard_aid a)
+{
+    struct rguard_source *s = &f->sources[rguard__contact(ps, peer) - ps->contacts];
+    if (s->echo == 0 || a.echo != s->echo || a.index < s->first || a.index > s->last) {
+        return false;
+    }
+    s->echo = 0;
+    s->next = a.index + 1;
+    bool good = true;
+    for (struct rguard_copy c; rguard__copy_next(&a, &c);) {
+        bool asked = c.record.index >= s->first && c.record.index <= s->last;
+        if (asked && !rguard__wal_misses(ps->node->wal, c.record.index)) {
+            continue; /* another peer was faster */
+        }
+        bool taken = asked && take(ps, &c, rguard__aid_is_ours(ps, &a));
+        f->fetched += taken;
+        good = good && taken;
+    }
+    return good;
+}
+
+void rguard__fetch_gained(struct rguard_fetch *f)
+{
+    for (unsigned i = 0; i < RGUARD_CHANNEL_MAX_PEERS; i++) {
+        f->sources[i].sweeps = 0;
+    }
+}
+
+bool rguard__fetch_from_memory(struct rguard_peers *ps)
+{
+    struct rguard_want wants[IN_USE];
+    struct rguard_wal_record r;
+    rguard_wal *wal = ps->node->wal;
+    const size_t n = rguard__wal_wants(wal, rguard__log_offset(ps->raft) + 1, wants, IN_USE);
+    bool any = false;
+    for (size_t i = 0; i < n; i++) {
+        if (rguard_wal_fault_record(wal, wants[i].index, &r) == 0) {
+            r.data = in_memory(ps, &r);
+            any |= rguard__wal_offer(wal, &r, 0) == 0;
+        }
+    }
+    return any;
+}

@@ -1,0 +1,267 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What a node does whose directory is empty: it asks the others before it writes anything.
+ *
+ *     a leader calls                       join: a learner, until that leader has made it whole (naming.c)
+ *     all are as empty, or a majority is
+ *     and the rest has been silent for
+ *     two election timeouts                found a cluster, each with the same first entry
+ *     else                                 ask on
+ *
+ * A peer is silent only if nothing at its address accepts a connection. One that refuses the
+ * handshake may have data under another key, and one that hangs up does not know this node, which
+ * is to be added there. No peer counts as silent for a node that has heard of a history, in this
+ * boot or, where it was one with data, in any.
+ *
+ * A node founds nothing with RGUARD_FOUNDING_NEVER, before listen_ms has passed, or once a node
+ * with data that is not among its peers has called it: its cluster has grown since the options were
+ * written.
+ *
+ * Founders store a token that follows from each other's boots, and the cluster's id begins with it
+ * (naming.c). So one that comes back with its first entry alone knows the others again.
+ *
+ * Invariant: a node that has lost its directory never counts as one that has promised nothing,
+ * unless a majority has lost theirs. Then there is a new cluster, and who comes back later with the
+ * old one's data is refused.
+ *
+ * Members of the first release have written their first entry by themselves and cannot be asked:
+ * one counts as silent once it has asked for votes with that entry alone. */
+#include "raftlog/protocol/peers.h"
+
+#include <raftguard/testing.h>
+
+#include <sys/param.h>
+
+#define PATIENCE 2u /* election timeouts */
+
+_Static_assert(RGUARD_CHANNEL_MAX_PEERS <= 32, "struct rguard_founding has a bit for each peer");
+
+static bool never_founds(const struct rguard_peers *ps)
+{
+    return ps->node->opt.founding == RGUARD_FOUNDING_NEVER;
+}
+
+/* The bit of @peer in the masks of struct rguard_founding; 0 if it is not among the options. */
+static uint32_t bit_of(const struct rguard_peers *ps, uint64_t peer)
+{
+    for (size_t i = 0; i < ps->node->opt.n_peers; i++) {
+        if (ps->node->opt.peers[i].id == peer) {
+            return UINT32_C(1) << i;
+        }
+    }
+    return 0;
+}
+
+bool rguard__must_ask(const struct rguard_peers *ps)
+{
+    const struct rguard_replica_options *o = &ps->node->opt;
+    return rguard_wal_last_index(ps->node->wal) == 0 && rguard__is_fresh(ps) &&
+           (o->n_peers != 1 || o->listen_ms != 0 || never_founds(ps)) &&
+           !RGUARD_TEST_OFF("ask_first");
+}
+
+/* The same for all who found together, and for nobody else: they know each other's boots. */
+static uint64_t founding_token(const struct rguard_peers *ps)
+{
+    uint64_t id = 0;
+    for (size_t i = 0; i < ps->node->opt.n_peers; i++) {
+        uint64_t peer = ps->node->opt.peers[i].id;
+        uint64_t h = peer == ps->node->opt.id ? ps->node->nonce
+                                              : ps->node->net->nonce(ps->node->channel, peer);
+        h = (h ^ peer) * 0xbf58476d1ce4e5b9u;
+        id += h ^ h >> 29; /* in any order */
+    }
+    return MAX(id >> 32, 1) << 32;
+}
+
+static enum rguard_beginning decide(struct rguard_peers *ps, bool found)
+{
+    ps->founding.asking = false;
+    if (found) {
+        RGUARD_ASSERT(!never_founds(ps) && !ps->founding.claimed);
+        rguard__identity_whole(ps);
+        rguard__identity_propose(ps, founding_token(ps));
+        ps->founding.founder = true;
+    } else {
+        rguard__identity_lose(ps); /* it may be one that has lost everything */
+    }
+    return found ? RGUARD_BEGIN_FOUND : RGUARD_BEGIN_JOIN;
+}
+
+static uint64_t left_to_listen_ms(const struct rguard_peers *ps)
+{
+    const uint64_t end = ps->founding.since_ms + ps->node->opt.listen_ms;
+    return end - MIN(end, rguard__now(ps->node));
+}
+
+static void arm_tick(struct rguard_peers *ps)
+{
+    const uint64_t left = left_to_listen_ms(ps), beat = ps->node->opt.heartbeat_ms;
+    rguard__arm(ps->node, RGUARD_TIMER_TICK, left != 0 ? MIN(left, beat) : beat);
+}
+
+void rguard__founding_begin(struct rguard_peers *ps)
+{
+    ps->founding.asking = true;
+    ps->founding.since_ms = rguard__now(ps->node);
+    ps->founding.claimed = ps->node->opt.n_peers == 1 && ps->node->member.company != 0;
+    if (never_founds(ps)) {
+        rguard__say(ps->node, RGUARD_LOG_WARN,
+                    "%s is empty, and founding is set to never: this node waits for a leader%s. To "
+                    "found a new cluster, set founding to auto for one start",
+                    ps->node->opt.dir,
+                    ps->node->opt.n_peers == 1 ? ", and needs peers or an address to join" : "");
+    } else if (ps->founding.claimed) {
+        rguard__say(ps->node, RGUARD_LOG_ERROR,
+                    "a cluster has called this node before, so it founds none: give it all members "
+                    "as peers, or an address to join. To found a new cluster, empty %s",
+                    ps->node->opt.dir);
+    }
+    arm_tick(ps);
+}
+
+static void note_answer(struct rguard_peers *ps, uint64_t peer, bool say)
+{
+    ps->founding.answered_ms = rguard__now(ps->node);
+    if (say && (ps->founding.said & bit_of(ps, peer)) == 0) {
+        ps->founding.said |= bit_of(ps, peer);
+        rguard__say(ps->node, RGUARD_LOG_INFO,
+                    "peer %llu closes connections or does not introduce itself, so no cluster is "
+                    "founded: it has another key, does not know this node, which waits to be "
+                    "added, hangs, or is another program",
+                    (unsigned long long)peer);
+    }
+}
+
+/* True if @peer, which has not introduced itself, shows any sign of life. */
+static bool answers(struct rguard_peers *ps, uint64_t peer)
+{
+    const struct rguard_node *node = ps->node;
+    if (RGUARD_TEST_OFF("shut_out") || (rguard__contact_kin(ps, peer) == RGUARD_KIN_FIRST_RELEASE &&
+                                        (ps->founding.blank & bit_of(ps, peer)) != 0)) {
+        return false;
+    }
+    return node->net->nonce(node->channel, peer) != 0 ||
+           (node->net->accepts != NULL && node->net->accepts(node->channel, peer));
+}
+
+/* Somebody has said something, or time has passed. */
+enum rguard_beginning rguard__founding_poll(struct rguard_peers *ps)
+{
+    size_t fresh = 1, silent = 0;
+    if (!ps->founding.asking || ps->node->closing) {
+        return RGUARD_BEGIN_NOT_YET;
+    }
+    for (size_t i = 0; i < ps->node->opt.n_peers; i++) {
+        const struct rguard_contact *c = rguard__contact(ps, ps->node->opt.peers[i].id);
+        if (ps->node->opt.peers[i].id == ps->node->opt.id) {
+            continue;
+        }
+        if (c != NULL && !c->about.fresh) {
+            if (!ps->founding.history) {
+                rguard__say(ps->node, RGUARD_LOG_INFO,
+                            "peer %llu has a cluster already: this node joins it as soon as "
+                            "somebody leads it",
+                            (unsigned long long)c->peer);
+            }
+            ps->founding.history = true;
+            if (c->about.last > 1 || c->about.cluster != 0) {
+                rguard__identity_remember_others(ps); /* they may be silent after the next start */
+            }
+            return RGUARD_BEGIN_NOT_YET;
+        }
+        fresh += c != NULL && (c->about.last == 0 || c->about.founder);
+        silent += c == NULL;
+        if (c == NULL && answers(ps, ps->node->opt.peers[i].id)) {
+            note_answer(ps, ps->node->opt.peers[i].id,
+                        rguard__now(ps->node) - ps->founding.since_ms > ps->node->opt.election_ms);
+        }
+    }
+    if (never_founds(ps) || ps->founding.claimed || left_to_listen_ms(ps) > 0) {
+        return RGUARD_BEGIN_NOT_YET;
+    }
+    uint64_t since = MAX(ps->founding.answered_ms, ps->founding.since_ms);
+    bool patient = ps->founding.history || ps->node->member.company != 0 ||
+                   rguard__now(ps->node) - since < (uint64_t)PATIENCE * ps->node->opt.election_ms;
+    if (silent > 0 && fresh > ps->node->opt.n_peers / 2 && !patient) {
+        rguard__say(ps->node, RGUARD_LOG_WARN,
+                    "founds a new, empty cluster, though %zu of %zu peers did not answer: if "
+                    "there was data before, stop this node and start those first",
+                    silent, ps->node->opt.n_peers - 1);
+    }
+    if (silent == 0 || (fresh > ps->node->opt.n_peers / 2 && !patient)) {
+        return decide(ps, true);
+    }
+    return RGUARD_BEGIN_NOT_YET;
+}
+
+enum rguard_beginning rguard__founding_tick(struct rguard_peers *ps)
+{
+    arm_tick(ps);
+    rguard__contact_introduce(ps, 0, true); /* the first one may have been lost */
+    rguard__enquiry_tick(ps);               /* the leader may be none of those that it was given */
+    return rguard__founding_poll(ps);
+}
+
+/* Somebody knows this node whom it does not know: a cluster that has grown since the options were
+ * written. */
+void rguard__founding_stranger(struct rguard_peers *ps)
+{
+    ps->founding.history = ps->founding.history || ps->founding.asking;
+}
+
+/* A caller without data is a new node that lists this one, and is to be added after the founding. */
+bool rguard__founding_overhear(struct rguard_peers *ps, uint64_t id, uint16_t type,
+                               const uint8_t *body, size_t len)
+{
+    if (!ps->founding.asking || ps->founding.claimed || ps->node->closing ||
+        RGUARD_TEST_OFF("overhear")) {
+        return false;
+    }
+    if (rguard__introduces_data(type, body, len)) {
+        ps->founding.claimed = true;
+        rguard__identity_remember_others(ps);
+        rguard__say(ps->node, RGUARD_LOG_WARN,
+                    "node %llu has a cluster and calls this node, so it founds none. Unless one of "
+                    "its peers is a member, give it all members as peers, or an address to join",
+                    (unsigned long long)id);
+    }
+    return type == RGUARD_FRAME_HELLO || type == RGUARD_FRAME_ANNOUNCE;
+}
+
+/* Whoever ends a connection without having introduced itself. */
+void rguard__founding_shut_out(struct rguard_peers *ps, uint64_t peer)
+{
+    if (!ps->founding.asking || ps->node->closing ||
+        ps->node->net->nonce(ps->node->channel, peer) != 0 || RGUARD_TEST_OFF("shut_out")) {
+        return;
+    }
+    note_answer(ps, peer, true);
+}
+
+/* A candidate of the first release shows how long its log is. */
+static void hear_old_candidate(struct rguard_peers *ps, uint64_t peer, const uint8_t *body,
+                               size_t len)
+{
+    struct raft_message m;
+    if (rguard__message_open(ps, peer, RAFT_IO_REQUEST_VOTE, body, len, &m)) {
+        ps->founding.blank &= ~bit_of(ps, peer);
+        ps->founding.blank |= m.request_vote.last_log_index <= 1 ? bit_of(ps, peer) : 0;
+    }
+}
+
+/* A leader of the first release has a history, though it cannot say so. */
+enum rguard_beginning rguard__founding_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
+                                             const uint8_t *body, size_t len)
+{
+    if (ps->founding.asking && type == RAFT_IO_REQUEST_VOTE &&
+        rguard__contact_kin(ps, peer) == RGUARD_KIN_FIRST_RELEASE) {
+        hear_old_candidate(ps, peer, body, len);
+    }
+    if (ps->founding.asking &&
+        (type == RAFT_IO_APPEND_ENTRIES || type == RAFT_IO_INSTALL_SNAPSHOT) &&
+        (rguard__contact_kin(ps, peer) == RGUARD_KIN_FIRST_RELEASE ||
+         rguard__contact_kin(ps, peer) == RGUARD_KIN_SAME)) {
+        return decide(ps, false);
+    }
+    return RGUARD_BEGIN_NOT_YET;
+}

@@ -1,0 +1,499 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Handover: a leader that is hurt tells its followers, and one leads before any timer fires.
+ *
+ * Happy path
+ *   1. On becoming leader the notice of this term is built into a page of its own, which is then
+ *      made read-only: the fault that the notice will report cannot scribble over it.
+ *   2. A violation: the hook, in the signal handler, checks the page's check word and send()s the
+ *      notice to every peer, twice. Nothing else happens there. A leader that is killed or hangs
+ *      has left a copy with its watcher (watchdog/watch.h).
+ *   3. A follower takes a notice for real only if it comes from the leader it follows, in the term
+ *      it is in, with the boot nonce of that leader's connection. It finds its rank among the
+ *      followers by the acknowledged indexes that travel along (nonsense in them can only cost
+ *      time).
+ *   4. Rank 0 hands its own libraft a TimeoutNow with its own last index and term; rank k does so
+ *      k steps later, unless it has voted or a new leader has shown up. The vote rules still decide:
+ *      a notice can start an election, never win one.
+ *
+ * On a host, steps 1 and 2 are the host's, for all groups at once (multiraft/last_words.c). A leader whose
+ * process goes on gives its notice to the channel.
+ *
+ * Failure modes
+ *   notice lost on every path: the election timeout, as without a notice.
+ *   rank 0 dead, muted or on probation: rank 1, one step later.
+ *   the notice overtakes the last entries, and rank 0 is refused for its shorter log: the same.
+ *   rank 0 is slow, and rank 1 stands in the same term: rematch.c.
+ *   own append in flight: libraft 0.15 would campaign with entries that are not durable; the
+ *   campaign waits for the completion.
+ *
+ *     datagram = {magic u32, version u32, crc u32, n_hints u32, leader u64, nonce u64, term u64}
+ *                n_hints x {id u64, acked u64}
+ *                with TLS: a code for this receiver (channel_notice.c)
+ *     crc covers everything before the hints, with itself and n_hints zero. In version 2, and only there, it is
+ *     seeded with the id of the cluster.
+ *
+ * The code is about the same bytes as the crc. It cannot cover the hints, which change after it is
+ * prepared. */
+#include "raftlog/protocol/peers.h"
+#include "raftlog/watchdog/watch.h"
+
+#include <raftguard/crc32c.h>
+#include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
+#include <raftguard/trace.h>
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/socket.h>
+
+#define NOTICE_MAGIC   0x314e4752u /* "RGN1" */
+#define NOTICE_PLAIN   1u          /* versions */
+#define NOTICE_CLUSTER 2u
+#define NOTICE_BYTES   RGUARD_NOTICE_HEAD
+#define HINT_BYTES     16u
+#define NOTICE_MAX     (NOTICE_BYTES + HINT_BYTES * RGUARD_CHANNEL_MAX_PEERS + RGUARD_NOTICE_CODE)
+#define HEIR           UINT64_C(0x5249454852494548) /* as a hint: nobody else is to stand */
+#define STEP_MS        8u
+
+/* One page, read-only but for the moment of arming. */
+struct notice_page
+{
+    uint32_t check; /* CRC32C of everything after it */
+    uint32_t armed;
+    uint64_t term;
+    uint32_t n;
+    uint32_t reserved;
+    struct rguard_receiver to[RGUARD_CHANNEL_MAX_PEERS];
+    uint8_t notice[NOTICE_BYTES];
+};
+
+struct rguard_notice
+{
+    struct notice_page *page;
+    size_t bytes; /* of its mapping; 0: on a host, where it has none */
+    /* Not sealed: written with every acknowledgement. A hint, not a promise. */
+    uint64_t hint_id[RGUARD_CHANNEL_MAX_PEERS];
+    uint64_t hint_acked[RGUARD_CHANNEL_MAX_PEERS];
+    uint32_t n_hints;
+    volatile uint64_t spent_term; /* a notice of this term is out */
+};
+
+/* Of the head, in which crc and n_hints are zero. */
+static uint32_t notice_crc(const uint8_t *head, uint64_t cluster)
+{
+    uint8_t id[8];
+    rguard__put64(id, cluster);
+    return rguard_crc32c(cluster != 0 ? rguard_crc32c(0, id, 8) : 0, head, NOTICE_BYTES);
+}
+
+static uint32_t page_check(const struct notice_page *p)
+{
+    return rguard_crc32c(0, &p->armed, sizeof *p - offsetof(struct notice_page, armed));
+}
+
+static bool protect(const struct rguard_notice *g, int how)
+{
+    return g->bytes == 0 || mprotect(g->page, g->bytes, how) == 0;
+}
+
+static void page_write(struct rguard_notice *g, const struct notice_page *content)
+{
+    if (protect(g, PROT_READ | PROT_WRITE)) {
+        *g->page = *content;
+        g->page->check = page_check(g->page);
+        protect(g, PROT_READ);
+    }
+}
+
+/* ---- the dying side -------------------------------------------------------------------------- */
+
+unsigned rguard__notice_send(struct rguard_peers *ps)
+{
+    struct rguard_notice *g = ps->handover.notice;
+    if (g == NULL || ps->node->opt.no_notice || RGUARD_TEST_OFF("gasp")) {
+        return 0;
+    }
+    const struct notice_page *p = g->page;
+    if (page_check(p) != p->check || !p->armed || g->spent_term == p->term) {
+        return 0;
+    }
+    g->spent_term = p->term;
+    uint8_t bytes[NOTICE_MAX];
+    memcpy(bytes, p->notice, NOTICE_BYTES);
+    uint32_t n = g->n_hints <= RGUARD_CHANNEL_MAX_PEERS ? g->n_hints : 0;
+    rguard__put32(bytes + 12, n);
+    for (uint32_t i = 0; i < n; i++) {
+        uint8_t *at = rguard__put64(bytes + NOTICE_BYTES + i * HINT_BYTES, g->hint_id[i]);
+        rguard__put64(at, g->hint_acked[i]);
+    }
+    size_t len = NOTICE_BYTES + n * HINT_BYTES;
+    unsigned reached = 0;
+    for (uint32_t i = 0; i < n && g->bytes == 0 && ps->node->channel != NULL; i++) {
+        reached += ps->node->net->notice(ps->node->channel, g->hint_id[i], bytes, len) == 0;
+    }
+    for (int round = 0; round < 2; round++) {
+        for (uint32_t i = 0; i < p->n; i++) {
+            const struct rguard_receiver *to = &p->to[i];
+            memcpy(bytes + len, to->code, sizeof to->code);
+            ssize_t sent = send(to->fd, bytes, len + to->code_len, MSG_DONTWAIT | MSG_NOSIGNAL);
+            reached += round == 0 && sent > 0;
+        }
+    }
+    ps->handover.notices_sent++;
+    rguard_trace(RGUARD_TRACE_NOTICE_SENT, p->term, 0, reached, 0);
+    return reached;
+}
+
+static void copy_to_watcher(const struct rguard_peers *ps, const struct notice_page *page)
+{
+    const struct rguard_notice *g = ps->handover.notice;
+    uint8_t head[NOTICE_BYTES];
+    memcpy(head, page->notice, sizeof head);
+    rguard__put32(head + 12, g->n_hints);
+    for (uint32_t i = 0; i < g->n_hints; i++) {
+        rguard__watch_hint(ps->node, i, g->hint_id[i], g->hint_acked[i]);
+    }
+    rguard__watch_entrust(ps->node, head, g->n_hints, page->to, page->n);
+}
+
+/* Addresses the notice in @page to the voters, and seals it. */
+static void arm(struct rguard_peers *ps, struct notice_page *page)
+{
+    struct rguard_notice *g = ps->handover.notice;
+    const struct rguard_node *node = ps->node;
+    page->n = 0;
+    for (uint32_t i = 0; i < g->n_hints && g->bytes != 0; i++) {
+        struct rguard_receiver to = {.fd = node->net->notice_fd(node->channel, g->hint_id[i])};
+        if (to.fd < 0) {
+            continue;
+        }
+        if (node->net->notice_code != NULL) {
+            to.code_len = (uint32_t)node->net->notice_code(node->channel, g->hint_id[i],
+                                                           page->notice, to.code);
+        }
+        page->to[page->n++] = to;
+    }
+    page_write(g, page);
+    copy_to_watcher(ps, page);
+}
+
+void rguard__notice_renew(struct rguard_peers *ps)
+{
+    const struct rguard_notice *g = ps->handover.notice;
+    if (g != NULL && g->page->armed && page_check(g->page) == g->page->check &&
+        !RGUARD_TEST_OFF("notice_renew")) {
+        struct notice_page page = *g->page;
+        arm(ps, &page);
+    }
+}
+
+/* Nobody may have heard it, or been able to lead: a fault in the same term is told all the same. */
+void rguard__notice_rearm(struct rguard_peers *ps)
+{
+    if (ps->handover.notice != NULL && !RGUARD_TEST_OFF("gasp_again")) {
+        rguard__notice_renew(ps); /* a code is good once */
+        ps->handover.notice->spent_term = 0;
+    }
+}
+
+void rguard__handover_lead(struct rguard_peers *ps)
+{
+    struct rguard_notice *g = ps->handover.notice;
+    struct raft *r = ps->raft;
+    struct notice_page page = {.armed = 1, .term = rguard__term(r)};
+    g->n_hints = 0;
+    for (unsigned i = 0; i < rguard__members(r)->n; i++) {
+        const struct raft_server *s = &rguard__members(r)->servers[i];
+        if (s->id == ps->node->opt.id || s->role != RAFT_VOTER ||
+            g->n_hints == RGUARD_CHANNEL_MAX_PEERS) {
+            continue;
+        }
+        g->hint_id[g->n_hints] = s->id;
+        g->hint_acked[g->n_hints++] = 0;
+    }
+    uint64_t cluster = ps->node->member.cluster;
+    uint8_t *p = rguard__put32(page.notice, NOTICE_MAGIC);
+    p = rguard__put32(p, cluster != 0 ? NOTICE_CLUSTER : NOTICE_PLAIN);
+    p = rguard__put32(p, 0);
+    p = rguard__put32(p, 0);
+    p = rguard__put64(p, ps->node->opt.id);
+    p = rguard__put64(p, ps->node->nonce);
+    rguard__put64(p, rguard__term(r));
+    rguard__put32(page.notice + 8, notice_crc(page.notice, cluster));
+    arm(ps, &page);
+}
+
+/* Who votes has changed under this leader: others are told. */
+void rguard__handover_members(struct rguard_peers *ps)
+{
+    const struct rguard_notice *g = ps->handover.notice;
+    const struct raft *r = ps->raft;
+    bool same = true;
+    uint32_t n = 0;
+    for (unsigned i = 0; i < rguard__members(r)->n && n < RGUARD_CHANNEL_MAX_PEERS; i++) {
+        const struct raft_server *s = &rguard__members(r)->servers[i];
+        if (s->id != ps->node->opt.id && s->role == RAFT_VOTER) {
+            same = same && n < g->n_hints && g->hint_id[n] == s->id;
+            n++;
+        }
+    }
+    if ((!same || n != g->n_hints) && !RGUARD_TEST_OFF("new_voters")) {
+        rguard__handover_lead(ps);
+    }
+}
+
+void rguard__handover_follow(struct rguard_peers *ps)
+{
+    struct notice_page disarmed = {0};
+    if (ps->handover.notice->page->armed) {
+        page_write(ps->handover.notice, &disarmed);
+        copy_to_watcher(ps, &disarmed);
+    }
+}
+
+void rguard__handover_acked(struct rguard_peers *ps, uint64_t peer, uint64_t index)
+{
+    struct rguard_notice *g = ps->handover.notice;
+    for (uint32_t i = 0; i < g->n_hints; i++) {
+        if (g->hint_id[i] == peer && g->hint_acked[i] < index) {
+            g->hint_acked[i] = index;
+            rguard__watch_hint(ps->node, i, peer, index);
+        }
+    }
+}
+
+void rguard__notice_heir(struct rguard_peers *ps, uint64_t heir)
+{
+    rguard__handover_acked(ps, heir, HEIR);
+    rguard__notice_send(ps);
+    rguard__notice_rearm(ps);
+    rguard__handover_lead(ps); /* the next notice is for all again */
+}
+
+/* Has a majority stored what this leader has not? */
+bool rguard__handover_helps(const struct rguard_peers *ps)
+{
+    const struct rguard_notice *g = ps->handover.notice;
+    unsigned ahead = 0;
+    for (uint32_t i = 0; i < g->n_hints; i++) {
+        ahead += g->hint_acked[i] > rguard__stored(ps->raft);
+    }
+    return ahead > (g->n_hints + 1) / 2 || RGUARD_TEST_OFF("slow_disks");
+}
+
+/* ---- the following side ---------------------------------------------------------------------- */
+
+/* Followers in order of what they acknowledged, then of id; the position of this node among
+ * them. */
+static unsigned own_rank(uint64_t self, const uint8_t *hints, uint32_t n)
+{
+    uint64_t own_acked = 0;
+    unsigned rank = 0;
+    bool known = false;
+    for (uint32_t i = 0; i < n; i++) {
+        if (rguard__get64(hints + i * HINT_BYTES) == self) {
+            own_acked = rguard__get64(hints + i * HINT_BYTES + 8);
+            known = true;
+        }
+    }
+    for (uint32_t i = 0; i < n; i++) {
+        uint64_t id = rguard__get64(hints + i * HINT_BYTES);
+        uint64_t acked = rguard__get64(hints + i * HINT_BYTES + 8);
+        if (id != self && (!known || acked > own_acked || (acked == own_acked && id < self))) {
+            rank++;
+        }
+    }
+    return rank;
+}
+
+/* Long enough to hear from the rank before: two that stand at once split the vote. */
+uint64_t rguard__handover_step_ms(const struct rguard_node *node)
+{
+    return STEP_MS +
+           (node->net->round_trip_ms != NULL ? node->net->round_trip_ms(node->channel) : 0);
+}
+
+static bool names_another(uint64_t self, const uint8_t *hints, uint32_t n)
+{
+    for (uint32_t i = 0; i < n; i++) {
+        if (rguard__get64(hints + i * HINT_BYTES + 8) == HEIR) {
+            return rguard__get64(hints + i * HINT_BYTES) != self;
+        }
+    }
+    return false;
+}
+
+/* @return the number of hints, or negative when the datagram is not a notice of this cluster. */
+static int notice_parse(const uint8_t *bytes, size_t len, const struct rguard_peers *ps)
+{
+    /* The leader has applied the entry that names the cluster; here it may only be in the log. */
+    uint64_t id = ps->node->member.cluster != 0 ? ps->node->member.cluster : ps->identity.named;
+    uint64_t cluster = 0;
+    uint8_t head[NOTICE_BYTES];
+    if (len < NOTICE_BYTES || rguard__get32(bytes) != NOTICE_MAGIC) {
+        return RGUARD_EPROTO;
+    }
+    if (rguard__get32(bytes + 4) == NOTICE_CLUSTER && id != 0) {
+        cluster = id;
+    } else if (rguard__get32(bytes + 4) != NOTICE_PLAIN || ps->node->member.cluster != 0) {
+        return RGUARD_EPROTO;
+    }
+    uint32_t n = rguard__get32(bytes + 12);
+    size_t bare = NOTICE_BYTES + (size_t)n * HINT_BYTES;
+    if (n > RGUARD_CHANNEL_MAX_PEERS || (len != bare && len != bare + RGUARD_NOTICE_CODE)) {
+        return RGUARD_EPROTO;
+    }
+    memcpy(head, bytes, NOTICE_BYTES);
+    rguard__put32(head + 8, 0);
+    rguard__put32(head + 12, 0);
+    return notice_crc(head, cluster) == rguard__get32(bytes + 8) ? (int)n : RGUARD_ECHECKSUM;
+}
+
+static bool is_from(const struct rguard_node *node, uint64_t leader, uint64_t nonce,
+                    const uint8_t *bytes, size_t len)
+{
+    size_t bare = NOTICE_BYTES + rguard__get32(bytes + 12) * HINT_BYTES;
+    const uint8_t *code = len > bare ? bytes + bare : NULL;
+    uint8_t head[NOTICE_BYTES];
+    if (node->net->notice_is_from == NULL) {
+        return code == NULL && nonce != 0 && nonce == node->net->nonce(node->channel, leader);
+    }
+    memcpy(head, bytes, sizeof head);
+    rguard__put32(head + 12, 0);
+    return node->net->notice_is_from(node->channel, leader, nonce, head, code);
+}
+
+/* Also in a later term in which it has neither voted nor heard a leader: it has refused an heir,
+ * whose request may even have overtaken the notice. */
+static bool still_follows(const struct rguard_peers *ps, uint64_t term, uint64_t leader)
+{
+    const struct raft *r = ps->raft;
+    const bool refused = rguard__voted_for(r) == 0 && ps->libraft->matched_term == term &&
+                         !RGUARD_TEST_OFF("short_heir");
+    return rguard__role(r) == RAFT_FOLLOWER && rguard__followed(r) == leader &&
+           (rguard__term(r) == term || refused);
+}
+
+/* False: it is no news, or not of this node's leader. */
+static bool queue_up(struct rguard_peers *ps, uint64_t term, uint64_t leader, unsigned rank)
+{
+    struct rguard_handover_state *h = &ps->handover;
+    if (!still_follows(ps, term, leader) ||
+        (h->wanted_term == term && h->wanted_leader == leader)) {
+        return false;
+    }
+    ps->handover.notices_received++;
+    rguard_trace(RGUARD_TRACE_NOTICE_RECV, term, rguard__log_last(ps->raft), leader, rank);
+    h->wanted = true;
+    h->wanted_term = term;
+    h->wanted_leader = leader;
+    h->wanted_at_ms =
+        rguard__now(ps->node) + (rank > 0 ? rank * rguard__handover_step_ms(ps->node) : 0);
+    h->give_up_ms = h->wanted_at_ms + ps->node->opt.election_ms;
+    return true;
+}
+
+bool rguard__notice_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len)
+{
+    int n = notice_parse(bytes, len, ps);
+    if (n < 0 || !ps->node->started ||
+        RGUARD_FP_IF("raftlog/notice", "a leader's notice is lost")) {
+        return false;
+    }
+    uint64_t leader = rguard__get64(bytes + 16);
+    uint64_t nonce = rguard__get64(bytes + 24);
+    uint64_t term = rguard__get64(bytes + 32);
+    if (RGUARD_TEST_OFF("notice_check")) {
+        term = rguard__term(ps->raft);
+        leader = rguard__followed(ps->raft);
+        nonce = leader != 0 ? ps->node->net->nonce(ps->node->channel, leader) : 0;
+    }
+    return is_from(ps->node, leader, nonce, bytes, len) &&
+           !names_another(ps->node->opt.id, bytes + NOTICE_BYTES, (uint32_t)n) &&
+           queue_up(ps, term, leader,
+                    own_rank(ps->node->opt.id, bytes + NOTICE_BYTES, (uint32_t)n));
+}
+
+/* There are no hints. The ranks turn with the group's id, so that the heirs share the groups. */
+bool rguard__leader_is_gone(struct rguard_peers *ps, uint64_t peer)
+{
+    const struct raft_configuration *members = rguard__members(ps->raft);
+    const uint64_t self = ps->node->opt.id;
+    unsigned heirs = 0, before = 0;
+    for (unsigned i = 0; i < members->n; i++) {
+        const struct raft_server *s = &members->servers[i];
+        heirs += s->id != peer && s->role == RAFT_VOTER;
+        before += s->id != peer && s->role == RAFT_VOTER && s->id < self;
+    }
+    return heirs > 0 && rguard__conf_votes(members, self) && !ps->node->opt.no_notice &&
+           queue_up(ps, rguard__term(ps->raft), peer,
+                    (unsigned)((before + ps->node->opt.group % heirs) % heirs));
+}
+
+bool rguard__handover_is_due(struct rguard_peers *ps, bool may_campaign, bool storing)
+{
+    struct rguard_handover_state *h = &ps->handover;
+    if (!h->wanted) {
+        return false;
+    }
+    uint64_t now = rguard__now(ps->node);
+    if (!still_follows(ps, h->wanted_term, h->wanted_leader) || !may_campaign ||
+        now > h->give_up_ms) {
+        h->wanted = false;
+        h->wanted_term = RGUARD_TEST_OFF("deaf") ? h->wanted_term : 0; /* hears the next one */
+        return false;
+    }
+    if (now < h->wanted_at_ms) {
+        rguard__arm(ps->node, RGUARD_TIMER_HANDOVER, h->wanted_at_ms - now);
+        return false;
+    }
+    if (storing) {
+        return false; /* its completion is a turn, and asks again */
+    }
+    RGUARD_FP_POINT("raftlog/handover", "before a follower stands for election by notice");
+    h->wanted = false;
+    h->campaigning = true;
+    h->stood_ms = now;
+    ps->handover.elections++;
+    return true;
+}
+
+/* ---- life ------------------------------------------------------------------------------------ */
+
+int rguard__handover_open(struct rguard_peers *ps)
+{
+    struct rguard_notice *g = calloc(1, sizeof *g);
+    struct notice_page disarmed = {0};
+    if (g == NULL) {
+        return -ENOMEM;
+    }
+    g->bytes = ps->node->opt.host == NULL ? 4096 : 0;
+    _Static_assert(sizeof(struct notice_page) <= 4096, "the notice fits one page");
+    g->page = g->bytes == 0 ? malloc(sizeof *g->page)
+                            : mmap(NULL, g->bytes, PROT_READ | PROT_WRITE,
+                                   MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    if (g->page == MAP_FAILED || g->page == NULL) {
+        free(g);
+        return -ENOMEM;
+    }
+    page_write(g, &disarmed);
+    ps->handover.notice = g;
+    return 0;
+}
+
+void rguard__handover_close(struct rguard_peers *ps)
+{
+    struct rguard_notice *g = ps->handover.notice;
+    if (g == NULL) {
+        return;
+    }
+    ps->handover.notice = NULL;
+    if (g->bytes == 0) {
+        free(g->page);
+    } else {
+        munmap(g->page, g->bytes);
+    }
+    free(g);
+}

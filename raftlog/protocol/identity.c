@@ -1,0 +1,221 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Which cluster this node is of, and whether it remembers what it has promised: as the metadata has
+ * it, and as entries in the log say. naming.c tells how such entries come about.
+ *
+ *     entry of type barrier = {magic u64, kind u32, crc32c of the rest u32, a u64, b u64}
+ *         1 cluster    a: its id
+ *         2 returned   a: member, b: which loss of its memory (struct rguard_wal_member)
+ *         3 the same, of two voters
+ *         4 proposed   a: an id
+ *         5 replace    a: voter that is to go, b: standby that the next entry promotes */
+#include "raftlog/protocol/peers.h"
+
+#include <raftguard/crc32c.h>
+
+#define SAYS_MAGIC 0x5359415352475252ULL /* "RRGRSAYS" */
+
+/* ---- what an entry says ---------------------------------------------------------------------- */
+
+static uint32_t says_crc(const uint8_t *p)
+{
+    return rguard_crc32c(rguard_crc32c(0, p, 12), p + 16, RGUARD_SAYS_BYTES - 16);
+}
+
+void rguard__says_next(struct rguard_peers *ps, uint32_t kind, uint64_t a, uint64_t b)
+{
+    uint8_t *p = ps->identity.says;
+    ps->identity.saying = true;
+    rguard__put64(p, SAYS_MAGIC);
+    rguard__put32(p + 8, kind);
+    rguard__put64(rguard__put64(p + 16, a), b);
+    rguard__put32(p + 12, says_crc(p));
+}
+
+static bool says_something(const struct raft_buffer *buf)
+{
+    const uint8_t *p = buf->base;
+    return buf->len == RGUARD_SAYS_BYTES && rguard__get64(p) == SAYS_MAGIC &&
+           rguard__get32(p + 12) == says_crc(p);
+}
+
+uint64_t rguard__says_replaced(const struct rguard_peers *ps)
+{
+    const struct raft *r = ps->raft;
+    const raft_index change = rguard__log_configuration(r, 1, rguard__log_last(r));
+    const struct raft_entry *e = change > 0 ? rguard__log_entry(r, change - 1) : NULL;
+    if (e == NULL || e->type != RAFT_BARRIER || e->term != rguard__log_term(r, change) ||
+        !says_something(&e->buf)) {
+        return 0;
+    }
+    const uint8_t *p = e->buf.base;
+    bool promoted = rguard__get32(p + 8) == RGUARD_SAYS_REPLACE &&
+                    rguard__conf_votes(rguard__members(r), rguard__get64(p + 24));
+    return promoted ? rguard__get64(p + 16) : 0;
+}
+
+static void note(struct rguard_peers *ps, uint64_t index, const struct raft_buffer *buf)
+{
+    struct rguard_identity *i = &ps->identity;
+    const uint8_t *p = buf->base;
+    if (!says_something(buf)) {
+        return;
+    }
+    uint32_t kind = rguard__get32(p + 8);
+    uint64_t a = rguard__get64(p + 16), b = rguard__get64(p + 24);
+    if (kind == RGUARD_SAYS_CLUSTER && i->named_at == 0) {
+        i->named_at = index;
+        i->named = a;
+    } else if (kind == RGUARD_SAYS_MAYBE) {
+        i->proposed_at = index;
+        i->proposed = a;
+    } else if ((kind == RGUARD_SAYS_BACK || kind == RGUARD_SAYS_BACK_2) && a == ps->node->opt.id &&
+               b == ps->node->member.returning) {
+        i->back_at = index;
+        i->back_stored = kind == RGUARD_SAYS_BACK_2;
+    }
+}
+
+void rguard__says_note(struct rguard_peers *ps, uint64_t first, const struct raft_entry *entries,
+                       size_t n)
+{
+    for (size_t i = 0; i < n; i++) {
+        if (entries[i].type == RAFT_BARRIER) {
+            note(ps, first + i, &entries[i].buf);
+        }
+    }
+}
+
+/* What the entries that libraft is not given say of this member: it may not be in the metadata
+ * yet. */
+int rguard__says_read(struct rguard_peers *ps, uint64_t end)
+{
+    uint8_t bytes[RGUARD_SAYS_BYTES];
+    const struct raft_buffer buf = {bytes, sizeof bytes};
+    struct rguard_wal_record rec;
+    int rv = 0;
+    for (uint64_t i = rguard__log_begins(ps->node); i < end && rv == 0; i++) {
+        rv = rguard_wal_stat(ps->node->wal, i, &rec);
+        if (rv == 0 && rec.type == RAFT_BARRIER && rec.len == sizeof bytes) {
+            rv = rguard_wal_read(ps->node->wal, i, &rec, bytes, sizeof bytes);
+            note(ps, i, &buf);
+        }
+    }
+    return rv;
+}
+
+void rguard__says_cut(struct rguard_peers *ps, uint64_t from)
+{
+    struct rguard_identity *i = &ps->identity;
+    if (i->named_at >= from) {
+        i->named_at = i->named = 0;
+    }
+    if (i->proposed_at >= from) {
+        i->proposed_at = i->proposed = 0;
+    }
+    i->back_at = i->back_at >= from ? 0 : i->back_at;
+}
+
+/* ---- in the metadata ------------------------------------------------------------------------- */
+
+static void insist(struct rguard_peers *ps, int rv)
+{
+    if (rv != 0) {
+        rguard__say(ps->node, RGUARD_LOG_ERROR, "cannot note what this member is: %s",
+                    rguard_strerror(rv));
+        rguard__node_die(ps->node, "its storage failed");
+    }
+}
+
+static void save(struct rguard_peers *ps, struct rguard_wal_member next)
+{
+    next.size = sizeof next;
+    insist(ps, rguard_wal_member_set(ps->node->wal, &next));
+    ps->node->member = next;
+    ps->identity.changed = true;
+}
+
+int rguard__identity_open(struct rguard_peers *ps)
+{
+    ps->node->member.size = sizeof ps->node->member;
+    rguard_wal_member_get(ps->node->wal, &ps->node->member);
+    int rv = rguard__floor_load(ps->node);
+    return rv != 0 ? rv : rguard__floor_tie(ps->node);
+}
+
+bool rguard__is_fresh(const struct rguard_peers *ps)
+{
+    const struct rguard_wal_member *m = &ps->node->member;
+    uint64_t term, vote;
+    rguard_wal_meta_get(ps->node->wal, &term, &vote);
+    uint64_t last = rguard_wal_last_index(ps->node->wal);
+    return ps->node->damage == RGUARD_DAMAGE_NONE && term <= 1 && vote == 0 && m->cluster == 0 &&
+           (m->returning == 0 ? last <= 1 : last == 0 && !ps->node->started);
+}
+
+void rguard__identity_take(struct rguard_peers *ps, uint64_t cluster)
+{
+    struct rguard_wal_member next = ps->node->member;
+    if (next.cluster != 0 || cluster == 0) {
+        return;
+    }
+    next.cluster = cluster;
+    next.proposed = 0;
+    next.company |= rguard__members(ps->raft)->n > 1;
+    save(ps, next);
+    rguard__say(ps->node, RGUARD_LOG_INFO, "member of cluster %016llx",
+                (unsigned long long)cluster);
+}
+
+void rguard__identity_propose(struct rguard_peers *ps, uint64_t cluster)
+{
+    struct rguard_wal_member next = ps->node->member;
+    next.proposed = cluster;
+    save(ps, next);
+}
+
+bool rguard__same_founders(uint64_t a, uint64_t b)
+{
+    return a != 0 && (a == b || (a >> 32 != 0 && a >> 32 == b >> 32));
+}
+
+void rguard__identity_remember_others(struct rguard_peers *ps)
+{
+    struct rguard_wal_member next = ps->node->member;
+    if (next.company == 0) {
+        next.company = 1;
+        save(ps, next);
+    }
+}
+
+void rguard__identity_lose(struct rguard_peers *ps)
+{
+    struct rguard_wal_member next = ps->node->member;
+    if (rguard__floor_is_unknown(ps->node)) {
+        return;
+    }
+    insist(ps, rguard__floor_forget(ps->node));
+    ps->identity.back_at = 0;
+    next.returning = ps->node->nonce;
+    next.company = 1;
+    save(ps, next);
+    if (ps->enquiry.joining) {
+        return; /* nothing is amiss */
+    }
+    rguard__say(
+        ps->node, RGUARD_LOG_WARN,
+        "there is a cluster, and this node has no records of it: it may have lost them, and has no "
+        "vote until a leader has given it all");
+}
+
+void rguard__identity_whole(struct rguard_peers *ps)
+{
+    const bool returning = ps->node->member.returning != 0;
+    if (!returning && !rguard__has_floor(ps->node)) {
+        return;
+    }
+    insist(ps, rguard__floor_lift(ps->node));
+    ps->identity.back_at = 0;
+    ps->identity.changed = ps->identity.changed || returning;
+    rguard__say(ps->node, RGUARD_LOG_INFO, "whole up to entry %llu: %s", rguard__stored(ps->raft),
+                returning ? "no learner any more" : "this node votes freely");
+}

@@ -1,0 +1,111 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* libraft's messages on the channel. Out, they are split into frames of about 1 MiB. In, every
+ * envelope is checked before libraft sees an entry; what is damaged is dropped and counted. */
+#include "raftlog/protocol/peers.h"
+
+#include <raftguard/failpoint.h>
+
+/* ---- out ------------------------------------------------------------------------------------- */
+
+static int send_frame(struct rguard_peers *ps, const struct raft_message *m, unsigned first,
+                      unsigned n, rguard_channel_sent sent, void *user)
+{
+    struct iovec iov[2];
+    int rv = rguard__rpc_encode(&ps->out, m, first, n);
+    if (rv != 0) {
+        return rv;
+    }
+    (void)RGUARD_FP_DAMAGE("raftlog/message", "a message, before the frame's checksum is made", 0,
+                           ps->out.bytes, ps->out.len);
+    iov[0] = (struct iovec){ps->out.bytes, ps->out.len};
+    if (m->type == RAFT_IO_INSTALL_SNAPSHOT) {
+        iov[1] = (struct iovec){m->install_snapshot.data.base, m->install_snapshot.data.len};
+    }
+    return ps->node->net->send(ps->node->channel, m->server_id, (uint16_t)m->type, iov,
+                               m->type == RAFT_IO_INSTALL_SNAPSHOT ? 2 : 1, sent, user);
+}
+
+/* How many entries from @first on fit one frame; at least one. */
+static unsigned chunk(const struct rguard_peers *ps, const struct raft_append_entries *a,
+                      unsigned first)
+{
+    size_t bytes = 0;
+    size_t limit =
+        ps->node->seams.frame_chunk != 0 ? ps->node->seams.frame_chunk : RGUARD_FRAME_CHUNK;
+    unsigned n = 0;
+    while (first + n < a->n_entries && n < RGUARD_MAX_ENTRIES) {
+        bytes += a->entries[first + n].buf.len + 16;
+        if (n > 0 && bytes > limit) {
+            break;
+        }
+        n++;
+    }
+    return n;
+}
+
+int rguard__message_send(struct rguard_peers *ps, const struct raft_message *m,
+                         rguard_channel_sent sent, void *user, unsigned *frames)
+{
+    const unsigned entries = m->type == RAFT_IO_APPEND_ENTRIES ? m->append_entries.n_entries : 0;
+    unsigned first = 0;
+    if (m->type == RAFT_IO_REQUEST_VOTE) {
+        ps->vote = *m;
+    }
+    struct rguard_contact *c =
+        m->type == RAFT_IO_INSTALL_SNAPSHOT ? rguard__contact(ps, m->server_id) : NULL;
+    if (c != NULL) {
+        c->given = m->install_snapshot.last_index;
+    }
+    rguard__reach(ps, m->server_id);
+    do {
+        unsigned n = entries > 0 ? chunk(ps, &m->append_entries, first) : 0;
+        if (RGUARD_FP_IF("raftlog/duplicate", "a message to a peer is sent twice")) {
+            (void)send_frame(ps, m, first, n, NULL, NULL);
+        }
+        int rv = send_frame(ps, m, first, n, sent, user);
+        if (rv != 0) {
+            return rv;
+        }
+        ++*frames;
+        first += n;
+    } while (first < entries);
+    return 0;
+}
+
+bool rguard__seeks_votes(const struct rguard_peers *ps)
+{
+    return rguard__role(ps->raft) == RAFT_CANDIDATE && ps->vote.type == RAFT_IO_REQUEST_VOTE &&
+           ps->vote.request_vote.term == rguard__term_sought(ps->raft);
+}
+
+void rguard__ask_vote_again(struct rguard_peers *ps, uint64_t peer)
+{
+    if (rguard__rpc_encode(&ps->out, &ps->vote, 0, 0) == 0) {
+        rguard__tell(ps->node, peer, RAFT_IO_REQUEST_VOTE, ps->out.bytes, ps->out.len);
+    }
+}
+
+/* ---- in -------------------------------------------------------------------------------------- */
+
+bool rguard__message_open(struct rguard_peers *ps, uint64_t peer, uint16_t type,
+                          const uint8_t *body, size_t len, struct raft_message *m)
+{
+    const char *address = rguard__address_of(ps, peer);
+    int rv = address != NULL ? rguard__rpc_decode(type, body, len, m) : RGUARD_EPROTO;
+    if (rv != 0) {
+        rguard__say(ps->node, RGUARD_LOG_WARN, "message of type %u from peer %llu dropped: %s",
+                    type, (unsigned long long)peer, rguard_strerror(rv));
+        return false;
+    }
+    m->server_id = peer;
+    m->server_address = address;
+    if (m->type == RAFT_IO_APPEND_ENTRIES &&
+        !rguard__entries_intact(m->append_entries.entries, m->append_entries.n_entries)) {
+        ps->bad_envelopes++;
+        rguard__say(ps->node, RGUARD_LOG_ERROR, "peer %llu sent a command with a damaged envelope",
+                    (unsigned long long)peer);
+        rguard__rpc_discard(m);
+        return false;
+    }
+    return true;
+}

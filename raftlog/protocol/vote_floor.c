@@ -1,0 +1,192 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* How a replica gets rid of its vote floor: rules 3 to 5 of util/vote_floor.h.
+ *
+ * RULE 4. The node asks its peers where their logs end. An entry that was committed with its help
+ * is in the log of every leader of its term or a later one, and in the longest log among all other
+ * voters. Only answers to this process count, because it has lost nothing since it started.
+ *
+ * A voter that has lost entries cannot tell where its log ended. A node whose floor is only a
+ * precaution goes on without it, or one damaged disk would stop a cluster after a power failure.
+ *
+ * RULE 5. A leader that hears of a returning member appends an entry that announces it. The member
+ * acknowledges only what is committed, so a majority of the others commits that entry. From then on
+ * every leader has it, and no candidate that counted on a forgotten vote can win. Of two voters,
+ * the one that has not forgotten has everything, so the entry counts as soon as it is stored. */
+#include "raftlog/protocol/aid.h"
+
+#include <raftguard/testing.h>
+
+/* ---- rule 4: where the others' logs end ------------------------------------------------------ */
+
+void rguard__ends_ask(struct rguard_peers *ps)
+{
+    struct rguard_aid ask = {.kind = RGUARD_AID_ENDS_ASK, .echo = ps->node->nonce};
+    uint64_t vote;
+    rguard_wal_meta_get(ps->node->wal, &ask.term, &vote);
+    rguard__aid_send(ps, 0, ask);
+}
+
+void rguard__ends_answer(struct rguard_peers *ps, uint64_t peer, const struct rguard_aid *a)
+{
+    const struct raft *r = ps->raft;
+    struct rguard_aid answer = {.kind = RGUARD_AID_LOST, .echo = a->echo};
+    if (ps->node->started && (!rguard__is_learner(ps->node) || RGUARD_TEST_OFF("floor_silent"))) {
+        const bool leads =
+            rguard__leads(r) && (rguard__term(r) >= a->term || RGUARD_TEST_OFF("floor_old_leader"));
+        answer.kind = leads ? RGUARD_AID_LEADS : RGUARD_AID_ENDS;
+        answer.index = rguard__log_last(r);
+        answer.term = rguard__log_term(r, answer.index);
+    }
+    rguard__aid_send(ps, peer, answer);
+}
+
+static unsigned place_of(const struct rguard_peer_ends *ends, uint64_t peer)
+{
+    unsigned i = 0;
+    while (i < ends->n && ends->each[i].peer != peer) {
+        i++;
+    }
+    return i;
+}
+
+/* Every answer since the start is good enough, so the shortest is kept. */
+static void keep_shortest(struct rguard_peer_end *known, struct rguard_peer_end heard)
+{
+    if (known->peer == 0 || rguard__log_reaches(known->end, heard.end)) {
+        *known = heard;
+    }
+}
+
+bool rguard__ends_hear(struct rguard_peers *ps, uint64_t peer, const struct rguard_aid *a)
+{
+    struct rguard_peer_ends *ends = &ps->ends;
+    const struct rguard_peer_end heard = {peer, {a->term, a->index}};
+    const unsigned i = place_of(ends, peer);
+    const bool lost = a->kind == RGUARD_AID_LOST; /* It may have lost the cluster's id too. */
+    if (a->echo != ps->node->nonce || (!lost && rguard__contact_kin(ps, peer) != RGUARD_KIN_SAME &&
+                                       !rguard__aid_is_ours(ps, a))) {
+        return false;
+    }
+    if (lost && (!ps->node->floor.is_precaution || RGUARD_TEST_OFF("floor_precaution"))) {
+        return true;
+    }
+    if (a->kind == RGUARD_AID_LEADS) {
+        keep_shortest(&ends->leader, heard);
+    }
+    if (i < RGUARD_CHANNEL_MAX_PEERS) {
+        keep_shortest(&ends->each[i], heard);
+        ends->n += i == ends->n;
+    }
+    return true;
+}
+
+static bool reaches_all_other_voters(const struct rguard_peers *ps, struct rguard_log_end end)
+{
+    const struct raft_configuration *members = rguard__members(ps->raft);
+    for (unsigned k = 0; k < members->n; k++) {
+        const struct raft_server *s = &members->servers[k];
+        const unsigned i = place_of(&ps->ends, s->id);
+        if (s->role == RAFT_VOTER && s->id != ps->node->opt.id &&
+            (i == ps->ends.n || !rguard__log_reaches(end, ps->ends.each[i].end))) {
+            return false;
+        }
+    }
+    return members->n > 0;
+}
+
+/* A node that has given up entries may not know the voters any more, so it needs a leader. */
+static bool reaches_lowered_floor(const struct rguard_peers *ps, struct rguard_log_end end)
+{
+    const struct rguard_peer_end *leader = &ps->ends.leader;
+    if (rguard__floor_is_unknown(ps->node)) {
+        return false;
+    }
+    return (leader->peer != 0 && rguard__log_reaches(end, leader->end)) ||
+           (!rguard__is_learner(ps->node) && reaches_all_other_voters(ps, end));
+}
+
+bool rguard__floor_admits(const struct rguard_peers *ps, const struct raft_request_vote *v)
+{
+    const struct rguard_log_end end = {v->last_log_term, v->last_log_index};
+    return rguard__may_vote_for(ps->node, end) || reaches_lowered_floor(ps, end);
+}
+
+/* ---- rule 5: a leader announces who has returned --------------------------------------------- */
+
+/* A configuration that is not committed may not stay, so there may be a third voter still. */
+static bool is_one_of_two(const struct rguard_peers *ps)
+{
+    const struct raft *r = ps->raft;
+    return rguard__conf_voters(rguard__members(r)) == 2 &&
+           rguard__conf_votes(rguard__members(r), ps->node->opt.id) &&
+           (rguard__log_configuration(r, rguard__committed(r) + 1, rguard__log_last(r)) == 0 ||
+            RGUARD_TEST_OFF("floor_pair"));
+}
+
+/* A member is announced as soon as it receives something, and again at a @tick if a snapshot has
+ * taken it past that entry. */
+static void announce_returns(struct rguard_peers *ps, bool tick)
+{
+    const struct raft *r = ps->raft;
+    if (!rguard__leads(r) || ps->node->muted) {
+        return;
+    }
+    for (unsigned i = 0; i < ps->n_contacts && !ps->identity.barrier.busy; i++) {
+        struct rguard_contact *c = &ps->contacts[i];
+        if (c->about.returning == 0 || c->kin != RGUARD_KIN_SAME ||
+            rguard__contact(ps, c->peer) != c) {
+            continue;
+        }
+        uint64_t has = rguard__progress(r, c->peer).has;
+        if (has > c->said_at || (tick && c->said_at != 0 && has == c->said_at)) {
+            bool pair = is_one_of_two(ps) && rguard__conf_votes(rguard__members(r), c->peer);
+            c->said_at = rguard__says_append(ps, pair ? RGUARD_SAYS_BACK_2 : RGUARD_SAYS_BACK,
+                                             c->peer, c->about.returning);
+        }
+    }
+}
+
+static bool return_is_committed(const struct rguard_peers *ps)
+{
+    const struct rguard_identity *i = &ps->identity;
+    const struct raft *r = ps->raft;
+    if (rguard__applied(r) > 0 && rguard__applied(r) >= ps->libraft->committed &&
+        RGUARD_TEST_OFF("whole")) {
+        return true; /* A planted bug: it is level with somebody who claims to lead. */
+    }
+    return i->back_at != 0 &&
+           (i->back_stored ? rguard__stored(r) : rguard__applied(r)) >= i->back_at;
+}
+
+/* ---- rule 3: the floor ends ------------------------------------------------------------------ */
+
+void rguard__floor_check(struct rguard_peers *ps)
+{
+    if (!rguard__has_floor(ps->node)) {
+        return;
+    }
+    const uint64_t stored = rguard__stored(ps->raft);
+    const struct rguard_log_end end = {rguard__log_term(ps->raft, stored), stored};
+    if (rguard__floor_is_unknown(ps->node)
+            ? return_is_committed(ps)
+            : rguard__floor_is_reached(ps->node, end) || reaches_lowered_floor(ps, end)) {
+        rguard__identity_whole(ps);
+    }
+}
+
+void rguard__floor_settle(struct rguard_peers *ps)
+{
+    rguard__floor_check(ps);
+    if (rguard__leads(ps->raft) && rguard__is_learner(ps->node)) {
+        rguard__step_down(ps->libraft); /* It led a cluster that was only being founded. */
+    }
+    announce_returns(ps, false);
+}
+
+void rguard__floor_tick(struct rguard_peers *ps)
+{
+    if (rguard__has_floor(ps->node) && !rguard__floor_is_unknown(ps->node)) {
+        rguard__ends_ask(ps);
+    }
+    announce_returns(ps, true);
+}

@@ -1,0 +1,222 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The rule of vote_floor.h, and where a directory keeps the floor:
+ *
+ *     the file `owed`                           that floor
+ *     the reminder `torn-<index>`               the end of the term; a full disk can take it too
+ *     `returning` in the metadata, and no file  the floor that no log reaches
+ *
+ * The file is {term u64, index u64}, and then `returning` u64 once a replica knows it. With another
+ * `returning` it is outdated. So the last line is the default, and whatever cuts a log without
+ * knowing of floors errs on the safe side. */
+#include "raftlog/util/support.h"
+#include "wal/repair/member.h"
+
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <stdlib.h>
+
+#define FLOOR_BYTES 16u
+#define TIED_BYTES  24u
+#define FEW_FAULTS  16u
+
+/* ---- the rule -------------------------------------------------------------------------------- */
+
+bool rguard__log_reaches(struct rguard_log_end end, struct rguard_log_end other)
+{
+    return end.term != other.term ? end.term > other.term : end.index >= other.index;
+}
+
+bool rguard__floor_is_unknown(const struct rguard_node *node)
+{
+    return rguard__is_learner(node) && !node->floor.in_file;
+}
+
+bool rguard__has_floor(const struct rguard_node *node)
+{
+    return node->floor.end.index != 0 || rguard__floor_is_unknown(node);
+}
+
+bool rguard__floor_is_reached(const struct rguard_node *node, struct rguard_log_end end)
+{
+    return !rguard__floor_is_unknown(node) && rguard__log_reaches(end, node->floor.end);
+}
+
+bool rguard__may_vote_for(const struct rguard_node *node, struct rguard_log_end candidate)
+{
+    return rguard__floor_is_reached(node, candidate) || RGUARD_TEST_OFF("floor_votes");
+}
+
+bool rguard__may_stand(const struct rguard_node *node)
+{
+    return !rguard__has_floor(node) || RGUARD_TEST_OFF("floor_stands");
+}
+
+bool rguard__counts_for_commit(const struct rguard_node *node)
+{
+    return !rguard__floor_is_unknown(node) || RGUARD_TEST_OFF("floor_acks");
+}
+
+/* ---- where the log ended --------------------------------------------------------------------- */
+
+struct rguard_log_end rguard__log_end(const struct rguard_node *node)
+{
+    const uint64_t last = rguard_wal_last_index(node->wal);
+    return (struct rguard_log_end){rguard__wal_term(node->wal, last), last};
+}
+
+/* No entry that a node has stored is of a later term than its own. */
+static struct rguard_log_end end_of_term(const rguard_wal *wal)
+{
+    uint64_t term, vote;
+    rguard_wal_meta_get(wal, &term, &vote);
+    return (struct rguard_log_end){term, UINT64_MAX};
+}
+
+/* The end is known only if every record still has its index and term. */
+static bool end_is_known(const rguard_wal *wal)
+{
+    struct rguard_wal_fault faults[FEW_FAULTS] = {{.size = sizeof faults[0]}};
+    size_t n = 0;
+    bool known = !rguard__wal_lack(wal).hopeless &&
+                 rguard_wal_faults(wal, faults, FEW_FAULTS, &n) == 0 && n <= FEW_FAULTS;
+    for (size_t i = 0; known && i < n; i++) {
+        known = faults[i].kind == RGUARD_WAL_FAULT_PAYLOAD;
+    }
+    return known;
+}
+
+/* ---- in the directory ------------------------------------------------------------------------ */
+
+static void raise_to(struct rguard_vote_floor *floor, struct rguard_log_end end)
+{
+    if (rguard__log_reaches(end, floor->end)) {
+        floor->end = end;
+    }
+}
+
+/* With @returning 0 the file is tied to no loss. */
+static int write_file(struct rguard_node *node, struct rguard_log_end end, uint64_t returning)
+{
+    uint8_t bytes[TIED_BYTES];
+    const struct iovec iov = {bytes, returning != 0 ? TIED_BYTES : FLOOR_BYTES};
+    RGUARD_ASSERT(end.index != 0);
+    rguard__put64(rguard__put64(rguard__put64(bytes, end.term), end.index), returning);
+    node->floor.file_may_exist = true;
+    return rguard__disk_write_file(node->disk, RGUARD_FLOOR_FILE, &iov, 1);
+}
+
+static int store(struct rguard_node *node, struct rguard_log_end end)
+{
+    struct rguard_vote_floor next = {
+        .end = node->floor.end, .in_file = true, .file_may_exist = true};
+    raise_to(&next, end);
+    int rv = write_file(node, next.end, 0);
+    if (rv == 0) {
+        node->floor = next;
+    }
+    return rv;
+}
+
+/* A damaged file proves no more than that there was a loss. A replica then falls back on rule 5. */
+static int load_file(struct rguard_node *node)
+{
+    struct rguard_vote_floor *floor = &node->floor;
+    void *data = NULL;
+    size_t len = 0;
+    int rv = rguard__disk_read_file(node->disk, RGUARD_FLOOR_FILE, TIED_BYTES, &data, &len);
+    if (rv != 0 && rv != RGUARD_ECHECKSUM && rv != -EFBIG) {
+        return rv == -ENOENT ? 0 : rv;
+    }
+    const uint8_t *p = data;
+    const bool intact = rv == 0 && len >= FLOOR_BYTES && rguard__get64(p + 8) != 0;
+    floor->file_may_exist = true;
+    floor->is_tied = intact && len == TIED_BYTES;
+    floor->in_file =
+        intact && (!floor->is_tied || rguard__get64(p + 16) == node->member.returning ||
+                   RGUARD_TEST_OFF("floor_tied"));
+    if (floor->in_file) {
+        floor->end = (struct rguard_log_end){rguard__get64(p), rguard__get64(p + 8)};
+    }
+    free(data);
+    return 0;
+}
+
+int rguard__floor_load(struct rguard_node *node)
+{
+    uint64_t at;
+    node->floor = (struct rguard_vote_floor){.in_file = false};
+    int rv = load_file(node);
+    if (node->opt.torn_tail == RGUARD_TORN_WAIT && !RGUARD_TEST_OFF("torn_wait")) {
+        const bool listed = rguard__reminder_find(node, RGUARD_REMINDER_TORN, &at) == 0;
+        node->floor.is_precaution = listed && at == RGUARD_NO_SIGN_OF_LOSS;
+        if (!listed || at != 0) {
+            raise_to(&node->floor, end_of_term(node->wal));
+        }
+    }
+    return rv;
+}
+
+/* If the disk takes no new file, the old one still holds the floor. */
+int rguard__floor_tie(struct rguard_node *node)
+{
+    if (node->floor.file_may_exist && node->member.returning == 0) {
+        int rv = rguard__floor_forget(node);
+        return rv != 0 ? rv : rguard__floor_load(node);
+    }
+    if (node->floor.in_file && !node->floor.is_tied) {
+        node->floor.is_tied = write_file(node, node->floor.end, node->member.returning) == 0;
+    }
+    return 0;
+}
+
+int rguard__floor_raise(struct rguard_node *node)
+{
+    if (rguard__floor_is_unknown(node) || rguard__wal_is_forgetful(node->wal)) {
+        return rguard__floor_forget(node);
+    }
+    if (RGUARD_TEST_OFF("floor_raise")) {
+        return 0;
+    }
+    const struct rguard_log_end end = rguard__log_end(node);
+    return store(node, end.term != 0 && end_is_known(node->wal) ? end : end_of_term(node->wal));
+}
+
+int rguard__floor_bound_by_term(struct rguard_node *node)
+{
+    return store(node, end_of_term(node->wal));
+}
+
+int rguard__floor_forget(struct rguard_node *node)
+{
+    struct rguard_disk *d = node->disk;
+    if (!node->floor.file_may_exist) {
+        return 0;
+    }
+    int rv = d->ops->unlink(d, RGUARD_FLOOR_FILE);
+    if (rv == 0 || rv == -ENOENT) {
+        rv = d->ops->sync_dir(d);
+    }
+    if (rv == 0) {
+        node->floor.in_file = node->floor.file_may_exist = false;
+    }
+    return rv;
+}
+
+/* The metadata goes first: with `returning` and without the file, rule 5 would hold. */
+int rguard__floor_lift(struct rguard_node *node)
+{
+    struct rguard_wal_member next = node->member;
+    next.size = sizeof next;
+    next.returning = 0;
+    int rv = rguard_wal_member_set(node->wal, &next);
+    if (rv != 0) {
+        return rv;
+    }
+    node->member = next;
+    if (node->opt.torn_tail == RGUARD_TORN_WAIT) {
+        rguard__reminder_drop(node, RGUARD_REMINDER_TORN);
+    }
+    node->floor.end = (struct rguard_log_end){0, 0};
+    return rguard__floor_forget(node);
+}

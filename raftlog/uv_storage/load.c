@@ -1,0 +1,302 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What libraft starts with. A damaged directory is made to look like that of a follower which is
+ * behind, so that any leader fills it again; the vote floor keeps that safe.
+ *
+ *     found                                  what is given up
+ *     records that no snapshot covers        the log from there on
+ *     no snapshot that the log can follow    everything but term and vote
+ *     by what is left, the only voter        the same: raft_start() would make it the leader
+ *     term and vote lost; no other voter     nothing, and the start fails */
+#include "raftlog/uv_storage/overlay.h"
+
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <sys/param.h>
+
+/* ---- damage ---------------------------------------------------------------------------------- */
+
+struct voters
+{
+    bool self, others;
+};
+
+static struct voters last_voters(const struct rguard_overlay *o)
+{
+    struct raft_configuration members;
+    (void)rguard__last_members(&o->node, o->node.wal, &members);
+    const bool self = rguard__conf_votes(&members, o->id);
+    const struct voters v = {self, rguard__conf_voters(&members) > (self ? 1u : 0u)};
+    raft_configuration_close(&members);
+    return v;
+}
+
+/* The peers may be stock raft_uv and announce no return, so only a noted floor ever ends. */
+static bool has_noted_floor(const struct rguard_overlay *o)
+{
+    return o->node.floor.in_file;
+}
+
+static int refuse(struct rguard_overlay *o, const char *why, const char *tool)
+{
+    return rguard__fail(o->why, sizeof o->why, RGUARD_ECORRUPT, "%s: %s %s", why, tool, o->dir);
+}
+
+static bool is_shortage(int rv)
+{
+    return rv == -ENOSPC || rv == -EDQUOT || rv == -EFBIG || rv == -ENOMEM || rv == -EMFILE ||
+           rv == -ENFILE;
+}
+
+/* The log from its first damage on or, if that does not help, @all. A shortage is no reason for
+ * that: nobody has said that another copy exists. */
+static int put_aside(struct rguard_overlay *o, const rguard_wal *ruin, bool all)
+{
+    struct rguard_wal_options options = rguard__log_options(&o->node);
+    struct rguard_disk *disk;
+    if (!all) {
+        int cut = rguard__real_disk(NULL, o->dir, &disk);
+        cut = cut != 0 ? cut : rguard__wal_give_up_tail(disk, &options);
+        if (cut == 0 || is_shortage(cut)) {
+            return cut;
+        }
+    }
+    options.node_id = o->id;
+    int rv = rguard__real_disk(NULL, o->dir, &disk);
+    return rv != 0 ? rv : rguard__wal_start_over(disk, &options, ruin, o->node.member.cluster, 0);
+}
+
+static int give_up(struct rguard_overlay *o, bool all)
+{
+    struct rguard_node *node = &o->node;
+    const struct rguard_wal_options options = rguard__log_options(node);
+    const bool first = !has_noted_floor(o);
+    if (rguard__wal_is_forgetful(node->wal) && !RGUARD_TEST_OFF("uv_forgetful")) {
+        return refuse(o, "term and vote are lost, so this member must be replaced",
+                      "see rguard-wal verify");
+    }
+    if (first && !last_voters(o).others) {
+        return refuse(o, "damaged, and no other voter is known", "see rguard-wal verify");
+    }
+    int rv = rguard__floor_is_unknown(node) ? rguard__floor_bound_by_term(node)
+                                            : rguard__floor_raise(node);
+    if (rv != 0) {
+        return rv;
+    }
+    rguard__overlay_close(o);
+    rv = rguard__real_ruin(NULL, o->dir, &options, &node->wal);
+    if (rv == 0 && first) {
+        rv = rguard__wal_clear_quarantine(node->wal);
+    }
+    if (rv == 0) {
+        rv = put_aside(o, node->wal, all);
+    }
+    rguard__overlay_close(o);
+    rv = rv != 0 ? rv : rguard__overlay_open(o);
+    return rv == 0 && node->damage != RGUARD_DAMAGE_NONE ? RGUARD_ECORRUPT : rv;
+}
+
+/* The newest good snapshot, without data, or NULL. It is to be freed in any case. */
+static int find_base(struct rguard_overlay *o, struct raft_snapshot **base)
+{
+    int rv = rguard__snapshot_load(&o->storage, base);
+    return rv != 0 ? rv : rguard__reconcile(&o->storage, *base);
+}
+
+static int start_over(struct rguard_overlay *o, struct raft_snapshot **base)
+{
+    rguard__snapshot_free(*base);
+    *base = NULL;
+    return give_up(o, true);
+}
+
+static int make_sound(struct rguard_overlay *o, struct raft_snapshot **base)
+{
+    int rv = o->node.damage != RGUARD_DAMAGE_NONE ? give_up(o, false) : 0;
+    if (rv != 0) {
+        return rv;
+    }
+    rv = find_base(o, base);
+    if (rv != 0) {
+        return rv == RGUARD_ECORRUPT || rv == RGUARD_ECHECKSUM ? start_over(o, base) : rv;
+    }
+    rguard__overlay_stored(o, rguard_wal_last_index(o->node.wal));
+    const struct voters v = last_voters(o);
+    const bool alone = v.self && !v.others && !RGUARD_TEST_OFF("uv_alone");
+    if (has_noted_floor(o)) {
+        return alone ? start_over(o, base) : 0;
+    }
+    if (o->node.member.returning == 0) {
+        return 0;
+    }
+    return alone ? refuse(o, "the log was cut, and names no other voter; if there is none",
+                          "rguard-recover")
+                 : rguard__floor_bound_by_term(&o->node);
+}
+
+/* A leader counts what this node has acknowledged in its term, and need not send it again. A new
+ * term ends that. The mark in the metadata is for the tools. */
+static int begin_return(struct rguard_overlay *o)
+{
+    uint64_t term, vote;
+    rguard__say(&o->node, RGUARD_LOG_WARN,
+                "log: given up from entry %llu on; until a leader has sent that again, this node "
+                "votes as if it still had it, and does not stand",
+                (unsigned long long)rguard_wal_last_index(o->node.wal) + 1);
+    rguard_wal_meta_get(o->node.wal, &term, &vote);
+    o->node.member.returning |= 1;
+    int rv = rguard_wal_member_set(o->node.wal, &o->node.member);
+    return rv != 0 ? rv : rguard_wal_meta_set(o->node.wal, term + 1, 0);
+}
+
+/* ---- load ------------------------------------------------------------------------------------ */
+
+/* In one batch, each at a multiple of 8 as raft_uv has them. */
+static int read_entries(rguard_wal *wal, uint64_t first, struct raft_entry *entries, size_t n)
+{
+    struct rguard_wal_record r;
+    size_t bytes = 1, at = 0;
+    for (size_t i = 0; i < n && rguard_wal_stat(wal, first + i, &r) == 0; i++) {
+        bytes += roundup(r.len, 8u);
+    }
+    uint8_t *batch = raft_malloc(bytes);
+    if (batch == NULL) {
+        return -ENOMEM;
+    }
+    for (size_t i = 0; i < n; i++) {
+        int rv = rguard_wal_read(wal, first + i, &r, batch + at, bytes - at);
+        if (rv != 0) {
+            raft_free(batch);
+            return rv;
+        }
+        entries[i] = (struct raft_entry){.term = r.term,
+                                         .type = (unsigned short)r.type,
+                                         .buf = {batch + at, r.len},
+                                         .batch = batch};
+        at += roundup(r.len, 8u);
+    }
+    return 0;
+}
+
+static int read_log(const struct rguard_node *node, struct raft_entry **entries, size_t *n)
+{
+    const uint64_t first = rguard__log_begins(node);
+    *n = rguard_wal_last_index(node->wal) + 1 - first;
+    *entries = *n > 0 ? raft_calloc(*n, sizeof **entries) : NULL;
+    if (*entries == NULL) {
+        return *n > 0 ? -ENOMEM : 0;
+    }
+    int rv = read_entries(node->wal, first, *entries, *n);
+    if (rv != 0) {
+        raft_free(*entries);
+    }
+    return rv;
+}
+
+/* dqlite drops a struct raft that it has not started without closing it, and opens the directory
+ * again. */
+static void let_go(struct rguard_overlay *o)
+{
+    if (!o->on_loop) {
+        rguard__overlay_close(o);
+    }
+}
+
+static int io_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
+                   struct raft_snapshot **snapshot, raft_index *start_index,
+                   struct raft_entry **entries, size_t *n)
+{
+    struct rguard_overlay *o = rguard__overlay_of(io);
+    struct raft_snapshot *base = NULL;
+    int rv = rguard__overlay_open(o);
+    if (rv == 0) {
+        rv = make_sound(o, &base);
+    }
+    if (rv == 0 && has_noted_floor(o)) {
+        rv = begin_return(o);
+    }
+    if (rv == 0 && base != NULL) {
+        rv = rguard__overlay_fill(o->node.disk, base);
+    }
+    if (rv == 0) {
+        rv = read_log(&o->node, entries, n);
+    }
+    if (rv != 0) {
+        if (base != NULL && base->bufs[0].base != NULL) {
+            raft_free(base->bufs[0].base);
+        }
+        rguard__snapshot_free(base);
+        let_go(o);
+        return rguard__overlay_result(o, rv, "load");
+    }
+    uint64_t stored_term, vote;
+    rguard_wal_meta_get(o->node.wal, &stored_term, &vote);
+    *term = stored_term;
+    *voted_for = vote;
+    *snapshot = base;
+    *start_index = rguard__log_begins(&o->node);
+    return 0;
+}
+
+/* ---- members by decree ----------------------------------------------------------------------- */
+
+static int io_bootstrap(struct raft_io *io, const struct raft_configuration *members)
+{
+    struct rguard_overlay *o = rguard__overlay_of(io);
+    int rv = rguard__overlay_result(o, rguard__overlay_open(o), "open the log");
+    if (rv != 0) {
+        return rv;
+    }
+    const bool has_past = o->node.damage != RGUARD_DAMAGE_NONE || rguard__has_floor(&o->node);
+    rv = has_past ? RAFT_CANTBOOTSTRAP : rguard__bootstrap(&o->storage, members);
+    let_go(o);
+    return rv != 0 ? rguard__fail(io->errmsg, sizeof io->errmsg, rv, "%s", raft_strerror(rv)) : 0;
+}
+
+/* In a term of its own, which reaches any vote floor. */
+static int append_members(rguard_wal *wal, const struct raft_configuration *members)
+{
+    struct raft_buffer buf;
+    uint64_t term, vote;
+    if (rguard__conf_entry(members, &buf) != 0) {
+        return -ENOMEM;
+    }
+    rguard_wal_meta_get(wal, &term, &vote);
+    const struct rguard_wal_record r = {.index = rguard_wal_last_index(wal) + 1,
+                                        .term = term + 1,
+                                        .type = RAFT_CHANGE,
+                                        .len = (uint32_t)buf.len,
+                                        .data = buf.base};
+    int rv = rguard_wal_meta_set(wal, r.term, 0);
+    rv = rv != 0 ? rv : rguard_wal_append(wal, &r, 1, NULL, NULL);
+    rv = rv != 0 ? rv : rguard_wal_flush(wal);
+    raft_free(buf.base);
+    return rv;
+}
+
+static int io_recover(struct raft_io *io, const struct raft_configuration *members)
+{
+    struct rguard_overlay *o = rguard__overlay_of(io);
+    struct raft_snapshot *base = NULL;
+    int rv = rguard__overlay_open(o);
+    if (rv == 0) {
+        rv = o->node.damage != RGUARD_DAMAGE_NONE ? refuse(o, "damaged", "see rguard-wal verify")
+                                                  : find_base(o, &base);
+    }
+    if (rv == 0) {
+        rv = append_members(o->node.wal, members);
+    }
+    if (rv == 0) {
+        rv = rguard__floor_lift(&o->node);
+    }
+    rguard__snapshot_free(base);
+    let_go(o);
+    return rguard__overlay_result(o, rv, "recover");
+}
+
+void rguard__overlay_load_methods(struct raft_io *io)
+{
+    io->load = io_load;
+    io->bootstrap = io_bootstrap;
+    io->recover = io_recover;
+}

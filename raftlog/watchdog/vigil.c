@@ -1,0 +1,299 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The watcher's process. It begins as a copy of its parent, and at once closes every descriptor and
+ * unmaps all memory but its luggage. So it holds no lock, port or key, and the kernel's memory killer
+ * has no reason to pick it. Then it sleeps on the mutex, and wakes when a pulse is overdue.
+ *
+ * THERE IS NO C LIBRARY HERE, and no variable outside stack and board. The Makefile keeps the compiler
+ * from adding calls, and tests/integration/kv/watcher.py checks that the object needs no symbol.
+ *
+ *     the loop's thread                  the letters are sent
+ *     is dead                            at once
+ *     is stopped                         after stopped_ns
+ *     computes, or sleeps in some call   after patience_ns, not counting its waits for a processor
+ *     waits for a processor              never
+ *     sleeps in epoll                    never: the machine is late with its timer
+ *     cannot be seen, without /proc      after four times patience_ns */
+#include "raftlog/watchdog/board.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <linux/futex.h>
+#include <sys/param.h>
+#include <sys/prctl.h>
+#include <sys/syscall.h>
+
+#define FIRST_LOOK   (22 * MS) /* after a pulse */
+#define NEXT_LOOK    MS
+#define DOZE         (500 * MS) /* with nothing to send */
+#define BLIND        4u
+#define LAST_ADDRESS ((uintptr_t)1 << 56)
+
+/* The loop's thread at one moment; all in ns. */
+struct look
+{
+    uint64_t at, ran, waited;
+};
+
+struct vigil
+{
+    struct board *board;
+    long v4, v6;
+    uint32_t thread;
+    long proc[PROC_FILES];
+    struct look last;
+    uint64_t pulse, told; /* the last one seen; the one after which the letters were sent */
+    uint64_t waited;      /* of the thread, at the last look before that pulse */
+    uint64_t overslept;   /* by this process since: the whole machine may have stood still */
+};
+
+static long call(long number, long a, long b, long c, long d)
+{
+#if defined(__x86_64__)
+    register long r10 __asm__("r10") = d;
+    __asm__ volatile("syscall"
+                     : "+a"(number)
+                     : "D"(a), "S"(b), "d"(c), "r"(r10)
+                     : "rcx", "r11", "memory");
+    return number;
+#elif defined(__aarch64__)
+    register long x8 __asm__("x8") = number;
+    register long x0 __asm__("x0") = a;
+    register long x1 __asm__("x1") = b;
+    register long x2 __asm__("x2") = c;
+    register long x3 __asm__("x3") = d;
+    __asm__ volatile("svc 0" : "+r"(x0) : "r"(x8), "r"(x1), "r"(x2), "r"(x3) : "memory");
+    return x0;
+#else
+    (void)number, (void)a, (void)b, (void)c, (void)d;
+    return -ENOSYS;
+#endif
+}
+
+/* volatile, or the compiler makes memcpy() and memset() of it. @from NULL: zeros. */
+static void fill(volatile void *to, const void *from, size_t len)
+{
+    for (size_t i = 0; i < len; i++) {
+        ((volatile uint8_t *)to)[i] = from != NULL ? ((const uint8_t *)from)[i] : 0;
+    }
+}
+
+static uint64_t now_ns(void)
+{
+    struct timespec t;
+    t.tv_sec = t.tv_nsec = 0;
+    call(SYS_clock_gettime, CLOCK_MONOTONIC, (long)&t, 0, 0);
+    return (uint64_t)t.tv_sec * 1000 * MS + (uint64_t)t.tv_nsec;
+}
+
+/* ---- leaving the parent ---------------------------------------------------------------------- */
+
+/* In one call, unless a part is sealed or beyond this machine's addresses. */
+static void unmap(uintptr_t from, uintptr_t to, uintptr_t page)
+{
+    for (uintptr_t step = LAST_ADDRESS; from < to;) {
+        const long rv = call(SYS_munmap, (long)from, (long)MIN(step, to - from), 0, 0);
+        if (rv != 0 && step > page) {
+            step /= 2;
+        } else if (rv == -EINVAL) {
+            return;
+        } else {
+            from += step;
+            step *= 2;
+        }
+    }
+}
+
+static void leave_parent(const struct luggage *l)
+{
+    if (call(SYS_close_range, 0, UINT32_MAX, 0, 0) != 0) {
+        for (long fd = 0; fd < l->descriptors; fd++) {
+            call(SYS_close, fd, 0, 0, 0);
+        }
+    }
+    call(SYS_setsid, 0, 0, 0, 0);
+    call(SYS_chdir, (long)"/", 0, 0, 0);
+    call(SYS_prctl, PR_SET_NAME, (long)"rguard-watch", 0, 0);
+    uintptr_t from = 0;
+    for (size_t i = 0; i < sizeof l->keep / sizeof l->keep[0]; i++) {
+        unmap(from, l->keep[i].from, l->page);
+        from = l->keep[i].to;
+    }
+    unmap(from, LAST_ADDRESS, l->page);
+}
+
+/* ---- sending --------------------------------------------------------------------------------- */
+
+/* FNV-1a: the CRC needs a variable. */
+uint64_t rguard__letter_check(const struct letter *l)
+{
+    uint64_t hash = UINT64_C(0xcbf29ce484222325);
+    for (size_t i = sizeof l->check; i < sizeof *l; i++) {
+        hash = (hash ^ ((const uint8_t *)l)[i]) * UINT64_C(0x100000001b3);
+    }
+    return hash;
+}
+
+static void send_letter(const struct vigil *v, uint32_t seat)
+{
+    struct letter l;
+    struct msghdr m;
+    fill(&l, &v->board->seats[seat].letter, sizeof l);
+    if (l.n == 0 || l.n > RGUARD_CHANNEL_MAX_PEERS || l.check != rguard__letter_check(&l)) {
+        return;
+    }
+    v->board->seats[seat].sent = true;
+    fill(&m, NULL, sizeof m);
+    for (uint32_t k = 0; k < 2 * l.n; k++) {
+        const uint32_t i = k % l.n; /* twice */
+        struct iovec parts[] = {{l.head, sizeof l.head},
+                                {v->board->seats[seat].hints, l.n_hints * HINT_BYTES},
+                                {l.to[i].code, l.to[i].code_len}};
+        m.msg_name = &l.to[i].at;
+        m.msg_namelen = sizeof l.to[i].at;
+        m.msg_iov = parts;
+        m.msg_iovlen = sizeof parts / sizeof parts[0];
+        call(SYS_sendmsg, l.to[i].at.any.sa_family == AF_INET ? v->v4 : v->v6, (long)&m,
+             MSG_DONTWAIT, 0);
+    }
+}
+
+static void send_letters(const struct vigil *v)
+{
+    for (uint32_t seat = 0; seat < SEATS && seat < v->board->n_seats; seat++) {
+        send_letter(v, seat);
+    }
+}
+
+/* ---- what the kernel knows of the loop's thread ---------------------------------------------- */
+
+#define TEXT_BYTES 64
+
+static void follow_thread(struct vigil *v)
+{
+    const uint32_t thread = v->board->thread;
+    for (int i = 0; i < PROC_FILES && thread != v->thread; i++) {
+        if (v->thread != 0) {
+            call(SYS_close, v->proc[i], 0, 0, 0);
+        }
+        v->proc[i] = call(SYS_openat, AT_FDCWD, (long)v->board->proc[i], O_RDONLY, 0);
+    }
+    v->thread = thread;
+}
+
+/* Its beginning; empty if it cannot be read. */
+static const char *read_proc(const struct vigil *v, int file, char *text)
+{
+    fill(text, NULL, TEXT_BYTES);
+    call(SYS_pread64, v->proc[file], (long)text, TEXT_BYTES - 2, 0);
+    return text;
+}
+
+/* Returns where the next one begins. */
+static const char *number(const char *at, uint64_t *out)
+{
+    for (*out = 0; *at >= '0' && *at <= '9'; at++) {
+        *out = *out * 10 + (uint64_t)(*at - '0');
+    }
+    return at + 1;
+}
+
+/* What follows the last @word, or NULL. */
+static const char *after(const char *text, const char *word)
+{
+    const char *found = NULL;
+    for (; *text != '\0'; text++) {
+        size_t n = 0;
+        while (word[n] != '\0' && text[n] == word[n]) {
+            n++;
+        }
+        found = word[n] == '\0' ? text + n : found;
+    }
+    return found;
+}
+
+static bool sleeps_in_epoll(const struct vigil *v)
+{
+    char text[TEXT_BYTES];
+    read_proc(v, PROC_WCHAN, text);
+    return after(text, "ep_poll") != NULL || after(text, "epoll") != NULL;
+}
+
+/* ---- judging --------------------------------------------------------------------------------- */
+
+/* The kernel adds a wait for a processor to the sum only when it ends. So of a thread that can run,
+ * nothing is known beyond the last look, and that only if it has run since. */
+static bool has_stalled(const struct vigil *v, const struct look *now)
+{
+    char text[TEXT_BYTES];
+    const struct board *b = v->board;
+    const uint64_t since = v->pulse + v->overslept;
+    const uint64_t due = since + b->patience_ns + (now->waited - MIN(v->waited, now->waited));
+    const char *state = after(read_proc(v, PROC_STAT, text), ") ");
+    if (state != NULL && *state == 'T') {
+        return now->at >= v->pulse + b->stopped_ns;
+    }
+    if (state == NULL || now->ran == 0 || b->counts_waiting) {
+        return now->at >= since + BLIND * b->patience_ns;
+    }
+    if (*state == 'R') {
+        return now->ran != v->last.ran && v->last.at >= due;
+    }
+    return now->ran == v->last.ran && now->at >= due && !sleeps_in_epoll(v) &&
+           after(read_proc(v, PROC_STAT, text), ") R") == NULL;
+}
+
+/* Returns when to look again. */
+static uint64_t look(struct vigil *v, uint64_t planned)
+{
+    char text[TEXT_BYTES];
+    struct look now;
+    follow_thread(v);
+    number(number(read_proc(v, PROC_SCHEDSTAT, text), &now.ran), &now.waited);
+    const uint64_t pulse = v->board->pulse_ns;
+    now.at = now_ns();
+    if (pulse != v->pulse) {
+        v->pulse = pulse;
+        v->waited = v->last.waited;
+        v->overslept = 0;
+    }
+    v->overslept += now.at - MIN(MAX(planned, pulse), now.at);
+
+    const uint64_t age = now.at - MIN(pulse, now.at);
+    const bool overdue = v->board->n_letters > 0 && age >= FIRST_LOOK && pulse != v->told;
+    if (overdue && has_stalled(v, &now) && v->board->pulse_ns == pulse) {
+        send_letters(v);
+        v->told = pulse;
+    }
+    fill(&v->last, &now, sizeof now);
+    if (v->board->n_letters == 0) {
+        return now.at + DOZE;
+    }
+    return now.at +
+           (age < FIRST_LOOK ? FIRST_LOOK - age : MIN(MAX(age / 32, NEXT_LOOK), FIRST_LOOK));
+}
+
+int rguard__vigil(void *luggage)
+{
+    const struct luggage *l = luggage;
+    struct vigil v;
+    if (now_ns() == 0) {
+        return 1; /* a processor whose system calls are not known here */
+    }
+    leave_parent(l);
+    fill(&v, NULL, sizeof v);
+    v.board = l->board;
+    v.v4 = call(SYS_socket, AF_INET, SOCK_DGRAM, 0, 0);
+    v.v6 = call(SYS_socket, AF_INET6, SOCK_DGRAM, 0, 0);
+    v.board->ready = true;
+
+    /* A stray store may have broken the mutex: an orphan ends as well. */
+    uint32_t word;
+    for (uint64_t next = 0; ((word = *FUTEX_OF(v.board)) & FUTEX_OWNER_DIED) == 0 &&
+                            call(SYS_getppid, 0, 0, 0, 0) == l->parent;) {
+        next = look(&v, next);
+        const struct timespec pause = {0, (long)(next - v.last.at)};
+        call(SYS_futex, (long)FUTEX_OF(v.board), FUTEX_WAIT, word, (long)&pause);
+    }
+    send_letters(&v);
+    return (int)call(SYS_exit_group, 0, 0, 0, 0);
+}
