@@ -22,9 +22,18 @@ int rguard__test_off(const char *name);
 /* Does the environment's @variable, a list with commas, have @name in it? */
 int rguard__env_lists(const char *variable, const char *name);
 
-/* Own corrupted state; never bad input. Compiled in always: prints file:line and the expression
- * with write(2) and aborts, so that it may be used on the fault path. */
+/* Asserts an invariant of the library's own state, in every build. Bad input never asserts.
+ * A failure prints the file, the line and the expression with write(2) and aborts, so signal
+ * handlers may use it. */
 #define RGUARD_ASSERT(expr) ((expr) ? (void)0 : rguard__assert_failed(__FILE__, __LINE__, #expr))
+
+/* Asserts an invariant in test builds only, where the simulator checks it at every step. It is for
+ * checks that cost more than a few instructions. Other builds compile @expr but do not run it. */
+#ifdef RGUARD_TESTING
+#define RGUARD_TEST_ASSERT(expr) RGUARD_ASSERT(expr)
+#else
+#define RGUARD_TEST_ASSERT(expr) ((void)(0 && (expr)))
+#endif
 
 __attribute__((noreturn)) void rguard__assert_failed(const char *file, int line, const char *expr);
 
