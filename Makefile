@@ -208,7 +208,7 @@ built:
 
 help:
 	@echo "make            library and tools into build/ (V=1 shows the commands; CFLAGS= adds flags; FAILPOINTS=0)"
-	@echo "                LIBRAFT=FOLDER, with any target: a libraft that you have built (docs/libraft.md)"
+	@echo "                LIBRAFT=FOLDER, with any target: a libraft that you have built (docs/internals/libraft.md)"
 	@echo "make test       every fast test; ends with 'N passed, N failed' (T=pattern picks some)"
 	@echo "make mutants    names the test switches that no test notices; resumes (SWITCHES='d1 tie' T=pattern)"
 	@echo "make converge   the main job: inject faults into a real cluster, time it, write build/converge/"
@@ -444,7 +444,7 @@ converge: built
 	$(B)/bin/rguard-converge --fault oob_write,double_free,kill --role leader --engine both --runs 12 --strikes 3 \
 	    --election 150 --heartbeat 15 --baseline libraft --out $(BUILD)/converge 2>&1
 
-# MANUAL=docs/performance.md: the target's table replaces what stands between its two marks there.
+# MANUAL=docs/reference/performance.md: the target's table replaces what stands between its two marks there.
 # CONVERGE='...' adds options.
 into_manual = $(if $(MANUAL),sed -i -e '/^<!-- $@ -->/r $(BUILD)/$@/table.md' \
     -e '/^<!-- $@ -->/$(comma)/^<!-- end -->/{/^<!--/!d}' $(MANUAL))

@@ -11,7 +11,7 @@ import runs
 from tools import TOOLS
 
 ABOUT = """Runs a node program under ASan, UBSan, TSan and Valgrind, in three-node clusters on loopback. Each tool must
-be silent in a clean run, and report the faults that are then planted for it. See docs/sanitizers.md."""
+be silent in a clean run, and report the faults that are then planted for it. See docs/testing/sanitizers.md."""
 EXIT_CODES = """Exit codes: 0 all passed; 1 a run failed; 2 none failed, but one could not be judged; 64 usage;
 74 a file cannot be written; 130 interrupted."""
 

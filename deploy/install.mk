@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# The part of the Makefile by which raftguard leaves the checkout: install, deb, dist, static (docs/install.md).
+# The part of the Makefile by which raftguard leaves the checkout: install, deb, dist, static (docs/start/install.md).
 
 .PHONY: installable deb dist static install-check bare-install
 
@@ -17,7 +17,7 @@ COMMANDS := $(INSTALLED) rguard-converge rguard-sanitize
 RELEASE  := $(if $(FAILPOINTS),,release)
 R        := $(BUILD)$(RELEASE:%=/%)
 # The manual, and what it links to or tells the reader to copy, each at its place in the tree.
-MANUAL   := README.md CHANGELOG.md docs/*.md docs/*.svg $(FLOORS:%=%/README.md) $(HEADERS) wal/*/*.h \
+MANUAL   := README.md CHANGELOG.md docs/*/*.md docs/*/*.svg $(FLOORS:%=%/README.md) $(HEADERS) wal/*/*.h \
     tests/fuzz/README.md tests/hosts/README.md asan-ci/recipes/* examples/*.c examples/cgo/*.go examples/cgo/go.mod \
     examples/cpp/*.?pp examples/rust/*.rs examples/kv/lmdb/store.c examples/kv/support/resp.[ch]
 

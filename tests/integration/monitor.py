@@ -109,7 +109,7 @@ class Monitor(unittest.TestCase):
         until(lambda: "scrub_age_seconds" in node.metrics())
         page = node.get("/metrics")[1]
         for name in re.findall(r"# TYPE raftguard_(\w+)", page):
-            self.assertRegex(Path("docs/monitoring.md").read_text(), f"`{name}[`{{]")
+            self.assertRegex(Path("docs/operate/monitoring.md").read_text(), f"`{name}[`{{]")
         for file in "alerts.yml", "dashboard.json":
             for name in re.findall(r"raftguard_\w+", Path("deploy", file).read_text()):
                 self.assertRegex(page, f"\n{name}[ {{]")

@@ -77,7 +77,8 @@ static void every_excuse_is_in_the_manual(void **state)
     (void)state;
     green(
         "a=$($SIM --refuse list | tr -s ' '); "
-        "b=$(sed -n 's/^| `\\([a-z_]*\\)` |.*](\\(.*\\)) |$/\\1 \\2/p' docs/simulator.md); "
+        "b=$(sed -n 's/^| `\\([a-z_]*\\)` |.*](\\.\\.\\/\\(.*\\)) |$/\\1 \\2/p' "
+        "docs/internals/simulator.md); "
         "echo \"$a\"; echo \"$b\"; test -n \"$a\" && test \"$a\" = \"$b\"");
     assert_int_equal(simulate("", "$SIM --refuse nothing"), 64);
 }

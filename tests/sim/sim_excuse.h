@@ -5,39 +5,39 @@
 /* An excuse is a place where an oracle accepts what it would otherwise reject, or where a fault is
  * withheld because raftguard does not promise to survive it. Each one rests on a limit that the
  * manual states, and goes through excused(), so that the summary can count it. The table in
- * docs/simulator.md says what each one accepts; a test keeps the two lists equal. */
+ * docs/internals/simulator.md says what each one accepts; a test keeps the two lists equal. */
 
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
 
 /* The columns are the constant, the printed name, and the section of the manual with the limit. */
-#define EXCUSES(X)                                                               \
-    X(WRONG_READ, "wrong_read", "agreement.md#limits")                           \
-    X(UNDECIDED, "undecided", "agreement.md#a-tie")                              \
-    X(OWN_SNAPSHOT, "own_snapshot", "agreement.md#snapshots")                    \
-    X(UNCONFIRMED, "unconfirmed_snapshot", "agreement.md#limits")                \
-    X(WRONG_MAJORITY, "wrong_majority", "agreement.md#limits")                   \
-    X(SECOND_ERROR, "second_error", "agreement.md#limits")                       \
-    X(NOTE_FAILED, "note_failed", "agreement.md#limits")                         \
-    X(LATENT_DAMAGE, "latent_damage", "detection.md#not-detected")               \
-    X(POISONED, "poisoned", "recovery.md#what-each-fault-costs")                 \
-    X(LOST_WRITE, "lost_write", "log.md#limits")                                 \
-    X(REVERTED_DISK, "reverted_disk", "log.md#limits")                           \
-    X(NO_MAJORITY, "no_majority", "healing.md#limits")                           \
-    X(NO_PEER, "no_peer", "healing.md#limits")                                   \
-    X(OLD_PEERS, "old_peers", "healing.md#limits")                               \
-    X(OLD_DIRECTORY, "old_directory", "healing.md#limits")                       \
-    X(DOWNGRADE, "downgrade", "cluster.md#upgrading-from-01")                    \
-    X(NO_CLUSTER_ID, "no_cluster_id", "cluster.md#upgrading-from-01")            \
-    X(EMPTY_MAJORITY, "empty_majority", "cluster.md#starting")                   \
-    X(ENDS_DISK, "ends_on_disk_error", "recovery.md#what-each-fault-costs")      \
-    X(ENDS_FULL, "ends_on_full_disk", "full-disk.md#limits")                     \
-    X(ENDS_DELETED, "ends_on_deleted_log", "healing.md#the-scrub")               \
-    X(ENDS_RELOAD, "ends_on_failed_reload", "recovery.md#what-each-fault-costs") \
-    X(ENDS_PROBATION, "ends_on_probation", "recovery.md#limits")                 \
-    X(ENDS_RESYNC, "ends_to_resync", "healing.md")                               \
-    X(ENDS_TRUNCATION, "ends_to_truncate", "libraft.md")
+#define EXCUSES(X)                                                                        \
+    X(WRONG_READ, "wrong_read", "concepts/divergence.md#limits")                          \
+    X(UNDECIDED, "undecided", "concepts/divergence.md#a-tie")                             \
+    X(OWN_SNAPSHOT, "own_snapshot", "concepts/divergence.md#snapshots")                   \
+    X(UNCONFIRMED, "unconfirmed_snapshot", "concepts/divergence.md#limits")               \
+    X(WRONG_MAJORITY, "wrong_majority", "concepts/divergence.md#limits")                  \
+    X(SECOND_ERROR, "second_error", "concepts/divergence.md#limits")                      \
+    X(NOTE_FAILED, "note_failed", "concepts/divergence.md#limits")                        \
+    X(LATENT_DAMAGE, "latent_damage", "concepts/memory-faults.md#not-detected")           \
+    X(POISONED, "poisoned", "concepts/failover.md#what-each-fault-costs")                 \
+    X(LOST_WRITE, "lost_write", "reference/log-format.md#limits")                         \
+    X(REVERTED_DISK, "reverted_disk", "reference/log-format.md#limits")                   \
+    X(NO_MAJORITY, "no_majority", "concepts/disk-repair.md#limits")                       \
+    X(NO_PEER, "no_peer", "concepts/disk-repair.md#limits")                               \
+    X(OLD_PEERS, "old_peers", "concepts/disk-repair.md#limits")                           \
+    X(OLD_DIRECTORY, "old_directory", "concepts/disk-repair.md#limits")                   \
+    X(DOWNGRADE, "downgrade", "operate/cluster.md#upgrading-from-01")                     \
+    X(NO_CLUSTER_ID, "no_cluster_id", "operate/cluster.md#upgrading-from-01")             \
+    X(EMPTY_MAJORITY, "empty_majority", "operate/cluster.md#starting")                    \
+    X(ENDS_DISK, "ends_on_disk_error", "concepts/failover.md#what-each-fault-costs")      \
+    X(ENDS_FULL, "ends_on_full_disk", "operate/full-disk.md#limits")                      \
+    X(ENDS_DELETED, "ends_on_deleted_log", "concepts/disk-repair.md#the-scrub")           \
+    X(ENDS_RELOAD, "ends_on_failed_reload", "concepts/failover.md#what-each-fault-costs") \
+    X(ENDS_PROBATION, "ends_on_probation", "concepts/failover.md#limits")                 \
+    X(ENDS_RESYNC, "ends_to_resync", "concepts/disk-repair.md")                           \
+    X(ENDS_TRUNCATION, "ends_to_truncate", "internals/libraft.md")
 
 enum excuse {
 #define EXCUSE_ENUM(name, text, limit) EXCUSE_##name,
