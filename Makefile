@@ -168,7 +168,7 @@ TOOL_SRC := $(call in_floors,rguard-*.c)
 FOREIGN  := $(call in_floors,foreign.c)
 # Another: it stands in for raft_uv_init().
 PRELOAD  := raftlog/uv_storage/preload.c
-WAL_TOOL := $(wildcard wal/tool/*.c raftlog/migrate/*.c) raftlog/tool/rguard-wal.c
+WAL_TOOL := $(wildcard raftlog/tool/wal/*.c)
 FP_TOOL  := $(wildcard failpoints/tool/*.c)
 LIB_SRC  := $(filter-out $(TOOL_SRC) $(WAL_TOOL) $(FP_TOOL) $(FOREIGN) $(PRELOAD),$(call in_floors,*.c))
 LIB_SRC  += $(wildcard raftlog/libraft/$(LIBRAFT_VERSION)/*.c)
@@ -176,7 +176,7 @@ LIB_OBJ  := $(LIB_SRC:%.c=$(B)/obj/%.o)
 KV_SRC   := $(wildcard examples/kv/*.c examples/kv/*/*.c)
 # kv_objects PATTERNS: those of the sources in examples/kv that match
 kv_objects = $(patsubst %.c,$(B)/obj/%.o,$(wildcard $(1:%=examples/kv/%.c)))
-CONV_SRC := $(wildcard tests/converge/*.c)
+CONV_SRC := $(wildcard raftlog/tool/converge/*.c)
 BENCH_SRC := $(wildcard tests/bench/*.c)
 COMPARE_SRC := $(wildcard tests/compare/*.c)
 RSIM_SRC := $(wildcard tests/sim/sim_*.c)
@@ -186,7 +186,7 @@ TESTLIB_SRC := $(wildcard tests/lib/*.c)
 UNIT_SRC := $(wildcard tests/unit/test_*.c)
 INTEG_SRC := $(wildcard tests/integration/test_*.c)
 
-TOOLS    := $(patsubst %.c,$(B)/bin/%,$(notdir $(wildcard $(TOOL_SRC)))) \
+TOOLS    := $(patsubst %.c,$(B)/bin/%,$(notdir $(wildcard $(TOOL_SRC)))) $(B)/bin/rguard-wal \
             $(if $(KV_SRC),$(B)/bin/rguard-kv) $(if $(CONV_SRC),$(B)/bin/rguard-converge) \
             $(if $(COMPARE_SRC),$(B)/bin/rguard-wal-compare) \
             $(if $(BENCH_SRC),$(B)/bin/rguard-bench) $(B)/bin/example-node $(if $(wildcard examples/dropin.c),$(B)/bin/dropin) \
@@ -361,15 +361,15 @@ $(B)/tests/unit/test_lanes: $(patsubst %,$(B)/obj/tests/%.o,unit/test_lanes sim/
 	@mkdir -p $(@D)
 	$(call link,$(filter %.o,$^),-lcmocka)
 # The harness is tested as a unit, too.
-CONV_UNIT_OBJ := $(patsubst %.c,$(B)/obj/%.o,$(filter-out tests/converge/main.c,$(CONV_SRC)))
-$(B)/obj/tests/unit/test_converge_%.o: CPPFLAGS += -Itests/converge
+CONV_UNIT_OBJ := $(patsubst %.c,$(B)/obj/%.o,$(filter-out raftlog/tool/converge/main.c,$(CONV_SRC)))
+$(B)/obj/tests/unit/test_converge_%.o: CPPFLAGS += -Iraftlog/tool/converge
 $(B)/tests/unit/test_converge_%: $(B)/obj/tests/unit/test_converge_%.o $(CONV_UNIT_OBJ) $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	$(call link,$< $(CONV_UNIT_OBJ),-lcmocka -lm)
 
 # The benchmark borrows the harness's machine line, statistics and JSON.
 BENCH_OBJ := $(BENCH_SRC:%.c=$(B)/obj/%.o) \
-    $(patsubst %,$(B)/obj/tests/converge/%.o,machine reply stats text)
+    $(patsubst %,$(B)/obj/raftlog/tool/converge/%.o,machine reply stats text)
 $(B)/obj/tests/bench/%.o: CPPFLAGS += -Iguard -Iwal $(if $(HAVE_FIU),-DRGUARD_HAVE_FIU)
 # libfiu is there from the first make bench on.
 HAVE_FIU := $(call have,fiu-control.h,1)
@@ -380,7 +380,7 @@ $(B)/bin/rguard-bench: $(BENCH_OBJ) $(B)/libraftguard.a
 # A target is linked with libFuzzer, or with a driver that replays a corpus.
 FUZZ_OBJ := $(patsubst %,$(B)/obj/tests/sim/%.o,disk_sim disk_sim_mount dump) \
     $(call kv_objects,arena/* data/* support/* tool/link) \
-    $(B)/obj/wal/tool/input.o $(B)/obj/raftlog/migrate/format.o
+    $(B)/obj/raftlog/tool/wal/input.o $(B)/obj/raftlog/tool/wal/raft_uv_format.o
 $(B)/fuzz/%: $(B)/obj/tests/fuzz/%.o $(FUZZ_OBJ) $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	$(call link,-fsanitize=fuzzer $< $(FUZZ_OBJ),-ljson-c)

@@ -2,7 +2,7 @@
 #ifndef RGUARD_BENCH_H
 #define RGUARD_BENCH_H
 
-#include "../converge/stats.h"
+#include "raftlog/tool/converge/stats.h"
 
 #include <stdbool.h>
 #include <stddef.h>

@@ -6,8 +6,8 @@
  * the row's directory whatever became of it, and is the only one that has to clean up. */
 #include "bench.h"
 
-#include "../converge/converge.h"
-#include "../lib/options.h"
+#include "raftlog/tool/converge/converge.h"
+#include "raftlog/tool/converge/usage.h"
 
 #include <errno.h>
 #include <fnmatch.h>

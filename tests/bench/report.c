@@ -3,7 +3,7 @@
  * the trials spread, what the design asks for, and how busy the machine was. */
 #include "bench.h"
 
-#include "../converge/converge.h"
+#include "raftlog/tool/converge/converge.h"
 
 #include <math.h>
 #include <stdio.h>

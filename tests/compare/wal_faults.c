@@ -12,7 +12,7 @@
 #include "compare.h"
 
 #include <raftguard/version.h>
-#include "../lib/options.h"
+#include "raftlog/tool/converge/usage.h"
 
 #include <dirent.h>
 #include <errno.h>

@@ -2,7 +2,7 @@
 /* What rguard-wal import reads: the same bytes as each file of raft_uv, as its name, and as exported
  * records. With an odd length, raft_uv's checksums are off. */
 #include "fuzz.h"
-#include "raftlog/migrate/migrate.h"
+#include "raftlog/tool/wal/raft_uv.h"
 
 #include <string.h>
 

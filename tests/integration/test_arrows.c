@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The lint of the rooms, on a copy of the tree: it is silent, and finds what is planted. */
+/* The lint of the modules, on a copy of the tree: it is silent, and finds what is planted. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -31,22 +31,22 @@ static int lint(void)
     return sh_run("cd %s && python3 arrows.py obj", dir);
 }
 
-static void plant_call(const char *room, const char *name, const char *callee)
+static void plant_call(const char *module, const char *name, const char *callee)
 {
     sh_exited(sh_run("cd %s && f=%s/%s && echo 'void %s(void); void %s(void) { %s(); }' >$f.c && "
                      "gcc -c $f.c -o obj/$f.o",
-                     dir, room, name, callee, name, callee),
+                     dir, module, name, callee, name, callee),
               0);
 }
 
-static void an_include_upwards_in_each_room(void **state)
+static void an_include_upwards_in_each_module(void **state)
 {
     (void)state;
     sh_exited(lint(), 0);
-    sh_exited(sh_run("cd %s && for top in guard/fault failpoints/tool wal/tool raftlog/tool; do "
-                     "touch $top/top.h; for room in ${top%%/*}/*/; do "
-                     "case $room in $top/|*/chaos/) continue; esac; "
-                     "echo \"#include <$top/top.h>\" >${room}planted.h; done; done; "
+    sh_exited(sh_run("cd %s && for top in guard/fault failpoints/tool wal/shared raftlog/tool; do "
+                     "touch $top/top.h; for module in ${top%%/*}/*/; do "
+                     "case $module in $top/|*/chaos/) continue; esac; "
+                     "echo \"#include <$top/top.h>\" >${module}planted.h; done; done; "
                      "ls */*/planted.h | sort >planted && test -s planted && "
                      "python3 arrows.py obj 2>&1 | sed 's/^lint: //; s/: must not know.*//' | sort "
                      "| diff planted -",
@@ -78,7 +78,7 @@ static void a_circle_of_four(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(an_include_upwards_in_each_room, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(an_include_upwards_in_each_module, set_up, tear_down),
         cmocka_unit_test_setup_teardown(a_call_sideways_without_a_header, set_up, tear_down),
         cmocka_unit_test_setup_teardown(a_circle_of_four, set_up, tear_down),
     };

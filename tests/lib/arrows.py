@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Which room may know which. usage: arrows.py OBJECTS [FLOOR ...]
+"""Which module may depend on which. usage: arrows.py OBJECTS [LAYER ...]
 
 An arrow is an #include, or a symbol that one object file takes from another. Arrows point down, and at most three
 files call each other in a circle. Exit code 1, with a line for each finding, where that is not so.
@@ -10,22 +10,22 @@ import subprocess
 import sys
 from pathlib import Path
 
-# From the bottom up. Rooms joined by | lie side by side, and do not know each other.
-HOUSE = {
+# From the bottom up. Modules joined by | lie side by side, and do not know each other.
+LAYERS = {
     "guard": "support violation memory window fault",
     "failpoints": "language sites control tool",
-    "wal": "disk log recovery repair shared tool",
-    "raftlog": "util libraft watchdog|net apply|storage|protocol multiraft replica|migrate|uv_storage tool",
+    "wal": "disk log recovery repair shared",
+    "raftlog": "util libraft watchdog|net apply|storage|protocol multiraft replica|uv_storage tool",
 }
 LARGEST_CIRCLE = 3
 
-# The headers of a floor are its ground: each room may include them.
-HEIGHT = {Path(floor, room): (storey, level)
-          for storey, (floor, rooms) in enumerate(HOUSE.items())
-          for level, row in enumerate([".", *rooms.split()]) for room in row.split("|")}
+# A layer's public headers lie below its modules, so each module may include them.
+HEIGHT = {Path(layer, module): (height, level)
+          for height, (layer, modules) in enumerate(LAYERS.items())
+          for level, row in enumerate([".", *modules.split()]) for module in row.split("|")}
 
 
-def room_of(file):
+def module_of(file):
     return Path(*file.parent.parts[:2])
 
 
@@ -62,19 +62,19 @@ def circles(arrows):
 
 
 def findings(objects):
-    files = {f for floor in HOUSE for f in Path(floor).rglob("*.[ch]")}
+    files = {f for layer in LAYERS for f in Path(layer).rglob("*.[ch]")}
     # Of the folders for versions of libraft, only one is built.
     files -= {f for f in Path("raftlog/libraft").glob("*/*.c") if not (objects / f.with_suffix(".o")).exists()}
-    astray = {f for f in files if room_of(f) not in HEIGHT or (f.suffix == ".c" and len(f.parts) == 2)}
-    yield from (f"{f}: lies in no room" for f in astray)
+    astray = {f for f in files if module_of(f) not in HEIGHT or (f.suffix == ".c" and len(f.parts) == 2)}
+    yield from (f"{f}: lies in no module" for f in astray)
     arrows = [*includes(files - astray), *calls(files - astray, objects)]
     for source, target, what in arrows:
-        if room_of(source) != room_of(target) and HEIGHT[room_of(target)] >= HEIGHT[room_of(source)]:
+        if module_of(source) != module_of(target) and HEIGHT[module_of(target)] >= HEIGHT[module_of(source)]:
             yield f"{source}: must not know {target} ({what})"
     for first, *others in (c for c in circles(arrows) if len(c) > LARGEST_CIRCLE):
         yield f"{first}: in a circle with {', '.join(map(str, others))}"
 
 
 if __name__ == "__main__":
-    found = sorted(line for line in findings(Path(sys.argv[1])) if line.startswith(tuple(sys.argv[2:] or HOUSE)))
+    found = sorted(line for line in findings(Path(sys.argv[1])) if line.startswith(tuple(sys.argv[2:] or LAYERS)))
     sys.exit("\n".join(f"lint: {line}" for line in found) or 0)

@@ -31,7 +31,7 @@ if command -v shellcheck >/dev/null; then
         deploy/*.sh tests/install/*.sh tests/model/*.sh || bad=1
 else echo "lint: shellcheck is not installed; not run"; fi
 
-# forbid ROOM PATTERN [EXCEPT]: no file of ROOM but EXCEPT may include a header that matches PATTERN
+# forbid FOLDER PATTERN [EXCEPT]: no file of FOLDER but EXCEPT may include a header that matches PATTERN
 forbid() {
     grep -lE "^ *# *include *[<\"]($2)" $(git ls-files -co --exclude-standard "$1/*.c" "$1/*.h") /dev/null |
         while read -r f; do [ "$f" = "${3:-}" ] || echo "$f"; done
@@ -43,10 +43,10 @@ direction=$(
     forbid wal 'raftguard/(raftlog|channel)\.h|raft\.h|raft/|uv\.h|openssl|isa-l'
     forbid wal 'liburing' wal/disk/uring.c
     forbid raftlog 'liburing|isa-l'
-    # The baseline is no example to follow: on 0.22 it cannot run without the cure of D31.
+    # The baseline is no example to follow: on 0.22 it cannot run without the workaround for D31.
     forbid examples '(guard|failpoints|wal|raftlog)/' examples/kv/backend/bare.c
 )
-for f in $direction; do complain "$f: includes a header from the wrong side of the house"; done
+for f in $direction; do complain "$f: includes a header that its layer must not use"; done
 python3 tests/lib/arrows.py "${1:-build/obj}" || bad=1
 build=$(dirname "${1:-build/obj}")
 python3 tests/lib/abi.py "$build/include" "$build/libraftguard.so.0" tests/fixtures/*.abi || bad=1

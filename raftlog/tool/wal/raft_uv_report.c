@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* What a migration says: why it stops, or what it has carried over and what it could not check. */
-#include "raftlog/migrate/migrate.h"
+#include "raftlog/tool/wal/raft_uv.h"
 
 #include <inttypes.h>
 #include <stdarg.h>

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef RGUARD_TEST_OPTIONS_H
-#define RGUARD_TEST_OPTIONS_H
+#ifndef RGUARD_CONVERGE_USAGE_H
+#define RGUARD_CONVERGE_USAGE_H
 
 /* What the harness, the benchmark and the comparison say about an option that getopt_long() refused:
  * the words of the installed tools. */

@@ -2,7 +2,7 @@
 /* rguard-wal verify and dump. Invariant: they take no lock and write nothing, so they may run
  * beside a replica; what only looks like damage because it is being written is told apart by
  * scanning again. */
-#include "wal/tool/tool.h"
+#include "raftlog/tool/wal/tool.h"
 
 #include <errno.h>
 #include <inttypes.h>

@@ -5,7 +5,7 @@
  * Invariant: the only commands that change a log with a node's id are repair, whose --drop-tail
  * alone takes a record away, and import, which puts back what was taken out. verify, dump and
  * export do not even take the lock. The exit code is the verdict (the table in usage()). */
-#include "raftlog/migrate/migrate.h"
+#include "raftlog/tool/wal/raft_uv.h"
 
 #include <raftguard/failpoint.h>
 #include <raftguard/version.h>

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The bytes of format.h, and what can be told from them about damage. */
-#include "raftlog/migrate/format.h"
+#include "raftlog/tool/wal/raft_uv_format.h"
 
 #include <raftguard/testing.h>
 

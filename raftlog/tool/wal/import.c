@@ -2,7 +2,7 @@
 /* rguard-wal import: what export took out of a log goes back to its end. Invariant: a record gets
  * in only as it came out, and only where it continues the log; the first one that does not ends
  * it. */
-#include "wal/tool/tool.h"
+#include "raftlog/tool/wal/tool.h"
 
 #include <errno.h>
 #include <stdio.h>

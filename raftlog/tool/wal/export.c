@@ -2,7 +2,7 @@
 /* rguard-wal export: records out of a log. Invariant: every record that leaves has just been read
  * from the device and matched its checksum; a range with a damaged record in it is refused before
  * its first byte is written, and a file that bears the name asked for is complete. */
-#include "wal/tool/tool.h"
+#include "raftlog/tool/wal/tool.h"
 
 #include <raftguard/crc32c.h>
 

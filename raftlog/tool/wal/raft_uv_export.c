@@ -2,7 +2,7 @@
 /* rguard-wal export --raft-uv: a node's directory as raft_uv would have left it at a clean close.
  *
  * Invariant: what raft_uv cannot express is refused, never approximated. */
-#include "raftlog/migrate/migrate.h"
+#include "raftlog/tool/wal/raft_uv.h"
 
 #include <inttypes.h>
 #include <unistd.h>

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* What the commands of rguard-wal say in common: diagnostics, progress, JSON, exit codes. */
-#include "wal/tool/tool.h"
+#include "raftlog/tool/wal/tool.h"
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The data of a snapshot, piece by piece. raft_uv takes it for compressed if it begins with LZ4's
  * magic number, and only then has it a checksum. */
-#include "raftlog/migrate/migrate.h"
+#include "raftlog/tool/wal/raft_uv.h"
 
 #include <raftguard/testing.h>
 

@@ -4,7 +4,7 @@
  *
  * Invariant: where raft_uv would start without entries that it may have acknowledged, the directory
  * is refused, unless the user has consented. The limit is a last batch that looks torn. */
-#include "raftlog/migrate/migrate.h"
+#include "raftlog/tool/wal/raft_uv.h"
 
 #include <inttypes.h>
 #include <string.h>

@@ -4,7 +4,7 @@
  * json-c gets the text in pieces that end at a comma, a brace or a newline. That keeps memory to
  * one record, gives errors their line, and shows two things that json-c passes over: a key that is
  * there twice (more commas than keys), and a number beyond 64 bits (errno). */
-#include "wal/tool/tool.h"
+#include "raftlog/tool/wal/tool.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/testing.h>

@@ -5,7 +5,7 @@
  * Invariant: without --drop-tail no record goes, and nothing changes but places in which none is
  * missing; with it, acknowledged records go only when --accept-data-loss says so; and what goes is
  * in a quarantine file first. The range that is lost is printed in every case. */
-#include "wal/tool/tool.h"
+#include "raftlog/tool/wal/tool.h"
 
 #include <dirent.h>
 #include <errno.h>

@@ -14,9 +14,9 @@
 #ifndef RGUARD_RAFTLOG_MIGRATE_H
 #define RGUARD_RAFTLOG_MIGRATE_H
 
-#include "raftlog/migrate/format.h"
 #include "raftlog/storage/storage.h"
-#include "wal/tool/tool.h"
+#include "raftlog/tool/wal/raft_uv_format.h"
+#include "raftlog/tool/wal/tool.h"
 
 #include <limits.h>
 #include <stdio.h>

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* rguard-wal fill: logs for tests. Invariant: it appends only to a log that has no node's id, and
  * the same arguments make the same bytes. */
-#include "wal/tool/tool.h"
+#include "raftlog/tool/wal/tool.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -1,0 +1,439 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A migration from beginning to end. The new directory is made as NAME.part-XXXXXX, with a bolt in
+ * it against being used.
+ *
+ * Invariant: the bolt goes, and the name comes, only when all is durable and the source is seen to
+ * be as it was at the beginning. */
+#include "raftlog/tool/wal/raft_uv.h"
+
+#include "raftlog/storage/backup_file.h"
+
+#include <raftguard/crc32c.h>
+#include <raftguard/testing.h>
+
+#include <dirent.h>
+#include <fcntl.h>
+#include <fnmatch.h>
+#include <ftw.h>
+#include <libgen.h>
+#include <string.h>
+#include <sys/file.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#define UNFINISHED "rguard-wal has not finished this directory. Remove it.\n"
+
+/* ---- is the source at rest? ------------------------------------------------------------------ */
+
+/* raft_uv takes no lock. But the kernel gives no lease on a file that is open for writing, in
+ * whichever container. Only its owner and root may ask. */
+static bool is_being_written(const struct migration *m, const char *name)
+{
+    const int fd = openat(m->source, name, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
+    if (fd < 0) {
+        return false;
+    }
+    (void)signal(SIGIO, SIG_IGN); /* sent if somebody opens it just now */
+    const bool busy = fcntl(fd, F_SETLEASE, F_RDLCK) != 0 && errno == EAGAIN;
+    close(fd);
+    return busy && !RGUARD_TEST_OFF("uv_live");
+}
+
+static int look_at(struct migration *m, const char *name, void *fingerprint)
+{
+    uint32_t *crc = fingerprint;
+    struct stat st = {0};
+    (void)fstatat(m->source, name, &st, AT_SYMLINK_NOFOLLOW);
+    if (S_ISREG(st.st_mode) && is_being_written(m, name)) {
+        return report_refusal(m, CODE_IO, "in use: a process has %s open for writing", name);
+    }
+    const int64_t facts[] = {(int64_t)st.st_ino, st.st_size, st.st_ctim.tv_sec, st.st_ctim.tv_nsec};
+    *crc = rguard_crc32c(rguard_crc32c(*crc, name, strlen(name)), facts, sizeof facts);
+    return CODE_CLEAN;
+}
+
+static int open_source(struct migration *m, uint32_t *fingerprint)
+{
+    m->source = open(m->from, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    if (m->source < 0) {
+        return report_refusal(m, CODE_IO, "%s", strerror(errno));
+    }
+    if (flock(m->source, LOCK_SH | LOCK_NB) != 0 && errno == EWOULDBLOCK) {
+        return report_refusal(m, CODE_IO, "in use: a process has locked it");
+    }
+    return files_each(m, m->source, look_at, fingerprint);
+}
+
+static int check_unchanged(struct migration *m, uint32_t before)
+{
+    uint32_t now = 0;
+    int code = files_each(m, m->source, look_at, &now);
+    if (code == CODE_CLEAN && now != before && !RGUARD_TEST_OFF("uv_live")) {
+        return report_refusal(m, CODE_IO, "in use: it has changed while it was read");
+    }
+    return code;
+}
+
+/* ---- the stage ------------------------------------------------------------------------------- */
+
+static int refuse_target(struct migration *m, const char *name, void *user)
+{
+    (void)name, (void)user;
+    return tool_complain(m->to, "is not empty, and is left alone", CODE_IO);
+}
+
+static int check_vacant(struct migration *m)
+{
+    const int fd = open(m->to, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
+    if (fd < 0) {
+        return report_step(m, errno == ENOENT ? 0 : -errno);
+    }
+    int code = files_each(m, fd, refuse_target, NULL);
+    close(fd);
+    return code;
+}
+
+static int make_stage(struct migration *m)
+{
+    char source[PATH_MAX], parent[PATH_MAX], path[PATH_MAX];
+    if (realpath(m->from, source) == NULL || realpath(dirname(strdupa(m->to)), parent) == NULL) {
+        return report_step(m, -errno);
+    }
+    if (snprintf(path, sizeof path, "%s/%s.part-XXXXXX", parent, basename(strdupa(m->to))) >=
+        PATH_MAX) {
+        return report_step(m, -ENAMETOOLONG);
+    }
+    if (strncmp(path, source, strlen(source)) == 0 && path[strlen(source)] == '/') {
+        return tool_complain(m->to, "lies inside the directory that is read", CODE_USAGE);
+    }
+    if (mkdtemp(path) == NULL) {
+        return report_step(m, -errno);
+    }
+    m->stage = open(strcpy(m->stage_path, path), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    return report_step(m, m->stage >= 0 ? 0 : -errno);
+}
+
+static int sync_stage(struct migration *m)
+{
+    return report_step(m, fsync(m->stage) == 0 ? 0 : -errno);
+}
+
+static int remove_one(const char *path, const struct stat *st, int type, struct FTW *at)
+{
+    (void)st, (void)type, (void)at;
+    return remove(path);
+}
+
+static int remove_unless(struct migration *m, const char *name, void *spared)
+{
+    char path[PATH_MAX + NAME_MAX + 1];
+    snprintf(path, sizeof path, "%s/%s", m->stage_path, name);
+    return strcmp(name, spared) != 0 && nftw(path, remove_one, 8, FTW_DEPTH | FTW_PHYS) != 0
+               ? CODE_IO
+               : CODE_CLEAN;
+}
+
+/* The bolt goes last. */
+static void remove_stage(struct migration *m, const char *bolt)
+{
+    if (files_each(m, m->stage, remove_unless, (void *)(uintptr_t)bolt) == CODE_CLEAN) {
+        (void)unlinkat(m->stage, bolt, 0);
+        (void)rmdir(m->stage_path);
+    }
+}
+
+/* ---- the steps ------------------------------------------------------------------------------- */
+
+/* Root may do this for a program that runs as somebody else. */
+static int give_to_owner(struct migration *m, const char *name, void *user)
+{
+    struct stat st;
+    (void)user;
+    return report_step(m, fstat(m->source, &st) == 0 && file_give(m, name, &st) ? 0 : -errno);
+}
+
+static int build(struct migration *m, const struct direction *d)
+{
+    int code = file_write(m, d->bolt, UNFINISHED, strlen(UNFINISHED));
+    code = code != CODE_CLEAN ? code : sync_stage(m);
+    code = code != CODE_CLEAN ? code : d->fill(m);
+    code = code != CODE_CLEAN ? code : files_each(m, m->stage, give_to_owner, NULL);
+    if (code == CODE_CLEAN) {
+        code =
+            report_step(m, RGUARD_FP_NEGERR("migrate/filled", "before the other files are copied"));
+    }
+    code = code != CODE_CLEAN ? code : guests_copy(m, d);
+    return code != CODE_CLEAN ? code : sync_stage(m);
+}
+
+static int publish(struct migration *m, const struct direction *d)
+{
+    struct stat st;
+    const int unbolted = d->bolt_becomes != NULL
+                             ? renameat(m->stage, d->bolt_becomes, m->stage, d->bolt)
+                             : unlinkat(m->stage, d->bolt, 0);
+    if (unbolted != 0 || fstat(m->source, &st) != 0 ||
+        fchmod(m->stage, (st.st_mode & ALLPERMS) | S_IRWXU) != 0 || !file_give(m, ".", &st) ||
+        fsync(m->stage) != 0 || rename(m->stage_path, m->to) != 0) {
+        return report_step(m, -errno);
+    }
+    m->stage_path[0] = '\0';
+    const int rv = rguard__sync_name(m->to);
+    return rv != 0 ? report_step(m, rv) : CODE_CLEAN; /* for an interrupt it is too late */
+}
+
+int stage_run(struct migration *m, const struct direction *d)
+{
+    uint32_t fingerprint = 0;
+    m->stage = -1;
+    tool_catch_interrupts();
+    int code = open_source(m, &fingerprint);
+    code = code != CODE_CLEAN ? code : check_vacant(m);
+    code = code != CODE_CLEAN ? code : make_stage(m);
+    code = code != CODE_CLEAN ? code : build(m, d);
+    code = code != CODE_CLEAN ? code : check_unchanged(m, fingerprint);
+    code = code != CODE_CLEAN ? code : publish(m, d);
+    if (m->stage_path[0] != '\0') {
+        remove_stage(m, d->bolt);
+    }
+    report_end(m, code);
+    raft_configuration_close(&m->snapshot.configuration);
+    close(m->stage);
+    close(m->source);
+    return code;
+}
+
+/* What a program keeps beside its log, as dqlite's do with info.yaml and cluster.yaml, comes along:
+ * files, folders and symbolic links, with owner, mode and times. */
+
+#define NUMBER "+([0-9])"
+
+static bool matches(const char *pattern, const char *name)
+{
+    return fnmatch(pattern, name, FNM_EXTMATCH) == 0;
+}
+
+bool is_raft_uvs(const char *name)
+{
+    struct ruv_name parsed;
+    return ruv_name_parse(name, &parsed) || matches("@(metadata[12]|.probe*|tmp-*)", name);
+}
+
+bool is_unsettled(const char *name)
+{
+    return matches("@(restoring|owed|addresses|@(torn|outvoted)-" NUMBER ")", name);
+}
+
+bool is_raftguards(const char *name)
+{
+    return matches("@(lock|meta|metadata1|repair|healing|poison|crash|durable|tmp-*|quarantine-*)",
+                   name) ||
+           matches("@(withheld|source|refused|origin|snapshot-" NUMBER ")-" NUMBER, name) ||
+           matches(NUMBER ".wal", name) || is_unsettled(name);
+}
+
+/* ---- copying: a path is the same in source and stage ----------------------------------------- */
+
+static int copy(struct migration *m, const char *path);
+
+static int pour(struct migration *m, const char *path, FILE *from, FILE *to)
+{
+    static char piece[1 << 16];
+    int code = CODE_CLEAN;
+    while (code == CODE_CLEAN && !feof(from)) {
+        const size_t len = fread(piece, 1, sizeof piece, from);
+        code = ferror(from) ? report_unreadable(m, path) : file_add(m, to, piece, len);
+    }
+    return code;
+}
+
+static int copy_file(struct migration *m, const char *path)
+{
+    FILE *from, *to;
+    int code = file_open(m, path, &from);
+    if (code != CODE_CLEAN) {
+        return code;
+    }
+    code = file_create(m, path, &to);
+    if (code == CODE_CLEAN) {
+        code = file_finish(m, to, pour(m, path, from, to));
+    }
+    fclose(from);
+    return code;
+}
+
+static int copy_link(struct migration *m, const char *path)
+{
+    char target[PATH_MAX] = "";
+    if (readlinkat(m->source, path, target, sizeof target - 1) < 0) {
+        return report_unreadable(m, path);
+    }
+    return report_step(m, symlinkat(target, m->stage, path) == 0 ? 0 : -errno);
+}
+
+static int copy_child(struct migration *m, const char *name, void *parent)
+{
+    char *path;
+    if (asprintf(&path, "%s/%s", (const char *)parent, name) < 0) {
+        return report_step(m, -ENOMEM);
+    }
+    int code = copy(m, path);
+    free(path);
+    return code;
+}
+
+static int copy_folder(struct migration *m, const char *path)
+{
+    if (mkdirat(m->stage, path, 0700) != 0) {
+        return report_step(m, -errno);
+    }
+    const int fd = openat(m->source, path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    if (fd < 0) {
+        return report_unreadable(m, path);
+    }
+    int code = files_each(m, fd, copy_child, (void *)(uintptr_t)path);
+    close(fd);
+    return code != CODE_CLEAN ? code : report_step(m, rguard__sync_dir_at(m->stage, path));
+}
+
+static int copy_attributes(struct migration *m, const char *path, const struct stat *st)
+{
+    const struct timespec times[2] = {st->st_atim, st->st_mtim};
+    bool done =
+        file_give(m, path, st) &&
+        (S_ISLNK(st->st_mode) || fchmodat(m->stage, path, st->st_mode & ACCESSPERMS, 0) == 0) &&
+        utimensat(m->stage, path, times, AT_SYMLINK_NOFOLLOW) == 0;
+    return report_step(m, done ? 0 : -errno);
+}
+
+static int copy(struct migration *m, const char *path)
+{
+    struct stat st;
+    if (fstatat(m->source, path, &st, AT_SYMLINK_NOFOLLOW) != 0) {
+        return report_unreadable(m, path);
+    }
+    if (!S_ISREG(st.st_mode) && !S_ISDIR(st.st_mode) && !S_ISLNK(st.st_mode)) {
+        report_add(&m->notes, "%s is a socket, pipe or device, and stays behind", path);
+        return CODE_CLEAN;
+    }
+    m->guests += !S_ISDIR(st.st_mode);
+    int code = S_ISREG(st.st_mode)   ? copy_file(m, path)
+               : S_ISDIR(st.st_mode) ? copy_folder(m, path)
+                                     : copy_link(m, path);
+    return code != CODE_CLEAN ? code : copy_attributes(m, path, &st);
+}
+
+static int copy_if_guest(struct migration *m, const char *name, void *direction)
+{
+    const struct direction *d = direction;
+    if (d->source_owns(name) || strcmp(name, "lost+found") == 0) {
+        return CODE_CLEAN;
+    }
+    if (d->target_owns(name)) {
+        return report_refusal(m, CODE_FOREIGN, "%s: the new directory needs this name for itself",
+                              name);
+    }
+    if (matches("corrupt-" NUMBER "-*", name)) {
+        report_add(&m->notes, "%s: raft_uv once gave up the entries in this file", name);
+    }
+    return copy(m, name);
+}
+
+int guests_copy(struct migration *m, const struct direction *d)
+{
+    return files_each(m, m->source, copy_if_guest, (void *)(uintptr_t)d);
+}
+
+/* Plain files of the source and of the stage. */
+
+#define LONGEST (512 << 20) /* a segment has 8 MiB, or one append */
+
+static int is_no_dot(const struct dirent *e)
+{
+    return strcmp(e->d_name, ".") != 0 && strcmp(e->d_name, "..") != 0;
+}
+
+int files_each(struct migration *m, int dir, file_visitor visit, void *user)
+{
+    struct dirent **list = NULL;
+    const int n = scandirat(dir, ".", &list, is_no_dot, alphasort);
+    int code = n < 0 ? report_unreadable(m, "listing") : CODE_CLEAN;
+    for (int i = 0; i < n; i++) {
+        code = code != CODE_CLEAN ? code : visit(m, list[i]->d_name, user);
+        free(list[i]);
+    }
+    free(list);
+    return code;
+}
+
+static FILE *open_at(int dir, const char *name, int flags, const char *mode)
+{
+    const int fd = openat(dir, name, flags | O_CLOEXEC, 0600);
+    FILE *f = fd >= 0 ? fdopen(fd, mode) : NULL;
+    if (fd >= 0 && f == NULL) {
+        close(fd);
+    }
+    return f;
+}
+
+int file_open(struct migration *m, const char *name, FILE **out)
+{
+    *out = open_at(m->source, name, O_RDONLY | O_NONBLOCK | O_NOFOLLOW, "r");
+    return *out == NULL ? report_unreadable(m, name) : CODE_CLEAN;
+}
+
+static int read_all(struct migration *m, const char *name, FILE *f, struct raft_buffer *out)
+{
+    struct stat st;
+    if (fstat(fileno(f), &st) != 0 || !S_ISREG(st.st_mode) || st.st_size > LONGEST) {
+        return report_refusal(m, CODE_FOREIGN, "%s: not a file of at most 512 MiB", name);
+    }
+    out->base = malloc((size_t)st.st_size + 1);
+    out->len = out->base != NULL ? fread(out->base, 1, (size_t)st.st_size, f) : 0;
+    return out->base == NULL || ferror(f) ? report_unreadable(m, name) : report_step(m, 0);
+}
+
+int file_read(struct migration *m, const char *name, struct raft_buffer *out)
+{
+    FILE *f;
+    *out = (struct raft_buffer){NULL, 0};
+    int code = file_open(m, name, &f);
+    if (code == CODE_CLEAN) {
+        code = read_all(m, name, f, out);
+        fclose(f);
+    }
+    return code;
+}
+
+int file_create(struct migration *m, const char *name, FILE **out)
+{
+    *out = open_at(m->stage, name, O_WRONLY | O_CREAT | O_EXCL, "w");
+    return *out == NULL ? report_step(m, -errno) : CODE_CLEAN;
+}
+
+int file_add(struct migration *m, FILE *f, const void *data, size_t len)
+{
+    return report_step(m, fwrite(data, 1, len, f) == len ? 0 : -errno);
+}
+
+int file_finish(struct migration *m, FILE *f, int code)
+{
+    if (code == CODE_CLEAN) {
+        code = report_step(m, fflush(f) == 0 && fsync(fileno(f)) == 0 ? 0 : -errno);
+    }
+    fclose(f);
+    return code;
+}
+
+int file_write(struct migration *m, const char *name, const void *data, size_t len)
+{
+    FILE *f;
+    int code = file_create(m, name, &f);
+    return code != CODE_CLEAN ? code : file_finish(m, f, file_add(m, f, data, len));
+}
+
+bool file_give(const struct migration *m, const char *name, const struct stat *like)
+{
+    return fchownat(m->stage, name, like->st_uid, like->st_gid, AT_SYMLINK_NOFOLLOW) == 0 ||
+           errno == EPERM || errno == EINVAL;
+}
