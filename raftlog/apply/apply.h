@@ -7,7 +7,7 @@
 #ifndef RGUARD_RAFTLOG_APPLY_H
 #define RGUARD_RAFTLOG_APPLY_H
 
-#include "raftlog/libraft/view.h"
+#include "raftlog/libraft/access.h"
 
 #include <pthread.h>
 

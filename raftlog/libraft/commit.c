@@ -6,7 +6,7 @@
  * that. Here the answer says 7 (D13).
  *
  * Tests: tests/unit/test_cures.c, test_commit.c, tests/sim/schedules/{d11,figure8,d13}.sched. */
-#include "raftlog/libraft/cures.h"
+#include "raftlog/libraft/workarounds.h"
 
 #include <raftguard/testing.h>
 

@@ -7,7 +7,7 @@
  *
  * The rule of one vote a term (D5, D14) is the storage's. Tests: tests/unit/test_cures.c, and the
  * schedules of the same numbers in tests/sim/schedules. */
-#include "raftlog/libraft/cures.h"
+#include "raftlog/libraft/workarounds.h"
 
 #include <raftguard/testing.h>
 

@@ -17,7 +17,7 @@
 #ifndef RGUARD_RAFTLOG_LIBRAFT_H
 #define RGUARD_RAFTLOG_LIBRAFT_H
 
-#include "raftlog/libraft/view.h"
+#include "raftlog/libraft/access.h"
 
 struct rguard_install /* of a snapshot, by a peer */
 {

@@ -3,7 +3,7 @@
 #ifndef RGUARD_RAFTLOG_ADMIT_H
 #define RGUARD_RAFTLOG_ADMIT_H
 
-#include "raftlog/util/support.h"
+#include "raftlog/util/util.h"
 
 /* Makes room for group @o->group on @o->host. Sets what the host decides in @o, and its parts in
  * @seams, whose release() undoes it. */

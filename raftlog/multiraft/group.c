@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The channel of one group. It has no socket and no timer of its own: what a replica asks for is
  * noted, and done in the host's next pass. */
-#include "raftlog/multiraft/hosting.h"
+#include "raftlog/multiraft/multiraft.h"
 
 #include <errno.h>
 #include <stdlib.h>

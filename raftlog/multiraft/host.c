@@ -1,16 +1,28 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A host's life: options, directory, sockets. After a failure nothing is left open. */
-#include "raftlog/multiraft/hosting.h"
+#include "raftlog/multiraft/admit.h"
+#include "raftlog/multiraft/multiraft.h"
+#include "raftlog/storage/storage.h"
 
+#include <dirent.h>
 #include <errno.h>
+#include <ftw.h>
+#include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/param.h>
 #include <sys/random.h>
+#include <sys/stat.h>
+#include <unistd.h>
 
 #define FIRST_OPTIONS   (offsetof(struct rguard_host_options, log_user) + sizeof(void *))
 #define GROUP_LOG_BYTES (256u << 10)
 #define LARGEST_RECORD  (256u << 20) /* of any log */
+
+static void directory_close(rguard_host *h);
+static int directory_open(rguard_host *h, char *errmsg, size_t cap);
+static int finish_deletion(rguard_host *h, uint64_t group);
+static char *group_dir(const rguard_host *h, uint64_t group);
 
 /* ---- options --------------------------------------------------------------------------------- */
 
@@ -120,7 +132,7 @@ static int open_parts(rguard_host *h, char *errmsg, size_t cap)
     if (rv != 0) {
         return rguard__fail(errmsg, cap, rv, "notice page: %s", rguard_strerror(rv));
     }
-    rv = rguard__directory_open(h, errmsg, cap);
+    rv = directory_open(h, errmsg, cap);
     return rv != 0 ? rv : open_channel(h, errmsg, cap);
 }
 
@@ -136,7 +148,7 @@ int rguard_host_open(const struct rguard_host_options *options, rguard_host **ou
     rv = rv != 0 ? rv : open_parts(h, errmsg, errmsg_cap);
     if (rv != 0) {
         rguard__host_notice_close(h);
-        rguard__directory_close(h);
+        directory_close(h);
         free(h);
         return rv;
     }
@@ -156,7 +168,7 @@ static void on_channel_closed(void *host)
     rguard_host *h = host;
     void (*closed)(void *user) = h->closed;
     void *user = h->closed_user;
-    rguard__directory_close(h);
+    directory_close(h);
     free(h);
     if (closed != NULL) {
         closed(user);
@@ -207,4 +219,341 @@ int rguard_host_info(const rguard_host *h, struct rguard_host_info *out)
         .stalls = h->stalls};
     memcpy(out, &info, info.size);
     return 0;
+}
+
+/* A replica comes onto the host, and goes: its options and its seams. */
+
+#define DIGEST_RING 512u
+#define MOST_FEEDS  8u
+
+static int open_log(void *user, const char *dir, const struct rguard_wal_options *options,
+                    rguard_wal **out, struct rguard_wal_report *report)
+{
+    struct group *g = user;
+    (void)options;
+    int rv = finish_deletion(g->host, g->id);
+    if (rv != 0) {
+        return rv;
+    }
+    if (mkdir(dir, 0700) != 0 && errno != EEXIST) {
+        return -errno;
+    }
+    rv = rguard__lane_open(g->host->shared, g->id, g, &g->lane);
+    if (rv == 0) {
+        report->last_index = rguard_wal_last_index(g->lane);
+        *out = g->lane;
+    }
+    return rv;
+}
+
+static int open_disk(void *user, const char *dir, struct rguard_disk **out)
+{
+    (void)user;
+    int rv = rguard__disk_folder(dir, out);
+    if (rv == 0) {
+        rguard__disk_remove_leftovers(*out);
+    }
+    return rv;
+}
+
+static int group_channel(void *user, const struct rguard_channel_config *config,
+                         struct rguard_channel **out)
+{
+    struct group *g = user;
+    g->nonce = config->nonce;
+    g->events = config->events;
+    *out = &g->base;
+    return 0;
+}
+
+static void die(void *user)
+{
+    const struct group *g = user;
+    rguard__host_notice_send(g->host);
+}
+
+static void release(void *user)
+{
+    struct group *g = user;
+    FOR_EACH_NEIGHBOUR (n, g->host) {
+        rguard__peer_drop(g, n);
+    }
+    rguard__unlist(g);
+    TAILQ_REMOVE(&g->host->groups, g, all);
+    g->host->n_groups--;
+    free(g->dir);
+    free(g);
+}
+
+static void impose(const struct group *g, struct rguard_replica_options *o)
+{
+    const struct rguard_host_options *host = &g->host->opt;
+    o->loop = host->loop;
+    o->dir = g->dir;
+    o->id = host->id;
+    o->address = host->address;
+    o->announce = host->announce;
+    o->election_ms = host->election_ms;
+    o->heartbeat_ms = host->heartbeat_ms;
+    o->watch = false;
+    o->max_entry_bytes = host->max_entry_bytes;
+    o->wal_segment_bytes = host->wal_segment_bytes;
+}
+
+static int check_replica(const struct rguard_replica_options *o, char *errmsg, size_t cap)
+{
+    if (o->host == NULL || o->group == 0) {
+        return rguard__fail(errmsg, cap, -EINVAL,
+                            "option missing or wrong: host and group go together");
+    }
+    if (o->dir != NULL || o->key_file != NULL || o->cert_file != NULL) {
+        return rguard__fail(errmsg, cap, -EINVAL,
+                            "option missing or wrong: directory and keys are the host's");
+    }
+    if (o->torn_tail == RGUARD_TORN_WAIT) {
+        return rguard__fail(errmsg, cap, RGUARD_ENOTSUP, "RGUARD_TORN_WAIT needs a log of its own");
+    }
+    if (o->watch && !o->host->opt.watch) {
+        return rguard__fail(errmsg, cap, -EINVAL, "option missing or wrong: watch is the host's");
+    }
+    if (o->host->node.closing) {
+        return rguard__fail(errmsg, cap, RGUARD_ESTATE, "the host is closing");
+    }
+    if (rguard__lane_owner(o->host->shared, o->group) != NULL) {
+        return rguard__fail(errmsg, cap, RGUARD_ELOCKED, "group %" PRIu64 " is open already",
+                            o->group);
+    }
+    return 0;
+}
+
+int rguard__host_admit(struct rguard_replica_options *o, struct rguard_seams *seams, char *errmsg,
+                       size_t cap)
+{
+    int rv = check_replica(o, errmsg, cap);
+    if (rv != 0) {
+        return rv;
+    }
+    char *dir = group_dir(o->host, o->group);
+    struct group *g = dir != NULL ? malloc(sizeof *g) : NULL;
+    if (g == NULL) {
+        free(dir);
+        return rguard__fail(errmsg, cap, -ENOMEM, "out of memory");
+    }
+    *g = (struct group){.base = {&rguard__group_ops}, .host = o->host, .id = o->group, .dir = dir};
+    TAILQ_INSERT_TAIL(&g->host->groups, g, all);
+    g->host->n_groups++;
+    impose(g, o);
+    seams->user = g;
+    seams->open_log = open_log;
+    seams->open_ruin = NULL;
+    seams->open_disk = open_disk;
+    seams->open_channel = group_channel;
+    seams->die = die;
+    seams->release = release;
+    seams->watcher = g->host->node.seams.watcher;
+    seams->log_room = g->host->opt.group_log_bytes;
+    seams->digest_ring = DIGEST_RING;
+    return 0;
+}
+
+/* ---- what it has to share -------------------------------------------------------------------- */
+
+const char *rguard__top_dir(const struct rguard_node *node)
+{
+    return node->opt.host != NULL ? node->opt.host->opt.dir : node->opt.dir;
+}
+
+static struct neighbour *neighbour_of(const struct rguard_node *node, uint64_t peer)
+{
+    return node->opt.host != NULL ? rguard__peer_of(node->seams.user, peer) : NULL;
+}
+
+bool rguard__may_feed(const struct rguard_node *node, uint64_t peer)
+{
+    const struct neighbour *n = neighbour_of(node, peer);
+    return n == NULL || n->feeds < MOST_FEEDS;
+}
+
+void rguard__count_feed(const struct rguard_node *node, uint64_t peer, bool begins)
+{
+    struct neighbour *n = neighbour_of(node, peer);
+    if (n != NULL) {
+        rguard__peer_fed(node->seams.user, n, begins);
+    }
+}
+
+/* A host's directory.
+ *
+ *     log/                  the trunk: entries and votes of all groups
+ *     groups/ID/            the snapshots of one
+ *     groups/ID.deleted/    the same, on their way out
+ *
+ * Invariant: a group is deleted from the moment at which its folder has that name. Whoever finds
+ * such a folder finishes the job. */
+
+#define DELETED ".deleted"
+
+static const char *path_of(const rguard_host *h, uint64_t group, const char *suffix,
+                           char path[PATH_MAX])
+{
+    snprintf(path, PATH_MAX, "%s/groups/%" PRIu64 "%s", h->opt.dir, group, suffix);
+    return path;
+}
+
+static const char *groups_of(const rguard_host *h, char path[PATH_MAX])
+{
+    snprintf(path, PATH_MAX, "%s/groups", h->opt.dir);
+    return path;
+}
+
+static int make_dir(const char *path)
+{
+    return mkdir(path, 0700) == 0 || errno == EEXIST ? 0 : -errno;
+}
+
+static char *group_dir(const rguard_host *h, uint64_t group)
+{
+    char path[PATH_MAX];
+    return strdup(path_of(h, group, "", path));
+}
+
+uint64_t rguard_host_next_group(const rguard_host *h, uint64_t after)
+{
+    return rguard__shared_next(h->shared, after);
+}
+
+/* ---- deleting -------------------------------------------------------------------------------- */
+
+static int remove_one(const char *path, const struct stat *st, int kind, struct FTW *where)
+{
+    (void)st, (void)kind, (void)where;
+    return remove(path);
+}
+
+static int finish_deletion(rguard_host *h, uint64_t group)
+{
+    char path[PATH_MAX], groups[PATH_MAX];
+    if (access(path_of(h, group, DELETED, path), F_OK) != 0) {
+        return errno == ENOENT ? 0 : -errno;
+    }
+    int rv = rguard__sync_dir_at(AT_FDCWD, groups_of(h, groups));
+    rv = rv != 0 ? rv : rguard__lane_delete(h->shared, group);
+    if (rv != 0) {
+        return rv;
+    }
+    return nftw(path, remove_one, 8, FTW_DEPTH | FTW_PHYS | FTW_MOUNT) == 0
+               ? rguard__sync_dir_at(AT_FDCWD, groups)
+               : -errno;
+}
+
+int rguard_host_delete_group(rguard_host *h, uint64_t group)
+{
+    char from[PATH_MAX], to[PATH_MAX];
+    if (group == 0 || rguard_host_next_group(h, group - 1) != group) {
+        return -ENOENT;
+    }
+    if (rguard__lane_owner(h->shared, group) != NULL) {
+        return RGUARD_EBUSY;
+    }
+    int rv = rename(path_of(h, group, "", from), path_of(h, group, DELETED, to)) == 0 ? 0 : -errno;
+    rv = rv == -ENOENT ? make_dir(to) : rv;
+    rguard__pass_soon(h); /* convoys may wait for what is flushed here */
+    return rv != 0 ? rv : finish_deletion(h, group);
+}
+
+static int open_groups(rguard_host *h)
+{
+    char path[PATH_MAX];
+    int rv = make_dir(groups_of(h, path));
+    DIR *d = rv == 0 ? opendir(path) : NULL;
+    if (d == NULL) {
+        return rv != 0 ? rv : -errno;
+    }
+    for (const struct dirent *e; rv == 0 && (e = readdir(d)) != NULL;) {
+        char *suffix;
+        uint64_t group = strtoull(e->d_name, &suffix, 10);
+        rv = strcmp(suffix, DELETED) == 0 ? finish_deletion(h, group) : 0;
+    }
+    closedir(d);
+    rv = rv != 0 ? rv : rguard__sync_dir_at(AT_FDCWD, path); /* no such folder comes back */
+    return rv != 0 ? rv : rguard__sync_dir_at(AT_FDCWD, h->opt.dir);
+}
+
+/* ---- opening --------------------------------------------------------------------------------- */
+
+/* Only in an empty directory: -ENOTEMPTY. */
+static int make_log_dir(const rguard_host *h)
+{
+    int rv = 0;
+    if (access(h->log_dir, F_OK) == 0) {
+        return 0;
+    }
+    DIR *d = opendir(h->opt.dir);
+    if (d == NULL) {
+        return -errno;
+    }
+    for (const struct dirent *e; (e = readdir(d)) != NULL;) {
+        if (strcmp(e->d_name, ".") != 0 && strcmp(e->d_name, "..") != 0 &&
+            strcmp(e->d_name, "lost+found") != 0) {
+            rv = -ENOTEMPTY;
+        }
+    }
+    closedir(d);
+    rv = rv != 0 ? rv : make_dir(h->log_dir);
+    return rv != 0 ? rv : rguard__sync_dir_at(AT_FDCWD, h->opt.dir);
+}
+
+static int open_folder(void *user, const char *dir, struct rguard_disk **out)
+{
+    (void)user;
+    return rguard__disk_folder(dir, out);
+}
+
+static void on_stored(void *owner)
+{
+    struct group *g = owner;
+    g->stored = true;
+    rguard__enlist(g);
+}
+
+static int directory_open(rguard_host *h, char *errmsg, size_t cap)
+{
+    const char *dir = h->opt.dir;
+    snprintf(h->log_dir, sizeof h->log_dir, "%s/log", dir);
+    int rv = make_log_dir(h);
+    if (rv == -ENOTEMPTY) {
+        return rguard__fail(errmsg, cap, RGUARD_EFOREIGN,
+                            "%s: has no log of a host, but other files: a new host needs an empty "
+                            "directory",
+                            dir);
+    }
+    if (rv != 0) {
+        return rguard__fail(errmsg, cap, rv, "%s: %s", dir, rguard_strerror(rv));
+    }
+    h->node.seams = (struct rguard_seams){.open_log = rguard__real_log, .open_disk = open_folder};
+    rv = rguard__storage_open(&h->node, errmsg, cap);
+    if (rv != 0) {
+        return rv;
+    }
+    rv = rguard__shared_open(h->node.wal, on_stored, &h->shared);
+    if (rv != 0) {
+        return rguard__fail(errmsg, cap, rv,
+                            "%s: the logs of the groups cannot be read from it: %s", h->log_dir,
+                            rguard_strerror(rv));
+    }
+    rv = open_groups(h);
+    return rv != 0 ? rguard__fail(errmsg, cap, rv, "%s/groups: %s", dir, rguard_strerror(rv)) : 0;
+}
+
+static void directory_close(rguard_host *h)
+{
+    rguard__shared_close(h->shared);
+    int rv = rguard_wal_close(h->node.wal);
+    if (rv != 0) {
+        rguard__say(&h->node, RGUARD_LOG_ERROR, "the log was not closed cleanly: %s",
+                    rguard_strerror(rv));
+    }
+    if (h->node.disk != NULL) {
+        h->node.disk->ops->destroy(h->node.disk);
+    }
 }

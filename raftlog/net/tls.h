@@ -8,7 +8,7 @@
 #ifndef RGUARD_RAFTLOG_TLS_H
 #define RGUARD_RAFTLOG_TLS_H
 
-#include "raftlog/util/support.h"
+#include "raftlog/util/util.h"
 
 #include <openssl/ssl.h>
 

@@ -4,7 +4,7 @@
 #define RGUARD_RAFTLOG_HEALING_H
 
 #include "raftlog/protocol/aid.h"
-#include "raftlog/storage/damage.h"
+#include "raftlog/storage/repair.h"
 
 struct rguard_healing
 {

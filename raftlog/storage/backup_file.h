@@ -3,7 +3,7 @@
 #ifndef RGUARD_RAFTLOG_BACKUP_FILE_H
 #define RGUARD_RAFTLOG_BACKUP_FILE_H
 
-#include "raftlog/storage/snapshot_file.h"
+#include "raftlog/storage/snapshot.h"
 
 #include <raftguard/backup.h>
 

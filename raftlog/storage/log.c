@@ -1,16 +1,471 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+/* Opening a replica's directory. A damaged log is mended if no record is missing, or if the newest
+ * snapshot has all that are. Any other damage is left to the peers (replica/healing.c). With
+ * nobody to ask it stays as it is, and the node refuses to start. */
+#include "raftlog/storage/repair.h"
+#include "raftlog/storage/storage.h"
+
+#include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
+#include <raftguard/trace.h>
+
+#include <dirent.h>
+#include <errno.h>
+#include <fnmatch.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+static int open_disk(struct rguard_node *node) /* for snapshots */
+{
+    return node->disk != NULL ? 0
+                              : node->seams.open_disk(node->seams.user, node->opt.dir, &node->disk);
+}
+
+static int open_log(struct rguard_node *node, struct rguard_wal_options o,
+                    struct rguard_wal_report *report)
+{
+    node->wal = NULL;
+    return node->seams.open_log(node->seams.user, node->opt.dir, &o, &node->wal, report);
+}
+
+static int open_damaged(struct rguard_node *node, bool read_only, struct rguard_wal_report *report)
+{
+    struct rguard_wal_options o = rguard__log_options(node);
+    o.open_damaged = true;
+    o.read_only = read_only;
+    *report = (struct rguard_wal_report){.size = sizeof *report};
+    return open_log(node, o, report);
+}
+
+static int open_ruin(struct rguard_node *node)
+{
+    const struct rguard_wal_options o = rguard__log_options(node);
+    return node->seams.open_ruin(node->seams.user, node->opt.dir, &o, &node->wal);
+}
+
+static void close_log(struct rguard_node *node)
+{
+    (void)rguard_wal_close(node->wal);
+    node->wal = NULL;
+}
+
+static bool is_damage(const struct rguard_wal_report *r)
+{
+    return r->verdict == RGUARD_WAL_SUSPECT_TAIL || r->verdict == RGUARD_WAL_CORRUPT ||
+           r->verdict == RGUARD_WAL_UNREADABLE;
+}
+
+/* These two only look. */
+static bool peers_may_help(struct rguard_node *node)
+{
+    bool may =
+        rguard__heals(node) && open_ruin(node) == 0 && rguard__has_somebody_to_ask(node, node->wal);
+    close_log(node);
+    return may;
+}
+
+static bool needs_no_help(struct rguard_node *node)
+{
+    struct rguard_wal_report look;
+    if (open_damaged(node, true, &look) != 0) {
+        return false;
+    }
+    const struct rguard_lack lack = rguard__wal_lack(node->wal);
+    bool mendable = lack.places != 0 && ((lack.last == 0 && !lack.hopeless) ||
+                                         rguard__cover(node, node->wal) == -EROFS);
+    close_log(node);
+    return mendable;
+}
+
+static bool mend(struct rguard_node *node, struct rguard_wal_report *report)
+{
+    const bool missing = rguard__wal_lack(node->wal).places != 0;
+    if (missing && rguard__cover(node, node->wal) != 0) {
+        return false;
+    }
+    const size_t n = rguard__wal_lack(node->wal).at_open;
+    node->mended += n;
+    report->last_index = rguard_wal_last_index(node->wal);
+    report->message[0] = '\0';
+    rguard__say(node, RGUARD_LOG_WARN, "log: %zu damaged place%s mended: %s", n, n == 1 ? "" : "s",
+                missing ? "the snapshot has what was lost there" : "no record was missing there");
+    return true;
+}
+
+/* Most nodes know their peers, and need not read the log twice. The others change nothing in one
+ * that they refuse. */
+static int open_as_it_is(struct rguard_node *node, struct rguard_wal_report *report, bool *helped)
+{
+    struct rguard_wal_report again;
+    *helped = rguard__heals(node) && rguard__has_somebody_to_ask(node, NULL);
+    if (*helped) {
+        return open_damaged(node, false, report);
+    }
+    int rv = open_log(node, rguard__log_options(node), report);
+    if (rv == 0 || !is_damage(report) || open_disk(node) != 0) {
+        return rv;
+    }
+    *helped = peers_may_help(node);
+    if (*helped) {
+        return open_damaged(node, false, report);
+    }
+    if (needs_no_help(node) && open_damaged(node, false, &again) == 0 && mend(node, report)) {
+        return 0;
+    }
+    close_log(node);
+    return rv;
+}
+
+/* @report tells of damage, and @rv whether the log could be opened with it. */
+static int keep_damaged(struct rguard_node *node, struct rguard_wal_report *report, int rv)
+{
+    if (report->verdict == RGUARD_WAL_UNREADABLE) { /* it may be a bad moment of the device */
+        close_log(node);
+        rv = open_damaged(node, false, report);
+    }
+    if (!is_damage(report)) {
+        return rv;
+    }
+    if (rv == 0 && (rv = open_disk(node)) == 0 && mend(node, report)) {
+        return 0;
+    }
+    if (node->wal == NULL && rv != -ENOSPC && rv != -ENOMEM && rv != -EMFILE) {
+        rv = open_ruin(node);
+    }
+    char *advice = rv != 0 ? report->message : strstr(report->message, "; nothing was changed");
+    if (advice != NULL) {
+        *advice = '\0'; /* nobody needs to follow it */
+    }
+    node->damage = RGUARD_DAMAGE_LOG;
+    return rv;
+}
+
+/* Only a clean close proves that the last writes are there. The reminder comes before the open,
+ * which may drop a torn batch. */
+static int note_tear(struct rguard_node *node)
+{
+    struct rguard_wal_report look;
+    if (node->opt.torn_tail != RGUARD_TORN_WAIT || node->seams.open_ruin == NULL) {
+        return 0;
+    }
+    int rv = open_damaged(node, true, &look);
+    close_log(node);
+    const bool crashed = look.verdict == RGUARD_WAL_CLEAN_END && rv == 0 && !look.clean_close &&
+                         look.last_index > 0 && !RGUARD_TEST_OFF("crash_waits");
+    if (look.verdict != RGUARD_WAL_TORN_TAIL && !is_damage(&look) && !crashed) {
+        return look.verdict == RGUARD_WAL_CLEAN_END ? rv : 0;
+    }
+    rv = open_disk(node);
+    const uint64_t at = RGUARD_NO_SIGN_OF_LOSS + (crashed ? 0 : look.last_index + 1);
+    return rv != 0 ? rv : rguard__reminder_make(node, RGUARD_REMINDER_TORN, at);
+}
+
+int rguard__storage_open(struct rguard_node *node, char *errmsg, size_t cap)
+{
+    struct rguard_wal_report report = {.size = sizeof report};
+    bool helped = false;
+    node->damage = RGUARD_DAMAGE_NONE;
+    int rv = note_tear(node);
+    if (rv == 0) {
+        rv = open_as_it_is(node, &report, &helped);
+    }
+    if (helped && is_damage(&report)) {
+        rv = keep_damaged(node, &report, rv);
+    }
+    rguard_trace(RGUARD_TRACE_WAL_VERIFIED, report.term, report.last_index, report.verdict,
+                 report.last_index);
+    if (rv != 0) {
+        const char *why = report.message;
+        size_t n = strlen(node->opt.dir);
+        if (strncmp(why, node->opt.dir, n) == 0 && why[n] == ':') {
+            return rguard__fail(errmsg, cap, rv, "%s", why); /* it names the directory */
+        }
+        return rguard__fail(errmsg, cap, rv, "%s: %s", node->opt.dir,
+                            why[0] != '\0' ? why : rguard_strerror(rv));
+    }
+    if (report.message[0] != '\0') {
+        rguard__say(node, RGUARD_LOG_WARN, "log: %s: %s", rguard_wal_verdict_name(report.verdict),
+                    report.message);
+    }
+    rv = open_disk(node);
+    if (rv != 0) {
+        return rguard__fail(errmsg, cap, rv, "%s: %s", node->opt.dir, rguard_strerror(rv));
+    }
+    return 0;
+}
+
+void rguard__say_backend(struct rguard_node *node)
+{
+    const char *name = rguard_wal_backend(node->wal);
+    int refused = rguard_wal_uring_error(node->wal);
+    if (refused != 0) {
+        rguard__say(node, RGUARD_LOG_INFO, "log: back end %s, because io_uring is refused: %s",
+                    name, rguard_strerror(refused));
+    } else {
+        rguard__say(node, RGUARD_LOG_INFO, "log: back end %s%s", name,
+                    strcmp(name, "uring") == 0 ? "" : ", as asked for");
+    }
+}
+
+/* ---- a real directory ------------------------------------------------------------------------ */
+
+/* May stand in a directory that has no log yet: what the file system puts there, and what a first
+ * start that was cut short has left, or a log that somebody took away. */
+static bool may_precede_a_log(const char *name)
+{
+    static const char *const exact[] = {
+        ".", "..", "lost+found", "lock", "poison", "crash", "healing", "repair", RGUARD_FLOOR_FILE};
+    static const char *const begin[] = {"tmp-",  "snapshot-", "quarantine-",
+                                        "torn-", "source-",   "refused-"};
+    for (size_t i = 0; i < sizeof exact / sizeof exact[0]; i++) {
+        if (strcmp(name, exact[i]) == 0) {
+            return true;
+        }
+    }
+    for (size_t i = 0; i < sizeof begin / sizeof begin[0]; i++) {
+        if (strncmp(name, begin[i], strlen(begin[i])) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+struct contents
+{
+    bool ours; /* there is a file of a log, if only in quarantine */
+    bool log, snapshots;
+    char other[64]; /* a name that cannot precede a log */
+};
+
+static struct contents contents_of(const char *dir)
+{
+    struct contents c = {.log = false};
+    DIR *d = opendir(dir);
+    for (const struct dirent *e; d != NULL && (e = readdir(d)) != NULL;) {
+        size_t len = strlen(e->d_name);
+        const bool of_log =
+            strcmp(e->d_name, "meta") == 0 || (len > 4 && strcmp(e->d_name + len - 4, ".wal") == 0);
+        c.ours = c.ours || of_log;
+        c.log = c.log || (of_log && !may_precede_a_log(e->d_name));
+        c.snapshots = c.snapshots || fnmatch("snapshot-+([0-9-])", e->d_name, FNM_EXTMATCH) == 0;
+        if (!may_precede_a_log(e->d_name)) {
+            snprintf(c.other, sizeof c.other, "%.63s", e->d_name);
+        }
+    }
+    if (d != NULL) {
+        closedir(d);
+    }
+    return c;
+}
+
+static bool has_lost_its_log(const struct contents *c)
+{
+    return !c->log && c->snapshots && !RGUARD_TEST_OFF("lost_log");
+}
+
+int rguard__real_log(void *user, const char *dir, const struct rguard_wal_options *options,
+                     rguard_wal **out, struct rguard_wal_report *report)
+{
+    const struct contents c = contents_of(dir);
+    (void)user;
+    if (rguard__half_restored(dir)) {
+        return rguard__fail(report->message, sizeof report->message, RGUARD_EREFUSED,
+                            RGUARD_HALF_RESTORED);
+    }
+    /* Nobody means to begin a node among other files: the directory was named wrongly. Beside a log
+     * that is there they are none of our business. */
+    if (!c.ours && c.other[0] != '\0') {
+        return rguard__fail(report->message, sizeof report->message, RGUARD_EFOREIGN,
+                            "has no log, but other files (%s): a new node needs an empty directory",
+                            c.other);
+    }
+    int rv = rguard_wal_open(dir, options, out, report);
+    if (rv == 0 && has_lost_its_log(&c)) {
+        snprintf(report->message, sizeof report->message,
+                 "only snapshots were left: whatever was written after the newest is lost here");
+    }
+    return rv;
+}
+
+int rguard__real_member_log(void *user, const char *dir, const struct rguard_wal_options *options,
+                            rguard_wal **out, struct rguard_wal_report *report)
+{
+    const struct contents c = contents_of(dir);
+    if (!has_lost_its_log(&c) || rguard__half_restored(dir)) {
+        return rguard__real_log(user, dir, options, out, report);
+    }
+    report->verdict = RGUARD_WAL_CORRUPT;
+    return rguard__fail(report->message, sizeof report->message, RGUARD_ECORRUPT,
+                        "only snapshots are left of the log; nothing was changed");
+}
+
+int rguard__real_ruin(void *user, const char *dir, const struct rguard_wal_options *options,
+                      rguard_wal **out)
+{
+    struct rguard_disk *disk;
+    int rv = rguard__real_disk(user, dir, &disk);
+    return rv != 0 ? rv : rguard__wal_open_ruin(disk, dir, options, out);
+}
+
+int rguard__real_disk(void *user, const char *dir, struct rguard_disk **out)
+{
+    (void)user;
+    return rguard__disk_open(dir, "sync", out);
+}
+
+/* What libraft is given at the start: the newest snapshot, the log from a little before it, term
+ * and vote.
+ *
+ * Invariant: no entry is missing between snapshot and log, and every command's envelope is
+ * intact. */
+
+/* A crash between a snapshot that came from the leader and its RESET leaves a log that is older
+ * or of another history: it is dropped as a whole. */
+int rguard__reconcile(struct rguard_storage *st, const struct raft_snapshot *s)
+{
+    uint64_t first = rguard_wal_first_index(st->node->wal);
+    uint64_t last = rguard_wal_last_index(st->node->wal);
+    struct rguard_wal_record at;
+    if (s == NULL) {
+        if (first > 1 || (first == 0 && last > 0)) {
+            return RGUARD_ECORRUPT; /* entries were dropped behind a snapshot that is not there */
+        }
+        return 0;
+    }
+    if (first == 0 && last == s->index) {
+        return 0;
+    }
+    if (first != 0 && first <= s->index && last >= s->index) {
+        int rv = rguard_wal_stat(st->node->wal, s->index, &at);
+        return rv == 0 && at.term != s->term ? rguard_wal_reset(st->node->wal, s->index, s->term)
+                                             : rv;
+    }
+    if (first == s->index + 1) {
+        return 0;
+    }
+    if (last < s->index) {
+        return rguard_wal_reset(st->node->wal, s->index, s->term);
+    }
+    return RGUARD_ECORRUPT; /* a gap between the snapshot and the first entry */
+}
+
+int rguard__load_base(struct rguard_storage *st, struct raft_snapshot **out, raft_index *first)
+{
+    struct raft_snapshot *s;
+    int rv = rguard__snapshot_load(st, &s);
+    if (rv == -EIO) {
+        rv = rguard__snapshot_load(st, &s); /* a bad moment of the device is no damage */
+    }
+    st->baseless = rv == RGUARD_ECORRUPT || rv == RGUARD_ECHECKSUM || rv == -EIO;
+    if (rv != 0) {
+        return rv;
+    }
+    rv = rguard__reconcile(st, s);
+    st->baseless = rv == RGUARD_ECORRUPT;
+    if (rv != 0) {
+        rguard__snapshot_free(s);
+        return rv;
+    }
+    if (s != NULL) {
+        rguard__compaction_based(st, s);
+        rguard__snapshot_base(st->libraft, s);
+    }
+    rguard__snapshot_make_room(st, s);
+    *first = rguard__log_begins(st->node);
+    if (s != NULL && *first <= s->index) {
+        *first = rguard__compaction_begin(st, s->index);
+    }
+    *out = s;
+    return 0;
+}
+
+static int load_entries(struct rguard_storage *st, uint64_t first, struct raft_entry *entries,
+                        size_t n)
+{
+    for (size_t i = 0; i < n; i++) {
+        struct rguard_wal_record rec;
+        int rv = rguard_wal_stat(st->node->wal, first + i, &rec);
+        if (rv != 0) {
+            return rv;
+        }
+        void *data = raft_malloc(rec.len > 0 ? rec.len : 1);
+        if (data == NULL) {
+            return -ENOMEM;
+        }
+        entries[i].batch = data; /* what a start that fails frees */
+        entries[i].buf = (struct raft_buffer){data, rec.len};
+        rv = rguard_wal_read(st->node->wal, first + i, &rec, data, rec.len);
+        if (rv == RGUARD_ECHECKSUM && !RGUARD_TEST_OFF("load_again")) {
+            return -EIO; /* it was whole at the open; the next one judges it, and may heal it */
+        }
+        if (rv != 0) {
+            return rv;
+        }
+        entries[i].term = rec.term;
+        entries[i].type = (unsigned short)rec.type;
+        if (rec.type == RAFT_COMMAND && rguard__envelope_check(data, rec.len) != 0) {
+            return RGUARD_ECORRUPT;
+        }
+    }
+    return 0;
+}
+
+static void free_entries(struct raft_entry *entries, size_t n)
+{
+    for (size_t i = 0; i < n; i++) {
+        raft_free(entries[i].batch);
+    }
+    raft_free(entries);
+}
+
+int rguard__load_log(struct rguard_storage *st, raft_index first, struct raft_entry **out,
+                     size_t *n_out)
+{
+    size_t n = (size_t)(rguard_wal_last_index(st->node->wal) + 1 - first);
+    struct raft_entry *entries = n > 0 ? raft_calloc(n, sizeof *entries) : NULL;
+    if (n > 0 && entries == NULL) {
+        return -ENOMEM;
+    }
+    int rv = load_entries(st, first, entries, n);
+    if (rv != 0) {
+        free_entries(entries, n);
+        return rv;
+    }
+    rguard_wal_meta_get(st->node->wal, &st->term, &st->vote);
+    st->vote = RGUARD_TEST_OFF("keep_vote") ? 0 : st->vote;
+    st->vote_dirty = false;
+    *out = entries;
+    *n_out = n;
+    return 0;
+}
+
+int rguard__bootstrap(struct rguard_storage *st, const struct raft_configuration *conf)
+{
+    struct raft_buffer buf;
+    uint64_t term, vote;
+    rguard_wal_meta_get(st->node->wal, &term, &vote);
+    if (rguard_wal_last_index(st->node->wal) != 0 || term > 1 || vote != 0) {
+        return RAFT_CANTBOOTSTRAP;
+    }
+    int rv = rguard__conf_entry(conf, &buf);
+    if (rv != 0) {
+        return rv;
+    }
+    struct rguard_wal_record rec = {
+        .index = 1, .term = 1, .type = RAFT_CHANGE, .len = (uint32_t)buf.len, .data = buf.base};
+    bool stored = rguard_wal_meta_set(st->node->wal, 1, 0) == 0 &&
+                  rguard_wal_append(st->node->wal, &rec, 1, NULL, NULL) == 0 &&
+                  rguard_wal_flush(st->node->wal) == 0;
+    raft_free(buf.base);
+    return stored ? 0 : RAFT_IOERR;
+}
+
 /* Term, vote and entries on their way into the wal.
  *
  * Term and vote stay in memory until something could leave the node, and are then written together:
  * a vote costs one durable write, and no message or entry overtakes it. Each append is one
  * rguard_wal_append(); the wal batches what arrives during a write. */
-#include "raftlog/storage/storage.h"
-
-#include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
-
-#include <errno.h>
-#include <stdlib.h>
 
 /* ---- term and vote --------------------------------------------------------------------------- */
 

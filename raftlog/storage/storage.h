@@ -269,7 +269,6 @@ uint64_t rguard__compaction_begin(const struct rguard_storage *st, uint64_t inde
 /* Bytes that the disk needs for the log as it grows behind a snapshot of @state bytes, and for the
  * next one. */
 uint64_t rguard__compaction_needs(const struct rguard_storage *st, uint64_t state);
-unsigned rguard__compaction_tight(uint64_t needs, uint64_t free);
 /* Free bytes; how many of @most more the log can take; how many of those are not for everybody. */
 uint64_t rguard__disk_room(const struct rguard_storage *st);
 uint64_t rguard__log_room(const struct rguard_storage *st, uint64_t most);

@@ -3,7 +3,7 @@
 #ifndef RGUARD_RAFTLOG_ADDRESS_H
 #define RGUARD_RAFTLOG_ADDRESS_H
 
-#include "raftlog/util/support.h"
+#include "raftlog/util/util.h"
 
 #include <netinet/in.h>
 

@@ -1,16 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* What any part asks of its node: a line in the program's log, the time, a timer, the end. */
-#include "raftlog/util/support.h"
-
 #include "guard/violation/crash.h"
+#include "raftlog/util/util.h"
 
 #include <raftguard/testing.h>
 
 #include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 
 void rguard__say(const struct rguard_node *node, int level, const char *fmt, ...)
 {
@@ -130,4 +132,123 @@ uint64_t rguard__log_begins(const struct rguard_node *node)
 {
     uint64_t first = rguard_wal_first_index(node->wal);
     return first != 0 ? first : rguard_wal_last_index(node->wal) + 1;
+}
+
+/* Text for other programs to read: pieces put into a buffer, JSON strings, events. */
+
+#define EVENT_HEAD 160u
+
+__attribute__((format(printf, 2, 0))) static void add(struct rguard_text *t, const char *fmt,
+                                                      va_list args)
+{
+    size_t room = t->len < t->cap ? t->cap - t->len : 0;
+    int n = vsnprintf(room > 0 ? t->buf + t->len : NULL, room, fmt, args);
+    t->len += n > 0 ? (size_t)n : 0;
+}
+
+void rguard__text_add(struct rguard_text *t, const char *fmt, ...)
+{
+    va_list args;
+    va_start(args, fmt);
+    add(t, fmt, args);
+    va_end(args);
+}
+
+void rguard__text_quote(struct rguard_text *t, const char *s)
+{
+    rguard__text_add(t, "\"");
+    for (const unsigned char *p = (const unsigned char *)s; *p != '\0'; p++) {
+        bool plain = *p >= ' ' && *p <= '~' && *p != '"' && *p != '\\';
+        rguard__text_add(t, plain || RGUARD_TEST_OFF("escape") ? "%c" : "\\u%04x", *p);
+    }
+    rguard__text_add(t, "\"");
+}
+
+void rguard__event(const struct rguard_node *node, const char *name, const char *fmt, ...)
+{
+    if (node->opt.event == NULL) {
+        return;
+    }
+    char json[EVENT_HEAD + RGUARD_EVENT_BYTES], date[32];
+    struct rguard_text t = {json, sizeof json, 0};
+    struct timespec now;
+    struct tm tm;
+    clock_gettime(CLOCK_REALTIME, &now);
+    strftime(date, sizeof date, "%Y-%m-%dT%H:%M:%S", gmtime_r(&now.tv_sec, &tm));
+    rguard__text_add(&t, "{\"time\":\"%s.%06ldZ\",\"node\":%" PRIu64 ",\"event\":\"%s\",", date,
+                     now.tv_nsec / 1000, node->opt.id, name);
+
+    const size_t head = t.len;
+    va_list args;
+    va_start(args, fmt);
+    add(&t, fmt, args);
+    va_end(args);
+    if (t.len - head >= RGUARD_EVENT_BYTES) {
+        t.len = head;
+        rguard__text_add(&t, "\"truncated\":true");
+    }
+    rguard__text_add(&t, "}");
+    node->opt.event(node->opt.log_user, json);
+}
+
+/* What the next process has to know of state or log: a word and an entry, as the name of an empty
+ * file. That cannot be torn, and needs no block of a disk that is full. */
+
+#define NAME_BYTES 64
+
+struct search
+{
+    const char *word;
+    uint64_t index;
+};
+
+static const char *name_of(char name[NAME_BYTES], const char *word, uint64_t index)
+{
+    snprintf(name, NAME_BYTES, "%s-%" PRIu64, word, index);
+    return name;
+}
+
+static int look_at(void *user, const char *file)
+{
+    struct search *s = user;
+    char name[NAME_BYTES];
+    const char *dash = strchr(file, '-');
+    const uint64_t index = dash != NULL ? strtoull(dash + 1, NULL, 10) : 0;
+    if (index > s->index && strcmp(file, name_of(name, s->word, index)) == 0) {
+        s->index = index;
+    }
+    return 0;
+}
+
+int rguard__reminder_find(const struct rguard_node *node, const char *word, uint64_t *index)
+{
+    struct search s = {word, 0};
+    int rv = node->disk->ops->list(node->disk, look_at, &s);
+    *index = s.index;
+    return rv;
+}
+
+int rguard__reminder_make(const struct rguard_node *node, const char *word, uint64_t index)
+{
+    struct rguard_disk *d = node->disk;
+    struct rguard_file *f;
+    char name[NAME_BYTES];
+    int rv = d->ops->open(d, name_of(name, word, index), O_RDWR | O_CREAT, &f);
+    if (rv == 0) {
+        d->ops->close(d, f);
+        rv = d->ops->sync_dir(d);
+    }
+    return rv;
+}
+
+/* What was removed before goes first. One that stays, or comes back, costs one more comparison. */
+void rguard__reminder_drop(const struct rguard_node *node, const char *word)
+{
+    struct rguard_disk *d = node->disk;
+    char name[NAME_BYTES];
+    uint64_t index;
+    int rv = d->ops->sync_dir(d);
+    while (rv == 0 && rguard__reminder_find(node, word, &index) == 0 && index != 0) {
+        rv = d->ops->unlink(d, name_of(name, word, index));
+    }
 }

@@ -8,7 +8,7 @@
  * The file is {term u64, index u64}, and then `returning` u64 once a replica knows it. With another
  * `returning` it is outdated. So the last line is the default, and whatever cuts a log without
  * knowing of floors errs on the safe side. */
-#include "raftlog/util/support.h"
+#include "raftlog/util/util.h"
 #include "wal/repair/member.h"
 
 #include <raftguard/testing.h>

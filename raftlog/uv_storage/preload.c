@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* librguard-storage.so, for LD_PRELOAD: raft_uv_init() does what rguard_storage_init() does. It has
  * its own copy of the library, and exports nothing else. */
-#include "raftlog/uv_storage/overlay.h"
+#include "raftlog/uv_storage/uv_storage.h"
 
 #include <dlfcn.h>
 #include <link.h>

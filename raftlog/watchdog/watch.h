@@ -13,7 +13,7 @@
 #ifndef RGUARD_RAFTLOG_WATCH_H
 #define RGUARD_RAFTLOG_WATCH_H
 
-#include "raftlog/util/support.h"
+#include "raftlog/util/util.h"
 
 /* ---- patience.c ------------------------------------------------------------------------------ */
 

@@ -3,7 +3,7 @@
  * found there, all that they claim to have is read, and they are found again. */
 #include "disk_sim.h"
 #include "fuzz.h"
-#include "raftlog/multiraft/hosting.h"
+#include "raftlog/multiraft/multiraft.h"
 #include "wal/repair/repair.h"
 
 #include <string.h>

@@ -51,7 +51,7 @@
  * ANOTHER SYSTEM UNDER TEST: a struct system (see there). */
 
 #include "disk_sim.h"
-#include "raftlog/libraft/view.h"
+#include "raftlog/libraft/access.h"
 #include "random.h"
 #include "sim_excuse.h"
 

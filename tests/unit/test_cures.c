@@ -6,7 +6,7 @@
 #include <stdarg.h>
 #include <stddef.h>
 
-#include "raftlog/libraft/cures.h"
+#include "raftlog/libraft/workarounds.h"
 #include "shell.h"
 
 #include <cmocka.h>

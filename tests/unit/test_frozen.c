@@ -8,7 +8,7 @@
 
 #include <cmocka.h>
 
-#include "raftlog/libraft/view.h"
+#include "raftlog/libraft/access.h"
 
 #include <raftguard/failpoint.h>
 

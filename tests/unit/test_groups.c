@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Real hosts with TLS, in one process. Each has a loop of its own, so that one can stand still. */
 #include "guard/support/checkers.h"
-#include "raftlog/multiraft/hosting.h"
+#include "raftlog/multiraft/multiraft.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -9,7 +9,7 @@
 
 #include <cmocka.h>
 
-#include "raftlog/uv_storage/overlay.h"
+#include "raftlog/uv_storage/uv_storage.h"
 #include "sh.h"
 #include "wal/log/log.h"
 

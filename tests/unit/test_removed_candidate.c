@@ -8,7 +8,7 @@
 #include <sys/wait.h>
 
 #include "puppet.h"
-#include "raftlog/libraft/cures.h"
+#include "raftlog/libraft/workarounds.h"
 
 #include <cmocka.h>
 

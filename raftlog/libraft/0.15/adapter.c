@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* libraft 0.15 is taken as it is. */
-#include "raftlog/libraft/cures.h"
+#include "raftlog/libraft/workarounds.h"
 
 int rguard__adapter_init(struct rguard_libraft *lr, struct raft_fsm *fsm)
 {

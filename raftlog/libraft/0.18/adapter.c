@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* libraft 0.18 does two things that 0.15 does not, both when it receives a message. A new leader
  * appends a barrier of its own, and a leader commits what only its followers have stored. */
-#include "raftlog/libraft/cures.h"
+#include "raftlog/libraft/workarounds.h"
 
 #include <sys/param.h>
 

@@ -14,7 +14,7 @@
 #ifndef RGUARD_RAFTLOG_ADAPTER_H
 #define RGUARD_RAFTLOG_ADAPTER_H
 
-#include "raftlog/libraft/cures.h"
+#include "raftlog/libraft/workarounds.h"
 
 /* Of the raft_io that libraft was given. */
 static inline struct rguard_libraft *rguard__adapted(struct raft_io *io)

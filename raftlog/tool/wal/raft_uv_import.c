@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* rguard-wal import --raft-uv: what the survey has found becomes a log and a snapshot of ours.
  * Indexes, terms and members stay as they are, so each member of a cluster is imported by itself. */
-#include "raftlog/storage/snapshot_file.h"
+#include "raftlog/storage/snapshot.h"
 #include "raftlog/tool/wal/raft_uv.h"
 
 #include <inttypes.h>

@@ -1,0 +1,355 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* libraft's log in memory: a ring of entries, and a table that counts who uses each. */
+#include "raftlog/libraft/libraft.h"
+#include "raftlog/libraft/workarounds.h"
+
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <string.h>
+
+raft_index rguard__log_last(const struct raft *r)
+{
+    const struct raft_log *l = RGUARD_RAFT_LOG(r);
+    size_t n = l->front <= l->back ? l->back - l->front : l->size - l->front + l->back;
+    return l->offset + n;
+}
+
+const struct raft_entry *rguard__log_entry(const struct raft *r, raft_index index)
+{
+    const struct raft_log *l = RGUARD_RAFT_LOG(r);
+    if (index <= l->offset || index > rguard__log_last(r)) {
+        return NULL;
+    }
+    size_t at = l->front + (size_t)(index - l->offset - 1);
+    return &l->entries[at < l->size ? at : at - l->size];
+}
+
+raft_term rguard__log_term(const struct raft *r, raft_index index)
+{
+    if (index != 0 && index == rguard__snapshot_index(r)) {
+        return RGUARD_RAFT_LOG(r)->snapshot.last_term;
+    }
+    const struct raft_entry *e = rguard__log_entry(r, index);
+    return e != NULL ? e->term : 0;
+}
+
+bool rguard__log_matches(const struct raft *r, raft_index index, raft_term term)
+{
+    return index == 0 || rguard__log_term(r, index) == term;
+}
+
+static bool is_configuration(const struct raft *r, raft_index index)
+{
+    const struct raft_entry *e = rguard__log_entry(r, index);
+    return e != NULL && e->type == RAFT_CHANGE;
+}
+
+raft_index rguard__log_configuration(const struct raft *r, raft_index from, raft_index to)
+{
+    from = from > rguard__log_offset(r) ? from : rguard__log_offset(r) + 1;
+    while (to >= from && !is_configuration(r, to)) {
+        to--;
+    }
+    return to >= from ? to : 0;
+}
+
+/* libraft gives a barrier eight bytes, and whatever they held. @copy is what it has handed to
+ * raft_io. */
+struct raft_buffer rguard__log_swap_last(struct raft *r, const struct raft_entry *copy,
+                                         struct raft_buffer buf)
+{
+    struct raft_entry *own = (void *)(uintptr_t)rguard__log_entry(r, rguard__log_last(r));
+    struct raft_buffer had = own->buf;
+    own->buf = ((struct raft_entry *)(uintptr_t)copy)->buf = buf;
+    return had;
+}
+
+/* ---- the loop stalls after a snapshot -------------------------------------------------------- */
+
+/* For each entry with a batch that it drops, libraft searches the whole log for others of that
+ * batch. */
+void rguard__log_unbatch(struct raft *r)
+{
+    struct raft_log *l = RGUARD_RAFT_LOG(r);
+    for (size_t i = l->front; i != l->back; i = (i + 1) % l->size) {
+        l->entries[i].batch = NULL;
+    }
+}
+
+/* The oldest entry goes, as it would at a snapshot. False: not yet, another one of its index is
+ * still in use. */
+bool rguard__log_drop_first(struct raft *r)
+{
+    struct raft_log *l = RGUARD_RAFT_LOG(r);
+    struct raft_entry *e = &l->entries[l->front];
+    struct raft_entry_ref *ref = &l->refs[l->offset % l->refs_size];
+    if (ref->next != NULL) {
+        return false;
+    }
+    RGUARD_ASSERT(ref->index == l->offset + 1 && ref->term == e->term && e->batch == NULL);
+    if (--ref->count == 0) {
+        raft_free(e->buf.base);
+    }
+    l->front = l->front + 1 < l->size ? l->front + 1 : 0;
+    l->offset++;
+    rguard__note_dropped(r);
+    return true;
+}
+
+/* ---- D27: an entry is freed while it is in use ----------------------------------------------- */
+
+/* An entry that is truncated while it is being written or sent, and comes back from a later leader,
+ * has the name of the old copy: the end of the old write counts for the new entry, and frees it.
+ * Such a message is dropped until the old copy is in nobody's hands; the leader asks again. */
+
+/* libraft counts who uses an entry by its index and term, in log or not. */
+static bool is_referenced(const struct raft_log *l, raft_index index, raft_term term)
+{
+    const struct raft_entry_ref *s = l->refs != NULL ? &l->refs[(index - 1) % l->refs_size] : NULL;
+    while (s != NULL && (s->index != index || s->term != term || s->count == 0)) {
+        s = s->next;
+    }
+    return s != NULL;
+}
+
+bool rguard__comes_back(const struct raft *r, const struct raft_append_entries *a)
+{
+    if (a->term < r->current_term || RGUARD_TEST_OFF("d27")) {
+        return false;
+    }
+    for (unsigned i = 0; i < a->n_entries; i++) {
+        raft_index index = a->prev_log_index + 1 + i;
+        if (index > rguard__log_offset(r) && rguard__log_term(r, index) != a->entries[i].term &&
+            is_referenced(RGUARD_RAFT_LOG(r), index, a->entries[i].term)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* What a leader knows of each peer. */
+
+struct raft_progress *rguard__peer(const struct raft *r, raft_id peer)
+{
+    for (unsigned i = 0; r->state == RAFT_LEADER && i < r->configuration.n; i++) {
+        if (r->configuration.servers[i].id == peer) {
+            return &r->leader_state.progress[i];
+        }
+    }
+    return NULL;
+}
+
+struct rguard_progress rguard__progress(const struct raft *r, raft_id peer)
+{
+    const struct raft_progress *p = rguard__peer(r, peer);
+    if (p == NULL) {
+        return (struct rguard_progress){0};
+    }
+    return (struct rguard_progress){p->match_index, p->snapshot_index, rguard__peer_answers(r, p),
+                                    rguard__peer_lacks(p, p->state == RGUARD_SNAPSHOT)};
+}
+
+void rguard__await_snapshot(struct rguard_libraft *lr, uint64_t peer, raft_index index)
+{
+    struct raft_progress *p = rguard__peer(lr->raft, peer);
+    if (p != NULL && p->state == RGUARD_SNAPSHOT) {
+        p->next_index = rguard__peer_lacks(p, index == 0);
+        p->state = index != 0 ? RGUARD_SNAPSHOT : RGUARD_PROBE;
+        p->snapshot_index = index;
+        p->snapshot_last_send = rguard__now(lr->node);
+    }
+}
+
+/* A leader would not send again what the peer once had. */
+void rguard__forget_progress(struct rguard_libraft *lr, uint64_t peer)
+{
+    struct raft_progress *p = rguard__peer(lr->raft, peer);
+    if (p != NULL) {
+        rguard__peer_reset(lr->raft, p);
+        p->next_index = rguard__log_last(lr->raft) + 1;
+    }
+    for (unsigned i = 0; i < lr->n_held; i++) {
+        if (lr->held[i].server_id == peer) {
+            lr->held[i].append_entries_result.last_log_index = 0;
+        }
+    }
+}
+
+/* Configurations: who is a member, and their bytes. In snapshots and messages, little endian:
+ *
+ *     n u32; n x {id u64, role u32, address_len u32, address} */
+
+#define MAX_SERVERS 64u
+
+unsigned rguard__conf_voters(const struct raft_configuration *conf)
+{
+    unsigned n = 0;
+    for (unsigned i = 0; i < conf->n; i++) {
+        n += conf->servers[i].role == RAFT_VOTER;
+    }
+    return n;
+}
+
+bool rguard__conf_votes(const struct raft_configuration *conf, raft_id id)
+{
+    for (unsigned i = 0; i < conf->n; i++) {
+        if (conf->servers[i].id == id) {
+            return conf->servers[i].role == RAFT_VOTER;
+        }
+    }
+    return false;
+}
+
+bool rguard__conf_lone(const struct raft_configuration *conf, raft_id id)
+{
+    return rguard__conf_voters(conf) == 1 && rguard__conf_votes(conf, id);
+}
+
+const struct raft_server *rguard__conf_find(const struct raft_configuration *conf, raft_id id)
+{
+    for (unsigned i = 0; i < conf->n; i++) {
+        if (conf->servers[i].id == id) {
+            return &conf->servers[i];
+        }
+    }
+    return NULL;
+}
+
+const char *rguard__conf_address(const struct raft_configuration *conf, uint64_t id)
+{
+    const struct raft_server *s = rguard__conf_find(conf, id);
+    return s != NULL ? s->address : NULL;
+}
+
+int rguard__conf_copy(const struct raft_configuration *from, struct raft_configuration *to)
+{
+    int rv = 0;
+    raft_configuration_init(to);
+    for (unsigned i = 0; i < from->n && rv == 0; i++) {
+        const struct raft_server *s = &from->servers[i];
+        rv = raft_configuration_add(to, s->id, s->address, s->role);
+    }
+    if (rv != 0) {
+        raft_configuration_close(to);
+        raft_configuration_init(to);
+    }
+    return rv;
+}
+
+size_t rguard__conf_size(const struct raft_configuration *conf)
+{
+    size_t n = 4;
+    for (unsigned i = 0; i < conf->n; i++) {
+        n += 16 + strlen(conf->servers[i].address);
+    }
+    return n;
+}
+
+uint8_t *rguard__conf_encode(uint8_t *p, const struct raft_configuration *conf)
+{
+    p = rguard__put32(p, conf->n);
+    for (unsigned i = 0; i < conf->n; i++) {
+        const struct raft_server *s = &conf->servers[i];
+        size_t len = strlen(s->address);
+        p = rguard__put64(p, s->id);
+        p = rguard__put32(p, (uint32_t)s->role);
+        p = rguard__put32(p, (uint32_t)len);
+        memcpy(p, s->address, len);
+        p += len;
+    }
+    return p;
+}
+
+/* @return bytes consumed, or negative. */
+static int conf_decode_server(const uint8_t *p, size_t left, struct raft_configuration *conf)
+{
+    char address[RGUARD_MAX_ADDRESS];
+    if (left < 16) {
+        return RGUARD_EPROTO;
+    }
+    uint64_t id = rguard__get64(p);
+    uint32_t role = rguard__get32(p + 8);
+    uint32_t len = rguard__get32(p + 12);
+    if (id == 0 || role > RAFT_SPARE || len == 0 || len >= sizeof address || len > left - 16) {
+        return RGUARD_EPROTO;
+    }
+    memcpy(address, p + 16, len);
+    address[len] = '\0';
+    int rv = raft_configuration_add(conf, id, address, (int)role);
+    if (rv != 0) {
+        return rv == RAFT_NOMEM ? -ENOMEM : RGUARD_EPROTO;
+    }
+    return (int)(16 + len);
+}
+
+int rguard__conf_decode(const uint8_t *p, size_t len, struct raft_configuration *conf)
+{
+    int rv = RGUARD_EPROTO;
+    raft_configuration_init(conf);
+    if (len < 4) {
+        return rv;
+    }
+    uint32_t n = rguard__get32(p);
+    const uint8_t *end = p + len;
+    p += 4;
+    if (n > MAX_SERVERS) {
+        return rv;
+    }
+    for (uint32_t i = 0; i < n; i++) {
+        rv = conf_decode_server(p, (size_t)(end - p), conf);
+        if (rv < 0) {
+            goto err;
+        }
+        p += rv;
+    }
+    if (p != end) {
+        rv = RGUARD_EPROTO;
+        goto err;
+    }
+    return 0;
+err:
+    raft_configuration_close(conf);
+    raft_configuration_init(conf);
+    return rv;
+}
+
+int rguard__conf_entry(const struct raft_configuration *conf, struct raft_buffer *buf)
+{
+    size_t used = 9; /* version, count */
+    int rv = raft_configuration_encode(conf, buf);
+    for (unsigned i = 0; i < conf->n; i++) {
+        used += 10 + strlen(conf->servers[i].address); /* id, zero, role */
+    }
+    if (rv == 0 && used < buf->len) {
+        memset((char *)buf->base + used, 0, buf->len - used);
+    }
+    return rv;
+}
+
+/* libraft's own encoding: version u8 = 1, count u64, {id u64, address with its zero, role u8}
+ * each. */
+int rguard__conf_of_entry(const struct raft_buffer *buf, struct raft_configuration *conf)
+{
+    const uint8_t *p = buf->base;
+    const uint8_t *end = p + buf->len;
+    raft_configuration_init(conf);
+    if (buf->len < 9 || p[0] != 1 || rguard__get64(p + 1) > MAX_SERVERS) {
+        return RGUARD_EPROTO;
+    }
+    uint64_t n = rguard__get64(p + 1);
+    p += 9;
+    for (uint64_t i = 0; i < n; i++) {
+        const uint8_t *zero = end - p > 9 ? memchr(p + 8, 0, (size_t)(end - p) - 9) : NULL;
+        int rv = zero == NULL
+                     ? RAFT_MALFORMED
+                     : raft_configuration_add(conf, rguard__get64(p), (const char *)p + 8, zero[1]);
+        if (rv != 0) {
+            raft_configuration_close(conf);
+            raft_configuration_init(conf);
+            return rv == RAFT_NOMEM ? -ENOMEM : RGUARD_EPROTO;
+        }
+        p = zero + 2;
+    }
+    return 0;
+}

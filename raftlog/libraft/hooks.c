@@ -1,0 +1,112 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The five doors, and which cures lie behind each, in their order. */
+#include "raftlog/libraft/workarounds.h"
+
+#include <raftguard/testing.h>
+
+/* A planted bug: entries are taken whatever they follow. */
+static void match_blindly(const struct raft *r, struct raft_append_entries *a)
+{
+    raft_term term = rguard__log_term(r, a->prev_log_index);
+    a->prev_log_term = term != 0 ? term : a->prev_log_term;
+}
+
+bool rguard__libraft_must_wait(struct rguard_libraft *lr, const struct raft_message *m)
+{
+    if (m->type != RAFT_IO_APPEND_ENTRIES || !rguard__comes_back(lr->raft, &m->append_entries)) {
+        return false;
+    }
+    lr->leader_heard_ms = rguard__now(lr->node);
+    return true;
+}
+
+struct rguard_restart rguard__libraft_incoming(struct rguard_libraft *lr, struct raft_message *m,
+                                               bool from_learner)
+{
+    switch (m->type) {
+        case RAFT_IO_APPEND_ENTRIES:
+            rguard__begin_at_snapshot(lr->raft, &m->append_entries);
+            if (RGUARD_TEST_OFF("log_match")) {
+                match_blindly(lr->raft, &m->append_entries);
+            }
+            if (m->append_entries.term >= lr->raft->current_term) {
+                rguard__allow_changes(lr); /* a follower would go back behind it with its log */
+            }
+            rguard__clamp_commit(lr, &m->append_entries);
+            rguard__leader_spoke(lr, m);
+            return rguard__spare_rollback(lr->raft, &m->append_entries);
+        case RAFT_IO_INSTALL_SNAPSHOT:
+            rguard__leader_spoke(lr, m);
+            return rguard__drop_leftovers(lr->raft, &m->install_snapshot);
+        case RAFT_IO_REQUEST_VOTE:
+            rguard__allow_disruption(lr, &m->request_vote);
+            break;
+        case RAFT_IO_APPEND_ENTRIES_RESULT:
+            rguard__spare_install(lr, m);
+            if (from_learner) {
+                rguard__not_caught_up(lr, &m->append_entries_result, m->server_id);
+            }
+            rguard__hold_success(lr, m);
+            rguard__commit_acknowledged(lr->raft, m);
+            break;
+        default:
+            break;
+    }
+    return (struct rguard_restart){0};
+}
+
+void rguard__libraft_receive(struct rguard_libraft *lr, struct raft_message *m)
+{
+    if (m->type == RAFT_IO_REQUEST_VOTE_RESULT && lr->raft->state == RAFT_CANDIDATE) {
+        rguard__candidate_step(lr, m);
+        return;
+    }
+    const struct raft_configuration own = lr->raft->configuration;
+    bool poses = rguard__lend_vote(lr->raft, m);
+    lr->recv_cb(&lr->io, m);
+    if (poses) {
+        rguard__end_pose(lr->raft, own);
+    }
+}
+
+void rguard__libraft_outgoing(struct rguard_libraft *lr, struct raft_message *m)
+{
+    if (m->type == RAFT_IO_REQUEST_VOTE_RESULT) {
+        rguard__tell_own_term(lr->raft, &m->request_vote_result);
+    } else if (m->type == RAFT_IO_APPEND_ENTRIES_RESULT) {
+        rguard__clamp_success(lr, &m->append_entries_result);
+    }
+}
+
+/* D23, a leader has members that its own log has replaced. A follower takes over a configuration
+ * when the entry is stored, and forgets to if it has become a candidate meanwhile. So it gets no
+ * tick while it stores something. */
+void rguard__libraft_tick(struct rguard_libraft *lr, bool storing)
+{
+    if (storing && !rguard__leads(lr->raft) && !RGUARD_TEST_OFF("d23")) {
+        return;
+    }
+    if (!rguard__lone_tick(lr)) {
+        return;
+    }
+    rguard__left_out_tick(lr);
+    rguard__begin_with_pre_vote(lr);
+    if (lr->raft->state == RAFT_CANDIDATE) {
+        rguard__candidate_step(lr, NULL);
+    } else {
+        lr->tick_cb(&lr->io);
+    }
+}
+
+void rguard__libraft_settle(struct rguard_libraft *lr, bool a_voter_learns)
+{
+    struct raft *r = lr->raft;
+    rguard__forget_applied_change(r);
+    if (r->state != RAFT_LEADER || (lr->change_gate != 0 && r->commit_index >= lr->change_gate)) {
+        rguard__allow_changes(lr);
+    }
+    if (r->state == RAFT_LEADER && a_voter_learns && !RGUARD_TEST_OFF("learner_gate")) {
+        rguard__hold_changes(lr, rguard__log_last(r));
+    }
+    rguard__release_successes(lr);
+}

@@ -1,0 +1,145 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A process that ends hands over all its groups with one datagram to each neighbour. Like a lone
+ * leader's (protocol/handover.c) it is made beforehand, on a page that no stray store can reach. The
+ * watcher has a copy.
+ *
+ *     datagram = {magic u64, host u64, boot nonce u64, 16 zeros}, with TLS a code (channel_notice.c)
+ *
+ * The notice of a single group needs none of this: its process lives, and it goes in a convoy. */
+#include "raftlog/multiraft/multiraft.h"
+
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <string.h>
+#include <sys/mman.h>
+
+#define MAGIC UINT64_C(0x3154534f48475252) /* "RRGHOST1" */
+
+struct last_words
+{
+    struct
+    {
+        int fd;
+        size_t len; /* 0: nobody */
+        uint8_t bytes[RGUARD_NOTICE_HEAD + RGUARD_NOTICE_CODE];
+    } to[NEIGHBOURS];
+};
+
+static void say(const struct last_words *page)
+{
+    for (unsigned k = 0; k < 2 * NEIGHBOURS && !RGUARD_TEST_OFF("host_notice"); k++) {
+        const unsigned i = k % NEIGHBOURS; /* twice */
+        if (page->to[i].len > 0) {
+            (void)send(page->to[i].fd, page->to[i].bytes, page->to[i].len,
+                       MSG_DONTWAIT | MSG_NOSIGNAL);
+        }
+    }
+}
+
+void rguard__host_notice_send(const rguard_host *h)
+{
+    say(h->last_words);
+}
+
+static void on_violation(void *page, const struct rguard_violation *v)
+{
+    if (v->class_ == RGUARD_CLASS_FATAL) {
+        say(page);
+    }
+}
+
+static void copy_to_watcher(const rguard_host *h, const struct last_words *words)
+{
+    struct rguard_receiver to[NEIGHBOURS] = {0};
+    const uint8_t *head = words->to[0].bytes;
+    uint32_t n = 0;
+    for (unsigned i = 0; i < NEIGHBOURS; i++) {
+        if (words->to[i].len > 0) {
+            head = words->to[i].bytes;
+            to[n].fd = words->to[i].fd;
+            to[n].code_len = (uint32_t)words->to[i].len - RGUARD_NOTICE_HEAD;
+            memcpy(to[n++].code, head + RGUARD_NOTICE_HEAD, RGUARD_NOTICE_CODE);
+        }
+    }
+    rguard__watch_entrust(&h->node, head, 0, to, n);
+}
+
+void rguard__host_notice_renew(void *host)
+{
+    const rguard_host *h = host;
+    const struct rguard_node *node = &h->node;
+    struct last_words words = {0};
+    for (unsigned i = 0; i < NEIGHBOURS; i++) {
+        const uint64_t id = h->neighbours[i].id;
+        uint8_t *head = words.to[i].bytes;
+        words.to[i].fd = id != 0 ? node->net->notice_fd(node->channel, id) : -1;
+        if (words.to[i].fd >= 0) {
+            rguard__put64(rguard__put64(rguard__put64(head, MAGIC), h->opt.id), node->nonce);
+            size_t code =
+                node->net->notice_code(node->channel, id, head, head + RGUARD_NOTICE_HEAD);
+            words.to[i].len = RGUARD_NOTICE_HEAD + code;
+        }
+    }
+    copy_to_watcher(h, &words);
+    if (mprotect(h->last_words, sizeof words, PROT_READ | PROT_WRITE) == 0) {
+        *h->last_words = words;
+        mprotect(h->last_words, sizeof words, PROT_READ);
+    }
+}
+
+void rguard__host_stalled(void *host)
+{
+    rguard_host *h = host;
+    h->stalls++;
+    rguard__say(&h->node, RGUARD_LOG_WARN,
+                "the loop has stood still: the watcher has told the other hosts");
+    rguard__host_notice_renew(h); /* a code is good once */
+}
+
+static bool is_genuine(const rguard_host *h, const uint8_t *bytes, size_t len)
+{
+    const bool coded = len == RGUARD_NOTICE_HEAD + RGUARD_NOTICE_CODE;
+    return (len == RGUARD_NOTICE_HEAD || coded) && rguard__get64(bytes) == MAGIC &&
+           h->node.net->notice_is_from(h->node.channel, rguard__get64(bytes + 8),
+                                       rguard__get64(bytes + 16), bytes,
+                                       coded ? bytes + RGUARD_NOTICE_HEAD : NULL);
+}
+
+void rguard__host_notice_receive(void *host, const uint8_t *bytes, size_t len)
+{
+    rguard_host *h = host;
+    if (!is_genuine(h, bytes, len)) {
+        h->notices_ignored++;
+        return;
+    }
+    const uint64_t id = rguard__get64(bytes + 8);
+    if (h->node.seat != NULL) {
+        rguard__patience_grace(rguard__watch_patience(&h->node), rguard__now(&h->node));
+    }
+    FOR_EACH_GROUP (g, h) {
+        if (takes_events(g) && rguard__peer_of(g, id) != NULL) {
+            rguard__wake(g);
+            g->events.gone(g->events.user, id);
+        }
+    }
+}
+
+int rguard__host_notice_open(rguard_host *h)
+{
+    void *page = mmap(NULL, sizeof *h->last_words, PROT_READ, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    if (page == MAP_FAILED) {
+        return -ENOMEM;
+    }
+    h->last_words = page;
+    return rguard_guard_hook_add(on_violation, page);
+}
+
+void rguard__host_notice_close(rguard_host *h)
+{
+    if (h->last_words != NULL) {
+        rguard_guard_hook_remove(on_violation, h->last_words);
+        munmap(h->last_words, sizeof *h->last_words);
+        h->last_words = NULL;
+    }
+}

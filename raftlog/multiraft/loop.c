@@ -1,0 +1,149 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What makes the groups go. In each pass of the loop in which anything has happened:
+ *
+ *     1. the log says what has become durable
+ *     2. each group on the agenda hears of that, of its timers and of its new peers
+ *     3. what all of them have sent leaves in convoys, and what they have appended in one write
+ *
+ * And at each heartbeat every group that does not rest gets its tick. */
+#include "raftlog/multiraft/multiraft.h"
+
+#include <sys/param.h>
+
+/* ---- a pass ---------------------------------------------------------------------------------- */
+
+static void greet(struct group *g)
+{
+    const unsigned set = g->to_greet & g->peers;
+    g->to_greet = 0;
+    FOR_EACH_NEIGHBOUR (n, g->host) {
+        if ((set & n->bit) != 0 && n->up && takes_events(g)) {
+            g->events.link(g->events.user, n->id, true);
+        }
+    }
+}
+
+/* Returns when its next timer is due; UINT64_MAX: it has none. */
+static uint64_t serve(struct group *g, uint64_t now)
+{
+    uint64_t next = UINT64_MAX;
+    if (g->to_greet != 0) {
+        greet(g);
+    }
+    if (g->stored && takes_events(g)) {
+        g->stored = false;
+        g->events.readable(g->events.user);
+    }
+    for (int i = 0; i < RGUARD_TIMER_COUNT && !g->closing; i++) {
+        if (g->due_ms[i] > now) {
+            next = MIN(next, g->due_ms[i]);
+        } else if (g->due_ms[i] != 0) {
+            g->due_ms[i] = 0;
+            g->events.timer(g->events.user, (enum rguard_timer)i);
+        }
+    }
+    return next;
+}
+
+static void finish(struct group *g)
+{
+    rguard__outbox_cancel(g);
+    if (g->works == 0) {
+        g->closed(g->closed_user); /* releases it */
+    }
+}
+
+/* Those that come onto it meanwhile are for the next pass. */
+static uint64_t work_off_agenda(rguard_host *h, uint64_t now)
+{
+    uint64_t next = UINT64_MAX;
+    for (size_t n = h->n_listed; n > 0; n--) {
+        struct group *g = TAILQ_FIRST(&h->agenda);
+        rguard__unlist(g);
+        if (g->closing) {
+            finish(g);
+            continue;
+        }
+        const uint64_t due = serve(g, now);
+        if (due != UINT64_MAX) {
+            rguard__keep_listed(g);
+        }
+        next = MIN(next, due);
+    }
+    return next;
+}
+
+static void send_convoys(rguard_host *h)
+{
+    FOR_EACH_NEIGHBOUR (n, h) {
+        rguard__outbox_flush(n);
+    }
+}
+
+void rguard__host_pass(uv_idle_t *idle)
+{
+    rguard_host *h = idle->data;
+    rguard__shared_process(h->shared);
+    uv_idle_stop(idle);
+    const uint64_t now = rguard__now(&h->node);
+    uint64_t next = work_off_agenda(h, now);
+    send_convoys(h);
+    rguard__shared_process(h->shared);
+    send_convoys(h); /* the write may be done already */
+
+    const int ms = rguard__shared_timeout_ms(h->shared);
+    next = ms >= 0 ? MIN(next, now + (uint64_t)ms) : next;
+    if (next != UINT64_MAX) {
+        rguard__arm(&h->node, RGUARD_TIMER_WAL, next - now);
+    }
+}
+
+/* ---- a heartbeat ----------------------------------------------------------------------------- */
+
+static void say_if_stuck(rguard_host *h)
+{
+    const int stuck = rguard__shared_stuck(h->shared);
+    if (stuck != 0 && stuck != h->stuck) {
+        rguard__say(&h->node, RGUARD_LOG_ERROR, "the log grows: old segments cannot be freed: %s",
+                    rguard_strerror(stuck));
+    }
+    h->stuck = stuck;
+}
+
+static void tick_groups(rguard_host *h)
+{
+    FOR_EACH_GROUP (g, h) {
+        if (g->ticks && takes_events(g) && !rguard__rests(g)) {
+            g->ticks = false;
+            g->events.timer(g->events.user, RGUARD_TIMER_TICK);
+        }
+    }
+    /* Of enquiries to one stranger only the first is made: everybody is the first in turn. */
+    struct group *first = TAILQ_FIRST(&h->groups);
+    if (first != NULL) {
+        TAILQ_REMOVE(&h->groups, first, all);
+        TAILQ_INSERT_TAIL(&h->groups, first, all);
+    }
+}
+
+static void beat(rguard_host *h)
+{
+    h->beats++;
+    h->round_trip_ms = h->node.net->round_trip_ms(h->node.channel);
+    FOR_EACH_NEIGHBOUR (n, h) {
+        rguard__neighbour_drop_if_unused(n);
+        rguard__rest_count_silence(n);
+        rguard__outbox_beat(n);
+    }
+    tick_groups(h);
+    say_if_stuck(h);
+    rguard__arm(&h->node, RGUARD_TIMER_TICK, h->opt.heartbeat_ms);
+}
+
+void rguard__host_timer(void *host, enum rguard_timer which)
+{
+    if (which == RGUARD_TIMER_TICK) {
+        beat(host);
+    }
+    rguard__pass_soon(host);
+}

@@ -1,0 +1,124 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* An idle group rests: it gets no ticks, and its clock stands still. The heartbeat of the hosts
+ * stands for its own. Nothing but progress depends on that: there are no leases.
+ *
+ * A leader that has been calm for an election timeout, with answers from every follower, says REST
+ * and rests. A follower that is calm rests too; any other says WAKE. A replica wakes when
+ *     it has anything to do, or is sent anything
+ *     the host of its leader, or of a follower, falls silent, starts anew, or has lost a convoy
+ *
+ * Invariant: who wakes says WAKE to those that it rested with. So nobody rests alone. */
+#include "raftlog/multiraft/multiraft.h"
+
+#include <raftguard/testing.h>
+
+#include <sys/param.h>
+
+/* Of an election timeout. Enough for a heartbeat and its answer. */
+static unsigned beats(const rguard_host *h)
+{
+    return MAX(h->opt.election_ms / h->opt.heartbeat_ms, 4);
+}
+
+uint64_t rguard__group_now(const struct group *g)
+{
+    return (g->rests_since_ms != 0 ? g->rests_since_ms : rguard__now(&g->host->node)) -
+           g->rested_ms;
+}
+
+/* ---- waking ---------------------------------------------------------------------------------- */
+
+static void wake(struct group *g, uint64_t ago_ms)
+{
+    if (g->rests_since_ms != 0) {
+        uint64_t rested = rguard__now(&g->host->node) - g->rests_since_ms;
+        g->rested_ms += rested - MIN(rested, ago_ms);
+        g->rests_since_ms = 0;
+        g->host->n_resting--;
+        rguard__post_to(g, g->company, MESSAGE_WAKE, NULL, 0);
+    }
+    g->calm_beats = g->company = g->answered = 0;
+}
+
+void rguard__wake(struct group *g)
+{
+    wake(g, 0);
+}
+
+void rguard__wake_all(struct neighbour *n, uint64_t ago_ms)
+{
+    FOR_EACH_GROUP (g, n->host) {
+        if ((g->company & n->bit) != 0 && !RGUARD_TEST_OFF("host_wakes")) {
+            wake(g, ago_ms);
+        }
+    }
+}
+
+/* In beats, not by the clock: a loop that was busy has not listened. */
+void rguard__rest_count_silence(struct neighbour *n)
+{
+    if (++n->silent_beats == beats(n->host) / 2 + 1) {
+        rguard__wake_all(n, (uint64_t)(n->silent_beats - 1) * n->host->opt.heartbeat_ms);
+    }
+}
+
+void rguard__rest_sends(struct group *g, const struct neighbour *to, uint32_t type)
+{
+    if (g->rests_since_ms != 0 || type != RAFT_IO_APPEND_ENTRIES) {
+        rguard__wake(g);
+    } else {
+        g->company |= to->bit;
+    }
+}
+
+/* The answer to the last heartbeat may cross the REST. */
+bool rguard__rest_receives(struct group *g, const struct neighbour *from, uint32_t type)
+{
+    if (type != RAFT_IO_APPEND_ENTRIES_RESULT) {
+        rguard__wake(g);
+        return true;
+    }
+    g->answered |= from->bit & g->company;
+    return g->rests_since_ms == 0;
+}
+
+/* ---- coming to rest -------------------------------------------------------------------------- */
+
+static bool is_calm_under(const struct group *g, uint64_t leader)
+{
+    return !g->listed && g->works == 0 && g->events.calm(g->events.user) == leader;
+}
+
+static void rest(struct group *g)
+{
+    g->host->n_resting++;
+    g->rests_since_ms = rguard__now(&g->host->node);
+}
+
+bool rguard__rests(struct group *g)
+{
+    const rguard_host *h = g->host;
+    if (g->rests_since_ms != 0) {
+        /* A call of the program may have changed it, without a word to the channel. */
+        if ((h->beats + g->id) % beats(h) == 0 && g->events.calm(g->events.user) == 0) {
+            rguard__wake(g);
+        }
+    } else if (!is_calm_under(g, h->opt.id)) {
+        rguard__wake(g);
+    } else if (++g->calm_beats > beats(h) && g->answered == g->company) {
+        rguard__post_to(g, g->company, MESSAGE_REST, NULL, 0);
+        rest(g);
+    }
+    return g->rests_since_ms != 0;
+}
+
+void rguard__rest_asked(struct group *g, const struct neighbour *by)
+{
+    rguard__wake(g);
+    if (is_calm_under(g, by->id)) {
+        g->company = by->bit;
+        rest(g);
+    } else {
+        rguard__post_to(g, by->bit, MESSAGE_WAKE, NULL, 0);
+    }
+}

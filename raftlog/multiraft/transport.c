@@ -1,0 +1,550 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Whom the host has to attend to: its neighbours, and the groups on the agenda of the next pass. */
+#include "raftlog/multiraft/multiraft.h"
+
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
+
+void rguard__roster_init(rguard_host *h)
+{
+    TAILQ_INIT(&h->groups);
+    TAILQ_INIT(&h->agenda);
+    for (unsigned i = 0; i < NEIGHBOURS; i++) {
+        struct neighbour *n = &h->neighbours[i];
+        *n = (struct neighbour){.host = h, .place = i, .bit = 1u << i};
+        TAILQ_INIT(&n->waiting);
+        TAILQ_INIT(&n->leaving);
+    }
+}
+
+/* ---- neighbours ------------------------------------------------------------------------------ */
+
+static struct neighbour *find_neighbour(rguard_host *h, uint64_t id)
+{
+    FOR_EACH_NEIGHBOUR (n, h) {
+        if (n->id == id) {
+            return n;
+        }
+    }
+    return NULL;
+}
+
+struct neighbour *rguard__peer_of(const struct group *g, uint64_t id)
+{
+    struct neighbour *n = find_neighbour(g->host, id);
+    return n != NULL && (g->peers & n->bit) != 0 ? n : NULL;
+}
+
+/* While a host is being moved, group by group, they disagree on where it is. An address that
+ * answers stays; others are tried in turn. */
+static bool tries(const struct neighbour *n, const char *address)
+{
+    return n->id == 0 ||
+           (!n->up && strcmp(n->address, address) != 0 &&
+            rguard__now(&n->host->node) - n->addressed_ms >= n->host->opt.election_ms);
+}
+
+static int no_place(rguard_host *h, uint64_t id)
+{
+    if (!h->said_full) {
+        rguard__say(&h->node, RGUARD_LOG_ERROR,
+                    "host %" PRIu64 " is not called: a host talks to %d others at most", id,
+                    NEIGHBOURS);
+    }
+    h->said_full = true;
+    return RGUARD_ETOOBIG;
+}
+
+int rguard__peer_add(struct group *g, uint64_t id, const char *address)
+{
+    const struct rguard_node *node = &g->host->node;
+    struct neighbour *n = find_neighbour(g->host, id);
+    n = n != NULL ? n : find_neighbour(g->host, 0);
+    if (n == NULL) {
+        return no_place(g->host, id);
+    }
+    if (tries(n, address)) {
+        int rv = node->net->peer(node->channel, id, address);
+        if (rv != 0) {
+            return rv;
+        }
+        n->id = id;
+        n->addressed_ms = rguard__now(node);
+        snprintf(n->address, sizeof n->address, "%s", address);
+    }
+    if ((g->peers & n->bit) == 0) {
+        g->peers |= n->bit;
+        g->to_greet |= n->bit;
+        n->groups++;
+        rguard__enlist(g);
+    }
+    return 0;
+}
+
+void rguard__peer_fed(struct group *g, struct neighbour *n, bool fed)
+{
+    n->feeds = n->feeds + fed - ((g->fed & n->bit) != 0);
+    g->fed = fed ? g->fed | n->bit : g->fed & ~n->bit;
+}
+
+void rguard__peer_drop(struct group *g, struct neighbour *n)
+{
+    rguard__peer_fed(g, n, false);
+    n->groups -= (g->peers & n->bit) != 0;
+    g->peers &= ~n->bit;
+    g->nonces[n->place] = 0;
+}
+
+void rguard__neighbour_drop_if_unused(struct neighbour *n)
+{
+    const struct rguard_node *node = &n->host->node;
+    if (n->id != 0 && n->groups == 0 && n->queued == 0) {
+        node->net->forget(node->channel, n->id);
+        n->id = n->boot = 0;
+        n->up = n->said_plain = n->host->said_full = false;
+    }
+}
+
+/* ---- the agenda ------------------------------------------------------------------------------ */
+
+void rguard__pass_soon(rguard_host *h)
+{
+    if (!h->node.closing) {
+        uv_idle_start(&h->idle, h->pass);
+    }
+}
+
+void rguard__keep_listed(struct group *g)
+{
+    if (!g->listed) {
+        g->listed = true;
+        g->host->n_listed++;
+        TAILQ_INSERT_TAIL(&g->host->agenda, g, agenda);
+    }
+}
+
+void rguard__enlist(struct group *g)
+{
+    rguard__keep_listed(g);
+    rguard__pass_soon(g->host);
+}
+
+void rguard__unlist(struct group *g)
+{
+    if (g->listed) {
+        g->listed = false;
+        g->host->n_listed--;
+        TAILQ_REMOVE(&g->host->agenda, g, agenda);
+    }
+}
+
+/* The bytes of a convoy, the one kind of frame that hosts send each other.
+ *
+ *     convoy  = serial u64, any number of messages
+ *     message = {group u64, nonce u64, type u32, length u32} body
+ *
+ * The nonce is that of the sending replica: a group that is opened again has had a restart. Serials
+ * have a gap wherever something was lost. */
+
+uint8_t *rguard__convoy_put(uint8_t *at, const struct message *m)
+{
+    at = rguard__put64(rguard__put64(at, m->group), m->nonce);
+    return rguard__put32(rguard__put32(at, m->type), (uint32_t)m->len);
+}
+
+bool rguard__convoy_next(const uint8_t **at, const uint8_t *end, struct message *out)
+{
+    const uint8_t *p = *at;
+    const size_t left = (size_t)(end - p);
+    if (left < MESSAGE_HEAD || rguard__get32(p + 20) > left - MESSAGE_HEAD) {
+        return false;
+    }
+    *out = (struct message){.group = rguard__get64(p),
+                            .nonce = rguard__get64(p + 8),
+                            .type = rguard__get32(p + 16),
+                            .len = rguard__get32(p + 20),
+                            .body = p + MESSAGE_HEAD};
+    *at = out->body + out->len;
+    return true;
+}
+
+/* What the groups have for one neighbour is collected in convoys, which leave in order, at the end
+ * of the pass.
+ *
+ * Invariant: no message leaves before term and vote of its sender are durable. A lone replica waits
+ * for the disk; here the convoy does, so that a thousand votes share one write. */
+
+#define FULL       (64u << 10) /* a convoy of this size takes no more */
+#define MAX_QUEUED (32u << 20) /* for one neighbour */
+#define SHORT      256u        /* heartbeats and votes are taken up to half as much again */
+
+/* Somebody wants to hear when a convoy has left. */
+struct receipt
+{
+    struct group *group; /* NULL: not any more */
+    rguard_channel_sent sent;
+    void *user;
+};
+
+struct convoy
+{
+    TAILQ_ENTRY(convoy) link;
+    struct neighbour *to;
+    uint64_t serial;
+    uint64_t awaits; /* this record of the log */
+    bool sealed;
+    uint8_t *bytes;
+    size_t len, cap;
+    struct receipt *receipts;
+    size_t n_receipts, receipts_cap;
+};
+
+size_t rguard__outbox_limit(const rguard_host *h)
+{
+    return h->opt.max_entry_bytes + RGUARD_FRAME_CHUNK + (1u << 20) + 2 * FULL;
+}
+
+bool rguard__may_speak(const struct group *g)
+{
+    return rguard__lane_promised(g->lane) <= rguard__shared_durable(g->host->shared);
+}
+
+/* ---- in -------------------------------------------------------------------------------------- */
+
+/* A gap in the serials stands where a message was lost: behind all that were posted before it. */
+static struct convoy *open_convoy(struct neighbour *n)
+{
+    struct convoy *c = TAILQ_LAST(&n->waiting, convoys);
+    if (c != NULL && !c->sealed && c->len < FULL && c->serial == n->serial_out) {
+        return c;
+    }
+    c = calloc(1, sizeof *c);
+    if (c != NULL) {
+        c->to = n;
+        c->serial = ++n->serial_out;
+        n->queued += sizeof *c;
+        TAILQ_INSERT_TAIL(&n->waiting, c, link);
+        rguard__pass_soon(n->host);
+    }
+    return c;
+}
+
+static bool make_room(struct convoy *c, size_t len)
+{
+    if (c->len + len > c->cap) {
+        uint8_t *bytes = realloc(c->bytes, 2 * c->len + len);
+        if (bytes == NULL) {
+            return false;
+        }
+        c->bytes = bytes;
+        c->cap = 2 * c->len + len;
+    }
+    if (c->n_receipts == c->receipts_cap) {
+        struct receipt *more = reallocarray(c->receipts, 2 * c->n_receipts + 1, sizeof *more);
+        if (more == NULL) {
+            return false;
+        }
+        c->receipts = more;
+        c->receipts_cap = 2 * c->n_receipts + 1;
+    }
+    return true;
+}
+
+static int refusal(const struct neighbour *n, size_t len)
+{
+    if (n == NULL || !n->up) {
+        return -ENOTCONN;
+    }
+    if (len > rguard__outbox_limit(n->host) - 2 * FULL) {
+        return RGUARD_ETOOBIG;
+    }
+    return n->queued > MAX_QUEUED + (len <= SHORT ? MAX_QUEUED / 2 : 0) ? RGUARD_EBUSY : 0;
+}
+
+int rguard__post(struct group *g, struct neighbour *n, uint32_t type, const struct iovec *iov,
+                 int parts, rguard_channel_sent sent, void *user)
+{
+    struct message m = {.group = g->id, .nonce = g->nonce, .type = type};
+    for (int i = 0; i < parts; i++) {
+        m.len += iov[i].iov_len;
+    }
+    int rv = refusal(n, m.len);
+    if (rv != 0) {
+        return rv;
+    }
+    struct convoy *c = open_convoy(n);
+    if (c == NULL || !make_room(c, MESSAGE_HEAD + m.len)) {
+        return -ENOMEM;
+    }
+    uint8_t *at = rguard__convoy_put(c->bytes + c->len, &m);
+    for (int i = 0; i < parts; i++) {
+        at = iov[i].iov_len > 0 ? mempcpy(at, iov[i].iov_base, iov[i].iov_len) : at;
+    }
+    c->len += MESSAGE_HEAD + m.len;
+    n->queued += MESSAGE_HEAD + m.len;
+    if (sent != NULL) {
+        c->receipts[c->n_receipts++] = (struct receipt){g, sent, user};
+    }
+    if (c->awaits < rguard__lane_promised(g->lane) && !RGUARD_TEST_OFF("host_votes")) {
+        c->awaits = rguard__lane_promised(g->lane);
+    }
+    return 0;
+}
+
+void rguard__post_to(struct group *g, unsigned set, uint32_t type, const void *body, size_t len)
+{
+    const struct iovec iov = {(void *)(uintptr_t)body, len};
+    FOR_EACH_NEIGHBOUR (n, g->host) {
+        if ((set & n->bit) != 0 && rguard__post(g, n, type, &iov, 1, NULL, NULL) != 0) {
+            n->serial_out++;
+        }
+    }
+}
+
+void rguard__outbox_beat(struct neighbour *n)
+{
+    if (n->up && n->queued == 0) {
+        (void)open_convoy(n);
+    }
+}
+
+/* ---- out ------------------------------------------------------------------------------------- */
+
+/* @only NULL: everybody. */
+static void tell(struct convoy *c, const struct group *only, int status)
+{
+    for (size_t i = 0; i < c->n_receipts; i++) {
+        const struct receipt r = c->receipts[i];
+        if (r.group != NULL && (only == NULL || r.group == only)) {
+            c->receipts[i].group = NULL;
+            r.sent(r.user, status);
+        }
+    }
+}
+
+static void on_left(void *user, int status)
+{
+    struct convoy *c = user;
+    c->to->queued -= sizeof *c + c->len;
+    TAILQ_REMOVE(&c->to->leaving, c, link);
+    tell(c, NULL, status);
+    rguard__pass_soon(c->to->host); /* they may have appended something */
+    free(c->receipts);
+    free(c);
+}
+
+static void send_off(struct neighbour *n, struct convoy *c)
+{
+    const struct rguard_node *node = &n->host->node;
+    uint8_t head[CONVOY_HEAD];
+    const struct iovec iov[] = {{head, sizeof head}, {c->bytes, c->len}};
+    rguard__put64(head, c->serial);
+    TAILQ_REMOVE(&n->waiting, c, link);
+    TAILQ_INSERT_TAIL(&n->leaving, c, link);
+    int rv = n->up ? node->net->send(node->channel, n->id, RGUARD_FRAME_CONVOY, iov, 2, on_left, c)
+                   : -ENOTCONN;
+    free(c->bytes);
+    if (rv != 0) {
+        on_left(c, rv);
+    }
+}
+
+/* One that has to wait is sealed, or later votes could keep it for ever. */
+void rguard__outbox_flush(struct neighbour *n)
+{
+    struct convoy *c = TAILQ_LAST(&n->waiting, convoys);
+    if (c == NULL) {
+        return;
+    }
+    c->sealed = true;
+    while ((c = TAILQ_FIRST(&n->waiting)) != NULL &&
+           (!n->up || c->awaits <= rguard__shared_durable(n->host->shared))) {
+        send_off(n, c);
+    }
+}
+
+static void cancel_in(const struct convoys *list, const struct group *g)
+{
+    for (struct convoy *c = TAILQ_FIRST(list); c != NULL; c = TAILQ_NEXT(c, link)) {
+        tell(c, g, RGUARD_ECANCELED);
+    }
+}
+
+void rguard__outbox_cancel(struct group *g)
+{
+    FOR_EACH_NEIGHBOUR (n, g->host) {
+        cancel_in(&n->leaving, g);
+        cancel_in(&n->waiting, g);
+    }
+}
+
+/* What comes from other hosts goes to the groups that it is for. A group that is not open here is
+ * silent, like a node that is down. */
+
+static struct group *find(const rguard_host *h, uint64_t id)
+{
+    struct group *g = rguard__lane_owner(h->shared, id);
+    return takes_events(g) ? g : NULL;
+}
+
+/* ---- convoys --------------------------------------------------------------------------------- */
+
+static void from_peer(struct group *g, const struct neighbour *n, const struct message *m)
+{
+    const struct rguard_channel_events *e = &g->events;
+    const bool parts = m->type == MESSAGE_STRANGER || m->type == MESSAGE_CLOSED;
+    g->nonces[n->place] = parts ? 0 : m->nonce;
+    if (!rguard__rest_receives(g, n, m->type)) {
+        return;
+    }
+    if (m->type <= UINT16_MAX) {
+        e->frame(e->user, n->id, (uint16_t)m->type, m->body, m->len);
+    } else if (m->type == MESSAGE_NOTICE) {
+        e->notice(e->user, m->body, m->len);
+    } else if (m->type == MESSAGE_REST) {
+        rguard__rest_asked(g, n);
+    } else if (m->type == MESSAGE_STRANGER) {
+        e->link(e->user, n->id, false);
+    }
+}
+
+static void answer(struct group *g, const struct neighbour *n, const struct message *m)
+{
+    uint8_t card[RGUARD_ENQUIRY_BYTES];
+    size_t len = g->events.enquiry(g->events.user, n->id, m->body, m->len, card);
+    if (len > 0) {
+        rguard__post_to(g, n->bit, MESSAGE_ANSWER, card, len);
+    }
+}
+
+static void deliver(const struct neighbour *n, const struct message *m)
+{
+    struct group *g = find(n->host, m->group);
+    if (g == NULL) {
+        return;
+    }
+    if (m->type == MESSAGE_ENQUIRY) {
+        answer(g, n, m);
+    } else if (m->type == MESSAGE_ANSWER) {
+        g->events.answer(g->events.user, n->id, m->body, m->len);
+    } else if ((g->peers & n->bit) != 0) {
+        from_peer(g, n, m);
+    } else if (m->type != MESSAGE_STRANGER) {
+        g->events.stranger(g->events.user, n->id);
+        rguard__post_to(g, n->bit, MESSAGE_STRANGER, NULL, 0);
+    }
+}
+
+static void hear(struct neighbour *n, uint64_t serial)
+{
+    const struct rguard_node *node = &n->host->node;
+    const uint64_t boot = node->net->nonce(node->channel, n->id);
+    if (boot != n->boot || serial != n->serial_in + 1) {
+        rguard__wake_all(n, 0);
+    }
+    if (boot != n->boot) {
+        FOR_EACH_GROUP (g, n->host) {
+            g->nonces[n->place] = 0;
+        }
+    }
+    n->boot = boot;
+    n->serial_in = serial;
+    n->silent_beats = 0;
+}
+
+static void on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *body, size_t len)
+{
+    rguard_host *h = user;
+    struct neighbour *n = find_neighbour(h, peer);
+    struct message m;
+    if (type != RGUARD_FRAME_CONVOY || len < CONVOY_HEAD) {
+        if (!n->said_plain) {
+            rguard__say(&h->node, RGUARD_LOG_ERROR,
+                        "peer %" PRIu64 " at %s is a lone replica: a host talks only to hosts",
+                        peer, n->address);
+        }
+        n->said_plain = true;
+        return;
+    }
+    hear(n, rguard__get64(body));
+    for (const uint8_t *at = body + CONVOY_HEAD; rguard__convoy_next(&at, body + len, &m);) {
+        deliver(n, &m);
+    }
+    rguard__pass_soon(h);
+}
+
+/* ---- connections ----------------------------------------------------------------------------- */
+
+static void on_link(void *user, uint64_t peer, bool up)
+{
+    rguard_host *h = user;
+    struct neighbour *n = find_neighbour(h, peer);
+    n->up = up;
+    rguard__wake_all(n, 0);
+    FOR_EACH_GROUP (g, h) {
+        if (takes_events(g) && (g->peers & n->bit) != 0) {
+            g->events.link(g->events.user, peer, up);
+        }
+    }
+    rguard__pass_soon(h);
+}
+
+static void on_stranger(void *user, uint64_t id)
+{
+    const rguard_host *h = user;
+    FOR_EACH_GROUP (g, h) {
+        if (takes_events(g)) {
+            g->events.stranger(g->events.user, id);
+        }
+    }
+}
+
+/* ---- enquiries between hosts that are no neighbours: one message, and one back --------------- */
+
+static struct group *addressee(const rguard_host *h, const uint8_t *body, size_t len,
+                               struct message *m)
+{
+    return rguard__convoy_next(&body, body + len, m) ? find(h, m->group) : NULL;
+}
+
+static size_t on_enquiry(void *user, uint64_t from, const uint8_t *body, size_t len, uint8_t *out)
+{
+    uint8_t card[RGUARD_ENQUIRY_BYTES];
+    struct message m;
+    const struct group *g = addressee(user, body, len, &m);
+    if (g == NULL || m.type != MESSAGE_ENQUIRY || !rguard__may_speak(g)) {
+        return 0;
+    }
+    m.type = MESSAGE_ANSWER;
+    m.len = g->events.enquiry(g->events.user, from, m.body, m.len, card);
+    if (m.len == 0 || m.len > sizeof card - MESSAGE_HEAD) {
+        return 0;
+    }
+    memcpy(rguard__convoy_put(out, &m), card, m.len);
+    return MESSAGE_HEAD + m.len;
+}
+
+static void on_answer(void *user, uint64_t from, const uint8_t *body, size_t len)
+{
+    struct message m;
+    const struct group *g = addressee(user, body, len, &m);
+    if (g != NULL && m.type == MESSAGE_ANSWER) {
+        g->events.answer(g->events.user, from, m.body, m.len);
+    }
+}
+
+struct rguard_channel_events rguard__inbox_events(rguard_host *h)
+{
+    return (struct rguard_channel_events){.user = h,
+                                          .frame = on_frame,
+                                          .link = on_link,
+                                          .stranger = on_stranger,
+                                          .enquiry = on_enquiry,
+                                          .answer = on_answer,
+                                          .notice = rguard__host_notice_receive,
+                                          .notice_stale = rguard__host_notice_renew};
+}

@@ -1,0 +1,350 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A member of a new cluster, made of a backup.
+ *
+ * Commands keep their indexes. All that spoke of the old cluster, its members and its id, becomes an
+ * empty barrier; the new members stand in the snapshot, or in the first entry.
+ *
+ *     id of the cluster = {39 random bits, 24 bits of a CRC over these, the backup and the members, 1}
+ *
+ * So every restore has an id of its own, and who is given that id makes the same log or is refused.
+ *
+ * Invariant: the file `restoring` is there before any other, and until all others are durable. No
+ * node starts beside it. */
+#include "raftlog/storage/backup_file.h"
+#include "raftlog/storage/storage.h"
+#include "raftlog/util/address.h"
+
+#include <raftguard/crc32c.h>
+#include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <fcntl.h>
+#include <limits.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/random.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#define MARK        "restoring"
+#define CHECK_BITS  0x1ffffffULL
+#define QUEUE_BYTES (1u << 20)
+
+struct restore
+{
+    const struct rguard_restore *to;
+    struct rguard_backup backup; /* as it was checked */
+    struct raft_configuration conf;
+    struct raft_buffer conf_entry;
+    uint64_t cluster;
+
+    struct rguard_disk *disk;
+    rguard_wal *wal;
+    struct rguard_snapshot_writer writer;
+    size_t queued; /* bytes that wait for a flush */
+};
+
+bool rguard__half_restored(const char *dir)
+{
+    char path[PATH_MAX];
+    snprintf(path, sizeof path, "%s/" MARK, dir);
+    return access(path, F_OK) == 0 && !RGUARD_TEST_OFF("restoring");
+}
+
+/* ---- the id ---------------------------------------------------------------------------------- */
+
+static uint64_t with_check(const struct restore *r, uint64_t id)
+{
+    uint8_t drawn[12];
+    id &= ~CHECK_BITS;
+    rguard__put32(rguard__put64(drawn, id), r->backup.crc);
+    uint32_t crc = rguard_crc32c(0, r->conf_entry.base, r->conf_entry.len);
+    return id | (rguard_crc32c(crc, drawn, sizeof drawn) & CHECK_BITS) | 1;
+}
+
+static int choose_id(struct restore *r, char *errmsg, size_t cap)
+{
+    const raft_id first = r->conf.servers[0].id;
+    uint64_t id = r->to->cluster;
+    if ((r->to->id == first) != (id == 0)) {
+        return rguard__fail(errmsg, cap, -EINVAL,
+                            "restore member %llu first, without a cluster id; give the id that it "
+                            "gets to the others",
+                            first);
+    }
+    if (id != 0 && id != with_check(r, id)) {
+        return rguard__fail(errmsg, cap, RGUARD_EREFUSED,
+                            "cluster %016llx was not made of this backup with these peers",
+                            (unsigned long long)id);
+    }
+    if (id == 0 && getrandom(&id, sizeof id, 0) != (ssize_t)sizeof id) {
+        return rguard__fail(errmsg, cap, -errno, "the system has no random numbers");
+    }
+    r->cluster = with_check(r, id);
+    return 0;
+}
+
+/* ---- snapshot and log ------------------------------------------------------------------------ */
+
+static int take_state(void *user, const struct raft_buffer *piece)
+{
+    struct restore *r = user;
+    return r->writer.draft != NULL ? rguard__writer_add(&r->writer, piece->base, piece->len)
+                                   : -ESTALE;
+}
+
+static void written(void *data, int status)
+{
+    (void)status; /* the flush tells */
+    free(data);
+}
+
+static int append(struct restore *r, struct rguard_wal_record entry, uint32_t type,
+                  const void *data, size_t len)
+{
+    void *copy = malloc(len);
+    if (copy == NULL) {
+        return -ENOMEM;
+    }
+    entry.type = type;
+    entry.len = (uint32_t)len;
+    entry.data = memcpy(copy, data, len);
+    int rv = rguard_wal_append(r->wal, &entry, 1, written, copy);
+    if (rv != 0) {
+        free(copy);
+        return rv;
+    }
+    r->queued += sizeof entry + len;
+    if (r->queued < QUEUE_BYTES) {
+        return 0;
+    }
+    r->queued = 0;
+    return rguard_wal_flush(r->wal);
+}
+
+static int take_entry(void *user, const struct rguard_wal_record *entry)
+{
+    static const uint64_t nothing;
+    struct restore *r = user;
+    RGUARD_FP_POINT("raftlog/restore", "before an entry of a backup goes into the new log");
+    if (entry->index == 1) {
+        return append(r, *entry, RAFT_CHANGE, r->conf_entry.base, r->conf_entry.len);
+    }
+    if (entry->type != RAFT_COMMAND) {
+        return append(r, *entry, RAFT_BARRIER, &nothing, sizeof nothing);
+    }
+    return append(r, *entry, RAFT_COMMAND, entry->data, entry->len);
+}
+
+static int copy(struct restore *r, const char *file)
+{
+    const struct rguard_backup_sink sink = {r, take_state, take_entry};
+    struct rguard_backup again;
+    int rv = rguard__backup_read_file(&again, file, &sink, NULL, 0);
+    if (rv != 0) {
+        return rv;
+    }
+    return again.crc == r->backup.crc ? rguard_wal_flush(r->wal) : -ESTALE;
+}
+
+static int copy_with_snapshot(struct restore *r, const char *file)
+{
+    struct raft_buffer state = {.len = r->backup.info.snapshot_bytes};
+    const struct raft_snapshot s = {.index = r->backup.info.snapshot_index,
+                                    .term = r->backup.info.snapshot_term,
+                                    .configuration = r->conf,
+                                    .configuration_index = 1,
+                                    .bufs = &state,
+                                    .n_bufs = 1};
+    int rv = rguard_wal_reset(r->wal, s.index, s.term);
+    if (rv == 0) {
+        rv = rguard__writer_begin(&r->writer, r->disk, &s, r->cluster, r->backup.form);
+    }
+    if (rv == 0) {
+        rv = copy(r, file);
+    }
+    return rguard__writer_end(&r->writer, rv);
+}
+
+static int fill(struct restore *r, const char *file)
+{
+    const struct rguard_wal_options options = {.size = sizeof options,
+                                               .node_id = r->to->id,
+                                               .max_record_bytes = RGUARD_BACKUP_MAX_ENTRY,
+                                               .backend = "sync"};
+    const struct rguard_wal_member member = {
+        .size = sizeof member, .cluster = r->cluster, .company = r->conf.n > 1};
+    int rv = rguard_wal_open(r->to->dir, &options, &r->wal, NULL);
+    if (rv == 0) {
+        rv = rguard_wal_member_set(r->wal, &member);
+    }
+    if (rv == 0) {
+        rv = rguard_wal_meta_set(r->wal, r->backup.info.last_term + 1, 0);
+    }
+    if (rv == 0) {
+        rv = r->backup.info.snapshot_index != 0 ? copy_with_snapshot(r, file) : copy(r, file);
+    }
+    int closed = rguard_wal_close(r->wal);
+    return rv != 0 ? rv : closed;
+}
+
+/* ---- the directory --------------------------------------------------------------------------- */
+
+static int refuse_file(void *user, const char *name)
+{
+    (void)user;
+    return strcmp(name, "lost+found") == 0 ? 0 : -ENOTEMPTY;
+}
+
+static int claim(struct restore *r)
+{
+    const char *dir = r->to->dir;
+    struct rguard_file *mark;
+    int rv = mkdir(dir, 0700) == 0 ? rguard__sync_name(dir) : errno == EEXIST ? 0 : -errno;
+    if (rv == 0) {
+        rv = rguard__disk_open(dir, "sync", &r->disk);
+    }
+    if (rv == 0) {
+        rv = r->disk->ops->list(r->disk, refuse_file, NULL);
+    }
+    if (rv == 0) {
+        rv = r->disk->ops->open(r->disk, MARK, O_RDWR | O_CREAT | O_EXCL, &mark);
+    }
+    if (rv != 0) {
+        return rv;
+    }
+    r->disk->ops->close(r->disk, mark);
+    return r->disk->ops->sync_dir(r->disk);
+}
+
+static int make_directory(struct restore *r, const char *file, char *errmsg, size_t cap)
+{
+    const char *dir = r->to->dir;
+    int rv = claim(r);
+    if (rv != 0) {
+        return rguard__fail(
+            errmsg, cap, rv, "%s: %s", dir,
+            rguard__half_restored(dir) ? RGUARD_HALF_RESTORED : rguard_strerror(rv));
+    }
+    rv = fill(r, file);
+    if (rv == 0) {
+        rv = r->disk->ops->unlink(r->disk, MARK);
+    }
+    if (rv == 0) {
+        rv = r->disk->ops->sync_dir(r->disk);
+    }
+    if (rv != 0) {
+        return rguard__fail(errmsg, cap, rv, "%s: %s; " RGUARD_HALF_RESTORED, dir,
+                            rguard_strerror(rv));
+    }
+    return 0;
+}
+
+static int restore(struct restore *r, const char *file, char *errmsg, size_t cap)
+{
+    int rv = rguard__conf_of_peers(r->to->peers, r->to->n_peers, r->to->id, &r->conf, errmsg, cap);
+    if (rv != 0) {
+        return rv;
+    }
+    if (rguard__conf_entry(&r->conf, &r->conf_entry) != 0) {
+        return rguard__fail(errmsg, cap, -ENOMEM, "no memory");
+    }
+    rv = rguard__backup_read_file(&r->backup, file, NULL, errmsg, cap);
+    if (rv != 0) {
+        return rv;
+    }
+    rv = choose_id(r, errmsg, cap);
+    return rv != 0 ? rv : make_directory(r, file, errmsg, cap);
+}
+
+int rguard_backup_restore(const char *file, const struct rguard_restore *to,
+                          struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap)
+{
+    struct restore r = {.to = to};
+    if (to->size != sizeof *to || to->dir == NULL) {
+        return rguard__fail(errmsg, errmsg_cap, -EINVAL, "option missing or wrong: size or dir");
+    }
+    int rv = restore(&r, file, errmsg, errmsg_cap);
+    if (rv == 0) {
+        r.backup.info.cluster = r.cluster;
+        r.backup.info.node = to->id;
+        rguard__backup_tell(r.backup.info, info);
+    }
+    if (r.disk != NULL) {
+        r.disk->ops->destroy(r.disk);
+    }
+    raft_free(r.conf_entry.base);
+    raft_configuration_close(&r.conf);
+    return rv;
+}
+
+/* The members that an operator names for a directory whose node is not running.
+ *
+ *     list = id "=" address { "," id "=" address }
+ *
+ * No name is looked up: the machines may not exist yet. */
+
+/* 0: it has none. */
+static uint64_t id_of(const char *item)
+{
+    char *end;
+    errno = 0;
+    uint64_t id = strtoull(item, &end, 10);
+    return item[0] >= '0' && item[0] <= '9' && *end == '=' && errno == 0 ? id : 0;
+}
+
+static bool is_address(const char *text)
+{
+    struct rguard_endpoints e;
+    return rguard__address_parse(text, &e) == 0 && !rguard__is_wildcard(&e);
+}
+
+size_t rguard__peers_parse(char *list, struct rguard_peer peers[RGUARD_MAX_MEMBERS])
+{
+    size_t n = 0;
+    for (char *item; (item = strsep(&list, ",")) != NULL; n++) {
+        uint64_t id = id_of(item);
+        if (id == 0 || n == RGUARD_MAX_MEMBERS) {
+            return 0;
+        }
+        char *address = strchr(item, '=') + 1;
+        if (strncmp(address, "localhost:", 10) == 0) {
+            memcpy(address, "127.0.0.1:", 10); /* as rguard-kv spells it */
+        }
+        peers[n] = (struct rguard_peer){id, address};
+    }
+    return n;
+}
+
+static int by_id(const void *a, const void *b)
+{
+    const struct raft_server *x = a, *y = b;
+    return (x->id > y->id) - (x->id < y->id);
+}
+
+int rguard__conf_of_peers(const struct rguard_peer *peers, size_t n, uint64_t own,
+                          struct raft_configuration *conf, char *errmsg, size_t cap)
+{
+    raft_configuration_init(conf);
+    if (n > RGUARD_MAX_MEMBERS) {
+        return rguard__fail(errmsg, cap, -EINVAL, "more than %d peers", RGUARD_MAX_MEMBERS);
+    }
+    for (size_t i = 0; i < n; i++) {
+        const raft_id id = peers[i].id;
+        if (id == 0 || peers[i].address == NULL || !is_address(peers[i].address)) {
+            return rguard__fail(errmsg, cap, -EINVAL, "peer %llu: not ID=HOST:PORT", id);
+        }
+        int rv = raft_configuration_add(conf, id, peers[i].address, RAFT_VOTER);
+        if (rv != 0) {
+            return rguard__fail(errmsg, cap, rv == RAFT_NOMEM ? -ENOMEM : -EINVAL, "peer %llu: %s",
+                                id, raft_strerror(rv));
+        }
+    }
+    if (rguard__conf_address(conf, own) == NULL) {
+        return rguard__fail(errmsg, cap, -EINVAL, "own id %llu is not among the peers",
+                            (unsigned long long)own);
+    }
+    qsort(conf->servers, conf->n, sizeof *conf->servers, by_id);
+    return 0;
+}

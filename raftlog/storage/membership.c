@@ -1,0 +1,261 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A majority is gone for good, and one member makes a new cluster of itself.
+ *
+ * Invariant: at every moment the directory is either a member of the old cluster, or of the new
+ * one, or of the new one and without a vote. First the new id and the mark that something is
+ * missing, in one durable write; then a term that nobody has seen; then the configuration; then the
+ * mark goes. What a crash leaves is gone on with.
+ *
+ * The new cluster has another id, so whoever comes back of the old one is refused, and its data is
+ * left alone. */
+#include "raftlog/storage/storage.h"
+
+#include <raftguard/backup.h>
+
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define HALF_DONE 1u /* as a member that returns; others have a random number there */
+
+static int explain(char *why, size_t cap, int rv, const char *what)
+{
+    snprintf(why, cap, "%s", what[0] != '\0' ? what : rguard_strerror(rv));
+    return rv;
+}
+
+/* The last configuration in the log; else that of the snapshot. */
+static int find_configuration(struct rguard_survivor *s, struct raft_snapshot *snapshot)
+{
+    struct rguard_wal_record rec = {.type = 0};
+    uint64_t first = rguard_wal_first_index(s->wal), i = rguard_wal_last_index(s->wal);
+    while (first != 0 && i >= first && rguard_wal_stat(s->wal, i, &rec) == 0 &&
+           rec.type != RAFT_CHANGE) {
+        i--;
+    }
+    if (first == 0 || i < first) {
+        if (snapshot != NULL) {
+            s->conf = snapshot->configuration;
+            raft_configuration_init(&snapshot->configuration);
+        }
+        return 0;
+    }
+    struct raft_buffer buf = {.base = malloc(rec.len > 0 ? rec.len : 1), .len = rec.len};
+    int rv = buf.base == NULL ? -ENOMEM : rguard_wal_read(s->wal, i, &rec, buf.base, buf.len);
+    if (rv == 0) {
+        rv = rguard__conf_of_entry(&buf, &s->conf);
+    }
+    free(buf.base);
+    return rv;
+}
+
+static int look_around(struct rguard_survivor *s, const char *dir, char *why, size_t cap)
+{
+    struct raft_snapshot *snapshot = NULL;
+    struct rguard_disk *disk;
+    struct rguard_snapshot_note note = {.why = 0};
+    int rv = rguard__disk_open(dir, "sync", &disk);
+    if (rv == 0) {
+        rv = rguard__snapshot_newest(disk, &s->member, &snapshot, &note);
+        disk->ops->destroy(disk);
+    }
+    if (rv != 0 && rguard_wal_first_index(s->wal) == 1) {
+        rv = 0; /* the log has everything */
+    }
+    if (rv != 0) {
+        return explain(why, cap, rv, note.why != 0 ? "its only snapshot is damaged" : "");
+    }
+    s->snapshot_index = snapshot != NULL ? snapshot->index : 0;
+    s->snapshot_cluster = note.cluster;
+    rv = find_configuration(s, snapshot);
+    rguard__snapshot_free(snapshot);
+    if (rv == 0 && s->snapshot_index > rguard_wal_last_index(s->wal)) {
+        return explain(
+            why, cap, RGUARD_ESTATE,
+            "a snapshot has not taken the place of the log yet: start the node once, and stop it");
+    }
+    return rv == 0 ? 0 : explain(why, cap, rv, "");
+}
+
+/* A log without its metadata is good enough for a new cluster: no vote of the old one counts
+ * there. */
+static int open_log(struct rguard_survivor *s, const char *dir, bool look)
+{
+    struct rguard_wal_options options = {
+        .size = sizeof options, .backend = "sync", .read_only = look};
+    int rv = rguard_wal_open(dir, &options, &s->wal, &s->report);
+    if (rv == RGUARD_ECORRUPT && rguard_wal_renew_meta(dir, look, NULL) == 0) {
+        s->forgetful = true;
+        options.open_damaged = look;
+        rv = rguard_wal_open(dir, &options, &s->wal, &s->report);
+    }
+    return rv;
+}
+
+int rguard__survivor_open(struct rguard_survivor *s, const char *dir, bool look, char *why,
+                          size_t cap)
+{
+    if (rguard__half_restored(dir)) {
+        return explain(why, cap, RGUARD_EREFUSED, RGUARD_HALF_RESTORED);
+    }
+    int rv = look ? 0 : rguard__survivor_open(s, dir, true, why, cap);
+    if (rv != 0) {
+        return rv; /* an open for writing would make a log where there is none */
+    }
+    if (!look) {
+        (void)rguard__survivor_close(s);
+    }
+    *s = (struct rguard_survivor){.report.size = sizeof s->report, .member.size = sizeof s->member};
+    rv = open_log(s, dir, look);
+    if (rv != 0) {
+        size_t n = strlen(dir); /* it may begin with it */
+        const char *what = s->report.message;
+        what += strncmp(what, dir, n) == 0 && strncmp(what + n, ": ", 2) == 0 ? n + 2 : 0;
+        return explain(why, cap, rv, what);
+    }
+    rguard_wal_member_get(s->wal, &s->member);
+    s->half_done = s->member.returning == HALF_DONE;
+    rv = look_around(s, dir, why, cap);
+    for (unsigned i = 0; i < s->conf.n; i++) {
+        if (s->conf.servers[i].id == s->report.node_id) {
+            s->address = s->conf.servers[i].address;
+        }
+    }
+    if (rv == 0 && (s->report.node_id == 0 || s->address == NULL)) {
+        rv = explain(why, cap, RGUARD_EREFUSED, "this is not the directory of a cluster's member");
+    }
+    if (rv != 0) {
+        (void)rguard__survivor_close(s);
+    }
+    return rv;
+}
+
+static int append_configuration(struct rguard_survivor *s, uint64_t term)
+{
+    struct raft_server self = {s->report.node_id, (char *)(uintptr_t)s->address, RAFT_VOTER};
+    struct raft_buffer buf;
+    if (rguard__conf_entry(&(struct raft_configuration){&self, 1}, &buf) != 0) {
+        return -ENOMEM;
+    }
+    const struct rguard_wal_record rec = {.index = rguard_wal_last_index(s->wal) + 1,
+                                          .term = term,
+                                          .type = RAFT_CHANGE,
+                                          .len = (uint32_t)buf.len,
+                                          .data = buf.base};
+    int rv = rguard_wal_append(s->wal, &rec, 1, NULL, NULL);
+    if (rv == 0) {
+        rv = rguard_wal_flush(s->wal);
+    }
+    raft_free(buf.base);
+    return rv;
+}
+
+int rguard__survivor_found(struct rguard_survivor *s, uint64_t cluster)
+{
+    struct rguard_wal_member m = s->member;
+    uint64_t term, vote;
+    int rv = 0;
+    if (!s->half_done) {
+        /* Its snapshots stay ours; the newest may be of a cluster before that. */
+        m.former = s->snapshot_cluster != 0 ? s->snapshot_cluster : m.cluster;
+        m.company = m.proposed = 0;
+        m.cluster = cluster;
+        m.returning = HALF_DONE;
+        rv = rguard_wal_member_set(s->wal, &m);
+    }
+    if (rv != 0) {
+        return rv;
+    }
+    rguard_wal_meta_get(s->wal, &term, &vote);
+    rv = rguard_wal_meta_set(s->wal, term + 1, s->report.node_id);
+    if (rv != 0) {
+        return rv;
+    }
+    rv = append_configuration(s, term + 1);
+    if (rv != 0) {
+        return rv;
+    }
+    m.returning = 0;
+    rv = rguard_wal_member_set(s->wal, &m);
+    if (rv == 0) {
+        s->member = m;
+    }
+    return rv;
+}
+
+int rguard__survivor_close(struct rguard_survivor *s)
+{
+    int rv = rguard_wal_close(s->wal);
+    raft_configuration_close(&s->conf);
+    s->wal = NULL;
+    return rv;
+}
+
+/* New addresses for a directory whose node is not running. They go into a file of their own, and
+ * the log is left to a leader (protocol/moves.c): members have logs of different lengths, so entries
+ * that each wrote for itself would contradict each other. */
+
+static int store_addresses(const char *dir, const struct raft_configuration *list)
+{
+    uint8_t bytes[RGUARD_MOVES_BYTES];
+    const struct iovec all = {bytes, (size_t)(rguard__conf_encode(bytes, list) - bytes)};
+    struct rguard_disk *disk;
+    int rv = rguard__disk_open(dir, "sync", &disk);
+    if (rv == 0) {
+        rv = rguard__disk_write_file(disk, RGUARD_MOVES_FILE, &all, 1);
+        disk->ops->destroy(disk);
+    }
+    return rv;
+}
+
+static int check_addresses(const struct rguard_survivor *s, const struct raft_configuration *list,
+                           char *errmsg, size_t cap)
+{
+    if (s->member.cluster == 0 || s->forgetful) {
+        return rguard__fail(errmsg, cap, RGUARD_EREFUSED,
+                            s->forgetful ? "term and vote are lost" : "its cluster has no id yet");
+    }
+    for (unsigned i = 0; i < s->conf.n; i++) {
+        if (rguard__conf_find(list, s->conf.servers[i].id) == NULL) {
+            return rguard__fail(errmsg, cap, -EINVAL, "member %llu, at %s, is not in the list",
+                                s->conf.servers[i].id, s->conf.servers[i].address);
+        }
+    }
+    return 0;
+}
+
+/* The log is opened for its lock, and only to be read: a clean close would hide a crash. */
+static int store_locked(const char *dir, const struct raft_configuration *list)
+{
+    const struct rguard_wal_options options = {.size = sizeof options, .backend = "sync"};
+    rguard_wal *wal;
+    int rv = rguard__real_ruin(NULL, dir, &options, &wal);
+    if (rv != 0) {
+        return rv;
+    }
+    rv = store_addresses(dir, list);
+    int closed = rguard_wal_close(wal);
+    return rv != 0 ? rv : closed;
+}
+
+int rguard_readdress(const char *dir, const struct rguard_peer *peers, size_t n_peers, char *errmsg,
+                     size_t errmsg_cap)
+{
+    struct rguard_survivor s;
+    struct raft_configuration list;
+    int rv = rguard__survivor_open(&s, dir, true, errmsg, errmsg != NULL ? errmsg_cap : 0);
+    if (rv != 0) {
+        return rv;
+    }
+    rv = rguard__conf_of_peers(peers, n_peers, s.report.node_id, &list, errmsg, errmsg_cap);
+    if (rv == 0) {
+        rv = check_addresses(&s, &list, errmsg, errmsg_cap);
+    }
+    (void)rguard__survivor_close(&s);
+    if (rv == 0 && (rv = store_locked(dir, &list)) != 0) {
+        rguard__fail(errmsg, errmsg_cap, rv, "%s", rguard_strerror(rv));
+    }
+    raft_configuration_close(&list);
+    return rv;
+}

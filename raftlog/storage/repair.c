@@ -1,0 +1,295 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reading the directory round and round, at a bounded rate, so that rot is found while memory and
+ * peers still have what it has hit: the log, the metadata, the newest snapshot. */
+#include "raftlog/storage/repair.h"
+#include "raftlog/storage/snapshot.h"
+#include "raftlog/watchdog/watch.h"
+
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <stdlib.h>
+#include <sys/param.h>
+
+#define STEP_BYTES (256u << 10)
+#define STEP_MS    500u /* that a busy disk may need for them */
+
+static void report_damage(const struct rguard_storage *st, const char *file, const char *remedy)
+{
+    rguard__say(st->node, RGUARD_LOG_WARN, "scrub: the %s is damaged: %s", file, remedy);
+    rguard__event(st->node, "damage", "\"in\":\"%s\"", file);
+}
+
+static void end_round(struct rguard_storage *st, struct rguard_scrub *s, int rv)
+{
+    const uint64_t index = rguard__snapshot_index(st->raft);
+    const bool deleted = rv == -ENOENT && index > st->dropped && !RGUARD_TEST_OFF("deleted");
+    const bool damaged = rv == RGUARD_ECORRUPT || rv == RGUARD_ECHECKSUM || rv == -EIO || deleted;
+    rguard__reader_close(&s->snapshot);
+    s->rounds++;
+    if (!damaged) {
+        return;
+    }
+    if (s->bad_snapshot != index) {
+        s->bad_snapshot = index;
+        s->snapshots++;
+        report_damage(st, "snapshot", "a new one is taken");
+    }
+    rguard__snapshot_now(st->libraft);
+}
+
+static void snapshot_step(struct rguard_storage *st, struct rguard_scrub *s)
+{
+    struct rguard_snapshot_reader *r = &s->snapshot;
+    int rv = rguard__reader_read(r, NULL, MIN(STEP_BYTES, r->head.bytes - r->at));
+    if (rv != 0 || r->at == r->head.bytes) {
+        end_round(st, s, rv);
+    }
+}
+
+static void snapshot_begin(struct rguard_storage *st, struct rguard_scrub *s)
+{
+    const uint64_t index = rguard__snapshot_index(st->raft);
+    int rv = index == 0 ? -ENOENT
+                        : rguard__reader_open(&s->snapshot, st->node->disk, index,
+                                              rguard__log_term(st->raft, index));
+    if (rv != 0) {
+        end_round(st, s, rv);
+    }
+}
+
+/* An older segment is not worth the end of the process: somebody may have made room on all nodes at
+ * once, and then memory has the only copy. */
+static bool goes_on_without_segment(struct rguard_storage *st, struct rguard_scrub *s)
+{
+    if (rguard__wal_is_unlinked(st->node->wal)) {
+        return false;
+    }
+    const uint64_t segment = rguard__wal_scrub_skip(st->node->wal);
+    if (segment > s->gone) {
+        s->gone = segment;
+        report_damage(
+            st, "log",
+            "a segment has been deleted; a snapshot is taken, and the next start may need a "
+            "re-sync");
+        rguard__snapshot_now(st->libraft);
+    }
+    return true;
+}
+
+static bool log_step(struct rguard_storage *st, struct rguard_scrub *s)
+{
+    int done;
+    const int rv = rguard_wal_scrub_step(st->node->wal, STEP_BYTES, &done);
+    if (rv == -ENOENT && !RGUARD_TEST_OFF("deleted")) {
+        return goes_on_without_segment(st, s);
+    }
+    if (rv == RGUARD_ECORRUPT) {
+        report_damage(st, "log", "it is mended from memory or from peers");
+    }
+    if (!done) {
+        return true;
+    }
+    if (rguard__wal_scrub_meta(st->node->wal) == 1) {
+        s->metas++;
+        report_damage(st, "meta", "it has been written anew");
+    }
+    snapshot_begin(st, s);
+    return true;
+}
+
+bool rguard__scrub_tick(struct rguard_storage *st, struct rguard_scrub *s)
+{
+    const uint64_t now = rguard__now(st->node), rate = st->node->opt.scrub_bytes_per_second;
+    const bool busy = rguard__stores_snapshot(st->raft) || rguard__installing(st->raft);
+    if (s->snapshot.file != NULL &&
+        (busy || s->snapshot.head.index != rguard__snapshot_index(st->raft))) {
+        end_round(st, s, 0); /* the file is about to go */
+    }
+    /* The reads hold up the loop: not on a disk that is slow just now. */
+    const bool slow =
+        st->appends_in_flight > 0 && now - st->append_moved_ms > st->node->opt.heartbeat_ms / 4;
+    if (now < s->next_ms || rate == UINT64_MAX || busy || slow) {
+        return true;
+    }
+    const bool just_started = s->next_ms == 0;
+    s->next_ms = now + UINT64_C(1000) * STEP_BYTES / rate + 1;
+    rguard__watch_excuse(st->node, STEP_MS);
+    bool writable = true;
+    if (s->snapshot.file != NULL) {
+        snapshot_step(st, s);
+    } else if (!just_started) {
+        writable = log_step(st, s);
+    }
+    rguard__watch_pulse(st->node);
+    return writable;
+}
+
+/* What can be made of a damaged directory without libraft: who the members were, a log that begins
+ * behind its snapshot, a shorter log, or an empty one. */
+
+struct rguard_wal_options rguard__log_options(const struct rguard_node *node)
+{
+    return (struct rguard_wal_options){.size = sizeof(struct rguard_wal_options),
+                                       .node_id = node->opt.id,
+                                       .segment_bytes = node->opt.wal_segment_bytes,
+                                       .max_record_bytes = node->opt.max_entry_bytes,
+                                       .backend = node->opt.wal_backend};
+}
+
+/* ---- whom to ask ----------------------------------------------------------------------------- */
+
+static void members_in_log(rguard_wal *wal, struct raft_configuration *members)
+{
+    const uint64_t first = rguard_wal_first_index(wal);
+    struct rguard_wal_record r;
+    for (uint64_t i = rguard_wal_last_index(wal); first != 0 && i >= first && !members->n; i--) {
+        if (rguard_wal_stat(wal, i, &r) != 0 || r.type != RAFT_CHANGE) {
+            continue;
+        }
+        const struct raft_buffer buf = {malloc(r.len), r.len};
+        if (buf.base != NULL && rguard_wal_read(wal, i, &r, buf.base, buf.len) == 0) {
+            (void)rguard__conf_of_entry(&buf, members);
+        }
+        free(buf.base);
+    }
+}
+
+/* The last one that was not empty stays. */
+static void prefer(struct raft_configuration *members, struct raft_configuration *newer)
+{
+    if (newer->n > 0) {
+        raft_configuration_close(members);
+        *members = *newer;
+        raft_configuration_init(newer);
+    }
+}
+
+uint64_t rguard__last_members(const struct rguard_node *node, rguard_wal *wal,
+                              struct raft_configuration *members)
+{
+    const struct rguard_wal_member anybody = {.cluster = 0};
+    struct raft_configuration logged = {NULL, 0};
+    struct rguard_snapshot_note found;
+    struct rguard_notes notes;
+    struct raft_snapshot *s;
+    rguard__notes_load(node, &notes);
+    *members = notes.members;
+    if (rguard__snapshot_find(node->disk, &anybody, UINT64_MAX, &s, &found) == 0 && s != NULL) {
+        prefer(members, &s->configuration);
+        rguard__snapshot_free(s);
+    }
+    members_in_log(wal, &logged);
+    prefer(members, &logged);
+    return found.cluster;
+}
+
+bool rguard__has_somebody_to_ask(const struct rguard_node *node, rguard_wal *wal)
+{
+    struct raft_configuration members = {NULL, 0};
+    if (node->opt.n_peers > 1 || node->opt.join != NULL) {
+        return true;
+    }
+    if (wal != NULL) {
+        (void)rguard__last_members(node, wal, &members);
+    }
+    bool others = members.n > 1;
+    raft_configuration_close(&members);
+    return others;
+}
+
+/* ---- doing without records ------------------------------------------------------------------- */
+
+int rguard__cover(const struct rguard_node *node, rguard_wal *wal)
+{
+    struct rguard_snapshot_note note;
+    struct rguard_wal_member own = {.size = sizeof own};
+    struct raft_snapshot *s = NULL;
+    struct listing l;
+    rguard_wal_member_get(wal, &own);
+    if (rguard__snapshots_list(node->disk, &l) != 0 || l.n == 0 ||
+        l.files[0].index < rguard__wal_lack(wal).last ||
+        rguard__snapshot_newest(node->disk, &own, &s, &note) != 0 || s == NULL) {
+        return RGUARD_ECORRUPT;
+    }
+    int rv = RGUARD_TEST_OFF("cover") ? RGUARD_ECORRUPT : rguard_wal_cover(wal, s->index, s->term);
+    rguard__snapshot_free(s);
+    return rv;
+}
+
+static int give_up(const struct rguard_node *node, const struct rguard_wal_options *o,
+                   const rguard_wal *ruin, uint64_t term, bool *all)
+{
+    const struct rguard_seams *seams = &node->seams;
+    struct rguard_disk *disk;
+    int rv = rguard__wal_clear_quarantine(ruin);
+    if (rv != 0) {
+        return rv;
+    }
+    if (!*all && seams->open_disk(seams->user, node->opt.dir, &disk) == 0 &&
+        rguard__wal_give_up_tail(disk, o) == 0) {
+        return 0;
+    }
+    *all = true;
+    rv = seams->open_disk(seams->user, node->opt.dir, &disk);
+    return rv != 0 ? rv : rguard__wal_start_over(disk, o, ruin, node->member.cluster, term);
+}
+
+int rguard__give_up(struct rguard_node *node, uint64_t term, bool *all)
+{
+    struct rguard_wal_options o = rguard__log_options(node);
+    rguard_wal *ruin;
+    o.seed = (node->nonce + node->net->random(node->channel)) | 1;
+    (void)rguard_wal_close(node->wal);
+    node->wal = NULL;
+    int rv = node->seams.open_ruin(node->seams.user, node->opt.dir, &o, &ruin);
+    if (rv == 0) {
+        rv = give_up(node, &o, ruin, term, all);
+        (void)rguard_wal_close(ruin);
+    }
+    return rv;
+}
+
+/* What healing remembers from one process to the next.
+ *
+ *     file "healing" = {flags u32, recent re-syncs u32, members} */
+
+#define NOTES_FILE "healing"
+#define NOTES_HEAD 8u
+
+void rguard__notes_load(const struct rguard_node *node, struct rguard_notes *notes)
+{
+    struct raft_configuration members;
+    void *data;
+    size_t len;
+    *notes = (struct rguard_notes){.flags = 0};
+    if (rguard__disk_read_file(node->disk, NOTES_FILE, NOTES_HEAD + RGUARD_MOVES_BYTES, &data,
+                               &len) != 0) {
+        return;
+    }
+    const uint8_t *p = data;
+    if (len >= NOTES_HEAD) {
+        notes->flags = rguard__get32(p);
+        notes->resyncs = rguard__get32(p + 4);
+        if (rguard__conf_decode(p + NOTES_HEAD, len - NOTES_HEAD, &members) == 0) {
+            notes->members = members;
+        }
+    }
+    free(data);
+}
+
+int rguard__notes_store(const struct rguard_node *node, const struct rguard_notes *notes)
+{
+    uint8_t bytes[NOTES_HEAD + RGUARD_MOVES_BYTES];
+    uint8_t *end = rguard__put32(rguard__put32(bytes, notes->flags), notes->resyncs);
+    if (rguard__conf_size(&notes->members) <= RGUARD_MOVES_BYTES) {
+        end = rguard__conf_encode(end, &notes->members);
+    }
+    const struct iovec iov = {bytes, (size_t)(end - bytes)};
+    int rv = rguard__disk_write_file(node->disk, NOTES_FILE, &iov, 1);
+    if (rv != 0) {
+        rguard__say(node, RGUARD_LOG_ERROR, "cannot write the file " NOTES_FILE ": %s",
+                    rguard_strerror(rv));
+    }
+    return rv;
+}

@@ -1,0 +1,524 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Snapshot files. One file is one snapshot, named snapshot-<index>-<term> (20 digits each), written
+ * under a temporary name, synced, renamed, directory synced:
+ *
+ *     offset  0  magic u64 "RGSNAP01"     32  configuration index u64     56  crc32c of conf u32
+ *             8  index u64                40  configuration length u64    60  crc32c of data u32
+ *            16  term u64                 48  version u32                 64  configuration, data
+ *            24  data length u64          52  crc32c of the other bytes of the head
+ *
+ * In version 2 the head has 8 bytes more, the id of the cluster; version 1 is written until there
+ * is one. Version 3 has another 8, the struct rguard_form, and is written only if that is not plain.
+ *
+ * A snapshot is valid if and only if all three checksums match and the lengths add up to the
+ * file. */
+#include "raftlog/storage/snapshot.h"
+
+#include <raftguard/crc32c.h>
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define SNAPSHOT_MAGIC 0x313050414e534752ULL
+#define HEAD_BYTES     64u
+#define VERSIONS       3u
+#define LONGEST_HEAD   (HEAD_BYTES + 16)
+#define BLOCK          4096u
+#define READ_BYTES     (1u << 20) /* at a time; no configuration is longer */
+
+void rguard__snapshot_name(char name[64], uint64_t index, uint64_t term)
+{
+    snprintf(name, 64, "snapshot-%020" PRIu64 "-%020" PRIu64, index, term);
+}
+
+static int list_one(void *user, const char *name)
+{
+    struct listing *l = user;
+    struct found f = {.cluster = 0};
+    char again[64];
+    if (sscanf(name, "snapshot-%20" SCNu64 "-%20" SCNu64, &f.index, &f.term) != 2) {
+        return 0;
+    }
+    rguard__snapshot_name(again, f.index, f.term);
+    if (strcmp(again, name) == 0 && l->n < MAX_FILES) {
+        l->files[l->n++] = f;
+    }
+    return 0;
+}
+
+static int newest_first(const void *a, const void *b)
+{
+    const struct found *x = a;
+    const struct found *y = b;
+    return x->index != y->index ? (x->index < y->index ? 1 : -1)
+                                : (x->term < y->term) - (x->term > y->term);
+}
+
+int rguard__snapshots_list(struct rguard_disk *d, struct listing *l)
+{
+    l->n = 0;
+    int rv = d->ops->list(d, list_one, l);
+    qsort(l->files, (size_t)l->n, sizeof l->files[0], newest_first);
+    return rv;
+}
+
+static uint32_t version_of(const struct rguard_snapshot_head *h)
+{
+    return !rguard__form_is_plain(h->form) ? 3 : h->cluster != 0 ? 2 : 1;
+}
+
+static size_t head_bytes(uint32_t version)
+{
+    return version >= 1 && version <= VERSIONS ? HEAD_BYTES + 8 * (version - 1) : HEAD_BYTES;
+}
+
+static uint32_t head_crc(const uint8_t *head, uint32_t version)
+{
+    return rguard_crc32c(rguard_crc32c(0, head, 52), head + 56, head_bytes(version) - 56);
+}
+
+static uint64_t data_begins(const struct rguard_snapshot_head *h)
+{
+    return head_bytes(version_of(h)) + h->conf_bytes;
+}
+
+uint64_t rguard__snapshot_bytes(const struct raft_snapshot *s)
+{
+    uint64_t bytes = 0;
+    for (unsigned i = 0; i < s->n_bufs; i++) {
+        bytes += s->bufs[i].len;
+    }
+    return bytes;
+}
+
+/* ---- writing --------------------------------------------------------------------------------- */
+
+int rguard__writer_begin(struct rguard_snapshot_writer *w, struct rguard_disk *d,
+                         const struct raft_snapshot *s, uint64_t cluster, struct rguard_form form)
+{
+    char name[64];
+    *w =
+        (struct rguard_snapshot_writer){.head = {.index = s->index,
+                                                 .term = s->term,
+                                                 .cluster = cluster,
+                                                 .conf_index = s->configuration_index,
+                                                 .conf_bytes = rguard__conf_size(&s->configuration),
+                                                 .form = form}};
+    const size_t len = data_begins(&w->head);
+    uint8_t *bytes = calloc(1, len);
+    if (bytes == NULL) {
+        return -ENOMEM;
+    }
+    uint8_t *conf = bytes + len - w->head.conf_bytes;
+    rguard__conf_encode(conf, &s->configuration);
+    w->head.conf_crc = rguard_crc32c(0, conf, w->head.conf_bytes);
+    rguard__snapshot_name(name, s->index, s->term);
+    int rv = rguard__draft_begin(d, name, len + rguard__snapshot_bytes(s), &w->draft);
+    if (rv == 0) {
+        rv = rguard__draft_add(w->draft, bytes, len);
+    }
+    free(bytes);
+    return rv;
+}
+
+int rguard__writer_add(void *writer, const void *data, size_t len)
+{
+    struct rguard_snapshot_writer *w = writer;
+    w->head.crc = rguard_crc32c(w->head.crc, data, len);
+    w->head.bytes += len;
+    return rguard__draft_add(w->draft, data, len);
+}
+
+static int write_head(const struct rguard_snapshot_writer *w)
+{
+    const struct rguard_snapshot_head *h = &w->head;
+    uint8_t head[LONGEST_HEAD];
+    uint8_t *p = rguard__put64(head, SNAPSHOT_MAGIC);
+    p = rguard__put64(p, h->index);
+    p = rguard__put64(p, h->term);
+    p = rguard__put64(p, h->bytes);
+    p = rguard__put64(p, h->conf_index);
+    p = rguard__put64(p, h->conf_bytes);
+    p = rguard__put32(p, version_of(h));
+    rguard__put32(head + 56, h->conf_crc);
+    rguard__put32(head + 60, h->crc);
+    rguard__form_put(rguard__put64(head + HEAD_BYTES, h->cluster), h->form);
+    rguard__put32(p, head_crc(head, version_of(h)));
+    return rguard__draft_amend(w->draft, head, head_bytes(version_of(h)));
+}
+
+int rguard__writer_end(struct rguard_snapshot_writer *w, int status)
+{
+    if (w->draft != NULL) {
+        status = rguard__draft_end(w->draft, status != 0 || w->complete ? status : write_head(w));
+        w->draft = NULL;
+    }
+    return status;
+}
+
+/* ---- reading --------------------------------------------------------------------------------- */
+
+/* Brings the byte at @offset of the file into r->blocks. */
+static int fetch(struct rguard_snapshot_reader *r, uint64_t offset)
+{
+    if (offset >= r->from && offset < r->to) {
+        return 0;
+    }
+    r->from = r->to = offset / BLOCK * BLOCK;
+    int64_t got = r->disk->ops->read(r->disk, r->file, r->blocks, r->cap, r->from);
+    if (got < BLOCK) {
+        return got < 0 ? (int)got : RGUARD_ECORRUPT;
+    }
+    r->to += (uint64_t)got;
+    return 0;
+}
+
+/* Of a file with @len bytes, whose first blocks have been fetched. */
+static int read_head(struct rguard_snapshot_reader *r, uint64_t len)
+{
+    const uint8_t *p = r->blocks;
+    const uint32_t version = rguard__get32(p + 48);
+    const size_t head = head_bytes(version);
+    struct rguard_snapshot_head *h = &r->head;
+    if (rguard__get64(p) != SNAPSHOT_MAGIC || rguard__get32(p + 52) != head_crc(p, version)) {
+        return RGUARD_ECORRUPT;
+    }
+    if (version < 1 || version > VERSIONS) {
+        return RGUARD_EUNSUPPORTED;
+    }
+    *h = (struct rguard_snapshot_head){.index = rguard__get64(p + 8),
+                                       .term = rguard__get64(p + 16),
+                                       .bytes = rguard__get64(p + 24),
+                                       .conf_index = rguard__get64(p + 32),
+                                       .conf_bytes = rguard__get64(p + 40),
+                                       .conf_crc = rguard__get32(p + 56),
+                                       .crc = rguard__get32(p + 60),
+                                       .cluster = version > 1 ? rguard__get64(p + 64) : 0};
+    if ((version > 2 && !rguard__form_get(p + 72, h->bytes, &h->form)) ||
+        version != version_of(h) || h->conf_bytes > r->to - head || h->bytes > len ||
+        data_begins(h) != len - h->bytes ||
+        rguard_crc32c(0, p + head, h->conf_bytes) != h->conf_crc) {
+        return RGUARD_ECORRUPT;
+    }
+    struct raft_configuration conf;
+    int rv = rguard__conf_decode(p + head, h->conf_bytes, &conf);
+    if (rv == 0) {
+        r->conf = conf;
+    }
+    return rv;
+}
+
+static int open_by_name(struct rguard_snapshot_reader *r, struct rguard_disk *d, const char *name,
+                        uint64_t index, uint64_t term)
+{
+    uint64_t len;
+    *r = (struct rguard_snapshot_reader){.disk = d};
+    int rv = rguard__disk_open_file(d, name, &r->file, &len);
+    if (rv != 0) {
+        return rv;
+    }
+    r->cap = len < READ_BYTES ? (len / BLOCK + 1) * BLOCK : READ_BYTES;
+    r->blocks = aligned_alloc(BLOCK, r->cap);
+    rv = r->blocks != NULL ? fetch(r, 0) : -ENOMEM;
+    if (rv == 0) {
+        rv = read_head(r, len);
+    }
+    return rv == 0 && (r->head.index != index || r->head.term != term) ? RGUARD_ECORRUPT : rv;
+}
+
+int rguard__reader_open(struct rguard_snapshot_reader *r, struct rguard_disk *d, uint64_t index,
+                        uint64_t term)
+{
+    char name[64];
+    rguard__snapshot_name(name, index, term);
+    return open_by_name(r, d, name, index, term);
+}
+
+int rguard__writer_reread(struct rguard_snapshot_writer *w, struct rguard_disk *d,
+                          struct rguard_snapshot_reader *r)
+{
+    const char *name = NULL;
+    *r = (struct rguard_snapshot_reader){.disk = d};
+    w->complete = true;
+    int rv = write_head(w);
+    if (rv == 0) {
+        rv = rguard__draft_finish(w->draft, &name);
+    }
+    return rv != 0 ? rv : open_by_name(r, d, name, w->head.index, w->head.term);
+}
+
+/* Adds to the checksum what the blocks have of the data, if they follow what is in it. */
+static void check_blocks(struct rguard_snapshot_reader *r)
+{
+    const uint64_t next = data_begins(&r->head) + r->checked, left = r->head.bytes - r->checked;
+    if (next >= r->from && next < r->to) {
+        size_t len = r->to - next < left ? r->to - next : left;
+        r->crc = rguard_crc32c(r->crc, r->blocks + (next - r->from), len);
+        r->checked += len;
+    }
+}
+
+int rguard__reader_read(void *reader, void *buf, size_t len)
+{
+    struct rguard_snapshot_reader *r = reader;
+    if (len > r->head.bytes - r->at) {
+        return RGUARD_EPROTO;
+    }
+    for (size_t take; len > 0; len -= take) {
+        const uint64_t offset = data_begins(&r->head) + r->at;
+        int rv = fetch(r, offset);
+        if (rv != 0) {
+            return rv;
+        }
+        check_blocks(r);
+        take = r->to - offset < len ? r->to - offset : len;
+        buf = buf != NULL ? mempcpy(buf, r->blocks + (offset - r->from), take) : NULL;
+        r->at += take;
+    }
+    bool damaged = r->checked == r->head.bytes && r->crc != r->head.crc;
+    return damaged && !RGUARD_TEST_OFF("snapshot_crc") ? RGUARD_ECORRUPT : 0;
+}
+
+int rguard__reader_section(struct rguard_snapshot_reader *r, struct raft_buffer *out)
+{
+    *out = (struct raft_buffer){NULL, 0};
+    if (r->head.form.section == 0) {
+        return 0;
+    }
+    const size_t len = r->head.form.section - 4;
+    uint8_t *bytes = malloc(len + 4);
+    int rv = bytes != NULL ? rguard__reader_read(r, bytes, len + 4) : -ENOMEM;
+    if (rv != 0 || rguard_crc32c(0, bytes, len) != rguard__get32(bytes + len)) {
+        free(bytes);
+        return rv != 0 ? rv : RGUARD_ECORRUPT;
+    }
+    *out = (struct raft_buffer){bytes, len};
+    return 0;
+}
+
+void rguard__reader_close(struct rguard_snapshot_reader *r)
+{
+    if (r->file != NULL) {
+        r->disk->ops->close(r->disk, r->file);
+    }
+    raft_configuration_close(&r->conf);
+    free(r->blocks);
+    *r = (struct rguard_snapshot_reader){.file = NULL};
+}
+
+/* ---- as libraft sees one --------------------------------------------------------------------- */
+
+/* Of this cluster, of the one that it was made from, or of no cluster yet. */
+static bool is_ours(const struct rguard_wal_member *own, uint64_t cluster)
+{
+    return cluster == 0 || own->cluster == 0 || cluster == own->cluster || cluster == own->former;
+}
+
+static int verify(struct rguard_snapshot_reader *r, bool whole)
+{
+    struct raft_buffer section;
+    int rv = rguard__reader_section(r, &section);
+    free(section.base);
+    return rv == 0 && whole ? rguard__reader_read(r, NULL, r->head.bytes - r->at) : rv;
+}
+
+struct raft_snapshot *rguard__snapshot_new(void)
+{
+    struct raft_snapshot *s = raft_malloc(sizeof *s);
+    struct raft_buffer *data = raft_calloc(1, sizeof *data);
+    if (s == NULL || data == NULL) {
+        raft_free(s);
+        raft_free(data);
+        return NULL;
+    }
+    *s = (struct raft_snapshot){.bufs = data, .n_bufs = 1};
+    return s;
+}
+
+void rguard__snapshot_free(struct raft_snapshot *s)
+{
+    if (s != NULL) {
+        raft_configuration_close(&s->configuration);
+        raft_free(s->bufs);
+        raft_free(s);
+    }
+}
+
+static int describe(struct rguard_snapshot_reader *r, struct raft_snapshot **out)
+{
+    struct raft_snapshot *s = rguard__snapshot_new();
+    if (s == NULL) {
+        return -ENOMEM;
+    }
+    s->index = r->head.index;
+    s->term = r->head.term;
+    s->configuration_index = r->head.conf_index;
+    s->configuration = r->conf;
+    raft_configuration_init(&r->conf);
+    s->bufs[0].len = r->head.bytes;
+    *out = s;
+    return 0;
+}
+
+int rguard__snapshot_read(struct rguard_disk *d, struct found *f,
+                          const struct rguard_wal_member *own, bool whole,
+                          struct raft_snapshot **out)
+{
+    struct rguard_snapshot_reader r;
+    int rv = rguard__reader_open(&r, d, f->index, f->term);
+    if (rv == 0) {
+        f->cluster = r.head.cluster;
+        rv = is_ours(own, f->cluster) ? verify(&r, whole) : RGUARD_EFOREIGN;
+    }
+    if (rv == 0 && out != NULL) {
+        rv = describe(&r, out);
+    }
+    rguard__reader_close(&r);
+    return rv;
+}
+
+/* Which snapshot is loaded. As a rule the newest valid one; a damaged one is reported, and kept. A
+ * replica that differs from the others takes the oldest, because the newer ones may hold its
+ * error. */
+
+/* A damaged newest one is an error unless an older one can take its place with the log reaching
+ * back to it, which the caller checks. */
+static int find(struct rguard_disk *d, const struct rguard_wal_member *own, uint64_t unread,
+                uint64_t unloadable, struct raft_snapshot **out, struct rguard_snapshot_note *note)
+{
+    struct listing l;
+    int rv = rguard__snapshots_list(d, &l);
+    *out = NULL;
+    *note = (struct rguard_snapshot_note){.why = 0};
+    if (rv != 0) {
+        return rv;
+    }
+    for (int i = 0; i < l.n; i++) {
+        rv = unloadable != 0 && l.files[i].index >= unloadable
+                 ? RGUARD_ECORRUPT
+                 : rguard__snapshot_read(d, &l.files[i], own, l.files[i].index > unread, out);
+        if (rv == 0) {
+            note->cluster = l.files[i].cluster;
+            return 0;
+        }
+        if (note->why == 0) {
+            note->why = rv;
+            rguard__snapshot_name(note->bad, l.files[i].index, l.files[i].term);
+        }
+    }
+    return l.n > 0 ? rv : 0;
+}
+
+int rguard__snapshot_find(struct rguard_disk *d, const struct rguard_wal_member *own,
+                          uint64_t unread, struct raft_snapshot **out,
+                          struct rguard_snapshot_note *note)
+{
+    return find(d, own, unread, 0, out, note);
+}
+
+int rguard__snapshot_newest(struct rguard_disk *d, const struct rguard_wal_member *own,
+                            struct raft_snapshot **out, struct rguard_snapshot_note *note)
+{
+    return rguard__snapshot_find(d, own, 0, out, note);
+}
+
+int rguard__snapshot_load(struct rguard_storage *st, struct raft_snapshot **out)
+{
+    struct rguard_snapshot_note note;
+    int rv = find(st->node->disk, &st->node->member, st->unread, st->unloadable, out, &note);
+    if ((rv == RGUARD_ECORRUPT || rv == RGUARD_ECHECKSUM || rv == RGUARD_EFOREIGN || rv == -EIO) &&
+        rguard_wal_first_index(st->node->wal) == 1) {
+        rv = 0; /* the log has everything */
+    }
+    if (note.why == -EIO && *out != NULL && rguard__log_begins(st->node) > (*out)->index + 1) {
+        /* the older one is of no use, and the next start may read the newer */
+        rguard__snapshot_free(*out);
+        *out = NULL;
+        return -EIO;
+    }
+    if (note.why != 0) {
+        rguard__say(st->node, RGUARD_LOG_ERROR,
+                    "%s is damaged, or another cluster's, and is kept as it is%s", note.bad,
+                    rv != 0        ? ""
+                    : *out != NULL ? "; an older snapshot is used"
+                                   : "; the whole log is replayed");
+    }
+    return rv;
+}
+
+int rguard__snapshot_load_oldest(struct rguard_storage *st, struct raft_snapshot **out)
+{
+    struct listing l;
+    uint64_t first = rguard__log_begins(st->node);
+    int rv = rguard__snapshots_list(st->node->disk, &l);
+    *out = NULL;
+    if (rv != 0 || first == 1) {
+        return rv;
+    }
+    for (int i = l.n - 1; i >= 0; i--) {
+        if (first <= l.files[i].index + 1 &&
+            rguard__snapshot_read(st->node->disk, &l.files[i], &st->node->member, true, out) == 0) {
+            return 0;
+        }
+    }
+    return RGUARD_ECORRUPT;
+}
+
+struct raft_snapshot *rguard__snapshot_before(struct rguard_disk *d,
+                                              const struct rguard_wal_member *own, uint64_t index,
+                                              bool verified)
+{
+    struct listing l;
+    struct raft_snapshot *s = NULL;
+    const int rv = rguard__snapshots_list(d, &l);
+    for (int i = 0; rv == 0 && i < l.n; i++) {
+        if (l.files[i].index < index &&
+            rguard__snapshot_read(d, &l.files[i], own, verified, &s) == 0) {
+            return s;
+        }
+    }
+    return NULL;
+}
+
+void rguard__snapshot_drop_after(struct rguard_storage *st, uint64_t index)
+{
+    struct listing l;
+    char name[64];
+    int rv = rguard__snapshots_list(st->node->disk, &l);
+    for (int i = 0; rv == 0 && i < l.n && l.files[i].index > index; i++) {
+        st->dropped = l.files[i].index > st->dropped ? l.files[i].index : st->dropped;
+        rguard__snapshot_name(name, l.files[i].index, l.files[i].term);
+        rv = st->node->disk->ops->unlink(st->node->disk, name);
+    }
+    if (rv == 0) {
+        rv = st->node->disk->ops->sync_dir(st->node->disk);
+    }
+    if (rv != 0) {
+        rguard__say(st->node, RGUARD_LOG_ERROR,
+                    "snapshots after index %llu may hold a wrong state and cannot be "
+                    "removed for good, a restart may load one: %s",
+                    (unsigned long long)index, rguard_strerror(rv));
+    }
+}
+
+int rguard__snapshot_remove(struct rguard_storage *st, const struct raft_snapshot *s)
+{
+    struct rguard_disk *d = st->node->disk;
+    char name[64];
+    rguard__snapshot_name(name, s->index, s->term);
+    int rv = d->ops->unlink(d, name);
+    return rv != 0 ? rv : d->ops->sync_dir(d);
+}
+
+void rguard__snapshot_distrust(struct rguard_storage *st)
+{
+    struct raft_snapshot *s = NULL;
+    if (rguard__snapshot_load_oldest(st, &s) == 0) {
+        rguard__snapshot_drop_after(st, s != NULL ? s->index : 0);
+        rguard__snapshot_free(s);
+    }
+}

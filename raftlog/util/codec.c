@@ -1,0 +1,118 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Little-endian scalars, at any alignment. */
+#include "raftlog/util/util.h"
+
+#include <raftguard/crc32c.h>
+#include <raftguard/testing.h>
+
+uint8_t *rguard__put32(uint8_t *p, uint32_t v)
+{
+    for (int i = 0; i < 4; i++) {
+        p[i] = (uint8_t)(v >> (8 * i));
+    }
+    return p + 4;
+}
+
+uint8_t *rguard__put64(uint8_t *p, uint64_t v)
+{
+    return rguard__put32(rguard__put32(p, (uint32_t)v), (uint32_t)(v >> 32));
+}
+
+uint32_t rguard__get32(const uint8_t *p)
+{
+    return (uint32_t)p[0] | (uint32_t)p[1] << 8 | (uint32_t)p[2] << 16 | (uint32_t)p[3] << 24;
+}
+
+uint64_t rguard__get64(const uint8_t *p)
+{
+    return rguard__get32(p) | (uint64_t)rguard__get32(p + 4) << 32;
+}
+
+/* The envelope goes with a command from rguard_propose() to the engine's apply, through every
+ * memory, wire and disk:
+ *
+ *     {magic u32, crc32c(length, command) u32, length u32, 0 u32} command
+ *     {magic u32, crc32c(the rest) u32, length u32, 1 + version u32} ticket command
+ *     ticket = {client u64, number u64, bytes of the answer u32, registers u32}
+ *
+ * The second has another magic, so that a release that knows no tickets never applies one. A
+ * release that knows no versions takes only a 1 there. */
+
+#define ENVELOPE_MAGIC 0x56454752u /* "RGEV" */
+#define TICKET_MAGIC   0x4b544752u /* "RGTK" */
+
+static uint32_t envelope_crc(const uint8_t *head, const void *cmd, size_t len)
+{
+    return rguard_crc32c(rguard_crc32c(0, head + 8, 8), cmd, len);
+}
+
+void rguard__envelope_write(uint8_t *head, const void *cmd, size_t len)
+{
+    rguard__put32(head, ENVELOPE_MAGIC);
+    rguard__put32(head + 8, (uint32_t)len);
+    rguard__put32(head + 12, 0);
+    rguard__put32(head + 4, envelope_crc(head, cmd, len));
+}
+
+void rguard__ticket_write(uint8_t *head, const struct rguard_ticket *t, const void *cmd, size_t len)
+{
+    rguard__put32(head, TICKET_MAGIC);
+    uint8_t *ticket = rguard__put32(rguard__put32(head + 8, (uint32_t)len + RGUARD_TICKET_BYTES),
+                                    1u + t->version);
+    uint8_t *p = rguard__put64(rguard__put64(ticket, t->client), t->number);
+    rguard__put32(rguard__put32(p, t->answer_bytes), t->registers);
+    rguard__put32(head + 4,
+                  rguard_crc32c(envelope_crc(head, ticket, RGUARD_TICKET_BYTES), cmd, len));
+}
+
+bool rguard__has_ticket(const struct raft_buffer *entry)
+{
+    return entry->len >= RGUARD_ENVELOPE_BYTES + RGUARD_TICKET_BYTES &&
+           rguard__get32(entry->base) == TICKET_MAGIC;
+}
+
+bool rguard__ticket_read(const struct raft_buffer *entry, struct rguard_ticket *t)
+{
+    if (!rguard__has_ticket(entry)) {
+        return false;
+    }
+    const uint8_t *p = (const uint8_t *)entry->base + RGUARD_ENVELOPE_BYTES;
+    *t = (struct rguard_ticket){rguard__get64(p), rguard__get64(p + 8), rguard__get32(p + 16),
+                                rguard__get32(p + 20) != 0, (uint16_t)(rguard__get32(p - 4) - 1)};
+    return true;
+}
+
+static bool is_of_known_kind(const uint8_t *head, size_t len)
+{
+    struct rguard_ticket t;
+    if (rguard__ticket_read(&(struct raft_buffer){(void *)(uintptr_t)head, len}, &t)) {
+        return rguard__get32(head + 12) == 1u + t.version && t.answer_bytes <= RGUARD_MAX_ANSWER;
+    }
+    return rguard__get32(head) == ENVELOPE_MAGIC && rguard__get32(head + 12) == 0;
+}
+
+int rguard__envelope_check(const void *buf, size_t len)
+{
+    const uint8_t *head = buf;
+    if (RGUARD_TEST_OFF("envelope")) {
+        return 0;
+    }
+    if (len < RGUARD_ENVELOPE_BYTES || !is_of_known_kind(head, len) ||
+        rguard__get32(head + 8) != len - RGUARD_ENVELOPE_BYTES ||
+        rguard__get32(head + 4) !=
+            envelope_crc(head, head + RGUARD_ENVELOPE_BYTES, len - RGUARD_ENVELOPE_BYTES)) {
+        return RGUARD_ECHECKSUM;
+    }
+    return 0;
+}
+
+bool rguard__entries_intact(const struct raft_entry *entries, unsigned n)
+{
+    for (unsigned i = 0; i < n; i++) {
+        if (entries[i].type == RAFT_COMMAND &&
+            rguard__envelope_check(entries[i].buf.base, entries[i].buf.len) != 0) {
+            return false;
+        }
+    }
+    return true;
+}

@@ -1,0 +1,65 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The engine's digests after recent entries, for peers that ask. The ring has one for each entry. A
+ * round of proposals may be longer than the ring, and a follower is a round behind: so those that
+ * the replicas compare regularly, the milestones, are kept apart and for longer. */
+#include "raftlog/util/util.h"
+
+#include <raftguard/testing.h>
+
+#include <string.h>
+
+static struct rguard_digest_at *milestone(const struct rguard_digests *d, uint64_t index)
+{
+    return &d->ring[d->n + index / d->every % (RGUARD_DIGEST_ROOM(d->n) - d->n)];
+}
+
+static void keep(struct rguard_digests *d, uint64_t index)
+{
+    const struct rguard_digest_at at = {.index = index, .digest = d->present};
+    d->ring[index & (d->n - 1)] = at;
+    if (d->every != 0 && index % d->every == 0 && !RGUARD_TEST_OFF("milestones")) {
+        *milestone(d, index) = at;
+    }
+}
+
+/* Entries since the last one were no commands and have changed nothing; a peer may have stopped at
+ * any of them. */
+void rguard__digests_add(struct rguard_digests *d, uint64_t index, uint64_t digest)
+{
+    bool follows = d->index != 0 && d->index < index && index - d->index < d->n;
+    for (uint64_t i = d->index + 1; follows && i < index; i++) {
+        keep(d, i);
+    }
+    d->present = digest;
+    d->index = index;
+    keep(d, index);
+}
+
+void rguard__digests_forget(struct rguard_digests *d)
+{
+    memset(d->ring, 0, RGUARD_DIGEST_ROOM(d->n) * sizeof *d->ring);
+    d->index = 0;
+}
+
+const struct rguard_digest_at *rguard__digest_at(const struct rguard_digests *d, uint64_t index)
+{
+    const struct rguard_digest_at *at = &d->ring[index & (d->n - 1)];
+    if (at->index != index && d->every != 0) {
+        at = milestone(d, index);
+    }
+    return index != 0 && at->index == index ? at : NULL;
+}
+
+const struct rguard_digest_at *rguard__digest_newest(const struct rguard_digests *d, uint64_t upto)
+{
+    uint64_t oldest = upto > d->n ? upto - d->n : 0;
+    while (upto > oldest && rguard__digest_at(d, upto) == NULL) {
+        upto--;
+    }
+    return rguard__digest_at(d, upto);
+}
+
+uint64_t rguard__last_milestone(const struct rguard_digests *d, uint64_t upto)
+{
+    return d->every != 0 ? upto - upto % d->every : 0;
+}

@@ -1,0 +1,521 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* rguard_storage_init(), and the methods that stay raft_uv's but pass through here.
+ *
+ * raft_uv wants a directory: it probes and tidies it when it is initialised, and newer versions
+ * make segments there at the start. It gets a scratch folder that exists during these two calls. */
+#include "raftlog/uv_storage/uv_storage.h"
+
+#include <raftguard/storage.h>
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <pthread.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/param.h>
+
+static void detach(struct rguard_overlay *o);
+static void storage_free(struct rguard_overlay *o);
+static void set_log_methods(struct raft_io *io);
+static struct rguard_overlay *storage_new(struct raft_io *io, uv_loop_t *loop, const char *dir);
+
+/* ---- elections ------------------------------------------------------------------------------- */
+
+static bool may_vote(const struct rguard_overlay *o, const struct raft_request_vote *v)
+{
+    const struct rguard_log_end theirs = {v->last_log_term, v->last_log_index};
+    uint64_t term, vote;
+    rguard_wal_meta_get(o->node.wal, &term, &vote);
+    /* D14. The log would refuse it, and libraft stop for good. */
+    const bool second = !v->pre_vote && v->term == term && vote != 0 && vote != v->candidate_id;
+    return !second && rguard__may_vote_for(&o->node, theirs);
+}
+
+/* All that a follower does at a tick is to stand. */
+static void on_tick(struct raft_io *io)
+{
+    struct rguard_overlay *o = rguard__overlay_of(io);
+    if (o->tick != NULL && rguard__may_stand(&o->node)) {
+        o->tick(io);
+    }
+}
+
+static void on_message(struct raft_io *io, struct raft_message *m)
+{
+    struct rguard_overlay *o = rguard__overlay_of(io);
+    if (m->type == RAFT_IO_TIMEOUT_NOW && !rguard__may_stand(&o->node)) {
+        return;
+    }
+    if (m->type == RAFT_IO_REQUEST_VOTE) {
+        if (!may_vote(o, &m->request_vote)) {
+            return;
+        }
+        m->request_vote.disrupt_leader |=
+            !rguard__may_stand(&o->node); /* only standing forgets a dead leader */
+    }
+    o->recv(io, m);
+}
+
+/* D18: from a node that does not stand, a candidate learns a newer term in no other way. */
+static int io_send(struct raft_io *io, struct raft_io_send *req, const struct raft_message *message,
+                   raft_io_send_cb cb)
+{
+    struct rguard_overlay *o = rguard__overlay_of(io);
+    struct raft_message m = *message;
+    if (m.type == RAFT_IO_REQUEST_VOTE_RESULT && !m.request_vote_result.vote_granted &&
+        !rguard__may_stand(&o->node)) {
+        uint64_t term, vote;
+        rguard_wal_meta_get(o->node.wal, &term, &vote);
+        m.request_vote_result.term = MAX(m.request_vote_result.term, term);
+    }
+    return o->stock.send(io, req, &m, cb);
+}
+
+/* ---- its life -------------------------------------------------------------------------------- */
+
+static int make_scratch(struct rguard_overlay *o)
+{
+    char path[PATH_MAX];
+    return rguard__overlay_result(o, rguard__bundle_folder(o->dir, path), "use the directory");
+}
+
+static int io_init(struct raft_io *io, raft_id id, const char *address)
+{
+    struct rguard_overlay *o = rguard__overlay_of(io);
+    o->id = id;
+    int rv = make_scratch(o);
+    rv = rv != 0 ? rv : o->stock.init(io, id, address);
+    rguard__bundle_remove(o->dir);
+    return rv;
+}
+
+static int io_start(struct raft_io *io, unsigned ms, raft_io_tick_cb tick, raft_io_recv_cb recv)
+{
+    struct rguard_overlay *o = rguard__overlay_of(io);
+    o->tick = tick;
+    o->recv = recv;
+    int rv = rguard__overlay_result(o, rguard__overlay_attach(o), "start");
+    rv = rv != 0 ? rv : make_scratch(o);
+    rv = rv != 0 ? rv : o->stock.start(io, ms, on_tick, on_message);
+    rguard__bundle_remove(o->dir);
+    return rv;
+}
+
+static void on_closed(struct raft_io *io)
+{
+    rguard__overlay_release(rguard__overlay_of(io));
+}
+
+static void io_close(struct raft_io *io, raft_io_close_cb cb)
+{
+    struct rguard_overlay *o = rguard__overlay_of(io);
+    o->closed = cb;
+    detach(o);
+    o->stock.close(io, on_closed);
+}
+
+int rguard__overlay_init(rguard_uv_init *stock_init, struct raft_io *io, uv_loop_t *loop,
+                         const char *dir, struct raft_uv_transport *transport)
+{
+    char scratch[PATH_MAX];
+    if (rguard__libraft_check(io->errmsg, sizeof io->errmsg) != 0) {
+        fprintf(stderr, "raftguard: %s\n", io->errmsg);
+        return RAFT_INVALID;
+    }
+    if (dir[0] == '\0') {
+        return rguard__fail(io->errmsg, sizeof io->errmsg, RAFT_NOTFOUND, "no directory is named");
+    }
+    (void)rguard__bundle_path(dir, scratch); /* what is cut here is too long for raft_uv, too */
+    int rv = stock_init(io, loop, scratch, transport);
+    if (rv != 0) {
+        return rv;
+    }
+    if (storage_new(io, loop, dir) == NULL) {
+        raft_uv_close(io);
+        return rguard__fail(io->errmsg, sizeof io->errmsg, RAFT_NOMEM, "out of memory");
+    }
+    io->init = io_init;
+    io->start = io_start;
+    io->send = io_send;
+    io->close = io_close;
+    rguard__overlay_load_methods(io);
+    set_log_methods(io);
+    rguard__overlay_snapshot_methods(io);
+    return 0;
+}
+
+int rguard_storage_init(struct raft_io *io, struct uv_loop_s *loop, const char *dir,
+                        struct raft_uv_transport *transport)
+{
+    return rguard__overlay_init(raft_uv_init, io, loop, dir, transport);
+}
+
+/* Votes and entries, and the handles by which the program's loop drives the log.
+ *
+ * Invariant: an append that was taken succeeds, or the process ends; only a close cancels one.
+ * libraft would go on with another log in memory than on disk (D1, D2). On a full disk it waits. */
+
+/* An append; without a request, a truncation. */
+struct rguard_log_change
+{
+    struct rguard_overlay *overlay;
+    struct rguard_log_change *next;
+    struct raft_io_append *req;
+    uint64_t from;
+    unsigned n;
+    struct rguard_wal_record records[];
+};
+
+/* ---- the loop -------------------------------------------------------------------------------- */
+
+static void process(struct rguard_overlay *o)
+{
+    (void)rguard_wal_process(o->node.wal);
+    rguard__overlay_insist(o, rguard_wal_poisoned(o->node.wal), "write the log");
+    const bool full = rguard_wal_is_full(o->node.wal);
+    if (full && !o->was_full) {
+        rguard__say(&o->node, RGUARD_LOG_WARN, "%s: the disk is full, the log waits", o->dir);
+    }
+    o->was_full |= full;
+    rguard__overlay_wake(o);
+}
+
+static void on_readable(uv_poll_t *handle, int status, int events)
+{
+    (void)status, (void)events;
+    process(handle->data);
+}
+
+static void on_timer(uv_timer_t *handle)
+{
+    process(handle->data);
+}
+
+static void on_idle(uv_idle_t *handle)
+{
+    process(handle->data);
+}
+
+/* A timer that keeps setting itself to 0 would starve the loop. */
+void rguard__overlay_wake(struct rguard_overlay *o)
+{
+    if (o->node.closing) {
+        return;
+    }
+    const int ms = rguard_wal_timeout_ms(o->node.wal);
+    (void)(ms == 0 ? uv_idle_start(&o->at_once, on_idle) : uv_idle_stop(&o->at_once));
+    (void)(ms > 0 ? uv_timer_start(&o->later, on_timer, (uint64_t)ms, 0)
+                  : uv_timer_stop(&o->later));
+}
+
+int rguard__overlay_attach(struct rguard_overlay *o)
+{
+    int rv = o->node.closing ? RGUARD_ECANCELED : rguard__overlay_open(o);
+    if (rv != 0 || o->on_loop) {
+        return rv;
+    }
+    const int fd = rguard_wal_fd(o->node.wal);
+    if (fd >= 0) {
+        rv = uv_poll_init(o->loop, &o->readable, fd);
+        if (rv != 0) {
+            return rv;
+        }
+        (void)uv_poll_start(&o->readable, UV_READABLE, on_readable);
+        o->readable.data = o;
+    }
+    (void)uv_timer_init(o->loop, &o->later);
+    (void)uv_idle_init(o->loop, &o->at_once);
+    o->later.data = o->at_once.data = o;
+    o->on_loop = true;
+    rguard_wal_wait_for_room(o->node.wal, true);
+    rguard__overlay_wake(o);
+    return 0;
+}
+
+static void on_handle_closed(uv_handle_t *handle)
+{
+    rguard__overlay_release(handle->data);
+}
+
+static void detach(struct rguard_overlay *o)
+{
+    uv_handle_t *handles[] = {(void *)&o->readable, (void *)&o->later, (void *)&o->at_once};
+    o->node.closing = true;
+    for (size_t i = 0; i < sizeof handles / sizeof handles[0]; i++) {
+        if (handles[i]->data != NULL) {
+            o->users++;
+            uv_close(handles[i], on_handle_closed);
+        }
+    }
+}
+
+void rguard__overlay_release(struct rguard_overlay *o)
+{
+    struct raft_io *io = o->io;
+    const raft_io_close_cb closed = o->closed;
+    if (--o->users > 0) {
+        return;
+    }
+    rguard__overlay_close(o);
+    storage_free(o);
+    if (closed != NULL) {
+        closed(io);
+    }
+}
+
+/* ---- entries --------------------------------------------------------------------------------- */
+
+static void appended(void *change, int status)
+{
+    struct rguard_log_change *c = change;
+    struct rguard_overlay *o = c->overlay;
+    struct raft_io_append *req = c->req;
+    if (!o->node.closing) {
+        rguard__overlay_insist(o, status, "write the log");
+        rguard__overlay_stored(o, c->records[c->n - 1].index);
+    }
+    o->was_full = false;
+    free(c);
+    req->cb(req, status == 0 ? 0 : RAFT_CANCELED);
+}
+
+/* Takes @c over. */
+static int carry_out(struct rguard_overlay *o, struct rguard_log_change *c)
+{
+    const uint64_t next = rguard_wal_last_index(o->node.wal) + 1;
+    for (unsigned i = 0; i < c->n; i++) {
+        c->records[i].index = next + i;
+    }
+    int rv = c->req != NULL ? rguard_wal_append(o->node.wal, c->records, c->n, appended, c)
+                            : rguard_wal_truncate_suffix(o->node.wal, c->from);
+    if (rv == -EINVAL && c->n > 0) {
+        rguard__fail(
+            o->why, sizeof o->why, rv,
+            "an entry has a lower term than the one before it, as raft_uv's raft_recover() "
+            "writes it: this node must stay on raft_uv until a snapshot has replaced that");
+    }
+    if (rv != 0 || c->req == NULL) {
+        free(c);
+    }
+    rguard__overlay_wake(o);
+    return rv;
+}
+
+static int change(struct rguard_overlay *o, struct raft_io_append *req,
+                  const struct raft_entry *entries, unsigned n, uint64_t from)
+{
+    int rv = rguard__overlay_attach(o);
+    if (rv != 0) {
+        return rv;
+    }
+    struct rguard_log_change *c = malloc(sizeof *c + n * sizeof c->records[0]);
+    if (c == NULL) {
+        return -ENOMEM;
+    }
+    *c = (struct rguard_log_change){.overlay = o, .req = req, .from = from, .n = n};
+    for (unsigned i = 0; i < n; i++) {
+        const struct raft_entry *e = &entries[i];
+        c->records[i] = (struct rguard_wal_record){.term = e->term,
+                                                   .type = e->type,
+                                                   .len = (uint32_t)MIN(e->buf.len, UINT32_MAX),
+                                                   .data = e->buf.base};
+    }
+    if (o->held_end == NULL || RGUARD_TEST_OFF("uv_hold")) {
+        return carry_out(o, c);
+    }
+    *o->held_end = c;
+    o->held_end = &c->next;
+    return 0;
+}
+
+void rguard__overlay_hold(struct rguard_overlay *o)
+{
+    o->held_end = &o->held;
+}
+
+void rguard__overlay_resume(struct rguard_overlay *o)
+{
+    o->held_end = NULL;
+    for (struct rguard_log_change *c; (c = o->held) != NULL;) {
+        o->held = c->next;
+        rguard__overlay_insist(o, carry_out(o, c), "write the log");
+    }
+}
+
+static int io_append(struct raft_io *io, struct raft_io_append *req,
+                     const struct raft_entry entries[], unsigned n, raft_io_append_cb cb)
+{
+    struct rguard_overlay *o = rguard__overlay_of(io);
+    req->cb = cb;
+    return rguard__overlay_result(o, change(o, req, entries, n, 0), "append");
+}
+
+static int io_truncate(struct raft_io *io, raft_index from)
+{
+    struct rguard_overlay *o = rguard__overlay_of(io);
+    return rguard__overlay_result(o, change(o, NULL, NULL, 0, from), "truncate the log");
+}
+
+/* ---- term and vote --------------------------------------------------------------------------- */
+
+static int io_set_term(struct raft_io *io, raft_term next)
+{
+    struct rguard_overlay *o = rguard__overlay_of(io);
+    int rv = rguard__overlay_attach(o);
+    if (rv == 0) {
+        uint64_t term, vote;
+        rguard_wal_meta_get(o->node.wal, &term, &vote);
+        rv = rguard_wal_meta_set(o->node.wal, next, next == term ? vote : 0);
+        rguard__overlay_insist(o, rguard_wal_poisoned(o->node.wal), "store the term");
+    }
+    return rguard__overlay_result(o, rv, "store the term");
+}
+
+static int io_set_vote(struct raft_io *io, raft_id candidate)
+{
+    struct rguard_overlay *o = rguard__overlay_of(io);
+    int rv = rguard__overlay_attach(o);
+    if (rv == 0) {
+        uint64_t term, vote;
+        rguard_wal_meta_get(o->node.wal, &term, &vote);
+        rv = rguard_wal_meta_set(o->node.wal, term, candidate);
+        rguard__overlay_insist(o, rguard_wal_poisoned(o->node.wal), "store the vote");
+    }
+    return rguard__overlay_result(o, rv, "store the vote");
+}
+
+static void set_log_methods(struct raft_io *io)
+{
+    io->append = io_append;
+    io->truncate = io_truncate;
+    io->set_term = io_set_term;
+    io->set_vote = io_set_vote;
+}
+
+/* The overlays of this process, and how they report. A struct raft_io has no room for a pointer of
+ * ours: `impl` is raft_uv's, and `data` is libraft's. */
+
+#define LARGEST_ENTRY ((size_t)256 << 20) /* that the log can take */
+
+static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+static struct rguard_overlay *all;
+
+static void print(void *user, int level, const char *line)
+{
+    (void)user, (void)level;
+    fprintf(stderr, "raftguard: %s\n", line);
+}
+
+static struct rguard_overlay **place_of(const struct raft_io *io)
+{
+    struct rguard_overlay **at = &all;
+    while (*at != NULL && (*at)->io != io) {
+        at = &(*at)->next;
+    }
+    return at;
+}
+
+static struct rguard_overlay *storage_new(struct raft_io *io, uv_loop_t *loop, const char *dir)
+{
+    /* A program need not close what it has never started. */
+    struct rguard_overlay *o = rguard__overlay_of(io);
+    if (o != NULL && !o->on_loop) {
+        storage_free(o);
+    }
+    o = malloc(sizeof *o);
+    if (o == NULL) {
+        return NULL;
+    }
+    *o = (struct rguard_overlay){
+        .io = io,
+        .stock = *io,
+        .loop = loop,
+        .node.opt = {.dir = o->dir, .max_entry_bytes = LARGEST_ENTRY, .log = print},
+        .storage.node = &o->node,
+        .users = 1};
+    snprintf(o->dir, sizeof o->dir, "%s", dir);
+    for (size_t n = strlen(o->dir); n > 1 && o->dir[n - 1] == '/'; n--) {
+        o->dir[n - 1] = '\0';
+    }
+    pthread_mutex_lock(&lock);
+    o->next = all;
+    all = o;
+    pthread_mutex_unlock(&lock);
+    return o;
+}
+
+struct rguard_overlay *rguard__overlay_of(const struct raft_io *io)
+{
+    pthread_mutex_lock(&lock);
+    struct rguard_overlay *o = *place_of(io);
+    pthread_mutex_unlock(&lock);
+    return o;
+}
+
+static void storage_free(struct rguard_overlay *o)
+{
+    pthread_mutex_lock(&lock);
+    *place_of(o->io) = o->next;
+    pthread_mutex_unlock(&lock);
+    free(o);
+}
+
+static int in_librafts_terms(int rv)
+{
+    switch (rv) {
+        case -ENOMEM:
+            return RAFT_NOMEM;
+        case -ENOSPC:
+            return RAFT_NOSPACE;
+        case -ENOENT:
+            return RAFT_NOTFOUND;
+        case -EACCES:
+            return RAFT_UNAUTHORIZED;
+        case -EINVAL:
+        case -ENOTDIR:
+            return RAFT_INVALID;
+        case RGUARD_ETOOBIG:
+            return RAFT_TOOBIG;
+        case RGUARD_ECANCELED:
+            return RAFT_CANCELED;
+        case RGUARD_ECORRUPT:
+        case RGUARD_ECHECKSUM:
+        case RGUARD_ESUSPECT:
+            return RAFT_CORRUPT;
+        default:
+            return RAFT_IOERR;
+    }
+}
+
+int rguard__overlay_result(struct rguard_overlay *o, int rv, const char *doing)
+{
+    if (rv == 0) {
+        return 0;
+    }
+    if (o->why[0] == '\0') {
+        rguard__fail(o->why, sizeof o->why, rv, "%s: cannot %s: %s", o->dir, doing,
+                     rguard_strerror(rv));
+    }
+    print(NULL, RGUARD_LOG_ERROR, o->why);
+    rguard__fail(o->io->errmsg, sizeof o->io->errmsg, rv, "%s", o->why);
+    o->why[0] = '\0';
+    return in_librafts_terms(rv);
+}
+
+void rguard__overlay_insist(struct rguard_overlay *o, int rv, const char *doing)
+{
+    if (rguard__overlay_result(o, rv, doing) != 0) {
+        abort();
+    }
+}
+
+void rguard__overlay_stored(struct rguard_overlay *o, uint64_t index)
+{
+    const struct rguard_log_end end = {rguard__wal_term(o->node.wal, index), index};
+    if (rguard__has_floor(&o->node) && rguard__floor_is_reached(&o->node, end)) {
+        rguard__overlay_insist(o, rguard__floor_lift(&o->node), "note that the log is whole");
+        rguard__say(&o->node, RGUARD_LOG_WARN, "log: whole again at entry %llu",
+                    (unsigned long long)index);
+    }
+}

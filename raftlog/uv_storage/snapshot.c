@@ -1,0 +1,208 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Snapshots, whole in memory as libraft wants them, written and read on libuv's workers.
+ *
+ * The newest two stay, and the log from the older one on, so that either can be started from. */
+#include "raftlog/storage/snapshot.h"
+#include "raftlog/uv_storage/uv_storage.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <sys/param.h>
+
+struct job
+{
+    uv_work_t work; /* first */
+    struct rguard_overlay *overlay;
+    struct rguard_wal_member own;
+    int status;
+
+    struct raft_io_snapshot_put *put;
+    const struct raft_snapshot *given;
+    unsigned trailing;
+    bool installs;  /* the log on disk lacks its last entry, as when it is the leader's */
+    uint64_t older; /* the other one that stays */
+
+    struct raft_io_snapshot_get *get;
+    struct raft_snapshot *found;
+};
+
+static int begin(struct rguard_overlay *o, const struct job *what, uv_work_cb work,
+                 uv_after_work_cb done)
+{
+    struct job *j = malloc(sizeof *j);
+    if (j == NULL) {
+        return -ENOMEM;
+    }
+    *j = *what;
+    j->overlay = o;
+    j->own = o->node.member;
+    o->users++;
+    if (j->installs) {
+        rguard__overlay_hold(o);
+    }
+    return uv_queue_work(o->loop, &j->work, work, done); /* fails only without @work */
+}
+
+/* ---- storing one ----------------------------------------------------------------------------- */
+
+/* libraft allows more members, and longer addresses, than can be read back from the file. */
+static int check_members(const struct raft_configuration *members)
+{
+    struct raft_configuration again;
+    const size_t len = rguard__conf_size(members);
+    uint8_t *bytes = malloc(len);
+    if (bytes == NULL) {
+        return -ENOMEM;
+    }
+    rguard__conf_encode(bytes, members);
+    int rv = rguard__conf_decode(bytes, len, &again);
+    raft_configuration_close(&again);
+    free(bytes);
+    return rv == RGUARD_EPROTO ? RGUARD_ETOOBIG : rv;
+}
+
+/* Of those before @index the newest stays. Returns its index, or 0. */
+static uint64_t drop_older(struct rguard_disk *d, uint64_t index)
+{
+    struct listing l;
+    uint64_t older = 0;
+    const int n = rguard__snapshots_list(d, &l) == 0 ? l.n : 0;
+    for (int i = 0; i < n; i++) {
+        char name[64];
+        rguard__snapshot_name(name, l.files[i].index, l.files[i].term);
+        if (older != 0) {
+            (void)d->ops->unlink(d, name);
+        } else if (l.files[i].index < index) {
+            older = l.files[i].index;
+        }
+    }
+    return older;
+}
+
+static void write_file(uv_work_t *work)
+{
+    struct job *j = (struct job *)work;
+    struct rguard_disk *d = j->overlay->node.disk;
+    const struct raft_snapshot *s = j->given;
+    struct rguard_snapshot_writer w = {.draft = NULL};
+    int rv = check_members(&s->configuration);
+    if (rv == 0) {
+        rv = rguard__writer_begin(&w, d, s, j->own.cluster, (struct rguard_form){0, 0});
+    }
+    for (unsigned i = 0; i < s->n_bufs && rv == 0; i++) {
+        rv = rguard__writer_add(&w, s->bufs[i].base, s->bufs[i].len);
+    }
+    j->status = rguard__writer_end(&w, rv);
+    j->older = j->status == 0 ? drop_older(d, s->index) : 0;
+}
+
+/* If its last entry was merely still queued, it is the node's own, and what follows must stay. */
+static int install(rguard_wal *wal, const struct raft_snapshot *s)
+{
+    int rv = rguard_wal_flush(wal);
+    if (rv != 0 || rguard__wal_term(wal, s->index) == s->term) {
+        return rv;
+    }
+    return rguard_wal_reset(wal, s->index, s->term);
+}
+
+static void written(uv_work_t *work, int canceled)
+{
+    struct job *j = (struct job *)work;
+    struct rguard_overlay *o = j->overlay;
+    const struct raft_snapshot *s = j->given;
+    (void)canceled;
+    if (j->installs) { /* libraft has dropped its log already: there is no way back */
+        int rv = j->status != 0 ? j->status : install(o->node.wal, s);
+        rguard__overlay_insist(o, rv, "store the leader's snapshot");
+        rguard__overlay_stored(o, s->index);
+        rguard__overlay_resume(o);
+    } else if (s->index > j->trailing) { /* if it fails, the next snapshot does it */
+        (void)rguard_wal_truncate_prefix(o->node.wal, MIN(j->older, s->index - j->trailing));
+        rguard__overlay_insist(o, rguard_wal_poisoned(o->node.wal), "write the log");
+    }
+    rguard__overlay_wake(o);
+    j->put->cb(j->put, rguard__overlay_result(o, j->status, "store a snapshot"));
+    free(j);
+    rguard__overlay_release(o);
+}
+
+static int io_put(struct raft_io *io, unsigned trailing, struct raft_io_snapshot_put *req,
+                  const struct raft_snapshot *s, raft_io_snapshot_put_cb cb)
+{
+    struct rguard_overlay *o = rguard__overlay_of(io);
+    struct job j = {.put = req, .given = s, .trailing = trailing};
+    req->cb = cb;
+    int rv = rguard__overlay_attach(o);
+    if (rv == 0) {
+        /* A program may also have asked for no trailing entries, and needs those that follow. */
+        j.installs = trailing == 0 && rguard__wal_term(o->node.wal, s->index) != s->term;
+        rv = begin(o, &j, write_file, written);
+    }
+    return rguard__overlay_result(o, rv, "store a snapshot");
+}
+
+/* ---- reading one ----------------------------------------------------------------------------- */
+
+int rguard__overlay_fill(struct rguard_disk *d, struct raft_snapshot *s)
+{
+    struct rguard_snapshot_reader r;
+    void *data = raft_malloc(MAX(s->bufs[0].len, 1));
+    int rv = rguard__reader_open(&r, d, s->index, s->term);
+    if (rv == 0) {
+        rv = data != NULL ? rguard__reader_read(&r, data, s->bufs[0].len) : -ENOMEM;
+    }
+    rguard__reader_close(&r);
+    if (rv == 0) {
+        s->bufs[0].base = data;
+    } else if (data != NULL) {
+        raft_free(data);
+    }
+    return rv;
+}
+
+static void read_file(uv_work_t *work)
+{
+    struct job *j = (struct job *)work;
+    struct rguard_disk *d = j->overlay->node.disk;
+    struct rguard_snapshot_note note;
+    j->status = rguard__snapshot_newest(d, &j->own, &j->found, &note);
+    if (j->status == 0) {
+        j->status = j->found != NULL ? rguard__overlay_fill(d, j->found) : -ENOENT;
+    }
+    if (note.why != 0) {
+        rguard__say(&j->overlay->node, RGUARD_LOG_ERROR, "%s is not sent: %s", note.bad,
+                    rguard_strerror(note.why));
+    }
+    if (j->status != 0) {
+        rguard__snapshot_free(j->found);
+        j->found = NULL;
+    }
+}
+
+static void was_read(uv_work_t *work, int canceled)
+{
+    struct job *j = (struct job *)work;
+    struct rguard_overlay *o = j->overlay;
+    (void)canceled;
+    j->get->cb(j->get, j->found, rguard__overlay_result(o, j->status, "read a snapshot"));
+    free(j);
+    rguard__overlay_release(o);
+}
+
+static int io_get(struct raft_io *io, struct raft_io_snapshot_get *req, raft_io_snapshot_get_cb cb)
+{
+    struct rguard_overlay *o = rguard__overlay_of(io);
+    req->cb = cb;
+    int rv = rguard__overlay_attach(o);
+    if (rv == 0) {
+        rv = begin(o, &(struct job){.get = req}, read_file, was_read);
+    }
+    return rguard__overlay_result(o, rv, "read a snapshot");
+}
+
+void rguard__overlay_snapshot_methods(struct raft_io *io)
+{
+    io->snapshot_put = io_put;
+    io->snapshot_get = io_get;
+}
