@@ -185,11 +185,8 @@ bool rguard__blames_snapshot(int error);
 
 /* ---- view.c ---------------------------------------------------------------------------------- */
 
-int rguard__view_open(struct rguard_apply *ap);
 /* On the worker. */
 int rguard__view_write(struct rguard_apply *ap, rguard_stream *out);
-/* Stops the worker, and waits for it. */
-void rguard__view_close(struct rguard_apply *ap);
 
 /* ---- reload.c -------------------------------------------------------------------------------- */
 
@@ -224,8 +221,6 @@ void rguard__images_close(struct rguard_apply *ap);
 int rguard__images_take(struct rguard_apply *ap, struct rguard_violation *v);
 /* The state has come from somewhere else. */
 void rguard__images_void(struct rguard_apply *ap);
-/* 0: the state is that of entry *@index. */
-int rguard__images_restore(struct rguard_apply *ap, uint64_t *index);
 
 /* ---- frozen.c -------------------------------------------------------------------------------- */
 
@@ -256,8 +251,6 @@ void rguard__clients_free(struct rguard_apply *ap);
 
 /* ---- declared.c ------------------------------------------------------------------------------ */
 
-/* rguard_window_run() for ap->command, examined if there is a reason. */
-int rguard__run_window(struct rguard_apply *ap, int (*body)(void *ap), struct rguard_violation *v);
 /* Why the rewind of the last window cannot be trusted, or NULL. */
 const char *rguard__rewind_doubt(struct rguard_apply *ap);
 

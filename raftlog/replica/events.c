@@ -3,60 +3,7 @@
  * and what is for libraft is a turn. */
 #include "raftlog/replica/replica.h"
 
-#include <raftguard/failpoint.h>
-#include <raftguard/testing.h>
-
-/* ---- a message for libraft ------------------------------------------------------------------- */
-
-/* A request below the vote floor is dropped. So is a vote for a node that was a candidate already
- * when it was rolled back. */
-static bool is_barred_vote(const rguard_replica *rep, const struct raft_message *m)
-{
-    if (m->type == RAFT_IO_REQUEST_VOTE) {
-        return !rguard__floor_admits(&rep->peers, &m->request_vote);
-    }
-    return m->type == RAFT_IO_REQUEST_VOTE_RESULT && m->request_vote_result.vote_granted &&
-           !rguard__may_campaign(rep) && !RGUARD_TEST_OFF("late_vote");
-}
-
-void rguard__before_receiving(rguard_replica *rep, struct raft_message *m)
-{
-    if (m->type == RAFT_IO_APPEND_ENTRIES_RESULT && rguard__leads(rep->raft) &&
-        m->append_entries_result.rejected == 0) {
-        rguard__handover_acked(&rep->peers, m->server_id, m->append_entries_result.last_log_index);
-    }
-    if (m->type == RAFT_IO_REQUEST_VOTE) {
-        rguard__rematch_hear(&rep->peers, &m->request_vote);
-    }
-    struct rguard_restart restart = rguard__libraft_incoming(
-        &rep->libraft, m, rguard__contact_learns(&rep->peers, m->server_id));
-    if (restart.index != 0 && rguard_wal_truncate_suffix(rep->node.wal, restart.index) == 0) {
-        rguard__start_over(rep, restart.why);
-    }
-}
-
-void rguard__deliver(rguard_replica *rep, struct raft_message *m)
-{
-    bool mute = rep->node.muted && !RGUARD_TEST_OFF("mute");
-    if (mute || rep->node.dead || rep->libraft.recv_cb == NULL || rep->node.ended ||
-        is_barred_vote(rep, m) || rguard__libraft_must_wait(&rep->libraft, m)) {
-        rguard__rpc_discard(m);
-        return;
-    }
-    if (RGUARD_FP_IF("raftlog/receive",
-                     "a message from a peer is dropped before libraft sees it")) {
-        rguard__rpc_discard(m);
-        return;
-    }
-    if (m->type == RAFT_IO_INSTALL_SNAPSHOT && !rguard__snapshot_admit(rep, &m->install_snapshot)) {
-        rguard__rpc_discard(m);
-        return;
-    }
-    rguard__full_incoming(rep, m);
-    rguard__round_hear(rep, m);
-    rguard__before_receiving(rep, m);
-    rguard__libraft_receive(&rep->libraft, m);
-}
+static uint64_t quiescent_leader(void *user);
 
 /* ---- from peers ------------------------------------------------------------------------------ */
 
@@ -312,6 +259,50 @@ struct rguard_channel_events rguard__events(rguard_replica *rep)
                                           .timer = on_timer,
                                           .readable = on_wal_readable,
                                           .gone = on_gone,
-                                          .calm = rguard__calm,
+                                          .calm = quiescent_leader,
                                           .log = on_log};
+}
+
+/* ---- quiescing ------------------------------------------------------------------------------- */
+
+/* Whether a replica could do without ticks: its host lets it rest then (multiraft/rest.c). */
+
+static bool is_in_good_standing(const rguard_replica *rep)
+{
+    const struct rguard_node *node = &rep->node;
+    return node->started && !node->closing && node->ladder == RGUARD_LADDER_SERVING &&
+           node->member.cluster != 0 && rguard__standing(rep) == RGUARD_STANDING_MEMBER;
+}
+
+static bool has_business(const rguard_replica *rep)
+{
+    const struct raft *r = rep->raft;
+    const struct rguard_peers *ps = &rep->peers;
+    return rguard__applied(r) != rguard__log_last(r) || rguard__stores_snapshot(r) ||
+           rep->changes.step != RGUARD_CHANGE_NONE || ps->handover.wanted || ps->enquiry.joining ||
+           rep->full.now || rguard__is_moving(ps) || rguard__agreement_is_due(ps) ||
+           rep->requests.reads_running != NULL || rep->transfers.feeds != NULL ||
+           rep->transfers.intake != NULL;
+}
+
+static bool all_are_level(const rguard_replica *rep)
+{
+    const struct raft *r = rep->raft;
+    for (unsigned i = 0; i < rguard__members(r)->n; i++) {
+        const uint64_t id = rguard__members(r)->servers[i].id;
+        if (id != rep->node.opt.id && rguard__progress(r, id).has != rguard__log_last(r)) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static uint64_t quiescent_leader(void *user)
+{
+    const rguard_replica *rep = user;
+    if (!is_in_good_standing(rep) || has_business(rep)) {
+        return 0;
+    }
+    return rguard__leads(rep->raft) && all_are_level(rep) ? rep->node.opt.id
+                                                          : rguard__followed(rep->raft);
 }

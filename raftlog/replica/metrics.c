@@ -11,6 +11,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <sys/stat.h>
+#include <time.h>
 
 struct page
 {
@@ -23,6 +24,8 @@ struct roster
     struct rguard_member each[RGUARD_MAX_MEMBERS];
     unsigned n;
 };
+
+static uint64_t bucket_ns(unsigned i);
 
 /* ---- the format ------------------------------------------------------------------------------ */
 
@@ -89,8 +92,7 @@ static void histogram(struct page *p, const char *name, const struct rguard_hist
     for (unsigned i = 0; i <= RGUARD_BUCKETS; i++) {
         count += h->counts[i];
         rguard__text_add(&p->text, "raftguard_%s_bucket{le=\"%s\"} %" PRIu64 "\n", name,
-                         i < RGUARD_BUCKETS ? seconds(s, rguard__bucket_ns(i) / 1000) : "+Inf",
-                         count);
+                         i < RGUARD_BUCKETS ? seconds(s, bucket_ns(i) / 1000) : "+Inf", count);
     }
     duration(p, "_sum", (uint64_t)(h->sum_ns / 1000));
     sample(p, "_count", count);
@@ -308,4 +310,71 @@ int rguard_replica_metrics(rguard_replica *rep, char *buf, size_t cap)
     members(&p, rep);
     wire(&p, &info);
     return (int)p.text.len;
+}
+
+/* ---- latency histograms ---------------------------------------------------------------------- */
+
+/* How long commands take. Every one is counted, but those that travel together share a reading of
+ * the clock.
+ *
+ *     proposed ---- commit ----> libraft applies the first ---- apply ----> it has applied them all
+ *
+ * The clock is the system's: the channel's has only milliseconds, and a simulator counts its
+ * readings. */
+
+#define PROPOSALS_A_READING 16u
+
+static uint64_t now_ns(void)
+{
+    struct timespec now;
+    clock_gettime(CLOCK_MONOTONIC, &now);
+    return (uint64_t)now.tv_sec * 1000000000u + (uint64_t)now.tv_nsec;
+}
+
+/* The upper bound of bucket @i. */
+static uint64_t bucket_ns(unsigned i)
+{
+    static const uint64_t us[RGUARD_BUCKETS] = {
+        10,    25,    50,     100,    250,    500,     1000,    2500,    5000,    10000,
+        25000, 50000, 100000, 250000, 500000, 1000000, 2500000, 5000000, 10000000};
+    return us[i] * 1000;
+}
+
+static void observe(struct rguard_histogram *h, uint64_t from_ns, uint64_t to_ns, uint64_t times)
+{
+    uint64_t ns = to_ns > from_ns ? to_ns - from_ns : 0;
+    unsigned i = 0;
+    while (i < RGUARD_BUCKETS && ns > bucket_ns(i)) {
+        i++;
+    }
+    h->counts[i] += times;
+    h->sum_ns += (double)ns * (double)times;
+}
+
+uint64_t rguard__latency_proposed(struct rguard_latency *l)
+{
+    if (l->proposals++ % PROPOSALS_A_READING == 0) {
+        l->proposed_ns = now_ns();
+    }
+    return l->proposed_ns;
+}
+
+void rguard__latency_applying(struct rguard_latency *l)
+{
+    if (l->commands++ == 0) {
+        l->committed_ns = now_ns();
+    }
+}
+
+void rguard__latency_acknowledged(struct rguard_latency *l, uint64_t proposed_ns)
+{
+    observe(&l->commit, proposed_ns, l->committed_ns, 1);
+}
+
+void rguard__latency_settle(struct rguard_latency *l)
+{
+    if (l->commands > 0) {
+        observe(&l->apply, l->committed_ns, now_ns(), l->commands);
+    }
+    l->proposals = l->commands = 0;
 }

@@ -22,8 +22,6 @@ struct rguard_latency
     uint64_t proposals, commands; /* of this pass */
 };
 
-/* The upper bound of bucket @i. */
-uint64_t rguard__bucket_ns(unsigned i);
 /* Returns the time of a proposal, for acknowledged(). */
 uint64_t rguard__latency_proposed(struct rguard_latency *l);
 void rguard__latency_applying(struct rguard_latency *l);

@@ -7,8 +7,8 @@
 #include "raftlog/apply/apply.h"
 #include "raftlog/net/transfer.h"
 #include "raftlog/protocol/peers.h"
-#include "raftlog/replica/healing.h"
 #include "raftlog/replica/monitor.h"
+#include "raftlog/replica/repair.h"
 #include "raftlog/storage/storage.h"
 #include "raftlog/watchdog/watch.h"
 
@@ -191,8 +191,6 @@ struct rguard_replica
 
 /* ---- options.c, open.c, start.c, close.c ----------------------------------------------------- */
 
-int rguard__options_take(rguard_replica *rep, const struct rguard_replica_options *given,
-                         char *errmsg, size_t cap);
 int rguard__replica_open(const struct rguard_replica_options *given,
                          const struct rguard_seams *seams, rguard_replica **out, char *errmsg,
                          size_t errmsg_cap);
@@ -200,7 +198,6 @@ int rguard__replica_open(const struct rguard_replica_options *given,
 void rguard__replica_wire(rguard_replica *rep);
 /* An empty directory has asked its peers. Ends the process if it cannot @begin as they say. */
 void rguard__replica_begin(rguard_replica *rep, enum rguard_beginning begin);
-void rguard__replica_free(rguard_replica *rep);
 
 /* ---- turn.c ---------------------------------------------------------------------------------- */
 
@@ -238,8 +235,6 @@ void rguard__before_receiving(rguard_replica *rep, struct raft_message *m);
 
 /* ---- calm.c ---------------------------------------------------------------------------------- */
 
-uint64_t rguard__calm(void *user);
-
 /* ---- round.c --------------------------------------------------------------------------------- */
 
 /* Entry @index has been proposed; 0: that has failed. */
@@ -264,21 +259,7 @@ void rguard__requests_free(rguard_replica *rep);
 
 /* ---- members.c, changes.c -------------------------------------------------------------------- */
 
-/* The members after a change, or why it is refused. */
-struct rguard_plan
-{
-    struct raft_configuration next;
-    struct raft_server servers[RGUARD_MAX_MEMBERS];
-    char why[128];
-};
-
 struct rguard_member rguard__member(rguard_replica *rep, const struct raft_server *s);
-int rguard__plan(rguard_replica *rep, const struct rguard_change *c, struct rguard_plan *plan);
-/* True when a majority of the voters that @plan leaves has answered @roll_call, or a later one. */
-bool rguard__plan_is_confirmed(rguard_replica *rep, const struct rguard_change *c,
-                               struct rguard_plan *plan, uint64_t roll_call);
-/* Every member to where protocol/moves.c has it. */
-int rguard__plan_moves(rguard_replica *rep, struct rguard_plan *plan);
 /* A new node asks to join. */
 void rguard__admit(rguard_replica *rep, uint64_t id, const char *address);
 /* Leadership is going to a named node: the log must not grow. */
@@ -319,8 +300,6 @@ int rguard__check_stored(void *user, struct rguard_snapshot_reader *r);
 /* Makes @put, a withheld snapshot, spare the last confirmed one and the log behind it, as long as
  * a member could decide the tie and the disk has room. */
 void rguard__backfill_retain(rguard_replica *rep, struct rguard_put *put);
-/* Sends @peer the next entries that it lacks. Returns false if the disk no longer has them. */
-bool rguard__backfill_send(rguard_replica *rep, uint64_t peer);
 
 /* ---- feed.c, intake.c: a snapshot goes from a leader to a follower --------------------------- */
 
@@ -339,7 +318,6 @@ void rguard__intake_part(rguard_replica *rep, uint64_t peer, const struct rguard
 void rguard__intake_tick(rguard_replica *rep);
 /* The file of the snapshot that libraft has just been given. It lacks only its name. */
 struct rguard_snapshot_writer rguard__intake_take(rguard_replica *rep);
-void rguard__intake_drop(rguard_replica *rep);
 void rguard__intake_free(rguard_replica *rep);
 
 /* ---- content.c: the state is not the others' ------------------------------------------------- */
@@ -429,10 +407,6 @@ void rguard__follow_verdict(rguard_replica *rep, enum rguard_verdict verdict);
 
 /* ---- undeclared.c: the engine forgets rguard_touch() ----------------------------------------- */
 
-/* If @v may come of that, the entries up to its own are examined when they are applied again. */
-void rguard__blame_entries(rguard_replica *rep, const struct rguard_violation *v);
-/* True: the replica is POISONED now. */
-bool rguard__stop_if_undeclared(rguard_replica *rep);
 void rguard__stop_with_peers(rguard_replica *rep);
 
 /* ---- fatal.c: the process cannot go on ------------------------------------------------------- */

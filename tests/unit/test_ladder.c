@@ -187,7 +187,7 @@ static void test_illegal_move_ends_the_process(void **state)
             } else {
                 assert_true(died_of(status, SIGABRT));
                 assert_non_null(strstr(text, "assertion failed"));
-                assert_non_null(strstr(text, "ladder.c"));
+                assert_non_null(strstr(text, "state.c"));
             }
         }
     }

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A replica heals its directory: healing.c takes the steps, resync.c the last of them. */
-#ifndef RGUARD_RAFTLOG_HEALING_H
-#define RGUARD_RAFTLOG_HEALING_H
+#ifndef RGUARD_RAFTLOG_REPAIR_H
+#define RGUARD_RAFTLOG_REPAIR_H
 
 #include "raftlog/protocol/aid.h"
 #include "raftlog/storage/repair.h"
@@ -24,8 +24,6 @@ struct rguard_healing
 
 /* ---- healing.c ------------------------------------------------------------------------------- */
 
-/* For the notes and new metadata, which are written before anything is freed. */
-bool rguard__has_room_to_heal(const rguard_replica *rep);
 /* Instead of starting libraft. */
 int rguard__healing_begin(rguard_replica *rep, char *errmsg, size_t cap);
 /* These two return true when libraft is to be started now. */
@@ -36,8 +34,6 @@ void rguard__healing_tick(rguard_replica *rep);
 
 /* ---- resync.c -------------------------------------------------------------------------------- */
 
-/* Finds whom to talk to, without libraft. */
-void rguard__recall_members(rguard_replica *rep);
 /* After storage and channel have been opened. */
 void rguard__healing_open(rguard_replica *rep);
 /* The state is wrong, and a reload has not helped. The replica goes on as it is, and asks the leader
@@ -50,18 +46,5 @@ void rguard__resync_cancel(rguard_replica *rep);
 bool rguard__was_resynced(const rguard_replica *rep);
 /* How long this process waits before it asks. */
 uint64_t rguard__resync_pause(const rguard_replica *rep);
-/* Its directory is of the first release, and so gets no re-sync. */
-bool rguard__is_nameless(const rguard_replica *rep);
-void rguard__resync_ask(rguard_replica *rep);
-/* Is @a the answer to that? */
-bool rguard__resync_is_permitted(const rguard_replica *rep, const struct rguard_aid *a);
-/* Tells whether the answer @a shows that this node, which has no usable snapshot, may give up its log without
- * a leader's grant. */
-bool rguard__resync_needs_no_grant(const rguard_replica *rep, uint64_t peer,
-                                   const struct rguard_aid *a);
-/* Gives up the log. @term is the leader's, or 0 without a grant. Returns false if the disk takes no
- * note of it, and nothing has happened. */
-bool rguard__resync_now(rguard_replica *rep, uint64_t term);
-void rguard__resync_tick(rguard_replica *rep);
 
 #endif

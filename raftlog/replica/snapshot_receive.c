@@ -37,6 +37,8 @@ struct rguard_intake
     uint8_t ring[];
 };
 
+static void write_done(void *user);
+
 void rguard__intake_free(rguard_replica *rep)
 {
     struct rguard_intake *in = rep->transfers.intake;
@@ -126,8 +128,6 @@ struct rguard_snapshot_writer rguard__intake_take(rguard_replica *rep)
     return writer;
 }
 
-static void write_done(void *user);
-
 /* @in may be gone afterwards. */
 static void go_on(struct rguard_intake *in)
 {
@@ -173,7 +173,7 @@ static void write_done(void *user)
     rguard__intake_free(rep);
 }
 
-void rguard__intake_drop(rguard_replica *rep)
+static void intake_drop(rguard_replica *rep)
 {
     rep->transfers.intake->dropped = true;
     go_on(rep->transfers.intake);
@@ -215,7 +215,7 @@ static void take_offer(rguard_replica *rep, uint64_t peer, const struct rguard_t
         return;
     }
     if (!rguard__same_data(&in->data, offer)) {
-        rguard__intake_drop(rep);
+        intake_drop(rep);
         return;
     }
     in->leader = peer;
@@ -266,6 +266,30 @@ void rguard__intake_tick(rguard_replica *rep)
     if (in != NULL &&
         (rguard__applied(rep->raft) >= in->data.index ||
          rguard__now(&rep->node) - in->heard_ms > (uint64_t)PATIENCE * rep->node.opt.election_ms)) {
-        rguard__intake_drop(rep);
+        intake_drop(rep);
     }
+}
+
+/* ---- one from the leader --------------------------------------------------------------------- */
+
+/* The engine is asked now: libraft empties its log as soon as it sees the message. */
+bool rguard__snapshot_admit(rguard_replica *rep, const struct raft_install_snapshot *s)
+{
+    if (!rguard__lacks_snapshot(rep->raft, s) || rguard__stores_snapshot(rep->raft)) {
+        return true;
+    }
+    if (s->data.base != NULL && rep->transfers.intake != NULL) {
+        intake_drop(rep); /* its file may have the same name; this one is sent again */
+        return false;
+    }
+    if (!rguard__full_installs(rep, s)) {
+        return false;
+    }
+    int rv = rguard__loading_begin(&rep->apply, RGUARD_LOAD_LEADER, s->last_index, s->data.len);
+    if (rv != 0) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN, "engine refuses the snapshot at %llu: %s",
+                    s->last_index, rguard_strerror(rv));
+        rep->transfers.pause_ms = rguard__now(&rep->node) + rep->node.opt.election_ms;
+    }
+    return rv == 0;
 }

@@ -14,19 +14,23 @@
 #include <errno.h>
 #include <stdlib.h>
 
-static bool apply_or_recover(rguard_replica *rep, struct rguard_command c)
+static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void **result);
+static bool apply_or_recover(rguard_replica *rep, struct rguard_command c);
+static int fsm_snapshot(struct raft_fsm *fsm, struct raft_buffer *bufs[], unsigned *n_bufs);
+static int fsm_snapshot_finalize(struct raft_fsm *fsm, struct raft_buffer *bufs[],
+                                 unsigned *n_bufs);
+static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf);
+
+void rguard__fsm_init(rguard_replica *rep)
 {
-    struct rguard_violation v;
-    void *copy = NULL;
-    bool goes_on = true;
-    for (int rv; goes_on && (rv = rguard__apply(&rep->apply, &c, &v)) != 0;) {
-        goes_on = rguard__recover_entry(rep, &c, rv, &v, &copy);
-        if (RGUARD_TEST_OFF("apply_again")) {
-            break;
-        }
-    }
-    free(copy);
-    return goes_on;
+    rep->fsm = (struct raft_fsm){.version = 2,
+                                 .data = rep,
+                                 .apply = fsm_apply,
+                                 .snapshot = fsm_snapshot,
+                                 .restore = fsm_restore,
+                                 .snapshot_finalize = fsm_snapshot_finalize};
+    rep->apply.digests.present = rguard__engine_digest(&rep->apply);
+    rguard__poison_load(&rep->apply);
 }
 
 static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void **result)
@@ -60,6 +64,21 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
     rguard__poison_clear(&rep->apply, index);
     *result = rep->apply.result;
     return 0;
+}
+
+static bool apply_or_recover(rguard_replica *rep, struct rguard_command c)
+{
+    struct rguard_violation v;
+    void *copy = NULL;
+    bool goes_on = true;
+    for (int rv; goes_on && (rv = rguard__apply(&rep->apply, &c, &v)) != 0;) {
+        goes_on = rguard__recover_entry(rep, &c, rv, &v, &copy);
+        if (RGUARD_TEST_OFF("apply_again")) {
+            break;
+        }
+    }
+    free(copy);
+    return goes_on;
 }
 
 static int take_state(rguard_replica *rep, struct raft_buffer *out)
@@ -149,16 +168,4 @@ static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf)
     rguard__comparisons_void(&rep->peers);
     raft_free(buf->base);
     return 0;
-}
-
-void rguard__fsm_init(rguard_replica *rep)
-{
-    rep->fsm = (struct raft_fsm){.version = 2,
-                                 .data = rep,
-                                 .apply = fsm_apply,
-                                 .snapshot = fsm_snapshot,
-                                 .restore = fsm_restore,
-                                 .snapshot_finalize = fsm_snapshot_finalize};
-    rep->apply.digests.present = rguard__engine_digest(&rep->apply);
-    rguard__poison_load(&rep->apply);
 }

@@ -37,6 +37,8 @@ struct fingerprint
     bool wanted;
 };
 
+static void settle(rguard_replica *rep);
+static void pass(rguard_replica *rep);
 static struct fingerprint fingerprint(const rguard_replica *rep);
 static bool same(const struct fingerprint *a, const struct fingerprint *b);
 static void run_wal(rguard_replica *rep);
@@ -45,33 +47,34 @@ static void follow_role(rguard_replica *rep);
 static void end_if_failed(rguard_replica *rep);
 static void hand_over(rguard_replica *rep);
 
-static void pass(rguard_replica *rep)
+void rguard__turn_begin(rguard_replica *rep)
 {
-    /* Writes go out. Those that are durable come back: libraft commits, applies and answers in
-     * here. */
-    rguard__round_settle(rep);
-    run_wal(rep);
-    rguard__latency_settle(&rep->latency);
+    rep->turn.depth++;
+    rguard__watch_pulse(&rep->node);
+    RGUARD_FP_CONTEXT(RGUARD_FP_KEY_NODE, rep->node.opt.id);
+    RGUARD_FP_CONTEXT(RGUARD_FP_KEY_ROLE,
+                      rep->node.muted ? RGUARD_FP_ROLE_CONTAINED : rguard__role(rep->raft));
+    RGUARD_FP_CONTEXT(RGUARD_FP_KEY_TERM, rguard__term(rep->raft));
+}
 
-    /* Damage first: healing steps down, and everything below goes by the role. */
-    rguard__heal(rep);
-    if (rguard__full_settle(rep)) {
-        rguard__round_flush(rep);
-        rguard__round_settle(rep);
-        hand_over(rep);
+void rguard__turn_end(rguard_replica *rep)
+{
+    RGUARD_ASSERT(rep->turn.depth > 0);
+    if (rep->turn.depth == 1 && rep->node.started && !rep->node.ended) {
+        settle(rep);
     }
-    rguard__monitor(rep);
-    follow_role(rep);
-    rguard__libraft_settle(&rep->libraft, rguard__a_voter_learns(&rep->peers));
-    rguard__identity_settle(&rep->peers);
-    rguard__changes_settle(rep);
-    if (rguard__handover_is_due(&rep->peers, rguard__may_campaign(rep),
-                                rep->storage.appends_in_flight > 0)) {
-        rguard__campaign(&rep->libraft);
-    } else if (rguard__rematch_is_due(&rep->peers, rguard__may_campaign(rep))) {
-        rguard__campaign_again(&rep->libraft);
-    }
-    rguard__store_vote(rep);
+    rguard__turn_leave(rep);
+}
+
+void rguard__turn_leave(rguard_replica *rep)
+{
+    rep->turn.depth--;
+}
+
+void rguard__turn(rguard_replica *rep)
+{
+    rguard__turn_begin(rep);
+    rguard__turn_end(rep);
 }
 
 static void settle(rguard_replica *rep)
@@ -108,34 +111,33 @@ static void settle(rguard_replica *rep)
     }
 }
 
-void rguard__turn_begin(rguard_replica *rep)
+static void pass(rguard_replica *rep)
 {
-    rep->turn.depth++;
-    rguard__watch_pulse(&rep->node);
-    RGUARD_FP_CONTEXT(RGUARD_FP_KEY_NODE, rep->node.opt.id);
-    RGUARD_FP_CONTEXT(RGUARD_FP_KEY_ROLE,
-                      rep->node.muted ? RGUARD_FP_ROLE_CONTAINED : rguard__role(rep->raft));
-    RGUARD_FP_CONTEXT(RGUARD_FP_KEY_TERM, rguard__term(rep->raft));
-}
+    /* Writes go out. Those that are durable come back: libraft commits, applies and answers in
+     * here. */
+    rguard__round_settle(rep);
+    run_wal(rep);
+    rguard__latency_settle(&rep->latency);
 
-void rguard__turn_end(rguard_replica *rep)
-{
-    RGUARD_ASSERT(rep->turn.depth > 0);
-    if (rep->turn.depth == 1 && rep->node.started && !rep->node.ended) {
-        settle(rep);
+    /* Damage first: healing steps down, and everything below goes by the role. */
+    rguard__heal(rep);
+    if (rguard__full_settle(rep)) {
+        rguard__round_flush(rep);
+        rguard__round_settle(rep);
+        hand_over(rep);
     }
-    rguard__turn_leave(rep);
-}
-
-void rguard__turn_leave(rguard_replica *rep)
-{
-    rep->turn.depth--;
-}
-
-void rguard__turn(rguard_replica *rep)
-{
-    rguard__turn_begin(rep);
-    rguard__turn_end(rep);
+    rguard__monitor(rep);
+    follow_role(rep);
+    rguard__libraft_settle(&rep->libraft, rguard__a_voter_learns(&rep->peers));
+    rguard__identity_settle(&rep->peers);
+    rguard__changes_settle(rep);
+    if (rguard__handover_is_due(&rep->peers, rguard__may_campaign(rep),
+                                rep->storage.appends_in_flight > 0)) {
+        rguard__campaign(&rep->libraft);
+    } else if (rguard__rematch_is_due(&rep->peers, rguard__may_campaign(rep))) {
+        rguard__campaign_again(&rep->libraft);
+    }
+    rguard__store_vote(rep);
 }
 
 void rguard__replica_finish_close(rguard_replica *rep)
@@ -308,5 +310,93 @@ void rguard__turn_tick(rguard_replica *rep)
     /* A follower's tick does nothing but start elections. */
     if (!rep->node.muted && (rguard__leads(rep->raft) || rguard__may_campaign(rep))) {
         rguard__libraft_tick(&rep->libraft, rep->storage.appends_in_flight > 0);
+    }
+}
+
+/* ---- group commit ---------------------------------------------------------------------------- */
+
+/* Group commit: proposals leave in rounds, one write to the disk and one message to each peer.
+ *
+ *     proposed   a b |  c   d    e   |          f |
+ *     leaves         a b             c d e        f
+ *                    next pass       a peer and the own disk have a and b, or 2 ms have passed since they left
+ *
+ * A round costs about the same whatever it carries. Nothing waits for company: only for the round
+ * before it, and not for long, so that a slow network has many on their way.
+ *
+ * Invariants:
+ *  - A proposal is in libraft's log at once: it has its place among whatever else the program asks of libraft.
+ *  - What has waited leaves before the round before it is applied. A fault there ends this leader, and it would refuse
+ *    its vote to an heir that lacks entries. */
+
+#define PATIENCE_MS 2u
+
+void rguard__round_add(rguard_replica *rep, uint64_t index)
+{
+    if (rep->round.first == 0) {
+        rep->round.first = RGUARD_TEST_OFF("together") ? 0 : index;
+        rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
+    }
+}
+
+static bool leads(const rguard_replica *rep)
+{
+    return rguard__leads(rep->raft) && !rep->node.muted;
+}
+
+static bool waits(const rguard_replica *rep)
+{
+    const struct rguard_round *round = &rep->round;
+    const raft_index committed = rguard__committed(rep->raft);
+    bool commits = round->acked > committed && rguard__stored(rep->raft) > committed;
+    return leads(rep) && round->left > committed && !commits &&
+           rguard__now(&rep->node) < round->left_ms + PATIENCE_MS;
+}
+
+void rguard__round_settle(rguard_replica *rep)
+{
+    struct rguard_round *round = &rep->round;
+    if (round->first == 0) {
+        return;
+    }
+    round->waits = waits(rep);
+    round->first = round->waits ? round->first : 0;
+    rguard_wal_hold(rep->node.wal, round->first);
+    if (round->first == 0 && leads(rep)) {
+        round->left = rguard__log_last(rep->raft);
+        round->left_ms = rguard__now(&rep->node);
+        rguard__libraft_send_all(&rep->libraft);
+    }
+}
+
+void rguard__round_hear(rguard_replica *rep, const struct raft_message *m)
+{
+    const struct raft_append_entries_result *a = &m->append_entries_result;
+    if (m->type == RAFT_IO_APPEND_ENTRIES_RESULT && a->rejected == 0 &&
+        a->last_log_index > rguard__committed(rep->raft)) {
+        rep->round.acked = a->last_log_index;
+        rguard__round_settle(rep);
+    }
+}
+
+void rguard__round_stored(rguard_replica *rep)
+{
+    if (rep->round.waits && rep->round.acked > rguard__committed(rep->raft)) {
+        rep->round.left = 0;
+        rguard__round_settle(rep);
+    }
+}
+
+bool rguard__round_holds(const rguard_replica *rep, const struct raft_message *m)
+{
+    return m->type == RAFT_IO_APPEND_ENTRIES &&
+           m->append_entries.prev_log_index + 1 == rep->round.first;
+}
+
+void rguard__round_flush(rguard_replica *rep)
+{
+    if (rep->round.first != 0) {
+        rep->round.left = 0;
+        rguard__turn(rep);
     }
 }

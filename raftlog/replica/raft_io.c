@@ -13,6 +13,10 @@
 #include <stdio.h>
 #include <string.h>
 
+static int append(rguard_replica *rep, struct rguard_append *a, const struct raft_entry *entries,
+                  unsigned n);
+static void on_appended(void *user, int status);
+
 static int io_set_term(struct raft_io *io, raft_term term)
 {
     rguard_replica *rep = io->impl;
@@ -33,25 +37,36 @@ static bool goes_on(void)
     return RGUARD_TEST_OFF("d1") || RGUARD_TEST_OFF("d2");
 }
 
-/* Entries are durable. Only now does a follower acknowledge them, or a leader count itself. */
-static void on_appended(void *user, int status)
+static int io_append(struct raft_io *io, struct raft_io_append *req,
+                     const struct raft_entry entries[], unsigned n, raft_io_append_cb cb)
 {
-    const struct rguard_append a = *(struct rguard_append *)user;
-    rguard_replica *rep = a.user;
-    rguard__append_done(&rep->storage, user);
-    bool leads = rguard__leads(rep->raft);
-    if (status != 0 && !(leads ? RGUARD_TEST_OFF("d1") : RGUARD_TEST_OFF("d2"))) {
-        rguard__storage_failed(rep, status, "log append");
-        if (rep->node.ended) {
-            rguard__append_lost(a.req, a.cb);
-        }
-        return; /* else the turn that this is part of ends the process */
+    rguard_replica *rep = io->impl;
+    if (rep->node.muted || rep->node.dead || rguard__store_vote(rep) != 0) {
+        return RAFT_IOERR;
     }
-    RGUARD_FP_POINT("raftlog/appended", "entries are durable, libraft does not know yet");
-    if (!rep->node.dead) {
-        rguard__round_stored(rep);
-        a.cb(a.req, status == 0 ? 0 : RAFT_IOERR);
+    if (rguard__leaves_no_voter(&rep->libraft, entries, n)) {
+        return RAFT_BADROLE;
     }
+    if (!rguard__entries_intact(entries, n)) {
+        rguard__node_die(&rep->node, "a command was damaged in memory before it was appended");
+    }
+    RGUARD_FP_POINT("raftlog/append", "before entries go to the log");
+    struct rguard_append *a = rguard__append_new(&rep->storage, n);
+    if (a == NULL) {
+        return RAFT_NOMEM;
+    }
+    uint64_t last = rguard_wal_last_index(rep->node.wal);
+    if (last + n != rguard__log_last(rep->raft) && !goes_on()) {
+        rguard__node_die(&rep->node, "the log in memory and the log on disk have come apart");
+    }
+    *a = (struct rguard_append){.user = rep, .req = req, .cb = cb};
+    int rv = append(rep, a, entries, n);
+    if (rv != 0) {
+        rguard__append_drop(&rep->storage, a);
+        return rv;
+    }
+    rguard__says_note(&rep->peers, last + 1, entries, n);
+    return 0;
 }
 
 /* A barrier that is to say something gets its bytes here, and gives them back if it is not
@@ -86,36 +101,25 @@ static int append(rguard_replica *rep, struct rguard_append *a, const struct raf
     return 0;
 }
 
-static int io_append(struct raft_io *io, struct raft_io_append *req,
-                     const struct raft_entry entries[], unsigned n, raft_io_append_cb cb)
+/* Entries are durable. Only now does a follower acknowledge them, or a leader count itself. */
+static void on_appended(void *user, int status)
 {
-    rguard_replica *rep = io->impl;
-    if (rep->node.muted || rep->node.dead || rguard__store_vote(rep) != 0) {
-        return RAFT_IOERR;
+    const struct rguard_append a = *(struct rguard_append *)user;
+    rguard_replica *rep = a.user;
+    rguard__append_done(&rep->storage, user);
+    bool leads = rguard__leads(rep->raft);
+    if (status != 0 && !(leads ? RGUARD_TEST_OFF("d1") : RGUARD_TEST_OFF("d2"))) {
+        rguard__storage_failed(rep, status, "log append");
+        if (rep->node.ended) {
+            rguard__append_lost(a.req, a.cb);
+        }
+        return; /* else the turn that this is part of ends the process */
     }
-    if (rguard__leaves_no_voter(&rep->libraft, entries, n)) {
-        return RAFT_BADROLE;
+    RGUARD_FP_POINT("raftlog/appended", "entries are durable, libraft does not know yet");
+    if (!rep->node.dead) {
+        rguard__round_stored(rep);
+        a.cb(a.req, status == 0 ? 0 : RAFT_IOERR);
     }
-    if (!rguard__entries_intact(entries, n)) {
-        rguard__node_die(&rep->node, "a command was damaged in memory before it was appended");
-    }
-    RGUARD_FP_POINT("raftlog/append", "before entries go to the log");
-    struct rguard_append *a = rguard__append_new(&rep->storage, n);
-    if (a == NULL) {
-        return RAFT_NOMEM;
-    }
-    uint64_t last = rguard_wal_last_index(rep->node.wal);
-    if (last + n != rguard__log_last(rep->raft) && !goes_on()) {
-        rguard__node_die(&rep->node, "the log in memory and the log on disk have come apart");
-    }
-    *a = (struct rguard_append){.user = rep, .req = req, .cb = cb};
-    int rv = append(rep, a, entries, n);
-    if (rv != 0) {
-        rguard__append_drop(&rep->storage, a);
-        return rv;
-    }
-    rguard__says_note(&rep->peers, last + 1, entries, n);
-    return 0;
 }
 
 static int io_truncate(struct raft_io *io, raft_index index)

@@ -1,0 +1,352 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A snapshot in slices, from a state that the engine keeps frozen while entries go on being
+ * applied.
+ *
+ *     loop     freeze, slice | entries ... | slice | entries ... | slice, thaw |
+ *     worker                 | write       |       | write       |             | write, sync, rename
+ *
+ * Then the arenas are checked, in parts as well. Not before: what hit a slot after its check would
+ * be in the file. A view (view.c) has no slices, but the same check.
+ *
+ * Invariant: a file gets its name only when every byte was read and every slot checked with no
+ * violation in between. Any violation thaws the state before it is healed, and the snapshot comes
+ * to nothing. */
+#include "raftlog/apply/apply.h"
+
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <stdlib.h>
+
+#define SLICE_BYTES (1u << 20) /* at most */
+#define PACE        8u         /* times the bytes that are applied */
+#define CHECK_BYTES (2u << 20)
+
+static int open_view(struct rguard_apply *ap);
+static void close_view(struct rguard_apply *ap);
+
+static size_t slice_bytes(const struct rguard_apply *ap)
+{
+    return ap->node->seams.slice_bytes != 0 ? ap->node->seams.slice_bytes : SLICE_BYTES;
+}
+
+static int freeze(struct rguard_apply *ap, size_t *len)
+{
+    if (ap->engine.view_open != NULL) {
+        int refused = open_view(ap);
+        ap->frozen = (struct rguard_frozen){.held = refused == 0};
+        return refused;
+    }
+    void *room = malloc(slice_bytes(ap));
+    int rv = room != NULL ? ap->engine.freeze(ap->engine.user, len) : -ENOMEM;
+    if (rv != 0) {
+        free(room);
+        return rv;
+    }
+    ap->frozen = (struct rguard_frozen){
+        .slice.base = room, .left = *len, .bytes_then = ap->applied_bytes, .held = true};
+    return 0;
+}
+
+bool rguard__in_one_piece(const struct rguard_apply *ap)
+{
+    return ap->engine.freeze == NULL && ap->engine.view_open == NULL;
+}
+
+int rguard__serialise(struct rguard_apply *ap, struct raft_buffer *out)
+{
+    struct raft_buffer state = {.base = NULL};
+    int rv = rguard__in_one_piece(ap)
+                 ? ap->engine.snapshot(ap->engine.user, &state.base, &state.len)
+                 : freeze(ap, &state.len);
+    if (rv == 0) {
+        *out = state;
+    }
+    return rv;
+}
+
+/* An arena is checked as far as it was in use when its turn came: it may grow faster than this
+ * goes. */
+static bool check_part(struct rguard_apply *ap, struct rguard_violation *v)
+{
+    struct rguard_frozen *f = &ap->frozen;
+    for (size_t budget = CHECK_BYTES; budget > 0 && f->arena < ap->engine.n_arenas;) {
+        const rguard_arena *a = ap->engine.arenas[f->arena];
+        if (f->unchecked == 0) {
+            struct rguard_arena_stats stats = {.size = sizeof stats};
+            (void)rguard_arena_stats(a, &stats);
+            f->unchecked = stats.used_bytes > 0 ? stats.used_bytes : 1; /* it has magic words */
+        }
+        size_t len = f->unchecked < budget ? f->unchecked : budget;
+        f->unchecked -= len;
+        f->arena += f->unchecked == 0;
+        budget -= len;
+        if (!RGUARD_TEST_OFF("frozen_check") && rguard_check_range(a, f->unchecked, len, v) != 0) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Short while the loop is at ease, so that no write waits long. Longer the more was applied since
+ * the last one: the log grows in memory until the snapshot is done. */
+static size_t next_bytes(const struct rguard_apply *ap)
+{
+    const struct rguard_frozen *f = &ap->frozen;
+    uint64_t bytes = slice_bytes(ap) / 8 + (ap->applied_bytes - f->bytes_then) * PACE;
+    bytes = bytes < slice_bytes(ap) ? bytes : slice_bytes(ap);
+    return bytes < f->left ? bytes : f->left;
+}
+
+int rguard__frozen_next(struct rguard_apply *ap, bool *last, struct rguard_violation *v)
+{
+    struct rguard_frozen *f = &ap->frozen;
+    if (!f->held || ap->node->muted || ap->node->ended) {
+        return RGUARD_ECANCELED;
+    }
+    f->slice.len = next_bytes(ap);
+    f->bytes_then = ap->applied_bytes;
+    f->left -= f->slice.len;
+    int rv =
+        f->slice.len > 0 ? ap->engine.read_frozen(ap->engine.user, f->slice.base, f->slice.len) : 0;
+    if (rv != 0) {
+        return rguard__no_snapshot(ap, rv, v) ? RGUARD_EVIOLATION : RGUARD_ECANCELED;
+    }
+    if (f->left == 0 && !check_part(ap, v)) {
+        return RGUARD_EVIOLATION;
+    }
+    *last = f->left == 0 && f->arena == ap->engine.n_arenas;
+    if (*last) {
+        rguard__frozen_thaw(ap);
+    }
+    return 0;
+}
+
+void rguard__frozen_thaw(struct rguard_apply *ap)
+{
+    if (!ap->frozen.held) {
+        return;
+    }
+    ap->frozen.held = false;
+    if (ap->engine.view_open == NULL) {
+        ap->engine.thaw(ap->engine.user);
+    } else if (ap->engine.n_arenas > 0) {
+        close_view(ap); /* an image may be about to overwrite what it reads */
+    } else {
+        atomic_store(&ap->view.canceled, true);
+    }
+}
+
+void rguard__frozen_end(struct rguard_apply *ap)
+{
+    rguard__frozen_thaw(ap);
+    close_view(ap);
+    free(ap->frozen.slice.base);
+    ap->frozen.slice.base = NULL;
+}
+
+/* ---- views ----------------------------------------------------------------------------------- */
+
+/* A snapshot from a view: the engine pins its state on the loop, and a worker writes it.
+ *
+ * Invariant: the engine is told to close a view only when no worker is in it, or ever will be. */
+
+static int open_view(struct rguard_apply *ap)
+{
+    int rv = ap->engine.view_open(ap->engine.user, rguard__applied(ap->raft), &ap->view.handle);
+    ap->view.open = rv == 0;
+    atomic_store(&ap->view.canceled, false);
+    return rv;
+}
+
+static int make_files(void *user, const char *dir)
+{
+    struct rguard_apply *ap = user;
+    int rv = ap->engine.view_files(ap->engine.user, ap->view.handle, dir);
+    return rv != 0 ? rv : rguard__check_content(ap, (struct rguard_load){.dir = dir});
+}
+
+int rguard__view_write(struct rguard_apply *ap, rguard_stream *out)
+{
+    out->canceled = &ap->view.canceled;
+    pthread_mutex_lock(&ap->view.in_use);
+    int rv = rguard_stream_write(out, NULL, 0); /* is it still wanted? */
+    if (rv == 0) {
+        rv = ap->engine.view_files != NULL
+                 ? rguard__bundle_pack(ap->node->opt.dir, make_files, ap, out)
+                 : ap->engine.view_write(ap->engine.user, ap->view.handle, out);
+    }
+    pthread_mutex_unlock(&ap->view.in_use);
+    return out->status != 0 ? out->status : rv;
+}
+
+/* Stops the worker, and waits for it. */
+static void close_view(struct rguard_apply *ap)
+{
+    if (!ap->view.open) {
+        return;
+    }
+    ap->view.open = false;
+    atomic_store(&ap->view.canceled, true);
+    pthread_mutex_lock(&ap->view.in_use);
+    ap->engine.view_close(ap->engine.user, ap->view.handle);
+    pthread_mutex_unlock(&ap->view.in_use);
+}
+
+/* ---- the content check ----------------------------------------------------------------------- */
+
+/* The content of a new snapshot is compared with the engine's digest.
+ *
+ * Peers confirm the digest, and the file's checksums cover the bytes as they were handed over.
+ * Neither shows a stray write into a live value, or a bit that flips while the state is serialised.
+ * So the engine computes the digest again, from the snapshot.
+ *
+ * Invariant: with engine.digest_snapshot(), a snapshot gets its name only if its content has the
+ * digest that the state had at its entry. */
+
+void rguard__check_begin(struct rguard_apply *ap, uint64_t index)
+{
+    ap->check.index = index;
+    ap->check.expected = rguard__engine_digest(ap);
+    ap->check.failed = false;
+}
+
+int rguard__check_content(struct rguard_apply *ap, struct rguard_load what)
+{
+    uint64_t digest = 0;
+    if (ap->engine.digest_snapshot == NULL || RGUARD_TEST_OFF("snapshot_content")) {
+        return 0;
+    }
+    what.size = sizeof what;
+    what.index = ap->check.index;
+    int rv = ap->engine.digest_snapshot(ap->engine.user, &what, &digest);
+    if (what.stream != NULL && what.stream->status != 0) {
+        rv = what.stream->status;
+    }
+    if (rv == 0 && ap->engine.digest != NULL && digest != ap->check.expected) {
+        rv = RGUARD_ECHECKSUM;
+    }
+    ap->check.failed = rguard__blames_snapshot(rv);
+    return rv;
+}
+
+bool rguard__blames_snapshot(int error)
+{
+    static const int others[] = {0,
+                                 -ENOMEM,
+                                 -ENOSPC,
+                                 -EDQUOT,
+                                 -EFBIG,
+                                 -EMFILE,
+                                 -ENFILE,
+                                 -EAGAIN,
+                                 -EBUSY,
+                                 -EACCES,
+                                 -EROFS,
+                                 -ENOTSUP,
+                                 RGUARD_EARENAFULL,
+                                 RGUARD_EBUSY,
+                                 RGUARD_ECANCELED,
+                                 RGUARD_ESTATE,
+                                 RGUARD_ENOTSUP,
+                                 RGUARD_EUNSUPPORTED};
+    for (size_t i = 0; i < sizeof others / sizeof others[0]; i++) {
+        if (error == others[i]) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* ---- loading --------------------------------------------------------------------------------- */
+
+/* A snapshot replaces the engine's state.
+ *
+ *                      begin, on the loop   read, on any thread      end, on the loop
+ *     with load()      load_begin()         load()                   load_end()
+ *     with restore()                        all of it into memory    restore() */
+
+int rguard__loading_begin(struct rguard_apply *ap, int reason, uint64_t index, uint64_t bytes)
+{
+    const struct rguard_load what = {
+        .size = sizeof what, .index = index, .bytes = bytes, .reason = reason};
+    if (ap->loading.what.reason != 0) {
+        return RGUARD_ESTATE; /* the leader's is about to replace everything */
+    }
+    rguard__frozen_thaw(ap);
+    close_view(ap);
+    bool asks = ap->engine.load_begin != NULL && !ap->loading.keeps;
+    int rv = asks ? ap->engine.load_begin(ap->engine.user, &what) : 0;
+    if (rv != 0) {
+        return rv;
+    }
+    ap->loading.what = what;
+    rguard__images_void(ap);
+    ap->loading.status = ap->loading.keeps ? 0 : rguard__durable_void(ap);
+    return 0;
+}
+
+static int load_files(void *user, const char *dir)
+{
+    struct rguard_apply *ap = user;
+    struct rguard_load what = ap->loading.what;
+    what.dir = dir;
+    return ap->engine.load(ap->engine.user, &what);
+}
+
+static int read_whole(struct rguard_loading *l, rguard_stream *in)
+{
+    if (l->what.index == 0) {
+        return 0;
+    }
+    l->whole = (struct raft_buffer){malloc(l->what.bytes + 1), l->what.bytes};
+    return l->whole.base != NULL ? rguard_stream_read(in, l->whole.base, l->whole.len) : -ENOMEM;
+}
+
+int rguard__loading_read(struct rguard_apply *ap, rguard_stream *in, bool files)
+{
+    struct rguard_load what = ap->loading.what;
+    in->canceled = &ap->loading.canceled;
+    if (files) {
+        return ap->engine.view_files != NULL
+                   ? rguard__bundle_unpack(ap->node->opt.dir, in, what.bytes, load_files, ap)
+                   : RGUARD_EUNSUPPORTED;
+    }
+    if (ap->engine.load == NULL) {
+        return read_whole(&ap->loading, in);
+    }
+    what.stream = in;
+    int rv = ap->engine.load(ap->engine.user, &what);
+    return in->status != 0 ? in->status : rv;
+}
+
+static int tell_engine(struct rguard_apply *ap, int status)
+{
+    const struct raft_buffer *whole = &ap->loading.whole;
+    if (ap->engine.load_end != NULL) {
+        ap->engine.load_end(ap->engine.user, status);
+    }
+    if (status != 0 || ap->engine.load != NULL) {
+        return status;
+    }
+    return ap->engine.restore != NULL ? ap->engine.restore(ap->engine.user, whole->base, whole->len)
+                                      : RGUARD_ENOTSUP;
+}
+
+int rguard__loading_end(struct rguard_apply *ap)
+{
+    struct rguard_loading *l = &ap->loading;
+    const bool kept = l->keeps;
+    int rv = kept ? l->status : tell_engine(ap, l->status);
+    if (rv == 0 && ap->section.give != NULL) {
+        rv = ap->section.give(ap, l->section.base, l->section.len);
+    }
+    free(l->whole.base);
+    free(l->section.base);
+    *l = (struct rguard_loading){.status = 0};
+    if (rv == 0 && !kept) {
+        ap->digests.present = rguard__engine_digest(ap);
+        rguard__digests_forget(&ap->digests); /* this state must not testify for another */
+    }
+    return rv;
+}

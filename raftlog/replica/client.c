@@ -1,0 +1,547 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What a program asks of a replica while it runs: proposals, linearizable reads, a handover.
+ *
+ * A write is acknowledged in on_applied(): a majority has stored its entry, and fsm.c has applied
+ * it here.
+ *
+ * Invariant: nothing is accepted from an application while the replica is contained, closing, or no
+ * leader in full possession of its powers; whatever was accepted is answered exactly once. */
+#include "raftlog/replica/replica.h"
+
+#include "guard/support/checkers.h"
+
+#include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+struct rguard_propose_req
+{
+    struct raft_apply apply;
+    rguard_replica *rep;
+    rguard_propose_cb cb;
+    void *user;
+    size_t bytes;
+    bool has_ticket;
+    uint64_t proposed_ns;
+    struct rguard_propose_req *next;
+};
+
+struct rguard_read_req
+{
+    rguard_read_cb cb;
+    void *user;
+    struct rguard_read_req *next;
+};
+
+static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, size_t n,
+                 size_t head);
+static int may_serve(const rguard_replica *rep);
+static int propose_one(rguard_replica *rep, const struct rguard_proposal *p,
+                       const struct rguard_ticket *t);
+static struct rguard_propose_req *propose_get(rguard_replica *rep);
+static void on_applied(struct raft_apply *apply, int status, void *result);
+static int from_raft(int status);
+static int propose_with(rguard_replica *rep, const struct rguard_proposal *p,
+                        const struct rguard_ticket *t);
+static uint64_t old_member(rguard_replica *rep, uint64_t version);
+static void reads_complete(rguard_replica *rep, struct rguard_read_req *list, int status);
+static struct rguard_read_req *reads_take(rguard_replica *rep);
+static void on_read_barrier(struct raft_barrier *req, int status);
+static void call_the_roll(rguard_replica *rep);
+static int read_once(rguard_replica *rep, int (*body)(void *user), void *user,
+                     struct rguard_violation *v);
+static bool may_read(const rguard_replica *rep);
+static bool is_early(const rguard_replica *rep);
+static int read_anew(rguard_replica *rep, int (*body)(void *user), void *user);
+
+/* ---- proposals ------------------------------------------------------------------------------- */
+
+int rguard_propose(rguard_replica *rep, const void *cmd, size_t len, rguard_propose_cb cb,
+                   void *user)
+{
+    size_t taken;
+    return rguard_proposev(rep, &(struct rguard_proposal){cmd, len, cb, user}, 1, &taken);
+}
+
+int rguard_proposev(rguard_replica *rep, const struct rguard_proposal *proposals, size_t n,
+                    size_t *taken)
+{
+    int rv = admit(rep, proposals, n, RGUARD_ENVELOPE_BYTES);
+    for (*taken = 0; rv == 0 && *taken < n; *taken += rv == 0) {
+        rv = propose_one(rep, &proposals[*taken], NULL);
+    }
+    return rv;
+}
+
+static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, size_t n,
+                 size_t head)
+{
+    size_t bytes = 0;
+    int rv = may_serve(rep);
+    if (rv != 0) {
+        return rv;
+    }
+    for (size_t i = 0; i < n; i++) {
+        if (head > rep->node.opt.max_entry_bytes ||
+            proposals[i].len > rep->node.opt.max_entry_bytes - head) {
+            return RGUARD_ETOOBIG;
+        }
+        bytes += head + proposals[i].len;
+    }
+    if (n > 1 && bytes > rep->node.opt.max_inflight_bytes) {
+        return RGUARD_ETOOBIG; /* no use to try again */
+    }
+    rv = RGUARD_FP_NEGERR("raftlog/propose", "a proposal is refused");
+    if (rv != 0) {
+        return rv;
+    }
+    return rguard__awaits_heir(rep) ||
+                   rep->requests.inflight_bytes + bytes > rep->node.opt.max_inflight_bytes
+               ? RGUARD_EBUSY
+               : rguard__full_admit(rep, bytes);
+}
+
+static int may_serve(const rguard_replica *rep)
+{
+    if (rep->peers.founding.asking || rguard__is_healing(&rep->node)) {
+        return RGUARD_ENOTLEADER;
+    }
+    if (!rep->node.started || rep->node.closing || rep->node.muted) {
+        return RGUARD_ESTATE;
+    }
+    return rguard__takes_proposals(rep->raft) ? 0 : RGUARD_ENOTLEADER;
+}
+
+/* @t may be NULL. */
+static int propose_one(rguard_replica *rep, const struct rguard_proposal *p,
+                       const struct rguard_ticket *t)
+{
+    const size_t head = RGUARD_ENVELOPE_BYTES + (t != NULL ? RGUARD_TICKET_BYTES : 0);
+    size_t bytes = head + p->len;
+    struct rguard_propose_req *req = propose_get(rep);
+    struct raft_buffer buf = {.base = raft_malloc(bytes), .len = bytes};
+    int rv = -ENOMEM;
+    if (req == NULL || buf.base == NULL) {
+        goto err;
+    }
+    if (p->len > 0) {
+        memcpy((uint8_t *)buf.base + head, p->cmd, p->len);
+    }
+    if (t != NULL) {
+        rguard__ticket_write(buf.base, t, p->cmd, p->len);
+    } else {
+        rguard__envelope_write(buf.base, p->cmd, p->len);
+    }
+    *req = (struct rguard_propose_req){
+        .rep = rep, .cb = p->cb, .user = p->user, .bytes = bytes, .has_ticket = t != NULL};
+    req->apply.data = req;
+    req->proposed_ns = rguard__latency_proposed(&rep->latency);
+    rguard__turn_begin(rep);
+    rv = from_raft(rguard__libraft_propose(&rep->libraft, &req->apply, &buf, on_applied));
+    rguard__turn_leave(rep);
+    rguard__round_add(rep, rv == 0 ? req->apply.index : 0);
+    if (rv == 0) {
+        rep->requests.inflight_bytes += bytes;
+        return 0;
+    }
+err:
+    raft_free(buf.base);
+    if (req != NULL) {
+        req->next = rep->requests.propose_free;
+        rep->requests.propose_free = req;
+    }
+    return rv;
+}
+
+static struct rguard_propose_req *propose_get(rguard_replica *rep)
+{
+    struct rguard_propose_req *req = rep->requests.propose_free;
+    if (req != NULL) {
+        rep->requests.propose_free = req->next;
+        return req;
+    }
+    return malloc(sizeof *req);
+}
+
+static void on_applied(struct raft_apply *apply, int status, void *result)
+{
+    struct rguard_propose_req *req = apply->data;
+    rguard_replica *rep = req->rep;
+    rguard_propose_cb cb = req->cb;
+    void *user = req->user;
+    uint64_t index = apply->index;
+    if (status == 0) {
+        rguard__latency_acknowledged(&rep->latency, req->proposed_ns);
+    }
+    rep->requests.inflight_bytes -= req->bytes;
+    req->next = rep->requests.propose_free;
+    rep->requests.propose_free = req;
+    status = RGUARD_TEST_OFF("apply_status") ? 0 : status;
+    status = from_raft(status);
+    if (status == 0 && req->has_ticket) { /* its entry is the one that was applied last */
+        status = rep->apply.clients.status;
+        index = rep->apply.clients.index;
+    }
+    cb(user, status, status == 0 ? result : NULL, index);
+}
+
+static int from_raft(int status)
+{
+    switch (status) {
+        case 0:
+            return 0;
+        case RAFT_NOTLEADER:
+            return RGUARD_ENOTLEADER;
+        case RAFT_NOMEM:
+            return -ENOMEM;
+        case RAFT_SHUTDOWN:
+        case RAFT_CANCELED:
+            return RGUARD_ECANCELED;
+        default: /* the entry may be on some disks: nobody knows whether it commits */
+            return RGUARD_TEST_OFF("unknown") ? RGUARD_ENOTLEADER : RGUARD_ELOST;
+    }
+}
+
+/* ---- proposals that may be tried again (apply/clients.c) ------------------------------------- */
+
+int rguard_register_client(rguard_replica *rep, rguard_propose_cb cb, void *user)
+{
+    struct rguard_ticket t = {.registers = true};
+    int rv = rep->node.seams.nonce(rep->node.seams.user, &t.number);
+    return rv != 0 ? rv : propose_with(rep, &(struct rguard_proposal){"", 0, cb, user}, &t);
+}
+
+int rguard_propose_once(rguard_replica *rep, const struct rguard_once *once, const void *cmd,
+                        size_t len, rguard_propose_cb cb, void *user)
+{
+    if (once == NULL || once->size < offsetof(struct rguard_once, version) ||
+        once->answer_bytes > RGUARD_MAX_ANSWER || (once->client == 0) != (once->number == 0)) {
+        return -EINVAL;
+    }
+    const uint64_t version = once->size >= sizeof *once ? once->version : 0;
+    if (version > rep->apply.engine.version) {
+        return -EINVAL;
+    }
+    const struct rguard_ticket t = {once->client, once->number, (uint32_t)once->answer_bytes, false,
+                                    (uint16_t)version};
+    return propose_with(rep, &(struct rguard_proposal){cmd, len, cb, user}, &t);
+}
+
+static int propose_with(rguard_replica *rep, const struct rguard_proposal *p,
+                        const struct rguard_ticket *t)
+{
+    const struct rguard_engine *e = &rep->apply.engine;
+    if (e->durable != NULL && (e->put_seat == NULL || e->get_seat == NULL)) {
+        return RGUARD_ENOTSUP;
+    }
+    int rv = admit(rep, p, 1, RGUARD_ENVELOPE_BYTES + RGUARD_TICKET_BYTES);
+    if (rv != 0) {
+        return rv;
+    }
+    const uint64_t old = RGUARD_TEST_OFF("old_member") ? 0 : old_member(rep, t->version);
+    if (old != 0 && old != rep->requests.old_member) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN,
+                    "%s are refused until member %llu is up with a release "
+                    "that knows them, or is removed",
+                    t->version > 0 ? "the engine's newer commands" : "writes with a client's id",
+                    (unsigned long long)old);
+        rep->requests.old_member = old;
+    }
+    return old != 0 ? RGUARD_EOLDMEMBER : propose_one(rep, p, t);
+}
+
+/* A member that may not know tickets, or @version of the engine; or 0. Once there has been such an
+ * entry, all members have known them, and one that is away holds nothing up. */
+static uint64_t old_member(rguard_replica *rep, uint64_t version)
+{
+    const struct raft_configuration *members = rguard__members(rep->raft);
+    for (unsigned i = 0; i < members->n; i++) {
+        const uint64_t id = members->servers[i].id;
+        const bool vouched = rep->apply.clients.table.len > 0 ||
+                             rguard__contact_could(&rep->peers, id, RGUARD_CAN_TICKETS);
+        const bool behind = version > rguard__version_in_use(&rep->apply) &&
+                            version > rguard__contact_version(&rep->peers, id);
+        if (id != rep->node.opt.id &&
+            (!vouched || behind || rguard__contact_lacks(&rep->peers, id, RGUARD_CAN_TICKETS))) {
+            return id;
+        }
+    }
+    return 0;
+}
+
+/* ---- reads ----------------------------------------------------------------------------------- */
+
+int rguard_read_barrier(rguard_replica *rep, rguard_read_cb cb, void *user)
+{
+    int rv = may_serve(rep);
+    if (rv != 0) {
+        return rv;
+    }
+    if (RGUARD_TEST_OFF("read_index")) {
+        cb(user, 0);
+        return 0;
+    }
+    struct rguard_read_req *req = rep->requests.read_free;
+    if (req != NULL) {
+        rep->requests.read_free = req->next;
+    } else {
+        req = malloc(sizeof *req);
+        if (req == NULL) {
+            return -ENOMEM;
+        }
+    }
+    *req = (struct rguard_read_req){.cb = cb, .user = user};
+    if (rep->requests.reads_waiting == NULL && rep->requests.reads_running == NULL) {
+        rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
+    }
+    *rep->requests.reads_waiting_tail = req;
+    rep->requests.reads_waiting_tail = &req->next;
+    return 0;
+}
+
+/* Everything that waits now shares one barrier, appended after they all arrived. A node that leads
+ * alone needs none; where disks are full, a roll call takes its place. */
+void rguard__reads_issue(rguard_replica *rep)
+{
+    if (rguard__awaits_heir(rep) || rep->requests.reads_running != NULL ||
+        rep->requests.reads_waiting == NULL) {
+        return;
+    }
+    int rv = may_serve(rep);
+    if (rv == 0 && !rguard__leads_alone(&rep->libraft) &&
+        (rep->requests.read_barrier_busy || rguard__full_spares_barriers(rep))) {
+        rep->requests.reads_running = reads_take(rep);
+        call_the_roll(rep);
+        return;
+    }
+    if (rv == 0 && !rguard__leads_alone(&rep->libraft)) {
+        rep->requests.read_barrier.data = rep;
+        rep->requests.read_barrier_busy = true;
+        rep->requests.reads_running = reads_take(rep);
+        rv = raft_barrier(rep->raft, &rep->requests.read_barrier, on_read_barrier);
+        if (rv == 0) {
+            return;
+        }
+        rep->requests.read_barrier_busy = false;
+        struct rguard_read_req *list = rep->requests.reads_running;
+        rep->requests.reads_running = NULL;
+        reads_complete(rep, list, from_raft(rv));
+        return;
+    }
+    reads_complete(rep, reads_take(rep), rv);
+}
+
+static void reads_complete(rguard_replica *rep, struct rguard_read_req *list, int status)
+{
+    while (list != NULL) {
+        struct rguard_read_req *req = list;
+        rguard_read_cb cb = req->cb;
+        void *user = req->user;
+        list = req->next;
+        req->next = rep->requests.read_free;
+        rep->requests.read_free = req;
+        cb(user, status);
+    }
+}
+
+static struct rguard_read_req *reads_take(rguard_replica *rep)
+{
+    struct rguard_read_req *list = rep->requests.reads_waiting;
+    rep->requests.reads_waiting = NULL;
+    rep->requests.reads_waiting_tail = &rep->requests.reads_waiting;
+    return list;
+}
+
+static void reads_confirmed(rguard_replica *rep, int status)
+{
+    struct rguard_read_req *list = rep->requests.reads_running;
+    rep->requests.reads_running = NULL;
+    rep->requests.call_term = 0;
+    if (rep->requests.reads_waiting != NULL) {
+        rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
+    }
+    /* Damage may have been found since the last apply, and is healed before the next: a barrier is
+     * none. */
+    bool contained = rep->node.muted && !RGUARD_TEST_OFF("muted_read");
+    reads_complete(rep, list, status == 0 && !contained ? 0 : RGUARD_ENOTLEADER);
+}
+
+static void on_read_barrier(struct raft_barrier *req, int status)
+{
+    rguard_replica *rep = req->data;
+    rep->requests.read_barrier_busy = false;
+    if (rep->requests.call_term == 0) { /* else those that run may have arrived after it */
+        reads_confirmed(rep, status);
+    }
+}
+
+static void call_the_roll(rguard_replica *rep)
+{
+    rep->requests.call_term = rguard__term(rep->raft);
+    rguard__roll_call_begin(&rep->peers);
+}
+
+/* A leader has all that was ever acknowledged once it has applied an entry of its own term. */
+void rguard__reads_settle(rguard_replica *rep)
+{
+    const struct raft *r = rep->raft;
+    const uint64_t term = rep->requests.call_term;
+    if (term == 0) {
+        return;
+    }
+    if (!rguard__leads(r) || rguard__term(r) != term) {
+        reads_confirmed(rep, RAFT_LEADERSHIPLOST);
+    } else if ((rguard__log_term(r, rguard__applied(r)) == term ||
+                RGUARD_TEST_OFF("read_own_term")) &&
+               rguard__applied(r) == rguard__committed(r) &&
+               rguard__roll_call_passed(&rep->peers)) {
+        reads_confirmed(rep, 0);
+    }
+}
+
+/* A barrier may be stuck behind what does not fit. Peers of a release that knows no roll call never
+ * answer one: when there is room again, the callers are told to try again. */
+void rguard__reads_tick(rguard_replica *rep)
+{
+    struct rguard_requests *q = &rep->requests;
+    rguard__reads_settle(rep);
+    if (q->reads_running == NULL || !rguard__leads(rep->raft)) {
+        return;
+    }
+    const bool spares = rguard__full_spares_barriers(rep);
+    if (q->call_term == 0 && spares) {
+        call_the_roll(rep);
+    } else if (q->call_term != 0 && (spares || q->read_barrier_busy)) {
+        rguard__roll_call_ask(&rep->peers);
+    } else if (q->call_term != 0) {
+        reads_confirmed(rep, RAFT_CANCELED);
+    }
+}
+
+void rguard__reads_cancel(rguard_replica *rep)
+{
+    reads_complete(rep, rep->requests.reads_running, RGUARD_ECANCELED);
+    reads_complete(rep, reads_take(rep), RGUARD_ECANCELED);
+}
+
+void rguard__requests_free(rguard_replica *rep)
+{
+    RGUARD_FREE_LIST(rep->requests.propose_free)
+    RGUARD_FREE_LIST(rep->requests.read_free)
+}
+
+/* ---- handover -------------------------------------------------------------------------------- */
+
+int rguard_handover(rguard_replica *rep)
+{
+    rguard__round_flush(rep);
+    int rv = may_serve(rep);
+    if (rv == 0 && rguard__notice_send(&rep->peers) == 0) {
+        rv = RGUARD_ESTATE;
+    }
+    rguard__notice_rearm(&rep->peers);
+    return rv;
+}
+
+/* ---- guarded reads and scrubbing ------------------------------------------------------------- */
+
+/* The program looks at the engine's state between two applies: a read, or the scrubber. Either may
+ * meet damage.
+ *
+ * A read does not wait for the turn to end: it reloads the state itself, and is answered from it.
+ * Its barrier has passed, and the state is that of last_applied, whoever leads by now. */
+
+int rguard_replica_scrub(rguard_replica *rep, size_t max_bytes)
+{
+    struct rguard_violation v;
+    if (!rep->node.started || rep->node.closing || rep->node.muted || rep->turn.depth != 0 ||
+        rguard__state_is_away(&rep->apply)) {
+        return RGUARD_ESTATE;
+    }
+    if (rguard__valgrind) { /* to which each word between slots is an error: the loop would starve */
+        const size_t page = (size_t)getpagesize();
+        max_bytes = max_bytes != 0 && max_bytes < page ? max_bytes : page;
+    }
+    for (size_t i = 0; i < rep->apply.engine.n_arenas; i++) {
+        int rv = rguard_scrub_step(rep->apply.engine.arenas[i], max_bytes, &v);
+        if (rv == RGUARD_ECHECKSUM) {
+            rguard__suspect(rep, &v);
+            rguard__turn(rep);
+            return RGUARD_EVIOLATION;
+        }
+        if (rv != 0) {
+            return rv;
+        }
+    }
+    return 0;
+}
+
+int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user)
+{
+    struct rguard_violation v;
+    if (!may_read(rep) || is_early(rep) || rguard__state_is_away(&rep->apply)) {
+        return RGUARD_ESTATE;
+    }
+    if (rep->apply.window == NULL) {
+        return body(user);
+    }
+    int rv = read_once(rep, body, user, &v);
+    if (rv != RGUARD_EVIOLATION || rep->recovery.misreads) {
+        return rv;
+    }
+    rguard__turn_begin(rep); /* its end steps down, on probation */
+    rguard__suspect(rep, &v);
+    if (rep->node.ladder == RGUARD_LADDER_CONTAINED && !RGUARD_TEST_OFF("read_anew")) {
+        rv = read_anew(rep, body, user);
+    }
+    rguard__turn_end(rep);
+    return rv;
+}
+
+static int read_once(rguard_replica *rep, int (*body)(void *user), void *user,
+                     struct rguard_violation *v)
+{
+    const struct raft *r = rep->raft;
+    return rguard_window_read(rep->apply.window, rguard__term(r), rguard__applied(r), body, user,
+                              v);
+}
+
+/* False while the damaged state is still there: stepping down calls owners of requests back before
+ * it is reloaded. */
+static bool may_read(const rguard_replica *rep)
+{
+    return !rep->node.muted || rep->node.ladder == RGUARD_LADDER_ROLLED_BACK ||
+           (rep->node.ladder == RGUARD_LADDER_POISONED && !rep->apply.declared.convicted &&
+            !rep->content.stopped);
+}
+
+/* A durable state is there before the replica has judged it, and before the replay reaches it. */
+static bool is_early(const rguard_replica *rep)
+{
+    return rep->apply.engine.durable != NULL &&
+           (!rep->node.started || rguard__durable_ahead(&rep->apply));
+}
+
+/* A read that fails again on a state that was just reloaded has not met damage: the engine errs. It
+ * would do so on every replica, one after the other, so that from then on only its caller is
+ * told. */
+static int read_anew(rguard_replica *rep, int (*body)(void *user), void *user)
+{
+    struct rguard_violation v;
+    /* Libraft 0.15 counts an entry as applied when its owner has been called back. */
+    uint64_t last = rguard__applied(rep->raft);
+    rguard__reload(rep, rep->apply.command.index > last && !RGUARD_TEST_OFF("read_applied")
+                            ? rep->apply.command.index
+                            : last);
+    int rv = may_read(rep) ? read_once(rep, body, user, &v) : RGUARD_ESTATE;
+    if (rv == RGUARD_EVIOLATION) {
+        rep->recovery.misreads = true;
+        rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                    "the same read fails on intact memory: the engine errs, not the memory");
+    }
+    return rv;
+}

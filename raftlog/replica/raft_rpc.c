@@ -1,0 +1,202 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* libraft sends a message. Nothing leaves before the vote is durable, or while the replica is
+ * contained.
+ *
+ * libraft hears of the outcome from the loop, never at once: version 0.15 frees an AppendEntries
+ * twice when the answer to it cannot be sent. */
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <stdlib.h>
+
+/* One message on its way to libraft's callback; AppendEntries may be several frames. */
+struct rguard_sending
+{
+    struct raft_io_send *req;
+    raft_io_send_cb cb;
+    rguard_replica *rep;
+    unsigned parts; /* frames not yet written */
+    int status;
+    struct rguard_sending *next;
+};
+
+static struct rguard_sending *sending_get(rguard_replica *rep);
+static void sending_part_done(void *user, int status);
+static void sending_over(rguard_replica *rep, struct rguard_sending *s, int status);
+static bool is_too_new(rguard_replica *rep, const struct raft_message *m);
+static bool is_barred_vote(const rguard_replica *rep, const struct raft_message *m);
+
+int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
+                    const struct raft_message *message, raft_io_send_cb cb)
+{
+    rguard_replica *rep = io->impl;
+    struct raft_message m = *message;
+    if (rguard__round_holds(rep, &m)) {
+        return RAFT_NOCONNECTION; /* said at once, it leaves the peer's progress as it was */
+    }
+    struct rguard_sending *s = sending_get(rep);
+    if (s == NULL) {
+        return RAFT_NOMEM;
+    }
+    *s = (struct rguard_sending){.req = req, .cb = cb, .rep = rep};
+    if (rguard__contact_kin(&rep->peers, m.server_id) == RGUARD_KIN_UNKNOWN &&
+        is_too_new(rep, &m)) {
+        m.append_entries.n_entries = 0; /* a heartbeat makes it say which release it has */
+    }
+    if (m.type == RAFT_IO_TIMEOUT_NOW || !rguard__contact_speaks(&rep->peers, m.server_id) ||
+        is_too_new(rep, &m) || rguard__store_vote(rep) != 0 ||
+        (rep->node.muted && !RGUARD_TEST_OFF("mute")) ||
+        RGUARD_FP_IF("raftlog/send", "a message to a peer is dropped instead of being sent")) {
+        sending_over(rep, s, -ENOTCONN);
+        return 0;
+    }
+    if (m.type == RAFT_IO_INSTALL_SNAPSHOT) {
+        sending_over(rep, s, rguard__feed_begin(rep, m.server_id));
+        return 0;
+    }
+    rguard__floor_check(&rep->peers);
+    rguard__full_outgoing(rep, &m);
+    rguard__libraft_outgoing(&rep->libraft, &m);
+    s->status = rguard__message_send(&rep->peers, &m, sending_part_done, s, &s->parts);
+    if (s->parts == 0) {
+        sending_over(rep, s, -ENOTCONN);
+    }
+    return 0;
+}
+
+static struct rguard_sending *sending_get(rguard_replica *rep)
+{
+    struct rguard_sending *s = rep->pending.sending_free;
+    if (s != NULL) {
+        rep->pending.sending_free = s->next;
+        return s;
+    }
+    return malloc(sizeof *s);
+}
+
+static void sending_finish(rguard_replica *rep, struct rguard_sending *s)
+{
+    struct raft_io_send *req = s->req;
+    raft_io_send_cb cb = s->cb;
+    int status = s->status == 0 ? 0 : RAFT_NOCONNECTION;
+    s->next = rep->pending.sending_free;
+    rep->pending.sending_free = s;
+    if (cb != NULL) {
+        cb(req, status);
+    }
+}
+
+static void sending_part_done(void *user, int status)
+{
+    struct rguard_sending *s = user;
+    s->status = status != 0 ? status : s->status;
+    if (--s->parts > 0) {
+        return;
+    }
+    rguard_replica *rep = s->rep;
+    rguard__turn_begin(rep);
+    sending_finish(rep, s);
+    rguard__turn_end(rep);
+}
+
+/* Nothing was queued: libraft hears of it from the loop. */
+static void sending_over(rguard_replica *rep, struct rguard_sending *s, int status)
+{
+    rep->pending.send_dropped += status != 0;
+    s->status = status;
+    s->next = rep->pending.sends_failed;
+    rep->pending.sends_failed = s;
+    rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
+}
+
+void rguard__sends_failed(rguard_replica *rep)
+{
+    while (rep->pending.sends_failed != NULL) {
+        struct rguard_sending *s = rep->pending.sends_failed;
+        rep->pending.sends_failed = s->next;
+        sending_finish(rep, s);
+    }
+}
+
+/* A member that came with an older release after the first ticket waits there for its upgrade. */
+static bool is_too_new(rguard_replica *rep, const struct raft_message *m)
+{
+    if (m->type != RAFT_IO_APPEND_ENTRIES || RGUARD_TEST_OFF("too_new")) {
+        return false;
+    }
+    const bool lacks = rguard__contact_lacks(&rep->peers, m->server_id, RGUARD_CAN_TICKETS);
+    const bool known = rguard__contact(&rep->peers, m->server_id) != NULL;
+    const uint64_t version = known ? rguard__contact_version(&rep->peers, m->server_id) : 0;
+    if (!lacks && version >= rep->apply.engine.version) {
+        return false;
+    }
+    for (unsigned i = 0; i < m->append_entries.n_entries; i++) {
+        const struct raft_entry *e = &m->append_entries.entries[i];
+        struct rguard_ticket t;
+        if (e->type == RAFT_COMMAND && rguard__ticket_read(&e->buf, &t) &&
+            (lacks || t.version > version)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void rguard__sends_free(rguard_replica *rep)
+{
+    RGUARD_FREE_LIST(rep->pending.sending_free)
+}
+
+/* ---- a message for libraft ------------------------------------------------------------------- */
+
+void rguard__deliver(rguard_replica *rep, struct raft_message *m)
+{
+    bool mute = rep->node.muted && !RGUARD_TEST_OFF("mute");
+    if (mute || rep->node.dead || rep->libraft.recv_cb == NULL || rep->node.ended ||
+        is_barred_vote(rep, m) || rguard__libraft_must_wait(&rep->libraft, m)) {
+        rguard__rpc_discard(m);
+        return;
+    }
+    if (RGUARD_FP_IF("raftlog/receive",
+                     "a message from a peer is dropped before libraft sees it")) {
+        rguard__rpc_discard(m);
+        return;
+    }
+    if (m->type == RAFT_IO_INSTALL_SNAPSHOT && !rguard__snapshot_admit(rep, &m->install_snapshot)) {
+        rguard__rpc_discard(m);
+        return;
+    }
+    rguard__full_incoming(rep, m);
+    rguard__round_hear(rep, m);
+    rguard__before_receiving(rep, m);
+    rguard__libraft_receive(&rep->libraft, m);
+}
+
+/* A request below the vote floor is dropped. So is a vote for a node that was a candidate already
+ * when it was rolled back. */
+static bool is_barred_vote(const rguard_replica *rep, const struct raft_message *m)
+{
+    if (m->type == RAFT_IO_REQUEST_VOTE) {
+        return !rguard__floor_admits(&rep->peers, &m->request_vote);
+    }
+    return m->type == RAFT_IO_REQUEST_VOTE_RESULT && m->request_vote_result.vote_granted &&
+           !rguard__may_campaign(rep) && !RGUARD_TEST_OFF("late_vote");
+}
+
+void rguard__before_receiving(rguard_replica *rep, struct raft_message *m)
+{
+    if (m->type == RAFT_IO_APPEND_ENTRIES_RESULT && rguard__leads(rep->raft) &&
+        m->append_entries_result.rejected == 0) {
+        rguard__handover_acked(&rep->peers, m->server_id, m->append_entries_result.last_log_index);
+    }
+    if (m->type == RAFT_IO_REQUEST_VOTE) {
+        rguard__rematch_hear(&rep->peers, &m->request_vote);
+    }
+    struct rguard_restart restart = rguard__libraft_incoming(
+        &rep->libraft, m, rguard__contact_learns(&rep->peers, m->server_id));
+    if (restart.index != 0 && rguard_wal_truncate_suffix(rep->node.wal, restart.index) == 0) {
+        rguard__start_over(rep, restart.why);
+    }
+}

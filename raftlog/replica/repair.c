@@ -1,0 +1,489 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A replica whose directory is damaged does not start libraft. So it votes for nobody and
+ * acknowledges nothing, but it talks to its peers:
+ *
+ *     REPAIRING   it fetches the records that it misses, and gives others those that it has
+ *     RESYNCING   nobody has them, or records would not help: it asks the leader too (resync.c)
+ *
+ * For example, record 8 has rotted on node 1 and record 9 on node 2, and node 3 is gone. Each gets
+ * its record from the other. Both logs are what they were, so both start as voters.
+ *
+ * A replica that runs has in memory all that it has promised. What the scrub finds on its disk is
+ * mended beside its work. */
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <sys/param.h>
+
+#define LEAST_ROOM  (64u << 10)
+#define REMINDER_MS 10000u
+#define SERVING_MS  500u /* that a busy disk may need for the records of one answer */
+#define PATIENCE    10u  /* election timeouts */
+
+static void recall_members(rguard_replica *rep);
+static bool is_nameless(const rguard_replica *rep);
+static void resync_ask(rguard_replica *rep);
+static bool resync_is_permitted(const rguard_replica *rep, const struct rguard_aid *a);
+static bool resync_needs_no_grant(const rguard_replica *rep, uint64_t peer,
+                                  const struct rguard_aid *a);
+static void resync_tick(rguard_replica *rep);
+static bool resync_now(rguard_replica *rep, uint64_t term);
+
+/* For the notes and new metadata, which are written before anything is freed. */
+static bool has_room_to_heal(const rguard_replica *rep)
+{
+    return rguard__disk_room(&rep->storage) >= LEAST_ROOM || RGUARD_TEST_OFF("healing_room");
+}
+
+/* Each attempt that the disk spoils makes the journal longer. */
+static bool rests(const rguard_replica *rep)
+{
+    return rguard__now(&rep->node) - rep->healing.tried_ms < rep->healing.rest_ms;
+}
+
+/* Mends what has been offered to the log, which lacked @before until then. */
+static void mend(rguard_replica *rep, struct rguard_lack before)
+{
+    struct rguard_healing *h = &rep->healing;
+    if (rests(rep) || (h->rest_ms != 0 && !has_room_to_heal(rep))) {
+        return;
+    }
+    int rv = rguard__wal_mend_offered(rep->node.wal);
+    h->rest_ms = rv == 0 ? 0 : 2 * h->rest_ms + rep->node.opt.heartbeat_ms;
+    h->tried_ms = rguard__now(&rep->node);
+    if (rv != 0) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN, "log: a repair has failed: %s",
+                    rguard_strerror(rv));
+    }
+    const struct rguard_lack now = rguard__wal_lack(rep->node.wal);
+    if (rv == 0 && now.records < before.records) {
+        rguard__fetch_gained(&h->fetch);
+    }
+    if (now.places < before.places) {
+        rep->node.mended += before.places - now.places;
+    }
+    if (before.places > 0 && now.places == 0 && !now.hopeless) {
+        rguard__say(&rep->node, RGUARD_LOG_WARN, "log: whole again");
+        rguard__event(&rep->node, "repaired", "\"places\":%llu",
+                      (unsigned long long)rep->node.mended);
+    }
+}
+
+/* ---- before libraft starts ------------------------------------------------------------------- */
+
+int rguard__healing_begin(rguard_replica *rep, char *errmsg, size_t cap)
+{
+    static const char *const names[] = {"", "log", "snapshot", "state"};
+    struct rguard_healing *h = &rep->healing;
+    h->since_ms = h->said_ms = rguard__now(&rep->node);
+    h->uncovered = rguard__wal_lack(rep->node.wal).records;
+    rguard__say(&rep->node, RGUARD_LOG_WARN,
+                "the %s is damaged: this node heals from its peers, and has no vote until then",
+                names[rep->node.damage]);
+    rguard__event(&rep->node, "damage", "\"in\":\"%s\"", names[rep->node.damage]);
+    rguard__ladder_move(rep, RGUARD_LADDER_REPAIRING);
+    recall_members(rep);
+    int rv = rguard__connect(&rep->peers);
+    if (rv != 0) {
+        return rguard__fail(errmsg, cap, rv, "connections: %s", rguard_strerror(rv));
+    }
+    rguard__arm(&rep->node, RGUARD_TIMER_TICK, rep->node.opt.heartbeat_ms);
+    rguard__monitor(rep);
+    return 0;
+}
+
+static bool end_healing(rguard_replica *rep)
+{
+    rguard__ladder_move(rep, RGUARD_LADDER_SERVING);
+    rguard__say_backend(&rep->node);
+    rep->peers.identity.changed = true;
+    return true;
+}
+
+static bool is_whole(const rguard_replica *rep)
+{
+    const struct rguard_lack lack = rguard__wal_lack(rep->node.wal);
+    return rep->node.damage == RGUARD_DAMAGE_LOG && lack.places == 0 && !lack.hopeless;
+}
+
+/* Its log is whole, and the others may need its vote to get a leader at all. */
+static bool has_waited_enough(const rguard_replica *rep)
+{
+    return rep->node.damage == RGUARD_DAMAGE_STATE &&
+           rguard__now(&rep->node) - rep->healing.since_ms >
+               rguard__resync_pause(rep) + (uint64_t)PATIENCE * rep->node.opt.election_ms;
+}
+
+static void keep_in_touch(rguard_replica *rep, struct rguard_lack lack)
+{
+    rguard__arm(&rep->node, RGUARD_TIMER_TICK, rep->node.opt.heartbeat_ms);
+    rguard__contact_introduce(&rep->peers, 0, true);
+    rguard__enquiry_tick(&rep->peers);
+    if (rguard__now(&rep->node) - rep->healing.said_ms >= REMINDER_MS) {
+        rep->healing.said_ms = rguard__now(&rep->node);
+        rguard__say(&rep->node, RGUARD_LOG_ERROR,
+                    "not healed yet: waiting for %s%s%s; nothing has been given up",
+                    has_room_to_heal(rep) ? "" : "room on the disk, and for ",
+                    lack.records > 0 && !lack.hopeless ? "a peer that has the records, or " : "",
+                    is_nameless(rep)
+                        ? "a person: a directory of release 0.1 is not re-synced, so move it away "
+                          "and start again"
+                        : "a leader with a majority of the others");
+    }
+}
+
+bool rguard__healing_step(rguard_replica *rep, bool tick)
+{
+    struct rguard_healing *h = &rep->healing;
+    if (!rguard__is_healing(&rep->node) || rep->node.closing) {
+        return false;
+    }
+    const struct rguard_lack lack = rguard__wal_lack(rep->node.wal);
+    const bool vain = rguard__fetch_is_vain(&rep->peers, &h->fetch);
+    if (tick) {
+        keep_in_touch(rep, lack);
+    }
+    if (vain && lack.places > 0 && lack.records != h->uncovered) {
+        h->uncovered = lack.records;
+        (void)rguard__cover(&rep->node, rep->node.wal);
+    }
+    if (tick && lack.places > 0 && (lack.records == 0 || h->rest_ms != 0) && !lack.hopeless) {
+        mend(rep, lack); /* the disk has refused it before */
+    }
+    if (is_whole(rep) || has_waited_enough(rep)) {
+        h->diverged = rep->node.damage == RGUARD_DAMAGE_STATE;
+        rep->node.damage = RGUARD_DAMAGE_NONE;
+        return end_healing(rep);
+    }
+    rguard__fetch_ask(&rep->peers, &h->fetch);
+    if (tick && (vain || lack.hopeless || rep->node.damage != RGUARD_DAMAGE_LOG)) {
+        resync_ask(rep);
+    }
+    return false;
+}
+
+/* ---- while it runs --------------------------------------------------------------------------- */
+
+static void mend_in_use(rguard_replica *rep)
+{
+    const struct rguard_lack lack = rguard__wal_lack(rep->node.wal);
+    if (lack.places == 0) {
+        return;
+    }
+    bool helped = rguard__fetch_from_memory(&rep->peers);
+    mend(rep, lack);
+    if (!helped) {
+        rguard__fetch_ask(&rep->peers, &rep->healing.fetch);
+    }
+}
+
+void rguard__healing_tick(rguard_replica *rep)
+{
+    if (rep->node.muted || rep->node.closing) {
+        return;
+    }
+    if (rguard__heals(&rep->node) && !rests(rep)) {
+        if (!rguard__scrub_tick(&rep->storage, &rep->healing.scrub)) {
+            rguard__storage_failed(rep, -ENOENT, "the log's file has been deleted");
+            return;
+        }
+        mend_in_use(rep);
+    }
+    resync_tick(rep);
+}
+
+/* ---- from peers ------------------------------------------------------------------------------ */
+
+static bool take_copies(rguard_replica *rep, uint64_t peer, const struct rguard_aid *a)
+{
+    const struct rguard_lack lack = rguard__wal_lack(rep->node.wal);
+    const uint64_t had = rep->healing.fetch.fetched;
+    bool good = rguard__fetch_hear(&rep->peers, &rep->healing.fetch, peer, *a);
+    if (rep->healing.fetch.fetched != had) {
+        mend(rep, lack);
+    }
+    return good;
+}
+
+/* False: it is refused. */
+static bool hear(rguard_replica *rep, uint64_t peer, const struct rguard_aid *a)
+{
+    struct rguard_healing *h = &rep->healing;
+    switch (a->kind) {
+        case RGUARD_AID_WANTS:
+            rguard__watch_excuse(&rep->node, SERVING_MS);
+            rguard__fetch_serve(&rep->peers, &h->fetch, peer, *a);
+            rguard__watch_pulse(&rep->node);
+            return true;
+        case RGUARD_AID_COPIES:
+            return take_copies(rep, peer, a);
+        case RGUARD_AID_MAY_I:
+            if (!rguard__awaits_heir(rep)) {
+                rguard__permit_consider(&rep->peers, &h->permit, peer, a->echo);
+            }
+            return true;
+        case RGUARD_AID_ENDS_ASK:
+            rguard__ends_answer(&rep->peers, peer, a);
+            return true;
+        case RGUARD_AID_ENDS:
+        case RGUARD_AID_LEADS:
+        case RGUARD_AID_LOST:
+            return rguard__ends_hear(&rep->peers, peer, a);
+        default:
+            return false;
+    }
+}
+
+bool rguard__healing_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body, size_t len)
+{
+    struct rguard_aid a;
+    if (rguard__is_silent(&rep->node) || rep->node.closing || rep->node.seams.open_ruin == NULL) {
+        return false;
+    }
+    if (!rguard__may_aid(&rep->peers, rguard__contact(&rep->peers, peer)) ||
+        !rguard__aid_read(body, len, &a)) {
+        rep->healing.refused++;
+        return false;
+    }
+    if (resync_is_permitted(rep, &a)) {
+        return resync_now(rep, a.term) && end_healing(rep);
+    }
+    rep->healing.refused += !hear(rep, peer, &a);
+    if (resync_needs_no_grant(rep, peer, &a)) {
+        return resync_now(rep, 0) && end_healing(rep);
+    }
+    return a.kind == RGUARD_AID_COPIES && rguard__healing_step(rep, false);
+}
+
+/* ---- re-sync --------------------------------------------------------------------------------- */
+
+/* Re-sync: a member gives up what cannot be mended, and a leader sends it all again.
+ *
+ *     1. it waits, the longer the more re-syncs it has had lately;
+ *     2. the leader permits it (protocol/permit.c);
+ *     3. it notes its vote floor (util/vote_floor.h);
+ *     4. the log is cut before its damage, or goes as a whole with the snapshots
+ *        (storage/remains.c); term and vote stay;
+ *     5. libraft starts, and the node votes by its floor.
+ *
+ * The floor keeps elections safe; the permit keeps a node from giving up the last copy. A node that
+ * lacks only its snapshots may be needed to elect a leader at all. If no permit comes, it is
+ * content with a running voter whose log reaches as far as its own.
+ *
+ * Invariant: a permit counts only in the process that has asked for it, and in which libraft has
+ * never run. So the cluster has shown that it works without this member since its last promise. A
+ * running replica that gets one ends, and the next process asks again. */
+
+#define MOST_RECENT 7u   /* the pause doubles with each */
+#define FORGIVEN    100u /* election timeouts, for one of them */
+#define GRANT_WAIT  2u   /* election timeouts, for a permit that a node can do without */
+#define HOUR_MS     3600000u
+
+/* ---- what the last process has left ---------------------------------------------------------- */
+
+/* Finds whom to talk to, without libraft.
+ * As hearsay, which any log and any card is ahead of (protocol/addresses.c). */
+static void recall_members(rguard_replica *rep)
+{
+    struct rguard_card *newest = &rep->peers.enquiry.newest;
+    if (newest->members.n > 0) {
+        return;
+    }
+    raft_configuration_close(&newest->members);
+    const uint64_t cluster = rguard__last_members(&rep->node, rep->node.wal, &newest->members);
+    newest->last_index = 1;
+    if (rep->node.member.cluster == 0 && rguard__wal_is_forgetful(rep->node.wal)) {
+        rep->node.member.cluster = cluster;
+        rep->node.net->cluster(rep->node.channel, cluster, 0);
+    }
+}
+
+void rguard__healing_open(rguard_replica *rep)
+{
+    struct rguard_healing *h = &rep->healing;
+    if (rep->node.seams.open_ruin == NULL) {
+        return;
+    }
+    rguard__notes_load(&rep->node, &h->notes);
+    h->since_ms = h->forgiven_ms = rguard__now(&rep->node);
+    if ((h->notes.flags & RGUARD_NOTE_DIVERGED) != 0 && rguard__heals(&rep->node) &&
+        rep->node.damage == RGUARD_DAMAGE_NONE) {
+        rep->node.damage = RGUARD_DAMAGE_STATE;
+    }
+    if (h->notes.members.n > 0 && rguard_wal_last_index(rep->node.wal) == 0) {
+        recall_members(rep);
+    }
+}
+
+/* ---- asking ---------------------------------------------------------------------------------- */
+
+bool rguard__resync(rguard_replica *rep)
+{
+    rep->healing.diverged = rguard__heals(&rep->node);
+    return rep->healing.diverged;
+}
+
+void rguard__resync_cancel(rguard_replica *rep)
+{
+    struct rguard_healing *h = &rep->healing;
+    h->diverged = false;
+    if ((h->notes.flags & RGUARD_NOTE_DIVERGED) != 0) {
+        h->notes.flags &= ~(uint32_t)RGUARD_NOTE_DIVERGED;
+        (void)rguard__notes_store(&rep->node, &h->notes);
+    }
+}
+
+bool rguard__was_resynced(const rguard_replica *rep)
+{
+    return (rep->healing.notes.flags & RGUARD_NOTE_RESYNCED) != 0;
+}
+
+uint64_t rguard__resync_pause(const rguard_replica *rep)
+{
+    const uint32_t recent = MIN(rep->healing.notes.resyncs, MOST_RECENT);
+    return recent == 0 ? 0 : (uint64_t)rep->node.opt.election_ms << (recent - 1);
+}
+
+static uint64_t echo(const rguard_replica *rep)
+{
+    return rep->node.nonce + rep->healing.resyncs;
+}
+
+/* Its directory is of the first release, and so gets no re-sync.
+ * A directory that is about to get an id, or has lost it, follows any leader that counts it as a
+ * member. Not one of the first release, which may be all that is left of another cluster. */
+static bool is_nameless(const rguard_replica *rep)
+{
+    const struct rguard_wal_member *m = &rep->node.member;
+    return m->cluster == 0 && m->proposed == 0 && m->returning == 0 &&
+           !rguard__wal_is_forgetful(rep->node.wal);
+}
+
+static void resync_ask(rguard_replica *rep)
+{
+    if (is_nameless(rep) || !has_room_to_heal(rep) ||
+        rguard__now(&rep->node) - rep->healing.since_ms < rguard__resync_pause(rep)) {
+        return;
+    }
+    if (rep->node.ladder == RGUARD_LADDER_REPAIRING) {
+        rguard__ladder_move(rep, RGUARD_LADDER_RESYNCING);
+    }
+    if (!rep->node.started) {
+        rguard__ends_ask(&rep->peers);
+    }
+    rguard__aid_send(&rep->peers, 0,
+                     (struct rguard_aid){.kind = RGUARD_AID_MAY_I, .echo = echo(rep)});
+}
+
+/* Is @a the answer to that? */
+static bool resync_is_permitted(const rguard_replica *rep, const struct rguard_aid *a)
+{
+    bool asked =
+        rep->node.ladder == RGUARD_LADDER_RESYNCING || (rep->healing.diverged && !is_nameless(rep));
+    return a->kind == RGUARD_AID_YOU_MAY && asked && a->echo == echo(rep) &&
+           (rep->node.member.cluster == 0 || rguard__aid_is_ours(&rep->peers, a));
+}
+
+/* Tells whether the answer @a shows that this node, which has no usable snapshot, may give up its log without
+ * a leader's grant. */
+static bool resync_needs_no_grant(const rguard_replica *rep, uint64_t peer,
+                                  const struct rguard_aid *a)
+{
+    const struct rguard_node *node = &rep->node;
+    if ((a->kind != RGUARD_AID_ENDS && a->kind != RGUARD_AID_LEADS) || a->echo != node->nonce ||
+        node->ladder != RGUARD_LADDER_RESYNCING || node->damage != RGUARD_DAMAGE_SNAPSHOT ||
+        !rguard__aid_is_ours(&rep->peers, a) || RGUARD_TEST_OFF("resync_unled")) {
+        return false;
+    }
+    const struct rguard_log_end own = rguard__log_end(node), theirs = {a->term, a->index};
+    const uint64_t wait = rguard__resync_pause(rep) + (uint64_t)GRANT_WAIT * node->opt.election_ms;
+    return rguard__now(node) - rep->healing.since_ms >= wait && own.term != 0 &&
+           rguard__conf_votes(rguard__newest_members(&rep->peers), peer) &&
+           rguard__floor_is_reached(node, theirs) &&
+           (rguard__log_reaches(theirs, own) || RGUARD_TEST_OFF("resync_last_copy"));
+}
+
+static void resync_tick(rguard_replica *rep)
+{
+    struct rguard_healing *h = &rep->healing;
+    const uint64_t now = rguard__now(&rep->node);
+    if (h->diverged) {
+        resync_ask(rep);
+    } else if (h->notes.resyncs > 0 &&
+               now - h->forgiven_ms > (uint64_t)FORGIVEN * rep->node.opt.election_ms) {
+        h->forgiven_ms = now;
+        h->notes.resyncs--;
+        (void)rguard__notes_store(&rep->node, &h->notes);
+    } else if (rguard__was_resynced(rep) && now - h->since_ms > HOUR_MS) {
+        h->notes.flags &= ~(uint32_t)RGUARD_NOTE_RESYNCED;
+        (void)rguard__notes_store(&rep->node, &h->notes);
+    }
+}
+
+/* ---- permitted ------------------------------------------------------------------------------- */
+
+static int note_attempt(rguard_replica *rep)
+{
+    struct rguard_notes *notes = &rep->healing.notes;
+    struct raft_configuration members;
+    if (rguard__conf_copy(rguard__newest_members(&rep->peers), &members) == 0) {
+        raft_configuration_close(&notes->members);
+        notes->members = members;
+    }
+    notes->resyncs = MIN(notes->resyncs + 1, MOST_RECENT);
+    int rv = rguard__notes_store(&rep->node, notes);
+    return rv != 0 ? rv : rguard__floor_raise(&rep->node);
+}
+
+static void start_anew(rguard_replica *rep, uint64_t term)
+{
+    struct rguard_healing *h = &rep->healing;
+    const bool diverged = (h->notes.flags & RGUARD_NOTE_DIVERGED) != 0;
+    bool all = diverged || rep->node.damage != RGUARD_DAMAGE_LOG || h->resyncs > 0;
+    char why[512] = "";
+    int rv = rguard__give_up(&rep->node, term, &all);
+    if (rv == 0) {
+        rv = rguard__storage_open(&rep->node, why, sizeof why);
+    }
+    if (rv == 0) {
+        rv = rguard__identity_open(&rep->peers);
+    }
+    if (rv != 0) {
+        rguard__say(&rep->node, RGUARD_LOG_ERROR, "re-sync: %s %s", rguard_strerror(rv), why);
+        rguard__node_die(&rep->node, "its storage failed");
+    }
+    if (diverged) {
+        h->notes.flags = RGUARD_NOTE_RESYNCED;
+        (void)rguard__notes_store(&rep->node, &h->notes);
+    }
+    h->resyncs++;
+    h->forgiven_ms = rguard__now(&rep->node);
+    const unsigned long long kept = rguard_wal_last_index(rep->node.wal);
+    rguard__say(&rep->node, RGUARD_LOG_WARN,
+                "re-sync: %s given up, the leader sends all behind entry %llu",
+                all ? "log and snapshots are" : "the end of the log is", kept);
+    rguard__event(&rep->node, "resync", "\"kept\":%llu", kept);
+}
+
+/* Gives up the log. @term is the leader's, or 0 without a grant. Returns false if the disk takes no
+ * note of it, and nothing has happened. */
+static bool resync_now(rguard_replica *rep, uint64_t term)
+{
+    struct rguard_healing *h = &rep->healing;
+    if (rep->node.started) {
+        h->notes.flags |= RGUARD_NOTE_DIVERGED;
+        if (rguard__notes_store(&rep->node, &h->notes) == 0) {
+            rguard__node_die(&rep->node, "its state is wrong, and the next process re-syncs");
+        }
+        /* It pauses longer each time, or no other member would ever get its turn. */
+        h->notes.resyncs = MIN(h->notes.resyncs + 1, MOST_RECENT);
+    } else if ((has_room_to_heal(rep) || RGUARD_TEST_OFF("resync_room")) &&
+               note_attempt(rep) == 0) { /* The disk may have filled since the node asked. */
+        start_anew(rep, term);
+        return true;
+    }
+    h->since_ms = rguard__now(&rep->node);
+    return false;
+}

@@ -1,0 +1,280 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Snapshots between the engine and their files. libraft says when, and sees none of the data. While
+ * the replica runs, files are written and read on a worker, so that heartbeats go on. */
+#include "raftlog/replica/replica.h"
+
+#include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <stdlib.h>
+
+/* ---- storing one ----------------------------------------------------------------------------- */
+
+struct put
+{
+    rguard_replica *rep;
+    struct raft_io_snapshot_put *req;
+    raft_io_snapshot_put_cb cb;
+    struct rguard_put file;
+    bool views;      /* the worker has a view to write */
+    int refusal;     /* of the engine, in there */
+    uint64_t sender; /* the leader, if the snapshot is from there */
+};
+
+static int find_data(struct put *p);
+static int put_first(struct put *p);
+static int put_next(struct put *p);
+static void put_work(void *user);
+static void put_done(void *user);
+static void put_over(struct put *p);
+static struct rguard_followers followers(rguard_replica *rep);
+static void put_free(struct put *p);
+static void end_if_unloadable(struct put *p);
+static int refuse_put(rguard_replica *rep, unsigned trailing, struct raft_io_snapshot_put *req,
+                      raft_io_snapshot_put_cb cb);
+
+int rguard__snapshot_put(struct raft_io *io, unsigned trailing, struct raft_io_snapshot_put *req,
+                         const struct raft_snapshot *snapshot, raft_io_snapshot_put_cb cb)
+{
+    rguard_replica *rep = io->impl;
+    struct put *p = malloc(sizeof *p);
+    if (p == NULL) {
+        return refuse_put(rep, trailing, req, cb);
+    }
+    *p = (struct put){.rep = rep,
+                      .req = req,
+                      .cb = cb,
+                      .file = rguard__put_begin(&rep->storage, snapshot, trailing == 0)};
+    if (find_data(p) != 0 || put_first(p) != 0) {
+        put_free(p);
+        return refuse_put(rep, trailing, req, cb);
+    }
+    /* cppcheck-suppress memleak ; put_done() frees it */
+    return 0;
+}
+
+/* Where the data comes from, if it is not in libraft's buffer. */
+static int find_data(struct put *p)
+{
+    struct rguard_apply *ap = &p->rep->apply;
+    if (p->file.installs) {
+        p->sender = rguard__followed(p->rep->raft);
+        if (p->file.snapshot->n_bufs == 1 && p->file.bufs->base == NULL) {
+            p->file.writer = rguard__intake_take(p->rep);
+        }
+        return 0;
+    }
+    if (ap->frozen.held) {
+        p->views = ap->view.open;
+        p->file.files = ap->engine.view_files != NULL;
+        p->file.bufs = &ap->frozen.slice;
+        p->file.last = false;
+    }
+    rguard__check_begin(ap, p->file.snapshot->index);
+    if (ap->engine.digest_snapshot != NULL && !p->file.files) { /* view.c checks those */
+        p->file.check = rguard__check_stored;
+        p->file.user = p->rep;
+    }
+    return ap->section.take != NULL ? ap->section.take(ap, &p->file.section) : 0;
+}
+
+static int put_first(struct put *p)
+{
+    rguard_replica *rep = p->rep;
+    p->file.alone = rep->content.withheld != 0;
+    if (p->file.installs || !rguard__needs_vouching(&rep->peers)) {
+        return put_next(p);
+    }
+    rep->content.waiting = p;
+    rep->content.doubted = false;
+    rguard__vouch_begin(&rep->peers, (struct rguard_digest_at){p->file.snapshot->index,
+                                                               rguard__engine_digest(&rep->apply)});
+    return 0;
+}
+
+void rguard__snapshot_settle(rguard_replica *rep)
+{
+    struct put *p = rep->content.waiting;
+    const bool moot = rep->content.doubted || rep->node.muted || rep->node.ended;
+    if (p == NULL || (rep->peers.vouch.open && !moot)) {
+        return;
+    }
+    const enum rguard_fate fate = moot ? RGUARD_FATE_GIVEN_UP : rguard__content_fate(rep);
+    rep->content.waiting = NULL;
+    rep->peers.vouch.open = false;
+    p->file.alone = p->file.alone && fate == RGUARD_FATE_TRUSTED;
+    if (fate == RGUARD_FATE_WITHHELD) {
+        rguard__backfill_retain(rep, &p->file);
+    }
+    if (fate == RGUARD_FATE_GIVEN_UP || put_next(p) != 0) {
+        p->file.status = RGUARD_ECANCELED;
+        put_over(p);
+        rguard__compaction_soon(&rep->storage);
+    }
+}
+
+/* Loop and worker take turns, so that whatever else the loop has to do comes between two slices. */
+static int put_next(struct put *p)
+{
+    rguard_replica *rep = p->rep;
+    struct rguard_violation v;
+    p->file.spared = rguard__feeds_oldest(rep);
+    if (!p->file.last && !p->views) {
+        p->file.status = rguard__frozen_next(&rep->apply, &p->file.last, &v);
+    }
+    if (p->file.status == RGUARD_EVIOLATION) {
+        rguard__suspect(rep, &v);
+        p->file.status = RGUARD_ECANCELED;
+    }
+    return rep->node.net->work(rep->node.channel, put_work, put_done, p);
+}
+
+static void put_work(void *user)
+{
+    struct put *p = user;
+    struct rguard_apply *ap = &p->rep->apply;
+    rguard__put_write(&p->file);
+    if (p->file.status == 0 && p->views) {
+        rguard_stream out = {.write = rguard__writer_add, .user = &p->file.writer};
+        p->file.status = rguard__view_write(ap, &out);
+        p->refusal = out.status == 0 && !ap->check.failed ? p->file.status : 0;
+        rguard__put_write(&p->file);
+    }
+    if (p->file.status == 0 && p->file.installs && ap->loading.what.reason != 0) {
+        ap->loading.status = rguard__load_stored(p->rep, p->file.snapshot);
+    }
+}
+
+static void put_done(void *user)
+{
+    struct put *p = user;
+    rguard_replica *rep = p->rep;
+    struct rguard_violation v;
+    rguard__turn_begin(rep);
+    p->views = false;
+    if (p->refusal != 0 && rep->apply.frozen.held && !rep->node.ended &&
+        rguard__no_snapshot(&rep->apply, p->refusal, &v)) {
+        rguard__suspect(rep, &v);
+    }
+    if (p->file.status != 0 || p->file.last) {
+        put_over(p);
+    } else if (put_next(p) != 0) {
+        p->file.status = -ENOMEM;
+        rguard__put_write(&p->file);
+        put_over(p);
+    }
+    rguard__turn_end(rep);
+}
+
+static void put_over(struct put *p)
+{
+    rguard_replica *rep = p->rep;
+    const struct rguard_followers all = followers(rep);
+    struct raft_buffer *bufs = p->file.snapshot->bufs;
+    if (p->file.status == 0 && p->file.snapshot->n_bufs == 1) {
+        bufs->len = p->file.writer.head.bytes; /* that of a view was not known */
+    }
+    end_if_unloadable(p);
+    rguard__put_end(&rep->storage, &p->file, &all);
+    rguard__monitor_snapshot(rep, &p->file);
+    if (!p->file.installs) {
+        rguard__blame_made(rep, &p->file);
+    } else if (p->file.status == 0) {
+        rguard__blame_installed(rep, p->sender);
+    }
+    if (!RGUARD_TEST_OFF("awaited_once")) {
+        rep->transfers.awaited = false; /* a follower that still waits asks again */
+    }
+    if (p->file.status == 0 && p->file.alone && p->file.tight != 0) {
+        rguard__content_trusted(rep);
+    }
+    if (p->file.log_reset) {
+        rguard__says_cut(&rep->peers, 0);
+    }
+    if (p->file.status != 0 && p->file.installs && !rep->node.ended) {
+        /* libraft 0.15 has emptied its log in memory already, and takes the leader's next attempt
+         * for done: it would go on behind a snapshot that is nowhere. */
+        rguard__node_die(&rep->node, "a snapshot that replaces the log could not be stored");
+    }
+    p->cb(p->req, p->file.status == 0 ? 0 : RAFT_IOERR);
+    if (p->file.installs && rep->apply.loading.what.reason != 0) { /* libraft has been closed */
+        rep->apply.loading.status = RGUARD_ECANCELED;
+        (void)rguard__loading_end(&rep->apply);
+        rguard__free_forgotten(bufs);
+    }
+    put_free(p);
+}
+
+static struct rguard_followers followers(rguard_replica *rep)
+{
+    struct rguard_followers all = {.n = 0};
+    for (unsigned i = 0; i < rep->peers.n_contacts; i++) {
+        const struct rguard_contact *c = rguard__contact(&rep->peers, rep->peers.contacts[i].peer);
+        if (c != NULL) {
+            all.each[all.n++] = (struct rguard_follower){c->peer, c->heard_ms, c->given};
+        }
+    }
+    return all;
+}
+
+static void put_free(struct put *p)
+{
+    (void)rguard__writer_end(&p->file.writer, RGUARD_ECANCELED);
+    free(p->file.section.base);
+    free(p);
+}
+
+/* The log on disk has not been replaced yet: without this file the next process starts as this one
+ * has. */
+static void end_if_unloadable(struct put *p)
+{
+    rguard_replica *rep = p->rep;
+    const int error = rep->apply.loading.status;
+    if (p->file.status == 0 && p->file.installs && !rep->node.ended &&
+        rguard__blames_snapshot(error) && !RGUARD_TEST_OFF("snapshot_unloadable")) {
+        (void)rguard__snapshot_remove(&rep->storage, p->file.snapshot);
+        (void)rguard__loading_end(&rep->apply);
+        rguard__blame_unloadable(rep, p->file.snapshot->index, error);
+    }
+}
+
+void rguard__snapshot_refused(rguard_replica *rep)
+{
+    struct raft_io_snapshot_put *req = rep->pending.put_refused;
+    rep->pending.put_refused = NULL;
+    if (req != NULL) {
+        rep->pending.put_refused_cb(req, RAFT_IOERR);
+    }
+}
+
+/* An own snapshot can wait, but a follower that is told so at once becomes unavailable: it hears of
+ * it from the loop. One from the leader has emptied libraft's log already. */
+static int refuse_put(rguard_replica *rep, unsigned trailing, struct raft_io_snapshot_put *req,
+                      raft_io_snapshot_put_cb cb)
+{
+    if (trailing == 0 || RGUARD_TEST_OFF("put_refused")) {
+        return RAFT_NOMEM;
+    }
+    rguard__compaction_failed(&rep->storage);
+    rep->pending.put_refused = req;
+    rep->pending.put_refused_cb = cb;
+    rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
+    return 0;
+}
+
+/* ---- one for a follower ---------------------------------------------------------------------- */
+
+/* libraft gets an empty one. When it sends that, feed.c learns for whom it is. */
+int rguard__snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *req,
+                         raft_io_snapshot_get_cb cb)
+{
+    const rguard_replica *rep = io->impl;
+    struct raft_snapshot *s = rguard__snapshot_new();
+    if (s == NULL) {
+        return RAFT_NOMEM;
+    }
+    s->index = rguard__snapshot_index(rep->raft);
+    cb(req, s, 0);
+    return 0;
+}

@@ -1,0 +1,294 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The recovery ladder: which state may follow which, and what must hold in each.
+ *
+ *     SERVING -> VIOLATED -> CONTAINED -> LOG_VERIFIED -> ROLLED_BACK -> PROBATION -> SERVING
+ *                   |           |  +-- PRECISE: ROLLED_BACK
+ *                   +-----------+--> GASPED -> (process ends)          POISONED (applies nothing)
+ *
+ *     at the start: SERVING -> REPAIRING [-> RESYNCING] -> SERVING
+ *
+ *     SERVING       takes part in everything
+ *     VIOLATED      a violation is recorded; nothing has been decided
+ *     CONTAINED     muted: sends nothing, acknowledges nothing, votes for nobody, hears no tick
+ *     LOG_VERIFIED  muted; the log on disk has been checked
+ *     ROLLED_BACK   muted; the state is the one of last_applied
+ *     PROBATION     votes and acknowledges, no candidate, until its digest agrees with a quorum
+ *     REPAIRING     libraft is not started; missing records are fetched (healing.c)
+ *     RESYNCING     the same, and the leader is asked for a re-sync
+ *     GASPED        muted; the notice is out and the process is about to end
+ *     POISONED      muted; one entry failed twice, the log is intact, nothing is applied any more
+ *
+ * Every move is stamped into the trace ring, and is an event and a probe (monitor.c). */
+#include "raftlog/replica/replica.h"
+
+#include "guard/violation/crash.h"
+
+#include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
+#include <raftguard/trace.h>
+
+#include <errno.h>
+#include <limits.h>
+#include <signal.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/param.h>
+#include <unistd.h>
+
+#define BIT(s) (1u << (s))
+
+static const struct
+{
+    const char *name;
+    uint32_t to;  /* states that may follow */
+    bool muted;   /* invariant: rep->node.muted is this */
+    bool decides; /* VIOLATED only: muted may still be either */
+} states[] = {
+    [RGUARD_LADDER_SERVING] = {"serving",
+                               BIT(RGUARD_LADDER_REPAIRING) | BIT(RGUARD_LADDER_VIOLATED) |
+                                   BIT(RGUARD_LADDER_GASPED),
+                               false, false},
+    [RGUARD_LADDER_VIOLATED] = {"violated",
+                                BIT(RGUARD_LADDER_CONTAINED) | BIT(RGUARD_LADDER_GASPED), false,
+                                true},
+    [RGUARD_LADDER_CONTAINED] = {"contained",
+                                 BIT(RGUARD_LADDER_LOG_VERIFIED) | BIT(RGUARD_LADDER_ROLLED_BACK) |
+                                     BIT(RGUARD_LADDER_GASPED) | BIT(RGUARD_LADDER_POISONED),
+                                 true, false},
+    [RGUARD_LADDER_LOG_VERIFIED] = {"log_verified",
+                                    BIT(RGUARD_LADDER_ROLLED_BACK) | BIT(RGUARD_LADDER_GASPED),
+                                    true, false},
+    [RGUARD_LADDER_ROLLED_BACK] = {"rolled_back",
+                                   BIT(RGUARD_LADDER_PROBATION) | BIT(RGUARD_LADDER_VIOLATED) |
+                                       BIT(RGUARD_LADDER_GASPED) | BIT(RGUARD_LADDER_POISONED),
+                                   true, false},
+    [RGUARD_LADDER_PROBATION] = {"probation",
+                                 BIT(RGUARD_LADDER_SERVING) | BIT(RGUARD_LADDER_VIOLATED) |
+                                     BIT(RGUARD_LADDER_GASPED),
+                                 false, false},
+    [RGUARD_LADDER_REPAIRING] = {"repairing",
+                                 BIT(RGUARD_LADDER_SERVING) | BIT(RGUARD_LADDER_RESYNCING) |
+                                     BIT(RGUARD_LADDER_GASPED),
+                                 true, false},
+    [RGUARD_LADDER_RESYNCING] = {"resyncing",
+                                 BIT(RGUARD_LADDER_SERVING) | BIT(RGUARD_LADDER_GASPED), true,
+                                 false},
+    [RGUARD_LADDER_GASPED] = {"gasped", 0, true, false},
+    [RGUARD_LADDER_POISONED] = {"poisoned", BIT(RGUARD_LADDER_GASPED), true, false},
+};
+
+#define N_STATES (sizeof states / sizeof states[0])
+
+const char *rguard_ladder_state_name(uint32_t state)
+{
+    return state < N_STATES ? states[state].name : "?";
+}
+
+bool rguard__ladder_allows(uint32_t from, uint32_t to)
+{
+    return from < N_STATES && to < N_STATES && (states[from].to & BIT(to)) != 0;
+}
+
+void rguard__ladder_move(rguard_replica *rep, uint32_t to)
+{
+    uint32_t from = rep->node.ladder;
+    RGUARD_FP_POINT("raftlog/ladder", "before the recovery ladder moves to another state");
+    RGUARD_ASSERT(rguard__ladder_allows(from, to));
+    if (!states[to].decides) {
+        rep->node.muted = states[to].muted;
+    }
+    rep->node.ladder = to;
+    rguard_trace(RGUARD_TRACE_LADDER, rguard__term(rep->raft), rguard__applied(rep->raft), from,
+                 to);
+    if (to == RGUARD_LADDER_VIOLATED && rep->node.opt.host != NULL) {
+        rguard__notice_send(&rep->peers); /* no signal handler has */
+    }
+    rguard__monitor_ladder(rep, from, to);
+    if (to == RGUARD_LADDER_CONTAINED) {
+        rguard_trace(RGUARD_TRACE_CONTAINED, rguard__term(rep->raft), rguard__applied(rep->raft), 0,
+                     0);
+    } else if (to == RGUARD_LADDER_SERVING) {
+        rguard_trace(RGUARD_TRACE_SERVING, rguard__term(rep->raft), rguard__applied(rep->raft), 0,
+                     0);
+    }
+}
+
+bool rguard__may_campaign(const rguard_replica *rep)
+{
+    return rep->node.ladder == RGUARD_LADDER_SERVING && !rep->node.closing &&
+           rguard__may_stand(&rep->node) && !rep->peers.enquiry.removed &&
+           !rguard__installing(rep->raft) && !rguard__full_holds_back(rep);
+}
+
+/* ---- fatal errors ---------------------------------------------------------------------------- */
+
+/* The process cannot go on. A leader sends its notice first; a supervisor starts the next process,
+ * which verifies the log and replays it. */
+
+/* A fault outside a window ends the process in a signal handler, which cannot call the program's
+ * log. It writes to standard error and to a file, and that is logged here, by the next process. */
+void rguard__expect_faults(const struct rguard_node *node, const char *dir)
+{
+    char path[PATH_MAX + 1], text[512], names[RGUARD__NAMES_BYTES];
+    struct rguard_violation v;
+    if (node->opt.log != NULL) {
+        rguard__crash_aloud(true);
+    }
+    snprintf(path, sizeof path, "%s/crash", dir);
+    if (!rguard__crash_offer(path) || node->opt.log == NULL || rguard_crash_read(path, &v) != 0) {
+        return;
+    }
+    (void)rguard_violation_text(&v, text, sizeof text);
+    rguard__crash_names(path, names);
+    rguard__say(node, RGUARD_LOG_ERROR, "the last run ended by: %s%s%s%s", text,
+                names[0] != '\0' ? " in " : "", names,
+                v.signo == SIGABRT ? " (an abort; what was logged before it says why)" : "");
+    (void)unlink(path);
+}
+
+void rguard__last_words(struct rguard_node *node, const char *why)
+{
+    rguard_replica *rep = (rguard_replica *)node;
+    rguard__say(&rep->node, RGUARD_LOG_ERROR, "the process ends: %s", why);
+    rguard__notice_send(&rep->peers);
+    if (rep->node.ladder != RGUARD_LADDER_SERVING && !rep->node.dead) {
+        (void)rguard__durable_void(&rep->apply); /* in doubt: the next process makes it anew */
+    }
+    if (rguard__ladder_allows(rep->node.ladder, RGUARD_LADDER_GASPED)) {
+        rguard__ladder_move(rep, RGUARD_LADDER_GASPED);
+    }
+    rguard__monitor_end(rep, why);
+    if (rep->node.seams.die != NULL) {
+        rep->node.seams.die(rep->node.seams.user);
+    }
+}
+
+/* The log on disk can no longer be extended. Everything that follows happens in this order because
+ * a leader that reports a failed append while it still leads lets the replicas diverge (D1). */
+void rguard__storage_failed(rguard_replica *rep, int status, const char *what)
+{
+    if (rep->node.dead) {
+        return;
+    }
+    rep->node.dead = true;
+    rguard__say(&rep->node, RGUARD_LOG_ERROR, "storage failed: %s: %s; %s", what,
+                rguard_strerror(status), "nothing more is accepted");
+    rguard__notice_send(&rep->peers);
+    if (rep->node.ladder == RGUARD_LADDER_SERVING || rep->node.ladder == RGUARD_LADDER_PROBATION) {
+        rguard__ladder_move(rep, RGUARD_LADDER_VIOLATED);
+        rguard__ladder_move(rep, RGUARD_LADDER_CONTAINED);
+    }
+}
+
+int rguard__store_vote(rguard_replica *rep)
+{
+    int rv = rguard__vote_flush(&rep->storage);
+    if (rv != 0) {
+        rguard__storage_failed(rep, rv, "term and vote");
+    }
+    return rv;
+}
+
+/* The truncation that was just queued becomes durable first. */
+void rguard__start_over(rguard_replica *rep, const char *why)
+{
+    rep->node.dead = true; /* completions of older appends do not enter libraft any more */
+    (void)rguard_wal_flush(rep->node.wal);
+    rguard__node_die(&rep->node, why);
+}
+
+/* ---- status for the program ------------------------------------------------------------------ */
+
+/* A look inside a replica, for the program. */
+
+int rguard__public_role(const rguard_replica *rep)
+{
+    if (rep->node.muted ||
+        (rguard__role(rep->raft) == RAFT_UNAVAILABLE && !rep->peers.founding.asking)) {
+        return RGUARD_ROLE_CONTAINED;
+    }
+    if (rep->peers.enquiry.removed) {
+        return RGUARD_ROLE_FOLLOWER;
+    }
+    return rguard__leads(rep->raft)                    ? RGUARD_ROLE_LEADER
+           : rguard__role(rep->raft) == RAFT_CANDIDATE ? RGUARD_ROLE_CANDIDATE
+                                                       : RGUARD_ROLE_FOLLOWER;
+}
+
+/* 0: not known. A voter forgets a silent leader when it campaigns, within two election timeouts. A
+ * server that never does (no voter, on probation) would send its clients to a dead one for ever. */
+static uint64_t known_leader(const rguard_replica *rep)
+{
+    raft_id leader = 0;
+    const char *address = NULL;
+    if (rep->node.started) {
+        raft_leader(rep->raft, &leader, &address);
+    }
+    return rguard__role(rep->raft) == RAFT_FOLLOWER &&
+                   rguard__now(&rep->node) - rep->libraft.leader_heard_ms >=
+                       UINT64_C(2) * rep->node.opt.election_ms &&
+                   !RGUARD_TEST_OFF("old_leader")
+               ? 0
+               : leader;
+}
+
+uint64_t rguard__standing(const rguard_replica *rep)
+{
+    return rep->peers.founding.asking       ? RGUARD_STANDING_ASKING
+           : rep->peers.enquiry.removed     ? RGUARD_STANDING_REMOVED
+           : rguard__is_learner(&rep->node) ? RGUARD_STANDING_LEARNER
+                                            : RGUARD_STANDING_MEMBER;
+}
+
+int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
+{
+    const struct raft *r = rep->raft;
+    size_t size = out->size < sizeof *out ? out->size : sizeof *out;
+    if (size < offsetof(struct rguard_replica_info, cluster)) {
+        return -EINVAL;
+    }
+    uint64_t leader = known_leader(rep);
+    struct rguard_replica_info info = {
+        .size = size,
+        .role = rguard__public_role(rep),
+        .ladder = rep->node.ladder,
+        .term = rguard__term(r),
+        .last_index = rguard__log_last(r),
+        .commit_index = MAX(rguard__committed(r), rep->apply.durable.kept),
+        .applied_index = MAX(rguard__applied(r), rep->apply.durable.kept),
+        .digest = rep->apply.digests.present,
+        .leader_id = leader,
+        .violations = rep->recovery.violations,
+        .rewinds = rep->recovery.rewinds,
+        .reloads = rep->recovery.reloads,
+        .notices_sent = rep->peers.handover.notices_sent,
+        .notices_received = rep->peers.handover.notices_received,
+        .elections_by_notice = rep->peers.handover.elections,
+        .bad_envelopes = rep->apply.bad_envelopes + rep->peers.bad_envelopes,
+        .send_dropped = rep->pending.send_dropped,
+        .inflight_bytes = rep->requests.inflight_bytes,
+        .cluster = rep->node.member.cluster,
+        .standing = rguard__standing(rep),
+        .strangers = rep->peers.strangers};
+    if (rep->node.channel != NULL) {
+        info.bad_frames = rep->node.net->bad_frames(rep->node.channel);
+        info.peers_connected = rep->node.net->connected(rep->node.channel);
+        info.leader_announce = leader == rep->node.opt.id ? rep->node.opt.announce
+                               : leader != 0 ? rep->node.net->announced(rep->node.channel, leader)
+                                             : NULL;
+    }
+    memcpy(out, &info, size);
+    return 0;
+}
+
+const char *rguard_role_name(int role)
+{
+    static const char *const names[] = {"unknown", "follower", "candidate", "leader", "contained"};
+    return role >= RGUARD_ROLE_FOLLOWER && role <= RGUARD_ROLE_CONTAINED ? names[role] : names[0];
+}
+
+const char *rguard_standing_name(uint64_t standing)
+{
+    static const char *const names[] = {"member", "asking", "learner", "removed"};
+    return standing <= RGUARD_STANDING_REMOVED ? names[standing] : "unknown";
+}
