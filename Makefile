@@ -278,7 +278,7 @@ $(B)/obj/guard/support/testing.o: CPPFLAGS += -DRGUARD_SWITCH_NAMES='$(SWITCH_NA
 endif
 
 # The watcher's process has no C library, and no runtime of any other kind.
-$(B)/obj/raftlog/watchdog/vigil.o: override CFLAGS := $(filter-out --coverage -pg -fprofile-% -ftrivial-auto-var-init=%,$(CFLAGS)) \
+$(B)/obj/raftlog/watchdog/process.o: override CFLAGS := $(filter-out --coverage -pg -fprofile-% -ftrivial-auto-var-init=%,$(CFLAGS)) \
     -ffreestanding -fno-sanitize=all -fno-stack-protector -fno-lto
 
 # The simulator drives the log from behind its seam.

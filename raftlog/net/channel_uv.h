@@ -170,8 +170,6 @@ int rguard__uvc_check_aloud(struct uvc *c, const char *address);
 /* link.c */
 struct link *rguard__link_new(struct uvc *c, const struct link_role *role);
 void rguard__link_deadline(struct link *l, unsigned ms);
-/* A link that has not ended goes on with l->redial. */
-void rguard__link_close_socket(struct link *l);
 /* In silence (@l may be NULL); with a line in the log; with a line, and counted. */
 void rguard__link_end(struct link *l);
 void rguard__link_fail(struct link *l, const char *why);
@@ -183,17 +181,11 @@ void rguard__parcel_done(struct parcel *p, int status);
 int rguard__link_send(struct link *l, struct rguard_frame f, const struct iovec *iov, int n,
                       rguard_channel_sent sent, void *user);
 int rguard__link_tell(struct link *l, uint16_t type, uint64_t to, const void *body, size_t len);
-void rguard__link_flush(struct link *l);
-bool rguard__link_emit(void *link, const void *bytes, size_t len);
 
 /* link_read.c */
 void rguard__link_connected(struct link *l);
 /* Rejects the link unless its other end may speak as node @id. */
 bool rguard__link_admits(struct link *l, uint64_t id);
-
-/* link_lookup.c: @done runs with l->endpoints filled, unless the lookup has been abandoned. */
-int rguard__lookup_begin(struct link *l, void (*done)(struct link *l));
-void rguard__lookup_abandon(struct link *l);
 
 /* link_dial.c: @address has been checked. Nothing of @role runs before this returns. */
 struct link *rguard__link_dial(struct uvc *c, const struct link_role *role, const char *address);
@@ -213,13 +205,11 @@ bool rguard__uvc_notice_is_from(struct rguard_channel *base, uint64_t id, uint64
 /* channel_enquiry.c */
 void rguard__uvc_enquire(struct rguard_channel *base, const char *address, const void *body,
                          size_t len);
-void rguard__uvc_answer(struct link *l, const struct rguard_frame *asked);
 
 /* channel_out.c */
 int rguard__uvc_peer(struct rguard_channel *base, uint64_t id, const char *address);
 void rguard__uvc_forget(struct rguard_channel *base, uint64_t id);
 void rguard__uvc_call(struct peer *p);
-void rguard__uvc_call_back(struct peer *p, bool restarted);
 int rguard__uvc_send(struct rguard_channel *base, uint64_t to, uint16_t type,
                      const struct iovec *iov, int n, rguard_channel_sent sent, void *user);
 

@@ -7,6 +7,7 @@
 
 #include <errno.h>
 #include <openssl/err.h>
+#include <pthread.h>
 #include <string.h>
 
 #define SUITES         "TLS_AES_128_GCM_SHA256:TLS_CHACHA20_POLY1305_SHA256"
@@ -136,4 +137,225 @@ bool rguard__session_carry_over(struct rguard_session *s, const struct rguard_tl
     }
     return (by_key(tls) ? rguard__key_is_trusted(s) : rguard__certs_are_trusted(s)) ||
            RGUARD_TEST_OFF("withdrawn");
+}
+
+/* ==== tls_session ============================================================================= */
+
+/* One TLS session: its handshake, its records, and plain words for why it has failed. OpenSSL reads
+ * from the owner's buffer and writes to the owner's function, with no buffer in between. */
+
+#define MAX_HANDSHAKE    (64u * 1024u)
+#define RECORD_OVERHEAD  22u /* header, type, tag */
+#define KEY_UPDATE_BYTES (RECORD_OVERHEAD + 5u)
+/* AES-GCM is good for 2^24.5 records, and OpenSSL does not count. @source RFC 8446, 5.5. */
+#define RECORDS_PER_KEY (RGUARD_TEST_OFF("lasting_keys") ? 1u : 1u << 22)
+
+/* ---- OpenSSL's wire -------------------------------------------------------------------------- */
+
+static BIO_METHOD *wire;
+
+static int wire_read(BIO *bio, char *buf, size_t cap, size_t *len)
+{
+    struct rguard_session *s = BIO_get_data(bio);
+    BIO_clear_retry_flags(bio);
+    *len = s->n_fed < cap ? s->n_fed : cap;
+    if (*len == 0) {
+        BIO_set_retry_read(bio);
+        return -1;
+    }
+    memcpy(buf, s->fed, *len);
+    s->fed += *len;
+    s->n_fed -= *len;
+    return 1;
+}
+
+static int wire_write(BIO *bio, const char *bytes, size_t len, size_t *written)
+{
+    const struct rguard_session *s = BIO_get_data(bio);
+    BIO_clear_retry_flags(bio);
+    *written = len;
+    return s->emit(s->user, bytes, len);
+}
+
+static long wire_control(BIO *bio, int command, long number, void *pointer)
+{
+    (void)bio;
+    (void)number;
+    (void)pointer;
+    return command == BIO_CTRL_FLUSH;
+}
+
+static void make_wire(void)
+{
+    wire = BIO_meth_new(BIO_TYPE_SOURCE_SINK, "raftguard");
+    if (wire != NULL) {
+        BIO_meth_set_read_ex(wire, wire_read);
+        BIO_meth_set_write_ex(wire, wire_write);
+        BIO_meth_set_ctrl(wire, wire_control);
+    }
+}
+
+/* ---- failures -------------------------------------------------------------------------------- */
+
+const char *rguard__tls_error(void)
+{
+    unsigned long error = ERR_peek_error();
+    const char *text =
+        ERR_SYSTEM_ERROR(error) ? strerror(ERR_GET_REASON(error)) : ERR_reason_error_string(error);
+    ERR_clear_error();
+    return text != NULL ? text : "ended";
+}
+
+static const char *in_plain_words(const struct rguard_session *s, int reason)
+{
+    switch (reason) {
+        case SSL_R_SSLV3_ALERT_HANDSHAKE_FAILURE:
+            return s->tls->keys.n > 0 ? "wrong key: it does not have this node's cluster key"
+                                      : NULL;
+        case SSL_R_TLSV1_ALERT_NO_APPLICATION_PROTOCOL:
+            return "one side has a cluster key, the other certificates";
+        case SSL_R_SSLV3_ALERT_CERTIFICATE_EXPIRED:
+            return "it says that this node's certificate has expired";
+        case SSL_R_TLSV1_ALERT_UNKNOWN_CA:
+            return "it does not trust the authority of this node's certificate";
+        case SSL_R_SSLV3_ALERT_BAD_CERTIFICATE:
+            return "it says that this node's certificate names another cluster or node, or is not "
+                   "valid yet";
+        case SSL_R_DECRYPTION_FAILED_OR_BAD_RECORD_MAC:
+        case SSL_R_SSLV3_ALERT_BAD_RECORD_MAC:
+            return "bytes were changed on the way";
+        default:
+            return NULL;
+    }
+}
+
+static int fail(struct rguard_session *s, const char *why)
+{
+    s->why = s->why != NULL ? s->why : why;
+    ERR_clear_error();
+    return -1;
+}
+
+/* After a call that has returned @rv and not succeeded. */
+static int wait_or_fail(struct rguard_session *s, int rv)
+{
+    if (SSL_get_error(s->ssl, rv) == SSL_ERROR_WANT_READ) {
+        return 0;
+    }
+    const char *words = in_plain_words(s, ERR_GET_REASON(ERR_peek_last_error()));
+    long verdict = SSL_get_verify_result(s->ssl);
+    if (words != NULL) {
+        return fail(s, words);
+    }
+    if (verdict != X509_V_OK && s->tls->keys.n == 0) {
+        snprintf(s->why_text, sizeof s->why_text, "its certificate is not trusted: %s",
+                 X509_verify_cert_error_string(verdict));
+    } else {
+        snprintf(s->why_text, sizeof s->why_text, "TLS: %s", rguard__tls_error());
+    }
+    return fail(s, s->why_text);
+}
+
+/* ---- the handshake --------------------------------------------------------------------------- */
+
+bool rguard__looks_like_tls(const uint8_t *bytes, size_t len)
+{
+    return len > 0 && (bytes[0] == SSL3_RT_HANDSHAKE || bytes[0] == SSL3_RT_ALERT);
+}
+
+/* OpenSSL would hang up in silence. From the alert a node without a key can tell what it lacks. */
+static int refuse_plain_text(struct rguard_session *s)
+{
+    static const uint8_t alert[] = {SSL3_RT_ALERT,          3, 3, 0, 2, SSL3_AL_FATAL,
+                                    SSL_AD_PROTOCOL_VERSION};
+    (void)s->emit(s->user, alert, sizeof alert);
+    return fail(s, "it does not speak TLS: a node without a key, or another program");
+}
+
+static bool begin(struct rguard_session *s)
+{
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    pthread_once(&once, make_wire);
+    s->ssl = SSL_new(s->tls->ctx);
+    BIO *bio = s->ssl != NULL && wire != NULL ? BIO_new(wire) : NULL;
+    if (bio == NULL) {
+        return false;
+    }
+    BIO_set_data(bio, s);
+    BIO_set_init(bio, 1);
+    SSL_set_bio(s->ssl, bio, bio);
+    return SSL_set_app_data(s->ssl, s) == 1;
+}
+
+static bool is_authenticated(const struct rguard_session *s)
+{
+    return s->tls->keys.n > 0 ? SSL_session_reused(s->ssl) == 1
+                              : SSL_get0_peer_certificate(s->ssl) != NULL;
+}
+
+int rguard__session_shake(struct rguard_session *s)
+{
+    if (s->handshake_bytes == 0 && s->n_fed > 0 && !rguard__looks_like_tls(s->fed, s->n_fed)) {
+        return refuse_plain_text(s);
+    }
+    if (s->ssl == NULL && !begin(s)) {
+        return fail(s, "out of memory");
+    }
+    s->handshake_bytes += s->n_fed;
+    ERR_clear_error();
+    int rv = s->calls ? SSL_connect(s->ssl) : SSL_accept(s->ssl);
+    if (rv == 1) {
+        return is_authenticated(s) ? 1 : fail(s, "it has not proved who it is");
+    }
+    if (wait_or_fail(s, rv) != 0) {
+        return -1;
+    }
+    return s->handshake_bytes > MAX_HANDSHAKE ? fail(s, "its handshake is too long") : 0;
+}
+
+/* ---- records --------------------------------------------------------------------------------- */
+
+ssize_t rguard__session_read(struct rguard_session *s, void *buf, size_t cap)
+{
+    size_t len;
+    if (s->n_fed == 0 && SSL_pending(s->ssl) == 0) {
+        return 0;
+    }
+    ERR_clear_error();
+    return SSL_read_ex(s->ssl, buf, cap, &len) == 1 ? (ssize_t)len : wait_or_fail(s, 0);
+}
+
+static size_t records_for(size_t len)
+{
+    return len / SSL3_RT_MAX_PLAIN_LENGTH + 1;
+}
+
+size_t rguard__session_overhead(size_t len)
+{
+    return records_for(len) * (RECORD_OVERHEAD + KEY_UPDATE_BYTES);
+}
+
+bool rguard__session_write(struct rguard_session *s, const void *bytes, size_t len)
+{
+    size_t written;
+    if (s->records >= RECORDS_PER_KEY && SSL_key_update(s->ssl, SSL_KEY_UPDATE_NOT_REQUESTED)) {
+        s->records = 0;
+    }
+    s->records += records_for(len);
+    if (SSL_write_ex(s->ssl, bytes, len, &written) != 1) {
+        fail(s, rguard__tls_error());
+        return false;
+    }
+    return true;
+}
+
+bool rguard__session_export(const struct rguard_session *s, const char *label, uint8_t *key)
+{
+    return SSL_export_keying_material(s->ssl, key, RGUARD_KEY_BYTES, label, strlen(label), NULL, 0,
+                                      0) == 1;
+}
+
+void rguard__session_free(struct rguard_session *s)
+{
+    SSL_free(s->ssl);
 }

@@ -309,7 +309,7 @@ static unsigned own_rank(uint64_t self, const uint8_t *hints, uint32_t n)
 }
 
 /* Long enough to hear from the rank before: two that stand at once split the vote. */
-uint64_t rguard__handover_step_ms(const struct rguard_node *node)
+static uint64_t rank_step_ms(const struct rguard_node *node)
 {
     return STEP_MS +
            (node->net->round_trip_ms != NULL ? node->net->round_trip_ms(node->channel) : 0);
@@ -389,8 +389,7 @@ static bool queue_up(struct rguard_peers *ps, uint64_t term, uint64_t leader, un
     h->wanted = true;
     h->wanted_term = term;
     h->wanted_leader = leader;
-    h->wanted_at_ms =
-        rguard__now(ps->node) + (rank > 0 ? rank * rguard__handover_step_ms(ps->node) : 0);
+    h->wanted_at_ms = rguard__now(ps->node) + (rank > 0 ? rank * rank_step_ms(ps->node) : 0);
     h->give_up_ms = h->wanted_at_ms + ps->node->opt.election_ms;
     return true;
 }
@@ -496,4 +495,61 @@ void rguard__handover_close(struct rguard_peers *ps)
         munmap(g->page, g->bytes);
     }
     free(g);
+}
+
+/* ==== rematch ================================================================================= */
+
+/* Two heirs have stood in one term: the first needed longer than a step to store its vote, or to
+ * get a processor. The vote is split, and libraft would wait for an election timeout.
+ *
+ * Each sees the other's request. The one with the better log, or else the lower id, stands again.
+ * It waits first, by the pace that this election has shown, and begins with a pre-vote: either of
+ * them may still win with a third node's vote. */
+
+#define NEVER UINT64_MAX
+
+static bool stands_in(const struct rguard_peers *ps, uint64_t term)
+{
+    return ps->handover.campaigning && rguard__role(ps->raft) == RAFT_CANDIDATE &&
+           rguard__term(ps->raft) == term;
+}
+
+static bool goes_before(const struct rguard_peers *ps, const struct raft_request_vote *rival)
+{
+    const uint64_t last = rguard__log_last(ps->raft), term = rguard__log_term(ps->raft, last);
+    if (term != rival->last_log_term) {
+        return term > rival->last_log_term;
+    }
+    return last != rival->last_log_index ? last > rival->last_log_index
+                                         : ps->node->opt.id < rival->candidate_id;
+}
+
+void rguard__rematch_hear(struct rguard_peers *ps, const struct raft_request_vote *rival)
+{
+    struct rguard_handover_state *h = &ps->handover;
+    if (rival->pre_vote || !stands_in(ps, rival->term) || RGUARD_TEST_OFF("rematch")) {
+        return;
+    }
+    const uint64_t now = rguard__now(ps->node);
+    if (!goes_before(ps, rival)) {
+        h->rematch_ms = NEVER;
+    } else if (h->split_term != rival->term) {
+        h->rematch_ms = now + rank_step_ms(ps->node) + (now - h->stood_ms);
+    }
+    h->split_term = rival->term;
+}
+
+bool rguard__rematch_is_due(struct rguard_peers *ps, bool may_campaign)
+{
+    struct rguard_handover_state *h = &ps->handover;
+    if (!stands_in(ps, h->split_term) || h->rematch_ms == NEVER || !may_campaign) {
+        return false;
+    }
+    const uint64_t now = rguard__now(ps->node);
+    if (now < h->rematch_ms) {
+        rguard__arm(ps->node, RGUARD_TIMER_HANDOVER, h->rematch_ms - now);
+        return false;
+    }
+    h->rematch_ms = NEVER;
+    return true;
 }

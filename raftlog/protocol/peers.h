@@ -347,14 +347,11 @@ void rguard__moves_tick(struct rguard_peers *ps);
 
 /* ---- addresses.c ----------------------------------------------------------------------------- */
 
-/* Is that log more up to date than one which ends so? */
-bool rguard__is_ahead(const struct rguard_card *card, uint64_t term, uint64_t index);
 const struct raft_configuration *rguard__newest_members(const struct rguard_peers *ps);
 /* NULL: not known. */
 const char *rguard__address_of(const struct rguard_peers *ps, uint64_t id);
 /* The channel is told of one node; of all members; of everybody who is known, and started. */
 void rguard__reach(struct rguard_peers *ps, uint64_t id);
-void rguard__reach_members(struct rguard_peers *ps);
 int rguard__connect(struct rguard_peers *ps);
 void rguard__addresses_tick(struct rguard_peers *ps);
 
@@ -394,8 +391,6 @@ void rguard__notice_renew(struct rguard_peers *ps);
 bool rguard__notice_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len);
 /* True: this node is to stand for election now. */
 bool rguard__handover_is_due(struct rguard_peers *ps, bool may_campaign, bool storing);
-/* From one rank to the next. */
-uint64_t rguard__handover_step_ms(const struct rguard_node *node);
 
 /* ---- rematch.c ------------------------------------------------------------------------------- */
 
@@ -415,8 +410,6 @@ enum rguard_verdict {
     RGUARD_VERDICT_STILL_OUTVOTED /* also after a reload */
 };
 
-void rguard__witness_ask(struct rguard_peers *ps, uint64_t index);
-void rguard__witness_ask_once(struct rguard_peers *ps, uint64_t index);
 /* Answers a question. True: the frame is an answer, now in *@heard. */
 bool rguard__witness_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
                            const uint8_t *body, size_t len, struct rguard_digest_heard *heard);
@@ -429,8 +422,6 @@ enum rguard_verdict rguard__probation_ask(struct rguard_peers *ps);
 enum rguard_verdict rguard__probation_hear(struct rguard_peers *ps,
                                            struct rguard_digest_heard heard);
 
-/* A peer differs there: a comparison out of turn, unless one is open. */
-void rguard__agreement_open(struct rguard_peers *ps, struct rguard_digest_at own);
 void rguard__agreement_settle(struct rguard_peers *ps);
 /* Compares the last applied entry once the replica has become idle. */
 void rguard__agreement_tick(struct rguard_peers *ps);

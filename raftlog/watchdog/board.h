@@ -73,21 +73,4 @@ struct luggage
 int rguard__vigil(void *luggage);
 uint64_t rguard__letter_check(const struct letter *l);
 
-/* ---- keeper.c -------------------------------------------------------------------------------- */
-
-struct keeper
-{
-    struct board *board;
-    pthread_t thread;
-    pthread_mutex_t lock;
-    pthread_cond_t stop;
-    bool stopping;
-    pid_t child;       /* 0: none */
-    _Atomic int error; /* why the last one did not get ready */
-};
-
-/* Makes the board, and returns when the watcher is ready. */
-int rguard__keeper_start(struct keeper *k);
-void rguard__keeper_stop(struct keeper *k);
-
 #endif

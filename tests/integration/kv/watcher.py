@@ -152,7 +152,7 @@ class Process(Cluster):
         self.assertEqual(proc(second, "stat"), "")
 
     def test_its_code_needs_no_library(self):
-        self.expect(0, "^$", f"nm -u {BIN.parent}/obj/raftlog/watchdog/vigil.o")
+        self.expect(0, "^$", f"nm -u {BIN.parent}/obj/raftlog/watchdog/process.o")
 
 
 class Notices(Cluster):

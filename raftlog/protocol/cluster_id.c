@@ -31,6 +31,15 @@ void rguard__says_next(struct rguard_peers *ps, uint32_t kind, uint64_t a, uint6
     rguard__put32(p + 12, says_crc(p));
 }
 
+uint64_t rguard__says_append(struct rguard_peers *ps, uint32_t kind, uint64_t a, uint64_t b)
+{
+    struct rguard_identity *i = &ps->identity;
+    rguard__says_next(ps, kind, a, b);
+    int rv = rguard__barrier(ps->raft, &i->barrier);
+    i->saying = false;
+    return rv == 0 ? i->barrier.request.index : 0;
+}
+
 static bool says_something(const struct raft_buffer *buf)
 {
     const uint8_t *p = buf->base;

@@ -1,0 +1,470 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* What two nodes show each other in an enquiry. Little endian; more may follow in a later release:
+ *
+ *     flags u32 (1 joins, 2 final, 4 moving), length of members u32,
+ *     cluster, last_term, last_index, echo u64, members (libraft/conf.c) */
+#include "raftlog/protocol/peers.h"
+
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define HEAD_BYTES 40u
+
+enum { JOINS = 1, FINAL = 2, MOVING = 4 };
+
+size_t rguard__card_write(const struct rguard_card *card, uint8_t *bytes)
+{
+    const size_t len = rguard__conf_size(&card->members);
+    if (HEAD_BYTES + len > RGUARD_ENQUIRY_BYTES) {
+        return 0;
+    }
+    uint8_t *p = rguard__put32(
+        bytes, (uint32_t)(card->joins * JOINS | card->final * FINAL | card->moving * MOVING));
+    p = rguard__put32(p, (uint32_t)len);
+    p = rguard__put64(p, card->cluster);
+    p = rguard__put64(p, card->last_term);
+    p = rguard__put64(p, card->last_index);
+    rguard__conf_encode(rguard__put64(p, card->echo), &card->members);
+    return HEAD_BYTES + len;
+}
+
+int rguard__card_read(const uint8_t *bytes, size_t len, struct rguard_card *card)
+{
+    if (len < HEAD_BYTES || rguard__get32(bytes + 4) > len - HEAD_BYTES) {
+        return RGUARD_EPROTO;
+    }
+    *card = (struct rguard_card){.joins = (rguard__get32(bytes) & JOINS) != 0,
+                                 .final = (rguard__get32(bytes) & FINAL) != 0,
+                                 .moving = (rguard__get32(bytes) & MOVING) != 0,
+                                 .cluster = rguard__get64(bytes + 8),
+                                 .last_term = rguard__get64(bytes + 16),
+                                 .last_index = rguard__get64(bytes + 24),
+                                 .echo = rguard__get64(bytes + 32)};
+    return rguard__conf_decode(bytes + HEAD_BYTES, rguard__get32(bytes + 4), &card->members);
+}
+
+/* ==== moves =================================================================================== */
+
+/* All addresses have changed while the cluster was down, and each directory has a list of the new
+ * ones (storage/readdress.c).
+ *
+ *     the list is in force    it goes before every configuration: in the log, a snapshot or a card
+ *     a leader                puts all of it into one entry, so two members may swap their addresses
+ *     the others              ask around until a card shows that this is done, and then go by that card
+ *     the file goes           when the own log has come as far
+ *
+ * So a member that returns late does not bring its list back over later moves.
+ *
+ * Invariant: the list says where members are, never who they are. */
+
+int rguard__moves_load(struct rguard_peers *ps, char *errmsg, size_t cap)
+{
+    void *bytes;
+    size_t len;
+    int rv =
+        rguard__disk_read_file(ps->node->disk, RGUARD_MOVES_FILE, RGUARD_MOVES_BYTES, &bytes, &len);
+    if (rv == 0) {
+        rv = rguard__conf_decode(bytes, len, &ps->moves.list);
+        free(bytes);
+    }
+    if (rv == 0 || rv == -ENOENT) {
+        return 0;
+    }
+    return rguard__fail(errmsg, cap, rv,
+                        "%s/" RGUARD_MOVES_FILE ": %s; run rguard-recover --addresses again",
+                        ps->node->opt.dir, rguard_strerror(rv));
+}
+
+bool rguard__is_moving(const struct rguard_peers *ps)
+{
+    return ps->moves.list.n > 0 && ps->moves.done_by == 0;
+}
+
+const char *rguard__moved(const struct rguard_peers *ps, uint64_t id, const char *address)
+{
+    const char *listed = rguard__is_moving(ps) ? rguard__conf_address(&ps->moves.list, id) : NULL;
+    return listed != NULL ? listed : address;
+}
+
+bool rguard__moves_due(const struct rguard_peers *ps)
+{
+    const struct raft_configuration *members = rguard__members(ps->raft);
+    for (unsigned i = 0; i < members->n && rguard__is_moving(ps); i++) {
+        const struct raft_server *s = &members->servers[i];
+        if (strcmp(rguard__moved(ps, s->id, s->address), s->address) != 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void rguard__moves_hear(struct rguard_peers *ps, const struct rguard_card *card)
+{
+    const char *own = rguard__conf_address(&card->members, ps->node->opt.id);
+    bool knows = card->final || (own != NULL && strcmp(own, ps->node->opt.address) == 0);
+    if (rguard__is_moving(ps) && !card->moving && knows && !RGUARD_TEST_OFF("moves_hear")) {
+        ps->moves.done_by = card->last_index;
+    }
+}
+
+static bool is_in_the_log(const struct rguard_peers *ps)
+{
+    const uint64_t index = ps->moves.done_by;
+    if (rguard__leads(ps->raft)) {
+        return rguard__members_committed(ps->libraft) && !rguard__moves_due(ps);
+    }
+    return index != 0 && rguard__applied(ps->raft) >= index && rguard__stored(ps->raft) >= index;
+}
+
+void rguard__moves_tick(struct rguard_peers *ps)
+{
+    struct rguard_disk *d = ps->node->disk;
+    if (ps->moves.list.n == 0 || ps->node->closing || !is_in_the_log(ps)) {
+        return;
+    }
+    int rv = d->ops->unlink(d, RGUARD_MOVES_FILE);
+    if (rv == 0) {
+        rv = d->ops->sync_dir(d);
+    }
+    rguard__say(ps->node, rv == 0 ? RGUARD_LOG_INFO : RGUARD_LOG_WARN,
+                "the log has the addresses again; removing their list: %s", rguard_strerror(rv));
+    raft_configuration_close(&ps->moves.list);
+    raft_configuration_init(&ps->moves.list);
+}
+
+/* ==== addresses =============================================================================== */
+
+/* Whom the channel talks to, and at which address.
+ *
+ * The cluster's log is the truth. As a rule that is the own log; a node that is behind goes by the
+ * members that a longer one has (enquiry.c), until its own has come as far. The options count for
+ * whoever is in neither. An operator's list of new addresses goes before all of them (moves.c). */
+
+static bool is_ahead(const struct rguard_card *card, uint64_t term, uint64_t index)
+{
+    return card->last_term != term ? card->last_term > term : card->last_index > index;
+}
+
+static bool is_behind(const struct rguard_peers *ps)
+{
+    const raft_index last = rguard__log_last(ps->raft);
+    return is_ahead(&ps->enquiry.newest, rguard__log_term(ps->raft, last), last) &&
+           !RGUARD_TEST_OFF("hearsay");
+}
+
+const struct raft_configuration *rguard__newest_members(const struct rguard_peers *ps)
+{
+    return is_behind(ps) ? &ps->enquiry.newest.members : rguard__members(ps->raft);
+}
+
+const char *rguard__address_of(const struct rguard_peers *ps, uint64_t id)
+{
+    const struct rguard_replica_options *o = &ps->node->opt;
+    const char *address = rguard__conf_address(rguard__newest_members(ps), id);
+    if (address == NULL) {
+        address = rguard__conf_address(rguard__members(ps->raft), id);
+    }
+    /* A leader that has removed itself leads until that is committed. */
+    for (unsigned i = 0; address == NULL && i < ps->n_reached; i++) {
+        address = ps->reached[i].id == id ? ps->reached[i].address : NULL;
+    }
+    for (size_t i = 0; address == NULL && i < o->n_peers; i++) {
+        address = o->peers[i].id == id ? o->peers[i].address : NULL;
+    }
+    return rguard__moved(ps, id, address);
+}
+
+static void remember(struct rguard_peers *ps, uint64_t id, const char *address)
+{
+    unsigned i = 0;
+    while (i < ps->n_reached && ps->reached[i].id != id) {
+        i++;
+    }
+    if (i < RGUARD_CHANNEL_MAX_PEERS && strlen(address) < RGUARD_MAX_ADDRESS) {
+        ps->n_reached += i == ps->n_reached;
+        ps->reached[i].id = id;
+        strcpy(ps->reached[i].address, address);
+    }
+}
+
+void rguard__reach(struct rguard_peers *ps, uint64_t id)
+{
+    const char *address = rguard__address_of(ps, id);
+    if (address == NULL || id == ps->node->opt.id) {
+        return;
+    }
+    ps->node->net->peer(ps->node->channel, id, address);
+    if (rguard__conf_find(rguard__newest_members(ps), id) != NULL) {
+        remember(ps, id, address);
+    }
+}
+
+/* Also those that this node has nothing to say to: a candidate is heard only by who knows it. */
+static void reach_members(struct rguard_peers *ps)
+{
+    const struct raft_configuration *members = rguard__newest_members(ps);
+    const char *own = rguard__conf_address(members, ps->node->opt.id);
+    if (ps->enquiry.joining && (own == NULL || strcmp(own, ps->node->opt.address) != 0)) {
+        return; /* it would be refused, or take the connections of the member that has this id */
+    }
+    for (unsigned i = 0; i < members->n && !ps->enquiry.removed; i++) {
+        rguard__reach(ps, members->servers[i].id);
+    }
+}
+
+int rguard__connect(struct rguard_peers *ps)
+{
+    const struct rguard_node *node = ps->node;
+    /* Those whom the last configuration has left out may lead all the same: it need not be
+     * committed. */
+    for (size_t i = 0; i < node->opt.n_peers; i++) {
+        rguard__reach(ps, node->opt.peers[i].id);
+    }
+    reach_members(ps);
+    int rv = 0;
+    if (!ps->watching && !rguard__is_healing(node)) {
+        ps->watching = true;
+        rv = node->net->watch(node->channel, rguard_wal_fd(node->wal));
+    }
+    if (rv != 0 || ps->connected) {
+        return rv;
+    }
+    ps->connected = true;
+    return node->net->start(node->channel);
+}
+
+/* Who is not among the members is needed no more. Without an id there are no enquiries to find it
+ * again. */
+static bool members_are_final(const struct rguard_peers *ps)
+{
+    const struct raft *r = ps->raft;
+    bool level = rguard__conf_find(rguard__members(r), rguard__followed(r)) != NULL &&
+                 ps->enquiry.quiet_ms == 0 && rguard__committed(r) >= ps->libraft->committed;
+    return ps->node->member.cluster != 0 && (rguard__leads(r) || level) && !is_behind(ps) &&
+           rguard__members_committed(ps->libraft);
+}
+
+void rguard__addresses_tick(struct rguard_peers *ps)
+{
+    for (unsigned i = ps->n_reached; i-- > 0;) {
+        const uint64_t id = ps->reached[i].id;
+        bool left =
+            rguard__conf_find(rguard__members(ps->raft), id) == NULL && members_are_final(ps);
+        if (left || ps->enquiry.removed) {
+            ps->node->net->forget(ps->node->channel, id);
+            ps->reached[i] = ps->reached[--ps->n_reached];
+        }
+    }
+    reach_members(ps);
+}
+
+/* ==== enquiry ================================================================================= */
+
+/* A node that no leader talks to asks around, because its idea of the members may be out of date.
+ * Both sides show a card: how long their log is, and the members in it. Who is behind goes by the
+ * other one's members (addresses.c).
+ *
+ * For example, node 3 is down while node 4 is added and becomes the leader. Back again, it refuses
+ * the calls of that stranger. After two election timeouts it asks node 1, hears of node 4, and
+ * follows it.
+ *
+ *     the card of a new node says "joins"       a leader adds it; it asks until that is committed
+ *     a leader's is "final", and leaves it out  it has been removed; it asks on, as it may be added again
+ *
+ * Invariant: a card decides only whom a node talks to, and that it does not stand. Who counts for a
+ * majority is for the own log to say. */
+
+#define PATIENCE 2u /* election timeouts */
+
+static struct rguard_card own_card(const struct rguard_peers *ps, uint64_t echo)
+{
+    const raft_index last = rguard__log_last(ps->raft);
+    return (struct rguard_card){
+        .final = rguard__leads(ps->raft) && rguard__members_committed(ps->libraft),
+        .moving = ps->moves.list.n > 0,
+        .cluster = ps->node->member.cluster,
+        .last_term = rguard__log_term(ps->raft, last),
+        .last_index = last,
+        .echo = echo,
+        .members = *rguard__members(ps->raft)};
+}
+
+static void learn(struct rguard_peers *ps, const struct rguard_card *card)
+{
+    struct rguard_card *newest = &ps->enquiry.newest;
+    struct raft_configuration members;
+    if (!is_ahead(card, newest->last_term, newest->last_index) ||
+        rguard__conf_copy(&card->members, &members) != 0) {
+        return;
+    }
+    raft_configuration_close(&newest->members);
+    *newest = *card;
+    newest->members = members;
+    ps->enquiry.removed =
+        ps->enquiry.removed && rguard__conf_find(&members, ps->node->opt.id) == NULL;
+    reach_members(ps);
+}
+
+/* ---- asking ---------------------------------------------------------------------------------- */
+
+static void ask_each(struct rguard_peers *ps, const struct raft_configuration *members,
+                     const uint8_t *bytes, size_t len)
+{
+    for (unsigned i = 0; i < members->n; i++) {
+        const struct raft_server *s = &members->servers[i];
+        if (s->id != ps->node->opt.id) {
+            ps->node->net->enquire(ps->node->channel, rguard__moved(ps, s->id, s->address), bytes,
+                                   len);
+        }
+    }
+}
+
+static void ask_around(struct rguard_peers *ps)
+{
+    const struct rguard_replica_options *o = &ps->node->opt;
+    struct raft_server self = {o->id, (char *)(uintptr_t)o->address, RAFT_STANDBY};
+    struct rguard_card card = own_card(ps, ps->libraft->leader_heard_ms);
+    uint8_t bytes[RGUARD_ENQUIRY_BYTES];
+    if (ps->enquiry.joining) {
+        card.joins = true;
+        card.members = (struct raft_configuration){&self, 1};
+    }
+    size_t len = rguard__card_write(&card, bytes);
+    if (o->join != NULL) {
+        ps->node->net->enquire(ps->node->channel, o->join, bytes, len);
+    }
+    ask_each(ps, &ps->moves.list, bytes, len);
+    /* A snapshot may have brought addresses that are older than those of the options, and an empty
+     * directory has none. */
+    const bool empty = rguard__newest_members(ps)->n == 0;
+    for (size_t i = 0; i < o->n_peers; i++) {
+        const char *known = rguard__address_of(ps, o->peers[i].id);
+        if (o->peers[i].id != o->id && (empty || strcmp(known, o->peers[i].address) != 0)) {
+            ps->node->net->enquire(ps->node->channel, o->peers[i].address, bytes, len);
+        }
+    }
+    ask_each(ps, rguard__newest_members(ps), bytes, len);
+    if (rguard__newest_members(ps) != rguard__members(ps->raft)) {
+        ask_each(ps, rguard__members(ps->raft), bytes, len);
+    }
+}
+
+/* The first release knows no enquiries, and none of it is left in a cluster that has an id. A node
+ * that has lost the id with its directory or its metadata goes by what a peer says. */
+static bool is_understood(struct rguard_peers *ps)
+{
+    const struct rguard_node *node = ps->node;
+    const bool forgot = ps->founding.asking || rguard__is_healing(node) || rguard__is_learner(node);
+    bool named = node->member.cluster != 0;
+    for (unsigned i = 0; i < ps->n_contacts && forgot; i++) {
+        named = named || ps->contacts[i].about.cluster != 0;
+    }
+    return named || node->opt.join != NULL;
+}
+
+void rguard__enquiry_tick(struct rguard_peers *ps)
+{
+    struct rguard_enquiry *e = &ps->enquiry;
+    const struct rguard_replica_options *o = &ps->node->opt;
+    /* A leader that has moved is heard, but the answers go to its old address. */
+    bool stuck =
+        rguard__committed(ps->raft) == e->committed && e->committed < ps->libraft->committed;
+    bool heard = rguard__leads(ps->raft) || ps->libraft->leader_heard_ms != e->heard_ms;
+    bool led = rguard__leads(ps->raft) || (heard && !stuck);
+    e->committed = rguard__committed(ps->raft);
+    e->heard_ms = ps->libraft->leader_heard_ms;
+    e->quiet_ms = led ? 0 : e->quiet_ms + o->heartbeat_ms;
+    e->pause_ms -= e->pause_ms < o->heartbeat_ms ? e->pause_ms : o->heartbeat_ms;
+    e->removed = e->removed && !heard;
+    bool lost = e->quiet_ms >= (uint64_t)PATIENCE * o->election_ms && is_understood(ps);
+    if (!(lost || rguard__is_moving(ps) || e->joining) || e->pause_ms > 0 ||
+        rguard__is_silent(ps->node)) {
+        return;
+    }
+    if (lost && e->joining && !e->said_waits) {
+        e->said_waits = true;
+        rguard__say(ps->node, RGUARD_LOG_WARN, "not added yet by way of %s, asking on: %s", o->join,
+                    e->newest.cluster == 0 ? "no member of a cluster answers there"
+                                           : "the leader's log says why, if there is a leader");
+    }
+    e->pause_ms = lost ? o->election_ms : 0;
+    ask_around(ps);
+}
+
+/* ---- being asked ----------------------------------------------------------------------------- */
+
+size_t rguard__enquiry_answer(struct rguard_peers *ps, const struct rguard_card *card,
+                              uint8_t *answer)
+{
+    const struct rguard_card own = own_card(ps, card->echo);
+    if (own.cluster == 0) {
+        return 0;
+    }
+    if (card->cluster == own.cluster && !card->joins) {
+        learn(ps, card);
+    }
+    return rguard__card_write(&own, answer);
+}
+
+/* ---- the answer ------------------------------------------------------------------------------ */
+
+/* Of a leader, and no other leader has been heard who is later, or since the question. */
+static bool is_last_word(const struct rguard_peers *ps, const struct rguard_card *card)
+{
+    const struct rguard_card own = own_card(ps, ps->libraft->leader_heard_ms);
+    return card->final &&
+           ((card->echo == own.echo && card->last_term >= ps->libraft->matched_term &&
+             !is_ahead(&own, card->last_term, card->last_index) &&
+             !is_ahead(&ps->enquiry.newest, card->last_term, card->last_index)) ||
+            RGUARD_TEST_OFF("last_word"));
+}
+
+static void is_listed(struct rguard_peers *ps, const char *address, bool final)
+{
+    const struct rguard_replica_options *o = &ps->node->opt;
+    if (strcmp(address, o->address) == 0) {
+        ps->enquiry.joining = ps->enquiry.joining && !final;
+    } else if (!ps->enquiry.said_elsewhere && (final || ps->enquiry.joining)) {
+        ps->enquiry.said_elsewhere = true;
+        rguard__say(ps->node, RGUARD_LOG_ERROR,
+                    "the cluster has member %" PRIu64
+                    " at %s, not at %s: start it there, or move it; a new node needs another id",
+                    o->id, address, o->address);
+    }
+}
+
+bool rguard__enquiry_hear(struct rguard_peers *ps, uint64_t from, const struct rguard_card *card)
+{
+    struct rguard_enquiry *e = &ps->enquiry;
+    const uint64_t cluster =
+        ps->node->member.cluster != 0 ? ps->node->member.cluster : e->newest.cluster;
+    if (cluster != 0 && card->cluster != cluster) {
+        if (!e->said_foreign) {
+            rguard__say(ps->node, RGUARD_LOG_ERROR,
+                        "node %" PRIu64 " answers for another cluster, %016" PRIx64
+                        ", not %016" PRIx64,
+                        from, card->cluster, cluster);
+        }
+        e->said_foreign = true;
+        return false;
+    }
+    learn(ps, card);
+    rguard__moves_hear(ps, card);
+    const char *address = rguard__conf_address(&card->members, ps->node->opt.id);
+    if (address != NULL && !card->moving) {
+        is_listed(ps, address, card->final);
+    }
+    if (address != NULL || e->joining || e->removed || ps->node->member.cluster == 0 ||
+        !is_last_word(ps, card)) {
+        return false;
+    }
+    e->removed = true;
+    rguard__say(ps->node, RGUARD_LOG_WARN,
+                "removed from the cluster, says leader %" PRIu64 "; the data stays in %s", from,
+                ps->node->opt.dir);
+    return true;
+}
