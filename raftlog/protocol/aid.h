@@ -1,61 +1,81 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Help for a member whose directory is damaged: records (fetch.c), the leader's permit to give up
- * what cannot be mended (permit.c), and where the others' logs end (vote_floor.c). */
+/* Help for a member whose directory is damaged. It fetches the missing records from its peers, asks
+ * the leader for a re-sync grant if they cannot be had, and asks where the others' logs end to
+ * lower its vote floor. net/repair.h has the format of the messages. */
 #ifndef RGUARD_RAFTLOG_PEERS_AID_H
 #define RGUARD_RAFTLOG_PEERS_AID_H
 
 #include "raftlog/net/aid.h"
 #include "raftlog/protocol/peers.h"
 
-/* ---- aid.c ----------------------------------------------------------------------------------- */
+/* ---- repair.c: with whom messages are exchanged ---------------------------------------------- */
 
-/* It is there, takes these frames, and is not known to be of another cluster. */
+/* Tells whether repair messages may be exchanged with the peer @c: it is connected, supports them,
+ * and is not known to belong to another cluster. @c may be NULL. */
 bool rguard__may_aid(struct rguard_peers *ps, const struct rguard_contact *c);
-/* Does @a come from this node's cluster, by its id or the one that is proposed? */
+/* Tells whether @a comes from this node's cluster, judging by the cluster id or the
+ * proposed one. */
 bool rguard__aid_is_ours(const struct rguard_peers *ps, const struct rguard_aid *a);
-/* @peer 0: to all who may aid. */
+/* Sends @a to @peer, or to all peers if @peer is 0, as far as they can take part in a repair. */
 void rguard__aid_send(struct rguard_peers *ps, uint64_t peer, struct rguard_aid a);
 
-/* ---- fetch.c --------------------------------------------------------------------------------- */
+/* ---- repair.c: fetching records -------------------------------------------------------------- */
 
+/* The state of fetching missing records. A sweep asks one peer for all of them, in order. */
 struct rguard_fetch
 {
     struct rguard_source
     {
-        uint64_t echo;                   /* of the open question; 0: none */
-        uint64_t first, last, asked_ms;  /* its records */
-        uint64_t next;                   /* where its sweep goes on */
-        unsigned sweeps;                 /* since anybody has brought a record */
-    } sources[RGUARD_CHANNEL_MAX_PEERS]; /* as the contacts are numbered */
+        /* This value identifies the open request to the peer; 0 if none is open. */
+        uint64_t echo;
+        /* The last request was for records from first to last, and was sent at asked_ms. */
+        uint64_t first, last, asked_ms;
+        uint64_t next; /* The sweep goes on at this index. */
+        /* So many sweeps have ended or timed out since any peer last supplied a record. */
+        unsigned sweeps;
+    } sources[RGUARD_CHANNEL_MAX_PEERS]; /* The order is that of rguard_peers.states. */
+    /* These count the requests sent, the records taken from peers, and those given to peers. */
     uint64_t questions, fetched, served;
 };
 
-/* Asks every peer that has no question open. */
+/* Requests missing records from every peer that has no request open, or whose request has timed
+ * out. */
 void rguard__fetch_ask(struct rguard_peers *ps, struct rguard_fetch *f);
+/* Answers a peer's request @a with intact copies of the records that this node's log has. */
 void rguard__fetch_serve(struct rguard_peers *ps, struct rguard_fetch *f, uint64_t peer,
                          struct rguard_aid a);
-/* Offers the copies to the log. False: this is no answer, or a copy was not what is missing. */
+/* Offers the records in a peer's reply to the log. Returns false if the reply matches no open
+ * request, or if a record is not one that was missing. @peer must have passed
+ * rguard__can_repair_with(). */
 bool rguard__fetch_hear(struct rguard_peers *ps, struct rguard_fetch *f, uint64_t peer,
                         struct rguard_aid a);
-/* Fewer records are missing: everybody is worth asking again. */
+/* Restarts the count of sweeps. Call it when fewer records are missing, because every peer is then
+ * worth asking again. */
 void rguard__fetch_gained(struct rguard_fetch *f);
-/* Offers the log some of what libraft has in memory. False: nothing. */
+/* Repairs a few records of the log from libraft's entries in memory. Returns true if it could. */
 bool rguard__fetch_from_memory(struct rguard_peers *ps);
-/* Somebody is there, and nobody has any of the rest. */
+/* Tells whether fetching has failed: at least one peer was asked, and none has any
+ * missing record. */
 bool rguard__fetch_is_vain(struct rguard_peers *ps, const struct rguard_fetch *f);
 
-/* ---- permit.c -------------------------------------------------------------------------------- */
+/* ---- repair.c: the re-sync grant ------------------------------------------------------------- */
 
+/* A leader's state for letting one member at a time discard its log and re-sync. */
 struct rguard_permit
 {
-    uint64_t peer, echo, since_ms;  /* whose turn it is */
-    uint64_t term, proof;           /* entry that the others must have */
-    uint64_t learners, learners_ms; /* who is in the way, and since when */
+    /* This member's request, identified by echo, has had its turn since since_ms. */
+    uint64_t peer, echo, since_ms;
+    /* The leader appended the entry at index proof in this term, and a majority must store it. */
+    uint64_t term, proof;
+    /* This sum identifies the recovering voters that hold up a grant, and since when they do. */
+    uint64_t learners, learners_ms;
     struct rguard_barrier barrier;
+    /* True once the present request has been granted. */
     bool given;
 };
 
-/* Inside a turn. */
+/* Handles a member's request to re-sync, and sends the grant once that is safe. The member repeats
+ * its request until then. Call it inside a loop step, because it may append an entry. */
 void rguard__permit_consider(struct rguard_peers *ps, struct rguard_permit *p, uint64_t peer,
                              uint64_t echo);
 
@@ -63,8 +83,10 @@ void rguard__permit_consider(struct rguard_peers *ps, struct rguard_permit *p, u
 
 /* Asks all peers where their logs end. */
 void rguard__ends_ask(struct rguard_peers *ps);
+/* Tells @peer where this node's log ends, or that this node has lost entries and cannot say. */
 void rguard__ends_answer(struct rguard_peers *ps, uint64_t peer, const struct rguard_aid *a);
-/* Notes an answer. Returns false if it is not one to this process, from this cluster. */
+/* Notes where the log of @peer ends. Returns false if the reply is not meant for this process, or
+ * comes from another cluster. */
 bool rguard__ends_hear(struct rguard_peers *ps, uint64_t peer, const struct rguard_aid *a);
 
 #endif

@@ -1,20 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Which cluster this node is of, and whether it remembers what it has promised: as the metadata has
- * it, and as entries in the log say. naming.c tells how such entries come about.
+/* A node's identity: which cluster it belongs to, and whether it has lost data. The log's metadata
+ * holds both, and control entries in the log change them. cluster_id_bootstrap.c and vote_floor.c
+ * decide when a leader appends such entries.
  *
- *     entry of type barrier = {magic u64, kind u32, crc32c of the rest u32, a u64, b u64}
- *         1 cluster    a: its id
- *         2 returned   a: member, b: which loss of its memory (struct rguard_wal_member)
- *         3 the same, of two voters
- *         4 proposed   a: an id
- *         5 replace    a: voter that is to go, b: standby that the next entry promotes */
+ * A control entry is a barrier entry with this payload; protocol.h lists the kinds:
+ *
+ *     {magic u64, kind u32, crc32c of the rest u32, a u64, b u64}
+ *
+ * Invariant: node->member always equals what is on the disk, and a stored cluster id
+ * never changes. */
 #include "raftlog/protocol/peers.h"
 
 #include <raftguard/crc32c.h>
+#include <raftguard/testing.h>
 
-#define SAYS_MAGIC 0x5359415352475252ULL /* "RRGRSAYS" */
+#define SAYS_MAGIC 0x5359415352475252ULL /* The bytes spell "RRGRSAYS". */
 
-/* ---- what an entry says ---------------------------------------------------------------------- */
+/* ---- control entries ------------------------------------------------------------------------- */
 
 static uint32_t says_crc(const uint8_t *p)
 {
@@ -24,6 +26,7 @@ static uint32_t says_crc(const uint8_t *p)
 void rguard__says_next(struct rguard_peers *ps, uint32_t kind, uint64_t a, uint64_t b)
 {
     uint8_t *p = ps->identity.says;
+    RGUARD_ASSERT(kind >= RGUARD_SAYS_CLUSTER && kind <= RGUARD_SAYS_REPLACE);
     ps->identity.saying = true;
     rguard__put64(p, SAYS_MAGIC);
     rguard__put32(p + 8, kind);
@@ -34,12 +37,14 @@ void rguard__says_next(struct rguard_peers *ps, uint32_t kind, uint64_t a, uint6
 uint64_t rguard__says_append(struct rguard_peers *ps, uint32_t kind, uint64_t a, uint64_t b)
 {
     struct rguard_identity *i = &ps->identity;
+    RGUARD_TEST_ASSERT(!i->barrier.busy);
     rguard__says_next(ps, kind, a, b);
     int rv = rguard__barrier(ps->raft, &i->barrier);
     i->saying = false;
     return rv == 0 ? i->barrier.request.index : 0;
 }
 
+/* Tells whether the payload of a barrier entry is an intact control entry. */
 static bool says_something(const struct raft_buffer *buf)
 {
     const uint8_t *p = buf->base;
@@ -62,6 +67,7 @@ uint64_t rguard__says_replaced(const struct rguard_peers *ps)
     return promoted ? rguard__get64(p + 16) : 0;
 }
 
+/* Updates ps->identity from the barrier entry at @index, if that is a control entry. */
 static void note(struct rguard_peers *ps, uint64_t index, const struct raft_buffer *buf)
 {
     struct rguard_identity *i = &ps->identity;
@@ -94,8 +100,6 @@ void rguard__says_note(struct rguard_peers *ps, uint64_t first, const struct raf
     }
 }
 
-/* What the entries that libraft is not given say of this member: it may not be in the metadata
- * yet. */
 int rguard__says_read(struct rguard_peers *ps, uint64_t end)
 {
     uint8_t bytes[RGUARD_SAYS_BYTES];
@@ -124,8 +128,9 @@ void rguard__says_cut(struct rguard_peers *ps, uint64_t from)
     i->back_at = i->back_at >= from ? 0 : i->back_at;
 }
 
-/* ---- in the metadata ------------------------------------------------------------------------- */
+/* ---- the stored identity --------------------------------------------------------------------- */
 
+/* Ends the process if a write of the identity has failed with @rv. */
 static void insist(struct rguard_peers *ps, int rv)
 {
     if (rv != 0) {
@@ -135,8 +140,10 @@ static void insist(struct rguard_peers *ps, int rv)
     }
 }
 
+/* Stores @next durably as this node's identity. The peers are told at the end of the loop step. */
 static void save(struct rguard_peers *ps, struct rguard_wal_member next)
 {
+    RGUARD_TEST_ASSERT(ps->node->member.cluster == 0 || next.cluster == ps->node->member.cluster);
     next.size = sizeof next;
     insist(ps, rguard_wal_member_set(ps->node->wal, &next));
     ps->node->member = next;
@@ -208,7 +215,7 @@ void rguard__identity_lose(struct rguard_peers *ps)
     next.company = 1;
     save(ps, next);
     if (ps->enquiry.joining) {
-        return; /* nothing is amiss */
+        return; /* A new node is expected to be empty. */
     }
     rguard__say(
         ps->node, RGUARD_LOG_WARN,

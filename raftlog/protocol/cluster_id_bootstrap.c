@@ -1,37 +1,40 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What a node does whose directory is empty: it asks the others before it writes anything.
+/* Bootstrap: how empty nodes found a cluster, and how that cluster then gets its id.
  *
- *     a leader calls                       join: a learner, until that leader has made it whole (naming.c)
- *     all are as empty, or a majority is
- *     and the rest has been silent for
- *     two election timeouts                found a cluster, each with the same first entry
- *     else                                 ask on
+ * A node whose directory is empty asks its peers before it writes anything:
  *
- * A peer is silent only if nothing at its address accepts a connection. One that refuses the
- * handshake may have data under another key, and one that hangs up does not know this node, which
- * is to be added there. No peer counts as silent for a node that has heard of a history, in this
- * boot or, where it was one with data, in any.
+ *     a leader contacts it                   it joins, as a recovering member (vote_floor.c)
+ *     all peers are empty too, or a
+ *     majority is and the rest has been
+ *     silent for two election timeouts       it founds a cluster; all write the same first entry
+ *     otherwise                              it keeps asking
  *
- * A node founds nothing with RGUARD_FOUNDING_NEVER, before listen_ms has passed, or once a node
- * with data that is not among its peers has called it: its cluster has grown since the options were
- * written.
+ * A peer is silent only if nothing at its address accepts a connection. One that refuses the TLS
+ * handshake may have data under another key. One that hangs up does not know this node, which has
+ * yet to be added there. No peer counts as silent once this node has seen a sign of an existing
+ * cluster in this boot, or has met a node with data in any boot.
  *
- * Founders store a token that follows from each other's boots, and the cluster's id begins with it
- * (naming.c). So one that comes back with its first entry alone knows the others again.
+ * A node founds nothing with RGUARD_FOUNDING_NEVER, or before listen_ms has passed. Nor does it
+ * once a node with data that is not among its peers has connected: that cluster has grown since the
+ * options were written.
  *
- * Invariant: a node that has lost its directory never counts as one that has promised nothing,
- * unless a majority has lost theirs. Then there is a new cluster, and who comes back later with the
- * old one's data is refused.
+ * The founders store a token that is computed from all their boot nonces, and the cluster id begins
+ * with it. So a founder that restarts with only its first entry recognises the others.
  *
- * Members of the first release have written their first entry by themselves and cannot be asked:
- * one counts as silent once it has asked for votes with that entry alone. */
+ * Members that run release 0.1 write their first entry by themselves and cannot be asked. Such a
+ * peer counts as silent once it has requested votes with only that entry.
+ *
+ * Invariant: a node that has lost its directory never counts as one that has never voted, unless a
+ * majority has lost theirs. Then there is a new cluster, and a node that comes back later with the
+ * old cluster's data is refused. */
 #include "raftlog/protocol/peers.h"
 
 #include <raftguard/testing.h>
 
 #include <sys/param.h>
 
-#define PATIENCE 2u /* election timeouts */
+/* Peers must be silent for so many election timeouts before a majority founds without them. */
+#define PATIENCE 2u
 
 _Static_assert(RGUARD_CHANNEL_MAX_PEERS <= 32, "struct rguard_founding has a bit for each peer");
 
@@ -40,7 +43,7 @@ static bool never_founds(const struct rguard_peers *ps)
     return ps->node->opt.founding == RGUARD_FOUNDING_NEVER;
 }
 
-/* The bit of @peer in the masks of struct rguard_founding; 0 if it is not among the options. */
+/* Returns the bit of @peer in the masks of struct rguard_founding, or 0 if the options lack it. */
 static uint32_t bit_of(const struct rguard_peers *ps, uint64_t peer)
 {
     for (size_t i = 0; i < ps->node->opt.n_peers; i++) {
@@ -59,7 +62,8 @@ bool rguard__must_ask(const struct rguard_peers *ps)
            !RGUARD_TEST_OFF("ask_first");
 }
 
-/* The same for all who found together, and for nobody else: they know each other's boots. */
+/* Returns a token that is the same for all nodes that found together, and for no other node,
+ * because it is computed from their boot nonces. Its lower half is 0. */
 static uint64_t founding_token(const struct rguard_peers *ps)
 {
     uint64_t id = 0;
@@ -68,13 +72,15 @@ static uint64_t founding_token(const struct rguard_peers *ps)
         uint64_t h = peer == ps->node->opt.id ? ps->node->nonce
                                               : ps->node->net->nonce(ps->node->channel, peer);
         h = (h ^ peer) * 0xbf58476d1ce4e5b9u;
-        id += h ^ h >> 29; /* in any order */
+        id += h ^ h >> 29; /* A sum does not depend on the order of the peers. */
     }
     return MAX(id >> 32, 1) << 32;
 }
 
+/* Stops asking, and stores the decision to found a cluster or to join one. */
 static enum rguard_beginning decide(struct rguard_peers *ps, bool found)
 {
+    RGUARD_ASSERT(ps->founding.asking);
     ps->founding.asking = false;
     if (found) {
         RGUARD_ASSERT(!never_founds(ps) && !ps->founding.claimed);
@@ -82,7 +88,7 @@ static enum rguard_beginning decide(struct rguard_peers *ps, bool found)
         rguard__identity_propose(ps, founding_token(ps));
         ps->founding.founder = true;
     } else {
-        rguard__identity_lose(ps); /* it may be one that has lost everything */
+        rguard__identity_lose(ps); /* This node may be a member that has lost everything. */
     }
     return found ? RGUARD_BEGIN_FOUND : RGUARD_BEGIN_JOIN;
 }
@@ -101,6 +107,7 @@ static void arm_tick(struct rguard_peers *ps)
 
 void rguard__founding_begin(struct rguard_peers *ps)
 {
+    RGUARD_TEST_ASSERT(!ps->node->started);
     ps->founding.asking = true;
     ps->founding.since_ms = rguard__now(ps->node);
     ps->founding.claimed = ps->node->opt.n_peers == 1 && ps->node->member.company != 0;
@@ -119,6 +126,7 @@ void rguard__founding_begin(struct rguard_peers *ps)
     arm_tick(ps);
 }
 
+/* Notes that @peer is alive although it sends no handshake. With @say, that is logged once. */
 static void note_answer(struct rguard_peers *ps, uint64_t peer, bool say)
 {
     ps->founding.answered_ms = rguard__now(ps->node);
@@ -132,7 +140,7 @@ static void note_answer(struct rguard_peers *ps, uint64_t peer, bool say)
     }
 }
 
-/* True if @peer, which has not introduced itself, shows any sign of life. */
+/* Tells whether @peer, which has sent no handshake, shows any sign of life. */
 static bool answers(struct rguard_peers *ps, uint64_t peer)
 {
     const struct rguard_node *node = ps->node;
@@ -144,7 +152,6 @@ static bool answers(struct rguard_peers *ps, uint64_t peer)
            (node->net->accepts != NULL && node->net->accepts(node->channel, peer));
 }
 
-/* Somebody has said something, or time has passed. */
 enum rguard_beginning rguard__founding_poll(struct rguard_peers *ps)
 {
     size_t fresh = 1, silent = 0;
@@ -165,7 +172,8 @@ enum rguard_beginning rguard__founding_poll(struct rguard_peers *ps)
             }
             ps->founding.history = true;
             if (c->about.last > 1 || c->about.cluster != 0) {
-                rguard__identity_remember_others(ps); /* they may be silent after the next start */
+                /* Those peers may be silent after this node's next start. */
+                rguard__identity_remember_others(ps);
             }
             return RGUARD_BEGIN_NOT_YET;
         }
@@ -197,19 +205,19 @@ enum rguard_beginning rguard__founding_poll(struct rguard_peers *ps)
 enum rguard_beginning rguard__founding_tick(struct rguard_peers *ps)
 {
     arm_tick(ps);
-    rguard__contact_introduce(ps, 0, true); /* the first one may have been lost */
-    rguard__enquiry_tick(ps);               /* the leader may be none of those that it was given */
+    rguard__contact_introduce(ps, 0, true); /* An earlier handshake may have been lost. */
+    /* The leader may not be among the configured peers. */
+    rguard__enquiry_tick(ps);
     return rguard__founding_poll(ps);
 }
 
-/* Somebody knows this node whom it does not know: a cluster that has grown since the options were
- * written. */
 void rguard__founding_stranger(struct rguard_peers *ps)
 {
     ps->founding.history = ps->founding.history || ps->founding.asking;
 }
 
-/* A caller without data is a new node that lists this one, and is to be added after the founding. */
+/* An unknown node without data does not prevent founding. It is a new node that lists this one, and
+ * it can be added afterwards. */
 bool rguard__founding_overhear(struct rguard_peers *ps, uint64_t id, uint16_t type,
                                const uint8_t *body, size_t len)
 {
@@ -228,7 +236,6 @@ bool rguard__founding_overhear(struct rguard_peers *ps, uint64_t id, uint16_t ty
     return type == RGUARD_FRAME_HELLO || type == RGUARD_FRAME_ANNOUNCE;
 }
 
-/* Whoever ends a connection without having introduced itself. */
 void rguard__founding_shut_out(struct rguard_peers *ps, uint64_t peer)
 {
     if (!ps->founding.asking || ps->node->closing ||
@@ -238,7 +245,7 @@ void rguard__founding_shut_out(struct rguard_peers *ps, uint64_t peer)
     note_answer(ps, peer, true);
 }
 
-/* A candidate of the first release shows how long its log is. */
+/* Notes whether a peer that runs release 0.1 has only its first entry, as its RequestVote shows. */
 static void hear_old_candidate(struct rguard_peers *ps, uint64_t peer, const uint8_t *body,
                                size_t len)
 {
@@ -249,7 +256,8 @@ static void hear_old_candidate(struct rguard_peers *ps, uint64_t peer, const uin
     }
 }
 
-/* A leader of the first release has a history, though it cannot say so. */
+/* A leader that runs release 0.1 sends no handshake, but its messages prove that a
+ * cluster exists. */
 enum rguard_beginning rguard__founding_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
                                              const uint8_t *body, size_t len)
 {
@@ -266,30 +274,30 @@ enum rguard_beginning rguard__founding_frame(struct rguard_peers *ps, uint64_t p
     return RGUARD_BEGIN_NOT_YET;
 }
 
-/* ==== naming ================================================================================== */
+/* ==== the cluster id ========================================================================== */
 
-/* How a leader gives the cluster its id.
+/* Every member writes its own copy of the first entry, so that entry cannot hold a random id. A
+ * leader assigns the id later, in control entries. Those are barriers, which release 0.1 skips.
  *
- * Every member makes its own copy of the first entry, so none of them can choose an id for
- * all: a leader does, in the log. The entries that say something are barriers, so that a release
- * which knows nothing of ids passes over them. The leader proposes an id when every member knows
- * ids; when every member has the proposal in its metadata, a second entry says that it counts. From
- * then on a release that knows no ids is refused by the metadata, by snapshots, frames and notices;
- * until then everything is as it was. A member that was away when the second entry came remembers
- * the proposal, and so knows the id for its own. A cluster that has just been founded is named at
- * once. Two leaders may name two; the entry that is committed first counts, and the id never
- * changes.
+ * The leader proposes an id when every member supports ids. When every member has stored the
+ * proposal in its metadata, a second entry makes it final. From then on the metadata, snapshots,
+ * frames and handover messages all lock out release 0.1; until then nothing changes for it. A
+ * member that missed the second entry remembers the proposal, and so recognises the id. A cluster
+ * that has just been founded gets its id at once. Two leaders may assign two ids; the entry that is
+ * committed first counts, and the id never changes.
  *
- * The upper half of an id is the founders' token (founding.c), by which a founder that has missed
- * the first election knows its cluster. The leader draws the lower half. So if that founder helps
- * to found a second cluster, after the others have lost their data, the two ids differ. A token is
- * even and an id is odd.
+ * The upper half of an id is the founders' token, by which a founder that has missed the first
+ * election recognises its cluster. The leader draws the lower half at random. So if that founder
+ * helps to found a second cluster, after the others have lost their data, the two ids differ. A
+ * token is even and an id is odd.
  *
- * Invariant: a node has the id on its disk before it applies the first command behind that entry.
- * So a directory without an id whose log names one has answered no client. */
+ * Invariant: a node has the id on its disk before it applies the first command after the entry that
+ * assigns it. So a directory that has an id only in its log has answered no client since that
+ * entry. */
 
-/* ---- a leader speaks ------------------------------------------------------------------------- */
+/* ---- the leader assigns the id --------------------------------------------------------------- */
 
+/* Draws a cluster id. It is odd, and begins with the founders' token if this node has one. */
 static uint64_t new_id(struct rguard_peers *ps)
 {
     const uint64_t token = ps->node->member.proposed >> 32;
@@ -299,15 +307,16 @@ static uint64_t new_id(struct rguard_peers *ps)
     return high << 32 | low | 1;
 }
 
-/* The id that a leader has proposed, as far as this node has stored it; 0: none. */
+/* Returns the id that a leader has proposed and this node has stored, or 0 if there is none. */
 static uint64_t proposed_id(const struct rguard_peers *ps)
 {
     return (ps->node->member.proposed & 1) != 0 ? ps->node->member.proposed : 0;
 }
 
-/* Does every member know ids, and @proposed (0: none) for the one that may come? Where there is
- * nothing to remember yet, those that are @silent do not matter. Nor does one with the records of
- * another cluster: only an id keeps it out when these are no longer there to compare. */
+/* Tells whether every member supports cluster ids and, unless @proposed is 0, has stored that
+ * proposal. With @silent, members that have not been heard are ignored; that is safe while they
+ * have nothing to remember. A refused member is always ignored: it has another cluster's records,
+ * and only an id keeps it out once those records can no longer be compared. */
 static bool all_know(struct rguard_peers *ps, uint64_t proposed, bool silent)
 {
     const struct raft *r = ps->raft;
@@ -333,8 +342,8 @@ static bool has_no_name(const struct rguard_peers *ps)
     return ps->node->member.cluster == 0 && ps->identity.named_at == 0;
 }
 
-/* Nobody can have led before the first election: a member that is away has the founding entry and
- * nothing else. With an entry of its own, and no id, it would be taken for a stranger. */
+/* Tells whether this is the cluster's first election. Nobody can have led before, so an absent
+ * member has only the founding entry. With a further entry and no id, it would be refused later. */
 static bool is_new(const struct rguard_peers *ps)
 {
     const struct raft *r = ps->raft;
@@ -352,9 +361,11 @@ void rguard__identity_lead(struct rguard_peers *ps)
     }
 }
 
-/* A proposal is repeated for members that a snapshot has taken past it. */
+/* Makes the proposed id final once every member has stored it. Until then the proposal is appended
+ * at every @tick, because a snapshot may have taken a member past the previous one. */
 static void name_the_cluster(struct rguard_peers *ps, bool tick)
 {
+    RGUARD_TEST_ASSERT(rguard__leads(ps->raft));
     uint64_t id = proposed_id(ps);
     if (!has_no_name(ps) || ps->libraft->barrier_index == 0 || !all_know(ps, 0, false)) {
         return;
@@ -374,7 +385,7 @@ void rguard__identity_tick(struct rguard_peers *ps)
     rguard__floor_tick(ps);
 }
 
-/* ---- every member listens -------------------------------------------------------------------- */
+/* ---- every member stores the id -------------------------------------------------------------- */
 
 void rguard__identity_applied(struct rguard_peers *ps)
 {
@@ -385,6 +396,7 @@ void rguard__identity_applied(struct rguard_peers *ps)
     }
 }
 
+/* Copies a proposed id into the metadata once the entry that proposes it is on the disk. */
 static void remember_proposal(struct rguard_peers *ps)
 {
     const struct rguard_identity *i = &ps->identity;
@@ -411,7 +423,7 @@ void rguard__identity_settle(struct rguard_peers *ps)
     if (i->changed && !ps->node->muted) {
         i->changed = false;
         if (rguard__leads(r)) {
-            rguard__handover_lead(ps); /* notices name the cluster */
+            rguard__handover_lead(ps); /* The handover message depends on the cluster id. */
         }
         ps->changed_in = ps->introductions + 1;
         rguard__contacts_judge(ps);

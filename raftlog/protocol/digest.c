@@ -1,12 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Questions about digests, and their answers. Probation and agreement both ask this way.
+/* Replicas compare the digests of their states at the same log index. That serves three purposes:
  *
- *     question {index u64}
- *     answer   {index, digest, known u64}
+ *     agreement      a periodic comparison finds a replica that has diverged from the majority
+ *     probation      a replica that was rolled back does not campaign until a quorum agrees
+ *     confirmation   a peer confirms a snapshot's digest before the snapshot is stored
  *
- * A peer that has not applied that far answers with the newest digest it has, and again when it has
- * come so far. One that no longer remembers says so. Questions may be lost: RGUARD_TIMER_PROBE has
- * them asked again. */
+ * Invariant: a replica judges only its own state, never a peer's.
+ *
+ * All three use one pair of messages:
+ *
+ *     query   {index u64}
+ *     reply   {index, digest, known u64}
+ *
+ * A peer that has not applied that far replies with its newest digest, and replies again when it
+ * has reached the index. A peer that no longer remembers the digest says so. Queries may be lost,
+ * so they are repeated when RGUARD_TIMER_PROBE fires. */
 #include "raftlog/protocol/peers.h"
 
 #include <raftguard/testing.h>
@@ -16,6 +24,7 @@
 #include <limits.h>
 #include <sys/param.h>
 
+/* Asks every other member for its digest at @index. */
 static void query_once(struct rguard_peers *ps, uint64_t index)
 {
     const struct raft *r = ps->raft;
@@ -29,6 +38,7 @@ static void query_once(struct rguard_peers *ps, uint64_t index)
     }
 }
 
+/* Asks every other member for its digest at @index, and starts the timer for asking again. */
 static void query_and_retry(struct rguard_peers *ps, uint64_t index)
 {
     query_once(ps, index);
@@ -39,8 +49,8 @@ static void answer(struct rguard_peers *ps, uint64_t peer, uint64_t index)
 {
     const struct rguard_digest_at *d = rguard__digest_at(ps->digests, index);
     uint8_t body[24];
-    /* Replicas on probation testify too: two that agree are a quorum of three, and a cluster in
-     * which everybody waited for somebody else's word would have no candidate. */
+    /* A replica on probation replies too. Two that agree are a quorum of three, and a cluster in
+     * which every replica waited for one that is not on probation would have no candidate. */
     bool known = d != NULL;
     if (ps->node->muted) {
         return;
@@ -51,12 +61,14 @@ static void answer(struct rguard_peers *ps, uint64_t peer, uint64_t index)
     rguard__tell(ps->node, peer, RGUARD_FRAME_DIGEST, body, sizeof body);
 }
 
-/* A question about an entry that is not applied here yet is answered when it is: the victim of a
- * leader fault has applied what its followers do not know to be committed. One question a peer. */
+/* Answers a peer's digest query, or keeps it until this node has applied the entry. A leader that
+ * has had a fault has often applied entries that its followers do not yet know to be committed.
+ * Only the latest query of each peer is kept. */
 static void asked(struct rguard_peers *ps, uint64_t peer, uint64_t index)
 {
     struct rguard_witness *w = &ps->witness;
-    /* A durable state may be ahead of the replay, which goes nowhere while nobody leads. */
+    /* An engine's durable state may be ahead of the replay of the log, and that replay makes no
+     * progress while there is no leader. */
     const uint64_t reached = MAX(rguard__applied(ps->raft), ps->digests->index);
     const struct rguard_digest_at *d = rguard__digest_newest(ps->digests, reached);
     unsigned i = 0;
@@ -71,6 +83,7 @@ static void asked(struct rguard_peers *ps, uint64_t peer, uint64_t index)
         i++;
     }
     if (i < RGUARD_CHANNEL_MAX_PEERS) {
+        RGUARD_ASSERT(i <= w->n_asked);
         w->asked[i] = (struct rguard_digest_asked){.peer = peer, .index = index};
         w->n_asked += i == w->n_asked;
     }
@@ -113,37 +126,40 @@ void rguard__comparisons_void(struct rguard_peers *ps)
 
 /* ==== agreement =============================================================================== */
 
-/* Agreement: an engine that has computed something wrong cannot know it. So every digest_every
- * entries each replica asks the others for their digest at the same entry, and judges only itself.
- * It also asks about the last entry once it has become idle, because no further entry may come.
+/* An engine that has computed something wrong cannot know it. So every digest_every entries, each
+ * replica asks the others for their digest at the same entry. It also asks about the last entry
+ * once it has become idle, because no further entry may come.
  *
  * For example, at entry 2048 node 3 has digest B and hears A from nodes 1 and 2. Those two hear A
- * from each other and go on; node 3 is outvoted, and reloads its state.
+ * from each other and go on. Node 3 has diverged, and reloads its state.
  *
- *     a majority of the voters has its digest      agreed
- *     a majority has another one, all the same     outvoted
- *     neither, and one differs                     a tie: it is named, and nobody is changed
- *     neither, and some no longer remember         decided by the next comparison
+ *     a majority of the voters has its digest      it agrees
+ *     a majority shares another digest             it has diverged
+ *     neither, and some digest differs             there is a tie: it is logged, nothing changes
+ *     neither, and some no longer remember         the next comparison decides
  *
- * On probation there is a comparison only for one that was outvoted and differs again. */
+ * A replica on probation takes part only if it had diverged and its digest differs again. */
 
-#define IDLE_BEATS 2u /* heartbeats without a new entry, after which a replica is idle */
+#define IDLE_BEATS 2u /* A replica is idle after so many heartbeats without a new entry. */
 
 /* ---- asking ---------------------------------------------------------------------------------- */
 
 static void name_tie(struct rguard_peers *ps);
 
+/* Tells whether this replica's recovery state lets it judge itself by a majority's digest. */
 static bool compares(const struct rguard_peers *ps)
 {
     return ps->node->ladder == RGUARD_LADDER_SERVING ||
            (ps->node->ladder == RGUARD_LADDER_PROBATION && ps->probation.outvoted != 0);
 }
 
+/* Tells whether the latest comparison began at least an election timeout ago. */
 static bool is_old(const struct rguard_peers *ps)
 {
     return rguard__now(ps->node) - ps->agreement.began_ms >= ps->node->opt.election_ms;
 }
 
+/* Begins to count the voters' digests at @own.index, unless a comparison is open already. */
 static void open_comparison(struct rguard_peers *ps, struct rguard_digest_at own)
 {
     struct rguard_agreement *a = &ps->agreement;
@@ -154,21 +170,24 @@ static void open_comparison(struct rguard_peers *ps, struct rguard_digest_at own
     a->digest = own.digest;
     a->n_heard = 0;
     a->began_ms = rguard__now(ps->node);
-    if (ps->node->ladder == RGUARD_LADDER_SERVING) { /* else the timer runs */
+    /* On probation the timer is running already. */
+    if (ps->node->ladder == RGUARD_LADDER_SERVING) {
         rguard__arm(ps->node, RGUARD_TIMER_PROBE, ps->node->opt.heartbeat_ms);
     }
 }
 
-/* Begins the regular comparison at @index, in place of one that is still open. */
+/* Begins the periodic comparison at @index, in place of one that is still open. */
 static void compare_at(struct rguard_peers *ps, uint64_t index)
 {
     struct rguard_agreement *a = &ps->agreement;
     const struct rguard_digest_at *d = rguard__digest_at(ps->digests, index);
     name_tie(ps);
+    RGUARD_TEST_ASSERT(index > a->last && ps->node->ladder == RGUARD_LADDER_SERVING);
     a->last = index;
     a->index = 0;
-    if (d != NULL &&
-        rguard__conf_voters(rguard__members(ps->raft)) > 1) { /* a snapshot may have led past it */
+    /* This replica has no digest at @index if it has installed a snapshot that skipped
+     * the entry. */
+    if (d != NULL && rguard__conf_voters(rguard__members(ps->raft)) > 1) {
         open_comparison(ps, *d);
         query_once(ps, index);
     }
@@ -180,11 +199,12 @@ void rguard__agreement_settle(struct rguard_peers *ps)
     uint64_t applied = rguard__applied(ps->raft),
              index = rguard__last_milestone(ps->digests, rguard__applied(ps->raft));
     if (ps->node->ladder != RGUARD_LADDER_SERVING) {
-        a->index = compares(ps) ? a->index : 0; /* it was about a state that is being given up */
+        /* A comparison is dropped if it is about a state that is being given up. */
+        a->index = compares(ps) ? a->index : 0;
         return;
     }
-    /* A comparison stays open until it is decided, or is old by count and clock: entries may come
-     * faster than answers. */
+    /* A comparison stays open until it is decided, or is old both in entries and in time, because
+     * entries may come faster than replies. */
     if (index <= a->last || ps->node->closing ||
         (a->index != 0 && (applied - a->index < ps->digests->n / 2 || !is_old(ps)))) {
         return;
@@ -221,7 +241,7 @@ void rguard__agreement_ask(struct rguard_peers *ps)
         return;
     }
     if (is_old(ps)) {
-        name_tie(ps); /* until those answer who could decide it */
+        name_tie(ps); /* The tie stands until the voters reply who could break it. */
     }
     query_and_retry(ps, ps->agreement.index);
 }
@@ -236,7 +256,7 @@ static void conclude(struct rguard_peers *ps)
     }
 }
 
-/* How many of those that have answered have @digest. */
+/* Returns how many of the voters that have replied have @digest. */
 static unsigned with_digest(const struct rguard_agreement *a, uint64_t digest)
 {
     unsigned n = 0;
@@ -255,7 +275,8 @@ static bool all_remember(const struct rguard_agreement *a)
     return all;
 }
 
-/* One against one is a tie, also where that one is the only voter. */
+/* Returns a reply whose digest a majority of the @n voters has, or NULL. That takes at least two
+ * replies: one against one is a tie, even if the other replica is the only voter. */
 static const struct rguard_digest_heard *majority(const struct rguard_agreement *a, unsigned n)
 {
     const unsigned too_few = RGUARD_TEST_OFF("tie") ? 0 : MAX(n / 2, 1);
@@ -267,7 +288,8 @@ static const struct rguard_digest_heard *majority(const struct rguard_agreement 
     return NULL;
 }
 
-/* Once, until a comparison has a majority again. */
+/* Reports a tie in the log and as an event, if the open comparison has one. No further tie is
+ * reported until a comparison has had a majority again. */
 static void name_tie(struct rguard_peers *ps)
 {
     struct rguard_agreement *a = &ps->agreement;
@@ -278,6 +300,7 @@ static void name_tie(struct rguard_peers *ps)
         majority(a, rguard__conf_voters(rguard__members(ps->raft))) != NULL) {
         return;
     }
+    RGUARD_ASSERT(a->n_heard <= RGUARD_CHANNEL_MAX_PEERS);
     rguard__text_add(&text, "\"%" PRIu64 "\":\"%016" PRIx64 "\"", ps->node->opt.id, a->digest);
     for (const struct rguard_digest_heard *h = a->heard; h < a->heard + a->n_heard; h++) {
         if (h->known) {
@@ -298,11 +321,12 @@ static void name_tie(struct rguard_peers *ps)
                 a->index, list);
 }
 
+/* Ends a comparison in which a majority has @digest and this replica has another. */
 static enum rguard_verdict outvoted(struct rguard_peers *ps, uint64_t digest)
 {
     struct rguard_agreement *a = &ps->agreement;
-    /* What is being stored may hold the error; which snapshots there are is known when it is
-     * done. */
+    /* A snapshot that is being stored may contain the error. The verdict waits until that write has
+     * ended, because only then is it known which snapshots exist. */
     if (rguard__stores_snapshot(ps->raft) || RGUARD_TEST_OFF("agreement")) {
         return RGUARD_VERDICT_DOUBTED;
     }
@@ -316,6 +340,7 @@ static enum rguard_verdict outvoted(struct rguard_peers *ps, uint64_t digest)
                 "diverged: digest %016llx at index %llu, a majority has %016llx",
                 (unsigned long long)a->digest, (unsigned long long)a->index,
                 (unsigned long long)digest);
+    RGUARD_TEST_ASSERT(a->index != 0);
     a->lost++;
     ps->probation.outvoted = a->index;
     conclude(ps);
@@ -337,6 +362,7 @@ enum rguard_verdict rguard__agreement_hear(struct rguard_peers *ps,
     if (i == RGUARD_CHANNEL_MAX_PEERS) {
         return RGUARD_VERDICT_NONE;
     }
+    RGUARD_ASSERT(i <= a->n_heard && i < RGUARD_CHANNEL_MAX_PEERS);
     a->heard[i] = heard;
     a->n_heard += i == a->n_heard;
     bool self = rguard__conf_votes(rguard__members(ps->raft), ps->node->opt.id);
@@ -358,32 +384,34 @@ enum rguard_verdict rguard__agreement_hear(struct rguard_peers *ps,
 
 /* ==== probation =============================================================================== */
 
-/* Probation: after a rollback a replica votes and acknowledges, but does not stand for election
- * until a quorum has confirmed its state.
+/* After a rollback a replica votes and acknowledges, but does not campaign until a quorum has
+ * confirmed its state.
  *
- * For example, node 1 of three rewinds entry 17 and applies it again. It asks both peers for their
- * digest at 17. Node 2 has the same one: two of three, and node 1 is cleared.
+ * For example, node 1 of three rolls entry 17 back and applies it again. It asks both peers for
+ * their digest at 17. Node 2 has the same one, which makes two of three, so the probation ends.
  *
- *  1. It chooses an entry and asks, again and again.
- *  2. Voters that agree are counted, until they are a quorum.
- *  3. One peer that disagrees is enough to give up the state: the next process loads it from snapshot and log.
+ *  1. The replica chooses an entry, and keeps asking about it.
+ *  2. It counts the voters that agree, until they are a quorum.
+ *  3. One peer that disagrees is enough to give up the state. The next process loads it from the
+ *     snapshot and the log.
  *
- * A replica that was outvoted (agreement.c) is cleared only by that entry or a later one. If it differs
- * again, it takes a majority to say so. Meanwhile it asks about newer entries: what is wrong may be
- * overwritten.
+ * A replica that has diverged from a majority is cleared only at that entry or a later one. If its
+ * digest differs again, it takes a majority to say so. Meanwhile it asks about newer entries,
+ * because the wrong data may have been overwritten.
  *
- * The peers may be unable to reach the entry: this replica alone knows that it is committed, and
- * only it can lead. When nobody has led for some election timeouts, the newest entry that a peer
- * has applied is good enough. */
+ * The peers may be unable to reach the entry: only this replica knows that it is committed, and
+ * only this replica can lead. So after some election timeouts without a leader, the newest entry
+ * that a peer has applied is good enough. */
 
-#define LEADERLESS_TIMEOUTS 3u  /* election timeouts */
-#define DEADLOCK            10u /* likewise */
+/* After so many election timeouts without a leader, an older entry may be compared. */
+#define LEADERLESS_TIMEOUTS 3u
+/* After so many election timeouts without a leader, probation may end without a comparison. */
+#define DEADLOCK 10u
 
 static enum rguard_verdict clear_if_quorum(struct rguard_peers *ps);
 
 /* ---- 1. asking ------------------------------------------------------------------------------- */
 
-/* Called inside fsm.apply: the first question waits until libraft has returned to the loop. */
 void rguard__probation_begin(struct rguard_peers *ps)
 {
     ps->probation.began_ms = rguard__now(ps->node);
@@ -394,6 +422,8 @@ void rguard__probation_begin(struct rguard_peers *ps)
     rguard__arm(ps->node, RGUARD_TIMER_PROBE, 0);
 }
 
+/* Tells whether this probation has gone without a leader for the last @timeouts
+ * election timeouts. */
 static bool leaderless(const struct rguard_peers *ps, uint64_t timeouts)
 {
     uint64_t since = ps->probation.began_ms;
@@ -406,8 +436,10 @@ static bool nobody_leads(const struct rguard_peers *ps)
     return leaderless(ps, LEADERLESS_TIMEOUTS);
 }
 
-/* After a restart of all, nobody reaches the disputed entry without a leader. If every voter is
- * there and none of them can be that, this one has to: its state is made anew, and nobody differs. */
+/* Tells whether a diverged replica must leave probation so that the cluster gets a leader. After a
+ * restart of all nodes, none reaches the disputed entry without one. If every voter is up and none
+ * of them has won, this replica has to lead: its state has been rebuilt, and no peer
+ * has disagreed. */
 static bool deadlocked(struct rguard_peers *ps)
 {
     const struct raft_configuration *members = rguard__members(ps->raft);
@@ -423,9 +455,10 @@ static bool deadlocked(struct rguard_peers *ps)
     return here + 1 == rguard__conf_voters(members);
 }
 
-/* The index stays the same until peers can no longer know it, so that slow ones catch up with it.
- * One that has started anew since, or was sent a snapshot, will know a newer one; where nobody
- * leads there is none. */
+/* Chooses the entry whose digest a replica on probation asks about. The choice stays the same until
+ * the peers may have forgotten that digest, so that slow peers can catch up with it. A peer that
+ * has restarted or installed a snapshot will know a newer entry, but without a leader there is no
+ * newer one. */
 static void choose_index(struct rguard_peers *ps)
 {
     struct rguard_probation *p = &ps->probation;
@@ -438,9 +471,8 @@ static void choose_index(struct rguard_peers *ps)
     const struct rguard_digest_at *d = rguard__digest_at(
         ps->digests, rguard__last_milestone(ps->digests, rguard__applied(ps->raft)));
     if (d == NULL || p->index == 0 || d->index < p->index + ps->digests->n / 2) {
-        d = rguard__digest_newest(
-            ps->digests,
-            rguard__applied(ps->raft)); /* entries do not come so fast that the peers forget it */
+        /* Entries arrive slowly enough for the peers to remember the newest digest. */
+        d = rguard__digest_newest(ps->digests, rguard__applied(ps->raft));
     }
     uint64_t index = d != NULL ? d->index : 0;
     if (index != p->index) {
@@ -476,6 +508,7 @@ enum rguard_verdict rguard__probation_ask(struct rguard_peers *ps)
 
 /* ---- 2. a peer agrees ------------------------------------------------------------------------ */
 
+/* Ends the probation if the voters that agree, together with this replica, are a majority. */
 static enum rguard_verdict clear_if_quorum(struct rguard_peers *ps)
 {
     struct rguard_probation *p = &ps->probation;
@@ -497,6 +530,7 @@ static enum rguard_verdict clear_if_quorum(struct rguard_peers *ps)
 static enum rguard_verdict agrees(struct rguard_peers *ps, uint64_t peer)
 {
     struct rguard_probation *p = &ps->probation;
+    RGUARD_TEST_ASSERT(ps->node->ladder == RGUARD_LADDER_PROBATION);
     for (unsigned i = 0; i < p->n_agreed; i++) {
         if (p->agreed[i] == peer) {
             return RGUARD_VERDICT_NONE;
@@ -515,7 +549,8 @@ static enum rguard_verdict disagrees(struct rguard_peers *ps, uint64_t peer,
                                      const struct rguard_digest_at *own, uint64_t digest)
 {
     struct rguard_probation *p = &ps->probation;
-    p->forgotten = p->forgotten || p->outvoted; /* what is wrong there may be overwritten since */
+    /* A diverged replica moves on to a newer entry, which may have overwritten the wrong data. */
+    p->forgotten = p->forgotten || p->outvoted;
     open_comparison(ps, *own);
     if (p->told || (rguard__stores_snapshot(ps->raft) && !p->outvoted)) {
         return p->outvoted ? RGUARD_VERDICT_NONE : RGUARD_VERDICT_DOUBTED;
@@ -545,8 +580,9 @@ enum rguard_verdict rguard__probation_hear(struct rguard_peers *ps,
         return heard.digest == own->digest ? agrees(ps, heard.peer)
                                            : disagrees(ps, heard.peer, own, heard.digest);
     }
-    /* A reloaded state knows no digests from before its snapshot. The next process is not on
-     * probation: an outvoted replica would lead there, with the same state. */
+    /* A reloaded state has no digests from before its snapshot, so only a restart ends this wait. A
+     * diverged replica must not restart: the next process is not on probation, and could lead with
+     * the same state. */
     if (heard.index < p->index && !p->outvoted) {
         rguard__node_die(ps->node,
                          "nobody leads, and a peer has applied less than can be compared");
@@ -554,17 +590,18 @@ enum rguard_verdict rguard__probation_hear(struct rguard_peers *ps,
     return RGUARD_VERDICT_NONE;
 }
 
-/* ==== vouch =================================================================================== */
+/* ==== confirming a snapshot's digest ========================================================== */
 
-/* A snapshot outlives the entries that could prove it wrong, and others may be made from it. So before
- * one is stored, a peer vouches for it: it has the same digest at the same entry. That is asked now,
- * while a majority has just committed the entry, and not when a follower needs the snapshot and may
- * be the only one left to ask.
+/* A snapshot outlives the entries that could prove it wrong, and other replicas may be built from
+ * it. So before one is stored, a peer confirms that it has the same digest at the same entry. The
+ * peers are asked right away, while a majority has just committed the entry. Later, the follower
+ * that needs the snapshot may be the only one left to ask.
  *
- * Where the peers have forgotten that entry, a later one will do: whoever replays the log from this
- * snapshot comes to the state that they have vouched for. */
+ * If the peers have forgotten that entry, a later one will do: whoever replays the log from this
+ * snapshot arrives at the state that they have confirmed. */
 
-#define CONFIRM_TIMEOUTS 2u /* election timeouts */
+/* A snapshot waits for its confirmation for so many election timeouts. */
+#define CONFIRM_TIMEOUTS 2u
 
 bool rguard__needs_vouching(const struct rguard_peers *ps)
 {
@@ -580,7 +617,8 @@ void rguard__vouch_begin(struct rguard_peers *ps, struct rguard_digest_at own)
     query_once(ps, own.index);
 }
 
-/* A leader knows that, when each peer is gone or waits for a snapshot itself. */
+/* Tells whether no peer can confirm a digest, because each is disconnected or needs a snapshot
+ * itself. Only a leader can know that. */
 static bool nobody_can(const struct rguard_peers *ps)
 {
     const struct raft *r = ps->raft;
@@ -625,7 +663,8 @@ bool rguard__vouch_hear(struct rguard_peers *ps, struct rguard_digest_heard hear
     }
     if (heard.digest != own->digest) {
         v->disputed = true;
-        if (own->index >= ps->agreement.last) { /* else a later entry has been compared */
+        /* An older entry is not reopened once a later one has been compared. */
+        if (own->index >= ps->agreement.last) {
             open_comparison(ps, *own);
         }
         return false;

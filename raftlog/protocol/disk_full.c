@@ -1,18 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What nodes say when disks are full. Three frames of three u64:
+/* The messages that keep a cluster working when disks are full. Each is three u64:
  *
- *     {LEFT, bytes, 0}       to the leader: my log can take so much. Forgotten unless it is repeated.
- *     {CALL, term, number}   from a leader that has no room for the barrier of a read, or changes the voters
- *     {HERE, term, number}   the answer of one that is still in that term
+ *     {FREE_SPACE, bytes, 0}          A follower tells the leader how much its log can take. The
+ *                                     leader forgets that unless it is repeated.
+ *     {READ_INDEX, term, round}       A leader asks whether it still leads. It does so when it has
+ *                                     no space for a read's barrier entry, or changes the voters.
+ *     {READ_INDEX_ACK, term, round}   A peer replies that it is still in that term.
  *
- * When a majority has answered a roll call, nobody else had been elected when it began (ReadIndex;
- * @source Ongaro's thesis, 6.4). A term has one leader and one boot of it, so no number is used twice. */
+ * Invariant: when a majority has acknowledged a round, no other leader had been elected when the
+ * round began (@source Ongaro's thesis, 6.4). A term has one leader and one boot of it, so no round
+ * number is used twice in a term. */
 #include "raftlog/protocol/peers.h"
 
 #include <raftguard/testing.h>
 
-enum { LEFT, CALL, HERE, BODY_BYTES = 24 };
+enum { FREE_SPACE, READ_INDEX, READ_INDEX_ACK, BODY_BYTES = 24 };
 
+/* Sends one message, unless this node is muted or @peer does not support it. */
 static void tell(struct rguard_peers *ps, uint64_t peer, uint64_t kind, uint64_t a, uint64_t b)
 {
     const struct rguard_contact *c = rguard__contact(ps, peer);
@@ -25,7 +29,7 @@ static void tell(struct rguard_peers *ps, uint64_t peer, uint64_t kind, uint64_t
 
 void rguard__room_tell(struct rguard_peers *ps, uint64_t peer, uint64_t bytes)
 {
-    tell(ps, peer, LEFT, bytes, 0);
+    tell(ps, peer, FREE_SPACE, bytes, 0);
 }
 
 uint64_t rguard__room_of(struct rguard_peers *ps, uint64_t peer)
@@ -49,7 +53,7 @@ void rguard__roll_call_begin(struct rguard_peers *ps)
 void rguard__roll_call_ask(struct rguard_peers *ps)
 {
     for (unsigned i = 0; i < ps->n_contacts; i++) {
-        tell(ps, ps->contacts[i].peer, CALL, rguard__term(ps->raft), ps->roll_call);
+        tell(ps, ps->contacts[i].peer, READ_INDEX, rguard__term(ps->raft), ps->roll_call);
     }
 }
 
@@ -74,12 +78,13 @@ void rguard__room_frame(struct rguard_peers *ps, uint64_t peer, const uint8_t *b
     const uint64_t kind = rguard__get64(body), a = rguard__get64(body + 8),
                    b = rguard__get64(body + 16);
     const bool same_term = a == rguard__term(ps->raft);
-    if (kind == LEFT) {
+    if (kind == FREE_SPACE) {
         c->room = a;
         c->room_until_ms = rguard__now(ps->node) + ps->node->opt.election_ms;
-    } else if (kind == CALL && same_term && !rguard__is_learner(ps->node)) {
-        tell(ps, peer, HERE, a, b); /* a learner may have forgotten a later term */
-    } else if (kind == HERE && same_term && b <= ps->roll_call && b > c->called) {
+    } else if (kind == READ_INDEX && same_term && !rguard__is_learner(ps->node)) {
+        /* A recovering member does not reply, because it may have forgotten a later term. */
+        tell(ps, peer, READ_INDEX_ACK, a, b);
+    } else if (kind == READ_INDEX_ACK && same_term && b <= ps->roll_call && b > c->called) {
         c->called = b;
     }
 }

@@ -1,39 +1,39 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Handover: a leader that is hurt tells its followers, and one leads before any timer fires.
+/* Handover: a failing leader sends its followers a handover message, so that one of them campaigns
+ * at once instead of waiting for an election timeout. Options and metrics call that message a
+ * notice.
  *
- * Happy path
- *   1. On becoming leader the notice of this term is built into a page of its own, which is then
- *      made read-only: the fault that the notice will report cannot scribble over it.
- *   2. A violation: the hook, in the signal handler, checks the page's check word and send()s the
- *      notice to every peer, twice. Nothing else happens there. A leader that is killed or hangs
- *      has left a copy with its watcher (watchdog/watch.h).
- *   3. A follower takes a notice for real only if it comes from the leader it follows, in the term
- *      it is in, with the boot nonce of that leader's connection. It finds its rank among the
- *      followers by the acknowledged indexes that travel along (nonsense in them can only cost
- *      time).
- *   4. Rank 0 hands its own libraft a TimeoutNow with its own last index and term; rank k does so
- *      k steps later, unless it has voted or a new leader has shown up. The vote rules still decide:
- *      a notice can start an election, never win one.
+ *  1. A new leader builds the message for its term in a page of its own, and makes the page
+ *     read-only. So the fault that the message will report cannot overwrite it.
+ *  2. On a memory violation, the signal handler verifies the page's checksum and send()s the
+ *     message to every voter, twice. Nothing else happens there. If the leader is killed or
+ *     hangs, its watchdog process sends a copy (watchdog/watchdog.h).
+ *  3. A follower accepts the message only from the leader that it follows, in its present term,
+ *     and with the boot nonce of that leader's connection. It finds its rank among the followers
+ *     from the hints, which give each one's acknowledged index. Wrong hints can only cost time.
+ *  4. Rank 0 gives its own libraft a TimeoutNow with its own last index and term. Rank k does so
+ *     k steps later, unless it has voted or a new leader has appeared.
  *
- * On a host, steps 1 and 2 are the host's, for all groups at once (multiraft/last_words.c). A leader whose
- * process goes on gives its notice to the channel.
+ * Invariant: a handover message can start an election but never win one; Raft's vote rules decide.
  *
- * Failure modes
- *   notice lost on every path: the election timeout, as without a notice.
- *   rank 0 dead, muted or on probation: rank 1, one step later.
- *   the notice overtakes the last entries, and rank 0 is refused for its shorter log: the same.
- *   rank 0 is slow, and rank 1 stands in the same term: rematch.c.
- *   own append in flight: libraft 0.15 would campaign with entries that are not durable; the
- *   campaign waits for the completion.
+ * On a multi-Raft host, the host does steps 1 and 2 for all groups at once (multiraft/handover.c).
+ * A group whose process lives on sends its message through the channel.
+ *
+ *     the message is lost on every path         the election timeout applies, as usual
+ *     rank 0 is dead, muted or on probation     rank 1 campaigns one step later
+ *     the message overtakes the last entries,
+ *     so rank 0 loses for its shorter log       rank 1 campaigns one step later
+ *     rank 1 campaigns in slow rank 0's term    the split vote is retried; see the end of the file
+ *     the follower has an append in flight      it waits, because libraft 0.15 would campaign
+ *                                               with entries that are not durable
  *
  *     datagram = {magic u32, version u32, crc u32, n_hints u32, leader u64, nonce u64, term u64}
  *                n_hints x {id u64, acked u64}
- *                with TLS: a code for this receiver (channel_notice.c)
- *     crc covers everything before the hints, with itself and n_hints zero. In version 2, and only there, it is
- *     seeded with the id of the cluster.
+ *                with TLS, a MAC for this receiver (net/handover.c)
  *
- * The code is about the same bytes as the crc. It cannot cover the hints, which change after it is
- * prepared. */
+ * The crc covers everything before the hints, with itself and n_hints set to zero. In version 2
+ * only, it is seeded with the cluster id. The MAC covers the same bytes. It cannot cover the hints,
+ * which change after it has been computed. */
 #include "raftlog/protocol/peers.h"
 #include "raftlog/watchdog/watch.h"
 
@@ -48,19 +48,22 @@
 #include <sys/mman.h>
 #include <sys/socket.h>
 
-#define NOTICE_MAGIC   0x314e4752u /* "RGN1" */
-#define NOTICE_PLAIN   1u          /* versions */
+#define NOTICE_MAGIC   0x314e4752u /* The bytes spell "RGN1". */
+#define NOTICE_PLAIN   1u          /* Version 1 is for a cluster without an id. */
 #define NOTICE_CLUSTER 2u
 #define NOTICE_BYTES   RGUARD_NOTICE_HEAD
 #define HINT_BYTES     16u
 #define NOTICE_MAX     (NOTICE_BYTES + HINT_BYTES * RGUARD_CHANNEL_MAX_PEERS + RGUARD_NOTICE_CODE)
-#define HEIR           UINT64_C(0x5249454852494548) /* as a hint: nobody else is to stand */
-#define STEP_MS        8u
+/* A hint with this value as its index names the only follower that is to campaign. */
+#define HEIR UINT64_C(0x5249454852494548)
+/* Each rank waits so much longer than the one before it, plus a round trip. */
+#define STEP_MS 8u
 
-/* One page, read-only but for the moment of arming. */
+/* The prepared handover message and its receivers. The page is read-only except while it is being
+ * written. */
 struct notice_page
 {
-    uint32_t check; /* CRC32C of everything after it */
+    uint32_t check; /* This is the CRC32C of the rest of the struct. */
     uint32_t armed;
     uint64_t term;
     uint32_t n;
@@ -69,18 +72,21 @@ struct notice_page
     uint8_t notice[NOTICE_BYTES];
 };
 
+/* All that a leader needs to send its handover message from a signal handler. */
 struct rguard_notice
 {
     struct notice_page *page;
-    size_t bytes; /* of its mapping; 0: on a host, where it has none */
-    /* Not sealed: written with every acknowledgement. A hint, not a promise. */
+    /* This is the size of the page's mapping. It is 0 on a multi-Raft host, which uses the heap. */
+    size_t bytes;
+    /* The hints give each voter's acknowledged index. They change with every acknowledgement, so
+     * they lie outside the read-only page, and receivers do not rely on them. */
     uint64_t hint_id[RGUARD_CHANNEL_MAX_PEERS];
     uint64_t hint_acked[RGUARD_CHANNEL_MAX_PEERS];
     uint32_t n_hints;
-    volatile uint64_t spent_term; /* a notice of this term is out */
+    volatile uint64_t spent_term; /* The message for this term has been sent already. */
 };
 
-/* Of the head, in which crc and n_hints are zero. */
+/* Returns the checksum of a message's @head, in which the fields crc and n_hints must be zero. */
 static uint32_t notice_crc(const uint8_t *head, uint64_t cluster)
 {
     uint8_t id[8];
@@ -98,6 +104,7 @@ static bool protect(const struct rguard_notice *g, int how)
     return g->bytes == 0 || mprotect(g->page, g->bytes, how) == 0;
 }
 
+/* Replaces the content of the read-only page, and updates its checksum. */
 static void page_write(struct rguard_notice *g, const struct notice_page *content)
 {
     if (protect(g, PROT_READ | PROT_WRITE)) {
@@ -107,7 +114,7 @@ static void page_write(struct rguard_notice *g, const struct notice_page *conten
     }
 }
 
-/* ---- the dying side -------------------------------------------------------------------------- */
+/* ---- the leader's side ----------------------------------------------------------------------- */
 
 unsigned rguard__notice_send(struct rguard_peers *ps)
 {
@@ -146,6 +153,7 @@ unsigned rguard__notice_send(struct rguard_peers *ps)
     return reached;
 }
 
+/* Gives the watchdog process a copy of the message, to send if this process is killed or hangs. */
 static void copy_to_watcher(const struct rguard_peers *ps, const struct notice_page *page)
 {
     const struct rguard_notice *g = ps->handover.notice;
@@ -158,11 +166,12 @@ static void copy_to_watcher(const struct rguard_peers *ps, const struct notice_p
     rguard__watch_entrust(ps->node, head, g->n_hints, page->to, page->n);
 }
 
-/* Addresses the notice in @page to the voters, and seals it. */
+/* Adds each voter's socket and MAC to @page, and installs it as the prepared message. */
 static void arm(struct rguard_peers *ps, struct notice_page *page)
 {
     struct rguard_notice *g = ps->handover.notice;
     const struct rguard_node *node = ps->node;
+    RGUARD_TEST_ASSERT(page->armed);
     page->n = 0;
     for (uint32_t i = 0; i < g->n_hints && g->bytes != 0; i++) {
         struct rguard_receiver to = {.fd = node->net->notice_fd(node->channel, g->hint_id[i])};
@@ -189,11 +198,10 @@ void rguard__notice_renew(struct rguard_peers *ps)
     }
 }
 
-/* Nobody may have heard it, or been able to lead: a fault in the same term is told all the same. */
 void rguard__notice_rearm(struct rguard_peers *ps)
 {
     if (ps->handover.notice != NULL && !RGUARD_TEST_OFF("gasp_again")) {
-        rguard__notice_renew(ps); /* a code is good once */
+        rguard__notice_renew(ps); /* A receiver accepts each MAC only once. */
         ps->handover.notice->spent_term = 0;
     }
 }
@@ -225,7 +233,6 @@ void rguard__handover_lead(struct rguard_peers *ps)
     arm(ps, &page);
 }
 
-/* Who votes has changed under this leader: others are told. */
 void rguard__handover_members(struct rguard_peers *ps)
 {
     const struct rguard_notice *g = ps->handover.notice;
@@ -269,10 +276,9 @@ void rguard__notice_heir(struct rguard_peers *ps, uint64_t heir)
     rguard__handover_acked(ps, heir, HEIR);
     rguard__notice_send(ps);
     rguard__notice_rearm(ps);
-    rguard__handover_lead(ps); /* the next notice is for all again */
+    rguard__handover_lead(ps); /* The next message is for all voters again. */
 }
 
-/* Has a majority stored what this leader has not? */
 bool rguard__handover_helps(const struct rguard_peers *ps)
 {
     const struct rguard_notice *g = ps->handover.notice;
@@ -283,10 +289,10 @@ bool rguard__handover_helps(const struct rguard_peers *ps)
     return ahead > (g->n_hints + 1) / 2 || RGUARD_TEST_OFF("slow_disks");
 }
 
-/* ---- the following side ---------------------------------------------------------------------- */
+/* ---- the follower's side --------------------------------------------------------------------- */
 
-/* Followers in order of what they acknowledged, then of id; the position of this node among
- * them. */
+/* Returns this node's position among the followers, which are ordered by their acknowledged index,
+ * highest first, and then by id. A node that the hints leave out comes last. */
 static unsigned own_rank(uint64_t self, const uint8_t *hints, uint32_t n)
 {
     uint64_t own_acked = 0;
@@ -308,13 +314,15 @@ static unsigned own_rank(uint64_t self, const uint8_t *hints, uint32_t n)
     return rank;
 }
 
-/* Long enough to hear from the rank before: two that stand at once split the vote. */
+/* Returns the delay between two ranks. It is long enough for the RequestVote of the previous rank
+ * to arrive, because two followers that campaign at once split the vote. */
 static uint64_t rank_step_ms(const struct rguard_node *node)
 {
     return STEP_MS +
            (node->net->round_trip_ms != NULL ? node->net->round_trip_ms(node->channel) : 0);
 }
 
+/* Tells whether the hints name a successor, and that successor is not this node. */
 static bool names_another(uint64_t self, const uint8_t *hints, uint32_t n)
 {
     for (uint32_t i = 0; i < n; i++) {
@@ -325,10 +333,12 @@ static bool names_another(uint64_t self, const uint8_t *hints, uint32_t n)
     return false;
 }
 
-/* @return the number of hints, or negative when the datagram is not a notice of this cluster. */
+/* Returns the number of hints, or a negative error if the datagram is not a handover message of
+ * this cluster. */
 static int notice_parse(const uint8_t *bytes, size_t len, const struct rguard_peers *ps)
 {
-    /* The leader has applied the entry that names the cluster; here it may only be in the log. */
+    /* The leader has applied the entry that assigns the cluster id, but this node may so far have
+     * it only in its log. */
     uint64_t id = ps->node->member.cluster != 0 ? ps->node->member.cluster : ps->identity.named;
     uint64_t cluster = 0;
     uint8_t head[NOTICE_BYTES];
@@ -351,9 +361,12 @@ static int notice_parse(const uint8_t *bytes, size_t len, const struct rguard_pe
     return notice_crc(head, cluster) == rguard__get32(bytes + 8) ? (int)n : RGUARD_ECHECKSUM;
 }
 
+/* Tells whether the message comes from the given boot of @leader. With TLS, its MAC must prove
+ * that. */
 static bool is_from(const struct rguard_node *node, uint64_t leader, uint64_t nonce,
                     const uint8_t *bytes, size_t len)
 {
+    RGUARD_ASSERT(len >= NOTICE_BYTES); /* The caller has parsed the message. */
     size_t bare = NOTICE_BYTES + rguard__get32(bytes + 12) * HINT_BYTES;
     const uint8_t *code = len > bare ? bytes + bare : NULL;
     uint8_t head[NOTICE_BYTES];
@@ -365,8 +378,9 @@ static bool is_from(const struct rguard_node *node, uint64_t leader, uint64_t no
     return node->net->notice_is_from(node->channel, leader, nonce, head, code);
 }
 
-/* Also in a later term in which it has neither voted nor heard a leader: it has refused an heir,
- * whose request may even have overtaken the notice. */
+/* Tells whether this node still follows @leader of @term. That also holds in a later term in which
+ * it has neither voted nor heard a leader: it has then refused a successor, whose RequestVote may
+ * even have overtaken the handover message. */
 static bool still_follows(const struct rguard_peers *ps, uint64_t term, uint64_t leader)
 {
     const struct raft *r = ps->raft;
@@ -376,7 +390,8 @@ static bool still_follows(const struct rguard_peers *ps, uint64_t term, uint64_t
            (rguard__term(r) == term || refused);
 }
 
-/* False: it is no news, or not of this node's leader. */
+/* Schedules this node's campaign by its @rank. Returns false for a duplicate message, or one that
+ * is not from this node's leader. */
 static bool queue_up(struct rguard_peers *ps, uint64_t term, uint64_t leader, unsigned rank)
 {
     struct rguard_handover_state *h = &ps->handover;
@@ -415,7 +430,8 @@ bool rguard__notice_receive(struct rguard_peers *ps, const uint8_t *bytes, size_
                     own_rank(ps->node->opt.id, bytes + NOTICE_BYTES, (uint32_t)n));
 }
 
-/* There are no hints. The ranks turn with the group's id, so that the heirs share the groups. */
+/* A host's message has no hints. The ranks rotate with the group's id instead, so that the
+ * remaining hosts share the leadership of the groups. */
 bool rguard__leader_is_gone(struct rguard_peers *ps, uint64_t peer)
 {
     const struct raft_configuration *members = rguard__members(ps->raft);
@@ -441,7 +457,8 @@ bool rguard__handover_is_due(struct rguard_peers *ps, bool may_campaign, bool st
     if (!still_follows(ps, h->wanted_term, h->wanted_leader) || !may_campaign ||
         now > h->give_up_ms) {
         h->wanted = false;
-        h->wanted_term = RGUARD_TEST_OFF("deaf") ? h->wanted_term : 0; /* hears the next one */
+        /* Clearing the term lets this node accept another message of the same term. */
+        h->wanted_term = RGUARD_TEST_OFF("deaf") ? h->wanted_term : 0;
         return false;
     }
     if (now < h->wanted_at_ms) {
@@ -449,17 +466,18 @@ bool rguard__handover_is_due(struct rguard_peers *ps, bool may_campaign, bool st
         return false;
     }
     if (storing) {
-        return false; /* its completion is a turn, and asks again */
+        return false; /* The end of the append runs a loop step, which asks again. */
     }
     RGUARD_FP_POINT("raftlog/handover", "before a follower stands for election by notice");
     h->wanted = false;
+    RGUARD_TEST_ASSERT(rguard__role(ps->raft) == RAFT_FOLLOWER);
     h->campaigning = true;
     h->stood_ms = now;
     ps->handover.elections++;
     return true;
 }
 
-/* ---- life ------------------------------------------------------------------------------------ */
+/* ---- opening and closing --------------------------------------------------------------------- */
 
 int rguard__handover_open(struct rguard_peers *ps)
 {
@@ -497,23 +515,26 @@ void rguard__handover_close(struct rguard_peers *ps)
     free(g);
 }
 
-/* ==== rematch ================================================================================= */
+/* ==== the retry after a split vote ============================================================ */
 
-/* Two heirs have stood in one term: the first needed longer than a step to store its vote, or to
- * get a processor. The vote is split, and libraft would wait for an election timeout.
+/* Two successors have campaigned in the same term, because the first needed longer than a step to
+ * store its vote or to get a processor. The vote is split, and libraft would wait for an election
+ * timeout.
  *
- * Each sees the other's request. The one with the better log, or else the lower id, stands again.
- * It waits first, by the pace that this election has shown, and begins with a pre-vote: either of
- * them may still win with a third node's vote. */
+ * Each sees the other's RequestVote. The one with the better log, or else the lower id, campaigns
+ * again. It first waits for a step plus the time that this election has taken so far, and it begins
+ * with a pre-vote, because either of them may still win with a third node's vote. */
 
 #define NEVER UINT64_MAX
 
+/* Tells whether this node is a candidate in @term because of a handover message. */
 static bool stands_in(const struct rguard_peers *ps, uint64_t term)
 {
     return ps->handover.campaigning && rguard__role(ps->raft) == RAFT_CANDIDATE &&
            rguard__term(ps->raft) == term;
 }
 
+/* Tells whether this node has a better log than the @rival, or an equal one and a lower id. */
 static bool goes_before(const struct rguard_peers *ps, const struct raft_request_vote *rival)
 {
     const uint64_t last = rguard__log_last(ps->raft), term = rguard__log_term(ps->raft, last);

@@ -1,69 +1,74 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What nodes know of each other before libraft hears of them.
+/* The handshake, by which two nodes find out whether they belong to the same cluster.
  *
- * Invariant: no message of libraft's, and no digest, is taken from a node that may be of another
- * cluster.
+ * Invariant: no Raft message and no digest is accepted from a node that may be of another cluster.
  *
- * A node introduces itself in the first frame behind its HELLO, and again when something has
- * changed, until the other one has said that it knows: what it can do, its cluster, which entries
- * it has. The first release passes over that frame without a word (it is a question about a digest,
- * but longer), and never sends one. It is known by its boot nonce, which is odd; ours are even.
+ * A node sends its handshake right after the HELLO frame. It repeats it whenever its identity has
+ * changed, until the peer has acknowledged that. The handshake gives the node's capabilities, its
+ * cluster id, and the extent of its log. Release 0.1 never sends one, and ignores the frame, which
+ * looks like an overlong digest query. That release is recognised by its boot nonce, which is odd;
+ * later releases use even ones.
  *
- *     both have an id                         the same: one cluster; else refused, on both sides
- *     the other one is of the first release   as it is; refused once this node has an id
- *     only this node has one                  the other one has to take it, or to become a learner, first
- *     only the other one has one
- *         our log has that id                 it is taken: every member has it in its log before it counts
- *         our log has the founding entry      the same cluster if the id begins with our token, or the other one
- *                                             was as empty when they met; else this node may have lost
- *                                             everything: a learner
- *         our log names another one           a cluster that was only being founded here: records are compared
- *         our token, and nothing committed    likewise
- *         else                                refused
- *     neither has one
- *         one has at most the founding entry  nothing to compare, nothing to lose
- *         else                                records are compared
+ *     both have an id                     equal ids are one cluster; else both sides refuse
+ *     the peer runs release 0.1           it is accepted until this node has an id
+ *     only this node has an id            the peer must first adopt it, or become recovering
+ *     only the peer has an id
+ *         our log has that id             we adopt it; every member has it before it is final
+ *         our log has only one entry      it is our cluster if the id begins with our token, or
+ *                                         if the peer was empty when we met; else we may have
+ *                                         lost everything, and become a recovering member
+ *         our log has another id          our cluster was only being founded: compare the logs
+ *         our token, nothing committed    compare the logs
+ *         otherwise                       refuse the peer
+ *     neither has an id
+ *         one has at most one entry       there is nothing to compare and nothing to lose
+ *         otherwise                       compare the logs
  *
- * Records are compared by a digest over a range of them, without their data; where two differ, by
- * halves, until the first one that does is known. One index and term with two contents: refused,
- * and so is a fork, where terms differ, in what both know to be committed. Any other fork is Raft's
- * affair; if the other one has an id, this node gives way as a learner, who takes the id of the
- * leader that it follows. The founding entry is left out: members of the first release may have
- * written it in another order.
+ * Logs are compared by a hash over the headers of a range of records. A range that differs is
+ * bisected until the first differing record is found. The peer is refused if that record has the
+ * same term in both logs, or if both know it to be committed. Any other difference is for Raft to
+ * resolve. If the peer has an id, this node then becomes a recovering member, and adopts the id of
+ * the leader that it follows. The first entry is not compared, because nodes of release 0.1 may
+ * have listed the members in different orders.
  *
- *     introduction {serial u32, flags u32, can, cluster, returning, named, committed, last, heard u64}; may grow
- *     records?     {from, to u64}
- *     records      {from, to, digest, term of the last u64}; to < from: it has none of these */
+ *     handshake     {serial u32, flags u32, can, cluster, returning, named, committed, last,
+ *                    heard u64}; later releases may append fields
+ *     range query   {from, to u64}
+ *     range reply   {from, to, hash, term of the last u64}; to < from if it has none of them */
 #include "raftlog/protocol/peers.h"
 
 #include <raftguard/testing.h>
 
 #define ABOUT_BYTES 64u
-#define MAX_RANGE   0x10000u /* records in one question */
-#define TOO_OLD     UINT64_MAX
+#define MAX_RANGE   0x10000u /* A range query covers at most so many records. */
+/* This value of refused_as marks a peer that was refused for running release 0.1. */
+#define TOO_OLD UINT64_MAX
 
+/* These are the flags of a handshake. */
 enum {
-    ABOUT_ASKS = 1,    /* and wants to hear of you */
-    ABOUT_FRESH = 2,   /* has nothing, and has promised nothing */
-    ABOUT_FOUNDER = 4, /* has founded a cluster since it was started */
-    ABOUT_STOPPED = 8  /* for its engine's undeclared writes: the last that it says */
+    ABOUT_ASKS = 1,    /* The receiver is to reply with its own handshake. */
+    ABOUT_FRESH = 2,   /* The sender has no data, and has never voted. */
+    ABOUT_FOUNDER = 4, /* The sender has founded a cluster in its present boot. */
+    ABOUT_STOPPED = 8  /* The sender has stopped for undeclared writes, and says no more. */
 };
 
-/* As far as this node knows: after a start that is what its snapshot covers. */
+/* Returns the highest index that this node knows to be committed. Right after a start, that is the
+ * last entry that compaction has dropped. */
 static uint64_t committed(const struct rguard_peers *ps)
 {
     uint64_t dropped = rguard__log_begins(ps->node) - 1;
     return rguard__committed(ps->raft) > dropped ? rguard__committed(ps->raft) : dropped;
 }
 
-/* ---- who is who ------------------------------------------------------------------------------ */
+/* ---- what is known of a peer ----------------------------------------------------------------- */
 
+/* Tells by a peer's boot nonce whether it sends handshakes. Release 0.1, with odd nonces,
+ * does not. */
 static bool introduces_itself(uint64_t nonce)
 {
     return (nonce & 1) == 0;
 }
 
-/* What this boot of @peer has said, or NULL. */
 struct rguard_contact *rguard__contact(struct rguard_peers *ps, uint64_t peer)
 {
     uint64_t nonce = ps->node->net->nonce(ps->node->channel, peer);
@@ -98,6 +103,7 @@ bool rguard__contact_lacks(struct rguard_peers *ps, uint64_t peer, uint64_t what
            (c != NULL && (c->about.can & what) == 0);
 }
 
+/* Returns the capability bits in the last handshake of @peer, or 0 if it has never sent one. */
 static uint64_t last_said(const struct rguard_peers *ps, uint64_t peer)
 {
     for (unsigned i = 0; i < ps->n_contacts; i++) {
@@ -118,7 +124,8 @@ uint64_t rguard__contact_version(const struct rguard_peers *ps, uint64_t peer)
     return last_said(ps, peer) >> RGUARD_CAN_VERSION_SHIFT;
 }
 
-/* One that has nothing is a learner as soon as it hears of the cluster. */
+/* An empty voter counts too, because it becomes a recovering member once it hears of
+ * the cluster. */
 bool rguard__a_voter_learns(struct rguard_peers *ps)
 {
     for (unsigned i = 0; i < ps->n_contacts; i++) {
@@ -132,8 +139,8 @@ bool rguard__a_voter_learns(struct rguard_peers *ps)
     return false;
 }
 
-/* One that has said nothing yet takes the place of the peer's older boot, or of a peer that is
- * gone. */
+/* Returns the slot for the state of @peer: its old one, a new one, or that of a disconnected peer
+ * if the table is full. Returns NULL if there is none. */
 static struct rguard_contact *place_for(struct rguard_peers *ps, uint64_t peer)
 {
     unsigned i = 0;
@@ -146,6 +153,7 @@ static struct rguard_contact *place_for(struct rguard_peers *ps, uint64_t peer)
     if (i == RGUARD_CHANNEL_MAX_PEERS) {
         return NULL;
     }
+    RGUARD_ASSERT(i <= ps->n_contacts && i < RGUARD_CHANNEL_MAX_PEERS);
     ps->n_contacts += i == ps->n_contacts;
     if (ps->contacts[i].peer != peer) {
         ps->contacts[i] = (struct rguard_contact){.peer = peer};
@@ -153,8 +161,10 @@ static struct rguard_contact *place_for(struct rguard_peers *ps, uint64_t peer)
     return &ps->contacts[i];
 }
 
-/* ---- refused --------------------------------------------------------------------------------- */
+/* ---- whether a peer belongs to this cluster -------------------------------------------------- */
 
+/* Marks the peer as one of another cluster, and logs that once for each cluster id that
+ * it shows. */
 static void refuse(struct rguard_peers *ps, struct rguard_contact *c, const char *why)
 {
     bool told = c->refused_as == c->about.cluster + 1;
@@ -174,11 +184,13 @@ static void refuse(struct rguard_peers *ps, struct rguard_contact *c, const char
     }
 }
 
+/* Tells whether this node's log holds more than the founding entry. */
 static bool has_records(const struct rguard_peers *ps)
 {
     return rguard_wal_last_index(ps->node->wal) > 1;
 }
 
+/* Classifies a peer by its handshake, following the table at the top of this file. */
 static enum rguard_kin judge(const struct rguard_peers *ps, const struct rguard_contact *c)
 {
     const struct rguard_about *a = &c->about;
@@ -212,8 +224,9 @@ static enum rguard_kin judge(const struct rguard_peers *ps, const struct rguard_
 
 static void compare_on(struct rguard_peers *ps, struct rguard_contact *c);
 
-/* A first leader that was restarted before anybody had its entries. Its proposal is another if
- * founders were restarted too, but the vote shows that the two have met as founders. */
+/* Tells whether the peer is the cluster's first leader, restarted before anybody stored its
+ * entries. Its token differs from ours if other founders were restarted too, but this node's vote
+ * for it shows that the two have met as founders. */
 static bool was_elected_here(const struct rguard_peers *ps, const struct rguard_contact *c)
 {
     uint64_t term, vote;
@@ -222,30 +235,34 @@ static bool was_elected_here(const struct rguard_peers *ps, const struct rguard_
            !RGUARD_TEST_OFF("first_leader");
 }
 
-/* Of one cluster, and this node has no id yet. */
+/* Handles an accepted peer while this node has no cluster id. The node adopts the peer's id if it
+ * recognises it. If its own log is empty and the peer's cluster is older, it starts to recover. */
 static void join(struct rguard_peers *ps, struct rguard_contact *c)
 {
     const struct rguard_identity *own = &ps->identity;
     const struct rguard_about *a = &c->about;
+    RGUARD_ASSERT(ps->node->member.cluster == 0 && c->kin == RGUARD_KIN_SAME);
     const uint64_t proposed = ps->node->member.proposed;
     bool ours =
         a->cluster != 0
             ? a->cluster == own->named || a->cluster == proposed ||
                   (!has_records(ps) && rguard__same_founders(a->cluster, proposed))
             : a->last <= 1 || a->returning != 0 || rguard__same_founders(a->named, proposed);
-    c->met_fresh = c->met_fresh || was_elected_here(ps, c); /* the next term forgets the vote */
+    /* The result is kept, because the next term erases the vote. */
+    c->met_fresh = c->met_fresh || was_elected_here(ps, c);
     if (ours) {
         rguard__identity_take(ps, a->cluster);
     } else if (!has_records(ps) && !c->met_fresh && ps->node->started &&
                !RGUARD_TEST_OFF("founders")) {
-        rguard__identity_lose(ps); /* it has founded one beside that */
+        rguard__identity_lose(ps); /* This node has founded a second cluster by mistake. */
     }
 }
 
+/* Classifies a peer and acts on the result: it refuses the peer, compares logs, or accepts it. */
 static void consider(struct rguard_peers *ps, struct rguard_contact *c)
 {
     if (rguard__is_healing(ps->node)) {
-        return; /* all are judged when the log is whole */
+        return; /* Every peer is evaluated once the log has been repaired. */
     }
     enum rguard_kin kin = judge(ps, c);
     if (kin == RGUARD_KIN_REFUSED) {
@@ -290,7 +307,7 @@ void rguard__contacts_unsaid(struct rguard_peers *ps)
     }
 }
 
-/* ---- introductions --------------------------------------------------------------------------- */
+/* ---- sending and receiving handshakes -------------------------------------------------------- */
 
 static void introduce(struct rguard_peers *ps, uint64_t peer, bool asks)
 {
@@ -319,7 +336,7 @@ void rguard__contact_introduce(struct rguard_peers *ps, uint64_t peer, bool asks
 {
     const struct raft *r = ps->raft;
     if (rguard__is_silent(ps->node) || ps->node->wal == NULL) {
-        return; /* who hears from this node later will ask */
+        return; /* A peer that hears from this node later will ask for it. */
     }
     if (peer != 0) {
         introduce(ps, peer, asks);
@@ -365,13 +382,14 @@ void rguard__contact_greet(struct rguard_peers *ps, uint64_t peer)
     }
 }
 
+/* Stores the handshake @p of @peer, unless a newer one is known, and evaluates the peer. */
 static void hear(struct rguard_peers *ps, uint64_t peer, const uint8_t *p)
 {
     struct rguard_contact *c = place_for(ps, peer);
     uint64_t nonce = ps->node->net->nonce(ps->node->channel, peer);
     uint32_t serial = rguard__get32(p);
     if (c == NULL || (c->nonce == nonce && serial <= c->serial)) {
-        return; /* older than what is known */
+        return; /* The table is full, or a newer handshake is known. */
     }
     struct rguard_about about = {.fresh = (rguard__get32(p + 4) & ABOUT_FRESH) != 0,
                                  .founder = (rguard__get32(p + 4) & ABOUT_FOUNDER) != 0,
@@ -383,7 +401,7 @@ static void hear(struct rguard_peers *ps, uint64_t peer, const uint8_t *p)
                                  .committed = rguard__get64(p + 40),
                                  .last = rguard__get64(p + 48),
                                  .heard = rguard__get64(p + 56)};
-    if (c->nonce != nonce) { /* another boot, which may have another directory */
+    if (c->nonce != nonce) { /* A new boot may have another directory. */
         c->kin = RGUARD_KIN_UNKNOWN;
         c->said_at = 0;
         c->met_fresh = false;
@@ -402,13 +420,14 @@ static void hear(struct rguard_peers *ps, uint64_t peer, const uint8_t *p)
     consider(ps, c);
 }
 
-/* ---- records --------------------------------------------------------------------------------- */
+/* ---- comparing logs -------------------------------------------------------------------------- */
 
-/* Over everything that says which records these are. RGUARD_ECORRUPT and the like: not all are
- * there. */
+/* Hashes the term, type, length and checksum of the records @from to @to, and gives the last one's
+ * @term. Returns 0, or the log's error if a record is missing or damaged. */
 static int digest(const struct rguard_peers *ps, uint64_t from, uint64_t to, uint64_t *out,
                   uint64_t *term)
 {
+    RGUARD_ASSERT(from <= to && to - from < MAX_RANGE);
     struct rguard_wal_record x = {.term = 0};
     uint64_t h = from;
     for (uint64_t i = from; i <= to; i++) {
@@ -417,7 +436,7 @@ static int digest(const struct rguard_peers *ps, uint64_t from, uint64_t to, uin
             return rv;
         }
         const uint64_t words[2] = {x.term, (uint64_t)x.crc << 32 | (x.len ^ x.type << 28)};
-        for (int k = 0; k < 2; k++) { /* as splitmix64 does */
+        for (int k = 0; k < 2; k++) { /* This mixes as splitmix64 does. */
             h = (h ^ words[k]) * 0xbf58476d1ce4e5b9u;
             h ^= h >> 29;
         }
@@ -427,11 +446,13 @@ static int digest(const struct rguard_peers *ps, uint64_t from, uint64_t to, uin
     return 0;
 }
 
+/* Asks the peer for the hash of the next range: the lower half of a range that differs, or else the
+ * rest of the log. */
 static void ask_for_records(struct rguard_peers *ps, struct rguard_contact *c)
 {
     uint8_t body[16];
     if (ps->node->muted) {
-        return; /* the next tick after that asks again */
+        return; /* The first tick after the muting asks again. */
     }
     uint64_t to =
         c->differs != 0 ? (c->from + c->differs) / 2 : rguard_wal_last_index(ps->node->wal);
@@ -457,20 +478,23 @@ static void answer_records(struct rguard_peers *ps, uint64_t peer, uint64_t from
     rguard__tell(ps->node, peer, RGUARD_FRAME_RECORDS, body, sizeof body);
 }
 
-/* Whatever differs is Raft's affair. Where the other one has an id, this log was of a cluster that
- * is none. */
+/* Accepts the peer after a comparison; Raft resolves any remaining difference. If the peer has a
+ * cluster id, this node's log came from a founding that never took effect, so it starts
+ * to recover. */
 static void compared(struct rguard_peers *ps, struct rguard_contact *c)
 {
+    RGUARD_TEST_ASSERT(c->kin == RGUARD_KIN_COMPARING);
     c->kin = RGUARD_KIN_SAME;
     if (c->about.cluster != 0) {
         rguard__identity_lose(ps);
     }
 }
 
+/* Continues the comparison of logs, or ends it if no record is left to compare. */
 static void compare_on(struct rguard_peers *ps, struct rguard_contact *c)
 {
-    c->from = c->from < rguard__log_begins(ps->node) ? rguard__log_begins(ps->node)
-                                                     : c->from; /* what has gone meanwhile */
+    /* Compaction may have dropped records since the last step. */
+    c->from = c->from < rguard__log_begins(ps->node) ? rguard__log_begins(ps->node) : c->from;
     uint64_t last = rguard_wal_last_index(ps->node->wal);
     c->differs = c->differs < c->from || c->differs > last ? 0 : c->differs;
     if (c->from <= last) {
@@ -480,16 +504,17 @@ static void compare_on(struct rguard_peers *ps, struct rguard_contact *c)
     }
 }
 
+/* Compares the peer's hash of a range with this node's, and narrows or advances the range. */
 static void hear_records(struct rguard_peers *ps, struct rguard_contact *c, const uint8_t *p)
 {
     uint64_t from = rguard__get64(p), to = rguard__get64(p + 8);
     uint64_t last = rguard_wal_last_index(ps->node->wal), sum = 0, term = 0;
     if (from < c->from || from < rguard__log_begins(ps->node) ||
         (to >= from && (to > last || to - from >= MAX_RANGE))) {
-        return; /* of an older question, or of what has been truncated since */
+        return; /* The reply is to an older query, or the log has been truncated. */
     }
     if (to < from) {
-        compared(ps, c); /* it has none of these */
+        compared(ps, c); /* The peer has none of these records. */
         return;
     }
     if (digest(ps, from, to, &sum, &term) != 0) {
@@ -541,7 +566,7 @@ bool rguard__contact_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type
     return type == RGUARD_FRAME_RECORDS_ASK || type == RGUARD_FRAME_RECORDS;
 }
 
-/* Somebody of the first release, and this node is of a cluster that has an id. */
+/* Refuses a peer that runs release 0.1 if this node has a cluster id. Returns true if it did. */
 static bool is_too_old(struct rguard_peers *ps, uint64_t peer)
 {
     if (ps->node->member.cluster == 0) {

@@ -1,8 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What two nodes show each other in an enquiry. Little endian; more may follow in a later release:
+/* Who the members are and where to reach them, for a node whose own log may be out of date.
+ *
+ * The cluster's log decides. Usually this node's own log says the same. A node that is behind uses
+ * the members of a more recent log that a membership query has shown it, until its own log has
+ * caught up. The options supply the address of a node that is in neither. An operator's list of new
+ * addresses overrides all of these.
+ *
+ * Invariant: a membership query decides only whom a node talks to, and that a removed node does not
+ * campaign. Only the node's own log says who counts for a majority.
+ *
+ * A query and its reply have the same little-endian format, which later releases may extend:
  *
  *     flags u32 (1 joins, 2 final, 4 moving), length of members u32,
- *     cluster, last_term, last_index, echo u64, members (libraft/conf.c) */
+ *     cluster, last_term, last_index, echo u64, members (rguard__conf_encode) */
 #include "raftlog/protocol/peers.h"
 
 #include <raftguard/testing.h>
@@ -47,17 +57,17 @@ int rguard__card_read(const uint8_t *bytes, size_t len, struct rguard_card *card
     return rguard__conf_decode(bytes + HEAD_BYTES, rguard__get32(bytes + 4), &card->members);
 }
 
-/* ==== moves =================================================================================== */
+/* ==== an operator's list of new addresses ===================================================== */
 
-/* All addresses have changed while the cluster was down, and each directory has a list of the new
- * ones (storage/readdress.c).
+/* The addresses have changed while the cluster was down, and rguard-recover has put a list of the
+ * new ones into each directory.
  *
- *     the list is in force    it goes before every configuration: in the log, a snapshot or a card
- *     a leader                puts all of it into one entry, so two members may swap their addresses
- *     the others              ask around until a card shows that this is done, and then go by that card
- *     the file goes           when the own log has come as far
+ *     while the list applies   it overrides every configuration: in the log, a snapshot or a reply
+ *     a leader                 puts the whole list into one entry, so members may swap addresses
+ *     the other members        send queries until a reply shows that entry, and then use the reply
+ *     the file                 is deleted when the node's own log has caught up
  *
- * So a member that returns late does not bring its list back over later moves.
+ * So a member that returns late does not override later changes of address with its old list.
  *
  * Invariant: the list says where members are, never who they are. */
 
@@ -111,6 +121,7 @@ void rguard__moves_hear(struct rguard_peers *ps, const struct rguard_card *card)
     }
 }
 
+/* Tells whether this node's own log has the new addresses, committed. */
 static bool is_in_the_log(const struct rguard_peers *ps)
 {
     const uint64_t index = ps->moves.done_by;
@@ -136,19 +147,15 @@ void rguard__moves_tick(struct rguard_peers *ps)
     raft_configuration_init(&ps->moves.list);
 }
 
-/* ==== addresses =============================================================================== */
+/* ==== whom the channel connects to ============================================================ */
 
-/* Whom the channel talks to, and at which address.
- *
- * The cluster's log is the truth. As a rule that is the own log; a node that is behind goes by the
- * members that a longer one has (enquiry.c), until its own has come as far. The options count for
- * whoever is in neither. An operator's list of new addresses goes before all of them (moves.c). */
-
+/* Tells whether the sender's log is more up to date than one that ends with @term and @index. */
 static bool is_ahead(const struct rguard_card *card, uint64_t term, uint64_t index)
 {
     return card->last_term != term ? card->last_term > term : card->last_index > index;
 }
 
+/* Tells whether some peer has shown a log that is more up to date than this node's. */
 static bool is_behind(const struct rguard_peers *ps)
 {
     const raft_index last = rguard__log_last(ps->raft);
@@ -168,7 +175,8 @@ const char *rguard__address_of(const struct rguard_peers *ps, uint64_t id)
     if (address == NULL) {
         address = rguard__conf_address(rguard__members(ps->raft), id);
     }
-    /* A leader that has removed itself leads until that is committed. */
+    /* A former member's address is still needed: a leader that has removed itself leads until that
+     * change is committed. */
     for (unsigned i = 0; address == NULL && i < ps->n_reached; i++) {
         address = ps->reached[i].id == id ? ps->reached[i].address : NULL;
     }
@@ -178,8 +186,10 @@ const char *rguard__address_of(const struct rguard_peers *ps, uint64_t id)
     return rguard__moved(ps, id, address);
 }
 
+/* Records a member that the channel connects to, so that it is disconnected once it has left. */
 static void remember(struct rguard_peers *ps, uint64_t id, const char *address)
 {
+    RGUARD_ASSERT(id != ps->node->opt.id);
     unsigned i = 0;
     while (i < ps->n_reached && ps->reached[i].id != id) {
         i++;
@@ -203,13 +213,15 @@ void rguard__reach(struct rguard_peers *ps, uint64_t id)
     }
 }
 
-/* Also those that this node has nothing to say to: a candidate is heard only by who knows it. */
+/* Gives the channel the address of every member, even one that this node has nothing to send to,
+ * because the channel accepts a candidate's messages only from a known peer. */
 static void reach_members(struct rguard_peers *ps)
 {
     const struct raft_configuration *members = rguard__newest_members(ps);
     const char *own = rguard__conf_address(members, ps->node->opt.id);
     if (ps->enquiry.joining && (own == NULL || strcmp(own, ps->node->opt.address) != 0)) {
-        return; /* it would be refused, or take the connections of the member that has this id */
+        /* The members would refuse this node, or mistake it for the member that has its id. */
+        return;
     }
     for (unsigned i = 0; i < members->n && !ps->enquiry.removed; i++) {
         rguard__reach(ps, members->servers[i].id);
@@ -219,8 +231,8 @@ static void reach_members(struct rguard_peers *ps)
 int rguard__connect(struct rguard_peers *ps)
 {
     const struct rguard_node *node = ps->node;
-    /* Those whom the last configuration has left out may lead all the same: it need not be
-     * committed. */
+    /* A configured peer that the latest configuration leaves out may still be the leader, because
+     * that configuration need not be committed. */
     for (size_t i = 0; i < node->opt.n_peers; i++) {
         rguard__reach(ps, node->opt.peers[i].id);
     }
@@ -237,8 +249,8 @@ int rguard__connect(struct rguard_peers *ps)
     return node->net->start(node->channel);
 }
 
-/* Who is not among the members is needed no more. Without an id there are no enquiries to find it
- * again. */
+/* Tells whether this node's configuration is committed and current, so that it may disconnect from
+ * every other node. That needs a cluster id, without which no query could find a node again. */
 static bool members_are_final(const struct rguard_peers *ps)
 {
     const struct raft *r = ps->raft;
@@ -262,24 +274,23 @@ void rguard__addresses_tick(struct rguard_peers *ps)
     reach_members(ps);
 }
 
-/* ==== enquiry ================================================================================= */
+/* ==== membership queries ====================================================================== */
 
-/* A node that no leader talks to asks around, because its idea of the members may be out of date.
- * Both sides show a card: how long their log is, and the members in it. Who is behind goes by the
- * other one's members (addresses.c).
+/* A node that hears no leader queries the others, because its idea of the members may be out of
+ * date. Query and reply both show how long the sender's log is, and the members in it. The side
+ * that is behind uses the other side's members.
  *
- * For example, node 3 is down while node 4 is added and becomes the leader. Back again, it refuses
- * the calls of that stranger. After two election timeouts it asks node 1, hears of node 4, and
- * follows it.
+ * For example, node 3 is down while node 4 is added and becomes the leader. When node 3 is back, it
+ * refuses the connections of node 4, which it does not know. After two election timeouts it queries
+ * node 1, learns of node 4, and follows it.
  *
- *     the card of a new node says "joins"       a leader adds it; it asks until that is committed
- *     a leader's is "final", and leaves it out  it has been removed; it asks on, as it may be added again
- *
- * Invariant: a card decides only whom a node talks to, and that it does not stand. Who counts for a
- * majority is for the own log to say. */
+ * A new node sets "joins" in its query. A leader then adds it, and the node keeps asking until that
+ * is committed. A node that a leader's "final" reply leaves out has been removed. It keeps asking
+ * too, because it may be added again. */
 
-#define PATIENCE 2u /* election timeouts */
+#define PATIENCE 2u /* A node sends queries after so many election timeouts without a leader. */
 
+/* Describes this node's log and members. The result borrows libraft's configuration. */
 static struct rguard_card own_card(const struct rguard_peers *ps, uint64_t echo)
 {
     const raft_index last = rguard__log_last(ps->raft);
@@ -293,6 +304,8 @@ static struct rguard_card own_card(const struct rguard_peers *ps, uint64_t echo)
         .members = *rguard__members(ps->raft)};
 }
 
+/* Keeps a copy of the message if it shows the most recent log so far, and connects to
+ * its members. */
 static void learn(struct rguard_peers *ps, const struct rguard_card *card)
 {
     struct rguard_card *newest = &ps->enquiry.newest;
@@ -323,6 +336,7 @@ static void ask_each(struct rguard_peers *ps, const struct raft_configuration *m
     }
 }
 
+/* Sends a membership query to every address at which a member may be listening. */
 static void ask_around(struct rguard_peers *ps)
 {
     const struct rguard_replica_options *o = &ps->node->opt;
@@ -338,8 +352,8 @@ static void ask_around(struct rguard_peers *ps)
         ps->node->net->enquire(ps->node->channel, o->join, bytes, len);
     }
     ask_each(ps, &ps->moves.list, bytes, len);
-    /* A snapshot may have brought addresses that are older than those of the options, and an empty
-     * directory has none. */
+    /* The addresses in the options are tried too. A snapshot may have brought older ones, and an
+     * empty directory has none. */
     const bool empty = rguard__newest_members(ps)->n == 0;
     for (size_t i = 0; i < o->n_peers; i++) {
         const char *known = rguard__address_of(ps, o->peers[i].id);
@@ -353,8 +367,9 @@ static void ask_around(struct rguard_peers *ps)
     }
 }
 
-/* The first release knows no enquiries, and none of it is left in a cluster that has an id. A node
- * that has lost the id with its directory or its metadata goes by what a peer says. */
+/* Tells whether the peers understand membership queries. Release 0.1 does not, but no node of that
+ * release is left in a cluster that has an id. A node that has lost the id with its directory or
+ * its metadata goes by the ids in its peers' handshakes. */
 static bool is_understood(struct rguard_peers *ps)
 {
     const struct rguard_node *node = ps->node;
@@ -370,7 +385,8 @@ void rguard__enquiry_tick(struct rguard_peers *ps)
 {
     struct rguard_enquiry *e = &ps->enquiry;
     const struct rguard_replica_options *o = &ps->node->opt;
-    /* A leader that has moved is heard, but the answers go to its old address. */
+    /* A leader whose address has changed is still heard, but the responses go to its old address.
+     * That shows as a commit index that stays behind the leader's. */
     bool stuck =
         rguard__committed(ps->raft) == e->committed && e->committed < ps->libraft->committed;
     bool heard = rguard__leads(ps->raft) || ps->libraft->leader_heard_ms != e->heard_ms;
@@ -412,7 +428,8 @@ size_t rguard__enquiry_answer(struct rguard_peers *ps, const struct rguard_card 
 
 /* ---- the answer ------------------------------------------------------------------------------ */
 
-/* Of a leader, and no other leader has been heard who is later, or since the question. */
+/* Tells whether a reply is authoritative enough to prove a removal. It must be a leader's final
+ * one, no leader may have been heard since the query, and no later leader or log may be known. */
 static bool is_last_word(const struct rguard_peers *ps, const struct rguard_card *card)
 {
     const struct rguard_card own = own_card(ps, ps->libraft->leader_heard_ms);
@@ -423,6 +440,8 @@ static bool is_last_word(const struct rguard_peers *ps, const struct rguard_card
             RGUARD_TEST_OFF("last_word"));
 }
 
+/* Handles a reply that lists this node's id at @address. A final reply ends the joining, and an
+ * address other than this node's own is logged as an error. */
 static void is_listed(struct rguard_peers *ps, const char *address, bool final)
 {
     const struct rguard_replica_options *o = &ps->node->opt;
@@ -462,6 +481,7 @@ bool rguard__enquiry_hear(struct rguard_peers *ps, uint64_t from, const struct r
         !is_last_word(ps, card)) {
         return false;
     }
+    RGUARD_TEST_ASSERT(card->final && card->cluster == ps->node->member.cluster);
     e->removed = true;
     rguard__say(ps->node, RGUARD_LOG_WARN,
                 "removed from the cluster, says leader %" PRIu64 "; the data stays in %s", from,

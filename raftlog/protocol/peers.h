@@ -1,87 +1,123 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What nodes say to each other beside Raft.
+/* The protocols that nodes speak beside Raft, and the path of libraft's own messages.
  *
- *     who belongs together     identity.c, contacts.c, naming.c, founding.c
- *     where the members are    addresses.c, enquiry.c, card.c, moves.c
- *     a leader that must go    handover.c
- *     is my state right?       witness.c, probation.c, agreement.c, vouch.c
- *     whose disk is full       room.c
- *     who may vote             vote_floor.c
- *     a damaged directory      aid.h
- *     libraft's own messages   messages.c
+ *     cluster_id.c             the stored cluster id, and control entries in the log
+ *     cluster_id_bootstrap.c   how empty nodes found a cluster, and how it gets its id
+ *     handshake.c              who a peer is, and whether it belongs to this cluster
+ *     membership.c             the members' addresses; joining; learning of a removal
+ *     handover.c               a failing leader has a follower campaign at once
+ *     digest.c                 replicas compare the digests of their states
+ *     vote_floor.c             when a node that has lost data may vote again
+ *     disk_full.c              free space reports, and ReadIndex
+ *     repair.c                 help for a member whose directory is damaged (see repair.h)
+ *     raft_rpc.c               libraft's messages, out and in
  *
- * This room talks and finds out. It returns what it has found, and the conductor acts on it. */
+ * This module exchanges messages and returns what it has learned; replica/ acts on that. Everything
+ * runs on the loop's thread, except that a signal handler may call rguard__handover_send().
+ *
+ * Three terms recur. A *boot* is one run of a node's process, identified by a random nonce. A
+ * *control entry* is a barrier entry with a payload for this library. A *recovering member* has
+ * lost or given up entries and has not got them back; its `returning` number identifies that loss. */
 #ifndef RGUARD_RAFTLOG_PEERS_H
 #define RGUARD_RAFTLOG_PEERS_H
 
 #include "raftlog/net/wire.h"
 
-#define RGUARD_SAYS_BYTES 32u
-/* What a node can do: it knows cluster ids, and members that come back. */
-#define RGUARD_CAN_CLUSTER 1u
-#define RGUARD_CAN_AID     1024u /* net/aid.h */
-#define RGUARD_CAN_ROOM    512u  /* room.c */
-#define RGUARD_CAN_CHUNKS  16u   /* net/transfer.h, and snapshots of any form */
-#define RGUARD_CAN_TICKETS 64u   /* util/envelope.c */
-/* The bits from this one on are its engine.version. */
+/* A node announces its capabilities in the handshake, as these bits. */
+#define RGUARD_CAN_CLUSTER 1u    /* It knows cluster ids and recovering members. */
+#define RGUARD_CAN_CHUNKS  16u   /* It takes snapshots of any form, in chunks (net/snapshot.h). */
+#define RGUARD_CAN_TICKETS 64u   /* It knows commands that carry a request id. */
+#define RGUARD_CAN_ROOM    512u  /* It knows free space reports and ReadIndex (disk_full.c). */
+#define RGUARD_CAN_AID     1024u /* It knows repair messages (net/repair.h). */
+/* The capability bits from this one upwards hold the node's engine.version. */
 #define RGUARD_CAN_VERSION_SHIFT 48
 
-/* Kinds of entries that say something (identity.c). */
+/* The payload of every control entry has this length. */
+#define RGUARD_SAYS_BYTES 32u
+
+/* These are the kinds of control entries. Each entry has two arguments, a and b. */
 enum {
-    RGUARD_SAYS_CLUSTER = 1,
-    RGUARD_SAYS_BACK = 2,
-    RGUARD_SAYS_BACK_2 = 3,
-    RGUARD_SAYS_MAYBE = 4,
-    RGUARD_SAYS_REPLACE = 5
+    RGUARD_SAYS_CLUSTER = 1, /* The cluster's id is a. */
+    RGUARD_SAYS_BACK = 2,    /* Member a has returned from the loss with the number b. */
+    RGUARD_SAYS_BACK_2 = 3,  /* Member a, one of only two voters, has returned from loss b. */
+    RGUARD_SAYS_MAYBE = 4,   /* The leader proposes a as the cluster's id. */
+    RGUARD_SAYS_REPLACE = 5  /* Non-voter b, which the next entry promotes, replaces voter a. */
 };
 
+/* What the control entries in this node's log say about the cluster and about this node. */
 struct rguard_identity
 {
-    uint64_t named_at, named;       /* entry that names the cluster, and the id; 0: none */
-    uint64_t proposed_at, proposed; /* entry that may be about to, likewise */
-    uint64_t back_at;               /* entry that makes this member whole; 0: none */
-    bool back_stored;               /* and it does so as soon as it is on the disk */
-    bool changed;                   /* the peers have not been told */
-    /* of a leader */
-    uint8_t says[RGUARD_SAYS_BYTES]; /* by the next barrier, while saying */
+    /* The entry at named_at assigns the cluster id `named`. Both are 0 if there is none. */
+    uint64_t named_at, named;
+    /* The entry at proposed_at proposes the cluster id `proposed`. Both are 0 if there is none. */
+    uint64_t proposed_at, proposed;
+    /* The entry at this index announces this node's return after a loss; 0 if there is none. */
+    uint64_t back_at;
+    /* True if the announcement of the return counts once it is stored, without being committed. */
+    bool back_stored;
+    /* True if this node's cluster id or recovery state has changed and no peer has been told. */
+    bool changed;
+
+    /* While the flag below is set, the leader's next barrier entry carries this payload. */
+    uint8_t says[RGUARD_SAYS_BYTES];
     bool saying;
+    /* A leader appends control entries through this request, so only one is in flight. */
     struct rguard_barrier barrier;
 };
 
+/* Tells whether a peer belongs to this node's cluster, as far as the handshake has shown. */
 enum rguard_kin {
-    RGUARD_KIN_UNKNOWN,
-    RGUARD_KIN_FIRST_RELEASE,
-    RGUARD_KIN_COMPARING, /* records are */
-    RGUARD_KIN_PROVING,   /* it has to find out that its records are ours */
-    RGUARD_KIN_SAME,      /* cluster */
-    RGUARD_KIN_REFUSED
+    RGUARD_KIN_UNKNOWN,       /* The peer's present boot has not been evaluated yet. */
+    RGUARD_KIN_FIRST_RELEASE, /* The peer runs release 0.1, which sends no handshake. */
+    RGUARD_KIN_COMPARING,     /* This node is comparing its log with the peer's. */
+    RGUARD_KIN_PROVING,       /* Only this node has a cluster id; the peer must act first. */
+    RGUARD_KIN_SAME,          /* The peer belongs to this cluster. */
+    RGUARD_KIN_REFUSED        /* The peer belongs to another cluster. */
 };
 
-struct rguard_about /* what a node says of itself */
+/* What a node says about itself in its handshake. */
+struct rguard_about
 {
-    bool fresh;   /* has nothing and has promised nothing */
-    bool founder; /* since the start that it is speaking of */
-    uint64_t can, cluster, returning, named, committed, last;
-    uint64_t heard; /* introduction of this node that it has heard */
-    bool stopped;   /* replica/undeclared.c */
+    bool fresh;         /* The sender has no data, and has never voted. */
+    bool founder;       /* The sender has founded a cluster during its present boot. */
+    uint64_t can;       /* These are the sender's RGUARD_CAN_ bits. */
+    uint64_t cluster;   /* This is the sender's stored cluster id, or 0. */
+    uint64_t returning; /* This number is not 0 while the sender is a recovering member. */
+    uint64_t named;     /* This is the id in the sender's log, or else its stored proposal. */
+    uint64_t committed; /* The sender knows its log to be committed up to this index. */
+    uint64_t last;      /* The sender's log ends at this index. */
+    uint64_t heard;     /* This is the serial of the last handshake that the sender got from us. */
+    bool stopped;       /* The sender has stopped because its engine makes undeclared writes. */
 };
 
+/* What this node knows about one peer. */
 struct rguard_contact
 {
-    uint64_t peer, nonce; /* of the boot that the rest is about */
-    uint32_t serial;      /* of the introduction */
-    bool met_fresh;       /* it had nothing when this node first heard of that boot */
+    uint64_t peer;
+    uint64_t nonce;  /* The handshake below came from the peer's boot with this nonce. */
+    uint32_t serial; /* The peer gave that handshake this serial number. */
+    /* True if that boot of the peer was seen without data, or is known to be a fellow founder. */
+    bool met_fresh;
     struct rguard_about about;
     enum rguard_kin kin;
-    uint64_t from;       /* records before it are the same */
-    uint64_t differs;    /* up to this record one is not; 0: not known */
-    uint64_t refused_as; /* cluster + 1 of the refusal that was logged */
-    uint64_t said_at;    /* entry that says that it is back */
+    /* While the two logs are compared, no record before this index is known to differ. */
+    uint64_t from;
+    /* While the two logs are compared, a record up to this index differs; 0 if none is known to. */
+    uint64_t differs;
+    /* This is the peer's cluster id + 1 when a refusal was last logged, so each is logged once. */
+    uint64_t refused_as;
+    /* This leader has announced the peer's return in the entry at this index; 0 if it has not. */
+    uint64_t said_at;
+    /* The peer last sent a Raft, digest, snapshot or free space message at this time. */
     uint64_t heard_ms;
-    uint64_t answered_ms;         /* last sign that it hears this node; 0: none */
-    uint64_t room, room_until_ms; /* bytes that its log can take, and how long that holds */
-    uint64_t called;              /* the last roll call that it has answered */
-    uint64_t given;               /* last entry of the snapshot that it was sent; 0: none */
+    /* The peer last answered an RPC at this time, which shows that it hears us; 0 if never. */
+    uint64_t answered_ms;
+    /* The peer's log can take so many more bytes. That report expires at the given time. */
+    uint64_t room, room_until_ms;
+    /* This is the last ReadIndex round that the peer has acknowledged. */
+    uint64_t called;
+    /* The last snapshot that was sent to the peer ends at this index; 0 if none was sent. */
+    uint64_t given;
 };
 
 /* Where the peers' logs ended when they answered this process. Peer 0 stands for no answer. */
@@ -95,115 +131,139 @@ struct rguard_peer_ends
     unsigned n;
 };
 
+/* The state of a node with an empty directory that decides between founding and joining. */
 struct rguard_founding
 {
-    bool asking;    /* the directory is empty, and libraft has not been started */
-    bool founder;   /* it was empty, and this boot has founded a cluster */
-    bool history;   /* others have a cluster */
-    bool claimed;   /* A node with data, which is not among the peers, has called this one. */
-    uint32_t blank; /* Bit i: peer i of the options runs 0.1 and has only its first entry. */
-    uint32_t said;  /* Bit i: the log has said that peer i answers without an introduction. */
-    uint64_t since_ms;
-    uint64_t answered_ms; /* When a peer last answered without an introduction; 0: never. */
+    bool asking;    /* The node has not decided yet, and libraft has not been started. */
+    bool founder;   /* This boot has founded a cluster. */
+    bool history;   /* The node has seen a sign that a cluster exists already. */
+    bool claimed;   /* A node with data, which is not among the peers, has connected to this one. */
+    uint32_t blank; /* Bit i is set if peer i of the options runs 0.1 and has only one entry. */
+    uint32_t said;  /* Bit i is set once it was logged that peer i answers without a handshake. */
+    uint64_t since_ms;    /* The node began to ask at this time. */
+    uint64_t answered_ms; /* A peer last answered without a handshake at this time; 0 if never. */
 };
 
+/* A membership query or its reply. Both tell how long the sender's log is, and who its members are. */
 struct rguard_card
 {
-    bool joins;  /* a new node, the only one in @members, asks to be added */
-    bool moving; /* its addresses may be old ones (moves.c) */
-    bool final;  /* of a leader, and no change is under way */
+    bool joins;  /* The sender is a new node that asks to be added; `members` lists only it. */
+    bool moving; /* The sender has a list of new addresses, so those in `members` may be old. */
+    bool final;  /* The sender is a leader, and no membership change is under way. */
     uint64_t cluster, last_term, last_index;
-    uint64_t echo; /* the answer repeats that of the question */
+    uint64_t echo; /* A reply repeats this value from its query. */
     struct raft_configuration members;
 };
 
+/* The state of this node's membership queries. */
 struct rguard_enquiry
 {
-    bool joining, removed;
-    struct rguard_card newest;   /* of all that were seen */
-    uint64_t heard_ms;           /* from a leader, as of the last tick */
-    uint64_t committed;          /* likewise */
-    uint64_t quiet_ms, pause_ms; /* since then, and until the next question: counted in ticks */
+    bool joining;              /* This node asks to be added, and has not seen that committed. */
+    bool removed;              /* A leader has told this node that it is no longer a member. */
+    struct rguard_card newest; /* Of all messages seen, this one showed the most recent log. */
+    uint64_t heard_ms;         /* As of the last tick, a leader was last heard at this time. */
+    uint64_t committed;        /* This was the commit index at the last tick. */
+    uint64_t quiet_ms;         /* No leader has served this node for so long, counted in ticks. */
+    uint64_t pause_ms;         /* The next query waits so long, counted in ticks. */
+    /* Each flag is set once its warning has been logged, so that it is not repeated. */
     bool said_waits, said_elsewhere, said_foreign;
 };
 
-/* A member that the channel has been told of. */
+/* A member whose address has been given to the channel. */
 struct rguard_reached
 {
     uint64_t id;
     char address[RGUARD_MAX_ADDRESS];
 };
 
+/* The state of handovers: the message that a leader keeps ready, and a follower's reaction to one. */
 struct rguard_handover_state
 {
     struct rguard_notice *notice;
-    bool wanted;          /* a valid notice was received and has not been acted on */
-    uint64_t wanted_term; /* term and leader it spoke of */
-    uint64_t wanted_leader;
-    uint64_t wanted_at_ms; /* own rank's turn */
-    uint64_t give_up_ms;
-    bool campaigning; /* the present candidacy began by notice */
-    uint64_t stood_ms, split_term, rematch_ms;
+    bool wanted;            /* A valid handover message has come and has not been acted on. */
+    uint64_t wanted_term;   /* The last handover message was for this term. */
+    uint64_t wanted_leader; /* The last handover message came from this leader. */
+    uint64_t wanted_at_ms;  /* This node's rank lets it campaign at this time. */
+    uint64_t give_up_ms;    /* After this time the handover message is too old to act on. */
+    bool campaigning;       /* A handover message started the present candidacy. */
+    uint64_t stood_ms;      /* The last candidacy after a handover began at this time. */
+    uint64_t split_term;    /* This candidate has seen a rival in this term. */
+    uint64_t rematch_ms;    /* After a split vote, this candidate campaigns again at this time. */
+    /* These count handover messages and the elections that they started, for the metrics. */
     uint64_t notices_sent, notices_received, notices_ignored, elections;
 };
 
+/* A peer's query for the digest at a log index. */
 struct rguard_digest_asked
 {
     uint64_t peer, index;
 };
 
-/* Questions of peers that cannot be answered yet. */
+/* The digest queries that wait until this node has applied their entry, at most one per peer. */
 struct rguard_witness
 {
     struct rguard_digest_asked asked[RGUARD_CHANNEL_MAX_PEERS];
     unsigned n_asked;
 };
 
+/* The state of a replica that may not campaign until a quorum has confirmed its digest. */
 struct rguard_probation
 {
     uint64_t began_ms;
-    uint64_t index;  /* asked about */
-    uint64_t digest; /* own, at that index */
-    uint64_t agreed[RGUARD_CHANNEL_MAX_PEERS];
+    uint64_t index;  /* The peers are asked for their digest at this index; 0 if not chosen yet. */
+    uint64_t digest; /* This is the replica's own digest at that index. */
+    uint64_t agreed[RGUARD_CHANNEL_MAX_PEERS]; /* These voters have confirmed the digest. */
     unsigned n_agreed;
-    bool told;         /* that somebody disagrees */
-    bool forgotten;    /* by a peer: no use to wait */
-    uint64_t outvoted; /* entry at which a majority has differed; 0: one has agreed since */
+    bool told;      /* A peer's differing digest has been logged during this probation. */
+    bool forgotten; /* It is no use to wait for that index, so a newer one is to be chosen. */
+    /* A majority had another digest at this index. It is 0 again once a quorum has agreed. */
+    uint64_t outvoted;
 };
 
+/* A peer's reply to a digest query. */
 struct rguard_digest_heard
 {
     uint64_t peer, index, digest;
-    bool known; /* false: it no longer remembers */
+    bool known; /* False if the peer no longer remembers its digest at that index. */
 };
 
+/* The state of the periodic comparison of digests, which detects a diverged replica. */
 struct rguard_agreement
 {
-    uint64_t last;          /* newest entry that a comparison was about */
-    uint64_t index, digest; /* of the comparison that is open, and the own; 0: none is */
-    uint64_t began_ms;
-    struct rguard_digest_heard heard[RGUARD_CHANNEL_MAX_PEERS];
+    uint64_t last;     /* The latest periodic comparison was about this index. */
+    uint64_t index;    /* The open comparison is about this index; 0 if none is open. */
+    uint64_t digest;   /* This is the replica's own digest in the open comparison. */
+    uint64_t began_ms; /* The latest comparison began at this time. */
+    struct rguard_digest_heard heard[RGUARD_CHANNEL_MAX_PEERS]; /* These voters have replied. */
     unsigned n_heard;
-    uint64_t tie;     /* entry at which no digest had a majority; 0: one has had since */
-    bool undecidable; /* every voter has taken part in that tie */
+    uint64_t tie;     /* No digest had a majority at this index; 0 if one has had since. */
+    bool undecidable; /* Every voter has taken part in the tie, so waiting cannot break it. */
+    /* These count the comparisons in which this replica agreed, diverged, or found a tie. */
     uint64_t agreed, lost, ties;
-    uint64_t applied, applied_ms; /* at the last tick, and since when it has been that entry */
+    /* This was the applied index at the last tick, and the time since which it has not moved. */
+    uint64_t applied, applied_ms;
 };
 
+/* The state of asking the peers to confirm a snapshot's digest before the snapshot is stored. */
 struct rguard_vouch
 {
-    struct rguard_digest_at own;
+    struct rguard_digest_at own; /* The snapshot has this index and digest. */
     uint64_t began_ms;
-    bool open, given;
-    bool disputed, forgotten; /* by a peer */
+    bool open;      /* The replica is still waiting for a confirmation. */
+    bool given;     /* A peer has confirmed the digest. */
+    bool disputed;  /* A peer has replied with another digest. */
+    bool forgotten; /* A peer no longer remembers its digest at the snapshot's index. */
 };
 
+/* The new addresses that an operator has put into the directory while the cluster was down. */
 struct rguard_moves
 {
-    struct raft_configuration list; /* empty: there is no file */
-    uint64_t done_by;               /* the cluster's log has them up to this entry; 0: not known */
+    struct raft_configuration list; /* The list is empty if the directory has no such file. */
+    /* The cluster's log has the new addresses by this index; 0 while that is not known. */
+    uint64_t done_by;
 };
 
+/* All the state of this module, for one replica. */
 struct rguard_peers
 {
     struct rguard_node *node;
@@ -214,8 +274,9 @@ struct rguard_peers
     struct rguard_identity identity;
     struct rguard_contact contacts[RGUARD_CHANNEL_MAX_PEERS];
     unsigned n_contacts;
-    uint32_t introductions, changed_in; /* sent so far; the first that says all that holds now */
-    uint64_t strangers;                 /* introductions that were refused */
+    uint32_t introductions; /* So many handshakes were sent; this is the last one's serial. */
+    uint32_t changed_in;    /* Handshakes from this serial on show this node's present identity. */
+    uint64_t strangers;     /* This counts the times that a peer was refused. */
     struct rguard_founding founding;
     struct rguard_peer_ends ends;
 
@@ -231,234 +292,312 @@ struct rguard_peers
     struct rguard_agreement agreement;
     struct rguard_vouch vouch;
 
-    uint64_t roll_call; /* number of the last one */
-    bool watching;      /* the descriptor of the log, which healing may replace */
-    bool connected;     /* the channel has been started */
-    struct rguard_rpc_out out;
-    struct raft_message vote; /* last RequestVote of the present candidacy, for reconnects */
-    uint64_t bad_envelopes;
+    uint64_t roll_call; /* This is the number of the latest ReadIndex round. */
+    /* The channel polls the log's descriptor. That waits for a repair, which may replace the log. */
+    bool watching;
+    bool connected;            /* The channel has been started. */
+    struct rguard_rpc_out out; /* Every outgoing Raft message is encoded in this buffer. */
+    struct raft_message vote;  /* The last RequestVote is kept, to repeat it on a new connection. */
+    uint64_t bad_envelopes;    /* This counts the AppendEntries dropped for a damaged command. */
 };
 
-/* ---- identity.c ------------------------------------------------------------------------------ */
+/* ---- cluster_id.c ---------------------------------------------------------------------------- */
 
-/* Loads the membership and the vote floor from the directory. */
+/* Loads the cluster id, the recovery state and the vote floor from the directory. The functions
+ * below that change them write to the disk at once, and end the process if that fails. */
 int rguard__identity_open(struct rguard_peers *ps);
-/* It has nothing, and has promised nothing. */
+/* Tells whether this node is as good as new: it has no damage, no cluster id, no vote, and at most
+ * the first entry and term. */
 bool rguard__is_fresh(const struct rguard_peers *ps);
-/* If it has none yet; 0: nothing. */
+/* Stores @cluster as this node's cluster id, unless it has one already or @cluster is 0. */
 void rguard__identity_take(struct rguard_peers *ps, uint64_t cluster);
+/* Stores @cluster, a proposed id or a founders' token, so that this node knows the id later. */
 void rguard__identity_propose(struct rguard_peers *ps, uint64_t cluster);
+/* Stores that other members exist, so that this node never again takes silent peers for empty. */
 void rguard__identity_remember_others(struct rguard_peers *ps);
-/* True if two ids or proposals stem from the same founders (naming.c). */
+/* Tells whether two cluster ids, proposals or tokens stem from the same founding nodes. */
 bool rguard__same_founders(uint64_t a, uint64_t b);
-/* Notes that this node may have lost everything, term and vote included. */
+/* Stores that this node may have lost everything, term and vote included. It is a recovering member
+ * without a vote from then on (rule 5 of util/vote_floor.h). */
 void rguard__identity_lose(struct rguard_peers *ps);
-/* Ends the vote floor of this node. */
+/* Ends this node's vote floor and its time as a recovering member, if it has either. */
 void rguard__identity_whole(struct rguard_peers *ps);
-/* The next barrier is to say this. */
+
+/* Makes the next barrier that libraft appends a control entry with this content. */
 void rguard__says_next(struct rguard_peers *ps, uint32_t kind, uint64_t a, uint64_t b);
-/* The voter that a replacement has yet to remove; 0: none. Looks through the log. */
+/* Appends a control entry on a leader, and returns its index, or 0 if libraft refuses. Do not call
+ * it while identity.barrier is busy. */
+uint64_t rguard__says_append(struct rguard_peers *ps, uint32_t kind, uint64_t a, uint64_t b);
+/* Returns the voter that a half-finished replacement has yet to remove, or 0. Searches the log. */
 uint64_t rguard__says_replaced(const struct rguard_peers *ps);
-/* These entries are in the log; so are those on disk before @end; those from @from on no longer
- * are. */
+/* Takes note of the control entries among @n entries that are in the log from index @first on. */
 void rguard__says_note(struct rguard_peers *ps, uint64_t first, const struct raft_entry *entries,
                        size_t n);
+/* Takes note of the control entries on disk before index @end, which libraft does not load. What
+ * they say may not be in the metadata yet. Returns 0 or the log's error. */
 int rguard__says_read(struct rguard_peers *ps, uint64_t end);
+/* Forgets the control entries from index @from on, which have been removed from the log. */
 void rguard__says_cut(struct rguard_peers *ps, uint64_t from);
 
-/* ---- contacts.c ------------------------------------------------------------------------------ */
+/* ---- cluster_id_bootstrap.c ------------------------------------------------------------------ */
 
+/* What a node with an empty directory is to do: keep asking, found a cluster, or join one. */
+enum rguard_beginning { RGUARD_BEGIN_NOT_YET, RGUARD_BEGIN_FOUND, RGUARD_BEGIN_JOIN };
+
+/* Tells whether this node is empty and must ask its peers before it may found a cluster. */
+bool rguard__must_ask(const struct rguard_peers *ps);
+/* Begins to ask the peers whether a cluster exists, and starts the tick timer. */
+void rguard__founding_begin(struct rguard_peers *ps);
+/* Decides whether to found a cluster now. Call it after each handshake from a peer. */
+enum rguard_beginning rguard__founding_poll(struct rguard_peers *ps);
+/* Asks the peers again, restarts the tick timer, and decides whether to found a cluster now. */
+enum rguard_beginning rguard__founding_tick(struct rguard_peers *ps);
+/* Looks at a frame that reaches an undecided node. One from a leader makes the node join. */
+enum rguard_beginning rguard__founding_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
+                                             const uint8_t *body, size_t len);
+/* Notes that a node which is not a peer has connected. A cluster may exist that has grown since
+ * this node's options were written, so silent peers no longer count as empty. */
+void rguard__founding_stranger(struct rguard_peers *ps);
+/* Looks at a frame of a node that is not a peer. Returns true if its next frame is wanted too. */
+bool rguard__founding_overhear(struct rguard_peers *ps, uint64_t id, uint16_t type,
+                               const uint8_t *body, size_t len);
+/* Notes that the connection to @peer has ended. If the peer has not connected back, it is alive but
+ * refuses this node, so it does not count as silent. */
+void rguard__founding_shut_out(struct rguard_peers *ps, uint64_t peer);
+
+/* Lets a new leader's first entry assign the cluster id, if the cluster is new or has one member.
+ * Call it before the first entry of the term is appended. */
+void rguard__identity_lead(struct rguard_peers *ps);
+/* Stores the cluster id once the entry that assigns it is applied. Call it before each command. */
+void rguard__identity_applied(struct rguard_peers *ps);
+/* Does the pending work on the cluster id and the vote floor, and tells the peers of any change.
+ * Call it at the end of each loop step. */
+void rguard__identity_settle(struct rguard_peers *ps);
+/* Lets a leader propose a cluster id if there is none, and runs rguard__floor_tick(). */
+void rguard__identity_tick(struct rguard_peers *ps);
+
+/* ---- handshake.c ----------------------------------------------------------------------------- */
+
+/* Returns what is known of @peer, or NULL unless it is connected and this boot of it has sent a
+ * handshake. */
 struct rguard_contact *rguard__contact(struct rguard_peers *ps, uint64_t peer);
+/* Tells whether the present boot of @peer belongs to this cluster. */
 enum rguard_kin rguard__contact_kin(const struct rguard_peers *ps, uint64_t peer);
+/* Tells whether @peer is connected and has said that it is a recovering member. */
 bool rguard__contact_learns(struct rguard_peers *ps, uint64_t peer);
+/* Tells whether a connected voter is a recovering member, or is empty and about to become one. */
 bool rguard__a_voter_learns(struct rguard_peers *ps);
-/* @peer 0: to all. */
+/* Tells whether the present boot of @peer has shown that it lacks the RGUARD_CAN_ bit @what. */
+bool rguard__contact_lacks(struct rguard_peers *ps, uint64_t peer, uint64_t what);
+/* Tells whether the last handshake of @peer, connected or not, had the RGUARD_CAN_ bit @what. */
+bool rguard__contact_could(const struct rguard_peers *ps, uint64_t peer, uint64_t what);
+/* Returns the engine.version in the last handshake of @peer, or 0 if it has never sent one. */
+uint64_t rguard__contact_version(const struct rguard_peers *ps, uint64_t peer);
+
+/* Sends this node's handshake to @peer, or to all members if @peer is 0. With @asks, each receiver
+ * replies with its own. */
 void rguard__contact_introduce(struct rguard_peers *ps, uint64_t peer, bool asks);
-/* On a new connection. */
+/* Sends the handshake on a connection to @peer that has just come up. */
 void rguard__contact_greet(struct rguard_peers *ps, uint64_t peer);
-/* False: the frame is none of these. */
+/* Handles a handshake or a frame of a log comparison. Returns false for any other frame. */
 bool rguard__contact_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
                            const uint8_t *body, size_t len);
-/* True if the frame is the introduction of a node that has a cluster id or more than one entry. */
+/* Tells whether a frame is the handshake of a node that has a cluster id or more than one entry. */
 bool rguard__introduces_data(uint16_t type, const uint8_t *body, size_t len);
-/* Is a frame taken from @peer? Is it sent any? */
+/* Tells whether a frame of @type from @peer may be processed, and notes that the peer was heard.
+ * If the frame is a leader's, a node without a cluster id adopts that leader's. */
 bool rguard__contact_listens(struct rguard_peers *ps, uint64_t peer, uint16_t type);
+/* Tells whether Raft messages may be sent to @peer, which holds unless the peer is refused. */
 bool rguard__contact_speaks(const struct rguard_peers *ps, uint64_t peer);
-/* This node has become somebody else. */
+/* Re-evaluates every peer after this node's identity has changed. */
 void rguard__contacts_judge(struct rguard_peers *ps);
+/* Forgets which members' returns this node has announced. A new leader announces them again. */
 void rguard__contacts_unsaid(struct rguard_peers *ps);
+/* Repeats the handshakes that peers have not acknowledged, and the queries of open comparisons. */
 void rguard__contacts_tick(struct rguard_peers *ps);
-/* Has the present boot of @peer shown that it cannot do @what? Could the last one heard do it? */
-bool rguard__contact_lacks(struct rguard_peers *ps, uint64_t peer, uint64_t what);
-bool rguard__contact_could(const struct rguard_peers *ps, uint64_t peer, uint64_t what);
-/* The engine.version that it had when it was last heard of; 0 if it never was. */
-uint64_t rguard__contact_version(const struct rguard_peers *ps, uint64_t peer);
-/* This replica has stopped for undeclared writes; how many voters have said so. */
+/* Tells every known peer that this replica has stopped because of undeclared writes. */
 void rguard__contacts_tell_stopped(struct rguard_peers *ps);
+/* Returns how many connected voters have said that they stopped because of undeclared writes. */
 unsigned rguard__contacts_stopped(struct rguard_peers *ps);
-
-/* ---- naming.c -------------------------------------------------------------------------------- */
-
-/* Appends an entry that says something. Its index, or 0. Not while identity.barrier is busy. */
-uint64_t rguard__says_append(struct rguard_peers *ps, uint32_t kind, uint64_t a, uint64_t b);
-/* Before the first entry of the own term. */
-void rguard__identity_lead(struct rguard_peers *ps);
-/* Before a command is applied. */
-void rguard__identity_applied(struct rguard_peers *ps);
-void rguard__identity_settle(struct rguard_peers *ps);
-void rguard__identity_tick(struct rguard_peers *ps);
 
 /* ---- vote_floor.c ---------------------------------------------------------------------------- */
 
-/* Tells whether the vote floor lets this node consider that request. */
+/* Tells whether the vote floor lets this node consider the RequestVote @v. */
 bool rguard__floor_admits(const struct rguard_peers *ps, const struct raft_request_vote *v);
-/* Ends the floor if the stored log has reached it. Call it before each acknowledgement. */
+/* Ends the vote floor if the stored log has reached it. Call it before each acknowledgement. */
 void rguard__floor_check(struct rguard_peers *ps);
+/* Ends the vote floor if it is reached, and lets a leader announce members that have returned. */
 void rguard__floor_settle(struct rguard_peers *ps);
+/* Asks the peers where their logs end while this node has a vote floor that can be lowered, and
+ * lets a leader repeat the announcements that a member has missed. */
 void rguard__floor_tick(struct rguard_peers *ps);
 
-/* ---- founding.c ------------------------------------------------------------------------------ */
+/* ---- membership.c ---------------------------------------------------------------------------- */
 
-enum rguard_beginning { RGUARD_BEGIN_NOT_YET, RGUARD_BEGIN_FOUND, RGUARD_BEGIN_JOIN };
-
-bool rguard__must_ask(const struct rguard_peers *ps);
-void rguard__founding_begin(struct rguard_peers *ps);
-enum rguard_beginning rguard__founding_poll(struct rguard_peers *ps);
-enum rguard_beginning rguard__founding_tick(struct rguard_peers *ps);
-enum rguard_beginning rguard__founding_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
-                                             const uint8_t *body, size_t len);
-void rguard__founding_stranger(struct rguard_peers *ps);
-/* Takes a frame of a node that is no peer. Returns true if its next frame is wanted too. */
-bool rguard__founding_overhear(struct rguard_peers *ps, uint64_t id, uint16_t type,
-                               const uint8_t *body, size_t len);
-void rguard__founding_shut_out(struct rguard_peers *ps, uint64_t peer);
-
-/* ---- moves.c --------------------------------------------------------------------------------- */
-
-int rguard__moves_load(struct rguard_peers *ps, char *errmsg, size_t cap);
-/* A list of new addresses is in force. */
-bool rguard__is_moving(const struct rguard_peers *ps);
-/* Where it has member @id; else @address. */
-const char *rguard__moved(const struct rguard_peers *ps, uint64_t id, const char *address);
-/* It differs from the log. */
-bool rguard__moves_due(const struct rguard_peers *ps);
-void rguard__moves_hear(struct rguard_peers *ps, const struct rguard_card *card);
-void rguard__moves_tick(struct rguard_peers *ps);
-
-/* ---- addresses.c ----------------------------------------------------------------------------- */
-
-const struct raft_configuration *rguard__newest_members(const struct rguard_peers *ps);
-/* NULL: not known. */
-const char *rguard__address_of(const struct rguard_peers *ps, uint64_t id);
-/* The channel is told of one node; of all members; of everybody who is known, and started. */
-void rguard__reach(struct rguard_peers *ps, uint64_t id);
-int rguard__connect(struct rguard_peers *ps);
-void rguard__addresses_tick(struct rguard_peers *ps);
-
-/* ---- card.c, enquiry.c ----------------------------------------------------------------------- */
-
-/* Into RGUARD_ENQUIRY_BYTES; 0: it does not fit. */
+/* Encodes a membership message into @bytes, a buffer of RGUARD_QUERY_BYTES. Returns the length, or
+ * 0 if the message does not fit. */
 size_t rguard__card_write(const struct rguard_card *card, uint8_t *bytes);
-/* The caller closes its members. */
+/* Decodes a membership message. Returns 0 or a negative error. After a success the caller frees the
+ * message's members with raft_configuration_close(). */
 int rguard__card_read(const uint8_t *bytes, size_t len, struct rguard_card *card);
 
+/* Loads the operator's list of new addresses. Returns 0 also if the directory has none. */
+int rguard__moves_load(struct rguard_peers *ps, char *errmsg, size_t cap);
+/* Tells whether an operator's list of new addresses overrides the addresses in the log. */
+bool rguard__is_moving(const struct rguard_peers *ps);
+/* Returns the address of member @id in the operator's list if that applies, and else @address. */
+const char *rguard__moved(const struct rguard_peers *ps, uint64_t id, const char *address);
+/* Tells whether the operator's list has an address that a leader has yet to put into the log. */
+bool rguard__moves_due(const struct rguard_peers *ps);
+/* Stops using the operator's list if a reply shows that the cluster's log has the new addresses. */
+void rguard__moves_hear(struct rguard_peers *ps, const struct rguard_card *card);
+/* Deletes the operator's list of addresses once this node's own log has them. */
+void rguard__moves_tick(struct rguard_peers *ps);
+
+/* Returns the members in this node's log, or those of a more recent log that a peer has shown. */
+const struct raft_configuration *rguard__newest_members(const struct rguard_peers *ps);
+/* Returns the best known address of node @id, or NULL if none is known. */
+const char *rguard__address_of(const struct rguard_peers *ps, uint64_t id);
+/* Gives the channel the best known address of node @id, so that it connects to that node. */
+void rguard__reach(struct rguard_peers *ps, uint64_t id);
+/* Gives the channel every known address and the log's descriptor, and starts it. It may be called
+ * again. Returns 0 or the channel's error. */
+int rguard__connect(struct rguard_peers *ps);
+/* Disconnects from nodes that have left the cluster, and connects to all present members. */
+void rguard__addresses_tick(struct rguard_peers *ps);
+
+/* Sends membership queries if this node is joining, has new addresses, or hears no leader. */
 void rguard__enquiry_tick(struct rguard_peers *ps);
+/* Learns from a membership query, and writes the reply into @answer, a buffer of
+ * RGUARD_QUERY_BYTES. Returns its length; 0 means no reply, as from a node without a cluster id. */
 size_t rguard__enquiry_answer(struct rguard_peers *ps, const struct rguard_card *card,
                               uint8_t *answer);
-/* True: this node has been removed, and that is news. */
+/* Learns from the reply to a membership query. Returns true if it brings the news that this node
+ * has been removed from the cluster. */
 bool rguard__enquiry_hear(struct rguard_peers *ps, uint64_t from, const struct rguard_card *card);
 
 /* ---- handover.c ------------------------------------------------------------------------------ */
 
-/* The host of @peer ends. True: that was the leader, and this is as good as its notice. */
-bool rguard__leader_is_gone(struct rguard_peers *ps, uint64_t peer);
+/* Allocates the page for the handover message. Returns 0 or -ENOMEM. */
 int rguard__handover_open(struct rguard_peers *ps);
+/* Frees the page for the handover message, if there is one. */
 void rguard__handover_close(struct rguard_peers *ps);
-/* This node has become the leader; it leads on, perhaps others; it no longer leads. */
+/* Prepares the handover message for this term. Call it when this node has become the leader. */
 void rguard__handover_lead(struct rguard_peers *ps);
+/* Prepares the handover message again if the set of voters has changed under this leader. */
 void rguard__handover_members(struct rguard_peers *ps);
+/* Withdraws the prepared handover message. Call it when this node no longer leads. */
 void rguard__handover_follow(struct rguard_peers *ps);
+/* Notes that @peer has acknowledged @index. A handover message ranks the followers by that. */
 void rguard__handover_acked(struct rguard_peers *ps, uint64_t peer, uint64_t index);
+/* Tells whether a majority has stored entries that this leader has not. Then the leader's disk is
+ * the slow one, and a handover would help. */
 bool rguard__handover_helps(const struct rguard_peers *ps);
-/* Once a term, unless rearmed. Async-signal-safe. How many peers it has reached. */
+/* Sends the prepared handover message, and returns to how many peers it went. It sends only once in
+ * a term, unless it is rearmed. It is async-signal-safe, except on a multi-Raft host. */
 unsigned rguard__notice_send(struct rguard_peers *ps);
+/* Allows another handover message in this term. The last one may have been lost, or no follower may
+ * have been able to lead, and a later fault must still be reported. */
 void rguard__notice_rearm(struct rguard_peers *ps);
-/* A notice on which only @heir stands for election. */
+/* Sends a handover message on which only the given successor campaigns. */
 void rguard__notice_heir(struct rguard_peers *ps, uint64_t heir);
-/* The same notice, with the descriptors and codes that the channel has now. */
+/* Refreshes the sockets and MACs of the prepared handover message, after a connection has changed. */
 void rguard__notice_renew(struct rguard_peers *ps);
-/* True: it is a notice of the leader, and news. */
+
+/* Handles a datagram. Returns true if it is a new handover message from this node's leader; the
+ * campaign is then scheduled by this node's rank. */
 bool rguard__notice_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len);
-/* True: this node is to stand for election now. */
+/* Handles the news that the multi-Raft host of @peer is ending. If @peer led this group, that
+ * counts as its handover message, and the result is true. */
+bool rguard__leader_is_gone(struct rguard_peers *ps, uint64_t peer);
+/* Returns true, once, when a handover message requires this node to campaign now. If it is too
+ * early, it starts RGUARD_TIMER_HANDOVER. While an append is @storing, the campaign waits. */
 bool rguard__handover_is_due(struct rguard_peers *ps, bool may_campaign, bool storing);
-
-/* ---- rematch.c ------------------------------------------------------------------------------- */
-
+/* Looks at another candidate's RequestVote, and schedules a retry if a handover has split the vote
+ * and this node is the better candidate. */
 void rguard__rematch_hear(struct rguard_peers *ps, const struct raft_request_vote *rival);
-/* True: this candidate is to stand again now. */
+/* Returns true, once, when this candidate is to campaign again after a split vote. */
 bool rguard__rematch_is_due(struct rguard_peers *ps, bool may_campaign);
 
-/* ---- witness.c, probation.c, agreement.c ----------------------------------------------------- */
+/* ---- digest.c -------------------------------------------------------------------------------- */
 
-/* What the peers' digests say of the own state. */
+/* What the peers' digests say about this replica's state. */
 enum rguard_verdict {
-    RGUARD_VERDICT_NONE,
-    RGUARD_VERDICT_CLEARED,       /* a quorum agrees: probation is over */
-    RGUARD_VERDICT_DOUBTED,       /* one of the following, once no snapshot is being stored */
-    RGUARD_VERDICT_DIFFERS,       /* from a peer's, after a rollback */
-    RGUARD_VERDICT_OUTVOTED,      /* a majority has another one */
-    RGUARD_VERDICT_STILL_OUTVOTED /* also after a reload */
+    RGUARD_VERDICT_NONE,          /* There is nothing to act on. */
+    RGUARD_VERDICT_CLEARED,       /* A quorum has the same digest, so probation is over. */
+    RGUARD_VERDICT_DOUBTED,       /* A digest differs; the verdict waits for a snapshot's write. */
+    RGUARD_VERDICT_DIFFERS,       /* After a rollback, a peer has another digest. */
+    RGUARD_VERDICT_OUTVOTED,      /* A majority agrees on another digest. */
+    RGUARD_VERDICT_STILL_OUTVOTED /* A majority agrees on another digest even after a reload. */
 };
 
-/* Answers a question. True: the frame is an answer, now in *@heard. */
+/* Answers a digest query, or decodes a reply into *@heard. Returns true only for a valid reply. */
 bool rguard__witness_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
                            const uint8_t *body, size_t len, struct rguard_digest_heard *heard);
+/* Answers the waiting digest queries whose entries this node has applied by now. */
 void rguard__witness_settle(struct rguard_peers *ps);
-/* The state has been replaced: what was asked and found out is about another one. */
+/* Abandons the open comparisons of digests. Call it when the state has been replaced. */
 void rguard__comparisons_void(struct rguard_peers *ps);
 
-void rguard__probation_begin(struct rguard_peers *ps);
-enum rguard_verdict rguard__probation_ask(struct rguard_peers *ps);
-enum rguard_verdict rguard__probation_hear(struct rguard_peers *ps,
-                                           struct rguard_digest_heard heard);
-
+/* Begins a periodic comparison of digests if the applied index has passed the next multiple of
+ * digest_every. Call it at the end of each loop step. */
 void rguard__agreement_settle(struct rguard_peers *ps);
-/* Compares the last applied entry once the replica has become idle. */
+/* Compares the digest at the last applied entry once the replica has become idle. */
 void rguard__agreement_tick(struct rguard_peers *ps);
-/* True while that comparison has yet to begin. A group on a host does not rest before it. */
+/* Tells whether the digest at the last applied entry has yet to be compared. A group on a
+ * multi-Raft host does not quiesce before that. */
 bool rguard__agreement_is_due(const struct rguard_peers *ps);
+/* Repeats the query of the open comparison. Call it when RGUARD_TIMER_PROBE fires. */
 void rguard__agreement_ask(struct rguard_peers *ps);
+/* Counts a voter's digest in the open comparison, and returns what follows from the count. */
 enum rguard_verdict rguard__agreement_hear(struct rguard_peers *ps,
                                            struct rguard_digest_heard heard);
 
-/* ---- vouch.c --------------------------------------------------------------------------------- */
+/* Begins probation. It may be called inside fsm.apply, so the first query waits for a timer. */
+void rguard__probation_begin(struct rguard_peers *ps);
+/* Chooses an entry and asks the peers for their digests, or ends probation if no comparison is
+ * needed or possible. Call it when RGUARD_TIMER_PROBE fires. */
+enum rguard_verdict rguard__probation_ask(struct rguard_peers *ps);
+/* Compares a peer's digest with that of a replica on probation, and returns what follows. */
+enum rguard_verdict rguard__probation_hear(struct rguard_peers *ps,
+                                           struct rguard_digest_heard heard);
 
+/* Tells whether a snapshot needs a peer's confirmation: digests are in use, and there are peers. */
 bool rguard__needs_vouching(const struct rguard_peers *ps);
+/* Asks the peers to confirm @own, the digest of a snapshot that is about to be stored. */
 void rguard__vouch_begin(struct rguard_peers *ps, struct rguard_digest_at own);
+/* Asks again for the confirmation of a snapshot's digest, or gives up if none can come in time. */
 void rguard__vouch_tick(struct rguard_peers *ps);
-/* True: that peer vouches. */
+/* Returns true if a peer's reply confirms the digest of the snapshot that waits to be stored. */
 bool rguard__vouch_hear(struct rguard_peers *ps, struct rguard_digest_heard heard);
 
-/* ---- room.c ---------------------------------------------------------------------------------- */
+/* ---- disk_full.c ----------------------------------------------------------------------------- */
 
-/* This node's log can take so many @bytes; UINT64_MAX: enough. */
+/* Tells @peer that this node's log can take @bytes more. UINT64_MAX means that space is ample. */
 void rguard__room_tell(struct rguard_peers *ps, uint64_t peer, uint64_t bytes);
+/* Returns how many more bytes the log of @peer can take, or UINT64_MAX without a recent report. */
 uint64_t rguard__room_of(struct rguard_peers *ps, uint64_t peer);
+/* Handles a free space report, a ReadIndex request or a ReadIndex acknowledgement from @peer. */
 void rguard__room_frame(struct rguard_peers *ps, uint64_t peer, const uint8_t *body, size_t len);
-/* A leader begins a roll call; asks again; has the answers of a majority. */
+/* Begins a ReadIndex round, in which a leader confirms that it leads without writing to its log. */
 void rguard__roll_call_begin(struct rguard_peers *ps);
+/* Sends the request of the present ReadIndex round to every known peer, again if need be. */
 void rguard__roll_call_ask(struct rguard_peers *ps);
+/* Tells whether a majority of the voters has acknowledged the present ReadIndex round. */
 bool rguard__roll_call_passed(struct rguard_peers *ps);
 
-/* ---- messages.c ------------------------------------------------------------------------------ */
+/* ---- raft_rpc.c ------------------------------------------------------------------------------ */
 
-/* *@frames counts those that were queued; each ends in a call of @sent. */
+/* Sends one of libraft's messages in one or more frames. Returns 0 or a negative error. Either way
+ * *@frames grows by the number of frames queued, and each of those ends in a call of @sent. */
 int rguard__message_send(struct rguard_peers *ps, const struct raft_message *m,
                          rguard_channel_sent sent, void *user, unsigned *frames);
-/* Has the last RequestVote been one of the present candidacy? Then @peer can be sent it again. */
+/* Tells whether this node is a candidate whose last RequestVote belongs to the present candidacy. */
 bool rguard__seeks_votes(const struct rguard_peers *ps);
+/* Sends the last RequestVote to @peer again. Call it only if rguard__seeks_votes() is true. */
 void rguard__ask_vote_again(struct rguard_peers *ps, uint64_t peer);
-/* False: dropped, with a line in the log. */
+/* Decodes a frame into one of libraft's messages, which the caller delivers or frees with
+ * rguard__rpc_discard(). Returns false, and logs why, if the frame is dropped. */
 bool rguard__message_open(struct rguard_peers *ps, uint64_t peer, uint16_t type,
                           const uint8_t *body, size_t len, struct raft_message *m);
 

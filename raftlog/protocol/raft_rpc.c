@@ -1,12 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* libraft's messages on the channel. Out, they are split into frames of about 1 MiB. In, every
- * envelope is checked before libraft sees an entry; what is damaged is dropped and counted. */
+/* Carries libraft's messages over the channel. An outgoing AppendEntries is split into frames of
+ * about 1 MiB.
+ *
+ * Invariant: libraft sees a received command only after the checksum in its envelope has been
+ * verified. A message with a damaged command is dropped and counted. */
 #include "raftlog/protocol/peers.h"
 
 #include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
 
-/* ---- out ------------------------------------------------------------------------------------- */
+/* ---- sending --------------------------------------------------------------------------------- */
 
+/* Sends @m in one frame. Of an AppendEntries, the frame has only @n entries from @first on. */
 static int send_frame(struct rguard_peers *ps, const struct raft_message *m, unsigned first,
                       unsigned n, rguard_channel_sent sent, void *user)
 {
@@ -25,7 +30,7 @@ static int send_frame(struct rguard_peers *ps, const struct raft_message *m, uns
                                m->type == RAFT_IO_INSTALL_SNAPSHOT ? 2 : 1, sent, user);
 }
 
-/* How many entries from @first on fit one frame; at least one. */
+/* Returns how many entries from @first on fit into one frame, which is at least one. */
 static unsigned chunk(const struct rguard_peers *ps, const struct raft_append_entries *a,
                       unsigned first)
 {
@@ -59,6 +64,7 @@ int rguard__message_send(struct rguard_peers *ps, const struct raft_message *m,
     rguard__reach(ps, m->server_id);
     do {
         unsigned n = entries > 0 ? chunk(ps, &m->append_entries, first) : 0;
+        RGUARD_ASSERT(first + n <= entries && (n > 0 || entries == 0));
         if (RGUARD_FP_IF("raftlog/duplicate", "a message to a peer is sent twice")) {
             (void)send_frame(ps, m, first, n, NULL, NULL);
         }
@@ -80,12 +86,13 @@ bool rguard__seeks_votes(const struct rguard_peers *ps)
 
 void rguard__ask_vote_again(struct rguard_peers *ps, uint64_t peer)
 {
+    RGUARD_ASSERT(ps->vote.type == RAFT_IO_REQUEST_VOTE);
     if (rguard__rpc_encode(&ps->out, &ps->vote, 0, 0) == 0) {
         rguard__tell(ps->node, peer, RAFT_IO_REQUEST_VOTE, ps->out.bytes, ps->out.len);
     }
 }
 
-/* ---- in -------------------------------------------------------------------------------------- */
+/* ---- receiving ------------------------------------------------------------------------------- */
 
 bool rguard__message_open(struct rguard_peers *ps, uint64_t peer, uint16_t type,
                           const uint8_t *body, size_t len, struct raft_message *m)

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* With whom aid is exchanged. A damaged log cannot be compared (contacts.c), so each frame names
- * its cluster. */
+/* The peers' share in the repair of a damaged directory: they supply the missing records, and the
+ * leader grants a re-sync if the records cannot be had.
+ *
+ * The handshake cannot compare a damaged log with a peer's, so every repair message carries its
+ * sender's cluster id. */
 #include "raftlog/protocol/aid.h"
 
 #include <raftguard/crc32c.h>
@@ -9,6 +12,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+/* Returns this node's cluster id, or else the proposal or founders' token that it has stored. */
 static uint64_t own_name(const struct rguard_peers *ps)
 {
     const struct rguard_wal_member *m = &ps->node->member;
@@ -45,21 +49,24 @@ void rguard__aid_send(struct rguard_peers *ps, uint64_t peer, struct rguard_aid 
     }
 }
 
-/* ==== fetch =================================================================================== */
+/* ==== fetching records ======================================================================== */
 
-/* Fetching the records that the log misses. Each peer is swept through all of them, one question at
- * a time, and passes over those that another is being asked for. A peer need not lead, run or be
- * whole: it gives what it has, if its log matches (wal/repair/trade.c).
+/* A sweep asks one peer for all the missing records, one request at a time, and skips those that
+ * another peer is being asked for. The peer need not lead, run libraft or be intact. It gives what
+ * it has, if its log matches the asker's (wal/repair/peer.c).
  *
- * Invariant: a record leaves only if it has the checksum that it was stored with, and the log is
- * offered only what answers an open question. */
+ * Invariant: a record is sent only if it has the checksum that it was stored with, and the log is
+ * offered only records that answer an open request. */
 
-#define ANSWER_BYTES (256u << 10) /* unless one record is longer */
-#define SWEEPS       3u
-#define IN_USE       4u /* records at a time while libraft runs: mending holds up the loop */
+#define ANSWER_BYTES (256u << 10) /* A reply takes no further record once it has this size. */
+/* A peer is taken not to have the records after so many fruitless sweeps. */
+#define SWEEPS 3u
+/* While libraft runs, only so many records are repaired at a time, because that blocks the loop. */
+#define IN_USE 4u
 
 /* ---- asking ---------------------------------------------------------------------------------- */
 
+/* Advances @from past the missing records that some peer is being asked for already. */
 static uint64_t behind_open_questions(const struct rguard_peers *ps, const struct rguard_fetch *f,
                                       uint64_t from)
 {
@@ -73,7 +80,8 @@ static uint64_t behind_open_questions(const struct rguard_peers *ps, const struc
     return from;
 }
 
-/* Only the first sweep shares the work: later ones find out who has what. */
+/* Sends peer number @i the next request of its sweep, or ends the sweep. Only the first sweep
+ * divides the records among the peers; later ones ask every peer for everything. */
 static void ask(struct rguard_peers *ps, struct rguard_fetch *f, unsigned i)
 {
     struct rguard_source *s = &f->sources[i];
@@ -87,6 +95,7 @@ static void ask(struct rguard_peers *ps, struct rguard_fetch *f, unsigned i)
         s->sweeps++;
         return;
     }
+    RGUARD_ASSERT(s->echo == 0 && n <= most);
     s->first = s->last = wants[0].index;
     for (size_t k = 0; k < n; k++) {
         rguard__want_put(items + k * RGUARD_WANT_BYTES, wants[k]);
@@ -133,8 +142,10 @@ bool rguard__fetch_is_vain(struct rguard_peers *ps, const struct rguard_fetch *f
     return there > 0 && swept == there;
 }
 
-/* ---- giving ---------------------------------------------------------------------------------- */
+/* ---- serving records ------------------------------------------------------------------------- */
 
+/* Returns libraft's copy of the data of record @r, or NULL unless it has one with the right
+ * checksum. */
 static const void *in_memory(const struct rguard_peers *ps, const struct rguard_wal_record *r)
 {
     const struct raft_entry *e = rguard__log_entry(ps->raft, r->index);
@@ -143,7 +154,8 @@ static const void *in_memory(const struct rguard_peers *ps, const struct rguard_
     return same ? e->buf.base : NULL;
 }
 
-/* Returns the bytes that it has put at @to. */
+/* Encodes record @r with its data at @to. Returns the length, or 0 if no intact copy can
+ * be read. */
 static size_t copy_out(struct rguard_peers *ps, struct rguard_wal_record r, uint8_t *to)
 {
     const void *data = in_memory(ps, &r);
@@ -181,10 +193,11 @@ void rguard__fetch_serve(struct rguard_peers *ps, struct rguard_fetch *f, uint64
     free(items);
 }
 
-/* ---- taking ---------------------------------------------------------------------------------- */
+/* ---- accepting records ----------------------------------------------------------------------- */
 
-/* Index and term name a record only within one cluster. From a peer that cannot say which is its,
- * the checksum must be there to judge. */
+/* Offers a peer's record to the log, and returns true if it is accepted. Index and term identify a
+ * record only within one cluster. So unless the sender is known to be @ours, the log must still
+ * have the record's checksum to verify it by. */
 static bool take(struct rguard_peers *ps, const struct rguard_copy *c, bool ours)
 {
     const struct rguard_wal_record *r = &c->record;
@@ -197,6 +210,7 @@ static bool take(struct rguard_peers *ps, const struct rguard_copy *c, bool ours
 bool rguard__fetch_hear(struct rguard_peers *ps, struct rguard_fetch *f, uint64_t peer,
                         struct rguard_aid a)
 {
+    RGUARD_ASSERT(rguard__contact(ps, peer) != NULL);
     struct rguard_source *s = &f->sources[rguard__contact(ps, peer) - ps->contacts];
     if (s->echo == 0 || a.echo != s->echo || a.index < s->first || a.index > s->last) {
         return false;
@@ -207,7 +221,7 @@ bool rguard__fetch_hear(struct rguard_peers *ps, struct rguard_fetch *f, uint64_
     for (struct rguard_copy c; rguard__copy_next(&a, &c);) {
         bool asked = c.record.index >= s->first && c.record.index <= s->last;
         if (asked && !rguard__wal_misses(ps->node->wal, c.record.index)) {
-            continue; /* another peer was faster */
+            continue; /* Another peer has supplied this record already. */
         }
         bool taken = asked && take(ps, &c, rguard__aid_is_ours(ps, &a));
         f->fetched += taken;
@@ -239,23 +253,28 @@ bool rguard__fetch_from_memory(struct rguard_peers *ps)
     return any;
 }
 
-/* ==== permit ================================================================================== */
+/* ==== the re-sync grant ======================================================================= */
 
-/* A leader permits a member to give up its log. It appends an entry after it has heard the
- * question, and waits until a majority of all voters has that, not counting the member or any
- * learner. This proves that it still leads, so that it has all that was ever committed, and that
- * the cluster works without the member.
+/* A re-sync grant allows a member to discard its log. The leader appends an entry after it has
+ * received the request. It waits until a majority of all voters has stored that entry, not counting
+ * the asker or any recovering member. This proves that it still leads, so it has every committed
+ * entry, and that the cluster works without the asker.
  *
- * The member stays in the configuration and comes back with a vote floor. To remove it would
- * make the majority smaller just when a copy is missing.
+ * The member stays in the configuration and comes back with a vote floor. Removing it would make
+ * the majority smaller just when a copy of the data is missing.
  *
- * Invariant: one at a time. Nobody gets a turn while another has it, or while a voter learns,
- * unless that takes so long that it may never end. The majority is needed in any case. */
+ * Invariant: members re-sync one at a time. None gets a turn while another has it. Nor does it
+ * while a voter is recovering, unless that takes so long that it may never end. The majority is
+ * needed in any case. */
 
-#define TURN  4u  /* election timeouts: for the proof, and then until it is known as a learner */
-#define STUCK 50u /* election timeouts for which the same learners hold others up */
+/* A member's turn lasts so many election timeouts: first for the majority to store the entry, and
+ * again after the grant, until the member's handshake shows that it is recovering. */
+#define TURN 4u
+/* The same recovering voters hold up other members for at most so many election timeouts. */
+#define STUCK 50u
 
-/* One number for the present returns of all voters; 0: none learns. */
+/* Returns a number that identifies the present losses of all recovering voters, or 0 if no voter is
+ * recovering. */
 static uint64_t learners(struct rguard_peers *ps)
 {
     uint64_t all = 0;
@@ -286,6 +305,8 @@ static bool is_its_turn(struct rguard_peers *ps, struct rguard_permit *p, uint64
            RGUARD_TEST_OFF("resync_turn");
 }
 
+/* Tells whether @index is committed, and stored by a majority without @peer and
+ * recovering members. */
 static bool others_have(struct rguard_peers *ps, uint64_t peer, uint64_t index)
 {
     const struct raft_configuration *members = rguard__members(ps->raft);
@@ -321,9 +342,12 @@ void rguard__permit_consider(struct rguard_peers *ps, struct rguard_permit *p, u
         p->since_ms = rguard__now(ps->node);
     }
     if (!others_have(ps, peer, p->proof)) {
-        return; /* its turn runs out: the one who is missed may be waiting for it */
+        /* The turn is left to expire, because the voter that is missing may be waiting for
+         * its own. */
+        return;
     }
     p->since_ms = rguard__now(ps->node);
+    RGUARD_TEST_ASSERT(p->peer == peer && p->term == term && p->proof != 0);
     if (!p->given) {
         p->given = true;
         rguard__say(ps->node, RGUARD_LOG_WARN, "member %llu may re-sync", (unsigned long long)peer);

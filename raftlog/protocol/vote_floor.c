@@ -40,6 +40,7 @@ void rguard__ends_answer(struct rguard_peers *ps, uint64_t peer, const struct rg
     rguard__aid_send(ps, peer, answer);
 }
 
+/* Returns the position of @peer in ends->each, or ends->n if it has not answered yet. */
 static unsigned place_of(const struct rguard_peer_ends *ends, uint64_t peer)
 {
     unsigned i = 0;
@@ -49,7 +50,8 @@ static unsigned place_of(const struct rguard_peer_ends *ends, uint64_t peer)
     return i;
 }
 
-/* Every answer since the start is good enough, so the shortest is kept. */
+/* Keeps the shorter of two log ends. Any answer since this process started is a safe floor, and the
+ * shortest is reached soonest. */
 static void keep_shortest(struct rguard_peer_end *known, struct rguard_peer_end heard)
 {
     if (known->peer == 0 || rguard__log_reaches(known->end, heard.end)) {
@@ -62,7 +64,8 @@ bool rguard__ends_hear(struct rguard_peers *ps, uint64_t peer, const struct rgua
     struct rguard_peer_ends *ends = &ps->ends;
     const struct rguard_peer_end heard = {peer, {a->term, a->index}};
     const unsigned i = place_of(ends, peer);
-    const bool lost = a->kind == RGUARD_AID_LOST; /* It may have lost the cluster's id too. */
+    /* A peer that has lost entries may have lost the cluster id too, so its id is not checked. */
+    const bool lost = a->kind == RGUARD_AID_LOST;
     if (a->echo != ps->node->nonce || (!lost && rguard__contact_kin(ps, peer) != RGUARD_KIN_SAME &&
                                        !rguard__aid_is_ours(ps, a))) {
         return false;
@@ -75,11 +78,14 @@ bool rguard__ends_hear(struct rguard_peers *ps, uint64_t peer, const struct rgua
     }
     if (i < RGUARD_CHANNEL_MAX_PEERS) {
         keep_shortest(&ends->each[i], heard);
+        RGUARD_ASSERT(i <= ends->n);
         ends->n += i == ends->n;
     }
     return true;
 }
 
+/* Tells whether every other voter has answered, and a log that ends at @end reaches all
+ * of theirs. */
 static bool reaches_all_other_voters(const struct rguard_peers *ps, struct rguard_log_end end)
 {
     const struct raft_configuration *members = rguard__members(ps->raft);
@@ -94,7 +100,9 @@ static bool reaches_all_other_voters(const struct rguard_peers *ps, struct rguar
     return members->n > 0;
 }
 
-/* A node that has given up entries may not know the voters any more, so it needs a leader. */
+/* Tells whether a log that ends at @end reaches the vote floor as rule 4 lowers it. A node that has
+ * given up entries may no longer know who the voters are, so only a leader's answer counts
+ * for it. */
 static bool reaches_lowered_floor(const struct rguard_peers *ps, struct rguard_log_end end)
 {
     const struct rguard_peer_end *leader = &ps->ends.leader;
@@ -113,7 +121,8 @@ bool rguard__floor_admits(const struct rguard_peers *ps, const struct raft_reque
 
 /* ---- rule 5: a leader announces who has returned --------------------------------------------- */
 
-/* A configuration that is not committed may not stay, so there may be a third voter still. */
+/* Tells whether this node is one of exactly two voters. The configuration must be committed, or
+ * there may still be a third voter. */
 static bool is_one_of_two(const struct rguard_peers *ps)
 {
     const struct raft *r = ps->raft;
@@ -123,8 +132,9 @@ static bool is_one_of_two(const struct rguard_peers *ps)
             RGUARD_TEST_OFF("floor_pair"));
 }
 
-/* A member is announced as soon as it receives something, and again at a @tick if a snapshot has
- * taken it past that entry. */
+/* Lets a leader append the control entry that announces a recovering member's return. It does so as
+ * soon as the member has stored something, and again at a @tick if a snapshot has taken the member
+ * past that entry. */
 static void announce_returns(struct rguard_peers *ps, bool tick)
 {
     const struct raft *r = ps->raft;
@@ -146,13 +156,15 @@ static void announce_returns(struct rguard_peers *ps, bool tick)
     }
 }
 
+/* Tells whether the entry that announces this node's return has taken effect. */
 static bool return_is_committed(const struct rguard_peers *ps)
 {
+    RGUARD_TEST_ASSERT(rguard__floor_is_unknown(ps->node));
     const struct rguard_identity *i = &ps->identity;
     const struct raft *r = ps->raft;
     if (rguard__applied(r) > 0 && rguard__applied(r) >= ps->libraft->committed &&
         RGUARD_TEST_OFF("whole")) {
-        return true; /* A planted bug: it is level with somebody who claims to lead. */
+        return true; /* This planted bug trusts any node that claims to lead. */
     }
     return i->back_at != 0 &&
            (i->back_stored ? rguard__stored(r) : rguard__applied(r)) >= i->back_at;
@@ -178,7 +190,8 @@ void rguard__floor_settle(struct rguard_peers *ps)
 {
     rguard__floor_check(ps);
     if (rguard__leads(ps->raft) && rguard__is_learner(ps->node)) {
-        rguard__step_down(ps->libraft); /* It led a cluster that was only being founded. */
+        /* This node led a cluster whose founding never took effect. */
+        rguard__step_down(ps->libraft);
     }
     announce_returns(ps, false);
 }
