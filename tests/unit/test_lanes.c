@@ -3,7 +3,7 @@
  * after some call, and not one before the last flush. */
 #include "tests/sim/disk_sim.h"
 #include "wal/repair/repair.h"
-#include "wal/shared/lanes.h"
+#include "wal/shared/shared.h"
 
 #include <errno.h>
 #include <setjmp.h>

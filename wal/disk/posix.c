@@ -26,19 +26,23 @@
 
 static _Alignas(DISK_BLOCK) unsigned char zeros[ZERO_BYTES]; /* never written: untouched .bss */
 
+static void reserve_init(struct disk_posix *d);
+
 int rguard__posix_init(struct disk_posix *d, const char *dir)
 {
     d->dirfd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (d->dirfd < 0) {
         return -errno;
     }
-    rguard__reserve_init(d);
+    reserve_init(d);
     return 0;
 }
 
+static void reserve_fini(struct disk_posix *d);
+
 void rguard__posix_fini(struct disk_posix *d)
 {
-    rguard__reserve_fini(d);
+    reserve_fini(d);
     close(d->dirfd);
 }
 
@@ -72,6 +76,10 @@ static int accept_file(int fd)
     return let_wait(fd);
 }
 
+static int reserve_open(struct disk_posix *d, const char *name, int flags);
+
+static void reserve_close(struct disk_posix *d, int fd);
+
 int rguard__posix_open(struct rguard_disk *d, const char *name, int flags, struct rguard_file **out)
 {
     struct rguard_file *f = malloc(sizeof *f);
@@ -80,10 +88,10 @@ int rguard__posix_open(struct rguard_disk *d, const char *name, int flags, struc
     }
     /* Neither waits for the other end of a FIFO, nor takes a terminal for ours. */
     flags |= O_NOCTTY | O_NONBLOCK;
-    f->fd = rguard__reserve_open(posix_of(d), name, flags | O_DIRECT);
+    f->fd = reserve_open(posix_of(d), name, flags | O_DIRECT);
     if (f->fd == -EINVAL) {
         /* No O_DIRECT here (tmpfs of older kernels). O_EXCL may have made the file already. */
-        f->fd = rguard__reserve_open(posix_of(d), name, flags & ~O_EXCL);
+        f->fd = reserve_open(posix_of(d), name, flags & ~O_EXCL);
     }
     int rc = f->fd < 0 ? f->fd : accept_file(f->fd);
     if (rc == 0) {
@@ -91,7 +99,7 @@ int rguard__posix_open(struct rguard_disk *d, const char *name, int flags, struc
         return 0;
     }
     if (f->fd >= 0) {
-        rguard__reserve_close(posix_of(d), f->fd);
+        reserve_close(posix_of(d), f->fd);
     }
     free(f);
     return rc;
@@ -100,7 +108,7 @@ int rguard__posix_open(struct rguard_disk *d, const char *name, int flags, struc
 void rguard__posix_close(struct rguard_disk *d, struct rguard_file *f)
 {
     if (f != NULL) {
-        rguard__reserve_close(posix_of(d), f->fd);
+        reserve_close(posix_of(d), f->fd);
         free(f);
     }
 }
@@ -251,7 +259,7 @@ int rguard__posix_wear_away(struct rguard_disk *d, const char *name)
 int rguard__posix_list(struct rguard_disk *d, int (*fn)(void *user, const char *name), void *user)
 {
     _Alignas(struct dirent64) char buf[8192];
-    int fd = rguard__reserve_open(posix_of(d), ".", O_RDONLY | O_DIRECTORY);
+    int fd = reserve_open(posix_of(d), ".", O_RDONLY | O_DIRECTORY);
     int rc = fd < 0 ? fd : 0;
     ssize_t n = 0;
     while (rc == 0 && (n = getdents64(fd, buf, sizeof buf)) > 0) {
@@ -265,7 +273,7 @@ int rguard__posix_list(struct rguard_disk *d, int (*fn)(void *user, const char *
     }
     rc = n < 0 ? -errno : rc;
     if (fd >= 0) {
-        rguard__reserve_close(posix_of(d), fd);
+        reserve_close(posix_of(d), fd);
     }
     return rc;
 }
@@ -328,4 +336,99 @@ uint64_t rguard__posix_room(struct rguard_disk *d)
     bool known =
         fstatvfs(dir_of(d), &st) == 0 && st.f_blocks > 0; /* ramfs and others have no size */
     return known ? (uint64_t)st.f_bavail * st.f_frsize : UINT64_MAX;
+}
+
+/* ==== file descriptors ======================================================================= */
+
+/* Descriptors of a disk's files.
+ *
+ * Invariant: none has the number of a standard stream: where one of those is closed, what anybody
+ * prints would go into the log. And some numbers are held in reserve, as duplicates of the
+ * directory's, so that a process whose connections have used up its limit can still open the next
+ * segment. An open that finds EMFILE gives one up; the next file that is closed pays it back, with
+ * dup3(), so that at no moment the number is free for others to take.
+ *
+ * ENFILE is no matter of numbers: a duplicate that goes frees nothing there. */
+
+#define NONE  (-1)
+#define TAKEN (-2) /* by a thread that is about to fill it */
+
+int rguard__fd_above_streams(int fd)
+{
+    if (fd < 0 || fd > STDERR_FILENO || RGUARD_TEST_OFF("streams")) {
+        return fd;
+    }
+    int above = fcntl(fd, F_DUPFD_CLOEXEC, STDERR_FILENO + 1);
+    int err = errno;
+    close(fd);
+    errno = err;
+    return above;
+}
+
+int rguard__hold_streams(int held[3])
+{
+    int n = 0, fd;
+    while ((fd = open("/", O_PATH | O_CLOEXEC)) >= 0 && fd <= STDERR_FILENO) {
+        held[n++] = fd;
+    }
+    if (fd >= 0) {
+        close(fd);
+    }
+    return n;
+}
+
+static void reserve_init(struct disk_posix *d)
+{
+    for (size_t i = 0; i < DISK_RESERVE; i++) {
+        atomic_init(&d->reserve[i], fcntl(d->dirfd, F_DUPFD_CLOEXEC, STDERR_FILENO + 1));
+    }
+}
+
+static void reserve_fini(struct disk_posix *d)
+{
+    for (size_t i = 0; i < DISK_RESERVE; i++) {
+        int fd = atomic_exchange(&d->reserve[i], NONE);
+        if (fd >= 0) {
+            close(fd);
+        }
+    }
+}
+
+/* false: there is none left. */
+static bool give_up_one(struct disk_posix *d)
+{
+    for (size_t i = 0; i < DISK_RESERVE; i++) {
+        int fd = atomic_load(&d->reserve[i]);
+        if (fd >= 0 && atomic_compare_exchange_strong(&d->reserve[i], &fd, NONE)) {
+            close(fd);
+            return true;
+        }
+    }
+    return false;
+}
+
+/* A file of the directory; -errno. */
+static int reserve_open(struct disk_posix *d, const char *name, int flags)
+{
+    int fd;
+    do {
+        fd = rguard__fd_above_streams(openat(d->dirfd, name, flags | O_CLOEXEC, 0600));
+    } while (fd < 0 && errno == EMFILE && !RGUARD_TEST_OFF("reserve") && give_up_one(d));
+    return fd < 0 ? -errno : fd;
+}
+
+static void reserve_close(struct disk_posix *d, int fd)
+{
+    for (size_t i = 0; i < DISK_RESERVE; i++) {
+        int none = NONE;
+        if (atomic_compare_exchange_strong(&d->reserve[i], &none, TAKEN)) {
+            bool kept = dup3(d->dirfd, fd, O_CLOEXEC) == fd;
+            atomic_store(&d->reserve[i], kept ? fd : NONE);
+            if (kept) {
+                return;
+            }
+            break;
+        }
+    }
+    close(fd);
 }

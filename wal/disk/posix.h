@@ -72,12 +72,6 @@ int rguard__fd_above_streams(int fd);
  * many. */
 int rguard__hold_streams(int held[3]);
 
-void rguard__reserve_init(struct disk_posix *d);
-void rguard__reserve_fini(struct disk_posix *d);
-/* A file of the directory; -errno. */
-int rguard__reserve_open(struct disk_posix *d, const char *name, int flags);
-void rguard__reserve_close(struct disk_posix *d, int fd);
-
 /* ---- helper.c ---- */
 
 struct disk_helper

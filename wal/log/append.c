@@ -9,6 +9,7 @@
 #include <raftguard/failpoint.h>
 
 #include <errno.h>
+#include <poll.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -149,7 +150,8 @@ void rguard__wal_fail_queue(rguard_wal *w, size_t n, int status)
 
 /* Reentrant: a callback that flushes finds the remaining callbacks first in `done`. Acknowledged is
  * what the outermost caller has seen through. */
-void rguard__wal_acknowledge(rguard_wal *w)
+/* Runs the callbacks of the requests that are done. */
+static void acknowledge(rguard_wal *w)
 {
     struct wal_request *r;
     if (w->poisoned != 0 && !w->in_flight) {
@@ -183,5 +185,176 @@ void rguard__wal_cancel(rguard_wal *w)
         enqueue(&w->done, r);
     }
     w->batch_requests = 0;
-    rguard__wal_acknowledge(w);
+    acknowledge(w);
+}
+
+/* ==== the event loop ========================================================================= */
+
+/* What keeps the log going: take what the disk has finished, run the callbacks, begin the next
+ * batch, let the factory make a step. rguard_wal_process() does that once, rguard_wal_flush() until
+ * all is done. A log that has been idle for a while writes a MARK, as a witness for its last batch.
+ *
+ * Invariant: the callbacks of a batch run before the next one is built, which can therefore say on
+ * disk that they have. */
+
+#define LACK_TRIES 500u /* attempts that a flush makes while something is lacking */
+
+void rguard_wal_hold(rguard_wal *w, uint64_t index)
+{
+    w->held = index;
+}
+
+static bool is_held(const rguard_wal *w)
+{
+    const struct wal_request *r = w->queue.head;
+    return r != NULL && r->type == WAL_DATA && r->records[r->taken].index == w->held && !w->put_off;
+}
+
+static bool idle(const rguard_wal *w)
+{
+    return !w->in_flight && w->queue.head == NULL && w->done.head == NULL && w->poisoned == 0 &&
+           !w->options.read_only && !w->damaged;
+}
+
+/* What was acknowledged last is not yet on record, and a MARK would not have to wait for room. */
+static bool mark_wanted(const rguard_wal *w)
+{
+    return w->recorded_lsn < w->acked_lsn && w->last.lsn != 0 && w->last.type != WAL_MARK &&
+           w->last.type != WAL_CLOSE && rguard__wal_segment_ready(w, WAL_BLOCK) &&
+           !is_full(w->stats.segment_error);
+}
+
+static int reap(rguard_wal *w, bool wait)
+{
+    int rc = 0;
+    if (w->in_flight || helper_is_busy(w)) {
+        rc = w->disk->ops->process(w->disk, wait);
+    }
+    if (rc < 0) {
+        rguard__wal_poison(w, rc);
+    }
+    rguard__wal_resume(w);
+    return rc < 0 ? rc : 0;
+}
+
+/* The high-water mark goes first, because the factory may have work for a long time. */
+static void start_background_work(rguard_wal *w)
+{
+    rguard__wal_high_water_turn(w);
+    rguard__wal_factory_turn(w);
+}
+
+int rguard_wal_process(rguard_wal *w)
+{
+    if (w->lane != NULL) {
+        return w->lane->process(w);
+    }
+    (void)reap(w, false);
+    acknowledge(w);
+    if (idle(w) && mark_wanted(w) &&
+        rguard__wal_now_ms(w) - w->idle_since_ms >= w->options.mark_idle_ms) {
+        (void)rguard__wal_control(w, WAL_MARK, 0, 0);
+    }
+    if (!is_held(w)) {
+        rguard__wal_submit(w, false);
+    }
+    start_background_work(w);
+    (void)reap(w, false);
+    acknowledge(w);
+    return w->poisoned != 0 ? RGUARD_EPOISONED : 0;
+}
+
+/* ---- waiting here ---- */
+
+static bool is_put_off(const rguard_wal *w)
+{
+    return w->put_off && !w->factory.waiting;
+}
+
+/* Lets time pass until the next attempt; a simulated clock does not move by waiting. */
+static void sit_out(rguard_wal *w)
+{
+    if (w->disk->ops->now_ms == NULL) {
+        (void)poll(NULL, 0, WAL_LACK_MS);
+    }
+    w->again_ms = 0;
+}
+
+/* What callbacks append meanwhile may wait: there would be no end to it. Nor is there to a lack, if
+ * it is the caller who holds what is lacking. */
+int rguard__wal_drain(rguard_wal *w, bool until_full)
+{
+    if (w->lane != NULL) {
+        return w->lane->flush(w);
+    }
+    const uint64_t before = w->refusals, last = w->queued;
+    unsigned lacks = 0;
+    while ((w->delivered < last || w->in_flight) && !(until_full && rguard_wal_is_full(w))) {
+        if (is_put_off(w)) {
+            sit_out(w);
+            lacks++;
+        }
+        if (w->delivered < last) {
+            rguard__wal_submit(w, lacks >= LACK_TRIES);
+        }
+        start_background_work(w);
+        if (reap(w, w->in_flight || w->factory.waiting) != 0) {
+            break;
+        }
+        acknowledge(w);
+    }
+    if (w->poisoned != 0) {
+        return RGUARD_EPOISONED;
+    }
+    return w->refusals != before ? w->refused : 0;
+}
+
+int rguard_wal_flush(rguard_wal *w)
+{
+    return rguard__wal_drain(w, false);
+}
+
+/* ---- waiting in the caller's loop ---- */
+
+int rguard_wal_fd(const rguard_wal *w)
+{
+    return w->disk->ops->fd(w->disk);
+}
+
+static int mark_timeout_ms(const rguard_wal *w)
+{
+    if (!mark_wanted(w)) {
+        return -1;
+    }
+    uint64_t waited = rguard__wal_now_ms(w) - w->idle_since_ms;
+    return waited >= w->options.mark_idle_ms ? 0 : (int)(w->options.mark_idle_ms - waited);
+}
+
+static int sooner(int a_ms, int b_ms)
+{
+    return a_ms < 0 || (b_ms >= 0 && b_ms < a_ms) ? b_ms : a_ms;
+}
+
+int rguard_wal_timeout_ms(const rguard_wal *w)
+{
+    if (w->batch_waits && !helper_is_busy(w)) {
+        return 0;
+    }
+    if (w->in_flight || w->lane != NULL) {
+        return -1;
+    }
+    if (is_put_off(w) && w->done.head == NULL) {
+        uint64_t now = rguard__wal_now_ms(w);
+        return now >= w->again_ms ? 0 : (int)(w->again_ms - now);
+    }
+    if (w->done.head != NULL || (w->queue.head != NULL && !w->factory.waiting && !is_held(w))) {
+        return 0;
+    }
+    if (w->poisoned != 0 || w->options.read_only || w->damaged) {
+        return -1;
+    }
+    int background =
+        sooner(rguard__wal_factory_timeout_ms(w), rguard__wal_high_water_timeout_ms(w));
+    int mark = w->queue.head == NULL ? mark_timeout_ms(w) : -1;
+    return sooner(background, mark);
 }

@@ -9,11 +9,11 @@
  *
  * process.c keeps this going. How a directory becomes such a log is the room recovery's
  * business. */
-#include "wal/log/factory.h"
+#include "wal/log/append.h"
 #include "wal/log/high_water.h"
 #include "wal/log/index.h"
-#include "wal/log/queue.h"
 #include "wal/log/segment.h"
+#include "wal/log/segment_prealloc.h"
 
 /* A handle may be a lane of another log (shared.h). These do its work then. */
 struct wal_lane_ops
@@ -139,8 +139,6 @@ void rguard__wal_poison(rguard_wal *w, int err);
 int rguard__wal_control(rguard_wal *w, uint32_t type, uint64_t arg_index, uint64_t arg_term);
 /* Nothing that is queued will be written: the first @n get @status, the rest RGUARD_EPOISONED. */
 void rguard__wal_fail_queue(rguard_wal *w, size_t n, int status);
-/* Runs the callbacks of the requests that are done. */
-void rguard__wal_acknowledge(rguard_wal *w);
 /* Answers what a close could not write any more. */
 void rguard__wal_cancel(rguard_wal *w);
 void rguard__wal_queue_free(rguard_wal *w);

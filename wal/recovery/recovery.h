@@ -72,8 +72,6 @@ int rguard__wal_explain(struct rguard_wal_report *report, int rc, const char *wh
 /* A handle without a log. Takes @disk over, also when it fails. */
 int rguard__wal_new(struct rguard_disk *disk, const struct rguard_wal_options *options,
                     rguard_wal **out, struct rguard_wal_report *report);
-/* Gives it its buffers, unless it has them. */
-int rguard__wal_equip(rguard_wal *w);
 void rguard__wal_close_files(rguard_wal *w);
 /* Frees it, and writes nothing. */
 void rguard__wal_release(rguard_wal *w);

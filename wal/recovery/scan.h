@@ -4,7 +4,7 @@
 
 /* A scan is one look at a directory: what has been found so far, and the steps that add to it. */
 #include "wal/log/array.h"
-#include "wal/recovery/fault.h"
+#include "wal/recovery/faults.h"
 
 /* What recovery can find, one bit each; the verdict table is in verdict.c. */
 enum wal_condition {
@@ -242,16 +242,10 @@ void rguard__wal_walk_end(struct wal_scan *s);
 
 /* ---- gap.c ---- */
 
-/* Judges what is at @offset instead of a valid batch, and returns how far to go on. */
-uint64_t rguard__wal_gap_note(struct wal_scan *s, size_t k, uint64_t offset, enum wal_found found,
-                              const struct wal_batch_header *h);
-void rguard__wal_gap_widen(struct wal_scan *s, uint32_t condition, size_t k, uint64_t offset,
-                           uint64_t bytes);
 /* The first block of the gap, or the end of the log. */
 void rguard__wal_gap_start(const struct wal_scan *s, uint64_t *segment, uint64_t *offset);
 /* The gap, if there is one, was never part of the log. */
 void rguard__wal_gap_harmless(struct wal_scan *s);
-void rguard__wal_gap_forget(struct wal_scan *s);
 
 /* ---- replay.c ---- */
 

@@ -24,16 +24,8 @@ int rguard__wal_mend_in_use(rguard_wal *w);
 
 /* ---- collect.c ---- */
 
-/* Judges a peer's record and keeps it, durably; arguments and errors are those of
- * rguard_wal_repair_put(). *@complete: its place if that waits for no other record, else NULL. */
-int rguard__wal_collect(rguard_wal *w, const struct rguard_wal_record *record, uint64_t prev_term,
-                        uint64_t committed, struct wal_fault **complete);
-/* Takes from the journal what was collected before the log was opened. */
-int rguard__wal_recollect(rguard_wal *w);
 /* @f can be repaired, and has every record that it is known to need. */
 bool rguard__wal_collected(const struct wal_fault *f);
-/* What somebody has vouched for was not what stood in @f: it is asked for again. */
-int rguard__wal_reject(rguard_wal *w, struct wal_fault *f);
 
 /* ---- build.c ---- */
 
@@ -51,18 +43,11 @@ bool rguard__wal_all_fit(const struct wal_fault *f);
 /* A patch for each piece of @f; the caller frees their buffers in any case. RGUARD_ECHECKSUM,
  * RGUARD_ETOOBIG: these are not the records that stood there. */
 int rguard__wal_build(rguard_wal *w, const struct wal_fault *f, struct wal_patch patches[2]);
-/* Every record of a known batch can be had; then this builds it, with @old as it is on the disk. */
-bool rguard__wal_is_exact(const struct wal_fault *f);
-int rguard__wal_build_exact(const struct wal_fault *f, const uint8_t *old, struct wal_patch *p);
 
 /* ---- rewrite.c ---- */
 
 /* Writes the patches over @f, or zeros over strays. 0: the place is whole. */
 int rguard__wal_rewrite(rguard_wal *w, struct wal_fault *f, const struct wal_patch patches[2]);
-/* Two of its steps. */
-int rguard__wal_write_through_journal(rguard_wal *w, const struct wal_fault *f,
-                                      const struct wal_patch patches[2]);
-void rguard__wal_update_index(rguard_wal *w, const struct wal_fault *f, const struct wal_patch *p);
 
 /* ---- run.c ---- */
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef RGUARD_WAL_LOG_QUEUE_H
-#define RGUARD_WAL_LOG_QUEUE_H
+#ifndef RGUARD_WAL_LOG_APPEND_H
+#define RGUARD_WAL_LOG_APPEND_H
 
 /* A request is one call of rguard_wal_append(), or a batch without records. append.c queues it,
  * batch.c writes it, and append.c runs its callback. */

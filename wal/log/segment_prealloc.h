@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef RGUARD_WAL_LOG_FACTORY_H
-#define RGUARD_WAL_LOG_FACTORY_H
+#ifndef RGUARD_WAL_LOG_SEGMENT_PREALLOC_H
+#define RGUARD_WAL_LOG_SEGMENT_PREALLOC_H
 
 /* The factory makes the next segment, the spare, before it is needed, and takes old ones back. */
 #include "wal/log/segment.h"

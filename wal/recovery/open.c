@@ -9,7 +9,9 @@
 
 #include <raftguard/testing.h>
 
+#include <errno.h>
 #include <fcntl.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/param.h>
@@ -48,6 +50,8 @@ static void inherit(rguard_wal *w, struct wal_scan *s)
 
 /* ---- no log ---- */
 
+static int equip(rguard_wal *w);
+
 /* Segment 1 first and `meta` last, so that a crash in between is recognised and started over. */
 int rguard__wal_create(rguard_wal *w, const struct wal_scan *s)
 {
@@ -55,7 +59,7 @@ int rguard__wal_create(rguard_wal *w, const struct wal_scan *s)
     w->meta.node_id = w->options.node_id;
     w->meta.first_segment = 1;
     rguard__wal_index_clear(&w->index, 1);
-    int rc = rguard__wal_equip(w);
+    int rc = equip(w);
     if (rc != 0) {
         return rc;
     }
@@ -182,13 +186,13 @@ int rguard__wal_adopt(rguard_wal *w, struct wal_scan *s)
     w->random_state ^= s->end + (s->meta.generation << 48); /* a seed must not repeat its salts */
     inherit(w, s);
     if (w->options.read_only) {
-        return rguard__wal_equip(w);
+        return equip(w);
     }
     int rc = s->gap != 0 ? wipe_gap(w, s) : 0;
     if (rc != 0) {
         return rc;
     }
-    rc = rguard__wal_equip(w);
+    rc = equip(w);
     if (rc != 0) {
         return rc;
     }
@@ -240,7 +244,7 @@ int rguard__wal_adopt_damaged(rguard_wal *w, struct wal_scan *s)
     if (rc != 0) {
         return rc;
     }
-    rc = rguard__wal_equip(w);
+    rc = equip(w);
     if (rc != 0 || w->options.read_only) {
         return rc;
     }
@@ -271,5 +275,212 @@ int rguard__wal_readopt(rguard_wal *w, struct rguard_wal_report *r)
         rguard__wal_poison(w, rc); /* the handle has no files, or not all */
     }
     rguard__wal_scan_free(&s);
+    return rc;
+}
+
+/* ==== creating and freeing a handle ========================================================== */
+
+/* The beginning and the end of a handle.
+ *
+ * Invariant: the clean flag is set only after CLOSE is durable behind everything that was queued.
+ * A log that is damaged, or open only to be read, is left as it is. */
+
+int rguard__wal_new(struct rguard_disk *disk, const struct rguard_wal_options *options,
+                    rguard_wal **out, struct rguard_wal_report *report)
+{
+    rguard_wal *w = calloc(1, sizeof *w);
+    struct wal_damage *damage = calloc(1, sizeof *damage);
+    int rc = -ENOMEM;
+    if (w == NULL || damage == NULL) {
+        goto free_all;
+    }
+    rc = rguard__wal_resolve(options, &w->options, report);
+    if (rc != 0) {
+        goto free_all;
+    }
+    w->disk = disk;
+    w->damage = damage;
+    w->random_state = w->options.seed;
+    *out = w;
+    return 0;
+
+free_all:
+    free(damage);
+    free(w);
+    disk->ops->destroy(disk);
+    return rc;
+}
+
+/* Gives it its buffers, unless it has them. */
+static int equip(rguard_wal *w)
+{
+    const size_t usual = 1024u * 1024u + 32u * 1024u;
+    if (w->meta_block != NULL) {
+        return 0; /* taken over a second time, after a repair */
+    }
+    w->meta_block = aligned_alloc(WAL_BLOCK, WAL_BLOCK);
+    w->high_water.block = aligned_alloc(WAL_BLOCK, WAL_BLOCK);
+    w->buf = aligned_alloc(WAL_BLOCK, usual);
+    w->buf_bytes = usual;
+    if (w->meta_block == NULL || w->high_water.block == NULL || w->buf == NULL) {
+        return -ENOMEM;
+    }
+    int rc = rguard__wal_factory_open(w);
+    if (rc != 0) {
+        return rc;
+    }
+    return rguard__wal_index_reserve(&w->index, 1);
+}
+
+/* ---- closing ---- */
+
+static int close_cleanly(rguard_wal *w)
+{
+    int rc = rguard_wal_flush(w);
+    if (rc != 0) {
+        return rc;
+    }
+    if (w->last.type != WAL_CLOSE) {
+        rc = rguard__wal_control(w, WAL_CLOSE, 0, 0);
+        if (rc != 0) {
+            return rc;
+        }
+        rc = rguard_wal_flush(w);
+        if (rc != 0) {
+            return rc;
+        }
+    }
+    rguard__wal_high_water_wait(w);
+    rguard__wal_factory_finish(w);
+    return rguard__wal_meta_clean(w, true);
+}
+
+int rguard_wal_close(rguard_wal *w)
+{
+    int rc = 0;
+    if (w == NULL) {
+        return 0;
+    }
+    if (w->delivering > 0) {
+        return RGUARD_ESTATE;
+    }
+    w->closing = true;
+    if (w->lane != NULL) {
+        return w->lane->close(w);
+    }
+    if (!w->options.read_only && !w->damaged) {
+        rc = close_cleanly(w);
+        rguard__wal_cancel(w);
+    }
+    rguard__wal_release(w);
+    return rc;
+}
+
+void rguard__wal_close_files(rguard_wal *w)
+{
+    struct rguard_file **files[] = {&w->file, &w->meta_file, &w->read_file};
+    rguard__wal_high_water_wait(w);
+    for (size_t i = 0; i < sizeof files / sizeof files[0]; i++) {
+        if (*files[i] != NULL) {
+            w->disk->ops->close(w->disk, *files[i]);
+            *files[i] = NULL;
+        }
+    }
+}
+
+void rguard__wal_release(rguard_wal *w)
+{
+    const struct rguard_disk_ops *ops = w->disk->ops;
+    rguard__wal_factory_stop(w);
+    rguard__wal_close_files(w);
+    rguard__wal_journal_close(w);
+    ops->destroy(w->disk); /* waits for a write in flight: the buffer is still ours */
+    rguard__wal_queue_free(w);
+    rguard__wal_index_free(&w->index);
+    rguard__wal_faults_free(&w->damage->faults);
+    free(w->damage);
+    free(w->segments.v);
+    free(w->buf);
+    free(w->injected);
+    free(w->read_buf);
+    free(w->meta_block);
+    free(w->high_water.block);
+    free(w->factory.block);
+    rguard__wal_drop_lock(w->lock);
+    free(w);
+}
+
+/* ==== options and reports ==================================================================== */
+
+/* Options in, report out. The caller may have been built for another release.
+ *
+ * Invariant: nothing is read or written beyond the size that the caller's struct says it has. */
+
+#define DEFAULT_SEGMENT (8u * 1024u * 1024u)
+#define DEFAULT_RECORD  (8u * 1024u * 1024u)
+#define DEFAULT_MARK_MS 20u
+
+/* Of a caller of this release, an earlier or a later one. 0 is a struct whose size was forgotten:
+ * whatever else it says would go unheard. */
+static bool plausible_size(size_t size)
+{
+    return size >= 2 * sizeof(size_t) && size <= 4096;
+}
+
+int rguard__wal_resolve(const struct rguard_wal_options *in, struct rguard_wal_options *out,
+                        struct rguard_wal_report *report)
+{
+    char why[128];
+    memset(out, 0, sizeof *out);
+    if (in != NULL && !plausible_size(in->size)) {
+        (void)snprintf(why, sizeof why,
+                       "options.size is %zu, not sizeof(struct rguard_wal_options)", in->size);
+        return rguard__wal_explain(report, -EINVAL, why);
+    }
+    if (in != NULL) {
+        memcpy(out, in, in->size < sizeof *out ? in->size : sizeof *out);
+    }
+    out->size = sizeof *out;
+    out->segment_bytes = out->segment_bytes == 0 ? DEFAULT_SEGMENT : out->segment_bytes;
+    out->max_record_bytes = out->max_record_bytes == 0 ? DEFAULT_RECORD : out->max_record_bytes;
+    out->mark_idle_ms = out->mark_idle_ms == 0 ? DEFAULT_MARK_MS : out->mark_idle_ms;
+    if (out->segment_bytes % WAL_BLOCK != 0 || out->segment_bytes < WAL_SEGMENT_MIN ||
+        out->segment_bytes > WAL_SEGMENT_MAX) {
+        (void)snprintf(why, sizeof why,
+                       "options.segment_bytes is %zu, not a multiple of %u from %zu to %zu",
+                       out->segment_bytes, (unsigned)WAL_BLOCK, (size_t)WAL_SEGMENT_MIN,
+                       (size_t)WAL_SEGMENT_MAX);
+        return rguard__wal_explain(report, -EINVAL, why);
+    }
+    if (out->max_record_bytes > WAL_RECORD_MAX) {
+        (void)snprintf(why, sizeof why, "options.max_record_bytes is %zu, more than %zu",
+                       out->max_record_bytes, (size_t)WAL_RECORD_MAX);
+        return rguard__wal_explain(report, -EINVAL, why);
+    }
+    return 0;
+}
+
+bool rguard__wal_report_usable(const struct rguard_wal_report *report)
+{
+    return report == NULL || plausible_size(report->size);
+}
+
+void rguard__wal_report_out(const struct rguard_wal_report *r, struct rguard_wal_report *out)
+{
+    if (out != NULL) {
+        size_t size = out->size < sizeof *r ? out->size : sizeof *r;
+        memcpy(out, r, size);
+        out->size = size;
+    }
+}
+
+int rguard__wal_explain(struct rguard_wal_report *report, int rc, const char *what)
+{
+    if (report != NULL) {
+        struct rguard_wal_report r = {.size = report->size};
+        (void)snprintf(r.message, sizeof r.message, "%s: %s", what, rguard_strerror(rc));
+        size_t size = report->size < sizeof r ? report->size : sizeof r;
+        memcpy(report, &r, size);
+    }
     return rc;
 }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef RGUARD_WAL_SHARED_LANES_H
-#define RGUARD_WAL_SHARED_LANES_H
+#ifndef RGUARD_WAL_SHARED_SHARED_H
+#define RGUARD_WAL_SHARED_SHARED_H
 
 /* The room shared: lanes in a trunk (shared.h). The trunk's records are of three types:
  *
@@ -123,8 +123,6 @@ struct lane *rguard__lane_find(const struct rguard_shared *s, uint64_t id);
 /* Finds or makes it. NULL: no memory. */
 struct lane *rguard__lane_get(struct rguard_shared *s, uint64_t id);
 void rguard__lane_remove(struct lane *l);
-/* Makes it the records from @base + 1 to @last: a part of those that it has, or none. */
-void rguard__lane_keep(struct lane *l, uint64_t base, uint64_t last);
 void rguard__lane_unload(struct lane *l);
 
 /* ---- trunk.c ---- */

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef RGUARD_WAL_RECOVERY_FAULT_H
-#define RGUARD_WAL_RECOVERY_FAULT_H
+#ifndef RGUARD_WAL_RECOVERY_FAULTS_H
+#define RGUARD_WAL_RECOVERY_FAULTS_H
 
 /* A fault is a damaged place, with all that is known of the records that it held. Its shape is one
  * of four:

@@ -272,3 +272,153 @@ int rguard_wal_drop_tail(const char *dir, bool accept_data_loss, bool dry_run,
     rguard__wal_drop_lock(lock);
     return rc;
 }
+
+/* ==== dropping what a snapshot covers ======================================================== */
+
+/* Damage among records that a snapshot has is no loss: the log gives them up, and is whole.
+ *
+ * Invariant: nothing is written unless the snapshot covers every record that is missing. The new
+ * base is durable first; from then on nobody misses them, and every open goes on with what is left
+ * to mend, as it does after a crash. */
+
+static bool covers(const rguard_wal *w, uint64_t index)
+{
+    for (size_t i = 0; i < w->damage->faults.n; i++) {
+        const struct wal_fault *f = &w->damage->faults.v[i];
+        if (f->pub.first_index != 0 && (f->tail || f->pub.last_index > index)) {
+            return false;
+        }
+    }
+    return true;
+}
+
+int rguard_wal_cover(rguard_wal *w, uint64_t index, uint64_t term)
+{
+    if (!w->damaged || w->poisoned != 0) {
+        return RGUARD_ESTATE;
+    }
+    const struct wal_locator *at = rguard__wal_index_get(&w->index, index);
+    if (at == NULL || (at->term != 0 && at->term != term)) {
+        return -EINVAL;
+    }
+    if (!covers(w, index)) {
+        return RGUARD_ECORRUPT;
+    }
+    if (w->options.read_only) {
+        return -EROFS;
+    }
+    struct wal_meta next = w->meta;
+    next.base_index = index;
+    next.base_term = term;
+    next.base_lsn = w->end;
+    const struct wal_locator *first = rguard__wal_index_get(&w->index, index + 1);
+    const struct wal_segment *s =
+        first != NULL ? rguard__wal_segments_find(&w->segments, first->lsn) : NULL;
+    uint64_t keep = s != NULL ? s->sequence : w->last.lsn != 0 ? w->last.segment : 0;
+    if (keep > next.first_segment) {
+        next.first_segment = keep; /* a file before it may be damaged as a whole */
+    }
+    struct rguard_wal_report r;
+    int rc = rguard__wal_meta_write(w, &next);
+    if (rc != 0) {
+        return rc;
+    }
+    rc = rguard__wal_readopt(w, &r);
+    if (rc != 0 || !w->damaged) {
+        return rc;
+    }
+    rc = rguard__wal_mend_damaged(w);
+    if (rc != 0) {
+        return rc;
+    }
+    return w->damaged ? RGUARD_ECORRUPT : 0;
+}
+
+/* ==== new metadata =========================================================================== */
+
+/* New metadata for a log that has lost its own, and is otherwise whole.
+ *
+ * Term and vote cannot be found again: whoever goes on with them may vote twice in one term. So
+ * this is for a node that becomes a cluster of its own (rguard-recover), with a term above the last
+ * record's, where no old vote counts.
+ *
+ * Invariant: the log is looked at as if the new metadata were there already; only if it is whole
+ * then they are written. */
+
+/* What the log itself says. The records of the first segment that had been given up are back: they
+ * are older. */
+static void gather(const struct wal_scan *s, struct wal_meta *m)
+{
+    *m = (struct wal_meta){.node_id = s->meta.node_id,
+                           .generation = s->last.meta_generation + 1,
+                           .term = s->last_term,
+                           .acked_lsn = s->acked_lsn,
+                           .first_segment = s->segments.v[0].sequence,
+                           .base_index = s->index.first - 1,
+                           .base_lsn = s->index.first > 1 ? s->end : 0};
+    memcpy(m->uuid, s->meta.uuid, WAL_UUID);
+}
+
+static int scan_for_renewal(struct rguard_disk *disk, struct wal_meta *m,
+                            struct rguard_wal_report *r)
+{
+    const struct rguard_wal_options options = {.size = sizeof options, .read_only = true};
+    struct wal_scan lost = {.disk = disk, .options = &options};
+    rguard__wal_scan(&lost);
+    rguard__wal_report(&lost, r);
+    int rc = rguard__wal_scan_result(&lost);
+    if (rc == 0) {
+        rc = RGUARD_ESTATE;
+    } else if ((lost.conditions & (WAL_C_META | WAL_C_STALE_META)) != 0 &&
+               rguard__wal_readable(&lost) && lost.segments.n > 0) {
+        struct wal_scan again = {.disk = disk, .options = &options, .assumed = m};
+        gather(&lost, m);
+        rguard__wal_scan(&again);
+        rguard__wal_report(&again, r);
+        rc = rguard__wal_scan_result(&again);
+        rguard__wal_scan_free(&again);
+    }
+    rguard__wal_scan_free(&lost);
+    return rc;
+}
+
+static int renew(rguard_wal *w, const char *dir)
+{
+    struct rguard_wal_report r;
+    int rc = rguard__wal_take_lock(dir, &w->lock);
+    if (rc != 0) {
+        return rc;
+    }
+    rc = scan_for_renewal(w->disk, &w->meta, &r); /* once more: nobody writes now */
+    if (rc != 0) {
+        return rc;
+    }
+    return rguard__wal_meta_create(w);
+}
+
+int rguard_wal_renew_meta(const char *dir, bool dry_run, struct rguard_wal_report *report)
+{
+    const struct rguard_wal_options options = {.size = sizeof options};
+    struct rguard_wal_report r = {.size = sizeof r};
+    struct rguard_disk *disk;
+    struct wal_meta m;
+    rguard_wal *w;
+    if (!rguard__wal_report_usable(report)) {
+        return -EINVAL;
+    }
+    int rc = rguard__disk_open(dir, "sync", &disk);
+    if (rc != 0) {
+        return rguard__wal_explain(report, rc, dir);
+    }
+    rc = rguard__wal_new(disk, &options, &w, report); /* which closes the disk */
+    if (rc != 0) {
+        return rc;
+    }
+    rc = scan_for_renewal(disk, &m, &r);
+    rguard__wal_report_out(&r, report);
+    if (rc == 0 && !dry_run) {
+        rc = renew(w, dir);
+    }
+    rguard__wal_release(w);
+    return rc;
+}

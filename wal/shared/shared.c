@@ -1,0 +1,449 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* From a trunk to its lanes, in two readings: where each begins and ends; then its records.
+ *
+ * The records of one lane lie far apart, and each would cost its owner a read of the device. So
+ * their data stays in memory until the lane is first processed, or for a minute. */
+#include "wal/shared/shared.h"
+
+#include <raftguard/testing.h>
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define LOADED_MS 60000u
+
+static int read_all(struct rguard_shared *s,
+                    int (*take)(struct rguard_shared *s, uint64_t at, const struct trunk_record *r))
+{
+    int rc = 0;
+    for (uint64_t at = s->swept + 1; at <= s->durable && rc == 0; at++) {
+        struct trunk_record r;
+        rc = rguard__trunk_read(s, at, &r);
+        rc = rc != 0 ? rc : take(s, at, &r);
+    }
+    return rc;
+}
+
+static void take_state(rguard_wal *w, const struct lane_state *state)
+{
+    w->base_index = state->base_index;
+    w->base_term = w->tail_term = state->base_term;
+    w->tail_index = state->last_index;
+    w->meta = (struct wal_meta){.term = state->term,
+                                .vote = state->vote,
+                                .cluster = state->cluster,
+                                .former = state->former,
+                                .returning = state->returning,
+                                .company = state->company,
+                                .proposed = state->proposed};
+}
+
+static int take_bounds(struct rguard_shared *s, uint64_t at, const struct trunk_record *r)
+{
+    struct lane *l = rguard__lane_get(s, r->lane);
+    if (l == NULL) {
+        return -ENOMEM;
+    }
+    if (r->type == LANE_DELETE) {
+        rguard__lane_remove(l);
+    } else if (r->type == LANE_STATE) {
+        take_state(&l->wal, &r->state);
+        l->state_at = at;
+    } else if (r->entry.index > l->wal.tail_index) {
+        l->wal.tail_index = r->entry.index;
+    }
+    return 0;
+}
+
+static int make_places(struct rguard_shared *s)
+{
+    uint64_t left = s->durable - s->swept;
+    for (size_t i = 0; i < s->n; i++) {
+        struct lane *l = s->lanes[i].lane;
+        if (l->state_at == 0 || places_of(l) > left) {
+            return RGUARD_ECORRUPT;
+        }
+        left -= places_of(l);
+        l->capacity = places_of(l) + 1;
+        l->places = calloc(l->capacity, sizeof *l->places);
+        if (l->places == NULL) {
+            return -ENOMEM;
+        }
+    }
+    return 0;
+}
+
+static int take_entry(struct rguard_shared *s, uint64_t at, const struct trunk_record *r)
+{
+    const struct lane_entry *e = &r->entry;
+    struct lane *l = rguard__lane_find(s, r->lane);
+    struct place *p = r->type == LANE_ENTRY ? place_in(l, e->index) : NULL;
+    if (p == NULL) {
+        return 0;
+    }
+    uint32_t len = r->len - (uint32_t)sizeof *e;
+    free(p->loaded);
+    *p = (struct place){at, e->term, e->type, len, e->crc, len > 0 ? malloc(len) : NULL};
+    if (p->loaded != NULL) {
+        memcpy(p->loaded, r->bytes + sizeof *e, len);
+        l->loaded = true;
+    }
+    return 0;
+}
+
+static int count(struct lane *l)
+{
+    for (size_t i = 0; i < places_of(l); i++) {
+        if (l->places[i].at == 0 || l->places[i].term < l->wal.tail_term) {
+            return RGUARD_ECORRUPT;
+        }
+        l->wal.tail_term = l->places[i].term;
+        l->shared->live += cost_of(l->places[i].len);
+    }
+    return 0;
+}
+
+/* The trunk has been cut (rguard_wal_drop_tail()): any lane may have lost what it had promised. */
+static int pass_on_loss(struct rguard_shared *s)
+{
+    const struct rguard_wal_member whole = {.size = sizeof whole};
+    if (s->trunk->meta.returning == 0 || RGUARD_TEST_OFF("lane_loss")) {
+        return 0;
+    }
+    for (size_t i = 0; i < s->n; i++) {
+        struct lane *l = s->lanes[i].lane;
+        l->wal.meta.returning = s->trunk->meta.returning;
+        l->wal.meta.company |= l->wal.meta.cluster == 0;
+        (void)rguard__write_state(l); /* the flush reports a failure */
+    }
+    int rc = rguard__shared_flush(s);
+    return rc != 0 ? rc : rguard_wal_member_set(s->trunk, &whole);
+}
+
+static int load(struct rguard_shared *s)
+{
+    int rc = read_all(s, take_bounds);
+    rc = rc != 0 ? rc : make_places(s);
+    rc = rc != 0 ? rc : read_all(s, take_entry);
+    for (size_t i = 0; i < s->n && rc == 0; i++) {
+        rc = count(s->lanes[i].lane);
+    }
+    return rc != 0 ? rc : pass_on_loss(s);
+}
+
+int rguard__shared_open(rguard_wal *trunk, void (*wake)(void *owner), struct rguard_shared **out)
+{
+    struct rguard_shared *s = malloc(sizeof *s);
+    if (s == NULL) {
+        return -ENOMEM;
+    }
+    *s = (struct rguard_shared){.trunk = trunk,
+                                .wake = wake,
+                                .swept = trunk->base_index,
+                                .durable = trunk->tail_index,
+                                .stepped_lsn = trunk->end};
+    int rc = load(s);
+    if (rc != 0) {
+        rguard__shared_close(s);
+        return rc;
+    }
+    s->unload_ms = rguard__wal_now_ms(trunk) + LOADED_MS;
+    *out = s;
+    return 0;
+}
+
+void rguard__shared_close(struct rguard_shared *s)
+{
+    if (s == NULL) {
+        return;
+    }
+    (void)rguard__shared_flush(s);
+    while (s->n > 0) {
+        rguard__lane_remove(s->lanes[s->n - 1].lane);
+    }
+    free(s->lanes);
+    free(s->buf);
+    free(s);
+}
+
+/* ==== writing and reading the shared log ===================================================== */
+
+/* Records into the trunk, and out of it.
+ *
+ * Invariant: no callback of a lane runs from the trunk's. So one owner may flush in the middle of
+ * its work, and no other owner is entered. */
+
+/* Lanes have counted on what is lost now. */
+static int fail(struct rguard_shared *s, int status)
+{
+    if (s->failed != 0) {
+        return status;
+    }
+    s->failed = status;
+    for (size_t i = 0; i < s->n; i++) {
+        struct lane *l = s->lanes[i].lane;
+        rguard__wal_poison(&l->wal, status);
+        if (l->owner != NULL) {
+            s->wake(l->owner);
+        }
+    }
+    return status;
+}
+
+/* ---- writing ---- */
+
+struct write *rguard__write_new(struct lane *l, size_t n, size_t bytes)
+{
+    struct write *w = malloc(sizeof *w + n * sizeof w->records[0] + bytes);
+    if (w != NULL) {
+        *w = (struct write){.lane = l,
+                            .last = rguard_wal_last_index(l->shared->trunk),
+                            .end = (uint8_t *)&w->records[n]};
+    }
+    return w;
+}
+
+void *rguard__write_add(struct write *w, uint32_t type, size_t len)
+{
+    w->records[w->n++] = (struct rguard_wal_record){
+        .index = ++w->last, .term = 1, .type = type, .len = (uint32_t)len, .data = w->end};
+    w->end += len;
+    return w->end - len;
+}
+
+/* Unless the record was given up while its copy was being written. */
+static void move_to_copy(const struct write *w)
+{
+    struct lane_entry e;
+    memcpy(&e, w->records[0].data, sizeof e);
+    struct place *p = place_in(w->lane, e.index);
+    if (p != NULL && p->at == w->copies) {
+        p->at = w->last;
+    }
+}
+
+static void on_written(void *user, int status)
+{
+    struct write *w = user;
+    struct rguard_shared *s = w->lane->shared;
+    w->status = status != 0 ? fail(s, status) : s->failed;
+    if (w->status == 0) {
+        s->durable = w->last;
+    }
+    if (w->status == 0 && w->copies != 0) {
+        move_to_copy(w);
+    }
+    if (w->cb == NULL) {
+        free(w);
+        return;
+    }
+    STAILQ_INSERT_TAIL(&w->lane->done, w, link);
+    s->wake(w->lane->owner);
+}
+
+int rguard__write_begin(struct write *w)
+{
+    struct rguard_shared *s = w->lane->shared;
+    int rc = s->failed != 0 ? RGUARD_EPOISONED
+                            : rguard_wal_append(s->trunk, w->records, w->n, on_written, w);
+    if (rc != 0) {
+        free(w);
+        return fail(s, rc);
+    }
+    return 0;
+}
+
+int rguard__write_state(struct lane *l)
+{
+    const struct wal_meta *m = &l->wal.meta;
+    const struct lane_state state = {.lane = l->id,
+                                     .base_index = l->wal.base_index,
+                                     .base_term = l->wal.base_term,
+                                     .last_index = l->wal.tail_index,
+                                     .term = m->term,
+                                     .vote = m->vote,
+                                     .cluster = m->cluster,
+                                     .former = m->former,
+                                     .returning = m->returning,
+                                     .company = m->company,
+                                     .proposed = m->proposed};
+    struct write *w = rguard__write_new(l, 1, sizeof state);
+    if (w == NULL) {
+        return fail(l->shared, -ENOMEM);
+    }
+    memcpy(rguard__write_add(w, LANE_STATE, sizeof state), &state, sizeof state);
+    l->state_at = w->last;
+    return rguard__write_begin(w);
+}
+
+int rguard__shared_flush(struct rguard_shared *s)
+{
+    int rc = rguard_wal_flush(s->trunk);
+    return rc != 0 ? fail(s, rc) : s->failed;
+}
+
+uint64_t rguard__shared_durable(const struct rguard_shared *s)
+{
+    return s->durable;
+}
+
+/* ---- reading ---- */
+
+static bool is_sound(const struct trunk_record *r)
+{
+    switch (r->type) {
+        case LANE_ENTRY:
+            return r->len >= sizeof r->entry && r->entry.index != 0 && r->entry.index <= INT64_MAX;
+        case LANE_STATE:
+            return r->len == sizeof r->state && r->state.base_index <= r->state.last_index &&
+                   r->state.last_index <= INT64_MAX;
+        default:
+            return r->type == LANE_DELETE && r->len == sizeof r->lane;
+    }
+}
+
+int rguard__trunk_read(struct rguard_shared *s, uint64_t at, struct trunk_record *out)
+{
+    struct rguard_wal_record r;
+    int rc = rguard_wal_stat(s->trunk, at, &r);
+    if (rc != 0) {
+        return rc;
+    }
+    rc = grow_buffer(&s->buf, &s->buf_bytes, ((size_t)r.len / WAL_BLOCK + 1) * WAL_BLOCK);
+    if (rc != 0) {
+        return rc;
+    }
+    rc = rguard_wal_read(s->trunk, at, &r, s->buf, s->buf_bytes);
+    if (rc != 0) {
+        return rc;
+    }
+    *out = (struct trunk_record){.type = r.type, .len = r.len, .bytes = s->buf};
+    memcpy(&out->state, s->buf, r.len < sizeof out->state ? r.len : sizeof out->state);
+    return is_sound(out) && out->lane != 0 ? 0 : RGUARD_ECORRUPT;
+}
+
+/* ==== compaction ============================================================================= */
+
+/* What keeps the trunk going, and short. An idle lane would hold its oldest segment for ever. So
+ * while the trunk is longer than twice of what counts in it, and two segments, a sweep goes along
+ * its front and writes what still counts to the end once more.
+ *
+ *     | swept: to be freed | a . . b . . . a . . c . . . | copies: a b
+ *
+ * Invariant: the front is given up only when the copies, and whatever has made the rest void, are
+ * durable. */
+
+#define STEP_BYTES (128u << 10) /* and twice of what was written since the last step */
+#define MOST_BYTES (8u << 20)
+#define STUCK_MS   10000u
+
+/* The LSN of the first record that has not been swept. */
+static uint64_t front(const struct rguard_shared *s)
+{
+    const struct wal_locator *next = rguard__wal_index_get(&s->trunk->index, s->swept + 1);
+    return next != NULL ? next->lsn : s->trunk->end;
+}
+
+static bool is_long(const struct rguard_shared *s)
+{
+    return s->trunk->end - front(s) > 2 * (s->live + s->trunk->options.segment_bytes);
+}
+
+static bool frees_a_segment(const struct rguard_shared *s)
+{
+    const struct wal_segments *all = &s->trunk->segments;
+    return s->swept > s->trunk->base_index && all->n > 1 && front(s) >= all->v[1].first_lsn;
+}
+
+static bool is_due(const struct rguard_shared *s)
+{
+    return s->failed == 0 && s->durable >= s->copied && (is_long(s) || frees_a_segment(s)) &&
+           (s->stuck == 0 || rguard__wal_now_ms(s->trunk) >= s->again_ms);
+}
+
+/* For a record that cannot be read: an ENTRY that counts has to stay until its lane gives it up. */
+static int pass_unread(struct rguard_shared *s, uint64_t at, int error)
+{
+    for (size_t i = 0; i < s->n; i++) {
+        struct lane *l = s->lanes[i].lane;
+        if (l->state_at == at) {
+            return rguard__write_state(l);
+        }
+        for (size_t k = 0; k < places_of(l); k++) {
+            if (l->places[k].at == at) {
+                return error;
+            }
+        }
+    }
+    return 0;
+}
+
+static int pass(struct rguard_shared *s, uint64_t at)
+{
+    struct trunk_record r;
+    int rc = rguard__trunk_read(s, at, &r);
+    if (rc != 0) {
+        return pass_unread(s, at, rc);
+    }
+    struct lane *l = rguard__lane_find(s, r.lane);
+    if (l != NULL && l->state_at == at) {
+        return rguard__write_state(l);
+    }
+    const struct place *p = r.type == LANE_ENTRY ? place_in(l, r.entry.index) : NULL;
+    if (p == NULL || p->at != at || RGUARD_TEST_OFF("lane_copy")) {
+        return 0;
+    }
+    struct write *w = rguard__write_new(l, 1, r.len);
+    if (w == NULL) {
+        return -ENOMEM;
+    }
+    memcpy(rguard__write_add(w, LANE_ENTRY, r.len), r.bytes, r.len);
+    w->copies = at;
+    return rguard__write_begin(w);
+}
+
+static int step(struct rguard_shared *s)
+{
+    const uint64_t bytes = STEP_BYTES + 2 * (s->trunk->end - s->stepped_lsn);
+    const uint64_t until = front(s) + (bytes < MOST_BYTES ? bytes : MOST_BYTES);
+    int rc = frees_a_segment(s) ? rguard_wal_truncate_prefix(s->trunk, s->swept) : 0;
+    bool goes_on = is_long(s);
+    while (rc == 0 && goes_on && s->swept < s->durable && front(s) < until) {
+        rc = pass(s, s->swept + 1);
+        s->swept += rc == 0;
+    }
+    s->copied = s->trunk->tail_index;
+    s->stepped_lsn = s->trunk->end;
+    return rc;
+}
+
+void rguard__shared_process(struct rguard_shared *s)
+{
+    if (is_due(s)) {
+        s->stuck = step(s);
+        s->again_ms = rguard__wal_now_ms(s->trunk) + STUCK_MS;
+    } else if (!is_long(s)) {
+        s->stepped_lsn = s->trunk->end;
+    }
+    if (rguard_wal_process(s->trunk) != 0) {
+        (void)rguard__shared_flush(s); /* tells the lanes */
+    }
+    if (s->unload_ms != 0 && rguard__wal_now_ms(s->trunk) >= s->unload_ms) {
+        s->unload_ms = 0;
+        for (size_t i = 0; i < s->n; i++) {
+            rguard__lane_unload(s->lanes[i].lane);
+        }
+    }
+}
+
+int rguard__shared_timeout_ms(const struct rguard_shared *s)
+{
+    int ms = rguard_wal_timeout_ms(s->trunk);
+    return ms != 0 && is_due(s) ? 1 : ms;
+}
+
+int rguard__shared_stuck(const struct rguard_shared *s)
+{
+    return s->stuck;
+}
