@@ -7,20 +7,24 @@
 #include <stdint.h>
 #include <sys/uio.h>
 
-/* The seam between raftguard and any byte that touches a disk. Not installed. Back ends:
- * disk/uring.c, disk/thread.c, disk/sync.c and tests/sim/disk_sim.c. A disk is one directory; names
- * are plain file names in it. All results are 0 (or a count) or a negated errno; a short read
- * is only possible at end of file; a short write is an error (-EIO).
+/* The interface through which raftguard does all its disk I/O, so that the simulator can replace
+ * it. The header is not installed. The back ends are disk/uring.c, disk/thread.c, disk/sync.c and
+ * tests/sim/disk_sim.c. A disk is one directory, and names are plain file names in it. All results
+ * are 0, a count or a negated errno. A read is short only at the end of a file; a short write is
+ * the error -EIO.
  *
- * Buffers, offsets and lengths of read() and of writes are multiples of 4096; but where a block
- * cannot be read (-EIO) its 512-byte sectors are asked for one by one: a back end reads them, or
- * answers -EINVAL when its device has larger units. */
+ * Buffers, offsets and lengths of reads and writes are multiples of 4096. There is one exception:
+ * when a block cannot be read (-EIO), its 512-byte sectors are requested one by one. A back end
+ * reads them, or returns -EINVAL if its device has larger units. */
 
 struct rguard_disk;
 struct rguard_file;
 
+/* The completion callback of write_start(). @status 0 means that the write is durable. */
 typedef void (*rguard_disk_write_cb)(void *user, int status);
 
+/* The operations of a back end. Most are the system calls of the same name, within the
+ * directory. */
 struct rguard_disk_ops
 {
     const char *name;
@@ -29,99 +33,118 @@ struct rguard_disk_ops
     int64_t (*size)(struct rguard_disk *d, struct rguard_file *f);
     int64_t (*read)(struct rguard_disk *d, struct rguard_file *f, void *buf, size_t len,
                     uint64_t offset);
-    /* Starts a durable write; cb runs from process(). At most one in flight. */
+    /* Starts a durable write, whose @cb runs from process(). At most one is in flight. */
     int (*write_start)(struct rguard_disk *d, struct rguard_file *f, const void *buf, size_t len,
                        uint64_t offset, rguard_disk_write_cb cb, void *user);
-    /* The same, synchronous. */
+    /* Writes durably, and blocks until the write is complete. */
     int (*write)(struct rguard_disk *d, struct rguard_file *f, const void *buf, size_t len,
                  uint64_t offset);
-    /* Also waits for writes that a process which is gone has left in flight on the file. */
+    /* Syncs the file (fsync). It also waits for writes that a dead process has left in flight on
+     * the file. */
     int (*sync)(struct rguard_disk *d, struct rguard_file *f);
     int (*rename)(struct rguard_disk *d, const char *from, const char *to);
     int (*unlink)(struct rguard_disk *d, const char *name);
     int (*sync_dir)(struct rguard_disk *d);
+    /* Calls @fn for each name in the directory. A nonzero result of @fn ends the listing and is
+     * returned. */
     int (*list)(struct rguard_disk *d, int (*fn)(void *user, const char *name), void *user);
-    int (*fd)(struct rguard_disk *d); /* to poll, -1 when nothing is asynchronous */
-    /* Runs the callbacks of what is complete, of writes and of background work, and returns how
-     * many there were; wait: blocks until there is one, unless nothing was started. */
+    /* Returns the descriptor to poll for completions, or -1 if nothing is asynchronous. */
+    int (*fd)(struct rguard_disk *d);
+    /* Runs the callbacks of completed writes and background jobs, and returns their number. With
+     * @wait it blocks until there is one, unless nothing has been started. */
     int (*process)(struct rguard_disk *d, int wait);
-    /* Waits for what was started; its callbacks do not run any more. */
+    /* Waits for all that was started, without running its callbacks, and frees the disk. */
     void (*destroy)(struct rguard_disk *d);
-    /* Writes zeros; durable only after sync(). To overwrite them needs no more room. On file
-     * systems that write overwrites elsewhere that holds for files whose first write begins with
-     * this, at offset 0; no bytes are enough. */
+    /* Writes zeros, which are durable only after sync(). Overwriting them later needs no further
+     * disk space. On copy-on-write file systems that holds only for a file whose first write is a
+     * zero() at offset 0; @len may be 0 for that purpose. */
     int (*zero)(struct rguard_disk *d, struct rguard_file *f, uint64_t len, uint64_t offset);
-    /* Runs fn(user) off the owner's path, then done(user, what fn returned) from process(). At most
-     * one at a time, beside at most one write_start(). fn is a short piece of work: it calls this
-     * disk's synchronous operations (open to zero, but not list), on files that nobody else uses
-     * until done has been called. uring and thread run it on a helper thread; sync inside
-     * process(). A simulated disk runs it, without a thread, as an event of its own in some later
-     * process(): before or after a write that is in flight at the same time, each operation in it
-     * an operation like any other (to crash at, to fail, to leave unsynced). The segment factory
-     * is made of such pieces, so that crashes between them and the appends beside them are all
-     * reachable. NULL: the owner does the work itself. */
+    /* Runs the job fn(user) in the background, and then done(user, result of fn) from process(). At
+     * most one job runs at a time, beside at most one write_start(). A job is short. It may call
+     * this disk's synchronous operations (open to zero, but not list) on files that nobody else
+     * uses until @done has been called.
+     *
+     * The uring and thread back ends run the job on a worker thread, and sync runs it inside
+     * process(). A simulated disk runs it as an event of its own in some later process(), before or
+     * after a write that is in flight. Each operation in the job can then crash, fail or stay
+     * unsynced like any other. Segments are preallocated by such jobs, so the simulator reaches
+     * every interleaving of preallocation, appends and crashes.
+     *
+     * If this operation is NULL, the caller does the work itself. */
     int (*background)(struct rguard_disk *d, int (*fn)(void *user),
                       void (*done)(void *user, int status), void *user);
-    /* The clock that goes with it; NULL: CLOCK_MONOTONIC. */
+    /* Returns the time in milliseconds. If this operation is NULL, CLOCK_MONOTONIC is used. */
     uint64_t (*now_ms)(struct rguard_disk *d);
-    /* Bytes for which there is room; NULL, or UINT64_MAX: not known. */
+    /* Returns the free space in bytes, or UINT64_MAX if it is not known. The operation may be
+     * NULL. */
     uint64_t (*room)(struct rguard_disk *d);
-    /* unlink(), with the room given back piece by piece: all at once it holds up every write to the
-     * device. Sleeps about a millisecond for each MiB. NULL: there is only unlink(). */
+    /* Unlinks a file and frees its space piece by piece, because freeing it all at once stalls
+     * every write to the device. It sleeps about a millisecond for each MiB. If this operation is
+     * NULL, use unlink(). */
     int (*wear_away)(struct rguard_disk *d, const char *name);
-    /* Does a reader rely on the file staying as it is? NULL: nobody can. */
+    /* Returns true if a reader, such as a backup, relies on the contents of the file, so that it
+     * must not be recycled. If this operation is NULL, there are no such readers. */
     bool (*held)(struct rguard_disk *d, struct rguard_file *f);
-    /* The file `meta` may be older than the segments, and nothing is wrong. */
+    /* True if the file `meta` may be older than the segments without being damaged, as in a live
+     * read. */
     bool meta_lags;
 };
 
+/* The base of every back end's own struct. */
 struct rguard_disk
 {
     const struct rguard_disk_ops *ops;
-    int uring_error; /* why it is a thread and not io_uring, where no back end was asked for */
+    /* The error with which io_uring was refused, if the thread back end is only the fallback; else
+     * 0. */
+    int uring_error;
 };
 
-/* Opens directory @dir. @backend "uring", "thread", "sync", or NULL: uring, or thread where
- * io_uring is refused. -EINVAL: no such back end. */
+/* Opens the directory @dir as a disk. @backend is "uring", "thread" or "sync". NULL means uring, or
+ * thread where io_uring is refused. Returns -EINVAL for an unknown back end. */
 int rguard__disk_open(const char *dir, const char *backend, struct rguard_disk **out);
-/* The same without a descriptor, and with synchronous operations only. Its first sync_dir() also
- * makes the name of @dir durable. */
+/* Opens @dir as a disk that keeps no file descriptor open and has only the synchronous operations.
+ * Its first sync_dir() also makes the name of @dir itself durable. */
 int rguard__disk_folder(const char *dir, struct rguard_disk **out);
+/* Syncs the directory @path, which is relative to @dirfd. */
 int rguard__sync_dir_at(int dirfd, const char *path);
-/* 0, or the error with which io_uring is refused now. */
+/* Tries io_uring, and returns 0 or the error with which it is refused. */
 int rguard__disk_uring_refused(void);
 
-/* Opens the log in @dir to be read as it is now, whatever its owner does from then on. *@disk, which
- * is the log's, also has the files whose names begin with @also. An error may be that of a race. */
+/* Opens a read-only, point-in-time view of the log in @dir while its owner keeps writing (a live
+ * read). *@disk belongs to the log, and also holds the files whose names begin with @also. An error
+ * may be the result of a race with the owner, so the caller should try again. */
 struct rguard_wal;
 struct rguard_wal_report;
 int rguard__wal_open_still(const char *dir, const char *also, struct rguard_wal **out,
                            struct rguard_disk **disk, struct rguard_wal_report *report);
 
-/* Whole small files, for snapshots: write goes to "tmp-<name>", is synced, renamed and the
- * directory synced before it returns; read allocates *buf with malloc (at most @max bytes, else
- * -EFBIG). Any contents length. On disk the contents are followed by padding and a trailer with
- * their length and CRC32C; RGUARD_ECHECKSUM when that does not match. */
+/* These write and read a whole file of any length, such as a snapshot. The write is atomic: it goes
+ * to "tmp-<name>", which is synced and renamed, and the directory is synced before the call
+ * returns. The read allocates *@buf, which the caller frees, and returns -EFBIG for more than @max
+ * bytes. On disk the contents are followed by padding and a trailer with their length and CRC32C;
+ * the read returns RGUARD_ECHECKSUM if those do not match. */
 int rguard__disk_write_file(struct rguard_disk *d, const char *name, const struct iovec *iov,
                             int n);
 int rguard__disk_read_file(struct rguard_disk *d, const char *name, size_t max, void **buf,
                            size_t *len);
 
-/* The same file of @bytes, piece by piece. amend() replaces the first bytes that were added, at
- * most 4096. end() is called in any case: with @status 0 the file gets its name, with an error,
- * which is returned, it is removed. */
+/* A draft writes the same kind of file piece by piece; @bytes is its expected size. begin() creates
+ * the temporary file, and add() appends to it. amend() overwrites the first bytes that were added,
+ * at most 4096. end() must always be called: with @status 0 it gives the file its final name, and
+ * with an error it removes the file and returns that error. */
 struct rguard_draft;
 int rguard__draft_begin(struct rguard_disk *d, const char *name, uint64_t bytes,
                         struct rguard_draft **out);
 int rguard__draft_add(struct rguard_draft *w, const void *data, size_t len);
 int rguard__draft_amend(struct rguard_draft *w, const void *head, size_t len);
-/* Optional: completes the file, so that it can be read under its temporary *@name until
- * rguard__draft_end(). Nothing can be added afterwards. */
+/* Completes the file early, so that it can be read under its temporary *@name until
+ * rguard__draft_end(). Nothing can be added afterwards. The call is optional. */
 int rguard__draft_finish(struct rguard_draft *w, const char **name);
 int rguard__draft_end(struct rguard_draft *w, int status);
 
-/* Opens such a file to be read piece by piece; its contents have *@len bytes. Their CRC is not
- * checked: they need one of their own. */
+/* Opens a file that rguard__disk_write_file() or a draft has written, to be read piece by piece,
+ * and sets *@len to the length of its contents. The CRC is not checked, so the contents need a
+ * checksum of their own. */
 int rguard__disk_open_file(struct rguard_disk *d, const char *name, struct rguard_file **out,
                            uint64_t *len);
 

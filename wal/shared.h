@@ -4,46 +4,52 @@
 
 #include <raftguard/wal.h>
 
-/* Many logs, the lanes, inside one real log, the trunk. One durable write serves all of them. Not
- * installed.
+/* The logs of many Raft groups (group logs) inside one real log (the shared log), so that one
+ * durable write serves all groups. The header is not installed.
  *
- * A lane is an rguard_wal, and takes the calls of wal.h but those for damaged logs. What differs:
- *  - rguard_wal_meta_set() only queues. Its owner must let nothing out before
- *    rguard__shared_durable() has reached rguard__lane_promised().
- *  - rguard_wal_truncate_prefix() only queues, too; rguard_wal_hold() does nothing.
- *  - rguard_wal_process() only runs the lane's callbacks. rguard__shared_process() writes.
- *  - Any write that fails or is refused poisons all lanes.
- *  - Statistics and room are the trunk's. */
+ * A group log is an rguard_wal, and takes the calls of wal.h except those for damaged logs. These
+ * calls behave differently:
+ *  - rguard_wal_meta_set() only queues the write. The group must send nothing until
+ *    rguard__shared_durable() has reached rguard__group_log_vote_index().
+ *  - rguard_wal_truncate_prefix() only queues, too, and rguard_wal_hold() does nothing.
+ *  - rguard_wal_process() only runs the group's callbacks; rguard__shared_process() writes.
+ *  - Any write that fails or is refused poisons all group logs.
+ *  - Statistics and free space are those of the shared log. */
 
-#define RGUARD_LANE_OVERHEAD 96u /* the trunk must take records that are so much longer */
+/* The shared log's max_record_bytes must exceed the longest record of a group by this much. */
+#define RGUARD_LANE_OVERHEAD 96u
 
 struct rguard_shared;
 
-/* Finds the lanes in @trunk, which must outlive them. @wake says that a lane has callbacks to run,
- * or is poisoned; it must not call any log. RGUARD_ECORRUPT: these are not the records of lanes. */
+/* Reads @shared_log and finds the group logs in it; it must outlive them. @wake is called when a
+ * group log has callbacks to run, or is poisoned, and must not call into any log. Returns
+ * RGUARD_ECORRUPT if the records are not those of group logs. */
 int rguard__shared_open(rguard_wal *trunk, void (*wake)(void *owner), struct rguard_shared **out);
-/* Flushes. No lane may be open. */
+/* Flushes the shared log and frees @s, which may be NULL. No group log may be open. */
 void rguard__shared_close(struct rguard_shared *s);
 
-/* In place of the trunk's rguard_wal_process() and rguard_wal_timeout_ms(). */
+/* The event loop calls these two instead of rguard_wal_process() and rguard_wal_timeout_ms() on the
+ * shared log. */
 void rguard__shared_process(struct rguard_shared *s);
 int rguard__shared_timeout_ms(const struct rguard_shared *s);
-/* Blocks until all is durable. Runs no callback of a lane. */
+/* Blocks until everything queued is durable. No callback of a group log runs. */
 int rguard__shared_flush(struct rguard_shared *s);
-/* The last record of the trunk that is durable. */
+/* Returns the index of the last durable record of the shared log. */
 uint64_t rguard__shared_durable(const struct rguard_shared *s);
-/* 0, or the error that keeps old segments from being freed. */
+/* Returns 0, or the error that keeps compaction from freeing old segments. */
 int rguard__shared_stuck(const struct rguard_shared *s);
-/* The lowest id above @after that has a lane; 0: none. */
+/* Returns the lowest group id above @after that has a log, or 0 if there is none. */
 uint64_t rguard__shared_next(const struct rguard_shared *s, uint64_t after);
 
-/* Opens lane @id (not 0), or makes it. RGUARD_ELOCKED: it is open. */
+/* Opens or creates the log of group @id, which must not be 0. @owner is passed to the wake
+ * callback. Returns RGUARD_ELOCKED if that log is already open. */
 int rguard__lane_open(struct rguard_shared *s, uint64_t id, void *owner, rguard_wal **out);
-/* NULL: it is not open. */
+/* Returns the owner with which the log of group @id was opened, or NULL if it is not open. */
 void *rguard__lane_owner(const struct rguard_shared *s, uint64_t id);
-/* The record of the trunk that has the lane's term and vote. */
+/* Returns the index of the record in the shared log that holds the group's latest term and vote. */
 uint64_t rguard__lane_promised(const rguard_wal *lane);
-/* Durably. RGUARD_ELOCKED: it is open. One that does not exist is no error. */
+/* Durably deletes the log of group @id. Returns RGUARD_ELOCKED if it is open, and 0 if it does not
+ * exist. */
 int rguard__lane_delete(struct rguard_shared *s, uint64_t id);
 
 #endif

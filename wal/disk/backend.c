@@ -1,15 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Which back end a directory gets: the one that is asked for, else io_uring, else a thread.
+/* Chooses the back end for a directory: the one that is asked for, else io_uring, else a thread.
  *
- * Invariant: whoever names a back end gets that one or its error, never another. */
+ * Invariant: a caller who names a back end gets that one or its error, never another. */
 #include "wal/disk/posix.h"
 
 #include <errno.h>
 #include <string.h>
 #include <unistd.h>
 
-/* Whatever refused io_uring: if it was not the ring but the directory, the thread is refused as
- * well. */
+/* Falls back to the thread back end whatever the error of io_uring was. If the directory itself is
+ * the cause, the fallback fails as well. */
 static int open_any(const char *dir, struct rguard_disk **out)
 {
     int refused = rguard__disk_uring_open(dir, out);
@@ -37,8 +37,8 @@ static int open_backend(const char *dir, const char *backend, struct rguard_disk
     return strcmp(backend, "sync") == 0 ? rguard__disk_sync_open(dir, out) : -EINVAL;
 }
 
-/* Neither the directory nor a ring or counter gets the number of a standard stream that is
- * closed. */
+/* Closed standard streams are occupied during the open, so that neither the directory, the ring nor
+ * an eventfd gets the descriptor 0, 1 or 2. */
 int rguard__disk_open(const char *dir, const char *backend, struct rguard_disk **out)
 {
     int held[3];

@@ -2,10 +2,10 @@
 #ifndef RGUARD_WAL_DISK_DISK_H
 #define RGUARD_WAL_DISK_DISK_H
 
-/* The room disk: files of one directory, with no idea of what is in them.
+/* The module disk handles the files of one directory, and knows nothing about their contents.
  *
- * <raftguard/disk.h> is the seam, a table of operations that the simulator replaces; posix.h is
- * what the three real back ends share. Here is what the log needs beside the seam. */
+ * <raftguard/disk.h> is its interface, a table of operations that the simulator replaces. posix.h
+ * has what the three real back ends share. This header has what else the log needs. */
 #include <raftguard/disk.h>
 #include <raftguard/error.h>
 #include <raftguard/failpoint.h>
@@ -13,10 +13,11 @@
 #include <errno.h>
 #include <stdlib.h>
 
-#define DISK_BLOCK  4096u /* unit and alignment of transfers */
-#define DISK_SECTOR 512u  /* what a device writes, or loses, as a whole */
+#define DISK_BLOCK  4096u /* Reads and writes have this unit and alignment. */
+#define DISK_SECTOR 512u  /* A device writes, or loses, a sector as a whole. */
 
-/* Makes *@buf, which has *@have bytes, a buffer for a transfer of @want. Its contents may go. */
+/* Grows the block-aligned buffer *@buf, which has *@have bytes, to at least @want bytes. The
+ * contents are not preserved. Returns 0 or -ENOMEM. */
 static inline int grow_buffer(uint8_t **buf, size_t *have, size_t want)
 {
     if (want <= *have) {
@@ -34,9 +35,10 @@ static inline int grow_buffer(uint8_t **buf, size_t *have, size_t want)
 
 /* ---- salvage.c ---- */
 
-/* Reads @len bytes at @offset, both whole blocks. Sectors that cannot be read are zeroed, marked
- * in @bad (one byte each, already zero) and added to *@n_bad. Returns the bytes before the end of
- * the file, or a negative error other than -EIO. */
+/* Reads @len bytes at @offset, both multiples of a block, and works around bad sectors. Sectors
+ * that cannot be read are zeroed in @buf, flagged in @bad (one byte each, zeroed by the caller) and
+ * counted in *@n_bad. Returns the number of bytes before the end of the file, or a negative error
+ * other than -EIO. */
 int64_t rguard__disk_salvage(struct rguard_disk *disk, struct rguard_file *f, uint8_t *buf,
                              size_t len, uint64_t offset, uint8_t *bad, size_t *n_bad);
 
@@ -44,32 +46,34 @@ int64_t rguard__disk_salvage(struct rguard_disk *disk, struct rguard_file *f, ui
 
 struct wal_lock;
 
-/* RGUARD_ELOCKED: somebody else writes there, perhaps in this process. */
+/* Takes the exclusive writer's lock on @dir. Returns RGUARD_ELOCKED if another writer has it,
+ * perhaps in this process. */
 int rguard__wal_take_lock(const char *dir, struct wal_lock **out);
-/* NULL: nothing happens. */
+/* Releases and frees @lock, which may be NULL. */
 void rguard__wal_drop_lock(struct wal_lock *lock);
 
 /* ---- inject.c: what a failpoint does to a durable write ---- */
 
-/* A transfer of whole blocks: it is torn at sectors. */
+/* Describes a write of whole blocks to a failpoint, which may tear it at a sector boundary. */
 #define INJECT_IO(buf_, len_, offset_)                            \
     (struct rguard_fp_io)                                         \
     {                                                             \
         (buf_), (len_), (offset_), 512, (len_), RGUARD_FP_NONE, 0 \
     }
 
-/* The bytes go on being used by their owner, or are checked again: they are damaged in a copy.
- * @return @io with a copy of its buffer, NULL when memory is short. */
+/* Points @io at a copy of its buffer, so that a failpoint damages the copy while the caller goes on
+ * using the original. Returns @io, or NULL if memory is short. */
 struct rguard_fp_io *rguard__inject_copy(struct rguard_fp_io *io);
 
-/* Makes the write what the fault says: what does not get there is replaced by what is there now, a
- * misdirected one stays inside @file_bytes and on blocks. @return 0 and in *status what the write
- * answers when it succeeds (-EIO for a short one), or the error of looking. */
+/* Changes the write @io as the failpoint's @action demands. Bytes that are not to reach the disk
+ * are replaced by what the disk has now, and a misdirected write stays block-aligned and inside
+ * @file_bytes. Sets *@status to the result that the write is to report if it succeeds (-EIO for a
+ * short write). Returns 0, or the error of reading the old bytes. */
 int rguard__inject_shape(struct rguard_disk *d, struct rguard_file *f, struct rguard_fp_io *io,
                          int action, uint64_t file_bytes, int *status);
 
-/* A synchronous durable write of @io, whose site answered @action (0: nothing fired). Frees the
- * copy of @own, if there is one. */
+/* Writes @io durably and synchronously, with the fault @action that its failpoint returned (0 if
+ * none fired). If @io holds a copy of the caller's buffer @own, the copy is freed. */
 int rguard__inject_write(struct rguard_disk *d, struct rguard_file *f, struct rguard_fp_io *io,
                          const void *own, int action);
 

@@ -1,14 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Whole files on a disk: snapshots, for one.
+/* Atomic writes and checked reads of whole files, such as snapshots.
  *
  *     +-- contents, any length --+-- zeros --+-- trailer: magic, CRC, length --+   whole blocks
  *
- * Invariant: a file that bears its name is complete. It is written as "tmp-<name>" and renamed when
- * it is durable; what a process that was killed has left of one is removed before the log needs
- * room.
+ * Invariant: a file that has its final name is complete. It is written as "tmp-<name>" and renamed
+ * when it is durable.
  *
- * They go through the same operations as everything else, so that a simulated or failing disk sees
- * them too; those take whole blocks, therefore the trailer. */
+ * These files go through the same disk operations as the log, so that a simulated or failing disk
+ * sees them too. Those operations take whole blocks, so a trailer has to record the length. */
 #include "wal/disk/disk.h"
 
 #include <raftguard/crc32c.h>
@@ -28,7 +27,8 @@
 struct trailer
 {
     uint64_t magic;
-    uint32_t crc; /* of the contents */
+    /* The CRC32C of the contents. */
+    uint32_t crc;
     uint32_t reserved;
     uint64_t length;
 };
@@ -39,14 +39,19 @@ struct rguard_draft
     struct rguard_disk *disk;
     struct rguard_file *file;
     char tmp[256];
-    struct trailer trailer; /* of what has been written */
-    uint8_t *bounce;        /* one block more than is gathered at a time: the trailer may need it */
+    /* The length and CRC of what has been written so far. */
+    struct trailer trailer;
+    /* The buffer in which data is gathered. It has one block more than BOUNCE, for the trailer. */
+    uint8_t *bounce;
     size_t fill;
-    uint8_t *first; /* a copy of the file's first block, once that has been written */
-    bool durable;   /* the file is complete, and lacks only its name */
+    /* A copy of the file's first block, kept for amend() once that block has been written. */
+    uint8_t *first;
+    /* True once the file is complete and synced, and only has to be renamed. */
+    bool durable;
 };
 
-/* To write what will not fit takes the room, for a while, that the log may need. */
+/* Returns true if the disk has @bytes free. A file that cannot fit is not begun, because it would
+ * for a while take space that the log may need. */
 static bool fits(struct rguard_disk *d, uint64_t bytes)
 {
     return d->ops->room == NULL || d->ops->room(d) >= bytes || RGUARD_TEST_OFF("file_room");
@@ -96,11 +101,12 @@ static int write_blocks(struct rguard_draft *w, uint8_t *blocks, size_t bytes, u
     struct rguard_fp_io io = INJECT_IO(blocks, bytes, offset);
     int fired = RGUARD_FP_IO("wal/file", "a piece of a small file, a snapshot's for one", 0, &io);
     int rc = rguard__inject_write(w->disk, w->file, &io, blocks, fired);
-    /* A write that fills the disk half way comes back short, which is called -EIO. */
+    /* A write that fills the disk half way is short, and the back end reports that as -EIO. */
     return rc == -EIO && !fits(w->disk, bytes) ? -ENOSPC : rc;
 }
 
-/* Less than a full buffer is the end of the file. */
+/* Writes the gathered bytes. A buffer that is not full is the end of the file, and gets the
+ * trailer. */
 static int write_gathered(struct rguard_draft *w)
 {
     struct trailer *t = &w->trailer;
@@ -131,8 +137,8 @@ int rguard__draft_add(struct rguard_draft *w, const void *data, size_t len)
     return rc;
 }
 
-/* A CRC is linear: what the first block changes in it is carried to the end as if zeros
- * followed. */
+/* The CRC is patched without reading the file again. A CRC is linear, so the change in the first
+ * block is carried to the end as if zeros followed it. */
 int rguard__draft_amend(struct rguard_draft *w, const void *head, size_t len)
 {
     static const uint8_t zeros[DISK_BLOCK];
@@ -227,7 +233,7 @@ static int read_contents(struct rguard_disk *d, struct rguard_file *f, size_t si
     if (rc == 0 && (size_t)got == size) {
         memcpy(&t, all + size - sizeof t, sizeof t);
         bool sane = t.magic == FILE_MAGIC && t.length <= size - sizeof t;
-        /* The length first: it may be anything. */
+        /* The length is checked before it is used, because it may be garbage. */
         bool good =
             sane && (rguard_crc32c(0, all, t.length) == t.crc || RGUARD_TEST_OFF("snapshot_crc"));
         rc = good ? 0 : RGUARD_ECHECKSUM;

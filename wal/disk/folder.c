@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A disk that holds no descriptor, for those who have thousands: its directory is opened for each
- * operation. It has only the synchronous ones. */
+/* A disk that holds no file descriptor, for a host with thousands of groups. It opens its directory
+ * anew for each operation, and has only the synchronous operations. */
 #include "wal/disk/posix.h"
 
 #include <errno.h>
@@ -11,8 +11,10 @@
 
 struct disk_folder
 {
-    struct disk_posix posix; /* first; for what needs no directory */
-    atomic_bool rooted;      /* its own name is durable */
+    /* The base struct comes first. It serves the operations that need no directory. */
+    struct disk_posix posix;
+    /* True once the directory's own name has been synced in its parent. */
+    atomic_bool rooted;
     char path[];
 };
 

@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Durable writes that go wrong on purpose. Invariant: the write that is made in the end is an
- * ordinary one of whole blocks inside the file, so what is on the disk afterwards is what a device
- * that tore, lost or misdirected it would have left, also on the simulator's disk. */
+/* Fault injection for durable writes.
+ *
+ * Invariant: the write that is finally made is an ordinary one, of whole blocks inside the file. So
+ * the disk, real or simulated, ends up with what a device that tore, lost or misdirected the write
+ * would have left. */
 #include "wal/disk/disk.h"
 
 #include <errno.h>
@@ -19,7 +21,7 @@ struct rguard_fp_io *rguard__inject_copy(struct rguard_fp_io *io)
     return io;
 }
 
-/* Behind io->intact stands what the disk has. */
+/* Replaces the buffer from io->intact on by what the disk has there now. */
 static int keep_old(struct rguard_disk *d, struct rguard_file *f, struct rguard_fp_io *io)
 {
     uint8_t *old = aligned_alloc(DISK_BLOCK, io->len);

@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The lock of a log's directory: one process writes.
+/* The lock that lets only one process write to a log's directory.
  *
- * Invariant: whoever writes holds a kernel lock on the directory itself, which nobody removes, and
- * one on the file `lock` in it, which is all that the first releases look at and which people take
- * for stale. The kernel's locks end with the process that holds them. But they are those of open
- * files, which a forked child shares: it closes its copies before it does anything else, so that a
- * child that outlives its parent keeps nobody out. */
+ * Invariant: a writer holds two flock() locks. One is on the directory itself, which nobody
+ * removes. The other is on the file `lock` in it: the first releases look only at that file, but
+ * operators may delete it as stale.
+ *
+ * The locks end with the process that holds them. They belong to open files, which a forked child
+ * shares. So a child closes its copies first of all, and does not keep others out if it outlives
+ * its parent. */
 #include "wal/disk/posix.h"
 
 #include <raftguard/testing.h>
@@ -21,12 +23,15 @@
 struct wal_lock
 {
     struct wal_lock *next;
-    int dir, file; /* -1: not open */
+    /* The descriptors of the directory and of the file `lock`, or -1 if they are not open. */
+    int dir, file;
 };
 
-static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER; /* also held from lock to list */
-static struct wal_lock *locks;                            /* of this process */
-static bool watching;                                     /* forks */
+/* The mutex guards `locks`. It is held from taking a lock until that is listed, so that no fork
+ * comes between. */
+static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
+static struct wal_lock *locks; /* This list has all locks that the process holds. */
+static bool watching;          /* True once the fork handlers are installed. */
 
 static void close_both(struct wal_lock *l)
 {
@@ -36,7 +41,7 @@ static void close_both(struct wal_lock *l)
     if (l->dir >= 0) {
         close(l->dir);
     }
-    l->file = l->dir = -1; /* the numbers will be others' */
+    l->file = l->dir = -1; /* Other files will reuse these numbers. */
 }
 
 static void before_fork(void)
@@ -64,7 +69,7 @@ static int watch_forks(void)
     return -rc;
 }
 
-/* 0, RGUARD_ELOCKED or -errno. */
+/* Locks @fd without waiting. Returns 0, RGUARD_ELOCKED or -errno. */
 static int lock(int fd)
 {
     if (flock(fd, LOCK_EX | LOCK_NB) == 0) {
@@ -86,7 +91,7 @@ static int lock_both(struct wal_lock *l, const char *dir, const char *path)
     if (lock(l->dir) == RGUARD_ELOCKED && !RGUARD_TEST_OFF("dir_lock")) {
         return RGUARD_ELOCKED;
     }
-    /* Not every file system locks directories: then the file has to do. */
+    /* Not every file system can lock a directory. There the lock on the file has to suffice. */
     l->file = rguard__fd_above_streams(open(path, O_RDWR | O_CREAT | O_CLOEXEC | O_NOCTTY, 0600));
     return l->file < 0 ? -errno : lock(l->file);
 }

@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The POSIX half of a disk: files of one directory, opened with O_DIRECT where the file system has
- * it. Invariant: a durable write is one pwritev2(RWF_DSYNC); whatever comes back short is -EIO and
- * is not tried again, because after a failed sync nobody knows what the device holds. */
+/* The synchronous operations of a real disk. Files are opened with O_DIRECT where the file system
+ * supports it.
+ *
+ * Invariant: a durable write is one pwritev2(RWF_DSYNC). A short write is -EIO and is not retried,
+ * because after a failed sync nobody knows what the device holds. */
 #include "wal/disk/posix.h"
 
 #include <raftguard/testing.h>
@@ -24,7 +26,8 @@
 #define ZERO_BYTES (256u * 1024u)
 #define ZERO_IOV   4
 
-static _Alignas(DISK_BLOCK) unsigned char zeros[ZERO_BYTES]; /* never written: untouched .bss */
+/* These zeros are never written to, so they stay untouched .bss. */
+static _Alignas(DISK_BLOCK) unsigned char zeros[ZERO_BYTES];
 
 static void reserve_init(struct disk_posix *d);
 
@@ -56,8 +59,8 @@ static int dir_of(struct rguard_disk *d)
     return posix_of(d)->dirfd;
 }
 
-/* O_NONBLOCK is for the open alone. On a file that keeps it, io_uring may answer a write with
- * -EAGAIN where the device (encrypted, thin, zram) cannot take it at once, instead of waiting. */
+/* Clears O_NONBLOCK, which only the open needs. With the flag set, io_uring may fail a write with
+ * -EAGAIN instead of waiting, when the device (encrypted, thin, zram) cannot take it at once. */
 static int let_wait(int fd)
 {
     int flags = fcntl(fd, F_GETFL);
@@ -86,11 +89,12 @@ int rguard__posix_open(struct rguard_disk *d, const char *name, int flags, struc
     if (f == NULL) {
         return -ENOMEM;
     }
-    /* Neither waits for the other end of a FIFO, nor takes a terminal for ours. */
+    /* The open must neither wait for the other end of a FIFO nor acquire a controlling terminal. */
     flags |= O_NOCTTY | O_NONBLOCK;
     f->fd = reserve_open(posix_of(d), name, flags | O_DIRECT);
     if (f->fd == -EINVAL) {
-        /* No O_DIRECT here (tmpfs of older kernels). O_EXCL may have made the file already. */
+        /* The file system has no O_DIRECT (tmpfs on older kernels). The first attempt may have
+         * created the file already, so O_EXCL is dropped. */
         f->fd = reserve_open(posix_of(d), name, flags & ~O_EXCL);
     }
     int rc = f->fd < 0 ? f->fd : accept_file(f->fd);
@@ -120,8 +124,8 @@ int64_t rguard__posix_size(struct rguard_disk *d, struct rguard_file *f)
     return fstat(f->fd, &st) != 0 ? -errno : (int64_t)st.st_size;
 }
 
-/* Direct reads bring the block layer's own names of what a device failed to do (a medium error is
- * ENODATA), reads through the page cache EIO for all of them. */
+/* Maps device errors to -EIO. Direct reads return the block layer's own codes (a medium error is
+ * ENODATA), whereas reads through the page cache return EIO for all of them. */
 static int read_error(int err)
 {
     switch (err) {
@@ -151,7 +155,7 @@ int64_t rguard__posix_read(struct rguard_disk *d, struct rguard_file *f, void *b
         }
         done += (size_t)n;
         if (n == 0 || done % DISK_BLOCK != 0) {
-            break; /* end of file; an unaligned rest cannot be followed by anything */
+            break; /* This is the end of the file: nothing can follow a partial block. */
         }
     }
     return (int64_t)done;
@@ -189,9 +193,9 @@ int rguard__posix_write(struct rguard_disk *d, struct rguard_file *f, const void
 int rguard__posix_sync(struct rguard_disk *d, struct rguard_file *f)
 {
     (void)d;
-    /* A process that is killed leaves its direct writes in flight, and fsync does not wait for
-     * them. Allocating what is allocated does (inode_dio_wait) and changes nothing; where it is not
-     * supported there is no such write either. */
+    /* A killed process leaves its direct writes in flight, and fsync does not wait for them. An
+     * fallocate() of an allocated block does wait (inode_dio_wait), and changes nothing. A file
+     * system without fallocate() has no such writes either. */
     (void)fallocate(f->fd, FALLOC_FL_KEEP_SIZE, 0, DISK_BLOCK);
     return fsync(f->fd) != 0 ? -errno : 0;
 }
@@ -226,9 +230,9 @@ bool rguard__posix_held(struct rguard_disk *d, struct rguard_file *f)
     return false;
 }
 
-/* Its size if nobody else can see the file any more, else 0: a backup may have linked it, or be
- * reading it. The kernel leases only what nobody else has open; its signal about a lease is to be
- * one that ends no process. */
+/* Returns the size of an unlinked file if nobody else can still see it, and otherwise 0. A backup
+ * may have linked the file or be reading it. The kernel grants a write lease only if nobody else
+ * has the file open. The lease's signal is set to SIGURG, which ends no process. */
 static off_t size_if_unseen(int fd)
 {
     struct stat st;
@@ -246,7 +250,8 @@ int rguard__posix_wear_away(struct rguard_disk *d, const char *name)
         return rc;
     }
     off_t size = size_if_unseen(fd);
-    if (size > piece && rguard__posix_sync_dir(d) == 0) { /* no crash brings half of it back */
+    if (size > piece && rguard__posix_sync_dir(d) == 0) {
+        /* The unlink is durable now, so no crash brings back a half-truncated file. */
         for (size -= piece; size > 0 && ftruncate(fd, size) == 0; size -= piece) {
             usleep(2000);
         }
@@ -255,7 +260,7 @@ int rguard__posix_wear_away(struct rguard_disk *d, const char *name)
     return rc;
 }
 
-/* Not with opendir(), whose descriptor could not be given back to the reserve. */
+/* This avoids opendir(), whose descriptor could not be returned to the reserve. */
 int rguard__posix_list(struct rguard_disk *d, int (*fn)(void *user, const char *name), void *user)
 {
     _Alignas(struct dirent64) char buf[8192];
@@ -278,9 +283,9 @@ int rguard__posix_list(struct rguard_disk *d, int (*fn)(void *user, const char *
     return rc;
 }
 
-/* btrfs writes each overwrite elsewhere, so zeros reserve nothing there, except in a file without
- * copy on write. A file can be made one only while it is empty, and not to be compressed. Other
- * file systems refuse the flag, or have no need of it. */
+/* Turns copy-on-write off for a file. On btrfs each overwrite goes to new blocks, so zeros reserve
+ * no space unless this flag is set. It can be set only on an empty file that is not to be
+ * compressed. Other file systems refuse the flag, or do not need it. */
 static void overwrite_in_place(int fd)
 {
     int flags;
@@ -322,7 +327,7 @@ int rguard__posix_zero(struct rguard_disk *d, struct rguard_file *f, uint64_t le
             return -errno;
         }
         if ((uint64_t)done != chunk) {
-            return -ENOSPC; /* a full disk shows as a short write first */
+            return -ENOSPC; /* A full disk first shows as a short write. */
         }
         len -= chunk;
         offset += chunk;
@@ -333,25 +338,25 @@ int rguard__posix_zero(struct rguard_disk *d, struct rguard_file *f, uint64_t le
 uint64_t rguard__posix_room(struct rguard_disk *d)
 {
     struct statvfs st;
-    bool known =
-        fstatvfs(dir_of(d), &st) == 0 && st.f_blocks > 0; /* ramfs and others have no size */
+    /* Some file systems, such as ramfs, report no size. */
+    bool known = fstatvfs(dir_of(d), &st) == 0 && st.f_blocks > 0;
     return known ? (uint64_t)st.f_bavail * st.f_frsize : UINT64_MAX;
 }
 
 /* ==== file descriptors ======================================================================= */
 
-/* Descriptors of a disk's files.
+/* Invariant: no file has the descriptor of a standard stream. Otherwise, with that stream closed,
+ * whatever the process prints would go into the log.
  *
- * Invariant: none has the number of a standard stream: where one of those is closed, what anybody
- * prints would go into the log. And some numbers are held in reserve, as duplicates of the
- * directory's, so that a process whose connections have used up its limit can still open the next
- * segment. An open that finds EMFILE gives one up; the next file that is closed pays it back, with
- * dup3(), so that at no moment the number is free for others to take.
+ * A few descriptors are held in reserve, as duplicates of the directory's, so that a process whose
+ * connections have used up its limit can still open the next segment. An open that meets EMFILE
+ * closes one of them. The next file that is closed refills the reserve with dup3(), so that its
+ * number is never free for another thread to take.
  *
- * ENFILE is no matter of numbers: a duplicate that goes frees nothing there. */
+ * The reserve does not help with ENFILE, because closing a duplicate frees no open file. */
 
 #define NONE  (-1)
-#define TAKEN (-2) /* by a thread that is about to fill it */
+#define TAKEN (-2) /* Another thread is about to fill this slot of the reserve. */
 
 int rguard__fd_above_streams(int fd)
 {
@@ -394,7 +399,7 @@ static void reserve_fini(struct disk_posix *d)
     }
 }
 
-/* false: there is none left. */
+/* Closes one reserved descriptor. Returns false if none is left. */
 static bool give_up_one(struct disk_posix *d)
 {
     for (size_t i = 0; i < DISK_RESERVE; i++) {
@@ -407,7 +412,8 @@ static bool give_up_one(struct disk_posix *d)
     return false;
 }
 
-/* A file of the directory; -errno. */
+/* Opens a file in the directory, and draws on the reserve after EMFILE. Returns the descriptor or
+ * -errno. */
 static int reserve_open(struct disk_posix *d, const char *name, int flags)
 {
     int fd;

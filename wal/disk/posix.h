@@ -9,27 +9,35 @@
 #include <stdatomic.h>
 #include <stdbool.h>
 
-/* What the back ends share: posix.c has everything but write_start, fd, process and
- * background; fd.c the descriptors of its files; helper.c the thread that uring uses for
- * background work, and thread for that and for writes. */
+/* What the real back ends share. posix.c implements every operation except write_start, fd, process
+ * and background. worker.c has the worker thread, which the uring back end uses for background
+ * jobs, and the thread back end for those and for writes. */
 
 struct rguard_file
 {
     int fd;
 };
 
+/* A disk keeps this many file descriptors in reserve. */
 #define DISK_RESERVE 4
 
+/* The state that is common to the real back ends. */
 struct disk_posix
 {
-    struct rguard_disk base; /* first: a back end is a disk_posix is an rguard_disk */
+    /* The base comes first, so that a pointer to any back end can be cast to this struct and to an
+     * rguard_disk. */
+    struct rguard_disk base;
     int dirfd;
-    atomic_int reserve[DISK_RESERVE]; /* fd.c */
+    /* Spare descriptors, which are closed to let an open succeed after EMFILE. An empty slot is
+     * negative. */
+    atomic_int reserve[DISK_RESERVE];
 };
 
+/* Opens the directory @dir and fills the reserve of descriptors. fini() closes both. */
 int rguard__posix_init(struct disk_posix *d, const char *dir);
 void rguard__posix_fini(struct disk_posix *d);
 
+/* These implement the operations of the same names in struct rguard_disk_ops. */
 int rguard__posix_open(struct rguard_disk *d, const char *name, int flags,
                        struct rguard_file **out);
 void rguard__posix_close(struct rguard_disk *d, struct rguard_file *f);
@@ -47,10 +55,11 @@ int rguard__posix_list(struct rguard_disk *d, int (*fn)(void *user, const char *
 int rguard__posix_zero(struct rguard_disk *d, struct rguard_file *f, uint64_t len, uint64_t offset);
 uint64_t rguard__posix_room(struct rguard_disk *d);
 bool rguard__posix_held(struct rguard_disk *d, struct rguard_file *f);
-/* Until it is closed, where the file system has locks. */
+/* Pins @f against recycling until it is closed, with a shared flock(). It has no effect on a file
+ * system without locks. */
 void rguard__posix_hold(struct rguard_file *f);
 
-/* These, for the table of a back end. */
+/* These macros put the functions above into a back end's table of operations. */
 #define POSIX_FILE_OPS                                                                    \
     .close = rguard__posix_close, .size = rguard__posix_size, .read = rguard__posix_read, \
     .write = rguard__posix_write, .sync = rguard__posix_sync, .zero = rguard__posix_zero, \
@@ -60,46 +69,57 @@ void rguard__posix_hold(struct rguard_file *f);
                     .unlink = rguard__posix_unlink, .sync_dir = rguard__posix_sync_dir, \
                     .list = rguard__posix_list, .room = rguard__posix_room
 
-/* -EFBIG where the write would reach beyond RLIMIT_FSIZE; else 0. The kernel is not asked, because
- * it answers with SIGXFSZ, which ends the process. To be called before any write. */
+/* Returns -EFBIG if a write would reach beyond RLIMIT_FSIZE, and otherwise 0. Call it before every
+ * write, because the kernel answers such a write with SIGXFSZ, which ends the process. */
 int rguard__posix_file_limit(uint64_t len, uint64_t offset);
 
-/* ---- fd.c: thread-safe ---- */
+/* ---- file descriptors; these are thread-safe ---- */
 
-/* What open() returned, moved away from the numbers of the standard streams; -1 and errno. */
+/* Takes the result @fd of an open(), and moves it above 2 if it has the number of a standard
+ * stream. Returns the descriptor, or -1 with errno set. */
 int rguard__fd_above_streams(int fd);
-/* Occupies those of the three numbers that are free, until the caller closes them; returns how
- * many. */
+/* Occupies those of the descriptors 0 to 2 that are closed, so that the next open cannot get them.
+ * Returns how many it has put into @held; the caller closes them. */
 int rguard__hold_streams(int held[3]);
 
-/* ---- helper.c ---- */
+/* ---- worker.c ---- */
 
+/* A worker is a thread that runs one job at a time. */
 struct disk_helper
 {
     pthread_t thread;
     sem_t wake;
     bool started;
-    int eventfd; /* EFD_SEMAPHORE; gets one count for each piece of work */
+    /* The worker adds one count to this EFD_SEMAPHORE eventfd for each job that it finishes. */
+    int eventfd;
     atomic_int state;
     int (*fn)(void *user);
     void *user;
     int result;
 };
 
+/* Starts the worker's thread, which will announce finished jobs on @eventfd. */
 int rguard__helper_start(struct disk_helper *h, int eventfd);
-void rguard__helper_stop(struct disk_helper *h); /* waits for its work; allowed when not started */
+/* Waits for the current job and ends the thread. It does nothing if the worker was never
+ * started. */
+void rguard__helper_stop(struct disk_helper *h);
+/* Hands the job fn(user) to the worker. Returns -EBUSY if it already has one. */
 int rguard__helper_run(struct disk_helper *h, int (*fn)(void *user), void *user);
+/* Returns true from rguard__worker_run() until rguard__worker_take(). */
 bool rguard__helper_busy(const struct disk_helper *h);
+/* Returns true if the job has finished and its result can be taken. */
 bool rguard__helper_done(const struct disk_helper *h);
-int rguard__helper_take(struct disk_helper *h); /* the result; the helper is free again */
+/* Returns the result of the finished job, and makes the worker idle again. */
+int rguard__helper_take(struct disk_helper *h);
 
-/* The callback of background(). */
+/* The completion callback of a background() job, with its argument. */
 struct disk_job
 {
     void (*done)(void *user, int status);
     void *user;
 };
 
+/* These open @dir with one particular back end. */
 int rguard__disk_uring_open(const char *dir, struct rguard_disk **out);
 int rguard__disk_thread_open(const char *dir, struct rguard_disk **out);
 int rguard__disk_sync_open(const char *dir, struct rguard_disk **out);

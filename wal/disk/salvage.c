@@ -1,17 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Reading from a device that fails. A read that meets EIO is made again block by block, and a block
- * that meets it sector by sector.
+/* Reads from a failing device. A read that meets EIO is repeated block by block, and a block that
+ * meets it sector by sector.
  *
- * Invariant: a bad sector costs nothing but its own bytes, and never looks like the end of a
- * file. */
+ * Invariant: a bad sector costs only its own bytes, and never looks like the end of a file. */
 #include "wal/disk/disk.h"
 
 #include <errno.h>
 #include <string.h>
 
-#define PIECE (2u * 1024u * 1024u) /* of one read, while all goes well */
+#define PIECE (2u * 1024u * 1024u) /* One read has this size while there are no errors. */
 
-/* One block, sector by sector where the device can be asked for one. */
+/* Reads one block sector by sector, and flags the sectors that fail. */
 static int64_t read_sectors(struct rguard_disk *disk, struct rguard_file *f, uint8_t *buf,
                             uint64_t offset, uint8_t *bad, size_t *n_bad)
 {
@@ -20,7 +19,7 @@ static int64_t read_sectors(struct rguard_disk *disk, struct rguard_file *f, uin
         uint8_t *to = buf + i * DISK_SECTOR;
         int64_t n = disk->ops->read(disk, f, to, DISK_SECTOR, offset + i * DISK_SECTOR);
         if (n == -EIO || n == -EINVAL) {
-            /* -EINVAL: the device reads in larger units, and this one it cannot read. */
+            /* -EINVAL means that the device reads only larger units, and this unit has failed. */
             memset(to, 0, DISK_SECTOR);
             bad[i] = 1;
             ++*n_bad;

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The synchronous disk: process() does what write_start() and background() have noted, the write
- * first, and reports it. An eventfd becomes readable in between, so that an event loop comes round
- * without being asked. */
+/* The synchronous back end. write_start() and background() only note the request, and process()
+ * carries it out, the write first, and runs its callback. An eventfd is readable in between, so
+ * that an event loop calls process() by itself. */
 #include "wal/disk/posix.h"
 
 #include <errno.h>
@@ -11,7 +11,8 @@
 
 struct disk_sync
 {
-    struct disk_posix posix; /* first */
+    /* The base struct must come first. */
+    struct disk_posix posix;
     int eventfd;
     bool pending;
     struct rguard_file *file;
@@ -20,7 +21,8 @@ struct disk_sync
     uint64_t offset;
     rguard_disk_write_cb cb;
     void *user;
-    int (*work)(void *user); /* NULL: none */
+    /* The background job that process() will run, or NULL. */
+    int (*work)(void *user);
     struct disk_job job;
 };
 

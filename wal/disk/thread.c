@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The disk for machines that refuse io_uring: a thread writes, with one pwritev2(RWF_DSYNC) per
- * batch, and a second one, made when it is first needed, does the background work, so that zeroing
- * a segment never stands before a write. Both announce themselves in one eventfd. The writer
- * sleeps between batches: to spin for the next one gains nothing that can be measured. */
+/* The back end for machines that refuse io_uring. One thread writes, with one pwritev2(RWF_DSYNC)
+ * for each batch. A second thread, started on first use, runs the background jobs, so that zeroing
+ * a segment never delays a write. Both announce results on one eventfd. The writer sleeps between
+ * batches, because spinning gained nothing measurable. */
 #include "wal/disk/posix.h"
 
 #include <errno.h>
@@ -13,8 +13,10 @@
 
 struct disk_thread
 {
-    struct disk_posix posix; /* first */
-    int eventfd;             /* EFD_SEMAPHORE: taking a count is waiting for work */
+    /* The base struct must come first. */
+    struct disk_posix posix;
+    /* This EFD_SEMAPHORE eventfd gets one count for each finished write or job. */
+    int eventfd;
     struct disk_helper writer;
     struct rguard_file *file;
     const void *buf;
@@ -70,14 +72,15 @@ static int thread_fd(struct rguard_disk *d)
     return ((struct disk_thread *)d)->eventfd;
 }
 
-/* The read alone may not wait: an event loop sets O_NONBLOCK on what it watches (libuv does). */
+/* Waits for one count of the eventfd. A read alone may not block, because an event loop such as
+ * libuv sets O_NONBLOCK on the descriptors that it watches. */
 static int take_count(int fd)
 {
     struct pollfd readable = {.fd = fd, .events = POLLIN};
     eventfd_t one;
     while (eventfd_read(fd, &one) != 0) {
         if (errno == EAGAIN) {
-            (void)poll(&readable, 1, -1); /* if it fails, the read is only repeated sooner */
+            (void)poll(&readable, 1, -1); /* If poll() fails, the read is only repeated sooner. */
         } else if (errno != EINTR) {
             return -errno;
         }
@@ -94,7 +97,8 @@ static int thread_process(struct rguard_disk *d, int wait)
         if (!some && (!wait || n > 0)) {
             break;
         }
-        /* Waits for the first; or its count is there, or about to be. */
+        /* This waits for the first completion. If a worker is already done, its count is there or
+         * about to be. */
         int rc = take_count(t->eventfd);
         if (rc != 0) {
             return rc;

@@ -1,19 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The io_uring disk: a durable write is one SQE with RWF_DSYNC, never a write linked to an fsync (a
- * short write would break the chain, or worse, be made up for after the sync). Background work is a
- * helper thread's, which is made when the first is asked for; everything else is rare and
+/* The io_uring back end. A durable write is one SQE with RWF_DSYNC, never a write linked to an
+ * fsync: a short write would break the chain or, worse, be completed after the sync. Background
+ * jobs run on a worker thread, which is started on first use. All other operations are rare and
  * synchronous.
  *
- * The ring's own descriptor is what an event loop polls: it is readable while completions wait, so
- * there is no counter to reset; the helper's eventfd is polled by the ring itself. No SINGLE_ISSUER
- * and no DEFER_TASKRUN: neither gained anything measurable, both bind the ring to the thread that
- * made it.
+ * An event loop polls the ring's own descriptor. That is readable while completions wait, so there
+ * is no counter to reset; the ring itself polls the worker's eventfd. SINGLE_ISSUER and
+ * DEFER_TASKRUN are not used: neither gained anything measurable, and both bind the ring to the
+ * thread that created it.
  *
- * An SQE that could not be submitted stays in the ring, and the next submit would start what its
- * owner was told had failed, on a buffer that may be gone. Where the kernel only lacked memory, the
- * next submission is therefore written over it: waiting submits nothing, and the kernel reads an
- * SQE when it takes it. Any other failure was the ring's last submit; what is in flight still
- * completes. */
+ * An SQE that could not be submitted stays in the ring. The next submit would start it although its
+ * caller was told that it had failed, on a buffer that may be gone. So if the kernel was only short
+ * of memory, the next submission overwrites that SQE. This is safe because waiting submits nothing,
+ * and the kernel reads an SQE only when it takes it. After any other failure the ring submits
+ * nothing more; what is in flight still completes. */
 #include "wal/disk/posix.h"
 
 #include <raftguard/testing.h>
@@ -28,15 +28,19 @@
 
 struct disk_uring
 {
-    struct disk_posix posix; /* first */
+    /* The base struct must come first. */
+    struct disk_posix posix;
     struct io_uring ring;
-    int broken;                /* why a submit failed */
-    struct io_uring_sqe *left; /* in the ring, but not taken by the kernel */
+    /* The error of a submit that has made the ring unusable, or 0. */
+    int broken;
+    /* An SQE that is in the ring but was not taken by the kernel, or NULL. */
+    struct io_uring_sqe *left;
     bool pending;
     size_t len;
     rguard_disk_write_cb cb;
     void *user;
-    int eventfd; /* the helper's */
+    /* The worker announces finished jobs on this eventfd. */
+    int eventfd;
     struct disk_helper helper;
     struct disk_job job;
 };
@@ -57,7 +61,7 @@ static struct io_uring_sqe *get_sqe(struct disk_uring *u)
     return sqe;
 }
 
-/* -ENOMEM: it can be tried again. */
+/* Submits @sqe. After -ENOMEM the caller may try again; any other error is permanent. */
 static int submit(struct disk_uring *u, struct io_uring_sqe *sqe, uint64_t tag)
 {
     int n;
@@ -167,7 +171,7 @@ static void uring_destroy(struct rguard_disk *d)
     struct io_uring_cqe *cqe;
     rguard__helper_stop(&u->helper);
     while (u->pending) {
-        /* The buffer belongs to the kernel until the write is over. */
+        /* The buffer belongs to the kernel until the write is complete. */
         if (io_uring_wait_cqe(&u->ring, &cqe) == 0) {
             u->pending = cqe->user_data != TAG_WRITE;
             io_uring_cqe_seen(&u->ring, cqe);
@@ -189,9 +193,9 @@ static const struct rguard_disk_ops uring_ops = {
     .background = uring_background,
 };
 
-/* A write like those of the log, but of nothing: a process may be allowed to make a ring and not to
- * use it, and the first kernels with io_uring do not know the request. The counter does not block,
- * so the kernel needs no worker for it. */
+/* Tests the ring with a write like the log's, to an eventfd. A process may be allowed to create a
+ * ring but not to use it, and the first kernels with io_uring do not know this request. The eventfd
+ * does not block, so the kernel needs no worker thread for it. */
 static int try_ring(struct io_uring *ring)
 {
     static const eventfd_t nothing;
@@ -216,7 +220,7 @@ static int try_ring(struct io_uring *ring)
             io_uring_cqe_seen(ring, cqe);
         }
     } else if (rc == 0) {
-        rc = -EIO; /* a filter that says yes and does nothing */
+        rc = -EIO; /* A seccomp filter has faked success and done nothing. */
     }
     close(fd);
     return rc;
@@ -227,12 +231,13 @@ static int make_ring(struct io_uring *ring)
     unsigned flags = IORING_SETUP_COOP_TASKRUN | IORING_SETUP_TASKRUN_FLAG | IORING_SETUP_CLAMP;
     int rc = io_uring_queue_init(8, ring, flags);
     if (rc == -EINVAL) {
-        rc = io_uring_queue_init(8, ring, 0); /* before Linux 5.19 */
+        /* Kernels before Linux 5.19 do not know these flags. */
+        rc = io_uring_queue_init(8, ring, 0);
     }
     if (rc == 0 && (rc = try_ring(ring)) != 0) {
         io_uring_queue_exit(ring);
     }
-    return rc == -EINVAL ? -ENOSYS : rc; /* it is not the caller who has asked for too much */
+    return rc == -EINVAL ? -ENOSYS : rc; /* To the caller, -EINVAL would mean a wrong option. */
 }
 
 int rguard__disk_uring_refused(void)

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A helper thread that runs one piece of work at a time.
+/* A worker thread that runs one job at a time.
  *
  *     owner    run() --state QUEUED, post--> thread    fn()
  *     owner    take() <--state DONE, then one count in the eventfd-- thread
  *
- * Invariant: a piece of work is announced by exactly one count of the (semaphore) eventfd, added
- * after its state became DONE. Whoever has taken a count therefore finds a helper that is DONE,
- * also when several helpers share the eventfd, and the eventfd is readable while one is unseen. */
+ * Invariant: each job is announced by exactly one count of the (semaphore) eventfd, added after its
+ * state became DONE. So whoever has taken a count finds a worker that is DONE, also when several
+ * workers share the eventfd, and the eventfd is readable while a result has not been taken. */
 #include "wal/disk/posix.h"
 
 #include <errno.h>
@@ -21,10 +21,10 @@ static void *work(void *arg)
     struct disk_helper *h = arg;
     for (;;) {
         while (sem_wait(&h->wake) != 0) {
-            /* EINTR */
+            /* A signal has interrupted the wait. */
         }
         if (atomic_load_explicit(&h->state, memory_order_relaxed) != QUEUED) {
-            return NULL; /* woken without work: the end */
+            return NULL; /* A wake-up without a job asks the thread to end. */
         }
         h->result = h->fn(h->user);
         atomic_store_explicit(&h->state, DONE, memory_order_release);
@@ -32,7 +32,8 @@ static void *work(void *arg)
     }
 }
 
-/* The owner's process handles signals; only what the thread itself is guilty of comes here. */
+/* Creates the thread with all signals blocked except those that its own faults raise. Other signals
+ * are for the application's threads. */
 static int create(pthread_t *thread, void *arg)
 {
     static const int own[] = {SIGSEGV, SIGBUS, SIGILL, SIGFPE, SIGABRT};
@@ -70,7 +71,7 @@ void rguard__helper_stop(struct disk_helper *h)
     if (!h->started) {
         return;
     }
-    (void)sem_post(&h->wake); /* behind the work that may still be queued */
+    (void)sem_post(&h->wake); /* The thread sees this after any job that is still queued. */
     pthread_join(h->thread, NULL);
     sem_destroy(&h->wake);
     h->started = false;

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Both ends of an append: it is checked and queued, and when batch.c has made it durable, or has
- * failed to, its callback runs. A record is acknowledged when that callback has returned.
+/* Both ends of an append. It is checked and queued here, and its callback runs here when batch.c
+ * has made it durable or has failed to. A record is acknowledged when that callback has returned.
  *
- * Invariant: every request is answered once, in the order of the calls, and acked_lsn never passes
+ * Invariant: every request is completed once, in the order of the calls, and acked_lsn never passes
  * a callback that has not returned. Requests and their arrays are reused. */
 #include "wal/log/log.h"
 
@@ -134,7 +134,7 @@ int rguard__wal_control(rguard_wal *w, uint32_t type, uint64_t arg_index, uint64
     return 0;
 }
 
-/* ---- out of it ---- */
+/* ---- out of the queue ---- */
 
 void rguard__wal_fail_queue(rguard_wal *w, size_t n, int status)
 {
@@ -148,9 +148,9 @@ void rguard__wal_fail_queue(rguard_wal *w, size_t n, int status)
     w->put_off = false;
 }
 
-/* Reentrant: a callback that flushes finds the remaining callbacks first in `done`. Acknowledged is
- * what the outermost caller has seen through. */
-/* Runs the callbacks of the requests that are done. */
+/* Runs the callbacks of the finished requests, and then advances acked_lsn. The function is
+ * reentrant: a callback that flushes runs the remaining callbacks first. Only the outermost call
+ * advances acked_lsn. */
 static void acknowledge(rguard_wal *w)
 {
     struct wal_request *r;
@@ -190,14 +190,15 @@ void rguard__wal_cancel(rguard_wal *w)
 
 /* ==== the event loop ========================================================================= */
 
-/* What keeps the log going: take what the disk has finished, run the callbacks, begin the next
- * batch, let the factory make a step. rguard_wal_process() does that once, rguard_wal_flush() until
- * all is done. A log that has been idle for a while writes a MARK, as a witness for its last batch.
+/* One step of the event loop collects what the disk has finished, runs the callbacks, starts the
+ * next batch and starts background jobs. rguard_wal_process() does one step, and rguard_wal_flush()
+ * repeats it until all is durable. A log that has been idle for a while writes a MARK, which proves
+ * that its last batch was acknowledged.
  *
- * Invariant: the callbacks of a batch run before the next one is built, which can therefore say on
- * disk that they have. */
+ * Invariant: the callbacks of a batch run before the next batch is built, so that the next one can
+ * record on disk that they have. */
 
-#define LACK_TRIES 500u /* attempts that a flush makes while something is lacking */
+#define LACK_TRIES 500u /* A flush retries this often during a resource shortage. */
 
 void rguard_wal_hold(rguard_wal *w, uint64_t index)
 {
@@ -216,7 +217,8 @@ static bool idle(const rguard_wal *w)
            !w->options.read_only && !w->damaged;
 }
 
-/* What was acknowledged last is not yet on record, and a MARK would not have to wait for room. */
+/* Returns true if no batch on disk records the latest acknowledgement yet, and a MARK could be
+ * written without waiting for space. */
 static bool mark_wanted(const rguard_wal *w)
 {
     return w->recorded_lsn < w->acked_lsn && w->last.lsn != 0 && w->last.type != WAL_MARK &&
@@ -237,7 +239,7 @@ static int reap(rguard_wal *w, bool wait)
     return rc < 0 ? rc : 0;
 }
 
-/* The high-water mark goes first, because the factory may have work for a long time. */
+/* The high-water mark goes first, because the preallocator may have jobs for a long time. */
 static void start_background_work(rguard_wal *w)
 {
     rguard__wal_high_water_turn(w);
@@ -264,14 +266,15 @@ int rguard_wal_process(rguard_wal *w)
     return w->poisoned != 0 ? RGUARD_EPOISONED : 0;
 }
 
-/* ---- waiting here ---- */
+/* ---- blocking ---- */
 
 static bool is_put_off(const rguard_wal *w)
 {
     return w->put_off && !w->factory.waiting;
 }
 
-/* Lets time pass until the next attempt; a simulated clock does not move by waiting. */
+/* Sleeps until a deferred batch may be retried. With a simulated clock it does not sleep, because
+ * that would not advance the clock. */
 static void sit_out(rguard_wal *w)
 {
     if (w->disk->ops->now_ms == NULL) {
@@ -280,8 +283,8 @@ static void sit_out(rguard_wal *w)
     w->again_ms = 0;
 }
 
-/* What callbacks append meanwhile may wait: there would be no end to it. Nor is there to a lack, if
- * it is the caller who holds what is lacking. */
+/* The flush does not wait for what callbacks append meanwhile, or it might never end. For the same
+ * reason it limits its retries during a shortage: the caller may be holding the resource. */
 int rguard__wal_drain(rguard_wal *w, bool until_full)
 {
     if (w->lane != NULL) {

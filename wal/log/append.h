@@ -2,32 +2,41 @@
 #ifndef RGUARD_WAL_LOG_APPEND_H
 #define RGUARD_WAL_LOG_APPEND_H
 
-/* A request is one call of rguard_wal_append(), or a batch without records. append.c queues it,
- * batch.c writes it, and append.c runs its callback. */
+/* The queue of requests. append.c queues a request, batch.c writes it, and append.c runs its
+ * callback. */
 #include <raftguard/wal.h>
 
 #include <errno.h>
 
+/* A request is one call of rguard_wal_append(), or one control batch. */
 struct wal_request
 {
     struct wal_request *next;
-    uint32_t type; /* enum wal_batch_type */
+    /* The type is an enum wal_batch_type. */
+    uint32_t type;
     int status;
-    struct rguard_wal_record *records; /* array kept and reused with the node */
+    /* A copy of the caller's array. It stays allocated when the request is reused. */
+    struct rguard_wal_record *records;
     size_t n, capacity;
-    size_t taken;        /* records that are durable */
-    uint64_t visible_to; /* a truncation that was queued later hides records above */
+    /* The number of the request's records that are durable. A large request spans several
+     * batches. */
+    size_t taken;
+    /* Records above this index never enter the log's index, because a later truncation has removed
+     * them. */
+    uint64_t visible_to;
     uint64_t arg_index, arg_term;
     rguard_wal_append_cb cb;
     void *user;
 };
 
+/* A FIFO queue of requests. */
 struct wal_queue
 {
     struct wal_request *head;
     struct wal_request *tail;
 };
 
+/* Adds @r at the tail of @q. */
 static inline void enqueue(struct wal_queue *q, struct wal_request *r)
 {
     r->next = NULL;
@@ -35,6 +44,7 @@ static inline void enqueue(struct wal_queue *q, struct wal_request *r)
     q->tail = r;
 }
 
+/* Removes and returns the head of @q, or returns NULL if it is empty. */
 static inline struct wal_request *dequeue(struct wal_queue *q)
 {
     struct wal_request *r = q->head;
@@ -44,18 +54,19 @@ static inline struct wal_request *dequeue(struct wal_queue *q)
     return r;
 }
 
-/* Descriptors or memory are lacking, which passes. */
+/* Returns true if @err is a shortage of file descriptors or memory, which is likely to pass. */
 static inline bool is_lack(int err)
 {
     return err == -EMFILE || err == -ENFILE || err == -ENOMEM;
 }
 
+/* Returns true if @err means that the disk, the quota or the limit on file size is exhausted. */
 static inline bool is_full(int err)
 {
     return err == -ENOSPC || err == -EDQUOT || err == -EFBIG;
 }
 
-/* Between two attempts to begin a batch while something is lacking. */
+/* During a resource shortage, the attempts to start a batch are this many milliseconds apart. */
 #define WAL_LACK_MS 20u
 
 #endif

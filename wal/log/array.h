@@ -4,8 +4,8 @@
 
 #include <stdlib.h>
 
-/* The array @v, which holds @n elements of @size bytes, with room for one more. NULL: no memory,
- * and @v is as it was. */
+/* Makes space for one more element in the array @v, which holds @n elements of @size bytes. Returns
+ * the array, which may have moved. Returns NULL if memory is short, and @v is then unchanged. */
 static inline void *room_for_one(void *v, size_t n, size_t *capacity, size_t size)
 {
     if (n < *capacity) {

@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* One batch on its way to the disk. What is queued is measured (about 1 MiB at most; a larger
- * record alone), encoded, and given to the disk as one durable write. When that is over, its
- * records enter the index and its requests are done. What arrives meanwhile goes into the next.
- * The first batch of a segment also waits for the high-water mark (high_water.c).
+/* Group commit: one batch on its way to the disk. The queued records are measured (about 1 MiB at
+ * most; a larger record alone), encoded, and given to the disk as one durable write. When that is
+ * complete, its records enter the index and its requests are done. What arrives meanwhile goes into
+ * the next batch. The first batch of a segment also waits for the high-water mark (high_water.c).
  *
  * What a failure means depends on whether the kernel has been given anything:
  *
- *     not yet, descriptors or memory are lacking    put off: the queue waits
- *     not yet, the disk is full                     refused: the queue is sent back; or put off
+ *     not yet, short of descriptors or memory       deferred: the queue waits
+ *     not yet, the disk is full                     refused: the appends fail; or deferred
  *     anything else                                 poisoned: nothing is written any more
  *
  * Invariant: one write is in flight at a time, and one that has failed is never tried again,
@@ -19,9 +19,10 @@
 
 #include <stdlib.h>
 
-#define BATCH_BODY (1024u * 1024u) /* records and tables that are put into one batch */
-#define LACK_LIMIT 1500u /* turns of WAL_LACK_MS, after which a lack is not going to pass */
-#define FULL_TURNS 5u    /* between two attempts when the disk is full */
+#define BATCH_BODY (1024u * 1024u) /* A batch takes at most this much of records and table rows. */
+/* After this many retries, WAL_RETRY_MS apart, a shortage counts as permanent. */
+#define LACK_LIMIT 1500u
+#define FULL_TURNS 5u /* On a full disk, retries are this many times WAL_RETRY_MS apart. */
 
 static void on_written(void *user, int status);
 static bool put_off(rguard_wal *w, int err);
@@ -30,17 +31,18 @@ static void give_up(rguard_wal *w, int err);
 
 /* ---- measuring and encoding ---- */
 
-/* Records and tables that go into one batch: only a record that is larger by itself needs a segment
- * that is larger than usual. */
+/* Returns how many bytes of records and table rows go into one batch. The batch then fits into a
+ * segment of the usual size; only a single record that is larger needs a larger segment. */
 static uint64_t body_limit(const rguard_wal *w)
 {
     uint64_t usable = w->options.segment_bytes - WAL_OVERHEAD;
-    uint64_t overhead = WAL_BLOCK + usable / 64; /* header, sector array, rounding */
+    uint64_t overhead = WAL_BLOCK + usable / 64; /* This covers header, sector CRCs and rounding. */
     uint64_t limit = usable > overhead ? usable - overhead : 0;
     return limit < BATCH_BODY ? limit : BATCH_BODY;
 }
 
-/* How many records fit: whole queue up to the limit, at least one, DATA requests in a row. */
+/* Sets the record count and payload length of @h. It takes records from consecutive DATA requests
+ * at the head of the queue up to body_limit(), but at least one. */
 static void measure(rguard_wal *w, struct wal_batch_header *h)
 {
     const uint64_t limit = body_limit(w);
@@ -65,7 +67,7 @@ static void measure(rguard_wal *w, struct wal_batch_header *h)
     h->payload_length = (uint32_t)payload;
 }
 
-/* The next batch's header, but for what encoding fills in. */
+/* Returns the header of the next batch, without the fields that encoding fills in. */
 static struct wal_batch_header next_header(rguard_wal *w)
 {
     const struct wal_request *r = w->queue.head;
@@ -106,7 +108,7 @@ static void encode(rguard_wal *w, struct wal_batch_header *h)
 
 /* ---- writing ---- */
 
-/* A planted bug: the callbacks of a batch before it is written. */
+/* This bug is planted for tests: it runs the callbacks of a batch before the batch is written. */
 static void acknowledge_early(rguard_wal *w)
 {
     struct wal_request *r = w->queue.head;
@@ -156,7 +158,8 @@ static int start(rguard_wal *w, struct wal_batch_header *h, uint64_t bytes)
     if (rc != 0) {
         return rc;
     }
-    rc = rguard__wal_meta_clean(w, false); /* before the first batch after a clean close */
+    /* This writes only before the first batch after a clean close. */
+    rc = rguard__wal_meta_clean(w, false);
     if (rc != 0) {
         return rc;
     }
@@ -191,7 +194,7 @@ void rguard__wal_submit(rguard_wal *w, bool last_try)
     uint64_t bytes = rguard__wal_batch_bytes(h.n_records, h.payload_length);
     int rc = rguard__wal_segment_room(w, bytes);
     if (rc == WAL_WAIT) {
-        w->batch_requests = 0; /* it is measured anew when there is room */
+        w->batch_requests = 0; /* The batch is measured again when the spare is ready. */
         return;
     }
     if (rc == 0) {
@@ -205,7 +208,7 @@ void rguard__wal_submit(rguard_wal *w, bool last_try)
     }
 }
 
-/* ---- the write is over ---- */
+/* ---- completion ---- */
 
 static void commit_records(rguard_wal *w)
 {
@@ -226,14 +229,14 @@ static void commit_records(rguard_wal *w)
     w->stats.records += w->batch.n_records;
 }
 
-/* The batch is durable. */
+/* Moves the records of the durable batch into the index, and its finished requests to `done`. */
 static void commit(rguard_wal *w)
 {
     commit_records(w);
     for (size_t i = 0; i < w->batch_requests; i++) {
         struct wal_request *r = w->queue.head;
         if (r->taken < r->n) {
-            break; /* the rest of it goes into the next batch */
+            break; /* The rest of this request goes into the next batch. */
         }
         enqueue(&w->done, dequeue(&w->queue));
     }
@@ -249,7 +252,8 @@ static void commit(rguard_wal *w)
     w->idle_since_ms = rguard__wal_now_ms(w);
 }
 
-/* A planted bug, for libraft's defects D1 and D2: a failed write is no worse than a full disk. */
+/* This bug is planted for tests, to imitate libraft's defects D1 and D2: the log goes on after a
+ * failed write as it does after a full disk. */
 static bool goes_on(void)
 {
     return RGUARD_TEST_OFF("d1") || RGUARD_TEST_OFF("d2");
@@ -307,11 +311,13 @@ bool rguard_wal_is_full(const rguard_wal *w)
     return w->put_off && is_full(w->stats.segment_error);
 }
 
-/* Nothing of the batch has happened: it is measured and built anew. */
+/* Defers the next batch after a shortage, or on a full disk if appends are to wait. Nothing of the
+ * batch has been written, so it is built anew later. Returns false if @err cannot be waited out. */
 static bool put_off(rguard_wal *w, int err)
 {
     bool full = w->waits_for_room && !w->closing && is_full(err);
-    unsigned turns = full ? FULL_TURNS : 1; /* to make a segment again writes most of it */
+    /* A retry on a full disk is costly: it zeroes most of a segment again. */
+    unsigned turns = full ? FULL_TURNS : 1;
     w->lacks += !full;
     if (w->poisoned != 0 || (!is_lack(err) && !full) || w->lacks > LACK_LIMIT ||
         RGUARD_TEST_OFF("lack")) {
@@ -324,9 +330,9 @@ static bool put_off(rguard_wal *w, int err)
     return true;
 }
 
-/* The next batch has no room on the disk, or has waited too long. Everything queued goes back to
- * its owners, unless something of it has happened already: a request of which a part is durable, or
- * a truncation, which readers have seen. */
+/* Fails all queued requests with @err without poisoning the log, because the disk is full or a
+ * shortage has lasted too long. Returns false if part of the queue has already taken effect: a
+ * request that is partly durable, or a truncation, which readers have seen. */
 static bool refuse_queue(rguard_wal *w, int err)
 {
     if (w->poisoned != 0 || (!is_full(err) && !is_lack(err) && !goes_on())) {
@@ -340,7 +346,8 @@ static bool refuse_queue(rguard_wal *w, int err)
     rguard__wal_fail_queue(w, SIZE_MAX, err);
     w->refused = err;
     w->refusals++;
-    w->idle_since_ms = rguard__wal_now_ms(w); /* or a MARK would be tried again without a pause */
+    /* Otherwise a MARK would be retried without a pause. */
+    w->idle_since_ms = rguard__wal_now_ms(w);
     w->lacks = 0;
     w->tail_index = w->base_index;
     w->tail_term = w->base_term;

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Encoding and checking of what is on disk; log/format.h draws it. No I/O here.
+/* Encodes and checks the on-disk format that log/format.h describes. This file does no I/O.
  *
- * Invariant: nothing read from disk is believed before the CRC that covers it matched, and no
- * length is used before it was held against the room that is really there. */
+ * Invariant: nothing read from disk is trusted before the CRC that covers it has matched, and no
+ * length is used before it has been checked against the space that is really there. */
 #include "wal/log/format.h"
 
 #include <raftguard/crc32c.h>
@@ -36,7 +36,7 @@ uint32_t rguard__wal_seed(const struct wal_place *place)
 
 /* ---- headers of one sector ---- */
 
-/* All three headers begin alike: magic, version, CRC. */
+/* Segment, batch and metadata headers all begin with these fields. */
 struct prefix
 {
     uint64_t magic;
@@ -144,7 +144,8 @@ static uint64_t table_offset(uint64_t length)
 
 uint64_t rguard__wal_batch_bytes(uint64_t n, uint64_t payload)
 {
-    /* The sector array grows with the length that it is part of: 1/128 of it, so this ends. */
+    /* The array of sector CRCs is part of the length, and grows with it. It takes only 1/128 of the
+     * length, so the loop converges. */
     uint64_t body = n * sizeof(struct wal_table_row) + payload;
     uint64_t length = WAL_BLOCK;
     for (;;) {
@@ -196,7 +197,7 @@ bool rguard__wal_follows(const struct wal_batch_header *h, const struct wal_batc
             h->prev_lsn == prev->stands_lsn && h->prev_header_crc == prev->stands_crc);
 }
 
-/* A sector's CRC leaves out what belongs to the headers and to the array itself. */
+/* Returns the CRC of sector @i, leaving out the headers and the array of sector CRCs itself. */
 static uint32_t sector_crc(const uint8_t *buf, uint32_t length, uint32_t i, uint32_t seed)
 {
     uint64_t from = (uint64_t)i * WAL_SECTOR, to = from + WAL_SECTOR;
@@ -251,7 +252,8 @@ void rguard__wal_encode_put(struct wal_encoder *e, const struct rguard_wal_recor
         memcpy(e->buf + e->offset, record->data, record->len);
         memset(e->buf + e->offset + record->len, 0, padded - record->len);
     }
-    /* Of the copy: if the caller's buffer changes under us, log and table still agree. */
+    /* The CRC is taken of the copy, so that data and table agree even if the caller's buffer
+     * changes. */
     t->crc = rguard_crc32c(0, e->buf + e->offset, record->len);
     if ((e->header->flags & WAL_STANDS_IN) == 0) {
         if (e->n == 0) {
@@ -295,8 +297,8 @@ static bool sectors_ok(const uint8_t *buf, const struct wal_batch_header *h, uin
     return same(h->sectors_crc, rguard_crc32c(seed, sector_array(buf), bytes));
 }
 
-/* Indexes without a gap, terms that never fall, lengths and offsets that add up. The records of a
- * batch that stands in are a part of its range. */
+/* Returns true if the table has consecutive indexes, terms that never decrease, and lengths and
+ * offsets that add up. The records of a stand-in batch may be only a part of its range. */
 static bool table_sane(const uint8_t *buf, const struct wal_batch_header *h)
 {
     const struct wal_table_row *t = rguard__wal_batch_table(buf, h);
@@ -330,7 +332,8 @@ bool rguard__wal_header_sane(const struct wal_batch_header *h, uint64_t room)
     bool data = h->type == WAL_DATA, stands_in = (h->flags & WAL_STANDS_IN) != 0;
     uint64_t need = rguard__wal_batch_bytes(h->n_records, h->payload_length);
     if (stands_in) {
-        /* The array grows with the length that is given. */
+        /* A stand-in batch has a given length, which determines the size of its array of sector
+         * CRCs. */
         need = table_offset(h->length) + h->n_records * sizeof(struct wal_table_row) +
                h->payload_length;
     }
@@ -384,9 +387,9 @@ enum wal_found rguard__wal_batch_check(const uint8_t *buf, const struct wal_plac
     return WAL_GARBAGE;
 }
 
-/* When the array itself is damaged, the sectors that hold it are judged by whether they are zero,
- * and a CRC that lies in a zeroed one says nothing about its sector. An array that is damaged
- * although none of its sectors is zero has rotted. */
+/* If the array of sector CRCs is itself damaged, the sectors that hold it are judged by whether
+ * they are zero, and a CRC in a zeroed sector says nothing. If the array is damaged although none
+ * of its sectors is zero, that is bit rot. */
 void rguard__wal_batch_sectors(const uint8_t *buf, const struct wal_batch_header *h,
                                uint8_t *states)
 {

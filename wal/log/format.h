@@ -8,7 +8,7 @@
 
 #include <raftguard/wal.h>
 
-/* The format on disk, version 2. Little endian, 4096-byte blocks.
+/* The on-disk format of the log, version 2. It is little endian, in blocks of 4096 bytes.
  *
  *     directory   lock  meta  00000000000000000001.wal  00000000000000000002.wal  ...
  *
@@ -23,51 +23,55 @@
  *                 +--------+---------------+----------------+----------------+----------+-------+
  *                 header_crc  its own CRC     sectors_crc      table_crc       payload_crc to 4096
  *
- * An LSN is a byte address in the log: LSN = segment.first_lsn + offset in the segment's file, and
- * the next segment starts where this one ends. Both are known before a segment is used, so the
- * segment header never changes after the file has been made. Its second copy is written first.
+ * A log sequence number (LSN) is a byte address in the log: LSN = segment.first_lsn + offset in the
+ * segment's file, and the next segment starts where this one ends. Both are known before a segment
+ * is used, so the segment header never changes after the file has been made. Its second copy is
+ * written first.
  *
  * A batch is valid if and only if
- *   - header_crc is the CRC32C of the header, seeded with (UUID, segment, salt, LSN) of the place
- *     where it was found: a block of another file, offset, epoch or log fails here, and the same
- *     check with the seed of its own fields then tells a misplaced block from garbage;
+ *   - header_crc is the CRC32C of the header, seeded with (UUID, segment, salt, LSN) of the
+ *     position where it was found. A block of another offset, file, use of the file or log fails
+ *     here; the same check with the seed of its own fields then tells it from garbage;
  *   - its length lies inside the segment and is exactly what its records need;
  *   - sectors_crc, table_crc and payload_crc match, with the same seed;
  *   - the copy of the predecessor's header is zero (not known) or good, and the one that it names;
- *   - its table describes first_index..last_index without a gap and with terms that never fall.
- * The zeros behind the payload are not part of validity: bad padding is a warning.
+ *   - its table describes first_index..last_index without a gap and with terms that never decrease.
+ * The zeros after the payload are not part of validity: bad padding is a warning.
  *
  * A valid batch belongs to the log if and only if prev_lsn and prev_header_crc are those of the
  * valid batch before it (or those that it stands in for), and it starts where that one ends or at
- * the start of the next segment.
- * Blocks are written once: while a segment is in use, what lies behind the last batch is zero.
+ * the start of the next segment. Blocks are written once: while a segment is in use, what lies
+ * behind the last batch is zero.
  *
  * acked_lsn is the LSN below which every completion callback had returned when the batch was built.
  * There is one write in flight, so a valid batch also proves that its predecessor was complete; and
- * because it holds the predecessor's header, what was there can be told from what is put back:
- * the header has the CRCs of table and payload.
+ * because it holds the predecessor's header, a repair of the predecessor can be verified: that
+ * header has the CRCs of table and payload.
  *
- * A batch that stands in (WAL_STANDS_IN) was written by a repair into a place whose own batches
- * could not be restored to the byte: it takes the whole place, its table may have fewer records
- * than first_index..last_index (the others had become void), and its successor names
- * (stands_lsn, stands_crc) as its predecessor.
+ * A stand-in batch (WAL_STANDS_IN) was written by a repair into a damaged extent whose own batches
+ * could not be restored byte for byte. It fills the whole extent, its table may have fewer records
+ * than first_index..last_index (the others had been truncated or compacted), and its successor
+ * names (stands_lsn, stands_crc) as its predecessor.
  *
- * Other versions keep the place and the rule of magic, version and CRC of all three headers, so
- * that a program can tell "of another release" from "damaged".
+ * Other versions keep the offsets and the meaning of magic, version and CRC in all three headers,
+ * so that a program can tell "of another release" from "damaged".
  *
- * Metadata has version 2 until it says something of the cluster, and 3 from then on: a release that
- * knows nothing of clusters would vote where it must not, and refuses version 3. */
+ * Metadata has version 2 until it holds member state (struct rguard_wal_member), and 3 from then
+ * on: a release that knows nothing of clusters would vote where it must not, and refuses version
+ * 3. */
 
 _Static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "the format is the host's byte order");
 
 #define WAL_VERSION     2u
-#define WAL_META_MEMBER 3u /* of metadata that says something of the cluster */
+#define WAL_META_MEMBER 3u /* Metadata that holds member state has this version. */
 #define WAL_BLOCK       4096u
 #define WAL_SECTOR      512u
 #define WAL_UUID        16u
-#define WAL_FIRST_BATCH WAL_BLOCK        /* offset of the first batch in a segment */
-#define WAL_OVERHEAD    (2u * WAL_BLOCK) /* of a segment: both copies of its header */
-#define WAL_BATCH_HEAD  512u /* header and predecessor's header: one sector, whole or not there */
+#define WAL_FIRST_BATCH WAL_BLOCK        /* The first batch of a segment is at this offset. */
+#define WAL_OVERHEAD    (2u * WAL_BLOCK) /* The two copies of a segment's header take this much. */
+/* A batch's header and the copy of its predecessor's fill one sector, so they are written
+ * atomically. */
+#define WAL_BATCH_HEAD 512u
 
 #define WAL_SEGMENT_MAGIC 0x4745534c41574752ULL /* "RGWALSEG" */
 #define WAL_BATCH_MAGIC   0x5441424c41574752ULL /* "RGWALBAT" */
@@ -76,43 +80,61 @@ _Static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "the format is the hos
 
 #define WAL_SEGMENT_MIN (WAL_OVERHEAD + WAL_BLOCK)
 #define WAL_SEGMENT_MAX (1024ULL * 1024 * 1024)
-#define WAL_RECORD_MAX  (256ULL * 1024 * 1024) /* what max_record_bytes may be set to */
+/* The option max_record_bytes may be at most this. */
+#define WAL_RECORD_MAX (256ULL * 1024 * 1024)
 
+/* The header of a segment file, which is stored in both its first and its last block. */
 struct wal_segment_header
 {
     uint64_t magic;
     uint32_t version;
-    uint32_t crc; /* of these 512 bytes with crc = 0 */
+    /* The CRC32C of these 512 bytes, computed with this field 0. */
+    uint32_t crc;
     uint32_t block_size;
     uint32_t reserved0;
     uint8_t uuid[WAL_UUID];
     uint64_t node_id;
-    uint64_t sequence;  /* 1, 2, ...; also the file's name */
-    uint64_t salt;      /* random, new for every file that is made */
-    uint64_t first_lsn; /* LSN of byte 0 of this file */
-    uint64_t bytes;     /* size of the file */
+    /* The number of the segment, counted from 1. It is also the file's name. */
+    uint64_t sequence;
+    /* A random number that is new each time a file is created or recycled, so that old batches in
+     * it fail their CRCs. */
+    uint64_t salt;
+    /* The LSN of byte 0 of this file. */
+    uint64_t first_lsn;
+    /* The size of the file in bytes. */
+    uint64_t bytes;
     uint8_t reserved[432];
 };
 
 enum wal_batch_type {
-    WAL_DATA = 1, /* records */
-    WAL_MARK,     /* nothing: its acked_lsn says that what precedes it was acknowledged */
-    WAL_CLOSE,    /* the last batch of a clean close */
-    WAL_TRUNC,    /* records from arg_index on are void */
-    WAL_RESET,    /* all records are void; the log goes on after (arg_index, arg_term) */
+    /* A DATA batch holds records. */
+    WAL_DATA = 1,
+    /* A MARK batch is empty. Its acked_lsn proves that the batch before it was acknowledged. */
+    WAL_MARK,
+    /* A CLOSE batch is empty, and is the last batch after a clean close. */
+    WAL_CLOSE,
+    /* A TRUNC batch removes the records from arg_index on. */
+    WAL_TRUNC,
+    /* A RESET batch removes all records. The log continues after (arg_index, arg_term). */
+    WAL_RESET,
     WAL_TYPE_MAX
 };
 
-#define WAL_STANDS_IN 1u /* flags */
+/* This bit of a batch's `flags` marks a stand-in batch, which a repair has written. */
+#define WAL_STANDS_IN 1u
 
+/* The header of a batch, which is the unit of one durable write. */
 struct wal_batch_header
 {
     uint64_t magic;
     uint32_t version;
-    uint32_t header_crc; /* of these 256 bytes with header_crc = 0 */
+    /* The seeded CRC32C of these 256 bytes, computed with this field 0. */
+    uint32_t header_crc;
     uint32_t type;
     uint32_t n_records;
-    uint32_t length; /* whole blocks, header and padding included */
+    /* The length of the batch in bytes, with header and padding. It is a multiple of the block
+     * size. */
+    uint32_t length;
     uint32_t payload_length;
     uint32_t sectors_crc;
     uint32_t table_crc;
@@ -122,57 +144,76 @@ struct wal_batch_header
     uint64_t segment;
     uint64_t salt;
     uint64_t lsn;
+    /* Everything below this LSN had been acknowledged when the batch was built. */
     uint64_t acked_lsn;
-    uint64_t first_index, last_index; /* DATA: of the records; else 0 */
+    /* The range of the records in a DATA batch. Both are 0 in other batches. */
+    uint64_t first_index, last_index;
     uint64_t first_term, last_term;
-    uint64_t arg_index, arg_term; /* TRUNC, RESET */
-    uint64_t prev_lsn;            /* predecessor; 0 for the first */
+    /* The arguments of a TRUNC or RESET batch. */
+    uint64_t arg_index, arg_term;
+    /* The LSN of the preceding batch, or 0 in the first batch of the log. */
+    uint64_t prev_lsn;
     uint32_t prev_header_crc;
-    uint32_t stands_crc; /* WAL_STANDS_IN: header_crc and LSN that the successor names; or 0 */
+    /* In a stand-in batch, the header_crc and the LSN by which the next batch names its
+     * predecessor. Otherwise both are 0. */
+    uint32_t stands_crc;
     uint64_t stands_lsn;
-    uint64_t tail_index; /* last index of the log once this batch is in it */
-    uint64_t cut_lsn;    /* of the newest TRUNC or RESET before this batch, 0: none */
-    /* Of the metadata when the batch was built: older metadata is stale. */
+    /* The last index of the log once this batch has been applied to it. */
+    uint64_t tail_index;
+    /* The LSN of the newest TRUNC or RESET batch before this one, or 0 if there is none. */
+    uint64_t cut_lsn;
+    /* The generation of the metadata when the batch was built. Metadata of an older generation is
+     * stale. */
     uint64_t meta_generation;
     uint8_t reserved[64];
 };
 
-/* A MARK or a CLOSE can be lost without any difference to the records. */
+/* Returns false for MARK and CLOSE batches, whose loss makes no difference to the records. */
 static inline bool changes_the_log(const struct wal_batch_header *h)
 {
     return h->type != WAL_MARK && h->type != WAL_CLOSE;
 }
 
+/* One row of a batch's record table describes one record. */
 struct wal_table_row
 {
     uint64_t index;
     uint64_t term;
     uint32_t type;
     uint32_t len;
-    uint32_t crc;    /* CRC32C of the data, not seeded: it travels */
-    uint32_t offset; /* of the data from the start of the batch */
+    /* The CRC32C of the data. It is not seeded, so that every node has the same value. */
+    uint32_t crc;
+    /* The offset of the data from the start of the batch. */
+    uint32_t offset;
 };
 
-/* One of four slots of the file meta, each in its own block. Generation g is written to slots
- * 2g % 4 and (2g + 1) % 4, one durable write after the other. */
+/* The metadata: term, vote and the bounds of the log. The file `meta` has four slots for it, each
+ * in its own block. Generation g is written to slots 2g % 4 and (2g + 1) % 4, one durable write
+ * after the other. */
 struct wal_meta
 {
     uint64_t magic;
     uint32_t version;
-    uint32_t crc; /* of these 512 bytes with crc = 0, seeded with the slot number */
+    /* The CRC32C of these 512 bytes, seeded with the slot number and computed with this field 0. */
+    uint32_t crc;
     uint32_t slot;
-    uint32_t clean; /* 1: CLOSE is the last batch of the log */
+    /* The clean flag is 1 while CLOSE is the last batch of the log. */
+    uint32_t clean;
     uint8_t uuid[WAL_UUID];
     uint64_t node_id;
     uint64_t generation;
     uint64_t term;
     uint64_t vote;
-    uint64_t acked_lsn;     /* when this generation was written */
-    uint64_t first_segment; /* segments below are leftovers of a prefix truncation */
-    uint64_t base_index;    /* records up to here are forgotten, as of base_lsn */
+    /* The log was durable up to this LSN when this generation was written. */
+    uint64_t acked_lsn;
+    /* The first segment that is needed. Lower ones are left over from a prefix truncation. */
+    uint64_t first_segment;
+    /* The records up to this index have been compacted away. base_lsn is the end of the log at that
+     * time. */
+    uint64_t base_index;
     uint64_t base_term;
     uint64_t base_lsn;
-    /* version 3: struct rguard_wal_member */
+    /* In version 3, these are the fields of struct rguard_wal_member. */
     uint64_t cluster, former, returning, company, proposed;
     uint8_t reserved[360];
 };
@@ -180,16 +221,19 @@ struct wal_meta
 #define WAL_META_SLOTS 4u
 #define WAL_META_BYTES (WAL_META_SLOTS * WAL_BLOCK)
 
-/* A high-water mark (high_water.c). Two blocks behind the slots of the file meta are written in
- * turn. Releases 0.1 and 0.2 neither make them nor read them. */
+/* A high-water mark says how far the log was durable (high_water.c). Marks are written alternately
+ * to two blocks after the slots of the file `meta`. Releases 0.1 and 0.2 neither write nor read
+ * them. */
 struct wal_high_water_mark
 {
     uint64_t magic;
     uint32_t version;
-    uint32_t crc; /* of these 512 bytes with crc = 0 */
+    /* The CRC32C of these 512 bytes, computed with this field 0. */
+    uint32_t crc;
     uint8_t uuid[WAL_UUID];
-    uint64_t generation; /* The mark is void beside any other generation of the metadata. */
-    uint64_t lsn;        /* Every batch below this LSN was durable. */
+    /* The mark counts only while the metadata has this generation. */
+    uint64_t generation;
+    uint64_t lsn; /* Every batch below this LSN was durable. */
     uint8_t reserved[464];
 };
 
@@ -197,6 +241,7 @@ struct wal_high_water_mark
 #define WAL_HIGH_WATER_BYTES (WAL_HIGH_WATER_SLOTS * WAL_BLOCK)
 #define WAL_META_FILE_BYTES  (WAL_META_BYTES + WAL_HIGH_WATER_BYTES)
 
+/* Asserts the offset of a field on disk at compile time. */
 #define WAL_AT(type, member, at) \
     _Static_assert(offsetof(struct type, member) == (at), #type "." #member)
 WAL_AT(wal_segment_header, magic, 0);
@@ -281,101 +326,126 @@ WAL_AT(wal_high_water_mark, lsn, 40);
 WAL_AT(wal_high_water_mark, reserved, 48);
 _Static_assert(sizeof(struct wal_high_water_mark) == 512, "a high-water mark is one sector");
 
-/* What a header in front of us turns out to be. */
+/* The result of checking a header: good, all zeros, good but of another format version, or
+ * damaged. */
 enum wal_header_state { WAL_HEADER_OK, WAL_HEADER_ZERO, WAL_HEADER_OTHER, WAL_HEADER_BAD };
 
-/* What lies at a place of the log. */
+/* What rguard__wal_batch_check() has found at a position of the log. */
 enum wal_found {
+    /* The batch is valid. */
     WAL_VALID,
-    WAL_BODY_BAD,  /* the header is good, so length and identity are known */
-    WAL_NOTHING,   /* the first sector is all zero */
-    WAL_MISPLACED, /* a good header that belongs to another place, epoch or log */
-    WAL_OTHER,     /* a good header of another version */
+    /* The header is good, so length and identity are known, but the rest of the batch is
+     * damaged. */
+    WAL_BODY_BAD,
+    /* The first sector is all zeros. */
+    WAL_NOTHING,
+    /* The header is good, but belongs to another position, an earlier use of the file, or another
+     * log. */
+    WAL_MISPLACED,
+    /* The header is good, but has another format version. */
+    WAL_OTHER,
+    /* The bytes are neither zeros nor a usable header. */
     WAL_GARBAGE
 };
 
-/* Where a batch is, or is going to be. */
+/* The position at which a batch is, or is going to be. It seeds the batch's CRCs. */
 struct wal_place
 {
     const uint8_t *uuid;
     uint64_t segment;
     uint64_t salt;
     uint64_t lsn;
-    uint64_t room; /* bytes from here to the end of the segment */
+    /* The number of bytes from this position to the end of the segment's space for batches. */
+    uint64_t room;
 };
 
-/* State of one 512-byte sector of a batch whose header is good. */
+/* The state of one 512-byte sector of a batch whose header is good. It is UNKNOWN if the sector's
+ * CRC is lost, and ROTTEN if it is damaged and not zero (bit rot). */
 enum wal_sector { WAL_SECTOR_GOOD, WAL_SECTOR_UNKNOWN, WAL_SECTOR_ZEROED, WAL_SECTOR_ROTTEN };
 
+/* Returns the seed for the CRCs of a batch at @pos. */
 uint32_t rguard__wal_seed(const struct wal_place *place);
+/* Returns true if all @len bytes are zero. */
 bool rguard__wal_is_zero(const void *data, size_t len);
 
+/* Fills in the magic, version, block size and CRC of a segment header. */
 void rguard__wal_segment_seal(struct wal_segment_header *h);
+/* Copies the segment header in @block to @out, and checks it. */
 enum wal_header_state rguard__wal_segment_check(const void *block, struct wal_segment_header *out);
 
+/* Fills in the magic, version and CRC of a metadata slot. */
 void rguard__wal_meta_seal(struct wal_meta *m);
+/* Copies the metadata in @block to @out, and checks that it is good and belongs in @slot. */
 enum wal_header_state rguard__wal_meta_check(const void *block, uint32_t slot,
                                              struct wal_meta *out);
 
-/* Fills @block with a high-water mark at @lsn that counts beside @meta. */
+/* Fills @block with a high-water mark at @lsn for the generation of @meta. */
 void rguard__wal_high_water_encode(uint8_t *block, const struct wal_meta *meta, uint64_t lsn);
-/* Sets *@lsn to the mark in @block, or to 0 if it has none that counts beside @meta. Returns false
- * if the block is damaged. */
+/* Sets *@lsn to the high-water mark in @block, or to 0 if it has none for the generation of @meta.
+ * Returns false if the block is damaged. */
 bool rguard__wal_high_water_decode(const uint8_t *block, const struct wal_meta *meta,
                                    uint64_t *lsn);
 
-/* What a record of @len bytes takes of the payload of a batch. */
+/* Returns the space that a record of @len bytes takes in the payload of a batch. */
 static inline uint64_t padded_len(uint32_t len)
 {
     return (len + 7ULL) & ~7ULL;
 }
 
-/* Bytes of a batch of @n records whose 8-aligned payloads add up to @payload. */
+/* Returns the length of a batch of @n records whose 8-aligned payloads add up to @payload. */
 uint64_t rguard__wal_batch_bytes(uint64_t n, uint64_t payload);
 
-/* Encoding: start() zeroes @buf and lays it out for h->n_records and h->payload_length (it sets
- * h->length, unless the batch stands in: then it is given); follow() makes it the successor of
- * @prev (lsn 0: there is none); put() adds records in order; finish() computes every CRC and stores
- * the header. */
+/* An encoder builds one batch in a buffer, with the four functions below in their order. */
 struct wal_encoder
 {
     uint8_t *buf;
     struct wal_batch_header *header;
     struct wal_table_row *table;
-    uint32_t n;      /* records put so far */
-    uint32_t offset; /* where the next payload goes */
+    /* The number of records that have been added so far. */
+    uint32_t n;
+    /* The offset in the batch at which the next record's data goes. */
+    uint32_t offset;
 };
+/* Lays @buf out for h->n_records and h->payload_length, and zeroes all but the payload. It sets
+ * h->length, except for a stand-in batch, whose length is given. */
 void rguard__wal_encode_start(struct wal_encoder *e, uint8_t *buf, struct wal_batch_header *h);
+/* Makes the batch the successor of @prev. For the first batch of a log, prev->lsn is 0. */
 void rguard__wal_encode_follow(struct wal_encoder *e, const struct wal_batch_header *prev);
+/* Adds the next record, and copies its data. */
 void rguard__wal_encode_put(struct wal_encoder *e, const struct rguard_wal_record *record);
+/* Computes every CRC for the position @pos, and stores the header in the buffer. */
 void rguard__wal_encode_finish(struct wal_encoder *e, const struct wal_place *place);
 
-/* Looks at @buf, which holds place->room readable bytes. Fills @h for every answer with a good
- * header. */
+/* Checks the batch at @buf, which must have pos->space readable bytes. @h is valid for every result
+ * that implies a good header. */
 enum wal_found rguard__wal_batch_check(const uint8_t *buf, const struct wal_place *place,
                                        struct wal_batch_header *h);
 
-/* Lengths, counts and type of a header with a good CRC go together and fit into @room bytes. */
+/* Returns true if the lengths, counts and type in @h are consistent, and the batch fits into @space
+ * bytes. */
 bool rguard__wal_header_sane(const struct wal_batch_header *h, uint64_t room);
 
-/* The copy of the predecessor's header in the batch at @buf. false: absent or damaged. */
+/* Reads the copy of the predecessor's header from the batch at @buf. Returns false if it is absent
+ * or damaged. */
 bool rguard__wal_batch_prev(const uint8_t *buf, const struct wal_batch_header *h,
                             struct wal_batch_header *prev);
 
-/* Does @h name @prev, or what @prev stands in for, as its predecessor? */
+/* Returns true if @h names @prev, or the batch that @prev stands in for, as its predecessor. */
 bool rguard__wal_follows(const struct wal_batch_header *h, const struct wal_batch_header *prev);
 
+/* Returns the record table of the batch at @buf, whose header is @h. */
 const struct wal_table_row *rguard__wal_batch_table(const uint8_t *buf,
                                                     const struct wal_batch_header *h);
 
-/* State (enum wal_sector) of each of the h->length / 512 sectors of the batch at @buf, whose header
- * @h is good. */
+/* Fills @states with an enum wal_sector for each of the h->length / 512 sectors of the batch at
+ * @buf. The header @h must be good. */
 void rguard__wal_batch_sectors(const uint8_t *buf, const struct wal_batch_header *h,
                                uint8_t *states);
 
-/* false when the bytes behind the payload are not zero. */
+/* Returns true if the padding after the payload is all zeros. */
 bool rguard__wal_batch_padding_ok(const uint8_t *buf, const struct wal_batch_header *h);
 
+/* Returns the name of an enum wal_batch_type, such as "DATA", or "?". */
 const char *rguard__wal_type_name(uint32_t type);
 
 #endif

@@ -5,13 +5,14 @@
  *     segment N        | batch | batch | batch |          segment N + 1    | batch | batch |
  *     mark                             ^ 100 ms later                              ^ at once
  *
- * A mark is written by the disk's helper, 100 ms after the first batch that it does not cover.
- * Appends do not wait for it, and an idle log writes none. The exception is the first batch of a
- * segment: it is acknowledged only when the mark has passed it, so a missing file is always seen.
+ * A mark is written by the disk's worker thread, 100 ms after the first batch that it does not
+ * cover. Appends do not wait for it, and an idle log writes none. The exception is the first batch
+ * of a segment: it is acknowledged only when the mark has passed it, so a missing file is always
+ * seen.
  *
- * A mark counts only beside the generation of the metadata that it names. Every later generation
- * has an acked_lsn that is at least as high, unless the log was cut on purpose. So a cut voids the
- * mark, also when it is made by a release that knows nothing of marks.
+ * A mark counts only while the metadata has the generation that the mark names. Every later
+ * generation has an acked_lsn that is at least as high, unless the log was cut on purpose. So a cut
+ * invalidates the mark, also when it is made by a release that knows nothing of marks.
  *
  * Invariant: a mark never names an LSN that is not durable, so no crash puts it above the log. */
 #include "wal/log/log.h"
@@ -78,7 +79,7 @@ int rguard__wal_high_water_sync(rguard_wal *w)
 void rguard__wal_high_water_wait(rguard_wal *w)
 {
     while (w->high_water.running && w->disk->ops->process(w->disk, 1) > 0) {
-        /* The helper uses the file until its result has been taken. */
+        /* The worker uses the file until its result has been taken. */
     }
 }
 
@@ -94,7 +95,7 @@ static void postpone(rguard_wal *w)
     w->high_water.due_ms = rguard__wal_now_ms(w) + (idle > INTERVAL_MS ? idle : INTERVAL_MS);
 }
 
-/* This function runs on the helper. */
+/* Writes the mark. This function runs on the worker thread. */
 static int write_mark(void *user)
 {
     const rguard_wal *w = user;
@@ -108,8 +109,8 @@ static void on_written(void *user, int status)
     struct wal_high_water *m = &w->high_water;
     m->running = false;
     if (status != 0) {
-        /* A file of an older release has no blocks for marks, and the disk may be full. A new
-         * generation proves as much, and its blocks exist. */
+        /* The file of an older release has no blocks for marks, and the disk may be full. A new
+         * generation of the metadata proves as much as a mark, and its blocks exist. */
         (void)rguard__wal_high_water_sync(w);
         return;
     }

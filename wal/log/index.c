@@ -1,15 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Where every live record is: 32-byte locators, in index order, without gaps, in chunks.
+/* The in-memory index: one 32-byte locator for each record, in index order and without gaps.
  *
  *     dir     | . | . | a | b | c | . | . | . |      a ring of 2^k pointers
  *                       |   |   |
  *                       v   v   v
  *     chunks  [  ..first....][.........][...n   ]    1024 locators each
  *
- * Room is reserved when an append is queued, so that nothing can fail once its bytes are on disk.
- * It grows by a chunk, never by copying what is there: an append that finds the index full waits
- * for one malloc, however long the log is. A chunk whose records were dropped goes to the other
- * end. */
+ * Space is reserved when an append is queued, so that nothing can fail once its bytes are on disk.
+ * The index grows by a chunk and never copies locators, so an append that finds the index full
+ * waits for one malloc, however long the log is. A chunk whose records were dropped is reused at
+ * the other end. */
 #include "wal/log/index.h"
 
 #include <raftguard/testing.h>
@@ -18,8 +18,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define CHUNK   ((size_t)1024) /* locators: 32 KiB */
-#define AT_ONCE 4096u          /* chunks: 128 MiB */
+#define CHUNK   ((size_t)1024) /* A chunk has this many locators, in 32 KiB. */
+#define AT_ONCE 4096u          /* A request for more chunks than this (128 MiB) is probed first. */
 
 static struct wal_locator **dir_slot(const struct wal_index *ix, size_t chunk)
 {
@@ -65,7 +65,8 @@ int rguard__wal_index_reserve(struct wal_index *ix, size_t n)
         return 0;
     }
     if (chunks - ix->chunks > AT_ONCE) {
-        /* A number that was made up: no memory is touched before there is some for all of it. */
+        /* So large a number may come from a damaged header. No memory is touched until one malloc
+         * has shown that all of it can be had. */
         void *all = malloc((chunks - ix->chunks) * CHUNK * sizeof(struct wal_locator));
         if (all == NULL) {
             return -ENOMEM;
@@ -93,7 +94,7 @@ void rguard__wal_index_push(struct wal_index *ix, const struct wal_locator *loc)
 
 void rguard__wal_index_clear(struct wal_index *ix, uint64_t next)
 {
-    /* `skip` stays: what has been reserved is counted from there. */
+    /* `skip` stays as it is, because reserved space is counted from there. */
     ix->n = 0;
     ix->first = next;
 }
@@ -107,7 +108,8 @@ void rguard__wal_index_drop_from(struct wal_index *ix, uint64_t from)
     }
 }
 
-/* The first @n locators go; their chunks follow behind the last one, so that no room is lost. */
+/* Drops the first @n locators. Emptied chunks move behind the last one, so that no reserved space
+ * is lost. */
 static void advance(struct wal_index *ix, size_t n)
 {
     ix->skip += n;

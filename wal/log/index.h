@@ -2,47 +2,61 @@
 #ifndef RGUARD_WAL_LOG_INDEX_H
 #define RGUARD_WAL_LOG_INDEX_H
 
-/* The index: for every record that is part of the log, what it is and where its bytes are. */
+/* The in-memory index says, for every record of the log, what it is and where its data is on
+ * disk. */
 #include "wal/log/format.h"
 
+/* A locator is the index's entry for one record. */
 struct wal_locator
 {
     uint64_t term;
-    uint64_t lsn; /* of the data */
+    /* The LSN of the record's data, or 0 if its position is not known. */
+    uint64_t lsn;
     uint32_t len;
     uint32_t crc;
     uint32_t type;
-    uint32_t fault; /* 0: intact; else it is damaged: number of the fault, from 1 */
+    /* The number of the fault that has damaged the record, counted from 1, or 0 if the record is
+     * intact. */
+    uint32_t fault;
 };
 
-/* Of the record that @row describes in the batch at @batch_lsn. */
+/* Returns the locator of the record that @row describes in the batch at @batch_lsn. */
 static inline struct wal_locator locate(const struct wal_table_row *row, uint64_t batch_lsn)
 {
     return (struct wal_locator){row->term, batch_lsn + row->offset, row->len, row->crc, row->type,
                                 0};
 }
 
-/* Live records first .. first + n - 1, in chunks; index.c draws it. */
+/* The index holds the locators of the records `first` to `first + n - 1`, in chunks. index.c has a
+ * picture. */
 struct wal_index
 {
-    struct wal_locator **dir; /* a ring of 2^k pointers */
+    /* The directory is a ring of pointers to chunks. Its size is a power of two. */
+    struct wal_locator **dir;
     size_t dir_size;
-    size_t front;  /* in dir: the first chunk */
-    size_t chunks; /* that there are */
-    size_t skip;   /* locators of the first chunk before `first` */
+    /* The position of the first chunk in `dir`. */
+    size_t front;
+    /* The number of chunks that are allocated. */
+    size_t chunks;
+    /* The number of unused locators in the first chunk, before the one for `first`. */
+    size_t skip;
     size_t n;
     uint64_t first;
 };
 
-/* Makes room for @n more, so that as many pushes cannot fail. */
+/* Allocates space for @n more locators, so that as many pushes cannot fail. */
 int rguard__wal_index_reserve(struct wal_index *ix, size_t n);
+/* Appends a locator, for which space must have been reserved. */
 void rguard__wal_index_push(struct wal_index *ix, const struct wal_locator *loc);
-/* Forgets every record; the one that is pushed next has the index @next. */
+/* Drops every locator. The one that is pushed next is for the record @next. */
 void rguard__wal_index_clear(struct wal_index *ix, uint64_t next);
+/* Drops the locators of the records from @from on. */
 void rguard__wal_index_drop_from(struct wal_index *ix, uint64_t from);
+/* Drops the locators of the records up to and including @upto. */
 void rguard__wal_index_drop_upto(struct wal_index *ix, uint64_t upto);
-/* NULL: no such record. */
+/* Returns the locator of record @index, or NULL if there is no such record. */
 struct wal_locator *rguard__wal_index_get(const struct wal_index *ix, uint64_t index);
+/* Frees the memory of @ix, and leaves it empty. */
 void rguard__wal_index_free(struct wal_index *ix);
 
 #endif

@@ -2,27 +2,30 @@
 #ifndef RGUARD_WAL_LOG_LOG_H
 #define RGUARD_WAL_LOG_LOG_H
 
-/* The room log: a log that is whole and in use. It appends, truncates, reads and keeps the vote.
+/* The module log operates an intact, open log: it appends, truncates, reads, and stores term and
+ * vote.
  *
  *     rguard_wal_append() --> queue --> one batch in flight --> done --> callbacks
  *            append.c                        batch.c                      append.c
  *
- * process.c keeps this going. How a directory becomes such a log is the room recovery's
- * business. */
+ * rguard_wal_process() in append.c drives this pipeline. The module recovery turns a directory into
+ * such a log. */
 #include "wal/log/append.h"
 #include "wal/log/high_water.h"
 #include "wal/log/index.h"
 #include "wal/log/segment.h"
 #include "wal/log/segment_prealloc.h"
 
-/* A handle may be a lane of another log (shared.h). These do its work then. */
+/* The operations that replace the usual ones when a handle is a group log inside a shared log
+ * (shared.h). */
 struct wal_lane_ops
 {
     int (*append)(rguard_wal *w, const struct rguard_wal_record *records, size_t n,
                   rguard_wal_append_cb cb, void *user);
     int (*process)(rguard_wal *w);
     int (*flush)(rguard_wal *w);
-    int (*keep)(rguard_wal *w, uint64_t base, uint64_t last); /* either truncation */
+    /* Truncates at either end, so that the records from @base + 1 to @last remain. */
+    int (*keep)(rguard_wal *w, uint64_t base, uint64_t last);
     int (*reset)(rguard_wal *w, uint64_t index, uint64_t term);
     int (*stat)(const rguard_wal *w, uint64_t index, struct rguard_wal_record *out);
     int (*read)(rguard_wal *w, uint64_t index, void *buf);
@@ -30,88 +33,136 @@ struct wal_lane_ops
     int (*close)(rguard_wal *w);
 };
 
+/* The state of an open log. */
 struct rguard_wal
 {
-    const struct wal_lane_ops *lane; /* NULL: it has files of its own */
-    rguard_wal *trunk;               /* likewise */
+    /* The operations of a group log, or NULL if this log has files of its own. */
+    const struct wal_lane_ops *lane;
+    /* The shared log that holds this group log, or NULL if this log has files of its own. */
+    rguard_wal *trunk;
 
     struct rguard_disk *disk;
-    struct wal_lock *lock; /* NULL: none */
+    /* The lock on the directory, or NULL if this handle has none. */
+    struct wal_lock *lock;
     struct rguard_wal_options options;
-    uint64_t random_state; /* where options.seed is set */
+    /* The state of the random generator, if options.seed is set. */
+    uint64_t random_state;
 
-    struct wal_meta meta; /* the newest durable generation */
+    /* The newest durable generation of the metadata. */
+    struct wal_meta meta;
     struct rguard_file *meta_file;
-    uint8_t *meta_block; /* one aligned block to write from */
+    /* One aligned block, from which metadata and segment headers are written. */
+    uint8_t *meta_block;
     struct wal_high_water high_water;
 
     struct wal_segments segments;
-    struct rguard_file *file;                /* of the last segment */
-    uint64_t end;                            /* LSN of the next batch */
-    struct wal_batch_header last, last_prev; /* ... and the one before it, lsn 0: not known */
+    /* The open file of the current segment, which is the last one. */
+    struct rguard_file *file;
+    /* The LSN at which the next batch will be written. */
+    uint64_t end;
+    /* The headers of the last batch and of the one before it. An lsn of 0 means that one is not
+     * known. */
+    struct wal_batch_header last, last_prev;
     struct wal_factory factory;
 
-    bool damaged;              /* opened with damage that is not mended yet: nothing is appended */
-    struct wal_damage *damage; /* what the rooms above know of it */
+    /* True while damage that the open has found is not repaired. Nothing is appended until then. */
+    bool damaged;
+    /* The faults and the repair state, which belong to the modules recovery and repair. */
+    struct wal_damage *damage;
 
     struct wal_index index;
+    /* The index and term of the last record that was compacted away. */
     uint64_t base_index, base_term;
-    uint64_t tail_index, tail_term; /* after everything that is queued */
+    /* The index and term of the last record, counting everything that is queued. */
+    uint64_t tail_index, tail_term;
 
-    struct wal_queue queue; /* the batch in flight is made of its first requests */
-    struct wal_queue done;  /* callbacks to run */
-    uint64_t queued;        /* requests, ever ... */
-    uint64_t delivered;     /* ... and those whose callbacks have begun */
-    bool closing;           /* takes no appends */
+    /* The requests that are not durable yet. The batch in flight is made of the first ones. */
+    struct wal_queue queue;
+    /* The finished requests whose callbacks have not run yet. */
+    struct wal_queue done;
+    /* The number of requests that have ever been queued. */
+    uint64_t queued;
+    /* The number of requests whose callbacks have been started. */
+    uint64_t delivered;
+    /* True once rguard_wal_close() has been called. Appends are refused then. */
+    bool closing;
+    /* The list of requests that can be reused. */
     struct wal_request *free;
-    size_t reserved; /* queued records, for which the index has room */
-    uint8_t *buf;    /* the batch */
+    /* The number of queued records. The index has space reserved for them. */
+    size_t reserved;
+    /* The buffer in which a batch is encoded, and from which it is written. */
+    uint8_t *buf;
     size_t buf_bytes;
-    struct wal_batch_header batch; /* in flight */
+    /* The header of the batch in flight. */
+    struct wal_batch_header batch;
     bool in_flight;
-    bool batch_waits; /* The batch is durable, but stays in flight until the mark has passed it. */
-    size_t batch_requests; /* how many of the queue it takes records from */
-    unsigned delivering;   /* depth of callbacks */
+    /* True while the batch is durable, but counts as in flight until the high-water mark has passed
+     * it. */
+    bool batch_waits;
+    /* The number of requests at the head of the queue from which the batch takes records. */
+    size_t batch_requests;
+    /* The nesting depth of the append callbacks that are running. */
+    unsigned delivering;
+    /* The error that has poisoned the log, or 0. */
     int poisoned;
-    bool put_off;      /* the first of the queue waits for descriptors or memory ... */
-    uint64_t again_ms; /* ... and is tried again then */
-    unsigned lacks;    /* attempts so far, of WAL_LACK_MS each */
-    uint64_t held;     /* rguard_wal_hold() */
+    /* True while the next batch waits for file descriptors, memory or disk space. */
+    bool put_off;
+    /* The time at which a deferred batch is tried again. */
+    uint64_t again_ms;
+    /* The number of attempts, WAL_RETRY_MS apart, that have met a shortage of descriptors or
+     * memory. */
+    unsigned lacks;
+    /* No batch is started with the record of this index; see rguard_wal_hold(). */
+    uint64_t held;
+    /* True if appends wait on a full disk; see rguard_wal_wait_for_room(). */
     bool waits_for_room;
-    uint64_t refusals; /* how often the queue was sent back for lack of space ... */
-    int refused;       /* ... and the last one's error */
+    /* The number of times that all queued appends were refused, for a full disk or a shortage. */
+    uint64_t refusals;
+    /* The error with which the queued appends were last refused. */
+    int refused;
 
-    uint64_t completed_lsn; /* durable */
-    uint64_t acked_lsn;     /* ... and every callback has returned */
-    uint64_t recorded_lsn;  /* ... and a batch on disk says so */
+    /* Everything below this LSN is durable. */
+    uint64_t completed_lsn;
+    /* Everything below this LSN is durable, and its callbacks have returned. */
+    uint64_t acked_lsn;
+    /* The highest acked_lsn that a durable batch has in its header. */
+    uint64_t recorded_lsn;
+    /* The time at which the last batch ended. A MARK is written mark_idle_ms later. */
     uint64_t idle_since_ms;
 
-    struct rguard_file *read_file; /* the segment that was read last */
+    /* The open file of the segment that was read last, whose number is `read_sequence`. */
+    struct rguard_file *read_file;
     uint64_t read_sequence;
-    uint8_t *read_buf; /* holds the log from LSN read_from to read_until */
+    /* The read buffer holds the log from LSN `read_from` to `read_until`. */
+    uint8_t *read_buf;
     size_t read_bytes;
     uint64_t read_from, read_until;
-    uint64_t read_next; /* index behind the record that was read last */
+    /* The index after that of the record that was read last. A read of it counts as sequential. */
+    uint64_t read_next;
 
     struct rguard_wal_stats stats;
 
-    void *injected;                  /* the copy that a failpoint's fault is written from */
-    struct rguard_fp_io injected_io; /* what it was told */
-    int injected_status;             /* and what that write is said to have answered */
+    /* The damaged copy of the batch that is being written for a failpoint, or NULL. */
+    void *injected;
+    /* The description of that write, as the failpoint has seen it. */
+    struct rguard_fp_io injected_io;
+    /* The result that the injected write is to report if it succeeds. */
+    int injected_status;
 };
 
+/* Returns the segment that is being written. */
 static inline const struct wal_segment *current_segment(const rguard_wal *w)
 {
     return &w->segments.v[w->segments.n - 1];
 }
 
-/* The disk runs one piece of background work at a time. */
+/* Returns true while the disk runs a background job for this log. It runs only one at a time. */
 static inline bool helper_is_busy(const rguard_wal *w)
 {
     return w->factory.running || w->high_water.running;
 }
 
-/* 0, or why the log takes no append and no truncation. */
+/* Returns 0, or the error with which the log refuses appends and truncations. */
 static inline int writable(const rguard_wal *w)
 {
     if (w->poisoned != 0) {
@@ -128,47 +179,59 @@ static inline int writable(const rguard_wal *w)
 
 /* ---- state.c ---- */
 
+/* Returns the time in milliseconds, from the disk's clock if it has one. */
 uint64_t rguard__wal_now_ms(const rguard_wal *w);
+/* Fills @out with random bytes, which are repeatable if options.seed is set. */
 void rguard__wal_random(rguard_wal *w, void *out, size_t len);
-/* Nothing is written any more. The first error stays. */
+/* Poisons the log with @err, so that it writes nothing any more. An earlier error is kept. */
 void rguard__wal_poison(rguard_wal *w, int err);
 
 /* ---- append.c ---- */
 
-/* Queues a batch without records. */
+/* Queues a control batch of @type (MARK, CLOSE, TRUNC or RESET), which has no records. */
 int rguard__wal_control(rguard_wal *w, uint32_t type, uint64_t arg_index, uint64_t arg_term);
-/* Nothing that is queued will be written: the first @n get @status, the rest RGUARD_EPOISONED. */
+/* Fails every queued request: the first @n with @status, and the rest with RGUARD_EPOISONED. Their
+ * callbacks run later. */
 void rguard__wal_fail_queue(rguard_wal *w, size_t n, int status);
-/* Answers what a close could not write any more. */
+/* Completes with RGUARD_ECANCELED every request that a close could not write. */
 void rguard__wal_cancel(rguard_wal *w);
+/* Frees all requests without running their callbacks. */
 void rguard__wal_queue_free(rguard_wal *w);
 
 /* ---- batch.c ---- */
 
-/* Begins the next batch, if one can be begun. @last_try: a lack is not waited out any longer. */
+/* Starts to write the next batch, if there is one and none is in flight. With @last_try, a resource
+ * shortage fails the queued appends instead of deferring them. */
 void rguard__wal_submit(rguard_wal *w, bool last_try);
-/* Completes a batch that has waited for the high-water mark, if it need not wait any longer. */
+/* Completes a durable batch that was waiting for the high-water mark, if the mark has passed it. */
 void rguard__wal_resume(rguard_wal *w);
-/* rguard_wal_flush(), which may end early when an append waits for room. */
+/* ---- append.c: flushing ---- */
+/* Does the work of rguard_wal_flush(). With @until_full it returns early when an append waits for
+ * disk space. */
 int rguard__wal_drain(rguard_wal *w, bool until_full);
 
-/* ---- switch.c ---- */
+/* ---- segment.c ---- */
 
-/* Creates segment 1. */
+/* Creates the first segment of a new log, synchronously. */
 int rguard__wal_segment_first(rguard_wal *w);
-/* 0: a batch of @bytes fits into the current segment, perhaps after a switch. WAL_WAIT: the next
- * segment is being made. Else the error that making it met; nothing has changed. */
+/* Makes sure that a batch of @bytes fits into the current segment, and switches to the spare if
+ * necessary. Returns 0 if it fits, WAL_WAIT while the spare is being prepared, or the error of
+ * preparing it; the log is then unchanged. */
 int rguard__wal_segment_room(rguard_wal *w, uint64_t bytes);
-/* The same would say 0. */
+/* Returns true if a batch of @bytes could be written without waiting for a spare. */
 bool rguard__wal_segment_ready(const rguard_wal *w, uint64_t bytes);
-/* Gives the segments below @first_sequence back to the factory. */
+/* Hands the segments below @first_sequence to the preallocator, to be recycled or removed. */
 void rguard__wal_segments_drop(rguard_wal *w, uint64_t first_sequence);
 
 /* ---- meta.c ---- */
 
+/* Atomically creates or replaces the file `meta`, with w->meta in all four slots. */
 int rguard__wal_meta_create(rguard_wal *w);
+/* Durably writes @next as the next generation of the metadata. A failure poisons the log, because
+ * it is then unknown which generation the disk holds. */
 int rguard__wal_meta_write(rguard_wal *w, const struct wal_meta *next);
-/* Sets or removes the flag "CLOSE is the last batch", unless it is so already. */
+/* Durably sets or clears the clean flag, which says that CLOSE is the last batch. Nothing is
+ * written if the flag already has that value. */
 int rguard__wal_meta_clean(rguard_wal *w, bool clean);
 
 #endif

@@ -1,13 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Term and vote, what a member must not forget beside them, and the few facts about the log that
- * are not in it. Invariant: of the four slots the two of the newest generation were written one
- * after the other, each durably, before anybody was told; so a crash damages at most one, and a
- * pair that is damaged as a whole was rotten. Then the older pair is not an answer: it may hold an
- * older vote.
+/* The file `meta`: term and vote, the member state, and the few facts about the log that are not in
+ * its segments.
  *
  *     slot 0   slot 1   slot 2   slot 3
  *     [ generation 2k ] [ generation 2k+1 ] [ two high-water marks (high_water.c) ]
- */
+ *
+ * Invariant: the two slots of the newest generation were written one after the other, each durably,
+ * before the write was reported complete. So a crash damages at most one slot, and a pair in which
+ * both are damaged is corruption. The older pair is no substitute then, because it may hold an
+ * older vote. */
 #include "wal/log/log.h"
 
 #include <raftguard/failpoint.h>
@@ -31,7 +32,8 @@ static void seal_slot(uint8_t *block, const struct wal_meta *m, uint32_t slot)
 static int fill_and_name(rguard_wal *w, struct rguard_file *f, const uint8_t *slots)
 {
     struct rguard_disk *disk = w->disk;
-    int rc = disk->ops->zero(disk, f, 0, 0); /* a vote must not fail for lack of room */
+    /* This turns copy-on-write off: a vote must not fail on a full disk. */
+    int rc = disk->ops->zero(disk, f, 0, 0);
     if (rc != 0) {
         return rc;
     }
@@ -48,12 +50,11 @@ static int fill_and_name(rguard_wal *w, struct rguard_file *f, const uint8_t *sl
         rc = disk->ops->sync_dir(disk);
     }
     if (rc != 0 && w->meta_file != NULL) {
-        rguard__wal_poison(w, rc); /* which of the two files has the name is not known */
+        rguard__wal_poison(w, rc); /* It is not known which of the two files has the name now. */
     }
     return rc;
 }
 
-/* Both pairs, in a file that gets its name when it is complete. */
 int rguard__wal_meta_create(rguard_wal *w)
 {
     const struct rguard_disk_ops *ops = w->disk->ops;
@@ -64,7 +65,8 @@ int rguard__wal_meta_create(rguard_wal *w)
     RGUARD_ASSERT(!w->high_water.running);
     memset(slots + WAL_META_BYTES, 0, WAL_HIGH_WATER_BYTES);
     w->meta.acked_lsn = MAX(w->meta.acked_lsn, w->high_water.wanted);
-    const uint64_t first = (w->meta.generation + 1) & ~(uint64_t)1; /* an even one goes first */
+    /* Slots 0 and 1 hold an even generation. */
+    const uint64_t first = (w->meta.generation + 1) & ~(uint64_t)1;
     for (uint32_t i = 0; i < WAL_META_SLOTS; i++) {
         w->meta.generation = first + i / 2;
         seal_slot(slots + i * WAL_BLOCK, &w->meta, i);
@@ -93,8 +95,6 @@ static int write_slot(rguard_wal *w, uint64_t offset)
     return rguard__inject_write(w->disk, w->meta_file, &io, w->meta_block, fired);
 }
 
-/* Writes @next as the next generation. A failure poisons: which generation the disk holds is then
- * unknown until it is read again. */
 int rguard__wal_meta_write(rguard_wal *w, const struct wal_meta *next)
 {
     if (w->lane != NULL) {
@@ -102,7 +102,8 @@ int rguard__wal_meta_write(rguard_wal *w, const struct wal_meta *next)
     }
     struct wal_meta m = *next;
     m.generation = w->meta.generation + 1;
-    m.acked_lsn = MAX(w->acked_lsn, w->high_water.wanted); /* The older marks become void. */
+    /* The new generation invalidates the older high-water marks, so it must prove as much. */
+    m.acked_lsn = MAX(w->acked_lsn, w->high_water.wanted);
     int rc = RGUARD_FP_NEGERR("wal/meta", "before term, vote or the clean flag are written");
     for (uint32_t i = 0; rc == 0 && i < 2; i++) {
         uint32_t slot = (uint32_t)((2 * m.generation + i) % WAL_META_SLOTS);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Records back from disk. Only what is durable can be read, every read goes to the device (O_DIRECT
- * where there is such a thing) and every read is checked, because a good checksum at start-up says
- * nothing about today. */
+/* Reads records back from disk. Only durable records can be read. Reads go to the device (with
+ * O_DIRECT where the file system has it), and each is verified, because a good checksum at start-up
+ * says nothing about today. */
 #include "wal/log/log.h"
 
 #include <raftguard/crc32c.h>
@@ -33,7 +33,7 @@ int rguard_wal_stat(const rguard_wal *w, uint64_t index, struct rguard_wal_recor
     return 0;
 }
 
-/* The file of a segment, kept open until another one is asked for. */
+/* Opens the file of @segment as w->read_file, where it stays open until another one is needed. */
 static int open_for_read(rguard_wal *w, const struct wal_segment *segment)
 {
     if (w->read_file != NULL && w->read_sequence == segment->sequence) {
@@ -52,7 +52,8 @@ static int open_for_read(rguard_wal *w, const struct wal_segment *segment)
     return 0;
 }
 
-/* A sector of the blocks cannot be read: it need not be one of the record's. */
+/* Repeats a read that met EIO sector by sector. It succeeds if none of the bad sectors holds data
+ * of the record at @loc. */
 static int64_t fetch_sectors(rguard_wal *w, const struct wal_locator *loc, uint64_t from,
                              size_t len, const struct wal_segment *segment)
 {
@@ -68,14 +69,15 @@ static int64_t fetch_sectors(rguard_wal *w, const struct wal_locator *loc, uint6
         got = bad[i] ? -EIO : got;
     }
     free(bad);
-    /* What is behind the record is not kept: some of it may be zeros that stand for a bad
+    /* The bytes after the record are not kept, because some may be zeros in place of a bad
      * sector. */
     int64_t wanted = (int64_t)(loc->lsn + loc->len - from);
     return got > wanted ? wanted : got;
 }
 
-/* Brings the blocks that hold the record into read_buf. Reading forward, as a replay does, takes a
- * window of what follows along; everything else, also the same record again, goes to the device. */
+/* Reads the blocks that hold the record into read_buf. A sequential read, as in a replay, reads
+ * ahead and may be served from the buffer. Every other read goes to the device, even for the same
+ * record again. */
 static int fetch(rguard_wal *w, uint64_t index, const struct wal_locator *loc)
 {
     bool forward = index == w->read_next && w->read_next != 0;
@@ -84,14 +86,14 @@ static int fetch(rguard_wal *w, uint64_t index, const struct wal_locator *loc)
     }
     const struct wal_segment *segment = rguard__wal_segments_find(&w->segments, loc->lsn);
     if (segment == NULL && w->poisoned != 0 && !RGUARD_TEST_OFF("read_poisoned")) {
-        return RGUARD_EPOISONED; /* a repair that failed has left the handle without files */
+        return RGUARD_EPOISONED; /* A failed repair has left the handle without segments. */
     }
     RGUARD_ASSERT(segment != NULL);
     uint64_t from = loc->lsn / WAL_BLOCK * WAL_BLOCK;
     uint64_t until = (loc->lsn + loc->len + WAL_BLOCK - 1) / WAL_BLOCK * WAL_BLOCK;
     uint64_t limit = segment->first_lsn + segment->bytes;
     if (!w->damaged && w->end < limit) {
-        limit = w->end; /* behind the end something may be in flight */
+        limit = w->end; /* A write may be in flight beyond the end. */
     }
     if (forward && until < from + READ_AHEAD) {
         until = from + READ_AHEAD < limit ? from + READ_AHEAD : limit;
@@ -112,7 +114,7 @@ static int fetch(rguard_wal *w, uint64_t index, const struct wal_locator *loc)
     int64_t got = w->disk->ops->read(w->disk, w->read_file, w->read_buf, (size_t)(until - from),
                                      from - segment->first_lsn);
     if (got == -EIO && forward) {
-        w->read_next = 0; /* a bad block in the window need not be this record's */
+        w->read_next = 0; /* The bad block may lie in the read-ahead, not in this record. */
         return fetch(w, index, loc);
     }
     if (got == -EIO) {
@@ -122,7 +124,9 @@ static int fetch(rguard_wal *w, uint64_t index, const struct wal_locator *loc)
         return (int)got;
     }
     int64_t wanted = (int64_t)(loc->lsn + loc->len - from);
-    if (got < wanted) { /* the file has lost its end: zeros, and the checksum judges, as at open */
+    if (got < wanted) {
+        /* The file is cut short. As in recovery, the rest reads as zeros, and the checksum
+         * decides. */
         memset(w->read_buf + got, 0, (size_t)(wanted - got));
         got = wanted;
     }

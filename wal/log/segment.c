@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Segment files by their numbers, and lists of them.
+/* Segment files: their names, lists of them, and the switch from one to the next.
  *
- * Invariant: a number has one name, and no other name is taken for a segment's. */
+ * Invariant: each sequence number has one file name, and no other name is taken for a segment's. */
 #include "wal/log/segment.h"
 #include "wal/log/array.h"
 #include "wal/log/log.h"
@@ -122,13 +122,13 @@ const struct wal_segment *rguard__wal_segments_find(const struct wal_segments *s
 
 /* ==== the segments in use ==================================================================== */
 
-/* The segments in use: a new one joins when a batch does not fit into the last, and old ones leave
- * when a snapshot has their records.
+/* A new segment is added when a batch does not fit into the current one, and old ones are dropped
+ * when a snapshot covers their records.
  *
- * Invariant: the switch writes nothing. The next segment comes from factory.c complete, or the
- * batch waits. */
+ * Invariant: the switch writes nothing. Either the preallocator has the next segment complete, or
+ * the batch waits. */
 
-/* The spare becomes the segment that is written to; room for it in the list is reserved. */
+/* Makes the spare the current segment. Space for it in the list must have been reserved. */
 static void advance(rguard_wal *w)
 {
     struct wal_segment next;

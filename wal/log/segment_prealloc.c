@@ -1,23 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Where segments come from and where they go.
+/* Preallocates segment files, and recycles or removes old ones.
  *
- * Invariant: a segment gets its own name, or if it has that already its header, only after all of
- * it was written with zeros and synced. So appends never allocate blocks, and recovery finds zeros
- * or batches in a segment, nothing else.
+ * Invariant: a segment gets its header, and a recycled file its new name, only after the whole file
+ * has been zeroed and synced. So appends never allocate blocks, and recovery finds only zeros or
+ * batches in a segment.
  *
  *     NONE -> FILE -> ZEROS (a piece at a time) -> SYNC -> NAME -> READY -> the current segment
  *              |                                    |        |
  *              a new file under its own name,       headers, rename, directory
  *              or a freed one that keeps its old    durably
  *
- * A crash leaves a new file without a header at the end of the log, or an old name below the first
- * segment that the metadata asks for; the next open removes either. A spare that is complete is a
- * normal sight.
+ * A crash leaves either a new file without a header at the end of the log, or an old name below the
+ * first segment that the metadata asks for. The next open removes both. A complete spare is normal,
+ * and is kept.
  *
- * Every arrow is one piece of background work (disk.h), started by the owner when the one before is
- * over; so one of them is running at a time and two threads never look at the same field. The spare
- * is begun when a quarter of the current segment is used. A batch that finds none waits in the
- * queue, not in a system call; only the failure of an attempt that it has waited for reaches it. */
+ * Each arrow is one background job (disk.h), which the log's thread starts when the previous one is
+ * done. So one job runs at a time, and two threads never use the same field. The spare is begun
+ * when a quarter of the current segment is used. A batch that finds no spare waits in the queue,
+ * not in a system call, and fails only if an attempt fails that it has waited for. */
 #include "wal/log/log.h"
 
 #include <raftguard/failpoint.h>
@@ -27,13 +27,13 @@
 #include <fcntl.h>
 #include <stdlib.h>
 
-/* Larger pieces leave more appends alone, and hold up those that they meet for longer. */
+/* One job zeroes this many bytes. Larger pieces would delay fewer appends, but each for longer. */
 #define ZERO_STEP (256u * 1024u)
-#define PAUSE_MS  10u                 /* between two of them, while there is time */
-#define PLENTY    (UINT64_C(2) << 30) /* of room on the disk: more than any snapshot needs */
-#define KEEP      2u                  /* freed files that may always wait to be recycled */
-#define RETRY_MS  1000u               /* after a failure, as long as nobody waits */
-#define YIELD_MS  5000u               /* for whoever needs the room */
+#define PAUSE_MS  10u                 /* The pause between two pieces, while there is no hurry. */
+#define PLENTY    (UINT64_C(2) << 30) /* This much free space is more than any snapshot needs. */
+#define KEEP      2u                  /* This many freed files may always be kept for recycling. */
+#define RETRY_MS  1000u               /* The pause after a failure, as long as no batch waits. */
+#define YIELD_MS  5000u               /* rguard_wal_yield() gives disk space up for this long. */
 
 int rguard__wal_factory_open(rguard_wal *w)
 {
@@ -43,7 +43,7 @@ int rguard__wal_factory_open(rguard_wal *w)
     return f->block == NULL ? -ENOMEM : 0;
 }
 
-/* ---- on the helper ---- */
+/* ---- on the worker thread ---- */
 
 static void discard(struct wal_factory *f)
 {
@@ -51,11 +51,13 @@ static void discard(struct wal_factory *f)
         uint64_t name = f->old_name != 0 ? f->old_name : f->segment.sequence;
         f->disk->ops->close(f->disk, f->file);
         f->file = NULL;
-        (void)rguard__wal_segment_unlink(f->disk, name); /* else the next open does it */
+        /* If this fails, the next open removes the file. */
+        (void)rguard__wal_segment_unlink(f->disk, name);
     }
 }
 
-/* Takes the oldest freed file that has the right size and no reader, and removes the others. */
+/* Opens the oldest freed file that has the right size and no reader, and removes the older ones
+ * that it passes over. Returns false if there is none. */
 static bool recycle(struct wal_factory *f)
 {
     const struct rguard_disk_ops *ops = f->disk->ops;
@@ -93,7 +95,8 @@ static int get_file(struct wal_factory *f)
     }
     rc = ops->open(f->disk, name, O_RDWR | O_CREAT | O_EXCL, &f->file);
     if (rc == -EEXIST) {
-        /* An attempt that could not even be removed. Behind the current segment: never used. */
+        /* An earlier attempt has left this file. It comes after the current segment, so it was
+         * never used. */
         rc = ops->unlink(f->disk, name);
         if (rc != 0) {
             return rc;
@@ -124,7 +127,8 @@ static int write_header(struct wal_factory *f, uint64_t offset)
     return rguard__inject_write(f->disk, f->file, &io, f->block, fired);
 }
 
-/* The header in the last block comes first: a file whose first block is good is complete. */
+/* Syncs the zeros and writes both headers. The one in the last block is written first, so that a
+ * file whose first block is good is complete. */
 static int sync_and_seal(struct wal_factory *f)
 {
     int rc = RGUARD_FP_NEGERR("wal/segment.sync", "a spare segment's zeros become durable");
@@ -204,7 +208,7 @@ static int work(void *user)
     return rc;
 }
 
-/* ---- on the owner ---- */
+/* ---- on the log's thread ---- */
 
 static void begin(rguard_wal *w)
 {
@@ -219,7 +223,8 @@ static void begin(rguard_wal *w)
         s.bytes = f->need;
     }
     if (f->segment.sequence == s.sequence) {
-        s.salt = f->segment.salt; /* no batch was ever sealed with it; a seed stays repeatable */
+        /* No batch has used this salt, and keeping it keeps a seeded run repeatable. */
+        s.salt = f->segment.salt;
     } else if (RGUARD_TEST_OFF("new_salt")) {
         s.salt = 1;
     } else {
@@ -238,7 +243,7 @@ static void failed(rguard_wal *w, int status)
     w->stats.segment_failures++;
     w->stats.segment_error = status;
     if (f->state == WAL_SPARE_NONE || f->state == WAL_SPARE_READY) {
-        return; /* a freed file that stays until the next open */
+        return; /* A freed file could not be removed. It stays until the next open. */
     }
     f->error = status;
     f->retry_ms = rguard__wal_now_ms(w) + RETRY_MS;
@@ -268,7 +273,7 @@ static void succeeded(rguard_wal *w)
         case WAL_SPARE_DISCARD:
             f->state = WAL_SPARE_NONE;
             break;
-        case WAL_SPARE_NONE: /* a freed file was removed */
+        case WAL_SPARE_NONE: /* The job has removed a freed file. */
         case WAL_SPARE_READY:
             break;
     }
@@ -285,16 +290,17 @@ static void done(void *user, int status)
     }
 }
 
-/* A quarter of the current segment is used. Any sooner, and every young log would write a segment
- * of zeros beside its first appends. */
+/* Returns true once a quarter of the current segment is used, or a batch waits. If the spare were
+ * begun sooner, every new log would write a segment of zeros beside its first appends. */
 static bool spare_is_due(const rguard_wal *w)
 {
     const struct wal_segment *current = current_segment(w);
     return w->factory.waiting || (w->end - current->first_lsn) >= current->bytes / 4;
 }
 
-/* Appends queue behind zeros at the disk. So these are spread out, and keep just twice the pace of
- * the log: the spare is ready when three quarters of the current segment are used. */
+/* Returns true while zeroing should pause. Appends queue behind the zeros at the device, so the
+ * zeros are spread out at just twice the pace of the log. The spare is then ready when three
+ * quarters of the current segment are used. */
 static bool pauses(const rguard_wal *w)
 {
     const struct wal_factory *f = &w->factory;
@@ -333,9 +339,10 @@ static enum step next_step(const rguard_wal *w)
         (f->waiting || rguard__wal_now_ms(w) >= f->retry_ms)) {
         return STEP_BEGIN;
     }
-    /* A log whose front is dropped again and again will need about as many as it has. */
+    /* A log that is compacted regularly will need about as many files again as it has now. */
     size_t most = f->roomy && w->segments.n > KEEP ? w->segments.n : KEEP;
-    bool keep = !f->closing && rguard__wal_now_ms(w) >= f->retry_ms; /* else the disk is full */
+    /* A pending retry means that the disk is full. */
+    bool keep = !f->closing && rguard__wal_now_ms(w) >= f->retry_ms;
     return f->free_to - oldest_freed(f) > (keep ? most : 0) ? STEP_REMOVE : STEP_NONE;
 }
 
@@ -357,7 +364,7 @@ void rguard__wal_factory_turn(rguard_wal *w)
     f->running = true;
     const struct rguard_disk_ops *ops = w->disk->ops;
     if (ops->background == NULL || ops->background(w->disk, work, done, w) != 0) {
-        done(w, work(w)); /* no thread to be had: then here */
+        done(w, work(w)); /* There is no worker, so the job runs here. */
     }
 }
 
@@ -417,7 +424,7 @@ int rguard__wal_factory_want(rguard_wal *w, uint64_t need)
     if (!f->waiting) {
         f->waiting = true;
         f->error = 0;
-        w->stats.segment_waits += !w->put_off; /* else it has been counted */
+        w->stats.segment_waits += !w->put_off; /* A deferred batch has been counted already. */
     }
     if (f->running || f->error == 0) {
         return WAL_WAIT;
@@ -451,13 +458,13 @@ int rguard__wal_factory_adopt(rguard_wal *w, const struct wal_segment *spare)
 void rguard__wal_factory_free(rguard_wal *w, uint64_t first, uint64_t end)
 {
     struct wal_factory *f = &w->factory;
-    f->free_from = f->free_to == 0 ? first : f->free_from; /* what follows is joined to it */
+    f->free_from = f->free_to == 0 ? first : f->free_from; /* Later ranges extend the first one. */
     f->free_to = end;
     f->roomy = w->disk->ops->room == NULL || w->disk->ops->room(w->disk) >= PLENTY;
 }
 
-/* At a clean close: a spare that was begun is finished, so that what the directory holds does not
- * depend on how fast the helper was, and freed files go. */
+/* A spare that was begun is finished, so that the contents of the directory do not depend on how
+ * fast the worker was. */
 void rguard__wal_factory_finish(rguard_wal *w)
 {
     w->factory.closing = true;
@@ -470,7 +477,7 @@ void rguard__wal_factory_stop(rguard_wal *w)
 {
     struct wal_factory *f = &w->factory;
     while (f->running && w->disk->ops->process(w->disk, 1) > 0) {
-        /* the file is the helper's until then */
+        /* The file belongs to the worker until its job is done. */
     }
     if (f->file != NULL && !f->running) {
         w->disk->ops->close(w->disk, f->file);

@@ -2,70 +2,101 @@
 #ifndef RGUARD_WAL_LOG_SEGMENT_PREALLOC_H
 #define RGUARD_WAL_LOG_SEGMENT_PREALLOC_H
 
-/* The factory makes the next segment, the spare, before it is needed, and takes old ones back. */
+/* The preallocator prepares the next segment file, the spare, before it is needed, and recycles or
+ * removes old ones. */
 #include "wal/log/segment.h"
 
-/* Names the step that is next, or that the helper is about. */
+/* The state of the spare names the step that comes next, or that the worker is running. */
 enum wal_factory_state {
+    /* There is no spare, and none has been begun. */
     WAL_SPARE_NONE,
+    /* The file is to be created, or a freed one to be reused. */
     WAL_SPARE_FILE,
+    /* The file is being filled with zeros, one piece for each job. */
     WAL_SPARE_ZEROS,
+    /* The zeros are to be synced, and both headers written. */
     WAL_SPARE_SYNC,
+    /* The file is to get its final name, durably. */
     WAL_SPARE_NAME,
+    /* The spare is complete, and can become the current segment. */
     WAL_SPARE_READY,
-    WAL_SPARE_DISCARD, /* it is too small for the batch that waits */
+    /* The spare is to be removed: it is too small for the waiting batch, or its disk space is
+     * wanted. */
+    WAL_SPARE_DISCARD,
 };
 
-/* Up to `running` the fields are the helper's while it runs; the others are always the owner's. */
+/* The state of the preallocator. While a job runs, the fields before `running` belong to the worker
+ * thread. The others always belong to the log's own thread. */
 struct wal_factory
 {
     struct rguard_disk *disk;
     enum wal_factory_state state;
     struct wal_segment segment;
     struct rguard_file *file;
-    uint64_t old_name; /* the sequence in the file's name; 0: segment.sequence */
+    /* The sequence number that a recycled file still has in its name, or 0 if the name is already
+     * segment.sequence. */
+    uint64_t old_name;
+    /* The number of bytes of the spare that have been zeroed. */
     uint64_t zeroed;
-    uint64_t freed, freed_end; /* sequences of files that nobody needs any more */
-    uint8_t *block;            /* the header */
+    /* The segment files from `freed` up to, but not including, `freed_end` are no longer needed. */
+    uint64_t freed, freed_end;
+    /* A block that holds the spare's header. */
+    uint8_t *block;
 
+    /* True while a job of the preallocator is in progress. */
     bool running;
+    /* True if the spare reuses a freed file. */
     bool recycled;
-    bool closing;                /* nothing new is begun */
-    bool waiting;                /* a batch is ... */
-    uint64_t need;               /* ... for a segment of so many bytes */
-    int error;                   /* of the last attempt that ended while it waited */
-    uint64_t retry_ms;           /* not before, unless a batch waits */
-    uint64_t yields_until_ms;    /* the room is somebody else's */
-    uint64_t pause_until_ms;     /* no more zeros before, unless the log hurries */
-    bool roomy;                  /* the disk was, when files were freed last */
-    uint64_t free_from, free_to; /* handed over to freed, freed_end with the next piece of work */
+    /* True once the log is closing. No new spare is begun then. */
+    bool closing;
+    /* True while a batch waits for the spare. */
+    bool waiting;
+    /* The size of the segment that the waiting batch needs, in bytes. */
+    uint64_t need;
+    /* The error of the last attempt that failed while the batch was waiting, or 0. */
+    int error;
+    /* No new spare is begun before this time, unless a batch waits. */
+    uint64_t retry_ms;
+    /* Until this time the spare's disk space is left to others; see rguard_wal_yield(). */
+    uint64_t yields_until_ms;
+    /* The next piece is not zeroed before this time, unless the log is filling up fast. */
+    uint64_t pause_until_ms;
+    /* True if the disk had plenty of free space when files were last freed. */
+    bool roomy;
+    /* The log's own copy of the range of freed files. It is passed to `freed` and `freed_end` with
+     * the next job. */
+    uint64_t free_from, free_to;
 };
 
-/* A result beside 0 and errors: the spare is being made. */
+/* This result, beside 0 and the errors, means that the spare is not ready yet. */
 #define WAL_WAIT 1
 
+/* Allocates the preallocator's buffer. Returns 0 or -ENOMEM. */
 int rguard__wal_factory_open(rguard_wal *w);
-/* Takes a spare that recovery has found. */
+/* Takes over a complete spare that recovery has found. */
 int rguard__wal_factory_adopt(rguard_wal *w, const struct wal_segment *spare);
-/* Makes one while the caller waits. */
+/* Creates a spare synchronously. */
 int rguard__wal_factory_make(rguard_wal *w);
 
-/* Starts the next step, if there is one. */
+/* Starts the preallocator's next background job, if one is due and the worker is free. */
 void rguard__wal_factory_turn(rguard_wal *w);
-/* Until there is one, or -1. */
+/* Returns the milliseconds until the preallocator's next job is due, or -1 if none is. */
 int rguard__wal_factory_timeout_ms(const rguard_wal *w);
 
+/* Returns true if a complete spare of at least @need bytes exists. */
 bool rguard__wal_factory_ready(const rguard_wal *w, uint64_t need);
-/* A batch waits for a spare of @need bytes. 0: it can be taken; WAL_WAIT, or an error. */
+/* Asks for a spare of @need bytes on behalf of a batch. Returns 0 if it can be taken now, WAL_WAIT
+ * while it is being prepared, or the error of preparing it. */
 int rguard__wal_factory_want(rguard_wal *w, uint64_t need);
+/* Hands the complete spare and its open file over to the caller. */
 void rguard__wal_factory_take(rguard_wal *w, struct wal_segment *segment, struct rguard_file **f);
-/* Files first..end-1 are to be recycled or removed. The metadata says durably that they are not
- * needed, and nobody has them open. */
+/* Lets the preallocator recycle or remove the segment files @first to @end - 1. The metadata must
+ * already say durably that they are not needed, and nobody may have them open. */
 void rguard__wal_factory_free(rguard_wal *w, uint64_t first, uint64_t end);
 
-/* Completes what was begun, for a clean close. */
+/* Completes a spare that was begun and removes the freed files, for a clean close. */
 void rguard__wal_factory_finish(rguard_wal *w);
-/* Waits for the helper, and closes the spare. */
+/* Waits for the running job, and closes the spare's file. */
 void rguard__wal_factory_stop(rguard_wal *w);
 
 #endif

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What can be asked of a handle at any time, and its clock and its dice. No file is touched.
+/* Queries of a handle, its poison state, its clock and its random numbers. This file does no I/O.
  *
- * Invariant: time comes from the disk and chance from the seed where these are given, so that a
- * simulation repeats to the bit. */
+ * Invariant: time comes from the disk's clock and randomness from options.seed where these exist,
+ * so that a simulation repeats exactly. */
 #include "wal/log/log.h"
 
 #include <string.h>
@@ -62,7 +62,7 @@ uint64_t rguard__wal_now_ms(const rguard_wal *w)
     return (uint64_t)ts.tv_sec * 1000 + (uint64_t)ts.tv_nsec / 1000000;
 }
 
-/* splitmix64 when a seed makes everything repeatable, else the system's generator. */
+/* With a seed the generator is splitmix64; without one it is the system's. */
 void rguard__wal_random(rguard_wal *w, void *out, size_t len)
 {
     if (w->options.seed == 0) {

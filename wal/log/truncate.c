@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Giving records up: at the end (a TRUNC batch), at the front (a new base in the metadata), or all
- * of them (a RESET batch). Their bytes stay where they are until the whole segment is free.
+/* Removes records: at the end (a TRUNC batch), at the front (a new base in the metadata), or all of
+ * them (a RESET batch). Their bytes stay on disk until the whole segment is free.
  *
- * Invariant: readers see a truncation at once, and no file is given away before the metadata says
+ * Invariant: readers see a truncation at once, and no file is freed before the metadata says
  * durably that it is not needed. */
 #include "wal/log/log.h"
 
@@ -11,7 +11,7 @@
 
 #include <errno.h>
 
-/* Records above @index that are still queued must never become visible. */
+/* Keeps queued records above @index from entering the index when they become durable. */
 static void hide(rguard_wal *w, uint64_t index)
 {
     for (struct wal_request *r = w->queue.head; r != NULL; r = r->next) {
@@ -21,7 +21,7 @@ static void hide(rguard_wal *w, uint64_t index)
     }
 }
 
-/* Term of a record that is durable, queued, or the base. */
+/* Returns the term of record @index, which may be durable, queued, or the base. */
 static uint64_t term_at(const rguard_wal *w, uint64_t index)
 {
     const struct wal_locator *loc = rguard__wal_index_get(&w->index, index);
@@ -62,7 +62,8 @@ int rguard_wal_truncate_suffix(rguard_wal *w, uint64_t from_index)
     return 0;
 }
 
-/* Writes the base and the first needed segment down, then gives the files below it away. */
+/* Writes the base and the first needed segment to the metadata, and then frees the files below that
+ * segment. */
 static int prune(rguard_wal *w)
 {
     uint64_t keep = w->last.lsn != 0 ? w->last.segment : w->segments.v[0].sequence;
@@ -87,7 +88,8 @@ static int prune(rguard_wal *w)
     return 0;
 }
 
-/* Appends that wait for room are not in the way of what makes room, if they lie behind @index. */
+/* Returns true if the queue holds no truncation and record @index is durable. Compaction up to
+ * @index can then free disk space while the queued appends wait for it. */
 static bool only_appends_behind(const rguard_wal *w, uint64_t index)
 {
     for (const struct wal_request *r = w->queue.head; r != NULL; r = r->next) {
@@ -116,7 +118,8 @@ int rguard_wal_truncate_prefix(rguard_wal *w, uint64_t upto_index)
     if (w->put_off && !rguard_wal_is_full(w)) {
         return RGUARD_EBUSY;
     }
-    /* It may be queued; and a truncation that is must be durable before what it voids is gone. */
+    /* The record may still be queued. Also, a queued truncation must be durable before the files
+     * with the records that it removes are freed. */
     rc = rguard__wal_drain(w, true);
     if (rc != 0) {
         return rc;
@@ -126,7 +129,7 @@ int rguard_wal_truncate_prefix(rguard_wal *w, uint64_t upto_index)
     }
     const struct wal_locator *loc = rguard__wal_index_get(&w->index, upto_index);
     if (loc == NULL) {
-        return -EINVAL; /* a callback has truncated it */
+        return -EINVAL; /* A callback has truncated the record during the flush. */
     }
     w->base_term = loc->term;
     w->base_index = upto_index;

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The walk has come upon damage. Which batches stood there?
+/* Works out which batches were in a damaged part of the log, and what is left of their records.
  *
  * Every batch names the one before it and carries a copy of that one's header, and a header says
  * which records its batch holds. So a hole between two valid batches is closed in from both sides:
  *
- *   1. backward from the valid batch behind it, as long as headers or their copies are found;
+ *   1. backward from the valid batch after it, as long as headers or their copies are found;
  *   2. forward from the valid batch before it, likewise;
  *   3. if the two do not meet, what is between them is one lost stretch.
  *
@@ -15,13 +15,14 @@
  *
  * Y has a copy of D's header; the copy of C's was in D and is gone (1). A's own header is good (2).
  * Of B and C nothing is left, but A ends with 6 and D begins with 13, so they held 7 to 12 (3).
- * That makes three faults: A, the stretch, and D. examine.c then sees what is left of each record.
+ * That makes three faults: A, the stretch, and D. rguard__wal_examine() then finds out what is left
+ * of each record.
  *
- * Damage at the tail has nothing valid behind it. There is only the way forward, and nobody knows
+ * Damage at the tail has nothing valid after it. There is only the way forward, and nobody knows
  * how many records were in what remains.
  *
- * Invariant: a header is believed only if its CRC is good, it is chained to a batch that is
- * believed, and it fits the place that it names. Faults are listed in the order of the log. */
+ * Invariant: a header is trusted only if its CRC is good, it is chained to a batch that is trusted,
+ * and it fits the position that it names. Faults are listed in the order of the log. */
 #include "wal/recovery/scan.h"
 
 #include <raftguard/crc32c.h>
@@ -33,7 +34,7 @@
 #include <string.h>
 #include <sys/param.h>
 
-/* The headers that were found on the way back, newest first. */
+/* The headers that were found by following the chain backward, newest first. */
 struct chain
 {
     struct wal_batch_header *v;
@@ -64,7 +65,7 @@ void rguard__wal_hole(struct wal_scan *s, const uint8_t *batch, const struct wal
         }
     }
 
-    /* What was found first lies last. */
+    /* The chain is newest first, so it is listed in reverse. */
     const struct wal_batch_header *prev = met ? &s->last : &unknown;
     for (size_t i = back.n; i-- > 0 && s->error == 0;) {
         list_known(s, &back.v[i], prev, RGUARD_WAL_CORRUPT);
@@ -79,7 +80,8 @@ void rguard__wal_hole(struct wal_scan *s, const uint8_t *batch, const struct wal
 
 /* ---- 1. backward ---- */
 
-/* @h has a good CRC. Does it also fit the place that it names, between @low and @high? */
+/* Returns true if @h, whose CRC is good, also fits the position that it names, between the LSNs
+ * @low and @high. */
 static bool plausible(const struct wal_scan *s, const struct wal_batch_header *h, uint64_t low,
                       uint64_t high)
 {
@@ -95,14 +97,16 @@ static bool plausible(const struct wal_scan *s, const struct wal_batch_header *h
            h->lsn + h->length <= high;
 }
 
-/* @h is the successor of @prev; or there is no @prev, and it is the first batch, due at @end. */
+/* Returns true if @h is the successor of @prev. Without a @prev (lsn 0), @h must be the first batch
+ * of the log or lie at @end. */
 static bool comes_next(const struct wal_batch_header *h, const struct wal_batch_header *prev,
                        uint64_t end)
 {
     return prev->lsn != 0 ? rguard__wal_follows(h, prev) : h->lsn == end || h->prev_lsn == 0;
 }
 
-/* @h's predecessor, by its own header or by the copy that lies at @h's place; or NULL. */
+/* Returns the header of the predecessor of @h, or NULL. It is that batch's own header, or the copy
+ * stored with @h. */
 static const struct wal_batch_header *predecessor(const struct wal_scan *s,
                                                   const struct wal_batch_header *h)
 {
@@ -119,7 +123,8 @@ static const struct wal_batch_header *predecessor(const struct wal_scan *s,
     return NULL;
 }
 
-/* Gathers the headers before the valid batch @h. true: they reach back to s->last. */
+/* Collects the headers before the valid batch @h in @c. Returns true if they reach back to
+ * s->last. */
 static bool follow_backward(struct wal_scan *s, const uint8_t *batch,
                             const struct wal_batch_header *h, struct chain *c)
 {
@@ -144,8 +149,8 @@ static bool follow_backward(struct wal_scan *s, const uint8_t *batch,
 
 /* ---- 2. forward ---- */
 
-/* A batch that follows @prev, lies below @high and would be at @end or at the start of the next
- * segment: known from its own header, wherever that lies, or from a copy of it. */
+/* Returns the header of a batch that follows @prev, lies below @high, and belongs at @end or at the
+ * start of the next segment; or NULL. The header may have been seen anywhere, or as a copy. */
 static const struct wal_batch_header *successor(const struct wal_scan *s,
                                                 const struct wal_batch_header *prev, uint64_t end,
                                                 uint64_t high)
@@ -163,7 +168,8 @@ static const struct wal_batch_header *successor(const struct wal_scan *s,
     return NULL;
 }
 
-/* Lists the known batches behind s->last, which moves along. true: they reach up to @next. */
+/* Lists the known batches after s->last, and advances s->last over them. Returns true if they reach
+ * up to @next. */
 static bool follow_forward(struct wal_scan *s, const struct wal_batch_header *next)
 {
     const struct wal_batch_header *h;
@@ -181,7 +187,7 @@ static bool follow_forward(struct wal_scan *s, const struct wal_batch_header *ne
 
 /* ---- 3. the stretch between ---- */
 
-/* Gives @f what @g has of the LSNs from @from to @to. */
+/* Adds to @f, as a piece, the part of the LSNs @from to @to that lies in segment @g. */
 static void add_piece(struct wal_fault *f, const struct wal_segment *g, uint64_t from, uint64_t to)
 {
     uint64_t first = g->first_lsn + WAL_FIRST_BATCH, limit = rguard__wal_segment_limit(g);
@@ -202,8 +208,8 @@ static bool in_a_piece(const struct wal_fault *f, uint64_t lsn)
     return false;
 }
 
-/* The place of a stretch from LSN @from to @to: in one segment, or in it and the next one. If it is
- * longer, or if @inside does not lie in it, it cannot be repaired. */
+/* Sets the extent of @f to the LSNs @from to @to, which may span two adjacent segments. The fault
+ * cannot be repaired if it spans more, or if the LSN @inside does not lie in it. */
 static void place_stretch(const struct wal_scan *s, struct wal_fault *f, uint64_t from, uint64_t to,
                           uint64_t inside)
 {
@@ -230,7 +236,7 @@ static void place_stretch(const struct wal_scan *s, struct wal_fault *f, uint64_
     }
 }
 
-/* Last index of the log before @h, which has survived. */
+/* Returns the last index that the log had before the surviving batch @h. */
 static uint64_t last_index_before(const struct wal_scan *s, const struct wal_batch_header *h)
 {
     switch (h->type) {
@@ -245,7 +251,7 @@ static uint64_t last_index_before(const struct wal_scan *s, const struct wal_bat
     }
 }
 
-/* From s->end up to @next. */
+/* Lists the extent from s->end up to the batch @next as one fault without a header. */
 static void list_lost_stretch(struct wal_scan *s, const struct wal_batch_header *next)
 {
     struct wal_fault f = {
@@ -265,7 +271,8 @@ static void list_lost_stretch(struct wal_scan *s, const struct wal_batch_header 
         f.pub.last_index = last;
     }
     if (next->cut_lsn >= s->end) {
-        /* Which of the records before it are still part of the log nobody can tell. */
+        /* A truncation is lost, so it is not known which earlier records still belong to the
+         * log. */
         mark_beyond_repair(&f);
         rguard__wal_find(s, WAL_C_LOGIC, next->segment, 0, "a truncation is among what is lost");
     }
@@ -278,7 +285,8 @@ static void list_lost_stretch(struct wal_scan *s, const struct wal_batch_header 
 
 /* ---- the tail ---- */
 
-/* What the end of the log is, as a fault. CLEAN_END: none; a tear is simply dropped. */
+/* Returns the verdict for a fault at the end of the log, or CLEAN_END if there is no such fault. A
+ * torn write is none, because it is simply dropped. */
 static uint32_t tail_verdict(const struct wal_scan *s)
 {
     if ((s->conditions & (WAL_C_ACKED | WAL_C_NOT_CLOSED | WAL_C_MISPLACED)) != 0) {
@@ -289,11 +297,12 @@ static uint32_t tail_verdict(const struct wal_scan *s)
     return rotten || unreadable ? RGUARD_WAL_SUSPECT_TAIL : RGUARD_WAL_CLEAN_END;
 }
 
-/* A record of the log. */
+/* The index and term of a record. */
 struct position
 {
     uint64_t index;
-    uint64_t term; /* 0: not known */
+    /* The term is 0 if it is not known. */
+    uint64_t term;
 };
 
 static struct position base_of(const struct wal_scan *s)
@@ -303,7 +312,8 @@ static struct position base_of(const struct wal_scan *s)
                              later ? s->meta.base_term : s->base_term};
 }
 
-/* The last record that is known of, or the base: what a snapshot covers is not missed. */
+/* Returns the last record that is known, or the base if that is later: records that a snapshot
+ * covers are not missing. */
 static struct position last_of(const struct wal_scan *s)
 {
     struct position base = base_of(s);
@@ -314,8 +324,9 @@ static struct position last_of(const struct wal_scan *s)
     return (struct position){s->last_index, loc != NULL ? loc->term : s->last_term};
 }
 
-/* The records that we see begin above the base, yet no file is missing: the metadata has let the
- * earlier files go. So a truncation that voided all of them is among what is lost. */
+/* Empties the index if its records begin above the base although no file is missing. The metadata
+ * has then released the earlier files, so the lost tail held a truncation that removed all of these
+ * records. */
 static void forget_voided(struct wal_scan *s)
 {
     struct position base = base_of(s);
@@ -327,18 +338,19 @@ static void forget_voided(struct wal_scan *s)
     }
 }
 
-/* The known batches of the tail reach up to @end. Was there more? */
+/* Returns true if the damaged tail went further than its known batches, which reach up to @end. */
 static bool more_behind(const struct wal_scan *s, uint64_t end)
 {
     if (end == s->end) {
-        return true; /* none is known */
+        return true; /* No batch of the tail is known. */
     }
     bool only_close = s->meta.clean != 0 && s->meta.acked_lsn == end + WAL_BLOCK;
     return !only_close && (s->acked_lsn > end || s->gap_end > end || s->lost_until > end);
 }
 
-/* Every block behind @end that is not zero is a copy of a batch that is known from its own place.
- * Then nothing is missing, but nothing may be appended over it either. */
+/* Returns true if every nonzero block after @end is a misdirected copy of a batch that is known
+ * from its own position. Nothing is missing then, but nothing may be appended over those blocks
+ * either. */
 static bool only_strays(const struct wal_scan *s, uint64_t end)
 {
     if ((s->gap & (WAL_C_ROTTEN | WAL_C_TORN)) != 0 || (s->conditions & WAL_C_IO) != 0) {
@@ -376,7 +388,7 @@ static void list_lost_tail(struct wal_scan *s, const struct wal_batch_header *pr
     if (strays) {
         f.segment = s->segments.v[s->last_segment];
     } else if (prev->lsn != 0 && prev->tail_index > last.index) {
-        mark_beyond_repair(&f); /* no batch can stand in for what cut the log back */
+        mark_beyond_repair(&f); /* A stand-in batch cannot express the truncation that was lost. */
     }
     (void)list(s, &f);
 }
@@ -400,9 +412,9 @@ void rguard__wal_tail_hole(struct wal_scan *s)
     }
 }
 
-/* ---- writing it down ---- */
+/* ---- listing faults ---- */
 
-/* Returns the fault's number; 0: out of memory. */
+/* Adds @f to the scan's faults. Returns its number, or 0 if memory is short. */
 static uint32_t list(struct wal_scan *s, const struct wal_fault *f)
 {
     uint32_t id = rguard__wal_fault_push(&s->faults, f);
@@ -412,7 +424,8 @@ static uint32_t list(struct wal_scan *s, const struct wal_fault *f)
     return id;
 }
 
-/* A known batch is part of the log like a valid one: what is intact in it can be read. */
+/* Lists the damaged batch @h as a fault, and replays it like a valid one, so that its intact
+ * records can be read. */
 static void list_known(struct wal_scan *s, const struct wal_batch_header *h,
                        const struct wal_batch_header *prev, uint32_t verdict)
 {
@@ -437,7 +450,8 @@ static void list_known(struct wal_scan *s, const struct wal_batch_header *h,
     }
 }
 
-/* Names both places when a batch that belongs elsewhere lies in this one. */
+/* Records WAL_C_BEHIND for @f. If a misdirected batch lies in the extent, the message also says
+ * where that belongs. */
 static void report_hole(struct wal_scan *s, const struct wal_fault *f)
 {
     uint64_t offset = f->pub.lsn - f->segment.first_lsn;
@@ -457,9 +471,9 @@ static void report_hole(struct wal_scan *s, const struct wal_fault *f)
 
 /* ==== what is left of each record ============================================================ */
 
-/* What is left of each record in a damaged place. A batch whose header is known is read again: a
- * record is known if its row of the table is good, and intact if its bytes match the CRC in that
- * row. One flipped bit in a payload costs one record, and the others can be read as ever.
+/* A damaged batch whose header is known is read again. A record is known if its row of the table is
+ * good, and intact if its data matches the CRC in that row. So one flipped bit in a payload costs
+ * one record, and the others can still be read.
  *
  * Invariant: a record's identity is reported only from bytes whose CRC matched. */
 
@@ -484,7 +498,7 @@ int rguard__wal_read_place(struct rguard_disk *disk, const struct wal_fault *f, 
     return n < 0 ? (int)n : 0;
 }
 
-/* Bytes @from to @to of a batch lie in sectors that are as they were written. */
+/* Returns true if the bytes @from to @to of a batch all lie in good sectors. */
 static bool sectors_good(const uint8_t *states, uint64_t from, uint64_t to)
 {
     for (uint64_t i = from / WAL_SECTOR; i * WAL_SECTOR < to; i++) {
@@ -495,7 +509,8 @@ static bool sectors_good(const uint8_t *states, uint64_t from, uint64_t to)
     return true;
 }
 
-/* Table and payload; @buf has the known header in its place already. */
+/* Finds out which records of the batch are known and which are intact. @buf must already hold the
+ * known header. */
 static void examine_records(struct wal_fault *f, const uint8_t *buf, const uint8_t *states)
 {
     const struct wal_batch_header *h = &f->h;
@@ -524,7 +539,7 @@ static void examine_records(struct wal_fault *f, const uint8_t *buf, const uint8
     }
 }
 
-/* What kind of damage it is, and where it begins. */
+/* Sets the kind of the fault, and the offset and amount of its damage. */
 static void classify(struct wal_fault *f, const uint8_t *states, size_t n_bad)
 {
     uint32_t n = f->h.length / WAL_SECTOR, first = 0, damaged = 0, unknown = 0, lost = 0;
@@ -547,7 +562,8 @@ static void classify(struct wal_fault *f, const uint8_t *states, size_t n_bad)
     }
 }
 
-/* A stretch of a segment with several damaged batches, read at once. */
+/* A buffer for several damaged batches that lie close together, so that one read serves them
+ * all. */
 struct nearby
 {
     uint8_t *buf;
@@ -619,9 +635,10 @@ free_buffers:
     return rc;
 }
 
-/* ---- a place without a header ---- */
+/* ---- an extent without a header ---- */
 
-/* Nothing is known but which records there were, and at the tail not even how many. */
+/* Lists the records of an extent without a header. Only their indexes are known, and at the tail
+ * not even those. */
 static int examine_lost(struct wal_fault *f)
 {
     uint64_t n = f->pub.last_index != 0 ? f->pub.last_index - f->pub.first_index + 1 : 0;
@@ -638,10 +655,10 @@ static int examine_lost(struct wal_fault *f)
     return 0;
 }
 
-/* ---- every place ---- */
+/* ---- every extent ---- */
 
-/* A record that was truncated, or is covered by a snapshot, is not missed. What survived of a
- * damaged batch can be read like any other. */
+/* Reconciles the records of @f with the index. A record that was truncated, or that a snapshot
+ * covers, is not needed. A record that has survived becomes readable. */
 static void match_with_index(struct wal_scan *s, struct wal_fault *f, uint32_t id)
 {
     for (size_t i = 0; i < f->n; i++) {

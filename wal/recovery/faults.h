@@ -2,59 +2,83 @@
 #ifndef RGUARD_WAL_RECOVERY_FAULTS_H
 #define RGUARD_WAL_RECOVERY_FAULTS_H
 
-/* A fault is a damaged place, with all that is known of the records that it held. Its shape is one
- * of four:
+/* A fault is a damaged extent of the log, with all that is known about the records that it held. It
+ * has one of four shapes:
  *
  *     known batch    its header has survived, in place or as a copy
- *     lost stretch   no header is left, but the batch behind it tells which records it held
- *     lost tail      no header is left and nothing lies behind: nobody knows how many it held
- *     strays         behind the end lie copies of batches that belong elsewhere; none is missing */
+ *     lost stretch   no header is left, but the batch after it tells which records it held
+ *     lost tail      no header is left and nothing follows, so the number of records is unknown
+ *     strays         misdirected copies of batches lie after the end; no record is missing */
 #include "wal/log/index.h"
 #include "wal/log/segment.h"
 
-/* A record that a damaged place held. */
+/* One record that a damaged extent held. */
 struct wal_lost_record
 {
-    struct rguard_wal_record id;   /* data: what repair_put() brought, on the heap */
-    struct rguard_wal_record left; /* id as it was before that */
-    bool known;                    /* term, type, len and crc in id have survived */
-    bool intact;                   /* its bytes have, too */
-    bool live;                     /* it is still part of the log */
-    bool needed;                   /* ... and it is damaged */
-    uint32_t offset;               /* of the bytes in the batch, where known */
+    /* The record as far as it is known. `data` is a heap copy of what a peer has sent, or NULL. */
+    struct rguard_wal_record id;
+    /* The value that `id` had before a peer's copy replaced it. */
+    struct rguard_wal_record left;
+    /* True if the term, type, len and crc in `id` have survived the damage. */
+    bool known;
+    /* True if the record's data has survived too. */
+    bool intact;
+    /* True if the record is still part of the log: it is neither truncated nor compacted away. */
+    bool live;
+    /* True if the record is live and damaged, so that a peer has to supply it. */
+    bool needed;
+    /* The offset of the record's data in its batch, if that is known. */
+    uint32_t offset;
 };
 
-/* Where a batch goes that is written by a repair. */
+/* A piece is the part of a damaged extent that lies in one segment. A repair writes one batch
+ * there. */
 struct wal_piece
 {
     struct wal_segment segment;
     uint64_t lsn, bytes;
 };
 
+/* One damaged extent, and the progress of its repair. */
 struct wal_fault
 {
+    /* What rguard_wal_faults() reports about this fault. */
     struct rguard_wal_fault pub;
-    struct wal_segment segment; /* of its beginning; bytes 0: it cannot be repaired */
-    struct wal_piece pieces[2]; /* a stretch may go on in the next segment */
+    /* The segment in which the extent begins. Its `bytes` are 0 if the fault cannot be repaired. */
+    struct wal_segment segment;
+    /* The extent has two pieces if it continues in the next segment. */
+    struct wal_piece pieces[2];
     size_t n_pieces;
-    struct wal_batch_header h;       /* lsn 0: lost */
-    struct wal_batch_header prev;    /* the batch before it; lsn 0: unknown, or none */
-    uint64_t stands_lsn;             /* what the batch behind a lost one names as predecessor; */
-    uint32_t stands_crc;             /* 0: nothing is behind it */
-    bool tail;                       /* nothing is known of it, and nothing valid is behind */
-    bool in_use;                     /* found by the scrubber, in a log that is in use */
-    bool whole;                      /* repaired */
-    uint64_t least_term, most_term;  /* of its neighbours; 0 and UINT64_MAX: not known */
-    struct wal_lost_record *records; /* in the order of their indexes */
+    /* The header of the damaged batch. Its lsn is 0 if the header is lost. */
+    struct wal_batch_header h;
+    /* The header of the preceding batch. Its lsn is 0 if that is unknown, or if there is none. */
+    struct wal_batch_header prev;
+    /* The LSN and header CRC by which the batch after a lost stretch names its predecessor. Both
+     * are 0 if no batch follows. */
+    uint64_t stands_lsn;
+    uint32_t stands_crc;
+    /* True if the extent has no header and no valid batch follows it. */
+    bool tail;
+    /* True if the scrubber found the fault while the log was in use. */
+    bool in_use;
+    /* True once the fault has been repaired. */
+    bool whole;
+    /* The bounds that the neighbours set on the terms of the records. They are 0 and UINT64_MAX if
+     * not known. */
+    uint64_t least_term, most_term;
+    /* The `n` records of the extent, in index order. */
+    struct wal_lost_record *records;
     size_t n;
 };
 
+/* A growing array of faults. A fault's number is its position plus 1. */
 struct wal_fault_list
 {
     struct wal_fault *v;
     size_t n, capacity;
 };
 
+/* These three test for the shapes that are listed at the top of this file. */
 static inline bool is_known_batch(const struct wal_fault *f)
 {
     return f->h.lsn != 0;
@@ -70,32 +94,38 @@ static inline bool is_strays(const struct wal_fault *f)
     return f->tail && f->pub.first_index == 0;
 }
 
-/* Its file is gone, or no batch could say what the lost ones did. */
+/* Returns true if @f cannot be repaired: its file is gone, or no stand-in batch could have the
+ * effect of the lost ones. */
 static inline bool is_beyond_repair(const struct wal_fault *f)
 {
     return f->segment.bytes == 0;
 }
 
+/* Records that @f cannot be repaired. */
 static inline void mark_beyond_repair(struct wal_fault *f)
 {
     f->segment.bytes = 0;
 }
 
-/* The record's bytes lie in the place. Of an empty one they may be at its very end. */
+/* Returns true if the data of the record at @loc lies in the extent of @f. An empty record may lie
+ * at the very end of it. */
 static inline bool fault_holds(const struct wal_fault *f, const struct wal_locator *loc)
 {
     return loc->lsn > f->pub.lsn && loc->lsn - f->pub.lsn <= f->pub.bytes;
 }
 
-/* Returns its number, from 1 on; 0: out of memory. */
+/* Appends a copy of @f to @l. Returns the fault's number, counted from 1, or 0 if memory is
+ * short. */
 uint32_t rguard__wal_fault_push(struct wal_fault_list *l, const struct wal_fault *f);
-/* Record @index, if it has to be put back, and its fault; else NULL. */
+/* Returns record @index and sets *@fault to its fault, if a peer has to supply that record.
+ * Otherwise it returns NULL. */
 struct wal_lost_record *rguard__wal_fault_find(const struct wal_fault_list *l, uint64_t index,
                                                struct wal_fault **fault);
-/* Makes the range in f->pub that of the records that have to be put back. */
+/* Narrows the range in f->pub to the records that a peer has to supply. */
 void rguard__wal_fault_narrow(struct wal_fault *f);
-/* Says in f->pub.text what its kind and range say. */
+/* Writes the description f->pub.text from the kind and the range of @f. */
 void rguard__wal_fault_text(struct wal_fault *f);
+/* Frees all faults with their records, and leaves @l empty. */
 void rguard__wal_faults_free(struct wal_fault_list *l);
 
 #endif

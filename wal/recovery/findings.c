@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What a scan writes down on its way.
+/* What a scan records on its way: findings, warnings, stray headers and faults.
  *
- * Invariant: nothing that has been found is taken back, and of each kind the first is kept. Which
- * kind is told is up to the verdict. */
+ * Invariant: no finding is ever taken back, and the first of each kind is kept. The verdict decides
+ * which one is reported. */
 #include "wal/recovery/recovery.h"
 #include "wal/recovery/scan.h"
 
@@ -69,7 +69,6 @@ void rguard__wal_contradiction(struct wal_scan *s, const struct wal_batch_header
     rguard__wal_find(s, WAL_C_LOGIC, h->segment, g != NULL ? h->lsn - g->first_lsn : 0, "%s", why);
 }
 
-/* Then somebody may hold a vote of ours that we do not know. */
 void rguard__wal_check_generation(struct wal_scan *s, const struct wal_batch_header *h,
                                   uint64_t offset)
 {
@@ -82,7 +81,6 @@ void rguard__wal_check_generation(struct wal_scan *s, const struct wal_batch_hea
     }
 }
 
-/* It may say what has been lost, here or elsewhere. */
 void rguard__wal_sight(struct wal_scan *s, uint64_t at, const struct wal_batch_header *h,
                        const uint8_t *batch)
 {
@@ -114,10 +112,8 @@ const struct wal_sighting *rguard__wal_stranger(const struct wal_scan *s, uint64
 
 /* ==== the list of faults ===================================================================== */
 
-/* The list of faults, and what the owner of the log is told of it.
- *
- * Invariant: a fault keeps its number, by which the index knows it. One that is mended stays in
- * the list, unseen, until all are. */
+/* Invariant: a fault keeps its number, by which the index refers to it. A repaired fault stays in
+ * the list, hidden from the caller, until all are repaired. */
 
 int rguard_wal_faults(const rguard_wal *w, struct rguard_wal_fault *out, size_t cap, size_t *n)
 {
@@ -128,7 +124,8 @@ int rguard_wal_faults(const rguard_wal *w, struct rguard_wal_fault *out, size_t 
             continue;
         }
         if (found < cap && out != NULL) {
-            /* The caller's structs may be of another release: all are as long as the first says. */
+            /* The caller's structs may be of another release. All have the size that the first one
+             * gives. */
             size_t stride = out[0].size == 0 ? sizeof f->pub : out[0].size;
             size_t size = stride < sizeof f->pub ? stride : sizeof f->pub;
             char *to = (char *)out + found * stride;
@@ -187,7 +184,7 @@ struct wal_lost_record *rguard__wal_fault_find(const struct wal_fault_list *l, u
 void rguard__wal_fault_narrow(struct wal_fault *f)
 {
     if (f->tail) {
-        return; /* nobody knows how far it went */
+        return; /* It is not known how far a lost tail went. */
     }
     f->pub.first_index = f->pub.last_index = 0;
     for (size_t i = 0; i < f->n; i++) {

@@ -1,17 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The file "repair": what a repair has been given, and what it is about to write.
+/* The repair journal, in the file "repair": the records that a repair has been given, and the bytes
+ * that it is about to write. These are its items:
  *
- *     OWED         the place at `lsn` is damaged; its header, where that is known
- *     PUT          a record that stood in it
- *     FORGET       what was put for it was not what had stood there
- *     WRITE, ZERO  bytes that go into a segment file; they count from the COMMIT behind them on
- *     COMMIT       the place at `lsn` is going to be as the items since the last COMMIT say
- *     RESOLVED     it is
+ *     DAMAGED      the extent at `lsn` is damaged; the data is its header, if that is known
+ *     PUT          a peer's copy of a record that was in the extent
+ *     FORGET       the records that were put for the extent have turned out wrong
+ *     WRITE, ZERO  bytes for a segment file; they count once a COMMIT follows them
+ *     COMMIT       the extent at `lsn` will be as the items since the last COMMIT say
+ *     RESOLVED     the extent has been written and verified
  *
- * Invariant: items are appended one durable write after the other, and what is behind the first one
- * that is not good was never there. So a crash leaves the damage, or a COMMIT that the next open
- * carries out once more: it writes the same bytes to the same places. And what is owed is evidence
- * for recovery like an acknowledged address: a log with half of its damage repaired is damaged. */
+ * Invariant: items are appended one durable write after the other, and the journal ends before the
+ * first item that is not good. So a crash leaves either the damage, or a COMMIT that the next open
+ * performs again, with the same bytes at the same offsets. Recovery treats a DAMAGED item like an
+ * acknowledged LSN, so a half-repaired log is still damaged. */
 #include "wal/recovery/recovery.h"
 
 #include <raftguard/crc32c.h>
@@ -29,8 +30,10 @@ struct journal_header
 {
     uint64_t magic;
     uint32_t version;
-    uint32_t crc;    /* of these 128 bytes with crc = 0 */
-    uint64_t number; /* 0, 1, ... */
+    /* The CRC32C of these 128 bytes, computed with this field 0. */
+    uint32_t crc;
+    /* The number of the item in the journal, counted from 0. */
+    uint64_t number;
     struct wal_journal_item e;
     uint32_t data_crc;
     uint32_t reserved[2];
@@ -115,7 +118,8 @@ struct reader
     uint64_t at, size, number;
     uint8_t *block;
     struct journal_header h;
-    uint8_t *data; /* of h.e */
+    /* The data of the current item, `h.e`. */
+    uint8_t *data;
 };
 
 static int reader_open(struct reader *r, struct rguard_disk *disk)
@@ -141,7 +145,7 @@ static void reader_close(struct reader *r)
     free(r->data);
 }
 
-/* The next good item. 0: there is none; negative: out of memory. */
+/* Reads the next item. Returns 1 if it is good, 0 at the end of the journal, or -ENOMEM. */
 static int reader_next(struct reader *r)
 {
     uint32_t crc;
@@ -193,7 +197,7 @@ int rguard__wal_journal_read(struct rguard_disk *disk, const uint8_t *uuid, wal_
     return rc == -ENOENT ? 0 : rc;
 }
 
-/* ---- what is owed ---- */
+/* ---- extents that still have to be repaired ---- */
 
 static void note_debt(void *user, const struct wal_journal_item *e, const uint8_t *data)
 {
@@ -240,9 +244,9 @@ void rguard__wal_take_debts(struct wal_scan *s)
     }
 }
 
-/* ---- carrying out ---- */
+/* ---- redo ---- */
 
-/* Is it still the file that was meant? */
+/* Returns true if @f is still the segment that @e was written for, and has space for its bytes. */
 static bool same_file(struct rguard_disk *disk, struct rguard_file *f, uint8_t *block,
                       const struct wal_journal_item *e)
 {
@@ -253,8 +257,8 @@ static bool same_file(struct rguard_disk *disk, struct rguard_file *f, uint8_t *
         uint64_t at = i == 0 ? 0 : copy - WAL_BLOCK;
         uint8_t bad[WAL_BLOCK / WAL_SECTOR] = {0};
         size_t n_bad = 0;
-        /* A file that has lost its end may not even have all of its first block, and the device may
-         * have lost another sector of it than the header's. */
+        /* A file that is cut short may lack part of its first block, and a sector of that block
+         * other than the header's may be unreadable. */
         if ((i == 0 || copy != 0) &&
             rguard__disk_salvage(disk, f, block, WAL_BLOCK, at, bad, &n_bad) >= (int64_t)sizeof h &&
             rguard__wal_segment_check(block, &h) == WAL_HEADER_OK) {
@@ -296,10 +300,10 @@ int rguard__wal_journal_apply(struct rguard_disk *disk, const struct wal_journal
         disk->ops->close(disk, f);
     }
     free(block);
-    return rc == -ENOENT ? 0 : rc; /* dropped since: nobody misses it */
+    return rc == -ENOENT ? 0 : rc; /* The segment was compacted away, and needs no repair. */
 }
 
-/* Where the items of the last COMMIT begin, if it has not been carried out. */
+/* Sets *@pending if the last COMMIT has no RESOLVED, and *@from and *@number to its first item. */
 static int find_pending(struct reader *r, uint64_t *from, uint64_t *number, bool *pending)
 {
     int rc;
@@ -309,7 +313,7 @@ static int find_pending(struct reader *r, uint64_t *from, uint64_t *number, bool
         uint64_t begun = r->at - WAL_BLOCK - padded(r->h.e.data_bytes);
         bool part = r->h.e.kind == WAL_JOURNAL_WRITE || r->h.e.kind == WAL_JOURNAL_ZERO;
         if (part && start == 0) {
-            start = begun + 1; /* 0 is a place, too */
+            start = begun + 1; /* The offset is stored plus 1, because 0 means none. */
             start_number = r->number - 1;
         } else if (r->h.e.kind == WAL_JOURNAL_COMMIT) {
             *pending = start != 0;

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A handle takes over what a scan has found. Where there is no log, one is made. A log that is
- * whole is tidied up: a torn tail goes, and so do files that were in the making; a header or a vote
- * of which one copy is bad is written anew. A damaged log is taken as it is.
+/* Opens and closes a handle. A handle takes over what a scan has found. If there is no log, one is
+ * created. An intact log is tidied up: a torn tail and unfinished files are removed, and a header
+ * or a vote with one bad copy is rewritten. A damaged log is taken as it is.
  *
- * Invariant: no byte of a log changes unless the verdict is CLEAN_END or TORN_TAIL, and then none
- * of a batch that belongs to it. */
+ * Invariant: no byte of a log changes unless the verdict is CLEAN_END or TORN_TAIL, and even then
+ * no byte of a batch that belongs to the log. */
 #include "wal/recovery/recovery.h"
 
 #include <raftguard/testing.h>
@@ -16,7 +16,7 @@
 #include <string.h>
 #include <sys/param.h>
 
-/* What a crash left of files in the making. */
+/* Removes the unfinished and obsolete segment files that a crash has left. */
 static int remove_leftovers(rguard_wal *w, const struct wal_scan *s)
 {
     for (size_t i = 0; i < s->leftovers.n; i++) {
@@ -28,7 +28,7 @@ static int remove_leftovers(rguard_wal *w, const struct wal_scan *s)
     return s->leftovers.n > 0 ? w->disk->ops->sync_dir(w->disk) : 0;
 }
 
-/* From the scan to the handle. */
+/* Moves the results of the scan into the handle. */
 static void inherit(rguard_wal *w, struct wal_scan *s)
 {
     w->meta = s->meta;
@@ -52,7 +52,8 @@ static void inherit(rguard_wal *w, struct wal_scan *s)
 
 static int equip(rguard_wal *w);
 
-/* Segment 1 first and `meta` last, so that a crash in between is recognised and started over. */
+/* Segment 1 is written first and `meta` last, so that the next open recognises a crash in between
+ * and starts over. */
 int rguard__wal_create(rguard_wal *w, const struct wal_scan *s)
 {
     rguard__wal_random(w, w->meta.uuid, WAL_UUID);
@@ -74,10 +75,10 @@ int rguard__wal_create(rguard_wal *w, const struct wal_scan *s)
     return rguard__wal_meta_create(w);
 }
 
-/* ---- a log that is whole ---- */
+/* ---- an intact log ---- */
 
-/* Appends are to go over zeros again. Files behind the last used segment go as a whole: if they are
- * not empty, parts of the torn batch are all they hold. */
+/* Zeroes the gap, because batches must be written over zeros. Files after the last used segment are
+ * removed whole: at most they hold parts of the torn batch. */
 static int wipe_gap(rguard_wal *w, struct wal_scan *s)
 {
     int rc = rguard__wal_segment_wipe(w->disk, &w->segments.v[s->last_segment], w->end);
@@ -87,7 +88,8 @@ static int wipe_gap(rguard_wal *w, struct wal_scan *s)
     return rc;
 }
 
-/* An empty segment behind the last used one is the spare; anything further is surplus. */
+/* Opens the current segment. An empty segment after it becomes the spare, and any further one is
+ * removed. */
 static int open_segments(rguard_wal *w, struct wal_scan *s)
 {
     const size_t found = w->segments.n, used = s->last_segment + 1;
@@ -124,11 +126,12 @@ int rguard__wal_mend_headers(rguard_wal *w, const struct wal_segment *g)
     return rc;
 }
 
-/* Whatever is kept twice has two good copies again. */
+/* Rewrites every bad copy of the metadata and of the segment headers. */
 static int mend_copies(rguard_wal *w, const struct wal_scan *s)
 {
     if (s->meta_bad_copy) {
-        int rc = rguard__wal_meta_write(w, &s->meta); /* both anew, into the older pair */
+        /* This writes both copies, to the older pair. */
+        int rc = rguard__wal_meta_write(w, &s->meta);
         if (rc != 0) {
             return rc;
         }
@@ -142,8 +145,8 @@ static int mend_copies(rguard_wal *w, const struct wal_scan *s)
     return w->factory.file != NULL ? rguard__wal_mend_headers(w, &w->factory.segment) : 0;
 }
 
-/* The owner counts every record that it finds as acknowledged, so the mark has to cover them. A
- * crash, or a release without marks, may have left it in an earlier segment. */
+/* The caller counts every record that it finds as acknowledged, so the high-water mark has to cover
+ * them. A crash, or a release without marks, may have left the mark in an earlier segment. */
 static int adopt_high_water(rguard_wal *w, const struct wal_scan *s)
 {
     const struct wal_batch_header *last = changes_the_log(&w->last) ? &w->last : &w->last_prev;
@@ -151,7 +154,8 @@ static int adopt_high_water(rguard_wal *w, const struct wal_scan *s)
     w->high_water.slot = (s->high_water_slot + 1) % WAL_HIGH_WATER_SLOTS;
     rguard__wal_high_water_raise(w, last->lsn + last->length);
     for (uint32_t i = 0; i < WAL_HIGH_WATER_SLOTS; i++) {
-        if ((s->bad_marks & 1u << i) != 0) { /* If this fails, the next mark does it. */
+        if ((s->bad_marks & 1u << i) != 0) {
+            /* If this write fails, the next mark replaces the damaged one. */
             rguard__wal_high_water_encode(w->meta_block, &w->meta, w->high_water.durable);
             (void)w->disk->ops->write(w->disk, w->meta_file, w->meta_block, WAL_BLOCK,
                                       WAL_META_BYTES + i * WAL_BLOCK);
@@ -160,7 +164,7 @@ static int adopt_high_water(rguard_wal *w, const struct wal_scan *s)
     return rguard__wal_high_water_is_urgent(w) ? rguard__wal_high_water_sync(w) : 0;
 }
 
-/* A planted bug: what is damaged is cut off, and everything behind it. */
+/* This bug is planted for tests: it silently truncates the log at the first damaged record. */
 static void cut_damaged(rguard_wal *w)
 {
     for (uint64_t i = w->index.first; i < w->index.first + w->index.n; i++) {
@@ -171,7 +175,8 @@ static void cut_damaged(rguard_wal *w)
     }
 }
 
-/* What was here is void, and what precedes it is acknowledged. */
+/* Writes a TRUNC batch where the torn one was. It records that the torn batch was dropped, and that
+ * all before it is acknowledged. */
 static int mark_tear(rguard_wal *w)
 {
     int rc = rguard__wal_control(w, WAL_TRUNC, w->tail_index + 1, 0);
@@ -183,7 +188,8 @@ static int mark_tear(rguard_wal *w)
 
 int rguard__wal_adopt(rguard_wal *w, struct wal_scan *s)
 {
-    w->random_state ^= s->end + (s->meta.generation << 48); /* a seed must not repeat its salts */
+    /* A seeded log must not repeat its salts after a reopen. */
+    w->random_state ^= s->end + (s->meta.generation << 48);
     inherit(w, s);
     if (w->options.read_only) {
         return equip(w);
@@ -226,9 +232,9 @@ int rguard__wal_adopt(rguard_wal *w, struct wal_scan *s)
     return rguard__wal_verdict(s->conditions, NULL) == RGUARD_WAL_TORN_TAIL ? mark_tear(w) : 0;
 }
 
-/* ---- a log that is damaged ---- */
+/* ---- a damaged log ---- */
 
-/* Nothing is written but term and vote, on request. */
+/* The metadata is opened for writing, because the caller may still set term and vote. */
 int rguard__wal_adopt_damaged(rguard_wal *w, struct wal_scan *s)
 {
     int rc = rguard__wal_examine(s);
@@ -237,10 +243,11 @@ int rguard__wal_adopt_damaged(rguard_wal *w, struct wal_scan *s)
     memset(&s->faults, 0, sizeof s->faults);
     w->damaged = true;
     if (w->index.n > 0 && w->index.first > w->base_index + 1) {
-        w->base_index = w->index.first - 1; /* the files before it are gone */
+        w->base_index = w->index.first - 1; /* The files with the earlier records are gone. */
         w->base_term = 0;
     }
-    w->acked_lsn = s->acked_lsn > s->end ? s->acked_lsn : s->end; /* the evidence stays */
+    /* Later metadata must keep this evidence of the damage. */
+    w->acked_lsn = s->acked_lsn > s->end ? s->acked_lsn : s->end;
     if (rc != 0) {
         return rc;
     }
@@ -269,10 +276,10 @@ int rguard__wal_readopt(rguard_wal *w, struct rguard_wal_report *r)
         w->damaged = false;
         rc = rguard__wal_adopt(w, &s);
     } else if (rguard__wal_openable(&s)) {
-        rc = rguard__wal_adopt_damaged(w, &s); /* something that was hidden behind the damage */
+        rc = rguard__wal_adopt_damaged(w, &s); /* The repair has uncovered further damage. */
     }
     if (rc != 0) {
-        rguard__wal_poison(w, rc); /* the handle has no files, or not all */
+        rguard__wal_poison(w, rc); /* The handle has lost some or all of its files. */
     }
     rguard__wal_scan_free(&s);
     return rc;
@@ -280,10 +287,8 @@ int rguard__wal_readopt(rguard_wal *w, struct rguard_wal_report *r)
 
 /* ==== creating and freeing a handle ========================================================== */
 
-/* The beginning and the end of a handle.
- *
- * Invariant: the clean flag is set only after CLOSE is durable behind everything that was queued.
- * A log that is damaged, or open only to be read, is left as it is. */
+/* Invariant: the clean flag is set only after CLOSE is durable, after everything that was queued. A
+ * close leaves a damaged or read-only log as it is. */
 
 int rguard__wal_new(struct rguard_disk *disk, const struct rguard_wal_options *options,
                     rguard_wal **out, struct rguard_wal_report *report)
@@ -311,12 +316,12 @@ free_all:
     return rc;
 }
 
-/* Gives it its buffers, unless it has them. */
+/* Allocates the handle's buffers, unless it has them already. */
 static int equip(rguard_wal *w)
 {
     const size_t usual = 1024u * 1024u + 32u * 1024u;
     if (w->meta_block != NULL) {
-        return 0; /* taken over a second time, after a repair */
+        return 0; /* The log is being taken over a second time, after a repair. */
     }
     w->meta_block = aligned_alloc(WAL_BLOCK, WAL_BLOCK);
     w->high_water.block = aligned_alloc(WAL_BLOCK, WAL_BLOCK);
@@ -394,7 +399,8 @@ void rguard__wal_release(rguard_wal *w)
     rguard__wal_factory_stop(w);
     rguard__wal_close_files(w);
     rguard__wal_journal_close(w);
-    ops->destroy(w->disk); /* waits for a write in flight: the buffer is still ours */
+    /* This waits for a write in flight, so its buffer is freed only afterwards. */
+    ops->destroy(w->disk);
     rguard__wal_queue_free(w);
     rguard__wal_index_free(&w->index);
     rguard__wal_faults_free(&w->damage->faults);
@@ -412,16 +418,16 @@ void rguard__wal_release(rguard_wal *w)
 
 /* ==== options and reports ==================================================================== */
 
-/* Options in, report out. The caller may have been built for another release.
+/* The caller's options and report may have the layout of another release.
  *
- * Invariant: nothing is read or written beyond the size that the caller's struct says it has. */
+ * Invariant: nothing is read or written beyond the size that the caller's struct gives. */
 
 #define DEFAULT_SEGMENT (8u * 1024u * 1024u)
 #define DEFAULT_RECORD  (8u * 1024u * 1024u)
 #define DEFAULT_MARK_MS 20u
 
-/* Of a caller of this release, an earlier or a later one. 0 is a struct whose size was forgotten:
- * whatever else it says would go unheard. */
+/* Returns true if @size can be that of a struct of this, an earlier or a later release. A size of 0
+ * was forgotten, and is refused because all other fields would be ignored silently. */
 static bool plausible_size(size_t size)
 {
     return size >= 2 * sizeof(size_t) && size <= 4096;

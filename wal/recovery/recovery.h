@@ -2,89 +2,109 @@
 #ifndef RGUARD_WAL_RECOVERY_RECOVERY_H
 #define RGUARD_WAL_RECOVERY_RECOVERY_H
 
-/* The room recovery: from a directory to a handle.
+/* The module recovery turns a directory into an open log.
  *
- *     scan.c, walk.c          verdict.c             adopt.c
- *     what is there     -->   what that means  -->  the log takes over, whole or with its damage
+ *     scan.c, walk.c          verdict.c             open.c
+ *     what is there     -->   what that means  -->  a handle takes the log over, intact or damaged
  *
- * A flipped bit in a segment, for one: the batch fails its checksum (walk.c), its sector is neither
- * zero nor stale (gap.c), and a valid batch lies behind it and tells what it held (faults.c). So it
- * was acknowledged, and the verdict is CORRUPT: the log is refused, or opened for the room
- * repair. */
+ * Take a flipped bit in a segment. The batch fails its checksum, and its sector is neither zero nor
+ * stale (walk.c). A valid batch follows it, and tells what it held (faults.c). So it was
+ * acknowledged, and the verdict is CORRUPT: the log is refused, or opened for the module repair. */
 #include "wal/log/log.h"
 #include "wal/recovery/journal.h"
 #include "wal/recovery/scan.h"
 
-/* The part of a handle that is about damage. */
+/* The part of a handle that tracks damage, its repair and the scrubber. */
 struct wal_damage
 {
     struct wal_fault_list faults;
     struct wal_journal journal;
-    size_t at_open;     /* how many faults there were */
-    bool hopeless;      /* what no repair brings back is lost: the log is only to be read */
-    bool forgetful;     /* of a ruin: term and vote are among that */
-    uint64_t scrub_lsn; /* where the scrubber goes on; 0: at the start */
-    struct wal_batch_header scrub_prev; /* the batch before that */
+    /* The number of faults that the open found. */
+    size_t at_open;
+    /* True if something is lost that no repair can bring back. The log can then only be read. */
+    bool hopeless;
+    /* True if this unrepairable log has also lost its latest term and vote. */
+    bool forgetful;
+    /* The LSN at which the scrubber continues, or 0 for the start of the log. */
+    uint64_t scrub_lsn;
+    /* The header of the batch before `scrub_lsn`. */
+    struct wal_batch_header scrub_prev;
 };
 
 /* ---- scan.c ---- */
 
-/* Fills @s, of which disk and options are set. */
+/* Scans the directory once, and fills in @s. The caller has set s->disk and s->options. */
 void rguard__wal_scan(struct wal_scan *s);
+/* Frees everything that the scan @s still owns. */
 void rguard__wal_scan_free(struct wal_scan *s);
-/* Before the lock file is created: is this somebody else's directory, or has it no log? */
+/* Returns true if the directory belongs to another program, and sets *@empty if it holds no log. It
+ * only lists the directory, so it can be called before the lock file is created. */
 bool rguard__wal_foreign(struct rguard_disk *disk, bool *empty);
 
-/* ---- survey.c ---- */
-
-/* A scan that can be relied on, whatever another process has left or is doing, and its report. */
+/* Scans the directory for an open, and fills in @report. A writer first completes an interrupted
+ * repair. A reader repeats the scan until its result is stable, because a writer may be at work. */
 void rguard__wal_survey(struct wal_scan *s, struct rguard_wal_report *report);
 
 /* ---- verdict.c ---- */
 
+/* Returns the verdict for a set of WAL_C_* @conditions. Unless @advice is NULL, it gets the advice
+ * for the operator. */
 enum rguard_wal_verdict rguard__wal_verdict(uint32_t conditions, const char **advice);
-/* For the tests of the table: row @i, from 0. false: there is no such row. */
+/* Copies out row @i of the verdict table, counted from 0, for tests. Returns false if there is no
+ * such row. */
 bool rguard__wal_verdict_row(size_t i, uint32_t *condition, uint32_t *verdict, uint32_t *beats);
-/* 0 for a log that can be used as it is; else the error of the scan, or of its verdict. */
+/* Returns 0 if the scanned log can be used as it is. Otherwise it returns the scan's error, or the
+ * error for its verdict. */
 int rguard__wal_scan_result(const struct wal_scan *s);
-/* It can be opened with its damage. */
+/* Returns true if the damaged log can be opened for repair. That is not so if its owner or its vote
+ * is in doubt, or if valid batches contradict each other. */
 bool rguard__wal_openable(const struct wal_scan *s);
-/* It can, if nothing is ever written. */
+/* Returns true if records of the damaged log can be read, provided that nothing is ever written. */
 bool rguard__wal_readable(const struct wal_scan *s);
+/* Fills in @report with the verdict and the findings of the scan @s. */
 void rguard__wal_report(const struct wal_scan *s, struct rguard_wal_report *report);
-/* Says that the directory has no log, and returns the error for that. */
+/* Says in @report that the directory holds no log, and returns RGUARD_EFOREIGN. */
 int rguard__wal_report_no_log(struct rguard_wal_report *report);
-/* "record 3", "records 3 to 5", "records from 3 on" (@last 0), or nothing (@first 0). */
+/* Formats a range of indexes: "record 3", "records 3 to 5", "records from 3 on" if @last is 0, or
+ * "" if @first is 0. */
 void rguard__wal_range(uint64_t first, uint64_t last, char *text, size_t len);
 
-/* ---- options.c: the caller's structs ---- */
+/* ---- open.c: the caller's structs ---- */
 
-/* Checks @in and fills in the defaults. @report says what is wrong. */
+/* Checks the caller's options @in, and copies them to @out with the defaults filled in. On -EINVAL,
+ * @report says what is wrong. */
 int rguard__wal_resolve(const struct rguard_wal_options *in, struct rguard_wal_options *out,
                         struct rguard_wal_report *report);
+/* Returns true if the caller's @report is NULL or has a plausible size. */
 bool rguard__wal_report_usable(const struct rguard_wal_report *report);
+/* Copies @r to the caller's report @out, as far as out->size goes. @out may be NULL. */
 void rguard__wal_report_out(const struct rguard_wal_report *r, struct rguard_wal_report *out);
-/* For failures before there is anything to report about. Returns @rc. */
+/* Writes "@what: <error>" into @report, for a failure before any scan. Returns @rc. */
 int rguard__wal_explain(struct rguard_wal_report *report, int rc, const char *what);
 
-/* ---- handle.c ---- */
+/* ---- open.c: handles ---- */
 
-/* A handle without a log. Takes @disk over, also when it fails. */
+/* Allocates a handle that has no log yet. It takes ownership of @disk, also when it fails. */
 int rguard__wal_new(struct rguard_disk *disk, const struct rguard_wal_options *options,
                     rguard_wal **out, struct rguard_wal_report *report);
+/* Closes the metadata file and the segment files that are open for writing and reading. */
 void rguard__wal_close_files(rguard_wal *w);
-/* Frees it, and writes nothing. */
+/* Frees the handle with its disk and its lock, and writes nothing. */
 void rguard__wal_release(rguard_wal *w);
 
-/* ---- adopt.c ---- */
+/* ---- open.c: from a scan to a handle ---- */
 
-/* The scan has found no log, a log that is whole, or one that is damaged. */
+/* Creates a new log in a directory where the scan @s has found none. */
 int rguard__wal_create(rguard_wal *w, const struct wal_scan *s);
+/* Takes over the intact log that the scan @s has found. Unless the handle is read-only, this drops
+ * a torn tail, removes unfinished files and rewrites bad copies of headers and metadata. */
 int rguard__wal_adopt(rguard_wal *w, struct wal_scan *s);
+/* Takes over the damaged log that the scan @s has found, with its faults, and writes nothing. */
 int rguard__wal_adopt_damaged(rguard_wal *w, struct wal_scan *s);
-/* Scans a log again that should be whole now; w->damaged says whether it is. An error poisons. */
+/* Scans the log again after a repair, and takes it over. Afterwards w->damaged says whether damage
+ * is left. An error poisons the log. */
 int rguard__wal_readopt(rguard_wal *w, struct rguard_wal_report *r);
-/* Writes the copies of a segment's header that g->bad_headers names, if any. */
+/* Rewrites the copies of the header of segment @g that g->bad_headers names, if there are any. */
 int rguard__wal_mend_headers(rguard_wal *w, const struct wal_segment *g);
 
 #endif

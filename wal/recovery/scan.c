@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What is on disk. Finds facts and judges nothing; verdict.c turns them into a verdict.
+/* Finds out what is on disk. The scan only collects facts; verdict.c turns them into a verdict.
  *
- * directory -> meta -> header of every segment -> every block of every segment (walk.c).
+ *     directory -> meta -> header of every segment -> every block of every segment (walk.c)
  *
  * Invariant: memory is bounded by the two largest segment files, LOST_MAX and the index, whatever
  * the files say. */
@@ -14,8 +14,10 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define PIECE    (1024u * 1024u)       /* of a file that is looked at without its headers */
-#define LOST_MAX (64u * 1024u * 1024u) /* bytes of its end that a file may have lost */
+/* A file without a usable header is read in pieces of this size. */
+#define PIECE (1024u * 1024u)
+/* A file that lacks more bytes than this counts as a lost segment. */
+#define LOST_MAX (64u * 1024u * 1024u)
 
 static void scan_directory(struct wal_scan *s);
 static void scan_meta(struct wal_scan *s);
@@ -64,8 +66,9 @@ void rguard__wal_scan_free(struct wal_scan *s)
     rguard__wal_index_free(&s->index);
 }
 
-/* A process that was killed may have left a write in flight in a @recent file: the metadata, or
- * one of the last two segments. Whoever is going to write waits for it before anything is read. */
+/* Opens a file for the scan. A killed process may have left a write in flight in a @recent file:
+ * the metadata, or one of the last two segments. So a writer syncs such a file before it reads
+ * it. */
 static int open_file(const struct wal_scan *s, const char *name, bool recent,
                      struct rguard_file **f)
 {
@@ -85,8 +88,9 @@ static int open_file(const struct wal_scan *s, const char *name, bool recent,
 
 /* ---- directory ---- */
 
-/* Other programs' logs that somebody may point us at by mistake. Any other file is none of our
- * business: snapshots, traces and the like live beside the log. */
+/* Returns true if @name belongs to another program's database, which an operator may have named by
+ * mistake. All other files are ignored, because snapshots, traces and the like live beside the
+ * log. */
 static bool alien(const char *name)
 {
     static const char *const exact[] = {"metadata1", "metadata2", "data.mdb", "CURRENT", "member"};
@@ -136,7 +140,7 @@ static int compare(const void *a, const void *b)
 static void scan_directory(struct wal_scan *s)
 {
     struct listing l = {.s = s};
-    /* Names that a process which is gone has left may be visible and not durable. */
+    /* A dead process may have left names that are visible but not durable. */
     int rc = s->options != NULL && !s->options->read_only ? s->disk->ops->sync_dir(s->disk) : 0;
     if (rc == 0) {
         rc = s->disk->ops->list(s->disk, list_one, &l);
@@ -162,7 +166,8 @@ static void scan_directory(struct wal_scan *s)
 static const char pair_lost[] =
     "both copies of the newest term and vote are damaged; an older vote is no substitute";
 
-/* The generation of a slot that has overwritten slot @i instead of its own place; 0: none. */
+/* Returns the generation of a metadata copy that a misdirected write has put into slot @i, or 0 if
+ * there is none. */
 static uint64_t stray_generation(const struct wal_scan *s, uint32_t i, const struct wal_meta *found)
 {
     struct wal_meta m;
@@ -171,8 +176,8 @@ static uint64_t stray_generation(const struct wal_scan *s, uint32_t i, const str
     return stray ? found->generation : 0;
 }
 
-/* The newest generation with a good copy, unless the other pair, which may have held a newer one,
- * is damaged as a whole. */
+/* Chooses the newest generation that has a good copy. If both copies of the other pair are damaged,
+ * the metadata counts as lost, because that pair may have been the newer one. */
 static void choose_meta(struct wal_scan *s)
 {
     enum wal_header_state state[WAL_META_SLOTS];
@@ -180,7 +185,7 @@ static void choose_meta(struct wal_scan *s)
     int best = -1;
     bool other = false, magic = false;
     uint64_t stray = 0;
-    uint32_t bad = 0; /* the first copy that is */
+    uint32_t bad = 0; /* This becomes the first slot that is bad. */
     for (uint32_t i = 0; i < WAL_META_SLOTS; i++) {
         state[i] = rguard__wal_meta_check(s->buf + i * WAL_BLOCK, i, &slot[i]);
         other = other || state[i] == WAL_HEADER_OTHER;
@@ -197,7 +202,7 @@ static void choose_meta(struct wal_scan *s)
     }
     uint32_t lost = WAL_C_META;
     if (s->n_bad > 0) {
-        /* A copy that cannot be read is a bad copy; a pair that cannot be read is lost. */
+        /* An unreadable copy counts as a bad one, and an unreadable pair as lost. */
         lost |= WAL_C_IO;
     }
     if (other) {
@@ -210,14 +215,17 @@ static void choose_meta(struct wal_scan *s)
         s->meta = slot[best];
         uint32_t twin = (uint32_t)best ^ 1;
         if (state[twin] == WAL_HEADER_OK && slot[twin].generation != s->meta.generation) {
-            s->meta_bad_copy = true; /* cut short between the two: what we tell now needs both */
+            /* A crash came between the two writes. The vote must be in both slots before it is
+             * used. */
+            s->meta_bad_copy = true;
             bad = twin;
         }
         uint32_t pair = (uint32_t)best < 2 ? 2 : 0;
         if (state[pair] != WAL_HEADER_OK && state[pair + 1] != WAL_HEADER_OK) {
             rguard__wal_find(s, lost, 0, pair * WAL_BLOCK, "%s", pair_lost);
         } else if (stray > s->meta.generation) {
-            /* The second copy was misdirected onto the first, and its place holds an older one. */
+            /* The second copy was misdirected onto the first, and its own slot holds an older
+             * generation. */
             rguard__wal_find(s, WAL_C_META, 0, pair * WAL_BLOCK, "%s", pair_lost);
         }
     }
@@ -244,7 +252,8 @@ static void check_node(struct wal_scan *s)
     }
 }
 
-/* A damaged mark proves nothing, and the other one is at most one interval older. */
+/* Reads both high-water marks. A damaged one is only a warning: it proves nothing, and the other is
+ * at most one interval older. */
 static void scan_high_water(struct wal_scan *s, struct rguard_file *f)
 {
     if (rguard__wal_load_file(s, "meta", f, WAL_HIGH_WATER_BYTES, WAL_META_BYTES) < 0) {
@@ -273,7 +282,7 @@ static void scan_meta(struct wal_scan *s)
         return;
     }
     if (!s->have_meta) {
-        /* Not a finding yet: creation writes segment 1 before it writes meta. */
+        /* This is no finding yet, because a new log gets segment 1 before `meta`. */
         return;
     }
     int rc = open_file(s, "meta", true, &f);
@@ -291,7 +300,7 @@ static void scan_meta(struct wal_scan *s)
 
 /* ---- segment headers ---- */
 
-/* NULL: it has been noted why not. */
+/* Opens a segment for the scan. On failure it records the reason and returns NULL. */
 static struct rguard_file *open_segment(struct wal_scan *s, uint64_t sequence, bool recent)
 {
     char name[WAL_NAME_MAX];
@@ -310,8 +319,8 @@ static struct rguard_file *open_segment(struct wal_scan *s, uint64_t sequence, b
     return f;
 }
 
-/* A file without a usable header that holds nothing else either: what a crash leaves of a segment
- * in the making, or a spare whose headers have rotted. Reads the whole file. */
+/* Returns true if a file without a usable header holds no batches either. It is then an unfinished
+ * segment that a crash has left, or a spare with damaged headers. The whole file is read. */
 static bool nothing_behind_header(struct wal_scan *s, const char *name, struct rguard_file *f,
                                   int64_t size)
 {
@@ -322,7 +331,8 @@ static bool nothing_behind_header(struct wal_scan *s, const char *name, struct r
             return false;
         }
         if (at + n == len) {
-            /* The last block would be the second header, unless the file has lost its end. */
+            /* The last block is the second header and is skipped, unless the file was cut short and
+             * ends in a batch. */
             uint64_t magic;
             zeros -= WAL_BLOCK;
             memcpy(&magic, s->buf + zeros, sizeof magic);
@@ -337,7 +347,8 @@ static bool nothing_behind_header(struct wal_scan *s, const char *name, struct r
     return true;
 }
 
-/* The copy of the header in the last block, when the first block has none. */
+/* Checks the copy of the header in the last block, for a file whose first block has no usable
+ * one. */
 static enum wal_header_state check_copy(struct wal_scan *s, uint64_t sequence,
                                         struct rguard_file *f, const char *name, int64_t size,
                                         struct wal_segment_header *h)
@@ -373,11 +384,12 @@ static void take_header(struct wal_scan *s, uint64_t sequence, const struct wal_
                          name, size, h->bytes);
     } else {
         if (s->meta.generation == 0) {
-            memcpy(s->meta.uuid, h->uuid, WAL_UUID); /* the metadata is lost; look all the same */
+            /* The metadata is lost, so the scan goes on with the segment's own UUID. */
+            memcpy(s->meta.uuid, h->uuid, WAL_UUID);
             s->meta.node_id = h->node_id;
         }
         if ((uint64_t)size < h->bytes) {
-            segment.missing = (uint32_t)(h->bytes - (uint64_t)size); /* end.c judges it. */
+            segment.missing = (uint32_t)(h->bytes - (uint64_t)size); /* walk_end.c judges it. */
         } else if ((uint64_t)size > h->bytes) {
             rguard__wal_warn(s, sequence, h->bytes, "the file is longer than its header says");
         }
@@ -404,7 +416,9 @@ static void check_header(struct wal_scan *s, size_t i, struct rguard_file *f, co
         struct wal_segment_header copy;
         enum wal_header_state last = check_copy(s, sequence, f, name, size, &copy);
         unreadable = unreadable || s->n_bad > 0;
-        if (!strange || last == WAL_HEADER_OK) { /* else it says whose file this is */
+        if (!strange || last == WAL_HEADER_OK) {
+            /* Otherwise the first header is kept, since it tells which segment this file is a copy
+             * of. */
             bad_headers = WAL_BAD_FIRST;
             state = last;
             h = copy;
@@ -428,7 +442,8 @@ static void check_header(struct wal_scan *s, size_t i, struct rguard_file *f, co
     }
 }
 
-/* Segment @k is the one that is expected there: by its number and by its address. */
+/* Returns true if segment @k has the sequence number and the first LSN that are expected at its
+ * position. */
 static bool joined(const struct wal_scan *s, size_t k)
 {
     const struct wal_segment *g = &s->segments.v[k];
@@ -438,7 +453,7 @@ static bool joined(const struct wal_scan *s, size_t k)
     return g->sequence == g[-1].sequence + 1 && g->first_lsn == g[-1].first_lsn + g[-1].bytes;
 }
 
-/* Every segment from the first one that is needed, without a gap in numbers or addresses. */
+/* Checks that every segment from the first needed one exists, without a gap in numbers or LSNs. */
 static void check_sequence(struct wal_scan *s)
 {
     const struct wal_segments *g = &s->segments;
@@ -456,8 +471,8 @@ static void check_sequence(struct wal_scan *s)
     }
 }
 
-/* Metadata that belongs to another log than the first segment is as good as lost to somebody who is
- * going to read and does not say whose log it should be. */
+/* Treats metadata that belongs to another log than the first segment as lost, not as foreign. This
+ * applies only to a read-only open of a damaged log that names no node id. */
 static void disown_meta(struct wal_scan *s)
 {
     const struct rguard_wal_options *o = s->options;
@@ -503,7 +518,7 @@ static void scan_headers(struct wal_scan *s)
     }
     bool only_first = s->n_sequences == 1 && s->sequences[0] == 1;
     if (!s->have_meta && only_first && s->segments.n + s->leftovers.n == 1) {
-        return; /* perhaps a creation that was cut short: the walk finds out */
+        return; /* A crash may have interrupted the log's creation. The walk finds out. */
     }
     if (!s->have_meta) {
         rguard__wal_find(s, WAL_C_META, 0, 0, "meta is missing, and with it term and vote");
@@ -513,7 +528,8 @@ static void scan_headers(struct wal_scan *s)
 
 /* ---- batches ---- */
 
-/* What has destroyed the first header of a segment may be a batch that is missing elsewhere. */
+/* Looks for a batch in the first block of @segment. The write that destroyed the header may be a
+ * misdirected batch that is missing elsewhere. */
 static void sight_in_header(struct wal_scan *s, const struct wal_segment *segment)
 {
     struct wal_place nowhere = {s->meta.uuid, 0, 0, 0, WAL_BLOCK};
@@ -567,8 +583,8 @@ bool rguard__wal_foreign(struct rguard_disk *disk, bool *empty)
 
 /* ==== the scan that an open makes ============================================================ */
 
-/* The first look at a directory. Whoever holds the lock first finishes a repair that a crash has
- * interrupted; whoever does not scans until two scans agree.
+/* A writer, which holds the lock, first completes a repair that a crash has interrupted. A reader
+ * scans until two scans agree.
  *
  * Invariant: nothing is written but what the journal has committed. */
 
@@ -586,9 +602,10 @@ static void reset_scan(struct wal_scan *s)
     *s = fresh;
 }
 
-/* Without the lock, a writer may be at work: what looks torn is being written, what looks like a
- * hole was filled after we had passed it, a file that was listed has been dropped. All that moves
- * on; damage does not. So a finding counts when two scans in a row agree on it. */
+/* A reader has no lock, so a writer may be at work: a batch that looks torn is being written, a
+ * hole was filled after the scan passed it, or a listed file has been removed. Such findings change
+ * from scan to scan, and real damage does not. So a finding counts when two scans in a row agree on
+ * it. */
 static void scan_until_stable(struct wal_scan *s, struct rguard_wal_report *report)
 {
     struct rguard_wal_report before;

@@ -2,91 +2,133 @@
 #ifndef RGUARD_WAL_RECOVERY_SCAN_H
 #define RGUARD_WAL_RECOVERY_SCAN_H
 
-/* A scan is one look at a directory: what has been found so far, and the steps that add to it. */
+/* A scan is one pass over a log's directory. This header has its state, and the steps that add to
+ * it. */
 #include "wal/log/array.h"
 #include "wal/recovery/faults.h"
 
-/* What recovery can find, one bit each; the verdict table is in verdict.c. */
+/* The conditions that a scan can find, one bit each. The table in verdict.c maps them to a
+ * verdict. */
 enum wal_condition {
-    WAL_C_IO = 1u << 0,         /* the device failed to read */
-    WAL_C_VERSION = 1u << 1,    /* the format of another release */
-    WAL_C_FOREIGN = 1u << 2,    /* another node's, another log's, another program's */
-    WAL_C_META = 1u << 3,       /* term and vote are lost */
-    WAL_C_STALE_META = 1u << 4, /* term and vote are older than what the log was written under */
-    WAL_C_SEGMENT = 1u << 5,    /* a segment is missing, or both its headers are and it has data */
-    WAL_C_LOGIC = 1u << 6,      /* valid batches contradict each other */
-    WAL_C_BEHIND = 1u << 7,     /* a valid batch lies behind the damage */
-    WAL_C_ACKED = 1u << 8,      /* the log ends below an LSN that was acknowledged */
-    WAL_C_NOT_CLOSED = 1u << 9, /* the clean flag is set, but CLOSE is not the last batch */
-    WAL_C_MISPLACED = 1u << 10, /* a batch of this log lies where it does not belong */
-    WAL_C_CLOSED = 1u << 11,    /* clean flag and CLOSE agree: nothing was in flight */
-    WAL_C_ROTTEN = 1u << 12,    /* behind the end: bytes that are neither zero, stale nor a tear */
-    WAL_C_TORN = 1u << 13,      /* behind the end: parts of a batch */
-    WAL_C_STALE = 1u << 14      /* behind the end: whole batches of an earlier epoch */
+    /* The device has failed a read. */
+    WAL_C_IO = 1u << 0,
+    /* A header has the format version of another release. */
+    WAL_C_VERSION = 1u << 1,
+    /* The files belong to another node, another log or another program. */
+    WAL_C_FOREIGN = 1u << 2,
+    /* The latest term and vote are lost. */
+    WAL_C_META = 1u << 3,
+    /* The metadata is older than the generation under which a batch was written. */
+    WAL_C_STALE_META = 1u << 4,
+    /* A segment is missing, or has data but has lost both its headers. */
+    WAL_C_SEGMENT = 1u << 5,
+    /* Valid batches contradict each other. */
+    WAL_C_LOGIC = 1u << 6,
+    /* A valid batch follows the damage. */
+    WAL_C_BEHIND = 1u << 7,
+    /* The log ends below an LSN that was acknowledged. */
+    WAL_C_ACKED = 1u << 8,
+    /* The clean flag is set, but CLOSE is not the last batch. */
+    WAL_C_NOT_CLOSED = 1u << 9,
+    /* A batch lies where it does not belong, after a misdirected write. */
+    WAL_C_MISPLACED = 1u << 10,
+    /* The clean flag and a final CLOSE agree, so no write was in flight. */
+    WAL_C_CLOSED = 1u << 11,
+    /* After the last valid batch there are bytes that are not zero, not stale and not a torn
+     * write. */
+    WAL_C_ROTTEN = 1u << 12,
+    /* After the last valid batch there are parts of a batch, as a torn write leaves them. */
+    WAL_C_TORN = 1u << 13,
+    /* After the last valid batch there are whole batches from an earlier use of the file. */
+    WAL_C_STALE = 1u << 14
 };
 #define WAL_CONDITIONS 15
 
+/* A finding says where a condition was first met. */
 struct wal_finding
 {
-    char what[160];   /* one sentence */
-    uint64_t segment; /* sequence, 0: none */
+    /* One sentence that describes the finding. */
+    char what[160];
+    /* The sequence number of the segment, or 0 if the finding is not about a segment. */
+    uint64_t segment;
     uint64_t offset;
 };
 
-/* A harmless finding. */
+/* A warning is a finding that does not affect the verdict. */
 struct wal_warning
 {
     const char *what;
-    uint64_t segment; /* sequence, 0: meta */
+    /* The sequence number of the segment, or 0 for the file `meta`. */
+    uint64_t segment;
     uint64_t offset;
 };
-#define WAL_WARNINGS_NAMED 16 /* the first ones; the others are counted */
+#define WAL_WARNINGS_NAMED 16 /* A scan keeps this many warnings, and only counts the rest. */
 
-/* A good header that lies in a damaged place, or in the wrong one. */
+/* A good batch header that was seen in a damaged extent, or at the wrong position. It may tell what
+ * a lost batch held. */
 struct wal_sighting
 {
-    uint64_t at; /* LSN of the place where it lies */
+    /* The LSN at which the header was seen. */
+    uint64_t at;
     struct wal_batch_header h;
-    struct wal_batch_header prev; /* lsn 0: not known */
+    /* The batch's copy of its predecessor's header. Its lsn is 0 if it is not known. */
+    struct wal_batch_header prev;
 };
 
-/* A damaged place that a repair was begun for. */
+/* A damaged extent that the journal lists, because a repair of the log has begun. */
 struct wal_owed
 {
-    uint64_t lsn, bytes;       /* bytes 0: it is whole */
-    struct wal_batch_header h; /* lsn 0: not known */
+    /* The extent. `bytes` is 0 once it has been repaired. */
+    uint64_t lsn, bytes;
+    /* The header of the damaged batch. Its lsn is 0 if it is not known. */
+    struct wal_batch_header h;
 };
 
-/* The log up to the first damage: what is left when the rest is dropped. */
+/* The intact prefix of the log, up to the first damage. It is what remains if the tail is
+ * dropped. */
 struct wal_cut
 {
+    /* True once the scan has fixed the cut, and the other fields are set. */
     bool known;
-    bool has_meta_base; /* the record that the metadata names as the base is left, with its term */
-    uint64_t end;       /* 0: nothing is left */
+    /* True if the prefix holds the record that the metadata names as the base, with the same
+     * term. */
+    bool has_meta_base;
+    /* The LSN at which the prefix ends, or 0 if it has no batch. */
+    uint64_t end;
     uint64_t last_index, last_term;
-    uint64_t segment; /* sequence */
-    size_t k;         /* ... into segments */
+    /* The sequence number of the segment in which the prefix ends. */
+    uint64_t segment;
+    /* The position of that segment in the scan's `segments`. */
+    size_t k;
 };
 
-/* A segment on its way into memory. */
+/* A segment that is being read into memory. */
 struct wal_loading
 {
     struct rguard_file *file;
     uint64_t bytes, loaded;
     uint8_t *buf;
-    uint8_t *bad; /* as in struct wal_scan */
+    /* One byte for each sector of `buf`, which is set if the sector could not be read. */
+    uint8_t *bad;
     size_t buf_bytes, n_bad;
     int error;
 };
 
+/* The state of the scan's read-ahead (scan_read.c). */
 struct wal_load
 {
     struct rguard_disk *disk;
-    size_t k;                /* segment `now`; its buffers are the scan's */
-    struct wal_loading now;  /* bytes 0: the scan's buffer has all that there is */
-    struct wal_loading next; /* segment k + 1, once k has been read; its buffers are its own */
-    bool tried;              /* to open `next` */
-    bool running;            /* the piece is the helper's */
+    /* The position of the segment `now` in the scan's `segments`. */
+    size_t k;
+    /* The segment that is being walked, in the scan's own buffers. If its `bytes` are 0, there is
+     * nothing more to read. */
+    struct wal_loading now;
+    /* Segment k + 1, which is read ahead into buffers of its own once segment k is in memory. */
+    struct wal_loading next;
+    /* True once an attempt has been made to open `next`. */
+    bool tried;
+    /* True while `piece` is being read. It then belongs to the worker thread. */
+    bool running;
     struct wal_piece_read
     {
         struct wal_loading *of;
@@ -95,74 +137,106 @@ struct wal_load
     } piece;
 };
 
-/* Called for every valid batch in the order of the log, for tools. */
+/* A tool's callback, which the scan calls for every valid batch in the order of the log. */
 typedef void (*wal_visit)(void *user, const struct wal_segment *segment, uint64_t offset,
                           const uint8_t *batch, const struct wal_batch_header *h);
 
+/* The inputs, the progress and the results of one scan. */
 struct wal_scan
 {
     struct rguard_disk *disk;
     const struct rguard_wal_options *options;
-    const struct wal_meta *assumed; /* instead of those in the file; NULL: none */
+    /* Metadata to use instead of that in the file, or NULL. */
+    const struct wal_meta *assumed;
     wal_visit visit;
     void *visit_user;
 
-    uint32_t conditions; /* bits of enum wal_condition */
-    int error;           /* not a finding: out of memory, no permission */
+    /* The bits of enum wal_condition that have been found. */
+    uint32_t conditions;
+    /* An error that says nothing about the log, such as no memory or no permission; or 0. */
+    int error;
     unsigned warnings;
     struct wal_warning warned[WAL_WARNINGS_NAMED];
-    char what[160];                           /* of error */
-    struct wal_finding found[WAL_CONDITIONS]; /* the first of each kind */
-    bool empty;    /* nothing of ours in the directory, or a creation that was cut short */
-    bool hopeless; /* it makes no sense to look further */
+    /* The description of `error`. */
+    char what[160];
+    /* The first finding for each condition. */
+    struct wal_finding found[WAL_CONDITIONS];
+    /* True if the directory holds no log, or only a creation that a crash interrupted. */
+    bool empty;
+    /* True if the scan has stopped early: the log is foreign or of another version, or a segment
+     * cannot be opened. */
+    bool hopeless;
+    /* True if the directory has a repair journal. */
     bool have_repair;
 
     struct wal_meta meta;
     bool have_meta;
+    /* True if a slot of the metadata is damaged or out of date. */
     bool meta_bad_copy;
-    uint64_t high_water;      /* The highest mark that counts, or 0. */
-    uint32_t high_water_slot; /* The slot that has this mark. */
-    uint32_t bad_marks;       /* One bit for each slot whose mark is damaged. */
-    uint64_t *sequences;      /* of every segment file, ascending */
+    /* The highest high-water mark for the current generation of the metadata, or 0. */
+    uint64_t high_water;
+    /* The slot that holds that mark. */
+    uint32_t high_water_slot;
+    uint32_t bad_marks; /* One bit for each slot whose mark is damaged. */
+    /* The sequence numbers of all segment files, in ascending order. */
+    uint64_t *sequences;
     size_t n_sequences, sequences_capacity;
-    struct wal_segments segments;  /* those with good headers */
-    struct wal_segments leftovers; /* unfinished or obsolete files, to be removed */
+    /* The segments that have a good header. */
+    struct wal_segments segments;
+    /* The unfinished or obsolete segment files, which a writer removes. */
+    struct wal_segments leftovers;
 
-    uint8_t *buf; /* one segment, as far as rguard__wal_load() has been asked for it */
+    /* The current segment, as far as rguard__wal_load() has read it. */
+    uint8_t *buf;
     size_t buf_bytes;
-    uint8_t *bad; /* per sector of buf: it could not be read, and is zero */
+    /* One byte for each sector of `buf`. It is set if the sector could not be read, and is zero in
+     * `buf`. */
+    uint8_t *bad;
     size_t n_bad;
     struct wal_load load;
 
-    /* The log so far. */
+    /* The index of the log, as far as it has been replayed. */
     struct wal_index index;
-    bool anchored; /* the index knows which record comes next */
+    /* True once a batch has told the index which record comes next. */
+    bool anchored;
     uint64_t base_index, base_term, base_lsn;
-    struct wal_batch_header last; /* lsn 0: none */
+    /* The header of the last batch so far. Its lsn is 0 if there is none. */
+    struct wal_batch_header last;
     struct wal_batch_header last_prev;
-    size_t last_segment; /* where it is, into segments */
-    uint64_t end;        /* behind it; 0: no segment */
+    /* The position in `segments` of the segment that holds the last batch. */
+    size_t last_segment;
+    /* The LSN after the last batch, or 0 if there is no segment. */
+    uint64_t end;
     uint64_t last_index, last_term;
-    uint64_t acked_lsn; /* highest evidence */
+    /* The highest LSN that any evidence proves acknowledged. */
+    uint64_t acked_lsn;
     uint64_t batches;
-    uint64_t lost_until; /* A file is cut short, and batches may have reached this LSN; or 0. */
+    /* The LSN that batches may have reached in a file that is cut short, or 0. */
+    uint64_t lost_until;
 
-    /* What lies behind the end so far: WAL_C_ROTTEN, _TORN, _STALE, _MISPLACED. */
+    /* The gap is the nonzero bytes after the last valid batch so far. This field has its
+     * conditions: WAL_C_ROTTEN, _TORN, _STALE and _MISPLACED. */
     uint32_t gap;
-    uint64_t gap_segment, gap_offset; /* its first block */
-    uint64_t gap_records;             /* in it, when it starts with a good header */
-    uint64_t gap_known_end;           /* LSN: end of a damaged batch whose header is good */
-    uint64_t gap_end;                 /* LSN behind the last block of the gap that is not zero */
+    /* The segment and the offset of the gap's first block. */
+    uint64_t gap_segment, gap_offset;
+    /* The number of records in the gap's first batch, if that has a good header. */
+    uint64_t gap_records;
+    /* The LSN at which that batch ends, or 0. */
+    uint64_t gap_known_end;
+    /* The LSN after the last block of the gap. */
+    uint64_t gap_end;
 
+    /* The good headers that were seen outside valid batches. */
     struct wal_sighting *seen;
     size_t n_seen, seen_capacity;
+    /* The damaged extents that the repair journal lists. */
     struct wal_owed *owed;
     size_t n_owed;
     struct wal_fault_list faults;
     struct wal_cut cut;
 };
 
-/* @offset of segment @k, as the checksums of a batch want it. */
+/* Returns the position of @offset in segment @k, which seeds the CRCs of a batch there. */
 static inline struct wal_place place_at(const struct wal_scan *s, size_t k, uint64_t offset)
 {
     const struct wal_segment *g = &s->segments.v[k];
@@ -171,7 +245,8 @@ static inline struct wal_place place_at(const struct wal_scan *s, size_t k, uint
     return place;
 }
 
-/* Where the next batch can start: behind the last one, or at the start of the next segment. */
+/* Returns true if the next batch can start at @offset of segment @k: right after the last batch, or
+ * at the start of the next segment. */
 static inline bool is_candidate(const struct wal_scan *s, size_t k, uint64_t offset)
 {
     if (s->segments.v[k].first_lsn + offset == s->end) {
@@ -180,7 +255,7 @@ static inline bool is_candidate(const struct wal_scan *s, size_t k, uint64_t off
     return k == s->last_segment + 1 && offset == WAL_FIRST_BATCH;
 }
 
-/* Something proves that the log was acknowledged up to @lsn. */
+/* Records evidence that the log was acknowledged up to @lsn. */
 static inline void note_acked(struct wal_scan *s, uint64_t lsn)
 {
     if (lsn > s->acked_lsn) {
@@ -190,83 +265,91 @@ static inline void note_acked(struct wal_scan *s, uint64_t lsn)
 
 /* ---- findings.c ---- */
 
-/* Notes @conditions, with the place and a sentence for the report. */
+/* Records that @conditions were found at @offset of @segment, with a sentence for the report. */
 void rguard__wal_find(struct wal_scan *s, uint32_t conditions, uint64_t segment, uint64_t offset,
                       const char *format, ...) __attribute__((format(printf, 5, 6)));
-/* Notes something harmless. */
+/* Records a warning. @what is not copied. */
 void rguard__wal_warn(struct wal_scan *s, uint64_t segment, uint64_t offset, const char *what);
-/* Notes an error that says nothing about the log, met at @name. */
+/* Records an error that says nothing about the log, and that occurred on @name. The first error is
+ * kept. */
 void rguard__wal_scan_failed(struct wal_scan *s, int error, const char *name);
-/* Notes, at the first call, that the log is whole up to here. */
+/* Records in s->cut that the intact prefix of the log ends here. Only the first call has an
+ * effect. */
 void rguard__wal_mark_cut(struct wal_scan *s);
-/* Notes that the batch @h contradicts those before it. */
+/* Records that the valid batch @h contradicts the batches before it. */
 void rguard__wal_contradiction(struct wal_scan *s, const struct wal_batch_header *h,
                                const char *why);
-/* Notes it if the metadata is older than the batch @h. */
+/* Records WAL_C_STALE_META if the metadata is older than the batch @h. This node may then have cast
+ * a vote that it no longer knows of. */
 void rguard__wal_check_generation(struct wal_scan *s, const struct wal_batch_header *h,
                                   uint64_t offset);
-/* Notes a good header in the bad place @at; @batch: its first sector, or NULL. */
+/* Records a good header @h that lies at the LSN @at outside a valid batch, since it may tell what
+ * was lost. @batch is the batch's first sector, or NULL. */
 void rguard__wal_sight(struct wal_scan *s, uint64_t at, const struct wal_batch_header *h,
                        const uint8_t *batch);
-/* A batch that was sighted in this stretch and belongs elsewhere, or NULL. */
+/* Returns a header that was seen in the @bytes from @lsn but belongs elsewhere, or NULL. */
 const struct wal_sighting *rguard__wal_stranger(const struct wal_scan *s, uint64_t lsn,
                                                 uint64_t bytes);
 
-/* ---- load.c ---- */
+/* ---- scan_read.c ---- */
 
-/* Reads @len bytes at @offset of @name into s->buf; what the file does not have, and what cannot be
- * read, is zero there. Returns the bytes that were read, or an error that has been noted. */
+/* Reads @len bytes at @offset of the file @f, called @name, into s->buf. Bytes that the file lacks
+ * or that cannot be read are zero there. Returns the number of bytes read, or an error, which it
+ * also records in @s. */
 int64_t rguard__wal_load_file(struct wal_scan *s, const char *name, struct rguard_file *f,
                               uint64_t len, uint64_t offset);
-/* Turns to segment @k if it is on its way into memory already. */
+/* Makes segment @k the current one if it is already being read ahead. Returns false if it is
+ * not. */
 bool rguard__wal_load_ahead(struct wal_scan *s, size_t k);
-/* Turns to segment @k, and takes its file @f over. */
+/* Makes segment @k the current one, and takes ownership of its open file @f. */
 void rguard__wal_load_start(struct wal_scan *s, size_t k, struct rguard_file *f);
-/* Sees to it that the first @upto bytes of the segment are in s->buf; false: an error was noted. */
+/* Waits until the first @upto bytes of the current segment are in s->buf. Returns false if the scan
+ * has an error. */
 bool rguard__wal_load(struct wal_scan *s, uint64_t upto);
-/* What is not in s->buf now will not be read. */
+/* Ends the reading of segments, and closes their files. */
 void rguard__wal_load_stop(struct wal_scan *s);
+/* Frees the read buffers. */
 void rguard__wal_load_free(struct wal_scan *s);
 
 /* ---- journal.c ---- */
 
-/* What the journal says is damaged counts as acknowledged. */
+/* Reads the repair journal, and counts each extent that it lists as unrepaired as acknowledged. So
+ * a half-repaired log is still found damaged. */
 void rguard__wal_take_debts(struct wal_scan *s);
 
-/* ---- walk.c, end.c ---- */
+/* ---- walk.c, walk_end.c ---- */
 
-/* Walks segment @k, which is in s->buf or on its way there, from @offset on. */
+/* Checks and replays the batches of segment @k from @offset on. It must be the current segment. */
 void rguard__wal_walk(struct wal_scan *s, size_t k, uint64_t offset);
-/* All segments have been walked. */
+/* Checks both ends of the log against the metadata, after all segments have been walked. */
 void rguard__wal_walk_end(struct wal_scan *s);
 
-/* ---- gap.c ---- */
-
-/* The first block of the gap, or the end of the log. */
+/* Sets *@segment and *@offset to the first block of the gap, or to the end of the log if there is
+ * no gap. */
 void rguard__wal_gap_start(const struct wal_scan *s, uint64_t *segment, uint64_t *offset);
-/* The gap, if there is one, was never part of the log. */
+/* Records a warning for the gap, if there is one, now that it is known never to have been part of
+ * the log. */
 void rguard__wal_gap_harmless(struct wal_scan *s);
 
-/* ---- replay.c ---- */
-
-/* Takes the batch @h into the index: a valid one at @batch, or the one of fault number @fault. */
+/* Applies the batch @h to the index. It is either valid and lies at @batch, or damaged and has the
+ * fault number @fault. */
 void rguard__wal_replay(struct wal_scan *s, const struct wal_batch_header *h, const uint8_t *batch,
                         uint32_t fault);
-/* Records up to @last are lost in @fault. false: its @bytes cannot have held so many. */
+/* Adds the records up to @last to the index as lost in @fault. Returns false if an extent of @bytes
+ * cannot have held so many. */
 bool rguard__wal_bridge(struct wal_scan *s, uint64_t last, uint64_t bytes, uint32_t fault);
 
 /* ---- faults.c ---- */
 
-/* Lists what is damaged between s->last and the valid batch @h at @batch. */
+/* Lists as faults the damage between s->last and the valid batch @h, which lies at @batch. */
 void rguard__wal_hole(struct wal_scan *s, const uint8_t *batch, const struct wal_batch_header *h);
-/* Lists what is damaged behind the end, unless that is only torn. */
+/* Lists as faults the damage after the last valid batch, unless it is only a torn write. */
 void rguard__wal_tail_hole(struct wal_scan *s);
 
-/* ---- examine.c ---- */
-
-/* Looks at every damaged place: what is left of which record. */
+/* Reads every damaged extent again, to find out what has survived of each record. */
 int rguard__wal_examine(struct wal_scan *s);
-/* The bytes of the batch with the known header f->h; @bad: one byte per sector, zero. */
+/* Reads the damaged batch with the known header f->h into @buf. @bad and *@n_bad are as for
+ * rguard__disk_salvage(). */
 int rguard__wal_read_place(struct rguard_disk *disk, const struct wal_fault *f, uint8_t *buf,
                            uint8_t *bad, size_t *n_bad);
 

@@ -1,15 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Files into memory, for recovery.
+/* Reads files into memory for a scan.
  *
  *     segment k       | walked | in s->buf | being read |          |
  *     segment k + 1   | being read, once k is there |              |
  *
- * Happy path: the walk takes a piece right behind the disk, and while it does the next one is read,
- * by the disk's background thread, so that neither waits for the other for long. A disk without
- * such a thread is read in smaller pieces, which are still in the cache when they are walked.
+ * While the walk checks one piece, the disk's worker thread reads the next, so that neither waits
+ * long for the other. A disk without a worker is read in smaller pieces, which are still in the
+ * processor's cache when they are walked.
  *
- * Invariant: s->buf holds the segment from its start up to load.loaded, what the file does not have
- * and what cannot be read as zeros; only the one piece that is being read is not the owner's.
+ * Invariant: s->buf holds the segment from its start up to load.now.loaded, with zeros for what the
+ * file lacks and what cannot be read. Only the piece that is being read belongs to the worker.
  * Memory is bounded by the two largest segment files. */
 #include "wal/recovery/scan.h"
 
@@ -19,13 +19,16 @@
 #include <string.h>
 #include <sys/mman.h>
 
-#define PIECE  (2u * 1024u * 1024u) /* half the disk's time passes without a hand-over in between */
-#define NEARBY (256u * 1024u)       /* without a thread: stays in the second-level cache */
+/* The worker reads this much at once, so that hand-offs between the threads are rare. */
+#define PIECE (2u * 1024u * 1024u)
+/* Without a worker, a piece is small enough to stay in the second-level cache. */
+#define NEARBY (256u * 1024u)
 #define HUGE   (2u * 1024u * 1024u)
 
 /* ---- memory ---- */
 
-/* A buffer of megabytes costs fewer page faults, which are a tenth of a scan, in large pages. */
+/* Allocates a buffer, in huge pages if it is large. Page faults are a tenth of a scan's time
+ * otherwise. */
 static uint8_t *allocate(uint64_t bytes)
 {
     if (bytes < HUGE) {
@@ -74,7 +77,8 @@ int64_t rguard__wal_load_file(struct wal_scan *s, const char *name, struct rguar
     return n;
 }
 
-/* On the helper, or on the owner. */
+/* Reads one piece. This function runs on the worker thread, or on the caller's if there is no
+ * worker. */
 static int read_piece(void *user)
 {
     struct wal_load *l = user;
@@ -92,20 +96,21 @@ static void piece_done(void *user, int status)
 {
     struct wal_load *l = user;
     l->running = false;
-    l->piece.of->loaded += status == 0 ? l->piece.len : 0; /* else whoever needs it is told */
+    /* An error is reported when the piece is needed. */
+    l->piece.of->loaded += status == 0 ? l->piece.len : 0;
     l->piece.of->n_bad += l->piece.n_bad;
     l->piece.of->error = status;
 }
 
-/* ---- a segment after the other ---- */
+/* ---- one segment after the other ---- */
 
 static bool threaded(const struct wal_scan *s)
 {
     return s->disk->ops->background != NULL && s->load.now.bytes > PIECE;
 }
 
-/* The segment behind the one that has been read. Any trouble with it is met, and told, when it is
- * its turn. */
+/* Opens the next segment for read-ahead. Errors are ignored here: they are met again, and reported,
+ * when the walk reaches that segment. */
 static void open_next(struct wal_scan *s)
 {
     struct wal_loading *next = &s->load.next;
@@ -123,7 +128,7 @@ static void open_next(struct wal_scan *s)
     }
 }
 
-/* Starts to read what will be needed next. */
+/* Starts to read the next piece, of this segment or of the following one. */
 static void read_on(struct wal_scan *s)
 {
     struct wal_load *l = &s->load;
@@ -169,7 +174,7 @@ bool rguard__wal_load(struct wal_scan *s, uint64_t upto)
         }
         s->n_bad = now->n_bad;
         if (threaded(s)) {
-            read_on(s); /* while that piece is walked */
+            read_on(s); /* The next piece is read while this one is walked. */
         }
     }
     return s->error == 0;
@@ -204,7 +209,7 @@ bool rguard__wal_load_ahead(struct wal_scan *s, size_t k)
     if (l->next.file == NULL || k != l->k + 1) {
         return false;
     }
-    wait_for_piece(s); /* it has the address of `next` */
+    wait_for_piece(s); /* The running read points into `next`, which is about to move. */
     close_loading(s, &l->now);
     l->now = l->next;
     l->next = (struct wal_loading){.buf = s->buf, .bad = s->bad, .buf_bytes = s->buf_bytes};
@@ -229,7 +234,7 @@ void rguard__wal_load_stop(struct wal_scan *s)
 void rguard__wal_load_free(struct wal_scan *s)
 {
     if (s->load.running) {
-        return; /* the ring is broken, and the memory still the kernel's */
+        return; /* The ring is broken, and the read may still write to these buffers. */
     }
     free(s->buf);
     free(s->bad);

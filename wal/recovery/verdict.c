@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* From the findings of a scan to a verdict, by one ordered table, and to a report for people.
+/* Turns the findings of a scan into a verdict, by one ordered table, and into a report for the
+ * operator.
  *
- * Invariant: the verdict depends on which conditions were found and on nothing else. */
+ * Invariant: the verdict depends only on which conditions were found. */
 #include "wal/recovery/recovery.h"
 
 #include <raftguard/testing.h>
@@ -13,13 +14,15 @@
 
 struct row
 {
-    uint32_t condition; /* 0: always */
+    /* The WAL_C_* condition under which the row applies. The last row has 0, and always applies. */
+    uint32_t condition;
     uint32_t verdict;
-    uint32_t beats; /* conditions of later rows that would say something else if they came first */
+    /* The conditions of later rows that would give another verdict if they came first. */
+    uint32_t beats;
     const char *advice;
 };
 
-/* The groups of rows whose order among each other matters for the message only. */
+/* Within each of these groups of rows, the order affects only the message. */
 #define NOT_OURS (WAL_C_VERSION | WAL_C_FOREIGN)
 #define LOST                                                                                    \
     (WAL_C_META | WAL_C_STALE_META | WAL_C_SEGMENT | WAL_C_LOGIC | WAL_C_BEHIND | WAL_C_ACKED | \
@@ -33,80 +36,80 @@ static const char to_drop[] =
     "taken for a write that was never acknowledged; the next open drops it";
 
 /* The verdict is that of the first row whose condition was found. The order matters where `beats`
- * says so, and the paragraph says why. Among the rows with the verdict CORRUPT it decides which
- * finding is told: causes before symptoms. */
+ * says so, and the row's comment says why. Among the rows with the verdict CORRUPT, the order
+ * decides which finding is reported: causes come before symptoms. */
 static const struct row verdicts[] = {
-    /* What could not be read may be anything: a later version, another node's, a torn batch. No
-     * later row may conclude from its absence, so this one stands first; a failing device is never
-     * the end of a file. */
+    /* Bytes that could not be read may be anything: a later version, another node's log, a torn
+     * batch. No later row may draw conclusions from their absence, so this row comes first. A
+     * failing device is never the end of a file. */
     {WAL_C_IO, RGUARD_WAL_UNREADABLE, NOT_OURS | LOST | TAIL,
      "nothing was changed; `rguard-wal repair` mends it or says what to do, on a device that "
      "works"},
 
-    /* Another release may have changed what everything below means, even what makes a log ours. */
+    /* Another release may have changed the meaning of everything below, even of who owns a log. */
     {WAL_C_VERSION, RGUARD_WAL_UNSUPPORTED, WAL_C_FOREIGN | LOST | TAIL,
      "nothing was changed; open it with that release"},
 
-    /* Not ours: what looks like damage may be somebody's healthy data. */
+    /* In a foreign directory, what looks like damage may be somebody's healthy data. */
     {WAL_C_FOREIGN, RGUARD_WAL_FOREIGN, LOST | TAIL,
      "nothing was changed; use this node's own directory"},
 
-    /* Term and vote are gone. A node that guesses may vote twice in one term, so this stands above
-     * everything that the log itself could still say, above all that it was closed cleanly. */
+    /* Term and vote are lost. A node that guesses them may vote twice in one term. So this row
+     * comes before all that the segments can say, even that the log was closed cleanly. */
     {WAL_C_META, RGUARD_WAL_CORRUPT, TAIL, resync},
 
-    /* Both copies of term and vote are good but old: the device lost their newest writes, and the
-     * log was written under a later generation. The vote in it may have been cast again. */
+    /* Both copies of term and vote are good but stale: the device lost their newest writes, and
+     * batches were written under a later generation. The node may have voted again since. */
     {WAL_C_STALE_META, RGUARD_WAL_CORRUPT, TAIL, resync},
 
-    /* A whole file of batches is missing or has lost its identity; the log around it looks like a
-     * hole, and this row names the cause instead of the symptom. */
+    /* A whole segment is missing or has lost both headers. The log then seems to have a hole, and
+     * this row names the cause instead of that symptom. */
     {WAL_C_SEGMENT, RGUARD_WAL_CORRUPT, TAIL,
      "nothing was changed; bring the file back, or see what `rguard-wal repair` says"},
 
-    /* Checksums are good, contents contradict: a write was lost or replaced by an older one, or a
-     * program is wrong. Cutting would hide it. */
+    /* The checksums are good, but the contents contradict each other: a write was lost or replaced
+     * by an older one, or a program has a bug. Truncating the log would hide that. */
     {WAL_C_LOGIC, RGUARD_WAL_CORRUPT, TAIL, resync},
 
-    /* One write is in flight at a time, so the valid batch behind the damage could only be written
-     * after the damaged one was complete and acknowledged. Above the rows of the tail: what is
-     * damaged is not the tail, whatever its sectors look like. */
+    /* One write is in flight at a time, so the valid batch after the damage was written only after
+     * the damaged one was complete and acknowledged. This row comes before those for the tail: the
+     * damage is not at the tail, whatever its sectors look like. */
     {WAL_C_BEHIND, RGUARD_WAL_CORRUPT, TAIL, repair},
 
-    /* Nothing valid lies behind, but the metadata, the high-water mark or a damaged batch's own
-     * header remembers an acknowledged address beyond the end, or the file is cut short: acknowledged
-     * records are gone, though nothing may be left to see of them but zeros. */
+    /* No valid batch follows, but the metadata, the high-water mark or a damaged batch's own header
+     * has an acknowledged LSN beyond the end, or a file is cut short. Acknowledged records are
+     * lost, even if only zeros are left of them. */
     {WAL_C_ACKED, RGUARD_WAL_CORRUPT, TAIL, repair},
 
-    /* The clean flag is written after CLOSE and removed before the next batch. If CLOSE is not the
-     * last valid batch, then batches are missing, or came from nowhere. */
+    /* The clean flag is set after CLOSE and cleared before the next batch. If CLOSE is not the last
+     * valid batch, then batches are missing or came from nowhere. */
     {WAL_C_NOT_CLOSED, RGUARD_WAL_CORRUPT, TAIL, repair},
 
-    /* A batch of the present log in a wrong place: the device misdirected a write, so the place
-     * that it was meant for cannot be trusted although it looks empty. Above the next row, because
-     * a clean close does not excuse it. */
+    /* The device has misdirected a write, so the position that it was meant for cannot be trusted
+     * although it looks empty. This row comes before the next, because a clean close does not make
+     * that harmless. */
     {WAL_C_MISPLACED, RGUARD_WAL_CORRUPT, TAIL, repair},
 
-    /* CLOSE is last and the clean flag is set: no write was in flight, so bytes behind the end are
-     * nobody's records, rotten or not. The same holds when the metadata proves that the one block
-     * that is missing was CLOSE itself. Above the two rows that would suspect them. */
+    /* CLOSE is last and the clean flag is set. No write was in flight, so bytes after the end are
+     * not records, damaged or not. The same holds if the metadata proves that the one missing block
+     * was CLOSE itself. This row comes before the two that would suspect those bytes. */
     {WAL_C_CLOSED, RGUARD_WAL_CLEAN_END, WAL_C_ROTTEN | WAL_C_TORN, ""},
 
-    /* The last batch, nothing valid behind it, no evidence that it was acknowledged, none that it
-     * was not: a sector of it holds something that no interrupted write leaves behind. One such
-     * sector outweighs any number that look torn or stale. */
+    /* The last batch is damaged, and there is no evidence whether it was acknowledged. One of its
+     * sectors holds something that no interrupted write leaves. One such sector outweighs any
+     * number that look torn or stale. */
     {WAL_C_ROTTEN, RGUARD_WAL_SUSPECT_TAIL, WAL_C_TORN | WAL_C_STALE,
      "nothing was changed; it may have been acknowledged: see what `rguard-wal repair` says"},
 
-    /* Every damaged sector is zero or what was there before: what an interrupted write leaves. Was
-     * never acknowledged, unless rot imitates a tear; see wal.h, "what no local log can know".
-     * Stale blocks beside it do not make it whole. */
+    /* Every damaged sector is zero or has its earlier contents, as after an interrupted write. The
+     * batch was never acknowledged, unless corruption imitates a torn write; see "What no local log
+     * can know" in wal.h. Stale blocks beside it do not change that. */
     {WAL_C_TORN, RGUARD_WAL_TORN_TAIL, WAL_C_STALE, dropped},
 
-    /* Whole batches of an earlier epoch up to the end: the file was used before. */
+    /* Only whole batches from an earlier use of the file follow the end of the log. */
     {WAL_C_STALE, RGUARD_WAL_CLEAN_END, 0, ""},
 
-    /* Zeros up to the end. */
+    /* Only zeros follow the end of the log. */
     {0, RGUARD_WAL_CLEAN_END, 0, ""},
 };
 
@@ -138,7 +141,7 @@ enum rguard_wal_verdict rguard__wal_verdict(uint32_t conditions, const char **ad
     }
     if (row->verdict == RGUARD_WAL_CORRUPT && (conditions & WAL_C_SEGMENT) == 0 &&
         RGUARD_TEST_OFF("drop_corrupt")) {
-        return RGUARD_WAL_TORN_TAIL; /* a planted bug */
+        return RGUARD_WAL_TORN_TAIL; /* This bug is planted for tests. */
     }
     return (enum rguard_wal_verdict)row->verdict;
 }
@@ -170,8 +173,8 @@ int rguard__wal_scan_result(const struct wal_scan *s)
     return s->error != 0 ? s->error : errors[rguard__wal_verdict(s->conditions, NULL)];
 }
 
-/* A segment is lost, and it is not a stretch between two that are there: what its batches did to
- * the records before it nobody can tell. */
+/* Returns true if a segment is lost that does not lie between two surviving ones. Nothing then
+ * tells what its batches did to the records before it. */
 static bool lost_at_the_end(const struct wal_scan *s)
 {
     for (size_t i = 0; i < s->faults.n; i++) {
@@ -182,8 +185,6 @@ static bool lost_at_the_end(const struct wal_scan *s)
     return (s->conditions & WAL_C_SEGMENT) != 0;
 }
 
-/* Not when nobody knows whose it is, what was voted, or which of two contradicting batches is
- * true. */
 bool rguard__wal_openable(const struct wal_scan *s)
 {
     const uint32_t never =
@@ -192,7 +193,8 @@ bool rguard__wal_openable(const struct wal_scan *s)
            s->faults.n > 0 && !lost_at_the_end(s);
 }
 
-/* Who only reads cannot vote, nor write over what may count: there are records to be had. */
+/* A reader can neither vote nor overwrite anything, so lost metadata and contradictions do not stop
+ * it. */
 bool rguard__wal_readable(const struct wal_scan *s)
 {
     return s->error == 0 && !s->empty && !s->hopeless && s->index.n > 0 &&
@@ -201,7 +203,7 @@ bool rguard__wal_readable(const struct wal_scan *s)
 
 /* ---- report ---- */
 
-/* What the verdict rests on: the finding of the first row that applies. */
+/* Returns the finding on which the verdict rests: that of the first row that applies. */
 static const struct wal_finding *finding(const struct wal_scan *s)
 {
     const struct row *row = first_row(s->conditions);
@@ -209,8 +211,8 @@ static const struct wal_finding *finding(const struct wal_scan *s)
     return row->condition == 0 ? &none : &s->found[__builtin_ctz(row->condition)];
 }
 
-/* The records of the damaged place that a finding is about, or of the first one, together with
- * those of the places that join on to it. */
+/* Sets the damaged range in @r. It covers the fault that the finding @f lies in, or else the first
+ * fault, and the faults that directly follow it. */
 static void damaged_range(const struct wal_scan *s, const struct wal_finding *f,
                           struct rguard_wal_report *r)
 {
@@ -255,7 +257,8 @@ static void explain(const struct wal_scan *s, struct rguard_wal_report *r, const
     const struct wal_finding *f = finding(s);
     uint64_t first, last;
     if (r->verdict == RGUARD_WAL_CLEAN_END) {
-        (void)snprintf(r->message, sizeof r->message, "%s", f->what); /* harmless, if anything */
+        /* The text is empty or harmless. */
+        (void)snprintf(r->message, sizeof r->message, "%s", f->what);
         return;
     }
     if (r->verdict == RGUARD_WAL_TORN_TAIL) {
@@ -285,7 +288,7 @@ static void explain(const struct wal_scan *s, struct rguard_wal_report *r, const
     (void)snprintf(r->file, sizeof r->file, "%s", name);
     (void)snprintf(r->message, sizeof r->message, "%s offset %" PRIu64 "%s: %.120s; ", name,
                    f->offset, first != 0 ? range : "", f->what);
-    const size_t len = strlen(r->message); /* the advice gets what room is left */
+    const size_t len = strlen(r->message); /* The advice gets the space that is left. */
     (void)snprintf(r->message + len, sizeof r->message - len, "%s", advice);
 }
 

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The scan of the batches. It does not stop at the first bad one:
+/* Walks over the batches of a segment, and replays them into the index. The walk does not stop at
+ * the first bad batch:
  *
  *     valid, valid, valid, X ????????? Y valid ...
  *                          |           +- chained to the batch before X: nothing is missing, the
@@ -7,8 +8,8 @@
  *                          |              is lost, and Y proves that it was complete (WAL_C_BEHIND)
  *                          +- the gap: zeros, parts of a batch, stale blocks, garbage
  *
- * Invariant: a length is used to skip only when it comes from a header whose CRC is good;
- * everything else is examined block by block. */
+ * Invariant: a length is used to skip only if it comes from a header whose CRC is good. Everything
+ * else is examined block by block. */
 #include "wal/recovery/scan.h"
 
 #include <raftguard/testing.h>
@@ -17,8 +18,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* All that the header at @offset says belongs to it, if it is one: its length is held against the
- * room before anything believes it. */
+/* Loads as many bytes as the header at @offset claims. The header has not been checked yet, so its
+ * length is capped at the end of the segment. */
 static bool load_batch(struct wal_scan *s, size_t k, uint64_t offset)
 {
     struct wal_batch_header h;
@@ -30,15 +31,15 @@ static bool load_batch(struct wal_scan *s, size_t k, uint64_t offset)
     return rguard__wal_load(s, offset + (h.length < room ? h.length : room));
 }
 
-/* A sector of the @len bytes at @offset of the segment could not be read. */
+/* Returns true if a sector of the @len bytes at @offset of the segment could not be read. */
 static bool unreadable(const struct wal_scan *s, uint64_t offset, uint64_t len)
 {
     return s->n_bad > 0 &&
            memchr(s->bad + offset / WAL_SECTOR, 1, (size_t)(len / WAL_SECTOR)) != NULL;
 }
 
-/* What lies at @offset. A batch of which a sector could not be read is not valid, and if that is
- * the first one, nothing is known of it. */
+/* Returns what lies at @offset. A batch with an unreadable sector is not valid, and if that is its
+ * first sector, nothing is known about it. */
 static enum wal_found look(struct wal_scan *s, size_t k, uint64_t offset,
                            struct wal_batch_header *h)
 {
@@ -58,7 +59,7 @@ static void gap_widen(struct wal_scan *s, uint32_t condition, size_t k, uint64_t
 
 static void gap_forget(struct wal_scan *s);
 
-/* The batch @h is valid. Does it continue the log, or is something missing before it? */
+/* Adds the valid batch @h to the log, after it has listed whatever is missing before it. */
 static void accept(struct wal_scan *s, size_t k, uint64_t offset, const struct wal_batch_header *h)
 {
     const struct wal_segment *g = &s->segments.v[k];
@@ -117,7 +118,8 @@ void rguard__wal_walk(struct wal_scan *s, size_t k, uint64_t offset)
         if (found == WAL_VALID) {
             accept(s, k, offset, &h);
             offset += h.length;
-        } else if (rguard__wal_load(s, g->bytes)) { /* what follows says what has happened here */
+        } else if (rguard__wal_load(s, g->bytes)) {
+            /* What follows in the segment tells what has happened here. */
             offset += gap_note(s, k, offset, found, &h);
         }
     }
@@ -125,14 +127,14 @@ void rguard__wal_walk(struct wal_scan *s, size_t k, uint64_t offset)
 
 /* ==== the gap ================================================================================ */
 
-/* The gap is what lies behind the last valid batch so far, and is not zero. Each part of it is
+/* The gap is the nonzero bytes after the last valid batch so far. Each part of it is one of these:
  *
  *     torn        what an interrupted write leaves: sectors that are zero, or as they were before
- *     stale       a whole batch of an earlier use of the file
- *     misplaced   a batch of another place, or of another log
- *     rotten      anything else
+ *     stale       a whole batch from an earlier use (epoch) of the file
+ *     misplaced   a misdirected batch: of another position, or of another log
+ *     rotten      anything else, such as bit rot
  *
- * Invariant: in doubt it is rotten, because what is torn may be dropped. */
+ * Invariant: in doubt a part is rotten, because what is torn may be dropped. */
 
 static bool epoch_in_use(const struct wal_scan *s, const struct wal_batch_header *h)
 {
@@ -144,16 +146,17 @@ static bool epoch_in_use(const struct wal_scan *s, const struct wal_batch_header
     return false;
 }
 
-/* Of another epoch of this log. Another log's blocks are not stale: nothing of ours put them here.
- * A misdirected write passes for stale only if the file that it was meant for is gone or has lost
- * both headers: a second fault, which is refused by itself while that file is in use. */
+/* Returns true if @h is from an earlier use of a file of this log. Blocks of another log are never
+ * stale, because this log did not put them there. A misdirected write passes for stale only if the
+ * file that it was meant for is gone or has lost both headers. That is a second fault, for which
+ * the log is refused while it needs that file. */
 static bool is_stale(const struct wal_scan *s, const struct wal_batch_header *h)
 {
     return memcmp(h->uuid, s->meta.uuid, WAL_UUID) == 0 && !epoch_in_use(s, h);
 }
 
-/* Sectors of the batch at @buf that hold a stale batch of an earlier epoch are no rot: they are
- * what was there before. */
+/* Counts those sectors of the batch at @offset as torn, not rotten, that still hold a stale batch.
+ * They are what was there before the write. */
 static void forgive_stale(struct wal_scan *s, size_t k, uint64_t offset, uint32_t length,
                           uint8_t *states)
 {
@@ -167,7 +170,7 @@ static void forgive_stale(struct wal_scan *s, size_t k, uint64_t offset, uint32_
         }
         uint8_t *old_states = malloc(old.length / WAL_SECTOR);
         if (old_states == NULL) {
-            return; /* stays rotten: the careful answer */
+            return; /* The sectors stay rotten, which is the safe answer. */
         }
         rguard__wal_batch_sectors(buf, &old, old_states);
         uint32_t first = at / WAL_SECTOR, n = old.length / WAL_SECTOR;
@@ -180,7 +183,8 @@ static void forgive_stale(struct wal_scan *s, size_t k, uint64_t offset, uint32_
     }
 }
 
-/* A batch whose header is good: torn when every damaged sector is zero or stale. */
+/* Classifies a damaged batch whose header is good. It is torn if every damaged sector is zero or
+ * stale, and otherwise rotten. */
 static uint32_t judge_body(struct wal_scan *s, size_t k, uint64_t offset,
                            const struct wal_batch_header *h)
 {
@@ -206,8 +210,9 @@ static uint32_t judge_body(struct wal_scan *s, size_t k, uint64_t offset,
     return condition;
 }
 
-/* A batch that is not of this place. *skip is its length when all of it is here. Parts of a stale
- * one: something was written over it that did not arrive as a whole. */
+/* Classifies a batch that does not belong at this position, and sets *@skip to its length if all of
+ * it is here. A stale batch that is incomplete counts as torn: a write over it has arrived only in
+ * part. */
 static uint32_t judge_stranger(struct wal_scan *s, size_t k, uint64_t offset,
                                const struct wal_batch_header *h, uint64_t *skip)
 {
@@ -223,7 +228,8 @@ static uint32_t judge_stranger(struct wal_scan *s, size_t k, uint64_t offset,
     return whole ? WAL_C_STALE : WAL_C_TORN;
 }
 
-/* Judges what is at @offset instead of a valid batch, and returns how far to go on. */
+/* Classifies what lies at @offset instead of a valid batch, and adds it to the gap. Returns the
+ * number of bytes to skip. */
 static uint64_t gap_note(struct wal_scan *s, size_t k, uint64_t offset, enum wal_found found,
                          const struct wal_batch_header *h)
 {
@@ -233,15 +239,15 @@ static uint64_t gap_note(struct wal_scan *s, size_t k, uint64_t offset, enum wal
     uint32_t condition = 0;
     switch (found) {
         case WAL_NOTHING:
-            /* The first sector of a batch is never zero: if anything else is here, it is the rest
-             * of a batch whose beginning did not arrive. */
+            /* The first sector of a batch is never zero. So anything else in this block is the rest
+             * of a batch whose beginning did not reach the disk. */
             if (!rguard__wal_is_zero(s->buf + offset, WAL_BLOCK)) {
                 condition = WAL_C_TORN;
             }
             break;
         case WAL_BODY_BAD:
             if (!candidate && !RGUARD_TEST_OFF("acked_lsn")) {
-                /* Its header alone proves that whatever preceded it was complete. */
+                /* This batch's header alone proves that the batch before it was complete. */
                 uint64_t at_segment, at;
                 rguard__wal_gap_start(s, &at_segment, &at);
                 rguard__wal_mark_cut(s);
@@ -269,14 +275,15 @@ static uint64_t gap_note(struct wal_scan *s, size_t k, uint64_t offset, enum wal
                              "a batch has the format version of another release");
             break;
         default:
-            /* Garbage where a header belongs has rotted. Further on it may be the rest of a batch
-             * without its beginning, unless the beginning was there and said where it ends. */
+            /* Garbage where a header belongs is bit rot. Further on it may be the rest of a torn
+             * batch, unless that batch's header has survived and says that it ends earlier. */
             condition = candidate ? WAL_C_ROTTEN : WAL_C_TORN;
             break;
     }
     if (condition == WAL_C_TORN && s->gap_known_end != 0 &&
         g->first_lsn + offset >= s->gap_known_end) {
-        condition = WAL_C_ROTTEN; /* one write was in flight, and this is not part of it */
+        /* Only one write was in flight, and this block is not part of it. */
+        condition = WAL_C_ROTTEN;
     }
     if (condition != 0) {
         gap_widen(s, condition, k, offset, skip);
@@ -321,10 +328,10 @@ static void gap_forget(struct wal_scan *s)
 
 /* ==== replay into the index ================================================================== */
 
-/* What a batch does to the index: DATA adds records, TRUNC and RESET take them away.
+/* A DATA batch adds records to the index; TRUNC and RESET remove them.
  *
- * Invariant: the index has no gaps. A record that is damaged has a locator all the same, without
- * bytes and with the number of its fault, so that those behind it can be found. */
+ * Invariant: the index has no gaps. A damaged record still has a locator, without a position and
+ * with the number of its fault, so that later records can be found. */
 
 static bool push_lost(struct wal_scan *s, uint64_t n, uint64_t term, uint32_t fault)
 {
@@ -339,8 +346,8 @@ static bool push_lost(struct wal_scan *s, uint64_t n, uint64_t term, uint32_t fa
     return true;
 }
 
-/* The records of a batch that is as it should be. One that stands in for others leaves locators
- * without bytes where they had become void. */
+/* Adds the records of a valid batch to the index. Records that a stand-in batch has left out,
+ * because they had been truncated or compacted, get locators without a position. */
 static void push_records(struct wal_scan *s, const struct wal_batch_header *h, const uint8_t *batch)
 {
     struct wal_index *ix = &s->index;
@@ -368,7 +375,7 @@ static void replay_data(struct wal_scan *s, const struct wal_batch_header *h, co
     struct wal_index *ix = &s->index;
     bool stands_in = (h->flags & WAL_STANDS_IN) != 0;
     if (h->first_index == 0) {
-        return; /* stands in for batches without records */
+        return; /* This is a stand-in for batches that had no records. */
     }
     if (!s->anchored) {
         rguard__wal_index_clear(ix, h->first_index);
@@ -381,7 +388,7 @@ static void replay_data(struct wal_scan *s, const struct wal_batch_header *h, co
         rguard__wal_contradiction(s, h, "the term decreases");
     }
     if (fault != 0) {
-        /* The header bounds the number by the length, as far as it can be believed. */
+        /* A sane header cannot claim more records than its length has space for. */
         push_lost(s, h->n_records, h->first_term == h->last_term ? h->first_term : 0, fault);
         struct wal_locator *last = rguard__wal_index_get(ix, h->last_index);
         if (last != NULL) {
@@ -431,7 +438,7 @@ void rguard__wal_replay(struct wal_scan *s, const struct wal_batch_header *h, co
             s->last_index = h->arg_index;
             s->last_term = h->arg_term;
             break;
-        default: /* MARK and CLOSE say what was acknowledged, and how far the log went */
+        default: /* MARK and CLOSE change no record, but tell how far the log went. */
             if (!s->anchored) {
                 rguard__wal_index_clear(&s->index, h->tail_index + 1);
                 s->anchored = true;
@@ -455,7 +462,7 @@ bool rguard__wal_bridge(struct wal_scan *s, uint64_t last, uint64_t bytes, uint3
     if (last < next) {
         return true;
     }
-    /* A record takes at least its table row, which bounds what a wrong index can make us
+    /* A record takes at least its table row. That bounds the memory that a wrong index can make us
      * allocate. */
     if (last - next >= bytes / sizeof(struct wal_table_row)) {
         return false;

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* After the walk: does the log end where it should, and does it begin where it should? No batch can
- * speak for the last one, so the metadata is asked: its acknowledged address, its high-water mark
+/* Checks, after the walk, that the log ends and begins where it should. No later batch can prove
+ * anything about the last one, so the evidence is the metadata: its acked_lsn, its high-water mark
  * and its clean flag. A file that is cut short is evidence too.
  *
- * Invariant: zeros are a clean end only if nothing says that there was more. */
+ * Invariant: zeros are a clean end only if nothing says that the log went further. */
 #include "wal/recovery/scan.h"
 
 #include <raftguard/testing.h>
@@ -11,9 +11,9 @@
 #include <inttypes.h>
 #include <string.h>
 
-/* A clean close ends in CLOSE, one block, and the metadata says where that ended. If precisely this
- * block is missing then no record is: whatever else there was lies below it and is good. Had
- * anything been appended since, the clean flag would have gone first. */
+/* Returns true if exactly the CLOSE batch of a clean close is missing, so that no record is. CLOSE
+ * is one block, and the metadata says where it ended. Had anything been appended since, the clean
+ * flag would have been cleared first. */
 static bool only_close_is_missing(const struct wal_scan *s)
 {
     if (s->acked_lsn != s->meta.acked_lsn || (s->gap & WAL_C_MISPLACED) != 0 ||
@@ -24,12 +24,14 @@ static bool only_close_is_missing(const struct wal_scan *s)
         return true;
     }
     const struct wal_segment *g = &s->segments.v[s->last_segment];
-    return s->end == rguard__wal_segment_limit(g) && /* it was the first batch of the next file */
+    /* CLOSE may have been the first batch of the next file. */
+    return s->end == rguard__wal_segment_limit(g) &&
            s->acked_lsn == g->first_lsn + g->bytes + WAL_FIRST_BATCH + WAL_BLOCK;
 }
 
-/* True if batches that no later batch speaks for may have stood in what segment @k has lost. A
- * spare whose first block for batches is there, and empty, has never been used. */
+/* Returns true if the missing end of segment @k may have held batches about which no later batch
+ * tells anything. A spare has never been used if its first block for batches exists and is
+ * empty. */
 static bool may_have_lost_batches(const struct wal_scan *s, size_t k)
 {
     const struct wal_segment *g = &s->segments.v[k];
@@ -82,7 +84,7 @@ static void find_lost_end(struct wal_scan *s, uint64_t segment, uint64_t offset)
     }
 }
 
-/* What acknowledgements and the clean flag say about the end. */
+/* Compares the end of the log with the acknowledged LSNs and the clean flag. */
 static void judge_end(struct wal_scan *s, uint64_t segment, uint64_t offset)
 {
     note_acked(s, s->meta.acked_lsn);
@@ -122,7 +124,7 @@ static const struct wal_sighting *last_stranger(const struct wal_scan *s)
     return &s->seen[i];
 }
 
-/* Both places of a batch that lies where it does not belong. */
+/* Records a misdirected batch, and names both where it lies and where it belongs. */
 static void find_misplaced(struct wal_scan *s, uint64_t segment, uint64_t offset)
 {
     const struct wal_sighting *seen = last_stranger(s);
@@ -137,7 +139,8 @@ static void find_misplaced(struct wal_scan *s, uint64_t segment, uint64_t offset
     }
 }
 
-/* The base of the metadata is younger than the last RESET, or the other way round. */
+/* Takes the base from the metadata or from the last RESET, whichever is later, and checks that the
+ * index has every record after it. */
 static void choose_base(struct wal_scan *s)
 {
     if (s->meta.base_lsn > s->base_lsn) {
@@ -174,7 +177,7 @@ void rguard__wal_walk_end(struct wal_scan *s)
 {
     if (!s->have_meta && (s->conditions & WAL_C_META) == 0) {
         if (s->batches == 0 && s->gap == 0) {
-            s->empty = true; /* the first creation was cut short before it wrote meta */
+            s->empty = true; /* A crash interrupted the log's creation before `meta` was written. */
             for (size_t k = 0; k < s->segments.n; k++) {
                 s->error = rguard__wal_segments_push(&s->leftovers, &s->segments.v[k]);
             }

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Cutting a log before its first damage, for a node that nobody can repair.
+/* Remedies that need no peer: dropping the tail, dropping what a snapshot covers, and new metadata.
  *
- * Invariant: before a byte goes, a copy of it is durable in "quarantine-<lsn>", and the metadata
- * says that the log may end there. Files go last to first, so that a crash leaves no gap; the rest
- * is zeroed behind the cut. Until all of that is done the log is as damaged as it was, or is
- * cut. */
+ * Dropping the tail cuts the log before its first damage. Invariant: before a byte is dropped, a
+ * copy of it is durable in "quarantine-<lsn>", and the metadata allows the log to end at the cut.
+ * Files are removed last to first, so that a crash leaves no gap, and then the rest is zeroed after
+ * the cut. Until all of that is done, the log is either as damaged as it was, or cut. */
 #include "wal/repair/repair.h"
 
 #include <raftguard/testing.h>
@@ -15,7 +15,7 @@
 
 /* ---- what a cut would cost ---- */
 
-/* Behind the records that are known others are lost, and nobody knows how many. */
+/* Returns true if a lost tail of unknown length follows the known records. */
 static bool more_than_known(const struct wal_scan *s)
 {
     for (size_t i = 0; i < s->faults.n; i++) {
@@ -26,7 +26,7 @@ static bool more_than_known(const struct wal_scan *s)
     return false;
 }
 
-/* What the report says is lost, and what is left. */
+/* Says in the report @r which records the cut would drop, and which it would leave. */
 static void tell(const struct wal_scan *s, const struct wal_cut *cut, struct rguard_wal_report *r)
 {
     uint64_t last = s->last_index > r->damage_last_index ? s->last_index : r->damage_last_index;
@@ -53,16 +53,18 @@ static void tell(const struct wal_scan *s, const struct wal_cut *cut, struct rgu
     }
 }
 
-/* What the cut leaves has the base's own record, or ends in its term. */
+/* Returns true if the prefix that the cut leaves holds the base record itself, or ends in the
+ * base's term. */
 static bool follows_base(const struct wal_scan *s)
 {
     return s->cut.last_term == s->base_term ||
            (s->cut.has_meta_base && s->base_lsn == s->meta.base_lsn);
 }
 
-/* The base is younger than the cut, and a truncation may lie between them: the cut would bring
- * records of another history back, behind a base that they do not follow. To void them again takes
- * a write after the cut, and a crash may come between the two. */
+/* Returns true if the cut could revive truncated records. That is so when the base is later than
+ * the cut and a truncation may lie between them: records of another history would then follow a
+ * base that they do not belong to. Truncating them again takes a write after the cut, and a crash
+ * may come between the two. */
 static bool may_revive(const struct wal_scan *s)
 {
     const struct wal_cut *cut = &s->cut;
@@ -73,7 +75,7 @@ static bool may_revive(const struct wal_scan *s)
     return s->last.cut_lsn >= cut->end || s->last.type == WAL_RESET || s->end <= s->base_lsn;
 }
 
-/* 0: it may be cut, or need not be. */
+/* Returns 0 if the log may be cut or needs no cut, and otherwise the error that forbids it. */
 static int may_cut(const struct wal_scan *s, bool accept, struct rguard_wal_report *r)
 {
     int rc = rguard__wal_scan_result(s);
@@ -84,7 +86,7 @@ static int may_cut(const struct wal_scan *s, bool accept, struct rguard_wal_repo
                                              s->segments.v[0].sequence != s->meta.first_segment);
     if (rc != 0 && (s->error != 0 || s->hopeless || first_gone ||
                     (s->conditions & (WAL_C_META | WAL_C_STALE_META)) != 0)) {
-        return rc; /* no cut would help */
+        return rc; /* No cut would help. */
     }
     if (s->conditions == 0 || r->verdict == RGUARD_WAL_CLEAN_END) {
         return 0;
@@ -103,7 +105,8 @@ static int may_cut(const struct wal_scan *s, bool accept, struct rguard_wal_repo
 
 /* ---- the cut ---- */
 
-/* Files of segments behind the cut, whether their headers are good or not. */
+/* Points *@v at the numbers of the segment files after the cut, with good headers or not, and
+ * returns their count. */
 static size_t files_behind(const struct wal_scan *s, const struct wal_cut *cut, const uint64_t **v)
 {
     size_t i = 0;
@@ -114,8 +117,8 @@ static size_t files_behind(const struct wal_scan *s, const struct wal_cut *cut, 
     return s->n_sequences - i;
 }
 
-/* The metadata lets the log end at the cut, and remembers what a member may have forgotten by
- * it. */
+/* Writes metadata that allows the log to end at the cut. If the dropped records may have been
+ * @acked, it also marks the node as a recovering member. */
 static int permit(rguard_wal *w, const struct wal_cut *cut, bool acked)
 {
     struct wal_meta next = w->meta;
@@ -123,7 +126,8 @@ static int permit(rguard_wal *w, const struct wal_cut *cut, bool acked)
     if (acked && next.node_id != 0) {
         rguard__wal_random(w, &next.returning, sizeof next.returning);
         next.returning |= 1;
-        next.company |= next.cluster == 0; /* nobody has noted whether it had any */
+        /* Without a cluster id it is not known whether there were other members, so assume it. */
+        next.company |= next.cluster == 0;
     }
     next.base_lsn = next.base_lsn > cut->end ? cut->end : next.base_lsn;
     w->acked_lsn = cut->end;
@@ -137,7 +141,7 @@ static int drop(rguard_wal *w, struct wal_scan *s, const char *copy, bool acked)
     const uint64_t *files;
     size_t n = files_behind(s, &cut, &files);
     if (cut.end == 0) {
-        cut.end = segment.first_lsn + WAL_FIRST_BATCH; /* nothing is left */
+        cut.end = segment.first_lsn + WAL_FIRST_BATCH; /* No batch is left. */
     }
     int rc = rguard__wal_adopt_damaged(w, s);
     if (rc != 0) {
@@ -147,7 +151,7 @@ static int drop(rguard_wal *w, struct wal_scan *s, const char *copy, bool acked)
     if (rc != 0) {
         return rc;
     }
-    rc = rguard__wal_journal_remove(w); /* nothing is going to be put back */
+    rc = rguard__wal_journal_remove(w); /* No record is going to be put back. */
     if (rc != 0) {
         return rc;
     }
@@ -168,8 +172,8 @@ static int drop(rguard_wal *w, struct wal_scan *s, const char *copy, bool acked)
     return rguard__wal_segment_wipe(w->disk, &segment, cut.end);
 }
 
-/* The place is marked: what was here is void. Where a snapshot covers more than is left, the log
- * goes on behind that. */
+/* Writes a TRUNC batch at the cut, to record it. If a snapshot covers more than is left, it writes
+ * a RESET, so that the log continues after the snapshot. */
 static int mark(rguard_wal *w, uint64_t left, uint64_t base_index, uint64_t base_term)
 {
     int rc = left < base_index ? rguard__wal_control(w, WAL_RESET, base_index, base_term)
@@ -184,14 +188,14 @@ static int cut_here(rguard_wal *w, struct wal_scan *s, const char *copy,
                     struct rguard_wal_report *r)
 {
     struct rguard_wal_report again;
-    rguard__disk_remove_leftovers(w->disk); /* the copy needs room */
+    rguard__disk_remove_leftovers(w->disk); /* The copy needs disk space. */
     int rc = drop(w, s, copy, r->verdict != RGUARD_WAL_TORN_TAIL);
     if (rc != 0) {
         goto explain;
     }
     rc = rguard__wal_readopt(w, &again);
     if (rc == 0 && w->damaged && !RGUARD_TEST_OFF("cut_whole")) {
-        rc = RGUARD_ECORRUPT; /* a write of the cut was lost, or has hit what was to stay */
+        rc = RGUARD_ECORRUPT; /* A write of the cut was lost, or has hit what was to stay. */
     }
     if (rc != 0 && again.message[0] != '\0') {
         memcpy(r->message, again.message, sizeof r->message);
@@ -275,11 +279,11 @@ int rguard_wal_drop_tail(const char *dir, bool accept_data_loss, bool dry_run,
 
 /* ==== dropping what a snapshot covers ======================================================== */
 
-/* Damage among records that a snapshot has is no loss: the log gives them up, and is whole.
+/* Damage among records that a snapshot covers is no loss: the log drops them, and is intact.
  *
- * Invariant: nothing is written unless the snapshot covers every record that is missing. The new
- * base is durable first; from then on nobody misses them, and every open goes on with what is left
- * to mend, as it does after a crash. */
+ * Invariant: nothing is written unless the snapshot covers every missing record. The new base
+ * becomes durable first. From then on those records are not needed, and after a crash any open
+ * finishes the repair. */
 
 static bool covers(const rguard_wal *w, uint64_t index)
 {
@@ -316,7 +320,7 @@ int rguard_wal_cover(rguard_wal *w, uint64_t index, uint64_t term)
         first != NULL ? rguard__wal_segments_find(&w->segments, first->lsn) : NULL;
     uint64_t keep = s != NULL ? s->sequence : w->last.lsn != 0 ? w->last.segment : 0;
     if (keep > next.first_segment) {
-        next.first_segment = keep; /* a file before it may be damaged as a whole */
+        next.first_segment = keep; /* An earlier file may be damaged beyond repair. */
     }
     struct rguard_wal_report r;
     int rc = rguard__wal_meta_write(w, &next);
@@ -336,17 +340,17 @@ int rguard_wal_cover(rguard_wal *w, uint64_t index, uint64_t term)
 
 /* ==== new metadata =========================================================================== */
 
-/* New metadata for a log that has lost its own, and is otherwise whole.
+/* A log that has lost its metadata, and is otherwise intact, can get new metadata.
  *
- * Term and vote cannot be found again: whoever goes on with them may vote twice in one term. So
- * this is for a node that becomes a cluster of its own (rguard-recover), with a term above the last
- * record's, where no old vote counts.
+ * Term and vote cannot be reconstructed, so a node that stays in its cluster might vote twice in
+ * one term. This is therefore for a node that becomes a cluster of its own (rguard-recover), with a
+ * term above the last record's, in which no old vote counts.
  *
- * Invariant: the log is looked at as if the new metadata were there already; only if it is whole
- * then they are written. */
+ * Invariant: the log is first scanned as if it had the new metadata, which is written only if the
+ * log is then intact. */
 
-/* What the log itself says. The records of the first segment that had been given up are back: they
- * are older. */
+/* Derives metadata from the segments. Records in the first segment that had been compacted away are
+ * part of the log again; they are older than the rest. */
 static void gather(const struct wal_scan *s, struct wal_meta *m)
 {
     *m = (struct wal_meta){.node_id = s->meta.node_id,
@@ -389,7 +393,7 @@ static int renew(rguard_wal *w, const char *dir)
     if (rc != 0) {
         return rc;
     }
-    rc = scan_for_renewal(w->disk, &w->meta, &r); /* once more: nobody writes now */
+    rc = scan_for_renewal(w->disk, &w->meta, &r); /* The scan is repeated under the lock. */
     if (rc != 0) {
         return rc;
     }
@@ -410,7 +414,7 @@ int rguard_wal_renew_meta(const char *dir, bool dry_run, struct rguard_wal_repor
     if (rc != 0) {
         return rguard__wal_explain(report, rc, dir);
     }
-    rc = rguard__wal_new(disk, &options, &w, report); /* which closes the disk */
+    rc = rguard__wal_new(disk, &options, &w, report); /* The handle now owns the disk. */
     if (rc != 0) {
         return rc;
     }

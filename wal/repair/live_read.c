@@ -1,13 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A directory that stands still for a reader while its owner goes on writing.
+/* A live read: a point-in-time view of a log's directory for a backup, while its owner keeps
+ * writing.
  *
  *     1. meta is copied into memory            nothing that it promises can be missing later
- *     2. every file is opened, and held        it outlives its name, and is not recycled
+ *     2. every file is opened and pinned       it outlives its name, and is not recycled
  *     3. the last two segments are copied      only they are still written to
  *
- * Blocks of a segment are written once, front to back, and copied back to front: whatever is seen,
- * all in front of it is seen too. So the reader finds what a crash might have left, with an older
- * meta. The owner never waits. Where it wins a race, the reader finds damage, and tries again. */
+ * The blocks of a segment are written once, front to back, and are copied back to front. So if the
+ * copy has a block, it has all blocks before it. The reader finds what a crash might have left,
+ * with older metadata. The owner never waits. If it wins a race, the reader finds damage and tries
+ * again. */
 #include "wal/disk/posix.h"
 #include "wal/log/array.h"
 #include "wal/repair/repair.h"
@@ -26,7 +28,8 @@ struct held
     char name[64];
     struct rguard_file *file;
     uint64_t bytes;
-    uint8_t *copy; /* NULL: the file does not change */
+    /* A copy of the file in memory, or NULL if the file no longer changes and is read from disk. */
+    uint8_t *copy;
 };
 
 struct still
@@ -39,7 +42,7 @@ struct still
     uint64_t last_segment;
 };
 
-/* ---- as a disk ---- */
+/* ---- the view as a read-only disk ---- */
 
 static int still_open(struct rguard_disk *d, const char *name, int flags, struct rguard_file **out)
 {
@@ -125,7 +128,7 @@ static const struct rguard_disk_ops ops = {.name = "still",
                                            .destroy = still_destroy,
                                            .meta_lags = true};
 
-/* ---- making it stand still ---- */
+/* ---- taking the view ---- */
 
 static int hold(struct still *s, const char *name)
 {
@@ -137,7 +140,7 @@ static int hold(struct still *s, const char *name)
     struct held *h = memset(&files[s->n], 0, sizeof *h);
     int rc = s->real->ops->open(s->real, name, O_RDONLY, &h->file);
     if (rc != 0) {
-        return rc == -ENOENT ? 0 : rc; /* if it is needed, the scan misses it */
+        return rc == -ENOENT ? 0 : rc; /* If the file is needed, the scan will report it missing. */
     }
     s->n++;
     strcpy(h->name, name);

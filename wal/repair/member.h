@@ -2,69 +2,84 @@
 #ifndef RGUARD_WAL_REPAIR_MEMBER_H
 #define RGUARD_WAL_REPAIR_MEMBER_H
 
-/* What a member of a cluster does to its log beyond wal.h: it trades records with its peers, and
- * gives up what they cannot mend. Not installed. */
+/* What a cluster member does with its log beyond wal.h: it exchanges records with its peers, and
+ * gives up a log that they cannot repair. The header is not installed. */
 #include <raftguard/disk.h>
 #include <raftguard/wal.h>
 
-/* ---- trade.c, repair.c ---- */
+/* ---- peer.c, repair.c ---- */
 
-/* A record that is missing. A log whose record @anchor is of @term has the same one (Raft 5.3). */
+/* A request for the missing record @index. Any log whose record @anchor has @term holds the same
+ * record at @index, by Raft's Log Matching property (section 5.3). */
 struct rguard_want
 {
     uint64_t index, anchor, term;
 };
 
+/* A summary of the unrepaired damage in a log. */
 struct rguard_lack
 {
+    /* The number of damaged extents, and of the records that peers have to supply. */
     size_t places, records;
-    size_t at_open; /* places that were damaged then */
-    uint64_t last;  /* of those records */
-    bool hopeless;  /* not all would be well if they came */
+    /* The number of extents that were damaged when the log was opened. */
+    size_t at_open;
+    /* The highest index among the damaged records. */
+    uint64_t last;
+    /* True if the log would not be intact even if peers supplied all those records. */
+    bool hopeless;
 };
 
+/* Returns the summary of the unrepaired damage in @w. */
 struct rguard_lack rguard__wal_lack(const rguard_wal *w);
+/* Returns true if record @index is damaged, and no peer has supplied it yet. */
 bool rguard__wal_misses(const rguard_wal *w, uint64_t index);
-/* Up to @cap of them, from index @from on. */
+/* Fills @out with up to @cap requests for missing records, from index @from on. Returns their
+ * number. */
 size_t rguard__wal_wants(const rguard_wal *w, uint64_t from, struct rguard_want *out, size_t cap);
-/* Is this log's record the one that is wanted? */
+/* Returns true if this log's record at want.index is provably the one that a peer asks for. */
 bool rguard__wal_matches(const rguard_wal *w, struct rguard_want want);
-/* Also of a damaged record, and of the base; 0: not known. */
+/* Returns the term of record @index, even if it is damaged or the base. Returns 0 if the term is
+ * not known. */
 uint64_t rguard__wal_term(const rguard_wal *w, uint64_t index);
-/* rguard_wal_repair_put() in two halves, for many records of a log that matches. The first only
- * keeps one in memory. */
+/* Accepts a peer's copy of a damaged record, like rguard_wal_repair_put(), but only into memory.
+ * The peer's log must be known to match. This is cheaper when many records are missing. */
 int rguard__wal_offer(rguard_wal *w, const struct rguard_wal_record *record, uint64_t prev_term);
+/* Repairs on disk every extent whose missing records have all been offered. */
 int rguard__wal_mend_offered(rguard_wal *w);
 
 /* ---- scrub.c ---- */
 
-/* After a step has ended with -ENOENT: the scrub goes on behind the segment that it was in. Returns
- * its number, or 0 for the last one. */
+/* Moves the scrubber past the segment on which a step has failed with -ENOENT. Returns that
+ * segment's number, or 0 if it is the current segment, which cannot be skipped. */
 uint64_t rguard__wal_scrub_skip(rguard_wal *w);
-/* The segment that is being written has lost its name: a restart would not find what goes there. */
+/* Returns true if the file of the current segment has been deleted, so that a restart would not
+ * find what is appended now. */
 bool rguard__wal_is_unlinked(const rguard_wal *w);
 
-/* ---- scrub_meta.c ---- */
-
-/* 1: the file was damaged, and has been written anew. Else 0 or an error. */
+/* Verifies the file `meta`, and rewrites it from memory if it is damaged. Returns 1 if it was
+ * rewritten, and otherwise 0 or an error. */
 int rguard__wal_scrub_meta(rguard_wal *w);
 
-/* ---- ruin.c; the disks are taken over in any case ---- */
+/* ---- resync.c, drop.c: a function that is given a disk owns it, also if it fails ---- */
 
-/* A handle on whatever is left, only to be read. It holds the lock of @dir, unless that is NULL. */
+/* Opens whatever is left of an unrepairable log, read-only. The handle holds the lock of @dir,
+ * unless that is NULL. */
 int rguard__wal_open_ruin(struct rguard_disk *disk, const char *dir,
                           const struct rguard_wal_options *options, rguard_wal **out);
-/* Its term and vote are lost, or old ones. */
+/* Returns true if the term and vote of the unrepairable log @old are lost or stale. */
 bool rguard__wal_is_forgetful(const rguard_wal *ruin);
-/* Removes what was put into quarantine earlier. */
+/* Removes the files that an earlier re-sync has put into quarantine, unless that re-sync is
+ * unfinished. */
 int rguard__wal_clear_quarantine(const rguard_wal *ruin);
-/* rguard_wal_drop_tail() on any disk. */
+/* Does the work of rguard_wal_drop_tail() on any disk. */
 int rguard__wal_drop_tail_disk(struct rguard_disk *disk, const struct rguard_wal_options *options,
                                bool accept, struct rguard_wal_report *report);
-/* The same for a re-sync: a leader has all that goes. */
+/* Drops the damaged tail for a re-sync, in which a leader has all that is dropped. The next re-sync
+ * removes the quarantined copy. */
 int rguard__wal_give_up_tail(struct rguard_disk *disk, const struct rguard_wal_options *options);
-/* Log and snapshots go into quarantine, and an empty log of a returning member of @cluster takes
- * their place. It has the ruin's term and vote; if those are lost, no vote left up to @term. */
+/* Moves the log and the snapshots into quarantine, and creates an empty log for a recovering member
+ * of @cluster. The new log has the term and vote of @old. If those are lost, its term is at least
+ * @term, and its vote in that term counts as cast. */
 int rguard__wal_start_over(struct rguard_disk *disk, const struct rguard_wal_options *options,
                            const rguard_wal *ruin, uint64_t cluster, uint64_t term);
 

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Opening a log: take the lock, let recovery look, and then refuse the log, create it, adopt it, or
- * adopt it with its damage and mend what needs nobody's help.
+/* Opens a log: takes the lock, lets recovery scan, and then refuses the log, creates it or adopts
+ * it. A damaged log may be adopted with its faults, and those that need no peer are repaired.
  *
- * Invariant: until the verdict is known nothing is written but a repair that was committed, and an
+ * Invariant: until the verdict is known, nothing is written but a repair that was committed, and an
  * empty `lock` file in a directory that is empty or ours. */
 #include "wal/repair/repair.h"
 
@@ -10,7 +10,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-/* 0, or the error with which the log is refused. */
+/* Returns 0 if the scanned log may be opened with these options, or else the error with which it is
+ * refused. */
 static int admit(const struct wal_scan *s, struct rguard_wal_report *r)
 {
     const struct rguard_wal_options *o = s->options;
@@ -40,7 +41,7 @@ static int take_over(rguard_wal *w, struct wal_scan *s, struct rguard_wal_report
         return rc;
     }
     if (!w->options.read_only) {
-        rguard__disk_remove_leftovers(w->disk); /* they may take the room of what comes now */
+        rguard__disk_remove_leftovers(w->disk); /* They may hold disk space that is needed now. */
     }
     if (rguard__wal_scan_result(s) != 0) {
         rc = adopt_and_mend(w, s);
@@ -88,7 +89,7 @@ int rguard_wal_open(const char *dir, const struct rguard_wal_options *options, r
     struct wal_lock *lock = NULL;
     bool empty;
     if (!rguard__wal_report_usable(report)) {
-        return -EINVAL; /* and nowhere to say so */
+        return -EINVAL; /* The report cannot take a message. */
     }
     int rc = rguard__wal_resolve(options, &o, report);
     if (rc != 0) {

@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Which records a log misses, and whether another log has just those.
+/* Record exchange with peers: which records a log is missing, and whether another log has exactly
+ * those.
  *
- * Index and term name a record, and all before it. So a record whose term has survived is its own
- * anchor, and any other has the next one whose term has. Nobody needs to know what is committed. */
+ * An index and a term identify a record and all records before it. So a missing record whose term
+ * has survived is its own anchor, and any other is anchored by the next record whose term has
+ * survived. Neither side needs to know what is committed. */
 #include "wal/repair/repair.h"
 
 #include <raftguard/testing.h>
@@ -34,7 +36,7 @@ struct rguard_lack rguard__wal_lack(const rguard_wal *w)
         }
     }
     if (w->damaged && lack.places == 0) {
-        lack.places = 1; /* only a scan declares it whole */
+        lack.places = 1; /* Only a scan declares the log intact. */
     }
     return lack;
 }
@@ -89,7 +91,7 @@ bool rguard__wal_matches(const rguard_wal *w, struct rguard_want want)
         rguard__wal_term(w, want.anchor) != want.term) {
         return false;
     }
-    /* A stretch that is lost in between may have held a truncation. */
+    /* A lost stretch between the record and its anchor may have held a truncation. */
     for (size_t i = 0; w->damaged && i < w->damage->faults.n; i++) {
         const struct wal_fault *f = &w->damage->faults.v[i];
         if (!f->whole && !is_known_batch(f) && f->pub.first_index > want.index &&

@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The file "quarantine-<lsn>": a copy of bytes that are about to be dropped, for a person to keep.
+/* The file "quarantine-<lsn>": a copy of bytes that are about to be dropped, for the operator to
+ * keep.
  *
  *     [header][bytes of a segment file]  [header][bytes]  ...    whole blocks; at most 1 MiB each
  *
- * Invariant: a copy that bears its name is complete, and never replaces another. */
+ * Invariant: a copy that has its final name is complete, and never replaces another. */
 #include "wal/repair/repair.h"
 
 #include <raftguard/crc32c.h>
@@ -23,12 +24,15 @@ struct quarantine_header
 {
     uint64_t magic;
     uint32_t version;
-    uint32_t crc; /* of this header with crc = 0 */
+    /* The CRC32C of this header, computed with this field 0. */
+    uint32_t crc;
     uint8_t uuid[WAL_UUID];
-    uint64_t segment, offset; /* where the bytes were */
+    /* The segment and the offset from which the bytes were copied. */
+    uint64_t segment, offset;
     uint32_t length;
     uint32_t data_crc;
-    uint64_t unreadable; /* sectors that the device could not read; zero here */
+    /* The number of sectors that the device could not read. They are zeros in the copy. */
+    uint64_t unreadable;
 };
 _Static_assert(sizeof(struct quarantine_header) == 64, "quarantine header");
 
@@ -37,8 +41,10 @@ struct copying
     rguard_wal *w;
     struct rguard_file *to;
     uint64_t at;
-    uint8_t *buf; /* a block for the header, and the chunk */
-    uint8_t *bad; /* one byte per sector of it */
+    /* The buffer has one block for the header, followed by the chunk. */
+    uint8_t *buf;
+    /* One byte for each sector of the chunk, which is set if it could not be read. */
+    uint8_t *bad;
 };
 
 static int put_chunk(struct copying *c, uint64_t segment, uint64_t offset, size_t len, size_t n_bad)
@@ -64,7 +70,7 @@ static int put_chunk(struct copying *c, uint64_t segment, uint64_t offset, size_
     return rc;
 }
 
-/* A segment file from @offset on; what is zero in it is left out. */
+/* Copies a segment file from @offset on. Chunks that are all zeros are left out. */
 static int copy_file(struct copying *c, uint64_t sequence, uint64_t offset)
 {
     const struct rguard_disk_ops *ops = c->w->disk->ops;
@@ -105,7 +111,7 @@ static int compare_name(void *user, const char *name)
     return 0;
 }
 
-/* "<stem><lsn>", or "...-2" when there is one already. */
+/* Finds an unused file name: "<stem><lsn>", or else the same with "-2", "-3" and so on. */
 static int free_name(rguard_wal *w, const char *stem, uint64_t lsn, char name[64])
 {
     for (unsigned i = 1; i < 1000; i++) {

@@ -1,23 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Mending a damaged log, one place after the other.
+/* Repairs a damaged log, one extent after the other.
  *
- *   1. Collect: the records that a place misses come from a peer. Each is judged by what has
- *      survived of it, and kept in the journal (collect.c).
- *   2. Mend: when none is missing, the batch is built again (build.c), written over the damage and
- *      read back (rewrite.c).
- *   3. Finish: when no place is left, the journal goes, and a log that was opened damaged is
- *      scanned again. If it is whole, it takes appends.
+ *   1. Collect: the missing records of an extent come from a peer. Each is checked against what
+ *      has survived of it, and stored in the journal.
+ *   2. Rewrite: when none is missing, the batch is rebuilt, written over the damage and read
+ *      back (repair_write.c).
+ *   3. Finish: when no fault is left, the journal is removed, and a log that was opened damaged
+ *      is scanned again. If it is intact, it takes appends.
  *
  * For example, a bit has flipped in record 8, in a batch that holds 7 to 9. A peer's record 8 is
- * put, and has the term, length and CRC that the table of the batch remembers (1). With 7 and 9
- * from the disk the batch comes out with the header that it had, so it is the same to the bit, and
- * is written (2). There was no other damage, and the scan finds a clean log (3).
+ * put, and has the term, length and CRC that the batch's table gives (1). With 7 and 9 from the
+ * disk, the batch comes out with its original header, so it is identical, and is written (2). There
+ * was no other damage, and the scan finds a clean log (3).
  *
- * Had the bit flipped in the header, no record would be missing. Such places wait for nobody: they
+ * Had the bit flipped in the header, no record would be missing. Such faults need no peer: they
  * start at step 2, after an open or when the scrubber has found them.
  *
- * Invariant: nothing is written over a damaged place but bytes that are committed in the journal,
- * and only a scan declares a damaged log whole. */
+ * Invariant: only bytes that are committed in the journal are written over a damaged extent, and
+ * only a scan declares a damaged log intact. */
 #include "wal/repair/repair.h"
 
 #include <raftguard/crc32c.h>
@@ -28,7 +28,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* A result beside 0 and errors: the scan has found damage that was hidden behind the mended one. */
+/* This result, beside 0 and the errors, means that the scan after a repair has found further
+ * damage. */
 #define MORE_DAMAGE 1
 
 static int mend(rguard_wal *w, struct wal_fault *f);
@@ -42,8 +43,9 @@ static int mend_and_finish(rguard_wal *w, struct wal_fault *f)
 
 /* ---- 1. collect ---- */
 
-/* The index has already lost the records that such a truncation is going to void; on disk they
- * are part of the log until it is durable, so nothing may be written that leaves them out. */
+/* Returns true if a truncation is queued. The index has already dropped its records, but on disk
+ * they are part of the log until it is durable. So no repair may write a batch that leaves them
+ * out. */
 static bool truncation_queued(const rguard_wal *w)
 {
     const struct wal_request *r = w->queue.head;
@@ -66,7 +68,7 @@ int rguard_wal_repair_put(rguard_wal *w, const struct rguard_wal_record *record,
         return -EROFS;
     }
     RGUARD_FP_POINT("wal/repair", "a record for a damaged place has come from a peer");
-    int rc = rguard__wal_mend_in_use(w); /* the record may not be missed any more */
+    int rc = rguard__wal_mend_in_use(w); /* The record may not be needed any more. */
     if (rc != 0) {
         return rc;
     }
@@ -76,13 +78,13 @@ int rguard_wal_repair_put(rguard_wal *w, const struct rguard_wal_record *record,
         return rc;
     }
     if (complete->in_use && truncation_queued(w)) {
-        return 0; /* the next put, or the scrubber, comes back to it */
+        return 0; /* The next put, or the scrubber, will repair the fault. */
     }
     rc = mend_and_finish(w, complete);
     return rc == MORE_DAMAGE ? rguard__wal_mend_damaged(w) : rc;
 }
 
-/* ---- 2. mend ---- */
+/* ---- 2. rewrite ---- */
 
 static bool wrong_records(int rc)
 {
@@ -108,8 +110,8 @@ static int mend(rguard_wal *w, struct wal_fault *f)
 
 /* ---- 3. finish ---- */
 
-/* The first place that is not whole, or NULL. Strays come last: one of them may be all that is
- * known of the place that it was meant for. */
+/* Returns the first unrepaired fault, or NULL. Stray batches come last, because one of them may be
+ * the only evidence of the extent that it was meant for. */
 static struct wal_fault *first_left(const rguard_wal *w)
 {
     struct wal_fault *strays = NULL;
@@ -126,7 +128,9 @@ static struct wal_fault *first_left(const rguard_wal *w)
     return strays;
 }
 
-/* Does nothing while a place waits for records. Else the list of faults is a new one afterwards. */
+/* Ends the repair once only stray batches are left: zeroes those, removes the journal, and rescans
+ * a log that was opened damaged. That replaces the list of faults. While a fault waits for records,
+ * it does nothing. */
 static int finish(rguard_wal *w)
 {
     struct wal_fault *left;
@@ -152,23 +156,25 @@ static int finish(rguard_wal *w)
     return w->damaged ? MORE_DAMAGE : 0;
 }
 
-/* ---- places that wait for nobody: after an open ---- */
+/* ---- faults that need no peer, after an open ---- */
 
-#define PASSES 8 /* under way at once: a device may bring forth new damage for ever */
+/* Passes nest at most this deep, because a device may produce new damage for ever. */
+#define PASSES 8
 
 static bool waits_for_nobody(const rguard_wal *w, const struct wal_fault *f)
 {
     if (f->whole || is_lost_tail(f)) {
-        return false; /* where a lost tail ends, somebody has to say */
+        return false; /* Only a peer can say where a lost tail ends. */
     }
     return rguard__wal_collected(f) && (!is_strays(f) || first_left(w) == f);
 }
 
-/* One pass over the list of faults. When more damage comes to light, the new list gets a pass of
- * its own first. A place whose records turn out wrong stays as damaged as it is. */
+/* Repairs, in one pass over the list, every fault that has its records. When further damage comes
+ * to light, the new list gets a pass of its own first. A fault whose records turn out wrong stays
+ * damaged. */
 static int mend_ready(rguard_wal *w)
 {
-    size_t next[PASSES] = {0}; /* of each pass: the fault whose turn it is */
+    size_t next[PASSES] = {0}; /* For each pass, this is the next fault to look at. */
     for (int pass = 0; pass >= 0 && w->damaged;) {
         if (next[pass] >= w->damage->faults.n) {
             pass--;
@@ -209,9 +215,10 @@ int rguard__wal_mend_offered(rguard_wal *w)
     return rc < 0 ? rc : mend_ready(w);
 }
 
-/* ---- ... and in a log that is in use, which is never scanned again ---- */
+/* ---- faults that need no peer, in a log that is in use and is never scanned again ---- */
 
-/* Records that were truncated, or are behind a snapshot, since the place was found. */
+/* Stops asking for the records of @f that have been truncated or compacted away since the fault was
+ * found. */
 static void forget_void(const rguard_wal *w, struct wal_fault *f)
 {
     for (size_t i = 0; i < f->n; i++) {
@@ -230,7 +237,7 @@ static bool file_is_gone(const rguard_wal *w, const struct wal_fault *f)
     return g == NULL || g->salt != f->segment.salt;
 }
 
-/* The first place that misses no record by now, or NULL. */
+/* Returns the first fault from the scrubber that needs no record any more, or NULL. */
 static struct wal_fault *first_ready(const rguard_wal *w)
 {
     for (size_t i = 0; i < w->damage->faults.n; i++) {
@@ -261,14 +268,13 @@ int rguard__wal_mend_in_use(rguard_wal *w)
 
 /* ==== collecting records ===================================================================== */
 
-/* The records that peers bring for a damaged place. Where the identity of a record has survived,
- * only the identical one is taken. Where it has not, the peer has to vouch for it: it is committed,
- * and its term goes with those of its neighbours.
+/* If the identity of a damaged record has survived, only the identical record is accepted. If not,
+ * the peer's record must be committed, and its term must agree with those of its neighbours.
  *
- * Invariant: a record that is put is in the journal before it counts, so that no crash loses it.
- * One that is only offered can be fetched again. */
+ * Invariant: a record that is put is in the journal before it counts, so that no crash loses it. A
+ * record that is only offered can be fetched again. */
 
-/* ---- is it the record that stood there? @r: what is left of that one, or NULL ---- */
+/* ---- checking a peer's record against @r, which is what is left of ours, or NULL ---- */
 
 static int judge(const struct wal_fault *f, const struct wal_lost_record *r,
                  const struct rguard_wal_record *record, uint64_t committed)
@@ -289,7 +295,8 @@ static int judge(const struct wal_fault *f, const struct wal_lost_record *r,
     return fits ? 0 : RGUARD_ECHECKSUM;
 }
 
-/* Term of the record before @index; 0: not known, or there is none. */
+/* Returns the term of the record before @index, or 0 if it is not known or there is no such
+ * record. */
 static uint64_t term_before(const rguard_wal *w, const struct wal_fault *f, uint64_t index)
 {
     for (size_t i = 0; i < f->n; i++) {
@@ -305,7 +312,8 @@ static uint64_t term_before(const rguard_wal *w, const struct wal_fault *f, uint
     return loc != NULL ? loc->term : index - 1 == w->base_index ? w->base_term : 0;
 }
 
-/* Raft's own check: logs that have the same term at one index are the same up to there. */
+/* Applies Raft's consistency check: two logs with the same term at one index are identical up to
+ * it. */
 static int judge_predecessor(const rguard_wal *w, const struct wal_fault *f,
                              const struct wal_lost_record *r,
                              const struct rguard_wal_record *record, uint64_t prev_term)
@@ -320,7 +328,7 @@ static int judge_predecessor(const rguard_wal *w, const struct wal_fault *f,
     return record->term < before ? RGUARD_ECHECKSUM : 0;
 }
 
-/* ---- keeping it ---- */
+/* ---- storing the record ---- */
 
 static int keep(struct wal_lost_record *r, const struct rguard_wal_record *record)
 {
@@ -353,7 +361,8 @@ static int keep_durably(rguard_wal *w, const struct wal_fault *f, struct wal_los
     return rc != 0 ? rc : keep(r, record);
 }
 
-/* Makes a lost tail one record of @len bytes longer. RGUARD_ETOOBIG: its place is too small. */
+/* Adds a record of @len bytes to a lost tail. Returns RGUARD_ETOOBIG if the extent has no space for
+ * it. */
 static int extend_tail(struct wal_fault *f, uint32_t len)
 {
     struct wal_lost_record *v = realloc(f->records, (f->n + 1) * sizeof *v);
@@ -396,8 +405,9 @@ static struct wal_fault *find_tail(rguard_wal *w, uint64_t index)
     return NULL;
 }
 
-/* Judges a peer's record and keeps it, durably; arguments and errors are those of
- * rguard_wal_repair_put(). *@complete: its place if that waits for no other record, else NULL. */
+/* Checks a peer's record and stores it in the journal. The arguments and errors are those of
+ * rguard_wal_repair_put(). Sets *@complete to the record's fault if that now has all its records,
+ * and otherwise to NULL. */
 static int collect_record(rguard_wal *w, const struct rguard_wal_record *record, uint64_t prev_term,
                           uint64_t committed, struct wal_fault **complete)
 {
@@ -424,7 +434,7 @@ static int collect_record(rguard_wal *w, const struct rguard_wal_record *record,
     }
     rc = r != NULL ? keep_durably(w, f, r, &brought) : keep_at_tail(w, f, &brought);
     if (rc == RGUARD_ETOOBIG) {
-        *complete = f; /* it cannot have stood in the tail, nor can any behind it */
+        *complete = f; /* This record cannot have been in the tail, nor can any later one. */
         return 0;
     }
     if (rc != 0) {
@@ -461,7 +471,7 @@ bool rguard__wal_collected(const struct wal_fault *f)
     return !is_beyond_repair(f);
 }
 
-/* ---- letting go ---- */
+/* ---- discarding records ---- */
 
 static void let_go(struct wal_fault *f, bool known_too)
 {
@@ -476,7 +486,8 @@ static void let_go(struct wal_fault *f, bool known_too)
     }
 }
 
-/* What somebody has vouched for was not what stood in @f: it is asked for again. */
+/* Discards the records that were accepted for @f on a peer's word and have turned out wrong, so
+ * that they are requested again. */
 static int reject_records(rguard_wal *w, struct wal_fault *f)
 {
     struct wal_journal_item forget = {.kind = WAL_JOURNAL_FORGET, .lsn = f->pub.lsn};
@@ -484,9 +495,9 @@ static int reject_records(rguard_wal *w, struct wal_fault *f)
     return rguard__wal_journal_append(w, &forget, NULL);
 }
 
-/* ---- the same again, from the journal ---- */
+/* ---- reloading records from the journal ---- */
 
-/* Where @record belongs in @f, or NULL. */
+/* Returns the entry of @f that @record belongs in, or NULL. A lost tail is extended for it. */
 static struct wal_lost_record *place_for(struct wal_fault *f,
                                          const struct rguard_wal_record *record)
 {
@@ -508,7 +519,8 @@ static void put_again(struct wal_fault *f, const struct wal_journal_item *put, c
                                              .crc = rguard_crc32c(0, data, put->data_bytes),
                                              .data = data};
     struct wal_lost_record *r = place_for(f, &record);
-    if (r != NULL && judge(f, r, &record, UINT64_MAX) == 0) { /* it was committed then */
+    if (r != NULL && judge(f, r, &record, UINT64_MAX) == 0) {
+        /* The record was committed when it was put. */
         (void)keep(r, &record);
     }
 }
@@ -527,7 +539,7 @@ static void take_up(void *faults, const struct wal_journal_item *item, const uin
 {
     struct wal_fault *f = fault_at(faults, item->lsn);
     if (f == NULL) {
-        return; /* whole, or another damage than the one that it was put for */
+        return; /* The item is for an extent that has been repaired, or for other damage. */
     }
     if (item->kind == WAL_JOURNAL_PUT) {
         put_again(f, item, data);
@@ -536,7 +548,7 @@ static void take_up(void *faults, const struct wal_journal_item *item, const uin
     }
 }
 
-/* Takes from the journal what was collected before the log was opened. */
+/* Reloads from the journal the records that were put before the log was opened. */
 static int recollect(rguard_wal *w)
 {
     return rguard__wal_journal_read(w->disk, w->meta.uuid, take_up, &w->damage->faults,

@@ -2,60 +2,64 @@
 #ifndef RGUARD_WAL_REPAIR_REPAIR_H
 #define RGUARD_WAL_REPAIR_REPAIR_H
 
-/* The room repair: making a damaged log whole. With a peer's records, or with nobody's where none
- * is missing (repair.c); with a snapshot (cover.c); with new metadata (renew.c); or by giving up
- * what lies behind the damage (drop_tail.c). scrub.c looks for damage while the log is in use.
+/* The module repair makes a damaged log intact. It rewrites damaged batches, with a peer's records
+ * if any are missing (repair.c). Without a peer it drops what a snapshot covers, writes new
+ * metadata, or drops everything from the first damage on (drop.c). scrub.c looks for damage while
+ * the log is in use.
  *
- * rguard_wal_open() is here as well, above recovery, because an open may end in a repair. */
+ * rguard_wal_open() is in this module too, above recovery, because an open may end in a repair. */
 #include "wal/recovery/recovery.h"
 #include "wal/repair/member.h"
 
-/* ---- open.c: the public call on any disk, which it takes over in any case ---- */
+/* ---- open.c ---- */
 
+/* Does the work of rguard_wal_open() on any disk, without taking the lock. It takes ownership of
+ * @disk, also when it fails. */
 int rguard__wal_open_disk(struct rguard_disk *disk, const struct rguard_wal_options *options,
                           rguard_wal **out, struct rguard_wal_report *report);
 
-/* ---- repair.c: mending every place for which no record has to come ---- */
+/* ---- repair.c ---- */
 
-/* In a log that has just been adopted with its damage. */
+/* Repairs every extent that waits for no record, in a log that has just been adopted with its
+ * damage. Records in the journal count as received. */
 int rguard__wal_mend_damaged(rguard_wal *w);
-/* Among those that the scrubber has found. */
+/* Repairs every extent that the scrubber has found and that waits for no record. */
 int rguard__wal_mend_in_use(rguard_wal *w);
 
-/* ---- collect.c ---- */
-
-/* @f can be repaired, and has every record that it is known to need. */
+/* Returns true if @f can be repaired, and has every record that it is known to need. */
 bool rguard__wal_collected(const struct wal_fault *f);
 
-/* ---- build.c ---- */
+/* ---- repair_write.c ---- */
 
-/* The batch for one piece of a damaged place. */
+/* A patch is the batch that a repair writes into one piece of a damaged extent. */
 struct wal_patch
 {
     const struct wal_piece *piece;
     uint8_t *buf;
     struct wal_batch_header h;
-    size_t from, n; /* records of the fault that are in it */
+    /* The patch holds the `n` records of the fault from position `from` on. */
+    size_t from, n;
 };
 
-/* The records of @f have room in its place. */
+/* Returns true if the records of @f fit into its extent. */
 bool rguard__wal_all_fit(const struct wal_fault *f);
-/* A patch for each piece of @f; the caller frees their buffers in any case. RGUARD_ECHECKSUM,
- * RGUARD_ETOOBIG: these are not the records that stood there. */
+/* Builds a patch for each piece of @f. The caller frees the patches' buffers, also after an error.
+ * RGUARD_ECHECKSUM and RGUARD_ETOOBIG mean that the records are not those that were in the
+ * extent. */
 int rguard__wal_build(rguard_wal *w, const struct wal_fault *f, struct wal_patch patches[2]);
 
-/* ---- rewrite.c ---- */
-
-/* Writes the patches over @f, or zeros over strays. 0: the place is whole. */
+/* Writes the patches over @f through the journal, or zeros if @f is stray batches. On 0 the fault
+ * is repaired. */
 int rguard__wal_rewrite(rguard_wal *w, struct wal_fault *f, const struct wal_patch patches[2]);
 
-/* ---- run.c ---- */
-
+/* Repairs the complete known batches that lie close together in runs, with one journal commit for
+ * each run. Other faults are left alone. */
 int rguard__wal_mend_runs(rguard_wal *w);
 
 /* ---- quarantine.c ---- */
 
-/* Copies what lies at @lsn of @segment and behind it, and the @n segments named in @others. */
+/* Copies @segment from @lsn on, and the @n segments with the numbers in @others, to the new file
+ * "<stem><lsn>". The copy is durable on return. */
 int rguard__wal_quarantine(rguard_wal *w, const char *stem, const struct wal_segment *segment,
                            uint64_t lsn, const uint64_t *others, size_t n);
 #define WAL_COPY_TO_KEEP "quarantine-"

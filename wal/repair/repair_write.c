@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Building what goes into a damaged place, from the records that were brought and those that have
- * survived. If its header is known and every record can be had, it is the batch that was there. If
- * the header is lost, or records that nobody has any more had become void, a batch stands in
- * (log/format.h) that takes the whole place.
+/* Builds the batches that replace a damaged extent, and writes them. They are built from the
+ * records that peers have sent and those that have survived. If the header is known and every
+ * record is available, the result is the original batch. If the header is lost, or if damaged
+ * records had been truncated or compacted and nobody has them any more, a stand-in batch
+ * (log/format.h) fills the whole extent.
  *
- * Invariant: the batch that was there must come out with the same header, and that has the CRCs of
- * the table and of the data. Nothing is written here. */
+ * Invariant: a rebuilt batch must come out with the original header, which has the CRCs of the
+ * table and of the data. Building writes nothing. */
 #include "wal/repair/repair.h"
 
 #include <raftguard/crc32c.h>
@@ -16,23 +17,25 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* What is put of record @r: what was brought, or what has survived in @old. */
+/* Adds record @r to the batch: the peer's copy if there is one, or else the data that has survived
+ * in @old. */
 static int encode_record(struct wal_encoder *e, const struct wal_lost_record *r, const uint8_t *old)
 {
     struct rguard_wal_record record = r->id;
     if (record.data == NULL) {
         record.data = old + r->offset;
         if (rguard_crc32c(0, record.data, record.len) != record.crc) {
-            return RGUARD_ECHECKSUM; /* it was intact a while ago */
+            return RGUARD_ECHECKSUM; /* The data has been damaged since the scan. */
         }
     }
     rguard__wal_encode_put(e, &record);
     return 0;
 }
 
-/* ---- the batch that was there ---- */
+/* ---- the original batch ---- */
 
-/* Every record of a known batch can be had; then this builds it, with @old as it is on the disk. */
+/* Returns true if every record of the known batch @f is intact or has been supplied, so that the
+ * batch can be rebuilt byte for byte. */
 static bool is_exact(const struct wal_fault *f)
 {
     for (size_t i = 0; i < f->n; i++) {
@@ -71,7 +74,7 @@ static int build_exact(const struct wal_fault *f, const uint8_t *old, struct wal
     return proved || RGUARD_TEST_OFF("repair_identity") ? 0 : RGUARD_ECHECKSUM;
 }
 
-/* ---- a batch that stands in ---- */
+/* ---- a stand-in batch ---- */
 
 static void stand_in_header(const rguard_wal *w, const struct wal_fault *f,
                             const struct wal_batch_header *prev, bool last, struct wal_patch *p)
@@ -95,8 +98,8 @@ static void stand_in_header(const rguard_wal *w, const struct wal_fault *f,
             h.payload_length += (uint32_t)padded_len(f->records[i].id.len);
         }
     }
-    /* Between what is before it and its own first record everything is void, up to the base when it
-     * has none: a RESET may have been here. */
+    /* A stand-in for a lost tail also covers the indexes between its predecessor and its first
+     * record, or the base if it has none, because a RESET may have been lost here. */
     bool follows = is_lost_tail(f) && prev->lsn != 0;
     if (p->n > 0) {
         h.first_index = follows ? prev->tail_index + 1 : f->records[p->from].id.index;
@@ -108,7 +111,8 @@ static void stand_in_header(const rguard_wal *w, const struct wal_fault *f,
     p->h = h;
 }
 
-/* @prev: the batch before it. @last: no other piece of the place follows. */
+/* Builds a stand-in batch for the piece of @p. @prev is the batch before it, and @last says that
+ * this is the extent's last piece. */
 static int build_stand_in(const rguard_wal *w, const struct wal_fault *f,
                           const struct wal_batch_header *prev, const uint8_t *old, bool last,
                           struct wal_patch *p)
@@ -118,7 +122,7 @@ static int build_stand_in(const rguard_wal *w, const struct wal_fault *f,
     struct wal_encoder e;
     stand_in_header(w, f, prev, last, p);
     if (!rguard__wal_header_sane(&p->h, p->piece->bytes)) {
-        return RGUARD_ETOOBIG; /* not the records that stood here: those had room */
+        return RGUARD_ETOOBIG; /* These cannot be the original records, which did fit. */
     }
     rguard__wal_encode_start(&e, p->buf, &p->h);
     rguard__wal_encode_follow(&e, prev);
@@ -146,14 +150,14 @@ static int build_stand_in(const rguard_wal *w, const struct wal_fault *f,
     return 0;
 }
 
-/* ---- a whole place ---- */
+/* ---- a whole extent ---- */
 
 static uint64_t record_bytes(uint32_t len)
 {
     return sizeof(struct wal_table_row) + padded_len(len);
 }
 
-/* How many of the records from @from on go into @piece, each in its order. */
+/* Returns how many consecutive records of @f, from position @from on, fit into @piece. */
 static size_t count_fitting(const struct wal_fault *f, const struct wal_piece *piece, size_t from)
 {
     uint64_t left = piece->bytes - WAL_BATCH_HEAD - piece->bytes / WAL_SECTOR * sizeof(uint32_t);
@@ -192,8 +196,8 @@ static int build_known(rguard_wal *w, const struct wal_fault *f, struct wal_patc
     return rc;
 }
 
-/* The records of a stretch of which nothing is left: as many as fit go into its first segment, as
- * many as had been there at least, and the others into the next one. */
+/* Builds the stand-ins for an extent without a header. The first segment takes as many records as
+ * fit, which is at least as many as it had, and the next segment takes the rest. */
 static int build_lost(rguard_wal *w, const struct wal_fault *f, struct wal_patch p[2])
 {
     const struct wal_batch_header *prev = &f->prev;
@@ -224,15 +228,15 @@ int rguard__wal_build(rguard_wal *w, const struct wal_fault *f, struct wal_patch
 
 /* ==== overwriting an extent ================================================================== */
 
-/* Writing over a damaged place. Each step is durable before the next:
+/* A damaged extent is overwritten in five steps, each durable before the next:
  *
- *   1. the journal notes every place that is damaged (OWED);
+ *   1. the journal lists every extent that is damaged (DAMAGED);
  *   2. a tail is copied into quarantine;
  *   3. the journal gets the new bytes and a COMMIT, and then the segment gets them;
- *   4. they are read back and checked;
- *   5. the journal notes that the place is whole (RESOLVED).
+ *   4. they are read back and verified;
+ *   5. the journal records that the extent is repaired (RESOLVED).
  *
- * Invariant: a crash before the COMMIT leaves the damage as it was, and after it the next open
+ * Invariant: a crash before the COMMIT leaves the damage as it was. After the COMMIT, the next open
  * writes the same bytes again. */
 
 static int note_debts(rguard_wal *w);
@@ -274,14 +278,14 @@ int rguard__wal_rewrite(rguard_wal *w, struct wal_fault *f, const struct wal_pat
         return rc;
     }
     f->whole = true;
-    w->read_until = 0; /* what was read ahead may hold the damage */
+    w->read_until = 0; /* The read buffer may still hold the damaged bytes. */
     return 0;
 }
 
-/* ---- before anything is written over ---- */
+/* ---- before anything is overwritten ---- */
 
-/* What is written over may be all that tells of another place, and after a crash that one must not
- * pass for whole. */
+/* Lists every damaged extent in the journal, once. The bytes that a repair overwrites may be the
+ * only evidence of another fault, which must not pass for intact after a crash. */
 static int note_debts(rguard_wal *w)
 {
     if (w->damage->journal.owed) {
@@ -322,8 +326,9 @@ static int quarantine_tail(rguard_wal *w, const struct wal_fault *f)
     return rc;
 }
 
-/* What is dropped is copied, and the metadata lets the log end in another batch than CLOSE. That it
- * ends below what was acknowledged still stands there. */
+/* Copies the tail into quarantine, and clears the clean flag so that the log may end in another
+ * batch than CLOSE. The metadata keeps its acked_lsn, so a log that ends below it is still found
+ * damaged. */
 static int prepare_tail(rguard_wal *w, const struct wal_fault *f)
 {
     int rc = quarantine_tail(w, f);
@@ -337,7 +342,8 @@ static int prepare_tail(rguard_wal *w, const struct wal_fault *f)
 
 enum target { TO_JOURNAL, TO_SEGMENT };
 
-/* @data NULL: zeros. */
+/* Writes @data over @piece, or zeros if @data is NULL. @to chooses between the journal and the
+ * segment. */
 static int write_piece(rguard_wal *w, const struct wal_fault *f, const struct wal_piece *piece,
                        const uint8_t *data, enum target to)
 {
@@ -353,7 +359,7 @@ static int write_piece(rguard_wal *w, const struct wal_fault *f, const struct wa
                             : rguard__wal_journal_apply(w->disk, &item, data);
 }
 
-/* Over everything behind the end, in whatever files there are. */
+/* Zeroes everything after the end of the log, in all segments. */
 static int write_zeros(rguard_wal *w, const struct wal_fault *f, enum target to)
 {
     for (size_t k = 0; k < w->segments.n; k++) {
@@ -389,7 +395,7 @@ static int write_place(rguard_wal *w, const struct wal_fault *f, const struct wa
     return 0;
 }
 
-/* Two of its steps. */
+/* Commits the patches in the journal, and then writes them to the segments. */
 static int write_through_journal(rguard_wal *w, const struct wal_fault *f,
                                  const struct wal_patch patches[2])
 {
@@ -406,7 +412,7 @@ static int write_through_journal(rguard_wal *w, const struct wal_fault *f,
 
 /* ---- reading back ---- */
 
-/* From the device, not from memory. */
+/* Reads the patch back from the device, and checks that it is the batch that was written. */
 static int verify(rguard_wal *w, const struct wal_patch *p)
 {
     const struct wal_segment *g = &p->piece->segment;
@@ -430,7 +436,7 @@ static int verify(rguard_wal *w, const struct wal_patch *p)
     return valid && h.header_crc == p->h.header_crc ? 0 : RGUARD_ECHECKSUM;
 }
 
-/* The records can be read again. */
+/* Points the index at the records in the patch @p, so that they can be read again. */
 static void update_index(rguard_wal *w, const struct wal_fault *f, const struct wal_patch *p)
 {
     const struct wal_table_row *t = rguard__wal_batch_table(p->buf, &p->h);
@@ -460,11 +466,11 @@ static int read_back(rguard_wal *w, const struct wal_fault *f, const struct wal_
 
 /* ==== many batches at once =================================================================== */
 
-/* Mending a run of damaged batches at the price of one: the stretch of the segment that holds them
+/* A run of damaged batches is repaired at the cost of one: the part of the segment that holds them
  * is read, patched in memory, and goes through the journal as a whole.
  *
- * Invariant: every batch of a run comes out as it was. So nothing that tells of other damage is
- * written over, and the journal need not note what is owed (rewrite.c). */
+ * Invariant: every batch of a run comes out identical to the original. So no evidence of other
+ * damage is overwritten, and the journal needs no DAMAGED items. */
 
 #define RUN_BYTES (1024u * 1024u)
 
@@ -505,7 +511,8 @@ static bool patch_all(const struct wal_fault *f, size_t n, const uint8_t *old, u
     return true;
 }
 
-/* @run stands for all @n places. What cannot be read or built is left to be mended one by one. */
+/* Repairs the @n faults from @f on, which @run spans. If the run cannot be read or rebuilt, they
+ * are left to be repaired one by one. */
 static int mend_run(rguard_wal *w, struct wal_fault *f, size_t n, const struct wal_fault *run,
                     uint8_t *old)
 {

@@ -1,14 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A log that nobody can mend, and the empty one that takes its place. Each step is durable before
- * the next:
+/* Gives up an unrepairable log, and creates the empty one that a leader then fills (a re-sync).
+ * Each step is durable before the next:
  *
- *   1. new metadata keeps term and vote, says that the member is returning, and names a first
+ *   1. new metadata keeps term and vote, marks the node as a recovering member, and names a first
  *      segment that cannot exist;
  *   2. segments and snapshots are renamed to "quarantine-<name>";
- *   3. a new log is made, whose metadata comes last.
+ *   3. a new log is created, whose metadata comes last.
  *
- * Invariant: from 1 until the end of 3 the directory is a ruin that knows its term and vote. So a
- * crash leaves neither half of the old log nor a node that has promised nothing. */
+ * Invariant: from step 1 until the end of step 3, the directory is an unrepairable log that knows
+ * its term and vote. So a crash leaves neither half of the old log nor a node that has forgotten
+ * its vote. */
 #include "wal/repair/repair.h"
 
 #include <raftguard/failpoint.h>
@@ -73,7 +74,7 @@ static bool begins(const char *name, const char *with)
     return strncmp(name, with, strlen(with)) == 0;
 }
 
-/* A program may keep files of its own here. */
+/* Matches only raftguard's snapshots, because the application may keep files of its own here. */
 static bool is_snapshot(const char *name)
 {
     return fnmatch("snapshot-+([0-9-])", name, FNM_EXTMATCH) == 0;
@@ -84,7 +85,8 @@ static bool is_given_up(const char *name)
     return rguard__wal_segment_parse(name) != 0 || is_snapshot(name) || strcmp(name, "repair") == 0;
 }
 
-/* Only what a re-sync has left. What a person has cut off may be the last copy. */
+/* Finds a file that a re-sync has quarantined. A tail that an operator has cut off does not match,
+ * because it may be the last copy. */
 static int find_quarantined(void *found, const char *name)
 {
     if (begins(name, QUARANTINE) && strlen(name) < NAME_BYTES &&
@@ -129,8 +131,9 @@ int rguard__wal_clear_quarantine(const rguard_wal *ruin)
     return ruin->meta.first_segment == NO_SEGMENT ? 0 : clear(ruin->disk);
 }
 
-/* A name that is taken: this is the segment of a step 3 that was cut short. A @dispensable copy
- * is kept only if it leaves room for as much again. */
+/* Renames the log's files and the snapshots into quarantine. If the new name is taken, the file is
+ * the segment of an interrupted step 3, and is removed. A @dispensable copy is kept only if the
+ * disk has as much space again. */
 static int put_aside(struct rguard_disk *d, bool dispensable)
 {
     uint64_t bytes = SPARE_ROOM;
@@ -197,7 +200,7 @@ int rguard__wal_start_over(struct rguard_disk *disk, const struct rguard_wal_opt
         return rc;
     }
     inherit_promises(w, ruin, cluster, term);
-    /* Without a leader's @term, nobody has said that another copy exists. */
+    /* Without a leader's @term, nothing says that another copy of the data exists. */
     rc = start_over(w, term != 0 || RGUARD_TEST_OFF("uv_keep"));
     rguard__wal_release(w);
     return rc;

@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Finding rot before a restart does, in a log that is in use.
+/* The scrubber finds corruption in a log that is in use, before a restart does.
  *
- * It follows the chain: each batch must be valid where it lies and name the one before it, so that
- * a batch that is gone is noticed although the zeros in its place look like the end of a segment.
+ * It follows the chain of batches: each must be valid at its position and name the one before it.
+ * So a lost batch is noticed although the zeros in its place look like the end of a segment.
  *
- * Invariant: only acknowledged batches are looked at; nothing is ever in flight there. What the
- * index in memory knows of a record is its identity, also when nothing of it is left on disk. */
+ * Invariant: only acknowledged batches are examined, so no write is ever in flight there. The
+ * in-memory index supplies the identity of a record, even when nothing of it is left on disk. */
 #include "wal/repair/repair.h"
 
 #include <raftguard/failpoint.h>
@@ -21,11 +21,14 @@ struct scrub
 {
     rguard_wal *w;
     const struct wal_segment *g;
-    struct rguard_file *file; /* of g */
-    uint8_t *buf;             /* the log from `from` on */
+    /* The open file of segment `g`, or NULL. */
+    struct rguard_file *file;
+    /* The buffer holds `have` bytes of the log from the LSN `from` on. */
+    uint8_t *buf;
     size_t capacity, have;
     uint64_t from;
-    uint64_t limit; /* acknowledged below */
+    /* The scrubber stops at this LSN, below which all is acknowledged. */
+    uint64_t limit;
 };
 
 static void close_file(struct scrub *s)
@@ -36,7 +39,7 @@ static void close_file(struct scrub *s)
     }
 }
 
-/* A copy of the header that is not what it was is written anew: the segment is in use. */
+/* Verifies both copies of the header of @g, and rewrites a damaged one from memory. */
 static int check_headers(rguard_wal *w, struct rguard_file *file, const struct wal_segment *g)
 {
     struct wal_segment bad = *g;
@@ -76,7 +79,8 @@ static int open_segment(struct scrub *s, const struct wal_segment *g)
     return check_headers(s->w, s->file, g);
 }
 
-/* Has @need bytes from @lsn on in the buffer. -EIO: they cannot be read. */
+/* Makes sure that the buffer holds @need bytes from @lsn on. Returns -EIO if they cannot be
+ * read. */
 static int fetch(struct scrub *s, uint64_t lsn, size_t need)
 {
     if (s->have > 0 && lsn >= s->from && lsn + need <= s->from + s->have) {
@@ -96,13 +100,13 @@ static int fetch(struct scrub *s, uint64_t lsn, size_t need)
     }
     int64_t n = s->w->disk->ops->read(s->w->disk, s->file, s->buf, want, lsn - s->g->first_lsn);
     if (n == -EIO && want > need) {
-        want = need; /* what cannot be read may be behind it */
+        want = need; /* The unreadable sector may lie in the read-ahead. */
         n = s->w->disk->ops->read(s->w->disk, s->file, s->buf, want, lsn - s->g->first_lsn);
     }
     if (n < 0) {
         return (int)n;
     }
-    memset(s->buf + n, 0, want - (size_t)n); /* the file has lost its end, as far as it goes */
+    memset(s->buf + n, 0, want - (size_t)n); /* The missing end of a short file reads as zeros. */
     (void)RGUARD_FP_DAMAGE("wal/scrub.data", "what the scrubber has read, before it is checked", 0,
                            s->buf, want);
     s->from = lsn;
@@ -110,7 +114,7 @@ static int fetch(struct scrub *s, uint64_t lsn, size_t need)
     return 0;
 }
 
-/* A valid batch at @lsn that follows the one before it. 0, -EIO when there is none, another
+/* Returns 0 if a valid batch lies at @lsn and follows the previous one, -EIO if not, or another
  * error. */
 static int check(struct scrub *s, const struct wal_segment *g, uint64_t lsn,
                  struct wal_batch_header *h)
@@ -149,7 +153,8 @@ static bool is_listed(const rguard_wal *w, uint64_t lsn)
     return false;
 }
 
-/* Of a place of which nothing is left the index knows which records it held. */
+/* Lists the records of an extent without a header from the in-memory index, which knows where each
+ * record lies. */
 static int remember(const rguard_wal *w, struct wal_fault *f)
 {
     uint64_t first = f->n > 0 ? f->records[0].id.index : UINT64_MAX;
@@ -178,7 +183,7 @@ static int remember(const rguard_wal *w, struct wal_fault *f)
     return 0;
 }
 
-/* What the index knows of the records that have their bytes in the place. */
+/* Fills in, from the in-memory index, the identity of each record whose data lies in the extent. */
 static void identify(const rguard_wal *w, struct wal_fault *f)
 {
     for (size_t i = 0; i < f->n; i++) {
@@ -197,7 +202,7 @@ static void identify(const rguard_wal *w, struct wal_fault *f)
     }
 }
 
-/* Takes over what a walk of the segment has found. */
+/* Moves the new faults from @scan to the log's list, and adds their number to *@n. */
 static int take(rguard_wal *w, struct wal_scan *scan, size_t *n)
 {
     int rc = 0;
@@ -213,13 +218,14 @@ static int take(rguard_wal *w, struct wal_scan *scan, size_t *n)
         identify(w, f);
         rguard__wal_fault_narrow(f);
         if (f->pub.kind == RGUARD_WAL_FAULT_LOST && f->pub.first_index != 0) {
-            f->pub.kind = RGUARD_WAL_FAULT_PAYLOAD; /* memory knows what the disk does not */
+            /* The index has the identities that the disk has lost. */
+            f->pub.kind = RGUARD_WAL_FAULT_PAYLOAD;
         }
         f->in_use = true;
         rguard__wal_fault_text(f);
         rc = rguard__wal_fault_push(&w->damage->faults, f) == 0 ? -ENOMEM : 0;
         if (rc == 0) {
-            f->records = NULL; /* taken */
+            f->records = NULL; /* The log's list owns the records now. */
             f->n = 0;
             ++*n;
         }
@@ -227,10 +233,11 @@ static int take(rguard_wal *w, struct wal_scan *scan, size_t *n)
     return rc;
 }
 
-/* The batch that was written last has no successor yet; its header is in memory. */
+/* Lists the damage up to and including the last batch. That batch has no successor to tell about
+ * it, but its header is in memory. */
 static void last_batch(struct wal_scan *scan, rguard_wal *w)
 {
-    uint8_t head[WAL_BATCH_HEAD] = {0}; /* as it lay on disk */
+    uint8_t head[WAL_BATCH_HEAD] = {0}; /* This becomes the batch's first sector. */
     struct wal_fault f = {
         .pub = {.kind = RGUARD_WAL_FAULT_TABLE,
                 .verdict = RGUARD_WAL_CORRUPT,
@@ -258,7 +265,7 @@ static void last_batch(struct wal_scan *scan, rguard_wal *w)
     }
 }
 
-/* Nothing could be made of it: all that is known is where it begins. */
+/* Lists damage of which only the start is known, as a fault that cannot be repaired. */
 static void unknown(struct wal_scan *scan, const struct wal_segment *g, uint64_t lsn)
 {
     struct wal_fault f = {.pub = {.kind = RGUARD_WAL_FAULT_LOST,
@@ -292,8 +299,8 @@ static int walk(rguard_wal *w, struct wal_scan *scan, size_t k, uint64_t offset)
     return scan->error;
 }
 
-/* Walks the segment of the damage at @lsn, and those behind it until something valid tells what was
- * there. */
+/* Walks the segment with the damage at @lsn, and the following ones until a valid batch tells what
+ * was there. */
 static int find_faults(const struct scrub *s, struct wal_scan *scan, uint64_t lsn)
 {
     rguard_wal *w = s->w;
@@ -316,7 +323,8 @@ static int find_faults(const struct scrub *s, struct wal_scan *scan, uint64_t ls
     return scan->error != 0 ? scan->error : rguard__wal_examine(scan);
 }
 
-/* Looks at the damage as recovery would, from the last good batch on, and goes on behind it. */
+/* Examines the damage at @lsn as recovery would, from the last good batch on, and moves the
+ * scrubber past it. */
 static int examine(struct scrub *s, uint64_t lsn, size_t *n)
 {
     rguard_wal *w = s->w;
@@ -346,13 +354,15 @@ static int examine(struct scrub *s, uint64_t lsn, size_t *n)
 
 #define GO_ON 1
 
-/* GO_ON: a good batch is at the cursor; 0: the round is over; -EIO: damage; or another error. */
+/* Checks the batch at the scrubber's cursor. Returns GO_ON if it is good, 0 at the end of the pass,
+ * -EIO for damage, or another error. */
 static int look(struct scrub *s, struct wal_batch_header *h)
 {
     rguard_wal *w = s->w;
     const struct wal_segment *g = rguard__wal_segments_find(&w->segments, w->damage->scrub_lsn);
     if ((g == NULL || w->damage->scrub_lsn == 0) && w->damage->scrub_lsn < s->limit) {
-        g = &w->segments.v[0]; /* at the start, or what was there has been dropped */
+        /* The pass begins, or the cursor's segment has been compacted away. */
+        g = &w->segments.v[0];
         w->damage->scrub_lsn = g->first_lsn + WAL_FIRST_BATCH;
         memset(&w->damage->scrub_prev, 0, sizeof w->damage->scrub_prev);
     }
@@ -367,7 +377,7 @@ static int look(struct scrub *s, struct wal_batch_header *h)
     if (rc != -EIO || next == w->segments.v + w->segments.n) {
         return rc;
     }
-    /* A segment may end early; then its successor goes on with the chain. */
+    /* A segment may end early, and the chain then continues in the next one. */
     uint64_t first = next->first_lsn + WAL_FIRST_BATCH;
     if (w->damage->scrub_prev.lsn == 0 || first >= s->limit) {
         return rc;
@@ -377,7 +387,7 @@ static int look(struct scrub *s, struct wal_batch_header *h)
         w->damage->scrub_lsn = first;
         return GO_ON;
     }
-    (void)open_segment(s, g); /* the damage is where we were */
+    (void)open_segment(s, g); /* The damage is in the earlier segment. */
     return other == -EIO ? rc : other;
 }
 
@@ -388,7 +398,7 @@ int rguard_wal_scrub_step(rguard_wal *w, size_t max_bytes, int *done)
     int rc = 0;
     *done = 0;
     if (w->damaged) {
-        return RGUARD_ECORRUPT; /* it has been examined, and there is no chain to follow */
+        return RGUARD_ECORRUPT; /* The open has examined this log, and its chain is broken. */
     }
     do {
         struct wal_batch_header h;
@@ -403,7 +413,8 @@ int rguard_wal_scrub_step(rguard_wal *w, size_t max_bytes, int *done)
             rc = error != 0 ? error : GO_ON;
         }
     } while (rc == GO_ON && found == 0 && bytes < max_bytes);
-    if (rc == 0 && w->file != NULL) { /* there may be no batch in it yet */
+    if (rc == 0 && w->file != NULL) {
+        /* The current segment may have no batch yet, so the pass may not have visited it. */
         rc = check_headers(w, w->file, current_segment(w));
     }
     if (rc == 0 && w->factory.state == WAL_SPARE_READY && !w->factory.running) {
@@ -417,10 +428,10 @@ int rguard_wal_scrub_step(rguard_wal *w, size_t max_bytes, int *done)
     close_file(&s);
     free(s.buf);
     if (found > 0 || rc == -ENOENT) {
-        (void)rguard__wal_high_water_sync(w); /* The next open is to find the same damage. */
+        (void)rguard__wal_high_water_sync(w); /* The next open must find the same damage. */
     }
     if ((found > 0 || *done) && !w->options.read_only && w->poisoned == 0) {
-        (void)rguard__wal_mend_in_use(w); /* what fails stays listed */
+        (void)rguard__wal_mend_in_use(w); /* A fault whose repair fails stays listed. */
     }
     return found > 0 ? RGUARD_ECORRUPT : rc < 0 ? rc : 0;
 }
@@ -450,9 +461,9 @@ bool rguard__wal_is_unlinked(const rguard_wal *w)
 
 /* ==== the metadata =========================================================================== */
 
-/* Rot in the metadata of a log that is in use. Memory has all of it, so the file is made anew. */
+/* Memory has all of the metadata, so a damaged file `meta` is simply written again. */
 
-/* True if the marks on disk prove less than those that were written. */
+/* Returns true if the high-water marks on disk prove less than those that were written. */
 static bool mark_is_lost(const rguard_wal *w, const uint8_t *file, int64_t bytes)
 {
     uint64_t highest = w->meta.acked_lsn, lsn;
@@ -463,7 +474,8 @@ static bool mark_is_lost(const rguard_wal *w, const uint8_t *file, int64_t bytes
     return highest < w->high_water.durable;
 }
 
-/* 0, RGUARD_ECORRUPT, or why it cannot be told. */
+/* Returns 0 if the file `meta` is intact, RGUARD_ECORRUPT if it is not, or the error that prevents
+ * the check. */
 static int check_meta(const rguard_wal *w, uint8_t *slots)
 {
     struct rguard_file *f;
@@ -496,7 +508,7 @@ int rguard__wal_scrub_meta(rguard_wal *w)
         return rc;
     }
     if (w->high_water.running) {
-        return 0; /* The helper is using the file. The next round replaces it. */
+        return 0; /* The worker is using the file. The next pass replaces it. */
     }
     struct rguard_file *old = w->meta_file;
     const struct wal_meta before = w->meta;

@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What the calls of wal.h do on a lane. The room log has checked their arguments. */
+/* Implements the calls of wal.h for a group log, by writing ENTRY and STATE records to the shared
+ * log. The module log has already checked their arguments.
+ *
+ * Invariant: a group log has an entry_ref for each index from its base to its tail, and the shared
+ * log's `live` counts every one of them. */
 #include "wal/log/array.h"
 #include "wal/shared/shared.h"
 
@@ -81,7 +85,7 @@ static int lane_flush(rguard_wal *wal)
 {
     struct lane *l = lane_of(wal);
     if (l->appended > l->shared->durable || l->state_at > l->shared->durable) {
-        (void)rguard__shared_flush(l->shared); /* a failure poisons */
+        (void)rguard__shared_flush(l->shared); /* A failure poisons the group log. */
     }
     return lane_process(wal);
 }
@@ -131,7 +135,8 @@ static int lane_read(rguard_wal *wal, uint64_t index, void *buf)
     return rc;
 }
 
-/* The id of its cluster is waited for: answers to clients rest on it, which nobody holds back. */
+/* A new cluster id is flushed at once. Replies to clients depend on it, and unlike messages to
+ * peers they are not held back until the write is durable. */
 static int lane_meta_write(rguard_wal *wal, const struct wal_meta *next)
 {
     struct lane *l = lane_of(wal);
@@ -202,9 +207,7 @@ int rguard__lane_delete(struct rguard_shared *s, uint64_t id)
 
 /* ==== the table of group logs ================================================================ */
 
-/* The lanes in memory: by id, and where their records are. */
-
-/* Of the first lane whose id is at least @id. */
+/* Returns the position in the table of the first group whose id is at least @id. */
 static size_t position(const struct rguard_shared *s, uint64_t id)
 {
     size_t low = 0, high = s->n;
@@ -272,7 +275,8 @@ void rguard__lane_remove(struct lane *l)
     free(l);
 }
 
-/* Makes it the records from @base + 1 to @last: a part of those that it has, or none. */
+/* Makes @l hold the records from @base + 1 to @last, in memory. They must be among those that it
+ * has, or none. */
 static void keep_range(struct lane *l, uint64_t base, uint64_t last)
 {
     size_t kept = 0;

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* From a trunk to its lanes, in two readings: where each begins and ends; then its records.
+/* The shared log: opening it, writing and reading its records, and compacting it.
  *
- * The records of one lane lie far apart, and each would cost its owner a read of the device. So
- * their data stays in memory until the lane is first processed, or for a minute. */
+ * The open reads the shared log twice: first for where each group log begins and ends, and then for
+ * its records. The records of one group lie far apart, and each would cost a device read. So their
+ * data is cached until the group log is first processed, or for a minute. */
 #include "wal/shared/shared.h"
 
 #include <raftguard/testing.h>
@@ -104,7 +105,8 @@ static int count(struct lane *l)
     return 0;
 }
 
-/* The trunk has been cut (rguard_wal_drop_tail()): any lane may have lost what it had promised. */
+/* Marks every group as a recovering member if the shared log has been cut by
+ * rguard_wal_drop_tail(), because any of them may have lost acknowledged records or a vote. */
 static int pass_on_loss(struct rguard_shared *s)
 {
     const struct rguard_wal_member whole = {.size = sizeof whole};
@@ -115,7 +117,7 @@ static int pass_on_loss(struct rguard_shared *s)
         struct lane *l = s->lanes[i].lane;
         l->wal.meta.returning = s->trunk->meta.returning;
         l->wal.meta.company |= l->wal.meta.cluster == 0;
-        (void)rguard__write_state(l); /* the flush reports a failure */
+        (void)rguard__write_state(l); /* The flush reports a failure. */
     }
     int rc = rguard__shared_flush(s);
     return rc != 0 ? rc : rguard_wal_member_set(s->trunk, &whole);
@@ -169,12 +171,11 @@ void rguard__shared_close(struct rguard_shared *s)
 
 /* ==== writing and reading the shared log ===================================================== */
 
-/* Records into the trunk, and out of it.
- *
- * Invariant: no callback of a lane runs from the trunk's. So one owner may flush in the middle of
- * its work, and no other owner is entered. */
+/* Invariant: no callback of a group log runs from a callback of the shared log. So one group may
+ * flush in the middle of its work without re-entering another. */
 
-/* Lanes have counted on what is lost now. */
+/* Poisons and wakes all group logs, because any of them may have counted on the failed write.
+ * Returns @status. */
 static int fail(struct rguard_shared *s, int status)
 {
     if (s->failed != 0) {
@@ -212,7 +213,8 @@ void *rguard__write_add(struct write *w, uint32_t type, size_t len)
     return w->end - len;
 }
 
-/* Unless the record was given up while its copy was being written. */
+/* Points the group log at the durable copy of its record, unless it has dropped the record
+ * meanwhile. */
 static void move_to_copy(const struct write *w)
 {
     struct lane_entry e;
@@ -325,20 +327,21 @@ int rguard__trunk_read(struct rguard_shared *s, uint64_t at, struct trunk_record
 
 /* ==== compaction ============================================================================= */
 
-/* What keeps the trunk going, and short. An idle lane would hold its oldest segment for ever. So
- * while the trunk is longer than twice of what counts in it, and two segments, a sweep goes along
- * its front and writes what still counts to the end once more.
+/* An idle group would keep the oldest segment alive for ever. So while the shared log is longer
+ * than twice its live records plus two segments, compaction walks along its front and appends a
+ * copy of each live record.
  *
- *     | swept: to be freed | a . . b . . . a . . c . . . | copies: a b
+ *     | compacted: to be freed | a . . b . . . a . . c . . . | copies: a b
  *
- * Invariant: the front is given up only when the copies, and whatever has made the rest void, are
- * durable. */
+ * Invariant: the front is freed only when the copies, and the records that have made the rest
+ * obsolete, are durable. */
 
-#define STEP_BYTES (128u << 10) /* and twice of what was written since the last step */
+/* One step covers this many bytes, plus twice what was written since the last step. */
+#define STEP_BYTES (128u << 10)
 #define MOST_BYTES (8u << 20)
 #define STUCK_MS   10000u
 
-/* The LSN of the first record that has not been swept. */
+/* Returns the LSN of the first record that compaction has not passed yet. */
 static uint64_t front(const struct rguard_shared *s)
 {
     const struct wal_locator *next = rguard__wal_index_get(&s->trunk->index, s->swept + 1);
@@ -362,7 +365,8 @@ static bool is_due(const struct rguard_shared *s)
            (s->stuck == 0 || rguard__wal_now_ms(s->trunk) >= s->again_ms);
 }
 
-/* For a record that cannot be read: an ENTRY that counts has to stay until its lane gives it up. */
+/* Passes over a record that cannot be read. A live STATE is written again from memory. A live ENTRY
+ * stops compaction with @error until its group drops it. */
 static int pass_unread(struct rguard_shared *s, uint64_t at, int error)
 {
     for (size_t i = 0; i < s->n; i++) {
@@ -427,7 +431,7 @@ void rguard__shared_process(struct rguard_shared *s)
         s->stepped_lsn = s->trunk->end;
     }
     if (rguard_wal_process(s->trunk) != 0) {
-        (void)rguard__shared_flush(s); /* tells the lanes */
+        (void)rguard__shared_flush(s); /* The flush poisons the group logs. */
     }
     if (s->unload_ms != 0 && rguard__wal_now_ms(s->trunk) >= s->unload_ms) {
         s->unload_ms = 0;

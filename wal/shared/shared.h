@@ -2,32 +2,37 @@
 #ifndef RGUARD_WAL_SHARED_SHARED_H
 #define RGUARD_WAL_SHARED_SHARED_H
 
-/* The room shared: lanes in a trunk (shared.h). The trunk's records are of three types:
+/* The module shared keeps many group logs in one shared log (<raftguard/shared.h>). The shared log
+ * has three types of records:
  *
- *     ENTRY    one record of a lane, behind a struct lane_entry
- *     STATE    all else of a lane: term, vote, membership, and where it begins and ends
- *     DELETE   the id of a lane that is no more
+ *     ENTRY    one record of a group log, after a struct group_entry
+ *     STATE    the rest of a group log: term, vote, member state, and its first and last index
+ *     DELETE   the id of a group whose log has been deleted
  *
- * A lane is its newest STATE, extended by the ENTRYs that follow it. Of several ENTRYs with one
- * index the newest counts. So a truncation is a STATE, and a record that still counts can be
- * written once more at any time without changing anything: that is how sweep.c frees the front.
+ * A group log is its newest STATE, extended by the ENTRYs that follow it. Of several ENTRYs with
+ * one index, the newest counts. So a truncation is a STATE, and a live record can be written again
+ * at any time without changing anything. That is how compaction frees the front of the shared log.
  *
- * Invariant: the trunk has the newest STATE of each lane, and an ENTRY for each of its indexes. */
+ * Invariant: the shared log has the newest STATE of each group, and an ENTRY for each of its
+ * indexes. */
 #include "wal/log/log.h"
 
 #include <raftguard/shared.h>
 
 #include <sys/queue.h>
 
+/* The types of the records in the shared log. */
 enum { LANE_ENTRY = 0x4c01, LANE_STATE, LANE_DELETE };
 
-/* On disk, little endian. */
+/* The header of an ENTRY record on disk, little endian. */
 struct lane_entry
 {
     uint64_t lane, index, term;
-    uint32_t type, crc; /* of the data that follows */
+    /* The type and the CRC32C of the group's record, whose data follows. */
+    uint32_t type, crc;
 };
 
+/* A STATE record on disk, little endian. */
 struct lane_state
 {
     uint64_t lane, base_index, base_term, last_index;
@@ -36,22 +41,26 @@ struct lane_state
 
 _Static_assert(sizeof(struct lane_entry) == 32 && sizeof(struct lane_state) == 88, "the format");
 
-/* A record of a lane, in memory. */
+/* The in-memory description of one record of a group log. */
 struct place
 {
-    uint64_t at; /* index in the trunk */
+    /* The index of its ENTRY in the shared log. */
+    uint64_t at;
     uint64_t term;
     uint32_t type, len, crc;
-    void *loaded; /* NULL, or its data as found by the open (load.c) */
+    /* The record's data as the open has read it, or NULL once that cache has been dropped. */
+    void *loaded;
 };
 
-/* Records on their way into the trunk, followed by their bytes. */
+/* One append to the shared log. Its records, and then their data, follow in the same allocation. */
 struct write
 {
     STAILQ_ENTRY(write) link;
     struct lane *lane;
-    uint64_t last;   /* of them, in the trunk */
-    uint64_t copies; /* not 0: it is a copy of the ENTRY there */
+    /* The index of its last record in the shared log. */
+    uint64_t last;
+    /* For a copy that compaction makes, the index of the original ENTRY; otherwise 0. */
+    uint64_t copies;
     rguard_wal_append_cb cb;
     void *user;
     int status;
@@ -60,83 +69,115 @@ struct write
     struct rguard_wal_record records[];
 };
 
+/* The log of one Raft group. */
 struct lane
 {
-    rguard_wal wal; /* first; its base, tail, metadata and poison are in use */
+    /* The handle comes first, for casts. Its base, tail, metadata and poison state are used. */
+    rguard_wal wal;
     struct rguard_shared *shared;
     uint64_t id;
+    /* The argument for the wake callback, or NULL while the log is not open. */
     void *owner;
-    struct place *places; /* from base_index + 1 to tail_index */
+    /* The records from base_index + 1 to tail_index. */
+    struct place *places;
     size_t capacity;
-    bool loaded;                           /* some place may be */
-    uint64_t state_at, promised, appended; /* in the trunk */
+    /* True while some records may have their data cached from the open. */
+    bool loaded;
+    /* Indexes in the shared log: of the newest STATE, of the STATE that last changed the metadata,
+     * and of the last ENTRY that was appended. */
+    uint64_t state_at, promised, appended;
+    /* The finished appends whose callbacks have not run yet. */
     STAILQ_HEAD(writes, write) done;
 };
 
+/* An element of the table of group logs. */
 struct lane_ref
 {
     uint64_t id;
     struct lane *lane;
 };
 
+/* A shared log with all its group logs. */
 struct rguard_shared
 {
     rguard_wal *trunk;
     void (*wake)(void *owner);
-    struct lane_ref *lanes; /* by id */
+    /* The group logs, sorted by id. */
+    struct lane_ref *lanes;
     size_t n, capacity;
+    /* The index of the last durable record of the shared log. */
     uint64_t durable;
+    /* The error that has poisoned all group logs, or 0. */
     int failed;
-    uint64_t unload_ms; /* 0: nothing is loaded */
-    uint8_t *buf;       /* the record that was read last */
+    /* The time at which the data cached by the open is dropped, or 0 once that is done. */
+    uint64_t unload_ms;
+    /* The buffer holds the record that was read last. */
+    uint8_t *buf;
     size_t buf_bytes;
 
-    /* sweep.c */
-    uint64_t live;        /* bytes that count */
-    uint64_t swept;       /* nothing up to this record counts */
-    uint64_t copied;      /* the last record of the last step */
-    uint64_t stepped_lsn; /* the end of the trunk then */
+    /* The approximate size of the records that are still needed, in bytes. */
+    uint64_t live;
+    /* No record up to this index is needed once the copies are durable. */
+    uint64_t swept;
+    /* The last index of the shared log after the latest compaction step. */
+    uint64_t copied;
+    /* The end of the shared log after the latest step, or when no compaction was due. */
+    uint64_t stepped_lsn;
+    /* The error of the latest compaction step, or 0. After an error the next step waits until
+     * `again_ms`. */
     int stuck;
     uint64_t again_ms;
 };
 
-/* What a record of a lane takes in the trunk, about. */
+/* Returns roughly how many bytes a group's record of @len bytes takes in the shared log. */
 static inline uint64_t cost_of(size_t len)
 {
     return len + 2 * sizeof(struct lane_entry);
 }
 
+/* Returns the number of records in the group log @l. */
 static inline size_t places_of(const struct lane *l)
 {
     return (size_t)(l->wal.tail_index - l->wal.base_index);
 }
 
+/* Returns record @index of @l, or NULL if it has no such record or @l is NULL. */
 static inline struct place *place_in(const struct lane *l, uint64_t index)
 {
     bool has = l != NULL && index > l->wal.base_index && index <= l->wal.tail_index;
     return has ? &l->places[index - l->wal.base_index - 1] : NULL;
 }
 
-/* ---- table.c ---- */
+/* ---- group_log.c ---- */
 
+/* Returns the log of group @id, or NULL. */
 struct lane *rguard__lane_find(const struct rguard_shared *s, uint64_t id);
-/* Finds or makes it. NULL: no memory. */
+/* Returns the log of group @id, and creates it in memory if necessary. Returns NULL if memory is
+ * short. */
 struct lane *rguard__lane_get(struct rguard_shared *s, uint64_t id);
+/* Removes @l from the table and frees it. Nothing is written. */
 void rguard__lane_remove(struct lane *l);
+/* Frees the record data that the open has cached for @l. */
 void rguard__lane_unload(struct lane *l);
 
-/* ---- trunk.c ---- */
+/* ---- shared.c ---- */
 
-/* For @n records of @bytes together. add() returns the room for one; begin() takes @w in any case. */
+/* Allocates an append by @l for @n records with @bytes of data in all. Returns NULL if memory is
+ * short. */
 struct write *rguard__write_new(struct lane *l, size_t n, size_t bytes);
+/* Adds a record of @len bytes to @w, and returns the space for its data. */
 void *rguard__write_add(struct write *w, uint32_t type, size_t len);
+/* Queues @w on the shared log, and takes ownership of it. A failure poisons all group logs. */
 int rguard__write_begin(struct write *w);
+/* Queues a STATE record with the current state of @l. */
 int rguard__write_state(struct lane *l);
 
+/* A record of the shared log that has been read, with its header decoded. */
 struct trunk_record
 {
     uint32_t type, len;
-    const uint8_t *bytes; /* until the next read */
+    /* The record's data, which is valid until the next read. */
+    const uint8_t *bytes;
     union
     {
         uint64_t lane;
@@ -145,6 +186,8 @@ struct trunk_record
     };
 };
 
+/* Reads record @at of the shared log. Returns RGUARD_ECORRUPT if it is not a well-formed ENTRY,
+ * STATE or DELETE. */
 int rguard__trunk_read(struct rguard_shared *s, uint64_t at, struct trunk_record *out);
 
 #endif
