@@ -12,63 +12,69 @@
 extern "C" {
 #endif
 
+/* The info describes a backup file. */
 struct rguard_backup_info
 {
-    /* sizeof(struct rguard_backup_info) */
-    size_t size;
-    /* Where it was taken; after a restore, what has been made. */
+    size_t size; /* The caller sets this to sizeof(struct rguard_backup_info). */
+    /* These ids name the cluster and the node that the backup was taken from. After a restore
+     * they name the new cluster and member. */
     uint64_t cluster, node;
-    /* Seconds since 1970. */
-    uint64_t taken_at;
-    /* It has the state at this entry, or 0, and the entries from there to the last. */
+    uint64_t taken_at; /* The backup was taken at this time, in seconds since 1970. */
+    /* The backup holds a snapshot of the state at this index and term. All three are 0 if it has
+     * none. */
     uint64_t snapshot_index, snapshot_term, snapshot_bytes;
+    /* The backup holds the entries after the snapshot, up to this index and term. */
     uint64_t last_index, last_term;
 };
 
-/* Writes what the node of @dir, running or not, has on its disk into the new @file, mode 0600. The
- * file gets its name when it is durable and has been read back. The node is not held up. Takes a
- * descriptor for each segment, and memory for four segments.
- *   -EEXIST           @file is there
- *   RGUARD_EREFUSED   the node is a learner, or has no entries
- *   as of rguard_wal_open(), for a directory that is damaged */
+/* Writes what the node of @dir, running or not, has on its disk into the new @file, mode 0600.
+ * The file gets its name once it is durable and has been read back. The node is not held up. The
+ * call needs a descriptor for each log segment, and memory for four segments. It returns 0, or:
+ *   -EEXIST           @file exists
+ *   RGUARD_EREFUSED   the node is a recovering member (a "learner"), or has no entries
+ *   an error of rguard_wal_open(), if the directory is damaged */
 RGUARD_API int rguard_backup_save(const char *dir, const char *file,
                                   struct rguard_backup_info *info, char *errmsg, size_t errmsg_cap);
 
-/* Reads all of @file.
- *   RGUARD_EFOREIGN, RGUARD_EUNSUPPORTED   no backup; one of a later release
- *   RGUARD_ECHECKSUM                       damaged, or cut short */
+/* Reads all of @file and verifies it. It returns 0, or:
+ *   RGUARD_EFOREIGN       the file is not a backup
+ *   RGUARD_EUNSUPPORTED   a later release wrote it
+ *   RGUARD_ECHECKSUM      it is damaged or cut short */
 RGUARD_API int rguard_backup_check(const char *file, struct rguard_backup_info *info, char *errmsg,
                                    size_t errmsg_cap);
 
+/* These options say which member of which new cluster a restore makes. */
 struct rguard_restore
 {
-    /* sizeof(struct rguard_restore) */
-    size_t size;
-    /* Empty or missing. */
-    const char *dir;
-    uint64_t id;
-    /* All members of the new cluster, in any order; they vote. */
+    size_t size;     /* The caller sets this to sizeof(struct rguard_restore). */
+    const char *dir; /* The member's directory must be empty or missing. */
+    uint64_t id;     /* This is the member's id, which must be among @peers. */
+    /* These are all members of the new cluster, in any order. All become voters. */
     const struct rguard_peer *peers;
     size_t n_peers;
-    /* 0 for the member with the lowest id, for which a new one is drawn; for the others the
-     * info.cluster of that call. Never twice for one member: it would forget its votes. */
+    /* Pass 0 for the member with the lowest id: that call draws a new cluster id. For the other
+     * members pass the info.cluster that it returned. Once a member has run, do not restore it
+     * again with the same cluster id, because it would forget its votes. */
     uint64_t cluster;
 };
 
-/* Makes the directory of one member of a new cluster. No node starts on it until it is complete.
- *   -ENOTEMPTY, -EINVAL
+/* Makes the directory of one member of a new cluster from the backup @file. No node starts on
+ * the directory until it is complete. It returns 0, or:
+ *   -ENOTEMPTY        @to->dir has files
+ *   -EINVAL           a field of @to is wrong
  *   RGUARD_EREFUSED   @to->cluster was drawn for another backup, or other peers
- *   as of rguard_backup_check(), before anything is written */
+ *   an error of rguard_backup_check(), before anything is written */
 RGUARD_API int rguard_backup_restore(const char *file, const struct rguard_restore *to,
                                      struct rguard_backup_info *info, char *errmsg,
                                      size_t errmsg_cap);
 
-/* For each directory of a cluster that is down, when all addresses change: @peers has every member
- * with its new address. The node goes by them until a leader has put them into the log. It may be
- * repeated. @errmsg does not name the directory.
+/* Stores new addresses for all members in @dir. When all addresses change at once, stop the
+ * cluster and call this for each directory. @peers lists every member with its new address. The
+ * node uses the list until a leader has put it into the log. The call may be repeated. @errmsg
+ * does not name the directory. It returns 0, or:
  *   RGUARD_ELOCKED    the node is running
- *   -EINVAL           a member is missing, or an address is none, or there twice
- *   RGUARD_EREFUSED   it is no member of a cluster that has an id */
+ *   -EINVAL           a member is missing, or an address is malformed or listed twice
+ *   RGUARD_EREFUSED   the node is not a member of a cluster that has an id */
 RGUARD_API int rguard_readdress(const char *dir, const struct rguard_peer *peers, size_t n_peers,
                                 char *errmsg, size_t errmsg_cap);
 

@@ -4,7 +4,7 @@
 
 #include <raftguard/raftlog.h>
 
-/* A host carries the replicas of many groups in one process (docs/groups.md). They share its
+/* A multi-Raft host runs many groups' replicas in one process (docs/groups.md). They share its
  * directory, its log, its address and its connections. Each group has its own members, leader,
  * engine and snapshots.
  *
@@ -18,18 +18,16 @@ extern "C" {
 
 typedef struct rguard_host rguard_host;
 
-/* A field means what it means in struct rguard_replica_options. Those from @loop to @ca_file hold
- * for every replica on the host: leave them out of its own options. */
+/* Each field means what it means in struct rguard_replica_options. The fields from @loop to
+ * @ca_file apply to every replica on the host, so leave them out of the replicas' own options. */
 struct rguard_host_options
 {
-    /* sizeof(struct rguard_host_options) */
-    size_t size;
+    size_t size; /* The caller sets this to sizeof(struct rguard_host_options). */
     struct uv_loop_s *loop;
     const char *dir;
-    /* Of this node, in each of its groups. */
-    uint64_t id;
+    uint64_t id; /* The node has this id in each of its groups. */
     const char *address, *announce, *bind;
-    /* The same on all hosts. */
+    /* The election timeout and the heartbeat interval must be the same on all hosts. */
     unsigned election_ms, heartbeat_ms;
     size_t max_entry_bytes;
     const char *wal_backend;
@@ -37,14 +35,15 @@ struct rguard_host_options
     const char *key_file;
     const char *cert_file, *cert_key_file, *ca_file;
 
-    /* A group takes a snapshot when its log has grown by this much and half of its state. Its log
-     * is in memory, too. 0 = 256 KiB. */
+    /* A group takes a snapshot when its log has grown by this many bytes plus half the size of
+     * its state. That log is also held in memory. 0 means 256 KiB. */
     size_t group_log_bytes;
-    /* For what concerns no single group. */
+    /* This callback gets the log lines that concern no single group. */
     void (*log)(void *user, int level, const char *line);
     void *log_user;
 
-    /* One watcher for all groups. */
+    /* If this is true, one watchdog process covers all groups and hands them over when the loop
+     * stalls. */
     bool watch;
     unsigned stall_ms;
 };
@@ -54,32 +53,37 @@ struct rguard_host_options
 RGUARD_API int rguard_host_open(const struct rguard_host_options *options, rguard_host **out,
                                 char *errmsg, size_t errmsg_cap);
 
-/* @cb (may be NULL) runs from the loop when the host is gone. RGUARD_EBUSY: a replica is open, or
- * its close has not called back yet; RGUARD_ESTATE: it is closing already. */
+/* Starts to close the host. @cb, which may be NULL, runs from the loop when the host is gone.
+ * Returns RGUARD_EBUSY if a replica is open or its close has not called back yet, and
+ * RGUARD_ESTATE if the host is closing already. */
 RGUARD_API int rguard_host_close(rguard_host *host, void (*cb)(void *user), void *user);
 
-/* The lowest group above @after that the directory has, open or not; 0: there is none. */
+/* Returns the lowest group id above @after that the directory holds, open or not, or 0 if there
+ * is none. */
 RGUARD_API uint64_t rguard_host_next_group(const rguard_host *host, uint64_t after);
 
-/* Removes this node's log, vote and snapshots of @group, durably. To its other members that is a
- * lost directory. RGUARD_EBUSY: it is open; -ENOENT: there is no such group; -errno. */
+/* Removes this node's log, vote and snapshots of @group, durably. The group's other members see
+ * that as a lost directory. Returns 0, RGUARD_EBUSY if the group is open, -ENOENT if there is no
+ * such group, or another -errno. */
 RGUARD_API int rguard_host_delete_group(rguard_host *host, uint64_t group);
 
+/* The info holds a host's gauges and counters. */
 struct rguard_host_info
 {
-    size_t size;
-    /* Open ones, and those of them that rest: the host's heartbeat stands for theirs. */
+    size_t size; /* The caller sets this to sizeof(struct rguard_host_info). */
+    /* These count the open groups, and those among them that are quiesced ("resting"): the
+     * host's heartbeat stands in for theirs. */
     uint64_t groups, resting;
-    uint64_t hosts_connected;
-    /* Durable writes to the log since the open, and their bytes. */
+    uint64_t hosts_connected; /* This many other hosts are connected. */
+    /* These count the durable writes to the shared log since the open, and their bytes. */
     uint64_t log_syncs, log_bytes;
-    /* Datagrams that were malformed, forged or out of date. */
+    /* This counts the handover datagrams that were malformed, forged or out of date. */
     uint64_t notices_ignored;
-    /* Of the loop, for which the watcher has handed over. */
+    /* This counts the stalls of the loop for which the watchdog has handed over. */
     uint64_t stalls;
 };
 
-/* Fills as much as @info->size says; -EINVAL when that is no size. */
+/* Fills as much of @info as @info->size says. Returns -EINVAL if that is too small to be a size. */
 RGUARD_API int rguard_host_info(const rguard_host *host, struct rguard_host_info *info);
 
 #ifdef __cplusplus

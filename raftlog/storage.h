@@ -4,7 +4,8 @@
 
 #include <raftguard/error.h>
 
-/* raftguard's log under a program that was written for libraft and raft_uv (docs/raft-uv.md). */
+/* This adapter puts raftguard's log under a program that was written for libraft and raft_uv
+ * (docs/guide/raft-uv.md). */
 
 #ifdef __cplusplus
 extern "C" {
@@ -14,13 +15,13 @@ struct raft_io;
 struct raft_uv_transport;
 struct uv_loop_s;
 
-/* In place of raft_uv_init(), with its arguments and its results: 0, or an error of libraft and
- * io->errmsg. The network stays raft_uv's, so raft_uv_set_*() and raft_uv_close() are called as
- * before, and the other members may be on either storage.
+/* Call this in place of raft_uv_init(). It takes the same arguments, and returns 0, or a libraft
+ * error that io->errmsg explains. The network stays raft_uv's, so raft_uv_set_*() and
+ * raft_uv_close() are called as before, and the other members may use either storage.
  *
  * @dir may hold the program's own files, too. It is read and locked during raft_bootstrap() and
- * raft_recover(), and from raft_start() to the end of raft_close(). These fail if it has raft_uv's
- * data, or damage that no peer can make up for. Findings also go to standard error.
+ * raft_recover(), and from raft_start() to the end of raft_close(). These calls fail if it has
+ * raft_uv's data, or damage that no peer can make up for. Findings also go to standard error.
  *
  * A failed write to the log ends the process by abort(). No signal handler is installed. */
 RGUARD_API int rguard_storage_init(struct raft_io *io, struct uv_loop_s *loop, const char *dir,

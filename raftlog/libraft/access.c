@@ -1,5 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* libraft's log in memory: a ring of entries, and a table that counts who uses each. */
+/* Reads and changes libraft's data: its log in memory, a leader's progress for each peer, and
+ * configurations.
+ *
+ * The log is a ring of entries, with a hash table that counts the references to each:
+ *
+ *     entries[front] has index offset + 1  ...  entries[back - 1] has the last index */
 #include "raftlog/libraft/libraft.h"
 #include "raftlog/libraft/workarounds.h"
 
@@ -54,12 +59,13 @@ raft_index rguard__log_configuration(const struct raft *r, raft_index from, raft
     return to >= from ? to : 0;
 }
 
-/* libraft gives a barrier eight bytes, and whatever they held. @copy is what it has handed to
- * raft_io. */
+/* libraft gives a barrier eight uninitialised bytes. Both its own entry and the copy that
+ * raft_io sees must get the new ones. */
 struct raft_buffer rguard__log_swap_last(struct raft *r, const struct raft_entry *copy,
                                          struct raft_buffer buf)
 {
     struct raft_entry *own = (void *)(uintptr_t)rguard__log_entry(r, rguard__log_last(r));
+    RGUARD_TEST_ASSERT(own != NULL && own->type == RAFT_BARRIER);
     struct raft_buffer had = own->buf;
     own->buf = ((struct raft_entry *)(uintptr_t)copy)->buf = buf;
     return had;
@@ -67,7 +73,7 @@ struct raft_buffer rguard__log_swap_last(struct raft *r, const struct raft_entry
 
 /* ---- the loop stalls after a snapshot -------------------------------------------------------- */
 
-/* For each entry with a batch that it drops, libraft searches the whole log for others of that
+/* For each entry with a batch that libraft drops, it searches the whole log for others of that
  * batch. */
 void rguard__log_unbatch(struct raft *r)
 {
@@ -77,10 +83,11 @@ void rguard__log_unbatch(struct raft *r)
     }
 }
 
-/* The oldest entry goes, as it would at a snapshot. False: not yet, another one of its index is
- * still in use. */
+/* This does what libraft does at a snapshot. It has to wait while another entry in the same
+ * bucket of the table, such as a truncated one of that index, is still in use. */
 bool rguard__log_drop_first(struct raft *r)
 {
+    RGUARD_ASSERT(rguard__log_offset(r) < rguard__log_last(r));
     struct raft_log *l = RGUARD_RAFT_LOG(r);
     struct raft_entry *e = &l->entries[l->front];
     struct raft_entry_ref *ref = &l->refs[l->offset % l->refs_size];
@@ -99,11 +106,12 @@ bool rguard__log_drop_first(struct raft *r)
 
 /* ---- D27: an entry is freed while it is in use ----------------------------------------------- */
 
-/* An entry that is truncated while it is being written or sent, and comes back from a later leader,
- * has the name of the old copy: the end of the old write counts for the new entry, and frees it.
- * Such a message is dropped until the old copy is in nobody's hands; the leader asks again. */
+/* An entry may be truncated while it is being written or sent, and then come back from a later
+ * leader with the same index and term. libraft then counts the end of the old write for the new
+ * entry, and frees it. So such a message is dropped until the old copy is no longer in use; the
+ * leader sends it again. */
 
-/* libraft counts who uses an entry by its index and term, in log or not. */
+/* Tells whether an entry of @index and @term is still in use, whether or not it is in the log. */
 static bool is_referenced(const struct raft_log *l, raft_index index, raft_term term)
 {
     const struct raft_entry_ref *s = l->refs != NULL ? &l->refs[(index - 1) % l->refs_size] : NULL;
@@ -128,7 +136,7 @@ bool rguard__comes_back(const struct raft *r, const struct raft_append_entries *
     return false;
 }
 
-/* What a leader knows of each peer. */
+/* ---- a leader's progress for each peer ------------------------------------------------------- */
 
 struct raft_progress *rguard__peer(const struct raft *r, raft_id peer)
 {
@@ -161,7 +169,7 @@ void rguard__await_snapshot(struct rguard_libraft *lr, uint64_t peer, raft_index
     }
 }
 
-/* A leader would not send again what the peer once had. */
+/* Otherwise the leader would never resend what the peer once had. */
 void rguard__forget_progress(struct rguard_libraft *lr, uint64_t peer)
 {
     struct raft_progress *p = rguard__peer(lr->raft, peer);
@@ -176,11 +184,13 @@ void rguard__forget_progress(struct rguard_libraft *lr, uint64_t peer)
     }
 }
 
-/* Configurations: who is a member, and their bytes. In snapshots and messages, little endian:
+/* ---- configurations -------------------------------------------------------------------------- */
+
+/* Snapshots and messages hold a configuration like this, little-endian:
  *
  *     n u32; n x {id u64, role u32, address_len u32, address} */
 
-#define MAX_SERVERS 64u
+#define MAX_SERVERS 64u /* A larger configuration is refused as malformed. */
 
 unsigned rguard__conf_voters(const struct raft_configuration *conf)
 {
@@ -261,7 +271,7 @@ uint8_t *rguard__conf_encode(uint8_t *p, const struct raft_configuration *conf)
     return p;
 }
 
-/* @return bytes consumed, or negative. */
+/* Decodes one member into @conf. Returns the number of bytes consumed, or a negative error. */
 static int conf_decode_server(const uint8_t *p, size_t left, struct raft_configuration *conf)
 {
     char address[RGUARD_MAX_ADDRESS];
@@ -327,8 +337,8 @@ int rguard__conf_entry(const struct raft_configuration *conf, struct raft_buffer
     return rv;
 }
 
-/* libraft's own encoding: version u8 = 1, count u64, {id u64, address with its zero, role u8}
- * each. */
+/* An entry has libraft's own encoding: version u8 = 1, count u64, and for each member {id u64,
+ * address with its NUL, role u8}. */
 int rguard__conf_of_entry(const struct raft_buffer *buf, struct raft_configuration *conf)
 {
     const uint8_t *p = buf->base;

@@ -1,119 +1,133 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What the other rooms may know of a struct raft. They never look into it themselves. */
+/* Read access to a struct raft. The other modules use these functions, and never look into the
+ * struct themselves. */
 #ifndef RGUARD_RAFTLOG_ACCESS_H
 #define RGUARD_RAFTLOG_ACCESS_H
 
 #include "raftlog/libraft/version.h"
 #include "raftlog/util/util.h"
 
-/* RAFT_FOLLOWER, RAFT_CANDIDATE, RAFT_LEADER or RAFT_UNAVAILABLE. */
+/* Returns RAFT_FOLLOWER, RAFT_CANDIDATE, RAFT_LEADER or RAFT_UNAVAILABLE. */
 static inline int rguard__role(const struct raft *r)
 {
     return r->state;
 }
 
+/* Tells whether this node is the leader. */
 static inline bool rguard__leads(const struct raft *r)
 {
     return r->state == RAFT_LEADER;
 }
 
-/* While libraft steps down it fails its requests and still calls itself the leader, but has freed
- * what a leader needs. */
+/* Tells whether this node leads and is not stepping down. While libraft steps down and fails its
+ * requests, it still calls itself the leader, but has freed what a leader needs. */
 static inline bool rguard__takes_proposals(const struct raft *r)
 {
     return r->state == RAFT_LEADER && r->leader_state.progress != NULL;
 }
 
-/* The leader of a follower; 0: none is known, or this is no follower. */
+/* Returns the id of this follower's leader, or 0 if none is known or this is no follower. */
 static inline raft_id rguard__followed(const struct raft *r)
 {
     return r->state == RAFT_FOLLOWER ? r->follower_state.current_leader.id : 0;
 }
 
+/* Returns the current term. */
 static inline raft_term rguard__term(const struct raft *r)
 {
     return r->current_term;
 }
 
-/* For which a candidate asks for votes. */
+/* Returns the term for which this candidate asks for votes: the next one during a pre-vote. */
 static inline raft_term rguard__term_sought(const struct raft *r)
 {
     return r->current_term + r->candidate_state.in_pre_vote;
 }
 
+/* Returns the id that this node has voted for in the current term, or 0. */
 static inline raft_id rguard__voted_for(const struct raft *r)
 {
     return r->voted_for;
 }
 
+/* Returns the index of the last entry that is durable here. */
 static inline raft_index rguard__stored(const struct raft *r)
 {
     return r->last_stored;
 }
 
+/* Returns the commit index. */
 static inline raft_index rguard__committed(const struct raft *r)
 {
     return r->commit_index;
 }
 
+/* Returns the index of the last applied entry. */
 static inline raft_index rguard__applied(const struct raft *r)
 {
     return r->last_applied;
 }
 
-/* The configuration in force; it need not be committed. */
+/* Returns the configuration in force, which need not be committed. */
 static inline const struct raft_configuration *rguard__members(const struct raft *r)
 {
     return &r->configuration;
 }
 
-/* The last entry that has left memory. */
+/* Returns the index of the last entry that was dropped from memory. */
 static inline raft_index rguard__log_offset(const struct raft *r)
 {
     return RGUARD_RAFT_LOG(r)->offset;
 }
 
+/* Returns the last index that the newest snapshot covers, or 0. */
 static inline raft_index rguard__snapshot_index(const struct raft *r)
 {
     return RGUARD_RAFT_LOG(r)->snapshot.last_index;
 }
 
+/* Tells whether libraft will take a snapshot after the next entry. */
 static inline bool rguard__snapshot_is_due(const struct raft *r)
 {
     return RGUARD_RAFT_THRESHOLD(r) == 1;
 }
 
+/* Tells whether a snapshot, this node's own or the leader's, is being stored. */
 static inline bool rguard__stores_snapshot(const struct raft *r)
 {
     return RGUARD_RAFT_PUT(r).data != NULL;
 }
 
-/* While a snapshot from the leader is being stored, libraft's log is a promise: neither the log on
- * disk nor the state is there yet. */
+/* Tells whether a snapshot from the leader is being stored. libraft's log already reflects it
+ * then, but neither the log on disk nor the state does. */
 static inline bool rguard__installing(const struct raft *r)
 {
     return rguard__stores_snapshot(r) && r->last_stored == 0;
 }
 
-/* ---- log.c: the log in memory; 0 or NULL for what is not in it ------------------------------- */
+/* ---- access.c: the log in memory ------------------------------------------------------------- */
 
+/* Returns the index of the last entry, stored or not. */
 raft_index rguard__log_last(const struct raft *r);
+/* Returns the entry at @index, or NULL if it is not in memory. */
 const struct raft_entry *rguard__log_entry(const struct raft *r, raft_index index);
+/* Returns the term at @index, or 0 if that is neither in memory nor the snapshot's last index. */
 raft_term rguard__log_term(const struct raft *r, raft_index index);
-/* The last configuration in [@from, @to]. */
+/* Returns the index of the last configuration entry in memory in [@from, @to], or 0. */
 raft_index rguard__log_configuration(const struct raft *r, raft_index from, raft_index to);
 
-/* ---- progress.c: what a leader knows of a peer ----------------------------------------------- */
+/* ---- access.c: what a leader knows of a peer ------------------------------------------------- */
 
+/* This is a leader's view of one follower, the same for every version of libraft. */
 struct rguard_progress
 {
-    raft_index has;      /* acknowledged */
-    raft_index snapshot; /* that it is being sent */
-    bool answers;        /* since the last election timeout */
-    raft_index next;     /* to be sent */
+    raft_index has;      /* This is Raft's matchIndex. */
+    raft_index snapshot; /* The snapshot being sent ends at this index; 0 if none. */
+    bool answers;        /* True if the peer has answered since the last election timeout. */
+    raft_index next;     /* This is Raft's nextIndex. */
 };
 
-/* All zero for one that is no member. */
+/* Returns the progress of @peer. It is all zero if that is no member or this is no leader. */
 struct rguard_progress rguard__progress(const struct raft *r, raft_id peer);
 
 #endif

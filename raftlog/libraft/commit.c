@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Cures for: an acknowledged write is lost, or none is acknowledged.
+/* Workarounds for this symptom: an acknowledged write is lost, or none is acknowledged.
  *
  * For example, a follower holds entries 8 and 9 of a dead leader. The new leader sends entry 7;
  * stock libraft answers "I have up to 9", and the leader commits its own 8 and 9 on the strength of
- * that. Here the answer says 7 (D13).
+ * that. With the workaround the answer says 7 (D13).
  *
  * Tests: tests/unit/test_cures.c, test_commit.c, tests/sim/schedules/{d11,figure8,d13}.sched. */
 #include "raftlog/libraft/workarounds.h"
@@ -20,6 +20,7 @@
  * enough; libraft is shown one that acknowledges nothing, because a leader that hears from nobody
  * for an election timeout steps down. Rejections always pass. */
 
+/* Tells whether @m is a success that reaches a leader whose no-op entry is not durable yet. */
 static bool must_hold(const struct rguard_libraft *lr, const struct raft_message *m)
 {
     const struct raft *r = lr->raft;
@@ -31,12 +32,13 @@ static bool must_hold(const struct rguard_libraft *lr, const struct raft_message
 
 static void hold(struct rguard_libraft *lr, const struct raft_message *m)
 {
+    RGUARD_ASSERT(lr->n_held <= RGUARD_CHANNEL_MAX_PEERS);
     unsigned i = 0;
     while (i < lr->n_held && lr->held[i].server_id != m->server_id) {
         i++;
     }
     if (i == RGUARD_CHANNEL_MAX_PEERS || strlen(m->server_address) >= RGUARD_MAX_ADDRESS) {
-        return; /* as if it had been lost; the next heartbeat asks again */
+        return; /* The result counts as lost; the next heartbeat asks again. */
     }
     if (i < lr->n_held && lr->held[i].append_entries_result.last_log_index >
                               m->append_entries_result.last_log_index) {
@@ -50,9 +52,10 @@ static void hold(struct rguard_libraft *lr, const struct raft_message *m)
 
 void rguard__hold_success(struct rguard_libraft *lr, struct raft_message *m)
 {
+    RGUARD_ASSERT(m->type == RAFT_IO_APPEND_ENTRIES_RESULT);
     if (must_hold(lr, m)) {
         hold(lr, m);
-        m->append_entries_result.last_log_index = 0; /* contact, and nothing else */
+        m->append_entries_result.last_log_index = 0; /* It now only counts as contact. */
     }
 }
 
@@ -94,6 +97,7 @@ static void matched_up_to(struct rguard_libraft *lr, uint64_t term, uint64_t ind
 
 void rguard__leader_spoke(struct rguard_libraft *lr, const struct raft_message *m)
 {
+    RGUARD_ASSERT(m->type == RAFT_IO_APPEND_ENTRIES || m->type == RAFT_IO_INSTALL_SNAPSHOT);
     struct raft *r = lr->raft;
     if (m->type == RAFT_IO_APPEND_ENTRIES) {
         const struct raft_append_entries *a = &m->append_entries;
@@ -113,7 +117,7 @@ void rguard__leader_spoke(struct rguard_libraft *lr, const struct raft_message *
         lr->leader_heard_ms = rguard__now(lr->node);
         lr->committed = lr->committed < s->last_index ? s->last_index : lr->committed;
         raft_term local = rguard__log_term(r, s->last_index);
-        /* It is there, or libraft is about to install it. */
+        /* The snapshot's last entry is here already, or libraft is about to install it. */
         if (local == s->last_term || s->last_index <= rguard__snapshot_index(r) ||
             (local < s->last_term && !rguard__has_snapshot_to_store(r))) {
             matched_up_to(lr, s->term, s->last_index);
@@ -137,10 +141,10 @@ void rguard__clamp_success(const struct rguard_libraft *lr, struct raft_append_e
 
 /* ---- D40: a follower applies what a dead leader left behind ---------------------------------- */
 
-/* Figure 3.1: commitIndex = min(leaderCommit, index of last new entry). libraft 0.15 takes
- * everything it has stored for new, which is only true of a message that reaches to the end of the
- * leader's log; the frames that a large one is split into do not. 0.22 has the rule, but lets it
- * lower the index (D37). */
+/* Figure 3.1 says commitIndex = min(leaderCommit, index of last new entry). libraft 0.15 uses
+ * its last stored index instead. That is right only for a message that reaches the end of the
+ * leader's log, which the frames of a split message do not. 0.22 has the rule, but lets it lower
+ * the commit index (D37). */
 void rguard__clamp_commit(struct rguard_libraft *lr, struct raft_append_entries *a)
 {
     raft_index last_new = a->prev_log_index + a->n_entries;
@@ -154,11 +158,12 @@ void rguard__clamp_commit(struct rguard_libraft *lr, struct raft_append_entries 
 
 /* ---- D30: under load nothing is committed ---------------------------------------------------- */
 
-/* A leader asks only whether a majority has the last entry that it has stored itself. While
- * proposals keep coming and its disk is faster than the way to the others and back, it commits
- * nothing. It is asked of each entry that a peer acknowledges. */
+/* A leader checks only whether a majority has the last entry that it has stored itself. While
+ * proposals keep coming and its disk is faster than a round trip to the others, it commits
+ * nothing. So the check is made for each index that a peer acknowledges. */
 
-/* libraft applies what is committed here when it is given @m, which is news to it. */
+/* The index is advanced only if @m is news to libraft, because libraft then applies the
+ * committed entries when it receives @m. */
 void rguard__commit_acknowledged(struct raft *r, const struct raft_message *m)
 {
     const struct raft_append_entries_result *a = &m->append_entries_result;

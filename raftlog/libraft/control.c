@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What libraft is told to do. Where it has no call for that, it is handed the message that makes
- * it. */
+/* Tells libraft what to do: start, propose, step down, campaign, change members. Where libraft
+ * has no call for that, it is handed a message that has the effect. */
 #include "raftlog/libraft/workarounds.h"
 
 #include <raftguard/testing.h>
@@ -25,8 +25,9 @@ int rguard__libraft_init(struct rguard_libraft *lr, struct raft_fsm *fsm)
     return 0;
 }
 
-/* The only voter is about to be made a leader, who takes all that it has stored for committed. A
- * learner may be alone only because its configuration is an old one. */
+/* raft_start() is about to make the only voter a leader, which takes all that it has stored for
+ * committed. A recovering member may be alone only because its configuration is an old one, so
+ * it is made a non-voter for now. */
 void rguard__libraft_starting(struct rguard_libraft *lr, raft_io_tick_cb tick, raft_io_recv_cb recv)
 {
     struct raft *r = lr->raft;
@@ -38,7 +39,8 @@ void rguard__libraft_starting(struct rguard_libraft *lr, raft_io_tick_cb tick, r
     }
 }
 
-/* D16: raft_start() has made the only voter a leader without an election. */
+/* If raft_start() has made the only voter a leader without an election, it steps down, and is
+ * elected in a new term (D16). */
 bool rguard__libraft_started(struct rguard_libraft *lr)
 {
     rguard__log_unbatch(lr->raft);
@@ -72,7 +74,8 @@ int rguard__barrier(struct raft *r, struct rguard_barrier *b)
     return rv;
 }
 
-/* D11 and D20 wait for this entry. It also makes entries of older terms commit without traffic. */
+/* The workarounds for D11 and D20 wait for this entry. It also commits entries of older terms
+ * without new traffic. */
 int rguard__libraft_lead(struct rguard_libraft *lr, bool room)
 {
     lr->n_held = 0;
@@ -91,8 +94,8 @@ int rguard__libraft_lead(struct rguard_libraft *lr, bool room)
     return 0;
 }
 
-/* libraft would send the entry to each peer in a message of its own: it is shown none, nor a
- * promotion of one. */
+/* raft_apply() would send one AppendEntries for each entry. So the peers, and any pending
+ * promotion, are hidden during the call; the batch is sent later. */
 int rguard__libraft_propose(struct rguard_libraft *lr, struct raft_apply *req,
                             const struct raft_buffer *buf, raft_apply_cb cb)
 {
@@ -107,15 +110,15 @@ int rguard__libraft_propose(struct rguard_libraft *lr, struct raft_apply *req,
     return rv;
 }
 
-/* A leader's tick sends each peer what it lacks; all else in it goes by the clock, not by the count
- * of ticks. */
+/* A leader's tick sends each peer what it lacks. An extra tick is harmless, because everything
+ * else in it goes by the clock. */
 void rguard__libraft_send_all(struct rguard_libraft *lr)
 {
     lr->tick_cb(&lr->io);
 }
 
-/* D1, a leader whose disk or memory has failed goes on leading. It is shown a result with a higher
- * term. */
+/* libraft lets a leader whose disk or memory has failed go on leading (D1), and has no call to
+ * stop it. So it is shown a result with a higher term. */
 void rguard__step_down(struct rguard_libraft *lr)
 {
     struct raft *r = lr->raft;
@@ -147,13 +150,13 @@ void rguard__campaign(struct rguard_libraft *lr)
 
 void rguard__campaign_again(struct rguard_libraft *lr)
 {
+    RGUARD_TEST_ASSERT(lr->raft->state == RAFT_CANDIDATE);
     lr->raft->candidate_state.in_pre_vote = true;
     lr->raft->candidate_state.randomized_election_timeout = 0;
     rguard__candidate_step(lr, NULL);
 }
 
-/* Nobody else can lead, and there is no leader whose silence has to be waited for: the next tick
- * elects it. */
+/* Nobody else can lead, so there is no election timeout to wait for. */
 void rguard__campaign_if_alone(struct raft *r)
 {
     if (r->state == RAFT_FOLLOWER && rguard__conf_lone(&r->configuration, r->id)) {
@@ -161,12 +164,12 @@ void rguard__campaign_if_alone(struct raft *r)
     }
 }
 
-/* A leader puts other members in force, by one entry.
- *
- * libraft's own calls cannot change an address, need two entries for a standby, and refuse every
- * other change for as long as a promotion waits. So the new configuration is put in place, and
- * raft_assign() is made to write it down: it is asked to give a vote to somebody who has one
- * there. */
+/* ---- membership changes ---------------------------------------------------------------------- */
+
+/* A leader puts a new configuration in force with one entry. libraft's own calls cannot change
+ * an address, need two entries to add a non-voter, and refuse every other change while a
+ * promotion waits. So the new configuration is swapped in, and raft_assign() is made to append
+ * it. */
 
 bool rguard__members_committed(const struct rguard_libraft *lr)
 {
@@ -180,6 +183,7 @@ bool rguard__members_committed(const struct rguard_libraft *lr)
            (change == 0 || change == lr->change_gate) && RGUARD_RAFT_CHANGE(r) == NULL;
 }
 
+/* Allocates the progress array for configuration @next, keeping that of the members who stay. */
 static struct raft_progress *progress_for(const struct raft *r,
                                           const struct raft_configuration *next)
 {
@@ -202,6 +206,8 @@ static void swap(struct raft *r, struct raft_configuration *conf, struct raft_pr
     *progress = knew;
 }
 
+/* Makes libraft append its present configuration. One voter is demoted in memory, and
+ * raft_assign() is asked to promote it again. */
 static int write_down(struct raft *r, struct raft_change *req, raft_change_cb cb)
 {
     unsigned i = 0;
@@ -210,7 +216,7 @@ static int write_down(struct raft *r, struct raft_change *req, raft_change_cb cb
     }
     const raft_index has = r->leader_state.progress[i].match_index;
     r->configuration.servers[i].role = RAFT_STANDBY;
-    rguard__peer_has(&r->leader_state.progress[i], rguard__log_last(r)); /* nothing to wait for */
+    rguard__peer_has(&r->leader_state.progress[i], rguard__log_last(r)); /* It needs no catch-up. */
     int rv = raft_assign(r, req, r->configuration.servers[i].id, RAFT_VOTER, cb);
     r->leader_state.progress[i].match_index = has;
     return rv;
@@ -219,6 +225,7 @@ static int write_down(struct raft *r, struct raft_change *req, raft_change_cb cb
 int rguard__configure(struct rguard_libraft *lr, const struct raft_configuration *next,
                       struct raft_change *req, raft_change_cb cb)
 {
+    RGUARD_TEST_ASSERT(rguard__leads(lr->raft) && rguard__conf_voters(next) > 0);
     struct raft *r = lr->raft;
     struct raft_configuration conf;
     struct raft_progress *progress = progress_for(r, next);
@@ -226,7 +233,8 @@ int rguard__configure(struct rguard_libraft *lr, const struct raft_configuration
         raft_free(progress);
         return RAFT_NOMEM;
     }
-    rguard__allow_changes(lr); /* the caller has not counted on learners */
+    /* The caller has checked the change without counting on recovering members. */
+    rguard__allow_changes(lr);
     swap(r, &conf, &progress);
     int rv = write_down(r, req, cb);
     if (rv != 0) {

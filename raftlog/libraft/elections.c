@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Cures for: nobody leads, two lead, or no leader stays.
+/* Workarounds for these symptoms: nobody leads, two lead, or no leader stays.
  *
  * For example, a member is cut off, loses an election, and from then on raises its term without
  * asking first. When the network heals it deposes a healthy leader. Here each new attempt begins
  * with a pre-vote (D28).
  *
- * The rule of one vote a term (D5, D14) is the storage's. Tests: tests/unit/test_cures.c, and the
- * schedules of the same numbers in tests/sim/schedules. */
+ * storage/log.c enforces one vote for each term (D5, D14). Tests: tests/unit/test_cures.c, and
+ * the schedules of the same numbers in tests/sim/schedules. */
 #include "raftlog/libraft/workarounds.h"
 
 #include <raftguard/testing.h>
@@ -15,9 +15,9 @@
 
 /* ---- D8: a dead leader is replaced late ------------------------------------------------------ */
 
-/* A vote is refused for as long as an old leader is remembered. When that leader has been silent
- * for a full election timeout, the request is marked as allowed to disrupt it. Never on a
- * leader. */
+/* libraft refuses a vote for as long as it remembers an old leader. Once that leader has been
+ * silent for a full election timeout, a follower marks the request as allowed to disrupt it. A
+ * leader never does. */
 
 static bool leader_is_silent(const struct rguard_libraft *lr)
 {
@@ -33,18 +33,17 @@ void rguard__allow_disruption(const struct rguard_libraft *lr, struct raft_reque
 
 /* ---- D16: one term has two histories --------------------------------------------------------- */
 
-/* A server that is its cluster's only voter takes the lead without an election: in the term it is
- * in, which may have had another leader, and in the same term again after a restart, although
- * standbys may hold entries of that term that it has not got any more. It is given a new term and
- * its own vote first. */
+/* A cluster's only voter takes the lead without an election, in its current term, which may have
+ * had another leader. After a restart it leads that term again, although non-voters may hold
+ * entries of it that the voter no longer has. So it is given a new term and its own vote first. */
 
 static bool lone_voter(const struct raft *r)
 {
     return rguard__conf_lone(&r->configuration, r->id);
 }
 
-/* Is libraft about to make itself the leader, at this tick? False: it is too early, and libraft,
- * which looks at the clock later, must not find that it is time. */
+/* A tick that comes too early is skipped, because libraft reads the clock later and might find
+ * that the timeout has passed. */
 bool rguard__lone_tick(struct rguard_libraft *lr)
 {
     const struct raft *r = lr->raft;
@@ -59,7 +58,7 @@ bool rguard__lone_tick(struct rguard_libraft *lr)
     return true;
 }
 
-/* The same by a notice. */
+/* A handover calls this too, through rguard__campaign(). */
 void rguard__lone_candidate(struct rguard_libraft *lr)
 {
     struct raft *r = lr->raft;
@@ -75,12 +74,12 @@ void rguard__lone_candidate(struct rguard_libraft *lr)
 
 /* ---- D17: nobody leads after a removal that was cut short ------------------------------------ */
 
-/* A server stands for election only if its newest configuration makes it a voter. Where it alone
- * has the entry that leaves it out, the others need its vote, its log is the longest, and nobody
- * leads, for ever. It stands until it knows that entry to be committed, and does not count itself
- * (4.2.2). */
+/* A server stands for election only if its newest configuration makes it a voter. If it alone
+ * has the entry that removes it, the others need its vote, its log is the longest, and nobody
+ * ever leads. So it goes on standing until it knows that entry to be committed, without counting
+ * its own vote (Ongaro 4.2.2). */
 
-/* By a configuration that may never be committed, where the one before it made it a voter. */
+/* Tells whether a configuration that may never be committed has taken this server's vote away. */
 static bool is_left_out(const struct rguard_libraft *lr)
 {
     const struct raft *r = lr->raft;
@@ -102,7 +101,8 @@ static bool is_left_out(const struct rguard_libraft *lr)
     return voted;
 }
 
-/* Until rguard__end_pose() the members are the same, but this server is a voter among them. */
+/* Gives libraft a copy of the configuration in which this server is a voter, until
+ * rguard__end_pose(). Returns false if memory is short. */
 static bool pose_as_voter(struct raft *r)
 {
     const struct raft_configuration own = r->configuration;
@@ -122,11 +122,12 @@ static bool pose_as_voter(struct raft *r)
 
 void rguard__end_pose(struct raft *r, struct raft_configuration own)
 {
+    RGUARD_ASSERT(r->configuration.servers != own.servers);
     free(r->configuration.servers);
     r->configuration = own;
 }
 
-/* libraft makes itself a candidate at this tick, as a voter that it is for so long only. */
+/* The server poses as a voter for just this tick, in which libraft makes it a candidate. */
 void rguard__left_out_tick(struct rguard_libraft *lr)
 {
     struct raft *r = lr->raft;
@@ -144,10 +145,12 @@ void rguard__left_out_tick(struct rguard_libraft *lr)
     rguard__end_pose(r, own);
 }
 
-/* It is to win with a majority of the real @voters. Where they are odd in number, its pose has
- * raised the majority by one, which its own vote makes up for. */
+/* Sets the posing server's own vote so that it wins with a majority of the real @voters. If they
+ * are odd in number, the pose has raised the majority by one, and its own vote makes up for
+ * that. */
 static void even_out_own_vote(struct raft *r, unsigned voters)
 {
+    RGUARD_TEST_ASSERT(rguard__conf_votes(&r->configuration, r->id));
     unsigned self = 0;
     for (const struct raft_server *s = r->configuration.servers; s->id != r->id; s++) {
         self += s->role == RAFT_VOTER;
@@ -155,9 +158,10 @@ static void even_out_own_vote(struct raft *r, unsigned voters)
     RGUARD_RAFT_VOTE(r, self) = voters % 2 == 1 || RGUARD_TEST_OFF("removed_vote");
 }
 
-/* A candidate gets a vote's result, or with NULL a tick. libraft knows none that is no voter. */
+/* libraft cannot handle a candidate that is no voter, so such a candidate poses as one. */
 void rguard__candidate_step(struct rguard_libraft *lr, struct raft_message *m)
 {
+    RGUARD_ASSERT(m == NULL || m->type == RAFT_IO_REQUEST_VOTE_RESULT);
     struct raft *r = lr->raft;
     const struct raft_configuration own = r->configuration;
     const bool left_out = !rguard__conf_votes(&own, r->id);
@@ -179,9 +183,10 @@ void rguard__candidate_step(struct rguard_libraft *lr, struct raft_message *m)
 
 /* ---- D18: nobody leads, because the longest log has an old term ------------------------------ */
 
-/* A pre-vote is refused with the term of the request. A node with the longest log and an old term
- * never hears of the new one, is refused for it, and refuses everybody else: nobody leads, for
- * ever. A refusal carries the own term where that is higher. */
+/* libraft refuses a pre-vote with the term of the request. A node with the longest log and an
+ * old term never hears of the new term, is refused because of it, and refuses everybody else, so
+ * nobody ever leads. The workaround puts the refuser's own term into the refusal if that is
+ * higher. */
 
 void rguard__tell_own_term(const struct raft *r, struct raft_request_vote_result *v)
 {
@@ -192,9 +197,10 @@ void rguard__tell_own_term(const struct raft *r, struct raft_request_vote_result
 
 /* ---- D22: nobody leads after a promotion that was cut short ---------------------------------- */
 
-/* A server votes only if its own configuration makes it a voter. One that was made a voter by an
- * entry which it has not got yet is needed for that entry's majority, and refuses. Who counts is
- * the candidate's affair (4.1.1): the server is lent the role while it looks at the request. */
+/* A server votes only if its own configuration makes it a voter. One that was promoted by an
+ * entry which it has not received yet is needed for a majority, but refuses. It is for the
+ * candidate to decide whose vote counts (Ongaro 4.1.1), so the server poses as a voter while it
+ * handles the request. */
 
 void rguard__set_own_role(struct raft *r, int role)
 {
@@ -205,7 +211,7 @@ void rguard__set_own_role(struct raft *r, int role)
     }
 }
 
-/* Also where it is no member at all, by a removal that only its own log has. True: it poses. */
+/* This also covers a server that is no member at all, after a removal that only its own log has. */
 bool rguard__lend_vote(struct raft *r, const struct raft_message *m)
 {
     return m->type == RAFT_IO_REQUEST_VOTE && !rguard__conf_votes(&r->configuration, r->id) &&
@@ -214,9 +220,9 @@ bool rguard__lend_vote(struct raft *r, const struct raft_message *m)
 
 /* ---- D28: one member deposes every leader ---------------------------------------------------- */
 
-/* A candidate whose election has failed goes on without a pre-vote, one by notice also with the
- * right to disrupt a leader: alone, or removed without knowing, it deposes every leader. It begins
- * again with a pre-vote. */
+/* A candidate whose election has failed goes on without a pre-vote and, after a handover, with
+ * the right to disrupt a leader. If it is cut off, or removed without knowing, it deposes every
+ * leader. So each new attempt begins with a pre-vote. */
 
 void rguard__begin_with_pre_vote(struct rguard_libraft *lr)
 {

@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The five doors, and which cures lie behind each, in their order. */
+/* The five hooks through which replica/ drives libraft. Each shows which workarounds run there,
+ * and in which order. */
 #include "raftlog/libraft/workarounds.h"
 
 #include <raftguard/testing.h>
 
-/* A planted bug: entries are taken whatever they follow. */
+/* Plants a bug for the tests: entries are accepted whatever they follow. */
 static void match_blindly(const struct raft *r, struct raft_append_entries *a)
 {
     raft_term term = rguard__log_term(r, a->prev_log_index);
@@ -30,7 +31,8 @@ struct rguard_restart rguard__libraft_incoming(struct rguard_libraft *lr, struct
                 match_blindly(lr->raft, &m->append_entries);
             }
             if (m->append_entries.term >= lr->raft->current_term) {
-                rguard__allow_changes(lr); /* a follower would go back behind it with its log */
+                /* Otherwise a truncation would roll back a configuration that does not exist. */
+                rguard__allow_changes(lr);
             }
             rguard__clamp_commit(lr, &m->append_entries);
             rguard__leader_spoke(lr, m);
@@ -78,9 +80,9 @@ void rguard__libraft_outgoing(struct rguard_libraft *lr, struct raft_message *m)
     }
 }
 
-/* D23, a leader has members that its own log has replaced. A follower takes over a configuration
- * when the entry is stored, and forgets to if it has become a candidate meanwhile. So it gets no
- * tick while it stores something. */
+/* D23: a leader has members that its own log has replaced. A follower adopts a configuration
+ * when the entry is stored, but forgets to if it has become a candidate meanwhile. So it gets no
+ * tick while it is storing entries. */
 void rguard__libraft_tick(struct rguard_libraft *lr, bool storing)
 {
     if (storing && !rguard__leads(lr->raft) && !RGUARD_TEST_OFF("d23")) {

@@ -1,185 +1,228 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* libraft: the only room that knows its structs, and where its defects are cured. The cures are the
- * same for every version; version.h says where the versions differ.
+/* The only module that knows libraft's structs, and the place where its defects are worked
+ * around. The workarounds are the same for every version; version.h says where the versions
+ * differ.
  *
- * The conductor goes through five doors (doors.c): before a message is received, receiving it,
- * before one is sent, a tick, after a turn. The cures behind them are sorted by what a user would
- * see without them:
+ * replica/ calls five hooks (hooks.c): before a message is received, to receive it, before one
+ * is sent, at a tick, and after a loop step. The workarounds behind them are sorted by what a
+ * user would see without them:
  *
- *     commit.c     an acknowledged write is lost, or none is acknowledged
- *     elections.c  nobody leads, two lead, or no leader stays
- *     members.c    the wrong members are in force, or they cannot be changed
- *     snapshots.c  a follower never catches up
- *     log.c        an entry is freed while in use; the loop stalls
+ *     commit.c      an acknowledged write is lost, or none is acknowledged
+ *     elections.c   nobody leads, two lead, or no leader stays
+ *     membership.c  the wrong members are in force, or they cannot be changed
+ *     snapshot.c    a follower never catches up
+ *     access.c      an entry is freed while in use; the loop stalls
  *
- * docs/libraft.md lists them. Each has a switch, "d11" for D11, and a test that is red with it
- * off. */
+ * docs/libraft.md numbers the defects. Each workaround has a test switch, such as "d11" for D11,
+ * and a test that fails when it is switched off. */
 #ifndef RGUARD_RAFTLOG_LIBRAFT_H
 #define RGUARD_RAFTLOG_LIBRAFT_H
 
 #include "raftlog/libraft/access.h"
 
-struct rguard_install /* of a snapshot, by a peer */
+/* An install tracks one InstallSnapshot that this leader is sending to a peer. */
+struct rguard_install
 {
-    uint64_t peer; /* 0: none */
-    uint64_t sent_ms;
-    bool queued; /* not all of it has left */
+    uint64_t peer;    /* This is 0 if the slot is free. */
+    uint64_t sent_ms; /* The last byte left at this time. */
+    bool queued;      /* True until all of the snapshot has left. */
 };
 
-/* An entry without a command, and whether it is still on its way. */
+/* A barrier is a no-op entry. @busy is true until libraft has called back for it. */
 struct rguard_barrier
 {
     struct raft_barrier request;
     bool busy;
 };
 
+/* This holds a replica's struct raft, with the state that the workarounds need. */
 struct rguard_libraft
 {
     struct rguard_node *node;
     struct raft *raft;
-    struct raft_io io;
+    struct raft_io io; /* replica/ implements these methods. */
+    /* These are the callbacks through which libraft takes a tick and a message. */
     raft_io_tick_cb tick_cb;
     raft_io_recv_cb recv_cb;
     struct rguard_adapter adapter;
 
-    /* What leaders have said to this follower. */
-    uint64_t leader_heard_ms;
+    uint64_t leader_heard_ms; /* This follower last heard from a current leader at this time. */
+    /* The log is known to match that of the leader of this term up to this index (D13). */
     uint64_t matched_term, matched_index;
-    uint64_t committed; /* the log may not have it yet */
+    /* This is the highest commit index that a leader has named. The log may not reach it yet. */
+    uint64_t committed;
 
-    /* D11: the first entry of the own term, and each peer's latest success until that is
-     * durable. */
+    /* This is the leader's first entry in its term. Until it is durable, each peer's latest
+     * successful AppendEntries result waits in @held (D11). */
     struct rguard_barrier term_barrier;
     uint64_t barrier_index;
     struct raft_message held[RGUARD_CHANNEL_MAX_PEERS];
     char held_address[RGUARD_CHANNEL_MAX_PEERS][RGUARD_MAX_ADDRESS];
     unsigned n_held;
 
-    uint64_t change_gate; /* D20: passed off as an uncommitted configuration; 0: nothing */
-    bool lone_learner;    /* has no vote for as long as raft_start() runs */
+    /* libraft is told that this index is an uncommitted configuration, so that it refuses
+     * membership changes (D20). 0 if it is told nothing. */
+    uint64_t change_gate;
+    /* True if this recovering member is the only voter, and was made a non-voter while
+     * raft_start() runs. */
+    bool lone_learner;
 
-    /* The configuration in the snapshot that the log stands on; empty: not known. */
+    /* This is the configuration in the snapshot that the log follows, or empty if that is
+     * unknown. */
     struct raft_configuration base_conf;
     uint64_t base_conf_index;
-    bool describes; /* the members of the snapshot that is being begun are not libraft's choice */
+    /* True while rguard__snapshot_now() begins a snapshot whose configuration it has chosen
+     * itself. */
+    bool describes;
     struct rguard_install installs[RGUARD_CHANNEL_MAX_PEERS];
 };
 
-/* libraft would go wrong: the log on disk is to lose what it has from @index on, and the process to
- * start over. */
+/* A restart is what a hook asks for when libraft would go wrong: the caller truncates the log on
+ * disk from @index on, and ends the process so that it starts over. */
 struct rguard_restart
 {
-    raft_index index; /* 0: no need */
+    raft_index index; /* This is 0 if no restart is needed. */
     const char *why;
 };
 
-/* ---- doors.c --------------------------------------------------------------------------------- */
+/* ---- hooks.c --------------------------------------------------------------------------------- */
 
-/* 1. Before @m is received. It is dropped if it must wait; else it may be changed. */
+/* Tells whether the received message @m must be dropped for now (D27). The leader sends it
+ * again. */
 bool rguard__libraft_must_wait(struct rguard_libraft *lr, const struct raft_message *m);
+/* Corrects message @m before libraft receives it, and says whether a restart is needed instead.
+ * @from_learner is true if the sender is a recovering member. */
 struct rguard_restart rguard__libraft_incoming(struct rguard_libraft *lr, struct raft_message *m,
                                                bool from_learner);
-/* 2. libraft gets it. */
+/* Passes message @m to libraft. */
 void rguard__libraft_receive(struct rguard_libraft *lr, struct raft_message *m);
-/* 3. Before @m is sent. */
+/* Corrects libraft's message @m before it is sent. */
 void rguard__libraft_outgoing(struct rguard_libraft *lr, struct raft_message *m);
-/* 4. A tick. @storing: appends are on their way to the disk. */
+/* Gives libraft a tick. @storing is true while appends are on their way to the disk. */
 void rguard__libraft_tick(struct rguard_libraft *lr, bool storing);
-/* 5. After a turn. */
+/* Finishes a loop step: allows or blocks membership changes, and delivers held results.
+ * @a_voter_learns is true while some voter is a recovering member. */
 void rguard__libraft_settle(struct rguard_libraft *lr, bool a_voter_learns);
 
-/* ---- check.c, and the version's adapter.c ---------------------------------------------------- */
+/* ---- version.c, and the version's adapter.c -------------------------------------------------- */
 
+/* Returns RGUARD_EUNSUPPORTED unless the loaded libraft is the version that this was built for. */
 int rguard__libraft_check(char *errmsg, size_t cap);
-/* In the place of raft_start() and raft_close(). */
+/* Call this in place of raft_start(). It returns 0 or a libraft error. */
 int rguard__libraft_start(struct rguard_libraft *lr);
+/* Call this in place of raft_close(). */
 void rguard__libraft_close(struct rguard_libraft *lr, raft_close_cb cb);
 
-/* ---- orders.c: what libraft is told to do ---------------------------------------------------- */
+/* ---- control.c: what libraft is told to do --------------------------------------------------- */
 
+/* Calls raft_init(), and sets timeouts and pre-vote from the options. Returns a libraft error. */
 int rguard__libraft_init(struct rguard_libraft *lr, struct raft_fsm *fsm);
-/* Inside raft_start(), when the log is loaded. */
+/* Takes libraft's callbacks. Call it from raft_io.start, when raft_start() has loaded the log. */
 void rguard__libraft_starting(struct rguard_libraft *lr, raft_io_tick_cb tick,
                               raft_io_recv_cb recv);
-/* After it. True: this is the only voter, and the tick that elects it is due now. */
+/* Call this after raft_start(). Returns true if this node is the only voter, and the tick that
+ * elects it is due now. */
 bool rguard__libraft_started(struct rguard_libraft *lr);
-/* It has been elected: appends the first entry of the term, unless there is no @room. A libraft
- * error. */
+/* Appends a newly elected leader's no-op entry, unless the disk has no @room for it. Returns 0
+ * or a libraft error. */
 int rguard__libraft_lead(struct rguard_libraft *lr, bool room);
-/* Appends an entry without sending it; send_all() does that. */
+/* Appends a command like raft_apply(), but leaves the sending to rguard__libraft_send_all(). */
 int rguard__libraft_propose(struct rguard_libraft *lr, struct raft_apply *req,
                             const struct raft_buffer *buf, raft_apply_cb cb);
+/* Makes the leader send each follower the entries that it lacks. */
 void rguard__libraft_send_all(struct rguard_libraft *lr);
+/* Appends a no-op entry. @b must not be busy. Returns 0 or a libraft error. */
 int rguard__barrier(struct raft *r, struct rguard_barrier *b);
-/* Also safe inside fsm.apply. */
+/* Makes a leader a follower in the next term. This is safe even inside fsm.apply. */
 void rguard__step_down(struct rguard_libraft *lr);
-/* A follower stands for election, now. */
+/* Makes a follower stand for election now, as TimeoutNow does. */
 void rguard__campaign(struct rguard_libraft *lr);
-/* So does a candidate, with a pre-vote. */
+/* Makes a candidate start a new election now, beginning with a pre-vote. */
 void rguard__campaign_again(struct rguard_libraft *lr);
+/* If this follower is the only voter, makes the next tick elect it. */
 void rguard__campaign_if_alone(struct raft *r);
 
-/* ---- log.c, progress.c ----------------------------------------------------------------------- */
+/* ---- access.c: changing libraft's log and progress ------------------------------------------- */
 
-/* The oldest entry leaves memory. False: not yet. */
+/* Drops the oldest entry from memory. Returns false if it cannot be dropped yet. */
 bool rguard__log_drop_first(struct raft *r);
-/* Gives the barrier that was just appended other bytes, and returns those that it had. */
+/* Replaces the data of the barrier that was just appended by @buf, and returns its old data.
+ * @copy is the entry as libraft has passed it to raft_io. */
 struct raft_buffer rguard__log_swap_last(struct raft *r, const struct raft_entry *copy,
                                          struct raft_buffer buf);
-/* libraft goes on waiting for @peer to acknowledge a snapshot, the one at @index; 0: it stops. */
+/* Restarts the leader's wait for @peer to acknowledge the snapshot at @index. With @index 0 the
+ * leader stops waiting, and probes the peer again. */
 void rguard__await_snapshot(struct rguard_libraft *lr, uint64_t peer, raft_index index);
-/* @peer has lost what it had acknowledged. */
+/* Resets the leader's progress for @peer, which has lost entries that it had acknowledged. */
 void rguard__forget_progress(struct rguard_libraft *lr, uint64_t peer);
 
-/* ---- members.c ------------------------------------------------------------------------------- */
+/* ---- membership.c ---------------------------------------------------------------------------- */
 
-/* It leads, and nobody else can: whatever it has stored is committed, and applied. */
+/* Tells whether this node leads as the only voter, with no change pending, so that no other node
+ * can have become leader. */
 bool rguard__leads_alone(const struct rguard_libraft *lr);
-/* Asked when libraft appends, has truncated, or wants a snapshot. */
+/* Tells whether @entries, which libraft wants to append, would leave the cluster without a voter
+ * (D41). If so, it drops libraft's request, and the caller must refuse the append. */
 bool rguard__leaves_no_voter(struct rguard_libraft *lr, const struct raft_entry *entries,
                              unsigned n);
+/* Call this when libraft has truncated its log from @index. It asks for a restart if that has
+ * removed the configuration in force (D15). */
 struct rguard_restart rguard__libraft_truncated(const struct raft *r, raft_index index);
+/* Tells whether a snapshot taken now would hold a committed configuration (D24). */
 bool rguard__may_snapshot(const struct rguard_libraft *lr);
 
-/* ---- configure.c ----------------------------------------------------------------------------- */
+/* ---- control.c: membership changes ----------------------------------------------------------- */
 
-/* No change is under way. A leader knows that only when it has applied an entry of its term. */
+/* Tells whether no membership change is under way. A leader knows that only once it has applied
+ * an entry of its own term. */
 bool rguard__members_committed(const struct rguard_libraft *lr);
-/* Then it may go on to @next, which has a voter and differs in at most one. Not from inside
- * libraft. */
+/* Makes the leader append configuration @next, which must have a voter and differ from the
+ * present one in at most one. Call it only if rguard__members_committed() is true, and not from
+ * inside libraft. Returns 0 or a libraft error. */
 int rguard__configure(struct rguard_libraft *lr, const struct raft_configuration *next,
                       struct raft_change *req, raft_change_cb cb);
 
-/* ---- snapshots.c ----------------------------------------------------------------------------- */
+/* ---- snapshot.c ------------------------------------------------------------------------------ */
 
-/* @s is what the log stands on from now on. */
+/* Remembers the configuration of @s, the snapshot that the log follows from now on. */
 void rguard__snapshot_base(struct rguard_libraft *lr, const struct raft_snapshot *s);
-/* Takes one without waiting for an entry, unless one is being stored. Not from inside libraft. */
+/* Takes a snapshot without waiting for a new entry, unless one is being stored. Do not call it
+ * from inside libraft. */
 void rguard__snapshot_now(struct rguard_libraft *lr);
-/* Would libraft replace its log by @s, once it stores no other? If not, it needs none of the data. */
+/* Tells whether libraft would replace its log by the leader's snapshot @s, once it is storing no
+ * other. If not, the snapshot's data need not be fetched. */
 bool rguard__lacks_snapshot(const struct raft *r, const struct raft_install_snapshot *s);
-/* A snapshot begins its way to @peer; NULL: another one is still on it. */
+/* Notes that a snapshot starts on its way to @peer. Returns NULL if the previous one has not
+ * left yet, or no slot is free. */
 struct rguard_install *rguard__install_begin(struct rguard_libraft *lr, uint64_t peer);
+/* Notes that the snapshot of @i has left or, if @status is not 0, could not be sent. */
 void rguard__install_sent(struct rguard_libraft *lr, struct rguard_install *i, int status);
 
-/* ---- conf.c: configurations ------------------------------------------------------------------ */
+/* ---- access.c: configurations ---------------------------------------------------------------- */
 
+/* Returns the number of voters in @conf. */
 unsigned rguard__conf_voters(const struct raft_configuration *conf);
+/* Tells whether @id is a voter in @conf. */
 bool rguard__conf_votes(const struct raft_configuration *conf, raft_id id);
-/* @id is the only voter. */
+/* Tells whether @id is the only voter in @conf. */
 bool rguard__conf_lone(const struct raft_configuration *conf, raft_id id);
-/* NULL: no member. */
+/* Returns member @id of @conf, or NULL. */
 const struct raft_server *rguard__conf_find(const struct raft_configuration *conf, raft_id id);
+/* Returns the address of member @id, or NULL. */
 const char *rguard__conf_address(const struct raft_configuration *conf, uint64_t id);
+/* Initialises @to as a deep copy of @from. After an error, which is libraft's, @to is empty. */
 int rguard__conf_copy(const struct raft_configuration *from, struct raft_configuration *to);
-/* As snapshots and messages have it. */
+/* Returns the number of bytes that rguard__conf_encode() writes for @conf. */
 size_t rguard__conf_size(const struct raft_configuration *conf);
+/* Encodes @conf at @p as snapshots and messages hold it, and returns the address after it. */
 uint8_t *rguard__conf_encode(uint8_t *p, const struct raft_configuration *conf);
+/* Decodes what rguard__conf_encode() wrote. After RGUARD_EPROTO or -ENOMEM, @conf is empty. */
 int rguard__conf_decode(const uint8_t *p, size_t len, struct raft_configuration *conf);
-/* As an entry has it, the same bytes every time: libraft leaves its padding as it finds it, and an
- * entry that every member makes for itself would be another one on each. */
+/* Encodes @conf as the data of a log entry, in memory from raft_malloc(). It zeroes the padding
+ * that libraft leaves uninitialised, so that members which each write this entry get the same
+ * bytes. Returns 0 or a libraft error. */
 int rguard__conf_entry(const struct raft_configuration *conf, struct raft_buffer *buf);
-/* RGUARD_EPROTO, -ENOMEM: @conf is empty. */
+/* Decodes the data of a configuration entry. After RGUARD_EPROTO or -ENOMEM, @conf is empty. */
 int rguard__conf_of_entry(const struct raft_buffer *buf, struct raft_configuration *conf);
 
 #endif

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Cures for: the wrong members are in force, or they cannot be changed.
+/* Workarounds for these symptoms: the wrong members are in force, or they cannot be changed.
  *
  * For example, a follower stores "node 4 votes", restarts, and a new leader overwrites that entry.
  * Stock libraft goes on counting node 4. Here the process starts over and reads its members from
@@ -13,17 +13,17 @@
 
 /* ---- D15: members that were never committed stay in force ------------------------------------ */
 
-/* A configuration that is truncated away after a restart stays in force, because libraft forgets
- * over a restart that it was uncommitted; and where it does remember, it reads the one before from
- * the log even if a snapshot has taken its place. Where either would happen, the truncation is made
- * durable and the process starts over: loading derives the configuration anew. What libraft calls
- * the index of its configuration is no help, as an older one may have been applied since: the
- * entries that go are looked at. */
+/* A configuration that is truncated after a restart stays in force, because libraft has
+ * forgotten that it was uncommitted. Where libraft does remember, it reads the previous one from
+ * the log even if a snapshot has replaced it. In either case the truncation is made durable and
+ * the process starts over, since loading derives the configuration anew. libraft's index of its
+ * configuration cannot be trusted for this, as an older one may have been applied since. So the
+ * truncated entries themselves are examined. */
 
 #define LOST_CONFIGURATION \
     "a configuration that was not committed is truncated; the one before it is read from the log"
 
-/* The first entry of @a that contradicts the log, or 0. */
+/* Returns the index of the first entry of @a that contradicts the log, or 0. */
 static raft_index conflict(const struct raft *r, const struct raft_append_entries *a)
 {
     if (a->entries == NULL || a->prev_log_index >= rguard__log_last(r)) {
@@ -39,9 +39,10 @@ static raft_index conflict(const struct raft *r, const struct raft_append_entrie
     return 0;
 }
 
-/* Of what goes from @index on, is one a configuration that libraft would not take back, or for
- * which it would take another one than the last before @index? It takes the last that it knows to
- * be committed: there may be a later one, or that one is in a snapshot and not in the log. */
+/* Tells whether a truncation from @index would leave libraft with the wrong configuration: it
+ * would not roll one back, or would roll back to another than the last before @index. It goes
+ * back to the last that it knows to be committed, but there may be a later one, or that one may
+ * be only in a snapshot. */
 static bool stays_in_force(const struct raft *r, raft_index index)
 {
     if (r->configuration_uncommitted_index >= index) {
@@ -69,13 +70,14 @@ struct rguard_restart rguard__libraft_truncated(const struct raft *r, raft_index
 
 /* ---- D20: two leaders after a change of members ---------------------------------------------- */
 
-/* A new leader changes the configuration before it has committed anything in its term. Majorities
- * of its new configuration and of one that another leader has left behind need not meet then: two
- * leaders in a term, committed entries lost. Until the barrier is committed libraft is told that a
- * change is under way, and refuses another (RAFT_CANTCHANGE). */
+/* A new leader may change the configuration before it has committed anything in its term. A
+ * majority of its configuration then need not overlap with a majority of one that another leader
+ * left behind. That allows two leaders in a term, and the loss of committed entries. So until
+ * the no-op entry is committed, libraft is told that a change is under way, and refuses another
+ * (RAFT_CANTCHANGE). */
 
-/* Until @index is committed. Also while a voter is a learner: a voter less could leave a majority
- * in which it is needed, and a voter more would have to wait for it. */
+/* Changes are also held while a voter is a recovering member. One voter less could leave a
+ * majority that needs it, and one voter more would have to wait for it. */
 void rguard__hold_changes(struct rguard_libraft *lr, raft_index index)
 {
     if (lr->raft->configuration_uncommitted_index == 0) {
@@ -103,8 +105,9 @@ bool rguard__leads_alone(const struct rguard_libraft *lr)
 
 /* ---- D24: a snapshot has members that were never committed ----------------------------------- */
 
-/* A snapshot takes along the configuration in force, which may never be committed, and then is in
- * nobody's log. There is none while a configuration lies behind the last applied entry. */
+/* libraft puts the configuration in force into a snapshot, although it may never be committed
+ * and then is in nobody's log. So no snapshot is taken while a configuration lies after the last
+ * applied entry. */
 
 bool rguard__may_snapshot(const struct rguard_libraft *lr)
 {
@@ -115,8 +118,9 @@ bool rguard__may_snapshot(const struct rguard_libraft *lr)
 
 /* ---- D25: the members can never be changed again --------------------------------------------- */
 
-/* A snapshot from the leader leaves the mark of an uncommitted configuration standing, though it is
- * behind that: once a leader, this server refuses every change for ever. The mark is taken away. */
+/* A snapshot from the leader leaves libraft's index of an uncommitted configuration set, though
+ * the snapshot covers it. Once this server leads, it refuses every change for ever. So a stale
+ * index is cleared. */
 
 void rguard__forget_applied_change(struct raft *r)
 {
@@ -129,9 +133,8 @@ void rguard__forget_applied_change(struct raft *r)
 
 /* ---- D41: a change leaves nobody who could commit -------------------------------------------- */
 
-/* raft_assign() takes the last voter its vote, and nobody commits anything, or leads, ever again.
- * libraft takes back the role that it has given when it is refused here, but would remember the
- * request. */
+/* raft_assign() can demote the last voter, after which nobody ever commits or leads again. When
+ * the append is refused libraft restores the role, but it would keep the request. */
 bool rguard__leaves_no_voter(struct rguard_libraft *lr, const struct raft_entry *entries,
                              unsigned n)
 {
@@ -151,8 +154,9 @@ bool rguard__leaves_no_voter(struct rguard_libraft *lr, const struct raft_entry 
     return voters == 0;
 }
 
-/* libraft makes a server a voter in the middle of its answer, when it has caught up: not while it
- * is a learner, who would be needed for the entry that says it is none. */
+/* libraft promotes a server while it handles the result which shows that it has caught up. A
+ * recovering member must not be promoted, because it would be needed to commit the entry that
+ * ends its recovery. */
 void rguard__not_caught_up(struct rguard_libraft *lr, struct raft_append_entries_result *a,
                            uint64_t peer)
 {

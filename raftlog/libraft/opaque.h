@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What the layouts of 0.18 and 0.22 have in common: a log that raft.h no longer shows, and messages
- * with a version. */
+/* What the layouts of libraft 0.18 and 0.22 have in common: a log that raft.h no longer shows,
+ * and messages with a version. 0.15/layout.h explains the functions and macros. */
 #ifndef RGUARD_RAFTLOG_OPAQUE_H
 #define RGUARD_RAFTLOG_OPAQUE_H
 
 #include <raft.h>
 #include <stdint.h>
 
+/* This repeats libraft's private definition, field by field. */
 struct raft_log
 {
     struct raft_entry *entries;
@@ -39,7 +40,8 @@ static inline void rguard__append_lost(struct raft_io_append *req, raft_io_appen
     cb(req, RAFT_CANCELED);
 }
 
-/* What raft_io.snapshot_put was given is freed by libraft, also after raft_close(). */
+/* Does nothing: these versions free what raft_io.snapshot_put was given, even after
+ * raft_close(). */
 static inline void rguard__free_forgotten(const struct raft_buffer *bufs)
 {
     (void)bufs;

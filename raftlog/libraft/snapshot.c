@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Cures for: a follower never catches up.
+/* Workarounds for this symptom: a follower never catches up.
  *
  * For example, a large snapshot is on its way, and the follower refuses a heartbeat meanwhile.
  * Stock libraft takes that for a refusal of the snapshot and sends another copy, and another. Here
@@ -14,10 +14,11 @@
 
 /* ---- D19: an old snapshot is sent for ever --------------------------------------------------- */
 
-/* A follower whose log begins behind its snapshot refuses what begins before it; a leader that was
- * once unable to reach it asks from further and further back, and sends its own, older snapshot,
- * for ever. Entries from 1 on are even appended at the end of such a log. What a snapshot covers is
- * committed, so every leader has it: the message is made to begin there. */
+/* A follower whose log begins after its snapshot rejects entries that begin before it. A leader
+ * that once could not reach it probes further and further back, and then sends its own, older
+ * snapshot for ever. Entries from index 1 on are even appended at the end of such a log. What a
+ * snapshot covers is committed, so every leader has it, and the message is cut to begin at the
+ * snapshot. */
 
 void rguard__begin_at_snapshot(const struct raft *r, struct raft_append_entries *a)
 {
@@ -60,10 +61,11 @@ struct rguard_restart rguard__drop_leftovers(const struct raft *r,
 
 /* ---- D29: a large snapshot is sent again at each heartbeat ----------------------------------- */
 
-/* While a snapshot is on its way, the leader's heartbeats name its last entry, which the follower
- * refuses. If the snapshot ends there, too, the leader takes that for the answer to it, and reads
- * and sends another copy, at each heartbeat. Such a refusal is a sign of life and nothing else: who
- * cannot store a snapshot ends, here. Nor is there a second copy while the first has not left. */
+/* While a snapshot is on its way, the leader's heartbeats name its last entry, and the follower
+ * rejects them. If the snapshot ends at that entry too, the leader takes the rejection for the
+ * answer to the snapshot, and reads and sends another copy at each heartbeat. So such a
+ * rejection counts only as a sign of life; a follower that cannot store a snapshot ends its
+ * process instead. Nor is a second copy sent while the first has not left. */
 
 static struct rguard_install *find_install(struct rguard_libraft *lr, uint64_t peer)
 {
@@ -75,12 +77,14 @@ static struct rguard_install *find_install(struct rguard_libraft *lr, uint64_t p
     return NULL;
 }
 
+/* Tells whether the snapshot of @i has left, and the wait for its answer has timed out. */
 static bool is_over(const struct rguard_libraft *lr, const struct rguard_install *i)
 {
     return !i->queued && rguard__now(lr->node) - i->sent_ms >= RGUARD_INSTALL_MS;
 }
 
-/* Peers that have left never answer: their places are taken again. */
+/* Returns a free slot, or NULL. A timed-out slot is reused, because a removed peer never
+ * answers. */
 static struct rguard_install *free_install(struct rguard_libraft *lr)
 {
     struct rguard_install *i = find_install(lr, 0);
@@ -92,6 +96,7 @@ static struct rguard_install *free_install(struct rguard_libraft *lr)
 
 struct rguard_install *rguard__install_begin(struct rguard_libraft *lr, uint64_t peer)
 {
+    RGUARD_ASSERT(peer != 0);
     struct rguard_install *i = find_install(lr, peer);
     i = i != NULL ? i : free_install(lr);
     if (i == NULL || (i->queued && !RGUARD_TEST_OFF("d29"))) {
@@ -117,7 +122,7 @@ void rguard__spare_install(struct rguard_libraft *lr, struct raft_message *m)
     if (m->append_entries_result.rejected == 0 || is_over(lr, i)) {
         i->peer = i->queued ? i->peer : 0;
     } else {
-        m->append_entries_result.rejected = UINT64_MAX; /* of nothing that was sent */
+        m->append_entries_result.rejected = UINT64_MAX; /* libraft ignores this index as stale. */
     }
 }
 
@@ -126,11 +131,12 @@ void rguard__spare_install(struct rguard_libraft *lr, struct raft_message *m)
 void rguard__snapshot_base(struct rguard_libraft *lr, const struct raft_snapshot *s)
 {
     raft_configuration_close(&lr->base_conf);
-    (void)rguard__conf_copy(&s->configuration, &lr->base_conf); /* empty when it fails */
+    /* It is left empty if memory is short. */
+    (void)rguard__conf_copy(&s->configuration, &lr->base_conf);
     lr->base_conf_index = s->configuration_index;
 }
 
-/* With the last configuration up to last_applied, not the one in force (D24). */
+/* Gives @s the last configuration up to the applied index, not the one in force (D24). */
 static int describe(const struct rguard_libraft *lr, struct raft_snapshot *s)
 {
     const struct raft *r = lr->raft;
@@ -144,8 +150,9 @@ static int describe(const struct rguard_libraft *lr, struct raft_snapshot *s)
 
 /* ---- a snapshot without a new entry ---------------------------------------------------------- */
 
-/* libraft takes one only when an entry is committed, and the follower that waits for it may be needed
- * for that. These are its own steps, but that no entry leaves the log (storage/compaction.c). */
+/* libraft takes a snapshot only when an entry is committed, and the follower that waits for the
+ * snapshot may be needed for that commit. These functions repeat libraft's own steps, except
+ * that no entry leaves the log (storage/compaction.c does that). */
 
 static void taken(struct raft_io_snapshot_put *req, int status)
 {
@@ -164,6 +171,7 @@ static void taken(struct raft_io_snapshot_put *req, int status)
 
 void rguard__snapshot_take(struct rguard_libraft *lr, struct raft_snapshot s)
 {
+    RGUARD_ASSERT(!rguard__has_snapshot_to_store(lr->raft));
     struct raft *r = lr->raft;
     s.index = r->last_applied;
     s.term = rguard__log_term(r, r->last_applied);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Is the libraft that was loaded the one that this was built for? Its structs are read and written
- * here: another layout would be memory corruption by ourselves.
+/* Checks that the loaded libraft is the version that this was built for. This module reads and
+ * writes libraft's structs, so with another layout it would corrupt memory.
  *
  * No version exports its number, and several share a soname. They are told apart by the newest
  * function that they have. */
@@ -27,7 +27,8 @@ static bool find(const char *function, Dl_info *where)
     return address != NULL && dladdr(address, where) != 0;
 }
 
-/* A process may have two of them; the first one is called. */
+/* Returns the version of @library. A process may have loaded two, so only functions in this one
+ * count. */
 static const char *version_of(const Dl_info *library)
 {
     for (size_t i = 0; i < sizeof newest_first / sizeof *newest_first; i++) {
@@ -39,10 +40,11 @@ static const char *version_of(const Dl_info *library)
     return "0.15";
 }
 
-/* Releases with the same functions differ, too: 0.22.0 from 0.22.1. */
+/* Checks the offsets of two fields, because releases with the same functions can differ too, as
+ * 0.22.0 and 0.22.1 do. */
 static bool fields_are_in_place(void)
 {
-    struct raft r[2] = {{0}}; /* its own may be larger */
+    struct raft r[2] = {{0}}; /* The loaded library's struct may be larger. */
     raft_set_snapshot_threshold(r, 1);
     raft_set_max_catch_up_rounds(r, 2);
     return RGUARD_RAFT_THRESHOLD(r) == 1 && r->max_catch_up_rounds == 2;

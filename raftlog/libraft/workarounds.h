@@ -1,70 +1,110 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The cures, for doors.c, orders.c and the adapters. Each is explained where it is defined.
+/* The workarounds, for hooks.c, control.c and the adapters. The defect behind each is explained
+ * where the function is defined.
  *
- * @source Ongaro 2014, sections 3.6.2, 4.2.3; Ongaro 2015, bug in single-server membership changes;
- * canonical/raft 0.15.0 recv_append_entries.c, recv_request_vote.c, recv_request_vote_result.c,
- * replication.c, progress.c, convert.c. */
+ * @source Ongaro 2014, sections 3.6.2, 4.2.3; Ongaro 2015, bug in single-server membership
+ * changes; canonical/raft 0.15.0 recv_append_entries.c, recv_request_vote.c,
+ * recv_request_vote_result.c, replication.c, progress.c, convert.c. */
 #ifndef RGUARD_RAFTLOG_WORKAROUNDS_H
 #define RGUARD_RAFTLOG_WORKAROUNDS_H
 
 #include "raftlog/libraft/libraft.h"
 
-#define RGUARD_INSTALL_MS 2000u /* libraft waits for the answer to a snapshot */
+#define RGUARD_INSTALL_MS 2000u /* libraft waits this long for the answer to a snapshot. */
 
+/* Returns the @type whose member @field is at @p, like the kernel's container_of(). */
 #define RGUARD_OWNER(p, type, field) ((type *)(void *)((char *)(p)-offsetof(type, field)))
 
-/* Its own or the leader's: libraft ignores others meanwhile. */
+/* Tells whether libraft is taking or installing a snapshot. It ignores others meanwhile. */
 static inline bool rguard__has_snapshot_to_store(const struct raft *r)
 {
     return RGUARD_RAFT_PUT(r).data != NULL || RGUARD_RAFT_PENDING(r).term != 0;
 }
 
-/* adapter.c: raft_init() */
+/* Calls raft_init() as this version needs it. The version's adapter.c defines it. */
 int rguard__adapter_init(struct rguard_libraft *lr, struct raft_fsm *fsm);
 
-/* progress.c. NULL: no member, or this is no leader. */
+/* Returns the leader's progress for @peer, or NULL if that is no member or this is no leader. */
 struct raft_progress *rguard__peer(const struct raft *r, raft_id peer);
 
-/* commit.c */
+/* ---- commit.c -------------------------------------------------------------------------------- */
+
+/* Holds back the successful result @m while the leader's no-op entry is not durable (D11). @m
+ * then acknowledges nothing. */
 void rguard__hold_success(struct rguard_libraft *lr, struct raft_message *m);
+/* Delivers the held results once the leader's no-op entry is durable (D11). */
 void rguard__release_successes(struct rguard_libraft *lr);
+/* Notes when the leader was heard, and how far its message @m proves that the logs match (D13). */
 void rguard__leader_spoke(struct rguard_libraft *lr, const struct raft_message *m);
+/* Lowers this follower's result @a to the index that is known to match the leader's log (D13). */
 void rguard__clamp_success(const struct rguard_libraft *lr, struct raft_append_entries_result *a);
+/* Lowers leaderCommit in @a to the index of the message's last entry (D40). */
 void rguard__clamp_commit(struct rguard_libraft *lr, struct raft_append_entries *a);
+/* Advances the commit index if result @m completes a majority for an entry before the last
+ * stored one (D30). */
 void rguard__commit_acknowledged(struct raft *r, const struct raft_message *m);
 
-/* elections.c */
+/* ---- elections.c ----------------------------------------------------------------------------- */
+
+/* Lets vote request @v override the known leader, if that has been silent for an election
+ * timeout (D8). */
 void rguard__allow_disruption(const struct rguard_libraft *lr, struct raft_request_vote *v);
+/* Gives the only voter a new term if this tick will make it leader (D16). Returns false if the
+ * tick must be skipped. */
 bool rguard__lone_tick(struct rguard_libraft *lr);
+/* Gives a follower that is the only voter a new term and its own vote (D16). */
 void rguard__lone_candidate(struct rguard_libraft *lr);
+/* Lets a server stand for election whose removal may not be committed (D17). */
 void rguard__left_out_tick(struct rguard_libraft *lr);
+/* Passes vote result @m, or a tick if @m is NULL, to a candidate that may be no voter (D17). */
 void rguard__candidate_step(struct rguard_libraft *lr, struct raft_message *m);
+/* Puts this node's term into refusal @v, if that is the higher one (D18). */
 void rguard__tell_own_term(const struct raft *r, struct raft_request_vote_result *v);
+/* Changes this server's role in libraft's configuration in memory, without an entry. */
 void rguard__set_own_role(struct raft *r, int role);
+/* Ends this server's pose as a voter, and restores its real configuration @own. */
 void rguard__end_pose(struct raft *r, struct raft_configuration own);
+/* Lets a non-voter pose as a voter while it handles vote request @m (D22). If it returns true,
+ * call rguard__end_pose() afterwards. */
 bool rguard__lend_vote(struct raft *r, const struct raft_message *m);
+/* Makes a candidate whose election has timed out begin the next with a pre-vote (D28). */
 void rguard__begin_with_pre_vote(struct rguard_libraft *lr);
 
-/* members.c */
+/* ---- membership.c ---------------------------------------------------------------------------- */
+
+/* Asks for a restart if @a would truncate a configuration that libraft cannot roll back (D15). */
 struct rguard_restart rguard__spare_rollback(const struct raft *r,
                                              const struct raft_append_entries *a);
+/* Makes libraft refuse membership changes until @index is committed (D20). */
 void rguard__hold_changes(struct rguard_libraft *lr, raft_index index);
+/* Undoes rguard__hold_changes(). */
 void rguard__allow_changes(struct rguard_libraft *lr);
+/* Lowers result @a of the recovering non-voter @peer, so that libraft does not promote it yet. */
 void rguard__not_caught_up(struct rguard_libraft *lr, struct raft_append_entries_result *a,
                            uint64_t peer);
+/* Clears libraft's index of an uncommitted configuration, if that is stale (D25). */
 void rguard__forget_applied_change(struct raft *r);
 
-/* snapshots.c */
+/* ---- snapshot.c ------------------------------------------------------------------------------ */
+
+/* Cuts off the part of @a that this follower's snapshot covers and its log has dropped (D19). */
 void rguard__begin_at_snapshot(const struct raft *r, struct raft_append_entries *a);
+/* Asks for a restart if an uncommitted entry keeps the leader's snapshot @s out (D26). */
 struct rguard_restart rguard__drop_leftovers(const struct raft *r,
                                              const struct raft_install_snapshot *s);
+/* Neutralises rejection @m if a snapshot is on its way to the sender (D29). */
 void rguard__spare_install(struct rguard_libraft *lr, struct raft_message *m);
-/* Of what is applied. @s has the members, and is used up. */
+/* Takes a snapshot at the applied index. @s supplies the configuration, which this call takes
+ * over. */
 void rguard__snapshot_take(struct rguard_libraft *lr, struct raft_snapshot s);
 
-/* log.c */
+/* ---- access.c -------------------------------------------------------------------------------- */
+
+/* Tells whether the log has an entry of @term at @index. Index 0 always matches. */
 bool rguard__log_matches(const struct raft *r, raft_index index, raft_term term);
+/* Makes each loaded entry own its memory, so that dropping it needs no search. */
 void rguard__log_unbatch(struct raft *r);
+/* Tells whether @a brings back a truncated entry whose old copy is still in use (D27). */
 bool rguard__comes_back(const struct raft *r, const struct raft_append_entries *a);
 
 #endif

@@ -1,22 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* All that the conductor knows of hosts. */
+/* The interface between a replica and its multi-Raft host. replica/ knows nothing else of hosts. */
 #ifndef RGUARD_RAFTLOG_ADMIT_H
 #define RGUARD_RAFTLOG_ADMIT_H
 
 #include "raftlog/util/util.h"
 
-/* Makes room for group @o->group on @o->host. Sets what the host decides in @o, and its parts in
- * @seams, whose release() undoes it. */
+/* Registers group @o->group on @o->host. Overwrites the options in @o that the host decides, and
+ * fills @seams with the host's log and transport. seams->release() undoes it. */
 int rguard__host_admit(struct rguard_replica_options *o, struct rguard_seams *seams, char *errmsg,
                        size_t cap);
 
-/* These are for any replica, on a host or not. */
+/* The functions below work for any replica, on a host or not. */
 
-/* The directory that the program has named. */
+/* Returns the directory that the program has named: the host's, or else the replica's own. */
 const char *rguard__top_dir(const struct rguard_node *node);
-/* A snapshot on its way takes memory and descriptors at both ends, so only a few groups of a host
- * send one to @peer at a time. */
+/* Tells whether this replica may start to send a snapshot to @peer. A transfer takes memory and
+ * descriptors at both ends, so only a few groups of a host send one to the same peer at a time. */
 bool rguard__may_feed(const struct rguard_node *node, uint64_t peer);
+/* Notes that a snapshot transfer to @peer @begins, or else ends. */
 void rguard__count_feed(const struct rguard_node *node, uint64_t peer, bool begins);
 
 #endif

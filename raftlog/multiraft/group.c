@@ -1,21 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The channel of one group. It has no socket and no timer of its own: what a replica asks for is
- * noted, and done in the host's next pass. */
+/* The channel of one group. It has no socket and no timer of its own: what the replica asks for
+ * is noted, and done in the host's next loop step. */
 #include "raftlog/multiraft/multiraft.h"
+
+#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/param.h>
 
-#define PASSES_MS     20u /* for two hosts' passes, and a write */
-#define GROUPS_PER_MS 4u
+#define PASSES_MS     20u /* This allows for a loop step on two hosts, and a write. */
+#define GROUPS_PER_MS 4u  /* A loop step serves about this many groups in a millisecond. */
 
 static struct group *group_of(struct rguard_channel *c)
 {
     return (struct group *)c;
 }
 
+/* Returns the host's own channel. */
 static struct rguard_channel *real(struct rguard_channel *c)
 {
     return group_of(c)->host->node.channel;
@@ -37,6 +40,7 @@ static void group_forget(struct rguard_channel *c, uint64_t id)
     }
 }
 
+/* Tells whether a batch has arrived from the present process of @n. */
 static bool is_heard(const struct neighbour *n)
 {
     const struct rguard_node *node = &n->host->node;
@@ -49,7 +53,8 @@ static uint64_t group_nonce(struct rguard_channel *c, uint64_t id)
     return n != NULL && is_heard(n) ? group_of(c)->nonces[n->place] : 0;
 }
 
-/* A host that is heard, and has not opened this group, leaves the group silent. */
+/* Asks the real channel only while the peer's host is not heard. A host that is heard, but has
+ * not opened this group, leaves the group silent. */
 static bool group_accepts(struct rguard_channel *c, uint64_t id)
 {
     const struct rguard_node *node = &group_of(c)->host->node;
@@ -66,7 +71,8 @@ static unsigned group_connected(struct rguard_channel *c)
     return count;
 }
 
-/* It is asked for in a handover, when all groups may be in the queue. */
+/* Adds queueing time to the network's round trip, because this is asked during a handover, when
+ * all groups may be in the queue. */
 static unsigned group_round_trip_ms(struct rguard_channel *c)
 {
     const rguard_host *h = group_of(c)->host;
@@ -74,8 +80,8 @@ static unsigned group_round_trip_ms(struct rguard_channel *c)
     return h->round_trip_ms + MIN(queue, h->opt.election_ms / 4);
 }
 
-/* A convoy is of many clusters. Each message has the nonce under which its sender has introduced
- * itself, and is judged by that (protocol/contacts.c). */
+/* Does nothing, because a batch mixes many clusters. Each message carries the nonce of its
+ * sender's handshake, and is judged by that (protocol/handshake.c). */
 static void group_cluster(struct rguard_channel *c, uint64_t id, uint64_t peer)
 {
     (void)c, (void)id, (void)peer;
@@ -128,7 +134,7 @@ static void group_enquire(struct rguard_channel *c, const char *address, const v
 
 /* ---- time ------------------------------------------------------------------------------------ */
 
-/* All groups tick at the host's heartbeat, so that theirs share a convoy. */
+/* All groups tick at the host's heartbeat, so that their own heartbeats share a batch. */
 static void group_arm(struct rguard_channel *c, enum rguard_timer which, uint64_t ms)
 {
     struct group *g = group_of(c);
@@ -170,13 +176,14 @@ static void work_run(void *user)
 static void work_done(void *user)
 {
     struct work *w = user;
+    RGUARD_ASSERT(w->group->works > 0);
     w->done(w->user);
     w->group->works--;
     rguard__enlist(w->group);
     free(w);
 }
 
-/* No file must be of a later term than the log knows. */
+/* Term and vote are flushed first, because no file may be of a later term than the log knows. */
 static int group_work(struct rguard_channel *c, void (*work)(void *), void (*done)(void *),
                       void *user)
 {
@@ -197,7 +204,7 @@ static int group_work(struct rguard_channel *c, void (*work)(void *), void (*don
     return 0;
 }
 
-/* ---- what is the same for all ---------------------------------------------------------------- */
+/* ---- passed on to the host's channel --------------------------------------------------------- */
 
 static int group_check(struct rguard_channel *c, const char *address)
 {
@@ -226,11 +233,11 @@ static uint32_t group_random(struct rguard_channel *c)
 
 static int group_watch(struct rguard_channel *c, int fd)
 {
-    (void)c, (void)fd; /* the host does */
+    (void)c, (void)fd; /* The host watches the shared log. */
     return 0;
 }
 
-/* ---- life ------------------------------------------------------------------------------------ */
+/* ---- start and close ------------------------------------------------------------------------- */
 
 static int group_start(struct rguard_channel *c)
 {

@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A process that ends hands over all its groups with one datagram to each neighbour. Like a lone
- * leader's (protocol/handover.c) it is made beforehand, on a page that no stray store can reach. The
- * watcher has a copy.
+/* A process that ends hands over all its groups with one datagram to each neighbour. Like a
+ * single leader's (protocol/handover.c), it is prepared in advance, on a read-only page that no
+ * stray store can reach. The watchdog has a copy.
  *
- *     datagram = {magic u64, host u64, boot nonce u64, 16 zeros}, with TLS a code (channel_notice.c)
+ *     datagram = {magic u64, host u64, boot nonce u64, 16 zeros}
  *
- * The notice of a single group needs none of this: its process lives, and it goes in a convoy. */
+ * With TLS an authentication code follows (net/handover.c). The handover message of a single
+ * group needs none of this: its process lives on, so it travels in a message batch. */
 #include "raftlog/multiraft/multiraft.h"
 
 #include <raftguard/testing.h>
@@ -16,20 +17,22 @@
 
 #define MAGIC UINT64_C(0x3154534f48475252) /* "RRGHOST1" */
 
+/* The page holds one datagram for each neighbour slot. */
 struct last_words
 {
     struct
     {
         int fd;
-        size_t len; /* 0: nobody */
+        size_t len; /* This is 0 if there is nobody to send to. */
         uint8_t bytes[RGUARD_NOTICE_HEAD + RGUARD_NOTICE_CODE];
     } to[NEIGHBOURS];
 };
 
+/* Sends every datagram twice, since one may be lost. It is async-signal-safe. */
 static void say(const struct last_words *page)
 {
     for (unsigned k = 0; k < 2 * NEIGHBOURS && !RGUARD_TEST_OFF("host_notice"); k++) {
-        const unsigned i = k % NEIGHBOURS; /* twice */
+        const unsigned i = k % NEIGHBOURS;
         if (page->to[i].len > 0) {
             (void)send(page->to[i].fd, page->to[i].bytes, page->to[i].len,
                        MSG_DONTWAIT | MSG_NOSIGNAL);
@@ -94,7 +97,7 @@ void rguard__host_stalled(void *host)
     h->stalls++;
     rguard__say(&h->node, RGUARD_LOG_WARN,
                 "the loop has stood still: the watcher has told the other hosts");
-    rguard__host_notice_renew(h); /* a code is good once */
+    rguard__host_notice_renew(h); /* An authentication code is valid only once. */
 }
 
 static bool is_genuine(const rguard_host *h, const uint8_t *bytes, size_t len)

@@ -1,8 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A host's life: options, directory, sockets. After a failure nothing is left open. */
+/* Opens and closes a multi-Raft host, admits replicas to it, and keeps its directory. After a
+ * failed open nothing is left open. */
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/multiraft/multiraft.h"
 #include "raftlog/storage/storage.h"
+
+#include <raftguard/testing.h>
 
 #include <dirent.h>
 #include <errno.h>
@@ -15,9 +18,10 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+/* The options had this size in their first release. */
 #define FIRST_OPTIONS   (offsetof(struct rguard_host_options, log_user) + sizeof(void *))
 #define GROUP_LOG_BYTES (256u << 10)
-#define LARGEST_RECORD  (256u << 20) /* of any log */
+#define LARGEST_RECORD  (256u << 20) /* No log takes a larger record. */
 
 static void directory_close(rguard_host *h);
 static int directory_open(rguard_host *h, char *errmsg, size_t cap);
@@ -60,7 +64,8 @@ static int take_options(rguard_host *h, const struct rguard_host_options *given,
     o->heartbeat_ms = o->heartbeat_ms != 0 ? o->heartbeat_ms : RGUARD_HEARTBEAT_MS;
     o->max_entry_bytes = o->max_entry_bytes != 0 ? o->max_entry_bytes : RGUARD_ENTRY_BYTES;
     o->group_log_bytes = o->group_log_bytes != 0 ? o->group_log_bytes : GROUP_LOG_BYTES;
-    /* The trunk takes any length: it copies what was written under other options. */
+    /* The shared log takes records of any length, because it copies those that were written
+     * under other options. */
     h->node.opt = (struct rguard_replica_options){.dir = h->log_dir,
                                                   .loop = o->loop,
                                                   .election_ms = o->election_ms,
@@ -95,7 +100,7 @@ static int open_channel(rguard_host *h, char *errmsg, size_t cap)
     if (getrandom(&node->nonce, sizeof node->nonce, 0) != (ssize_t)sizeof node->nonce) {
         return rguard__fail(errmsg, cap, -EIO, "out of randomness");
     }
-    node->nonce = (node->nonce & ~UINT64_C(1)) | 2; /* as a replica's */
+    node->nonce = (node->nonce & ~UINT64_C(1)) | 2; /* It has the form of a replica's nonce. */
     struct rguard_channel_config config = {
         .id = o->id,
         .nonce = node->nonce,
@@ -182,7 +187,7 @@ static void on_idle_closed(uv_handle_t *idle)
         n->up = false;
         rguard__outbox_flush(n);
     }
-    rguard__host_notice_close(h); /* before its descriptors go */
+    rguard__host_notice_close(h); /* This comes first: the datagrams name the channel's sockets. */
     h->node.net->close(h->node.channel, on_channel_closed, h);
 }
 
@@ -199,7 +204,7 @@ int rguard_host_close(rguard_host *h, void (*cb)(void *user), void *user)
     return 0;
 }
 
-/* ---- a look inside --------------------------------------------------------------------------- */
+/* ---- statistics ------------------------------------------------------------------------------ */
 
 int rguard_host_info(const rguard_host *h, struct rguard_host_info *out)
 {
@@ -221,10 +226,10 @@ int rguard_host_info(const rguard_host *h, struct rguard_host_info *out)
     return 0;
 }
 
-/* A replica comes onto the host, and goes: its options and its seams. */
+/* ---- admitting a replica: its options and its seams ------------------------------------------ */
 
-#define DIGEST_RING 512u
-#define MOST_FEEDS  8u
+#define DIGEST_RING 512u /* Each group remembers this many digests. */
+#define MOST_FEEDS  8u   /* This many groups may send a snapshot to one peer at a time. */
 
 static int open_log(void *user, const char *dir, const struct rguard_wal_options *options,
                     rguard_wal **out, struct rguard_wal_report *report)
@@ -275,6 +280,7 @@ static void die(void *user)
 static void release(void *user)
 {
     struct group *g = user;
+    RGUARD_ASSERT(g->works == 0 && g->host->n_groups > 0);
     FOR_EACH_NEIGHBOUR (n, g->host) {
         rguard__peer_drop(g, n);
     }
@@ -285,6 +291,7 @@ static void release(void *user)
     free(g);
 }
 
+/* Overwrites the replica's options that the host decides. */
 static void impose(const struct group *g, struct rguard_replica_options *o)
 {
     const struct rguard_host_options *host = &g->host->opt;
@@ -356,7 +363,7 @@ int rguard__host_admit(struct rguard_replica_options *o, struct rguard_seams *se
     return 0;
 }
 
-/* ---- what it has to share -------------------------------------------------------------------- */
+/* ---- what replicas share --------------------------------------------------------------------- */
 
 const char *rguard__top_dir(const struct rguard_node *node)
 {
@@ -382,14 +389,16 @@ void rguard__count_feed(const struct rguard_node *node, uint64_t peer, bool begi
     }
 }
 
-/* A host's directory.
+/* ---- the directory --------------------------------------------------------------------------- */
+
+/* A host's directory has:
  *
- *     log/                  the trunk: entries and votes of all groups
- *     groups/ID/            the snapshots of one
- *     groups/ID.deleted/    the same, on their way out
+ *     log/                  the shared log, with the entries and votes of all groups
+ *     groups/ID/            the snapshots of one group
+ *     groups/ID.deleted/    the same, while the group is being deleted
  *
- * Invariant: a group is deleted from the moment at which its folder has that name. Whoever finds
- * such a folder finishes the job. */
+ * Invariant: a group counts as deleted from the moment its folder is renamed. Whoever finds such
+ * a folder finishes the deletion. */
 
 #define DELETED ".deleted"
 
@@ -411,6 +420,7 @@ static int make_dir(const char *path)
     return mkdir(path, 0700) == 0 || errno == EEXIST ? 0 : -errno;
 }
 
+/* Returns the path of the folder of @group, from malloc(), or NULL. */
 static char *group_dir(const rguard_host *h, uint64_t group)
 {
     char path[PATH_MAX];
@@ -430,6 +440,7 @@ static int remove_one(const char *path, const struct stat *st, int kind, struct 
     return remove(path);
 }
 
+/* Finishes the deletion of @group, if one was begun. */
 static int finish_deletion(rguard_host *h, uint64_t group)
 {
     char path[PATH_MAX], groups[PATH_MAX];
@@ -457,7 +468,7 @@ int rguard_host_delete_group(rguard_host *h, uint64_t group)
     }
     int rv = rename(path_of(h, group, "", from), path_of(h, group, DELETED, to)) == 0 ? 0 : -errno;
     rv = rv == -ENOENT ? make_dir(to) : rv;
-    rguard__pass_soon(h); /* convoys may wait for what is flushed here */
+    rguard__pass_soon(h); /* Message batches may be waiting for what is flushed here. */
     return rv != 0 ? rv : finish_deletion(h, group);
 }
 
@@ -475,13 +486,14 @@ static int open_groups(rguard_host *h)
         rv = strcmp(suffix, DELETED) == 0 ? finish_deletion(h, group) : 0;
     }
     closedir(d);
-    rv = rv != 0 ? rv : rguard__sync_dir_at(AT_FDCWD, path); /* no such folder comes back */
+    rv = rv != 0 ? rv : rguard__sync_dir_at(AT_FDCWD, path); /* No deleted folder may come back. */
     return rv != 0 ? rv : rguard__sync_dir_at(AT_FDCWD, h->opt.dir);
 }
 
 /* ---- opening --------------------------------------------------------------------------------- */
 
-/* Only in an empty directory: -ENOTEMPTY. */
+/* Creates the log's folder if it is missing. Returns -ENOTEMPTY if the directory has other files
+ * then. */
 static int make_log_dir(const rguard_host *h)
 {
     int rv = 0;

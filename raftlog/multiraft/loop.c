@@ -1,17 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What makes the groups go. In each pass of the loop in which anything has happened:
+/* Drives the groups. In each loop step in which anything has happened:
  *
- *     1. the log says what has become durable
- *     2. each group on the agenda hears of that, of its timers and of its new peers
- *     3. what all of them have sent leaves in convoys, and what they have appended in one write
+ *     1. the shared log reports what has become durable
+ *     2. each group on the ready list is told of that, of its timers and of its new peers
+ *     3. what the groups have sent leaves in batches, and what they have appended in one write
  *
- * And at each heartbeat every group that does not rest gets its tick. */
+ * At each heartbeat every group that is not quiesced gets its tick. */
 #include "raftlog/multiraft/multiraft.h"
 
 #include <sys/param.h>
 
-/* ---- a pass ---------------------------------------------------------------------------------- */
+/* ---- a loop step ----------------------------------------------------------------------------- */
 
+/* Tells @g that the connections to its new peers are up. */
 static void greet(struct group *g)
 {
     const unsigned set = g->to_greet & g->peers;
@@ -23,7 +24,8 @@ static void greet(struct group *g)
     }
 }
 
-/* Returns when its next timer is due; UINT64_MAX: it has none. */
+/* Delivers the pending events of @g. Returns when its next timer is due, or UINT64_MAX if it has
+ * none. */
 static uint64_t serve(struct group *g, uint64_t now)
 {
     uint64_t next = UINT64_MAX;
@@ -45,15 +47,17 @@ static uint64_t serve(struct group *g, uint64_t now)
     return next;
 }
 
+/* Completes the close of @g, once none of its jobs is on a worker. */
 static void finish(struct group *g)
 {
     rguard__outbox_cancel(g);
     if (g->works == 0) {
-        g->closed(g->closed_user); /* releases it */
+        g->closed(g->closed_user); /* This frees the group. */
     }
 }
 
-/* Those that come onto it meanwhile are for the next pass. */
+/* Serves the groups on the ready list, and returns when the next timer is due. Groups that join
+ * the list meanwhile wait for the next step. */
 static uint64_t work_off_agenda(rguard_host *h, uint64_t now)
 {
     uint64_t next = UINT64_MAX;
@@ -89,7 +93,7 @@ void rguard__host_pass(uv_idle_t *idle)
     uint64_t next = work_off_agenda(h, now);
     send_convoys(h);
     rguard__shared_process(h->shared);
-    send_convoys(h); /* the write may be done already */
+    send_convoys(h); /* The write may be done already. */
 
     const int ms = rguard__shared_timeout_ms(h->shared);
     next = ms >= 0 ? MIN(next, now + (uint64_t)ms) : next;
@@ -118,7 +122,8 @@ static void tick_groups(rguard_host *h)
             g->events.timer(g->events.user, RGUARD_TIMER_TICK);
         }
     }
-    /* Of enquiries to one stranger only the first is made: everybody is the first in turn. */
+    /* Of several membership queries to one unknown host only the first is sent. So the list
+     * rotates, and each group is first in turn. */
     struct group *first = TAILQ_FIRST(&h->groups);
     if (first != NULL) {
         TAILQ_REMOVE(&h->groups, first, all);

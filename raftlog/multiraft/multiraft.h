@@ -1,17 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The host of many groups. It stands behind the seams of each replica: for a log it hands out a lane
- * of its own (shared.h), for a channel a struct group. It knows no replica. From the top down:
+/* The multi-Raft host runs many groups in one process. It implements the seams of each replica:
+ * the log is the group's share of one shared log (shared.h), and the channel is a struct group.
+ * The host knows nothing of replica/.
  *
- *     host.c, admit.c      its life; a replica comes and goes
- *     pass.c               once in each pass of the loop, and at each heartbeat: begin here
- *     group.c, inbox.c     what a replica calls; what other hosts send
- *     last_words.c         one notice for all groups
- *     rest.c               idle groups
- *     outbox.c, convoy.c   messages wait, and leave together; their bytes
- *     roster.c             the other hosts, and the groups that have something to do
- *     directory.c          the files
+ *     host.c        opens and closes the host, admits replicas, and keeps the directory
+ *     loop.c        runs the groups in each loop step and at each heartbeat: begin here
+ *     group.c       is the channel that a replica calls
+ *     transport.c   tracks the other hosts, and sends and receives batches of messages
+ *     quiesce.c     stops the ticks of idle groups
+ *     handover.c    hands over all groups with one datagram
  *
- * Invariant: no replica is entered from a call that a replica has made. */
+ * Invariant: the host never calls into a replica from within a call that a replica has made. */
 #ifndef RGUARD_RAFTLOG_MULTIRAFT_H
 #define RGUARD_RAFTLOG_MULTIRAFT_H
 
@@ -25,75 +24,87 @@
 #include <sys/queue.h>
 #include <uv.h>
 
-#define NEIGHBOURS RGUARD_CHANNEL_MAX_PEERS
+#define NEIGHBOURS RGUARD_CHANNEL_MAX_PEERS /* A host talks to at most this many others. */
 
-/* Another host, on which a group of this one has a member. */
+/* A neighbour is another host on which some group of this host has a member. */
 struct neighbour
 {
     rguard_host *host;
-    uint64_t id; /* 0: this place is free */
-    unsigned place, bit;
-    unsigned groups; /* that have it for a peer */
-    unsigned feeds;  /* those that are sending it a snapshot */
+    uint64_t id;         /* This is 0 if the slot is free. */
+    unsigned place, bit; /* These are its index in host->neighbours, and 1 shifted left by that. */
+    unsigned groups;     /* This many groups have it as a peer. */
+    unsigned feeds;      /* This many groups are sending it a snapshot. */
     char address[RGUARD_MAX_ADDRESS];
-    uint64_t addressed_ms;
-    bool up; /* the link to it */
-    bool said_plain;
+    uint64_t addressed_ms; /* The address was last set at this time. */
+    bool up;               /* True while the connection to it is up. */
+    bool said_plain; /* True once it was logged that the peer is a plain replica, not a host. */
 
-    uint64_t boot, serial_in; /* of its last convoy */
-    unsigned silent_beats;
+    /* These are the boot nonce and the serial number of its last message batch. */
+    uint64_t boot, serial_in;
+    unsigned silent_beats; /* This many heartbeats have passed since that batch. */
 
+    /* These batches wait to be sent, and are being sent. */
     TAILQ_HEAD(convoys, convoy) waiting, leaving;
-    size_t queued; /* bytes in both */
-    uint64_t serial_out;
+    size_t queued;       /* Both lists together take this many bytes. */
+    uint64_t serial_out; /* This is the last serial number used. */
 };
 
-/* Sets of neighbours are made of their bits. */
+/* A group is the host's side of one replica, and that replica's channel. Its sets of neighbours
+ * are masks of neighbour.bit. */
 struct group
 {
+    /* This comes first, so that the channel can be cast to the group. */
     struct rguard_channel base;
     rguard_host *host;
     uint64_t id, nonce;
     struct rguard_channel_events events;
-    rguard_wal *lane;
+    rguard_wal *lane; /* This is the group's share of the shared log. */
     char *dir;
-    TAILQ_ENTRY(group) all, agenda;
+    TAILQ_ENTRY(group) all, agenda; /* These link it into host->groups and host->agenda. */
     bool started, closing;
-    unsigned works;
+    unsigned works; /* This many of its jobs are on worker threads. */
     void (*closed)(void *user);
     void *closed_user;
 
+    /* These are the sets of its peers, and of those that it is sending a snapshot to. */
     unsigned peers, fed;
-    uint64_t nonces[NEIGHBOURS]; /* of its replicas there; 0: not heard */
+    /* These are the boot nonces of its replicas on each neighbour; 0 until one is heard. */
+    uint64_t nonces[NEIGHBOURS];
 
-    /* What it has to do. */
+    /* These say that it is on the host's ready list, that it wants the next tick, and that its
+     * log has completed a write. */
     bool listed, ticks, stored;
-    unsigned to_greet;
-    uint64_t due_ms[RGUARD_TIMER_COUNT]; /* by the host's clock; 0: not armed */
+    unsigned to_greet; /* The replica is yet to be told that the connections to this set are up. */
+    /* Each timer is due at this time on the host's clock; 0 if not armed. */
+    uint64_t due_ms[RGUARD_TIMER_COUNT];
 
-    /* rest.c */
-    unsigned calm_beats;
-    unsigned company, answered; /* its followers, or its leader */
-    uint64_t rests_since_ms;    /* 0: it is awake */
-    uint64_t rested_ms;
+    unsigned calm_beats; /* The group has been idle for this many heartbeats (quiesce.c). */
+    /* The first set holds those that it quiesces with: its followers, or its leader. The second
+     * holds the followers that have answered a heartbeat. */
+    unsigned company, answered;
+    uint64_t rests_since_ms; /* It has been quiesced since this time; 0 if it is awake. */
+    uint64_t rested_ms; /* Its clock is behind the host's by this much, from earlier quiescence. */
 };
 
+/* This is the state of one multi-Raft host. */
 struct rguard_host
 {
-    struct rguard_node node; /* with the real channel and the trunk */
+    /* This node has the real channel, and the log that all groups share. */
+    struct rguard_node node;
     struct rguard_host_options opt;
     char log_dir[PATH_MAX];
     struct rguard_shared *shared;
-    int stuck; /* as it was said last */
-    bool said_full;
+    int stuck;      /* This error last kept old segments from being freed, and was logged. */
+    bool said_full; /* True once it was logged that there are too many neighbours. */
     struct neighbour neighbours[NEIGHBOURS];
+    /* These list all open groups, and those that the next loop step has to serve. */
     TAILQ_HEAD(groups, group) groups, agenda;
     size_t n_groups, n_listed, n_resting;
-    uint64_t beats;
-    unsigned round_trip_ms; /* at the last one */
-    uv_idle_t idle;
+    uint64_t beats;         /* This counts the heartbeats. */
+    unsigned round_trip_ms; /* The channel's round trip was this long at the last heartbeat. */
+    uv_idle_t idle; /* This handle runs the next loop step, by calling the function below. */
     uv_idle_cb pass;
-    struct last_words *last_words;
+    struct last_words *last_words; /* This read-only page holds the handover datagrams. */
     uint64_t notices_ignored, stalls;
     void (*closed)(void *user);
     void *closed_user;
@@ -104,44 +115,53 @@ struct rguard_host
 #define FOR_EACH_GROUP(g, h) \
     for (struct group *g = TAILQ_FIRST(&(h)->groups); g != NULL; g = TAILQ_NEXT(g, all))
 
+/* Tells whether @g exists and its replica is running, so that its callbacks may be called. */
 static inline bool takes_events(const struct group *g)
 {
     return g != NULL && g->started && !g->closing;
 }
 
-/* ---- directory.c ----------------------------------------------------------------------------- */
+/* ---- transport.c: neighbours, and the ready list --------------------------------------------- */
 
-/* ---- roster.c -------------------------------------------------------------------------------- */
-
+/* Initialises the host's lists and neighbour slots. */
 void rguard__roster_init(rguard_host *h);
-/* NULL: it is no peer of @g. */
+/* Returns neighbour @id, or NULL if that is no peer of @g. */
 struct neighbour *rguard__peer_of(const struct group *g, uint64_t id);
+/* Makes host @id at @address a peer of @g, and connects to it if it is new. Returns
+ * RGUARD_ETOOBIG if all neighbour slots are taken. */
 int rguard__peer_add(struct group *g, uint64_t id, const char *address);
+/* Notes whether @g is sending a snapshot to @n. */
 void rguard__peer_fed(struct group *g, struct neighbour *n, bool fed);
+/* Removes @n from the peers of @g, if it is among them. */
 void rguard__peer_drop(struct group *g, struct neighbour *n);
+/* Disconnects from @n and frees its slot, if no group uses it and nothing is queued for it. */
 void rguard__neighbour_drop_if_unused(struct neighbour *n);
+/* Schedules a loop step of the host. */
 void rguard__pass_soon(rguard_host *h);
-/* The next pass looks at it; the second call also sees to it that there is one. */
+/* Puts @g on the ready list, without scheduling a loop step. */
 void rguard__keep_listed(struct group *g);
+/* Puts @g on the ready list, and schedules a loop step. */
 void rguard__enlist(struct group *g);
+/* Takes @g off the ready list, if it is on it. */
 void rguard__unlist(struct group *g);
 
-/* ---- convoy.c -------------------------------------------------------------------------------- */
+/* ---- transport.c: the format of a message batch ---------------------------------------------- */
 
-#define CONVOY_HEAD  8u
-#define MESSAGE_HEAD 24u
+#define CONVOY_HEAD  8u  /* A batch begins with this many bytes. */
+#define MESSAGE_HEAD 24u /* Each message in it begins with this many. */
 
-/* Beside the types of frames. */
+/* A message has one of these types, or the type of the replica's frame that it carries. */
 enum {
-    MESSAGE_ENQUIRY = 0x10000,
-    MESSAGE_ANSWER,
-    MESSAGE_NOTICE,
-    MESSAGE_STRANGER, /* you are no peer of this group */
-    MESSAGE_CLOSED,
-    MESSAGE_REST,
-    MESSAGE_WAKE
+    MESSAGE_ENQUIRY = 0x10000, /* The body is a membership query. */
+    MESSAGE_ANSWER,            /* The body is the reply to one. */
+    MESSAGE_NOTICE,            /* The body is one group's handover message. */
+    MESSAGE_STRANGER,          /* The receiver is no peer of the sender's group. */
+    MESSAGE_CLOSED,            /* The sender's replica has closed. */
+    MESSAGE_REST,              /* The leader has quiesced, and asks the follower to. */
+    MESSAGE_WAKE               /* The sender is awake, and the receiver must be too. */
 };
 
+/* This is one group's message in a batch. @nonce is the boot nonce of the sending replica. */
 struct message
 {
     uint64_t group, nonce;
@@ -150,59 +170,79 @@ struct message
     const uint8_t *body;
 };
 
-/* Returns where the body goes. */
+/* Writes the header of @m at @at, and returns where its body goes. */
 uint8_t *rguard__convoy_put(uint8_t *at, const struct message *m);
-/* Takes the message at *@at. False: there is no whole one before @end. */
+/* Decodes the message at *@at, and advances *@at. Returns false if no complete message lies
+ * before @end. */
 bool rguard__convoy_next(const uint8_t **at, const uint8_t *end, struct message *out);
 
-/* ---- outbox.c -------------------------------------------------------------------------------- */
+/* ---- transport.c: sending -------------------------------------------------------------------- */
 
-/* Of a convoy. */
+/* Returns the largest size that a message batch can have. */
 size_t rguard__outbox_limit(const rguard_host *h);
-/* Its term and vote are durable. */
+/* Tells whether the term and vote of @g are durable, so that its messages may leave. */
 bool rguard__may_speak(const struct group *g);
-/* As send() of a channel. */
+/* Queues a message from @g to @n. It behaves like a channel's send(). */
 int rguard__post(struct group *g, struct neighbour *n, uint32_t type, const struct iovec *iov,
                  int parts, rguard_channel_sent sent, void *user);
-/* To a set of neighbours; nobody hears whether it has left. */
+/* Queues a message for each neighbour in @set, best effort. A loss leaves a gap in the serial
+ * numbers. */
 void rguard__post_to(struct group *g, unsigned set, uint32_t type, const void *body, size_t len);
-/* A convoy leaves, even an empty one. */
+/* Queues an empty batch as the host's heartbeat, unless something is queued for @n already. */
 void rguard__outbox_beat(struct neighbour *n);
+/* Sends the batches for @n whose senders' terms and votes are durable. If the connection is
+ * down, it fails them all. */
 void rguard__outbox_flush(struct neighbour *n);
-/* What it has posted may still leave, but it is told now that it has not. */
+/* Calls the pending send callbacks of @g with RGUARD_ECANCELED. The messages may still leave. */
 void rguard__outbox_cancel(struct group *g);
 
-/* ---- rest.c ---------------------------------------------------------------------------------- */
+/* ---- quiesce.c ------------------------------------------------------------------------------- */
 
+/* Returns the clock of @g in milliseconds. It stands still while the group is quiesced. */
 uint64_t rguard__group_now(const struct group *g);
+/* Wakes @g if it is quiesced, and restarts its count of idle heartbeats. */
 void rguard__wake(struct group *g);
-/* All that rest with @n, as if they had been awake for @ago_ms. */
+/* Wakes all groups that are quiesced together with @n, as if they had been awake for @ago_ms. */
 void rguard__wake_all(struct neighbour *n, uint64_t ago_ms);
-/* At a heartbeat. True: it needs no tick. */
+/* Quiesces or wakes @g as needed; call it at each heartbeat. Returns true if @g is quiesced and
+ * needs no tick. */
 bool rguard__rests(struct group *g);
+/* Counts a heartbeat of silence from @n. After half an election timeout its groups wake. */
 void rguard__rest_count_silence(struct neighbour *n);
+/* Handles a leader's MESSAGE_REST: @g quiesces if it is an idle follower of @by, and otherwise
+ * wakes the leader. */
 void rguard__rest_asked(struct group *g, const struct neighbour *by);
+/* Notes that @g sends a message of @type. Anything but an awake leader's AppendEntries wakes it. */
 void rguard__rest_sends(struct group *g, const struct neighbour *to, uint32_t type);
-/* False: the frame is not worth waking for. */
+/* Notes that @g receives a message of @type, which usually wakes it. Returns false if the
+ * message is to be dropped instead. */
 bool rguard__rest_receives(struct group *g, const struct neighbour *from, uint32_t type);
 
-/* ---- last_words.c ---------------------------------------------------------------------------- */
+/* ---- handover.c ------------------------------------------------------------------------------ */
 
+/* Maps the page for the handover datagrams, and has them sent on a fatal violation. */
 int rguard__host_notice_open(rguard_host *h);
+/* Undoes rguard__host_notice_open(), if that was called. */
 void rguard__host_notice_close(rguard_host *h);
+/* Prepares the handover datagrams anew, and gives the watchdog a copy. */
 void rguard__host_notice_renew(void *host);
-/* The watcher has sent it. */
+/* Counts and logs a stall of the loop, for which the watchdog has sent the handover datagrams. */
 void rguard__host_stalled(void *host);
-/* Async-signal-safe. */
+/* Sends the handover datagram to every neighbour. It is async-signal-safe. */
 void rguard__host_notice_send(const rguard_host *h);
+/* Verifies another host's handover datagram, and tells each group with a peer there that the
+ * peer is gone. */
 void rguard__host_notice_receive(void *host, const uint8_t *bytes, size_t len);
 
-/* ---- group.c, inbox.c, pass.c ---------------------------------------------------------------- */
+/* ---- group.c, transport.c, loop.c ------------------------------------------------------------ */
 
+/* These operations make a struct group a channel. */
 extern const struct rguard_channel_ops rguard__group_ops;
-/* Those that come from other hosts. */
+/* Returns the channel callbacks for all that arrives from other hosts. */
 struct rguard_channel_events rguard__inbox_events(rguard_host *h);
+/* Runs one loop step of the host that owns @idle. */
 void rguard__host_pass(uv_idle_t *idle);
+/* Handles a timer of the host's channel: the heartbeat, or a deadline of the log or of a group. */
 void rguard__host_timer(void *host, enum rguard_timer which);
 
 #endif

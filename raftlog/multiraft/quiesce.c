@@ -1,20 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* An idle group rests: it gets no ticks, and its clock stands still. The heartbeat of the hosts
- * stands for its own. Nothing but progress depends on that: there are no leases.
+/* An idle group is quiesced: it gets no ticks, and its clock stands still. The heartbeat between
+ * the hosts stands in for its own. Only progress depends on that, never safety, because there
+ * are no leases.
  *
- * A leader that has been calm for an election timeout, with answers from every follower, says REST
- * and rests. A follower that is calm rests too; any other says WAKE. A replica wakes when
- *     it has anything to do, or is sent anything
- *     the host of its leader, or of a follower, falls silent, starts anew, or has lost a convoy
+ * A leader that has been idle for an election timeout, with answers from every follower, sends
+ * MESSAGE_REST and quiesces. An idle follower does the same; any other answers MESSAGE_WAKE. A
+ * replica wakes when
+ *     - it has anything to do, or is sent anything
+ *     - the host of its leader, or of a follower, falls silent, restarts, or has lost a batch
  *
- * Invariant: who wakes says WAKE to those that it rested with. So nobody rests alone. */
+ * Invariant: a replica that wakes sends MESSAGE_WAKE to those that it quiesced with, so none
+ * stays quiesced alone. */
 #include "raftlog/multiraft/multiraft.h"
 
 #include <raftguard/testing.h>
 
 #include <sys/param.h>
 
-/* Of an election timeout. Enough for a heartbeat and its answer. */
+/* Returns the number of heartbeats in an election timeout, but at least enough for a heartbeat
+ * and its answer. */
 static unsigned beats(const rguard_host *h)
 {
     return MAX(h->opt.election_ms / h->opt.heartbeat_ms, 4);
@@ -34,6 +38,7 @@ static void wake(struct group *g, uint64_t ago_ms)
         uint64_t rested = rguard__now(&g->host->node) - g->rests_since_ms;
         g->rested_ms += rested - MIN(rested, ago_ms);
         g->rests_since_ms = 0;
+        RGUARD_ASSERT(g->host->n_resting > 0);
         g->host->n_resting--;
         rguard__post_to(g, g->company, MESSAGE_WAKE, NULL, 0);
     }
@@ -54,7 +59,8 @@ void rguard__wake_all(struct neighbour *n, uint64_t ago_ms)
     }
 }
 
-/* In beats, not by the clock: a loop that was busy has not listened. */
+/* Silence is counted in heartbeats, not by the clock, because a loop that was busy has not been
+ * listening. */
 void rguard__rest_count_silence(struct neighbour *n)
 {
     if (++n->silent_beats == beats(n->host) / 2 + 1) {
@@ -71,7 +77,8 @@ void rguard__rest_sends(struct group *g, const struct neighbour *to, uint32_t ty
     }
 }
 
-/* The answer to the last heartbeat may cross the REST. */
+/* An AppendEntries result does not wake the group, because the answer to the last heartbeat may
+ * cross the MESSAGE_REST. */
 bool rguard__rest_receives(struct group *g, const struct neighbour *from, uint32_t type)
 {
     if (type != RAFT_IO_APPEND_ENTRIES_RESULT) {
@@ -82,8 +89,9 @@ bool rguard__rest_receives(struct group *g, const struct neighbour *from, uint32
     return g->rests_since_ms == 0;
 }
 
-/* ---- coming to rest -------------------------------------------------------------------------- */
+/* ---- quiescing ------------------------------------------------------------------------------- */
 
+/* Tells whether @g has nothing to do but heartbeats, and its leader is @leader. */
 static bool is_calm_under(const struct group *g, uint64_t leader)
 {
     return !g->listed && g->works == 0 && g->events.calm(g->events.user) == leader;
@@ -91,6 +99,7 @@ static bool is_calm_under(const struct group *g, uint64_t leader)
 
 static void rest(struct group *g)
 {
+    RGUARD_ASSERT(g->rests_since_ms == 0 && g->host->n_resting < g->host->n_groups);
     g->host->n_resting++;
     g->rests_since_ms = rguard__now(&g->host->node);
 }
@@ -99,7 +108,7 @@ bool rguard__rests(struct group *g)
 {
     const rguard_host *h = g->host;
     if (g->rests_since_ms != 0) {
-        /* A call of the program may have changed it, without a word to the channel. */
+        /* A call by the program may have given the replica work without using the channel. */
         if ((h->beats + g->id) % beats(h) == 0 && g->events.calm(g->events.user) == 0) {
             rguard__wake(g);
         }

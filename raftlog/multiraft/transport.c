@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Whom the host has to attend to: its neighbours, and the groups on the agenda of the next pass. */
+/* The transport between hosts. It tracks the neighbours and the groups that are ready, collects
+ * the groups' messages into one batch for each neighbour, and delivers the batches that arrive.
+ *
+ *     group --post--> waiting --votes are durable--> leaving --> channel --> deliver --> group */
 #include "raftlog/multiraft/multiraft.h"
 
 #include <raftguard/testing.h>
@@ -39,8 +42,8 @@ struct neighbour *rguard__peer_of(const struct group *g, uint64_t id)
     return n != NULL && (g->peers & n->bit) != 0 ? n : NULL;
 }
 
-/* While a host is being moved, group by group, they disagree on where it is. An address that
- * answers stays; others are tried in turn. */
+/* Tells whether to dial @n at @address. While a host is being moved, group by group, the groups
+ * disagree on where it is. An address that answers is kept; otherwise they are tried in turn. */
 static bool tries(const struct neighbour *n, const char *address)
 {
     return n->id == 0 ||
@@ -109,7 +112,7 @@ void rguard__neighbour_drop_if_unused(struct neighbour *n)
     }
 }
 
-/* ---- the agenda ------------------------------------------------------------------------------ */
+/* ---- the ready list -------------------------------------------------------------------------- */
 
 void rguard__pass_soon(rguard_host *h)
 {
@@ -137,18 +140,21 @@ void rguard__unlist(struct group *g)
 {
     if (g->listed) {
         g->listed = false;
+        RGUARD_ASSERT(g->host->n_listed > 0);
         g->host->n_listed--;
         TAILQ_REMOVE(&g->host->agenda, g, agenda);
     }
 }
 
-/* The bytes of a convoy, the one kind of frame that hosts send each other.
+/* ---- the format ------------------------------------------------------------------------------ */
+
+/* A message batch is the only kind of frame that hosts send each other:
  *
- *     convoy  = serial u64, any number of messages
+ *     batch   = serial u64, any number of messages
  *     message = {group u64, nonce u64, type u32, length u32} body
  *
- * The nonce is that of the sending replica: a group that is opened again has had a restart. Serials
- * have a gap wherever something was lost. */
+ * The nonce is that of the sending replica, so a group that is opened again counts as restarted.
+ * The serial numbers have a gap wherever a message was lost. */
 
 uint8_t *rguard__convoy_put(uint8_t *at, const struct message *m)
 {
@@ -172,31 +178,35 @@ bool rguard__convoy_next(const uint8_t **at, const uint8_t *end, struct message 
     return true;
 }
 
-/* What the groups have for one neighbour is collected in convoys, which leave in order, at the end
- * of the pass.
+/* ---- sending --------------------------------------------------------------------------------- */
+
+/* The messages for one neighbour are collected in batches, which leave in order at the end of
+ * the loop step.
  *
- * Invariant: no message leaves before term and vote of its sender are durable. A lone replica waits
- * for the disk; here the convoy does, so that a thousand votes share one write. */
+ * Invariant: no message leaves before the term and vote of its sender are durable. A single
+ * replica waits for the disk. Here the batch waits, so that a thousand votes share one write. */
 
-#define FULL       (64u << 10) /* a convoy of this size takes no more */
-#define MAX_QUEUED (32u << 20) /* for one neighbour */
-#define SHORT      256u        /* heartbeats and votes are taken up to half as much again */
+#define FULL       (64u << 10) /* A batch of this size takes no more messages. */
+#define MAX_QUEUED (32u << 20) /* This many bytes may be queued for one neighbour. */
+/* Messages this short, such as heartbeats and votes, may exceed MAX_QUEUED by half. */
+#define SHORT 256u
 
-/* Somebody wants to hear when a convoy has left. */
+/* A receipt is a sender's callback, which runs when its batch has left. */
 struct receipt
 {
-    struct group *group; /* NULL: not any more */
+    struct group *group; /* This is NULL once the callback has run. */
     rguard_channel_sent sent;
     void *user;
 };
 
+/* A batch collects the messages of many groups for one neighbour. */
 struct convoy
 {
     TAILQ_ENTRY(convoy) link;
     struct neighbour *to;
     uint64_t serial;
-    uint64_t awaits; /* this record of the log */
-    bool sealed;
+    uint64_t awaits; /* It may leave once this record of the shared log is durable. */
+    bool sealed;     /* True once it takes no more messages. */
     uint8_t *bytes;
     size_t len, cap;
     struct receipt *receipts;
@@ -213,9 +223,11 @@ bool rguard__may_speak(const struct group *g)
     return rguard__lane_promised(g->lane) <= rguard__shared_durable(g->host->shared);
 }
 
-/* ---- in -------------------------------------------------------------------------------------- */
+/* ---- queueing -------------------------------------------------------------------------------- */
 
-/* A gap in the serials stands where a message was lost: behind all that were posted before it. */
+/* Returns the batch that takes the next message for @n, or NULL if memory is short. After a lost
+ * message it starts a new one, so that the gap in the serial numbers follows all that was queued
+ * before. */
 static struct convoy *open_convoy(struct neighbour *n)
 {
     struct convoy *c = TAILQ_LAST(&n->waiting, convoys);
@@ -254,6 +266,7 @@ static bool make_room(struct convoy *c, size_t len)
     return true;
 }
 
+/* Returns the error with which a message of @len bytes for @n is refused, or 0. */
 static int refusal(const struct neighbour *n, size_t len)
 {
     if (n == NULL || !n->up) {
@@ -285,6 +298,7 @@ int rguard__post(struct group *g, struct neighbour *n, uint32_t type, const stru
         at = iov[i].iov_len > 0 ? mempcpy(at, iov[i].iov_base, iov[i].iov_len) : at;
     }
     c->len += MESSAGE_HEAD + m.len;
+    RGUARD_ASSERT(c->len <= c->cap && !c->sealed);
     n->queued += MESSAGE_HEAD + m.len;
     if (sent != NULL) {
         c->receipts[c->n_receipts++] = (struct receipt){g, sent, user};
@@ -312,9 +326,9 @@ void rguard__outbox_beat(struct neighbour *n)
     }
 }
 
-/* ---- out ------------------------------------------------------------------------------------- */
+/* ---- flushing -------------------------------------------------------------------------------- */
 
-/* @only NULL: everybody. */
+/* Runs the pending callbacks of batch @c: those of group @only, or all if that is NULL. */
 static void tell(struct convoy *c, const struct group *only, int status)
 {
     for (size_t i = 0; i < c->n_receipts; i++) {
@@ -329,16 +343,18 @@ static void tell(struct convoy *c, const struct group *only, int status)
 static void on_left(void *user, int status)
 {
     struct convoy *c = user;
+    RGUARD_ASSERT(c->to->queued >= sizeof *c + c->len);
     c->to->queued -= sizeof *c + c->len;
     TAILQ_REMOVE(&c->to->leaving, c, link);
     tell(c, NULL, status);
-    rguard__pass_soon(c->to->host); /* they may have appended something */
+    rguard__pass_soon(c->to->host); /* The callbacks may have appended entries. */
     free(c->receipts);
     free(c);
 }
 
 static void send_off(struct neighbour *n, struct convoy *c)
 {
+    RGUARD_ASSERT(!n->up || c->awaits <= rguard__shared_durable(n->host->shared));
     const struct rguard_node *node = &n->host->node;
     uint8_t head[CONVOY_HEAD];
     const struct iovec iov[] = {{head, sizeof head}, {c->bytes, c->len}};
@@ -353,7 +369,7 @@ static void send_off(struct neighbour *n, struct convoy *c)
     }
 }
 
-/* One that has to wait is sealed, or later votes could keep it for ever. */
+/* The last batch is sealed even if it has to wait, or later votes could hold it back for ever. */
 void rguard__outbox_flush(struct neighbour *n)
 {
     struct convoy *c = TAILQ_LAST(&n->waiting, convoys);
@@ -382,16 +398,16 @@ void rguard__outbox_cancel(struct group *g)
     }
 }
 
-/* What comes from other hosts goes to the groups that it is for. A group that is not open here is
- * silent, like a node that is down. */
+/* ---- receiving ------------------------------------------------------------------------------- */
+
+/* Each message goes to the group that it names. A group that is not open here stays silent, like
+ * a node that is down. */
 
 static struct group *find(const rguard_host *h, uint64_t id)
 {
     struct group *g = rguard__lane_owner(h->shared, id);
     return takes_events(g) ? g : NULL;
 }
-
-/* ---- convoys --------------------------------------------------------------------------------- */
 
 static void from_peer(struct group *g, const struct neighbour *n, const struct message *m)
 {
@@ -439,6 +455,8 @@ static void deliver(const struct neighbour *n, const struct message *m)
     }
 }
 
+/* Notes a batch from @n. If @n has restarted or a batch was lost, the groups quiesced with it
+ * wake. */
 static void hear(struct neighbour *n, uint64_t serial)
 {
     const struct rguard_node *node = &n->host->node;
@@ -503,7 +521,7 @@ static void on_stranger(void *user, uint64_t id)
     }
 }
 
-/* ---- enquiries between hosts that are no neighbours: one message, and one back --------------- */
+/* ---- membership queries between hosts that are not neighbours: one message each way ---------- */
 
 static struct group *addressee(const rguard_host *h, const uint8_t *body, size_t len,
                                struct message *m)

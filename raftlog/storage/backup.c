@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Taking a backup: the newest snapshot and the entries behind it, as the node would load them after
- * a crash at this moment. The node knows nothing of it (wal/repair/still.c).
+/* Takes a backup, and reads and writes its format. A backup holds the newest snapshot and the
+ * entries after it, as the node would load them after a crash at this moment. The running node
+ * is not involved (wal/repair/live_read.c).
  *
- * Invariant: a file that bears its name is complete, and has been read back. */
+ * Invariant: a file that has its final name is complete, and has been read back. */
 #include "raftlog/storage/backup_file.h"
 
 #include <raftguard/crc32c.h>
@@ -19,12 +20,14 @@
 #include <time.h>
 #include <unistd.h>
 
-#define ATTEMPTS 8 /* a race with the node looks like damage, but does not stay */
+/* The open is tried this often, because a race with the running node looks like damage. */
+#define ATTEMPTS 8
 
+/* The source is the directory that is being backed up. */
 struct source
 {
     rguard_wal *wal;
-    struct raft_snapshot *snapshot; /* NULL: the log has everything */
+    struct raft_snapshot *snapshot; /* This is NULL if the log begins at index 1 and needs none. */
     struct rguard_snapshot_reader reader;
     struct rguard_backup_info info;
 };
@@ -36,7 +39,8 @@ static void source_close(struct source *s)
     (void)rguard_wal_close(s->wal);
 }
 
-/* A snapshot from the leader may not have taken the place of the log yet. */
+/* Makes the backup begin at the source's snapshot. If that came from the leader and has not
+ * replaced the log yet, the log is left out. */
 static void begin_at_snapshot(struct source *s)
 {
     struct rguard_backup_info *i = &s->info;
@@ -51,7 +55,7 @@ static void begin_at_snapshot(struct source *s)
     }
 }
 
-/* It is to be closed in any case. */
+/* Opens the log and the newest snapshot in @dir. Close the source even after an error. */
 static int source_open(struct source *s, const char *dir, char *errmsg, size_t cap)
 {
     struct rguard_wal_report report = {.size = sizeof report};
@@ -106,7 +110,7 @@ static int copy_entry(struct rguard_backup *b, rguard_wal *wal, uint64_t index)
     return rv;
 }
 
-/* Closes @fd. */
+/* Writes the whole backup to @fd, syncs it, and closes @fd. */
 static int copy_all(struct source *s, int fd)
 {
     struct rguard_backup b = {
@@ -126,14 +130,14 @@ static int copy_all(struct source *s, int fd)
     if (rv == 0 && (fflush(b.file) != 0 || fsync(fd) != 0)) {
         rv = -errno;
     }
-    (void)posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED); /* it is read back from the device */
+    (void)posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED); /* The check must read from the device. */
     return fclose(b.file) != 0 && rv == 0 ? -errno : rv;
 }
 
 static int give_name(const char *draft, const char *file)
 {
     int rv = renameat2(AT_FDCWD, draft, AT_FDCWD, file, RENAME_NOREPLACE);
-    if (rv != 0 && errno == EINVAL) { /* NFS, for one */
+    if (rv != 0 && errno == EINVAL) { /* Some file systems, such as NFS, lack RENAME_NOREPLACE. */
         rv = rename(draft, file);
     }
     return rv == 0 ? rguard__sync_name(file) : -errno;
@@ -191,24 +195,27 @@ int rguard_backup_save(const char *dir, const char *file, struct rguard_backup_i
     return 0;
 }
 
-/* The format of a backup. It is made of pieces, each followed by the CRC32C of all pieces so far:
+/* ---- the format ------------------------------------------------------------------------------ */
+
+/* A backup is made of pieces, each followed by the CRC32C of all pieces so far:
  *
  *     [magic "RGBACKUP", version u64]
  *     [cluster, node, time, index, term and bytes of the snapshot, last index and term: u64 each]
  *     [form of the state]                          in version 2, written only if it is not plain
  *     [1 MiB of the state] ... [its rest]
- *     [term u64, type u32, length u32] [data]      for each entry behind the snapshot
+ *     [term u64, type u32, length u32] [data]      for each entry after the snapshot
  *
  * It is valid if and only if every CRC matches, terms never fall, every command's envelope is
- * intact, and the file ends behind the last entry. No length is used before its CRC is checked. */
+ * intact, and the file ends after the last entry. No length is used before its CRC is checked. */
 
 #define MAGIC       0x50554b4341424752ULL
-#define PLAIN       1u /* versions */
-#define WITH_FORM   2u
+#define PLAIN       1u /* This format version has no form. */
+#define WITH_FORM   2u /* This format version has one. */
 #define STATE_PIECE (1u << 20)
 
 static size_t state_piece(const struct rguard_backup *b, uint64_t at)
 {
+    RGUARD_ASSERT(at <= b->info.snapshot_bytes);
     uint64_t rest = b->info.snapshot_bytes - at;
     return rest < STATE_PIECE ? rest : STATE_PIECE;
 }
@@ -355,7 +362,7 @@ static int get_state(struct rguard_backup *b, const struct rguard_backup_sink *s
     return rv;
 }
 
-/* @e becomes the entry behind it, without data. */
+/* Reads the header of the entry that follows @e into @e. Its data is not read yet. */
 static int get_next(struct rguard_backup *b, struct rguard_wal_record *e)
 {
     uint8_t head[16];

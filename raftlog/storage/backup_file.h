@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A backup file, written and read from front to back. */
+/* A backup file is written and read from front to back. backup.c shows the format. */
 #ifndef RGUARD_RAFTLOG_BACKUP_FILE_H
 #define RGUARD_RAFTLOG_BACKUP_FILE_H
 
@@ -9,22 +9,25 @@
 
 #include <stdio.h>
 
-#define RGUARD_BACKUP_MAX_ENTRY (256u << 20) /* the most that a log takes */
+#define RGUARD_BACKUP_MAX_ENTRY (256u << 20) /* No log takes a larger entry. */
 
+/* This is a backup file that is being written or read. */
 struct rguard_backup
 {
     FILE *file;
-    uint64_t left; /* bytes that have not been read */
-    uint32_t crc;  /* of the pieces so far */
+    uint64_t left; /* This many bytes have not been read yet. */
+    uint32_t crc;  /* This is the CRC32C of all pieces so far. */
     struct rguard_backup_info info;
-    struct rguard_form form; /* of the state */
+    struct rguard_form form; /* This is the layout of the snapshot's data. */
 };
 
-/* b->info and the @state that it tells of; then each entry. */
+/* Writes b->info, and then the snapshot's data, which it reads from @state. */
 int rguard__backup_put_head(struct rguard_backup *b, rguard_stream *state);
+/* Writes the next entry. Call it after the head, for each entry in order. */
 int rguard__backup_put_entry(struct rguard_backup *b, const struct rguard_wal_record *entry);
 
-/* Gets what has been verified, for the time of the call. An error ends the reading. */
+/* A sink receives each piece of a backup once it is verified. The piece is valid only during the
+ * call. An error from the sink ends the reading. */
 struct rguard_backup_sink
 {
     void *user;
@@ -32,14 +35,14 @@ struct rguard_backup_sink
     int (*entry)(void *user, const struct rguard_wal_record *entry);
 };
 
-/* All of b->file, which has b->left bytes. @sink may be NULL. */
+/* Reads and verifies all of b->file, which has b->left bytes. @sink may be NULL. */
 int rguard__backup_read(struct rguard_backup *b, const struct rguard_backup_sink *sink);
-/* The same by name; it fills @b. */
+/* Opens @path, reads it like rguard__backup_read(), and fills @b. */
 int rguard__backup_read_file(struct rguard_backup *b, const char *path,
                              const struct rguard_backup_sink *sink, char *errmsg, size_t cap);
-/* As much as the caller has room for. */
+/* Copies as much of @info into @out as out->size allows. @out may be NULL. */
 void rguard__backup_tell(struct rguard_backup_info info, struct rguard_backup_info *out);
-/* Makes the name of @path durable. */
+/* Makes the name of @path durable, by syncing the directory that holds it. */
 int rguard__sync_name(const char *path);
 
 #endif

@@ -1,15 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A member of a new cluster, made of a backup.
+/* Makes a member of a new cluster from a backup.
  *
- * Commands keep their indexes. All that spoke of the old cluster, its members and its id, becomes an
- * empty barrier; the new members stand in the snapshot, or in the first entry.
+ * Commands keep their indexes. Every entry about the old cluster, its members or its id, becomes
+ * an empty barrier. The new members are written into the snapshot, or into the first entry.
  *
- *     id of the cluster = {39 random bits, 24 bits of a CRC over these, the backup and the members, 1}
+ *     cluster id = {39 random bits, 24 bits of a CRC over these, the backup and the members, 1}
  *
- * So every restore has an id of its own, and who is given that id makes the same log or is refused.
+ * So every restore has an id of its own, and a member that is given that id either gets the same
+ * log or is refused.
  *
- * Invariant: the file `restoring` is there before any other, and until all others are durable. No
- * node starts beside it. */
+ * Invariant: the file `restoring` exists before any other, and until all others are durable. No
+ * node starts while it exists. */
 #include "raftlog/storage/backup_file.h"
 #include "raftlog/storage/storage.h"
 #include "raftlog/util/address.h"
@@ -28,13 +29,14 @@
 #include <unistd.h>
 
 #define MARK        "restoring"
-#define CHECK_BITS  0x1ffffffULL
-#define QUEUE_BYTES (1u << 20)
+#define CHECK_BITS  0x1ffffffULL /* These bits of the cluster id are not random. */
+#define QUEUE_BYTES (1u << 20)   /* The new log is flushed after this many bytes. */
 
+/* This is the state of one restore. */
 struct restore
 {
     const struct rguard_restore *to;
-    struct rguard_backup backup; /* as it was checked */
+    struct rguard_backup backup; /* This is the result of the first, checking pass over the file. */
     struct raft_configuration conf;
     struct raft_buffer conf_entry;
     uint64_t cluster;
@@ -42,7 +44,7 @@ struct restore
     struct rguard_disk *disk;
     rguard_wal *wal;
     struct rguard_snapshot_writer writer;
-    size_t queued; /* bytes that wait for a flush */
+    size_t queued; /* This many appended bytes wait for a flush. */
 };
 
 bool rguard__half_restored(const char *dir)
@@ -54,6 +56,7 @@ bool rguard__half_restored(const char *dir)
 
 /* ---- the id ---------------------------------------------------------------------------------- */
 
+/* Returns @id with its check bits computed for this backup and these members. */
 static uint64_t with_check(const struct restore *r, uint64_t id)
 {
     uint8_t drawn[12];
@@ -65,6 +68,7 @@ static uint64_t with_check(const struct restore *r, uint64_t id)
 
 static int choose_id(struct restore *r, char *errmsg, size_t cap)
 {
+    RGUARD_ASSERT(r->conf.n > 0);
     const raft_id first = r->conf.servers[0].id;
     uint64_t id = r->to->cluster;
     if ((r->to->id == first) != (id == 0)) {
@@ -96,7 +100,7 @@ static int take_state(void *user, const struct raft_buffer *piece)
 
 static void written(void *data, int status)
 {
-    (void)status; /* the flush tells */
+    (void)status; /* The flush reports any error. */
     free(data);
 }
 
@@ -137,6 +141,8 @@ static int take_entry(void *user, const struct rguard_wal_record *entry)
     return append(r, *entry, RAFT_COMMAND, entry->data, entry->len);
 }
 
+/* Reads @file a second time, into the new directory. Returns -ESTALE if it has changed
+ * meanwhile. */
 static int copy(struct restore *r, const char *file)
 {
     const struct rguard_backup_sink sink = {r, take_state, take_entry};
@@ -197,6 +203,7 @@ static int refuse_file(void *user, const char *name)
     return strcmp(name, "lost+found") == 0 ? 0 : -ENOTEMPTY;
 }
 
+/* Creates the directory, or checks that it is empty, and durably puts `restoring` into it. */
 static int claim(struct restore *r)
 {
     const char *dir = r->to->dir;
@@ -279,13 +286,15 @@ int rguard_backup_restore(const char *file, const struct rguard_restore *to,
     return rv;
 }
 
-/* The members that an operator names for a directory whose node is not running.
+/* ---- lists of peers -------------------------------------------------------------------------- */
+
+/* An operator names the members for a directory whose node is not running:
  *
  *     list = id "=" address { "," id "=" address }
  *
- * No name is looked up: the machines may not exist yet. */
+ * No name is looked up, because the machines may not exist yet. */
 
-/* 0: it has none. */
+/* Returns the id that @item begins with, or 0 if it has none. */
 static uint64_t id_of(const char *item)
 {
     char *end;
@@ -310,7 +319,7 @@ size_t rguard__peers_parse(char *list, struct rguard_peer peers[RGUARD_MAX_MEMBE
         }
         char *address = strchr(item, '=') + 1;
         if (strncmp(address, "localhost:", 10) == 0) {
-            memcpy(address, "127.0.0.1:", 10); /* as rguard-kv spells it */
+            memcpy(address, "127.0.0.1:", 10); /* rguard-kv spells localhost this way too. */
         }
         peers[n] = (struct rguard_peer){id, address};
     }

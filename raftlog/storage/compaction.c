@@ -1,22 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* When a snapshot is due, and how much of the log is kept in front of it.
+/* Log compaction: when a snapshot is due, how it is stored, and how much of the log is kept.
  *
- *     ... gone | kept: half of the room | newest snapshot | since then: the room, then the next one is due
+ *     dropped | trailing entries | newest snapshot | new entries | next snapshot is due
+ *               half the budget                      the budget
  *
- * Memory and disk follow the size of the state, not its history: the room is half of the state and
- * 16 MiB. An entry takes its bytes and 128 more, for its records in memory. At most 64 MiB are kept
- * in front of a snapshot. Options that count entries come on top.
+ * Memory and disk follow the size of the state, not its history: the log's budget is 16 MiB plus
+ * half the state. An entry counts with its bytes plus 128, for its records in memory. At most 64
+ * MiB of trailing entries are kept. Options that count entries apply as well.
  *
- * On a disk that has no room for that, both are half as long, or a quarter, and only the newest
- * snapshot is kept (snapshot_put.c).
+ * If the disk lacks the space for that, the budget is halved or quartered, and only the newest
+ * snapshot is kept.
  *
- * A leader keeps more, up to four times the room, for a peer that is there and still lacks it: who
- * has loaded a snapshot needs what was written meanwhile, or it would be sent the next one, for
- * ever.
+ * A leader keeps more, up to four times the budget, for a live peer that still lacks it. A peer
+ * that has loaded a snapshot needs the entries written meanwhile. Without them it would be sent
+ * one snapshot after another.
  *
- * Invariant: the entry at a snapshot's index stays in the log. To libraft and to snapshot_put.c
- * nothing kept means that the snapshot has come from a leader and replaces the log, with whatever
- * was acknowledged behind it. */
+ * Invariant: the entry at a snapshot's index stays in the log. Zero trailing entries mean, to
+ * libraft and to trim_log(), that the snapshot came from a leader and replaces the log,
+ * including any later entries that were acknowledged. */
 #include "raftlog/storage/snapshot.h"
 #include "raftlog/storage/storage.h"
 
@@ -28,18 +29,19 @@
 #include <limits.h>
 #include <sys/param.h>
 
-#define ENTRY_BYTES   128u
-#define LEAST_ROOM    (16u << 20)
-#define MOST_KEPT     (64u << 20)
-#define FOR_PEERS     4u         /* times the room */
-#define SEGMENT       (8u << 20) /* of the log, by default */
-#define RESERVE       (1u << 20)
-#define SHED          512u /* entries that a turn frees, beyond twice those it has applied */
-#define PAUSE_MS      1000u
-#define LONGEST_PAUSE 60000u
-#define PATIENCE_MS   10000u /* with a peer that says nothing ... */
-#define LOADING_MS    60000u /* ... or that has been sent a snapshot */
+#define ENTRY_BYTES   128u        /* An entry counts this much more than its data. */
+#define LEAST_ROOM    (16u << 20) /* This is the log's budget for an empty state. */
+#define MOST_KEPT     (64u << 20) /* Trailing entries take at most this much. */
+#define FOR_PEERS     4u          /* A leader keeps this many budgets for a lagging peer. */
+#define SEGMENT       (8u << 20)  /* This is the default size of a log segment. */
+#define RESERVE       (1u << 20)  /* At most this much is held back from commands. */
+#define SHED          512u /* A loop step frees this many entries, plus two for each one applied. */
+#define PAUSE_MS      1000u  /* The first failed snapshot is followed by this pause. */
+#define LONGEST_PAUSE 60000u /* The pause doubles up to this many milliseconds. */
+#define PATIENCE_MS   10000u /* A silent peer counts as live for this long. */
+#define LOADING_MS    60000u /* A peer that was sent a snapshot counts as live for this long. */
 
+/* Returns the log's budget: the bytes by which it may grow before a snapshot is due. */
 static uint64_t room(const struct rguard_storage *st)
 {
     uint64_t least = st->node->seams.log_room != 0 ? st->node->seams.log_room : LEAST_ROOM;
@@ -48,6 +50,7 @@ static uint64_t room(const struct rguard_storage *st)
                : (least + st->compaction.state_bytes / 2) >> st->compaction.tight;
 }
 
+/* Returns how many bytes of trailing entries are kept. */
 static uint64_t kept(const struct rguard_storage *st)
 {
     return room(st) / 2 < MOST_KEPT ? room(st) / 2 : MOST_KEPT;
@@ -58,7 +61,7 @@ static uint64_t segment_bytes(const struct rguard_storage *st)
     return st->node->opt.wal_segment_bytes != 0 ? st->node->opt.wal_segment_bytes : SEGMENT;
 }
 
-/* Two segments: the one that is being written, and the next one. */
+/* The two segments are the one that is being written and the next one. */
 uint64_t rguard__compaction_needs(const struct rguard_storage *st, uint64_t state)
 {
     return LEAST_ROOM + state / 2 + state + 2 * segment_bytes(st);
@@ -70,8 +73,8 @@ uint64_t rguard__disk_room(const struct rguard_storage *st)
     return d->ops->room != NULL ? d->ops->room(d) : UINT64_MAX;
 }
 
-/* What has no place yet needs one more segment, beside the rest of a snapshot that is being
- * stored. */
+/* Bytes beyond the log's allocated space come from the disk's free space. One more segment is
+ * set aside from that, and the size of a snapshot if one is being stored. */
 uint64_t rguard__log_room(const struct rguard_storage *st, uint64_t most)
 {
     const uint64_t placed = rguard_wal_room(st->node->wal);
@@ -102,6 +105,7 @@ int rguard__compaction_takes(const struct rguard_storage *st, uint64_t bytes)
     return due || rguard__stores_snapshot(r) ? RGUARD_EBUSY : -ENOSPC;
 }
 
+/* Returns the value for compaction.tight on a disk that @needs bytes and has @free bytes. */
 static unsigned tightness(uint64_t needs, uint64_t free)
 {
     return free >= needs || RGUARD_TEST_OFF("tight") ? 0 : free >= needs / 2 ? 1 : 2;
@@ -118,13 +122,13 @@ void rguard__compaction_rest(struct rguard_storage *st)
     raft_set_snapshot_threshold(st->raft, st->node->opt.snapshot_threshold);
 }
 
-/* Members that began together would take each snapshot together, and no majority would be at ease.
- * So the first one after a start comes earlier, by a part of the room that differs from id to
- * id. */
+/* Returns by how many bytes the first snapshot after a start comes early, which differs from id
+ * to id. Otherwise members that started together would take every snapshot together, and a
+ * majority would always be busy at once. */
 static uint64_t head_start(const struct rguard_storage *st)
 {
     uint64_t eighths = (st->node->opt.id - 1) * 3 % 8;
-    /* else the program has said when */
+    /* With a threshold of its own, the program decides when snapshots are taken. */
     bool by_size = st->node->opt.snapshot_threshold == UINT_MAX;
     return st->compaction.phased || !by_size ? 0 : room(st) / 8 * eighths;
 }
@@ -142,7 +146,7 @@ void rguard__compaction_settle(struct rguard_storage *st)
         shed--;
     }
     if (c->bytes + head_start(st) >= room(st)) {
-        raft_set_snapshot_threshold(st->raft, 1); /* after the next entry */
+        raft_set_snapshot_threshold(st->raft, 1); /* libraft takes it after the next entry. */
     }
 }
 
@@ -157,8 +161,8 @@ void rguard__compaction_based(struct rguard_storage *st, const struct raft_snaps
     *c = (struct rguard_compaction){.counted = s->index, .state_bytes = rguard__snapshot_bytes(s)};
 }
 
-/* To write all of the state again and again, where it does not fit, takes the room that the log
- * needs. */
+/* Without a pause, repeated attempts to write a state that does not fit would take the space
+ * that the log needs. */
 void rguard__compaction_failed(struct rguard_storage *st)
 {
     struct rguard_compaction *c = &st->compaction;
@@ -180,8 +184,8 @@ bool rguard__compaction_overdue(const struct rguard_storage *st)
     return st->compaction.bytes / FOR_PEERS >= MAX(room(st), RESERVE);
 }
 
-/* A full disk takes no commands, and libraft no snapshot without one, which may be what makes room.
- * Nothing is gained by another attempt while the state is the same. */
+/* A full disk takes no commands, and libraft takes no snapshot without a new entry, although the
+ * snapshot may be what frees space. Another attempt is pointless while the state is unchanged. */
 void rguard__compaction_tick(struct rguard_storage *st)
 {
     const struct raft *r = st->raft;
@@ -193,7 +197,7 @@ void rguard__compaction_tick(struct rguard_storage *st)
     }
 }
 
-/* How many entries up to @index fit into @bytes; at least one. */
+/* Returns how many entries, counting back from @index, fit into @bytes. It is at least one. */
 static raft_index that_fit(const struct rguard_storage *st, raft_index index, uint64_t bytes)
 {
     raft_index first = index;
@@ -214,7 +218,7 @@ static struct rguard_follower follower(const struct rguard_followers *all, uint6
     return (struct rguard_follower){.peer = peer};
 }
 
-/* The last entry that it has, or will have when it has loaded what it was sent. */
+/* Returns the last index that follower @f has, or will have once it has loaded its snapshot. */
 static raft_index reaches(const struct rguard_storage *st, struct rguard_follower f)
 {
     const struct rguard_progress p = rguard__progress(st->raft, f.peer);
@@ -222,8 +226,8 @@ static raft_index reaches(const struct rguard_storage *st, struct rguard_followe
     return f.given > last ? f.given : last;
 }
 
-/* Libraft's own note of who answers is wiped at every election timeout, and says nothing of a peer
- * that has a snapshot to read, or to load. */
+/* Tells whether follower @f counts as live. libraft's own flag is not enough: it is cleared at
+ * every election timeout, and misses a peer that is busy receiving or loading a snapshot. */
 static bool is_there(const struct rguard_storage *st, struct rguard_follower f)
 {
     const uint64_t now = rguard__now(st->node);
@@ -236,8 +240,8 @@ static bool is_there(const struct rguard_storage *st, struct rguard_follower f)
     return there;
 }
 
-/* The first entry, not before @from, that a peer which is there has to be sent, or that is named to
- * it together with the next one. */
+/* Returns the lowest index from @from on that a live follower has reached, or @index if none is
+ * lower. That entry is needed as prevLogIndex, and the later ones have to be sent. */
 static raft_index needed(struct rguard_storage *st, const struct rguard_followers *all,
                          raft_index from, raft_index index)
 {
@@ -266,7 +270,7 @@ unsigned rguard__compaction_keep(struct rguard_storage *st, raft_index index,
     return (unsigned)(n > peers ? n : peers);
 }
 
-/* The same, of a log that is still on the disk. */
+/* This counts trailing entries as rguard__compaction_keep() does, but in the log on disk. */
 uint64_t rguard__compaction_begin(const struct rguard_storage *st, uint64_t index)
 {
     uint64_t first = rguard_wal_first_index(st->node->wal), begin = index, bytes = 0;
@@ -280,19 +284,22 @@ uint64_t rguard__compaction_begin(const struct rguard_storage *st, uint64_t inde
     return begin;
 }
 
-/* Storing a snapshot, and what goes then: snapshots but the newest two, and the log in front of the
- * older one. On a disk with little room only the newest stays, after it has been read back. */
+/* ---- storing a snapshot ---------------------------------------------------------------------- */
 
-#define MOST_TIGHT 2u /* compaction.c */
+/* Once a snapshot is stored, all but the newest two are removed, and so is the log before the
+ * older one. If disk space is short, only the newest stays, after it has been read back. */
 
-/* ---- room for the next one ------------------------------------------------------------------- */
+#define MOST_TIGHT 2u /* This is the highest value of compaction.tight. */
+
+/* ---- freeing disk space ---------------------------------------------------------------------- */
 
 static uint64_t disk_free(struct rguard_disk *d)
 {
     return d->ops->room != NULL ? d->ops->room(d) : UINT64_MAX;
 }
 
-/* @gently: on the worker, and nobody waits for the room. */
+/* Removes the listed snapshots before index @below. With @gently, each is freed piece by piece;
+ * that is for the worker, when nobody waits for the space. */
 static void drop(struct rguard_disk *d, const struct listing *l, uint64_t below, bool gently)
 {
     int (*remove_file)(struct rguard_disk *, const char *) =
@@ -318,7 +325,8 @@ uint64_t rguard__snapshot_keep_one(struct rguard_disk *d, const struct rguard_wa
     return 0;
 }
 
-/* Nothing in front of the snapshot at @index is needed but a short piece of the log. */
+/* Truncates the log to the trailing entries of the snapshot at @index, which is the only one
+ * kept. */
 static void rely_on(struct rguard_storage *st, uint64_t index)
 {
     uint64_t first = rguard_wal_first_index(st->node->wal);
@@ -350,7 +358,8 @@ void rguard__snapshot_make_room(struct rguard_storage *st, const struct raft_sna
     }
 }
 
-/* For the next attempt, which is made without a new entry if this is the first that has failed. */
+/* Frees space after a snapshot has failed with ENOSPC. @good is the snapshot that was kept, or
+ * 0. After the first such failure the next attempt needs no new entry. */
 static void make_more_room(struct rguard_storage *st, uint64_t good)
 {
     st->compaction.tight = MOST_TIGHT;
@@ -407,7 +416,8 @@ static int check_file(struct rguard_put *p)
     return rv;
 }
 
-/* With an error as @rv, or from here, what there is of the file goes. */
+/* Writes p->bufs, and completes the file after the last ones. If @rv is an error, or one occurs
+ * here, the partial file is deleted. */
 static int store(struct rguard_put *p, int rv)
 {
     if (rv == 0 && p->writer.draft == NULL) {
@@ -447,7 +457,8 @@ static void drop_unloadable(const struct rguard_put *p)
     drop(p->disk, &l, p->snapshot->index, false);
 }
 
-/* Who is reading a file that goes keeps its bytes until it closes it. */
+/* Removes the snapshots that are no longer needed. A reader that has one open can still finish
+ * it. */
 static void drop_older(struct rguard_put *p)
 {
     struct rguard_disk *d = p->disk;
@@ -472,6 +483,7 @@ static void drop_older(struct rguard_put *p)
 
 void rguard__put_write(struct rguard_put *p)
 {
+    RGUARD_ASSERT(p->snapshot != NULL && p->disk != NULL);
     struct rguard_disk *d = p->disk;
     const bool first = p->writer.draft == NULL;
     if (first && p->status == 0) {
@@ -491,9 +503,10 @@ void rguard__put_write(struct rguard_put *p)
 
 /* ---- the log --------------------------------------------------------------------------------- */
 
-/* trailing 0: the snapshot came from the leader and replaces the log. Otherwise the log keeps
- * @trailing entries in front of the OLDER of the two snapshots, so that either can be replayed
- * from, and a member that was away finds records in common (protocol/contacts.c). */
+/* Trims the log after snapshot @s is stored. With @trailing 0, @s came from the leader and
+ * replaces the log. Otherwise the log keeps @trailing entries before the OLDER of the two
+ * snapshots. So it can be replayed from either, and a member that was away finds records in
+ * common (protocol/handshake.c). */
 static int trim_log(struct rguard_storage *st, const struct raft_snapshot *s, unsigned trailing,
                     bool tight, uint64_t retained)
 {
@@ -510,7 +523,7 @@ static int trim_log(struct rguard_storage *st, const struct raft_snapshot *s, un
         return rv;
     }
     rv = rguard_wal_truncate_prefix(st->node->wal, upto - trailing);
-    return rv == RGUARD_EBUSY ? 0 : rv; /* the next snapshot will do it */
+    return rv == RGUARD_EBUSY ? 0 : rv; /* If the log is busy, the next snapshot trims it. */
 }
 
 void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
@@ -518,11 +531,12 @@ void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
 {
     const struct raft_snapshot *s = p->snapshot;
     if (p->status == 0) {
-        rguard__compaction_based(st, s); /* how much is kept follows from its size */
+        rguard__compaction_based(st, s); /* This comes first: the budget follows from its size. */
         st->compaction.tight = p->tight;
         st->unloadable = s->index >= st->unloadable ? 0 : st->unloadable;
     }
     unsigned trailing = p->installs ? 0 : rguard__compaction_keep(st, s->index, f);
+    RGUARD_ASSERT(p->installs || trailing > 0);
     if (p->status == 0 && !st->node->dead) {
         p->log_reset = p->installs;
         p->status = trim_log(st, s, trailing, p->tight > 0, p->retained);

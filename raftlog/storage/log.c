@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Opening a replica's directory. A damaged log is mended if no record is missing, or if the newest
- * snapshot has all that are. Any other damage is left to the peers (replica/healing.c). With
- * nobody to ask it stays as it is, and the node refuses to start. */
+/* Opens a replica's directory, loads it for libraft, and writes term, vote and entries.
+ *
+ * A damaged log is repaired at the open if no record is missing, or if the newest snapshot
+ * covers all that are. Any other damage is left to the peers (replica/repair.c). If there is no
+ * peer to ask, the log stays as it is and the node refuses to start. */
 #include "raftlog/storage/repair.h"
 #include "raftlog/storage/storage.h"
 
@@ -16,7 +18,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-static int open_disk(struct rguard_node *node) /* for snapshots */
+/* Opens node->disk, for snapshots and small files, unless it is open. */
+static int open_disk(struct rguard_node *node)
 {
     return node->disk != NULL ? 0
                               : node->seams.open_disk(node->seams.user, node->opt.dir, &node->disk);
@@ -56,7 +59,7 @@ static bool is_damage(const struct rguard_wal_report *r)
            r->verdict == RGUARD_WAL_UNREADABLE;
 }
 
-/* These two only look. */
+/* Tells whether the damaged directory names a peer that could help. It changes nothing. */
 static bool peers_may_help(struct rguard_node *node)
 {
     bool may =
@@ -65,6 +68,7 @@ static bool peers_may_help(struct rguard_node *node)
     return may;
 }
 
+/* Tells whether the log's damage can be repaired without a peer. It changes nothing. */
 static bool needs_no_help(struct rguard_node *node)
 {
     struct rguard_wal_report look;
@@ -78,6 +82,8 @@ static bool needs_no_help(struct rguard_node *node)
     return mendable;
 }
 
+/* Completes the repair of the open log, and logs it. Returns false if records are missing that
+ * no snapshot covers. */
 static bool mend(struct rguard_node *node, struct rguard_wal_report *report)
 {
     const bool missing = rguard__wal_lack(node->wal).places != 0;
@@ -93,8 +99,9 @@ static bool mend(struct rguard_node *node, struct rguard_wal_report *report)
     return true;
 }
 
-/* Most nodes know their peers, and need not read the log twice. The others change nothing in one
- * that they refuse. */
+/* Opens the log, and sets *@helped if peers can help with any damage. Most nodes know their
+ * peers from the options, and need not read the log twice. The others look first, so that they
+ * change nothing in a log that they refuse. */
 static int open_as_it_is(struct rguard_node *node, struct rguard_wal_report *report, bool *helped)
 {
     struct rguard_wal_report again;
@@ -117,10 +124,11 @@ static int open_as_it_is(struct rguard_node *node, struct rguard_wal_report *rep
     return rv;
 }
 
-/* @report tells of damage, and @rv whether the log could be opened with it. */
+/* Repairs the damage in @report if it can, and otherwise keeps the log open for the peers to
+ * repair. @rv is the result of opening the log with that damage. */
 static int keep_damaged(struct rguard_node *node, struct rguard_wal_report *report, int rv)
 {
-    if (report->verdict == RGUARD_WAL_UNREADABLE) { /* it may be a bad moment of the device */
+    if (report->verdict == RGUARD_WAL_UNREADABLE) { /* A read error may be transient. */
         close_log(node);
         rv = open_damaged(node, false, report);
     }
@@ -135,14 +143,15 @@ static int keep_damaged(struct rguard_node *node, struct rguard_wal_report *repo
     }
     char *advice = rv != 0 ? report->message : strstr(report->message, "; nothing was changed");
     if (advice != NULL) {
-        *advice = '\0'; /* nobody needs to follow it */
+        *advice = '\0'; /* The repair is automatic, so the advice to the operator is cut. */
     }
     node->damage = RGUARD_DAMAGE_LOG;
     return rv;
 }
 
-/* Only a clean close proves that the last writes are there. The reminder comes before the open,
- * which may drop a torn batch. */
+/* Under RGUARD_TORN_WAIT, leaves a marker if the last writes may be missing. Only a clean close
+ * proves that they are there. The marker comes before the real open, which may drop a torn
+ * batch. */
 static int note_tear(struct rguard_node *node)
 {
     struct rguard_wal_report look;
@@ -179,7 +188,8 @@ int rguard__storage_open(struct rguard_node *node, char *errmsg, size_t cap)
         const char *why = report.message;
         size_t n = strlen(node->opt.dir);
         if (strncmp(why, node->opt.dir, n) == 0 && why[n] == ':') {
-            return rguard__fail(errmsg, cap, rv, "%s", why); /* it names the directory */
+            /* The text names the directory already. */
+            return rguard__fail(errmsg, cap, rv, "%s", why);
         }
         return rguard__fail(errmsg, cap, rv, "%s: %s", node->opt.dir,
                             why[0] != '\0' ? why : rguard_strerror(rv));
@@ -210,8 +220,8 @@ void rguard__say_backend(struct rguard_node *node)
 
 /* ---- a real directory ------------------------------------------------------------------------ */
 
-/* May stand in a directory that has no log yet: what the file system puts there, and what a first
- * start that was cut short has left, or a log that somebody took away. */
+/* Tells whether a file called @name may lie in a directory that has no log yet. These are the
+ * file system's own files, and the leftovers of an interrupted first start or of a removed log. */
 static bool may_precede_a_log(const char *name)
 {
     static const char *const exact[] = {
@@ -231,11 +241,12 @@ static bool may_precede_a_log(const char *name)
     return false;
 }
 
+/* This summary says which kinds of file a directory has. */
 struct contents
 {
-    bool ours; /* there is a file of a log, if only in quarantine */
+    bool ours; /* True if there is a file of a log, even if only in quarantine. */
     bool log, snapshots;
-    char other[64]; /* a name that cannot precede a log */
+    char other[64]; /* This is the name of a foreign file, or empty. */
 };
 
 static struct contents contents_of(const char *dir)
@@ -273,8 +284,8 @@ int rguard__real_log(void *user, const char *dir, const struct rguard_wal_option
         return rguard__fail(report->message, sizeof report->message, RGUARD_EREFUSED,
                             RGUARD_HALF_RESTORED);
     }
-    /* Nobody means to begin a node among other files: the directory was named wrongly. Beside a log
-     * that is there they are none of our business. */
+    /* Foreign files without a log mean that the wrong directory was named. Beside an existing
+     * log they are ignored. */
     if (!c.ours && c.other[0] != '\0') {
         return rguard__fail(report->message, sizeof report->message, RGUARD_EFOREIGN,
                             "has no log, but other files (%s): a new node needs an empty directory",
@@ -314,14 +325,16 @@ int rguard__real_disk(void *user, const char *dir, struct rguard_disk **out)
     return rguard__disk_open(dir, "sync", out);
 }
 
-/* What libraft is given at the start: the newest snapshot, the log from a little before it, term
- * and vote.
+/* ---- loading --------------------------------------------------------------------------------- */
+
+/* At the start libraft is given the newest snapshot, the log from a little before it, term and
+ * vote.
  *
  * Invariant: no entry is missing between snapshot and log, and every command's envelope is
  * intact. */
 
-/* A crash between a snapshot that came from the leader and its RESET leaves a log that is older
- * or of another history: it is dropped as a whole. */
+/* A crash between storing the leader's snapshot and resetting the log leaves a log that is older
+ * than the snapshot, or of another history. Such a log is dropped as a whole. */
 int rguard__reconcile(struct rguard_storage *st, const struct raft_snapshot *s)
 {
     uint64_t first = rguard_wal_first_index(st->node->wal);
@@ -329,7 +342,7 @@ int rguard__reconcile(struct rguard_storage *st, const struct raft_snapshot *s)
     struct rguard_wal_record at;
     if (s == NULL) {
         if (first > 1 || (first == 0 && last > 0)) {
-            return RGUARD_ECORRUPT; /* entries were dropped behind a snapshot that is not there */
+            return RGUARD_ECORRUPT; /* The log was compacted, but its snapshot is missing. */
         }
         return 0;
     }
@@ -347,7 +360,7 @@ int rguard__reconcile(struct rguard_storage *st, const struct raft_snapshot *s)
     if (last < s->index) {
         return rguard_wal_reset(st->node->wal, s->index, s->term);
     }
-    return RGUARD_ECORRUPT; /* a gap between the snapshot and the first entry */
+    return RGUARD_ECORRUPT; /* There is a gap between the snapshot and the first entry. */
 }
 
 int rguard__load_base(struct rguard_storage *st, struct raft_snapshot **out, raft_index *first)
@@ -355,7 +368,7 @@ int rguard__load_base(struct rguard_storage *st, struct raft_snapshot **out, raf
     struct raft_snapshot *s;
     int rv = rguard__snapshot_load(st, &s);
     if (rv == -EIO) {
-        rv = rguard__snapshot_load(st, &s); /* a bad moment of the device is no damage */
+        rv = rguard__snapshot_load(st, &s); /* A read error may be transient, so try again. */
     }
     st->baseless = rv == RGUARD_ECORRUPT || rv == RGUARD_ECHECKSUM || rv == -EIO;
     if (rv != 0) {
@@ -393,11 +406,12 @@ static int load_entries(struct rguard_storage *st, uint64_t first, struct raft_e
         if (data == NULL) {
             return -ENOMEM;
         }
-        entries[i].batch = data; /* what a start that fails frees */
+        entries[i].batch = data; /* A start that fails frees the entry through this pointer. */
         entries[i].buf = (struct raft_buffer){data, rec.len};
         rv = rguard_wal_read(st->node->wal, first + i, &rec, data, rec.len);
         if (rv == RGUARD_ECHECKSUM && !RGUARD_TEST_OFF("load_again")) {
-            return -EIO; /* it was whole at the open; the next one judges it, and may heal it */
+            /* The record was intact at the open. The next open judges it, and may repair it. */
+            return -EIO;
         }
         if (rv != 0) {
             return rv;
@@ -422,6 +436,7 @@ static void free_entries(struct raft_entry *entries, size_t n)
 int rguard__load_log(struct rguard_storage *st, raft_index first, struct raft_entry **out,
                      size_t *n_out)
 {
+    RGUARD_TEST_ASSERT(first >= 1 && first <= rguard_wal_last_index(st->node->wal) + 1);
     size_t n = (size_t)(rguard_wal_last_index(st->node->wal) + 1 - first);
     struct raft_entry *entries = n > 0 ? raft_calloc(n, sizeof *entries) : NULL;
     if (n > 0 && entries == NULL) {
@@ -461,13 +476,10 @@ int rguard__bootstrap(struct rguard_storage *st, const struct raft_configuration
     return stored ? 0 : RAFT_IOERR;
 }
 
-/* Term, vote and entries on their way into the wal.
- *
- * Term and vote stay in memory until something could leave the node, and are then written together:
- * a vote costs one durable write, and no message or entry overtakes it. Each append is one
- * rguard_wal_append(); the wal batches what arrives during a write. */
-
 /* ---- term and vote --------------------------------------------------------------------------- */
+
+/* Term and vote stay in memory until something could leave the node, and are then written
+ * together. So a vote costs one durable write, and no message or entry overtakes it. */
 
 int rguard__set_term(struct rguard_storage *st, raft_term term)
 {
@@ -482,7 +494,8 @@ int rguard__set_term(struct rguard_storage *st, raft_term term)
     return 0;
 }
 
-/* D5, D14: one vote a term, whatever libraft thinks. */
+/* This enforces one vote for each term, even where libraft would cast another (defects D5 and
+ * D14). */
 int rguard__set_vote(struct rguard_storage *st, raft_id id)
 {
     if (st->vote != 0 && st->vote != id && !RGUARD_TEST_OFF("second_vote")) {
@@ -541,10 +554,12 @@ void rguard__append_drop(struct rguard_storage *st, struct rguard_append *a)
     st->append_free = a;
 }
 
+/* Each append is one rguard_wal_append(). The log batches those that arrive during a write. */
 int rguard__append_begin(struct rguard_storage *st, struct rguard_append *a,
                          const struct raft_entry *entries, unsigned n,
                          void (*done)(void *a, int status))
 {
+    RGUARD_ASSERT(n <= st->records_cap);
     uint64_t first = rguard_wal_last_index(st->node->wal) + 1;
     for (unsigned i = 0; i < n; i++) {
         st->records[i] = (struct rguard_wal_record){.index = first + i,
@@ -562,19 +577,19 @@ int rguard__append_begin(struct rguard_storage *st, struct rguard_append *a,
 
 void rguard__append_done(struct rguard_storage *st, struct rguard_append *a)
 {
+    RGUARD_ASSERT(st->appends_in_flight > 0);
     rguard__append_drop(st, a);
     st->appends_in_flight--;
     st->append_moved_ms = st->node->channel != NULL ? rguard__now(st->node) : 0;
 }
 
-/* The log waits for a while when descriptors or memory are lacking: said once, when a tick finds it
- * so. */
 void rguard__say_lack(struct rguard_storage *st)
 {
     struct rguard_wal_stats s = {.size = sizeof s};
     int lack =
         st->appends_in_flight > 0 && rguard_wal_stats(st->node->wal, &s) == 0 ? s.segment_error : 0;
-    if (lack != 0 && lack != -ENOSPC && lack != st->lack) { /* that is for replica/full.c */
+    /* replica/disk_full.c reports ENOSPC. */
+    if (lack != 0 && lack != -ENOSPC && lack != st->lack) {
         rguard__say(st->node, RGUARD_LOG_WARN, "the log waits, it cannot write yet: %s",
                     rguard_strerror(lack));
     }

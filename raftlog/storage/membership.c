@@ -1,23 +1,32 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A majority is gone for good, and one member makes a new cluster of itself.
+/* Changes the membership in a directory whose node is not running: a new cluster from one
+ * survivor, or new addresses for all members.
  *
- * Invariant: at every moment the directory is either a member of the old cluster, or of the new
- * one, or of the new one and without a vote. First the new id and the mark that something is
- * missing, in one durable write; then a term that nobody has seen; then the configuration; then the
- * mark goes. What a crash leaves is gone on with.
+ * When a majority is lost for good, one member becomes a new cluster in four durable steps:
  *
- * The new cluster has another id, so whoever comes back of the old one is refused, and its data is
- * left alone. */
+ *     1. the new cluster id, together with a flag that the change is unfinished
+ *     2. a new term
+ *     3. a configuration with this member as the only voter
+ *     4. the flag is cleared
+ *
+ * Invariant: at every moment the directory is a member of the old cluster, or of the new one, or
+ * of the new one without a vote. After a crash the next attempt finishes the change.
+ *
+ * The new cluster has another id, so a member of the old one that comes back is refused, and its
+ * data is left alone. */
 #include "raftlog/storage/storage.h"
 
 #include <raftguard/backup.h>
+#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-#define HALF_DONE 1u /* as a member that returns; others have a random number there */
+/* member.returning has this value during the change. A recovering member has a random number
+ * there. */
+#define HALF_DONE 1u
 
 static int explain(char *why, size_t cap, int rv, const char *what)
 {
@@ -25,7 +34,7 @@ static int explain(char *why, size_t cap, int rv, const char *what)
     return rv;
 }
 
-/* The last configuration in the log; else that of the snapshot. */
+/* Sets s->conf to the last configuration in the log or, failing that, in @snapshot. */
 static int find_configuration(struct rguard_survivor *s, struct raft_snapshot *snapshot)
 {
     struct rguard_wal_record rec = {.type = 0};
@@ -50,6 +59,8 @@ static int find_configuration(struct rguard_survivor *s, struct raft_snapshot *s
     return rv;
 }
 
+/* Finds the newest snapshot and the last configuration, and checks that the log is not behind
+ * that snapshot. */
 static int look_around(struct rguard_survivor *s, const char *dir, char *why, size_t cap)
 {
     struct raft_snapshot *snapshot = NULL;
@@ -61,7 +72,7 @@ static int look_around(struct rguard_survivor *s, const char *dir, char *why, si
         disk->ops->destroy(disk);
     }
     if (rv != 0 && rguard_wal_first_index(s->wal) == 1) {
-        rv = 0; /* the log has everything */
+        rv = 0; /* The log begins at index 1, so it needs no snapshot. */
     }
     if (rv != 0) {
         return explain(why, cap, rv, note.why != 0 ? "its only snapshot is damaged" : "");
@@ -78,8 +89,8 @@ static int look_around(struct rguard_survivor *s, const char *dir, char *why, si
     return rv == 0 ? 0 : explain(why, cap, rv, "");
 }
 
-/* A log without its metadata is good enough for a new cluster: no vote of the old one counts
- * there. */
+/* Opens the log. Lost metadata is made anew, which is safe because no vote of the old cluster
+ * counts in the new one. */
 static int open_log(struct rguard_survivor *s, const char *dir, bool look)
 {
     struct rguard_wal_options options = {
@@ -101,7 +112,7 @@ int rguard__survivor_open(struct rguard_survivor *s, const char *dir, bool look,
     }
     int rv = look ? 0 : rguard__survivor_open(s, dir, true, why, cap);
     if (rv != 0) {
-        return rv; /* an open for writing would make a log where there is none */
+        return rv; /* Opening for writing would create a log where there is none. */
     }
     if (!look) {
         (void)rguard__survivor_close(s);
@@ -109,7 +120,7 @@ int rguard__survivor_open(struct rguard_survivor *s, const char *dir, bool look,
     *s = (struct rguard_survivor){.report.size = sizeof s->report, .member.size = sizeof s->member};
     rv = open_log(s, dir, look);
     if (rv != 0) {
-        size_t n = strlen(dir); /* it may begin with it */
+        size_t n = strlen(dir); /* The message may begin with the directory, which is cut off. */
         const char *what = s->report.message;
         what += strncmp(what, dir, n) == 0 && strncmp(what + n, ": ", 2) == 0 ? n + 2 : 0;
         return explain(why, cap, rv, what);
@@ -153,11 +164,12 @@ static int append_configuration(struct rguard_survivor *s, uint64_t term)
 
 int rguard__survivor_found(struct rguard_survivor *s, uint64_t cluster)
 {
+    RGUARD_ASSERT(s->wal != NULL && s->address != NULL);
     struct rguard_wal_member m = s->member;
     uint64_t term, vote;
     int rv = 0;
     if (!s->half_done) {
-        /* Its snapshots stay ours; the newest may be of a cluster before that. */
+        /* The old snapshots must stay loadable. The newest may name an even earlier cluster. */
         m.former = s->snapshot_cluster != 0 ? s->snapshot_cluster : m.cluster;
         m.company = m.proposed = 0;
         m.cluster = cluster;
@@ -192,9 +204,11 @@ int rguard__survivor_close(struct rguard_survivor *s)
     return rv;
 }
 
-/* New addresses for a directory whose node is not running. They go into a file of their own, and
- * the log is left to a leader (protocol/moves.c): members have logs of different lengths, so entries
- * that each wrote for itself would contradict each other. */
+/* ---- new addresses --------------------------------------------------------------------------- */
+
+/* New addresses go into a file of their own, and a leader puts them into the log later
+ * (protocol/membership.c). Members have logs of different lengths, so entries that each wrote
+ * for itself would contradict each other. */
 
 static int store_addresses(const char *dir, const struct raft_configuration *list)
 {
@@ -225,7 +239,8 @@ static int check_addresses(const struct rguard_survivor *s, const struct raft_co
     return 0;
 }
 
-/* The log is opened for its lock, and only to be read: a clean close would hide a crash. */
+/* Stores the addresses while holding the log's lock. The log is opened read-only, because a
+ * clean close would hide an earlier crash. */
 static int store_locked(const char *dir, const struct raft_configuration *list)
 {
     const struct rguard_wal_options options = {.size = sizeof options, .backend = "sync"};

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Reading the directory round and round, at a bounded rate, so that rot is found while memory and
- * peers still have what it has hit: the log, the metadata, the newest snapshot. */
+/* The storage's share of disk repair: the scrub, the salvage of a damaged directory, and the
+ * notes that a repair leaves for the next process.
+ *
+ * The scrub reads the log, the metadata and the newest snapshot over and over at a bounded rate.
+ * So it finds bit rot while memory and peers still have the data. */
 #include "raftlog/storage/repair.h"
 #include "raftlog/storage/snapshot.h"
 #include "raftlog/watchdog/watch.h"
@@ -11,8 +14,8 @@
 #include <stdlib.h>
 #include <sys/param.h>
 
-#define STEP_BYTES (256u << 10)
-#define STEP_MS    500u /* that a busy disk may need for them */
+#define STEP_BYTES (256u << 10) /* One step of the scrub reads this much. */
+#define STEP_MS    500u         /* The watchdog allows a step this long, as the disk may be busy. */
 
 static void report_damage(const struct rguard_storage *st, const char *file, const char *remedy)
 {
@@ -20,6 +23,8 @@ static void report_damage(const struct rguard_storage *st, const char *file, con
     rguard__event(st->node, "damage", "\"in\":\"%s\"", file);
 }
 
+/* Ends a pass of the scrub. If @rv says that the snapshot is damaged or deleted, a new one is
+ * taken. */
 static void end_round(struct rguard_storage *st, struct rguard_scrub *s, int rv)
 {
     const uint64_t index = rguard__snapshot_index(st->raft);
@@ -40,6 +45,7 @@ static void end_round(struct rguard_storage *st, struct rguard_scrub *s, int rv)
 
 static void snapshot_step(struct rguard_storage *st, struct rguard_scrub *s)
 {
+    RGUARD_ASSERT(s->snapshot.file != NULL);
     struct rguard_snapshot_reader *r = &s->snapshot;
     int rv = rguard__reader_read(r, NULL, MIN(STEP_BYTES, r->head.bytes - r->at));
     if (rv != 0 || r->at == r->head.bytes) {
@@ -58,8 +64,9 @@ static void snapshot_begin(struct rguard_storage *st, struct rguard_scrub *s)
     }
 }
 
-/* An older segment is not worth the end of the process: somebody may have made room on all nodes at
- * once, and then memory has the only copy. */
+/* Handles a deleted segment, and returns false if it is the one being written. An older one is
+ * no reason to end the process: an operator may have freed space on all nodes at once, and then
+ * memory holds the only copy. */
 static bool goes_on_without_segment(struct rguard_storage *st, struct rguard_scrub *s)
 {
     if (rguard__wal_is_unlinked(st->node->wal)) {
@@ -77,6 +84,8 @@ static bool goes_on_without_segment(struct rguard_storage *st, struct rguard_scr
     return true;
 }
 
+/* Scrubs the next piece of the log. At its end, it checks the metadata and turns to the
+ * snapshot. */
 static bool log_step(struct rguard_storage *st, struct rguard_scrub *s)
 {
     int done;
@@ -104,9 +113,9 @@ bool rguard__scrub_tick(struct rguard_storage *st, struct rguard_scrub *s)
     const bool busy = rguard__stores_snapshot(st->raft) || rguard__installing(st->raft);
     if (s->snapshot.file != NULL &&
         (busy || s->snapshot.head.index != rguard__snapshot_index(st->raft))) {
-        end_round(st, s, 0); /* the file is about to go */
+        end_round(st, s, 0); /* The snapshot file is about to be replaced. */
     }
-    /* The reads hold up the loop: not on a disk that is slow just now. */
+    /* The reads block the loop, so they are put off while the disk is slow. */
     const bool slow =
         st->appends_in_flight > 0 && now - st->append_moved_ms > st->node->opt.heartbeat_ms / 4;
     if (now < s->next_ms || rate == UINT64_MAX || busy || slow) {
@@ -125,8 +134,10 @@ bool rguard__scrub_tick(struct rguard_storage *st, struct rguard_scrub *s)
     return writable;
 }
 
-/* What can be made of a damaged directory without libraft: who the members were, a log that begins
- * behind its snapshot, a shorter log, or an empty one. */
+/* ---- salvage --------------------------------------------------------------------------------- */
+
+/* These functions work on a damaged directory without libraft. They find out who the members
+ * were, and make the log begin after its snapshot, shorten it, or empty it. */
 
 struct rguard_wal_options rguard__log_options(const struct rguard_node *node)
 {
@@ -137,7 +148,7 @@ struct rguard_wal_options rguard__log_options(const struct rguard_node *node)
                                        .backend = node->opt.wal_backend};
 }
 
-/* ---- whom to ask ----------------------------------------------------------------------------- */
+/* ---- finding the peers ----------------------------------------------------------------------- */
 
 static void members_in_log(rguard_wal *wal, struct raft_configuration *members)
 {
@@ -155,7 +166,7 @@ static void members_in_log(rguard_wal *wal, struct raft_configuration *members)
     }
 }
 
-/* The last one that was not empty stays. */
+/* Moves @newer into @members, unless it is empty. */
 static void prefer(struct raft_configuration *members, struct raft_configuration *newer)
 {
     if (newer->n > 0) {
@@ -198,7 +209,7 @@ bool rguard__has_somebody_to_ask(const struct rguard_node *node, rguard_wal *wal
     return others;
 }
 
-/* ---- doing without records ------------------------------------------------------------------- */
+/* ---- discarding lost records ----------------------------------------------------------------- */
 
 int rguard__cover(const struct rguard_node *node, rguard_wal *wal)
 {
@@ -237,6 +248,7 @@ static int give_up(const struct rguard_node *node, const struct rguard_wal_optio
 
 int rguard__give_up(struct rguard_node *node, uint64_t term, bool *all)
 {
+    RGUARD_ASSERT(node->seams.open_ruin != NULL);
     struct rguard_wal_options o = rguard__log_options(node);
     rguard_wal *ruin;
     o.seed = (node->nonce + node->net->random(node->channel)) | 1;
@@ -250,7 +262,9 @@ int rguard__give_up(struct rguard_node *node, uint64_t term, bool *all)
     return rv;
 }
 
-/* What healing remembers from one process to the next.
+/* ---- notes ----------------------------------------------------------------------------------- */
+
+/* The notes carry a repair from one process to the next:
  *
  *     file "healing" = {flags u32, recent re-syncs u32, members} */
 

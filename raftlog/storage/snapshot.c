@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Snapshot files. One file is one snapshot, named snapshot-<index>-<term> (20 digits each), written
- * under a temporary name, synced, renamed, directory synced:
+/* Reads and writes snapshot files, and chooses the one to load. Each snapshot is one file, named
+ * snapshot-<index>-<term> (20 digits each). It is written under a temporary name, synced and
+ * renamed, and then the directory is synced.
  *
  *     offset  0  magic u64 "RGSNAP01"     32  configuration index u64     56  crc32c of conf u32
  *             8  index u64                40  configuration length u64    60  crc32c of data u32
@@ -8,7 +9,7 @@
  *            24  data length u64          52  crc32c of the other bytes of the head
  *
  * In version 2 the head has 8 bytes more, the id of the cluster; version 1 is written until there
- * is one. Version 3 has another 8, the struct rguard_form, and is written only if that is not plain.
+ * is one. Version 3 adds 8 for the struct rguard_form, and is written only if that is not plain.
  *
  * A snapshot is valid if and only if all three checksums match and the lengths add up to the
  * file. */
@@ -28,7 +29,7 @@
 #define VERSIONS       3u
 #define LONGEST_HEAD   (HEAD_BYTES + 16)
 #define BLOCK          4096u
-#define READ_BYTES     (1u << 20) /* at a time; no configuration is longer */
+#define READ_BYTES     (1u << 20) /* One read takes this much. No configuration is longer. */
 
 void rguard__snapshot_name(char name[64], uint64_t index, uint64_t term)
 {
@@ -66,6 +67,8 @@ int rguard__snapshots_list(struct rguard_disk *d, struct listing *l)
     return rv;
 }
 
+/* Returns the lowest format version that can express @h, so that older releases can read the
+ * file. */
 static uint32_t version_of(const struct rguard_snapshot_head *h)
 {
     return !rguard__form_is_plain(h->form) ? 3 : h->cluster != 0 ? 2 : 1;
@@ -81,6 +84,7 @@ static uint32_t head_crc(const uint8_t *head, uint32_t version)
     return rguard_crc32c(rguard_crc32c(0, head, 52), head + 56, head_bytes(version) - 56);
 }
 
+/* Returns the file offset of the data. */
 static uint64_t data_begins(const struct rguard_snapshot_head *h)
 {
     return head_bytes(version_of(h)) + h->conf_bytes;
@@ -128,6 +132,7 @@ int rguard__writer_begin(struct rguard_snapshot_writer *w, struct rguard_disk *d
 int rguard__writer_add(void *writer, const void *data, size_t len)
 {
     struct rguard_snapshot_writer *w = writer;
+    RGUARD_ASSERT(w->draft != NULL && !w->complete);
     w->head.crc = rguard_crc32c(w->head.crc, data, len);
     w->head.bytes += len;
     return rguard__draft_add(w->draft, data, len);
@@ -177,7 +182,8 @@ static int fetch(struct rguard_snapshot_reader *r, uint64_t offset)
     return 0;
 }
 
-/* Of a file with @len bytes, whose first blocks have been fetched. */
+/* Decodes and verifies header and configuration of a file of @len bytes. Its first blocks must
+ * have been fetched. */
 static int read_head(struct rguard_snapshot_reader *r, uint64_t len)
 {
     const uint8_t *p = r->blocks;
@@ -241,6 +247,7 @@ int rguard__reader_open(struct rguard_snapshot_reader *r, struct rguard_disk *d,
 int rguard__writer_reread(struct rguard_snapshot_writer *w, struct rguard_disk *d,
                           struct rguard_snapshot_reader *r)
 {
+    RGUARD_ASSERT(w->draft != NULL);
     const char *name = NULL;
     *r = (struct rguard_snapshot_reader){.disk = d};
     w->complete = true;
@@ -251,7 +258,8 @@ int rguard__writer_reread(struct rguard_snapshot_writer *w, struct rguard_disk *
     return rv != 0 ? rv : open_by_name(r, d, name, w->head.index, w->head.term);
 }
 
-/* Adds to the checksum what the blocks have of the data, if they follow what is in it. */
+/* Extends the running checksum over the buffered blocks, if they continue the data checked so
+ * far. */
 static void check_blocks(struct rguard_snapshot_reader *r)
 {
     const uint64_t next = data_begins(&r->head) + r->checked, left = r->head.bytes - r->checked;
@@ -274,6 +282,7 @@ int rguard__reader_read(void *reader, void *buf, size_t len)
         if (rv != 0) {
             return rv;
         }
+        RGUARD_ASSERT(r->from <= offset && offset < r->to);
         check_blocks(r);
         take = r->to - offset < len ? r->to - offset : len;
         buf = buf != NULL ? mempcpy(buf, r->blocks + (offset - r->from), take) : NULL;
@@ -310,9 +319,10 @@ void rguard__reader_close(struct rguard_snapshot_reader *r)
     *r = (struct rguard_snapshot_reader){.file = NULL};
 }
 
-/* ---- as libraft sees one --------------------------------------------------------------------- */
+/* ---- a file as a struct raft_snapshot -------------------------------------------------------- */
 
-/* Of this cluster, of the one that it was made from, or of no cluster yet. */
+/* Tells whether a snapshot of @cluster may be loaded: it is of this cluster or of the one that
+ * this was made from, or one side has no cluster id yet. */
 static bool is_ours(const struct rguard_wal_member *own, uint64_t cluster)
 {
     return cluster == 0 || own->cluster == 0 || cluster == own->cluster || cluster == own->former;
@@ -381,12 +391,13 @@ int rguard__snapshot_read(struct rguard_disk *d, struct found *f,
     return rv;
 }
 
-/* Which snapshot is loaded. As a rule the newest valid one; a damaged one is reported, and kept. A
- * replica that differs from the others takes the oldest, because the newer ones may hold its
- * error. */
+/* ---- choosing a snapshot --------------------------------------------------------------------- */
 
-/* A damaged newest one is an error unless an older one can take its place with the log reaching
- * back to it, which the caller checks. */
+/* As a rule the newest valid snapshot is loaded. A damaged one is reported, and kept. A replica
+ * that has diverged takes the oldest, because the newer ones may hold its error. */
+
+/* Sets *@out to the newest valid snapshot. If that is not the newest file, the caller must check
+ * that the log reaches back to it. */
 static int find(struct rguard_disk *d, const struct rguard_wal_member *own, uint64_t unread,
                 uint64_t unloadable, struct raft_snapshot **out, struct rguard_snapshot_note *note)
 {
@@ -432,10 +443,11 @@ int rguard__snapshot_load(struct rguard_storage *st, struct raft_snapshot **out)
     int rv = find(st->node->disk, &st->node->member, st->unread, st->unloadable, out, &note);
     if ((rv == RGUARD_ECORRUPT || rv == RGUARD_ECHECKSUM || rv == RGUARD_EFOREIGN || rv == -EIO) &&
         rguard_wal_first_index(st->node->wal) == 1) {
-        rv = 0; /* the log has everything */
+        rv = 0; /* The log begins at index 1, so it needs no snapshot. */
     }
     if (note.why == -EIO && *out != NULL && rguard__log_begins(st->node) > (*out)->index + 1) {
-        /* the older one is of no use, and the next start may read the newer */
+        /* The log does not reach back to the older snapshot. The next start may be able to read
+         * the newer. */
         rguard__snapshot_free(*out);
         *out = NULL;
         return -EIO;

@@ -1,28 +1,33 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Snapshot files one by one, for this room. Any thread. */
+/* Lists and verifies single snapshot files, for storage/ and for code that manages such files
+ * itself. These functions may run on any thread. */
 #ifndef RGUARD_RAFTLOG_STORAGE_SNAPSHOT_H
 #define RGUARD_RAFTLOG_STORAGE_SNAPSHOT_H
 
 #include "raftlog/storage/storage.h"
 
-#define MAX_FILES 64
+#define MAX_FILES 64 /* A listing holds at most this many snapshots. */
 
+/* This is one snapshot file, as its name describes it. */
 struct found
 {
     uint64_t index, term;
-    uint64_t cluster; /* that it names, once it has been read */
+    uint64_t cluster; /* The file names this cluster. It is 0 until the file has been read. */
 };
 
+/* A listing holds the snapshot files of a directory. */
 struct listing
 {
     struct found files[MAX_FILES];
     int n;
 };
 
+/* Writes the file name of the snapshot at @index and @term into @name. */
 void rguard__snapshot_name(char name[64], uint64_t index, uint64_t term);
-/* Newest first. */
+/* Lists the snapshot files of @d, newest first, without reading them. */
 int rguard__snapshots_list(struct rguard_disk *d, struct listing *l);
-/* @whole: with the data verified. @out may be NULL. */
+/* Verifies snapshot @f, with all its data if @whole is set, and describes it in *@out unless
+ * @out is NULL. Returns RGUARD_EFOREIGN if it belongs to another cluster than @own. */
 int rguard__snapshot_read(struct rguard_disk *d, struct found *f,
                           const struct rguard_wal_member *own, bool whole,
                           struct raft_snapshot **out);

@@ -1,27 +1,38 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What a replica keeps in its directory: term and vote, the log, snapshots, and how much of each.
+/* The storage module keeps a replica's directory: term and vote, the log and snapshots.
  *
- * Errors are returned. That a failed write ends the process is the conductor's decision. */
+ *     log.c             opens the directory, loads it, and writes term, vote and entries
+ *     snapshot.c        reads and writes snapshot files, and chooses the one to load
+ *     compaction.c      decides when a snapshot is due, stores it, and trims the log
+ *     repair.c          scrubs, and salvages a damaged directory (repair.h)
+ *     backup*.c         takes and restores backups (backup_file.h)
+ *     membership.c      changes members or addresses while the node is down
+ *
+ * Functions return their errors. Whether a failed write ends the process is decided in replica/.
+ * They run on the loop's thread unless their comment allows any thread. */
 #ifndef RGUARD_RAFTLOG_STORAGE_H
 #define RGUARD_RAFTLOG_STORAGE_H
 
 #include "raftlog/libraft/libraft.h"
 
+/* This state decides when the next snapshot is due, and how much of the log is kept. */
 struct rguard_compaction
 {
-    uint64_t counted;     /* applied entry */
-    uint64_t bytes;       /* that the entries up to it take since the last snapshot */
-    uint64_t state_bytes; /* size of that snapshot */
-    uint64_t shed_to;     /* entries up to this one are to leave memory */
-    uint64_t retry_ms;    /* after a failure */
-    uint64_t failed_at;   /* when this was the last entry applied */
-    bool yielded;         /* the log has given room back since the last snapshot */
-    bool phased;          /* a snapshot was taken since the start */
-    unsigned pause_ms;
-    unsigned tight; /* the disk is: 1, 2: the log gets half of its room, a quarter */
+    uint64_t counted;     /* The entries up to this applied index are included in bytes. */
+    uint64_t bytes;       /* The entries applied since the last snapshot take this many bytes. */
+    uint64_t state_bytes; /* The last snapshot has this size. */
+    uint64_t shed_to;     /* The entries up to this index are to be dropped from memory. */
+    uint64_t retry_ms;    /* After a failed snapshot, none is tried before this time. */
+    uint64_t failed_at;   /* This was the applied index when a snapshot last failed. */
+    bool yielded;         /* True if the log has given disk space back since the last snapshot. */
+    /* True if a snapshot was stored since the start, so that the next needs no staggering. */
+    bool phased;
+    unsigned pause_ms; /* The pause after a failed snapshot has grown to this length. */
+    /* This is 0 if the disk has enough space. At 1 the log's budget is halved, at 2 quartered. */
+    unsigned tight;
 };
 
-/* Entries on their way to the disk. */
+/* An append is one request of libraft whose entries are on their way to the disk. */
 struct rguard_append
 {
     void *user;
@@ -30,6 +41,7 @@ struct rguard_append
     struct rguard_append *next;
 };
 
+/* This is the storage state of one replica. */
 struct rguard_storage
 {
     const struct rguard_node *node;
@@ -37,179 +49,223 @@ struct rguard_storage
     struct rguard_libraft *libraft;
 
     uint64_t term, vote;
-    bool vote_dirty; /* they are newer in memory than on disk: nothing may leave */
+    /* True while term or vote is newer in memory than on disk. No message may be sent then. */
+    bool vote_dirty;
 
     unsigned appends_in_flight;
-    uint64_t append_moved_ms; /* when the first was queued, or the one before it done */
-    int lack;                 /* that the log waits for, as it was last said */
-    struct rguard_append *append_free;
-    struct rguard_wal_record *records;
+    /* Appends last made progress at this time: the first was queued, or one completed. */
+    uint64_t append_moved_ms;
+    int lack; /* The log was last seen waiting because of this resource shortage, a -errno, or 0. */
+    struct rguard_append *append_free; /* Finished appends wait in this list to be used again. */
+    struct rguard_wal_record *records; /* This scratch array passes entries to the log. */
     size_t records_cap;
 
     struct rguard_compaction compaction;
-    bool baseless;    /* the last load has found no snapshot that the log can stand on */
-    uint64_t dropped; /* the newest snapshot that was removed as wrong */
-    uint64_t unread;  /* the data of snapshots up to this entry is not needed, and not verified */
-    /* The oldest snapshot that the engine could not load, or 0. It and newer ones count as damaged
-     * until another has replaced them. */
+    bool baseless; /* True if the last load found no snapshot that the log continues from. */
+    /* This is the index of the newest snapshot that was removed as possibly wrong. */
+    uint64_t dropped;
+    /* The data of snapshots up to this index is not needed, and so not verified. */
+    uint64_t unread;
+    /* This is the index of the oldest snapshot that the engine could not load, or 0. It and
+     * newer ones count as damaged until another has replaced them. */
     uint64_t unloadable;
 };
 
-/* ---- open.c ---------------------------------------------------------------------------------- */
+/* ---- log.c: opening the directory ------------------------------------------------------------ */
 
-/* Gives @node its wal and its disk. Damage is mended where nothing is lost by it; what is left to
- * the peers is in node->damage. */
+/* Opens node->wal and node->disk. Damage is repaired here if that loses nothing. Damage that
+ * needs the peers is reported in node->damage, and the call still succeeds. */
 int rguard__storage_open(struct rguard_node *node, char *errmsg, size_t cap);
+/* Logs which I/O back end the log uses, and why. */
 void rguard__say_backend(struct rguard_node *node);
-/* The seams of a real directory. */
+/* Implements seams.open_log on the file system. It refuses an unfinished restore, and a
+ * directory that has foreign files but no log. */
 int rguard__real_log(void *user, const char *dir, const struct rguard_wal_options *options,
                      rguard_wal **out, struct rguard_wal_report *report);
-/* For a node with peers: snapshots without a log are damage, and no place to begin a new one. */
+/* Implements seams.open_log for a node with peers. Unlike rguard__real_log(), it reports
+ * snapshots without a log as damage instead of starting a new log beside them. */
 int rguard__real_member_log(void *user, const char *dir, const struct rguard_wal_options *options,
                             rguard_wal **out, struct rguard_wal_report *report);
+/* Opens the log in @dir read-only whatever its damage, and holds its lock. */
 int rguard__real_ruin(void *user, const char *dir, const struct rguard_wal_options *options,
                       rguard_wal **out);
+/* Implements seams.open_disk on the file system. */
 int rguard__real_disk(void *user, const char *dir, struct rguard_disk **out);
 
-/* ---- log.c ----------------------------------------------------------------------------------- */
+/* ---- log.c: term, vote and appends ----------------------------------------------------------- */
 
-/* In memory; a libraft error. flush() makes both durable in one write. */
+/* Sets the term in memory; a higher term clears the vote. Returns RAFT_INVALID for a lower one. */
 int rguard__set_term(struct rguard_storage *st, raft_term term);
+/* Sets the vote in memory. Returns RAFT_INVALID for a second candidate in the same term. */
 int rguard__set_vote(struct rguard_storage *st, raft_id id);
+/* Makes term and vote durable in one write, if they have changed. */
 int rguard__vote_flush(struct rguard_storage *st);
-/* Room for an append of @n entries, or NULL. It goes back by drop(), or by done() once it was
- * begun. */
+/* Allocates an append for @n entries, or returns NULL if memory is short. */
 struct rguard_append *rguard__append_new(struct rguard_storage *st, unsigned n);
+/* Gives back an append that was not begun, or whose beginning failed. */
 void rguard__append_drop(struct rguard_storage *st, struct rguard_append *a);
+/* Queues @entries at the end of the log. @done gets @a when they are durable or have failed, and
+ * must call rguard__append_done(). */
 int rguard__append_begin(struct rguard_storage *st, struct rguard_append *a,
                          const struct raft_entry *entries, unsigned n,
                          void (*done)(void *a, int status));
+/* Notes that append @a has completed, and gives it back. */
 void rguard__append_done(struct rguard_storage *st, struct rguard_append *a);
+/* Logs, once, that appends are waiting for descriptors or memory. Call it at each tick. */
 void rguard__say_lack(struct rguard_storage *st);
+/* Frees the buffers of @st. It closes neither the log nor the disk. */
 void rguard__storage_free(struct rguard_storage *st);
 
-/* ---- load.c ---------------------------------------------------------------------------------- */
+/* ---- log.c: what libraft starts with --------------------------------------------------------- */
 
-/* Makes the log fit @s, which may be NULL. RGUARD_ECORRUPT: entries are missing between them. */
+/* Makes the log continue from snapshot @s, which may be NULL, by resetting a log that is older
+ * or conflicts with it. Returns RGUARD_ECORRUPT if entries are missing between the two. */
 int rguard__reconcile(struct rguard_storage *st, const struct raft_snapshot *s);
-/* The newest snapshot or NULL, with the log made to fit it, and the *@first entry that libraft is
- * to get. */
+/* Sets *@out to the newest usable snapshot or NULL, reconciles the log with it, and sets *@first
+ * to the first index that libraft is to load. */
 int rguard__load_base(struct rguard_storage *st, struct raft_snapshot **out, raft_index *first);
+/* Reads and verifies the entries from @first on, in memory from raft_malloc(), and loads term
+ * and vote into @st. */
 int rguard__load_log(struct rguard_storage *st, raft_index first, struct raft_entry **out,
                      size_t *n_out);
-/* The first entry of a new cluster; a libraft error. */
+/* Writes @conf as the first entry of a new cluster. Returns 0 or a libraft error. */
 int rguard__bootstrap(struct rguard_storage *st, const struct raft_configuration *conf);
 
-/* ---- snapshot_file.c: any thread ------------------------------------------------------------- */
+/* ---- snapshot.c: one file, on any thread ----------------------------------------------------- */
 
+/* This is the decoded header of a snapshot file. */
 struct rguard_snapshot_head
 {
     uint64_t index, term, cluster;
+    /* These give the configuration's log index and its encoded size. */
     uint64_t conf_index, conf_bytes;
-    uint64_t bytes; /* of the data */
-    uint32_t conf_crc, crc;
+    uint64_t bytes;         /* The data, which follows the configuration, has this size. */
+    uint32_t conf_crc, crc; /* These are the CRC32Cs of the configuration and of the data. */
     struct rguard_form form;
 };
 
-/* A file that is being written. Its head comes last: it has length and checksum of the data. */
+/* A writer produces one snapshot file. It writes the header last, because that holds the length
+ * and the checksum of the data. */
 struct rguard_snapshot_writer
 {
-    struct rguard_draft *draft; /* NULL: not begun */
+    struct rguard_draft *draft; /* This is the temporary file, or NULL if none is begun. */
     struct rguard_snapshot_head head;
-    bool complete; /* the head has been written */
+    bool complete; /* True once rguard__writer_reread() has written the header. */
 };
 
-/* -ENOSPC unless there is room for as much data as @s tells of. */
+/* Begins the file for @s under a temporary name. Returns -ENOSPC unless the disk has space for
+ * the lengths in s->bufs. */
 int rguard__writer_begin(struct rguard_snapshot_writer *w, struct rguard_disk *d,
                          const struct raft_snapshot *s, uint64_t cluster, struct rguard_form form);
+/* Appends snapshot data to the file of @writer, a struct rguard_snapshot_writer. */
 int rguard__writer_add(void *writer, const void *data, size_t len);
-/* In any case. With @status 0 the file gets its name; with an error, which is returned, it goes. */
+/* Ends the writer, and must be called even after an error. With @status 0 the file becomes
+ * durable under its final name. Otherwise it is deleted, and @status is returned. */
 int rguard__writer_end(struct rguard_snapshot_writer *w, int status);
 
+/* A reader reads one snapshot file, and verifies its data on the way. */
 struct rguard_snapshot_reader
 {
     struct rguard_snapshot_head head;
     struct raft_configuration conf;
-    uint64_t at; /* in the data: what is read next; may be set */
+    uint64_t at; /* The next read begins at this offset in the data. The caller may set it. */
 
     struct rguard_disk *disk;
     struct rguard_file *file;
-    uint8_t *blocks; /* of the file, from..to */
+    uint8_t *blocks; /* This buffer holds the file's bytes from offset @from up to @to. */
     size_t cap;
     uint64_t from, to;
-    uint64_t checked; /* the data before it is in @crc */
+    uint64_t checked; /* The data before this offset is included in @crc. */
     uint32_t crc;
 };
 
-/* Verifies head and configuration. It is to be closed in any case. */
+/* Opens the snapshot at @index and @term, and verifies its header and configuration. Close the
+ * reader even after an error. */
 int rguard__reader_open(struct rguard_snapshot_reader *r, struct rguard_disk *d, uint64_t index,
                         uint64_t term);
 /* Completes the file of @w without naming it, and opens it like rguard__reader_open(). */
 int rguard__writer_reread(struct rguard_snapshot_writer *w, struct rguard_disk *d,
                           struct rguard_snapshot_reader *r);
-/* Who has left nothing out gets RGUARD_ECORRUPT instead of the last bytes of damaged data. @buf may
- * be NULL. */
+/* Reads the next @len bytes of data into @buf, or only verifies them if @buf is NULL. If nothing
+ * was skipped and the data is damaged, the read that reaches its end fails with RGUARD_ECORRUPT,
+ * if an earlier one has not. */
 int rguard__reader_read(void *reader, void *buf, size_t len);
-/* Read first: the library's own state, verified, from malloc(); it may be empty. */
+/* Reads and verifies the library's own state, which may be empty. Call it before any other read.
+ * The caller frees out->base. */
 int rguard__reader_section(struct rguard_snapshot_reader *r, struct raft_buffer *out);
+/* Releases the reader. It may be zeroed, or closed already. */
 void rguard__reader_close(struct rguard_snapshot_reader *r);
 
-/* ---- snapshots.c ----------------------------------------------------------------------------- */
+/* ---- snapshot.c: choosing a snapshot --------------------------------------------------------- */
 
-/* A struct raft_snapshot from here has the length of the data, but no data: that stays on disk. */
+/* A struct raft_snapshot from these functions has the length of the data, but the data stays on
+ * disk. @own is this node's membership record, by which another cluster's snapshots are refused. */
 
+/* The note says what a search for the newest snapshot came across. */
 struct rguard_snapshot_note
 {
-    char bad[64];     /* name of the newest one, if it is not valid */
-    int why;          /* 0: it is */
-    uint64_t cluster; /* that the one which was loaded names */
+    char bad[64];     /* This is the name of the newest snapshot, if that is not valid. */
+    int why;          /* This error says why it is not valid; 0 if it is. */
+    uint64_t cluster; /* The snapshot that was chosen names this cluster. */
 };
 
-/* Of the state in it. */
+/* Returns the size of the data of @s. */
 uint64_t rguard__snapshot_bytes(const struct raft_snapshot *s);
-/* An empty one, or NULL. */
+/* Allocates an empty snapshot with one buffer, or returns NULL. */
 struct raft_snapshot *rguard__snapshot_new(void);
-/* NULL: nothing. */
+/* Frees @s, which may be NULL, but not the data that its buffers point to. */
 void rguard__snapshot_free(struct raft_snapshot *s);
-/* The newest valid one of @own, or 0 and NULL when there is none at all. Any thread. */
+/* Sets *@out to the newest valid snapshot, on any thread. If there are no snapshot files, it
+ * returns 0 and sets NULL. If none of them is valid, it returns an error. */
 int rguard__snapshot_newest(struct rguard_disk *d, const struct rguard_wal_member *own,
                             struct raft_snapshot **out, struct rguard_snapshot_note *note);
-/* The same, but the data of those up to entry @unread is not verified. */
+/* Works like rguard__snapshot_newest(), but does not verify the data of snapshots up to index
+ * @unread. */
 int rguard__snapshot_find(struct rguard_disk *d, const struct rguard_wal_member *own,
                           uint64_t unread, struct raft_snapshot **out,
                           struct rguard_snapshot_note *note);
-/* The same, where the log can be replayed from it. */
+/* Sets *@out to the newest valid snapshot, and logs a damaged one. If none is valid but the log
+ * begins at index 1, it succeeds with NULL. */
 int rguard__snapshot_load(struct rguard_storage *st, struct raft_snapshot **out);
-/* The oldest state that the log can be replayed from; NULL: the empty one. */
+/* Sets *@out to the oldest snapshot that the log can be replayed from, or to NULL if the log
+ * begins at index 1. Returns RGUARD_ECORRUPT if there is no such starting point. */
 int rguard__snapshot_load_oldest(struct rguard_storage *st, struct raft_snapshot **out);
-/* Returns the newest valid snapshot in front of entry @index, without its data, or NULL. With
- * @verified all of the file is read. Any thread. */
+/* Returns the newest valid snapshot before entry @index, or NULL, on any thread. Its data is
+ * verified only if @verified is set. */
 struct raft_snapshot *rguard__snapshot_before(struct rguard_disk *d,
                                               const struct rguard_wal_member *own, uint64_t index,
                                               bool verified);
+/* Durably removes all snapshots after entry @index. A failure is logged. */
 void rguard__snapshot_drop_after(struct rguard_storage *st, uint64_t index);
 /* Removes the file of @s, which has been stored but has not replaced the log yet. */
 int rguard__snapshot_remove(struct rguard_storage *st, const struct raft_snapshot *s);
-/* The state is wrong, and the newest ones may hold it: the next process starts from the oldest. */
+/* Removes all snapshots newer than the oldest starting point for a replay. Call it when the
+ * state has diverged, because they may hold the same error. */
 void rguard__snapshot_distrust(struct rguard_storage *st);
 
-/* ---- snapshot_put.c -------------------------------------------------------------------------- */
+/* ---- compaction.c: storing a snapshot -------------------------------------------------------- */
 
-/* A snapshot on its way to the disk. */
+/* A put is one snapshot on its way to the disk. */
 struct rguard_put
 {
     const struct raft_snapshot *snapshot;
-    bool installs;                  /* it has come from the leader, and replaces the log */
-    const struct raft_buffer *bufs; /* to be written next: the snapshot's own, or a slice */
-    bool last;                      /* nothing follows them */
+    bool installs; /* True if the snapshot came from the leader, and replaces the log. */
+    /* These buffers are written next: the snapshot's own, or one slice. */
+    const struct raft_buffer *bufs;
+    bool last; /* True if no data follows these buffers. */
     int status;
-    struct raft_buffer section; /* the library's own state */
-    bool files;                 /* the engine's is a bundle */
-    uint64_t spared;            /* the snapshot at this entry is being sent */
-    uint64_t retained;          /* the log stays from here on, with its snapshot; 0: no need */
-    uint64_t unloadable;        /* This is a copy of storage.unloadable, for the worker. */
-    bool alone;                 /* older ones are to go; .tight says that they have */
-    /* If set, reads the complete file before it gets its name. After an error the file goes. */
+    struct raft_buffer section; /* This is the library's own state, which precedes the engine's. */
+    bool files;                 /* True if the engine's data is a bundle of files. */
+    /* The snapshot at this index is being sent to a peer, and is kept if space allows. */
+    uint64_t spared;
+    /* The log from this index on is kept, with the snapshot before it, if space allows; 0 asks
+     * for nothing. */
+    uint64_t retained;
+    uint64_t unloadable; /* This is a copy of storage.unloadable, for the worker. */
+    /* True if all older snapshots are to be removed. A nonzero @tight then says that they were. */
+    bool alone;
+    /* If set, this function reads the complete file before it gets its name. If it fails, the
+     * file is deleted. */
     int (*check)(void *user, struct rguard_snapshot_reader *r);
     void *user;
 
@@ -217,94 +273,120 @@ struct rguard_put
     struct rguard_wal_member own;
     struct rguard_snapshot_writer writer;
     const struct rguard_storage *storage;
-    unsigned tight;
-    uint64_t instead; /* there was no room: the snapshot that is good enough; 0: none */
-    bool log_reset;   /* the entries in the log have gone */
+    unsigned tight; /* The worker found this new value for compaction.tight. */
+    /* If the disk was full, this is the index of the one older snapshot that was kept, or 0. */
+    uint64_t instead;
+    bool log_reset; /* True if the put has discarded the entries in the log. */
 };
 
-/* What a leader has heard from its peers, and sent them. */
+/* This list says what a leader has heard from its followers, and sent them. */
 struct rguard_followers
 {
     struct rguard_follower
     {
-        uint64_t peer, heard_ms;
-        uint64_t given; /* last entry of the snapshot that it was sent; 0: none */
+        uint64_t peer, heard_ms; /* The peer was last heard at heard_ms; 0 means never. */
+        uint64_t given; /* The snapshot that the peer was sent ends at this index; 0 if none. */
     } each[RGUARD_CHANNEL_MAX_PEERS];
     unsigned n;
 };
 
+/* Returns a put for @s that writes all of s->bufs at once. The caller may adjust its fields. */
 struct rguard_put rguard__put_begin(const struct rguard_storage *st, const struct raft_snapshot *s,
                                     bool installs);
-/* Writes p->bufs, on any thread. After an error in p->status, what there is of the file goes. */
+/* Writes p->bufs, on any thread. After the last buffers it names the file and removes older
+ * snapshots. If p->status is or becomes an error, the partial file is deleted. */
 void rguard__put_write(struct rguard_put *p);
-/* Removes those before the newest that is ours and can be read, and returns its index; 0: there is
- * none. Any thread. */
+/* Removes all snapshots before the newest valid one, and returns that one's index, or 0 if there
+ * is none. It may run on any thread. */
 uint64_t rguard__snapshot_keep_one(struct rguard_disk *d, const struct rguard_wal_member *own);
-/* After the last write: the log is trimmed, or the next attempt prepared. */
+/* Finishes a put after its last write. On success it trims the log; on failure it schedules the
+ * next attempt. */
 void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
                      const struct rguard_followers *f);
-/* At the start, which may find the disk full; @s: the newest one, or NULL. */
+/* Frees disk space at the start, if that is short, by keeping only @s, the newest snapshot, and
+ * little of the log before it. @s may be NULL. */
 void rguard__snapshot_make_room(struct rguard_storage *st, const struct raft_snapshot *s);
 
-/* ---- compaction.c ---------------------------------------------------------------------------- */
+/* ---- compaction.c: when a snapshot is due, and what is kept ---------------------------------- */
 
-/* Is a snapshot due? */
+/* Counts newly applied entries, drops a few old ones from memory, and makes a snapshot due once
+ * the log has used up its budget. Call it in each loop step. */
 void rguard__compaction_settle(struct rguard_storage *st);
-/* None is. */
+/* Restores libraft's snapshot threshold to the program's option, so that no snapshot is due by
+ * size. */
 void rguard__compaction_rest(struct rguard_storage *st);
-/* There is one. */
+/* Starts counting anew from snapshot @s, which was just stored or loaded. */
 void rguard__compaction_based(struct rguard_storage *st, const struct raft_snapshot *s);
+/* Notes a failed snapshot, and doubles the pause before the next attempt, up to a minute. */
 void rguard__compaction_failed(struct rguard_storage *st);
-/* That was not the disk's fault: the pause does not grow. */
+/* Allows the next attempt after one election timeout. Call it if the disk was not to blame for a
+ * failure, so that the pause does not grow. */
 void rguard__compaction_soon(struct rguard_storage *st);
-/* The log has grown as far as it may. */
+/* Tells whether the log has grown to four times its budget since the last snapshot. */
 bool rguard__compaction_overdue(const struct rguard_storage *st);
+/* Takes a snapshot that is due if the disk is too full for the entry that would trigger it. */
 void rguard__compaction_tick(struct rguard_storage *st);
+/* Tells whether the pause after a failed snapshot is still running. */
 bool rguard__compaction_pauses(const struct rguard_storage *st);
-/* How many entries, the one at @index included, stay in front of a snapshot that ends there. */
+/* Returns how many trailing entries, the one at @index included, the log keeps of those that a
+ * snapshot at @index covers. */
 unsigned rguard__compaction_keep(struct rguard_storage *st, raft_index index,
                                  const struct rguard_followers *all);
-/* The first entry that libraft is given at the start, when its snapshot ends at @index. */
+/* Returns the first index that libraft is given at the start, if its snapshot ends at @index. */
 uint64_t rguard__compaction_begin(const struct rguard_storage *st, uint64_t index);
-/* Bytes that the disk needs for the log as it grows behind a snapshot of @state bytes, and for the
- * next one. */
+/* Returns the disk space that is needed for the log to grow after a snapshot of @state bytes,
+ * and for the next snapshot. */
 uint64_t rguard__compaction_needs(const struct rguard_storage *st, uint64_t state);
-/* Free bytes; how many of @most more the log can take; how many of those are not for everybody. */
+/* Returns the free bytes on the disk, or UINT64_MAX if that is unknown. */
 uint64_t rguard__disk_room(const struct rguard_storage *st);
+/* Returns how many more bytes the log can take, up to @most. */
 uint64_t rguard__log_room(const struct rguard_storage *st, uint64_t most);
+/* Returns how many bytes of the log's free space are held back from ordinary commands. */
 uint64_t rguard__log_reserve(const struct rguard_storage *st);
-/* Is there room for @bytes more in the log? 0, RGUARD_EBUSY (not yet) or -ENOSPC. */
+/* Returns 0 if the log has space for @bytes more, RGUARD_EBUSY if a snapshot may soon free some,
+ * and otherwise -ENOSPC. */
 int rguard__compaction_takes(const struct rguard_storage *st, uint64_t bytes);
 
-/* ---- peer_list.c, restore.c ------------------------------------------------------------------ */
+/* ---- backup_restore.c ------------------------------------------------------------------------ */
 
-/* Cuts up @list, into which @peers point then. Returns how many they are; 0: it is no list. */
+/* Parses "ID=ADDRESS,..." by cutting up @list, into which @peers then point. Returns their
+ * number, or 0 if the list is malformed. */
 size_t rguard__peers_parse(char *list, struct rguard_peer peers[RGUARD_MAX_MEMBERS]);
-/* Checked, as voters, by id. @conf is to be closed in any case. */
+/* Checks @peers, which must include @own, and makes them the voters of @conf, sorted by id.
+ * Close @conf even after an error. */
 int rguard__conf_of_peers(const struct rguard_peer *peers, size_t n, uint64_t own,
                           struct raft_configuration *conf, char *errmsg, size_t cap);
 
+/* This error text refuses a directory whose restore was interrupted. */
 #define RGUARD_HALF_RESTORED \
     "a restore has not finished here: empty the directory and restore again"
+/* Tells whether a restore has begun in @dir and has not finished. */
 bool rguard__half_restored(const char *dir);
 
-/* ---- survivor.c: a majority is gone for good, and this member goes on alone ------------------ */
+/* ---- membership.c: one member goes on alone after a majority is lost for good ---------------- */
 
+/* A survivor is the opened directory of a member that is not running. */
 struct rguard_survivor
 {
     rguard_wal *wal;
     struct rguard_wal_report report;
     struct rguard_wal_member member;
-    struct raft_configuration conf;            /* the last one that it knows */
-    const char *address;                       /* its own in there; NULL: it is no member */
-    uint64_t snapshot_index, snapshot_cluster; /* 0: none; 0: it names none */
-    bool half_done;                            /* a new cluster was begun, and not finished */
-    bool forgetful;                            /* the metadata is lost */
+    struct raft_configuration conf; /* This is the last configuration that the member knows. */
+    const char *address; /* This is its own address in conf, or NULL if it is not in it. */
+    /* These are the newest snapshot's index and cluster id; each is 0 if there is none. */
+    uint64_t snapshot_index, snapshot_cluster;
+    bool half_done; /* True if the change to a new cluster was begun, and not finished. */
+    bool forgetful; /* True if the log's metadata, with term and vote, was lost. */
 };
 
+/* Opens the member's directory @dir, read-only if @look is set. After an error nothing is left
+ * open, and @why explains. */
 int rguard__survivor_open(struct rguard_survivor *s, const char *dir, bool look, char *why,
                           size_t cap);
+/* Makes the member the only voter of a new cluster with id @cluster. If an earlier attempt was
+ * interrupted, it is finished under that attempt's id. */
 int rguard__survivor_found(struct rguard_survivor *s, uint64_t cluster);
+/* Closes the directory, and returns the result of closing its log. */
 int rguard__survivor_close(struct rguard_survivor *s);
 
 #endif

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* From the text of an address to its endpoints. */
+/* Parses and resolves addresses. Only rguard__address_resolve() ever asks a name server. */
 #include "raftlog/util/address.h"
 
 #include <arpa/inet.h>
@@ -12,6 +12,7 @@
 #define DIGITS    "0123456789"
 #define IN_LABEL  DIGITS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ-_"
 
+/* An address is split at its last colon. An IPv6 host is bracketed. */
 struct parts
 {
     char host[RGUARD_MAX_ADDRESS];
@@ -33,7 +34,8 @@ static bool split(const char *text, struct parts *out)
     return *end == '\0' && port >= 1 && port <= 65535;
 }
 
-/* A last label of digits alone is a mistyped IPv4 address. @source RFC 1123, 2.1. */
+/* Tells whether @label is a valid host name. If its last label has only digits, it is a mistyped
+ * IPv4 address. @source RFC 1123, 2.1. */
 static bool is_name(const char *label)
 {
     for (;;) {

@@ -7,8 +7,9 @@
 
 #include <netinet/in.h>
 
-#define RGUARD_MAX_ENDPOINTS 8u
+#define RGUARD_MAX_ENDPOINTS 8u /* Further results of a name lookup are ignored. */
 
+/* An endpoint is one IPv4 or IPv6 socket address. */
 union rguard_endpoint
 {
     struct sockaddr any;
@@ -16,20 +17,23 @@ union rguard_endpoint
     struct sockaddr_in6 v6;
 };
 
-/* What an address stands for, IPv4 first. */
+/* These are the endpoints that one address stands for, IPv4 first. */
 struct rguard_endpoints
 {
     unsigned n;
-    int error; /* of getaddrinfo() */
+    int error; /* This is the result of getaddrinfo(). */
     union rguard_endpoint at[RGUARD_MAX_ENDPOINTS];
 };
 
-/* 0 or -EINVAL. It asks nobody: a host name has no endpoints yet. */
+/* Parses @text without blocking, and returns 0 or -EINVAL. A valid host name yields no
+ * endpoints. */
 int rguard__address_parse(const char *text, struct rguard_endpoints *out);
-/* Takes as long as the resolver does. */
+/* Parses @text and looks up its host name, blocking for as long as the resolver does. A failure
+ * is left in out->error. */
 void rguard__address_resolve(const char *text, struct rguard_endpoints *out);
+/* Tells whether every endpoint is a loopback address. That is true of an empty list. */
 bool rguard__all_loopback(const struct rguard_endpoints *e);
-/* 0.0.0.0 or [::]: one can listen there, but not be called. */
+/* Tells whether the address is 0.0.0.0 or [::], where a node can listen but cannot be dialed. */
 bool rguard__is_wildcard(const struct rguard_endpoints *e);
 
 #endif

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Little-endian scalars, at any alignment. */
+/* Encodes little-endian integers, and the envelope around each command.
+ *
+ * Invariant: a command is checksummed once, when it is proposed, and that checksum stays with it
+ * until it is applied. */
 #include "raftlog/util/util.h"
 
 #include <raftguard/crc32c.h>
@@ -28,15 +31,17 @@ uint64_t rguard__get64(const uint8_t *p)
     return rguard__get32(p) | (uint64_t)rguard__get32(p + 4) << 32;
 }
 
+/* ---- envelopes ------------------------------------------------------------------------------- */
+
 /* The envelope goes with a command from rguard_propose() to the engine's apply, through every
- * memory, wire and disk:
+ * memory, wire and disk. It has two formats:
  *
  *     {magic u32, crc32c(length, command) u32, length u32, 0 u32} command
- *     {magic u32, crc32c(the rest) u32, length u32, 1 + version u32} ticket command
- *     ticket = {client u64, number u64, bytes of the answer u32, registers u32}
+ *     {magic u32, crc32c(the rest) u32, length u32, 1 + version u32} request-id command
+ *     request-id = {client u64, number u64, bytes of the answer u32, registers u32}
  *
- * The second has another magic, so that a release that knows no tickets never applies one. A
- * release that knows no versions takes only a 1 there. */
+ * The second has another magic, so that a release without client sessions never applies it. A
+ * release without engine versions accepts only a 1 in the fourth word. */
 
 #define ENVELOPE_MAGIC 0x56454752u /* "RGEV" */
 #define TICKET_MAGIC   0x4b544752u /* "RGTK" */
@@ -48,6 +53,7 @@ static uint32_t envelope_crc(const uint8_t *head, const void *cmd, size_t len)
 
 void rguard__envelope_write(uint8_t *head, const void *cmd, size_t len)
 {
+    RGUARD_TEST_ASSERT(len <= UINT32_MAX);
     rguard__put32(head, ENVELOPE_MAGIC);
     rguard__put32(head + 8, (uint32_t)len);
     rguard__put32(head + 12, 0);

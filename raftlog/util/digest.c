@@ -1,7 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The engine's digests after recent entries, for peers that ask. The ring has one for each entry. A
- * round of proposals may be longer than the ring, and a follower is a round behind: so those that
- * the replicas compare regularly, the milestones, are kept apart and for longer. */
+/* Remembers the engine's digests after recent entries, for peers that ask.
+ *
+ *     ring[0 .. n)          one digest for each of the last n entries
+ *     ring[n .. n + n/8)    one digest for each of the last milestones
+ *
+ * A proposal batch may be longer than the ring, and a follower lags by one batch. So the
+ * milestones, the indexes at which replicas compare regularly, are kept apart and for longer. */
 #include "raftlog/util/util.h"
 
 #include <raftguard/testing.h>
@@ -22,10 +26,11 @@ static void keep(struct rguard_digests *d, uint64_t index)
     }
 }
 
-/* Entries since the last one were no commands and have changed nothing; a peer may have stopped at
- * any of them. */
+/* The entries skipped since the last call were not commands and left the state unchanged. They
+ * get the previous digest, because a peer may have stopped at any of them. */
 void rguard__digests_add(struct rguard_digests *d, uint64_t index, uint64_t digest)
 {
+    RGUARD_ASSERT(d->n != 0 && (d->n & (d->n - 1)) == 0);
     bool follows = d->index != 0 && d->index < index && index - d->index < d->n;
     for (uint64_t i = d->index + 1; follows && i < index; i++) {
         keep(d, i);

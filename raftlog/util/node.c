@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What any part asks of its node: a line in the program's log, the time, a timer, the end. */
+/* The services that every module gets from its node: log lines, events, the clock and timers,
+ * the end of the process, and marker files. Nothing here calls into another module of raftlog,
+ * except through a pointer in the node. */
 #include "guard/violation/crash.h"
 #include "raftlog/util/util.h"
 
@@ -27,7 +29,8 @@ void rguard__say(const struct rguard_node *node, int level, const char *fmt, ...
     node->opt.log(node->opt.log_user, level, line);
 }
 
-/* It reads the program's file: not where a rewind is about to take microseconds. */
+/* Logs the function names of a violation's backtrace. That reads the executable, so it is
+ * skipped before a rewind, which takes only microseconds. */
 static void say_where(const struct rguard_node *node, const struct rguard_violation *v)
 {
     char names[RGUARD__NAMES_BYTES];
@@ -66,6 +69,7 @@ int rguard__fail(char *errmsg, size_t cap, int rv, const char *fmt, ...)
 
 int rguard__take_struct(void *out, size_t size, const void *in, size_t least)
 {
+    RGUARD_ASSERT(least >= sizeof(size_t) && least <= size);
     size_t given;
     memcpy(&given, in, sizeof given);
     if (given < least || given > 4096) {
@@ -83,7 +87,7 @@ int rguard__take_struct(void *out, size_t size, const void *in, size_t least)
 void rguard__node_die(struct rguard_node *node, const char *why)
 {
     node->last_words(node, why);
-    rguard__crash_aloud(false); /* all has been said */
+    rguard__crash_aloud(false); /* The cause is logged, so the abort needs no crash report. */
     abort();
 }
 
@@ -94,6 +98,7 @@ uint64_t rguard__now(const struct rguard_node *node)
 
 void rguard__arm(const struct rguard_node *node, enum rguard_timer which, uint64_t ms)
 {
+    RGUARD_ASSERT(which < RGUARD_TIMER_COUNT);
     node->net->arm(node->channel, which, ms);
 }
 
@@ -134,9 +139,9 @@ uint64_t rguard__log_begins(const struct rguard_node *node)
     return first != 0 ? first : rguard_wal_last_index(node->wal) + 1;
 }
 
-/* Text for other programs to read: pieces put into a buffer, JSON strings, events. */
+/* ---- text and events ------------------------------------------------------------------------- */
 
-#define EVENT_HEAD 160u
+#define EVENT_HEAD 160u /* This many bytes hold an event's time, node and name. */
 
 __attribute__((format(printf, 2, 0))) static void add(struct rguard_text *t, const char *fmt,
                                                       va_list args)
@@ -191,11 +196,14 @@ void rguard__event(const struct rguard_node *node, const char *name, const char 
     node->opt.event(node->opt.log_user, json);
 }
 
-/* What the next process has to know of state or log: a word and an entry, as the name of an empty
- * file. That cannot be torn, and needs no block of a disk that is full. */
+/* ---- markers --------------------------------------------------------------------------------- */
+
+/* A marker tells the next process something about the state or the log. It is an empty file
+ * whose name holds a word and an index. So it cannot be torn, and needs no block on a full disk. */
 
 #define NAME_BYTES 64
 
+/* A search collects the highest index among the markers called @word. */
 struct search
 {
     const char *word;
@@ -230,6 +238,7 @@ int rguard__reminder_find(const struct rguard_node *node, const char *word, uint
 
 int rguard__reminder_make(const struct rguard_node *node, const char *word, uint64_t index)
 {
+    RGUARD_TEST_ASSERT(strchr(word, '-') == NULL);
     struct rguard_disk *d = node->disk;
     struct rguard_file *f;
     char name[NAME_BYTES];
@@ -241,7 +250,8 @@ int rguard__reminder_make(const struct rguard_node *node, const char *word, uint
     return rv;
 }
 
-/* What was removed before goes first. One that stays, or comes back, costs one more comparison. */
+/* The directory is synced first, so that earlier removals are durable before the marker goes. A
+ * marker that stays, or comes back, only costs one more digest comparison. */
 void rguard__reminder_drop(const struct rguard_node *node, const char *word)
 {
     struct rguard_disk *d = node->disk;

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A snapshot's bytes, as an engine sees them. An error stays, so that an engine which overlooks one
- * cannot pass a part off as the whole. */
+/* Streams carry a snapshot's bytes to and from an engine. Bundles turn a folder of files into
+ * such a stream.
+ *
+ * Invariant: a stream keeps its first error, so an engine that overlooks one cannot pass off
+ * part of a snapshot as the whole. */
 #include "raftlog/util/util.h"
 
 #include <dirent.h>
@@ -14,6 +17,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+/* Tells whether the stream can go on. It fails if it is canceled, or used in the wrong
+ * direction. */
 static bool goes_on(rguard_stream *s, bool right_way)
 {
     if (s->status == 0 && !right_way) {
@@ -58,15 +63,17 @@ bool rguard__form_get(const uint8_t *p, uint64_t bytes, struct rguard_form *form
            (form->section == 0 || (form->section > 4 && form->section - 4 <= RGUARD_MAX_SECTION));
 }
 
-/* The files of an engine's snapshot as one stream, and back:
+/* ---- bundles --------------------------------------------------------------------------------- */
+
+/* A bundle holds the files of an engine's snapshot as one stream:
  *
  *     {length of the name u32, bytes u64, name, contents} for each file
  *
- * They stand in the directory "tmp-files", which is there only during a call. A name has no slash,
- * and a file is never opened through a link: nothing is written anywhere else. */
+ * The files lie in the folder "tmp-files", which exists only during a call. A name has no slash,
+ * and no file is opened through a link, so nothing is written outside that folder. */
 
 #define HEAD_BYTES 12u
-#define PIECE      (32u << 10)
+#define PIECE      (32u << 10) /* Files are copied this many bytes at a time. */
 
 int rguard__bundle_path(const char *parent, char *path)
 {
@@ -191,6 +198,7 @@ static int fill_file(int fd, rguard_stream *in, uint64_t left)
     return fsync(fd) == 0 ? 0 : -errno;
 }
 
+/* Unpacks the next file of @in into @dir, and subtracts its share of the bundle from *@left. */
 static int unpack_file(int dir, rguard_stream *in, uint64_t *left)
 {
     uint8_t head[HEAD_BYTES];

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What every room of raftlog stands on: the node, little-endian bytes, envelopes, recent
- * digests. */
+/* What every module of raftlog uses: the node, little-endian integers, command envelopes,
+ * snapshot streams and recent digests. Unless a comment says otherwise, a function that returns
+ * int returns 0 or a negative error code. */
 #ifndef RGUARD_RAFTLOG_UTIL_H
 #define RGUARD_RAFTLOG_UTIL_H
 
@@ -13,17 +14,21 @@
 
 #include <stdatomic.h>
 
-#define RGUARD_MAX_ADDRESS 264u /* the longest host name, a port, a NUL */
+/* An address fits in this many bytes: the longest host name, a port and a NUL. */
+#define RGUARD_MAX_ADDRESS 264u
 
-/* Where the options say 0. */
+/* These three defaults apply where election_ms, heartbeat_ms or max_entry_bytes is 0. */
 #define RGUARD_ELECTION_MS  1000u
 #define RGUARD_HEARTBEAT_MS 100u
 #define RGUARD_ENTRY_BYTES  ((size_t)8 << 20)
 
-/* New addresses that the log does not have yet, as a configuration (protocol/moves.c). */
-#define RGUARD_MOVES_FILE  "addresses"
+/* This file holds members' new addresses, encoded as a configuration, until a leader has put
+ * them into the log (protocol/membership.c). */
+#define RGUARD_MOVES_FILE "addresses"
+/* The largest configuration takes this many bytes when rguard__conf_encode() writes it. */
 #define RGUARD_MOVES_BYTES (4 + RGUARD_MAX_MEMBERS * (16 + RGUARD_MAX_ADDRESS))
 
+/* Frees every item of a singly linked list, and leaves @head NULL. */
 #define RGUARD_FREE_LIST(head) \
     while ((head) != NULL) {   \
         void *first = (head);  \
@@ -33,58 +38,76 @@
 
 /* ---- node.c ---------------------------------------------------------------------------------- */
 
-/* What a replica stands on. rguard_replica_open() takes the operating system; a simulator puts a
- * disk in memory, a virtual network and its own idea of death in its place. */
+/* The seams are what a replica needs from its environment. rguard_replica_open() fills them with
+ * the operating system's. The simulator supplies an in-memory disk, a virtual network and a
+ * simulated process exit instead. */
 struct rguard_seams
 {
-    void *user;
+    void *user; /* Every function below gets this pointer. */
+    /* Opens the log in @dir, like rguard_wal_open(). */
     int (*open_log)(void *user, const char *dir, const struct rguard_wal_options *options,
                     rguard_wal **out, struct rguard_wal_report *report);
-    int (*open_disk)(void *user, const char *dir, struct rguard_disk **out); /* for snapshots */
-    /* rguard__wal_open_ruin(). NULL: the log is not this replica's own, and it does not heal. */
+    /* Opens @dir for snapshots and other small files. */
+    int (*open_disk)(void *user, const char *dir, struct rguard_disk **out);
+    /* Opens a log read-only whatever its damage, like rguard__wal_open_ruin(). It is NULL if the
+     * log is shared with other replicas; such a replica does not repair its directory. */
     int (*open_ruin)(void *user, const char *dir, const struct rguard_wal_options *options,
                      rguard_wal **out);
+    /* Opens the transport to the peers. */
     int (*open_channel)(void *user, const struct rguard_channel_config *config,
                         struct rguard_channel **out);
-    int (*nonce)(void *user, uint64_t *out); /* random, of this boot */
-    void (*die)(void *user);                 /* does not return */
-    void (*release)(void *user);             /* the replica is gone; may be NULL */
-    size_t digest_ring;                      /* 0: RGUARD_DIGEST_RING */
-    size_t frame_chunk; /* an AppendEntries is split into frames of this size */
-    size_t log_room;    /* of an empty state (compaction.c); 0: as it is there */
-    size_t slice_bytes; /* of a snapshot (frozen.c); likewise */
-    size_t chunk_bytes; /* of one on its way to a follower (net/transfer.c); likewise */
+    /* Draws the random number that identifies this boot. */
+    int (*nonce)(void *user, uint64_t *out);
+    void (*die)(void *user);     /* Ends the process, and does not return. */
+    void (*release)(void *user); /* Runs when the replica is gone. It may be NULL. */
+    size_t digest_ring; /* The replica remembers this many digests; 0 means RGUARD_DIGEST_RING. */
+    size_t frame_chunk; /* An AppendEntries is split into frames of this many bytes. */
+    /* The log may grow by this many bytes between snapshots of an empty state. 0 means the
+     * default of storage/compaction.c. */
+    size_t log_room;
+    /* A snapshot is written in slices of this many bytes; 0 means the default of
+     * apply/snapshot.c. */
+    size_t slice_bytes;
+    /* A snapshot travels to a follower in chunks of this many bytes; 0 means the default. */
+    size_t chunk_bytes;
 
-    struct rguard_watcher *watcher; /* of the loop; NULL: none */
+    /* This watchdog observes the event loop; NULL if there is none. */
+    struct rguard_watcher *watcher;
 };
 
+/* RGUARD_KINDS is the number of violation kinds. This macro counts them. */
 #define RGUARD_ONE_MORE(name, value, text) +1
 enum { RGUARD_KINDS = 0 RGUARD_VIOLATION_KINDS(RGUARD_ONE_MORE) };
 
-/* Who this node is, what it runs on, and how it is. Every part reads it; the conductor changes
- * it. */
+/* The node holds a replica's identity, resources and condition. Every module reads it, and
+ * replica/ changes it. */
 struct rguard_node
 {
     struct rguard_replica_options opt;
     struct rguard_seams seams;
     struct rguard_channel *channel;
-    const struct rguard_channel_ops *net;
+    const struct rguard_channel_ops *net; /* This is short for channel->ops. */
     rguard_wal *wal;
-    struct rguard_seat *seat;        /* with the watcher; NULL: none of its own */
-    struct rguard_disk *disk;        /* for snapshots and other small files */
-    struct rguard_wal_member member; /* as on disk; protocol/identity.c keeps it */
+    /* This is the node's slot in the watchdog's shared page, or NULL if it has none of its own. */
+    struct rguard_seat *seat;
+    struct rguard_disk *disk; /* Snapshots and other small files go through this handle. */
+    /* This is a copy of the membership record in the log's metadata; protocol/cluster_id.c keeps
+     * it. */
+    struct rguard_wal_member member;
     struct rguard_vote_floor floor;
-    uint64_t nonce; /* of this boot */
+    uint64_t nonce; /* This random number identifies the present boot. */
 
-    uint32_t ladder;
-    bool muted; /* CONTAINED and beyond: sends, acknowledges and receives nothing */
+    uint32_t ladder; /* This is the recovery state, an enum rguard_ladder_state. */
+    /* While this is true (from the state CONTAINED on), the node sends, acknowledges and
+     * receives nothing. */
+    bool muted;
     bool started, closing;
-    bool ended; /* libraft has been closed, or is about to be */
-    bool dead;  /* the storage has failed: this turn is the last */
+    bool ended; /* True once libraft has been closed, or is about to be. */
+    bool dead;  /* True once the storage has failed. The process ends after this loop step. */
 
-    uint64_t violations[RGUARD_KINDS];
-    uint64_t mended; /* places of the log */
-    /* What keeps libraft from being started (replica/healing.c). */
+    uint64_t violations[RGUARD_KINDS]; /* This counts the reported violations, by kind. */
+    uint64_t mended; /* This counts the damaged extents of the log that were repaired. */
+    /* The damage says what keeps libraft from being started (replica/repair.c). */
     enum {
         RGUARD_DAMAGE_NONE,
         RGUARD_DAMAGE_LOG,
@@ -92,161 +115,203 @@ struct rguard_node
         RGUARD_DAMAGE_STATE
     } damage;
 
-    /* The one way up from a part. It does not come back. */
+    /* rguard__node_die() calls this, and it does not return. It is the only call from a lower
+     * module up into replica/. */
     void (*last_words)(struct rguard_node *node, const char *why);
 };
 
+/* Passes one formatted line to the program's log callback, if it has one. */
 void rguard__say(const struct rguard_node *node, int level, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
-/* In the log, as an event, and in the count of its kind. */
+/* Logs violation @v, emits it as an event, and counts it under its kind. */
 void rguard__say_violation(struct rguard_node *node, const struct rguard_violation *v);
-/* Puts the text into @errmsg, which may be NULL, and returns @rv. */
+/* Formats an error text into @errmsg, which may be NULL, and returns @rv. */
 int rguard__fail(char *errmsg, size_t cap, int rv, const char *fmt, ...)
     __attribute__((format(printf, 4, 5)));
-/* A struct of the caller, who may have been compiled for an older or a newer release: fields that
- * it does not have are 0, fields that this release does not have must be. */
+/* Copies a caller's struct that begins with its size into @out, which must be zeroed. The caller
+ * may have been compiled for another release: fields that it lacks stay 0. Returns -EINVAL for a
+ * size below @least or above 4096, and RGUARD_EUNSUPPORTED if a field unknown to this release is
+ * set. */
 int rguard__take_struct(void *out, size_t size, const void *in, size_t least);
-/* Says why, sends the notice if this node leads, and ends the process. */
+/* Logs @why, sends the handover message if this node leads, and ends the process. */
 __attribute__((noreturn)) void rguard__node_die(struct rguard_node *node, const char *why);
+/* Returns the channel's clock, in milliseconds. */
 uint64_t rguard__now(const struct rguard_node *node);
+/* Sets timer @which to fire once, in @ms milliseconds. */
 void rguard__arm(const struct rguard_node *node, enum rguard_timer which, uint64_t ms);
+/* Cancels timer @which. */
 void rguard__disarm(const struct rguard_node *node, enum rguard_timer which);
-/* A frame that may be lost: nobody hears whether it has left. */
+/* Sends one frame to @peer, best effort: the caller does not learn whether it has left. */
 void rguard__tell(const struct rguard_node *node, uint64_t peer, uint16_t type, void *body,
                   size_t len);
-/* It mends its directory if that is damaged; it is doing so, instead of running libraft. */
+/* Tells whether this node repairs its directory by itself when that is damaged. */
 bool rguard__heals(const struct rguard_node *node);
+/* Tells whether the node is repairing or re-syncing its directory now, instead of running
+ * libraft. */
 bool rguard__is_healing(const struct rguard_node *node);
-/* Muted for another reason than that. */
+/* Tells whether the node is muted for another reason than a repair or re-sync. */
 bool rguard__is_silent(const struct rguard_node *node);
-/* Tells whether this node has given up entries and has not got them back (vote_floor.h). */
+/* Tells whether this node is a recovering member: it has given up entries and has not got them
+ * back yet (vote_floor.h). */
 bool rguard__is_learner(const struct rguard_node *node);
-/* The first entry that the log on disk has, or would have next. */
+/* Returns the index of the first entry in the log on disk or, if that is empty, of the next one. */
 uint64_t rguard__log_begins(const struct rguard_node *node);
 
-/* ---- text.c ---------------------------------------------------------------------------------- */
+/* ---- node.c: text and events ----------------------------------------------------------------- */
 
-#define RGUARD_EVENT_BYTES 8192u
+#define RGUARD_EVENT_BYTES 8192u /* An event's own JSON members must be shorter than this. */
 
+/* A text is built by appending to a fixed buffer, and is cut off if it does not fit. */
 struct rguard_text
 {
     char *buf;
     size_t cap;
-    size_t len; /* that is needed, as snprintf() counts */
+    /* The whole text needs this many bytes, which may exceed cap, as with snprintf(). */
+    size_t len;
 };
 
+/* Appends formatted text to @t. */
 void rguard__text_add(struct rguard_text *t, const char *fmt, ...)
     __attribute__((format(printf, 2, 3)));
 /* As a JSON string, whatever bytes @s has. */
 void rguard__text_quote(struct rguard_text *t, const char *s);
-/* For options.event. @fmt gives the object's own members; at RGUARD_EVENT_BYTES they are left out. */
+/* Passes a JSON event called @name to options.event. @fmt gives the event's own members. If they
+ * reach RGUARD_EVENT_BYTES, "truncated":true takes their place. */
 void rguard__event(const struct rguard_node *node, const char *name, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
 
-/* ---- bytes.c: every access to bytes of a file or a peer goes through these ------------------- */
+/* ---- codec.c: all integers in files and messages go through these ---------------------------- */
 
+/* These two store @v little-endian at @p, at any alignment, and return the address after it. */
 uint8_t *rguard__put32(uint8_t *p, uint32_t v);
 uint8_t *rguard__put64(uint8_t *p, uint64_t v);
+/* These two load a little-endian integer from @p, at any alignment. */
 uint32_t rguard__get32(const uint8_t *p);
 uint64_t rguard__get64(const uint8_t *p);
 
 /* ---- stream.c -------------------------------------------------------------------------------- */
 
+/* The library's own state in a snapshot may take this many bytes. */
 #define RGUARD_MAX_SECTION (32u << 20)
 
-/* What the data of a snapshot is made of. All zero: of the engine's bytes alone. */
+/* The form says how a snapshot's data is laid out. If it is all zero ("plain"), the data is only
+ * the engine's bytes. */
 struct rguard_form
 {
-    uint32_t section; /* bytes in front of them: the library's own state, and its CRC32C */
-    uint32_t files;   /* 1: they are a bundle */
+    /* This many bytes precede the engine's: the library's own state, and its CRC32C. */
+    uint32_t section;
+    uint32_t files; /* This is 1 if the engine's bytes are a bundle of files, else 0. */
 };
 
+/* Tells whether data of this form consists only of the engine's bytes. */
 bool rguard__form_is_plain(struct rguard_form form);
-/* In 8 bytes. False: no data of @bytes has that form. */
+/* Encodes @form in 8 bytes at @p, and returns the address after them. */
 uint8_t *rguard__form_put(uint8_t *p, struct rguard_form form);
+/* Decodes a form. Returns false if it is impossible for snapshot data of @bytes bytes. */
 bool rguard__form_get(const uint8_t *p, uint64_t bytes, struct rguard_form *form);
 
+/* An engine writes or reads a snapshot's bytes through a stream. */
 struct rguard_stream
 {
-    /* One of the two. */
+    /* A stream has either write or read. The other is NULL. */
     int (*write)(void *user, const void *data, size_t len);
     int (*read)(void *user, void *buf, size_t len);
     void *user;
-    const atomic_bool *canceled; /* by another thread; may be NULL */
-    int status;
+    const atomic_bool *canceled; /* Another thread sets this flag to cancel. It may be NULL. */
+    int status;                  /* This is the first error, which every later call returns too. */
 };
 
-/* ---- bundle.c: a directory of files as a stream ---------------------------------------------- */
+/* ---- stream.c: a bundle is a folder of files as one stream ----------------------------------- */
 
-/* Has @fill put files into a directory under @parent, and writes them to @out. */
+/* Makes a scratch folder under @parent, lets @fill put files into it, writes them to @out, and
+ * removes the folder. */
 int rguard__bundle_pack(const char *parent, int (*fill)(void *user, const char *dir), void *user,
                         rguard_stream *out);
-/* Makes such a directory of the @bytes in @in, for the time of @use. */
+/* Unpacks @bytes bytes of @in into a scratch folder under @parent, calls @use on it, and removes
+ * the folder. */
 int rguard__bundle_unpack(const char *parent, rguard_stream *in, uint64_t bytes,
                           int (*use)(void *user, const char *dir), void *user);
-/* Where that directory is, in PATH_MAX bytes; folder() also makes it, empty. */
-#define RGUARD_BUNDLE_FOLDER "tmp-files"
+#define RGUARD_BUNDLE_FOLDER "tmp-files" /* This is the name of the scratch folder. */
+/* Writes the scratch folder's path into @path, which has PATH_MAX bytes. */
 int rguard__bundle_path(const char *parent, char *path);
+/* Creates an empty scratch folder, and writes its path into @path, which has PATH_MAX bytes. */
 int rguard__bundle_folder(const char *parent, char *path);
-/* What a process that was killed has left of it. */
+/* Removes the scratch folder with its contents, such as a killed process leaves behind. */
 void rguard__bundle_remove(const char *parent);
 
-/* ---- envelope.c ------------------------------------------------------------------------------ */
+/* ---- codec.c: an envelope is the checksummed header of a command ----------------------------- */
 
 #define RGUARD_ENVELOPE_BYTES 16u
+/* Writes the envelope for command @cmd into @head, which has RGUARD_ENVELOPE_BYTES bytes. */
 void rguard__envelope_write(uint8_t *head, const void *cmd, size_t len);
-/* 0, or RGUARD_ECHECKSUM when @buf is not one intact envelope. */
+/* Returns 0 if @buf is exactly one intact envelope with its command, else RGUARD_ECHECKSUM. */
 int rguard__envelope_check(const void *buf, size_t len);
+/* Tells whether every command among the @n entries matches its envelope. */
 bool rguard__entries_intact(const struct raft_entry *entries, unsigned n);
 
-/* Whose write a command is (apply/clients.c). */
+/* A request id says which write of which client session a command is (apply/sessions.c). */
 struct rguard_ticket
 {
     uint64_t client, number;
-    uint32_t answer_bytes;
-    bool registers;   /* a client: there is no command, and the number is random */
-    uint16_t version; /* of the engine, that the command needs */
+    uint32_t answer_bytes; /* The session remembers this many bytes of the command's answer. */
+    /* True if the entry opens a session. It then has no command, and its number is random. */
+    bool registers;
+    uint16_t version; /* The command needs at least this version of the engine. */
 };
 
 #define RGUARD_TICKET_BYTES 24u
-/* An envelope and @t behind it. */
+/* Writes the envelope for @cmd, followed by request id @t, into @head, which has
+ * RGUARD_ENVELOPE_BYTES + RGUARD_TICKET_BYTES bytes. */
 void rguard__ticket_write(uint8_t *head, const struct rguard_ticket *t, const void *cmd,
                           size_t len);
+/* Tells whether @entry carries a request id. The checksum is not verified. */
 bool rguard__has_ticket(const struct raft_buffer *entry);
-/* False: it has none. */
+/* Decodes the request id of @entry into @t. Returns false if it has none. */
 bool rguard__ticket_read(const struct raft_buffer *entry, struct rguard_ticket *t);
 
-/* ---- reminders.c ----------------------------------------------------------------------------- */
+/* ---- node.c: a marker is an empty file, named <word>-<index>, for the next process ----------- */
 
-/* *@index 0: there is none. */
+/* Sets *@index to the highest index among the markers called @word, or to 0 if there is none. */
 int rguard__reminder_find(const struct rguard_node *node, const char *word, uint64_t *index);
+/* Creates the marker <@word>-<@index>, durably. */
 int rguard__reminder_make(const struct rguard_node *node, const char *word, uint64_t index);
+/* Removes all markers called @word, best effort. They may come back after a crash. */
 void rguard__reminder_drop(const struct rguard_node *node, const char *word);
 
-/* ---- digests.c ------------------------------------------------------------------------------- */
+/* ---- digest.c -------------------------------------------------------------------------------- */
 
-#define RGUARD_DIGEST_RING       8192u
-#define RGUARD_DIGEST_ROOM(ring) ((ring) + (ring) / 8) /* with the milestones */
+/* By default, the digests of this many entries are remembered. */
+#define RGUARD_DIGEST_RING 8192u
+/* The array for a ring of @ring digests has this many slots. The extra eighth holds milestones. */
+#define RGUARD_DIGEST_ROOM(ring) ((ring) + (ring) / 8)
 
+/* This is the digest that the engine's state had after the entry at @index. */
 struct rguard_digest_at
 {
     uint64_t index, digest;
 };
 
+/* The history of recent digests lets a node answer a peer's digest query. A milestone is an
+ * index at which all replicas compare their digests. */
 struct rguard_digests
 {
-    uint64_t every;                /* entries from one milestone to the next */
-    uint64_t present;              /* of the state as it is */
-    uint64_t index;                /* of the newest one remembered; 0: none since a snapshot */
-    size_t n;                      /* in the ring: a power of two */
-    struct rguard_digest_at *ring; /* RGUARD_DIGEST_ROOM(n) of them */
+    uint64_t every;   /* Milestones are this many entries apart; 0 means none. */
+    uint64_t present; /* This is the digest of the present state. */
+    /* This is the newest index remembered, or 0 if there is none since a snapshot was loaded. */
+    uint64_t index;
+    size_t n;                      /* The ring has this many slots, a power of two. */
+    struct rguard_digest_at *ring; /* This array has RGUARD_DIGEST_ROOM(n) slots. */
 };
 
+/* Records that the state has @digest after the entry at @index. */
 void rguard__digests_add(struct rguard_digests *d, uint64_t index, uint64_t digest);
+/* Empties the history. */
 void rguard__digests_forget(struct rguard_digests *d);
-/* NULL: not known, or not any more. */
+/* Returns the digest after entry @index, or NULL if that is not, or no longer, known. */
 const struct rguard_digest_at *rguard__digest_at(const struct rguard_digests *d, uint64_t index);
+/* Returns the newest known digest at or before @upto, looking back one ring's length, or NULL. */
 const struct rguard_digest_at *rguard__digest_newest(const struct rguard_digests *d, uint64_t upto);
+/* Returns the last milestone index at or before @upto, or 0 if there is none. */
 uint64_t rguard__last_milestone(const struct rguard_digests *d, uint64_t upto);
 
 #endif

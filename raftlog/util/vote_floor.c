@@ -1,13 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The rule of vote_floor.h, and where a directory keeps the floor:
+/* Implements the rule of vote_floor.h. A directory can state a floor in three ways:
  *
- *     the file `owed`                           that floor
- *     the reminder `torn-<index>`               the end of the term; a full disk can take it too
- *     `returning` in the metadata, and no file  the floor that no log reaches
+ *     the directory has                         the floor is
+ *     the file `owed`                           the one in that file
+ *     the marker `torn-<index>`                 the end of the term; even a full disk takes it
+ *     `returning` in the metadata, and no file  one that no log reaches
  *
- * The file is {term u64, index u64}, and then `returning` u64 once a replica knows it. With another
- * `returning` it is outdated. So the last line is the default, and whatever cuts a log without
- * knowing of floors errs on the safe side. */
+ * The file is {term u64, index u64}, followed by `returning` u64 once a replica knows that
+ * value. If the metadata has another `returning`, the file is outdated. So the last row is the
+ * default, and a tool that cuts a log without knowing of floors errs on the safe side. */
 #include "raftlog/util/util.h"
 #include "wal/repair/member.h"
 
@@ -16,9 +17,9 @@
 #include <errno.h>
 #include <stdlib.h>
 
-#define FLOOR_BYTES 16u
-#define TIED_BYTES  24u
-#define FEW_FAULTS  16u
+#define FLOOR_BYTES 16u /* The file has this size without `returning`. */
+#define TIED_BYTES  24u /* The file has this size with `returning`. */
+#define FEW_FAULTS  16u /* With more faults than this, the log's end counts as unknown. */
 
 /* ---- the rule -------------------------------------------------------------------------------- */
 
@@ -65,7 +66,7 @@ struct rguard_log_end rguard__log_end(const struct rguard_node *node)
     return (struct rguard_log_end){rguard__wal_term(node->wal, last), last};
 }
 
-/* No entry that a node has stored is of a later term than its own. */
+/* Returns a bound on the log's end: no stored entry has a later term than the node's own. */
 static struct rguard_log_end end_of_term(const rguard_wal *wal)
 {
     uint64_t term, vote;
@@ -95,7 +96,7 @@ static void raise_to(struct rguard_vote_floor *floor, struct rguard_log_end end)
     }
 }
 
-/* With @returning 0 the file is tied to no loss. */
+/* Writes @end into the floor's file. With @returning 0 the file is tied to no loss. */
 static int write_file(struct rguard_node *node, struct rguard_log_end end, uint64_t returning)
 {
     uint8_t bytes[TIED_BYTES];
@@ -106,6 +107,7 @@ static int write_file(struct rguard_node *node, struct rguard_log_end end, uint6
     return rguard__disk_write_file(node->disk, RGUARD_FLOOR_FILE, &iov, 1);
 }
 
+/* Raises the floor to @end, unless it is higher already, and stores it durably. */
 static int store(struct rguard_node *node, struct rguard_log_end end)
 {
     struct rguard_vote_floor next = {

@@ -19,28 +19,31 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-/* The name of the file that holds a floor. */
-#define RGUARD_FLOOR_FILE "owed"
-/* The name of the reminder that the last writes before a crash may be missing. */
+#define RGUARD_FLOOR_FILE "owed" /* The file of this name holds the vote floor. */
+/* A marker of this name says that the last writes before a crash may be missing. */
 #define RGUARD_REMINDER_TORN "torn"
-/* The index in that name after a crash that has left no sign of a loss. Any other is greater. */
+/* The marker has this index after a crash that left no sign of a loss. Otherwise its index is
+ * greater. */
 #define RGUARD_NO_SIGN_OF_LOSS 1u
 
 struct rguard_node;
 
-/* The term and the index of a log's last entry. */
+/* A log's end is the term and the index of its last entry. */
 struct rguard_log_end
 {
     uint64_t term, index;
 };
 
+/* This is a node's vote floor, and what is known about the file that stores it. */
 struct rguard_vote_floor
 {
-    struct rguard_log_end end; /* Its index is 0 if the directory notes no floor. */
-    bool in_file;              /* The file holds the floor. */
-    bool file_may_exist;       /* Also true if the file is outdated, or writing it has failed. */
-    bool is_tied;              /* The file names the loss that it was written for. */
-    bool is_precaution;        /* The only reason is a crash, which has left no sign of a loss. */
+    struct rguard_log_end end; /* This is the floor. Its index is 0 if the directory notes none. */
+    bool in_file;              /* True if the file holds the floor. */
+    /* Unlike in_file, this is also true of an outdated file or a failed write. */
+    bool file_may_exist;
+    bool is_tied; /* True if the file names the loss that it was written for. */
+    /* True if the floor's only reason is a crash that left no sign of a loss. */
+    bool is_precaution;
 };
 
 /* Tells whether a log that ends at @end is at least as up to date as one that ends at @other. */
@@ -53,7 +56,7 @@ int rguard__floor_load(struct rguard_node *node);
 /* Ties a loaded floor to node->member.returning, or drops it if nothing was given up after all.
  * Then a later cut by a tool or an older release cannot inherit a floor that is too low. */
 int rguard__floor_tie(struct rguard_node *node);
-/* Applies rule 1, durably. Call it before any entry is given up. */
+/* Notes the end of the log as the floor, durably (rule 1). Call it before any entry is given up. */
 int rguard__floor_raise(struct rguard_node *node);
 /* Deletes the noted floor, so that rule 5 holds while node->member.returning is set. */
 int rguard__floor_forget(struct rguard_node *node);
@@ -63,14 +66,19 @@ int rguard__floor_bound_by_term(struct rguard_node *node);
  * an entry beyond the floor, because a floor that came back would promise too little. */
 int rguard__floor_lift(struct rguard_node *node);
 
+/* Tells whether a vote floor, known or unknown, restricts this node. */
 bool rguard__has_floor(const struct rguard_node *node);
-/* Tells whether rule 5 holds for this node. */
+/* Tells whether the node has lost data and does not know how much, so that no log reaches its
+ * floor (rule 5). */
 bool rguard__floor_is_unknown(const struct rguard_node *node);
+/* Tells whether a log that ends at @end reaches this node's floor. */
 bool rguard__floor_is_reached(const struct rguard_node *node, struct rguard_log_end end);
 
-/* These three apply rules 2, 3 and 5. */
+/* Tells whether the floor allows a vote for a log that ends at @candidate (rule 2). */
 bool rguard__may_vote_for(const struct rguard_node *node, struct rguard_log_end candidate);
+/* Tells whether the node may stand for election, which it may only without a floor (rule 3). */
 bool rguard__may_stand(const struct rguard_node *node);
+/* Tells whether this node's acknowledgements may count towards a commit (rule 5). */
 bool rguard__counts_for_commit(const struct rguard_node *node);
 
 #endif

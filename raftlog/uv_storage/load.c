@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What libraft starts with. A damaged directory is made to look like that of a follower which is
- * behind, so that any leader fills it again; the vote floor keeps that safe.
+/* Opens the directory, and loads what libraft starts with. A damaged directory is made to look
+ * like that of a follower which is behind, so that any leader fills it again. The vote floor
+ * keeps that safe.
  *
- *     found                                  what is given up
- *     records that no snapshot covers        the log from there on
+ *     what is found                          what is discarded
+ *     lost records that no snapshot covers   the log from there on
  *     no snapshot that the log can follow    everything but term and vote
- *     by what is left, the only voter        the same: raft_start() would make it the leader
+ *     what is left names only this voter     the same: raft_start() would make it the leader
  *     term and vote lost; no other voter     nothing, and the start fails */
 #include "raftlog/uv_storage/uv_storage.h"
 
@@ -20,6 +21,7 @@
 
 /* ---- damage ---------------------------------------------------------------------------------- */
 
+/* This says whether this node, and whether any other, votes in the last readable configuration. */
 struct voters
 {
     bool self, others;
@@ -35,7 +37,8 @@ static struct voters last_voters(const struct rguard_overlay *o)
     return v;
 }
 
-/* The peers may be stock raft_uv and announce no return, so only a noted floor ever ends. */
+/* Tells whether the vote floor is in its file. Only such a floor ever ends here, because the
+ * peers may be stock raft_uv, which announces no member's return. */
 static bool has_noted_floor(const struct rguard_overlay *o)
 {
     return o->node.floor.in_file;
@@ -52,8 +55,9 @@ static bool is_shortage(int rv)
            rv == -ENFILE;
 }
 
-/* The log from its first damage on or, if that does not help, @all. A shortage is no reason for
- * that: nobody has said that another copy exists. */
+/* Moves the log into quarantine from its first damage on. If that does not help, or @all is set,
+ * it moves everything. A resource shortage is no reason for that, since no leader has confirmed
+ * that another copy exists. */
 static int put_aside(struct rguard_overlay *o, const rguard_wal *ruin, bool all)
 {
     struct rguard_wal_options options = rguard__log_options(&o->node);
@@ -70,6 +74,8 @@ static int put_aside(struct rguard_overlay *o, const rguard_wal *ruin, bool all)
     return rv != 0 ? rv : rguard__wal_start_over(disk, &options, ruin, o->node.member.cluster, 0);
 }
 
+/* Notes the vote floor, discards the damaged part of the log or @all of it, and opens the
+ * directory again. */
 static int give_up(struct rguard_overlay *o, bool all)
 {
     struct rguard_node *node = &o->node;
@@ -100,7 +106,8 @@ static int give_up(struct rguard_overlay *o, bool all)
     return rv == 0 && node->damage != RGUARD_DAMAGE_NONE ? RGUARD_ECORRUPT : rv;
 }
 
-/* The newest good snapshot, without data, or NULL. It is to be freed in any case. */
+/* Sets *@base to the newest valid snapshot, without data, or NULL, and reconciles the log with
+ * it. Free *@base even after an error. */
 static int find_base(struct rguard_overlay *o, struct raft_snapshot **base)
 {
     int rv = rguard__snapshot_load(&o->storage, base);
@@ -114,6 +121,7 @@ static int start_over(struct rguard_overlay *o, struct raft_snapshot **base)
     return give_up(o, true);
 }
 
+/* Discards as much as the table above says, and sets *@base to the snapshot to start from. */
 static int make_sound(struct rguard_overlay *o, struct raft_snapshot **base)
 {
     int rv = o->node.damage != RGUARD_DAMAGE_NONE ? give_up(o, false) : 0;
@@ -138,8 +146,8 @@ static int make_sound(struct rguard_overlay *o, struct raft_snapshot **base)
                  : rguard__floor_bound_by_term(&o->node);
 }
 
-/* A leader counts what this node has acknowledged in its term, and need not send it again. A new
- * term ends that. The mark in the metadata is for the tools. */
+/* Starts a new term, because a leader counts what this node has acknowledged in the old one and
+ * would not send it again. It also sets `returning` in the metadata, for the tools. */
 static int begin_return(struct rguard_overlay *o)
 {
     uint64_t term, vote;
@@ -155,9 +163,10 @@ static int begin_return(struct rguard_overlay *o)
 
 /* ---- load ------------------------------------------------------------------------------------ */
 
-/* In one batch, each at a multiple of 8 as raft_uv has them. */
+/* Reads @n entries into one allocation, each at a multiple of 8 bytes, as raft_uv does. */
 static int read_entries(rguard_wal *wal, uint64_t first, struct raft_entry *entries, size_t n)
 {
+    RGUARD_ASSERT(n > 0);
     struct rguard_wal_record r;
     size_t bytes = 1, at = 0;
     for (size_t i = 0; i < n && rguard_wal_stat(wal, first + i, &r) == 0; i++) {
@@ -197,8 +206,8 @@ static int read_log(const struct rguard_node *node, struct raft_entry **entries,
     return rv;
 }
 
-/* dqlite drops a struct raft that it has not started without closing it, and opens the directory
- * again. */
+/* Closes the directory unless libraft has started. dqlite abandons a struct raft that it has not
+ * started without closing it, and opens the directory again. */
 static void let_go(struct rguard_overlay *o)
 {
     if (!o->on_loop) {
@@ -242,7 +251,7 @@ static int io_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
     return 0;
 }
 
-/* ---- members by decree ----------------------------------------------------------------------- */
+/* ---- bootstrap and recover ------------------------------------------------------------------- */
 
 static int io_bootstrap(struct raft_io *io, const struct raft_configuration *members)
 {
@@ -257,7 +266,7 @@ static int io_bootstrap(struct raft_io *io, const struct raft_configuration *mem
     return rv != 0 ? rguard__fail(io->errmsg, sizeof io->errmsg, rv, "%s", raft_strerror(rv)) : 0;
 }
 
-/* In a term of its own, which reaches any vote floor. */
+/* Appends configuration @members in a new term, so that the log reaches any vote floor. */
 static int append_members(rguard_wal *wal, const struct raft_configuration *members)
 {
     struct raft_buffer buf;
@@ -305,14 +314,18 @@ void rguard__overlay_load_methods(struct raft_io *io)
     io->recover = io_recover;
 }
 
-/* Opening a directory that the program has files of its own in.
+/* ---- the directory --------------------------------------------------------------------------- */
+
+/* The directory may hold the program's own files too.
  *
- * Invariant: neither storage takes the other's data for an empty directory. We refuse raft_uv's
- * files by their names. raft_uv refuses ours by the fence: a `metadata1` that is too long for it. */
+ * Invariant: neither storage takes the other's data for an empty directory. The adapter refuses
+ * raft_uv's files by their names. raft_uv refuses this storage because of the fence, a file
+ * `metadata1` that is too long for it. */
 
 #define FENCE          "metadata1"
-#define METADATA_BYTES 32 /* of raft_uv's own */
+#define METADATA_BYTES 32 /* raft_uv's own metadata file has this size. */
 
+/* This says whether the directory has a log, a vote floor's file, the fence, and raft_uv's data. */
 struct contents
 {
     struct rguard_disk *disk;
@@ -355,7 +368,8 @@ static int open_log(void *user, const char *dir, const struct rguard_wal_options
     return rguard_wal_open(dir, options, out, report);
 }
 
-/* A replica's commands are in envelopes, which the program would take for its own bytes. */
+/* Tells whether @wal is the log of a replica. Its commands are in envelopes, which the program
+ * would take for its own bytes. */
 static bool is_a_replicas(rguard_wal *wal)
 {
     struct rguard_wal_record r = {.len = 0};
@@ -389,9 +403,11 @@ static int open_ours(struct rguard_overlay *o)
         return rguard__fail(o->why, sizeof o->why, RGUARD_EREFUSED,
                             "%s: an import or a restore has not finished here", o->dir);
     }
-    /* The id is not compared: raft_recover() is called under any, and its result is copied. */
+    /* An existing log's id is not compared, because raft_recover() may be called under any id
+     * and its result copied to other nodes. */
     node->opt.id = c.log ? 0 : o->id;
-    node->opt.n_peers = c.owed ? 2 : 0; /* it has peers, though what is left may name none */
+    /* A floor proves that there are peers, even if the remaining log names none. */
+    node->opt.n_peers = c.owed ? 2 : 0;
     rv = rguard__storage_open(node, o->why, sizeof o->why);
     if (rv != 0) {
         return rv;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* librguard-storage.so, for LD_PRELOAD: raft_uv_init() does what rguard_storage_init() does. It has
- * its own copy of the library, and exports nothing else. */
+/* This is librguard-storage.so, for LD_PRELOAD. Its raft_uv_init() does what
+ * rguard_storage_init() does. It has its own copy of the library, and exports nothing else. */
 #include "raftlog/uv_storage/uv_storage.h"
 
 #include <dlfcn.h>
@@ -15,7 +15,8 @@ static int count_libraft(struct dl_phdr_info *object, size_t size, void *count)
     return 0;
 }
 
-/* This library brings its libraft along, and the program's calls may go there instead of to its own. */
+/* Tells whether only one libraft is loaded. This library brings its own along, and the program's
+ * calls might go there instead of to the one that it was built for. */
 static bool has_one_libraft(void)
 {
     unsigned count = 0;
@@ -34,7 +35,7 @@ RGUARD_API int raft_uv_init(struct raft_io *io, struct uv_loop_s *loop, const ch
         return RAFT_INVALID;
     }
     if (last != NULL && strcmp(last + 1, RGUARD_BUNDLE_FOLDER) == 0) {
-        return stock(io, loop, dir, transport); /* the caller is rguard_storage_init() itself */
+        return stock(io, loop, dir, transport); /* The caller is rguard_storage_init() itself. */
     }
     return rguard__overlay_init(stock, io, loop, dir, transport);
 }

@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rguard_storage_init(), and the methods that stay raft_uv's but pass through here.
+/* rguard_storage_init(), the raft_io methods for votes and entries, and the methods that stay
+ * raft_uv's but pass through here.
  *
- * raft_uv wants a directory: it probes and tidies it when it is initialised, and newer versions
- * make segments there at the start. It gets a scratch folder that exists during these two calls. */
+ * raft_uv needs a directory: it probes and tidies it when it is initialised, and newer versions
+ * create segments there at the start. It gets a scratch folder that exists only during these two
+ * calls. */
 #include "raftlog/uv_storage/uv_storage.h"
 
 #include <raftguard/storage.h>
@@ -22,17 +24,19 @@ static struct rguard_overlay *storage_new(struct raft_io *io, uv_loop_t *loop, c
 
 /* ---- elections ------------------------------------------------------------------------------- */
 
+/* Tells whether vote request @v may reach libraft: it asks for no second vote in this term, and
+ * its log reaches the vote floor. */
 static bool may_vote(const struct rguard_overlay *o, const struct raft_request_vote *v)
 {
     const struct rguard_log_end theirs = {v->last_log_term, v->last_log_index};
     uint64_t term, vote;
     rguard_wal_meta_get(o->node.wal, &term, &vote);
-    /* D14. The log would refuse it, and libraft stop for good. */
+    /* The log would refuse a second vote (D14), and libraft would then stop for good. */
     const bool second = !v->pre_vote && v->term == term && vote != 0 && vote != v->candidate_id;
     return !second && rguard__may_vote_for(&o->node, theirs);
 }
 
-/* All that a follower does at a tick is to stand. */
+/* Withholds ticks while a vote floor holds. A follower uses them only to stand for election. */
 static void on_tick(struct raft_io *io)
 {
     struct rguard_overlay *o = rguard__overlay_of(io);
@@ -51,13 +55,14 @@ static void on_message(struct raft_io *io, struct raft_message *m)
         if (!may_vote(o, &m->request_vote)) {
             return;
         }
-        m->request_vote.disrupt_leader |=
-            !rguard__may_stand(&o->node); /* only standing forgets a dead leader */
+        /* libraft forgets a dead leader only by standing for election, which this node may not. */
+        m->request_vote.disrupt_leader |= !rguard__may_stand(&o->node);
     }
     o->recv(io, m);
 }
 
-/* D18: from a node that does not stand, a candidate learns a newer term in no other way. */
+/* Puts this node's term into a refused vote while it may not stand, because the candidate would
+ * learn a newer term in no other way (D18). */
 static int io_send(struct raft_io *io, struct raft_io_send *req, const struct raft_message *message,
                    raft_io_send_cb cb)
 {
@@ -72,7 +77,7 @@ static int io_send(struct raft_io *io, struct raft_io_send *req, const struct ra
     return o->stock.send(io, req, &m, cb);
 }
 
-/* ---- its life -------------------------------------------------------------------------------- */
+/* ---- start and close ------------------------------------------------------------------------- */
 
 static int make_scratch(struct rguard_overlay *o)
 {
@@ -126,7 +131,8 @@ int rguard__overlay_init(rguard_uv_init *stock_init, struct raft_io *io, uv_loop
     if (dir[0] == '\0') {
         return rguard__fail(io->errmsg, sizeof io->errmsg, RAFT_NOTFOUND, "no directory is named");
     }
-    (void)rguard__bundle_path(dir, scratch); /* what is cut here is too long for raft_uv, too */
+    /* A path that is cut here is too long for raft_uv too. */
+    (void)rguard__bundle_path(dir, scratch);
     int rv = stock_init(io, loop, scratch, transport);
     if (rv != 0) {
         return rv;
@@ -151,12 +157,13 @@ int rguard_storage_init(struct raft_io *io, struct uv_loop_s *loop, const char *
     return rguard__overlay_init(raft_uv_init, io, loop, dir, transport);
 }
 
-/* Votes and entries, and the handles by which the program's loop drives the log.
- *
- * Invariant: an append that was taken succeeds, or the process ends; only a close cancels one.
- * libraft would go on with another log in memory than on disk (D1, D2). On a full disk it waits. */
+/* ---- the log --------------------------------------------------------------------------------- */
 
-/* An append; without a request, a truncation. */
+/* Invariant: an append that was accepted succeeds, or the process ends; only a close cancels
+ * one. Otherwise libraft would go on with another log in memory than on disk (D1, D2). On a full
+ * disk an append waits. */
+
+/* A change is an append or, if @req is NULL, a truncation from index @from. */
 struct rguard_log_change
 {
     struct rguard_overlay *overlay;
@@ -197,7 +204,8 @@ static void on_idle(uv_idle_t *handle)
     process(handle->data);
 }
 
-/* A timer that keeps setting itself to 0 would starve the loop. */
+/* Work that is due at once uses an idle handle, because a timer that keeps setting itself to 0
+ * would starve the loop. */
 void rguard__overlay_wake(struct rguard_overlay *o)
 {
     if (o->node.closing) {
@@ -238,6 +246,7 @@ static void on_handle_closed(uv_handle_t *handle)
     rguard__overlay_release(handle->data);
 }
 
+/* Closes the log's handles. Each holds a reference until libuv has closed it. */
 static void detach(struct rguard_overlay *o)
 {
     uv_handle_t *handles[] = {(void *)&o->readable, (void *)&o->later, (void *)&o->at_once};
@@ -252,6 +261,7 @@ static void detach(struct rguard_overlay *o)
 
 void rguard__overlay_release(struct rguard_overlay *o)
 {
+    RGUARD_ASSERT(o->users > 0);
     struct raft_io *io = o->io;
     const raft_io_close_cb closed = o->closed;
     if (--o->users > 0) {
@@ -280,7 +290,7 @@ static void appended(void *change, int status)
     req->cb(req, status == 0 ? 0 : RAFT_CANCELED);
 }
 
-/* Takes @c over. */
+/* Passes change @c to the log, and takes over its memory. */
 static int carry_out(struct rguard_overlay *o, struct rguard_log_change *c)
 {
     const uint64_t next = rguard_wal_last_index(o->node.wal) + 1;
@@ -393,10 +403,12 @@ static void set_log_methods(struct raft_io *io)
     io->set_vote = io_set_vote;
 }
 
-/* The overlays of this process, and how they report. A struct raft_io has no room for a pointer of
- * ours: `impl` is raft_uv's, and `data` is libraft's. */
+/* ---- the adapters of this process, and how they report --------------------------------------- */
 
-#define LARGEST_ENTRY ((size_t)256 << 20) /* that the log can take */
+/* The adapters are kept in a list, because a struct raft_io has no field for another pointer:
+ * `impl` is raft_uv's, and `data` is libraft's. */
+
+#define LARGEST_ENTRY ((size_t)256 << 20) /* No log takes a larger entry. */
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static struct rguard_overlay *all;
@@ -418,7 +430,8 @@ static struct rguard_overlay **place_of(const struct raft_io *io)
 
 static struct rguard_overlay *storage_new(struct raft_io *io, uv_loop_t *loop, const char *dir)
 {
-    /* A program need not close what it has never started. */
+    /* A program need not close a raft_io that it has never started, so an old adapter may be
+     * left. */
     struct rguard_overlay *o = rguard__overlay_of(io);
     if (o != NULL && !o->on_loop) {
         storage_free(o);
@@ -456,6 +469,7 @@ struct rguard_overlay *rguard__overlay_of(const struct raft_io *io)
 static void storage_free(struct rguard_overlay *o)
 {
     pthread_mutex_lock(&lock);
+    RGUARD_ASSERT(*place_of(o->io) != NULL);
     *place_of(o->io) = o->next;
     pthread_mutex_unlock(&lock);
     free(o);

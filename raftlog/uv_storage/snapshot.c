@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Snapshots, whole in memory as libraft wants them, written and read on libuv's workers.
+/* Stores and reads snapshots on libuv's workers. Each is held in memory in full, as libraft
+ * wants it.
  *
- * The newest two stay, and the log from the older one on, so that either can be started from. */
+ * The newest two snapshots are kept, and the log from the older one on, so that a start can use
+ * either. */
 #include "raftlog/storage/snapshot.h"
 #include "raftlog/uv_storage/uv_storage.h"
 
@@ -9,9 +11,10 @@
 #include <stdlib.h>
 #include <sys/param.h>
 
+/* A job stores one snapshot (@put) or reads one (@get). */
 struct job
 {
-    uv_work_t work; /* first */
+    uv_work_t work; /* This comes first, so that it can be cast to the job. */
     struct rguard_overlay *overlay;
     struct rguard_wal_member own;
     int status;
@@ -19,8 +22,9 @@ struct job
     struct raft_io_snapshot_put *put;
     const struct raft_snapshot *given;
     unsigned trailing;
-    bool installs;  /* the log on disk lacks its last entry, as when it is the leader's */
-    uint64_t older; /* the other one that stays */
+    /* True if the log on disk lacks the snapshot's last entry, as when it is the leader's. */
+    bool installs;
+    uint64_t older; /* This is the index of the older snapshot that is kept, or 0. */
 
     struct raft_io_snapshot_get *get;
     struct raft_snapshot *found;
@@ -40,12 +44,13 @@ static int begin(struct rguard_overlay *o, const struct job *what, uv_work_cb wo
     if (j->installs) {
         rguard__overlay_hold(o);
     }
-    return uv_queue_work(o->loop, &j->work, work, done); /* fails only without @work */
+    return uv_queue_work(o->loop, &j->work, work, done); /* This fails only if @work is NULL. */
 }
 
 /* ---- storing one ----------------------------------------------------------------------------- */
 
-/* libraft allows more members, and longer addresses, than can be read back from the file. */
+/* Returns RGUARD_ETOOBIG unless @members can be read back from a file. libraft allows more
+ * members, and longer addresses. */
 static int check_members(const struct raft_configuration *members)
 {
     struct raft_configuration again;
@@ -61,7 +66,7 @@ static int check_members(const struct raft_configuration *members)
     return rv == RGUARD_EPROTO ? RGUARD_ETOOBIG : rv;
 }
 
-/* Of those before @index the newest stays. Returns its index, or 0. */
+/* Removes the snapshots before @index except the newest of them, and returns its index, or 0. */
 static uint64_t drop_older(struct rguard_disk *d, uint64_t index)
 {
     struct listing l;
@@ -96,7 +101,8 @@ static void write_file(uv_work_t *work)
     j->older = j->status == 0 ? drop_older(d, s->index) : 0;
 }
 
-/* If its last entry was merely still queued, it is the node's own, and what follows must stay. */
+/* Replaces the log by snapshot @s. If the snapshot's last entry was merely still queued, the
+ * snapshot is the node's own, and the log stays. */
 static int install(rguard_wal *wal, const struct raft_snapshot *s)
 {
     int rv = rguard_wal_flush(wal);
@@ -112,12 +118,12 @@ static void written(uv_work_t *work, int canceled)
     struct rguard_overlay *o = j->overlay;
     const struct raft_snapshot *s = j->given;
     (void)canceled;
-    if (j->installs) { /* libraft has dropped its log already: there is no way back */
+    if (j->installs) { /* libraft has dropped its log already, so a failure is fatal. */
         int rv = j->status != 0 ? j->status : install(o->node.wal, s);
         rguard__overlay_insist(o, rv, "store the leader's snapshot");
         rguard__overlay_stored(o, s->index);
         rguard__overlay_resume(o);
-    } else if (s->index > j->trailing) { /* if it fails, the next snapshot does it */
+    } else if (s->index > j->trailing) { /* If this fails, the next snapshot does it. */
         (void)rguard_wal_truncate_prefix(o->node.wal, MIN(j->older, s->index - j->trailing));
         rguard__overlay_insist(o, rguard_wal_poisoned(o->node.wal), "write the log");
     }
@@ -135,7 +141,8 @@ static int io_put(struct raft_io *io, unsigned trailing, struct raft_io_snapshot
     req->cb = cb;
     int rv = rguard__overlay_attach(o);
     if (rv == 0) {
-        /* A program may also have asked for no trailing entries, and needs those that follow. */
+        /* Zero trailing entries may also be the program's own setting. Then the later entries
+         * must stay. */
         j.installs = trailing == 0 && rguard__wal_term(o->node.wal, s->index) != s->term;
         rv = begin(o, &j, write_file, written);
     }

@@ -1,17 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Our storage, laid over a raft_uv. The struct raft_io stays raft_uv's, with its connections and
- * its clock; the methods that touch the disk are replaced. There is no replica, and nobody looks
- * into the program's struct raft.
+/* The raft_uv storage adapter puts raftguard's storage under a program written for raft_uv. The
+ * struct raft_io stays raft_uv's, with its connections and its clock; only the methods that
+ * touch the disk are replaced. There is no replica, and nothing looks into the program's struct
+ * raft.
  *
- *     io.c         which methods are replaced; what passes between libraft and the network
- *     load.c       load, bootstrap, recover; giving up what is damaged
- *     snapshots.c  snapshots, on libuv's workers
- *     log.c        votes and entries; the log on the event loop
- *     directory.c  whose directory it is
- *     state.c      from a struct raft_io to its overlay; errors
- *     preload.c    librguard-storage.so
+ *     raft_io.c    replaces the methods, filters votes, and runs the log on the event loop
+ *     load.c       opens the directory; load, bootstrap and recover; discards what is damaged
+ *     snapshot.c   stores and reads snapshots, on libuv's workers
+ *     preload.c    is librguard-storage.so
  *
- * The methods return libraft's errors, all else ours. */
+ * The raft_io methods return libraft's errors. All other functions return raftguard's. */
 #ifndef RGUARD_RAFTLOG_UV_STORAGE_H
 #define RGUARD_RAFTLOG_UV_STORAGE_H
 
@@ -20,73 +18,85 @@
 #include <limits.h>
 #include <raft/uv.h>
 
+/* This is the adapter's state for one struct raft_io. */
 struct rguard_overlay
 {
     struct raft_io *io;
-    struct raft_io stock; /* as raft_uv has made it */
+    struct raft_io stock; /* These are the methods as raft_uv has set them. */
     uv_loop_t *loop;
     raft_id id;
     char dir[PATH_MAX];
-    char why[RAFT_ERRMSG_BUF_SIZE + 2 * PATH_MAX]; /* of the error that is on its way up */
-    raft_io_tick_cb tick;
+    /* This text explains the error that is being returned, or is empty. */
+    char why[RAFT_ERRMSG_BUF_SIZE + 2 * PATH_MAX];
+    raft_io_tick_cb tick; /* These three are libraft's callbacks. */
     raft_io_recv_cb recv;
     raft_io_close_cb closed;
 
-    struct rguard_node node; /* its wal is NULL while the directory is closed */
+    struct rguard_node node; /* Its wal is NULL while the directory is closed. */
     struct rguard_storage storage;
 
-    bool on_loop; /* these three are */
+    bool on_loop; /* True once the three handles below drive the log. */
     uv_poll_t readable;
     uv_timer_t later;
     uv_idle_t at_once;
-    bool was_full;
+    bool was_full; /* True from when a full disk was logged until the next append completes. */
 
-    /* While a leader's snapshot is being stored, changes of the log wait. NULL: they do not. */
+    /* These changes to the log wait while a leader's snapshot is being stored. held_end is NULL
+     * at other times. */
     struct rguard_log_change *held, **held_end;
-    unsigned users; /* raft_uv, each handle, each worker */
-    struct rguard_overlay *next;
+    unsigned users; /* This counts references: raft_uv, each closing handle, and each worker. */
+    struct rguard_overlay *next; /* This links all adapters of the process. */
 };
 
-/* ---- io.c ---- */
+/* ---- raft_io.c: setting up ------------------------------------------------------------------- */
 
+/* This is the type of raft_uv_init(). */
 typedef int rguard_uv_init(struct raft_io *io, struct uv_loop_s *loop, const char *dir,
                            struct raft_uv_transport *transport);
+/* Initialises @io with @stock_init, which is the real raft_uv_init(), and replaces its storage
+ * methods. Returns 0 or a libraft error. */
 int rguard__overlay_init(rguard_uv_init *stock_init, struct raft_io *io, uv_loop_t *loop,
                          const char *dir, struct raft_uv_transport *transport);
 
-/* ---- load.c, snapshots.c, log.c: each puts its methods into @io ---- */
+/* ---- load.c, snapshot.c ---------------------------------------------------------------------- */
 
+/* Sets the methods load, bootstrap and recover of @io. */
 void rguard__overlay_load_methods(struct raft_io *io);
+/* Sets the methods snapshot_put and snapshot_get of @io. */
 void rguard__overlay_snapshot_methods(struct raft_io *io);
 
-/* ---- snapshots.c ---- */
-
-/* Gives @s its data, verified. Any thread. */
+/* Reads and verifies the data of @s, into memory from raft_malloc(). It may run on any thread. */
 int rguard__overlay_fill(struct rguard_disk *d, struct raft_snapshot *s);
 
-/* ---- log.c ---- */
+/* ---- raft_io.c: the log on the event loop ---------------------------------------------------- */
 
-/* Opens the log and puts it on the loop, unless it is there. */
+/* Opens the log and puts it on the event loop, unless it is there already. */
 int rguard__overlay_attach(struct rguard_overlay *o);
-/* After each call that may have given the log something to do. */
+/* Schedules the log's pending work. Call it after each call that may have given it some. */
 void rguard__overlay_wake(struct rguard_overlay *o);
+/* Makes appends and truncations wait, while a leader's snapshot is being stored. */
 void rguard__overlay_hold(struct rguard_overlay *o);
+/* Carries out the changes that have waited since rguard__overlay_hold(). */
 void rguard__overlay_resume(struct rguard_overlay *o);
-/* The last user closes the directory, frees @o and tells libraft. */
+/* Drops one reference. The last one closes the directory, frees @o and calls libraft's close
+ * callback. */
 void rguard__overlay_release(struct rguard_overlay *o);
 
-/* ---- directory.c ---- */
+/* ---- load.c: the directory ------------------------------------------------------------------- */
 
-/* Nothing happens if it is open, or closed, already. Damage may be left in node.damage. */
+/* Opens the directory, unless it is open. Damage that remains is reported in node.damage. */
 int rguard__overlay_open(struct rguard_overlay *o);
+/* Closes the directory, unless it is closed. */
 void rguard__overlay_close(struct rguard_overlay *o);
 
-/* ---- state.c ---- */
+/* ---- raft_io.c: finding the adapter, and reporting ------------------------------------------- */
 
+/* Returns the adapter of @io, or NULL. It may run on any thread. */
 struct rguard_overlay *rguard__overlay_of(const struct raft_io *io);
-/* libraft's error for @rv, which may be 0. It is explained on standard error and in io->errmsg. */
+/* Returns libraft's error for @rv, or 0 for 0. An error is explained on standard error and in
+ * io->errmsg, as "cannot <@doing>" unless o->why has a text. */
 int rguard__overlay_result(struct rguard_overlay *o, int rv, const char *doing);
-/* Ends the process unless @rv is 0. */
+/* Reports @rv and aborts the process, unless @rv is 0. */
 void rguard__overlay_insist(struct rguard_overlay *o, int rv, const char *doing);
 /* Ends the vote floor if the log, which is durable up to @index, has reached it. */
 void rguard__overlay_stored(struct rguard_overlay *o, uint64_t index);

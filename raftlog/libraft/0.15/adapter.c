@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* libraft 0.15 is taken as it is. */
+/* The adapter for libraft 0.15 only forwards: the other versions are made to behave like this
+ * one. */
 #include "raftlog/libraft/workarounds.h"
 
 int rguard__adapter_init(struct rguard_libraft *lr, struct raft_fsm *fsm)

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* libraft 0.18 does two things that 0.15 does not, both when it receives a message. A new leader
- * appends a barrier of its own, and a leader commits what only its followers have stored. */
+/* Undoes two things that libraft 0.18 does and 0.15 does not, both when it receives a message: a
+ * new leader appends a barrier of its own, and a leader commits what only its followers have
+ * stored. */
 #include "raftlog/libraft/workarounds.h"
 
 #include <sys/param.h>
@@ -29,7 +30,8 @@ void rguard__libraft_close(struct rguard_libraft *lr, raft_close_cb cb)
 
 /* ---- the first entry of a term is ours: it may have to name the cluster ---------------------- */
 
-/* With the one error that libraft survives. It forgets to free its request. */
+/* Refuses libraft's own barrier, with the one error that libraft survives. It notes the request,
+ * which libraft forgets to free. */
 static int decline(struct raft_io *io, struct raft_io_append *req,
                    const struct raft_entry entries[], unsigned n, raft_io_append_cb cb)
 {
@@ -55,6 +57,7 @@ static void receive_vote(struct rguard_libraft *lr, struct raft_message *m)
 
 /* ---- nothing is committed before it is stored here ------------------------------------------- */
 
+/* Tells whether @m acknowledges entries that this leader has not stored yet. */
 static bool is_ahead(const struct raft *r, const struct raft_message *m)
 {
     const struct raft_append_entries_result *a = &m->append_entries_result;
@@ -63,8 +66,9 @@ static bool is_ahead(const struct raft *r, const struct raft_message *m)
            rguard__peer(r, m->server_id) != NULL;
 }
 
-/* libraft is shown as much as it has stored itself. The rest is noted behind its back, and counts
- * when its own write ends. One that is being promoted says it again: libraft has to see that. */
+/* Shows libraft result @m only as far as the leader has stored itself. The rest is written
+ * straight into the peer's progress, and counts when the leader's own write ends. A peer that is
+ * being promoted is left to acknowledge again, because libraft has to see that. */
 static void receive_ahead(struct rguard_libraft *lr, struct raft_message *m)
 {
     const struct raft *r = lr->raft;

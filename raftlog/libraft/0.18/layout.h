@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Canonical's libraft 0.18.1. 0.15/layout.h says what the names mean.
+/* The layout of Canonical's libraft 0.18.1. 0.15/layout.h says what the names mean.
  *
  * @source canonical/raft 0.18.1 log.h and progress.h, for the order of fields. */
 #ifndef RGUARD_RAFTLOG_LAYOUT_H
@@ -33,9 +33,11 @@ struct raft_progress
 
 #define RGUARD_RAFT_LOG(r) ((r)->log)
 
+/* This is the state of 0.18/adapter.c. */
 struct rguard_adapter
 {
-    raft_io_recv_cb recv; /* libraft's own */
+    raft_io_recv_cb recv; /* This is libraft's own callback. */
+    /* This request for libraft's own barrier is still to be freed. */
     struct raft_barrier *declined;
 };
 

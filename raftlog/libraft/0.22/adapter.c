@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The ways into libraft 0.22: its start and end, a tick, a message. adapter.h has the picture. */
+/* The calls into libraft 0.22: start, close, a tick and a message. adapter.h has the picture. */
 #include "raftlog/libraft/0.22/adapter.h"
 
 #include <limits.h>
@@ -21,10 +21,10 @@ int rguard__adapter_init(struct rguard_libraft *lr, struct raft_fsm *fsm)
     }
     r->state = RAFT_UNAVAILABLE;
     r->legacy.step_cb = rguard__legacy_stepped;
-    raft_set_capacity_threshold(r, 0);         /* replica/full.c sees to full disks */
-    raft_set_max_inflight_entries(r, INT_MAX); /* and options.max_inflight_bytes to this */
+    raft_set_capacity_threshold(r, 0);         /* replica/disk_full.c handles full disks. */
+    raft_set_max_inflight_entries(r, INT_MAX); /* options.max_inflight_bytes limits this. */
     if (getenv("LIBRAFT_TRACE") == NULL) {
-        r->tracer = NULL; /* it would format every line, into a buffer that all threads share */
+        r->tracer = NULL; /* It would format every line, into a buffer shared by all threads. */
     }
     return 0;
 }
@@ -36,7 +36,7 @@ int rguard__libraft_start(struct rguard_libraft *lr)
     r->state = RAFT_FOLLOWER;
     rguard__legacy_enter(lr);
     int rv = raft_start(r);
-    rv = rv == 0 && !a->stepped ? RAFT_MALFORMED : rv; /* it keeps that step's error to itself */
+    rv = rv == 0 && !a->stepped ? RAFT_MALFORMED : rv; /* raft_start() hides that step's error. */
     if (r->state == RAFT_LEADER && (rv != 0 || lr->lone_learner)) {
         rguard__resign(r);
         a->committed = MAX(r->last_applied, 1);
@@ -63,9 +63,9 @@ void rguard__libraft_close(struct rguard_libraft *lr, raft_close_cb cb)
 
 /* ---- a tick ---------------------------------------------------------------------------------- */
 
-/* D33: at every tick a leader gives up on each peer that it has not heard since the last one. It
- * sends again what is on its way, a snapshot too, and then nothing for a heartbeat. Until an
- * election timeout has passed, all count as heard. */
+/* D33: at every tick a leader gives up on each peer that it has not heard since the last tick.
+ * It resends what is in flight, even a snapshot, and then sends nothing for a heartbeat. So this
+ * tick makes all peers count as heard; it is used until an election timeout has passed. */
 static void tick_patiently(struct rguard_libraft *lr)
 {
     struct raft *r = lr->raft;
@@ -85,7 +85,7 @@ static void tick(struct raft_io *io)
     struct raft *r = lr->raft;
     if (r->state == RAFT_UNAVAILABLE ||
         (r->state == RAFT_FOLLOWER && !rguard__conf_votes(&r->configuration, r->id))) {
-        return; /* it would only restart the timer that D17 goes by */
+        return; /* The tick would only restart the timer that the workaround for D17 reads. */
     }
     rguard__legacy_enter(lr);
     if (r->state == RAFT_LEADER &&
@@ -105,7 +105,8 @@ static bool overrules(const struct raft *r, raft_index index, raft_term term)
     return index <= r->commit_index && own != 0 && own != term;
 }
 
-/* D39: libraft would free such a message twice, and go on. */
+/* Tells whether @a contradicts a committed entry. libraft would free such a message twice, and
+ * go on (D39). */
 static bool overrules_committed(const struct raft *r, const struct raft_append_entries *a)
 {
     bool does = overrules(r, a->prev_log_index, a->prev_log_term);
@@ -116,8 +117,8 @@ static bool overrules_committed(const struct raft *r, const struct raft_append_e
     return does;
 }
 
-/* A peer says that it has less than it has acknowledged. libraft would count the entries on their
- * way to it as fewer than none, and send no more. */
+/* Lowers matchIndex if a peer says that it has less than it has acknowledged. Otherwise libraft
+ * would count a negative number of entries in flight, and send no more. */
 static void believe_refusal(const struct raft *r, const struct raft_message *m)
 {
     const struct raft_append_entries_result *a = &m->append_entries_result;
@@ -128,7 +129,7 @@ static void believe_refusal(const struct raft *r, const struct raft_message *m)
     }
 }
 
-/* False: @m is dropped. */
+/* Works around the defects that message @m would hit. Returns false if @m is to be dropped. */
 static bool prepare(struct rguard_libraft *lr, struct raft_message *m)
 {
     const struct raft *r = lr->raft;
@@ -143,14 +144,15 @@ static bool prepare(struct rguard_libraft *lr, struct raft_message *m)
             believe_refusal(r, m);
             return true;
         case RAFT_INSTALL_SNAPSHOT:
-            if (rguard__has_snapshot_to_store(r)) { /* D34: it would crash when that is stored */
+            /* D34: libraft would crash when the other snapshot is stored. */
+            if (rguard__has_snapshot_to_store(r)) {
                 raft_configuration_close(&m->install_snapshot.conf);
                 raft_free(m->install_snapshot.data.base);
                 return false;
             }
             lr->adapter.stale = m->install_snapshot.term < r->current_term;
             return true;
-        case RAFT_REQUEST_VOTE_RESULT: /* D36: it would look into a candidate's state */
+        case RAFT_REQUEST_VOTE_RESULT: /* D36: libraft would read candidate state in any role. */
             return r->state == RAFT_CANDIDATE;
         default:
             return true;
@@ -168,7 +170,7 @@ static void receive(struct raft_io *io, struct raft_message *m)
     lr->adapter.stale = false;
     if (!lr->raft->legacy.closing &&
         (!lr->adapter.stepped || raft_last_index(lr->raft) != rguard__log_last(lr->raft))) {
-        rguard__node_die(lr->node, "libraft cannot continue"); /* it has swallowed an error */
+        rguard__node_die(lr->node, "libraft cannot continue"); /* It has swallowed an error. */
     }
     (void)rguard__legacy_leave(lr);
 }

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What is committed and stored is applied, outside libraft, and snapshots are taken of it.
+/* Applies the entries that are committed and stored, outside libraft 0.22, and takes snapshots
+ * of the result.
  *
  * Invariant: outside libraft, commit_index grows no further than last_stored. */
 #include "raftlog/libraft/0.22/adapter.h"
@@ -27,12 +28,14 @@ void rguard__legacy_stepped(struct raft *r)
     a->stepped = true;
     a->last = rguard__log_last(r);
     a->committed = MAX(a->committed, r->commit_index);
-    if (a->inside && r->legacy.snapshot_index == 0) { /* else it has a snapshot to restore */
+    /* Otherwise the legacy layer has a snapshot to restore. */
+    if (a->inside && r->legacy.snapshot_index == 0) {
         r->commit_index = r->last_applied;
     }
-    r->legacy.snapshot_taking = !r->snapshot.installing; /* either keeps it from taking one */
+    /* Either flag keeps libraft from taking a snapshot. */
+    r->legacy.snapshot_taking = !r->snapshot.installing;
     if (r->legacy.change != NULL && r->legacy.change->catch_up_id == 0) {
-        rguard__allow_changes(lr); /* a promotion that has caught up cannot be refused any more */
+        rguard__allow_changes(lr); /* A promotion that has caught up can no longer be refused. */
     }
 }
 

@@ -1,13 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The raft_io that the legacy layer is given, in front of the conductor's. The core has moved on by
- * the time it is called, so that no error may go back: it is made good here, or ends the process. */
+/* The raft_io that the legacy layer of libraft 0.22 is given, in front of that of replica/. The
+ * core has moved on by the time it is called, so no error may be returned: an error is either
+ * undone here, or ends the process. */
 #include "raftlog/libraft/0.22/adapter.h"
 
 #include <sys/param.h>
 
 /* ---- messages -------------------------------------------------------------------------------- */
 
-/* D35: the answer to a message of an older term names whatever index was on the stack. */
+/* Sets the index in the answer to a message of an older term, which libraft leaves uninitialised
+ * (D35). */
 static void define_index(const struct rguard_libraft *lr, struct raft_append_entries_result *a)
 {
     if (lr->adapter.stale) {
@@ -15,6 +17,7 @@ static void define_index(const struct rguard_libraft *lr, struct raft_append_ent
     }
 }
 
+/* Rewinds the peer's progress after @m could not be sent. */
 static void take_back_message(const struct raft *r, const struct raft_message *m)
 {
     struct raft_progress *p = rguard__peer(r, m->server_id);
@@ -24,7 +27,8 @@ static void take_back_message(const struct raft *r, const struct raft_message *m
     }
 }
 
-/* The only voter would speak from inside raft_start(), in a term that is not its own (D16). */
+/* Messages are dropped during raft_start(), where the only voter would send in a term that it
+ * has not won (D16). */
 static int io_send(struct raft_io *io, struct raft_io_send *req, const struct raft_message *message,
                    raft_io_send_cb cb)
 {
@@ -42,24 +46,27 @@ static int io_send(struct raft_io *io, struct raft_io_send *req, const struct ra
 
 /* ---- entries --------------------------------------------------------------------------------- */
 
+/* This wraps one append request of the legacy layer. */
 struct append
 {
     struct raft_io_append own, *req;
     raft_io_append_cb cb;
-    raft_term term; /* in which it began */
+    raft_term term; /* The append began in this term. */
     raft_index last;
 };
 
-/* It is called before every append. */
+/* libraft calls this before every append, even if there is nothing to truncate. */
 static int io_truncate(struct raft_io *io, raft_index index)
 {
     struct rguard_libraft *lr = rguard__adapted(io);
     if (index <= lr->adapter.last) {
-        (void)lr->io.truncate(&lr->io, index); /* after a failure, this turn ends the process */
+        /* After a failure, this loop step ends the process. */
+        (void)lr->io.truncate(&lr->io, index);
     }
     return 0;
 }
 
+/* Tells whether entry @index has a majority once the leader's own copy is counted. */
 static bool own_copy_decides(const struct raft *r, raft_index index)
 {
     unsigned holders = 0;
@@ -72,8 +79,9 @@ static bool own_copy_decides(const struct raft *r, raft_index index)
 }
 
 /* D42: for each entry that it has stored, a leader counts the copies of all uncommitted ones, so
- * that a round takes the square of its length. Where that can find nothing, the core is not asked:
- * the legacy layer only lets go of the entries, as it does under a snapshot from the leader. */
+ * a batch takes quadratic time. Where that count cannot commit anything, this function skips the
+ * core: the legacy layer only releases the entries, as it does during a snapshot from the
+ * leader. */
 static void note_quietly(struct raft *r, const struct append *a)
 {
     struct raft_progress *self = rguard__peer(r, r->id);
@@ -113,7 +121,8 @@ static void place_configuration(struct raft *r, unsigned n)
     }
 }
 
-/* raft_assign() restores the role. The legacy layer drops the entry, but not its bytes. */
+/* Undoes a refused role change in the core. raft_assign() restores the role itself, and the
+ * legacy layer drops the entry but leaks its data. */
 static void take_back_role(struct raft *r, const struct raft_entry *e)
 {
     struct raft_trail *t = &r->trail;
@@ -152,7 +161,7 @@ static int io_append(struct raft_io *io, struct raft_io_append *req,
     if (!lr->node->dead) {
         rguard__node_die(lr->node, "libraft cannot take back an entry that was refused");
     }
-    return 0; /* this turn ends the process */
+    return 0; /* This loop step ends the process. */
 }
 
 /* ---- a snapshot from the leader -------------------------------------------------------------- */
@@ -181,7 +190,7 @@ static int io_install(struct raft_io *io, unsigned trailing, struct raft_io_snap
 
 /* ---- the clock, and the end ------------------------------------------------------------------ */
 
-/* libraft asserts that it never steps back, which the simulator's may. */
+/* Returns a time that never steps back. libraft asserts that, and the simulator's clock may. */
 static raft_time io_time(struct raft_io *io)
 {
     struct rguard_libraft *lr = rguard__adapted(io);

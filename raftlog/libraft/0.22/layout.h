@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* cowsql's libraft 0.22.1. 0.15/layout.h and canonical.h say what the names mean.
+/* The layout of cowsql's libraft 0.22.1. 0.15/layout.h and canonical.h say what the names mean.
  *
  * It has the log twice: the terms in the trail of its core, the entries in its legacy layer.
  *
@@ -24,7 +24,7 @@
 #define RGUARD_RAFT_VOTE(r, i)   ((r)->candidate_state.votes[i].grant)
 #define RGUARD_RAFT_THRESHOLD(r) ((r)->legacy.snapshot_threshold)
 #define RGUARD_RAFT_TRAILING(r)  ((r)->legacy.snapshot_trailing)
-/* libraft has these two only to keep its size. */
+/* libraft keeps these two fields only for the struct's size, so they are free to use. */
 #define RGUARD_RAFT_PUT(r)     ((r)->snapshot._put)
 #define RGUARD_RAFT_PENDING(r) ((r)->snapshot._pending)
 
@@ -47,16 +47,19 @@ struct raft_progress
     raft_time snapshot_last_send;
 };
 
+/* This is the state of the adapter in 0.22/. */
 struct rguard_adapter
 {
-    struct raft_io io;    /* what libraft is given */
-    raft_io_tick_cb tick; /* libraft's own */
+    struct raft_io io;    /* libraft is given this raft_io. */
+    raft_io_tick_cb tick; /* These two are libraft's own callbacks. */
     raft_io_recv_cb recv;
-    raft_index committed; /* it may not be stored yet */
-    raft_index shown;     /* commit_index, while that is hidden */
-    raft_index last;      /* of the log, before the present step */
+    raft_index committed; /* This is the core's commit index, which may not be stored yet. */
+    raft_index shown;     /* This saves commit_index while that is hidden from libraft. */
+    raft_index last;      /* This was the log's last index before the present step. */
+    /* These say that a call into libraft is running, that it has reached raft_step(), and that
+     * entries are being applied. */
     bool inside, stepped, applying;
-    bool stale; /* the message that is being answered is of an older term */
+    bool stale; /* True if the message being answered is of an older term. */
 };
 
 static inline bool rguard__peer_answers(const struct raft *r, const struct raft_progress *p)
@@ -81,7 +84,8 @@ static inline raft_index rguard__peer_lacks(const struct raft_progress *p, bool 
     return gets_snapshot ? p->match_index + 1 : p->next_index;
 }
 
-/* The trail is a ring with the last index of each term. */
+/* Drops the oldest entry from the core's trail too, which is a ring with the last index of each
+ * term. */
 static inline void rguard__note_dropped(struct raft *r)
 {
     struct raft_trail *t = &r->trail;

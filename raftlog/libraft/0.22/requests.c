@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The owners of requests are called back. The legacy layer has two rings of requests, linked by
- * {next, previous}: those that wait for their entry, in its order, and those that are over. All
- * kinds of request begin with the same fields. */
+/* Runs the callbacks of requests for libraft 0.22. Its legacy layer has two rings of requests,
+ * linked by {next, previous}: those that wait for their entry, in log order, and those that are
+ * finished. All kinds of request begin with the same fields. */
 #include "raftlog/libraft/0.22/adapter.h"
 
 static struct raft_barrier *first(void **ring)
@@ -28,7 +28,7 @@ static void answer(struct raft_barrier *req, int status, void *result)
     }
 }
 
-/* D31: libraft does this from raft_uv alone, by a function that it does not export. */
+/* libraft does this only from raft_uv, through a function that it does not export (D31). */
 void rguard__answer_requests(struct raft *r)
 {
     for (struct raft_barrier *req; (req = first(r->legacy.requests)) != NULL;) {
