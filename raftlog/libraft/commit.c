@@ -5,7 +5,8 @@
  * stock libraft answers "I have up to 9", and the leader commits its own 8 and 9 on the strength of
  * that. With the workaround the answer says 7 (D13).
  *
- * Tests: tests/unit/test_cures.c, test_commit.c, tests/sim/schedules/{d11,figure8,d13}.sched. */
+ * Tests: tests/unit/test_workarounds.c, test_commit.c, and
+ * tests/sim/schedules/{d11,figure8,d13}.sched. */
 #include "raftlog/libraft/workarounds.h"
 
 #include <raftguard/testing.h>

@@ -35,7 +35,7 @@ void rguard__libraft_starting(struct rguard_libraft *lr, raft_io_tick_cb tick, r
     lr->recv_cb = recv;
     if (rguard__conf_lone(&r->configuration, r->id) && rguard__is_learner(lr->node)) {
         rguard__set_own_role(r, RAFT_STANDBY);
-        lr->lone_learner = true;
+        lr->lone_recovering = true;
     }
 }
 
@@ -44,7 +44,7 @@ void rguard__libraft_starting(struct rguard_libraft *lr, raft_io_tick_cb tick, r
 bool rguard__libraft_started(struct rguard_libraft *lr)
 {
     rguard__log_unbatch(lr->raft);
-    if (lr->lone_learner) {
+    if (lr->lone_recovering) {
         rguard__set_own_role(lr->raft, RAFT_VOTER);
     }
     if (lr->raft->state != RAFT_LEADER || RGUARD_TEST_OFF("d16")) {
@@ -76,11 +76,11 @@ int rguard__barrier(struct raft *r, struct rguard_barrier *b)
 
 /* The workarounds for D11 and D20 wait for this entry. It also commits entries of older terms
  * without new traffic. */
-int rguard__libraft_lead(struct rguard_libraft *lr, bool room)
+int rguard__libraft_lead(struct rguard_libraft *lr, bool has_space)
 {
     lr->n_held = 0;
     lr->barrier_index = 0;
-    if (!room) {
+    if (!has_space) {
         return 0;
     }
     int rv = rguard__barrier(lr->raft, &lr->term_barrier);
@@ -208,7 +208,7 @@ static void swap(struct raft *r, struct raft_configuration *conf, struct raft_pr
 
 /* Makes libraft append its present configuration. One voter is demoted in memory, and
  * raft_assign() is asked to promote it again. */
-static int write_down(struct raft *r, struct raft_change *req, raft_change_cb cb)
+static int append_configuration(struct raft *r, struct raft_change *req, raft_change_cb cb)
 {
     unsigned i = 0;
     while (r->configuration.servers[i].role != RAFT_VOTER) {
@@ -236,7 +236,7 @@ int rguard__configure(struct rguard_libraft *lr, const struct raft_configuration
     /* The caller has checked the change without counting on recovering members. */
     rguard__allow_changes(lr);
     swap(r, &conf, &progress);
-    int rv = write_down(r, req, cb);
+    int rv = append_configuration(r, req, cb);
     if (rv != 0) {
         swap(r, &conf, &progress);
         RGUARD_RAFT_CHANGE(r) = NULL;

@@ -5,8 +5,10 @@
  * asking first. When the network heals it deposes a healthy leader. Here each new attempt begins
  * with a pre-vote (D28).
  *
- * storage/log.c enforces one vote for each term (D5, D14). Tests: tests/unit/test_cures.c, and
- * the schedules of the same numbers in tests/sim/schedules. */
+ * storage/log.c enforces one vote for each term (D5, D14).
+ *
+ * Tests: tests/unit/test_workarounds.c, and the schedules of the same numbers in
+ * tests/sim/schedules. */
 #include "raftlog/libraft/workarounds.h"
 
 #include <raftguard/testing.h>

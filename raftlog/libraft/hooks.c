@@ -22,7 +22,7 @@ bool rguard__libraft_must_wait(struct rguard_libraft *lr, const struct raft_mess
 }
 
 struct rguard_restart rguard__libraft_incoming(struct rguard_libraft *lr, struct raft_message *m,
-                                               bool from_learner)
+                                               bool from_recovering)
 {
     switch (m->type) {
         case RAFT_IO_APPEND_ENTRIES:
@@ -45,7 +45,7 @@ struct rguard_restart rguard__libraft_incoming(struct rguard_libraft *lr, struct
             break;
         case RAFT_IO_APPEND_ENTRIES_RESULT:
             rguard__spare_install(lr, m);
-            if (from_learner) {
+            if (from_recovering) {
                 rguard__not_caught_up(lr, &m->append_entries_result, m->server_id);
             }
             rguard__hold_success(lr, m);
@@ -100,14 +100,14 @@ void rguard__libraft_tick(struct rguard_libraft *lr, bool storing)
     }
 }
 
-void rguard__libraft_settle(struct rguard_libraft *lr, bool a_voter_learns)
+void rguard__libraft_settle(struct rguard_libraft *lr, bool a_voter_recovers)
 {
     struct raft *r = lr->raft;
     rguard__forget_applied_change(r);
     if (r->state != RAFT_LEADER || (lr->change_gate != 0 && r->commit_index >= lr->change_gate)) {
         rguard__allow_changes(lr);
     }
-    if (r->state == RAFT_LEADER && a_voter_learns && !RGUARD_TEST_OFF("learner_gate")) {
+    if (r->state == RAFT_LEADER && a_voter_recovers && !RGUARD_TEST_OFF("learner_gate")) {
         rguard__hold_changes(lr, rguard__log_last(r));
     }
     rguard__release_successes(lr);

@@ -65,7 +65,7 @@ struct rguard_libraft
     uint64_t change_gate;
     /* True if this recovering member is the only voter, and was made a non-voter while
      * raft_start() runs. */
-    bool lone_learner;
+    bool lone_recovering;
 
     /* This is the configuration in the snapshot that the log follows, or empty if that is
      * unknown. */
@@ -91,9 +91,9 @@ struct rguard_restart
  * again. */
 bool rguard__libraft_must_wait(struct rguard_libraft *lr, const struct raft_message *m);
 /* Corrects message @m before libraft receives it, and says whether a restart is needed instead.
- * @from_learner is true if the sender is a recovering member. */
+ * @from_recovering is true if the sender is a recovering member. */
 struct rguard_restart rguard__libraft_incoming(struct rguard_libraft *lr, struct raft_message *m,
-                                               bool from_learner);
+                                               bool from_recovering);
 /* Passes message @m to libraft. */
 void rguard__libraft_receive(struct rguard_libraft *lr, struct raft_message *m);
 /* Corrects libraft's message @m before it is sent. */
@@ -101,8 +101,8 @@ void rguard__libraft_outgoing(struct rguard_libraft *lr, struct raft_message *m)
 /* Gives libraft a tick. @storing is true while appends are on their way to the disk. */
 void rguard__libraft_tick(struct rguard_libraft *lr, bool storing);
 /* Finishes a loop step: allows or blocks membership changes, and delivers held results.
- * @a_voter_learns is true while some voter is a recovering member. */
-void rguard__libraft_settle(struct rguard_libraft *lr, bool a_voter_learns);
+ * @a_voter_recovers is true while some voter is a recovering member. */
+void rguard__libraft_settle(struct rguard_libraft *lr, bool a_voter_recovers);
 
 /* ---- version.c, and the version's adapter.c -------------------------------------------------- */
 
@@ -123,9 +123,9 @@ void rguard__libraft_starting(struct rguard_libraft *lr, raft_io_tick_cb tick,
 /* Call this after raft_start(). Returns true if this node is the only voter, and the tick that
  * elects it is due now. */
 bool rguard__libraft_started(struct rguard_libraft *lr);
-/* Appends a newly elected leader's no-op entry, unless the disk has no @room for it. Returns 0
+/* Appends a newly elected leader's no-op entry, unless the disk has no @has_space for it. Returns 0
  * or a libraft error. */
-int rguard__libraft_lead(struct rguard_libraft *lr, bool room);
+int rguard__libraft_lead(struct rguard_libraft *lr, bool has_space);
 /* Appends a command like raft_apply(), but leaves the sending to rguard__libraft_send_all(). */
 int rguard__libraft_propose(struct rguard_libraft *lr, struct raft_apply *req,
                             const struct raft_buffer *buf, raft_apply_cb cb);

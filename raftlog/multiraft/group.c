@@ -10,7 +10,7 @@
 #include <string.h>
 #include <sys/param.h>
 
-#define PASSES_MS     20u /* This allows for a loop step on two hosts, and a write. */
+#define STEPS_MS      20u /* This allows for a loop step on two hosts, and a write. */
 #define GROUPS_PER_MS 4u  /* A loop step serves about this many groups in a millisecond. */
 
 static struct group *group_of(struct rguard_channel *c)
@@ -50,7 +50,7 @@ static bool is_heard(const struct neighbour *n)
 static uint64_t group_nonce(struct rguard_channel *c, uint64_t id)
 {
     const struct neighbour *n = rguard__peer_of(group_of(c), id);
-    return n != NULL && is_heard(n) ? group_of(c)->nonces[n->place] : 0;
+    return n != NULL && is_heard(n) ? group_of(c)->nonces[n->slot] : 0;
 }
 
 /* Asks the real channel only while the peer's host is not heard. A host that is heard, but has
@@ -76,7 +76,7 @@ static unsigned group_connected(struct rguard_channel *c)
 static unsigned group_round_trip_ms(struct rguard_channel *c)
 {
     const rguard_host *h = group_of(c)->host;
-    const unsigned queue = PASSES_MS + (unsigned)h->n_groups / GROUPS_PER_MS;
+    const unsigned queue = STEPS_MS + (unsigned)h->n_groups / GROUPS_PER_MS;
     return h->round_trip_ms + MIN(queue, h->opt.election_ms / 4);
 }
 
@@ -96,7 +96,7 @@ static int post(struct group *g, uint64_t peer, uint32_t type, const struct iove
     if (n == NULL || g->closing) {
         return -ENOTCONN;
     }
-    rguard__rest_sends(g, n, type);
+    rguard__quiesce_on_send(g, n, type);
     return rguard__post(g, n, type, iov, parts, sent, user);
 }
 
@@ -106,19 +106,18 @@ static int group_send(struct rguard_channel *c, uint64_t peer, uint16_t type,
     return post(group_of(c), peer, type, iov, n, sent, user);
 }
 
-static int group_notice(struct rguard_channel *c, uint64_t peer, void *bytes, size_t len)
+static int group_handover(struct rguard_channel *c, uint64_t peer, void *bytes, size_t len)
 {
     if (group_nonce(c, peer) == 0) {
         return -ENOTCONN;
     }
-    return post(group_of(c), peer, MESSAGE_NOTICE, &(struct iovec){bytes, len}, 1, NULL, NULL);
+    return post(group_of(c), peer, MESSAGE_HANDOVER, &(struct iovec){bytes, len}, 1, NULL, NULL);
 }
 
-static void group_enquire(struct rguard_channel *c, const char *address, const void *body,
-                          size_t len)
+static void group_query(struct rguard_channel *c, const char *address, const void *body, size_t len)
 {
     struct group *g = group_of(c);
-    const struct message m = {.group = g->id, .type = MESSAGE_ENQUIRY, .len = len};
+    const struct message m = {.group = g->id, .type = MESSAGE_QUERY, .len = len};
     uint8_t bytes[RGUARD_ENQUIRY_BYTES];
     FOR_EACH_NEIGHBOUR (n, g->host) {
         if (n->up && is_heard(n) && strcmp(n->address, address) == 0) {
@@ -126,8 +125,8 @@ static void group_enquire(struct rguard_channel *c, const char *address, const v
             return;
         }
     }
-    if (len <= sizeof bytes - MESSAGE_HEAD && rguard__may_speak(g)) {
-        memcpy(rguard__convoy_put(bytes, &m), body, len);
+    if (len <= sizeof bytes - MESSAGE_HEAD && rguard__vote_is_durable(g)) {
+        memcpy(rguard__message_put(bytes, &m), body, len);
         real(c)->ops->enquire(real(c), address, bytes, MESSAGE_HEAD + len);
     }
 }
@@ -144,7 +143,7 @@ static void group_arm(struct rguard_channel *c, enum rguard_timer which, uint64_
     }
     g->due_ms[which] = ms > 0 ? rguard__now(&g->host->node) + ms : 1;
     rguard__wake(g);
-    rguard__enlist(g);
+    rguard__group_schedule(g);
 }
 
 static void group_disarm(struct rguard_channel *c, enum rguard_timer which)
@@ -179,7 +178,7 @@ static void work_done(void *user)
     RGUARD_ASSERT(w->group->works > 0);
     w->done(w->user);
     w->group->works--;
-    rguard__enlist(w->group);
+    rguard__group_schedule(w->group);
     free(w);
 }
 
@@ -188,7 +187,7 @@ static int group_work(struct rguard_channel *c, void (*work)(void *), void (*don
                       void *user)
 {
     struct group *g = group_of(c);
-    int rv = rguard__may_speak(g) ? 0 : rguard__shared_flush(g->host->shared);
+    int rv = rguard__vote_is_durable(g) ? 0 : rguard__shared_flush(g->host->shared);
     struct work *w = rv == 0 ? malloc(sizeof *w) : NULL;
     if (w == NULL) {
         return rv != 0 ? rv : -ENOMEM;
@@ -242,7 +241,7 @@ static int group_watch(struct rguard_channel *c, int fd)
 static int group_start(struct rguard_channel *c)
 {
     group_of(c)->started = true;
-    rguard__enlist(group_of(c));
+    rguard__group_schedule(group_of(c));
     return 0;
 }
 
@@ -254,7 +253,7 @@ static void group_close(struct rguard_channel *c, void (*closed)(void *), void *
     g->closing = true;
     g->closed = closed;
     g->closed_user = user;
-    rguard__enlist(g);
+    rguard__group_schedule(g);
 }
 
 const struct rguard_channel_ops rguard__group_ops = {
@@ -262,7 +261,7 @@ const struct rguard_channel_ops rguard__group_ops = {
     .peer = group_peer,
     .forget = group_forget,
     .check = group_check,
-    .enquire = group_enquire,
+    .enquire = group_query,
     .send = group_send,
     .cluster = group_cluster,
     .nonce = group_nonce,
@@ -271,7 +270,7 @@ const struct rguard_channel_ops rguard__group_ops = {
     .connected = group_connected,
     .round_trip_ms = group_round_trip_ms,
     .bad_frames = group_bad_frames,
-    .notice = group_notice,
+    .notice = group_handover,
     .reload_keys = group_reload_keys,
     .arm = group_arm,
     .disarm = group_disarm,

@@ -18,7 +18,7 @@
 #define MAGIC UINT64_C(0x3154534f48475252) /* "RRGHOST1" */
 
 /* The page holds one datagram for each neighbour slot. */
-struct last_words
+struct handover_page
 {
     struct
     {
@@ -29,7 +29,7 @@ struct last_words
 };
 
 /* Sends every datagram twice, since one may be lost. It is async-signal-safe. */
-static void say(const struct last_words *page)
+static void send_datagrams(const struct handover_page *page)
 {
     for (unsigned k = 0; k < 2 * NEIGHBOURS && !RGUARD_TEST_OFF("host_notice"); k++) {
         const unsigned i = k % NEIGHBOURS;
@@ -40,54 +40,54 @@ static void say(const struct last_words *page)
     }
 }
 
-void rguard__host_notice_send(const rguard_host *h)
+void rguard__host_handover_send(const rguard_host *h)
 {
-    say(h->last_words);
+    send_datagrams(h->handover_page);
 }
 
 static void on_violation(void *page, const struct rguard_violation *v)
 {
     if (v->class_ == RGUARD_CLASS_FATAL) {
-        say(page);
+        send_datagrams(page);
     }
 }
 
-static void copy_to_watcher(const rguard_host *h, const struct last_words *words)
+static void copy_to_watchdog(const rguard_host *h, const struct handover_page *datagrams)
 {
     struct rguard_receiver to[NEIGHBOURS] = {0};
-    const uint8_t *head = words->to[0].bytes;
+    const uint8_t *head = datagrams->to[0].bytes;
     uint32_t n = 0;
     for (unsigned i = 0; i < NEIGHBOURS; i++) {
-        if (words->to[i].len > 0) {
-            head = words->to[i].bytes;
-            to[n].fd = words->to[i].fd;
-            to[n].code_len = (uint32_t)words->to[i].len - RGUARD_NOTICE_HEAD;
+        if (datagrams->to[i].len > 0) {
+            head = datagrams->to[i].bytes;
+            to[n].fd = datagrams->to[i].fd;
+            to[n].code_len = (uint32_t)datagrams->to[i].len - RGUARD_NOTICE_HEAD;
             memcpy(to[n++].code, head + RGUARD_NOTICE_HEAD, RGUARD_NOTICE_CODE);
         }
     }
     rguard__watch_entrust(&h->node, head, 0, to, n);
 }
 
-void rguard__host_notice_renew(void *host)
+void rguard__host_handover_renew(void *host)
 {
     const rguard_host *h = host;
     const struct rguard_node *node = &h->node;
-    struct last_words words = {0};
+    struct handover_page datagrams = {0};
     for (unsigned i = 0; i < NEIGHBOURS; i++) {
         const uint64_t id = h->neighbours[i].id;
-        uint8_t *head = words.to[i].bytes;
-        words.to[i].fd = id != 0 ? node->net->notice_fd(node->channel, id) : -1;
-        if (words.to[i].fd >= 0) {
+        uint8_t *head = datagrams.to[i].bytes;
+        datagrams.to[i].fd = id != 0 ? node->net->notice_fd(node->channel, id) : -1;
+        if (datagrams.to[i].fd >= 0) {
             rguard__put64(rguard__put64(rguard__put64(head, MAGIC), h->opt.id), node->nonce);
             size_t code =
                 node->net->notice_code(node->channel, id, head, head + RGUARD_NOTICE_HEAD);
-            words.to[i].len = RGUARD_NOTICE_HEAD + code;
+            datagrams.to[i].len = RGUARD_NOTICE_HEAD + code;
         }
     }
-    copy_to_watcher(h, &words);
-    if (mprotect(h->last_words, sizeof words, PROT_READ | PROT_WRITE) == 0) {
-        *h->last_words = words;
-        mprotect(h->last_words, sizeof words, PROT_READ);
+    copy_to_watchdog(h, &datagrams);
+    if (mprotect(h->handover_page, sizeof datagrams, PROT_READ | PROT_WRITE) == 0) {
+        *h->handover_page = datagrams;
+        mprotect(h->handover_page, sizeof datagrams, PROT_READ);
     }
 }
 
@@ -96,8 +96,8 @@ void rguard__host_stalled(void *host)
     rguard_host *h = host;
     h->stalls++;
     rguard__say(&h->node, RGUARD_LOG_WARN,
-                "the loop has stood still: the watcher has told the other hosts");
-    rguard__host_notice_renew(h); /* An authentication code is valid only once. */
+                "the loop has stalled: the watchdog has told the other hosts");
+    rguard__host_handover_renew(h); /* An authentication code is valid only once. */
 }
 
 static bool is_genuine(const rguard_host *h, const uint8_t *bytes, size_t len)
@@ -109,7 +109,7 @@ static bool is_genuine(const rguard_host *h, const uint8_t *bytes, size_t len)
                                        coded ? bytes + RGUARD_NOTICE_HEAD : NULL);
 }
 
-void rguard__host_notice_receive(void *host, const uint8_t *bytes, size_t len)
+void rguard__host_handover_receive(void *host, const uint8_t *bytes, size_t len)
 {
     rguard_host *h = host;
     if (!is_genuine(h, bytes, len)) {
@@ -128,21 +128,22 @@ void rguard__host_notice_receive(void *host, const uint8_t *bytes, size_t len)
     }
 }
 
-int rguard__host_notice_open(rguard_host *h)
+int rguard__host_handover_open(rguard_host *h)
 {
-    void *page = mmap(NULL, sizeof *h->last_words, PROT_READ, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    void *page =
+        mmap(NULL, sizeof *h->handover_page, PROT_READ, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     if (page == MAP_FAILED) {
         return -ENOMEM;
     }
-    h->last_words = page;
+    h->handover_page = page;
     return rguard_guard_hook_add(on_violation, page);
 }
 
-void rguard__host_notice_close(rguard_host *h)
+void rguard__host_handover_close(rguard_host *h)
 {
-    if (h->last_words != NULL) {
-        rguard_guard_hook_remove(on_violation, h->last_words);
-        munmap(h->last_words, sizeof *h->last_words);
-        h->last_words = NULL;
+    if (h->handover_page != NULL) {
+        rguard_guard_hook_remove(on_violation, h->handover_page);
+        munmap(h->handover_page, sizeof *h->handover_page);
+        h->handover_page = NULL;
     }
 }

@@ -84,7 +84,7 @@ static int take_options(rguard_host *h, const struct rguard_host_options *given,
 
 static void on_readable(void *host)
 {
-    rguard__pass_soon(host);
+    rguard__host_schedule(host);
 }
 
 static void on_log(void *host, int level, const char *line)
@@ -133,9 +133,9 @@ static int open_channel(rguard_host *h, char *errmsg, size_t cap)
 
 static int open_parts(rguard_host *h, char *errmsg, size_t cap)
 {
-    int rv = rguard__host_notice_open(h);
+    int rv = rguard__host_handover_open(h);
     if (rv != 0) {
-        return rguard__fail(errmsg, cap, rv, "notice page: %s", rguard_strerror(rv));
+        return rguard__fail(errmsg, cap, rv, "handover page: %s", rguard_strerror(rv));
     }
     rv = directory_open(h, errmsg, cap);
     return rv != 0 ? rv : open_channel(h, errmsg, cap);
@@ -148,11 +148,11 @@ int rguard_host_open(const struct rguard_host_options *options, rguard_host **ou
     if (h == NULL) {
         return rguard__fail(errmsg, errmsg_cap, -ENOMEM, "out of memory");
     }
-    rguard__roster_init(h);
+    rguard__transport_init(h);
     int rv = take_options(h, options, errmsg, errmsg_cap);
     rv = rv != 0 ? rv : open_parts(h, errmsg, errmsg_cap);
     if (rv != 0) {
-        rguard__host_notice_close(h);
+        rguard__host_handover_close(h);
         directory_close(h);
         free(h);
         return rv;
@@ -160,7 +160,7 @@ int rguard_host_open(const struct rguard_host_options *options, rguard_host **ou
     rguard__watch_open(&h->node, rguard__host_stalled, h);
     uv_idle_init(h->opt.loop, &h->idle);
     h->idle.data = h;
-    h->pass = rguard__host_pass;
+    h->step = rguard__host_step;
     rguard__arm(&h->node, RGUARD_TIMER_TICK, h->opt.heartbeat_ms);
     *out = h;
     return 0;
@@ -187,7 +187,8 @@ static void on_idle_closed(uv_handle_t *idle)
         n->up = false;
         rguard__outbox_flush(n);
     }
-    rguard__host_notice_close(h); /* This comes first: the datagrams name the channel's sockets. */
+    rguard__host_handover_close(
+        h); /* This comes first: the datagrams name the channel's sockets. */
     h->node.net->close(h->node.channel, on_channel_closed, h);
 }
 
@@ -216,7 +217,7 @@ int rguard_host_info(const rguard_host *h, struct rguard_host_info *out)
     const struct rguard_host_info info = {
         .size = MIN(out->size, sizeof info),
         .groups = h->n_groups,
-        .resting = h->n_resting,
+        .resting = h->n_quiesced,
         .hosts_connected = h->node.net->connected(h->node.channel),
         .log_syncs = log.batches,
         .log_bytes = log.bytes,
@@ -228,8 +229,8 @@ int rguard_host_info(const rguard_host *h, struct rguard_host_info *out)
 
 /* ---- admitting a replica: its options and its seams ------------------------------------------ */
 
-#define DIGEST_RING 512u /* Each group remembers this many digests. */
-#define MOST_FEEDS  8u   /* This many groups may send a snapshot to one peer at a time. */
+#define DIGEST_RING        512u /* Each group remembers this many digests. */
+#define MAX_SNAPSHOT_SENDS 8u   /* This many groups may send a snapshot to one peer at a time. */
 
 static int open_log(void *user, const char *dir, const struct rguard_wal_options *options,
                     rguard_wal **out, struct rguard_wal_report *report)
@@ -243,10 +244,10 @@ static int open_log(void *user, const char *dir, const struct rguard_wal_options
     if (mkdir(dir, 0700) != 0 && errno != EEXIST) {
         return -errno;
     }
-    rv = rguard__lane_open(g->host->shared, g->id, g, &g->lane);
+    rv = rguard__lane_open(g->host->shared, g->id, g, &g->log);
     if (rv == 0) {
-        report->last_index = rguard_wal_last_index(g->lane);
-        *out = g->lane;
+        report->last_index = rguard_wal_last_index(g->log);
+        *out = g->log;
     }
     return rv;
 }
@@ -274,7 +275,7 @@ static int group_channel(void *user, const struct rguard_channel_config *config,
 static void die(void *user)
 {
     const struct group *g = user;
-    rguard__host_notice_send(g->host);
+    rguard__host_handover_send(g->host);
 }
 
 static void release(void *user)
@@ -284,7 +285,7 @@ static void release(void *user)
     FOR_EACH_NEIGHBOUR (n, g->host) {
         rguard__peer_drop(g, n);
     }
-    rguard__unlist(g);
+    rguard__ready_remove(g);
     TAILQ_REMOVE(&g->host->groups, g, all);
     g->host->n_groups--;
     free(g->dir);
@@ -378,14 +379,14 @@ static struct neighbour *neighbour_of(const struct rguard_node *node, uint64_t p
 bool rguard__may_feed(const struct rguard_node *node, uint64_t peer)
 {
     const struct neighbour *n = neighbour_of(node, peer);
-    return n == NULL || n->feeds < MOST_FEEDS;
+    return n == NULL || n->snapshot_sends < MAX_SNAPSHOT_SENDS;
 }
 
 void rguard__count_feed(const struct rguard_node *node, uint64_t peer, bool begins)
 {
     struct neighbour *n = neighbour_of(node, peer);
     if (n != NULL) {
-        rguard__peer_fed(node->seams.user, n, begins);
+        rguard__peer_set_sending(node->seams.user, n, begins);
     }
 }
 
@@ -468,7 +469,7 @@ int rguard_host_delete_group(rguard_host *h, uint64_t group)
     }
     int rv = rename(path_of(h, group, "", from), path_of(h, group, DELETED, to)) == 0 ? 0 : -errno;
     rv = rv == -ENOENT ? make_dir(to) : rv;
-    rguard__pass_soon(h); /* Message batches may be waiting for what is flushed here. */
+    rguard__host_schedule(h); /* Message batches may be waiting for what is flushed here. */
     return rv != 0 ? rv : finish_deletion(h, group);
 }
 
@@ -525,7 +526,7 @@ static void on_stored(void *owner)
 {
     struct group *g = owner;
     g->stored = true;
-    rguard__enlist(g);
+    rguard__group_schedule(g);
 }
 
 static int directory_open(rguard_host *h, char *errmsg, size_t cap)

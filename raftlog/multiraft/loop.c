@@ -58,42 +58,42 @@ static void finish(struct group *g)
 
 /* Serves the groups on the ready list, and returns when the next timer is due. Groups that join
  * the list meanwhile wait for the next step. */
-static uint64_t work_off_agenda(rguard_host *h, uint64_t now)
+static uint64_t serve_ready_groups(rguard_host *h, uint64_t now)
 {
     uint64_t next = UINT64_MAX;
-    for (size_t n = h->n_listed; n > 0; n--) {
-        struct group *g = TAILQ_FIRST(&h->agenda);
-        rguard__unlist(g);
+    for (size_t n = h->n_ready; n > 0; n--) {
+        struct group *g = TAILQ_FIRST(&h->ready);
+        rguard__ready_remove(g);
         if (g->closing) {
             finish(g);
             continue;
         }
         const uint64_t due = serve(g, now);
         if (due != UINT64_MAX) {
-            rguard__keep_listed(g);
+            rguard__ready_add(g);
         }
         next = MIN(next, due);
     }
     return next;
 }
 
-static void send_convoys(rguard_host *h)
+static void send_batches(rguard_host *h)
 {
     FOR_EACH_NEIGHBOUR (n, h) {
         rguard__outbox_flush(n);
     }
 }
 
-void rguard__host_pass(uv_idle_t *idle)
+void rguard__host_step(uv_idle_t *idle)
 {
     rguard_host *h = idle->data;
     rguard__shared_process(h->shared);
     uv_idle_stop(idle);
     const uint64_t now = rguard__now(&h->node);
-    uint64_t next = work_off_agenda(h, now);
-    send_convoys(h);
+    uint64_t next = serve_ready_groups(h, now);
+    send_batches(h);
     rguard__shared_process(h->shared);
-    send_convoys(h); /* The write may be done already. */
+    send_batches(h); /* The write may be done already. */
 
     const int ms = rguard__shared_timeout_ms(h->shared);
     next = ms >= 0 ? MIN(next, now + (uint64_t)ms) : next;
@@ -117,7 +117,7 @@ static void say_if_stuck(rguard_host *h)
 static void tick_groups(rguard_host *h)
 {
     FOR_EACH_GROUP (g, h) {
-        if (g->ticks && takes_events(g) && !rguard__rests(g)) {
+        if (g->ticks && takes_events(g) && !rguard__quiesce_tick(g)) {
             g->ticks = false;
             g->events.timer(g->events.user, RGUARD_TIMER_TICK);
         }
@@ -137,7 +137,7 @@ static void beat(rguard_host *h)
     h->round_trip_ms = h->node.net->round_trip_ms(h->node.channel);
     FOR_EACH_NEIGHBOUR (n, h) {
         rguard__neighbour_drop_if_unused(n);
-        rguard__rest_count_silence(n);
+        rguard__quiesce_count_silence(n);
         rguard__outbox_beat(n);
     }
     tick_groups(h);
@@ -150,5 +150,5 @@ void rguard__host_timer(void *host, enum rguard_timer which)
     if (which == RGUARD_TIMER_TICK) {
         beat(host);
     }
-    rguard__pass_soon(host);
+    rguard__host_schedule(host);
 }

@@ -30,21 +30,22 @@
 struct neighbour
 {
     rguard_host *host;
-    uint64_t id;         /* This is 0 if the slot is free. */
-    unsigned place, bit; /* These are its index in host->neighbours, and 1 shifted left by that. */
-    unsigned groups;     /* This many groups have it as a peer. */
-    unsigned feeds;      /* This many groups are sending it a snapshot. */
+    uint64_t id; /* This is 0 if the slot is free. */
+    /* The slot is the neighbour's index in host->neighbours, and the bit is 1 << slot. */
+    unsigned slot, bit;
+    unsigned groups;         /* This many groups have the neighbour as a peer. */
+    unsigned snapshot_sends; /* This many groups are sending the neighbour a snapshot. */
     char address[RGUARD_MAX_ADDRESS];
     uint64_t addressed_ms; /* The address was last set at this time. */
-    bool up;               /* True while the connection to it is up. */
+    bool up;               /* True while the connection to the neighbour is up. */
     bool said_plain; /* True once it was logged that the peer is a plain replica, not a host. */
 
-    /* These are the boot nonce and the serial number of its last message batch. */
+    /* These are the boot nonce and the serial number of the neighbour's last message batch. */
     uint64_t boot, serial_in;
-    unsigned silent_beats; /* This many heartbeats have passed since that batch. */
+    unsigned silent_beats; /* The neighbour has been silent for this many heartbeats. */
 
     /* These batches wait to be sent, and are being sent. */
-    TAILQ_HEAD(convoys, convoy) waiting, leaving;
+    TAILQ_HEAD(batches, batch) waiting, leaving;
     size_t queued;       /* Both lists together take this many bytes. */
     uint64_t serial_out; /* This is the last serial number used. */
 };
@@ -58,32 +59,33 @@ struct group
     rguard_host *host;
     uint64_t id, nonce;
     struct rguard_channel_events events;
-    rguard_wal *lane; /* This is the group's share of the shared log. */
+    rguard_wal *log; /* This is the group's share of the shared log. */
     char *dir;
-    TAILQ_ENTRY(group) all, agenda; /* These link it into host->groups and host->agenda. */
+    TAILQ_ENTRY(group) all, ready; /* These link the group into host->groups and host->ready. */
     bool started, closing;
     unsigned works; /* This many of its jobs are on worker threads. */
     void (*closed)(void *user);
     void *closed_user;
 
-    /* These are the sets of its peers, and of those that it is sending a snapshot to. */
-    unsigned peers, fed;
+    /* These sets hold the group's peers, and those of them that it is sending a snapshot to. */
+    unsigned peers, sending_snapshot;
     /* These are the boot nonces of its replicas on each neighbour; 0 until one is heard. */
     uint64_t nonces[NEIGHBOURS];
 
-    /* These say that it is on the host's ready list, that it wants the next tick, and that its
-     * log has completed a write. */
-    bool listed, ticks, stored;
+    /* These say that the group is on the host's ready list, that it wants the next tick, and
+     * that its log has completed a write. */
+    bool is_ready, ticks, stored;
     unsigned to_greet; /* The replica is yet to be told that the connections to this set are up. */
     /* Each timer is due at this time on the host's clock; 0 if not armed. */
     uint64_t due_ms[RGUARD_TIMER_COUNT];
 
-    unsigned calm_beats; /* The group has been idle for this many heartbeats (quiesce.c). */
-    /* The first set holds those that it quiesces with: its followers, or its leader. The second
-     * holds the followers that have answered a heartbeat. */
-    unsigned company, answered;
-    uint64_t rests_since_ms; /* It has been quiesced since this time; 0 if it is awake. */
-    uint64_t rested_ms; /* Its clock is behind the host's by this much, from earlier quiescence. */
+    unsigned idle_beats; /* The group has been idle for this many heartbeats (quiesce.c). */
+    /* The partners are the hosts that the group quiesces with: those of its followers, or of its
+     * leader. @answered holds the followers among them that have answered a heartbeat. */
+    unsigned partners, answered;
+    uint64_t quiesced_since_ms; /* The group has been quiesced since this time; 0 if it is awake. */
+    /* The group's clock is behind the host's by this much, from earlier quiescence. */
+    uint64_t quiesced_ms;
 };
 
 /* This is the state of one multi-Raft host. */
@@ -98,13 +100,13 @@ struct rguard_host
     bool said_full; /* True once it was logged that there are too many neighbours. */
     struct neighbour neighbours[NEIGHBOURS];
     /* These list all open groups, and those that the next loop step has to serve. */
-    TAILQ_HEAD(groups, group) groups, agenda;
-    size_t n_groups, n_listed, n_resting;
+    TAILQ_HEAD(groups, group) groups, ready;
+    size_t n_groups, n_ready, n_quiesced;
     uint64_t beats;         /* This counts the heartbeats. */
     unsigned round_trip_ms; /* The channel's round trip was this long at the last heartbeat. */
     uv_idle_t idle; /* This handle runs the next loop step, by calling the function below. */
-    uv_idle_cb pass;
-    struct last_words *last_words; /* This read-only page holds the handover datagrams. */
+    uv_idle_cb step;
+    struct handover_page *handover_page; /* This read-only page holds the handover datagrams. */
     uint64_t notices_ignored, stalls;
     void (*closed)(void *user);
     void *closed_user;
@@ -124,41 +126,41 @@ static inline bool takes_events(const struct group *g)
 /* ---- transport.c: neighbours, and the ready list --------------------------------------------- */
 
 /* Initialises the host's lists and neighbour slots. */
-void rguard__roster_init(rguard_host *h);
+void rguard__transport_init(rguard_host *h);
 /* Returns neighbour @id, or NULL if that is no peer of @g. */
 struct neighbour *rguard__peer_of(const struct group *g, uint64_t id);
 /* Makes host @id at @address a peer of @g, and connects to it if it is new. Returns
  * RGUARD_ETOOBIG if all neighbour slots are taken. */
 int rguard__peer_add(struct group *g, uint64_t id, const char *address);
 /* Notes whether @g is sending a snapshot to @n. */
-void rguard__peer_fed(struct group *g, struct neighbour *n, bool fed);
+void rguard__peer_set_sending(struct group *g, struct neighbour *n, bool sending_snapshot);
 /* Removes @n from the peers of @g, if it is among them. */
 void rguard__peer_drop(struct group *g, struct neighbour *n);
 /* Disconnects from @n and frees its slot, if no group uses it and nothing is queued for it. */
 void rguard__neighbour_drop_if_unused(struct neighbour *n);
 /* Schedules a loop step of the host. */
-void rguard__pass_soon(rguard_host *h);
+void rguard__host_schedule(rguard_host *h);
 /* Puts @g on the ready list, without scheduling a loop step. */
-void rguard__keep_listed(struct group *g);
+void rguard__ready_add(struct group *g);
 /* Puts @g on the ready list, and schedules a loop step. */
-void rguard__enlist(struct group *g);
+void rguard__group_schedule(struct group *g);
 /* Takes @g off the ready list, if it is on it. */
-void rguard__unlist(struct group *g);
+void rguard__ready_remove(struct group *g);
 
 /* ---- transport.c: the format of a message batch ---------------------------------------------- */
 
-#define CONVOY_HEAD  8u  /* A batch begins with this many bytes. */
+#define BATCH_HEAD   8u  /* A batch begins with this many bytes. */
 #define MESSAGE_HEAD 24u /* Each message in it begins with this many. */
 
 /* A message has one of these types, or the type of the replica's frame that it carries. */
 enum {
-    MESSAGE_ENQUIRY = 0x10000, /* The body is a membership query. */
-    MESSAGE_ANSWER,            /* The body is the reply to one. */
-    MESSAGE_NOTICE,            /* The body is one group's handover message. */
-    MESSAGE_STRANGER,          /* The receiver is no peer of the sender's group. */
-    MESSAGE_CLOSED,            /* The sender's replica has closed. */
-    MESSAGE_REST,              /* The leader has quiesced, and asks the follower to. */
-    MESSAGE_WAKE               /* The sender is awake, and the receiver must be too. */
+    MESSAGE_QUERY = 0x10000, /* The body is a membership query. */
+    MESSAGE_REPLY,           /* The body is the reply to one. */
+    MESSAGE_HANDOVER,        /* The body is one group's handover message. */
+    MESSAGE_STRANGER,        /* The receiver is no peer of the sender's group. */
+    MESSAGE_CLOSED,          /* The sender's replica has closed. */
+    MESSAGE_QUIESCE,         /* The leader has quiesced, and asks the follower to. */
+    MESSAGE_WAKE             /* The sender is awake, and the receiver must be too. */
 };
 
 /* This is one group's message in a batch. @nonce is the boot nonce of the sending replica. */
@@ -171,17 +173,17 @@ struct message
 };
 
 /* Writes the header of @m at @at, and returns where its body goes. */
-uint8_t *rguard__convoy_put(uint8_t *at, const struct message *m);
+uint8_t *rguard__message_put(uint8_t *at, const struct message *m);
 /* Decodes the message at *@at, and advances *@at. Returns false if no complete message lies
  * before @end. */
-bool rguard__convoy_next(const uint8_t **at, const uint8_t *end, struct message *out);
+bool rguard__message_next(const uint8_t **at, const uint8_t *end, struct message *out);
 
 /* ---- transport.c: sending -------------------------------------------------------------------- */
 
 /* Returns the largest size that a message batch can have. */
 size_t rguard__outbox_limit(const rguard_host *h);
 /* Tells whether the term and vote of @g are durable, so that its messages may leave. */
-bool rguard__may_speak(const struct group *g);
+bool rguard__vote_is_durable(const struct group *g);
 /* Queues a message from @g to @n. It behaves like a channel's send(). */
 int rguard__post(struct group *g, struct neighbour *n, uint32_t type, const struct iovec *iov,
                  int parts, rguard_channel_sent sent, void *user);
@@ -206,33 +208,33 @@ void rguard__wake(struct group *g);
 void rguard__wake_all(struct neighbour *n, uint64_t ago_ms);
 /* Quiesces or wakes @g as needed; call it at each heartbeat. Returns true if @g is quiesced and
  * needs no tick. */
-bool rguard__rests(struct group *g);
+bool rguard__quiesce_tick(struct group *g);
 /* Counts a heartbeat of silence from @n. After half an election timeout its groups wake. */
-void rguard__rest_count_silence(struct neighbour *n);
-/* Handles a leader's MESSAGE_REST: @g quiesces if it is an idle follower of @by, and otherwise
+void rguard__quiesce_count_silence(struct neighbour *n);
+/* Handles a leader's MESSAGE_QUIESCE: @g quiesces if it is an idle follower of @by, and otherwise
  * wakes the leader. */
-void rguard__rest_asked(struct group *g, const struct neighbour *by);
+void rguard__quiesce_asked(struct group *g, const struct neighbour *by);
 /* Notes that @g sends a message of @type. Anything but an awake leader's AppendEntries wakes it. */
-void rguard__rest_sends(struct group *g, const struct neighbour *to, uint32_t type);
+void rguard__quiesce_on_send(struct group *g, const struct neighbour *to, uint32_t type);
 /* Notes that @g receives a message of @type, which usually wakes it. Returns false if the
  * message is to be dropped instead. */
-bool rguard__rest_receives(struct group *g, const struct neighbour *from, uint32_t type);
+bool rguard__quiesce_on_receive(struct group *g, const struct neighbour *from, uint32_t type);
 
 /* ---- handover.c ------------------------------------------------------------------------------ */
 
 /* Maps the page for the handover datagrams, and has them sent on a fatal violation. */
-int rguard__host_notice_open(rguard_host *h);
-/* Undoes rguard__host_notice_open(), if that was called. */
-void rguard__host_notice_close(rguard_host *h);
+int rguard__host_handover_open(rguard_host *h);
+/* Undoes rguard__host_handover_open(), if that was called. */
+void rguard__host_handover_close(rguard_host *h);
 /* Prepares the handover datagrams anew, and gives the watchdog a copy. */
-void rguard__host_notice_renew(void *host);
+void rguard__host_handover_renew(void *host);
 /* Counts and logs a stall of the loop, for which the watchdog has sent the handover datagrams. */
 void rguard__host_stalled(void *host);
 /* Sends the handover datagram to every neighbour. It is async-signal-safe. */
-void rguard__host_notice_send(const rguard_host *h);
+void rguard__host_handover_send(const rguard_host *h);
 /* Verifies another host's handover datagram, and tells each group with a peer there that the
  * peer is gone. */
-void rguard__host_notice_receive(void *host, const uint8_t *bytes, size_t len);
+void rguard__host_handover_receive(void *host, const uint8_t *bytes, size_t len);
 
 /* ---- group.c, transport.c, loop.c ------------------------------------------------------------ */
 
@@ -241,7 +243,7 @@ extern const struct rguard_channel_ops rguard__group_ops;
 /* Returns the channel callbacks for all that arrives from other hosts. */
 struct rguard_channel_events rguard__inbox_events(rguard_host *h);
 /* Runs one loop step of the host that owns @idle. */
-void rguard__host_pass(uv_idle_t *idle);
+void rguard__host_step(uv_idle_t *idle);
 /* Handles a timer of the host's channel: the heartbeat, or a deadline of the log or of a group. */
 void rguard__host_timer(void *host, enum rguard_timer which);
 

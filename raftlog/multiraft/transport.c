@@ -12,13 +12,13 @@
 #include <stdlib.h>
 #include <string.h>
 
-void rguard__roster_init(rguard_host *h)
+void rguard__transport_init(rguard_host *h)
 {
     TAILQ_INIT(&h->groups);
-    TAILQ_INIT(&h->agenda);
+    TAILQ_INIT(&h->ready);
     for (unsigned i = 0; i < NEIGHBOURS; i++) {
         struct neighbour *n = &h->neighbours[i];
-        *n = (struct neighbour){.host = h, .place = i, .bit = 1u << i};
+        *n = (struct neighbour){.host = h, .slot = i, .bit = 1u << i};
         TAILQ_INIT(&n->waiting);
         TAILQ_INIT(&n->leaving);
     }
@@ -51,7 +51,7 @@ static bool tries(const struct neighbour *n, const char *address)
             rguard__now(&n->host->node) - n->addressed_ms >= n->host->opt.election_ms);
 }
 
-static int no_place(rguard_host *h, uint64_t id)
+static int no_slot(rguard_host *h, uint64_t id)
 {
     if (!h->said_full) {
         rguard__say(&h->node, RGUARD_LOG_ERROR,
@@ -68,7 +68,7 @@ int rguard__peer_add(struct group *g, uint64_t id, const char *address)
     struct neighbour *n = find_neighbour(g->host, id);
     n = n != NULL ? n : find_neighbour(g->host, 0);
     if (n == NULL) {
-        return no_place(g->host, id);
+        return no_slot(g->host, id);
     }
     if (tries(n, address)) {
         int rv = node->net->peer(node->channel, id, address);
@@ -83,23 +83,25 @@ int rguard__peer_add(struct group *g, uint64_t id, const char *address)
         g->peers |= n->bit;
         g->to_greet |= n->bit;
         n->groups++;
-        rguard__enlist(g);
+        rguard__group_schedule(g);
     }
     return 0;
 }
 
-void rguard__peer_fed(struct group *g, struct neighbour *n, bool fed)
+void rguard__peer_set_sending(struct group *g, struct neighbour *n, bool sending_snapshot)
 {
-    n->feeds = n->feeds + fed - ((g->fed & n->bit) != 0);
-    g->fed = fed ? g->fed | n->bit : g->fed & ~n->bit;
+    n->snapshot_sends =
+        n->snapshot_sends + sending_snapshot - ((g->sending_snapshot & n->bit) != 0);
+    g->sending_snapshot =
+        sending_snapshot ? g->sending_snapshot | n->bit : g->sending_snapshot & ~n->bit;
 }
 
 void rguard__peer_drop(struct group *g, struct neighbour *n)
 {
-    rguard__peer_fed(g, n, false);
+    rguard__peer_set_sending(g, n, false);
     n->groups -= (g->peers & n->bit) != 0;
     g->peers &= ~n->bit;
-    g->nonces[n->place] = 0;
+    g->nonces[n->slot] = 0;
 }
 
 void rguard__neighbour_drop_if_unused(struct neighbour *n)
@@ -114,35 +116,35 @@ void rguard__neighbour_drop_if_unused(struct neighbour *n)
 
 /* ---- the ready list -------------------------------------------------------------------------- */
 
-void rguard__pass_soon(rguard_host *h)
+void rguard__host_schedule(rguard_host *h)
 {
     if (!h->node.closing) {
-        uv_idle_start(&h->idle, h->pass);
+        uv_idle_start(&h->idle, h->step);
     }
 }
 
-void rguard__keep_listed(struct group *g)
+void rguard__ready_add(struct group *g)
 {
-    if (!g->listed) {
-        g->listed = true;
-        g->host->n_listed++;
-        TAILQ_INSERT_TAIL(&g->host->agenda, g, agenda);
+    if (!g->is_ready) {
+        g->is_ready = true;
+        g->host->n_ready++;
+        TAILQ_INSERT_TAIL(&g->host->ready, g, ready);
     }
 }
 
-void rguard__enlist(struct group *g)
+void rguard__group_schedule(struct group *g)
 {
-    rguard__keep_listed(g);
-    rguard__pass_soon(g->host);
+    rguard__ready_add(g);
+    rguard__host_schedule(g->host);
 }
 
-void rguard__unlist(struct group *g)
+void rguard__ready_remove(struct group *g)
 {
-    if (g->listed) {
-        g->listed = false;
-        RGUARD_ASSERT(g->host->n_listed > 0);
-        g->host->n_listed--;
-        TAILQ_REMOVE(&g->host->agenda, g, agenda);
+    if (g->is_ready) {
+        g->is_ready = false;
+        RGUARD_ASSERT(g->host->n_ready > 0);
+        g->host->n_ready--;
+        TAILQ_REMOVE(&g->host->ready, g, ready);
     }
 }
 
@@ -156,13 +158,13 @@ void rguard__unlist(struct group *g)
  * The nonce is that of the sending replica, so a group that is opened again counts as restarted.
  * The serial numbers have a gap wherever a message was lost. */
 
-uint8_t *rguard__convoy_put(uint8_t *at, const struct message *m)
+uint8_t *rguard__message_put(uint8_t *at, const struct message *m)
 {
     at = rguard__put64(rguard__put64(at, m->group), m->nonce);
     return rguard__put32(rguard__put32(at, m->type), (uint32_t)m->len);
 }
 
-bool rguard__convoy_next(const uint8_t **at, const uint8_t *end, struct message *out)
+bool rguard__message_next(const uint8_t **at, const uint8_t *end, struct message *out)
 {
     const uint8_t *p = *at;
     const size_t left = (size_t)(end - p);
@@ -200,9 +202,9 @@ struct receipt
 };
 
 /* A batch collects the messages of many groups for one neighbour. */
-struct convoy
+struct batch
 {
-    TAILQ_ENTRY(convoy) link;
+    TAILQ_ENTRY(batch) link;
     struct neighbour *to;
     uint64_t serial;
     uint64_t awaits; /* It may leave once this record of the shared log is durable. */
@@ -218,9 +220,9 @@ size_t rguard__outbox_limit(const rguard_host *h)
     return h->opt.max_entry_bytes + RGUARD_FRAME_CHUNK + (1u << 20) + 2 * FULL;
 }
 
-bool rguard__may_speak(const struct group *g)
+bool rguard__vote_is_durable(const struct group *g)
 {
-    return rguard__lane_promised(g->lane) <= rguard__shared_durable(g->host->shared);
+    return rguard__lane_promised(g->log) <= rguard__shared_durable(g->host->shared);
 }
 
 /* ---- queueing -------------------------------------------------------------------------------- */
@@ -228,9 +230,9 @@ bool rguard__may_speak(const struct group *g)
 /* Returns the batch that takes the next message for @n, or NULL if memory is short. After a lost
  * message it starts a new one, so that the gap in the serial numbers follows all that was queued
  * before. */
-static struct convoy *open_convoy(struct neighbour *n)
+static struct batch *open_batch(struct neighbour *n)
 {
-    struct convoy *c = TAILQ_LAST(&n->waiting, convoys);
+    struct batch *c = TAILQ_LAST(&n->waiting, batches);
     if (c != NULL && !c->sealed && c->len < FULL && c->serial == n->serial_out) {
         return c;
     }
@@ -240,12 +242,12 @@ static struct convoy *open_convoy(struct neighbour *n)
         c->serial = ++n->serial_out;
         n->queued += sizeof *c;
         TAILQ_INSERT_TAIL(&n->waiting, c, link);
-        rguard__pass_soon(n->host);
+        rguard__host_schedule(n->host);
     }
     return c;
 }
 
-static bool make_room(struct convoy *c, size_t len)
+static bool grow_batch(struct batch *c, size_t len)
 {
     if (c->len + len > c->cap) {
         uint8_t *bytes = realloc(c->bytes, 2 * c->len + len);
@@ -289,11 +291,11 @@ int rguard__post(struct group *g, struct neighbour *n, uint32_t type, const stru
     if (rv != 0) {
         return rv;
     }
-    struct convoy *c = open_convoy(n);
-    if (c == NULL || !make_room(c, MESSAGE_HEAD + m.len)) {
+    struct batch *c = open_batch(n);
+    if (c == NULL || !grow_batch(c, MESSAGE_HEAD + m.len)) {
         return -ENOMEM;
     }
-    uint8_t *at = rguard__convoy_put(c->bytes + c->len, &m);
+    uint8_t *at = rguard__message_put(c->bytes + c->len, &m);
     for (int i = 0; i < parts; i++) {
         at = iov[i].iov_len > 0 ? mempcpy(at, iov[i].iov_base, iov[i].iov_len) : at;
     }
@@ -303,8 +305,8 @@ int rguard__post(struct group *g, struct neighbour *n, uint32_t type, const stru
     if (sent != NULL) {
         c->receipts[c->n_receipts++] = (struct receipt){g, sent, user};
     }
-    if (c->awaits < rguard__lane_promised(g->lane) && !RGUARD_TEST_OFF("host_votes")) {
-        c->awaits = rguard__lane_promised(g->lane);
+    if (c->awaits < rguard__lane_promised(g->log) && !RGUARD_TEST_OFF("host_votes")) {
+        c->awaits = rguard__lane_promised(g->log);
     }
     return 0;
 }
@@ -322,14 +324,14 @@ void rguard__post_to(struct group *g, unsigned set, uint32_t type, const void *b
 void rguard__outbox_beat(struct neighbour *n)
 {
     if (n->up && n->queued == 0) {
-        (void)open_convoy(n);
+        (void)open_batch(n);
     }
 }
 
 /* ---- flushing -------------------------------------------------------------------------------- */
 
 /* Runs the pending callbacks of batch @c: those of group @only, or all if that is NULL. */
-static void tell(struct convoy *c, const struct group *only, int status)
+static void tell(struct batch *c, const struct group *only, int status)
 {
     for (size_t i = 0; i < c->n_receipts; i++) {
         const struct receipt r = c->receipts[i];
@@ -342,21 +344,21 @@ static void tell(struct convoy *c, const struct group *only, int status)
 
 static void on_left(void *user, int status)
 {
-    struct convoy *c = user;
+    struct batch *c = user;
     RGUARD_ASSERT(c->to->queued >= sizeof *c + c->len);
     c->to->queued -= sizeof *c + c->len;
     TAILQ_REMOVE(&c->to->leaving, c, link);
     tell(c, NULL, status);
-    rguard__pass_soon(c->to->host); /* The callbacks may have appended entries. */
+    rguard__host_schedule(c->to->host); /* The callbacks may have appended entries. */
     free(c->receipts);
     free(c);
 }
 
-static void send_off(struct neighbour *n, struct convoy *c)
+static void send_off(struct neighbour *n, struct batch *c)
 {
     RGUARD_ASSERT(!n->up || c->awaits <= rguard__shared_durable(n->host->shared));
     const struct rguard_node *node = &n->host->node;
-    uint8_t head[CONVOY_HEAD];
+    uint8_t head[BATCH_HEAD];
     const struct iovec iov[] = {{head, sizeof head}, {c->bytes, c->len}};
     rguard__put64(head, c->serial);
     TAILQ_REMOVE(&n->waiting, c, link);
@@ -372,7 +374,7 @@ static void send_off(struct neighbour *n, struct convoy *c)
 /* The last batch is sealed even if it has to wait, or later votes could hold it back for ever. */
 void rguard__outbox_flush(struct neighbour *n)
 {
-    struct convoy *c = TAILQ_LAST(&n->waiting, convoys);
+    struct batch *c = TAILQ_LAST(&n->waiting, batches);
     if (c == NULL) {
         return;
     }
@@ -383,9 +385,9 @@ void rguard__outbox_flush(struct neighbour *n)
     }
 }
 
-static void cancel_in(const struct convoys *list, const struct group *g)
+static void cancel_in(const struct batches *list, const struct group *g)
 {
-    for (struct convoy *c = TAILQ_FIRST(list); c != NULL; c = TAILQ_NEXT(c, link)) {
+    for (struct batch *c = TAILQ_FIRST(list); c != NULL; c = TAILQ_NEXT(c, link)) {
         tell(c, g, RGUARD_ECANCELED);
     }
 }
@@ -413,16 +415,16 @@ static void from_peer(struct group *g, const struct neighbour *n, const struct m
 {
     const struct rguard_channel_events *e = &g->events;
     const bool parts = m->type == MESSAGE_STRANGER || m->type == MESSAGE_CLOSED;
-    g->nonces[n->place] = parts ? 0 : m->nonce;
-    if (!rguard__rest_receives(g, n, m->type)) {
+    g->nonces[n->slot] = parts ? 0 : m->nonce;
+    if (!rguard__quiesce_on_receive(g, n, m->type)) {
         return;
     }
     if (m->type <= UINT16_MAX) {
         e->frame(e->user, n->id, (uint16_t)m->type, m->body, m->len);
-    } else if (m->type == MESSAGE_NOTICE) {
+    } else if (m->type == MESSAGE_HANDOVER) {
         e->notice(e->user, m->body, m->len);
-    } else if (m->type == MESSAGE_REST) {
-        rguard__rest_asked(g, n);
+    } else if (m->type == MESSAGE_QUIESCE) {
+        rguard__quiesce_asked(g, n);
     } else if (m->type == MESSAGE_STRANGER) {
         e->link(e->user, n->id, false);
     }
@@ -430,10 +432,10 @@ static void from_peer(struct group *g, const struct neighbour *n, const struct m
 
 static void answer(struct group *g, const struct neighbour *n, const struct message *m)
 {
-    uint8_t card[RGUARD_ENQUIRY_BYTES];
-    size_t len = g->events.enquiry(g->events.user, n->id, m->body, m->len, card);
+    uint8_t reply[RGUARD_ENQUIRY_BYTES];
+    size_t len = g->events.enquiry(g->events.user, n->id, m->body, m->len, reply);
     if (len > 0) {
-        rguard__post_to(g, n->bit, MESSAGE_ANSWER, card, len);
+        rguard__post_to(g, n->bit, MESSAGE_REPLY, reply, len);
     }
 }
 
@@ -443,9 +445,9 @@ static void deliver(const struct neighbour *n, const struct message *m)
     if (g == NULL) {
         return;
     }
-    if (m->type == MESSAGE_ENQUIRY) {
+    if (m->type == MESSAGE_QUERY) {
         answer(g, n, m);
-    } else if (m->type == MESSAGE_ANSWER) {
+    } else if (m->type == MESSAGE_REPLY) {
         g->events.answer(g->events.user, n->id, m->body, m->len);
     } else if ((g->peers & n->bit) != 0) {
         from_peer(g, n, m);
@@ -466,7 +468,7 @@ static void hear(struct neighbour *n, uint64_t serial)
     }
     if (boot != n->boot) {
         FOR_EACH_GROUP (g, n->host) {
-            g->nonces[n->place] = 0;
+            g->nonces[n->slot] = 0;
         }
     }
     n->boot = boot;
@@ -479,7 +481,7 @@ static void on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *bo
     rguard_host *h = user;
     struct neighbour *n = find_neighbour(h, peer);
     struct message m;
-    if (type != RGUARD_FRAME_CONVOY || len < CONVOY_HEAD) {
+    if (type != RGUARD_FRAME_CONVOY || len < BATCH_HEAD) {
         if (!n->said_plain) {
             rguard__say(&h->node, RGUARD_LOG_ERROR,
                         "peer %" PRIu64 " at %s is a lone replica: a host talks only to hosts",
@@ -489,10 +491,10 @@ static void on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *bo
         return;
     }
     hear(n, rguard__get64(body));
-    for (const uint8_t *at = body + CONVOY_HEAD; rguard__convoy_next(&at, body + len, &m);) {
+    for (const uint8_t *at = body + BATCH_HEAD; rguard__message_next(&at, body + len, &m);) {
         deliver(n, &m);
     }
-    rguard__pass_soon(h);
+    rguard__host_schedule(h);
 }
 
 /* ---- connections ----------------------------------------------------------------------------- */
@@ -508,7 +510,7 @@ static void on_link(void *user, uint64_t peer, bool up)
             g->events.link(g->events.user, peer, up);
         }
     }
-    rguard__pass_soon(h);
+    rguard__host_schedule(h);
 }
 
 static void on_stranger(void *user, uint64_t id)
@@ -526,31 +528,31 @@ static void on_stranger(void *user, uint64_t id)
 static struct group *addressee(const rguard_host *h, const uint8_t *body, size_t len,
                                struct message *m)
 {
-    return rguard__convoy_next(&body, body + len, m) ? find(h, m->group) : NULL;
+    return rguard__message_next(&body, body + len, m) ? find(h, m->group) : NULL;
 }
 
-static size_t on_enquiry(void *user, uint64_t from, const uint8_t *body, size_t len, uint8_t *out)
+static size_t on_query(void *user, uint64_t from, const uint8_t *body, size_t len, uint8_t *out)
 {
-    uint8_t card[RGUARD_ENQUIRY_BYTES];
+    uint8_t reply[RGUARD_ENQUIRY_BYTES];
     struct message m;
     const struct group *g = addressee(user, body, len, &m);
-    if (g == NULL || m.type != MESSAGE_ENQUIRY || !rguard__may_speak(g)) {
+    if (g == NULL || m.type != MESSAGE_QUERY || !rguard__vote_is_durable(g)) {
         return 0;
     }
-    m.type = MESSAGE_ANSWER;
-    m.len = g->events.enquiry(g->events.user, from, m.body, m.len, card);
-    if (m.len == 0 || m.len > sizeof card - MESSAGE_HEAD) {
+    m.type = MESSAGE_REPLY;
+    m.len = g->events.enquiry(g->events.user, from, m.body, m.len, reply);
+    if (m.len == 0 || m.len > sizeof reply - MESSAGE_HEAD) {
         return 0;
     }
-    memcpy(rguard__convoy_put(out, &m), card, m.len);
+    memcpy(rguard__message_put(out, &m), reply, m.len);
     return MESSAGE_HEAD + m.len;
 }
 
-static void on_answer(void *user, uint64_t from, const uint8_t *body, size_t len)
+static void on_reply(void *user, uint64_t from, const uint8_t *body, size_t len)
 {
     struct message m;
     const struct group *g = addressee(user, body, len, &m);
-    if (g != NULL && m.type == MESSAGE_ANSWER) {
+    if (g != NULL && m.type == MESSAGE_REPLY) {
         g->events.answer(g->events.user, from, m.body, m.len);
     }
 }
@@ -561,8 +563,8 @@ struct rguard_channel_events rguard__inbox_events(rguard_host *h)
                                           .frame = on_frame,
                                           .link = on_link,
                                           .stranger = on_stranger,
-                                          .enquiry = on_enquiry,
-                                          .answer = on_answer,
-                                          .notice = rguard__host_notice_receive,
-                                          .notice_stale = rguard__host_notice_renew};
+                                          .enquiry = on_query,
+                                          .answer = on_reply,
+                                          .notice = rguard__host_handover_receive,
+                                          .notice_stale = rguard__host_handover_renew};
 }

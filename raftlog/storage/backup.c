@@ -70,8 +70,9 @@ static int source_open(struct source *s, const char *dir, char *errmsg, size_t c
     }
     rguard_wal_member_get(s->wal, &member);
     if (member.returning != 0 || report.last_index == 0 || report.node_id == 0) {
-        return rguard__fail(errmsg, cap, RGUARD_EREFUSED,
-                            "%s: this is a learner, or no member yet, and may lack entries", dir);
+        return rguard__fail(
+            errmsg, cap, RGUARD_EREFUSED,
+            "%s: this member is recovering, or has not joined yet, and may lack entries", dir);
     }
     s->info.cluster = member.cluster;
     s->info.node = report.node_id;

@@ -28,9 +28,9 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#define MARK        "restoring"
-#define CHECK_BITS  0x1ffffffULL /* These bits of the cluster id are not random. */
-#define QUEUE_BYTES (1u << 20)   /* The new log is flushed after this many bytes. */
+#define RESTORING_FILE "restoring"
+#define CHECK_BITS     0x1ffffffULL /* These bits of the cluster id are not random. */
+#define QUEUE_BYTES    (1u << 20)   /* The new log is flushed after this many bytes. */
 
 /* This is the state of one restore. */
 struct restore
@@ -50,7 +50,7 @@ struct restore
 bool rguard__half_restored(const char *dir)
 {
     char path[PATH_MAX];
-    snprintf(path, sizeof path, "%s/" MARK, dir);
+    snprintf(path, sizeof path, "%s/" RESTORING_FILE, dir);
     return access(path, F_OK) == 0 && !RGUARD_TEST_OFF("restoring");
 }
 
@@ -207,7 +207,7 @@ static int refuse_file(void *user, const char *name)
 static int claim(struct restore *r)
 {
     const char *dir = r->to->dir;
-    struct rguard_file *mark;
+    struct rguard_file *marker;
     int rv = mkdir(dir, 0700) == 0 ? rguard__sync_name(dir) : errno == EEXIST ? 0 : -errno;
     if (rv == 0) {
         rv = rguard__disk_open(dir, "sync", &r->disk);
@@ -216,12 +216,12 @@ static int claim(struct restore *r)
         rv = r->disk->ops->list(r->disk, refuse_file, NULL);
     }
     if (rv == 0) {
-        rv = r->disk->ops->open(r->disk, MARK, O_RDWR | O_CREAT | O_EXCL, &mark);
+        rv = r->disk->ops->open(r->disk, RESTORING_FILE, O_RDWR | O_CREAT | O_EXCL, &marker);
     }
     if (rv != 0) {
         return rv;
     }
-    r->disk->ops->close(r->disk, mark);
+    r->disk->ops->close(r->disk, marker);
     return r->disk->ops->sync_dir(r->disk);
 }
 
@@ -236,7 +236,7 @@ static int make_directory(struct restore *r, const char *file, char *errmsg, siz
     }
     rv = fill(r, file);
     if (rv == 0) {
-        rv = r->disk->ops->unlink(r->disk, MARK);
+        rv = r->disk->ops->unlink(r->disk, RESTORING_FILE);
     }
     if (rv == 0) {
         rv = r->disk->ops->sync_dir(r->disk);

@@ -30,7 +30,7 @@
 #include <sys/param.h>
 
 #define ENTRY_BYTES   128u        /* An entry counts this much more than its data. */
-#define LEAST_ROOM    (16u << 20) /* This is the log's budget for an empty state. */
+#define BASE_BUDGET   (16u << 20) /* This is the log's budget for an empty state. */
 #define MOST_KEPT     (64u << 20) /* Trailing entries take at most this much. */
 #define FOR_PEERS     4u          /* A leader keeps this many budgets for a lagging peer. */
 #define SEGMENT       (8u << 20)  /* This is the default size of a log segment. */
@@ -38,13 +38,13 @@
 #define SHED          512u /* A loop step frees this many entries, plus two for each one applied. */
 #define PAUSE_MS      1000u  /* The first failed snapshot is followed by this pause. */
 #define LONGEST_PAUSE 60000u /* The pause doubles up to this many milliseconds. */
-#define PATIENCE_MS   10000u /* A silent peer counts as live for this long. */
+#define SILENCE_MS    10000u /* A silent peer counts as live for this long. */
 #define LOADING_MS    60000u /* A peer that was sent a snapshot counts as live for this long. */
 
 /* Returns the log's budget: the bytes by which it may grow before a snapshot is due. */
-static uint64_t room(const struct rguard_storage *st)
+static uint64_t budget(const struct rguard_storage *st)
 {
-    uint64_t least = st->node->seams.log_room != 0 ? st->node->seams.log_room : LEAST_ROOM;
+    uint64_t least = st->node->seams.log_room != 0 ? st->node->seams.log_room : BASE_BUDGET;
     return RGUARD_TEST_OFF("log_room")
                ? UINT64_MAX / FOR_PEERS
                : (least + st->compaction.state_bytes / 2) >> st->compaction.tight;
@@ -53,7 +53,7 @@ static uint64_t room(const struct rguard_storage *st)
 /* Returns how many bytes of trailing entries are kept. */
 static uint64_t kept(const struct rguard_storage *st)
 {
-    return room(st) / 2 < MOST_KEPT ? room(st) / 2 : MOST_KEPT;
+    return budget(st) / 2 < MOST_KEPT ? budget(st) / 2 : MOST_KEPT;
 }
 
 static uint64_t segment_bytes(const struct rguard_storage *st)
@@ -64,7 +64,7 @@ static uint64_t segment_bytes(const struct rguard_storage *st)
 /* The two segments are the one that is being written and the next one. */
 uint64_t rguard__compaction_needs(const struct rguard_storage *st, uint64_t state)
 {
-    return LEAST_ROOM + state / 2 + state + 2 * segment_bytes(st);
+    return BASE_BUDGET + state / 2 + state + 2 * segment_bytes(st);
 }
 
 uint64_t rguard__disk_room(const struct rguard_storage *st)
@@ -77,16 +77,16 @@ uint64_t rguard__disk_room(const struct rguard_storage *st)
  * set aside from that, and the size of a snapshot if one is being stored. */
 uint64_t rguard__log_room(const struct rguard_storage *st, uint64_t most)
 {
-    const uint64_t placed = rguard_wal_room(st->node->wal);
+    const uint64_t allocated = rguard_wal_room(st->node->wal);
     if (rguard_wal_is_full(st->node->wal)) {
         return 0;
     }
-    if (most <= placed) {
+    if (most <= allocated) {
         return most;
     }
     const uint64_t rest = rguard__stores_snapshot(st->raft) ? st->compaction.state_bytes : 0;
     const uint64_t free = rguard__disk_room(st), needed = segment_bytes(st) + rest;
-    return placed + MIN(free - MIN(free, needed), most - placed);
+    return allocated + MIN(free - MIN(free, needed), most - allocated);
 }
 
 uint64_t rguard__log_reserve(const struct rguard_storage *st)
@@ -130,7 +130,7 @@ static uint64_t head_start(const struct rguard_storage *st)
     uint64_t eighths = (st->node->opt.id - 1) * 3 % 8;
     /* With a threshold of its own, the program decides when snapshots are taken. */
     bool by_size = st->node->opt.snapshot_threshold == UINT_MAX;
-    return st->compaction.phased || !by_size ? 0 : room(st) / 8 * eighths;
+    return st->compaction.phased || !by_size ? 0 : budget(st) / 8 * eighths;
 }
 
 void rguard__compaction_settle(struct rguard_storage *st)
@@ -145,7 +145,7 @@ void rguard__compaction_settle(struct rguard_storage *st)
            rguard__log_drop_first(st->raft)) {
         shed--;
     }
-    if (c->bytes + head_start(st) >= room(st)) {
+    if (c->bytes + head_start(st) >= budget(st)) {
         raft_set_snapshot_threshold(st->raft, 1); /* libraft takes it after the next entry. */
     }
 }
@@ -181,7 +181,7 @@ void rguard__compaction_soon(struct rguard_storage *st)
 
 bool rguard__compaction_overdue(const struct rguard_storage *st)
 {
-    return st->compaction.bytes / FOR_PEERS >= MAX(room(st), RESERVE);
+    return st->compaction.bytes / FOR_PEERS >= MAX(budget(st), RESERVE);
 }
 
 /* A full disk takes no commands, and libraft takes no snapshot without a new entry, although the
@@ -198,7 +198,8 @@ void rguard__compaction_tick(struct rguard_storage *st)
 }
 
 /* Returns how many entries, counting back from @index, fit into @bytes. It is at least one. */
-static raft_index that_fit(const struct rguard_storage *st, raft_index index, uint64_t bytes)
+static raft_index entries_that_fit(const struct rguard_storage *st, raft_index index,
+                                   uint64_t bytes)
 {
     raft_index first = index;
     uint64_t used = bytes_of(st, index);
@@ -228,11 +229,11 @@ static raft_index reaches(const struct rguard_storage *st, struct rguard_followe
 
 /* Tells whether follower @f counts as live. libraft's own flag is not enough: it is cleared at
  * every election timeout, and misses a peer that is busy receiving or loading a snapshot. */
-static bool is_there(const struct rguard_storage *st, struct rguard_follower f)
+static bool is_live(const struct rguard_storage *st, struct rguard_follower f)
 {
     const uint64_t now = rguard__now(st->node);
     bool there = rguard__progress(st->raft, f.peer).answers ||
-                 (f.heard_ms != 0 && now - f.heard_ms < PATIENCE_MS);
+                 (f.heard_ms != 0 && now - f.heard_ms < SILENCE_MS);
     for (unsigned k = 0; k < RGUARD_CHANNEL_MAX_PEERS && !there; k++) {
         const struct rguard_install *s = &st->libraft->installs[k];
         there = s->peer == f.peer && (s->queued || now - s->sent_ms < LOADING_MS);
@@ -249,7 +250,7 @@ static raft_index needed(struct rguard_storage *st, const struct rguard_follower
     raft_index first = index;
     for (unsigned i = 0; rguard__leads(r) && i < rguard__members(r)->n; i++) {
         const struct rguard_follower f = follower(all, rguard__members(r)->servers[i].id);
-        if (f.peer != st->node->opt.id && is_there(st, f)) {
+        if (f.peer != st->node->opt.id && is_live(st, f)) {
             raft_index has = reaches(st, f);
             first = has >= from && has < first ? has : first;
         }
@@ -261,11 +262,11 @@ unsigned rguard__compaction_keep(struct rguard_storage *st, raft_index index,
                                  const struct rguard_followers *all)
 {
     raft_index n = st->node->opt.snapshot_trailing != 0 ? st->node->opt.snapshot_trailing
-                                                        : that_fit(st, index, kept(st));
+                                                        : entries_that_fit(st, index, kept(st));
     if (index - needed(st, all, 1, index) < n) {
         return (unsigned)n;
     }
-    raft_index most = that_fit(st, index, room(st) * FOR_PEERS);
+    raft_index most = entries_that_fit(st, index, budget(st) * FOR_PEERS);
     raft_index peers = index - needed(st, all, index - most + 1, index) + 1;
     return (unsigned)(n > peers ? n : peers);
 }
@@ -334,7 +335,7 @@ static void rely_on(struct rguard_storage *st, uint64_t index)
     int rv = kept > first ? rguard_wal_truncate_prefix(st->node->wal, kept - 1) : 0;
     if (kept > first) {
         rguard__say(st->node, RGUARD_LOG_WARN,
-                    "little room on the disk: only the snapshot at %llu is kept, and the "
+                    "little space on the disk: only the snapshot at %llu is kept, and the "
                     "log from %llu on%s%s",
                     (unsigned long long)index, (unsigned long long)kept, rv != 0 ? ": " : "",
                     rv != 0 ? rguard_strerror(rv) : "");
@@ -360,7 +361,7 @@ void rguard__snapshot_make_room(struct rguard_storage *st, const struct raft_sna
 
 /* Frees space after a snapshot has failed with ENOSPC. @good is the snapshot that was kept, or
  * 0. After the first such failure the next attempt needs no new entry. */
-static void make_more_room(struct rguard_storage *st, uint64_t good)
+static void free_more_space(struct rguard_storage *st, uint64_t good)
 {
     st->compaction.tight = MOST_TIGHT;
     if (good != 0) {
@@ -554,6 +555,6 @@ void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
                 "snapshot at index %llu not stored: %s", s->index,
                 given_up ? "given up" : rguard_strerror(p->status));
     if (p->status == -ENOSPC && !p->installs && !st->node->dead) {
-        make_more_room(st, p->instead);
+        free_more_space(st, p->instead);
     }
 }

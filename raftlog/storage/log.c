@@ -76,15 +76,15 @@ static bool needs_no_help(struct rguard_node *node)
         return false;
     }
     const struct rguard_lack lack = rguard__wal_lack(node->wal);
-    bool mendable = lack.places != 0 && ((lack.last == 0 && !lack.hopeless) ||
-                                         rguard__cover(node, node->wal) == -EROFS);
+    bool repairable = lack.places != 0 && ((lack.last == 0 && !lack.hopeless) ||
+                                           rguard__cover(node, node->wal) == -EROFS);
     close_log(node);
-    return mendable;
+    return repairable;
 }
 
 /* Completes the repair of the open log, and logs it. Returns false if records are missing that
  * no snapshot covers. */
-static bool mend(struct rguard_node *node, struct rguard_wal_report *report)
+static bool repair(struct rguard_node *node, struct rguard_wal_report *report)
 {
     const bool missing = rguard__wal_lack(node->wal).places != 0;
     if (missing && rguard__cover(node, node->wal) != 0) {
@@ -94,7 +94,8 @@ static bool mend(struct rguard_node *node, struct rguard_wal_report *report)
     node->mended += n;
     report->last_index = rguard_wal_last_index(node->wal);
     report->message[0] = '\0';
-    rguard__say(node, RGUARD_LOG_WARN, "log: %zu damaged place%s mended: %s", n, n == 1 ? "" : "s",
+    rguard__say(node, RGUARD_LOG_WARN, "log: %zu damaged extent%s repaired: %s", n,
+                n == 1 ? "" : "s",
                 missing ? "the snapshot has what was lost there" : "no record was missing there");
     return true;
 }
@@ -117,7 +118,7 @@ static int open_as_it_is(struct rguard_node *node, struct rguard_wal_report *rep
     if (*helped) {
         return open_damaged(node, false, report);
     }
-    if (needs_no_help(node) && open_damaged(node, false, &again) == 0 && mend(node, report)) {
+    if (needs_no_help(node) && open_damaged(node, false, &again) == 0 && repair(node, report)) {
         return 0;
     }
     close_log(node);
@@ -135,7 +136,7 @@ static int keep_damaged(struct rguard_node *node, struct rguard_wal_report *repo
     if (!is_damage(report)) {
         return rv;
     }
-    if (rv == 0 && (rv = open_disk(node)) == 0 && mend(node, report)) {
+    if (rv == 0 && (rv = open_disk(node)) == 0 && repair(node, report)) {
         return 0;
     }
     if (node->wal == NULL && rv != -ENOSPC && rv != -ENOMEM && rv != -EMFILE) {

@@ -25,7 +25,7 @@ static void report_damage(const struct rguard_storage *st, const char *file, con
 
 /* Ends a pass of the scrub. If @rv says that the snapshot is damaged or deleted, a new one is
  * taken. */
-static void end_round(struct rguard_storage *st, struct rguard_scrub *s, int rv)
+static void end_pass(struct rguard_storage *st, struct rguard_scrub *s, int rv)
 {
     const uint64_t index = rguard__snapshot_index(st->raft);
     const bool deleted = rv == -ENOENT && index > st->dropped && !RGUARD_TEST_OFF("deleted");
@@ -49,7 +49,7 @@ static void snapshot_step(struct rguard_storage *st, struct rguard_scrub *s)
     struct rguard_snapshot_reader *r = &s->snapshot;
     int rv = rguard__reader_read(r, NULL, MIN(STEP_BYTES, r->head.bytes - r->at));
     if (rv != 0 || r->at == r->head.bytes) {
-        end_round(st, s, rv);
+        end_pass(st, s, rv);
     }
 }
 
@@ -60,7 +60,7 @@ static void snapshot_begin(struct rguard_storage *st, struct rguard_scrub *s)
                         : rguard__reader_open(&s->snapshot, st->node->disk, index,
                                               rguard__log_term(st->raft, index));
     if (rv != 0) {
-        end_round(st, s, rv);
+        end_pass(st, s, rv);
     }
 }
 
@@ -94,7 +94,7 @@ static bool log_step(struct rguard_storage *st, struct rguard_scrub *s)
         return goes_on_without_segment(st, s);
     }
     if (rv == RGUARD_ECORRUPT) {
-        report_damage(st, "log", "it is mended from memory or from peers");
+        report_damage(st, "log", "it is repaired from memory or from peers");
     }
     if (!done) {
         return true;
@@ -113,7 +113,7 @@ bool rguard__scrub_tick(struct rguard_storage *st, struct rguard_scrub *s)
     const bool busy = rguard__stores_snapshot(st->raft) || rguard__installing(st->raft);
     if (s->snapshot.file != NULL &&
         (busy || s->snapshot.head.index != rguard__snapshot_index(st->raft))) {
-        end_round(st, s, 0); /* The snapshot file is about to be replaced. */
+        end_pass(st, s, 0); /* The snapshot file is about to be replaced. */
     }
     /* The reads block the loop, so they are put off while the disk is slow. */
     const bool slow =
@@ -229,11 +229,11 @@ int rguard__cover(const struct rguard_node *node, rguard_wal *wal)
 }
 
 static int give_up(const struct rguard_node *node, const struct rguard_wal_options *o,
-                   const rguard_wal *ruin, uint64_t term, bool *all)
+                   const rguard_wal *damaged, uint64_t term, bool *all)
 {
     const struct rguard_seams *seams = &node->seams;
     struct rguard_disk *disk;
-    int rv = rguard__wal_clear_quarantine(ruin);
+    int rv = rguard__wal_clear_quarantine(damaged);
     if (rv != 0) {
         return rv;
     }
@@ -243,21 +243,21 @@ static int give_up(const struct rguard_node *node, const struct rguard_wal_optio
     }
     *all = true;
     rv = seams->open_disk(seams->user, node->opt.dir, &disk);
-    return rv != 0 ? rv : rguard__wal_start_over(disk, o, ruin, node->member.cluster, term);
+    return rv != 0 ? rv : rguard__wal_start_over(disk, o, damaged, node->member.cluster, term);
 }
 
 int rguard__give_up(struct rguard_node *node, uint64_t term, bool *all)
 {
     RGUARD_ASSERT(node->seams.open_ruin != NULL);
     struct rguard_wal_options o = rguard__log_options(node);
-    rguard_wal *ruin;
+    rguard_wal *damaged;
     o.seed = (node->nonce + node->net->random(node->channel)) | 1;
     (void)rguard_wal_close(node->wal);
     node->wal = NULL;
-    int rv = node->seams.open_ruin(node->seams.user, node->opt.dir, &o, &ruin);
+    int rv = node->seams.open_ruin(node->seams.user, node->opt.dir, &o, &damaged);
     if (rv == 0) {
-        rv = give_up(node, &o, ruin, term, all);
-        (void)rguard_wal_close(ruin);
+        rv = give_up(node, &o, damaged, term, all);
+        (void)rguard_wal_close(damaged);
     }
     return rv;
 }

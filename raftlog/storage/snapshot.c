@@ -328,12 +328,12 @@ static bool is_ours(const struct rguard_wal_member *own, uint64_t cluster)
     return cluster == 0 || own->cluster == 0 || cluster == own->cluster || cluster == own->former;
 }
 
-static int verify(struct rguard_snapshot_reader *r, bool whole)
+static int verify(struct rguard_snapshot_reader *r, bool with_data)
 {
     struct raft_buffer section;
     int rv = rguard__reader_section(r, &section);
     free(section.base);
-    return rv == 0 && whole ? rguard__reader_read(r, NULL, r->head.bytes - r->at) : rv;
+    return rv == 0 && with_data ? rguard__reader_read(r, NULL, r->head.bytes - r->at) : rv;
 }
 
 struct raft_snapshot *rguard__snapshot_new(void)
@@ -375,14 +375,14 @@ static int describe(struct rguard_snapshot_reader *r, struct raft_snapshot **out
 }
 
 int rguard__snapshot_read(struct rguard_disk *d, struct found *f,
-                          const struct rguard_wal_member *own, bool whole,
+                          const struct rguard_wal_member *own, bool with_data,
                           struct raft_snapshot **out)
 {
     struct rguard_snapshot_reader r;
     int rv = rguard__reader_open(&r, d, f->index, f->term);
     if (rv == 0) {
         f->cluster = r.head.cluster;
-        rv = is_ours(own, f->cluster) ? verify(&r, whole) : RGUARD_EFOREIGN;
+        rv = is_ours(own, f->cluster) ? verify(&r, with_data) : RGUARD_EFOREIGN;
     }
     if (rv == 0 && out != NULL) {
         rv = describe(&r, out);

@@ -26,10 +26,10 @@ struct listing
 void rguard__snapshot_name(char name[64], uint64_t index, uint64_t term);
 /* Lists the snapshot files of @d, newest first, without reading them. */
 int rguard__snapshots_list(struct rguard_disk *d, struct listing *l);
-/* Verifies snapshot @f, with all its data if @whole is set, and describes it in *@out unless
+/* Verifies snapshot @f, with all its data if @with_data is set, and describes it in *@out unless
  * @out is NULL. Returns RGUARD_EFOREIGN if it belongs to another cluster than @own. */
 int rguard__snapshot_read(struct rguard_disk *d, struct found *f,
-                          const struct rguard_wal_member *own, bool whole,
+                          const struct rguard_wal_member *own, bool with_data,
                           struct raft_snapshot **out);
 
 #endif

@@ -43,8 +43,8 @@ uint64_t rguard__get64(const uint8_t *p)
  * The second has another magic, so that a release without client sessions never applies it. A
  * release without engine versions accepts only a 1 in the fourth word. */
 
-#define ENVELOPE_MAGIC 0x56454752u /* "RGEV" */
-#define TICKET_MAGIC   0x4b544752u /* "RGTK" */
+#define ENVELOPE_MAGIC   0x56454752u /* "RGEV" */
+#define REQUEST_ID_MAGIC 0x4b544752u /* "RGTK" */
 
 static uint32_t envelope_crc(const uint8_t *head, const void *cmd, size_t len)
 {
@@ -62,19 +62,18 @@ void rguard__envelope_write(uint8_t *head, const void *cmd, size_t len)
 
 void rguard__ticket_write(uint8_t *head, const struct rguard_ticket *t, const void *cmd, size_t len)
 {
-    rguard__put32(head, TICKET_MAGIC);
-    uint8_t *ticket = rguard__put32(rguard__put32(head + 8, (uint32_t)len + RGUARD_TICKET_BYTES),
-                                    1u + t->version);
-    uint8_t *p = rguard__put64(rguard__put64(ticket, t->client), t->number);
+    rguard__put32(head, REQUEST_ID_MAGIC);
+    uint8_t *id = rguard__put32(rguard__put32(head + 8, (uint32_t)len + RGUARD_TICKET_BYTES),
+                                1u + t->version);
+    uint8_t *p = rguard__put64(rguard__put64(id, t->client), t->number);
     rguard__put32(rguard__put32(p, t->answer_bytes), t->registers);
-    rguard__put32(head + 4,
-                  rguard_crc32c(envelope_crc(head, ticket, RGUARD_TICKET_BYTES), cmd, len));
+    rguard__put32(head + 4, rguard_crc32c(envelope_crc(head, id, RGUARD_TICKET_BYTES), cmd, len));
 }
 
 bool rguard__has_ticket(const struct raft_buffer *entry)
 {
     return entry->len >= RGUARD_ENVELOPE_BYTES + RGUARD_TICKET_BYTES &&
-           rguard__get32(entry->base) == TICKET_MAGIC;
+           rguard__get32(entry->base) == REQUEST_ID_MAGIC;
 }
 
 bool rguard__ticket_read(const struct raft_buffer *entry, struct rguard_ticket *t)

@@ -27,7 +27,7 @@ struct voters
     bool self, others;
 };
 
-static struct voters last_voters(const struct rguard_overlay *o)
+static struct voters last_voters(const struct rguard_uv_storage *o)
 {
     struct raft_configuration members;
     (void)rguard__last_members(&o->node, o->node.wal, &members);
@@ -39,12 +39,12 @@ static struct voters last_voters(const struct rguard_overlay *o)
 
 /* Tells whether the vote floor is in its file. Only such a floor ever ends here, because the
  * peers may be stock raft_uv, which announces no member's return. */
-static bool has_noted_floor(const struct rguard_overlay *o)
+static bool has_noted_floor(const struct rguard_uv_storage *o)
 {
     return o->node.floor.in_file;
 }
 
-static int refuse(struct rguard_overlay *o, const char *why, const char *tool)
+static int refuse(struct rguard_uv_storage *o, const char *why, const char *tool)
 {
     return rguard__fail(o->why, sizeof o->why, RGUARD_ECORRUPT, "%s: %s %s", why, tool, o->dir);
 }
@@ -58,7 +58,7 @@ static bool is_shortage(int rv)
 /* Moves the log into quarantine from its first damage on. If that does not help, or @all is set,
  * it moves everything. A resource shortage is no reason for that, since no leader has confirmed
  * that another copy exists. */
-static int put_aside(struct rguard_overlay *o, const rguard_wal *ruin, bool all)
+static int quarantine(struct rguard_uv_storage *o, const rguard_wal *damaged, bool all)
 {
     struct rguard_wal_options options = rguard__log_options(&o->node);
     struct rguard_disk *disk;
@@ -71,12 +71,13 @@ static int put_aside(struct rguard_overlay *o, const rguard_wal *ruin, bool all)
     }
     options.node_id = o->id;
     int rv = rguard__real_disk(NULL, o->dir, &disk);
-    return rv != 0 ? rv : rguard__wal_start_over(disk, &options, ruin, o->node.member.cluster, 0);
+    return rv != 0 ? rv
+                   : rguard__wal_start_over(disk, &options, damaged, o->node.member.cluster, 0);
 }
 
 /* Notes the vote floor, discards the damaged part of the log or @all of it, and opens the
  * directory again. */
-static int give_up(struct rguard_overlay *o, bool all)
+static int give_up(struct rguard_uv_storage *o, bool all)
 {
     struct rguard_node *node = &o->node;
     const struct rguard_wal_options options = rguard__log_options(node);
@@ -93,28 +94,28 @@ static int give_up(struct rguard_overlay *o, bool all)
     if (rv != 0) {
         return rv;
     }
-    rguard__overlay_close(o);
+    rguard__uv_storage_close(o);
     rv = rguard__real_ruin(NULL, o->dir, &options, &node->wal);
     if (rv == 0 && first) {
         rv = rguard__wal_clear_quarantine(node->wal);
     }
     if (rv == 0) {
-        rv = put_aside(o, node->wal, all);
+        rv = quarantine(o, node->wal, all);
     }
-    rguard__overlay_close(o);
-    rv = rv != 0 ? rv : rguard__overlay_open(o);
+    rguard__uv_storage_close(o);
+    rv = rv != 0 ? rv : rguard__uv_storage_open(o);
     return rv == 0 && node->damage != RGUARD_DAMAGE_NONE ? RGUARD_ECORRUPT : rv;
 }
 
 /* Sets *@base to the newest valid snapshot, without data, or NULL, and reconciles the log with
  * it. Free *@base even after an error. */
-static int find_base(struct rguard_overlay *o, struct raft_snapshot **base)
+static int find_base(struct rguard_uv_storage *o, struct raft_snapshot **base)
 {
     int rv = rguard__snapshot_load(&o->storage, base);
     return rv != 0 ? rv : rguard__reconcile(&o->storage, *base);
 }
 
-static int start_over(struct rguard_overlay *o, struct raft_snapshot **base)
+static int start_over(struct rguard_uv_storage *o, struct raft_snapshot **base)
 {
     rguard__snapshot_free(*base);
     *base = NULL;
@@ -122,7 +123,7 @@ static int start_over(struct rguard_overlay *o, struct raft_snapshot **base)
 }
 
 /* Discards as much as the table above says, and sets *@base to the snapshot to start from. */
-static int make_sound(struct rguard_overlay *o, struct raft_snapshot **base)
+static int discard_damage(struct rguard_uv_storage *o, struct raft_snapshot **base)
 {
     int rv = o->node.damage != RGUARD_DAMAGE_NONE ? give_up(o, false) : 0;
     if (rv != 0) {
@@ -132,7 +133,7 @@ static int make_sound(struct rguard_overlay *o, struct raft_snapshot **base)
     if (rv != 0) {
         return rv == RGUARD_ECORRUPT || rv == RGUARD_ECHECKSUM ? start_over(o, base) : rv;
     }
-    rguard__overlay_stored(o, rguard_wal_last_index(o->node.wal));
+    rguard__uv_storage_stored(o, rguard_wal_last_index(o->node.wal));
     const struct voters v = last_voters(o);
     const bool alone = v.self && !v.others && !RGUARD_TEST_OFF("uv_alone");
     if (has_noted_floor(o)) {
@@ -148,7 +149,7 @@ static int make_sound(struct rguard_overlay *o, struct raft_snapshot **base)
 
 /* Starts a new term, because a leader counts what this node has acknowledged in the old one and
  * would not send it again. It also sets `returning` in the metadata, for the tools. */
-static int begin_return(struct rguard_overlay *o)
+static int begin_return(struct rguard_uv_storage *o)
 {
     uint64_t term, vote;
     rguard__say(&o->node, RGUARD_LOG_WARN,
@@ -208,10 +209,10 @@ static int read_log(const struct rguard_node *node, struct raft_entry **entries,
 
 /* Closes the directory unless libraft has started. dqlite abandons a struct raft that it has not
  * started without closing it, and opens the directory again. */
-static void let_go(struct rguard_overlay *o)
+static void close_unless_started(struct rguard_uv_storage *o)
 {
     if (!o->on_loop) {
-        rguard__overlay_close(o);
+        rguard__uv_storage_close(o);
     }
 }
 
@@ -219,17 +220,17 @@ static int io_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
                    struct raft_snapshot **snapshot, raft_index *start_index,
                    struct raft_entry **entries, size_t *n)
 {
-    struct rguard_overlay *o = rguard__overlay_of(io);
+    struct rguard_uv_storage *o = rguard__uv_storage_of(io);
     struct raft_snapshot *base = NULL;
-    int rv = rguard__overlay_open(o);
+    int rv = rguard__uv_storage_open(o);
     if (rv == 0) {
-        rv = make_sound(o, &base);
+        rv = discard_damage(o, &base);
     }
     if (rv == 0 && has_noted_floor(o)) {
         rv = begin_return(o);
     }
     if (rv == 0 && base != NULL) {
-        rv = rguard__overlay_fill(o->node.disk, base);
+        rv = rguard__uv_storage_fill(o->node.disk, base);
     }
     if (rv == 0) {
         rv = read_log(&o->node, entries, n);
@@ -239,8 +240,8 @@ static int io_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
             raft_free(base->bufs[0].base);
         }
         rguard__snapshot_free(base);
-        let_go(o);
-        return rguard__overlay_result(o, rv, "load");
+        close_unless_started(o);
+        return rguard__uv_storage_result(o, rv, "load");
     }
     uint64_t stored_term, vote;
     rguard_wal_meta_get(o->node.wal, &stored_term, &vote);
@@ -255,14 +256,14 @@ static int io_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
 
 static int io_bootstrap(struct raft_io *io, const struct raft_configuration *members)
 {
-    struct rguard_overlay *o = rguard__overlay_of(io);
-    int rv = rguard__overlay_result(o, rguard__overlay_open(o), "open the log");
+    struct rguard_uv_storage *o = rguard__uv_storage_of(io);
+    int rv = rguard__uv_storage_result(o, rguard__uv_storage_open(o), "open the log");
     if (rv != 0) {
         return rv;
     }
     const bool has_past = o->node.damage != RGUARD_DAMAGE_NONE || rguard__has_floor(&o->node);
     rv = has_past ? RAFT_CANTBOOTSTRAP : rguard__bootstrap(&o->storage, members);
-    let_go(o);
+    close_unless_started(o);
     return rv != 0 ? rguard__fail(io->errmsg, sizeof io->errmsg, rv, "%s", raft_strerror(rv)) : 0;
 }
 
@@ -289,9 +290,9 @@ static int append_members(rguard_wal *wal, const struct raft_configuration *memb
 
 static int io_recover(struct raft_io *io, const struct raft_configuration *members)
 {
-    struct rguard_overlay *o = rguard__overlay_of(io);
+    struct rguard_uv_storage *o = rguard__uv_storage_of(io);
     struct raft_snapshot *base = NULL;
-    int rv = rguard__overlay_open(o);
+    int rv = rguard__uv_storage_open(o);
     if (rv == 0) {
         rv = o->node.damage != RGUARD_DAMAGE_NONE ? refuse(o, "damaged", "see rguard-wal verify")
                                                   : find_base(o, &base);
@@ -303,11 +304,11 @@ static int io_recover(struct raft_io *io, const struct raft_configuration *membe
         rv = rguard__floor_lift(&o->node);
     }
     rguard__snapshot_free(base);
-    let_go(o);
-    return rguard__overlay_result(o, rv, "recover");
+    close_unless_started(o);
+    return rguard__uv_storage_result(o, rv, "recover");
 }
 
-void rguard__overlay_load_methods(struct raft_io *io)
+void rguard__uv_storage_load_methods(struct raft_io *io)
 {
     io->load = io_load;
     io->bootstrap = io_bootstrap;
@@ -329,7 +330,7 @@ void rguard__overlay_load_methods(struct raft_io *io)
 struct contents
 {
     struct rguard_disk *disk;
-    bool log, owed, fence, raft_uv;
+    bool log, floor_file, fence, raft_uv;
 };
 
 static bool is_fence(struct rguard_disk *d, const char *name)
@@ -352,7 +353,7 @@ static int look_at(void *user, const char *name)
     if (strcmp(name, "meta") == 0) {
         c->log = true;
     } else if (strcmp(name, RGUARD_FLOOR_FILE) == 0) {
-        c->owed = true;
+        c->floor_file = true;
     } else if (is_fence(c->disk, name)) {
         c->fence = true;
     } else if (fnmatch(theirs, name, FNM_EXTMATCH) == 0) {
@@ -370,7 +371,7 @@ static int open_log(void *user, const char *dir, const struct rguard_wal_options
 
 /* Tells whether @wal is the log of a replica. Its commands are in envelopes, which the program
  * would take for its own bytes. */
-static bool is_a_replicas(rguard_wal *wal)
+static bool is_replica_log(rguard_wal *wal)
 {
     struct rguard_wal_record r = {.len = 0};
     uint64_t i = rguard_wal_last_index(wal);
@@ -384,7 +385,7 @@ static bool is_a_replicas(rguard_wal *wal)
     return wrapped;
 }
 
-static int open_ours(struct rguard_overlay *o)
+static int open_ours(struct rguard_uv_storage *o)
 {
     char text[] = "This directory is raftguard's. raft_uv needs `rguard-wal export` first.\n";
     struct rguard_node *node = &o->node;
@@ -407,12 +408,12 @@ static int open_ours(struct rguard_overlay *o)
      * and its result copied to other nodes. */
     node->opt.id = c.log ? 0 : o->id;
     /* A floor proves that there are peers, even if the remaining log names none. */
-    node->opt.n_peers = c.owed ? 2 : 0;
+    node->opt.n_peers = c.floor_file ? 2 : 0;
     rv = rguard__storage_open(node, o->why, sizeof o->why);
     if (rv != 0) {
         return rv;
     }
-    if (!c.fence && is_a_replicas(node->wal)) {
+    if (!c.fence && is_replica_log(node->wal)) {
         return rguard__fail(o->why, sizeof o->why, RGUARD_EFOREIGN,
                             "%s: a replica's directory, for rguard_replica_open()", o->dir);
     }
@@ -422,13 +423,13 @@ static int open_ours(struct rguard_overlay *o)
         rv = rguard__disk_write_file(node->disk, FENCE, &(struct iovec){text, sizeof text - 1}, 1);
     }
     rv = rv != 0 ? rv : rguard__floor_load(node);
-    if (rv == 0 && c.owed && !node->floor.in_file) { /* The file is damaged. */
+    if (rv == 0 && c.floor_file && !node->floor.in_file) { /* The file is damaged. */
         rv = rguard__floor_bound_by_term(node);
     }
     return rv;
 }
 
-int rguard__overlay_open(struct rguard_overlay *o)
+int rguard__uv_storage_open(struct rguard_uv_storage *o)
 {
     if (o->node.wal != NULL) {
         return 0;
@@ -440,12 +441,12 @@ int rguard__overlay_open(struct rguard_overlay *o)
         rv = open_ours(o);
     }
     if (rv != 0) {
-        rguard__overlay_close(o);
+        rguard__uv_storage_close(o);
     }
     return rv;
 }
 
-void rguard__overlay_close(struct rguard_overlay *o)
+void rguard__uv_storage_close(struct rguard_uv_storage *o)
 {
     (void)rguard_wal_close(o->node.wal);
     if (o->node.disk != NULL) {

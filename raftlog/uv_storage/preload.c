@@ -37,5 +37,5 @@ RGUARD_API int raft_uv_init(struct raft_io *io, struct uv_loop_s *loop, const ch
     if (last != NULL && strcmp(last + 1, RGUARD_BUNDLE_FOLDER) == 0) {
         return stock(io, loop, dir, transport); /* The caller is rguard_storage_init() itself. */
     }
-    return rguard__overlay_init(stock, io, loop, dir, transport);
+    return rguard__uv_storage_init(stock, io, loop, dir, transport);
 }

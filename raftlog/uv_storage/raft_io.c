@@ -17,16 +17,16 @@
 #include <string.h>
 #include <sys/param.h>
 
-static void detach(struct rguard_overlay *o);
-static void storage_free(struct rguard_overlay *o);
+static void detach(struct rguard_uv_storage *o);
+static void storage_free(struct rguard_uv_storage *o);
 static void set_log_methods(struct raft_io *io);
-static struct rguard_overlay *storage_new(struct raft_io *io, uv_loop_t *loop, const char *dir);
+static struct rguard_uv_storage *storage_new(struct raft_io *io, uv_loop_t *loop, const char *dir);
 
 /* ---- elections ------------------------------------------------------------------------------- */
 
 /* Tells whether vote request @v may reach libraft: it asks for no second vote in this term, and
  * its log reaches the vote floor. */
-static bool may_vote(const struct rguard_overlay *o, const struct raft_request_vote *v)
+static bool may_vote(const struct rguard_uv_storage *o, const struct raft_request_vote *v)
 {
     const struct rguard_log_end theirs = {v->last_log_term, v->last_log_index};
     uint64_t term, vote;
@@ -39,7 +39,7 @@ static bool may_vote(const struct rguard_overlay *o, const struct raft_request_v
 /* Withholds ticks while a vote floor holds. A follower uses them only to stand for election. */
 static void on_tick(struct raft_io *io)
 {
-    struct rguard_overlay *o = rguard__overlay_of(io);
+    struct rguard_uv_storage *o = rguard__uv_storage_of(io);
     if (o->tick != NULL && rguard__may_stand(&o->node)) {
         o->tick(io);
     }
@@ -47,7 +47,7 @@ static void on_tick(struct raft_io *io)
 
 static void on_message(struct raft_io *io, struct raft_message *m)
 {
-    struct rguard_overlay *o = rguard__overlay_of(io);
+    struct rguard_uv_storage *o = rguard__uv_storage_of(io);
     if (m->type == RAFT_IO_TIMEOUT_NOW && !rguard__may_stand(&o->node)) {
         return;
     }
@@ -66,7 +66,7 @@ static void on_message(struct raft_io *io, struct raft_message *m)
 static int io_send(struct raft_io *io, struct raft_io_send *req, const struct raft_message *message,
                    raft_io_send_cb cb)
 {
-    struct rguard_overlay *o = rguard__overlay_of(io);
+    struct rguard_uv_storage *o = rguard__uv_storage_of(io);
     struct raft_message m = *message;
     if (m.type == RAFT_IO_REQUEST_VOTE_RESULT && !m.request_vote_result.vote_granted &&
         !rguard__may_stand(&o->node)) {
@@ -79,15 +79,15 @@ static int io_send(struct raft_io *io, struct raft_io_send *req, const struct ra
 
 /* ---- start and close ------------------------------------------------------------------------- */
 
-static int make_scratch(struct rguard_overlay *o)
+static int make_scratch(struct rguard_uv_storage *o)
 {
     char path[PATH_MAX];
-    return rguard__overlay_result(o, rguard__bundle_folder(o->dir, path), "use the directory");
+    return rguard__uv_storage_result(o, rguard__bundle_folder(o->dir, path), "use the directory");
 }
 
 static int io_init(struct raft_io *io, raft_id id, const char *address)
 {
-    struct rguard_overlay *o = rguard__overlay_of(io);
+    struct rguard_uv_storage *o = rguard__uv_storage_of(io);
     o->id = id;
     int rv = make_scratch(o);
     rv = rv != 0 ? rv : o->stock.init(io, id, address);
@@ -97,10 +97,10 @@ static int io_init(struct raft_io *io, raft_id id, const char *address)
 
 static int io_start(struct raft_io *io, unsigned ms, raft_io_tick_cb tick, raft_io_recv_cb recv)
 {
-    struct rguard_overlay *o = rguard__overlay_of(io);
+    struct rguard_uv_storage *o = rguard__uv_storage_of(io);
     o->tick = tick;
     o->recv = recv;
-    int rv = rguard__overlay_result(o, rguard__overlay_attach(o), "start");
+    int rv = rguard__uv_storage_result(o, rguard__uv_storage_attach(o), "start");
     rv = rv != 0 ? rv : make_scratch(o);
     rv = rv != 0 ? rv : o->stock.start(io, ms, on_tick, on_message);
     rguard__bundle_remove(o->dir);
@@ -109,19 +109,19 @@ static int io_start(struct raft_io *io, unsigned ms, raft_io_tick_cb tick, raft_
 
 static void on_closed(struct raft_io *io)
 {
-    rguard__overlay_release(rguard__overlay_of(io));
+    rguard__uv_storage_release(rguard__uv_storage_of(io));
 }
 
 static void io_close(struct raft_io *io, raft_io_close_cb cb)
 {
-    struct rguard_overlay *o = rguard__overlay_of(io);
+    struct rguard_uv_storage *o = rguard__uv_storage_of(io);
     o->closed = cb;
     detach(o);
     o->stock.close(io, on_closed);
 }
 
-int rguard__overlay_init(rguard_uv_init *stock_init, struct raft_io *io, uv_loop_t *loop,
-                         const char *dir, struct raft_uv_transport *transport)
+int rguard__uv_storage_init(rguard_uv_init *stock_init, struct raft_io *io, uv_loop_t *loop,
+                            const char *dir, struct raft_uv_transport *transport)
 {
     char scratch[PATH_MAX];
     if (rguard__libraft_check(io->errmsg, sizeof io->errmsg) != 0) {
@@ -145,16 +145,16 @@ int rguard__overlay_init(rguard_uv_init *stock_init, struct raft_io *io, uv_loop
     io->start = io_start;
     io->send = io_send;
     io->close = io_close;
-    rguard__overlay_load_methods(io);
+    rguard__uv_storage_load_methods(io);
     set_log_methods(io);
-    rguard__overlay_snapshot_methods(io);
+    rguard__uv_storage_snapshot_methods(io);
     return 0;
 }
 
 int rguard_storage_init(struct raft_io *io, struct uv_loop_s *loop, const char *dir,
                         struct raft_uv_transport *transport)
 {
-    return rguard__overlay_init(raft_uv_init, io, loop, dir, transport);
+    return rguard__uv_storage_init(raft_uv_init, io, loop, dir, transport);
 }
 
 /* ---- the log --------------------------------------------------------------------------------- */
@@ -166,7 +166,7 @@ int rguard_storage_init(struct raft_io *io, struct uv_loop_s *loop, const char *
 /* A change is an append or, if @req is NULL, a truncation from index @from. */
 struct rguard_log_change
 {
-    struct rguard_overlay *overlay;
+    struct rguard_uv_storage *adapter;
     struct rguard_log_change *next;
     struct raft_io_append *req;
     uint64_t from;
@@ -176,16 +176,16 @@ struct rguard_log_change
 
 /* ---- the loop -------------------------------------------------------------------------------- */
 
-static void process(struct rguard_overlay *o)
+static void process(struct rguard_uv_storage *o)
 {
     (void)rguard_wal_process(o->node.wal);
-    rguard__overlay_insist(o, rguard_wal_poisoned(o->node.wal), "write the log");
+    rguard__uv_storage_abort_on(o, rguard_wal_poisoned(o->node.wal), "write the log");
     const bool full = rguard_wal_is_full(o->node.wal);
     if (full && !o->was_full) {
         rguard__say(&o->node, RGUARD_LOG_WARN, "%s: the disk is full, the log waits", o->dir);
     }
     o->was_full |= full;
-    rguard__overlay_wake(o);
+    rguard__uv_storage_wake(o);
 }
 
 static void on_readable(uv_poll_t *handle, int status, int events)
@@ -206,7 +206,7 @@ static void on_idle(uv_idle_t *handle)
 
 /* Work that is due at once uses an idle handle, because a timer that keeps setting itself to 0
  * would starve the loop. */
-void rguard__overlay_wake(struct rguard_overlay *o)
+void rguard__uv_storage_wake(struct rguard_uv_storage *o)
 {
     if (o->node.closing) {
         return;
@@ -217,9 +217,9 @@ void rguard__overlay_wake(struct rguard_overlay *o)
                   : uv_timer_stop(&o->later));
 }
 
-int rguard__overlay_attach(struct rguard_overlay *o)
+int rguard__uv_storage_attach(struct rguard_uv_storage *o)
 {
-    int rv = o->node.closing ? RGUARD_ECANCELED : rguard__overlay_open(o);
+    int rv = o->node.closing ? RGUARD_ECANCELED : rguard__uv_storage_open(o);
     if (rv != 0 || o->on_loop) {
         return rv;
     }
@@ -237,17 +237,17 @@ int rguard__overlay_attach(struct rguard_overlay *o)
     o->later.data = o->at_once.data = o;
     o->on_loop = true;
     rguard_wal_wait_for_room(o->node.wal, true);
-    rguard__overlay_wake(o);
+    rguard__uv_storage_wake(o);
     return 0;
 }
 
 static void on_handle_closed(uv_handle_t *handle)
 {
-    rguard__overlay_release(handle->data);
+    rguard__uv_storage_release(handle->data);
 }
 
 /* Closes the log's handles. Each holds a reference until libuv has closed it. */
-static void detach(struct rguard_overlay *o)
+static void detach(struct rguard_uv_storage *o)
 {
     uv_handle_t *handles[] = {(void *)&o->readable, (void *)&o->later, (void *)&o->at_once};
     o->node.closing = true;
@@ -259,7 +259,7 @@ static void detach(struct rguard_overlay *o)
     }
 }
 
-void rguard__overlay_release(struct rguard_overlay *o)
+void rguard__uv_storage_release(struct rguard_uv_storage *o)
 {
     RGUARD_ASSERT(o->users > 0);
     struct raft_io *io = o->io;
@@ -267,7 +267,7 @@ void rguard__overlay_release(struct rguard_overlay *o)
     if (--o->users > 0) {
         return;
     }
-    rguard__overlay_close(o);
+    rguard__uv_storage_close(o);
     storage_free(o);
     if (closed != NULL) {
         closed(io);
@@ -279,11 +279,11 @@ void rguard__overlay_release(struct rguard_overlay *o)
 static void appended(void *change, int status)
 {
     struct rguard_log_change *c = change;
-    struct rguard_overlay *o = c->overlay;
+    struct rguard_uv_storage *o = c->adapter;
     struct raft_io_append *req = c->req;
     if (!o->node.closing) {
-        rguard__overlay_insist(o, status, "write the log");
-        rguard__overlay_stored(o, c->records[c->n - 1].index);
+        rguard__uv_storage_abort_on(o, status, "write the log");
+        rguard__uv_storage_stored(o, c->records[c->n - 1].index);
     }
     o->was_full = false;
     free(c);
@@ -291,7 +291,7 @@ static void appended(void *change, int status)
 }
 
 /* Passes change @c to the log, and takes over its memory. */
-static int carry_out(struct rguard_overlay *o, struct rguard_log_change *c)
+static int carry_out(struct rguard_uv_storage *o, struct rguard_log_change *c)
 {
     const uint64_t next = rguard_wal_last_index(o->node.wal) + 1;
     for (unsigned i = 0; i < c->n; i++) {
@@ -308,14 +308,14 @@ static int carry_out(struct rguard_overlay *o, struct rguard_log_change *c)
     if (rv != 0 || c->req == NULL) {
         free(c);
     }
-    rguard__overlay_wake(o);
+    rguard__uv_storage_wake(o);
     return rv;
 }
 
-static int change(struct rguard_overlay *o, struct raft_io_append *req,
+static int change(struct rguard_uv_storage *o, struct raft_io_append *req,
                   const struct raft_entry *entries, unsigned n, uint64_t from)
 {
-    int rv = rguard__overlay_attach(o);
+    int rv = rguard__uv_storage_attach(o);
     if (rv != 0) {
         return rv;
     }
@@ -323,7 +323,7 @@ static int change(struct rguard_overlay *o, struct raft_io_append *req,
     if (c == NULL) {
         return -ENOMEM;
     }
-    *c = (struct rguard_log_change){.overlay = o, .req = req, .from = from, .n = n};
+    *c = (struct rguard_log_change){.adapter = o, .req = req, .from = from, .n = n};
     for (unsigned i = 0; i < n; i++) {
         const struct raft_entry *e = &entries[i];
         c->records[i] = (struct rguard_wal_record){.term = e->term,
@@ -339,60 +339,60 @@ static int change(struct rguard_overlay *o, struct raft_io_append *req,
     return 0;
 }
 
-void rguard__overlay_hold(struct rguard_overlay *o)
+void rguard__uv_storage_hold(struct rguard_uv_storage *o)
 {
     o->held_end = &o->held;
 }
 
-void rguard__overlay_resume(struct rguard_overlay *o)
+void rguard__uv_storage_resume(struct rguard_uv_storage *o)
 {
     o->held_end = NULL;
     for (struct rguard_log_change *c; (c = o->held) != NULL;) {
         o->held = c->next;
-        rguard__overlay_insist(o, carry_out(o, c), "write the log");
+        rguard__uv_storage_abort_on(o, carry_out(o, c), "write the log");
     }
 }
 
 static int io_append(struct raft_io *io, struct raft_io_append *req,
                      const struct raft_entry entries[], unsigned n, raft_io_append_cb cb)
 {
-    struct rguard_overlay *o = rguard__overlay_of(io);
+    struct rguard_uv_storage *o = rguard__uv_storage_of(io);
     req->cb = cb;
-    return rguard__overlay_result(o, change(o, req, entries, n, 0), "append");
+    return rguard__uv_storage_result(o, change(o, req, entries, n, 0), "append");
 }
 
 static int io_truncate(struct raft_io *io, raft_index from)
 {
-    struct rguard_overlay *o = rguard__overlay_of(io);
-    return rguard__overlay_result(o, change(o, NULL, NULL, 0, from), "truncate the log");
+    struct rguard_uv_storage *o = rguard__uv_storage_of(io);
+    return rguard__uv_storage_result(o, change(o, NULL, NULL, 0, from), "truncate the log");
 }
 
 /* ---- term and vote --------------------------------------------------------------------------- */
 
 static int io_set_term(struct raft_io *io, raft_term next)
 {
-    struct rguard_overlay *o = rguard__overlay_of(io);
-    int rv = rguard__overlay_attach(o);
+    struct rguard_uv_storage *o = rguard__uv_storage_of(io);
+    int rv = rguard__uv_storage_attach(o);
     if (rv == 0) {
         uint64_t term, vote;
         rguard_wal_meta_get(o->node.wal, &term, &vote);
         rv = rguard_wal_meta_set(o->node.wal, next, next == term ? vote : 0);
-        rguard__overlay_insist(o, rguard_wal_poisoned(o->node.wal), "store the term");
+        rguard__uv_storage_abort_on(o, rguard_wal_poisoned(o->node.wal), "store the term");
     }
-    return rguard__overlay_result(o, rv, "store the term");
+    return rguard__uv_storage_result(o, rv, "store the term");
 }
 
 static int io_set_vote(struct raft_io *io, raft_id candidate)
 {
-    struct rguard_overlay *o = rguard__overlay_of(io);
-    int rv = rguard__overlay_attach(o);
+    struct rguard_uv_storage *o = rguard__uv_storage_of(io);
+    int rv = rguard__uv_storage_attach(o);
     if (rv == 0) {
         uint64_t term, vote;
         rguard_wal_meta_get(o->node.wal, &term, &vote);
         rv = rguard_wal_meta_set(o->node.wal, term, candidate);
-        rguard__overlay_insist(o, rguard_wal_poisoned(o->node.wal), "store the vote");
+        rguard__uv_storage_abort_on(o, rguard_wal_poisoned(o->node.wal), "store the vote");
     }
-    return rguard__overlay_result(o, rv, "store the vote");
+    return rguard__uv_storage_result(o, rv, "store the vote");
 }
 
 static void set_log_methods(struct raft_io *io)
@@ -411,7 +411,7 @@ static void set_log_methods(struct raft_io *io)
 #define LARGEST_ENTRY ((size_t)256 << 20) /* No log takes a larger entry. */
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-static struct rguard_overlay *all;
+static struct rguard_uv_storage *all;
 
 static void print(void *user, int level, const char *line)
 {
@@ -419,20 +419,20 @@ static void print(void *user, int level, const char *line)
     fprintf(stderr, "raftguard: %s\n", line);
 }
 
-static struct rguard_overlay **place_of(const struct raft_io *io)
+static struct rguard_uv_storage **link_to(const struct raft_io *io)
 {
-    struct rguard_overlay **at = &all;
+    struct rguard_uv_storage **at = &all;
     while (*at != NULL && (*at)->io != io) {
         at = &(*at)->next;
     }
     return at;
 }
 
-static struct rguard_overlay *storage_new(struct raft_io *io, uv_loop_t *loop, const char *dir)
+static struct rguard_uv_storage *storage_new(struct raft_io *io, uv_loop_t *loop, const char *dir)
 {
     /* A program need not close a raft_io that it has never started, so an old adapter may be
      * left. */
-    struct rguard_overlay *o = rguard__overlay_of(io);
+    struct rguard_uv_storage *o = rguard__uv_storage_of(io);
     if (o != NULL && !o->on_loop) {
         storage_free(o);
     }
@@ -440,7 +440,7 @@ static struct rguard_overlay *storage_new(struct raft_io *io, uv_loop_t *loop, c
     if (o == NULL) {
         return NULL;
     }
-    *o = (struct rguard_overlay){
+    *o = (struct rguard_uv_storage){
         .io = io,
         .stock = *io,
         .loop = loop,
@@ -458,19 +458,19 @@ static struct rguard_overlay *storage_new(struct raft_io *io, uv_loop_t *loop, c
     return o;
 }
 
-struct rguard_overlay *rguard__overlay_of(const struct raft_io *io)
+struct rguard_uv_storage *rguard__uv_storage_of(const struct raft_io *io)
 {
     pthread_mutex_lock(&lock);
-    struct rguard_overlay *o = *place_of(io);
+    struct rguard_uv_storage *o = *link_to(io);
     pthread_mutex_unlock(&lock);
     return o;
 }
 
-static void storage_free(struct rguard_overlay *o)
+static void storage_free(struct rguard_uv_storage *o)
 {
     pthread_mutex_lock(&lock);
-    RGUARD_ASSERT(*place_of(o->io) != NULL);
-    *place_of(o->io) = o->next;
+    RGUARD_ASSERT(*link_to(o->io) != NULL);
+    *link_to(o->io) = o->next;
     pthread_mutex_unlock(&lock);
     free(o);
 }
@@ -502,7 +502,7 @@ static int in_librafts_terms(int rv)
     }
 }
 
-int rguard__overlay_result(struct rguard_overlay *o, int rv, const char *doing)
+int rguard__uv_storage_result(struct rguard_uv_storage *o, int rv, const char *doing)
 {
     if (rv == 0) {
         return 0;
@@ -517,18 +517,18 @@ int rguard__overlay_result(struct rguard_overlay *o, int rv, const char *doing)
     return in_librafts_terms(rv);
 }
 
-void rguard__overlay_insist(struct rguard_overlay *o, int rv, const char *doing)
+void rguard__uv_storage_abort_on(struct rguard_uv_storage *o, int rv, const char *doing)
 {
-    if (rguard__overlay_result(o, rv, doing) != 0) {
+    if (rguard__uv_storage_result(o, rv, doing) != 0) {
         abort();
     }
 }
 
-void rguard__overlay_stored(struct rguard_overlay *o, uint64_t index)
+void rguard__uv_storage_stored(struct rguard_uv_storage *o, uint64_t index)
 {
     const struct rguard_log_end end = {rguard__wal_term(o->node.wal, index), index};
     if (rguard__has_floor(&o->node) && rguard__floor_is_reached(&o->node, end)) {
-        rguard__overlay_insist(o, rguard__floor_lift(&o->node), "note that the log is whole");
+        rguard__uv_storage_abort_on(o, rguard__floor_lift(&o->node), "note that the log is whole");
         rguard__say(&o->node, RGUARD_LOG_WARN, "log: whole again at entry %llu",
                     (unsigned long long)index);
     }

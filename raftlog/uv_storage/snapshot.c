@@ -15,7 +15,7 @@
 struct job
 {
     uv_work_t work; /* This comes first, so that it can be cast to the job. */
-    struct rguard_overlay *overlay;
+    struct rguard_uv_storage *adapter;
     struct rguard_wal_member own;
     int status;
 
@@ -30,7 +30,7 @@ struct job
     struct raft_snapshot *found;
 };
 
-static int begin(struct rguard_overlay *o, const struct job *what, uv_work_cb work,
+static int begin(struct rguard_uv_storage *o, const struct job *what, uv_work_cb work,
                  uv_after_work_cb done)
 {
     struct job *j = malloc(sizeof *j);
@@ -38,11 +38,11 @@ static int begin(struct rguard_overlay *o, const struct job *what, uv_work_cb wo
         return -ENOMEM;
     }
     *j = *what;
-    j->overlay = o;
+    j->adapter = o;
     j->own = o->node.member;
     o->users++;
     if (j->installs) {
-        rguard__overlay_hold(o);
+        rguard__uv_storage_hold(o);
     }
     return uv_queue_work(o->loop, &j->work, work, done); /* This fails only if @work is NULL. */
 }
@@ -87,7 +87,7 @@ static uint64_t drop_older(struct rguard_disk *d, uint64_t index)
 static void write_file(uv_work_t *work)
 {
     struct job *j = (struct job *)work;
-    struct rguard_disk *d = j->overlay->node.disk;
+    struct rguard_disk *d = j->adapter->node.disk;
     const struct raft_snapshot *s = j->given;
     struct rguard_snapshot_writer w = {.draft = NULL};
     int rv = check_members(&s->configuration);
@@ -115,43 +115,43 @@ static int install(rguard_wal *wal, const struct raft_snapshot *s)
 static void written(uv_work_t *work, int canceled)
 {
     struct job *j = (struct job *)work;
-    struct rguard_overlay *o = j->overlay;
+    struct rguard_uv_storage *o = j->adapter;
     const struct raft_snapshot *s = j->given;
     (void)canceled;
     if (j->installs) { /* libraft has dropped its log already, so a failure is fatal. */
         int rv = j->status != 0 ? j->status : install(o->node.wal, s);
-        rguard__overlay_insist(o, rv, "store the leader's snapshot");
-        rguard__overlay_stored(o, s->index);
-        rguard__overlay_resume(o);
+        rguard__uv_storage_abort_on(o, rv, "store the leader's snapshot");
+        rguard__uv_storage_stored(o, s->index);
+        rguard__uv_storage_resume(o);
     } else if (s->index > j->trailing) { /* If this fails, the next snapshot does it. */
         (void)rguard_wal_truncate_prefix(o->node.wal, MIN(j->older, s->index - j->trailing));
-        rguard__overlay_insist(o, rguard_wal_poisoned(o->node.wal), "write the log");
+        rguard__uv_storage_abort_on(o, rguard_wal_poisoned(o->node.wal), "write the log");
     }
-    rguard__overlay_wake(o);
-    j->put->cb(j->put, rguard__overlay_result(o, j->status, "store a snapshot"));
+    rguard__uv_storage_wake(o);
+    j->put->cb(j->put, rguard__uv_storage_result(o, j->status, "store a snapshot"));
     free(j);
-    rguard__overlay_release(o);
+    rguard__uv_storage_release(o);
 }
 
 static int io_put(struct raft_io *io, unsigned trailing, struct raft_io_snapshot_put *req,
                   const struct raft_snapshot *s, raft_io_snapshot_put_cb cb)
 {
-    struct rguard_overlay *o = rguard__overlay_of(io);
+    struct rguard_uv_storage *o = rguard__uv_storage_of(io);
     struct job j = {.put = req, .given = s, .trailing = trailing};
     req->cb = cb;
-    int rv = rguard__overlay_attach(o);
+    int rv = rguard__uv_storage_attach(o);
     if (rv == 0) {
         /* Zero trailing entries may also be the program's own setting. Then the later entries
          * must stay. */
         j.installs = trailing == 0 && rguard__wal_term(o->node.wal, s->index) != s->term;
         rv = begin(o, &j, write_file, written);
     }
-    return rguard__overlay_result(o, rv, "store a snapshot");
+    return rguard__uv_storage_result(o, rv, "store a snapshot");
 }
 
 /* ---- reading one ----------------------------------------------------------------------------- */
 
-int rguard__overlay_fill(struct rguard_disk *d, struct raft_snapshot *s)
+int rguard__uv_storage_fill(struct rguard_disk *d, struct raft_snapshot *s)
 {
     struct rguard_snapshot_reader r;
     void *data = raft_malloc(MAX(s->bufs[0].len, 1));
@@ -171,14 +171,14 @@ int rguard__overlay_fill(struct rguard_disk *d, struct raft_snapshot *s)
 static void read_file(uv_work_t *work)
 {
     struct job *j = (struct job *)work;
-    struct rguard_disk *d = j->overlay->node.disk;
+    struct rguard_disk *d = j->adapter->node.disk;
     struct rguard_snapshot_note note;
     j->status = rguard__snapshot_newest(d, &j->own, &j->found, &note);
     if (j->status == 0) {
-        j->status = j->found != NULL ? rguard__overlay_fill(d, j->found) : -ENOENT;
+        j->status = j->found != NULL ? rguard__uv_storage_fill(d, j->found) : -ENOENT;
     }
     if (note.why != 0) {
-        rguard__say(&j->overlay->node, RGUARD_LOG_ERROR, "%s is not sent: %s", note.bad,
+        rguard__say(&j->adapter->node, RGUARD_LOG_ERROR, "%s is not sent: %s", note.bad,
                     rguard_strerror(note.why));
     }
     if (j->status != 0) {
@@ -190,25 +190,25 @@ static void read_file(uv_work_t *work)
 static void was_read(uv_work_t *work, int canceled)
 {
     struct job *j = (struct job *)work;
-    struct rguard_overlay *o = j->overlay;
+    struct rguard_uv_storage *o = j->adapter;
     (void)canceled;
-    j->get->cb(j->get, j->found, rguard__overlay_result(o, j->status, "read a snapshot"));
+    j->get->cb(j->get, j->found, rguard__uv_storage_result(o, j->status, "read a snapshot"));
     free(j);
-    rguard__overlay_release(o);
+    rguard__uv_storage_release(o);
 }
 
 static int io_get(struct raft_io *io, struct raft_io_snapshot_get *req, raft_io_snapshot_get_cb cb)
 {
-    struct rguard_overlay *o = rguard__overlay_of(io);
+    struct rguard_uv_storage *o = rguard__uv_storage_of(io);
     req->cb = cb;
-    int rv = rguard__overlay_attach(o);
+    int rv = rguard__uv_storage_attach(o);
     if (rv == 0) {
         rv = begin(o, &(struct job){.get = req}, read_file, was_read);
     }
-    return rguard__overlay_result(o, rv, "read a snapshot");
+    return rguard__uv_storage_result(o, rv, "read a snapshot");
 }
 
-void rguard__overlay_snapshot_methods(struct raft_io *io)
+void rguard__uv_storage_snapshot_methods(struct raft_io *io)
 {
     io->snapshot_put = io_put;
     io->snapshot_get = io_get;

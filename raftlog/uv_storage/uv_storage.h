@@ -19,7 +19,7 @@
 #include <raft/uv.h>
 
 /* This is the adapter's state for one struct raft_io. */
-struct rguard_overlay
+struct rguard_uv_storage
 {
     struct raft_io *io;
     struct raft_io stock; /* These are the methods as raft_uv has set them. */
@@ -45,7 +45,7 @@ struct rguard_overlay
      * at other times. */
     struct rguard_log_change *held, **held_end;
     unsigned users; /* This counts references: raft_uv, each closing handle, and each worker. */
-    struct rguard_overlay *next; /* This links all adapters of the process. */
+    struct rguard_uv_storage *next; /* This links all adapters of the process. */
 };
 
 /* ---- raft_io.c: setting up ------------------------------------------------------------------- */
@@ -55,50 +55,50 @@ typedef int rguard_uv_init(struct raft_io *io, struct uv_loop_s *loop, const cha
                            struct raft_uv_transport *transport);
 /* Initialises @io with @stock_init, which is the real raft_uv_init(), and replaces its storage
  * methods. Returns 0 or a libraft error. */
-int rguard__overlay_init(rguard_uv_init *stock_init, struct raft_io *io, uv_loop_t *loop,
-                         const char *dir, struct raft_uv_transport *transport);
+int rguard__uv_storage_init(rguard_uv_init *stock_init, struct raft_io *io, uv_loop_t *loop,
+                            const char *dir, struct raft_uv_transport *transport);
 
 /* ---- load.c, snapshot.c ---------------------------------------------------------------------- */
 
 /* Sets the methods load, bootstrap and recover of @io. */
-void rguard__overlay_load_methods(struct raft_io *io);
+void rguard__uv_storage_load_methods(struct raft_io *io);
 /* Sets the methods snapshot_put and snapshot_get of @io. */
-void rguard__overlay_snapshot_methods(struct raft_io *io);
+void rguard__uv_storage_snapshot_methods(struct raft_io *io);
 
 /* Reads and verifies the data of @s, into memory from raft_malloc(). It may run on any thread. */
-int rguard__overlay_fill(struct rguard_disk *d, struct raft_snapshot *s);
+int rguard__uv_storage_fill(struct rguard_disk *d, struct raft_snapshot *s);
 
 /* ---- raft_io.c: the log on the event loop ---------------------------------------------------- */
 
 /* Opens the log and puts it on the event loop, unless it is there already. */
-int rguard__overlay_attach(struct rguard_overlay *o);
+int rguard__uv_storage_attach(struct rguard_uv_storage *o);
 /* Schedules the log's pending work. Call it after each call that may have given it some. */
-void rguard__overlay_wake(struct rguard_overlay *o);
+void rguard__uv_storage_wake(struct rguard_uv_storage *o);
 /* Makes appends and truncations wait, while a leader's snapshot is being stored. */
-void rguard__overlay_hold(struct rguard_overlay *o);
-/* Carries out the changes that have waited since rguard__overlay_hold(). */
-void rguard__overlay_resume(struct rguard_overlay *o);
+void rguard__uv_storage_hold(struct rguard_uv_storage *o);
+/* Carries out the changes that have waited since rguard__uv_storage_hold(). */
+void rguard__uv_storage_resume(struct rguard_uv_storage *o);
 /* Drops one reference. The last one closes the directory, frees @o and calls libraft's close
  * callback. */
-void rguard__overlay_release(struct rguard_overlay *o);
+void rguard__uv_storage_release(struct rguard_uv_storage *o);
 
 /* ---- load.c: the directory ------------------------------------------------------------------- */
 
 /* Opens the directory, unless it is open. Damage that remains is reported in node.damage. */
-int rguard__overlay_open(struct rguard_overlay *o);
+int rguard__uv_storage_open(struct rguard_uv_storage *o);
 /* Closes the directory, unless it is closed. */
-void rguard__overlay_close(struct rguard_overlay *o);
+void rguard__uv_storage_close(struct rguard_uv_storage *o);
 
 /* ---- raft_io.c: finding the adapter, and reporting ------------------------------------------- */
 
 /* Returns the adapter of @io, or NULL. It may run on any thread. */
-struct rguard_overlay *rguard__overlay_of(const struct raft_io *io);
+struct rguard_uv_storage *rguard__uv_storage_of(const struct raft_io *io);
 /* Returns libraft's error for @rv, or 0 for 0. An error is explained on standard error and in
  * io->errmsg, as "cannot <@doing>" unless o->why has a text. */
-int rguard__overlay_result(struct rguard_overlay *o, int rv, const char *doing);
+int rguard__uv_storage_result(struct rguard_uv_storage *o, int rv, const char *doing);
 /* Reports @rv and aborts the process, unless @rv is 0. */
-void rguard__overlay_insist(struct rguard_overlay *o, int rv, const char *doing);
+void rguard__uv_storage_abort_on(struct rguard_uv_storage *o, int rv, const char *doing);
 /* Ends the vote floor if the log, which is durable up to @index, has reached it. */
-void rguard__overlay_stored(struct rguard_overlay *o, uint64_t index);
+void rguard__uv_storage_stored(struct rguard_uv_storage *o, uint64_t index);
 
 #endif

@@ -17,15 +17,15 @@ static void read_lane(struct rguard_shared *s, uint64_t id)
 {
     static uint8_t buf[1 << 16];
     struct rguard_wal_record r;
-    rguard_wal *lane;
-    RGUARD_ASSERT(rguard__lane_open(s, id, s, &lane) == 0);
-    const uint64_t last = rguard_wal_last_index(lane);
-    for (uint64_t i = rguard_wal_first_index(lane); i != 0 && i <= last; i++) {
-        RGUARD_ASSERT(rguard_wal_read(lane, i, &r, buf, sizeof buf) != -ENOENT);
-        RGUARD_ASSERT(rguard_wal_process(lane) == 0); /* the rest from the disk */
+    rguard_wal *log;
+    RGUARD_ASSERT(rguard__lane_open(s, id, s, &log) == 0);
+    const uint64_t last = rguard_wal_last_index(log);
+    for (uint64_t i = rguard_wal_first_index(log); i != 0 && i <= last; i++) {
+        RGUARD_ASSERT(rguard_wal_read(log, i, &r, buf, sizeof buf) != -ENOENT);
+        RGUARD_ASSERT(rguard_wal_process(log) == 0); /* the rest from the disk */
     }
-    RGUARD_ASSERT(last == 0 || rguard_wal_truncate_prefix(lane, last - 1) == 0);
-    RGUARD_ASSERT(rguard_wal_close(lane) == 0);
+    RGUARD_ASSERT(last == 0 || rguard_wal_truncate_prefix(log, last - 1) == 0);
+    RGUARD_ASSERT(rguard_wal_close(log) == 0);
 }
 
 static bool has_lanes(rguard_wal *trunk)
@@ -52,13 +52,13 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct message m;
     sim_disk_mount(disk, &mount);
     RGUARD_ASSERT(rguard__wal_open_disk(mount, &o, &trunk, &report) == 0);
-    for (const uint8_t *at = data; size > 0 && rguard__convoy_next(&at, data + size, &m);) {
+    for (const uint8_t *at = data; size > 0 && rguard__message_next(&at, data + size, &m);) {
         uint8_t head[MESSAGE_HEAD];
         const struct rguard_wal_record r = {.index = rguard_wal_last_index(trunk) + 1,
                                             .type = m.type & UINT16_MAX,
                                             .len = (uint32_t)m.len,
                                             .data = m.body};
-        rguard__convoy_put(head, &m);
+        rguard__message_put(head, &m);
         RGUARD_ASSERT(memcmp(head, m.body - sizeof head, sizeof head) == 0);
         RGUARD_ASSERT(rguard_wal_append(trunk, &r, 1, NULL, NULL) == 0);
     }

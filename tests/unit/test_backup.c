@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* backup.h on small directories. With running nodes: tests/hosts/offline.py. */
+/* Tests backup.h on small directories. tests/hosts/offline.py does so with running nodes. */
 #include "raftlog/storage/backup_file.h"
 #include "sh.h"
 
@@ -26,7 +26,7 @@ static int read_state(void *user, void *buf, size_t len)
     return 0;
 }
 
-/* A state at entry 7, and one command. */
+/* The backup has a snapshot at entry 7, and one command. */
 static int setup(void **state)
 {
     uint8_t command[RGUARD_ENVELOPE_BYTES + 3] = {0};

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* D30: what a leader commits while its own disk is ahead of the others. */
+/* Tests what a leader commits while its own disk is ahead of the others (D30). */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -8,7 +8,8 @@
 
 #include <cmocka.h>
 
-/* Of five, in term 3, with entries 1 and 2 of term 2; it has stored 10 of 12, and server 2 has @second. */
+/* The leader is one of five, in term 3. Entries 1 and 2 are of term 2. It has stored 10 of 12
+ * entries, and server 2 has @second. */
 static raft_index after(raft_index second, uint64_t from, struct raft_append_entries_result result)
 {
     struct raft_progress progress[5] = {{.match_index = 10}, {.match_index = second}};
@@ -31,7 +32,7 @@ static raft_index after(raft_index second, uint64_t from, struct raft_append_ent
 
 #define RESULT(of, rejected, last) ((struct raft_append_entries_result){.term = of, rejected, last})
 
-static void test_what_a_majority_has(void **state)
+static void test_commits_what_a_majority_has(void **state)
 {
     (void)state;
     assert_int_equal(after(8, 3, RESULT(3, 0, 7)), 7);
@@ -40,12 +41,12 @@ static void test_what_a_majority_has(void **state)
     switch_on();
 }
 
-static void test_and_nothing_else(void **state)
+static void test_commits_nothing_else(void **state)
 {
     (void)state;
     assert_int_equal(after(0, 3, RESULT(3, 0, 7)), 0);   /* two of four voters */
     assert_int_equal(after(8, 2, RESULT(3, 0, 7)), 0);   /* the same one twice */
-    assert_int_equal(after(8, 5, RESULT(3, 0, 7)), 0);   /* a standby */
+    assert_int_equal(after(8, 5, RESULT(3, 0, 7)), 0);   /* a non-voter */
     assert_int_equal(after(8, 3, RESULT(3, 9, 7)), 0);   /* a refusal */
     assert_int_equal(after(8, 3, RESULT(2, 0, 7)), 0);   /* said to another leader */
     assert_int_equal(after(8, 3, RESULT(3, 0, 2)), 0);   /* an entry of an older term */
@@ -55,8 +56,8 @@ static void test_and_nothing_else(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_what_a_majority_has),
-        cmocka_unit_test(test_and_nothing_else),
+        cmocka_unit_test(test_commits_what_a_majority_has),
+        cmocka_unit_test(test_commits_nothing_else),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* When a snapshot is due, how much of the log stays in front of it, and what a failure to store one costs. */
+/* Tests when a snapshot is due, how many trailing entries the log keeps, and what follows a
+ * failure to store one. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -24,7 +25,8 @@ struct fixture
     struct rguard_followers followers;
 };
 
-/* @n applied entries of @bytes each, which count 128 more; a state of nothing has a room of 20 KiB. */
+/* Sets up @n applied entries of @bytes each, which count 128 more. An empty state has a budget
+ * of 20 KiB. */
 static void set_up(struct fixture *f, unsigned n, size_t bytes)
 {
     shell_init(&f->s, 1, 3);
@@ -81,7 +83,7 @@ static void test_due_by_size(void **state)
     shell_fini(&f.s);
 }
 
-static void test_room_grows_with_the_state(void **state)
+static void test_budget_grows_with_the_state(void **state)
 {
     struct fixture f;
     (void)state;
@@ -90,7 +92,7 @@ static void test_room_grows_with_the_state(void **state)
     assert_true(due(&f));
     based(&f, 0, 121 * KIB);
     assert_false(due(&f));
-    assert_int_equal(kept(&f, 40), 20); /* half of the room */
+    assert_int_equal(kept(&f, 40), 20); /* half of the budget */
     for (unsigned i = 0; i < 40; i++) {
         f.s.entries[i].buf.len = 8 * KIB * KIB - 128;
     }
@@ -113,7 +115,8 @@ static void test_counts_from_the_snapshot_on(void **state)
     shell_fini(&f.s);
 }
 
-/* An entry that is larger than the whole room: none kept would mean that the snapshot replaces the log. */
+/* An entry larger than the whole budget is still kept: zero trailing entries would mean that the
+ * snapshot replaces the log. */
 static void test_one_entry_is_kept(void **state)
 {
     struct fixture f;
@@ -133,19 +136,20 @@ static void test_kept_for_a_peer(void **state)
     lead(&f);
     assert_int_equal(kept(&f, 50), 5);
     f.progress[1].match_index = 30;
-    assert_int_equal(kept(&f, 50), 21); /* 30, which 31 is sent with */
+    assert_int_equal(kept(&f, 50), 21); /* entry 30 is the prevLogIndex for 31 */
     switch_off("log_for_peers");
     assert_int_equal(kept(&f, 50), 5);
     switch_on();
     f.progress[1].HEARD = 0; /* gone */
     assert_int_equal(kept(&f, 50), 5);
     f.progress[1] = (struct raft_progress){.match_index = 5, .HEARD = 1};
-    assert_int_equal(kept(&f, 50), 5); /* more than four rooms behind */
+    assert_int_equal(kept(&f, 50), 5); /* more than four budgets behind */
     shell_fini(&f.s);
 }
 
-/* It is being sent, or stores, a snapshot: libraft knows of the first, and forgets it after two seconds. */
-static void test_kept_for_who_loads_a_snapshot(void **state)
+/* The peer is being sent a snapshot, or stores one. libraft knows only of the sending, and
+ * forgets it after two seconds. */
+static void test_kept_for_a_peer_that_loads_a_snapshot(void **state)
 {
     struct fixture f;
     (void)state;
@@ -160,8 +164,8 @@ static void test_kept_for_who_loads_a_snapshot(void **state)
     shell_fini(&f.s);
 }
 
-/* Libraft has wiped its note of who answers. */
-static void test_kept_for_who_is_silent(void **state)
+/* libraft has cleared its flag that the peer answers. */
+static void test_kept_for_a_silent_peer(void **state)
 {
     struct fixture f;
     (void)state;
@@ -223,7 +227,7 @@ static unsigned entries_until_due(uint64_t id, bool first)
     return n;
 }
 
-static void test_members_take_turns(void **state)
+static void test_members_stagger_their_snapshots(void **state)
 {
     (void)state;
     assert_int_equal(entries_until_due(1, true), 10);
@@ -236,13 +240,13 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_due_by_size),
-        cmocka_unit_test(test_members_take_turns),
-        cmocka_unit_test(test_room_grows_with_the_state),
+        cmocka_unit_test(test_members_stagger_their_snapshots),
+        cmocka_unit_test(test_budget_grows_with_the_state),
         cmocka_unit_test(test_counts_from_the_snapshot_on),
         cmocka_unit_test(test_one_entry_is_kept),
         cmocka_unit_test(test_kept_for_a_peer),
-        cmocka_unit_test(test_kept_for_who_loads_a_snapshot),
-        cmocka_unit_test(test_kept_for_who_is_silent),
+        cmocka_unit_test(test_kept_for_a_peer_that_loads_a_snapshot),
+        cmocka_unit_test(test_kept_for_a_silent_peer),
         cmocka_unit_test(test_pause_after_a_failure),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The envelope around a command: damage of any bit of it is found wherever it is checked. */
+/* Tests the envelope around a command: damage to any bit is found wherever it is checked. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -58,7 +58,7 @@ static void test_every_bit_switched_off(void **state)
     assert_int_equal(found, 0);
 }
 
-/* A CRC32C finds every pair of flipped bits in so few; two anywhere in the envelope. */
+/* At this length a CRC32C finds every pair of flipped bits, anywhere in the envelope. */
 static void test_pairs_of_bits(void **state)
 {
     uint8_t bytes[BYTES];
@@ -75,7 +75,8 @@ static void test_pairs_of_bits(void **state)
     }
 }
 
-/* Too short, too long, nothing but zeros, a neighbour's command under the own head. */
+/* Refused are a buffer that is too short, too long or all zeros, and another command under this
+ * header. */
 static void test_wrong_shape(void **state)
 {
     uint8_t bytes[BYTES + 1] = {0}, other[BYTES];

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Real hosts with TLS, in one process. Each has a loop of its own, so that one can stand still. */
+/* Tests real multi-Raft hosts with TLS, in one process. Each has a loop of its own, so that one
+ * can stall. */
 #include "guard/support/checkers.h"
 #include "raftlog/multiraft/multiraft.h"
 
@@ -261,7 +262,7 @@ static bool try_to_set(uint64_t g, uint64_t value)
     return status == 0;
 }
 
-static bool all_rest(void)
+static bool all_quiesced(void)
 {
     for (const struct machine *m = machines; m < machines + HOSTS; m++) {
         struct rguard_host_info i = {.size = sizeof i};
@@ -277,7 +278,7 @@ static void found(uint64_t groups)
     for (uint64_t i = 0; i < groups * FOUNDERS; i++) {
         open_group(&machines[i % FOUNDERS], i / FOUNDERS + 1);
     }
-    UNTIL(all_rest());
+    UNTIL(all_quiesced());
 }
 
 /* ---- tests ---- */
@@ -293,7 +294,7 @@ static void test_a_memory_fault_steps_down_one_group(void **state)
     }
     m->shards[1].overruns = true;
     UNTIL(try_to_set(1, 7));
-    UNTIL(all_rest());
+    UNTIL(all_quiesced());
     assert_int_equal(info(m, 1).rewinds, 1);
     assert_int_equal(info(m, 1).digest, 7);
     assert_true(info(beside(m, 1), 1).notices_received + info(beside(m, 2), 1).notices_received);
@@ -302,18 +303,18 @@ static void test_a_memory_fault_steps_down_one_group(void **state)
     }
 }
 
-static void test_the_last_words_of_a_host_hand_over_all(void **state)
+static void test_one_datagram_hands_over_all_groups(void **state)
 {
     (void)state;
     found(GROUPS);
     struct machine *m = leader(1);
     m->stands_still = true;
     setenv("RGUARD_TEST_OFF", "host_wakes,host_notice", 1);
-    rguard__host_notice_send(m->host);
+    rguard__host_handover_send(m->host);
     run_beats(beside(m, 1), 25);
     assert_null(leader(1));
     setenv("RGUARD_TEST_OFF", "host_wakes", 1);
-    rguard__host_notice_send(m->host);
+    rguard__host_handover_send(m->host);
     for (uint64_t g = 1; g <= GROUPS; g++) {
         UNTIL(try_to_set(g, 1));
     }
@@ -329,20 +330,20 @@ static void test_silence_wakes_followers_and_leaders(void **state)
     m->stands_still = true;
     UNTIL(try_to_set(1, 5));
     m->stands_still = false;
-    UNTIL(all_rest() && info(m, 1).digest == 5);
+    UNTIL(all_quiesced() && info(m, 1).digest == 5);
     m = leader(1);
     beside(m, 1)->stands_still = beside(m, 2)->stands_still = true;
     UNTIL(leader(1) == NULL);
 }
 
-/* Its REST has not left yet, and the queues take nothing behind it. */
-static void test_nobody_rests_with_a_leader_whose_farewell_was_lost(void **state)
+/* Its MESSAGE_QUIESCE has not left yet, and the queues take nothing after it. */
+static void test_followers_wake_if_the_leaders_close_is_lost(void **state)
 {
     (void)state;
     found(2); /* the other one keeps the connections */
     struct machine *m = leader(1);
     struct group *g = rguard__lane_owner(m->host->shared, 1);
-    rguard__post_to(g, g->peers, MESSAGE_REST, NULL, 0);
+    rguard__post_to(g, g->peers, MESSAGE_QUIESCE, NULL, 0);
     FOR_EACH_NEIGHBOUR (n, m->host) {
         n->queued += 1u << 30;
     }
@@ -356,7 +357,7 @@ static void test_nobody_rests_with_a_leader_whose_farewell_was_lost(void **state
 /* Does anybody hear of a new term that no disk has? */
 static bool a_vote_overtakes_its_write(void)
 {
-    UNTIL(all_rest());
+    UNTIL(all_quiesced());
     const struct machine *m = leader(1);
     const uint64_t term = info(m, 1).term;
     for (int i = 0; i < FOUNDERS; i++) {
@@ -386,12 +387,12 @@ static void test_a_group_is_closed_deleted_and_sent_a_snapshot(void **state)
 {
     struct machine *m = &machines[1];
     (void)state;
-    snapshot_bytes = 3 << 20; /* more than a convoy takes */
+    snapshot_bytes = 3 << 20; /* more than a batch takes */
     found(2);
     for (uint64_t value = 1; value <= 20; value++) {
         UNTIL(try_to_set(2, value));
     }
-    UNTIL(all_rest());
+    UNTIL(all_quiesced());
     close_replica(&m->shards[2]);
     open_group(m, 2);
     UNTIL(info(m, 2).digest == 20);
@@ -414,7 +415,7 @@ static void test_a_group_without_its_snapshots_does_not_start(void **state)
     (void)state;
     found(1);
     const struct group *g = rguard__lane_owner(o.host->shared, 1);
-    UNTIL(try_to_set(1, 7) && rguard_wal_first_index(g->lane) > 1);
+    UNTIL(try_to_set(1, 7) && rguard_wal_first_index(g->log) > 1);
     close_replica(&machines->shards[1]);
     sh_exited(sh_run("rm %s/groups/1/snapshot-*", machines->dir), 0);
     assert_int_equal(try_to_open(&machines->shards[1], o), RGUARD_ECORRUPT);
@@ -437,7 +438,7 @@ static void test_a_log_that_has_lost_its_end_is_refused_until_it_is_cut(void **s
     found(1);
     UNTIL(try_to_set(1, 7) && trunk->last.segment == 2 &&
           trunk->last.prev_lsn > trunk->segments.v[trunk->segments.n - 1].first_lsn + 8192);
-    UNTIL(all_rest() && trunk->high_water.durable >= trunk->high_water.wanted);
+    UNTIL(all_quiesced() && trunk->high_water.durable >= trunk->high_water.wanted);
     sh_exited(sh_run("cp -r %s/log %s/crashed", m->dir, top), 0);
     close_host(m);
     snprintf(log, sizeof log, "%s/0/log", top);
@@ -490,7 +491,7 @@ static void test_groups_move_to_a_new_host(void **state)
         UNTIL(info(m, g).digest == g);
     }
     UNTIL(try_to_set(3, 3));
-    UNTIL(all_rest());
+    UNTIL(all_quiesced());
     assert_int_equal(info(machines, 3).digest, 3);
 }
 
@@ -516,7 +517,7 @@ static void test_what_is_refused(void **state)
     assert_int_equal(rguard_host_close(o.host, NULL, NULL), RGUARD_EBUSY);
 }
 
-/* They do not scrub: on a busy disk, each pass of the loop would wait for a hundred reads. */
+/* They do not scrub: on a busy disk, each loop step would wait for a hundred reads. */
 static void test_a_hundred_replicas_without_a_host(void **state)
 {
     static struct shard lone[100];
@@ -587,9 +588,9 @@ int main(void)
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
     const struct CMUnitTest tests[] = {
         TEST(test_a_memory_fault_steps_down_one_group),
-        TEST(test_the_last_words_of_a_host_hand_over_all),
+        TEST(test_one_datagram_hands_over_all_groups),
         TEST(test_silence_wakes_followers_and_leaders),
-        TEST(test_nobody_rests_with_a_leader_whose_farewell_was_lost),
+        TEST(test_followers_wake_if_the_leaders_close_is_lost),
         TEST(test_no_message_leaves_before_the_vote_is_durable),
         TEST(test_a_group_is_closed_deleted_and_sent_a_snapshot),
         TEST(test_a_group_without_its_snapshots_does_not_start),

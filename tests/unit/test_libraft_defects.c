@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Each defect of libraft 0.15 that raftlog takes away is made to happen on bare libraft, on the
  * fixture that comes with it (virtual time, memory for a disk), and then, on the very same
- * schedule, with our cure between libraft and the fixture:
+ * schedule, with our workaround between libraft and the fixture:
  *
- *     libraft  <->  [wrapped send, append, recv: the cures]  <->  fixture's raft_io
+ *     libraft  <->  [wrapped send, append, recv: the workarounds]  <->  fixture's raft_io
  *
  * What must hold is the same every time: the commands applied by any two servers are the beginning
  * of one history, and what a client was told is done is in it. On the bare side that must fail: if
- * it no longer does, the cure has lost its reason. Logs are short, because the fixture copies all
+ * it no longer does, the workaround has lost its reason. Logs are short, because the fixture copies all
  * of them at every step. */
 #include <raft/fixture.h>
 #include <setjmp.h>
@@ -24,7 +24,7 @@
 #define ELECTION 1000u
 #define FOREVER  1000000u
 
-/* 0: bare libraft. Otherwise every message goes through our cures, and those that are not among the
+/* 0: bare libraft. Otherwise every message goes through our workarounds, and those that are not among the
  * bits are switched off in them; ours without a bit is OURS. D11 needs a barrier in each new term. */
 enum { OURS = 1, CURE_D8 = 2, BARRIER = 4, CURE_D11 = 8 | BARRIER, CURE_D13 = 16 };
 #define ALL_CURES (CURE_D8 | CURE_D11 | CURE_D13)
@@ -39,7 +39,7 @@ struct server
     struct rguard_replica rep;
     uint64_t applied[COMMANDS];
     unsigned n_applied;
-    /* what our observer in replica.c keeps */
+    /* what a replica keeps */
     int seen_role;
     uint64_t seen_term;
     struct raft_barrier barriers[16];
@@ -64,7 +64,7 @@ static struct world
     struct server servers[SERVERS];
     struct command commands[COMMANDS];
     unsigned n_commands;
-    unsigned cures;
+    unsigned workarounds;
     struct rguard_channel channel; /* a clock: the fixture's */
 } w;
 
@@ -83,7 +83,7 @@ static struct server *server_of(struct raft_io *io)
 static void wrapped_recv(struct raft_io *io, struct raft_message *m)
 {
     struct server *s = server_of(io);
-    if (w.cures != 0) {
+    if (w.workarounds != 0) {
         rguard__before_receiving(&s->rep, m);
     }
     s->recv(io, m);
@@ -103,7 +103,7 @@ static int wrapped_send(struct raft_io *io, struct raft_io_send *req,
 {
     struct server *s = server_of(io);
     struct raft_message m = *message;
-    if (w.cures != 0) {
+    if (w.workarounds != 0) {
         rguard__libraft_outgoing(&s->rep.libraft, &m);
     }
     if (m.type == RAFT_IO_APPEND_ENTRIES && s->max_entries > 0 &&
@@ -126,18 +126,18 @@ static int wrapped_append(struct raft_io *io, struct raft_io_append *req,
     return s->stock.append(io, req, entries, n, cb);
 }
 
-/* D14: one vote a term, whatever libraft thinks: the rule of io.c, asked before the disk. */
+/* D14: one vote a term, whatever libraft thinks: the rule of storage/log.c, asked before the disk. */
 static int wrapped_set_term(struct raft_io *io, raft_term term)
 {
     struct server *s = server_of(io);
-    int rv = w.cures != 0 ? s->rep.libraft.io.set_term(&s->rep.libraft.io, term) : 0;
+    int rv = w.workarounds != 0 ? s->rep.libraft.io.set_term(&s->rep.libraft.io, term) : 0;
     return rv != 0 ? rv : s->stock.set_term(io, term);
 }
 
 static int wrapped_set_vote(struct raft_io *io, raft_id id)
 {
     struct server *s = server_of(io);
-    int rv = w.cures != 0 ? s->rep.libraft.io.set_vote(&s->rep.libraft.io, id) : 0;
+    int rv = w.workarounds != 0 ? s->rep.libraft.io.set_vote(&s->rep.libraft.io, id) : 0;
     return rv != 0 ? rv : s->stock.set_vote(io, id);
 }
 
@@ -169,17 +169,17 @@ static void on_barrier(struct raft_barrier *req, int status)
     (void)status;
 }
 
-/* What settle() in replica.c does after every turn. */
+/* This is what a replica does after every loop step. */
 static void settle(struct raft_fixture *f, struct raft_fixture_event *event)
 {
     (void)f;
     (void)event;
-    for (unsigned i = 0; i < SERVERS && w.cures != 0; i++) {
+    for (unsigned i = 0; i < SERVERS && w.workarounds != 0; i++) {
         struct server *s = &w.servers[i];
         bool changed = s->raft->state != s->seen_role || s->raft->current_term != s->seen_term;
         s->seen_role = s->raft->state;
         s->seen_term = s->raft->current_term;
-        if (changed && s->raft->state == RAFT_LEADER && (w.cures & BARRIER) != 0) {
+        if (changed && s->raft->state == RAFT_LEADER && (w.workarounds & BARRIER) != 0) {
             struct raft_barrier *b = &s->barriers[s->n_barriers++ % 16];
             s->rep.libraft.n_held = 0;
             if (raft_barrier(s->raft, b, on_barrier) == 0) {
@@ -273,21 +273,22 @@ static unsigned lost_at(unsigned i)
 
 /* ---- schedules ------------------------------------------------------------------------------- */
 
-static void select_cures(unsigned cures)
+static void select_cures(unsigned workarounds)
 {
     char off[64];
-    snprintf(off, sizeof off, "%s%s%s", (cures & CURE_D8) == 0 ? "d8," : "",
-             (cures & CURE_D11) != CURE_D11 ? "d11," : "", (cures & CURE_D13) == 0 ? "d13," : "");
+    snprintf(off, sizeof off, "%s%s%s", (workarounds & CURE_D8) == 0 ? "d8," : "",
+             (workarounds & CURE_D11) != CURE_D11 ? "d11," : "",
+             (workarounds & CURE_D13) == 0 ? "d13," : "");
     switch_off(off);
-    w.cures = cures;
+    w.workarounds = workarounds;
 }
 
-static void boot(unsigned cures)
+static void boot(unsigned workarounds)
 {
     struct raft_configuration conf;
     ONLY_WITH_0_15();
     memset(&w, 0, sizeof w);
-    select_cures(cures);
+    select_cures(workarounds);
     w.channel.ops = &clock_only;
 #if RGUARD_LIBRAFT == 15
     assert_int_equal(raft_fixture_initialize(&w.f), 0);
@@ -465,7 +466,7 @@ static void test_d1_bare(void **state)
 
 /* The failure is never reported: the process ends, the client does not know. test_io.c shows that
  * a replica does that. */
-static void test_d1_cured(void **state)
+static void test_d1_worked_around(void **state)
 {
     (void)state;
     boot(ALL_CURES);
@@ -495,9 +496,9 @@ static void test_d1_step_down(void **state)
 
 /* The leader dies; one follower is ready after one election timeout, the other after two. @return
  * how long the cluster has no leader, in election timeouts. */
-static double leaderless(unsigned cures)
+static double leaderless(unsigned workarounds)
 {
-    boot(cures);
+    boot(workarounds);
     raft_fixture_kill(&w.f, 0);
     raft_time from = w.f.time;
     patience(1, ELECTION);
@@ -542,9 +543,9 @@ static void test_d8_living_leader_stays(void **state)
  *
  * Then 1 and 2 are left, and 1's log is the more recent one. Server 0 proposes in its second term,
  * if it proposes at all, on a disk that takes its time. */
-static void figure_8(unsigned cures)
+static void figure_8(unsigned workarounds)
 {
-    boot(cures);
+    boot(workarounds);
     cut(0, 1);
     cut(0, 2);
     propose(0, 'X');
@@ -590,7 +591,7 @@ static void test_d11_switched_off(void **state)
     assert_false(one_history());
 }
 
-static void test_d11_cured(void **state)
+static void test_d11_worked_around(void **state)
 {
     (void)state;
     figure_8(CURE_D8 | CURE_D11);
@@ -603,9 +604,9 @@ static void test_d11_cured(void **state)
 
 /* Server 0 holds three entries that nobody else has when server 1 is elected. Its answer to the
  * first heartbeat is on its way when server 1 proposes three of its own. Server 1 dies. */
-static void leftovers(unsigned cures)
+static void leftovers(unsigned workarounds)
 {
-    boot(cures);
+    boot(workarounds);
     cut(0, 1);
     cut(0, 2);
     for (uint64_t v = 901; v <= 903; v++) {
@@ -659,7 +660,7 @@ static void test_d13_switched_off(void **state)
     assert_false(one_history());
 }
 
-static void test_d13_cured(void **state)
+static void test_d13_worked_around(void **state)
 {
     (void)state;
     leftovers(CURE_D8 | CURE_D13);
@@ -672,7 +673,7 @@ static void test_d13_cured(void **state)
 
 /* ---- everything at once: nothing is made worse ----------------------------------------------- */
 
-static void test_all_schedules_with_all_cures(void **state)
+static void test_all_schedules_with_all_workarounds(void **state)
 {
     (void)state;
     leftovers(ALL_CURES);
@@ -687,7 +688,7 @@ static void test_all_schedules_with_all_cures(void **state)
 
 /* ---- D14: during a transfer the old leader may vote twice in one term ------------------------ */
 
-/* Server 0 transfers to 1; 2 campaigns at the same moment, as it may after a notice. The fixture
+/* Server 0 transfers to 1; 2 campaigns at the same moment, as it may in a handover. The fixture
  * ends the process when a term has two leaders. */
 static void transfer_and_notice(void *user)
 {
@@ -734,18 +735,18 @@ int main(void)
 #define DEFECT_TEST(name) cmocka_unit_test_teardown(name, teardown)
     const struct CMUnitTest tests[] = {
         DEFECT_TEST(test_d1_bare),
-        DEFECT_TEST(test_d1_cured),
+        DEFECT_TEST(test_d1_worked_around),
         DEFECT_TEST(test_d1_step_down),
         DEFECT_TEST(test_d8),
         DEFECT_TEST(test_d8_living_leader_stays),
         DEFECT_TEST(test_d11_bare),
         DEFECT_TEST(test_d11_switched_off),
-        DEFECT_TEST(test_d11_cured),
+        DEFECT_TEST(test_d11_worked_around),
         DEFECT_TEST(test_d13_bare),
         DEFECT_TEST(test_d13_switched_off),
-        DEFECT_TEST(test_d13_cured),
+        DEFECT_TEST(test_d13_worked_around),
         DEFECT_TEST(test_d14),
-        DEFECT_TEST(test_all_schedules_with_all_cures),
+        DEFECT_TEST(test_all_schedules_with_all_workarounds),
     };
     return cmocka_run_group_tests_name("libraft_defects", tests, NULL, NULL);
 }

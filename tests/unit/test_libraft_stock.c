@@ -411,7 +411,7 @@ static void is_as_the_manual_says(void **state)
     assert_string_equal(sh_output, has);
 }
 
-static void test_the_adapter_cures_its_own(void **state)
+static void test_the_adapter_works_around_its_defects(void **state)
 {
     bool (*const stories[])(void) = {d31, d32, d33, d34, d35, d36};
     (void)state;
@@ -447,7 +447,8 @@ int main(void)
                                        D(17), D(18), D(19), D(20), D(22), D(23), D(24), D(25),
                                        D(26), D(27), D(28), D(29), D(30), D(31), D(32), D(33),
                                        D(34), D(35), D(36), D(37), D(38), D(39), D(40), D(41)};
-    const struct CMUnitTest adapted[] = {cmocka_unit_test(test_the_adapter_cures_its_own),
-                                         cmocka_unit_test(test_the_adapter_keeps_the_order)};
+    const struct CMUnitTest adapted[] = {
+        cmocka_unit_test(test_the_adapter_works_around_its_defects),
+        cmocka_unit_test(test_the_adapter_keeps_the_order)};
     return cmocka_run_group_tests(stock, NULL, NULL) + cmocka_run_group_tests(adapted, NULL, NULL);
 }

@@ -260,13 +260,13 @@ static void test_damaged_newest_falls_back(void **state)
     assert_int_equal(get(t), 0);
     assert_snapshot(t, 100, 2, "the older one");
     flip(older, 70, 3);
-    assert_true(load(t) < 0); /* two, and neither is whole: that is not an empty node */
+    assert_true(load(t) < 0); /* two, and neither is intact: that is not an empty node */
     assert_int_equal(get(t), RAFT_IOERR);
     flip(newest, 70, 3);
     assert_int_equal(load(t), 200);
 }
 
-/* On disk: every bit of what was written; of the padding behind it, which proves nothing, a few. */
+/* Flips every bit of what was written, and a few of the padding after it, which proves nothing. */
 static void test_every_bit_on_disk(void **state)
 {
     struct store *t = *state;
@@ -297,8 +297,9 @@ static void test_every_bit_on_disk(void **state)
     assert_int_equal(load(t), 9);
 }
 
-/* The same below a file whose outer checksum was made to match: the file's own three hold too. Each
- * try is a durable write: every bit of the head, one of each byte behind it. */
+/* Flips bits in a file whose outer checksum was made to match, to show that the snapshot's own
+ * three checksums hold too. Each try is a durable write, so it takes every bit of the header and
+ * one bit of each later byte. */
 static void test_every_bit_of_the_contents(void **state)
 {
     struct store *t = *state;
@@ -389,7 +390,7 @@ static void test_put_that_fails(void **state)
     assert_int_equal(put(t, 9, 2, 10, DATA, 1), 0);
 }
 
-/* No worker to be had: said at once, and no callback follows. */
+/* If no worker is available, the call fails at once and no callback follows. */
 static void test_no_worker(void **state)
 {
     struct store *t = *state;
@@ -499,7 +500,7 @@ static void test_short_log_is_not_trimmed(void **state)
     assert_int_equal(first(t), 1); /* 8 - 10 */
 }
 
-/* Trailing 0: it came from the leader and replaces the log. */
+/* With zero trailing entries, the snapshot came from the leader and replaces the log. */
 static void test_installed_snapshot_replaces_the_log(void **state)
 {
     struct store *t = *state;
@@ -573,7 +574,8 @@ static int counted_sync_dir(struct rguard_disk *d)
     return below->sync_dir(d);
 }
 
-/* They hold a state that is known to be wrong: the next start must not find them, whatever came between. */
+/* Dropped snapshots hold a state that is known to be wrong. The next start must not find them,
+ * whatever happened in between. */
 static void test_dropped_ones_do_not_come_back(void **state)
 {
     struct store *t = *state;

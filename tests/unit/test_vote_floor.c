@@ -256,7 +256,7 @@ static void test_all_other_voters_lower_the_floor(void **state)
 }
 
 /* The entries that it has given up may have named other voters. */
-static void test_a_returning_member_needs_a_leader(void **state)
+static void test_a_recovering_member_needs_a_leader(void **state)
 {
     struct node *n = *state;
     give_up(n, 2);
@@ -282,7 +282,7 @@ static void test_a_leader_of_an_older_term_answers_as_any_voter(void **state)
     assert_int_equal(answer_to(n, TERM + 1), RGUARD_AID_LEADS);
 }
 
-static void test_a_returning_member_does_not_say_where_its_log_ends(void **state)
+static void test_a_recovering_member_does_not_say_where_its_log_ends(void **state)
 {
     struct node *n = *state;
     assert_int_equal(answer_to(n, TERM), RGUARD_AID_ENDS);
@@ -308,10 +308,10 @@ int main(void)
         FLOOR_TEST(test_a_torn_node_does_not_stand),
         FLOOR_TEST(test_a_leader_lowers_the_floor),
         FLOOR_TEST(test_all_other_voters_lower_the_floor),
-        FLOOR_TEST(test_a_returning_member_needs_a_leader),
+        FLOOR_TEST(test_a_recovering_member_needs_a_leader),
         FLOOR_TEST(test_an_answer_to_another_process_is_refused),
         FLOOR_TEST(test_a_leader_of_an_older_term_answers_as_any_voter),
-        FLOOR_TEST(test_a_returning_member_does_not_say_where_its_log_ends),
+        FLOOR_TEST(test_a_recovering_member_does_not_say_where_its_log_ends),
     };
     return cmocka_run_group_tests_name("vote_floor", tests, NULL, NULL);
 }

@@ -37,7 +37,7 @@ int rguard__libraft_start(struct rguard_libraft *lr)
     rguard__legacy_enter(lr);
     int rv = raft_start(r);
     rv = rv == 0 && !a->stepped ? RAFT_MALFORMED : rv; /* raft_start() hides that step's error. */
-    if (r->state == RAFT_LEADER && (rv != 0 || lr->lone_learner)) {
+    if (r->state == RAFT_LEADER && (rv != 0 || lr->lone_recovering)) {
         rguard__resign(r);
         a->committed = MAX(r->last_applied, 1);
     }
@@ -66,7 +66,7 @@ void rguard__libraft_close(struct rguard_libraft *lr, raft_close_cb cb)
 /* D33: at every tick a leader gives up on each peer that it has not heard since the last tick.
  * It resends what is in flight, even a snapshot, and then sends nothing for a heartbeat. So this
  * tick makes all peers count as heard; it is used until an election timeout has passed. */
-static void tick_patiently(struct rguard_libraft *lr)
+static void tick_without_giving_up(struct rguard_libraft *lr)
 {
     struct raft *r = lr->raft;
     const raft_time since = r->election_timer_start;
@@ -90,7 +90,7 @@ static void tick(struct raft_io *io)
     rguard__legacy_enter(lr);
     if (r->state == RAFT_LEADER &&
         rguard__now(lr->node) - r->election_timer_start < r->election_timeout) {
-        tick_patiently(lr);
+        tick_without_giving_up(lr);
     } else {
         lr->adapter.tick(r->io);
     }

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What stock libraft gets wrong on the wire, and that each message is changed, held back or left
- * alone exactly where it must be. The same question is asked again with the cure switched off; that
- * the defects are real is test_libraft_defects.c's to show. */
+/* Tests that each workaround changes, holds back or leaves alone a message exactly where it
+ * must. The same question is asked again with the workaround switched off.
+ * test_libraft_defects.c shows that the defects are real. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -61,7 +61,7 @@ static void settle(struct shell *s)
 
 /* ---- D8: an old leader is remembered, and votes are refused for its sake --------------------- */
 
-/* Whether a request that arrives now would be allowed to disrupt the leader. */
+/* Tells whether a request that arrives now would be allowed to disrupt the leader. */
 static bool disrupts(struct shell *s)
 {
     struct raft_message m = vote_request(s->raft.current_term + 1);
@@ -120,7 +120,7 @@ static void test_d8_stale_leader_is_no_sign_of_life(void **state)
     assert_true(disrupts(s));
 }
 
-/* A leader hears no leader, ever; a candidate is asked by rivals, not by heirs. */
+/* A leader never hears from a leader, and a candidate is asked by rivals, not by successors. */
 static void test_d8_followers_only(void **state)
 {
     struct shell *s = *state;
@@ -133,7 +133,7 @@ static void test_d8_followers_only(void **state)
     assert_true(disrupts(s));
 }
 
-/* The flag is only ever added: a transfer or a notice has set it for itself. */
+/* The flag is only ever added, because a transfer or a handover may have set it. */
 static void test_d8_keeps_the_flag_of_others(void **state)
 {
     struct shell *s = *state;
@@ -169,7 +169,7 @@ static void test_commit_reaches_no_further_than_the_message(void **state)
 
 /* ---- D11: old entries committed by counting replicas ----------------------------------------- */
 
-/* Leader of term 3 with 4 entries of term 2 and its barrier, index 5, not yet durable. */
+/* Sets up a leader of term 3 with 4 entries of term 2. Its barrier, index 5, is not durable yet. */
 static void lead_with_barrier(struct shell *s)
 {
     for (int i = 0; i < 4; i++) {
@@ -180,7 +180,8 @@ static void lead_with_barrier(struct shell *s)
     s->rep.libraft.barrier_index = 5;
 }
 
-/* Whether libraft is shown what the peer acknowledged. Held back, it is shown the contact alone. */
+/* Tells whether libraft is shown what the peer acknowledged. A held result only counts as
+ * contact. */
 static bool passes(struct shell *s, struct raft_message m)
 {
     uint64_t acked = m.append_entries_result.last_log_index;
@@ -312,9 +313,9 @@ static void test_d11_nothing_reaches_a_muted_node(void **state)
     assert_int_equal(s->n_got, 0);
 }
 
-/* More peers than there is room for, an address that is too long: as if the message had been lost,
- * the next heartbeat asks again. */
-static void test_d11_no_room(void **state)
+/* With too many peers, or too long an address, the message counts as lost. The next heartbeat
+ * asks again. */
+static void test_d11_no_slot_to_hold_a_result(void **state)
 {
     struct shell *s = *state;
     char longer[RGUARD_MAX_ADDRESS + 8];
@@ -346,7 +347,8 @@ static void hear(struct shell *s, raft_term term, raft_index prev, raft_term pre
     rguard__before_receiving(&s->rep, &m);
 }
 
-/* Old leader with two common entries of term 1 and three of term 2 that nobody else has. */
+/* Sets up an old leader with two common entries of term 1, and three of term 2 that nobody else
+ * has. */
 static void leftovers(struct shell *s)
 {
     for (int i = 0; i < 5; i++) {
@@ -588,7 +590,7 @@ static void test_d20_a_change_waits_for_a_commit_of_the_own_term(void **state)
 
 /* ---- D22 ---- */
 
-static void test_d22_the_role_is_lent_for_a_vote(void **state)
+static void test_d22_a_non_voter_answers_a_vote_request(void **state)
 {
     struct shell *s = *state;
     const struct raft_configuration own = s->raft.configuration;
@@ -702,7 +704,7 @@ static void test_d29_a_snapshot_is_on_its_way(void **state)
     assert_int_equal(rejects(s, 2), 5);
 }
 
-/* Peers that have left while they were sent a snapshot do not use up the places. */
+/* Peers that have left while they were sent a snapshot do not use up the slots. */
 static void test_d29_peers_that_left(void **state)
 {
     struct shell *s = *state;
@@ -738,7 +740,7 @@ static void test_d1_nobody_else_steps_down(void **state)
     }
 }
 
-/* ---- a learner -------------------------------------------------------------------------------- */
+/* ---- a recovering member --------------------------------------------------------------------- */
 
 /* Node 3 has said that it has lost something. */
 static void let_learn(struct shell *s)
@@ -749,7 +751,7 @@ static void let_learn(struct shell *s)
     assert_ptr_equal(rguard__contact(&s->rep.peers, 3), &s->rep.peers.contacts[0]);
 }
 
-static void test_members_stay_while_one_learns(void **state)
+static void test_no_change_while_a_voter_recovers(void **state)
 {
     struct shell *s = *state;
     lead_with_barrier(s);
@@ -766,7 +768,7 @@ static void test_members_stay_while_one_learns(void **state)
     assert_int_equal(s->raft.configuration_uncommitted_index, 0);
 }
 
-static void test_a_learner_is_not_promoted(void **state)
+static void test_a_recovering_member_is_not_promoted(void **state)
 {
     struct shell *s = *state;
     lead_with_barrier(s);
@@ -804,7 +806,7 @@ int main(void)
         CURE_TEST(test_d11_keeps_the_address),
         CURE_TEST(test_d11_lost_leadership_drops_them),
         CURE_TEST(test_d11_nothing_reaches_a_muted_node),
-        CURE_TEST(test_d11_no_room),
+        CURE_TEST(test_d11_no_slot_to_hold_a_result),
         CURE_TEST(test_d13_leftovers_are_not_acknowledged),
         CURE_TEST(test_d13_what_matched_is),
         CURE_TEST(test_d13_mismatch_matches_nothing),
@@ -814,7 +816,7 @@ int main(void)
         CURE_TEST(test_d13_snapshot_that_does_not_fit),
         CURE_TEST(test_d13_snapshot_over_a_leftover),
         CURE_TEST(test_d20_a_change_waits_for_a_commit_of_the_own_term),
-        CURE_TEST(test_d22_the_role_is_lent_for_a_vote),
+        CURE_TEST(test_d22_a_non_voter_answers_a_vote_request),
         CURE_TEST(test_d18_a_refusal_carries_the_term),
         CURE_TEST(test_d19_a_message_begins_at_the_snapshot),
         CURE_TEST(test_d19_other_messages_stay),
@@ -822,8 +824,8 @@ int main(void)
         CURE_TEST(test_d29_peers_that_left),
         CURE_TEST(test_d1_step_down),
         CURE_TEST(test_d1_nobody_else_steps_down),
-        CURE_TEST(test_members_stay_while_one_learns),
-        CURE_TEST(test_a_learner_is_not_promoted),
+        CURE_TEST(test_no_change_while_a_voter_recovers),
+        CURE_TEST(test_a_recovering_member_is_not_promoted),
     };
-    return cmocka_run_group_tests_name("cures", tests, NULL, NULL);
+    return cmocka_run_group_tests_name("workarounds", tests, NULL, NULL);
 }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rguard_storage_init() on a real directory. The test takes the places of libraft and the network.
+/* rguard_storage_init() on a real directory. The test stands in for libraft and the network.
  * Each of these in RGUARD_TEST_OFF turns a case red: uv_refused uv_fence floor_votes floor_stands uv_alone
  * uv_forgetful uv_hold uv_keep. */
 #include <setjmp.h>
@@ -31,7 +31,7 @@ static struct
     bool open;
     struct raft_configuration alone, both;
 
-    raft_io_tick_cb tick; /* of the overlay */
+    raft_io_tick_cb tick; /* of the adapter */
     raft_io_recv_cb recv;
     bool passed; /* on to libraft */
     struct raft_message message;
@@ -41,7 +41,7 @@ static struct
     raft_index snapshot, first, last;
 } t;
 
-/* ---- above and below the overlay ---- */
+/* ---- above and below the adapter ------------------------------------------------------------- */
 
 static int network_start(struct raft_io *io, unsigned ms, raft_io_tick_cb tick,
                          raft_io_recv_cb recv)
@@ -113,10 +113,10 @@ static int init(bool ours)
     stop();
     memcpy(&t.transport, &(int){1}, sizeof(int)); /* its version, where it has one */
     OK(raft_uv_tcp_init(&t.transport, &t.loop));
-    OK(ours ? rguard__overlay_init(network_init, &t.io, &t.loop, t.dir, &t.transport)
+    OK(ours ? rguard__uv_storage_init(network_init, &t.io, &t.loop, t.dir, &t.transport)
             : raft_uv_init(&t.io, &t.loop, t.dir, &t.transport));
     if (ours) {
-        rguard__overlay_of(&t.io)->node.opt.wal_segment_bytes = 128 << 10; /* made sooner */
+        rguard__uv_storage_of(&t.io)->node.opt.wal_segment_bytes = 128 << 10; /* made sooner */
     }
     t.open = true;
     return t.io.init(&t.io, 1, "127.0.0.1:1");
@@ -272,7 +272,7 @@ static void test_it_votes_as_if_it_had_lost_nothing(void **state)
     assert_true(stands());
 }
 
-static void owes_all_of_its_term(void)
+static void has_floor_at_end_of_term(void)
 {
     OK(restart());
     OK(restart());
@@ -290,14 +290,14 @@ static void test_a_lost_end(void **state)
         sh_run("cd %s && at=$(grep -abo third *1.wal | cut -d: -f1) && "
                "dd if=/dev/zero of=$(ls *1.wal) bs=4096 seek=$((at / 4096)) count=16 conv=notrunc",
                t.dir));
-    owes_all_of_its_term();
+    has_floor_at_end_of_term();
 }
 
 /* The directory is left as a crash would leave it, and @harm is done to the newest segment $f. */
 static void loses_its_end_in_a_crash(const char *harm)
 {
     four_entries(&t.both);
-    const rguard_wal *w = rguard__overlay_of(&t.io)->node.wal;
+    const rguard_wal *w = rguard__uv_storage_of(&t.io)->node.wal;
     while (w->last.segment == 1) {
         append(1, "one more");
     }
@@ -308,7 +308,7 @@ static void loses_its_end_in_a_crash(const char *harm)
     OK(sh_run("cd %s && mkdir crashed && cp meta *.wal crashed", t.dir));
     stop();
     OK(sh_run("cd %s && mv crashed/* . && rmdir crashed && f=$(ls *2.wal) && %s", t.dir, harm));
-    owes_all_of_its_term();
+    has_floor_at_end_of_term();
 }
 
 static void test_a_crash_and_a_missing_segment(void **state)
@@ -335,7 +335,7 @@ static void test_a_cut_by_hand(void **state)
     four_entries(&t.both);
     damage("third", "*1.wal");
     OK(rguard_wal_drop_tail(t.dir, true, false, NULL));
-    owes_all_of_its_term();
+    has_floor_at_end_of_term();
 }
 
 static void test_a_founder_is_not_alone_again(void **state)
@@ -442,13 +442,13 @@ static void test_a_full_disk_does_not_cost_the_whole_log(void **state)
     assert_true(t.last == 2 && votes_for(1, 4) && !votes_for(1, 3));
 }
 
-static void test_the_old_log_is_not_deleted_for_room(void **state)
+static void test_the_old_log_is_not_deleted_for_space(void **state)
 {
     (void)state;
     four_entries(&t.both);
     OK(snapshot(50, 0));
     damage("state", "snapshot-*");
-    /* A hole, for which the disk has no room a second time. */
+    /* A hole, for which the disk has no space a second time. */
     OK(sh_run("cd %s && truncate -s $(($(stat -f -c %%a*%%S .))) snapshot-0", t.dir));
     OK(restart());
     OK(sh_run("cd %s && grep -q Xtate quarantine-snapshot-*50-* && ls quarantine-*.wal", t.dir));
@@ -535,7 +535,7 @@ int main(void)
         CASE(test_changes_wait_for_a_leaders_snapshot_also_in_a_close),
         CASE(test_its_own_snapshot_may_be_ahead_of_the_disk),
         CASE(test_a_full_disk_does_not_cost_the_whole_log),
-        CASE(test_the_old_log_is_not_deleted_for_room),
+        CASE(test_the_old_log_is_not_deleted_for_space),
         CASE(test_a_log_that_is_gone_is_no_new_one),
         CASE(test_what_is_large),
         CASE(test_a_failed_write_ends_the_process),
