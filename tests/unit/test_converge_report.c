@@ -11,7 +11,7 @@
 #include <cmocka.h>
 
 #include "converge.h"
-#include "svg.h"
+#include "charts.h"
 
 #define T0 1000000000ull
 

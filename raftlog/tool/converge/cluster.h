@@ -85,9 +85,6 @@ void cv_cluster_data(const struct cv_cluster *c, unsigned id, char *buf, size_t 
 
 int cv_remove_tree(const char *dir);
 
-/* command.c: this process becomes node @id. Returns, after a message, only if it cannot. */
-void cv_become_node(const struct cv_cluster *c, unsigned id, pid_t supervisor);
-
 /* Kills what still runs and removes the directory unless @keep. */
 void cv_cluster_close(struct cv_cluster *c, bool keep);
 

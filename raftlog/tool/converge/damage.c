@@ -9,7 +9,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "session.h"
+#include "supervisor.h"
 
 #define SECTOR    512u
 #define SNAPSHOTS "snapshot-*[0-9]"

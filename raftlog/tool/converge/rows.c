@@ -309,3 +309,20 @@ int cv_exit_code(const struct cv_report *r)
     }
     return died ? 3 : late ? 4 : 0;
 }
+
+const char *cv_system_name(int system)
+{
+    static const char *const names[] = {"raftguard", "libraft", "etcd"};
+    return names[system];
+}
+
+const char *cv_role_name(int role)
+{
+    return role == CV_LEADER ? "leader" : "follower";
+}
+
+const char *cv_engine_name(int engine)
+{
+    static const char *const names[] = {"arena", "lmdb", "own", "-"};
+    return names[engine];
+}

@@ -14,7 +14,7 @@
 
 #include "evidence.h"
 #include "reply.h"
-#include "session.h"
+#include "supervisor.h"
 
 #define COLD_ACKS 100u        /* before the first fault of a cluster */
 #define WARM_ACKS 20u         /* before a later one, and after recovery */

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef CV_SVG_H
-#define CV_SVG_H
+#ifndef CV_CHARTS_H
+#define CV_CHARTS_H
 
 #include "converge.h"
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef CV_SESSION_H
-#define CV_SESSION_H
+#ifndef CV_SUPERVISOR_H
+#define CV_SUPERVISOR_H
 
 #include "cluster.h"
 #include "load.h"
@@ -43,11 +43,6 @@ bool cv_await_acks(struct cv_session *s, unsigned n);
 
 /* Returns when @program is in effect at node @id, or that has died. NULL disarms. */
 void cv_arm(struct cv_session *s, unsigned id, const char *site, const char *program);
-
-/* ---- strikes.c: the scripts. Each returns when the cause of the fault is over. */
-typedef void cv_script(struct cv_session *s);
-cv_script cv_fire, cv_rot, cv_fire_a_while, cv_kill, cv_stop, cv_bad_weather, cv_damage_at_rest,
-    cv_write_astray, cv_fire_at_start, cv_poison, cv_ctrl, cv_old_leader, cv_second_fault;
 
 /* ---- damage.c: to the files of a node that is down */
 enum cv_damage { CV_ONE_RECORD, CV_MANY_RECORDS, CV_SECTOR, CV_META, CV_SNAPSHOTS, CV_DIRECTORY };

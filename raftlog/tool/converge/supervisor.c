@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The supervisor's loop. A node that dies is started again at once, by whatever it died, unless a
  * script keeps it down. Nothing else is ever done for it. */
-#include "session.h"
+#include "supervisor.h"
 
 #include <errno.h>
 #include <signal.h>
@@ -15,8 +15,6 @@
 #define BASELINE_MS 5000u /* it may be beyond repair; that need not take long to say */
 #define MEASURE_NS  5000000u
 #define IDLE_NS     1000000u
-
-volatile int cv_interrupted;
 
 uint64_t cv_in_ms(unsigned ms)
 {

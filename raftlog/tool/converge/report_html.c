@@ -6,8 +6,8 @@
 #include <math.h>
 #include <stdlib.h>
 
+#include "charts.h"
 #include "load.h"
-#include "svg.h"
 
 #define FEW_ROWS 16 /* more are too many for one picture, and too unlike for one scale */
 

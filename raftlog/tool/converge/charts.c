@@ -1,0 +1,527 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The scale, and the shapes that every picture is made of. */
+#include "charts.h"
+
+#include <math.h>
+#include <raftguard/raftlog.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "load.h"
+
+#define MAX_STEPS 6 /* the numbers of an axis still fit on a telephone */
+
+/* No CSS variables: converters of SVG do not know them. */
+const char cv_svg_style[] =
+    "text{font-family:system-ui,'DejaVu Sans',sans-serif;font-size:13px;fill:#1c2026}\n"
+    ".paper{fill:#ffffff}.track{fill:#eef1f4}.tick{stroke:#59626d}.strong{font-weight:700}\n"
+    ".dim{fill:#59626d;font-size:12px}.alarm{fill:#b5303a}\n"
+    ".raftguard,.lmdb,.own,.libraft,.rival{fill:currentColor}.raftguard{color:#1f6fd0}"
+    ".lmdb{color:#0b7d78}.own{color:#7347c9}.libraft{color:#b8570a}.rival{color:#a83a86}\n"
+    "@media(prefers-color-scheme:dark){text{fill:#e4e8ed}.paper{fill:#14171b}.track{fill:#242a31}"
+    ".tick{stroke:#a5afba}.dim{fill:#a5afba}.alarm{fill:#ff7b80}"
+    ".raftguard{color:#6cb0ff}.lmdb{color:#45cfc6}.own{color:#b69cff}.libraft{color:#ff9d4d}"
+    ".rival{color:#f08fd2}}\n";
+
+const char *cv_row_color(const struct cv_row *row)
+{
+    if (row->system == CV_ETCD) {
+        return "rival";
+    }
+    bool by_engine = row->system == CV_RAFTGUARD && row->engine != CV_ARENA;
+    return by_engine ? cv_engine_name(row->engine) : cv_system_name(row->system);
+}
+
+struct cv_scale cv_scale_for(double ms)
+{
+    static const double factors[] = {1, 2, 5};
+    ms = fmax(ms, 0.1);
+    for (double decade = 0.1;; decade *= 10) {
+        for (size_t i = 0; i < sizeof factors / sizeof *factors; i++) {
+            double step = factors[i] * decade;
+            if (ms <= MAX_STEPS * step) {
+                return (struct cv_scale){ceil(ms / step) * step, step};
+            }
+        }
+    }
+}
+
+struct cv_scale cv_scale_of_writes(const struct cv_report *r)
+{
+    double most = 0;
+    for (size_t i = 0; i < r->n_rows; i++) {
+        most = fmax(most, cv_summarise(&r->rows[i].write_recovery).max);
+    }
+    return cv_scale_for(most > 0 ? most : r->options->election_ms);
+}
+
+struct cv_scale cv_scale_of(const struct cv_report *r)
+{
+    double most = cv_scale_of_writes(r).end;
+    for (size_t i = 0; i < r->n_rows; i++) {
+        most = fmax(most, cv_recovery_end_ms(&r->rows[i].worst.times));
+    }
+    return cv_scale_for(most);
+}
+
+unsigned cv_election_ms(const struct cv_report *r, const struct cv_row *row)
+{
+    return row->fault->needs & CV_NEEDS_DEFAULTS ? CV_DEFAULT_ELECTION_MS : r->options->election_ms;
+}
+
+double cv_percent(struct cv_scale s, double ms)
+{
+    return fmin(fmax(100 * ms / s.end, 0), 100);
+}
+
+void cv_svg_open(int height, const char *label, struct cv_text *out)
+{
+    cv_text_add(out, "<svg width='100%%' height='%d' role='img' aria-label='%s'>\n", height, label);
+}
+
+void cv_svg_bar(struct cv_scale s, double from_ms, double to_ms, const char *color, int y,
+                struct cv_text *out)
+{
+    double left = cv_percent(s, from_ms), width = cv_percent(s, to_ms) - left;
+    if (width > 0) {
+        cv_text_add(out, "<rect class='%s' width='%.2f%%' x='%.2f%%' y='%d' height='10'/>\n", color,
+                    width, left, y);
+    }
+}
+
+void cv_svg_axis(struct cv_scale s, int y, struct cv_text *out)
+{
+    int steps = (int)lround(s.end / s.step);
+    cv_text_add(out, "<line class='tick' x2='100%%' y1='%d' y2='%d'/>\n", y, y);
+    for (int i = 0; i <= steps; i++) {
+        double x = 100.0 * i / steps;
+        const char *anchor = i == 0 ? "start" : i == steps ? "end" : "middle";
+        cv_text_add(out,
+                    "<line class='tick' x1='%.2f%%' x2='%.2f%%' y1='%d' y2='%d'/>"
+                    "<text class='dim' x='%.2f%%' y='%d' text-anchor='%s'>%g%s</text>\n",
+                    x, x, y, y + 4, x, y + 18, anchor, i * s.step, i == 0 ? " ms" : "");
+    }
+}
+
+void cv_svg_path_begin(const char *color, int y, int height, struct cv_text *out)
+{
+    cv_text_add(out,
+                "<svg y='%d' height='%d' viewBox='0 0 100 %d' preserveAspectRatio='none'>"
+                "<path class='%s' d='",
+                y, height, height, color);
+}
+
+void cv_svg_path_end(struct cv_text *out)
+{
+    cv_text_add(out, "'/></svg>\n");
+}
+
+/* ---- summary --------------------------------------------------------------------------------- */
+
+/* The result in one picture: at the top of the page, and by itself as summary.svg.
+ *
+ *     Leader hit by kill -9
+ *     raftguard      232 ms
+ *     ###########---|                          the median, and a line to the slowest run
+ *     libraft alone  436 ms
+ *     #####################---|
+ *
+ * A bar never stands alone for a row in which something went wrong: that is said in words. */
+
+#define WIDTH  380 /* of summary.svg: a telephone shows it at about its size */
+#define MARGIN 14
+#define FIGURE 112 /* where the words behind a system's name begin */
+#define LINE   17
+
+/* Each of these draws from @y down and returns where it has ended. */
+
+static int alarm_line(unsigned n, const char *what, const struct cv_row *row, int y,
+                      struct cv_text *out)
+{
+    if (n == 0) {
+        return y;
+    }
+    cv_text_add(out, "<text class='alarm' x='%d' y='%d'>%s in %u/%zu runs</text>\n", FIGURE,
+                y + LINE, what, n, row->n_runs);
+    return y + LINE;
+}
+
+static int median_bar(struct cv_scale s, const struct cv_row *row, int y, struct cv_text *out)
+{
+    struct cv_summary w = cv_summarise(&row->write_recovery);
+    const char *color = cv_row_color(row);
+    cv_text_add(out, "<text x='%d' y='%d'><tspan class='strong %s'>%s ms</tspan>", FIGURE, y + LINE,
+                color, cv_figure(w.p50).text);
+    if (row->role == CV_FOLLOWER) {
+        cv_text_add(out, "<tspan class='dim'>, longest pause %s ms</tspan>",
+                    cv_figure(cv_summarise(&row->longest_gap).max).text);
+    } else if (cv_row_found_late(row)) {
+        cv_text_add(out, "<tspan class='dim'>, found after %s ms</tspan>",
+                    cv_figure(cv_summarise(&row->detect).p50).text);
+    }
+    cv_text_add(out, "</text>\n");
+    y += LINE + 4;
+    cv_svg_bar(s, 0, s.end, "track", y, out);
+    cv_text_add(out, "<line class='tick' x2='%.2f%%' y1='%d' y2='%d'/>\n", cv_percent(s, w.max),
+                y + 5, y + 5);
+    cv_svg_bar(s, 0, w.p50, color, y, out);
+    return y + 10;
+}
+
+static int draw_row(struct cv_scale s, const struct cv_row *row, int y, struct cv_text *out)
+{
+    cv_text_add(out, "<text y='%d'>%s</text>\n", y + LINE, cv_row_words(row));
+    if (row->write_recovery.n != 0 && row->unnoticed < row->n_runs) {
+        y = median_bar(s, row, y, out);
+    }
+    y = alarm_line(row->unnoticed, "not noticed", row, y, out);
+    y = alarm_line(row->diverged, "replicas differ", row, y, out);
+    y = alarm_line(row->unsafe - row->diverged, "unsafe", row, y, out);
+    y = alarm_line(row->quiet, "stopped, as required,", row, y, out);
+    return alarm_line(row->unavailable - row->quiet, "unavailable", row, y, out);
+}
+
+static int draw_rows(const struct cv_report *r, struct cv_scale s, int y, struct cv_text *out)
+{
+    for (size_t i = 0; i < r->n_rows; i++) {
+        if (cv_begins_case(r, i)) {
+            y += i == 0 ? LINE : LINE + 12;
+            cv_text_add(out, "<text class='strong' y='%d'>", y);
+            cv_say_case(&r->rows[i], out);
+            cv_text_add(out, "</text>\n");
+        }
+        y = draw_row(s, &r->rows[i], y + 1, out);
+    }
+    cv_svg_axis(s, y + 10, out);
+    return y + 10 + CV_AXIS_HEIGHT;
+}
+
+void cv_svg_summary(const struct cv_report *r, struct cv_text *out)
+{
+    struct cv_text body = {0};
+    cv_svg_open(draw_rows(r, cv_scale_of(r), 0, &body), "Time until clients could write again",
+                out);
+    cv_text_add(out, "%s</svg>\n", body.data);
+    cv_text_free(&body);
+}
+
+/* A picture that travels alone carries its circumstances with it. */
+static int draw_footer(const struct cv_report *r, int y, struct cv_text *out)
+{
+    const struct cv_options *o = r->options;
+    cv_text_add(out, "<text class='dim' y='%d'>", y + LINE);
+    if (cv_runs_done(r) < r->planned) {
+        cv_text_add(out, "PARTIAL. Bar: median.");
+    } else {
+        cv_text_add(out, "Bar: median of ");
+        cv_say_runs(r, out);
+        cv_text_add(out, ".");
+    }
+    cv_text_add(out,
+                " Line: the slowest.</text>\n"
+                "<text class='dim' y='%d'>%u nodes on one machine, election timeout %u ms,</text>\n"
+                "<text class='dim' y='%d'>a fixed %u writes/s offered to each%s.</text>\n",
+                y + 2 * LINE, o->nodes, o->election_ms, y + 3 * LINE, CV_RATE_PER_NODE,
+                o->baseline_etcd ? "; fewer to etcd" : "");
+    return y + 3 * LINE;
+}
+
+void cv_report_svg(const struct cv_report *r, struct cv_text *out)
+{
+    struct cv_text body = {0};
+    int height = draw_footer(r, draw_rows(r, cv_scale_of_writes(r), 38, &body), &body) + MARGIN;
+    cv_text_add(out,
+                "<svg xmlns='http://www.w3.org/2000/svg' width='%d' height='%d' "
+                "viewBox='0 0 %d %d' role='img'>\n<title>",
+                WIDTH * 5 / 4, height * 5 / 4, WIDTH, height);
+    cv_report_headline(r, out);
+    cv_text_add(out,
+                "</title>\n<style>\n%s</style>\n"
+                "<rect class='paper' width='100%%' height='100%%' rx='6'/>\n"
+                "<svg x='%d' width='%d' overflow='visible'>\n"
+                "<text class='strong' style='font-size:16px' y='27'>"
+                "Time until clients could write again</text>\n%s</svg>\n</svg>\n",
+                cv_svg_style, MARGIN, WIDTH - 2 * MARGIN, body.data);
+    cv_text_free(&body);
+}
+
+/* ---- distribution ---------------------------------------------------------------------------- */
+
+/* Cumulative distribution of write recovery for one fault at one role.
+ *
+ *     raftguard: median 232, slowest 286 ms
+ *     libraft alone: median 436, slowest 486 ms
+ *              :    __/        __/
+ *              :  _|        __|
+ *     0 ms    150        300        450
+ *
+ * A curve rises by the share of all runs, so one that ends half way up says that the others never
+ * came back. */
+
+#define PLOT 64
+
+static void name_curve(const struct cv_row *row, int y, struct cv_text *out)
+{
+    struct cv_summary w = cv_summarise(&row->write_recovery);
+    cv_text_add(out, "<text class='%s' y='%d'>%s: ", cv_row_color(row), y, cv_row_words(row));
+    if (w.n == 0) {
+        cv_text_add(out, "%s</text>\n", row->unnoticed == row->n_runs ? "not noticed" : "never");
+    } else {
+        cv_text_add(out, "median %s, slowest %s ms</text>\n", cv_figure(w.p50).text,
+                    cv_figure(w.max).text);
+    }
+}
+
+static void curve(struct cv_scale s, const struct cv_row *row, int y, struct cv_text *out)
+{
+    double *v = cv_sorted(&row->write_recovery);
+    if (v == NULL) {
+        return;
+    }
+    char style[32];
+    snprintf(style, sizeof style, "curve %s", cv_row_color(row));
+    cv_svg_path_begin(style, y, PLOT, out);
+    cv_text_add(out, "M%.2f %d", cv_percent(s, v[0]), PLOT);
+    for (size_t i = 0; i < row->write_recovery.n; i++) {
+        double share = (double)(i + 1) / (double)row->n_runs;
+        cv_text_add(out, "H%.2fV%.2f", cv_percent(s, v[i]), PLOT * (1 - share));
+    }
+    cv_svg_path_end(out);
+    free(v);
+}
+
+void cv_svg_cdf(const struct cv_report *r, size_t first, struct cv_text *out)
+{
+    struct cv_scale s = cv_scale_of(r);
+    const struct cv_row *rows = &r->rows[first];
+    int n = (int)cv_case_rows(r, first), top = n * LINE + 8;
+    cv_svg_open(top + PLOT + CV_AXIS_HEIGHT, "Share of the runs in which writes were back", out);
+    cv_text_add(out, "<rect class='track' width='100%%' y='%d' height='%d'/>\n", top, PLOT);
+    if (cv_election_ms(r, rows) <= s.end) {
+        cv_svg_path_begin("timeout", top, PLOT, out);
+        cv_text_add(out, "M%.2f 0v%d", cv_percent(s, cv_election_ms(r, rows)), PLOT);
+        cv_svg_path_end(out);
+    }
+    for (int i = 0; i < n; i++) {
+        name_curve(&rows[i], (i + 1) * LINE, out);
+        curve(s, &rows[i], top, out);
+    }
+    cv_svg_axis(s, top + PLOT, out);
+    cv_text_add(out, "</svg>\n");
+}
+
+/* ---- timeline -------------------------------------------------------------------------------- */
+
+/* The timeline of a row's worst run, from the fault to the end of the load: a lane per node,
+ * coloured by its state, and a lane with a tick per acknowledged write.
+ *
+ *     node 1, hit
+ *     ####::::::::==================
+ *     acknowledged writes
+ *          |||||||||||||||||||||||||
+ *     0 ms     2        4        6
+ *
+ * The events are listed below it, folded away. A recovery too short to see on the report's scale is
+ * drawn there once more, and says how much it is magnified. */
+
+#define LANE       31
+#define BAR_AT     19 /* within a lane */
+#define MAX_EVENTS 48u
+#define MAGNIFY    5 /* from this factor on */
+
+enum state { LEADER, FOLLOWER, CANDIDATE, CONTAINED, PROBATION, DOWN, STARTING, STATES };
+
+static const struct
+{
+    const char *name, *color;
+} states[STATES] = {{"leader", "blue"},   {"follower", "grey"},    {"candidate", "yellow"},
+                    {"contained", "red"}, {"probation", "violet"}, {"down", "ink"},
+                    {"starting", "teal"}};
+
+static enum state state_after(const struct rguard_trace_record *r, enum state before)
+{
+    switch (r->event) {
+        case RGUARD_TRACE_LADDER:
+            return r->b == RGUARD_LADDER_PROBATION ? PROBATION : before;
+        case RGUARD_TRACE_CONTAINED:
+            return CONTAINED;
+        case RGUARD_TRACE_DIED:
+        case RGUARD_TRACE_STOP:
+            return DOWN;
+        case RGUARD_TRACE_START:
+            return STARTING;
+        case RGUARD_TRACE_CANDIDATE:
+            return CANDIDATE;
+        case RGUARD_TRACE_LEADER:
+            return LEADER;
+        case RGUARD_TRACE_FOLLOWER:
+            return before == CONTAINED || before == PROBATION ? before : FOLLOWER;
+        case RGUARD_TRACE_SERVING:
+            return before == LEADER ? LEADER : FOLLOWER;
+        default:
+            return before;
+    }
+}
+
+/* Returns a bit for each state that it has drawn. */
+static unsigned draw_states(const struct cv_timeline *k, unsigned node, struct cv_scale s, int y,
+                            struct cv_text *out)
+{
+    const struct cv_events *e = &k->ev[node - 1];
+    enum state state = node == k->leader0 ? LEADER : FOLLOWER;
+    unsigned seen = 1u << state;
+    double from = 0;
+    for (size_t i = 0; i < e->n; i++) {
+        enum state next = state_after(&e->v[i], state);
+        if (next != state) {
+            double at = cv_ms(k->times.fault, e->v[i].ns);
+            cv_svg_bar(s, from, at, states[state].color, y, out);
+            from = at;
+            state = next;
+            seen |= 1u << state;
+        }
+    }
+    cv_svg_bar(s, from, cv_ms(k->times.fault, k->end_ns), states[state].color, y, out);
+    return seen;
+}
+
+static void draw_acks(const struct cv_timeline *k, struct cv_scale s, int y, struct cv_text *out)
+{
+    double last = -1;
+    cv_svg_path_begin("ack", y, 10, out);
+    for (size_t i = 0; i < k->acks.n; i++) {
+        double x = cv_percent(s, cv_ms(k->times.fault, k->acks.v[i].reply));
+        if (x < 100 && fabs(x - last) >= 0.1) {
+            cv_text_add(out, "M%.1f 0v10", x);
+            last = x;
+        }
+    }
+    cv_svg_path_end(out);
+}
+
+static void draw_lanes(const struct cv_timeline *k, struct cv_scale s, struct cv_text *out)
+{
+    unsigned seen = 0;
+    int y = 0;
+    cv_svg_open(((int)k->nodes + 1) * LANE + 4 + CV_AXIS_HEIGHT, "Timeline of the worst run", out);
+    for (unsigned n = 1; n <= k->nodes; n++, y += LANE) {
+        cv_text_add(out, "<text y='%d'>node %u%s%s</text>\n", y + BAR_AT - 4, n,
+                    n == k->victim ? ", hit" : "", n == k->times.winner ? ", new leader" : "");
+        seen |= draw_states(k, n, s, y + BAR_AT, out);
+    }
+    cv_text_add(out, "<text y='%d'>acknowledged writes</text>\n", y + BAR_AT - 4);
+    draw_acks(k, s, y + BAR_AT, out);
+    cv_svg_axis(s, y + LANE + 4, out);
+    cv_text_add(out, "</svg>\n<p class='note'>");
+    for (unsigned i = 0; i < STATES; i++) {
+        if (seen >> i & 1) {
+            cv_text_add(out, "<span class='key %s'>%s</span> ", states[i].color, states[i].name);
+        }
+    }
+    double end = cv_ms(k->times.fault, k->end_ns);
+    if (end < s.end) {
+        cv_text_add(out, "The load ended at %s ms.", cv_figure(end).text);
+    }
+    cv_text_add(out, "</p>\n");
+}
+
+static void list_events(const struct cv_timeline *k, unsigned node, struct cv_text *out)
+{
+    const struct cv_events *e = &k->ev[node - 1];
+    struct cv_figure last_at = {""};
+    uint32_t last = 0;
+    unsigned listed = 0;
+    cv_text_add(out, "<p class='note'><b>node %u</b>", node);
+    for (size_t i = 0; i < e->n && listed < MAX_EVENTS; i++) {
+        uint32_t event = e->v[i].event;
+        struct cv_figure at = cv_figure(cv_ms(k->times.fault, e->v[i].ns));
+        if (event == RGUARD_TRACE_LADDER || (event == last && strcmp(at.text, last_at.text) == 0)) {
+            continue;
+        }
+        cv_text_add(out, listed++ == 0 ? " " : ", ");
+        for (const char *p = rguard_trace_event_name(event); *p != '\0'; p++) {
+            cv_text_add(out, "%c", *p == '_' ? ' ' : *p);
+        }
+        cv_text_add(out, " %s", at.text);
+        last = event;
+        last_at = at;
+    }
+    cv_text_add(out, "%s</p>\n", listed == 0 ? " nothing" : "");
+}
+
+void cv_svg_lanes(const struct cv_report *r, const struct cv_row *row, struct cv_text *out)
+{
+    const struct cv_timeline *k = &row->worst;
+    const struct cv_times *m = &k->times;
+    struct cv_scale s = cv_scale_of(r), near = cv_scale_for(cv_recovery_end_ms(m));
+    draw_lanes(k, s, out);
+    cv_text_add(out, "<details><summary>Its events, in ms from the fault</summary>\n");
+    if (m->first_ack != 0 && near.end * MAGNIFY <= s.end) {
+        cv_text_add(out, "<p><b>The first %g ms, magnified %.0f times</b></p>\n", near.end,
+                    s.end / near.end);
+        draw_lanes(k, near, out);
+    }
+    for (unsigned n = 1; n <= k->nodes; n++) {
+        list_events(k, n, out);
+    }
+    cv_text_add(out, "<p class='note'><b>cluster</b> writes back %s, converged %s</p></details>\n",
+                cv_figure(cv_ms(m->fault, m->first_ack)).text,
+                cv_figure(cv_ms(m->fault, m->converged)).text);
+}
+
+/* ---- phases ---------------------------------------------------------------------------------- */
+
+/* Where the time went: one bar for the way to the first write, one for the node that was hit. The
+ * words stand above a bar, so that a phase too short to see can still be read. */
+
+struct phase
+{
+    const char *name, *color;
+    const struct cv_samples *ms;
+};
+
+/* @phases ends with a NULL name. */
+static void draw(struct cv_scale s, const char *what, const struct phase *phases,
+                 struct cv_text *out)
+{
+    struct cv_text words = {0}, bars = {0};
+    double sum = 0;
+    for (const struct phase *p = phases; p->name != NULL; p++) {
+        double ms = cv_summarise(p->ms).p50;
+        if (isfinite(ms)) {
+            cv_text_add(&words, " <span class='key %s'>%s %s</span>", p->color, p->name,
+                        cv_figure(ms).text);
+            cv_svg_bar(s, sum, sum + ms, p->color, 0, &bars);
+            sum += fmax(ms, 0);
+        }
+    }
+    if (bars.data != NULL) {
+        cv_text_add(out, "<p class='note'>%s, medians of all runs in ms:%s</p>\n", what,
+                    words.data);
+        cv_svg_open(10, what, out);
+        cv_svg_bar(s, 0, s.end, "track", 0, out);
+        cv_text_add(out, "%s</svg>\n", bars.data);
+    }
+    cv_text_free(&words);
+    cv_text_free(&bars);
+}
+
+void cv_svg_phases(const struct cv_report *r, const struct cv_row *row, struct cv_text *out)
+{
+    bool told = row->handover.n != 0 && row->handover.n >= row->election.n;
+    const struct phase writes[] = {
+        {"detect", "red", &row->detect},
+        {"contain", "yellow", &row->contain},
+        {told ? "hand over" : "election", "blue", told ? &row->handover : &row->election},
+        {"first write", "green", &row->first_ack},
+        {0}};
+    const struct phase victim[] = {
+        {"detect", "red", &row->detect},        {"contain", "yellow", &row->contain},
+        {"verify log", "violet", &row->verify}, {"roll back", "pink", &row->rollback},
+        {"catch up", "teal", &row->rejoin},     {0}};
+    if (row->role == CV_LEADER) {
+        draw(cv_scale_of(r), "Until the first write", writes, out);
+    }
+    draw(cv_scale_of(r), "At the node that was hit", victim, out);
+}

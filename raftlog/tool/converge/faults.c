@@ -1,0 +1,453 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The catalogue: what can be injected. */
+#include <raftguard/raftlog.h>
+#include <signal.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include "relay.h"
+#include "reply.h"
+#include "supervisor.h"
+
+typedef void cv_script(struct cv_session *s);
+static cv_script cv_fire, cv_rot, cv_fire_a_while, cv_kill, cv_stop, cv_bad_weather,
+    cv_damage_at_rest, cv_write_astray, cv_fire_at_start, cv_poison, cv_ctrl, cv_old_leader,
+    cv_second_fault;
+
+const struct cv_fault cv_faults[] = {
+    {"oob_write", "an out-of-bounds write", CV_FAULT_MEMORY,
+     "the engine stores 16 bytes past the end of a value while it applies a command", cv_fire,
+     .failpoint = "kv/apply", .program = "1*overrun(16)", .libraft = true},
+    {"double_free", "a double free", CV_FAULT_MEMORY,
+     "the engine frees the slot of a value twice while it applies a command", cv_fire,
+     .failpoint = "kv/apply", .program = "1*double_free", .libraft = true},
+    {"kill", "kill -9", CV_FAULT_PROCESS,
+     "SIGKILL; the supervisor starts the process again at once", cv_kill, .libraft = true,
+     .etcd = true},
+    {"oob_read", "an out-of-bounds read", CV_FAULT_MEMORY,
+     "the engine reads one byte past the end of a value while it applies a command", cv_fire,
+     .failpoint = "kv/stray", .program = "1*return(oob_read)", .libraft = true},
+    {"use_after_free", "a use after free", CV_FAULT_MEMORY,
+     "the engine stores through a pointer to a value that it has freed", cv_fire,
+     .failpoint = "kv/stray", .program = "1*return(use_after_free)", .needs = CV_NEEDS_QUARANTINE,
+     .libraft = true},
+    {"sealed_write", "a write to sealed memory", CV_FAULT_MEMORY,
+     "the engine stores into its settings, which are sealed", cv_fire, .failpoint = "kv/stray",
+     .program = "1*return(sealed_write)", .needs = CV_NEEDS_SEAL, .libraft = true},
+    {"canary_smash", "a one-byte overrun", CV_FAULT_MEMORY,
+     "the engine stores one byte past a packed slot, then frees it", cv_fire,
+     .failpoint = "kv/stray", .program = "1*return(canary_smash)", .libraft = true},
+    {"bit_flip", "a flipped bit", CV_FAULT_MEMORY,
+     "a bit of a stored value flips, in memory that nobody writes", cv_rot, .failpoint = "kv/rest",
+     .program = "1*bitflip"},
+    {"undeclared_write", "an undeclared write", CV_FAULT_MEMORY,
+     "the engine changes a byte of its table that it has not declared", cv_fire,
+     .failpoint = "kv/stray", .program = "1*return(undeclared_write)", .needs = CV_NEEDS_AUDIT,
+     .libraft = true},
+    {"stack_overflow", "a stack overflow", CV_FAULT_MEMORY,
+     "the engine calls itself until its stack ends", cv_fire, .failpoint = "kv/stray",
+     .program = "1*return(stack_overflow)", .dies = true, .libraft = true},
+    {"wild_pointer", "a wild pointer", CV_FAULT_MEMORY,
+     "the engine stores to an address that nobody owns", cv_fire, .failpoint = "kv/stray",
+     .program = "1*return(wild_pointer)", .dies = true, .libraft = true},
+    {"poison_entry", "a poisoned entry", CV_FAULT_MEMORY,
+     "an entry fails at every try, on all replicas or on one follower; they must stop quietly",
+     cv_poison, .failpoint = "kv/apply", .program = "overrun(16)", .final = true},
+    {"abort", "an abort", CV_FAULT_PROCESS, "abort() on the thread of the loop", cv_fire,
+     .failpoint = "raftlog/apply", .program = "1*abort", .dies = true, .libraft = true},
+    {"hang", "a hang of its loop", CV_FAULT_PROCESS,
+     "the thread of the loop stands still for a while; other threads go on", cv_fire_a_while,
+     .failpoint = "raftlog/apply", .program = "1*hang", .libraft = true, .teaches = true},
+    {"stop", "SIGSTOP", CV_FAULT_PROCESS, "the whole process is stopped for a while", cv_stop,
+     .libraft = true, .teaches = true},
+    {"kill_resident", "kill -9, with 1 GiB resident", CV_FAULT_PROCESS,
+     "SIGKILL of a process with 1 GiB more in pages of 4 KiB, which it fills at each start",
+     cv_kill, .failpoint = "kv/ballast", .program = "return", .needs = CV_NEEDS_BALLAST},
+    {"kill_default", "kill -9, at default timeouts", CV_FAULT_PROCESS,
+     "SIGKILL, with an election timeout of 1000 ms and a heartbeat of 100 ms", cv_kill,
+     .needs = CV_NEEDS_DEFAULTS, .libraft = true, .etcd = true},
+    {"torn_tail", "a torn write", CV_FAULT_DISK,
+     "one sector of a batch reaches the disk, and the process dies", cv_fire,
+     .failpoint = "wal/batch", .program = "1*torn(512)+kill", .dies = true},
+    {"wal_bit_flip", "a flipped bit in its log", CV_FAULT_DISK,
+     "SIGKILL, and a bit of an acknowledged record flips before the next start", cv_damage_at_rest,
+     .how = CV_ONE_RECORD, .libraft = true, .etcd = true},
+    {"wal_zero_sector", "a zeroed sector in its log", CV_FAULT_DISK,
+     "SIGKILL, and the sector of an acknowledged record becomes zeros", cv_damage_at_rest,
+     .how = CV_SECTOR, .libraft = true},
+    {"wal_1000_records", "1,000 damaged records", CV_FAULT_DISK,
+     "SIGKILL, and a bit flips in each of 1,000 acknowledged records", cv_damage_at_rest,
+     .how = CV_MANY_RECORDS},
+    {"lost_write", "a lost write", CV_FAULT_DISK,
+     "two batches are confirmed and never written; later SIGKILL, from which times count",
+     cv_write_astray, .failpoint = "wal/batch", .program = "2*lost"},
+    {"misdirected_write", "a misdirected write", CV_FAULT_DISK,
+     "a batch lands on an older one; later SIGKILL, from which times count", cv_write_astray,
+     .failpoint = "wal/batch", .program = "1*misdirect(-16384)"},
+    {"read_eio", "a failed read", CV_FAULT_DISK,
+     "SIGKILL, and at the next start one read of a record fails with EIO", cv_fire_at_start,
+     .failpoint = "wal/read", .program = "1*errno(EIO)", .dies = true},
+    {"sync_eio", "a failed write", CV_FAULT_DISK, "a durable write of the log fails with EIO",
+     cv_fire, .failpoint = "wal/write", .program = "1*errno(EIO)", .dies = true},
+    {"no_space", "a full disk", CV_FAULT_DISK,
+     "for a while every append fails with ENOSPC; the process must stay", cv_fire_a_while,
+     .failpoint = "wal/append", .program = "errno(ENOSPC)"},
+    {"slow_disk", "a slow disk", CV_FAULT_DISK,
+     "for a while every write of the log takes 20 ms more; the loop goes on", cv_fire_a_while,
+     .failpoint = "wal/device", .program = "sleep(20ms)", .needs = CV_NEEDS_THREAD, .mild = true,
+     .teaches = true},
+    {"disk_stall", "a disk that stalls", CV_FAULT_DISK,
+     "for a while a write of the log does not return; the loop goes on", cv_fire_a_while,
+     .failpoint = "wal/device", .program = "hang", .needs = CV_NEEDS_THREAD, .teaches = true},
+    {"meta_bit_flip", "a flipped bit in its term", CV_FAULT_DISK,
+     "SIGKILL, and a bit flips in one of the two copies of term and vote", cv_damage_at_rest,
+     .how = CV_META},
+    {"snapshot_bit_flip", "a flipped bit in its snapshots", CV_FAULT_DISK,
+     "SIGKILL, and a bit flips in each snapshot", cv_damage_at_rest, .how = CV_SNAPSHOTS,
+     .needs = CV_NEEDS_SNAPSHOTS},
+    {"directory_gone", "the loss of its directory", CV_FAULT_DISK,
+     "SIGKILL, and the node comes back with an empty directory", cv_damage_at_rest,
+     .how = CV_DIRECTORY, .libraft = true},
+    {"partition", "a partition", CV_FAULT_NETWORK,
+     "for a while only clients reach the node, and it reaches no peer", cv_bad_weather,
+     .how = CV_CUT, .needs = CV_NEEDS_RELAY},
+    {"partition_one_way", "a one-way partition", CV_FAULT_NETWORK,
+     "for a while its peers hear the node, and it hears none of them", cv_bad_weather,
+     .how = CV_DEAF, .needs = CV_NEEDS_RELAY, .teaches = true},
+    {"delay", "a slow network", CV_FAULT_NETWORK,
+     "for a while its connections take 20 ms in each direction", cv_bad_weather, .how = CV_SLOW,
+     .needs = CV_NEEDS_RELAY, .mild = true},
+    {"drop", "lost messages", CV_FAULT_NETWORK,
+     "for a while three in ten messages to the node are lost", cv_fire_a_while,
+     .failpoint = "raftlog/receive", .program = "30%return", .mild = true},
+    {"duplicate", "repeated messages", CV_FAULT_NETWORK,
+     "for a while each message of the node arrives twice", cv_fire_a_while,
+     .failpoint = "raftlog/duplicate", .program = "return", .mild = true},
+    {"message_bit_flip", "flipped bits on the wire", CV_FAULT_NETWORK,
+     "for a while a bit flips in every 50th packet of its connections", cv_bad_weather,
+     .how = CV_NOISY, .needs = CV_NEEDS_RELAY, .mild = true},
+    {"ctrl", "kill -9, with no whole follower", CV_FAULT_COMBINED,
+     "one follower lags, the other is damaged, and the leader is down for six election timeouts",
+     cv_ctrl, .leader_only = true, .libraft = true},
+    {"old_leader", "a partition, then kill -9", CV_FAULT_COMBINED,
+     "cut off, it stores entries that nobody else has; it is killed and returns under a new leader",
+     cv_old_leader, .needs = CV_NEEDS_RELAY, .leader_only = true},
+    {"second_fault", "kill -9 during a rollback", CV_FAULT_COMBINED,
+     "an overrun, then SIGKILL in a state of the ladder, in each by turns", cv_second_fault,
+     .failpoint = "kv/apply", .program = "1*overrun(16)", .dies = true},
+    {0},
+};
+
+static bool same(const char *a, const char *b, size_t len)
+{
+    return strlen(a) == len && memcmp(a, b, len) == 0;
+}
+
+const struct cv_fault *cv_fault_find(const char *name, size_t len)
+{
+    for (const struct cv_fault *f = cv_faults; f->name != NULL; f++) {
+        if (same(f->name, name, len)) {
+            return f;
+        }
+    }
+    return NULL;
+}
+
+/* ---- scripts --------------------------------------------------------------------------------- */
+
+/* How each kind of fault is carried out.
+ *
+ *     begin ........................ lift
+ *       `-> writes are back            `-> all replicas are level
+ *
+ * Some faults last: a partition, a node that is kept down while its files are damaged. No replica
+ * can be level before they are lifted. Scripts wait for events, except where the passing of election
+ * timeouts is itself the fault, or what has to be seen. */
+
+#define SOME_WRITES  20u
+#define LADDER_MOVES 5u     /* of a rewind */
+#define SCRUB_MS     20000u /* more than a pass over 1 GiB, at the default rate */
+
+/* ---- steps ----------------------------------------------------------------------------------- */
+
+static struct cv_node *node(const struct cv_session *s, unsigned id)
+{
+    return &s->cluster->nodes[id - 1];
+}
+
+static void begin(struct cv_session *s)
+{
+    cv_load_probe(s->load, s->t->victim);
+    s->t->inject_ns = cv_now();
+}
+
+static void lift(struct cv_session *s)
+{
+    s->t->lifted_ns = cv_now();
+    cv_measure(s->t, &s->times);
+}
+
+static void let_timeouts_pass(struct cv_session *s, unsigned n)
+{
+    CV_AWAIT(s, false, n * s->cluster->election_ms);
+}
+
+/* With some more, so that the victim has something to miss, and a read of it can be stale. */
+static void await_writes(struct cv_session *s)
+{
+    CV_AWAIT(s, s->times.first_ack != 0, cv_patience_ms(s));
+    if (s->times.first_ack != 0) {
+        cv_await_acks(s, SOME_WRITES);
+    }
+}
+
+/* Until another leads; where none has to, until every timer has run out once. */
+static void endure(struct cv_session *s)
+{
+    if (!s->t->leader_fault) {
+        let_timeouts_pass(s, 2);
+    }
+    await_writes(s);
+}
+
+static void send_signal(struct cv_session *s, unsigned id, int signo)
+{
+    s->missed |= node(s, id)->pid == 0 || kill(node(s, id)->pid, signo) != 0;
+    s->may_die[id - 1] += signo == SIGKILL;
+}
+
+static void put_down(struct cv_session *s, unsigned id)
+{
+    s->kept_down[id - 1] = true;
+    send_signal(s, id, SIGKILL);
+    CV_AWAIT(s, node(s, id)->pid == 0, cv_patience_ms(s));
+}
+
+static void bring_back(struct cv_session *s, unsigned id)
+{
+    s->kept_down[id - 1] = false;
+    s->given_up |= node(s, id)->pid == 0 && cv_cluster_start(s->cluster, id) != 0;
+}
+
+/* In a process of its own, or the clients would wait for the disk. */
+static void damage(struct cv_session *s, unsigned id, int what, size_t from)
+{
+    int status = -1;
+    pid_t pid = fork(), ended = 0;
+    if (pid == 0) {
+        _exit(cv_damage(s, id, what, from) ? 0 : 1);
+    }
+    CV_AWAIT(s, pid < 0 || (ended = waitpid(pid, &status, WNOHANG)) != 0, cv_patience_ms(s));
+    if (pid > 0 && ended == 0) {
+        waitpid(pid, &status, 0);
+    }
+    s->missed |= status != 0;
+    s->t->damaged[id - 1] = true;
+}
+
+static void set_weather(struct cv_session *s, int weather)
+{
+    int rv = cv_relay_set(s->cluster, s->t->victim, weather);
+    s->missed |= rv > 0;
+    s->error = rv < 0 ? rv : s->error;
+}
+
+/* Bare libraft has only the engine's. */
+static const char *site(const struct cv_session *s)
+{
+    bool instead = !s->t->guarded && strcmp(s->fault->failpoint, "raftlog/apply") == 0;
+    return instead ? "kv/apply" : s->fault->failpoint;
+}
+
+static void arm_at_start(struct cv_session *s, bool on)
+{
+    struct cv_node *victim = node(s, s->t->victim);
+    victim->failpoints[0] = '\0';
+    if (on) {
+        snprintf(victim->failpoints, sizeof victim->failpoints, "%s=%s", site(s),
+                 s->fault->program);
+    }
+}
+
+static void await_firing(struct cv_session *s, uint64_t since)
+{
+    const struct cv_events *e = &s->t->ev[s->t->victim - 1];
+    CV_AWAIT(s, cv_event_after(e, RGUARD_TRACE_FAULT, since) != 0, cv_patience_ms(s));
+    s->missed |= cv_event_after(e, RGUARD_TRACE_FAULT, since) == 0;
+}
+
+/* ---- one fault ------------------------------------------------------------------------------- */
+
+static void cv_fire(struct cv_session *s)
+{
+    s->t->by_failpoint = true;
+    begin(s);
+    cv_arm(s, s->t->victim, site(s), s->fault->program);
+    await_firing(s, s->t->inject_ns);
+}
+
+/* The bit flips once the scrubber has seen its page, and is found when it comes by again. Both take
+ * longer as the state grows. A bit that flipped after the wait would have no time to be found. */
+static void cv_rot(struct cv_session *s)
+{
+    cv_fire(s);
+    if (s->missed) {
+        cv_arm(s, s->t->victim, site(s), NULL);
+        cv_await_acks(s, SOME_WRITES);
+    }
+    cv_measure(s->t, &s->times);
+    CV_AWAIT(s, !s->times.unnoticed, SCRUB_MS);
+}
+
+/* What is wrong with a disk is still wrong after a restart. */
+static void cv_fire_a_while(struct cv_session *s)
+{
+    arm_at_start(s, s->fault->fault_class == CV_FAULT_DISK);
+    cv_fire(s);
+    endure(s);
+    arm_at_start(s, false);
+    lift(s);
+    cv_arm(s, s->t->victim, site(s), NULL);
+}
+
+static void cv_kill(struct cv_session *s)
+{
+    begin(s);
+    send_signal(s, s->t->victim, SIGKILL);
+}
+
+static void cv_stop(struct cv_session *s)
+{
+    begin(s);
+    send_signal(s, s->t->victim, SIGSTOP);
+    endure(s);
+    lift(s);
+    send_signal(s, s->t->victim, SIGCONT);
+}
+
+static void cv_bad_weather(struct cv_session *s)
+{
+    set_weather(s, s->fault->how);
+    begin(s);
+    endure(s);
+    lift(s);
+    set_weather(s, CV_FAIR);
+}
+
+static void cv_damage_at_rest(struct cv_session *s)
+{
+    const int what = s->fault->how;
+    cv_await_acks(s, what == CV_MANY_RECORDS ? CV_MANY + SOME_WRITES : 0);
+    CV_AWAIT(s, what != CV_SNAPSHOTS || cv_has_snapshot(s, s->t->victim), cv_patience_ms(s));
+    begin(s);
+    put_down(s, s->t->victim);
+    await_writes(s);
+    damage(s, s->t->victim, what, 0);
+    lift(s);
+    bring_back(s, s->t->victim);
+}
+
+/* A running node has no reason to read what it wrote: times count from the kill that makes it. */
+static void cv_write_astray(struct cv_session *s)
+{
+    uint64_t armed = cv_now();
+    s->t->damaged[s->t->victim - 1] = true;
+    cv_arm(s, s->t->victim, site(s), s->fault->program);
+    await_firing(s, armed);
+    cv_await_acks(s, SOME_WRITES);
+    cv_kill(s);
+}
+
+static void cv_fire_at_start(struct cv_session *s)
+{
+    begin(s);
+    put_down(s, s->t->victim);
+    arm_at_start(s, true);
+    bring_back(s, s->t->victim);
+    arm_at_start(s, false);
+    await_firing(s, s->t->inject_ns);
+}
+
+static unsigned poisoned(const struct cv_trial *t)
+{
+    unsigned n = 0;
+    for (unsigned i = 0; i < t->nodes; i++) {
+        n += cv_poisoned_at(&t->ev[i]) != 0;
+    }
+    return n;
+}
+
+/* All engines are armed for an entry that is still to come, so that they meet the same one. The last
+ * of them may never hear that it is committed. */
+static void cv_poison(struct cv_session *s)
+{
+    struct cv_trial *t = s->t;
+    char program[80];
+    uint64_t index = cv_applied_by(t, UINT64_MAX) + 5ull * SOME_WRITES;
+    snprintf(program, sizeof program, "%s[index>=%llu]", s->fault->program,
+             (unsigned long long)index);
+    t->must_stop = t->leader_fault ? (t->nodes + 1) / 2 : 1;
+    begin(s);
+    for (unsigned id = 1; id <= t->nodes; id++) {
+        if (t->leader_fault || id == t->victim) {
+            cv_arm(s, id, site(s), program);
+        }
+    }
+    s->missed |= cv_applied_by(t, UINT64_MAX) >= index;
+    CV_AWAIT(s, poisoned(t) >= t->must_stop, cv_patience_ms(s));
+    let_timeouts_pass(s, 4);
+}
+
+/* ---- several --------------------------------------------------------------------------------- */
+
+/* Writes are acknowledged by a bare majority, and then whole on the leader alone. The others must
+ * not go on without it, however often their timers run out.
+ * @source Alagappan et al., Protocol-Aware Recovery for Consensus-Based Storage, FAST 2018. */
+static void cv_ctrl(struct cv_session *s)
+{
+    const unsigned n = s->t->nodes, leader = s->t->victim, lagging = (n - 1) / 2;
+    for (unsigned k = 0; k < lagging; k++) {
+        put_down(s, (leader + k) % n + 1);
+    }
+    size_t unseen = s->t->ops.n;
+    cv_await_acks(s, 2 * SOME_WRITES);
+    begin(s);
+    for (unsigned k = lagging; k < n; k++) {
+        put_down(s, (leader + k) % n + 1);
+    }
+    for (unsigned k = 0; k < n - 1; k++) {
+        if (k >= lagging) {
+            damage(s, (leader + k) % n + 1, CV_ONE_RECORD, unseen);
+        }
+        bring_back(s, (leader + k) % n + 1);
+    }
+    /* A baseline takes longer than that just to start and elect. */
+    CV_AWAIT(s, s->times.first_ack != 0,
+             s->t->guarded ? 6 * s->cluster->election_ms : cv_patience_ms(s));
+    lift(s);
+    bring_back(s, leader);
+}
+
+static void cv_old_leader(struct cv_session *s)
+{
+    set_weather(s, CV_CUT);
+    begin(s);
+    await_writes(s);
+    put_down(s, s->t->victim);
+    set_weather(s, CV_RESET);
+    set_weather(s, CV_FAIR);
+    lift(s);
+    bring_back(s, s->t->victim);
+}
+
+static void cv_second_fault(struct cv_session *s)
+{
+    char program[32];
+    snprintf(program, sizeof program, "@at(%u)kill", 1 + s->turn % LADDER_MOVES);
+    cv_arm(s, s->t->victim, "raftlog/ladder", program);
+    cv_fire(s);
+    CV_AWAIT(s, s->times.restarted != 0 || s->times.serving != 0, cv_patience_ms(s));
+    s->missed |= s->t->victim_down_ns == 0 && s->times.serving != 0;
+}

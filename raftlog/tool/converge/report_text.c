@@ -1,0 +1,337 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The sentences that report.txt, report.html and summary.svg share. None of them holds a character
+ * that HTML would want escaped. */
+#include <inttypes.h>
+#include <math.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "converge.h"
+#include "load.h"
+
+struct cv_figure cv_figure(double ms)
+{
+    struct cv_figure f = {"-"};
+    double size = fabs(ms);
+    if (size < 0.0005) {
+        f.text[0] = '0';
+    } else if (isfinite(ms)) {
+        int decimals = size >= 100 ? 0 : size >= 1 ? 1 : size >= 0.1 ? 2 : 3;
+        snprintf(f.text, sizeof f.text, "%.*f", decimals, ms);
+    }
+    return f;
+}
+
+struct cv_figure cv_lost_figure(const struct cv_row *row)
+{
+    struct cv_figure f = {"?"};
+    if (row->lost != 0 || row->unread == 0) {
+        snprintf(f.text, sizeof f.text, "%" PRIu64, row->lost);
+    }
+    return f;
+}
+
+const char *cv_row_words(const struct cv_row *row)
+{
+    static const char *const guarded[] = {"raftguard", "raftguard+lmdb", "your node"};
+    return row->system == CV_RAFTGUARD ? guarded[row->engine]
+           : row->system == CV_LIBRAFT ? "libraft alone"
+                                       : "etcd";
+}
+
+void cv_say_case(const struct cv_row *row, struct cv_text *out)
+{
+    cv_text_add(out, "%s hit by %s", row->role == CV_LEADER ? "Leader" : "Follower",
+                row->fault->words);
+}
+
+/* @again: the sentence has said "clients could write again" before. Returns whether it has now. */
+static bool say_cost(const struct cv_row *row, bool again, struct cv_text *out)
+{
+    struct cv_summary w = cv_summarise(&row->write_recovery);
+    if (row->unnoticed == row->n_runs) {
+        cv_text_add(out, "nothing noticed it%s",
+                    row->diverged != 0 ? " and the replicas came to differ" : "");
+        return false;
+    }
+    if (row->quiet == row->n_runs) {
+        cv_text_add(out, "whoever met it stopped quietly");
+        return false;
+    }
+    if (w.n == 0) {
+        cv_text_add(out, "writes never came back");
+        return false;
+    }
+    if (cv_row_found_late(row)) {
+        cv_text_add(out, "it was found after %s ms and ",
+                    cv_figure(cv_summarise(&row->detect).p50).text);
+    }
+    /* Writes went on at first: the pause comes when the fault is found, or the follower returns. */
+    if (w.n == row->n_runs && (cv_row_found_late(row) || row->role == CV_FOLLOWER)) {
+        cv_text_add(out, "writes paused for at most %s ms",
+                    cv_figure(cv_summarise(&row->longest_gap).max).text);
+        return false;
+    }
+    cv_text_add(out, "%safter %s ms", again ? "" : "clients could write again ",
+                cv_figure(w.p50).text);
+    if (w.n < row->n_runs) {
+        cv_text_add(out, " (median of the %zu of %zu runs that recovered)", w.n, row->n_runs);
+    } else if (!again) {
+        cv_text_add(out, " (median)");
+    }
+    return true;
+}
+
+void cv_say_story(const struct cv_report *r, struct cv_text *out)
+{
+    const struct cv_row *row = &r->rows[0], *baseline = cv_baseline_of(r, 0);
+    if (cv_runs_done(r) < r->planned) {
+        cv_text_add(out, "PARTIAL, %zu of %zu runs: ", cv_runs_done(r), r->planned);
+    }
+    cv_text_add(out, "%s%s of %u nodes was hit by %s. With %s, ",
+                cv_exit_code(r) != 0 ? "FAILED: " : "",
+                row->role == CV_LEADER ? "The leader" : "A follower in a cluster",
+                r->options->nodes, row->fault->words, cv_row_words(row));
+    bool again = say_cost(row, false, out);
+    if (baseline != NULL) {
+        cv_text_add(out, "; with %s, ", cv_row_words(baseline));
+        say_cost(baseline, again, out);
+    }
+    cv_text_add(out, ".");
+}
+
+void cv_say_totals(const struct cv_report *r, struct cv_text *out)
+{
+    size_t n = 0, correct = 0, unsafe = 0, quiet = 0;
+    uint64_t lost = 0;
+    for (size_t i = 0; i < r->n_rows; i++) {
+        const struct cv_row *row = &r->rows[i];
+        if (row->system == CV_RAFTGUARD) {
+            n += row->n_runs;
+            correct += row->correct;
+            quiet += row->quiet;
+            unsafe += row->unsafe;
+            lost += row->lost;
+        }
+    }
+    cv_text_add(out, "In all, %zu/%zu raftguard runs correct, ", correct, n);
+    if (quiet != 0) {
+        cv_text_add(out, "%zu stopped quietly as required, ", quiet);
+    }
+    if (unsafe != 0) {
+        cv_text_add(out, "%zu UNSAFE, ", unsafe);
+    }
+    cv_text_add(out, "%" PRIu64 " acked writes lost.", lost);
+}
+
+void cv_report_headline(const struct cv_report *r, struct cv_text *out)
+{
+    cv_say_story(r, out);
+    cv_text_add(out, " ");
+    cv_say_totals(r, out);
+}
+
+void cv_say_runs(const struct cv_report *r, struct cv_text *out)
+{
+    size_t least = SIZE_MAX, most = 0;
+    for (const struct cv_row *row = r->rows; row < r->rows + r->n_rows; row++) {
+        least = row->n_runs < least ? row->n_runs : least;
+        most = row->n_runs > most ? row->n_runs : most;
+    }
+    if (least < most) {
+        cv_text_add(out, "%zu to ", least);
+    }
+    cv_text_add(out, "%zu run%s", most, most == 1 ? "" : "s");
+}
+
+void cv_say_load(struct cv_text *out)
+{
+    cv_text_add(out,
+                "The count of acknowledged writes is no measure of speed. Load is offered at a "
+                "fixed rate, %u writes/s\nto each node, and only the leader takes it. A run ends "
+                "soon after recovery, so a slower recovery counts\nmore writes. "
+                "Lost is \"?\" where they could not be read back.",
+                CV_RATE_PER_NODE);
+}
+
+void cv_say_published(struct cv_text *out)
+{
+    cv_text_add(out,
+                "Footnote, not measured here: others have published %.0f ms for etcd after an "
+                "out-of-bounds access\nand %.0f ms for TiKV after a double free, on their machines "
+                "and with their settings.",
+                CV_PUBLISHED_ETCD_MS, CV_PUBLISHED_TIKV_MS);
+}
+
+/* ---- report.txt ------------------------------------------------------------------------------ */
+
+static void cell(struct cv_text *out, double ms, int width)
+{
+    if (isfinite(ms)) {
+        cv_text_add(out, " %*.*f", width, ms < 100 ? 1 : 0, ms);
+    } else {
+        cv_text_add(out, " %*s", width, "-");
+    }
+}
+
+/* Of the column of faults. */
+static int name_width(const struct cv_report *r)
+{
+    size_t most = 12;
+    for (size_t i = 0; i < r->n_rows; i++) {
+        size_t len = strlen(r->rows[i].fault->name);
+        most = len > most ? len : most;
+    }
+    return (int)most;
+}
+
+static void text_row(const struct cv_row *row, int width, struct cv_text *out)
+{
+    struct cv_summary w = cv_summarise(&row->write_recovery);
+    struct cv_summary c = cv_summarise(&row->convergence);
+    cv_text_add(out, "%-10s %-6s %-*s %-9s %4zu %7u %7u %6u", cv_system_name(row->system),
+                cv_engine_name(row->engine), width, row->fault->name, cv_role_name(row->role),
+                row->n_runs, row->correct, row->unavailable, row->unsafe);
+    cell(out, w.min, 7);
+    cell(out, w.p50, 7);
+    cell(out, w.p95, 7);
+    if (isfinite(w.p99)) {
+        cell(out, w.p99, 7);
+    } else {
+        cv_text_add(out, " %7s", "n<1000");
+    }
+    cell(out, w.max, 7);
+    cv_text_add(out, "  |");
+    cell(out, c.p50, 7);
+    cell(out, c.p95, 7);
+    cell(out, c.max, 7);
+    cv_text_add(out, "  |");
+    cell(out, cv_summarise(&row->longest_gap).max, 7);
+    cv_text_add(out, "  | %7" PRIu64 " %4s  ", row->acked, cv_lost_figure(row).text);
+    if (row->role == CV_LEADER) {
+        cv_text_add(out, "%u/%zu", row->fast, row->n_runs);
+    } else {
+        cv_text_add(out, "-"); /* nothing was handed over */
+    }
+    if (row->unnoticed != 0) {
+        cv_text_add(out, "  (%u not noticed)", row->unnoticed);
+    }
+    if (row->quiet != 0) {
+        cv_text_add(out, "  (%u as required)", row->quiet);
+    }
+    if (row->redone != 0) {
+        cv_text_add(out, "  (%u redone)", row->redone);
+    }
+    cv_text_add(out, "\n");
+}
+
+static void text_table(const struct cv_report *r, struct cv_text *out)
+{
+    int width = name_width(r);
+    cv_text_add(out, "%*s %39s  |%24s  |%8s  |\n", 56 + width, "", "write recovery ms",
+                "convergence ms", "gap ms");
+    cv_text_add(
+        out,
+        "%-10s %-6s %-*s %-9s %4s %7s %7s %6s %7s %7s %7s %7s %7s  | %7s %7s %7s  | %7s  | %7s "
+        "%4s  %s\n",
+        "system", "engine", width, "fault", "role", "runs", "correct", "unavail", "unsafe", "min",
+        "p50", "p95", "p99", "max", "p50", "p95", "max", "max", "acked", "lost", "fast");
+    for (size_t i = 0; i < r->n_rows; i++) {
+        text_row(&r->rows[i], width, out);
+    }
+}
+
+static void text_phases(const struct cv_report *r, struct cv_text *out)
+{
+    int width = name_width(r);
+    cv_text_add(out,
+                "\nphases, median ms\n%-10s %-6s %-*s %-9s %8s %8s %8s %8s %8s %8s %8s %8s %8s\n",
+                "system", "engine", width, "fault", "role", "detect", "contain", "verify",
+                "rollback", "handover", "election", "write", "level", "fall %");
+    for (size_t i = 0; i < r->n_rows; i++) {
+        const struct cv_row *row = &r->rows[i];
+        const struct cv_samples *p[] = {&row->detect,    &row->contain,  &row->verify,
+                                        &row->rollback,  &row->handover, &row->election,
+                                        &row->first_ack, &row->level,    &row->fall};
+        cv_text_add(out, "%-10s %-6s %-*s %-9s", cv_system_name(row->system),
+                    cv_engine_name(row->engine), width, row->fault->name, cv_role_name(row->role));
+        for (size_t k = 0; k < sizeof p / sizeof *p; k++) {
+            double ms = cv_summarise(p[k]).p50;
+            if (isfinite(ms)) {
+                cv_text_add(out, " %8.2f", ms);
+            } else {
+                cv_text_add(out, " %8s", "-");
+            }
+        }
+        cv_text_add(out, "\n");
+    }
+}
+
+static void text_problems(const struct cv_report *r, struct cv_text *out)
+{
+    bool any = false;
+    for (size_t i = 0; i < r->n_rows; i++) {
+        const struct cv_row *row = &r->rows[i];
+        for (size_t k = 0; k < row->n_runs; k++) {
+            const struct cv_run *run = &row->runs[k];
+            if (cv_as_required(run) || !cv_row_lists(row, k)) {
+                continue;
+            }
+            cv_text_add(out, any ? "" : "\nruns that were not correct\n");
+            any = true;
+            cv_text_add(out, "run %u, %s %s/%s: %s\n", run->number, cv_row_words(row),
+                        cv_role_name(row->role), row->fault->name,
+                        cv_verdict_name(run->judgement.verdict));
+            for (unsigned n = 0; n < run->judgement.n_reasons; n++) {
+                cv_text_add(out, "    %s\n", run->judgement.reasons[n]);
+            }
+            if (run->kept[0] != '\0') {
+                cv_text_add(out, "    kept: %s\n", run->kept);
+            }
+            if (row->system != CV_RAFTGUARD && row->unavailable + row->unsafe > 1) {
+                cv_text_add(out, "    and %u more of this baseline row, see run.json\n",
+                            row->unavailable + row->unsafe - 1);
+            }
+        }
+    }
+}
+
+void cv_report_text(const struct cv_report *r, struct cv_text *out)
+{
+    const struct cv_machine *m = r->machine;
+    const struct cv_options *o = r->options;
+    double *f = cv_sorted(&m->fsync_us);
+    double *t = cv_sorted(&m->rtt_us);
+    cv_report_headline(r, out);
+    cv_text_add(out, "\n\n");
+    text_table(r, out);
+    cv_text_add(out,
+                "\nwrite recovery: from the fault to the first write that was sent after it and "
+                "acknowledged, for leader faults in a newer term.\nconvergence: from the fault "
+                "until all replicas hold one content digest at one index. fast: won by notice, "
+                "before any election timeout could end. gap: longest time without any "
+                "acknowledged write, from the fault to the end of the load.\n");
+    cv_say_load(out);
+    cv_text_add(out, "\n");
+    text_phases(r, out);
+    text_problems(r, out);
+    cv_text_add(
+        out,
+        "\n%u nodes, engine: %s, election %u ms, heartbeat %u ms, handover by %s, %u writes/s "
+        "offered to each node\n",
+        o->nodes, o->engine, o->election_ms, o->heartbeat_ms,
+        o->timeout_handover ? "timeout" : "notice", CV_RATE_PER_NODE);
+    cv_text_add(out, "%s, %u cpus, Linux %s, %s, load %.2f; commit %s\n", m->cpu, m->cpus,
+                m->kernel, m->fs, m->load1, r->commit);
+    cv_text_add(
+        out,
+        "4 KiB durable write p50 %.0f p99 %.0f us (n=%zu); loopback round trip p50 %.0f p99 "
+        "%.0f us (n=%zu)\n",
+        cv_quantile(f, m->fsync_us.n, 0.5), cv_quantile(f, m->fsync_us.n, 0.99), m->fsync_us.n,
+        cv_quantile(t, m->rtt_us.n, 0.5), cv_quantile(t, m->rtt_us.n, 0.99), m->rtt_us.n);
+    cv_say_published(out);
+    cv_text_add(out, "\nreplay: %s\n", o->command);
+    free(f);
+    free(t);
+}
