@@ -346,7 +346,7 @@ static void an_own_node_has_its_row(void **state)
     sh_printed("\"engine\": \"own\"");
     sh_printed("\"logs_checked\": 3");
     sh_read(out, "report.html");
-    sh_printed("<td>raftguard</td><td>own</td>");
+    sh_printed("<tr><td>your node</td>");
 }
 
 static void a_wrong_node_is_told_what_is_wrong(void **state)

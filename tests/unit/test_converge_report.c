@@ -10,8 +10,8 @@
 
 #include <cmocka.h>
 
-#include "converge.h"
 #include "charts.h"
+#include "converge.h"
 
 #define T0 1000000000ull
 
@@ -282,8 +282,8 @@ static void all_pictures_have_one_scale(void **state)
     has(&t, "The first 8 ms, magnified 125 times");
     has(&t, "<rect class='raftguard' width='0.26%'");
     has(&t, "<rect class='libraft' width='41.42%'");
-    has(&t, "<rect class='blue' width='0.18%'");  /* a handover of 1.8 ms */
-    has(&t, "<rect class='blue' width='28.99%'"); /* an election of 290 ms */
+    has(&t, "<rect class='raftguard' width='0.18%'"); /* a handover of 1.8 ms */
+    has(&t, "<rect class='libraft' width='28.99%'");  /* an election of 290 ms */
     cv_text_free(&t);
 }
 
@@ -294,10 +294,63 @@ static void the_page_fits_a_telephone(void **state)
     struct cv_text t = {0};
     cv_report_html(&report, &t);
     assert_int_equal(count(t.data, "viewBox"), count(t.data, "'none'><path"));
-    assert_int_equal(count(t.data, "<tr><th></th><th>engine</th><th>median</th>"), 2);
+    assert_int_equal(count(t.data, "<tr><th></th><th>median</th>"), 2);
     for (char *line = strtok(t.data, "\n"); line != NULL; line = strtok(NULL, "\n")) {
-        assert_in_range(count(line, "<td"), 0, 7);
+        assert_in_range(count(line, "<td"), 0, 6);
     }
+    cv_text_free(&t);
+}
+
+/* A run lasts until it has recovered, so the slower system acknowledges more writes. */
+static void counts_of_writes_are_not_shown_side_by_side(void **state)
+{
+    (void)state;
+    struct cv_text t = {0};
+    cv_report_html(&report, &t);
+    has(&t, "acknowledged 64800 writes");
+    assert_null(strstr(t.data, "10800"));
+    cv_text_free(&t);
+}
+
+static void a_column_without_figures_is_left_out(void **state)
+{
+    (void)state;
+    struct cv_text t = {0};
+    cv_report_html(&report, &t);
+    assert_null(strstr(t.data, "<th>p99"));
+    assert_null(strstr(t.data, "<th>fall"));
+    cv_samples_add(&rows[0].fall, 5);
+    cv_report_html(&report, &t);
+    has(&t, "<th>fall");
+    cv_text_free(&t);
+}
+
+static void failures_of_a_baseline_are_listed_apart(void **state)
+{
+    (void)state;
+    add_run(&rows[1], 77, 400, CV_UNSAFE);
+    for (int ours = 0; ours < 2; ours++) {
+        for (int html = 0; html < 2; html++) {
+            struct cv_text t = {0};
+            (html ? cv_report_html : cv_report_text)(&report, &t);
+            has(&t, "Without raftguard: baseline runs that failed");
+            const char *baseline = strstr(t.data, "Without raftguard: ");
+            assert_non_null(strstr(baseline, "run 77"));
+            assert_int_equal(count(t.data, "With raftguard: runs that FAILED"), ours);
+            assert_true(!ours || strstr(t.data, "run 88") < baseline);
+            cv_text_free(&t);
+        }
+        add_run(&rows[4], 88, 3, CV_UNSAFE);
+    }
+}
+
+static void the_summary_has_only_bars_that_mean_something(void **state)
+{
+    (void)state;
+    struct cv_text t = {0};
+    cv_report_svg(&report, &t);
+    has(&t, ">Shorter is better.<");
+    assert_int_equal(count(t.data, "<rect"), 1 + report.n_rows); /* and the background */
     cv_text_free(&t);
 }
 
@@ -553,6 +606,10 @@ int main(void)
         RUN(load_is_explained_and_published_figures_are_a_footnote),
         RUN(all_pictures_have_one_scale),
         RUN(the_page_fits_a_telephone),
+        RUN(counts_of_writes_are_not_shown_side_by_side),
+        RUN(a_column_without_figures_is_left_out),
+        RUN(failures_of_a_baseline_are_listed_apart),
+        RUN(the_summary_has_only_bars_that_mean_something),
         RUN(the_summary_stands_alone),
         RUN(what_libraft_never_noticed_is_not_detected),
         RUN(a_timeout_is_an_election),

@@ -15,11 +15,11 @@
 /* No CSS variables: converters of SVG do not know them. */
 const char cv_svg_style[] =
     "text{font-family:system-ui,'DejaVu Sans',sans-serif;font-size:13px;fill:#1c2026}\n"
-    ".paper{fill:#ffffff}.track{fill:#eef1f4}.tick{stroke:#59626d}.strong{font-weight:700}\n"
+    ".paper{fill:#ffffff}.tick{stroke:#59626d}.strong{font-weight:700}\n"
     ".dim{fill:#59626d;font-size:12px}.alarm{fill:#b5303a}\n"
     ".raftguard,.lmdb,.own,.libraft,.rival{fill:currentColor}.raftguard{color:#1f6fd0}"
     ".lmdb{color:#0b7d78}.own{color:#7347c9}.libraft{color:#b8570a}.rival{color:#a83a86}\n"
-    "@media(prefers-color-scheme:dark){text{fill:#e4e8ed}.paper{fill:#14171b}.track{fill:#242a31}"
+    "@media(prefers-color-scheme:dark){text{fill:#e4e8ed}.paper{fill:#14171b}"
     ".tick{stroke:#a5afba}.dim{fill:#a5afba}.alarm{fill:#ff7b80}"
     ".raftguard{color:#6cb0ff}.lmdb{color:#45cfc6}.own{color:#b69cff}.libraft{color:#ff9d4d}"
     ".rival{color:#f08fd2}}\n";
@@ -162,9 +162,10 @@ static int median_bar(struct cv_scale s, const struct cv_row *row, int y, struct
     }
     cv_text_add(out, "</text>\n");
     y += LINE + 4;
-    cv_svg_bar(s, 0, s.end, "track", y, out);
-    cv_text_add(out, "<line class='tick' x2='%.2f%%' y1='%d' y2='%d'/>\n", cv_percent(s, w.max),
-                y + 5, y + 5);
+    const double slowest = cv_percent(s, w.max);
+    cv_text_add(out, "<line class='tick' x2='%.2f%%' y1='%d' y2='%d'/>", slowest, y + 5, y + 5);
+    cv_text_add(out, "<line class='tick' x1='%.2f%%' x2='%.2f%%' y1='%d' y2='%d'/>\n", slowest,
+                slowest, y + 2, y + 8);
     cv_svg_bar(s, 0, w.p50, color, y, out);
     return y + 10;
 }
@@ -210,7 +211,7 @@ void cv_svg_summary(const struct cv_report *r, struct cv_text *out)
 static int draw_footer(const struct cv_report *r, int y, struct cv_text *out)
 {
     const struct cv_options *o = r->options;
-    cv_text_add(out, "<text class='dim' y='%d'>", y + LINE);
+    cv_text_add(out, "<text class='dim' y='%d'>", y += LINE);
     if (cv_runs_done(r) < r->planned) {
         cv_text_add(out, "PARTIAL. Bar: median.");
     } else {
@@ -218,19 +219,24 @@ static int draw_footer(const struct cv_report *r, int y, struct cv_text *out)
         cv_say_runs(r, out);
         cv_text_add(out, ".");
     }
+    cv_text_add(out, " Line: the slowest run.</text>\n");
+    if (o->engines[CV_LMDB]) {
+        cv_text_add(out,
+                    "<text class='dim' y='%d'>+lmdb: the state is on disk, not in memory.</text>\n",
+                    y += LINE);
+    }
     cv_text_add(out,
-                " Line: the slowest.</text>\n"
                 "<text class='dim' y='%d'>%u nodes on one machine, election timeout %u ms,</text>\n"
                 "<text class='dim' y='%d'>a fixed %u writes/s offered to each%s.</text>\n",
-                y + 2 * LINE, o->nodes, o->election_ms, y + 3 * LINE, CV_RATE_PER_NODE,
+                y + LINE, o->nodes, o->election_ms, y + 2 * LINE, CV_RATE_PER_NODE,
                 o->baseline_etcd ? "; fewer to etcd" : "");
-    return y + 3 * LINE;
+    return y + 2 * LINE;
 }
 
 void cv_report_svg(const struct cv_report *r, struct cv_text *out)
 {
     struct cv_text body = {0};
-    int height = draw_footer(r, draw_rows(r, cv_scale_of_writes(r), 38, &body), &body) + MARGIN;
+    int height = draw_footer(r, draw_rows(r, cv_scale_of_writes(r), 56, &body), &body) + MARGIN;
     cv_text_add(out,
                 "<svg xmlns='http://www.w3.org/2000/svg' width='%d' height='%d' "
                 "viewBox='0 0 %d %d' role='img'>\n<title>",
@@ -241,7 +247,8 @@ void cv_report_svg(const struct cv_report *r, struct cv_text *out)
                 "<rect class='paper' width='100%%' height='100%%' rx='6'/>\n"
                 "<svg x='%d' width='%d' overflow='visible'>\n"
                 "<text class='strong' style='font-size:16px' y='27'>"
-                "Time until clients could write again</text>\n%s</svg>\n</svg>\n",
+                "Time until clients could write again</text>\n<text y='46'>Shorter is "
+                "better.</text>\n%s</svg>\n</svg>\n",
                 cv_svg_style, MARGIN, WIDTH - 2 * MARGIN, body.data);
     cv_text_free(&body);
 }
@@ -295,9 +302,12 @@ void cv_svg_cdf(const struct cv_report *r, size_t first, struct cv_text *out)
 {
     struct cv_scale s = cv_scale_of(r);
     const struct cv_row *rows = &r->rows[first];
-    int n = (int)cv_case_rows(r, first), top = n * LINE + 8;
+    int n = (int)cv_case_rows(r, first), top = (n + 1) * LINE + 4;
     cv_svg_open(top + PLOT + CV_AXIS_HEIGHT, "Share of the runs in which writes were back", out);
-    cv_text_add(out, "<rect class='track' width='100%%' y='%d' height='%d'/>\n", top, PLOT);
+    cv_text_add(out,
+                "<line class='grid' x2='100%%' y1='%d' y2='%d'/><text class='dim' x='100%%' y='%d' "
+                "text-anchor='end'>all runs</text>\n",
+                top, top, top - 4);
     if (cv_election_ms(r, rows) <= s.end) {
         cv_svg_path_begin("timeout", top, PLOT, out);
         cv_text_add(out, "M%.2f 0v%d", cv_percent(s, cv_election_ms(r, rows)), PLOT);
@@ -332,12 +342,9 @@ void cv_svg_cdf(const struct cv_report *r, size_t first, struct cv_text *out)
 
 enum state { LEADER, FOLLOWER, CANDIDATE, CONTAINED, PROBATION, DOWN, STARTING, STATES };
 
-static const struct
-{
-    const char *name, *color;
-} states[STATES] = {{"leader", "blue"},   {"follower", "grey"},    {"candidate", "yellow"},
-                    {"contained", "red"}, {"probation", "violet"}, {"down", "ink"},
-                    {"starting", "teal"}};
+/* Each name is also the CSS class that colours the state. */
+static const char *const states[STATES] = {"leader",    "follower", "candidate", "contained",
+                                           "probation", "down",     "starting"};
 
 static enum state state_after(const struct rguard_trace_record *r, enum state before)
 {
@@ -376,13 +383,13 @@ static unsigned draw_states(const struct cv_timeline *k, unsigned node, struct c
         enum state next = state_after(&e->v[i], state);
         if (next != state) {
             double at = cv_ms(k->times.fault, e->v[i].ns);
-            cv_svg_bar(s, from, at, states[state].color, y, out);
+            cv_svg_bar(s, from, at, states[state], y, out);
             from = at;
             state = next;
             seen |= 1u << state;
         }
     }
-    cv_svg_bar(s, from, cv_ms(k->times.fault, k->end_ns), states[state].color, y, out);
+    cv_svg_bar(s, from, cv_ms(k->times.fault, k->end_ns), states[state], y, out);
     return seen;
 }
 
@@ -416,12 +423,13 @@ static void draw_lanes(const struct cv_timeline *k, struct cv_scale s, struct cv
     cv_text_add(out, "</svg>\n<p class='note'>");
     for (unsigned i = 0; i < STATES; i++) {
         if (seen >> i & 1) {
-            cv_text_add(out, "<span class='key %s'>%s</span> ", states[i].color, states[i].name);
+            cv_text_add(out, "<span class='key'><span class='swatch state %s'></span>%s</span> ",
+                        states[i], states[i]);
         }
     }
     double end = cv_ms(k->times.fault, k->end_ns);
     if (end < s.end) {
-        cv_text_add(out, "The load ended at %s ms.", cv_figure(end).text);
+        cv_text_add(out, "The run ended at %s ms.", cv_figure(end).text);
     }
     cv_text_add(out, "</p>\n");
 }
@@ -456,7 +464,7 @@ void cv_svg_lanes(const struct cv_report *r, const struct cv_row *row, struct cv
     const struct cv_times *m = &k->times;
     struct cv_scale s = cv_scale_of(r), near = cv_scale_for(cv_recovery_end_ms(m));
     draw_lanes(k, s, out);
-    cv_text_add(out, "<details><summary>Its events, in ms from the fault</summary>\n");
+    cv_text_add(out, "<details><summary>Events of this run, in ms after the fault</summary>\n");
     if (m->first_ack != 0 && near.end * MAGNIFY <= s.end) {
         cv_text_add(out, "<p><b>The first %g ms, magnified %.0f times</b></p>\n", near.end,
                     s.end / near.end);
@@ -477,30 +485,35 @@ void cv_svg_lanes(const struct cv_report *r, const struct cv_row *row, struct cv
 
 struct phase
 {
-    const char *name, *color;
+    const char *name;
     const struct cv_samples *ms;
 };
 
-/* @phases ends with a NULL name. */
-static void draw(struct cv_scale s, const char *what, const struct phase *phases,
-                 struct cv_text *out)
+/* Draws @phases, which end with a NULL name, as one bar. The bar has the row's colour, and each
+ * phase is paler than the one before it. */
+static void draw_phases(struct cv_scale s, const char *color, const char *what,
+                        const struct phase *phases, struct cv_text *out)
 {
     struct cv_text words = {0}, bars = {0};
-    double sum = 0;
+    double sum = 0, opacity = 1;
     for (const struct phase *p = phases; p->name != NULL; p++) {
         double ms = cv_summarise(p->ms).p50;
         if (isfinite(ms)) {
-            cv_text_add(&words, " <span class='key %s'>%s %s</span>", p->color, p->name,
-                        cv_figure(ms).text);
-            cv_svg_bar(s, sum, sum + ms, p->color, 0, &bars);
+            cv_text_add(&words,
+                        " <span class='key'><span class='swatch %s' style='opacity:%.2f'></span>%s "
+                        "%s</span>",
+                        color, opacity, p->name, cv_figure(ms).text);
+            cv_text_add(&bars, "<g opacity='%.2f'>", opacity);
+            cv_svg_bar(s, sum, sum + ms, color, 0, &bars);
+            cv_text_add(&bars, "</g>");
             sum += fmax(ms, 0);
+            opacity *= 0.65;
         }
     }
-    if (bars.data != NULL) {
+    if (sum > 0) {
         cv_text_add(out, "<p class='note'>%s, medians of all runs in ms:%s</p>\n", what,
                     words.data);
         cv_svg_open(10, what, out);
-        cv_svg_bar(s, 0, s.end, "track", 0, out);
         cv_text_add(out, "%s</svg>\n", bars.data);
     }
     cv_text_free(&words);
@@ -509,19 +522,18 @@ static void draw(struct cv_scale s, const char *what, const struct phase *phases
 
 void cv_svg_phases(const struct cv_report *r, const struct cv_row *row, struct cv_text *out)
 {
-    bool told = row->handover.n != 0 && row->handover.n >= row->election.n;
+    bool handed_over = row->handover.n != 0 && row->handover.n >= row->election.n;
     const struct phase writes[] = {
-        {"detect", "red", &row->detect},
-        {"contain", "yellow", &row->contain},
-        {told ? "hand over" : "election", "blue", told ? &row->handover : &row->election},
-        {"first write", "green", &row->first_ack},
+        {"detect", &row->detect},
+        {"contain", &row->contain},
+        {handed_over ? "hand over" : "election", handed_over ? &row->handover : &row->election},
+        {"first write", &row->first_ack},
         {0}};
-    const struct phase victim[] = {
-        {"detect", "red", &row->detect},        {"contain", "yellow", &row->contain},
-        {"verify log", "violet", &row->verify}, {"roll back", "pink", &row->rollback},
-        {"catch up", "teal", &row->rejoin},     {0}};
+    const struct phase victim[] = {{"detect", &row->detect},     {"contain", &row->contain},
+                                   {"verify log", &row->verify}, {"roll back", &row->rollback},
+                                   {"catch up", &row->rejoin},   {0}};
     if (row->role == CV_LEADER) {
-        draw(cv_scale_of(r), "Until the first write", writes, out);
+        draw_phases(cv_scale_of(r), cv_row_color(row), "Until the first write", writes, out);
     }
-    draw(cv_scale_of(r), "At the node that was hit", victim, out);
+    draw_phases(cv_scale_of(r), cv_row_color(row), "At the node that was hit", victim, out);
 }

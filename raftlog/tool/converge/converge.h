@@ -232,6 +232,7 @@ void cv_report_headline(const struct cv_report *r, struct cv_text *out);
 /* "12 runs", "3 to 5 runs": what a row has. */
 void cv_say_runs(const struct cv_report *r, struct cv_text *out);
 void cv_say_load(struct cv_text *out);
+const char *cv_problems_title(bool baselines);
 void cv_say_published(struct cv_text *out);
 
 /* ---- report.c, html.c, summary.c, overview.c: the files. There is a row, and each has a run. */

@@ -105,7 +105,7 @@ static void say_result(const struct cv_row *row, const struct cv_run *run, size_
         fprintf(stderr, ": not noticed");
     } else if (isfinite(run->write_recovery_ms)) {
         fprintf(stderr, ": writes back after %.1f ms%s", run->write_recovery_ms,
-                run->fast ? " by notice" : "");
+                run->fast ? " by handover" : "");
     } else {
         fprintf(stderr, ": no recovery");
     }

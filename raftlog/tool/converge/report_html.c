@@ -4,7 +4,9 @@
  * measured on. */
 #include <inttypes.h>
 #include <math.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 #include "charts.h"
 #include "load.h"
@@ -13,9 +15,9 @@
 
 static const char style[] =
     ":root{color-scheme:light dark;--bg:#ffffff;--fg:#1c2026;--dim:#59626d;--line:#dde1e6;"
-    "--good:#cfe9d6;--warn:#fbe3b3;--bad:#f6c1bd;--own:#1f6fd0;--grey:#c9d1db}\n"
+    "--good:#cfe9d6;--warn:#fbe3b3;--bad:#f6c1bd;--grey:#c9d1db}\n"
     "@media(prefers-color-scheme:dark){:root{--bg:#14171b;--fg:#e4e8ed;--dim:#a5afba;"
-    "--line:#2d333b;--good:#1d4a2f;--warn:#57431a;--bad:#632723;--own:#6cb0ff;"
+    "--line:#2d333b;--good:#1d4a2f;--warn:#57431a;--bad:#632723;"
     "--grey:#434c58}}\n"
     "body{background:var(--bg);color:var(--fg);font:15px/1.5 system-ui,'DejaVu Sans',sans-serif;"
     "max-width:760px;margin:20px auto;padding:0 16px;overflow-wrap:break-word}\n"
@@ -24,109 +26,191 @@ static const char style[] =
     "h3{font-size:14px;margin:20px 0 2px}p{margin:6px 0}ul{padding-left:18px}\n"
     ".note{color:var(--dim)}.note,summary,li,code,table{font-size:13px}summary{cursor:pointer}\n"
     "details[open]{border:1px solid var(--line);border-radius:6px;padding:8px}\n"
-    "table{border-collapse:collapse;width:100%}td,th{padding:3px;text-align:right}\n"
+    "table{border-collapse:collapse;width:100%}td,th{padding:3px 2px 3px 8px;text-align:right}\n"
     "td{border-top:1px solid var(--line)}tr>:first-child{text-align:left;padding-left:0}\n"
-    "th{font-weight:400;color:var(--dim)}th[colspan]{font-weight:700;color:inherit;"
+    "th{font-weight:400;color:var(--dim);vertical-align:bottom;line-height:1.2}"
+    "th[colspan]{font-weight:700;color:inherit;"
     "padding-top:10px}\n"
     ".bad{background:var(--bad)}.good{background:var(--good)}.warn{background:var(--warn)}\n"
     "svg{display:block;overflow:visible}path{fill:none;vector-effect:non-scaling-stroke}\n"
     "path.curve{stroke-width:2;stroke:currentColor;fill:none}\n"
     ".timeout{stroke:var(--dim);stroke-dasharray:3 3}.ack{stroke:#2fa36a;stroke-width:1.5}\n"
-    ".blue{--c:var(--own)}.grey{--c:var(--grey)}.ink{--c:var(--fg)}.red{--c:#dc4a52}"
-    ".yellow{--c:#dba514}.green{--c:#2fa36a}.violet{--c:#8a78e8}.pink{--c:#cc62b8}"
-    ".teal{--c:#22aab4}rect{fill:var(--c)}\n"
-    ".key{white-space:nowrap;margin-right:6px}.key:before{content:'';display:inline-block;"
-    "width:10px;height:10px;margin-right:4px;background:var(--c)}\n";
+    ".leader{--c:var(--fg)}.follower{--c:var(--grey)}.candidate{--c:#e3c218}"
+    ".contained{--c:#dc4a52}.probation{--c:#f3a9ad}.down{--c:#8c1c24}.starting{--c:#f0e2a0}\n"
+    ".leader,.follower,.candidate,.contained,.probation,.down,.starting{fill:var(--c)}\n"
+    ".scroll{overflow-x:auto}.grid{stroke:var(--line)}\n"
+    ".swatch{display:inline-block;width:10px;height:10px;margin-right:4px;"
+    "background:currentColor}\n"
+    ".key{white-space:nowrap;margin-right:6px}.key .state{background:var(--c)}\n";
 
 /* ---- tables: several narrow ones, with the figure that matters first ------------------------- */
 
-static void cell(struct cv_text *out, double ms)
+/* A column of a table. It is left out, with its note, if no row has a figure for it. */
+struct column
 {
-    cv_text_add(out, "<td>%s</td>", cv_figure(ms).text);
-}
+    const char *head;
+    /* Returns the row's figure, or "-" if it has none. */
+    struct cv_figure (*figure)(const struct cv_row *row);
+    /* This sentence below the table explains the column. It may be NULL. */
+    const char *note;
+};
 
-static void verdict_cells(const struct cv_row *row, struct cv_text *out)
-{
-    cv_text_add(out,
-                "<td class='%s'>%u/%zu</td><td>%s</td><td>%" PRIu64 " in %.1f s</td><td>%u</td>",
-                cv_row_grade(row), row->correct + row->quiet, row->n_runs, cv_lost_figure(row).text,
-                row->acked, row->load_s, row->redone);
-}
-
-static void recovery_cells(const struct cv_row *row, struct cv_text *out)
-{
-    struct cv_summary w = cv_summarise(&row->write_recovery);
-    cell(out, w.p50);
-    cell(out, w.p95);
-    cell(out, w.p99);
-    cell(out, w.max);
-    cell(out, cv_summarise(&row->longest_gap).max);
-}
-
-static void convergence_cells(const struct cv_row *row, struct cv_text *out)
-{
-    struct cv_summary c = cv_summarise(&row->convergence);
-    cell(out, c.p50);
-    cell(out, c.max);
-    cell(out, cv_summarise(&row->level).p50);
-    cell(out, round(cv_summarise(&row->fall).p50));
-    if (row->role == CV_LEADER) {
-        cv_text_add(out, "<td>%u/%zu</td>", row->fast, row->n_runs);
-    } else {
-        cv_text_add(out, "<td>-</td>"); /* nothing was handed over */
-    }
-}
-
+/* A table with a line for each row of the report. Its columns end with a NULL head. */
 struct table
 {
-    const char *title, *heads[7], *note;
-    void (*cells)(const struct cv_row *row, struct cv_text *out);
+    const char *title, *note;
+    struct column columns[6];
 };
+
+static struct cv_figure share_of_runs(const struct cv_row *row, unsigned n)
+{
+    struct cv_figure f;
+    snprintf(f.text, sizeof f.text, "%u/%u", n, (unsigned)row->n_runs);
+    return f;
+}
+
+static struct cv_figure correct_runs(const struct cv_row *row)
+{
+    return share_of_runs(row, row->correct + row->quiet);
+}
+
+static struct cv_figure fast_runs(const struct cv_row *row)
+{
+    return row->role == CV_LEADER ? share_of_runs(row, row->fast) : cv_figure((double)NAN);
+}
+
+static struct cv_figure throughput_fall(const struct cv_row *row)
+{
+    return cv_figure(round(cv_summarise(&row->fall).p50));
+}
+
+/* Catching up differs from convergence only if the fault lasts, so only then is it shown. */
+static struct cv_figure catch_up_median(const struct cv_row *row)
+{
+    const double ms = cv_summarise(&row->level).p50;
+    return cv_figure(ms < cv_summarise(&row->convergence).p50 ? ms : (double)NAN);
+}
+
+/* Defines a column's function that returns one @quantile of a row's @samples. */
+#define QUANTILE(name, samples, quantile)                       \
+    static struct cv_figure name(const struct cv_row *row)      \
+    {                                                           \
+        return cv_figure(cv_summarise(&row->samples).quantile); \
+    }
+QUANTILE(recovery_median, write_recovery, p50)
+QUANTILE(recovery_p95, write_recovery, p95)
+QUANTILE(recovery_p99, write_recovery, p99)
+QUANTILE(recovery_max, write_recovery, max)
+QUANTILE(gap_max, longest_gap, max)
+QUANTILE(convergence_median, convergence, p50)
+QUANTILE(convergence_max, convergence, max)
 
 static const struct table verdicts = {
     "Was anything lost?",
-    {"correct", "lost", "acked", "redone"},
-    "Correct: writes went on, none that was acknowledged (acked) is lost, no read was stale, and "
-    "the replicas agree; or a poisoned entry has stopped them quietly. Redone: runs in which the "
-    "fault missed.",
-    verdict_cells};
+    "A run is correct if writes went on, no acknowledged write is lost, no read was stale and the "
+    "replicas agree. After a poisoned entry they have to stop quietly instead.",
+    {{"correct runs", correct_runs, NULL}, {"acknowledged writes lost", cv_lost_figure, NULL}}};
 
 static const struct table recovery = {
-    "Write recovery, ms",
-    {"median", "p95", "p99", "max", "gap"},
-    "From the fault to the first write that was sent after it and acknowledged; in a newer term, "
-    "if the leader was hit. p99 is given from 1000 runs on. Gap: the longest time without any "
-    "acknowledged write, from the fault to the end of the load.",
-    recovery_cells};
+    "Until writes resume, in ms",
+    "Lower is better. The time runs from the fault until a write that was sent after it is "
+    "acknowledged, by a new leader if the old one had to go.",
+    {{"median", recovery_median, NULL},
+     {"p95", recovery_p95, NULL},
+     {"p99", recovery_p99, "p99 is given from 1000 runs on."},
+     {"max", recovery_max, NULL},
+     {"longest pause", gap_max,
+      "A pause is a time without any acknowledged write, between the fault and the end of the "
+      "load."}}};
 
 static const struct table convergence = {
-    "Convergence, ms",
-    {"median", "max", "level", "fall %", "fast"},
-    "From the fault until all replicas hold the same content at the same index. Level: the "
-    "median from the end of a cause that lasts. Fall: of throughput in that time. Fast: runs in "
-    "which the leader handed over, and writes were back before any election timeout could end.",
-    convergence_cells};
+    "Until all replicas agree, in ms",
+    "Lower is better. The time runs from the fault until all replicas hold the same content at the "
+    "same index.",
+    {{"median", convergence_median, NULL},
+     {"max", convergence_max, NULL},
+     {"catch up", catch_up_median,
+      "Catch up is the median from the end of a fault that lasts, such as a partition."},
+     {"fall %", throughput_fall, "Fall is the throughput that was lost while catching up."}}};
+
+static const struct table handovers = {
+    "Did the leader hand over?",
+    "In these runs the failing leader sent a handover message, and writes resumed before any "
+    "election timeout could expire.",
+    {{"runs with a fast handover", fast_runs, NULL}}};
+
+static bool has_figures(const struct cv_report *r, const struct column *c)
+{
+    for (size_t i = 0; i < r->n_rows; i++) {
+        if (strcmp(c->figure(&r->rows[i]).text, "-") != 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void table_line(const struct cv_row *row, const struct column *columns, size_t n,
+                       struct cv_text *out)
+{
+    cv_text_add(out, "<tr><td>%s</td>", cv_row_words(row));
+    for (const struct column *c = columns; c < columns + n; c++) {
+        if (c->figure == correct_runs) {
+            cv_text_add(out, "<td class='%s'>%s</td>", cv_row_grade(row), c->figure(row).text);
+        } else {
+            cv_text_add(out, "<td>%s</td>", c->figure(row).text);
+        }
+    }
+    cv_text_add(out, "</tr>\n");
+}
 
 static void table(const struct cv_report *r, const struct table *t, struct cv_text *out)
 {
-    size_t columns = 0;
-    cv_text_add(out, "<h2>%s</h2>\n<table><tr><th></th><th>engine</th>", t->title);
-    while (t->heads[columns] != NULL) {
-        cv_text_add(out, "<th>%s</th>", t->heads[columns++]);
+    struct column shown[sizeof t->columns / sizeof *t->columns];
+    size_t n = 0;
+    for (const struct column *c = t->columns; c->head != NULL; c++) {
+        if (has_figures(r, c)) {
+            shown[n++] = *c;
+        }
+    }
+    if (n == 0) {
+        return;
+    }
+    cv_text_add(out, "<h2>%s</h2>\n<div class='scroll'><table><tr><th></th>", t->title);
+    for (size_t k = 0; k < n; k++) {
+        cv_text_add(out, "<th>%s</th>", shown[k].head);
     }
     cv_text_add(out, "</tr>\n");
     for (size_t i = 0; i < r->n_rows; i++) {
         if (cv_begins_case(r, i)) {
-            cv_text_add(out, "<tr><th colspan='%zu'>", columns + 2);
+            cv_text_add(out, "<tr><th colspan='%zu'>", n + 1);
             cv_say_case(&r->rows[i], out);
             cv_text_add(out, "</th></tr>\n");
         }
-        cv_text_add(out, "<tr><td>%s</td><td>%s</td>", cv_system_name(r->rows[i].system),
-                    cv_engine_name(r->rows[i].engine));
-        t->cells(&r->rows[i], out);
-        cv_text_add(out, "</tr>\n");
+        table_line(&r->rows[i], shown, n, out);
     }
-    cv_text_add(out, "</table>\n<p class='note'>%s</p>\n", t->note);
+    cv_text_add(out, "</table></div>\n<p class='note'>%s", t->note);
+    for (size_t k = 0; k < n; k++) {
+        cv_text_add(out, shown[k].note != NULL ? " %s" : "", shown[k].note);
+    }
+    cv_text_add(out, "</p>\n");
+}
+
+/* Says how many writes were checked. The page gives only the sum: side by side, the counts of two
+ * rows would be taken for their throughput. */
+static void load_note(const struct cv_report *r, struct cv_text *out)
+{
+    uint64_t acked = 0;
+    unsigned redone = 0;
+    for (size_t i = 0; i < r->n_rows; i++) {
+        acked += r->rows[i].acked;
+        redone += r->rows[i].redone;
+    }
+    cv_text_add(out, "<p class='note'>All runs together acknowledged %" PRIu64 " writes. ", acked);
+    cv_say_load(out);
+    if (redone != 0) {
+        cv_text_add(out, " Runs repeated because the fault missed its target: %u.", redone);
+    }
+    cv_text_add(out, "</p>\n");
 }
 
 /* ---- the page -------------------------------------------------------------------------------- */
@@ -139,15 +223,28 @@ static void result(const struct cv_report *r, struct cv_text *out)
     cv_say_totals(r, out);
     cv_text_add(out, "</p>\n<h2>Time until clients could write again</h2>\n");
     if (r->n_rows > FEW_ROWS) {
+        cv_text_add(
+            out,
+            "<p class='note'>Lower is better. The colour tells whether the runs were correct, "
+            "not how fast they were. Green: all were. Yellow: the fault went unnoticed, or a node "
+            "or the writes "
+            "did not recover. Red: a run was unsafe, as when it lost a write or the replicas "
+            "differ. "
+            "In the pictures below each fault has its own scale.</p>\n<div class='scroll'>");
         cv_overview_html(r, out);
-        cv_text_add(out,
-                    "<p class='note'>Unhealed: in some run a node did not come back, or writes did "
-                    "not. In the pictures below each fault has its own scale.</p>\n");
+        cv_text_add(out, "</div>\n");
     } else {
+        cv_text_add(
+            out,
+            "<p class='note'><b>Shorter is better.</b> The bar is the median, and the line ends at "
+            "the slowest run. The pictures below have the same scale.</p>\n");
         cv_svg_summary(r, out);
-        cv_text_add(out,
-                    "<p class='note'>Bar: the median. Line: the slowest run. The pictures below "
-                    "have the same scale.</p>\n");
+    }
+    if (r->options->engines[CV_LMDB]) {
+        cv_text_add(
+            out,
+            "<p class='note'>With lmdb the key-value store keeps its state on disk, in LMDB. "
+            "Otherwise it keeps it in memory, in an arena.</p>\n");
     }
     if (r->options->baseline_etcd) {
         cv_text_add(out,
@@ -163,20 +260,23 @@ static void result(const struct cv_report *r, struct cv_text *out)
     }
 }
 
-static void problems(const struct cv_report *r, struct cv_text *out)
+/* Lists the failed runs of the baselines, or else those of raftguard, under a heading that says whose
+ * they are. */
+static void problems(const struct cv_report *r, bool baselines, struct cv_text *out)
 {
     bool any = false;
     for (size_t i = 0; i < r->n_rows; i++) {
         const struct cv_row *row = &r->rows[i];
         for (size_t k = 0; k < row->n_runs; k++) {
             const struct cv_run *run = &row->runs[k];
-            if (cv_as_required(run) || !cv_row_lists(row, k)) {
+            if ((row->system != CV_RAFTGUARD) != baselines || cv_as_required(run) ||
+                !cv_row_lists(row, k)) {
                 continue;
             }
-            cv_text_add(out, any ? "" : "<h2>Runs that were not correct</h2><ul>\n");
+            cv_text_add(out, any ? "" : "<h2>%s</h2><ul>\n", cv_problems_title(baselines));
             any = true;
-            cv_text_add(out, "<li>run %u, %s %s/%s: <b>%s</b>", run->number, cv_row_words(row),
-                        cv_role_name(row->role), row->fault->name,
+            cv_text_add(out, "<li><b>%s</b>, %s at the %s, run %u: <b>%s</b>", cv_row_words(row),
+                        row->fault->name, cv_role_name(row->role), run->number,
                         cv_verdict_name(run->judgement.verdict));
             for (unsigned n = 0; n < run->judgement.n_reasons; n++) {
                 cv_text_add(out, "<br>");
@@ -207,11 +307,13 @@ static void cases(const struct cv_report *r, struct cv_text *out)
             cv_text_add(out, "</h2>\n<p><code>%s</code>: %s.</p>\n", row->fault->name,
                         row->fault->description);
             cv_svg_cdf(r, i, out);
-            cv_text_add(out,
-                        "<p class='note'>A curve rises a step for each run whose writes are back. "
-                        "%s election timeout: %u ms.</p>\n",
-                        cv_election_ms(r, row) <= cv_scale_of(r).end ? "Dashed, the" : "The",
-                        cv_election_ms(r, row));
+            cv_text_add(
+                out,
+                "<p class='note'>Further left is better: a curve rises by a step for each run "
+                "whose writes have resumed. "
+                "%s election timeout: %u ms.</p>\n",
+                cv_election_ms(r, row) <= cv_scale_of(r).end ? "The dashed line is the" : "The",
+                cv_election_ms(r, row));
         }
         if (row->system == CV_ETCD) {
             continue; /* it leaves no trace to draw */
@@ -243,7 +345,7 @@ static void circumstances(const struct cv_report *r, struct cv_text *out)
                 m->fs, m->load1, r->commit, cv_quantile(f, m->fsync_us.n, 0.5),
                 cv_quantile(f, m->fsync_us.n, 0.99), cv_quantile(t, m->rtt_us.n, 0.5),
                 cv_quantile(t, m->rtt_us.n, 0.99), o->nodes, o->engine, o->election_ms,
-                o->heartbeat_ms, o->timeout_handover ? "timeout" : "notice", CV_RATE_PER_NODE);
+                o->heartbeat_ms, o->timeout_handover ? "timeout" : "message", CV_RATE_PER_NODE);
     cv_text_add(out, "<p>Replay: <code>");
     cv_text_html(out, o->command);
     cv_text_add(out, "</code></p>\n");
@@ -260,12 +362,12 @@ void cv_report_html(const struct cv_report *r, struct cv_text *out)
     cv_text_add(out, "</title><style>\n%s%s</style></head><body>\n", style, cv_svg_style);
     result(r, out);
     table(r, &verdicts, out);
-    cv_text_add(out, "<p class='note'>");
-    cv_say_load(out);
-    cv_text_add(out, "</p>\n");
+    load_note(r, out);
+    problems(r, false, out);
+    problems(r, true, out);
     table(r, &recovery, out);
     table(r, &convergence, out);
-    problems(r, out);
+    table(r, &handovers, out);
     for (struct cv_report part = *r; part.rows < r->rows + r->n_rows; part.rows += part.n_rows) {
         part.n_rows =
             r->n_rows > FEW_ROWS ? cv_case_rows(r, (size_t)(part.rows - r->rows)) : r->n_rows;

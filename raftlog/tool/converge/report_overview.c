@@ -58,7 +58,7 @@ static const char *trouble(const struct cv_row *row, unsigned *runs)
         return "unsafe";
     }
     if ((*runs = row->unavailable - row->quiet) != 0) {
-        return "unhealed";
+        return "unrecovered";
     }
     return (*runs = row->unnoticed) != 0 ? "unnoticed" : NULL;
 }
@@ -84,6 +84,13 @@ void cv_overview_html(const struct cv_report *r, struct cv_text *out)
     cv_text_add(out, "</table>\n");
 }
 
+/* The fall of throughput is shown where a follower repairs files that were damaged at rest. */
+static bool shows_fall(const struct cv_row *row)
+{
+    return row->fault->fault_class == CV_FAULT_DISK && row->fault->failpoint == NULL &&
+           row->role == CV_FOLLOWER && row->fall.n != 0;
+}
+
 static void markdown_cell(const struct cv_row *row, struct cv_text *out)
 {
     unsigned runs;
@@ -98,10 +105,9 @@ static void markdown_cell(const struct cv_row *row, struct cv_text *out)
     }
     double noticed = cv_summarise(&row->after_notice).p50;
     if (noticed < w.p50 / 4) {
-        cv_text_add(out, ", %s after the notice", cv_figure(noticed).text);
+        cv_text_add(out, ", %s after the handover message", cv_figure(noticed).text);
     }
-    if (row->fault->fault_class == CV_FAULT_DISK && row->fault->failpoint == NULL &&
-        row->role == CV_FOLLOWER && row->fall.n != 0) {
+    if (shows_fall(row)) {
         cv_text_add(out, ", %.0f %%", cv_summarise(&row->fall).p50);
     }
     if (word != NULL) {
@@ -122,15 +128,24 @@ void cv_report_markdown(const struct cv_report *r, struct cv_text *out)
     heads(r, "---|", out);
     cv_text_add(out, "\n");
     lines(r, &markdown, out);
-    cv_text_add(out,
-                "\nMilliseconds until writes are back: median / worst, or p99 from %u runs on. In "
-                "brackets the median\n"
-                "until all replicas are level, from the end of the cause; a percentage is the fall "
-                "of throughput meanwhile.\nEach row has ",
-                CV_P99_SAMPLES);
+    cv_text_add(
+        out,
+        "\nEach cell gives the milliseconds from the fault until writes resume: median / worst, or "
+        "median / p99 from %u runs on.\n"
+        "In brackets is the median from the end of the fault until all replicas have caught up.\n",
+        CV_P99_SAMPLES);
+    for (size_t i = 0; i < r->n_rows; i++) {
+        if (shows_fall(&r->rows[i])) {
+            cv_text_add(out, "A percentage is the fall of throughput while they catch up.\n");
+            break;
+        }
+    }
+    cv_text_add(out, "Each row has ");
     cv_say_runs(r, out);
-    cv_text_add(out, ", at timeouts of %u/%u ms and a load average of %.1f.\n",
-                r->options->election_ms, r->options->heartbeat_ms, r->machine->load1);
+    cv_text_add(
+        out,
+        ", with an election timeout of %u ms, a heartbeat of %u ms and a load average of %.1f.\n",
+        r->options->election_ms, r->options->heartbeat_ms, r->machine->load1);
     cv_say_totals(r, out);
     cv_text_add(out, "\n");
 }

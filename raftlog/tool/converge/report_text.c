@@ -56,7 +56,7 @@ static bool say_cost(const struct cv_row *row, bool again, struct cv_text *out)
         return false;
     }
     if (row->quiet == row->n_runs) {
-        cv_text_add(out, "whoever met it stopped quietly");
+        cv_text_add(out, "each replica that met it stopped quietly");
         return false;
     }
     if (w.n == 0) {
@@ -153,6 +153,12 @@ void cv_say_load(struct cv_text *out)
                 "soon after recovery, so a slower recovery counts\nmore writes. "
                 "Lost is \"?\" where they could not be read back.",
                 CV_RATE_PER_NODE);
+}
+
+const char *cv_problems_title(bool baselines)
+{
+    return baselines ? "Without raftguard: baseline runs that failed"
+                     : "With raftguard: runs that FAILED";
 }
 
 void cv_say_published(struct cv_text *out)
@@ -268,17 +274,18 @@ static void text_phases(const struct cv_report *r, struct cv_text *out)
     }
 }
 
-static void text_problems(const struct cv_report *r, struct cv_text *out)
+static void text_problems(const struct cv_report *r, bool baselines, struct cv_text *out)
 {
     bool any = false;
     for (size_t i = 0; i < r->n_rows; i++) {
         const struct cv_row *row = &r->rows[i];
         for (size_t k = 0; k < row->n_runs; k++) {
             const struct cv_run *run = &row->runs[k];
-            if (cv_as_required(run) || !cv_row_lists(row, k)) {
+            if ((row->system != CV_RAFTGUARD) != baselines || cv_as_required(run) ||
+                !cv_row_lists(row, k)) {
                 continue;
             }
-            cv_text_add(out, any ? "" : "\nruns that were not correct\n");
+            cv_text_add(out, any ? "" : "\n%s\n", cv_problems_title(baselines));
             any = true;
             cv_text_add(out, "run %u, %s %s/%s: %s\n", run->number, cv_row_words(row),
                         cv_role_name(row->role), row->fault->name,
@@ -306,22 +313,25 @@ void cv_report_text(const struct cv_report *r, struct cv_text *out)
     cv_report_headline(r, out);
     cv_text_add(out, "\n\n");
     text_table(r, out);
-    cv_text_add(out,
-                "\nwrite recovery: from the fault to the first write that was sent after it and "
-                "acknowledged, for leader faults in a newer term.\nconvergence: from the fault "
-                "until all replicas hold one content digest at one index. fast: won by notice, "
-                "before any election timeout could end. gap: longest time without any "
-                "acknowledged write, from the fault to the end of the load.\n");
+    cv_text_add(
+        out,
+        "\nwrite recovery: from the fault to the first write that was sent after it and "
+        "acknowledged, for leader faults in a newer term.\nconvergence: from the fault "
+        "until all replicas hold one content digest at one index. fast: won by a handover message, "
+        "before any election timeout could end. gap: longest time without any "
+        "acknowledged write, from the fault to the end of the load. level: from the end of the "
+        "fault until all replicas have caught up.\n");
     cv_say_load(out);
     cv_text_add(out, "\n");
     text_phases(r, out);
-    text_problems(r, out);
+    text_problems(r, false, out);
+    text_problems(r, true, out);
     cv_text_add(
         out,
         "\n%u nodes, engine: %s, election %u ms, heartbeat %u ms, handover by %s, %u writes/s "
         "offered to each node\n",
         o->nodes, o->engine, o->election_ms, o->heartbeat_ms,
-        o->timeout_handover ? "timeout" : "notice", CV_RATE_PER_NODE);
+        o->timeout_handover ? "timeout" : "message", CV_RATE_PER_NODE);
     cv_text_add(out, "%s, %u cpus, Linux %s, %s, load %.2f; commit %s\n", m->cpu, m->cpus,
                 m->kernel, m->fs, m->load1, r->commit);
     cv_text_add(

@@ -12,6 +12,8 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "guard/support/json.h"
+
 void *cv_grow(void *p, size_t bytes)
 {
     void *q = realloc(p, bytes);
@@ -110,20 +112,14 @@ void cv_text_html(struct cv_text *t, const char *s)
 
 /* ---- JSON ------------------------------------------------------------------------------------ */
 
+static void append(void *text, const char *bytes, size_t len)
+{
+    cv_text_add(text, "%.*s", (int)len, bytes);
+}
+
 static void quoted(struct cv_text *t, const char *s)
 {
-    cv_text_add(t, "\"");
-    for (; *s != '\0'; s++) {
-        unsigned char c = (unsigned char)*s;
-        if (c == '"' || c == '\\') {
-            cv_text_add(t, "\\%c", c);
-        } else if (c < 0x20) {
-            cv_text_add(t, "\\u%04x", c);
-        } else {
-            cv_text_add(t, "%c", c);
-        }
-    }
-    cv_text_add(t, "\"");
+    rguard__json_string(s, SIZE_MAX, append, t);
 }
 
 /* Comma, line break, indentation and key: everything that stands before a value. Objects break
