@@ -7,152 +7,189 @@
 #include <stdint.h>
 #include <sys/uio.h>
 
-/* The seam between raftlog and the world: frames, notices, timers, clocks, readiness of the log's
- * descriptor and background work. Not installed. channel_uv.c is libuv on real sockets; a simulator
- * supplies another one. Everything runs on one thread.
+/* The channel is the interface between raftlog and the operating system. It carries frames and
+ * handover messages, and provides timers, the clock, polling of the log's descriptor and background
+ * work. net/transport.c implements it with libuv on real sockets; a multi-Raft host and the
+ * simulator have their own implementations. Everything runs on one thread. This header is not
+ * installed.
  *
- * Delivery: frames of one peer arrive in order or not at all, each at most once per connection, and
- * only after their checksum has been verified; notices arrive any number of times in any order. */
+ * The frames of one peer arrive in order or not at all, each at most once per connection, and only
+ * after their checksum has been verified. Handover messages are datagrams, which may arrive any
+ * number of times and in any order. */
 
+/* A channel connects to at most so many peers. */
 #define RGUARD_CHANNEL_MAX_PEERS 16
-#define RGUARD_ENQUIRY_BYTES     8192u /* at most, and so has its answer */
-#define RGUARD_NOTICE_HEAD       40u   /* the bytes of a notice that its code is about */
-#define RGUARD_NOTICE_CODE       40u
+/* A membership query or its reply has at most so many bytes. */
+#define RGUARD_ENQUIRY_BYTES 8192u
+/* The head of a handover message has so many bytes. Its MAC covers only the head. */
+#define RGUARD_NOTICE_HEAD 40u
+/* The MAC of a handover message has so many bytes, its serial number included. */
+#define RGUARD_NOTICE_CODE 40u
 
-/* Timers are numbered, one-shot and restartable; each has one meaning. */
+/* These are the channel's timers. Each fires once after it is started, and can be restarted. */
 enum rguard_timer {
-    RGUARD_TIMER_TICK,     /* libraft's tick, every heartbeat */
-    RGUARD_TIMER_WAL,      /* rguard_wal_timeout_ms() */
-    RGUARD_TIMER_HANDOVER, /* rank k waits k steps; a close waits for its successor */
-    RGUARD_TIMER_PROBE,    /* digests are asked for again */
-    RGUARD_TIMER_SOON,     /* as soon as the present callback has returned to the loop */
+    RGUARD_TIMER_TICK, /* This timer drives libraft's tick, once per heartbeat. */
+    RGUARD_TIMER_WAL,  /* This timer fires after rguard_wal_timeout_ms(). */
+    /* This timer delays a follower's campaign by its rank, and limits how long a closing leader
+     * waits for its successor. */
+    RGUARD_TIMER_HANDOVER,
+    RGUARD_TIMER_PROBE, /* This timer repeats the digest queries. */
+    RGUARD_TIMER_SOON,  /* This timer fires once the present callback has returned. */
     RGUARD_TIMER_COUNT
 };
 
+/* The callbacks by which a channel reports to its owner. Each gets `user` as its first argument. */
 struct rguard_channel_events
 {
     void *user;
-    /* @body is valid during the call. */
+    /* Delivers a frame from @peer. @body is valid only during the call. */
     void (*frame)(void *user, uint64_t peer, uint16_t type, const uint8_t *body, size_t len);
+    /* Delivers a datagram that may be a handover message. It has not been verified. */
     void (*notice)(void *user, const uint8_t *bytes, size_t len);
-    /* What notice_fd() and notice_code() have given holds no longer. Also from within peer() and
-     * forget(). May be NULL. */
+    /* Reports that earlier results of handover_fd() and handover_mac() are no longer valid. It may
+     * run inside peer() and forget(). May be NULL. */
     void (*notice_stale)(void *user);
-    /* A node that is no peer wants to talk; it is refused. May be NULL. */
+    /* Reports that node @id, which is not a peer, has connected and is being refused. May
+     * be NULL. */
     void (*stranger)(void *user, uint64_t id);
-    /* Shows a frame of such a node, beginning with its HELLO. If this returns true, the refusal
-     * waits for the next frame, which is shown as well. May be NULL. */
+    /* Shows a frame of a node that is not a peer, beginning with its HELLO. If this returns true,
+     * the refusal waits for the next frame, which is shown as well. May be NULL. */
     bool (*overhear)(void *user, uint64_t id, uint16_t type, const uint8_t *body, size_t len);
-    /* A connection in the sending direction came up or went down. */
+    /* Reports that the outgoing connection to @peer has come up or gone down. */
     void (*link)(void *user, uint64_t peer, bool up);
+    /* Reports that the timer @which has fired. */
     void (*timer)(void *user, enum rguard_timer which);
-    void (*readable)(void *user); /* the descriptor given to watch() */
-    /* Node @from, peer or not, has called enquire(). Returns the length of @answer; 0: none. May be
-     * NULL. */
+    /* Reports that the descriptor given to watch() is readable. */
+    void (*readable)(void *user);
+    /* Delivers a query from node @from, which need not be a peer. The callback writes at most
+     * RGUARD_QUERY_BYTES to @answer and returns their number, or 0 for no reply. May be NULL. */
     size_t (*enquiry)(void *user, uint64_t from, const uint8_t *body, size_t len, uint8_t *answer);
+    /* Delivers the reply of node @from to a query that this node has sent. */
     void (*answer)(void *user, uint64_t from, const uint8_t *body, size_t len);
+    /* Passes on a line for the program's log, at an RGUARD_LOG_ level. */
     void (*log)(void *user, int level, const char *line);
-    /* Only on a host. The process of @peer has said that it ends. */
+    /* Reports that the process of @peer has said that it is ending. Only a multi-Raft host calls
+     * it. */
     void (*gone)(void *user, uint64_t peer);
-    /* Only on a host. The leader, if there is nothing to do but heartbeats; else 0. */
+    /* Asks whether the group can quiesce. The callback returns the leader's id if there is nothing
+     * to do but heartbeats, and else 0. Only a multi-Raft host calls it. */
     uint64_t (*calm)(void *user);
 };
 
-typedef void (*rguard_channel_sent)(void *user, int status); /* 0 or a negative error */
+/* Reports the end of a send. @status is 0 or a negative error. */
+typedef void (*rguard_channel_sent)(void *user, int status);
 
 struct rguard_channel;
 
+/* The operations that every implementation of a channel provides. */
 struct rguard_channel_ops
 {
-    /* Starts to listen and to connect to the peers. */
+    /* Starts the channel, which then connects to its peers. */
     int (*start)(struct rguard_channel *c);
-    /* Adds or updates a peer; connecting is the channel's business. */
+    /* Adds peer @id, or changes its address. The channel connects and reconnects by itself. */
     int (*peer)(struct rguard_channel *c, uint64_t id, const char *address);
-    /* @id is a peer no more: its connections end, without a link event, and its place is free. */
+    /* Removes peer @id and frees its slot. Its connections end without a link event. */
     void (*forget)(struct rguard_channel *c, uint64_t id);
-    /* Would peer() take @address? 0, -EINVAL, RGUARD_EREFUSED. A name is not looked up. */
+    /* Returns 0 if peer() would accept @address, -EINVAL if it is malformed, and RGUARD_EREFUSED if
+     * it would need TLS. A host name is not looked up. */
     int (*check)(struct rguard_channel *c, const char *address);
-    /* One question to whoever listens at @address, on a connection of its own that is authenticated
-     * like any other. There may be no answer. While one to that address is open, the next is
-     * dropped. */
+    /* Sends one query to whoever listens at @address, on a connection of its own that is
+     * authenticated like any other. There may be no reply. While a query to that address is open,
+     * further ones are dropped. */
     void (*enquire)(struct rguard_channel *c, const char *address, const void *body, size_t len);
-    /* Copies the frame and returns; @sent runs later, from the loop. -ENOTCONN, RGUARD_EBUSY,
-     * RGUARD_ETOOBIG: @sent does not run. */
+    /* Queues a copy of a frame for @peer; @sent runs later, from the loop. After an error such as
+     * -ENOTCONN, RGUARD_EBUSY or RGUARD_ETOOBIG, @sent does not run. */
     int (*send)(struct rguard_channel *c, uint64_t peer, uint16_t type, const struct iovec *iov,
                 int n, rguard_channel_sent sent, void *user);
-    /* This node is of cluster @id. So is @peer (0: nobody yet): frames to it name the cluster, as
-     * long as the present connection lives. */
+    /* Sets this node's cluster @id. Unless @peer is 0, that peer is known to have the same id, so
+     * the checksums of frames to it include the id for as long as the present connection lives. */
     void (*cluster)(struct rguard_channel *c, uint64_t id, uint64_t peer);
-    /* Boot nonce that @peer announced on its present connection, 0 when there is none. */
+    /* Returns the boot nonce that @peer sent on its present connection, or 0 if it has none. */
     uint64_t (*nonce)(struct rguard_channel *c, uint64_t peer);
-    /* True if something at the address of @peer has accepted the present or the latest connection,
-     * whatever became of the handshake. May be NULL. */
+    /* Tells whether something at the address of @peer has accepted the present or the latest TCP
+     * connection, whatever became of the TLS handshake. May be NULL. */
     bool (*accepts)(struct rguard_channel *c, uint64_t peer);
-    /* The application address that @peer announced, NULL when not known. */
+    /* Returns the address that @peer has announced for its clients, or NULL if none is known. */
     const char *(*announced)(struct rguard_channel *c, uint64_t peer);
+    /* Returns how many peers are connected in both directions. */
     unsigned (*connected)(struct rguard_channel *c);
-    /* To the farthest peer that is connected. May be NULL. */
+    /* Returns the round-trip time to the farthest connected peer. May be NULL. */
     unsigned (*round_trip_ms)(struct rguard_channel *c);
+    /* Returns how many frames, datagrams and connections the channel has rejected. */
     uint64_t (*bad_frames)(struct rguard_channel *c);
-    /* A connected datagram descriptor for send(2) from a signal handler, -1 when there is none. */
+    /* Returns a datagram socket that is connected to @peer, so that a signal handler can send(2) a
+     * handover message on it, or -1 if there is none. */
     int (*notice_fd)(struct rguard_channel *c, uint64_t peer);
-    /* On a host instead of that, and not from a signal handler: the notice goes as a frame does. */
+    /* Sends a handover message to @peer the way a frame is sent. A multi-Raft host provides this
+     * instead of a socket. It is not async-signal-safe. */
     int (*notice)(struct rguard_channel *c, uint64_t peer, void *bytes, size_t len);
-    /* The next three are NULL in a channel that knows no TLS.
-     * The @code with which @peer takes one notice that begins with @head. Returns its length: 0 in
-     * plain text. */
+    /* Computes the MAC with which @peer accepts one handover message that begins with @head.
+     * Returns the MAC's length, which is 0 without TLS. This operation and the next two are NULL in
+     * a channel that does not support TLS. */
     size_t (*notice_code)(struct rguard_channel *c, uint64_t peer, const uint8_t *head,
                           uint8_t *code);
-    /* Is it from that boot of @peer, whose connection may have ended since? True only once for a
-     * @code (NULL: it has none). */
+    /* Tells whether a handover message comes from the boot @nonce of @peer, even if the connection
+     * has ended since. Each MAC is accepted only once. Pass NULL for a message that has none. */
     bool (*notice_is_from)(struct rguard_channel *c, uint64_t peer, uint64_t nonce,
                            const uint8_t *head, const uint8_t *code);
-    /* See rguard_replica_reload_keys(). */
+    /* Reads the key or the certificates again; see rguard_replica_reload_keys(). */
     int (*reload_keys)(struct rguard_channel *c, char *errmsg, size_t cap);
+    /* Starts or restarts the timer @which, so that it fires in @ms. */
     void (*arm)(struct rguard_channel *c, enum rguard_timer which, uint64_t ms);
+    /* Stops the timer @which, if it is running. */
     void (*disarm)(struct rguard_channel *c, enum rguard_timer which);
+    /* Returns the time of a monotonic clock. */
     uint64_t (*now_ms)(struct rguard_channel *c);
+    /* Returns a pseudo-random number, which is not fit for keys. */
     uint32_t (*random)(struct rguard_channel *c);
+    /* Starts to poll @fd for the readable event. Call it at most once; a negative @fd
+     * is ignored. */
     int (*watch)(struct rguard_channel *c, int fd);
-    /* @work on another thread, then @done on this one. */
+    /* Runs @work on another thread, and then @done on this one. */
     int (*work)(struct rguard_channel *c, void (*work)(void *user), void (*done)(void *user),
                 void *user);
-    /* Ends everything: pending sends report an error, no event follows; @closed runs from the loop
-     * when all work is done and every handle is gone, and the channel with it. */
+    /* Closes the channel. Pending sends report an error, and no further event is raised. @closed
+     * runs from the loop once all background work is done and the channel has been freed. */
     void (*close)(struct rguard_channel *c, void (*closed)(void *user), void *user);
 };
 
+/* Every implementation of a channel begins with this struct. */
 struct rguard_channel
 {
     const struct rguard_channel_ops *ops;
 };
 
-/* Either @key, or the other three, or none. */
+/* The paths of the files for TLS. Set either `key`, a cluster key, or the other three, or none. */
 struct rguard_tls_files
 {
     const char *key, *cert, *cert_key, *ca;
 };
 
+/* The settings with which a channel is opened. */
 struct rguard_channel_config
 {
-    uint64_t id;          /* own */
-    uint64_t nonce;       /* of this boot */
-    const char *address;  /* own "host:port" */
-    const char *announce; /* NULL or what peers are told */
-    size_t max_frame;     /* largest body accepted or sent, snapshots excepted */
+    uint64_t id;          /* This is the node's own id. */
+    uint64_t nonce;       /* This random number identifies the present run of the process. */
+    const char *address;  /* This is the node's own address, as "host:port". */
+    const char *announce; /* Peers are told this address for clients. May be NULL. */
+    size_t max_frame;     /* No frame may have a longer body, except an InstallSnapshot. */
+    /* No InstallSnapshot may have a longer body than this. */
     size_t max_snapshot;
     struct rguard_channel_events events;
-    const char *bind; /* NULL: address */
+    const char *bind; /* The channel listens here, or at `address` if this is NULL. */
     struct rguard_tls_files tls;
-    unsigned timeout_ms;   /* for a handshake, and for a path that is dead; 0 = 5000 */
-    unsigned max_retry_ms; /* longest pause between two calls to a peer */
-    char *errmsg;          /* NULL, or for the reason why it cannot be opened */
+    /* A connection ends if its TLS handshake takes so long, or its path is dead for so long. 0
+     * means 5000. */
+    unsigned timeout_ms;
+    unsigned max_retry_ms; /* Attempts to reconnect to a peer are at most so far apart. */
+    char *errmsg;          /* If opening fails, the reason is put here. May be NULL. */
     size_t errmsg_cap;
 };
 
 struct uv_loop_s;
 
-/* Reads the keys, and binds TCP and UDP. RGUARD_EREFUSED: no keys, and not a loopback address. */
+/* Opens a channel on a libuv loop: reads the keys, and binds the TCP and UDP ports. Returns 0 or a
+ * negative error, which is RGUARD_EREFUSED for an address outside loopback without TLS. */
 int rguard__channel_uv(struct uv_loop_s *loop, const struct rguard_channel_config *config,
                        struct rguard_channel **out);
 

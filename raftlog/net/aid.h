@@ -1,41 +1,47 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The frames by which members help one whose directory is damaged.
+/* The repair messages, by which peers help a member whose directory is damaged. protocol/repair.c
+ * and protocol/vote_floor.c use them.
  *
- *     frame    {crc32c of the rest u32, kind u32, cluster u64, echo u64, term u64, index u64, items}
+ *     message   {crc32c of the rest u32, kind u32, cluster, echo, term, index u64} items
+ *     want      {index, anchor, term u64}
+ *     copy      {index, term, previous term u64, type, len u32} data
  *
- *     kind     term, index                          items
- *     WANTS                                         {index, anchor, term u64}
- *     COPIES   index: the last want it looked at    {index, term, term before u64, type, len u32, data}
- *     MAY_I
- *     YOU_MAY  term: the leader's
- *     ENDS_ASK term: the asker's
- *     ENDS     of its last entry
- *     LEADS    the same, from a leader of the asker's term or a later one
- *     LOST     in the place of ENDS, from a member that is damaged or returning
- *
- * An answer repeats the echo of its question, which is used once. */
+ * A reply repeats the echo of its request. No echo is used for two different requests. */
 #ifndef RGUARD_RAFTLOG_AID_H
 #define RGUARD_RAFTLOG_AID_H
 
 #include "raftlog/net/wire.h"
 #include "wal/repair/member.h"
 
+/* These are the encoded lengths of a message's head, of a want, and of a copy without its data. */
 #define RGUARD_AID_HEAD   40u
 #define RGUARD_WANT_BYTES 24u
 #define RGUARD_COPY_HEAD  32u
+/* A message has at most so many items. */
 #define RGUARD_MOST_WANTS 256u
 
+/* These are the kinds of repair messages. */
 enum {
+    /* The sender requests the records that the items, which are wants, describe. */
     RGUARD_AID_WANTS = 1,
+    /* The items are copies of requested records; `index` is the last want that was looked at. */
     RGUARD_AID_COPIES,
+    /* The sender asks the leader for a grant to discard its log and re-sync. */
     RGUARD_AID_MAY_I,
+    /* The leader of `term` grants the re-sync. */
     RGUARD_AID_YOU_MAY,
+    /* The sender, which is in `term`, asks where the receiver's log ends. */
     RGUARD_AID_ENDS_ASK,
+    /* The sender's last entry has this `term` and `index`. */
     RGUARD_AID_ENDS,
+    /* The sender's last entry has this `term` and `index`, and the sender leads in the asker's term
+     * or a later one. */
     RGUARD_AID_LEADS,
+    /* The sender is damaged or recovering, so it cannot say where its log ended. */
     RGUARD_AID_LOST
 };
 
+/* A decoded repair message. `items` points to @len encoded bytes that the struct does not own. */
 struct rguard_aid
 {
     uint32_t kind;
@@ -44,21 +50,26 @@ struct rguard_aid
     size_t len;
 };
 
+/* A log record that a peer supplies, with the term of the record before it. */
 struct rguard_copy
 {
     struct rguard_wal_record record;
     uint64_t prev_term;
 };
 
+/* Encodes the head of @a. Its checksum also covers the items, which are sent right after it. */
 void rguard__aid_head(uint8_t head[RGUARD_AID_HEAD], const struct rguard_aid *a);
-/* False: it is damaged, or its items are not whole. */
+/* Decodes a repair message, whose items then point into @body. Returns false if the checksum is
+ * wrong or the items are malformed. */
 bool rguard__aid_read(const uint8_t *body, size_t len, struct rguard_aid *a);
 
+/* Encodes the request for one record into RGUARD_WANT_BYTES at @p. */
 void rguard__want_put(uint8_t *p, struct rguard_want want);
-/* All but the data. */
+/* Encodes the head of a copy into RGUARD_COPY_HEAD bytes at @p. The caller appends the data. */
 void rguard__copy_put(uint8_t *p, const struct rguard_copy *c);
-/* These take the next item off @a. False: there is none. */
+/* Decodes the next want of @a and advances past it. Returns false if none is left. */
 bool rguard__want_next(struct rguard_aid *a, struct rguard_want *want);
+/* Decodes the next copy of @a and advances past it. Returns false if none is left. */
 bool rguard__copy_next(struct rguard_aid *a, struct rguard_copy *c);
 
 #endif

@@ -1,18 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The channel on libuv. Each node calls every peer and only sends on those links; it only receives
- * on the ones it accepts. Notices go over UDP. From the top down:
+/* The transport, which implements channel.h with libuv. Each node dials every peer and only sends
+ * on those connections; it only receives on the ones that it accepts. Handover messages go over
+ * UDP. From the top down:
  *
- *     channel_uv.c                    its life, timers, work
- *     channel_in.c, channel_out.c     links from and to peers
- *     channel_enquiry.c               links for one question
- *     channel_notice.c                the sockets and codes of notices
- *     link_dial.c, link_lookup.c      from an address to a connection
- *     link_read.c, link_write.c       the handshake and frames, in TLS (tls.h) or plain text
- *     link.c                          a link's beginning, deadline and end
- *     channel_base.c                  references, peers by id, the log
+ *     transport.c         opening and closing, timers, background work, reloading keys
+ *     transport_peers.c   connections to and from peers, and those for a membership query
+ *     handover.c          the sockets and MACs of handover messages
+ *     connection_io.c     the TLS handshake and frames, encrypted (tls.h) or in plain text
+ *     connection.c        a connection's life: host name lookup, dialling, deadline and end
+ *     transport_util.c    logging, the reference count, the check of addresses
  *
- * Any event may end any link, or the channel. So nothing is freed but from libuv's close callbacks,
- * and whoever has raised an event looks at the state of its link afterwards. */
+ * Invariant: memory is freed only from libuv's close callbacks. Any event may end any connection,
+ * or the whole channel, so code that has raised an event checks its connection's
+ * state afterwards. */
 #ifndef RGUARD_RAFTLOG_CHANNEL_UV_H
 #define RGUARD_RAFTLOG_CHANNEL_UV_H
 
@@ -22,20 +22,25 @@
 
 #include <uv.h>
 
+/* The rate limit of the log remembers so many warnings about peers, and as many about strangers. */
 #define MAX_COMPLAINTS 64u
+/* These texts follow an address in error messages. */
 #define NOT_AN_ADDRESS "is not the HOST:PORT of one machine"
 #define NOT_LOOPBACK   "is not a loopback one: that needs a cluster key or certificates"
 
 struct link;
 
-/* What a link is for. Each may be NULL. */
+/* The callbacks that give a connection its purpose. Each may be NULL. */
 struct link_role
 {
-    void (*ready)(struct link *l); /* frames can be sent */
+    void (*ready)(struct link *l); /* Reports that frames can be sent now. */
+    /* Delivers a frame whose checksum has been verified. */
     void (*frame)(struct link *l, const struct rguard_frame *f);
+    /* Reports, once, that the connection has ended. */
     void (*ended)(struct link *l);
 };
 
+/* These are the states of a connection; connection.c shows the transitions. */
 enum link_state { LINK_RESOLVING, LINK_CONNECTING, LINK_SHAKING, LINK_READY, LINK_ENDED };
 
 /* One TCP connection. */
@@ -46,33 +51,40 @@ struct link
     struct link *next;
     const struct link_role *role;
     enum link_state state;
-    struct peer *peer;                /* NULL: an enquiry, or no HELLO yet */
-    char address[RGUARD_MAX_ADDRESS]; /* of the other end */
-    uint64_t began_ms, deadline_ms;   /* 0: none */
-    struct rguard_session session;    /* in plain text only .calls has a meaning */
-    bool replied;                     /* to a handshake */
+    /* The peer is NULL on a connection for a query, and before the HELLO. */
+    struct peer *peer;
+    char address[RGUARD_MAX_ADDRESS]; /* This is the address of the other end. */
+    /* The connection was created at began_ms. It times out at deadline_ms, unless that is 0. */
+    uint64_t began_ms, deadline_ms;
+    struct rguard_session session; /* Without TLS, only session.is_client has a meaning. */
+    bool replied;                  /* This side has sent a message of the TLS handshake. */
 
-    /* dialling */
+    /* The next fields serve to dial the other end. */
     bool accepted; /* The other end has accepted the TCP connection. */
     struct lookup *lookup;
     struct rguard_endpoints endpoints;
+    /* So many of the endpoints have been tried, and the last attempt failed with this error. */
     unsigned tried;
     int dial_error;
     uv_connect_t connect;
-    void (*redial)(struct link *l); /* with a new socket, when the last one is closed */
+    /* Tries the next endpoint with a new socket, once the last socket has been closed. */
+    void (*redial)(struct link *l);
 
-    /* reading */
+    /* The read buffer holds `have` bytes of plain text that are not yet a whole frame. */
     uint8_t *buf;
     size_t have, cap;
 
-    /* writing */
-    struct parcel *waiting, **waiting_end; /* not all of these has been given to libuv */
+    /* These frames, oldest first, have not been passed to libuv in full. */
+    struct parcel *waiting, **waiting_end;
+    /* TLS is writing its records into this buffer right now; otherwise it is NULL. */
     struct parcel *encrypting;
+    /* So many bytes wait to be written, not counting InstallSnapshot frames. */
     size_t queued;
+    /* A write has failed, so nothing more is written and the connection ends soon. */
     bool broken;
 };
 
-/* A frame on its way out; link_write.c has the picture. */
+/* The buffer of one outgoing frame. connection_io.c shows its layout, with the offsets below. */
 struct parcel
 {
     uv_write_t req;
@@ -80,141 +92,187 @@ struct parcel
     struct parcel *next;
     uint8_t *bytes;
     size_t wire, text, end, cap;
-    size_t counts; /* towards link.queued */
+    size_t counts; /* The frame adds so many bytes to connection.queued. */
+    /* True while libuv has a write of this buffer in flight. */
     bool writing;
     rguard_channel_sent sent;
     void *user;
 };
 
-/* Of the latest link in one direction, which it outlives: a notice may arrive after the end of the
- * connections of the process that sent it. */
+/* The key for the MACs of handover messages, from the latest connection in one direction. The key
+ * outlives that connection, because a handover message may arrive after the connections of the dead
+ * sender have ended. */
 struct notice_key
 {
     bool valid;
-    uint64_t serial; /* the last one given out, or taken */
+    uint64_t serial; /* This is the last serial number that was issued or accepted. */
     uint8_t key[RGUARD_KEY_BYTES];
 };
 
+/* A peer and the connections to it and from it. */
 struct peer
 {
     struct uvc *c;
-    uint64_t id; /* 0: this place is free */
+    uint64_t id; /* The id is 0 while this slot is free. */
     char address[RGUARD_MAX_ADDRESS];
     struct link *in, *out;
-    bool up;        /* out has been reported so */
-    bool kin;       /* of our cluster: frames name it */
-    bool heard;     /* since out came up */
-    bool accepted;  /* The last call that has ended was accepted. */
-    uint64_t nonce; /* of its latest HELLO */
+    bool up; /* The owner has been told that the outgoing connection is up. */
+    /* The peer has our cluster id, so frames to it are checksummed with that. */
+    bool kin;
+    bool heard;     /* A frame has arrived since the outgoing connection came up. */
+    bool accepted;  /* The other end accepted the last outgoing connection that has ended. */
+    uint64_t nonce; /* The peer's latest HELLO had this boot nonce. */
+    /* The peer has announced this address for its clients; it is empty if there is none. */
     char announced[RGUARD_MAX_ADDRESS];
+    /* This timer redials the peer. The next pause is retry_ms, and `attempt` selects the cluster
+     * key that is offered. */
     uv_timer_t retry;
     unsigned retry_ms, attempt;
+    /* Handover messages to the peer go out on this UDP socket; -1 until there is one. */
     int notice_fd;
     struct notice_key to, from;
 };
 
+/* A warning that has been logged, and is not to be repeated for a while. */
 struct complaint
 {
+    /* This is a hash of the warning's subject and text. */
     uint32_t about;
     uint64_t quiet_until_ms;
 };
 
+/* The state of the libuv implementation of a channel. */
 struct uvc
 {
     struct rguard_channel base;
     struct rguard_channel_config cfg;
-    struct rguard_tls *tls; /* NULL: plain text */
+    struct rguard_tls *tls; /* This is NULL if the channel uses plain text. */
     uv_loop_t *loop;
     union rguard_endpoint self;
     uv_tcp_t listener;
     uv_udp_t udp;
     uv_poll_t poll;
     bool polling;
+    /* These timers reopen the listener, check the connections' deadlines, and end a pause in the
+     * TLS handshakes of incoming connections. */
     uv_timer_t listen_again, deadlines, rest;
     uv_timer_t timers[RGUARD_TIMER_COUNT];
     struct peer peers[RGUARD_CHANNEL_MAX_PEERS];
-    struct link *links; /* the oldest first */
+    struct link *links; /* This lists all connections, oldest first. */
     struct parcel *free_parcels;
-    struct complaint complaints[2][MAX_COMPLAINTS]; /* about peers, about strangers */
+    /* Row 0 has the recent warnings about peers, and row 1 those about strangers. */
+    struct complaint complaints[2][MAX_COMPLAINTS];
     uint64_t bad_frames, rng, cluster;
-    uint64_t shaking_ns; /* spent on callers' handshakes since the last rest */
+    /* Incoming TLS handshakes have taken so long since their last pause. */
+    uint64_t shaking_ns;
+    /* This number selects the cluster key that the next membership query offers. */
     unsigned enquiry_attempt;
     bool started, closing;
-    unsigned refs; /* handles open and work running */
+    unsigned refs; /* This counts the open libuv handles and the running background work. */
     void (*closed)(void *user);
     void *closed_user;
     char datagram[1500];
-    char ciphertext[256 * 1024]; /* of one read */
+    char ciphertext[256 * 1024]; /* Each read from a TLS connection lands in this buffer. */
 };
 
+/* Iterates @p over all peer slots of the transport @c, the free ones included. */
 #define FOR_EACH_PLACE(p, c) \
     for (struct peer *p = (c)->peers; p < (c)->peers + RGUARD_CHANNEL_MAX_PEERS; p++)
 
+/* Returns the transport that implements the channel @c. */
 static inline struct uvc *uvc_of(struct rguard_channel *c)
 {
     return (struct uvc *)c;
 }
 
-/* channel_base.c */
+/* ---- transport_util.c ------------------------------------------------------------------------ */
+/* Passes a line to the owner's log, unless the channel is closing. */
 __attribute__((format(printf, 3, 4))) void rguard__uvc_say(struct uvc *c, int level,
                                                            const char *fmt, ...);
-/* True once a minute for the same two texts. @who "": a stranger. */
+/* Limits the rate of warnings: returns true at most once a minute for the same @who and @what. An
+ * empty @who stands for all strangers. */
 bool rguard__uvc_is_news(struct uvc *c, const char *who, const char *what);
-/* A handle is closed, or work done; the last one frees a channel that is closing. */
+/* Drops the reference of a closed handle or of finished work. The last one frees a
+ * closing channel. */
 void rguard__uvc_unref(struct uvc *c);
+/* Returns the peer with @id, or NULL if there is none. */
 struct peer *rguard__uvc_find(struct uvc *c, uint64_t id);
+/* Tells whether the transport may use the endpoints @e. Without TLS they must all be
+ * loopback ones. */
 bool rguard__uvc_serves(const struct uvc *c, const struct rguard_endpoints *e);
+/* Implements rguard_channel_ops.check. */
 int rguard__uvc_check(struct rguard_channel *base, const char *address);
+/* Checks an address like rguard__transport_check(), and logs why it is refused. */
 int rguard__uvc_check_aloud(struct uvc *c, const char *address);
 
-/* link.c */
+/* ---- connection.c ---------------------------------------------------------------------------- */
+/* Creates a connection whose socket is not connected yet. Returns NULL if memory is short. */
 struct link *rguard__link_new(struct uvc *c, const struct link_role *role);
+/* Makes the connection time out in @ms, unless its deadline is changed or cleared before. */
 void rguard__link_deadline(struct link *l, unsigned ms);
-/* In silence (@l may be NULL); with a line in the log; with a line, and counted. */
+/* Ends a connection without logging anything. @l may be NULL, or may have ended already. */
 void rguard__link_end(struct link *l);
+/* Ends a connection, and logs @why. */
 void rguard__link_fail(struct link *l, const char *why);
+/* Ends a connection, logs @why, and counts it in bad_frames. */
 void rguard__link_reject(struct link *l, const char *why);
+/* Recycles the buffer of an outgoing frame, and reports @status to its sender. */
 void rguard__parcel_done(struct parcel *p, int status);
 
-/* link_write.c */
-/* Of @f the type, the receiver and the cluster are taken. It raises no event. Until the link is ready frames wait. */
+/* ---- connection_io.c ------------------------------------------------------------------------- */
+/* Queues a frame with the type, receiver and cluster of @f, and the body in @iov. The frame waits
+ * until the connection is ready. No event is raised during the call. Returns 0, RGUARD_ETOOBIG,
+ * RGUARD_EBUSY or -ENOMEM. */
 int rguard__link_send(struct link *l, struct rguard_frame f, const struct iovec *iov, int n,
                       rguard_channel_sent sent, void *user);
+/* Queues a frame that has no cluster id and needs no report of its end. */
 int rguard__link_tell(struct link *l, uint16_t type, uint64_t to, const void *body, size_t len);
 
-/* link_read.c */
+/* Starts the TLS handshake on a socket that has just connected, or makes a plain one ready. */
 void rguard__link_connected(struct link *l);
-/* Rejects the link unless its other end may speak as node @id. */
+/* Tells whether the other end is authenticated as node @id. If not, the connection is rejected. */
 bool rguard__link_admits(struct link *l, uint64_t id);
 
-/* link_dial.c: @address has been checked. Nothing of @role runs before this returns. */
+/* Begins to connect to @address, which the caller has checked. No callback of @role runs before
+ * this returns. Returns NULL if memory is short. */
 struct link *rguard__link_dial(struct uvc *c, const struct link_role *role, const char *address);
 
-/* channel_notice.c */
+/* ---- handover.c ------------------------------------------------------------------------------ */
+/* Binds the UDP port, and starts to receive handover messages. Returns 0 or libuv's error. */
 int rguard__uvc_notices_listen(struct uvc *c);
-/* p->out, or p->in, is new; nothing is to be sent to @p any more. */
+/* Sets up the key and the socket for handover messages to @p. Call it when p->out has come up. */
 void rguard__uvc_notices_to(struct peer *p);
+/* Sets up the key for handover messages from @p. Call it when p->in is new. */
 void rguard__uvc_notices_from(struct peer *p);
+/* Drops the key and disconnects the socket, so that no handover message reaches @p any more. */
 void rguard__uvc_notices_stop(struct peer *p);
+/* Implements rguard_channel_ops.handover_fd. */
 int rguard__uvc_notice_fd(struct rguard_channel *base, uint64_t id);
+/* Implements rguard_channel_ops.handover_mac. */
 size_t rguard__uvc_notice_code(struct rguard_channel *base, uint64_t id, const uint8_t *head,
                                uint8_t *code);
+/* Implements rguard_channel_ops.handover_is_from. */
 bool rguard__uvc_notice_is_from(struct rguard_channel *base, uint64_t id, uint64_t nonce,
                                 const uint8_t *head, const uint8_t *code);
 
-/* channel_enquiry.c */
+/* ---- transport_peers.c ----------------------------------------------------------------------- */
+/* Implements rguard_channel_ops.query. */
 void rguard__uvc_enquire(struct rguard_channel *base, const char *address, const void *body,
                          size_t len);
 
-/* channel_out.c */
+/* Implements rguard_channel_ops.peer. */
 int rguard__uvc_peer(struct rguard_channel *base, uint64_t id, const char *address);
+/* Implements rguard_channel_ops.forget. */
 void rguard__uvc_forget(struct rguard_channel *base, uint64_t id);
+/* Dials @p, unless its slot is free, a connection to it exists, or the channel is not running. */
 void rguard__uvc_call(struct peer *p);
+/* Implements rguard_channel_ops.send. */
 int rguard__uvc_send(struct rguard_channel *base, uint64_t to, uint16_t type,
                      const struct iovec *iov, int n, rguard_channel_sent sent, void *user);
 
-/* channel_in.c */
+/* Binds the TCP port, and starts to accept connections. Returns 0 or libuv's error. */
 int rguard__uvc_listen(struct uvc *c);
+/* Closes the listener. Unless the channel is closing, it is opened again after a pause. */
 void rguard__uvc_unlisten(struct uvc *c);
 
 #endif

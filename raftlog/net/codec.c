@@ -1,13 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Frames: what every message between two nodes travels in, whatever carries it.
+/* Encodes and decodes frames, and the Raft messages inside them. Every message on a connection
+ * between two nodes travels in a frame:
  *
  *     frame = {magic u32, version u16, type u16, length u32, crc32c u32, sender u64, receiver u64,
  *              boot nonce u64} body
  *
- * A frame is sound if and only if magic and version are ours, the length is within the cap of its
- * type, and the checksum over header (without itself) and body matches. In version 2 it is seeded
- * with the id of the cluster, so a frame of another one is not sound; version 1 names none. Until a
- * HELLO has come nothing longer than one, or than an enquiry, is taken. */
+ * Invariant: a frame is valid if and only if its magic and version are known, its length is within
+ * the limit for its type, and the checksum over the header (without itself) and the body matches.
+ * In version 2 the checksum is seeded with the cluster id, so a frame from another cluster is
+ * invalid; version 1 has no id. Until a HELLO has come, nothing longer than a HELLO or a membership
+ * query is accepted. */
 #include "raftlog/net/wire.h"
 
 #include <raftguard/crc32c.h>
@@ -17,8 +19,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define FRAME_MAGIC   0x31464752u /* "RGF1" */
-#define FRAME_PLAIN   1u          /* versions */
+#define FRAME_MAGIC   0x31464752u /* The bytes spell "RGF1". */
+#define FRAME_PLAIN   1u          /* Version 1 does not seed the checksum with a cluster id. */
 #define FRAME_CLUSTER 2u
 
 static uint32_t frame_crc(const uint8_t *bytes, size_t len, uint64_t cluster)
@@ -31,6 +33,7 @@ static uint32_t frame_crc(const uint8_t *bytes, size_t len, uint64_t cluster)
 
 void rguard__frame_seal(uint8_t *bytes, const struct rguard_frame *f)
 {
+    RGUARD_ASSERT(f->len <= UINT32_MAX);
     rguard__put32(bytes, FRAME_MAGIC);
     rguard__put32(bytes + 4,
                   (f->cluster != 0 ? FRAME_CLUSTER : FRAME_PLAIN) | (uint32_t)f->type << 16);
@@ -47,7 +50,7 @@ size_t rguard__frame_limit(const struct rguard_channel_config *cfg, bool known, 
         return RGUARD_ENQUIRY_BYTES;
     }
     if (!known) {
-        return RGUARD_MAX_ADDRESS; /* of a HELLO */
+        return RGUARD_MAX_ADDRESS; /* That is the longest body of a HELLO. */
     }
     return type == RAFT_IO_INSTALL_SNAPSHOT ? cfg->max_snapshot : cfg->max_frame;
 }
@@ -90,20 +93,18 @@ int rguard__frame_open(const uint8_t *bytes, uint64_t cluster, struct rguard_fra
                : RGUARD_ECHECKSUM;
 }
 
-/* ==== rpc ===================================================================================== */
+/* ==== Raft messages =========================================================================== */
 
-/* Bytes of libraft's messages.
+/* Everything is little-endian. A body that arrives here has passed its frame's checksum, but is not
+ * trusted: every count and length is checked against the bytes that are there before anything is
+ * allocated. TimeoutNow has no encoding, because libraft's leadership transfer lets a server vote
+ * twice (defect D14) and is never used.
  *
- * Everything is little endian. Frames around these bodies (magic, version, length, sender,
- * checksum) belong to the channel; a body that arrives here has passed its checksum, but not been
- * judged: every count and length is checked against the bytes that are there before anything is
- * allocated. TimeoutNow is not among them: libraft's transfer lets a server vote twice (D14) and is
- * never used.
- *
- *   RequestVote          term, candidate, last_index, last_term u64; flags u32 (1 disrupt, 2 pre-vote)
+ *   RequestVote          term, candidate, last_index, last_term u64;
+ *                        flags u32 (1 disrupt, 2 pre-vote)
  *   RequestVoteResult    term u64; granted u32; kind u32 (0 not said, 1 pre-vote, 2 vote)
  *   AppendEntries        term, prev_index, prev_term, commit u64; n u32;
- *                        n x {term u64, type u32, len u32}; the entries' bytes, one after the other
+ *                        n x {term u64, type u32, len u32}; the entries' bytes, one after another
  *   AppendEntriesResult  term, rejected, last_index u64
  *   InstallSnapshot      term, last_index, last_term, conf_index u64; conf_len u32; conf; data */
 
@@ -115,6 +116,7 @@ enum { FLAG_DISRUPT = 1, FLAG_PRE_VOTE = 2 };
 
 /* ---- encoding -------------------------------------------------------------------------------- */
 
+/* Sets the length of @out to @len, and grows its buffer if need be. */
 static int reserve(struct rguard_rpc_out *out, size_t len)
 {
     if (len > out->cap) {
@@ -133,6 +135,7 @@ static int reserve(struct rguard_rpc_out *out, size_t len)
 static int encode_append(struct rguard_rpc_out *out, const struct raft_append_entries *a,
                          unsigned first, unsigned n)
 {
+    RGUARD_ASSERT(first + n <= a->n_entries);
     size_t bytes = APPEND_HEAD + (size_t)n * ENTRY_BYTES;
     for (unsigned i = first; i < first + n; i++) {
         bytes += a->entries[i].buf.len;
@@ -223,13 +226,15 @@ int rguard__rpc_encode(struct rguard_rpc_out *out, const struct raft_message *m,
         default:
             return -EINVAL;
     }
+    RGUARD_ASSERT((size_t)(p - out->bytes) <= out->cap);
     out->len = (size_t)(p - out->bytes);
     return 0;
 }
 
 /* ---- decoding -------------------------------------------------------------------------------- */
 
-/* libraft frees a batch when none of its entries is referenced any more: all bytes go in one. */
+/* Decodes an AppendEntries. The data of all entries goes into one allocation, which libraft frees
+ * when none of the entries is referenced any more. */
 static int decode_append(const uint8_t *p, size_t len, struct raft_append_entries *a)
 {
     if (len < APPEND_HEAD) {

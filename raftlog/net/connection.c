@@ -1,13 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A link's beginning, deadline and end.
+/* A connection's life: the lookup of its host name, dialling, its deadline and its end.
  *
- *     dialled:  RESOLVING -> CONNECTING -> SHAKING -> READY        and from each of them -> ENDED
- *     accepted:                            SHAKING -> READY
+ *     dialled:   RESOLVING -> CONNECTING -> HANDSHAKING -> READY      and from each -> ENDED
+ *     accepted:                             HANDSHAKING -> READY
  *
- * Its role hears of the end once, and at once. Its memory goes when libuv has closed the socket. */
+ * Invariant: a connection's role is told of the end exactly once, and at once. The memory is freed
+ * later, when libuv has closed the socket. */
 #include "raftlog/net/channel_uv.h"
 
 #include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <signal.h>
@@ -16,11 +18,15 @@
 #include <string.h>
 #include <unistd.h>
 
+/* While any connection has a deadline, the deadlines are checked at this interval. */
 #define DEADLINES_EVERY_MS 100u
-#define KEEP_BUFFER        (256u * 1024u)
+/* A write buffer of up to this size is kept for the next frame. */
+#define KEEP_BUFFER (256u * 1024u)
 
 static void abandon_lookup(struct link *l);
 
+/* Returns the pointer in the transport's list that points to @l, or the list's end if @l
+ * is NULL. */
 static struct link **place_of(struct uvc *c, const struct link *l)
 {
     struct link **at = &c->links;
@@ -50,6 +56,7 @@ struct link *rguard__link_new(struct uvc *c, const struct link_role *role)
 void rguard__parcel_done(struct parcel *p, int status)
 {
     struct uvc *c = p->link->c;
+    RGUARD_ASSERT(p->link->queued >= p->counts && !p->writing);
     p->link->queued -= p->counts;
     if (p->cap > KEEP_BUFFER) {
         free(p->bytes);
@@ -77,6 +84,7 @@ static void on_socket_closed(uv_handle_t *h)
         l->waiting = p->next;
         rguard__parcel_done(p, UV_ECANCELED);
     }
+    RGUARD_TEST_ASSERT(l->lookup == NULL && l->queued == 0);
     *place_of(c, l) = l->next;
     rguard__session_free(&l->session);
     free(l->buf);
@@ -84,6 +92,8 @@ static void on_socket_closed(uv_handle_t *h)
     rguard__uvc_unref(c);
 }
 
+/* Closes the socket of @l. A connection that has not ended then goes on with its
+ * redial callback. */
 static void close_socket(struct link *l)
 {
     l->deadline_ms = 0;
@@ -105,7 +115,8 @@ void rguard__link_end(struct link *l)
     }
 }
 
-/* All strangers count as one, so that they can neither fill the log nor crowd the peers out of it. */
+/* For the rate limit all strangers count as one, so that they can neither fill the log nor crowd
+ * the warnings about peers out of it. */
 void rguard__link_fail(struct link *l, const char *why)
 {
     const char *who = l->session.calls || l->peer != NULL ? l->address : "";
@@ -161,14 +172,16 @@ void rguard__link_deadline(struct link *l, unsigned ms)
     watch_deadlines(l->c);
 }
 
-/* ==== link_lookup ============================================================================= */
+/* ==== looking up a host name ================================================================== */
 
-/* Host names are looked up on a thread of their own. In libuv's pool a resolver that does not answer
- * would hold up snapshots, and the closing of the replica. The thread shares no memory with the
- * loop: question and answer go through a pair of sockets, so either side can leave at any time. */
+/* Each host name is looked up on a thread of its own. In libuv's pool, a resolver that does not
+ * answer would hold up snapshots and the closing of the replica. The thread shares no memory with
+ * the loop. Request and result go through a socket pair, so either side can leave at any time. */
 
-#define MAX_THREADS 128u /* of the process, abandoned ones included */
+/* The process runs at most so many lookups, abandoned ones included. */
+#define MAX_THREADS 128u
 
+/* The loop's side of a lookup that is under way. */
 struct lookup
 {
     uv_poll_t poll;
@@ -196,7 +209,8 @@ static void *resolve(void *descriptor)
     return NULL;
 }
 
-/* It takes none of the program's signals. */
+/* Starts a lookup thread on the socket @fd. The thread blocks all signals, which are
+ * the program's. */
 static int start_thread(int fd)
 {
     sigset_t all, before;
@@ -215,7 +229,8 @@ static int start_thread(int fd)
     return 0;
 }
 
-/* The descriptor on which the answer will arrive, or a negative error. */
+/* Starts the lookup of the address of @l. Returns the descriptor on which the result will arrive,
+ * or a negative error. */
 static int ask(const struct link *l)
 {
     int pair[2];
@@ -263,8 +278,11 @@ static void on_answer(uv_poll_t *poll, int status, int events)
     k->done(l);
 }
 
+/* Looks up the address of @l. @done runs once its endpoints are filled in, unless the lookup has
+ * been abandoned. */
 static int begin_lookup(struct link *l, void (*done)(struct link *l))
 {
+    RGUARD_ASSERT(l->lookup == NULL);
     int fd = ask(l);
     if (fd < 0) {
         return fd;
@@ -284,12 +302,12 @@ static int begin_lookup(struct link *l, void (*done)(struct link *l))
     return uv_poll_start(&k->poll, UV_READABLE, on_answer);
 }
 
-/* ==== link_dial =============================================================================== */
+/* ==== dialling ================================================================================ */
 
-/* From an address to a connection: a name is looked up anew, and its endpoints are tried in turn. */
+/* A host name is looked up anew for every connection, and its endpoints are tried in turn. */
 
-/* Time for two SYNs. The kernel's further ones come ever more rarely: a path that is back would
- * lie unused. */
+/* An attempt to connect gets the time for two SYNs. The kernel sends further ones ever more rarely,
+ * so a path that has come back would lie unused. */
 #define CONNECT_MS 2000u
 
 static void on_connected(uv_connect_t *req, int status)
@@ -325,6 +343,7 @@ static void try_next(struct link *l)
         give_up(l);
         return;
     }
+    RGUARD_ASSERT(l->tried < l->endpoints.n && l->state != LINK_ENDED);
     l->state = LINK_CONNECTING;
     l->dial_error = UV_ETIMEDOUT;
     rguard__link_deadline(l, CONNECT_MS);

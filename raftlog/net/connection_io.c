@@ -1,12 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Frames on their way out. A frame is copied into a parcel, and encrypted within it:
+/* Writing to a connection and reading from it: the TLS handshake, and then frames.
  *
- *     0              wire         text                    end
- *     | TLS records   |  room      | not encrypted yet     |
+ * An outgoing frame is copied into a write buffer, and encrypted within that buffer:
  *
- * The room at the start is what TLS will add, so the records never catch up with the text. A large
- * frame is encrypted a slice at a time, as the socket takes it: a snapshot needs no second buffer and
- * does not hold up the loop. Later frames wait behind it. */
+ *     0               wire         text                    end
+ *     | TLS records   |  gap       | not encrypted yet     |
+ *
+ * Invariant: the records never catch up with the plain text, because the gap starts out as large as
+ * all that TLS will add.
+ *
+ * A large frame is encrypted one slice at a time, as the socket takes it. So a snapshot needs no
+ * second buffer and does not hold up the loop. Later frames wait behind it. */
 #include "raftlog/net/channel_uv.h"
 
 #include <raftguard/failpoint.h>
@@ -16,13 +20,17 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define MAX_QUEUED   (64u << 20) /* bytes waiting for one peer, snapshots apart */
+/* Sends are refused while so many bytes wait for one peer. InstallSnapshot frames do not count. */
+#define MAX_QUEUED   (64u << 20)
 #define LEAST_PARCEL 4096u
-#define BROKEN_MS    100u
-#define SLICE        (2 * RGUARD_FRAME_CHUNK)
+/* A connection ends so long after a write has failed. */
+#define BROKEN_MS 100u
+/* At most so many bytes of a frame are encrypted at a time. */
+#define SLICE (2 * RGUARD_FRAME_CHUNK)
 
 static void flush(struct link *l);
 
+/* Returns a write buffer for @len bytes of plain text after a @gap, or NULL if memory is short. */
 static struct parcel *parcel_new(struct link *l, size_t room, size_t len)
 {
     struct uvc *c = l->c;
@@ -46,8 +54,8 @@ static struct parcel *parcel_new(struct link *l, size_t room, size_t len)
     return p;
 }
 
-/* Nothing more is written, and the link ends soon. Not now: the sender expects no event, and the
- * other end's reason for hanging up may still be there to read. */
+/* Stops writing, and lets the connection end soon. It must not end now: the sender expects no
+ * event, and the other end's reason for hanging up may still be there to read. */
 static void break_off(struct link *l)
 {
     if (l->state != LINK_ENDED && !l->broken) {
@@ -71,14 +79,16 @@ static void on_written(uv_write_t *req, int status)
     }
 }
 
+/* Passes the first @len bytes of the buffer to libuv. */
 static bool write_first(struct parcel *p, size_t len)
 {
+    RGUARD_ASSERT(!p->writing && len <= p->cap);
     uv_buf_t buf = uv_buf_init((char *)p->bytes, (unsigned)len);
     p->writing = uv_write(&p->req, (uv_stream_t *)&p->link->tcp, &buf, 1, on_written) == 0;
     return p->writing;
 }
 
-/* What TLS says by itself: the handshake, an alert. */
+/* Writes bytes that TLS has produced by itself, such as a handshake message or an alert. */
 static bool emit_alone(struct link *l, const void *bytes, size_t len)
 {
     struct parcel *p = parcel_new(l, 0, len);
@@ -94,6 +104,7 @@ static bool emit_alone(struct link *l, const void *bytes, size_t len)
     return true;
 }
 
+/* Takes the output of TLS. It goes into the buffer that is being encrypted, if there is one. */
 static bool emit(void *link, const void *bytes, size_t len)
 {
     struct link *l = link;
@@ -101,6 +112,7 @@ static bool emit(void *link, const void *bytes, size_t len)
     if (p == NULL) {
         return emit_alone(l, bytes, len);
     }
+    RGUARD_ASSERT(p->wire <= p->text && p->text <= p->end);
     if (len > p->text - p->wire) {
         return false;
     }
@@ -109,12 +121,14 @@ static bool emit(void *link, const void *bytes, size_t len)
     return true;
 }
 
+/* Encrypts and writes the next slice of @p. Without TLS the whole frame is written at once. */
 static bool write_slice(struct link *l, struct parcel *p)
 {
     if (l->c->tls == NULL) {
         p->text = p->end;
         return write_first(p, p->end);
     }
+    RGUARD_ASSERT(l->encrypting == NULL);
     const uint8_t *text = p->bytes + p->text;
     size_t len = p->end - p->text < SLICE ? p->end - p->text : SLICE;
     p->text += len;
@@ -125,6 +139,7 @@ static bool write_slice(struct link *l, struct parcel *p)
     return encrypted && write_first(p, p->wire);
 }
 
+/* Writes the waiting frames in order, until one has to wait for the write of its previous slice. */
 static void flush(struct link *l)
 {
     while (l->state == LINK_READY && !l->broken && l->waiting != NULL && !l->waiting->writing) {
@@ -176,7 +191,9 @@ int rguard__link_send(struct link *l, struct rguard_frame f, const struct iovec 
                            frame, len);
     p->sent = sent;
     p->user = user;
-    p->counts = f.type == RAFT_IO_INSTALL_SNAPSHOT ? 0 : len; /* heartbeats may follow it */
+    /* A snapshot does not count towards the limit, so that heartbeats can still be queued behind
+     * it. */
+    p->counts = f.type == RAFT_IO_INSTALL_SNAPSHOT ? 0 : len;
     l->queued += p->counts;
     *l->waiting_end = p;
     l->waiting_end = &p->next;
@@ -190,18 +207,20 @@ int rguard__link_tell(struct link *l, uint16_t type, uint64_t to, const void *bo
     return rguard__link_send(l, (struct rguard_frame){.type = type, .to = to}, &iov, 1, NULL, NULL);
 }
 
-/* ==== link_read =============================================================================== */
+/* ==== reading ================================================================================= */
 
-/* What arrives on a link: the handshake, then frames.
- *
- * With TLS no byte reaches the frame parser before both ends are authenticated. A frame that is not
- * sound ends the link and is counted. A buffer grows with the bytes that have arrived, never with
- * the length they claim. */
+/* With TLS, no byte reaches the frame parser before both ends are authenticated. An invalid frame
+ * ends the connection and is counted. The read buffer grows with the bytes that have arrived, never
+ * with the length that they claim. */
 
-#define FIRST_BUFFER   (64u * 1024u)
-#define KEEP_BUFFER    (4u << 20)
-#define SLOWEST_PER_MS 10000 /* bytes of plain text, which stays on one machine */
-#define SHAKING_MS     10u   /* of work for callers' handshakes; then as long a rest from them */
+#define FIRST_BUFFER (64u * 1024u)
+/* A read buffer that has grown beyond this size is shrunk once it is empty. */
+#define KEEP_BUFFER (4u << 20)
+/* A plain-text frame must arrive at so many bytes per ms, which is safe because it stays on
+ * loopback. */
+#define SLOWEST_PER_MS 10000
+/* After so much work on incoming TLS handshakes, those handshakes pause for just as long. */
+#define SHAKING_MS 10u
 
 static void start_reading(struct link *l);
 
@@ -214,7 +233,7 @@ static const char *unmeasurable(int64_t error)
                                         : "not a raftguard frame";
 }
 
-/* How many of the bytes were a frame. */
+/* Handles the frame at @bytes if all of it has arrived. Returns its length, or else 0. */
 static size_t take_frame(struct link *l, const uint8_t *bytes, size_t have)
 {
     struct rguard_frame f;
@@ -233,9 +252,10 @@ static size_t take_frame(struct link *l, const uint8_t *bytes, size_t have)
     return (size_t)n;
 }
 
-/* The checksum is judged when all of a frame is there. A length that was raised on its way would
- * swallow the frames behind it, on a quiet link for hours. TLS finds that by itself, and only it
- * may cross a slow network. */
+/* Sets a deadline for the rest of a partly received plain-text frame; @begun is true if it is a new
+ * one. The checksum can be verified only on a whole frame. So a length that was corrupted upwards
+ * would swallow the frames behind it, for hours on a quiet connection. TLS detects such corruption
+ * by itself, and only TLS may cross a slow network. */
 static void await_rest(struct link *l, bool begun)
 {
     if (l->c->tls != NULL || l->session.calls || l->peer == NULL || l->state != LINK_READY ||
@@ -250,9 +270,10 @@ static void await_rest(struct link *l, bool begun)
     }
 }
 
-/* @len more bytes are in the buffer. */
+/* Handles every whole frame in the read buffer, to which @len bytes have just been added. */
 static void take_text(struct link *l, size_t len)
 {
+    RGUARD_ASSERT(len <= l->cap - l->have);
     size_t at = 0, n;
     (void)RGUARD_FP_DAMAGE("raftlog/frame.in", "bytes from a peer, before any of them is looked at",
                            0, l->buf + l->have, len);
@@ -267,11 +288,13 @@ static void take_text(struct link *l, size_t len)
     await_rest(l, at > 0);
 }
 
-/* The free part of the buffer; empty without memory. */
+/* Returns the free part of the read buffer, after resizing it if need be. The result is empty if
+ * memory is short. */
 static uv_buf_t room_for_text(struct link *l)
 {
     size_t cap = l->cap;
-    if (l->have == 0 && (cap == 0 || cap > KEEP_BUFFER)) { /* a snapshot's memory is given back */
+    /* An empty buffer gives back the memory that a snapshot has needed. */
+    if (l->have == 0 && (cap == 0 || cap > KEEP_BUFFER)) {
         cap = FIRST_BUFFER;
     } else if (l->have == cap) {
         cap *= 2;
@@ -306,6 +329,7 @@ static void decrypt(struct link *l)
 
 /* ---- the handshake --------------------------------------------------------------------------- */
 
+/* Tells whether @l is an incoming connection in the middle of its TLS handshake. */
 static bool caller_shakes(const struct link *l)
 {
     return l->state == LINK_SHAKING && !l->session.calls;
@@ -321,7 +345,8 @@ static void on_rested(uv_timer_t *t)
     }
 }
 
-/* Anybody can make this node do the arithmetic of a handshake. Heartbeats must go on. */
+/* Accounts for @ns spent on an incoming TLS handshake, and pauses all of them when they have used
+ * their share. Anybody can make this node compute handshakes, and heartbeats must go on. */
 static void charge(struct uvc *c, uint64_t ns)
 {
     c->shaking_ns += ns;
@@ -429,7 +454,8 @@ static void start_reading(struct link *l)
     }
 }
 
-/* The kernel ends a connection whose path is dead, whether it is idle or not. */
+/* Has the kernel end the connection if its path is dead for @timeout_ms, whether it is idle
+ * or not. */
 static void watch_path(struct link *l, unsigned timeout_ms)
 {
     const int every_s = 1;

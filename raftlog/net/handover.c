@@ -1,14 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The sockets of notices, and the codes that authenticate them.
+/* The UDP sockets of handover messages, and the MACs that authenticate those messages.
  *
- *     code = {serial u64, HMAC-SHA-256(key, head of the notice | serial)}
+ *     MAC = {serial u64, HMAC-SHA-256(key, head of the message | serial)}
  *
- * The key is exported from the TLS session in which the sender has called the receiver. So a code
- * is worth nothing to a third node, in the other direction, or in a later session. Within a
- * session, serials are taken only in rising order: each once.
+ * The key is exported from the TLS session that the sender has opened to the receiver. So a MAC is
+ * worthless to a third node, in the other direction, or in a later session. Within a session,
+ * serial numbers are accepted only in rising order, so each is accepted once.
  *
- * A signal handler on any thread may hold a peer's descriptor. So it stays open as long as the
- * channel does, and only the socket behind it is exchanged. */
+ * Invariant: a peer's descriptor stays open as long as the channel does, because a signal handler
+ * on any thread may be using it. Only the socket behind the descriptor is replaced. */
 #include "raftlog/net/channel_uv.h"
 
 #include <raftguard/testing.h>
@@ -17,10 +17,13 @@
 #include <string.h>
 #include <unistd.h>
 
-#define LABEL "EXPERIMENTAL raftguard notice" /* @source RFC 5705, 4: for private use */
+/* The label for exporting the key begins as private use requires. @source RFC 5705, 4. */
+#define LABEL "EXPERIMENTAL raftguard notice"
 
 _Static_assert(RGUARD_NOTICE_CODE == 8 + RGUARD_KEY_BYTES, "a serial and an HMAC");
 
+/* Derives @k from the TLS session of @l. Without TLS there is no key, and @k is merely marked
+ * valid. */
 static void take_key(struct notice_key *k, const struct link *l)
 {
     k->serial = 0;
@@ -37,6 +40,7 @@ static bool make_code(const struct notice_key *k, const uint8_t *head, uint64_t 
 
 /* ---- sending --------------------------------------------------------------------------------- */
 
+/* Tells the channel's owner that the sockets and MACs which it holds are out of date. */
 static void tell_change(const struct uvc *c)
 {
     if (c->cfg.events.notice_stale != NULL && !c->closing) {
@@ -44,6 +48,7 @@ static void tell_change(const struct uvc *c)
     }
 }
 
+/* Connects the descriptor for handover messages to the endpoint @to, keeping its number. */
 static bool aim(struct peer *p, const union rguard_endpoint *to)
 {
     int fd = socket(to->any.sa_family, SOCK_DGRAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
@@ -58,6 +63,7 @@ static bool aim(struct peer *p, const union rguard_endpoint *to)
 
 void rguard__uvc_notices_to(struct peer *p)
 {
+    RGUARD_ASSERT(p->out != NULL && p->out->tried > 0);
     take_key(&p->to, p->out);
     p->to.valid &= aim(p, &p->out->endpoints.at[p->out->tried - 1]);
     tell_change(p->c);
@@ -93,6 +99,7 @@ size_t rguard__uvc_notice_code(struct rguard_channel *base, uint64_t id, const u
 
 void rguard__uvc_notices_from(struct peer *p)
 {
+    RGUARD_ASSERT(p->in != NULL);
     take_key(&p->from, p->in);
 }
 
@@ -119,7 +126,7 @@ bool rguard__uvc_notice_is_from(struct rguard_channel *base, uint64_t id, uint64
         return false;
     }
     if (rguard__get64(code) <= p->from.serial && !RGUARD_TEST_OFF("notice_serial")) {
-        return false; /* not counted: every notice is sent twice */
+        return false; /* A replay is not counted, because every message is sent twice. */
     }
     p->from.serial = rguard__get64(code);
     return true;

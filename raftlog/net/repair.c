@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The bytes of aid.h. */
+/* Encodes and decodes the repair messages; repair.h has their format.
+ *
+ * Invariant: every length in a received message is checked against the bytes that are there. */
 #include "raftlog/net/aid.h"
 
 #include <raftguard/crc32c.h>
@@ -16,6 +18,7 @@ void rguard__aid_head(uint8_t head[RGUARD_AID_HEAD], const struct rguard_aid *a)
     rguard__put32(head, checksum(head, a));
 }
 
+/* Tells whether the items of @a are complete, of the right type for its kind, and not too many. */
 static bool items_are_whole(struct rguard_aid a)
 {
     struct rguard_want want;

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* How far away the other end of a connection is. The kernel's average includes acknowledgements
- * that were held back, so its minimum is taken. Only its own header has that, and clashes with
- * libuv's. */
+/* Measures the round-trip time of a connection. The kernel's average includes delayed
+ * acknowledgements, so its minimum is used. This is a file of its own because only <linux/tcp.h>
+ * declares that field, and that header clashes with libuv's. */
 #include "raftlog/net/wire.h"
 
 #include <linux/tcp.h>

@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The bytes of OFFER, WANT and PART, which are alike:
+/* Encodes and decodes the snapshot messages OFFER, WANT and PART, which share one format:
  *
- *     {index u64, bytes u64, form u64, round u64, at u64, upto u64, crc u32, crc of the rest u32} rest
+ *     {index, bytes, form, round, at, upto u64, crc u32, crc of the payload u32} payload
  *
- * The CRC of a chunk is made where it is read from the disk, long before that of its frame. */
+ * A chunk's CRC is computed where it is read from the disk, long before the CRC of its frame, so it
+ * also covers the time that the chunk spends in memory. */
 #include "raftlog/net/transfer.h"
 
 #include <raftguard/crc32c.h>
@@ -27,6 +28,7 @@ bool rguard__same_data(const struct rguard_transfer *a, const struct rguard_tran
 int rguard__transfer_send(const struct rguard_node *node, uint64_t peer, uint16_t type,
                           const struct rguard_transfer *t)
 {
+    RGUARD_ASSERT(type >= RGUARD_FRAME_OFFER && type <= RGUARD_FRAME_PART);
     uint8_t head[RGUARD_TRANSFER_HEAD];
     if (node->muted || node->ended) {
         return -ENOTCONN;

@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What a node trusts, and what both forms of authentication have in common: TLS 1.3 alone, no
- * resumption, no early data, and a protocol name (ALPN) without which a caller is shown nothing. */
+/* The TLS settings that both kinds of authentication share, and the life of one session.
+ *
+ * Only TLS 1.3 is spoken, without resumption or early data. A client that does not ask for our
+ * protocol name (ALPN) is shown nothing.
+ *
+ * Invariant: a handshake succeeds only if both ends are authenticated. */
 #include "raftlog/net/tls.h"
 
 #include <raftguard/testing.h>
@@ -19,7 +23,8 @@ static bool by_key(const struct rguard_tls *tls)
     return tls->keys.n > 0;
 }
 
-/* As on the wire: the length, then the name. */
+/* Returns the ALPN name for a cluster key or for certificates, with its length in the
+ * first byte. */
 static const uint8_t *protocol(bool key)
 {
     return (const uint8_t *)(key ? "\017raftguard-key/1" : "\017raftguard-crt/1");
@@ -59,7 +64,7 @@ static int select_protocol(SSL *ssl, const uint8_t **out, uint8_t *out_len, cons
     return SSL_TLSEXT_ERR_OK;
 }
 
-/* Whatever the machine's openssl.cnf says. */
+/* Creates the OpenSSL context with fixed settings, whatever the machine's openssl.cnf says. */
 static bool make_context(struct rguard_tls *tls)
 {
     SSL_CTX *ctx = tls->ctx = SSL_CTX_new(TLS_method());
@@ -139,18 +144,20 @@ bool rguard__session_carry_over(struct rguard_session *s, const struct rguard_tl
            RGUARD_TEST_OFF("withdrawn");
 }
 
-/* ==== tls_session ============================================================================= */
+/* ==== one session ============================================================================= */
 
-/* One TLS session: its handshake, its records, and plain words for why it has failed. OpenSSL reads
- * from the owner's buffer and writes to the owner's function, with no buffer in between. */
+/* A session has a handshake, records, and a plain explanation if it fails. OpenSSL reads from the
+ * owner's buffer and writes to the owner's callback, with no buffer in between. */
 
+/* A handshake fails if the other end sends more than so many bytes without completing it. */
 #define MAX_HANDSHAKE    (64u * 1024u)
-#define RECORD_OVERHEAD  22u /* header, type, tag */
+#define RECORD_OVERHEAD  22u /* A record adds a header, a type and a tag to its text. */
 #define KEY_UPDATE_BYTES (RECORD_OVERHEAD + 5u)
-/* AES-GCM is good for 2^24.5 records, and OpenSSL does not count. @source RFC 8446, 5.5. */
+/* The traffic key is updated after so many records. AES-GCM is safe for 2^24.5 of them, and OpenSSL
+ * does not count. @source RFC 8446, 5.5. */
 #define RECORDS_PER_KEY (RGUARD_TEST_OFF("lasting_keys") ? 1u : 1u << 22)
 
-/* ---- OpenSSL's wire -------------------------------------------------------------------------- */
+/* ---- the BIO through which OpenSSL reads and writes ------------------------------------------ */
 
 static BIO_METHOD *wire;
 
@@ -206,6 +213,7 @@ const char *rguard__tls_error(void)
     return text != NULL ? text : "ended";
 }
 
+/* Explains an OpenSSL error to an operator, or returns NULL if there is no better text for it. */
 static const char *in_plain_words(const struct rguard_session *s, int reason)
 {
     switch (reason) {
@@ -236,7 +244,8 @@ static int fail(struct rguard_session *s, const char *why)
     return -1;
 }
 
-/* After a call that has returned @rv and not succeeded. */
+/* Handles an OpenSSL call that has returned @rv without succeeding. Returns 0 if it only needs more
+ * input, and else fails the session. */
 static int wait_or_fail(struct rguard_session *s, int rv)
 {
     if (SSL_get_error(s->ssl, rv) == SSL_ERROR_WANT_READ) {
@@ -263,7 +272,8 @@ bool rguard__looks_like_tls(const uint8_t *bytes, size_t len)
     return len > 0 && (bytes[0] == SSL3_RT_HANDSHAKE || bytes[0] == SSL3_RT_ALERT);
 }
 
-/* OpenSSL would hang up in silence. From the alert a node without a key can tell what it lacks. */
+/* Fails a session whose other end sends plain text. OpenSSL would hang up silently, but from an
+ * alert a node without a key can tell what it lacks. */
 static int refuse_plain_text(struct rguard_session *s)
 {
     static const uint8_t alert[] = {SSL3_RT_ALERT,          3, 3, 0, 2, SSL3_AL_FATAL,
@@ -318,6 +328,7 @@ int rguard__session_shake(struct rguard_session *s)
 ssize_t rguard__session_read(struct rguard_session *s, void *buf, size_t cap)
 {
     size_t len;
+    RGUARD_ASSERT(s->ssl != NULL);
     if (s->n_fed == 0 && SSL_pending(s->ssl) == 0) {
         return 0;
     }
@@ -338,6 +349,7 @@ size_t rguard__session_overhead(size_t len)
 bool rguard__session_write(struct rguard_session *s, const void *bytes, size_t len)
 {
     size_t written;
+    RGUARD_TEST_ASSERT(s->ssl != NULL && s->handshake_bytes > 0);
     if (s->records >= RECORDS_PER_KEY && SSL_key_update(s->ssl, SSL_KEY_UPDATE_NOT_REQUESTED)) {
         s->records = 0;
     }

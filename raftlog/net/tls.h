@@ -1,10 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* TLS 1.3 between nodes, by OpenSSL, without sockets: bytes are fed in, and bytes come out.
+/* TLS 1.3 between nodes, with OpenSSL. This part knows no sockets: its owner feeds in the bytes
+ * from the network, and gets the bytes for the network through a callback.
  *
- *     tls.c           what a node trusts, and whom a session is with
- *     tls_key.c       by a cluster key, from key_file.c
- *     tls_cert.c      by certificates
- *     tls_session.c   the handshake and the records of one connection */
+ *     tls.c        the settings of TLS, and the handshake and records of one session
+ *     tls_auth.c   authentication, by a cluster key or by certificates */
 #ifndef RGUARD_RAFTLOG_TLS_H
 #define RGUARD_RAFTLOG_TLS_H
 
@@ -12,86 +11,114 @@
 
 #include <openssl/ssl.h>
 
+/* A cluster key, and every key derived from one, has so many bytes. */
 #define RGUARD_KEY_BYTES 32u
-#define RGUARD_MAX_KEYS  2u
+/* A key file may hold an old and a new key, so that a running cluster can change its key. */
+#define RGUARD_MAX_KEYS 2u
 
+/* The cluster keys from a key file, in the file's order. */
 struct rguard_keys
 {
     unsigned n;
     uint8_t key[RGUARD_MAX_KEYS][RGUARD_KEY_BYTES];
 };
 
-/* The files, as they were at one moment. */
+/* A node's credentials, as they were loaded from their files. A reload makes a new one of these. */
 struct rguard_tls
 {
     SSL_CTX *ctx;
-    struct rguard_keys keys;         /* none: certificates */
-    char domain[RGUARD_MAX_ADDRESS]; /* what follows the id in the names of this cluster */
-    const char *flaw;                /* NULL, or why peers will refuse the own certificate */
+    struct rguard_keys keys; /* There are no keys if certificates are used. */
+    /* In the certificates of this cluster, this domain follows the node's id. */
+    char domain[RGUARD_MAX_ADDRESS];
+    /* This says why peers will refuse our certificate, or is NULL. */
+    const char *flaw;
 };
 
+/* The TLS state of one connection. */
 struct rguard_session
 {
-    /* Set by the owner. */
+    /* The owner sets the fields down to n_fed, and zeroes the rest. */
     const struct rguard_tls *tls;
-    bool (*emit)(void *user, const void *bytes, size_t len); /* for the wire */
+    /* Takes bytes that are to go to the network. Returns false if it cannot. */
+    bool (*emit)(void *user, const void *bytes, size_t len);
     void *user;
+    /* True on the side that has dialled the connection. */
     bool calls;
-    uint64_t callee;    /* 0: whoever is there */
-    unsigned attempt;   /* a caller offers its keys in turn */
-    const uint8_t *fed; /* from the wire, and not looked at yet */
+    uint64_t callee; /* A client expects the node with this id, or any node if it is 0. */
+    /* A client offers the cluster key with this number, modulo the number of keys. */
+    unsigned attempt;
+    const uint8_t *fed; /* These n_fed bytes from the network have not been processed yet. */
     size_t n_fed;
 
     SSL *ssl;
+    /* This is the public name of the cluster key that the session uses. */
     uint8_t key_name[RGUARD_KEY_BYTES];
+    /* These count the bytes received in the handshake, and the records sent since the last key
+     * update. */
     size_t handshake_bytes, records;
-    const char *why; /* it has failed */
+    const char *why; /* This says why the session has failed, or is NULL. */
     char why_text[160];
 };
 
 /* ---- tls.c ----------------------------------------------------------------------------------- */
 
+/* Loads the credentials of node @id from @files. Returns 0, or a negative error with a text in
+ * @errmsg. Free the result with rguard__tls_free(). */
 int rguard__tls_load(const struct rguard_tls_files *files, uint64_t id, struct rguard_tls **out,
                      char *errmsg, size_t cap);
+/* Wipes and frees the credentials. @tls may be NULL. */
 void rguard__tls_free(struct rguard_tls *tls);
-/* May the other end speak as node @id? */
+/* Tells whether the other end may act as node @id. With a cluster key it may act as any node. */
 bool rguard__session_is_with(const struct rguard_session *s, uint64_t id);
-/* The session is under @tls from now on. False: it could not have been made so, and has to end. */
+/* Moves a session to the reloaded credentials @tls. Returns false if it has to end, because those
+ * credentials would not have allowed it or its handshake is unfinished. */
 bool rguard__session_carry_over(struct rguard_session *s, const struct rguard_tls *tls);
 
-/* ---- tls_session.c: after a failure s->why has the reason ------------------------------------ */
+/* ---- tls.c: after a failure of a session, s->why has the reason ------------------------------ */
 
-/* 1: both ends are authenticated; 0: more must be fed; -1. */
+/* Advances the handshake. Returns 1 once both ends are authenticated, 0 if more bytes must be fed,
+ * and -1 on failure. */
 int rguard__session_shake(struct rguard_session *s);
-/* How many bytes; 0: more must be fed; -1. */
+/* Decrypts fed bytes into @buf. Returns their number, 0 if more must be fed, or -1 on failure. */
 ssize_t rguard__session_read(struct rguard_session *s, void *buf, size_t cap);
-/* Emits a record only when its text has been read, and in all no more than @len and the overhead. */
+/* Encrypts @len bytes and emits the records. Returns false on failure. A record is emitted only
+ * after its plain text has been read, so the caller may encrypt in place. */
 bool rguard__session_write(struct rguard_session *s, const void *bytes, size_t len);
+/* Returns the most that encryption adds to @len bytes. */
 size_t rguard__session_overhead(size_t len);
-/* A key that only the two ends of this session have. */
+/* Derives a key of RGUARD_KEY_BYTES that only the two ends of this session know. */
 bool rguard__session_export(const struct rguard_session *s, const char *label, uint8_t *key);
+/* Frees OpenSSL's state of the session, but not the struct itself. */
 void rguard__session_free(struct rguard_session *s);
-/* Do these first bytes of a connection look like TLS? */
+/* Tells whether the first bytes of a connection look like TLS. */
 bool rguard__looks_like_tls(const uint8_t *bytes, size_t len);
-/* OpenSSL's first complaint; all are forgotten. */
+/* Returns the text of the oldest error in OpenSSL's queue, and clears the queue. */
 const char *rguard__tls_error(void);
 
-/* ---- key_file.c, tls_key.c, tls_cert.c ------------------------------------------------------- */
+/* ---- tls_auth.c ------------------------------------------------------------------------------ */
 
-/* NULL, or what is wrong with line *@line. */
+/* Parses the text of a key file. Returns NULL, or a text that says what is wrong with
+ * line *@line. */
 const char *rguard__keys_parse(const char *text, size_t len, struct rguard_keys *out,
                                unsigned *line);
+/* Reads a key file, which only its owner may access. Returns 0 or a negative error. */
 int rguard__keys_read(const char *path, struct rguard_keys *out, char *errmsg, size_t cap);
 
-/* HMAC-SHA-256; @key and @out have RGUARD_KEY_BYTES. */
+/* Computes HMAC-SHA-256. @key and @out have RGUARD_KEY_BYTES. Returns false if OpenSSL fails. */
 bool rguard__hmac(const uint8_t *key, const void *bytes, size_t len, uint8_t *out);
+/* Makes the sessions of @tls authenticate with its cluster keys. */
 void rguard__tls_use_keys(struct rguard_tls *tls);
+/* Tells whether the cluster key that the session was made with is still among those of s->tls. */
 bool rguard__key_is_trusted(const struct rguard_session *s);
 
+/* Loads the certificate, its private key and the authorities, and makes the sessions of @tls
+ * authenticate with them. Returns 0 or a negative error, also if the certificate does not
+ * name @id. */
 int rguard__tls_use_certs(struct rguard_tls *tls, const struct rguard_tls_files *files, uint64_t id,
                           char *errmsg, size_t cap);
-/* @id 0: any node of this cluster. */
+/* Tells whether @cert names node @id of this cluster, or any node of it if @id is 0. */
 bool rguard__cert_names(const struct rguard_tls *tls, const X509 *cert, uint64_t id);
+/* Tells whether both certificates of the session are still valid for the authorities of s->tls. */
 bool rguard__certs_are_trusted(const struct rguard_session *s);
 
 #endif

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The file of cluster keys: one or two lines of 64 hexadecimal digits, for its owner's eyes only.
- * Blank lines and those that begin with # say nothing. */
+/* The two ways in which nodes authenticate each other: by a shared cluster key, or by certificates.
+ *
+ * A key file has one or two lines of 64 hexadecimal digits, and only its owner may access it. Blank
+ * lines and lines that begin with # are ignored. */
 #include "raftlog/net/tls.h"
 
 #include <raftguard/testing.h>
@@ -25,7 +27,7 @@ static int file_error(const char *path, int rv, char *errmsg, size_t cap)
     return rguard__fail(errmsg, cap, rv, "key file %s: %s", path, strerror(-rv));
 }
 
-/* ---- reading --------------------------------------------------------------------------------- */
+/* ---- reading a key file ---------------------------------------------------------------------- */
 
 static bool decode(const char *digits, uint8_t *key)
 {
@@ -42,7 +44,8 @@ static bool decode(const char *digits, uint8_t *key)
 
 static const char *parse_line(const char *at, const char *end, struct rguard_keys *keys)
 {
-    if (end - at >= 3 && memcmp(at, BOM, 3) == 0) { /* on any line: files are joined by cat */
+    /* A byte order mark may begin any line, because key files are joined with cat. */
+    if (end - at >= 3 && memcmp(at, BOM, 3) == 0) {
         at += 3;
     }
     while (at < end && isspace((unsigned char)*at)) {
@@ -119,7 +122,7 @@ int rguard__keys_read(const char *path, struct rguard_keys *out, char *errmsg, s
     return rv;
 }
 
-/* ---- making one ------------------------------------------------------------------------------ */
+/* ---- making a key file ----------------------------------------------------------------------- */
 
 static int write_key(int fd)
 {
@@ -154,12 +157,12 @@ int rguard_keygen(const char *path, char *errmsg, size_t errmsg_cap)
     return 0;
 }
 
-/* ==== tls_key ================================================================================= */
+/* ==== authentication by a cluster key ========================================================= */
 
-/* Authentication by a cluster key: an external pre-shared key with an ephemeral exchange.
- * @source RFC 8446, 4.2.9 and 4.2.11.
+/* The cluster key is an external pre-shared key, used with an ephemeral key exchange. @source RFC
+ * 8446, 4.2.9 and 4.2.11.
  *
- * Two values are derived from a key: its name, which the caller sends in the clear, and the secret
+ * Two values are derived from a key: its name, which the client sends in the clear, and the secret
  * that TLS is given. */
 
 #define FOR_NAME   "raftguard key name"
@@ -186,7 +189,8 @@ static const uint8_t *key_named(const struct rguard_keys *keys, const uint8_t *n
     return NULL;
 }
 
-/* OpenSSL takes such a key in the shape of a session to resume. */
+/* Makes @key the key of this connection. OpenSSL takes a pre-shared key in the form of a session to
+ * resume, which is returned, or NULL on failure. */
 static SSL_SESSION *choose(SSL *ssl, const uint8_t *key)
 {
     static const uint8_t aes_128_gcm_sha256[] = {0x13, 0x01};
@@ -206,20 +210,23 @@ static SSL_SESSION *choose(SSL *ssl, const uint8_t *key)
     return psk;
 }
 
+/* Gives OpenSSL the key that a client offers in this attempt. */
 static int offer_key(SSL *ssl, const EVP_MD *md, const uint8_t **name, size_t *len,
                      SSL_SESSION **psk)
 {
     const struct rguard_session *s = SSL_get_app_data(ssl);
-    (void)md; /* all our suites have the same */
-    /* No authority is trusted: whoever shows a certificate instead is refused. */
+    (void)md; /* All our cipher suites use the same hash. */
+    /* No authority is trusted, so a server that shows a certificate instead is refused. */
     SSL_set_verify(ssl, SSL_VERIFY_PEER, NULL);
+    RGUARD_ASSERT(s->tls->keys.n > 0 && s->tls->keys.n <= RGUARD_MAX_KEYS);
     *psk = choose(ssl, s->tls->keys.key[s->attempt % s->tls->keys.n]);
     *name = s->key_name;
     *len = sizeof s->key_name;
     return *psk != NULL;
 }
 
-/* Without a key the handshake fails, for want of a certificate. */
+/* Gives OpenSSL the key that a client has named. If this node lacks that key, the handshake goes on
+ * and fails for want of a certificate. */
 static int find_key(SSL *ssl, const uint8_t *name, size_t len, SSL_SESSION **psk)
 {
     struct rguard_session *s = SSL_get_app_data(ssl);
@@ -241,19 +248,17 @@ bool rguard__key_is_trusted(const struct rguard_session *s)
     return key_named(&s->tls->keys, s->key_name) != NULL;
 }
 
-/* ==== tls_cert ================================================================================ */
+/* ==== authentication by certificates ========================================================== */
 
-/* Authentication by certificates.
- *
- * A certificate is that of node 3 if and only if one of the authorities vouches for it and it has
- * the DNS name "raftguard-3" + domain. The domain is what follows the id in this node's own
- * certificate, such as ".orders.example.com": it tells clusters of one authority apart. */
+/* A certificate is that of node 3 if and only if one of the trusted authorities has signed it and
+ * it has the DNS name "raftguard-3" + domain. The domain is what follows the id in this node's own
+ * certificate, such as ".orders.example.com". It tells the clusters of one authority apart. */
 
 #define PREFIX "raftguard-"
 
 /* ---- names ----------------------------------------------------------------------------------- */
 
-/* The id in @name, and its @domain; 0: it is no name of a node. */
+/* Returns the node id in @name and copies out its @domain. Returns 0 if it is not a node's name. */
 static uint64_t node_in(const GENERAL_NAME *name, char *domain)
 {
     char text[RGUARD_MAX_ADDRESS] = "";
@@ -277,7 +282,8 @@ static uint64_t node_in(const GENERAL_NAME *name, char *domain)
     return errno == 0 && (*rest == '\0' || *rest == '.') ? id : 0;
 }
 
-/* The @domain of the first name for @id (0: any) in @wanted (NULL: any). */
+/* Tells whether @cert has a name for node @id in the domain @wanted, and copies out the @domain of
+ * the first such name. An @id of 0 matches any node, and a @wanted of NULL any domain. */
 static bool find_name(const X509 *cert, uint64_t id, const char *wanted, char *domain)
 {
     GENERAL_NAMES *names = X509_get_ext_d2i(cert, NID_subject_alt_name, NULL, NULL);
@@ -300,6 +306,7 @@ bool rguard__cert_names(const struct rguard_tls *tls, const X509 *cert, uint64_t
 
 /* ---- trust ----------------------------------------------------------------------------------- */
 
+/* Adds to OpenSSL's verification of a chain the check that its leaf names the expected node. */
 static int on_verified(int sound, X509_STORE_CTX *check)
 {
     const SSL *ssl = X509_STORE_CTX_get_ex_data(check, SSL_get_ex_data_X509_STORE_CTX_idx());
@@ -315,7 +322,8 @@ static int on_verified(int sound, X509_STORE_CTX *check)
     return 0;
 }
 
-/* NULL, or why @cert will not do for a caller, or for one who is called. */
+/* Returns why @cert is not valid for a TLS client, or else a server. Returns NULL if it
+ * is valid. */
 static const char *flaw_of(const struct rguard_tls *tls, X509 *cert, STACK_OF(X509) * chain,
                            bool caller)
 {
@@ -355,7 +363,7 @@ bool rguard__certs_are_trusted(const struct rguard_session *s)
 
 static int use_private_key(SSL_CTX *ctx, const char *path)
 {
-    static char no_passphrase[] = ""; /* else OpenSSL asks at the terminal */
+    static char no_passphrase[] = ""; /* Without it, OpenSSL asks at the terminal. */
     SSL_CTX_set_default_passwd_cb_userdata(ctx, no_passphrase);
     return SSL_CTX_use_PrivateKey_file(ctx, path, SSL_FILETYPE_PEM) == 1 &&
            SSL_CTX_check_private_key(ctx) == 1;
@@ -413,7 +421,8 @@ int rguard__tls_use_certs(struct rguard_tls *tls, const struct rguard_tls_files 
             "%llu.DOMAIN",
             files->cert, (unsigned long long)id);
     }
-    /* An intermediate authority can be trusted without all else that its root has signed. */
+    /* An intermediate authority can be trusted without trusting all else that its root
+     * has signed. */
     X509_STORE_set_flags(SSL_CTX_get_cert_store(tls->ctx), X509_V_FLAG_PARTIAL_CHAIN);
     SSL_CTX_set_mode(tls->ctx, SSL_MODE_NO_AUTO_CHAIN);
     SSL_CTX_set_verify(tls->ctx, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, on_verified);

@@ -1,50 +1,62 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A snapshot on its way to a follower, in chunks:
+/* The messages that carry a snapshot from the leader to a follower, in chunks:
  *
- *     leader                                    follower
- *     OFFER  this snapshot; I am at byte s  ->                      at every tick
- *                                           <-  WANT  up to byte u  when it has room for more
- *     PART   bytes from s on                ->
+ *     leader                                         follower
+ *     OFFER  this snapshot; I am at byte s   ->                           at every tick
+ *                                            <-      WANT  up to byte u   when it has space
+ *     PART   the bytes from s on             ->
  *
  * Frames arrive in order or not at all. So a follower that is not at the byte which an offer names
- * has missed something, or has more from an earlier connection or leader; it answers with its own
- * place, and the offer's round. The leader goes there and begins another round: older answers move
- * it no more. */
+ * has missed something, or has more from an earlier connection or leader. It replies with its own
+ * position and the offer's round number. The leader seeks to that position and begins a new round,
+ * so that older replies no longer move it. */
 #ifndef RGUARD_RAFTLOG_TRANSFER_H
 #define RGUARD_RAFTLOG_TRANSFER_H
 
 #include "raftlog/net/wire.h"
 
+/* OFFER, WANT and PART all begin with a head of this length. */
 #define RGUARD_TRANSFER_HEAD 56u
-#define RGUARD_WINDOW_CHUNKS 8u /* that a follower has room for */
+#define RGUARD_WINDOW_CHUNKS 8u /* A follower buffers so many chunks. */
 
-/* A WANT with one of these rounds asks for no bytes: it is a complaint about the snapshots of its
- * receiver (replica/blame.c). A release that knows no complaints at most pauses its transfer. */
-#define RGUARD_ROUND_UNLOADABLE (UINT64_MAX - 2) /* the engine could not load the offered one */
-#define RGUARD_ROUND_DOUBTED    (UINT64_MAX - 1) /* the last one gave another digest */
-#define RGUARD_ROUND_WRONG      UINT64_MAX       /* and another member's has given the right one */
+/* A WANT with one of these round numbers requests no bytes. It is a complaint about the receiver's
+ * snapshot. A release that knows no complaints at most pauses its transfer. */
+/* The follower's engine could not load the offered snapshot. */
+#define RGUARD_ROUND_UNLOADABLE (UINT64_MAX - 2)
+/* The last snapshot from the receiver has led to a digest that differs from the majority's. */
+#define RGUARD_ROUND_DOUBTED (UINT64_MAX - 1)
+/* The receiver's snapshot has led to a wrong digest, and another member's to the right one. */
+#define RGUARD_ROUND_WRONG UINT64_MAX
 
+/* A decoded OFFER, WANT or PART. */
 struct rguard_transfer
 {
-    /* Which data: replicas may serialise one state in different ways. */
+    /* These four fields identify the snapshot's data. The index alone does not, because replicas
+     * may serialise the same state in different ways. */
     uint64_t index, bytes;
     struct rguard_form form;
     uint32_t crc;
 
-    uint64_t round; /* in a WANT, 0: go on where you are */
+    uint64_t round; /* This is the round number. In a WANT, 0 tells the leader not to seek. */
+    /* This is the sender's byte offset in the snapshot's data. */
     uint64_t at;
-    uint64_t upto; /* WANT */
-    /* OFFER: an InstallSnapshot without data. PART: the chunk. */
+    uint64_t upto; /* In a WANT, the leader may send up to this byte offset. */
+    /* The payload is an InstallSnapshot without data in an OFFER, and the chunk in a PART. */
     const uint8_t *rest;
     size_t len;
     uint32_t rest_crc;
 };
 
+/* Returns the size of a chunk, which is 256 KiB unless a test has set another. */
 size_t rguard__chunk_bytes(const struct rguard_node *node);
+/* Tells whether two messages are about the same snapshot data, byte for byte. */
 bool rguard__same_data(const struct rguard_transfer *a, const struct rguard_transfer *b);
+/* Sends @t as a frame of @type. Returns 0 or a negative error, which is -ENOTCONN for a
+ * muted node. */
 int rguard__transfer_send(const struct rguard_node *node, uint64_t peer, uint16_t type,
                           const struct rguard_transfer *t);
-/* RGUARD_EPROTO, RGUARD_ECHECKSUM. @t points into @body. */
+/* Decodes a frame into @t, which then points into @body. Returns 0, RGUARD_EPROTO or
+ * RGUARD_ECHECKSUM. */
 int rguard__transfer_decode(const uint8_t *body, size_t len, struct rguard_transfer *t);
 
 #endif

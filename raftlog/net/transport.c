@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The channel's life, and what it offers beside connections: timers, the clock, the log's
- * descriptor, work. */
+/* Opens and closes the transport, and implements what a channel offers beside connections: timers,
+ * the clock, polling of the log's descriptor, background work, and the reloading of keys.
+ *
+ * Invariant: every open libuv handle and all running work hold a reference, so the transport is
+ * freed only after the last of them has ended. */
 #include "raftlog/net/channel_uv.h"
 
 #include <raftguard/testing.h>
@@ -11,8 +14,10 @@
 #include <sys/random.h>
 #include <unistd.h>
 
+/* This is the default of rguard_channel_config.timeout_ms. */
 #define TIMEOUT_MS 5000u
 
+/* A piece of background work in libuv's thread pool. */
 struct work_item
 {
     uv_work_t req;
@@ -30,12 +35,14 @@ static void on_timer(uv_timer_t *t)
     c->cfg.events.timer(c->cfg.events.user, (enum rguard_timer)(t - c->timers));
 }
 
-/* From now, but without uv_update_time(). libuv 1.44 runs timers until none is due by the loop's clock:
- * if they moved it, ticks that together outlast a heartbeat would keep the loop from ever polling. */
+/* Starts a timer @ms from the real present time, but does not call uv_update_time(). libuv 1.44
+ * runs timers until none is due by the loop's clock. If timers moved that clock, ticks that
+ * together outlast a heartbeat would keep the loop from ever polling. */
 static void uvc_arm(struct rguard_channel *base, enum rguard_timer which, uint64_t ms)
 {
     struct uvc *c = uvc_of(base);
     if (!c->closing) {
+        RGUARD_ASSERT(which < RGUARD_TIMER_COUNT);
         const uint64_t lag = ms != 0 ? uv_hrtime() / 1000000u - uv_now(c->loop) : 0;
         uv_timer_start(&c->timers[which], on_timer, ms + lag, 0);
     }
@@ -78,6 +85,7 @@ static int uvc_watch(struct rguard_channel *base, int fd)
     if (fd < 0) {
         return 0;
     }
+    RGUARD_ASSERT(!c->polling);
     int rv = uv_poll_init(c->loop, &c->poll, fd);
     if (rv != 0) {
         return rv;
@@ -99,7 +107,7 @@ static void work_done(uv_work_t *req, int status)
     struct work_item *w = req->data;
     struct uvc *c = w->c;
     (void)status;
-    w->done(w->user); /* also while closing: it releases what it holds */
+    w->done(w->user); /* This runs even while closing, to release resources. */
     free(w);
     rguard__uvc_unref(c);
 }
@@ -183,7 +191,8 @@ static uint64_t uvc_bad_frames(struct rguard_channel *base)
 
 /* ---- keys ------------------------------------------------------------------------------------ */
 
-/* Of a link that has ended nobody can tell any more what it was made with. */
+/* Ends the connections that the reloaded keys would not allow, and redials. The handover keys of
+ * connections that have ended are dropped, because their credentials can no longer be checked. */
 static void keep_to_keys(struct uvc *c)
 {
     for (struct link *l = c->links; l != NULL; l = l->next) {
@@ -219,13 +228,15 @@ static int uvc_reload_keys(struct rguard_channel *base, char *errmsg, size_t cap
         return rv;
     }
     c->tls = fresh;
-    memset(c->complaints, 0, sizeof c->complaints); /* what is still wrong is worth saying again */
+    /* Whatever is still wrong after the reload is worth logging again. */
+    memset(c->complaints, 0, sizeof c->complaints);
     keep_to_keys(c);
     rguard__tls_free(old);
     return 0;
 }
 
-/* A node with a flawed certificate starts: the clock may be wrong, and a reload can mend it. */
+/* Loads the key or the certificates. A node whose own certificate does not verify starts anyway,
+ * because the clock may be wrong, and a reload can put it right. */
 static int load_keys(struct uvc *c, char *errmsg, size_t cap)
 {
     if (c->cfg.tls.key == NULL && c->cfg.tls.cert == NULL) {
@@ -239,7 +250,7 @@ static int load_keys(struct uvc *c, char *errmsg, size_t cap)
     return rv;
 }
 
-/* ---- life ------------------------------------------------------------------------------------ */
+/* ---- opening and closing --------------------------------------------------------------------- */
 
 static int uvc_start(struct rguard_channel *base)
 {
@@ -327,6 +338,7 @@ static const struct rguard_channel_ops ops = {
     .close = uvc_close,
 };
 
+/* Tells whether @e is an address of this machine, by trying to bind a socket to it. */
 static bool is_of_this_machine(const union rguard_endpoint *e)
 {
     int fd = socket(e->any.sa_family, SOCK_DGRAM | SOCK_CLOEXEC, 0);
@@ -344,7 +356,7 @@ static int refuse_address(const char *address, int rv, char *errmsg, size_t cap)
                         rv == RGUARD_EREFUSED ? NOT_LOOPBACK : NOT_AN_ADDRESS);
 }
 
-/* The one lookup that is waited for. */
+/* Finds the endpoint at which to listen. This is the only host name lookup that blocks the loop. */
 static int find_self(struct uvc *c, char *errmsg, size_t cap)
 {
     struct rguard_endpoints e;
@@ -371,7 +383,7 @@ static int find_self(struct uvc *c, char *errmsg, size_t cap)
     return 0;
 }
 
-/* What needs no handles. */
+/* Does the part of opening that needs no libuv handles, so that a failure needs only free(). */
 static int prepare(struct uvc *c, char *errmsg, size_t cap)
 {
     c->base.ops = &ops;

@@ -1,6 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Who the peers are, and the links to them. A link opens with a HELLO. When it ends the peer is
- * called again, after a pause that doubles while calls fail; but at once when the peer calls. */
+/* The transport's connections: those that it dials to its peers, those for one membership query,
+ * and those that it accepts.
+ *
+ * Invariant: a peer has at most one outgoing connection and one incoming one.
+ *
+ * An outgoing connection opens with a HELLO frame. When it ends, the peer is dialled again after a
+ * pause, which doubles while the attempts fail. A peer that connects is dialled back at once. */
 #include "raftlog/net/channel_uv.h"
 
 #include <raftguard/failpoint.h>
@@ -10,11 +15,12 @@
 #include <string.h>
 
 #define FIRST_RETRY_MS 20u
-#define STEADY_MS      1000u /* a link that has lived so long was no failed call */
-#define LOST_SYN_MS    300u
-#define HELLO_BYTES    64u /* the first release takes only shorter ones */
+#define STEADY_MS      1000u /* A connection that has lived so long resets the pause. */
+/* An attempt to connect that takes longer than this has probably lost its SYN. */
+#define LOST_SYN_MS 300u
+#define HELLO_BYTES 64u /* Release 0.1 accepts only a HELLO that is shorter than this. */
 
-/* ---- calls ----------------------------------------------------------------------------------- */
+/* ---- dialling peers -------------------------------------------------------------------------- */
 
 static uint64_t age_ms(const struct link *l)
 {
@@ -26,6 +32,7 @@ static void on_retry(uv_timer_t *t)
     rguard__uvc_call(t->data);
 }
 
+/* Schedules the next attempt to connect to @p, and doubles the pause for the one after. */
 static void call_later(struct peer *p)
 {
     unsigned most = p->c->cfg.max_retry_ms;
@@ -35,6 +42,7 @@ static void call_later(struct peer *p)
     p->retry_ms = 2 * pause < most ? 2 * pause : most;
 }
 
+/* Sends the HELLO with this node's address for clients. A long address follows in its own frame. */
 static int say_hello(struct link *l)
 {
     const char *announce = l->c->cfg.announce != NULL ? l->c->cfg.announce : "";
@@ -55,6 +63,7 @@ static void on_ready(struct link *l)
         rguard__link_end(l);
         return;
     }
+    RGUARD_ASSERT(p->out == l && !p->up);
     p->up = true;
     p->heard = false;
     rguard__uvc_notices_to(p);
@@ -65,6 +74,7 @@ static void on_outgoing_ended(struct link *l)
 {
     struct peer *p = l->peer;
     bool was_up = p->up;
+    RGUARD_ASSERT(p->out == l);
     p->out = NULL;
     p->up = p->kin = false;
     p->accepted = l->accepted;
@@ -99,7 +109,9 @@ void rguard__uvc_call(struct peer *p)
     p->out->session.attempt = p->attempt;
 }
 
-/* A machine that lost its power has closed nothing: the link to its last boot only seems alive. */
+/* Dials a peer that has just connected to this node. If the peer has @restarted, the old outgoing
+ * connection is ended first: a machine that lost power has closed nothing, so it only
+ * seems alive. */
 static void dial_back(struct peer *p, bool restarted)
 {
     bool stale = restarted && p->up && p->heard;
@@ -129,9 +141,10 @@ int rguard__uvc_send(struct rguard_channel *base, uint64_t to, uint16_t type,
 
 /* ---- peers ----------------------------------------------------------------------------------- */
 
+/* Ends the outgoing connection to @p, and forgets what was learned about its address. */
 static void leave_address(struct peer *p)
 {
-    p->up = false; /* no link event */
+    p->up = false; /* This suppresses the link event. */
     rguard__link_end(p->out);
     rguard__uvc_notices_stop(p);
     p->retry_ms = p->attempt = 0;
@@ -183,10 +196,10 @@ void rguard__uvc_forget(struct rguard_channel *base, uint64_t id)
     p->announced[0] = '\0';
 }
 
-/* ==== channel_enquiry ========================================================================= */
+/* ==== membership queries ====================================================================== */
 
-/* Enquiries: one question to an address, and perhaps an answer, on a link of their own. Such a link
- * keeps the deadline of its handshake. */
+/* A query and its reply, if any, travel on a connection of their own. That connection keeps the
+ * deadline of its TLS handshake, so it ends by itself if no reply comes. */
 
 #define MAX_ENQUIRIES (2u * RGUARD_CHANNEL_MAX_PEERS)
 
@@ -202,7 +215,7 @@ static void on_answer(struct link *l, const struct rguard_frame *f)
     if (!rguard__link_admits(l, f->from)) {
         return;
     }
-    rguard__link_end(l); /* first, so that the event can ask again */
+    rguard__link_end(l); /* It ends first, so that the callback can ask again. */
     if (cfg->events.answer != NULL) {
         cfg->events.answer(cfg->events.user, f->from, f->body, f->len);
     }
@@ -217,6 +230,7 @@ static void on_query_ended(struct link *l)
 
 static const struct link_role asking = {.frame = on_answer, .ended = on_query_ended};
 
+/* Tells whether a query to @address may begin: none to it is open, and not too many others are. */
 static bool may_ask(const struct uvc *c, const char *address)
 {
     unsigned open = 0;
@@ -250,9 +264,10 @@ void rguard__uvc_enquire(struct rguard_channel *base, const char *address, const
 
 /* ---- answering ------------------------------------------------------------------------------- */
 
+/* Passes a query to the channel's owner, and sends the reply back on the same connection. */
 static void answer_query(struct link *l, const struct rguard_frame *asked)
 {
-    static const struct link_role answered = {0}; /* it is for the caller to hang up */
+    static const struct link_role answered = {0}; /* The asker closes the connection. */
     const struct rguard_channel_config *cfg = &l->c->cfg;
     uint8_t answer[RGUARD_ENQUIRY_BYTES];
     size_t len = 0;
@@ -264,27 +279,30 @@ static void answer_query(struct link *l, const struct rguard_frame *asked)
     if (cfg->events.enquiry != NULL) {
         len = cfg->events.enquiry(cfg->events.user, asked->from, asked->body, asked->len, answer);
     }
+    RGUARD_ASSERT(len <= sizeof answer);
     if (len == 0 || rguard__link_tell(l, RGUARD_FRAME_ANSWER, asked->from, answer, len) != 0) {
         rguard__link_end(l);
     }
 }
 
-/* ==== channel_in ============================================================================== */
+/* ==== incoming connections ==================================================================== */
 
-/* The listener, and the links that it accepts.
+/* A frame is delivered if and only if it is valid, its receiver is this node, and its sender and
+ * nonce are those of the HELLO that opened the connection. Anything else ends the connection and is
+ * counted. A newer connection from the same peer replaces the older one, so that a restarted peer
+ * is heard at once.
  *
- * A frame is delivered if and only if it is sound, the receiver is this node, and sender and nonce
- * are those of the HELLO that opened the link. Anything else ends the link and is counted. A newer
- * link of the same peer replaces the older one, so that a restarted peer is heard at once.
- *
- * Until its HELLO a caller is a stranger. Strangers have a deadline and a limited number of places,
- * and a newcomer always gets one. */
+ * Until its HELLO, whoever connects is a stranger. Strangers have a deadline and a limited number
+ * of slots, and a new connection always gets a slot. */
 
 #define MAX_STRANGERS 64u
-#define DEAF_MS       500u /* without a descriptor for a new connection */
+/* The listener pauses for so long when a connection cannot be accepted, as for lack
+ * of descriptors. */
+#define DEAF_MS 500u
 
 /* ---- peers ----------------------------------------------------------------------------------- */
 
+/* Stores the address for clients that is the body of @f. Returns false if it is malformed. */
 static bool take_announce(struct peer *p, const struct rguard_frame *f)
 {
     if (f->len >= sizeof p->announced || memchr(f->body, '\0', f->len) != NULL) {
@@ -313,14 +331,17 @@ static void on_frame(struct link *l, const struct rguard_frame *f)
 
 static void on_incoming_ended(struct link *l)
 {
+    RGUARD_ASSERT(l->peer->in == l);
     l->peer->in = NULL;
 }
 
+/* Makes @l the incoming connection of peer @p, whose HELLO had the boot @nonce. */
 static void welcome(struct link *l, struct peer *p, uint64_t nonce)
 {
     static const struct link_role receiving = {.frame = on_frame, .ended = on_incoming_ended};
     bool restarted = p->nonce != nonce;
     rguard__link_end(p->in);
+    RGUARD_ASSERT(p->in == NULL && l->peer == NULL);
     l->role = &receiving;
     l->peer = p;
     l->deadline_ms = 0;
@@ -332,7 +353,8 @@ static void welcome(struct link *l, struct peer *p, uint64_t nonce)
 
 /* ---- strangers ------------------------------------------------------------------------------- */
 
-/* A link that is overheard keeps the deadline of a stranger. */
+/* Refuses a node that is not a peer, after showing its frame to the channel's owner. If the owner
+ * wants the next frame too, the connection stays open until a stranger's deadline. */
 static void turn_away(struct link *l, const struct rguard_frame *f)
 {
     static const struct link_role overheard = {.frame = turn_away};
@@ -370,8 +392,9 @@ static void on_first_frame(struct link *l, const struct rguard_frame *f)
     }
 }
 
-/* The oldest has to go, of those in mid-handshake or of the others, whichever are more: a member
- * far away is not pushed out by any number of idle connections. */
+/* Ends one stranger's connection if there are too many. The victim is the oldest of those in the
+ * middle of a TLS handshake or of the others, whichever group is larger. So no number of idle
+ * connections can push out a distant member that is slow to complete its handshake. */
 static void make_room(struct uvc *c, struct link *newcomer)
 {
     struct link *oldest[2] = {NULL, NULL};
@@ -432,8 +455,8 @@ void rguard__uvc_unlisten(struct uvc *c)
     }
 }
 
-/* Libuv offers a connection that cannot be taken again and again, without end, as long as there is
- * a listener. */
+/* Accepts a connection. If that fails, the listener is closed for a while, because libuv would
+ * otherwise offer the same connection again without end. */
 static void on_connection(uv_stream_t *listener, int status)
 {
     static const struct link_role stranger = {.frame = on_first_frame};

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What all parts of the channel use: the log, the count of references, peers by id, and the rule
- * that plain text stays on loopback. */
+/* What all parts of the transport use: logging, the reference count, finding a peer by its id, and
+ * the check of addresses.
+ *
+ * Invariant: without TLS, the transport uses only loopback addresses. */
 #include "raftlog/net/channel_uv.h"
 
 #include <raftguard/crc32c.h>
@@ -12,6 +14,7 @@
 #include <string.h>
 #include <unistd.h>
 
+/* The same warning is not repeated for so long. */
 #define QUIET_MS 60000u
 
 void rguard__uvc_say(struct uvc *c, int level, const char *fmt, ...)
@@ -58,6 +61,7 @@ void rguard__uvc_unref(struct uvc *c)
             close(p->notice_fd);
         }
     }
+    RGUARD_ASSERT(c->links == NULL); /* Each connection holds a reference. */
     for (struct parcel *p = c->free_parcels; p != NULL; p = p->next) {
         free(p->bytes);
     }

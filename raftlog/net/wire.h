@@ -1,81 +1,99 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What goes over a connection: frames, and libraft's messages in them. The connections
- * themselves stand behind channel.h; channel_uv.h has their map. */
+/* The encoding of what goes over a connection: frames, and libraft's messages inside them. The
+ * connections themselves are behind channel.h; transport.h describes their implementation. */
 #ifndef RGUARD_RAFTLOG_WIRE_H
 #define RGUARD_RAFTLOG_WIRE_H
 
 #include "raftlog/libraft/libraft.h"
 
+/* These are the types of frames. */
 enum {
-    /* 1..6 are libraft's RAFT_IO_ codes. */
-    RGUARD_FRAME_HELLO = 16,      /* opens a connection; body: the announced address */
-    RGUARD_FRAME_DIGEST_ASK = 17, /* u64 index */
-    RGUARD_FRAME_DIGEST = 18,     /* u64 index, u64 digest, u64 known */
-    /* contacts.c. The first of them is a question about a digest that is too long to be one: the
-     * first release passes over it in silence. It is never sent the others. */
+    /* The types 1 to 6 are libraft's RAFT_IO_ codes. */
+    /* This frame opens a connection. Its body is the sender's address for clients. */
+    RGUARD_FRAME_HELLO = 16,
+    RGUARD_FRAME_DIGEST_ASK = 17, /* This frame asks for a digest (protocol/digest.c). */
+    RGUARD_FRAME_DIGEST = 18,     /* This frame answers a digest query. */
+    /* The handshake (protocol/handshake.c) has the type of a digest query, but is too long to be
+     * one. So release 0.1 ignores it silently. */
     RGUARD_FRAME_ABOUT = RGUARD_FRAME_DIGEST_ASK,
+    /* These two frames compare a range of two logs. Release 0.1 is never sent them. */
     RGUARD_FRAME_RECORDS_ASK = 19,
     RGUARD_FRAME_RECORDS = 20,
-    RGUARD_FRAME_AID = 23, /* aid.h */
-    /* transfer.c; only to a peer with RGUARD_CAN_CHUNKS. */
+    RGUARD_FRAME_AID = 23, /* This frame is a repair message (repair.h). */
+    /* These three frames carry a snapshot (snapshot.h). They need a peer with RGUARD_CAN_CHUNKS. */
     RGUARD_FRAME_OFFER = 24,
     RGUARD_FRAME_WANT = 25,
     RGUARD_FRAME_PART = 26,
-    RGUARD_FRAME_ROOM = 29,   /* protocol/room.c; only to a peer with RGUARD_CAN_ROOM */
-    RGUARD_FRAME_CONVOY = 31, /* between hosts: multiraft/convoy.c */
-    /* Instead of a HELLO, to node 0; and the only frame that ever goes back. */
+    /* This frame is a free space report or a ReadIndex message (protocol/disk_full.c). It needs a
+     * peer with RGUARD_CAN_DISK_FULL. */
+    RGUARD_FRAME_ROOM = 29,
+    /* This frame carries a batch of messages from one multi-Raft host to another. */
+    RGUARD_FRAME_CONVOY = 31,
+    /* A membership query opens a connection in place of a HELLO, and is addressed to node 0. */
     RGUARD_FRAME_ENQUIRY = 32,
+    /* The reply to a query is the only frame that ever travels back on a connection. */
     RGUARD_FRAME_ANSWER = 33,
-    RGUARD_FRAME_ANNOUNCE = 34 /* after a HELLO for which the address is too long */
+    /* This frame follows a HELLO if the address for clients is too long to fit into that. */
+    RGUARD_FRAME_ANNOUNCE = 34
 };
 
-#define RGUARD_FRAME_CHUNK (1u << 20) /* usual size of the frames of one AppendEntries */
-#define RGUARD_MAX_ENTRIES 65536u     /* in one frame */
+/* An AppendEntries is split into frames of about this size. */
+#define RGUARD_FRAME_CHUNK (1u << 20)
+#define RGUARD_MAX_ENTRIES 65536u /* One frame holds at most so many entries. */
 
-#define RGUARD_MAX_ONE_PIECE \
-    ((size_t)1 << 30) /* an InstallSnapshot, for a peer that knows no chunks */
+/* A peer that does not support chunks gets a snapshot in one frame, of at most this size. */
+#define RGUARD_MAX_ONE_PIECE ((size_t)1 << 30)
 
+/* Every frame begins with a header of this length. */
 #define RGUARD_FRAME_HEAD 40u
 
+/* A decoded frame. */
 struct rguard_frame
 {
     uint16_t type;
-    uint64_t from, to, nonce; /* of the sender's boot */
+    /* These are the ids of the sender and the receiver, and the sender's boot nonce. */
+    uint64_t from, to, nonce;
     size_t len;
-    const uint8_t *body; /* output of open() */
-    uint64_t cluster;    /* that it names; 0: none */
+    const uint8_t *body; /* Only rguard__frame_open() sets this pointer. */
+    uint64_t cluster;    /* The checksum is seeded with this cluster id, unless it is 0. */
 };
 
-/* Writes the header before the body of f->len bytes that stands at @bytes + RGUARD_FRAME_HEAD. */
+/* Writes the header and checksum of @f to @bytes. The body of f->len bytes must already be at
+ * @bytes + RGUARD_FRAME_HEAD. */
 void rguard__frame_seal(uint8_t *bytes, const struct rguard_frame *f);
-/* The longest body of that type. */
+/* Returns the longest body that a frame of @type may have. @known is true once a HELLO has come. */
 size_t rguard__frame_limit(const struct rguard_channel_config *cfg, bool known, uint16_t type);
-/* Bytes of the frame at @bytes with its header, 0 when more must arrive to know, or a negative
- * error: this is no frame for us. @known: a HELLO has come. */
+/* Returns the length, header included, of the frame that begins in the @have bytes at @bytes.
+ * Returns 0 if more bytes are needed to tell, and a negative error if this is no acceptable frame.
+ * @known is true once a HELLO has come. */
 int64_t rguard__frame_measure(const struct rguard_channel_config *cfg, bool known,
                               const uint8_t *bytes, size_t have);
-/* 0, or RGUARD_ECHECKSUM, also when it names another cluster than @cluster. @bytes has been
- * measured, and all of it is there. */
+/* Verifies and decodes a frame that has been measured and has arrived in full. Returns 0 or
+ * RGUARD_ECHECKSUM. A frame from a cluster other than @cluster fails its checksum too. */
 int rguard__frame_open(const uint8_t *bytes, uint64_t cluster, struct rguard_frame *out);
 
+/* The buffer into which a Raft message is encoded. */
 struct rguard_rpc_out
 {
-    uint8_t *bytes; /* malloc()ed, kept and grown between messages */
+    uint8_t *bytes; /* The memory is malloc()ed, and is kept and grown between messages. */
     size_t len, cap;
 };
 
-/* Encodes everything of @m but, for AppendEntries, only entries [first, first + n) with the
- * matching prev index and term, and, for InstallSnapshot, all but the data, which follows as it is.
- */
+/* Encodes the Raft message @m into @out. Of an AppendEntries it encodes only @n entries from @first
+ * on, with the matching previous index and term. Of an InstallSnapshot it leaves out the data,
+ * which the caller sends right after. Returns 0, -ENOMEM, or -EINVAL for an unsupported type. */
 int rguard__rpc_encode(struct rguard_rpc_out *out, const struct raft_message *m, unsigned first,
                        unsigned n);
 
-/* Decodes a frame. Entries, configuration and snapshot data are raft_malloc()ed and belong to
- * libraft once the message is delivered, else to rguard__rpc_discard(). RGUARD_EPROTO, -ENOMEM. */
+/* Decodes a frame's body into a Raft message. Returns 0, RGUARD_EPROTO or -ENOMEM. The entries, the
+ * configuration and the snapshot data are raft_malloc()ed; libraft owns them once the message has
+ * been delivered. */
 int rguard__rpc_decode(uint16_t type, const uint8_t *body, size_t len, struct raft_message *out);
+/* Frees what a decoded message owns, if the message is not delivered to libraft. */
 void rguard__rpc_discard(struct raft_message *m);
 
-/* Of a TCP socket; 0: under a millisecond, or not known. */
+/* Returns the shortest round-trip time seen on a TCP socket, or 0 if that is unknown or below
+ * 1 ms. */
 unsigned rguard__round_trip_ms(int fd);
 
 #endif

@@ -221,7 +221,8 @@ bool rguard__agreement_is_due(const struct rguard_peers *ps)
            rguard__digest_at(ps->digests, applied) != NULL && !RGUARD_TEST_OFF("idle_digest");
 }
 
-/* Occasional writes cost at most one comparison per election timeout. Without writes there is none. */
+/* Occasional writes cost at most one comparison per election timeout. Without writes there is no
+ * comparison. */
 void rguard__agreement_tick(struct rguard_peers *ps)
 {
     struct rguard_agreement *a = &ps->agreement;

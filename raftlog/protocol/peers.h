@@ -144,7 +144,7 @@ struct rguard_founding
     uint64_t answered_ms; /* A peer last answered without a handshake at this time; 0 if never. */
 };
 
-/* A membership query or its reply. Both tell how long the sender's log is, and who its members are. */
+/* A membership query or its reply. Both tell how long the sender's log is, and list its members. */
 struct rguard_card
 {
     bool joins;  /* The sender is a new node that asks to be added; `members` lists only it. */
@@ -176,7 +176,7 @@ struct rguard_reached
     char address[RGUARD_MAX_ADDRESS];
 };
 
-/* The state of handovers: the message that a leader keeps ready, and a follower's reaction to one. */
+/* The state of handovers: the message that a leader keeps ready, and a follower's reaction. */
 struct rguard_handover_state
 {
     struct rguard_notice *notice;
@@ -293,7 +293,8 @@ struct rguard_peers
     struct rguard_vouch vouch;
 
     uint64_t roll_call; /* This is the number of the latest ReadIndex round. */
-    /* The channel polls the log's descriptor. That waits for a repair, which may replace the log. */
+    /* True once the channel polls the log's descriptor. That waits until a repair has ended,
+     * because the repair may replace the log. */
     bool watching;
     bool connected;            /* The channel has been started. */
     struct rguard_rpc_out out; /* Every outgoing Raft message is encoded in this buffer. */
@@ -501,7 +502,8 @@ unsigned rguard__notice_send(struct rguard_peers *ps);
 void rguard__notice_rearm(struct rguard_peers *ps);
 /* Sends a handover message on which only the given successor campaigns. */
 void rguard__notice_heir(struct rguard_peers *ps, uint64_t heir);
-/* Refreshes the sockets and MACs of the prepared handover message, after a connection has changed. */
+/* Refreshes the sockets and MACs of the prepared handover message after a connection
+ * has changed. */
 void rguard__notice_renew(struct rguard_peers *ps);
 
 /* Handles a datagram. Returns true if it is a new handover message from this node's leader; the
@@ -592,7 +594,7 @@ bool rguard__roll_call_passed(struct rguard_peers *ps);
  * *@frames grows by the number of frames queued, and each of those ends in a call of @sent. */
 int rguard__message_send(struct rguard_peers *ps, const struct raft_message *m,
                          rguard_channel_sent sent, void *user, unsigned *frames);
-/* Tells whether this node is a candidate whose last RequestVote belongs to the present candidacy. */
+/* Tells whether this node is a candidate, and its last RequestVote belongs to this candidacy. */
 bool rguard__seeks_votes(const struct rguard_peers *ps);
 /* Sends the last RequestVote to @peer again. Call it only if rguard__seeks_votes() is true. */
 void rguard__ask_vote_again(struct rguard_peers *ps, uint64_t peer);

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The memory that a loop shares with its watcher. The loop's process may be damaged, or die in the
- * middle of a store: the watcher copies a letter, and sends it only if its check word holds. */
+/* The memory that an event loop shares with its watchdog process. Each node has a slot there, in
+ * which a leader keeps its handover datagram.
+ *
+ * Invariant: the watchdog copies a datagram, and sends it only if the copy's checksum is right. The
+ * loop's process may be damaged, or may die in the middle of a store. */
 #ifndef RGUARD_RAFTLOG_BOARD_H
 #define RGUARD_RAFTLOG_BOARD_H
 
@@ -9,14 +12,19 @@
 #include <pthread.h>
 #include <stdatomic.h>
 
-#define SEATS      256u
+/* One watchdog serves at most so many nodes. */
+#define SEATS 256u
+/* A hint of a handover message is a voter's id and its acknowledged index. */
 #define HINT_BYTES 16u
-#define MS         UINT64_C(1000000) /* ns */
-#define PULSE_MS   12u /* the longest that a loop sleeps while it has a letter on the board */
+#define MS         UINT64_C(1000000) /* A millisecond has so many nanoseconds. */
+/* A loop sleeps for at most so long while any of its nodes has a datagram in its slot. */
+#define PULSE_MS 12u
 
+/* A leader's handover message without its hints, and the receivers to send it to. */
 struct letter
 {
-    uint64_t check; /* of everything after it */
+    uint64_t check; /* This is the checksum of the rest of the struct. */
+    /* The message has so many receivers and hints. Without receivers, there is nothing to send. */
     uint32_t n, n_hints;
     uint8_t head[RGUARD_NOTICE_HEAD];
     struct
@@ -27,50 +35,67 @@ struct letter
     } to[RGUARD_CHANNEL_MAX_PEERS];
 };
 
-/* Files of /proc about the loop's thread. */
+/* The watchdog reads these files of /proc to see what the loop's thread is doing. */
 enum { PROC_SCHEDSTAT, PROC_STAT, PROC_WCHAN, PROC_FILES };
 
+/* The layout of the shared memory. */
 struct board
 {
-    pthread_mutex_t alive; /* robust, and the keeper's; its first word is the futex */
-    _Atomic bool ready;    /* the watcher holds nothing of its parent any more */
+    /* The watchdog thread holds this robust mutex, so the kernel marks it when the loop's process
+     * dies. Its first word is the futex on which the watchdog process sleeps. */
+    pthread_mutex_t alive;
+    /* True once the watchdog process has let go of its parent's memory and descriptors. */
+    _Atomic bool ready;
 
+    /* The loop gave its last pulse at this time. */
     _Atomic uint64_t pulse_ns;
-    _Atomic uint64_t patience_ns; /* from then on */
-    uint64_t stopped_ns;          /* the same for a process that has been stopped */
-    _Atomic uint32_t thread;      /* rises when the loop has moved to another */
+    /* The loop has stalled if no further pulse comes for so long. */
+    _Atomic uint64_t patience_ns;
+    /* This timeout applies instead to a process that a signal has stopped. */
+    uint64_t stopped_ns;
+    /* This number rises when the loop has moved to another thread, whose /proc paths follow. */
+    _Atomic uint32_t thread;
     char proc[PROC_FILES][64];
-    bool counts_waiting; /* a planted mistake */
+    bool counts_waiting; /* This planted bug makes a wait for a processor count as a stall. */
 
+    /* So many slots hold a datagram, and so many slots have ever been in use. */
     _Atomic uint32_t n_letters, n_seats;
     struct
     {
         struct letter letter;
-        uint8_t hints[RGUARD_CHANNEL_MAX_PEERS][HINT_BYTES]; /* unchecked, as on the wire */
+        /* The hints are encoded as on the wire, and no checksum covers them there or here. */
+        uint8_t hints[RGUARD_CHANNEL_MAX_PEERS][HINT_BYTES];
+        /* The watchdog sets this when it has sent the datagram, and the loop clears it. */
         _Atomic bool sent;
     } seats[SEATS];
 };
 
+/* Returns the address of the futex word of the mutex `alive`. */
 #define FUTEX_OF(board) ((_Atomic uint32_t *)(void *)&(board)->alive)
 
-/* ---- vigil.c --------------------------------------------------------------------------------- */
+/* ---- process.c ------------------------------------------------------------------------------- */
 
+/* A range of addresses, which includes `from` and excludes `to`. */
 struct span
 {
     uintptr_t from, to;
 };
 
-/* All that the new process keeps of the old one. */
+/* The arguments of the watchdog process, which name all that it keeps of its parent. */
 struct luggage
 {
     struct board *board;
+    /* These are the parent's process id, and the limit on the numbers of its descriptors. */
     long parent, descriptors;
+    /* This is the size of a memory page. */
     uintptr_t page;
-    struct span keep[4]; /* whole pages, in rising order */
+    struct span keep[4]; /* These ranges of whole pages, in rising order, stay mapped. */
 };
 
-/* For clone(). @luggage lies in one of its own spans. */
+/* Runs the watchdog process; pass it to clone(). Its argument must lie in a range that stays
+ * mapped. */
 int rguard__vigil(void *luggage);
+/* Returns the checksum of a datagram, which covers everything after the field `check`. */
 uint64_t rguard__letter_check(const struct letter *l);
 
 #endif

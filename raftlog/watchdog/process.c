@@ -1,18 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The watcher's process. It begins as a copy of its parent, and at once closes every descriptor and
- * unmaps all memory but its luggage. So it holds no lock, port or key, and the kernel's memory killer
- * has no reason to pick it. Then it sleeps on the mutex, and wakes when a pulse is overdue.
+/* The watchdog process. It begins as a copy of its parent, and at once closes every descriptor and
+ * unmaps all memory except the ranges in its arguments. So it holds no lock, port or key, and the
+ * kernel's OOM killer has no reason to pick it. Then it sleeps on the parent's robust mutex, and
+ * wakes when the parent dies or a pulse is overdue.
  *
- * THERE IS NO C LIBRARY HERE, and no variable outside stack and board. The Makefile keeps the compiler
- * from adding calls, and tests/integration/kv/watcher.py checks that the object needs no symbol.
+ * Invariant: THERE IS NO C LIBRARY HERE, and no variable outside the stack and the shared memory.
+ * So this file cannot assert either. The build keeps the compiler from adding calls, and a test
+ * checks that the object file needs no symbol.
  *
- *     the loop's thread                  the letters are sent
+ *     the loop's thread                  the handover datagrams are sent
  *     is dead                            at once
- *     is stopped                         after stopped_ns
- *     computes, or sleeps in some call   after patience_ns, not counting its waits for a processor
+ *     is stopped by a signal             after stopped_ns
+ *     computes, or sleeps in some call   after timeout_ns, not counting its waits for a processor
  *     waits for a processor              never
- *     sleeps in epoll                    never: the machine is late with its timer
- *     cannot be seen, without /proc      after four times patience_ns */
+ *     sleeps in epoll                    never, because the machine is merely late with a timer
+ *     cannot be seen, without /proc      after four times timeout_ns */
 #include "raftlog/watchdog/board.h"
 
 #include <errno.h>
@@ -22,30 +24,43 @@
 #include <sys/prctl.h>
 #include <sys/syscall.h>
 
-#define FIRST_LOOK   (22 * MS) /* after a pulse */
-#define NEXT_LOOK    MS
-#define DOZE         (500 * MS) /* with nothing to send */
+/* The watchdog first checks on the loop so long after a pulse. */
+#define FIRST_LOOK (22 * MS)
+/* Further checks are at least so far apart. */
+#define NEXT_LOOK MS
+#define DOZE      (500 * MS) /* The watchdog sleeps so long while it has nothing to send. */
+/* Without /proc, the stall timeout is multiplied by this factor. */
 #define BLIND        4u
 #define LAST_ADDRESS ((uintptr_t)1 << 56)
 
-/* The loop's thread at one moment; all in ns. */
+/* A sample of the loop's thread: when it was taken, and how long the thread had run and had waited
+ * for a processor by then. All are in ns. */
 struct look
 {
     uint64_t at, ran, waited;
 };
 
+/* The state of the watchdog process. */
 struct vigil
 {
     struct board *board;
+    /* The datagrams go out on these UDP sockets. */
     long v4, v6;
+    /* The descriptors of /proc below belong to this value of shared_page.thread. */
     uint32_t thread;
     long proc[PROC_FILES];
     struct look last;
-    uint64_t pulse, told; /* the last one seen; the one after which the letters were sent */
-    uint64_t waited;      /* of the thread, at the last look before that pulse */
-    uint64_t overslept;   /* by this process since: the whole machine may have stood still */
+    /* These are the times of the last pulse seen, and of the pulse after which datagrams
+     * were sent. */
+    uint64_t pulse, told;
+    /* The thread had waited so long for a processor at the last sample before that pulse. */
+    uint64_t waited;
+    /* This process has woken so much too late since that pulse. The whole machine may have stood
+     * still, so that time is not held against the loop. */
+    uint64_t overslept;
 };
 
+/* Makes a system call without the C library. Returns its result, or a negative errno. */
 static long call(long number, long a, long b, long c, long d)
 {
 #if defined(__x86_64__)
@@ -69,7 +84,8 @@ static long call(long number, long a, long b, long c, long d)
 #endif
 }
 
-/* volatile, or the compiler makes memcpy() and memset() of it. @from NULL: zeros. */
+/* Copies @len bytes, or writes zeros if @from is NULL. The stores are volatile, because the
+ * compiler would otherwise turn the loop into a call of memcpy() or memset(). */
 static void fill(volatile void *to, const void *from, size_t len)
 {
     for (size_t i = 0; i < len; i++) {
@@ -87,7 +103,8 @@ static uint64_t now_ns(void)
 
 /* ---- leaving the parent ---------------------------------------------------------------------- */
 
-/* In one call, unless a part is sealed or beyond this machine's addresses. */
+/* Unmaps a range of addresses. That takes one call, unless a part of it is sealed or lies beyond
+ * this machine's address space. */
 static void unmap(uintptr_t from, uintptr_t to, uintptr_t page)
 {
     for (uintptr_t step = LAST_ADDRESS; from < to;) {
@@ -103,6 +120,7 @@ static void unmap(uintptr_t from, uintptr_t to, uintptr_t page)
     }
 }
 
+/* Closes all descriptors, leaves the parent's session, and unmaps all memory that is not needed. */
 static void leave_parent(const struct luggage *l)
 {
     if (call(SYS_close_range, 0, UINT32_MAX, 0, 0) != 0) {
@@ -123,7 +141,7 @@ static void leave_parent(const struct luggage *l)
 
 /* ---- sending --------------------------------------------------------------------------------- */
 
-/* FNV-1a: the CRC needs a variable. */
+/* The checksum is FNV-1a, because the CRC code needs a global variable. */
 uint64_t rguard__letter_check(const struct letter *l)
 {
     uint64_t hash = UINT64_C(0xcbf29ce484222325);
@@ -144,7 +162,7 @@ static void send_letter(const struct vigil *v, uint32_t seat)
     v->board->seats[seat].sent = true;
     fill(&m, NULL, sizeof m);
     for (uint32_t k = 0; k < 2 * l.n; k++) {
-        const uint32_t i = k % l.n; /* twice */
+        const uint32_t i = k % l.n; /* Each receiver gets the datagram twice. */
         struct iovec parts[] = {{l.head, sizeof l.head},
                                 {v->board->seats[seat].hints, l.n_hints * HINT_BYTES},
                                 {l.to[i].code, l.to[i].code_len}};
@@ -168,6 +186,7 @@ static void send_letters(const struct vigil *v)
 
 #define TEXT_BYTES 64
 
+/* Reopens the files of /proc if the loop has moved to another thread. */
 static void follow_thread(struct vigil *v)
 {
     const uint32_t thread = v->board->thread;
@@ -180,7 +199,8 @@ static void follow_thread(struct vigil *v)
     v->thread = thread;
 }
 
-/* Its beginning; empty if it cannot be read. */
+/* Reads the beginning of a file of /proc into @text and returns it. It is empty if the
+ * read fails. */
 static const char *read_proc(const struct vigil *v, int file, char *text)
 {
     fill(text, NULL, TEXT_BYTES);
@@ -188,7 +208,7 @@ static const char *read_proc(const struct vigil *v, int file, char *text)
     return text;
 }
 
-/* Returns where the next one begins. */
+/* Parses a decimal number, and returns where the next one begins. */
 static const char *number(const char *at, uint64_t *out)
 {
     for (*out = 0; *at >= '0' && *at <= '9'; at++) {
@@ -197,7 +217,7 @@ static const char *number(const char *at, uint64_t *out)
     return at + 1;
 }
 
-/* What follows the last @word, or NULL. */
+/* Returns what follows the last occurrence of @word in @text, or NULL if there is none. */
 static const char *after(const char *text, const char *word)
 {
     const char *found = NULL;
@@ -220,8 +240,9 @@ static bool sleeps_in_epoll(const struct vigil *v)
 
 /* ---- judging --------------------------------------------------------------------------------- */
 
-/* The kernel adds a wait for a processor to the sum only when it ends. So of a thread that can run,
- * nothing is known beyond the last look, and that only if it has run since. */
+/* Tells whether the loop has stalled, following the table at the top of this file. The kernel
+ * accounts for a wait for a processor only when that wait ends. So a runnable thread can be judged
+ * only up to the previous sample, and only if it has run since. */
 static bool has_stalled(const struct vigil *v, const struct look *now)
 {
     char text[TEXT_BYTES];
@@ -242,7 +263,8 @@ static bool has_stalled(const struct vigil *v, const struct look *now)
            after(read_proc(v, PROC_STAT, text), ") R") == NULL;
 }
 
-/* Returns when to look again. */
+/* Samples the loop's thread, and sends the datagrams if it has stalled. @planned is when this check
+ * was due. Returns when the next one is. */
 static uint64_t look(struct vigil *v, uint64_t planned)
 {
     char text[TEXT_BYTES];
@@ -277,7 +299,7 @@ int rguard__vigil(void *luggage)
     const struct luggage *l = luggage;
     struct vigil v;
     if (now_ns() == 0) {
-        return 1; /* a processor whose system calls are not known here */
+        return 1; /* This file does not know the system calls of this processor. */
     }
     leave_parent(l);
     fill(&v, NULL, sizeof v);
@@ -286,7 +308,7 @@ int rguard__vigil(void *luggage)
     v.v6 = call(SYS_socket, AF_INET6, SOCK_DGRAM, 0, 0);
     v.board->ready = true;
 
-    /* A stray store may have broken the mutex: an orphan ends as well. */
+    /* A stray store may have broken the mutex, so the loop also ends if the parent has changed. */
     uint32_t word;
     for (uint64_t next = 0; ((word = *FUTEX_OF(v.board)) & FUTEX_OWNER_DIED) == 0 &&
                             call(SYS_getppid, 0, 0, 0, 0) == l->parent;) {

@@ -1,41 +1,51 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The watcher: a small process that sends a leader's notice when the leader cannot, because it has
- * been killed or its loop stands still. There is one for each loop.
+/* The watchdog is a small process that sends a leader's handover message when the leader cannot,
+ * because it has been killed or its event loop has stalled. There is one for each loop. Options,
+ * metrics and log lines call it the watcher.
  *
- *     watch.c      on the loop: its pulse, and a seat with a letter for each node
- *     keeper.c     a thread that holds the mutex, and starts the process
- *     vigil.c      the process
- *     board.h      the memory that they share
- *     patience.c   how long a stall may last
+ *     watchdog.c      the loop's side, the thread that starts the process, and the stall timeout
+ *     process.c       the watchdog process
+ *     shared_page.h   the memory that they share
  *
- * Invariant: the watcher only ever sends what the node might have sent itself. So a mistake of its
- * judgement costs an election, and never a write. */
+ * The loop shows that it makes progress by a *pulse*: it writes the time to the shared memory.
+ *
+ * Invariant: the watchdog only ever sends what the node might have sent itself. So if it misjudges
+ * a stall, that costs an election, but never a write. */
 #ifndef RGUARD_RAFTLOG_WATCH_H
 #define RGUARD_RAFTLOG_WATCH_H
 
 #include "raftlog/util/util.h"
 
-/* ---- patience.c ------------------------------------------------------------------------------ */
+/* ---- the stall timeout ----------------------------------------------------------------------- */
 
+/* The state from which follows how long a leader may stall before it hands over. */
 struct rguard_patience
 {
+    /* The timeout is never shorter than least_ms. election_ms is the replica's election timeout. */
     uint64_t least_ms, election_ms;
+    /* An earlier stall raised the timeout to learnt_ms at the given time; that halves
+     * every minute. */
     uint64_t learnt_ms, learnt_at_ms;
+    /* No stall counts before this time. */
     uint64_t grace_until_ms;
 };
 
-#define RGUARD_ENDLESS UINT32_MAX /* ms */
+/* A timeout of so many ms stands for one that never expires. */
+#define RGUARD_ENDLESS UINT32_MAX
 
+/* Returns the initial stall timeout: stall_ms, or else a sixth of the election timeout, kept
+ * between 25 and 100 ms. */
 struct rguard_patience rguard__patience_of(const struct rguard_replica_options *o);
-/* For a stall that begins @now. */
+/* Returns how long a stall that begins @now may last, or RGUARD_ENDLESS during a grace period. */
 uint64_t rguard__patience_ms(const struct rguard_patience *p, uint64_t now);
-/* A stall of @ms has ended. */
+/* Notes that a stall of @ms has ended, so that a stall of that length is tolerated for a while. */
 void rguard__patience_learn(struct rguard_patience *p, uint64_t ms, uint64_t now);
-/* Another node has handed over. */
+/* Begins a grace period in which no stall counts. Call it when another node has handed over. */
 void rguard__patience_grace(struct rguard_patience *p, uint64_t now);
 
-/* ---- watch.c: all but the first do nothing for a node without a watcher ----------------------- */
+/* ---- the loop's side: these do nothing for a node that has no watchdog ----------------------- */
 
+/* One receiver of a handover message: a UDP socket connected to it, and the MAC that it expects. */
 struct rguard_receiver
 {
     int fd;
@@ -43,20 +53,26 @@ struct rguard_receiver
     uint8_t code[RGUARD_NOTICE_CODE];
 };
 
-/* Gives @node a seat, if its options ask for that. What fails is logged: the node can do without.
- * @told runs from the loop after a stall in which the letter was sent. */
+/* Gives @node a slot with its loop's watchdog, if its options ask for one, and starts the watchdog
+ * if need be. A failure is only logged, because the node can do without. @told runs from the loop
+ * after a stall during which the watchdog has sent the node's handover message. */
 void rguard__watch_open(struct rguard_node *node, void (*told)(void *user), void *user);
+/* Frees the slot of @node, and stops the watchdog if no other node uses it. */
 void rguard__watch_close(struct rguard_node *node);
-/* The letter: @head, @n_hints hints and the receiver's code. With no receivers there is none. */
+/* Gives the watchdog the handover message to send for @node: @head, @n_hints hints, and each
+ * receiver's MAC. With @n of 0 receivers, the message is withdrawn. */
 void rguard__watch_entrust(const struct rguard_node *node, const uint8_t *head, uint32_t n_hints,
                            const struct rguard_receiver *to, uint32_t n);
+/* Sets hint number @i of the node's handover message: voter @id has acknowledged index @acked. */
 void rguard__watch_hint(const struct rguard_node *node, uint32_t i, uint64_t id, uint64_t acked);
-/* The loop gets on with its work. */
+/* Tells the watchdog that the loop is making progress. */
 void rguard__watch_pulse(const struct rguard_node *node);
-/* The same, before a blocking call that is not worth an election: it may take @ms more. */
+/* Gives a pulse, and allows the next one to come @ms later than usual. Call it before a blocking
+ * call that is not worth an election. */
 void rguard__watch_excuse(const struct rguard_node *node, uint64_t ms);
-/* That of the loop, or NULL. */
+/* Returns the stall timeout that the nodes of this loop share, or NULL if @node has no slot. */
 struct rguard_patience *rguard__watch_patience(const struct rguard_node *node);
+/* Tells whether a watchdog process is running for the loop of @node. */
 bool rguard__is_watched(const struct rguard_node *node);
 
 #endif

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The loop's side of the watcher. Each node has a seat on the board, and a letter there while it
- * leads. The loop gives a pulse in each turn, for each entry, and before it sleeps. */
+/* The part of the watchdog that runs in the replica's process: the event loop's side, the thread
+ * that starts the watchdog process, and the stall timeout.
+ *
+ * Each node has a slot in shared memory. A leader keeps its handover datagram there. The loop gives
+ * a pulse in each step, for each entry that it applies, and before it sleeps. */
 #include "raftlog/watchdog/watch.h"
 
 #include "guard/support/checkers.h"
@@ -23,8 +26,10 @@
 #include <unistd.h>
 #include <uv.h>
 
-#define STOPPED_MS 24u /* unless the options say otherwise */
+/* A process may be stopped by a signal for so long, unless options.stall_ms is set. */
+#define STOPPED_MS 24u
 
+/* The thread that starts the watchdog process, and starts another if that one dies. */
 struct keeper
 {
     struct board *board;
@@ -32,22 +37,24 @@ struct keeper
     pthread_mutex_t lock;
     pthread_cond_t stop;
     bool stopping;
-    pid_t child;       /* 0: none */
-    _Atomic int error; /* why the last one did not get ready */
+    pid_t child;       /* This is the id of the watchdog process, or 0 if there is none. */
+    _Atomic int error; /* This says why the last process did not get ready, or is 0. */
 };
 
 static int start_keeper(struct keeper *k);
 static void stop_keeper(struct keeper *k);
 
+/* A node's registration with the watchdog. */
 struct rguard_seat
 {
-    struct rguard_node *node; /* NULL: it is free */
+    struct rguard_node *node; /* The node is NULL while the slot is free. */
     uint32_t place;
     bool has_letter;
     void (*told)(void *user);
     void *user;
 };
 
+/* The watchdog of one event loop, which the nodes on that loop share. */
 struct rguard_watcher
 {
     struct keeper keeper;
@@ -56,14 +63,17 @@ struct rguard_watcher
     uv_timer_t alarm;
     unsigned handles;
     pthread_t thread;
-    uint64_t busy_since_ms; /* at the latest; 0: the loop has not run yet */
+    /* The loop's present work began no later than this. It is 0 until the loop has run. */
+    uint64_t busy_since_ms;
     bool was_ready;
-    uint32_t taken, n_seats; /* now; at most so far */
+    uint32_t taken, n_seats; /* So many slots are in use now, and so many have ever been. */
     struct rguard_seat seats[SEATS];
 };
 
 /* ---- the pulse ------------------------------------------------------------------------------- */
 
+/* Tells the watchdog process that the loop is alive, and that it may now sleep for @sleep_ms. The
+ * time since the last pulse counts as a stall that the loop has survived. */
 static void pulse(struct rguard_watcher *w, uint64_t sleep_ms)
 {
     struct board *b = w->keeper.board;
@@ -89,7 +99,8 @@ void rguard__watch_pulse(const struct rguard_node *node)
     rguard__watch_excuse(node, 0);
 }
 
-/* By the name that it has in /proc, which may be of another namespace. */
+/* Tells the watchdog process which thread runs the loop. The paths come from /proc/thread-self,
+ * because /proc may belong to another PID namespace. */
 static void show_thread(struct rguard_watcher *w)
 {
     static const char *const files[PROC_FILES] = {"schedstat", "stat", "wchan"};
@@ -103,6 +114,8 @@ static void show_thread(struct rguard_watcher *w)
     b->thread++;
 }
 
+/* Logs that the watchdog process has died or is back, and tells nodes whose datagram it
+ * has sent. */
 static void tell_news(struct rguard_watcher *w)
 {
     struct board *b = w->keeper.board;
@@ -125,7 +138,8 @@ static void on_alarm(uv_timer_t *alarm)
     (void)alarm;
 }
 
-/* The alarm rings only if nothing else wakes the loop. */
+/* Gives a pulse before the loop sleeps. While a node leads, an alarm limits that sleep to PULSE_MS;
+ * it fires only if nothing else wakes the loop. */
 static void on_before_sleep(uv_prepare_t *handle)
 {
     struct rguard_watcher *w = handle->data;
@@ -138,7 +152,8 @@ static void on_before_sleep(uv_prepare_t *handle)
         pulse(w, PULSE_MS);
         return;
     }
-    const int sleep_ms = uv_backend_timeout(handle->loop); /* 0 may mean: not known yet */
+    /* libuv also returns 0 if it does not know the timeout yet. */
+    const int sleep_ms = uv_backend_timeout(handle->loop);
     pulse(w, sleep_ms > 0 ? (unsigned)sleep_ms : RGUARD_ENDLESS);
 }
 
@@ -152,8 +167,9 @@ bool rguard__is_watched(const struct rguard_node *node)
     return node->seams.watcher != NULL && node->seams.watcher->keeper.board->ready;
 }
 
-/* ---- letters --------------------------------------------------------------------------------- */
+/* ---- handover datagrams ---------------------------------------------------------------------- */
 
+/* Puts a datagram into a node's slot. One without receivers empties the slot. */
 static void post(struct board *b, struct rguard_seat *s, struct letter *l)
 {
     l->check = rguard__letter_check(l);
@@ -161,7 +177,8 @@ static void post(struct board *b, struct rguard_seat *s, struct letter *l)
     if (s->has_letter && l->n == 0) {
         b->n_letters--;
     } else if (!s->has_letter && l->n > 0 && b->n_letters++ == 0) {
-        syscall(SYS_futex, FUTEX_OF(b), FUTEX_WAKE, 1); /* it dozes */
+        /* The watchdog sleeps long while it has nothing to send. */
+        syscall(SYS_futex, FUTEX_OF(b), FUTEX_WAKE, 1);
     }
     s->has_letter = l->n > 0;
 }
@@ -172,6 +189,7 @@ void rguard__watch_entrust(const struct rguard_node *node, const uint8_t *head, 
     if (node->seat == NULL) {
         return;
     }
+    RGUARD_TEST_ASSERT(n <= RGUARD_CHANNEL_MAX_PEERS && n_hints <= RGUARD_CHANNEL_MAX_PEERS);
     struct letter l = {.n_hints = n_hints};
     memcpy(l.head, head, sizeof l.head);
     for (uint32_t i = 0; i < n; i++) {
@@ -189,12 +207,14 @@ void rguard__watch_hint(const struct rguard_node *node, uint32_t i, uint64_t id,
 {
     if (node->seat != NULL) {
         struct board *b = node->seams.watcher->keeper.board;
+        RGUARD_TEST_ASSERT(i < RGUARD_CHANNEL_MAX_PEERS);
         rguard__put64(rguard__put64(b->seats[node->seat->place].hints[i], id), acked);
     }
 }
 
-/* ---- life ------------------------------------------------------------------------------------ */
+/* ---- opening and closing --------------------------------------------------------------------- */
 
+/* Finds, as a callback of uv_walk(), a watchdog of this loop that has a free slot. */
 static void find_watcher(uv_handle_t *handle, void *found)
 {
     if (handle->type == UV_PREPARE && !uv_is_closing(handle) &&
@@ -241,6 +261,7 @@ void rguard__watch_open(struct rguard_node *node, void (*told)(void *user), void
                     rguard_strerror(rv));
         return;
     }
+    RGUARD_ASSERT(w->taken < SEATS);
     uint32_t place = 0;
     while (w->seats[place].node != NULL) {
         place++;
@@ -268,6 +289,7 @@ void rguard__watch_close(struct rguard_node *node)
     if (node->seat == NULL) {
         return;
     }
+    RGUARD_ASSERT(w->taken > 0 && node->seat->node == node);
     post(w->keeper.board, node->seat, &(struct letter){0});
     node->seat->node = NULL;
     node->seat = NULL;
@@ -279,15 +301,15 @@ void rguard__watch_close(struct rguard_node *node)
     }
 }
 
-/* ==== keeper ================================================================================== */
+/* ==== the watchdog thread ===================================================================== */
 
-/* The thread that starts the watcher, and another when that one dies. It holds the robust mutex,
- * which the kernel marks as soon as the thread dies: before memory is freed and sockets are closed.
- * The loop's own thread would not do. It may be deep in a disk's driver when the signal comes, and
- * Go moves loops between threads.
+/* This thread holds the robust mutex in the shared memory. The kernel marks that mutex as soon as
+ * the thread dies, before memory is freed and sockets are closed. The loop's own thread would not
+ * do: it may be deep in a disk driver when the fatal signal comes, and Go moves loops between
+ * threads.
  *
- * The watcher is cloned without an exit signal and never calls exec. So the program gets no SIGCHLD,
- * wait() does not see it, and no file is needed. */
+ * The watchdog process is cloned without an exit signal, and never calls exec. So the program gets
+ * no SIGCHLD, wait() does not see the process, and no executable file is needed. */
 
 #if __has_include(<sys/rseq.h>)
 #include <sys/rseq.h>
@@ -304,13 +326,15 @@ extern const char __ehdr_start[] __attribute__((visibility("hidden")));
 
 /* ---- a new process --------------------------------------------------------------------------- */
 
+/* Returns the range of whole pages that contains the @len bytes at @at. */
 static struct span pages(const void *at, size_t len)
 {
     const uintptr_t page = (uintptr_t)sysconf(_SC_PAGESIZE);
     return (struct span){(uintptr_t)at & -page, ((uintptr_t)at + len + page - 1) & -page};
 }
 
-/* Code and constants of the program or library that this is part of. */
+/* Returns the pages with the code and constants of the program or library that contains
+ * this file. */
 static struct span own_text(void)
 {
     const ElfW(Ehdr) *elf = (const void *)__ehdr_start;
@@ -331,7 +355,7 @@ static int by_address(const void *a, const void *b)
     return (x->from > y->from) - (x->from < y->from);
 }
 
-/* Its id, or a negative error. */
+/* Clones the watchdog process. Returns its id, or a negative error. */
 static pid_t spawn(struct board *board)
 {
     void *stack =
@@ -346,7 +370,7 @@ static pid_t spawn(struct board *board)
         .descriptors = sysconf(_SC_OPEN_MAX),
         .page = (uintptr_t)sysconf(_SC_PAGESIZE),
         .keep = {own_text(), pages(board, sizeof *board), pages(stack, STACK_BYTES),
-                 pages(RSEQ_AREA, RSEQ_BYTES)}}; /* the kernel writes there */
+                 pages(RSEQ_AREA, RSEQ_BYTES)}}; /* The kernel writes to the rseq area. */
     qsort(l->keep, sizeof l->keep / sizeof l->keep[0], sizeof l->keep[0], by_address);
     pid_t pid = clone(rguard__vigil, (char *)stack + STACK_BYTES, 0, l);
     pid = pid > 0 ? pid : -errno;
@@ -356,10 +380,13 @@ static pid_t spawn(struct board *board)
 
 /* ---- the thread ------------------------------------------------------------------------------ */
 
-/* The child is reaped only under the lock: until then its id cannot become another's. */
+/* Starts one watchdog process and waits for its end. Returns 0 if it had become ready. The process
+ * is reaped only under the lock, so that stop_thread() cannot kill another one that reuses
+ * its id. */
 static int outlive_one(struct keeper *k)
 {
     siginfo_t how;
+    RGUARD_ASSERT(k->child == 0);
     const pid_t pid = spawn(k->board);
     if (pid < 0) {
         return pid;
@@ -373,12 +400,14 @@ static int outlive_one(struct keeper *k)
     return atomic_exchange(&k->board->ready, false) ? 0 : -ECHILD;
 }
 
+/* Keeps a watchdog process running. The pause between two starts doubles while they fail. */
 static void *keep(void *keeper)
 {
     struct keeper *k = keeper;
     pthread_setname_np(pthread_self(), "rguard-keeper");
     pthread_mutex_lock(&k->board->alive);
-    atomic_fetch_or(FUTEX_OF(k->board), FUTEX_WAITERS); /* or the kernel wakes nobody */
+    /* Without this bit the kernel would wake nobody when this thread dies. */
+    atomic_fetch_or(FUTEX_OF(k->board), FUTEX_WAITERS);
     pthread_mutex_lock(&k->lock);
     for (time_t pause = 1; !k->stopping;) {
         struct timespec next;
@@ -395,7 +424,8 @@ static void *keep(void *keeper)
     return NULL;
 }
 
-/* Thread and watcher take no signal: a supervisor may send its SIGTERM to all. */
+/* Creates the thread with all signals blocked, which the watchdog process inherits. A supervisor
+ * may send its SIGTERM to every process of the service. */
 static int start_thread(struct keeper *k)
 {
     pthread_mutexattr_t robust;
@@ -415,12 +445,12 @@ static int start_thread(struct keeper *k)
     return -rv;
 }
 
-/* Makes the board, and returns when the watcher is ready. */
+/* Maps the shared memory, starts the thread, and waits until the watchdog process is ready. */
 static int start_keeper(struct keeper *k)
 {
     rguard__find_valgrind();
     if (rguard__valgrind) {
-        return RGUARD_EUNSUPPORTED; /* the watcher would be a whole valgrind */
+        return RGUARD_EUNSUPPORTED; /* The clone would be a whole valgrind. */
     }
     *k = (struct keeper){.lock = PTHREAD_MUTEX_INITIALIZER, .stop = PTHREAD_COND_INITIALIZER};
     k->board =
@@ -455,17 +485,18 @@ static void stop_keeper(struct keeper *k)
     munmap(k->board, sizeof *k->board);
 }
 
-/* ==== patience ================================================================================ */
+/* ==== the stall timeout ======================================================================= */
 
-/* How long a leader may stall before it hands over. That helps only if the heir does better, and an
- * entry that is slow here is slow there, too. Two rules keep leadership from going round:
+/* A handover after a stall helps only if the successor does better, and an entry that is slow here
+ * is slow there too. Two rules keep the leadership from going round and round:
  *
- *   grace      for a second after a notice, no stall counts: the heir works off what it inherits
- *   learning   a stall that a node has come through, in any role, is allowed for from then on
+ *     grace      No stall counts for a second after a handover message, while the successor
+ *                works off what it has inherited.
+ *     learning   A stall that a node has survived, in any role, is tolerated from then on.
  *
  * So an engine that takes 60 ms now and then costs one election, the first time. */
 
-#define SHORTEST_MS  25u /* unless the options say otherwise */
+#define SHORTEST_MS  25u /* The default stall timeout lies between these two bounds. */
 #define LONGEST_MS   100u
 #define GRACE_MS     1000u
 #define HALF_LIFE_MS 60000u
@@ -477,6 +508,7 @@ struct rguard_patience rguard__patience_of(const struct rguard_replica_options *
                                     .election_ms = o->election_ms};
 }
 
+/* Returns what is left of the learned timeout, which halves every HALF_LIFE_MS. */
 static uint64_t remembered(const struct rguard_patience *p, uint64_t now)
 {
     return p->learnt_ms >> MIN((now - p->learnt_at_ms) / HALF_LIFE_MS, 63);
@@ -487,8 +519,9 @@ uint64_t rguard__patience_ms(const struct rguard_patience *p, uint64_t now)
     return now < p->grace_until_ms ? RGUARD_ENDLESS : MAX(p->least_ms, remembered(p, now));
 }
 
-/* More than twice as long, for the table that doubles. A stall of seconds, or one that no leader
- * outlasts, teaches nothing: the sooner it is told, the better. */
+/* The timeout becomes more than twice the stall, to allow for a table that doubles next time. A
+ * stall of seconds, or one that no leader would outlast, teaches nothing: the sooner such a stall
+ * leads to a handover, the better. */
 void rguard__patience_learn(struct rguard_patience *p, uint64_t ms, uint64_t now)
 {
     const uint64_t allowed = ms * 5 / 2;
