@@ -14,7 +14,7 @@ THREADS='unit/test_groups integration/test_shards integration/test_durable unit/
 tools=
 case ${2:-} in
     threads) tests=$THREADS; tools=$build/tsan/bin/shards ;;
-    integration/*) tests=$2; tools=tools ;;
+    integration/*) tests=$2; tools='tools benchmarks' ;;
     *) tests=$(cd tests && printf '%s\n' unit/test_*.c | sed 's/\.c$//' | grep -F -e "${2:-}") ;;
 esac
 [ -n "$tests" ] || { echo "tsan.sh: no unit test has '$2' in its name" >&2; exit 64; }

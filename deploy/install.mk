@@ -1,6 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
-# The part of the Makefile by which raftguard leaves the checkout: install, deb, dist, static (docs/start/install.md).
+# How raftguard leaves the checkout: the installed tools and manual, packages, the tarball, a static rguard-kv.
+# The Makefile installs the library itself.
 
+##
+## Installing and packaging
+## make uninstall     remove what install has put there (same DESTDIR and PREFIX)
+## make deb           Debian packages into build/deb/
+## make dist          the sources of the last commit as build/raftguard-VERSION.tar.gz
+## make static        build/static/rguard-kv, which needs no other file
+## make install-check install into a temporary folder, use that and remove it; try the static rguard-kv
+## make bare-install  the same on a bare Debian 12, from the packages, a git URL and the tarball (root)
 .PHONY: installable deb dist static install-check bare-install
 
 UNITDIR  ?= $(PREFIX)/lib/systemd/system
@@ -8,38 +17,30 @@ ZSHDIR   ?= $(PREFIX)/share/zsh/site-functions
 MAN      ?= 1
 
 INSTALLED := rguard-kv rguard-wal rguard-fp rguard-doctor rguard-recover rguard-backup
-PRELOADS := librguard-foreign.so librguard-storage.so
-PUBLIC   := $(filter-out $(addprefix %/,$(PRIVATE)),$(HEADERS))
-# The main job needs an rguard-kv with failpoints, and finds it beside itself: both live in libexec.
-MAIN_JOB := rguard-converge rguard-kv
+# rguard-converge needs an rguard-kv with failpoints, and finds it beside itself. Both are installed in libexec.
+LIBEXEC := rguard-converge rguard-kv
 COMMANDS := $(INSTALLED) rguard-converge rguard-sanitize
-# They and a second archive have failpoints and all else has none, unless the user has decided for the whole build.
-RELEASE  := $(if $(FAILPOINTS),,release)
-R        := $(BUILD)$(RELEASE:%=/%)
-# The manual, and what it links to or tells the reader to copy, each at its place in the tree.
-MANUAL   := README.md CHANGELOG.md docs/*/*.md docs/*/*.svg $(FLOORS:%=%/README.md) $(HEADERS) wal/*/*.h \
+# The manual is installed with all that it links to or tells the reader to copy, each at its place in the tree.
+MANUAL   := README.md CHANGELOG.md docs/*/*.md docs/*/*.svg $(LAYERS:%=%/README.md) $(HEADERS) wal/*/*.h \
     tests/fuzz/README.md tests/hosts/README.md asan-ci/recipes/* examples/*.c examples/cgo/*.go examples/cgo/go.mod \
     examples/cpp/*.?pp examples/rust/*.rs examples/kv/lmdb/store.c examples/kv/support/resp.[ch]
 
-# ---- for pkg-config and CMake
+# ---- the files by which pkg-config and CMake find the library
 
 LINK_PC  := raftguard.pc raftguard-static.pc raftguard-failpoints.pc
 LINK_CMAKE := raftguard-config.cmake raftguard-config-version.cmake
 FILL     := sed -e 's|@PREFIX@|$(PREFIX)|; s|@LIBDIR@|$(LIBDIR)|; s|@VERSION@|$(VERSION)|' \
     -e 's|@PRIVATE@|liburing libssl libcrypto$(if $(HAVE_ISAL), libisal)|' \
     -e 's|@PUBLIC@|$(if $(LIBRAFT),,raft )libuv|; s|@RAFT_LIBS@|$(RAFT_LIBS)|; s|@RAFT_CFLAGS@|$(LIBRAFT:%=-I%/include)|; s| $$||'
-$(addprefix $(B)/,$(LINK_PC) $(LINK_CMAKE)): $(B)/%: deploy/link/%.in $$(call unless_noted,$$@.flags,$$(FILL))
+$(addprefix $(B)/,$(LINK_PC) $(LINK_CMAKE)): $(B)/%: deploy/link/%.in $$(call if_changed,$$@.flags,$$(FILL))
 	@mkdir -p $(@D); rm -f $@ $@.flags
 	$(FILL) $< > $@
-	@$(call note,$@.flags,$(FILL))
+	@$(call record,$@.flags,$(FILL))
 
 # ---- install
 
-TO       := $(DESTDIR)$(PREFIX)
-TO_LIB   := $(DESTDIR)$(LIBDIR)
-
 installable: $(if $(filter 1,$(MAN)),$(BUILD)/has-install)
-	+@$(PARALLEL) VARIANT= $(MAIN_JOB:%=$(BUILD)/bin/%)
+	+@$(PARALLEL) VARIANT= $(LIBEXEC:%=$(BUILD)/bin/%)
 	+@$(PARALLEL) VARIANT=$(RELEASE) lib $(addprefix $(R)/,$(INSTALLED:%=bin/%) $(LINK_PC) $(LINK_CMAKE))
 
 # In `make -j all install static`, no two makes may work on the same objects.
@@ -47,16 +48,8 @@ installable static: | $(filter all built lib tools,$(MAKECMDGOALS))
 static: | $(filter install,$(MAKECMDGOALS))
 
 install: installable
-	install -D -m 644 -t '$(TO_LIB)' $(addprefix $(R)/,libraftguard.a $(PRELOADS))
-	install -m 644 $(BUILD)/libraftguard.a '$(TO_LIB)/libraftguard-failpoints.a'
-	install -m 644 $(R)/libraftguard.so.0 '$(TO_LIB)/libraftguard.so.$(VERSION)'
-	ln -sf libraftguard.so.$(VERSION) '$(TO_LIB)/libraftguard.so.0'
-	ln -sf libraftguard.so.0 '$(TO_LIB)/libraftguard.so'
-	install -D -m 644 -t '$(TO_LIB)/pkgconfig' $(LINK_PC:%=$(R)/%)
-	install -D -m 644 -t '$(TO_LIB)/cmake/raftguard' $(LINK_CMAKE:%=$(R)/%)
-	install -D -m 644 -t '$(TO)/include/raftguard' $(PUBLIC)
 	install -D -t '$(TO)/bin' $(INSTALLED:%=$(R)/bin/%)
-	install -D -t '$(TO)/libexec/raftguard' $(MAIN_JOB:%=$(BUILD)/bin/%)
+	install -D -t '$(TO)/libexec/raftguard' $(LIBEXEC:%=$(BUILD)/bin/%)
 	ln -sf ../libexec/raftguard/rguard-converge '$(TO)/bin/'
 	for f in asan-ci/*.py asan-ci/options/* asan-ci/recipes/* asan-ci/supp/*; do \
 	    install -D -m 644 $$f '$(TO)/share/raftguard/'$$f || exit; \
@@ -75,8 +68,7 @@ ifeq ($(MAN),1)
 endif
 
 uninstall:
-	rm -rf $(foreach d,include libexec share share/doc,'$(TO)/$d/raftguard') '$(TO_LIB)/cmake/raftguard'
-	rm -f $(addprefix '$(TO_LIB)'/,libraftguard.a libraftguard-failpoints.a libraftguard.so* $(PRELOADS) $(LINK_PC:%=pkgconfig/%))
+	rm -rf $(foreach d,libexec share share/doc,'$(TO)/$d/raftguard')
 	rm -f '$(DESTDIR)$(UNITDIR)/rguard-kv@.service' '$(TO)/lib/sysusers.d/raftguard.conf'
 	rm -f $(foreach c,$(COMMANDS),'$(DESTDIR)$(ZSHDIR)/_$c' \
 	    $(addprefix '$(TO)'/,bin/$c share/man/man1/$c.1 share/bash-completion/completions/$c))
@@ -84,7 +76,7 @@ uninstall:
 
 # ---- tarball and packages
 
-# Of the last commit, which is also that of the files in a tarball.
+# DATE is the time of the last commit. In a tarball, the files have that time.
 DATE     = $(or $(SOURCE_DATE_EPOCH),$(shell [ -e .git ] && git log -1 --format=%ct 2>/dev/null || stat -c %Y Makefile))
 DIST     := raftguard-$(VERSION)
 dist:
@@ -93,12 +85,12 @@ dist:
 	@mkdir -p $(BUILD)
 	$(call say,tar,$(BUILD)/$(DIST).tar.gz) git -c tar.umask=022 archive --prefix=$(DIST)/ -o $(BUILD)/$(DIST).tar.gz HEAD
 
-# In a copy of the tree, where debian/ can be at the top.
+# The packages are built in a copy of the tree, where debian/ can be at the top.
 DEB      := $(BUILD)/deb/$(DIST)
 deb: $(BUILD)/has-deb
 	@[ -z '$(LIBRAFT)' ] || { echo "raftguard: the packages depend on Debian's libraft; leave LIBRAFT out" >&2; exit 1; }
 	rm -rf $(BUILD)/deb; mkdir -p $(DEB)
-	cp -a Makefile LICENSE README.md CHANGELOG.md $(FLOORS) asan-ci deploy docs examples tests deploy/debian $(DEB)
+	cp -a Makefile LICENSE README.md CHANGELOG.md $(LAYERS) asan-ci deploy docs examples tests deploy/debian $(DEB)
 	printf 'raftguard ($(VERSION)) unstable; urgency=medium\n\n  * See CHANGELOG.md in raftguard-doc.\n\n -- %s  %s\n' \
 	    "$$(sed -n 's/^Maintainer: //p' deploy/debian/control)" "$$(date -uR -d @$(DATE))" > $(DEB)/debian/changelog
 	cd $(DEB) && env -u MAKEFLAGS -u BUILD $(foreach f,CPPFLAGS CFLAGS LDFLAGS,-u $f) \

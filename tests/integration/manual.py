@@ -62,7 +62,8 @@ def dead_paths(page):
 def names():
     source = " ".join(file.read_text() for file in FILES if file.suffix in (".c", ".h", ".sh"))
     known = set(re.findall(r"rguard_\w+", source, re.I))
-    targets = re.findall(r"^([\w-]+):", Path("Makefile").read_text() + Path("deploy/install.mk").read_text(), re.M)
+    makefiles = [Path("Makefile"), *Path("deploy").glob("*.mk"), *(file for file in FILES if file.suffix == ".mk")]
+    targets = re.findall(r"^([\w-]+):", "".join(file.read_text() for file in makefiles), re.M)
     for page in PAGES:
         text = page.read_text()
         findings = [*dead_links(page), *dead_paths(page)]

@@ -1,0 +1,41 @@
+# SPDX-License-Identifier: Apache-2.0
+# The commands for operators, and the targets that run rguard-converge.
+
+# Each file rguard-NAME.c in this folder is a command of its own.
+SMALL_TOOLS := $(basename $(notdir $(wildcard raftlog/tool/rguard-*.c)))
+$(foreach name,$(SMALL_TOOLS),$(call program,$(name),raftlog/tool/$(name).c))
+
+$(call program,rguard-wal,raftlog/tool/wal/*.c,-ljson-c -llz4)
+$(call program,rguard-converge,raftlog/tool/converge/*.c,-lm)
+
+tools: $(addprefix $(B)/bin/,$(SMALL_TOOLS) rguard-wal rguard-converge)
+
+# ---- measuring recovery
+
+##
+## Measuring recovery
+## make converge-all  every fault, both roles and engines, beside libraft and etcd (RUNS=10 FAULTS=all)
+## make campaign      1000 runs of the main faults, for p99; resumes where it stopped (RUNS= FAULTS=)
+.PHONY: converge converge-all campaign
+
+# Progress goes to standard error. 2>&1 lets a pipe see it as well.
+converge: built
+	$(B)/bin/rguard-converge --fault oob_write,double_free,kill --role leader --engine both --runs 12 --strikes 3 \
+	    --election 150 --heartbeat 15 --baseline libraft --out $(BUILD)/converge 2>&1
+
+# MANUAL=docs/reference/performance.md: the target's table replaces the text between its two markers there.
+# CONVERGE='...' adds options.
+into_manual = $(if $(MANUAL),sed -i -e '/^<!-- $@ -->/r $(BUILD)/$@/table.md' \
+    -e '/^<!-- $@ -->/$(comma)/^<!-- end -->/{/^<!--/!d}' $(MANUAL))
+comma := ,
+
+converge-all: built
+	$(B)/bin/rguard-converge --fault $(or $(FAULTS),all) --role both --engine both --baseline all \
+	    --runs $(or $(RUNS),10) --strikes 5 --out $(BUILD)/$@ $(CONVERGE) 2>&1
+	$(into_manual)
+
+CAMPAIGN := oob_write,kill,kill_resident,kill_default,hang
+campaign: built
+	$(B)/bin/rguard-converge --fault $(or $(FAULTS),$(CAMPAIGN)) --runs $(or $(RUNS),1000) --strikes 25 \
+	    --resume --out $(BUILD)/$@ $(CONVERGE) 2>&1
+	$(into_manual)

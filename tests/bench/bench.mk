@@ -1,0 +1,35 @@
+# SPDX-License-Identifier: Apache-2.0
+# The benchmarks. Plain `make` does not build them.
+
+##
+## Benchmarks
+## make bench-cluster writes a second on three nodes, beside libraft and etcd (17 minutes, 11 GiB)
+##                    with SIZE=1G: stalls, catching up, restart and memory at that size of state
+## make compare       libraft's own log and ours through seven disk faults: what is lost, and what is reported
+## make benchmarks    build rguard-bench and rguard-wal-compare without running them
+.PHONY: benchmarks bench bench-cluster compare
+
+benchmarks: $(B)/bin/rguard-bench $(B)/bin/rguard-wal-compare
+
+# rguard-bench compares failpoints with libfiu, which the first `make bench` installs.
+HAVE_FIU := $(call have,fiu-control.h,1)
+$(B)/obj/tests/bench/%.o: CPPFLAGS += -Iguard -Iwal $(if $(HAVE_FIU),-DRGUARD_HAVE_FIU)
+# It shares the description of the machine and the statistics with rguard-converge.
+BENCH_SRC := tests/bench/*.c $(patsubst %,raftlog/tool/converge/%.c,machine reply stats text)
+$(call program,rguard-bench,$(BENCH_SRC),$(if $(HAVE_FIU),-lfiu) -lm)
+
+# rguard-wal-compare reads the log's internal format, to know where to damage it.
+$(B)/obj/tests/compare/%.o: CPPFLAGS += -Iwal
+$(call program,rguard-wal-compare,tests/compare/*.c)
+
+bench: $(BUILD)/has-bench
+	+@$(PARALLEL) $(B)/bin/rguard-bench $(B)/bin/rguard-kv
+	$(B)/bin/rguard-bench --dir $(BUILD)/bench
+
+# BENCH='--only guarded bare --rounds 1' for less; BENCH=--help.
+bench-cluster: built $(BUILD)/has-cluster
+	python3 -B tests/bench/cluster --kv $(B)/bin/rguard-kv --out $(BUILD)/bench-cluster $(if $(SIZE),--size $(SIZE)) $(BENCH)
+
+compare:
+	+@$(PARALLEL) $(B)/bin/rguard-wal-compare
+	$(B)/bin/rguard-wal-compare

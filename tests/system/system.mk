@@ -1,0 +1,84 @@
+# SPDX-License-Identifier: Apache-2.0
+# The long tests of whole systems: real clusters, other people's programs, other kernels, a bare machine.
+
+##
+## Testing whole systems
+## make chaos         named faults in a real cluster under load, one script each (SEED=N CHAOS='ctrl disk-full')
+## make hosts         clusters in network namespaces: partitions, loss, delay, membership changes (20 minutes)
+## make clients       rguard-kv with redis-py and the newest node-redis and ioredis, which it installs
+## make groups        1,000 groups in each of three processes: costs, handover, kills (RUN='--seconds 1800')
+## make dqlite        Debian's dqlite on our storage and on raft_uv: a flipped bit, conversion, KILLS=100
+## make kernels       Debian's own kernel in an emulated machine: eight kinds of disk, protection keys (2 minutes)
+## make arm64         the same cross-compiled for arm64, with all unit tests of guard, failpoints and wal
+## make bare          the first two commands of the README on a bare Debian 12 in build/bare (root; 15 minutes)
+.PHONY: chaos hosts clients groups dqlite guest kernels arm64 bare
+
+# ---- clusters
+
+# The results go to build/chaos/junit.xml. Only a SEED that the user has given is passed on.
+chaos: built $(BUILD)/has-chaos
+	@bash failpoints/chaos/run.sh --bin $(B)/bin --out $(BUILD)/chaos $(if $(filter command% environment%,$(origin SEED)),--seed $(SEED)) $(CHAOS)
+
+hosts: built $(BUILD)/has-hosts
+	+@$(PARALLEL) VARIANT=testing tools
+	RGUARD_BIN=$(B)/bin RGUARD_TESTING_BIN=$(BUILD)/testing/bin python3 -B tests/hosts all
+
+clients: $(BUILD)/has-clients
+	+@$(PARALLEL) $(B)/bin/rguard-kv
+	@RGUARD_TESTING_BIN=$(B)/bin sh tests/clients/run.sh $(BUILD)/clients
+
+# RUN=--help lists the options.
+groups: built $(BUILD)/has-cluster
+	python3 -B tests/groups/run.py --shards $(B)/bin/shards --dir $(BUILD) $(RUN)
+
+# ---- dqlite
+
+# dqlite-node is Debian's dqlite as it is. In dqlite-changed its one call of raft_uv_init() goes to our storage.
+DQLITE   := bin/dqlite-node bin/dqlite-changed bin/rguard-wal librguard-storage.so
+$(B)/obj/tests/dqlite/node.o: | $(BUILD)/has-tests
+$(B)/bin/dqlite-node: $(B)/obj/tests/dqlite/node.o
+	@mkdir -p $(@D)
+	$(call say,ld,$@) $(CC) $(CFLAGS) $(LDFLAGS) $< -ldqlite -o $@
+$(B)/bin/dqlite-changed: $(B)/obj/tests/dqlite/node.o $(B)/libraftguard.a
+	@mkdir -p $(@D)
+	objcopy --redefine-sym raft_uv_init=rguard_storage_init $$($(CC) -print-file-name=libdqlite.a) $(B)/dqlite.a
+	$(call say,ld,$@) $(CC) $(CFLAGS) $(LDFLAGS) $< $(B)/dqlite.a $(B)/libraftguard.a $(LDLIBS) -lsqlite3 -o $@
+
+# Both need Debian's libraft. With another one they are not built, and the test is skipped.
+$(B)/tests/integration/test_dqlite: | $(if $(LIBRAFT)$(filter-out 0.15,$(LIBRAFT_VERSION)),,$(addprefix $(B)/,$(DQLITE)))
+
+dqlite:
+	+@$(PARALLEL) VARIANT=testing $(addprefix $(BUILD)/testing/,$(DQLITE))
+	RGUARD_TESTING_BIN=$(BUILD)/testing/bin python3 -Bu tests/dqlite long $(or $(KILLS),100)
+
+# ---- emulated machines, which need neither KVM nor root
+
+# These unit tests run in the guest: on amd64 those that depend on kernel or processor, on arm64 all of guard,
+# failpoints and wal. T=pattern picks some.
+GUEST_amd64 := wal_platform arena slots seal seal_keys trap trap_repair
+GUEST_arm64 := arena conduct crc32c error guard_% image image_% seal% slots% trace trap% violation window% \
+    failpoint_% wal%
+guest_tests = $(filter $(addprefix test_,$(GUEST_$(1))),$(notdir $(filter $(B)/tests/unit/%,$(PICKED))))
+
+$(B)/bin/without-uring: $(B)/obj/tests/kernels/without-uring.o
+	@mkdir -p $(@D)
+	$(call say,ld,$@) $(CC) $(CFLAGS) $(LDFLAGS) $< -o $@
+
+guest: lib $(addprefix $(B)/bin/,rguard-kv rguard-wal rguard-doctor without-uring)
+	+@$(PARALLEL) VARIANT=testing headers $(addprefix $(BUILD)/testing/tests/unit/,$(call guest_tests,$(GUEST)))
+
+kernels: $(BUILD)/has-kernels
+	+@$(PARALLEL) GUEST=amd64 guest
+	@bash tests/kernels/run.sh amd64 $(BUILD) $(call guest_tests,amd64)
+
+ARM64_ROOT := $(abspath $(BUILD))/arm64/sysroot
+arm64: $(BUILD)/has-arm64
+	@bash tests/kernels/unpack.sh $(BUILD)/arm64 arm64 $(SYSROOT_arm64)
+	+@$(PARALLEL) GUEST=arm64 BUILD=$(BUILD)/arm64 SYSROOT=$(ARM64_ROOT) AR=aarch64-linux-gnu-ar \
+	    CC='aarch64-linux-gnu-gcc --sysroot=$(ARM64_ROOT)' guest
+	@bash tests/kernels/run.sh arm64 $(BUILD)/arm64 $(call guest_tests,arm64)
+
+# ---- a Debian that has nothing installed yet
+
+bare: $(BUILD)/has-bare
+	@bash tests/lib/bare.sh $(BUILD)

@@ -1,0 +1,106 @@
+# SPDX-License-Identifier: Apache-2.0
+# The unit and integration tests, and the checks of the sources. README.md says what lies where.
+
+##
+## Checking a change
+## make lint          format, dependencies between modules, the ABI, function length, cppcheck, shellcheck, flake8, mypy
+## make format        clang-format the sources in place
+## make mutants       name the test switches that no test notices; resumes (SWITCHES='d1 tie' T=pattern)
+## make asan-ci       the unit tests and planted faults under AddressSanitizer and UBSan
+## make tsan-ci       the unit tests under ThreadSanitizer (T=pattern picks some; T=threads)
+## make sanitize      clusters of rguard-kv under ASan, UBSan, TSan and Valgrind (ALL=1: more)
+.PHONY: test tests unit-tests mutants releases lint format asan-ci tsan-ci sanitize
+
+# ---- test programs
+
+C_TESTS  := $(patsubst %.c,$(B)/%,$(wildcard tests/unit/test_*.c tests/integration/test_*.c))
+TESTS    := $(C_TESTS)
+
+# Unit tests may include the internal headers of every layer.
+$(B)/obj/tests/unit/%.o: CPPFLAGS += $(addprefix -I,$(LAYERS)) -Itests/lib
+$(B)/obj/tests/integration/%.o: CPPFLAGS += -Itests/lib
+
+TESTLIB_OBJ := $(call objects,tests/lib/*.c)
+$(TESTLIB_OBJ) $(C_TESTS:$(B)/%=$(B)/obj/%.o): | $(BUILD)/has-tests
+
+# A test is linked with tests/lib, and with all of rguard-kv but its main().
+$(B)/tests/%: $(B)/obj/tests/%.o $(TESTLIB_OBJ) $(call objects,$(filter-out %/main.c,$(KV_SRC))) $(B)/libraftguard.a
+	$(call link,-lcmocka -lmicrohttpd -llmdb -lm)
+
+# The shared log is tested on the simulated disk.
+SIM_DISK := tests/sim/disk_sim*.c
+$(B)/tests/unit/test_lanes: $(call objects,tests/unit/test_lanes.c $(SIM_DISK)) $(B)/libraftguard.a
+	$(call link,-lcmocka)
+
+# The tests of rguard-converge are linked with all of it but its main().
+CONVERGE_OBJ := $(filter-out %/main.o,$(call objects,raftlog/tool/converge/*.c))
+$(B)/obj/tests/unit/test_converge_%.o: CPPFLAGS += -Iraftlog/tool/converge
+$(B)/tests/unit/test_converge_%: $(B)/obj/tests/unit/test_converge_%.o $(CONVERGE_OBJ) $(B)/libraftguard.a
+	$(call link,-lcmocka -lm)
+
+# uv-counter writes data directories with raft_uv, for the tests of their conversion.
+$(call program,uv-counter,tests/migrate/counter.c)
+
+# ---- what a run of the tests builds
+
+# T picks the test programs whose paths contain it, as run-tests.sh does.
+PICKED   := $(if $(T),$(foreach t,$(TESTS),$(if $(findstring $(T),$(t)),$(t))),$(TESTS))
+
+# $(call needed_by,TESTS,FILES) is FILES if one of these tests is picked.
+needed_by = $(if $(strip $(foreach t,$(1),$(filter %/$(t),$(PICKED)))),$(2))
+
+unit-tests: $(filter $(B)/tests/unit/%,$(PICKED)) $(B)/librguard-foreign.so
+
+# Any integration test may run any tool. Other programs are built only for the tests that run them.
+tests: $(PICKED) $(if $(filter $(B)/tests/integration/%,$(PICKED)),tools) $(B)/librguard-foreign.so \
+    $(call needed_by,test_wal_oracle,$(B)/bin/rguard-wal-oracle) \
+    $(call needed_by,test_wal_compare,$(B)/bin/rguard-wal-compare) \
+    $(call needed_by,test_foreign_files,$(B)/bin/uv-counter $(B)/bin/rguard-sim) \
+    $(call needed_by,test_release,$(B)/bin/uv-counter) \
+    $(call needed_by,test_guard_tools,$(B)/tests/unit/test_guard_matrix) \
+    $(call needed_by,test_sim test_sim_schedules test_manual,$(B)/bin/rguard-sim) \
+    $(call needed_by,test_fuzz_corpus,replays)
+
+# Programs built against an earlier release, and data that it wrote, must go on working. Each has its ABI on file.
+RELEASES := $(patsubst tests/fixtures/%.abi,release-%,$(wildcard tests/fixtures/*.abi))
+.PHONY: $(RELEASES)
+releases: $(RELEASES)
+$(RELEASES): MAKEOVERRIDES :=
+$(RELEASES): release-%: $(BUILD)/has-tests
+	+@sh tests/lib/release.sh $(BUILD) $*
+
+# Tests are built in the testing variant, where detectors can be switched off. The integration tests also run the
+# ordinary tools, and some of them these.
+BESIDE_TESTS := $(call needed_by,test_bench test_wal_compare,benchmarks) \
+    $(call needed_by,test_release test_upgrade test_identity,releases)
+
+# ---- running them
+
+test: built
+	+@$(if $(strip $(BESIDE_TESTS)),$(PARALLEL) $(BESIDE_TESTS))
+	+@$(PARALLEL) VARIANT=testing T='$(T)' tests
+	@$(RAFT_ENV) bash tests/lib/run-tests.sh $(BUILD) testing '$(T)'
+
+# Every test switch in turn is held off until some test fails. Here all tools come from the testing variant.
+mutants: built $(BUILD)/has-mutants
+	+@$(if $(filter releases,$(BESIDE_TESTS)),$(PARALLEL) releases)
+	+@$(PARALLEL) VARIANT=testing T='$(T)' tests $(filter benchmarks,$(BESIDE_TESTS))
+	@$(RAFT_ENV) python3 -B tests/lib/mutants.py $(BUILD) --jobs $(JOBS) --pattern '$(T)' $(SWITCHES)
+
+asan-ci:
+	@sh asan-ci/run.sh $(BUILD)
+tsan-ci:
+	@sh asan-ci/tsan.sh $(BUILD) '$(T)'
+sanitize:
+	@sh asan-ci/clusters.sh $(BUILD) $(if $(ALL),all)
+
+# ---- the sources
+
+lint: built $(BUILD)/has-lint
+	@sh tests/lib/lint.sh $(B)/obj
+
+SOURCES = $(shell git ls-files -co --exclude-standard '*.c' '*.h' '*.cpp' '*.hpp')
+format: $(BUILD)/has-lint
+	clang-format-14 -i $(SOURCES)
+	! command -v rustfmt >/dev/null || rustfmt examples/rust/map.rs
+	! command -v gofmt >/dev/null || gofmt -w examples/cgo
