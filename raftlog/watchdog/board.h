@@ -98,4 +98,18 @@ int rguard__vigil(void *luggage);
 /* Returns the checksum of a datagram, which covers everything after the field `check`. */
 uint64_t rguard__letter_check(const struct letter *l);
 
+/* ---- watchdog.c ------------------------------------------------------------------------------ */
+
+/* The thread that starts the watchdog process, and starts another if that one dies. */
+struct keeper
+{
+    struct board *board;
+    pthread_t thread;
+    pthread_mutex_t lock;
+    pthread_cond_t stop;
+    bool stopping;
+    pid_t child;       /* This is the id of the watchdog process, or 0 if there is none. */
+    _Atomic int error; /* This says why the last process did not get ready, or is 0. */
+};
+
 #endif

@@ -29,18 +29,6 @@
 /* A process may be stopped by a signal for so long, unless options.stall_ms is set. */
 #define STOPPED_MS 24u
 
-/* The thread that starts the watchdog process, and starts another if that one dies. */
-struct keeper
-{
-    struct board *board;
-    pthread_t thread;
-    pthread_mutex_t lock;
-    pthread_cond_t stop;
-    bool stopping;
-    pid_t child;       /* This is the id of the watchdog process, or 0 if there is none. */
-    _Atomic int error; /* This says why the last process did not get ready, or is 0. */
-};
-
 static int start_keeper(struct keeper *k);
 static void stop_keeper(struct keeper *k);
 
