@@ -1,7 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Holds the manual to what it says. usage: manual.py names | manual.py commands [SHELL] | manual.py machines
+"""Holds the manual to what it says. usage: manual.py names | functions | commands [SHELL] | machines
 
-names: the links, source paths, make targets and rguard_ names of every page exist.
+names: the links, source paths, make targets and rguard_ names of every page exist. The index of functions is
+current, and the page of guarantees names every excuse of the simulator, in a comment beside the limit that it states.
+
+functions: writes the index of functions anew, from the comments in the public headers.
 
 commands: the blocks of a page run as one script under `sh -e`, in a temporary stand-in for the checkout.
 
@@ -25,10 +28,18 @@ import sys
 import tempfile
 from pathlib import Path
 
+sys.dont_write_bytecode = True
+sys.path.append("deploy/manuals")
+import header  # noqa: E402
+
 FOLDERS = "asan-ci docs examples failpoints guard raftlog tests wal".split()
 FILES = [file for folder in FOLDERS for file in sorted(Path(folder).rglob("*"))]
 PAGES = [Path("README.md"), Path("CHANGELOG.md"), *(file for file in FILES if file.suffix == ".md")]
 BLOCK = re.compile(r"^```(.*?)\n(.*?)^```\n", re.M | re.S)
+LAYERS = "raftlog guard wal failpoints".split()  # in the order of the index of functions
+FUNCTIONS = Path("docs/reference/functions.md")
+REGENERATE = "python3 tests/integration/manual.py functions"
+GUARANTEES = Path("docs/concepts/guarantees.md")
 PATIENCE = 60  # seconds for a page
 END = "-- end of block --"
 PRELUDE = 'make() { :; }\nalias apt-get=:\ncc() { command cc -Wall -Werror "$@"; }\n'
@@ -59,7 +70,44 @@ def dead_paths(page):
             yield f"no such file: {path}"
 
 
+def summary(name, comment):
+    """The first sentence of a function's comment, as Markdown. Of a shared comment, the one about it."""
+    text = re.sub(r" \([^()]*docs/[^()]*\)", "", " ".join(comment.split("\n\n")[0].split()))
+    sentences = re.split(r'(?<=\.) (?=[A-Z@*"]|rguard_)', text)
+    first = next((each for each in sentences if each.startswith(name + "()")), sentences[0])
+    first = re.sub(r"(\*?)@(\w+)|\b(?:\w+\(\)|RGUARD_\w+)", lambda code: f"`{code[0].replace('@', '')}`", first)
+    return first.replace("|", r"\|")
+
+
+def function_index():
+    yield "# Functions\n\nThese are all functions that the library exports, each with the first sentence of its comment."
+    yield "The header has the whole contract, and `man FUNCTION` shows it too."
+    public = [path for layer in LAYERS for path in sorted(Path(layer).glob("*.h"))]
+    for path in sorted(public, key=lambda path: (LAYERS.index(path.parent.name), path.stem != path.parent.name)):
+        source = path.read_text()
+        exported = [name for _, name, _ in header.FUNCTION.findall(source)]
+        if not exported:
+            continue
+        yield f"\n## {path.name}\n\nInclude [`<raftguard/{path.name}>`](../../{path}).\n"
+        yield "| function | what it does |\n|---|---|"
+        comments = {name: comment for comment, code in header.pieces(source)
+                    for _, name, _ in header.FUNCTION.findall(code)}
+        for name in exported:
+            yield f"| `{name}()` | {summary(name, comments.get(name, 'Only the macros of this header call it.'))} |"
+    yield f"\nThis page is generated from the headers by `{REGENERATE}`."
+
+
+def unstated_excuses():
+    stated = " ".join(re.findall(r"<!--(.*?)-->", GUARANTEES.read_text())).split()
+    for name in re.findall(r'X\(\w+, "(\w+)"', Path("tests/sim/sim_excuse.h").read_text()):
+        if name not in stated:
+            yield f"{GUARANTEES}: states no limit for the excuse {name}"
+
+
 def names():
+    if FUNCTIONS.read_text() != "\n".join(function_index()) + "\n":
+        yield f"{FUNCTIONS}: out of date; run {REGENERATE}"
+    yield from unstated_excuses()
     source = " ".join(file.read_text() for file in FILES if file.suffix in (".c", ".h", ".sh"))
     known = set(re.findall(r"rguard_\w+", source, re.I))
     makefiles = [Path("Makefile"), *Path("deploy").glob("*.mk"), *(file for file in FILES if file.suffix == ".mk")]
@@ -147,6 +195,8 @@ signal.signal(signal.SIGTERM, signal.default_int_handler)  # no node outlives us
 match sys.argv[1:]:
     case ["names"]:
         sys.exit("\n".join(names()) or 0)
+    case ["functions"]:
+        FUNCTIONS.write_text("\n".join(function_index()) + "\n")
     case ["commands"] | ["commands", _]:
         sys.exit("\n".join(try_pages(*sys.argv[2:])) or 0)
     case ["machines"] if "RGUARD_TEST_MACHINES" in os.environ:

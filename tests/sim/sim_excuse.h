@@ -28,11 +28,11 @@
     X(NO_PEER, "no_peer", "concepts/disk-repair.md#limits")                               \
     X(OLD_PEERS, "old_peers", "concepts/disk-repair.md#limits")                           \
     X(OLD_DIRECTORY, "old_directory", "concepts/disk-repair.md#limits")                   \
-    X(DOWNGRADE, "downgrade", "operate/cluster.md#upgrading-from-01")                     \
-    X(NO_CLUSTER_ID, "no_cluster_id", "operate/cluster.md#upgrading-from-01")             \
+    X(DOWNGRADE, "downgrade", "operate/upgrading.md#from-01")                             \
+    X(NO_CLUSTER_ID, "no_cluster_id", "operate/upgrading.md#from-01")                     \
     X(EMPTY_MAJORITY, "empty_majority", "operate/cluster.md#starting")                    \
     X(ENDS_DISK, "ends_on_disk_error", "concepts/failover.md#what-each-fault-costs")      \
-    X(ENDS_FULL, "ends_on_full_disk", "operate/full-disk.md#limits")                      \
+    X(ENDS_FULL, "ends_on_full_disk", "operate/troubleshooting.md#a-full-disk")           \
     X(ENDS_DELETED, "ends_on_deleted_log", "concepts/disk-repair.md#the-scrub")           \
     X(ENDS_RELOAD, "ends_on_failed_reload", "concepts/failover.md#what-each-fault-costs") \
     X(ENDS_PROBATION, "ends_on_probation", "concepts/failover.md#limits")                 \
