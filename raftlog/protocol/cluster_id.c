@@ -134,7 +134,7 @@ void rguard__says_cut(struct rguard_peers *ps, uint64_t from)
 static void insist(struct rguard_peers *ps, int rv)
 {
     if (rv != 0) {
-        rguard__say(ps->node, RGUARD_LOG_ERROR, "cannot note what this member is: %s",
+        rguard__say(ps->node, RGUARD_LOG_ERROR, "cannot store this member's identity: %s",
                     rguard_strerror(rv));
         rguard__node_die(ps->node, "its storage failed");
     }
@@ -232,6 +232,6 @@ void rguard__identity_whole(struct rguard_peers *ps)
     insist(ps, rguard__floor_lift(ps->node));
     ps->identity.back_at = 0;
     ps->identity.changed = ps->identity.changed || returning;
-    rguard__say(ps->node, RGUARD_LOG_INFO, "whole up to entry %llu: %s", rguard__stored(ps->raft),
-                returning ? "no learner any more" : "this node votes freely");
+    rguard__say(ps->node, RGUARD_LOG_INFO, "intact up to entry %llu: %s", rguard__stored(ps->raft),
+                returning ? "no longer recovering" : "this node votes freely");
 }

@@ -133,7 +133,7 @@ static void note_answer(struct rguard_peers *ps, uint64_t peer, bool say)
     if (say && (ps->founding.said & bit_of(ps, peer)) == 0) {
         ps->founding.said |= bit_of(ps, peer);
         rguard__say(ps->node, RGUARD_LOG_INFO,
-                    "peer %llu closes connections or does not introduce itself, so no cluster is "
+                    "peer %llu closes connections or sends no handshake, so no cluster is "
                     "founded: it has another key, does not know this node, which waits to be "
                     "added, hangs, or is another program",
                     (unsigned long long)peer);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The watchdog is a small process that sends a leader's handover message when the leader cannot,
- * because it has been killed or its event loop has stalled. There is one for each loop. Options,
- * metrics and log lines call it the watcher.
+ * because it has been killed or its event loop has stalled. There is one for each loop.
+ * options.watch turns it on, and ps shows it as rguard-watch.
  *
  *     watchdog.c      the loop's side, the thread that starts the process, and the stall timeout
  *     process.c       the watchdog process

@@ -111,7 +111,7 @@ static void tell_news(struct rguard_watcher *w)
     for (struct rguard_seat *s = w->seats; s < w->seats + w->n_seats; s++) {
         if (s->node != NULL && ready != w->was_ready) {
             rguard__say(s->node, ready ? RGUARD_LOG_INFO : RGUARD_LOG_WARN, "%s",
-                        ready ? "there is a watcher again" : "the watcher has died");
+                        ready ? "there is a watchdog again" : "the watchdog has died");
         }
         if (s->node != NULL && b->seats[s->place].sent) {
             b->seats[s->place].sent = false;
@@ -245,7 +245,7 @@ void rguard__watch_open(struct rguard_node *node, void (*told)(void *user), void
     int rv = w != NULL ? 0 : new_watcher(&node->opt, &w);
     if (rv != 0) {
         rguard__say(node, RGUARD_LOG_WARN,
-                    "no watcher: %s; if this process is killed, its peers wait for a timeout",
+                    "no watchdog: %s; if this process is killed, its peers wait for a timeout",
                     rguard_strerror(rv));
         return;
     }

@@ -176,7 +176,7 @@ static void test_one_that_was_emptied_is_a_member_again(void **state)
     REQUIRE(RGUARD_LIBRAFT == 22 || lab_run(&lab, "ls %d/snapshot-*", emptied) == 0);
     REQUIRE(lab_count_in_log(&lab, emptied - 1, "this node waits for a leader that knows it",
                              "no vote until") == 1);
-    REQUIRE(lab_count_in_log(&lab, emptied - 1, "whole up to entry", "no learner any more") == 1);
+    REQUIRE(lab_count_in_log(&lab, emptied - 1, "intact up to entry", "no longer recovering") == 1);
     lab_kill(&lab, other - 1);
     lab_must_set_many(&lab, 5000, 5100, eight, acked);
     lab_kill(&lab, leader - 1);

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Rounds of agreement: when one begins, what ends it, and who takes himself for the one that is wrong. */
+/* Tests the periodic comparison of digests: when one begins, what ends it, and which replica
+ * concludes that it has diverged. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -12,7 +13,7 @@
 #define OWN   0xaau
 #define OTHER 0xbbu
 
-static char dir[128]; /* for the note of one that is outvoted */
+static char dir[128]; /* A diverged replica writes a marker file. */
 
 static uint64_t any_digest(void *user)
 {
@@ -64,14 +65,15 @@ static void test_every_so_many_entries(void **state)
     start(&s, 3);
     apply_up_to(&s, EVERY - 1);
     assert_int_equal(s.net.n_frames, 0);
-    apply_up_to(&s, EVERY + 3); /* several in one turn */
+    apply_up_to(&s, EVERY + 3); /* Several entries are applied in one loop step. */
     assert_int_equal(s.net.n_frames, 2);
     assert_int_equal(rguard__get64(s.net.frames[1].body), EVERY);
     apply_up_to(&s, EVERY + 4);
     assert_int_equal(s.net.n_frames, 2);
     rguard__probe(&s.rep); /* the timer: nobody has answered */
     assert_int_equal(s.net.n_frames, 4);
-    answer_from(&s, 3, EVERY - 1, OWN); /* the newest that it has: not the one */
+    /* The peer replies with its newest digest, not the one asked for. */
+    answer_from(&s, 3, EVERY - 1, OWN);
     assert_true(open_at(&s, EVERY));
     answer_from(&s, 3, EVERY, OWN);
     assert_true(open_at(&s, 0));
@@ -82,16 +84,16 @@ static void test_every_so_many_entries(void **state)
     shell_fini(&s);
 }
 
-static void test_the_minority_is_wrong(void **state)
+static void test_the_minority_has_diverged(void **state)
 {
     struct shell s;
     (void)state;
     start(&s, 5);
     apply_up_to(&s, EVERY);
     answer_from(&s, 2, EVERY, OTHER);
-    answer_from(&s, 2, EVERY, OTHER); /* one peer is one voice */
+    answer_from(&s, 2, EVERY, OTHER); /* A peer counts only once. */
     answer_from(&s, 2, EVERY, OTHER);
-    answer_from(&s, 9, EVERY, OTHER); /* and a stranger none */
+    answer_from(&s, 9, EVERY, OTHER); /* A node that is no member does not count. */
     answer_from(&s, 3, EVERY, OTHER);
     assert_int_equal(s.rep.node.ladder, RGUARD_LADDER_SERVING);
     answer_from(&s, 4, EVERY, OTHER);
@@ -115,7 +117,8 @@ static void test_nobody_knows(void **state)
     shell_fini(&s);
 }
 
-/* A peer that has started anew would never answer about an entry from before: the next round decides. */
+/* A peer that has restarted can never answer for an earlier entry, so the next
+ * comparison decides. */
 static void test_peers_forget(void **state)
 {
     struct shell s;
@@ -135,7 +138,7 @@ static void test_peers_forget(void **state)
     shell_fini(&s);
 }
 
-/* It may hold the error, and which snapshots there will be is not known yet. */
+/* A snapshot that is being stored may hold the error, so the verdict waits for it. */
 static void test_waits_for_a_snapshot(void **state)
 {
     struct shell s;
@@ -146,7 +149,7 @@ static void test_waits_for_a_snapshot(void **state)
     answer_from(&s, 2, EVERY, OTHER);
     answer_from(&s, 3, EVERY, OTHER);
     answer_from(&s, 4, EVERY, OTHER);
-    answer(&s, 5, EVERY, 0, 0); /* the last one does not know: the others have decided */
+    answer(&s, 5, EVERY, 0, 0); /* The last peer has forgotten, but the others have decided. */
     assert_true(open_at(&s, EVERY));
     RGUARD_RAFT_PUT(&s.raft).data = NULL;
     answer_from(&s, 3, EVERY, OTHER);
@@ -163,7 +166,8 @@ static void test_entries_faster_than_answers(void **state)
     apply_up_to(&s, EVERY);
     apply_up_to(&s, 5 * EVERY);
     assert_true(open_at(&s, EVERY));
-    apply_up_to(&s, EVERY + RGUARD_DIGEST_RING / 2); /* in one round of proposals */
+    /* The entries come in one proposal batch. */
+    apply_up_to(&s, EVERY + RGUARD_DIGEST_RING / 2);
     assert_true(open_at(&s, EVERY));
     s.net.now_ms += s.rep.node.opt.election_ms; /* no answer will come any more */
     rguard__agreement_settle(&s.rep.peers);
@@ -171,8 +175,8 @@ static void test_entries_faster_than_answers(void **state)
     shell_fini(&s);
 }
 
-/* What was asked about is no longer there. */
-static void test_a_recovery_ends_the_round(void **state)
+/* A rollback replaces the state that the comparison was about. */
+static void test_a_rollback_ends_the_comparison(void **state)
 {
     struct shell s;
     (void)state;
@@ -191,12 +195,12 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_every_so_many_entries),
-        cmocka_unit_test(test_the_minority_is_wrong),
+        cmocka_unit_test(test_the_minority_has_diverged),
         cmocka_unit_test(test_nobody_knows),
         cmocka_unit_test(test_peers_forget),
         cmocka_unit_test(test_waits_for_a_snapshot),
         cmocka_unit_test(test_entries_faster_than_answers),
-        cmocka_unit_test(test_a_recovery_ends_the_round),
+        cmocka_unit_test(test_a_rollback_ends_the_comparison),
     };
     sh_make_dir(dir, sizeof dir);
     int failed = cmocka_run_group_tests_name("agreement", tests, NULL, NULL);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Names, IPv6, peers that are down, callers that say nothing. The resolver is this file's: no query
- * leaves the process. */
+/* Tests host names, IPv6, peers that are down, and connections that send nothing. The resolver is
+ * defined in this file, so no DNS query leaves the process. */
 #include "channel_pair.h"
 
 #include <dlfcn.h>

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* TLS between two nodes: who is let in, what both say of those who are not, and changes of keys. */
+/* Tests TLS between two nodes: who is accepted, what both sides log about a refusal, and key
+ * changes. */
 #include "channel_pair.h"
 
 static void enquire(struct world *w)
@@ -10,7 +11,8 @@ static void enquire(struct world *w)
 
 /* ---- those who belong ------------------------------------------------------------------------ */
 
-/* Frames end at, and next to, the ends of records and slices. Their checksums vouch for the content. */
+/* Frames end at, and next to, the ends of records and slices. Their checksums verify
+ * the content. */
 static void assert_carries_all(struct world *w)
 {
     static const unsigned sizes[] = {HEAD,     16383,          16384,    16385,
@@ -34,7 +36,7 @@ static void assert_carries_all(struct world *w)
     assert_int_equal(counted(&w->a) + counted(&w->b), 0);
 }
 
-static void test_frames_and_enquiries(void **state)
+static void test_frames_and_queries(void **state)
 {
     struct world *w = *state;
     connect_both(w, PLAIN, PLAIN);
@@ -231,7 +233,7 @@ static void test_bad_key_files_change_nothing(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        PAIR_TEST(test_frames_and_enquiries),   PAIR_TEST(test_close_in_the_middle_of_a_frame),
+        PAIR_TEST(test_frames_and_queries),     PAIR_TEST(test_close_in_the_middle_of_a_frame),
         PAIR_TEST(test_one_line_on_both_sides), PAIR_TEST(test_id_is_bound_to_the_certificate),
         PAIR_TEST(test_other_programs),         PAIR_TEST(test_key_is_changed),
         PAIR_TEST(test_authority_is_changed),   PAIR_TEST(test_bad_key_files_change_nothing),

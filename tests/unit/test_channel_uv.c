@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The channel on real sockets between peers that mean well: order, what cannot be sent, addresses,
- * restarts, ends, notices, timers, work. Those that do not are in test_channel_peers.c. */
+/* Tests the channel on real sockets between well-behaved peers: order, refused sends, addresses,
+ * restarts, closing, handover datagrams, timers and work. test_channel_peers.c has misbehaving
+ * peers. */
 #include "channel_world.h"
 
 /* ---- node 1 to node 2 ------------------------------------------------------------------------ */
@@ -236,14 +237,14 @@ static void test_close_with_sends_in_flight(void **state)
     w->a.c = NULL;
 }
 
-/* ---- the rest of the seam -------------------------------------------------------------------- */
+/* ---- datagrams, timers and work -------------------------------------------------------------- */
 
 static bool b_noticed(struct world *w)
 {
     return w->b.notices > 0;
 }
 
-static void test_notices(void **state)
+static void test_handover_datagrams(void **state)
 {
     struct world *w = *state;
     int fd = w->a.c->ops->notice_fd(w->a.c, 2);
@@ -253,7 +254,7 @@ static void test_notices(void **state)
     assert_true(run_until(w, b_noticed, 2000));
     assert_int_equal(w->b.notice_len, 6);
     assert_memory_equal(w->b.notice, "notice", 6);
-    static uint8_t huge[9000]; /* longer than any notice: cut short, so dropped */
+    static uint8_t huge[9000]; /* An overlong datagram is truncated, and so dropped. */
     assert_int_equal(send(fd, huge, sizeof huge, MSG_DONTWAIT), (ssize_t)sizeof huge);
     assert_still_works(w);
     assert_int_equal(w->b.notices, 1);
@@ -344,7 +345,7 @@ int main(void)
         CHANNEL_TEST(test_peer_restarts),
         CHANNEL_TEST(test_peer_moves),
         cmocka_unit_test_setup_teardown(test_close_with_sends_in_flight, setup_large, teardown),
-        CHANNEL_TEST(test_notices),
+        CHANNEL_TEST(test_handover_datagrams),
         CHANNEL_TEST(test_timers),
         CHANNEL_TEST(test_work),
     };

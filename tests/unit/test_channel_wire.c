@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A wire that cannot be trusted, between two nodes with a key. The test carries node 1's bytes and
- * notices to node 2, and not always as they were. */
+/* Tests an unreliable network between two nodes that share a key. The test carries node 1's bytes
+ * and handover messages to node 2, and sometimes alters them. */
 #include "channel_pair.h"
 
 #define TEXT   "attack at dawn"
@@ -121,7 +121,7 @@ static void test_whole_connection_repeated(void **state)
     assert_dropped_after(w, &x, 3);
 }
 
-/* ---- notices --------------------------------------------------------------------------------- */
+/* ---- handover messages ----------------------------------------------------------------------- */
 
 static struct shell leader, follower;
 
@@ -172,7 +172,7 @@ static bool is_taken(const struct world *w)
     return rguard__notice_receive(&follower.rep.peers, w->b.notice, w->b.notice_len);
 }
 
-static void test_notice_is_good_once(void **state)
+static void test_handover_message_is_good_once(void **state)
 {
     for (int i = 0; i < 2; i++) {
         catch_notice(*state);
@@ -183,7 +183,7 @@ static void test_notice_is_good_once(void **state)
     assert_true(is_taken(*state));
 }
 
-static void test_notice_altered(void **state)
+static void test_handover_message_altered(void **state)
 {
     struct world *w = *state;
     catch_notice(w);
@@ -201,7 +201,7 @@ static void test_notice_altered(void **state)
     assert_true(is_taken(w));
 }
 
-static void test_notice_reflected_or_of_another_term(void **state)
+static void test_handover_message_reflected_or_of_another_term(void **state)
 {
     struct world *w = *state;
     const struct rguard_channel_ops *ops = w->a.c->ops;
@@ -220,7 +220,7 @@ static void new_sessions(struct world *w)
     AWAIT(w, both_connected(w))
 }
 
-static void test_notice_belongs_to_its_session(void **state)
+static void test_handover_message_belongs_to_its_session(void **state)
 {
     catch_notice(*state);
     new_sessions(*state);
@@ -233,7 +233,7 @@ static void test_notice_belongs_to_its_session(void **state)
     assert_false(is_taken(*state));
 }
 
-static void test_notice_outlives_the_connections(void **state)
+static void test_handover_message_outlives_the_connections(void **state)
 {
     struct world *w = *state;
     catch_notice(w);
@@ -242,7 +242,7 @@ static void test_notice_outlives_the_connections(void **state)
     assert_true(is_taken(w));
 }
 
-static void test_notice_to_a_forgotten_peer(void **state)
+static void test_handover_message_to_a_forgotten_peer(void **state)
 {
     struct world *w = *state;
     int fd = w->a.c->ops->notice_fd(w->a.c, 2);
@@ -262,12 +262,12 @@ int main(void)
         PAIR_TEST(test_altered_and_cut),
         PAIR_TEST(test_repeated_and_reordered),
         PAIR_TEST(test_whole_connection_repeated),
-        NOTICE_TEST(test_notice_is_good_once),
-        NOTICE_TEST(test_notice_altered),
-        NOTICE_TEST(test_notice_reflected_or_of_another_term),
-        NOTICE_TEST(test_notice_belongs_to_its_session),
-        NOTICE_TEST(test_notice_outlives_the_connections),
-        NOTICE_TEST(test_notice_to_a_forgotten_peer),
+        NOTICE_TEST(test_handover_message_is_good_once),
+        NOTICE_TEST(test_handover_message_altered),
+        NOTICE_TEST(test_handover_message_reflected_or_of_another_term),
+        NOTICE_TEST(test_handover_message_belongs_to_its_session),
+        NOTICE_TEST(test_handover_message_outlives_the_connections),
+        NOTICE_TEST(test_handover_message_to_a_forgotten_peer),
     };
     return cmocka_run_group_tests_name("channel_wire", tests, make_credentials, remove_credentials);
 }

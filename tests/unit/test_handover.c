@@ -1,8 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Handover: the notice of a dying leader, over real datagrams, and what a follower makes of it.
- *
- * Leader is node 1 in term 7, followers are 2 and 3. What the leader sent is read from the socket
- * at the peer's end and given to a follower's shell. */
+/* Tests a failing leader's handover message, over real datagrams, and a follower's reaction to it.
+ * Node 1 leads in term 7, and nodes 2 and 3 follow. What the leader has sent is read from the
+ * socket at the peer's end and given to a follower's shell. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -13,7 +12,7 @@
 #include <cmocka.h>
 
 #define TERM      7u
-#define HEAD      40u /* bytes of a notice before its hints */
+#define HEAD      40u /* A handover message has so many bytes before its hints. */
 #define PAGE_USED 128u
 
 struct pair
@@ -62,7 +61,7 @@ static unsigned datagrams(struct shell *s, uint64_t id)
     return n;
 }
 
-/* A notice of the leader, as it arrived at node @to. */
+/* Takes the leader's handover message as it arrived at node @to. */
 static void take_notice(struct pair *p, uint64_t to)
 {
     assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 2);
@@ -75,7 +74,7 @@ static void deliver(struct pair *p)
     rguard__on_notice(&p->follower.rep, p->notice, p->len);
 }
 
-/* Polls as settling does, and says whether the follower now campaigns. */
+/* Polls as the end of a loop step does, and tells whether the follower now campaigns. */
 static bool campaigns(struct shell *s)
 {
     unsigned before = s->n_got;
@@ -86,9 +85,9 @@ static bool campaigns(struct shell *s)
     return s->n_got > before;
 }
 
-/* ---- the dying side -------------------------------------------------------------------------- */
+/* ---- the leader's side ----------------------------------------------------------------------- */
 
-static void test_notice_reaches_everybody_twice(void **state)
+static void test_handover_message_reaches_everybody_twice(void **state)
 {
     struct pair *p = *state;
     assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 2);
@@ -110,7 +109,7 @@ static void test_once_a_term(void **state)
     assert_int_equal(p->leader.rep.peers.handover.notices_sent, 2);
 }
 
-static void test_only_a_leader_gasps(void **state)
+static void test_only_a_leader_sends_one(void **state)
 {
     struct pair *p = *state;
     assert_int_equal(rguard__notice_send(&p->follower.rep.peers), 0);
@@ -132,7 +131,7 @@ static void test_told_to_tell_nobody(void **state)
     assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 2);
 }
 
-/* Standby nodes and nodes without a socket get none; the count says so. */
+/* Non-voters and nodes without a socket get no message, and the returned count shows that. */
 static void test_voters_only(void **state)
 {
     struct pair *p = *state;
@@ -142,7 +141,7 @@ static void test_voters_only(void **state)
     assert_int_equal(datagrams(&p->leader, 3), 0);
 }
 
-/* The first members of struct rguard_notice. */
+/* This relies on the first members of struct rguard_notice. */
 static uint8_t *notice_page(struct shell *s)
 {
     return *(uint8_t **)(void *)s->rep.peers.handover.notice;
@@ -209,7 +208,7 @@ static void die_in_child(void *user)
 }
 
 /* The child shares the sockets: what it sends arrives here. */
-static void test_every_death_tells(void **state)
+static void test_every_fatal_signal_sends_one(void **state)
 {
     struct pair *p = *state;
     static const int how[] = {SIGSEGV, SIGBUS, SIGILL, SIGFPE, SIGABRT, SIGKILL};
@@ -222,7 +221,7 @@ static void test_every_death_tells(void **state)
         }
         assert_true(died_of(status, how[i]));
         unsigned heard = datagrams(&p->leader, 2);
-        assert_int_equal(heard, how[i] == SIGKILL ? 0 : 2); /* rguard-watch is for that */
+        assert_int_equal(heard, how[i] == SIGKILL ? 0 : 2); /* The watchdog covers SIGKILL. */
         d.off = "gasp";
         (void)forked(die_in_child, &d, text, sizeof text);
         assert_int_equal(datagrams(&p->leader, 2), 0);
@@ -230,7 +229,7 @@ static void test_every_death_tells(void **state)
     }
 }
 
-/* ---- the following side ---------------------------------------------------------------------- */
+/* ---- the follower's side --------------------------------------------------------------------- */
 
 static void test_first_rank_campaigns_at_once(void **state)
 {
@@ -347,7 +346,7 @@ static bool stands_in_the_next_term(struct pair *p, raft_id vote, raft_term hear
     return campaigns(s);
 }
 
-static void test_who_refused_the_heir_stands(void **state)
+static void test_who_refused_the_successor_campaigns(void **state)
 {
     struct pair *p = *state;
     take_notice(p, 3);
@@ -385,7 +384,8 @@ static void test_waits_for_its_own_disk(void **state)
     assert_false(campaigns(&p->follower));
     p->follower.net.now_ms += 20;
     assert_false(campaigns(&p->follower));
-    p->follower.rep.storage.appends_in_flight = 0; /* the completion is a turn, and polls */
+    /* The end of the append runs a loop step, which polls. */
+    p->follower.rep.storage.appends_in_flight = 0;
     assert_true(campaigns(&p->follower));
 }
 
@@ -401,7 +401,8 @@ static void test_gives_up_after_an_election_timeout(void **state)
     assert_false(p->follower.rep.peers.handover.wanted);
 }
 
-/* Between the notice and the own turn: somebody else led, asked, or this node is hurt itself. */
+/* Before this node's rank is due, another node leads or requests votes, or this node has
+ * a fault. */
 static void test_what_calls_it_off(void **state)
 {
     struct pair *p = *state;
@@ -438,7 +439,7 @@ static void test_what_calls_it_off(void **state)
     }
 }
 
-/* ---- notices that are none ------------------------------------------------------------------- */
+/* ---- invalid handover messages --------------------------------------------------------------- */
 
 static void test_not_from_my_leader(void **state)
 {
@@ -464,7 +465,7 @@ static void test_not_from_my_leader(void **state)
     assert_int_equal(s->rep.peers.handover.notices_received, 1);
 }
 
-/* A former life of the leader, or a peer that is not connected. */
+/* The message comes from an earlier boot of the leader, or from a peer that is not connected. */
 static void test_wrong_nonce(void **state)
 {
     struct pair *p = *state;
@@ -475,7 +476,7 @@ static void test_wrong_nonce(void **state)
     s->net.peers[0].nonce = 0;
     deliver(p);
     assert_int_equal(s->rep.peers.handover.notices_received, 0);
-    /* A notice that carries nonce 0 does not match the absence of a connection. */
+    /* A message with nonce 0 does not match the absence of a connection. */
     shell_lead(&p->leader, TERM);
     p->leader.rep.node.nonce = 0;
     rguard__unhook_violations(&p->leader.rep);
@@ -559,19 +560,19 @@ int main(void)
 {
 #define HANDOVER_TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
     const struct CMUnitTest tests[] = {
-        HANDOVER_TEST(test_notice_reaches_everybody_twice),
+        HANDOVER_TEST(test_handover_message_reaches_everybody_twice),
         HANDOVER_TEST(test_once_a_term),
-        HANDOVER_TEST(test_only_a_leader_gasps),
+        HANDOVER_TEST(test_only_a_leader_sends_one),
         HANDOVER_TEST(test_told_to_tell_nobody),
         HANDOVER_TEST(test_voters_only),
         HANDOVER_TEST(test_page_is_read_only),
         HANDOVER_TEST(test_scribbled_page_sends_nothing),
-        HANDOVER_TEST(test_every_death_tells),
+        HANDOVER_TEST(test_every_fatal_signal_sends_one),
         HANDOVER_TEST(test_first_rank_campaigns_at_once),
         HANDOVER_TEST(test_duplicates_are_ignored),
         HANDOVER_TEST(test_ranks),
         HANDOVER_TEST(test_rank_waits_its_turn),
-        HANDOVER_TEST(test_who_refused_the_heir_stands),
+        HANDOVER_TEST(test_who_refused_the_successor_campaigns),
         HANDOVER_TEST(test_hints_are_only_hints),
         HANDOVER_TEST(test_waits_for_its_own_disk),
         HANDOVER_TEST(test_gives_up_after_an_election_timeout),

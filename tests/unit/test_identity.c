@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What entries of the log say of the cluster and its members, and what a member may do that has forgotten
- * something. Node 1 of 3, with a real log; the entries are written as identity.c describes them. */
+/* Tests the control entries that assign the cluster id and announce a member's return, and what a
+ * recovering member may do. The node is node 1 of 3, with a real log. The entries are encoded as
+ * protocol/cluster_id.c describes. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -127,7 +128,7 @@ static void write_entry(uint8_t p[RGUARD_SAYS_BYTES], uint32_t kind, uint64_t a,
     rguard__put32(p + 12, rguard_crc32c(rguard_crc32c(0, p, 12), p + 16, 16));
 }
 
-/* A leader sends an entry that says something; its index. */
+/* Delivers a control entry from a leader, and returns its index. */
 static uint64_t receive(struct node *n, uint32_t kind, uint64_t a, uint64_t b)
 {
     uint8_t *bytes = raft_malloc(RGUARD_SAYS_BYTES);
@@ -271,7 +272,7 @@ static void test_other_barriers_say_nothing(void **state)
     }
 }
 
-/* ---- a leader speaks ------------------------------------------------------------------------- */
+/* ---- a leader appends control entries -------------------------------------------------------- */
 
 /* Stands in for libraft's, which does the same with its own log. */
 int raft_barrier(struct raft *r, struct raft_barrier *req, raft_barrier_cb cb)
@@ -310,7 +311,7 @@ static void on_barrier(struct raft_barrier *req, int status)
     (void)status;
 }
 
-/* The first barrier of a term, as turn.c puts it into the log. */
+/* Appends the first barrier of a term, as a replica does that has become the leader. */
 static int begin_term(struct node *n)
 {
     struct rguard_replica *rep = &n->s.rep;
@@ -326,7 +327,7 @@ static uint64_t last_index(const struct node *n)
     return rguard_wal_last_index(n->s.rep.node.wal);
 }
 
-/* Is the last entry the one that says this, on the disk and for those whom libraft sends it to? */
+/* Checks that the last entry is this control entry, both on the disk and in libraft's memory. */
 static void assert_said(struct node *n, uint32_t kind, uint64_t a, uint64_t b)
 {
     uint8_t expected[RGUARD_SAYS_BYTES], stored[RGUARD_SAYS_BYTES];
@@ -342,7 +343,7 @@ static void assert_said(struct node *n, uint32_t kind, uint64_t a, uint64_t b)
     assert_memory_equal(own->buf.base, expected, sizeof expected);
 }
 
-static void test_a_new_cluster_is_named(void **state)
+static void test_a_new_cluster_gets_its_id(void **state)
 {
     struct node *n = *state;
     lead(n);
@@ -396,7 +397,8 @@ static void test_a_later_leader_proposes_a_fresh_id(void **state)
     assert_true(rguard__same_founders(ps->identity.proposed, TOKEN));
 }
 
-/* Who is away may have led, and has entries that nobody else knows: it could not be told from a stranger. */
+/* An absent member may have led and have entries that nobody else knows. It could then not be told
+ * from a node of another cluster. */
 static void test_a_cluster_that_is_not_new(void **state)
 {
     struct node *n = *state;
@@ -407,7 +409,7 @@ static void test_a_cluster_that_is_not_new(void **state)
 }
 
 /* Members of the first release could not follow. */
-static void test_a_cluster_that_cannot_be_named(void **state)
+static void test_no_id_while_a_member_runs_the_first_release(void **state)
 {
     struct node *n = *state;
     lead(n);
@@ -432,7 +434,7 @@ static void test_an_entry_that_is_refused(void **state)
     assert_int_equal(last_index(n), 1);
 }
 
-/* What was said is committed, and everybody has it. */
+/* Commits the control entry, and has every member store it. */
 static void commit(struct node *n)
 {
     struct rguard_identity *i = &n->s.rep.peers.identity;
@@ -447,7 +449,7 @@ static void commit(struct node *n)
 
 /* A cluster of the first release that has been upgraded, node by node. Each step waits until all have the one before:
  * who is away when the id begins to count has it in its log. */
-static void test_an_old_cluster_is_named_in_two_steps(void **state)
+static void test_an_old_cluster_gets_its_id_in_two_steps(void **state)
 {
     struct node *n = *state;
     struct rguard_identity *i = &n->s.rep.peers.identity;
@@ -486,8 +488,9 @@ static void test_an_old_cluster_is_named_in_two_steps(void **state)
 
 /* ---- a member comes back --------------------------------------------------------------------- */
 
-/* Once it receives something again, and once more when a snapshot has taken it past that entry. */
-static void test_a_leader_says_who_is_back(void **state)
+/* A leader announces a member's return once that member stores something, and once more when a
+ * snapshot has taken it past that entry. */
+static void test_a_leader_announces_a_return(void **state)
 {
     struct node *n = *state;
     rguard__identity_take(&n->s.rep.peers, OURS);
@@ -510,7 +513,7 @@ static void test_a_leader_says_who_is_back(void **state)
     assert_said(n, SAYS_BACK, 3, 6);
 }
 
-static void test_whole_by_its_own_entry(void **state)
+static void test_only_its_own_announcement_ends_recovery(void **state)
 {
     struct node *n = *state;
     rguard__identity_lose(&n->s.rep.peers);
@@ -530,8 +533,8 @@ static void test_whole_by_its_own_entry(void **state)
     assert_false(rguard__is_learner(&n->s.rep.node));
 }
 
-/* The other one of two has everything: what it says counts as soon as it is on the disk. */
-static void test_whole_by_the_word_of_one(void **state)
+/* Of two voters the other one has everything, so its announcement counts once it is on the disk. */
+static void test_of_two_voters_a_stored_announcement_counts(void **state)
 {
     struct node *n = *state;
     rguard__identity_lose(&n->s.rep.peers);
@@ -570,7 +573,7 @@ static void test_two_voters_count_only_by_a_committed_change(void **state)
     assert_said(n, SAYS_BACK_2, 2, 6);
 }
 
-static void test_not_whole_by_a_truncated_entry(void **state)
+static void test_a_truncated_announcement_does_not_count(void **state)
 {
     struct node *n = *state;
     rguard__identity_lose(&n->s.rep.peers);
@@ -578,7 +581,7 @@ static void test_not_whole_by_a_truncated_entry(void **state)
     cut_log(n, at);
     apply_up_to(n, receive(n, SAYS_CLUSTER, OURS, 0));
     assert_true(rguard__is_learner(&n->s.rep.node));
-    switch_off("whole"); /* level with who leads: as good as whole? */
+    switch_off("whole"); /* Being level with the leader does not end the recovery. */
     apply_up_to(n, at);
     assert_false(rguard__is_learner(&n->s.rep.node));
 }
@@ -593,8 +596,9 @@ static uint64_t acknowledges(struct node *n)
     return m.append_entries_result.last_log_index;
 }
 
-/* It may have acknowledged entries that nobody else has, and counts for no others. */
-static void test_a_learner_acknowledges_what_is_committed(void **state)
+/* A recovering member may have acknowledged entries that it has lost, so it counts for
+ * no commit. */
+static void test_a_recovering_member_acknowledges_what_is_committed(void **state)
 {
     struct node *n = *state;
     n->s.rep.libraft.matched_term = TERM;
@@ -617,8 +621,8 @@ static bool considers_a_vote(struct node *n)
     return n->s.n_got == 1;
 }
 
-/* It may have voted already, in any term. */
-static void test_a_learner_has_no_vote(void **state)
+/* A recovering member may have voted already, in any term. */
+static void test_a_recovering_member_has_no_vote(void **state)
 {
     struct node *n = *state;
     assert_true(considers_a_vote(n));
@@ -629,14 +633,14 @@ static void test_a_learner_has_no_vote(void **state)
     switch_off("floor_votes");
     assert_true(considers_a_vote(n));
     assert_false(rguard__may_campaign(&n->s.rep));
-    switch_off("learner"); /* it takes itself for whole */
+    switch_off("learner"); /* It considers itself intact. */
     assert_true(considers_a_vote(n));
     assert_true(rguard__may_campaign(&n->s.rep));
 }
 
 /* ---- an empty directory ---------------------------------------------------------------------- */
 
-/* Who has nothing asks first; who has promised something, or is alone, has nothing to ask. */
+/* An empty node asks before it bootstraps. One that has voted, or is alone, need not ask. */
 static void test_who_asks(void **state)
 {
     struct node *n = *state;
@@ -663,7 +667,8 @@ static void on_put(struct raft_io_snapshot_put *req, int status)
     assert_int_equal(status, 0);
 }
 
-/* Neither a snapshot in place of the entry nor a restart makes a member forget it: the leader counts on it. */
+/* Neither a snapshot nor a restart makes a member forget a proposed id, on which the
+ * leader relies. */
 static void test_a_proposal_is_remembered(void **state)
 {
     struct node *n = *state;
@@ -695,20 +700,20 @@ int main(void)
         IDENTITY_TEST(test_truncated_entries_say_nothing),
         IDENTITY_TEST(test_damaged_entries_say_nothing),
         IDENTITY_TEST(test_other_barriers_say_nothing),
-        IDENTITY_TEST(test_a_new_cluster_is_named),
+        IDENTITY_TEST(test_a_new_cluster_gets_its_id),
         IDENTITY_TEST(test_the_first_leader_draws_a_fresh_id),
         IDENTITY_TEST(test_a_later_leader_proposes_a_fresh_id),
         IDENTITY_TEST(test_a_cluster_that_is_not_new),
-        IDENTITY_TEST(test_a_cluster_that_cannot_be_named),
+        IDENTITY_TEST(test_no_id_while_a_member_runs_the_first_release),
         IDENTITY_TEST(test_an_entry_that_is_refused),
-        IDENTITY_TEST(test_an_old_cluster_is_named_in_two_steps),
-        IDENTITY_TEST(test_a_leader_says_who_is_back),
-        IDENTITY_TEST(test_whole_by_its_own_entry),
-        IDENTITY_TEST(test_whole_by_the_word_of_one),
+        IDENTITY_TEST(test_an_old_cluster_gets_its_id_in_two_steps),
+        IDENTITY_TEST(test_a_leader_announces_a_return),
+        IDENTITY_TEST(test_only_its_own_announcement_ends_recovery),
+        IDENTITY_TEST(test_of_two_voters_a_stored_announcement_counts),
         IDENTITY_TEST(test_two_voters_count_only_by_a_committed_change),
-        IDENTITY_TEST(test_not_whole_by_a_truncated_entry),
-        IDENTITY_TEST(test_a_learner_acknowledges_what_is_committed),
-        IDENTITY_TEST(test_a_learner_has_no_vote),
+        IDENTITY_TEST(test_a_truncated_announcement_does_not_count),
+        IDENTITY_TEST(test_a_recovering_member_acknowledges_what_is_committed),
+        IDENTITY_TEST(test_a_recovering_member_has_no_vote),
         IDENTITY_TEST(test_who_asks),
         IDENTITY_TEST(test_a_proposal_is_remembered),
     };

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Probation: which answers end it, which do not, and that a disagreement ends the process. */
+/* Tests probation: which replies end it, which do not, and that a disagreement ends the process. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -96,7 +96,7 @@ static void test_two_of_five(void **state)
     answer_from(&s, 3, 10, digest_of(10), 1);
     assert_false(over(&s));
     for (int i = 0; i < 5; i++) {
-        answer_from(&s, 3, 10, digest_of(10), 1); /* one peer is one voice */
+        answer_from(&s, 3, 10, digest_of(10), 1); /* A peer counts only once. */
     }
     assert_false(over(&s));
     answer_from(&s, 5, 10, digest_of(10), 1);
@@ -182,8 +182,8 @@ static void ask_again(void *user)
     rguard__probe(&s->rep);
 }
 
-/* The peer was sent a snapshot of more than this replica has applied, and its log is too short to lead. A
- * process that starts anew is not on probation; one that a majority has outvoted would be wrong again. */
+/* The peer has installed a snapshot beyond what this replica has applied, and its log is too short
+ * to lead. A restarted process is not on probation, so a diverged one would be wrong again. */
 static void test_nothing_in_common_and_nobody_leads(void **state)
 {
     struct shell s;
@@ -255,7 +255,7 @@ static void test_disagreement_ends_the_process(void **state)
 }
 
 /* The next process would come to the same state. It does not lead until somebody agrees. */
-static void test_made_anew_and_still_outvoted(void **state)
+static void test_rebuilt_and_still_diverged(void **state)
 {
     struct shell s;
     (void)state;
@@ -273,7 +273,7 @@ static void test_made_anew_and_still_outvoted(void **state)
 }
 
 /* What was wrong at the entry may be overwritten since: a newer one is asked about. */
-static void test_outvoted_and_right_again(void **state)
+static void test_diverged_and_right_again(void **state)
 {
     struct shell s;
     (void)state;
@@ -367,8 +367,8 @@ static void test_last_entry_was_no_command(void **state)
     shell_fini(&s);
 }
 
-/* Entries that are no commands have the digest of the command before them, wherever a turn has
- * ended: a peer may have stopped at one of them. */
+/* An entry that is not a command has the digest of the command before it, wherever a loop step has
+ * ended, because a peer may have stopped at such an entry. */
 static void test_every_entry_has_a_digest(void **state)
 {
     struct shell s;
@@ -488,7 +488,7 @@ static void test_answers_what_it_knows(void **state)
     assert_reply(&s, 10, true);
     assert_reply(&s, 1, true);
     assert_reply(&s, 0, false);
-    s.rep.node.ladder = RGUARD_LADDER_PROBATION; /* testifies too */
+    s.rep.node.ladder = RGUARD_LADDER_PROBATION; /* A replica on probation replies too. */
     assert_reply(&s, 10, true);
     s.rep.node.muted = true; /* says nothing at all */
     fake_channel_drain(&s.net, 0);
@@ -510,8 +510,8 @@ int main(void)
         cmocka_unit_test(test_nothing_in_common_and_nobody_leads),
         cmocka_unit_test(test_older_index_when_nobody_leads),
         cmocka_unit_test(test_disagreement_ends_the_process),
-        cmocka_unit_test(test_made_anew_and_still_outvoted),
-        cmocka_unit_test(test_outvoted_and_right_again),
+        cmocka_unit_test(test_rebuilt_and_still_diverged),
+        cmocka_unit_test(test_diverged_and_right_again),
         cmocka_unit_test(test_peer_is_too_old),
         cmocka_unit_test(test_disagreement_outside_probation_is_somebody_elses),
         cmocka_unit_test(test_index_is_chosen_again),

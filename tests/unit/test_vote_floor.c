@@ -141,7 +141,7 @@ static void test_without_a_noted_floor_it_votes_for_nobody(void **state)
     assert_false(considers(n, 2, ENTRIES));
 }
 
-static void test_it_stands_once_its_log_is_back(void **state)
+static void test_it_campaigns_once_its_log_is_back(void **state)
 {
     struct node *n = *state;
     give_up(n, ENTRIES - 1);
@@ -223,7 +223,7 @@ static void test_a_deleted_floor_is_out_of_reach(void **state)
     assert_false(considers(n, TERM + 1, 999) || rguard__counts_for_commit(n->node));
 }
 
-static void test_a_torn_node_does_not_stand(void **state)
+static void test_a_torn_node_does_not_campaign(void **state)
 {
     struct node *n = *state;
     tear(n);
@@ -298,14 +298,14 @@ int main(void)
     const struct CMUnitTest tests[] = {
         FLOOR_TEST(test_it_votes_as_with_the_log_that_it_had),
         FLOOR_TEST(test_without_a_noted_floor_it_votes_for_nobody),
-        FLOOR_TEST(test_it_stands_once_its_log_is_back),
+        FLOOR_TEST(test_it_campaigns_once_its_log_is_back),
         FLOOR_TEST(test_a_second_loss_does_not_lower_the_floor),
         FLOOR_TEST(test_a_damaged_floor_is_out_of_reach),
         FLOOR_TEST(test_the_floor_of_an_earlier_loss_does_not_count),
         FLOOR_TEST(test_no_floor_stays_if_nothing_was_given_up),
         FLOOR_TEST(test_only_a_precaution_does_without_a_damaged_voter),
         FLOOR_TEST(test_a_deleted_floor_is_out_of_reach),
-        FLOOR_TEST(test_a_torn_node_does_not_stand),
+        FLOOR_TEST(test_a_torn_node_does_not_campaign),
         FLOOR_TEST(test_a_leader_lowers_the_floor),
         FLOOR_TEST(test_all_other_voters_lower_the_floor),
         FLOOR_TEST(test_a_recovering_member_needs_a_leader),

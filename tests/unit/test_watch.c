@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The watcher beside a program: what it sends, and that the program does not meet it. */
+/* Tests the watchdog beside a program: what it sends, and that the program does not notice it. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -44,7 +44,7 @@ static void count(void *user)
     ++*(int *)user;
 }
 
-/* Their letters begin with a and b. */
+/* The two nodes' handover datagrams begin with a and b. */
 static void open_both(unsigned stall_ms)
 {
     uv_loop_init(&loop);
@@ -133,7 +133,7 @@ static void test_a_closed_node_is_not_spoken_for(void **state)
     assert_int_equal(first_heard_after(close_first), 'b');
 }
 
-static void test_a_damaged_letter_is_not_sent(void **state)
+static void test_a_damaged_datagram_is_not_sent(void **state)
 {
     (void)state;
     assert_int_equal(first_heard_after(damage_first), 'b');
@@ -146,7 +146,7 @@ int main(void)
         TEST(test_one_for_a_loop_and_unseen),
         TEST(test_a_loop_that_spins),
         TEST(test_a_closed_node_is_not_spoken_for),
-        TEST(test_a_damaged_letter_is_not_sent),
+        TEST(test_a_damaged_datagram_is_not_sent),
     };
     return cmocka_run_group_tests_name("watch", tests, NULL, NULL);
 }

@@ -104,7 +104,7 @@ class Deleted(Cluster):
         victim.kill()
         delete(victim, "meta", "*.wal")
         victim.start(SNAPSHOTS, peers(nodes))
-        until(lambda: "no learner any more" in victim.log.read_text()
+        until(lambda: "no longer recovering" in victim.log.read_text()
               and victim.client().info("digest") == leader.client().info("digest"))
 
     def test_snapshots_alone_found_no_cluster(self):

@@ -1,9 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Who is of one cluster: nodes 1 and 2 with real logs, whose frames are handed to each other, so that
- * both sides' verdicts are seen.
- *
- * What counts is whether libraft gets what the other one sends. Where a rule can be switched off, the
- * same two nodes come to the opposite verdict without it. */
+/* Tests the handshake. Nodes 1 and 2 have real logs, and the test hands each one's frames to the
+ * other, so that both verdicts are seen. What counts is whether libraft gets the peer's messages.
+ * Where a rule can be switched off, the same two nodes come to the opposite verdict without it. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -246,7 +244,7 @@ static void test_two_ids(void **state)
 }
 
 /* Node 2 is started again and again. */
-static void test_a_stranger_is_named_once(void **state)
+static void test_a_refusal_is_logged_once(void **state)
 {
     struct pair *p = *state;
     rguard__identity_take(&p->a.s.rep.peers, OURS);
@@ -262,7 +260,7 @@ static void test_a_stranger_is_named_once(void **state)
     assert_non_null(strstr(p->a.s.log, "the ids differ"));
 }
 
-/* In an empty directory: it hears of a cluster, and joins it as one that may have forgotten something. */
+/* A refused node restarts with an empty directory, and joins the cluster as a recovering member. */
 static void test_a_stranger_that_starts_anew(void **state)
 {
     struct pair *p = *state;
@@ -282,7 +280,7 @@ static void test_a_stranger_that_starts_anew(void **state)
     assert_int_equal(cluster_of(&p->b), OURS);
 }
 
-/* It cannot introduce itself, and nobody expects it to; from a cluster that has an id it is shut out. */
+/* Release 0.1 sends no handshake, and none is expected. A cluster that has an id refuses it. */
 static void test_first_release(void **state)
 {
     struct pair *p = *state;
@@ -315,14 +313,14 @@ static void meet_a_member(struct pair *p, uint64_t named, uint64_t proposed)
     exchange(p);
 }
 
-/* What it has become is told at the end of the turn. */
+/* A node announces its new identity at the end of the loop step. */
 static void settle(struct pair *p)
 {
     rguard__identity_settle(&p->b.s.rep.peers);
     exchange(p);
 }
 
-/* Every member had it there before it counted. */
+/* Every member had the id in its log before the id became final. */
 static void test_an_id_that_is_in_the_log(void **state)
 {
     struct pair *p = *state;
@@ -337,7 +335,7 @@ static void test_an_id_that_is_in_the_log(void **state)
     }
 }
 
-/* Another directory, or an old copy of this one. */
+/* Node 2 runs on another cluster's directory, or on an old copy of its own. */
 static void test_records_that_are_of_no_cluster(void **state)
 {
     struct pair *p = *state;
@@ -513,7 +511,7 @@ static void test_two_contents(void **state)
     assert_true(both_listen(p));
 }
 
-/* More than are compared at once. */
+/* The logs have more records than one range query covers. */
 static void test_long_logs(void **state)
 {
     const uint64_t last = 70000, place = 67000;
@@ -575,7 +573,7 @@ static void test_records_are_being_written(void **state)
     assert_true(both_listen(p));
 }
 
-/* ---- introductions --------------------------------------------------------------------------- */
+/* ---- delivery of handshakes ------------------------------------------------------------------ */
 
 static const struct rguard_about *known_of(struct node *n)
 {
@@ -584,7 +582,7 @@ static const struct rguard_about *known_of(struct node *n)
     return &c->about;
 }
 
-/* The peer's answer says which one it has heard. */
+/* A peer's handshake acknowledges the last one that it has received. */
 static void test_repeated_until_heard(void **state)
 {
     struct pair *p = *state;
@@ -620,7 +618,7 @@ static void test_an_older_one_comes_late(void **state)
     free(old.body);
 }
 
-/* Who has lost its log does not have what it had acknowledged. */
+/* A member that has lost its log no longer has what it had acknowledged. */
 static void test_a_leader_starts_over_with_a_peer(void **state)
 {
     struct pair *p = *state;
@@ -643,7 +641,7 @@ static void test_a_leader_starts_over_with_a_peer(void **state)
     assert_int_equal(progress[0].match_index, 9);
 }
 
-/* One that is contained says nothing, whoever asks. Later it is asked again, when it speaks. */
+/* A muted node answers nobody. It is asked again when it next sends something. */
 static void test_muted(void **state)
 {
     struct pair *p = *state;
@@ -675,7 +673,7 @@ static size_t scribble(uint8_t *body, size_t cap, uint64_t *rng)
     return len;
 }
 
-/* All that they can do is to make a stranger of their sender, until it starts again. */
+/* Garbage frames can at worst get their sender refused until it restarts. */
 static void test_garbage(void **state)
 {
     static const uint16_t types[] = {RGUARD_FRAME_ABOUT, RGUARD_FRAME_RECORDS_ASK,
@@ -701,7 +699,7 @@ static void test_garbage(void **state)
     assert_true(both_listen(p));
 }
 
-/* A leader has overruled them. */
+/* A leader overwrites the records while they are being compared. */
 static void test_records_are_truncated_meanwhile(void **state)
 {
     static const uint64_t from[] = {2, 50, FORK, LAST};
@@ -745,7 +743,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         CONTACTS_TEST(test_one_id),
         CONTACTS_TEST(test_two_ids),
-        CONTACTS_TEST(test_a_stranger_is_named_once),
+        CONTACTS_TEST(test_a_refusal_is_logged_once),
         CONTACTS_TEST(test_a_stranger_that_starts_anew),
         CONTACTS_TEST(test_first_release),
         CONTACTS_TEST(test_an_id_that_is_in_the_log),
