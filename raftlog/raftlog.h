@@ -2,11 +2,35 @@
 #ifndef RGUARD_RAFTLOG_H
 #define RGUARD_RAFTLOG_H
 
+/* raftlog: one guarded replica of a replicated state machine on libraft 0.15, 0.18 or 0.22.
+ *
+ * A program supplies the state machine, called the engine. The replica stores and replicates the
+ * log, and applies each entry under guard, so that a memory fault in the engine causes a failover
+ * and a rollback, and not a wrong state. A first program needs only the first three sections:
+ *
+ *     struct rguard_engine            apply(), and snapshot() with restore()
+ *     struct rguard_replica_options   the fields up to engine
+ *     rguard_replica_open(), rguard_replica_start(), and then uv_run()
+ *     rguard_propose()                a write
+ *     rguard_read_barrier()           a linearizable read
+ *     rguard_replica_close()
+ *
+ * Everything runs on the thread of one libuv loop, called the loop's thread below. No function here
+ * may be called from a signal handler. A function that can fail returns 0 or a negative error,
+ * which rguard_strerror() explains. Where it takes @errmsg, that may be NULL; otherwise it gets the
+ * reason for an error, in at most @errmsg_cap bytes.
+ *
+ * DECLARE EVERY WRITE to an arena with rguard_touch(), before it. Forgetting that is the commonest
+ * mistake, and nothing shows it until a rollback or the scrubber does. So run your tests with
+ * RGUARD_STRICT=1: the process ends at the store, and prints file, line, slot and the declaration
+ * that is missing. In production the log names the slot; a rollback that fails its checks is not
+ * used; and where the alarm would repeat, the replicas stop with their logs intact. */
+
 #include <raftguard/guard.h>
 
 #ifdef __cplusplus
 extern "C" {
-#pragma push_macro("static_assert") /* those of libraft 0.22.1 are not valid C++ */
+#pragma push_macro("static_assert") /* Those of libraft 0.22.1 are not valid C++. */
 #pragma GCC diagnostic push
 #ifdef __clang__
 #pragma GCC diagnostic ignored "-Wkeyword-macro"
@@ -14,542 +38,409 @@ extern "C" {
 #undef static_assert
 #define static_assert(...) static_assert(true, "")
 #endif
-#include <raft.h> /* has no C++ guard of its own */
+#include <raft.h> /* It has no C++ guard of its own. */
 #ifdef __cplusplus
 #pragma GCC diagnostic pop
 #pragma pop_macro("static_assert")
 }
 #endif
 
-/* raftlog: one guarded replica of a replicated state machine on libraft 0.15, 0.18 or 0.22.
- *
- * The replica owns raft_init(), raft_start() and raft_close() of the caller's struct raft, because
- * recovery must be able to repeat them. Everything runs on the thread of one libuv loop; no
- * function here may be called from another thread or from a signal handler.
- *
- * DECLARE EVERY WRITE to an arena with rguard_touch(), before it. Forgetting that is the commonest
- * mistake, and nothing shows it until a rollback or the scrubber does. So run your tests with
- * RGUARD_STRICT=1: the process ends at the store, and prints file, line, slot and the declaration
- * that is missing. In production the log names the slot; a rollback that fails its checks is not
- * used; and where the alarm would repeat, the replicas stop with their logs intact.
- *
- * SIGNALS. rguard_replica_open() installs the trap of guard.h (SIGSEGV, SIGBUS, SIGILL, SIGFPE,
- * SIGABRT, on arm64 SIGTRAP; chained) unless options.keep_signals, and ignores SIGPIPE unless
- * options.keep_sigpipe (libraft's peers die of it otherwise). Nothing else is touched. A fault
- * outside apply that the program's own handler repairs, as those of a JVM and of Go do, is none if
- * that handler was there first: the leader stays leader, and nothing has to be set. Any other is
- * told to the peers and ends the process; how they are told apart stands at rguard_guard_init().
- * It leaves a record in options.dir, which the next open logs, unless the program has a crash_file
- * of its own; and, unless options.log is NULL, a line with the functions on standard error. */
-
 #ifdef __cplusplus
 extern "C" {
 #endif
 
-struct uv_loop_s;
-struct rguard_host;
+/* ---- open, write, read, close ---------------------------------------------------------------- */
+
+/* A replica is one member of one Raft group. It calls raft_init(), raft_start() and raft_close() on
+ * the caller's struct raft, because recovery must be able to repeat them. */
 typedef struct rguard_replica rguard_replica;
 
-/* ---- what an engine implements --------------------------------------------------------------- */
-
-/* The bytes of a snapshot on their way to its file, or from it (docs/snapshots.md). A stream is
- * valid during the call that was given it, on that thread. It is buffered: small pieces are cheap.
- * The first error stays, and is what that call should return; RGUARD_ECANCELED: the snapshot is not
- * wanted any more. */
+/* These types are defined further down, by libuv, or in host.h. */
+struct rguard_replica_options;
+struct rguard_load;
+struct rguard_mark;
+struct rguard_host;
+struct uv_loop_s;
 typedef struct rguard_stream rguard_stream;
-RGUARD_API int rguard_stream_write(rguard_stream *out, const void *data, size_t len);
-/* Exactly @len bytes. RGUARD_EPROTO: fewer are left. */
-RGUARD_API int rguard_stream_read(rguard_stream *in, void *buf, size_t len);
 
-enum rguard_load_reason {
-    RGUARD_LOAD_START = 1,
-    /* The replica is too far behind for the log. */
-    RGUARD_LOAD_LEADER = 2,
-    /* The present state is damaged, or differs from the others'. */
-    RGUARD_LOAD_REPAIR = 3
-};
+/* Opens and verifies the data directory, binds the sockets and initialises libraft. It also
+ * installs signal handlers: see the section on signals. After an error nothing is left open.
+ *
+ * @options: is copied, and so is its struct rguard_engine. The strings, whatever the engine
+ *          points to, and the struct raft must outlive the replica.
+ * Returns: 0, with the replica in *@out.
+ * Errors:  -EINVAL or RGUARD_ETOOBIG for a wrong option; -ENOMEM; otherwise the error of what
+ *          has failed, which @errmsg names: a busy port, an unwritable or foreign directory, a
+ *          corrupt log, another version of libraft.
+ * Thread:  the loop's. */
+RGUARD_API int rguard_replica_open(const struct rguard_replica_options *options,
+                                   rguard_replica **out, char *errmsg, size_t errmsg_cap);
 
-/* A snapshot that is to replace the state. */
-struct rguard_load
-{
-    size_t size;
-    /* Its last entry; 0, with no bytes: the empty state. */
-    uint64_t index;
-    uint64_t bytes;
-    /* enum rguard_load_reason */
-    int reason;
-    /* In load(), one of the two: its bytes, or a directory with what view_files() made. The files
-     * are durable and may be renamed away; what is left is removed. */
-    rguard_stream *stream;
-    const char *dir;
-};
+/* Loads the snapshot, gives libraft the log to replay, and joins the cluster's work. A replica with
+ * an empty directory and other peers does that later, from the loop, once it knows whether there is
+ * a cluster already. After an error the replica must still be closed.
+ *
+ * Errors:  RGUARD_EREFUSED if the cluster in the directory knows this node by another address;
+ *          RGUARD_EFOREIGN if a durable engine has the state of another directory; RGUARD_ESTATE
+ *          if it is started or closing; -EINVAL for a wrong options.join; RGUARD_ECORRUPT,
+ *          -ENOSPC or -EIO if snapshot and log cannot be loaded; an error of engine.durable().
+ * Thread:  the loop's. */
+RGUARD_API int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap);
 
-/* Where a durable state stands. The engine stores all of it, and need not look into it. */
-struct rguard_mark
-{
-    /* Of the last entry that the state has. */
-    uint64_t index, term;
-    /* Whose state it is, and since which load. */
-    uint64_t origin, generation;
-};
+/* This callback reports the outcome of a proposal, once, on the loop's thread. With @status 0 the
+ * command is committed at @index and applied here, and @result is what the engine's apply() gave.
+ * With RGUARD_ELOST, or RGUARD_ECANCELED when the replica closes, the outcome is not known: the
+ * command may still be applied. */
+typedef void (*rguard_propose_cb)(void *user, int status, void *result, uint64_t index);
 
-/* Only apply is required. Calls come from the loop thread, unless it says otherwise. */
+/* Proposes a command on the leader. The @len bytes at @cmd are copied, with a checksum.
+ *
+ * All that is proposed before the caller returns to the loop goes to the disk in one write and to
+ * each peer in one message, in the next pass of the loop (group commit). While earlier proposals
+ * are in flight it waits for them, about 2 ms at most. It never waits for more proposals.
+ *
+ * Returns: 0 if @cb will run, with @user. After an error it will not.
+ * Errors:  RGUARD_ENOTLEADER; RGUARD_EBUSY, to be tried again later; RGUARD_ETOOBIG; -ENOMEM;
+ *          RGUARD_ESTATE if the replica is not started, closing, contained or poisoned; -ENOSPC
+ *          if this disk or a majority of the disks is full (small commands are taken a little
+ *          longer).
+ * Thread:  the loop's. */
+RGUARD_API int rguard_propose(rguard_replica *rep, const void *cmd, size_t len,
+                              rguard_propose_cb cb, void *user);
+
+/* This callback ends a read barrier, once, on the loop's thread. With @status 0 the program may
+ * read the engine's state now. Otherwise it must not: the status is RGUARD_ENOTLEADER as a rule,
+ * and RGUARD_ECANCELED when the replica closes. */
+typedef void (*rguard_read_cb)(void *user, int status);
+
+/* Prepares a linearizable read. @cb runs with status 0 when this node was the leader at some moment
+ * after the call, and has applied everything that was committed then. The reads of one pass of the
+ * loop share one barrier. There are no leases.
+ *
+ * Returns: 0 if @cb will run, with @user. After an error it will not.
+ * Errors:  RGUARD_ENOTLEADER and RGUARD_ESTATE, as for rguard_propose(); -ENOMEM.
+ * Thread:  the loop's. */
+RGUARD_API int rguard_read_barrier(rguard_replica *rep, rguard_read_cb cb, void *user);
+
+/* Closes the replica, in any state after rguard_replica_open(). A leader hands over first. It
+ * cannot fail.
+ *
+ * @cb:     may be NULL. It runs from the loop, with @user, when all handles are closed, the
+ *          replica is freed, and the struct raft is no longer in use.
+ * Thread:  the loop's. */
+RGUARD_API void rguard_replica_close(rguard_replica *rep, void (*cb)(void *user), void *user);
+
+/* ---- the engine ------------------------------------------------------------------------------ */
+
+/* An engine is the program's state machine. Only apply() is required. The callbacks run on the
+ * loop's thread unless their comment says otherwise, and return 0 or a negative error.
+ *
+ * Without snapshots the log grows for ever. Most engines want one of two ways to save them
+ * (docs/guide/snapshots.md):
+ *
+ *     snapshot(), restore()                   one buffer; for a small state
+ *     view_open(), view_write(), load() ...   a stream, on a worker; for a large one
+ *
+ * The other two ways, freeze() and view_files(), are for special cases. */
 struct rguard_engine
 {
-    /* sizeof(struct rguard_engine) */
+    /* Set this to sizeof(struct rguard_engine). */
     size_t size;
+    /* Every callback gets this pointer as its first argument. */
     void *user;
 
-    /* Applies the command of entry @index. Runs inside a window over @arenas (see guard.h for what
-     * that allows). @cmd is valid during the call only and may be at any alignment. *result is
-     * handed to the proposer's callback and must stay valid until that returns. Must be
-     * deterministic. A non-zero return means that the engine cannot apply: the window is undone and
-     * the process is stopped as after a FATAL violation, because a replica that skips an entry has
-     * diverged. */
+    /* Applies the command of entry @index, and must be deterministic. It runs inside a window over
+     * @arenas; guard.h says what that allows. @cmd is valid during the call only, and may have any
+     * alignment. *@result is passed to the proposer's callback, and must stay valid until that
+     * returns. A non-zero return means that the engine cannot apply the entry. The window is then
+     * undone and the process ends as after a FATAL violation, because a replica that skips an entry
+     * has diverged. */
     int (*apply)(void *user, uint64_t index, const void *cmd, size_t len, void **result);
 
-    /* Serialises the whole state into one malloc()ed buffer; ownership passes to the caller. An
-     * error means "not now", except RGUARD_ECHECKSUM, RGUARD_ECANARY and RGUARD_EVIOLATION: the
-     * engine found its state damaged, which is treated as an IMPRECISE violation. */
+    /* Serialises the whole state into one buffer from malloc(), which the replica frees. An error
+     * means "not now", except RGUARD_ECHECKSUM, RGUARD_ECANARY and RGUARD_EVIOLATION. These say
+     * that the engine has found its state damaged, which is treated as an IMPRECISE violation. */
     int (*snapshot)(void *user, void **data, size_t *len);
 
-    /* Replaces the whole state, using nothing of what is in the arenas: they may be damaged. @data
-     * is the caller's. @len 0: the empty state. */
+    /* Replaces the whole state with a snapshot, or with the empty state if @len is 0. It must use
+     * nothing of what is in the arenas, which may be damaged. The replica frees @data. */
     int (*restore)(void *user, const void *data, size_t len);
 
-    /* Content digest of the whole state, cheap (incremental); NULL opts out. Of nothing but the
-     * content: replicas that hold the same have the same, whatever their past. */
+    /* Returns a digest of the whole state, by which replicas are compared; it may be NULL. It is
+     * called after every entry, so keep the digest incrementally. It must depend on the content
+     * alone: replicas that hold the same have the same digest, whatever their past. */
     uint64_t (*digest)(void *user);
 
-    /* Where the state lives; may be empty, then no window is opened. */
+    /* The state lives in these arenas. If there are none, apply() runs without a window. */
     rguard_arena **arenas;
     size_t n_arenas;
 
-    /* The bytes of snapshot() in slices, for a state that takes too long to serialise at once; all
-     * three, beside snapshot(), or none. freeze() says how many they are. read_frozen() gives the
-     * next @len of them, as the state was then, although entries are applied between the calls.
-     * thaw() follows every freeze() that succeeded: after the last slice, or when the snapshot is
-     * given up, as after any violation; so it must not look into the arenas. Errors are those of
-     * snapshot(). */
+    /* A first program leaves all further fields zero. */
+
+    /* These three are for a special case: a state that takes too long to serialise at once, and
+     * that no other thread may read. They give the bytes of snapshot() in slices. Set all three
+     * beside snapshot(), or none. freeze() says how many bytes there are. read_frozen() gives the
+     * next @len of them as the state was at freeze(), although entries are applied between the
+     * calls. thaw() follows every freeze() that succeeded: after the last slice, or when the
+     * snapshot is abandoned, as after any violation. So it must not look into the arenas. The
+     * errors are those of snapshot(). */
     int (*freeze)(void *user, size_t *len);
     int (*read_frozen)(void *user, void *buf, size_t len);
     void (*thaw)(void *user);
 
-    /* Instead of snapshot() and freeze(), for a state that another thread can read while entries
-     * are applied. view_open() pins the state after entry @index, cheaply: a read transaction, say.
-     * Then, ON A WORKER THREAD, view_write() writes it to @out, or view_files() puts plain files
-     * into the empty directory @dir; an engine has one of the two. view_close() follows every
-     * view_open() that succeeded, when the worker has returned. There is one view at a time, and
-     * none during a load. Errors are those of snapshot(). */
+    /* A view takes the place of snapshot() and freeze(), for a state that another thread can read
+     * while entries are applied. view_open() pins the state after entry @index, cheaply: with a
+     * read transaction, say. Then view_write() writes it to @out, ON A WORKER THREAD. A database
+     * that makes its own copies has view_files() instead of view_write(), which puts plain files
+     * into the empty directory @dir, also on the worker. view_close() follows every view_open()
+     * that succeeded, when the worker has returned. There is one view at a time, and none during a
+     * load. The errors are those of snapshot(). */
     int (*view_open)(void *user, uint64_t index, void **view);
     int (*view_write)(void *user, void *view, rguard_stream *out);
     int (*view_files)(void *user, void *view, const char *dir);
     void (*view_close)(void *user, void *view);
 
-    /* Instead of restore(): load() replaces the whole state, by a snapshot whose checksums have
-     * been verified. For RGUARD_LOAD_LEADER it runs ON A WORKER THREAD. An error, here or of
-     * restore(), means that the snapshot is damaged, unless it names a shortage or a missing feature
-     * (docs/snapshots.md): load() may then be called again, with an older snapshot or the empty state.
+    /* load() takes the place of restore(). It replaces the whole state with a snapshot whose
+     * checksums have been verified. For RGUARD_LOAD_LEADER it runs ON A WORKER THREAD. An error,
+     * here or of restore(), means that the snapshot is damaged, unless it names a shortage or a
+     * missing feature (docs/guide/snapshots.md). load() may then be called again, with an older
+     * snapshot or the empty state.
      *
-     * The other two are optional. load_begin() comes first, and refuses the snapshot by an error:
-     * nothing has changed then, and a leader offers it again; a start or a repair fails. Otherwise
-     * load_end() follows, with the outcome. Between them the engine gets no call but load(),
-     * rguard_replica_read() answers RGUARD_ESTATE, and the program must leave the state alone. */
+     * load_begin() and load_end() are optional. load_begin() comes first, and may refuse the
+     * snapshot with an error. Nothing has changed then: a leader offers it again, and a start or a
+     * reload fails. Otherwise load_end() follows, with the outcome. Between the two the engine gets
+     * no call but load(), rguard_replica_read() returns RGUARD_ESTATE, and the program must leave
+     * the state alone. */
     int (*load_begin)(void *user, const struct rguard_load *what);
     int (*load)(void *user, const struct rguard_load *what);
     void (*load_end)(void *user, int status);
 
-    /* For a state outside the arenas (docs/disk-engines.md): apply() leaves its transaction open,
-     * and one of these ends it when the window has closed. Either may also come while none is open.
-     * An error of commit() ends the process. rollback() follows an error of apply() or a violation,
-     * but not one after which nothing can be trusted, such as a wild store. With it apply() and
-     * reads run in a window even without arenas, and there are no images. */
+    /* These two are for a state outside the arenas (docs/guide/disk-engines.md). apply() leaves its
+     * transaction open, and one of them ends it when the window has closed. Either may also be
+     * called while none is open. An error of commit() ends the process. rollback() follows an error
+     * of apply() or a violation, but not one after which nothing can be trusted, such as a wild
+     * store. With rollback(), apply() and reads run in a window even without arenas, and there are
+     * no images. */
     int (*commit)(void *user, const struct rguard_mark *mark);
     void (*rollback)(void *user);
 
-    /* For a state that outlives the process; needs commit(), and restore() or load(). commit()
-     * stores its mark in the same transaction, and need not sync: after a crash the state may be
-     * that of any earlier commit. durable() is called once, by rguard_replica_start(), and gives the
-     * mark of the state that is there; it leaves @mark zero if there is none. Entries up to it are
-     * not applied again. A state that does not fit snapshot and log is replaced; with one of another
-     * directory the start fails, RGUARD_EFOREIGN. */
+    /* durable() is for a state that outlives the process. It needs commit(), and restore() or
+     * load(). commit() stores its applied position, @mark, in the same transaction, and need not
+     * sync: after a crash the state may be that of any earlier commit. rguard_replica_start() calls
+     * durable() once for the position of the state that is there; it leaves @mark zero if there is
+     * none. Entries up to that position are not applied again. A state that does not fit snapshot
+     * and log is replaced. With the state of another directory the start fails with
+     * RGUARD_EFOREIGN. */
     int (*durable)(void *user, struct rguard_mark *mark);
 
-    /* What rguard_propose_once() needs of a durable engine, whose replay computes no answers: an
-     * array of RGUARD_MAX_CLIENTS records of RGUARD_SEAT_BYTES, outside its snapshots and digest. A
-     * load may drop them. put_seat() comes between apply() and commit(), and belongs to their
-     * transaction; its error ends the process. get_seat() fails where nothing was put. */
+    /* A durable engine needs these two for rguard_propose_once(), because its replay computes no
+     * answers. They store client sessions ("seats") in an array of RGUARD_MAX_CLIENTS records of
+     * RGUARD_SEAT_BYTES, outside the engine's snapshots and digest. A load may drop them.
+     * put_seat() comes between apply() and commit(), and belongs to their transaction; its error
+     * ends the process. get_seat() returns an error where nothing was put. */
     int (*put_seat)(void *user, uint32_t seat, const void *record);
     int (*get_seat)(void *user, uint32_t seat, void *record);
 
-    /* Raise it, up to 65535, when apply() learns new commands: see struct rguard_once. */
+    /* Raise this version, up to 65535, when apply() learns new commands: see struct rguard_once. */
     uint64_t version;
 
-    /* Optional, and advised wherever digest() is incremental: a stray write changes a value, but not
-     * such a digest. Computes *@digest anew from the content of a snapshot that this replica has just
-     * made. @what is as for load(), with reason 0; its files must stay as they are. It runs ON A
-     * WORKER THREAD, beside any other call, so it must not touch the state. The snapshot is kept only
-     * if the result is what digest() returned at its entry; without digest(), if there is no error.
-     * Two bad snapshots in a row are an IMPRECISE violation. An error that names a shortage, such as
-     * -ENOMEM, only means "not now". */
+    /* digest_snapshot() is optional, and advised wherever digest() is incremental: a stray write
+     * changes a value, but not such a digest. It computes *@digest anew from the content of a
+     * snapshot that this replica has just made. @what is as for load(), with reason 0; its files
+     * must stay as they are. It runs ON A WORKER THREAD, beside any other call, so it must not
+     * touch the state. The snapshot is kept only if the result is what digest() returned at its
+     * entry; without digest(), if there is no error. Two bad snapshots in a row are an IMPRECISE
+     * violation. An error that names a shortage, such as -ENOMEM, only means "not now". */
     int (*digest_snapshot)(void *user, const struct rguard_load *what, uint64_t *digest);
 };
 
-/* ---- open, start, close ---------------------------------------------------------------------- */
+/* ---- options --------------------------------------------------------------------------------- */
 
-/* What follows a violation. */
-enum rguard_policy {
-    /* Record, notice, abort: a supervisor restarts the process. */
-    RGUARD_POLICY_ABORT = 0,
-    /* The process goes on. A PRECISE violation is rewound: the engine must declare every write with
-     * rguard_touch(). After an IMPRECISE one, or with restore() but no digest() to check a rewind
-     * by, the state is reloaded: all of it must lie in the arenas, or be set by restore(). */
-    RGUARD_POLICY_REWIND = 1
-};
-
-/* What a replica does whose directory is damaged. */
-enum rguard_repair {
-    /* It heals from its peers. One that knows of none refuses to start. */
-    RGUARD_REPAIR_AUTO = 0,
-    /* It refuses to start, and does not scrub. It still helps others. */
-    RGUARD_REPAIR_OFF = 1
-};
-
-/* What a node does after a crash, when its device may have lost the last writes unnoticed. */
-enum rguard_torn_tail {
-    /* It votes at once. Risk: it may lack a write that it acknowledged in its last 100 ms. */
-    RGUARD_TORN_VOTE = 0,
-    /* It first hears from a leader, or from all voters, where their logs end. Risk: after a power
-     * failure that one voter does not survive, nobody may be elected. */
-    RGUARD_TORN_WAIT = 1
-};
-
-/* Whether a replica whose directory is empty may found a cluster (docs/cluster.md). */
-enum rguard_founding_mode {
-    /* It founds one with its peers, unless one of them shows that there is a cluster already. */
-    RGUARD_FOUNDING_AUTO = 0,
-    /* It waits for a leader, however long. Use this for every start after the cluster's first. */
-    RGUARD_FOUNDING_NEVER = 1
-};
-
-enum rguard_log_level { RGUARD_LOG_DEBUG, RGUARD_LOG_INFO, RGUARD_LOG_WARN, RGUARD_LOG_ERROR };
-
+/* A peer is one of the voters with which a cluster is bootstrapped. */
 struct rguard_peer
 {
-    /* > 0 */
+    /* The id must be greater than 0. */
     uint64_t id;
-    /* "host:port": a name, an IPv4 address, or an IPv6 address in brackets. */
+    /* The address is "host:port", with a name, an IPv4 address, or an IPv6 address in brackets. */
     const char *address;
 };
 
+/* These are the options of rguard_replica_open(). Those behind @engine may all be left zero. */
 struct rguard_replica_options
 {
-    /* sizeof(struct rguard_replica_options) */
+    /* Set this to sizeof(struct rguard_replica_options). */
     size_t size;
-    /* Storage only; the replica initialises it. */
+    /* The caller provides the memory for this struct, and the replica initialises it. */
     struct raft *raft;
-    /* The caller runs it. */
+    /* The replica runs on this loop, which the caller drives. */
     struct uv_loop_s *loop;
-    /* For this node's log, metadata and snapshots. It must exist, and be empty at the first
-     * start. */
+    /* This directory holds the node's log, metadata and snapshots. It must exist, and be empty at
+     * the first start. */
     const char *dir;
+    /* This is the node's id in the cluster, greater than 0. */
     uint64_t id;
-    /* "host:port" for the peers; notices use UDP on the same port. */
+    /* The peers reach this node at this "host:port". Handover messages use UDP on the same port. */
     const char *address;
-    /* NULL, or the program's own address, which the peers are told. */
+    /* The peers are told this address, at which the program serves its clients; it may be NULL. */
     const char *announce;
-    /* All voters, this node included. With an empty directory it asks them, and founds a cluster
-     * with them if none has one; alone it does so at once (see @founding). With no peers it waits
-     * to be added to a cluster. Afterwards the log decides. */
+    /* These are all voters, this node included. A node with an empty directory asks them, and
+     * bootstraps a cluster with them if none has one; alone it does so at once (see @founding).
+     * With no peers it waits to be added to a cluster. Afterwards the configuration in the log
+     * decides. */
     const struct rguard_peer *peers;
     size_t n_peers;
+    /* The replica applies its log to this engine. */
     const struct rguard_engine *engine;
 
-    /* 0 = 1000 and 100. */
+    /* These are the election timeout and the heartbeat interval; 0 means 1000 and 100. */
     unsigned election_ms;
     unsigned heartbeat_ms;
 
-    /* Entries after which a snapshot is taken in any case. 0: only by size, when the log has grown
-     * by 16 MiB and half of the state, each entry counted as 128 bytes more than it has. */
+    /* A snapshot is taken after this many entries at the latest. With 0 only the size counts: one
+     * is taken when the log has grown by 16 MiB and half of the state, with each entry counted as
+     * 128 bytes more than it has. */
     unsigned snapshot_threshold;
-    /* Entries that are kept in front of a snapshot. 0: half of that size, at most 64 MiB. */
+    /* This many entries are kept in front of a snapshot. With 0 the log keeps half of the size that
+     * triggers a snapshot, at most 64 MiB. */
     unsigned snapshot_trailing;
-    /* Entries between two comparisons of engine.digest among the replicas; 0 = 1024, UINT_MAX:
-     * none. A replica that differs from a majority is reloaded, and a snapshot needs a peer that
-     * agrees (docs/agreement.md). */
+    /* The replicas compare engine.digest every so many entries; 0 means 1024, and UINT_MAX never. A
+     * replica that differs from a majority is reloaded, and a snapshot needs a peer that confirms
+     * its digest (docs/concepts/divergence.md). */
     unsigned digest_every;
-    /* Entries between two images of the arenas; 0: none. A reload from an image takes milliseconds.
-     * Images double the memory that the arenas use, and all of the state must lie in these. At most
-     * 4000 changed pages a second are copied: under more load images are rarer or, if the engine
-     * has restore(), there is none until it eases. */
+    /* An image, an in-memory copy of the arenas, is taken every so many entries; 0 means never. A
+     * reload from an image takes milliseconds. Images double the memory that the arenas use, and
+     * all of the state must lie in these. At most 4000 changed pages a second are copied. Under
+     * more load images are rarer or, if the engine has restore(), there is none until it eases. */
     unsigned image_every;
 
-    /* Beyond this rguard_propose() answers RGUARD_EBUSY; 0 = 64 MiB. */
+    /* With more unanswered proposals than this, rguard_propose() returns RGUARD_EBUSY; 0 means 64
+     * MiB. */
     size_t max_inflight_bytes;
-    /* 0 = 8 MiB. A command may have 16 bytes less. */
+    /* An entry has at most this size, and its command 16 bytes less; 0 means 8 MiB. */
     size_t max_entry_bytes;
-    /* enum rguard_policy */
+    /* This enum rguard_policy says whether a violation ends the process or is rolled back. */
     int policy;
-    /* A failing leader tells nobody: for measurements. */
+    /* If true, a failing leader sends no handover message ("notice"). It is meant for
+     * measurements. */
     bool no_notice;
-    /* See SIGNALS above. */
+    /* If true, the replica leaves the fault signals, or SIGPIPE, alone: see the section on
+     * signals. */
     bool keep_signals, keep_sigpipe;
-    /* See wal.h. */
+    /* These choose the log's I/O backend and the size of its segment files: see wal.h. */
     const char *wal_backend;
     size_t wal_segment_bytes;
-    /* Gets each line, with an enum rguard_log_level. NULL: silent. */
+    /* This callback gets each log line, with an enum rguard_log_level. With NULL nothing is
+     * logged. */
     void (*log)(void *user, int level, const char *line);
+    /* The callbacks @log, @removed and @event get this pointer. */
     void *log_user;
 
-    /* Where to listen, if that is not @address: "0.0.0.0:7101", say. */
+    /* The node listens here instead of at @address, for example at "0.0.0.0:7101"; it may be
+     * NULL. */
     const char *bind;
-    /* TLS among the peers (docs/security.md): a file of cluster keys, or three PEM files. With
-     * neither, only loopback addresses are served. */
+    /* TLS among the peers uses either a file of cluster keys or three PEM files
+     * (docs/operate/security.md). With neither, only loopback addresses are served. */
     const char *key_file;
     const char *cert_file, *cert_key_file, *ca_file;
 
-    /* Instead of @peers: the address of any member. With an empty directory this node asks to be
-     * added there, as a standby. It also lets a member start at another @address than its own log
-     * has (RGUARD_CHANGE_MOVE). */
+    /* This address of any member takes the place of @peers. A node with an empty directory asks to
+     * be added there, as a non-voter. It also lets a member start at another @address than its own
+     * log has (RGUARD_CHANGE_MOVE). */
     const char *join;
-    /* Called with @log_user, from the loop, when a leader has said that this node is no member any
-     * more. It may close the replica. If it does not, or is NULL, the node waits to be added
-     * again. */
+    /* This callback runs from the loop when a leader has said that this node is no longer a member.
+     * It may close the replica. If it does not, or is NULL, the node waits to be added again. */
     void (*removed)(void *user);
 
-    /* Called with @log_user for each event: one JSON object, without a line end
-     * (docs/monitoring.md), valid during the call. It must not call the replica. NULL: none. */
+    /* This callback, which may be NULL, gets each event as one JSON object without a line end
+     * (docs/operate/monitoring.md). @json is valid during the call. It must not call the
+     * replica. */
     void (*event)(void *user, const char *json);
 
-    /* How fast a snapshot goes to a follower while this node also serves clients; 0 = 128 MiB. */
+    /* A snapshot goes to a follower at this rate while this node also serves clients; 0 means 128
+     * MiB. */
     uint64_t transfer_bytes_per_second;
 
-    /* For many groups in one process (host.h): the host, and the id of this one, > 0. Loop,
-     * directory, id, addresses, timeouts and keys are the host's then. */
+    /* For many groups in one process (multi-Raft, host.h), these are the host and the id of this
+     * group, greater than 0. Loop, directory, id, addresses, timeouts and keys are then the
+     * host's. */
     struct rguard_host *host;
     uint64_t group;
 
-    /* enum rguard_repair, enum rguard_torn_tail (docs/healing.md). Not for groups on a host. */
+    /* These are an enum rguard_repair and an enum rguard_torn_tail (docs/concepts/disk-repair.md).
+     * They are not for groups on a host. */
     int repair, torn_tail;
-    /* How fast the directory is read in search of rot; 0 = 1 MiB, UINT64_MAX: not at all. */
+    /* The directory is read at this rate in search of damage; 0 means 1 MiB, and UINT64_MAX
+     * never. */
     uint64_t scrub_bytes_per_second;
 
-    /* A leader hands over at once also when it is killed or its loop hangs, and sooner when its disk
-     * or network stalls (docs/recovery.md). It costs the loop one thread and one small process, which
-     * raises no SIGCHLD and is not seen by wait(). Where that cannot be had, the log says so. */
+    /* If true, a watchdog makes a leader hand over at once also when it is killed or its loop
+     * hangs, and sooner when its disk or network stalls (docs/concepts/failover.md). It costs the
+     * loop one thread and one small process, which raises no SIGCHLD and is not seen by wait().
+     * Where those cannot be had, the log says so. */
     bool watch;
-    /* How long the loop may stand still then; 0 = a sixth of election_ms, from 25 to 100. The first
-     * replica of a loop decides. */
+    /* With @watch, the loop may stand still for this long. 0 means a sixth of election_ms, from 25
+     * to 100. The first replica of a loop decides. */
     unsigned stall_ms;
 
-    /* enum rguard_founding_mode */
+    /* This enum rguard_founding_mode says whether an empty replica may bootstrap a cluster. */
     int founding;
-    /* How long an empty replica listens before it founds a cluster; 0: not at all. If a node with
-     * data calls it meanwhile, it founds none. Members call a lost one again after half of
-     * election_ms, and at most 500 ms. Not for groups on a host. */
+    /* An empty replica listens for this long before it bootstraps a cluster, and does not if a node
+     * with data calls it meanwhile. Members call a lost one again after half of election_ms, and
+     * after 500 ms at most. It is not for groups on a host. */
     unsigned listen_ms;
 };
 
-/* Opens the directory (recovery, verification), binds the sockets and does raft_init(). The structs
- * are copied; the strings, the engine and the raft struct must outlive the replica.
- * On failure nothing is left open and @errmsg (may be NULL) explains: a busy port, an unwritable or
- * foreign directory, a corrupt log, another libraft. */
-RGUARD_API int rguard_replica_open(const struct rguard_replica_options *options,
-                                   rguard_replica **out, char *errmsg, size_t errmsg_cap);
+/* ---- values of options ----------------------------------------------------------------------- */
 
-/* Restores the snapshot, replays the log through libraft and starts to take part; with an empty
- * directory and other peers only when it is known whether there is a cluster already.
- * RGUARD_EREFUSED when the cluster in the directory knows this node by another address. After a
- * failure the replica must still be closed. */
-RGUARD_API int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap);
-
-/* Closes cleanly (a leader hands over by notice first); @cb runs from the loop when all handles are
- * closed and the struct raft and the replica are gone. Valid in any state after open. */
-RGUARD_API void rguard_replica_close(rguard_replica *rep, void (*cb)(void *user), void *user);
-
-/* ---- keys (docs/security.md) ----------------------------------------------------------------- */
-
-/* Makes a file of mode 0600 with a new cluster key, for options.key_file. -EEXIST: nothing is ever
- * overwritten. From any thread. */
-RGUARD_API int rguard_keygen(const char *path, char *errmsg, size_t errmsg_cap);
-
-/* Reads the files of keys or certificates again; without any it does nothing. Connections that
- * rest on a key or an authority that is gone end; the others stay. After an error all is as it
- * was, and @errmsg (may be NULL) has the reason. */
-RGUARD_API int rguard_replica_reload_keys(rguard_replica *rep, char *errmsg, size_t errmsg_cap);
-
-/* ---- requests -------------------------------------------------------------------------------- */
-
-/* @status 0: applied here, @result from the engine. RGUARD_ELOST: unknown outcome. */
-typedef void (*rguard_propose_cb)(void *user, int status, void *result, uint64_t index);
-
-/* Proposes a command; it is copied into a checksummed envelope. RGUARD_ENOTLEADER, RGUARD_EBUSY,
- * RGUARD_ETOOBIG, RGUARD_ESTATE (contained, poisoned), -ENOSPC (this disk or a majority of them is
- * full; small commands are taken a little longer): the callback will not run.
- *
- * What is proposed before the caller returns to the loop goes to the disk in one write and to each
- * peer in one message, in the next pass of the loop. While earlier proposals are on their way it
- * waits for them, about 2 ms at most; never for company. */
-RGUARD_API int rguard_propose(rguard_replica *rep, const void *cmd, size_t len,
-                              rguard_propose_cb cb, void *user);
-
-struct rguard_proposal
-{
-    const void *cmd;
-    size_t len;
-    rguard_propose_cb cb;
-    void *user;
+/* The policy says what follows a violation, which is a memory fault that the guard has caught. */
+enum rguard_policy {
+    /* The replica records the violation, hands over and aborts. A supervisor restarts the
+     * process. */
+    RGUARD_POLICY_ABORT = 0,
+    /* The process goes on. A PRECISE violation is rewound, for which the engine must declare every
+     * write with rguard_touch(). After an IMPRECISE one, or with restore() but no digest() to check
+     * a rewind by, the state is reloaded: all of it must lie in the arenas, or be set by
+     * restore(). */
+    RGUARD_POLICY_REWIND = 1
 };
 
-/* Proposes @n commands as consecutive entries. What rguard_propose() refuses is refused for all of
- * them, and RGUARD_ETOOBIG when together they exceed max_inflight_bytes; only a lack of memory or a
- * failed log stops it half way. The callbacks of the first *@taken (not NULL) will run: @n when 0
- * is returned. It is no transaction: when the leader changes, the first few may be applied without
- * the rest. */
-RGUARD_API int rguard_proposev(rguard_replica *rep, const struct rguard_proposal *proposals,
-                               size_t n, size_t *taken);
-
-/* Writes that may be tried again (docs/retries.md). These limits are part of the log's format. */
-#define RGUARD_MAX_CLIENTS 16384u
-#define RGUARD_MAX_ANSWER  96u
-#define RGUARD_SEAT_BYTES  128u
-
-/* Proposes a new client. The result for @cb points to its id, a uint64_t below 2^63. Beyond
- * RGUARD_MAX_CLIENTS, the one whose last write is oldest is evicted. Errors: those of
- * rguard_propose(); RGUARD_EOLDMEMBER; RGUARD_ENOTSUP for a durable engine without seats. */
-RGUARD_API int rguard_register_client(rguard_replica *rep, rguard_propose_cb cb, void *user);
-
-struct rguard_once
-{
-    /* sizeof(struct rguard_once) */
-    size_t size;
-    /* 0, with number 0: the command is applied each time, but refused while a member is too old. */
-    uint64_t client;
-    /* From 1, higher for each new command of the client, the same for each try. */
-    uint64_t number;
-    /* How many bytes at apply()'s *result are the answer, at most RGUARD_MAX_ANSWER. 0: the value of
-     * the pointer itself is. Other replicas give that answer too: it must hold no address. */
-    size_t answer_bytes;
-    /* The engine.version that the command needs. The first such command is refused until all members
-     * have it. From then on, one that has less is sent neither these entries nor a snapshot. */
-    uint64_t version;
+/* The repair mode says what a replica does if its data directory is damaged. */
+enum rguard_repair {
+    /* The replica repairs it from its peers. One that knows of no peer refuses to start. */
+    RGUARD_REPAIR_AUTO = 0,
+    /* The replica refuses to start, and does not scrub its directory. It still helps others. */
+    RGUARD_REPAIR_OFF = 1
 };
 
-/* As rguard_propose(), with 24 bytes less for the command. If the client's last write had this
- * number, the engine is not called, and @cb gets that write's index and answer, read-only. Nor is it
- * called when the status for @cb is
- *   RGUARD_EEVICTED    no such client: whether an earlier try was applied is not known
- *   RGUARD_ENOANSWER   the client has gone on to a higher number
- * Errors: -EINVAL, and those of rguard_register_client(). */
-RGUARD_API int rguard_propose_once(rguard_replica *rep, const struct rguard_once *once,
-                                   const void *cmd, size_t len, rguard_propose_cb cb, void *user);
-
-/* Linearizable read: @cb runs with status 0 when this node was the leader at some moment after the
- * call and has applied everything that was committed then. Reads of one loop turn share one
- * barrier. There are no leases. RGUARD_ENOTLEADER, RGUARD_ESTATE, -ENOMEM: @cb will not run. */
-typedef void (*rguard_read_cb)(void *user, int status);
-RGUARD_API int rguard_read_barrier(rguard_replica *rep, rguard_read_cb cb, void *user);
-
-/* Looks for memory that changed although nobody wrote it: the next pages of the engine's arenas, as
- * many as their rate allows (rguard_scrub_step()), of each at most @max_bytes (0: no other limit).
- * For a timer of the loop, every 10 ms or so. RGUARD_EVIOLATION: there was some, and the state has
- * been reloaded. RGUARD_ESTATE: not started, closing, contained, or in a callback of the replica;
- * nothing was done. What the application itself writes outside apply and restore has to be declared
- * (rguard_touch()). */
-RGUARD_API int rguard_replica_scrub(rguard_replica *rep, size_t max_bytes);
-
-/* Runs @body(@user), which reads the engine's arenas and follows the rules of windows (guard.h), so
- * that a fault in it is a violation and not the end of the process. Returns what @body returns.
- * About 100 ns.
- *
- * When it meets damage, the state is reloaded first, from snapshot and log, and @body runs a second
- * time: what it has put out before is void, and so is every pointer into the arenas, such as the
- * result of a proposal whose callback this is. The answer is as good as any, although a leader
- * steps down when libraft has returned: the state is that of the last entry applied, to which the
- * barrier that was waited for belongs.
- *
- * RGUARD_EVIOLATION: the second run has met damage, too, so that the engine errs and not the
- * memory; reads cause no further reload then. RGUARD_ESTATE: the state is waiting to be
- * reloaded, or is durable and the replay has not reached it. */
-RGUARD_API int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user);
-
-/* Hands leadership over by notice, as after a fault but without one. RGUARD_ENOTLEADER;
- * RGUARD_ESTATE: contained, closing, or no peer was reached. */
-RGUARD_API int rguard_handover(rguard_replica *rep);
-
-/* ---- members --------------------------------------------------------------------------------- */
-
-#define RGUARD_MAX_MEMBERS 16
-
-struct rguard_member
-{
-    uint64_t id;
-    const char *address;
-    /* Its options.announce; NULL: not known. */
-    const char *announce;
-    /* Else it is a standby: it is sent everything, and counts for no majority. */
-    bool votes;
-    bool leads;
-    /* It is this node, or connected; on the leader: and has answered within an election timeout. */
-    bool alive;
-    /* RGUARD_STANDING_LEARNER. */
-    bool learns;
-    /* Committed entries that it has not acknowledged. Only the leader knows; elsewhere 0. */
-    uint64_t lag;
+/* This mode says what a node does after a crash, when its disk may have lost the last writes
+ * unnoticed. */
+enum rguard_torn_tail {
+    /* The node votes at once. The risk is that it lacks a write that it acknowledged in its last
+     * 100 ms. */
+    RGUARD_TORN_VOTE = 0,
+    /* The node first hears from a leader, or from all voters, where their logs end. The risk is
+     * that nobody can be elected after a power failure that one voter does not survive. */
+    RGUARD_TORN_WAIT = 1
 };
 
-/* Calls @each for every member, as this node's log has them; @member is valid during the call.
- * Returns 0, or RGUARD_EBUSY after the same calls while a change is under way, which may still be
- * undone. RGUARD_ESTATE: the replica is closed. */
-typedef void (*rguard_member_cb)(void *user, const struct rguard_member *member);
-RGUARD_API int rguard_members(rguard_replica *rep, rguard_member_cb each, void *user);
-
-enum rguard_change_kind {
-    /* @id at @address becomes a standby. */
-    RGUARD_CHANGE_ADD = 1,
-    /* Standby @id gets a vote. */
-    RGUARD_CHANGE_PROMOTE = 2,
-    /* Voter @id becomes a standby. */
-    RGUARD_CHANGE_DEMOTE = 3,
-    RGUARD_CHANGE_REMOVE = 4,
-    /* Standby @by is promoted, then voter @id removed. */
-    RGUARD_CHANGE_REPLACE = 5,
-    /* @id is at @address from now on. */
-    RGUARD_CHANGE_MOVE = 6,
-    /* Voter @id becomes the leader. Until it has every entry, for an election timeout at most,
-     * proposals are answered RGUARD_EBUSY. */
-    RGUARD_CHANGE_LEAD = 7
+/* This mode says whether a replica with an empty directory may bootstrap ("found") a cluster
+ * (docs/operate/cluster.md). */
+enum rguard_founding_mode {
+    /* The replica bootstraps one with its peers, unless one of them shows that there is one
+     * already. */
+    RGUARD_FOUNDING_AUTO = 0,
+    /* The replica waits for a leader, however long. Use this for every start after the cluster's
+     * first. */
+    RGUARD_FOUNDING_NEVER = 1
 };
 
-struct rguard_change
-{
-    /* sizeof(struct rguard_change) */
-    size_t size;
-    /* enum rguard_change_kind */
-    int kind;
-    uint64_t id, by;
-    const char *address;
-};
+/* options.log gets one of these levels with each line. */
+enum rguard_log_level { RGUARD_LOG_DEBUG, RGUARD_LOG_INFO, RGUARD_LOG_WARN, RGUARD_LOG_ERROR };
 
-/* @status 0: done. RGUARD_ELOST: leadership has gone elsewhere first; the next leader finishes or
- * undoes the change, and rguard_members() there shows which. -ETIMEDOUT: nobody has taken the
- * lead. RGUARD_EREFUSED: the majority that the change would leave has not answered within an
- * election timeout of the request, and nothing has changed. */
-typedef void (*rguard_change_cb)(void *user, int status);
+/* ---- status and metrics ---------------------------------------------------------------------- */
 
-/* Begins a change on the leader; @cb (may be NULL) runs later, from the loop. After an error it
- * will not run, and @errmsg (may be NULL) has the reason:
- *   RGUARD_ENOTLEADER, RGUARD_ESTATE  as for a proposal
- *   RGUARD_EBUSY      try again: another change is under way, or the standby is still catching up
- *   RGUARD_EREFUSED   it would leave no voter, or no majority alive
- *   -ENOENT, -EEXIST  no such member; that id or address is taken, or it is so already
- *   -EINVAL, RGUARD_ETOOBIG */
-RGUARD_API int rguard_members_change(rguard_replica *rep, const struct rguard_change *change,
-                                     rguard_change_cb cb, void *user, char *errmsg,
-                                     size_t errmsg_cap);
-
-/* ---- a look inside --------------------------------------------------------------------------- */
-
+/* A replica has one of Raft's three roles, or is contained: it takes no part while it recovers from
+ * a fault, or after it has stopped. */
 enum rguard_role {
     RGUARD_ROLE_FOLLOWER = 1,
     RGUARD_ROLE_CANDIDATE = 2,
@@ -557,7 +448,10 @@ enum rguard_role {
     RGUARD_ROLE_CONTAINED = 4
 };
 
-/* States of the recovery ladder (docs/recovery.md). */
+/* These are the recovery states, the "ladder" (docs/concepts/failover.md). A healthy replica is
+ * SERVING. After a memory fault it goes through the next five and back. REPAIRING and RESYNCING are
+ * for a damaged directory. GASPED means that the process is about to end, and POISONED that the
+ * replica applies nothing any more. */
 #define RGUARD_LADDER_STATES(X)                      \
     X(RGUARD_LADDER_SERVING, 0, "serving")           \
     X(RGUARD_LADDER_VIOLATED, 1, "violated")         \
@@ -576,61 +470,375 @@ enum rguard_ladder_state {
 #undef RGUARD_LADDER_ENUM
 };
 
-RGUARD_API const char *rguard_ladder_state_name(uint32_t state);
-RGUARD_API const char *rguard_role_name(int role);
-
+/* The standing says how a node relates to its cluster. */
 enum rguard_standing {
+    /* The node is an ordinary member, with or without a vote. */
     RGUARD_STANDING_MEMBER = 0,
-    /* The directory is empty, and it is not known yet whether a cluster exists. */
+    /* The node's directory is empty, and it does not know yet whether a cluster exists. */
     RGUARD_STANDING_ASKING = 1,
-    /* It has lost entries, or all of its directory. Until a leader has sent them again it does not
-     * stand for election, and votes at most for a log that has them (docs/healing.md). */
+    /* The node is a recovering member, which is not what etcd calls a learner: it has lost entries,
+     * or all of its directory. Until a leader has sent them again it does not stand for election,
+     * and votes at most for a log that has them (docs/concepts/disk-repair.md). */
     RGUARD_STANDING_LEARNER = 2,
-    /* A leader has said that it is no member. */
+    /* A leader has said that the node is not a member. */
     RGUARD_STANDING_REMOVED = 3
 };
 
-RGUARD_API const char *rguard_standing_name(uint64_t standing);
-
+/* rguard_replica_info() describes a replica in this struct. Counters start at 0 when it is
+ * opened. */
 struct rguard_replica_info
 {
+    /* Set this to sizeof(struct rguard_replica_info) before the call. */
     size_t size;
-    /* enum rguard_role */
+    /* The role is an enum rguard_role. */
     int role;
-    /* enum rguard_ladder_state */
+    /* The recovery state is an enum rguard_ladder_state. */
     uint32_t ladder;
     uint64_t term, last_index, commit_index, applied_index;
-    /* At applied_index; 0 without engine.digest. */
+    /* This is the digest of the state at applied_index; 0 without engine.digest. */
     uint64_t digest;
-    /* 0: not known, or silent for two election timeouts. */
+    /* The leader's id is 0 if none is known, or if it has been silent for two election timeouts. */
     uint64_t leader_id;
-    /* NULL: not known; valid until the loop runs again. */
+    /* This is the leader's options.announce, or NULL. It is valid until the loop runs again. */
     const char *leader_announce;
-    /* Memory faults that were found. */
+    /* This many memory faults were found. */
     uint64_t violations;
-    /* Those that were rewound. */
+    /* This many faults were undone by a rewind of one entry. */
     uint64_t rewinds;
-    /* Those that were healed by a reload. */
+    /* This many faults were cured by a reload of the state. */
     uint64_t reloads;
+    /* These count handover messages, and the elections that this node began because of one. */
     uint64_t notices_sent, notices_received, elections_by_notice;
+    /* These count refused frames, commands with a wrong checksum, and messages that were not
+     * sent. */
     uint64_t bad_frames, bad_envelopes, send_dropped;
+    /* The proposals that are not answered yet have this many bytes. */
     size_t inflight_bytes;
+    /* This node can send to this many peers. */
     unsigned peers_connected;
-    /* Its id; 0: none yet. */
+    /* This is the cluster's id; 0 if it has none yet. */
     uint64_t cluster;
-    /* enum rguard_standing */
+    /* The standing is an enum rguard_standing. */
     uint64_t standing;
-    /* How often a node was refused because it is not of this cluster. */
+    /* A node was refused this many times because it belongs to another cluster. */
     uint64_t strangers;
 };
 
-/* Fills as much as @info->size says; -EINVAL when that is no size. */
+/* Describes the replica in as many bytes of @info as @info->size says.
+ *
+ * Errors:  -EINVAL if that size is too small for any release.
+ * Thread:  the loop's. */
 RGUARD_API int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *info);
 
-/* Writes the metrics of docs/monitoring.md as Prometheus text, with a NUL; 16 KiB are enough in this
- * release. Returns the length that was needed, as snprintf() does; -EINVAL; RGUARD_ESTATE: closing.
- * It lists the directory, and reads no file. */
+/* Writes the metrics of docs/operate/monitoring.md into the @cap bytes at @buf, as Prometheus text
+ * with a NUL. 16 KiB are enough in this release.
+ *
+ * Returns: the length that was needed, as snprintf() does.
+ * Errors:  -EINVAL if @buf is NULL and @cap is not 0; RGUARD_ESTATE if the replica is closing.
+ * Thread:  the loop's.
+ * Cost:    it lists the directory, and reads no file. */
 RGUARD_API int rguard_replica_metrics(rguard_replica *rep, char *buf, size_t cap);
+
+/* These return the name of a role, a recovery state or a standing, as a static string. For a value
+ * that is none they return "unknown", or "?" for a recovery state.
+ *
+ * Thread:  any. */
+RGUARD_API const char *rguard_role_name(int role);
+RGUARD_API const char *rguard_ladder_state_name(uint32_t state);
+RGUARD_API const char *rguard_standing_name(uint64_t standing);
+
+/* ---- guarded reads and scrubbing ------------------------------------------------------------- */
+
+/* Runs @body(@user) so that a fault in it is a violation, and not the end of the process. @body
+ * reads the engine's arenas, and follows the rules of windows (guard.h).
+ *
+ * If @body meets damage, the state is reloaded from snapshot and log, and @body runs a second time.
+ * What it has put out before is void, and so is every pointer into the arenas, such as the result
+ * of a proposal whose callback this is. The answer is still linearizable, although a leader steps
+ * down when libraft has returned: the state is that of the last entry applied, to which the barrier
+ * that was waited for belongs.
+ *
+ * Returns: what @body returns.
+ * Errors:  RGUARD_EVIOLATION if the second run has met damage too, which shows a bug in the
+ *          engine; reads cause no further reload then. RGUARD_ESTATE if the state is being
+ *          loaded or waits to be reloaded, or is durable and the replay has not reached it.
+ * Thread:  the loop's.
+ * Cost:    about 100 ns. */
+RGUARD_API int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user);
+
+/* Looks for memory that has changed although nobody wrote it. It checks the next pages of the
+ * engine's arenas, as many as their rate allows (rguard_scrub_step()). Call it from a timer, every
+ * 10 ms or so. What the program itself writes outside apply() and restore() has to be declared with
+ * rguard_touch().
+ *
+ * @max_bytes: limits the bytes checked in each arena; 0 means no limit but the rate.
+ * Errors:  RGUARD_EVIOLATION if it found damage, and the state has been reloaded. RGUARD_ESTATE
+ *          if it did nothing, because the replica is not started, closing, contained, loading a
+ *          snapshot, or in one of its callbacks.
+ * Thread:  the loop's. */
+RGUARD_API int rguard_replica_scrub(rguard_replica *rep, size_t max_bytes);
+
+/* ---- snapshots as streams (docs/guide/snapshots.md) ------------------------------------------ */
+
+/* Appends the @len bytes at @data to a snapshot. A stream is valid during the callback that was
+ * given it. It is buffered, so small pieces are cheap.
+ *
+ * Errors:  those of the disk; RGUARD_ECANCELED if the snapshot is no longer wanted. The first
+ *          error stays with the stream, and is what the callback should return.
+ * Thread:  that of the callback. */
+RGUARD_API int rguard_stream_write(rguard_stream *out, const void *data, size_t len);
+
+/* Reads exactly @len bytes of a snapshot into @buf.
+ *
+ * Errors:  RGUARD_EPROTO if fewer are left; otherwise as for rguard_stream_write().
+ * Thread:  that of the callback. */
+RGUARD_API int rguard_stream_read(rguard_stream *in, void *buf, size_t len);
+
+/* The reason tells an engine why a snapshot is loaded. */
+enum rguard_load_reason {
+    /* The replica is starting. */
+    RGUARD_LOAD_START = 1,
+    /* The replica is too far behind for the log, and the leader has sent its snapshot. */
+    RGUARD_LOAD_LEADER = 2,
+    /* The present state is damaged, or differs from the others'. */
+    RGUARD_LOAD_REPAIR = 3
+};
+
+/* This struct describes a snapshot that is to replace the engine's state. */
+struct rguard_load
+{
+    /* The library sets this to the size of the struct in its release. */
+    size_t size;
+    /* The snapshot ends with this entry. Index 0, with no bytes, stands for the empty state. */
+    uint64_t index;
+    /* The engine's part of the snapshot has this many bytes. */
+    uint64_t bytes;
+    /* The reason is an enum rguard_load_reason. */
+    int reason;
+    /* load() gets one of these two: the snapshot's bytes, or a directory with what view_files()
+     * made. The files are durable and may be renamed away; what is left is removed. */
+    rguard_stream *stream;
+    const char *dir;
+};
+
+/* ---- engines on disk (docs/guide/disk-engines.md) -------------------------------------------- */
+
+/* A mark is the applied position of a durable state. The engine stores all of it, and need not look
+ * into it. */
+struct rguard_mark
+{
+    /* These identify the last entry that the state contains. */
+    uint64_t index, term;
+    /* The origin identifies the data directory, and the generation the load that the state stems
+     * from. */
+    uint64_t origin, generation;
+};
+
+/* ---- several proposals at once --------------------------------------------------------------- */
+
+/* A proposal holds the arguments of one call of rguard_propose(). */
+struct rguard_proposal
+{
+    const void *cmd;
+    size_t len;
+    rguard_propose_cb cb;
+    void *user;
+};
+
+/* Proposes @n commands as consecutive entries. It is not a transaction: when the leader changes,
+ * the first few may be applied without the rest.
+ *
+ * @taken:  must not be NULL. The callbacks of the first *@taken proposals will run, which are
+ *          all @n if 0 is returned. Only a lack of memory or a failed log stops the call half
+ *          way.
+ * Errors:  those of rguard_propose(), for all commands together; RGUARD_ETOOBIG also if together
+ *          they exceed options.max_inflight_bytes.
+ * Thread:  the loop's. */
+RGUARD_API int rguard_proposev(rguard_replica *rep, const struct rguard_proposal *proposals,
+                               size_t n, size_t *taken);
+
+/* ---- client sessions (docs/guide/client-sessions.md) ----------------------------------------- */
+
+/* A session lets a client retry a write without its being applied twice. These limits are part of
+ * the log's format: the number of sessions, the bytes of a stored answer, and the bytes of one
+ * session's record (a "seat"). */
+#define RGUARD_MAX_CLIENTS 16384u
+#define RGUARD_MAX_ANSWER  96u
+#define RGUARD_SEAT_BYTES  128u
+
+/* Proposes a session for a new client. Beyond RGUARD_MAX_CLIENTS, the client whose last write is
+ * oldest is evicted.
+ *
+ * Returns: 0 if @cb will run. Its result then points to the client's id, a uint64_t below 2^63.
+ * Errors:  those of rguard_propose(); RGUARD_EOLDMEMBER while a member may run a release without
+ *          sessions; RGUARD_ENOTSUP for a durable engine without put_seat() and get_seat().
+ * Thread:  the loop's. */
+RGUARD_API int rguard_register_client(rguard_replica *rep, rguard_propose_cb cb, void *user);
+
+/* This struct identifies a write for rguard_propose_once(): it is the request id. */
+struct rguard_once
+{
+    /* Set this to sizeof(struct rguard_once). */
+    size_t size;
+    /* This is the id from rguard_register_client(). With client 0 and number 0 the command is
+     * applied each time, but still refused while a member is too old. */
+    uint64_t client;
+    /* The number starts at 1, is higher for each new command of the client, and the same for each
+     * try. */
+    uint64_t number;
+    /* So many bytes at apply()'s *result are the answer, at most RGUARD_MAX_ANSWER. With 0 the
+     * value of the pointer itself is. Other replicas give that answer too, so it must hold no
+     * address. */
+    size_t answer_bytes;
+    /* The command needs this engine.version. The first such command is refused until all members
+     * have it. From then on, a member with a lower one is sent neither these entries nor a
+     * snapshot. */
+    uint64_t version;
+};
+
+/* Proposes a command as rguard_propose() does, but so that it is applied at most once. The largest
+ * command is 24 bytes smaller. If the client's last write had this number, the engine is not
+ * called, and @cb gets that write's index and answer, read-only. Nor is the engine called if @cb
+ * gets one of these statuses:
+ *
+ *     RGUARD_EEVICTED    no such client: whether an earlier try was applied is not known
+ *     RGUARD_ENOANSWER   the client has gone on to a higher number
+ *
+ * Returns: 0 if @cb will run.
+ * Errors:  -EINVAL for a wrong @once, and those of rguard_register_client().
+ * Thread:  the loop's. */
+RGUARD_API int rguard_propose_once(rguard_replica *rep, const struct rguard_once *once,
+                                   const void *cmd, size_t len, rguard_propose_cb cb, void *user);
+
+/* ---- membership and leadership (docs/operate/cluster.md) ------------------------------------- */
+
+/* A cluster has at most this many members, voters and non-voters together. */
+#define RGUARD_MAX_MEMBERS 16
+
+/* rguard_members() describes each member in this struct, as this node sees it. */
+struct rguard_member
+{
+    uint64_t id;
+    const char *address;
+    /* This is the member's options.announce; NULL if it is not known. */
+    const char *announce;
+    /* False for a non-voter ("standby", etcd's learner), which is sent everything but counts for no
+     * majority. */
+    bool votes;
+    /* True if the member is the leader. */
+    bool leads;
+    /* True if the member is this node or is connected. On the leader it must also have answered
+     * within an election timeout. */
+    bool alive;
+    /* True if the member is recovering lost entries (RGUARD_STANDING_LEARNER). */
+    bool learns;
+    /* The member has not acknowledged this many committed entries. Only the leader knows; elsewhere
+     * it is 0. */
+    uint64_t lag;
+};
+
+/* This callback gets one member. @member and its strings are valid during the call. */
+typedef void (*rguard_member_cb)(void *user, const struct rguard_member *member);
+
+/* Calls @each with @user for every member that this node's log has, before it returns.
+ *
+ * Errors:  RGUARD_EBUSY, after the same calls, while a change is under way that may still be
+ *          undone; RGUARD_ESTATE if the replica is closed.
+ * Thread:  the loop's. */
+RGUARD_API int rguard_members(rguard_replica *rep, rguard_member_cb each, void *user);
+
+/* These are the kinds of membership change. They refer to the fields of struct rguard_change. */
+enum rguard_change_kind {
+    /* The node @id at @address becomes a non-voter. */
+    RGUARD_CHANGE_ADD = 1,
+    /* The non-voter @id becomes a voter. */
+    RGUARD_CHANGE_PROMOTE = 2,
+    /* The voter @id becomes a non-voter. */
+    RGUARD_CHANGE_DEMOTE = 3,
+    /* The member @id leaves the cluster. */
+    RGUARD_CHANGE_REMOVE = 4,
+    /* The non-voter @by is promoted, and then the voter @id is removed. */
+    RGUARD_CHANGE_REPLACE = 5,
+    /* The member @id is at @address from now on. */
+    RGUARD_CHANGE_MOVE = 6,
+    /* The voter @id becomes the leader. Until it has every entry, for an election timeout at most,
+     * proposals are answered with RGUARD_EBUSY. */
+    RGUARD_CHANGE_LEAD = 7
+};
+
+/* This struct describes one membership change. Fields that its kind does not name are ignored. */
+struct rguard_change
+{
+    /* Set this to sizeof(struct rguard_change). */
+    size_t size;
+    /* The kind is an enum rguard_change_kind. */
+    int kind;
+    uint64_t id, by;
+    const char *address;
+};
+
+/* This callback reports the outcome of a change, once, on the loop's thread. @status is 0 if it is
+ * done, and otherwise one of these:
+ *
+ *     RGUARD_ELOST      leadership has gone elsewhere first; the next leader finishes or undoes
+ *                       the change, and rguard_members() there shows which
+ *     RGUARD_EREFUSED   the majority that the change would leave has not answered within an
+ *                       election timeout of the request, and nothing has changed
+ *     -ETIMEDOUT        nobody has taken the lead */
+typedef void (*rguard_change_cb)(void *user, int status);
+
+/* Begins a membership change on the leader. @change and its address are copied.
+ *
+ * Returns: 0 if @cb, which may be NULL, will run later from the loop. After an error it will
+ *          not.
+ * Errors:  RGUARD_ENOTLEADER and RGUARD_ESTATE, as for a proposal. RGUARD_EBUSY, to be tried
+ *          again, if another change is under way or the non-voter is still catching up.
+ *          RGUARD_EREFUSED if the change would leave no voter, or no majority alive. -ENOENT if
+ *          there is no such member. -EEXIST if the id or address is taken, or the change is made
+ *          already. -EINVAL for a wrong @change. RGUARD_ETOOBIG beyond RGUARD_MAX_MEMBERS.
+ * Thread:  the loop's. */
+RGUARD_API int rguard_members_change(rguard_replica *rep, const struct rguard_change *change,
+                                     rguard_change_cb cb, void *user, char *errmsg,
+                                     size_t errmsg_cap);
+
+/* Asks the followers to elect another leader at once, with the handover message that a fault would
+ * send. To choose the successor, use RGUARD_CHANGE_LEAD.
+ *
+ * Returns: 0 if the message has been sent to a peer.
+ * Errors:  RGUARD_ENOTLEADER; RGUARD_ESTATE if the replica is contained or closing, or no peer
+ *          was reached.
+ * Thread:  the loop's. */
+RGUARD_API int rguard_handover(rguard_replica *rep);
+
+/* ---- keys (docs/operate/security.md) --------------------------------------------------------- */
+
+/* Creates the file @path, with mode 0600 and a new cluster key, for options.key_file.
+ *
+ * Errors:  -EEXIST, since nothing is ever overwritten; other errors of the file system.
+ * Thread:  any. */
+RGUARD_API int rguard_keygen(const char *path, char *errmsg, size_t errmsg_cap);
+
+/* Reads the files of keys or certificates again; without any it does nothing. Connections that rest
+ * on a key or an authority that is gone end, and the others stay.
+ *
+ * Errors:  RGUARD_ESTATE if the replica is closing; those of reading the files. After an error
+ *          all is as it was.
+ * Thread:  the loop's. */
+RGUARD_API int rguard_replica_reload_keys(rguard_replica *rep, char *errmsg, size_t errmsg_cap);
+
+/* ---- signals --------------------------------------------------------------------------------- */
+
+/* rguard_replica_open() installs the fault trap of guard.h, unless options.keep_signals is set. The
+ * trap handles SIGSEGV, SIGBUS, SIGILL, SIGFPE, SIGABRT and on arm64 SIGTRAP, and chains to earlier
+ * handlers. The replica also ignores SIGPIPE, of which libraft's peers would die, unless
+ * options.keep_sigpipe is set. No other signal is touched.
+ *
+ * A JVM and Go repair some faults in handlers of their own. Outside apply() such a fault does not
+ * count, if that handler was there first: the leader stays the leader, and nothing has to be set.
+ * Any other fault outside apply() is told to the peers and ends the process; rguard_guard_init()
+ * says how the two are told apart. It leaves a record in options.dir, which the next open logs,
+ * unless the program has a crash_file of its own. Unless options.log is NULL, it also writes a line
+ * with the functions to standard error. */
 
 #ifdef __cplusplus
 }
