@@ -4,9 +4,10 @@
 
 #include <raftguard/raftlog.h>
 
-/* Backups, and other work on a node's directory that needs neither replica nor engine
- * (docs/backup.md). These functions block: call them from any thread or process, but not from the
- * loop of a replica. After an error @errmsg explains. It may be NULL, and so may @info. */
+/* These functions take and restore backups, and do other work on a node's directory that needs
+ * neither replica nor engine (docs/operate/backup.md). They block: call them from any thread or
+ * process, but not from the loop of a replica. After an error @errmsg explains. It may be NULL,
+ * and so may @info. */
 
 #ifdef __cplusplus
 extern "C" {

@@ -4,13 +4,13 @@
 
 #include <raftguard/raftlog.h>
 
-/* A multi-Raft host runs many groups' replicas in one process (docs/groups.md). They share its
- * directory, its log, its address and its connections. Each group has its own members, leader,
- * engine and snapshots.
+/* A multi-Raft host runs the replicas of many groups in one process (docs/guide/multi-raft.md).
+ * They share its directory, its log, its address and its connections. Each group has its own
+ * members, leader, engine and snapshots.
  *
- * A replica is put on a host by options.host and options.group, at any time, and is then used and
- * closed like any other. All members of a group are on hosts. Everything runs on the thread of the
- * host's loop. */
+ * A replica is put on a host by options.host and options.group, at any time, and is then used
+ * and closed like any other. All members of a group are on hosts. Everything runs on the thread
+ * of the host's loop. */
 
 #ifdef __cplusplus
 extern "C" {

@@ -13,8 +13,8 @@
  *     snapshot.c    a follower never catches up
  *     access.c      an entry is freed while in use; the loop stalls
  *
- * docs/libraft.md numbers the defects. Each workaround has a test switch, such as "d11" for D11,
- * and a test that fails when it is switched off. */
+ * docs/internals/libraft.md numbers the defects. Each workaround has a test switch, such as "d11"
+ * for D11, and a test that fails when it is switched off. */
 #ifndef RGUARD_RAFTLOG_LIBRAFT_H
 #define RGUARD_RAFTLOG_LIBRAFT_H
 

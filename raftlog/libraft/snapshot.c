@@ -201,7 +201,7 @@ void rguard__snapshot_now(struct rguard_libraft *lr)
     lr->describes = false;
 }
 
-/* ---- one from the leader --------------------------------------------------------------------- */
+/* ---- a snapshot from the leader -------------------------------------------------------------- */
 
 bool rguard__lacks_snapshot(const struct raft *r, const struct raft_install_snapshot *s)
 {

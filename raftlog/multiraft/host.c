@@ -433,7 +433,7 @@ uint64_t rguard_host_next_group(const rguard_host *h, uint64_t after)
     return rguard__shared_next(h->shared, after);
 }
 
-/* ---- deleting -------------------------------------------------------------------------------- */
+/* ---- deleting a group ------------------------------------------------------------------------ */
 
 static int remove_one(const char *path, const struct stat *st, int kind, struct FTW *where)
 {
@@ -491,7 +491,7 @@ static int open_groups(rguard_host *h)
     return rv != 0 ? rv : rguard__sync_dir_at(AT_FDCWD, h->opt.dir);
 }
 
-/* ---- opening --------------------------------------------------------------------------------- */
+/* ---- opening the directory ------------------------------------------------------------------- */
 
 /* Creates the log's folder if it is missing. Returns -ENOTEMPTY if the directory has other files
  * then. */

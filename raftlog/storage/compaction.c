@@ -374,7 +374,7 @@ static void free_more_space(struct rguard_storage *st, uint64_t good)
     }
 }
 
-/* ---- the file -------------------------------------------------------------------------------- */
+/* ---- writing the file ------------------------------------------------------------------------ */
 
 struct rguard_put rguard__put_begin(const struct rguard_storage *st, const struct raft_snapshot *s,
                                     bool installs)
@@ -444,7 +444,8 @@ static void leave_out(struct listing *l, uint64_t index)
     l->n = n;
 }
 
-/* A snapshot that did not load must not take the place of the older one that does. */
+/* Removes the snapshots that the engine could not load, so that none is kept in place of an
+ * older one that loads. */
 static void drop_unloadable(const struct rguard_put *p)
 {
     struct listing l;
@@ -502,7 +503,7 @@ void rguard__put_write(struct rguard_put *p)
     }
 }
 
-/* ---- the log --------------------------------------------------------------------------------- */
+/* ---- trimming the log ------------------------------------------------------------------------ */
 
 /* Trims the log after snapshot @s is stored. With @trailing 0, @s came from the leader and
  * replaces the log. Otherwise the log keeps @trailing entries before the OLDER of the two

@@ -219,7 +219,7 @@ void rguard__say_backend(struct rguard_node *node)
     }
 }
 
-/* ---- a real directory ------------------------------------------------------------------------ */
+/* ---- the seams of a directory on the file system --------------------------------------------- */
 
 /* Tells whether a file called @name may lie in a directory that has no log yet. These are the
  * file system's own files, and the leftovers of an interrupted first start or of a removed log. */

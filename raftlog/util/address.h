@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Addresses as people write them: "10.0.0.1:7101", "[fd00::1]:7101", "db1.example.com:7101". */
+/* Parses and resolves addresses as people write them: "10.0.0.1:7101", "[fd00::1]:7101" or
+ * "db1.example.com:7101". */
 #ifndef RGUARD_RAFTLOG_ADDRESS_H
 #define RGUARD_RAFTLOG_ADDRESS_H
 

@@ -74,7 +74,8 @@ static struct rguard_log_end end_of_term(const rguard_wal *wal)
     return (struct rguard_log_end){term, UINT64_MAX};
 }
 
-/* The end is known only if every record still has its index and term. */
+/* Tells whether the log's end is known, which it is only if every record still has its index and
+ * term. */
 static bool end_is_known(const rguard_wal *wal)
 {
     struct rguard_wal_fault faults[FEW_FAULTS] = {{.size = sizeof faults[0]}};
@@ -120,7 +121,8 @@ static int store(struct rguard_node *node, struct rguard_log_end end)
     return rv;
 }
 
-/* A damaged file proves no more than that there was a loss. A replica then falls back on rule 5. */
+/* Reads the floor's file. A damaged one proves only that there was a loss, so a replica then has
+ * the floor that no log reaches (rule 5). */
 static int load_file(struct rguard_node *node)
 {
     struct rguard_vote_floor *floor = &node->floor;
@@ -205,7 +207,8 @@ int rguard__floor_forget(struct rguard_node *node)
     return rv;
 }
 
-/* The metadata goes first: with `returning` and without the file, rule 5 would hold. */
+/* The metadata is cleared first. With `returning` set and no file, a crash would leave the floor
+ * that no log reaches. */
 int rguard__floor_lift(struct rguard_node *node)
 {
     struct rguard_wal_member next = node->member;

@@ -58,9 +58,11 @@ int rguard__floor_load(struct rguard_node *node);
 int rguard__floor_tie(struct rguard_node *node);
 /* Notes the end of the log as the floor, durably (rule 1). Call it before any entry is given up. */
 int rguard__floor_raise(struct rguard_node *node);
-/* Deletes the noted floor, so that rule 5 holds while node->member.returning is set. */
+/* Deletes the noted floor. While node->member.returning is set, the node then has the floor that
+ * no log reaches (rule 5). */
 int rguard__floor_forget(struct rguard_node *node);
-/* Replaces the floor of rule 5 by the end of the term, for a node that has kept term and vote. */
+/* Replaces the floor that no log reaches by the end of the term, for a node that has kept its
+ * term and vote. */
 int rguard__floor_bound_by_term(struct rguard_node *node);
 /* Ends the floor durably, and clears node->member.returning. Call it before the node acknowledges
  * an entry beyond the floor, because a floor that came back would promise too little. */

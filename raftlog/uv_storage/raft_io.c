@@ -174,7 +174,7 @@ struct rguard_log_change
     struct rguard_wal_record records[];
 };
 
-/* ---- the loop -------------------------------------------------------------------------------- */
+/* ---- the log on the event loop --------------------------------------------------------------- */
 
 static void process(struct rguard_uv_storage *o)
 {

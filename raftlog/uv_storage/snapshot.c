@@ -47,7 +47,7 @@ static int begin(struct rguard_uv_storage *o, const struct job *what, uv_work_cb
     return uv_queue_work(o->loop, &j->work, work, done); /* This fails only if @work is NULL. */
 }
 
-/* ---- storing one ----------------------------------------------------------------------------- */
+/* ---- storing a snapshot ---------------------------------------------------------------------- */
 
 /* Returns RGUARD_ETOOBIG unless @members can be read back from a file. libraft allows more
  * members, and longer addresses. */
@@ -149,7 +149,7 @@ static int io_put(struct raft_io *io, unsigned trailing, struct raft_io_snapshot
     return rguard__uv_storage_result(o, rv, "store a snapshot");
 }
 
-/* ---- reading one ----------------------------------------------------------------------------- */
+/* ---- reading a snapshot ---------------------------------------------------------------------- */
 
 int rguard__uv_storage_fill(struct rguard_disk *d, struct raft_snapshot *s)
 {

@@ -20,7 +20,7 @@ void rguard__legacy_enter(struct rguard_libraft *lr)
     lr->adapter.shown = lr->raft->commit_index;
 }
 
-/* raft_step() has returned, and the legacy layer is about to act on it. */
+/* libraft calls this when raft_step() has returned, before the legacy layer acts on the result. */
 void rguard__legacy_stepped(struct raft *r)
 {
     struct rguard_libraft *lr = rguard__adapted(r->io);

@@ -110,8 +110,9 @@ static void appended(struct raft_io_append *own, int status)
     (void)rguard__legacy_leave(lr);
 }
 
-/* D32: a follower files a configuration under the first index of the message that brought it. It
- * then keeps the configuration when the entry is truncated, and never sees it committed. */
+/* Corrects the index of a configuration among the last @n entries (D32). A follower files it
+ * under the first index of the message that brought it. It would then keep the configuration
+ * when the entry is truncated, and never see it committed. */
 static void place_configuration(struct raft *r, unsigned n)
 {
     const raft_index last = rguard__log_last(r);
