@@ -15,5 +15,5 @@ engine() { # NAME TOOLS
 }
 engine arena asan,ubsan,tsan,valgrind
 engine lmdb "tsan${2:+,asan,ubsan,valgrind}"
-counted env RGUARD_BIN="$build/bin" python3 -B tests/sanitizers/check.py Bugs ${2:+Planted}
+counted env RGUARD_BIN="$build/bin" python3 -B tests/system/sanitizers/check.py Bugs ${2:+Planted}
 end

@@ -22,7 +22,7 @@ LIBEXEC := rguard-converge rguard-kv
 COMMANDS := $(INSTALLED) rguard-converge rguard-sanitize
 # The manual is installed with all that it links to or tells the reader to copy, each at its place in the tree.
 MANUAL   := README.md CHANGELOG.md docs/README.md docs/*/*.md docs/*/*.svg $(LAYERS:%=%/README.md) $(HEADERS) wal/*/*.h \
-    tests/fuzz/README.md tests/hosts/README.md asan-ci/recipes/* examples/*.c examples/cgo/*.go examples/cgo/go.mod \
+    tests/fuzz/README.md tests/system/hosts/README.md asan-ci/recipes/* examples/*.c examples/cgo/*.go examples/cgo/go.mod \
     examples/cpp/*.?pp examples/rust/*.rs examples/kv/lmdb/store.c examples/kv/support/resp.[ch]
 
 # ---- the files by which pkg-config and CMake find the library
@@ -112,8 +112,8 @@ $(B)/bin/rguard-kv-static: deploy/static.sh $(KV_SRC:%.c=$(B)/obj/%.o) $(B)/libr
 # ---- checks
 
 install-check: $(BUILD)/has-installed static
-	+@bash tests/install/from-source.sh
-	@bash tests/install/static.sh $(BUILD)/static/rguard-kv
+	+@bash tests/system/install/from-source.sh
+	@bash tests/system/install/static.sh $(BUILD)/static/rguard-kv
 
 bare-install: $(BUILD)/has-bare $(BUILD)/has-lintian deb dist release-4f00214
 	lintian --fail-on error,warning $(BUILD)/deb/*.changes

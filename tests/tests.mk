@@ -14,7 +14,8 @@
 # ---- test programs
 
 C_TESTS  := $(patsubst %.c,$(B)/%,$(wildcard tests/unit/test_*.c tests/integration/test_*.c))
-TESTS    := $(C_TESTS)
+PY_TESTS := $(patsubst %.py,$(B)/%,$(wildcard tests/integration/test_*.py))
+TESTS    := $(C_TESTS) $(PY_TESTS)
 
 # Unit tests may include the internal headers of every layer.
 $(B)/obj/tests/unit/%.o: CPPFLAGS += $(addprefix -I,$(LAYERS)) -Itests/lib
@@ -39,7 +40,17 @@ $(B)/tests/unit/test_converge_%: $(B)/obj/tests/unit/test_converge_%.o $(CONVERG
 	$(call link,-lcmocka -lm)
 
 # uv-counter writes data directories with raft_uv, for the tests of their conversion.
-$(call program,uv-counter,tests/migrate/counter.c)
+$(call program,uv-counter,tests/integration/uv_counter.c)
+
+# test_checks.py tries the test machinery on this program.
+$(call program,test-probe,tests/integration/probe.c tests/lib/sh.c,-lcmocka)
+$(B)/obj/tests/integration/probe.o: | $(BUILD)/has-tests
+
+# A test in Python gets a launcher of the same name, so that it is picked, started and counted like one in C.
+$(PY_TESTS): $(B)/%: %.py tests/tests.mk | $(BUILD)/has-tests
+	@mkdir -p $(@D)
+	@printf '%s\n' '#!/bin/sh' 'command -v python3 >/dev/null || exec printf "# needs python3\nok # SKIP $(@F)\n"' \
+	    'exec python3 -Bu tests/lib/suite.py $< "$$@"' > $@ && chmod +x $@
 
 # ---- what a run of the tests builds
 
@@ -55,10 +66,10 @@ unit-tests: $(filter $(B)/tests/unit/%,$(PICKED)) $(B)/librguard-foreign.so
 tests: $(PICKED) $(if $(filter $(B)/tests/integration/%,$(PICKED)),tools) $(B)/librguard-foreign.so \
     $(call needed_by,test_wal_oracle,$(B)/bin/rguard-wal-oracle) \
     $(call needed_by,test_wal_compare,$(B)/bin/rguard-wal-compare) \
-    $(call needed_by,test_foreign_files,$(B)/bin/uv-counter $(B)/bin/rguard-sim) \
-    $(call needed_by,test_release,$(B)/bin/uv-counter) \
+    $(call needed_by,test_checks,$(B)/bin/test-probe) \
+    $(call needed_by,test_release test_raft_uv_directories,$(B)/bin/uv-counter) \
     $(call needed_by,test_guard_tools,$(B)/tests/unit/test_guard_matrix) \
-    $(call needed_by,test_sim test_sim_schedules test_manual,$(B)/bin/rguard-sim) \
+    $(call needed_by,test_sim test_sim_schedules test_manual test_saved_files,$(B)/bin/rguard-sim) \
     $(call needed_by,test_fuzz_corpus,replays)
 
 # Programs built against an earlier release, and data that it wrote, must go on working. Each has its ABI on file.

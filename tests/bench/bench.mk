@@ -18,9 +18,7 @@ $(B)/obj/tests/bench/%.o: CPPFLAGS += -Iguard -Iwal $(if $(HAVE_FIU),-DRGUARD_HA
 BENCH_SRC := tests/bench/*.c $(patsubst %,raftlog/tool/converge/%.c,machine reply stats text)
 $(call program,rguard-bench,$(BENCH_SRC),$(if $(HAVE_FIU),-lfiu) -lm)
 
-# rguard-wal-compare reads the log's internal format, to know where to damage it.
-$(B)/obj/tests/compare/%.o: CPPFLAGS += -Iwal
-$(call program,rguard-wal-compare,tests/compare/*.c)
+$(call program,rguard-wal-compare,tests/bench/compare/*.c)
 
 bench: $(BUILD)/has-bench
 	+@$(PARALLEL) $(B)/bin/rguard-bench $(B)/bin/rguard-kv

@@ -13,7 +13,7 @@ commands: the blocks of a page run as one script under `sh -e`, in a temporary s
     ```sh not-run   is only parsed
     ```c FILE       is appended to FILE, for a command to compile
 
-machines: the same for the pages that use ssh, which `commands` leaves out. Only for tests/hosts, which has machines.
+machines: the same for the pages that use ssh, which `commands` leaves out. Only tests/system/hosts runs these.
 
 Run it at the top of the checkout. Exit code 1, with a line for each finding.
 """

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Snapshots that are bad although their checksums match. The engine here keeps its state in plain
- * memory, with an incremental digest. kv/bad_snapshot.py has the cases in which a process ends. */
+ * memory, with an incremental digest.
+ * test_kv_bad_snapshot.py has the cases in which a process ends. */
 #include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -293,16 +294,6 @@ static void test_a_shortage_is_no_damage(void **state)
     assert_int_equal(cluster_info(&cluster, 0).violations, 0);
 }
 
-static void test_with_processes(void **state)
-{
-    (void)state;
-    if (sh_run("command -v python3 && command -v openssl") != 0) {
-        print_message("needs python3 and openssl\n");
-        skip();
-    }
-    sh_unittest("tests/integration/kv/bad_snapshot.py BadSnapshot");
-}
-
 int main(void)
 {
     static enum way ways[] = {PIECE, STREAM, FILES};
@@ -315,7 +306,6 @@ int main(void)
         cmocka_unit_test_teardown(test_a_snapshot_that_does_not_load_goes_once_it_is_replaced, end),
         cmocka_unit_test_teardown(test_a_node_whose_snapshots_do_not_load_takes_a_peers, end),
         cmocka_unit_test_teardown(test_a_shortage_is_no_damage, end),
-        cmocka_unit_test(test_with_processes),
     };
     return cmocka_run_group_tests_name("bad snapshot", tests, NULL, NULL);
 }

@@ -106,7 +106,7 @@ static void run(const char *off)
 {
     int leader = lab_begin(&lab, "guarded", off);
     if (off != NULL && lab_on_lmdb(&lab)) {
-        skip(); /* its check is another one, and kv/lmdb.py goes without it */
+        skip(); /* its check is another one, and test_kv_lmdb.py goes without it */
     }
     lab_arm(&lab, leader, "kv/node", "1*bitflip(1)"); /* one of the keys */
     t.history = history_new(OPS);

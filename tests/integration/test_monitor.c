@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Metrics and events: the library's text here, running nodes in monitor.py. */
+/* Metrics and events: the library's text here, running nodes in test_kv_monitor.py. */
 #include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -57,19 +57,12 @@ static void test_the_probe_is_in_the_program(void **state)
 #endif
 }
 
-static void test_nodes_from_outside(void **state)
-{
-    (void)state;
-    sh_unittest("tests/integration/monitor.py");
-}
-
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_an_event_is_json_whatever_its_text),
         cmocka_unit_test(test_metrics_are_cut_as_by_snprintf),
         cmocka_unit_test(test_the_probe_is_in_the_program),
-        cmocka_unit_test(test_nodes_from_outside),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

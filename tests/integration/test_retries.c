@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Writes that are tried again: the calls themselves, then kv/retries.py with each engine. */
+/* Writes that are tried again: the calls themselves. test_kv_retries.py has real nodes. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -65,21 +65,10 @@ static void an_answer_is_copied(void **state)
     cluster_destroy(&c);
 }
 
-static void with_engine(void **state)
-{
-    if (sh_run("command -v python3 && command -v openssl") != 0) {
-        skip();
-    }
-    setenv("RGUARD_TEST_ENGINE", *state, 1);
-    sh_unittest("tests/integration/kv/retries.py");
-}
-
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(an_answer_is_copied),
-        {"arena", with_engine, NULL, NULL, (char[]){"arena"}},
-        {"lmdb", with_engine, NULL, NULL, (char[]){"lmdb"}},
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -70,7 +70,7 @@ if [ $# -eq 1 ]; then
     try 'make test' inside 'make test'
     tail -n 1 "$log"
 else
-    check='RGUARD_FIRST_RELEASE=/root/4f00214 bash tests/install'
+    check='RGUARD_FIRST_RELEASE=/root/4f00214 bash tests/system/install'
     try 'what is to be installed' cp -a "$1"/deb/*.deb "$1/$2.tar.gz" "$1/4f00214" "$root/root/"
     try 'from the packages' inside "$check/from-packages.sh /root $3"
     try 'from the tarball' inside "cd && tar -xf $2.tar.gz && cd $2 && $check/from-source.sh /usr/local"

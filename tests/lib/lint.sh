@@ -27,8 +27,8 @@ for f in $(git ls-files -co --exclude-standard '*.sh'); do
     esac
 done
 if command -v shellcheck >/dev/null; then
-    shellcheck -x -P SCRIPTDIR failpoints/chaos/*.sh tests/integration/*.sh tests/kernels/*.sh tests/lib/*.sh .ci/run \
-        deploy/*.sh tests/install/*.sh tests/model/*.sh || bad=1
+    shellcheck -x -P SCRIPTDIR failpoints/chaos/*.sh tests/integration/*.sh tests/system/kernels/*.sh tests/lib/*.sh .ci/run \
+        deploy/*.sh tests/system/install/*.sh tests/model/*.sh || bad=1
 else echo "lint: shellcheck is not installed; not run"; fi
 
 # forbid FOLDER PATTERN [EXCEPT]: no file of FOLDER but EXCEPT may include a header that matches PATTERN

@@ -170,10 +170,9 @@ class Campaign:
 
 def sources_of(program: str) -> str:
     """Returns the text of a test program and of the Python scripts that it mentions."""
-    source = Path(f"tests/{program}.c")
-    text = source.read_text() if source.exists() else ""
+    text = "".join(source.read_text() for source in Path("tests").glob(f"{program}.[cp]*"))
     scripts = [script for script in Path("tests").rglob("*.py")
-               if script.name in text or f"tests/{script.parent.name} " in text]
+               if script.name in text or f'{script.parent}"' in text]
     return text + "".join(script.read_text() for script in scripts)
 
 
@@ -204,7 +203,7 @@ def main() -> int:
     if unknown := sorted(set(args.switch) - set(switches)):
         parser.error(f"there is no test switch named {', '.join(unknown)}")
     everything = [f"{source.parent.name}/{source.stem}" for kind in ("unit", "integration")
-                  for source in Path("tests", kind).glob("test_*.c")]
+                  for source in Path("tests", kind).glob("test_*.[cp]*")]
     programs = [program for program in os.environ.get("RGUARD_TEST_PROGRAMS", "").split() or everything
                 if args.pattern in program and (args.build / "testing/tests" / program).exists()]
     if not programs:

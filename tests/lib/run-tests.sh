@@ -71,8 +71,8 @@ until_fewer_than() {
 }
 
 # The long ones first, so that the short ones fill the gaps.
-for source in ${RGUARD_TEST_PROGRAMS:-$(cd tests && echo integration/test_*.c unit/test_*.c)}; do
-    program=$build/$variant/tests/${source%.c}
+for source in ${RGUARD_TEST_PROGRAMS:-$(cd tests && echo integration/test_*.[cp]* unit/test_*.c)}; do
+    program=$build/$variant/tests/${source%.*}
     [[ -x $program && $program == *"$pattern"* ]] || continue
     until_fewer_than "$at_once"
     start "${program#"$build/$variant/tests/"}"

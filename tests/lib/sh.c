@@ -91,27 +91,6 @@ void sh_exited(int got, int expected)
     }
 }
 
-void sh_unittest(const char *fmt, ...)
-{
-    enum { SKIPPED = 77 };
-    char script[1024];
-    va_list ap;
-    va_start(ap, fmt);
-    int len = vsnprintf(script, sizeof script, fmt, ap);
-    va_end(ap);
-    assert_true((size_t)len < sizeof script);
-    if (sh_run("command -v python3") != 0) {
-        print_message("needs python3\n");
-        skip();
-    }
-    const int code = sh_run("ulimit -Sc 0; python3 -Bu tests/lib/suite.py %s -v", script);
-    if (code == SKIPPED) {
-        fputs(sh_output, stdout);
-        skip();
-    }
-    sh_exited(code, 0);
-}
-
 const char *sh_testing_bin(void)
 {
     const char *bin = getenv("RGUARD_TESTING_BIN");

@@ -20,10 +20,6 @@ const char *sh_read(const char *dir, const char *name);
 void sh_printed(const char *words);
 void sh_exited(int got, int expected);
 
-/* Runs a Python script of unittest cases, given its path and arguments. Each case that is
- * skipped counts as a skip, and the running test is skipped if no case has passed. */
-void sh_unittest(const char *fmt, ...) __attribute__((format(printf, 1, 2)));
-
 /* The folder of the tools that have RGUARD_TEST_OFF switches. */
 const char *sh_testing_bin(void);
 

@@ -1,47 +1,82 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs a script of unittest cases so that the test runner counts its skips. usage: suite.py SCRIPT [ARGUMENT...]
+"""Runs the unittest cases of one file, and prints a TAP line for each, as the tests in C do.
 
-Each skip becomes a TAP line in the file that RGUARD_TEST_TAP names. When no case has passed, the exit code is 77, and
-the caller, sh_unittest(), is skipped in the place of the last one.
+usage: suite.py FILE [CLASS | CLASS.METHOD]...
+
+The file can import its neighbours and the modules of tests/lib. If it raises SkipTest while it is loaded, it counts as
+one skipped test. Exit code 1 if a case has failed, or if there was none.
 """
-import os
-import runpy
+import importlib
+import resource
 import sys
 import unittest
-
-SKIPPED = 77
-skips: list[tuple[str, str]] = []
-passes: list[str] = []
+from pathlib import Path
+from typing import Any
 
 
-class Result(unittest.TextTestResult):
-    def addSkip(self, test: unittest.TestCase, reason: str) -> None:
-        super().addSkip(test, reason)
-        skips.append(("".join(test.id().replace("__main__.", "").split()), " ".join(reason.split())))
+class Tap(unittest.TestResult):
+    def __init__(self, file: Path) -> None:
+        super().__init__()
+        self.file, self.count = file, 0
+        self.failed: set[str] = set()
+
+    def name(self, test: unittest.TestCase) -> str:
+        return "".join(test.id().replace(f"{self.file.stem}.", "").split())
+
+    def verdict(self, word: str, rest: str) -> None:
+        self.count += 1
+        print(f"{word} {self.count} {rest}")
+
+    def skip(self, name: str, reason: str) -> None:
+        """run-tests.sh takes the line before a skip for its reason."""
+        print("#", *reason.split())
+        self.verdict("ok", f"# SKIP {self.file.name}:{name}")
+
+    def fail(self, test: unittest.TestCase, text: str) -> None:
+        """A case counts once, even if its cleanup fails too. The text is a comment, so that it is never counted."""
+        print(*(f"# {line}" for line in text.splitlines()), sep="\n")
+        if test.id() not in self.failed:
+            self.failed.add(test.id())
+            self.verdict("not ok", f"- {self.name(test)}")
 
     def addSuccess(self, test: unittest.TestCase) -> None:
-        super().addSuccess(test)
-        passes.append(test.id())
+        self.verdict("ok", f"- {self.name(test)}")
+
+    def addSkip(self, test: unittest.TestCase, reason: str) -> None:
+        self.skip(self.name(test), reason)
+
+    def addError(self, test: unittest.TestCase, err: Any) -> None:
+        super().addError(test, err)
+        self.fail(test, self.errors[-1][1])
+
+    def addFailure(self, test: unittest.TestCase, err: Any) -> None:
+        self.addError(test, err)
+
+    def addSubTest(self, test: unittest.TestCase, subtest: unittest.TestCase, err: Any) -> None:
+        if err is not None:
+            self.addError(subtest, err)
+
+    def addUnexpectedSuccess(self, test: unittest.TestCase) -> None:
+        self.fail(test, "it was expected to fail")
 
 
-def main() -> str | int | None:
-    del sys.argv[0]
+def main() -> str | int:
+    if len(sys.argv) < 2:
+        return __doc__
     # Tests change their directory, and a traceback still has to find the source lines.
-    script, code = os.path.abspath(sys.argv[0]), None
-    sys.path[0] = os.path.dirname(script)
-    unittest.TextTestRunner.resultclass = Result
+    file, names = Path(sys.argv[1]).resolve(), sys.argv[2:]
+    sys.path.insert(1, str(file.parent))
+    # Many tests crash a node on purpose.
+    resource.setrlimit(resource.RLIMIT_CORE, (0, resource.getrlimit(resource.RLIMIT_CORE)[1]))
+    tap, loader = Tap(file), unittest.TestLoader()
     try:
-        runpy.run_path(script, run_name="__main__")
-    except SystemExit as ending:
-        code = ending.code
-    if not code and not passes:
-        if not skips:
-            return f"{script} has run no test"
-        print(skips.pop()[1])
-        code = SKIPPED
-    with open(os.environ.get("RGUARD_TEST_TAP", os.devnull), "a") as tap:
-        tap.writelines(f"# {reason}\nok # SKIP {os.path.basename(script)}:{name}\n" for name, reason in skips)
-    return code
+        module = importlib.import_module(file.stem)
+    except unittest.SkipTest as reason:
+        tap.skip("all", str(reason))
+    else:
+        (loader.loadTestsFromNames(names, module) if names else loader.loadTestsFromModule(module)).run(tap)
+    print(f"1..{tap.count}")
+    return int(bool(tap.failed)) if tap.count else f"{file} has run no test"
 
 
 if __name__ == "__main__":

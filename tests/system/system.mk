@@ -21,25 +21,25 @@ chaos: built $(BUILD)/has-chaos
 
 hosts: built $(BUILD)/has-hosts
 	+@$(PARALLEL) VARIANT=testing tools
-	RGUARD_BIN=$(B)/bin RGUARD_TESTING_BIN=$(BUILD)/testing/bin python3 -B tests/hosts all
+	RGUARD_BIN=$(B)/bin RGUARD_TESTING_BIN=$(BUILD)/testing/bin python3 -B tests/system/hosts all
 
 clients: $(BUILD)/has-clients
 	+@$(PARALLEL) $(B)/bin/rguard-kv
-	@RGUARD_TESTING_BIN=$(B)/bin sh tests/clients/run.sh $(BUILD)/clients
+	@RGUARD_TESTING_BIN=$(B)/bin sh tests/system/clients/run.sh $(BUILD)/clients
 
 # RUN=--help lists the options.
 groups: built $(BUILD)/has-cluster
-	python3 -B tests/groups/run.py --shards $(B)/bin/shards --dir $(BUILD) $(RUN)
+	python3 -B tests/system/groups/run.py --shards $(B)/bin/shards --dir $(BUILD) $(RUN)
 
 # ---- dqlite
 
 # dqlite-node is Debian's dqlite as it is. In dqlite-changed its one call of raft_uv_init() goes to our storage.
 DQLITE   := bin/dqlite-node bin/dqlite-changed bin/rguard-wal librguard-storage.so
-$(B)/obj/tests/dqlite/node.o: | $(BUILD)/has-tests
-$(B)/bin/dqlite-node: $(B)/obj/tests/dqlite/node.o
+$(B)/obj/tests/system/dqlite/node.o: | $(BUILD)/has-tests
+$(B)/bin/dqlite-node: $(B)/obj/tests/system/dqlite/node.o
 	@mkdir -p $(@D)
 	$(call say,ld,$@) $(CC) $(CFLAGS) $(LDFLAGS) $< -ldqlite -o $@
-$(B)/bin/dqlite-changed: $(B)/obj/tests/dqlite/node.o $(B)/libraftguard.a
+$(B)/bin/dqlite-changed: $(B)/obj/tests/system/dqlite/node.o $(B)/libraftguard.a
 	@mkdir -p $(@D)
 	objcopy --redefine-sym raft_uv_init=rguard_storage_init $$($(CC) -print-file-name=libdqlite.a) $(B)/dqlite.a
 	$(call say,ld,$@) $(CC) $(CFLAGS) $(LDFLAGS) $< $(B)/dqlite.a $(B)/libraftguard.a $(LDLIBS) -lsqlite3 -o $@
@@ -49,7 +49,7 @@ $(B)/tests/integration/test_dqlite: | $(if $(LIBRAFT)$(filter-out 0.15,$(LIBRAFT
 
 dqlite:
 	+@$(PARALLEL) VARIANT=testing $(addprefix $(BUILD)/testing/,$(DQLITE))
-	RGUARD_TESTING_BIN=$(BUILD)/testing/bin python3 -Bu tests/dqlite long $(or $(KILLS),100)
+	RGUARD_TESTING_BIN=$(BUILD)/testing/bin python3 -Bu tests/system/dqlite long $(or $(KILLS),100)
 
 # ---- emulated machines, which need neither KVM nor root
 
@@ -60,7 +60,7 @@ GUEST_arm64 := arena conduct crc32c error guard_% image image_% seal% slots% tra
     failpoint_% wal%
 guest_tests = $(filter $(addprefix test_,$(GUEST_$(1))),$(notdir $(filter $(B)/tests/unit/%,$(PICKED))))
 
-$(B)/bin/without-uring: $(B)/obj/tests/kernels/without-uring.o
+$(B)/bin/without-uring: $(B)/obj/tests/system/kernels/without-uring.o
 	@mkdir -p $(@D)
 	$(call say,ld,$@) $(CC) $(CFLAGS) $(LDFLAGS) $< -o $@
 
@@ -69,14 +69,14 @@ guest: lib $(addprefix $(B)/bin/,rguard-kv rguard-wal rguard-doctor without-urin
 
 kernels: $(BUILD)/has-kernels
 	+@$(PARALLEL) GUEST=amd64 guest
-	@bash tests/kernels/run.sh amd64 $(BUILD) $(call guest_tests,amd64)
+	@bash tests/system/kernels/run.sh amd64 $(BUILD) $(call guest_tests,amd64)
 
 ARM64_ROOT := $(abspath $(BUILD))/arm64/sysroot
 arm64: $(BUILD)/has-arm64
-	@bash tests/kernels/unpack.sh $(BUILD)/arm64 arm64 $(SYSROOT_arm64)
+	@bash tests/system/kernels/unpack.sh $(BUILD)/arm64 arm64 $(SYSROOT_arm64)
 	+@$(PARALLEL) GUEST=arm64 BUILD=$(BUILD)/arm64 SYSROOT=$(ARM64_ROOT) AR=aarch64-linux-gnu-ar \
 	    CC='aarch64-linux-gnu-gcc --sysroot=$(ARM64_ROOT)' guest
-	@bash tests/kernels/run.sh arm64 $(BUILD)/arm64 $(call guest_tests,arm64)
+	@bash tests/system/kernels/run.sh arm64 $(BUILD)/arm64 $(call guest_tests,arm64)
 
 # ---- a Debian that has nothing installed yet
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests backup.h on small directories. tests/hosts/offline.py does so with running nodes. */
+/* Tests backup.h on small directories. tests/system/hosts/offline.py does so with running nodes. */
 #include "raftlog/storage/backup_file.h"
 #include "sh.h"
 

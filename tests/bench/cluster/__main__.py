@@ -16,10 +16,11 @@ import sys
 import tempfile
 from pathlib import Path
 
-import clusters
-import large
-import loads
-import report
+sys.path.insert(1, str(Path(__file__).resolve().parents[2] / "lib"))
+import large  # noqa: E402
+import loads  # noqa: E402
+import report  # noqa: E402
+import systems  # noqa: E402
 
 SMALL = 10_000
 PACED = "half the pipelined rate, offered"
@@ -78,8 +79,8 @@ def measure(cluster, n, client, *args):
 def run(system, args, folder):
     """The name of each load, and its figures."""
     keys, seconds = system.keys, args.seconds * system.longer
-    with (clusters.Etcd(folder) if system.options is None
-          else clusters.Kv(folder, args.kv, system.options + args.kv_options)) as cluster:
+    with (systems.Etcd(folder) if system.options is None
+          else systems.Kv(folder, args.kv, system.options + args.kv_options)) as cluster:
         if system.tls:
             cluster.use_key()
         cluster.start()

@@ -11,8 +11,8 @@ import tempfile
 import threading
 import time
 
-import clusters
 import loads
+import systems
 
 ENGINES = ["arena", "lmdb"]
 PAIR, VALUE = 1000, 976  # bytes in a snapshot, with key and lengths
@@ -44,10 +44,9 @@ def size(text):
     return int(text[:-1]) * (10**6 if text[-1] == "M" else 10**9)
 
 
-class Cluster(clusters.Kv):
+class Large(systems.Kv):
     def stop(self, i):
-        self.nodes[i].terminate()
-        self.nodes[i].wait(PATIENCE)
+        self.nodes[i].end(seconds=PATIENCE)
 
     def restart_with(self, options):
         for i in range(3):
@@ -70,7 +69,7 @@ class Cluster(clusters.Kv):
 
     def memory(self):
         """In MiB, without mapped files: those are the kernel's cache."""
-        return [sum(map(int, re.findall(r"Rss(?:Anon|Shmem):\s*(\d+)", s))) / 1024 for s in self.proc("status")]
+        return [(node.kib("RssAnon") + node.kib("RssShmem")) / 1024 for node in self.nodes]
 
     def passes(self):
         return [[int(us) / 1000 for us in re.findall(r"loop took (\d+) us", (self.folder / f"{i}.log").read_text())]
@@ -125,7 +124,8 @@ def refill(c, keys, leader, empty):
         quiet, before = c.watch("writes", lambda: len(p99s) >= 2)
         c.stop(empty)
         shutil.rmtree(c.folder / str(empty))
-        start, c.nodes[empty] = time.monotonic(), c.spawn(empty)
+        start = time.monotonic()
+        c.spawn(empty)
         passes, peak = c.watch("the snapshot", lambda: c.applied(empty) > 1)
         rest, _ = c.watch("a level follower", lambda: c.is_level(empty))
         level = time.monotonic() - start
@@ -139,7 +139,8 @@ def refill(c, keys, leader, empty):
 def restart(c, i):
     c.stop(i)
     read = read_seconds(c.snapshot(i))
-    start, c.nodes[i] = time.monotonic(), c.spawn(i)
+    start = time.monotonic()
+    c.spawn(i)
     c.wait_for("the restart", lambda: c.applied(i), PATIENCE)
     return {"restart_s": time.monotonic() - start, "read_s": read}
 
@@ -147,7 +148,7 @@ def restart(c, i):
 def run(args, engine, folder):
     keys, options = args.size // PAIR, ["--engine", engine, "--image-every", "0", *args.kv_options]
     patient = ["--election", "3000", "--watch", "off"]  # the filling swamps the disk, and is not measured
-    with Cluster(folder, args.kv, [*options, *patient]) as c:
+    with Large(folder, args.kv, [*options, *patient]) as c:
         c.start()
         loads.fill(c.port, keys, VALUE)
         c.restart_with([*options, "--snapshot-threshold", str(RATE)])

@@ -1,0 +1,135 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A bit flips while the leader serialises its state, before any checksum is computed."""
+import shutil
+import subprocess
+import time
+
+from cluster import BIN, PATIENCE, ClusterTest, peers, until
+
+FLAGS = "--snapshot-threshold 30 --digest-every 5 --engine arena"
+VALUE = "x" * 100_000  # Nearly every bit of a snapshot belongs to this value.
+UNCHECKED = "snapshot_content"  # The engine is like one without digest_snapshot().
+UNNOTICED = UNCHECKED + ",snapshot_crc"  # And its load() takes any content.
+
+
+def says(node, text):
+    return text in node.log.read_text()
+
+
+def newest(node):
+    return max((int(file.name.split("-")[1]) for file in node.files("snapshot-*")), default=0)
+
+
+class BadSnapshot(ClusterTest):
+    nodes = ()
+
+    def write(self):
+        return any(node.ask("INCR n").startswith(":") for node in self.nodes if node.process.poll() is None)
+
+    def next_snapshot(self, node):
+        before = newest(node)
+        until(lambda: self.write() and newest(node) > before)
+
+    def flip(self, off, good=1):
+        """Starts a cluster whose leader makes some good snapshots, and then a bad one."""
+        for node in self.nodes:
+            node.kill()
+        self.off = off
+        leader, *_ = self.nodes = self.settled_cluster(FLAGS, off)
+        self.assertEqual(leader.ask(f"SET large {VALUE}"), "+OK")
+        for _ in range(good):
+            self.next_snapshot(leader)
+        self.arm(leader, "kv/snapshot", "1*bitflip")
+        self.next_snapshot(leader)
+        return self.nodes
+
+    def restart(self, node, empty=False):
+        node.kill()
+        if empty:
+            shutil.rmtree(str(node.port))
+        node.start(FLAGS, peers(self.nodes), self.off)
+
+    def is_right(self, node):
+        """INFO computes the digest from memory."""
+        return node.client().info("ladder") == "serving" and len({n.client().info("digest") for n in self.nodes}) == 1
+
+    def test_a_snapshot_with_other_content_is_not_kept(self):
+        leader, follower, _ = self.flip("")
+        self.assertTrue(says(leader, "does not have the digest of the state: another one is made"))
+        self.assertEqual(leader.client().info("violations"), "0")
+        self.restart(follower, empty=True)
+        until(lambda: self.is_right(follower))
+        self.assertTrue(says(follower, "receiving the snapshot"))
+        self.restart(leader)
+        self.assertFalse(says(leader, "refused"))
+
+    def test_a_start_takes_the_older_snapshot_or_the_log(self):
+        for good in 1, 0:
+            leader, *_ = self.flip(UNCHECKED, good)
+            leader.kill()
+            # On a busy machine the founding alone can write enough entries for a snapshot.
+            has_older = len(leader.files("snapshot-*")) > 1
+            self.assertTrue(has_older or not good)
+            instead = "an older snapshot is used" if has_older else "the whole log is replayed"
+            failed = subprocess.run(["env", "RGUARD_TEST_OFF=snapshot_unloadable", f"PATH={BIN}",
+                                     *leader.line(FLAGS, peers(self.nodes)).split()],
+                                    capture_output=True, text=True, timeout=PATIENCE)
+            self.assertEqual((failed.returncode, "refused the snapshot" in failed.stderr), (1, True))
+            self.restart(leader)
+            self.assertIn(instead, leader.log.read_text())
+            until(lambda: self.is_right(leader))
+
+    def test_a_follower_tells_the_sender(self):
+        def recovers(off):
+            leader, follower, _ = self.flip(f"{UNCHECKED},{off}".strip(","))
+            self.restart(follower, empty=True)
+            self.assertNotEqual(follower.process.wait(PATIENCE), 0)
+            self.assertTrue(says(follower, "the leader is asked for another"))
+            self.assertEqual(follower.files("snapshot-*"), [])
+            self.restart(follower)
+            until(lambda: follower.process.poll() is not None or says(leader, "cannot load the snapshot"))
+            return follower.process.poll() is None and until(lambda: self.is_right(follower))
+
+        self.only_with("snapshot_complaint", recovers)
+
+    def test_a_leader_whose_snapshots_are_all_bad_hands_over(self):
+        leader, follower, _ = self.flip(UNCHECKED)
+        self.arm(leader, "kv/snapshot", "bitflip")
+        for empty in True, False:
+            self.restart(follower, empty)
+            self.assertNotEqual(follower.process.wait(PATIENCE), 0)
+        self.restart(follower)
+        until(lambda: says(leader, "this leader hands over") and self.is_right(follower))
+
+    def outvote_a_follower(self, off):
+        """It loads the bad snapshot, is outvoted, and ends for the re-sync."""
+        leader, follower, _ = self.flip(f"{UNNOTICED},{off}".strip(","))
+        bad = newest(leader)
+        self.restart(follower, empty=True)
+        until(lambda: newest(follower) == bad)
+        for _ in range(5):
+            self.assertTrue(self.write())
+        follower.process.wait(PATIENCE)
+        self.assertTrue(says(follower, "the next process re-syncs"))
+        self.assertEqual(newest(leader), bad)
+        self.restart(follower)
+        return leader, follower
+
+    def test_a_replica_that_differs_after_a_load_takes_another_members_snapshot(self):
+        def recovers(off):
+            _, follower = self.outvote_a_follower(off)
+            until(lambda: says(follower, "is not deterministic") or says(follower, "probation ended"))
+            return not says(follower, "is not deterministic") and until(lambda: self.is_right(follower))
+
+        self.only_with("snapshot_source", recovers)
+
+    def test_the_sender_of_a_wrong_snapshot_reloads(self):
+        def reloads(off):
+            leader, _ = self.outvote_a_follower(off)
+            until(lambda: says(leader, "got a wrong state from this replica's snapshot"))
+            if off:
+                time.sleep(0.3)  # Fifteen ticks.
+                return says(leader, "state made anew")
+            return until(lambda: says(leader, "state made anew") and self.is_right(leader))
+
+        self.only_with("snapshot_accused", reloads)

@@ -1,0 +1,328 @@
+# SPDX-License-Identifier: Apache-2.0
+"""rguard-kv --engine lmdb: kills at random moments, damaged files, and beside the arena engine."""
+import contextlib
+import os
+import random
+import shutil
+import struct
+import subprocess
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from cluster import BIN, NO_WATCHDOG, ClusterTest, KvNode, TypedClusterTest, peers, until
+
+LMDB = "--engine lmdb"
+KILLS = int(os.environ.get("RGUARD_TEST_KILLS", 4))
+
+
+class Cluster(ClusterTest):
+    def cluster(self, *flags):
+        self.nodes = self.three()
+        self.peers = peers(self.nodes)
+        for node, own in zip(self.nodes, flags):
+            node.start(f"{own} --election 200 --digest-every 20", self.peers)
+        until(lambda: all("member of cluster" in node.log.read_text() for node in self.nodes))
+
+    def ask(self, *lines):
+        """The answers of whoever leads, after as many tries as it takes."""
+        def attempt():
+            for node in self.nodes:
+                with contextlib.suppress(OSError), contextlib.closing(node.client()) as client:
+                    client.send(*lines)
+                    answers = [client.reply() for _ in lines]
+                    if all(answer and not answer.startswith(("-MOVED", "-CLUSTERDOWN", "-UNKNOWN", "-BUSY"))
+                           for answer in answers):
+                        return answers
+        return until(attempt)
+
+    def require_equal(self):
+        """By digests that are computed anew from each database."""
+        def state(node):
+            return tuple(line for line in node.ask("INFO").split() if line.startswith(("applied_index", "digest")))
+        until(lambda: len(states := set(map(state, self.nodes))) == 1 and "digest_source:memory" in states.pop())
+
+
+class Kills(Cluster):
+    def count(self, clients, done):
+        """Each client counts in the database, and is to be answered 1, 2, 3, ..."""
+        number = 0
+        while not done.is_set():
+            number += 1
+            self.assertEqual(set(self.ask(*(f"ONCE {c} {number} INCR {c}" for c in clients))), {f":{number}"})
+        return number
+
+    def kill_at_its_start(self, node):
+        if random.random() < 0.5:
+            Path(f"{node.port}/lmdb/state").unlink()  # so that it has to load
+        with self.assertRaises(subprocess.TimeoutExpired):
+            subprocess.run(node.line(node.flags, self.peers).split(), env={"PATH": str(BIN)}, capture_output=True,
+                           timeout=random.uniform(0, 0.05))
+
+    def test_nothing_is_applied_twice(self):
+        self.cluster(*[f"{LMDB} --snapshot-threshold 3000"] * 3)
+        clients = [answer[1:] for answer in self.ask(*["REGISTER"] * 16)]
+        done, said = threading.Event(), ""
+        with ThreadPoolExecutor() as pool, contextlib.ExitStack() as stack:
+            stack.callback(done.set)
+            counted = pool.submit(self.count, clients, done)
+            for _ in range(KILLS):
+                time.sleep(random.uniform(0, 0.7))
+                victims = random.sample(self.nodes, random.choice((1, 1, 1, 2, 3)))
+                for node in victims:
+                    self.assertIsNone(node.process.poll(), node.log.read_text())
+                    node.kill()
+                    said += node.log.read_text()
+                time.sleep(random.choice((0, 0, 0.4)))
+                for node in victims:
+                    if random.random() < 0.2:
+                        self.kill_at_its_start(node)
+                    node.start(node.flags, self.peers)
+        self.assertEqual(set(self.ask(*(f"GET {c}" for c in clients))), {str(counted.result())})
+        self.require_equal()
+        said += "".join(node.log.read_text() for node in self.nodes)
+        self.assertNotRegex(said, "diverged|violation|no digest|state made anew")  # that would have hidden it
+        print(f"{KILLS} kills, {counted.result() * len(clients)} increments; states kept: {said.count('is kept')}")
+
+    def test_a_state_that_is_ahead(self):
+        self.cluster(*[LMDB] * 3)
+        write = f"ONCE {self.ask('REGISTER')[0][1:]} 1 INCR a"
+        self.assertEqual(self.ask(write), [":1"])
+        self.require_equal()
+        for node in self.nodes:
+            node.stop()
+        alone = self.nodes[0].start(LMDB, self.peers)
+        self.assertEqual(alone.client().info("digest_source"), "incremental")  # it could not be read
+        for node in self.nodes[1:]:
+            node.start(node.flags, self.peers)
+        self.assertEqual(self.ask(write, "GET a"), [":1", "1"])
+        self.require_equal()
+        for node in self.nodes:
+            self.assertIn("is kept", node.log.read_text())
+
+
+class Files(ClusterTest):
+    def filled(self):
+        node = KvNode(self).start(LMDB)
+        until(lambda: node.ask("SET a precious") == "+OK")
+        node.stop()
+        return node, Path(f"{node.port}/lmdb")
+
+    def test_the_machine_has_crashed(self):
+        def made_anew(off):
+            node, folder = self.filled()
+            (folder / "state").write_text("00000000-0000-4000-8000-000000000000")
+            node.start(LMDB, off=off)
+            until(lambda: node.ask("GET a") == "precious")
+            return "is kept" not in node.log.read_text()
+        self.only_with("lmdb_boot", made_anew)
+
+    def heals(self, damage, killed=False, off=""):
+        node, folder = self.filled()
+        if killed:
+            node.start(LMDB).kill()
+        (folder / "data").write_bytes(damage((folder / "data").read_bytes()))
+        node.start(LMDB, off=off)
+        value = until(lambda: (got := node.ask("GET a"))[0] != "-" and got)
+        return value == "precious" and ("may be torn" if killed else "made anew") in node.log.read_text()
+
+    def test_damage(self):
+        def rot(data):
+            return data.replace(b"precious", b"specious")
+        self.only_with("lmdb_sum", lambda off: self.heals(rot, off=f"lmdb_scrub_totals,{off}"))
+        self.assertTrue(self.heals(rot, killed=True))
+        self.assertTrue(self.heals(lambda data: bytes(len(data))))
+        self.assertTrue(self.heals(lambda data: data[:8192]))
+
+    def test_the_database_of_another_cluster(self):
+        (node, own), (other, theirs) = self.filled(), self.filled()
+        own.rename("away")
+        theirs.rename(own)
+        self.expect(1, "does not belong to", node.line(LMDB))
+        own.rename(theirs)
+        self.assertIn("is kept", other.start(LMDB).log.read_text())
+        self.assertEqual(node.start(LMDB).ask("GET a"), "precious")
+
+
+class File:
+    """The pages of an LMDB file, as its mdb.c lays them out on a 64-bit machine."""
+
+    def __init__(self, node):
+        self.path = Path(f"{node.port}/lmdb/data")
+        self.data = self.path.read_bytes()
+        self.page = self.number("I", 40)
+        meta = max(0, self.page, key=lambda at: self.number("Q", at + 144))
+        self.trees = {self.key(at): at for at in self.nodes(self.number("Q", meta + 128) * self.page)}
+
+    def number(self, form, at):
+        return struct.unpack_from(form, self.data, at)[0]
+
+    def nodes(self, page):
+        return [page + self.number("H", at) for at in range(page + 16, page + self.number("H", page + 12), 2)]
+
+    def key(self, node):
+        return self.data[node + 8:node + 8 + self.number("H", node + 6)]
+
+    def branches(self, tree):
+        """The nodes of the root page, in a tree of two levels."""
+        record = self.trees[tree] + 8 + len(tree)
+        assert self.number("H", record + 6) == 2
+        return self.nodes(self.number("Q", record + 40) * self.page)
+
+    def child(self, branch):
+        return self.number("I", branch) * self.page
+
+    def write(self, at, data):
+        with self.path.open("r+b") as file:
+            file.seek(at)
+            file.write(data)
+
+    def flip(self, at, bit):
+        self.write(at, bytes([self.data[at] ^ bit]))
+
+    # Each kind of damage returns a key that it hides.
+
+    def damage_key(self, tree):
+        node = self.nodes(self.child(self.branches(tree)[1]))[3]
+        self.flip(node + 9, 1)
+        return self.key(node)[1:]
+
+    def damage_header(self, tree):
+        """The leaf loses its last records."""
+        leaf = self.child(self.branches(tree)[1])
+        lower = self.number("H", leaf + 12)
+        self.write(leaf + 12, struct.pack("H", lower & lower - 1 if lower & lower - 1 else lower - 2))
+        return self.key(self.nodes(leaf)[-1])[1:]
+
+    def damage_branch(self, tree):
+        node = self.branches(tree)[1]
+        self.flip(node + 8 + len(self.key(node)) - 1, 0x40)
+        return self.key(self.nodes(self.child(node))[0])[1:]
+
+
+class Trees(TypedClusterTest):
+    """Damage that no record's checksum shows."""
+    KEYS = [b"key%03d" % i for i in range(500)]
+    NO_SCRUB = "lmdb_scrub_lookup,lmdb_scrub_totals"
+
+    def setUp(self):
+        """The scrub needs seconds for the values before these keys, unless a test deletes them."""
+        super().setUp()
+        client = self.alone(LMDB)
+        client.exec(*(f"SETRANGE a{i} 33000 x" for i in range(100)), *(["SET", key, "old"] for key in self.KEYS))
+        self.save()
+
+    def save(self):
+        self.node.stop()
+        shutil.rmtree("saved", ignore_errors=True)
+        shutil.copytree(str(self.node.port), "saved")
+
+    def restore(self):
+        self.node.stop()
+        shutil.rmtree(str(self.node.port))
+        shutil.copytree("saved", str(self.node.port))
+        return File(self.node)
+
+    def start(self, off=""):
+        client = self.connect(self.node.start(NO_WATCHDOG + LMDB, off=off))
+        until(lambda: isinstance(client("DBSIZE"), int))
+        return client
+
+    def answer(self, request, off=""):
+        client = self.start(off)
+        return until(lambda: str(reply := client(request))[0] != "-" and [reply])[0]
+
+    def test_not_there_is_right_or_not_said(self):
+        for damage in File.damage_key, File.damage_header, File.damage_branch:
+            with self.subTest(damage.__name__):
+                self.only_with("lmdb_index", lambda off: self.answer(
+                    ["GET", damage(self.restore(), b"pairs")], f"{self.NO_SCRUB},{off}") == b"old")
+                self.assertEqual(self.answer(["SET", damage(self.restore(), b"pairs"), "new", "NX"]), "$-1")
+                self.assertEqual(self.answer(["GET", damage(self.restore(), b"sums")]), b"old")
+        self.restore().damage_header(b"pairs")
+        self.assertEqual(self.answer("KEYS key*"), self.KEYS)
+
+    def test_an_older_copy_of_a_page_is_not_believed(self):
+        old = File(self.node)
+        leaf = old.child(old.branches(b"pairs")[-2])
+        key = old.key(old.nodes(leaf)[0])[1:]
+        self.assertEqual(self.start()(["SET", key, "new"]), "+OK")
+        self.save()
+
+        def current(off):
+            file = self.restore()
+            file.write(file.child(file.branches(b"pairs")[-2]) + 8, old.data[leaf + 8:leaf + old.page])
+            return self.answer(["GET", key], f"{self.NO_SCRUB},{off}") == b"new"
+        self.only_with("lmdb_index", current)
+
+    def test_the_scrub_finds_what_nobody_asks_for(self):
+        self.start()(["DEL", *(f"a{i}" for i in range(100))])
+        self.save()
+
+        def found(damage, trees, off):
+            file = self.restore()
+            for tree in trees:
+                damage(file, tree)
+            self.start(off)
+            if off:
+                time.sleep(0.5)
+                return "violation=value" in self.node.log.read_text()
+            return until(lambda: "violation=value" in self.node.log.read_text())
+        self.only_with("lmdb_scrub_lookup", lambda off: found(File.damage_branch, [b"pairs"], off))
+        self.assertTrue(found(File.damage_branch, [b"sums"], ""))
+        self.restore().damage_header(b"pairs")
+        self.start("lmdb_index")
+        until(lambda: "violation=value" in self.node.log.read_text())
+        self.assertFalse(found(File.damage_header, [b"pairs"], "lmdb_index,lmdb_scrub_totals"))
+
+    def test_writes_during_a_pass_are_no_damage(self):
+        client, dice = self.start(), random.Random(1)
+        client(["DEL", *(f"a{i}" for i in range(100))])
+        self.arm(self.node, "kv/apply", "40*off->1*double_free")
+        end = time.monotonic() + 1
+        while time.monotonic() < end or client.info("rewinds") == "0":
+            a, b = dice.sample(self.KEYS, 2)
+            client.all(["SET", a, "x" * 900, "EX", 900], ["RENAME", b, b"a" + b], ["DEL", b"a" + a])
+        client.exec("FLUSHALL", "SET a 1", "SET z 1")
+        time.sleep(0.1)
+        self.assertEqual([client.info("violations"), client.info("reloads")], ["1", "0"])
+
+    def test_damage_that_fails_only_writes_ends_one_run(self):
+        def discarded(flag, off=""):
+            file = self.restore()
+            file.flip(file.child(file.branches(b"pairs")[-1]) + 10, flag)  # Each commit writes to this leaf.
+            line, env = self.node.line(NO_WATCHDOG + LMDB).split(), {"PATH": str(BIN), "RGUARD_TEST_OFF": off}
+            self.node.process = subprocess.Popen(line, env=env, stderr=subprocess.DEVNULL)
+            until(lambda: self.node.process.poll() is not None or self.node.ask("SET a 1") is None)
+            return Path(f"{self.node.port}/lmdb/state").read_bytes().startswith(b"doubted")
+        overflow, dirty = 0x04, 0x10
+        self.assertFalse(discarded(dirty, off="lmdb_doubt"))
+        for flag in overflow, dirty:
+            self.assertTrue(discarded(flag))
+            self.assertEqual(self.answer("KEYS key*"), self.KEYS)
+
+    def test_a_file_without_the_index(self):
+        def unindexed():
+            file = self.restore()
+            file.flip(file.trees[b"sums"] + 11, 1)  # The tree gets another name.
+            return file
+        unindexed()
+        self.assertEqual(self.answer("KEYS key*"), self.KEYS)
+        self.assertRegex(self.node.log.read_text(), "(?s)no current checksum index.*is kept")
+        self.assertNotIn("violation", self.node.log.read_text())
+        self.assertEqual(self.answer(["GET", unindexed().damage_header(b"pairs")]), b"old")
+        self.assertIn("may be torn or damaged", self.node.log.read_text())
+
+
+class BesideArenas(Cluster):
+    def test_same_content_and_snapshots(self):
+        self.cluster(*(f"--engine {engine} --snapshot-threshold 10" for engine in ("arena", "lmdb", "lmdb")))
+        keys = ["k" * n for n in (1, 510, 511, 512)]
+        self.ask("SET gone 1", "FLUSHALL", *(f"SET {key} {key * 20}" for key in keys), f"DEL {keys[2]} none")
+        until(lambda: self.ask("INCR n") and all(list(Path(str(n.port)).glob("snapshot-*")) for n in self.nodes))
+        for node, engine in zip(self.nodes, ("lmdb", "arena")):
+            node.stop()
+            node.start(f"{node.flags} --engine {engine}", self.peers)
+        self.assertEqual(self.ask("DBSIZE", f"GET {keys[3]}"), [":4", keys[3] * 20])
+        self.require_equal()

@@ -1,0 +1,126 @@
+# SPDX-License-Identifier: Apache-2.0
+"""MEMBER and rguard-kv member, on clusters of three."""
+import json
+import socket
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from cluster import OPERATOR, PATIENCE, PROTECTED, ClusterTest, KvNode, free_port, peers, run, until
+
+
+class Changes(ClusterTest):
+    def test_every_command_with_tls_everywhere(self):
+        self.expect(0, "^$", "rguard-kv keygen key")
+        self.expect(1, "key", "rguard-kv keygen key")
+        flags = f"{PROTECTED} --key-file key --when-removed exit"
+        first, second, third = self.settled_cluster(flags)
+        tool = f"rguard-kv member --at 127.0.0.1:{free_port()},{second.at} {OPERATOR}"
+        self.assertEqual(first.ask("SET a 1"), "+OK")
+        self.expect(1, "NOPERM", f"{tool} --user write list")
+        self.expect(1, "WRONGPASS", f"{tool} --user nobody list")
+        new = KvNode(self, 4)
+        new.start(flags, f"--address {new.address} --join {second.address}")
+        until(lambda: "standby  up" in run(f"{tool} list")[1])
+        for words in ("promote 4", "demote 4", f"add 5 localhost:{free_port()}", f"move 5 localhost:{free_port()}",
+                      "remove 5", f"replace {first.id} 4"):
+            self.expect(0, "done|finished", f"{tool} {words}")
+        self.assertEqual(first.process.wait(PATIENCE), 3)
+        until(lambda: run(f"{tool} lead 4") and new.ask("GET a") == "1")
+        members = json.loads(self.expect(0, '"changing":false', f"{tool} list --json"))["members"]
+        self.assertEqual({(m["id"], m["address"], m["announce"], m["votes"]) for m in members},
+                         {(n.id, n.address, n.at, True) for n in (second, third, new)})
+        self.assertIn("read again", new.hang_up())
+        Path("key").write_text("rubbish")
+        self.assertIn("stays in use", new.hang_up())
+
+    def test_a_removed_node_waits_and_the_list_needs_a_majority(self):
+        first, second, third = self.settled_cluster()
+        tool = f"rguard-kv member --at {second.at}"
+        self.expect(0, "done", f"{tool} remove {third.id}")
+        until(lambda: "standing:removed" in third.ask("INFO"))
+        first.kill()
+        self.expect(4, "timed out", f"{tool} --timeout 1 list")
+        self.expect(0, "down", f"{tool} list --local")
+
+    def test_a_damaged_node_finds_a_leader_that_was_added_in_its_absence(self):
+        for harm in "rm {}/meta", "rm -r {}":
+            with self.subTest(harm):
+                first, _, damaged = nodes = self.settled_cluster()
+                self.assertEqual(first.ask("SET a 1"), "+OK")
+                damaged.kill()
+                self.expect(0, "^$", harm.format(damaged.port))
+                new = KvNode(self, 4)
+                new.start("", f"--address {new.address} --join {first.address}")
+                tool = f"rguard-kv member --at {first.at}"
+                until(lambda: "standby  up" in run(f"{tool} list")[1])
+                until(lambda: run(f"{tool} promote 4")[0] == 0)
+                until(lambda: run(f"{tool} lead 4") and new.ask("GET a") == "1")
+                damaged.start("", peers(nodes))
+                until(lambda: new.ask("MEMBER LIST").count("alive=1 learns=0") == 4
+                      and damaged.client().info("digest") == new.client().info("digest"))
+
+    def test_a_member_that_has_just_hung_counts_for_no_majority(self):
+        leader, hung, other = self.settled_cluster()
+        new = KvNode(self, 4)
+        new.start("", f"--address {new.address} --join {leader.address}")
+        for words in (f"remove {other.id}", f"demote {other.id}", f"move {other.id} 127.0.0.1:{free_port()}",
+                      f"replace {leader.id} 4"):
+            until(lambda: leader.ask("MEMBER LIST").count("alive=1 learns=0 lag=0") == 4)
+            with hung.frozen(), new.frozen():
+                self.assertRegex(leader.ask(f"MEMBER {words}"), "^-ERR .*majority", words)
+                self.assertEqual(leader.ask("SET a 1"), "+OK", words)
+            self.assertEqual(leader.ask("MEMBER LIST").count("votes=1"), 3, words)
+
+    def test_without_a_fresh_answer_a_removal_costs_the_majority(self):
+        leader, hung, other = self.settled_cluster(off="fresh_majority")
+        with hung.frozen():
+            self.assertRegex(leader.ask(f"MEMBER remove {other.id}"), "^-UNKNOWN")
+            self.assertNotEqual(leader.ask("SET a 1"), "+OK")
+
+    def test_refusals(self):
+        node = KvNode(self).start()
+        tool = f"rguard-kv member --at {node.at}"
+        self.expect(2, "refused: .*voter", f"{tool} remove 1")
+        self.expect(2, "refused: .*9", f"{tool} promote 9")
+        for words in "", "dance", "add 2", "add 2 nowhere", "lead 0", "lead 1 2", "list x", "add 2 " + "x" * 600:
+            self.expect(64, "^rguard-kv: ", f"{tool} {words}")
+            self.assertRegex(node.ask(f"MEMBER {words}"), "^-ERR")
+
+    def test_writes_wait_while_leadership_is_handed_over(self):
+        def waits(off):
+            leader, heir, _ = self.settled_cluster(off=off)
+            operator, writer = leader.client(), leader.client()
+            with heir.frozen():
+                operator.send(f"MEMBER LEAD {heir.id}")
+                until(lambda: "MEMBER lead" in leader.log.read_text())
+                return not writer("SET a 1").startswith("-BUSY")
+        self.assertTrue(waits(""))
+        until(lambda: not waits("kv_hold"))
+
+
+class LeaderDies(ClusterTest):
+    def interrupt(self, failpoint, holders, code, pattern):
+        """The tool talks to a relay, which kills the leader when so many nodes have the change."""
+        nodes = self.settled_cluster()
+        leader = nodes[0]
+        with socket.create_server(("127.0.0.1", 0)) as relay, ThreadPoolExecutor() as pool:
+            relay.settimeout(PATIENCE)
+            tool = pool.submit(self.expect, code, pattern, f"rguard-kv member --at 127.0.0.1:{relay.getsockname()[1]} "
+                               f"add 4 127.0.0.1:{free_port()}")
+            with relay.accept()[0] as sock, sock.makefile() as requests:
+                relay.close()
+                listed = leader.ask(requests.readline())
+                sock.sendall(f"${len(listed)}\r\n{listed}\r\n".encode())
+                change = requests.readline()
+                self.arm(leader, failpoint, "return(1)")
+                leader.client().send(change)
+                until(lambda: all("id=4" in node.ask("MEMBER LIST LOCAL") for node in nodes[:holders]))
+                leader.kill()
+            tool.result()
+        self.assertEqual("id=4" in nodes[1].ask("MEMBER LIST LOCAL"), code == 0)
+
+    def test_finished(self):
+        self.interrupt("raftlog/receive", 3, 0, "finished by the next leader")
+
+    def test_undone(self):
+        self.interrupt("raftlog/send", 1, 3, "undone by the next leader")

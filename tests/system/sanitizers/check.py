@@ -1,0 +1,176 @@
+# SPDX-License-Identifier: Apache-2.0
+"""asan-ci/run as a user meets it: from a copy elsewhere, on notes.c, built outside the tree from public headers.
+
+usage: check.py [Quick | Planted | Bugs]...     Quick needs only the ordinary library; make sanitize builds the others
+"""
+import json
+import os
+import random
+import shutil
+import subprocess
+import sys
+import tempfile
+import unittest
+import urllib.parse
+import xml.etree.ElementTree as xml
+from pathlib import Path
+
+TREE = Path(__file__).resolve().parents[3]
+PLAIN = Path(os.environ.get("RGUARD_BIN", TREE / "build/bin")).resolve().parent
+BUILD = PLAIN if (PLAIN / "include").is_dir() else PLAIN.parent
+BUILDS = {"asan": ("-fsanitize=address,undefined", BUILD / "asan"), "ubsan": ("-fsanitize=undefined", PLAIN),
+          "tsan": ("-fsanitize=thread", BUILD / "tsan"), "valgrind": ("-gdwarf-4", PLAIN)}
+SOURCE = "src/my <nötes> & (more).c"
+
+
+class Case(unittest.TestCase):
+    def setUp(self):
+        self.dir = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="rguard-check-")))
+        self.home = self.dir / "project"
+        (self.home / "src").mkdir(parents=True)
+        (self.dir / "tmp").mkdir()
+        shutil.copytree(TREE / "asan-ci", self.dir / "in stalled")
+        (self.dir / "link").symlink_to("in stalled/run")
+        private = shutil.ignore_patterns("disk.h", "shared.h", "testing.h", "channel.h")
+        shutil.copytree(BUILD / "include", self.dir / "include", ignore=private)
+
+    def build(self, tool, right="", wrong="", library=None):
+        text = (TREE / "tests/system/sanitizers/notes.c").read_text()
+        self.assertIn(right, text)
+        (self.home / SOURCE).write_text(text.replace(right, wrong))
+        flag, library = BUILDS[tool][0], library or BUILDS[tool][1]
+        subprocess.run(["cc", "-g", "-w", flag, "-I../include", SOURCE, f"-L{library}", f"-Wl,-rpath,{library}",
+                        "-lraftguard", "-luv", "-o", f"notes-{tool}"], cwd=self.home, check=True)
+
+    def run_it(self, code, *words):
+        done = subprocess.run([self.dir / "link", "--writes", "30", "--out", "out", *words], cwd=self.home, text=True,
+                              env={**os.environ, "TMPDIR": str(self.dir / "tmp")}, capture_output=True)
+        self.printed = done.stdout + done.stderr
+        self.assertEqual(done.returncode, code, self.printed)
+        self.assertNotIn("Traceback", self.printed)
+        self.assertEqual(os.listdir(self.dir / "tmp"), [])
+        if code <= 2:
+            self.junit = xml.parse(self.home / "out/junit.xml").getroot()
+            self.sarif = json.loads((self.home / "out/report.sarif").read_text())["runs"]
+
+    def line_at(self, file, number):
+        self.assertEqual(file, SOURCE, self.printed)
+        return (self.home / SOURCE).read_text().splitlines()[int(number) - 1]
+
+    def passes(self, tool):
+        self.build(tool)
+        self.run_it(0, "--node", "./notes-{tool}", "--tools", tool)
+        self.assertEqual(self.sarif[0]["results"], [])
+        clean, *planted = self.junit.iter("testcase")
+        self.assertTrue(planted)
+        for case in planted:
+            self.assertIn("RGUARD_FP_", self.line_at(case.get("file"), case.get("line")))
+
+    def finds(self, tool, right, wrong, kind, line):
+        self.build(tool, right, wrong)
+        self.run_it(1, f"--{tool}", f"./notes-{tool}")
+        self.assertIn(kind, self.junit.find(".//testcase[@name='clean']/failure").get("message"))
+        result = self.sarif[0]["results"][0]
+        place = result["locations"][0]["physicalLocation"]
+        self.assertEqual(result["ruleId"], kind)
+        self.assertIn(line, self.line_at(urllib.parse.unquote(place["artifactLocation"]["uri"]),
+                                         place["region"]["startLine"]))
+
+    def refuses(self, code, why, *words):
+        self.run_it(code, *words)
+        self.assertIn(why, self.printed)
+        self.assertIn("\n0 passed, ", self.printed)
+        self.assertTrue(self.junit.findall(".//error") + self.junit.findall(".//failure"))
+        self.assertFalse(any(run["invocations"][0]["executionSuccessful"] for run in self.sarif))
+
+
+class Quick(Case):
+    def test_a_sound_program(self):
+        self.passes("ubsan")
+
+    def test_a_signed_hash(self):
+        self.finds("ubsan", "unsigned sum = 7", "int sum = 5381", "undefined-behavior", "sum * 31")
+
+    def test_a_wrong_answer(self):
+        self.build("ubsan", "find(c->command.key)->text", "NULL")
+        self.refuses(1, "GET key0 is answered '$-1' instead of", "--ubsan", "./notes-ubsan")
+
+    def test_not_instrumented(self):
+        self.build("valgrind")
+        self.refuses(2, "not instrumented", "--node", "./notes-valgrind", "--tools", "asan,ubsan,tsan")
+        self.assertEqual(self.printed.count("not instrumented"), 3)
+
+    def test_a_runtime_that_does_not_see_the_engine(self):
+        self.build("ubsan", "#include <raftguard/plant.h>", '#include <stdlib.h>\n#include <raftguard/failpoint.h>\n'
+                   '#define noinline no_sanitize("undefined")\n#include <raftguard/plant.h>')
+        self.refuses(1, "not reported", "--ubsan", "./notes-ubsan")
+
+    def test_no_failpoint(self):
+        self.build("ubsan", "RGUARD_FP_PLANT();")
+        self.refuses(2, "no failpoint kv/plant", "--ubsan", "./notes-ubsan")
+
+    def test_no_start(self):
+        self.refuses(2, "does not start: node 1 ended with status 127", "--node", "./absent")
+        self.refuses(2, "waited 1 s", "--tsan", "sh -c 'sleep 999'", "--timeout", "1")
+
+    def test_text_stays_text(self):
+        (self.home / "last words").write_bytes(b"]]></error><b>&\x1b[2J\0\xff [a](b) {0}")
+        self.refuses(2, "<b>&\\x1b[2J\\x00", "--asan", "sh -c 'cat last*'")
+        self.assertIn("]]></error><b>&", self.junit.find(".//error").text)
+        said = self.sarif[0]["invocations"][0]["toolExecutionNotifications"][0]["message"]["text"]
+        self.assertIn(r"\[a\](b) {{0}}", said)
+
+    def test_scraps_of_reports(self):
+        scraps = ["\n", "\n", "ERROR: AddressSanitizer: ", ": runtime error: ", "\nreport-begin\n", "\n    #0 f\t",
+                  "\n   at 0x1: f (", ":1", ":0", ")", "/", "../", "src", "\0", "\udcff", "9" * 5000]
+        (self.home / "scraps").write_bytes(os.fsencode("".join(random.Random(1).choices(scraps, k=5000))))
+        self.run_it(1, "--asan", "sh -c 'cat scraps'")
+
+    def test_usage(self):
+        for words in [], ["--node", ""], ["--node", "x", "--tools", "msan"], ["--asan", "x", "--tools", "tsan"]:
+            self.run_it(64, *words)
+        (self.home / "out").touch()
+        self.run_it(74, "--node", "x")
+        subprocess.run([PLAIN / "bin/example-node", "--help"], check=True, stdout=subprocess.DEVNULL)
+
+
+class Bugs(Case):
+    def test_no_room_for_the_terminator(self):
+        self.finds("asan", "malloc(strlen(c->text) + 1)", "malloc(strlen(c->text))", "heap-buffer-overflow", "strcpy(")
+
+    def test_clients_are_never_freed(self):
+        self.finds("asan", "free(c);", "", "leak", "calloc(")
+
+    def test_a_counter_that_is_not_atomic(self):
+        self.finds("tsan", "_Atomic ", "", "data-race", "applied")
+
+    def test_a_flag_that_nobody_sets(self):
+        self.finds("valgrind", "const struct command *c = cmd;",
+                   "const struct command *c = cmd;\nint verbose;\nif (verbose) puts(c->key);",
+                   "uninitialised-value", "if (verbose)")
+
+
+class Planted(Case):
+    def test_each_tool(self):
+        for tool in "asan", "tsan", "valgrind":
+            self.passes(tool)
+
+    def test_a_library_without_asan(self):
+        self.build("asan", library=PLAIN)
+        self.run_it(1, "--asan", "./notes-asan")
+        self.assertIn("is libraftguard compiled with", self.printed)
+        self.refuses(2, "Valgrind needs an ordinary build", "--valgrind", "./notes-asan")
+
+    def test_a_failpoint_out_of_reach(self):
+        self.build("ubsan", "RGUARD_FP_PLANT();", "if (len == 0) RGUARD_FP_PLANT();")
+        self.refuses(2, "no SET reaches", "--ubsan", "./notes-ubsan")
+
+    def test_no_failpoint_socket(self):
+        self.build("ubsan", "rguard_fp_init_from_env(&error)", "0")
+        self.refuses(2, "no failpoint socket", "--ubsan", "./notes-ubsan")
+
+
+outcome = unittest.main(exit=False).result
+failed = len(outcome.failures + outcome.errors)
+print(f"{outcome.testsRun - failed} passed, {failed} failed")
+sys.exit(failed > 0)
