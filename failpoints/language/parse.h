@@ -2,7 +2,7 @@
 #ifndef RGUARD_FP_PARSE_H
 #define RGUARD_FP_PARSE_H
 
-/* The parser descends over the text itself: parse_config.c, parse.c, parse_mods.c, parse_args.c.
+/* The parser descends over the text itself: parse_config.c, parse.c, parse_modifiers.c, parse_args.c.
  *
  * Invariant: a function that returns 0 has consumed exactly one element of the grammar and the
  * blanks after it; one that returns RGUARD_ESPEC has filled the error and nothing else will touch

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What actions take in their parentheses: words.c says which kind, one function reads each. */
+/* What actions take in their parentheses: keywords.c says which kind, one function reads each. */
 #include "failpoints/language/parse.h"
 
 #include <ctype.h>

@@ -22,11 +22,11 @@
  *     seed fixes which hit fires, not whose it is. A count N* fires N times, however they race.
  *   - No lock is taken, nothing is allocated, errno is kept.
  *   - A site that is reached inside another, from a callback or a signal handler, does nothing. */
-#include "failpoints/sites/act.h"
+#include "failpoints/sites/actions.h"
 #include "failpoints/sites/context.h"
+#include "failpoints/sites/hazard.h"
 #include "failpoints/sites/journal.h"
 #include "failpoints/sites/sleep.h"
-#include "failpoints/sites/visitor.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
 
@@ -58,7 +58,7 @@ static inline void tell(struct fp_point *point, bool counted, bool passed);
 
 /* ---- the way of a hit ------------------------------------------------------------------------ */
 
-/* 1: enter. A thread without a slot of its own (visitor.c) cannot take the short cut. */
+/* 1: enter. A thread without a slot of its own (hazard.c) cannot take the short cut. */
 static __attribute__((hot)) APART struct rguard_fp_hit enter(const struct rguard_fp_site *site)
 {
     struct fp_point *point = __atomic_load_n(&site->program, __ATOMIC_ACQUIRE);

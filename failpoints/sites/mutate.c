@@ -2,7 +2,7 @@
 /* What the macros do to buffers and transfers. Invariant: where a fault happens comes from the
  * hit's draw alone, so the same seed damages the same bytes; and what was not declared is not
  * touched: only overrun writes beyond the buffer, from its end upwards. */
-#include "failpoints/sites/act.h"
+#include "failpoints/sites/actions.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
 

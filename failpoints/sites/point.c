@@ -4,7 +4,7 @@
  *
  * Invariant: a hit is counted in exactly one of the armed program, a retired one, and freed. */
 #include "failpoints/sites/point.h"
-#include "failpoints/sites/visitor.h"
+#include "failpoints/sites/hazard.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
 

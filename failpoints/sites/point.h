@@ -8,7 +8,7 @@
  *                         |----order-----> fp_order            (whom a hit waits for)
  *                         |----retired---> fp_dead ...         (somebody may still be inside)
  *
- * A thread has said that it is inside the point (visitor.h) from before it loads program, order or
+ * A thread has said that it is inside the point (hazard.h) from before it loads program, order or
  * callback until it is done with them. So whoever replaces one of them, and then sees nobody, may
  * free it. What is not atomic, and every function here, needs the registry's lock. */
 #include "failpoints/sites/program.h"

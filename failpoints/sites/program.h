@@ -65,7 +65,7 @@ struct fp_program
     /* What hits change: all atomic, on a cache line of their own. */
     _Alignas(64) uint64_t ordinal; /* hits so far */
     uint64_t fired;
-    uintptr_t owner;   /* who may count without locked instructions; visitor.c */
+    uintptr_t owner;   /* who may count without locked instructions; hazard.c */
     uint64_t paused;   /* pauses that began */
     uint64_t released; /* pauses that ended */
     uint64_t gate;     /* threads in pause << 32 | permits to leave it */

@@ -7,8 +7,8 @@
  * early finds nothing and does nothing). */
 #include "failpoints/sites/registry.h"
 #include "failpoints/sites/context.h"
+#include "failpoints/sites/hazard.h"
 #include "failpoints/sites/journal.h"
-#include "failpoints/sites/visitor.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
 

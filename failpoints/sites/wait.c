@@ -3,9 +3,9 @@
  *
  * Invariant: a waiter is counted in point->waiters before it first looks, and a hit looks at that
  * after it has been counted itself. So one of the two sees the other. */
+#include "failpoints/sites/hazard.h"
 #include "failpoints/sites/registry.h"
 #include "failpoints/sites/sleep.h"
-#include "failpoints/sites/visitor.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
 

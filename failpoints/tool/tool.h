@@ -4,7 +4,7 @@
 
 /* rguard-fp, the other end of the control socket. None of this is part of the library.
  *
- *     rguard-fp.c -> request.c: which line, to whom -> ask.c: the socket -> show.c: the reply
+ *     rguard-fp.c -> request.c: which line, to whom -> connection.c: the socket -> show.c: the reply
  *                '-> plan.c, replay.c: without a process
  *
  * A function that returns int returns an exit code, and has said on stderr what was wrong. */
@@ -40,7 +40,7 @@ int fp_tool_plan(const struct options *o, int argc, char **argv);
 int fp_tool_replay(const struct options *o, int argc, char **argv);
 int fp_tool_journal(const struct options *o, int argc, char **argv);
 
-/* ---- ask.c ----------------------------------------------------------------------------------- */
+/* ---- connection.c ---------------------------------------------------------------------------- */
 
 int fp_tool_find_socket(const struct options *o, char *path, size_t cap);
 /* The words as one line there, one line back: @reply has it without its LF. @patience_ms is what

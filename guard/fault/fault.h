@@ -74,7 +74,7 @@ bool rguard__called_back(const struct rguard__signal *s);
 /* Does code with the stack pointer @sp run in our handler, a hook, or a handler that we called? */
 bool rguard__inside_handler(uintptr_t sp);
 
-/* ---- ask.c: one that may repair the fault ---------------------------------------------------- */
+/* ---- handlers_repair.c: one that may repair the fault ---------------------------------------- */
 
 bool rguard__can_repair(const struct sigaction *act);
 
@@ -86,7 +86,7 @@ bool rguard__ask(const struct rguard__signal *s, struct rguard_violation *v);
 void rguard__ask_failed(int signo);
 void rguard__ask_forget(void);
 
-/* ---- watch.c: one that takes too long -------------------------------------------------------- */
+/* ---- handlers_timeout.c: one that takes too long --------------------------------------------- */
 
 #define RGUARD__ASKED_SIGNAL 64 /* is blocked while a handler is asked, and otherwise of no use */
 

@@ -7,7 +7,7 @@
  *     a fault inside a handler or a hook?               to the kernel
  *     sent, and the program ignores it or wants it?     as the program says
  *     in a running window, outside our own code?        hooks, then _longjmp: it is rewound
- *     may the program's own handler repair it?          ask it (ask.c)
+ *     may the program's own handler repair it?          ask it (handlers_repair.c)
  *     otherwise it is FATAL                             hooks, crash file, previous handler or core
  *
  * Invariant: the handler jumps only into a window that is running on the thread that faulted, while

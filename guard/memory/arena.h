@@ -147,7 +147,7 @@ struct rguard_arena
     struct rguard__scrubber scrub;
     uint32_t layout; /* moves on when spans are taken away: by a reset, by an older image */
 
-    /* slot_guards.c */
+    /* guard_budget.c */
     uint32_t guards, hard_guards;     /* slots that have one */
     uint32_t guard_first, guard_last; /* hard ones, oldest first: their pages + 1 */
     bool mixed;                       /* there may be packed and guarded slots */

@@ -24,7 +24,7 @@ static inline bool rguard__in_window(const rguard_arena *a)
     return a->window != NULL || rguard__thread.window != NULL;
 }
 
-/* ---- table.c: which arena has an address ----------------------------------------------------- */
+/* ---- arena_table.c: which arena has an address ----------------------------------------------- */
 
 /* Alias arenas have a second view of their body, the writable one. */
 enum rguard__view { RGUARD__PUBLIC = 0, RGUARD__HIDDEN = 1 };

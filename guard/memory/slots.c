@@ -5,14 +5,14 @@
  *
  *     arena kind     spans
  *     packed         packed
- *     guarded        guarded, and packed where guards are scarce (slot_guards.c)
+ *     guarded        guarded, and packed where guards are scarce (guard_budget.c)
  *     sampled        packed, and one allocation in N guarded, with backtraces and quarantine
  *     quarantined    as guarded, with backtraces; freed slots are held behind guards for a while
  *
  * Invariant: which slot an address belongs to is decided by the page records in the control mapping
  * alone, never by a byte of the body. A damaged header makes a slot suspect, not the walk over
  * it. */
-#include "guard/memory/packed.h"
+#include "guard/memory/slots_packed.h"
 
 bool rguard__slot_find(const rguard_arena *a, uintptr_t addr, struct rguard__slot *s)
 {
@@ -49,7 +49,7 @@ uintptr_t rguard__slot_damage(const rguard_arena *a, const uint8_t *obj)
     return beside && !next.sane ? (uintptr_t)next.obj : 0;
 }
 
-/* In its own pages where that pays (slot_guards.c), else as a packed one; the other way in a full
+/* In its own pages where that pays (guard_budget.c), else as a packed one; the other way in a full
  * arena. */
 static int take_guarded(rguard_arena *a, size_t len, void **obj)
 {

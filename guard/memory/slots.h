@@ -124,7 +124,7 @@ void rguard__guarded_release(rguard_arena *a, const struct rguard__slot *s, bool
 uint8_t *rguard__guarded_quick_take(rguard_arena *a, size_t len);
 size_t rguard__guarded_quick_release(rguard_arena *a, uint8_t *obj);
 
-/* ---- slot_guards.c --------------------------------------------------------------------------- */
+/* ---- guard_budget.c -------------------------------------------------------------------------- */
 
 void rguard__slot_guards_init(void);
 void rguard__slot_guards_forked(rguard_arena *a);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Guarded slots: a span is one slot of 1, 2, 4 .. 4096 pages and its guard page, or a pattern in
- * the place of that (slot_guards.c).
+ * the place of that (guard_budget.c).
  *
  *     live   [unused ... slack pattern, at most one page][object, len bytes][guard page]
  *     free   the same; the object's first bytes (at most 16) are the pattern too

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Packed slots, the careful way: which slot, is it intact, spans for new ones. The layout, and what
- * is done to every slot, is in packed.h.
+ * is done to every slot, is in slots_packed.h.
  *
  * Invariant: addresses are those of the public view; stores go to the writable one (a->alias apart,
  * 0 where they are the same). */
-#include "guard/memory/packed.h"
+#include "guard/memory/slots_packed.h"
 
 #define SPAN_SLOTS 8u
 

@@ -122,7 +122,7 @@ void rguard__unblock_faults(void);
 /* Leaves @sig to the kernel. @sent: no instruction will raise it again. Signal-safe. */
 void rguard__default_action(int sig, bool sent);
 
-/* ---- rights.c: protection keys in a signal handler ------------------------------------------- */
+/* ---- pkru.c: protection keys in a signal handler --------------------------------------------- */
 
 void rguard__rights_init(void);
 bool rguard__rights_known(void);

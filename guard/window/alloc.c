@@ -11,7 +11,7 @@
  * share cache sets because every object ends a page.
  *
  * Invariant: a call that is refused changes no slot. */
-#include "guard/memory/packed.h"
+#include "guard/memory/slots_packed.h"
 #include "guard/window/window.h"
 
 #include <errno.h>

@@ -12,7 +12,7 @@
  *
  * Invariant: between two reviews the declarations stay the same. Only bytes of objects are judged:
  * canaries, slack and free slots have their own detectors. */
-#include "guard/memory/packed.h"
+#include "guard/memory/slots_packed.h"
 #include "guard/window/window.h"
 
 #include <errno.h>

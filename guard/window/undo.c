@@ -10,7 +10,7 @@
  * lies in were verified; walking back over all of them restores every declared byte, every slot
  * that was freed and the free lists in their old order. Freed slots keep their contents until
  * commit, and are handed back only after every slot that the log names was found whole. */
-#include "guard/memory/packed.h"
+#include "guard/memory/slots_packed.h"
 #include "guard/window/window.h"
 
 #include <errno.h>

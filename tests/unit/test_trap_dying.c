@@ -127,7 +127,7 @@ static void child_stranger_overflows(void)
     pthread_join(thread, NULL);
 }
 
-/* The kind decides how long the program's own handler may take (watch.c). */
+/* The kind decides how long the program's own handler may take (handlers_timeout.c). */
 static void test_the_stack_of_a_thread_that_never_called_us_ends(void **state)
 {
     (void)state;

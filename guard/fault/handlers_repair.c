@@ -5,7 +5,7 @@
  *     asked --> jumps away, or returns and the program goes on ----------------> no fault
  *       |
  *       +-----> returns, and the same happens again; gives its signal back to
- *               the kernel; calls abort() or exit(); takes long (watch.c) -----> counts
+ *               the kernel; calls abort() or exit(); takes long (handlers_timeout.c) -----> counts
  *
  * Invariant: what counts is reported before the process can end of it. Out of reach are an _exit()
  * by the handler, and a fault of its own while it has that signal blocked. */

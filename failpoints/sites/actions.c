@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Sleep, pause, print, call back, die: on the thread that hit the site, without a lock. */
-#include "failpoints/sites/act.h"
+#include "failpoints/sites/actions.h"
 #include "failpoints/sites/sleep.h"
 
 #ifndef RGUARD_NO_FAILPOINTS

@@ -17,7 +17,7 @@
  *     blocks while counting.
  *   - A thread that got no slot (no membarrier, more than FP_VISITORS threads) is counted in
  *     point->users and owns nothing: the same answers, more slowly. */
-#include "failpoints/sites/visitor.h"
+#include "failpoints/sites/hazard.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
 

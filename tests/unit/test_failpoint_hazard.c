@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Counting without locked instructions: whoever owns a program gives way to others without a hit being
  * lost or counted twice, and threads that can own nothing count as exactly. */
+#include "failpoints/sites/hazard.h"
 #include "failpoints/sites/registry.h"
-#include "failpoints/sites/visitor.h"
 #include "fp_util.h"
 
 #include <linux/filter.h>
@@ -206,5 +206,5 @@ int main(void)
         cmocka_unit_test_teardown(a_crowd_counts_too, off_all),
         cmocka_unit_test_teardown(without_barriers, off_all),
     };
-    return cmocka_run_group_tests_name("failpoint_visitor", tests, NULL, NULL);
+    return cmocka_run_group_tests_name("failpoint_hazard", tests, NULL, NULL);
 }

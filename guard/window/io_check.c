@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Conduct: two things that raise no signal and are wrong all the same. The kernel refused to write
- * into a buffer; code in a window called what it may not call.
+/* rguard_io_check(): detects overruns by the kernel. A read(2) that runs into a guard page raises
+ * no signal; it returns -EFAULT or a short count.
  *
  * Invariant: nothing is accused that the arena table and the page records do not show: a short
  * count is a violation only when a page that this library made inaccessible begins where it
@@ -8,13 +8,8 @@
 #include "guard/window/window.h"
 
 #include <errno.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <unistd.h>
 
 #define COPY_GRAIN 64u /* the kernel may stop that much before the page that it cannot write */
-
-/* ---- buffers that the kernel refused --------------------------------------------------------- */
 
 /* Did this library take the page of @p away from writers? */
 static bool blocked(const rguard_arena *a, uintptr_t p)
@@ -76,33 +71,4 @@ int rguard_io_check(const void *buf, size_t len, int64_t result, struct rguard_v
     v.access = RGUARD_ACCESS_WRITE;
     rguard__raise(&v, out);
     return RGUARD_EVIOLATION;
-}
-
-/* ---- calls that code in a window may not make ------------------------------------------------ */
-
-void rguard_foreign_call(const char *what, const void *pc)
-{
-    static RGUARD__PER_THREAD uintptr_t reported_pc;
-    const struct rguard__thread *t = rguard__self();
-    if (rguard__running_window() == NULL || t->in_library != 0 || t->handling != 0 ||
-        reported_pc == (uintptr_t)pc || what == NULL) {
-        return;
-    }
-    struct rguard_violation v;
-    char line[160];
-    reported_pc = (uintptr_t)pc;
-    rguard__enter(); /* what is called from here may come this way again */
-    rguard__violation_init(&v, RGUARD_V_FOREIGN_CALL, RGUARD_CLASS_NONE, NULL, 0, (uintptr_t)pc);
-    (void)snprintf(v.what, sizeof v.what, "%s", what);
-    rguard__record(&v);
-    int n = snprintf(
-        line, sizeof line, "raftguard: %s() in a window, called at 0x%llx, term %llu index %llu\n",
-        v.what, (unsigned long long)v.pc, (unsigned long long)v.term, (unsigned long long)v.index);
-    ssize_t written = write(STDERR_FILENO, line, (size_t)n);
-    (void)written;
-    const char *policy = getenv("RGUARD_FOREIGN");
-    if (policy != NULL && strcmp(policy, "abort") == 0) {
-        abort();
-    }
-    rguard__leave();
 }

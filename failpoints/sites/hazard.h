@@ -2,7 +2,7 @@
 #ifndef RGUARD_FP_VISITOR_H
 #define RGUARD_FP_VISITOR_H
 
-/* How a thread says that it is inside a point, and counts there. visitor.c has the reasons. */
+/* How a thread says that it is inside a point, and counts there. hazard.c has the reasons. */
 #include "failpoints/sites/point.h"
 
 struct fp_visitor
