@@ -21,7 +21,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#define LINES_PER_TURN 16
+#define LINES_PER_POLL 16
 
 static bool peer_is_us(int fd)
 {
@@ -145,7 +145,7 @@ static bool step(struct fp_client *c)
         if (c->answer.waits) {
             return true; /* a client that only shut down its half may still be told */
         }
-        if (lines == LINES_PER_TURN) {
+        if (lines == LINES_PER_POLL) {
             c->more = true;
             return true;
         }
@@ -187,7 +187,7 @@ bool rguard__fp_client_serve(struct fp_client *c, short revents)
 {
     bool hung_up = (revents & (POLLHUP | POLLERR)) != 0;
     if (c->answer.waits) {
-        rguard__fp_look_again(&c->answer);
+        rguard__fp_poll_wait(&c->answer);
         if (c->answer.waits) {
             return !hung_up;
         }

@@ -158,7 +158,7 @@ static void do_wait(char *rest, struct fp_answer *answer)
     }
 }
 
-void rguard__fp_look_again(struct fp_answer *answer)
+void rguard__fp_poll_wait(struct fp_answer *answer)
 {
     int rv = rguard__fp_wait_state(&answer->waiting);
     if (rv == FP_PENDING && fp_now_ms() < answer->wait_until_ms) {

@@ -47,7 +47,7 @@ struct fp_answer
 /* Carries out one line of the protocol (without its LF; NUL-terminated at @len). */
 void rguard__fp_command(char *line, size_t len, struct fp_answer *answer);
 /* For an answer that waits: puts the reply if it has happened, was disarmed or is late. */
-void rguard__fp_look_again(struct fp_answer *answer);
+void rguard__fp_poll_wait(struct fp_answer *answer);
 void rguard__fp_refuse(struct fp_buf *reply, int code, const char *why);
 
 /* ---- client.c -------------------------------------------------------------------------------- */

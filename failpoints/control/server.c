@@ -59,7 +59,7 @@ static void drop_client(size_t i)
 }
 
 /* The client that has been silent longest, if that is long enough. */
-static bool make_room(int64_t now)
+static bool evict_idle_client(int64_t now)
 {
     if (ctl.n < MAX_CLIENTS) {
         return true;
@@ -79,7 +79,7 @@ static bool make_room(int64_t now)
 static void accept_client(void)
 {
     int64_t now = fp_now_ms();
-    if (!make_room(now)) {
+    if (!evict_idle_client(now)) {
         ctl.accept_after_ms = now + RETRY_MS;
         return;
     }
@@ -232,7 +232,7 @@ void rguard__fp_unlisten(void)
 
 /* The child has no control thread, and lets go of the descriptors: the file and the clients are the
  * parent's. It may call rguard_fp_listen() itself. */
-static void in_the_child(void)
+static void after_fork(void)
 {
     for (size_t i = 0; i < ctl.n; i++) {
         ctl.clients[i].answer.waits = false; /* the child counts no waiters */
@@ -248,7 +248,7 @@ static void in_the_child(void)
 __attribute__((constructor)) static void watch_forks(void)
 {
     rguard__fp_begin();
-    pthread_atfork(lock, unlock, in_the_child);
+    pthread_atfork(lock, unlock, after_fork);
 }
 
 #endif

@@ -99,7 +99,7 @@ int rguard__fp_fail_word(struct cursor *c, size_t len, const char *what, const c
     struct fp_guess guess = {.word = c->text + c->pos, .len = len};
     for (size_t i = 0; i < n; i++) {
         if (words[i] != NULL) {
-            rguard__fp_offer(&guess, words[i]);
+            rguard__fp_guess_consider(&guess, words[i]);
         }
     }
     struct shown word = rguard__fp_show(c, len);

@@ -100,8 +100,8 @@ static void *grow(struct cursor *c, void **array, size_t n, size_t size, size_t 
     return (char *)*array + n * size;
 }
 
-static bool same_place(const struct cursor *c, const struct fp_binding *a,
-                       const struct fp_binding *b)
+static bool same_pattern(const struct cursor *c, const struct fp_binding *a,
+                         const struct fp_binding *b)
 {
     return a->name_len == b->name_len && a->prefix == b->prefix &&
            memcmp(c->text + a->name, c->text + b->name, a->name_len) == 0;
@@ -121,7 +121,7 @@ static int parse_binding(struct cursor *c, struct fp_config *config, struct fp_s
         return rv;
     }
     for (size_t i = 0; i < config->n; i++) {
-        if (same_place(c, &config->bindings[i], b)) {
+        if (same_pattern(c, &config->bindings[i], b)) {
             return rguard__fp_error(c->err, RGUARD_ESPEC, b->name, b->name_len,
                                     "this name was already given a program");
         }

@@ -175,7 +175,7 @@ static unsigned distance(const char *a, size_t alen, const char *b, size_t blen)
     return rows[alen % 3][blen];
 }
 
-void rguard__fp_offer(struct fp_guess *guess, const char *candidate)
+void rguard__fp_guess_consider(struct fp_guess *guess, const char *candidate)
 {
     unsigned d = distance(guess->word, guess->len, candidate, strlen(candidate));
     bool close_enough = d <= 1 + guess->len / 4 && d < guess->len;

@@ -49,6 +49,6 @@ struct fp_guess
     const char *nearest; /* NULL: none is close enough */
     unsigned distance;
 };
-void rguard__fp_offer(struct fp_guess *guess, const char *candidate);
+void rguard__fp_guess_consider(struct fp_guess *guess, const char *candidate);
 
 #endif

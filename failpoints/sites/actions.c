@@ -13,7 +13,7 @@
 #include <unistd.h>
 
 /* One line, one write. */
-static void say(const struct fp_point *point, const char *text, const char *fallback)
+static void print_line(const struct fp_point *point, const char *text, const char *fallback)
 {
     static const char prefix[] = "raftguard: failpoint ";
     text = text != NULL && *text != '\0' ? text : fallback;
@@ -34,7 +34,7 @@ static void call_back(struct fp_point *point)
     }
 }
 
-static void be_busy(const struct fp_program *program, int64_t ns)
+static void spin(const struct fp_program *program, int64_t ns)
 {
     int64_t end = rguard__fp_now_ns() + ns;
     while (rguard__fp_now_ns() < end && __atomic_load_n(&program->revoked, __ATOMIC_RELAXED) == 0) {
@@ -49,7 +49,7 @@ void rguard__fp_act(struct fp_point *point, struct fp_program *program, uint32_t
             rguard__fp_sleep(program, step->value);
             break;
         case RGUARD_FP_DELAY:
-            be_busy(program, step->value);
+            spin(program, step->value);
             break;
         case RGUARD_FP_YIELD:
             sched_yield();
@@ -61,7 +61,7 @@ void rguard__fp_act(struct fp_point *point, struct fp_program *program, uint32_t
             break;
         case RGUARD_FP_PRINT:
         case RGUARD_FP_PANIC:
-            say(point, program->texts[i], step->action == RGUARD_FP_PRINT ? "hit" : "panic");
+            print_line(point, program->texts[i], step->action == RGUARD_FP_PRINT ? "hit" : "panic");
             break;
         case RGUARD_FP_BREAK:
             raise(SIGTRAP);

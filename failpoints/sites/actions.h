@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef RGUARD_FP_ACT_H
-#define RGUARD_FP_ACT_H
+#ifndef RGUARD_FP_ACTIONS_H
+#define RGUARD_FP_ACTIONS_H
 
 /* The actions that every site can, because they ask nothing of the code around it. */
 #include "failpoints/sites/point.h"

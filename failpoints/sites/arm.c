@@ -32,13 +32,13 @@ static void swap(struct fp_point *point, struct fp_program *program)
         point->newest = old;
         rguard__fp_notify(point);
     }
-    rguard__fp_retire(point, (struct fp_dead *)old);
+    rguard__fp_retire(point, (struct fp_retired *)old);
 }
 
 void rguard__fp_arm(struct fp_point *point, struct fp_program *program)
 {
     if (program == NULL) {
-        rguard__fp_heat(point, NULL);
+        rguard__fp_update_hot(point, NULL);
         swap(point, NULL);
         return;
     }
@@ -46,7 +46,7 @@ void rguard__fp_arm(struct fp_point *point, struct fp_program *program)
     program->armed_ns = rguard__fp_now_ns();
     program->expires_ns = expiry(program);
     swap(point, program);
-    rguard__fp_heat(point, program);
+    rguard__fp_update_hot(point, program);
 }
 
 void rguard__fp_expire(struct fp_point *point)
@@ -70,10 +70,10 @@ void rguard__fp_arm_order(struct fp_point *point, struct fp_order *order)
             struct fp_point *before = old->edges[i].before;
             __atomic_sub_fetch(&before->watched, 1, __ATOMIC_SEQ_CST);
             rguard__fp_futex_wake(&before->passed);
-            rguard__fp_heat(before, before->program);
+            rguard__fp_update_hot(before, before->program);
         }
     }
-    rguard__fp_retire(point, (struct fp_dead *)old);
+    rguard__fp_retire(point, (struct fp_retired *)old);
 }
 
 /* ---- off ------------------------------------------------------------------------------------- */
@@ -99,10 +99,10 @@ static void off(struct fp_point *point)
          p = p->next) {
         if (waits_for(p, point)) {
             rguard__fp_arm_order(p, NULL);
-            rguard__fp_heat(p, p->program);
+            rguard__fp_update_hot(p, p->program);
         }
     }
-    rguard__fp_heat(point, NULL);
+    rguard__fp_update_hot(point, NULL);
 }
 
 int rguard_fp_off(const char *name)
@@ -150,7 +150,7 @@ static int set_callback(const char *name, void (*fn)(void *arg), void *arg)
         *callback = (struct fp_callback){.fn = fn, .arg = arg};
     }
     struct fp_callback *old = __atomic_exchange_n(&point->callback, callback, __ATOMIC_SEQ_CST);
-    rguard__fp_retire(point, (struct fp_dead *)old);
+    rguard__fp_retire(point, (struct fp_retired *)old);
     return 0;
 }
 

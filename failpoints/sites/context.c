@@ -144,7 +144,7 @@ bool rguard__fp_passes_filters(const struct fp_program *program, const struct fp
  * out, which then starts anew: keys that matter (term, index, role) only go on. */
 bool rguard__fp_claim_per(struct fp_armed_term *a, uint64_t ordinal)
 {
-    uint64_t hash = rguard__fp_mix(key_value(a->term.per - 1) + 1);
+    uint64_t hash = rguard__mix64(key_value(a->term.per - 1) + 1);
     uint64_t tag = hash >> PER_COUNT_BITS << PER_COUNT_BITS;
     uint64_t *set = &a->per[hash % (FP_PER_SLOTS / 4) * 4];
     uint64_t limit =

@@ -39,51 +39,51 @@
 #define NOTHING ((struct rguard_fp_hit){0})
 
 /* Keeps the stack frame of a longer way out of a shorter one, which jumps to it. */
-#define APART __attribute__((noinline))
+#define NOINLINE __attribute__((noinline))
 
-static struct rguard_fp_hit short_cut(const struct rguard_fp_site *site, struct fp_point *point,
-                                      struct fp_visitor *self);
+static struct rguard_fp_hit fast_path(const struct rguard_fp_site *site, struct fp_point *point,
+                                      struct fp_hazard *self);
 static struct rguard_fp_hit begin_hit(const struct rguard_fp_site *site, struct fp_point *point,
-                                      struct fp_visitor *self);
+                                      struct fp_hazard *self);
 static struct rguard_fp_hit finish_hit(const struct rguard_fp_site *site, struct fp_point *point,
-                                       struct fp_visitor *self, struct fp_program *program,
+                                       struct fp_hazard *self, struct fp_program *program,
                                        uint64_t ordinal, bool alone);
-static void wait_turn(struct fp_point *point, struct fp_visitor *self);
-static inline struct rguard_fp_hit pass_by(struct fp_point *point, struct fp_visitor *self,
+static void wait_for_order(struct fp_point *point, struct fp_hazard *self);
+static inline struct rguard_fp_hit pass_by(struct fp_point *point, struct fp_hazard *self,
                                            bool counted);
 static const struct fp_armed_term *choose(struct fp_program *program, uint64_t ordinal, bool alone);
 static struct rguard_fp_hit fire(struct fp_point *point, struct fp_program *program,
                                  const struct fp_armed_term *a, uint64_t ordinal, bool wants_text);
-static inline void tell(struct fp_point *point, bool counted, bool passed);
+static inline void notify_observers(struct fp_point *point, bool counted, bool passed);
 
 /* ---- the way of a hit ------------------------------------------------------------------------ */
 
 /* 1: enter. A thread without a slot of its own (hazard.c) cannot take the short cut. */
-static __attribute__((hot)) APART struct rguard_fp_hit enter(const struct rguard_fp_site *site)
+static __attribute__((hot)) NOINLINE struct rguard_fp_hit enter(const struct rguard_fp_site *site)
 {
     struct fp_point *point = __atomic_load_n(&site->program, __ATOMIC_ACQUIRE);
-    if (point == NULL || rguard__fp_here.masked) {
+    if (point == NULL || rguard__fp_thread.masked) {
         return NOTHING;
     }
-    rguard__fp_here.masked = true;
-    struct fp_visitor *self = rguard__fp_here.visitor;
+    rguard__fp_thread.masked = true;
+    struct fp_hazard *self = rguard__fp_thread.hazard;
     if (self == NULL) {
-        self = rguard__fp_enroll();
+        self = rguard__fp_hazard_acquire();
         fp_enter(self, point);
         return begin_hit(site, point, self);
     }
     fp_enter(self, point);
-    return short_cut(site, point, self);
+    return fast_path(site, point, self);
 }
 
 /* 2 and 3: wait, take a number. */
-static APART struct rguard_fp_hit begin_hit(const struct rguard_fp_site *site,
-                                            struct fp_point *point, struct fp_visitor *self)
+static NOINLINE struct rguard_fp_hit begin_hit(const struct rguard_fp_site *site,
+                                               struct fp_point *point, struct fp_hazard *self)
 {
-    wait_turn(point, self);
+    wait_for_order(point, self);
     struct fp_program *program = __atomic_load_n(&point->program, __ATOMIC_SEQ_CST);
     if (program == NULL ||
-        (program->place.file_len > 0 && !rguard__fp_site_at(site, &program->place))) {
+        (program->location.file_len > 0 && !rguard__fp_site_at(site, &program->location))) {
         /* The site is hot for an order line only, or was disarmed a moment ago. */
         return pass_by(point, self, false);
     }
@@ -93,10 +93,10 @@ static APART struct rguard_fp_hit begin_hit(const struct rguard_fp_site *site,
 }
 
 /* 4 to 7: choose, fire, tell, leave. @alone: no other thread counts in this program. */
-static APART struct rguard_fp_hit finish_hit(const struct rguard_fp_site *site,
-                                             struct fp_point *point, struct fp_visitor *self,
-                                             struct fp_program *program, uint64_t ordinal,
-                                             bool alone)
+static NOINLINE struct rguard_fp_hit finish_hit(const struct rguard_fp_site *site,
+                                                struct fp_point *point, struct fp_hazard *self,
+                                                struct fp_program *program, uint64_t ordinal,
+                                                bool alone)
 {
     const struct fp_armed_term *chosen = choose(program, ordinal, alone);
     if (chosen == NULL || program->steps[chosen->term.first_step].action == RGUARD_FP_OFF) {
@@ -106,7 +106,7 @@ static APART struct rguard_fp_hit finish_hit(const struct rguard_fp_site *site,
     fp_stop_counting(self, point);
     bool wants_text = (site->caps & RGUARD_FP_CAN_TEXT) != 0;
     struct rguard_fp_hit hit = fire(point, program, chosen, ordinal, wants_text);
-    tell(point, true, hit.ending == RGUARD_FP_NONE);
+    notify_observers(point, true, hit.ending == RGUARD_FP_NONE);
     fp_leave(self, point);
     /* With "torn+kill" the end comes in mutate.c, once the damage is done. */
     if (hit.ending != RGUARD_FP_NONE && !fp_action_is(hit.action, FP_DAMAGES)) {
@@ -116,11 +116,11 @@ static APART struct rguard_fp_hit finish_hit(const struct rguard_fp_site *site,
 }
 
 /* 6 and 7, when nothing fires. */
-static inline struct rguard_fp_hit pass_by(struct fp_point *point, struct fp_visitor *self,
+static inline struct rguard_fp_hit pass_by(struct fp_point *point, struct fp_hazard *self,
                                            bool counted)
 {
     fp_stop_counting(self, point);
-    tell(point, counted, true);
+    notify_observers(point, counted, true);
     fp_leave(self, point);
     return NOTHING;
 }
@@ -133,12 +133,12 @@ __attribute__((cold, noinline)) struct rguard_fp_hit rguard_fp_eval(struct rguar
 
 void rguard__fp_mask_thread(void)
 {
-    rguard__fp_here.masked = true;
+    rguard__fp_thread.masked = true;
 }
 
 /* ---- 2. waiting its turn --------------------------------------------------------------------- */
 
-static void wait_turn(struct fp_point *point, struct fp_visitor *self)
+static void wait_for_order(struct fp_point *point, struct fp_hazard *self)
 {
     struct fp_order *order = __atomic_load_n(&point->order, __ATOMIC_SEQ_CST);
     if (order == NULL) {
@@ -183,11 +183,11 @@ static bool in_window(const struct fp_program *program, const struct fp_armed_te
 
 static uint64_t draw(uint64_t key, uint64_t ordinal, uint32_t term)
 {
-    return rguard__fp_mix(rguard__fp_mix(key + ordinal * 0x9e3779b97f4a7c15u) +
-                          term * 0xd1b54a32d192ed03u);
+    return rguard__mix64(rguard__mix64(key + ordinal * RGUARD__GOLDEN) +
+                         term * 0xd1b54a32d192ed03u);
 }
 
-static bool lucky(const struct fp_armed_term *a, uint64_t n, uint32_t term)
+static bool passes_probability(const struct fp_armed_term *a, uint64_t n, uint32_t term)
 {
     return a->chance == FP_CERTAIN || draw(a->key, n, term) >> 1 < a->chance;
 }
@@ -214,8 +214,8 @@ static const struct fp_armed_term *choose(struct fp_program *program, uint64_t o
             }
             n = fp_count(&a->seen, alone);
         }
-        if (chosen == NULL && (a->plain || in_window(program, a, n)) && lucky(a, n, i) &&
-            take_firing(a, ordinal, alone)) {
+        if (chosen == NULL && (a->plain || in_window(program, a, n)) &&
+            passes_probability(a, n, i) && take_firing(a, ordinal, alone)) {
             chosen = a;
             if (!a->filters_follow) {
                 break;
@@ -243,9 +243,9 @@ static void trace(struct fp_point *point, uint32_t action, uint64_t ns)
 }
 
 /* @value: what step @i is about to hand to the site, or to do. */
-static APART void trace_and_journal(struct fp_point *point, const struct fp_program *program,
-                                    const struct fp_armed_term *a, uint64_t ordinal, uint32_t i,
-                                    int64_t value)
+static NOINLINE void trace_and_journal(struct fp_point *point, const struct fp_program *program,
+                                       const struct fp_armed_term *a, uint64_t ordinal, uint32_t i,
+                                       int64_t value)
 {
     const struct fp_step *step = &program->steps[i];
     bool text = program->texts[i] != NULL && step->given && !step->integer;
@@ -308,16 +308,16 @@ static struct rguard_fp_hit fire(struct fp_point *point, struct fp_program *prog
 /* ---- 6. telling ------------------------------------------------------------------------------ */
 
 /* Does somebody want to know of every hit? */
-static bool looked_at(const struct fp_point *point)
+static bool has_observers(const struct fp_point *point)
 {
     return __atomic_load_n(&point->waiters, __ATOMIC_SEQ_CST) != 0 ||
            __atomic_load_n(&point->watched, __ATOMIC_SEQ_CST) != 0;
 }
 
 /* Waiters hear of a hit that was @counted, order lines of one that has @passed alive. */
-static inline void tell(struct fp_point *point, bool counted, bool passed)
+static inline void notify_observers(struct fp_point *point, bool counted, bool passed)
 {
-    if (!looked_at(point)) {
+    if (!has_observers(point)) {
         return;
     }
     int saved = errno;
@@ -333,12 +333,12 @@ static inline void tell(struct fp_point *point, bool counted, bool passed)
 /* ---- the short cut --------------------------------------------------------------------------- */
 
 /* 5 to 7, where firing is no more than handing a return or an errno to the site. */
-static APART struct rguard_fp_hit answer(const struct rguard_fp_site *site, struct fp_point *point,
-                                         struct fp_visitor *self, struct fp_program *program,
-                                         uint64_t ordinal)
+static NOINLINE struct rguard_fp_hit answer(const struct rguard_fp_site *site,
+                                            struct fp_point *point, struct fp_hazard *self,
+                                            struct fp_program *program, uint64_t ordinal)
 {
     if (program->answer.action == RGUARD_FP_NONE || (site->caps & RGUARD_FP_CAN_TEXT) != 0 ||
-        looked_at(point) || rguard__fp_journal_is_open()) {
+        has_observers(point) || rguard__fp_journal_is_open()) {
         return finish_hit(site, point, self, program, ordinal, true);
     }
     fp_count(&program->fired, true);
@@ -350,8 +350,8 @@ static APART struct rguard_fp_hit answer(const struct rguard_fp_site *site, stru
 
 /* For one thread, a program such as 1%errno(EIO), and nobody who looks on. As soon as a hit turns
  * out to be more, it goes on along the whole way, from the step that it has reached. */
-static struct rguard_fp_hit short_cut(const struct rguard_fp_site *site, struct fp_point *point,
-                                      struct fp_visitor *self)
+static struct rguard_fp_hit fast_path(const struct rguard_fp_site *site, struct fp_point *point,
+                                      struct fp_hazard *self)
 {
     struct fp_program *program = __atomic_load_n(&point->program, __ATOMIC_SEQ_CST);
     if (program == NULL || !program->simple || !fp_owns(self, program) ||
@@ -359,10 +359,10 @@ static struct rguard_fp_hit short_cut(const struct rguard_fp_site *site, struct 
         return begin_hit(site, point, self);
     }
     uint64_t ordinal = fp_count(&program->ordinal, true);
-    if (lucky(program->terms, ordinal, 0)) {
+    if (passes_probability(program->terms, ordinal, 0)) {
         return answer(site, point, self, program, ordinal);
     }
-    if (looked_at(point)) {
+    if (has_observers(point)) {
         return finish_hit(site, point, self, program, ordinal, true);
     }
     fp_leave(self, point);

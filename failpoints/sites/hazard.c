@@ -15,7 +15,7 @@
  *     with plain loads and stores, and only while its inside has FP_COUNTING; everybody else waits
  *     for the change to FP_SHARED, which is made after the owner has been seen without it. Nobody
  *     blocks while counting.
- *   - A thread that got no slot (no membarrier, more than FP_VISITORS threads) is counted in
+ *   - A thread that got no slot (no membarrier, more than FP_HAZARD_SLOTS threads) is counted in
  *     point->users and owns nothing: the same answers, more slowly. */
 #include "failpoints/sites/hazard.h"
 
@@ -29,12 +29,12 @@
 #include <time.h>
 #include <unistd.h>
 
-#define FP_VISITORS 256u
+#define FP_HAZARD_SLOTS 256u
 
-static struct fp_visitor visitors[FP_VISITORS];
+static struct fp_hazard hazards[FP_HAZARD_SLOTS];
 static bool barriers; /* the kernel has them; set before threads are started, and in a new child */
 
-_Thread_local struct fp_here rguard__fp_here __attribute__((tls_model("initial-exec")));
+_Thread_local struct fp_thread rguard__fp_thread __attribute__((tls_model("initial-exec")));
 
 /* A process that has been forbidden to ask waits: no store stays in a processor's buffer so
  * long. */
@@ -45,15 +45,15 @@ static void barrier(void)
     }
 }
 
-void rguard__fp_visitors_begin(void)
+void rguard__fp_hazards_init(void)
 {
     barriers = syscall(SYS_membarrier, MEMBARRIER_CMD_REGISTER_PRIVATE_EXPEDITED, 0, 0) == 0;
     if (!barriers) {
-        rguard__fp_here.visitor = NULL;
+        rguard__fp_thread.hazard = NULL;
     }
 }
 
-void rguard__fp_visitors_barrier(void)
+void rguard__fp_hazards_barrier(void)
 {
     if (barriers) {
         barrier();
@@ -64,7 +64,7 @@ void rguard__fp_visitors_barrier(void)
 
 /* Takes the slot if it is free or its thread has ended. The upper half of the word counts its
  * owners: a thread id that was given away again is not mistaken. */
-static bool take(struct fp_visitor *v, uint32_t tid, bool look)
+static bool take(struct fp_hazard *v, uint32_t tid, bool look)
 {
     uint64_t owner = __atomic_load_n(&v->owner, __ATOMIC_ACQUIRE);
     uint32_t old = (uint32_t)owner;
@@ -75,35 +75,35 @@ static bool take(struct fp_visitor *v, uint32_t tid, bool look)
                                                __ATOMIC_RELAXED);
 }
 
-struct fp_visitor *rguard__fp_enroll(void)
+struct fp_hazard *rguard__fp_hazard_acquire(void)
 {
-    if (!barriers || rguard__fp_here.refused) {
+    if (!barriers || rguard__fp_thread.refused) {
         return NULL;
     }
     int saved = errno;
     uint32_t tid = (uint32_t)syscall(SYS_gettid);
-    struct fp_visitor *self = NULL;
-    for (uint32_t i = 0; i < 2 * FP_VISITORS && self == NULL; i++) {
-        struct fp_visitor *v = &visitors[i % FP_VISITORS];
-        self = take(v, tid, i >= FP_VISITORS) ? v : NULL;
+    struct fp_hazard *self = NULL;
+    for (uint32_t i = 0; i < 2 * FP_HAZARD_SLOTS && self == NULL; i++) {
+        struct fp_hazard *v = &hazards[i % FP_HAZARD_SLOTS];
+        self = take(v, tid, i >= FP_HAZARD_SLOTS) ? v : NULL;
     }
     if (self != NULL) {
         __atomic_store_n(&self->inside, 0, __ATOMIC_RELEASE);
     }
-    rguard__fp_here.visitor = self;
-    rguard__fp_here.refused = self == NULL;
+    rguard__fp_thread.hazard = self;
+    rguard__fp_thread.refused = self == NULL;
     errno = saved;
     return self;
 }
 
-bool rguard__fp_visited(const struct fp_point *point)
+bool rguard__fp_in_use(const struct fp_point *point)
 {
     if (__atomic_load_n(&point->users, __ATOMIC_SEQ_CST) != 0) {
         return true;
     }
-    rguard__fp_visitors_barrier();
-    for (uint32_t i = 0; barriers && i < FP_VISITORS; i++) {
-        uintptr_t at = __atomic_load_n(&visitors[i].inside, __ATOMIC_ACQUIRE);
+    rguard__fp_hazards_barrier();
+    for (uint32_t i = 0; barriers && i < FP_HAZARD_SLOTS; i++) {
+        uintptr_t at = __atomic_load_n(&hazards[i].inside, __ATOMIC_ACQUIRE);
         if ((at & ~FP_COUNTING) == (uintptr_t)point) {
             return true;
         }
@@ -111,19 +111,19 @@ bool rguard__fp_visited(const struct fp_point *point)
     return false;
 }
 
-void rguard__fp_visitors_forked(void)
+void rguard__fp_hazards_forked(void)
 {
-    struct fp_visitor *self = rguard__fp_here.visitor;
-    for (uint32_t i = 0; i < FP_VISITORS; i++) {
-        if (&visitors[i] != self) {
-            visitors[i].inside = 0;
-            visitors[i].owner = visitors[i].owner >> 32 << 32;
+    struct fp_hazard *self = rguard__fp_thread.hazard;
+    for (uint32_t i = 0; i < FP_HAZARD_SLOTS; i++) {
+        if (&hazards[i] != self) {
+            hazards[i].inside = 0;
+            hazards[i].owner = hazards[i].owner >> 32 << 32;
         }
     }
     if (self != NULL) {
         self->owner = self->owner >> 32 << 32 | (uint32_t)syscall(SYS_gettid);
     }
-    rguard__fp_visitors_begin();
+    rguard__fp_hazards_init();
 }
 
 /* ---- owners ---------------------------------------------------------------------------------- */
@@ -131,7 +131,7 @@ void rguard__fp_visitors_forked(void)
 /* Ends the time of @owner. Several may do this at once. */
 static void share(struct fp_program *program, uintptr_t owner)
 {
-    const struct fp_visitor *v = (const struct fp_visitor *)(owner & ~FP_ENDING);
+    const struct fp_hazard *v = (const struct fp_hazard *)(owner & ~FP_ENDING);
     (void)__atomic_compare_exchange_n(&program->owner, &owner, owner | FP_ENDING, false,
                                       __ATOMIC_SEQ_CST, __ATOMIC_SEQ_CST);
     barrier();
@@ -141,7 +141,7 @@ static void share(struct fp_program *program, uintptr_t owner)
     __atomic_store_n(&program->owner, FP_SHARED, __ATOMIC_RELEASE);
 }
 
-bool rguard__fp_own(struct fp_program *program, struct fp_visitor *self)
+bool rguard__fp_own(struct fp_program *program, struct fp_hazard *self)
 {
     uintptr_t owner = __atomic_load_n(&program->owner, __ATOMIC_ACQUIRE);
     uintptr_t next = self == NULL ? FP_SHARED : (uintptr_t)self;

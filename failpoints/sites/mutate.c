@@ -18,7 +18,7 @@ static void flip_bits(uint64_t stream, uint32_t wanted, unsigned char *buf, size
     for (uint64_t i = 0; i < n; i++) {
         uint64_t from = bits / n * i + (bits % n) * i / n;
         uint64_t to = bits / n * (i + 1) + (bits % n) * (i + 1) / n;
-        uint64_t at = from + rguard__fp_mix(stream + i) % (to - from);
+        uint64_t at = from + rguard__mix64(stream + i) % (to - from);
         buf[at / 8] ^= (unsigned char)(1u << (at % 8));
     }
 }
@@ -39,9 +39,9 @@ static void overwrite(struct rguard_fp_hit hit, unsigned char *buf, size_t len)
 {
     size_t n = hit.len < len ? hit.len : len;
     uint64_t stream = (uint64_t)hit.value;
-    size_t from = (size_t)(rguard__fp_mix(stream) % (len - n + 1));
+    size_t from = (size_t)(rguard__mix64(stream) % (len - n + 1));
     for (size_t i = 0; i < n; i++) {
-        uint64_t noise = rguard__fp_mix(stream + 1 + i) % 255 + 1;
+        uint64_t noise = rguard__mix64(stream + 1 + i) % 255 + 1;
         buf[from + i] =
             (unsigned char)(hit.action == RGUARD_FP_ZERO ? 0 : buf[from + i] ^ (unsigned)noise);
     }
@@ -56,7 +56,7 @@ static size_t kept(struct rguard_fp_hit hit, size_t len, size_t unit)
     }
     unit = unit == 0 || unit > len ? 1 : unit;
     size_t units = (len + unit - 1) / unit;
-    return units == 0 ? 0 : (size_t)(rguard__fp_mix((uint64_t)hit.value) % units) * unit;
+    return units == 0 ? 0 : (size_t)(rguard__mix64((uint64_t)hit.value) % units) * unit;
 }
 
 static void damage(struct rguard_fp_hit hit, void *buf, size_t len)
@@ -74,7 +74,7 @@ static void damage(struct rguard_fp_hit hit, void *buf, size_t len)
 }
 
 /* "garbage+kill": the damage is done. */
-static uint32_t over(struct rguard_fp_hit hit)
+static uint32_t finish(struct rguard_fp_hit hit)
 {
     if (hit.ending != RGUARD_FP_NONE) {
         rguard__fp_end(hit.ending, hit.status);
@@ -86,7 +86,7 @@ __attribute__((cold, noinline)) uint32_t rguard_fp_mutate(struct rguard_fp_hit h
                                                           size_t len)
 {
     damage(hit, buf, len);
-    return over(hit);
+    return finish(hit);
 }
 
 __attribute__((cold, noinline)) uint32_t rguard_fp_cut(struct rguard_fp_hit hit, void *buf,
@@ -97,7 +97,7 @@ __attribute__((cold, noinline)) uint32_t rguard_fp_cut(struct rguard_fp_hit hit,
     } else {
         damage(hit, buf, *len);
     }
-    return over(hit);
+    return finish(hit);
 }
 
 __attribute__((cold, noinline)) int rguard_fp_io(struct rguard_fp_hit hit, struct rguard_fp_io *io)

@@ -83,7 +83,7 @@ static void publish_order(struct fp_point *point, struct fp_order *order)
     }
     rguard__fp_arm_order(point, order);
     for (const struct fp_edge *e = order->edges; e < order->edges + order->n; e++) {
-        rguard__fp_heat(e->before, e->before->program);
+        rguard__fp_update_hot(e->before, e->before->program);
     }
 }
 
@@ -102,7 +102,7 @@ void rguard__fp_plan_publish(struct fp_plan *plan)
     for (size_t i = 0; i < plan->n; i++) {
         const struct planned *item = &plan->items[i];
         if (item->keep) {
-            rguard__fp_heat(item->point, item->point->program);
+            rguard__fp_update_hot(item->point, item->point->program);
         } else {
             rguard__fp_arm(item->point, item->program);
         }
@@ -315,7 +315,7 @@ static int fail_unknown(const char *name, size_t len, struct rguard_fp_error *er
     struct fp_guess guess = {.word = name, .len = len};
     FOREACH_SITE(s)
     {
-        rguard__fp_offer(&guess, (*s)->name);
+        rguard__fp_guess_consider(&guess, (*s)->name);
     }
     char shown[49];
     show_name(shown, name, len);
@@ -364,7 +364,7 @@ static int check_sites(const struct work *w, const char *name, size_t len, bool 
         if (!named(*s, name, len, prefix)) {
             continue;
         }
-        if (!rguard__fp_site_at(*s, &w->from.place)) {
+        if (!rguard__fp_site_at(*s, &w->from.location)) {
             elsewhere = true;
             continue;
         }
@@ -395,7 +395,7 @@ static int plan_names(struct work *w, const char *name, size_t len, bool prefix)
     }
     FOREACH_SITE(s)
     {
-        if (named(*s, name, len, true) && rguard__fp_site_at(*s, &w->from.place)) {
+        if (named(*s, name, len, true) && rguard__fp_site_at(*s, &w->from.location)) {
             rv = plan_point(w, (*s)->name, strlen((*s)->name));
             if (rv != 0) {
                 return rv;

@@ -39,9 +39,10 @@ struct fp_counts rguard__fp_counts_ever(const struct fp_point *point)
     if (point->program != NULL) {
         add_counts(&sum, point->program);
     }
-    for (const struct fp_dead *dead = point->retired; dead != NULL; dead = dead->next) {
-        if (dead->program) {
-            add_counts(&sum, (const struct fp_program *)dead);
+    for (const struct fp_retired *retired = point->retired; retired != NULL;
+         retired = retired->next) {
+        if (retired->program) {
+            add_counts(&sum, (const struct fp_program *)retired);
         }
     }
     return sum;
@@ -49,7 +50,7 @@ struct fp_counts rguard__fp_counts_ever(const struct fp_point *point)
 
 static void reap(struct fp_point *point)
 {
-    if (point->retired == NULL || rguard__fp_visited(point)) {
+    if (point->retired == NULL || rguard__fp_in_use(point)) {
         return;
     }
     if (point->newest != NULL) {
@@ -57,20 +58,20 @@ static void reap(struct fp_point *point)
         point->newest = NULL;
     }
     while (point->retired != NULL) {
-        struct fp_dead *dead = point->retired;
-        point->retired = dead->next;
-        if (dead->program) {
-            add_counts(&point->freed, (const struct fp_program *)dead);
+        struct fp_retired *retired = point->retired;
+        point->retired = retired->next;
+        if (retired->program) {
+            add_counts(&point->freed, (const struct fp_program *)retired);
         }
-        free(dead);
+        free(retired);
     }
 }
 
-void rguard__fp_retire(struct fp_point *point, struct fp_dead *dead)
+void rguard__fp_retire(struct fp_point *point, struct fp_retired *retired)
 {
-    if (dead != NULL) {
-        dead->next = point->retired;
-        point->retired = dead;
+    if (retired != NULL) {
+        retired->next = point->retired;
+        point->retired = retired;
     }
     reap(point);
 }

@@ -6,7 +6,7 @@
  *
  *     site --program--> point --program--> fp_program          (what is armed now)
  *                         |----order-----> fp_order            (whom a hit waits for)
- *                         |----retired---> fp_dead ...         (somebody may still be inside)
+ *                         |----retired---> fp_retired ...         (somebody may still be inside)
  *
  * A thread has said that it is inside the point (hazard.h) from before it loads program, order or
  * callback until it is done with them. So whoever replaces one of them, and then sees nobody, may
@@ -15,8 +15,8 @@
 
 struct fp_order
 {
-    struct fp_dead dead; /* first */
-    uint32_t revoked;    /* atomic */
+    struct fp_retired retired; /* first */
+    uint32_t revoked;          /* atomic */
     uint32_t n;
     struct fp_edge
     {
@@ -28,7 +28,7 @@ struct fp_order
 
 struct fp_callback
 {
-    struct fp_dead dead; /* first */
+    struct fp_retired retired; /* first */
     void (*fn)(void *arg);
     void *arg;
 };
@@ -54,10 +54,10 @@ struct fp_point
     bool hot;                     /* its sites were made hot */
 
     uint64_t armings;
-    struct fp_dead *retired;   /* newest first */
-    struct fp_program *newest; /* the newest retired program that is not freed */
-    struct fp_counts freed;    /* of all programs that were freed */
-    struct fp_counts last;     /* of the last of them */
+    struct fp_retired *retired; /* newest first */
+    struct fp_program *newest;  /* the newest retired program that is not freed */
+    struct fp_counts freed;     /* of all programs that were freed */
+    struct fp_counts last;      /* of the last of them */
 
     /* What hits change: all atomic, on a cache line of their own. */
     _Alignas(64) uint32_t users; /* threads inside that are no visitors */
@@ -71,7 +71,7 @@ struct fp_point
 };
 
 /* Takes what was replaced (may be NULL), and frees all that nobody can be inside any more. */
-void rguard__fp_retire(struct fp_point *point, struct fp_dead *dead);
+void rguard__fp_retire(struct fp_point *point, struct fp_retired *retired);
 
 struct fp_counts rguard__fp_counts_of_arming(const struct fp_point *point); /* the newest */
 struct fp_counts rguard__fp_counts_ever(const struct fp_point *point);

@@ -12,17 +12,13 @@
 
 uint64_t rguard__fp_hash(const char *name, size_t len)
 {
-    uint64_t h = 0xcbf29ce484222325u;
-    for (size_t i = 0; i < len; i++) {
-        h = (h ^ (unsigned char)name[i]) * 0x100000001b3u;
-    }
-    return h;
+    return rguard__fnv1a(RGUARD__FNV_BASIS, name, len);
 }
 
 static uint64_t key_of(uint64_t seed, const char *node, uint64_t name_hash)
 {
-    return rguard__fp_mix(rguard__fp_mix(seed + 1) ^
-                          rguard__fp_mix(rguard__fp_hash(node, strlen(node))) ^ name_hash);
+    return rguard__mix64(rguard__mix64(seed + 1) ^
+                         rguard__mix64(rguard__fp_hash(node, strlen(node))) ^ name_hash);
 }
 
 /* ---- building -------------------------------------------------------------------------------- */
@@ -121,28 +117,28 @@ static void lay_out(struct block *b, struct fp_program *p, const struct fp_spec 
         }
     }
     char *source = piece(b, from->len + 1);
-    char *file = piece(b, from->place.file_len + 1);
+    char *file = piece(b, from->location.file_len + 1);
     if (p == NULL) {
         return;
     }
     memcpy(steps, spec->steps, spec->nsteps * sizeof *steps);
     memcpy(filters, spec->filters, spec->nfilters * sizeof *filters);
     memcpy(source, from->text, from->len);
-    memcpy(file, from->place.file, from->place.file_len);
+    memcpy(file, from->location.file, from->location.file_len);
     p->terms = terms;
     p->steps = steps;
     p->filters = filters;
     p->texts = texts;
     p->source = source;
-    p->place = from->place;
-    p->place.file = file;
+    p->location = from->location;
+    p->location.file = file;
 }
 
-static void find_short_cut(struct fp_program *p)
+static void prepare_fast_path(struct fp_program *p)
 {
     const struct fp_armed_term *a = &p->terms[0];
     const struct fp_step *s = &p->steps[0];
-    p->simple = p->nterms == 1 && a->plain && p->place.file_len == 0;
+    p->simple = p->nterms == 1 && a->plain && p->location.file_len == 0;
     if (p->simple && a->term.count == 0 && p->nsteps == 1 &&
         (s->action == RGUARD_FP_RETURN || s->action == RGUARD_FP_ERRNO)) {
         p->answer = (struct rguard_fp_hit){(uint16_t)s->action, 0, 0, s->len, s->value};
@@ -193,12 +189,12 @@ struct fp_program *rguard__fp_program_new(const struct fp_spec *spec, const stru
     }
     memset(p, 0, size);
     b = (struct block){(char *)p, sizeof *p};
-    p->dead.program = true;
+    p->retired.program = true;
     p->nterms = spec->nterms;
     p->nsteps = spec->nsteps;
     p->expires_ns = INT64_MAX;
     lay_out(&b, p, spec, from, &d);
-    find_short_cut(p);
+    prepare_fast_path(p);
     p->text = memcpy((char *)p + text_at, shown.data, shown.len);
     free(shown.data);
     if (!intern_texts(p)) {
@@ -210,16 +206,16 @@ struct fp_program *rguard__fp_program_new(const struct fp_spec *spec, const stru
 
 /* ---- which sites it is for ------------------------------------------------------------------- */
 
-bool rguard__fp_site_at(const struct rguard_fp_site *site, const struct fp_place *place)
+bool rguard__fp_site_at(const struct rguard_fp_site *site, const struct fp_location *location)
 {
-    size_t len = place->file_len;
+    size_t len = location->file_len;
     if (len == 0) {
         return true;
     }
     size_t n = strlen(site->file);
-    bool tail = n >= len && memcmp(site->file + n - len, place->file, len) == 0 &&
+    bool tail = n >= len && memcmp(site->file + n - len, location->file, len) == 0 &&
                 (n == len || site->file[n - len - 1] == '/');
-    return tail && (place->line == 0 || place->line == site->line);
+    return tail && (location->line == 0 || location->line == site->line);
 }
 
 bool rguard__fp_site_can(const struct rguard_fp_site *site, const struct fp_step *step)

@@ -5,11 +5,12 @@
 /* A program, ready to be hit. Once it is published nothing in it changes but its counters; arming
  * again makes a new one. */
 #include "failpoints/sites/sites.h"
+#include "guard/support/hash.h"
 
 /* The head of everything that is retired; the free() of it is all that there is to do. */
-struct fp_dead
+struct fp_retired
 {
-    struct fp_dead *next;
+    struct fp_retired *next;
     bool program; /* it is a struct fp_program, whose hits are still to be added up */
 };
 
@@ -32,7 +33,7 @@ struct fp_armed_term
 };
 
 /* name@file:line */
-struct fp_place
+struct fp_location
 {
     const char *file;
     size_t file_len; /* 0: anywhere */
@@ -41,7 +42,7 @@ struct fp_place
 
 struct fp_program
 {
-    struct fp_dead dead; /* first */
+    struct fp_retired retired; /* first */
 
     /* For the short cut of eval.c. */
     bool simple;                 /* one plain term, at every site of the name */
@@ -55,7 +56,7 @@ struct fp_program
     const char **texts; /* per step: without escapes, interned; NULL when it has none */
     const char *source; /* what the offsets count from */
     const char *text;   /* as it is shown */
-    struct fp_place place;
+    struct fp_location location;
 
     /* Set when it is published. */
     uint64_t arming; /* which arming of the point it is */
@@ -78,24 +79,16 @@ struct fp_source
     const char *text; /* @len bytes that the spec's offsets count from; copied */
     size_t len;
     bool canonical; /* shown in the canonical spelling: as written it is more than one line */
-    struct fp_place place;
+    struct fp_location location;
 };
 
 /* One block, for free(); NULL when memory is short. Under the registry's lock. */
 struct fp_program *rguard__fp_program_new(const struct fp_spec *spec, const struct fp_source *from,
                                           const struct fp_seed *seed, uint64_t name_hash);
 
-bool rguard__fp_site_at(const struct rguard_fp_site *site, const struct fp_place *place);
+bool rguard__fp_site_at(const struct rguard_fp_site *site, const struct fp_location *location);
 bool rguard__fp_site_can(const struct rguard_fp_site *site, const struct fp_step *step);
 
 uint64_t rguard__fp_hash(const char *name, size_t len); /* FNV-1a 64 */
-
-/* splitmix64's finalizer. */
-static inline uint64_t rguard__fp_mix(uint64_t x)
-{
-    x = (x ^ (x >> 30)) * 0xbf58476d1ce4e5b9u;
-    x = (x ^ (x >> 27)) * 0x94d049bb133111ebu;
-    return x ^ (x >> 31);
-}
 
 #endif

@@ -54,7 +54,7 @@ void rguard_fp_register(struct rguard_fp_site *const *start, struct rguard_fp_si
         rguard__fp_reg.modules = m;
         /* A plug-in that comes later joins what is armed already. */
         for (struct fp_point *p = rguard__fp_reg.points; p != NULL; p = p->next) {
-            rguard__fp_heat(p, p->program);
+            rguard__fp_update_hot(p, p->program);
         }
     }
     rguard__fp_unlock();
@@ -123,7 +123,7 @@ bool rguard__fp_site_exists(const char *name)
  * the program was armed. */
 static bool wanted(const struct rguard_fp_site *site, const struct fp_program *program)
 {
-    if (program == NULL || !rguard__fp_site_at(site, &program->place)) {
+    if (program == NULL || !rguard__fp_site_at(site, &program->location)) {
         return false;
     }
     for (uint32_t i = 0; i < program->nsteps; i++) {
@@ -134,7 +134,7 @@ static bool wanted(const struct rguard_fp_site *site, const struct fp_program *p
     return true;
 }
 
-void rguard__fp_heat(struct fp_point *point, const struct fp_program *program)
+void rguard__fp_update_hot(struct fp_point *point, const struct fp_program *program)
 {
     bool ordered = point->order != NULL || point->watched != 0;
     if (!ordered && program == NULL && !point->hot) {
@@ -190,9 +190,9 @@ void rguard_fp_seed(uint64_t value)
 /* ---- fork ------------------------------------------------------------------------------------ */
 
 /* The child keeps what is armed, with counts and ordinals as they stood. */
-static void in_the_child(void)
+static void after_fork(void)
 {
-    rguard__fp_visitors_forked();
+    rguard__fp_hazards_forked();
     for (struct fp_point *p = rguard__fp_reg.points; p != NULL; p = p->next) {
         rguard__fp_point_forked(p);
     }
@@ -202,8 +202,8 @@ static void in_the_child(void)
 
 static void begin_once(void)
 {
-    rguard__fp_visitors_begin();
-    pthread_atfork(rguard__fp_lock, rguard__fp_unlock, in_the_child);
+    rguard__fp_hazards_init();
+    pthread_atfork(rguard__fp_lock, rguard__fp_unlock, after_fork);
 }
 
 __attribute__((constructor)) void rguard__fp_begin(void)

@@ -35,7 +35,7 @@ struct fp_point *rguard__fp_find_point(const char *name);
 /* Finds it, too. NULL when memory is short. */
 struct fp_point *rguard__fp_make_point(const char *name, size_t len);
 /* Makes the sites of the point hot or cold, as they have to be with @program (NULL: none). */
-void rguard__fp_heat(struct fp_point *point, const struct fp_program *program);
+void rguard__fp_update_hot(struct fp_point *point, const struct fp_program *program);
 
 /* ---- arm.c ----------------------------------------------------------------------------------- */
 

@@ -57,7 +57,7 @@ static int join(struct fp_waiting *w, const char *name)
     }
     w->arming = w->point->armings;
     __atomic_add_fetch(&w->point->waiters, 1, __ATOMIC_SEQ_CST);
-    rguard__fp_visitors_barrier();
+    rguard__fp_hazards_barrier();
     int rv = state(w);
     if (rv != FP_PENDING) {
         rguard__fp_wait_end(w);

@@ -82,9 +82,9 @@ static int64_t now_ms(void)
 }
 
 /* Reads until the other side closes: by then a program that was set is armed, or has ended it. */
-static int read_reply(int fd, const char *path, int64_t patience_ms, struct fp_buf *reply)
+static int read_reply(int fd, const char *path, int64_t timeout_ms, struct fp_buf *reply)
 {
-    int64_t deadline = now_ms() + patience_ms;
+    int64_t deadline = now_ms() + timeout_ms;
     for (;;) {
         struct pollfd p = {.fd = fd, .events = POLLIN};
         int64_t left = deadline - now_ms();
@@ -94,7 +94,7 @@ static int read_reply(int fd, const char *path, int64_t patience_ms, struct fp_b
         }
         if (n == 0) {
             fprintf(stderr, "rguard-fp: %s: no answer within %d s\n", path,
-                    (int)(patience_ms / 1000));
+                    (int)(timeout_ms / 1000));
             return CODE_TIMEOUT;
         }
         char chunk[16384];
@@ -146,7 +146,8 @@ static int send_request(int fd, const char *path, int argc, char **argv)
     return rv;
 }
 
-int fp_tool_ask(const char *path, int argc, char **argv, int64_t patience_ms, struct fp_buf *reply)
+int fp_tool_exchange(const char *path, int argc, char **argv, int64_t timeout_ms,
+                     struct fp_buf *reply)
 {
     int fd = -1;
     int rv = dial(path, &fd);
@@ -156,7 +157,7 @@ int fp_tool_ask(const char *path, int argc, char **argv, int64_t patience_ms, st
     rv = send_request(fd, path, argc, argv);
     if (rv == CODE_OK) {
         shutdown(fd, SHUT_WR);
-        rv = read_reply(fd, path, REPLY_MS + patience_ms, reply);
+        rv = read_reply(fd, path, REPLY_MS + timeout_ms, reply);
     }
     close(fd);
     if (rv == CODE_OK) {

@@ -15,13 +15,14 @@
  *     step N node K when hit(SITE,H) arm SITE=PROGRAM expect fired(1)
  *     heal node K after N expect converged */
 #include "failpoints/tool/tool.h"
+#include "guard/support/hash.h"
 
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-enum wound { NONE, DOWN, DAMAGED };
+enum impact { NONE, DOWN, DAMAGED };
 
 /* In the order of their text. %u is drawn from 1 to most. */
 static const struct recipe
@@ -29,7 +30,7 @@ static const struct recipe
     const char *site;
     const char *program;
     unsigned most;
-    enum wound wound;
+    enum impact impact;
     bool leader; /* nobody else passes the site */
 } recipes[] = {
     {"kv/apply", "1*bitflip(%u)", 8, DOWN, false},
@@ -64,22 +65,13 @@ struct plan
     uint64_t last;
     bool quorum;
     const char *catalog;
-    uint64_t state;                  /* of the generator */
-    uint64_t wounded[MAX_NODES + 1]; /* the step that did it; 0: whole */
-    enum wound wound[MAX_NODES + 1];
+    uint64_t state;                     /* of the generator */
+    uint64_t faulted_at[MAX_NODES + 1]; /* the step that did it; 0: whole */
+    enum impact impact[MAX_NODES + 1];
     const struct recipe *usable[RECIPES];
     size_t n_usable;
     uint64_t digest;
 };
-
-/* splitmix64 */
-static uint64_t next(struct plan *p)
-{
-    uint64_t x = (p->state += 0x9e3779b97f4a7c15u);
-    x = (x ^ (x >> 30)) * 0xbf58476d1ce4e5b9u;
-    x = (x ^ (x >> 27)) * 0x94d049bb133111ebu;
-    return x ^ (x >> 31);
-}
 
 static bool option(struct plan *p, const char *name, char *value)
 {
@@ -125,9 +117,7 @@ static bool listed(const json_object *list, const char *site)
 
 static void digest(struct plan *p, const char *text)
 {
-    for (; *text != '\0'; text++) {
-        p->digest = (p->digest ^ (unsigned char)*text) * 0x100000001b3u;
-    }
+    p->digest = rguard__fnv1a(p->digest, text, strlen(text));
 }
 
 static int choose_recipes(struct plan *p)
@@ -139,7 +129,7 @@ static int choose_recipes(struct plan *p)
     if (p->catalog != NULL && list == NULL) {
         return CODE_FAILED;
     }
-    p->digest = 0xcbf29ce484222325u;
+    p->digest = RGUARD__FNV_BASIS;
     for (size_t i = 0; i < RECIPES; i++) {
         if (list == NULL || listed(list, recipes[i].site)) {
             p->usable[p->n_usable++] = &recipes[i];
@@ -162,30 +152,30 @@ static bool shown(const struct plan *p, uint64_t step)
 
 static void heal(struct plan *p, uint64_t node)
 {
-    if (shown(p, p->wounded[node])) {
+    if (shown(p, p->faulted_at[node])) {
         printf("heal node %" PRIu64 " after %" PRIu64 " expect converged\n", node,
-               p->wounded[node]);
+               p->faulted_at[node]);
     }
-    p->wounded[node] = 0;
-    p->wound[node] = NONE;
+    p->faulted_at[node] = 0;
+    p->impact[node] = NONE;
 }
 
-/* Before @wound is done to @node: whoever stands in the way of the budget is healed, oldest
+/* Before @impact is done to @node: whoever stands in the way of the budget is healed, oldest
  * first. */
-static void make_room(struct plan *p, uint64_t node, enum wound wound)
+static void enforce_budget(struct plan *p, uint64_t node, enum impact impact)
 {
-    if (p->wounded[node] != 0) {
+    if (p->faulted_at[node] != 0) {
         heal(p, node);
     }
-    while (p->quorum && wound != NONE) {
+    while (p->quorum && impact != NONE) {
         uint64_t oldest = 0;
         uint64_t count = 0;
         bool damage = false;
         for (uint64_t i = 1; i <= p->nodes; i++) {
-            if (p->wounded[i] != 0) {
+            if (p->faulted_at[i] != 0) {
                 count++;
-                damage = damage || (p->wound[i] == DAMAGED && wound == DAMAGED);
-                oldest = oldest == 0 || p->wounded[i] < p->wounded[oldest] ? i : oldest;
+                damage = damage || (p->impact[i] == DAMAGED && impact == DAMAGED);
+                oldest = oldest == 0 || p->faulted_at[i] < p->faulted_at[oldest] ? i : oldest;
             }
         }
         if (oldest == 0 || (count + 1 <= (p->nodes - 1) / 2 && !damage)) {
@@ -208,14 +198,14 @@ static void write_program(const struct recipe *r, unsigned value, char out[64])
 
 static void put_step(struct plan *p, uint64_t step)
 {
-    const struct recipe *r = p->usable[next(p) % p->n_usable];
-    uint64_t node = next(p) % p->nodes + 1;
-    uint64_t hit = next(p) % 200 + 1;
-    unsigned value = (unsigned)(next(p) % (r->most == 0 ? 1 : r->most)) + 1;
+    const struct recipe *r = p->usable[rguard__splitmix64(&p->state) % p->n_usable];
+    uint64_t node = rguard__splitmix64(&p->state) % p->nodes + 1;
+    uint64_t hit = rguard__splitmix64(&p->state) % 200 + 1;
+    unsigned value = (unsigned)(rguard__splitmix64(&p->state) % (r->most == 0 ? 1 : r->most)) + 1;
     char program[64], name[24];
     write_program(r, value, program);
     /* With a minority of nobody there is nothing that may be wounded. */
-    if (p->quorum && p->nodes < 3 && r->wound != NONE) {
+    if (p->quorum && p->nodes < 3 && r->impact != NONE) {
         if (shown(p, step)) {
             printf("# step %" PRIu64 ": nothing may be wounded\n", step);
         }
@@ -224,16 +214,16 @@ static void put_step(struct plan *p, uint64_t step)
     if (r->leader) {
         snprintf(name, sizeof name, "leader");
     } else {
-        make_room(p, node, r->wound);
+        enforce_budget(p, node, r->impact);
         snprintf(name, sizeof name, "%" PRIu64, node);
     }
     if (shown(p, step)) {
         printf("step %" PRIu64 " node %s when hit(%s,%" PRIu64 ") arm %s=%s expect fired(1)\n",
                step, name, r->site, hit, r->site, program);
     }
-    if (r->wound != NONE) {
-        p->wounded[node] = step;
-        p->wound[node] = r->wound;
+    if (r->impact != NONE) {
+        p->faulted_at[node] = step;
+        p->impact[node] = r->impact;
     }
 }
 
@@ -266,7 +256,7 @@ int fp_tool_plan(const struct options *o, int argc, char **argv)
         put_step(&p, i);
     }
     for (uint64_t i = 1; i <= p.nodes; i++) {
-        if (p.wounded[i] != 0) {
+        if (p.faulted_at[i] != 0) {
             heal(&p, i);
         }
     }

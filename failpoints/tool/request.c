@@ -17,10 +17,10 @@
 /* ---- to whom --------------------------------------------------------------------------------- */
 
 static int request(const struct options *o, const char *path, const char *node, int argc,
-                   char **argv, int64_t patience)
+                   char **argv, int64_t timeout_ms)
 {
     struct fp_buf reply = {0};
-    int rv = fp_tool_ask(path, argc, argv, patience, &reply);
+    int rv = fp_tool_exchange(path, argc, argv, timeout_ms, &reply);
     if (rv != CODE_OK) {
         goto out;
     }
@@ -52,7 +52,7 @@ static bool has_role(const char *path, const char *role)
     char *list[] = {(char *)(uintptr_t) "list"};
     struct fp_buf reply = {0};
     bool has = false;
-    if (fp_tool_ask(path, 1, list, 0, &reply) == CODE_OK) {
+    if (fp_tool_exchange(path, 1, list, 0, &reply) == CODE_OK) {
         json_object *said = fp_json_parse(path, reply.data);
         has = strcmp(fp_json_text(said, "role"), role) == 0;
         json_object_put(said);
@@ -80,7 +80,7 @@ static bool chosen(const char *nodes, const char *node, size_t len, const char *
     return false;
 }
 
-static int request_nodes(const struct options *o, int argc, char **argv, int64_t patience)
+static int request_nodes(const struct options *o, int argc, char **argv, int64_t timeout_ms)
 {
     struct dirent **names;
     int n = scandir(o->dir, &names, is_socket_name, alphasort);
@@ -99,7 +99,7 @@ static int request_nodes(const struct options *o, int argc, char **argv, int64_t
         if (len < (int)sizeof path &&
             chosen(o->nodes, names[i]->d_name, strlen(names[i]->d_name) - 5, path)) {
             names[i]->d_name[strlen(names[i]->d_name) - 5] = '\0';
-            int one = request(o, path, several ? names[i]->d_name : "", argc, argv, patience);
+            int one = request(o, path, several ? names[i]->d_name : "", argc, argv, timeout_ms);
             if (rv == CODE_OK) {
                 rv = one;
             }
@@ -115,17 +115,17 @@ static int request_nodes(const struct options *o, int argc, char **argv, int64_t
     return rv;
 }
 
-static int request_all(const struct options *o, int argc, char **argv, int64_t patience)
+static int request_all(const struct options *o, int argc, char **argv, int64_t timeout_ms)
 {
     if (o->dir != NULL) {
-        return request_nodes(o, argc, argv, patience);
+        return request_nodes(o, argc, argv, timeout_ms);
     }
     char path[sizeof((struct sockaddr_un *)0)->sun_path];
     int rv = fp_tool_find_socket(o, path, sizeof path);
     if (rv != CODE_OK) {
         return rv;
     }
-    return request(o, path, "", argc, argv, patience);
+    return request(o, path, "", argc, argv, timeout_ms);
 }
 
 /* ---- which line ------------------------------------------------------------------------------ */
@@ -145,7 +145,7 @@ static int request_wait(const struct options *o, int argc, char **argv)
 {
     const char *event = "fired";
     uint64_t n = 1;
-    int64_t patience = 10000;
+    int64_t timeout_ms = 10000;
     for (int i = 2; i < argc; i += 2) {
         const char *value = i + 1 < argc ? argv[i + 1] : "";
         bool good = false;
@@ -153,7 +153,7 @@ static int request_wait(const struct options *o, int argc, char **argv)
             event = argv[i] + 2;
             good = fp_tool_number(argv[i], value, UINT64_MAX, &n);
         } else if (strcmp(argv[i], "--timeout") == 0) {
-            good = fp_tool_duration(argv[i], value, &patience);
+            good = fp_tool_duration(argv[i], value, &timeout_ms);
         } else {
             fprintf(stderr, "rguard-fp: wait: %s: no such option\n", argv[i]);
         }
@@ -162,8 +162,8 @@ static int request_wait(const struct options *o, int argc, char **argv)
         }
     }
     char rest[64];
-    snprintf(rest, sizeof rest, "%s %" PRIu64 " %" PRId64, event, n, patience);
-    return request_all(o, 3, (char *[]){argv[0], argv[1], rest}, patience);
+    snprintf(rest, sizeof rest, "%s %" PRIu64 " %" PRId64, event, n, timeout_ms);
+    return request_all(o, 3, (char *[]){argv[0], argv[1], rest}, timeout_ms);
 }
 
 /* A config of several lines as one line, which is what the protocol has. */
@@ -173,7 +173,7 @@ static int one_line(const char *text, struct fp_buf *out)
     struct rguard_fp_error err = {0, 0, ""};
     int rv = rguard__fp_parse_config(text, &config, &err);
     if (rv != 0) {
-        fp_tool_complain_spec("configure", text, err.message, err.offset, err.length);
+        fp_tool_show_spec_error("configure", text, err.message, err.offset, err.length);
         return rv == RGUARD_ESPEC ? CODE_SPEC : CODE_FAILED;
     }
     struct fp_spec *spec = malloc(sizeof *spec);

@@ -140,7 +140,7 @@ static int check(const struct options *o, int argc, char **argv)
         free(out.data);
     }
     if (rv != 0) {
-        fp_tool_complain_spec("check", text, err.message, err.offset, err.length);
+        fp_tool_show_spec_error("check", text, err.message, err.offset, err.length);
         return rv == RGUARD_ESPEC ? CODE_SPEC : CODE_FAILED;
     }
     return CODE_OK;

@@ -26,8 +26,8 @@ static void point_at(const char *text, size_t offset, size_t length)
     fputc('\n', stderr);
 }
 
-void fp_tool_complain_spec(const char *command, const char *text, const char *message,
-                           size_t offset, size_t length)
+void fp_tool_show_spec_error(const char *command, const char *text, const char *message,
+                             size_t offset, size_t length)
 {
     const struct fp_position at = rguard__fp_position(text, offset);
     fprintf(stderr, "rguard-fp: %s: ", command);
@@ -150,8 +150,8 @@ int fp_tool_show_error(const json_object *reply, const char *node, int argc, cha
     const char *message = fp_json_text(reply, "error");
     bool ends_in_spec = argc == (strcmp(argv[0], "configure") == 0 ? 2 : 3);
     if (ends_in_spec && *fp_json_text(reply, "offset") != '\0') {
-        fp_tool_complain_spec(argv[0], argv[argc - 1], message, number(reply, "offset"),
-                              number(reply, "length"));
+        fp_tool_show_spec_error(argv[0], argv[argc - 1], message, number(reply, "offset"),
+                                number(reply, "length"));
     } else {
         fprintf(stderr, "rguard-fp: %s%s%s: %s\n", node, *node != '\0' ? ": " : "",
                 argc > 1 ? argv[1] : argv[0], message);

@@ -43,17 +43,18 @@ int fp_tool_journal(const struct options *o, int argc, char **argv);
 /* ---- connection.c ---------------------------------------------------------------------------- */
 
 int fp_tool_find_socket(const struct options *o, char *path, size_t cap);
-/* The words as one line there, one line back: @reply has it without its LF. @patience_ms is what
+/* The words as one line there, one line back: @reply has it without its LF. @timeout_ms is what
  * the process may take beyond the usual. */
-int fp_tool_ask(const char *path, int argc, char **argv, int64_t patience_ms, struct fp_buf *reply);
+int fp_tool_exchange(const char *path, int argc, char **argv, int64_t timeout_ms,
+                     struct fp_buf *reply);
 
 /* ---- show.c ---------------------------------------------------------------------------------- */
 
 /* @node: who said so, "" when only one was asked. */
 void fp_tool_show(const char *word, const char *node, const json_object *reply);
 int fp_tool_show_error(const json_object *reply, const char *node, int argc, char **argv);
-void fp_tool_complain_spec(const char *command, const char *text, const char *message,
-                           size_t offset, size_t length);
+void fp_tool_show_spec_error(const char *command, const char *text, const char *message,
+                             size_t offset, size_t length);
 
 /* ---- json.c ---------------------------------------------------------------------------------- */
 

@@ -22,7 +22,7 @@ static void on_asan_report(const char *text)
     v.access = __asan_get_report_access_type() != 0 ? RGUARD_ACCESS_WRITE : RGUARD_ACCESS_READ;
     rguard__detected(&v);
     if (w != NULL && !w->reported) {
-        w->hit = v;
+        w->violation = v;
         w->reported = true;
     } else {
         rguard__record(&v);

@@ -38,7 +38,8 @@ static bool is_sealed(const struct rguard_violation *v, const rguard_arena *a)
         !rguard__between_guards(a, v->address)) {
         return false;
     }
-    return !rguard__in_body(a, v->address) || !rguard__page_void(a, rguard__page_of(a, v->address));
+    return !rguard__in_body(a, v->address) ||
+           !rguard__page_empty(a, rguard__page_of(a, v->address));
 }
 
 void rguard__attribute(struct rguard_violation *v, int signo)

@@ -59,14 +59,14 @@ bool rguard__is_stack_overflow(uintptr_t address, uintptr_t sp);
 const struct sigaction *rguard__previous(int signo);
 
 /* What it had before that one, if that one calls ours. */
-const struct sigaction *rguard__deepest(int signo);
+const struct sigaction *rguard__original(int signo);
 
 /* Neither SIG_DFL nor SIG_IGN? */
 bool rguard__is_handler(const struct sigaction *act);
 
 /* Hands @s to the previous handler, or to the deepest; to the kernel where there is none. */
 void rguard__chain(const struct rguard__signal *s);
-void rguard__chain_deepest(const struct rguard__signal *s);
+void rguard__chain_original(const struct rguard__signal *s);
 
 /* Is @s what we have handed on, and now get back? */
 bool rguard__called_back(const struct rguard__signal *s);
@@ -79,22 +79,22 @@ bool rguard__inside_handler(uintptr_t sp);
 bool rguard__can_repair(const struct sigaction *act);
 
 /* Asks the previous handler. True: the program goes on. False: @v was reported as fatal. */
-bool rguard__ask(const struct rguard__signal *s, struct rguard_violation *v);
+bool rguard__repair_try(const struct rguard__signal *s, struct rguard_violation *v);
 
 /* How it ends for a handler that this thread has asked, if there is one: the fault counts and is
  * reported, or it is forgotten. */
-void rguard__ask_failed(int signo);
-void rguard__ask_forget(void);
+void rguard__repair_failed(int signo);
+void rguard__repair_forget(void);
 
 /* ---- handlers_timeout.c: one that takes too long --------------------------------------------- */
 
-#define RGUARD__ASKED_SIGNAL 64 /* is blocked while a handler is asked, and otherwise of no use */
+#define RGUARD__MARKER_SIGNAL 64 /* is blocked while a handler is asked, and otherwise of no use */
 
 /* A handler is asked for @v. NULL: nobody watches. */
-struct rguard__asked *rguard__watch_begin(const struct rguard_violation *v, uintptr_t fp);
+struct rguard__attempt *rguard__timeout_begin(const struct rguard_violation *v, uintptr_t fp);
 
 /* It is done. False: it has taken so long that the watcher has reported the fault. */
-bool rguard__watch_end(struct rguard__asked *p, uint32_t tid);
+bool rguard__timeout_end(struct rguard__attempt *p, uint32_t tid);
 
 /* ---- never in a signal handler --------------------------------------------------------------- */
 
@@ -107,11 +107,11 @@ void rguard__handlers_remove(void);
 /* Can SIGSEGV be made ours? ASan's handle_segv=2 silently refuses. */
 bool rguard__handlers_own_segv(rguard__handler *handler);
 
-void rguard__watch_start(void);
-void rguard__watch_stop(void);
+void rguard__timeout_thread_start(void);
+void rguard__timeout_thread_stop(void);
 
 /* Sees to it that exit() in a handler that was asked is noticed. */
-void rguard__ask_watch_exit(void);
+void rguard__repair_hook_exit(void);
 
 /* Has ASan's reports made into violations, in its builds. */
 void rguard__asan_listen(void);

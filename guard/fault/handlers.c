@@ -13,7 +13,7 @@
 #include <errno.h>
 
 static rguard__handler *ours;
-static struct sigaction previous[RGUARD__SIGNALS], deepest[RGUARD__SIGNALS];
+static struct sigaction previous[RGUARD__SIGNALS], original[RGUARD__SIGNALS];
 static bool buried[RGUARD__SIGNALS]; /* ours could not be removed: another lay above it */
 
 /* While a previous handler runs: our stack pointer, and the context that it was given. */
@@ -37,9 +37,9 @@ const struct sigaction *rguard__previous(int signo)
     return &previous[slot_of(signo)];
 }
 
-const struct sigaction *rguard__deepest(int signo)
+const struct sigaction *rguard__original(int signo)
 {
-    return &deepest[slot_of(signo)];
+    return &original[slot_of(signo)];
 }
 
 bool rguard__is_handler(const struct sigaction *act)
@@ -67,9 +67,9 @@ void rguard__chain(const struct rguard__signal *s)
     chained_at = 0;
 }
 
-void rguard__chain_deepest(const struct rguard__signal *s)
+void rguard__chain_original(const struct rguard__signal *s)
 {
-    hand_to(rguard__deepest(s->signo), s);
+    hand_to(rguard__original(s->signo), s);
 }
 
 /* After a handler has jumped away, the next signal may get the same context again. It is told by
@@ -83,8 +83,8 @@ bool rguard__called_back(const struct rguard__signal *s)
 bool rguard__inside_handler(uintptr_t sp)
 {
     const struct rguard__thread *t = rguard__self();
-    return t->handling != 0 || (chained_at != 0 && sp <= chained_at && sp >= (uintptr_t)t->alt_lo &&
-                                sp < (uintptr_t)t->alt_hi);
+    return t->in_handler != 0 || (chained_at != 0 && sp <= chained_at &&
+                                  sp >= (uintptr_t)t->alt_lo && sp < (uintptr_t)t->alt_hi);
 }
 
 /* ---- install, remove ------------------------------------------------------------------------- */
@@ -152,7 +152,7 @@ int rguard__handlers_install(rguard__handler *handler)
             return rv;
         }
         if (!buried[i]) {
-            deepest[i] = previous[i];
+            original[i] = previous[i];
         }
     }
     if (!is_ours(SIGSEGV)) {

@@ -19,9 +19,9 @@
 #include <unistd.h>
 
 /* Doubt about a handler adds up. */
-#define UNCLEAR 1u  /* it returned, and nothing is to be seen of what it did */
-#define NOTHING 8u  /* nor can the page be used */
-#define ENOUGH  16u /* at the same place, one after the other */
+#define DOUBT_UNCLEAR  1u  /* it returned, and nothing is to be seen of what it did */
+#define DOUBT_UNUSABLE 8u  /* nor can the page be used */
+#define DOUBT_LIMIT    16u /* at the same place, one after the other */
 
 #if defined(__x86_64__)
 #define REGISTERS(uc) ((uc)->uc_mcontext.gregs)
@@ -35,8 +35,8 @@ static RGUARD__PER_THREAD struct
 {
     struct rguard_violation *v;    /* what a handler is being asked for, or NULL */
     uintptr_t fp;                  /* the frame where that was */
-    struct rguard__asked *watched; /* or NULL */
-} asked;
+    struct rguard__attempt *timed; /* or NULL */
+} attempt;
 
 static RGUARD__PER_THREAD struct
 {
@@ -80,10 +80,10 @@ static void call_previous(const struct rguard__signal *s)
     if ((act->sa_flags & SA_NODEFER) == 0) {
         sigaddset(&mask, s->signo);
     }
-    sigaddset(&mask, RGUARD__ASKED_SIGNAL);
+    sigaddset(&mask, RGUARD__MARKER_SIGNAL);
     pthread_sigmask(SIG_BLOCK, &mask, NULL);
     rguard__chain(s);
-    rguard__rights_resume(s->context);
+    rguard__pkru_restore(s->context);
 }
 
 /* A repair shows in the registers, or in the page. */
@@ -107,53 +107,53 @@ static bool repairs(const struct rguard__signal *s, const struct rguard_violatio
     }
     doubt.pc = v->pc;
     doubt.address = v->address;
-    doubt.sum += is_usable ? UNCLEAR : NOTHING;
-    return doubt.sum < ENOUGH;
+    doubt.sum += is_usable ? DOUBT_UNCLEAR : DOUBT_UNUSABLE;
+    return doubt.sum < DOUBT_LIMIT;
 }
 
-bool rguard__ask(const struct rguard__signal *s, struct rguard_violation *v)
+bool rguard__repair_try(const struct rguard__signal *s, struct rguard_violation *v)
 {
     const ucontext_t *uc = s->context;
-    bool can_watch = sigismember(&uc->uc_sigmask, RGUARD__ASKED_SIGNAL) == 0;
-    asked.v = v;
-    asked.fp = s->fp;
-    asked.watched = can_watch ? rguard__watch_begin(v, s->fp) : NULL;
+    bool can_time = sigismember(&uc->uc_sigmask, RGUARD__MARKER_SIGNAL) == 0;
+    attempt.v = v;
+    attempt.fp = s->fp;
+    attempt.timed = can_time ? rguard__timeout_begin(v, s->fp) : NULL;
     bool repaired = repairs(s, v);
     if (repaired) {
-        rguard__ask_forget();
+        rguard__repair_forget();
     } else {
-        rguard__ask_failed(s->signo);
+        rguard__repair_failed(s->signo);
     }
-    rguard__thread.handling = 0;
+    rguard__thread.in_handler = 0;
     return repaired;
 }
 
-void rguard__ask_forget(void)
+void rguard__repair_forget(void)
 {
-    if (asked.v != NULL) {
-        (void)rguard__watch_end(asked.watched, rguard__thread.tid);
-        asked.v = NULL;
+    if (attempt.v != NULL) {
+        (void)rguard__timeout_end(attempt.timed, rguard__thread.tid);
+        attempt.v = NULL;
     }
 }
 
-void rguard__ask_failed(int signo)
+void rguard__repair_failed(int signo)
 {
-    struct rguard_violation *v = asked.v;
-    asked.v = NULL;
-    if (v != NULL && rguard__watch_end(asked.watched, rguard__thread.tid)) {
-        rguard__thread.handling = 1;
-        rguard__fatal(v, signo, asked.fp);
+    struct rguard_violation *v = attempt.v;
+    attempt.v = NULL;
+    if (v != NULL && rguard__timeout_end(attempt.timed, rguard__thread.tid)) {
+        rguard__thread.in_handler = 1;
+        rguard__fatal(v, signo, attempt.fp);
     }
 }
 
 static void at_exit(void)
 {
-    if (asked.v != NULL && rguard__inside_handler((uintptr_t)__builtin_frame_address(0))) {
-        rguard__ask_failed(asked.v->signo);
+    if (attempt.v != NULL && rguard__inside_handler((uintptr_t)__builtin_frame_address(0))) {
+        rguard__repair_failed(attempt.v->signo);
     }
 }
 
-void rguard__ask_watch_exit(void)
+void rguard__repair_hook_exit(void)
 {
     static bool registered;
     registered = registered || atexit(at_exit) == 0;

@@ -24,17 +24,17 @@
 #include <time.h>
 #include <unistd.h>
 
-#define PLACES   64u
-#define TICK_NS  2000000
-#define OWN_NS   5000000u   /* of processor time; an emulated machine repairs in 1 ms */
-#define DEEP_NS  20000000u  /* where a stack ended: a runtime walks all of it */
-#define LIMIT_NS 100000000u /* in all */
+#define MAX_ATTEMPTS    64u
+#define TICK_NS         2000000
+#define CPU_NS          5000000u   /* of processor time; an emulated machine repairs in 1 ms */
+#define OVERFLOW_CPU_NS 20000000u  /* where a stack ended: a runtime walks all of it */
+#define LIMIT_NS        100000000u /* in all */
 
-enum phase { FREE = 0, FILLING = 1, ASKED = 2, TAKEN = 3 };
+enum phase { FREE = 0, FILLING = 1, RUNNING = 2, TAKEN = 3 };
 #define PHASE(state) ((enum phase)((state)&3u))
-#define TURN         4u
+#define SEQ_STEP     4u
 
-struct rguard__asked
+struct rguard__attempt
 {
     /* Phase, and above it how often the place was used: what was judged is what is taken. */
     uint64_t state;
@@ -42,7 +42,7 @@ struct rguard__asked
     uint64_t since;
     uint32_t tid;
     clockid_t clock; /* processor time of that thread */
-    uint32_t own_ns; /* it may use */
+    uint32_t cpu_ns; /* it may use */
     /* The watcher's own. */
     uint64_t seen, used_ns; /* state when it first looked, and that time */
     /* Of who holds the place. */
@@ -53,11 +53,11 @@ struct rguard__asked
 #define PUT(field, value) __atomic_store_n(&(field), value, __ATOMIC_RELAXED)
 #define GET(field)        __atomic_load_n(&(field), __ATOMIC_RELAXED)
 
-static struct rguard__asked places[PLACES];
+static struct rguard__attempt attempts[MAX_ATTEMPTS];
 static uint32_t ticking;
 static bool stopping;
 static int timer = -1;
-static pthread_t watcher;
+static pthread_t timeout_thread;
 static uint32_t started_by; /* process: a forked child has no watcher */
 
 static void tick(void)
@@ -68,39 +68,39 @@ static void tick(void)
     }
 }
 
-static uint64_t state_of(const struct rguard__asked *p)
+static uint64_t state_of(const struct rguard__attempt *p)
 {
     return __atomic_load_n(&p->state, __ATOMIC_ACQUIRE);
 }
 
 /* From @state, if it is still that, to another phase. */
-static bool move(struct rguard__asked *p, uint64_t state, enum phase to)
+static bool move(struct rguard__attempt *p, uint64_t state, enum phase to)
 {
-    uint64_t next = (state & ~(uint64_t)3) + (to == FREE ? TURN : 0) + to;
+    uint64_t next = (state & ~(uint64_t)3) + (to == FREE ? SEQ_STEP : 0) + to;
     return __atomic_compare_exchange_n(&p->state, &state, next, false, __ATOMIC_ACQ_REL,
                                        __ATOMIC_RELAXED);
 }
 
 /* ---- in the handler -------------------------------------------------------------------------- */
 
-struct rguard__asked *rguard__watch_begin(const struct rguard_violation *v, uintptr_t fp)
+struct rguard__attempt *rguard__timeout_begin(const struct rguard_violation *v, uintptr_t fp)
 {
     if (started_by != rguard__generation) {
         return NULL;
     }
     clockid_t clock = CLOCK_MONOTONIC;
-    for (uint32_t i = 0; i < PLACES; i++) {
-        struct rguard__asked *p = &places[i];
+    for (uint32_t i = 0; i < MAX_ATTEMPTS; i++) {
+        struct rguard__attempt *p = &attempts[i];
         uint64_t state = state_of(p);
         if (PHASE(state) == FREE && move(p, state, FILLING)) {
             p->fp = fp;
             pthread_getcpuclockid(pthread_self(), &clock);
             PUT(p->clock, clock);
-            PUT(p->own_ns, v->kind == RGUARD_V_STACK_OVERFLOW ? DEEP_NS : OWN_NS);
+            PUT(p->cpu_ns, v->kind == RGUARD_V_STACK_OVERFLOW ? OVERFLOW_CPU_NS : CPU_NS);
             PUT(p->tid, v->tid);
             PUT(p->since, v->monotonic_ns);
             memcpy(&p->v, v, sizeof p->v);
-            (void)move(p, state_of(p), ASKED);
+            (void)move(p, state_of(p), RUNNING);
             tick();
             return p;
         }
@@ -108,22 +108,22 @@ struct rguard__asked *rguard__watch_begin(const struct rguard_violation *v, uint
     return NULL;
 }
 
-bool rguard__watch_end(struct rguard__asked *p, uint32_t tid)
+bool rguard__timeout_end(struct rguard__attempt *p, uint32_t tid)
 {
     uint64_t state = p == NULL ? 0 : state_of(p);
-    return p == NULL || (GET(p->tid) == tid && PHASE(state) == ASKED && move(p, state, FREE));
+    return p == NULL || (GET(p->tid) == tid && PHASE(state) == RUNNING && move(p, state, FREE));
 }
 
 /* ---- the watcher ----------------------------------------------------------------------------- */
 
-static bool is_late(struct rguard__asked *p, uint64_t state)
+static bool is_late(struct rguard__attempt *p, uint64_t state)
 {
     uint64_t used = rguard__clock_ns(GET(p->clock));
     if (p->seen != state) {
         p->seen = state;
         p->used_ns = used;
     }
-    return used > p->used_ns + GET(p->own_ns) ||
+    return used > p->used_ns + GET(p->cpu_ns) ||
            rguard__clock_ns(CLOCK_MONOTONIC) > GET(p->since) + LIMIT_NS;
 }
 
@@ -139,22 +139,23 @@ static bool in_handler(uint32_t tid)
     text[n > 0 ? n : 0] = '\0';
     const char *blocked = strstr(text, "SigBlk:");
     return blocked != NULL &&
-           (strtoull(blocked + strlen("SigBlk:"), NULL, 16) >> (RGUARD__ASKED_SIGNAL - 1) & 1) != 0;
+           (strtoull(blocked + strlen("SigBlk:"), NULL, 16) >> (RGUARD__MARKER_SIGNAL - 1) & 1) !=
+               0;
 }
 
 /* Looks at one place; true: it has to be looked at again. */
-static bool look_at(struct rguard__asked *p)
+static bool check_attempt(struct rguard__attempt *p)
 {
     uint64_t state = state_of(p);
-    if (PHASE(state) != ASKED) {
+    if (PHASE(state) != RUNNING) {
         return false;
     }
     if (!is_late(p, state)) {
         return true;
     }
-    bool there = in_handler(GET(p->tid));
+    bool still_inside = in_handler(GET(p->tid));
     if (move(p, state, TAKEN)) {
-        if (there) {
+        if (still_inside) {
             rguard__fatal(&p->v, p->v.signo, p->fp);
         }
         (void)move(p, state_of(p), FREE);
@@ -162,14 +163,14 @@ static bool look_at(struct rguard__asked *p)
     return false;
 }
 
-static void *watch(void *unused)
+static void *run_timeouts(void *unused)
 {
     uint64_t n;
     while (read(timer, &n, sizeof n) == sizeof n && !__atomic_load_n(&stopping, __ATOMIC_ACQUIRE)) {
         bool more = false;
         __atomic_store_n(&ticking, 0, __ATOMIC_RELEASE);
-        for (uint32_t i = 0; i < PLACES; i++) {
-            more |= look_at(&places[i]);
+        for (uint32_t i = 0; i < MAX_ATTEMPTS; i++) {
+            more |= check_attempt(&attempts[i]);
         }
         if (more) {
             tick();
@@ -179,7 +180,7 @@ static void *watch(void *unused)
 }
 
 /* Without it nothing is lost but time, and what ends by _exit(). */
-void rguard__watch_start(void)
+void rguard__timeout_thread_start(void)
 {
     sigset_t all, before;
     if (started_by == rguard__generation) {
@@ -189,12 +190,12 @@ void rguard__watch_start(void)
     if (timer < 0) {
         return;
     }
-    memset(places, 0, sizeof places);
+    memset(attempts, 0, sizeof attempts);
     ticking = 0;
     stopping = false;
     sigfillset(&all);
     pthread_sigmask(SIG_SETMASK, &all, &before);
-    if (pthread_create(&watcher, NULL, watch, NULL) == 0) {
+    if (pthread_create(&timeout_thread, NULL, run_timeouts, NULL) == 0) {
         started_by = rguard__generation;
     } else {
         close(timer);
@@ -202,7 +203,7 @@ void rguard__watch_start(void)
     pthread_sigmask(SIG_SETMASK, &before, NULL);
 }
 
-void rguard__watch_stop(void)
+void rguard__timeout_thread_stop(void)
 {
     if (started_by != rguard__generation) {
         return;
@@ -211,6 +212,6 @@ void rguard__watch_stop(void)
     __atomic_store_n(&stopping, true, __ATOMIC_RELEASE);
     ticking = 0;
     tick();
-    pthread_join(watcher, NULL);
+    pthread_join(timeout_thread, NULL);
     close(timer);
 }

@@ -41,8 +41,8 @@ static int install(void)
     rguard__trap_handler = rguard__trap;
     set_strict(getauxval(AT_SECURE) == 0 && rguard__env_lists("RGUARD_STRICT", "1"));
     if (rguard__can_repair(rguard__previous(SIGSEGV))) {
-        rguard__watch_start();
-        rguard__ask_watch_exit();
+        rguard__timeout_thread_start();
+        rguard__repair_hook_exit();
     }
     return 0;
 }
@@ -82,7 +82,7 @@ void rguard_guard_fini(void)
         return;
     }
     if (rguard__trap_installed) {
-        rguard__watch_stop();
+        rguard__timeout_thread_stop();
         rguard__handlers_remove();
         rguard__trap_installed = false;
         set_strict(false);

@@ -115,9 +115,9 @@ static const char *selftest_run(struct selftest *t)
     t->object[0] = 1;
     struct rguard_violation v;
     memset(&v, 0, sizeof v);
-    rguard__thread.private_ = 1;
+    rguard__thread.in_selftest = 1;
     int rv = rguard_window_run(t->window, 0, 0, selftest_body, t, &v);
-    rguard__thread.private_ = 0;
+    rguard__thread.in_selftest = 0;
     return selftest_verdict(t, rv, &v);
 }
 

@@ -46,16 +46,16 @@ static bool granted_read(const struct rguard__signal *s)
     }
     const rguard_arena *a = rguard__arena_at((uintptr_t)s->info->si_addr, RGUARD__PUBLIC);
     return a != NULL && a->seal == RGUARD_SEAL_PKEY && (int)s->info->si_pkey == a->pkey &&
-           rguard__rights_to_read(s->context, a->pkey);
+           rguard__pkru_grant_read(s->context, a->pkey);
 }
 
-static void hand_down(const struct rguard__signal *s)
+static void chain_to_original(const struct rguard__signal *s)
 {
-    if (!rguard__can_repair(rguard__deepest(s->signo))) {
-        rguard__ask_failed(s->signo);
+    if (!rguard__can_repair(rguard__original(s->signo))) {
+        rguard__repair_failed(s->signo);
     }
-    rguard__thread.handling = 0;
-    rguard__chain_deepest(s);
+    rguard__thread.in_handler = 0;
+    rguard__chain_original(s);
 }
 
 /* Somebody sent it, and the program has said that it does not care. */
@@ -108,16 +108,16 @@ __attribute__((noreturn)) static void land(const struct rguard__signal *s,
     v->n_frames = rguard__backtrace(v->frames, RGUARD_VIOLATION_FRAMES, s->pc, s->fp, s->sp);
     errno = saved_errno;
     rguard_window *w = rguard__thread.window;
-    w->hit = *v;
+    w->violation = *v;
     w->mode = RGUARD__BRACKET;
-    rguard__thread.handling = 0;
+    rguard__thread.in_handler = 0;
     if (RGUARD__TSAN) { /* its own handler blocks everything before it calls ours */
         pthread_sigmask(SIG_SETMASK, &((const ucontext_t *)s->context)->uc_sigmask, NULL);
     }
     _longjmp(w->env, 1);
 }
 
-static bool may_ask(const struct rguard__signal *s, const struct rguard_violation *v)
+static bool may_try_repair(const struct rguard__signal *s, const struct rguard_violation *v)
 {
     if (s->sent || rguard__running_window() != NULL) {
         return false;
@@ -128,21 +128,21 @@ static bool may_ask(const struct rguard__signal *s, const struct rguard_violatio
 static void on_violation(const struct rguard__signal *s, int saved_errno)
 {
     struct rguard_violation v;
-    rguard__thread.handling = 1;
+    rguard__thread.in_handler = 1;
     describe(s, &v);
     if (may_land(s)) {
         land(s, &v, saved_errno);
     }
-    if (may_ask(s, &v)) {
-        rguard__thread.handling = 0;
-        if (!rguard__ask(s, &v)) {
+    if (may_try_repair(s, &v)) {
+        rguard__thread.in_handler = 0;
+        if (!rguard__repair_try(s, &v)) {
             rguard__default_action(s->signo, s->sent);
         }
         errno = saved_errno;
         return;
     }
     rguard__fatal(&v, s->signo, s->fp);
-    rguard__thread.handling = 0;
+    rguard__thread.in_handler = 0;
     errno = saved_errno;
     if (!is_ignored(s)) {
         rguard__chain(s);
@@ -153,16 +153,16 @@ static void on_violation(const struct rguard__signal *s, int saved_errno)
 
 static RGUARD__PER_THREAD uintptr_t stepping; /* over the store at this pc */
 
-/* @w->hit was found when the store at @pc was interrupted, and may be about an earlier one. */
+/* @w->violation was found when the store at @pc was interrupted, and may be about an earlier one. */
 __attribute__((noreturn)) static void land_undeclared(const rguard_window *w,
                                                       struct rguard__signal s, uintptr_t pc,
                                                       int saved_errno)
 {
-    struct rguard_violation v = w->hit;
+    struct rguard_violation v = w->violation;
     v.signo = v.pc == pc ? SIGSEGV : 0;
     s.fp = v.pc == pc ? s.fp : 0;
     s.pc = v.pc;
-    rguard__thread.handling = 1;
+    rguard__thread.in_handler = 1;
     land(&s, &v, saved_errno);
 }
 
@@ -180,12 +180,12 @@ static bool granted_store(const struct rguard__signal *s, int saved_errno)
         return false;
     }
     const struct rguard__store store = {(uintptr_t)s->info->si_addr, s->pc, rguard__leaf_caller(s)};
-    enum rguard__store_is is = rguard__examine_store(w, store);
+    enum rguard__store_verdict is = rguard__examine_store(w, store);
     if (is == RGUARD__STORE_UNDECLARED) {
         land_undeclared(w, *s, s->pc, saved_errno);
     }
     stepping = s->pc;
-    rguard__single_step(s, rguard__strict && is == RGUARD__STORE_BEGINS_WELL);
+    rguard__single_step(s, rguard__strict && is == RGUARD__STORE_NEEDS_REVIEW);
     return is != RGUARD__STORE_FAULT;
 }
 
@@ -200,7 +200,7 @@ void rguard__trap_step(int signo, siginfo_t *info, void *context)
     if (s.pc == stepping) {
         return; /* one round of a string instruction */
     }
-    rguard__rights_resume(context);
+    rguard__pkru_restore(context);
     rguard__single_step(&s, false);
     if (!rguard__examine_review(w)) {
         land_undeclared(w, s, stepping, errno);
@@ -216,20 +216,20 @@ void rguard__trap(int signo, siginfo_t *info, void *context)
     if (granted_read(&s)) {
         return;
     }
-    rguard__rights_resume(context);
+    rguard__pkru_restore(context);
     if (granted_store(&s, saved_errno)) {
         return;
     }
     if (rguard__called_back(&s)) {
-        hand_down(&s);
+        chain_to_original(&s);
         return;
     }
     if (rguard__inside_handler(s.sp)) {
-        rguard__ask_failed(signo);
+        rguard__repair_failed(signo);
         rguard__default_action(signo, s.sent);
         return;
     }
-    rguard__ask_forget(); /* a handler that was asked and is not running has jumped away */
+    rguard__repair_forget(); /* a handler that was asked and is not running has jumped away */
     if (is_ignored(&s) && !is_abort(&s)) {
         return;
     }

@@ -23,7 +23,7 @@
 static int init_error;
 
 /* Takes the arenas from windows that were open, whichever thread's. */
-static void in_the_child(void)
+static void after_fork(void)
 {
     for (uint32_t id = 1; id <= RGUARD__ARENAS; id++) {
         rguard_arena *a = rguard__arena_by_id(id);
@@ -41,7 +41,7 @@ static void init(void)
     rguard__slot_guards_init();
     init_error = rguard__table_init();
     if (init_error == 0) {
-        pthread_atfork(NULL, NULL, in_the_child);
+        pthread_atfork(NULL, NULL, after_fork);
     }
 }
 
@@ -59,7 +59,7 @@ int rguard__memory_init(void)
 /* ---- create, destroy ------------------------------------------------------------------------- */
 
 /* Fills @o from what the caller knows of the struct, missing fields being 0, and judges it. */
-static int take_options(const struct rguard_arena_options *given, struct rguard_arena_options *o)
+static int read_options(const struct rguard_arena_options *given, struct rguard_arena_options *o)
 {
     memset(o, 0, sizeof *o);
     if (given == NULL || given->size < offsetof(struct rguard_arena_options, sample_every)) {
@@ -73,7 +73,7 @@ static int take_options(const struct rguard_arena_options *given, struct rguard_
         (o->name != NULL && strlen(o->name) >= sizeof((rguard_arena *)0)->name)) {
         return -EINVAL;
     }
-    o->bytes = rguard__whole_pages(o->bytes);
+    o->bytes = rguard__page_align(o->bytes);
     o->sample_every = o->sample_every != 0 ? o->sample_every : DEFAULT_SAMPLE_EVERY;
     if (o->quarantine_bytes == 0) {
         o->quarantine_bytes = o->bytes / QUARANTINE_SHARE;
@@ -165,16 +165,16 @@ static int map_body(rguard_arena *a, size_t body_bytes)
 }
 
 /* For arenas whose slots can be read and written just so: window/alloc.c asks for nothing else. */
-static void open_quick_way(rguard_arena *a)
+static void enable_fast_path(rguard_arena *a)
 {
     if (a->alias != 0 || a->off != 0 || rguard__valgrind || RGUARD__ASAN ||
         (a->seal != RGUARD_SEAL_CANARY && a->seal != RGUARD_SEAL_AUDIT)) {
         return;
     }
-    a->quick_guarded = a->slots == RGUARD_SLOTS_GUARDED;
+    a->fast_guarded = a->slots == RGUARD_SLOTS_GUARDED;
     if (a->slots == RGUARD_SLOTS_PACKED) {
-        a->quick_bytes = rguard__body_bytes(a);
-        a->quick_len = RGUARD__SLOT_MAX;
+        a->fast_bytes = rguard__body_bytes(a);
+        a->fast_len = RGUARD__SLOT_MAX;
     }
 }
 
@@ -185,7 +185,7 @@ int rguard_arena_create(const struct rguard_arena_options *options, rguard_arena
         return rv;
     }
     struct rguard_arena_options o;
-    rv = out == NULL ? -EINVAL : take_options(options, &o);
+    rv = out == NULL ? -EINVAL : read_options(options, &o);
     if (rv != 0) {
         return rv;
     }
@@ -216,7 +216,7 @@ int rguard_arena_create(const struct rguard_arena_options *options, rguard_arena
     if (rv != 0) {
         goto free_seal;
     }
-    open_quick_way(a);
+    enable_fast_path(a);
     *out = a;
     return 0;
 
@@ -262,7 +262,7 @@ static void forget_slots(rguard_arena *a)
     a->audit.kept = (struct rguard__undeclared){0};
     a->guarded_pages = 0;
     a->held = (struct rguard__held){0};
-    a->swept_slots = a->allocs - a->frees;
+    a->reset_slots = a->allocs - a->frees;
     a->live_bytes = 0;
 }
 
@@ -299,7 +299,7 @@ int rguard_arena_stats(const rguard_arena *a, struct rguard_arena_stats *stats)
         return -EINVAL;
     }
     struct rguard_arena_stats s = {.size = stats->size,
-                                   .live_slots = a->allocs - a->frees - a->swept_slots,
+                                   .live_slots = a->allocs - a->frees - a->reset_slots,
                                    .live_bytes = a->live_bytes,
                                    .body_bytes = rguard__body_bytes(a),
                                    .used_bytes = (uint64_t)a->used_pages << rguard__page_shift,

@@ -78,7 +78,7 @@ struct rguard__audit
     uint32_t generation;            /* of the process in which they are */
     uint64_t from;                  /* a stamp from here on declares */
     bool pending;                   /* a window was open since the last scan */
-    struct rguard__undeclared kept; /* for the next audit; see rguard__audit_forgive() */
+    struct rguard__undeclared kept; /* for the next audit; see rguard__audit_boundary() */
     uint64_t scans, undeclared_pages;
 };
 
@@ -107,9 +107,9 @@ struct rguard_arena
     uint8_t *body, *body_end;
     uint64_t key;          /* the secret, at hand */
     uint32_t tracked;      /* readers of the stamps */
-    size_t quick_bytes;    /* packed slots the quick way: in so much of the body; 0: never */
-    size_t quick_len;      /* and up to this length */
-    bool quick_guarded;    /* guarded slots the quick way */
+    size_t fast_bytes;     /* packed slots the quick way: in so much of the body; 0: never */
+    size_t fast_len;       /* and up to this length */
+    bool fast_guarded;     /* guarded slots the quick way */
     rguard_window *window; /* the open window that holds this arena, or NULL */
 
     /* One for the look at the magic words. */
@@ -131,7 +131,7 @@ struct rguard_arena
     /* allocs and frees apart from live_bytes: a compiler that adds to two neighbours at once makes
      * the next one wait until both are written */
     uint64_t allocs, frees, refused_frees, live_bytes, peak_bytes, samples;
-    uint64_t swept_slots; /* were alive when the arena was reset */
+    uint64_t reset_slots; /* were alive when the arena was reset */
     uint64_t epoch;       /* counts windows; never 0 */
 
     /* seal.c */

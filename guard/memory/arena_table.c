@@ -8,9 +8,9 @@
 
 #include <errno.h>
 
-struct place
+struct entry
 {
-    uint64_t turn;       /* grows when an arena comes and when it goes: odd while there is one */
+    uint64_t seq;        /* grows when an arena comes and when it goes: odd while there is one */
     rguard_arena *arena; /* NULL: the place is free */
     uintptr_t from[2];   /* of each view, guards included */
     size_t bytes[2];
@@ -20,7 +20,7 @@ struct table
 {
     uint32_t used; /* places that ever were: nobody looks further */
     uint32_t hint; /* where the search for a free one begins */
-    struct place places[RGUARD__ARENAS];
+    struct entry entries[RGUARD__ARENAS];
 };
 
 static struct table *table;
@@ -30,15 +30,15 @@ rguard_arena *rguard__arena_at(uintptr_t address, enum rguard__view view)
     const struct table *t = table;
     uint32_t used = t != NULL ? __atomic_load_n(&t->used, __ATOMIC_ACQUIRE) : 0;
     for (uint32_t i = 0; i < used; i++) {
-        const struct place *p = &t->places[i];
-        uint64_t turn = __atomic_load_n(&p->turn, __ATOMIC_ACQUIRE);
+        const struct entry *p = &t->entries[i];
+        uint64_t seq = __atomic_load_n(&p->seq, __ATOMIC_ACQUIRE);
         uintptr_t from = __atomic_load_n(&p->from[view], __ATOMIC_ACQUIRE);
         size_t bytes = __atomic_load_n(&p->bytes[view], __ATOMIC_ACQUIRE);
-        if (turn % 2 == 0 || address - from >= bytes) {
+        if (seq % 2 == 0 || address - from >= bytes) {
             continue;
         }
         rguard_arena *a = __atomic_load_n(&p->arena, __ATOMIC_ACQUIRE);
-        if (__atomic_load_n(&p->turn, __ATOMIC_RELAXED) == turn) { /* all of it was one arena's */
+        if (__atomic_load_n(&p->seq, __ATOMIC_RELAXED) == seq) { /* all of it was one arena's */
             return a;
         }
     }
@@ -47,8 +47,8 @@ rguard_arena *rguard__arena_at(uintptr_t address, enum rguard__view view)
 
 rguard_arena *rguard__arena_by_id(uint32_t id)
 {
-    const struct place *p = &table->places[id - 1];
-    return id <= table->used && p->turn % 2 != 0 ? p->arena : NULL;
+    const struct entry *p = &table->entries[id - 1];
+    return id <= table->used && p->seq % 2 != 0 ? p->arena : NULL;
 }
 
 int rguard__table_init(void)
@@ -57,7 +57,7 @@ int rguard__table_init(void)
     return table != NULL ? 0 : -ENOMEM;
 }
 
-static void set_range(struct place *p, enum rguard__view view, const uint8_t *from, size_t bytes)
+static void set_range(struct entry *p, enum rguard__view view, const uint8_t *from, size_t bytes)
 {
     __atomic_store_n(&p->from[view], (uintptr_t)from, __ATOMIC_RELEASE);
     __atomic_store_n(&p->bytes[view], bytes, __ATOMIC_RELEASE);
@@ -69,7 +69,7 @@ int rguard__table_add(rguard_arena *a)
     const uint32_t hint = __atomic_load_n(&t->hint, __ATOMIC_ACQUIRE);
     for (uint32_t k = 0; k < RGUARD__ARENAS; k++) {
         const uint32_t i = (hint + k) % RGUARD__ARENAS;
-        struct place *p = &t->places[i];
+        struct entry *p = &t->entries[i];
         uint32_t below = i; /* places are taken from below */
         rguard_arena *nobody = NULL;
         (void)__atomic_compare_exchange_n(&t->used, &below, i + 1, false, __ATOMIC_ACQ_REL,
@@ -85,7 +85,7 @@ int rguard__table_add(rguard_arena *a)
             set_range(p, RGUARD__HIDDEN, a->hidden - rguard__page,
                       a->hidden_bytes + 2 * rguard__page);
         }
-        __atomic_add_fetch(&p->turn, 1, __ATOMIC_RELEASE);
+        __atomic_add_fetch(&p->seq, 1, __ATOMIC_RELEASE);
         return 0;
     }
     return RGUARD_EBUSY;
@@ -93,8 +93,8 @@ int rguard__table_add(rguard_arena *a)
 
 void rguard__table_remove(const rguard_arena *a)
 {
-    struct place *p = &table->places[a->id - 1];
-    __atomic_add_fetch(&p->turn, 1, __ATOMIC_RELEASE);
+    struct entry *p = &table->entries[a->id - 1];
+    __atomic_add_fetch(&p->seq, 1, __ATOMIC_RELEASE);
     set_range(p, RGUARD__HIDDEN, NULL, 0);
     __atomic_store_n(&p->arena, NULL, __ATOMIC_RELEASE);
     __atomic_store_n(&table->hint, 0, __ATOMIC_RELEASE);
@@ -102,5 +102,5 @@ void rguard__table_remove(const rguard_arena *a)
 
 void rguard__table_remove_hidden(const rguard_arena *a)
 {
-    set_range(&table->places[a->id - 1], RGUARD__HIDDEN, NULL, 0);
+    set_range(&table->entries[a->id - 1], RGUARD__HIDDEN, NULL, 0);
 }

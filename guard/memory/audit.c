@@ -74,7 +74,7 @@ static int protect(const rguard_arena *a, size_t first, size_t end)
 }
 
 /* No error where it is registered already. */
-static int enlist(const uint8_t *p, size_t len)
+static int register_range(const uint8_t *p, size_t len)
 {
     struct rguard__uffd_register r = {
         .start = (uintptr_t)p, .len = len, .mode = RGUARD__UFFD_MODE_WP};
@@ -89,7 +89,7 @@ int rguard__audit_attach(rguard_arena *a)
     if (rv != 0) {
         return rv;
     }
-    rv = enlist(a->body, rguard__body_bytes(a));
+    rv = register_range(a->body, rguard__body_bytes(a));
     if (rv != 0) {
         return rv;
     }
@@ -114,7 +114,7 @@ int rguard__audit_open(rguard_arena *a)
 int rguard__audit_begin(rguard_arena *a)
 {
     bool set_up = a->unsealed > 1; /* the program has a bracket open, and may have written */
-    int rv = set_up ? rguard__audit_forgive(a) : rguard__audit_open(a);
+    int rv = set_up ? rguard__audit_boundary(a) : rguard__audit_open(a);
     for (uint32_t page = 0; page < a->audit.armed_pages && rv == 0;) {
         uint32_t first = page = rguard__next_stamped(a, page, a->audit.armed_pages, a->audit.from);
         while (page < a->audit.armed_pages && a->stamps[page] >= a->audit.from) {
@@ -134,7 +134,8 @@ void rguard__audit_cleared(rguard_arena *a, const uint8_t *p, size_t len)
     }
     size_t first = (size_t)(p - a->body) >> rguard__page_shift;
     size_t end = first + (len >> rguard__page_shift);
-    (void)enlist(p, len); /* it may have been mapped anew. What fails here fails the next scan */
+    (void)register_range(
+        p, len); /* it may have been mapped anew. What fails here fails the next scan */
     if (first < a->audit.armed_pages) {
         (void)protect(a, first, end < a->audit.armed_pages ? end : a->audit.armed_pages);
     }
@@ -144,7 +145,7 @@ void rguard__audit_cleared(rguard_arena *a, const uint8_t *p, size_t len)
 static void judge_page(rguard_arena *a, uintptr_t address, struct rguard__undeclared *found)
 {
     size_t page = rguard__page_of(a, address);
-    if (a->stamps[page] < a->audit.from && !rguard__page_void(a, page)) {
+    if (a->stamps[page] < a->audit.from && !rguard__page_empty(a, page)) {
         if (found->pages++ == 0) {
             found->first = address;
         }
@@ -193,7 +194,7 @@ int rguard__audit_scan(rguard_arena *a, struct rguard__undeclared *found)
     return scan_arena(a, found);
 }
 
-int rguard__audit_forgive(rguard_arena *a)
+int rguard__audit_boundary(rguard_arena *a)
 {
     bool by_windows = a->audit.pending;
     struct rguard__undeclared found = a->audit.kept;

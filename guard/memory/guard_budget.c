@@ -24,10 +24,10 @@
 #define USUAL_MAPPINGS 65530u /* where /proc does not tell */
 #define MOVE_EVERY     16u
 #define LARGE          16u  /* pages */
-#define BEHIND         128u /* bytes of pattern where there is no guard */
+#define PATTERN_BYTES  128u /* bytes of pattern where there is no guard */
 #define TRIES          4u
 
-static int64_t left; /* guards; a few below 0 where threads took the last ones at once */
+static int64_t budget; /* guards; a few below 0 where threads took the last ones at once */
 
 void rguard__slot_guards_init(void)
 {
@@ -39,12 +39,13 @@ void rguard__slot_guards_init(void)
         close(fd);
     }
     long long mappings = strtoll(text, NULL, 10);
-    left = (mappings > 0 ? mappings : USUAL_MAPPINGS) / 2 * 3 / 4; /* a quarter is the program's */
+    budget =
+        (mappings > 0 ? mappings : USUAL_MAPPINGS) / 2 * 3 / 4; /* a quarter is the program's */
 }
 
 static bool below_share(const rguard_arena *a)
 {
-    return (int64_t)a->hard_guards < __atomic_load_n(&left, __ATOMIC_RELAXED);
+    return (int64_t)a->hard_guards < __atomic_load_n(&budget, __ATOMIC_RELAXED);
 }
 
 bool rguard__slot_guards_scarce(const rguard_arena *a)
@@ -58,9 +59,9 @@ bool rguard__slot_guard_due(const rguard_arena *a, size_t len)
            rguard__one_in(a, MOVE_EVERY);
 }
 
-static void fill_behind(const rguard_arena *a, uint32_t guard)
+static void fill_pattern(const rguard_arena *a, uint32_t guard)
 {
-    rguard__raw_fill(rguard__page_at(a, guard), rguard__pattern(), BEHIND);
+    rguard__raw_fill(rguard__page_at(a, guard), rguard__pattern(), PATTERN_BYTES);
 }
 
 static void enqueue(rguard_arena *a, uint32_t guard)
@@ -86,7 +87,7 @@ static void count(rguard_arena *a, int change)
 {
     a->guards += (uint32_t)change;
     a->hard_guards += (uint32_t)change;
-    __atomic_sub_fetch(&left, change, __ATOMIC_RELAXED);
+    __atomic_sub_fetch(&budget, change, __ATOMIC_RELAXED);
 }
 
 /* Takes the oldest guard from its slot, unless that is hidden: then its turn comes again later. */
@@ -100,7 +101,7 @@ static void take_oldest(rguard_arena *a)
             continue;
         }
         a->pages[guard].state = RGUARD__NO_GUARD;
-        fill_behind(a, guard);
+        fill_pattern(a, guard);
         count(a, -1);
         return;
     }
@@ -139,7 +140,7 @@ bool rguard__slot_guard_give(rguard_arena *a, uint32_t first)
         record->state = RGUARD__HARD_GUARD;
         (void)madvise(p, rguard__page, MADV_DONTNEED); /* a pattern was there, or nothing */
     } else {
-        fill_behind(a, guard);
+        fill_pattern(a, guard);
     }
     return record->state != RGUARD__NO_GUARD;
 }
@@ -175,15 +176,15 @@ void rguard__slot_guards_forked(rguard_arena *a)
     a->hard_guards = 0;
 }
 
-bool rguard__slot_end_whole(const rguard_arena *a, uint32_t page)
+bool rguard__slot_end_intact(const rguard_arena *a, uint32_t page)
 {
     return a->pages[page].state != RGUARD__NO_GUARD ||
-           rguard__raw_is(rguard__page_at(a, page), rguard__pattern(), BEHIND);
+           rguard__raw_is(rguard__page_at(a, page), rguard__pattern(), PATTERN_BYTES);
 }
 
 void rguard__slot_end_renew(const rguard_arena *a, uint32_t page)
 {
     if (a->pages[page].state == RGUARD__NO_GUARD) {
-        fill_behind(a, page);
+        fill_pattern(a, page);
     }
 }

@@ -37,15 +37,15 @@ struct rguard_image
     uint32_t n_list;
     uint32_t cursor; /* where the next step begins: busy pages keep no other from its check */
     uint8_t *shadow;
-    size_t book_bytes, shadow_bytes;
+    size_t meta_bytes, shadow_bytes;
 };
 
 /* ---- create, destroy ------------------------------------------------------------------------- */
 
 /* The book holds the struct itself: all of it is read-only between calls. */
-static int protect_book(rguard_image *i, int prot)
+static int protect_meta(rguard_image *i, int prot)
 {
-    return mprotect(i, rguard__whole_pages(i->book_bytes), prot) == 0 ? 0 : -errno;
+    return mprotect(i, rguard__page_align(i->meta_bytes), prot) == 0 ? 0 : -errno;
 }
 
 int rguard_image_create(rguard_arena *a, rguard_image **out)
@@ -53,18 +53,18 @@ int rguard_image_create(rguard_arena *a, rguard_image **out)
     if (a == NULL || out == NULL) {
         return -EINVAL;
     }
-    size_t book =
+    size_t meta_bytes =
         sizeof(rguard_image) +
         a->n_pages * (sizeof(uint64_t) + sizeof(struct rguard__page) + 2 * sizeof(uint32_t));
-    rguard_image *i = rguard__control_map(book);
+    rguard_image *i = rguard__control_map(meta_bytes);
     if (i == NULL) {
         return -ENOMEM;
     }
-    i->book_bytes = book;
+    i->meta_bytes = meta_bytes;
     i->shadow_bytes = rguard__body_bytes(a);
     i->shadow = rguard__control_map(i->shadow_bytes);
     if (i->shadow == NULL) {
-        rguard__control_unmap(i, book);
+        rguard__control_unmap(i, meta_bytes);
         return -ENOMEM;
     }
     i->arena = a;
@@ -77,7 +77,7 @@ int rguard_image_create(rguard_arena *a, rguard_image **out)
         (void)madvise(i->shadow, i->shadow_bytes, MADV_HUGEPAGE); /* fewer entries to protect */
     }
     (void)mprotect(i->shadow, i->shadow_bytes, PROT_READ);
-    (void)protect_book(i, PROT_READ);
+    (void)protect_meta(i, PROT_READ);
     *out = i;
     return 0;
 }
@@ -87,7 +87,7 @@ void rguard_image_destroy(rguard_image *i)
     if (i != NULL) {
         rguard__tracking(i->arena, -1);
         rguard__control_unmap(i->shadow, i->shadow_bytes);
-        rguard__control_unmap(i, i->book_bytes);
+        rguard__control_unmap(i, i->meta_bytes);
     }
 }
 
@@ -110,7 +110,7 @@ static bool differs(const rguard_image *i, uint32_t page)
         return true;
     }
     if (!had) {
-        return ends_slot(i->records, page) && !rguard__slot_end_whole(a, page);
+        return ends_slot(i->records, page) && !rguard__slot_end_intact(a, page);
     }
     return rguard__page_crc(rguard__page_at(a, page)) != i->digests[page];
 }
@@ -118,7 +118,7 @@ static bool differs(const rguard_image *i, uint32_t page)
 static void copy_state(rguard_arena *to, const rguard_arena *from)
 {
     to->used_pages = from->used_pages;
-    to->swept_slots = from->swept_slots;
+    to->reset_slots = from->reset_slots;
     to->live_bytes = from->live_bytes;
     to->allocs = from->allocs;
     to->frees = from->frees;
@@ -144,7 +144,7 @@ static int begin(const rguard_image *i, int scope, struct rguard__undeclared *fo
     if (a->seal != RGUARD_SEAL_AUDIT) {
         return 0;
     }
-    int rv = a->unsealed > 0 ? rguard__audit_forgive(a) : 0;
+    int rv = a->unsealed > 0 ? rguard__audit_boundary(a) : 0;
     return rv != 0 ? rv : rguard__audit_scan(a, found);
 }
 
@@ -265,7 +265,7 @@ static int take(rguard_image *i, int scope, size_t max_pages, uint64_t term, uin
     if (rv != 0) {
         return rv;
     }
-    rv = protect_book(i, PROT_READ | PROT_WRITE);
+    rv = protect_meta(i, PROT_READ | PROT_WRITE);
     if (rv != 0) {
         return rv;
     }
@@ -275,7 +275,7 @@ static int take(rguard_image *i, int scope, size_t max_pages, uint64_t term, uin
     i->index = index;
     __atomic_store_n(&i->valid, rv == 0, __ATOMIC_RELEASE); /* last */
     rguard__leave();
-    (void)protect_book(i, PROT_READ);
+    (void)protect_meta(i, PROT_READ);
     return rv;
 }
 
@@ -466,14 +466,14 @@ int rguard_image_restore(rguard_image *i, int scope)
     if (rv != 0) {
         return rv;
     }
-    rv = protect_book(i, PROT_READ | PROT_WRITE);
+    rv = protect_meta(i, PROT_READ | PROT_WRITE);
     if (rv != 0) {
         return rv;
     }
     rguard__enter();
     rv = restore(i, scope);
     rguard__leave();
-    (void)protect_book(i, PROT_READ);
+    (void)protect_meta(i, PROT_READ);
     return rv;
 }
 

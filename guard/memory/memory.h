@@ -123,7 +123,7 @@ int rguard__audit_scan(rguard_arena *a, struct rguard__undeclared *found);
 
 /* A bracket of the program begins or ends: what it wrote itself was meant, what windows wrote is
  * kept for the next audit. */
-int rguard__audit_forgive(rguard_arena *a);
+int rguard__audit_boundary(rguard_arena *a);
 
 /* Pages were given fresh contents by the kernel. */
 void rguard__audit_cleared(rguard_arena *a, const uint8_t *p, size_t len);

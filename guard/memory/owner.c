@@ -92,7 +92,7 @@ void rguard__violation_undeclared(struct rguard_violation *v, const rguard_arena
 
 static uint32_t state_of(const struct rguard__slot *s)
 {
-    switch (s->sane ? s->state : 0) {
+    switch (s->header_ok ? s->state : 0) {
         case RGUARD__LIVE:
             return RGUARD_OWNER_LIVE;
         case RGUARD__FREE:
@@ -121,7 +121,7 @@ static void describe(rguard_arena *a, uintptr_t p, struct rguard_owner *o)
     }
     o->state = state_of(&s);
     o->object = s.obj;
-    o->len = s.sane ? s.len : 0;
+    o->len = s.header_ok ? s.len : 0;
     o->offset = (int64_t)(p - (uintptr_t)s.obj);
     const struct rguard__slot_trace *t = traces_of(a, s.page);
     if (t != NULL) {

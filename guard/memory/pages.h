@@ -66,7 +66,7 @@ static inline bool rguard__span_hidden(const rguard_arena *a, const struct rguar
 }
 
 /* Has @page no contents, as a guard page and a held slot? */
-static inline bool rguard__page_void(const rguard_arena *a, size_t page)
+static inline bool rguard__page_empty(const rguard_arena *a, size_t page)
 {
     const struct rguard__page *span = rguard__guarded_span(a->pages, page);
     return span != NULL && (page == rguard__guard_page(span) || span->state == RGUARD__HELD);

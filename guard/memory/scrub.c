@@ -28,7 +28,7 @@ struct rguard__page_digest
 
 static size_t table_bytes(const rguard_arena *a)
 {
-    return rguard__whole_pages(a->n_pages * sizeof(struct rguard__page_digest));
+    return rguard__page_align(a->n_pages * sizeof(struct rguard__page_digest));
 }
 
 void rguard__scrub_free(rguard_arena *a)
@@ -67,7 +67,7 @@ static bool is_one_bit(uint32_t change)
 }
 
 /* False: it changed although nobody declared that. */
-static bool look_at(rguard_arena *a, uint32_t page)
+static bool check_page(rguard_arena *a, uint32_t page)
 {
     struct rguard__page_digest *d = &a->scrub.digests[page];
     if (!rguard__page_readable(a, a->pages, page)) {
@@ -103,7 +103,7 @@ static uintptr_t scrub(rguard_arena *a, uint64_t pages, uint64_t now)
         if (a->scrub.next >= a->used_pages) {
             end_of_pass(a, now);
         }
-        if (!look_at(a, a->scrub.next)) {
+        if (!check_page(a, a->scrub.next)) {
             bad = (uintptr_t)rguard__page_at(a, a->scrub.next);
             a->scrub.mismatches++;
         }

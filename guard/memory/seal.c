@@ -143,7 +143,7 @@ int rguard_unseal(rguard_arena *a)
         return -EINVAL;
     }
     if (a->audit.pending && a->unsealed == 0) {
-        (void)rguard__audit_forgive(a); /* what fails here fails the next audit */
+        (void)rguard__audit_boundary(a); /* what fails here fails the next audit */
     }
     return rguard__seal_open(a);
 }
@@ -157,7 +157,7 @@ int rguard_seal(rguard_arena *a)
         return RGUARD_ESTATE;
     }
     if (a->seal == RGUARD_SEAL_AUDIT && a->unsealed == 1) {
-        (void)rguard__audit_forgive(a);
+        (void)rguard__audit_boundary(a);
     }
     return rguard__seal_close(a);
 }

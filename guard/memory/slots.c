@@ -36,7 +36,7 @@ bool rguard__slot_intact(const rguard_arena *a, const struct rguard__slot *s, bo
     if (a->pages[s->page].guarded) {
         return rguard__guarded_intact(a, s, full);
     }
-    return s->sane && rguard__packed_intact(a, s->base);
+    return s->header_ok && rguard__packed_intact(a, s->base);
 }
 
 uintptr_t rguard__slot_damage(const rguard_arena *a, const uint8_t *obj)
@@ -46,7 +46,7 @@ uintptr_t rguard__slot_damage(const rguard_arena *a, const uint8_t *obj)
         return (uintptr_t)obj;
     }
     bool beside = !a->pages[s.page].guarded && rguard__slot_find(a, (uintptr_t)s.end, &next);
-    return beside && !next.sane ? (uintptr_t)next.obj : 0;
+    return beside && !next.header_ok ? (uintptr_t)next.obj : 0;
 }
 
 /* In its own pages where that pays (guard_budget.c), else as a packed one; the other way in a full

@@ -5,11 +5,11 @@
 /* Slots: finding, verifying, taking and releasing them. A function that finds damage returns that
  * fact; what follows from it is the caller's to decide. */
 #include "guard/memory/pages.h"
+#include "guard/support/hash.h"
 
 #pragma GCC visibility push(hidden)
 
-#define RGUARD__MIX      0x9e3779b97f4a7c15u
-#define RGUARD__MIX_LINK 0xc2b2ae3d27d4eb4fu
+#define RGUARD__SAMPLE_MIX 0xc2b2ae3d27d4eb4fu
 
 /* A slot as seen from outside. */
 struct rguard__slot
@@ -21,7 +21,8 @@ struct rguard__slot
     uint32_t page; /* first page of its span */
     uint8_t class_;
     uint8_t state; /* enum rguard__state */
-    bool sane;     /* packed: the header passed its check; false: obj, len and state mean nothing */
+    bool
+        header_ok; /* packed: the header passed its check; false: obj, len and state mean nothing */
 };
 
 /* ---- slots.c: of either kind ----------------------------------------------------------------- */
@@ -86,8 +87,8 @@ static inline void rguard__slot_unpoison(const rguard_arena *a, uint8_t *p, size
  * the program's, different on every replica, and the same again after an abort. */
 static inline bool rguard__one_in(const rguard_arena *a, uint32_t every)
 {
-    uint64_t h = (a->allocs ^ rguard__secret()) * RGUARD__MIX;
-    h = (h ^ (h >> 29)) * RGUARD__MIX_LINK;
+    uint64_t h = (a->allocs ^ rguard__secret()) * RGUARD__GOLDEN;
+    h = (h ^ (h >> 29)) * RGUARD__SAMPLE_MIX;
     return ((h >> 32) * every) >> 32 == 0;
 }
 
@@ -121,8 +122,8 @@ bool rguard__guarded_state(rguard_arena *a, const struct rguard__slot *s, uint8_
 void rguard__guarded_release(rguard_arena *a, const struct rguard__slot *s, bool hold);
 
 /* For the common case only: NULL and 0 say that it is another one. */
-uint8_t *rguard__guarded_quick_take(rguard_arena *a, size_t len);
-size_t rguard__guarded_quick_release(rguard_arena *a, uint8_t *obj);
+uint8_t *rguard__guarded_fast_take(rguard_arena *a, size_t len);
+size_t rguard__guarded_fast_release(rguard_arena *a, uint8_t *obj);
 
 /* ---- guard_budget.c -------------------------------------------------------------------------- */
 
@@ -143,7 +144,7 @@ bool rguard__slot_guards_scarce(const rguard_arena *a);
 void rguard__slot_guards_drop(rguard_arena *a, uint32_t keep);
 
 /* Of the last page of a guarded slot: is the pattern there what it was, if there is one? */
-bool rguard__slot_end_whole(const rguard_arena *a, uint32_t page);
+bool rguard__slot_end_intact(const rguard_arena *a, uint32_t page);
 void rguard__slot_end_renew(const rguard_arena *a, uint32_t page);
 
 #pragma GCC visibility pop

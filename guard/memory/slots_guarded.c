@@ -39,7 +39,7 @@ bool rguard__guarded_find(const rguard_arena *a, uint32_t first, struct rguard__
     s->page = first;
     s->class_ = span->class_;
     s->state = span->state;
-    s->sane = true;
+    s->header_ok = true;
     return span->state != 0;
 }
 
@@ -49,7 +49,7 @@ bool rguard__guarded_intact(const rguard_arena *a, const struct rguard__slot *s,
         return true;
     }
     size_t slack = rguard__min((size_t)(s->obj - s->base), full ? rguard__page : NEAR_SLACK);
-    return rguard__slot_end_whole(a, s->page + a->pages[s->page].pages - 1) &&
+    return rguard__slot_end_intact(a, s->page + a->pages[s->page].pages - 1) &&
            rguard__raw_is(s->obj - slack, rguard__pattern(), slack) &&
            (s->state != RGUARD__FREE ||
             rguard__raw_is(s->obj, rguard__pattern(), rguard__min(s->len, FREE_PATTERN)));
@@ -87,7 +87,7 @@ static inline bool near_intact(const uint8_t *obj, size_t len)
 
 /* The slot that was freed last, when it is intact and its slack is already right for @len; or
  * NULL. */
-uint8_t *rguard__guarded_quick_take(rguard_arena *a, size_t len)
+uint8_t *rguard__guarded_fast_take(rguard_arena *a, size_t len)
 {
     uint32_t first = a->guarded_free[0];
     struct rguard__page *span = &a->pages[first - 1];
@@ -105,7 +105,7 @@ uint8_t *rguard__guarded_quick_take(rguard_arena *a, size_t len)
 }
 
 /* Frees the live and intact slot at @obj; its length, or 0 when there is none. */
-size_t rguard__guarded_quick_release(rguard_arena *a, uint8_t *obj)
+size_t rguard__guarded_fast_release(rguard_arena *a, uint8_t *obj)
 {
     size_t offset = (size_t)(obj - a->body);
     uint32_t page = (uint32_t)(offset >> rguard__page_shift);

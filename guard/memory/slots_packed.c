@@ -32,12 +32,12 @@ bool rguard__packed_find(const rguard_arena *a, uint32_t first, size_t offset,
     s->obj = s->base + RGUARD__HEADER;
     s->page = first;
     s->class_ = span->class_;
-    uint64_t facts = rguard__word(s->base + 8);
-    s->state = rguard__facts_state(facts);
-    s->len = rguard__facts_len(facts);
-    s->sane = (rguard__word(s->base) == rguard__packed_check(a->key, s->base, facts) &&
-               rguard__facts_class(facts) == span->class_) ||
-              RGUARD__IS_OFF(a->off, RGUARD__OFF_CANARY);
+    uint64_t meta = rguard__word(s->base + 8);
+    s->state = rguard__meta_state(meta);
+    s->len = rguard__meta_len(meta);
+    s->header_ok = (rguard__word(s->base) == rguard__packed_check(a->key, s->base, meta) &&
+                    rguard__meta_class(meta) == span->class_) ||
+                   RGUARD__IS_OFF(a->off, RGUARD__OFF_CANARY);
     return true;
 }
 
@@ -67,9 +67,9 @@ int rguard__packed_take(rguard_arena *a, size_t len, void **obj)
     unsigned class_ = rguard__packed_class_of(len);
     struct rguard__packed_class *c = &a->packed[class_];
     uint8_t *slot = a->packed_free[class_];
-    uint64_t facts = rguard__facts_new(class_), next;
+    uint64_t meta = rguard__meta_new(class_), next;
     if (slot != NULL) {
-        if (!rguard__packed_is_free(a, slot, &facts, &next) &&
+        if (!rguard__packed_is_free(a, slot, &meta, &next) &&
             !RGUARD__IS_OFF(a->off, RGUARD__OFF_CANARY)) {
             *obj = slot + RGUARD__HEADER;
             return RGUARD_ECANARY;
@@ -86,7 +86,7 @@ int rguard__packed_take(rguard_arena *a, size_t len, void **obj)
         a->pages[c->page].carved++;
         rguard__stamp_page(a, c->page);
     }
-    rguard__packed_enliven(a, slot, slot + a->alias, rguard__facts_next(facts, len));
+    rguard__packed_make_live(a, slot, slot + a->alias, rguard__meta_next(meta, len));
     rguard__stamp(a, slot, slot + RGUARD__HEADER + len + RGUARD__TRAILER);
     *obj = slot + RGUARD__HEADER;
     return 0;
@@ -94,16 +94,15 @@ int rguard__packed_take(rguard_arena *a, size_t len, void **obj)
 
 RGUARD__RAW void rguard__packed_state(rguard_arena *a, const struct rguard__slot *s, uint8_t state)
 {
-    uint64_t facts = rguard__facts_with(rguard__word(s->base + 8), state);
-    rguard__put_word(s->base + a->alias, rguard__packed_check(a->key, s->base, facts));
-    rguard__put_word(s->base + a->alias + 8, facts);
+    uint64_t meta = rguard__meta_with(rguard__word(s->base + 8), state);
+    rguard__put_word(s->base + a->alias, rguard__packed_check(a->key, s->base, meta));
+    rguard__put_word(s->base + a->alias + 8, meta);
     rguard__stamp(a, s->base, s->base + RGUARD__HEADER);
 }
 
 void rguard__packed_release(rguard_arena *a, const struct rguard__slot *s)
 {
     uint64_t gen = rguard__word(s->base + 8) & (uint64_t)0xffff << 40;
-    rguard__packed_push(a, s->base, s->base + a->alias,
-                        rguard__facts_new(s->class_) | gen | s->len);
+    rguard__packed_push(a, s->base, s->base + a->alias, rguard__meta_new(s->class_) | gen | s->len);
     rguard__stamp(a, s->base, s->base + RGUARD__FREE_BYTES);
 }

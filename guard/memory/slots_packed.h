@@ -55,41 +55,41 @@ RGUARD__RAW static inline void rguard__put_word(uint8_t *p, uint64_t word)
     *(volatile rguard__aliased *)(void *)p = word;
 }
 
-static inline uint32_t rguard__facts_len(uint64_t facts)
+static inline uint32_t rguard__meta_len(uint64_t meta)
 {
-    return (uint32_t)facts;
+    return (uint32_t)meta;
 }
-static inline uint8_t rguard__facts_state(uint64_t facts)
+static inline uint8_t rguard__meta_state(uint64_t meta)
 {
-    return (uint8_t)(facts >> 56);
+    return (uint8_t)(meta >> 56);
 }
-static inline uint8_t rguard__facts_class(uint64_t facts)
+static inline uint8_t rguard__meta_class(uint64_t meta)
 {
-    return (uint8_t)(facts >> 32);
+    return (uint8_t)(meta >> 32);
 }
-static inline uint64_t rguard__facts_with(uint64_t facts, uint8_t state)
+static inline uint64_t rguard__meta_with(uint64_t meta, uint8_t state)
 {
-    return (facts & ~((uint64_t)0xff << 56)) | (uint64_t)state << 56;
+    return (meta & ~((uint64_t)0xff << 56)) | (uint64_t)state << 56;
 }
 
 /* From LIVE to FREE. */
-#define RGUARD__FACTS_TURN ((uint64_t)(RGUARD__LIVE ^ RGUARD__FREE) << 56)
+#define RGUARD__META_FLIP ((uint64_t)(RGUARD__LIVE ^ RGUARD__FREE) << 56)
 
 /* Of a free slot that never lived. */
-static inline uint64_t rguard__facts_new(unsigned class_)
+static inline uint64_t rguard__meta_new(unsigned class_)
 {
     return (uint64_t)class_ << 32 | (uint64_t)RGUARD__FREE << 56;
 }
 /* Of the next life of a free slot: gen grows by one, the state becomes LIVE. */
-static inline uint64_t rguard__facts_next(uint64_t last, size_t len)
+static inline uint64_t rguard__meta_next(uint64_t last, size_t len)
 {
     uint32_t high = (uint32_t)(last >> 32) + (1u << 8);
     return (uint64_t)((high & 0xffffffu) | (uint32_t)RGUARD__LIVE << 24) << 32 | len;
 }
 
-static inline uint64_t rguard__packed_check(uint64_t key, const uint8_t *slot, uint64_t facts)
+static inline uint64_t rguard__packed_check(uint64_t key, const uint8_t *slot, uint64_t meta)
 {
-    return key ^ (uintptr_t)slot ^ (facts * RGUARD__MIX);
+    return key ^ (uintptr_t)slot ^ (meta * RGUARD__GOLDEN);
 }
 
 /* The lowest byte is never 0, so that a string's terminator one past the end shows. */
@@ -100,29 +100,29 @@ static inline uint64_t rguard__packed_trailer(uint64_t live_check)
 
 static inline uint64_t rguard__packed_link(uint64_t free_check, uint64_t next)
 {
-    return free_check ^ (~next * RGUARD__MIX);
+    return free_check ^ (~next * RGUARD__GOLDEN);
 }
 
 /* Makes @slot, free or never used, a live one; @to is where it can be written. This and the next
  * leave it to the caller to stamp. */
-RGUARD__RAW static inline void rguard__packed_enliven(const rguard_arena *a, const uint8_t *slot,
-                                                      uint8_t *to, uint64_t facts)
+RGUARD__RAW static inline void rguard__packed_make_live(const rguard_arena *a, const uint8_t *slot,
+                                                        uint8_t *to, uint64_t meta)
 {
-    uint64_t check = rguard__packed_check(a->key, slot, facts);
+    uint64_t check = rguard__packed_check(a->key, slot, meta);
     rguard__put_word(to, check);
-    rguard__put_word(to + 8, facts);
-    rguard__put_word(to + RGUARD__HEADER + rguard__facts_len(facts), rguard__packed_trailer(check));
+    rguard__put_word(to + 8, meta);
+    rguard__put_word(to + RGUARD__HEADER + rguard__meta_len(meta), rguard__packed_trailer(check));
 }
 
-/* Puts @slot at the head of the free list of its class; @facts say FREE. */
+/* Puts @slot at the head of the free list of its class; @meta say FREE. */
 RGUARD__RAW static inline void rguard__packed_push(rguard_arena *a, uint8_t *slot, uint8_t *to,
-                                                   uint64_t facts)
+                                                   uint64_t meta)
 {
-    uint8_t **list = &a->packed_free[rguard__facts_class(facts)];
-    uint64_t check = rguard__packed_check(a->key, slot, facts);
+    uint8_t **list = &a->packed_free[rguard__meta_class(meta)];
+    uint64_t check = rguard__packed_check(a->key, slot, meta);
     uint64_t next = (uintptr_t)*list;
     rguard__put_word(to, check);
-    rguard__put_word(to + 8, facts);
+    rguard__put_word(to + 8, meta);
     rguard__put_word(to + 16, next);
     rguard__put_word(to + 24, rguard__packed_link(check, next));
     *list = slot;
@@ -130,13 +130,13 @@ RGUARD__RAW static inline void rguard__packed_push(rguard_arena *a, uint8_t *slo
 
 #define RGUARD__FREE_BYTES 32u /* what the second one writes */
 
-/* Is @slot, the head of a free list, as it was left? Then @facts and @next are to be believed. */
+/* Is @slot, the head of a free list, as it was left? Then @meta and @next are to be believed. */
 RGUARD__RAW static inline bool rguard__packed_is_free(const rguard_arena *a, const uint8_t *slot,
-                                                      uint64_t *facts, uint64_t *next)
+                                                      uint64_t *meta, uint64_t *next)
 {
-    *facts = rguard__word(slot + 8);
+    *meta = rguard__word(slot + 8);
     *next = rguard__word(slot + 16);
-    uint64_t check = rguard__packed_check(a->key, slot, *facts);
+    uint64_t check = rguard__packed_check(a->key, slot, *meta);
     return rguard__word(slot) == check &&
            rguard__word(slot + 24) == rguard__packed_link(check, *next);
 }
@@ -156,10 +156,10 @@ static inline bool rguard__packed_at(const rguard_arena *a, const uint8_t *slot)
 /* The length of the live object whose header stands at @slot; 0 when none does. */
 RGUARD__RAW static inline size_t rguard__packed_live(const rguard_arena *a, const uint8_t *slot)
 {
-    uint64_t facts = rguard__word(slot + 8);
-    return rguard__word(slot) == rguard__packed_check(a->key, slot, facts) &&
-                   rguard__facts_state(facts) == RGUARD__LIVE
-               ? rguard__facts_len(facts)
+    uint64_t meta = rguard__word(slot + 8);
+    return rguard__word(slot) == rguard__packed_check(a->key, slot, meta) &&
+                   rguard__meta_state(meta) == RGUARD__LIVE
+               ? rguard__meta_len(meta)
                : 0;
 }
 
@@ -167,13 +167,13 @@ RGUARD__RAW static inline size_t rguard__packed_live(const rguard_arena *a, cons
  * free. */
 RGUARD__RAW static inline bool rguard__packed_intact(const rguard_arena *a, const uint8_t *slot)
 {
-    uint64_t facts = rguard__word(slot + 8);
-    if (rguard__facts_state(facts) == RGUARD__FREE) {
+    uint64_t meta = rguard__word(slot + 8);
+    if (rguard__meta_state(meta) == RGUARD__FREE) {
         return rguard__word(slot + 24) ==
                rguard__packed_link(rguard__word(slot), rguard__word(slot + 16));
     }
-    uint64_t live = rguard__packed_check(a->key, slot, rguard__facts_with(facts, RGUARD__LIVE));
-    return rguard__word(slot + RGUARD__HEADER + rguard__facts_len(facts)) ==
+    uint64_t live = rguard__packed_check(a->key, slot, rguard__meta_with(meta, RGUARD__LIVE));
+    return rguard__word(slot + RGUARD__HEADER + rguard__meta_len(meta)) ==
            rguard__packed_trailer(live);
 }
 
@@ -181,14 +181,14 @@ RGUARD__RAW static inline bool rguard__packed_intact(const rguard_arena *a, cons
  * that this needs a closer look. */
 RGUARD__RAW static inline bool rguard__packed_pair(const rguard_arena *a, const uint8_t *slot)
 {
-    uint64_t facts = rguard__word(slot + 8);
-    uint64_t check = rguard__packed_check(a->key, slot, facts);
-    const uint8_t *trailer = slot + RGUARD__HEADER + rguard__facts_len(facts);
+    uint64_t meta = rguard__word(slot + 8);
+    uint64_t check = rguard__packed_check(a->key, slot, meta);
+    const uint8_t *trailer = slot + RGUARD__HEADER + rguard__meta_len(meta);
     if (rguard__word(slot) != check || (rguard__word(trailer) != rguard__packed_trailer(check) &&
                                         !rguard__packed_intact(a, slot))) {
         return false;
     }
-    const struct rguard__packed_class *c = &a->packed[rguard__facts_class(facts)];
+    const struct rguard__packed_class *c = &a->packed[rguard__meta_class(meta)];
     const uint8_t *next = slot + c->size;
     return (next == c->next && next != c->end) ||
            (rguard__packed_at(a, next) &&

@@ -19,9 +19,9 @@
 #if defined(__x86_64__)
 #include <immintrin.h>
 
-#define TARGET __attribute__((target("avx512f,avx512vl,vpclmulqdq,pclmul,sse4.2")))
-#define ROUND  256u
-#define LEAST  512u /* bytes; below, setting up costs more than it gains */
+#define TARGET    __attribute__((target("avx512f,avx512vl,vpclmulqdq,pclmul,sse4.2")))
+#define ROUND     256u
+#define MIN_BYTES 512u /* bytes; below, setting up costs more than it gains */
 
 /* powers[i] = x^(64 i - 33) */
 static uint32_t powers[ROUND / 8 + 2];
@@ -85,7 +85,7 @@ TARGET static uint64_t rounds(uint32_t state, const uint8_t *p, size_t n)
 
 TARGET static uint32_t run(uint32_t state, const uint8_t *p, size_t len)
 {
-    if (len >= LEAST) {
+    if (len >= MIN_BYTES) {
         size_t n = len / ROUND;
         state = (uint32_t)rounds(state, p, n);
         p += n * ROUND;

@@ -7,8 +7,8 @@
 #ifdef RGUARD_HAVE_ISAL
 #include <isa-l/crc.h>
 
-#define MOST  (1u << 30) /* its length is an int */
-#define SHORT 512u       /* bytes below which the crc32 instruction is ahead: 1.2x to 5x */
+#define MAX_CHUNK (1u << 30) /* its length is an int */
+#define SHORT     512u       /* bytes below which the crc32 instruction is ahead: 1.2x to 5x */
 
 static bool prepare(void)
 {
@@ -27,8 +27,8 @@ static uint32_t run(uint32_t s, const uint8_t *p, size_t len)
         return rguard__crc32c_sse42.run(s, p, len);
     }
 #endif
-    for (; len > MOST; len -= MOST, p += MOST) {
-        s = crc32_iscsi((unsigned char *)(uintptr_t)p, (int)MOST, s);
+    for (; len > MAX_CHUNK; len -= MAX_CHUNK, p += MAX_CHUNK) {
+        s = crc32_iscsi((unsigned char *)(uintptr_t)p, (int)MAX_CHUNK, s);
     }
     return crc32_iscsi((unsigned char *)(uintptr_t)p, (int)len, s);
 }

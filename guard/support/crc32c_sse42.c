@@ -23,11 +23,11 @@
 #include <string.h>
 #include <wmmintrin.h>
 
-#define TARGET __attribute__((target("sse4.2,pclmul")))
-#define MOST   256u /* words per stream: 6 KiB a round, the join costs 2 % of it */
-#define LEAST  144u /* bytes; below, one stream is as fast */
+#define TARGET    __attribute__((target("sse4.2,pclmul")))
+#define MAX_WORDS 256u /* words per stream: 6 KiB a round, the join costs 2 % of it */
+#define MIN_BYTES 144u /* bytes; below, one stream is as fast */
 
-static uint32_t shift[2 * MOST + 1];
+static uint32_t shift[2 * MAX_WORDS + 1];
 
 TARGET static bool prepare(void)
 {
@@ -35,7 +35,7 @@ TARGET static bool prepare(void)
         return false;
     }
     shift[1] = 1;
-    for (size_t i = 2; i <= 2u * MOST; i++) {
+    for (size_t i = 2; i <= 2u * MAX_WORDS; i++) {
         shift[i] = (uint32_t)_mm_crc32_u64(shift[i - 1], 0);
     }
     return true;
@@ -72,8 +72,8 @@ TARGET static inline uint64_t three_streams(uint64_t a, const uint8_t *p, size_t
 TARGET static uint32_t run(uint32_t state, const uint8_t *p, size_t len)
 {
     uint64_t s = state;
-    while (len >= LEAST) {
-        size_t n = len / 24 < MOST ? len / 24 : MOST;
+    while (len >= MIN_BYTES) {
+        size_t n = len / 24 < MAX_WORDS ? len / 24 : MAX_WORDS;
         s = three_streams(s, p, n);
         p += 24 * n;
         len -= 24 * n;

@@ -79,7 +79,7 @@ int rguard__memfd_open(void)
 
 int rguard__pkey_alloc(unsigned rights)
 {
-    return rguard__forced("no-pkeys") || !rguard__rights_known() ? -1 : pkey_alloc(0, rights);
+    return rguard__forced("no-pkeys") || !rguard__pkru_available() ? -1 : pkey_alloc(0, rights);
 }
 
 /* ---- trying one ------------------------------------------------------------------------------ */

@@ -88,7 +88,7 @@ int rguard__guard_clear(void *p, size_t len)
 
 void *rguard__control_map(size_t bytes)
 {
-    size_t total = rguard__whole_pages(bytes) + 2 * rguard__page;
+    size_t total = rguard__page_align(bytes) + 2 * rguard__page;
     uint8_t *p = rguard__reserve(total, rguard__page, 0);
     if (p == NULL) {
         return NULL;
@@ -104,6 +104,6 @@ void *rguard__control_map(size_t bytes)
 void rguard__control_unmap(void *p, size_t bytes)
 {
     if (p != NULL) {
-        munmap((uint8_t *)p - rguard__page, rguard__whole_pages(bytes) + 2 * rguard__page);
+        munmap((uint8_t *)p - rguard__page, rguard__page_align(bytes) + 2 * rguard__page);
     }
 }

@@ -25,20 +25,20 @@
 #define DENY_READ     1u
 #define DENY_WRITE    2u
 
-static uint32_t place; /* of the register in the area; 0: this processor or kernel has none */
+static uint32_t pkru_offset; /* of the register in the area; 0: this processor or kernel has none */
 
-void rguard__rights_init(void)
+void rguard__pkru_init(void)
 {
     uint32_t a, b, c, d;
     if (__get_cpuid_count(7, 0, &a, &b, &c, &d) != 0 && (c & bit_OSPKE) != 0 &&
         __get_cpuid_count(0xd, PKRU, &a, &b, &c, &d) != 0) {
-        place = b;
+        pkru_offset = b;
     }
 }
 
-bool rguard__rights_known(void)
+bool rguard__pkru_available(void)
 {
-    return place != 0;
+    return pkru_offset != 0;
 }
 
 /* Where the frame keeps the register, or NULL. */
@@ -47,16 +47,17 @@ static uint32_t *saved(void *context)
     uint8_t *area = (uint8_t *)((ucontext_t *)context)->uc_mcontext.fpregs;
     uint32_t magic;
     uint64_t components;
-    if (place == 0 || area == NULL) {
+    if (pkru_offset == 0 || area == NULL) {
         return NULL;
     }
     memcpy(&magic, area + SW_BYTES, sizeof magic);
     memcpy(&components, area + XSTATE_HEADER, sizeof components);
-    return magic == FP_XSTATE && (components >> PKRU & 1) != 0 ? (uint32_t *)(void *)(area + place)
-                                                               : NULL;
+    return magic == FP_XSTATE && (components >> PKRU & 1) != 0
+               ? (uint32_t *)(void *)(area + pkru_offset)
+               : NULL;
 }
 
-void rguard__rights_resume(void *context)
+void rguard__pkru_restore(void *context)
 {
     const uint32_t *rights = saved(context);
     if (rights != NULL) {
@@ -64,7 +65,7 @@ void rguard__rights_resume(void *context)
     }
 }
 
-bool rguard__rights_to_read(void *context, int key)
+bool rguard__pkru_grant_read(void *context, int key)
 {
     uint32_t *rights = saved(context);
     uint32_t shift = 2 * (uint32_t)key;
@@ -75,18 +76,18 @@ bool rguard__rights_to_read(void *context, int key)
     return true;
 }
 #else
-void rguard__rights_init(void)
+void rguard__pkru_init(void)
 {
 }
-bool rguard__rights_known(void)
+bool rguard__pkru_available(void)
 {
     return false;
 }
-void rguard__rights_resume(void *context)
+void rguard__pkru_restore(void *context)
 {
     (void)context;
 }
-bool rguard__rights_to_read(void *context, int key)
+bool rguard__pkru_grant_read(void *context, int key)
 {
     (void)context;
     (void)key;

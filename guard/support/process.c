@@ -33,7 +33,7 @@ static int fill_secret(void)
     return mprotect(page, rguard__page, PROT_READ) == 0 ? 0 : -errno;
 }
 
-static void in_the_child(void)
+static void after_fork(void)
 {
     rguard__generation++;
     rguard__thread.window = NULL;
@@ -45,13 +45,13 @@ static void init(void)
 {
     rguard__find_valgrind();
     rguard__check_forced();
-    rguard__rights_init();
+    rguard__pkru_init();
     init_error = rguard__kernel_init();
     if (init_error != 0) {
         return;
     }
     init_error = fill_secret();
-    pthread_atfork(NULL, NULL, in_the_child);
+    pthread_atfork(NULL, NULL, after_fork);
 }
 
 int rguard__process_init(void)

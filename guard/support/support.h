@@ -58,7 +58,7 @@ extern size_t rguard__page;
 extern unsigned rguard__page_shift;
 #endif
 
-static inline size_t rguard__whole_pages(size_t bytes)
+static inline size_t rguard__page_align(size_t bytes)
 {
     return (bytes + rguard__page - 1) & ~(rguard__page - 1);
 }
@@ -124,14 +124,14 @@ void rguard__default_action(int sig, bool sent);
 
 /* ---- pkru.c: protection keys in a signal handler --------------------------------------------- */
 
-void rguard__rights_init(void);
-bool rguard__rights_known(void);
+void rguard__pkru_init(void);
+bool rguard__pkru_available(void);
 
 /* Gives the handler that got @context the rights of the code it interrupted. Signal-safe. */
-void rguard__rights_resume(void *context);
+void rguard__pkru_restore(void *context);
 
 /* Lets that code read, not write, memory with @key. False: it could already. Signal-safe. */
-bool rguard__rights_to_read(void *context, int key);
+bool rguard__pkru_grant_read(void *context, int key);
 
 /* ---- backtrace.c ----------------------------------------------------------------------------- */
 

@@ -33,7 +33,7 @@ uint32_t rguard__tid(void)
 static size_t alt_bytes(void)
 {
     size_t least = (size_t)sysconf(_SC_MINSIGSTKSZ); /* grows with the vector registers */
-    return rguard__whole_pages(ALT_STACK + least);
+    return rguard__page_align(ALT_STACK + least);
 }
 
 /* Runs at thread exit; @map starts with the stack's guard page. */

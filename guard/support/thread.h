@@ -17,8 +17,8 @@ struct rguard__thread
     rguard_window *volatile window;  /* open on this thread, or NULL */
     uint64_t term, index;            /* the entry that it was opened for */
     volatile uint32_t in_library;    /* > 0: our own code is running; never left by _longjmp */
-    volatile uint32_t handling;      /* in the signal handler */
-    volatile uint32_t private_;      /* self-test: no hooks, no records */
+    volatile uint32_t in_handler;    /* in the signal handler */
+    volatile uint32_t in_selftest;   /* self-test: no hooks, no records */
     uint32_t tid;                    /* 0: not asked yet */
     bool ready;                      /* for the trap: rguard__thread_init() */
     uintptr_t stack_low, stack_high; /* its own stack; 0: not known */

@@ -66,7 +66,7 @@ static struct iovec text(const char *s)
     return (struct iovec){(void *)(uintptr_t)s, strlen(s)};
 }
 
-static void tell_names(const struct rguard_violation *v)
+static void report_symbols(const struct rguard_violation *v)
 {
     char names[RGUARD__NAMES_BYTES];
     if (!offered && !is_aloud) {
@@ -92,11 +92,11 @@ void rguard__fatal(struct rguard_violation *v, int signo, uintptr_t fp)
     v->class_ = RGUARD_CLASS_FATAL;
     rguard__detected(v);
     v->n_frames = rguard__backtrace(v->frames, RGUARD_VIOLATION_FRAMES, v->pc, fp, 0);
-    if (!rguard__thread.private_) {
+    if (!rguard__thread.in_selftest) {
         rguard_trace(RGUARD_TRACE_DIED, v->term, v->index, (uint64_t)signo, 0);
         rguard__record(v);
         write_crash_file(v);
-        tell_names(v);
+        report_symbols(v);
     }
 }
 

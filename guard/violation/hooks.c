@@ -19,7 +19,7 @@
 
 struct hook
 {
-    uint64_t turn; /* grows when a hook is added and when it is removed: odd while there is one */
+    uint64_t seq; /* grows when a hook is added and when it is removed: odd while there is one */
     rguard_violation_hook fn;
     void *user;
 };
@@ -56,17 +56,17 @@ static void probe(const struct rguard_violation *v)
 
 void rguard__detected(const struct rguard_violation *v)
 {
-    if (rguard__thread.private_) {
+    if (rguard__thread.in_selftest) {
         return;
     }
     probe(v);
     rguard_trace(RGUARD_TRACE_DETECTED, v->term, v->index, v->kind, v->class_);
     for (unsigned i = 0; i < __atomic_load_n(&used, __ATOMIC_ACQUIRE); i++) {
         const struct hook *h = &hooks[i];
-        uint64_t turn = __atomic_load_n(&h->turn, __ATOMIC_ACQUIRE);
+        uint64_t seq = __atomic_load_n(&h->seq, __ATOMIC_ACQUIRE);
         rguard_violation_hook fn = __atomic_load_n(&h->fn, __ATOMIC_ACQUIRE);
         void *user = __atomic_load_n(&h->user, __ATOMIC_ACQUIRE);
-        if (turn % 2 != 0 && __atomic_load_n(&h->turn, __ATOMIC_RELAXED) == turn) {
+        if (seq % 2 != 0 && __atomic_load_n(&h->seq, __ATOMIC_RELAXED) == seq) {
             fn(user, v); /* both are the same hook's */
         }
     }
@@ -87,10 +87,10 @@ int rguard_guard_hook_add(rguard_violation_hook hook, void *user)
         return -EINVAL;
     }
     for (unsigned i = 0; i < MAX_HOOKS; i++) {
-        if (hooks[i].turn % 2 == 0) {
+        if (hooks[i].seq % 2 == 0) {
             __atomic_store_n(&hooks[i].fn, hook, __ATOMIC_RELEASE);
             __atomic_store_n(&hooks[i].user, user, __ATOMIC_RELEASE);
-            __atomic_add_fetch(&hooks[i].turn, 1, __ATOMIC_RELEASE);
+            __atomic_add_fetch(&hooks[i].seq, 1, __ATOMIC_RELEASE);
             __atomic_store_n(&used, i < used ? used : i + 1, __ATOMIC_RELEASE);
             return 0;
         }
@@ -101,8 +101,8 @@ int rguard_guard_hook_add(rguard_violation_hook hook, void *user)
 void rguard_guard_hook_remove(rguard_violation_hook hook, void *user)
 {
     for (unsigned i = 0; i < used; i++) {
-        if (hooks[i].turn % 2 != 0 && hooks[i].fn == hook && hooks[i].user == user) {
-            __atomic_add_fetch(&hooks[i].turn, 1, __ATOMIC_RELEASE);
+        if (hooks[i].seq % 2 != 0 && hooks[i].fn == hook && hooks[i].user == user) {
+            __atomic_add_fetch(&hooks[i].seq, 1, __ATOMIC_RELEASE);
             return;
         }
     }

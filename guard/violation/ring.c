@@ -22,7 +22,7 @@ static struct
 
 void rguard__record(const struct rguard_violation *v)
 {
-    if (rguard__thread.private_) {
+    if (rguard__thread.in_selftest) {
         return;
     }
     uint64_t n = __atomic_fetch_add(&ring.head, 1, __ATOMIC_RELAXED);

@@ -15,7 +15,7 @@
 #include <unistd.h>
 #include <unwind.h>
 
-#define MOST_NAMES 6u
+#define MAX_NAMES 6u
 
 /* ---- in a file ------------------------------------------------------------------------------- */
 
@@ -116,7 +116,7 @@ static bool append_name(char out[RGUARD__NAMES_BYTES], uint64_t pc)
 void rguard__names(const uint64_t *frames, uint32_t n, char out[RGUARD__NAMES_BYTES])
 {
     out[0] = '\0';
-    for (uint32_t i = 0, named = 0; i < n && named < MOST_NAMES; i++) {
+    for (uint32_t i = 0, named = 0; i < n && named < MAX_NAMES; i++) {
         named += append_name(out, frames[i] - (i > 0)); /* a call may be a function's last word */
     }
     append(out, out[0] != '\0' ? "" : "code without symbols");

@@ -16,20 +16,20 @@
 #define SHOWN_FRAMES 4u
 
 /* An instruction, as addr2line takes it. */
-struct place
+struct location
 {
     const char *file; /* "": the program itself */
     uint64_t offset;
 };
 
-static struct place place_of(uint64_t pc)
+static struct location location_of(uint64_t pc)
 {
     Dl_info info;
     struct link_map *map;
     if (dladdr1((const void *)(uintptr_t)pc, &info, (void **)&map, RTLD_DL_LINKMAP) == 0) {
-        return (struct place){"", pc};
+        return (struct location){"", pc};
     }
-    return (struct place){map->l_name, pc - map->l_addr};
+    return (struct location){map->l_name, pc - map->l_addr};
 }
 
 /* ---- one line -------------------------------------------------------------------------------- */
@@ -37,7 +37,7 @@ static struct place place_of(uint64_t pc)
 static int about_byte(const struct rguard_violation *v, char *buf, size_t cap)
 {
     struct rguard_owner o = {.size = sizeof o};
-    const struct place store = place_of(v->pc);
+    const struct location store = location_of(v->pc);
     if (rguard_owner((const void *)(uintptr_t)v->address, &o) != 0 || o.object == NULL) {
         return 0;
     }
@@ -63,7 +63,7 @@ static int about_page(const struct rguard_violation *v, char *buf, size_t cap)
     for (uintptr_t at = v->address; a != NULL && at < v->address + rguard__page &&
                                     rguard__slot_find(a, at, &s) && (uintptr_t)s.end > at;
          at = (uintptr_t)s.end) {
-        if (s.sane && s.state == RGUARD__LIVE && n++ == 0) {
+        if (s.header_ok && s.state == RGUARD__LIVE && n++ == 0) {
             first = s;
         }
     }
@@ -101,7 +101,7 @@ int rguard_violation_advice(const struct rguard_violation *v, char *buf, size_t 
 void rguard__blame_caller(struct rguard_violation *v, uintptr_t caller)
 {
     Dl_info info;
-    if (strstr(place_of(v->pc).file, "/libc.so") != NULL &&
+    if (strstr(location_of(v->pc).file, "/libc.so") != NULL &&
         dladdr((const void *)caller, &info) != 0) {
         v->pc = v->frames[0] = caller - 1;
     }
@@ -109,7 +109,7 @@ void rguard__blame_caller(struct rguard_violation *v, uintptr_t caller)
 
 static void print_source(uint64_t pc)
 {
-    const struct place p = place_of(pc);
+    const struct location p = location_of(pc);
     char tool[] = "addr2line", flags[] = "-Cfipe", file[4096], offset[24];
     char *const argv[] = {tool, flags, file, offset, NULL}, *const no_environment[] = {NULL};
     posix_spawn_file_actions_t actions;

@@ -16,26 +16,26 @@
 
 #include <errno.h>
 
-#define APART __attribute__((noinline)) /* or the quick way pays for its registers */
-APART static int alloc_guarded(rguard_arena *a, size_t len, void **out, uintptr_t pc);
-APART static int free_guarded(rguard_arena *a, void *p, uintptr_t pc);
-APART static int careful_alloc(rguard_arena *a, size_t len, void **out, uintptr_t pc);
-APART static int careful_free(rguard_arena *a, void *p, uintptr_t pc);
+#define NOINLINE __attribute__((noinline)) /* or the quick way pays for its registers */
+NOINLINE static int alloc_guarded(rguard_arena *a, size_t len, void **out, uintptr_t pc);
+NOINLINE static int free_guarded(rguard_arena *a, void *p, uintptr_t pc);
+NOINLINE static int slow_alloc(rguard_arena *a, size_t len, void **out, uintptr_t pc);
+NOINLINE static int slow_free(rguard_arena *a, void *p, uintptr_t pc);
 
 /* A free slot of the right class that is intact, made live; or NULL. */
-static inline uint8_t *quick_take(rguard_arena *a, size_t len)
+static inline uint8_t *fast_take(rguard_arena *a, size_t len)
 {
-    if (len - 1 >= a->quick_len || rguard__thread.window != NULL) {
+    if (len - 1 >= a->fast_len || rguard__thread.window != NULL) {
         return NULL;
     }
     unsigned class_ = rguard__packed_class_of(len);
     uint8_t *slot = a->packed_free[class_];
-    uint64_t facts, next;
-    if (slot == NULL || !rguard__packed_is_free(a, slot, &facts, &next)) {
+    uint64_t meta, next;
+    if (slot == NULL || !rguard__packed_is_free(a, slot, &meta, &next)) {
         return NULL;
     }
     a->packed_free[class_] = (uint8_t *)(uintptr_t)next;
-    rguard__packed_enliven(a, slot, slot, rguard__facts_next(facts, len));
+    rguard__packed_make_live(a, slot, slot, rguard__meta_next(meta, len));
     if (__builtin_expect(a->tracked != 0, 0)) {
         rguard__stamp(a, slot, slot + RGUARD__HEADER + len + RGUARD__TRAILER);
     }
@@ -47,7 +47,7 @@ static inline uint8_t *quick_take(rguard_arena *a, size_t len)
 int rguard_alloc(rguard_arena *a, size_t len, void **out)
 {
     if (__builtin_expect(a != NULL && out != NULL, 1)) {
-        uint8_t *obj = quick_take(a, len);
+        uint8_t *obj = fast_take(a, len);
         if (__builtin_expect(obj != NULL, 1)) {
             *out = obj;
             return 0;
@@ -57,19 +57,19 @@ int rguard_alloc(rguard_arena *a, size_t len, void **out)
 }
 
 /* Is @obj a live slot of @a, and whole? Then it is free now. */
-RGUARD__RAW static inline bool quick_release(rguard_arena *a, uint8_t *obj)
+RGUARD__RAW static inline bool fast_release(rguard_arena *a, uint8_t *obj)
 {
     uint8_t *slot = (uint8_t *)((uintptr_t)obj - RGUARD__HEADER); /* obj may be anything */
-    if ((uintptr_t)slot - (uintptr_t)a->body >= a->quick_bytes || rguard__thread.window != NULL) {
+    if ((uintptr_t)slot - (uintptr_t)a->body >= a->fast_bytes || rguard__thread.window != NULL) {
         return false;
     }
-    uint64_t facts = rguard__word(slot + 8);
-    uint64_t check = rguard__packed_check(a->key, slot, facts);
-    uint32_t len = rguard__facts_len(facts);
+    uint64_t meta = rguard__word(slot + 8);
+    uint64_t check = rguard__packed_check(a->key, slot, meta);
+    uint32_t len = rguard__meta_len(meta);
     if (rguard__word(slot) != check || rguard__word(obj + len) != rguard__packed_trailer(check)) {
         return false;
     }
-    rguard__packed_push(a, slot, slot, facts ^ RGUARD__FACTS_TURN);
+    rguard__packed_push(a, slot, slot, meta ^ RGUARD__META_FLIP);
     if (__builtin_expect(a->tracked != 0, 0)) {
         rguard__stamp(a, slot, slot + RGUARD__FREE_BYTES);
     }
@@ -80,7 +80,7 @@ RGUARD__RAW static inline bool quick_release(rguard_arena *a, uint8_t *obj)
 
 int rguard_free(rguard_arena *a, void *p)
 {
-    if (__builtin_expect(a != NULL && quick_release(a, p), 1)) {
+    if (__builtin_expect(a != NULL && fast_release(a, p), 1)) {
         return 0;
     }
     return free_guarded(a, p, (uintptr_t)__builtin_return_address(0));
@@ -88,8 +88,8 @@ int rguard_free(rguard_arena *a, void *p)
 
 static int alloc_guarded(rguard_arena *a, size_t len, void **out, uintptr_t pc)
 {
-    if (a != NULL && a->quick_guarded && out != NULL && rguard__thread.window == NULL) {
-        uint8_t *obj = rguard__guarded_quick_take(a, len);
+    if (a != NULL && a->fast_guarded && out != NULL && rguard__thread.window == NULL) {
+        uint8_t *obj = rguard__guarded_fast_take(a, len);
         if (obj != NULL) {
             a->allocs++;
             rguard__count_live(a, len);
@@ -97,26 +97,26 @@ static int alloc_guarded(rguard_arena *a, size_t len, void **out, uintptr_t pc)
             return 0;
         }
     }
-    return careful_alloc(a, len, out, pc);
+    return slow_alloc(a, len, out, pc);
 }
 
 static int free_guarded(rguard_arena *a, void *p, uintptr_t pc)
 {
-    if (a != NULL && a->quick_guarded && rguard__thread.window == NULL) {
-        size_t len = rguard__guarded_quick_release(a, p);
+    if (a != NULL && a->fast_guarded && rguard__thread.window == NULL) {
+        size_t len = rguard__guarded_fast_release(a, p);
         if (len != 0) {
             a->frees++;
             a->live_bytes -= len;
             return 0;
         }
     }
-    return careful_free(a, p, pc);
+    return slow_free(a, p, pc);
 }
 
 size_t rguard_slot_len(const rguard_arena *a, const void *p)
 {
     struct rguard__slot s;
-    if (a == NULL || !rguard__slot_find(a, (uintptr_t)p, &s) || !s.sane ||
+    if (a == NULL || !rguard__slot_find(a, (uintptr_t)p, &s) || !s.header_ok ||
         s.state != RGUARD__LIVE || s.obj != p) {
         return 0;
     }
@@ -132,7 +132,7 @@ static bool closed(const rguard_arena *a)
            (a->window != NULL && a->window->reading);
 }
 
-static int careful_alloc(rguard_arena *a, size_t len, void **out, uintptr_t pc)
+static int slow_alloc(rguard_arena *a, size_t len, void **out, uintptr_t pc)
 {
     if (a == NULL || out == NULL || len == 0) {
         return -EINVAL;
@@ -171,7 +171,7 @@ static int free_check(const rguard_arena *a, const void *p, struct rguard__slot 
     if (!rguard__slot_find(a, (uintptr_t)p, s)) {
         return RGUARD_EWRONGARENA;
     }
-    if (!s->sane) { /* the header is damaged: is p at least where an object starts? */
+    if (!s->header_ok) { /* the header is damaged: is p at least where an object starts? */
         return p == s->obj ? RGUARD_ECANARY : RGUARD_EWRONGARENA;
     }
     if (p != s->obj) {
@@ -183,7 +183,7 @@ static int free_check(const rguard_arena *a, const void *p, struct rguard__slot 
     return rguard__slot_intact(a, s, false) ? 0 : RGUARD_ECANARY;
 }
 
-static int careful_free(rguard_arena *a, void *p, uintptr_t pc)
+static int slow_free(rguard_arena *a, void *p, uintptr_t pc)
 {
     if (a == NULL) {
         return -EINVAL;

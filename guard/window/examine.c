@@ -100,21 +100,21 @@ static size_t allowed(const rguard_window *w, const rguard_arena *a, const uint8
     if (w->overflowed) {
         return rguard__page; /* what was declared is not known any more */
     }
-    bool of_object = rguard__slot_find(a, (uintptr_t)p, &s) && s.sane && p >= s.obj &&
+    bool of_object = rguard__slot_find(a, (uintptr_t)p, &s) && s.header_ok && p >= s.obj &&
                      p < s.obj + s.len && (s.state == RGUARD__LIVE || s.state == RGUARD__DYING);
     return of_object ? rguard__undo_covers(w, &s, p) : 1;
 }
 
-static void accuse(rguard_window *w, const struct open_page *page, const uint8_t *p)
+static void record_undeclared(rguard_window *w, const struct open_page *page, const uint8_t *p)
 {
-    struct rguard_violation *v = &w->hit;
+    struct rguard_violation *v = &w->violation;
     memset(v, 0, sizeof *v);
     v->kind = RGUARD_V_UNDECLARED_WRITE;
     v->class_ = RGUARD_CLASS_IMPRECISE;
     v->access = RGUARD_ACCESS_WRITE;
     v->address = (uintptr_t)p;
     v->pc = v->frames[v->n_frames++] = page->first.pc;
-    w->hit_caller = page->first.caller;
+    w->violation_caller = page->first.caller;
     rguard__name_arena(v, page->arena);
     rguard__violation_now(v);
 }
@@ -141,7 +141,7 @@ RGUARD__RAW static bool page_passes(rguard_window *w, const struct open_page *pa
         }
         step = page->at[i] == copy[i] ? 1 : allowed(w, page->arena, page->at + i);
         if (step == 0) {
-            accuse(w, page, page->at + i);
+            record_undeclared(w, page, page->at + i);
             return false;
         }
     }
@@ -189,7 +189,7 @@ static bool is_open(const struct rguard__examination *x, const uint8_t *at)
     return false;
 }
 
-enum rguard__store_is rguard__examine_store(rguard_window *w, struct rguard__store store)
+enum rguard__store_verdict rguard__examine_store(rguard_window *w, struct rguard__store store)
 {
     struct rguard__examination *x = w->examination;
     const bool ours = rguard__thread.in_library != 0;
@@ -203,7 +203,7 @@ enum rguard__store_is rguard__examine_store(rguard_window *w, struct rguard__sto
         return RGUARD__STORE_FAULT;
     }
     if (!ours && allowed(w, a, p) == 0) {
-        accuse(w, &page, p);
+        record_undeclared(w, &page, p);
         return RGUARD__STORE_UNDECLARED;
     }
     if (x->n_open == OPEN_PAGES && !rguard__examine_review(w)) {
@@ -215,5 +215,5 @@ enum rguard__store_is rguard__examine_store(rguard_window *w, struct rguard__sto
     rguard__raw_copy(x->copies + x->n_open * rguard__page, page.at, rguard__page);
     x->open[x->n_open++] = page;
     return ours || allowed(w, a, page.at) >= rguard__page ? RGUARD__STORE_SAFE
-                                                          : RGUARD__STORE_BEGINS_WELL;
+                                                          : RGUARD__STORE_NEEDS_REVIEW;
 }

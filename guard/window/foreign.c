@@ -21,7 +21,7 @@
 
 extern void rguard_foreign_call(const char *what, const void *pc) __attribute__((weak));
 
-static void tell(const char *what, const void *pc)
+static void report(const char *what, const void *pc)
 {
     if (rguard_foreign_call != NULL) {
         rguard_foreign_call(what, pc);
@@ -37,26 +37,26 @@ extern void __libc_free(void *p);
 
 EXPORT void *malloc(size_t size)
 {
-    tell("malloc", __builtin_return_address(0));
+    report("malloc", __builtin_return_address(0));
     return __libc_malloc(size);
 }
 
 EXPORT void *calloc(size_t n, size_t size)
 {
-    tell("calloc", __builtin_return_address(0));
+    report("calloc", __builtin_return_address(0));
     return __libc_calloc(n, size);
 }
 
 EXPORT void *realloc(void *p, size_t size)
 {
-    tell("realloc", __builtin_return_address(0));
+    report("realloc", __builtin_return_address(0));
     return __libc_realloc(p, size);
 }
 
 EXPORT void free(void *p)
 {
     if (p != NULL) {
-        tell("free", __builtin_return_address(0));
+        report("free", __builtin_return_address(0));
     }
     __libc_free(p);
 }
@@ -64,29 +64,29 @@ EXPORT void free(void *p)
 /* ---- locks and I/O --------------------------------------------------------------------------- */
 
 /* dlsym() at the first call of each; a race only looks it up twice. */
-#define STAND_IN(result, name, params, ...)                        \
+#define INTERPOSE(result, name, params, ...)                       \
     EXPORT result name params                                      \
     {                                                              \
         static result(*original) params;                           \
         if (original == NULL) {                                    \
             *(void **)(void *)&original = dlsym(RTLD_NEXT, #name); \
         }                                                          \
-        tell(#name, __builtin_return_address(0));                  \
+        report(#name, __builtin_return_address(0));                \
         return original(__VA_ARGS__);                              \
     }
 
-STAND_IN(int, pthread_mutex_lock, (pthread_mutex_t * m), m)
-STAND_IN(int, pthread_rwlock_rdlock, (pthread_rwlock_t * l), l)
-STAND_IN(int, pthread_rwlock_wrlock, (pthread_rwlock_t * l), l)
-STAND_IN(int, pthread_cond_wait, (pthread_cond_t * c, pthread_mutex_t *m), c, m)
-STAND_IN(ssize_t, read, (int fd, void *buf, size_t n), fd, buf, n)
-STAND_IN(ssize_t, write, (int fd, const void *buf, size_t n), fd, buf, n)
-STAND_IN(ssize_t, pread, (int fd, void *buf, size_t n, off_t at), fd, buf, n, at)
-STAND_IN(ssize_t, pwrite, (int fd, const void *buf, size_t n, off_t at), fd, buf, n, at)
-STAND_IN(int, close, (int fd), fd)
-STAND_IN(int, fsync, (int fd), fd)
-STAND_IN(int, fdatasync, (int fd), fd)
-STAND_IN(ssize_t, send, (int fd, const void *buf, size_t n, int flags), fd, buf, n, flags)
-STAND_IN(ssize_t, recv, (int fd, void *buf, size_t n, int flags), fd, buf, n, flags)
-STAND_IN(int, poll, (struct pollfd * fds, nfds_t n, int ms), fds, n, ms)
-STAND_IN(int, nanosleep, (const struct timespec *t, struct timespec *rest), t, rest)
+INTERPOSE(int, pthread_mutex_lock, (pthread_mutex_t * m), m)
+INTERPOSE(int, pthread_rwlock_rdlock, (pthread_rwlock_t * l), l)
+INTERPOSE(int, pthread_rwlock_wrlock, (pthread_rwlock_t * l), l)
+INTERPOSE(int, pthread_cond_wait, (pthread_cond_t * c, pthread_mutex_t *m), c, m)
+INTERPOSE(ssize_t, read, (int fd, void *buf, size_t n), fd, buf, n)
+INTERPOSE(ssize_t, write, (int fd, const void *buf, size_t n), fd, buf, n)
+INTERPOSE(ssize_t, pread, (int fd, void *buf, size_t n, off_t at), fd, buf, n, at)
+INTERPOSE(ssize_t, pwrite, (int fd, const void *buf, size_t n, off_t at), fd, buf, n, at)
+INTERPOSE(int, close, (int fd), fd)
+INTERPOSE(int, fsync, (int fd), fd)
+INTERPOSE(int, fdatasync, (int fd), fd)
+INTERPOSE(ssize_t, send, (int fd, const void *buf, size_t n, int flags), fd, buf, n, flags)
+INTERPOSE(ssize_t, recv, (int fd, void *buf, size_t n, int flags), fd, buf, n, flags)
+INTERPOSE(int, poll, (struct pollfd * fds, nfds_t n, int ms), fds, n, ms)
+INTERPOSE(int, nanosleep, (const struct timespec *t, struct timespec *rest), t, rest)

@@ -11,7 +11,7 @@ void rguard_foreign_call(const char *what, const void *pc)
 {
     static RGUARD__PER_THREAD uintptr_t reported_pc;
     const struct rguard__thread *t = rguard__self();
-    if (rguard__running_window() == NULL || t->in_library != 0 || t->handling != 0 ||
+    if (rguard__running_window() == NULL || t->in_library != 0 || t->in_handler != 0 ||
         reported_pc == (uintptr_t)pc || what == NULL) {
         return;
     }

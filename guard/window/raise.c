@@ -22,7 +22,7 @@ static uint32_t class_of(uint32_t kind)
 void rguard__window_leave(rguard_window *w)
 {
     w->mode = RGUARD__BRACKET; /* a fault in a hook must not land here */
-    rguard__detected(&w->hit);
+    rguard__detected(&w->violation);
     _longjmp(w->env, 1);
 }
 
@@ -30,7 +30,7 @@ void rguard__raise(const struct rguard_violation *v, struct rguard_violation *ou
 {
     rguard_window *w = rguard__running_window();
     if (w != NULL) {
-        w->hit = *v;
+        w->violation = *v;
         rguard__window_leave(w);
     }
     rguard__report(v, out);
@@ -65,7 +65,7 @@ int rguard_window_raise(uint32_t kind)
     if (w == NULL) {
         return RGUARD_ESTATE;
     }
-    rguard__violation_init(&w->hit, kind, class_of(kind), NULL, 0,
+    rguard__violation_init(&w->violation, kind, class_of(kind), NULL, 0,
                            (uintptr_t)__builtin_return_address(0));
     rguard__window_leave(w);
 }

@@ -67,7 +67,7 @@ static inline uint64_t change_check(const struct change *ch, const uint8_t *data
     if (len_of(ch) % 8 != 0) {
         d = mix(d, ((const uint64_t *)(const void *)(ch + 1))[words]);
     }
-    return mix(mix(a, b) * RGUARD__MIX, mix(c * RGUARD__MIX, d));
+    return mix(mix(a, b) * RGUARD__GOLDEN, mix(c * RGUARD__GOLDEN, d));
 }
 
 static inline uint32_t *change_offset(const rguard_window *w, uint32_t nth)
@@ -130,7 +130,7 @@ static inline bool find_object(const rguard_arena *a, const uint8_t *p, size_t l
         *into = 0;
         return true;
     }
-    if (!rguard__slot_find(a, (uintptr_t)p, &s) || !s.sane || s.state != RGUARD__LIVE ||
+    if (!rguard__slot_find(a, (uintptr_t)p, &s) || !s.header_ok || s.state != RGUARD__LIVE ||
         p < s.obj || p >= s.obj + s.len || len > (size_t)(s.obj + s.len - p)) {
         return false;
     }
@@ -169,7 +169,7 @@ int rguard_touch(void *p, size_t len)
 /* ---- reading it ------------------------------------------------------------------------------ */
 
 /* Where change @nth is, or NULL when its offset is damaged. What it says is not verified. */
-static inline const struct change *change_place(const rguard_window *w, uint32_t nth)
+static inline const struct change *change_unverified(const rguard_window *w, uint32_t nth)
 {
     size_t offset = *change_offset(w, nth);
     return offset % 8 != 0 || offset + sizeof(struct change) > w->log_used
@@ -180,7 +180,7 @@ static inline const struct change *change_place(const rguard_window *w, uint32_t
 /* Change @nth, or NULL when it is not what was written. */
 static const struct change *change_at(const rguard_window *w, uint32_t nth)
 {
-    const struct change *ch = change_place(w, nth);
+    const struct change *ch = change_unverified(w, nth);
     if (ch == NULL ||
         padded(len_of(ch)) > (size_t)(w->log + w->log_used - (const uint8_t *)(ch + 1)) ||
         ch->check != change_check(ch, (const uint8_t *)(ch + 1))) {
@@ -192,7 +192,7 @@ static const struct change *change_at(const rguard_window *w, uint32_t nth)
 size_t rguard__undo_covers(const rguard_window *w, const struct rguard__slot *s, const uint8_t *p)
 {
     for (uint32_t i = w->n_changes; i-- > 0;) {
-        const struct change *ch = change_place(w, i);
+        const struct change *ch = change_unverified(w, i);
         if (ch == NULL || object_of(ch) != (uintptr_t)s->obj) {
             continue;
         }
@@ -209,7 +209,7 @@ static bool undo_change(const rguard_window *w, const struct change *ch)
 {
     rguard_arena *a = rguard__window_arena(w, ch->address);
     struct rguard__slot s;
-    if (a == NULL || !rguard__slot_find(a, ch->address, &s) || !s.sane) {
+    if (a == NULL || !rguard__slot_find(a, ch->address, &s) || !s.header_ok) {
         return false;
     }
     if (kind_of(ch) == RGUARD__UNDO_BYTES) {
@@ -262,8 +262,8 @@ static inline uintptr_t object_damage(const rguard_window *w, uintptr_t obj)
         return (uintptr_t)w->log;
     }
     const uint8_t *slot = (const uint8_t *)(obj - RGUARD__HEADER);
-    bool whole = rguard__packed_at(a, slot) && rguard__packed_pair(a, slot);
-    return whole ? 0 : rguard__slot_damage(a, (const uint8_t *)obj);
+    bool intact = rguard__packed_at(a, slot) && rguard__packed_pair(a, slot);
+    return intact ? 0 : rguard__slot_damage(a, (const uint8_t *)obj);
 }
 
 /* Of a change only the place is verified, unless something is to be freed by it. */
@@ -272,7 +272,7 @@ static uintptr_t find_damage(const rguard_window *w)
     uintptr_t seen = 0;
     uint32_t frees = 0;
     for (uint32_t i = 0; i < w->n_changes; i++) {
-        const struct change *ch = change_place(w, i);
+        const struct change *ch = change_unverified(w, i);
         if (ch == NULL || (kind_of(ch) == RGUARD__UNDO_FREE && change_at(w, i) == NULL)) {
             return (uintptr_t)w->log;
         }
@@ -295,14 +295,15 @@ uintptr_t rguard__undo_damage(const rguard_window *w)
     return bad;
 }
 
-void rguard__undo_keep(rguard_window *w)
+void rguard__undo_commit(rguard_window *w)
 {
     rguard__enter();
     for (uint32_t i = 0; i < w->n_changes && w->n_frees > 0; i++) {
-        const struct change *ch = change_place(w, i);
+        const struct change *ch = change_unverified(w, i);
         rguard_arena *a = rguard__window_arena(w, ch->address);
         struct rguard__slot s;
-        if (kind_of(ch) == RGUARD__UNDO_FREE && rguard__slot_find(a, ch->address, &s) && s.sane) {
+        if (kind_of(ch) == RGUARD__UNDO_FREE && rguard__slot_find(a, ch->address, &s) &&
+            s.header_ok) {
             rguard__slot_release(a, &s, true);
             w->n_frees--;
         }

@@ -33,8 +33,8 @@ static bool surroundings_intact(const rguard_window *w)
     if (rguard__window_bad_magic(w) != NULL) {
         return false;
     }
-    const rguard_arena *hit = rguard__window_arena(w, w->hit.address);
-    return (hit == NULL || rguard__slots_near(hit, w->hit.address, 1, 1)) &&
+    const rguard_arena *violation = rguard__window_arena(w, w->violation.address);
+    return (violation == NULL || rguard__slots_near(violation, w->violation.address, 1, 1)) &&
            rguard__undo_surroundings(w);
 }
 
@@ -42,7 +42,7 @@ static bool surroundings_intact(const rguard_window *w)
  * Was that byte declared in this window, or the slot handed out or taken back in it? */
 static bool arrived_declared(const rguard_window *w)
 {
-    const struct rguard_violation *v = &w->hit;
+    const struct rguard_violation *v = &w->violation;
     const rguard_arena *a = rguard__window_arena(w, v->address);
     struct rguard__slot s;
     return (v->kind != RGUARD_V_SLOT_GUARD && v->kind != RGUARD_V_IO) || a == NULL ||
@@ -64,7 +64,7 @@ static uint32_t count_repeat(rguard_window *w)
 
 void rguard__window_verdict(rguard_window *w)
 {
-    struct rguard_violation *v = &w->hit;
+    struct rguard_violation *v = &w->violation;
     if (!w->broken) {
         rguard__undo_rewind(w);
     }

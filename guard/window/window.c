@@ -127,13 +127,13 @@ static inline void close_window(rguard_window *w)
 
 /* ---- ending with a violation ----------------------------------------------------------------- */
 
-/* @w->hit was detected. */
+/* @w->violation was detected. */
 static int close_violated(rguard_window *w)
 {
     rguard__window_verdict(w);
-    rguard__record(&w->hit);
+    rguard__record(&w->violation);
     if (w->out != NULL) {
-        *w->out = w->hit;
+        *w->out = w->violation;
     }
     close_window(w);
     return RGUARD_EVIOLATION;
@@ -143,8 +143,8 @@ static int close_violated(rguard_window *w)
 static int found(rguard_window *w, uint32_t kind, const rguard_arena *a, uintptr_t address)
 {
     uintptr_t pc = kind == RGUARD_V_UNDO ? w->broken_pc : 0;
-    rguard__violation_init(&w->hit, kind, RGUARD_CLASS_IMPRECISE, a, address, pc);
-    rguard__detected(&w->hit);
+    rguard__violation_init(&w->violation, kind, RGUARD_CLASS_IMPRECISE, a, address, pc);
+    rguard__detected(&w->violation);
     return close_violated(w);
 }
 
@@ -163,8 +163,8 @@ RGUARD__RAW static int found_magic(rguard_window *w, const rguard_arena *a)
 static int found_undeclared(rguard_window *w, const rguard_arena *a,
                             const struct rguard__undeclared *audit)
 {
-    rguard__violation_undeclared(&w->hit, a, audit, 0);
-    rguard__detected(&w->hit);
+    rguard__violation_undeclared(&w->violation, a, audit, 0);
+    rguard__detected(&w->violation);
     return close_violated(w);
 }
 
@@ -241,7 +241,7 @@ static int finish(rguard_window *w, int body_rv)
             return found_broken(w);
         }
     } else if (w->n_frees > 0) {
-        rguard__undo_keep(w);
+        rguard__undo_commit(w);
     }
     close_window(w);
     return body_rv;
@@ -288,12 +288,12 @@ static int landed(uint64_t low, uint64_t high)
     load_modes(&w->modes);
     if (low != (key ^ CANARY_LOW) || high != (key ^ CANARY_HIGH) || low != w->canary_low ||
         high != w->canary_high) {
-        rguard__die(&w->hit);
+        rguard__die(&w->violation);
     }
-    if (w->examination != NULL && w->hit.kind == RGUARD_V_UNDECLARED_WRITE) {
-        rguard__blame_caller(&w->hit, w->hit_caller);
+    if (w->examination != NULL && w->violation.kind == RGUARD_V_UNDECLARED_WRITE) {
+        rguard__blame_caller(&w->violation, w->violation_caller);
         if (rguard__strict) {
-            rguard__strict_stop(&w->hit);
+            rguard__strict_stop(&w->violation);
         }
     }
     rguard__examine_end(w);

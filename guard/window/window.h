@@ -55,8 +55,8 @@ struct rguard_window
 
     /* The last violation. */
     struct rguard_violation *out; /* where the caller wants it, or NULL */
-    struct rguard_violation hit;
-    uintptr_t hit_caller;         /* of a store that an examination has found */
+    struct rguard_violation violation;
+    uintptr_t violation_caller;   /* of a store that an examination has found */
     uint64_t bad_term, bad_index; /* its entry */
     uint32_t bad_count;           /* violations in a row on that one */
 
@@ -120,7 +120,7 @@ void rguard__undo_rewind(rguard_window *w);
 uintptr_t rguard__undo_damage(const rguard_window *w);
 
 /* Freed slots can be handed out again; after rguard__undo_damage() only. */
-void rguard__undo_keep(rguard_window *w);
+void rguard__undo_commit(rguard_window *w);
 
 /* Is every slot whole that shares a page with something in the log? */
 bool rguard__undo_surroundings(const rguard_window *w);
@@ -139,19 +139,19 @@ struct rguard__store
     uintptr_t caller; /* if the function at pc has no frame */
 };
 
-enum rguard__store_is {
-    RGUARD__STORE_FAULT,       /* also without the examination */
-    RGUARD__STORE_UNDECLARED,  /* or an earlier one was: w->hit says which */
-    RGUARD__STORE_BEGINS_WELL, /* it may be repeated; a review shows how far it went */
-    RGUARD__STORE_SAFE         /* it may be repeated */
+enum rguard__store_verdict {
+    RGUARD__STORE_FAULT,        /* also without the examination */
+    RGUARD__STORE_UNDECLARED,   /* or an earlier one was: w->violation says which */
+    RGUARD__STORE_NEEDS_REVIEW, /* it may be repeated; a review shows how far it went */
+    RGUARD__STORE_SAFE          /* it may be repeated */
 };
 
 bool rguard__can_examine(void);
 int rguard__examine_begin(rguard_window *w);
 void rguard__examine_end(rguard_window *w);
 
-/* Both signal-safe. A review that fails has filled w->hit. */
-enum rguard__store_is rguard__examine_store(rguard_window *w, struct rguard__store store);
+/* Both signal-safe. A review that fails has filled w->violation. */
+enum rguard__store_verdict rguard__examine_store(rguard_window *w, struct rguard__store store);
 bool rguard__examine_review(rguard_window *w);
 
 /* A store by memcpy() and its like is put down to their @caller. */
@@ -164,7 +164,7 @@ __attribute__((noreturn)) void rguard__strict_stop(struct rguard_violation *v);
  * the kernel refused to tell; NULL when there is none. */
 rguard_arena *rguard__window_audit(rguard_window *w, struct rguard__undeclared *found);
 
-/* After a violation: rewinds @w, and gives @w->hit its final class. */
+/* After a violation: rewinds @w, and gives @w->violation its final class. */
 void rguard__window_verdict(rguard_window *w);
 
 /* ---- raise.c; in a running window these do not return ---------------------------------------- */
@@ -175,7 +175,7 @@ void rguard__raise(const struct rguard_violation *v, struct rguard_violation *ou
 /* Raises the violation that goes with @err, an error of an allocation or a free. Returns @err. */
 int rguard__refuse(const rguard_arena *a, int err, uintptr_t address, uintptr_t pc);
 
-/* Ends the running window @w with @w->hit. */
+/* Ends the running window @w with @w->violation. */
 __attribute__((noreturn)) void rguard__window_leave(rguard_window *w);
 
 /* If @w, which may be NULL, is being examined: a review, which may end it. */

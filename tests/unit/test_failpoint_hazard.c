@@ -86,7 +86,7 @@ static void *hit_once(void *done)
 static void nobody_counts_beside_an_owner(void **state)
 {
     (void)state;
-    static struct fp_visitor owner;
+    static struct fp_hazard owner;
     pthread_t thread;
     uint32_t done = 0;
     uint64_t before = hits();
@@ -119,7 +119,7 @@ static void *hit_in_a_crowd(void *owns)
     for (int i = 0; i < 10; i++) {
         fired += site();
     }
-    *(bool *)owns = rguard__fp_here.visitor != NULL;
+    *(bool *)owns = rguard__fp_thread.hazard != NULL;
     pthread_barrier_wait(&line); /* nobody ends before all have hit */
     return (void *)(uintptr_t)fired;
 }
@@ -186,7 +186,7 @@ static void without_barriers(void **state)
                 _exit(77);
             }
             if (!late) {
-                rguard__fp_visitors_begin();
+                rguard__fp_hazards_init();
             }
             _exit((gather(20) == 0) == !late ? 7 : 1);
         }
