@@ -7,18 +7,20 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/* Failpoints: named places in the code, sites, where a fault can be made to happen on demand.
+/* Failpoints inject faults on demand. A site is a named place in the code. To arm it is to give it
+ * a program, which says when to inject what. A hit is one pass through an armed site, and the site
+ * fires if the program acts on that hit.
  *
  *     int rv = RGUARD_FP_NEGERR("db/read", "before a page is read");     in the code
  *     rguard_fp_set("db/read", "@after(100)1%errno(EIO)", NULL);         in a test
  *
  * A site costs one relaxed load of one byte while it is off, and nanoseconds while it is armed.
- * With -DRGUARD_NO_FAILPOINTS there are no sites; the functions stay, and do nothing or answer
+ * With -DRGUARD_NO_FAILPOINTS there are no sites; the functions stay, and do nothing or return
  * RGUARD_ENOTSUP. Unless it says otherwise, a function may be called by any thread but not from a
  * signal handler, takes a lock that no hit needs, and walks the list of sites.
  *
- * In this order: the language, arming, pausing and waiting, looking, context, control from outside,
- * sites, and what is behind the macros. */
+ * In this order: the language, arming, pausing and waiting, inspection, context, control from
+ * outside, sites, and what is behind the macros. */
 
 #ifdef __cplusplus
 extern "C" {
@@ -48,158 +50,164 @@ extern "C" {
  * probability, what is left of the count; a hit that misses uses nothing up. With per(key) the
  * count is for each value of the key. */
 
-/* Above each action: (its argument; the default). */
+/* An action is what a site does when it fires. Where an argument is "random by default", it is
+ * drawn from the seed. */
 enum rguard_fp_action {
-    /* Nothing fired. */
+    /* No action fired. */
     RGUARD_FP_NONE = 0,
-    /* Wins the hit, and does nothing. */
+    /* off does nothing, and keeps the later terms of the program from firing. */
     RGUARD_FP_OFF,
-    /* (integer or text; 1) */
+    /* return(V) gives the site the integer or text V; the default is 1. */
     RGUARD_FP_RETURN,
-    /* (EIO, ENOSPC, ... or a number) */
+    /* errno(E) gives the site the error E: EIO, ENOSPC, ... or a number. */
     RGUARD_FP_ERRNO,
-    /* (10us, 10ms, 1s, 1m; a bare number is ms) */
+    /* sleep(D) sleeps for the duration D: 10us, 10ms, 1s, 1m; a bare number is milliseconds. */
     RGUARD_FP_SLEEP,
-    /* (message) To stderr, then abort(). */
+    /* panic(message) prints the message to stderr, then calls abort(). */
     RGUARD_FP_PANIC,
-    /* abort(). */
+    /* abort calls abort(). */
     RGUARD_FP_ABORT,
-    /* SIGKILL to the own process. */
+    /* kill sends SIGKILL to the process itself. */
     RGUARD_FP_KILL,
-    /* (message) A line to stderr. */
+    /* print(message) prints a line to stderr. */
     RGUARD_FP_PRINT,
-    /* (how many bits; 1) */
+    /* bitflip(N) flips N bits of the buffer; the default is 1. */
     RGUARD_FP_BITFLIP,
-    /* (bytes written past the end; 1) */
+    /* overrun(N) writes N bytes past the end of the buffer; the default is 1. */
     RGUARD_FP_OVERRUN,
-    /* The site frees the same slot twice. */
+    /* double_free makes the site free the same slot twice. */
     RGUARD_FP_DOUBLE_FREE,
-    /* (duration) As sleep, but busy. */
+    /* delay(D) busy-waits for the duration D. */
     RGUARD_FP_DELAY,
-    /* sched_yield(). */
+    /* yield calls sched_yield(). */
     RGUARD_FP_YIELD,
-    /* (at most; 60s) Until released or disarmed. */
+    /* pause(D) blocks until it is released or disarmed, for at most D; the default is 60s. */
     RGUARD_FP_PAUSE,
-    /* (at most; 60s) Until disarmed; release does not help. */
+    /* hang(D) works as pause, but rguard_fp_release() does not end it. */
     RGUARD_FP_HANG,
-    /* Nothing, but it is counted. */
+    /* count does nothing, but counts as a firing. */
     RGUARD_FP_COUNT,
-    /* (status; 1) _exit(). */
+    /* exit(status) calls _exit(); the default status is 1. */
     RGUARD_FP_EXIT,
-    /* SIGTRAP: a debugger stops here, without one the process dies. */
+    /* break raises SIGTRAP: a debugger stops there, and without one the process dies. */
     RGUARD_FP_BREAK,
-    /* What rguard_fp_callback() registered. */
+    /* callback calls the function that rguard_fp_callback() registered. */
     RGUARD_FP_CALLBACK,
-    /* (bytes from the start that are written; drawn) In a buffer the rest becomes zeros. */
+    /* torn(N) writes only the first N bytes, random by default. In a buffer the rest is zeroed. */
     RGUARD_FP_TORN,
-    /* (bytes that stay; drawn) */
+    /* truncate(N) cuts the buffer to N bytes, random by default. */
     RGUARD_FP_TRUNCATE,
-    /* (how many bytes, at a drawn place; all) */
+    /* zero(N) zeroes N bytes at a random offset; the default is the whole buffer. */
     RGUARD_FP_ZERO,
-    /* The same, with bytes that differ from what was there. */
+    /* garbage(N) works as zero, but writes random bytes that differ from the old ones. */
     RGUARD_FP_GARBAGE,
-    /* (bytes that are transferred, and said to be; drawn) */
+    /* short(N) transfers only N bytes, random by default, and reports the short count. */
     RGUARD_FP_SHORT,
-    /* Not transferred, but said to be. */
+    /* lost transfers nothing, but reports success. */
     RGUARD_FP_LOST,
-    /* (by how many bytes; one unit) Said to be in place. */
+    /* misdirect(N) shifts the transfer by N bytes, by default one unit, and reports success. */
     RGUARD_FP_MISDIRECT,
     RGUARD_FP_ACTION_MAX
 };
 
-/* Where a text is wrong, and why. Every @err may be NULL. */
+/* This struct says where a program or a config is wrong, and why. Every @err may be NULL. */
 struct rguard_fp_error
 {
-    /* Of the offending token, in bytes. */
+    /* These are the offset and the length of the offending token, in bytes. */
     size_t offset;
     size_t length;
-    /* unknown action "retrun" (did you mean "return"?) */
+    /* The message reads, for example: unknown action "retrun" (did you mean "return"?) */
     char message[160];
 };
 
-/* Judges the grammar of a program or a config: no names, no capabilities, no lock. Works in every
- * build.
+/* Checks the syntax of a program or a config. It does not look up site names or their capabilities,
+ * takes no lock, and works in builds without failpoints too.
  * Errors: RGUARD_ESPEC, -ENOMEM. */
 RGUARD_API int rguard_fp_check(const char *text, struct rguard_fp_error *err);
 
 /* ---- arming ---------------------------------------------------------------------------------- */
 
 /* Arms all of @config, or nothing.
- * Errors: RGUARD_ESPEC (bad grammar, or a circle of order lines), RGUARD_EUNKNOWN (no such site),
- * RGUARD_EREFUSED (a site cannot do that, or it is not allowed), -ENOMEM. */
+ * Errors: RGUARD_ESPEC (bad grammar, or a cycle of order lines), RGUARD_EUNKNOWN (no such site),
+ *         RGUARD_EREFUSED (a site cannot do that, or it is not allowed), -ENOMEM. */
 RGUARD_API int rguard_fp_configure(const char *config, struct rguard_fp_error *err);
 
 /* Arms every site of @name with @program, in place of what was there.
  * Errors: as rguard_fp_configure(). */
 RGUARD_API int rguard_fp_set(const char *name, const char *program, struct rguard_fp_error *err);
 
-/* Disarms @name, if it is armed, and takes it out of order lines. Wakes who sleeps or waits there,
- * and does not wait for them.
+/* Disarms @name, if it is armed, and takes it out of order lines. Threads that sleep or wait there
+ * are woken; the call does not wait for them to leave.
  * Errors: RGUARD_EUNKNOWN. */
 RGUARD_API int rguard_fp_off(const char *name);
+
+/* Disarms every name, as rguard_fp_off() does. */
 RGUARD_API void rguard_fp_off_all(void);
 
-/* Says what the action callback does on @name; @fn NULL takes it away. @fn runs on the thread that
- * hits the site, and sites that it reaches do nothing.
+/* Registers the function that the action `callback` calls at @name; a NULL @fn removes it. @fn runs
+ * on the thread that hits the site, and sites that it reaches do nothing.
  * Errors: RGUARD_EUNKNOWN, -ENOMEM. */
 RGUARD_API int rguard_fp_callback(const char *name, void (*fn)(void *arg), void *arg);
 
-/* Sets what programs that are armed from now on draw from. */
+/* Sets the random seed of the programs that are armed from now on. */
 RGUARD_API void rguard_fp_seed(uint64_t seed);
 
 /* ---- pausing and waiting --------------------------------------------------------------------- */
 
-/* Lets @n (UINT32_MAX: all) of the threads that are paused at @name go on; what is armed stays.
- * Returns how many went.
+/* Lets @n (UINT32_MAX: all) of the threads that are paused at @name continue, and leaves the name
+ * armed. Returns how many were released.
  * Errors: RGUARD_EUNKNOWN. */
 RGUARD_API int rguard_fp_release(const char *name, uint32_t n);
 
+/* These are the events that rguard_fp_wait() can wait for. */
 enum rguard_fp_event {
     RGUARD_FP_EVENT_HIT,
     RGUARD_FP_EVENT_FIRED,
-    /* A pause began. */
+    /* A thread began to pause. */
     RGUARD_FP_EVENT_PAUSED,
-    /* A pause ended, however. */
+    /* A pause ended, for whatever reason. */
     RGUARD_FP_EVENT_RELEASED
 };
 
 /* Waits until @event has happened @n times since @name was last armed. Returns at once when it
  * already has, even if the name was disarmed afterwards.
- * Errors: RGUARD_ECANCELED (it is, or gets, disarmed or armed anew before that), -ETIMEDOUT,
- * RGUARD_EUNKNOWN, -EINVAL.
- * Cost: while somebody waits, each hit of the name makes system calls. */
+ * Errors: RGUARD_ECANCELED (the name is disarmed or re-armed before the count is reached),
+ *         -ETIMEDOUT, RGUARD_EUNKNOWN, -EINVAL.
+ * Cost: while a thread waits, each hit of the name makes system calls. */
 RGUARD_API int rguard_fp_wait(const char *name, enum rguard_fp_event event, uint64_t n,
                               int64_t timeout_ms);
 
-/* ---- looking --------------------------------------------------------------------------------- */
+/* ---- inspection ------------------------------------------------------------------------------ */
 
-/* The numbers of a name, all its sites together. They outlive off. */
+/* These are the counters of one name, summed over all its sites. Disarming does not reset them. */
 struct rguard_fp_stat
 {
-    /* Set by the caller: sizeof this struct. */
+    /* The caller sets this to the sizeof of this struct. */
     size_t size;
-    /* While armed. */
+    /* These count the hits while the name was armed, and those of them that fired. */
     uint64_t hits;
     uint64_t fired;
-    /* CLOCK_MONOTONIC of the last firing; to a few ms without a journal. */
+    /* This is the time of the last firing, on CLOCK_MONOTONIC. Without a journal it is exact to a
+     * few milliseconds only. */
     uint64_t last_ns;
-    /* How often the name was armed. */
+    /* This counts how often the name was armed. */
     uint64_t arming;
-    /* Pauses that began, that ended, that go on. */
+    /* These count the pauses that began, that ended, and that are in progress. */
     uint64_t paused;
     uint64_t released;
     uint32_t paused_now;
-    /* 1 while it has a program. */
+    /* This is 1 while the name has a program. */
     uint32_t armed;
-    /* All pauses that have ended, together. */
+    /* This is the total duration of the pauses that have ended. */
     uint64_t paused_ns;
 };
 
-/* Fills @stat.
+/* Fills @stat with the counters of @name.
  * Errors: RGUARD_EUNKNOWN, -EINVAL. */
 RGUARD_API int rguard_fp_stat(const char *name, struct rguard_fp_stat *stat);
 
-/* One site. It lives in the object file of its code, and is known before it is ever hit. */
+/* This struct describes one site. It is static data in the object file of the site's code, so the
+ * site can be listed before it is ever hit. */
 struct rguard_fp_site
 {
     const char *name;
@@ -207,41 +215,44 @@ struct rguard_fp_site
     const char *file;
     const char *function;
     uint32_t line;
-    /* RGUARD_FP_CAN_*, RGUARD_FP_ASYNC. */
+    /* The capabilities (RGUARD_FP_CAN_*, RGUARD_FP_ASYNC) say which actions the site supports. */
     uint32_t caps;
-    /* The library's: a byte that is non-zero while something is armed, and what. */
+    /* These two are private to the library: the byte that is non-zero while the site is armed, and
+     * the state of the site's name. */
     uint8_t *hot;
     void *program;
 };
 
-/* @spec is the armed program, or "". */
+/* rguard_fp_foreach() calls such a function for each site. @spec is the armed program, or "". */
 typedef void (*rguard_fp_site_fn)(void *user, const struct rguard_fp_site *site, const char *spec);
 
-/* Calls @fn for every site, sorted by name, then file and line. @fn may call everything here. */
+/* Calls @fn for every site, sorted by name, then file and line. @fn may call any function of this
+ * header. */
 RGUARD_API void rguard_fp_foreach(rguard_fp_site_fn fn, void *user);
 
-/* How many names are armed: for a gauge that tells an operator that faults are on. */
+/* Returns how many names are armed, for a gauge that tells an operator that faults are on. */
 RGUARD_API uint32_t rguard_fp_armed(void);
 
-/* true when this library was built with sites. A constant. */
+/* Returns true if this library was built with failpoint sites. */
 RGUARD_API bool rguard_fp_compiled(void);
 
 /* ---- context: what filters and per(key) look at ---------------------------------------------- */
 
+/* A key names a value of a thread's context, which filters and per(key) can test. */
 enum rguard_fp_key {
-    /* Number of the node; 0: the name in RGUARD_FAILPOINTS_NODE. */
+    /* This key is the node's id. With the value 0, the name in RGUARD_FAILPOINTS_NODE is used. */
     RGUARD_FP_KEY_NODE,
-    /* enum rguard_fp_role. */
+    /* This key is the node's role (enum rguard_fp_role). */
     RGUARD_FP_KEY_ROLE,
-    /* Raft's term and index. */
+    /* These keys are the Raft term and log index. */
     RGUARD_FP_KEY_TERM,
     RGUARD_FP_KEY_INDEX,
-    /* Of tests that run side by side. */
+    /* This key tells apart tests that run side by side. */
     RGUARD_FP_KEY_GROUP,
     RGUARD_FP_KEY_MAX
 };
 
-/* As libraft numbers them. */
+/* The roles have libraft's numbers. CONTAINED is a node that has isolated itself after a fault. */
 enum rguard_fp_role {
     RGUARD_FP_ROLE_NONE,
     RGUARD_FP_ROLE_FOLLOWER,
@@ -250,12 +261,12 @@ enum rguard_fp_role {
     RGUARD_FP_ROLE_CONTAINED
 };
 
-/* Sets @key for the calling thread, and returns what it saw before. Threads that have set none see
- * what was set last by any other.
+/* Sets @key for the calling thread, and returns its previous value. A thread that has never set the
+ * key sees the value that any other thread set last.
  * Cost: three stores, no lock. */
 RGUARD_API uint64_t rguard_fp_context(enum rguard_fp_key key, uint64_t value);
 
-/* rguard_fp_context(), gone in builds without failpoints. */
+/* RGUARD_FP_CONTEXT calls rguard_fp_context(), and compiles to nothing without failpoints. */
 #ifndef RGUARD_NO_FAILPOINTS
 #define RGUARD_FP_CONTEXT(key, value) ((void)rguard_fp_context((key), (uint64_t)(value)))
 #else
@@ -264,8 +275,8 @@ RGUARD_API uint64_t rguard_fp_context(enum rguard_fp_key key, uint64_t value);
 
 /* ---- control from outside -------------------------------------------------------------------- */
 
-/* Reads the environment and acts on it; a setuid process finds it empty. Call it once, after
- * rguard_fp_callback() and before threads are started.
+/* Configures failpoints from these environment variables, which a setuid process ignores. Call it
+ * once, after rguard_fp_callback() and before threads are started.
  *
  *   RGUARD_FAILPOINTS           a config
  *   RGUARD_FAILPOINTS_FILE      path of a config that is armed first
@@ -276,14 +287,15 @@ RGUARD_API uint64_t rguard_fp_context(enum rguard_fp_key key, uint64_t value);
  *   RGUARD_FAILPOINTS_SOCK      path of the control socket; the same
  *
  * Errors: RGUARD_ESPEC, RGUARD_EUNKNOWN or RGUARD_EREFUSED, after which programs exit with 78, or
- * what opening a file or the socket answered; @err->message says which. Then nothing is armed and
- * nothing listens. Without failpoints RGUARD_ENOTSUP, but only if a variable asks for anything. */
+ *         what opening a file or the socket returned; @err->message says which. Then nothing is
+ *         armed and nothing listens. A build without failpoints returns RGUARD_ENOTSUP, but only if
+ *         a variable asks for any. */
 RGUARD_API int rguard_fp_init_from_env(struct rguard_fp_error *err);
 
 /* Serves the line protocol of rguard-fp on a Unix socket at @path (mode 0600, peer uid checked). A
  * socket file that nobody listens on any more is replaced.
- * Errors: RGUARD_ESTATE (there is one already), -EADDRINUSE (another process listens there),
- * -EEXIST (the path is no socket), -errno.
+ * Errors: RGUARD_ESTATE (this process listens already), -EADDRINUSE (another process listens
+ *         there), -EEXIST (the path is not a socket), -errno.
  * Cost: a thread, which blocks all signals but SIGSEGV, SIGBUS, SIGILL, SIGFPE and SIGABRT. */
 RGUARD_API int rguard_fp_listen(const char *path);
 
@@ -292,11 +304,13 @@ RGUARD_API void rguard_fp_fini(void);
 
 /* ---- sites ----------------------------------------------------------------------------------- */
 
-/* One of these macros where the fault should happen is all it takes. @name is "part/thing"; sites
- * of one name are armed and counted together. @desc says what moment it is. Both are literals.
+/* To add a site, write one of these macros where the fault should happen. @name is "part/thing";
+ * sites of one name are armed and counted together. @desc says at what moment the site is passed.
+ * Both are string literals.
  *
- * Every site can sleep, pause, print, panic and the like. What it can beside that, its macro and
- * @caps say; anything else is refused when it is armed, never when it is hit. */
+ * Every site can sleep, pause, print, panic and the like. Its macro and the flags in @caps say
+ * which further actions it supports; the actions are listed beside each flag. Any other action is
+ * refused when it is armed, never when it is hit. */
 #define RGUARD_FP_CAN_RETURN      1u   /* return(integer) */
 #define RGUARD_FP_CAN_ERRNO       2u   /* errno */
 #define RGUARD_FP_CAN_MUTATE      4u   /* bitflip torn zero garbage */
@@ -306,31 +320,33 @@ RGUARD_API void rguard_fp_fini(void);
 #define RGUARD_FP_CAN_IO          64u  /* bitflip torn zero garbage short lost */
 #define RGUARD_FP_CAN_MISDIRECT   128u /* misdirect */
 #define RGUARD_FP_CAN_TEXT        256u /* return(text) */
-/* The opposite: reached from a signal handler or under a lock that the control thread needs; only
- * off, count, return, errno, mutations, kill and abort. */
+/* This flag restricts a site that is reached from a signal handler, or under a lock that the
+ * control thread needs. It allows only off, count, return, errno, mutations, kill and abort. */
 #define RGUARD_FP_ASYNC 512u
 
-/* What every site can; nothing for the code around it to do. */
+/* This statement is a site with only the actions that every site supports, such as sleep and
+ * kill. */
 #define RGUARD_FP_POINT(name, desc) ((void)RGUARD_FP_SITE_(name, desc, 0u))
 
-/* The same, where it is there to be ordered: order A < B. */
+/* This is RGUARD_FP_POINT under another name, for a site that exists for "order A < B" lines. */
 #define RGUARD_FP_SYNC(name, desc) RGUARD_FP_POINT(name, desc)
 
-/* bool: true when the site fired with return (whatever its value, but return(0) is false). */
+/* This site evaluates to true when it fires with return and a value other than 0. */
 #define RGUARD_FP_IF(name, desc)                                                               \
     (__extension__({                                                                           \
         struct rguard_fp_hit rguard_fp_h_ = RGUARD_FP_SITE_(name, desc, RGUARD_FP_CAN_RETURN); \
         (rguard_fp_h_.action == RGUARD_FP_RETURN) && (rguard_fp_h_.value != 0);                \
     }))
 
-/* int: 0, or a negative errno when the site fired with errno(E). */
+/* This site evaluates to the int -E when it fires with errno(E), and otherwise to 0. */
 #define RGUARD_FP_NEGERR(name, desc)                                                          \
     (__extension__({                                                                          \
         struct rguard_fp_hit rguard_fp_h_ = RGUARD_FP_SITE_(name, desc, RGUARD_FP_CAN_ERRNO); \
         rguard_fp_h_.action == RGUARD_FP_ERRNO ? -(int)rguard_fp_h_.value : 0;                \
     }))
 
-/* const char *: NULL, or the text of return(text); it stays valid. "" when return had none. */
+/* This site evaluates to the text of return(text), which stays valid for ever; to "" for a bare
+ * return; and otherwise to NULL. */
 #define RGUARD_FP_TEXT(name, desc)                                                            \
     (__extension__({                                                                          \
         struct rguard_fp_hit rguard_fp_h_ = RGUARD_FP_SITE_(name, desc, RGUARD_FP_CAN_TEXT);  \
@@ -338,7 +354,7 @@ RGUARD_API void rguard_fp_fini(void);
                                                 : (const char *)0;                            \
     }))
 
-/* Statement: with return(value), the function returns (T)value. */
+/* This statement makes the enclosing function return (T)value when it fires with return(value). */
 #define RGUARD_FP_RETURN(name, desc, T)                                                        \
     do {                                                                                       \
         struct rguard_fp_hit rguard_fp_h_ = RGUARD_FP_SITE_(name, desc, RGUARD_FP_CAN_RETURN); \
@@ -347,7 +363,8 @@ RGUARD_API void rguard_fp_fini(void);
         }                                                                                      \
     } while (0)
 
-/* Statement: with errno(E), the function sets errno and returns -1. */
+/* This statement makes the enclosing function set errno and return -1 when it fires with
+ * errno(E). */
 #define RGUARD_FP_ERRNO(name, desc)                                                           \
     do {                                                                                      \
         struct rguard_fp_hit rguard_fp_h_ = RGUARD_FP_SITE_(name, desc, RGUARD_FP_CAN_ERRNO); \
@@ -357,7 +374,8 @@ RGUARD_API void rguard_fp_fini(void);
         }                                                                                     \
     } while (0)
 
-/* Statement: @var becomes the value of return, or the negative errno; then goto @label. */
+/* When this statement fires with return(value) or errno(E), it sets @var to value or -E, and jumps
+ * to @label. */
 #define RGUARD_FP_GOTO(name, desc, var, label)                                                    \
     do {                                                                                          \
         struct rguard_fp_hit rguard_fp_h_ =                                                       \
@@ -370,7 +388,8 @@ RGUARD_API void rguard_fp_fini(void);
         }                                                                                         \
     } while (0)
 
-/* Statement: with return(value), runs the block, in which the value is RGUARD_FP_VALUE. */
+/* This statement runs the given block when it fires with return(value). Inside the block the value
+ * is RGUARD_FP_VALUE. */
 #define RGUARD_FP_CODE(name, desc, ...)                                                        \
     do {                                                                                       \
         struct rguard_fp_hit rguard_fp_h_ = RGUARD_FP_SITE_(name, desc, RGUARD_FP_CAN_RETURN); \
@@ -381,82 +400,87 @@ RGUARD_API void rguard_fp_fini(void);
         }                                                                                      \
     } while (0)
 
-/* uint32_t: the action that fired. bitflip, torn, zero, garbage and overrun have been done to buf;
- * the site handles what else it declared in @caps, e.g. RGUARD_FP_CAN_DOUBLE_FREE. @buf and @len
- * are evaluated only when something fired. Overrun writes upwards from the end of @buf: what lies
- * there is the site's responsibility. */
+/* This site damages a buffer, and evaluates to the action that fired (uint32_t). The macro applies
+ * bitflip, torn, zero, garbage and overrun to @buf; the caller handles any other action that it
+ * declared in @caps, e.g. RGUARD_FP_CAN_DOUBLE_FREE. @buf and @len are evaluated only when
+ * something fired. Overrun writes upwards from the end of @buf: what lies there is the site's
+ * responsibility. */
 #define RGUARD_FP_MUTATE(name, desc, caps, buf, len) \
     RGUARD_FP_DAMAGE(name, desc, RGUARD_FP_CAN_OVERRUN | (caps), buf, len)
 
-/* The same without overrun, for buffers that nothing guards. */
+/* This site works as RGUARD_FP_MUTATE without overrun, for buffers that no guard protects. */
 #define RGUARD_FP_DAMAGE(name, desc, caps, buf, len)                      \
     RGUARD_FP_FIRED_(name, desc, RGUARD_FP_CAN_MUTATE | (caps), uint32_t, \
                      rguard_fp_mutate(rguard_fp_h_, (buf), (len)), 0u)
 
-/* The same with truncate; @plen is a size_t *. */
+/* This site works as RGUARD_FP_DAMAGE, and also supports truncate. @plen is a size_t *. */
 #define RGUARD_FP_CUT(name, desc, caps, buf, plen)                                                 \
     RGUARD_FP_FIRED_(name, desc, RGUARD_FP_CAN_MUTATE | RGUARD_FP_CAN_TRUNCATE | (caps), uint32_t, \
                      rguard_fp_cut(rguard_fp_h_, (buf), (plen)), 0u)
 
-/* A transfer that is about to be made. The caller sets the first four. */
+/* This struct describes a read or a write that is about to be made. The caller sets the first four
+ * fields. */
 struct rguard_fp_io
 {
-    /* Its bytes are changed in place: hand in a copy where they are still needed. */
+    /* The buffer is damaged in place, so pass a copy if its bytes are still needed. */
     void *buf;
     size_t len;
-    /* misdirect moves it. */
+    /* This is the offset in the file, which misdirect changes. */
     uint64_t offset;
-    /* What the device writes whole: drawn lengths are multiples of it. */
+    /* The device writes this many bytes atomically. Random lengths are multiples of it. */
     size_t unit;
-    /* Set when RGUARD_FP_IO is above 0: this many bytes get there; len, but for short, torn,
-     * lost. */
+    /* When RGUARD_FP_IO is above 0, this many bytes are to be transferred. It equals len, except
+     * after short, torn and lost. */
     size_t intact;
-    /* For rguard_fp_io_done(); they start as 0. */
+    /* These two tell rguard_fp_io_done() how to end the process. Initialize them to 0. */
     uint32_t ending;
     int32_t status;
 };
 
-/* int: 0 when there is nothing to do, a negative errno when the transfer is to fail with it, or the
- * action that changed @io. @io is evaluated only when something fired; NULL gives -ENOMEM. */
+/* This site injects I/O faults. It evaluates to an int: 0 when there is nothing to do, a negative
+ * errno when the transfer is to fail with it, or the action that changed @io. @io is evaluated only
+ * when something fired; NULL gives -ENOMEM. */
 #define RGUARD_FP_IO(name, desc, caps, io)                                             \
     RGUARD_FP_FIRED_(name, desc, RGUARD_FP_CAN_IO | RGUARD_FP_CAN_ERRNO | (caps), int, \
                      rguard_fp_io(rguard_fp_h_, (io)), 0)
 
-/* Call it after the transfer: where the program says so ("torn+kill"), the process ends now.
+/* Ends the process if the program that fired says so, as "torn+kill" does. Call it after the
+ * transfer.
  * Cost: one comparison. */
 RGUARD_API void rguard_fp_io_done(const struct rguard_fp_io *io);
 
 /* ---- behind the macros ----------------------------------------------------------------------- */
 
-/* What a hit decided. Returned in registers. */
+/* This is the outcome of a hit. It is small enough to be returned in registers. */
 struct rguard_fp_hit
 {
-    /* enum rguard_fp_action: what the site is to do. */
+    /* This is the action that the site has to carry out (enum rguard_fp_action). */
     uint16_t action;
-    /* What ends the process once the damage is done, or RGUARD_FP_NONE; the status of exit. */
+    /* This action, unless it is RGUARD_FP_NONE, ends the process once the damage is done. `status`
+     * is the argument of exit. */
     uint8_t ending;
     uint8_t status;
-    /* Bytes or bits; UINT32_MAX: not given. */
+    /* This is the action's number of bytes or bits, or UINT32_MAX if none was given. */
     uint32_t len;
-    /* RETURN: the value, or the address of the text. ERRNO: a positive errno. MISDIRECT: the
-     * distance. Else a drawn number. */
+    /* This is the value or the text's address for RETURN, a positive errno for ERRNO, the distance
+     * for MISDIRECT, and a random number for other actions. */
     int64_t value;
 };
 
 #define RGUARD_FP_COLD_ RGUARD_API __attribute__((cold))
 
 /* Evaluates an armed site: sleeps, pauses, prints, panics and kills by itself, and returns what the
- * site must do. Keeps errno. Neither this nor the next three take a lock. */
+ * site must do. It preserves errno. Neither it nor the next three functions take a lock. */
 RGUARD_FP_COLD_ struct rguard_fp_hit rguard_fp_eval(struct rguard_fp_site *site);
 
-/* Do to a buffer or a transfer what @hit says, and return the value of RGUARD_FP_MUTATE, _CUT and
- * _IO. */
+/* These three apply @hit to a buffer or a transfer. They return the values of RGUARD_FP_MUTATE,
+ * RGUARD_FP_CUT and RGUARD_FP_IO. */
 RGUARD_FP_COLD_ uint32_t rguard_fp_mutate(struct rguard_fp_hit hit, void *buf, size_t len);
 RGUARD_FP_COLD_ uint32_t rguard_fp_cut(struct rguard_fp_hit hit, void *buf, size_t *len);
 RGUARD_FP_COLD_ int rguard_fp_io(struct rguard_fp_hit hit, struct rguard_fp_io *io);
 
-/* Make the sites of one executable or shared object known, and forget them. The constructor and the
- * destructor below do it; nobody else needs to. */
+/* These two register and unregister the sites of one executable or shared object. The constructor
+ * and the destructor below call them; programs need not. */
 RGUARD_API void rguard_fp_register(struct rguard_fp_site *const *start,
                                    struct rguard_fp_site *const *stop);
 RGUARD_API void rguard_fp_unregister(struct rguard_fp_site *const *start);
@@ -476,9 +500,9 @@ RGUARD_API void rguard_fp_unregister(struct rguard_fp_site *const *start);
     })
 
 /* Each executable and each shared object has its own section, which only its own code can see: the
- * linker makes the two symbols, hidden and per object. Weak, so that every file that includes this
- * may carry the pair of functions, one pair is linked, and an object without a site links too.
- * Only the files that make up failpoints itself do without. */
+ * linker makes the two symbols, hidden and per object. The functions are weak, so that every file
+ * that includes this may carry the pair of functions, one pair is linked, and an object without a
+ * site links too. Only the failpoint library's own files leave them out. */
 #ifndef RGUARD_FP_ITSELF_
 extern struct rguard_fp_site *const __start_rguard_fp_sites[]
     __attribute__((weak, visibility("hidden")));

@@ -4,15 +4,15 @@
 
 #include <raftguard/failpoint.h>
 
-/* Planted faults, by which a sanitizer shows that it sees an engine (docs/sanitizers.md).
+/* Deliberate bugs, with which to prove that a sanitizer really sees an engine's code.
  *
  *     RGUARD_FP_PLANT();                                  in apply()
  *     rguard-fp set kv/plant '1*return(data_race)'        or use_after_free, leak, bad_shift,
  *                                                         uninitialised
  *
- * The faults stand in this header so that they are compiled with the engine's flags: from inside
- * the library they would be reported even if the engine were not instrumented. None of them touches
- * the engine's state. Off, it costs what any site does. */
+ * The bugs are in this header so that they are compiled with the engine's flags: from inside the
+ * library they would be reported even if the engine were not instrumented. None of them touches the
+ * engine's state. While it is off, the macro costs as much as any failpoint site. */
 
 #ifndef RGUARD_NO_FAILPOINTS
 
@@ -21,7 +21,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* Statement: the site kv/plant. */
+/* This statement is the failpoint site kv/plant. It commits the bug that return(text) names. */
 #define RGUARD_FP_PLANT()                                                               \
     do {                                                                                \
         const char *rguard_fault_ = RGUARD_FP_TEXT("kv/plant", "a command is applied"); \
@@ -33,13 +33,14 @@
 
 /* ---- behind the macro ------------------------------------------------------------------------ */
 
-/* @p, of which no compiler or analyser knows anything afterwards. */
+/* Returns @p in a way that keeps compilers and analysers from knowing where it points. */
 static __attribute__((unused)) volatile int *rguard_plant_hide_(void *p)
 {
     __asm__ volatile("" : "+r"(p));
     return (volatile int *)p;
 }
 
+/* Runs the second thread of the data race: it stores to words[0], then sets the flag words[2]. */
 static __attribute__((unused)) void *rguard_plant_rival_(void *words)
 {
     rguard_plant_hide_(words)[0] = 1;
@@ -47,7 +48,8 @@ static __attribute__((unused)) void *rguard_plant_rival_(void *words)
     return NULL;
 }
 
-/* One store after the other, but with nothing that orders them: two at once can escape TSan. */
+/* Commits a data race. The two stores come one after the other, with no synchronization between
+ * them, because TSan can miss two simultaneous stores. */
 static __attribute__((unused)) void rguard_plant_race_(void)
 {
     int words[3] = {0, 0, 0};
@@ -62,6 +64,7 @@ static __attribute__((unused)) void rguard_plant_race_(void)
     pthread_join(rival, NULL);
 }
 
+/* Commits the bug that @fault names. */
 static __attribute__((unused, noinline)) void rguard_plant_(const char *fault)
 {
     void *block = malloc(sizeof(int));

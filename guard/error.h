@@ -7,8 +7,8 @@
 /* Every function of raftguard that can fail returns an int: 0 for success, else one of the codes
  * below or a negated errno (-ENOSPC, -EIO, ...).
  *
- * Out-parameters are written only on success, but for those that say why: a report, a message
- * buffer, and what a function's comment names. */
+ * Out-parameters are written only on success. The exceptions are those that explain a failure: a
+ * report, a message buffer, and any that a function's comment names. */
 #define RGUARD_ERRORS(X)                                                                           \
     X(RGUARD_EVIOLATION, -20001, "memory violation; the record says what, where and when")         \
     X(RGUARD_EDOUBLEFREE, -20002, "slot was already free; the second free was refused")            \
@@ -50,11 +50,13 @@ enum rguard_error {
 extern "C" {
 #endif
 
-/* One sentence for an RGUARD_E code or a negated errno; "success" for 0. Static string, never NULL.
- * Any thread; not from a signal handler (negated errnos go through strerrordesc_np). */
+/* Returns a description of an RGUARD_E code or a negated errno, and "success" for 0. The string is
+ * static and never NULL. Any thread may call this, but not a signal handler, because negated errnos
+ * go through strerrordesc_np(). */
 RGUARD_API const char *rguard_strerror(int err);
 
-/* "RGUARD_ECORRUPT", "EIO", ...; "UNKNOWN" for a number that is neither. Static string. */
+/* Returns the symbolic name of an error, such as "RGUARD_ECORRUPT" or "EIO"; "OK" for 0 and
+ * "UNKNOWN" for any other number. The string is static. */
 RGUARD_API const char *rguard_err_name(int err);
 
 #ifdef __cplusplus

@@ -7,9 +7,12 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/* Arenas that notice damage, and windows that can be rewound. An engine keeps its state in slots
- * of arenas, and applies each command inside a window. A store that hits a guard, or a free that is
- * refused, ends the window at once; what it declared, allocated and freed is taken back.
+/* Memory arenas that detect corruption, and windows that can be rolled back. An engine (the state
+ * machine) allocates its objects, called slots, from arenas. It applies each command inside a
+ * window, which is a transaction on that memory with an undo log. To "declare" a write is to call
+ * rguard_touch() before it, and to "rewind" a window is to roll it back. A store that hits a guard
+ * page, or an invalid free, is a violation: it ends the window at once, and what the window
+ * declared, allocated and freed is rolled back.
  *
  *     rguard_guard_init(NULL);                       once a process: without it nothing traps
  *     rguard_arena_create(&arena_options, &a);
@@ -25,12 +28,14 @@
  *
  * Sections: violations, process, arenas, slots, checks, images, windows, inside a window, limits.
  *
- * Errors:  an int is 0 or negative (error.h), unless something else is said.
- * Structs: the caller sets `size` to the struct's sizeof, also in one that is filled. What a caller
- *          compiled against an older header does not know is left out.
- * Threads: an arena, with its images, and a window are for one thread at a time. Nothing locks
+ * Errors:  a function that returns int returns 0 or a negative code (error.h), unless it says
+ *          otherwise.
+ * Structs: the caller sets `size` to the struct's sizeof, also in a struct that the library fills.
+ *          Fields that a caller compiled against an older header does not have are left out.
+ * Threads: only one thread at a time may use a window, or an arena and its images. Nothing locks
  *          them: two threads in one arena damage it unnoticed. Guard pages act on all threads.
- * Signals: a handler may call only the two functions that name a kind and a class. */
+ * Signals: a signal handler may call only rguard_violation_kind_name() and
+ *          rguard_violation_class_name(). */
 
 #ifdef __cplusplus
 extern "C" {
@@ -41,53 +46,54 @@ typedef struct rguard_window rguard_window;
 
 /* ---- violations ------------------------------------------------------------------------------ */
 
-#define RGUARD_VIOLATION_KINDS(X)                        \
-    X(RGUARD_V_NONE, 0, "none")                          \
-    /* guard page before an arena */                     \
-    X(RGUARD_V_GUARD_LOW, 1, "guard_low")                \
-    /* guard page after an arena */                      \
-    X(RGUARD_V_GUARD_HIGH, 2, "guard_high")              \
-    /* guard page of a guarded slot */                   \
-    X(RGUARD_V_SLOT_GUARD, 3, "slot_guard")              \
-    /* magic word of an arena */                         \
-    X(RGUARD_V_MAGIC, 4, "magic")                        \
-    /* canary or slack pattern of a slot */              \
-    X(RGUARD_V_CANARY, 5, "canary")                      \
-    /* free of a slot that is free */                    \
-    X(RGUARD_V_DOUBLE_FREE, 6, "double_free")            \
-    /* free of an address that is no live slot */        \
-    X(RGUARD_V_WRONG_ARENA, 7, "wrong_arena")            \
-    /* fault at an address no arena owns */              \
-    X(RGUARD_V_WILD, 8, "wild")                          \
-    /* SIGILL, SIGFPE, SIGBUS, SIGABRT */                \
-    X(RGUARD_V_SIGNAL, 9, "signal")                      \
-    /* command's checksum failed at apply */             \
-    X(RGUARD_V_ENVELOPE, 10, "envelope")                 \
-    /* failpoint raftlog/rollback or reelect */          \
-    X(RGUARD_V_INJECTED, 11, "injected")                 \
-    /* undo log itself is damaged */                     \
-    X(RGUARD_V_UNDO, 12, "undo")                         \
-    /* content differs from the quorum's */              \
-    X(RGUARD_V_DIGEST, 13, "digest")                     \
-    /* rguard_guard_selftest() */                        \
-    X(RGUARD_V_SELFTEST, 14, "selftest")                 \
-    /* slot in quarantine */                             \
-    X(RGUARD_V_USE_AFTER_FREE, 15, "use_after_free")     \
-    /* store into a sealed arena */                      \
-    X(RGUARD_V_SEALED_WRITE, 16, "sealed_write")         \
-    /* written, not touched */                           \
-    X(RGUARD_V_UNDECLARED_WRITE, 17, "undeclared_write") \
-    /* the thread's stack ended */                       \
-    X(RGUARD_V_STACK_OVERFLOW, 18, "stack_overflow")     \
-    /* kernel refused a buffer: rguard_io_check() */     \
-    X(RGUARD_V_IO, 19, "io")                             \
-    /* scrub: a page that nobody wrote changed */        \
-    X(RGUARD_V_PAGE_DIGEST, 21, "page_digest")           \
-    /* AddressSanitizer reported, and went on */         \
-    X(RGUARD_V_ASAN, 22, "asan")                         \
-    /* not what its checksum was made of */              \
-    X(RGUARD_V_VALUE, 23, "value")                       \
-    /* malloc, lock, I/O in a window: reported only */   \
+/* This table lists the kinds of violation: constant, value, and name in logs and JSON. */
+#define RGUARD_VIOLATION_KINDS(X)                                             \
+    X(RGUARD_V_NONE, 0, "none")                                               \
+    /* An access hit the guard before an arena. */                            \
+    X(RGUARD_V_GUARD_LOW, 1, "guard_low")                                     \
+    /* An access hit the guard after an arena. */                             \
+    X(RGUARD_V_GUARD_HIGH, 2, "guard_high")                                   \
+    /* An access hit the guard page behind a guarded slot. */                 \
+    X(RGUARD_V_SLOT_GUARD, 3, "slot_guard")                                   \
+    /* A magic word at either end of an arena was overwritten. */             \
+    X(RGUARD_V_MAGIC, 4, "magic")                                             \
+    /* A slot's canary, or the pattern beside its object, was overwritten. */ \
+    X(RGUARD_V_CANARY, 5, "canary")                                           \
+    /* A slot that was already free was freed again. */                       \
+    X(RGUARD_V_DOUBLE_FREE, 6, "double_free")                                 \
+    /* rguard_free() got an address that is no slot of the arena. */          \
+    X(RGUARD_V_WRONG_ARENA, 7, "wrong_arena")                                 \
+    /* An access faulted at an address that no arena owns. */                 \
+    X(RGUARD_V_WILD, 8, "wild")                                               \
+    /* The thread got SIGILL, SIGFPE, SIGBUS or SIGABRT. */                   \
+    X(RGUARD_V_SIGNAL, 9, "signal")                                           \
+    /* A command failed its checksum when it was to be applied. */            \
+    X(RGUARD_V_ENVELOPE, 10, "envelope")                                      \
+    /* The failpoint raftlog/rollback or raftlog/reelect fired. */            \
+    X(RGUARD_V_INJECTED, 11, "injected")                                      \
+    /* The undo log is damaged or incomplete. */                              \
+    X(RGUARD_V_UNDO, 12, "undo")                                              \
+    /* The state's digest differs from that of the quorum. */                 \
+    X(RGUARD_V_DIGEST, 13, "digest")                                          \
+    /* A self-test raised the violation on purpose. */                        \
+    X(RGUARD_V_SELFTEST, 14, "selftest")                                      \
+    /* An access hit a freed slot that is in quarantine. */                   \
+    X(RGUARD_V_USE_AFTER_FREE, 15, "use_after_free")                          \
+    /* A store hit an arena that is sealed (read-only). */                    \
+    X(RGUARD_V_SEALED_WRITE, 16, "sealed_write")                              \
+    /* Memory was written without rguard_touch(). */                          \
+    X(RGUARD_V_UNDECLARED_WRITE, 17, "undeclared_write")                      \
+    /* The thread overflowed its stack. */                                    \
+    X(RGUARD_V_STACK_OVERFLOW, 18, "stack_overflow")                          \
+    /* A system call overran its buffer: see rguard_io_check(). */            \
+    X(RGUARD_V_IO, 19, "io")                                                  \
+    /* A scrub found a page that changed without a declared write. */         \
+    X(RGUARD_V_PAGE_DIGEST, 21, "page_digest")                                \
+    /* AddressSanitizer reported an error and continued. */                   \
+    X(RGUARD_V_ASAN, 22, "asan")                                              \
+    /* A stored value failed its checksum: see rguard_expect(). */            \
+    X(RGUARD_V_VALUE, 23, "value")                                            \
+    /* A window called malloc, a lock or I/O. This is only reported. */       \
     X(RGUARD_V_FOREIGN_CALL, 20, "foreign_call")
 
 enum rguard_violation_kind {
@@ -96,76 +102,87 @@ enum rguard_violation_kind {
 #undef RGUARD_VIOLATION_ENUM
 };
 
-/* What can be trusted after a violation. */
+/* The class of a violation says what can still be trusted after it. */
 enum rguard_violation_class {
-    /* Reported only: FOREIGN_CALL. */
+    /* Nothing was damaged, and the violation is only reported. FOREIGN_CALL has this class. */
     RGUARD_CLASS_NONE = 0,
-    /* It was stopped in time, and the window was rewound and checked. The state is the one from
-     * before, but for writes that nobody declared (see rguard_window_run()). */
+    /* The fault was stopped before it did damage, and the window was rewound and verified. The
+     * state is as before the window, except for undeclared writes (see rguard_window_run()). */
     RGUARD_CLASS_PRECISE = 1,
-    /* Something was damaged at an earlier moment. Trust only an image, the log or a peer. */
+    /* Memory may have been damaged at an earlier moment. Trust only an image, the log or a peer. */
     RGUARD_CLASS_IMPRECISE = 2,
-    /* The log on disk is damaged. Given by raftlog only. */
+    /* The log on disk is damaged. Only the replica (raftlog.h) assigns this class. */
     RGUARD_CLASS_LOG = 3,
-    /* Replicas differ. Given by raftlog only. */
+    /* The states of the replicas differ. Only the replica (raftlog.h) assigns this class. */
     RGUARD_CLASS_DIVERGED = 4,
-    /* Outside any window, or in code that cannot be left: the process must end. */
+    /* The fault was outside any window, or in code that cannot be jumped out of. The process must
+     * end. */
     RGUARD_CLASS_FATAL = 5
 };
 
+/* An access is the kind of memory operation that caused a violation. */
 enum rguard_access { RGUARD_ACCESS_UNKNOWN = 0, RGUARD_ACCESS_READ = 1, RGUARD_ACCESS_WRITE = 2 };
 
+/* These are the greatest depths of a violation's backtrace and of a slot's backtraces. */
 #define RGUARD_VIOLATION_FRAMES 16
 #define RGUARD_SLOT_FRAMES      8
 
-/* One violation, fixed size, filled in the signal handler without allocation. */
+/* This record describes one violation. Its size is fixed, so that the signal handler can fill it
+ * without allocating. */
 struct rguard_violation
 {
-    /* enum rguard_violation_kind */
+    /* The kind says what happened (enum rguard_violation_kind). */
     uint32_t kind;
-    /* enum rguard_violation_class; final once the window is rewound and checked. */
+    /* The class says what can be trusted (enum rguard_violation_class). It is final once the window
+     * has been rewound and verified. */
     uint32_t class_;
-    /* enum rguard_access */
+    /* The access says whether a read or a write was at fault (enum rguard_access). */
     uint32_t access;
-    /* The arena that owns the address, 0 if none, and its name with a NUL. */
+    /* These are the id and the NUL-terminated name of the arena that owns the address. The id is 0
+     * if no arena does. */
     uint32_t arena_id;
     char arena[24];
-    /* Of the address, from the start of the arena's body. */
+    /* This is the offset of the address from the start of the arena's body. */
     int64_t offset;
-    /* Of the address, from the end of the nearest object: 0 is the first byte past it. */
+    /* This is the offset of the address from the end of the nearest object: 0 is the first byte
+     * past it. */
     int64_t slot_offset;
-    /* The address that faulted, or the slot of a refused free. */
+    /* This is the address that faulted, or the pointer given to a refused free. */
     uint64_t address;
-    /* Program counter of the store, or of the caller of rguard_free(). */
+    /* This is the program counter of the faulting access, or of the caller of rguard_free(). */
     uint64_t pc;
-    /* 0 when a check found it. */
+    /* These are the signal and its si_code. Both are 0 when a check found the violation. */
     int32_t signo;
     int32_t si_code;
-    /* The entry being applied; 0 outside a window. */
+    /* These identify the log entry being applied. Both are 0 outside a window. */
     uint64_t term, index;
-    /* When it was detected, by CLOCK_MONOTONIC. */
+    /* This is the time of detection, on CLOCK_MONOTONIC. */
     uint64_t monotonic_ns;
-    /* The thread that took the fault or found the damage, as gettid(2) names it. */
+    /* This is the gettid(2) of the thread that faulted or found the damage. */
     uint32_t tid;
-    /* Violations before this one on the same entry. */
+    /* This counts the consecutive earlier violations on the same log entry. */
     uint32_t repeat;
-    /* Return addresses, innermost first. */
+    /* The backtrace in `frames` has this many return addresses, innermost first. */
     uint32_t n_frames;
     uint32_t reserved;
     uint64_t frames[RGUARD_VIOLATION_FRAMES];
-    /* Who allocated and who freed the slot at the address; kinds sampled and quarantined only. */
+    /* These are the threads and backtraces that allocated and freed the slot at the address. Only
+     * sampled and quarantined arenas record them. */
     uint32_t alloc_tid, free_tid;
     uint32_t n_alloc_frames, n_free_frames;
     uint64_t alloc_frames[RGUARD_SLOT_FRAMES];
     uint64_t free_frames[RGUARD_SLOT_FRAMES];
-    /* UNDECLARED_WRITE: how many pages; the first is at address. 0: the very byte is. */
+    /* For UNDECLARED_WRITE, this many pages were written, and `address` is the first. If it is 0,
+     * `address` is the exact byte. */
     uint32_t pages;
-    /* FOREIGN_CALL: the function's name. */
+    /* For FOREIGN_CALL, this is the name of the function that was called. */
     char what[20];
 };
 
-/* "slot_guard", "precise", ...; "?" when unknown. Static strings. */
+/* Returns the name of a violation kind, such as "slot_guard", or "?". The string is static. */
 RGUARD_API const char *rguard_violation_kind_name(uint32_t kind);
+
+/* Returns the name of a violation class, such as "precise", or "?". The string is static. */
 RGUARD_API const char *rguard_violation_class_name(uint32_t class_);
 
 /* Prints @v as one line without a newline, or as one JSON object:
@@ -176,15 +193,18 @@ RGUARD_API const char *rguard_violation_class_name(uint32_t class_);
 RGUARD_API int rguard_violation_text(const struct rguard_violation *v, char *buf, size_t cap);
 RGUARD_API int rguard_violation_json(const struct rguard_violation *v, char *buf, size_t cap);
 
-/* The same line, then the backtrace with what dladdr(3) knows of each address, and who allocated
- * and freed the slot. Each line ends with a newline. */
+/* Prints the line of rguard_violation_text(), the backtrace with what dladdr(3) knows of each
+ * address, and who allocated and freed the slot. Each line ends with a newline. Returns as
+ * rguard_violation_text() does. */
 RGUARD_API int rguard_violation_report(const struct rguard_violation *v, char *buf, size_t cap);
 
-/* For UNDECLARED_WRITE and PAGE_DIGEST, one line that names the slot and the remedy; else "". Call
- * it before the arena changes again. Returns as rguard_violation_text() does. */
+/* Prints one line that names the damaged slot and the remedy, for UNDECLARED_WRITE and PAGE_DIGEST;
+ * for other kinds it prints "". Call it before the arena changes again. Returns as
+ * rguard_violation_text() does. */
 RGUARD_API int rguard_violation_advice(const struct rguard_violation *v, char *buf, size_t cap);
 
-/* Takes the oldest violation from the process's ring of 64. Any thread.
+/* Takes the oldest violation out of the ring buffer in which the process keeps its last 64. Any
+ * thread may call it.
  *
  * @lost:   may be NULL; gets how many were overwritten unread since the process began.
  * Returns: 1 with @out filled, or 0 when the ring is empty. */
@@ -192,7 +212,7 @@ RGUARD_API int rguard_violation_next(struct rguard_violation *out, uint64_t *los
 
 /* Reads the fatal violation that an earlier process left in its crash file.
  *
- * Errors: -errno; RGUARD_ECHECKSUM when the file is no crash file, or incomplete. */
+ * Errors: -errno; RGUARD_ECHECKSUM when the file is not a crash file, or incomplete. */
 RGUARD_API int rguard_crash_read(const char *path, struct rguard_violation *out);
 
 /* ---- process --------------------------------------------------------------------------------- */
@@ -200,21 +220,25 @@ RGUARD_API int rguard_crash_read(const char *path, struct rguard_violation *out)
 struct rguard_guard_options
 {
     size_t size;
-    /* Install no handlers. Windows then cannot trap. */
+    /* If true, the library installs no signal handlers, and a fault in a window cannot be
+     * caught. */
     bool keep_signals;
-    /* NULL, or a path where a fatal violation is written. A later one replaces an earlier one. */
+    /* A fatal violation is written to this path, unless it is NULL. The path of a later
+     * rguard_guard_init() replaces that of an earlier one. */
     const char *crash_file;
-    /* Outside running windows ask any earlier handler first: also one that cannot repair, and also
-     * for addresses of arenas. Signals that were sent are its own, and are not recorded. */
+    /* If true, a fault outside a running window always goes first to the handler that the program
+     * had installed, even one that cannot repair faults, and even for addresses in arenas. Signals
+     * sent by kill(2) and the like go to that handler and are not recorded. */
     bool share_signals;
 };
 
-/* Installs the trap for SIGSEGV, SIGBUS, SIGILL, SIGFPE and SIGABRT, on arm64 for SIGTRAP too. A
- * fault outside a running window is recorded as FATAL, hooks run, and the previous handler is
- * called; without one the process dumps core as it would have. A program with handlers, signal
- * masks or alternate stacks of its own should read "limits" below.
+/* Installs the library's signal handler, called the trap, for SIGSEGV, SIGBUS, SIGILL, SIGFPE and
+ * SIGABRT, on arm64 for SIGTRAP too. A fault outside a running window is recorded as FATAL, hooks
+ * run, and the previous handler is called; without one the process dumps core as it would have. A
+ * program with handlers, signal masks or alternate stacks of its own should read "limits" below.
  *
- * Calls are counted. Not thread-safe against itself.
+ * Calls are reference-counted: pair each with rguard_guard_fini(). Two threads must not call it at
+ * once.
  *
  * @options: may be NULL.
  * Errors:   -errno; RGUARD_ENOTSUP when another runtime keeps the signals (ASan with
@@ -224,56 +248,61 @@ RGUARD_API int rguard_guard_init(const struct rguard_guard_options *options);
 /* Undoes one rguard_guard_init(); the last one restores the previous handlers. */
 RGUARD_API void rguard_guard_fini(void);
 
-/* Called from the signal handler, so it must be async-signal-safe: no malloc, stdio or locks. For
- * refused frees and failed checks the thread that found them calls it. A fault in a hook ends the
- * process.
+/* A hook is a callback for violations. The signal handler calls it, so it must be
+ * async-signal-safe: no malloc, stdio or locks. For refused frees and failed checks the thread that
+ * found them calls it. A fault in a hook ends the process.
  *
  * @v: valid during the call. Its class is FATAL when the process is about to die, and otherwise
  *     provisional. In the handler its backtrace is not there yet. */
 typedef void (*rguard_violation_hook)(void *user, const struct rguard_violation *v);
 
 /* Adds or removes a hook that sees every violation of the process, fatal ones too: a dying leader
- * sends its notice from one. One thread at a time adds and removes.
+ * sends its handover message from one. Only one thread at a time may add or remove hooks.
  *
  * @user:  must outlive a call that another thread has begun: remove does not wait for it.
  * Errors: -EINVAL; RGUARD_EBUSY beyond 4096 hooks. */
 RGUARD_API int rguard_guard_hook_add(rguard_violation_hook hook, void *user);
 RGUARD_API void rguard_guard_hook_remove(rguard_violation_hook hook, void *user);
 
+/* These are the facilities that rguard_guard_caps() found on this machine. */
 struct rguard_guard_caps
 {
     size_t size;
-    /* MADV_GUARD_INSTALL: guards without extra mappings. */
+    /* The kernel has MADV_GUARD_INSTALL, so guard pages need no mappings of their own. */
     bool madv_guard;
-    /* MADV_HUGEPAGE is accepted. */
+    /* The kernel accepts MADV_HUGEPAGE. */
     bool huge_pages;
-    /* AUDIT seals need both. */
+    /* The kernel has userfaultfd write protection and PAGEMAP_SCAN. RGUARD_SEAL_AUDIT needs
+     * both. */
     bool userfaultfd_wp;
     bool pagemap_scan;
-    /* For PKEY seals. Optional: never counts as missing. */
+    /* Memory protection keys are available, for RGUARD_SEAL_PKEY. They are optional, and never
+     * count as a missing facility. */
     bool pkeys;
-    /* SIGSEGV really reaches us. */
+    /* The library can install its SIGSEGV handler: no other runtime prevents it. */
     bool own_segv;
-    /* The back end in use; a static string. */
+    /* This static string names the CRC32C implementation in use. */
     const char *crc32c;
-    /* For ALIAS seals. */
+    /* The kernel has memfd_create(2), which RGUARD_SEAL_ALIAS needs. */
     bool memfd;
-    /* For backtraces. */
+    /* The kernel allows process_vm_readv(2), which backtraces use. */
     bool vm_readv;
 };
 
-/* Finds what this kernel offers, by trying it, never by version.
+/* Fills @caps with what this kernel offers. Each facility is probed; the kernel's version is
+ * ignored.
  *
  * Errors: -EINVAL, -ENOMEM.
- * Cost:   system calls; most of it is tried anew. */
+ * Cost:   several system calls, since most facilities are probed anew. */
 RGUARD_API int rguard_guard_caps(struct rguard_guard_caps *caps);
 
-/* Stores into the guard page of a scratch arena, inside a real window. 0 says that this was
- * trapped, attributed and rewound. Hooks, ring and trace do not see it.
+/* Tests fault handling by storing into a guard page of a scratch arena, inside a real window.
+ * Returns 0 if the fault was caught, attributed to its slot and rolled back. Hooks, the violation
+ * ring and the trace do not see it.
  *
  * @why:   may be NULL; gets the step that failed, as a static string.
- * Errors: RGUARD_ENOTSUP where the signal is not ours (keep_signals, ASan); RGUARD_ESTATE when the
- *         trap failed or a window is open. */
+ * Errors: RGUARD_ENOTSUP where the library does not handle SIGSEGV (keep_signals, ASan);
+ *         RGUARD_ESTATE when the trap failed or a window is open. */
 RGUARD_API int rguard_guard_selftest(const char **why);
 
 /* ---- arenas ---------------------------------------------------------------------------------- */
@@ -289,66 +318,76 @@ RGUARD_API int rguard_guard_selftest(const char **why);
  *
  * What each kind finds, and what it costs, is in docs/detection.md. */
 enum rguard_slot_kind {
+    /* Slots lie next to each other, with a canary on either side. */
     RGUARD_SLOTS_PACKED = 0,
+    /* Each slot ends at a guard page. */
     RGUARD_SLOTS_GUARDED = 1,
-    /* Packed, but one allocation in sample_every is like a quarantined one. */
+    /* Slots are packed, but one allocation in sample_every is treated as with QUARANTINED. */
     RGUARD_SLOTS_SAMPLED = 2,
-    /* Guarded. A freed slot that has a guard page loses its pages at once, and is handed out again
-     * only after quarantine_bytes of later frees. Who allocated and freed it is remembered. */
+    /* Slots are guarded, and catch a use after free. A freed slot that has a guard page loses its
+     * pages at once, and is handed out again only after quarantine_bytes of later frees. The
+     * backtraces of its allocation and its free are kept. */
     RGUARD_SLOTS_QUARANTINED = 3
 };
 
-/* How an arena is kept from being written outside windows. Where the kernel or the processor lacks
- * what a seal needs, another takes its place and the statistics say so: MPROTECT for ALIAS and
- * PKEY, CANARY for AUDIT. */
+/* A seal is the way an arena is protected from writes outside windows. If the kernel or the
+ * processor lacks what a seal needs, the arena falls back to another, which its statistics show:
+ * ALIAS and PKEY fall back to MPROTECT, and AUDIT to CANARY. */
 enum rguard_seal {
-    /* Always writable; magic words are checked around every window. */
+    /* The arena is always writable. Its magic words are checked before and after every window. */
     RGUARD_SEAL_CANARY = 0,
-    /* Read-only between windows; alloc and free then answer RGUARD_ESTATE. */
+    /* The arena is read-only between windows, when rguard_alloc() and rguard_free() return
+     * RGUARD_ESTATE. */
     RGUARD_SEAL_MPROTECT = 1,
-    /* Pointers are always read-only; stores go through rguard_writable(). Packed slots only. */
+    /* The arena is mapped twice. Pointers to slots are always read-only, and stores go through
+     * rguard_writable(). This seal works with packed slots only. */
     RGUARD_SEAL_ALIAS = 2,
-    /* As MPROTECT, but a window makes the arena writable for its own thread only. At most 15 such
-     * arenas a process. A thread that is older than the arena may read it from its first window
-     * over it on, or from its first load, which the trap answers; a system call that reads there
-     * earlier gives EFAULT. A thread that is created inside a bracket may write as its creator
-     * does. */
+    /* The arena is sealed as with MPROTECT, but a window makes it writable for its own thread only.
+     * A process can have at most 15 such arenas. A thread that is older than the arena gains read
+     * access with its first window over it, or with its first load, which the trap resolves; until
+     * then a system call that reads there fails with EFAULT. A thread that is created while the
+     * arena is unsealed inherits its creator's write access. */
     RGUARD_SEAL_PKEY = 3,
-    /* A page that was written without rguard_touch() is a violation at commit. Stores between
-     * windows count too, and the next audit or image finds them, except on pages where something
-     * was declared, allocated, freed or rewound since the last one. */
+    /* The kernel tracks written pages, and one that was written without rguard_touch() is a
+     * violation at commit. Stores between windows count too, and the next audit or image finds
+     * them, except on pages where something was declared, allocated, freed or rewound since the
+     * last one. */
     RGUARD_SEAL_AUDIT = 4
 };
 
 struct rguard_arena_options
 {
     size_t size;
-    /* Shown in violations. Copied; at most 23 bytes. */
+    /* The name is shown in violations. It is copied, and has at most 23 bytes. */
     const char *name;
-    /* Of the body, rounded up to a page. Address space: pages take memory once they are used. */
+    /* This is the size of the body, rounded up to a page. It reserves address space only: pages
+     * take memory once they are used. */
     size_t bytes;
-    /* enum rguard_slot_kind */
+    /* This selects the layout of the slots (enum rguard_slot_kind). */
     int slots;
-    /* SAMPLED: one in so many, chosen by a hash of the secret. 0 = 1000. */
+    /* With SAMPLED slots, one allocation in this many is guarded, chosen by a hash of the process's
+     * random secret. 0 means 1000. */
     uint32_t sample_every;
-    /* SAMPLED, QUARANTINED: held at most, but always the slot freed last. 0 = bytes / 8. */
+    /* With SAMPLED and QUARANTINED slots, the quarantine holds at most this many bytes, but always
+     * the slot freed last. 0 means bytes / 8. */
     size_t quarantine_bytes;
-    /* enum rguard_seal */
+    /* This selects how the arena is protected between windows (enum rguard_seal). */
     int seal;
-    /* 0 = 64 MiB. Above 2^34 there is no limit. */
+    /* This limits the rate of rguard_scrub_step(). 0 means 64 MiB; above 2^34 there is no limit. */
     uint64_t scrub_bytes_per_second;
 };
 
-/* Maps an arena. It is the caller's until it is destroyed.
+/* Creates an arena. The caller owns it, and releases it with rguard_arena_destroy().
  *
  * Errors: -EINVAL, -ENOMEM; RGUARD_ESTATE inside a window; RGUARD_EBUSY beyond 65536 arenas. */
 RGUARD_API int rguard_arena_create(const struct rguard_arena_options *options, rguard_arena **out);
 
-/* Unmaps it; every pointer into it dies. Not inside a window, and after the windows that were
- * created over it. NULL is allowed. */
+/* Unmaps the arena, which invalidates every pointer into it. Call it outside any window, after
+ * destroying the windows that were created over the arena. NULL is allowed. */
 RGUARD_API void rguard_arena_destroy(rguard_arena *a);
 
-/* Makes the arena as it was when created, before a reload: no slots, no contents, new magic words.
+/* Empties the arena, for example before the state is reloaded. It is then as if just created: no
+ * slots, no contents, new magic words.
  *
  * Errors: RGUARD_ESTATE inside any window, because no rewind could take it back.
  * Cost:   ~1 ms for 64 MiB in use, which go back to the kernel. */
@@ -357,109 +396,121 @@ RGUARD_API int rguard_arena_reset(rguard_arena *a);
 struct rguard_arena_stats
 {
     size_t size;
-    /* Handed out now. */
+    /* These count the slots that are allocated now, and their bytes. */
     uint64_t live_slots, live_bytes;
-    /* Address space of the body, and the high-water mark inside it. */
+    /* The body reserves body_bytes of address space, and used_bytes is the high-water mark in
+     * it. */
     uint64_t body_bytes;
     uint64_t used_bytes;
     uint64_t allocs, frees, refused_frees;
-    /* The most live_bytes there ever were. */
+    /* This is the highest value that live_bytes has had. */
     uint64_t peak_bytes;
-    /* Allocations that were promoted to guarded. */
+    /* This counts the allocations that sampling gave a guarded slot. */
     uint64_t samples;
-    /* Held now. */
+    /* These count the freed slots that are in quarantine now, and their bytes. */
     uint64_t quarantined_slots, quarantined_bytes;
-    /* The enum rguard_seal that is in effect. */
+    /* This is the enum rguard_seal that is in effect, after any fallback. */
     uint64_t seal;
     uint64_t audits, undeclared_pages;
     uint64_t scrubbed_bytes, scrub_passes, scrub_mismatches;
-    /* Every page in use was looked at within this time. UINT64_MAX: no pass yet. */
+    /* Every page in use was scrubbed within this time. It is UINT64_MAX before the first full
+     * pass. */
     uint64_t scrub_age_ns;
-    /* Slots that end at a guard page, free ones too. The others end at a canary or pattern. */
+    /* This counts the slots, free ones too, that end at a guard page. The others end at a canary or
+     * a fill pattern. */
     uint64_t guard_pages;
 };
 
-/* Reads the counters, inside a window too.
+/* Fills @stats with the arena's counters. It may be called inside a window.
  *
  * Errors: -EINVAL. */
 RGUARD_API int rguard_arena_stats(const rguard_arena *a, struct rguard_arena_stats *stats);
 
-/* A bracket in which @a is writable; they nest. Put one around a batch of windows, to pay for the
- * seal once, or around set-up outside windows, all of which then counts as declared.
+/* rguard_unseal() makes @a writable until the matching rguard_seal(). Such a pair is called a
+ * bracket, and brackets nest. Put one around a batch of windows, to pay for the seal only once, or
+ * around set-up outside windows, whose writes then all count as declared.
  *
  * In AUDIT arenas, what windows write in a bracket is audited as elsewhere. Set-up must be declared
  * when it follows, in the same bracket, windows whose audit is still to come (audit_every).
  *
- * Errors: -errno; RGUARD_ESTATE from an rguard_seal() without its partner. */
+ * Errors: -errno; RGUARD_ESTATE from an rguard_seal() without a matching rguard_unseal(). */
 RGUARD_API int rguard_unseal(rguard_arena *a);
 RGUARD_API int rguard_seal(rguard_arena *a);
 
 /* ---- slots ----------------------------------------------------------------------------------- */
 
-/* Hands out a slot, with unspecified contents. A rewind takes it back. A packed one is aligned to
- * 16, a guarded one to the largest power of two, at most 16, that divides @len.
+/* Allocates a slot of @len bytes, with unspecified contents. A rewind frees it again. A packed slot
+ * is aligned to 16, a guarded one to the largest power of two, at most 16, that divides @len.
  *
  * @len:   1 byte to 16 MiB.
- * Errors: -EINVAL, RGUARD_ETOOBIG, RGUARD_EARENAFULL; RGUARD_ESTATE when @a is sealed, or is not
- *         the open window's; RGUARD_ECANARY when the next free slot is damaged, which in a running
- *         window is a violation and does not return.
+ * Errors: -EINVAL, RGUARD_ETOOBIG, RGUARD_EARENAFULL; RGUARD_ESTATE when @a is sealed, or does not
+ *         belong to the open window; RGUARD_ECANARY when the next free slot is damaged, which in a
+ *         running window is a violation and does not return.
  * Cost:   with its free: packed ~6 ns; guarded ~12 ns recycled, ~4 us new; ~55 ns in a window.
  *         Sealed and ALIAS arenas and the other kinds: as in a window, and what the kind costs. */
 RGUARD_API int rguard_alloc(rguard_arena *a, size_t len, void **out);
 
-/* Takes a slot back; NULL does nothing. Inside a window it is handed out again only after commit,
- * and a rewind brings it back with its contents.
+/* Frees a slot; NULL does nothing. A slot that is freed inside a window is reused only after
+ * commit, and a rewind brings it back with its contents.
  *
  * Errors: RGUARD_ESTATE as for rguard_alloc(). RGUARD_EDOUBLEFREE, RGUARD_EWRONGARENA (no slot of
  *         @a) and RGUARD_ECANARY change nothing and are recorded as violations; in a running window
  *         the call then does not return. */
 RGUARD_API int rguard_free(rguard_arena *a, void *p);
 
-/* Length that was asked for, 0 when @p is no live slot of @a. */
+/* Returns the length that the slot at @p was allocated with, or 0 if @p is not a live slot of
+ * @a. */
 RGUARD_API size_t rguard_slot_len(const rguard_arena *a, const void *p);
 
-/* Where a store to @p, in a slot of @a, has to go: @p, or its place in the writable view of an
- * ALIAS arena. For use in a window, or unsealed; never to be kept. */
+/* Returns the address through which to write to @p, in a slot of @a. That is @p itself, or, in an
+ * ALIAS arena, the same byte in the writable mapping. Use the result only in a window or while @a
+ * is unsealed, and do not keep it. */
 RGUARD_API void *rguard_writable(const rguard_arena *a, void *p);
 
+/* These states say what rguard_owner() found at an address. */
 enum rguard_owner_state {
-    /* Guard or magic words of an arena. */
+    /* The address is in an arena's guards or magic words. */
     RGUARD_OWNER_OUTER = 1,
-    /* Never handed out. */
+    /* The address was never part of a slot. */
     RGUARD_OWNER_UNUSED = 2,
+    /* The slot is allocated. */
     RGUARD_OWNER_LIVE = 3,
+    /* The slot is free, and can be reused. */
     RGUARD_OWNER_FREE = 4,
-    /* Freed in the window that is open. */
+    /* The slot was freed in a window that is still open. */
     RGUARD_OWNER_DYING = 5,
-    /* In quarantine. */
+    /* The slot was freed, and is in quarantine. */
     RGUARD_OWNER_HELD = 6,
-    /* A packed slot whose header fails its check. */
+    /* The slot is a packed one whose header fails its check. */
     RGUARD_OWNER_DAMAGED = 7
 };
 
 struct rguard_owner
 {
     size_t size;
-    /* The arena and its name. */
+    /* These are the arena that owns the address, and its name. */
     rguard_arena *arena;
     char name[24];
-    /* enum rguard_owner_state */
+    /* The state says what is at the address (enum rguard_owner_state). */
     uint32_t state;
     uint32_t reserved;
-    /* NULL for OUTER and UNUSED. */
+    /* These are the start and the length of the slot's object. It is NULL for OUTER and UNUSED. */
     void *object;
     size_t len;
-    /* Of the address from the object: negative before it, len or more past its end. */
+    /* This is the offset of the address from the object: negative before it, len or more past
+     * it. */
     int64_t offset;
-    /* Who allocated and who freed a sampled or quarantined slot; 0 when it was not noted. */
+    /* These are the threads and backtraces that allocated and freed a sampled or quarantined slot.
+     * They are 0 if none was recorded. */
     uint32_t alloc_tid, free_tid;
     uint32_t n_alloc_frames, n_free_frames;
     uint64_t alloc_frames[RGUARD_SLOT_FRAMES];
     uint64_t free_frames[RGUARD_SLOT_FRAMES];
 };
 
-/* Tells whose the address @p is. Any thread, while nobody destroys that arena. What another thread
- * is changing at the moment may come out mixed.
+/* Looks up the arena and the slot that contain the address @p. Any thread may call it, as long as
+ * none destroys that arena meanwhile. The result may be inconsistent for a slot that another thread
+ * is changing.
  *
  * Errors: -EINVAL; RGUARD_EWRONGARENA when no arena owns it.
  * Cost:   ~0.1 us. */
@@ -468,9 +519,9 @@ RGUARD_API int rguard_owner(const void *p, struct rguard_owner *out);
 /* ---- checks ---------------------------------------------------------------------------------- */
 
 enum rguard_check_depth {
-    /* The two magic words next to the body. */
+    /* A fast check verifies the two magic words next to the body. */
     RGUARD_CHECK_FAST = 0,
-    /* All magic words, and every slot's canary and slack pattern. */
+    /* A full check verifies all magic words, and every slot's canaries and slack pattern. */
     RGUARD_CHECK_FULL = 1
 };
 
@@ -480,15 +531,16 @@ enum rguard_check_depth {
  * Cost:   FAST ~6 ns; FULL ~10 ns a packed slot, ~200 ns a guarded one. */
 RGUARD_API int rguard_check(const rguard_arena *a, int depth, struct rguard_violation *out);
 
-/* A part of a FULL check: the magic words, and the slots on the pages of @len bytes from @offset in
- * the body. There are none beyond used_bytes of the statistics. */
+/* Does a part of a FULL check: it verifies the magic words, and the slots on the pages that cover
+ * @len bytes from @offset in the body. No slot lies beyond the statistics' used_bytes. Returns as
+ * rguard_check() does. */
 RGUARD_API int rguard_check_range(const rguard_arena *a, size_t offset, size_t len,
                                   struct rguard_violation *out);
 
 /* Looks for flipped bits and undeclared writes in the next pages, as many as the arena's rate
- * allows. A page that was declared since the last look gets a new digest; the others must have
- * theirs. Call it between windows, from an idle handler for example. Once an arena is scrubbed,
- * stores outside windows must be declared too.
+ * allows. A page that was declared since it was last scrubbed gets a new digest (checksum); any
+ * other page must still match its digest. Call it between windows, from an idle handler for
+ * example. Once an arena is scrubbed, stores outside windows must be declared too.
  *
  * @max_bytes: a further limit, or 0.
  * Errors:     RGUARD_ESTATE inside a window; RGUARD_ECHECKSUM at the first page that changed, with
@@ -499,51 +551,56 @@ RGUARD_API int rguard_scrub_step(rguard_arena *a, size_t max_bytes, struct rguar
 
 /* ---- images ---------------------------------------------------------------------------------- */
 
-/* The last verified state of an arena, to go back to after an IMPRECISE violation: a read-only copy
- * between guards, with a digest for each page. It takes as much memory as the arena uses. An arena
- * may have several. Inside a window, take, step and restore answer RGUARD_ESTATE. */
+/* An image is an in-memory checkpoint of an arena: its last verified state, to go back to after an
+ * IMPRECISE violation. It is a read-only copy between guard pages, with a digest for each page. It
+ * takes as much memory as the arena uses. An arena may have several. Inside a window, take, step
+ * and restore return RGUARD_ESTATE. */
 typedef struct rguard_image rguard_image;
 
 enum rguard_image_scope {
-    /* Compare every page, at ~0.3 us each: finds what was not declared. */
+    /* Every page is compared, at ~0.3 us each. This also finds undeclared changes. */
     RGUARD_IMAGE_ALL = 0,
-    /* Pages that were touched, allocated or freed since; in AUDIT arenas, that were written. */
+    /* Only pages that were touched, allocated or freed since the image was taken are copied; in
+     * AUDIT arenas, the pages that were really written. */
     RGUARD_IMAGE_DECLARED = 1
 };
 
-/* Makes room for an image of @a; it is not valid yet.
+/* Allocates an image for @a. The image is not valid until it has been taken.
  *
  * Errors: -EINVAL, -ENOMEM. */
 RGUARD_API int rguard_image_create(rguard_arena *a, rguard_image **out);
 
-/* Call it before the arena is destroyed. NULL is allowed. */
+/* Frees the image. Call it before its arena is destroyed. NULL is allowed. */
 RGUARD_API void rguard_image_destroy(rguard_image *image);
 
-/* Makes @image the present state, named @term and @index.
+/* Updates @image to the present state of its arena, and labels it with @term and @index.
  *
  * Errors: RGUARD_ECANARY when a magic word is damaged, or a slot on a changed page; after the
  *         latter @image is not valid any more. RGUARD_EVIOLATION when an AUDIT arena was written
  *         without rguard_touch() since its last audit: UNDECLARED_WRITE is recorded, and @image
- *         stays as it was. That is said once; the next image has those writes in it. */
+ *         stays as it was. That is reported once; the next image has those writes in it. */
 RGUARD_API int rguard_image_take(rguard_image *image, int scope, uint64_t term, uint64_t index);
 
-/* The same with scope DECLARED, at most @max_pages a call. The arena may change between calls.
+/* Takes @image incrementally: it works as rguard_image_take() with scope DECLARED, but copies at
+ * most @max_pages a call. The arena may change between calls.
  *
- * Errors: also -EAGAIN: more have changed, and @image is not valid until a call has caught up.
+ * Errors: also -EAGAIN: more pages have changed, and @image is not valid until a call has caught
+ *         up.
  * Cost:   ~1 us a page. */
 RGUARD_API int rguard_image_step(rguard_image *image, size_t max_pages, uint64_t term,
                                  uint64_t index);
 
-/* Makes the arena what it was, with free lists, guards, quarantine and magic words. Pointers into
- * it are those of then.
+/* Restores the arena from @image, with its free lists, guards, quarantine and magic words. The
+ * pointers that were valid when the image was taken are valid again, and no others.
  *
- * @scope: after damage only ALL is right.
+ * @scope: after damage only RGUARD_IMAGE_ALL is safe.
  * Errors: RGUARD_ESTATE when @image is not valid, RGUARD_ECHECKSUM when a page of it fails its
  *         digest: nothing was changed. After any other error, reset the arena. */
 RGUARD_API int rguard_image_restore(rguard_image *image, int scope);
 
-/* Is the arena still what @image says, wherever nothing was declared since? If not, and no canary
- * shows an overrun there, a bit has flipped or an image of scope DECLARED has missed a write.
+/* Returns true if the arena still equals @image on every page where nothing was declared since. A
+ * page where a canary shows an overrun is not counted. For a valid image, false thus means that a
+ * bit has flipped, or that an image of scope DECLARED has missed a write.
  *
  * Cost: ~0.3 us a page. */
 RGUARD_API bool rguard_image_agrees(const rguard_image *image);
@@ -554,11 +611,11 @@ struct rguard_image_info
     uint64_t term, index;
     bool valid;
     uint64_t bytes;
-    /* By the last take, and by the last restore. */
+    /* These count the pages that the last take and the last restore copied. */
     uint64_t pages_taken, pages_restored;
 };
 
-/* Tells what @image holds.
+/* Fills @info with the label, the size and the counters of @image.
  *
  * Errors: -EINVAL. */
 RGUARD_API int rguard_image_info(const rguard_image *image, struct rguard_image_info *info);
@@ -568,28 +625,30 @@ RGUARD_API int rguard_image_info(const rguard_image *image, struct rguard_image_
 struct rguard_window_options
 {
     size_t size;
-    /* 1 to 256 arenas, which must outlive the window. The array is copied. */
+    /* The window covers these 1 to 256 arenas, which must outlive it. The array is copied. */
     rguard_arena **arenas;
     size_t n_arenas;
-    /* Capacity of the undo log; 0 = 1 MiB. A window that declares more can still commit, but a
-     * violation in it is IMPRECISE. */
+    /* This is the capacity of the undo log; 0 means 1 MiB. A window that declares more can still
+     * commit, but a violation in it is IMPRECISE. */
     size_t undo_bytes;
-    /* Audit at every n-th commit; 0 = 1. Aborts and violations are always audited. With 1 every
-     * undeclared page is found. In a batch it is missed, and a rewind passes for PRECISE, when any
-     * window of the batch declared the same page: that is what makes batches cheap. */
+    /* AUDIT arenas are audited at every n-th commit; 0 means 1. Aborts and violations are always
+     * audited. With 1, every undeclared page is found. With more, an undeclared write is missed,
+     * and a rewind passes for PRECISE, if any window of the batch declared the same page: that is
+     * what makes batches cheap. */
     uint32_t audit_every;
 };
 
-/* Maps everything that a window will ever need.
+/* Creates a reusable window, and maps all the memory that it will need.
  *
  * Errors: -EINVAL, -ENOMEM. */
 RGUARD_API int rguard_window_create(const struct rguard_window_options *options,
                                     rguard_window **out);
 
-/* Not while it is open. NULL is allowed. */
+/* Frees the window, which must not be open. NULL is allowed. */
 RGUARD_API void rguard_window_destroy(rguard_window *w);
 
-/* Runs @body(@user) inside the window, on this thread. "Inside a window" says what it may do.
+/* Runs @body(@user) inside the window, on this thread. The section "inside a window" says what
+ * @body may do.
  *
  * 1. The magic words of all arenas are checked. Damage is a violation, and @body does not run.
  * 2. @body runs. A trapped store, a refused free or a wild fault ends it at once.
@@ -604,35 +663,41 @@ RGUARD_API void rguard_window_destroy(rguard_window *w);
  * without rguard_touch() stays. Two signs of that make a violation IMPRECISE: an undeclared page in
  * an AUDIT arena, and a store stopped by the guard of a slot whose last byte was not declared.
  *
- * A window cannot be rewound after its undo log overflowed or rguard_touch() answered -EFAULT.
+ * A window cannot be rewound after its undo log overflowed or rguard_touch() returned -EFAULT.
  * Nothing is taken back then, and a result other than 0 becomes a violation of kind UNDO.
  *
  * @term:   with @index, names the entry being applied; both go into a violation.
  * Returns: what @body returned, or RGUARD_EVIOLATION with the final class in @v.
  * Errors:  -EINVAL; RGUARD_ESTATE when this thread has a window open, or another window holds one
- *          of the arenas. Two that open within the same few nanoseconds miss each other.
+ *          of the arenas. The second check is no lock: it misses two windows that open within the
+ *          same few nanoseconds.
  * Cost:    ~30 ns, with an rguard_touch() of 128 bytes. */
 RGUARD_API int rguard_window_run(rguard_window *w, uint64_t term, uint64_t index,
                                  int (*body)(void *user), void *user, struct rguard_violation *v);
 
-/* While @on, rguard_window_run() checks that each byte of an object was declared before it changes.
- * The first that was not is an IMPRECISE violation of kind UNDECLARED_WRITE. Nothing is found once
- * the undo log is full. Neither the kernel nor another thread can write to the arenas meanwhile.
+/* Turns a debugging mode on or off, in which rguard_window_run() checks that each byte of an object
+ * was declared before it changes. The first that was not is an IMPRECISE violation of kind
+ * UNDECLARED_WRITE. Nothing is found once the undo log is full. Neither the kernel nor another
+ * thread can write to the arenas meanwhile.
  *
- * Errors: -EINVAL; RGUARD_ENOTSUP under Valgrind, and unless SIGSEGV comes to the trap first.
+ * Errors: -EINVAL; RGUARD_ENOTSUP under Valgrind, or if the trap is not the first handler of
+ *         SIGSEGV.
  * Cost:   as an MPROTECT seal, and a signal for each page that is written. */
 RGUARD_API int rguard_window_examine(rguard_window *w, bool on);
 
-/* The same for reading. Arenas stay sealed, rguard_alloc() and rguard_free() answer RGUARD_ESTATE,
- * rguard_touch() -EFAULT. Nothing is audited or rewound. A fault is a violation like any other. */
+/* Works as rguard_window_run(), for a @body that only reads. Arenas stay sealed, rguard_alloc() and
+ * rguard_free() return RGUARD_ESTATE, and rguard_touch() returns -EFAULT. Nothing is audited or
+ * rewound. A fault is a violation like any other. */
 RGUARD_API int rguard_window_read(rguard_window *w, uint64_t term, uint64_t index,
                                   int (*body)(void *user), void *user, struct rguard_violation *v);
 
-/* A window without the trap, for code that cannot be left by _longjmp: a fault inside it is FATAL,
- * and a refused free returns. begin checks, commit checks and keeps, abort checks and rewinds.
+/* These three calls use a window without the trap, for code that cannot be left by _longjmp. A
+ * fault inside such a window is FATAL, and a refused free returns. Each call verifies the arenas;
+ * begin then opens the window, commit keeps its changes, and abort rewinds them.
  *
  * Errors: RGUARD_ESTATE when the calls do not pair up. RGUARD_EVIOLATION when a check fails: the
- *         window is closed then, and the violation of begin or abort is in the ring. */
+ *         window is closed then, and the violation of begin or abort can be read with
+ *         rguard_violation_next(). */
 RGUARD_API int rguard_window_begin(rguard_window *w, uint64_t term, uint64_t index);
 RGUARD_API int rguard_window_commit(rguard_window *w, struct rguard_violation *v);
 RGUARD_API int rguard_window_abort(rguard_window *w);
@@ -646,8 +711,8 @@ RGUARD_API int rguard_window_abort(rguard_window *w);
  * rguard_window_commit(), and under a replica keeps RGUARD_POLICY_ABORT (raftlog.h). */
 
 /* Declares that @len bytes at @p are about to be written. The old bytes go to the undo log of the
- * window that is open on this thread; without one, only scrub and images are told. A slot that was
- * allocated in this window needs no declaration.
+ * window that is open on this thread; without one, the call only tells the scrub and images that
+ * the pages change. A slot that was allocated in this window needs no declaration.
  *
  * Errors: -EFAULT unless the range lies in one live slot of the window's arenas. The window then
  *         cannot be rewound.
@@ -661,19 +726,19 @@ RGUARD_API int rguard_touch(void *p, size_t len);
  * Errors: RGUARD_ESTATE when no window is running. */
 RGUARD_API int rguard_window_raise(uint32_t kind);
 
-/* Verifies that what was read is what was once stored.
+/* Verifies a stored value of @len bytes against the checksum that was computed when it was stored.
  *
- * @p:     best the copy that is about to leave.
+ * @p:     the value; preferably the very copy that is about to be sent to the client.
  * @crc:   the rguard_crc32c() that the engine made of the command's own bytes, before it copied
  *         them, and kept beside the copy.
  * Errors: RGUARD_ECHECKSUM, with an IMPRECISE violation of kind VALUE. In a running window the call
  *         then does not return. */
 RGUARD_API int rguard_expect(const void *p, size_t len, uint32_t crc);
 
-/* Judges what the kernel said of a buffer, for its writes raise no signal. -EFAULT is a violation
- * of kind IO, and so is a short count that ends where a guard, a sealed page or a slot in
- * quarantine begins. It is PRECISE when all that was written lies in one live guarded slot whose
- * last byte was declared, else IMPRECISE.
+/* Checks the result of a system call that wrote into @buf, since an overrun by the kernel raises no
+ * signal. -EFAULT is a violation of kind IO, and so is a short count that ends where a guard, a
+ * sealed page or a slot in quarantine begins. It is PRECISE when all that was written lies in one
+ * live guarded slot whose last byte was declared, else IMPRECISE.
  *
  * @result: of a read(2), recv(2) or io_uring completion into @buf: bytes, or -errno.
  * Errors:  RGUARD_EVIOLATION, recorded, with @out filled unless it is NULL. In a running window the
@@ -681,10 +746,10 @@ RGUARD_API int rguard_expect(const void *p, size_t len, uint32_t crc);
 RGUARD_API int rguard_io_check(const void *buf, size_t len, int64_t result,
                                struct rguard_violation *out);
 
-/* For debugging: names a call that code in a window may not make. If a window is running on this
- * thread, a FOREIGN_CALL with @what, @pc and a backtrace goes into the ring and a line to stderr,
- * once in a row for each @pc. With RGUARD_FOREIGN=abort in the environment it then aborts.
- * LD_PRELOAD=librguard-foreign.so makes malloc, locks and I/O call it. */
+/* Reports, for debugging, a call that code in a window may not make. If a window is running on this
+ * thread, a FOREIGN_CALL with @what, @pc and a backtrace goes into the violation ring and a line to
+ * stderr, unless the last report had the same @pc. With RGUARD_FOREIGN=abort in the environment it
+ * then aborts. LD_PRELOAD=librguard-foreign.so makes malloc, locks and I/O call it. */
 RGUARD_API void rguard_foreign_call(const char *what, const void *pc);
 
 /* ---- limits ---------------------------------------------------------------------------------- */
@@ -705,21 +770,22 @@ RGUARD_API void rguard_foreign_call(const char *what, const void *pc);
 
 /* KERNELS BEFORE 6.13
  *
- * Without MADV_GUARD_INSTALL a guard page costs two of the mappings that a process may have. New,
- * large and sampled objects then have guard pages, as many as three quarters of vm.max_map_count
- * allow for all arenas. The others end at a canary or a pattern, where an overrun is found as in
- * packed arenas. No allocation is refused for want of a guard. */
+ * Without MADV_GUARD_INSTALL, each guard page uses two of the process's limited memory mappings.
+ * New, large and sampled objects then have guard pages, as many as three quarters of
+ * vm.max_map_count allow for all arenas. The others end at a canary or a pattern, where an overrun
+ * is found as in packed arenas. No allocation is refused for want of a guard. */
 
 /* HANDLERS OF THE PROGRAM
  *
  * A program may repair faults as part of its work, as a JVM and Go do. So outside running windows a
- * previous handler is asked first, if it has SA_SIGINFO and not SA_NODEFER and the address is no
- * arena's.
+ * previous handler is asked first, if it has SA_SIGINFO and not SA_NODEFER and the address is in no
+ * arena.
  *
- * - Nothing has happened when it jumps away, or returns and the program goes on.
- * - The fault counts when it calls abort() or exit(), restores the default action, returns and the
- *   same happens again, or takes longer than a repair does: 5 ms of processor time (20 where a
- *   stack ended), or 100 ms in all. A thread of this library keeps the time.
+ * - The fault counts as repaired, and is not recorded, when the handler jumps away, or returns and
+ *   the program goes on.
+ * - The fault is FATAL when the handler calls abort() or exit(), restores the default action,
+ *   returns and the same happens again, or takes longer than a repair does: 5 ms of processor time
+ *   (20 ms after a stack overflow), or 100 ms in all. A thread of this library keeps the time.
  * - The fault is missed when it calls _exit() before that, faults itself with the signal blocked,
  *   or lets the program go on to its own end. Go does the last when C code faults outside a window,
  *   and exits with status 2. */
@@ -729,16 +795,17 @@ RGUARD_API void rguard_foreign_call(const char *what, const void *pc);
  * rguard_guard_init(), and the first window of each thread, prepare the calling thread:
  *
  * - They unblock the trap's signals, but for SIGABRT. Do not block them later: the thread would die
- *   of a fault before anybody is called.
+ *   of a fault before any handler or hook runs.
  * - They give it an alternate stack, unless it has one of 64 KiB or more without SS_AUTODISARM. Do
- *   not set or remove one later: the end of a stack may then end the process, and a previous
- *   handler that faults itself may be called, and reported, more than once. */
+ *   not set or remove one later: a stack overflow may then end the process, and a previous handler
+ *   that faults itself may be called, and reported, more than once. */
 
 /* FORK
  *
  * A child inherits arenas and the trap, and may create windows over its copy of the arenas.
  *
- * - Windows that existed answer RGUARD_ESTATE, as does the rguard_window_run() whose body forked.
+ * - Windows from before the fork return RGUARD_ESTATE, as does the rguard_window_run() whose body
+ *   forked.
  * - Where a window was open, on any thread, the copy is sealed again but shows the middle of the
  *   window. Reset it or go back to an image; one that was being taken is not valid.
  * - ALIAS arenas are sealed as with MPROTECT and have no contents, which counts as damage until

@@ -2,9 +2,11 @@
 #ifndef RGUARD_TESTING_H
 #define RGUARD_TESTING_H
 
-/* Switches that turn one detector or workaround off, so that a test can show what it prevents.
- * They exist only in builds with -DRGUARD_TESTING (build/testing/); elsewhere the expression is the
- * constant 0 and no environment variable is read. Not installed.
+/* Test switches and assertions. This header is not installed.
+ *
+ * RGUARD_TEST_OFF(name) is true when a test has turned off the detector or workaround of that name,
+ * to show what it prevents. Switches exist only in builds with -DRGUARD_TESTING (build/testing/);
+ * elsewhere the expression is the constant 0 and no environment variable is read.
  *
  *     RGUARD_TEST_OFF="guard_pages,double_free,d13" program ...
  *
@@ -19,7 +21,7 @@ int rguard__test_off(const char *name);
 #define RGUARD_TEST_OFF(name) 0
 #endif
 
-/* Does the environment's @variable, a list with commas, have @name in it? */
+/* Returns 1 if the environment variable @variable, a comma-separated list, contains @name. */
 int rguard__env_lists(const char *variable, const char *name);
 
 /* Asserts an invariant of the library's own state, in every build. Bad input never asserts.
@@ -35,6 +37,7 @@ int rguard__env_lists(const char *variable, const char *name);
 #define RGUARD_TEST_ASSERT(expr) ((void)(0 && (expr)))
 #endif
 
+/* Prints a failed assertion to standard error and aborts. It is async-signal-safe. */
 __attribute__((noreturn)) void rguard__assert_failed(const char *file, int line, const char *expr);
 
 #endif

@@ -6,9 +6,10 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/* The trace ring: a shared file mapping of fixed 64-byte records that a replica writes with a few
- * stores and no system call but clock_gettime, and that survives SIGKILL because the pages belong
- * to the file. The convergence harness owns one per process and takes every duration from it.
+/* The trace ring is a memory-mapped file of 64-byte event records. A replica writes a record with a
+ * few stores and no system call but clock_gettime. The records survive SIGKILL, because the pages
+ * belong to the file. rguard-converge gives each process a ring and computes all its durations from
+ * them.
  *
  *     offset 0      struct rguard_trace_header (4096 bytes)
  *     offset 4096   capacity x struct rguard_trace_record; record n is at slot n % capacity
@@ -16,45 +17,47 @@
  * A record is valid if and only if record.seq == n + 1 for the slot's n (seq is stored last, with
  * release order). Times are CLOCK_MONOTONIC, comparable between processes of one machine. */
 
-#define RGUARD_TRACE_MAGIC 0x3145434152544752ULL /* "RGTRACE1" */
+/* A trace file starts with this number, which reads "RGTRACE1". */
+#define RGUARD_TRACE_MAGIC 0x3145434152544752ULL
 
-/* The events, and what a record's a and b hold for each. */
-#define RGUARD_TRACE_EVENTS(X)                         \
-    /* replica opened; a = node id */                  \
-    X(RGUARD_TRACE_START, 1, "start")                  \
-    /* T0: failpoint fired; a = site hash */           \
-    X(RGUARD_TRACE_FAULT, 2, "fault")                  \
-    /* T1: a = violation kind, b = class */            \
-    X(RGUARD_TRACE_DETECTED, 3, "detected")            \
-    /* T2: sends and acks nothing from here */         \
-    X(RGUARD_TRACE_CONTAINED, 4, "contained")          \
-    /* T3: a = peers reached */                        \
-    X(RGUARD_TRACE_NOTICE_SENT, 5, "notice_sent")      \
-    /* T3': a = leader id, b = own rank */             \
-    X(RGUARD_TRACE_NOTICE_RECV, 6, "notice_recv")      \
-    /* T4: a = verdict, b = last index */              \
-    X(RGUARD_TRACE_WAL_VERIFIED, 7, "wal_verified")    \
-    /* T5: a = digest, b = rung (1, 2, 3) */           \
-    X(RGUARD_TRACE_ROLLED_BACK, 8, "rolled_back")      \
-    /* T6: a = 1 when by notice, 0 by timer */         \
-    X(RGUARD_TRACE_CANDIDATE, 9, "candidate")          \
-    /* T7 */                                           \
-    X(RGUARD_TRACE_LEADER, 10, "leader")               \
-    /* a = leader id, 0 when not known */              \
-    X(RGUARD_TRACE_FOLLOWER, 11, "follower")           \
-    /* a = state left, b = state entered */            \
-    X(RGUARD_TRACE_LADDER, 12, "ladder")               \
-    /* a = digest, b = index agreed on */              \
-    X(RGUARD_TRACE_PROBATION_END, 13, "probation_end") \
-    /* T9 */                                           \
-    X(RGUARD_TRACE_SERVING, 14, "serving")             \
-    /* fatal handler; a = signal */                    \
-    X(RGUARD_TRACE_DIED, 15, "died")                   \
-    /* clean close */                                  \
-    X(RGUARD_TRACE_STOP, 16, "stop")                   \
-    /* client answered; a = commands so far */         \
-    X(RGUARD_TRACE_ACK, 17, "ack")                     \
-    /* command applied; a = content digest after it */ \
+/* This table lists the events, and what a record's fields a and b hold for each. T0 to T9 are the
+ * stages of a recovery as rguard-converge reports them. A "notice" is a handover message. */
+#define RGUARD_TRACE_EVENTS(X)                                                                  \
+    /* The replica has opened; a = node id. */                                                  \
+    X(RGUARD_TRACE_START, 1, "start")                                                           \
+    /* T0: A failpoint has fired; a = hash of its name, b = action. */                          \
+    X(RGUARD_TRACE_FAULT, 2, "fault")                                                           \
+    /* T1: A violation was detected; a = its kind, b = its class. */                            \
+    X(RGUARD_TRACE_DETECTED, 3, "detected")                                                     \
+    /* T2: The node is isolated: from here on it sends and acknowledges nothing. */             \
+    X(RGUARD_TRACE_CONTAINED, 4, "contained")                                                   \
+    /* T3: The leader has sent its handover message; a = peers reached. */                      \
+    X(RGUARD_TRACE_NOTICE_SENT, 5, "notice_sent")                                               \
+    /* T3': A handover message has arrived; a = leader id, b = own rank as successor. */        \
+    X(RGUARD_TRACE_NOTICE_RECV, 6, "notice_recv")                                               \
+    /* T4: The write-ahead log was verified; a = verdict, b = last index. */                    \
+    X(RGUARD_TRACE_WAL_VERIFIED, 7, "wal_verified")                                             \
+    /* T5: The state was rolled back; a = digest, b = 1 by the undo log, 2 or 3 by a reload. */ \
+    X(RGUARD_TRACE_ROLLED_BACK, 8, "rolled_back")                                               \
+    /* T6: The node campaigns; a = 1 after a handover message, 0 after a timeout. */            \
+    X(RGUARD_TRACE_CANDIDATE, 9, "candidate")                                                   \
+    /* T7: The node has become leader. */                                                       \
+    X(RGUARD_TRACE_LEADER, 10, "leader")                                                        \
+    /* The node has become a follower; a = leader id, 0 when not known. */                      \
+    X(RGUARD_TRACE_FOLLOWER, 11, "follower")                                                    \
+    /* The recovery state has changed; a = state left, b = state entered. */                    \
+    X(RGUARD_TRACE_LADDER, 12, "ladder")                                                        \
+    /* Peers have confirmed the state's digest; a = digest, b = index agreed on. */             \
+    X(RGUARD_TRACE_PROBATION_END, 13, "probation_end")                                          \
+    /* T9: The node serves again. */                                                            \
+    X(RGUARD_TRACE_SERVING, 14, "serving")                                                      \
+    /* The process is dying of a fatal violation; a = signal. */                                \
+    X(RGUARD_TRACE_DIED, 15, "died")                                                            \
+    /* The replica has closed cleanly. */                                                       \
+    X(RGUARD_TRACE_STOP, 16, "stop")                                                            \
+    /* A client was answered; a = commands so far. */                                           \
+    X(RGUARD_TRACE_ACK, 17, "ack")                                                              \
+    /* A command was applied; a = digest of the state after it. */                              \
     X(RGUARD_TRACE_APPLIED, 18, "applied")
 
 enum rguard_trace_event {
@@ -63,19 +66,21 @@ enum rguard_trace_event {
 #undef RGUARD_TRACE_ENUM
 };
 
+/* This header is at offset 0 of a trace file. */
 struct rguard_trace_header
 {
     uint64_t magic;
-    /* 1 */
+    /* The format version is 1. */
     uint32_t version;
-    /* 64 */
+    /* The size of a record is 64 bytes. */
     uint32_t record_size;
-    /* Records in the ring. */
+    /* The ring has room for this many records. */
     uint64_t capacity;
-    /* Records ever written; atomic. */
+    /* This atomic counter is the number of records ever written. */
     uint64_t head;
 };
 
+/* A record describes one event (enum rguard_trace_event) at the time ns, on CLOCK_MONOTONIC. */
 struct rguard_trace_record
 {
     uint64_t ns;
@@ -86,7 +91,7 @@ struct rguard_trace_record
     uint64_t a;
     uint64_t b;
     uint64_t reserved;
-    /* 1 + the number of this record; 0: never written. */
+    /* The sequence number is 1 + the number of this record, or 0 if the record is not written. */
     uint64_t seq;
 };
 
@@ -94,14 +99,14 @@ struct rguard_trace_record
 extern "C" {
 #endif
 
-/* Makes the ring at @path this process's, in the place of an earlier one. Not from a signal
- * handler.
+/* Maps the file at @path as this process's trace ring, and closes any earlier one. Do not call it
+ * from a signal handler.
  *
- * @capacity: records, for a file that is missing or empty and is created.
+ * @capacity: the number of records, if the file is missing or empty and has to be created.
  * Errors:    -errno; RGUARD_EUNSUPPORTED when the file is not a ring. */
 RGUARD_API int rguard_trace_open(const char *path, uint64_t capacity);
 
-/* Writes one record, if a ring is open. Any thread; async-signal-safe.
+/* Writes one record, if a ring is open. Any thread may call it, and it is async-signal-safe.
  *
  * Cost: ~40 ns. */
 RGUARD_API void rguard_trace(uint32_t event, uint64_t term, uint64_t index, uint64_t a, uint64_t b);
@@ -109,7 +114,7 @@ RGUARD_API void rguard_trace(uint32_t event, uint64_t term, uint64_t index, uint
 /* Unmaps the ring; the file stays. */
 RGUARD_API void rguard_trace_close(void);
 
-/* "notice_sent" for RGUARD_TRACE_NOTICE_SENT; "?" when unknown. */
+/* Returns the name of an event, such as "notice_sent" for RGUARD_TRACE_NOTICE_SENT, or "?". */
 RGUARD_API const char *rguard_trace_event_name(uint32_t event);
 
 #ifdef __cplusplus

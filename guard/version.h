@@ -2,21 +2,22 @@
 #ifndef RGUARD_VERSION_H
 #define RGUARD_VERSION_H
 
-/* Semantic version; 0.y may change between minors. The shared object is libraftguard.so.0. */
+/* These macros give the semantic version of the headers. While the major version is 0, the
+ * interface may change between minor versions. The shared object is libraftguard.so.0. */
 #define RGUARD_VERSION_MAJOR  0
 #define RGUARD_VERSION_MINOR  2
 #define RGUARD_VERSION_PATCH  0
 #define RGUARD_VERSION_STRING "0.2.0"
 
-/* Every public symbol carries this; everything else is hidden. */
+/* RGUARD_API marks a symbol as exported from the shared library. All other symbols are hidden. */
 #define RGUARD_API __attribute__((visibility("default")))
 
 #ifdef __cplusplus
 extern "C" {
 #endif
 
-/* Version of the library that is linked, as opposed to the headers that were compiled. Static
- * string, any thread, any time. */
+/* Returns the version of the linked library, which may differ from that of the headers the program
+ * was compiled with. The string is static. Any thread may call this at any time. */
 RGUARD_API const char *rguard_version(void);
 
 #ifdef __cplusplus

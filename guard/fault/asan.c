@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* AddressSanitizer's reports as violations. Where it halts on errors they are the last words. Where
- * it goes on (halt_on_error=0) the store lands, and the window that is open ends as IMPRECISE.
+/* Turns AddressSanitizer's reports into violations. If ASan halts on errors, the process ends after
+ * the report. If it continues (halt_on_error=0), the bad store happens, and the open window ends as
+ * IMPRECISE.
  *
  * Invariant: nothing jumps out of a report, because ASan's lock would stay held. */
 #include "guard/fault/fault.h"

@@ -1,15 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Whose address has faulted, and what is there: an outer guard, a sealed page, the guard of a slot,
- * a slot in quarantine, the end of a stack, or nothing that we know.
+/* Classifies the address of a fault: an outer guard, a sealed page, the guard of a slot, a slot in
+ * quarantine, the end of a stack, or an unknown address.
  *
  * Invariant: only the table of arenas and control mappings are read, never an arena's body. */
 #include "guard/fault/fault.h"
 
-#define STACK_PROBE ((uintptr_t)128 << 10) /* how far ahead a runtime tries its stack */
+/* A runtime such as the JVM probes its stack up to this far below the stack pointer. */
+#define STACK_PROBE ((uintptr_t)128 << 10)
 
-/* Of an arena of the open window, PRECISE are: a live guarded slot hit in its own guard page (the
- * object ends where the page begins, so nothing came before), and a freed slot that has had no
- * accessible page since it was freed. */
+/* Classifies a fault inside an arena's body. If this thread's window holds the arena, two cases are
+ * PRECISE: a hit on the guard page of a live slot, whose object ends right there, so that no
+ * earlier byte was out of bounds; and a hit on a freed slot that has been inaccessible since its
+ * free. */
 static void attribute_slot(struct rguard_violation *v, const rguard_arena *a)
 {
     size_t page = (size_t)v->offset >> rguard__page_shift;
@@ -31,7 +33,8 @@ static void attribute_slot(struct rguard_violation *v, const rguard_arena *a)
     }
 }
 
-/* A page that holds data, or magic words, and is read-only at the moment. */
+/* Returns true if @v is a write to a page of data or magic words that is read-only at the
+ * moment. */
 static bool is_sealed(const struct rguard_violation *v, const rguard_arena *a)
 {
     if (v->access == RGUARD_ACCESS_READ || (a->alias == 0 && !rguard__sealed(a)) ||
@@ -63,7 +66,7 @@ void rguard__attribute(struct rguard_violation *v, int signo)
         v->kind = RGUARD_V_SIGNAL;
         return;
     }
-    if (hidden) { /* the writable view: reached by overruns only */
+    if (hidden) { /* only an overrun can fault in the writable view */
         v->offset -= a->alias;
         v->kind = v->offset < 0 ? RGUARD_V_GUARD_LOW : RGUARD_V_GUARD_HIGH;
     } else if (is_sealed(v, a)) {
@@ -78,9 +81,9 @@ void rguard__attribute(struct rguard_violation *v, int signo)
     }
 }
 
-/* Below the end of this thread's stack, or in its guard, and the stack pointer is near. Where a
- * thread has never called us (most of a JVM's) that end is not known, and the stack pointer alone
- * tells. */
+/* A stack overflow faults below the end of the thread's stack or in its guard, near the stack
+ * pointer. For a thread that never called this library (most of a JVM's), that end is unknown, and
+ * only the distance from the stack pointer decides. */
 bool rguard__is_stack_overflow(uintptr_t address, uintptr_t sp)
 {
     uintptr_t low = rguard__thread.stack_low;

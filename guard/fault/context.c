@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What the kernel tells a signal handler, in the same words for x86-64 and arm64.
+/* Decodes what the kernel passes to a signal handler, for x86-64 and arm64.
  *
  * Invariant: si_code only tells faults of the program from signals that somebody sent. It never
  * decides whose fault it is: a guard page and an unmapped page look alike. */
@@ -43,9 +43,11 @@ void rguard__single_step(const struct rguard__signal *s, bool on)
 #define ESR_CODE_ABORT 0x20
 #define ESR_DATA_ABORT 0x24
 #define ESR_WRITE      (1u << 6)
-#define ESR_CACHE      (1u << 8) /* maintenance: reported as a write, but needs only to read */
+/* This bit marks cache maintenance, which is reported as a write but needs only read access. */
+#define ESR_CACHE      (1u << 8)
 
-/* Load or store? The exception's syndrome tells, one of the records behind the registers.
+/* Returns whether a read or a write faulted, from the exception syndrome (ESR), which is one of the
+ * records that follow the registers.
  * @source Linux, arch/arm64/include/uapi/asm/sigcontext.h */
 static uint32_t access_of(const mcontext_t *mc)
 {
@@ -87,7 +89,8 @@ void rguard__single_step(const struct rguard__signal *s, bool on)
 #error "the trap knows x86-64 and arm64"
 #endif
 
-/* SI_KERNEL is a fault without an address, such as one at an address that is not canonical. */
+/* Returns true if an instruction faulted and si_addr is valid. SI_KERNEL marks a fault without an
+ * address, such as an access to a non-canonical one. */
 static bool is_located(int sig, const siginfo_t *si)
 {
     if (si->si_code <= 0 || si->si_code == SI_KERNEL || sig == SIGABRT) {

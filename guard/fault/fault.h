@@ -2,121 +2,148 @@
 #ifndef RGUARD_GUARD_FAULT_H
 #define RGUARD_GUARD_FAULT_H
 
-/* fault: from a signal to a window that is rewound, or to the end of the process. trap.c tells the
- * story; the other files answer its questions.
+/* The fault module handles signals. A fault either rewinds the running window or ends the process.
+ * Start reading at trap.c, the signal handler; the other files are its helpers.
  *
- * Everything here is signal-safe, but for the last section. */
+ * Everything here is signal-safe, except the last section. */
 #include "guard/window/window.h"
 
 #pragma GCC visibility push(hidden)
 
 /* ---- context.c: what the kernel says --------------------------------------------------------- */
 
-/* One delivery of a signal. */
+/* This struct describes one delivery of a signal, in the same way on every architecture. */
 struct rguard__signal
 {
     int signo;
     siginfo_t *info;
     void *context;
-    uintptr_t pc, sp, fp; /* of the code that was interrupted */
-    uint32_t access;      /* enum rguard_access */
-    bool located;         /* an instruction faulted, and the kernel says where */
-    bool sent;            /* no instruction will raise it again */
+    /* These are the program counter, stack pointer and frame pointer of the interrupted code. */
+    uintptr_t pc, sp, fp;
+    /* This says whether a read or a write faulted (enum rguard_access). */
+    uint32_t access;
+    /* True if an instruction faulted and the kernel reports the address. */
+    bool located;
+    /* True if the signal was sent, so that returning from the handler will not raise it again. */
+    bool sent;
 };
 
+/* Decodes the three arguments of a signal handler. */
 struct rguard__signal rguard__signal_read(int signo, siginfo_t *info, void *context);
 
-/* Where the interrupted function returns to, if it has no frame. */
+/* Returns the return address of the interrupted function, assuming that it has no stack frame. */
 uintptr_t rguard__leaf_caller(const struct rguard__signal *s);
 
-/* Whether SIGTRAP follows each instruction of the interrupted code. On arm64 it never does. */
+/* Turns single-stepping on or off for the interrupted code, which then raises SIGTRAP after each
+ * instruction. It does nothing on arm64. */
 void rguard__single_step(const struct rguard__signal *s, bool on);
 
 /* ---- trap.c, attribute.c --------------------------------------------------------------------- */
 
 struct rguard__trap_options
 {
+    /* True if any rguard_guard_init() asked for share_signals. */
     bool share_signals;
-    uint32_t off; /* enum rguard__off */
+    /* These enum rguard__off bits name the detectors that a test has turned off. */
+    uint32_t off;
 };
 extern struct rguard__trap_options rguard__trap_options;
 
-/* The handler. */
+/* This is the trap: the library's handler for all fault signals. */
 void rguard__trap(int signo, siginfo_t *info, void *context);
 
-/* That for single steps, in strict mode. */
+/* Handles the SIGTRAP that follows a single-stepped store in strict mode. */
 void rguard__trap_step(int signo, siginfo_t *info, void *context);
 
-/* Gives @v the kind, the provisional class and the arena that go with its address and access. */
+/* Sets the kind, the provisional class and the arena of @v from its address and its access. */
 void rguard__attribute(struct rguard_violation *v, int signo);
 
-/* Is a fault at @address, which is no arena's, the end of this thread's stack? */
+/* Returns true if a fault at @address, which is in no arena, is an overflow of this thread's
+ * stack. */
 bool rguard__is_stack_overflow(uintptr_t address, uintptr_t sp);
 
-/* ---- handlers.c: those of the program -------------------------------------------------------- */
+/* ---- handlers.c: the program's own signal handlers ------------------------------------------- */
 
-/* What the program had for @signo before ours. */
+/* Returns the action that the program had for @signo when the trap was last installed. */
 const struct sigaction *rguard__previous(int signo);
 
-/* What it had before that one, if that one calls ours. */
+/* Returns the action from before the trap was first installed. It differs from the previous one
+ * only if the program put a handler on top of the trap that chains back to it. */
 const struct sigaction *rguard__original(int signo);
 
-/* Neither SIG_DFL nor SIG_IGN? */
+/* Returns true if @act is a function, and neither SIG_DFL nor SIG_IGN. */
 bool rguard__is_handler(const struct sigaction *act);
 
-/* Hands @s to the previous handler, or to the deepest; to the kernel where there is none. */
+/* Passes @s to the previous handler, or to the default action if there is none. */
 void rguard__chain(const struct rguard__signal *s);
+
+/* Passes @s to the original handler, or to the default action if there is none. */
 void rguard__chain_original(const struct rguard__signal *s);
 
-/* Is @s what we have handed on, and now get back? */
+/* Returns true if @s is a signal that the trap passed to the previous handler, which is now passing
+ * it back. */
 bool rguard__called_back(const struct rguard__signal *s);
 
-/* Does code with the stack pointer @sp run in our handler, a hook, or a handler that we called? */
+/* Returns true if the code with the stack pointer @sp runs inside the trap, a hook, or a handler
+ * that the trap has called. */
 bool rguard__inside_handler(uintptr_t sp);
 
-/* ---- handlers_repair.c: one that may repair the fault ---------------------------------------- */
+/* ---- handlers_repair.c: letting the program's handler repair a fault ------------------------- */
 
+/* Returns true if the handler @act could repair a fault: it has SA_SIGINFO, and not SA_NODEFER. */
 bool rguard__can_repair(const struct sigaction *act);
 
-/* Asks the previous handler. True: the program goes on. False: @v was reported as fatal. */
+/* Lets the previous handler try to repair the fault. Returns true if the program can continue, and
+ * false if @v was reported as fatal. */
 bool rguard__repair_try(const struct rguard__signal *s, struct rguard_violation *v);
 
-/* How it ends for a handler that this thread has asked, if there is one: the fault counts and is
- * reported, or it is forgotten. */
+/* Ends this thread's repair attempt, if it has one, and reports its fault as fatal. */
 void rguard__repair_failed(int signo);
+
+/* Ends this thread's repair attempt, if it has one, without reporting the fault. */
 void rguard__repair_forget(void);
 
-/* ---- handlers_timeout.c: one that takes too long --------------------------------------------- */
+/* ---- handlers_timeout.c: a repair that takes too long ---------------------------------------- */
 
-#define RGUARD__MARKER_SIGNAL 64 /* is blocked while a handler is asked, and otherwise of no use */
+/* This signal is never sent. It is blocked during a repair attempt, so that the thread's signal
+ * mask shows whether the attempt is still running. */
+#define RGUARD__MARKER_SIGNAL 64
 
-/* A handler is asked for @v. NULL: nobody watches. */
+/* Starts the timeout for an attempt to repair @v. Returns NULL if the attempt cannot be timed. */
 struct rguard__attempt *rguard__timeout_begin(const struct rguard_violation *v, uintptr_t fp);
 
-/* It is done. False: it has taken so long that the watcher has reported the fault. */
+/* Stops the timeout @p, which may be NULL. Returns false if it has expired, in which case the
+ * timeout thread has dealt with the fault. */
 bool rguard__timeout_end(struct rguard__attempt *p, uint32_t tid);
 
 /* ---- never in a signal handler --------------------------------------------------------------- */
 
 typedef void rguard__handler(int signo, siginfo_t *info, void *context);
 
-/* 0, -errno, or RGUARD_ENOTSUP when another runtime keeps SIGSEGV. */
+/* Installs @handler for all fault signals. Returns 0, -errno, or RGUARD_ENOTSUP if another runtime
+ * keeps SIGSEGV. */
 int rguard__handlers_install(rguard__handler *handler);
+
+/* Restores the previous handlers, except where the program has since installed another on top. */
 void rguard__handlers_remove(void);
 
-/* Can SIGSEGV be made ours? ASan's handle_segv=2 silently refuses. */
+/* Returns true if @handler can be installed for SIGSEGV. ASan with handle_segv=2 silently
+ * refuses. */
 bool rguard__handlers_own_segv(rguard__handler *handler);
 
+/* Starts the thread that times repair attempts, unless it is running. */
 void rguard__timeout_thread_start(void);
+
+/* Stops and joins the timeout thread, if this process has started it. */
 void rguard__timeout_thread_stop(void);
 
-/* Sees to it that exit() in a handler that was asked is noticed. */
+/* Registers an atexit() function that reports the fault if a repair attempt calls exit(). */
 void rguard__repair_hook_exit(void);
 
-/* Has ASan's reports made into violations, in its builds. */
+/* In ASan builds, registers the callback that turns ASan's reports into violations. */
 void rguard__asan_listen(void);
 
-/* Does the program run with keep_signals? */
+/* Returns true if the library was initialized only with keep_signals, so that there is no trap. */
 bool rguard__trap_declined(void);
 
 #pragma GCC visibility pop

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Our signal handler among those of the program.
+/* Installs the trap, and chains from it to the program's own signal handlers.
  *
  *     kernel --> ours --> previous
- *     kernel --> ours --> previous --> ours --> deepest
+ *     kernel --> ours --> previous --> ours --> original
  *
  * The second line comes about when the program puts a handler above ours. That one goes on calling
  * ours after it was removed, and the next install makes it `previous`.
@@ -14,9 +14,10 @@
 
 static rguard__handler *ours;
 static struct sigaction previous[RGUARD__SIGNALS], original[RGUARD__SIGNALS];
-static bool buried[RGUARD__SIGNALS]; /* ours could not be removed: another lay above it */
+/* True for a signal whose trap could not be removed, because another handler lay on top of it. */
+static bool buried[RGUARD__SIGNALS];
 
-/* While a previous handler runs: our stack pointer, and the context that it was given. */
+/* While the previous handler runs, these are the trap's frame address and the context passed on. */
 static RGUARD__PER_THREAD uintptr_t chained_at;
 static RGUARD__PER_THREAD const void *chained_for;
 
@@ -72,14 +73,16 @@ void rguard__chain_original(const struct rguard__signal *s)
     hand_to(rguard__original(s->signo), s);
 }
 
-/* After a handler has jumped away, the next signal may get the same context again. It is told by
- * the depth of the stack, so this is to be called from no deeper a frame than rguard__chain(). */
+/* After a handler has jumped away, the next signal may get the same context address. Only the depth
+ * of the stack tells the two cases apart, so call this from a frame no deeper than that of
+ * rguard__chain(). */
 bool rguard__called_back(const struct rguard__signal *s)
 {
     return s->context == chained_for && (uintptr_t)__builtin_frame_address(0) < chained_at;
 }
 
-/* On arm64 a handler that we called need not have moved the stack pointer. */
+/* The test is sp <= chained_at, because on arm64 a called handler need not move the stack
+ * pointer. */
 bool rguard__inside_handler(uintptr_t sp)
 {
     const struct rguard__thread *t = rguard__self();
@@ -121,13 +124,15 @@ bool rguard__handlers_own_segv(rguard__handler *handler)
     return took;
 }
 
+/* Restores the previous handlers of the first @n fault signals. */
 static void uninstall(unsigned n)
 {
+    RGUARD_ASSERT(n <= RGUARD__SIGNALS);
     while (n-- > 0) {
         if (is_ours(rguard__signals[n])) {
             sigaction(rguard__signals[n], &previous[n], NULL);
         } else {
-            buried[n] = true; /* somebody above us keeps it, and chains to us */
+            buried[n] = true; /* a later handler stays installed, and chains to ours */
         }
     }
 }
@@ -144,7 +149,7 @@ int rguard__handlers_install(rguard__handler *handler)
     handler_of(&act);
     for (unsigned i = 0; i < RGUARD__SIGNALS; i++) {
         if (is_ours(rguard__signals[i])) {
-            continue; /* left behind by an uninstall below another handler */
+            continue; /* still installed: an earlier uninstall could not remove it */
         }
         if (sigaction(rguard__signals[i], &act, &previous[i]) != 0) {
             int rv = -errno;

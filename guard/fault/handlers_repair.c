@@ -1,14 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Runtimes (a JVM, Go) take faults as part of their work. So a fault outside a running window, at
- * nobody's address, goes to the program's own handler before it counts:
+/* Some runtimes (a JVM, Go) cause and repair faults as part of their normal work. So a fault
+ * outside a running window, at an address in no arena, first goes to the program's own handler:
  *
- *     asked --> jumps away, or returns and the program goes on ----------------> no fault
+ *     handler --> jumps away, or returns and the program goes on -----------> repaired
  *       |
- *       +-----> returns, and the same happens again; gives its signal back to
- *               the kernel; calls abort() or exit(); takes long (handlers_timeout.c) -----> counts
+ *       +-------> returns, and the same fault recurs; restores the default
+ *                 action; calls abort() or exit(); or times out ------------> FATAL
  *
- * Invariant: what counts is reported before the process can end of it. Out of reach are an _exit()
- * by the handler, and a fault of its own while it has that signal blocked. */
+ * Invariant: a fault that was not repaired is reported before it can end the process. There are two
+ * exceptions: the handler calls _exit(), or it faults itself while that signal is blocked. */
 #include "guard/fault/fault.h"
 
 #include <errno.h>
@@ -18,10 +18,12 @@
 #include <ucontext.h>
 #include <unistd.h>
 
-/* Doubt about a handler adds up. */
-#define DOUBT_UNCLEAR  1u  /* it returned, and nothing is to be seen of what it did */
-#define DOUBT_UNUSABLE 8u  /* nor can the page be used */
-#define DOUBT_LIMIT    16u /* at the same place, one after the other */
+/* Each time the handler returns without a visible repair, the doubt about it grows. It grows by
+ * DOUBT_UNCLEAR if the address is accessible, and by DOUBT_UNUSABLE if it is not. */
+#define DOUBT_UNCLEAR  1u
+#define DOUBT_UNUSABLE 8u
+/* The fault is fatal once consecutive faults at one pc and address have added up to this doubt. */
+#define DOUBT_LIMIT 16u
 
 #if defined(__x86_64__)
 #define REGISTERS(uc) ((uc)->uc_mcontext.gregs)
@@ -33,9 +35,12 @@
 
 static RGUARD__PER_THREAD struct
 {
-    struct rguard_violation *v;    /* what a handler is being asked for, or NULL */
-    uintptr_t fp;                  /* the frame where that was */
-    struct rguard__attempt *timed; /* or NULL */
+    /* This is the fault that the program's handler is trying to repair on this thread, or NULL. */
+    struct rguard_violation *v;
+    /* This is the frame pointer at the fault. */
+    uintptr_t fp;
+    /* This is the timeout of the attempt, or NULL. */
+    struct rguard__attempt *timed;
 } attempt;
 
 static RGUARD__PER_THREAD struct
@@ -44,15 +49,15 @@ static RGUARD__PER_THREAD struct
     uint32_t sum;
 } doubt;
 
-/* It is told where the fault was, and has its signal blocked meanwhile, so that one that it sends
- * to end the process waits until it is back. */
+/* With SA_SIGINFO, the handler learns where the fault was. Without SA_NODEFER, a signal that it
+ * raises to end the process stays blocked until it has returned to the trap. */
 bool rguard__can_repair(const struct sigaction *act)
 {
     return (act->sa_flags & (SA_SIGINFO | SA_NODEFER)) == SA_SIGINFO;
 }
 
-/* Can the program do at @address what it was about to? The kernel tries: it compares a word there,
- * or adds 0 to it, and says EFAULT where the program would fault. */
+/* Returns true if the @access at @address would succeed now. futex(2) tries it without faulting: it
+ * compares the word there, or adds 0 to it, and fails with EFAULT where the program would fault. */
 static bool usable(uintptr_t address, uint32_t access)
 {
     static const struct timespec at_once = {0, 0};
@@ -65,14 +70,16 @@ static bool usable(uintptr_t address, uint32_t access)
     return rv >= 0 || errno != EFAULT;
 }
 
-/* The kernel would end the process the next time, and ask nobody. */
+/* Returns true if the handler has uninstalled the trap, so that the next fault would end the
+ * process unreported. */
 static bool gave_up(int sig)
 {
     struct sigaction now;
     return sigaction(sig, NULL, &now) != 0 || !rguard__is_handler(&now);
 }
 
-/* With the signals blocked that the kernel would have blocked; our own return ends that. */
+/* Calls the previous handler with the signal mask that the kernel would have given it. The trap's
+ * own return restores the mask. */
 static void call_previous(const struct rguard__signal *s)
 {
     const struct sigaction *act = rguard__previous(s->signo);
@@ -86,7 +93,8 @@ static void call_previous(const struct rguard__signal *s)
     rguard__pkru_restore(s->context);
 }
 
-/* A repair shows in the registers, or in the page. */
+/* Calls the previous handler, and returns true if the program should continue. A repair shows as
+ * changed registers, or as a page that has become accessible. */
 static bool repairs(const struct rguard__signal *s, const struct rguard_violation *v)
 {
     const ucontext_t *uc = s->context;

@@ -1,19 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Who repairs a fault needs microseconds. A handler that takes longer is writing a report, and may
- * end the process without another word: a thread of our own then says that the fault counts, while
- * it writes.
+/* Times the program's attempts to repair a fault. A real repair takes microseconds. A handler that
+ * takes longer is probably writing a crash report, and may end the process without returning. A
+ * thread of this library then reports the fault as fatal while that handler is still running.
  *
- *     FREE --a handler is asked--> ASKED --it is done--> FREE
+ *     FREE --an attempt begins--> RUNNING --it ends--> FREE
  *                                    |
- *                                    +--5 ms of its own, or 100 ms---> TAKEN --told--> FREE
+ *                                    +--5 ms of CPU time, or 100 ms--> TAKEN --reported--> FREE
  *
- * A handler may also jump away, and nobody hears of that. Its thread is known by a signal that was
- * blocked when it was asked, and is not any more: siglongjmp() puts the mask back.
+ * A handler may also leave by siglongjmp(), which the trap does not see. That restores the signal
+ * mask, so the timeout thread checks whether RGUARD__MARKER_SIGNAL is still blocked.
  *
- * The thread exists only where the program had a handler that can repair, and sleeps until one is
- * asked; a call costs the handler two system calls at most.
+ * The thread exists only if the program had a handler that can repair faults, and it sleeps until
+ * an attempt begins. Timing an attempt costs the signal handler at most two system calls.
  *
- * Invariant: one side only takes a place out of ASKED, and that one tells. */
+ * Invariant: either the faulting thread or the timeout thread moves an attempt out of RUNNING,
+ * never both, and only that one may report the fault. */
 #include "guard/fault/fault.h"
 
 #include <fcntl.h>
@@ -24,28 +25,37 @@
 #include <time.h>
 #include <unistd.h>
 
-#define MAX_ATTEMPTS    64u
-#define TICK_NS         2000000
-#define CPU_NS          5000000u   /* of processor time; an emulated machine repairs in 1 ms */
-#define OVERFLOW_CPU_NS 20000000u  /* where a stack ended: a runtime walks all of it */
-#define LIMIT_NS        100000000u /* in all */
+#define MAX_ATTEMPTS 64u
+#define TICK_NS      2000000
+/* An attempt may use this much processor time. Even an emulated machine repairs within 1 ms. */
+#define CPU_NS 5000000u
+/* After a stack overflow an attempt may use this much, because a runtime walks the whole stack. */
+#define OVERFLOW_CPU_NS 20000000u
+/* An attempt may take this much elapsed time in all. */
+#define LIMIT_NS 100000000u
 
 enum phase { FREE = 0, FILLING = 1, RUNNING = 2, TAKEN = 3 };
 #define PHASE(state) ((enum phase)((state)&3u))
 #define SEQ_STEP     4u
 
+/* This struct describes one repair attempt that is being timed. */
 struct rguard__attempt
 {
-    /* Phase, and above it how often the place was used: what was judged is what is taken. */
+    /* The two low bits hold the phase. The rest counts the uses of this struct, so that a
+     * compare-and-swap cannot mistake a later attempt for the one that timed out. */
     uint64_t state;
-    /* Read while the next one may be written, and then of no consequence. */
+    /* The attempt began at this time. The timeout thread may read this and the next three fields
+     * while a new attempt overwrites them; its compare-and-swap on `state` then fails. */
     uint64_t since;
     uint32_t tid;
-    clockid_t clock; /* processor time of that thread */
-    uint32_t cpu_ns; /* it may use */
-    /* The watcher's own. */
-    uint64_t seen, used_ns; /* state when it first looked, and that time */
-    /* Of who holds the place. */
+    /* This is the CPU-time clock of the faulting thread. */
+    clockid_t clock;
+    /* The attempt may use this much processor time. */
+    uint32_t cpu_ns;
+    /* These are the state and the thread's CPU time when the timeout thread first saw the attempt.
+     * No other thread uses them. */
+    uint64_t seen, used_ns;
+    /* These describe the fault. Only the thread that has claimed the struct accesses them. */
     uintptr_t fp;
     struct rguard_violation v;
 };
@@ -58,8 +68,10 @@ static uint32_t ticking;
 static bool stopping;
 static int timer = -1;
 static pthread_t timeout_thread;
-static uint32_t started_by; /* process: a forked child has no watcher */
+/* This is the fork generation that started the timeout thread, which a forked child lacks. */
+static uint32_t started_by;
 
+/* Arms the timer that wakes the timeout thread, unless it is armed already. */
 static void tick(void)
 {
     const struct itimerspec soon = {.it_value = {0, TICK_NS}};
@@ -73,7 +85,7 @@ static uint64_t state_of(const struct rguard__attempt *p)
     return __atomic_load_n(&p->state, __ATOMIC_ACQUIRE);
 }
 
-/* From @state, if it is still that, to another phase. */
+/* Moves @p to the phase @to, if its state is still @state. Returns true on success. */
 static bool move(struct rguard__attempt *p, uint64_t state, enum phase to)
 {
     uint64_t next = (state & ~(uint64_t)3) + (to == FREE ? SEQ_STEP : 0) + to;
@@ -114,7 +126,7 @@ bool rguard__timeout_end(struct rguard__attempt *p, uint32_t tid)
     return p == NULL || (GET(p->tid) == tid && PHASE(state) == RUNNING && move(p, state, FREE));
 }
 
-/* ---- the watcher ----------------------------------------------------------------------------- */
+/* ---- the timeout thread ---------------------------------------------------------------------- */
 
 static bool is_late(struct rguard__attempt *p, uint64_t state)
 {
@@ -127,6 +139,8 @@ static bool is_late(struct rguard__attempt *p, uint64_t state)
            rguard__clock_ns(CLOCK_MONOTONIC) > GET(p->since) + LIMIT_NS;
 }
 
+/* Returns true if the thread @tid still blocks the marker signal, and so is still in the
+ * handler. */
 static bool in_handler(uint32_t tid)
 {
     char text[4096];
@@ -143,7 +157,8 @@ static bool in_handler(uint32_t tid)
                0;
 }
 
-/* Looks at one place; true: it has to be looked at again. */
+/* Reports the fault of @p if its attempt has timed out. Returns true if it must be checked
+ * again. */
 static bool check_attempt(struct rguard__attempt *p)
 {
     uint64_t state = state_of(p);
@@ -179,7 +194,8 @@ static void *run_timeouts(void *unused)
     return unused;
 }
 
-/* Without it nothing is lost but time, and what ends by _exit(). */
+/* A failure to start the thread is tolerated. Faults are then reported later, and not at all if the
+ * handler ends the process by _exit(). */
 void rguard__timeout_thread_start(void)
 {
     sigset_t all, before;

@@ -11,8 +11,10 @@
 #include <errno.h>
 #include <sys/auxv.h>
 
+/* This counts the calls of rguard_guard_init() that rguard_guard_fini() has not undone yet. */
 static unsigned users;
 
+/* Turns strict mode on or off. On x86-64 it also installs or removes the single-step handler. */
 static void set_strict(bool on)
 {
 #if defined(__x86_64__)
@@ -28,11 +30,14 @@ static void set_strict(bool on)
 
 static int install(void)
 {
+    RGUARD_ASSERT(!rguard__trap_installed);
     int rv = rguard__thread_init();
     if (rv != 0) {
         return rv;
     }
-    rguard__thread.ready = false; /* programs block signals after such calls: once more, then */
+    /* Programs often block signals after initialization, so the first window prepares the thread
+     * again. */
+    rguard__thread.ready = false;
     rv = rguard__handlers_install(rguard__trap);
     if (rv != 0) {
         return rv;
@@ -62,7 +67,7 @@ int rguard_guard_init(const struct rguard_guard_options *options)
         return rv;
     }
     rguard__asan_listen();
-    (void)rguard_crc32c(0, "", 0); /* chooses its back end: the handler may not */
+    (void)rguard_crc32c(0, "", 0); /* selects the back end, which the handler must not do */
     rguard__trap_options.off = rguard__off_flags();
     rguard__trap_options.share_signals |= o->size >= sizeof *o && o->share_signals;
     rv = o->keep_signals || rguard__trap_installed ? 0 : install();

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Does the guard work here? rguard_guard_caps() tries each facility; rguard_guard_selftest() makes
- * a real fault in a real window.
+/* Tests whether fault handling works on this machine. rguard_guard_caps() probes each facility;
+ * rguard_guard_selftest() causes a real fault in a real window.
  *
  * Invariant: neither leaves anything behind, and hooks, ring and trace do not hear of the fault. */
 #include "guard/fault/fault.h"
@@ -60,7 +60,8 @@ static int selftest_body(void *user)
     return 0;
 }
 
-/* NULL, or what is wrong with the outcome. */
+/* Returns what is wrong with the outcome of the self-test's window, or NULL if it is as
+ * expected. */
 static const char *selftest_verdict(const struct selftest *t, int rv,
                                     const struct rguard_violation *v)
 {
@@ -85,7 +86,7 @@ static const char *selftest_verdict(const struct selftest *t, int rv,
     return NULL;
 }
 
-/* Here the fault would end the process. */
+/* Returns true if this thread blocks SIGSEGV, so that the test's fault would end the process. */
 static bool is_blocked(void)
 {
     sigset_t mask;

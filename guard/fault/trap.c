@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The signal handler. It asks, in this order:
+/* The trap is the library's signal handler. It asks these questions, in this order:
  *
  *     a thread's first read under a protection key?     let it read
  *     a store in a window that is being examined?       repeat it, if it is declared
- *     handed back by a handler that we called?          to the one below both
+ *     handed back by a handler that we called?          to the original handler
  *     a fault inside a handler or a hook?               to the kernel
  *     sent, and the program ignores it or wants it?     as the program says
  *     in a running window, outside our own code?        hooks, then _longjmp: it is rewound
- *     may the program's own handler repair it?          ask it (handlers_repair.c)
+ *     may the program's own handler repair it?          let it try (handlers_repair.c)
  *     otherwise it is FATAL                             hooks, crash file, previous handler or core
  *
  * Invariant: the handler jumps only into a window that is running on the thread that faulted, while
@@ -26,8 +26,7 @@
  * And for the names of functions, when a process with a replica is ending and its record is written
  * (the unwinder does take a lock, in a program that has registered generated code with it):
  *
- *     calls: _dl_find_object _Unwind_Backtrace lseek mmap munmap strlen writev
- */
+ *     calls: _dl_find_object _Unwind_Backtrace lseek mmap munmap strlen writev */
 #include "guard/fault/fault.h"
 
 #include <errno.h>
@@ -38,7 +37,8 @@ struct rguard__trap_options rguard__trap_options;
 
 /* ---- signals that are no violation ----------------------------------------------------------- */
 
-/* A thread that is older than an arena's protection key reads for the first time: it may. */
+/* Handles the first read of a PKEY arena by a thread that is older than its key: grants read
+ * access, and returns true. */
 static bool granted_read(const struct rguard__signal *s)
 {
     if (s->signo != SIGSEGV || s->info->si_code != SEGV_PKUERR || s->access != RGUARD_ACCESS_READ) {
@@ -49,6 +49,8 @@ static bool granted_read(const struct rguard__signal *s)
            rguard__pkru_grant_read(s->context, a->pkey);
 }
 
+/* Passes a signal that the previous handler has chained back to the trap on to the original
+ * handler. */
 static void chain_to_original(const struct rguard__signal *s)
 {
     if (!rguard__can_repair(rguard__original(s->signo))) {
@@ -58,18 +60,20 @@ static void chain_to_original(const struct rguard__signal *s)
     rguard__chain_original(s);
 }
 
-/* Somebody sent it, and the program has said that it does not care. */
+/* Returns true if the signal was sent, and the program had set it to SIG_IGN. */
 static bool is_ignored(const struct rguard__signal *s)
 {
     return s->sent && rguard__previous(s->signo)->sa_handler == SIG_IGN;
 }
 
-/* abort() ends the process also when its signal is ignored. It does so itself: we only record. */
+/* Returns true if the signal comes from abort() in this process. abort() ends the process even if
+ * SIGABRT is ignored, so the trap still has to record it. */
 static bool is_abort(const struct rguard__signal *s)
 {
     return s->signo == SIGABRT && s->info->si_code == SI_TKILL && s->info->si_pid == getpid();
 }
 
+/* Returns true if share_signals is set and the program has a handler for the signal. */
 static bool is_shared(const struct rguard__signal *s)
 {
     return rguard__trap_options.share_signals && rguard__is_handler(rguard__previous(s->signo));
@@ -94,6 +98,7 @@ static void describe(const struct rguard__signal *s, struct rguard_violation *v)
     }
 }
 
+/* Returns true if the trap may end the running window by a _longjmp. ASan builds never do. */
 static bool may_land(const struct rguard__signal *s)
 {
     return !RGUARD__ASAN && s->located && rguard__running_window() != NULL &&
@@ -101,22 +106,24 @@ static bool may_land(const struct rguard__signal *s)
            !RGUARD__IS_OFF(rguard__trap_options.off, RGUARD__OFF_TRAP);
 }
 
+/* Announces @v, takes its backtrace, and jumps to the running window's landing point (window.c). */
 __attribute__((noreturn)) static void land(const struct rguard__signal *s,
                                            struct rguard_violation *v, int saved_errno)
 {
-    rguard__detected(v); /* first: nobody waits for a backtrace to tell the peers */
+    rguard__detected(v); /* first, so that the backtrace does not delay the handover */
     v->n_frames = rguard__backtrace(v->frames, RGUARD_VIOLATION_FRAMES, s->pc, s->fp, s->sp);
     errno = saved_errno;
     rguard_window *w = rguard__thread.window;
     w->violation = *v;
     w->mode = RGUARD__BRACKET;
     rguard__thread.in_handler = 0;
-    if (RGUARD__TSAN) { /* its own handler blocks everything before it calls ours */
+    if (RGUARD__TSAN) { /* TSan's handler blocks all signals before it calls ours */
         pthread_sigmask(SIG_SETMASK, &((const ucontext_t *)s->context)->uc_sigmask, NULL);
     }
     _longjmp(w->env, 1);
 }
 
+/* Returns true if the program's own handler gets a chance to repair the fault. */
 static bool may_try_repair(const struct rguard__signal *s, const struct rguard_violation *v)
 {
     if (s->sent || rguard__running_window() != NULL) {
@@ -125,6 +132,7 @@ static bool may_try_repair(const struct rguard__signal *s, const struct rguard_v
     return is_shared(s) || (v->arena_id == 0 && rguard__can_repair(rguard__previous(s->signo)));
 }
 
+/* Rewinds the running window, lets the program repair the fault, or reports it as fatal. */
 static void on_violation(const struct rguard__signal *s, int saved_errno)
 {
     struct rguard_violation v;
@@ -151,9 +159,12 @@ static void on_violation(const struct rguard__signal *s, int saved_errno)
 
 /* ---- stores in a window that is being examined (window/examine.c) ---------------------------- */
 
-static RGUARD__PER_THREAD uintptr_t stepping; /* over the store at this pc */
+/* This is the pc of the store that is being single-stepped. */
+static RGUARD__PER_THREAD uintptr_t stepping;
 
-/* @w->violation was found when the store at @pc was interrupted, and may be about an earlier one. */
+/* Ends the window for the undeclared write in @w->violation. That was found while handling the
+ * store at @pc, but may concern an earlier store, for which the signal's registers are of no
+ * use. */
 __attribute__((noreturn)) static void land_undeclared(const rguard_window *w,
                                                       struct rguard__signal s, uintptr_t pc,
                                                       int saved_errno)
@@ -172,6 +183,8 @@ static bool in_an_arena(uintptr_t address)
            rguard__arena_at(address, RGUARD__HIDDEN) != NULL;
 }
 
+/* Handles a store that faulted only because its window is being examined. Returns true if the store
+ * may be retried; an undeclared one ends the window. */
 static bool granted_store(const struct rguard__signal *s, int saved_errno)
 {
     rguard_window *w = rguard__running_window();
@@ -229,7 +242,7 @@ void rguard__trap(int signo, siginfo_t *info, void *context)
         rguard__default_action(signo, s.sent);
         return;
     }
-    rguard__repair_forget(); /* a handler that was asked and is not running has jumped away */
+    rguard__repair_forget(); /* a repair attempt that is still open has jumped away */
     if (is_ignored(&s) && !is_abort(&s)) {
         return;
     }

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The life of an arena: mapped, reset, inherited by the child of a fork, unmapped.
+/* Creates, resets and destroys arenas, and hands them over to the child of a fork.
  *
  *     [guard 64 KiB][header page][body ...............................][footer page][guard 64 KiB]
  *                    512 words    packed: 2 MiB-aligned, huge pages     512 words
  *                                 from 2 MiB on
  *
- * Invariant: the body holds nothing that decides where the allocator writes next but the free links
- * of packed slots, and those carry a check word that is verified before use. */
+ * Invariant: the only allocator metadata in the body that can steer a later write are the free-list
+ * links of packed slots, and each has a check word that is verified before use. */
 #include "guard/memory/memory.h"
 
 #include <errno.h>
@@ -16,13 +16,15 @@
 #define ARENA_GUARD          ((size_t)64 << 10)
 #define HUGE                 ((size_t)2 << 20)
 #define DEFAULT_SAMPLE_EVERY 1000u
-#define QUARANTINE_SHARE     8u /* default: 1/8 of the arena */
+/* By default, the quarantine holds up to 1/8 of the arena. */
+#define QUARANTINE_SHARE 8u
 
 /* ---- the process ----------------------------------------------------------------------------- */
 
 static int init_error;
 
-/* Takes the arenas from windows that were open, whichever thread's. */
+/* In the child of a fork, releases every arena from the window that held it, on whichever
+ * thread. */
 static void after_fork(void)
 {
     for (uint32_t id = 1; id <= RGUARD__ARENAS; id++) {
@@ -58,7 +60,8 @@ int rguard__memory_init(void)
 
 /* ---- create, destroy ------------------------------------------------------------------------- */
 
-/* Fills @o from what the caller knows of the struct, missing fields being 0, and judges it. */
+/* Copies the caller's options to @o, with 0 for fields that an older struct lacks. It then
+ * validates them and fills in the defaults. */
 static int read_options(const struct rguard_arena_options *given, struct rguard_arena_options *o)
 {
     memset(o, 0, sizeof *o);
@@ -92,7 +95,7 @@ static void unmap_control(rguard_arena *a)
     rguard__control_unmap(a, a->control_bytes);
 }
 
-/* An arena without a body, laid out as arena.h shows; or NULL. */
+/* Maps and initializes an arena's metadata, laid out as arena.h shows. Returns NULL on failure. */
 static rguard_arena *map_control(const struct rguard_arena_options *o)
 {
     size_t pages = o->bytes >> rguard__page_shift;
@@ -135,7 +138,7 @@ static void unmap_body(rguard_arena *a)
     munmap(a->map, a->map_bytes);
 }
 
-/* Maps guards, header, body and footer. */
+/* Maps the arena's outer guards, header page, body and footer page. */
 static int map_body(rguard_arena *a, size_t body_bytes)
 {
     bool huge =
@@ -147,7 +150,7 @@ static int map_body(rguard_arena *a, size_t body_bytes)
         return -ENOMEM;
     }
     if (huge) {
-        (void)madvise(a->map, a->map_bytes, MADV_HUGEPAGE); /* a matter of speed only */
+        (void)madvise(a->map, a->map_bytes, MADV_HUGEPAGE); /* only an optimization */
     }
     a->body = a->map + lead;
     a->body_end = a->body + body_bytes;
@@ -164,7 +167,8 @@ static int map_body(rguard_arena *a, size_t body_bytes)
     return rv;
 }
 
-/* For arenas whose slots can be read and written just so: window/alloc.c asks for nothing else. */
+/* Enables the fast paths of window/alloc.c if @a needs no special handling: no alias, no seal to
+ * open, no sanitizer and no test switch. The fast paths test none of these themselves. */
 static void enable_fast_path(rguard_arena *a)
 {
     if (a->alias != 0 || a->off != 0 || rguard__valgrind || RGUARD__ASAN ||
@@ -234,8 +238,9 @@ void rguard_arena_destroy(rguard_arena *a)
     if (a == NULL) {
         return;
     }
-    /* First out of sight. Who asks at this very moment about an address of this arena, or faults
-     * there, may still read it: that thread was using a dying arena. */
+    /* Leave the table first. A thread that looks up an address of this arena, or faults there, at
+     * this very moment may still read the metadata; but then it was using an arena that is being
+     * destroyed. */
     rguard__table_remove(a);
     rguard__slot_guards_drop(a, 0);
     rguard__scrub_free(a);

@@ -2,52 +2,75 @@
 #ifndef RGUARD_GUARD_ARENA_H
 #define RGUARD_GUARD_ARENA_H
 
-/* What is known about an arena. All of it lives in a control mapping, where no overrun reaches:
+/* The metadata of an arena. All of it lives in a control mapping, where no overrun reaches:
  *
  *     [struct rguard_arena][a stamp for each page][one for each 32 pages][a record for each page]
  *
- * A span is a run of pages that holds slots of one class. A stamp is the epoch of the last declared
- * write to a page, or of the last change to its record; audit, scrub and images go by it. Links
- * between pages are page numbers + 1, so that 0 is none. */
+ * The body is the part of an arena that holds slots. A span is a run of its pages with slots of one
+ * size class. The epoch is the arena's logical clock, and a page's stamp is the epoch of its last
+ * declared write, or of the last change to its record. The audit, the scrub and images use stamps
+ * to find changed pages. Links between pages are page numbers + 1, so that 0 means none. */
 #include "guard/support/support.h"
 
-#define RGUARD__ARENAS          65536u
-#define RGUARD__WINDOW_ARENAS   256u
-#define RGUARD__GROUP           32u
-#define RGUARD__SLOT_MAX        ((size_t)16 << 20)
+/* A process has at most this many arenas, and a window covers at most RGUARD__WINDOW_ARENAS. */
+#define RGUARD__ARENAS        65536u
+#define RGUARD__WINDOW_ARENAS 256u
+/* This many pages share one group stamp. */
+#define RGUARD__GROUP 32u
+/* No object is longer than this. */
+#define RGUARD__SLOT_MAX ((size_t)16 << 20)
+/* These are the numbers of size classes for packed and for guarded slots. */
 #define RGUARD__PACKED_CLASSES  79u
 #define RGUARD__GUARDED_CLASSES 13u
 #define RGUARD__BODY_MAX        ((size_t)1 << 40)
 
-/* States of a slot; odd constants, so that a damaged byte is none of them. */
+/* These are the states of a slot. The values are irregular bit patterns, so that a damaged byte is
+ * unlikely to be one of them. */
 enum rguard__state {
     RGUARD__FREE = 0xf1,
     RGUARD__LIVE = 0xa7,
-    RGUARD__DYING = 0xd5, /* freed in an open window */
-    RGUARD__HELD = 0x93   /* in quarantine */
+    /* The slot was freed in an open window, so a rewind may still bring it back. */
+    RGUARD__DYING = 0xd5,
+    /* The slot was freed, and is in quarantine. */
+    RGUARD__HELD = 0x93
 };
 
-/* What stands behind a guarded slot, in the record of its span's last page. */
+/* These values say what follows a guarded slot. The record of the span's last page holds one. */
 enum rguard__slot_guard {
-    RGUARD__NO_GUARD = 0,    /* a pattern */
-    RGUARD__LIGHT_GUARD = 1, /* no mapping of its own */
-    RGUARD__HARD_GUARD = 2   /* PROT_NONE; next: the one that was placed after it + 1 */
+    /* The last page is accessible, and a fill pattern stands in for the guard. */
+    RGUARD__NO_GUARD = 0,
+    /* The last page is a lightweight guard, which needs no mapping of its own. */
+    RGUARD__LIGHT_GUARD = 1,
+    /* The last page is PROT_NONE. Its record's `next` links to the next newer hard guard. */
+    RGUARD__HARD_GUARD = 2
 };
 
-/* One page of a body. All but `first` is kept in the record of a span's first page. */
+/* A page record describes one page of a body. Every page in use has `first`. The other fields
+ * describe the span, and are kept in the record of its first page. */
 struct rguard__page
 {
-    uint32_t first;  /* first page of the span + 1; 0: page not in use; of every page */
-    uint32_t pages;  /* of the span, guard included */
-    uint32_t next;   /* guarded: first page of the next free or held slot + 1 */
-    uint32_t len;    /* guarded: object's length (the last one, while it is free) */
-    uint16_t carved; /* packed: slots made so far */
+    /* This is the first page of the span + 1, or 0 if this page is not in use. */
+    uint32_t first;
+    /* This is the length of the span in pages, including a guard page. */
+    uint32_t pages;
+    /* For a free or quarantined guarded slot, this is the first page + 1 of the next in its
+     * list. */
+    uint32_t next;
+    /* For a guarded slot, this is the length of its object; while it is free, of its last
+     * object. */
+    uint32_t len;
+    /* For a packed span, this counts the slots that were cut from it so far. */
+    uint16_t carved;
     uint8_t class_;
-    uint8_t state; /* guarded; of the last page: enum rguard__slot_guard */
+    /* For a guarded slot, this is an enum rguard__state in the record of the first page, and an
+     * enum rguard__slot_guard in that of the last. */
+    uint8_t state;
+    /* True if the span is one guarded slot, false if it holds packed slots. */
     bool guarded;
 };
 
-/* Who allocated or freed a guarded slot, in arenas that ask (kinds sampled and quarantined). */
+/* This is the thread and the backtrace that allocated or freed a guarded slot. Only sampled and
+ * quarantined arenas keep them. */
 struct rguard__slot_trace
 {
     uint32_t tid;
@@ -56,45 +79,63 @@ struct rguard__slot_trace
 };
 enum { RGUARD__TRACE_ALLOC = 0, RGUARD__TRACE_FREE = 1 };
 
+/* This is the allocator's state for one size class of packed slots. */
 struct rguard__packed_class
 {
-    uint8_t *next; /* where the next slot is carved */
-    uint8_t *end;  /* of the span being carved */
-    uint32_t page; /* first page of that span */
-    uint32_t size; /* of a slot; 0 before there is any */
+    /* The next new slot is cut from this address. */
+    uint8_t *next;
+    /* This is the end of the span that slots are being cut from. */
+    uint8_t *end;
+    /* This is the first page of the span that slots are being cut from. */
+    uint32_t page;
+    /* This is the size of a slot in bytes, or 0 before the class has a span. */
+    uint32_t size;
 };
 
-/* Pages that an audit found written, although nobody declared that. */
+/* This is the result of an audit: the number of pages that were written without a declaration. */
 struct rguard__undeclared
 {
     uint64_t pages;
-    uint64_t first; /* address */
+    /* This is the address of the first such page. */
+    uint64_t first;
 };
 
-/* audit.c */
+/* This is an arena's state for the audit of undeclared writes (audit.c). */
 struct rguard__audit
 {
-    uint32_t armed_pages;           /* those below are watched by the kernel */
-    uint32_t generation;            /* of the process in which they are */
-    uint64_t from;                  /* a stamp from here on declares */
-    bool pending;                   /* a window was open since the last scan */
-    struct rguard__undeclared kept; /* for the next audit; see rguard__audit_boundary() */
+    /* The kernel tracks writes to the pages below this number. */
+    uint32_t armed_pages;
+    /* This is the rguard__generation of the process in which tracking was set up. */
+    uint32_t generation;
+    /* A page counts as declared in the current audit period if its stamp is at least this epoch. */
+    uint64_t from;
+    /* True if a window was opened since the last scan. */
+    bool pending;
+    /* rguard__audit_boundary() found these undeclared pages, and the next audit reports them. */
+    struct rguard__undeclared kept;
     uint64_t scans, undeclared_pages;
 };
 
-/* scrub.c */
+/* This is an arena's state for the background scrub (scrub.c). */
 struct rguard__scrubber
 {
-    struct rguard__page_digest *digests; /* NULL until the first step */
-    uint32_t next;                       /* page */
-    uint32_t change;                     /* of the last digest */
-    uint64_t rate, credit;               /* bytes a second, and bytes that are due */
-    uint64_t last, pass_began;           /* times: of the last step, of this pass's first */
-    uint64_t covered;                    /* every page was looked at since; 0: no pass yet */
+    /* This array has a digest for each page. It is NULL until the first scrub step. */
+    struct rguard__page_digest *digests;
+    /* The next scrub step starts at this page. */
+    uint32_t next;
+    /* This is the xor of the old and the new digest of the page that was scrubbed last. */
+    uint32_t change;
+    /* The scrub may read `rate` bytes a second, and has `credit` bytes of that allowance left. */
+    uint64_t rate, credit;
+    /* These are the times of the last step and of the start of the current pass. */
+    uint64_t last, pass_began;
+    /* Every page has been scrubbed since this time. It is 0 before the first full pass. */
+    uint64_t covered;
     uint64_t bytes, passes, mismatches;
 };
 
-/* Slots in quarantine, oldest first, linked through their page records (slots_guarded.c). */
+/* The quarantine is a queue of freed slots, oldest first, linked through their page records
+ * (slots_guarded.c). */
 struct rguard__held
 {
     uint64_t slots, bytes;
@@ -103,64 +144,94 @@ struct rguard__held
 
 struct rguard_arena
 {
-    /* One cache line for an allocation. */
+    /* The fields from here to `window` share the one cache line that an allocation needs. */
     uint8_t *body, *body_end;
-    uint64_t key;          /* the secret, at hand */
-    uint32_t tracked;      /* readers of the stamps */
-    size_t fast_bytes;     /* packed slots the quick way: in so much of the body; 0: never */
-    size_t fast_len;       /* and up to this length */
-    bool fast_guarded;     /* guarded slots the quick way */
-    rguard_window *window; /* the open window that holds this arena, or NULL */
+    /* This is a copy of the process's secret, kept here to save a load. */
+    uint64_t key;
+    /* This counts the users of the page stamps: the audit, the scrub and each image. */
+    uint32_t tracked;
+    /* rguard_free() may take its fast path for packed slots within this many bytes of the body. 0
+     * disables it. */
+    size_t fast_bytes;
+    /* rguard_alloc() may take its fast path for packed slots up to this length. 0 disables it. */
+    size_t fast_len;
+    /* True if guarded slots may be allocated and freed on the fast path. */
+    bool fast_guarded;
+    /* This is the open window that holds the arena, or NULL. */
+    rguard_window *window;
 
-    /* One for the look at the magic words. */
-    const uint64_t *header_word;         /* last word of the header page */
-    const uint64_t *footer_word;         /* first word of the footer page */
-    uint64_t header_magic, footer_magic; /* what they must be */
+    /* These point to the two magic words that touch the body: the last of the header page and the
+     * first of the footer page. They start the cache line that the fast check needs. */
+    const uint64_t *header_word;
+    const uint64_t *footer_word;
+    /* These are the values that the two magic words must have. */
+    uint64_t header_magic, footer_magic;
     struct rguard__page *pages;
     uint64_t *stamps;
-    uint64_t *group_stamps; /* the newest of each group, to pass over the unchanged */
+    /* Each entry is the newest stamp of RGUARD__GROUP pages, so that scans can skip unchanged
+     * groups. */
+    uint64_t *group_stamps;
     uint32_t n_pages, used_pages;
 
-    uint32_t off; /* enum rguard__off */
-    uint32_t id;  /* place in the table + 1 */
-    int slots;    /* enum rguard_slot_kind */
+    /* These enum rguard__off bits name the detectors that a test has turned off. */
+    uint32_t off;
+    /* The id is the arena's index in the arena table + 1. */
+    uint32_t id;
+    /* This is the layout of the slots (enum rguard_slot_kind). */
+    int slots;
     char name[24];
-    uint8_t *map; /* guards included */
+    /* This is the start of the arena's whole mapping, including its outer guards. */
+    uint8_t *map;
     size_t map_bytes, control_bytes;
 
-    /* allocs and frees apart from live_bytes: a compiler that adds to two neighbours at once makes
-     * the next one wait until both are written */
+    /* Keep allocs and frees away from live_bytes. A compiler may update two adjacent counters with
+     * one wide operation, which then stalls until earlier stores to both have completed. */
     uint64_t allocs, frees, refused_frees, live_bytes, peak_bytes, samples;
-    uint64_t reset_slots; /* were alive when the arena was reset */
-    uint64_t epoch;       /* counts windows; never 0 */
+    /* This counts the slots that resets have dropped while they were live. */
+    uint64_t reset_slots;
+    /* The epoch is a logical clock that is never 0. Windows, audits, scrubs and images advance
+     * it. */
+    uint64_t epoch;
 
-    /* seal.c */
-    ptrdiff_t alias; /* from the public view of the body to the writable one; 0: the same */
-    int seal;        /* in effect, enum rguard_seal */
+    /* Adding this to an address of the body gives the same byte in the writable view. It is 0
+     * unless the seal is ALIAS. The fields from here to unsealed_by_window belong to seal.c. */
+    ptrdiff_t alias;
+    /* This is the enum rguard_seal that is in effect, after any fallback. */
+    int seal;
     int memfd, pkey;
-    uint32_t unsealed; /* brackets that are open */
-    uint8_t *hidden;   /* alias: the writable view, header page included */
+    /* This counts the open unseal brackets. The arena is sealed while it is 0. */
+    uint32_t unsealed;
+    /* For an ALIAS seal, this is the writable view, starting with the header page. */
+    uint8_t *hidden;
     size_t hidden_bytes;
-    bool unsealed_by_window; /* one of the open brackets is a window's */
+    /* True if a window opened one of the brackets that are open. */
+    bool unsealed_by_window;
 
     struct rguard__audit audit;
     struct rguard__scrubber scrub;
-    uint32_t layout; /* moves on when spans are taken away: by a reset, by an older image */
+    /* This version number changes whenever spans are taken away, by a reset or a restore. */
+    uint32_t layout;
 
-    /* guard_budget.c */
-    uint32_t guards, hard_guards;     /* slots that have one */
-    uint32_t guard_first, guard_last; /* hard ones, oldest first: their pages + 1 */
-    bool mixed;                       /* there may be packed and guarded slots */
+    /* These count the slots that have a guard page, and those whose guard is PROT_NONE. */
+    uint32_t guards, hard_guards;
+    /* These are the head and the tail (page + 1) of the queue of hard guards, oldest first. */
+    uint32_t guard_first, guard_last;
+    /* True if the arena may contain both packed and guarded spans. */
+    bool mixed;
 
-    /* slots*.c */
+    /* In a sampled arena, one allocation in this many gets a guarded slot. */
     uint32_t sample_every;
     uint32_t guarded_pages;
-    struct rguard__slot_trace *traces; /* two for each page, or NULL */
-    size_t quarantine_cap;             /* bytes; 0: freed slots are not held */
+    /* This array has an allocation trace and a free trace for each page, or is NULL. */
+    struct rguard__slot_trace *traces;
+    /* The quarantine holds at most this many bytes. It is 0 in arenas without a quarantine. */
+    size_t quarantine_cap;
     struct rguard__held held;
     struct rguard__packed_class packed[RGUARD__PACKED_CLASSES];
-    uint8_t *packed_free[RGUARD__PACKED_CLASSES];   /* header of the first free slot */
-    uint32_t guarded_free[RGUARD__GUARDED_CLASSES]; /* first page + 1 */
+    /* For each size class, this points to the header of the first free packed slot. */
+    uint8_t *packed_free[RGUARD__PACKED_CLASSES];
+    /* For each size class, this is the first page + 1 of the first free guarded slot. */
+    uint32_t guarded_free[RGUARD__GUARDED_CLASSES];
 };
 
 #endif

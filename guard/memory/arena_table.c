@@ -1,25 +1,31 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Which addresses are whose, for any thread and for the signal handler, without a lock. The ranges
- * stand here and not only in the arenas, because another thread may be unmapping those.
+/* The arena table maps addresses to arenas. Any thread and the signal handler read it without a
+ * lock. It has its own copy of each address range, because another thread may be unmapping the
+ * arena.
  *
- * Invariant: what was read of a place is one arena's if its turn was the same odd number before and
- * after. */
+ * Invariant: each entry is a sequence lock. What was read from it belongs to one arena if its seq
+ * was the same odd number before and after. */
 #include "guard/memory/memory.h"
 
 #include <errno.h>
 
 struct entry
 {
-    uint64_t seq;        /* grows when an arena comes and when it goes: odd while there is one */
-    rguard_arena *arena; /* NULL: the place is free */
-    uintptr_t from[2];   /* of each view, guards included */
+    /* This is incremented by each add and remove, so it is odd while the entry has an arena. */
+    uint64_t seq;
+    /* This is NULL while the entry is free. */
+    rguard_arena *arena;
+    /* These are the start and the length of each view (enum rguard__view), guards included. */
+    uintptr_t from[2];
     size_t bytes[2];
 };
 
 struct table
 {
-    uint32_t used; /* places that ever were: nobody looks further */
-    uint32_t hint; /* where the search for a free one begins */
+    /* Only the first `used` entries have ever been taken, so readers stop there. */
+    uint32_t used;
+    /* The search for a free entry starts at this index. */
+    uint32_t hint;
     struct entry entries[RGUARD__ARENAS];
 };
 
@@ -38,7 +44,7 @@ rguard_arena *rguard__arena_at(uintptr_t address, enum rguard__view view)
             continue;
         }
         rguard_arena *a = __atomic_load_n(&p->arena, __ATOMIC_ACQUIRE);
-        if (__atomic_load_n(&p->seq, __ATOMIC_RELAXED) == seq) { /* all of it was one arena's */
+        if (__atomic_load_n(&p->seq, __ATOMIC_RELAXED) == seq) { /* the read was consistent */
             return a;
         }
     }
@@ -70,7 +76,7 @@ int rguard__table_add(rguard_arena *a)
     for (uint32_t k = 0; k < RGUARD__ARENAS; k++) {
         const uint32_t i = (hint + k) % RGUARD__ARENAS;
         struct entry *p = &t->entries[i];
-        uint32_t below = i; /* places are taken from below */
+        uint32_t below = i; /* entries are taken in order, so `used` grows by one */
         rguard_arena *nobody = NULL;
         (void)__atomic_compare_exchange_n(&t->used, &below, i + 1, false, __ATOMIC_ACQ_REL,
                                           __ATOMIC_RELAXED);
@@ -81,7 +87,7 @@ int rguard__table_add(rguard_arena *a)
         a->id = i + 1;
         __atomic_store_n(&t->hint, i, __ATOMIC_RELEASE);
         set_range(p, RGUARD__PUBLIC, a->map, a->map_bytes);
-        if (a->alias != 0) { /* with the guards of its control mapping */
+        if (a->alias != 0) { /* include the guards of its control mapping */
             set_range(p, RGUARD__HIDDEN, a->hidden - rguard__page,
                       a->hidden_bytes + 2 * rguard__page);
         }
@@ -94,6 +100,7 @@ int rguard__table_add(rguard_arena *a)
 void rguard__table_remove(const rguard_arena *a)
 {
     struct entry *p = &table->entries[a->id - 1];
+    RGUARD_ASSERT(p->arena == a && p->seq % 2 != 0);
     __atomic_add_fetch(&p->seq, 1, __ATOMIC_RELEASE);
     set_range(p, RGUARD__HIDDEN, NULL, 0);
     __atomic_store_n(&p->arena, NULL, __ATOMIC_RELEASE);

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Audit: which pages were really written, and was that declared?
+/* The audit asks the kernel which pages were really written, and compares that with what was
+ * declared.
  *
  *     userfaultfd, WP_ASYNC     each page of the arena is write-protected; on the first store
  *                               the kernel itself lifts that and remembers it. Nobody is woken.
@@ -8,22 +9,23 @@
  *
  *     written, stamp older than the window  =  UNDECLARED_WRITE, named by its page
  *
- * What was declared before a batch began (by the last one's frees or undo, or between the two)
- * explains nothing that is written in it: those pages are protected again when its first window
- * opens. Written ones that nobody declared wait for the next scan. Within a batch nothing is done:
- * that is what makes it cheap.
+ * A declaration from before a batch of windows (by the last batch's frees or rewind, or between the
+ * two) justifies no write in that batch. Such pages are therefore write-protected again when the
+ * batch's first window opens. Pages that were written but not declared wait for the next scan.
+ * Nothing is done between the windows of a batch, which is what makes batches cheap.
  *
- * What the program writes in a bracket of its own (rguard_unseal()) was meant. Which writes are
- * whose, says the time: the kernel is asked whenever one begins, ends, or is left for a window.
+ * Writes by the program inside its own bracket (rguard_unseal()) count as declared. To tell them
+ * from a window's writes, the arena is scanned whenever such a bracket begins or ends, or a window
+ * opens inside it.
  *
  * Stores by the kernel (read(2) into the page) are seen too. Both facilities work for an ordinary
  * user (UFFD_USER_MODE_ONLY). A scan walks the page tables of all that the arena uses, however
  * little was written.
  *
  * Invariant: every page below a->audit.armed_pages is protected or was written since the last scan.
- * Guards and pages that lose their contents look written to the kernel; they are told by their page
- * records. A forked child does not inherit the tracking: it is attached anew at its next window,
- * and until then the descriptors, which act on the parent's memory, are not used. */
+ * Guards and pages that lose their contents look written to the kernel; their page records identify
+ * them. A forked child does not inherit the tracking: it is attached anew at its next window, and
+ * until then the descriptors, which act on the parent's memory, are not used. */
 #include "guard/memory/memory.h"
 #include "guard/support/linux.h"
 
@@ -33,16 +35,17 @@
 
 #define RANGES 64u
 
-/* One of each for the process; of which process, says the generation. */
+/* The process has one userfaultfd and one pagemap descriptor, which this lock protects. opened_by
+ * is the fork generation that opened them. */
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static int uffd = -1;
 static int pagemap = -1;
 static uint32_t opened_by;
 
-/* With the lock held. */
+/* Opens the two descriptors, unless this process has them already. The caller holds the lock. */
 static int open_both(void)
 {
-    if (opened_by != rguard__generation && uffd >= 0) { /* the parent's, of no use here */
+    if (opened_by != rguard__generation && uffd >= 0) { /* inherited ones act on the parent */
         close(uffd);
         close(pagemap);
         uffd = -1;
@@ -65,15 +68,17 @@ static int open_both(void)
     return 0;
 }
 
+/* Write-protects the pages [first, end), so that the kernel notes the next write to each. */
 static int protect(const rguard_arena *a, size_t first, size_t end)
 {
+    RGUARD_TEST_ASSERT(end <= a->n_pages);
     struct rguard__uffd_protect wp = {.start = (uintptr_t)a->body + (first << rguard__page_shift),
                                       .len = (end - first) << rguard__page_shift,
                                       .mode = RGUARD__UFFD_SET_WP};
     return first >= end || ioctl(uffd, RGUARD__UFFD_PROTECT, &wp) == 0 ? 0 : -errno;
 }
 
-/* No error where it is registered already. */
+/* Registers a range with the userfaultfd. It is no error if the range is registered already. */
 static int register_range(const uint8_t *p, size_t len)
 {
     struct rguard__uffd_register r = {
@@ -113,6 +118,7 @@ int rguard__audit_open(rguard_arena *a)
 
 int rguard__audit_begin(rguard_arena *a)
 {
+    RGUARD_ASSERT(a->seal == RGUARD_SEAL_AUDIT);
     bool set_up = a->unsealed > 1; /* the program has a bracket open, and may have written */
     int rv = set_up ? rguard__audit_boundary(a) : rguard__audit_open(a);
     for (uint32_t page = 0; page < a->audit.armed_pages && rv == 0;) {
@@ -130,18 +136,19 @@ int rguard__audit_begin(rguard_arena *a)
 void rguard__audit_cleared(rguard_arena *a, const uint8_t *p, size_t len)
 {
     if (a->seal != RGUARD_SEAL_AUDIT || a->audit.generation != rguard__generation) {
-        return; /* the descriptors may be the parent's, and so would be the pages */
+        return; /* inherited descriptors would act on the parent's pages */
     }
     size_t first = (size_t)(p - a->body) >> rguard__page_shift;
     size_t end = first + (len >> rguard__page_shift);
     (void)register_range(
-        p, len); /* it may have been mapped anew. What fails here fails the next scan */
+        /* The range may have been mapped anew. If this fails, the next scan reports an error. */
+        p, len);
     if (first < a->audit.armed_pages) {
         (void)protect(a, first, end < a->audit.armed_pages ? end : a->audit.armed_pages);
     }
 }
 
-/* The kernel says that the page at @address was written. */
+/* Handles a page that the kernel reports as written: adds it to @found unless it was declared. */
 static void judge_page(rguard_arena *a, uintptr_t address, struct rguard__undeclared *found)
 {
     size_t page = rguard__page_of(a, address);
@@ -151,14 +158,14 @@ static void judge_page(rguard_arena *a, uintptr_t address, struct rguard__undecl
         }
         a->audit.undeclared_pages++;
     }
-    rguard__stamp_page(a, page); /* images and scrub go by what really happened */
+    rguard__stamp_page(a, page); /* images and the scrub must see undeclared writes too */
 }
 
-/* Adds to @found. */
+/* Scans all tracked pages, adds the undeclared ones to @found, and starts a new audit period. */
 static int scan_arena(rguard_arena *a, struct rguard__undeclared *found)
 {
     struct rguard__pm_range ranges[RANGES];
-    int rv = rguard__audit_open(a); /* what was handed out since: protected from now on */
+    int rv = rguard__audit_open(a); /* also tracks the pages taken since the last scan */
     uint64_t at = (uintptr_t)a->body;
     const uint64_t end = at + ((uint64_t)a->audit.armed_pages << rguard__page_shift);
     a->audit.scans++;
@@ -183,7 +190,7 @@ static int scan_arena(rguard_arena *a, struct rguard__undeclared *found)
         at = scan.walk_end > at ? scan.walk_end : end;
     }
     a->audit.pending = false;
-    a->audit.from = ++a->epoch; /* what commit or undo still writes belongs to the next one */
+    a->audit.from = ++a->epoch; /* later writes by commit or rewind fall in the next period */
     return rv;
 }
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Magic words, and rguard_check().
+/* The magic words at both ends of an arena, and rguard_check().
  *
  * Every word of the header and the footer page is magic: secret ^ its own address ^ a constant. The
  * FAST check reads the two words that touch the body, because a linear overrun or underrun arrives
@@ -40,7 +40,7 @@ RGUARD__RAW void rguard__write_magic(rguard_arena *a)
     a->footer_magic = footer_magic(key, a->footer_word);
 }
 
-/* NULL when both pages are whole, else the first damaged word. */
+/* Returns the first damaged word of the header and footer pages, or NULL if both are intact. */
 RGUARD__RAW static const uint64_t *magic_damage(const rguard_arena *a)
 {
     uint64_t key = rguard__secret();
@@ -58,7 +58,8 @@ RGUARD__RAW static const uint64_t *magic_damage(const rguard_arena *a)
     return NULL;
 }
 
-/* Kind and address of the first damage, or RGUARD_V_NONE. Slots: of pages @first to @last. */
+/* Returns the kind of the first damage found, with its address in *at, or RGUARD_V_NONE. A FULL
+ * check covers the slots on the pages @first to @last. */
 static uint32_t find_damage(const rguard_arena *a, int depth, size_t first, size_t last,
                             uintptr_t *at)
 {
@@ -101,7 +102,8 @@ int rguard_check(const rguard_arena *a, int depth, struct rguard_violation *out)
     }
     if (depth == RGUARD_CHECK_FAST && rguard__thread.window == NULL && !rguard__valgrind &&
         rguard__magic_intact(a)) {
-        return 0; /* without a window no fault asks whose code is running */
+        /* Outside a window every fault is fatal, so this path needs no rguard__enter(). */
+        return 0;
     }
     return check(a, depth, 0, a->n_pages, (uintptr_t)__builtin_return_address(0), out);
 }

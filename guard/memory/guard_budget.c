@@ -1,19 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Which guarded slots have a guard page, where not all can.
+/* Decides which guarded slots get a guard page, on kernels where guard pages are scarce.
  *
  *     with one      [slack ... object][guard page]          a store past the end traps
  *     without       [slack ... object][pattern, 128 bytes]  it is found when the slot is verified
  *
- * Lightweight guards cost no mapping: every slot has one. A guard that is PROT_NONE costs two, of
- * which the kernel gives a process vm.max_map_count, and the program needs some itself. So there is
- * a budget for all arenas together, and each may have as many guards as are left for the others. An
- * arena that has come to that takes the guard of the slot that has had one for longest, and gives
- * back what it has too much. That is two system calls, 20 us: done for every object of more than 16
- * pages and for one in 16 of the smaller ones. The others go without; those of up to a page are
- * packed then, and need no page each (slots.c).
+ * Lightweight guards cost no mapping, so with those every slot has one. A hard (PROT_NONE) guard
+ * costs two of the vm.max_map_count mappings that a process may have, and the program needs some
+ * itself. All arenas therefore share a budget, and an arena's share is as many guards as remain in
+ * the budget. An arena that has reached its share moves its oldest guard to the new slot, and
+ * returns any excess. A move takes two system calls, about 20 us, so it is made for every object of
+ * more than 16 pages but only for one in 16 of the smaller ones. The others get no guard; those of
+ * up to a page then become packed slots, which need no page each (slots.c).
  *
- * Invariant: no slot is refused for want of a guard, and the state in the record of a slot's last
- * page says what is there: an image brings back contents, never that. */
+ * Invariant: no allocation fails for lack of a guard. The record of a slot's last page always says
+ * whether that page is a guard; restoring an image never overwrites that record's state. */
 #include "guard/memory/slots.h"
 
 #include <fcntl.h>
@@ -21,13 +21,20 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
-#define USUAL_MAPPINGS 65530u /* where /proc does not tell */
-#define MOVE_EVERY     16u
-#define LARGE          16u  /* pages */
-#define PATTERN_BYTES  128u /* bytes of pattern where there is no guard */
-#define TRIES          4u
+/* This is the kernel's default vm.max_map_count, used if /proc cannot be read. */
+#define USUAL_MAPPINGS 65530u
+/* When guards are short, one small allocation in this many takes over an older slot's guard. */
+#define MOVE_EVERY 16u
+/* An object of more than this many pages always takes over a guard. */
+#define LARGE 16u
+/* A slot without a guard page ends with this many bytes of pattern. */
+#define PATTERN_BYTES 128u
+/* take_oldest() tries at most this many guards. */
+#define TRIES 4u
 
-static int64_t budget; /* guards; a few below 0 where threads took the last ones at once */
+/* The process may still make this many hard guards. It can fall slightly below 0 when threads take
+ * the last ones at once. */
+static int64_t budget;
 
 void rguard__slot_guards_init(void)
 {
@@ -39,10 +46,10 @@ void rguard__slot_guards_init(void)
         close(fd);
     }
     long long mappings = strtoll(text, NULL, 10);
-    budget =
-        (mappings > 0 ? mappings : USUAL_MAPPINGS) / 2 * 3 / 4; /* a quarter is the program's */
+    budget = (mappings > 0 ? mappings : USUAL_MAPPINGS) / 2 * 3 / 4; /* leave 1/4 to the program */
 }
 
+/* Returns true if @a has fewer hard guards than remain in the budget, and so may make another. */
 static bool below_share(const rguard_arena *a)
 {
     return (int64_t)a->hard_guards < __atomic_load_n(&budget, __ATOMIC_RELAXED);
@@ -66,6 +73,7 @@ static void fill_pattern(const rguard_arena *a, uint32_t guard)
 
 static void enqueue(rguard_arena *a, uint32_t guard)
 {
+    RGUARD_TEST_ASSERT((a->guard_first == 0) == (a->guard_last == 0));
     a->pages[guard].next = 0;
     if (a->guard_last != 0) {
         a->pages[a->guard_last - 1].next = guard + 1;
@@ -77,6 +85,7 @@ static void enqueue(rguard_arena *a, uint32_t guard)
 
 static uint32_t dequeue(rguard_arena *a)
 {
+    RGUARD_ASSERT(a->guard_first != 0 && a->guard_last != 0);
     uint32_t guard = a->guard_first - 1;
     a->guard_first = a->pages[guard].next;
     a->guard_last = a->guard_first == 0 ? 0 : a->guard_last;
@@ -90,7 +99,8 @@ static void count(rguard_arena *a, int change)
     __atomic_sub_fetch(&budget, change, __ATOMIC_RELAXED);
 }
 
-/* Takes the oldest guard from its slot, unless that is hidden: then its turn comes again later. */
+/* Removes the arena's oldest hard guard, and gives its slot a pattern instead. The guard of a
+ * hidden slot stays, and goes to the back of the queue. */
 static void take_oldest(rguard_arena *a)
 {
     for (unsigned i = 0; i < TRIES && a->guard_first != 0; i++) {
@@ -107,17 +117,18 @@ static void take_oldest(rguard_arena *a)
     }
 }
 
-/* One more PROT_NONE guard. False: it cannot be had, or the kernel has no mapping left. */
+/* Makes the page @guard a hard guard. Returns false if the budget or the kernel has no room for
+ * it. */
 static bool set_hard(rguard_arena *a, uint32_t guard)
 {
-    for (unsigned i = 0; i < 2 && !below_share(a); i++) { /* the second one is given back */
+    for (unsigned i = 0; i < 2 && !below_share(a); i++) { /* a second one returns to the budget */
         take_oldest(a);
     }
     if (!below_share(a)) {
         return false;
     }
     if (rguard__guard_hard(rguard__page_at(a, guard), rguard__page) != 0) {
-        take_oldest(a); /* the program needs more than was left to it */
+        take_oldest(a); /* the program needs more mappings than it was left */
         return false;
     }
     enqueue(a, guard);
@@ -127,6 +138,7 @@ static bool set_hard(rguard_arena *a, uint32_t guard)
 
 bool rguard__slot_guard_give(rguard_arena *a, uint32_t first)
 {
+    RGUARD_TEST_ASSERT(a->pages[first].guarded && a->pages[first].pages >= 2);
     uint32_t guard = first + a->pages[first].pages - 1;
     struct rguard__page *record = &a->pages[guard];
     uint8_t *p = rguard__page_at(a, guard);
@@ -138,7 +150,7 @@ bool rguard__slot_guard_give(rguard_arena *a, uint32_t first)
         a->guards++;
     } else if (set_hard(a, guard)) {
         record->state = RGUARD__HARD_GUARD;
-        (void)madvise(p, rguard__page, MADV_DONTNEED); /* a pattern was there, or nothing */
+        (void)madvise(p, rguard__page, MADV_DONTNEED); /* frees the page of an old pattern */
     } else {
         fill_pattern(a, guard);
     }
@@ -168,8 +180,8 @@ void rguard__slot_guards_drop(rguard_arena *a, uint32_t keep)
     }
 }
 
-/* In a child the kernel does not join what a guard has parted once it is gone: they stay where they
- * are. */
+/* In a child, the kernel does not merge mappings again when a guard between them is removed. Moving
+ * inherited guards would thus use up mappings, so they stay where they are. */
 void rguard__slot_guards_forked(rguard_arena *a)
 {
     a->guard_first = a->guard_last = 0;

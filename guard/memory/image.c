@@ -1,25 +1,25 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Images: the last state of an arena that was verified, to go back to when the undo log may not be
- * trusted (class IMPRECISE).
+/* An image is an in-memory checkpoint of an arena: its last verified state, to go back to when the
+ * undo log cannot be trusted (class IMPRECISE).
  *
  *     shadow    [page 0][page 1] ... [page n]     read-only but where pages are being copied
- *     book      allocator's state | page records | CRC32C of each page      read-only between calls
+ *     metadata  allocator's state | page records | CRC32C of each page      read-only between calls
  *
  *     take      magic words and slots on the changed pages pass  ->  changed pages into the shadow
  *     restore   shadow pages pass their CRCs  ->  differing pages, guards, records back
  *
- * Changed are the pages whose stamp is not older than the image: declared, allocated, freed, or, in
- * an audited arena, seen written by the kernel. With scope ALL every page is compared instead: what
- * damage did to pages that nobody declared is found and undone only so.
+ * A page counts as changed if its stamp is not older than the image: it was declared, allocated or
+ * freed, or, in an audited arena, the kernel saw a write to it. Scope ALL compares every page
+ * instead, which is the only way to find and undo damage to undeclared pages.
  *
- * Invariant: a shadow page is copied back only after its CRC passed, and nothing is copied before
- * all of them did; an image that could not be completed is none. */
+ * Invariant: a restore copies nothing until every shadow page that it needs has passed its CRC. An
+ * image whose take did not complete is not valid. */
 #include "guard/memory/memory.h"
 
 #include <errno.h>
 #include <sys/mman.h>
 
-/* So much of the shadow is made writable at least: a huge page stays whole. */
+/* The shadow is made writable in aligned pieces of this size, so that huge pages are not split. */
 #define PIECE ((uintptr_t)2 << 20)
 
 struct rguard_image
@@ -27,22 +27,33 @@ struct rguard_image
     rguard_arena *arena;
     bool valid;
     uint64_t term, index;
-    uint64_t epoch;           /* stamps from here on are changes since */
-    uint64_t taken, restored; /* pages, the last time */
-    rguard_arena state;       /* allocator's part of it */
+    /* A page whose stamp is at least this epoch has changed since the image was taken. */
+    uint64_t epoch;
+    /* These count the pages that the last take and the last restore copied. */
+    uint64_t taken, restored;
+    /* This is a copy of the arena's struct, in which only the allocator's fields are set. */
+    rguard_arena state;
+    /* This is a copy of the arena's page records. */
     struct rguard__page *records;
-    uint64_t *epochs; /* as epoch, for each page: a step may have copied it since */
+    /* For each page, this is the epoch of its last copy. A step may have copied it after
+     * `epoch`. */
+    uint64_t *epochs;
+    /* This array has the CRC32C of each page of the shadow. */
     uint32_t *digests;
-    uint32_t *list; /* pages that a take or a restore has to do with */
+    /* This lists the pages that the current take or restore has to process. */
+    uint32_t *list;
     uint32_t n_list;
-    uint32_t cursor; /* where the next step begins: busy pages keep no other from its check */
+    /* The next step starts at this page, so that busy pages cannot starve the others. */
+    uint32_t cursor;
+    /* The shadow is the copy of the body's pages. */
     uint8_t *shadow;
     size_t meta_bytes, shadow_bytes;
 };
 
 /* ---- create, destroy ------------------------------------------------------------------------- */
 
-/* The book holds the struct itself: all of it is read-only between calls. */
+/* Sets the protection of the image's metadata, including @i itself, which is read-only between
+ * calls. */
 static int protect_meta(rguard_image *i, int prot)
 {
     return mprotect(i, rguard__page_align(i->meta_bytes), prot) == 0 ? 0 : -errno;
@@ -93,15 +104,15 @@ void rguard_image_destroy(rguard_image *i)
 
 /* ---- both directions ------------------------------------------------------------------------- */
 
-/* Is @page the last one of a guarded slot? What is there, a guard or a pattern, is no image's
- * business. */
+/* Returns true if @page is the last of a guarded slot. Images do not store that page, which holds a
+ * guard or a pattern. */
 static bool ends_slot(const struct rguard__page *records, uint32_t page)
 {
     const struct rguard__page *span = rguard__guarded_span(records, page);
     return span != NULL && page == rguard__guard_page(span);
 }
 
-/* Did @page change although nobody declared that? */
+/* Returns true if @page differs from the image, in its digest or in whether it is readable. */
 static bool differs(const rguard_image *i, uint32_t page)
 {
     const rguard_arena *a = i->arena;
@@ -115,6 +126,7 @@ static bool differs(const rguard_image *i, uint32_t page)
     return rguard__page_crc(rguard__page_at(a, page)) != i->digests[page];
 }
 
+/* Copies the allocator's state: its counters, free lists and quarantine. */
 static void copy_state(rguard_arena *to, const rguard_arena *from)
 {
     to->used_pages = from->used_pages;
@@ -130,8 +142,8 @@ static void copy_state(rguard_arena *to, const rguard_arena *from)
     to->layout = from->layout;
 }
 
-/* Stamps what the kernel has seen written in an audited arena; @found: what of it nobody
- * declared. */
+/* Checks the arguments of a take or a restore. In an audited arena, it also stamps the pages that
+ * the kernel saw written, and stores the undeclared ones in @found. */
 static int begin(const rguard_image *i, int scope, struct rguard__undeclared *found)
 {
     if (i == NULL || scope < RGUARD_IMAGE_ALL || scope > RGUARD_IMAGE_DECLARED) {
@@ -150,7 +162,8 @@ static int begin(const rguard_image *i, int scope, struct rguard__undeclared *fo
 
 /* ---- take ------------------------------------------------------------------------------------ */
 
-/* Adds those from @page to @end - 1, until the list has @max; false: there are more. */
+/* Appends the changed pages in [page, end) to the list. Returns false if it had to stop because the
+ * list has @max entries. */
 static bool list_changed(rguard_image *i, int scope, size_t max, uint32_t page, uint32_t end)
 {
     const rguard_arena *a = i->arena;
@@ -168,9 +181,10 @@ static bool list_changed(rguard_image *i, int scope, size_t max, uint32_t page, 
     return true;
 }
 
-/* Pages @from to @to - 1 of the list. */
+/* Copies the pages of the list entries [from, to) into the shadow, and verifies their slots. */
 static int copy_pages(rguard_image *i, uint32_t from, uint32_t to)
 {
+    RGUARD_ASSERT(from <= to && to <= i->n_list);
     const rguard_arena *a = i->arena;
     struct rguard__slot bad;
     for (uint32_t k = from; k < to; k++) {
@@ -181,7 +195,7 @@ static int copy_pages(rguard_image *i, uint32_t from, uint32_t to)
             i->digests[page] = rguard__page_crc(i->shadow + at);
             i->taken++;
         }
-        if (!rguard__slots_check(a, page, page, &bad)) { /* now that it is in the cache */
+        if (!rguard__slots_check(a, page, page, &bad)) { /* cheap while the page is cached */
             return RGUARD_ECANARY;
         }
         i->records[page] = a->pages[page];
@@ -195,8 +209,8 @@ static uintptr_t piece_of(const rguard_image *i, uint32_t k)
     return ((uintptr_t)i->shadow + ((size_t)i->list[k] << rguard__page_shift)) & ~(PIECE - 1);
 }
 
-/* What a change of protection costs goes by the pages that it covers: only pieces that get some are
- * opened. */
+/* Copies all listed pages. The cost of mprotect() grows with the range, so only those pieces of the
+ * shadow that receive a page are made writable. */
 static int copy_listed(rguard_image *i)
 {
     const uintptr_t low = (uintptr_t)i->shadow, high = low + i->shadow_bytes;
@@ -217,7 +231,7 @@ static int copy_listed(rguard_image *i)
     return rv;
 }
 
-/* No page of the shadow counts any more. */
+/* Invalidates the image, so that the next take copies every page. */
 static void forget(rguard_image *i)
 {
     i->valid = false;
@@ -231,7 +245,7 @@ static int copy_changed(rguard_image *i, int scope, size_t max_pages)
     i->n_list = i->cursor = 0;
     bool all =
         list_changed(i, scope, max_pages, from, used) && list_changed(i, scope, max_pages, 0, from);
-    i->valid = false; /* until all of it is there: the child of a fork may find it half way */
+    i->valid = false; /* a fork may interrupt the copy, and the child must not trust it */
     i->taken = 0;
     i->arena->epoch++;
     int rv = copy_listed(i);
@@ -255,7 +269,8 @@ static int take(rguard_image *i, int scope, size_t max_pages, uint64_t term, uin
     if (rv != 0) {
         return rv;
     }
-    if (found.pages > 0) { /* no later audit will see it, and an image must not have it */
+    /* Report it now: no later audit will see it, and it must not get into the image unnoticed. */
+    if (found.pages > 0) {
         struct rguard_violation v;
         rguard__violation_undeclared(&v, i->arena, &found, pc);
         rguard__report(&v, NULL);
@@ -273,7 +288,7 @@ static int take(rguard_image *i, int scope, size_t max_pages, uint64_t term, uin
     rv = copy_changed(i, scope, max_pages);
     i->term = term;
     i->index = index;
-    __atomic_store_n(&i->valid, rv == 0, __ATOMIC_RELEASE); /* last */
+    __atomic_store_n(&i->valid, rv == 0, __ATOMIC_RELEASE); /* must be the last store */
     rguard__leave();
     (void)protect_meta(i, PROT_READ);
     return rv;
@@ -293,7 +308,7 @@ int rguard_image_step(rguard_image *i, size_t max_pages, uint64_t term, uint64_t
 
 /* ---- restore --------------------------------------------------------------------------------- */
 
-/* Lists the pages of the image whose contents or records are not what they were. */
+/* Lists the pages whose contents or records differ from the image's. */
 static void list_differing(rguard_image *i, int scope)
 {
     const rguard_arena *a = i->arena;
@@ -308,6 +323,7 @@ static void list_differing(rguard_image *i, int scope)
     }
 }
 
+/* Checks the CRC of each listed page of the shadow. Returns 0 or RGUARD_ECHECKSUM. */
 static int verify(const rguard_image *i)
 {
     for (uint32_t k = 0; k < i->n_list; k++) {
@@ -321,7 +337,7 @@ static int verify(const rguard_image *i)
     return 0;
 }
 
-/* Takes away all spans that were made since, or, in another layout, whatever there is. */
+/* Discards the spans that were made after the image, or all spans if the layout has changed. */
 static int drop_newer(const rguard_image *i)
 {
     rguard_arena *a = i->arena;
@@ -336,8 +352,8 @@ static int drop_newer(const rguard_image *i)
     return rv;
 }
 
-/* Accessibility of the span at @page as it was: guards that went with another layout come back, as
- * far as they can be had, and slots enter and leave the quarantine. */
+/* Restores the protection of the guarded span at @page. Guards that were lost with a change of
+ * layout come back, as far as the budget allows, and the slot enters or leaves the quarantine. */
 static int put_guards(const rguard_image *i, uint32_t page)
 {
     rguard_arena *a = i->arena;
@@ -364,6 +380,7 @@ static int put_guards(const rguard_image *i, uint32_t page)
     return !held && was->state == RGUARD__HELD ? rguard__guard_set(base, bytes) : 0;
 }
 
+/* Copies the listed pages from the shadow back into the arena, and restores their guards. */
 static int put_pages(rguard_image *i)
 {
     rguard_arena *a = i->arena;
@@ -388,6 +405,7 @@ static int put_pages(rguard_image *i)
     return rv;
 }
 
+/* Restores the page records and the allocator's state. */
 static void put_records(rguard_image *i)
 {
     rguard_arena *a = i->arena;
@@ -404,13 +422,14 @@ static void put_records(rguard_image *i)
         memset(&a->pages[i->state.used_pages], 0, newer * sizeof a->pages[0]);
         memset(&a->stamps[i->state.used_pages], 0, newer * sizeof a->stamps[0]);
     }
-    i->state.layout = a->layout + dropped; /* never back: other images of @a go by it too */
+    /* The layout's version never goes back, because other images of @a compare with it too. */
+    i->state.layout = a->layout + dropped;
     copy_state(a, &i->state);
     a->audit.armed_pages =
         a->audit.armed_pages < a->used_pages ? a->audit.armed_pages : a->used_pages;
 }
 
-/* Only what is alive may be touched by instrumented code. */
+/* Rebuilds ASan's poisoning after a restore, so that only live objects are accessible. */
 static void poison_again(const rguard_arena *a)
 {
     if (!RGUARD__ASAN) {
@@ -433,6 +452,7 @@ static void poison_again(const rguard_arena *a)
 
 static int restore(rguard_image *i, int scope)
 {
+    RGUARD_ASSERT(i->valid);
     rguard_arena *a = i->arena;
     list_differing(i, scope);
     int rv = verify(i);
@@ -450,7 +470,7 @@ static int restore(rguard_image *i, int scope)
         poison_again(a);
         i->epoch = ++a->epoch;
     } else {
-        forget(i); /* half way: the arena is to be reset */
+        forget(i); /* the arena is half restored, and the caller must reset it */
     }
     int closed = rguard__seal_close(a);
     return rv != 0 ? rv : closed;

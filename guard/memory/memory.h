@@ -2,11 +2,11 @@
 #ifndef RGUARD_GUARD_MEMORY_H
 #define RGUARD_GUARD_MEMORY_H
 
-/* memory: arenas, the slots in them, and all that keeps watch over an arena between windows: magic
- * words, seals, audit, scrub and images.
+/* The memory module implements arenas, their slots, and everything that protects an arena between
+ * windows: magic words, seals, the audit, the scrub and images.
  *
- * Of a window this room knows only whether one holds an arena. It never looks into one, and never
- * ends one. */
+ * This module knows only whether a window holds an arena. It never reads a window's fields, and
+ * never ends a window. */
 #include "guard/memory/slots.h"
 #include "guard/violation/violation.h"
 
@@ -14,11 +14,12 @@
 
 /* ---- arena.c --------------------------------------------------------------------------------- */
 
-/* Once a process, rguard__process_init() included. 0 or -errno. */
+/* Initializes the memory module once per process, after calling rguard__process_init(). Returns 0
+ * or -errno. */
 int rguard__memory_init(void);
 
-/* What no abort takes back may not be done now: to an arena that some window holds, nor to any
- * other by a thread that is in one. */
+/* Returns true if a window holds @a, or if the calling thread has any window open. Operations that
+ * a rewind cannot undo are refused then. */
 static inline bool rguard__in_window(const rguard_arena *a)
 {
     return a->window != NULL || rguard__thread.window != NULL;
@@ -26,114 +27,143 @@ static inline bool rguard__in_window(const rguard_arena *a)
 
 /* ---- arena_table.c: which arena has an address ----------------------------------------------- */
 
-/* Alias arenas have a second view of their body, the writable one. */
+/* A view is a mapping of an arena's body. ALIAS arenas have a second, hidden one that is
+ * writable. */
 enum rguard__view { RGUARD__PUBLIC = 0, RGUARD__HIDDEN = 1 };
 
-/* The arena that owns @address, or NULL. Whoever may use the address may ask: no other arena's
- * memory is looked at. Signal-safe. */
+/* Returns the arena whose @view contains @address, guards included, or NULL. It reads only the
+ * table, so other threads may destroy other arenas meanwhile. This is signal-safe. */
 rguard_arena *rguard__arena_at(uintptr_t address, enum rguard__view view);
 
-/* The arena with @id, 1 .. RGUARD__ARENAS, or NULL. Only while the process has one thread. */
+/* Returns the arena with @id, from 1 to RGUARD__ARENAS, or NULL. Call it only while the process has
+ * a single thread. */
 rguard_arena *rguard__arena_by_id(uint32_t id);
 
-/* 0 or -ENOMEM. */
+/* Maps the arena table. Returns 0 or -ENOMEM. */
 int rguard__table_init(void);
 
-/* Gives @a its id. 0 or RGUARD_EBUSY. */
+/* Enters @a into the table and sets its id. Returns 0, or RGUARD_EBUSY if the table is full. */
 int rguard__table_add(rguard_arena *a);
+
+/* Removes @a from the table. */
 void rguard__table_remove(const rguard_arena *a);
+
+/* Removes only the hidden view of @a from the table. The child of a fork does not inherit it. */
 void rguard__table_remove_hidden(const rguard_arena *a);
 
 /* ---- owner.c: what a violation says about an address ----------------------------------------- */
 
-/* Fills @v for something that was found by looking, with the backtrace from @pc on. @a may be
- * NULL. */
+/* Fills @v for a violation that a check has found, without a signal. The backtrace starts at @pc.
+ * @a may be NULL. */
 void rguard__violation_init(struct rguard_violation *v, uint32_t kind, uint32_t class_,
                             const rguard_arena *a, uintptr_t address, uintptr_t pc);
 
-/* The same for what an audit has @found. */
+/* Fills @v as an UNDECLARED_WRITE violation for the pages that an audit has @found. */
 void rguard__violation_undeclared(struct rguard_violation *v, const rguard_arena *a,
                                   const struct rguard__undeclared *found, uintptr_t pc);
 
-/* Adds the arena of @v->address, and who allocated and freed the slot on @page. Signal-safe. */
+/* Fills in the id and the name of @a, and the offset of @v->address in it. This is signal-safe. */
 void rguard__name_arena(struct rguard_violation *v, const rguard_arena *a);
+
+/* Copies into @v who allocated and freed the slot on @page, if that was recorded. This is
+ * signal-safe. */
 void rguard__slot_history(const rguard_arena *a, size_t page, struct rguard_violation *v);
 
-/* Remembers who allocates or frees the guarded slot at @obj; nothing to do for other slots. */
+/* Records the thread and the backtrace that allocate or free (@which) the guarded slot at @obj. It
+ * does nothing for other slots. */
 void rguard__slot_trace(const rguard_arena *a, const void *obj, int which, uintptr_t pc);
 
 /* ---- check.c: magic words -------------------------------------------------------------------- */
 
+/* Fills the header page and the footer page of @a with magic words. */
 void rguard__write_magic(rguard_arena *a);
 
-/* Are the two that touch the body whole? */
+/* Returns true if the two magic words that touch the body are intact. */
 RGUARD__RAW static inline bool rguard__magic_intact(const rguard_arena *a)
 {
     return ((*a->header_word ^ a->header_magic) | (*a->footer_word ^ a->footer_magic)) == 0;
 }
 
-/* ---- seal.c; an int is 0 or -errno ----------------------------------------------------------- */
+/* ---- seal.c; functions of type int return 0 or -errno ---------------------------------------- */
 
-/* Where a facility is missing a->seal says what is in effect instead: MPROTECT for ALIAS and PKEY,
- * CANARY for AUDIT. 0 or -ENOMEM. */
+/* Sets up the seal @wanted for a new arena. If a facility is missing, a->seal gets the fallback:
+ * MPROTECT for ALIAS and PKEY, CANARY for AUDIT. Returns 0 or -ENOMEM. */
 int rguard__seal_make(rguard_arena *a, int wanted);
-int rguard__seal_first(rguard_arena *a); /* after the magic words were written */
+
+/* Seals a new arena for the first time, after its magic words were written. */
+int rguard__seal_first(rguard_arena *a);
+
+/* Releases what the seal holds: the hidden view and its file, or the protection key. */
 void rguard__seal_free(rguard_arena *a);
+
+/* In the child of a fork, closes the bracket of a window that was open, and replaces an ALIAS seal,
+ * whose memory is the parent's. */
 void rguard__seal_forked(rguard_arena *a);
 
-/* One bracket in which @a is writable; they nest. */
+/* Opens a bracket in which @a is writable. Brackets nest. */
 int rguard__seal_open(rguard_arena *a);
+
+/* Closes a bracket. Closing the last one seals @a again. */
 int rguard__seal_close(rguard_arena *a);
 
-/* The bracket of a window. @new_batch: all windows before it have been audited. */
+/* Opens the bracket of a window. @new_batch says that all earlier windows have been audited, so a
+ * new audit period begins. */
 int rguard__seal_open_window(rguard_arena *a, bool new_batch);
+
+/* Closes the bracket of a window. */
 void rguard__seal_close_window(rguard_arena *a);
 
-/* Sets the protection of the view that stores go through, inside a bracket. */
+/* Sets the protection of the view that stores go through to @prot. Call it inside a bracket. */
 int rguard__seal_stores(const rguard_arena *a, int prot);
 
-/* Lets this thread read @a, also when it is older than the arena's protection key. */
+/* Lets this thread read @a, even if the thread is older than the arena's protection key. */
 void rguard__seal_read(const rguard_arena *a);
 
-/* Whole pages of the body: zero again, no guards. */
+/* Discards whole pages of the body: afterwards they are zero, and none is a guard. */
 int rguard__seal_discard(rguard_arena *a, uint8_t *from, size_t bytes);
 
-/* The same for all spans from page @keep on, hidden ones included. */
+/* Discards the pages of all spans from page @keep on, including hidden ones. */
 int rguard__seal_discard_spans(rguard_arena *a, uint32_t keep);
 
-/* Read-only at the moment? */
+/* Returns true if @a is read-only at the moment. */
 static inline bool rguard__sealed(const rguard_arena *a)
 {
     return a->unsealed == 0 && (a->seal == RGUARD_SEAL_MPROTECT || a->seal == RGUARD_SEAL_PKEY);
 }
 
-/* ---- audit.c; an int is 0 or -errno ---------------------------------------------------------- */
+/* ---- audit.c; functions of type int return 0 or -errno --------------------------------------- */
 
-/* Makes @a known to the kernel. */
+/* Registers the body of @a with the process's userfaultfd. */
 int rguard__audit_attach(rguard_arena *a);
 
-/* Has it watch every page that is in use. */
+/* Makes the kernel track writes to every page of @a that is in use. */
 int rguard__audit_open(rguard_arena *a);
 
-/* A batch of windows begins: only what they declare explains what they write. 0 or -errno. */
+/* Starts an audit period for a batch of windows. Only what those windows declare can justify what
+ * they write. */
 int rguard__audit_begin(rguard_arena *a);
 
-/* Ends the period: what was written in it against what was declared. */
+/* Ends the audit period, and stores in @found the pages that were written but not declared. */
 int rguard__audit_scan(rguard_arena *a, struct rguard__undeclared *found);
 
-/* A bracket of the program begins or ends: what it wrote itself was meant, what windows wrote is
- * kept for the next audit. */
+/* Ends the audit period at the start or the end of the program's own bracket (rguard_unseal()).
+ * Writes by the program count as declared; undeclared writes by windows are kept for the next
+ * audit. */
 int rguard__audit_boundary(rguard_arena *a);
 
-/* Pages were given fresh contents by the kernel. */
+/* Restarts write tracking for pages that were just discarded or mapped anew. */
 void rguard__audit_cleared(rguard_arena *a, const uint8_t *p, size_t len);
 
 /* ---- scrub.c, image.c ------------------------------------------------------------------------ */
 
+/* Releases the page digests of @a, if it was ever scrubbed. */
 void rguard__scrub_free(rguard_arena *a);
+
+/* Returns the nanoseconds within which every page was scrubbed, or UINT64_MAX before a full
+ * pass. */
 uint64_t rguard__scrub_age(const rguard_arena *a);
 
-/* The copied pages, for tests that damage them. */
+/* Returns the image's copy of the pages, for tests that damage it. */
 uint8_t *rguard__image_shadow(const rguard_image *i);
 
 #pragma GCC visibility pop

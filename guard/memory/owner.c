@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Who owns an address, and who allocated and freed what is there: what a violation says about
- * its place, and what rguard_owner() tells the program.
+/* Finds the arena and the slot of an address, and who allocated and freed that slot. This fills
+ * violation records and implements rguard_owner().
  *
  * Invariant: the answer comes from the arena table and the page records; the body is read only for
  * the header of a packed slot, which says DAMAGED when its check word fails. rguard__slot_history()
@@ -10,7 +10,7 @@
 #include <errno.h>
 #include <unistd.h>
 
-/* The two traces of the guarded slot that @page belongs to, or NULL. */
+/* Returns the allocation and free traces of the guarded slot that @page belongs to, or NULL. */
 static struct rguard__slot_trace *traces_of(const rguard_arena *a, size_t page)
 {
     if (a->traces == NULL || page >= a->n_pages) {
@@ -22,6 +22,7 @@ static struct rguard__slot_trace *traces_of(const rguard_arena *a, size_t page)
 
 void rguard__slot_trace(const rguard_arena *a, const void *obj, int which, uintptr_t pc)
 {
+    RGUARD_ASSERT(which == RGUARD__TRACE_ALLOC || which == RGUARD__TRACE_FREE);
     struct rguard__slot_trace *t = traces_of(a, rguard__page_of(a, (uintptr_t)obj));
     if (t == NULL) {
         return;

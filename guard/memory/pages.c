@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Pages are handed out in spans, from the start of the body upwards. Only a reset or an older image
- * takes spans away.
+/* Hands out the pages of an arena in spans, from the start of the body upwards. Only a reset or the
+ * restore of an image takes spans away.
  *
  * Invariant: every page below used_pages names the first page of its span; no other page does. */
 #include "guard/memory/pages.h"
@@ -11,6 +11,7 @@ uint32_t rguard__tracked;
 
 int64_t rguard__span_take(rguard_arena *a, size_t n, unsigned class_)
 {
+    RGUARD_ASSERT(n > 0 && a->used_pages <= a->n_pages);
     if (n > a->n_pages - a->used_pages) {
         return -1;
     }
@@ -27,6 +28,7 @@ int64_t rguard__span_take(rguard_arena *a, size_t n, unsigned class_)
 
 void rguard__tracking(rguard_arena *a, int change)
 {
+    RGUARD_ASSERT(change == 1 || change == -1);
     a->tracked += (uint32_t)change;
     __atomic_add_fetch(&rguard__tracked, (uint32_t)change, __ATOMIC_RELAXED);
 }
@@ -34,7 +36,7 @@ void rguard__tracking(rguard_arena *a, int change)
 RGUARD__RAW uint32_t rguard__page_crc(const uint8_t *page)
 {
 #if RGUARD__ASAN
-    static __thread uint8_t copy[65536]; /* the arena's poison is not for us */
+    static __thread uint8_t copy[65536]; /* ASan would report a direct read */
     rguard__raw_copy(copy, page, rguard__page);
     page = copy;
 #endif

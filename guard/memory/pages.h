@@ -2,48 +2,52 @@
 #ifndef RGUARD_GUARD_PAGES_H
 #define RGUARD_GUARD_PAGES_H
 
-/* The pages of an arena's body: where they are, which span they belong to, when they were written.
- * The inline functions touch control memory only, and are signal-safe. */
+/* The pages of an arena's body: their addresses, their spans, and when they were last written. The
+ * inline functions read and write only the arena's metadata, and are signal-safe. */
 #include "guard/memory/arena.h"
 
 #pragma GCC visibility push(hidden)
 
+/* Returns the size of the arena's body. */
 static inline size_t rguard__body_bytes(const rguard_arena *a)
 {
     return (size_t)(a->body_end - a->body);
 }
 
+/* Returns true if @address lies in the arena's body. */
 static inline bool rguard__in_body(const rguard_arena *a, uintptr_t address)
 {
     return address >= (uintptr_t)a->body && address < (uintptr_t)a->body_end;
 }
 
-/* In the body, or in the page of magic words on either side? */
+/* Returns true if @address lies in the body, or in the page of magic words on either side of it. */
 static inline bool rguard__between_guards(const rguard_arena *a, uintptr_t address)
 {
     return address >= (uintptr_t)a->body - rguard__page &&
            address < (uintptr_t)a->body_end + rguard__page;
 }
 
+/* Returns the address of the body's page number @page. */
 static inline uint8_t *rguard__page_at(const rguard_arena *a, size_t page)
 {
     return a->body + (page << rguard__page_shift);
 }
 
+/* Returns the number of the body's page that contains @address. */
 static inline size_t rguard__page_of(const rguard_arena *a, uintptr_t address)
 {
     return (address - (uintptr_t)a->body) >> rguard__page_shift;
 }
 
-/* CRC32C of a page, poisoned or not. */
+/* Returns the CRC32C of a page, even of one that ASan has poisoned. */
 uint32_t rguard__page_crc(const uint8_t *page);
 
-/* ---- spans; @records are an arena's or an image's -------------------------------------------- */
+/* ---- spans; @records are the page records of an arena or of an image ------------------------- */
 
-/* Takes @n unused pages and makes them a span; its first page, or -1. */
+/* Makes a span of the next @n unused pages. Returns its first page, or -1 if the arena is full. */
 int64_t rguard__span_take(rguard_arena *a, size_t n, unsigned class_);
 
-/* The record of the guarded slot that @page belongs to, or NULL. */
+/* Returns the record of the guarded slot that @page belongs to, or NULL. */
 static inline const struct rguard__page *rguard__guarded_span(const struct rguard__page *records,
                                                               size_t page)
 {
@@ -51,29 +55,29 @@ static inline const struct rguard__page *rguard__guarded_span(const struct rguar
     return first != 0 && records[first - 1].guarded ? &records[first - 1] : NULL;
 }
 
-/* The last page of a guarded slot: its guard, or the pattern that stands in for one. */
+/* Returns the last page of a guarded slot's span, which holds its guard or a pattern instead. */
 static inline size_t rguard__guard_page(const struct rguard__page *span)
 {
     return (size_t)span->first - 1 + span->pages - 1;
 }
 
-/* Is the guarded slot with the record @span out of reach: held, or dying where there is a
- * quarantine? */
+/* Returns true if the guarded slot with the record @span is inaccessible. It is so in quarantine,
+ * and while it is DYING in an arena with a quarantine, provided that it has a guard page. */
 static inline bool rguard__span_hidden(const rguard_arena *a, const struct rguard__page *span)
 {
     return span->state == RGUARD__HELD || (span->state == RGUARD__DYING && a->quarantine_cap != 0 &&
                                            span[span->pages - 1].state != RGUARD__NO_GUARD);
 }
 
-/* Has @page no contents, as a guard page and a held slot? */
+/* Returns true if @page has no contents: it ends a guarded slot, or its slot is in quarantine. */
 static inline bool rguard__page_empty(const rguard_arena *a, size_t page)
 {
     const struct rguard__page *span = rguard__guarded_span(a->pages, page);
     return span != NULL && (page == rguard__guard_page(span) || span->state == RGUARD__HELD);
 }
 
-/* Has @page contents that can be read? Those of a dying slot may be hidden, and stay so after a
- * window that could not be rewound. */
+/* Returns true if @page has contents that can be read. Those of a DYING slot may be hidden, and
+ * stay hidden after a window that could not be rewound. */
 static inline bool rguard__page_readable(const rguard_arena *a, const struct rguard__page *records,
                                          uint32_t page)
 {
@@ -83,12 +87,14 @@ static inline bool rguard__page_readable(const rguard_arena *a, const struct rgu
 
 /* ---- stamps ---------------------------------------------------------------------------------- */
 
+/* Marks @page as changed in the current epoch. */
 static inline void rguard__stamp_page(rguard_arena *a, size_t page)
 {
     a->stamps[page] = a->group_stamps[page / RGUARD__GROUP] = a->epoch;
 }
 
-/* The writing of [from, to), not empty, is declared: what audit, scrub and images go by. */
+/* Marks the pages of the non-empty range [from, to) as changed by a declared write. The audit, the
+ * scrub and images rely on these stamps. */
 static inline void rguard__stamp(rguard_arena *a, const uint8_t *from, const uint8_t *to)
 {
     size_t page = (size_t)(from - a->body) >> rguard__page_shift;
@@ -98,8 +104,8 @@ static inline void rguard__stamp(rguard_arena *a, const uint8_t *from, const uin
     } while (page++ < last);
 }
 
-/* The first page from @page on that has a stamp of @since or later; @end when none below that
- * has. */
+/* Returns the first page in [page, end) whose stamp is @since or later, or @end if there is
+ * none. */
 static inline uint32_t rguard__next_stamped(const rguard_arena *a, uint32_t page, uint32_t end,
                                             uint64_t since)
 {
@@ -115,11 +121,12 @@ static inline uint32_t rguard__next_stamped(const rguard_arena *a, uint32_t page
     return end;
 }
 
-/* One reader of the page stamps of @a more or less: audit, digests, an image. Without any, stores
- * outside windows need not be stamped; each of them begins by looking at every page. */
+/* Adds or removes (@change is 1 or -1) a user of the page stamps of @a, such as the scrub or an
+ * image. While there is none, stores outside windows need no stamps, because each new user starts
+ * by reading every page. */
 void rguard__tracking(rguard_arena *a, int change);
 
-/* The sum of those changes in all arenas; atomic. */
+/* This atomic counter is the sum of the rguard__tracking() changes of all arenas. */
 extern uint32_t rguard__tracked;
 
 #pragma GCC visibility pop

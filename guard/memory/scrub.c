@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Scrub: memory that nobody writes must not change.
+/* The scrub finds silent memory corruption: a page without a declared write must not change.
  *
  *     page     written since its digest was made?   yes: new digest   (nothing can be said)
  *                                                   no:  compare      (PAGE_DIGEST if it differs)
  *
- * The stamp of a page says when it was written by declaration; a digest is good as long as the
- * stamp is the one it was made at. One step is a few pages, in turn, so that all are looked at in
- * the coverage age that the statistics tell.
+ * A page's stamp says when it last had a declared write. Its digest is valid as long as the stamp
+ * is the one recorded with the digest. Each step covers the next few pages, round-robin; the
+ * statistics report how long a full pass takes to cover them all.
  *
  * Invariant: a step ends by moving the epoch on, so that the next write changes the stamp. Digests
  * live in a control mapping of their own, read-only between steps. */
@@ -16,12 +16,14 @@
 #include <sys/mman.h>
 
 #define DEFAULT_RATE ((uint64_t)64 << 20)
-#define POLYNOMIAL   0x82f63b78u /* of CRC32C, reflected */
-#define SECOND       1000000000u
+/* This is the polynomial of CRC32C, bit-reflected. */
+#define POLYNOMIAL 0x82f63b78u
+#define SECOND     1000000000u
 
 struct rguard__page_digest
 {
-    uint64_t stamp; /* 0: none */
+    /* This is the page's stamp when its CRC was computed, or 0 if there is no CRC. */
+    uint64_t stamp;
     uint32_t crc;
     uint32_t reserved;
 };
@@ -39,7 +41,8 @@ void rguard__scrub_free(rguard_arena *a)
     }
 }
 
-/* What the rate still allows, at most one second's worth; 64-bit arithmetic holds 2^34 bytes/s. */
+/* Returns how many bytes the rate limit allows now, at most one second's worth. Rates above 2^34
+ * bytes a second would overflow the arithmetic, and count as unlimited. */
 static uint64_t allowance(rguard_arena *a, uint64_t now)
 {
     uint64_t rate = a->scrub.rate != 0 ? a->scrub.rate : DEFAULT_RATE;
@@ -53,7 +56,8 @@ static uint64_t allowance(rguard_arena *a, uint64_t now)
     return a->scrub.credit;
 }
 
-/* A CRC is linear: one flipped bit changes it by a value that depends on the bit's place alone. */
+/* Returns true if @change, the xor of two page CRCs, is that of a single flipped bit. A CRC is
+ * linear, so such a change depends only on the bit's position. */
 static bool is_one_bit(uint32_t change)
 {
     uint32_t of_bit = 1;
@@ -66,9 +70,11 @@ static bool is_one_bit(uint32_t change)
     return false;
 }
 
-/* False: it changed although nobody declared that. */
+/* Compares @page with its digest, and renews the digest. Returns false if the page changed without
+ * a declared write. */
 static bool check_page(rguard_arena *a, uint32_t page)
 {
+    RGUARD_TEST_ASSERT(page < a->used_pages);
     struct rguard__page_digest *d = &a->scrub.digests[page];
     if (!rguard__page_readable(a, a->pages, page)) {
         d->stamp = 0;
@@ -79,7 +85,7 @@ static bool check_page(rguard_arena *a, uint32_t page)
         d->stamp != a->stamps[page] || d->crc == crc || RGUARD__IS_OFF(a->off, RGUARD__OFF_SCRUB);
     d->stamp = a->stamps[page];
     a->scrub.change = d->crc ^ crc;
-    d->crc = crc; /* said once */
+    d->crc = crc; /* so that a change is reported only once */
     return good;
 }
 
@@ -91,7 +97,7 @@ static void end_of_pass(rguard_arena *a, uint64_t now)
     a->scrub.pass_began = now;
 }
 
-/* Address of the first page that changed, or 0. */
+/* Scrubs up to @pages pages. Returns the address of the first that changed undeclared, or 0. */
 static uintptr_t scrub(rguard_arena *a, uint64_t pages, uint64_t now)
 {
     uintptr_t bad = 0;
@@ -118,7 +124,8 @@ static uintptr_t scrub(rguard_arena *a, uint64_t pages, uint64_t now)
     return bad;
 }
 
-/* The digests of @pages from @first on; all of them where a pass ends among these. */
+/* Sets the protection of the digests of @pages pages from @first on, or of all digests if that
+ * range wraps around. */
 static int protect(const rguard_arena *a, uint64_t first, uint64_t pages, int prot)
 {
     bool wraps = first + pages > a->used_pages;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Seals: an arena is written to while a window is open, and at no other time.
+/* A seal keeps an arena from being written outside windows, or detects such writes.
  *
  *     seal      between windows                in a window                       cost of a pair
  *     canary    writable, two magic words      the same, checked on both sides   4 ns
@@ -14,11 +14,12 @@
  *     audit     writable, tracked              tracked; the written pages are    1 us for each
  *                                              compared with the declared ones
  *
- * rguard_unseal() and rguard_seal() are the same bracket around several windows, or around set-up.
+ * A bracket is a period in which the arena is writable. Each window opens one; with rguard_unseal()
+ * and rguard_seal() the program opens its own, around several windows or around set-up.
  *
- * Invariant: a->unsealed counts the brackets that are open; memory is writable only while it is
- * not 0. Guards that are PROT_NONE are stepped around, because mprotect() of a whole arena would
- * open them; lightweight guards survive it, and then one call does. */
+ * Invariant: a->unsealed counts the brackets that are open; memory is writable only while it is not
+ * 0. PROT_NONE guards have to be skipped, because an mprotect() of the whole arena would open them.
+ * Lightweight guards survive mprotect(), so with those one call is enough. */
 #include "guard/memory/memory.h"
 
 #include <errno.h>
@@ -26,7 +27,7 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
-/* Sets the protection of everything but PROT_NONE guards and held slots. */
+/* Sets the protection of the whole arena except its guard pages and quarantined slots. */
 static int protect_around(const rguard_arena *a, int prot)
 {
     uint8_t *from = a->body - rguard__page;
@@ -92,7 +93,7 @@ static int close_seal(rguard_arena *a)
 
 int rguard__seal_open(rguard_arena *a)
 {
-    /* Before it is writable: the child of a fork between the two closes what is counted. */
+    /* Count the bracket first, so that the child of a fork in between still closes it. */
     a->unsealed++;
     int rv = a->unsealed > 1 || RGUARD__IS_OFF(a->off, RGUARD__OFF_SEAL) ? 0 : open_seal(a);
     a->unsealed -= rv != 0;
@@ -101,6 +102,7 @@ int rguard__seal_open(rguard_arena *a)
 
 int rguard__seal_close(rguard_arena *a)
 {
+    RGUARD_ASSERT(a->unsealed > 0);
     int rv = a->unsealed > 1 || RGUARD__IS_OFF(a->off, RGUARD__OFF_SEAL) ? 0 : close_seal(a);
     a->unsealed--;
     return rv;
@@ -115,7 +117,7 @@ void rguard__seal_read(const rguard_arena *a)
 
 int rguard__seal_open_window(rguard_arena *a, bool new_batch)
 {
-    a->unsealed_by_window = true; /* first, and cleared last: the child of a fork goes by it */
+    a->unsealed_by_window = true; /* set first and cleared last, for the child of a fork */
     int rv = rguard__seal_open(a);
     if (rv != 0) {
         a->unsealed_by_window = false;
@@ -133,7 +135,7 @@ int rguard__seal_open_window(rguard_arena *a, bool new_batch)
 
 void rguard__seal_close_window(rguard_arena *a)
 {
-    (void)rguard__seal_close(a); /* fails for want of memory only: it stays writable */
+    (void)rguard__seal_close(a); /* on ENOMEM the arena just stays writable */
     a->unsealed_by_window = false;
 }
 
@@ -143,7 +145,7 @@ int rguard_unseal(rguard_arena *a)
         return -EINVAL;
     }
     if (a->audit.pending && a->unsealed == 0) {
-        (void)rguard__audit_boundary(a); /* what fails here fails the next audit */
+        (void)rguard__audit_boundary(a); /* if this fails, so will the next audit */
     }
     return rguard__seal_open(a);
 }
@@ -169,8 +171,9 @@ void *rguard_writable(const rguard_arena *a, void *p)
 
 /* ---- create, destroy ------------------------------------------------------------------------- */
 
-/* Maps the body a second time. The memory file is shared: the child of a fork does not get the view
- * that is writable, and rguard__seal_forked() takes the other one from it. */
+/* Maps the body twice from a memory file: read-only at its public address, and writable elsewhere.
+ * The file is shared memory, so the child of a fork does not inherit the writable view, and
+ * rguard__seal_forked() replaces the other. */
 static int make_alias(rguard_arena *a)
 {
     size_t body = rguard__body_bytes(a);
@@ -196,7 +199,8 @@ static int make_alias(rguard_arena *a)
     return 0;
 }
 
-/* Rights outlive a key, and the next arena's may be the same one. */
+/* Revokes this thread's access to @key, then frees it. Rights outlive a key, and the next arena may
+ * get the same one. */
 static void free_pkey(int key)
 {
     (void)pkey_set(key, PKEY_DISABLE_ACCESS);
@@ -245,13 +249,14 @@ int rguard__seal_first(rguard_arena *a)
 
 int rguard__seal_discard(rguard_arena *a, uint8_t *from, size_t bytes)
 {
+    RGUARD_ASSERT((uintptr_t)from % rguard__page == 0 && bytes % rguard__page == 0);
     if (a->memfd >= 0) {
         off_t at = (off_t)rguard__page + (from - a->body);
         int mode = FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE;
         return fallocate(a->memfd, mode, at, (off_t)bytes) == 0 ? 0 : -errno;
     }
     int rv = rguard__guard_clear(from, bytes);
-    if (rv == 0 && a->seal == RGUARD_SEAL_PKEY) { /* may have been mapped anew */
+    if (rv == 0 && a->seal == RGUARD_SEAL_PKEY) { /* a new mapping has lost the key */
         rv = pkey_mprotect(from, bytes, PROT_READ | PROT_WRITE, a->pkey) == 0 ? 0 : -errno;
     }
     return rv;
@@ -259,15 +264,16 @@ int rguard__seal_discard(rguard_arena *a, uint8_t *from, size_t bytes)
 
 int rguard__seal_discard_spans(rguard_arena *a, uint32_t keep)
 {
+    RGUARD_ASSERT(keep <= a->used_pages);
     uint8_t *from = rguard__page_at(a, keep);
     size_t bytes = (size_t)(a->used_pages - keep) << rguard__page_shift;
     int rv = a->quarantine_cap != 0 ? rguard__show(from, bytes) : 0;
     return rv != 0 ? rv : rguard__seal_discard(a, from, bytes);
 }
 
-/* In the child of a fork: the contents of an alias arena are the parent's. Its addresses stay the
- * arena's, or new mappings of the program would come to lie there; what takes the seal's place is
- * what does so where there are no memory files. */
+/* In the child of a fork, replaces an ALIAS arena's view of the parent's memory with empty pages.
+ * The addresses stay reserved, so that no other mapping lands there, and the seal falls back to
+ * MPROTECT. */
 static void drop_alias(rguard_arena *a)
 {
     size_t len = rguard__body_bytes(a) + 2 * rguard__page;

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Slots: how the body of an arena is cut up, and which slot an address belongs to.
+/* Divides an arena's body into slots, and finds the slot of an address. This file dispatches to the
+ * packed and the guarded layout.
  *
  *     body   [span: packed slots of one class][span: one guarded slot + guard][span ...][unused]
  *
@@ -10,8 +11,8 @@
  *     quarantined    as guarded, with backtraces; freed slots are held behind guards for a while
  *
  * Invariant: which slot an address belongs to is decided by the page records in the control mapping
- * alone, never by a byte of the body. A damaged header makes a slot suspect, not the walk over
- * it. */
+ * alone, never by a byte of the body. A damaged header thus affects only its own slot, and cannot
+ * derail a walk over the others. */
 #include "guard/memory/slots_packed.h"
 
 bool rguard__slot_find(const rguard_arena *a, uintptr_t addr, struct rguard__slot *s)
@@ -49,8 +50,9 @@ uintptr_t rguard__slot_damage(const rguard_arena *a, const uint8_t *obj)
     return beside && !next.header_ok ? (uintptr_t)next.obj : 0;
 }
 
-/* In its own pages where that pays (guard_budget.c), else as a packed one; the other way in a full
- * arena. */
+/* Allocates in a guarded or quarantined arena. The object gets pages of its own if that is
+ * worthwhile (guard_budget.c), and otherwise a packed slot. If the arena has no room for the one
+ * layout, the other is tried. */
 static int take_guarded(rguard_arena *a, size_t len, void **obj)
 {
     bool due = rguard__slot_guard_due(a, len);
@@ -65,6 +67,7 @@ static int take_guarded(rguard_arena *a, size_t len, void **obj)
 
 int rguard__slot_take(rguard_arena *a, size_t len, void **obj)
 {
+    RGUARD_TEST_ASSERT(len > 0 && len <= RGUARD__SLOT_MAX);
     int rv;
     if (a->slots == RGUARD_SLOTS_PACKED) {
         rv = rguard__packed_take(a, len, obj);
@@ -74,7 +77,8 @@ int rguard__slot_take(rguard_arena *a, size_t len, void **obj)
         bool sample = rguard__one_in(a, a->sample_every);
         rv = sample ? rguard__guarded_take(a, len, true, obj) : RGUARD_EARENAFULL;
         a->samples += sample && rv == 0;
-        if (rv != 0 && rv != RGUARD_ECANARY) { /* no room for samples: never a reason to refuse */
+        /* a sample that does not fit becomes a packed slot */
+        if (rv != 0 && rv != RGUARD_ECANARY) {
             rv = rguard__packed_take(a, len, obj);
         }
     }
@@ -84,7 +88,8 @@ int rguard__slot_take(rguard_arena *a, size_t len, void **obj)
     return rv;
 }
 
-/* From the start of the object's first 8 bytes, ASan's grain: a guarded object may begin inside. */
+/* Poisons a freed object. ASan works in 8-byte granules, and a guarded object may start inside one,
+ * so the start is rounded down. */
 static void poison_object(const rguard_arena *a, const struct rguard__slot *s)
 {
     uint8_t *start = s->obj - (uintptr_t)s->obj % 8;
@@ -93,6 +98,7 @@ static void poison_object(const rguard_arena *a, const struct rguard__slot *s)
 
 bool rguard__slot_mark(rguard_arena *a, struct rguard__slot *s, uint8_t state)
 {
+    RGUARD_TEST_ASSERT(state == RGUARD__LIVE || state == RGUARD__DYING);
     if (a->pages[s->page].guarded) {
         if (!rguard__guarded_state(a, s, state)) {
             return false;
@@ -139,7 +145,7 @@ bool rguard__slots_check(const rguard_arena *a, size_t first, size_t last, struc
             at = (uintptr_t)bad->end;
         }
         if (span != 0 && a->pages[span - 1].guarded) {
-            page = span - 1 + a->pages[span - 1].pages - 1; /* one slot a span: seen */
+            page = span - 1 + a->pages[span - 1].pages - 1; /* skip the rest of this slot */
         }
     }
     return true;

@@ -2,60 +2,72 @@
 #ifndef RGUARD_GUARD_SLOTS_H
 #define RGUARD_GUARD_SLOTS_H
 
-/* Slots: finding, verifying, taking and releasing them. A function that finds damage returns that
- * fact; what follows from it is the caller's to decide. */
+/* The slot allocator: it finds, verifies, allocates and frees slots. A function that finds damage
+ * only returns that fact, and its caller decides what follows. */
 #include "guard/memory/pages.h"
 #include "guard/support/hash.h"
 
 #pragma GCC visibility push(hidden)
 
+/* This is the second multiplier of the hash in rguard__one_in(). */
 #define RGUARD__SAMPLE_MIX 0xc2b2ae3d27d4eb4fu
 
-/* A slot as seen from outside. */
+/* This struct describes a slot of either layout, packed or guarded. */
 struct rguard__slot
 {
-    uint8_t *base; /* first byte of the slot */
-    uint8_t *end;  /* end of the slot, guard page excluded */
+    /* This is the first byte of the slot. */
+    uint8_t *base;
+    /* This is the end of the slot, without its guard page. */
+    uint8_t *end;
+    /* These are the start and the length of the engine's object in the slot. */
     uint8_t *obj;
     size_t len;
-    uint32_t page; /* first page of its span */
+    /* This is the first page of the slot's span. */
+    uint32_t page;
     uint8_t class_;
-    uint8_t state; /* enum rguard__state */
-    bool
-        header_ok; /* packed: the header passed its check; false: obj, len and state mean nothing */
+    /* This is the slot's enum rguard__state. */
+    uint8_t state;
+    /* False if a packed slot's header failed its check. len and state are meaningless then. */
+    bool header_ok;
 };
 
-/* ---- slots.c: of either kind ----------------------------------------------------------------- */
+/* ---- slots.c: slots of either layout --------------------------------------------------------- */
 
-/* The slot that has @addr, be it in its guard page; false when none was made there. */
+/* Fills @s with the slot that contains @addr, counting its guard page. Returns false if there is no
+ * slot at that address. */
 bool rguard__slot_find(const rguard_arena *a, uintptr_t addr, struct rguard__slot *s);
 
-/* Canaries and link words; @full: the whole slack pattern, not only what is next to the object. */
+/* Returns true if the canaries and free-list links of @s are intact. With @full it verifies all the
+ * slack pattern of a guarded slot, and not only the part next to the object. */
 bool rguard__slot_intact(const rguard_arena *a, const struct rguard__slot *s, bool full);
 
-/* Whether a store into the object at @obj went too far: its slot's canaries, and the header of the
- * right neighbour, for what jumped over them. 0, or the object whose slot is damaged. */
+/* Checks whether a store into the object at @obj went out of bounds. It verifies the slot's
+ * canaries, and the right neighbour's header in case the store skipped them. Returns the address of
+ * the object whose slot is damaged, or 0. */
 uintptr_t rguard__slot_damage(const rguard_arena *a, const uint8_t *obj);
 
-/* Verifies every slot on pages [first, last]. True when all are intact, else @bad is the first. */
+/* Verifies every slot on the pages [first, last]. Returns true if all are intact; otherwise @bad is
+ * the first damaged one. */
 bool rguard__slots_check(const rguard_arena *a, size_t first, size_t last,
                          struct rguard__slot *bad);
 
-/* The same for the pages of [address, address + len), and @around more on either side. */
+/* Returns true if all slots are intact on the pages of [address, address + len) and on @around more
+ * pages on either side. */
 bool rguard__slots_near(const rguard_arena *a, uintptr_t address, size_t len, size_t around);
 
-/* Takes a slot for @len bytes: 0, RGUARD_EARENAFULL, or RGUARD_ECANARY with the damaged
- * free slot's address in *obj. */
+/* Allocates a slot for @len bytes and stores its object's address in *obj. Returns 0,
+ * RGUARD_EARENAFULL, or RGUARD_ECANARY with the address of the damaged free slot in *obj. */
 int rguard__slot_take(rguard_arena *a, size_t len, void **obj);
 
-/* LIVE to DYING (freed in an open window) and back (the window was rewound). False: it could not be
- * brought back, for want of a mapping. */
+/* Changes a slot from LIVE to DYING when an open window frees it, or back when the window is
+ * rewound. Returns false if its pages cannot be made accessible again, for lack of a mapping. */
 bool rguard__slot_mark(rguard_arena *a, struct rguard__slot *s, uint8_t state);
 
-/* @hold: through the quarantine, where there is one; false takes an allocation back. */
+/* Frees the slot @s. With @hold it goes through the quarantine, if the arena has one. A rewind
+ * passes false to undo an allocation. */
 void rguard__slot_release(rguard_arena *a, struct rguard__slot *s, bool hold);
 
-/* @len more bytes are alive. */
+/* Adds @len to the arena's live bytes, and updates their peak. */
 static inline void rguard__count_live(rguard_arena *a, size_t len)
 {
     a->live_bytes += len;
@@ -64,7 +76,7 @@ static inline void rguard__count_live(rguard_arena *a, size_t len)
     }
 }
 
-/* What ASan may see of a slot, in both views. */
+/* Tells ASan, for both views, and Valgrind that @len bytes at @p must not be accessed. */
 static inline void rguard__slot_poison(const rguard_arena *a, uint8_t *p, size_t len)
 {
     rguard__poison(p, len);
@@ -74,6 +86,7 @@ static inline void rguard__slot_poison(const rguard_arena *a, uint8_t *p, size_t
     }
 }
 
+/* Tells ASan, for both views, and Valgrind that @len bytes at @p may be accessed. */
 static inline void rguard__slot_unpoison(const rguard_arena *a, uint8_t *p, size_t len)
 {
     rguard__unpoison(p, len);
@@ -83,8 +96,9 @@ static inline void rguard__slot_unpoison(const rguard_arena *a, uint8_t *p, size
     }
 }
 
-/* One allocation in @every, by a hash of its number and the secret: not in step with any pattern of
- * the program's, different on every replica, and the same again after an abort. */
+/* Returns true for one allocation in @every, by a hash of the allocation's number and the secret.
+ * The choice thus follows no pattern of the program, differs between replicas, and is the same
+ * again after a rewind. */
 static inline bool rguard__one_in(const rguard_arena *a, uint32_t every)
 {
     uint64_t h = (a->allocs ^ rguard__secret()) * RGUARD__GOLDEN;
@@ -94,57 +108,84 @@ static inline bool rguard__one_in(const rguard_arena *a, uint32_t every)
 
 /* ---- slots_packed.c -------------------------------------------------------------------------- */
 
+/* Fills @s with the slot at the body's @offset, in the packed span that starts at page @first.
+ * Returns false if no slot was cut there yet. */
 bool rguard__packed_find(const rguard_arena *a, uint32_t first, size_t offset,
                          struct rguard__slot *s);
+
+/* Allocates a packed slot. Returns as rguard__slot_take() does. */
 int rguard__packed_take(rguard_arena *a, size_t len, void **obj);
+
+/* Rewrites the header of the packed slot @s with a new @state. */
 void rguard__packed_state(rguard_arena *a, const struct rguard__slot *s, uint8_t state);
+
+/* Puts the packed slot @s on its free list. */
 void rguard__packed_release(rguard_arena *a, const struct rguard__slot *s);
 
 /* ---- slots_guarded.c ------------------------------------------------------------------------- */
 
-/* The byte that fills slack; never 0. */
+/* Returns the byte that fills the slack, the unused space before a guarded object. It is never
+ * 0. */
 static inline uint8_t rguard__pattern(void)
 {
     return (uint8_t)(rguard__secret() >> 56 | 1);
 }
 
+/* Fills @s with the guarded slot whose span starts at page @first. Returns false if the slot was
+ * never allocated. */
 bool rguard__guarded_find(const rguard_arena *a, uint32_t first, struct rguard__slot *s);
+
+/* Verifies the fill patterns of the guarded slot @s, as rguard__slot_intact() describes. */
 bool rguard__guarded_intact(const rguard_arena *a, const struct rguard__slot *s, bool full);
 
-/* @guard: with a guard page, if one can be had; a free slot that has one keeps it. */
+/* Allocates a guarded slot. With @guard it gets a guard page, if one is available; a reused slot
+ * that has one keeps it anyway. Returns as rguard__slot_take() does. */
 int rguard__guarded_take(rguard_arena *a, size_t len, bool guard, void **obj);
-bool rguard__guarded_ready(const rguard_arena *a, size_t len); /* a free slot waits */
 
-/* False: the slot stays as it is, out of reach. */
+/* Returns true if a free guarded slot for @len bytes is available. */
+bool rguard__guarded_ready(const rguard_arena *a, size_t len);
+
+/* Sets the @state of the guarded slot @s, and hides or shows its pages to match. Returns false, and
+ * changes nothing, if hidden pages cannot be made accessible. */
 bool rguard__guarded_state(rguard_arena *a, const struct rguard__slot *s, uint8_t state);
 
-/* Back to the free list; @hold: through the quarantine, where the arena has one. */
+/* Frees the guarded slot @s. With @hold it goes through the quarantine, if the arena has one. */
 void rguard__guarded_release(rguard_arena *a, const struct rguard__slot *s, bool hold);
 
-/* For the common case only: NULL and 0 say that it is another one. */
+/* Reuses the one-page slot that was freed last, if it is intact and its last object also had @len
+ * bytes. Otherwise it returns NULL, and the caller takes the slow path. */
 uint8_t *rguard__guarded_fast_take(rguard_arena *a, size_t len);
+
+/* Frees the live, intact one-page slot at @obj, and returns its length. Otherwise it returns 0, and
+ * the caller takes the slow path. */
 size_t rguard__guarded_fast_release(rguard_arena *a, uint8_t *obj);
 
 /* ---- guard_budget.c -------------------------------------------------------------------------- */
 
+/* Computes the process's budget of hard guards from vm.max_map_count. */
 void rguard__slot_guards_init(void);
+
+/* In the child of a fork, stops moving the hard guards that @a has inherited. */
 void rguard__slot_guards_forked(rguard_arena *a);
 
-/* Is the next object, of @len bytes, one that gets a guard? */
+/* Returns true if the next allocation, of @len bytes, should get a guard page. */
 bool rguard__slot_guard_due(const rguard_arena *a, size_t len);
 
-/* Gives the slot whose span begins at page @first a guard, or a pattern; true: it has a guard
- * now. */
+/* Gives the slot whose span starts at page @first a guard page or, failing that, a pattern. Returns
+ * true if the slot now has a guard page. */
 bool rguard__slot_guard_give(rguard_arena *a, uint32_t first);
 
-/* The quarantine keeps guards that new objects want. */
+/* Returns true if guards are short and the quarantine ties up more than half of the arena's. */
 bool rguard__slot_guards_scarce(const rguard_arena *a);
 
-/* The guards from page @keep on are gone, or about to go. */
+/* Forgets the guards from page @keep on, whose pages are being discarded, and returns them to the
+ * budget. */
 void rguard__slot_guards_drop(rguard_arena *a, uint32_t keep);
 
-/* Of the last page of a guarded slot: is the pattern there what it was, if there is one? */
+/* Returns true if @page, the last of a guarded slot, is a guard or has an intact pattern. */
 bool rguard__slot_end_intact(const rguard_arena *a, uint32_t page);
+
+/* Writes the pattern to @page, the last of a guarded slot, unless that page is a guard. */
 void rguard__slot_end_renew(const rguard_arena *a, uint32_t page);
 
 #pragma GCC visibility pop

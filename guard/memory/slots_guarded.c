@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Guarded slots: a span is one slot of 1, 2, 4 .. 4096 pages and its guard page, or a pattern in
- * the place of that (guard_budget.c).
+/* Guarded slots, and the quarantine. A span is one slot of 1, 2, 4 .. 4096 pages and its guard
+ * page, or a page with a pattern instead (guard_budget.c).
  *
  *     live   [unused ... slack pattern, at most one page][object, len bytes][guard page]
  *     free   the same; the object's first bytes (at most 16) are the pattern too
@@ -12,16 +12,20 @@
  *                        +--------------> DYING -------+ commit;  back to LIVE by an abort
  *
  * In arenas with a quarantine (kinds quarantined and sampled) a freed slot loses its pages at once,
- * if it has a guard or can have one: a DYING one keeps its contents behind PROT_NONE, a HELD one
- * has guards instead of contents, oldest first out.
+ * if it has a guard or can have one: a DYING slot keeps its contents behind PROT_NONE, and the
+ * pages of a HELD slot become guards. The oldest HELD slot leaves the quarantine first.
  *
  * Invariant: state, length and place of a slot are in the page record, out of any overrun's reach;
  * a page that this file made inaccessible is never read by it. */
 #include "guard/memory/memory.h"
 
-#define NEAR_SLACK   128u /* verified at every free; the rest by a FULL check */
+/* Every free verifies this many bytes of slack before the object. A FULL check verifies the
+ * rest. */
+#define NEAR_SLACK 128u
+/* This many bytes at the start of a free object hold the pattern, to detect a write after free. */
 #define FREE_PATTERN 16u
-#define SAMPLE_SHARE 8u /* samples use at most 1/8 of an arena */
+/* Sampled slots use at most 1/8 of an arena. */
+#define SAMPLE_SHARE 8u
 
 static unsigned class_of(size_t len)
 {
@@ -76,17 +80,15 @@ static void put_free(rguard_arena *a, const struct rguard__slot *s)
     a->guarded_free[s->class_] = s->page + 1;
 }
 
-/* ---- the quick way: slots of one page with a guard, outside windows, no quarantine ----------- */
+/* ---- the fast path: one-page slots with a guard, outside windows, no quarantine -------------- */
 
-/* The same look as rguard__guarded_intact() has. */
+/* Verifies the slack just before the object, as rguard__guarded_intact() does. */
 static inline bool near_intact(const uint8_t *obj, size_t len)
 {
     return len <= rguard__page - NEAR_SLACK &&
            rguard__raw_is(obj - NEAR_SLACK, rguard__pattern(), NEAR_SLACK);
 }
 
-/* The slot that was freed last, when it is intact and its slack is already right for @len; or
- * NULL. */
 uint8_t *rguard__guarded_fast_take(rguard_arena *a, size_t len)
 {
     uint32_t first = a->guarded_free[0];
@@ -104,7 +106,6 @@ uint8_t *rguard__guarded_fast_take(rguard_arena *a, size_t len)
     return obj;
 }
 
-/* Frees the live and intact slot at @obj; its length, or 0 when there is none. */
 size_t rguard__guarded_fast_release(rguard_arena *a, uint8_t *obj)
 {
     size_t offset = (size_t)(obj - a->body);
@@ -129,28 +130,32 @@ size_t rguard__guarded_fast_release(rguard_arena *a, uint8_t *obj)
 
 /* ---- quarantine ------------------------------------------------------------------------------ */
 
-/* Gives the oldest held slot back to its free list; false when none is held. */
+/* Moves the oldest slot of the quarantine to its free list. Returns false if the quarantine is
+ * empty. */
 static bool evict(rguard_arena *a)
 {
     struct rguard__slot s;
     if (a->held.first == 0 || !rguard__guarded_find(a, a->held.first - 1, &s)) {
         return false;
     }
+    RGUARD_TEST_ASSERT(s.state == RGUARD__HELD && a->held.slots > 0);
     size_t bytes = (size_t)(s.end - s.base);
     a->held.first = a->pages[s.page].next;
     a->held.last = a->held.first == 0 ? 0 : a->held.last;
     a->held.slots--;
     a->held.bytes -= bytes;
-    if (rguard__seal_discard(a, s.base, bytes) == 0) { /* else it is lost, and stays a guard */
+    if (rguard__seal_discard(a, s.base, bytes) == 0) { /* on failure the slot is leaked */
         rguard__audit_cleared(a, s.base, bytes);
         rguard__slot_poison(a, s.base, bytes);
-        rguard__stamp(a, s.base, s.end); /* an image without these pages has to take them */
+        rguard__stamp(a, s.base, s.end); /* the next image must copy these pages */
         fill_slack(a, &s);
         put_free(a, &s);
     }
     return true;
 }
 
+/* Puts @s into the quarantine, and evicts older slots if that is over its limit. Returns false if
+ * the slot's pages cannot be turned into guards. */
 static bool hold(rguard_arena *a, const struct rguard__slot *s)
 {
     struct rguard__page *span = &a->pages[s->page];
@@ -172,7 +177,8 @@ static bool hold(rguard_arena *a, const struct rguard__slot *s)
     a->held.slots++;
     a->held.bytes += bytes;
     rguard__stamp(a, s->base, s->end);
-    /* Never this one: a slot larger than the quarantine is held until the next one is freed. */
+    /* The new slot is never evicted: even one larger than the quarantine stays until the next
+     * free. */
     while ((a->held.bytes > a->quarantine_cap || rguard__slot_guards_scarce(a)) &&
            a->held.first != a->held.last) {
         (void)evict(a);
@@ -187,7 +193,7 @@ void rguard__guarded_release(rguard_arena *a, const struct rguard__slot *s, bool
     }
     if (rguard__span_hidden(a, &a->pages[s->page]) &&
         rguard__show(s->base, (size_t)(s->end - s->base)) != 0) {
-        a->pages[s->page].state = RGUARD__HELD; /* no mapping left for it: lost until a reset */
+        a->pages[s->page].state = RGUARD__HELD; /* out of mappings: leaked until a reset */
         return;
     }
     put_free(a, s);
@@ -197,14 +203,15 @@ bool rguard__guarded_state(rguard_arena *a, const struct rguard__slot *s, uint8_
 {
     size_t bytes = (size_t)(s->end - s->base);
     bool hides = !RGUARD__IS_OFF(a->off, RGUARD__OFF_QUARANTINE);
-    /* In this order: the child of a fork between the two may read what it takes for readable. */
+    /* Show the pages before changing the state, and hide them after. The child of a fork in between
+     * then never finds a slot that is recorded as readable but is not. */
     if (hides && rguard__span_hidden(a, &a->pages[s->page]) && rguard__show(s->base, bytes) != 0) {
         return false;
     }
     a->pages[s->page].state = state;
     rguard__stamp_page(a, s->page);
     if (hides && rguard__span_hidden(a, &a->pages[s->page])) {
-        /* Without a mapping left for it, a stale pointer traps only once the slot is held. */
+        /* If this fails for lack of a mapping, a stale pointer traps only once the slot is HELD. */
         (void)rguard__hide(s->base, bytes);
     }
     return true;
@@ -212,8 +219,10 @@ bool rguard__guarded_state(rguard_arena *a, const struct rguard__slot *s, uint8_
 
 /* ---- take ------------------------------------------------------------------------------------ */
 
+/* Makes a new span for a slot of @class_, and stores its first page in *first. */
 static int make(rguard_arena *a, unsigned class_, bool guard, uint32_t *first)
 {
+    RGUARD_ASSERT(class_ < RGUARD__GUARDED_CLASSES);
     size_t pages = (size_t)1 << class_;
     if (a->slots == RGUARD_SLOTS_SAMPLED &&
         a->guarded_pages + pages + 1 > a->n_pages / SAMPLE_SHARE) {
@@ -234,6 +243,7 @@ static int make(rguard_arena *a, unsigned class_, bool guard, uint32_t *first)
     return 0;
 }
 
+/* Returns true if the quarantine contains a slot of @class_. */
 static bool holds(const rguard_arena *a, unsigned class_)
 {
     uint32_t at = a->held.first;
@@ -243,8 +253,8 @@ static bool holds(const rguard_arena *a, unsigned class_)
     return at != 0;
 }
 
-/* A new slot, or, in a full arena, the oldest ones of the quarantine until one fits, if one
- * does. */
+/* Makes a new slot of @class_. If the arena is full but the quarantine has such a slot, it evicts
+ * the oldest slots until that one is free, and takes it. */
 static int make_or_evict(rguard_arena *a, unsigned class_, bool guard, uint32_t *first)
 {
     int rv = make(a, class_, guard, first);

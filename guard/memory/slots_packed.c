@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Packed slots, the careful way: which slot, is it intact, spans for new ones. The layout, and what
- * is done to every slot, is in slots_packed.h.
+/* The slow path for packed slots: it finds the slot of an address, verifies its header, and makes
+ * spans for new slots. slots_packed.h has the layout, and the operations shared with the fast path.
  *
  * Invariant: addresses are those of the public view; stores go to the writable one (a->alias apart,
  * 0 where they are the same). */
@@ -21,8 +21,8 @@ bool rguard__packed_find(const rguard_arena *a, uint32_t first, size_t offset,
                          struct rguard__slot *s)
 {
     const struct rguard__page *span = &a->pages[first];
-    size_t size = size_of(span->class_); /* never 0, also when another thread asks meanwhile */
-    /* Spans are below 4 GiB: a 32-bit division. */
+    size_t size = size_of(span->class_); /* never 0, even during another thread's change */
+    /* Spans are smaller than 4 GiB, so a 32-bit division will do. */
     uint32_t nth = (uint32_t)(offset - ((size_t)first << rguard__page_shift)) / (uint32_t)size;
     if (nth >= span->carved) {
         return false;
@@ -41,9 +41,11 @@ bool rguard__packed_find(const rguard_arena *a, uint32_t first, size_t offset,
     return true;
 }
 
-/* A new span: eight slots where there is room for them, else one. */
+/* Starts a new span for @class_. It holds eight slots, or one if slots are large or room is short.
+ * Returns false if the arena is full. */
 static bool grow(rguard_arena *a, unsigned class_)
 {
+    RGUARD_ASSERT(class_ < RGUARD__PACKED_CLASSES);
     struct rguard__packed_class *c = &a->packed[class_];
     size_t size = size_of(class_);
     size_t slots = size <= 8 * rguard__page ? SPAN_SLOTS : 1;
@@ -81,6 +83,7 @@ int rguard__packed_take(rguard_arena *a, size_t len, void **obj)
                 return RGUARD_EARENAFULL;
             }
         }
+        RGUARD_TEST_ASSERT(RGUARD__HEADER + len + RGUARD__TRAILER <= c->size);
         slot = c->next;
         c->next += c->size;
         a->pages[c->page].carved++;

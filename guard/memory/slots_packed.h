@@ -2,36 +2,40 @@
 #ifndef RGUARD_GUARD_PACKED_H
 #define RGUARD_GUARD_PACKED_H
 
-/* Packed slots: a span of pages holds slots of one class, next to each other.
+/* The layout of packed slots. A span of pages holds slots of one size class, next to each other.
  *
- *     [check][facts][object, len bytes][trailer, 8][unused]      the next slot touches
+ *     [check][meta ][object, len bytes][trailer, 8][unused]      the next slot touches
  *
- *     facts   = len | class << 32 | gen << 40 | state << 56
- *     check   = secret ^ address ^ facts * odd constant
+ *     meta    = len | class << 32 | gen << 40 | state << 56
+ *     check   = secret ^ address ^ meta * odd constant
  *     trailer = ~check of the header of a LIVE slot, lowest bit set
  *     while free, the object's first 16 bytes are [next free slot][check ^ mix(next)]
  *
- * gen counts the lives of a slot, so that the trailer of the last one does not pass for this one's.
- * A header and a trailer that belong together say LIVE, a header and a link FREE: no need to look.
- * The state stands next to the object, because it is never 0: a zero written there shows.
+ * gen counts the allocations of a slot, so that an old trailer does not match a new header. A
+ * header with a matching trailer implies LIVE, and one with a matching link implies FREE, so the
+ * fast paths need not test the state. The state byte lies next to the object and is never 0, so an
+ * underrun that writes a zero is detected.
  *
- * Invariant: facts and links are believed only after their check words were. Nothing but this
- * library, at this very address, can have written a header that passes: it may be trusted without
- * asking the page records, which are for headers that do not pass.
+ * Invariant: a meta word or a link is used only after its check word was verified. A header that
+ * passes can only have been written by this library at this very address, so it is trusted without
+ * the page records. Those are needed only for headers that fail.
  *
- * Words are read and written one by one: a processor passes a store on to a load of the same
- * size. */
+ * Words are read and written one at a time, because a processor forwards a store to a later load
+ * only if their sizes match. */
 #include "guard/memory/slots.h"
 
 #define RGUARD__HEADER  16u
 #define RGUARD__TRAILER 8u
 
-/* Classes of 32, 48 .. 128 bytes, then four for each doubling. */
+/* The small size classes have slots of 32, 48 .. 128 bytes. Above them are four classes for each
+ * doubling of the size. */
 #define RGUARD__SMALL_MIN   32u
 #define RGUARD__SMALL_STEP  16u
 #define RGUARD__SMALL_COUNT 7u
-#define RGUARD__SMALL_LEN   104u /* the longest object in them */
+/* This is the longest object that fits a small size class. */
+#define RGUARD__SMALL_LEN 104u
 
+/* Returns the size class for an object of @len bytes. */
 static inline unsigned rguard__packed_class_of(size_t len)
 {
     if (__builtin_expect(len <= RGUARD__SMALL_LEN, 1)) {
@@ -42,19 +46,22 @@ static inline unsigned rguard__packed_class_of(size_t len)
     return RGUARD__SMALL_COUNT + (lg - 7) * 4 + (unsigned)(last >> (lg - 2)) - 4;
 }
 
-/* Whatever the engine keeps there, at any address. */
+/* This word type may be unaligned, and may alias whatever the engine stores in a slot. */
 typedef uint64_t __attribute__((may_alias, aligned(1))) rguard__aliased;
 
+/* Reads the word at @p, even from memory that ASan has poisoned. */
 RGUARD__RAW static inline uint64_t rguard__word(const uint8_t *p)
 {
     return *(const rguard__aliased *)(const void *)p;
 }
 
+/* Writes the word at @p with a single store, even to memory that ASan has poisoned. */
 RGUARD__RAW static inline void rguard__put_word(uint8_t *p, uint64_t word)
 {
     *(volatile rguard__aliased *)(void *)p = word;
 }
 
+/* These three extract the object's length, the state and the size class from a meta word. */
 static inline uint32_t rguard__meta_len(uint64_t meta)
 {
     return (uint32_t)meta;
@@ -67,44 +74,50 @@ static inline uint8_t rguard__meta_class(uint64_t meta)
 {
     return (uint8_t)(meta >> 32);
 }
+
+/* Returns @meta with its state replaced by @state. */
 static inline uint64_t rguard__meta_with(uint64_t meta, uint8_t state)
 {
     return (meta & ~((uint64_t)0xff << 56)) | (uint64_t)state << 56;
 }
 
-/* From LIVE to FREE. */
+/* Xoring a meta word with this mask changes its state from LIVE to FREE. */
 #define RGUARD__META_FLIP ((uint64_t)(RGUARD__LIVE ^ RGUARD__FREE) << 56)
 
-/* Of a free slot that never lived. */
+/* Returns the meta word of a free slot that was never allocated. */
 static inline uint64_t rguard__meta_new(unsigned class_)
 {
     return (uint64_t)class_ << 32 | (uint64_t)RGUARD__FREE << 56;
 }
-/* Of the next life of a free slot: gen grows by one, the state becomes LIVE. */
+/* Returns the meta word for the next allocation of a free slot: gen is incremented, the length is
+ * @len, and the state is LIVE. */
 static inline uint64_t rguard__meta_next(uint64_t last, size_t len)
 {
     uint32_t high = (uint32_t)(last >> 32) + (1u << 8);
     return (uint64_t)((high & 0xffffffu) | (uint32_t)RGUARD__LIVE << 24) << 32 | len;
 }
 
+/* Returns the check word for a header at @slot with the meta word @meta. */
 static inline uint64_t rguard__packed_check(uint64_t key, const uint8_t *slot, uint64_t meta)
 {
     return key ^ (uintptr_t)slot ^ (meta * RGUARD__GOLDEN);
 }
 
-/* The lowest byte is never 0, so that a string's terminator one past the end shows. */
+/* Returns the trailer that matches a live slot's check word. Its lowest byte is never 0, so a
+ * string terminator written one byte past the object is detected. */
 static inline uint64_t rguard__packed_trailer(uint64_t live_check)
 {
     return ~live_check | 1u;
 }
 
+/* Returns the check word that protects @next, a free slot's link to the next free slot. */
 static inline uint64_t rguard__packed_link(uint64_t free_check, uint64_t next)
 {
     return free_check ^ (~next * RGUARD__GOLDEN);
 }
 
-/* Makes @slot, free or never used, a live one; @to is where it can be written. This and the next
- * leave it to the caller to stamp. */
+/* Writes the header and the trailer that make @slot, free or never used, a live slot. @to is the
+ * same slot in the writable view. The caller stamps the pages. */
 RGUARD__RAW static inline void rguard__packed_make_live(const rguard_arena *a, const uint8_t *slot,
                                                         uint8_t *to, uint64_t meta)
 {
@@ -114,7 +127,8 @@ RGUARD__RAW static inline void rguard__packed_make_live(const rguard_arena *a, c
     rguard__put_word(to + RGUARD__HEADER + rguard__meta_len(meta), rguard__packed_trailer(check));
 }
 
-/* Puts @slot at the head of the free list of its class; @meta say FREE. */
+/* Puts @slot at the head of its size class's free list. @meta must have the state FREE, and @to is
+ * the same slot in the writable view. The caller stamps the pages. */
 RGUARD__RAW static inline void rguard__packed_push(rguard_arena *a, uint8_t *slot, uint8_t *to,
                                                    uint64_t meta)
 {
@@ -128,9 +142,11 @@ RGUARD__RAW static inline void rguard__packed_push(rguard_arena *a, uint8_t *slo
     *list = slot;
 }
 
-#define RGUARD__FREE_BYTES 32u /* what the second one writes */
+/* rguard__packed_push() writes this many bytes at the start of a slot. */
+#define RGUARD__FREE_BYTES 32u
 
-/* Is @slot, the head of a free list, as it was left? Then @meta and @next are to be believed. */
+/* Returns true if @slot, the head of a free list, is undamaged. Only then can the @meta and @next
+ * that it reads be trusted. */
 RGUARD__RAW static inline bool rguard__packed_is_free(const rguard_arena *a, const uint8_t *slot,
                                                       uint64_t *meta, uint64_t *next)
 {
@@ -141,19 +157,20 @@ RGUARD__RAW static inline bool rguard__packed_is_free(const rguard_arena *a, con
            rguard__word(slot + 24) == rguard__packed_link(check, *next);
 }
 
-/* May a header be looked for at @slot? All of it has to be in a span of packed slots: behind the
- * end of one may be a page that nobody can read. */
+/* Returns true if it is safe to read a packed header at @slot. The whole header must lie in a
+ * packed span, because the page after a span may be unreadable. */
 static inline bool rguard__packed_at(const rguard_arena *a, const uint8_t *slot)
 {
     size_t page = (size_t)(slot - a->body) >> rguard__page_shift;
-    if (!a->mixed) { /* header and footer page can be read, too */
+    if (!a->mixed) { /* the header and footer pages are readable too */
         return a->slots == RGUARD_SLOTS_PACKED;
     }
     return (uintptr_t)slot % RGUARD__HEADER == 0 && page < a->used_pages &&
            !a->pages[a->pages[page].first - 1].guarded;
 }
 
-/* The length of the live object whose header stands at @slot; 0 when none does. */
+/* Returns the length of the live object whose header is at @slot, or 0 if no such header is
+ * there. */
 RGUARD__RAW static inline size_t rguard__packed_live(const rguard_arena *a, const uint8_t *slot)
 {
     uint64_t meta = rguard__word(slot + 8);
@@ -163,8 +180,7 @@ RGUARD__RAW static inline size_t rguard__packed_live(const rguard_arena *a, cons
                : 0;
 }
 
-/* What stands behind the header of @slot, which passed: the trailer, or the link while it is
- * free. */
+/* Verifies the trailer of @slot, or its link if it is free. Its header must have passed already. */
 RGUARD__RAW static inline bool rguard__packed_intact(const rguard_arena *a, const uint8_t *slot)
 {
     uint64_t meta = rguard__word(slot + 8);
@@ -177,8 +193,8 @@ RGUARD__RAW static inline bool rguard__packed_intact(const rguard_arena *a, cons
            rguard__packed_trailer(live);
 }
 
-/* Is @slot whole, and the header of its right neighbour, or nothing made there yet? False says only
- * that this needs a closer look. */
+/* Returns true if @slot is intact, and so is the header of its right neighbour, if it has one yet.
+ * False does not prove damage: the caller then does the full check. */
 RGUARD__RAW static inline bool rguard__packed_pair(const rguard_arena *a, const uint8_t *slot)
 {
     uint64_t meta = rguard__word(slot + 8);

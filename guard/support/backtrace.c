@@ -8,12 +8,14 @@
 
 #include <sys/uio.h>
 
-#define OWN_FRAMES 6u /* of ours above a caller */
+/* At most this many of the library's frames lie on top of its caller's. */
+#define OWN_FRAMES 6u
 
-/* A frame pointer points at two words. */
+/* A frame pointer points at two words: the caller's frame pointer and the return address. */
 enum { CALLERS_FP, RETURN_ADDRESS, FRAME_BYTES = 2 * sizeof(uintptr_t) };
 
-/* A copy of what stands at an address: many frames for one system call. */
+/* A piece is a copy of the stack from the address `at` on, so that one system call serves many
+ * frames. */
 struct piece
 {
     uintptr_t at;
@@ -21,8 +23,9 @@ struct piece
     uintptr_t words[256];
 };
 
-/* Between the stack pointer and the stack's upper end everything can be read; near the lower end it
- * may just have run out, and a coroutine's stack is elsewhere. */
+/* Returns true if the frame at @fp can be read directly. That holds between the stack pointer and
+ * the top of the thread's stack, unless the stack pointer is near the bottom, where the stack may
+ * just have overflowed. A coroutine's stack lies elsewhere, and fails the test. */
 static bool on_stack(uintptr_t fp, uintptr_t sp)
 {
     const struct rguard__thread *t = rguard__self();
@@ -30,7 +33,8 @@ static bool on_stack(uintptr_t fp, uintptr_t sp)
            fp < t->stack_high - sizeof(uintptr_t) && !rguard__valgrind;
 }
 
-/* The frame at @fp by way of the kernel, or NULL. */
+/* Returns a copy of the frame at @fp, read with process_vm_readv(2), or NULL if it is
+ * unreadable. */
 RGUARD__RAW static const uintptr_t *copy_frame(struct piece *p, uintptr_t fp)
 {
     if (fp < p->at || fp + FRAME_BYTES > p->at + p->bytes) {
@@ -68,7 +72,6 @@ RGUARD__RAW uint32_t rguard__backtrace(uint64_t *frames, uint32_t cap, uintptr_t
     return n;
 }
 
-/* Our own frames are no news. */
 uint32_t rguard__backtrace_own(uint64_t *frames, uint32_t cap, uintptr_t pc)
 {
     uint64_t all[RGUARD_VIOLATION_FRAMES + OWN_FRAMES];
@@ -78,7 +81,7 @@ uint32_t rguard__backtrace_own(uint64_t *frames, uint32_t cap, uintptr_t pc)
     while (skip < n && all[skip] != pc) {
         skip++;
     }
-    if (n == 0) { /* stacks cannot be read here: the caller at least */
+    if (n == 0) { /* stacks cannot be read here, so report the caller at least */
         all[n++] = pc;
     }
     skip = skip < n ? skip : 0;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What valgrind is told, and loops that ASan does not see. checkers.h says why. */
+/* Valgrind's client requests, and memory functions that ASan does not check. See checkers.h. */
 #include "guard/support/checkers.h"
 
 bool rguard__valgrind;
@@ -14,7 +14,7 @@ void rguard__find_valgrind(void)
 
 void rguard__memcheck(void *p, size_t len, bool access)
 {
-    if (access) { /* an abort brings contents back that were always there */
+    if (access) { /* a rewind brings back contents that were defined */
         (void)VALGRIND_MAKE_MEM_DEFINED(p, len);
     } else {
         (void)VALGRIND_MAKE_MEM_NOACCESS(p, len);
@@ -36,8 +36,8 @@ void rguard__find_valgrind(void)
 #endif
 
 #if RGUARD__ASAN
-/* volatile: else the compiler makes calls of memcpy and memset of these loops, which ASan checks.
- */
+/* These loops use volatile. Otherwise the compiler turns them into calls of memcpy and memset,
+ * which ASan checks. */
 RGUARD__RAW void rguard__raw_copy(void *to, const void *from, size_t len)
 {
     volatile uint8_t *t = to;

@@ -2,12 +2,13 @@
 #ifndef RGUARD_GUARD_CHECKERS_H
 #define RGUARD_GUARD_CHECKERS_H
 
-/* Living with AddressSanitizer, ThreadSanitizer and valgrind.
+/* Support for running under AddressSanitizer, ThreadSanitizer and Valgrind.
  *
  * ASan and memcheck are told that everything in an arena but live objects is out of bounds, so that
- * they report a bad store before it happens. Our own looks at canaries, slack and magic words must
- * pass. ASan neither instruments nor intercepts functions marked RGUARD__RAW and the rguard__raw_*
- * helpers; memcheck is kept quiet between rguard__enter() and rguard__leave(). */
+ * they report a bad store before it happens. The library's own reads of canaries, slack and magic
+ * words must not be reported. ASan neither instruments nor intercepts functions marked RGUARD__RAW
+ * and the rguard__raw_* helpers; memcheck is kept quiet between rguard__enter() and
+ * rguard__leave(). */
 #include <stdbool.h>
 #include <stdint.h>
 #include <string.h>
@@ -45,20 +46,27 @@
 
 #pragma GCC visibility push(hidden)
 
-/* Whether the process runs under valgrind; always false in a build without its header. */
+/* True if the process runs under Valgrind; always false in a build without Valgrind's header. */
 extern bool rguard__valgrind;
+
+/* Sets rguard__valgrind. */
 void rguard__find_valgrind(void);
 
 #if __has_include(<valgrind/memcheck.h>)
 #define RGUARD__HAVE_VALGRIND 1
+
+/* Tells memcheck that @len bytes at @p may be accessed, or that they may not. */
 void rguard__memcheck(void *p, size_t len, bool access);
+
+/* Turns memcheck's error reports off or on again for the calling thread. */
 void rguard__memcheck_quiet(bool quiet);
 #else
 #define rguard__memcheck(p, len, access) ((void)0)
 #define rguard__memcheck_quiet(quiet)    ((void)0)
 #endif
 
-/* memcpy(), memset(), and "are all bytes @byte?" for memory that may be poisoned. */
+/* These three work on memory that ASan may have poisoned: rguard__raw_copy() is memcpy(),
+ * rguard__raw_fill() is memset(), and rguard__raw_is() tests whether all @len bytes equal @byte. */
 #if RGUARD__ASAN
 void rguard__raw_copy(void *to, const void *from, size_t len);
 void rguard__raw_fill(void *p, uint8_t byte, size_t len);
@@ -74,7 +82,8 @@ static inline void rguard__raw_fill(void *p, uint8_t byte, size_t len)
     memset(p, byte, len);
 }
 
-/* In pieces of 16 bytes, the last of which may overlap: most calls are about 16 or 128. */
+/* rguard__raw_is() compares 16 bytes at a time, and the last piece may overlap the one before. Most
+ * calls are for 16 or 128 bytes. */
 typedef uint64_t rguard__piece __attribute__((vector_size(16), aligned(1), may_alias));
 static inline bool rguard__raw_is(const void *p, uint8_t byte, size_t len)
 {

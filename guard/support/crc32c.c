@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* CRC32C: which back end computes it. One file per instruction set, chosen once:
+/* Selects the implementation of CRC32C, once per process. Each back end has a file of its own:
  *
  *     avx512  carry-less products of x86-64, 256 bytes at a time
  *     isal    libisal, where it was there at build time
@@ -7,10 +7,11 @@
  *     armv8   the crc32c instructions of AArch64
  *     slice8  tables, anywhere
  *
- * The function pointer starts at a function that chooses and replaces it. Invariant: nothing is
- * chosen that has not just agreed with the tables at lengths that take it through all of its loops,
- * and the tables have to give the check value of the polynomial; a back end that fails (a broken
- * library, an emulator that lies) is passed over.
+ * The function pointer starts at a function that makes the choice and replaces the pointer.
+ *
+ * Invariant: a back end is chosen only if it has just agreed with the table-driven one, at lengths
+ * that take it through all its loops, and the tables must give the polynomial's check value. A back
+ * end that fails (a broken library, a faulty emulator) is skipped.
  *
  * @source Castagnoli, Braeuer, Herrmann 1993 (polynomial). */
 #include "guard/support/crc32c_backend.h"
@@ -20,7 +21,8 @@
 
 #include <pthread.h>
 
-#define CHECK_VALUE 0xe3069283u /* of "123456789" */
+/* This is the CRC32C of "123456789". */
+#define CHECK_VALUE 0xe3069283u
 
 const struct crc32c_backend *const rguard__crc32c_backends[] = {
 #if defined(__x86_64__)
@@ -72,7 +74,7 @@ static bool gives_check_value(const struct crc32c_backend *b)
     return ~b->run(~0u, (const uint8_t *)"123456789", 9) == CHECK_VALUE;
 }
 
-/* About 30 KiB in all: 20 us, once. */
+/* Compares @b with slice8 on about 30 KiB of data in all, which takes 20 us. */
 static bool agrees_with_tables(const struct crc32c_backend *b)
 {
     static const size_t lengths[] = {0, 1, 7, 8, 31, 64, 200, 255, 512, 1021, 4096, 8189};
@@ -92,7 +94,8 @@ static bool agrees_with_tables(const struct crc32c_backend *b)
 const struct crc32c_backend *rguard__crc32c_choose(const struct crc32c_backend *const *list)
 {
     const struct crc32c_backend *tables = &rguard__crc32c_slice8;
-    RGUARD_ASSERT(tables->prepare() && gives_check_value(tables));
+    const bool prepared = tables->prepare();
+    RGUARD_ASSERT(prepared && gives_check_value(tables));
     for (; *list != NULL; list++) {
         if ((*list)->prepare() && gives_check_value(*list) && agrees_with_tables(*list)) {
             return *list;

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* CRC32C by the crc32c instructions of ARMv8, which are optional in ARMv8.0: the kernel says in
  * HWCAP whether they are there. No machine that this project is tested on has them; the unit test
- * was run under emulation, which proves the sums and nothing about speed. Therefore one stream:
- * about as fast as any disk, and without tuning that nobody could check. */
+ * was run under emulation, which proves the sums and nothing about speed. The code therefore uses a
+ * single stream: that is about as fast as any disk, and needs no tuning that could not be
+ * measured. */
 #include "guard/support/crc32c_backend.h"
 
 #if defined(__aarch64__)
@@ -10,7 +11,8 @@
 #include <string.h>
 #include <sys/auxv.h>
 
-/* clang's <arm_acle.h> hides them unless all of the file may use them. */
+/* The builtins are called directly, because clang's <arm_acle.h> hides the CRC intrinsics unless
+ * the whole file is compiled for them. */
 #ifdef __clang__
 #define TARGET   __attribute__((target("crc")))
 #define CRC_WORD __builtin_arm_crc32cd

@@ -19,11 +19,12 @@
 #if defined(__x86_64__)
 #include <immintrin.h>
 
-#define TARGET    __attribute__((target("avx512f,avx512vl,vpclmulqdq,pclmul,sse4.2")))
-#define ROUND     256u
-#define MIN_BYTES 512u /* bytes; below, setting up costs more than it gains */
+#define TARGET __attribute__((target("avx512f,avx512vl,vpclmulqdq,pclmul,sse4.2")))
+#define ROUND  256u
+/* For shorter inputs than this, the set-up costs more than the wide loop gains. */
+#define MIN_BYTES 512u
 
-/* powers[i] = x^(64 i - 33) */
+/* powers[i] is x^(64 i - 33) modulo the CRC polynomial. */
 static uint32_t powers[ROUND / 8 + 2];
 
 TARGET static bool prepare(void)
@@ -39,14 +40,14 @@ TARGET static bool prepare(void)
     return true;
 }
 
-/* Both constants for moving by @bytes, in each quarter. */
+/* Returns the two constants that move data forward by @bytes, repeated in each 128-bit lane. */
 TARGET static inline __m512i mover(size_t bytes)
 {
     __m128i k = _mm_set_epi64x(powers[bytes / 8], powers[bytes / 8 + 1]);
     return _mm512_broadcast_i32x4(k);
 }
 
-/* @a moved, plus @b. */
+/* Returns @a, moved forward by the constants @by, plus (xor) @b. */
 TARGET static inline __m512i fold(__m512i a, __m512i by, __m512i b)
 {
     __m512i low = _mm512_clmulepi64_epi128(a, by, 0x00);
@@ -60,7 +61,7 @@ TARGET static inline __m128i fold_quarter(__m128i a, __m128i by, __m128i b)
     return _mm_ternarylogic_epi64(low, high, b, 0x96);
 }
 
-/* The state behind @n * ROUND bytes. */
+/* Returns the CRC state after @n * ROUND bytes at @p. */
 TARGET static uint64_t rounds(uint32_t state, const uint8_t *p, size_t n)
 {
     const __m512i by = mover(ROUND), by_one = mover(ROUND / 4);

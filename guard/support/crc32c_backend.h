@@ -2,23 +2,27 @@
 #ifndef RGUARD_CRC32C_BACKEND_H
 #define RGUARD_CRC32C_BACKEND_H
 
+/* The interface between crc32c.c and its implementations, one for each instruction set. */
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
-/* One way to compute CRC32C. @state is the raw register: ~0 at the start, inverted at the end. */
+/* A function of this type computes CRC32C. @state is the raw CRC register: it starts as ~0, and the
+ * caller inverts the final result. */
 typedef uint32_t (*crc32c_fn)(uint32_t state, const uint8_t *data, size_t len);
 
+/* A back end is one implementation of CRC32C. */
 struct crc32c_backend
 {
     const char *name;
-    /* Asks the processor whether it can, and makes the tables that run() needs. May be called
-     * again, but not by two threads at once. */
+    /* Returns whether this processor can run the back end, and builds the tables that run() needs.
+     * It may be called again, but not by two threads at once. */
     bool (*prepare)(void);
     crc32c_fn run;
 };
 
-extern const struct crc32c_backend rguard__crc32c_slice8; /* anywhere; the reference */
+/* The table-driven back end runs on any processor, and is the reference for the others. */
+extern const struct crc32c_backend rguard__crc32c_slice8;
 #ifdef RGUARD_HAVE_ISAL
 extern const struct crc32c_backend rguard__crc32c_isal;
 #endif
@@ -29,13 +33,16 @@ extern const struct crc32c_backend rguard__crc32c_sse42;
 extern const struct crc32c_backend rguard__crc32c_armv8;
 #endif
 
-/* Those of this build, the preferred ones first, slice8 last, then NULL. */
+/* This NULL-terminated list has the back ends of this build, preferred ones first and slice8
+ * last. */
 extern const struct crc32c_backend *const rguard__crc32c_backends[];
 
-/* The first of @list that is able to run here and passes the test; slice8 when none does. */
+/* Returns the first back end of @list that runs on this processor and agrees with slice8 on test
+ * data, or slice8 if none does. */
 const struct crc32c_backend *rguard__crc32c_choose(const struct crc32c_backend *const *list);
 
-/* 8 KiB without any pattern, once slice8 is prepared. */
+/* These are slice8's tables. Once it is prepared, they also serve as 8 KiB of irregular test
+ * data. */
 extern uint32_t rguard__crc32c_slices[8][256];
 
 #endif

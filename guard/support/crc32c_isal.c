@@ -1,19 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* CRC32C by libisal, which has hand-scheduled code for each processor. The only file that includes
- * its header. Short inputs, of which headers and sectors are made, are quicker without it: its
- * AVX-512 code sets up more than they are worth. */
+/* CRC32C by libisal, which has hand-scheduled code for each processor. No other file includes its
+ * header. Short inputs, such as record headers, bypass it, because its AVX-512 set-up costs more
+ * than it gains on them. */
 #include "guard/support/crc32c_backend.h"
 
 #ifdef RGUARD_HAVE_ISAL
 #include <isa-l/crc.h>
 
-#define MAX_CHUNK (1u << 30) /* its length is an int */
-#define SHORT     512u       /* bytes below which the crc32 instruction is ahead: 1.2x to 5x */
+/* libisal takes the length as an int, so longer inputs are split into chunks of this size. */
+#define MAX_CHUNK (1u << 30)
+/* Below this many bytes, the crc32 instruction is 1.2 to 5 times as fast as libisal. */
+#define SHORT 512u
 
 static bool prepare(void)
 {
 #if defined(__x86_64__)
-    /* Without these it takes byte tables, four times slower than ours. */
+    /* Without SSE4.2 and PCLMUL, libisal falls back to byte tables, four times slower than
+     * slice8. */
     return rguard__crc32c_sse42.prepare();
 #else
     return true;

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* CRC32C by slicing-by-8: one step takes eight bytes through eight tables, of which table k holds
- * the effect of a byte that k further bytes follow. The reference of the other back ends, and four
- * times as fast as what libisal falls back to.
+ * the effect of a byte that k further bytes follow. It is the reference for the other back ends,
+ * and four times as fast as what libisal falls back to.
  *
  * @source Kounavis, Berry, "A Systematic Approach to Building High Performance Software-based CRC
  * Generators", 2005. */

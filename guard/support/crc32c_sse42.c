@@ -23,9 +23,12 @@
 #include <string.h>
 #include <wmmintrin.h>
 
-#define TARGET    __attribute__((target("sse4.2,pclmul")))
-#define MAX_WORDS 256u /* words per stream: 6 KiB a round, the join costs 2 % of it */
-#define MIN_BYTES 144u /* bytes; below, one stream is as fast */
+#define TARGET __attribute__((target("sse4.2,pclmul")))
+/* Each stream takes at most this many words a round. A round is then 6 KiB, and joining the streams
+ * costs 2 % of it. */
+#define MAX_WORDS 256u
+/* For shorter inputs than this, one stream is as fast as three. */
+#define MIN_BYTES 144u
 
 static uint32_t shift[2 * MAX_WORDS + 1];
 
@@ -53,7 +56,7 @@ TARGET static inline __m128i product(uint64_t state, uint32_t by)
     return _mm_clmulepi64_si128(_mm_cvtsi64_si128((long long)state), _mm_cvtsi32_si128((int)by), 0);
 }
 
-/* The state behind 24 * @n bytes. */
+/* Returns the CRC state after 24 * @n bytes at @p, starting from the state @a. */
 TARGET static inline uint64_t three_streams(uint64_t a, const uint8_t *p, size_t n)
 {
     const uint8_t *q = p + 8 * n, *r = q + 8 * n;

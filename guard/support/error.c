@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Error codes, version and assertions: what every other file leans on. */
+/* Error texts, the library's version, the report of a failed assertion, and lists in the
+ * environment. Every layer uses these. */
 #include <raftguard/error.h>
 #include <raftguard/testing.h>
 
@@ -52,7 +53,7 @@ static void put(const char *text)
     (void)ignored;
 }
 
-/* Async-signal-safe: write(2) and abort() only. */
+/* This function must stay async-signal-safe: it calls only strlen(), write(2) and abort(). */
 void rguard__assert_failed(const char *file, int line, const char *expr)
 {
     char digits[12];

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What this kernel offers. It is asked by trying, never by its version: backports and seccomp
- * filters make versions lie.
+/* Detects which optional facilities the kernel has. Each is probed, and never inferred from the
+ * kernel's version, which backports and seccomp filters make misleading.
  *
- * Invariant: a try leaves nothing behind, and what RGUARD_FORCE names looks absent. */
+ * Invariant: a probe leaves nothing behind, and a facility that RGUARD_FORCE disables looks
+ * absent. */
 #include "guard/support/linux.h"
 #include "guard/support/support.h"
 
@@ -82,7 +83,7 @@ int rguard__pkey_alloc(unsigned rights)
     return rguard__forced("no-pkeys") || !rguard__pkru_available() ? -1 : pkey_alloc(0, rights);
 }
 
-/* ---- trying one ------------------------------------------------------------------------------ */
+/* ---- probing a facility ---------------------------------------------------------------------- */
 
 static bool try_descriptor(int fd)
 {
@@ -119,7 +120,8 @@ static bool try_pagemap_scan(void *page)
 
 static bool try_pkeys(void)
 {
-    /* Threads inherit rights, also to a key that is free again. */
+    /* The probe's key grants no access, because rights outlive a key and new threads inherit
+     * them. */
     int key = rguard__pkey_alloc(PKEY_DISABLE_ACCESS);
     if (key >= 0) {
         pkey_free(key);

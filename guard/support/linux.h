@@ -2,8 +2,9 @@
 #ifndef RGUARD_GUARD_LINUX_H
 #define RGUARD_GUARD_LINUX_H
 
-/* What Debian 12's headers do not carry yet; @source linux/userfaultfd.h, linux/fs.h,
- * asm-generic/mman-common.h of Linux 6.13. */
+/* Kernel definitions that Debian 12's headers lack: guard regions, asynchronous userfaultfd write
+ * protection and PAGEMAP_SCAN.
+ * @source linux/userfaultfd.h, linux/fs.h and asm-generic/mman-common.h of Linux 6.13. */
 #include <stdint.h>
 #include <sys/ioctl.h>
 
@@ -29,8 +30,8 @@ struct rguard__uffd_protect
 #define RGUARD__UFFD_API      _IOWR(0xaa, 0x3f, struct rguard__uffd_api)
 #define RGUARD__UFFD_REGISTER _IOWR(0xaa, 0x00, struct rguard__uffd_register)
 #define RGUARD__UFFD_PROTECT  _IOWR(0xaa, 0x06, struct rguard__uffd_protect)
-#define RGUARD__UFFD_MODE_WP  2u /* of a registration */
-#define RGUARD__UFFD_SET_WP   1u /* of a protect call */
+#define RGUARD__UFFD_MODE_WP  2u /* UFFDIO_REGISTER_MODE_WP */
+#define RGUARD__UFFD_SET_WP   1u /* UFFDIO_WRITEPROTECT_MODE_WP */
 
 struct rguard__pm_range
 {

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Memory from the kernel: guard pages and control mappings.
+/* Guard pages, and control mappings: the memory in which the library keeps its own metadata.
  *
  *     control mapping   [guard][pages ...][guard]
  *
@@ -14,7 +14,8 @@
 #include <errno.h>
 #include <sys/mman.h>
 
-static bool mprotect_used; /* some guard fell back to PROT_NONE */
+/* True once any guard has fallen back to PROT_NONE. */
+static bool mprotect_used;
 
 void *rguard__reserve(size_t bytes, size_t align, size_t lead)
 {
@@ -36,7 +37,7 @@ void *rguard__reserve(size_t bytes, size_t align, size_t lead)
 
 bool rguard__guard_light(void *p, size_t len)
 {
-    /* EINVAL on mlocked ranges, although the probe said yes. */
+    /* madvise() fails with EINVAL on mlocked ranges, even though the probe succeeded. */
     return rguard__madv_guard && madvise(p, len, RGUARD__MADV_GUARD_INSTALL) == 0;
 }
 
@@ -69,7 +70,7 @@ int rguard__show(void *p, size_t len)
 int rguard__guard_hidden(void *p, size_t len, bool is_hidden)
 {
     if (rguard__guard_light(p, len)) {
-        return is_hidden ? rguard__show(p, len) : 0; /* one mapping again */
+        return is_hidden ? rguard__show(p, len) : 0; /* merges the mappings */
     }
     return rguard__guard_hard(p, len);
 }
@@ -80,7 +81,7 @@ int rguard__guard_clear(void *p, size_t len)
         madvise(p, len, RGUARD__MADV_GUARD_REMOVE) == 0 && madvise(p, len, MADV_DONTNEED) == 0) {
         return 0;
     }
-    /* PROT_NONE guards, or locked memory, which takes no such advice: mapped anew. */
+    /* madvise() cannot clear PROT_NONE guards or locked memory, so map the range anew. */
     void *q = mmap(p, len, PROT_READ | PROT_WRITE,
                    MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE | MAP_FIXED, -1, 0);
     return q == p ? 0 : -errno;

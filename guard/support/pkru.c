@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A thread's rights to memory with a protection key, in and around a signal handler.
+/* Reads and changes PKRU, the register with a thread's rights to memory that has a protection key,
+ * from inside a signal handler.
  *
  *     interrupted code    has rights of its own                  kept in the signal frame
  *     handler             may use key 0 only                     the kernel's default
@@ -7,7 +8,7 @@
  *
  * A thread that existed before a key was handed out has no right to it at all, not even to read.
  *
- * Invariant: called in a handler; touches a register and the frame, nothing else.
+ * Invariant: the functions that run in a handler touch only the register and the signal frame.
  *
  * @source Intel SDM 1, 13.4 (layout of an XSAVE area); Linux,
  * arch/x86/include/uapi/asm/sigcontext.h */
@@ -18,14 +19,18 @@
 #if defined(__x86_64__)
 #include <cpuid.h>
 
-#define SW_BYTES      464u        /* of the area: what the kernel says about it */
-#define FP_XSTATE     0x46505853u /* first word there, if more than the old 512 bytes were saved */
+/* At this offset of the XSAVE area, the kernel describes the area's contents. */
+#define SW_BYTES 464u
+/* That description starts with this word if more than the legacy 512 bytes were saved. */
+#define FP_XSTATE     0x46505853u
 #define XSTATE_HEADER 512u
-#define PKRU          9u /* component */
-#define DENY_READ     1u
-#define DENY_WRITE    2u
+/* This is the number of PKRU among the XSAVE state components. */
+#define PKRU       9u
+#define DENY_READ  1u
+#define DENY_WRITE 2u
 
-static uint32_t pkru_offset; /* of the register in the area; 0: this processor or kernel has none */
+/* This is PKRU's offset in the XSAVE area, or 0 if the processor or the kernel has no PKRU. */
+static uint32_t pkru_offset;
 
 void rguard__pkru_init(void)
 {
@@ -41,7 +46,7 @@ bool rguard__pkru_available(void)
     return pkru_offset != 0;
 }
 
-/* Where the frame keeps the register, or NULL. */
+/* Returns where the signal frame of @context stores PKRU, or NULL. */
 static uint32_t *saved(void *context)
 {
     uint8_t *area = (uint8_t *)((ucontext_t *)context)->uc_mcontext.fpregs;

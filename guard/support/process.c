@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What is done once in a process, and what a fork makes stale.
+/* Initializes the library once per process, draws the random secret, and resets the per-thread
+ * state in the child of a fork.
  *
  * Invariant: the secret has a control mapping of its own, read-only from the moment it is
  * filled. */

@@ -1,18 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The signals by which a fault arrives, and how the process dies of one. */
+/* The signals that report faults, and how to let one of them end the process. */
 #include "guard/support/support.h"
 
 #include <sys/syscall.h>
 #include <unistd.h>
 
-#if defined(__aarch64__) /* __builtin_trap() is a breakpoint there, which repeats as a fault does */
+/* On arm64, __builtin_trap() raises SIGTRAP, which repeats like a fault. */
+#if defined(__aarch64__)
 const int rguard__signals[] = {SIGSEGV, SIGBUS, SIGILL, SIGFPE, SIGABRT, SIGTRAP};
 #else
 const int rguard__signals[] = {SIGSEGV, SIGBUS, SIGILL, SIGFPE, SIGABRT};
 #endif
 
-/* A fault that is blocked ends the process at once, and nobody is called. abort() sees to
- * SIGABRT. */
+/* A fault whose signal is blocked ends the process at once, without calling any handler. SIGABRT is
+ * left alone, because abort() unblocks it. */
 void rguard__unblock_faults(void)
 {
     sigset_t faults;
@@ -25,8 +26,8 @@ void rguard__unblock_faults(void)
     pthread_sigmask(SIG_UNBLOCK, &faults, NULL);
 }
 
-/* Faults repeat by themselves on return and die at the true instruction; a signal that was sent
- * must be sent again. */
+/* When the handler returns, a faulting instruction runs again, and the process dies right there. A
+ * signal that was sent does not repeat, and must be sent again. */
 void rguard__default_action(int sig, bool sent)
 {
     struct sigaction act;

@@ -2,11 +2,12 @@
 #ifndef RGUARD_GUARD_SUPPORT_H
 #define RGUARD_GUARD_SUPPORT_H
 
-/* support: what the kernel, the processor and the calling thread offer. Nothing here knows what is
- * inside an arena or a window. The room also implements crc32c.h, error.h and trace.h.
+/* The support module wraps what the kernel, the processor and the calling thread offer. It knows
+ * nothing of the inside of an arena or a window. It also implements crc32c.h, error.h and trace.h.
  *
- * In the headers of all rooms, "signal-safe" marks what the signal handler calls (fault/trap.c),
- * and declarations are hidden, so that no call goes through the PLT or the GOT. */
+ * In all of guard's internal headers, "signal-safe" marks the functions that the signal handler
+ * (fault/trap.c) may call. Declarations have hidden visibility, so that no call goes through the
+ * PLT or the GOT. */
 #include "guard/support/checkers.h"
 #include "guard/support/thread.h"
 
@@ -17,12 +18,13 @@
 
 #pragma GCC visibility push(hidden)
 
+/* Returns the smaller of two sizes. */
 static inline size_t rguard__min(size_t a, size_t b)
 {
     return a < b ? a : b;
 }
 
-/* Signal-safe. */
+/* Returns the time of @clock in nanoseconds. It is signal-safe. */
 static inline uint64_t rguard__clock_ns(clockid_t clock)
 {
     struct timespec ts = {0, 0};
@@ -30,17 +32,21 @@ static inline uint64_t rguard__clock_ns(clockid_t clock)
     return (uint64_t)ts.tv_sec * 1000000000u + (uint64_t)ts.tv_nsec;
 }
 
-/* ---- process.c: once a process --------------------------------------------------------------- */
+/* ---- process.c: initialization, once per process --------------------------------------------- */
 
-/* Asks the kernel and draws the secret, before anything below is used. 0 or -errno. */
+/* Probes the kernel and draws the process's random secret. Call it before using anything below;
+ * later calls only repeat the result. Returns 0 or -errno. */
 int rguard__process_init(void);
 
-/* Grows in the child of a fork; never 0. */
+/* The fork generation starts at 1 and is incremented in the child of each fork. An object that
+ * stores it can tell that it was inherited from the parent. */
 extern uint32_t rguard__generation;
 
+/* This points to the read-only page that holds the secret. */
 extern const uint64_t *rguard__secret_page;
 
-/* What every canary, magic word and check word is made of. */
+/* Returns the process's random secret, from which every canary, magic word and check word
+ * derives. */
 static inline uint64_t rguard__secret(void)
 {
     return *rguard__secret_page;
@@ -48,7 +54,8 @@ static inline uint64_t rguard__secret(void)
 
 /* ---- kernel.c: facilities that may be missing ------------------------------------------------ */
 
-/* Bytes of a page, and their binary logarithm. Every slot call divides by it. */
+/* rguard__page is the page size in bytes, and rguard__page_shift its base-2 logarithm. They are
+ * constants where possible, because every slot operation divides by the page size. */
 #if defined(__x86_64__)
 #define RGUARD__PAGE_IS_4096 1
 static const size_t rguard__page = 4096;
@@ -58,54 +65,75 @@ extern size_t rguard__page;
 extern unsigned rguard__page_shift;
 #endif
 
+/* Rounds @bytes up to a multiple of the page size. */
 static inline size_t rguard__page_align(size_t bytes)
 {
     return (bytes + rguard__page - 1) & ~(rguard__page - 1);
 }
 
-extern bool rguard__madv_guard; /* MADV_GUARD_INSTALL works and was not forbidden */
-extern bool rguard__vm_readv;   /* backtraces may use process_vm_readv(2) */
+/* True if MADV_GUARD_INSTALL works and RGUARD_FORCE does not disable it. */
+extern bool rguard__madv_guard;
 
-/* Sets the variables above. 0 or -ENOMEM. */
+/* True if backtraces may use process_vm_readv(2). */
+extern bool rguard__vm_readv;
+
+/* Sets the page size, rguard__madv_guard and rguard__vm_readv. Returns 0 or -ENOMEM. */
 int rguard__kernel_init(void);
 
-/* Fills in what the kernel's own facilities say about @caps. 0 or -ENOMEM. */
+/* Fills those fields of @caps that describe kernel facilities, by probing. Returns 0 or -ENOMEM. */
 int rguard__kernel_caps(struct rguard_guard_caps *caps);
 
-/* A descriptor or a key; negative where the facility is missing. The first two give -errno. */
+/* Opens a userfaultfd with asynchronous write protection. Returns the descriptor or -errno. */
 int rguard__uffd_open(void);
+
+/* Opens /proc/self/pagemap. Returns the descriptor or -errno. */
 int rguard__pagemap_open(void);
+
+/* Creates an anonymous memory file. Returns the descriptor or -1. */
 int rguard__memfd_open(void);
+
+/* Allocates a memory protection key with the initial @rights. Returns the key or -1. */
 int rguard__pkey_alloc(unsigned rights);
 
 /* ---- map.c: guard pages and control mappings ------------------------------------------------- */
 
-/* Anonymous, uncommitted memory whose byte @lead is at a multiple of @align, or NULL. */
+/* Maps @bytes of anonymous, uncommitted memory, placed so that the byte at offset @lead is aligned
+ * to @align. Returns NULL on failure. */
 void *rguard__reserve(size_t bytes, size_t align, size_t lead);
 
-/* Makes whole pages lightweight guards, which cost no mapping. False where the kernel does not. */
+/* Turns whole pages into lightweight guards (MADV_GUARD_INSTALL), which need no mapping of their
+ * own. Returns false if the kernel cannot. */
 bool rguard__guard_light(void *p, size_t len);
 
-/* PROT_NONE, for good: two mappings. 0 or -errno. */
+/* Turns whole pages into a hard guard (PROT_NONE), which costs two mappings. Returns 0 or
+ * -errno. */
 int rguard__guard_hard(void *p, size_t len);
 
-/* Makes whole pages inaccessible, or accessible and zero again. 0 or -errno. */
+/* Turns whole pages into a guard: a lightweight one if possible, else a hard one. Returns 0 or
+ * -errno. */
 int rguard__guard_set(void *p, size_t len);
+
+/* Makes whole pages accessible again, filled with zeros. Returns 0 or -errno. */
 int rguard__guard_clear(void *p, size_t len);
 
-/* True once any guard of the process is PROT_NONE. */
+/* Returns true once the process has made any hard (PROT_NONE) guard. */
 bool rguard__hard_guards(void);
 
-/* Takes access away and gives it back; contents stay. 0 or -errno. */
+/* Makes whole pages inaccessible, but keeps their contents. Returns 0 or -errno. */
 int rguard__hide(void *p, size_t len);
+
+/* Makes hidden pages readable and writable again. Returns 0 or -errno. */
 int rguard__show(void *p, size_t len);
 
-/* rguard__guard_set() on pages that may be hidden, and then are not any more. */
+/* Works as rguard__guard_set(), for pages that rguard__hide() may have hidden (@is_hidden). Under a
+ * lightweight guard it lifts that PROT_NONE, so that the mappings merge again. */
 int rguard__guard_hidden(void *p, size_t len, bool is_hidden);
 
-/* Zeroed memory between two guard pages of its own: where everything lives that no engine may
- * reach. @bytes is rounded up to pages. NULL when there is none. */
+/* Creates a control mapping: zeroed memory between two guard pages, for the library's metadata,
+ * where no overrun by an engine reaches. @bytes is rounded up to pages. Returns NULL on failure. */
 void *rguard__control_map(size_t bytes);
+
+/* Releases a control mapping of @bytes. @p may be NULL. */
 void rguard__control_unmap(void *p, size_t bytes);
 
 /* ---- signals.c: the signals of faults -------------------------------------------------------- */
@@ -115,45 +143,59 @@ void rguard__control_unmap(void *p, size_t bytes);
 #else
 #define RGUARD__SIGNALS 5u
 #endif
+
+/* These are the signals that the trap handles. */
 extern const int rguard__signals[RGUARD__SIGNALS];
 
+/* Unblocks the trap's signals, except SIGABRT, on the calling thread. */
 void rguard__unblock_faults(void);
 
-/* Leaves @sig to the kernel. @sent: no instruction will raise it again. Signal-safe. */
+/* Restores the default action of @sig, so that it ends the process. @sent says that no instruction
+ * will raise it again, so it is sent anew. This is signal-safe. */
 void rguard__default_action(int sig, bool sent);
 
 /* ---- pkru.c: protection keys in a signal handler --------------------------------------------- */
 
+/* Finds where a signal frame stores PKRU, the register with a thread's protection key rights. */
 void rguard__pkru_init(void);
+
+/* Returns true if the processor and the kernel support protection keys. */
 bool rguard__pkru_available(void);
 
-/* Gives the handler that got @context the rights of the code it interrupted. Signal-safe. */
+/* Gives the signal handler that received @context the protection key rights of the code that it
+ * interrupted. This is signal-safe. */
 void rguard__pkru_restore(void *context);
 
-/* Lets that code read, not write, memory with @key. False: it could already. Signal-safe. */
+/* Lets the code interrupted at @context read, but not write, memory with @key once it resumes.
+ * Returns false if it could read already, or if the frame has no PKRU. This is signal-safe. */
 bool rguard__pkru_grant_read(void *context, int key);
 
 /* ---- backtrace.c ----------------------------------------------------------------------------- */
 
-#define RGUARD__FRAME_MAX       ((uintptr_t)1 << 20)  /* no frame is larger */
-#define RGUARD__STACK_GUARD_MAX ((uintptr_t)64 << 10) /* nor the guard below a stack */
+/* No stack frame is assumed to be larger than this. */
+#define RGUARD__FRAME_MAX ((uintptr_t)1 << 20)
+/* The guard below a thread's stack is assumed to be no larger than this. */
+#define RGUARD__STACK_GUARD_MAX ((uintptr_t)64 << 10)
 
-/* Return addresses along the frame pointers from @fp, @pc first unless it is 0; how many. @sp is
- * the stack pointer that went with @fp; 0: read nothing without asking the kernel. Signal-safe. */
+/* Walks the frame pointers from @fp, stores at most @cap return addresses in @frames, and returns
+ * their number. @pc comes first, unless it is 0. @sp is the stack pointer that belongs to @fp; if
+ * it is 0, all reads go through process_vm_readv(2). This is signal-safe. */
 uint32_t rguard__backtrace(uint64_t *frames, uint32_t cap, uintptr_t pc, uintptr_t fp,
                            uintptr_t sp);
 
-/* The same from the caller's caller on, starting with the frame that returns to @pc. */
+/* Records the calling thread's backtrace, starting with the frame that returns to @pc, which leaves
+ * out the library's own frames. Returns the number of frames. */
 uint32_t rguard__backtrace_own(uint64_t *frames, uint32_t cap, uintptr_t pc);
 
 /* ---- switches.c: fallbacks forced, detectors turned off -------------------------------------- */
 
-/* True when RGUARD_FORCE, a comma-separated list, names @what. */
+/* Returns true if RGUARD_FORCE, a comma-separated list in the environment, contains @what. */
 bool rguard__forced(const char *what);
 
-/* Complains on standard error of names in it that mean nothing. */
+/* Warns on standard error of unknown names in RGUARD_FORCE. */
 void rguard__check_forced(void);
 
+/* Each bit stands for a detector that a test has turned off with RGUARD_TEST_OFF. */
 enum rguard__off {
     RGUARD__OFF_GUARDS = 1,
     RGUARD__OFF_MAGIC = 2,
@@ -170,7 +212,8 @@ enum rguard__off {
     RGUARD__OFF_COMMIT = 4096
 };
 
-/* Read from the environment when an arena, a window or the trap is made, never on a hot path. */
+/* rguard__off_flags() returns the enum rguard__off bits of the detectors that are off. It reads the
+ * environment, so arenas, windows and the trap call it once, when they are created. */
 #ifdef RGUARD_TESTING
 uint32_t rguard__off_flags(void);
 #define RGUARD__IS_OFF(flags, bit) (((flags) & (bit)) != 0)

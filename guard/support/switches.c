@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Two lists in the environment. RGUARD_FORCE makes a facility look absent, so that its fallback
- * runs. RGUARD_TEST_OFF turns a detector off, in test builds only (testing.h). */
+/* Reads two lists from the environment. RGUARD_FORCE makes a kernel facility look absent, so that
+ * its fallback runs. RGUARD_TEST_OFF turns a detector off, in test builds only (testing.h). */
 #include "guard/support/support.h"
 
 #include <stdio.h>
@@ -15,7 +15,7 @@ bool rguard__forced(const char *what)
     return rguard__env_lists("RGUARD_FORCE", what);
 }
 
-/* A slip of the pen must not pass for a test of the fallback. */
+/* Warns if @name is unknown, so that a typo does not pass for a test of the fallback. */
 static void check_name(const char *name)
 {
     for (size_t i = 0; forcible[i] != NULL; i++) {

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Makes a thread ready for the trap. Its stack may be what has run out, so the handler needs
- * another one:
+/* Prepares a thread for the trap. The fault may be a stack overflow, so the signal handler needs a
+ * stack of its own:
  *
  *     [guard page][alternate stack: 64 KiB and the kernel's signal frame]
  *
@@ -36,7 +36,7 @@ static size_t alt_bytes(void)
     return rguard__page_align(ALT_STACK + least);
 }
 
-/* Runs at thread exit; @map starts with the stack's guard page. */
+/* Releases the alternate stack when its thread exits. @map starts with the stack's guard page. */
 static void drop_alt_stack(void *map)
 {
     struct rguard__thread *t = rguard__self();
@@ -82,8 +82,8 @@ static int find_alt_stack(struct rguard__thread *t)
     if (sigaltstack(NULL, &old) != 0) {
         return -errno;
     }
-    /* The program's own is good enough, unless SS_AUTODISARM takes it away while a handler runs:
-     * only a return brings that back, and a landing is none. */
+    /* The program's own alternate stack will do if it is large enough and lacks SS_AUTODISARM. That
+     * flag disables the stack until the handler returns, and a _longjmp out of it is no return. */
     if ((old.ss_flags & ~SS_ONSTACK) == 0 && old.ss_size >= ALT_STACK) {
         t->alt_lo = old.ss_sp;
         t->alt_hi = t->alt_lo + old.ss_size;

@@ -2,32 +2,44 @@
 #ifndef RGUARD_GUARD_THREAD_H
 #define RGUARD_GUARD_THREAD_H
 
-/* What the library knows about the calling thread. The signal handler judges a fault by it. */
+/* The library's per-thread state. The signal handler uses it to decide what to do about a fault. */
 #include "guard/support/checkers.h"
 
 #include <raftguard/guard.h>
 
 #pragma GCC visibility push(hidden)
 
-/* initial-exec: the handler must not call __tls_get_addr, which may allocate. */
+/* This declares a thread-local variable that a signal handler may use. The initial-exec model
+ * avoids __tls_get_addr, which may allocate. */
 #define RGUARD__PER_THREAD __thread __attribute__((tls_model("initial-exec")))
 
 struct rguard__thread
 {
-    rguard_window *volatile window;  /* open on this thread, or NULL */
-    uint64_t term, index;            /* the entry that it was opened for */
-    volatile uint32_t in_library;    /* > 0: our own code is running; never left by _longjmp */
-    volatile uint32_t in_handler;    /* in the signal handler */
-    volatile uint32_t in_selftest;   /* self-test: no hooks, no records */
-    uint32_t tid;                    /* 0: not asked yet */
-    bool ready;                      /* for the trap: rguard__thread_init() */
-    uintptr_t stack_low, stack_high; /* its own stack; 0: not known */
-    uint8_t *alt_lo, *alt_hi;        /* its alternate stack */
+    /* This is the window that is open on this thread, or NULL. */
+    rguard_window *volatile window;
+    /* These identify the log entry that the window was opened for. */
+    uint64_t term, index;
+    /* This is above 0 while the library works on an arena. The trap must not _longjmp out of
+     * that. */
+    volatile uint32_t in_library;
+    /* This is 1 while the trap is describing or reporting a violation on this thread. */
+    volatile uint32_t in_handler;
+    /* This is 1 during the self-test, whose violation is kept from hooks and records. */
+    volatile uint32_t in_selftest;
+    /* This caches gettid(2). It is 0 until the first use. */
+    uint32_t tid;
+    /* True once rguard__thread_init() has prepared this thread for the trap. */
+    bool ready;
+    /* These are the bounds of the thread's stack, or 0 if they are unknown. */
+    uintptr_t stack_low, stack_high;
+    /* These are the bounds of the thread's alternate signal stack. */
+    uint8_t *alt_lo, *alt_hi;
 };
 extern RGUARD__PER_THREAD struct rguard__thread rguard__thread;
 
-/* Its address, by way of a register: UBSan's check for NULL would otherwise look at the flags of an
- * addition that the linker turns into a lea, which sets none. */
+/* Returns the calling thread's state. The address is forced through a register, because UBSan's
+ * check for NULL would otherwise look at the flags of an addition that the linker turns into a lea,
+ * which sets none. */
 static inline struct rguard__thread *rguard__self(void)
 {
     struct rguard__thread *t = &rguard__thread;
@@ -35,7 +47,8 @@ static inline struct rguard__thread *rguard__self(void)
     return t;
 }
 
-/* Around our own work on an arena. A fault in between is fatal: the work would stay half done. */
+/* Marks the start of the library's own work on an arena. A fault before rguard__leave() is fatal,
+ * because jumping out would leave that work half done. */
 static inline void rguard__enter(void)
 {
     rguard__thread.in_library++;
@@ -45,6 +58,7 @@ static inline void rguard__enter(void)
     }
 }
 
+/* Marks the end of the work that rguard__enter() began. */
 static inline void rguard__leave(void)
 {
     if (__builtin_expect(rguard__valgrind, 0)) {
@@ -54,11 +68,11 @@ static inline void rguard__leave(void)
     rguard__thread.in_library--;
 }
 
-/* Before a thread's first window: an alternate signal stack, and no fault's signal is blocked. 0 or
- * -errno. */
+/* Prepares the calling thread for the trap, before its first window: gives it an alternate signal
+ * stack and unblocks the fault signals. Returns 0 or -errno. */
 int rguard__thread_init(void);
 
-/* gettid(2), asked once a thread and again in the child of a fork. Signal-safe. */
+/* Returns gettid(2), cached per thread and refreshed after a fork. This is signal-safe. */
 uint32_t rguard__tid(void);
 
 #pragma GCC visibility pop

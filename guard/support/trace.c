@@ -90,7 +90,8 @@ out:
     return rv;
 }
 
-/* Two writers may meet in a cell when one laps the other: seq tells, and TSan need not. */
+/* Two writers can meet in one record when one laps the other. Readers detect that by seq, so TSan
+ * need not report it. */
 __attribute__((no_sanitize("thread"))) void rguard_trace(uint32_t event, uint64_t term,
                                                          uint64_t index, uint64_t a, uint64_t b)
 {

@@ -2,9 +2,10 @@
 /* openat() for builds with ThreadSanitizer, by way of open().
  *
  * TSan sees neither openat() nor libuv's close, which is a bare system call. A file that a worker
- * opens would inherit the past of the socket that had its number, and seem to race with the loop.
- * This way TSan learns that it is new, and still finds real races for a descriptor. */
-#undef _FORTIFY_SOURCE /* has an openat() of its own */
+ * opens would inherit the access history of the socket that had the same descriptor, and seem to
+ * race with the loop. This way TSan learns that it is new, and still finds real races for a
+ * descriptor. */
+#undef _FORTIFY_SOURCE /* it defines an openat() of its own */
 #include "guard/support/checkers.h"
 
 #if RGUARD__TSAN

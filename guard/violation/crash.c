@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The last words of a process, and how the next one reads them.
+/* The crash file: a dying process writes its fatal violation there, and the next one reads it.
  *
  *     crash file = struct rguard__crash; in that of a replica, then the names of the functions
  *
- * Invariant: a record is believed only when it is whole and its checksum passes. */
+ * Invariant: a record is accepted only if it is complete and its checksum matches. */
 #include "guard/violation/crash.h"
 #include "guard/violation/violation.h"
 
@@ -17,7 +17,9 @@
 #include <unistd.h>
 
 static char crash_path[RGUARD__CRASH_PATH_MAX];
-static bool offered; /* that path was, by a replica */
+/* True if crash_path came from a replica (rguard__crash_offer()), and not from the program. */
+static bool offered;
+/* True if a fatal fault is also reported on standard error. */
 static bool is_aloud;
 
 void rguard__crash_path(const char *path)
@@ -66,6 +68,7 @@ static struct iovec text(const char *s)
     return (struct iovec){(void *)(uintptr_t)s, strlen(s)};
 }
 
+/* Appends the backtrace's function names to a replica's crash file, and prints them if asked to. */
 static void report_symbols(const struct rguard_violation *v)
 {
     char names[RGUARD__NAMES_BYTES];
@@ -86,7 +89,8 @@ static void report_symbols(const struct rguard_violation *v)
     }
 }
 
-/* Hooks first: nobody waits for a backtrace to tell the peers. */
+/* The hooks run before the backtrace is taken, so that a leader's handover message is not
+ * delayed. */
 void rguard__fatal(struct rguard_violation *v, int signo, uintptr_t fp)
 {
     v->class_ = RGUARD_CLASS_FATAL;

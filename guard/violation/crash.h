@@ -2,23 +2,29 @@
 #ifndef RGUARD_GUARD_CRASH_H
 #define RGUARD_GUARD_CRASH_H
 
-/* Where a fault was, by name, and what a replica wants of the crash file. */
+/* Function names for backtraces, and the parts of the crash file's interface that a replica
+ * uses. */
 #include <raftguard/guard.h>
 
+/* A line of function names has at most this many bytes, with its NUL. */
 #define RGUARD__NAMES_BYTES 400u
 
-/* "store < apply < ...": the innermost of @frames, as far as there are symbols. Signal-safe. */
+/* Writes the function names of the innermost @frames to @out, as in "store < apply < ...". Frames
+ * without a symbol are skipped. This is signal-safe. */
 void rguard__names(const uint64_t *frames, uint32_t n, char out[RGUARD__NAMES_BYTES]);
-/* The same for a fault that this thread is handling. */
+/* Writes the function names for @v, a fault that this thread is handling now. For a fault inside a
+ * shared library it unwinds the stack, since such code may lack frame pointers. */
 void rguard__names_of_fault(const struct rguard_violation *v, char out[RGUARD__NAMES_BYTES]);
-/* The function at @offset of an ELF file's addresses: a string inside @file, or NULL. */
+/* Returns the name of the function at the address @offset in the ELF file of @len bytes at @file,
+ * or NULL. The string points into @file. */
 const char *rguard__elf_function(const void *file, size_t len, uint64_t offset);
 
-/* Makes @path the crash file, unless the program has named one: false then. */
+/* Makes @path the crash file. Returns false, and changes nothing, if the program has chosen a crash
+ * file of its own or if @path is too long. */
 bool rguard__crash_offer(const char *path);
-/* Is a fatal fault also told on standard error? */
+/* Sets whether a fatal fault is also reported on standard error. */
 void rguard__crash_aloud(bool aloud);
-/* The names in a crash file; empty if it has none. */
+/* Reads the function names from the crash file at @path into @out, which is "" if it has none. */
 void rguard__crash_names(const char *path, char out[RGUARD__NAMES_BYTES]);
 
 #endif

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A violation was just detected: a probe fires, the trace gets a line, the program's hooks run.
- * This may be in a signal handler, while another thread adds or removes a hook.
+/* Announces a violation that was just detected: a USDT probe fires, the trace gets a record, and
+ * the program's hooks run. This may happen in a signal handler, while another thread adds or
+ * removes a hook.
  *
  * Invariant: a hook is called with the user pointer that it was added with, and no lock is
  * taken. */
@@ -19,13 +20,16 @@
 
 struct hook
 {
-    uint64_t seq; /* grows when a hook is added and when it is removed: odd while there is one */
+    /* This sequence lock is incremented by each add and remove, so it is odd while a hook is
+     * set. */
+    uint64_t seq;
     rguard_violation_hook fn;
     void *user;
 };
 
 static struct hook hooks[MAX_HOOKS];
-static unsigned used; /* places that ever were: nobody looks further */
+/* Only the first `used` entries of hooks[] have ever held a hook, so readers stop there. */
+static unsigned used;
 
 void rguard__violation_now(struct rguard_violation *v)
 {
@@ -36,8 +40,9 @@ void rguard__violation_now(struct rguard_violation *v)
     v->tid = rguard__tid();
 }
 
-/* One probe for every violation: perf, bpftrace and systemtap find raftguard:violation with (kind,
- * class, address, arena id, index of the entry). A no-op instruction when nobody listens. */
+/* Fires the USDT probe for @v. perf, bpftrace and systemtap find raftguard:violation with (kind,
+ * class, address, arena id, index of the entry). The probe is a no-op instruction unless a tracer
+ * is attached. */
 #ifdef __clang__
 #pragma clang diagnostic push
 #pragma clang diagnostic ignored "-Wgnu-zero-variadic-macro-arguments"
@@ -67,7 +72,7 @@ void rguard__detected(const struct rguard_violation *v)
         rguard_violation_hook fn = __atomic_load_n(&h->fn, __ATOMIC_ACQUIRE);
         void *user = __atomic_load_n(&h->user, __ATOMIC_ACQUIRE);
         if (seq % 2 != 0 && __atomic_load_n(&h->seq, __ATOMIC_RELAXED) == seq) {
-            fn(user, v); /* both are the same hook's */
+            fn(user, v); /* seq is unchanged, so fn and user belong together */
         }
     }
 }

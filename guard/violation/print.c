@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A violation as a reader sees it: one line, a JSON object, or a report with backtraces.
+/* Formats a violation as one line, as a JSON object, or as a report with backtraces.
  *
- * Invariant: no count and no string in it is trusted to stay within its field. */
+ * Invariant: the record may be damaged, so every count and string is bounded by its field's
+ * size. */
 #include "guard/violation/violation.h"
 
 #include <dlfcn.h>
@@ -35,7 +36,8 @@ static const char *access_name(uint32_t access)
     return access < sizeof names / sizeof names[0] ? names[access] : "?";
 }
 
-/* An arena's name is the caller's: anything that would break a line or a string becomes '_'. */
+/* Copies the arena's name, which the user chose, with '_' for any byte that would break a log line
+ * or a JSON string. */
 static void safe_name(const struct rguard_violation *v, char out[sizeof v->arena])
 {
     size_t i = 0;
@@ -62,7 +64,7 @@ int rguard_violation_text(const struct rguard_violation *v, char *buf, size_t ca
                     v->address, v->pc, v->signo, v->term, v->index, v->tid, v->repeat);
 }
 
-/* Appends to a buffer that may be too small, counting what was needed. */
+/* A sink appends to a buffer that may be too small, and counts the bytes that were needed. */
 struct sink
 {
     char *buf;
@@ -127,7 +129,8 @@ int rguard_violation_json(const struct rguard_violation *v, char *buf, size_t ca
     return (int)s.len;
 }
 
-/* "    #0 0x55.. function+0x12 (program+0x1234)"; addr2line takes the last part. */
+/* Prints a line for each frame, as in "#0 0x55.. function+0x12 (program+0x1234)". The last part is
+ * what addr2line takes. */
 static void put_frames(struct sink *s, const uint64_t *frames, uint32_t n, uint32_t max)
 {
     for (uint32_t i = 0; i < n && i < max; i++) {

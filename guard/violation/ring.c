@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The last 64 violations of the process. Writers may be signal handlers and never wait. A reader
- * that was lapped counts what it lost and goes on with the oldest one that is left.
+/* A lock-free ring buffer of the process's last 64 violations. Writers may be signal handlers, and
+ * never wait. A reader that was lapped counts what it lost and continues with the oldest one left.
  *
  * Invariant: cell n % 64 holds violation n completely if and only if its seq is n + 1, before and
  * after it was copied. */
@@ -10,7 +10,8 @@
 
 struct cell
 {
-    uint64_t seq; /* 0 while it is being written */
+    /* This is 1 + the number of the violation in the cell, or 0 while the cell is being written. */
+    uint64_t seq;
     struct rguard_violation v;
 };
 
@@ -33,7 +34,7 @@ void rguard__record(const struct rguard_violation *v)
     __atomic_store_n(&cell->seq, n + 1, __ATOMIC_RELEASE);
 }
 
-/* False: another reader was first. */
+/* Advances the read position from @from to @to. Returns false if another reader moved it first. */
 static bool move_tail(uint64_t from, uint64_t to)
 {
     return __atomic_compare_exchange_n(&ring.tail, &from, to, false, __ATOMIC_ACQ_REL,

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The names of functions, from the symbol table in their file. dladdr(3) knows only those that are
- * exported, and takes the loader's lock.
+/* Finds the names of functions in the symbol tables of their ELF files. dladdr(3) will not do: it
+ * knows only exported functions, and takes the loader's lock.
  *
- * Invariant: nothing here allocates, and nothing in the file is trusted to stay within it.
+ * Invariant: nothing here allocates, and every offset read from a file is checked against its size.
  *
  * @source elf(5). */
 #include "guard/violation/crash.h"
@@ -24,7 +24,8 @@ static bool within(size_t len, uint64_t at, uint64_t bytes)
     return at <= len && bytes <= len - at;
 }
 
-/* False: there is no section @i. One that is not in the file is empty. */
+/* Reads the header of section @i, or returns false if there is none. A section that reaches beyond
+ * the file is treated as empty. */
 static bool section(const char *file, size_t len, uint64_t i, Elf64_Shdr *out)
 {
     Elf64_Ehdr head;
@@ -117,7 +118,8 @@ void rguard__names(const uint64_t *frames, uint32_t n, char out[RGUARD__NAMES_BY
 {
     out[0] = '\0';
     for (uint32_t i = 0, named = 0; i < n && named < MAX_NAMES; i++) {
-        named += append_name(out, frames[i] - (i > 0)); /* a call may be a function's last word */
+        /* A return address may lie just past its function, so look up the byte before it. */
+        named += append_name(out, frames[i] - (i > 0));
     }
     append(out, out[0] != '\0' ? "" : "code without symbols");
 }
@@ -132,8 +134,9 @@ static _Unwind_Reason_Code add_frame(struct _Unwind_Context *context, void *user
     return v->n_frames < RGUARD_VIOLATION_FRAMES ? _URC_NO_REASON : _URC_END_OF_STACK;
 }
 
-/* Debian's libraries have no frame pointers: who called memcpy() or abort() only the unwinder
- * knows. It may fault on a smashed stack, so it is asked last, and only then. */
+/* Debian's libraries have no frame pointers, so only the unwinder can find the caller of memcpy()
+ * or abort(). It may itself fault on a smashed stack. It therefore runs after the crash record is
+ * written, and only for a fault inside a shared library. */
 void rguard__names_of_fault(const struct rguard_violation *v, char out[RGUARD__NAMES_BYTES])
 {
     const struct link_map *object = object_at(v->pc);

@@ -2,7 +2,7 @@
 #ifndef RGUARD_GUARD_VIOLATION_H
 #define RGUARD_GUARD_VIOLATION_H
 
-/* violation: who hears of a violation, whoever has found it.
+/* The violation module reports violations, whichever detector has found them. It has three stages:
  *
  *     detected   at once, while the class may still change    probe, trace, hooks
  *     recorded   when the class is final                      the ring
@@ -11,41 +11,49 @@
 
 #pragma GCC visibility push(hidden)
 
-/* Fills in the time, the thread, and the entry that it is applying. Signal-safe. */
+/* Fills in @v's time, its thread, and the log entry that the thread is applying. This is
+ * signal-safe. */
 void rguard__violation_now(struct rguard_violation *v);
 
-/* Signal-safe, as hooks have to be. */
+/* Announces @v at once: fires the USDT probe, writes a trace record and calls the program's hooks.
+ * This is signal-safe, as hooks have to be. */
 void rguard__detected(const struct rguard_violation *v);
 
-/* Signal-safe. */
+/* Adds @v, whose class is final, to the ring that rguard_violation_next() reads. This is
+ * signal-safe. */
 void rguard__record(const struct rguard_violation *v);
 
-/* Both, for a violation whose class is final from the start. Copies it to @out, if not NULL. */
+/* Announces and records a violation whose class is final from the start. Copies it to @out, unless
+ * that is NULL. */
 void rguard__report(const struct rguard_violation *v, struct rguard_violation *out);
 
-/* Makes @v FATAL and tells everybody. @fp: of the frame that @v->pc is in. Signal-safe. */
+/* Classifies @v as FATAL, announces and records it, and writes the crash file. @fp is the frame
+ * pointer of the function that contains @v->pc. This is signal-safe. */
 void rguard__fatal(struct rguard_violation *v, int signo, uintptr_t fp);
 
-/* The same, and then abort(). */
+/* Reports @v as rguard__fatal() does, then aborts the process. */
 __attribute__((noreturn)) void rguard__die(struct rguard_violation *v);
 
 /* ---- the crash file -------------------------------------------------------------------------- */
 
-#define RGUARD__CRASH_PATH_MAX 4096u               /* with its NUL */
+/* The path of the crash file has at most this many bytes, with its NUL. */
+#define RGUARD__CRASH_PATH_MAX 4096u
 #define RGUARD__CRASH_MAGIC    0x3148534152434752u /* "RGCRASH1" */
 #define RGUARD__CRASH_VERSION  3u
 
+/* A crash file starts with this record. */
 struct rguard__crash
 {
     uint64_t magic;
     uint32_t version;
     uint32_t size;
     struct rguard_violation v;
-    uint32_t crc; /* CRC32C of everything before it */
+    /* This is the CRC32C of all the bytes before it. */
+    uint32_t crc;
     uint32_t reserved;
 };
 
-/* Where rguard__fatal() writes it; "" for nowhere. Copied. */
+/* Sets the path of the file that rguard__fatal() writes; "" means none. The path is copied. */
 void rguard__crash_path(const char *path);
 
 #pragma GCC visibility pop

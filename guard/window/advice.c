@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What the author of an engine is told about a write that nobody declared: the slot, the store and
- * the remedy. In strict mode also file and line, for which addr2line(1) is asked; then the process
- * ends. Nothing here runs in a signal handler. */
+/* Tells an engine's author about an undeclared write: which slot, which store, and how to fix it.
+ * In strict mode it also prints file and line, using addr2line(1), and ends the process. Nothing
+ * here runs in a signal handler. */
 #include "guard/window/window.h"
 
 #include <dlfcn.h>
@@ -15,10 +15,11 @@
 
 #define SHOWN_FRAMES 4u
 
-/* An instruction, as addr2line takes it. */
+/* A location names an instruction in the way that addr2line needs. */
 struct location
 {
-    const char *file; /* "": the program itself */
+    /* This is the path of the shared object, or "" for the program itself. */
+    const char *file;
     uint64_t offset;
 };
 
@@ -34,6 +35,7 @@ static struct location location_of(uint64_t pc)
 
 /* ---- one line -------------------------------------------------------------------------------- */
 
+/* Prints the advice for a violation that knows the exact byte and store. */
 static int about_byte(const struct rguard_violation *v, char *buf, size_t cap)
 {
     struct rguard_owner o = {.size = sizeof o};
@@ -53,6 +55,8 @@ static int about_byte(const struct rguard_violation *v, char *buf, size_t cap)
                     store.offset, o.len, rguard__strict ? "" : "; RGUARD_STRICT=1 shows the line");
 }
 
+/* Prints the advice for a violation that knows only the page, and names the first live slot on
+ * it. */
 static int about_page(const struct rguard_violation *v, char *buf, size_t cap)
 {
     const rguard_arena *a = rguard__arena_at(v->address, RGUARD__PUBLIC);
@@ -137,7 +141,7 @@ void rguard__strict_stop(struct rguard_violation *v)
     (void)rguard_violation_advice(v, advice, sizeof advice);
     dprintf(STDERR_FILENO, "raftguard: entry %" PRIu64 ": %s\n", v->index, advice);
     for (uint32_t i = 0; i < v->n_frames && i < SHOWN_FRAMES; i++) {
-        print_source(v->frames[i] - (i > 0)); /* a return address may be of the next line */
+        print_source(v->frames[i] - (i > 0)); /* a return address may belong to the next line */
     }
     rguard__die(v);
 }

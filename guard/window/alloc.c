@@ -1,14 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* rguard_alloc() and rguard_free().
  *
- * The quick way is for windowless calls in arenas with nothing special about them: it verifies all
- * that the careful one does, and takes nothing that is not exactly as it should be. What it does
- * not take, or take on, goes the careful way, which finds out what is wrong and says so. Inside a
- * window there is a log to write, and a fault must find out that our code is running.
+ * The fast path serves calls outside windows, in arenas that need no special handling. It verifies
+ * all that the slow path does, but handles only slots that are intact. Everything else takes the
+ * slow path, which finds out what is wrong and reports it. Calls inside a window always do, because
+ * they must write the undo log and tell the trap that library code is running.
  *
- * Where the time goes: for a packed slot, into a store and a load through the free list, beside
- * which the checks run. For a guarded one, into two looks at 128 bytes of slack, on lines that
- * share cache sets because every object ends a page.
+ * For a packed slot, the time goes into a store and a load through the free list, and the checks
+ * run in parallel with those. For a guarded slot, it goes into reading 128 bytes of slack twice,
+ * from cache lines that compete for the same sets because every object ends a page.
  *
  * Invariant: a call that is refused changes no slot. */
 #include "guard/memory/slots_packed.h"
@@ -16,13 +16,15 @@
 
 #include <errno.h>
 
-#define NOINLINE __attribute__((noinline)) /* or the quick way pays for its registers */
+/* The slower paths stay out of line, so that the fast path need not save registers for them. */
+#define NOINLINE __attribute__((noinline))
 NOINLINE static int alloc_guarded(rguard_arena *a, size_t len, void **out, uintptr_t pc);
 NOINLINE static int free_guarded(rguard_arena *a, void *p, uintptr_t pc);
 NOINLINE static int slow_alloc(rguard_arena *a, size_t len, void **out, uintptr_t pc);
 NOINLINE static int slow_free(rguard_arena *a, void *p, uintptr_t pc);
 
-/* A free slot of the right class that is intact, made live; or NULL. */
+/* Allocates a packed slot from its free list. Returns NULL if the fast path does not apply, the
+ * list is empty, or its first slot is damaged. */
 static inline uint8_t *fast_take(rguard_arena *a, size_t len)
 {
     if (len - 1 >= a->fast_len || rguard__thread.window != NULL) {
@@ -56,7 +58,8 @@ int rguard_alloc(rguard_arena *a, size_t len, void **out)
     return alloc_guarded(a, len, out, (uintptr_t)__builtin_return_address(0));
 }
 
-/* Is @obj a live slot of @a, and whole? Then it is free now. */
+/* Frees @obj and returns true, if the fast path applies and @obj is a live, intact packed slot of
+ * @a. */
 RGUARD__RAW static inline bool fast_release(rguard_arena *a, uint8_t *obj)
 {
     uint8_t *slot = (uint8_t *)((uintptr_t)obj - RGUARD__HEADER); /* obj may be anything */
@@ -123,9 +126,10 @@ size_t rguard_slot_len(const rguard_arena *a, const void *p)
     return s.len;
 }
 
-/* ---- the careful way ------------------------------------------------------------------------- */
+/* ---- the slow path --------------------------------------------------------------------------- */
 
-/* Nothing can be allocated or freed now; by this thread's window not where it has no log for it. */
+/* Returns true if this thread may not allocate or free in @a now: the arena is sealed, it is not
+ * held by this thread's window (if either has one), or that window only reads. */
 static bool closed(const rguard_arena *a)
 {
     return rguard__sealed(a) || a->window != rguard__thread.window ||
@@ -159,13 +163,13 @@ static int slow_alloc(rguard_arena *a, size_t len, void **out, uintptr_t pc)
     if (a->traces != NULL) {
         rguard__slot_trace(a, obj, RGUARD__TRACE_ALLOC, pc);
     }
-    rguard__review(a->window); /* closes the pages that we have written */
+    rguard__review(a->window); /* protects the pages that the allocator has written */
     rguard__leave();
     *out = obj;
     return 0;
 }
 
-/* 0 when @p may be freed: @s is then its slot. */
+/* Returns 0, with the slot in @s, if @p may be freed, and otherwise the error for rguard_free(). */
 static int free_check(const rguard_arena *a, const void *p, struct rguard__slot *s)
 {
     if (!rguard__slot_find(a, (uintptr_t)p, s)) {

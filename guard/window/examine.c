@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A window that is examined: was every byte declared before it was written?
+/* Examines a window, to check that every byte was declared before it was written. This is the
+ * debugging mode behind rguard_window_examine() and RGUARD_STRICT.
  *
  * The arenas are read-only while the body runs, so that the first store to a page is trapped.
  *
@@ -18,8 +19,10 @@
 #include <errno.h>
 #include <sys/mman.h>
 
-#define OPEN_PAGES 32u /* more than one instruction can store to */
+/* At most this many pages are writable at once, which is more than one instruction can store to. */
+#define OPEN_PAGES 32u
 
+/* An open page was made writable for the store `first`, and awaits the next review. */
 struct open_page
 {
     const rguard_arena *arena;
@@ -27,6 +30,7 @@ struct open_page
     struct rguard__store first;
 };
 
+/* An examination has the open pages, and a copy of each from before its first store. */
 struct rguard__examination
 {
     uint32_t n_open;
@@ -41,7 +45,7 @@ static size_t examination_bytes(void)
 
 /* ---- begin, end ------------------------------------------------------------------------------ */
 
-/* Valgrind does not keep the registers that repeating a store needs. */
+/* Valgrind is excluded, because it does not preserve the registers needed to retry a store. */
 bool rguard__can_examine(void)
 {
     struct sigaction act;
@@ -63,6 +67,7 @@ int rguard_window_examine(rguard_window *w, bool on)
 
 int rguard__examine_begin(rguard_window *w)
 {
+    RGUARD_ASSERT(!w->reading);
     w->examination = rguard__control_map(examination_bytes());
     if (w->examination == NULL) {
         return -ENOMEM;
@@ -87,24 +92,27 @@ void rguard__examine_end(rguard_window *w)
     w->examination = NULL;
     w->review = NULL;
     for (uint32_t i = 0; i < w->n_arenas; i++) {
-        RGUARD_ASSERT(rguard__seal_stores(w->arenas[i], PROT_READ | PROT_WRITE) == 0);
+        int rv = rguard__seal_stores(w->arenas[i], PROT_READ | PROT_WRITE);
+        RGUARD_ASSERT(rv == 0);
     }
 }
 
 /* ---- judging --------------------------------------------------------------------------------- */
 
-/* How many bytes from @p on may be written; 0: that one is an object's, and not declared. */
+/* Returns how many bytes from @p on may be written, or 0 if @p is an undeclared byte of an
+ * object. */
 static size_t allowed(const rguard_window *w, const rguard_arena *a, const uint8_t *p)
 {
     struct rguard__slot s;
     if (w->overflowed) {
-        return rguard__page; /* what was declared is not known any more */
+        return rguard__page; /* the undo log no longer has all declarations */
     }
     bool of_object = rguard__slot_find(a, (uintptr_t)p, &s) && s.header_ok && p >= s.obj &&
                      p < s.obj + s.len && (s.state == RGUARD__LIVE || s.state == RGUARD__DYING);
     return of_object ? rguard__undo_covers(w, &s, p) : 1;
 }
 
+/* Fills w->violation for the undeclared byte @p, and attributes it to the page's first store. */
 static void record_undeclared(rguard_window *w, const struct open_page *page, const uint8_t *p)
 {
     struct rguard_violation *v = &w->violation;
@@ -119,7 +127,7 @@ static void record_undeclared(rguard_window *w, const struct open_page *page, co
     rguard__violation_now(v);
 }
 
-/* A guard page, or a slot in quarantine: its protection is not ours to change. */
+/* Returns true if @p is in a guard page or a hidden slot, whose protection must not be changed. */
 static bool out_of_reach(const rguard_arena *a, const uint8_t *p)
 {
     size_t page = rguard__page_of(a, (uintptr_t)p);
@@ -131,6 +139,7 @@ static bool out_of_reach(const rguard_arena *a, const uint8_t *p)
                                             : rguard__span_hidden(a, span);
 }
 
+/* Compares an open page with its @copy. Returns false if an undeclared byte has changed. */
 RGUARD__RAW static bool page_passes(rguard_window *w, const struct open_page *page,
                                     const uint8_t *copy)
 {
@@ -168,7 +177,7 @@ bool rguard__examine_review(rguard_window *w)
 
 /* ---- a store was trapped --------------------------------------------------------------------- */
 
-/* The arena whose writable view has @address, or NULL. */
+/* Returns the arena of @w whose writable view contains @address, or NULL. */
 static const rguard_arena *target(const rguard_window *w, uintptr_t address)
 {
     for (uint32_t i = 0; i < w->n_arenas; i++) {

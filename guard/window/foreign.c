@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* librguard-foreign.so: stands in front of malloc, locks and I/O and tells the guard who calls
- * them.
+/* librguard-foreign.so is a preload library that intercepts malloc, locks and I/O, and reports each
+ * call to rguard_foreign_call().
  *
  *     LD_PRELOAD=librguard-foreign.so program      RGUARD_FOREIGN=abort: die at the first one
  *
- * Debugging only. Whether a window is running is the guard's to know: rguard_foreign_call() is
- * found in the program or in libraftguard.so, and does nothing where no window runs.
+ * It is for debugging only. rguard_foreign_call() is looked up in the program or in
+ * libraftguard.so, and does nothing unless a window is running on the calling thread.
  *
  * Invariant: every function here calls its original with the same arguments and returns what that
  * returned; malloc's originals are reached without dlsym(), which may allocate. */
@@ -63,7 +63,8 @@ EXPORT void free(void *p)
 
 /* ---- locks and I/O --------------------------------------------------------------------------- */
 
-/* dlsym() at the first call of each; a race only looks it up twice. */
+/* This defines a function @name that reports the call and forwards it. The original is found by
+ * dlsym() at the first call; a race only looks it up twice. */
 #define INTERPOSE(result, name, params, ...)                       \
     EXPORT result name params                                      \
     {                                                              \

@@ -18,7 +18,7 @@ void rguard_foreign_call(const char *what, const void *pc)
     struct rguard_violation v;
     char line[160];
     reported_pc = (uintptr_t)pc;
-    rguard__enter(); /* what is called from here may come this way again */
+    rguard__enter(); /* the calls below may be intercepted too, and must not recurse */
     rguard__violation_init(&v, RGUARD_V_FOREIGN_CALL, RGUARD_CLASS_NONE, NULL, 0, (uintptr_t)pc);
     (void)snprintf(v.what, sizeof v.what, "%s", what);
     rguard__record(&v);

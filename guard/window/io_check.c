@@ -2,16 +2,16 @@
 /* rguard_io_check(): detects overruns by the kernel. A read(2) that runs into a guard page raises
  * no signal; it returns -EFAULT or a short count.
  *
- * Invariant: nothing is accused that the arena table and the page records do not show: a short
- * count is a violation only when a page that this library made inaccessible begins where it
- * ends. */
+ * Invariant: a short count is a violation only if it ends at a page that this library has
+ * protected, as the arena table and the page records show. */
 #include "guard/window/window.h"
 
 #include <errno.h>
 
-#define COPY_GRAIN 64u /* the kernel may stop that much before the page that it cannot write */
+/* The kernel may stop copying up to this many bytes before a page that it cannot write. */
+#define COPY_GRAIN 64u
 
-/* Did this library take the page of @p away from writers? */
+/* Returns true if this library has made the page of @p unwritable. */
 static bool blocked(const rguard_arena *a, uintptr_t p)
 {
     if (!rguard__between_guards(a, p) || a->alias != 0 || rguard__sealed(a)) {
@@ -27,7 +27,8 @@ static bool blocked(const rguard_arena *a, uintptr_t p)
            rguard__span_hidden(a, &a->pages[s.page]);
 }
 
-/* Address of the first blocked byte of [from, end), 0 when there is none. */
+/* Returns the first address in [from, end) that this library has made unwritable, with its arena in
+ * *owner, or 0. */
 static uintptr_t first_blocked(uintptr_t from, uintptr_t end, rguard_arena **owner)
 {
     for (uintptr_t p = from; p < end; p = (p | (rguard__page - 1)) + 1) {
@@ -40,7 +41,8 @@ static uintptr_t first_blocked(uintptr_t from, uintptr_t end, rguard_arena **own
     return 0;
 }
 
-/* All that was written lies in the live guarded slot whose own guard stopped it. */
+/* Returns true if [buf, stop) lies in a live guarded slot of this thread's window, and ends at that
+ * slot's guard. */
 static bool within_its_slot(const rguard_arena *a, uintptr_t buf, uintptr_t stop)
 {
     struct rguard__slot s;
@@ -62,7 +64,7 @@ int rguard_io_check(const void *buf, size_t len, int64_t result, struct rguard_v
     uintptr_t stop =
         first_blocked(result < 0 ? from : from + (uintptr_t)result, near < end ? near : end, &a);
     if (stop == 0 && result >= 0) {
-        return 0; /* the end of a file, a signal, a message: what short counts are for */
+        return 0; /* an ordinary short count: end of file, a signal, a short message */
     }
     struct rguard_violation v;
     bool precise = a != NULL && within_its_slot(a, from, stop);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Violations that a call finds: a free is refused, a value is not what was stored, the body gives
- * up. In a running window they take the same way out as a fault, without the signal.
+/* Raises the violations that a call detects: a refused free, a value that fails its checksum, or
+ * rguard_window_raise(). They end a running window in the same way as a fault, without the signal.
  *
  * Invariant: the jump is made only after the library's own work on the arena is done. */
 #include "guard/window/window.h"
@@ -10,7 +10,8 @@
 bool rguard__trap_installed, rguard__strict;
 void (*rguard__trap_handler)(int signo, siginfo_t *info, void *context);
 
-/* Some kinds stop the bad thing before it happens. */
+/* Returns the provisional class for @kind: PRECISE for kinds that are detected before any
+ * damage. */
 static uint32_t class_of(uint32_t kind)
 {
     bool in_time = kind == RGUARD_V_DOUBLE_FREE || kind == RGUARD_V_WRONG_ARENA ||
@@ -21,6 +22,7 @@ static uint32_t class_of(uint32_t kind)
 
 void rguard__window_leave(rguard_window *w)
 {
+    RGUARD_TEST_ASSERT(w == rguard__thread.window && w->mode == RGUARD__RUNNING);
     w->mode = RGUARD__BRACKET; /* a fault in a hook must not land here */
     rguard__detected(&w->violation);
     _longjmp(w->env, 1);

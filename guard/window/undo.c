@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The undo log of a window: what it declared, allocated and freed, to take it back or to keep it.
+/* The undo log of a window records what it declared, allocated and freed, so that the window can be
+ * rewound or committed.
  *
  *     [change][change] ...>                                      <... [offset 1][offset 0]
  *     change = check | address | len | kind, into | old bytes, padded to 8
@@ -15,14 +16,17 @@
 
 #include <errno.h>
 
+/* A change is one record of the undo log. For RGUARD__UNDO_BYTES, the old bytes follow it. */
 struct change
 {
     uint64_t check;
     uint64_t address;
-    uint64_t what; /* see below */
+    /* This packs the length (at most 2^24), the kind << 32, and the address's offset in its object
+     * << 40. */
+    uint64_t what;
 };
 
-/* len, at most 2^24 | kind << 32 | how far address is from the start of its object << 40 */
+/* These three unpack a change's length, its kind, and the start of its object. */
 static inline size_t len_of(const struct change *ch)
 {
     return (uint32_t)ch->what;
@@ -41,15 +45,15 @@ static size_t padded(size_t len)
     return (len + 7) & ~(size_t)7;
 }
 
-/* Rotate and add: a change of any one word changes the sum. */
+/* Adds @word to @sum by rotate-and-add, so that a change of any single word changes the sum. */
 static inline uint64_t mix(uint64_t sum, uint64_t word)
 {
     return (sum << 13 | sum >> 51) + word;
 }
 
-/* Over @ch and its old bytes, in four sums, because none has to wait for another. Whole words are
- * read at @data, in the log or where they were copied from; one that is not whole only in the log,
- * filled up with zeros. */
+/* Returns the check word over @ch and its old bytes. It keeps four independent sums, which the
+ * processor computes in parallel. Whole words are read from @data, which is the log's copy or the
+ * original; a partial last word is read from the log, where it is padded with zeros. */
 static inline uint64_t change_check(const struct change *ch, const uint8_t *data)
 {
     uint64_t a = rguard__secret() ^ (uintptr_t)ch, b = ch->address, c = ch->what, d = 0;
@@ -70,6 +74,8 @@ static inline uint64_t change_check(const struct change *ch, const uint8_t *data
     return mix(mix(a, b) * RGUARD__GOLDEN, mix(c * RGUARD__GOLDEN, d));
 }
 
+/* Returns where the offset of change number @nth is stored. Offsets grow down from the log's
+ * end. */
 static inline uint32_t *change_offset(const rguard_window *w, uint32_t nth)
 {
     return (uint32_t *)(void *)(w->log + w->log_cap) - 1 - nth;
@@ -77,7 +83,8 @@ static inline uint32_t *change_offset(const rguard_window *w, uint32_t nth)
 
 /* ---- while the body runs --------------------------------------------------------------------- */
 
-/* False when the log is full. */
+/* Appends a change with the @len old bytes at @p, which lies @into bytes inside its object. Returns
+ * false if the log is full. */
 static inline bool append(rguard_window *w, uint32_t kind, const void *p, size_t len, size_t into)
 {
     size_t data = padded(len);
@@ -97,18 +104,21 @@ static inline bool append(rguard_window *w, uint32_t kind, const void *p, size_t
     ch->check = change_check(ch, p);
     *change_offset(w, w->n_changes++) = (uint32_t)w->log_used;
     w->log_used += sizeof *ch + data;
+    RGUARD_TEST_ASSERT(w->log_used + w->n_changes * sizeof(uint32_t) <= w->log_cap);
     return true;
 }
 
 bool rguard__undo_note(rguard_window *w, uint32_t kind, const void *obj)
 {
+    RGUARD_TEST_ASSERT(kind == RGUARD__UNDO_ALLOC || kind == RGUARD__UNDO_FREE);
     bool logged = append(w, kind, obj, 0, 0);
     w->n_frees += logged && kind == RGUARD__UNDO_FREE;
     w->broken |= !logged;
     return logged;
 }
 
-/* No window: nothing to undo, but scrub and images want to know. */
+/* Handles rguard_touch() outside a window: nothing is logged, but the pages are stamped for the
+ * scrub and for images. */
 static void stamp_outside(const void *p, size_t len)
 {
     if (__atomic_load_n(&rguard__tracked, __ATOMIC_RELAXED) == 0) {
@@ -121,7 +131,7 @@ static void stamp_outside(const void *p, size_t len)
     }
 }
 
-/* Does [p, p + len) lie in one live object? Then @into is its distance from the start of that. */
+/* Returns true if [p, p + len) lies in one live object, and stores @p's offset in it in *into. */
 static inline bool find_object(const rguard_arena *a, const uint8_t *p, size_t len, size_t *into)
 {
     struct rguard__slot s;
@@ -168,7 +178,7 @@ int rguard_touch(void *p, size_t len)
 
 /* ---- reading it ------------------------------------------------------------------------------ */
 
-/* Where change @nth is, or NULL when its offset is damaged. What it says is not verified. */
+/* Returns change number @nth without verifying its contents, or NULL if its offset is damaged. */
 static inline const struct change *change_unverified(const rguard_window *w, uint32_t nth)
 {
     size_t offset = *change_offset(w, nth);
@@ -177,7 +187,7 @@ static inline const struct change *change_unverified(const rguard_window *w, uin
                : (const struct change *)(void *)(w->log + offset);
 }
 
-/* Change @nth, or NULL when it is not what was written. */
+/* Returns change number @nth, or NULL if it fails its bounds or its check word. */
 static const struct change *change_at(const rguard_window *w, uint32_t nth)
 {
     const struct change *ch = change_unverified(w, nth);
@@ -204,7 +214,7 @@ size_t rguard__undo_covers(const rguard_window *w, const struct rguard__slot *s,
     return 0;
 }
 
-/* Takes one change back. False: it, or the slot it speaks of, is damaged. */
+/* Undoes one change. Returns false if the change, or the slot that it refers to, is damaged. */
 static bool undo_change(const rguard_window *w, const struct change *ch)
 {
     rguard_arena *a = rguard__window_arena(w, ch->address);
@@ -236,6 +246,7 @@ static bool undo_change(const rguard_window *w, const struct change *ch)
 
 void rguard__undo_rewind(rguard_window *w)
 {
+    RGUARD_TEST_ASSERT(w->mode != RGUARD__RUNNING);
     if (RGUARD__IS_OFF(w->off, RGUARD__OFF_UNDO)) {
         return;
     }
@@ -252,6 +263,7 @@ void rguard__undo_rewind(rguard_window *w)
 
 /* ---- when the window closes ------------------------------------------------------------------ */
 
+/* Verifies the slot of @obj and its right neighbour. Returns as rguard__undo_damage() does. */
 static inline uintptr_t object_damage(const rguard_window *w, uintptr_t obj)
 {
     if (RGUARD__IS_OFF(w->off, RGUARD__OFF_COMMIT)) {
@@ -266,7 +278,8 @@ static inline uintptr_t object_damage(const rguard_window *w, uintptr_t obj)
     return intact ? 0 : rguard__slot_damage(a, (const uint8_t *)obj);
 }
 
-/* Of a change only the place is verified, unless something is to be freed by it. */
+/* Implements rguard__undo_damage(). For speed it verifies a change's check word only if the change
+ * frees a slot, or if its object seems damaged. */
 static uintptr_t find_damage(const rguard_window *w)
 {
     uintptr_t seen = 0;

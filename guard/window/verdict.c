@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* After a violation: can the arenas be trusted again?
+/* Rewinds a window after a violation, and decides whether its arenas can be trusted again.
  *
  * Say a body declares an object of 64 bytes and writes 65. The guard page stops the last one, and
- * the trap proposes PRECISE. Here the old bytes are put back, and everything nearby is looked at.
+ * the trap proposes PRECISE. This file restores the old bytes, and verifies everything nearby.
  *
- * Invariant: a class is only ever lowered. PRECISE stays if the undo log was complete and whole, no
- * audit finds a write outside it, and magic words, the slots on every touched page and the
- * neighbours of the faulting address are intact. */
+ * Invariant: a class can only change from PRECISE to IMPRECISE. PRECISE stays if the undo log was
+ * complete and intact, no audit finds a write outside it, and magic words, the slots on every
+ * touched page and the neighbours of the faulting address are intact. */
 #include "guard/window/window.h"
 
 rguard_arena *rguard__window_audit(rguard_window *w, struct rguard__undeclared *found)
@@ -27,7 +27,7 @@ rguard_arena *rguard__window_audit(rguard_window *w, struct rguard__undeclared *
     return bad;
 }
 
-/* Slots on every page the window touched and around the faulting address, and the magic words. */
+/* Verifies the magic words, and the slots on every touched page and around the faulting address. */
 static bool surroundings_intact(const rguard_window *w)
 {
     if (rguard__window_bad_magic(w) != NULL) {
@@ -38,8 +38,9 @@ static bool surroundings_intact(const rguard_window *w)
            rguard__undo_surroundings(w);
 }
 
-/* A store that a slot's guard stopped has most likely come through the object, up to its last byte.
- * Was that byte declared in this window, or the slot handed out or taken back in it? */
+/* Returns false if a store hit the guard of a slot whose last byte was not declared, and that this
+ * window neither allocated nor freed. Such a store has most likely run through the object first,
+ * making changes that the undo log lacks. */
 static bool arrived_declared(const rguard_window *w)
 {
     const struct rguard_violation *v = &w->violation;
@@ -50,7 +51,7 @@ static bool arrived_declared(const rguard_window *w)
            s.state == RGUARD__HELD || rguard__undo_reaches_end(w, &s);
 }
 
-/* How many violations in a row came before this one on the same entry. */
+/* Counts this violation, and returns how many consecutive ones came before it on the same entry. */
 static uint32_t count_repeat(rguard_window *w)
 {
     const struct rguard__thread *t = rguard__self();

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Windows: the bracket around one apply, and the landing after a violation.
+/* Opens, runs and closes a window, the transaction around one apply. After a violation, the
+ * _longjmp out of the body lands here.
  *
  *     CLOSED --open: magic words pass--> RUNNING (trap armed) or BRACKET (no trap)
  *        ^                                 |            |            |
@@ -10,7 +11,7 @@
  *        |            violation: rewound and judged (verdict.c)      |
  *        +-----------------------------------------------------------+
  *
- * Checked are the magic words, and every slot that the undo log names (undo.c).
+ * "Checked" means that the magic words and every slot named in the undo log are verified (undo.c).
  *
  * Invariant: an open window holds all of its arenas, and a closed one none. */
 #include "guard/window/window.h"
@@ -100,7 +101,7 @@ static inline void release_arena(const rguard_window *w, rguard_arena *a)
     a->window = NULL;
 }
 
-/* All of them, or none. */
+/* Takes and unseals all the window's arenas. On an error it holds none. */
 static inline int hold_arenas(rguard_window *w)
 {
     for (uint32_t i = 0; i < w->n_arenas; i++) {
@@ -117,6 +118,7 @@ static inline int hold_arenas(rguard_window *w)
 
 static inline void close_window(rguard_window *w)
 {
+    RGUARD_TEST_ASSERT(rguard__thread.window == w);
     for (uint32_t i = 0; i < w->n_arenas; i++) {
         w->arenas[i]->epoch++;
         release_arena(w, w->arenas[i]);
@@ -127,7 +129,7 @@ static inline void close_window(rguard_window *w)
 
 /* ---- ending with a violation ----------------------------------------------------------------- */
 
-/* @w->violation was detected. */
+/* Rewinds and closes the window for @w->violation, which was announced already, and records it. */
 static int close_violated(rguard_window *w)
 {
     rguard__window_verdict(w);
@@ -139,7 +141,7 @@ static int close_violated(rguard_window *w)
     return RGUARD_EVIOLATION;
 }
 
-/* A violation found by our own checks rather than by the handler. */
+/* Ends the window with a violation that one of its own checks has found, without a signal. */
 static int found(rguard_window *w, uint32_t kind, const rguard_arena *a, uintptr_t address)
 {
     uintptr_t pc = kind == RGUARD_V_UNDO ? w->broken_pc : 0;
@@ -159,7 +161,8 @@ RGUARD__RAW static int found_magic(rguard_window *w, const rguard_arena *a)
     return found(w, RGUARD_V_MAGIC, a, (uintptr_t)(header ? a->header_word : a->footer_word));
 }
 
-/* Where nothing is undeclared the kernel refused the scan: what was written is not known. */
+/* Ends the window after a failed audit. If @audit has no pages, the kernel refused the scan, and
+ * what was written is unknown. */
 static int found_undeclared(rguard_window *w, const rguard_arena *a,
                             const struct rguard__undeclared *audit)
 {
@@ -204,11 +207,12 @@ static int open_window(rguard_window *w, uint64_t term, uint64_t index, bool rea
     return 0;
 }
 
-/* The body came back by itself. What it has damaged is damage whether the window is kept or
- * rewound. */
+/* Verifies and closes the window after its body has returned @body_rv: 0 commits, and anything else
+ * rewinds. Damage is a violation in either case. */
 static int finish(rguard_window *w, int body_rv)
 {
-    w->mode = RGUARD__BRACKET; /* from here on nothing lands */
+    RGUARD_TEST_ASSERT(w->mode != RGUARD__CLOSED);
+    w->mode = RGUARD__BRACKET; /* from here on, no fault may jump to w->env */
     if (__builtin_expect(w->reported, 0)) {
         return close_violated(w);
     }
@@ -216,7 +220,7 @@ static int finish(rguard_window *w, int body_rv)
     if (__builtin_expect(bad != NULL, 0)) {
         return found_magic(w, bad);
     }
-    if (w->reading) { /* nothing was logged, also when rguard_touch() was asked to */
+    if (w->reading) { /* a read window logs nothing, even for rguard_touch() */
         close_window(w);
         return body_rv;
     }
@@ -249,9 +253,9 @@ static int finish(rguard_window *w, int body_rv)
 
 /* ---- with the trap --------------------------------------------------------------------------- */
 
-/* The kernel starts a signal handler with the default modes, and a body may have set others. After
- * a window that failed the thread computes on as before it: else the same entry gives other bits
- * than elsewhere. */
+/* Saves the floating-point modes. The kernel resets them for a signal handler, and a body may have
+ * changed them. A failed window must restore them, or this replica would compute other results than
+ * its peers for the same entry. */
 static inline void save_modes(struct rguard__float_modes *m)
 {
 #if defined(__x86_64__)
@@ -276,9 +280,9 @@ static void load_modes(const struct rguard__float_modes *m)
 #endif
 }
 
-/* Reached by _longjmp from the trap or from raise.c. The stack below this frame is
- * gone; what is needed is in the control mapping. A frame whose canaries are damaged cannot be
- * returned through. */
+/* Finishes the window after the _longjmp from the trap or from raise.c. The body's stack is gone,
+ * so all state comes from the window. @low and @high are the canaries in run()'s frame: if they are
+ * damaged, it is unsafe to return, and the process dies. */
 static int landed(uint64_t low, uint64_t high)
 {
     rguard_window *w = rguard__thread.window;

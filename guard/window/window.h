@@ -2,11 +2,12 @@
 #ifndef RGUARD_GUARD_WINDOW_H
 #define RGUARD_GUARD_WINDOW_H
 
-/* window: the bracket around one apply, and all that an engine calls inside it. What it declares,
- * allocates and frees goes to an undo log, so that the window can be rewound.
+/* The window module runs one apply as a transaction on arena memory, and implements the calls that
+ * an engine makes inside it. What the engine declares, allocates and frees goes to an undo log, so
+ * that the window can be rewound (rolled back).
  *
- * A violation ends a running window by a jump: whoever finds it fills `hit` and goes to `env`. That
- * is raise.c for what a call refuses, and the trap for what the processor does. */
+ * A violation ends a running window by a _longjmp: the code that finds it fills `violation` and
+ * jumps to `env`. raise.c does so for what a call detects, and the trap for a fault. */
 #include "guard/memory/memory.h"
 
 #include <setjmp.h>
@@ -15,69 +16,96 @@
 
 enum rguard__mode {
     RGUARD__CLOSED = 0,
-    RGUARD__BRACKET = 1, /* open, and nobody may jump */
-    RGUARD__RUNNING = 2  /* open, and the body is running */
+    /* The window is open, but no body is running, so nothing may jump to `env`. */
+    RGUARD__BRACKET = 1,
+    /* The window is open and its body is running, so a violation jumps to `env`. */
+    RGUARD__RUNNING = 2
 };
 
-/* How a thread computes: rounding, flushing to zero, traps. setjmp() does not keep it. */
+/* These are a thread's floating-point modes: rounding, flush-to-zero and traps. setjmp() does not
+ * save them. */
 struct rguard__float_modes
 {
-    uint32_t control; /* x86: MXCSR; aarch64: FPCR */
+    /* This is MXCSR on x86-64, and FPCR on arm64. */
+    uint32_t control;
     uint16_t x87;
 };
 
-/* Lives in a control mapping. */
+/* A window lives in a control mapping, out of reach of an engine's overruns. */
 struct rguard_window
 {
     uint64_t canary_low;
     jmp_buf env;
-    struct rguard__float_modes modes; /* goes with env */
-    volatile uint32_t mode;           /* enum rguard__mode */
-    uint32_t off;                     /* enum rguard__off */
-    uint32_t generation;              /* of the process that it was created in */
+    /* These modes are saved together with `env`, and restored after a window that failed. */
+    struct rguard__float_modes modes;
+    /* This is the window's enum rguard__mode. */
+    volatile uint32_t mode;
+    /* These enum rguard__off bits name the detectors that a test has turned off. */
+    uint32_t off;
+    /* This is the rguard__generation at creation. The child of a fork cannot use the window. */
+    uint32_t generation;
     uint32_t n_arenas;
-    uint32_t audit_every, unaudited; /* commits */
-    bool seals, audits;              /* some arena has such a seal */
-    bool reading;                    /* arenas stay sealed, nothing may change */
-    volatile bool reported;          /* ASan reported a store and went on; hit says which */
+    /* An audit is due every audit_every commits, and `unaudited` counts those since the last
+     * one. */
+    uint32_t audit_every, unaudited;
+    /* `seals` is true if any arena has a seal other than CANARY, and `audits` if any has AUDIT. */
+    bool seals, audits;
+    /* True in rguard_window_read(): the arenas stay sealed, and nothing may change. */
+    bool reading;
+    /* True if ASan has reported an access and continued. `violation` describes it. */
+    volatile bool reported;
 
-    bool examined;                    /* by rguard_window_examine() */
-    bool (*review)(rguard_window *w); /* while one runs, rguard__examine_review(); else NULL */
-    struct rguard__examination *examination; /* while the body of such a run does; else NULL */
+    /* True if rguard_window_examine() has turned on the search for undeclared writes. */
+    bool examined;
+    /* This points to rguard__examine_review() while an examined body runs, and is NULL
+     * otherwise. */
+    bool (*review)(rguard_window *w);
+    /* This is the state of the examination while an examined body runs, and NULL otherwise. */
+    struct rguard__examination *examination;
 
-    /* The undo log. */
+    /* This is the undo log (undo.c), which has a control mapping of its own. */
     uint8_t *log;
     size_t log_cap, log_used;
     uint32_t n_changes, n_frees;
-    bool broken;                    /* something is missing from it: no rewind */
-    bool overflowed;                /* for want of room */
-    uintptr_t broken_at, broken_pc; /* the first such range, and who declared it */
+    /* True if the undo log is incomplete or damaged, so that the window cannot be rewound. */
+    bool broken;
+    /* True if the undo log has run out of room. */
+    bool overflowed;
+    /* These are the address and the caller of the first rguard_touch() that could not be logged. */
+    uintptr_t broken_at, broken_pc;
 
-    /* The last violation. */
-    struct rguard_violation *out; /* where the caller wants it, or NULL */
+    /* A violation is copied here for the caller, unless this is NULL. */
+    struct rguard_violation *out;
+    /* This is the violation that is ending the window, or that last ended it. */
     struct rguard_violation violation;
-    uintptr_t violation_caller;   /* of a store that an examination has found */
-    uint64_t bad_term, bad_index; /* its entry */
-    uint32_t bad_count;           /* violations in a row on that one */
+    /* This is the caller of the function that made an undeclared store, if that has no frame. */
+    uintptr_t violation_caller;
+    /* These identify the log entry of the last violation. */
+    uint64_t bad_term, bad_index;
+    /* This counts the consecutive violations on that log entry. */
+    uint32_t bad_count;
 
     rguard_arena *arenas[RGUARD__WINDOW_ARENAS];
     uint64_t canary_high;
 };
 
-/* Set by whoever installs the trap: the first window of each thread then makes that ready for
- * it. */
+/* True while the trap is installed. Each thread's first window then prepares that thread for it. */
 extern bool rguard__trap_installed;
-extern void (*rguard__trap_handler)(int signo, siginfo_t *info, void *context);
-extern bool rguard__strict; /* RGUARD_STRICT: every run is examined, and a finding is the end */
 
-/* The window whose body is running on this thread, or NULL. Signal-safe. */
+/* This is the trap's signal handler, so that this module can test whether it is still installed. */
+extern void (*rguard__trap_handler)(int signo, siginfo_t *info, void *context);
+
+/* True with RGUARD_STRICT=1: every window is examined, and an undeclared write ends the process. */
+extern bool rguard__strict;
+
+/* Returns the window whose body is running on this thread, or NULL. This is signal-safe. */
 static inline rguard_window *rguard__running_window(void)
 {
     rguard_window *w = rguard__thread.window;
     return w != NULL && w->mode == RGUARD__RUNNING ? w : NULL;
 }
 
-/* The arena of @w in whose body @address is, or NULL. */
+/* Returns the arena of @w whose body contains @address, or NULL. */
 static inline rguard_arena *rguard__window_arena(const rguard_window *w, uintptr_t address)
 {
     for (uint32_t i = 0; i < w->n_arenas; i++) {
@@ -89,7 +117,7 @@ static inline rguard_arena *rguard__window_arena(const rguard_window *w, uintptr
     return NULL;
 }
 
-/* The first arena whose magic words fail, or NULL. */
+/* Returns the first arena of @w whose magic words are damaged, or NULL. */
 static inline const rguard_arena *rguard__window_bad_magic(const rguard_window *w)
 {
     if (RGUARD__IS_OFF(w->off, RGUARD__OFF_MAGIC)) {
@@ -105,80 +133,104 @@ static inline const rguard_arena *rguard__window_bad_magic(const rguard_window *
 
 /* ---- undo.c ---------------------------------------------------------------------------------- */
 
+/* A record of the undo log holds the old bytes of a declared range, an allocation or a free. */
 enum rguard__undo_kind { RGUARD__UNDO_BYTES = 1, RGUARD__UNDO_ALLOC = 2, RGUARD__UNDO_FREE = 3 };
 
-/* Notes that the slot of @obj was handed out, or taken back; false when the log is full, and the
- * window can then not be rewound. */
+/* Logs that the slot of @obj was allocated or freed (@kind). Returns false if the undo log is full,
+ * and the window then cannot be rewound. */
 bool rguard__undo_note(rguard_window *w, uint32_t kind, const void *obj);
 
-/* Walks the log back, up to a change that is damaged. That, or a damaged slot, marks the window
- * broken. */
+/* Undoes the logged changes, newest first, and stops at a damaged record. A damaged record or slot
+ * marks the window as broken. */
 void rguard__undo_rewind(rguard_window *w);
 
-/* The address of what is damaged: an object that the log names, the neighbour of one, or the log; 0
- * when nothing is. */
+/* Verifies the slots that the undo log names, and their neighbours. Returns the address of the
+ * first damaged object, that of the log if it is damaged itself, or 0. */
 uintptr_t rguard__undo_damage(const rguard_window *w);
 
-/* Freed slots can be handed out again; after rguard__undo_damage() only. */
+/* Makes the window's frees final, so that their slots can be reused. Call it only after
+ * rguard__undo_damage() has returned 0. */
 void rguard__undo_commit(rguard_window *w);
 
-/* Is every slot whole that shares a page with something in the log? */
+/* Returns true if every slot is intact that shares a page with a change in the undo log. */
 bool rguard__undo_surroundings(const rguard_window *w);
 
-/* Was the last byte of @s declared, or the slot handed out or taken back? */
+/* Returns true if this window declared the last byte of @s, or allocated or freed the slot. */
 bool rguard__undo_reaches_end(const rguard_window *w, const struct rguard__slot *s);
 
-/* How many bytes from @p on, in the object of @s, are declared by one change. Signal-safe. */
+/* Returns how many bytes from @p on, in the object of @s, a single undo record covers; 0 if @p is
+ * not declared. This is signal-safe. */
 size_t rguard__undo_covers(const rguard_window *w, const struct rguard__slot *s, const uint8_t *p);
 
 /* ---- examine.c, advice.c --------------------------------------------------------------------- */
 
+/* This struct describes a store that faulted on a write-protected page of an examined window. */
 struct rguard__store
 {
     uintptr_t address, pc;
-    uintptr_t caller; /* if the function at pc has no frame */
+    /* This is the return address of the function at pc, provided that it has no frame. */
+    uintptr_t caller;
 };
 
+/* These values tell the trap what to do about a store that faulted in an examined window. */
 enum rguard__store_verdict {
-    RGUARD__STORE_FAULT,        /* also without the examination */
-    RGUARD__STORE_UNDECLARED,   /* or an earlier one was: w->violation says which */
-    RGUARD__STORE_NEEDS_REVIEW, /* it may be repeated; a review shows how far it went */
-    RGUARD__STORE_SAFE          /* it may be repeated */
+    /* The store would have faulted without the examination too, so it is an ordinary violation. */
+    RGUARD__STORE_FAULT,
+    /* This store or an earlier one was not declared, and w->violation describes it. */
+    RGUARD__STORE_UNDECLARED,
+    /* The store's first byte is declared, so it may be retried. A review will show how far it
+     * went. */
+    RGUARD__STORE_NEEDS_REVIEW,
+    /* The store may be retried, and cannot reach undeclared bytes on this page. */
+    RGUARD__STORE_SAFE
 };
 
+/* Returns true if windows can be examined: the trap gets SIGSEGV first, and Valgrind is absent. */
 bool rguard__can_examine(void);
+
+/* Starts an examination by write-protecting the window's arenas. Returns 0 or -errno. */
 int rguard__examine_begin(rguard_window *w);
+
+/* Ends the examination, if there is one, and makes the arenas writable again. */
 void rguard__examine_end(rguard_window *w);
 
-/* Both signal-safe. A review that fails has filled w->violation. */
+/* Judges a store that faulted, and makes its page writable if it may be retried. This is
+ * signal-safe. */
 enum rguard__store_verdict rguard__examine_store(rguard_window *w, struct rguard__store store);
+
+/* Compares the pages that were made writable with their copies, and protects them again. Returns
+ * false, with w->violation filled, if an undeclared byte has changed. This is signal-safe. */
 bool rguard__examine_review(rguard_window *w);
 
-/* A store by memcpy() and its like is put down to their @caller. */
+/* Attributes @v to @caller if its store was made inside libc, for example by memcpy(). */
 void rguard__blame_caller(struct rguard_violation *v, uintptr_t caller);
+
+/* Prints the advice and the source lines for an undeclared write, then aborts the process. */
 __attribute__((noreturn)) void rguard__strict_stop(struct rguard_violation *v);
 
 /* ---- verdict.c ------------------------------------------------------------------------------- */
 
-/* Compares what was written with what was declared. The first arena where they differ, or where
- * the kernel refused to tell; NULL when there is none. */
+/* Audits the window's AUDIT arenas. Returns the first that has undeclared writes, described in
+ * @found, or whose scan failed; NULL if there is none. */
 rguard_arena *rguard__window_audit(rguard_window *w, struct rguard__undeclared *found);
 
-/* After a violation: rewinds @w, and gives @w->violation its final class. */
+/* Rewinds @w after a violation, and gives @w->violation its final class. */
 void rguard__window_verdict(rguard_window *w);
 
 /* ---- raise.c; in a running window these do not return ---------------------------------------- */
 
-/* Ends that window with @v; elsewhere as rguard__report(). */
+/* Ends the running window with the violation @v. Without one it works as rguard__report(). */
 void rguard__raise(const struct rguard_violation *v, struct rguard_violation *out);
 
-/* Raises the violation that goes with @err, an error of an allocation or a free. Returns @err. */
+/* Raises the violation that corresponds to @err, the error of an allocation or a free. Returns
+ * @err. */
 int rguard__refuse(const rguard_arena *a, int err, uintptr_t address, uintptr_t pc);
 
-/* Ends the running window @w with @w->violation. */
+/* Announces @w->violation, and jumps out of the body of the running window @w. */
 __attribute__((noreturn)) void rguard__window_leave(rguard_window *w);
 
-/* If @w, which may be NULL, is being examined: a review, which may end it. */
+/* Runs rguard__examine_review() if @w, which may be NULL, is being examined. If that finds an
+ * undeclared write, it ends the window and does not return. */
 static inline void rguard__review(rguard_window *w)
 {
     if (w != NULL && __builtin_expect(w->review != NULL, 0) && !w->review(w)) {
