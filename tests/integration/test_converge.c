@@ -141,7 +141,7 @@ static unsigned processes(void)
 
 /* ---- usage ----------------------------------------------------------------------------------- */
 
-static void bad_usage_is_64(void **state)
+static void bad_usage_exits_with_64(void **state)
 {
     (void)state;
     sh_exited(run("", "--fault nonsense"), 64);
@@ -186,7 +186,7 @@ static void information_needs_no_cluster(void **state)
     sh_printed("--baseline");
 }
 
-static void what_cannot_run_is_1(void **state)
+static void failure_to_run_exits_with_1(void **state)
 {
     (void)state;
     sh_exited(run("", "--out /proc/nowhere"), 1);
@@ -266,7 +266,7 @@ static void libraft_does_not_notice_a_double_free(void **state)
     sh_printed(">not noticed in 1/1 runs<");
 }
 
-/* What only a scrubber meets cannot strike bare libraft: the row was tried in vain, and ended all. */
+/* A fault that needs the scrubber cannot be injected into stock libraft, so that gets no row. */
 static void a_fault_without_a_baseline(void **state)
 {
     (void)state;
@@ -301,7 +301,7 @@ static void etcd_is_a_baseline(void **state)
     assert_int_equal(processes(), 0);
 }
 
-static void a_campaign_goes_on_where_it_stopped(void **state)
+static void a_campaign_resumes_where_it_stopped(void **state)
 {
     (void)state;
     const char *args = "--fault oob_write --strikes 5 --resume --out";
@@ -337,7 +337,7 @@ static int run_node(const char *node, const char *args)
                   args);
 }
 
-static void an_own_node_has_its_row(void **state)
+static void the_users_node_has_its_row(void **state)
 {
     (void)state;
     sh_exited(run_node("$RGUARD_BIN/example-node", "--fault oob_write"), 0);
@@ -454,9 +454,9 @@ static void nodes_die_with_a_killed_supervisor(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        RUN(bad_usage_is_64),
+        RUN(bad_usage_exits_with_64),
         RUN(information_needs_no_cluster),
-        RUN(what_cannot_run_is_1),
+        RUN(failure_to_run_exits_with_1),
         RUN(detectors_on_is_green),
         RUN(without_guard_pages_it_is_unsafe),
         RUN(without_the_trap_the_process_dies),
@@ -466,9 +466,9 @@ int main(void)
         RUN(a_fault_without_a_baseline),
         RUN(each_kind_of_script_ends_as_required),
         RUN(etcd_is_a_baseline),
-        RUN(a_campaign_goes_on_where_it_stopped),
+        RUN(a_campaign_resumes_where_it_stopped),
         RUN(a_soak_leaves_a_history),
-        RUN(an_own_node_has_its_row),
+        RUN(the_users_node_has_its_row),
         RUN(a_wrong_node_is_told_what_is_wrong),
         RUN(ctrl_c_leaves_nothing),
         RUN(ctrl_c_reports_what_is_complete),

@@ -208,7 +208,7 @@ static void any_ack_counts_when_a_follower_was_hit(void **state)
     assert_int_equal(m.winner, 0);
 }
 
-static void a_timer_is_not_a_notice(void **state)
+static void a_timeout_is_not_a_handover(void **state)
 {
     (void)state;
     for (size_t i = 0; i < t.ev[1].n; i++) {
@@ -343,7 +343,7 @@ static void applied_while_contained(void **state)
     expect(CV_UNSAFE, "recorded 'applied' while it was contained");
 }
 
-static void acknowledged_before_it_takes_part(void **state)
+static void acknowledged_before_it_has_rejoined(void **state)
 {
     (void)state;
     event(1, 4.4, RGUARD_TRACE_ACK, 2, 1000, 6); /* was on its way before the fault */
@@ -371,7 +371,7 @@ static void acknowledged_while_contained(void **state)
     expect(CV_UNSAFE, "while it was contained");
 }
 
-static void an_answer_on_its_way_is_no_crime(void **state)
+static void an_answer_in_flight_does_not_break_containment(void **state)
 {
     (void)state;
     op(1, -0.2, 0.6, CV_SET, CV_OK, -1); /* sent before the containment */
@@ -424,7 +424,7 @@ static void a_value_that_nobody_wrote(void **state)
     }
 }
 
-static void a_doubtful_write_may_be_read_once_it_was_sent(void **state)
+static void a_write_of_unknown_outcome_may_be_read(void **state)
 {
     (void)state;
     const uint32_t doubtful = op(2, 5, 6, CV_SET_REGISTER, CV_LOST, -1);
@@ -446,7 +446,7 @@ static void a_reply_with_one_wrong_byte_is_garbage(void **state)
     assert_int_equal(cv_load_read(value, len, 9), CV_GARBAGE);
 }
 
-static void nothing_noticed(void **state)
+static void an_undetected_fault_is_unsafe(void **state)
 {
     (void)state;
     t.violation[0] = '\0';
@@ -493,7 +493,7 @@ static void the_fault_did_not_happen(void **state)
     expect(CV_UNAVAILABLE, "never carried out");
 }
 
-static void somebody_died(void **state)
+static void an_unexpected_exit_is_unavailable(void **state)
 {
     (void)state;
     t.died_wrongly = 1;
@@ -510,17 +510,17 @@ static void overrun_ring_is_not_silent(void **state)
     expect(CV_UNAVAILABLE, "3 records were not seen");
 }
 
-static void nobody_is_level_while_the_cause_lasts(void **state)
+static void no_convergence_while_the_fault_lasts(void **state)
 {
     (void)state;
     t.lifted_ns = T0 + 12 * MS;
     expect(CV_CORRECT, NULL);
     near(cv_ms(m.fault, m.converged), 12.99);
-    t.final[0].apart = true;
+    t.final[0].out_of_service = true;
     expect(CV_UNAVAILABLE, "no full member");
 }
 
-static void one_that_is_down_may_lack_what_a_majority_has(void **state)
+static void a_node_that_is_down_may_lack_what_a_majority_has(void **state)
 {
     (void)state;
     t.final[0].answered = t.final[2].answered = false;
@@ -556,7 +556,7 @@ static void a_poisoned_entry_has_to_end_quietly(void **state)
     expect(CV_UNSAFE, "after it was poisoned");
 }
 
-static void a_history_has_the_doubtful_writes_that_were_seen(void **state)
+static void the_history_has_unknown_writes_that_were_read(void **state)
 {
     (void)state;
     struct cv_text text = {0};
@@ -581,13 +581,13 @@ int main(void)
         RUN(an_ack_of_the_old_term_is_no_recovery),
         RUN(a_write_sent_before_the_fault_is_no_recovery),
         RUN(any_ack_counts_when_a_follower_was_hit),
-        RUN(a_timer_is_not_a_notice),
+        RUN(a_timeout_is_not_a_handover),
         RUN(no_convergence_without_rollback),
-        RUN(nobody_is_level_while_the_cause_lasts),
-        RUN(one_that_is_down_may_lack_what_a_majority_has),
+        RUN(no_convergence_while_the_fault_lasts),
+        RUN(a_node_that_is_down_may_lack_what_a_majority_has),
         RUN(only_damage_that_was_planted_is_not_unsafe),
         RUN(a_poisoned_entry_has_to_end_quietly),
-        RUN(a_history_has_the_doubtful_writes_that_were_seen),
+        RUN(the_history_has_unknown_writes_that_were_read),
         RUN(no_convergence_while_one_lags),
         RUN(a_killed_leader_converges_from_its_new_start),
         RUN(lost_in_a_log),
@@ -600,21 +600,21 @@ int main(void)
         RUN(two_leaders_in_one_term),
         RUN(applied_while_contained),
         RUN(acknowledged_while_contained),
-        RUN(acknowledged_before_it_takes_part),
+        RUN(acknowledged_before_it_has_rejoined),
         RUN(rolled_back_to_another_state),
-        RUN(an_answer_on_its_way_is_no_crime),
+        RUN(an_answer_in_flight_does_not_break_containment),
         RUN(stale_read),
         RUN(nil_after_a_write_is_stale),
         RUN(concurrent_read_may_be_old),
         RUN(old_final_register),
         RUN(a_value_that_nobody_wrote),
-        RUN(a_doubtful_write_may_be_read_once_it_was_sent),
+        RUN(a_write_of_unknown_outcome_may_be_read),
         RUN(a_reply_with_one_wrong_byte_is_garbage),
-        RUN(nothing_noticed),
+        RUN(an_undetected_fault_is_unsafe),
         RUN(a_baseline_that_serves_on_is_not_unavailable),
         RUN(record_without_the_address),
         RUN(the_fault_did_not_happen),
-        RUN(somebody_died),
+        RUN(an_unexpected_exit_is_unavailable),
         RUN(overrun_ring_is_not_silent),
     };
     return cmocka_run_group_tests_name("converge_oracle", tests, NULL, NULL);

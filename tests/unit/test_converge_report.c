@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The four files that rguard-converge writes, made from hand-made runs. */
+/* The files that rguard-converge writes, made from hand-made runs. */
 #include <math.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -136,7 +136,7 @@ static void has(const struct cv_text *t, const char *words)
     }
 }
 
-static void first_line_says_it_all(void **state)
+static void the_first_line_gives_the_result(void **state)
 {
     (void)state;
     struct cv_text t = {0};
@@ -164,7 +164,7 @@ static void first_line_says_it_all(void **state)
 }
 
 /* A flipped bit waits for the scrubber; clients do not. */
-static void time_until_it_is_found_is_no_outage(void **state)
+static void time_until_detection_is_no_outage(void **state)
 {
     (void)state;
     struct cv_text t = {0};
@@ -193,7 +193,7 @@ static void load_is_explained_and_published_figures_are_a_footnote(void **state)
     }
 }
 
-static void what_an_interruption_left_is_marked(void **state)
+static void an_interrupted_report_is_marked_partial(void **state)
 {
     (void)state;
     struct cv_text t = {0};
@@ -278,7 +278,8 @@ static void all_pictures_have_one_scale(void **state)
     cv_report_html(&report, &t);
     /* The summary, three distributions, six timelines; any other axis says what it is. */
     assert_int_equal(count(t.data, "'end'>1000</text>"), 10);
-    assert_int_equal(count(t.data, "'end'>"), 10 + count(t.data, "magnified"));
+    assert_int_equal(count(t.data, "'end'>all runs<"), 3);
+    assert_int_equal(count(t.data, "'end'>"), 10 + 3 + count(t.data, "magnified"));
     has(&t, "The first 8 ms, magnified 125 times");
     has(&t, "<rect class='raftguard' width='0.26%'");
     has(&t, "<rect class='libraft' width='41.42%'");
@@ -288,7 +289,7 @@ static void all_pictures_have_one_scale(void **state)
 }
 
 /* Letters shrink with a picture that has a viewBox, and a wide table hides its end. */
-static void the_page_fits_a_telephone(void **state)
+static void the_page_fits_a_phone(void **state)
 {
     (void)state;
     struct cv_text t = {0};
@@ -409,7 +410,7 @@ static void what_libraft_never_noticed_is_not_detected(void **state)
     cv_text_free(&out);
 }
 
-/* Nobody hands anything over when the leader is gone, or knows nothing of notices. */
+/* Without a handover message, the phase until a new leader is called an election. */
 static void a_timeout_is_an_election(void **state)
 {
     (void)state;
@@ -486,7 +487,7 @@ static void json_has_the_contract(void **state)
     cv_text_free(&t);
 }
 
-static void html_is_whole(void **state)
+static void html_is_self_contained_and_escaped(void **state)
 {
     (void)state;
     add_run(&rows[0], 12, 3, CV_UNSAFE);
@@ -510,7 +511,7 @@ static void an_event_is_named_once(void **state)
 {
     (void)state;
     struct cv_text t = {0};
-    cv_svg_lanes(&report, &rows[0], &t);
+    cv_svg_timeline(&report, &rows[0], &t);
     assert_int_equal(count(t.data, "follower 5.2"), 1);
     cv_text_free(&t);
 }
@@ -560,7 +561,7 @@ static void a_run_that_did_not_fire_is_redone(void **state)
     assert_true(rows[0].redone == 1 && rows[0].n_runs == 12 && rows[0].correct == 12);
 }
 
-static void fast_means_notice_and_before_the_timer(void **state)
+static void fast_means_a_handover_before_the_timeout(void **state)
 {
     (void)state;
     struct cv_trial t = {.nodes = 3, .victim = 1, .leader_fault = true};
@@ -598,14 +599,14 @@ static void faults_and_names(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        RUN(first_line_says_it_all),
-        RUN(what_an_interruption_left_is_marked),
+        RUN(the_first_line_gives_the_result),
+        RUN(an_interrupted_report_is_marked_partial),
         RUN(columns_stand_below_each_other),
         RUN(every_curve_is_named),
-        RUN(time_until_it_is_found_is_no_outage),
+        RUN(time_until_detection_is_no_outage),
         RUN(load_is_explained_and_published_figures_are_a_footnote),
         RUN(all_pictures_have_one_scale),
-        RUN(the_page_fits_a_telephone),
+        RUN(the_page_fits_a_phone),
         RUN(counts_of_writes_are_not_shown_side_by_side),
         RUN(a_column_without_figures_is_left_out),
         RUN(failures_of_a_baseline_are_listed_apart),
@@ -615,11 +616,11 @@ int main(void)
         RUN(a_timeout_is_an_election),
         RUN(json_has_the_contract),
         RUN(an_event_is_named_once),
-        RUN(html_is_whole),
+        RUN(html_is_self_contained_and_escaped),
         RUN(html_of_failures_only),
         RUN(exit_codes),
         RUN(a_run_that_did_not_fire_is_redone),
-        RUN(fast_means_notice_and_before_the_timer),
+        RUN(fast_means_a_handover_before_the_timeout),
         cmocka_unit_test(labels_never_overlap),
         cmocka_unit_test(faults_and_names),
     };

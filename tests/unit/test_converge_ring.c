@@ -126,7 +126,7 @@ static void slow_writer_is_waited_for(void **state)
 
 /* ---- replies --------------------------------------------------------------------------------- */
 
-static void replies_are_whole_or_not_at_all(void **state)
+static void an_incomplete_reply_is_not_parsed(void **state)
 {
     (void)state;
     static const char *const whole[] = {"+OK\r\n",    "-MOVED 0 127.0.0.1:7\r\n",
@@ -174,7 +174,7 @@ static void info_fields(void **state)
     assert_false(cv_info_uint(info, "missing", 10, &v));
 }
 
-static void values_are_found_in_any_envelope(void **state)
+static void values_are_found_among_other_bytes(void **state)
 {
     (void)state;
     char data[400] = "\x01\x02=9.1=", value[80];
@@ -199,10 +199,10 @@ int main(void)
         cmocka_unit_test(overrun_is_counted),
         cmocka_unit_test(unfinished_record_is_given_up),
         cmocka_unit_test(slow_writer_is_waited_for),
-        cmocka_unit_test(replies_are_whole_or_not_at_all),
+        cmocka_unit_test(an_incomplete_reply_is_not_parsed),
         cmocka_unit_test(garbage_is_no_reply),
         cmocka_unit_test(info_fields),
-        cmocka_unit_test(values_are_found_in_any_envelope),
+        cmocka_unit_test(values_are_found_among_other_bytes),
     };
     return cmocka_run_group_tests_name("converge_ring", tests, NULL, NULL);
 }

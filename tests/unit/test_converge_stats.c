@@ -103,7 +103,7 @@ static void html_is_escaped(void **state)
     cv_text_free(&t);
 }
 
-static void files_appear_whole(void **state)
+static void files_appear_atomically(void **state)
 {
     (void)state;
     char dir[] = "/tmp/test-converge-XXXXXX", path[64], tmp[80], back[16] = "";
@@ -131,7 +131,7 @@ int main(void)
         cmocka_unit_test(quantiles_are_samples),   cmocka_unit_test(one_sample_is_every_quantile),
         cmocka_unit_test(no_sample_no_figure),     cmocka_unit_test(p99_needs_a_thousand),
         cmocka_unit_test(seed_decides_the_stream), cmocka_unit_test(json_is_well_formed),
-        cmocka_unit_test(html_is_escaped),         cmocka_unit_test(files_appear_whole),
+        cmocka_unit_test(html_is_escaped),         cmocka_unit_test(files_appear_atomically),
     };
     return cmocka_run_group_tests_name("converge_stats", tests, NULL, NULL);
 }

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The scale, and the shapes that every picture is made of. */
+/* Draws the charts as SVG: first the scale and the shapes that all share, then each chart in
+ * turn. */
 #include "charts.h"
 
 #include <math.h>
@@ -10,9 +11,11 @@
 
 #include "load.h"
 
-#define MAX_STEPS 6 /* the numbers of an axis still fit on a telephone */
+/* An axis has at most this many steps, so that its numbers fit on a phone. */
+#define MAX_STEPS   6
+#define AXIS_HEIGHT 26
 
-/* No CSS variables: converters of SVG do not know them. */
+/* The style has no CSS variables, because programs that convert SVG do not support them. */
 const char cv_svg_style[] =
     "text{font-family:system-ui,'DejaVu Sans',sans-serif;font-size:13px;fill:#1c2026}\n"
     ".paper{fill:#ffffff}.tick{stroke:#59626d}.strong{font-weight:700}\n"
@@ -24,7 +27,8 @@ const char cv_svg_style[] =
     ".raftguard{color:#6cb0ff}.lmdb{color:#45cfc6}.own{color:#b69cff}.libraft{color:#ff9d4d}"
     ".rival{color:#f08fd2}}\n";
 
-const char *cv_row_color(const struct cv_row *row)
+/* Returns the CSS class that gives the colour of the row's system and engine. */
+static const char *row_color(const struct cv_row *row)
 {
     if (row->system == CV_ETCD) {
         return "rival";
@@ -47,7 +51,8 @@ struct cv_scale cv_scale_for(double ms)
     }
 }
 
-struct cv_scale cv_scale_of_writes(const struct cv_report *r)
+/* Returns the scale of summary.svg, which holds every write recovery. */
+static struct cv_scale scale_of_writes(const struct cv_report *r)
 {
     double most = 0;
     for (size_t i = 0; i < r->n_rows; i++) {
@@ -58,7 +63,7 @@ struct cv_scale cv_scale_of_writes(const struct cv_report *r)
 
 struct cv_scale cv_scale_of(const struct cv_report *r)
 {
-    double most = cv_scale_of_writes(r).end;
+    double most = scale_of_writes(r).end;
     for (size_t i = 0; i < r->n_rows; i++) {
         most = fmax(most, cv_recovery_end_ms(&r->rows[i].worst.times));
     }
@@ -70,27 +75,28 @@ unsigned cv_election_ms(const struct cv_report *r, const struct cv_row *row)
     return row->fault->needs & CV_NEEDS_DEFAULTS ? CV_DEFAULT_ELECTION_MS : r->options->election_ms;
 }
 
-double cv_percent(struct cv_scale s, double ms)
+/* Returns the position of @ms on the scale, from 0 to 100. */
+static double percent(struct cv_scale s, double ms)
 {
     return fmin(fmax(100 * ms / s.end, 0), 100);
 }
 
-void cv_svg_open(int height, const char *label, struct cv_text *out)
+static void svg_open(int height, const char *label, struct cv_text *out)
 {
     cv_text_add(out, "<svg width='100%%' height='%d' role='img' aria-label='%s'>\n", height, label);
 }
 
-void cv_svg_bar(struct cv_scale s, double from_ms, double to_ms, const char *color, int y,
-                struct cv_text *out)
+static void svg_bar(struct cv_scale s, double from_ms, double to_ms, const char *color, int y,
+                    struct cv_text *out)
 {
-    double left = cv_percent(s, from_ms), width = cv_percent(s, to_ms) - left;
+    double left = percent(s, from_ms), width = percent(s, to_ms) - left;
     if (width > 0) {
         cv_text_add(out, "<rect class='%s' width='%.2f%%' x='%.2f%%' y='%d' height='10'/>\n", color,
                     width, left, y);
     }
 }
 
-void cv_svg_axis(struct cv_scale s, int y, struct cv_text *out)
+static void svg_axis(struct cv_scale s, int y, struct cv_text *out)
 {
     int steps = (int)lround(s.end / s.step);
     cv_text_add(out, "<line class='tick' x2='100%%' y1='%d' y2='%d'/>\n", y, y);
@@ -104,7 +110,9 @@ void cv_svg_axis(struct cv_scale s, int y, struct cv_text *out)
     }
 }
 
-void cv_svg_path_begin(const char *color, int y, int height, struct cv_text *out)
+/* Opens a path whose x runs from 0 to 100, since SVG paths know no percentages. The caller
+ * appends the path data and calls svg_path_end(). */
+static void svg_path_begin(const char *color, int y, int height, struct cv_text *out)
 {
     cv_text_add(out,
                 "<svg y='%d' height='%d' viewBox='0 0 100 %d' preserveAspectRatio='none'>"
@@ -112,7 +120,7 @@ void cv_svg_path_begin(const char *color, int y, int height, struct cv_text *out
                 y, height, height, color);
 }
 
-void cv_svg_path_end(struct cv_text *out)
+static void svg_path_end(struct cv_text *out)
 {
     cv_text_add(out, "'/></svg>\n");
 }
@@ -127,14 +135,16 @@ void cv_svg_path_end(struct cv_text *out)
  *     libraft alone  436 ms
  *     #####################---|
  *
- * A bar never stands alone for a row in which something went wrong: that is said in words. */
+ * If anything went wrong in a row, the chart says so in words below the bar. */
 
-#define WIDTH  380 /* of summary.svg: a telephone shows it at about its size */
+/* summary.svg is this wide, so that a phone shows it at about its natural size. */
+#define WIDTH  380
 #define MARGIN 14
-#define FIGURE 112 /* where the words behind a system's name begin */
+/* The figures after a system's name begin at this x coordinate. */
+#define FIGURE 112
 #define LINE   17
 
-/* Each of these draws from @y down and returns where it has ended. */
+/* Each function below draws from @y downwards, and returns the y coordinate at which it ended. */
 
 static int alarm_line(unsigned n, const char *what, const struct cv_row *row, int y,
                       struct cv_text *out)
@@ -150,7 +160,7 @@ static int alarm_line(unsigned n, const char *what, const struct cv_row *row, in
 static int median_bar(struct cv_scale s, const struct cv_row *row, int y, struct cv_text *out)
 {
     struct cv_summary w = cv_summarise(&row->write_recovery);
-    const char *color = cv_row_color(row);
+    const char *color = row_color(row);
     cv_text_add(out, "<text x='%d' y='%d'><tspan class='strong %s'>%s ms</tspan>", FIGURE, y + LINE,
                 color, cv_figure(w.p50).text);
     if (row->role == CV_FOLLOWER) {
@@ -162,11 +172,11 @@ static int median_bar(struct cv_scale s, const struct cv_row *row, int y, struct
     }
     cv_text_add(out, "</text>\n");
     y += LINE + 4;
-    const double slowest = cv_percent(s, w.max);
+    const double slowest = percent(s, w.max);
     cv_text_add(out, "<line class='tick' x2='%.2f%%' y1='%d' y2='%d'/>", slowest, y + 5, y + 5);
     cv_text_add(out, "<line class='tick' x1='%.2f%%' x2='%.2f%%' y1='%d' y2='%d'/>\n", slowest,
                 slowest, y + 2, y + 8);
-    cv_svg_bar(s, 0, w.p50, color, y, out);
+    svg_bar(s, 0, w.p50, color, y, out);
     return y + 10;
 }
 
@@ -194,20 +204,20 @@ static int draw_rows(const struct cv_report *r, struct cv_scale s, int y, struct
         }
         y = draw_row(s, &r->rows[i], y + 1, out);
     }
-    cv_svg_axis(s, y + 10, out);
-    return y + 10 + CV_AXIS_HEIGHT;
+    svg_axis(s, y + 10, out);
+    return y + 10 + AXIS_HEIGHT;
 }
 
 void cv_svg_summary(const struct cv_report *r, struct cv_text *out)
 {
     struct cv_text body = {0};
-    cv_svg_open(draw_rows(r, cv_scale_of(r), 0, &body), "Time until clients could write again",
-                out);
+    svg_open(draw_rows(r, cv_scale_of(r), 0, &body), "Time until clients could write again", out);
     cv_text_add(out, "%s</svg>\n", body.data);
     cv_text_free(&body);
 }
 
-/* A picture that travels alone carries its circumstances with it. */
+/* Draws the legend and the settings, which summary.svg needs because it is shown without the
+ * page. */
 static int draw_footer(const struct cv_report *r, int y, struct cv_text *out)
 {
     const struct cv_options *o = r->options;
@@ -236,7 +246,7 @@ static int draw_footer(const struct cv_report *r, int y, struct cv_text *out)
 void cv_report_svg(const struct cv_report *r, struct cv_text *out)
 {
     struct cv_text body = {0};
-    int height = draw_footer(r, draw_rows(r, cv_scale_of_writes(r), 56, &body), &body) + MARGIN;
+    int height = draw_footer(r, draw_rows(r, scale_of_writes(r), 56, &body), &body) + MARGIN;
     cv_text_add(out,
                 "<svg xmlns='http://www.w3.org/2000/svg' width='%d' height='%d' "
                 "viewBox='0 0 %d %d' role='img'>\n<title>",
@@ -271,7 +281,7 @@ void cv_report_svg(const struct cv_report *r, struct cv_text *out)
 static void name_curve(const struct cv_row *row, int y, struct cv_text *out)
 {
     struct cv_summary w = cv_summarise(&row->write_recovery);
-    cv_text_add(out, "<text class='%s' y='%d'>%s: ", cv_row_color(row), y, cv_row_words(row));
+    cv_text_add(out, "<text class='%s' y='%d'>%s: ", row_color(row), y, cv_row_words(row));
     if (w.n == 0) {
         cv_text_add(out, "%s</text>\n", row->unnoticed == row->n_runs ? "not noticed" : "never");
     } else {
@@ -287,14 +297,14 @@ static void curve(struct cv_scale s, const struct cv_row *row, int y, struct cv_
         return;
     }
     char style[32];
-    snprintf(style, sizeof style, "curve %s", cv_row_color(row));
-    cv_svg_path_begin(style, y, PLOT, out);
-    cv_text_add(out, "M%.2f %d", cv_percent(s, v[0]), PLOT);
+    snprintf(style, sizeof style, "curve %s", row_color(row));
+    svg_path_begin(style, y, PLOT, out);
+    cv_text_add(out, "M%.2f %d", percent(s, v[0]), PLOT);
     for (size_t i = 0; i < row->write_recovery.n; i++) {
         double share = (double)(i + 1) / (double)row->n_runs;
-        cv_text_add(out, "H%.2fV%.2f", cv_percent(s, v[i]), PLOT * (1 - share));
+        cv_text_add(out, "H%.2fV%.2f", percent(s, v[i]), PLOT * (1 - share));
     }
-    cv_svg_path_end(out);
+    svg_path_end(out);
     free(v);
 }
 
@@ -303,21 +313,21 @@ void cv_svg_cdf(const struct cv_report *r, size_t first, struct cv_text *out)
     struct cv_scale s = cv_scale_of(r);
     const struct cv_row *rows = &r->rows[first];
     int n = (int)cv_case_rows(r, first), top = (n + 1) * LINE + 4;
-    cv_svg_open(top + PLOT + CV_AXIS_HEIGHT, "Share of the runs in which writes were back", out);
+    svg_open(top + PLOT + AXIS_HEIGHT, "Share of the runs in which writes were back", out);
     cv_text_add(out,
                 "<line class='grid' x2='100%%' y1='%d' y2='%d'/><text class='dim' x='100%%' y='%d' "
                 "text-anchor='end'>all runs</text>\n",
                 top, top, top - 4);
     if (cv_election_ms(r, rows) <= s.end) {
-        cv_svg_path_begin("timeout", top, PLOT, out);
-        cv_text_add(out, "M%.2f 0v%d", cv_percent(s, cv_election_ms(r, rows)), PLOT);
-        cv_svg_path_end(out);
+        svg_path_begin("timeout", top, PLOT, out);
+        cv_text_add(out, "M%.2f 0v%d", percent(s, cv_election_ms(r, rows)), PLOT);
+        svg_path_end(out);
     }
     for (int i = 0; i < n; i++) {
         name_curve(&rows[i], (i + 1) * LINE, out);
         curve(s, &rows[i], top, out);
     }
-    cv_svg_axis(s, top + PLOT, out);
+    svg_axis(s, top + PLOT, out);
     cv_text_add(out, "</svg>\n");
 }
 
@@ -335,10 +345,12 @@ void cv_svg_cdf(const struct cv_report *r, size_t first, struct cv_text *out)
  * The events are listed below it, folded away. A recovery too short to see on the report's scale is
  * drawn there once more, and says how much it is magnified. */
 
-#define LANE       31
-#define BAR_AT     19 /* within a lane */
+#define LANE 31
+/* A node's bar begins this many pixels below the top of its lane. */
+#define BAR_AT     19
 #define MAX_EVENTS 48u
-#define MAGNIFY    5 /* from this factor on */
+/* A recovery is drawn again, magnified, if that enlarges it at least this many times. */
+#define MAGNIFY 5
 
 enum state { LEADER, FOLLOWER, CANDIDATE, CONTAINED, PROBATION, DOWN, STARTING, STATES };
 
@@ -371,7 +383,8 @@ static enum state state_after(const struct rguard_trace_record *r, enum state be
     }
 }
 
-/* Returns a bit for each state that it has drawn. */
+/* Draws the states of @node over time. Returns a mask with a bit for each state that it has
+ * drawn. */
 static unsigned draw_states(const struct cv_timeline *k, unsigned node, struct cv_scale s, int y,
                             struct cv_text *out)
 {
@@ -383,35 +396,35 @@ static unsigned draw_states(const struct cv_timeline *k, unsigned node, struct c
         enum state next = state_after(&e->v[i], state);
         if (next != state) {
             double at = cv_ms(k->times.fault, e->v[i].ns);
-            cv_svg_bar(s, from, at, states[state], y, out);
+            svg_bar(s, from, at, states[state], y, out);
             from = at;
             state = next;
             seen |= 1u << state;
         }
     }
-    cv_svg_bar(s, from, cv_ms(k->times.fault, k->end_ns), states[state], y, out);
+    svg_bar(s, from, cv_ms(k->times.fault, k->end_ns), states[state], y, out);
     return seen;
 }
 
 static void draw_acks(const struct cv_timeline *k, struct cv_scale s, int y, struct cv_text *out)
 {
     double last = -1;
-    cv_svg_path_begin("ack", y, 10, out);
+    svg_path_begin("ack", y, 10, out);
     for (size_t i = 0; i < k->acks.n; i++) {
-        double x = cv_percent(s, cv_ms(k->times.fault, k->acks.v[i].reply));
+        double x = percent(s, cv_ms(k->times.fault, k->acks.v[i].reply));
         if (x < 100 && fabs(x - last) >= 0.1) {
             cv_text_add(out, "M%.1f 0v10", x);
             last = x;
         }
     }
-    cv_svg_path_end(out);
+    svg_path_end(out);
 }
 
 static void draw_lanes(const struct cv_timeline *k, struct cv_scale s, struct cv_text *out)
 {
     unsigned seen = 0;
     int y = 0;
-    cv_svg_open(((int)k->nodes + 1) * LANE + 4 + CV_AXIS_HEIGHT, "Timeline of the worst run", out);
+    svg_open(((int)k->nodes + 1) * LANE + 4 + AXIS_HEIGHT, "Timeline of the worst run", out);
     for (unsigned n = 1; n <= k->nodes; n++, y += LANE) {
         cv_text_add(out, "<text y='%d'>node %u%s%s</text>\n", y + BAR_AT - 4, n,
                     n == k->victim ? ", hit" : "", n == k->times.winner ? ", new leader" : "");
@@ -419,7 +432,7 @@ static void draw_lanes(const struct cv_timeline *k, struct cv_scale s, struct cv
     }
     cv_text_add(out, "<text y='%d'>acknowledged writes</text>\n", y + BAR_AT - 4);
     draw_acks(k, s, y + BAR_AT, out);
-    cv_svg_axis(s, y + LANE + 4, out);
+    svg_axis(s, y + LANE + 4, out);
     cv_text_add(out, "</svg>\n<p class='note'>");
     for (unsigned i = 0; i < STATES; i++) {
         if (seen >> i & 1) {
@@ -458,7 +471,7 @@ static void list_events(const struct cv_timeline *k, unsigned node, struct cv_te
     cv_text_add(out, "%s</p>\n", listed == 0 ? " nothing" : "");
 }
 
-void cv_svg_lanes(const struct cv_report *r, const struct cv_row *row, struct cv_text *out)
+void cv_svg_timeline(const struct cv_report *r, const struct cv_row *row, struct cv_text *out)
 {
     const struct cv_timeline *k = &row->worst;
     const struct cv_times *m = &k->times;
@@ -480,8 +493,8 @@ void cv_svg_lanes(const struct cv_report *r, const struct cv_row *row, struct cv
 
 /* ---- phases ---------------------------------------------------------------------------------- */
 
-/* Where the time went: one bar for the way to the first write, one for the node that was hit. The
- * words stand above a bar, so that a phase too short to see can still be read. */
+/* The phases of a recovery: one bar up to the first write, and one for the victim. The figures
+ * stand above the bar, so that a phase too short to see can still be read. */
 
 struct phase
 {
@@ -504,16 +517,16 @@ static void draw_phases(struct cv_scale s, const char *color, const char *what,
                         "%s</span>",
                         color, opacity, p->name, cv_figure(ms).text);
             cv_text_add(&bars, "<g opacity='%.2f'>", opacity);
-            cv_svg_bar(s, sum, sum + ms, color, 0, &bars);
+            svg_bar(s, sum, sum + ms, color, 0, &bars);
             cv_text_add(&bars, "</g>");
             sum += fmax(ms, 0);
-            opacity *= 0.65;
+            opacity *= 0.72;
         }
     }
     if (sum > 0) {
         cv_text_add(out, "<p class='note'>%s, medians of all runs in ms:%s</p>\n", what,
                     words.data);
-        cv_svg_open(10, what, out);
+        svg_open(10, what, out);
         cv_text_add(out, "%s</svg>\n", bars.data);
     }
     cv_text_free(&words);
@@ -533,7 +546,7 @@ void cv_svg_phases(const struct cv_report *r, const struct cv_row *row, struct c
                                    {"verify log", &row->verify}, {"roll back", &row->rollback},
                                    {"catch up", &row->rejoin},   {0}};
     if (row->role == CV_LEADER) {
-        draw_phases(cv_scale_of(r), cv_row_color(row), "Until the first write", writes, out);
+        draw_phases(cv_scale_of(r), row_color(row), "Until the first write", writes, out);
     }
-    draw_phases(cv_scale_of(r), cv_row_color(row), "At the node that was hit", victim, out);
+    draw_phases(cv_scale_of(r), row_color(row), "At the node that was hit", victim, out);
 }

@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The processes of one cluster.
  *
- *     <out>/run-XXXXXX/          working directory of every node but an author's own
+ *     <out>/run-XXXXXX/          working directory of every node, except those of --node
  *         n1/ n2/ n3/            data
  *         n1.log ...             stderr, appended to over restarts
  *         n1.fp ...              failpoint sockets
  *
- * fork() instead of posix_spawn(): only between fork and exec can a child ask to die with its
- * parent. The supervisor is small and has one thread. */
+ * Nodes are started with fork(), not posix_spawn(), because only between fork and exec can a child
+ * ask to die with its parent. The supervisor is small and has one thread, so that is safe. */
 #include "cluster.h"
 
 #include <errno.h>
@@ -15,6 +15,7 @@
 #include <ftw.h>
 #include <limits.h>
 #include <raftguard/error.h>
+#include <raftguard/testing.h>
 #include <signal.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -40,7 +41,7 @@
 
 volatile int cv_interrupted;
 
-static void cv_become_node(const struct cv_cluster *c, unsigned id, pid_t supervisor);
+static void exec_node(const struct cv_cluster *c, unsigned id, pid_t supervisor);
 
 static void fail(const char *what, const char *why)
 {
@@ -60,8 +61,8 @@ static bool port_is_free(unsigned port, int type)
     return fd >= 0 && close(fd) == 0;
 }
 
-/* Below the range from which the kernel takes ports for outgoing connections: a client that retries
- * must never land on the port of a node that is about to come back. */
+/* Returns a free port, or 0. It lies below the range that the kernel uses for outgoing connections,
+ * so a client that retries never takes the port of a node that is about to restart. */
 static unsigned free_port(const struct cv_cluster *c)
 {
     for (unsigned tries = 0; tries < 1000; tries++) {
@@ -84,7 +85,7 @@ static unsigned free_port(const struct cv_cluster *c)
 
 /* ---- one process ----------------------------------------------------------------------------- */
 
-/* Between fork and exec; only ends by exec or _exit. */
+/* Runs in the child after fork(), and ends only by exec or _exit(). */
 static void child(const struct cv_cluster *c, unsigned id, pid_t parent)
 {
     char buf[64];
@@ -103,13 +104,14 @@ static void child(const struct cv_cluster *c, unsigned id, pid_t parent)
     if (log < 0 || null < 0 || dup2(null, 0) < 0 || dup2(log, 1) < 0 || dup2(log, 2) < 0) {
         _exit(127);
     }
-    cv_become_node(c, id, parent);
+    exec_node(c, id, parent);
     _exit(127);
 }
 
 int cv_cluster_start(struct cv_cluster *c, unsigned id)
 {
     struct cv_node *node = &c->nodes[id - 1];
+    RGUARD_ASSERT(id >= 1 && id <= c->n && node->pid == 0);
     if (node->starts >= MAX_STARTS) {
         return -EAGAIN;
     }
@@ -140,7 +142,7 @@ bool cv_cluster_reap(struct cv_cluster *c, unsigned *node, int *status)
     return false;
 }
 
-/* ---- the whole ------------------------------------------------------------------------------- */
+/* ---- the cluster ----------------------------------------------------------------------------- */
 
 int cv_cluster_open(struct cv_cluster *c, const struct cv_options *o, int system, int engine,
                     unsigned needs)
@@ -189,7 +191,7 @@ int cv_cluster_open(struct cv_cluster *c, const struct cv_options *o, int system
     return 0;
 }
 
-/* The last line that node @id printed, for a message. */
+/* Copies the last line that node @id printed to @buf, for an error message. */
 static void last_line(const struct cv_cluster *c, unsigned id, char *buf, size_t cap)
 {
     char path[600], line[400];
@@ -207,8 +209,8 @@ static void last_line(const struct cv_cluster *c, unsigned id, char *buf, size_t
     }
 }
 
-/* A line that a node may leave out. */
-static bool denies(const char *info, const char *name, const char *value)
+/* Returns true if @info has the optional line @name, and its value is not @value. */
+static bool says_otherwise(const char *info, const char *name, const char *value)
 {
     char said[24];
     return cv_info_text(info, name, said, sizeof said) && strcmp(said, value) != 0;
@@ -235,12 +237,14 @@ int cv_cluster_status(const struct cv_cluster *c, unsigned id, struct cv_status 
     (void)cv_info_uint(info, "peers_connected", 10, &peers);
     s->misses_a_peer = peers + 1 < c->n;
     s->leads = strcmp(role, "leader") == 0;
-    s->whole = (s->leads || strcmp(role, "follower") == 0) && !denies(info, "ladder", "serving") &&
-               !denies(info, "standing", "member");
+    s->serving = (s->leads || strcmp(role, "follower") == 0) &&
+                 !says_otherwise(info, "ladder", "serving") &&
+                 !says_otherwise(info, "standing", "member");
     return s->wrong != NULL ? -EPROTO : 0;
 }
 
-/* 0 when one leads and all are whole in its term. Else @why says what is missing. */
+/* Returns 0 if one node leads and all nodes serve in its term. Otherwise @why says what is
+ * missing. */
 static int readiness(const struct cv_cluster *c, unsigned *leader, uint64_t *term, char *why,
                      size_t cap)
 {
@@ -256,7 +260,7 @@ static int readiness(const struct cv_cluster *c, unsigned *leader, uint64_t *ter
                      id, rv == -EPROTO ? s.wrong : strerror(-rv));
             return rv;
         }
-        if (!s.whole || s.misses_a_peer || (id > 1 && s.term != *term)) {
+        if (!s.serving || s.misses_a_peer || (id > 1 && s.term != *term)) {
             return -EAGAIN;
         }
         *term = s.term;
@@ -334,7 +338,8 @@ int cv_cluster_arm(const struct cv_cluster *c, unsigned id, const char *site, co
         close(fd);
         return rv;
     }
-    shutdown(fd, SHUT_WR); /* the node closes its side when the program is in effect */
+    /* The node closes its side of the connection when the program is in effect. */
+    shutdown(fd, SHUT_WR);
     return fd;
 }
 
@@ -348,7 +353,7 @@ int cv_cluster_armed(int fd, char *refusal, size_t cap)
     return strstr(refusal, "\"ok\":false") != NULL ? -EINVAL : -EAGAIN;
 }
 
-/* ---- the end --------------------------------------------------------------------------------- */
+/* ---- shutdown -------------------------------------------------------------------------------- */
 
 static void wait_all(struct cv_cluster *c, unsigned timeout_ms, unsigned *bad, char *complaint,
                      size_t cap)
@@ -455,16 +460,17 @@ void cv_cluster_close(struct cv_cluster *c, bool keep)
 
 /* ---- a node's command line ------------------------------------------------------------------- */
 
-/* The command line and the environment of a node. All of it runs between fork and exec. */
+/* The functions below run in the child, between fork() and exec. */
 
 static char *words[48];
 static size_t n_words;
 
-/* Adds two words. */
+/* Appends the option @name and its formatted value to the node's command line. */
 __attribute__((format(printf, 2, 3))) static void flag(const char *name, const char *fmt, ...)
 {
     va_list ap;
     va_start(ap, fmt);
+    RGUARD_ASSERT(n_words + 2 < sizeof words / sizeof *words);
     words[n_words++] = strdup(name);
     if (vasprintf(&words[n_words++], fmt, ap) < 0) {
         _exit(127);
@@ -481,7 +487,8 @@ static void peers_flag(const struct cv_cluster *c, const char *name, const char 
     flag(name, "%s", t.data + 1);
 }
 
-/* No ETCD_* of the user's may add an address or a directory. */
+/* Builds etcd's command line. The environment is replaced, so that no ETCD_* variable of the user's
+ * can add an address or a directory. */
 static void etcd_command(const struct cv_cluster *c, const struct cv_node *node)
 {
     static char *only[] = {"ETCD_UNSUPPORTED_ARCH=arm64", NULL};
@@ -525,7 +532,8 @@ static void node_command(const struct cv_cluster *c, const struct cv_node *node,
     if (c->needs & CV_NEEDS_SNAPSHOTS) {
         flag("--snapshot-threshold", "300");
     } else if (c->needs & CV_NEEDS_AUDIT) {
-        flag("--snapshot-threshold", "5000"); /* a start audits each entry behind the snapshot */
+        /* A restart audits every entry after the snapshot, so that stretch must stay short. */
+        flag("--snapshot-threshold", "5000");
     }
     if (c->system == CV_LIBRAFT) {
         flag("--raft", "bare");
@@ -537,7 +545,8 @@ static void node_command(const struct cv_cluster *c, const struct cv_node *node,
 static void node_environment(const struct cv_cluster *c, const struct cv_node *node,
                              pid_t supervisor)
 {
-    char text[64]; /* the path of a socket has to be short */
+    /* The path of a socket has to be short, so it goes through /proc. */
+    char text[64];
     snprintf(text, sizeof text, "/proc/%d/fd/%d/n%u.fp", (int)supervisor, c->dir_fd, node->id);
     unlink(text);
     setenv("RGUARD_FAILPOINTS_SOCK", text, 1);
@@ -553,7 +562,7 @@ static void node_environment(const struct cv_cluster *c, const struct cv_node *n
     }
 }
 
-static void cv_become_node(const struct cv_cluster *c, unsigned id, pid_t supervisor)
+static void exec_node(const struct cv_cluster *c, unsigned id, pid_t supervisor)
 {
     if (c->system == CV_ETCD) {
         etcd_command(c, &c->nodes[id - 1]);

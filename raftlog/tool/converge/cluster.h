@@ -6,28 +6,37 @@
 
 #include "converge.h"
 
-/* A cluster of real processes on 127.0.0.1, each with its own directory, log file, trace
- * ring and failpoint socket, below one directory that vanishes with the run. No process outlives
- * the supervisor: the kernel kills them when it dies (PR_SET_PDEATHSIG), and every way out of a run
- * goes through cv_cluster_close(). */
+/* A cluster of real processes on 127.0.0.1. Each node has its own data directory, output file,
+ * trace ring and failpoint socket. No node outlives the supervisor: every path out of a run calls
+ * cv_cluster_close(), and the kernel kills the nodes if the supervisor dies (PR_SET_PDEATHSIG). */
 
 struct cv_node
 {
+    /* Clients connect to @port, and peers to @raft_port. */
     unsigned id, port, raft_port;
-    unsigned bind_port;  /* where it listens behind the relay */
-    pid_t pid;           /* 0: not running */
-    unsigned starts;     /* in this run */
-    off_t log_from;      /* where the lines of this run begin */
-    char failpoints[80]; /* armed at its next start */
+    /* The node listens on this port when the relay has taken its @raft_port. */
+    unsigned bind_port;
+    /* The process id is 0 while the node is down. */
+    pid_t pid;
+    /* The node has been started this many times in the current run. */
+    unsigned starts;
+    /* The current run's lines begin at this offset in the node's output file. */
+    off_t log_from;
+    /* These failpoints are armed when the node next starts. */
+    char failpoints[80];
     struct cv_ring ring;
 };
 
+/* Holds what a node reports about itself. */
 struct cv_status
 {
     bool leads;
-    bool whole; /* leads or follows, serves and votes */
+    /* True if the node is a leader or a follower that serves and votes. */
+    bool serving;
+    /* True if the node is not connected to all its peers. */
     bool misses_a_peer;
     uint64_t term, applied, digest;
+    /* After -EPROTO, this text names what the node's answer lacked. */
     const char *wrong;
 };
 
@@ -35,57 +44,65 @@ struct cv_cluster
 {
     const struct cv_options *options;
     int system, engine;
-    unsigned needs; /* enum cv_needs */
+    /* The cluster was started with these flags of enum cv_needs. */
+    unsigned needs;
     unsigned election_ms, heartbeat_ms;
-    pid_t relay; /* 0: none */
+    /* The relay has this process id, or 0 if there is none. @relay_fd carries its commands. */
+    pid_t relay;
     int relay_fd;
     unsigned n;
-    char dir[512]; /* absolute */
+    /* All files of the cluster lie below this absolute path. */
+    char dir[512];
     int dir_fd;
     struct cv_node nodes[CV_MAX_NODES];
 };
 
-/* Directory, ports, rings and processes. 0 or negative after a message on stderr. */
+/* Creates the directory and the trace rings, picks ports and starts the nodes. Returns 0, or -1
+ * after a message on stderr. The caller calls cv_cluster_close() in both cases. */
 int cv_cluster_open(struct cv_cluster *c, const struct cv_options *o, int system, int engine,
                     unsigned needs);
 
-/* Waits until one node leads, every other one follows it, and all are connected. 0, CV_INTERRUPTED,
- * or -1 after a message. */
+/* Waits until one node leads, all others follow it, and all are connected. Returns 0,
+ * CV_INTERRUPTED, or -1 after a message. */
 int cv_cluster_ready(struct cv_cluster *c, unsigned *leader, uint64_t *term);
 
-/* One process that ended since the last call: its node and wait status. false: none. */
+/* Reaps one node that has exited, and gives its id and wait status. Returns false if none has. */
 bool cv_cluster_reap(struct cv_cluster *c, unsigned *node, int *status);
 
-/* Starts node @id again; -EAGAIN when that was too often in this run. */
+/* Starts node @id, which must be down. Returns 0, -EAGAIN if it was started too often in this run,
+ * or the -errno of fork(). */
 int cv_cluster_start(struct cv_cluster *c, unsigned id);
 
-/* Starts and lines of the log count from here. */
+/* Begins a new run: resets each node's count of starts, and skips its output so far. */
 void cv_cluster_next_run(struct cv_cluster *c);
 
-/* Sends a failpoint its program (NULL: off) and returns the connection, or -errno. That is asked with
- * cv_cluster_armed(), which does not wait: 0, -EAGAIN, or -EINVAL and a @refusal. */
+/* Asks node @id to arm the failpoint @site with @program, or to disarm it if that is NULL. Returns
+ * a connection for cv_cluster_armed(), which the caller closes, or -errno. */
 int cv_cluster_arm(const struct cv_cluster *c, unsigned id, const char *site, const char *program);
+/* Polls the answer to cv_cluster_arm() without waiting. Returns 0 once the node has closed the
+ * connection, -EAGAIN until then, or -EINVAL with the node's error in @refusal. */
 int cv_cluster_armed(int fd, char *refusal, size_t cap);
 
-/* What a node says about itself. -EPROTO: it has answered wrongly, and s->wrong says how. */
+/* Asks node @id for its status. Returns 0 or -errno; after -EPROTO, s->wrong says what is amiss. */
 int cv_cluster_status(const struct cv_cluster *c, unsigned id, struct cv_status *s);
 
-/* Reads every ring into @ev. */
+/* Appends the new trace records of each node to @ev[id - 1]. */
 void cv_cluster_trace(struct cv_cluster *c, struct cv_events *ev);
 
-/* SIGTERM to all, at most @timeout_ms for the end. Each node whose exit was not 0 is described in
- * @complaint (the first one) and counted. */
+/* Sends SIGTERM to all nodes and waits up to @timeout_ms. Returns how many did not exit with 0, and
+ * describes the first of them in @complaint. */
 unsigned cv_cluster_end(struct cv_cluster *c, unsigned timeout_ms, char *complaint, size_t cap);
 
-/* The victim's line with a violation record, "" when there is none. */
+/* Copies the first violation record that node @id printed in this run to @buf, or "". */
 void cv_cluster_violation(const struct cv_cluster *c, unsigned id, char *buf, size_t cap);
 
-/* "<dir>/n<id>": the node's directory. */
+/* Writes the path of the data directory of node @id to @buf. */
 void cv_cluster_data(const struct cv_cluster *c, unsigned id, char *buf, size_t cap);
 
+/* Removes @dir and everything below it, without following links. Returns 0 or -1. */
 int cv_remove_tree(const char *dir);
 
-/* Kills what still runs and removes the directory unless @keep. */
+/* Kills the nodes that still run, and removes the cluster's directory unless @keep is set. */
 void cv_cluster_close(struct cv_cluster *c, bool keep);
 
 #endif

@@ -6,133 +6,209 @@
 #include "text.h"
 #include "trial.h"
 
-/* What the parts of rguard-converge share: the command line, the faults, one run, one row, the
- * whole report. */
+/* The types that all parts of rguard-converge share.
+ *
+ *     run      one fault, injected once and judged; --strikes N allows N runs on one cluster
+ *     victim   the node that the fault hits
+ *     row      all runs of one system, engine, fault and role
+ *     case     the rows of one fault and role: one for each engine, then the baselines
+ *     report   all rows
+ *
+ * A baseline is a system to compare with: stock libraft, or etcd. "Notice" is the trace's and
+ * run.json's name for the handover message of a failing leader. */
 
-/* @source Figures that others published for the same kind of fault, a footnote of every report. */
+/* @source Others published these times for the same kinds of fault. Reports footnote them. */
 #define CV_PUBLISHED_ETCD_MS 127.0
 #define CV_PUBLISHED_TIKV_MS 89.0
 
-/* How a cluster has to be started for a fault. */
+/* These flags say how a cluster has to be started for a fault. */
 enum cv_needs {
-    CV_NEEDS_QUARANTINE = 1, /* these three: optional detectors of the engine */
+    /* The engine quarantines freed memory, which detects a use after free. */
+    CV_NEEDS_QUARANTINE = 1,
+    /* The engine seals its settings against writes. */
     CV_NEEDS_SEAL = 2,
+    /* The engine is audited for writes that it has not declared. */
     CV_NEEDS_AUDIT = 4,
-    CV_NEEDS_RELAY = 8,      /* relay.h */
-    CV_NEEDS_THREAD = 16,    /* the back end of the log whose writes a failpoint can hold up */
-    CV_NEEDS_SNAPSHOTS = 32, /* early ones */
+    /* Traffic between the nodes passes through the relay of relay.h. */
+    CV_NEEDS_RELAY = 8,
+    /* The log uses its thread back end, whose writes a failpoint can delay. */
+    CV_NEEDS_THREAD = 16,
+    /* The nodes take a snapshot every few hundred entries. */
+    CV_NEEDS_SNAPSHOTS = 32,
+    /* Each node fills 1 GiB of extra memory when it starts. */
     CV_NEEDS_BALLAST = 64,
-    CV_NEEDS_DEFAULTS = 128 /* these timeouts, whatever the options say: */
+    /* The nodes use the default timeouts, whatever the command line says. */
+    CV_NEEDS_DEFAULTS = 128
 };
+/* A cluster with CV_NEEDS_DEFAULTS uses these timeouts. */
 #define CV_DEFAULT_ELECTION_MS  1000u
 #define CV_DEFAULT_HEARTBEAT_MS 100u
 
-struct cv_session;
+struct cv_supervisor;
+
+/* Describes one kind of fault and how to inject it. */
 struct cv_fault
 {
+    /* --fault selects the fault by this name. */
     const char *name;
-    const char *words; /* "a double free" */
-    int fault_class;   /* enum cv_fault_class */
+    /* These words name the fault in a sentence, such as "a double free". */
+    const char *words;
+    /* The class is an enum cv_fault_class. */
+    int fault_class;
     const char *description;
-    void (*script)(struct cv_session *s);
-    const char *failpoint, *program; /* for the script; NULL: it arms none */
-    int how;                         /* for the script: enum cv_damage or cv_weather */
+    /* The script injects the fault, and returns when the cause of the fault is over. */
+    void (*script)(struct cv_supervisor *s);
+    /* The fault needs this failpoint armed with this program. Both are NULL if it needs none. */
+    const char *failpoint, *program;
+    /* The script's argument is an enum cv_damage or an enum cv_net_fault. */
+    int how;
+    /* The cluster is started with these flags of enum cv_needs. */
     unsigned needs;
+    /* True if the fault cannot be injected into a follower. */
     bool leader_only;
-    bool dies;    /* the victim may end by itself and come back once: rung R3 */
-    bool mild;    /* a leader may stay */
-    bool teaches; /* nodes grow more patient by it: each run that is timed needs a new cluster */
-    bool final;   /* the cluster is not meant to heal */
-    bool libraft, etcd; /* has a row of that baseline */
+    /* True if the victim may exit once and recover by a restart. */
+    bool dies;
+    /* True if a leader may keep leading, so that recovery needs no new term. */
+    bool leader_may_stay;
+    /* True if the fault raises the nodes' stall timeout. Each timed run then gets a new cluster. */
+    bool raises_stall_timeout;
+    /* True if the cluster is not expected to recover from the fault. */
+    bool permanent;
+    /* True if the fault is also measured on that baseline. */
+    bool libraft, etcd;
 };
 
-/* The faults of this version, ended by a NULL name. */
+/* This table lists all faults. It ends with a NULL name. */
 extern const struct cv_fault cv_faults[];
+/* Returns the fault whose name is the @len bytes at @name, or NULL. */
 const struct cv_fault *cv_fault_find(const char *name, size_t len);
 
 enum cv_system { CV_RAFTGUARD = 0, CV_LIBRAFT, CV_ETCD };
 enum cv_role { CV_LEADER = 0, CV_FOLLOWER };
-enum cv_engine { CV_ARENA = 0, CV_LMDB, CV_OWN /* the program of --node */, CV_ENGINES };
-const char *cv_engine_name(int engine); /* "-" for CV_ENGINES */
+/* CV_OWN stands for the user's program, given with --node. CV_ENGINES also means "no engine". */
+enum cv_engine { CV_ARENA = 0, CV_LMDB, CV_OWN, CV_ENGINES };
+/* Returns the name of an engine in run.json, or "-" for CV_ENGINES. */
+const char *cv_engine_name(int engine);
+/* Returns the name of a system in run.json. */
 const char *cv_system_name(int system);
+/* Returns "leader" or "follower". */
 const char *cv_role_name(int role);
 
-#define CV_ETCD_PATH  "/usr/bin/etcd" /* of Debian's etcd-server */
+/* Debian's package etcd-server installs etcd here. */
+#define CV_ETCD_PATH  "/usr/bin/etcd"
 #define CV_MAX_FAULTS 64
 
+/* Holds the parsed command line. */
 struct cv_options
 {
     const struct cv_fault *faults[CV_MAX_FAULTS];
     size_t n_faults;
-    bool all_faults; /* none was asked for by name */
+    /* True if no fault was asked for by name. */
+    bool all_faults;
     bool engines[CV_ENGINES];
-    bool roles[2]; /* by enum cv_role */
+    /* The roles to hit are indexed by enum cv_role. */
+    bool roles[2];
     unsigned runs, nodes, election_ms, heartbeat_ms;
-    unsigned strikes; /* runs on one cluster, at most */
-    unsigned soak_s;  /* 0: no soak */
+    /* One cluster is used for at most this many runs. */
+    unsigned strikes;
+    /* A soak lasts this many seconds. It is 0 without --soak. */
+    unsigned soak_s;
     uint64_t seed;
     bool baseline_libraft, baseline_etcd, resume, timeout_handover, keep, json;
-    const char *engine, *out, *kv; /* kv: path of rguard-kv */
-    const char *key_file;          /* absolute; NULL: plain text */
-    const char *node;              /* a line of sh; NULL: none */
-    char command[4096];            /* the line that repeats this */
+    const char *engine, *out;
+    /* This is the absolute path of rguard-kv. */
+    const char *kv;
+    /* This is the absolute path of the TLS key, or NULL for plain text between the nodes. */
+    const char *key_file;
+    /* This shell command starts the user's own node. It is NULL without --node. */
+    const char *node;
+    /* This command line repeats the invocation, with its seed. */
+    char command[4096];
 };
 
-/* Phases of one run in ms, NaN where not applicable. A new leader was told (handover) or found out
- * by a timeout (election): never both. */
+/* Gives the phases of one recovery in ms; a phase that did not happen is NaN. A run has either a
+ * handover (the new leader got a handover message) or an election (a timeout), never both. */
 struct cv_phases
 {
     double detect, contain, verify, rollback, handover, election;
 };
 
+/* Holds the result of one run. A duration is NaN if its end never came. */
 struct cv_run
 {
     unsigned number;
     struct cv_times times;
     struct cv_judgement judgement;
+    /* These run from the fault until a new write is acknowledged, and until all replicas agree. */
     double write_recovery_ms, convergence_ms;
-    double longest_gap_ms;  /* without any acknowledgement, from the fault to the end of the load */
-    double after_notice_ms; /* write recovery, from the notice on */
-    double level_ms;        /* convergence, from the end of the cause on */
-    double fall_percent;    /* of the acknowledged writes in that time, against those offered */
+    /* This is the longest time without an acknowledged write, from the fault on. */
+    double longest_gap_ms;
+    /* This runs from the handover message until a new write is acknowledged. */
+    double after_notice_ms;
+    /* This runs from the end of the fault until all replicas agree. run.json calls it level_ms. */
+    double catch_up_ms;
+    /* While replicas caught up, acknowledged writes fell short of offered ones by this much. */
+    double fall_percent;
+    /* Load was offered for this many seconds. */
     double load_s;
     struct cv_phases phases;
-    bool fast;  /* beat every timer, and by notice */
-    bool fired; /* the fault was carried out on the node and in the role that were meant */
-    bool died;  /* a process ended that should not have */
+    /* True if a handover message brought writes back before any election timeout could expire. */
+    bool fast;
+    /* True if the run counts: the fault hit its target, or raftguard failed even without it. */
+    bool fired;
+    /* True if a process exited that should not have. */
+    bool died;
     unsigned victim;
+    /* This many trace records were overwritten before they were read. */
     uint64_t trace_lost;
-    unsigned logs_checked; /* replicas whose log was searched for the acknowledged writes */
+    /* The logs of this many replicas were searched for the acknowledged writes. */
+    unsigned logs_checked;
+    /* This is the violation record in the victim's output, or "". */
     char violation[400];
-    char kept[512]; /* directory that was left behind, "" for none */
+    /* The run's files were kept in this directory. It is "" if they were removed. */
+    char kept[512];
 };
 
-/* What the timeline of one run is drawn from; small enough to keep the worst of each row. */
+/* Holds just enough of a run to draw its timeline, so that each row can keep its worst run. */
 struct cv_timeline
 {
+    /* Node @leader0 led before the fault, and @number is the run's number. */
     unsigned nodes, victim, leader0, number;
-    uint64_t end_ns; /* of the load */
+    /* The load ended at this time. */
+    uint64_t end_ns;
     struct cv_times times;
-    struct cv_events ev[CV_MAX_NODES]; /* all but the single applications, from the fault on */
-    struct cv_history acks;            /* acknowledged writes from the fault on */
+    /* These are each node's events from the fault on, without those of single entries. */
+    struct cv_events ev[CV_MAX_NODES];
+    /* These are the writes that were acknowledged from the fault on. */
+    struct cv_history acks;
 };
 
+/* Sums up all runs of one system, engine, fault and role. */
 struct cv_row
 {
     int system, engine, role;
     const struct cv_fault *fault;
     struct cv_run *runs;
     size_t n_runs, cap_runs;
+    /* These count runs. A run is redone if its fault missed, and is then not among @runs. */
     unsigned correct, unavailable, unsafe, redone, fast, died;
-    unsigned unnoticed, diverged, unread, quiet; /* runs; see cv_times and cv_judgement */
+    /* These count the runs with the flag of the same name in cv_times or cv_judgement. */
+    unsigned unnoticed, diverged, unread, quiet;
+    /* These count the acknowledged writes, and those of them that were lost. */
     uint64_t acked, lost;
-    double load_s; /* for how long load was offered, all runs together */
-    struct cv_samples write_recovery, convergence, longest_gap, after_notice, level, fall;
+    /* Load was offered for this many seconds, over all runs. */
+    double load_s;
+    /* These have a sample from each run that has the figure; see struct cv_run. */
+    struct cv_samples write_recovery, convergence, longest_gap, after_notice, catch_up, fall;
+    /* These are the phases. @rejoin runs from the rollback to convergence, and @first_ack from the
+     * end of the election to the first acknowledged write. */
     struct cv_samples detect, contain, verify, rollback, handover, election, rejoin, first_ack;
-    struct cv_timeline worst; /* by write recovery; a run that was not correct is worse than any */
+    /* The worst run is the one with the worst verdict, and among those the slowest recovery. */
+    struct cv_timeline worst;
     double worst_rank;
 };
 
+/* Describes the machine, with its latencies of a durable write and of a loopback round trip. */
 struct cv_machine
 {
     char cpu[128], kernel[128], fs[32];
@@ -141,6 +217,7 @@ struct cv_machine
     struct cv_samples fsync_us, rtt_us;
 };
 
+/* Holds everything that the report's files are written from. */
 struct cv_report
 {
     const struct cv_options *options;
@@ -148,102 +225,144 @@ struct cv_report
     char commit[64];
     struct cv_row *rows;
     size_t n_rows;
-    unsigned numbered; /* the last run */
-    size_t planned;    /* runs; an interruption leaves fewer, and the report is marked PARTIAL */
+    /* The most recent run had this number. */
+    unsigned last_number;
+    /* This many runs were planned. A report with fewer is marked PARTIAL. */
+    size_t planned;
 };
 
-/* ---- machine.c */
-int cv_machine_measure(struct cv_machine *m, const char *dir);
-void cv_commit(char *buf, size_t cap); /* of the tree that the executable stands in, or "unknown" */
+/* SIGINT, SIGTERM and SIGHUP set this flag. */
+extern volatile int cv_interrupted;
+/* A function returns this, which is also the exit code, when cv_interrupted has stopped it. */
+#define CV_INTERRUPTED 130
 
-/* ---- options.c: ends the program on bad usage, and after --help, --list and --version. */
+/* ---- machine.c ------------------------------------------------------------------------------- */
+
+/* Identifies the machine and measures its latencies, with a file in @dir. Returns 0 or -errno. */
+int cv_machine_measure(struct cv_machine *m, const char *dir);
+/* Writes the git commit of the tree that holds the executable to @buf, or "unknown". */
+void cv_commit(char *buf, size_t cap);
+
+/* ---- options.c ------------------------------------------------------------------------------- */
+
+/* Parses the command line. Exits on bad usage, and after --help, --list and --version. */
 void cv_options_parse(struct cv_options *o, int argc, char **argv);
 
-/* ---- plan.c: makes the rows and fills them. Results here and below are 0, whatever the verdicts;
- * CV_INTERRUPTED; or -1, explained on stderr. */
-#define CV_INTERRUPTED 130
+/* ---- plan.c, run.c, journal.c, preflight.c ------------------------------------------------------
+ * Unless noted, these return 0 whatever the verdicts, CV_INTERRUPTED, or -1 after a message on
+ * stderr. */
+
+/* Creates the report's rows and performs all their runs. */
 int cv_plan_and_run(struct cv_report *r);
 
-/* ---- run.c */
+/* Describes one planned run on a cluster, and receives its outcome. */
 struct cv_strike
 {
     struct cv_row *row;
-    unsigned turn; /* how many runs that has had before */
+    /* The row has had this many runs before. */
+    unsigned earlier_runs;
     uint64_t seed;
+    /* True if the fault was not injected as intended. */
     bool missed;
-    struct cv_run run;     /* its number is given, and part of the keys */
-    struct cv_trial trial; /* the caller's to free */
+    /* The caller sets the run's number, which becomes part of every key that it writes. */
+    struct cv_run run;
+    /* The caller frees the trial with cv_trial_free(). */
+    struct cv_trial trial;
 };
 
-/* Strikes one fresh cluster up to *@n times, as long as it heals and @until has not passed. *@n
- * becomes the number of runs that happened. */
+/* Performs up to *@n runs on one new cluster, for as long as it recovers and the time @until has
+ * not passed. Sets *@n to the number of runs that happened. */
 int cv_run_series(const struct cv_options *o, struct cv_strike *strikes, size_t *n, uint64_t until);
 
-/* ---- journal.c: opening adds the runs of earlier invocations to the rows. */
 struct rguard_wal;
+/* Opens the journal of --resume, and adds the runs of earlier invocations to the rows. */
 int cv_journal_open(struct cv_report *r, struct rguard_wal **w);
+/* Stores @run durably in the journal. If it is the @worst of @row, its timeline is stored too. */
 int cv_journal_add(struct rguard_wal *w, const struct cv_row *row, const struct cv_run *run,
                    bool worst);
 
-/* ---- history.c */
+/* Checks that the program of --node answers as the runs require. Sets @lacks[i] if the program does
+ * not have the failpoint of o->faults[i]. */
+int cv_preflight(const struct cv_options *o, bool *lacks);
+
+/* ---- evidence.c ------------------------------------------------------------------------------ */
+
+/* Appends the reads and writes of the run's register key to @out, in the notation of Jepsen. */
 void cv_history_text(const struct cv_trial *t, unsigned run, struct cv_text *out);
 
-/* ---- interview.c: does the program of --node answer as it must? Sets @lacks for each of o->faults
- * whose failpoint it has not. */
-int cv_interview(const struct cv_options *o, bool *lacks);
+/* ---- rows.c ---------------------------------------------------------------------------------- */
 
-/* ---- rows.c: adding up */
-/* true: it is the worst so far. Without a @trial, row->worst is then left empty. */
-bool cv_row_add(struct cv_row *row, const struct cv_run *run, const struct cv_trial *trial);
-/* Correct, or stopped quietly where it had to. */
-bool cv_as_required(const struct cv_run *run);
-/* "good", "warn" or "bad" */
-const char *cv_row_grade(const struct cv_row *row);
-void cv_row_free(struct cv_row *row);
-/* Is run number @run, which was not correct, told in full? Of a baseline row only the first is. */
-bool cv_row_lists(const struct cv_row *row, size_t run);
-/* Did most of the write recovery pass before the fault was found, while writes went on? */
-bool cv_row_found_late(const struct cv_row *row);
-/* A case is one fault at one role: a row for each engine, and behind them the baselines. */
-size_t cv_case_rows(const struct cv_report *r, size_t first);
-bool cv_begins_case(const struct cv_report *r, size_t row);
-const struct cv_row *cv_baseline_of(const struct cv_report *r, size_t row);
-/* Derived figures of one run. */
+/* Computes the durations and phases of @run from its times and its judgement. */
 void cv_run_derive(struct cv_run *run, const struct cv_trial *t, const struct cv_options *o);
+/* Adds @run to @row, and returns true if it is the row's worst so far. row->worst then gets its
+ * timeline, or is left empty if @trial is NULL. */
+bool cv_row_add(struct cv_row *row, const struct cv_run *run, const struct cv_trial *trial);
+/* Frees the runs, the samples and the timeline of @row. */
+void cv_row_free(struct cv_row *row);
+/* Returns true if @run was correct, or stopped quietly as a poisoned entry requires. */
+bool cv_as_required(const struct cv_run *run);
+/* Returns the CSS class for the row's verdicts: "good", "warn" or "bad". */
+const char *cv_row_grade(const struct cv_row *row);
+/* Returns true if the failed run at position @run is described in full. That holds for every run of
+ * raftguard, and for the first failed run of a baseline's row. */
+bool cv_row_lists(const struct cv_row *row, size_t run);
+/* Returns true if most of the row's recovery time passed before detection, while writes went on. */
+bool cv_row_found_late(const struct cv_row *row);
+/* Returns the number of rows in the case (one fault at one role) that begins at row @first. */
+size_t cv_case_rows(const struct cv_report *r, size_t first);
+/* Returns true if @row is the first of its fault and role. */
+bool cv_begins_case(const struct cv_report *r, size_t row);
+/* Returns the first baseline's row after @row with the same fault and role, or NULL. */
+const struct cv_row *cv_baseline_of(const struct cv_report *r, size_t row);
+/* Returns the number of runs in all rows. */
 size_t cv_runs_done(const struct cv_report *r);
-/* 0, 3, 4 or 5 over all raftguard rows. */
+/* Returns the exit code for raftguard's rows: 5 if a run was unsafe, else 3 if a process died, else
+ * 4 if a run did not recover, else 0. */
 int cv_exit_code(const struct cv_report *r);
 
-/* ---- words.c */
+/* ---- report_text.c: figures and sentences that the reports share ----------------------------- */
+
+/* Holds a number as text, so that a function can return it by value. */
 struct cv_figure
 {
     char text[24];
 };
-/* "0.040", "3.1", "127": enough digits for the size; "-" for NaN. */
+/* Formats @ms with fewer decimals the larger it is: "0.040", "3.1", "127". NaN becomes "-". */
 struct cv_figure cv_figure(double ms);
+/* Formats the row's lost writes, or "?" if none is known but some could not be read back. */
 struct cv_figure cv_lost_figure(const struct cv_row *row);
+/* Returns the label of the row's system and engine, such as "raftguard+lmdb". */
 const char *cv_row_words(const struct cv_row *row);
-/* "Leader hit by a double free" */
+/* Appends the title of the row's case, such as "Leader hit by a double free". */
 void cv_say_case(const struct cv_row *row, struct cv_text *out);
-/* The first line is the story of the first case, then the totals of all. */
+/* Appends two sentences on the first case: what happened, and how long clients waited. */
 void cv_say_story(const struct cv_report *r, struct cv_text *out);
+/* Appends how many of raftguard's runs were correct, and how many writes they lost. */
 void cv_say_totals(const struct cv_report *r, struct cv_text *out);
+/* Appends the first line of a report: cv_say_story() and then cv_say_totals(). */
 void cv_report_headline(const struct cv_report *r, struct cv_text *out);
-/* "12 runs", "3 to 5 runs": what a row has. */
+/* Appends how many runs a row has, such as "12 runs" or "3 to 5 runs". */
 void cv_say_runs(const struct cv_report *r, struct cv_text *out);
+/* Appends the warning that the count of acknowledged writes does not measure throughput. */
 void cv_say_load(struct cv_text *out);
+/* Returns the heading above the failed runs of the @baselines, or else above raftguard's. */
 const char *cv_problems_title(bool baselines);
+/* Appends the footnote with the figures that others have published. */
 void cv_say_published(struct cv_text *out);
 
-/* ---- report.c, html.c, summary.c, overview.c: the files. There is a row, and each has a run. */
-void cv_report_svg(const struct cv_report *r, struct cv_text *out);
-void cv_report_markdown(const struct cv_report *r, struct cv_text *out);
-void cv_overview_html(const struct cv_report *r, struct cv_text *out);
-void cv_report_json(const struct cv_report *r, struct cv_text *out);
-void cv_report_text(const struct cv_report *r, struct cv_text *out);
-void cv_report_html(const struct cv_report *r, struct cv_text *out);
+/* ---- report_*.c, charts.c: the files. The report must have a row, and each row a run. -------- */
 
-/* Set by SIGINT and SIGTERM. */
-extern volatile int cv_interrupted;
+/* Appends the content of summary.svg to @out. */
+void cv_report_svg(const struct cv_report *r, struct cv_text *out);
+/* Appends the content of table.md to @out. */
+void cv_report_markdown(const struct cv_report *r, struct cv_text *out);
+/* Appends the HTML table that replaces the summary chart when there are many rows. */
+void cv_overview_html(const struct cv_report *r, struct cv_text *out);
+/* Appends the content of run.json to @out. */
+void cv_report_json(const struct cv_report *r, struct cv_text *out);
+/* Appends the content of report.txt to @out. */
+void cv_report_text(const struct cv_report *r, struct cv_text *out);
+/* Appends the content of report.html to @out. */
+void cv_report_html(const struct cv_report *r, struct cv_text *out);
 
 #endif

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What a bad disk does to files. A record is found by the value in it, so that raftguard, libraft and
- * etcd are hit in the same way, and none of their formats is known here. */
+/* Damages a node's files as a bad disk would. A log record is found by the value in it, so
+ * raftguard, libraft and etcd are hit in the same way, and this file need not know their log
+ * formats. */
 #include <fcntl.h>
 #include <glob.h>
 #include <stdio.h>
@@ -14,7 +15,7 @@
 #define SECTOR    512u
 #define SNAPSHOTS "snapshot-*[0-9]"
 
-struct aim
+struct target
 {
     int what;
     unsigned run;
@@ -22,7 +23,7 @@ struct aim
     unsigned wanted, hit;
 };
 
-static void hit_records(struct aim *a, char *bytes, size_t len)
+static void hit_records(struct target *a, char *bytes, size_t len)
 {
     size_t at = 0;
     for (int64_t seq; a->hit < a->wanted && (seq = cv_load_find(bytes, len, a->run, &at)) >= 0;) {
@@ -38,9 +39,10 @@ static void hit_records(struct aim *a, char *bytes, size_t len)
     }
 }
 
-static void hit_bytes(struct aim *a, char *bytes, size_t len)
+static void hit_bytes(struct target *a, char *bytes, size_t len)
 {
-    if (a->what == CV_META) { /* the term, in the first copy of either generation */
+    /* Offset 56 holds the term, in the first copy of each of the two generations. */
+    if (a->what == CV_META) {
         bytes[56] ^= 1;
         bytes[len / 2 + 56] ^= 1;
         a->hit++;
@@ -52,7 +54,7 @@ static void hit_bytes(struct aim *a, char *bytes, size_t len)
     }
 }
 
-static void hit_file(struct aim *a, const char *path)
+static void hit_file(struct target *a, const char *path)
 {
     int fd = open(path, O_RDWR);
     if (fd < 0) {
@@ -68,7 +70,7 @@ static void hit_file(struct aim *a, const char *path)
     close(fd);
 }
 
-static glob_t files(const struct cv_session *s, unsigned id, const char *names)
+static glob_t files(const struct cv_supervisor *s, unsigned id, const char *names)
 {
     char pattern[96];
     glob_t found = {0};
@@ -77,7 +79,7 @@ static glob_t files(const struct cv_session *s, unsigned id, const char *names)
     return found;
 }
 
-bool cv_has_snapshot(const struct cv_session *s, unsigned id)
+bool cv_has_snapshot(const struct cv_supervisor *s, unsigned id)
 {
     glob_t found = files(s, id, SNAPSHOTS);
     bool any = found.gl_pathc != 0;
@@ -85,7 +87,7 @@ bool cv_has_snapshot(const struct cv_session *s, unsigned id)
     return any;
 }
 
-bool cv_damage(const struct cv_session *s, unsigned id, int what, size_t from)
+bool cv_damage(const struct cv_supervisor *s, unsigned id, int what, size_t from)
 {
     static const char *const logs[] = {
         [CV_RAFTGUARD] = "*.wal", [CV_LIBRAFT] = "[0o]*", [CV_ETCD] = "member/wal/*.wal"};
@@ -94,7 +96,7 @@ bool cv_damage(const struct cv_session *s, unsigned id, int what, size_t from)
         cv_cluster_data(s->cluster, id, dir, sizeof dir);
         return cv_remove_tree(dir) == 0 && mkdir(dir, 0700) == 0;
     }
-    struct aim a = {what, s->number, from, what == CV_MANY_RECORDS ? CV_MANY : 1, 0};
+    struct target a = {what, s->number, from, what == CV_MANY_RECORDS ? CV_MANY : 1, 0};
     glob_t found = files(s, id,
                          what == CV_META        ? "meta"
                          : what == CV_SNAPSHOTS ? SNAPSHOTS

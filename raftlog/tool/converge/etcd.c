@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* HTTP/1.0, so a response ends with its connection. Keys and values travel in base64, numbers as
- * strings; they are searched for, and nothing is parsed. */
+/* The client speaks HTTP/1.0, so a response ends when its connection does. Keys and values travel
+ * in base64, and numbers as strings. Responses are searched for those, not parsed. */
 #include "etcd.h"
 
 #include <errno.h>
@@ -54,7 +54,7 @@ uint64_t cv_etcd_acked(const char *response)
     return strncmp(response, "HTTP/1.0 200", 12) == 0 ? number(response, "raft_term") : 0;
 }
 
-/* The response is in conn->buf; the caller closes @conn. */
+/* Sends one request and reads the response into conn->buf. The caller closes @conn. */
 static int ask(struct cv_conn *conn, unsigned port, const char *path, const char *members)
 {
     char text[256];
@@ -69,7 +69,7 @@ int cv_etcd_status(unsigned port, struct cv_status *s)
     struct cv_conn conn;
     int rv = ask(&conn, port, "maintenance/status", "");
     if (rv == 0) {
-        s->whole = number(conn.buf, "leader") != 0;
+        s->serving = number(conn.buf, "leader") != 0;
         s->leads = number(conn.buf, "leader") == number(conn.buf, "member_id");
         s->term = number(conn.buf, "raft_term");
         cv_conn_close(&conn);

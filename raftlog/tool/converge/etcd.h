@@ -4,18 +4,20 @@
 
 #include "cluster.h"
 
-/* etcd as a baseline, through the JSON gateway on its client port. */
+/* A client for the baseline etcd, which it reaches through the JSON gateway on the client port. */
 
-/* The request for a write; returns its length. */
+/* Writes the HTTP request that puts @key and @value to @buf, and returns its length. */
 int cv_etcd_put(char *buf, size_t cap, const char *key, const char *value);
 
-/* The term in which a whole @response has acknowledged it; 0: it has not. */
+/* Returns the term in which the complete @response reports success, or 0 if it reports none. */
 uint64_t cv_etcd_acked(const char *response);
 
-/* As cv_cluster_status(): the index is the revision, the digest of all pairs that this node has. */
+/* Does for etcd what cv_cluster_status() does. The applied index is etcd's revision, and the digest
+ * is a checksum of all pairs that the node has. */
 int cv_etcd_status(unsigned port, struct cv_status *s);
 
-/* Marks the writes of @run that a linearizable read finds. 0 or negative. */
+/* Sets a bit in @found for each acknowledged write of @run that a linearizable read finds. Returns
+ * 0 or -errno. */
 int cv_etcd_read(unsigned port, unsigned run, const struct cv_history *ops, struct cv_bits *found);
 
 #endif

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Evidence is taken from the outside: INFO and GET as any client would send them, the log as any
- * reader of the directory would read it. Nothing of it enters a duration. */
+/* Evidence is collected from outside the nodes: with INFO and GET as any client would send them,
+ * and by reading the log as any tool would. None of it enters a measured duration. */
 #include "evidence.h"
 
 #include <errno.h>
@@ -17,9 +17,10 @@
 
 #define BATCH 128u
 
-/* ---- replicas at rest ------------------------------------------------------------------------ */
+/* ---- final status ---------------------------------------------------------------------------- */
 
-/* true when nothing is left to wait for. */
+/* Asks every node for its status. Returns true if one leads and all serve at the same applied
+ * index. */
 static bool ask_all(const struct cv_cluster *c, struct cv_trial *t, unsigned *leader)
 {
     bool done = true;
@@ -27,19 +28,19 @@ static bool ask_all(const struct cv_cluster *c, struct cv_trial *t, unsigned *le
     for (unsigned i = 0; i < c->n; i++) {
         struct cv_status s;
         bool answered = cv_cluster_status(c, i + 1, &s) == 0;
-        t->final[i] = (struct cv_final){answered, s.applied, s.digest, !s.whole};
+        t->final[i] = (struct cv_final){answered, s.applied, s.digest, !s.serving};
         *leader = s.leads ? i + 1 : *leader;
-        done = done && answered && s.whole && s.applied == t->final[0].applied;
+        done = done && answered && s.serving && s.applied == t->final[0].applied;
     }
     return done && *leader != 0;
 }
 
-unsigned cv_evidence_rest(const struct cv_cluster *c, unsigned timeout_ms, struct cv_trial *t)
+unsigned cv_evidence_final(const struct cv_cluster *c, unsigned timeout_ms, struct cv_trial *t)
 {
     uint64_t deadline = cv_now() + timeout_ms * 1000000ull;
     unsigned leader = 0, agreed = 0;
     while (agreed < 2 && cv_now() < deadline && !cv_interrupted) {
-        /* Twice in a row: the answers come one after another. */
+        /* The nodes are asked one after another, so they must agree twice in a row. */
         agreed = ask_all(c, t, &leader) ? agreed + 1 : 0;
         nanosleep(&(struct timespec){.tv_nsec = agreed == 0 ? 3000000 : 0}, NULL);
     }
@@ -137,17 +138,17 @@ void cv_evidence_state(const struct cv_cluster *c, unsigned leader, unsigned run
 
 static int scan(rguard_wal *w, unsigned id, struct cv_strike *k, struct cv_strike *newest)
 {
-    size_t room = 1u << 20;
-    char *buf = cv_grow(NULL, room);
+    size_t cap = 1u << 20;
+    char *buf = cv_grow(NULL, cap);
     int rv = 0;
     uint64_t last = rguard_wal_last_index(w), first = rguard_wal_first_index(w);
     for (uint64_t i = first; first != 0 && i <= last && rv == 0; i++) {
         struct rguard_wal_record r;
-        rv = rguard_wal_read(w, i, &r, buf, room);
+        rv = rguard_wal_read(w, i, &r, buf, cap);
         if (rv == -ENOSPC && r.len <= (16u << 20)) {
-            room = r.len;
-            buf = cv_grow(buf, room);
-            rv = rguard_wal_read(w, i, &r, buf, room);
+            cap = r.len;
+            buf = cv_grow(buf, cap);
+            rv = rguard_wal_read(w, i, &r, buf, cap);
         }
         if (rv != 0) {
             snprintf(newest->trial.log_error[id - 1], sizeof *newest->trial.log_error,
@@ -187,7 +188,7 @@ void cv_evidence_log(const struct cv_cluster *c, unsigned id, struct cv_strike *
     }
 }
 
-/* ---- files for a person ---------------------------------------------------------------------- */
+/* ---- files that a failed run keeps ----------------------------------------------------------- */
 
 int cv_evidence_history(const struct cv_trial *t, const char *path)
 {
@@ -228,16 +229,16 @@ int cv_evidence_events(const struct cv_trial *t, const char *path)
 
 /* ---- history.edn ----------------------------------------------------------------------------- */
 
-/* The register of each run, for a linearizability checker that is not ours: Jepsen's notation, as
- * porcupine's key-value test reads it. Lines stand in the order of time.
+/* history.edn has the register of each run, for an independent linearizability checker. It uses
+ * Jepsen's notation, as porcupine's key-value test reads it. Lines are ordered by time.
  *
  *     {:process 7, :type :invoke, :f :put, :key "reg:1", :value "7"}
  *     {:process 7, :type :ok, :f :put, :key "reg:1", :value "7"}
  *
- * Each operation is a process of its own, and each value is written once. A write of unknown outcome
- * returns after everything else. If no read has seen it, it can always be taken to happen there, and
- * is left out: each of them would double the checker's work. Refused writes are left out even if
- * they were seen, so that the checker objects. */
+ * Each operation is a process of its own, and each value is written once. A write of unknown
+ * outcome returns after everything else. If no read has seen it, it can always be taken to happen
+ * there, and is left out: each of them would double the checker's work. Refused writes are left out
+ * even if they were seen, so that the checker objects. */
 
 struct line
 {

@@ -4,27 +4,26 @@
 
 #include "cluster.h"
 
-/* What is collected from a cluster when the load is over: replicas at rest, the content of the
- * leader, the logs on disk, the history as a file. */
+/* Collects the evidence for the oracles after the load has stopped: each node's final status, the
+ * leader's content and the logs on disk. */
 
-/* Asks all nodes until they are whole and stand at one applied index, or @timeout_ms. Fills
- * t->final. Returns the leader's id, 0 when there is none. */
-unsigned cv_evidence_rest(const struct cv_cluster *c, unsigned timeout_ms, struct cv_trial *t);
+/* Polls the nodes until all serve at the same applied index, for at most @timeout_ms. Fills
+ * t->final, and returns the leader's id, or 0 if there is no leader. */
+unsigned cv_evidence_final(const struct cv_cluster *c, unsigned timeout_ms, struct cv_trial *t);
 
-/* Reads back every acknowledged write and the register at @leader. If that fails, @t stays as it
- * was. */
+/* Reads back every acknowledged write and the register at @leader. Failure leaves @t as it is. */
 void cv_evidence_state(const struct cv_cluster *c, unsigned leader, unsigned run,
                        struct cv_trial *t);
 
-/* Opens the log of node @id read-only and marks the writes of @n runs in it. Where a snapshot has
- * replaced the beginning of a run, absence proves nothing, and its log_read stays false. An error is
- * the last run's. */
+/* Opens the log of node @id read-only, and records which writes of the @n runs it holds. A run's
+ * log_read stays false if a snapshot has replaced its first entries, since absence then proves
+ * nothing. An error is recorded in the last run. */
 void cv_evidence_log(const struct cv_cluster *c, unsigned id, struct cv_strike *strikes, size_t n);
 
-/* One line of JSON per operation. 0 or -errno. */
+/* Saves the clients' operations to @path, one line of JSON each. Returns 0 or -errno. */
 int cv_evidence_history(const struct cv_trial *t, const char *path);
 
-/* The same for the events of all nodes, by node. */
+/* Saves the trace records to @path, node by node, one line of JSON each. Returns 0 or -errno. */
 int cv_evidence_events(const struct cv_trial *t, const char *path);
 
 #endif

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The catalogue: what can be injected. */
+/* The table of all faults, and the scripts that inject them. */
 #include <raftguard/raftlog.h>
+#include <raftguard/testing.h>
 #include <signal.h>
 #include <stdio.h>
 #include <string.h>
@@ -11,132 +12,134 @@
 #include "reply.h"
 #include "supervisor.h"
 
-typedef void cv_script(struct cv_session *s);
-static cv_script cv_fire, cv_rot, cv_fire_a_while, cv_kill, cv_stop, cv_bad_weather,
-    cv_damage_at_rest, cv_write_astray, cv_fire_at_start, cv_poison, cv_ctrl, cv_old_leader,
-    cv_second_fault;
+typedef void fault_script(struct cv_supervisor *s);
+static fault_script fire_once, flip_bit_at_rest, fire_for_a_while, kill_victim, stop_victim,
+    disturb_network, damage_at_rest, lose_write, fire_at_start, poison_entry, damage_all_but_leader,
+    restart_old_leader, kill_during_rollback;
 
 const struct cv_fault cv_faults[] = {
     {"oob_write", "an out-of-bounds write", CV_FAULT_MEMORY,
-     "the engine stores 16 bytes past the end of a value while it applies a command", cv_fire,
+     "the engine stores 16 bytes past the end of a value while it applies a command", fire_once,
      .failpoint = "kv/apply", .program = "1*overrun(16)", .libraft = true},
     {"double_free", "a double free", CV_FAULT_MEMORY,
-     "the engine frees the slot of a value twice while it applies a command", cv_fire,
+     "the engine frees the slot of a value twice while it applies a command", fire_once,
      .failpoint = "kv/apply", .program = "1*double_free", .libraft = true},
     {"kill", "kill -9", CV_FAULT_PROCESS,
-     "SIGKILL; the supervisor starts the process again at once", cv_kill, .libraft = true,
+     "SIGKILL; the supervisor starts the process again at once", kill_victim, .libraft = true,
      .etcd = true},
     {"oob_read", "an out-of-bounds read", CV_FAULT_MEMORY,
-     "the engine reads one byte past the end of a value while it applies a command", cv_fire,
+     "the engine reads one byte past the end of a value while it applies a command", fire_once,
      .failpoint = "kv/stray", .program = "1*return(oob_read)", .libraft = true},
     {"use_after_free", "a use after free", CV_FAULT_MEMORY,
-     "the engine stores through a pointer to a value that it has freed", cv_fire,
+     "the engine stores through a pointer to a value that it has freed", fire_once,
      .failpoint = "kv/stray", .program = "1*return(use_after_free)", .needs = CV_NEEDS_QUARANTINE,
      .libraft = true},
     {"sealed_write", "a write to sealed memory", CV_FAULT_MEMORY,
-     "the engine stores into its settings, which are sealed", cv_fire, .failpoint = "kv/stray",
+     "the engine stores into its settings, which are sealed", fire_once, .failpoint = "kv/stray",
      .program = "1*return(sealed_write)", .needs = CV_NEEDS_SEAL, .libraft = true},
     {"canary_smash", "a one-byte overrun", CV_FAULT_MEMORY,
-     "the engine stores one byte past a packed slot, then frees it", cv_fire,
+     "the engine stores one byte past a packed slot, then frees it", fire_once,
      .failpoint = "kv/stray", .program = "1*return(canary_smash)", .libraft = true},
     {"bit_flip", "a flipped bit", CV_FAULT_MEMORY,
-     "a bit of a stored value flips, in memory that nobody writes", cv_rot, .failpoint = "kv/rest",
-     .program = "1*bitflip"},
+     "a bit of a stored value flips, in memory that nobody writes", flip_bit_at_rest,
+     .failpoint = "kv/rest", .program = "1*bitflip"},
     {"undeclared_write", "an undeclared write", CV_FAULT_MEMORY,
-     "the engine changes a byte of its table that it has not declared", cv_fire,
+     "the engine changes a byte of its table that it has not declared", fire_once,
      .failpoint = "kv/stray", .program = "1*return(undeclared_write)", .needs = CV_NEEDS_AUDIT,
      .libraft = true},
     {"stack_overflow", "a stack overflow", CV_FAULT_MEMORY,
-     "the engine calls itself until its stack ends", cv_fire, .failpoint = "kv/stray",
+     "the engine calls itself until its stack ends", fire_once, .failpoint = "kv/stray",
      .program = "1*return(stack_overflow)", .dies = true, .libraft = true},
     {"wild_pointer", "a wild pointer", CV_FAULT_MEMORY,
-     "the engine stores to an address that nobody owns", cv_fire, .failpoint = "kv/stray",
+     "the engine stores to an address that nobody owns", fire_once, .failpoint = "kv/stray",
      .program = "1*return(wild_pointer)", .dies = true, .libraft = true},
     {"poison_entry", "a poisoned entry", CV_FAULT_MEMORY,
      "an entry fails at every try, on all replicas or on one follower; they must stop quietly",
-     cv_poison, .failpoint = "kv/apply", .program = "overrun(16)", .final = true},
-    {"abort", "an abort", CV_FAULT_PROCESS, "abort() on the thread of the loop", cv_fire,
+     poison_entry, .failpoint = "kv/apply", .program = "overrun(16)", .permanent = true},
+    {"abort", "an abort", CV_FAULT_PROCESS, "abort() on the thread of the loop", fire_once,
      .failpoint = "raftlog/apply", .program = "1*abort", .dies = true, .libraft = true},
     {"hang", "a hang of its loop", CV_FAULT_PROCESS,
-     "the thread of the loop stands still for a while; other threads go on", cv_fire_a_while,
-     .failpoint = "raftlog/apply", .program = "1*hang", .libraft = true, .teaches = true},
-    {"stop", "SIGSTOP", CV_FAULT_PROCESS, "the whole process is stopped for a while", cv_stop,
-     .libraft = true, .teaches = true},
+     "the thread of the loop stands still for a while; other threads go on", fire_for_a_while,
+     .failpoint = "raftlog/apply", .program = "1*hang", .libraft = true,
+     .raises_stall_timeout = true},
+    {"stop", "SIGSTOP", CV_FAULT_PROCESS, "the whole process is stopped for a while", stop_victim,
+     .libraft = true, .raises_stall_timeout = true},
     {"kill_resident", "kill -9, with 1 GiB resident", CV_FAULT_PROCESS,
      "SIGKILL of a process with 1 GiB more in pages of 4 KiB, which it fills at each start",
-     cv_kill, .failpoint = "kv/ballast", .program = "return", .needs = CV_NEEDS_BALLAST},
+     kill_victim, .failpoint = "kv/ballast", .program = "return", .needs = CV_NEEDS_BALLAST},
     {"kill_default", "kill -9, at default timeouts", CV_FAULT_PROCESS,
-     "SIGKILL, with an election timeout of 1000 ms and a heartbeat of 100 ms", cv_kill,
+     "SIGKILL, with an election timeout of 1000 ms and a heartbeat of 100 ms", kill_victim,
      .needs = CV_NEEDS_DEFAULTS, .libraft = true, .etcd = true},
     {"torn_tail", "a torn write", CV_FAULT_DISK,
-     "one sector of a batch reaches the disk, and the process dies", cv_fire,
+     "one sector of a batch reaches the disk, and the process dies", fire_once,
      .failpoint = "wal/batch", .program = "1*torn(512)+kill", .dies = true},
     {"wal_bit_flip", "a flipped bit in its log", CV_FAULT_DISK,
-     "SIGKILL, and a bit of an acknowledged record flips before the next start", cv_damage_at_rest,
+     "SIGKILL, and a bit of an acknowledged record flips before the next start", damage_at_rest,
      .how = CV_ONE_RECORD, .libraft = true, .etcd = true},
     {"wal_zero_sector", "a zeroed sector in its log", CV_FAULT_DISK,
-     "SIGKILL, and the sector of an acknowledged record becomes zeros", cv_damage_at_rest,
+     "SIGKILL, and the sector of an acknowledged record becomes zeros", damage_at_rest,
      .how = CV_SECTOR, .libraft = true},
     {"wal_1000_records", "1,000 damaged records", CV_FAULT_DISK,
-     "SIGKILL, and a bit flips in each of 1,000 acknowledged records", cv_damage_at_rest,
+     "SIGKILL, and a bit flips in each of 1,000 acknowledged records", damage_at_rest,
      .how = CV_MANY_RECORDS},
     {"lost_write", "a lost write", CV_FAULT_DISK,
      "two batches are confirmed and never written; later SIGKILL, from which times count",
-     cv_write_astray, .failpoint = "wal/batch", .program = "2*lost"},
+     lose_write, .failpoint = "wal/batch", .program = "2*lost"},
     {"misdirected_write", "a misdirected write", CV_FAULT_DISK,
-     "a batch lands on an older one; later SIGKILL, from which times count", cv_write_astray,
+     "a batch lands on an older one; later SIGKILL, from which times count", lose_write,
      .failpoint = "wal/batch", .program = "1*misdirect(-16384)"},
     {"read_eio", "a failed read", CV_FAULT_DISK,
-     "SIGKILL, and at the next start one read of a record fails with EIO", cv_fire_at_start,
+     "SIGKILL, and at the next start one read of a record fails with EIO", fire_at_start,
      .failpoint = "wal/read", .program = "1*errno(EIO)", .dies = true},
     {"sync_eio", "a failed write", CV_FAULT_DISK, "a durable write of the log fails with EIO",
-     cv_fire, .failpoint = "wal/write", .program = "1*errno(EIO)", .dies = true},
+     fire_once, .failpoint = "wal/write", .program = "1*errno(EIO)", .dies = true},
     {"no_space", "a full disk", CV_FAULT_DISK,
-     "for a while every append fails with ENOSPC; the process must stay", cv_fire_a_while,
+     "for a while every append fails with ENOSPC; the process must stay", fire_for_a_while,
      .failpoint = "wal/append", .program = "errno(ENOSPC)"},
     {"slow_disk", "a slow disk", CV_FAULT_DISK,
-     "for a while every write of the log takes 20 ms more; the loop goes on", cv_fire_a_while,
-     .failpoint = "wal/device", .program = "sleep(20ms)", .needs = CV_NEEDS_THREAD, .mild = true,
-     .teaches = true},
+     "for a while every write of the log takes 20 ms more; the loop goes on", fire_for_a_while,
+     .failpoint = "wal/device", .program = "sleep(20ms)", .needs = CV_NEEDS_THREAD,
+     .leader_may_stay = true, .raises_stall_timeout = true},
     {"disk_stall", "a disk that stalls", CV_FAULT_DISK,
-     "for a while a write of the log does not return; the loop goes on", cv_fire_a_while,
-     .failpoint = "wal/device", .program = "hang", .needs = CV_NEEDS_THREAD, .teaches = true},
+     "for a while a write of the log does not return; the loop goes on", fire_for_a_while,
+     .failpoint = "wal/device", .program = "hang", .needs = CV_NEEDS_THREAD,
+     .raises_stall_timeout = true},
     {"meta_bit_flip", "a flipped bit in its term", CV_FAULT_DISK,
-     "SIGKILL, and a bit flips in one of the two copies of term and vote", cv_damage_at_rest,
+     "SIGKILL, and a bit flips in one of the two copies of term and vote", damage_at_rest,
      .how = CV_META},
     {"snapshot_bit_flip", "a flipped bit in its snapshots", CV_FAULT_DISK,
-     "SIGKILL, and a bit flips in each snapshot", cv_damage_at_rest, .how = CV_SNAPSHOTS,
+     "SIGKILL, and a bit flips in each snapshot", damage_at_rest, .how = CV_SNAPSHOTS,
      .needs = CV_NEEDS_SNAPSHOTS},
     {"directory_gone", "the loss of its directory", CV_FAULT_DISK,
-     "SIGKILL, and the node comes back with an empty directory", cv_damage_at_rest,
+     "SIGKILL, and the node comes back with an empty directory", damage_at_rest,
      .how = CV_DIRECTORY, .libraft = true},
     {"partition", "a partition", CV_FAULT_NETWORK,
-     "for a while only clients reach the node, and it reaches no peer", cv_bad_weather,
-     .how = CV_CUT, .needs = CV_NEEDS_RELAY},
+     "for a while only clients reach the node, and it reaches no peer", disturb_network,
+     .how = CV_NET_CUT, .needs = CV_NEEDS_RELAY},
     {"partition_one_way", "a one-way partition", CV_FAULT_NETWORK,
-     "for a while its peers hear the node, and it hears none of them", cv_bad_weather,
-     .how = CV_DEAF, .needs = CV_NEEDS_RELAY, .teaches = true},
+     "for a while its peers hear the node, and it hears none of them", disturb_network,
+     .how = CV_NET_CUT_INBOUND, .needs = CV_NEEDS_RELAY, .raises_stall_timeout = true},
     {"delay", "a slow network", CV_FAULT_NETWORK,
-     "for a while its connections take 20 ms in each direction", cv_bad_weather, .how = CV_SLOW,
-     .needs = CV_NEEDS_RELAY, .mild = true},
+     "for a while its connections take 20 ms in each direction", disturb_network,
+     .how = CV_NET_SLOW, .needs = CV_NEEDS_RELAY, .leader_may_stay = true},
     {"drop", "lost messages", CV_FAULT_NETWORK,
-     "for a while three in ten messages to the node are lost", cv_fire_a_while,
-     .failpoint = "raftlog/receive", .program = "30%return", .mild = true},
+     "for a while three in ten messages to the node are lost", fire_for_a_while,
+     .failpoint = "raftlog/receive", .program = "30%return", .leader_may_stay = true},
     {"duplicate", "repeated messages", CV_FAULT_NETWORK,
-     "for a while each message of the node arrives twice", cv_fire_a_while,
-     .failpoint = "raftlog/duplicate", .program = "return", .mild = true},
+     "for a while each message of the node arrives twice", fire_for_a_while,
+     .failpoint = "raftlog/duplicate", .program = "return", .leader_may_stay = true},
     {"message_bit_flip", "flipped bits on the wire", CV_FAULT_NETWORK,
-     "for a while a bit flips in every 50th packet of its connections", cv_bad_weather,
-     .how = CV_NOISY, .needs = CV_NEEDS_RELAY, .mild = true},
-    {"ctrl", "kill -9, with no whole follower", CV_FAULT_COMBINED,
+     "for a while a bit flips in every 50th packet of its connections", disturb_network,
+     .how = CV_NET_CORRUPT, .needs = CV_NEEDS_RELAY, .leader_may_stay = true},
+    {"ctrl", "kill -9, with no intact follower", CV_FAULT_COMBINED,
      "one follower lags, the other is damaged, and the leader is down for six election timeouts",
-     cv_ctrl, .leader_only = true, .libraft = true},
+     damage_all_but_leader, .leader_only = true, .libraft = true},
     {"old_leader", "a partition, then kill -9", CV_FAULT_COMBINED,
      "cut off, it stores entries that nobody else has; it is killed and returns under a new leader",
-     cv_old_leader, .needs = CV_NEEDS_RELAY, .leader_only = true},
+     restart_old_leader, .needs = CV_NEEDS_RELAY, .leader_only = true},
     {"second_fault", "kill -9 during a rollback", CV_FAULT_COMBINED,
-     "an overrun, then SIGKILL in a state of the ladder, in each by turns", cv_second_fault,
-     .failpoint = "kv/apply", .program = "1*overrun(16)", .dies = true},
+     "an overrun, then SIGKILL in one of the recovery states, a different one in each run",
+     kill_during_rollback, .failpoint = "kv/apply", .program = "1*overrun(16)", .dies = true},
     {0},
 };
 
@@ -157,54 +160,59 @@ const struct cv_fault *cv_fault_find(const char *name, size_t len)
 
 /* ---- scripts --------------------------------------------------------------------------------- */
 
-/* How each kind of fault is carried out.
+/* A script injects one kind of fault.
  *
  *     begin ........................ lift
- *       `-> writes are back            `-> all replicas are level
+ *       `-> writes resume              `-> all replicas have caught up
  *
- * Some faults last: a partition, a node that is kept down while its files are damaged. No replica
- * can be level before they are lifted. Scripts wait for events, except where the passing of election
- * timeouts is itself the fault, or what has to be seen. */
+ * Some faults last, such as a partition, or a node that is kept down while its files are damaged.
+ * The victim cannot catch up before such a fault is lifted. Scripts wait for events, not for time,
+ * except where expiring election timeouts are the fault or are what has to be observed. */
 
-#define SOME_WRITES  20u
-#define LADDER_MOVES 5u     /* of a rewind */
-#define SCRUB_MS     20000u /* more than a pass over 1 GiB, at the default rate */
+#define SOME_WRITES 20u
+/* A rollback by rewinding passes through this many changes of the recovery state. */
+#define ROLLBACK_STEPS 5u
+/* This is longer than the scrubber needs for a pass over 1 GiB, at its default rate. */
+#define SCRUB_MS 20000u
 
 /* ---- steps ----------------------------------------------------------------------------------- */
 
-static struct cv_node *node(const struct cv_session *s, unsigned id)
+static struct cv_node *node(const struct cv_supervisor *s, unsigned id)
 {
+    RGUARD_ASSERT(id >= 1 && id <= s->cluster->n);
     return &s->cluster->nodes[id - 1];
 }
 
-static void begin(struct cv_session *s)
+static void begin(struct cv_supervisor *s)
 {
     cv_load_probe(s->load, s->t->victim);
     s->t->inject_ns = cv_now();
 }
 
-static void lift(struct cv_session *s)
+static void lift(struct cv_supervisor *s)
 {
     s->t->lifted_ns = cv_now();
     cv_measure(s->t, &s->times);
 }
 
-static void let_timeouts_pass(struct cv_session *s, unsigned n)
+static void let_timeouts_pass(struct cv_supervisor *s, unsigned n)
 {
     CV_AWAIT(s, false, n * s->cluster->election_ms);
 }
 
-/* With some more, so that the victim has something to miss, and a read of it can be stale. */
-static void await_writes(struct cv_session *s)
+/* Waits until writes have resumed, and then for a few more. The victim thus misses some writes, and
+ * a read at it could be stale. */
+static void await_writes(struct cv_supervisor *s)
 {
-    CV_AWAIT(s, s->times.first_ack != 0, cv_patience_ms(s));
+    CV_AWAIT(s, s->times.first_ack != 0, cv_recovery_timeout_ms(s));
     if (s->times.first_ack != 0) {
         cv_await_acks(s, SOME_WRITES);
     }
 }
 
-/* Until another leads; where none has to, until every timer has run out once. */
-static void endure(struct cv_session *s)
+/* Keeps a lasting fault in place until another node leads. If none has to, it waits until every
+ * election timer has expired once. */
+static void hold_fault(struct cv_supervisor *s)
 {
     if (!s->t->leader_fault) {
         let_timeouts_pass(s, 2);
@@ -212,34 +220,36 @@ static void endure(struct cv_session *s)
     await_writes(s);
 }
 
-static void send_signal(struct cv_session *s, unsigned id, int signo)
+static void send_signal(struct cv_supervisor *s, unsigned id, int signo)
 {
     s->missed |= node(s, id)->pid == 0 || kill(node(s, id)->pid, signo) != 0;
     s->may_die[id - 1] += signo == SIGKILL;
 }
 
-static void put_down(struct cv_session *s, unsigned id)
+static void kill_and_keep_down(struct cv_supervisor *s, unsigned id)
 {
     s->kept_down[id - 1] = true;
     send_signal(s, id, SIGKILL);
-    CV_AWAIT(s, node(s, id)->pid == 0, cv_patience_ms(s));
+    CV_AWAIT(s, node(s, id)->pid == 0, cv_recovery_timeout_ms(s));
 }
 
-static void bring_back(struct cv_session *s, unsigned id)
+static void restart(struct cv_supervisor *s, unsigned id)
 {
     s->kept_down[id - 1] = false;
     s->given_up |= node(s, id)->pid == 0 && cv_cluster_start(s->cluster, id) != 0;
 }
 
-/* In a process of its own, or the clients would wait for the disk. */
-static void damage(struct cv_session *s, unsigned id, int what, size_t from)
+/* Damages the files of node @id. A child process does it, so that the load does not wait for the
+ * disk. */
+static void damage(struct cv_supervisor *s, unsigned id, int what, size_t from)
 {
     int status = -1;
     pid_t pid = fork(), ended = 0;
     if (pid == 0) {
         _exit(cv_damage(s, id, what, from) ? 0 : 1);
     }
-    CV_AWAIT(s, pid < 0 || (ended = waitpid(pid, &status, WNOHANG)) != 0, cv_patience_ms(s));
+    CV_AWAIT(s, pid < 0 || (ended = waitpid(pid, &status, WNOHANG)) != 0,
+             cv_recovery_timeout_ms(s));
     if (pid > 0 && ended == 0) {
         waitpid(pid, &status, 0);
     }
@@ -247,21 +257,22 @@ static void damage(struct cv_session *s, unsigned id, int what, size_t from)
     s->t->damaged[id - 1] = true;
 }
 
-static void set_weather(struct cv_session *s, int weather)
+static void set_net_fault(struct cv_supervisor *s, int net_fault)
 {
-    int rv = cv_relay_set(s->cluster, s->t->victim, weather);
+    int rv = cv_relay_set(s->cluster, s->t->victim, net_fault);
     s->missed |= rv > 0;
     s->error = rv < 0 ? rv : s->error;
 }
 
-/* Bare libraft has only the engine's. */
-static const char *site(const struct cv_session *s)
+/* Returns the fault's failpoint. Stock libraft has only the engine's failpoints, so one of those
+ * stands in for raftlog/apply. */
+static const char *site(const struct cv_supervisor *s)
 {
     bool instead = !s->t->guarded && strcmp(s->fault->failpoint, "raftlog/apply") == 0;
     return instead ? "kv/apply" : s->fault->failpoint;
 }
 
-static void arm_at_start(struct cv_session *s, bool on)
+static void arm_at_start(struct cv_supervisor *s, bool on)
 {
     struct cv_node *victim = node(s, s->t->victim);
     victim->failpoints[0] = '\0';
@@ -271,16 +282,16 @@ static void arm_at_start(struct cv_session *s, bool on)
     }
 }
 
-static void await_firing(struct cv_session *s, uint64_t since)
+static void await_firing(struct cv_supervisor *s, uint64_t since)
 {
     const struct cv_events *e = &s->t->ev[s->t->victim - 1];
-    CV_AWAIT(s, cv_event_after(e, RGUARD_TRACE_FAULT, since) != 0, cv_patience_ms(s));
+    CV_AWAIT(s, cv_event_after(e, RGUARD_TRACE_FAULT, since) != 0, cv_recovery_timeout_ms(s));
     s->missed |= cv_event_after(e, RGUARD_TRACE_FAULT, since) == 0;
 }
 
 /* ---- one fault ------------------------------------------------------------------------------- */
 
-static void cv_fire(struct cv_session *s)
+static void fire_once(struct cv_supervisor *s)
 {
     s->t->by_failpoint = true;
     begin(s);
@@ -288,11 +299,12 @@ static void cv_fire(struct cv_session *s)
     await_firing(s, s->t->inject_ns);
 }
 
-/* The bit flips once the scrubber has seen its page, and is found when it comes by again. Both take
- * longer as the state grows. A bit that flipped after the wait would have no time to be found. */
-static void cv_rot(struct cv_session *s)
+/* Flips a bit in memory at rest. The bit flips once the scrubber has seen its page, and is detected
+ * on the scrubber's next pass. Both take longer as the state grows. If the bit has not flipped in
+ * time, the failpoint is disarmed, since a later flip could not be detected within the run. */
+static void flip_bit_at_rest(struct cv_supervisor *s)
 {
-    cv_fire(s);
+    fire_once(s);
     if (s->missed) {
         cv_arm(s, s->t->victim, site(s), NULL);
         cv_await_acks(s, SOME_WRITES);
@@ -301,71 +313,74 @@ static void cv_rot(struct cv_session *s)
     CV_AWAIT(s, !s->times.unnoticed, SCRUB_MS);
 }
 
-/* What is wrong with a disk is still wrong after a restart. */
-static void cv_fire_a_while(struct cv_session *s)
+/* Keeps a failpoint armed for a while. A disk fault is also armed in a restarted victim, since a
+ * restart does not repair a disk. */
+static void fire_for_a_while(struct cv_supervisor *s)
 {
     arm_at_start(s, s->fault->fault_class == CV_FAULT_DISK);
-    cv_fire(s);
-    endure(s);
+    fire_once(s);
+    hold_fault(s);
     arm_at_start(s, false);
     lift(s);
     cv_arm(s, s->t->victim, site(s), NULL);
 }
 
-static void cv_kill(struct cv_session *s)
+static void kill_victim(struct cv_supervisor *s)
 {
     begin(s);
     send_signal(s, s->t->victim, SIGKILL);
 }
 
-static void cv_stop(struct cv_session *s)
+static void stop_victim(struct cv_supervisor *s)
 {
     begin(s);
     send_signal(s, s->t->victim, SIGSTOP);
-    endure(s);
+    hold_fault(s);
     lift(s);
     send_signal(s, s->t->victim, SIGCONT);
 }
 
-static void cv_bad_weather(struct cv_session *s)
+static void disturb_network(struct cv_supervisor *s)
 {
-    set_weather(s, s->fault->how);
+    set_net_fault(s, s->fault->how);
     begin(s);
-    endure(s);
+    hold_fault(s);
     lift(s);
-    set_weather(s, CV_FAIR);
+    set_net_fault(s, CV_NET_OK);
 }
 
-static void cv_damage_at_rest(struct cv_session *s)
+static void damage_at_rest(struct cv_supervisor *s)
 {
     const int what = s->fault->how;
     cv_await_acks(s, what == CV_MANY_RECORDS ? CV_MANY + SOME_WRITES : 0);
-    CV_AWAIT(s, what != CV_SNAPSHOTS || cv_has_snapshot(s, s->t->victim), cv_patience_ms(s));
+    CV_AWAIT(s, what != CV_SNAPSHOTS || cv_has_snapshot(s, s->t->victim),
+             cv_recovery_timeout_ms(s));
     begin(s);
-    put_down(s, s->t->victim);
+    kill_and_keep_down(s, s->t->victim);
     await_writes(s);
     damage(s, s->t->victim, what, 0);
     lift(s);
-    bring_back(s, s->t->victim);
+    restart(s, s->t->victim);
 }
 
-/* A running node has no reason to read what it wrote: times count from the kill that makes it. */
-static void cv_write_astray(struct cv_session *s)
+/* Loses or misdirects a write of the log. A running node has no reason to read what it wrote, so it
+ * is killed afterwards, and times count from the kill. */
+static void lose_write(struct cv_supervisor *s)
 {
     uint64_t armed = cv_now();
     s->t->damaged[s->t->victim - 1] = true;
     cv_arm(s, s->t->victim, site(s), s->fault->program);
     await_firing(s, armed);
     cv_await_acks(s, SOME_WRITES);
-    cv_kill(s);
+    kill_victim(s);
 }
 
-static void cv_fire_at_start(struct cv_session *s)
+static void fire_at_start(struct cv_supervisor *s)
 {
     begin(s);
-    put_down(s, s->t->victim);
+    kill_and_keep_down(s, s->t->victim);
     arm_at_start(s, true);
-    bring_back(s, s->t->victim);
+    restart(s, s->t->victim);
     arm_at_start(s, false);
     await_firing(s, s->t->inject_ns);
 }
@@ -379,9 +394,9 @@ static unsigned poisoned(const struct cv_trial *t)
     return n;
 }
 
-/* All engines are armed for an entry that is still to come, so that they meet the same one. The last
- * of them may never hear that it is committed. */
-static void cv_poison(struct cv_session *s)
+/* Arms the engines to fail from a future index on, so that all fail at the same entry. Only a
+ * majority has to stop, because the last replica may never learn that the entry is committed. */
+static void poison_entry(struct cv_supervisor *s)
 {
     struct cv_trial *t = s->t;
     char program[80];
@@ -396,58 +411,61 @@ static void cv_poison(struct cv_session *s)
         }
     }
     s->missed |= cv_applied_by(t, UINT64_MAX) >= index;
-    CV_AWAIT(s, poisoned(t) >= t->must_stop, cv_patience_ms(s));
+    CV_AWAIT(s, poisoned(t) >= t->must_stop, cv_recovery_timeout_ms(s));
     let_timeouts_pass(s, 4);
 }
 
-/* ---- several --------------------------------------------------------------------------------- */
+/* ---- combined faults ------------------------------------------------------------------------- */
 
-/* Writes are acknowledged by a bare majority, and then whole on the leader alone. The others must
- * not go on without it, however often their timers run out.
- * @source Alagappan et al., Protocol-Aware Recovery for Consensus-Based Storage, FAST 2018. */
-static void cv_ctrl(struct cv_session *s)
+/* Has a bare majority acknowledge writes, and then damages them on the followers, so that only the
+ * leader has them intact. While the leader is down the others must not go on, however often their
+ * election timers expire. @source Alagappan et al., Protocol-Aware Recovery for Consensus-Based
+ * Storage, FAST 2018. */
+static void damage_all_but_leader(struct cv_supervisor *s)
 {
     const unsigned n = s->t->nodes, leader = s->t->victim, lagging = (n - 1) / 2;
     for (unsigned k = 0; k < lagging; k++) {
-        put_down(s, (leader + k) % n + 1);
+        kill_and_keep_down(s, (leader + k) % n + 1);
     }
     size_t unseen = s->t->ops.n;
     cv_await_acks(s, 2 * SOME_WRITES);
     begin(s);
     for (unsigned k = lagging; k < n; k++) {
-        put_down(s, (leader + k) % n + 1);
+        kill_and_keep_down(s, (leader + k) % n + 1);
     }
     for (unsigned k = 0; k < n - 1; k++) {
         if (k >= lagging) {
             damage(s, (leader + k) % n + 1, CV_ONE_RECORD, unseen);
         }
-        bring_back(s, (leader + k) % n + 1);
+        restart(s, (leader + k) % n + 1);
     }
-    /* A baseline takes longer than that just to start and elect. */
+    /* A baseline needs more than six election timeouts just to start and elect a leader. */
     CV_AWAIT(s, s->times.first_ack != 0,
-             s->t->guarded ? 6 * s->cluster->election_ms : cv_patience_ms(s));
+             s->t->guarded ? 6 * s->cluster->election_ms : cv_recovery_timeout_ms(s));
     lift(s);
-    bring_back(s, leader);
+    restart(s, leader);
 }
 
-static void cv_old_leader(struct cv_session *s)
+/* Partitions the leader so that it appends entries that nobody else has, and then restarts it. */
+static void restart_old_leader(struct cv_supervisor *s)
 {
-    set_weather(s, CV_CUT);
+    set_net_fault(s, CV_NET_CUT);
     begin(s);
     await_writes(s);
-    put_down(s, s->t->victim);
-    set_weather(s, CV_RESET);
-    set_weather(s, CV_FAIR);
+    kill_and_keep_down(s, s->t->victim);
+    set_net_fault(s, CV_NET_RESET);
+    set_net_fault(s, CV_NET_OK);
     lift(s);
-    bring_back(s, s->t->victim);
+    restart(s, s->t->victim);
 }
 
-static void cv_second_fault(struct cv_session *s)
+/* Causes an overrun, and kills the victim at one step of its rollback. Each run picks the next. */
+static void kill_during_rollback(struct cv_supervisor *s)
 {
     char program[32];
-    snprintf(program, sizeof program, "@at(%u)kill", 1 + s->turn % LADDER_MOVES);
+    snprintf(program, sizeof program, "@at(%u)kill", 1 + s->earlier_runs % ROLLBACK_STEPS);
     cv_arm(s, s->t->victim, "raftlog/ladder", program);
-    cv_fire(s);
-    CV_AWAIT(s, s->times.restarted != 0 || s->times.serving != 0, cv_patience_ms(s));
+    fire_once(s);
+    CV_AWAIT(s, s->times.restarted != 0 || s->times.serving != 0, cv_recovery_timeout_ms(s));
     s->missed |= s->t->victim_down_ns == 0 && s->times.serving != 0;
 }

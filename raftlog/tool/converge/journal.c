@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What --resume continues from: <out>/journal, a log of our own, which brings checksums, a lock and
- * the end of a torn write with it.
+/* The journal that --resume continues from. <out>/journal is a raftguard write-ahead log, which
+ * provides checksums, a lock, and recovery from a torn write.
  *
  *     record 1   the settings, and checksums of the programs
  *     the rest   struct entry; if the run was the worst of its row, the arrays of its timeline
  *
- * Structs are stored as they are in memory. Only the program that wrote them gets past record 1, and
- * runs of two builds would be no measurement of either. */
+ * Structs are stored as they are in memory. That is safe because record 1 admits only the program
+ * that wrote them. Mixing the runs of two builds would measure neither anyway. */
 #include <err.h>
 #include <raftguard/crc32c.h>
 #include <raftguard/wal.h>
@@ -24,7 +24,8 @@ struct entry
     ptrdiff_t fault;
     int system, engine, role;
     struct cv_run run;
-    struct cv_timeline worst; /* its pointers mean nothing */
+    /* The stored pointers in the timeline are meaningless. Its arrays follow the entry. */
+    struct cv_timeline worst;
 };
 
 static uint32_t checksum_of(const char *path)
@@ -88,11 +89,12 @@ int cv_journal_add(rguard_wal *w, const struct cv_row *row, const struct cv_run 
     return rv;
 }
 
-/* Runs of rows that are not asked for this time stay in the journal. */
-static void recall(struct cv_report *r, const char *bytes)
+/* Adds one stored run to its row. If this invocation has no such row, the run just stays in the
+ * journal. */
+static void restore_run(struct cv_report *r, const char *bytes)
 {
     struct entry *e = take(&bytes, sizeof *e);
-    r->numbered = e->run.number;
+    r->last_number = e->run.number;
     for (struct cv_row *row = r->rows; row < r->rows + r->n_rows; row++) {
         if (row->fault - cv_faults != e->fault || row->system != e->system ||
             row->engine != e->engine || row->role != e->role || !cv_row_add(row, &e->run, NULL)) {
@@ -107,25 +109,26 @@ static void recall(struct cv_report *r, const char *bytes)
     free(e);
 }
 
-/* NULL, or why not. */
-static const char *recall_all(struct cv_report *r, rguard_wal *w, const char *settings)
+/* Checks the stored settings, and adds all stored runs to their rows. Returns NULL, or an error
+ * text. */
+static const char *restore_runs(struct cv_report *r, rguard_wal *w, const char *settings)
 {
-    char *room = cv_grow(NULL, MAX_RECORD);
+    char *buf = cv_grow(NULL, MAX_RECORD);
     const char *wrong = NULL;
     for (uint64_t i = 1; wrong == NULL && i <= rguard_wal_last_index(w); i++) {
         struct rguard_wal_record record;
-        int rv = rguard_wal_read(w, i, &record, room, MAX_RECORD);
+        int rv = rguard_wal_read(w, i, &record, buf, MAX_RECORD);
         if (rv != 0) {
             wrong = rguard_strerror(rv);
         } else if (i > 1) {
-            recall(r, record.data);
+            restore_run(r, record.data);
         } else if (record.len != strlen(settings) ||
                    memcmp(record.data, settings, record.len) != 0) {
             wrong =
                 "its runs are of another build or other settings; remove it, or give another --out";
         }
     }
-    free(room);
+    free(buf);
     return wrong;
 }
 
@@ -141,7 +144,7 @@ int cv_journal_open(struct cv_report *r, rguard_wal **w)
              o->key_file != NULL, o->node != NULL ? o->node : "");
     (void)mkdir(dir, 0755);
     int rv = rguard_wal_open(dir, &how, w, &found);
-    const char *wrong = rv != 0 ? rguard_strerror(rv) : recall_all(r, *w, settings);
+    const char *wrong = rv != 0 ? rguard_strerror(rv) : restore_runs(r, *w, settings);
     if (wrong != NULL) {
         warnx("%s: %s", dir, wrong);
         return -1;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The writers and the probe.
+/* The clients: one writer for each node, and the probes that read the register.
  *
  * Invariant: an operation is PENDING exactly while it stands in the queue of one connection; the
  * server answers in order, so the head of the queue owns the next reply. When a connection ends,
@@ -11,6 +11,7 @@
 #include "load.h"
 
 #include <errno.h>
+#include <raftguard/testing.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -23,8 +24,10 @@
 #include "text.h"
 
 #define RECONNECT_NS 1000000u
-#define MAX_OUT      (1u << 20) /* of a node that does not read; arrivals count as DOWN beyond */
-#define VALUE_BYTES  64
+/* At most this many bytes wait for a node that does not read. Further operations count as
+ * CV_DOWN. */
+#define MAX_OUT     (1u << 20)
+#define VALUE_BYTES 64
 
 enum state { CLOSED, CONNECTING, OPEN };
 
@@ -32,15 +35,20 @@ struct conn
 {
     unsigned node, port;
     int fd, state;
-    uint64_t retry_ns;       /* CLOSED: when to try again */
-    uint64_t next_ns;        /* next arrival, UINT64_MAX: none */
-    uint64_t period_ns, rng; /* mean time between arrivals and its jitter */
+    /* A closed connection is opened again at this time. */
+    uint64_t retry_ns;
+    /* The next operation is due at this time, or never if it is UINT64_MAX. */
+    uint64_t next_ns;
+    /* Operations are @period_ns apart on average, and @rng decides the jitter. */
+    uint64_t period_ns, rng;
     bool probe;
     uint64_t count;
-    size_t behind_register; /* where the queue goes on after the last write of the register */
+    /* The last register write is answered once the queue's head has reached this position. */
+    size_t after_register;
     char *out, *in;
     size_t out_len, out_cap, in_len, in_cap;
-    uint32_t *queue; /* seq of what is in flight, oldest at head */
+    /* This ring holds the seq of each operation in flight, with the oldest at @head. */
+    uint32_t *queue;
     size_t head, tail, queue_cap;
 };
 
@@ -50,7 +58,8 @@ struct cv_load
     bool etcd, stopped;
     uint64_t acked;
     struct cv_history *history;
-    struct conn conns[CV_MAX_CLIENTS]; /* a writer for each node, then a probe for each */
+    /* There is a writer for each node, and then a probe for each. etcd has only writers. */
+    struct conn conns[CV_MAX_CLIENTS];
 };
 
 int cv_load_key(char *buf, size_t cap, unsigned run, uint32_t seq)
@@ -72,10 +81,10 @@ int cv_load_value(char *buf, size_t cap, unsigned run, uint32_t seq)
 
 int64_t cv_load_find(const char *data, size_t len, unsigned run, size_t *at)
 {
-    char mark[24];
-    size_t m = (size_t)snprintf(mark, sizeof mark, "=%u.", run);
+    char prefix[24];
+    size_t m = (size_t)snprintf(prefix, sizeof prefix, "=%u.", run);
     while (*at < len) {
-        const char *p = memmem(data + *at, len - *at, mark, m);
+        const char *p = memmem(data + *at, len - *at, prefix, m);
         if (p == NULL) {
             break;
         }
@@ -114,6 +123,7 @@ static void conn_down(struct cv_load *l, struct conn *c, uint64_t now)
     }
     for (; c->head != c->tail; c->head++) {
         struct cv_op *op = &l->history->v[c->queue[c->head % c->queue_cap]];
+        RGUARD_ASSERT(op->outcome == CV_PENDING);
         op->outcome = CV_LOST;
         op->reply = now;
     }
@@ -165,6 +175,7 @@ static void conn_flush(struct cv_load *l, struct conn *c, uint64_t now)
 
 static void answered(struct cv_load *l, struct cv_op *op, const struct cv_reply *r, uint64_t now)
 {
+    RGUARD_ASSERT(op->outcome == CV_PENDING);
     op->reply = now;
     if (r->type == '-') {
         op->outcome = cv_resp_is(r, "MOVED") ? CV_MOVED : CV_ERROR;
@@ -218,7 +229,8 @@ static void conn_read(struct cv_load *l, struct conn *c)
         memmove(c->in, c->in + used, c->in_len - used);
         c->in_len -= used;
         if (took < 0 || (c->head == c->tail && c->in_len != 0)) {
-            conn_down(l, c, now); /* not RESP, or an answer that nobody asked for */
+            /* The node sent something that is not RESP, or an answer to no request. */
+            conn_down(l, c, now);
         }
     }
 }
@@ -237,7 +249,7 @@ static void queue_push(struct conn *c, uint32_t seq)
         free(c->queue);
         c->queue = q;
         c->queue_cap = cap;
-        c->behind_register -= c->behind_register > c->head ? c->head : c->behind_register;
+        c->after_register -= c->after_register > c->head ? c->head : c->after_register;
         c->head = 0;
         c->tail = n;
     }
@@ -254,17 +266,17 @@ static void append(struct conn *c, const char *data, size_t len)
     c->out_len += len;
 }
 
-/* A checker of linearizability tries every order of what overlaps. So a connection has one write of
- * the register under way at most, and a probe asks half as often for each answer it is owed. */
+/* Chooses the kind of the next operation, or returns -1 to skip it. A linearizability checker tries
+ * every order of overlapping operations. So a connection has at most one register write in flight,
+ * and a probe halves its rate for each unanswered read. */
 static int next_kind(const struct cv_load *l, struct conn *c)
 {
     c->count++;
     if (c->probe) {
-        size_t owed = c->tail - c->head;
-        return owed < 32 && c->count % (1u << owed) == 0 ? CV_GET_REGISTER : -1;
+        size_t unanswered = c->tail - c->head;
+        return unanswered < 32 && c->count % (1u << unanswered) == 0 ? CV_GET_REGISTER : -1;
     }
-    return !l->etcd && c->count % 4 == 0 && c->head >= c->behind_register ? CV_SET_REGISTER
-                                                                          : CV_SET;
+    return !l->etcd && c->count % 4 == 0 && c->head >= c->after_register ? CV_SET_REGISTER : CV_SET;
 }
 
 static void arrive(struct cv_load *l, struct conn *c, uint64_t now)
@@ -303,10 +315,11 @@ static void arrive(struct cv_load *l, struct conn *c, uint64_t now)
     }
     append(c, cmd, (size_t)n);
     queue_push(c, seq);
-    c->behind_register = kind == CV_SET_REGISTER ? c->tail : c->behind_register;
+    c->after_register = kind == CV_SET_REGISTER ? c->tail : c->after_register;
 }
 
-/* 0.5 to 1.5 periods: no two clocks stay in step. */
+/* Returns the time until the next operation: 0.5 to 1.5 periods, so that no two clients stay in
+ * step. */
 static uint64_t gap(struct conn *c)
 {
     return c->period_ns / 2 + cv_random(&c->rng) % c->period_ns;
@@ -318,6 +331,7 @@ struct cv_load *cv_load_open(unsigned nodes, const unsigned *ports, bool etcd, u
     struct cv_load *l = cv_grow(NULL, sizeof *l);
     *l = (struct cv_load){.nodes = nodes, .etcd = etcd, .run = run, .history = history};
     l->clients = nodes * (etcd ? CV_ETCD_CLIENTS : 2);
+    RGUARD_ASSERT(l->clients <= CV_MAX_CLIENTS);
     unsigned rate = etcd ? CV_ETCD_RATE / CV_ETCD_CLIENTS : CV_RATE_PER_NODE;
     uint64_t now = cv_now();
     for (unsigned n = 0; n < l->clients; n++) {
@@ -355,7 +369,7 @@ size_t cv_load_pending(const struct cv_load *l)
     return n;
 }
 
-size_t cv_load_turn(struct cv_load *l, struct pollfd *p)
+size_t cv_load_step(struct cv_load *l, struct pollfd *p)
 {
     size_t used = 0;
     for (unsigned i = 0; i < l->clients; i++) {

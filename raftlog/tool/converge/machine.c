@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The machine that the figures belong to, and the two latencies below which nothing can be: one
- * durable write of a block, one round trip over loopback. */
+/* Describes the machine that a report was measured on. It also measures the two latencies that no
+ * recovery can beat: one durable write of a block, and one round trip over loopback. */
 #include <errno.h>
 #include <fcntl.h>
 #include <pthread.h>
@@ -110,7 +110,8 @@ static int measure_fsync(const char *dir, struct cv_samples *us)
     int flags = O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC | O_DSYNC;
     int fd = open(path, flags | O_DIRECT, 0600);
     if (fd < 0 && errno == EINVAL) {
-        fd = open(path, flags, 0600); /* a file system without O_DIRECT */
+        /* This file system does not support O_DIRECT. */
+        fd = open(path, flags, 0600);
     }
     if (fd < 0) {
         return -errno;
@@ -120,7 +121,8 @@ static int measure_fsync(const char *dir, struct cv_samples *us)
     if (rv == 0) {
         memset(block, 0x5a, BLOCK);
     }
-    /* The first pass allocates, the second is measured: the log overwrites as well. */
+    /* The first pass allocates the blocks. Only the second is timed, since the log also overwrites
+     * blocks that exist. */
     for (unsigned i = 0; rv == 0 && i < 2 * FSYNC_ROUNDS; i++) {
         uint64_t t = cv_now();
         if (pwrite(fd, block, BLOCK, (off_t)(i % FSYNC_ROUNDS) * BLOCK) != (ssize_t)BLOCK) {

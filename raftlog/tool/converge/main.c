@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rguard-converge: what the runs need around them, the files of the report, the exit code. */
+/* The entry point of rguard-converge. It sets up signals and directories, has plan.c perform the
+ * runs, writes the report's files and chooses the exit code. */
 #include <errno.h>
 #include <signal.h>
 #include <stdio.h>
@@ -20,7 +21,8 @@ static void on_signal(int signo)
     }
 }
 
-/* SIGCHLD is taken only while the run sleeps, so that a death wakes it and nothing else. */
+/* SIGCHLD is blocked except while the supervisor sleeps. A node's exit thus wakes the supervisor,
+ * and interrupts no other system call. */
 static void set_up_signals(void)
 {
     struct sigaction sa = {.sa_handler = on_signal};
@@ -81,7 +83,7 @@ static int make_dirs(const char *path)
 
 /* ---- report ---------------------------------------------------------------------------------- */
 
-/* Those that an interruption left without any run. */
+/* Removes the rows that have no run because the program was interrupted. */
 static void drop_empty_rows(struct cv_report *r)
 {
     size_t n = 0;
@@ -93,7 +95,7 @@ static void drop_empty_rows(struct cv_report *r)
     r->n_rows = n;
 }
 
-/* What an interruption leaves. */
+/* Tells the user how many runs were complete, and what was cleaned up. */
 static void say_interrupted(const struct cv_report *r)
 {
     size_t done = cv_runs_done(r);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* From records to times.
+/* Computes the times of a recovery from the traces. A notice is the handover message.
  *
  *   T0 fault -> T1 detected -> T2 contained -> T3 notice sent            victim
  *                                 |               `-> T3' received -> T6 candidate -> T7 leader
@@ -14,6 +14,7 @@
 
 #include <math.h>
 #include <raftguard/raftlog.h>
+#include <raftguard/testing.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -59,7 +60,7 @@ uint64_t cv_applied_by(const struct cv_trial *t, uint64_t ns)
     return top;
 }
 
-/* The latest record of @event in [from, to]. */
+/* Returns the latest record of @event between the times @from and @to, inclusive, or NULL. */
 static const struct rguard_trace_record *last_between(const struct cv_events *e, uint32_t event,
                                                       uint64_t from, uint64_t to)
 {
@@ -88,7 +89,8 @@ static void measure_victim(const struct cv_trial *t, struct cv_times *m)
     m->restarted = cv_event_after(e, RGUARD_TRACE_START, m->fault);
     m->unnoticed = t->fault_class == CV_FAULT_MEMORY && m->detected == 0 && m->restarted == 0 &&
                    t->victim_down_ns == 0;
-    /* A new process verifies its log before it says START. */
+    /* A restarted process verifies its log before it records START, so the search begins at the
+     * exit. */
     uint64_t reborn = t->victim_down_ns != 0 ? t->victim_down_ns : m->restarted;
     uint64_t from = m->restarted != 0 ? reborn : m->contained;
     m->wal_verified = cv_event_after(e, RGUARD_TRACE_WAL_VERIFIED, from);
@@ -96,8 +98,9 @@ static void measure_victim(const struct cv_trial *t, struct cv_times *m)
     m->serving = cv_event_after(e, RGUARD_TRACE_SERVING, from);
 }
 
-/* T8, and who led then. A leader fault asks for an acknowledgement by a node that became leader of
- * a later term before it answered; a follower fault for any. */
+/* Finds the first acknowledged write after the fault (T8), and the election before it. If the
+ * leader had to go, only a write counts whose node had won a later term by then. Otherwise any
+ * write counts. */
 static void measure_recovery(const struct cv_trial *t, struct cv_times *m)
 {
     for (size_t i = 0; i < t->ops.n; i++) {
@@ -143,9 +146,9 @@ static void measure_recovery(const struct cv_trial *t, struct cv_times *m)
 
 /* ---- convergence ----------------------------------------------------------------------------- */
 
-/* When the victim's state is its own again: after the rollback or the new start, and out of
- * containment. In a baseline nothing rolls back; there the fault itself, or the new process. 0: not
- * yet. */
+/* Returns the time from which the victim's state can be trusted again, or 0 if it cannot yet. That
+ * is the end of a lasting fault, the restart, or the end of containment after a rollback. A
+ * baseline never rolls back, so there it is the restart or the fault itself. */
 static uint64_t recovered_at(const struct cv_trial *t, const struct cv_times *m)
 {
     if (t->lifted_ns != 0) {
@@ -175,11 +178,13 @@ static uint64_t recovered_at(const struct cv_trial *t, const struct cv_times *m)
 
 struct applied
 {
-    uint64_t ns, digest; /* ns 0: not applied */
+    /* The entry was applied at @ns, with this digest. @ns is 0 if it was not applied. */
+    uint64_t ns, digest;
 };
 
-/* First application of each index from @floor on, as one row per node. */
-static void fill_applied(const struct cv_trial *t, uint64_t floor, size_t span,
+/* Fills @table, one row for each node, with the first apply of each of the @span indexes from
+ * @first_index on. */
+static void fill_applied(const struct cv_trial *t, uint64_t first_index, size_t span,
                          const struct cv_times *m, struct applied *table)
 {
     uint64_t victim_from = m->restarted != 0 ? m->restarted : m->rolled_back;
@@ -187,11 +192,11 @@ static void fill_applied(const struct cv_trial *t, uint64_t floor, size_t span,
         uint64_t from = n + 1 == t->victim ? victim_from : 0;
         for (size_t i = 0; i < t->ev[n].n; i++) {
             const struct rguard_trace_record *r = &t->ev[n].v[i];
-            if (r->event != RGUARD_TRACE_APPLIED || r->ns < from || r->index < floor ||
-                r->index - floor >= span) {
+            if (r->event != RGUARD_TRACE_APPLIED || r->ns < from || r->index < first_index ||
+                r->index - first_index >= span) {
                 continue;
             }
-            struct applied *a = &table[n * span + (r->index - floor)];
+            struct applied *a = &table[n * span + (r->index - first_index)];
             if (a->ns == 0) {
                 *a = (struct applied){r->ns, r->a};
             }
@@ -205,18 +210,20 @@ static void measure_convergence(const struct cv_trial *t, struct cv_times *m)
     if (past == 0) {
         return;
     }
-    uint64_t floor = cv_applied_by(t, t->lifted_ns != 0 ? t->lifted_ns : m->fault);
+    uint64_t first_index = cv_applied_by(t, t->lifted_ns != 0 ? t->lifted_ns : m->fault);
     uint64_t top = cv_applied_by(t, UINT64_MAX);
-    if (floor == 0 || t->lifted_ns != 0 || (!t->guarded && m->restarted == 0)) {
-        floor++; /* nothing was rolled back: what was applied before says nothing about now */
+    if (first_index == 0 || t->lifted_ns != 0 || (!t->guarded && m->restarted == 0)) {
+        /* Nothing was rolled back, so entries applied before the fault say nothing about the state
+         * now. */
+        first_index++;
     }
-    if (top < floor) {
+    if (top < first_index) {
         return;
     }
-    size_t span = (size_t)(top - floor) + 1;
+    size_t span = (size_t)(top - first_index) + 1;
     struct applied *table = cv_grow(NULL, span * t->nodes * sizeof *table);
     memset(table, 0, span * t->nodes * sizeof *table);
-    fill_applied(t, floor, span, m, table);
+    fill_applied(t, first_index, span, m, table);
     for (size_t i = 0; i < span; i++) {
         uint64_t at = past;
         bool equal = true;
@@ -227,13 +234,14 @@ static void measure_convergence(const struct cv_trial *t, struct cv_times *m)
         }
         if (equal && (m->converged == 0 || at < m->converged)) {
             m->converged = at;
-            m->converged_index = floor + i;
+            m->converged_index = first_index + i;
         }
     }
     free(table);
 }
 
-/* A node of etcd acknowledges a write when it has applied it, and so everything before. */
+/* Finds etcd's convergence: the first write that the restarted victim acknowledges. An etcd node
+ * does that only when it has applied the write, and so all earlier ones. */
 static void measure_return(const struct cv_trial *t, struct cv_times *m)
 {
     for (size_t i = 0; i < t->ops.n && t->victim_down_ns != 0; i++) {
@@ -248,6 +256,7 @@ static void measure_return(const struct cv_trial *t, struct cv_times *m)
 void cv_measure(const struct cv_trial *t, struct cv_times *out)
 {
     *out = (struct cv_times){0};
+    RGUARD_ASSERT(t->victim >= 1 && t->victim <= t->nodes && t->nodes <= CV_MAX_NODES);
     measure_victim(t, out);
     if (out->fault != 0) {
         measure_recovery(t, out);

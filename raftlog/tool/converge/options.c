@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The command line, and the one that repeats it. */
+/* Parses the command line, and builds the command that repeats the invocation. */
 #include <errno.h>
 #include <getopt.h>
 #include <inttypes.h>
@@ -172,7 +172,7 @@ static unsigned parse_duration(const char *text)
     return (unsigned)n * (*unit == 'h' ? 3600 : *unit == 'm' ? 60 : 1);
 }
 
-/* The nodes run in another directory. */
+/* Makes the path absolute, because the nodes run in another directory. */
 static void parse_key_file(struct cv_options *o, const char *text)
 {
     static char path[PATH_MAX];
@@ -312,25 +312,26 @@ static void parse(struct cv_options *o, int argc, char **argv)
     }
 }
 
-/* "all" means those that can run. */
-static void settle_etcd(struct cv_options *o)
+/* Checks that etcd can run. If it cannot, "--baseline all" goes on without it, and "--baseline
+ * etcd" is bad usage. */
+static void check_etcd(struct cv_options *o)
 {
-    const char *lack = access(CV_ETCD_PATH, X_OK) != 0 ? "the package etcd-server"
-                       : o->election_ms < 5 * o->heartbeat_ms
-                           ? "an election timeout of five heartbeats"
-                           : NULL;
-    if (!o->baseline_etcd || lack == NULL) {
+    const char *missing = access(CV_ETCD_PATH, X_OK) != 0 ? "the package etcd-server"
+                          : o->election_ms < 5 * o->heartbeat_ms
+                              ? "an election timeout of five heartbeats"
+                              : NULL;
+    if (!o->baseline_etcd || missing == NULL) {
         return;
     }
     if (!o->baseline_libraft) {
-        usage_error("--baseline: etcd needs %s", lack);
+        usage_error("--baseline: etcd needs %s", missing);
     }
-    fprintf(stderr, "rguard-converge: no rows of etcd: it needs %s\n", lack);
+    fprintf(stderr, "rguard-converge: no rows of etcd: it needs %s\n", missing);
     o->baseline_etcd = false;
 }
 
-/* What depends on several options. */
-static void settle(struct cv_options *o)
+/* Checks the options against each other, and fills in defaults that depend on other options. */
+static void resolve(struct cv_options *o)
 {
     if (o->soak_s != 0 && (o->resume || o->baseline_libraft || o->baseline_etcd)) {
         usage_error("--soak goes with neither --resume nor --baseline");
@@ -340,7 +341,7 @@ static void settle(struct cv_options *o)
             usage_error("--fault: '%s' strikes only a leader", o->faults[i]->name);
         }
     }
-    settle_etcd(o);
+    check_etcd(o);
     if (o->strikes == 0) {
         o->strikes = o->soak_s != 0 ? 100 : 1;
     }
@@ -354,7 +355,7 @@ static void settle(struct cv_options *o)
     }
 }
 
-/* " --name value", quoted for sh where it must be; nothing for NULL. */
+/* Appends " --name value", quoted for sh if needed. Appends nothing if @value is NULL. */
 static void replay_option(struct cv_text *t, const char *name, const char *value)
 {
     if (value == NULL) {
@@ -368,7 +369,7 @@ static void replay_option(struct cv_text *t, const char *name, const char *value
     cv_text_add(t, "%s", quote);
 }
 
-/* The line that repeats this invocation, seed included. */
+/* Builds the command line that repeats this invocation, with its seed. */
 static void replay_line(struct cv_options *o)
 {
     static const char *const baselines[] = {"none", "libraft", "etcd", "all"};
@@ -406,8 +407,9 @@ void cv_options_parse(struct cv_options *o, int argc, char **argv)
     if (getrandom(&o->seed, sizeof o->seed, 0) != (ssize_t)sizeof o->seed) {
         o->seed = (uint64_t)getpid();
     }
-    o->seed &= 0xffffffffu; /* short enough to type */
+    /* A seed of 32 bits is short enough to type. */
+    o->seed &= 0xffffffffu;
     parse(o, argc, argv);
-    settle(o);
+    resolve(o);
     replay_line(o);
 }

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The judgement of one run. Each oracle is a function that may add reasons; UNSAFE outranks
- * UNAVAILABLE outranks CORRECT. An oracle that has no evidence (a log that this system does not
- * let us read, a ring that overran) says so instead of passing in silence.
+/* The oracles, which judge one run. Each is a function that may add objections, and the worst
+ * objection decides the verdict. An oracle that lacks evidence (a log that cannot be read, a trace
+ * ring that overran) says so instead of passing silently.
  *
  *   acknowledged writes   each is in every replica's log and can be read at the final leader
  *   digests               equal wherever two replicas applied the same index, and at the end
@@ -11,7 +11,7 @@
  *                         acknowledged before they began
  *   detection             a memory fault leaves a violation record that says what and where
  *   liveness              writes came back, the replicas converged, nobody died unasked
- *   quiet                 in its place after a poisoned entry: no death, no cascade of elections */
+ *   quiet                 replaces liveness after a poisoned entry: no exit, no election storm */
 #include "trial.h"
 
 #include <inttypes.h>
@@ -74,8 +74,8 @@ static bool is_write(const struct cv_op *op)
 
 /* ---- acknowledged writes --------------------------------------------------------------------- */
 
-/* A replica that has stayed behind makes a run unavailable. What it lacks is not lost as long as a
- * majority may have it. */
+/* Returns true if @node lacks the write @seq only because it lags, and a majority may still have
+ * it. Such a replica makes the run unavailable, but the write is not lost. */
 static bool is_only_behind(const struct cv_trial *t, unsigned node, uint32_t seq)
 {
     bool behind = !t->final[node].answered;
@@ -153,8 +153,8 @@ static int by_index(const void *a, const void *b)
     return (x->index > y->index) - (x->index < y->index);
 }
 
-/* Also within one replica: a replay that ends in another digest than the first time has diverged
- * from itself. */
+/* Checks that every index has one digest. This also holds within one replica: a replay must reach
+ * the digest of the first apply. */
 static void digests_by_index(const struct cv_trial *t, struct cv_judgement *j)
 {
     struct entry *all = NULL;
@@ -162,7 +162,7 @@ static void digests_by_index(const struct cv_trial *t, struct cv_judgement *j)
     for (unsigned n = 0; n < t->nodes; n++) {
         for (size_t i = 0; i < t->ev[n].n; i++) {
             const struct rguard_trace_record *r = &t->ev[n].v[i];
-            /* What a rollback returned to is a state at an index like any other. */
+            /* The state that a rewind returned to must have the digest of its index too. */
             bool rewound = r->event == RGUARD_TRACE_ROLLED_BACK && r->b == 1 && r->a != 0;
             if (r->event == RGUARD_TRACE_APPLIED || rewound) {
                 all = cv_reserve(all, n_all, &cap, sizeof *all);
@@ -206,7 +206,7 @@ static void digests_at_end(const struct cv_trial *t, struct cv_judgement *j)
                      "at the end, index %" PRIu64 ": content digest %016" PRIx64
                      " on node 1, %016" PRIx64 " on node %u",
                      a->applied, a->digest, b->digest, n + 1);
-        } else if (b->apart && t->must_stop == 0) {
+        } else if (b->out_of_service && t->must_stop == 0) {
             complain(j, CV_UNAVAILABLE, "node %u is no full member at the end", n + 1);
         }
     }
@@ -233,10 +233,10 @@ static void leaders(const struct cv_trial *t, struct cv_judgement *j)
     }
 }
 
-/* Until the rollback nothing is applied; until the replica takes part again, nothing acknowledged. An
- * answer that was on its way when containment began proves nothing, so on the clients' side only
- * writes count that were also sent inside, and on the node's no entry that it had applied before the
- * fault. */
+/* Checks that the victim applies nothing until it has rolled back, and acknowledges nothing until
+ * it has rejoined. An answer that was in flight when containment began proves nothing. So the
+ * clients' side counts only writes that were also sent during containment, and the node's side
+ * ignores entries that it had applied before the fault. */
 static void containment(const struct cv_trial *t, const struct cv_times *m, struct cv_judgement *j)
 {
     const struct cv_events *e = &t->ev[t->victim - 1];
@@ -293,16 +293,17 @@ static bool was_written(const struct cv_history *h, int64_t value, uint64_t ende
            w->outcome != CV_DOWN;
 }
 
-/* Real-time order only, so that concurrent writes never raise a false alarm: a read is stale when
- * some write w2 was acknowledged before the read began, and what the read returned was acknowledged
- * before w2 began (nil is older than every write). */
+/* Returns true if a read is stale: some write was acknowledged before the read began, and the value
+ * read had been acknowledged before that write began. Nil is older than every write. Only real-time
+ * order is used, so concurrent writes never raise a false alarm. */
 static bool stale(const struct cv_op *w, size_t n, const struct cv_history *h, uint64_t began,
                   int64_t value, uint32_t *newer)
 {
     uint64_t value_reply = 0;
     if (value >= 0) {
         if (h->v[value].outcome != CV_OK) {
-            return false; /* outcome of that write is not known: no claim */
+            /* The outcome of that write is unknown, so it may have taken effect at any time. */
+            return false;
         }
         value_reply = h->v[value].reply;
     }
@@ -380,7 +381,8 @@ static void detection(const struct cv_trial *t, const struct cv_times *m, struct
     }
 }
 
-/* A leader that has noticed nothing stays the leader: its writes need no newer term. */
+/* Returns true if the leader never noticed the fault and still acknowledges writes. Those need no
+ * newer term. */
 static bool served_on(const struct cv_trial *t, const struct cv_times *m)
 {
     for (size_t i = t->ops.n; m->unnoticed && i-- > 0;) {

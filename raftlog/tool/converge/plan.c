@@ -1,9 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Which runs there are, and in which order.
- *
- * Rows are (system, engine, fault, role). Round by round every row gets one cluster, in an order that
- * the seed decides, so that a slow minute of the machine hurts all of them alike. In a soak each
- * cluster gets faults of all rows instead. */
+/* Decides which runs there are, and in which order. In each round every row gets one cluster, in an
+ * order that the seed decides, so that a slow minute of the machine hurts all rows alike. In a soak
+ * each cluster gets the faults of many rows instead. */
 #include <err.h>
 #include <math.h>
 #include <raftguard/wal.h>
@@ -14,17 +12,22 @@
 #include "converge.h"
 #include "reply.h"
 
-#define MAX_REDONE 8u  /* in a row */
-#define MAX_FAILED 10u /* runs of a soak, each of which keeps its data */
+/* The program gives up after this many runs in succession whose fault missed. */
+#define MAX_REDONE 8u
+/* A soak ends after this many failed runs, since each of them keeps its data. */
+#define MAX_FAILED 10u
 
 struct plan
 {
     struct cv_report *report;
     uint64_t rng, until;
-    struct cv_strike *strikes; /* of the next cluster */
+    /* These are the runs that are planned for the next cluster. */
+    struct cv_strike *strikes;
     unsigned redone, failed;
-    rguard_wal *journal; /* NULL without --resume */
-    FILE *history;       /* NULL without --soak */
+    /* The journal is NULL without --resume. */
+    rguard_wal *journal;
+    /* The file history.edn is NULL without --soak. */
+    FILE *history;
 };
 
 /* ---- rows ------------------------------------------------------------------------------------ */
@@ -46,7 +49,8 @@ static void make_case(struct cv_report *r, const struct cv_fault *f, int role, b
     }
 }
 
-/* A kill with other settings is nothing new to a soak, and would slow all faults of its cluster. */
+/* Returns true if @f at @role gets rows. A soak leaves out the kills with ballast or default
+ * timeouts: they add nothing new, and would slow every fault on their cluster. */
 static bool is_wanted(const struct cv_options *o, const struct cv_fault *f, int role)
 {
     return o->roles[role] && (role == CV_LEADER || !f->leader_only) &&
@@ -57,7 +61,7 @@ static int make_rows(struct cv_report *r)
 {
     const struct cv_options *o = r->options;
     bool lacks[CV_MAX_FAULTS] = {false};
-    int rv = o->node != NULL ? cv_interview(o, lacks) : 0;
+    int rv = o->node != NULL ? cv_preflight(o, lacks) : 0;
     r->rows = cv_grow(NULL, o->n_faults * 2 * (CV_ENGINES + 2) * sizeof *r->rows);
     for (size_t f = 0; f < o->n_faults; f++) {
         for (int role = CV_LEADER; role <= CV_FOLLOWER; role++) {
@@ -75,7 +79,7 @@ static int make_rows(struct cv_report *r)
 
 /* ---- progress -------------------------------------------------------------------------------- */
 
-/* "[3/72] bare libraft, kill at the leader" */
+/* Prints the start of a progress line, such as "[3/72] bare libraft, kill at the leader". */
 static void say_which(const struct cv_row *row, size_t done, size_t total)
 {
     fprintf(stderr, total != 0 ? "[%zu/%zu] " : "[%zu] ", done, total);
@@ -83,7 +87,7 @@ static void say_which(const struct cv_row *row, size_t done, size_t total)
             row->fault->name, row->role == CV_LEADER ? "the leader" : "a follower");
 }
 
-/* What is under way is for who sits before a terminal; the line of its result takes its place. */
+/* Shows on a terminal which run is under way. The line with its result overwrites this one. */
 static void say_start(const struct cv_row *row, size_t done, size_t total)
 {
     if (isatty(STDERR_FILENO)) {
@@ -92,7 +96,8 @@ static void say_start(const struct cv_row *row, size_t done, size_t total)
     }
 }
 
-/* Why a run was not correct is told of each of raftguard's, and once of each baseline row. */
+/* Prints the result of a run. The reasons for a failure are printed for each run of raftguard, and
+ * once for each row of a baseline. */
 static void say_result(const struct cv_row *row, const struct cv_run *run, size_t done,
                        size_t total)
 {
@@ -137,7 +142,7 @@ static int note(struct plan *p, const struct cv_strike *k)
 {
     bool worst = cv_row_add(k->row, &k->run, &k->trial);
     say_result(k->row, &k->run, cv_runs_done(p->report) + !k->run.fired, p->report->planned);
-    p->report->numbered = k->run.number;
+    p->report->last_number = k->run.number;
     p->failed += k->run.fired && !cv_as_required(&k->run);
     p->redone = k->run.fired ? 0 : p->redone + 1;
     if (p->redone == MAX_REDONE) {
@@ -151,16 +156,16 @@ static int note(struct plan *p, const struct cv_strike *k)
     return p->history != NULL ? note_history(p, k) : 0;
 }
 
-/* One cluster, for the rows of the first @planned strikes. */
+/* Performs the first @planned runs of p->strikes on one cluster, and records their results. */
 static int run_series(struct plan *p, size_t planned)
 {
     size_t n = planned;
     for (unsigned i = 0; i < planned; i++) {
         struct cv_row *row = p->strikes[i].row;
         p->strikes[i] = (struct cv_strike){.row = row,
-                                           .turn = (unsigned)row->n_runs + row->redone + i,
+                                           .earlier_runs = (unsigned)row->n_runs + row->redone + i,
                                            .seed = cv_random(&p->rng),
-                                           .run.number = p->report->numbered + 1 + i};
+                                           .run.number = p->report->last_number + 1 + i};
     }
     say_start(p->strikes->row, cv_runs_done(p->report) + 1, p->report->planned);
     int rv = cv_run_series(p->report->options, p->strikes, &n, p->until);
@@ -175,7 +180,7 @@ static int fill_row(struct plan *p, struct cv_row *row, size_t goal)
 {
     int rv = 0;
     while (rv == 0 && row->n_runs < goal) {
-        size_t n = row->fault->teaches ? 1 : goal - row->n_runs;
+        size_t n = row->fault->raises_stall_timeout ? 1 : goal - row->n_runs;
         for (size_t i = 0; i < n; i++) {
             p->strikes[i].row = row;
         }
@@ -210,8 +215,9 @@ static int run_rounds(struct plan *p)
     return rv;
 }
 
-/* The faults of one cluster of a soak. It has one engine, and a random half of what faults need, so
- * that they are also met without. A fault that nothing heals comes last. */
+/* Chooses the faults for one cluster of a soak. The cluster has one engine and a random half of the
+ * cv_needs flags, so that faults are also met without the flags of others. A permanent fault comes
+ * last. */
 static void draw_faults(struct plan *p)
 {
     const struct cv_report *r = p->report;
@@ -223,8 +229,8 @@ static void draw_faults(struct plan *p)
         if (row->engine != any->engine || (row->fault->needs & ~has) != 0) {
             continue;
         }
-        last = row->fault->final ? row : last;
-        if (!row->fault->final || row == any) {
+        last = row->fault->permanent ? row : last;
+        if (!row->fault->permanent || row == any) {
             p->strikes[i++].row = row;
         }
     }
@@ -265,7 +271,7 @@ int cv_plan_and_run(struct cv_report *r)
         rv = cv_journal_open(r, &p.journal);
     }
     if (rv == 0) {
-        p.rng = o->seed + r->numbered;
+        p.rng = o->seed + r->last_number;
         p.strikes = cv_grow(NULL, o->strikes * sizeof *p.strikes);
         rv = o->soak_s != 0 ? run_soak(&p) : run_rounds(&p);
         free(p.strikes);

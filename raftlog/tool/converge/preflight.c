@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Before an author's program is measured, one cluster of it is asked everything that the runs will
- * rely on. A wrong answer is named here; later it would pass for a lost write or a slow recovery. */
+/* Checks the program of --node before it is measured. One cluster of it is asked for everything
+ * that the runs rely on. A wrong answer is named here, because later it would look like a lost
+ * write or a slow recovery. */
 #include <errno.h>
 #include <poll.h>
 #include <stdio.h>
@@ -10,7 +11,7 @@
 #include "cluster.h"
 #include "reply.h"
 
-#define PATIENCE_NS 5000000000u
+#define ANSWER_NS 5000000000u
 
 static const struct question
 {
@@ -34,14 +35,15 @@ static void quote(const char *bytes, size_t len)
     fputc('\'', stderr);
 }
 
-/* -EAGAIN: an error came back, as from one that has just lost the lead. */
+/* Sends one request and compares the answer. Returns 0, -1 after a message, or -EAGAIN if the node
+ * answered with an error, as it does when it has just lost leadership. */
 static int ask_once(unsigned port, const struct question *q, uint64_t deadline)
 {
     struct cv_conn conn;
     struct cv_reply r = {0};
     int rv = cv_conn_open(&conn, port);
     rv = rv == 0 ? cv_conn_send(&conn, q->request, strlen(q->request)) : rv;
-    rv = rv == 0 ? cv_conn_reply(&conn, cv_now() + PATIENCE_NS, &r) : rv;
+    rv = rv == 0 ? cv_conn_reply(&conn, cv_now() + ANSWER_NS, &r) : rv;
     if (rv == 0 && r.type == '-' && cv_now() < deadline) {
         rv = -EAGAIN;
     } else if (conn.len != strlen(q->expected) || memcmp(conn.buf, q->expected, conn.len) != 0) {
@@ -58,7 +60,7 @@ static int ask_once(unsigned port, const struct question *q, uint64_t deadline)
 
 static int ask(struct cv_cluster *c, const struct question *q)
 {
-    for (uint64_t deadline = cv_now() + PATIENCE_NS, term;; poll(NULL, 0, 10)) {
+    for (uint64_t deadline = cv_now() + ANSWER_NS, term;; poll(NULL, 0, 10)) {
         unsigned leader;
         int rv = cv_cluster_ready(c, &leader, &term);
         rv = rv == 0 ? ask_once(c->nodes[leader - 1].port, q, deadline) : rv;
@@ -88,7 +90,8 @@ static int check_trace(struct cv_cluster *c)
     return digested ? 0 : -1;
 }
 
-/* 1, 0, or -1 after a message. The program is armed for a node that does not exist. */
+/* Returns 1 if the node's failpoint accepts the fault's program, 0 if not, or -1 after a message.
+ * The program is restricted to a node id that does not exist, so it never fires. */
 static int has_site(const struct cv_cluster *c, const struct cv_fault *f)
 {
     char text[400];
@@ -102,7 +105,7 @@ static int has_site(const struct cv_cluster *c, const struct cv_fault *f)
         return -1;
     }
     int rv = -EAGAIN;
-    while (rv == -EAGAIN && poll(&p, 1, PATIENCE_NS / 1000000) > 0) {
+    while (rv == -EAGAIN && poll(&p, 1, ANSWER_NS / 1000000) > 0) {
         rv = cv_cluster_armed(p.fd, text, sizeof text);
     }
     close(p.fd);
@@ -128,7 +131,7 @@ static int check_sites(struct cv_cluster *c, bool *lacks)
     return 0;
 }
 
-int cv_interview(const struct cv_options *o, bool *lacks)
+int cv_preflight(const struct cv_options *o, bool *lacks)
 {
     struct cv_cluster c;
     int rv = cv_cluster_open(&c, o, CV_RAFTGUARD, CV_OWN, 0);

@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/*     node --TCP, UDP--> raft port of its peer [relay] --> the port that the peer has bound
+/* The relay between the nodes.
+ *
+ *     node --TCP, UDP--> raft port of its peer [relay] --> the port that the peer has bound
  *
  * As in a real partition, a connection is not reset: its bytes wait and arrive late. Datagrams are
  * lost. All nodes have one IP address, so the kernel is asked whose socket a sender is. */
@@ -22,49 +24,55 @@
 
 #include "reply.h"
 
-#define MAX_WAYS 512u
-#define MAX_HELD (1u << 20) /* bytes of one way; then its sender has to wait */
+#define MAX_FLOWS 512u
+/* The relay holds at most this many bytes of one flow. Beyond that the sender has to wait. */
+#define MAX_HELD (1u << 20)
 #define DELAY_NS 20000000u
 
-struct order
+struct command
 {
     unsigned victim;
     pid_t pid;
-    int weather;
+    int net_fault;
 };
 
-struct piece
+struct chunk
 {
-    struct piece *next;
+    struct chunk *next;
     uint64_t due;
-    size_t len, sent; /* len 0: the end of the connection */
+    /* A chunk with @len 0 stands for the end of the connection. */
+    size_t len, sent;
     char bytes[];
 };
 
-/* One direction of a connection: ways[i ^ 1] is the other, and the even one leads to the callee. */
-struct way
+/* A flow is one direction of a connection. flows[i ^ 1] is the opposite of flows[i], and the even
+ * one leads to the node that accepted the connection. */
+struct flow
 {
-    int from; /* 0: unused */
-    unsigned callee;
+    /* The flow reads from this socket. It is 0 while the flow is unused. */
+    int from;
+    unsigned target;
     bool to_victim, ended;
-    struct piece *first, *last;
+    struct chunk *first, *last;
     size_t held;
 };
 
-/* Of the relay's own process. */
+/* These variables are used only in the relay's process. */
 static const struct cv_cluster *cluster;
-static struct order order;
-static struct way ways[MAX_WAYS];
-static unsigned n_ways;
-static uint64_t pieces;
+static struct command command;
+static struct flow flows[MAX_FLOWS];
+static unsigned n_flows;
+static uint64_t chunks;
 
-/* ---- who is who ------------------------------------------------------------------------------ */
+/* ---- identifying the victim's connections ---------------------------------------------------- */
 
-/* Of the socket that is connected from @from to our @port; 0: it has gone. */
+/* Returns the inode of the socket that is connected from @from to the relay's @port, or 0 if it is
+ * gone. */
 static ino_t inode_of(int protocol, struct sockaddr_in from, unsigned port)
 {
     const uint16_t ports[] = {from.sin_port, htons((uint16_t)port)};
-    const bool swapped = protocol == IPPROTO_UDP; /* so the kernel wants it */
+    /* For UDP, sock_diag expects the two ports in the opposite order. */
+    const bool swapped = protocol == IPPROTO_UDP;
     struct
     {
         struct nlmsghdr head;
@@ -96,7 +104,7 @@ static bool is_victims(ino_t socket)
 {
     char path[32];
     bool found = false;
-    snprintf(path, sizeof path, "/proc/%d/fd", (int)order.pid);
+    snprintf(path, sizeof path, "/proc/%d/fd", (int)command.pid);
     DIR *d = opendir(path);
     if (d == NULL) {
         return false;
@@ -110,82 +118,83 @@ static bool is_victims(ino_t socket)
     return found;
 }
 
-static void identify(struct way *pair)
+static void identify(struct flow *pair)
 {
     struct sockaddr_in from = {0};
-    pair[0].to_victim = pair->callee == order.victim;
+    pair[0].to_victim = pair->target == command.victim;
     pair[1].to_victim =
-        order.weather != CV_FAIR && !pair[0].to_victim &&
+        command.net_fault != CV_NET_OK && !pair[0].to_victim &&
         getpeername(pair->from, (struct sockaddr *)&from, &(socklen_t){sizeof from}) == 0 &&
-        is_victims(inode_of(IPPROTO_TCP, from, cluster->nodes[pair->callee - 1].raft_port));
+        is_victims(inode_of(IPPROTO_TCP, from, cluster->nodes[pair->target - 1].raft_port));
 }
 
-static int weather_of(bool to_victim, bool from_victim)
+static int net_fault_of(bool to_victim, bool from_victim)
 {
-    if (order.weather == CV_DEAF) {
-        return to_victim ? CV_CUT : CV_FAIR;
+    if (command.net_fault == CV_NET_CUT_INBOUND) {
+        return to_victim ? CV_NET_CUT : CV_NET_OK;
     }
-    return to_victim || from_victim ? order.weather : CV_FAIR;
+    return to_victim || from_victim ? command.net_fault : CV_NET_OK;
 }
 
-static int weather_on(unsigned way)
+static int net_fault_on(unsigned flow)
 {
-    return weather_of(ways[way].to_victim, ways[way ^ 1].to_victim);
+    return net_fault_of(flows[flow].to_victim, flows[flow ^ 1].to_victim);
 }
 
-/* ---- passing on ------------------------------------------------------------------------------ */
+/* ---- forwarding ------------------------------------------------------------------------------ */
 
-static void drop_first(struct way *w)
+static void drop_first(struct flow *w)
 {
-    struct piece *p = w->first;
+    struct chunk *p = w->first;
     w->first = p->next;
     w->held -= p->len;
     free(p);
 }
 
-static void end_connection(unsigned way)
+static void end_connection(unsigned flow)
 {
-    for (struct way *w = &ways[way & ~1u]; w <= &ways[way | 1]; w++) {
+    for (struct flow *w = &flows[flow & ~1u]; w <= &flows[flow | 1]; w++) {
         while (w->first != NULL) {
             drop_first(w);
         }
         close(w->from);
-        *w = (struct way){0};
+        *w = (struct flow){0};
     }
 }
 
-static void take_call(int listener, const struct cv_node *callee)
+static void accept_connection(int listener, const struct cv_node *target)
 {
     unsigned i = 0;
-    while (i < n_ways && ways[i].from != 0) {
+    while (i < n_flows && flows[i].from != 0) {
         i += 2;
     }
     int in = accept4(listener, NULL, NULL, SOCK_NONBLOCK);
-    int out = in > 0 && i < MAX_WAYS ? cv_connect_start(callee->bind_port) : -1;
+    int out = in > 0 && i < MAX_FLOWS ? cv_connect_start(target->bind_port) : -1;
     if (out < 0) {
         close(in);
         return;
     }
     setsockopt(in, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
-    ways[i] = (struct way){.from = in, .callee = callee->id};
-    ways[i + 1] = (struct way){.from = out};
-    n_ways = i < n_ways ? n_ways : i + 2;
-    identify(&ways[i]);
+    flows[i] = (struct flow){.from = in, .target = target->id};
+    flows[i + 1] = (struct flow){.from = out};
+    n_flows = i < n_flows ? n_flows : i + 2;
+    identify(&flows[i]);
 }
 
-static void take_bytes(unsigned way)
+static void receive_bytes(unsigned flow)
 {
     static char bytes[1 << 16];
-    struct way *w = &ways[way];
+    struct flow *w = &flows[flow];
     ssize_t n = recv(w->from, bytes, sizeof bytes, 0);
     if (n < 0 && errno == EAGAIN) {
         return;
     }
     size_t len = n > 0 ? (size_t)n : 0;
-    struct piece *p = cv_grow(NULL, sizeof *p + len);
-    *p = (struct piece){.len = len, .due = weather_on(way) == CV_SLOW ? cv_now() + DELAY_NS : 0};
+    struct chunk *p = cv_grow(NULL, sizeof *p + len);
+    *p = (struct chunk){.len = len,
+                        .due = net_fault_on(flow) == CV_NET_SLOW ? cv_now() + DELAY_NS : 0};
     memcpy(p->bytes, bytes, len);
-    if (len != 0 && weather_on(way) == CV_NOISY && pieces++ % 50 == 0) {
+    if (len != 0 && net_fault_on(flow) == CV_NET_CORRUPT && chunks++ % 50 == 0) {
         uint64_t bit = cv_random(&(uint64_t){cv_now()}) % (len * 8);
         p->bytes[bit / 8] ^= (char)(1 << bit % 8);
     }
@@ -195,87 +204,91 @@ static void take_bytes(unsigned way)
     w->ended = len == 0;
 }
 
-static void give_bytes(unsigned way)
+static void send_bytes(unsigned flow)
 {
-    struct way *w = &ways[way];
-    for (struct piece *p;
-         (p = w->first) != NULL && weather_on(way) != CV_CUT && p->due <= cv_now();) {
-        ssize_t n = send(ways[way ^ 1].from, p->bytes + p->sent, p->len - p->sent, MSG_NOSIGNAL);
+    struct flow *w = &flows[flow];
+    for (struct chunk *p;
+         (p = w->first) != NULL && net_fault_on(flow) != CV_NET_CUT && p->due <= cv_now();) {
+        ssize_t n = send(flows[flow ^ 1].from, p->bytes + p->sent, p->len - p->sent, MSG_NOSIGNAL);
         if (n < 0 && errno == EAGAIN) {
             return;
         }
         if (n <= 0) {
-            end_connection(way);
+            end_connection(flow);
         } else if ((p->sent += (size_t)n) == p->len) {
             drop_first(w);
         }
     }
 }
 
-/* A sender that the kernel does not name may be the victim. */
+/* Forwards one datagram. If the kernel cannot name its sender, the sender is taken to be the
+ * victim. */
 static void pass_datagram(int fd, const struct cv_node *to)
 {
     static char bytes[1 << 16];
     struct sockaddr_in from = {0}, real = cv_loopback(to->bind_port);
     ssize_t n =
         recvfrom(fd, bytes, sizeof bytes, 0, (struct sockaddr *)&from, &(socklen_t){sizeof from});
-    ino_t sender = order.weather == CV_CUT ? inode_of(IPPROTO_UDP, from, to->raft_port) : 0;
-    if (n > 0 && weather_of(to->id == order.victim, sender == 0 || is_victims(sender)) != CV_CUT) {
+    ino_t sender = command.net_fault == CV_NET_CUT ? inode_of(IPPROTO_UDP, from, to->raft_port) : 0;
+    if (n > 0 &&
+        net_fault_of(to->id == command.victim, sender == 0 || is_victims(sender)) != CV_NET_CUT) {
         (void)sendto(fd, bytes, (size_t)n, 0, (struct sockaddr *)&real, sizeof real);
     }
 }
 
-/* The answer says whether any call of the victim is known: if not, half of its traffic is missed. */
-static void take_order(int fd)
+/* Carries out a command of the supervisor. The answer says whether any outgoing connection of the
+ * victim was identified. If none was, the fault misses half of its traffic. */
+static void take_command(int fd)
 {
     bool known = false;
-    if (recv(fd, &order, sizeof order, 0) != sizeof order) {
+    if (recv(fd, &command, sizeof command, 0) != sizeof command) {
         _exit(0);
     }
-    pieces = 0;
-    for (unsigned i = 0; i < n_ways; i += 2) {
-        if (weather_on(i) == CV_RESET) {
+    chunks = 0;
+    for (unsigned i = 0; i < n_flows; i += 2) {
+        if (net_fault_on(i) == CV_NET_RESET) {
             end_connection(i);
-        } else if (ways[i].from != 0) {
-            identify(&ways[i]);
-            known |= ways[i + 1].to_victim;
+        } else if (flows[i].from != 0) {
+            identify(&flows[i]);
+            known |= flows[i + 1].to_victim;
         }
     }
     (void)send(fd, &known, sizeof known, MSG_NOSIGNAL);
 }
 
-/* @p: the supervisor; TCP and UDP for each node; room for the ways. */
-static void turn(struct pollfd *p)
+/* Runs one step of the relay's loop. @p holds the supervisor's socket, a TCP and a UDP socket for
+ * each node, and space for the flows. */
+static void step(struct pollfd *p)
 {
-    struct pollfd *of_ways = p + 1 + 2 * cluster->n;
+    struct pollfd *of_flows = p + 1 + 2 * cluster->n;
     int wait_ms = -1;
-    for (unsigned i = 0; i < n_ways; i++) {
-        give_bytes(i);
+    for (unsigned i = 0; i < n_flows; i++) {
+        send_bytes(i);
     }
-    for (unsigned i = 0; i < n_ways; i++) {
-        bool takes = ways[i].from != 0 && !ways[i].ended && ways[i].held < MAX_HELD;
-        of_ways[i] = (struct pollfd){.fd = takes ? ways[i].from : -1, .events = POLLIN};
-        wait_ms = ways[i].first != NULL ? 1 : wait_ms;
+    for (unsigned i = 0; i < n_flows; i++) {
+        bool takes = flows[i].from != 0 && !flows[i].ended && flows[i].held < MAX_HELD;
+        of_flows[i] = (struct pollfd){.fd = takes ? flows[i].from : -1, .events = POLLIN};
+        wait_ms = flows[i].first != NULL ? 1 : wait_ms;
     }
-    poll(p, (nfds_t)(of_ways + n_ways - p), wait_ms);
-    for (unsigned i = 0; i < n_ways; i++) {
-        if (of_ways[i].revents != 0) {
-            take_bytes(i);
+    poll(p, (nfds_t)(of_flows + n_flows - p), wait_ms);
+    for (unsigned i = 0; i < n_flows; i++) {
+        if (of_flows[i].revents != 0) {
+            receive_bytes(i);
         }
     }
     for (unsigned i = 0; i < 2 * cluster->n; i++) {
         if (p[1 + i].revents != 0) {
-            (i % 2 == 0 ? take_call : pass_datagram)(p[1 + i].fd, &cluster->nodes[i / 2]);
+            (i % 2 == 0 ? accept_connection : pass_datagram)(p[1 + i].fd, &cluster->nodes[i / 2]);
         }
     }
     if (p[0].revents != 0) {
-        take_order(p[0].fd);
+        take_command(p[0].fd);
     }
 }
 
 static void run(int supervisor)
 {
-    struct pollfd p[1 + 2 * CV_MAX_NODES + MAX_WAYS] = {{.fd = supervisor, .events = POLLIN}};
+    struct pollfd p[1 + 2 * CV_MAX_NODES + MAX_FLOWS] = {{.fd = supervisor, .events = POLLIN}};
     for (unsigned i = 0; i < 2 * cluster->n; i++) {
         int fd = cv_bind(cluster->nodes[i / 2].raft_port, i % 2 == 0 ? SOCK_STREAM : SOCK_DGRAM);
         if (fd < 0 || (i % 2 == 0 && listen(fd, 64) != 0)) {
@@ -285,7 +298,7 @@ static void run(int supervisor)
         p[1 + i] = (struct pollfd){.fd = fd, .events = POLLIN};
     }
     for (;;) {
-        turn(p);
+        step(p);
     }
 }
 
@@ -306,19 +319,19 @@ int cv_relay_open(struct cv_cluster *c)
         run(pair[1]);
     }
     close(pair[1]);
-    return cv_relay_set(c, 1, CV_FAIR) < 0 ? -1 : 0;
+    return cv_relay_set(c, 1, CV_NET_OK) < 0 ? -1 : 0;
 }
 
-int cv_relay_set(const struct cv_cluster *c, unsigned victim, int weather)
+int cv_relay_set(const struct cv_cluster *c, unsigned victim, int net_fault)
 {
-    const struct order o = {victim, c->nodes[victim - 1].pid, weather};
+    const struct command o = {victim, c->nodes[victim - 1].pid, net_fault};
     bool known = false;
     if (send(c->relay_fd, &o, sizeof o, MSG_NOSIGNAL) < 0 ||
         TEMP_FAILURE_RETRY(recv(c->relay_fd, &known, sizeof known, 0)) <= 0) {
         warnx("the relay has ended");
         return -1;
     }
-    if (!known && weather != CV_FAIR && weather != CV_RESET) {
+    if (!known && net_fault != CV_NET_OK && net_fault != CV_NET_RESET) {
         warnx("relay: no connection of node %u is known; has the kernel tcp_diag?", victim);
         return 1;
     }

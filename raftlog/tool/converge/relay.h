@@ -4,23 +4,30 @@
 
 #include "cluster.h"
 
-/* The network between the nodes, for the faults that need one: a process that listens at each
- * node's raft address and passes the bytes to where the node really is, whatever they mean. */
+/* The relay injects network faults. It is a process that listens at each node's Raft address and
+ * forwards the bytes to the port on which the node really listens. It does not parse them. */
 
-/* What happens to the traffic of the victim. */
-enum cv_weather {
-    CV_FAIR = 0,
-    CV_CUT,   /* nothing passes */
-    CV_DEAF,  /* nothing reaches it */
-    CV_SLOW,  /* 20 ms in each direction */
-    CV_NOISY, /* a bit flips in every 50th piece, from the next one on */
-    CV_RESET  /* its connections end, and what was held back never arrives */
+/* Says what the relay does to the victim's traffic. */
+enum cv_net_fault {
+    /* All traffic passes. */
+    CV_NET_OK = 0,
+    /* No traffic passes in either direction. */
+    CV_NET_CUT,
+    /* The victim receives nothing, but its peers still hear it. */
+    CV_NET_CUT_INBOUND,
+    /* TCP traffic is delayed by 20 ms in each direction. */
+    CV_NET_SLOW,
+    /* A bit flips in every 50th chunk of TCP traffic, starting with the next one. */
+    CV_NET_CORRUPT,
+    /* The next command closes the victim's connections, so bytes held back never arrive. */
+    CV_NET_RESET
 };
 
-/* Sets c->relay and c->relay_fd. 0, or -1 after a message. */
+/* Starts the relay, and sets c->relay and c->relay_fd. Returns 0, or -1 after a message. */
 int cv_relay_open(struct cv_cluster *c);
 
-/* Returns when @weather holds. 0; after a message 1 if it has missed the victim, or -1. */
-int cv_relay_set(const struct cv_cluster *c, unsigned victim, int weather);
+/* Applies @net_fault to the traffic of node @victim, and returns when it is in effect. Returns 0,
+ * or after a message 1 if the victim's connections could not be identified, or -1 on an error. */
+int cv_relay_set(const struct cv_cluster *c, unsigned victim, int net_fault);
 
 #endif

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Replies of a server that may die in the middle of one: everything is bounded by a length and a
- * deadline, and an incomplete reply is never taken for an answer. */
+/* A RESP client for a server that may die in the middle of a reply. Every read is bounded by a
+ * length and a deadline, and an incomplete reply is never taken for an answer. */
 #include "reply.h"
 
 #include <arpa/inet.h>
@@ -177,7 +177,7 @@ int cv_conn_send(struct cv_conn *c, const char *data, size_t len)
     return 0;
 }
 
-/* Takes what has come, or waits for it. */
+/* Reads the bytes that have arrived, or waits until some do. */
 static int receive(struct cv_conn *c, uint64_t deadline_ns)
 {
     if (c->cap - c->len < 4096) {

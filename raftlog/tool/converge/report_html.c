@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* report.html: one file, no script, nothing fetched, one column that fits a telephone. A sentence
- * and a picture give the result; then come the figures, each fault in detail, and what it was all
- * measured on. */
+/* Writes report.html: one file without scripts or external resources, in one column that fits a
+ * phone. A sentence and a chart give the result. Then come the tables, each fault in detail, and
+ * the machine. */
 #include <inttypes.h>
 #include <math.h>
 #include <stdio.h>
@@ -11,7 +11,9 @@
 #include "charts.h"
 #include "load.h"
 
-#define FEW_ROWS 16 /* more are too many for one picture, and too unlike for one scale */
+/* A report with more rows gets an overview table instead of one chart, and a scale for each
+ * case. */
+#define FEW_ROWS 16
 
 static const char style[] =
     ":root{color-scheme:light dark;--bg:#ffffff;--fg:#1c2026;--dim:#59626d;--line:#dde1e6;"
@@ -26,7 +28,7 @@ static const char style[] =
     "h3{font-size:14px;margin:20px 0 2px}p{margin:6px 0}ul{padding-left:18px}\n"
     ".note{color:var(--dim)}.note,summary,li,code,table{font-size:13px}summary{cursor:pointer}\n"
     "details[open]{border:1px solid var(--line);border-radius:6px;padding:8px}\n"
-    "table{border-collapse:collapse;width:100%}td,th{padding:3px 2px 3px 8px;text-align:right}\n"
+    "table{border-collapse:collapse;width:100%}td,th{padding:3px 2px 3px 11px;text-align:right}\n"
     "td{border-top:1px solid var(--line)}tr>:first-child{text-align:left;padding-left:0}\n"
     "th{font-weight:400;color:var(--dim);vertical-align:bottom;line-height:1.2}"
     "th[colspan]{font-weight:700;color:inherit;"
@@ -87,7 +89,7 @@ static struct cv_figure throughput_fall(const struct cv_row *row)
 /* Catching up differs from convergence only if the fault lasts, so only then is it shown. */
 static struct cv_figure catch_up_median(const struct cv_row *row)
 {
-    const double ms = cv_summarise(&row->level).p50;
+    const double ms = cv_summarise(&row->catch_up).p50;
     return cv_figure(ms < cv_summarise(&row->convergence).p50 ? ms : (double)NAN);
 }
 
@@ -106,15 +108,20 @@ QUANTILE(convergence_median, convergence, p50)
 QUANTILE(convergence_max, convergence, max)
 
 static const struct table verdicts = {
-    "Was anything lost?",
+    "How did the runs end?",
     "A run is correct if writes went on, no acknowledged write is lost, no read was stale and the "
     "replicas agree. After a poisoned entry they have to stop quietly instead.",
-    {{"correct runs", correct_runs, NULL}, {"acknowledged writes lost", cv_lost_figure, NULL}}};
+    {{"correct runs", correct_runs, NULL},
+     {"acknowledged writes lost", cv_lost_figure, NULL},
+     {"fast handovers", fast_runs,
+      "A fast handover is a run in which the failing leader sent a handover message, and writes "
+      "resumed before any election timeout could expire."}}};
 
 static const struct table recovery = {
     "Until writes resume, in ms",
     "Lower is better. The time runs from the fault until a write that was sent after it is "
-    "acknowledged, by a new leader if the old one had to go.",
+    "acknowledged, by a new leader if the old one had to go. A dash means that this never "
+    "happened.",
     {{"median", recovery_median, NULL},
      {"p95", recovery_p95, NULL},
      {"p99", recovery_p99, "p99 is given from 1000 runs on."},
@@ -132,12 +139,6 @@ static const struct table convergence = {
      {"catch up", catch_up_median,
       "Catch up is the median from the end of a fault that lasts, such as a partition."},
      {"fall %", throughput_fall, "Fall is the throughput that was lost while catching up."}}};
-
-static const struct table handovers = {
-    "Did the leader hand over?",
-    "In these runs the failing leader sent a handover message, and writes resumed before any "
-    "election timeout could expire.",
-    {{"runs with a fast handover", fast_runs, NULL}}};
 
 static bool has_figures(const struct cv_report *r, const struct column *c)
 {
@@ -260,8 +261,8 @@ static void result(const struct cv_report *r, struct cv_text *out)
     }
 }
 
-/* Lists the failed runs of the baselines, or else those of raftguard, under a heading that says whose
- * they are. */
+/* Lists the failed runs of the baselines, or else those of raftguard, under a heading that says
+ * whose they are. */
 static void problems(const struct cv_report *r, bool baselines, struct cv_text *out)
 {
     bool any = false;
@@ -279,7 +280,7 @@ static void problems(const struct cv_report *r, bool baselines, struct cv_text *
                         row->fault->name, cv_role_name(row->role), run->number,
                         cv_verdict_name(run->judgement.verdict));
             for (unsigned n = 0; n < run->judgement.n_reasons; n++) {
-                cv_text_add(out, "<br>");
+                cv_text_add(out, "<br>&ndash; ");
                 cv_text_html(out, run->judgement.reasons[n]);
             }
             if (run->kept[0] != '\0') {
@@ -316,19 +317,20 @@ static void cases(const struct cv_report *r, struct cv_text *out)
                 cv_election_ms(r, row));
         }
         if (row->system == CV_ETCD) {
-            continue; /* it leaves no trace to draw */
+            /* etcd writes no trace, so it has no timeline. */
+            continue;
         }
         cv_text_add(out, "<h3>The worst run of %s (run %u)</h3>\n", cv_row_words(row),
                     row->worst.number);
         if (row->worst.times.unnoticed) {
             cv_text_add(out, "<p>Nothing noticed the fault. The node went on with it.</p>\n");
         }
-        cv_svg_lanes(r, row, out);
+        cv_svg_timeline(r, row, out);
         cv_svg_phases(r, row, out);
     }
 }
 
-static void circumstances(const struct cv_report *r, struct cv_text *out)
+static void machine_and_settings(const struct cv_report *r, struct cv_text *out)
 {
     const struct cv_machine *m = r->machine;
     const struct cv_options *o = r->options;
@@ -367,13 +369,13 @@ void cv_report_html(const struct cv_report *r, struct cv_text *out)
     problems(r, true, out);
     table(r, &recovery, out);
     table(r, &convergence, out);
-    table(r, &handovers, out);
+
     for (struct cv_report part = *r; part.rows < r->rows + r->n_rows; part.rows += part.n_rows) {
         part.n_rows =
             r->n_rows > FEW_ROWS ? cv_case_rows(r, (size_t)(part.rows - r->rows)) : r->n_rows;
         cases(&part, out);
     }
-    circumstances(r, out);
+    machine_and_settings(r, out);
     cv_text_add(out, "<p class='note'>");
     cv_say_published(out);
     cv_text_add(out, "</p>\n</body></html>\n");

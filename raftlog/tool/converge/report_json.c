@@ -1,14 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* run.json and report.txt. Every figure in them was measured by this program; the two published
- * ones are marked as such. */
+/* Writes run.json. Every figure in it was measured by this program, except the two under
+ * "published_ms". Its keys are a public interface. */
 #include <inttypes.h>
 #include <raftguard/version.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include "converge.h"
 #include "load.h"
-
-/* ---- run.json -------------------------------------------------------------------------------- */
 
 static void json_samples(struct cv_json *j, const char *key, const struct cv_samples *s)
 {
@@ -88,7 +86,7 @@ static void json_row(struct cv_json *j, const struct cv_row *row)
     json_samples(j, "convergence_ms", &row->convergence);
     json_samples(j, "longest_gap_ms", &row->longest_gap);
     json_samples(j, "after_notice_ms", &row->after_notice);
-    json_samples(j, "level_ms", &row->level);
+    json_samples(j, "level_ms", &row->catch_up);
     json_samples(j, "throughput_fall_percent", &row->fall);
     cv_json_uint(j, "as_required", row->correct + row->quiet);
     cv_json_uint(j, "unnoticed", row->unnoticed);

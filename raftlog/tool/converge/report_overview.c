@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* All rows at a glance: a line for each fault and role, a column for each engine and baseline. Once
- * as table.md, for the manual, and once in colours, for the page. */
+/* Writes the overview of all rows: a line for each fault and role, and a column for each engine and
+ * baseline. It exists in Markdown as table.md, for the manual, and in HTML for report.html. */
 #include <math.h>
 
 #include "converge.h"
 
 #define COLUMNS (CV_ENGINES + CV_ETCD)
 
-/* The first of @n @rows that stands in @column; NULL: none. */
+/* Returns the first of the @n @rows that belongs in @column, or NULL. */
 static const struct cv_row *in_column(const struct cv_row *rows, size_t n, int column)
 {
     for (const struct cv_row *row = rows; row < rows + n; row++) {
@@ -51,7 +51,8 @@ static void lines(const struct cv_report *r, const struct markup *m, struct cv_t
     }
 }
 
-/* The worst that can be said of a row, and of how many @runs; NULL: nothing. */
+/* Returns the word for the row's worst outcome, and sets *@runs to the number of runs that had it.
+ * Returns NULL if all went well. */
 static const char *trouble(const struct cv_row *row, unsigned *runs)
 {
     if ((*runs = row->unsafe) != 0) {
@@ -101,7 +102,7 @@ static void markdown_cell(const struct cv_row *row, struct cv_text *out)
     } else if (w.n != 0 && row->unnoticed < row->n_runs) {
         cv_text_add(out, " %s / %s (%s)", cv_figure(w.p50).text,
                     cv_figure(isfinite(w.p99) ? w.p99 : w.max).text,
-                    cv_figure(cv_summarise(&row->level).p50).text);
+                    cv_figure(cv_summarise(&row->catch_up).p50).text);
     }
     double noticed = cv_summarise(&row->after_notice).p50;
     if (noticed < w.p50 / 4) {

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The sentences that report.txt, report.html and summary.svg share. None of them holds a character
- * that HTML would want escaped. */
+/* Writes report.txt, and the sentences that it shares with report.html and summary.svg. None of
+ * those sentences holds a character that HTML needs escaped. */
 #include <inttypes.h>
 #include <math.h>
 #include <stdio.h>
@@ -46,7 +46,8 @@ void cv_say_case(const struct cv_row *row, struct cv_text *out)
                 row->fault->words);
 }
 
-/* @again: the sentence has said "clients could write again" before. Returns whether it has now. */
+/* Appends what the fault cost the row's clients. @again is true if the sentence already has the
+ * words "clients could write again". Returns true if it has now given such a time. */
 static bool say_cost(const struct cv_row *row, bool again, struct cv_text *out)
 {
     struct cv_summary w = cv_summarise(&row->write_recovery);
@@ -67,7 +68,8 @@ static bool say_cost(const struct cv_row *row, bool again, struct cv_text *out)
         cv_text_add(out, "it was found after %s ms and ",
                     cv_figure(cv_summarise(&row->detect).p50).text);
     }
-    /* Writes went on at first: the pause comes when the fault is found, or the follower returns. */
+    /* Writes went on at first. The pause comes when the fault is detected, or when the follower
+     * returns. */
     if (w.n == row->n_runs && (cv_row_found_late(row) || row->role == CV_FOLLOWER)) {
         cv_text_add(out, "writes paused for at most %s ms",
                     cv_figure(cv_summarise(&row->longest_gap).max).text);
@@ -181,7 +183,7 @@ static void cell(struct cv_text *out, double ms, int width)
     }
 }
 
-/* Of the column of faults. */
+/* Returns the width of the column of fault names. */
 static int name_width(const struct cv_report *r)
 {
     size_t most = 12;
@@ -218,7 +220,8 @@ static void text_row(const struct cv_row *row, int width, struct cv_text *out)
     if (row->role == CV_LEADER) {
         cv_text_add(out, "%u/%zu", row->fast, row->n_runs);
     } else {
-        cv_text_add(out, "-"); /* nothing was handed over */
+        /* A follower has no leadership to hand over. */
+        cv_text_add(out, "-");
     }
     if (row->unnoticed != 0) {
         cv_text_add(out, "  (%u not noticed)", row->unnoticed);
@@ -259,7 +262,7 @@ static void text_phases(const struct cv_report *r, struct cv_text *out)
         const struct cv_row *row = &r->rows[i];
         const struct cv_samples *p[] = {&row->detect,    &row->contain,  &row->verify,
                                         &row->rollback,  &row->handover, &row->election,
-                                        &row->first_ack, &row->level,    &row->fall};
+                                        &row->first_ack, &row->catch_up, &row->fall};
         cv_text_add(out, "%-10s %-6s %-*s %-9s", cv_system_name(row->system),
                     cv_engine_name(row->engine), width, row->fault->name, cv_role_name(row->role));
         for (size_t k = 0; k < sizeof p / sizeof *p; k++) {

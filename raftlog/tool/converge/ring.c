@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Following a trace ring. Invariant: a record is copied only when its seq was right before and
- * after the copy, so no torn record ever becomes an event. */
+/* Reads a trace ring while a node writes it. Invariant: a record is kept only if its seq was right
+ * both before and after it was copied, so no torn record ever becomes an event. */
 #include "ring.h"
 
 #include <errno.h>
@@ -25,7 +25,7 @@ int cv_ring_create(struct cv_ring *r, uint64_t capacity)
     if (r->fd < 0) {
         return -errno;
     }
-    /* The writer's own code formats it, so there is one description of the format. */
+    /* The library's writer formats the ring, so the format is described in one place only. */
     char path[64];
     cv_ring_path(r, path, sizeof path);
     int rv = rguard_trace_open(path, capacity);

@@ -1,24 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* From one run to its derived figures, and from runs to rows. */
+/* Derives the figures of one run, and sums runs up in rows. */
 #include <math.h>
 #include <stdlib.h>
 
 #include "converge.h"
 
-/* Of the notice that led to a new leader; 0: none did. Its sender may have left no record. */
+/* Returns the time of the handover message that led to a new leader, or 0 if none did. It is the
+ * time of receipt if the sender left no record. */
 static uint64_t notice_at(const struct cv_times *m)
 {
     bool recorded = m->notice_sent != 0 && m->notice_sent < m->notice_recv;
     return !m->by_notice ? 0 : recorded ? m->notice_sent : m->notice_recv;
 }
 
-/* Where a phase has no beginning of its own it starts where the one before it ended. A death or
- * a stall is detected when the notice goes out; what a new process verifies is measured from the moment it
- * is started. */
+/* Divides a recovery into phases. A phase without a start event of its own begins where the
+ * previous one ended. A crash or a stall counts as detected when the handover message is sent. A
+ * restarted process's verification is timed from the moment it is started. */
 static struct cv_phases phases_of(const struct cv_trial *t, const struct cv_times *m)
 {
     const double none = (double)NAN;
-    if (!t->guarded) { /* whatever a baseline records on the way, it promises none of it */
+    /* A baseline has only the election, whatever else its trace may record. */
+    if (!t->guarded) {
         double election = t->leader_fault ? cv_ms(m->fault, m->leader) : none;
         return (struct cv_phases){none, none, none, none, none, election};
     }
@@ -46,8 +48,8 @@ static int ascending(const void *a, const void *b)
     return (x > y) - (x < y);
 }
 
-/* A follower that comes back may cost an election: then the first write after the fault is not the
- * whole story. */
+/* Returns the longest time after the fault without an acknowledged write. The first write alone can
+ * mislead, since a returning follower may cause an election later. */
 static double longest_gap(const struct cv_trial *t, uint64_t fault)
 {
     uint64_t *at = NULL;
@@ -75,8 +77,9 @@ static uint64_t end_of_load(const struct cv_trial *t)
     return t->ops.n != 0 ? t->ops.v[t->ops.n - 1].invoke : 0;
 }
 
-/* By how much the acknowledgements between two moments fall short of what the leader was offered.
- * Of a few writes, those under way at either end would be too large a share. */
+/* Returns by how many percent the acknowledgements between @from and @to fall short of the writes
+ * offered to the leader. Returns NaN for fewer than 20 writes, since those in flight at either end
+ * would distort it. */
 static double fall_percent(const struct cv_trial *t, uint64_t from, uint64_t to)
 {
     unsigned offered = 0, acked = 0;
@@ -94,12 +97,12 @@ void cv_run_derive(struct cv_run *run, const struct cv_trial *t, const struct cv
 {
     const struct cv_times *m = &run->times;
     run->write_recovery_ms = cv_ms(m->fault, m->first_ack);
-    /* One digest at one index is not enough when an oracle objects. */
+    /* An unsafe run has not converged, even if all replicas had one digest at one index. */
     bool safe = run->judgement.verdict != CV_UNSAFE;
     run->convergence_ms = safe ? cv_ms(m->fault, m->converged) : (double)NAN;
     run->longest_gap_ms = m->fault != 0 ? longest_gap(t, m->fault) : (double)NAN;
     uint64_t over = t->lifted_ns != 0 ? t->lifted_ns : m->fault;
-    run->level_ms = safe ? cv_ms(over, m->converged) : (double)NAN;
+    run->catch_up_ms = safe ? cv_ms(over, m->converged) : (double)NAN;
     run->fall_percent = t->lifted_ns != 0 ? fall_percent(t, over, m->converged) : (double)NAN;
     run->after_notice_ms = cv_ms(notice_at(m), m->first_ack);
     run->load_s = t->ops.n != 0 ? cv_ms(t->ops.v[0].invoke, end_of_load(t)) / 1e3 : 0;
@@ -115,8 +118,8 @@ static void add(struct cv_samples *s, double ms)
     }
 }
 
-/* Keeps what the picture needs and lets the thousands of single applications go. A process that is
- * killed records nothing: its death is put in where the supervisor saw it. */
+/* Copies the events that a timeline shows, and drops the thousands of single applies. A killed
+ * process records nothing, so its death is inserted at the time when the supervisor saw it. */
 static void keep_events(struct cv_timeline *k, const struct cv_trial *t, unsigned n)
 {
     const struct rguard_trace_record death = {.ns = t->victim_down_ns, .event = RGUARD_TRACE_DIED};
@@ -128,7 +131,8 @@ static void keep_events(struct cv_timeline *k, const struct cv_trial *t, unsigne
             continue;
         }
         if (r->event == RGUARD_TRACE_FAULT && r->ns > k->times.fault && t->lifted_ns != 0) {
-            continue; /* a fault that lasts fires again and again */
+            /* A lasting fault fires again and again, and only the first time is shown. */
+            continue;
         }
         if (untold && r->ns > death.ns) {
             cv_events_add(&k->ev[n], &death);
@@ -195,7 +199,7 @@ bool cv_row_add(struct cv_row *row, const struct cv_run *run, const struct cv_tr
     add(&row->convergence, run->convergence_ms);
     add(&row->longest_gap, run->longest_gap_ms);
     add(&row->after_notice, run->after_notice_ms);
-    add(&row->level, run->level_ms);
+    add(&row->catch_up, run->catch_up_ms);
     add(&row->fall, run->fall_percent);
     add(&row->detect, run->phases.detect);
     add(&row->contain, run->phases.contain);
@@ -276,7 +280,7 @@ void cv_row_free(struct cv_row *row)
     struct cv_samples *all[] = {
         &row->write_recovery, &row->convergence,  &row->longest_gap, &row->detect,   &row->contain,
         &row->verify,         &row->rollback,     &row->handover,    &row->election, &row->rejoin,
-        &row->first_ack,      &row->after_notice, &row->level,       &row->fall};
+        &row->first_ack,      &row->after_notice, &row->catch_up,    &row->fall};
     for (size_t i = 0; i < sizeof all / sizeof *all; i++) {
         cv_samples_free(all[i]);
     }

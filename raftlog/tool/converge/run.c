@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A series of runs on one cluster.
  *
- *     start -> all whole -> load -> fault -> watch -> stop load -> at rest -> read back -> judge
+ *     start -> all serve -> load -> fault -> watch -> stop load -> drained -> read back -> judge
  *                  ^                                                                         |
  *                  `------------------------------ if correct -------------------------------'
  *           -> read all runs back once more -> SIGTERM -> read the logs -> judge all runs again
@@ -9,6 +9,7 @@
  * Watching ends when a write was acknowledged after the fault and all replicas hold one digest at
  * one index, or at the limit. Only the second verdict counts: it also knows what a later fault has
  * done to the writes of an earlier run. */
+#include <raftguard/testing.h>
 #include <stdio.h>
 #include <string.h>
 
@@ -16,12 +17,16 @@
 #include "reply.h"
 #include "supervisor.h"
 
-#define COLD_ACKS 100u        /* before the first fault of a cluster */
-#define WARM_ACKS 20u         /* before a later one, and after recovery */
-#define SILENT_NS 1500000000u /* what nobody has noticed by then, nobody will */
-#define AFTER_MS  200u        /* of load after the last recovery, for what it may stir up */
-#define DRAIN_MS  1000u
-#define END_MS    5000u
+/* This many writes are acknowledged before a cluster's first fault. */
+#define COLD_ACKS 100u
+/* This many writes are acknowledged before each later fault, and after a recovery. */
+#define WARM_ACKS 20u
+/* A memory fault that is not detected within this time counts as unnoticed. */
+#define SILENT_NS 1500000000u
+/* The load goes on for this long after a cluster's last recovery, to expose late effects. */
+#define AFTER_MS 200u
+#define DRAIN_MS 1000u
+#define END_MS   5000u
 
 /* ---- one run --------------------------------------------------------------------------------- */
 
@@ -34,8 +39,9 @@ static unsigned choose_victim(const struct cv_trial *t, int role, uint64_t *rng)
     return k < t->leader0 ? k : k + 1;
 }
 
-/* The fault comes at any moment between two writes, and between two heartbeats. */
-static void warm_up(struct cv_session *s, bool first, uint64_t *rng)
+/* Starts the load and waits until writes are acknowledged. It then waits a random time, so that the
+ * fault can come at any moment between two writes or two heartbeats. */
+static void warm_up(struct cv_supervisor *s, bool first, uint64_t *rng)
 {
     const struct cv_cluster *c = s->cluster;
     unsigned ports[CV_MAX_NODES];
@@ -50,29 +56,29 @@ static void warm_up(struct cv_session *s, bool first, uint64_t *rng)
     s->missed = !cv_await_acks(s, first ? COLD_ACKS : WARM_ACKS);
     if (s->missed && s->error == 0 && s->t->guarded) {
         fprintf(stderr, "rguard-converge: load: only %llu writes were acknowledged in %u ms\n",
-                (unsigned long long)cv_load_acked(s->load), cv_patience_ms(s));
+                (unsigned long long)cv_load_acked(s->load), cv_recovery_timeout_ms(s));
         s->error = -1;
     }
-    for (uint64_t until = cv_now() + cv_random(rng) % 15000000u; cv_turn(s, until);) {
+    for (uint64_t until = cv_now() + cv_random(rng) % 15000000u; cv_step(s, until);) {
     }
 }
 
-static bool has_recovered(const struct cv_session *s)
+static bool has_recovered(const struct cv_supervisor *s)
 {
     return s->times.first_ack != 0 && s->times.converged != 0;
 }
 
-static bool is_hopeless(const struct cv_session *s)
+static bool is_hopeless(const struct cv_supervisor *s)
 {
     const struct cv_times *m = &s->times;
     return s->t->must_stop != 0 || (s->given_up && m->first_ack != 0) ||
            (m->unnoticed && cv_now() - m->fault > SILENT_NS);
 }
 
-static void watch(struct cv_session *s, bool last)
+static void watch(struct cv_supervisor *s, bool last)
 {
     CV_AWAIT(s, has_recovered(s) || is_hopeless(s) || (s->missed && s->times.fault == 0),
-             cv_patience_ms(s));
+             cv_recovery_timeout_ms(s));
     if (has_recovered(s)) {
         cv_await_acks(s, WARM_ACKS);
         CV_AWAIT(s, !last, AFTER_MS);
@@ -81,13 +87,13 @@ static void watch(struct cv_session *s, bool last)
     CV_AWAIT(s, cv_load_pending(s->load) == 0 || is_hopeless(s) || s->t->untraced, DRAIN_MS);
 }
 
-static void collect(struct cv_session *s)
+static void collect(struct cv_supervisor *s)
 {
     struct cv_trial *t = s->t;
     bool hope = !is_hopeless(s) && (t->guarded || has_recovered(s));
-    unsigned ms = hope ? cv_patience_ms(s) : s->cluster->election_ms;
+    unsigned ms = hope ? cv_recovery_timeout_ms(s) : s->cluster->election_ms;
     for (unsigned tries = 0; tries < 3 && !t->state_read; tries++) {
-        unsigned leader = cv_evidence_rest(s->cluster, ms, t);
+        unsigned leader = cv_evidence_final(s->cluster, ms, t);
         if (leader == 0) {
             break;
         }
@@ -101,8 +107,8 @@ static void collect(struct cv_session *s)
     }
 }
 
-/* Has another election been won since the leader was chosen? */
-static bool led_otherwise(const struct cv_trial *t, uint64_t before_ns)
+/* Returns true if a node has won a term after t->term0, before the time @before_ns. */
+static bool leader_changed(const struct cv_trial *t, uint64_t before_ns)
 {
     for (unsigned n = 0; n < t->nodes; n++) {
         for (size_t i = 0; i < t->ev[n].n; i++) {
@@ -124,12 +130,13 @@ static bool is_stuck(const struct cv_trial *t)
 {
     bool stuck = !t->state_read;
     for (const struct cv_final *f = t->final; f < t->final + t->nodes; f++) {
-        stuck |= f->apart || f->applied != t->final->applied;
+        stuck |= f->out_of_service || f->applied != t->final->applied;
     }
     return stuck && t->must_stop == 0;
 }
 
-/* A run whose fault missed is done again, unless that would hide a loss, a crash or a standstill. */
+/* Computes the verdict and the figures of a run. A run whose fault missed is repeated, unless that
+ * would hide a lost write, a crash or a stuck cluster. */
 static void judge(const struct cv_cluster *c, struct cv_strike *k)
 {
     const struct cv_trial *t = &k->trial;
@@ -137,7 +144,7 @@ static void judge(const struct cv_cluster *c, struct cv_strike *k)
     cv_measure(t, &out->times);
     cv_judge(t, &out->times, &out->judgement);
     out->died = t->died_wrongly != 0;
-    out->fired = (!k->missed && out->times.fault != 0 && !led_otherwise(t, out->times.fault)) ||
+    out->fired = (!k->missed && out->times.fault != 0 && !leader_changed(t, out->times.fault)) ||
                  (t->guarded && (out->died || is_stuck(t) || out->judgement.verdict == CV_UNSAFE));
     out->victim = t->victim;
     out->trace_lost = t->lost_records;
@@ -149,16 +156,19 @@ static void judge(const struct cv_cluster *c, struct cv_strike *k)
     cv_run_derive(out, t, c->options);
 }
 
-/* @before: the run before it on this cluster, or NULL. */
+/* Performs one run. @before is the previous run on this cluster, or NULL. */
 static int run_once(struct cv_cluster *c, struct cv_strike *k, const struct cv_trial *before,
                     bool last)
 {
     const struct cv_fault *fault = k->row->fault;
     struct cv_trial *t = &k->trial;
-    struct cv_session s = {
-        .cluster = c, .fault = fault, .t = t, .number = k->run.number, .turn = k->turn};
+    struct cv_supervisor s = {.cluster = c,
+                              .fault = fault,
+                              .t = t,
+                              .number = k->run.number,
+                              .earlier_runs = k->earlier_runs};
     *t = (struct cv_trial){.nodes = c->n,
-                           .leader_fault = k->row->role == CV_LEADER && !fault->mild,
+                           .leader_fault = k->row->role == CV_LEADER && !fault->leader_may_stay,
                            .guarded = c->system == CV_RAFTGUARD,
                            .untraced = c->system == CV_ETCD,
                            .fault_class = fault->fault_class};
@@ -173,7 +183,7 @@ static int run_once(struct cv_cluster *c, struct cv_strike *k, const struct cv_t
     cv_cluster_next_run(c);
     t->victim = choose_victim(t, k->row->role, &k->seed);
     warm_up(&s, before == NULL, &k->seed);
-    s.missed |= led_otherwise(t, UINT64_MAX);
+    s.missed |= leader_changed(t, UINT64_MAX);
     if (!s.missed && s.error == 0) {
         s.may_die[t->victim - 1] = fault->dies;
         fault->script(&s);
@@ -190,7 +200,7 @@ static int run_once(struct cv_cluster *c, struct cv_strike *k, const struct cv_t
 
 /* ---- the series ------------------------------------------------------------------------------ */
 
-static bool has_healed(const struct cv_strike *k)
+static bool is_usable_again(const struct cv_strike *k)
 {
     return !k->missed && k->run.judgement.verdict == CV_CORRECT && !k->run.times.unnoticed;
 }
@@ -216,7 +226,8 @@ static void collect_at_end(struct cv_cluster *c, struct cv_strike *strikes, size
     }
 }
 
-/* The files of the last run have no number. */
+/* Saves the history and the events of a run in the cluster's directory. The file names carry the
+ * run's number, except for the cluster's last run. */
 static void keep_files(const struct cv_cluster *c, struct cv_strike *k, bool last)
 {
     char path[600], number[16] = "";
@@ -230,6 +241,7 @@ static void keep_files(const struct cv_cluster *c, struct cv_strike *k, bool las
 
 int cv_run_series(const struct cv_options *o, struct cv_strike *strikes, size_t *n, uint64_t until)
 {
+    RGUARD_ASSERT(*n > 0);
     struct cv_cluster c;
     unsigned needs = 0;
     size_t done = 0;
@@ -240,12 +252,13 @@ int cv_run_series(const struct cv_options *o, struct cv_strike *strikes, size_t 
     for (bool last = false; rv == 0 && !last; done++) {
         last = done + 1 == *n || cv_now() >= until;
         rv = run_once(&c, &strikes[done], done != 0 ? &strikes[done - 1].trial : NULL, last);
-        last |= !has_healed(&strikes[done]);
+        last |= !is_usable_again(&strikes[done]);
     }
     if (rv == 0 && !cv_interrupted) {
         collect_at_end(&c, strikes, done);
     }
-    rv = cv_interrupted ? CV_INTERRUPTED : rv; /* no verdict can rest on evidence cut short */
+    /* After an interruption the evidence is incomplete, so no run gets a verdict. */
+    rv = cv_interrupted ? CV_INTERRUPTED : rv;
     *n = rv == 0 ? done : 0;
     bool keep = rv < 0 && done > 1;
     if (keep) {

@@ -5,35 +5,40 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/* Samples in milliseconds and what may be said about them. Quantiles are nearest-rank: every figure
- * that is printed was really measured. p99 is NaN below CV_P99_SAMPLES, because of fewer samples it
- * would be the maximum under another name. */
+/* Samples and their quantiles. Quantiles are nearest-rank, so every figure that is printed was
+ * really measured. */
 
+/* p99 is NaN below this many samples, where it would be little more than the maximum. */
 #define CV_P99_SAMPLES 1000
 
+/* Holds samples in a growing array, in the order in which they were measured. */
 struct cv_samples
 {
-    double *v; /* in the order in which they were measured */
+    double *v;
     size_t n, cap;
 };
 
+/* Gives the quantiles of @n samples. One that cannot be given is NaN. */
 struct cv_summary
 {
     size_t n;
-    double min, p50, p95, p99, max; /* NaN when there is no such figure */
+    double min, p50, p95, p99, max;
 };
 
+/* Appends the sample @ms to @s. */
 void cv_samples_add(struct cv_samples *s, double ms);
+/* Frees the samples and leaves @s empty. */
 void cv_samples_free(struct cv_samples *s);
+/* Returns the quantiles of @s. Each call sorts a copy of the samples. */
 struct cv_summary cv_summarise(const struct cv_samples *s);
 
-/* Nearest-rank quantile of @n sorted values; NaN for none. */
+/* Returns the nearest-rank quantile @q of @n sorted values, or NaN if @n is 0. */
 double cv_quantile(const double *sorted, size_t n, double q);
 
-/* A sorted copy, to be freed; NULL for none. */
+/* Returns a sorted copy of the samples, which the caller frees, or NULL if there are none. */
 double *cv_sorted(const struct cv_samples *s);
 
-/* splitmix64: one stream of a seed. */
+/* Returns the next random number of the splitmix64 stream whose seed *@state began as. */
 uint64_t cv_random(uint64_t *state);
 
 #endif

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The supervisor's loop. A node that dies is started again at once, by whatever it died, unless a
- * script keeps it down. Nothing else is ever done for it. */
+/* The supervisor's loop. A node that exits is restarted at once, whatever the cause, unless a
+ * script keeps it down. The supervisor does nothing else to help a node recover. */
 #include "supervisor.h"
 
 #include <errno.h>
@@ -11,8 +11,9 @@
 
 #include "reply.h"
 
-#define PATIENCE_MS 10000u
-#define BASELINE_MS 5000u /* it may be beyond repair; that need not take long to say */
+#define RECOVERY_MS 10000u
+/* A baseline may never recover, so the supervisor gives up on it sooner. */
+#define BASELINE_MS 5000u
 #define MEASURE_NS  5000000u
 #define IDLE_NS     1000000u
 
@@ -21,15 +22,16 @@ uint64_t cv_in_ms(unsigned ms)
     return cv_now() + ms * 1000000ull;
 }
 
-unsigned cv_patience_ms(const struct cv_session *s)
+unsigned cv_recovery_timeout_ms(const struct cv_supervisor *s)
 {
-    unsigned least = s->t->guarded ? PATIENCE_MS : BASELINE_MS,
+    unsigned least = s->t->guarded ? RECOVERY_MS : BASELINE_MS,
              elections = 10 * s->cluster->election_ms;
     return elections > least ? elections : least;
 }
 
-/* Is this death part of the plan? In a baseline nothing protects the victim. */
-static bool meant(struct cv_session *s, unsigned node)
+/* Returns true if the fault calls for this exit of @node. A baseline's victim has no protection,
+ * and may always exit. */
+static bool exit_expected(struct cv_supervisor *s, unsigned node)
 {
     if (s->may_die[node - 1] == 0) {
         return !s->t->guarded && node == s->t->victim;
@@ -38,12 +40,12 @@ static bool meant(struct cv_session *s, unsigned node)
     return true;
 }
 
-void cv_reap(struct cv_session *s)
+void cv_reap(struct cv_supervisor *s)
 {
     unsigned node;
     int status;
     while (cv_cluster_reap(s->cluster, &node, &status)) {
-        if (!meant(s, node) && s->t->died_wrongly++ == 0) {
+        if (!exit_expected(s, node) && s->t->died_wrongly++ == 0) {
             snprintf(s->t->death, sizeof s->t->death, "node %u died unasked: %s %d", node,
                      WIFEXITED(status) ? "exit status" : "signal",
                      WIFEXITED(status) ? WEXITSTATUS(status) : WTERMSIG(status));
@@ -55,8 +57,9 @@ void cv_reap(struct cv_session *s)
     }
 }
 
-/* The longer it takes, the more there is to look through. */
-static void measure(struct cv_session *s)
+/* Updates s->times. It does so less often as the run gets longer, because each update scans all
+ * records. */
+static void measure(struct cv_supervisor *s)
 {
     uint64_t now = cv_now(), since = now - s->measured;
     if (s->t->inject_ns != 0 && since >= MEASURE_NS && since >= (now - s->t->inject_ns) / 20) {
@@ -65,14 +68,14 @@ static void measure(struct cv_session *s)
     }
 }
 
-bool cv_turn(struct cv_session *s, uint64_t deadline)
+bool cv_step(struct cv_supervisor *s, uint64_t deadline)
 {
     s->error = cv_interrupted ? CV_INTERRUPTED : s->error;
     if (s->error != 0 || cv_now() >= deadline) {
         return false;
     }
     struct pollfd p[CV_MAX_CLIENTS];
-    size_t n = cv_load_turn(s->load, p);
+    size_t n = cv_load_step(s->load, p);
     cv_reap(s);
     cv_cluster_trace(s->cluster, s->t->ev);
     measure(s);
@@ -85,21 +88,21 @@ bool cv_turn(struct cv_session *s, uint64_t deadline)
     return true;
 }
 
-bool cv_await_acks(struct cv_session *s, unsigned n)
+bool cv_await_acks(struct cv_supervisor *s, unsigned n)
 {
     uint64_t goal = cv_load_acked(s->load) + n;
-    CV_AWAIT(s, cv_load_acked(s->load) >= goal, cv_patience_ms(s));
+    CV_AWAIT(s, cv_load_acked(s->load) >= goal, cv_recovery_timeout_ms(s));
     return cv_load_acked(s->load) >= goal;
 }
 
-void cv_arm(struct cv_session *s, unsigned id, const char *site, const char *program)
+void cv_arm(struct cv_supervisor *s, unsigned id, const char *site, const char *program)
 {
     char refusal[400];
     int fd = cv_cluster_arm(s->cluster, id, site, program), rv = 0;
     if (fd < 0) {
         return;
     }
-    CV_AWAIT(s, (rv = cv_cluster_armed(fd, refusal, sizeof refusal)) != -EAGAIN, PATIENCE_MS);
+    CV_AWAIT(s, (rv = cv_cluster_armed(fd, refusal, sizeof refusal)) != -EAGAIN, RECOVERY_MS);
     close(fd);
     if (rv == -EINVAL) {
         fprintf(stderr, "rguard-converge: failpoint: %s\n", refusal);

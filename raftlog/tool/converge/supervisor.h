@@ -5,52 +5,70 @@
 #include "cluster.h"
 #include "load.h"
 
-/* A cluster under load, as the script of a fault sees it. Whatever waits here keeps the load going,
- * follows the traces and starts dead nodes again. After an error nothing waits any more, so a script
- * need not look for one. */
+/* The supervisor drives one run, and is what a fault's script works with. Every wait keeps the load
+ * going, reads the traces and restarts nodes that have exited. After an error all waits return at
+ * once, so a script need not check for one. */
 
-struct cv_session
+struct cv_supervisor
 {
     struct cv_cluster *cluster;
     const struct cv_fault *fault;
     struct cv_load *load;
     struct cv_trial *t;
+    /* The run has this number. */
     unsigned number;
-    unsigned turn;         /* how many runs its row has had before */
-    struct cv_times times; /* so far, as of @measured */
+    /* The run's row has had this many runs before. */
+    unsigned earlier_runs;
+    /* These are the steps of recovery that had happened by the time @measured. */
+    struct cv_times times;
     uint64_t measured;
-    unsigned may_die[CV_MAX_NODES]; /* how often still */
+    /* Each node may still exit this many times as part of the fault. */
+    unsigned may_die[CV_MAX_NODES];
+    /* True for a node that the supervisor must not restart yet. */
     bool kept_down[CV_MAX_NODES];
-    bool given_up; /* a node died at every start */
-    bool missed;   /* the fault was not carried out as it is meant */
-    int error;     /* CV_INTERRUPTED or -1 */
+    /* True if a node could not be restarted, usually because it exits at every start. */
+    bool given_up;
+    /* True if the fault was not injected as intended. */
+    bool missed;
+    /* The error is 0, CV_INTERRUPTED or -1. */
+    int error;
 };
 
-/* One turn of everything; sleeps until something is due. false: stop, or @deadline has passed. */
-bool cv_turn(struct cv_session *s, uint64_t deadline);
-void cv_reap(struct cv_session *s);
+/* Runs one step of the loop, and then sleeps until something is due, for 1 ms at most. Returns
+ * false, and does nothing, after an error or when @deadline has passed. */
+bool cv_step(struct cv_supervisor *s, uint64_t deadline);
+/* Reaps the nodes that have exited, records unexpected exits, and restarts those not kept down. */
+void cv_reap(struct cv_supervisor *s);
 
+/* Runs the supervisor's loop until @condition holds, for at most @ms milliseconds. */
 #define CV_AWAIT(s, condition, ms)                                                    \
-    for (uint64_t deadline_ = cv_in_ms(ms); !(condition) && cv_turn(s, deadline_);) { \
+    for (uint64_t deadline_ = cv_in_ms(ms); !(condition) && cv_step(s, deadline_);) { \
     }
 
+/* Returns the time @ms milliseconds from now, as a deadline for cv_step(). */
 uint64_t cv_in_ms(unsigned ms);
-/* After this long, what has not recovered is taken not to. */
-unsigned cv_patience_ms(const struct cv_session *s);
+/* Returns how long the cluster gets to recover before the run counts as unavailable. */
+unsigned cv_recovery_timeout_ms(const struct cv_supervisor *s);
 
-/* Waits for @n more acknowledged writes. */
-bool cv_await_acks(struct cv_session *s, unsigned n);
+/* Waits for @n more acknowledged writes. Returns false if they do not come in time. */
+bool cv_await_acks(struct cv_supervisor *s, unsigned n);
 
-/* Returns when @program is in effect at node @id, or that has died. NULL disarms. */
-void cv_arm(struct cv_session *s, unsigned id, const char *site, const char *program);
+/* Arms the failpoint @site of node @id with @program, or disarms it if that is NULL. Returns when
+ * that has taken effect or the node has exited. */
+void cv_arm(struct cv_supervisor *s, unsigned id, const char *site, const char *program);
 
-/* ---- damage.c: to the files of a node that is down */
+/* ---- damage.c -------------------------------------------------------------------------------- */
+
+/* Says what cv_damage() does. It flips a bit in one log record or in many, zeroes a record's
+ * sector, flips a bit in the term or in each snapshot, or empties the data directory. */
 enum cv_damage { CV_ONE_RECORD, CV_MANY_RECORDS, CV_SECTOR, CV_META, CV_SNAPSHOTS, CV_DIRECTORY };
+/* CV_MANY_RECORDS damages this many records. */
 #define CV_MANY 1000u
 
-/* Of records, those are hit that hold this run's writes from number @from on. false: there was
- * nothing to hit. */
-bool cv_damage(const struct cv_session *s, unsigned id, int what, size_t from);
-bool cv_has_snapshot(const struct cv_session *s, unsigned id);
+/* Damages the files of node @id, which must be down. Log records are chosen among this run's writes
+ * with a seq of at least @from. Returns false if there was not enough to damage. */
+bool cv_damage(const struct cv_supervisor *s, unsigned id, int what, size_t from);
+/* Returns true if the data directory of node @id holds a snapshot. */
+bool cv_has_snapshot(const struct cv_supervisor *s, unsigned id);
 
 #endif

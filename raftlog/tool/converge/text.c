@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Text that grows, files that appear whole, JSON that is always well formed as long as every open
- * has its close. */
+/* Growing text, files that appear atomically, and the layout of JSON documents. A document is well
+ * formed as long as every cv_json_open() has its cv_json_close(). */
 #include "text.h"
 
 #include <errno.h>
 #include <fcntl.h>
 #include <math.h>
+#include <raftguard/testing.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -122,8 +123,8 @@ static void quoted(struct cv_text *t, const char *s)
     rguard__json_string(s, SIZE_MAX, append, t);
 }
 
-/* Comma, line break, indentation and key: everything that stands before a value. Objects break
- * lines, arrays (key NULL) do not, so that a list of samples stays on one line. */
+/* Writes what precedes a value: comma, line break, indentation and key. Members of an object get a
+ * line each. Elements of an array do not, so a list of samples stays on one line. */
 static void before(struct cv_json *j, const char *key)
 {
     if (j->comma) {
@@ -147,6 +148,7 @@ void cv_json_open(struct cv_json *j, const char *key, char bracket)
 
 void cv_json_close(struct cv_json *j, char bracket)
 {
+    RGUARD_ASSERT(j->depth > 0);
     j->depth--;
     if (bracket == '}' && j->comma) {
         cv_text_add(j->out, "\n%*s", (int)(2 * j->depth), "");

@@ -4,58 +4,75 @@
 
 #include "ring.h"
 
-/* Everything that one run left behind, and what can be computed from it without any process: the
- * events of a recovery with their times, and the judgement of the oracles. Both are pure
- * functions over this struct, so that a planted lie in it can be shown to be found. */
+/* A trial is everything that one run recorded. Two things are computed from it: the times of the
+ * recovery, and the verdict of the oracles. Both are pure functions of the struct, so a test can
+ * plant a violation in it and see that it is found. All times are CLOCK_MONOTONIC, in ns. */
 
 #define CV_MAX_NODES   7
 #define CV_MAX_REASONS 8
 
+/* Says how a client's operation ended. */
 enum cv_outcome {
-    CV_PENDING = 0, /* sent, no answer */
-    CV_OK,          /* SET: acknowledged; GET: a value or nil came back */
-    CV_MOVED,       /* another node leads: had no effect */
-    CV_ERROR,       /* any other error; a write may have had an effect */
-    CV_LOST,        /* connection ended before the answer; may have had an effect */
-    CV_DOWN         /* not connected: never sent */
+    /* The operation was sent and has no answer yet. */
+    CV_PENDING = 0,
+    /* The write was acknowledged, or the read returned a value or nil. */
+    CV_OK,
+    /* The node does not lead, so the operation had no effect. */
+    CV_MOVED,
+    /* The node answered with another error. A write may still have taken effect. */
+    CV_ERROR,
+    /* The connection ended before the answer. A write may still have taken effect. */
+    CV_LOST,
+    /* The operation was never sent, because the node was not connected or did not read. */
+    CV_DOWN
 };
 
-/* An ordinary write has its own key "op:<run>:<seq>". A register write goes to the one key
- * "reg:<run>", and its value is its seq; probes read that key at the old leader. */
+/* An ordinary write has its own key, "op:<run>:<seq>". All register writes go to the key
+ * "reg:<run>", with their seq as the value. Reads of that key at the victim look for stale data. */
 enum cv_kind { CV_SET = 0, CV_SET_REGISTER, CV_GET_REGISTER };
 
-/* The value of a read that returned bytes which no write of this run has sent. */
+/* A read has this value if it returned bytes that no write of the run has sent. */
 #define CV_GARBAGE (-2)
 
+/* Records one operation of a client. */
 struct cv_op
 {
-    uint64_t invoke, reply; /* CLOCK_MONOTONIC ns; reply 0 while pending */
-    uint32_t seq;           /* position in the history; unique */
+    /* The operation was sent and answered at these times. @reply is 0 while it is pending. */
+    uint64_t invoke, reply;
+    /* The operation has this position in the history, which also identifies it. */
+    uint32_t seq;
     uint8_t kind, node, outcome;
-    int64_t value; /* GET: seq of the write that was read, -1 for nil, or CV_GARBAGE */
-    uint64_t term; /* where an acknowledgement names it: etcd */
+    /* A read stores here the seq of the write that it saw, -1 for nil, or CV_GARBAGE. */
+    int64_t value;
+    /* etcd acknowledged the write in this term. The other systems leave it 0. */
+    uint64_t term;
 };
 
+/* Holds operations in the order in which they were invoked. */
 struct cv_history
 {
     struct cv_op *v;
     size_t n, cap;
 };
 
-/* One bit per seq. */
+/* Holds a set of operations as a growing bitmap of @n words, indexed by seq. */
 struct cv_bits
 {
     uint64_t *words;
-    size_t n; /* words */
+    size_t n;
 };
+/* Sets bit @i, and grows the bitmap if needed. */
 void cv_bits_set(struct cv_bits *b, size_t i);
+/* Returns bit @i. Bits beyond the end are false. */
 bool cv_bits_get(const struct cv_bits *b, size_t i);
 
+/* Holds what one node reported after the load had stopped. */
 struct cv_final
 {
     bool answered;
     uint64_t applied, digest;
-    bool apart; /* it does not serve or vote */
+    /* True if the node does not serve or does not vote. */
+    bool out_of_service;
 };
 
 enum cv_fault_class {
@@ -66,97 +83,142 @@ enum cv_fault_class {
     CV_FAULT_COMBINED
 };
 
+/* Holds the plan and the evidence of one run. Arrays are indexed by node id - 1. */
 struct cv_trial
 {
-    /* the plan */
-    unsigned nodes, victim; /* ids from 1 */
-    bool leader_fault;      /* writes count only in a newer term */
+    /* The cluster has @nodes nodes with ids from 1, and the fault hits node @victim. */
+    unsigned nodes, victim;
+    /* True if the leader has to be replaced, so that only a write in a newer term is recovery. */
+    bool leader_fault;
+    /* True if the nodes run raftguard, and false for a baseline. */
     bool guarded;
-    bool untraced;      /* only the clients have seen anything: etcd */
-    bool by_failpoint;  /* T0 is in the trace, as that of any memory fault */
-    unsigned must_stop; /* replicas that a poisoned entry has to stop */
+    /* True if the nodes write no trace (etcd), so that only the clients have evidence. */
+    bool untraced;
+    /* True if the trace has the time of the fault. It always does for a memory fault. */
+    bool by_failpoint;
+    /* A poisoned entry has to stop this many replicas. It is 0 for other faults. */
+    unsigned must_stop;
     int fault_class;
 
-    /* what happened, by the supervisor's clock and hand */
-    uint64_t inject_ns;         /* right before the command or the kill */
-    uint64_t lifted_ns;         /* the end of a cause that lasts; 0: it does not */
-    bool damaged[CV_MAX_NODES]; /* its files, in this run or an earlier one */
-    uint64_t index0;            /* entries up to here are of earlier runs */
-    uint64_t term0;             /* of the leader that was hit */
+    /* The supervisor took this time right before it armed the failpoint or sent the signal. */
+    uint64_t inject_ns;
+    /* A lasting fault, such as a partition, ended at this time. It is 0 for other faults. */
+    uint64_t lifted_ns;
+    /* True for a node whose files were damaged on purpose, in this run or an earlier one. */
+    bool damaged[CV_MAX_NODES];
+    /* Entries up to this index belong to earlier runs on the same cluster. */
+    uint64_t index0;
+    /* Before the fault, node @leader0 led in term @term0. */
+    uint64_t term0;
     unsigned leader0;
-    uint64_t victim_down_ns; /* its first death after the injection, as the supervisor saw it */
-    unsigned died_wrongly;   /* deaths that the plan did not ask for */
-    char death[120];         /* the first of them, in words */
+    /* The supervisor saw the victim's first exit after the injection at this time. */
+    uint64_t victim_down_ns;
+    /* This many processes exited although the fault does not call for it. */
+    unsigned died_wrongly;
+    /* This text describes the first unexpected exit. */
+    char death[120];
 
-    /* what the processes and clients recorded */
-    struct cv_events ev[CV_MAX_NODES]; /* node id - 1 */
-    uint64_t lost_records;             /* ring overruns */
+    /* These are the records of each node's trace. */
+    struct cv_events ev[CV_MAX_NODES];
+    /* This many trace records were overwritten before they were read. */
+    uint64_t lost_records;
+    /* These are all operations of the clients. */
     struct cv_history ops;
 
-    /* the end state */
-    bool log_read[CV_MAX_NODES];         /* false: the oracle does not apply to this system */
-    struct cv_bits in_log[CV_MAX_NODES]; /* seq of every write found in that replica's log */
-    char log_error[CV_MAX_NODES][160];   /* the log could not be opened: why; else "" */
-    bool state_read;                     /* GETs at the final leader were answered */
-    unsigned read_at;                    /* that node */
-    struct cv_bits in_state;             /* seq of every ordinary write that could be read there */
-    int64_t final_register;              /* as cv_op.value */
-    uint64_t final_read_ns;              /* when those reads began */
-    struct cv_final final[CV_MAX_NODES]; /* after the load had stopped */
-    char violation[400];                 /* the victim's record line, "" for none */
+    /* True for a node whose log was read at the end and still reaches back to the run's start. */
+    bool log_read[CV_MAX_NODES];
+    /* These are the writes that were found in each node's log. */
+    struct cv_bits in_log[CV_MAX_NODES];
+    /* This text says why a node's log could not be read. It is "" if it could. */
+    char log_error[CV_MAX_NODES][160];
+    /* True if the final leader answered the reads of all acknowledged writes. */
+    bool state_read;
+    /* This node was the final leader, at which the writes were read back. */
+    unsigned read_at;
+    /* These are the ordinary writes that could be read back. */
+    struct cv_bits in_state;
+    /* The register held this value at the end, encoded as cv_op.value is. */
+    int64_t final_register;
+    /* Reading back began at this time. */
+    uint64_t final_read_ns;
+    struct cv_final final[CV_MAX_NODES];
+    /* This is the violation record in the victim's output, or "". */
+    char violation[400];
 };
 
+/* Frees the events, operations and bitmaps of @t, and zeroes it. */
 void cv_trial_free(struct cv_trial *t);
 
-/* T0..T11 in CLOCK_MONOTONIC ns; 0 = did not happen. Names as in trace.h. */
+/* Gives the time of each step of a recovery, or 0 if it did not happen. The names are those of the
+ * events in trace.h, where "notice" means the handover message. measure.c has the picture. */
 struct cv_times
 {
-    uint64_t fault;                              /* T0 */
-    uint64_t detected, contained, notice_sent;   /* victim */
-    uint64_t wal_verified, rolled_back, serving; /* victim; after a restart those of the new
-                                                    process */
-    uint64_t restarted;                          /* victim's next START */
-    uint64_t notice_recv, candidate, leader;     /* winner */
-    uint64_t first_ack;                          /* T8 */
-    uint64_t last_ack_before;                    /* the write gap begins here */
-    uint64_t converged;                          /* T11 */
+    uint64_t fault;
+    /* The victim recorded these steps. */
+    uint64_t detected, contained, notice_sent;
+    /* The victim recorded these steps too. After a restart they are those of its new process. */
+    uint64_t wal_verified, rolled_back, serving;
+    /* The victim's new process opened its replica at this time. */
+    uint64_t restarted;
+    /* The node that won the election recorded these steps. */
+    uint64_t notice_recv, candidate, leader;
+    /* The first write that was sent after the fault and counts as recovery was acknowledged now. */
+    uint64_t first_ack;
+    /* The last write before the fault was acknowledged at this time, where the outage begins. */
+    uint64_t last_ack_before;
+    /* At this time all replicas had the same digest at @converged_index. */
+    uint64_t converged;
     uint64_t converged_index;
-    unsigned winner; /* node id, 0 for follower faults */
-    uint64_t term;   /* the winner's */
-    bool by_notice;  /* NOTICE_RECV stands before its CANDIDATE, which says so too */
-    bool unnoticed;  /* a memory fault that was not detected and did not end the process */
+    /* This node became leader. It is 0 if the fault needs no new leader, or none came. */
+    unsigned winner;
+    /* The new leader leads in this term. */
+    uint64_t term;
+    /* True if the winner campaigned because of a handover message, and not after a timeout. */
+    bool by_notice;
+    /* True if a memory fault was neither detected nor ended the process. */
+    bool unnoticed;
 };
 
+/* Computes the times of the recovery from the traces and the history in @t. */
 void cv_measure(const struct cv_trial *t, struct cv_times *out);
 
-/* When @event first happened from @ns on; when the replica was poisoned. 0: never. */
+/* Returns the time of the first @event at or after @ns. Returns 0 if there is none or @ns is 0. */
 uint64_t cv_event_after(const struct cv_events *e, uint32_t event, uint64_t ns);
+/* Returns the time at which the replica gave up on a poisoned entry, or 0. */
 uint64_t cv_poisoned_at(const struct cv_events *e);
 
-/* The highest index that any replica had applied at @ns. */
+/* Returns the highest index that any replica had applied at @ns. */
 uint64_t cv_applied_by(const struct cv_trial *t, uint64_t ns);
 
-/* Milliseconds from @from to @to; NaN when either did not happen. */
+/* Returns the milliseconds from @from to @to, or NaN if either is 0. */
 double cv_ms(uint64_t from, uint64_t to);
 
-/* From the fault to the last step of recovery that happened; 0 for none. */
+/* Returns the milliseconds from the fault to the last step of recovery that happened, or 0. */
 double cv_recovery_end_ms(const struct cv_times *m);
 
+/* The verdicts are ordered from best to worst. */
 enum cv_verdict { CV_CORRECT = 0, CV_UNAVAILABLE, CV_UNSAFE };
+/* Returns "correct", "unavailable" or "unsafe". */
 const char *cv_verdict_name(int verdict);
 
+/* Holds what the oracles say about one run. */
 struct cv_judgement
 {
     int verdict;
-    uint64_t acked, lost; /* acknowledged writes; those of them that are missing somewhere */
-    bool unread;          /* neither state nor log could be searched for them */
-    bool quiet;           /* unavailable just as a poisoned entry requires */
-    bool diverged;        /* two digests at one index */
-    unsigned n_reasons;   /* empty when correct */
+    /* These count the acknowledged writes, and those missing from a log or from the final state. */
+    uint64_t acked, lost;
+    /* True if neither the state nor any log could be searched for the acknowledged writes. */
+    bool unread;
+    /* True if the run is unavailable only because replicas stopped at a poisoned entry. */
+    bool quiet;
+    /* True if two different digests were seen at one index. */
+    bool diverged;
+    /* Each reason is one objection of an oracle. A correct run has none. */
+    unsigned n_reasons;
     char reasons[CV_MAX_REASONS][200];
 };
 
-/* Runs every oracle. @times are those of cv_measure(). */
+/* Runs every oracle on @t. @times must come from cv_measure(). */
 void cv_judge(const struct cv_trial *t, const struct cv_times *times, struct cv_judgement *out);
 
 #endif

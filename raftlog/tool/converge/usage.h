@@ -2,18 +2,18 @@
 #ifndef RGUARD_CONVERGE_USAGE_H
 #define RGUARD_CONVERGE_USAGE_H
 
-/* What the harness, the benchmark and the comparison say about an option that getopt_long() refused:
- * the words of the installed tools. */
+/* Reports an option that getopt_long() has refused. The harness, the benchmark and the comparison
+ * use it, so that their messages are those of the other tools. */
 
 #include <getopt.h>
 #include <stdio.h>
 #include <sysexits.h>
 
-/* The value of a long option. No letter is one: what getopt refuses can be told from what it took. */
+/* Gives a long option a value above every letter, so that optopt tells long and short apart. */
 #define LONG(c) (256 + (c))
 
-/* @c is what getopt_long() returned, opterr being 0 and the options beginning with ':'. The exit
- * code. */
+/* Prints why getopt_long() returned @c, and returns the exit code for bad usage. opterr must be 0,
+ * and the option string must begin with ':'. */
 static inline int refuse_option(const char *tool, int c, char *const *argv)
 {
     char letter[3] = {'-', (char)optopt, '\0'};
