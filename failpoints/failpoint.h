@@ -473,14 +473,16 @@ struct rguard_fp_hit
  * site must do. It preserves errno. Neither it nor the next three functions take a lock. */
 RGUARD_FP_COLD_ struct rguard_fp_hit rguard_fp_eval(struct rguard_fp_site *site);
 
-/* These three apply @hit to a buffer or a transfer. They return the values of RGUARD_FP_MUTATE,
- * RGUARD_FP_CUT and RGUARD_FP_IO. */
+/* rguard_fp_mutate() damages a buffer as @hit says. rguard_fp_cut() damages or truncates a buffer
+ * as @hit says. rguard_fp_io() applies @hit to a read or a write. They return the values of
+ * RGUARD_FP_MUTATE, RGUARD_FP_CUT and RGUARD_FP_IO. */
 RGUARD_FP_COLD_ uint32_t rguard_fp_mutate(struct rguard_fp_hit hit, void *buf, size_t len);
 RGUARD_FP_COLD_ uint32_t rguard_fp_cut(struct rguard_fp_hit hit, void *buf, size_t *len);
 RGUARD_FP_COLD_ int rguard_fp_io(struct rguard_fp_hit hit, struct rguard_fp_io *io);
 
-/* These two register and unregister the sites of one executable or shared object. The constructor
- * and the destructor below call them; programs need not. */
+/* rguard_fp_register() registers the sites of one executable or shared object.
+ * rguard_fp_unregister() removes those sites when the object is unloaded. The constructor and the
+ * destructor below call them; programs need not. */
 RGUARD_API void rguard_fp_register(struct rguard_fp_site *const *start,
                                    struct rguard_fp_site *const *stop);
 RGUARD_API void rguard_fp_unregister(struct rguard_fp_site *const *start);

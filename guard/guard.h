@@ -426,9 +426,10 @@ struct rguard_arena_stats
  * Errors: -EINVAL. */
 RGUARD_API int rguard_arena_stats(const rguard_arena *a, struct rguard_arena_stats *stats);
 
-/* rguard_unseal() makes @a writable until the matching rguard_seal(). Such a pair is called a
- * bracket, and brackets nest. Put one around a batch of windows, to pay for the seal only once, or
- * around set-up outside windows, whose writes then all count as declared.
+/* rguard_unseal() makes @a writable until the matching rguard_seal(). rguard_seal() ends the write
+ * access that rguard_unseal() gave. Such a pair is called a bracket, and brackets nest. Put one
+ * around a batch of windows, to pay for the seal only once, or around set-up outside windows, whose
+ * writes then all count as declared.
  *
  * In AUDIT arenas, what windows write in a bracket is audited as elsewhere. Set-up must be declared
  * when it follows, in the same bracket, windows whose audit is still to come (audit_every).
@@ -531,9 +532,9 @@ enum rguard_check_depth {
  * Cost:   FAST ~6 ns; FULL ~10 ns a packed slot, ~200 ns a guarded one. */
 RGUARD_API int rguard_check(const rguard_arena *a, int depth, struct rguard_violation *out);
 
-/* Does a part of a FULL check: it verifies the magic words, and the slots on the pages that cover
- * @len bytes from @offset in the body. No slot lies beyond the statistics' used_bytes. Returns as
- * rguard_check() does. */
+/* Verifies a part of the arena, as a FULL check would: the magic words, and the slots on the pages
+ * that cover @len bytes from @offset in the body. No slot lies beyond the statistics' used_bytes.
+ * Returns as rguard_check() does. */
 RGUARD_API int rguard_check_range(const rguard_arena *a, size_t offset, size_t len,
                                   struct rguard_violation *out);
 
@@ -685,15 +686,16 @@ RGUARD_API int rguard_window_run(rguard_window *w, uint64_t term, uint64_t index
  * Cost:   as an MPROTECT seal, and a signal for each page that is written. */
 RGUARD_API int rguard_window_examine(rguard_window *w, bool on);
 
-/* Works as rguard_window_run(), for a @body that only reads. Arenas stay sealed, rguard_alloc() and
- * rguard_free() return RGUARD_ESTATE, and rguard_touch() returns -EFAULT. Nothing is audited or
- * rewound. A fault is a violation like any other. */
+/* Runs a @body that only reads inside the window, as rguard_window_run() would. Arenas stay sealed,
+ * rguard_alloc() and rguard_free() return RGUARD_ESTATE, and rguard_touch() returns -EFAULT.
+ * Nothing is audited or rewound. A fault is a violation like any other. */
 RGUARD_API int rguard_window_read(rguard_window *w, uint64_t term, uint64_t index,
                                   int (*body)(void *user), void *user, struct rguard_violation *v);
 
-/* These three calls use a window without the trap, for code that cannot be left by _longjmp. A
- * fault inside such a window is FATAL, and a refused free returns. Each call verifies the arenas;
- * begin then opens the window, commit keeps its changes, and abort rewinds them.
+/* rguard_window_begin() opens a window without the trap, for code that cannot be left by _longjmp.
+ * rguard_window_commit() closes such a window and keeps its changes. rguard_window_abort() closes
+ * such a window and rewinds it. Each call verifies the arenas first. A fault inside such a window
+ * is FATAL, and a refused free returns.
  *
  * Errors: RGUARD_ESTATE when the calls do not pair up. RGUARD_EVIOLATION when a check fails: the
  *         window is closed then, and the violation of begin or abort can be read with

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* One connection to the control socket. Nothing here blocks.
+/* Serves one connection to the control socket. Nothing here blocks.
  *
  *     bytes --> in --a line--> commands.c --> out --> bytes sent, all of them --> plan published
  *                                  '-- wait --> until it happened, was disarmed or is late --> out
@@ -54,7 +54,7 @@ void rguard__fp_client_close(struct fp_client *c)
 
 /* ---- lines in, replies out ------------------------------------------------------------------- */
 
-/* false when the client is gone. */
+/* Reads what has arrived into the input buffer. Returns false if the client is gone. */
 static bool receive(struct fp_client *c)
 {
     char chunk[16384];
@@ -63,7 +63,7 @@ static bool receive(struct fp_client *c)
         return errno == EAGAIN || errno == EINTR;
     }
     if (n == 0) {
-        c->eof = true; /* of its half; what it asked for is still answered */
+        c->eof = true; /* the client shut down its side, but still gets its replies */
         return true;
     }
     c->active_ms = fp_now_ms();
@@ -82,9 +82,10 @@ static bool receive(struct fp_client *c)
     return !c->in.failed;
 }
 
-/* Takes one line off the input and answers it. false when there is no whole line. */
+/* Takes one line off the input and answers it. Returns false if there is no complete line. */
 static bool answer(struct fp_client *c)
 {
+    RGUARD_ASSERT(c->answer.plan == NULL && !c->answer.waits); /* one reply at a time */
     char *lf = c->in.len == 0 ? NULL : memchr(c->in.data, '\n', c->in.len);
     size_t len = lf == NULL ? c->in.len : (size_t)(lf - c->in.data);
     if (len >= FP_MAX_TEXT) {
@@ -105,10 +106,12 @@ static bool answer(struct fp_client *c)
     return true;
 }
 
-/* false when the client is gone. */
+/* Sends as much of the reply as the socket takes, and publishes its plan once all is sent. Returns
+ * false if the client is gone. */
 static bool transmit(struct fp_client *c)
 {
     struct fp_buf *out = &c->answer.reply;
+    RGUARD_ASSERT(c->sent <= out->len);
     while (c->sent < out->len) {
         ssize_t n = send(c->fd, out->data + c->sent, out->len - c->sent, MSG_NOSIGNAL);
         if (n < 0) {
@@ -131,7 +134,8 @@ static bool transmit(struct fp_client *c)
     return true;
 }
 
-/* As far as it goes without waiting. false when the client is done or gone. */
+/* Answers lines until that would block, at most LINES_PER_POLL. Returns false if the client is done
+ * or gone. */
 static bool step(struct fp_client *c)
 {
     c->more = false;
@@ -140,7 +144,7 @@ static bool step(struct fp_client *c)
             return false;
         }
         if (c->answer.reply.len > 0) {
-            return true; /* the rest when the client has read some */
+            return true; /* the rest is sent once the client has read some */
         }
         if (c->answer.waits) {
             return true; /* a client that only shut down its half may still be told */
@@ -160,7 +164,8 @@ static bool step(struct fp_client *c)
 
 /* ---- around poll() --------------------------------------------------------------------------- */
 
-/* How long poll() may take with this client waiting: until it is late, or what it waits in dies. */
+/* Shortens poll()'s @timeout to the moment when the client's wait times out, or when the ttl of the
+ * awaited program ends. */
 static int sooner(int timeout, const struct fp_client *c)
 {
     int64_t end = c->answer.wait_until_ms;

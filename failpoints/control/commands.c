@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The words of the control protocol: one line in, one JSON object on one line out. The manual has
- * the exact text. Invariant: a reply is one line whatever the request held, and a request that is
- * refused has changed nothing. */
+/* The commands of the control protocol. A request is one line, and its reply is one JSON object on
+ * one line. The manual has the exact text.
+ *
+ * Invariant: a reply is one line whatever the request held, and a refused request has changed
+ * nothing. */
 #include "failpoints/control/control.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
@@ -78,8 +80,8 @@ static void do_pause(char *rest, struct fp_answer *answer)
     arm_one(next_word(&rest), "pause", answer);
 }
 
-/* All of it or nothing, however many names it has. A line of the protocol is one line: ";" ends
- * what a newline ends in a file. */
+/* Arms a whole config, or nothing of it. A request is one line, so ";" takes the place of
+ * newlines. */
 static void do_configure(char *rest, struct fp_answer *answer)
 {
     struct rguard_fp_error err;
@@ -160,6 +162,7 @@ static void do_wait(char *rest, struct fp_answer *answer)
 
 void rguard__fp_poll_wait(struct fp_answer *answer)
 {
+    RGUARD_ASSERT(answer->waits);
     int rv = rguard__fp_wait_state(&answer->waiting);
     if (rv == FP_PENDING && fp_now_ms() < answer->wait_until_ms) {
         return;
@@ -209,7 +212,7 @@ static void do_off_all(char *rest, struct fp_answer *answer)
 static void put_stat(struct fp_buf *reply, const char *name)
 {
     struct rguard_fp_stat s = {.size = sizeof s};
-    (void)rguard_fp_stat(name, &s); /* a name that has just gone has zeroes */
+    (void)rguard_fp_stat(name, &s); /* a name that was just unregistered shows zeros */
     rguard__fp_put(reply, ",\"hits\":%" PRIu64 ",\"fired\":%" PRIu64 ",\"last_ns\":%" PRIu64,
                    s.hits, s.fired, s.last_ns);
     rguard__fp_put(reply,
@@ -315,9 +318,13 @@ static void do_list(char *rest, struct fp_answer *answer)
 static const struct command
 {
     const char *word;
-    const char *use; /* what may follow the word */
-    int least;       /* how many words have to follow */
-    int most;        /* and may; -1: a text */
+    /* This describes the command's arguments, for the error message. */
+    const char *use;
+    /* At least this many words must follow the command. */
+    int least;
+    /* At most this many words may follow the command. -1 means that the rest of the line is a
+     * text. */
+    int most;
     void (*run)(char *rest, struct fp_answer *answer);
 } commands[] = {
     {"list", "", 0, 0, do_list},

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The library without failpoints: the functions stay, so that a program links against either build,
- * and say so. The grammar check (language/) works in both. */
+/* Stubs for a build without failpoints. The public functions stay, so that a program links against
+ * either build, and do nothing or return RGUARD_ENOTSUP. rguard_fp_check() works in both builds. */
 #include "failpoints/language/text.h"
 
 #ifdef RGUARD_NO_FAILPOINTS
@@ -108,7 +108,7 @@ void rguard_fp_off_all(void)
 {
 }
 
-/* Only who asks for faults is told that there are none. */
+/* Fails only if the environment asks for failpoints. */
 int rguard_fp_init_from_env(struct rguard_fp_error *err)
 {
     static const char *const names[] = {"RGUARD_FAILPOINTS", "RGUARD_FAILPOINTS_FILE",

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The environment of a process with sites. Invariant: everything that can be wrong is found before
- * anything is armed; on an error nothing is armed, nothing listens and no journal is open. */
+/* Configures failpoints from the RGUARD_FAILPOINTS* environment variables.
+ *
+ * Invariant: everything that can be wrong is found before anything is armed; on an error nothing is
+ * armed, nothing listens and no journal is open. */
 #include "failpoints/control/control.h"
 #include "failpoints/sites/journal.h"
 
@@ -13,7 +15,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* An empty variable is an absent one; secure_getenv() finds nothing in a setuid process. */
+/* Returns the variable @name, or NULL if it is unset or empty, or if the process is setuid. */
 static const char *env(const char *name)
 {
     const char *value = secure_getenv(name);
@@ -35,7 +37,8 @@ static int read_allow(struct rguard_fp_error *err)
     return 0;
 }
 
-/* A node's name becomes part of paths and of decisions: [A-Za-z0-9_.-]. */
+/* Reads the seed and the node's name. The name goes into paths and random draws, so it is limited
+ * to [A-Za-z0-9_.-]. */
 static int read_seed(struct rguard_fp_error *err)
 {
     const char *node = env("RGUARD_FAILPOINTS_NODE");
@@ -75,7 +78,7 @@ static int plan_lines(const char *name, char *text, size_t len, struct fp_plan *
 {
     struct rguard_fp_error why = {strlen(text), 1, "a NUL byte; save the file as UTF-8"};
     for (char *cr = text; (cr = strchr(cr, '\r')) != NULL; cr++) {
-        *cr = cr[1] == '\n' ? ' ' : '\n'; /* by itself it ends a line, too, and so a comment */
+        *cr = cr[1] == '\n' ? ' ' : '\n'; /* a lone CR also ends a line, and with it a comment */
     }
     int rv = strlen(text) != len ? RGUARD_ESPEC : rguard__fp_plan(NULL, text, plan, &why);
     if (rv == 0) {
@@ -85,7 +88,8 @@ static int plan_lines(const char *name, char *text, size_t len, struct fp_plan *
                             rguard__fp_position(text, why.offset).line, why.message);
 }
 
-/* At most as long as any config. */
+/* Plans the config in RGUARD_FAILPOINTS_FILE, which like any config has at most FP_MAX_TEXT
+ * bytes. */
 static int plan_file(struct fp_plan **plan, struct rguard_fp_error *err)
 {
     static const char name[] = "RGUARD_FAILPOINTS_FILE";
@@ -124,7 +128,7 @@ static int open_journal(const char *path)
     return rguard__fp_journal_open(path, seed.value, seed.node);
 }
 
-/* If the variable @name is set, @open_it gets the path that it stands for. */
+/* If the variable @name is set, expands it as a path template and passes the result to @open_it. */
 static int open_path(const char *name, int (*open_it)(const char *path),
                      struct rguard_fp_error *err)
 {

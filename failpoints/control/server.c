@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The control thread: it accepts clients and gives each its turn, around one poll().
+/* The control thread accepts clients and serves them in turn, in one poll() loop.
  *
  * Invariants
- *   - Who waits is looked at again when wake says that something happened: wake is written after
- *     the count that is waited for, and only while somebody waits.
+ *   - Pending waits are checked again whenever the eventfd `wake` is readable. A hit writes to it
+ *     after updating the awaited counter, and only while there is a waiter.
  *   - The lock is held whenever the thread is not in poll(): a fork never sees a half-made table.
  *     It is taken before the registry's. */
 #include "failpoints/control/control.h"
@@ -20,19 +20,24 @@
 #include <unistd.h>
 
 #define MAX_CLIENTS 64
-#define IDLE_MS     1000 /* who may be turned out when all places are taken */
-#define RETRY_MS    100  /* how soon to try again after accept() failed */
+/* When all connections are taken, a client that has been idle this long may be dropped. */
+#define IDLE_MS 1000
+/* After a client could not be accepted, the thread waits this long before it tries again. */
+#define RETRY_MS 100
 
 static struct
 {
     pthread_mutex_t lock;
     pthread_t thread;
     bool running;
-    bool stop; /* the thread is to end */
+    /* True once the thread has been told to end. */
+    bool stop;
     struct fp_socket socket;
-    int wake; /* an eventfd */
+    /* This eventfd wakes the thread from poll(). */
+    int wake;
     size_t n;
-    struct fp_client clients[MAX_CLIENTS]; /* the first n are in use */
+    /* The first `n` of these are in use. */
+    struct fp_client clients[MAX_CLIENTS];
     int64_t accept_after_ms;
 } ctl = {.lock = PTHREAD_MUTEX_INITIALIZER, .socket.fd = -1, .wake = -1};
 
@@ -50,6 +55,7 @@ static void unlock(void)
 
 static void drop_client(size_t i)
 {
+    RGUARD_ASSERT(i < ctl.n);
     struct fp_client *c = &ctl.clients[i];
     rguard__fp_client_close(c);
     ctl.n--;
@@ -58,7 +64,8 @@ static void drop_client(size_t i)
     }
 }
 
-/* The client that has been silent longest, if that is long enough. */
+/* Makes room for a new client, if necessary by dropping the one that has been idle longest. Returns
+ * false if the table is full and none has been idle for IDLE_MS. */
 static bool evict_idle_client(int64_t now)
 {
     if (ctl.n < MAX_CLIENTS) {
@@ -75,7 +82,7 @@ static bool evict_idle_client(int64_t now)
     return true;
 }
 
-/* One at a time: poll() comes back for the next. */
+/* Accepts one client. If more are queued, the next poll() reports them. */
 static void accept_client(void)
 {
     int64_t now = fp_now_ms();
@@ -90,6 +97,7 @@ static void accept_client(void)
         ctl.accept_after_ms = passing ? 0 : now + RETRY_MS;
         return;
     }
+    RGUARD_ASSERT(ctl.n < MAX_CLIENTS);
     rguard__fp_client_open(&ctl.clients[ctl.n++], fd);
 }
 
@@ -133,7 +141,7 @@ static void *serve(void *arg)
             uint64_t ignored;
             (void)!read(ctl.wake, &ignored, sizeof ignored);
         }
-        /* Backwards: dropping a client moves the last one into its place. */
+        /* Go backwards, because dropping a client moves the last one into its place. */
         for (size_t i = n; i-- > 0;) {
             if (!rguard__fp_client_serve(&ctl.clients[i], fds[i + 2].revents)) {
                 drop_client(i);
@@ -149,7 +157,8 @@ static void *serve(void *arg)
 
 /* ---- open and close -------------------------------------------------------------------------- */
 
-/* Signals are for the program's own threads; but a fault in this one must still be seen. */
+/* Starts the control thread with signals blocked, so that they go to the program's own threads. The
+ * fault signals stay unblocked, so that a fault on this thread is still handled. */
 static int start_thread(void)
 {
     static const int ours[] = {SIGSEGV, SIGBUS, SIGILL, SIGFPE, SIGABRT};
@@ -230,8 +239,8 @@ void rguard__fp_unlisten(void)
 
 /* ---- fork ------------------------------------------------------------------------------------ */
 
-/* The child has no control thread, and lets go of the descriptors: the file and the clients are the
- * parent's. It may call rguard_fp_listen() itself. */
+/* Closes the descriptors in the child of a fork, which has no control thread. The socket's file and
+ * the clients stay the parent's. The child may call rguard_fp_listen() itself. */
 static void after_fork(void)
 {
     for (size_t i = 0; i < ctl.n; i++) {
@@ -244,7 +253,8 @@ static void after_fork(void)
     unlock();
 }
 
-/* After the registry, because fork() takes the lock of whoever came last first. */
+/* Registers the fork handlers after the registry's. fork() runs the latest prepare handler first,
+ * so the two locks are taken in the usual order. */
 __attribute__((constructor)) static void watch_forks(void)
 {
     rguard__fp_begin();

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The file of the control socket. Invariant: it is never more open than 0600, and a file that is
- * removed was either refused by connect() (stale) or is our own inode. */
+/* Creates and removes the file of the control socket.
+ *
+ * Invariant: the file's mode is never more permissive than 0600. A file is removed only if it is
+ * stale (connect() is refused) or is the very inode that was created here. */
 #include "failpoints/control/control.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
@@ -11,7 +13,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-/* Mode before bind, so that the file is never more open than 0600 and no umask is touched. */
+/* Returns a socket bound to @addr, or -errno. Setting the mode before bind() keeps the file private
+ * from the start, without changing the umask. */
 static int bind_private(const struct sockaddr_un *addr)
 {
     int fd = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
@@ -55,6 +58,7 @@ static int remove_stale(const struct sockaddr_un *addr)
 
 int rguard__fp_socket_open(struct fp_socket *s, const char *path, int backlog)
 {
+    RGUARD_ASSERT(strlen(path) < sizeof s->addr.sun_path);
     struct sockaddr_un addr = {.sun_family = AF_UNIX};
     memcpy(addr.sun_path, path, strlen(path) + 1);
     int fd = bind_private(&addr);

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Blanks, words and digits at the cursor, and the errors that point at them. */
+/* The lexer: it reads blanks, words and digits at the cursor, and makes errors that point at
+ * them. */
 #include "failpoints/language/cursor.h"
 
 #include <string.h>
@@ -17,8 +18,8 @@ int rguard__fp_cursor_init(struct cursor *c, const char *text, struct rguard_fp_
     return 0;
 }
 
-/* Is the newline at the cursor only a pause inside a program? It is when the next line starts with
- * what can only go on: "->" or "+". */
+/* Returns true if the program continues after the newline at the cursor. It does if the next line
+ * starts with "->" or "+", which cannot start anything else. */
 static bool line_goes_on(const struct cursor *c)
 {
     size_t p = c->pos;
@@ -32,7 +33,8 @@ void rguard__fp_skip_blanks(struct cursor *c)
 {
     for (; c->pos < c->len; c->pos++) {
         char byte = c->text[c->pos];
-        if (rguard__fp_bom(c->text + c->pos) != 0) { /* on any line: files are joined by cat */
+        /* skip a BOM on any line: files may be concatenated */
+        if (rguard__fp_bom(c->text + c->pos) != 0) {
             c->pos += 2;
             continue;
         }

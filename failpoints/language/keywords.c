@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The words of the language. All that the parser, the plan and a hit need to know about an action
- * is its row here. */
+/* The keywords of the language. An action's row in this table has all that parsing, arming and
+ * evaluation need to know about it. */
 #include "failpoints/language/language.h"
 
 #define FATAL  (FP_HARMS | FP_ENDS)

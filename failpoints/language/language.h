@@ -2,8 +2,9 @@
 #ifndef RGUARD_FP_LANGUAGE_H
 #define RGUARD_FP_LANGUAGE_H
 
-/* The language in which faults are asked for: from text to structs and back. The grammar is in
- * failpoint.h. This room knows no site and keeps no state, so it works without failpoints too.
+/* The failpoint language: this module parses its text into structs, and prints it back. The grammar
+ * is in failpoint.h. The module knows no sites and keeps no state, so it also works in builds
+ * without failpoints.
  *
  *     wal/append = @after(100) 3* sleep(5ms) + errno(EIO) [role=leader] -> 1% kill
  *     '-pattern'   '-modifiers--' '--step--'   '--step--' '--filter---'
@@ -13,53 +14,72 @@
  * The structs hold no text, only offsets into the text that was parsed. */
 #include "failpoints/language/text.h"
 
-#define FP_MAX_TEXT     65536u /* bytes of a program, a config or a protocol line */
+/* A program, a config or a line of the control protocol has at most this many bytes. */
+#define FP_MAX_TEXT     65536u
 #define FP_MAX_TERMS    64u
 #define FP_MAX_STEPS    128u
 #define FP_MAX_FILTERS  64u
 #define FP_MAX_BINDINGS 1024u
 #define FP_MAX_ORDERS   64u
 #define FP_MAX_NAME     127u
-#define FP_MAX_MESSAGE  128u             /* bytes of a text */
-#define FP_MAX_SPAN     (1u << 20)       /* bits of a bitflip, bytes of anything else */
-#define FP_MAX_SLEEP_NS 86400000000000LL /* a day */
-#define FP_PAUSE_NS     60000000000LL    /* of a pause that says nothing else */
-#define FP_ALWAYS_PCT   100000000000ull  /* billionths of a percent */
-#define FP_DRAWN        UINT32_MAX       /* a length that was not given */
+/* The text argument of an action has at most this many bytes. */
+#define FP_MAX_MESSAGE 128u
+/* An action damages at most this many bytes, or bits in the case of bitflip. */
+#define FP_MAX_SPAN (1u << 20)
+/* No duration is longer than this: one day. */
+#define FP_MAX_SLEEP_NS 86400000000000LL
+/* This is the default timeout of pause, hang and order lines: one minute. */
+#define FP_PAUSE_NS 60000000000LL
+/* This is a probability of 100 %. Probabilities are in billionths of a percent. */
+#define FP_ALWAYS_PCT 100000000000ull
+/* This length means that none was given, so it is drawn at random or covers the whole buffer. */
+#define FP_DRAWN UINT32_MAX
 
-/* ---- words ----------------------------------------------------------------------------------- */
+/* ---- keywords -------------------------------------------------------------------------------- */
 
-/* What an action takes in its parentheses. */
+/* These are the kinds of argument that an action can take in its parentheses. */
 enum fp_arg {
     FP_ARG_NONE,
-    FP_ARG_VALUE, /* an integer or a text */
+    /* The argument is an integer or a text. */
+    FP_ARG_VALUE,
     FP_ARG_ERRNO,
     FP_ARG_DURATION,
     FP_ARG_TEXT,
-    FP_ARG_SPAN, /* bits or bytes that change, from 1 */
-    FP_ARG_KEPT, /* bytes that stay, from 0 */
+    /* The argument is the number of bits or bytes to change, at least 1. */
+    FP_ARG_SPAN,
+    /* The argument is the number of bytes to keep, which may be 0. */
+    FP_ARG_KEPT,
     FP_ARG_INT
 };
 
+/* These flags describe the properties of an action. */
 enum fp_trait {
-    FP_BLOCKS = 1,  /* not in a signal handler */
-    FP_HARMS = 2,   /* not with RGUARD_FAILPOINTS_ALLOW=safe */
-    FP_ENDS = 4,    /* the process */
-    FP_DAMAGES = 8, /* the site changes bytes for it; an ending waits until it has */
-    FP_DRAWS = 16   /* the site is handed a drawn number, which says where */
+    /* The action may block or is otherwise unsafe in a signal handler, so ASYNC sites refuse it. */
+    FP_BLOCKS = 1,
+    /* The action is destructive, so RGUARD_FAILPOINTS_ALLOW=safe refuses it. */
+    FP_HARMS = 2,
+    /* The action ends the process. */
+    FP_ENDS = 4,
+    /* The site damages data for this action. A step that ends the process waits until it has. */
+    FP_DAMAGES = 8,
+    /* The site is given a random number, which decides where the damage goes. */
+    FP_DRAWS = 16
 };
 
+/* This is one row of the table of actions. */
 struct fp_action
 {
     const char *name;
     enum fp_arg arg;
     uint32_t traits;
-    /* The site itself does it, and needs one of these RGUARD_FP_CAN_*. 0: every site can. */
+    /* If the site itself carries out the action, it needs one of these RGUARD_FP_CAN_* flags. 0
+     * means that every site supports the action. */
     uint32_t needs;
-    /* Of a step without an argument. */
+    /* These are the defaults for a step without an argument. */
     uint32_t len;
     int64_t value;
-    /* For the error, where the argument may not be left out. */
+    /* If the argument is required, this describes it for the error message. Otherwise it is
+     * NULL. */
     const char *wants;
 };
 
@@ -67,15 +87,19 @@ struct fp_action
 #define FP_EVENTS (RGUARD_FP_EVENT_RELEASED + 1u)
 
 extern const struct fp_action rguard__fp_actions[RGUARD_FP_ACTION_MAX];
-extern const char *const rguard__fp_keys[]; /* by enum fp_filter_key */
+
+/* These are the names of the filter keys, indexed by enum fp_filter_key. */
+extern const char *const rguard__fp_keys[];
 extern const char *const rguard__fp_roles[FP_ROLES];
 extern const char *const rguard__fp_events[FP_EVENTS];
 
+/* Returns true if @action has @trait. */
 static inline bool fp_action_is(uint32_t action, enum fp_trait trait)
 {
     return (rguard__fp_actions[action].traits & trait) != 0;
 }
 
+/* Returns true if the site's own code, and not the library, carries out @action. */
 static inline bool fp_site_does(uint32_t action)
 {
     return rguard__fp_actions[action].needs != 0;
@@ -83,22 +107,34 @@ static inline bool fp_site_does(uint32_t action)
 
 /* ---- a program ------------------------------------------------------------------------------- */
 
+/* A step is one action with its argument. */
 struct fp_step
 {
-    int64_t value;     /* RETURN: integer, ERRNO: errno, SLEEP to HANG: ns, EXIT, MISDIRECT */
-    uint32_t action;   /* enum rguard_fp_action */
-    uint32_t len;      /* bits or bytes, FP_DRAWN when not given */
-    uint32_t text;     /* RETURN, PRINT, PANIC: where the argument starts in the spec */
-    uint32_t text_len; /* without quotes; escapes are still in it */
-    uint32_t offset;   /* of the action's word in the spec, for errors of later phases */
+    /* This is the argument: the integer of return, the errno, a duration in ns, the status of exit,
+     * or the distance of misdirect. */
+    int64_t value;
+    /* This is the step's enum rguard_fp_action. */
+    uint32_t action;
+    /* This is the number of bits or bytes to damage or keep, or FP_DRAWN. */
+    uint32_t len;
+    /* For return, print and panic, this is the offset of the argument in the program's text. */
+    uint32_t text;
+    /* This is the argument's length without its quotes, but with its escapes. */
+    uint32_t text_len;
+    /* These locate the action's word in the program's text, for errors that are found when
+     * arming. */
+    uint32_t offset;
     uint32_t length;
-    bool given;   /* there was an argument */
-    bool integer; /* RETURN: value holds */
+    /* True if the step was written with an argument. */
+    bool given;
+    /* True if the argument of return is an integer, which is then in `value`. */
+    bool integer;
     bool quoted;
 };
 
+/* These are the keys that a filter can test. Up to GROUP they equal those of enum rguard_fp_key. */
 enum fp_filter_key {
-    FP_FILTER_NODE, /* up to GROUP as enum rguard_fp_key */
+    FP_FILTER_NODE,
     FP_FILTER_ROLE,
     FP_FILTER_TERM,
     FP_FILTER_INDEX,
@@ -110,29 +146,41 @@ enum fp_filter_key {
 };
 enum fp_filter_op { FP_EQ, FP_NE, FP_LT, FP_LE, FP_GT, FP_GE };
 
+/* A filter is one comparison in a term's brackets, such as role=leader. */
 struct fp_filter
 {
     uint64_t value;
     uint32_t key;
     uint32_t op;
-    uint32_t text; /* NODE, THREAD: a glob */
+    /* For the keys node and thread, these locate a glob pattern in the program's text. */
+    uint32_t text;
     uint32_t text_len;
 };
 
+/* A term is one alternative of a program: its conditions, and the steps that it then runs. */
 struct fp_term
 {
-    uint64_t pct;   /* probability, billionths of a percent */
-    uint64_t count; /* how often it may fire; 0 is no limit */
-    uint64_t after; /* hits that it lets pass first */
-    uint64_t every; /* 0: no window of this kind */
-    uint64_t from;  /* between; 0: none */
+    /* This is the probability of firing, in billionths of a percent. */
+    uint64_t pct;
+    /* The term fires at most this many times. 0 means no limit. */
+    uint64_t count;
+    /* The term lets this many hits pass before it may fire. */
+    uint64_t after;
+    /* The term may fire only at every n-th hit. 0 means at any. */
+    uint64_t every;
+    /* With @between, the term may fire only from hit `from` to hit `to`. Otherwise `from` is 0. */
+    uint64_t from;
     uint64_t to;
     uint64_t seed;
-    int64_t ttl_ns; /* 0: none */
-    uint32_t at;    /* at: where the numbers start in the spec */
+    /* The term expires this long after it was armed. 0 means never. */
+    int64_t ttl_ns;
+    /* With @at, these are the offset of the list of hits in the program's text, and its length. */
+    uint32_t at;
     uint32_t n_at;
-    uint32_t per; /* 1 + enum fp_filter_key; 0: none */
-    bool once;    /* count was written as @once */
+    /* With @per(key), this is 1 + the enum fp_filter_key. Otherwise it is 0. */
+    uint32_t per;
+    /* True if the count was written as @once. */
+    bool once;
     bool seeded;
     uint32_t first_step;
     uint32_t n_steps;
@@ -140,6 +188,7 @@ struct fp_term
     uint32_t n_filters;
 };
 
+/* A spec is a parsed program. */
 struct fp_spec
 {
     uint32_t nterms;
@@ -152,21 +201,25 @@ struct fp_spec
 
 /* ---- a config -------------------------------------------------------------------------------- */
 
-/* pattern=program */
+/* A binding is one line "pattern=program". Its offsets and lengths refer to the config's text. */
 struct fp_binding
 {
-    size_t name; /* offsets and lengths in the config's text */
+    size_t name;
     size_t name_len;
     size_t text;
     size_t text_len;
-    size_t file; /* after "@" */
+    /* These locate the file name after "@". The length is 0 if there is none. */
+    size_t file;
     size_t file_len;
-    uint32_t line; /* 0: any */
-    bool prefix;   /* the name ended in "*" */
+    /* This is the line number after the file name, or 0 for any line. */
+    uint32_t line;
+    /* True if the name ended in "*". */
+    bool prefix;
+    /* True if the pattern began with "?", so that no site of that name has to exist yet. */
     bool may_be_absent;
 };
 
-/* order before < after */
+/* An ordering is one line "order before < after". Its offsets refer to the config's text. */
 struct fp_ordering
 {
     size_t before;
@@ -176,6 +229,7 @@ struct fp_ordering
     int64_t timeout_ns;
 };
 
+/* This is a parsed config. */
 struct fp_config
 {
     struct fp_binding *bindings;
@@ -186,27 +240,32 @@ struct fp_config
 
 /* ---- from text and back ---------------------------------------------------------------------- */
 
-/* 0, RGUARD_ESPEC or -ENOMEM. @text_off and @text_len are the program without outer blanks, from
- * which the offsets in @spec count. */
+/* Parses one program into @spec. @text_off and @text_len get its extent without the outer blanks,
+ * and the offsets in @spec count from there. Returns 0 or RGUARD_ESPEC. */
 int rguard__fp_parse_program(const char *text, struct fp_spec *spec, size_t *text_off,
                              size_t *text_len, struct rguard_fp_error *err);
-/* The same for a program out of a config, which may be on several lines; offsets count from its
- * start. */
+/* Parses a program that was cut out of a config, and so may span lines and contain comments. The
+ * offsets in @spec count from the start of @text. Returns 0 or RGUARD_ESPEC. */
 int rguard__fp_parse_slice(const char *text, struct fp_spec *spec, struct rguard_fp_error *err);
-/* Every program in it has been judged; they are parsed again when they are planned. On success the
- * caller calls rguard__fp_config_free(). */
+/* Parses a config. Its programs are checked but not kept, and are parsed again when they are armed.
+ * Returns 0, RGUARD_ESPEC or -ENOMEM. After success, call rguard__fp_config_free(). */
 int rguard__fp_parse_config(const char *text, struct fp_config *config,
                             struct rguard_fp_error *err);
+
+/* Frees the arrays of @config. */
 void rguard__fp_config_free(struct fp_config *config);
 
-/* Is all of @text a duration such as 10s, 500ms or 250 (ms)? */
+/* Parses all of @text as a duration, such as 10s, 500ms or 250 (ms). Returns false if it is
+ * none. */
 bool rguard__fp_duration(const char *text, int64_t *ns);
-/* Undoes the escapes of a quoted text; @out has room for @len + 1. Returns the length. */
+/* Copies a quoted text to @out with its escapes resolved, and returns the new length. @out must
+ * have room for @len + 1 bytes. */
 size_t rguard__fp_unescape(const char *text, size_t len, char *out);
-/* The next number of an @at(...) that was parsed; moves *list behind it. */
+/* Returns the next number of an @at(...) list that was parsed before, and advances *list past
+ * it. */
 uint64_t rguard__fp_next_at(const char **list);
 
-/* The program in its one canonical spelling. @text is what the offsets of @spec count from. */
+/* Appends the program's canonical spelling to @out. The offsets of @spec count from @text. */
 void rguard__fp_print(struct fp_buf *out, const char *text, const struct fp_spec *spec);
 
 #endif

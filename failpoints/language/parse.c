@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A program: terms between "->", and the steps of each. */
+/* Parses a program: the terms between "->", and the steps of each term. */
 #include "failpoints/language/parse.h"
 
 static int fail_action(struct cursor *c, size_t len)
@@ -20,7 +20,7 @@ static int fail_action(struct cursor *c, size_t len)
                                 "all of them");
 }
 
-/* action [ "(" arg ")" ] */
+/* Parses one step: action [ "(" arg ")" ] */
 static int parse_step(struct cursor *c, struct fp_spec *spec, struct fp_term *term,
                       const char *expected)
 {
@@ -58,7 +58,7 @@ static int parse_step(struct cursor *c, struct fp_spec *spec, struct fp_term *te
     return rguard__fp_parse_arg(c, step);
 }
 
-/* { mod } step { "+" step } [ "[" filters "]" ] */
+/* Parses one term: { mod } step { "+" step } [ "[" filters "]" ] */
 static int parse_term(struct cursor *c, struct fp_spec *spec, struct fp_term *term)
 {
     *term = (struct fp_term){
@@ -78,7 +78,6 @@ static int parse_term(struct cursor *c, struct fp_spec *spec, struct fp_term *te
     return fp_at(c, '[') ? rguard__fp_parse_filters(c, spec, term) : 0;
 }
 
-/* term { "->" term } */
 int rguard__fp_parse_terms(struct cursor *c, struct fp_spec *spec)
 {
     c->base = c->pos;

@@ -1,12 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What actions take in their parentheses: keywords.c says which kind, one function reads each. */
+/* Parses the arguments of actions. keywords.c says which kind an action takes, and each kind has a
+ * function here. */
 #include "failpoints/language/parse.h"
 
 #include <ctype.h>
 #include <errno.h>
 #include <string.h>
 
-/* Names that strerrorname_np gives to another spelling of the same number. */
+/* These errno names share their number with another, and strerrorname_np() gives only one of
+ * them. */
 static const struct alias
 {
     const char *name;
@@ -17,7 +19,8 @@ static const struct alias
     {"EOPNOTSUPP", EOPNOTSUPP},
     {"ENOTSUP", ENOTSUP},
 };
-#define MAX_ERRNO 133 /* EHWPOISON is the last that Linux has */
+/* This is the highest errno of Linux, EHWPOISON. */
+#define MAX_ERRNO 133
 
 /* ---- numbers --------------------------------------------------------------------------------- */
 
@@ -132,7 +135,7 @@ bool rguard__fp_duration(const char *text, int64_t *ns)
 
 /* ---- errors ---------------------------------------------------------------------------------- */
 
-/* 0 when the word is none. */
+/* Returns the errno that the @len bytes at the cursor name, or 0. */
 static int errno_of(const struct cursor *c, size_t len)
 {
     if (len == 0 || c->text[c->pos] != 'E') {
@@ -197,7 +200,7 @@ static bool printable(char byte)
     return byte >= 0x20 && byte <= 0x7e;
 }
 
-/* Of the quoted text at the cursor, with its quotes; 0 after an error. */
+/* Returns the length of the quoted text at the cursor, with its quotes, or 0 after an error. */
 static size_t quoted_length(struct cursor *c)
 {
     size_t p = c->pos + 1;
@@ -246,7 +249,8 @@ static int check_length(struct cursor *c, size_t start, size_t len)
                                                     "text is longer than %u bytes", FP_MAX_MESSAGE);
 }
 
-/* Printable bytes up to the ")", or between double quotes when it must hold a ")" itself. */
+/* Parses a text argument: printable bytes up to the ")", or a text in double quotes, which may
+ * itself contain a ")". */
 static int parse_text(struct cursor *c, struct fp_step *step)
 {
     size_t start = c->pos;
@@ -283,9 +287,9 @@ static int parse_text(struct cursor *c, struct fp_step *step)
     return check_length(c, start, end - start);
 }
 
-/* Integer, true, false, an error's name, or a text. Whatever it is, a site that takes texts gets it
- * as it was written; one that takes integers refuses, when it is armed, what is none. A number has
- * to be one to its end, so that a slip does not become a text. */
+/* Parses the argument of return: an integer, true, false, an errno name, or a text. A site that
+ * takes texts gets any of these as written; a site that takes integers refuses a text when it is
+ * armed. What starts as a number must be one to its end, so that a typo does not become a text. */
 static int parse_value(struct cursor *c, struct fp_step *step)
 {
     size_t start = c->pos;
@@ -357,7 +361,7 @@ int rguard__fp_parse_arg(struct cursor *c, struct fp_step *step)
                                 action->name);
     }
     fp_skip(c, 1);
-    if (action->arg == FP_ARG_VALUE && fp_take(c, ')')) { /* return() is return */
+    if (action->arg == FP_ARG_VALUE && fp_take(c, ')')) { /* "return()" means "return" */
         return 0;
     }
     step->given = true;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A config: lines that give programs to names, and order lines.
+/* Parses a config, whose lines either give a program to a name or order two names.
  *
  *     wal/append=1%errno(EIO); ?plug/in=return     # a comment
  *     order wal/ack < raftlog/send timeout 5s */
@@ -34,7 +34,7 @@ static int parse_name(struct cursor *c, size_t *name, size_t *len)
     return 0;
 }
 
-/* [ "?" ] name [ "*" ] [ "@" file [ ":" line ] ] */
+/* Parses a pattern: [ "?" ] name [ "*" ] [ "@" file [ ":" line ] ] */
 static int parse_pattern(struct cursor *c, struct fp_binding *b)
 {
     b->may_be_absent = fp_at(c, '?');
@@ -79,7 +79,8 @@ static int parse_pattern(struct cursor *c, struct fp_binding *b)
     return 0;
 }
 
-/* One more element in *array of *n, which grows by doubling up to @max. */
+/* Returns a zeroed element number @n of *array, which grows by doubling up to @max elements.
+ * Returns NULL after an error. */
 static void *grow(struct cursor *c, void **array, size_t n, size_t size, size_t max)
 {
     if (n == max) {
@@ -107,7 +108,7 @@ static bool same_pattern(const struct cursor *c, const struct fp_binding *a,
            memcmp(c->text + a->name, c->text + b->name, a->name_len) == 0;
 }
 
-/* pattern "=" program */
+/* Parses a binding: pattern "=" program */
 static int parse_binding(struct cursor *c, struct fp_config *config, struct fp_spec *spec)
 {
     void *array = config->bindings;
@@ -142,7 +143,7 @@ static int parse_binding(struct cursor *c, struct fp_config *config, struct fp_s
     return 0;
 }
 
-/* "order" name "<" name [ "timeout" duration ] */
+/* Parses an order line: "order" name "<" name [ "timeout" duration ] */
 static int parse_order(struct cursor *c, struct fp_config *config)
 {
     void *array = config->orders;
@@ -190,7 +191,7 @@ static int parse_line(struct cursor *c, struct fp_config *config, struct fp_spec
 
 /* ---- all lines ------------------------------------------------------------------------------- */
 
-/* Newlines are lines' ends here, and blanks when nothing stands on the line. */
+/* Skips blanks and empty lines. */
 static void skip_lines(struct cursor *c)
 {
     rguard__fp_skip_blanks(c);
@@ -245,7 +246,8 @@ void rguard__fp_config_free(struct fp_config *config)
 
 /* ---- a config or a program ------------------------------------------------------------------- */
 
-/* Only in a config does a name stand before a "=", or "order" before a name. */
+/* Returns true if @text is a config, and not a bare program. Only a config has a name before a "=",
+ * or "order" before a name. */
 static bool looks_like_config(const char *text)
 {
     text += rguard__fp_bom(text);
@@ -262,7 +264,7 @@ static bool looks_like_config(const char *text)
     bool named = text > name;
     bool order = text - name == 5 && memcmp(name, "order", 5) == 0;
     if (named && (*text == '*' || *text == '@')) {
-        /* A pattern, unless it is a count: "5*return". */
+        /* This is a pattern, unless it is a count as in "5*return". */
         return strpbrk(name, "=") != NULL && !isdigit((unsigned char)*name);
     }
     bool apart = fp_blank(*text);

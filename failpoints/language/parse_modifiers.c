@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* When a term may fire: probabilities, counts, the @words, and the filters in brackets. */
+/* Parses the conditions under which a term fires: probabilities, counts, the @words, and the
+ * filters in brackets. */
 #include "failpoints/language/parse.h"
 
 #include <ctype.h>
@@ -12,17 +13,18 @@ enum word { AFTER, EVERY, BETWEEN, AT, SEED, ONCE, PER, TTL, WORDS };
 static const char *const words[WORDS] = {"after", "every", "between", "at",
                                          "seed",  "once",  "per",     "ttl"};
 
-/* What the term has had so far: none may come twice. */
+/* This records the modifiers that the term has had so far, because none may occur twice. */
 struct seen
 {
     bool probability;
     bool count;
-    unsigned words; /* 1 << enum word */
+    /* Each @word sets the bit 1 << its enum word. */
+    unsigned words;
 };
 
 /* ---- P% N* ppm ------------------------------------------------------------------------------- */
 
-/* "." and up to nine digits; billionths of what stands before it. */
+/* Parses an optional "." and up to nine digits, as billionths. */
 static int parse_fraction(struct cursor *c, uint64_t *billionths, bool *present)
 {
     *billionths = 0;
@@ -45,7 +47,8 @@ static int parse_fraction(struct cursor *c, uint64_t *billionths, bool *present)
     return 0;
 }
 
-/* @pct in billionths of a percent, UINT64_MAX when it did not fit. */
+/* Sets the term's probability. @pct is in billionths of a percent, or UINT64_MAX after an
+ * overflow. */
 static int set_probability(struct cursor *c, struct fp_term *term, struct seen *seen, size_t start,
                            size_t len, uint64_t pct)
 {
@@ -75,7 +78,7 @@ static int set_count(struct cursor *c, struct fp_term *term, struct seen *seen, 
     return 0;
 }
 
-/* number ( "%" | "*" | "ppm" ) */
+/* Parses a probability or a count: number ( "%" | "*" | "ppm" ) */
 static int parse_number(struct cursor *c, struct fp_term *term, struct seen *seen)
 {
     size_t start = c->pos;
@@ -115,7 +118,7 @@ static int parse_number(struct cursor *c, struct fp_term *term, struct seen *see
 
 /* ---- @word ----------------------------------------------------------------------------------- */
 
-/* A whole number of at least @least, and the blanks after it. */
+/* Parses a whole number of at least @least, and skips the blanks after it. */
 static int parse_whole(struct cursor *c, uint64_t least, uint64_t *value)
 {
     size_t start = c->pos;
@@ -227,7 +230,7 @@ static int parse_word_args(struct cursor *c, struct fp_term *term, enum word wor
     }
 }
 
-/* "@" word [ "(" arg { "," arg } ")" ] */
+/* Parses a named modifier: "@" word [ "(" arg { "," arg } ")" ] */
 static int parse_word(struct cursor *c, struct fp_term *term, struct seen *seen)
 {
     fp_skip(c, 1);
@@ -291,7 +294,8 @@ int rguard__fp_parse_modifiers(struct cursor *c, struct fp_term *term, const cha
 
 /* ---- [ filters ] ----------------------------------------------------------------------------- */
 
-/* Returns the length of the operator, 0 when there is none. */
+/* Reads the comparison operator at the cursor into *op. Returns its length, or 0 if there is
+ * none. */
 static size_t read_operator(const struct cursor *c, uint32_t *op)
 {
     bool equals = c->pos + 1 < c->len && c->text[c->pos + 1] == '=';
@@ -313,7 +317,7 @@ static size_t read_operator(const struct cursor *c, uint32_t *op)
     }
 }
 
-/* Bytes of a name, "*" and "?". */
+/* Parses a glob pattern: the bytes of a name, with "*" and "?" as wildcards. */
 static int parse_glob(struct cursor *c, struct fp_filter *f)
 {
     size_t start = c->pos;

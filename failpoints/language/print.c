@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A program in its one canonical spelling. Invariant: parsing what was printed gives a program that
- * decides and does the same, and printing that gives the same bytes. */
+/* Prints a program in its canonical spelling.
+ *
+ * Invariant: parsing what was printed gives a program that decides and does the same, and printing
+ * that gives the same bytes. */
 #include "failpoints/language/language.h"
 
 #include <inttypes.h>

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Text that grows, JSON strings in it, path templates, errors and near words. Invariant of a
- * buffer: data[0..len) is what was put so far; after memory ran out nothing more is put, and the
- * caller looks at failed once, at the end. */
+/* Text helpers: a growing buffer, JSON strings, path templates, errors and spelling suggestions.
+ *
+ * Invariant: data[0..len) of a buffer is what was appended so far. After an allocation has failed,
+ * nothing more is appended, so the caller tests `failed` only once, at the end. */
 #include "failpoints/language/text.h"
 
 #include <ctype.h>
@@ -143,8 +144,9 @@ bool rguard__fp_number(const char *word, uint64_t most, uint64_t *value)
 
 #define WORD_MAX 64
 
-/* Edits (insert, delete, replace, swap neighbours) between two words, case ignored: optimal string
- * alignment, with three rows of the usual table. */
+/* Returns the edit distance between two words, ignoring case. An edit inserts, deletes or replaces
+ * a letter, or swaps two neighbours (optimal string alignment). Only three rows of the table are
+ * kept. */
 static unsigned distance(const char *a, size_t alen, const char *b, size_t blen)
 {
     if (alen > WORD_MAX || blen > WORD_MAX) {

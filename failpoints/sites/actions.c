@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Sleep, pause, print, call back, die: on the thread that hit the site, without a lock. */
+/* The actions that the library carries out itself: sleep, pause, print, call back, or end the
+ * process. They run on the thread that hit the site, without a lock. */
 #include "failpoints/sites/actions.h"
 #include "failpoints/sites/sleep.h"
 
@@ -12,7 +13,7 @@
 #include <sys/uio.h>
 #include <unistd.h>
 
-/* One line, one write. */
+/* Prints @text, or @fallback if it is empty, to stderr. One write keeps the line in one piece. */
 static void print_line(const struct fp_point *point, const char *text, const char *fallback)
 {
     static const char prefix[] = "raftguard: failpoint ";
@@ -43,6 +44,7 @@ static void spin(const struct fp_program *program, int64_t ns)
 
 void rguard__fp_act(struct fp_point *point, struct fp_program *program, uint32_t i)
 {
+    RGUARD_TEST_ASSERT(i < program->nsteps);
     const struct fp_step *step = &program->steps[i];
     switch (step->action) {
         case RGUARD_FP_SLEEP:
@@ -76,10 +78,11 @@ void rguard__fp_act(struct fp_point *point, struct fp_program *program, uint32_t
 
 void rguard__fp_end(uint32_t action, int status)
 {
+    RGUARD_TEST_ASSERT(fp_action_is(action, FP_ENDS));
     if (action == RGUARD_FP_KILL) {
         kill(getpid(), SIGKILL);
         for (;;) {
-            pause(); /* another thread may be the one that takes it */
+            pause(); /* wait, in case the signal is delivered to another thread */
         }
     }
     if (action == RGUARD_FP_EXIT) {

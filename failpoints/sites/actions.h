@@ -2,12 +2,13 @@
 #ifndef RGUARD_FP_ACTIONS_H
 #define RGUARD_FP_ACTIONS_H
 
-/* The actions that every site can, because they ask nothing of the code around it. */
+/* The actions that every site supports, because they need nothing from the code around the site. */
 #include "failpoints/sites/point.h"
 
-/* Does step @i of the program. Of one that ends the process it does only the message. */
+/* Carries out step @i of @program. For a step that ends the process, it only prints the message, if
+ * there is one; the caller then calls rguard__fp_end(). */
 void rguard__fp_act(struct fp_point *point, struct fp_program *program, uint32_t i);
-/* panic, abort, kill or exit. */
+/* Ends the process as @action says: panic, abort, kill, or exit with @status. */
 void rguard__fp_end(uint32_t action, int status) __attribute__((noreturn, cold));
 
 #endif

@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Arming and disarming, while threads go on hitting. One store puts the new thing in place of the
- * old; the old is revoked, which wakes who sleeps in it, and retired.
+/* Arms and disarms points while other threads keep hitting them. One atomic exchange replaces the
+ * old program or order. The old one is then revoked, which wakes the threads that sleep in it, and
+ * retired, to be freed later.
  *
- * Invariant: a program is in place before a site is hot, and a site is cold before it goes. */
+ * Invariant: a program is installed before its sites become hot (enabled), and they become cold
+ * before it is removed. */
 #include "failpoints/sites/registry.h"
 #include "failpoints/sites/sleep.h"
 
@@ -12,7 +14,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* When the last of its terms dies, if all of them do. */
+/* Returns the time at which the last term's ttl ends, or INT64_MAX if any term has no ttl. */
 static int64_t expiry(const struct fp_program *p)
 {
     int64_t last = 0;
@@ -42,6 +44,7 @@ void rguard__fp_arm(struct fp_point *point, struct fp_program *program)
         swap(point, NULL);
         return;
     }
+    RGUARD_ASSERT(program->arming == 0); /* a program is armed only once */
     program->arming = ++point->armings;
     program->armed_ns = rguard__fp_now_ns();
     program->expires_ns = expiry(program);
@@ -68,6 +71,7 @@ void rguard__fp_arm_order(struct fp_point *point, struct fp_order *order)
         __atomic_store_n(&old->revoked, 1, __ATOMIC_SEQ_CST);
         for (uint32_t i = 0; i < old->n; i++) {
             struct fp_point *before = old->edges[i].before;
+            RGUARD_ASSERT(before->watched > 0);
             __atomic_sub_fetch(&before->watched, 1, __ATOMIC_SEQ_CST);
             rguard__fp_futex_wake(&before->passed);
             rguard__fp_update_hot(before, before->program);
@@ -88,7 +92,8 @@ static bool waits_for(const struct fp_point *point, const struct fp_point *befor
     return false;
 }
 
-/* Its program goes, and the orders on either side of it. */
+/* Disarms @point: removes its program, its own order lines, and those of the points that wait for
+ * it. */
 static void off(struct fp_point *point)
 {
     rguard__fp_arm(point, NULL);
@@ -115,7 +120,7 @@ int rguard_fp_off(const char *name)
     if (point != NULL) {
         off(point);
     }
-    /* A name that may be absent can be taken back before its plug-in comes. */
+    /* A name that was armed with "?" can be disarmed before its plug-in is loaded. */
     bool known = rguard__fp_site_exists(name) || (point != NULL && point->armings > 0);
     rguard__fp_unlock();
     return known ? 0 : RGUARD_EUNKNOWN;

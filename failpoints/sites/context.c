@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A thread says whom it works for with rguard_fp_context(): node, role, term, index, group. The
- * kernel knows the rest: pid, tid, the thread's name. A filter compares these values; @per(key)
- * keeps a count for each value of one of them. No lock, no allocation. */
+/* A thread's context, and the filters and @per(key) counts that depend on it. rguard_fp_context()
+ * sets node, role, term, index and group; pid, tid and the thread's name come from the kernel. A
+ * filter compares these values, and @per(key) keeps a count for each value of one of them. Nothing
+ * here locks or allocates. */
 #include "failpoints/sites/context.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
@@ -14,11 +15,12 @@
 
 char rguard__fp_node[FP_MAX_NODE + 1];
 
-/* A value and whether this thread has set it. */
+/* These are this thread's context values, and a bit for each key that it has set. */
 static _Thread_local uint64_t own_value[RGUARD_FP_KEY_MAX]
     __attribute__((tls_model("initial-exec")));
 static _Thread_local uint32_t own_set __attribute__((tls_model("initial-exec")));
-static uint64_t last_value[RGUARD_FP_KEY_MAX]; /* atomic */
+/* These atomic words hold the value that any thread set last for each key. */
+static uint64_t last_value[RGUARD_FP_KEY_MAX];
 
 uint64_t rguard__fp_context_value(uint32_t key)
 {
@@ -67,7 +69,7 @@ static uint64_t key_value(uint32_t key)
 
 /* ---- [filters] ------------------------------------------------------------------------------- */
 
-/* "*" any bytes, "?" one byte. */
+/* Returns true if @text matches @glob, in which "*" stands for any bytes and "?" for one. */
 static bool matches(const char *glob, size_t len, const char *text)
 {
     size_t star = SIZE_MAX;
@@ -90,7 +92,7 @@ static bool matches(const char *glob, size_t len, const char *text)
     }
 }
 
-/* A node is meant by its number or by its name. */
+/* Tests a thread or node filter. A node matches by its number or by its name. */
 static bool matches_text(const struct fp_program *program, const struct fp_filter *f)
 {
     const char *glob = program->source + f->text;
@@ -140,10 +142,12 @@ bool rguard__fp_passes_filters(const struct fp_program *program, const struct fp
 #define PER_COUNT_BITS 24
 #define PER_COUNT_MASK ((1u << PER_COUNT_BITS) - 1)
 
-/* A set holds four values; a fifth drives one
- * out, which then starts anew: keys that matter (term, index, role) only go on. */
+/* The counts are in a four-way set-associative cache. A fifth value evicts one of a set, whose
+ * count would start anew. That does little harm, because the usual keys (term, index, role) move on
+ * from their old values. */
 bool rguard__fp_claim_per(struct fp_armed_term *a, uint64_t ordinal)
 {
+    RGUARD_TEST_ASSERT(a->per != NULL && a->term.per != 0);
     uint64_t hash = rguard__mix64(key_value(a->term.per - 1) + 1);
     uint64_t tag = hash >> PER_COUNT_BITS << PER_COUNT_BITS;
     uint64_t *set = &a->per[hash % (FP_PER_SLOTS / 4) * 4];

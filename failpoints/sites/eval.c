@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What happens when a thread comes by a site that is armed. The thread
+/* Evaluates a hit: one pass of a thread through an armed site. The thread
  *
  *   1. enters the point, so that nobody frees the program under it;
  *   2. waits its turn, if an order line says that another name comes first;
  *   3. takes a number, the ordinal: 1 for the first hit since the program was armed, and so on;
  *   4. chooses the first term whose filters, window, probability and count all let it fire;
  *   5. fires that term: each step is put on record, then done, or kept for the site to do;
- *   6. tells those who wait for this point;
+ *   6. wakes the threads that wait for this point;
  *   7. leaves, and only then ends the process if a step said so: a SIGABRT handler may jump away.
  *
  * Example: @after(2) 1* sleep(5ms)+errno(EIO) -> print
@@ -15,11 +15,12 @@
  *     hit 3       takes the first term's only firing, sleeps, and hands EIO to the site
  *     hit 4       finds that count used up, and prints
  *
- * Most hits are plainer than that, and take the short cut at the end of this file.
+ * Most hits are simpler than that, and take the fast path at the end of this file.
  *
  * Invariants
- *   - The dice are a pure function of (seed, node, name, ordinal). Threads share the ordinals: the
- *     seed fixes which hit fires, not whose it is. A count N* fires N times, however they race.
+ *   - The random draws are a pure function of (seed, node, name, ordinal). Threads share the
+ *     ordinals: the seed fixes which hit fires, but not on which thread. A count N* fires N times,
+ *     however they race.
  *   - No lock is taken, nothing is allocated, errno is kept.
  *   - A site that is reached inside another, from a callback or a signal handler, does nothing. */
 #include "failpoints/sites/actions.h"
@@ -38,7 +39,8 @@
 
 #define NOTHING ((struct rguard_fp_hit){0})
 
-/* Keeps the stack frame of a longer way out of a shorter one, which jumps to it. */
+/* Slower paths stay out of line, so that a faster one, which tail-calls them, needs no stack
+ * frame. */
 #define NOINLINE __attribute__((noinline))
 
 static struct rguard_fp_hit fast_path(const struct rguard_fp_site *site, struct fp_point *point,
@@ -56,9 +58,9 @@ static struct rguard_fp_hit fire(struct fp_point *point, struct fp_program *prog
                                  const struct fp_armed_term *a, uint64_t ordinal, bool wants_text);
 static inline void notify_observers(struct fp_point *point, bool counted, bool passed);
 
-/* ---- the way of a hit ------------------------------------------------------------------------ */
+/* ---- the stages of a hit --------------------------------------------------------------------- */
 
-/* 1: enter. A thread without a slot of its own (hazard.c) cannot take the short cut. */
+/* Stage 1 enters the point. A thread that has no hazard slot yet (hazard.c) skips the fast path. */
 static __attribute__((hot)) NOINLINE struct rguard_fp_hit enter(const struct rguard_fp_site *site)
 {
     struct fp_point *point = __atomic_load_n(&site->program, __ATOMIC_ACQUIRE);
@@ -76,7 +78,7 @@ static __attribute__((hot)) NOINLINE struct rguard_fp_hit enter(const struct rgu
     return fast_path(site, point, self);
 }
 
-/* 2 and 3: wait, take a number. */
+/* Stages 2 and 3 wait for any order lines, and take the hit's ordinal. */
 static NOINLINE struct rguard_fp_hit begin_hit(const struct rguard_fp_site *site,
                                                struct fp_point *point, struct fp_hazard *self)
 {
@@ -92,7 +94,8 @@ static NOINLINE struct rguard_fp_hit begin_hit(const struct rguard_fp_site *site
     return finish_hit(site, point, self, program, ordinal, alone);
 }
 
-/* 4 to 7: choose, fire, tell, leave. @alone: no other thread counts in this program. */
+/* Stages 4 to 7 choose a term, fire it, notify the waiters and leave the point. @alone says that no
+ * other thread updates this program's counters. */
 static NOINLINE struct rguard_fp_hit finish_hit(const struct rguard_fp_site *site,
                                                 struct fp_point *point, struct fp_hazard *self,
                                                 struct fp_program *program, uint64_t ordinal,
@@ -108,14 +111,14 @@ static NOINLINE struct rguard_fp_hit finish_hit(const struct rguard_fp_site *sit
     struct rguard_fp_hit hit = fire(point, program, chosen, ordinal, wants_text);
     notify_observers(point, true, hit.ending == RGUARD_FP_NONE);
     fp_leave(self, point);
-    /* With "torn+kill" the end comes in mutate.c, once the damage is done. */
+    /* With "torn+kill", mutate.c ends the process, after the damage is done. */
     if (hit.ending != RGUARD_FP_NONE && !fp_action_is(hit.action, FP_DAMAGES)) {
         rguard__fp_end(hit.ending, hit.status);
     }
     return hit;
 }
 
-/* 6 and 7, when nothing fires. */
+/* Runs stages 6 and 7 for a hit that does not fire. */
 static inline struct rguard_fp_hit pass_by(struct fp_point *point, struct fp_hazard *self,
                                            bool counted)
 {
@@ -125,7 +128,8 @@ static inline struct rguard_fp_hit pass_by(struct fp_point *point, struct fp_haz
     return NOTHING;
 }
 
-/* Cold, so that the compiler moves the call out of the way at every site. What it calls is not. */
+/* This function is marked cold, so that the compiler moves the call out of line at every site. The
+ * functions that it calls are still optimized for speed. */
 __attribute__((cold, noinline)) struct rguard_fp_hit rguard_fp_eval(struct rguard_fp_site *site)
 {
     return enter(site);
@@ -136,7 +140,7 @@ void rguard__fp_mask_thread(void)
     rguard__fp_thread.masked = true;
 }
 
-/* ---- 2. waiting its turn --------------------------------------------------------------------- */
+/* ---- 2. waiting for order lines -------------------------------------------------------------- */
 
 static void wait_for_order(struct fp_point *point, struct fp_hazard *self)
 {
@@ -145,7 +149,7 @@ static void wait_for_order(struct fp_point *point, struct fp_hazard *self)
         return;
     }
     int saved = errno;
-    fp_stop_counting(self, point); /* nobody blocks while counting */
+    fp_stop_counting(self, point); /* a thread must not block while it is counting */
     rguard__fp_wait_for_order(order);
     if (self != NULL) {
         fp_enter(self, point);
@@ -155,6 +159,7 @@ static void wait_for_order(struct fp_point *point, struct fp_hazard *self)
 
 /* ---- 4. choosing a term ---------------------------------------------------------------------- */
 
+/* Returns true if @n is in the term's sorted @at list. */
 static bool listed(const struct fp_armed_term *a, uint64_t n)
 {
     size_t lo = 0;
@@ -170,7 +175,7 @@ static bool listed(const struct fp_armed_term *a, uint64_t n)
     return lo < a->term.n_at && a->at[lo] == n;
 }
 
-/* Is the term's @n-th hit one that may fire? */
+/* Returns true if the term's @n-th hit satisfies @after, @between, @every, @at and @ttl. */
 static bool in_window(const struct fp_program *program, const struct fp_armed_term *a, uint64_t n)
 {
     const struct fp_term *t = &a->term;
@@ -181,6 +186,8 @@ static bool in_window(const struct fp_program *program, const struct fp_armed_te
     return t->ttl_ns == 0 || rguard__fp_now_ns() - program->armed_ns < t->ttl_ns;
 }
 
+/* Returns the random number for the hit @ordinal and the term number @term. It is a pure
+ * function. */
 static uint64_t draw(uint64_t key, uint64_t ordinal, uint32_t term)
 {
     return rguard__mix64(rguard__mix64(key + ordinal * RGUARD__GOLDEN) +
@@ -200,8 +207,9 @@ static bool take_firing(struct fp_armed_term *a, uint64_t ordinal, bool alone)
     return a->term.count == 0 || fp_claim(&a->left, alone);
 }
 
-/* NULL: none. The count is asked last, so that a miss uses nothing up. A term with filters numbers
- * the hits that pass them by itself, also those that an earlier term has won. */
+/* Returns the first term that fires at this hit, or NULL. The count is tested last, so that a miss
+ * uses nothing up. A term with filters has its own numbering of the hits that pass them, which
+ * includes hits that an earlier term has won. */
 static const struct fp_armed_term *choose(struct fp_program *program, uint64_t ordinal, bool alone)
 {
     const struct fp_armed_term *chosen = NULL;
@@ -227,8 +235,8 @@ static const struct fp_armed_term *choose(struct fp_program *program, uint64_t o
 
 /* ---- 5. firing ------------------------------------------------------------------------------- */
 
-/* The exact clock costs more than everything else here together. This one is a third of a
- * firing, and stays: "when did it last fire?" is what people ask. */
+/* Returns the coarse monotonic time, since the exact clock costs more than the rest of a firing.
+ * Even this one is a third of a firing's cost, but users do ask when a site last fired. */
 static uint64_t coarse_ns(void)
 {
     struct timespec ts;
@@ -242,7 +250,8 @@ static void trace(struct fp_point *point, uint32_t action, uint64_t ns)
     rguard_trace(RGUARD_TRACE_FAULT, 0, 0, point->hash, action);
 }
 
-/* @value: what step @i is about to hand to the site, or to do. */
+/* Records step @i in the trace ring and the journal. @value is the step's argument or random
+ * draw. */
 static NOINLINE void trace_and_journal(struct fp_point *point, const struct fp_program *program,
                                        const struct fp_armed_term *a, uint64_t ordinal, uint32_t i,
                                        int64_t value)
@@ -268,8 +277,8 @@ static NOINLINE void trace_and_journal(struct fp_point *point, const struct fp_p
     rguard__fp_journal_write(&r, point->name);
 }
 
-/* Returns what is left for the site to do, and how the process is to end. A step is on record
- * before it is done, because nothing may come after it. */
+/* Runs the steps of the term @a. Returns what is left for the site to do, and how the process is to
+ * end. Each step is recorded before it runs, because it may never return. */
 static struct rguard_fp_hit fire(struct fp_point *point, struct fp_program *program,
                                  const struct fp_armed_term *a, uint64_t ordinal, bool wants_text)
 {
@@ -305,16 +314,17 @@ static struct rguard_fp_hit fire(struct fp_point *point, struct fp_program *prog
     return hit;
 }
 
-/* ---- 6. telling ------------------------------------------------------------------------------ */
+/* ---- 6. notifying ---------------------------------------------------------------------------- */
 
-/* Does somebody want to know of every hit? */
+/* Returns true if a waiter or an order line must hear of every hit of @point. */
 static bool has_observers(const struct fp_point *point)
 {
     return __atomic_load_n(&point->waiters, __ATOMIC_SEQ_CST) != 0 ||
            __atomic_load_n(&point->watched, __ATOMIC_SEQ_CST) != 0;
 }
 
-/* Waiters hear of a hit that was @counted, order lines of one that has @passed alive. */
+/* Wakes rguard_fp_wait() if the hit was @counted, and the order lines if it has @passed without
+ * ending the process. */
 static inline void notify_observers(struct fp_point *point, bool counted, bool passed)
 {
     if (!has_observers(point)) {
@@ -330,9 +340,9 @@ static inline void notify_observers(struct fp_point *point, bool counted, bool p
     errno = saved;
 }
 
-/* ---- the short cut --------------------------------------------------------------------------- */
+/* ---- the fast path --------------------------------------------------------------------------- */
 
-/* 5 to 7, where firing is no more than handing a return or an errno to the site. */
+/* Runs stages 5 to 7 for a firing that only hands a return value or an errno to the site. */
 static NOINLINE struct rguard_fp_hit answer(const struct rguard_fp_site *site,
                                             struct fp_point *point, struct fp_hazard *self,
                                             struct fp_program *program, uint64_t ordinal)
@@ -348,8 +358,8 @@ static NOINLINE struct rguard_fp_hit answer(const struct rguard_fp_site *site,
     return hit;
 }
 
-/* For one thread, a program such as 1%errno(EIO), and nobody who looks on. As soon as a hit turns
- * out to be more, it goes on along the whole way, from the step that it has reached. */
+/* Handles the common case: one thread, a program such as 1%errno(EIO), and no observers. As soon as
+ * a hit needs more, it continues on the general path from the stage that it has reached. */
 static struct rguard_fp_hit fast_path(const struct rguard_fp_site *site, struct fp_point *point,
                                       struct fp_hazard *self)
 {

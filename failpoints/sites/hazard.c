@@ -1,20 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Who is inside a point, and who counts there without locked instructions.
+/* Hazard pointers for points, and biased counters for programs. A hazard slot shows which point its
+ * thread is inside, so that nothing that the thread uses is freed. The first thread to hit a
+ * program owns its counters, and updates them without locked instructions until a second thread
+ * comes.
  *
- *     thread --plain store--> its slot <--membarrier(), load-- who swaps a program, or counts too
+ *     thread --plain store--> its slot <--membarrier(), load-- a thread that frees, or counts too
  *
  * A locked instruction costs as much as everything else at an armed site together, and most sites
- * are passed by one thread. So a thread says where it is with a plain store into a slot of its own,
- * and whoever needs to know pays for the barrier of both sides with membarrier(2).
+ * are passed by one thread. So a thread publishes its point with a plain store into its own slot,
+ * and the rare reader pays for the barrier on both sides with membarrier(2).
  *
  * Invariants
  *   - A slot belongs to one living thread. A thread writes inside = point before it loads anything
- *     of the point, so after a swap and a membarrier() whoever is not seen inside will find what is
- *     new.
- *   - program->owner is nobody, one visitor, or FP_SHARED for good. Only the owner changes counts
- *     with plain loads and stores, and only while its inside has FP_COUNTING; everybody else waits
- *     for the change to FP_SHARED, which is made after the owner has been seen without it. Nobody
- *     blocks while counting.
+ *     of the point, so after a swap and a membarrier() any thread that is not seen inside will load
+ *     the new object.
+ *   - program->owner is 0, one hazard slot, or, permanently, FP_SHARED. Only the owner changes
+ *     counts with plain loads and stores, and only while its inside has FP_COUNTING; everybody else
+ *     waits for the change to FP_SHARED, which is made after the owner has been seen without it.
+ *     Nobody blocks while counting.
  *   - A thread that got no slot (no membarrier, more than FP_HAZARD_SLOTS threads) is counted in
  *     point->users and owns nothing: the same answers, more slowly. */
 #include "failpoints/sites/hazard.h"
@@ -32,12 +35,14 @@
 #define FP_HAZARD_SLOTS 256u
 
 static struct fp_hazard hazards[FP_HAZARD_SLOTS];
-static bool barriers; /* the kernel has them; set before threads are started, and in a new child */
+/* True if the kernel supports membarrier(2). It is set before threads are started, and in a new
+ * child. */
+static bool barriers;
 
 _Thread_local struct fp_thread rguard__fp_thread __attribute__((tls_model("initial-exec")));
 
-/* A process that has been forbidden to ask waits: no store stays in a processor's buffer so
- * long. */
+/* Runs a memory barrier on all threads. If the process has since been forbidden membarrier(2), it
+ * sleeps for 1 ms instead, since no store stays in a processor's buffer that long. */
 static void barrier(void)
 {
     if (syscall(SYS_membarrier, MEMBARRIER_CMD_PRIVATE_EXPEDITED, 0, 0) != 0) {
@@ -62,8 +67,9 @@ void rguard__fp_hazards_barrier(void)
 
 /* ---- slots ----------------------------------------------------------------------------------- */
 
-/* Takes the slot if it is free or its thread has ended. The upper half of the word counts its
- * owners: a thread id that was given away again is not mistaken. */
+/* Claims the slot @v if it is free or, with @look, if its thread has ended. The high half of the
+ * owner word counts the slot's owners, so that a reused thread id cannot fool the
+ * compare-and-swap. */
 static bool take(struct fp_hazard *v, uint32_t tid, bool look)
 {
     uint64_t owner = __atomic_load_n(&v->owner, __ATOMIC_ACQUIRE);
@@ -128,7 +134,8 @@ void rguard__fp_hazards_forked(void)
 
 /* ---- owners ---------------------------------------------------------------------------------- */
 
-/* Ends the time of @owner. Several may do this at once. */
+/* Takes the counters of @program from @owner, and makes them shared. Several threads may do this at
+ * once. */
 static void share(struct fp_program *program, uintptr_t owner)
 {
     const struct fp_hazard *v = (const struct fp_hazard *)(owner & ~FP_ENDING);
@@ -154,7 +161,7 @@ bool rguard__fp_own(struct fp_program *program, struct fp_hazard *self)
     }
     if (owner != FP_SHARED) {
         int saved = errno;
-        if (self != NULL) { /* another may be waiting for this one */
+        if (self != NULL) { /* another thread may be waiting for this one to stop counting */
             uintptr_t at = __atomic_load_n(&self->inside, __ATOMIC_RELAXED);
             __atomic_store_n(&self->inside, at & ~FP_COUNTING, __ATOMIC_RELEASE);
         }

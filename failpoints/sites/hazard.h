@@ -2,58 +2,74 @@
 #ifndef RGUARD_FP_HAZARD_H
 #define RGUARD_FP_HAZARD_H
 
-/* How a thread says that it is inside a point, and counts there. hazard.c has the reasons. */
+/* How a thread marks itself as inside a point, and updates counters there. hazard.c explains
+ * why. */
 #include "failpoints/sites/point.h"
 
+/* A hazard slot is one thread's hazard pointer. */
 struct fp_hazard
 {
-    _Alignas(64) uintptr_t inside; /* atomic: the point, with FP_COUNTING; 0 outside */
-    uint64_t owner;                /* atomic: how many threads have had it << 32 | thread id */
+    /* This atomic word is the point that the thread is inside, perhaps with FP_COUNTING, or 0. */
+    _Alignas(64) uintptr_t inside;
+    /* This atomic word is the number of threads that have had the slot << 32 | the thread's id. */
+    uint64_t owner;
 };
+/* This bit of fp_hazard.inside says that the thread may be updating counters without a lock
+ * prefix. */
 #define FP_COUNTING ((uintptr_t)1)
-/* In fp_program.owner, beside the address of a visitor. */
+/* This bit of fp_program.owner says that another thread is taking the counters from their owner. */
 #define FP_ENDING ((uintptr_t)1)
+/* This value of fp_program.owner says that all threads update the counters atomically. */
 #define FP_SHARED ((uintptr_t)2)
 
-/* Initial-exec: a site may be reached in a signal handler, where the first use of a lazy TLS block
- * would allocate. */
+/* This is the calling thread's failpoint state. It uses the initial-exec TLS model, because a site
+ * may be reached in a signal handler, where the first use of a lazy TLS block would allocate. */
 extern _Thread_local struct fp_thread
 {
-    struct fp_hazard *hazard; /* NULL: none yet, or refused */
-    bool masked;              /* inside a site, or one of our own threads */
+    /* This is the thread's hazard slot, or NULL if it has none. */
+    struct fp_hazard *hazard;
+    /* True while sites are disabled for this thread: inside another site, or on the control
+     * thread. */
+    bool masked;
+    /* True if the thread found no free hazard slot, and so does not search again. */
     bool refused;
 } rguard__fp_thread __attribute__((tls_model("initial-exec")));
 
-void rguard__fp_hazards_init(void);   /* before threads are started */
-void rguard__fp_hazards_forked(void); /* in the child */
-/* What other threads did before it is seen after it, and the other way round, as if both sides had
- * a barrier there. A few microseconds. */
+/* Registers the process for membarrier(2). Call it before threads are started. */
+void rguard__fp_hazards_init(void);
+
+/* In the child of a fork, frees the hazard slots of all other threads. */
+void rguard__fp_hazards_forked(void);
+/* Acts as a full memory barrier on this thread and on all others. It takes a few microseconds. */
 void rguard__fp_hazards_barrier(void);
-/* A slot for the calling thread, NULL when there is none. Async-signal-safe. */
+/* Claims a hazard slot for the calling thread, or returns NULL if none is available. This is
+ * async-signal-safe. */
 struct fp_hazard *rguard__fp_hazard_acquire(void);
-/* Is, or may soon be, somebody inside who has seen what was there before the last swap? */
+/* Returns true if a thread is inside @point, and so may still use an object that was replaced. */
 bool rguard__fp_in_use(const struct fp_point *point);
-/* For a thread that has FP_COUNTING, or NULL: true when it is the owner (now), else the program is
- * shared. */
+/* Tries to make @self the owner of the program's counters. Returns true if it is; otherwise the
+ * counters are shared from now on. @self has FP_COUNTING set, or is NULL. */
 bool rguard__fp_own(struct fp_program *program, struct fp_hazard *self);
 
+/* Returns true if @self, which may be NULL, owns the counters of @program. */
 static inline bool fp_owns(const struct fp_hazard *self, const struct fp_program *program)
 {
     return self != NULL && __atomic_load_n(&program->owner, __ATOMIC_ACQUIRE) == (uintptr_t)self;
 }
 
-/* From here on nothing of the point is freed, and the owner of its program may count. @self is NULL
- * for a thread without a slot. */
+/* Marks the thread as inside @point. Until fp_leave(), nothing of the point is freed, and the owner
+ * of its program may count. @self is NULL for a thread without a hazard slot. */
 static inline void fp_enter(struct fp_hazard *self, struct fp_point *point)
 {
     if (self == NULL) {
         __atomic_add_fetch(&point->users, 1, __ATOMIC_SEQ_CST);
     } else {
         __atomic_store_n(&self->inside, (uintptr_t)point | FP_COUNTING, __ATOMIC_RELAXED);
-        __atomic_signal_fence(__ATOMIC_SEQ_CST); /* the processor's barrier is the other side's */
+        __atomic_signal_fence(__ATOMIC_SEQ_CST); /* membarrier() on the other side does the rest */
     }
 }
 
+/* Clears FP_COUNTING, but stays inside @point. A thread must do this before it blocks. */
 static inline void fp_stop_counting(struct fp_hazard *self, struct fp_point *point)
 {
     if (self != NULL) {
@@ -61,6 +77,7 @@ static inline void fp_stop_counting(struct fp_hazard *self, struct fp_point *poi
     }
 }
 
+/* Marks the thread as outside @point, and enables sites for it again. */
 static inline void fp_leave(struct fp_hazard *self, struct fp_point *point)
 {
     if (self == NULL) {
@@ -71,7 +88,8 @@ static inline void fp_leave(struct fp_hazard *self, struct fp_point *point)
     rguard__fp_thread.masked = false;
 }
 
-/* One more. @alone: nobody else counts, so that it needs no locked instruction. */
+/* Increments a counter, and returns its new value. @alone says that no other thread updates it, so
+ * that no locked instruction is needed. */
 static inline uint64_t fp_count(uint64_t *word, bool alone)
 {
     if (!alone) {
@@ -82,7 +100,7 @@ static inline uint64_t fp_count(uint64_t *word, bool alone)
     return n;
 }
 
-/* One less; false when none is left. */
+/* Decrements *left and returns true, or returns false if it is 0 already. */
 static inline bool fp_claim(uint64_t *left, bool alone)
 {
     uint64_t n = __atomic_load_n(left, __ATOMIC_RELAXED);

@@ -20,8 +20,10 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-static struct fp_journal_header *journal; /* atomic */
-static uint32_t writers;                  /* atomic */
+/* This atomic pointer is the mapping of the open journal, or NULL. */
+static struct fp_journal_header *journal;
+/* This atomic counter is the number of threads inside rguard__fp_journal_write(). */
+static uint32_t writers;
 static uint32_t pid;
 static _Thread_local uint32_t tid __attribute__((tls_model("initial-exec")));
 
@@ -91,7 +93,6 @@ void rguard__fp_journal_close(void)
     }
 }
 
-/* The child writes into the same file, under its own numbers. */
 void rguard__fp_journal_forked(void)
 {
     __atomic_store_n(&writers, 0, __ATOMIC_SEQ_CST);
@@ -99,6 +100,7 @@ void rguard__fp_journal_forked(void)
     tid = 0;
 }
 
+/* Formats an empty file as a journal, or verifies that an existing file is one. */
 static int format(int fd)
 {
     struct fp_journal_header h = {0};

@@ -2,13 +2,15 @@
 #ifndef RGUARD_FP_JOURNAL_H
 #define RGUARD_FP_JOURNAL_H
 
-/* The journal: every firing, in a shared file mapping, so that it outlives abort and SIGKILL.
+/* The journal records every firing in a memory-mapped file, so that the record survives abort() and
+ * SIGKILL.
  *
  *     offset 0      struct fp_journal_header (4096 bytes)
  *     offset 4096   capacity x struct fp_journal_record; record n is at slot n % capacity */
 #include "failpoints/language/text.h"
 
-#define FP_JOURNAL_MAGIC    0x314e524a50464752ULL /* "RGFPJRN1" */
+/* A journal starts with this number, which reads "RGFPJRN1". */
+#define FP_JOURNAL_MAGIC    0x314e524a50464752ULL
 #define FP_JOURNAL_VERSION  2u
 #define FP_JOURNAL_CAPACITY 4096u
 #define FP_JOURNAL_HEADER   4096u
@@ -17,36 +19,50 @@ struct fp_journal_header
 {
     uint64_t magic;
     uint32_t version;
-    uint32_t record_size; /* 256 */
+    /* The size of a record is 256 bytes. */
+    uint32_t record_size;
     uint64_t capacity;
-    uint64_t head; /* records ever written; atomic */
-    uint64_t seed; /* of the last process that opened it */
+    /* This atomic counter is the number of records ever written. */
+    uint64_t head;
+    /* These are the seed and the node name of the last process that opened the journal. */
+    uint64_t seed;
     char node[FP_MAX_NODE + 1];
 };
 
-/* One step of one firing. Valid if and only if seq == n + 1 for the slot's n: written last, as in
- * the trace ring. */
+/* A record describes one step of one firing. Record number n is valid if and only if its seq is n +
+ * 1. As in the trace ring, seq is written last. */
 struct fp_journal_record
 {
-    uint64_t ns; /* CLOCK_MONOTONIC */
+    /* This is the time of the firing, on CLOCK_MONOTONIC. */
+    uint64_t ns;
+    /* This is the hash of the failpoint's whole name. */
     uint64_t hash;
-    uint64_t ordinal; /* which hit since the program was armed; 1 is the first */
+    /* This is the number of the hit since the program was armed, counted from 1. */
+    uint64_t ordinal;
     int64_t value;
-    uint64_t seed; /* what the term drew from */
+    /* This is the seed of the term's random draws. */
+    uint64_t seed;
     uint32_t action;
     uint32_t len;
-    uint32_t term; /* which one of the chain fired; 0 is the first */
-    uint32_t step; /* which one of its steps */
+    /* This is the index of the program's term that fired, counted from 0. It is not a Raft term. */
+    uint32_t term;
+    /* This is the index of the step within its term. */
+    uint32_t step;
     uint32_t pid;
     uint32_t tid;
-    uint32_t arming; /* how often the name had been armed in this process; 1 is the first */
+    /* This counts how often the name had been armed in this process, from 1. */
+    uint32_t arming;
     uint32_t flags;
-    char name[64];  /* cut when longer; hash is of the whole name */
-    char text[112]; /* of return, print and panic; cut when longer */
+    /* This is the failpoint's name, truncated if necessary. */
+    char name[64];
+    /* This is the argument of return, print or panic, truncated if necessary. */
+    char text[112];
     uint64_t seq;
 };
-#define FP_JOURNAL_GIVEN 1u /* the step had an argument */
-#define FP_JOURNAL_TEXT  2u /* and it was a text */
+/* This flag says that the step had an argument. */
+#define FP_JOURNAL_GIVEN 1u
+/* This flag says that the argument was a text. */
+#define FP_JOURNAL_TEXT 2u
 
 #define FP_JOURNAL_BYTES \
     (FP_JOURNAL_HEADER + (size_t)FP_JOURNAL_CAPACITY * sizeof(struct fp_journal_record))
@@ -54,20 +70,28 @@ struct fp_journal_record
 _Static_assert(sizeof(struct fp_journal_header) <= FP_JOURNAL_HEADER, "header fits its page");
 _Static_assert(sizeof(struct fp_journal_record) == 256, "record size is part of the format");
 
-/* Is it a journal, and of this version? */
+/* Returns true if @h is the header of a journal of this format version. */
 static inline bool fp_journal_is_ours(const struct fp_journal_header *h)
 {
     return h->magic == FP_JOURNAL_MAGIC && h->version == FP_JOURNAL_VERSION &&
            h->record_size == sizeof(struct fp_journal_record) && h->capacity == FP_JOURNAL_CAPACITY;
 }
 
-/* 0, -errno, or RGUARD_EUNSUPPORTED for a file that is something else. */
-int rguard__fp_journal_open(const char *path, uint64_t seed,
-                            const char *node); /* NULL: the node stays */
+/* Opens or creates the journal at @path, and closes any earlier one. Returns 0, -errno, or
+ * RGUARD_EUNSUPPORTED if the file is not a journal. */
+int rguard__fp_journal_open(const char *path, uint64_t seed, const char *node);
+
+/* Returns true if a journal is open. */
 bool rguard__fp_journal_is_open(void);
-/* Any thread, async-signal-safe; does nothing when no journal is open. Fills pid, tid and seq. */
+/* Appends @record, with its pid, tid, name and seq filled in, if a journal is open. Any thread may
+ * call it, and it is async-signal-safe. */
 void rguard__fp_journal_write(struct fp_journal_record *record, const char *name);
+
+/* Closes the journal, after waiting for the threads that are writing to it. */
 void rguard__fp_journal_close(void);
+
+/* Prepares the child of a fork, which goes on writing to the same file under its own pid and
+ * tid. */
 void rguard__fp_journal_forked(void);
 
 #endif

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What the macros do to buffers and transfers. Invariant: where a fault happens comes from the
- * hit's draw alone, so the same seed damages the same bytes; and what was not declared is not
- * touched: only overrun writes beyond the buffer, from its end upwards. */
+/* Damages buffers and transfers, for the macros RGUARD_FP_MUTATE, _DAMAGE, _CUT and _IO.
+ *
+ * Invariant: the place of the damage depends only on the hit's random draw, so the same seed
+ * damages the same bytes. Only overrun writes outside the buffer, from its end upwards. */
 #include "failpoints/sites/actions.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
@@ -9,8 +10,8 @@
 #include <errno.h>
 #include <string.h>
 
-/* The buffer's bits are cut into as many equal stretches as bits are wanted and one is flipped in
- * each, so no two flips undo each other. */
+/* Flips @wanted bits. It divides the buffer into that many equal stretches and flips one bit in
+ * each, so that no two flips cancel. */
 static void flip_bits(uint64_t stream, uint32_t wanted, unsigned char *buf, size_t len)
 {
     uint64_t bits = (uint64_t)len * 8;
@@ -23,8 +24,8 @@ static void flip_bits(uint64_t stream, uint32_t wanted, unsigned char *buf, size
     }
 }
 
-/* Upwards, byte by byte: the first byte past the end is the first address that is touched. Volatile
- * keeps it from becoming a memset, whose first store may be elsewhere. */
+/* Writes @n bytes past the end of the buffer, in ascending order. The pointer is volatile so that
+ * the compiler cannot use wider stores, the first of which might go elsewhere. */
 static void write_past_end(unsigned char *buf, size_t len, uint32_t n)
 {
     volatile unsigned char *p = buf + len;
@@ -33,10 +34,12 @@ static void write_past_end(unsigned char *buf, size_t len, uint32_t n)
     }
 }
 
-/* @wanted bytes at a drawn place, or all of them. Garbage differs from what was there in every
- * byte: a fault that changes nothing would be a false alarm for whoever has to find it. */
+/* Overwrites hit.len bytes at a random offset, or the whole buffer, with zeros or garbage. Each
+ * garbage byte differs from the old one, because no detector could find a fault that changes
+ * nothing. */
 static void overwrite(struct rguard_fp_hit hit, unsigned char *buf, size_t len)
 {
+    RGUARD_TEST_ASSERT(len > 0);
     size_t n = hit.len < len ? hit.len : len;
     uint64_t stream = (uint64_t)hit.value;
     size_t from = (size_t)(rguard__mix64(stream) % (len - n + 1));
@@ -47,8 +50,8 @@ static void overwrite(struct rguard_fp_hit hit, unsigned char *buf, size_t len)
     }
 }
 
-/* How many of @len bytes stay, in whole units where there are any: what was asked for, or a drawn
- * number below @len. */
+/* Returns how many of @len bytes a torn, short or truncated transfer keeps: the action's argument,
+ * or else a random multiple of @unit below @len. */
 static size_t kept(struct rguard_fp_hit hit, size_t len, size_t unit)
 {
     if (hit.len != FP_DRAWN) {
@@ -73,7 +76,7 @@ static void damage(struct rguard_fp_hit hit, void *buf, size_t len)
     }
 }
 
-/* "garbage+kill": the damage is done. */
+/* Ends the process if the term says so, as in "garbage+kill". Otherwise it returns the action. */
 static uint32_t finish(struct rguard_fp_hit hit)
 {
     if (hit.ending != RGUARD_FP_NONE) {

@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* From a text to what can be published: names and patterns are looked up, capabilities checked,
- * programs built, order lines judged together with those that stand already.
+/* Arming has two phases, and this file starts both. Planning does all that can fail: it resolves
+ * names and patterns, checks capabilities, builds the programs, and checks new order lines against
+ * the existing ones. Publishing then installs the plan.
  *
- * Invariant: a plan that was made can be published without failing, and one that was not made has
- * changed nothing but perhaps made points, which do nothing by themselves. All planning is under
- * the registry's lock. */
+ * Invariant: publishing a plan cannot fail, and planning that fails has changed nothing, except
+ * that it may have created points, which do nothing by themselves. All planning holds the
+ * registry's lock. */
 #include "failpoints/sites/registry.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
@@ -13,14 +14,18 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define NOT_YET UINT64_MAX /* the base of an edge that is still to be armed */
+/* This is the `base` of an order edge that has not been published yet. */
+#define NOT_YET UINT64_MAX
 
+/* This is what a plan will do to one point. */
 struct planned
 {
     struct fp_point *point;
-    struct fp_program *program; /* NULL: off, or only an order */
+    /* This is the new program. It is NULL to disarm the point, and with `keep`. */
+    struct fp_program *program;
     struct fp_order *order;
-    bool keep; /* the program that is there stays: this is about the order only */
+    /* True if the point's present program stays, because only order lines concern it. */
+    bool keep;
 };
 
 struct fp_plan
@@ -31,7 +36,7 @@ struct fp_plan
     struct planned *items;
 };
 
-/* One binding on its way. */
+/* This is the state of planning one binding. */
 struct work
 {
     struct fp_plan *plan;
@@ -41,7 +46,8 @@ struct work
     struct rguard_fp_error *err;
 };
 
-static enum fp_allow allowed; /* under the lock */
+/* This says which actions may be armed. The registry's lock protects it. */
+static enum fp_allow allowed;
 
 static int plan_names(struct work *w, const char *name, size_t len, bool prefix);
 static int plan_order(struct fp_plan *plan, const char *text, const struct fp_ordering *o,
@@ -93,7 +99,7 @@ void rguard__fp_plan_publish(struct fp_plan *plan)
         return;
     }
     rguard__fp_lock();
-    /* Orders first: a site that is hot from here on is held back from its first hit. */
+    /* Publish the orders first, so that they hold back the very first hit of a newly armed site. */
     for (size_t i = 0; i < plan->n; i++) {
         if (plan->items[i].order != NULL) {
             publish_order(plan->items[i].point, plan->items[i].order);
@@ -102,6 +108,7 @@ void rguard__fp_plan_publish(struct fp_plan *plan)
     for (size_t i = 0; i < plan->n; i++) {
         const struct planned *item = &plan->items[i];
         if (item->keep) {
+            RGUARD_ASSERT(item->program == NULL);
             rguard__fp_update_hot(item->point, item->point->program);
         } else {
             rguard__fp_arm(item->point, item->program);
@@ -125,6 +132,7 @@ void rguard__fp_plan_drop(struct fp_plan *plan)
     free(plan);
 }
 
+/* Returns the plan's item for @point, adding one if necessary. Returns NULL if memory is short. */
 static struct planned *add(struct fp_plan *plan, struct fp_point *point)
 {
     for (size_t i = 0; i < plan->n; i++) {
@@ -152,7 +160,7 @@ static int out_of_memory(struct rguard_fp_error *err)
     return rguard__fp_error(err, -ENOMEM, 0, 0, "out of memory");
 }
 
-/* A program in a config may be on several lines, which a program by itself may not. */
+/* Plans one "pattern=program" of a config. Unlike a bare program, it may span several lines. */
 static int plan_binding(struct fp_plan *plan, const char *text, const struct fp_binding *b,
                         struct fp_spec *spec, struct rguard_fp_error *err)
 {
@@ -277,7 +285,7 @@ static bool is_off(const struct fp_spec *spec)
     return spec->nterms == 1 && spec->steps[0].action == RGUARD_FP_OFF;
 }
 
-/* What this process was told not to do, and callbacks that nobody has registered. */
+/* Refuses actions that RGUARD_FAILPOINTS_ALLOW forbids, and callbacks that are not registered. */
 static int check_policy(const struct fp_spec *spec, const struct fp_point *point,
                         struct rguard_fp_error *err)
 {
@@ -354,7 +362,8 @@ static int plan_point(struct work *w, const char *name, size_t len)
     return item->program == NULL ? out_of_memory(w->err) : 0;
 }
 
-/* There is a site that the pattern means, and all of them can do what the program asks. */
+/* Verifies that the pattern matches a site, and that all its sites support the program's
+ * actions. */
 static int check_sites(const struct work *w, const char *name, size_t len, bool prefix)
 {
     bool found = false;
@@ -417,8 +426,8 @@ static const struct fp_order *order_of(const struct fp_plan *plan, const struct 
     return point->order;
 }
 
-/* Would @point, as things are planned, have to wait for @target? @steps ends a walk through a
- * circle that was there before; there are never more edges than that. */
+/* Returns true if @point would have to wait for @target, directly or not, once the plan is
+ * published. @steps limits the depth, in case the walk meets an existing cycle. */
 static bool waits_for(const struct fp_plan *plan, const struct fp_point *point,
                       const struct fp_point *target, unsigned steps)
 {
@@ -432,7 +441,7 @@ static bool waits_for(const struct fp_plan *plan, const struct fp_point *point,
     return false;
 }
 
-/* A new order with one edge more than the point has, or will have. */
+/* Plans that @after waits for @before, by giving it a copy of its order with one more edge. */
 static int add_edge(struct fp_plan *plan, struct fp_point *before, struct fp_point *after,
                     int64_t timeout_ns)
 {
@@ -457,7 +466,7 @@ static int add_edge(struct fp_plan *plan, struct fp_point *before, struct fp_poi
     return 0;
 }
 
-/* NULL after an error. */
+/* Returns the point for a name in an order line, or NULL after an error. */
 static struct fp_point *ordered_point(const char *text, size_t name, size_t len,
                                       struct rguard_fp_error *err)
 {

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What a point keeps of its past: programs that were replaced, until nobody can be inside them, and
- * their counts, for ever. Nobody waits for that: what cannot be freed now is freed the next time.
+/* Frees a point's replaced programs once no thread can be using them, and keeps their counters. No
+ * thread waits for that: what cannot be freed now is freed by a later call.
  *
- * Invariant: a hit is counted in exactly one of the armed program, a retired one, and freed. */
+ * Invariant: a hit is counted in exactly one of the armed program, a retired program, and
+ * point->freed. */
 #include "failpoints/sites/point.h"
 #include "failpoints/sites/hazard.h"
 
@@ -48,6 +49,7 @@ struct fp_counts rguard__fp_counts_ever(const struct fp_point *point)
     return sum;
 }
 
+/* Frees everything that @point has retired, unless a thread may still be inside the point. */
 static void reap(struct fp_point *point)
 {
     if (point->retired == NULL || rguard__fp_in_use(point)) {

@@ -2,33 +2,41 @@
 #ifndef RGUARD_FP_POINT_H
 #define RGUARD_FP_POINT_H
 
-/* A point is a name that was ever armed. All sites of the name share it, and it is never freed.
+/* A point is the state of one failpoint name, shared by all sites of that name. It is created when
+ * the name is first used, and never freed.
  *
  *     site --program--> point --program--> fp_program          (what is armed now)
- *                         |----order-----> fp_order            (whom a hit waits for)
- *                         |----retired---> fp_retired ...         (somebody may still be inside)
+ *                         |----order-----> fp_order            (the points that a hit waits for)
+ *                         |----retired---> fp_retired ...      (replaced, but perhaps still in use)
  *
- * A thread has said that it is inside the point (hazard.h) from before it loads program, order or
- * callback until it is done with them. So whoever replaces one of them, and then sees nobody, may
- * free it. What is not atomic, and every function here, needs the registry's lock. */
+ * A thread marks itself as inside the point (hazard.h) before it loads the program, the order or
+ * the callback, and until it is done with them. A thread that replaces one of these, and then finds
+ * no thread inside, may therefore free it. The fields that are not atomic, and all functions here,
+ * need the registry's lock. */
 #include "failpoints/sites/program.h"
 
+/* An order lists the points that must each be passed before a hit of this point may continue. */
 struct fp_order
 {
-    struct fp_retired retired; /* first */
-    uint32_t revoked;          /* atomic */
+    /* The retirement header comes first, so that freeing it frees the whole order. */
+    struct fp_retired retired;
+    /* This atomic flag is set once the order has been replaced or removed. */
+    uint32_t revoked;
     uint32_t n;
     struct fp_edge
     {
         struct fp_point *before;
-        uint64_t base; /* its passes when the line was armed */
+        /* This was before->passes when the line was armed. The wait ends when that has changed. */
+        uint64_t base;
         int64_t timeout_ns;
     } edges[];
 };
 
+/* This is the function that rguard_fp_callback() has registered for a point. */
 struct fp_callback
 {
-    struct fp_retired retired; /* first */
+    /* The retirement header comes first, so that freeing it frees the whole callback. */
+    struct fp_retired retired;
     void (*fn)(void *arg);
     void *arg;
 };
@@ -44,39 +52,58 @@ struct fp_counts
 struct fp_point
 {
     struct fp_point *next;
-    uint64_t hash; /* of the name */
+    /* This is the hash of the name. */
+    uint64_t hash;
     char *name;
 
-    struct fp_program *program;   /* atomic; NULL while disarmed */
-    struct fp_order *order;       /* atomic; NULL: waits for nobody */
-    struct fp_callback *callback; /* atomic */
-    uint32_t watched;             /* atomic: how many order edges have it as their first name */
-    bool hot;                     /* its sites were made hot */
+    /* This atomic pointer is the armed program, or NULL. */
+    struct fp_program *program;
+    /* This atomic pointer is the point's order, or NULL if its hits wait for no other point. */
+    struct fp_order *order;
+    /* This atomic pointer is the registered callback, or NULL. */
+    struct fp_callback *callback;
+    /* This atomic counter is the number of order edges that wait for this point. */
+    uint32_t watched;
+    /* True if the point's sites have been enabled. */
+    bool hot;
 
     uint64_t armings;
-    struct fp_retired *retired; /* newest first */
-    struct fp_program *newest;  /* the newest retired program that is not freed */
-    struct fp_counts freed;     /* of all programs that were freed */
-    struct fp_counts last;      /* of the last of them */
+    /* This lists the replaced objects that are not freed yet, newest first. */
+    struct fp_retired *retired;
+    /* This is the newest program in the retired list, or NULL. */
+    struct fp_program *newest;
+    /* These are the summed counters of all programs that were freed. */
+    struct fp_counts freed;
+    /* These are the counters of the newest program that was freed. */
+    struct fp_counts last;
 
-    /* What hits change: all atomic, on a cache line of their own. */
-    _Alignas(64) uint32_t users; /* threads inside that are no visitors */
+    /* This counts the threads inside the point that have no hazard slot. Hits change the fields
+     * from here on, so all are atomic and have a cache line of their own. */
+    _Alignas(64) uint32_t users;
     uint32_t waiters;
-    uint32_t event; /* futex: changes when something happened and somebody waits */
+    /* This futex word changes whenever a counter has changed while a thread waits for one. */
+    uint32_t event;
     uint32_t paused_now;
     uint64_t paused_ns;
     uint64_t last_ns;
-    uint64_t passes; /* hits that were over, while watched */
-    uint32_t passed; /* futex, with passes */
+    /* This counts the hits that were completed while an order line watched the point. */
+    uint64_t passes;
+    /* This futex word changes together with `passes`. */
+    uint32_t passed;
 };
 
-/* Takes what was replaced (may be NULL), and frees all that nobody can be inside any more. */
+/* Adds a replaced object, which may be NULL, to the point's retired list. It then frees the list,
+ * unless a thread may still be inside the point. */
 void rguard__fp_retire(struct fp_point *point, struct fp_retired *retired);
 
-struct fp_counts rguard__fp_counts_of_arming(const struct fp_point *point); /* the newest */
+/* Returns the counters of the point's most recent program, whether or not that is still armed. */
+struct fp_counts rguard__fp_counts_of_arming(const struct fp_point *point);
+
+/* Returns the counters summed over all programs that the point has ever had. */
 struct fp_counts rguard__fp_counts_ever(const struct fp_point *point);
 
-/* In the child of a fork: only this thread is left. */
+/* In the child of a fork, forgets the other threads that were inside, paused or waiting at
+ * @point. */
 void rguard__fp_point_forked(struct fp_point *point);
 
 #endif

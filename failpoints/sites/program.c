@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* From what was parsed to what is hit. A program and all that hangs on it are one block of memory,
- * which is laid out twice: once to learn its size, once to fill it. */
+/* Builds an armed program from a parsed one. A program and all its arrays are one block of memory,
+ * which is laid out twice: once to learn its size, and once to fill it. */
 #include "failpoints/sites/program.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
@@ -8,7 +8,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* ---- numbers that decide --------------------------------------------------------------------- */
+/* ---- keys of the random draws ---------------------------------------------------------------- */
 
 uint64_t rguard__fp_hash(const char *name, size_t len)
 {
@@ -23,7 +23,8 @@ static uint64_t key_of(uint64_t seed, const char *node, uint64_t name_hash)
 
 /* ---- building -------------------------------------------------------------------------------- */
 
-/* Texts that sites were handed: they may keep them, so they stay. Equal ones are one. */
+/* Returns a copy of @text that is never freed, because a site may keep the pointer. Equal texts
+ * share one copy. Returns NULL if memory is short. */
 static const char *intern(const char *text, size_t len)
 {
     static struct interned
@@ -46,7 +47,7 @@ static const char *intern(const char *text, size_t len)
     return i->text;
 }
 
-/* A block that hands out pieces. With no memory it only counts. */
+/* This is a bump allocator. While `memory` is NULL, it only adds up the sizes. */
 struct block
 {
     char *memory;
@@ -94,7 +95,7 @@ static void fill_term(struct fp_armed_term *a, const struct fp_term *t, const st
                t->n_at == 0 && t->ttl_ns == 0 && t->per == 0;
 }
 
-/* Lays out everything that hangs on @p; @p is NULL while the size is being found out. */
+/* Allocates and fills the arrays and strings of @p. With a NULL @p, it only measures them. */
 static void lay_out(struct block *b, struct fp_program *p, const struct fp_spec *spec,
                     const struct fp_source *from, const struct draws *d)
 {
@@ -136,6 +137,7 @@ static void lay_out(struct block *b, struct fp_program *p, const struct fp_spec 
 
 static void prepare_fast_path(struct fp_program *p)
 {
+    RGUARD_ASSERT(p->nterms > 0 && p->nsteps > 0);
     const struct fp_armed_term *a = &p->terms[0];
     const struct fp_step *s = &p->steps[0];
     p->simple = p->nterms == 1 && a->plain && p->location.file_len == 0;
@@ -154,6 +156,7 @@ static bool intern_texts(struct fp_program *p)
         }
         const char *text = p->source + s->text;
         size_t len = s->text_len;
+        RGUARD_TEST_ASSERT(!s->quoted || len <= FP_MAX_MESSAGE);
         char plain[FP_MAX_MESSAGE + 1];
         if (s->quoted) {
             len = rguard__fp_unescape(text, len, plain);
@@ -194,6 +197,7 @@ struct fp_program *rguard__fp_program_new(const struct fp_spec *spec, const stru
     p->nsteps = spec->nsteps;
     p->expires_ns = INT64_MAX;
     lay_out(&b, p, spec, from, &d);
+    RGUARD_ASSERT(b.used == text_at); /* both passes agree */
     prepare_fast_path(p);
     p->text = memcpy((char *)p + text_at, shown.data, shown.len);
     free(shown.data);

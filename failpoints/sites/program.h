@@ -2,93 +2,137 @@
 #ifndef RGUARD_FP_PROGRAM_H
 #define RGUARD_FP_PROGRAM_H
 
-/* A program, ready to be hit. Once it is published nothing in it changes but its counters; arming
- * again makes a new one. */
+/* An armed program, in the form that hits evaluate. Once it is published, only its counters change;
+ * arming a name again builds a new one. */
 #include "failpoints/sites/sites.h"
 #include "guard/support/hash.h"
 
-/* The head of everything that is retired; the free() of it is all that there is to do. */
+/* This header starts every object that can be retired: a program, an order or a callback. A single
+ * free() releases any of them. */
 struct fp_retired
 {
     struct fp_retired *next;
-    bool program; /* it is a struct fp_program, whose hits are still to be added up */
+    /* True if the object is a struct fp_program, whose counters must be saved before it is
+     * freed. */
+    bool program;
 };
 
-#define FP_CERTAIN   (1ull << 63)
-#define FP_PER_SLOTS 256u /* values of a key whose counts are remembered, in sets of four */
+/* This `chance` stands for a probability of 100 %. */
+#define FP_CERTAIN (1ull << 63)
+/* A term with @per(key) remembers the counts of this many values, in sets of four. */
+#define FP_PER_SLOTS 256u
 
-/* One term, ready to decide. */
+/* This is a term together with the state that its evaluation needs. */
 struct fp_armed_term
 {
     struct fp_term term;
-    uint64_t chance; /* fires when a 63-bit draw is below; FP_CERTAIN is always */
-    uint64_t key;    /* what it draws from */
-    uint64_t seed;   /* the same, for the journal */
+    /* The term fires if a 63-bit random draw is below this. */
+    uint64_t chance;
+    /* This key of the term's random draws derives from the seed, the node and the name. */
+    uint64_t key;
+    /* The seed is kept for the journal. */
+    uint64_t seed;
+    /* This is the sorted list of the hits in @at(...). */
     const uint64_t *at;
-    uint64_t *per;       /* FP_PER_SLOTS words: 40 bits of the key's hash, 24 of the count */
-    uint64_t left;       /* atomic: firings left when there is a count and no per */
-    uint64_t seen;       /* atomic: hits that have passed the filters */
-    bool plain;          /* no filter, window, ttl, per */
-    bool filters_follow; /* a later term counts what passes its filters */
+    /* With @per(key), each of these FP_PER_SLOTS words has 40 bits of a value's hash and a 24-bit
+     * count. */
+    uint64_t *per;
+    /* This atomic counter is the number of firings left, for a term with a count and without
+     * @per. */
+    uint64_t left;
+    /* This atomic counter is the number of hits that have passed the term's filters. */
+    uint64_t seen;
+    /* True if the term has no condition but a probability and a count. */
+    bool plain;
+    /* True if a later term has filters, and so must count the hit even if this term wins it. */
+    bool filters_follow;
 };
 
-/* name@file:line */
+/* A location restricts a program to some sites of its name, as in name@file:line. */
 struct fp_location
 {
     const char *file;
-    size_t file_len; /* 0: anywhere */
-    uint32_t line;   /* 0: anywhere in the file */
+    /* This is 0 if the program is for sites in any file. */
+    size_t file_len;
+    /* This is 0 if the program is for sites on any line. */
+    uint32_t line;
 };
 
 struct fp_program
 {
-    struct fp_retired retired; /* first */
+    /* The retirement header comes first, so that freeing it frees the whole program. */
+    struct fp_retired retired;
 
-    /* For the short cut of eval.c. */
-    bool simple;                 /* one plain term, at every site of the name */
-    struct rguard_fp_hit answer; /* of a simple program that does nothing else, or NONE */
+    /* True if the program is one plain term for all sites of the name. eval.c has a fast path for
+     * it. */
+    bool simple;
+    /* If a simple program only hands the site a value or an errno, this is that result. Otherwise
+     * its action is RGUARD_FP_NONE. */
+    struct rguard_fp_hit answer;
 
     uint32_t nterms;
     uint32_t nsteps;
     struct fp_armed_term *terms;
     const struct fp_step *steps;
     const struct fp_filter *filters;
-    const char **texts; /* per step: without escapes, interned; NULL when it has none */
-    const char *source; /* what the offsets count from */
-    const char *text;   /* as it is shown */
+    /* For each step, this is its interned text without escapes, or NULL if it has none. */
+    const char **texts;
+    /* This is the program's text, from which the offsets in its steps and filters count. */
+    const char *source;
+    /* This is the program's text as listings show it. */
+    const char *text;
     struct fp_location location;
 
-    /* Set when it is published. */
-    uint64_t arming; /* which arming of the point it is */
+    /* This is the number of the point's arming that installed the program, counted from 1. It and
+     * the next two fields are set when the program is published. */
+    uint64_t arming;
     int64_t armed_ns;
-    int64_t expires_ns; /* INT64_MAX: never */
+    /* The last ttl of the program's terms ends at this time. INT64_MAX means never. */
+    int64_t expires_ns;
 
-    /* What hits change: all atomic, on a cache line of their own. */
-    _Alignas(64) uint64_t ordinal; /* hits so far */
+    /* This counts the hits so far. Hits change the fields from here on, so all are atomic and have
+     * a cache line of their own. */
+    _Alignas(64) uint64_t ordinal;
     uint64_t fired;
-    uintptr_t owner;   /* who may count without locked instructions; hazard.c */
-    uint64_t paused;   /* pauses that began */
-    uint64_t released; /* pauses that ended */
-    uint64_t gate;     /* threads in pause << 32 | permits to leave it */
-    uint32_t wakeups;  /* futex: changes when revoked or permits are given */
-    uint32_t revoked;  /* 1 once another program took over */
+    /* This is the hazard slot of the thread that may count without locked instructions
+     * (hazard.c). */
+    uintptr_t owner;
+    /* These count the pauses that have begun and that have ended. */
+    uint64_t paused;
+    uint64_t released;
+    /* The high half counts the paused threads, and the low half the permits for them to
+     * continue. */
+    uint64_t gate;
+    /* This futex word changes when the program is revoked, or when permits are given. */
+    uint32_t wakeups;
+    /* This is 1 once the program has been replaced or disarmed. */
+    uint32_t revoked;
 };
 
+/* This is the text that a program is built from. */
 struct fp_source
 {
-    const char *text; /* @len bytes that the spec's offsets count from; copied */
+    /* The offsets of the spec count from these `len` bytes, which the program copies. */
+    const char *text;
     size_t len;
-    bool canonical; /* shown in the canonical spelling: as written it is more than one line */
+    /* True if the text has newlines or comments, so that listings show the canonical spelling. */
+    bool canonical;
     struct fp_location location;
 };
 
-/* One block, for free(); NULL when memory is short. Under the registry's lock. */
+/* Builds a program as one block that free() releases. Returns NULL if memory is short. The caller
+ * holds the registry's lock. */
 struct fp_program *rguard__fp_program_new(const struct fp_spec *spec, const struct fp_source *from,
                                           const struct fp_seed *seed, uint64_t name_hash);
 
+/* Returns true if @site is at @location. The file name must be whole trailing components of the
+ * site's path. */
 bool rguard__fp_site_at(const struct rguard_fp_site *site, const struct fp_location *location);
+
+/* Returns true if @site supports the action of @step. */
 bool rguard__fp_site_can(const struct rguard_fp_site *site, const struct fp_step *step);
 
-uint64_t rguard__fp_hash(const char *name, size_t len); /* FNV-1a 64 */
+/* Returns the 64-bit FNV-1a hash of a name. */
+uint64_t rguard__fp_hash(const char *name, size_t len);
 
 #endif

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Which sites and points there are, and which sites are hot. Each executable and shared object
- * brings its sites by the constructor that failpoint.h plants in it.
+/* The registry of the process's sites and points. It also makes sites hot (enabled) or cold. Each
+ * executable and shared object registers its sites through the constructor in failpoint.h.
  *
- * Invariant: a site's hot byte is set if and only if its point has a program for it, waits for
- * another name or is waited for (but for the moment between the two stores; a site that is hot too
- * early finds nothing and does nothing). */
+ * Invariant: a site's hot byte is set if and only if its point has a program for it, or is in an
+ * order line. The exception is the moment between two stores, when a hot site finds nothing armed
+ * and does nothing. */
 #include "failpoints/sites/registry.h"
 #include "failpoints/sites/context.h"
 #include "failpoints/sites/hazard.h"
@@ -34,8 +34,8 @@ void rguard__fp_unlock(void)
 
 /* ---- modules --------------------------------------------------------------------------------- */
 
-/* Never called. A static link takes only the files that are named, and a program without a site of
- * its own may load a plug-in that has some. */
+/* This reference makes a static link include eval.c. A program without sites of its own would
+ * otherwise lack it, and could not load a plug-in that has some. */
 static __typeof__(rguard_fp_eval) *const for_plug_ins __attribute__((used)) = rguard_fp_eval;
 
 void rguard_fp_register(struct rguard_fp_site *const *start, struct rguard_fp_site *const *stop)
@@ -52,7 +52,7 @@ void rguard_fp_register(struct rguard_fp_site *const *start, struct rguard_fp_si
     if (m == NULL && (m = malloc(sizeof *m)) != NULL) {
         *m = (struct fp_module){rguard__fp_reg.modules, start, stop};
         rguard__fp_reg.modules = m;
-        /* A plug-in that comes later joins what is armed already. */
+        /* The sites of a plug-in that is loaded later get the programs that are armed already. */
         for (struct fp_point *p = rguard__fp_reg.points; p != NULL; p = p->next) {
             rguard__fp_update_hot(p, p->program);
         }
@@ -119,8 +119,8 @@ bool rguard__fp_site_exists(const char *name)
     return false;
 }
 
-/* Is this one of the sites that the program is for? One that came with a plug-in was not asked when
- * the program was armed. */
+/* Returns true if @program applies to @site. The capabilities are checked again, because the site
+ * may belong to a plug-in that was loaded after the program was armed. */
 static bool wanted(const struct rguard_fp_site *site, const struct fp_program *program)
 {
     if (program == NULL || !rguard__fp_site_at(site, &program->location)) {
@@ -189,7 +189,8 @@ void rguard_fp_seed(uint64_t value)
 
 /* ---- fork ------------------------------------------------------------------------------------ */
 
-/* The child keeps what is armed, with counts and ordinals as they stood. */
+/* Resets the per-thread state in the child of a fork. The child keeps what is armed, with its
+ * counts and ordinals. */
 static void after_fork(void)
 {
     rguard__fp_hazards_forked();

@@ -2,12 +2,14 @@
 #ifndef RGUARD_FP_REGISTRY_H
 #define RGUARD_FP_REGISTRY_H
 
-/* All sites and points of the process. One lock guards everything here; a hit never takes it.
+/* The registry has all sites and points of the process. One lock protects it, and the caller of
+ * each function here must hold that lock. A hit never takes it.
  *
  *     module (an executable or a shared object) -> its section of pointers -> sites
  *     point  (a name that was ever armed)       <- site->program of every site of that name */
 #include "failpoints/sites/point.h"
 
+/* A module is the array of the sites of one executable or shared object. */
 struct fp_module
 {
     struct fp_module *next;
@@ -21,28 +23,37 @@ extern struct fp_registry
     struct fp_point *points;
 } rguard__fp_reg;
 
+/* This loop makes *s each site of the process in turn. */
 #define FOREACH_SITE(s)                                                                  \
     for (const struct fp_module *m_ = rguard__fp_reg.modules; m_ != NULL; m_ = m_->next) \
         for (struct rguard_fp_site *const *s = m_->start; s < m_->stop; s++)
 
+/* These two take and release the registry's lock. */
 void rguard__fp_lock(void);
 void rguard__fp_unlock(void);
 
 /* ---- registry.c ------------------------------------------------------------------------------ */
 
+/* Returns true if any registered site is called @name. */
 bool rguard__fp_site_exists(const char *name);
+
+/* Returns the point called @name, or NULL. */
 struct fp_point *rguard__fp_find_point(const char *name);
-/* Finds it, too. NULL when memory is short. */
+/* Returns the point called @name, creating it if necessary. Returns NULL if memory is short. */
 struct fp_point *rguard__fp_make_point(const char *name, size_t len);
-/* Makes the sites of the point hot or cold, as they have to be with @program (NULL: none). */
+/* Makes each site of @point hot or cold, as the point's order lines and @program require. @program
+ * may be NULL. */
 void rguard__fp_update_hot(struct fp_point *point, const struct fp_program *program);
 
 /* ---- arm.c ----------------------------------------------------------------------------------- */
 
-/* Both take the place of what is there, and wake who sleeps in it. NULL: none. */
+/* Replaces the point's program, and wakes the threads that sleep in the old one. NULL disarms
+ * it. */
 void rguard__fp_arm(struct fp_point *point, struct fp_program *program);
+
+/* Replaces the point's order, and wakes the threads that wait in the old one. NULL removes it. */
 void rguard__fp_arm_order(struct fp_point *point, struct fp_order *order);
-/* Disarms what has died of its ttl. */
+/* Disarms @point if the ttls of all terms of its program have ended. */
 void rguard__fp_expire(struct fp_point *point);
 
 #endif

@@ -2,8 +2,8 @@
 #ifndef RGUARD_FP_SITES_H
 #define RGUARD_FP_SITES_H
 
-/* The sites of a process: which there are, what is armed on them, and what a hit does. Most of
- * failpoint.h is made here; this header adds what control/ needs.
+/* The sites module keeps track of the process's sites, arms them, and evaluates their hits. It
+ * implements most of failpoint.h, and this header adds what control/ needs.
  *
  *     text --plan.c: all that can fail--> plan --arm.c: cannot fail--> point <--eval.c-- a hit
  *
@@ -11,65 +11,87 @@
  * thread passing an armed site; it fires when the point's program says so. */
 #include "failpoints/language/language.h"
 
-/* Prepares for threads and for fork(). A constructor: only other constructors need to call it. */
+#include <raftguard/testing.h>
+
+/* Initializes the module for threads and for fork(). It runs as a constructor, so only other
+ * constructors need to call it. */
 void rguard__fp_begin(void);
 
 /* ---- arming ---------------------------------------------------------------------------------- */
 
 struct fp_plan;
 
-/* Parses, resolves and checks @text: a program for @name, or a config when @name is NULL. */
+/* Parses, resolves and checks @text, and makes a plan for arming it. @text is a program for @name,
+ * or a config if @name is NULL. Returns as rguard_fp_configure() does. */
 int rguard__fp_plan(const char *name, const char *text, struct fp_plan **plan,
                     struct rguard_fp_error *err);
-/* Both free the plan, which may be NULL. */
+/* Arms what @plan describes, which cannot fail, and frees the plan. @plan may be NULL. */
 void rguard__fp_plan_publish(struct fp_plan *plan);
+
+/* Frees @plan without arming it. @plan may be NULL. */
 void rguard__fp_plan_drop(struct fp_plan *plan);
 
-/* What programs that are planned from now on draw from. Until a value is set it is a random one. */
+/* The random draws of a program derive from the seed and the node's name at the time of
+ * planning. */
 struct fp_seed
 {
     uint64_t value;
     char node[FP_MAX_NODE + 1];
 };
+
+/* Returns the current seed and node name. The seed is random until one is set. */
 struct fp_seed rguard__fp_seed(void);
+
+/* Sets the seed and, unless @node is NULL, the node's name. */
 void rguard__fp_set_seed(uint64_t value, const char *node);
 
-/* What may be armed from now on. */
+/* These are the values of RGUARD_FAILPOINTS_ALLOW. */
 enum fp_allow { FP_ALLOW_ALL, FP_ALLOW_SAFE, FP_ALLOW_NONE };
+
+/* Sets which actions may be armed from now on. */
 void rguard__fp_set_allow(enum fp_allow allow);
 
-/* ---- looking --------------------------------------------------------------------------------- */
+/* ---- inspection ------------------------------------------------------------------------------ */
 
-/* "a","b": whose hits a hit of @name waits for. */
+/* Appends the names that a hit of @name waits for, as JSON strings separated by commas. */
 void rguard__fp_put_order(struct fp_buf *out, const char *name);
-/* One line on stderr if anything is armed; @source says who armed it. */
+/* Prints a warning line to stderr if anything is armed. @source says what has armed it. */
 void rguard__fp_banner(const char *source);
-/* Of an enum rguard_fp_key, as the calling thread sees it. */
+/* Returns the calling thread's value of an enum rguard_fp_key. */
 uint64_t rguard__fp_context_value(uint32_t key);
-/* Sites that this thread reaches do nothing from now on. */
+/* Disables all sites for the calling thread. */
 void rguard__fp_mask_thread(void);
 
 /* ---- waiting, for a thread that sleeps in poll() --------------------------------------------- */
 
-#define FP_PENDING 1 /* it has not happened, and still may */
+/* This result says that the awaited event has not happened yet, but still may. */
+#define FP_PENDING 1
 
+/* This is one wait for the @n-th occurrence of an event at a point. */
 struct fp_waiting
 {
     struct fp_point *point;
     enum rguard_fp_event event;
     uint64_t n;
-    uint64_t arming;    /* the one that is waited in */
-    int64_t expires_ns; /* when that dies of its ttl; INT64_MAX: never */
+    /* The wait is for this arming of the point. A later arming cancels it. */
+    uint64_t arming;
+    /* The ttl of the armed program ends at this time. INT64_MAX means never. */
+    int64_t expires_ns;
 };
-/* 0 when it has happened already, RGUARD_EUNKNOWN, RGUARD_ECANCELED, or FP_PENDING, after which
- * rguard__fp_wait_end() must follow. */
+/* Starts a wait without blocking. Returns 0 if the event has happened already, RGUARD_EUNKNOWN,
+ * RGUARD_ECANCELED, or FP_PENDING, after which rguard__fp_wait_end() must follow. */
 int rguard__fp_wait_begin(struct fp_waiting *w, const char *name, enum rguard_fp_event event,
                           uint64_t n);
-int rguard__fp_wait_state(struct fp_waiting *w); /* 0, FP_PENDING or RGUARD_ECANCELED */
+
+/* Returns the state of a wait: 0 once the event has happened, FP_PENDING or RGUARD_ECANCELED. */
+int rguard__fp_wait_state(struct fp_waiting *w);
+
+/* Ends a wait for which rguard__fp_wait_begin() returned FP_PENDING. */
 void rguard__fp_wait_end(struct fp_waiting *w);
-/* The eventfd that is written whenever the state of a wait may have changed; -1: none. */
+/* Sets the eventfd that is written whenever the state of a wait may have changed. -1 means none. */
 void rguard__fp_notify_through(int fd);
 
-int64_t rguard__fp_now_ns(void); /* CLOCK_MONOTONIC */
+/* Returns the time of CLOCK_MONOTONIC in nanoseconds. */
+int64_t rguard__fp_now_ns(void);
 
 #endif

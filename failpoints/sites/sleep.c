@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Threads that stand still in a point: sleep, pause, hang, and the second name of an order line.
+/* Blocks a thread inside a point: for sleep, pause and hang, and for the second name of an order
+ * line.
  *
  * Invariants
- *   - Every wait is on a futex word that changes after the thing that is waited for: what happens
- *     between looking and sleeping makes the sleep return at once.
- *   - gate = threads in pause << 32 | permits, permits <= threads: a permit that nobody took is
- *     gone when the last of them is, so a release never frees who pauses later.
+ *   - Every wait is on a futex word that changes after the thing that is waited for: a change
+ *     between the test and the sleep makes the sleep return at once.
+ *   - gate = threads in pause << 32 | permits, permits <= threads: unused permits vanish as paused
+ *     threads leave, so a release never frees a thread that pauses later.
  *   - Deadlines are absolute: signals do not stretch them. */
 #include "failpoints/sites/sleep.h"
 
@@ -40,6 +41,7 @@ void rguard__fp_futex_wake(uint32_t *word)
     syscall(SYS_futex, word, FUTEX_WAKE_PRIVATE, INT32_MAX, NULL, NULL, 0);
 }
 
+/* Returns the time @ns from now, but no later than @limit. */
 static int64_t later(int64_t ns, int64_t limit)
 {
     int64_t end = rguard__fp_now_ns() + ns;
@@ -60,6 +62,7 @@ void rguard__fp_sleep(struct fp_program *program, int64_t ns)
     }
 }
 
+/* Leaves the gate by using up a permit. Returns false if there is none. */
 static bool take_permit(uint64_t *gate)
 {
     uint64_t g = __atomic_load_n(gate, __ATOMIC_SEQ_CST);
@@ -72,7 +75,7 @@ static bool take_permit(uint64_t *gate)
     return false;
 }
 
-/* Without a permit; one that is left over goes with it. */
+/* Leaves the gate without a permit, and drops one if there would be more permits than threads. */
 static void leave_gate(uint64_t *gate)
 {
     uint64_t g = __atomic_load_n(gate, __ATOMIC_SEQ_CST);
@@ -117,6 +120,7 @@ uint32_t rguard__fp_permit(struct fp_program *program, uint32_t n)
     uint64_t g = __atomic_load_n(&program->gate, __ATOMIC_SEQ_CST);
     uint64_t give;
     do {
+        RGUARD_TEST_ASSERT((uint32_t)g <= g >> 32); /* no more permits than paused threads */
         uint64_t free = (g >> 32) - (uint32_t)g;
         give = n < free ? n : free;
     } while (!__atomic_compare_exchange_n(&program->gate, &g, g + give, true, __ATOMIC_SEQ_CST,
@@ -151,9 +155,10 @@ void rguard__fp_pass(struct fp_point *point)
     rguard__fp_futex_wake(&point->passed);
 }
 
-/* ---- those who wait for a point -------------------------------------------------------------- */
+/* ---- threads that wait for a point's counters ------------------------------------------------ */
 
-static int notify_fd = -1; /* atomic */
+/* This atomic variable is the control thread's eventfd, or -1. */
+static int notify_fd = -1;
 
 void rguard__fp_notify_through(int fd)
 {
@@ -168,7 +173,7 @@ void rguard__fp_notify(struct fp_point *point)
     rguard__fp_futex_wake(&point->event);
     int fd = __atomic_load_n(&notify_fd, __ATOMIC_SEQ_CST);
     if (fd >= 0) {
-        (void)eventfd_write(fd, 1); /* a full one wakes as well */
+        (void)eventfd_write(fd, 1); /* it fails only if it is readable anyway */
     }
 }
 

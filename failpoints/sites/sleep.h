@@ -2,26 +2,33 @@
 #ifndef RGUARD_FP_SLEEP_H
 #define RGUARD_FP_SLEEP_H
 
-/* Sleeping in a point, and waking those who do. Nothing here takes a lock. */
+/* Blocks threads inside a point, and wakes them. Nothing here takes a lock. */
 #include "failpoints/sites/point.h"
 
-/* Waits while *word is @value; false after @deadline_ns. May return early. */
+/* Waits while *word equals @value, and may return early. Returns false once @deadline_ns has
+ * passed. */
 bool rguard__fp_futex_wait(uint32_t *word, uint32_t value, int64_t deadline_ns);
-/* Changes *word and wakes all who wait on it. */
+/* Increments *word, and wakes all threads that wait on it. */
 void rguard__fp_futex_wake(uint32_t *word);
 
-/* For @ns, or until the program is revoked or dies of its ttl. */
+/* Sleeps for @ns, or until @program is revoked or its ttl ends. */
 void rguard__fp_sleep(struct fp_program *program, int64_t ns);
-/* The same, but counted; unless it is a @hang, a permit ends it too. */
+/* Blocks as rguard__fp_sleep() does, and counts as a pause. Unless it is a @hang, a permit from
+ * rguard__fp_permit() ends it too. */
 void rguard__fp_pause(struct fp_point *point, struct fp_program *program, int64_t ns, bool hang);
-/* Lets at most @n of the threads in pause go; how many. */
+/* Lets at most @n of the threads that are paused in @program continue. Returns how many. */
 uint32_t rguard__fp_permit(struct fp_program *program, uint32_t n);
 
-/* "order A < B": B waits until A has passed. */
+/* Implements "order A < B" at B: waits until each A of @order has been passed or has timed out, or
+ * until the order is revoked. */
 void rguard__fp_wait_for_order(struct fp_order *order);
+
+/* Implements "order A < B" at A: records that a hit has passed @point, and wakes the threads at
+ * B. */
 void rguard__fp_pass(struct fp_point *point);
 
-/* Something was counted: those who wait for the point look again. Async-signal-safe. */
+/* Wakes the threads that wait for a counter of @point, so that they test it again. This is
+ * async-signal-safe. */
 void rguard__fp_notify(struct fp_point *point);
 
 #endif

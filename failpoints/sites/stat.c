@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Looking at sites and their counts. No timer runs for a ttl: who looks disarms what has died. */
+/* Lists the sites and reports their counters. No timer runs for a ttl: an expired program is
+ * disarmed when it is next inspected. */
 #include "failpoints/sites/registry.h"
 
 #ifndef RGUARD_NO_FAILPOINTS
@@ -19,7 +20,7 @@ static int by_name_file_line(const void *a, const void *b)
     return d != 0 ? d : (x->line > y->line) - (x->line < y->line);
 }
 
-/* For free(); NULL when memory is short. */
+/* Returns an array of all *n sites, which the caller frees, or NULL if memory is short. */
 static struct rguard_fp_site **copy_sites(size_t *n)
 {
     rguard__fp_lock();
@@ -40,7 +41,8 @@ static struct rguard_fp_site **copy_sites(size_t *n)
     return sites;
 }
 
-/* For free(); NULL when nothing is armed. */
+/* Returns the text of the program armed at @name, which the caller frees, or NULL if there is
+ * none. */
 static char *copy_program(const char *name)
 {
     rguard__fp_lock();
@@ -108,7 +110,7 @@ int rguard_fp_stat(const char *name, struct rguard_fp_stat *stat)
         rguard__fp_expire(point);
         fill_stat(point, &s);
     }
-    bool known = rguard__fp_site_exists(name) || s.armed; /* for a plug-in that is still to come */
+    bool known = rguard__fp_site_exists(name) || s.armed; /* its plug-in may be loaded later */
     rguard__fp_unlock();
     if (!known) {
         return RGUARD_EUNKNOWN;
@@ -134,7 +136,7 @@ bool rguard_fp_compiled(void)
     return true;
 }
 
-/* One write, so that nothing comes between. */
+/* The line goes out in a single write, so that no other output splits it. */
 void rguard__fp_banner(const char *source)
 {
     char line[256];

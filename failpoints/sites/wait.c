@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Waiting for a point: until it was hit, has fired, has paused or released so many times.
+/* Waits until a point has been hit, has fired, or has paused or released a thread a given number of
+ * times.
  *
- * Invariant: a waiter is counted in point->waiters before it first looks, and a hit looks at that
- * after it has been counted itself. So one of the two sees the other. */
+ * Invariant: a waiter increments point->waiters before it first reads the counters, and a hit reads
+ * point->waiters after it has updated them. So at least one of the two sees the other. */
 #include "failpoints/sites/hazard.h"
 #include "failpoints/sites/registry.h"
 #include "failpoints/sites/sleep.h"
@@ -26,7 +27,8 @@ static uint64_t count_of(struct fp_counts c, enum rguard_fp_event event)
     }
 }
 
-/* Under the lock. The counts are of the arming that is waited in: a newer one ends the wait. */
+/* Returns the state of a wait, by the counters of the arming that it began in. A newer arming
+ * cancels it. The caller holds the registry's lock. */
 static int state(struct fp_waiting *w)
 {
     struct fp_point *point = w->point;
@@ -38,13 +40,14 @@ static int state(struct fp_waiting *w)
         return 0;
     }
     w->expires_ns = point->program == NULL ? INT64_MAX : point->program->expires_ns;
-    /* A thread that was in the point when it was disarmed is still to be counted out. */
+    /* Threads that were paused when the point was disarmed have yet to count as released. */
     bool leaving = point->newest != NULL && w->event == RGUARD_FP_EVENT_RELEASED &&
                    __atomic_load_n(&point->paused_now, __ATOMIC_SEQ_CST) > 0;
     return point->program != NULL || leaving ? FP_PENDING : RGUARD_ECANCELED;
 }
 
-/* Under the lock. */
+/* Registers @w as a waiter at @name, and returns its state. The caller holds the registry's
+ * lock. */
 static int join(struct fp_waiting *w, const char *name)
 {
     w->point = rguard__fp_find_point(name);

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Talking to a process: which socket, one line there, one line back. Invariant: when it is 0 after
- * something to arm, it is armed or the process has already been ended by it. */
+/* rguard-fp's connection to a process: it finds the socket, sends one line and reads one back.
+ *
+ * Invariant: when a request to arm something succeeds, that is already armed, or has already ended
+ * the process. */
 #include "failpoints/tool/tool.h"
 
 #include <errno.h>
@@ -62,7 +64,7 @@ static int dial(const char *path, int *out)
         fprintf(stderr, "rguard-fp: socket: %s\n", strerror(errno));
         return CODE_FAILED;
     }
-    /* Bounds connect() and send(), when the other side is stopped. */
+    /* The timeout limits connect() and send(), in case the other process is stopped. */
     struct timeval limit = {.tv_sec = REPLY_MS / 1000};
     if (setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &limit, sizeof limit) != 0 ||
         connect(fd, (const struct sockaddr *)&addr, sizeof addr) != 0) {
@@ -81,7 +83,8 @@ static int64_t now_ms(void)
     return (int64_t)ts.tv_sec * 1000 + ts.tv_nsec / 1000000;
 }
 
-/* Reads until the other side closes: by then a program that was set is armed, or has ended it. */
+/* Reads until the process closes the connection. By then, a program that was set is armed or has
+ * ended the process. */
 static int read_reply(int fd, const char *path, int64_t timeout_ms, struct fp_buf *reply)
 {
     int64_t deadline = now_ms() + timeout_ms;

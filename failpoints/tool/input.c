@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What the user hands in: numbers, durations, files. Each complains by itself. */
+/* Reads the user's numbers, durations and files. Each function prints its own error message. */
 #include "failpoints/tool/tool.h"
 
 #include <errno.h>

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Replies of commands.c, fresh or as somebody has saved them, read by json-c. */
+/* Parses the control protocol's JSON replies with json-c, from a socket or from a saved file. */
 #include "failpoints/tool/tool.h"
 
 #include <stdio.h>

@@ -1,16 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A schedule of faults for a cluster, from a seed.
+/* rguard-fp plan: generates a schedule of faults for a cluster from a seed.
  *
  * Invariants
- *   - What is printed is a pure function of the arguments and the catalogue: own generator, sorted
- *     recipes, both named in the first line. The plan is what to keep; --only cuts steps out of it
- *     without changing the others.
- *   - Budget quorum: from the step that wounds a node to the line that heals it, at most a minority
- *     is wounded, and no node's log is damaged while another's is: whatever was acknowledged is
- *     whole on one node that is up, so a cluster that loses something has a defect.
+ *   - What is printed is a pure function of the arguments and the catalogue: the random generator
+ *     is the library's own, the recipes are sorted, and the first line identifies both. Keep the
+ *     printed plan to reproduce a run; --only cuts steps out of it without changing the others.
+ *   - A node is faulty from the step that takes it down or damages it until the line that heals it.
+ *     With --budget quorum, at most a minority is faulty at once, and at most one log is damaged.
+ *     Every acknowledged write is then intact on a running node, so any loss is a bug.
  *
- *   - Every replica with writes passes every site of a recipe; one that only the leader passes is
- *     for "node leader", whoever that is by then.
+ *   - Under a write load, every replica passes the site of every recipe, except those for the
+ *     leader. Such a step says "node leader", which means whichever node leads by then.
  *
  *     step N node K when hit(SITE,H) arm SITE=PROGRAM expect fired(1)
  *     heal node K after N expect converged */
@@ -22,16 +22,19 @@
 #include <stdlib.h>
 #include <string.h>
 
+/* A fault leaves its node healthy (NONE), takes it down, or damages its log. */
 enum impact { NONE, DOWN, DAMAGED };
 
-/* In the order of their text. %u is drawn from 1 to most. */
+/* A recipe is one fault that a plan may use; the table is sorted. A %u in the program is replaced
+ * by a random number from 1 to `most`. */
 static const struct recipe
 {
     const char *site;
     const char *program;
     unsigned most;
     enum impact impact;
-    bool leader; /* nobody else passes the site */
+    /* True if only the leader passes the site. */
+    bool leader;
 } recipes[] = {
     {"kv/apply", "1*bitflip(%u)", 8, DOWN, false},
     {"kv/apply", "1*double_free", 0, DOWN, false},
@@ -65,8 +68,10 @@ struct plan
     uint64_t last;
     bool quorum;
     const char *catalog;
-    uint64_t state;                     /* of the generator */
-    uint64_t faulted_at[MAX_NODES + 1]; /* the step that did it; 0: whole */
+    /* This is the state of the random generator. */
+    uint64_t state;
+    /* For each node, this is the step that made it faulty, or 0 while it is healthy. */
+    uint64_t faulted_at[MAX_NODES + 1];
     enum impact impact[MAX_NODES + 1];
     const struct recipe *usable[RECIPES];
     size_t n_usable;
@@ -104,7 +109,7 @@ static bool option(struct plan *p, const char *name, char *value)
     return false;
 }
 
-/* Is there a site of that name in what `rguard-fp --json list` printed? */
+/* Returns true if @list, the output of `rguard-fp --json list`, has a site called @site. */
 static bool listed(const json_object *list, const char *site)
 {
     for (size_t i = 0; fp_json_at(list, "sites", i) != NULL; i++) {
@@ -160,8 +165,8 @@ static void heal(struct plan *p, uint64_t node)
     p->impact[node] = NONE;
 }
 
-/* Before @impact is done to @node: whoever stands in the way of the budget is healed, oldest
- * first. */
+/* Heals @node, and then other nodes, oldest fault first, until a fault of @impact fits the
+ * budget. */
 static void enforce_budget(struct plan *p, uint64_t node, enum impact impact)
 {
     if (p->faulted_at[node] != 0) {
@@ -185,7 +190,7 @@ static void enforce_budget(struct plan *p, uint64_t node, enum impact impact)
     }
 }
 
-/* The recipe's program, with @value where it has a hole. */
+/* Writes the recipe's program to @out, with @value in place of its %u. */
 static void write_program(const struct recipe *r, unsigned value, char out[64])
 {
     const char *hole = strstr(r->program, "%u");
@@ -204,7 +209,7 @@ static void put_step(struct plan *p, uint64_t step)
     unsigned value = (unsigned)(rguard__splitmix64(&p->state) % (r->most == 0 ? 1 : r->most)) + 1;
     char program[64], name[24];
     write_program(r, value, program);
-    /* With a minority of nobody there is nothing that may be wounded. */
+    /* A cluster of fewer than three nodes tolerates no faulty node. */
     if (p->quorum && p->nodes < 3 && r->impact != NONE) {
         if (shown(p, step)) {
             printf("# step %" PRIu64 ": nothing may be wounded\n", step);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A journal, read back: as a list, or as a config that makes the same faults happen at the same
- * hits.
+/* rguard-fp journal and rguard-fp replay. They print a journal as a list, or as a config that makes
+ * the same faults happen at the same hits.
  *
  * Invariant: what replay prints is a pure function of what fired (names, ordinals, steps, seeds),
  * not of when or in which process: two runs with one seed that fired alike print the same bytes. */
@@ -16,7 +16,8 @@ struct journal
 {
     char *bytes;
     const struct fp_journal_header *header;
-    struct fp_journal_record *records; /* in the order of their numbers, whole ones only */
+    /* These are the journal's complete records, oldest first. */
+    struct fp_journal_record *records;
     size_t n;
 };
 
@@ -153,18 +154,19 @@ static int by_what_fired(const void *a, const void *b)
 
 struct firing
 {
-    char *what; /* its steps, with their seed where they draw */
+    /* This is the text of the firing's steps, with the seed if they use random draws. */
+    char *what;
     uint64_t ordinal;
 };
 
-/* Would another seed do other damage? */
+/* Returns true if the damage that @action does depends on the seed. */
 static bool needs_seed(uint32_t action)
 {
     return action == RGUARD_FP_BITFLIP ||
            (action >= RGUARD_FP_TORN && action != RGUARD_FP_LOST && action != RGUARD_FP_MISDIRECT);
 }
 
-/* The firing at @r, whose steps are @n records. */
+/* Returns the text of the firing whose steps are the @n records at @r. The caller frees it. */
 static char *what_fired(const struct fp_journal_record *r, size_t n)
 {
     struct fp_buf out = {0};
@@ -181,7 +183,8 @@ static char *what_fired(const struct fp_journal_record *r, size_t n)
     return out.failed ? NULL : out.data;
 }
 
-/* One name in one arming: every different thing that fired is a term with its hits. */
+/* Appends the program for one arming of one name. Each distinct firing becomes a term with an @at
+ * list of its hits. Returns false if that makes too many terms. */
 static bool put_program(struct fp_buf *out, const struct firing *f, size_t n)
 {
     unsigned terms = 0;
@@ -219,7 +222,7 @@ static int put_name(struct fp_buf *out, const struct fp_journal_record *r, size_
         i = k;
     }
     if (fits) {
-        /* A config has one program for a name: what was armed later is there to be read. */
+        /* A config has only one program for a name, so later armings are printed as comments. */
         if (r->arming > 1) {
             rguard__fp_put(out, "# arming %u: ", r->arming);
         }
@@ -234,7 +237,7 @@ static int put_name(struct fp_buf *out, const struct fp_journal_record *r, size_
     return fits ? CODE_OK : CODE_FAILED;
 }
 
-/* Records of one process, in the order they were written, are one run. */
+/* Returns the end of the run that starts at @from. A run is consecutive records of one process. */
 static size_t run_end(const struct journal *j, size_t from)
 {
     size_t i = from;

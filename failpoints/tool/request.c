@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A command for running processes: its words become one line of the protocol, which goes to one
- * socket (-s) or to those in a directory that are chosen (-d, -n).
+/* Sends a command to running processes. Its words become one line of the control protocol, which
+ * goes to one socket (-s) or to the selected sockets of a directory (-d, -n).
  *
- * Invariant: each is asked in turn, whatever the others said; the first failure is the exit
- * code. */
+ * Invariant: every selected process gets the request, even if others failed. The first failure
+ * decides the exit code. */
 #include "failpoints/tool/tool.h"
 
 #include <dirent.h>
@@ -14,7 +14,7 @@
 #include <string.h>
 #include <sys/un.h>
 
-/* ---- to whom --------------------------------------------------------------------------------- */
+/* ---- choosing the processes ------------------------------------------------------------------ */
 
 static int request(const struct options *o, const char *path, const char *node, int argc,
                    char **argv, int64_t timeout_ms)
@@ -61,7 +61,7 @@ static bool has_role(const char *path, const char *role)
     return has;
 }
 
-/* Is the node one that -n asks for? */
+/* Returns true if @nodes, the argument of -n, selects @node, whose socket is at @path. */
 static bool chosen(const char *nodes, const char *node, size_t len, const char *path)
 {
     if (strcmp(nodes, "all") == 0) {
@@ -90,7 +90,7 @@ static int request_nodes(const struct options *o, int argc, char **argv, int64_t
     }
     int rv = CODE_OK;
     bool found = false;
-    /* Two can hold themselves for the leader: an old one that was paused, and the new one. */
+    /* Two nodes can both believe that they lead: an old leader that was paused, and the new one. */
     bool several = strcmp(o->nodes, "all") == 0 || strcmp(o->nodes, "follower") == 0 ||
                    strcmp(o->nodes, "leader") == 0 || strchr(o->nodes, ',') != NULL;
     for (int i = 0; i < n; i++) {
@@ -128,7 +128,7 @@ static int request_all(const struct options *o, int argc, char **argv, int64_t t
     return request(o, path, "", argc, argv, timeout_ms);
 }
 
-/* ---- which line ------------------------------------------------------------------------------ */
+/* ---- building the request -------------------------------------------------------------------- */
 
 static bool names_event(const char *option)
 {
@@ -140,7 +140,7 @@ static bool names_event(const char *option)
     return false;
 }
 
-/* wait NAME --paused 1 --timeout 5s  ->  wait NAME paused 1 5000 */
+/* Sends a wait command. "wait NAME --paused 1 --timeout 5s" becomes "wait NAME paused 1 5000". */
 static int request_wait(const struct options *o, int argc, char **argv)
 {
     const char *event = "fired";
@@ -166,7 +166,7 @@ static int request_wait(const struct options *o, int argc, char **argv)
     return request_all(o, 3, (char *[]){argv[0], argv[1], rest}, timeout_ms);
 }
 
-/* A config of several lines as one line, which is what the protocol has. */
+/* Rewrites a config of several lines as one line, which the protocol requires. */
 static int one_line(const char *text, struct fp_buf *out)
 {
     struct fp_config config;

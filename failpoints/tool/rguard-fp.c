@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* rguard-fp: lists, arms, disarms and waits for failpoints of running processes over their control
- * sockets, judges specs, makes plans and turns journals into schedules.
+ * sockets, checks the syntax of programs, makes plans and turns journals into schedules.
  *
  *     command -> one line -> socket -> one JSON line -> --json: as it is; else a table or a line
  *
@@ -59,7 +59,7 @@ static int usage(FILE *to)
     return to == stdout ? CODE_OK : CODE_USAGE;
 }
 
-/* Options without a letter. */
+/* These are the codes of the options that have no short form. */
 enum { JSON = 256, VERSION };
 
 static int complain_option(int c, char *const *argv)
@@ -151,7 +151,8 @@ static const struct command
     const char *word;
     int least;
     int most;
-    bool options; /* that come after the word */
+    /* True if the command takes options of its own, after its name. */
+    bool options;
     int (*run)(const struct options *o, int argc, char **argv);
 } commands[] = {
     {"list", 0, 0, false, fp_tool_request},    {"check", 1, 1, false, check},

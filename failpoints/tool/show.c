@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A reply, for people: a table, a line, or what was wrong and where. */
+/* Prints a reply for people: as a table, as a line, or as an error with its position. */
 #include "failpoints/tool/tool.h"
 
 #include <inttypes.h>
@@ -7,8 +7,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* The text around the place, and carets under it. Bytes that would move the cursor become spaces.
- */
+/* Prints the text around @offset, and underlines the @length bytes there. Unprintable bytes become
+ * spaces. */
 static void point_at(const char *text, size_t offset, size_t length)
 {
     enum { BEFORE = 40, WIDTH = 76 };
@@ -48,7 +48,7 @@ static bool has_words(const json_object *object, const char *key)
     return fp_json_at(object, key, 0) != NULL;
 }
 
-/* A blank before each. */
+/* Prints the strings of the array at @key, each after a blank. */
 static void show_words(const json_object *object, const char *key)
 {
     for (size_t i = 0; fp_json_at(object, key, i) != NULL; i++) {

@@ -2,16 +2,17 @@
 #ifndef RGUARD_FP_TOOL_H
 #define RGUARD_FP_TOOL_H
 
-/* rguard-fp, the other end of the control socket. None of this is part of the library.
+/* rguard-fp is the client of the control socket. None of its code is part of the library.
  *
- *     rguard-fp.c -> request.c: which line, to whom -> connection.c: the socket -> show.c: the reply
+ *     rguard-fp.c -> request.c: builds it -> connection.c: sends it -> show.c: prints the reply
  *                '-> plan.c, replay.c: without a process
  *
- * A function that returns int returns an exit code, and has said on stderr what was wrong. */
+ * A function of type int returns an exit code, and has printed any error to stderr. */
 #include "failpoints/language/language.h"
 
 #include <json-c/json.h>
 
+/* These are the exit codes of rguard-fp, which usage() explains. */
 enum code {
     CODE_OK = 0,
     CODE_FAILED = 1,
@@ -25,6 +26,7 @@ enum code {
     CODE_USAGE = 64
 };
 
+/* These are the options that come before the command: -s, -d, -n and --json. */
 struct options
 {
     const char *socket;
@@ -35,44 +37,59 @@ struct options
 
 /* ---- commands: argv[0] is the command's word ------------------------------------------------- */
 
+/* Runs a command that is sent to running processes, such as set, list or wait. */
 int fp_tool_request(const struct options *o, int argc, char **argv);
+
+/* Prints a schedule of faults that is generated from a seed. */
 int fp_tool_plan(const struct options *o, int argc, char **argv);
+
+/* Prints the config that repeats the faults of a journal. */
 int fp_tool_replay(const struct options *o, int argc, char **argv);
+
+/* Prints the records of a journal. */
 int fp_tool_journal(const struct options *o, int argc, char **argv);
 
 /* ---- connection.c ---------------------------------------------------------------------------- */
 
+/* Writes the path of the control socket, from -s or RGUARD_FAILPOINTS_SOCK, to @path. */
 int fp_tool_find_socket(const struct options *o, char *path, size_t cap);
-/* The words as one line there, one line back: @reply has it without its LF. @timeout_ms is what
- * the process may take beyond the usual. */
+/* Sends the words of @argv as one request, and stores the reply, without its newline, in @reply.
+ * The process may take @timeout_ms longer than the usual 10 s. */
 int fp_tool_exchange(const char *path, int argc, char **argv, int64_t timeout_ms,
                      struct fp_buf *reply);
 
 /* ---- show.c ---------------------------------------------------------------------------------- */
 
-/* @node: who said so, "" when only one was asked. */
+/* Prints the successful @reply to the command @word. @node names its sender, or is "" if only one
+ * process was asked. */
 void fp_tool_show(const char *word, const char *node, const json_object *reply);
+
+/* Prints an error @reply to the command @argv, and returns the matching exit code. */
 int fp_tool_show_error(const json_object *reply, const char *node, int argc, char **argv);
+
+/* Prints a syntax error's @message, and the part of @text that it points at. */
 void fp_tool_show_spec_error(const char *command, const char *text, const char *message,
                              size_t offset, size_t length);
 
 /* ---- json.c ---------------------------------------------------------------------------------- */
 
-/* The first value in @text, for json_object_put(). NULL after a complaint about @name, with the
- * line. */
+/* Parses the first JSON value in @text, which the caller releases with json_object_put(). On an
+ * error it prints @name and the line, and returns NULL. */
 json_object *fp_json_parse(const char *name, const char *text);
-/* The value of @key as one line: its control bytes become blanks. "" when there is none. */
+/* Returns the value of @key as one line, with blanks for control bytes, or "" if there is none. */
 const char *fp_json_text(const json_object *object, const char *key);
-/* Element @i of the array that is the value of @key, or NULL. */
+/* Returns element @i of the array that is the value of @key, or NULL. */
 json_object *fp_json_at(const json_object *object, const char *key, size_t i);
 
 /* ---- input.c --------------------------------------------------------------------------------- */
 
-/* A decimal number up to @most, whole; false after a complaint. */
+/* Parses all of @text as a decimal number up to @most. Otherwise it prints an error about @what,
+ * and returns false. */
 bool fp_tool_number(const char *what, const char *text, uint64_t most, uint64_t *value);
-/* 10s, 500ms, 250 (ms). */
+/* Parses a duration such as 10s, 500ms or 250 (ms), or prints an error and returns false. */
 bool fp_tool_duration(const char *what, const char *text, int64_t *ms);
-/* The whole file, NUL at its end; NULL after a complaint. */
+/* Returns the NUL-terminated contents of a file of at most @max bytes, which the caller frees.
+ * Otherwise it prints an error, and returns NULL. */
 char *fp_tool_read_file(const char *path, size_t max, size_t *len);
 
 #endif
