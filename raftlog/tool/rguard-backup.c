@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rguard-backup: the functions of backup.h as a command. It overwrites nothing. */
+/* rguard-backup saves, checks and restores backups with the functions of backup.h. It overwrites
+ * nothing. */
 #include "raftlog/storage/storage.h"
 
 #include <raftguard/backup.h>
@@ -16,6 +17,7 @@
 #include <sys/resource.h>
 #include <time.h>
 
+/* These are the exit codes, except GO_ON, which says that the program is to continue. */
 enum { GO_ON = -1, CODE_DONE = 0, CODE_FAILED = 1, CODE_USAGE = 64 };
 
 static const char usage[] =
@@ -68,6 +70,7 @@ static void show(const struct rguard_backup_info *i, bool json)
                  i->cluster, i->node, when, i->last_term, i->last_index, i->snapshot_index);
 }
 
+/* Runs the command that the @n arguments in @words name. Returns the exit code. */
 static int run(struct args *a, int n, char **words)
 {
     struct rguard_backup_info info = {.size = sizeof info};
@@ -97,7 +100,7 @@ static int run(struct args *a, int n, char **words)
 
 /* ---- options --------------------------------------------------------------------------------- */
 
-/* 0: it is none. */
+/* Parses a number in @base. Returns 0 if @text is not one. */
 static uint64_t number(const char *text, int base)
 {
     char *end;
@@ -106,6 +109,7 @@ static uint64_t number(const char *text, int base)
     return isxdigit((unsigned char)text[0]) && *end == '\0' && errno == 0 ? n : 0;
 }
 
+/* Handles the result @c of getopt_long() for the argument @word. Returns GO_ON or an exit code. */
 static int take_option(struct args *a, int c, const char *word)
 {
     switch (c) {
@@ -132,8 +136,9 @@ static int take_option(struct args *a, int c, const char *word)
     }
 }
 
-/* A long log has many segments, and a file that grows too large is an error like any other. */
-static void mind_limits(void)
+/* Raises the limit on open files, because a long log has many segments. Also makes a write beyond
+ * the file size limit fail with an error instead of killing the process. */
+static void adjust_limits(void)
 {
     struct rlimit files;
     if (getrlimit(RLIMIT_NOFILE, &files) == 0) {
@@ -154,13 +159,14 @@ int main(int argc, char **argv)
                                           {NULL, 0, NULL, 0}};
     struct args a = {.to = {.size = sizeof a.to, .peers = a.peers}};
     int code = GO_ON;
-#ifdef RGUARD_TESTING /* elsewhere the variables are meant for the node */
+#ifdef RGUARD_TESTING
+    /* Outside tests, failpoints in the environment are meant for the node and not for this tool. */
     struct rguard_fp_error error;
     if (rguard_fp_init_from_env(&error) != 0) {
         return failed(error.message);
     }
 #endif
-    mind_limits();
+    adjust_limits();
     for (int c; code == GO_ON && (c = getopt_long(argc, argv, ":h", longs, NULL)) != -1;) {
         code = take_option(&a, c, argv[optind - 1]);
     }

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rguard-doctor: what raftguard finds on this machine, what it uses, and what is lost without the rest.
+/* rguard-doctor reports which features of this machine raftguard can use, and what is lost for each
+ * one that is missing.
  *
  *     usage: rguard-doctor [--json]
  *     exit:  0 all that is needed works; 1 degraded: works on a fallback, or without a detector;
@@ -7,7 +8,7 @@
  *            74 the answer could not be written
  *
  * Invariant: the verdict on the trap comes from a real fault, taken in a child process, so that a
- * trap that does not work is an answer and not the end of the doctor. */
+ * trap that does not work is reported instead of killing this program. */
 #include <raftguard/guard.h>
 #include <raftguard/wal.h>
 
@@ -18,23 +19,28 @@
 #include <sysexits.h>
 #include <unistd.h>
 
+/* A missing feature makes raftguard unusable if it is NEEDED, degraded if it DEGRADES, and leaves
+ * the verdict alone if it is OPTIONAL. */
 enum importance { NEEDED, DEGRADES, OPTIONAL };
 
+/* A finding says whether the machine has one feature. @key is its name in the output. */
 struct finding
 {
     const char *key;
     const char *what;
-    const char *without; /* what is lost */
+    /* This text says what is lost without the feature. */
+    const char *without;
     enum importance importance;
     bool found;
 };
 
-/* What follows from the findings. */
+/* This struct names the log back end, the guard pages and the seals that the findings allow. */
 struct use
 {
     const char *log, *guards;
     char seals[48];
-    char uring[96]; /* why there is none; "": there is */
+    /* This says why io_uring is unavailable, and is empty if it is available. */
+    char uring[96];
 };
 
 static void decide(const struct rguard_guard_caps *caps, int uring, struct use *u)
@@ -47,7 +53,8 @@ static void decide(const struct rguard_guard_caps *caps, int uring, struct use *
     (void)snprintf(u->uring, sizeof u->uring, "%s", uring == 0 ? "" : rguard_strerror(uring));
 }
 
-/* Runs the self-test in a child. Empty @why: it passed. */
+/* Runs the self-test in a child process. Returns true if it has passed; otherwise @why may hold the
+ * reason. */
 static bool run_selftest(char *why, size_t cap)
 {
     int fds[2];
@@ -117,6 +124,7 @@ static void print_json(const struct finding *f, size_t n, const struct use *u, c
            trapped ? "true" : "false", trapped ? "" : why);
 }
 
+/* Probes the machine and prints the findings. Returns the verdict, which is the exit code. */
 static int diagnose(bool json)
 {
     struct rguard_guard_caps caps = {.size = sizeof caps};
@@ -137,7 +145,7 @@ static int diagnose(bool json)
          caps.userfaultfd_wp},
         {"pagemap_scan", "PAGEMAP_SCAN (Linux 6.7)",
          "audit seals do not audit: undeclared writes are not found", DEGRADES, caps.pagemap_scan},
-        {"io_uring", "log writes through io_uring", "log writes on a helper thread", DEGRADES,
+        {"io_uring", "log writes through io_uring", "log writes on a worker thread", DEGRADES,
          uring == 0},
         {"memfd", "memory files, mapped twice", "alias seals fall back to mprotect", DEGRADES,
          caps.memfd},

@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rguard-recover: what a member has, when a majority of its cluster is gone for good; and a new cluster of it alone.
- * Or new addresses, when all have changed.
+/* rguard-recover is for a cluster that has lost a majority for good. It shows what a surviving
+ * member holds, and can make a new cluster of that member alone. It also rewrites the members'
+ * addresses when all of them have changed.
  *
- * Invariant: no entry is written without --new-cluster and --accept-data-loss together. */
+ * Invariant: no entry is written unless both --new-cluster and --accept-data-loss are given. */
 #include "raftlog/storage/storage.h"
 
 #include <raftguard/backup.h>
+#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <getopt.h>
@@ -46,7 +48,8 @@ struct args
 {
     const char *dir;
     char *addresses;
-    bool json, found, accept;
+    /* These stand for --json, --new-cluster and --accept-data-loss. */
+    bool json, new_cluster, accept;
 };
 
 static int complain(const char *what, const char *why, int code)
@@ -56,7 +59,7 @@ static int complain(const char *what, const char *why, int code)
     return code;
 }
 
-/* ---- what it has ------------------------------------------------------------------------------ */
+/* ---- showing what the member holds ----------------------------------------------------------- */
 
 static const char *role_name(int role)
 {
@@ -79,8 +82,7 @@ static void show(const struct rguard_survivor *s)
     } else if (s->forgetful) {
         (void)printf("term and vote are lost: it cannot start as the member that it was\n");
     } else if (s->member.returning != 0) {
-        (void)printf(
-            "records may be missing: this member had lost some, and was not whole again\n");
+        (void)printf("records may be missing: this member had lost some, and had not caught up\n");
     }
 }
 
@@ -101,11 +103,14 @@ static void show_json(const struct rguard_survivor *s)
     (void)printf("]}\n");
 }
 
-/* ---- the new cluster -------------------------------------------------------------------------- */
+/* ---- the new cluster ------------------------------------------------------------------------- */
 
-static int found(const struct args *a, struct rguard_survivor *s)
+/* Makes a new cluster of this member alone, if the user has accepted the loss. Returns the exit
+ * code. */
+static int bootstrap(const struct args *a, struct rguard_survivor *s)
 {
     uint64_t id = 0;
+    RGUARD_ASSERT(a->new_cluster);
     if (!a->accept) {
         return complain(
             a->dir,
@@ -133,7 +138,7 @@ static int readdress(const struct args *a)
     struct rguard_peer peers[RGUARD_MAX_MEMBERS];
     char why[512];
     size_t n = rguard__peers_parse(a->addresses, peers);
-    if (n == 0 || a->json || a->found) {
+    if (n == 0 || a->json || a->new_cluster) {
         return complain("--addresses", "1 to 16 ID=HOST:PORT, and no other option", CODE_USAGE);
     }
     if (rguard_readdress(a->dir, peers, n, why, sizeof why) != 0) {
@@ -153,14 +158,15 @@ static int run(const struct args *a)
         return complain(a->dir, why, CODE_FAILED);
     }
     (a->json ? show_json : show)(&s);
-    int code = a->found ? found(a, &s) : CODE_DONE;
+    int code = a->new_cluster ? bootstrap(a, &s) : CODE_DONE;
     rv = rguard__survivor_close(&s);
     return rv != 0 && code == CODE_DONE ? complain(a->dir, rguard_strerror(rv), CODE_FAILED) : code;
 }
 
-/* ---- options ---------------------------------------------------------------------------------- */
+/* ---- options --------------------------------------------------------------------------------- */
 
-/* -1: go on. */
+/* Parses the command line into @a. Returns -1 if the program is to continue, or else its exit
+ * code. */
 static int parse(int argc, char **argv, struct args *a)
 {
     static const struct option longs[] = {{"new-cluster", no_argument, NULL, 'n'},
@@ -173,7 +179,7 @@ static int parse(int argc, char **argv, struct args *a)
     int c;
     opterr = 0;
     while ((c = getopt_long(argc, argv, "h", longs, NULL)) != -1) {
-        a->found = a->found || c == 'n';
+        a->new_cluster = a->new_cluster || c == 'n';
         a->accept = a->accept || c == 'a';
         a->json = a->json || c == 'j';
         a->addresses = c == 'A' ? optarg : a->addresses;
@@ -194,10 +200,10 @@ static int parse(int argc, char **argv, struct args *a)
     if (optind + 1 != argc || argv[optind][0] == '\0') {
         return complain("usage", "one directory (see rguard-recover --help)", CODE_USAGE);
     }
-    if (a->json && a->found) {
+    if (a->json && a->new_cluster) {
         return complain("--json", "not together with --new-cluster", CODE_USAGE);
     }
-    if (a->accept && !a->found) {
+    if (a->accept && !a->new_cluster) {
         return complain("--accept-data-loss", "only together with --new-cluster", CODE_USAGE);
     }
     a->dir = argv[optind];

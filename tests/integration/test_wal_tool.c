@@ -610,14 +610,14 @@ static void repair_mends_what_needs_no_record(void **state)
     zero_sector(4096 + 12288 * 52); /* a header; the next batch has a copy */
     remember();
     expect(3, run("$W verify $D"));
-    assert_non_null(strstr(output, "makes the log whole: no record is missing"));
+    assert_non_null(strstr(output, "makes the log intact: no record is missing"));
     assert_null(strstr(output, "drop"));
     expect(3, run("$W verify $D --json 2>/dev/null"));
     assert_non_null(strstr(output, "\"what_to_do\": [\n  \"`rguard-wal repair"));
     expect_untouched();
     expect(0, run("cp -r $D $D.3; $W repair $D"));
-    assert_non_null(strstr(output, "mended: " SEGMENT " offset 643072, 512 bytes: "));
-    assert_non_null(strstr(output, "no record was missing: the log is whole up to record 1000"));
+    assert_non_null(strstr(output, "repaired: " SEGMENT " offset 643072, 512 bytes: "));
+    assert_non_null(strstr(output, "no record was missing: the log is intact up to record 1000"));
     assert_null(strstr(output, "cut"));
     expect(0, run("$W verify $D && cmp $D/" SEGMENT " $D.2/" SEGMENT));
     expect(0, run("$W repair $D.3 --drop-tail --accept-data-loss --json")); /* nothing to cut */
@@ -627,13 +627,13 @@ static void repair_mends_what_needs_no_record(void **state)
     damage(500);
     zero_sector(4096 + 12288 * 52);
     expect(3, run("$W verify $D"));
-    assert_non_null(strstr(output, "mends the places where no record is missing"));
+    assert_non_null(strstr(output, "repairs the extents where no record is missing"));
     expect(3, run("$W repair $D"));
-    assert_non_null(strstr(output, "mended: " SEGMENT " offset 643072, "));
+    assert_non_null(strstr(output, "repaired: " SEGMENT " offset 643072, "));
     assert_non_null(strstr(output, "drop: records 497 to 1000, 503 of them intact; `rguard-wal"));
     assert_non_null(strstr(output, "--from 497 --to 499`"));
     assert_non_null(strstr(output, again));
-    assert_non_null(strstr(output, "a member of a cluster mends itself from its peers"));
+    assert_non_null(strstr(output, "a member of a cluster repairs itself from its peers"));
     expect(0, run("$W export $D --from 501 > $D.after"));
     remember();
     expect(3, run("$W verify $D")); /* says the same of what is left */
@@ -691,9 +691,9 @@ static void repair_where_it_cannot_be(void **state)
     expect(0, run("test \"$(ls -A $D.2)\" = precious"));
     expect(0, run("rm -rf $D; $W fill $D --records 20 && rm $D/meta && cksum $D/* > $D.sums"));
     expect(3, run("$W repair $D --drop-tail --accept-data-loss")); /* no vote can be made up */
-    assert_non_null(strstr(output, "what to do: no cut can mend this"));
+    assert_non_null(strstr(output, "what to do: no cut can repair this"));
     expect(3, run("$W verify $D"));
-    assert_non_null(strstr(output, "what to do: no cut can mend this"));
+    assert_non_null(strstr(output, "what to do: no cut can repair this"));
     assert_null(strstr(output, "rguard-wal repair"));
     expect(0, run("cksum $D/* | diff - $D.sums; rm $D.sums"));
 }

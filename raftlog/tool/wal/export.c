@@ -1,10 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rguard-wal export: records out of a log. Invariant: every record that leaves has just been read
- * from the device and matched its checksum; a range with a damaged record in it is refused before
- * its first byte is written, and a file that bears the name asked for is complete. */
+/* rguard-wal export writes a range of records as JSON lines or binary frames.
+ *
+ * Invariant: every exported record has just been read from the device and has matched its checksum.
+ * A range that contains a damaged record is refused before its first byte is written. A file that
+ * has the requested name is complete. */
 #include "raftlog/tool/wal/tool.h"
 
 #include <raftguard/crc32c.h>
+#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <inttypes.h>
@@ -55,6 +58,7 @@ struct buffer
     size_t size;
 };
 
+/* Reads record @index into @b, which grows as needed. Returns 0 or a negative error. */
 static int read_record(rguard_wal *w, uint64_t index, struct rguard_wal_record *r, struct buffer *b)
 {
     int rc = rguard_wal_stat(w, index, r);
@@ -78,6 +82,7 @@ static int copy_records(rguard_wal *w, const struct tool_args *a, uint64_t from,
     struct buffer b = {NULL, 0};
     struct rguard_wal_record r;
     int code = CODE_CLEAN;
+    RGUARD_ASSERT(from != 0 && from <= to);
     for (uint64_t i = from; i <= to && code == CODE_CLEAN; i++) {
         int rc = read_record(w, i, &r, &b);
         if (tool_interrupted) {
@@ -99,7 +104,7 @@ static int copy_records(rguard_wal *w, const struct tool_args *a, uint64_t from,
     return code;
 }
 
-/* What is no file cannot be replaced by one: a device, a pipe. */
+/* Writes straight to a device or a pipe, which a rename must not replace. */
 static int copy_to_device(rguard_wal *w, const struct tool_args *a, uint64_t from, uint64_t to)
 {
     FILE *out = fopen(a->out, "we");
@@ -113,7 +118,7 @@ static int copy_to_device(rguard_wal *w, const struct tool_args *a, uint64_t fro
     return code;
 }
 
-/* Into "FILE.part", which gets its name when everything is in it. */
+/* Writes to "FILE.part", and renames that to FILE once it is complete and synced. */
 static int copy_to_file(rguard_wal *w, const struct tool_args *a, uint64_t from, uint64_t to)
 {
     char path[PATH_MAX], part[PATH_MAX];
@@ -122,7 +127,8 @@ static int copy_to_file(rguard_wal *w, const struct tool_args *a, uint64_t from,
     if (there && !S_ISREG(st.st_mode)) {
         return copy_to_device(w, a, from, to);
     }
-    const char *name = there ? realpath(a->out, path) : a->out; /* a link stays one */
+    /* A symbolic link is followed, so that the rename replaces its target and not the link. */
+    const char *name = there ? realpath(a->out, path) : a->out;
     if (name == NULL || snprintf(part, sizeof part, "%s.part", name) >= (int)sizeof part) {
         return tool_complain(a->out, "name too long", CODE_IO);
     }
@@ -144,7 +150,8 @@ static int copy_to_file(rguard_wal *w, const struct tool_args *a, uint64_t from,
     return code;
 }
 
-/* The range asked for, if the log has it. */
+/* Sets @from and @to to the requested range, and refuses one that the log does not have. Returns
+ * the exit code. */
 static int check_range(const rguard_wal *w, const struct tool_args *a, uint64_t *from, uint64_t *to)
 {
     char why[160], has[64];
@@ -169,7 +176,7 @@ static int check_range(const rguard_wal *w, const struct tool_args *a, uint64_t 
     return tool_complain(a->dir, why, CODE_USAGE);
 }
 
-/* Names the first damaged records of the range, and where the damage is. */
+/* Reports that records @first to @last are damaged, and in which file. Returns @code. */
 static int refuse(const rguard_wal *w, const struct tool_args *a, uint64_t first, uint64_t last,
                   int code)
 {
@@ -190,6 +197,8 @@ static int refuse(const rguard_wal *w, const struct tool_args *a, uint64_t first
     return tool_complain(a->dir, why, code);
 }
 
+/* Refuses the range if a record in it is damaged, naming the first run of such records. Returns the
+ * exit code. */
 static int check_damage(const rguard_wal *w, const struct tool_args *a, uint64_t from, uint64_t to,
                         const struct rguard_wal_report *r)
 {

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Everything that is damaged in a log, for every command. Each fault names file,
- * offset and records; where identity survived, also what a peer's copy must be. */
+/* This file lists the faults of a log for all commands, and advises on what to do about them. A
+ * fault names its file, offset and records. Where the term, length and checksum of a record have
+ * survived, they are listed too, since a peer's copy must match them. */
 #include "raftlog/tool/wal/tool.h"
 
 #include <raftguard/testing.h>
@@ -56,7 +57,7 @@ int tool_state_open(const char *dir, struct tool_state *s)
         rc = tool_faults_get(s->w, &s->faults);
     }
     for (size_t i = 0; i < s->faults.n && !s->w->damage->hopeless; i++) {
-        s->mendable += s->faults.v[i].first_index == 0;
+        s->repairable += s->faults.v[i].first_index == 0;
     }
     return rc;
 }
@@ -74,6 +75,7 @@ bool tool_damaged(const struct rguard_wal_report *r)
            r->verdict == RGUARD_WAL_UNREADABLE;
 }
 
+/* Returns true if both ends of the fault's range of records are known. */
 static bool named(const struct rguard_wal_fault *f)
 {
     return f->first_index != 0 && f->last_index >= f->first_index;
@@ -88,6 +90,7 @@ void tool_faults_text(const char *before, const struct tool_faults *faults)
     }
 }
 
+/* Prints the term, type, length and checksum of each record of @f for which they have survived. */
 static void json_identities(const rguard_wal *w, const struct rguard_wal_fault *f)
 {
     const char *comma = "";
@@ -129,7 +132,8 @@ const struct rguard_wal_fault *tool_faults_in(const struct tool_faults *faults, 
 {
     for (size_t i = 0; i < faults->n; i++) {
         const struct rguard_wal_fault *f = &faults->v[i];
-        uint64_t last = f->last_index != 0 ? f->last_index : UINT64_MAX; /* nobody knows */
+        /* A fault whose last record is unknown may reach to the end of the log. */
+        uint64_t last = f->last_index != 0 ? f->last_index : UINT64_MAX;
         if (f->first_index != 0 && f->first_index <= to && last >= from) {
             return f;
         }
@@ -137,15 +141,15 @@ const struct rguard_wal_fault *tool_faults_in(const struct tool_faults *faults, 
     return NULL;
 }
 
-/* What to do about a damaged log: verify says it, repair says it of what it could not mend.
+/* verify prints the advice below for any damaged log, and repair for the damage that it has left.
  *
- * Invariant: a cut is named only where records are missing, and with what can be saved before
- * it. Emptying the directory is never advised: on rguard_storage_init() the node would vote as if
- * it had promised nothing. */
+ * Invariant: a cut is advised only where records are missing, and together with the commands that
+ * save the intact records first. Emptying the directory is never advised: a node that uses
+ * rguard_storage_init() would then vote as if it had promised nothing. */
 
-#define MENDS_ITSELF "a member of a cluster mends itself from its peers when it is started"
+#define REPAIRS_ITSELF "a member of a cluster repairs itself from its peers when it is started"
 
-__attribute__((format(printf, 2, 3))) static void say(struct tool_remedy *m, const char *format,
+__attribute__((format(printf, 2, 3))) static void say(struct tool_advice *m, const char *format,
                                                       ...)
 {
     va_list args;
@@ -156,11 +160,13 @@ __attribute__((format(printf, 2, 3))) static void say(struct tool_remedy *m, con
     m->n_lines++;
 }
 
-/* Which records of @from..@to can be exported; @to 0: up to the last. */
-static void find_intact(struct tool_remedy *m, const rguard_wal *w, uint64_t from, uint64_t to)
+/* Collects in @m the ranges of records from @from to @to that can still be exported. A @to of 0
+ * stands for the last record. */
+static void find_intact(struct tool_advice *m, const rguard_wal *w, uint64_t from, uint64_t to)
 {
     struct rguard_wal_record record;
-    uint64_t first = 0; /* of the present run */
+    /* This is the first index of the current range, or 0 between ranges. */
+    uint64_t first = 0;
     uint64_t start = rguard_wal_first_index(w), end = rguard_wal_last_index(w);
     from = from < start ? start : from;
     to = to == 0 || to > end ? end : to;
@@ -181,8 +187,8 @@ static void find_intact(struct tool_remedy *m, const rguard_wal *w, uint64_t fro
     }
 }
 
-/* ", 5 of them intact: `...` and `...` save them first" */
-static void intact_text(const struct tool_remedy *m, const char *dir, char *text, size_t len)
+/* Writes the export commands that save the intact ranges, separated by commas. */
+static void intact_text(const struct tool_advice *m, const char *dir, char *text, size_t len)
 {
     size_t n = m->n_runs < TOOL_RUNS ? m->n_runs : TOOL_RUNS, at = 0;
     text[0] = '\0';
@@ -196,13 +202,14 @@ static void intact_text(const struct tool_remedy *m, const char *dir, char *text
     }
 }
 
-static void say_cut(struct tool_remedy *m, const char *dir)
+/* Adds the advice for a log that a cut would make usable. */
+static void say_cut(struct tool_advice *m, const char *dir)
 {
     const struct rguard_wal_report *p = &m->plan;
     char range[64], end[64] = "empty", save[512];
     rguard__wal_range(p->damage_first_index, p->damage_last_index, range, sizeof range);
     if (p->last_index != 0) {
-        (void)snprintf(end, sizeof end, "whole up to record %" PRIu64, p->last_index);
+        (void)snprintf(end, sizeof end, "intact up to record %" PRIu64, p->last_index);
     }
     intact_text(m, dir, save, sizeof save);
     if (m->intact > 0) {
@@ -216,10 +223,10 @@ static void say_cut(struct tool_remedy *m, const char *dir)
             range[0] != '\0' ? range : "no record that is known", end);
     }
     if (p->node_id != 0) {
-        say(m, "start the node first: if a snapshot covers the damage, it mends that by itself");
+        say(m, "start the node first: if a snapshot covers the damage, it repairs that by itself");
     }
     if (p->verdict != RGUARD_WAL_TORN_TAIL) {
-        say(m, MENDS_ITSELF
+        say(m, REPAIRS_ITSELF
             "; a program that has the records from a peer puts "
             "them back with rguard_wal_repair_put()");
     }
@@ -238,12 +245,13 @@ static void say_cut(struct tool_remedy *m, const char *dir)
         back);
 }
 
-static void say_no_cut(struct tool_remedy *m, const char *dir, const char *why)
+/* Adds the advice for a log that no cut would help, for the reason @why. */
+static void say_no_cut(struct tool_advice *m, const char *dir, const char *why)
 {
     char save[512];
     intact_text(m, dir, save, sizeof save);
     say(m,
-        "%s: " MENDS_ITSELF
+        "%s: " REPAIRS_ITSELF
         "; if it refuses, keep the directory, remove the member and add a new one under another id",
         why);
     if (m->intact > 0) {
@@ -258,20 +266,23 @@ static void say_no_cut(struct tool_remedy *m, const char *dir, const char *why)
     }
 }
 
-void tool_remedy(const char *dir, const struct tool_state *s, bool mended, struct tool_remedy *out)
+void tool_advise(const char *dir, const struct tool_state *s, bool repaired,
+                 struct tool_advice *out)
 {
     memset(out, 0, sizeof *out);
     out->plan.size = sizeof out->plan;
     out->cut = rguard_wal_drop_tail(dir, true, true, &out->plan);
     if (out->cut == 0 && out->plan.verdict == RGUARD_WAL_CLEAN_END) {
-        return; /* it has become whole */
+        /* The log has become intact since @s was taken. */
+        return;
     }
-    bool missing = s->faults.n == 0 || s->mendable < s->faults.n;
-    if (!mended && s->mendable > 0) {
+    RGUARD_ASSERT(s->repairable <= s->faults.n);
+    bool missing = s->faults.n == 0 || s->repairable < s->faults.n;
+    if (!repaired && s->repairable > 0) {
         say(out, "`rguard-wal repair %.300s` %s", dir,
-            missing ? "mends the places where no record is missing, and says what to do "
+            missing ? "repairs the extents where no record is missing, and says what to do "
                       "about the others"
-                    : "makes the log whole: no record is missing");
+                    : "makes the log intact: no record is missing");
         return;
     }
     if (out->cut == 0 && missing) {
@@ -284,28 +295,29 @@ void tool_remedy(const char *dir, const struct tool_state *s, bool mended, struc
     if (s->w != NULL) {
         find_intact(out, s->w, 0, 0);
     }
-    say_no_cut(out, dir,
-               missing ? "no cut can mend this" : "no record is missing, but it cannot be mended");
+    say_no_cut(
+        out, dir,
+        missing ? "no cut can repair this" : "no record is missing, but it cannot be repaired");
 }
 
-void tool_remedy_say(const struct tool_remedy *remedy)
+void tool_advice_print(const struct tool_advice *advice)
 {
-    for (size_t i = 0; i < remedy->n_lines; i++) {
-        (void)tool_complain("what to do", remedy->lines[i], CODE_CLEAN);
+    for (size_t i = 0; i < advice->n_lines; i++) {
+        (void)tool_complain("what to do", advice->lines[i], CODE_CLEAN);
     }
 }
 
-void tool_remedy_json(const struct tool_remedy *remedy)
+void tool_advice_json(const struct tool_advice *advice)
 {
-    (void)printf(",\n \"intact_records\": %" PRIu64 ", \"intact\": [", remedy->intact);
-    for (size_t i = 0; i < remedy->n_runs && i < TOOL_RUNS; i++) {
+    (void)printf(",\n \"intact_records\": %" PRIu64 ", \"intact\": [", advice->intact);
+    for (size_t i = 0; i < advice->n_runs && i < TOOL_RUNS; i++) {
         (void)printf("%s{\"first_index\": %" PRIu64 ", \"last_index\": %" PRIu64 "}",
-                     i > 0 ? ", " : "", remedy->runs[i].first, remedy->runs[i].last);
+                     i > 0 ? ", " : "", advice->runs[i].first, advice->runs[i].last);
     }
     (void)printf("],\n \"what_to_do\": [");
-    for (size_t i = 0; i < remedy->n_lines; i++) {
+    for (size_t i = 0; i < advice->n_lines; i++) {
         (void)printf("%s\n  ", i > 0 ? "," : "");
-        tool_json_text(remedy->lines[i]);
+        tool_json_text(advice->lines[i]);
     }
-    (void)printf("%s]", remedy->n_lines > 0 ? "\n " : "");
+    (void)printf("%s]", advice->n_lines > 0 ? "\n " : "");
 }

@@ -1,7 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rguard-wal fill: logs for tests. Invariant: it appends only to a log that has no node's id, and
- * the same arguments make the same bytes. */
+/* rguard-wal fill makes logs for tests. tool_append(), which import uses too, is also here.
+ *
+ * Invariant: fill appends only to a log that has no node id, and the same arguments make the same
+ * bytes. */
 #include "raftlog/tool/wal/tool.h"
+
+#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <fcntl.h>
@@ -12,7 +16,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#define FILL_BYTES_MAX (64u * 1024u * 1024u) /* of one batch */
+/* One batch may hold at most this many bytes. */
+#define FILL_BYTES_MAX (64u * 1024u * 1024u)
 
 static int count_file(void *user, const char *name)
 {
@@ -20,7 +25,8 @@ static int count_file(void *user, const char *name)
     return 0;
 }
 
-/* Only into an empty directory or a log that has no node's id, as those of fill. */
+/* Accepts @dir only if it is missing, is empty, or holds a log without a node id, such as fill
+ * makes. Creates a missing one, and says so in @made. Returns the exit code. */
 static int may_fill(const char *dir, bool *made)
 {
     struct rguard_disk *disk;
@@ -51,14 +57,15 @@ static int may_fill(const char *dir, bool *made)
     return code;
 }
 
-/* A directory that was made for a log that could not be created. */
-static void forget(const char *dir)
+/* Removes the directory that may_fill() has made, after no log could be created in it. */
+static void remove_empty(const char *dir)
 {
     int fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (fd >= 0) {
         (void)unlinkat(fd, "lock", 0);
         (void)close(fd);
-        (void)rmdir(dir); /* not if there is anything else in it */
+        /* This fails, as it should, if anything else is in the directory. */
+        (void)rmdir(dir);
     }
 }
 
@@ -71,6 +78,7 @@ static void make_contents(uint64_t seed, uint64_t index, uint8_t *buf, size_t le
     }
 }
 
+/* A filling has the buffers of one batch, and the status with which its append has completed. */
 struct filling
 {
     struct rguard_wal_record *records;
@@ -86,6 +94,7 @@ static void filled(void *user, int status)
 static int append_batch(rguard_wal *w, const struct tool_args *a, struct filling *f, uint64_t n)
 {
     uint64_t index = rguard_wal_last_index(w);
+    RGUARD_ASSERT(n > 0 && n <= a->batch);
     for (uint64_t i = 0; i < n; i++) {
         uint8_t *data = f->data + i * a->size;
         make_contents(a->seed, ++index, data, a->size);
@@ -94,12 +103,13 @@ static int append_batch(rguard_wal *w, const struct tool_args *a, struct filling
     }
     int rc = rguard_wal_append(w, f->records, n, filled, f);
     if (rc == 0) {
-        rc = rguard_wal_flush(w) != 0 ? f->status : 0; /* the cause, not "poisoned" */
+        /* The status of the append names the cause; the flush would only say "poisoned". */
+        rc = rguard_wal_flush(w) != 0 ? f->status : 0;
     }
     return rc;
 }
 
-int tool_broke_off(const rguard_wal *w, const struct tool_args *a, const char *why, int code)
+int tool_append_failed(const rguard_wal *w, const struct tool_args *a, const char *why, int code)
 {
     char text[256];
     if (rguard_wal_poisoned(w) != 0) {
@@ -119,13 +129,14 @@ static int append_all(rguard_wal *w, const struct tool_args *a, struct filling *
         int rc = append_batch(w, a, f, n);
         if (rc != 0) {
             tool_progress(NULL, 0, "");
-            return tool_broke_off(w, a, rguard_strerror(rc), CODE_IO);
+            return tool_append_failed(w, a, rguard_strerror(rc), CODE_IO);
         }
         done += n;
         tool_progress("appended", done, "records");
     }
     tool_progress(NULL, 0, "");
-    return tool_interrupted ? tool_broke_off(w, a, "interrupted", CODE_INTERRUPTED) : CODE_CLEAN;
+    return tool_interrupted ? tool_append_failed(w, a, "interrupted", CODE_INTERRUPTED)
+                            : CODE_CLEAN;
 }
 
 static void print(const struct tool_args *a, uint64_t first, uint64_t last, bool closed, int code)
@@ -146,7 +157,9 @@ static void print(const struct tool_args *a, uint64_t first, uint64_t last, bool
 
 int tool_append(const struct tool_args *a, tool_open_log open_log, tool_append_to append_to)
 {
-    static rguard_wal *w; /* --no-close leaves it open; it is not lost, says a leak checker */
+    /* The handle is static so that a leak checker does not report it when --no-close leaves it
+     * open. */
+    static rguard_wal *w;
     uint64_t before = 0, last = 0;
     bool closed = false;
     int code = open_log(a, &w);
@@ -154,7 +167,8 @@ int tool_append(const struct tool_args *a, tool_open_log open_log, tool_append_t
         before = rguard_wal_last_index(w);
         code = append_to(w, a);
         last = rguard_wal_last_index(w);
-        closed = !a->no_close || code != CODE_CLEAN; /* else the end of the process is its end */
+        /* With --no-close the process exits with the log open, as if it had been killed. */
+        closed = !a->no_close || code != CODE_CLEAN;
     }
     int rc = closed ? rguard_wal_close(w) : 0;
     if (rc != 0) {
@@ -165,7 +179,7 @@ int tool_append(const struct tool_args *a, tool_open_log open_log, tool_append_t
     return code;
 }
 
-/* ---- fill ---- */
+/* ---- fill ------------------------------------------------------------------------------------ */
 
 static int fill(rguard_wal *w, const struct tool_args *a)
 {
@@ -184,7 +198,7 @@ static int fill(rguard_wal *w, const struct tool_args *a)
 
 static int open_log(const struct tool_args *a, rguard_wal **w)
 {
-    /* Nothing is written by the clock, so that one seed always gives the same bytes. */
+    /* The idle timer is off, so that the same seed always gives the same bytes. */
     struct rguard_wal_options options = {.size = sizeof options,
                                          .mark_idle_ms = UINT32_MAX,
                                          .seed = a->seed != 0 ? a->seed : UINT64_MAX};
@@ -196,7 +210,7 @@ static int open_log(const struct tool_args *a, rguard_wal **w)
     }
     int rc = rguard_wal_open(a->dir, &options, w, &r);
     if (rc != 0 && made) {
-        forget(a->dir);
+        remove_empty(a->dir);
     }
     return rc != 0 ? tool_open_failed(a->dir, rc, &r) : CODE_CLEAN;
 }

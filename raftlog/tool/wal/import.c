@@ -1,33 +1,38 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rguard-wal import: what export took out of a log goes back to its end. Invariant: a record gets
- * in only as it came out, and only where it continues the log; the first one that does not ends
- * it. */
+/* rguard-wal import appends records that export has written to the end of a log.
+ *
+ * Invariant: a record is appended only if it is unchanged and continues the log. The first record
+ * that fails either test ends the import. */
 #include "raftlog/tool/wal/tool.h"
+
+#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-#define AT_ONCE (1024u * 1024u) /* bytes that wait for one flush */
+/* The log is flushed whenever more than this many bytes are queued. */
+#define FLUSH_BYTES (1024u * 1024u)
 
 static int open_log(const struct tool_args *a, rguard_wal **w);
-static int put_back(rguard_wal *w, const struct tool_args *a);
+static int import_records(rguard_wal *w, const struct tool_args *a);
 
 int tool_import(const struct tool_args *a)
 {
-    return tool_append(a, open_log, put_back);
+    return tool_append(a, open_log, import_records);
 }
 
-/* One that is there: an open that may write would make one. */
+/* Opens an existing log for writing. The read-only open comes first because a writable one would
+ * create a missing log. */
 static int open_log(const struct tool_args *a, rguard_wal **w)
 {
     const struct rguard_wal_options options = {.size = sizeof options,
                                                .max_record_bytes = WAL_RECORD_MAX};
     struct rguard_wal_report r = {.size = sizeof r};
-    rguard_wal *look = NULL;
-    int rc = tool_open(a->dir, &look, &r);
-    (void)rguard_wal_close(look);
+    rguard_wal *existing = NULL;
+    int rc = tool_open(a->dir, &existing, &r);
+    (void)rguard_wal_close(existing);
     if (rc == 0) {
         rc = rguard_wal_open(a->dir, &options, w, &r);
     }
@@ -36,14 +41,17 @@ static int open_log(const struct tool_args *a, rguard_wal **w)
 
 static void appended(void *data, int status)
 {
-    (void)status; /* the flush says it */
+    /* The next flush reports any error. */
+    (void)status;
     free(data);
 }
 
-/* Takes @data. NULL, or why @r cannot be the next record of the log. */
+/* Appends @r, and takes ownership of @data. Returns NULL, or the reason why @r cannot be the next
+ * record of the log. */
 static const char *append(rguard_wal *w, struct rguard_wal_record r, uint8_t *data)
 {
     uint64_t term, vote;
+    RGUARD_ASSERT(data != NULL);
     r.data = data;
     rguard_wal_meta_get(w, &term, &vote);
     const char *why = NULL;
@@ -61,13 +69,14 @@ static const char *append(rguard_wal *w, struct rguard_wal_record r, uint8_t *da
     return why;
 }
 
-/* NULL, or why not all of it is durable. */
+/* Flushes the log. Returns NULL, or the reason why some records are not durable. */
 static const char *flush(rguard_wal *w)
 {
     int rc = rguard_wal_flush(w), poisoned = rguard_wal_poisoned(w);
     return rc != 0 ? rguard_strerror(poisoned != 0 ? poisoned : rc) : NULL;
 }
 
+/* Appends all records of @in and flushes them. Returns NULL, or the reason why it has stopped. */
 static const char *append_all(rguard_wal *w, struct tool_input *in)
 {
     const char *why = NULL;
@@ -79,7 +88,7 @@ static const char *append_all(rguard_wal *w, struct tool_input *in)
         why = append(w, r, data);
         if (why != NULL) {
             (void)tool_input_refuse(in, "%s", why);
-        } else if (waiting > AT_ONCE) {
+        } else if (waiting > FLUSH_BYTES) {
             why = flush(w);
             waiting = 0;
         }
@@ -93,8 +102,9 @@ static const char *append_all(rguard_wal *w, struct tool_input *in)
     return failed != NULL ? failed : why;
 }
 
-/* An interrupt ends the process: what was durable by then is in the log. */
-static int put_back(rguard_wal *w, const struct tool_args *a)
+/* Imports from the file or standard input. Interrupts are not caught: one ends the process, and the
+ * records that were durable by then stay in the log. */
+static int import_records(rguard_wal *w, const struct tool_args *a)
 {
     FILE *from = a->in != NULL ? fopen(a->in, "re") : stdin;
     if (from == NULL) {
@@ -102,7 +112,7 @@ static int put_back(rguard_wal *w, const struct tool_args *a)
     }
     struct tool_input in = {.file = from};
     const char *why = append_all(w, &in);
-    int code = why != NULL ? tool_broke_off(w, a, why, CODE_IO) : CODE_CLEAN;
+    int code = why != NULL ? tool_append_failed(w, a, why, CODE_IO) : CODE_CLEAN;
     if (from != stdin) {
         (void)fclose(from);
     }

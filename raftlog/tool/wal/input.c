@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The records that import reads: binary frames, or JSON objects in any layout.
+/* This file parses the records that import reads: binary frames, or JSON objects in any layout.
  *
- * json-c gets the text in pieces that end at a comma, a brace or a newline. That keeps memory to
- * one record, gives errors their line, and shows two things that json-c passes over: a key that is
- * there twice (more commas than keys), and a number beyond 64 bits (errno). */
+ * json-c gets the text in pieces that end at a comma, a brace or a newline. That limits memory to
+ * one record and gives each error its line. It also reveals two mistakes that json-c accepts: a
+ * duplicate key, which shows as too many commas, and a number beyond 64 bits, which sets errno. */
 #include "raftlog/tool/wal/tool.h"
 
 #include <raftguard/crc32c.h>
@@ -16,9 +16,12 @@
 #include <stdarg.h>
 #include <string.h>
 
-#define KEYS    6
-#define PIECE   4096
-#define LONGEST (2 * WAL_RECORD_MAX + PIECE) /* text of one record */
+/* A record in JSON has this many keys. */
+#define KEYS 6
+/* json-c gets at most this many bytes at a time. */
+#define PIECE 4096
+/* The JSON text of one record may be at most this long. */
+#define LONGEST (2 * WAL_RECORD_MAX + PIECE)
 #define CHANGED "not as export wrote it"
 
 bool tool_input_refuse(struct tool_input *in, const char *fmt, ...)
@@ -27,6 +30,7 @@ bool tool_input_refuse(struct tool_input *in, const char *fmt, ...)
     const int at =
         snprintf(in->why, sizeof in->why, "%s %" PRIu64 ": ", in->line != 0 ? "line" : "frame",
                  in->line != 0 ? in->line : in->records);
+    RGUARD_ASSERT(at > 0 && (size_t)at < sizeof in->why);
     va_start(ap, fmt);
     (void)vsnprintf(in->why + at, sizeof in->why - (size_t)at, fmt, ap);
     va_end(ap);
@@ -39,8 +43,10 @@ static bool allocate(struct tool_input *in, size_t len, uint8_t **data)
     return *data != NULL || tool_input_refuse(in, "out of memory");
 }
 
-/* ---- JSON ---- */
+/* ---- JSON ------------------------------------------------------------------------------------ */
 
+/* Reads up to and including the next comma, closing brace or newline, but at most PIECE bytes.
+ * Returns the length, which is 0 at the end of the input. */
 static int get_piece(FILE *from, char piece[PIECE])
 {
     int len = 0, c = 0;
@@ -50,6 +56,7 @@ static int get_piece(FILE *from, char piece[PIECE])
     return len;
 }
 
+/* Feeds @parser until it has one whole object. Returns false after refusing the input. */
 static bool parse(struct tool_input *in, json_tokener *parser, json_object **object)
 {
     char piece[PIECE];
@@ -149,7 +156,7 @@ static bool get_json(struct tool_input *in, struct rguard_wal_record *r, uint8_t
     return good;
 }
 
-/* ---- either form ---- */
+/* ---- binary frames, and the choice between the two forms ------------------------------------- */
 
 static bool get_frame(struct tool_input *in, struct rguard_wal_record *r, uint8_t **data)
 {
@@ -174,7 +181,8 @@ static bool get_frame(struct tool_input *in, struct rguard_wal_record *r, uint8_
             tool_input_refuse(in, "the input ends inside this record"));
 }
 
-/* Passes blanks and byte-order marks; those on any line, because files are joined by cat. */
+/* Skips white space and byte-order marks, and returns the next byte without consuming it. A mark
+ * may begin any line, because people join files with cat. */
 static int peek(struct tool_input *in)
 {
     int c;

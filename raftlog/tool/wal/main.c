@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rguard-wal: looks at logs, repairs them, takes records out of them and back, and makes them for
- * tests.
+/* This file parses the command line of rguard-wal and runs the command.
  *
- * Invariant: the only commands that change a log with a node's id are repair, whose --drop-tail
- * alone takes a record away, and import, which puts back what was taken out. verify, dump and
- * export do not even take the lock. The exit code is the verdict (the table in usage()). */
+ * Invariant: only two commands change a log that has a node id. repair removes records only with
+ * --drop-tail, and import appends only what export has written. verify, dump and export do not even
+ * take the lock. The exit code is the verdict; help() lists the codes. */
 #include "raftlog/tool/wal/raft_uv.h"
 
 #include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
 #include <raftguard/version.h>
 
 #include <errno.h>
@@ -17,7 +17,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* Every option has a bit, none of which is a letter; a command says which it takes. */
+/* Each option is one bit, so that a command can list those that it accepts. The bits also serve as
+ * getopt_long()'s values, and lie above all letters. */
 enum option_bit {
     OPT_JSON = 1 << 8,
     OPT_DROP_TAIL = 1 << 9,
@@ -39,6 +40,7 @@ enum option_bit {
     OPT_REPLICA = 1 << 25
 };
 
+/* A name that occurs twice has its second meaning when --raft-uv is given. */
 static const struct command
 {
     const char *name;
@@ -89,10 +91,10 @@ static int help(void)
         "       rguard-wal fill DIR [--records N] [--size B] [--seed S] [--batch K] [--no-close] "
         "[--json]\n"
         "\n"
-        "  verify   reads every byte of the log in DIR and says whether it is whole; everything\n"
+        "  verify   reads every byte of the log in DIR and says whether it is intact; everything\n"
         "           that is damaged, which records that concerns, and what to do about it\n"
         "  dump     the same, and every batch and live record\n"
-        "  repair   mends every damaged place in which no record is missing. Where records are\n"
+        "  repair   repairs each damaged extent in which no record is missing. Where records are\n"
         "           missing it says what to do: what cutting the log before the damage would "
         "drop,\n"
         "           and what to export first. Cuts with --drop-tail, after keeping a copy of all\n"
@@ -124,7 +126,8 @@ static int help(void)
         "                  export makes the new directory D for raft_uv. Stop the node first\n"
         "      --id N      whose directory it is; not needed for a cluster of one\n"
         "      --replica   for rguard_replica_open() instead of rguard_storage_init()\n"
-        "      --json      print JSON instead; its keys are explained in docs/rguard-wal.md\n"
+        "      --json      print JSON instead; its keys are explained in\n"
+        "                  docs/reference/rguard-wal.md\n"
         "  -h, --help      this text\n"
         "      --version   version\n"
         "\n"
@@ -134,6 +137,7 @@ static int help(void)
     return CODE_CLEAN;
 }
 
+/* Parses a decimal number from @min to @max. Returns false if @text is anything else. */
 static bool number(const char *text, uint64_t min, uint64_t max, uint64_t *out)
 {
     char *end;
@@ -149,7 +153,7 @@ static bool number(const char *text, uint64_t min, uint64_t max, uint64_t *out)
     return true;
 }
 
-/* NULL, or what is wrong with the value. */
+/* Stores option @opt and its optarg in @a. Returns NULL, or what is wrong with the value. */
 static const char *take(struct tool_args *a, unsigned opt)
 {
     static const char natural[] = "not a number from 1 on";
@@ -207,7 +211,7 @@ static int misuse(const char *what, const char *why)
     return tool_complain(what, text, CODE_USAGE);
 }
 
-/* The option that getopt has just refused, as it was written. */
+/* Reports the option that getopt_long() has just refused, spelled as the user wrote it. */
 static int misuse_of_option(int opt, char *const *argv)
 {
     char letter[3] = {'-', (char)optopt, '\0'};
@@ -219,7 +223,8 @@ static int misuse_of_option(int opt, char *const *argv)
     return misuse(is_letter ? letter : argv[optind - 1], why);
 }
 
-/* -1: go on. */
+/* Parses the options into @a, and sets their bits in @given. Returns -1 if the program is to
+ * continue, or else its exit code. */
 static int parse_options(int argc, char **argv, struct tool_args *a, unsigned *given)
 {
     int opt, which = 0;
@@ -246,7 +251,8 @@ static int parse_options(int argc, char **argv, struct tool_args *a, unsigned *g
     return -1;
 }
 
-/* -1: go on. */
+/* Finds the command that @words name, and checks that it accepts the @given options. Returns -1 if
+ * the program is to continue, or else its exit code. */
 static int parse_command(int n, char **words, unsigned given, struct tool_args *a,
                          const struct command **command)
 {
@@ -301,6 +307,7 @@ static int run(int argc, char **argv)
     if (rguard_fp_init_from_env(&err) != 0) {
         return tool_complain("RGUARD_FAILPOINTS", err.message, CODE_FAILPOINTS);
     }
+    RGUARD_ASSERT(command != NULL && a.dir != NULL);
     code = command->run(&a);
     rguard_fp_fini();
     return code;
@@ -308,7 +315,8 @@ static int run(int argc, char **argv)
 
 int main(int argc, char **argv)
 {
-    signal(SIGXFSZ, SIG_IGN); /* a file at its limit is an error like any other */
+    /* A write beyond the file size limit should fail with an error, not kill the process. */
+    signal(SIGXFSZ, SIG_IGN);
     int code = run(argc, argv);
     errno = 0;
     if (fflush(stdout) != 0 || ferror(stdout)) {

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What the commands of rguard-wal say in common: diagnostics, progress, JSON, exit codes. */
+/* This file has the output that the commands of rguard-wal share: diagnostics, progress and JSON.
+ * It also maps verdicts to exit codes, and catches interrupts. */
 #include "raftlog/tool/wal/tool.h"
+
+#include <raftguard/testing.h>
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -32,7 +35,8 @@ const char *tool_complaint(void)
 int tool_complain(const char *what, const char *why, int code)
 {
     (void)snprintf(complaint, sizeof complaint, "%s", why);
-    (void)fflush(stdout); /* in the order in which it happened, where both go to one place */
+    /* The flush keeps both streams in order when they go to the same place. */
+    (void)fflush(stdout);
     (void)fprintf(stderr, "rguard-wal: %s: %s\n", what, why);
     return code;
 }
@@ -51,6 +55,7 @@ int tool_code(const struct rguard_wal_report *r, int error)
 {
     static const int codes[] = {CODE_CLEAN, CODE_TORN,    CODE_SUSPECT, CODE_CORRUPT,
                                 CODE_IO,    CODE_FOREIGN, CODE_FOREIGN};
+    RGUARD_ASSERT(error != 0 || (size_t)r->verdict < sizeof codes / sizeof codes[0]);
     return error != 0 ? CODE_IO : codes[r->verdict];
 }
 
@@ -59,7 +64,8 @@ const char *tool_why(const char *dir, int rc, const struct rguard_wal_report *r)
     const char *why = r->message[0] != '\0' ? r->message : rguard_strerror(rc);
     size_t n = strlen(dir);
     if (strncmp(why, dir, n) == 0 && strncmp(why + n, ": ", 2) == 0) {
-        why += n + 2; /* what is wrong is the directory itself */
+        /* The caller prints the name of the directory itself. */
+        why += n + 2;
     }
     return why;
 }

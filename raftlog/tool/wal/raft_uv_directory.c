@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A migration from beginning to end. The new directory is made as NAME.part-XXXXXX, with a bolt in
- * it against being used.
+/* This file runs a migration from beginning to end, and has its file operations.
  *
- * Invariant: the bolt goes, and the name comes, only when all is durable and the source is seen to
- * be as it was at the beginning. */
+ * The new directory is built as a staging directory, NAME.part-XXXXXX. Its first file is a blocker,
+ * which keeps any node from starting on it.
+ *
+ * Invariant: the blocker is removed, and the directory renamed to NAME, only when everything in it
+ * is durable and the source is seen to be unchanged. */
 #include "raftlog/tool/wal/raft_uv.h"
 
 #include "raftlog/storage/backup_file.h"
@@ -23,23 +25,30 @@
 
 #define UNFINISHED "rguard-wal has not finished this directory. Remove it.\n"
 
-/* ---- is the source at rest? ------------------------------------------------------------------ */
+static int copy_other_files(struct migration *m, const struct direction *d);
+static bool file_chown(const struct migration *m, const char *name, const struct stat *like);
 
-/* raft_uv takes no lock. But the kernel gives no lease on a file that is open for writing, in
- * whichever container. Only its owner and root may ask. */
+/* ---- checking that the source is not in use -------------------------------------------------- */
+
+/* Returns true if some process has the file open for writing. raft_uv takes no lock, but the kernel
+ * refuses a read lease on such a file, whichever container the writer is in. Only the file's owner
+ * and root may ask for a lease; for others the answer is false. */
 static bool is_being_written(const struct migration *m, const char *name)
 {
     const int fd = openat(m->source, name, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
     if (fd < 0) {
         return false;
     }
-    (void)signal(SIGIO, SIG_IGN); /* sent if somebody opens it just now */
+    /* The kernel sends SIGIO if somebody opens the file while the lease is held. */
+    (void)signal(SIGIO, SIG_IGN);
     const bool busy = fcntl(fd, F_SETLEASE, F_RDLCK) != 0 && errno == EAGAIN;
     close(fd);
     return busy && !RGUARD_TEST_OFF("uv_live");
 }
 
-static int look_at(struct migration *m, const char *name, void *fingerprint)
+/* Adds the name, inode, size and change time of a file to @fingerprint, and refuses a file that is
+ * open for writing. */
+static int fingerprint_file(struct migration *m, const char *name, void *fingerprint)
 {
     uint32_t *crc = fingerprint;
     struct stat st = {0};
@@ -61,20 +70,20 @@ static int open_source(struct migration *m, uint32_t *fingerprint)
     if (flock(m->source, LOCK_SH | LOCK_NB) != 0 && errno == EWOULDBLOCK) {
         return report_refusal(m, CODE_IO, "in use: a process has locked it");
     }
-    return files_each(m, m->source, look_at, fingerprint);
+    return files_each(m, m->source, fingerprint_file, fingerprint);
 }
 
 static int check_unchanged(struct migration *m, uint32_t before)
 {
     uint32_t now = 0;
-    int code = files_each(m, m->source, look_at, &now);
+    int code = files_each(m, m->source, fingerprint_file, &now);
     if (code == CODE_CLEAN && now != before && !RGUARD_TEST_OFF("uv_live")) {
         return report_refusal(m, CODE_IO, "in use: it has changed while it was read");
     }
     return code;
 }
 
-/* ---- the stage ------------------------------------------------------------------------------- */
+/* ---- the staging directory ------------------------------------------------------------------- */
 
 static int refuse_target(struct migration *m, const char *name, void *user)
 {
@@ -82,6 +91,7 @@ static int refuse_target(struct migration *m, const char *name, void *user)
     return tool_complain(m->to, "is not empty, and is left alone", CODE_IO);
 }
 
+/* Refuses a target that exists and is not an empty directory. */
 static int check_vacant(struct migration *m)
 {
     const int fd = open(m->to, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
@@ -133,28 +143,30 @@ static int remove_unless(struct migration *m, const char *name, void *spared)
                : CODE_CLEAN;
 }
 
-/* The bolt goes last. */
-static void remove_stage(struct migration *m, const char *bolt)
+/* Removes the staging directory. The blocker goes last, so that a partial removal stays
+ * unusable. */
+static void remove_stage(struct migration *m, const char *blocker)
 {
-    if (files_each(m, m->stage, remove_unless, (void *)(uintptr_t)bolt) == CODE_CLEAN) {
-        (void)unlinkat(m->stage, bolt, 0);
+    if (files_each(m, m->stage, remove_unless, (void *)(uintptr_t)blocker) == CODE_CLEAN) {
+        (void)unlinkat(m->stage, blocker, 0);
         (void)rmdir(m->stage_path);
     }
 }
 
 /* ---- the steps ------------------------------------------------------------------------------- */
 
-/* Root may do this for a program that runs as somebody else. */
+/* Gives a new file to the owner of the source directory, since root may convert the data of a
+ * program that runs as another user. */
 static int give_to_owner(struct migration *m, const char *name, void *user)
 {
     struct stat st;
     (void)user;
-    return report_step(m, fstat(m->source, &st) == 0 && file_give(m, name, &st) ? 0 : -errno);
+    return report_step(m, fstat(m->source, &st) == 0 && file_chown(m, name, &st) ? 0 : -errno);
 }
 
 static int build(struct migration *m, const struct direction *d)
 {
-    int code = file_write(m, d->bolt, UNFINISHED, strlen(UNFINISHED));
+    int code = file_write(m, d->blocker, UNFINISHED, strlen(UNFINISHED));
     code = code != CODE_CLEAN ? code : sync_stage(m);
     code = code != CODE_CLEAN ? code : d->fill(m);
     code = code != CODE_CLEAN ? code : files_each(m, m->stage, give_to_owner, NULL);
@@ -162,27 +174,30 @@ static int build(struct migration *m, const struct direction *d)
         code =
             report_step(m, RGUARD_FP_NEGERR("migrate/filled", "before the other files are copied"));
     }
-    code = code != CODE_CLEAN ? code : guests_copy(m, d);
+    code = code != CODE_CLEAN ? code : copy_other_files(m, d);
     return code != CODE_CLEAN ? code : sync_stage(m);
 }
 
+/* Removes or replaces the blocker, and renames the staging directory to its final name. */
 static int publish(struct migration *m, const struct direction *d)
 {
     struct stat st;
-    const int unbolted = d->bolt_becomes != NULL
-                             ? renameat(m->stage, d->bolt_becomes, m->stage, d->bolt)
-                             : unlinkat(m->stage, d->bolt, 0);
-    if (unbolted != 0 || fstat(m->source, &st) != 0 ||
-        fchmod(m->stage, (st.st_mode & ALLPERMS) | S_IRWXU) != 0 || !file_give(m, ".", &st) ||
+    RGUARD_ASSERT(m->stage >= 0 && m->stage_path[0] != '\0');
+    const int unblocked = d->blocker_becomes != NULL
+                              ? renameat(m->stage, d->blocker_becomes, m->stage, d->blocker)
+                              : unlinkat(m->stage, d->blocker, 0);
+    if (unblocked != 0 || fstat(m->source, &st) != 0 ||
+        fchmod(m->stage, (st.st_mode & ALLPERMS) | S_IRWXU) != 0 || !file_chown(m, ".", &st) ||
         fsync(m->stage) != 0 || rename(m->stage_path, m->to) != 0) {
         return report_step(m, -errno);
     }
     m->stage_path[0] = '\0';
     const int rv = rguard__sync_name(m->to);
-    return rv != 0 ? report_step(m, rv) : CODE_CLEAN; /* for an interrupt it is too late */
+    /* The directory is in place, so an interrupt no longer counts as a failure. */
+    return rv != 0 ? report_step(m, rv) : CODE_CLEAN;
 }
 
-int stage_run(struct migration *m, const struct direction *d)
+int migration_run(struct migration *m, const struct direction *d)
 {
     uint32_t fingerprint = 0;
     m->stage = -1;
@@ -194,7 +209,7 @@ int stage_run(struct migration *m, const struct direction *d)
     code = code != CODE_CLEAN ? code : check_unchanged(m, fingerprint);
     code = code != CODE_CLEAN ? code : publish(m, d);
     if (m->stage_path[0] != '\0') {
-        remove_stage(m, d->bolt);
+        remove_stage(m, d->blocker);
     }
     report_end(m, code);
     raft_configuration_close(&m->snapshot.configuration);
@@ -203,8 +218,10 @@ int stage_run(struct migration *m, const struct direction *d)
     return code;
 }
 
-/* What a program keeps beside its log, as dqlite's do with info.yaml and cluster.yaml, comes along:
- * files, folders and symbolic links, with owner, mode and times. */
+/* ---- the application's own files ----------------------------------------------------------------
+ *
+ * An application may keep files beside its log, as dqlite's do with info.yaml and cluster.yaml.
+ * Its files, directories and symbolic links are copied, with their owner, mode and times. */
 
 #define NUMBER "+([0-9])"
 
@@ -219,7 +236,7 @@ bool is_raft_uvs(const char *name)
     return ruv_name_parse(name, &parsed) || matches("@(metadata[12]|.probe*|tmp-*)", name);
 }
 
-bool is_unsettled(const char *name)
+bool is_pending_work(const char *name)
 {
     return matches("@(restoring|owed|addresses|@(torn|outvoted)-" NUMBER ")", name);
 }
@@ -229,14 +246,14 @@ bool is_raftguards(const char *name)
     return matches("@(lock|meta|metadata1|repair|healing|poison|crash|durable|tmp-*|quarantine-*)",
                    name) ||
            matches("@(withheld|source|refused|origin|snapshot-" NUMBER ")-" NUMBER, name) ||
-           matches(NUMBER ".wal", name) || is_unsettled(name);
+           matches(NUMBER ".wal", name) || is_pending_work(name);
 }
 
-/* ---- copying: a path is the same in source and stage ----------------------------------------- */
+/* ---- copying; a path is relative to both the source and the staging directory ---------------- */
 
 static int copy(struct migration *m, const char *path);
 
-static int pour(struct migration *m, const char *path, FILE *from, FILE *to)
+static int copy_bytes(struct migration *m, const char *path, FILE *from, FILE *to)
 {
     static char piece[1 << 16];
     int code = CODE_CLEAN;
@@ -256,7 +273,7 @@ static int copy_file(struct migration *m, const char *path)
     }
     code = file_create(m, path, &to);
     if (code == CODE_CLEAN) {
-        code = file_finish(m, to, pour(m, path, from, to));
+        code = file_finish(m, to, copy_bytes(m, path, from, to));
     }
     fclose(from);
     return code;
@@ -300,7 +317,7 @@ static int copy_attributes(struct migration *m, const char *path, const struct s
 {
     const struct timespec times[2] = {st->st_atim, st->st_mtim};
     bool done =
-        file_give(m, path, st) &&
+        file_chown(m, path, st) &&
         (S_ISLNK(st->st_mode) || fchmodat(m->stage, path, st->st_mode & ACCESSPERMS, 0) == 0) &&
         utimensat(m->stage, path, times, AT_SYMLINK_NOFOLLOW) == 0;
     return report_step(m, done ? 0 : -errno);
@@ -316,14 +333,16 @@ static int copy(struct migration *m, const char *path)
         report_add(&m->notes, "%s is a socket, pipe or device, and stays behind", path);
         return CODE_CLEAN;
     }
-    m->guests += !S_ISDIR(st.st_mode);
+    m->other_files += !S_ISDIR(st.st_mode);
     int code = S_ISREG(st.st_mode)   ? copy_file(m, path)
                : S_ISDIR(st.st_mode) ? copy_folder(m, path)
                                      : copy_link(m, path);
     return code != CODE_CLEAN ? code : copy_attributes(m, path, &st);
 }
 
-static int copy_if_guest(struct migration *m, const char *name, void *direction)
+/* Copies @name unless it belongs to the source's format. Refuses a name that the target's format
+ * needs. */
+static int copy_if_other_file(struct migration *m, const char *name, void *direction)
 {
     const struct direction *d = direction;
     if (d->source_owns(name) || strcmp(name, "lost+found") == 0) {
@@ -339,14 +358,15 @@ static int copy_if_guest(struct migration *m, const char *name, void *direction)
     return copy(m, name);
 }
 
-int guests_copy(struct migration *m, const struct direction *d)
+static int copy_other_files(struct migration *m, const struct direction *d)
 {
-    return files_each(m, m->source, copy_if_guest, (void *)(uintptr_t)d);
+    return files_each(m, m->source, copy_if_other_file, (void *)(uintptr_t)d);
 }
 
-/* Plain files of the source and of the stage. */
+/* ---- reading the source, and writing to the staging directory -------------------------------- */
 
-#define LONGEST (512 << 20) /* a segment has 8 MiB, or one append */
+/* No larger file is read into memory. A segment has 8 MiB, or the size of one larger append. */
+#define LONGEST (512 << 20)
 
 static int is_no_dot(const struct dirent *e)
 {
@@ -407,6 +427,7 @@ int file_read(struct migration *m, const char *name, struct raft_buffer *out)
 
 int file_create(struct migration *m, const char *name, FILE **out)
 {
+    RGUARD_ASSERT(m->stage >= 0);
     *out = open_at(m->stage, name, O_WRONLY | O_CREAT | O_EXCL, "w");
     return *out == NULL ? report_step(m, -errno) : CODE_CLEAN;
 }
@@ -432,7 +453,9 @@ int file_write(struct migration *m, const char *name, const void *data, size_t l
     return code != CODE_CLEAN ? code : file_finish(m, f, file_add(m, f, data, len));
 }
 
-bool file_give(const struct migration *m, const char *name, const struct stat *like)
+/* Gives a file of the staging directory to the owner of @like, if this process may. Returns false
+ * and sets errno on any other failure. */
+static bool file_chown(const struct migration *m, const char *name, const struct stat *like)
 {
     return fchownat(m->stage, name, like->st_uid, like->st_gid, AT_SYMLINK_NOFOLLOW) == 0 ||
            errno == EPERM || errno == EINVAL;

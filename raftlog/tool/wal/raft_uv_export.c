@@ -1,14 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rguard-wal export --raft-uv: a node's directory as raft_uv would have left it at a clean close.
+/* rguard-wal export --raft-uv writes a node's data as raft_uv would have left it at a clean close.
  *
  * Invariant: what raft_uv cannot express is refused, never approximated. */
 #include "raftlog/tool/wal/raft_uv.h"
+
+#include <raftguard/testing.h>
 
 #include <inttypes.h>
 #include <unistd.h>
 
 #define SEGMENT_BYTES (8u << 20)
-#define METADATA1     "tmp-metadata1" /* until the end; raft_uv refuses one that is too long */
+/* metadata1 is written under this name. Until the end the blocker has the real name, and raft_uv
+ * refuses to start because the blocker is too long for a metadata file. */
+#define METADATA1 "tmp-metadata1"
 
 struct exporter
 {
@@ -16,15 +20,17 @@ struct exporter
     rguard_wal *wal;
     struct rguard_disk *disk;
     struct rguard_wal_member member;
-    bool replica; /* and not rguard_storage_init(), which leaves a metadata1 and names no cluster */
+    /* This is true if rguard_replica_open() wrote the directory. rguard_storage_init() leaves a
+     * file metadata1 and no cluster id. */
+    bool replica;
 };
 
-/* ---- what there is --------------------------------------------------------------------------- */
+/* ---- reading the source ---------------------------------------------------------------------- */
 
-static int refuse_reminder(struct migration *m, const char *name, void *user)
+static int refuse_pending_work(struct migration *m, const char *name, void *user)
 {
     (void)user;
-    return is_unsettled(name)
+    return is_pending_work(name)
                ? report_refusal(m, CODE_FOREIGN,
                                 "%s: something is under way here that raft_uv cannot finish", name)
                : CODE_CLEAN;
@@ -45,7 +51,8 @@ static int open_log(struct exporter *ex)
     }
     if (ex->member.returning != 0) {
         return report_refusal(m, CODE_FOREIGN,
-                              "a learner, which raft_uv would let vote: let it catch up first");
+                              "a recovering member, which raft_uv would let vote: "
+                              "let it catch up first");
     }
     if (r.verdict == RGUARD_WAL_TORN_TAIL) {
         report_add(&m->notes, "torn tail: the last batch breaks off; it is left out");
@@ -56,10 +63,10 @@ static int open_log(struct exporter *ex)
     m->vote = r.vote;
     m->first = r.base_index + 1;
     m->last = r.last_index;
-    return files_each(m, m->source, refuse_reminder, NULL);
+    return files_each(m, m->source, refuse_pending_work, NULL);
 }
 
-/* As a start would: see storage/load.c. */
+/* Chooses the snapshot as a starting node would, and drops a log that it has superseded. */
 static int find_snapshot(struct exporter *ex)
 {
     struct migration *m = ex->m;
@@ -118,7 +125,7 @@ static int copy_snapshot(struct migration *m, struct rguard_snapshot_reader *r)
             "its snapshot holds files or a table of clients, which libraft cannot load");
     }
     int code = file_create(m, ruv_name(name).text, &f);
-    code = code != CODE_CLEAN ? code : file_finish(m, f, state_export(m, r, f));
+    code = code != CODE_CLEAN ? code : file_finish(m, f, uv_snapshot_export(m, r, f));
     name.kind = RUV_SNAPSHOT_META;
     return code != CODE_CLEAN ? code : write_snapshot_meta(m, ruv_name(name).text, r);
 }
@@ -145,12 +152,14 @@ static int write_metadata(struct migration *m)
 
 /* ---- segments -------------------------------------------------------------------------------- */
 
-/* Leaves of @e what the program once proposed. NULL, or why raft_uv cannot have it. */
+/* Strips our envelope from @e, which leaves what the application has proposed. Returns NULL, or the
+ * reason why raft_uv cannot store the entry. */
 static const char *unwrap(const struct exporter *ex, struct rguard_wal_record *e)
 {
     static const uint64_t nothing;
     const struct raft_buffer whole = {(void *)(uintptr_t)e->data, e->len};
-    if (ex->replica && e->type == RAFT_BARRIER) { /* what our leaders have said in it is void now */
+    if (ex->replica && e->type == RAFT_BARRIER) {
+        /* A control entry means nothing to plain libraft, so it becomes an empty barrier. */
         e->data = &nothing;
         e->len = sizeof nothing;
     } else if (ex->replica && e->type == RAFT_COMMAND &&
@@ -169,7 +178,7 @@ static const char *unwrap(const struct exporter *ex, struct rguard_wal_record *e
                                                                         : "is not one of libraft";
 }
 
-/* As a batch of its own. */
+/* Writes the entry @e to @f as a batch of its own. */
 static int put_entry(struct exporter *ex, struct rguard_wal_record *e, FILE *f)
 {
     uint8_t head[RUV_HEAD_BYTES];
@@ -201,12 +210,13 @@ static int copy_entry(struct exporter *ex, uint64_t index, FILE *f)
     return code;
 }
 
-/* From entry *@next on. */
+/* Writes one closed segment that begins with entry *@next, and advances *@next past its end. */
 static int write_segment(struct exporter *ex, uint64_t *next)
 {
     struct ruv_name name = {.kind = RUV_CLOSED, .first = *next, .last = *next - 1};
     uint8_t format[RUV_WORD];
     FILE *f;
+    RGUARD_ASSERT(*next <= ex->m->last);
     for (size_t bytes = 0; bytes < SEGMENT_BYTES && name.last < ex->m->last;) {
         bytes += RUV_HEAD_BYTES + length_of(ex, ++name.last);
     }
@@ -244,11 +254,11 @@ static int fill(struct migration *m)
 
 int migrate_export(const struct tool_args *a)
 {
-    static const struct direction outwards = {.bolt = "metadata1",
-                                              .bolt_becomes = METADATA1,
+    static const struct direction outwards = {.blocker = "metadata1",
+                                              .blocker_becomes = METADATA1,
                                               .fill = fill,
                                               .source_owns = is_raftguards,
                                               .target_owns = is_raft_uvs};
     struct migration m = {.args = a, .from = a->dir, .to = a->raft_uv};
-    return stage_run(&m, &outwards);
+    return migration_run(&m, &outwards);
 }

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The bytes of format.h, and what can be told from them about damage. */
+/* This file implements the formats that raft_uv_format.h describes, and tells a torn write in a
+ * segment from damage. */
 #include "raftlog/tool/wal/raft_uv_format.h"
 
 #include <raftguard/testing.h>
@@ -10,8 +11,10 @@
 
 #define POLYNOMIAL 0x04c11db7u
 #define SECTOR     512u
-#define PREAMBLE   16u /* of a batch: two checksums and the count */
-#define ROW        16u /* of an entry in its head */
+/* A batch begins with this many bytes: two checksums and the number of entries. */
+#define PREAMBLE 16u
+/* Each entry has a row of this many bytes in the header of its batch. */
+#define ROW 16u
 
 /* ---- the checksum: CRC-32, high bit first, nothing inverted ---------------------------------- */
 
@@ -32,8 +35,9 @@ static uint32_t checksum(uint32_t crc, const uint8_t *bytes, size_t len)
     return crc;
 }
 
-/* A CRC is linear: a flip of the k-th last bit of @len bytes and their checksum makes the two
- * differ by x^k. */
+/* Returns true if one flipped bit in @len bytes or their checksum explains the @difference between
+ * the stored and the computed checksum. A CRC is linear, so a flip of the k-th last bit makes the
+ * two differ by x^k. */
 static bool one_bit_explains(uint32_t difference, size_t len)
 {
     uint32_t power = 1;
@@ -83,11 +87,15 @@ int ruv_name_compare(const void *a, const void *b)
 
 /* ---- segments -------------------------------------------------------------------------------- */
 
+/* This struct says what get_batch() has found out about a batch of @n entries. */
 struct batch
 {
     uint64_t n;
-    size_t head, data; /* bytes, the preamble included; head 0: it is not valid */
-    uint32_t mismatch; /* of the data and their checksum */
+    /* These are the sizes of the header, with its preamble, and of the data. @head is 0 if the
+     * header is not valid. */
+    size_t head, data;
+    /* This is the XOR of the stored and the computed checksum of the data. */
+    uint32_t mismatch;
 };
 
 static struct rguard_wal_record get_row(const uint8_t *p)
@@ -107,7 +115,7 @@ static bool are_rows(const uint8_t *p, uint64_t n)
     return true;
 }
 
-/* Is there a valid head at @p, given that its count is @n? */
+/* Returns true if the batch header at @p is valid, supposing that its number of entries is @n. */
 static bool is_head(const uint8_t *p, size_t len, uint64_t n)
 {
     uint8_t count[RUV_WORD];
@@ -117,6 +125,7 @@ static bool is_head(const uint8_t *p, size_t len, uint64_t n)
             RGUARD_TEST_OFF("uv_crc"));
 }
 
+/* Decodes the batch at @p as far as possible. Returns true if its header and data are valid. */
 static bool get_batch(const uint8_t *p, size_t len, struct batch *b)
 {
     *b = (struct batch){.n = len >= PREAMBLE ? rguard__get64(p + 8) : 0};
@@ -152,6 +161,7 @@ bool ruv_next(struct ruv_cursor *c, struct rguard_wal_record *out)
         c->data = c->bytes + c->end + b.head;
         c->end += b.head + b.data;
     }
+    RGUARD_ASSERT(c->left > 0 && c->end <= c->len);
     *out = get_row(c->head);
     out->data = c->data;
     c->head += ROW;
@@ -173,6 +183,7 @@ bool ruv_can_hold(const struct rguard_wal_record *e)
 
 void ruv_put_head(uint8_t head[RUV_HEAD_BYTES], const struct rguard_wal_record *e)
 {
+    RGUARD_ASSERT(ruv_can_hold(e));
     uint8_t *p = rguard__put64(rguard__put64(head + 8, 1), e->term);
     rguard__put32(rguard__put32(p, e->type), e->len);
     rguard__put32(head, checksum(0, head + 8, RUV_HEAD_BYTES - 8));
@@ -181,10 +192,12 @@ void ruv_put_head(uint8_t head[RUV_HEAD_BYTES], const struct rguard_wal_record *
 
 /* ---- torn, or damaged? -------------------------------------------------------------------------
  *
- * raft_uv writes over zeros, one write at a time, and notes nowhere what it has acknowledged. A
- * write that breaks off leaves whole sectors zero. But entries may hold such sectors themselves, as
- * a database's pages do: so a flipped bit is looked for first. */
+ * raft_uv writes over zeros, one write at a time, and does not record what it has acknowledged. A
+ * torn write leaves whole sectors zero. But entries may contain such sectors themselves, as the
+ * pages of a database do, so the search for a flipped bit comes first. */
 
+/* Returns true if one flipped bit, in the data or in the number of entries, explains why the batch
+ * is invalid. */
 static bool has_flipped_bit(const uint8_t *p, size_t len, const struct batch *b)
 {
     if (b->head != 0) {
@@ -198,8 +211,8 @@ static bool has_flipped_bit(const uint8_t *p, size_t len, const struct batch *b)
     return false;
 }
 
-/* Bytes from c->end to the first sector that is zero, or to the end of the file. With @for_good,
- * all the rest must be zero, too. */
+/* Returns the number of bytes from @c->end to the first sector of zeros, or to the end of the file.
+ * With @for_good, only a sector after which everything is zero counts. */
 static size_t until_zeros(const struct ruv_cursor *c, bool for_good)
 {
     size_t zeros = c->end;
@@ -215,7 +228,7 @@ static size_t until_zeros(const struct ruv_cursor *c, bool for_good)
     return zeros - c->end;
 }
 
-/* Could these @len bytes be the beginning of a batch, and not all of it? */
+/* Returns true if these @len bytes could be the beginning of a batch whose rest is missing. */
 static bool breaks_off(const uint8_t *p, size_t len, const struct batch *b)
 {
     if (b->head != 0) {
@@ -233,6 +246,7 @@ enum rguard_wal_verdict ruv_judge_tail(const struct ruv_cursor *c, const char **
     const uint8_t *p = c->bytes + c->end;
     const size_t len = c->len - c->end, written = until_zeros(c, true);
     struct batch b;
+    RGUARD_ASSERT(c->left == 0 && written <= len);
     if (written == 0) {
         return RGUARD_WAL_CLEAN_END;
     }
@@ -260,7 +274,8 @@ struct metadata
     uint64_t version, term, vote;
 };
 
-/* A short one was being made: it has version 0, as one that is not there. */
+/* Decodes one metadata file, whose version must have this @parity. A short file was being created,
+ * and gets version 0 like a missing one. Returns false if the file is invalid. */
 static bool get_metadata(const struct raft_buffer *file, unsigned parity, struct metadata *m)
 {
     const uint8_t *p = file->base;
@@ -272,7 +287,8 @@ static bool get_metadata(const struct raft_buffer *file, unsigned parity, struct
     return rguard__get64(p) == RUV_FORMAT && m->version != 0 && m->version % 2 == parity;
 }
 
-/* Each write sets either a term, without a vote, or a vote in the term before. */
+/* The two files check each other, because each write either sets a term and no vote, or adds a vote
+ * to the term of the write before. */
 const char *ruv_get_metadata(const struct raft_buffer files[2], uint64_t *term, uint64_t *vote)
 {
     struct metadata one, two;
@@ -296,13 +312,15 @@ const char *ruv_get_metadata(const struct raft_buffer files[2], uint64_t *term, 
 void ruv_put_metadata(uint8_t file[RUV_METADATA_BYTES], uint64_t version, uint64_t term,
                       uint64_t vote)
 {
+    RGUARD_ASSERT(version != 0);
     uint8_t *p = rguard__put64(rguard__put64(file, RUV_FORMAT), version);
     rguard__put64(rguard__put64(p, term), vote);
 }
 
 const char *ruv_get_members(const struct raft_buffer *conf, struct raft_configuration *members)
 {
-    const uint8_t *p = conf->base; /* format, count, ... */
+    /* An encoded configuration begins with a format byte and the number of members. */
+    const uint8_t *p = conf->base;
     if (rguard__conf_of_entry(conf, members) == 0) {
         return NULL;
     }

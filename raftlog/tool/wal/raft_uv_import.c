@@ -1,8 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rguard-wal import --raft-uv: what the survey has found becomes a log and a snapshot of ours.
- * Indexes, terms and members stay as they are, so each member of a cluster is imported by itself. */
+/* rguard-wal import --raft-uv writes what the scan has found as a log and a snapshot in our format.
+ * Indexes, terms and members stay as they are, so each member of a cluster is imported by
+ * itself. */
 #include "raftlog/storage/snapshot.h"
 #include "raftlog/tool/wal/raft_uv.h"
+
+#include <raftguard/testing.h>
 
 #include <inttypes.h>
 #include <string.h>
@@ -13,13 +16,16 @@
 struct importer
 {
     struct migration *m;
-    struct survey survey;
+    struct uv_scan scan;
     rguard_wal *wal;
-    size_t queued; /* bytes that wait for a flush */
+    /* This many bytes have been appended since the last flush. */
+    size_t queued;
+    /* This is the length of the longest entry, with its envelope. */
     size_t longest;
 };
 
-/* raft_uv does not store whose directory it is. */
+/* Sets the node id, which raft_uv does not store. It comes from --id, or is that of the only
+ * member. */
 static int choose_id(struct migration *m, const struct raft_configuration *members)
 {
     char list[400] = "";
@@ -45,16 +51,18 @@ static int write_snapshot(struct migration *m, struct rguard_disk *disk, const c
 {
     struct rguard_snapshot_writer w;
     int rv = rguard__writer_begin(&w, disk, &m->snapshot, 0, (struct rguard_form){0, 0});
-    const int code = rv != 0 ? report_step(m, rv) : state_import(m, name, &w);
+    const int code = rv != 0 ? report_step(m, rv) : uv_snapshot_import(m, name, &w);
     rv = rguard__writer_end(&w, code != CODE_CLEAN ? RGUARD_ECANCELED : 0);
-    if (rv == 0) { /* read back: not every list of members fits our format */
+    if (rv == 0) {
+        /* The file is read back, because not every list of members fits our format. */
         struct found file = {m->snapshot.index, m->snapshot.term, 0};
         rv = rguard__snapshot_read(disk, &file, &(struct rguard_wal_member){0}, true, NULL);
     }
     return code != CODE_CLEAN ? code : report_step(m, rv);
 }
 
-/* The fence keeps raft_uv from taking the directory for an empty one. */
+/* Writes the snapshot, if there is one. Without --replica it also writes a file metadata1 as a
+ * fence, which keeps raft_uv from taking the directory for an empty one. */
 static int write_fence_and_snapshot(struct migration *m, const char *name)
 {
     char text[] = "This directory is raftguard's.\n";
@@ -78,7 +86,8 @@ static int write_fence_and_snapshot(struct migration *m, const char *name)
 
 static void written(void *data, int status)
 {
-    (void)status; /* the flush tells */
+    /* The next flush reports any error. */
+    (void)status;
     free(data);
 }
 
@@ -89,6 +98,7 @@ static int flush(struct importer *im)
     return rv == RGUARD_EPOISONED ? rguard_wal_poisoned(im->wal) : rv;
 }
 
+/* Appends a copy of @entry. With --replica, a command gets the envelope that a replica expects. */
 static int append(struct importer *im, struct rguard_wal_record entry)
 {
     const uint32_t head =
@@ -135,8 +145,9 @@ static int copy_segment(struct importer *im, const struct ruv_name *file)
     return code;
 }
 
-/* As after a cut by repair: a learner. Also if it seems alone: what is lost may have added members. */
-static int make_learner(struct importer *im)
+/* Marks the node as a recovering member, as a cut by repair does. That holds even if it seems to be
+ * alone, because the lost entries may have added members. */
+static int mark_recovering(struct importer *im)
 {
     struct rguard_wal_member member = {.size = sizeof member, .company = 1};
     if (getrandom(&member.returning, sizeof member.returning, 0) < 0) {
@@ -157,6 +168,7 @@ static int begin_log(struct importer *im)
                                                .max_record_bytes = WAL_RECORD_MAX,
                                                .backend = "sync"};
     const uint64_t base = m->first - 1;
+    RGUARD_ASSERT(m->id != 0 && m->first > 0);
     int rv = rguard_wal_open(m->stage_path, &options, &im->wal, NULL);
     if (rv == 0) {
         rv = rguard_wal_meta_set(im->wal, m->term, m->vote);
@@ -164,8 +176,8 @@ static int begin_log(struct importer *im)
     if (rv == 0 && base != 0) {
         rv = rguard_wal_reset(im->wal, base, base == m->snapshot.index ? m->snapshot.term : 0);
     }
-    if (rv == 0 && im->survey.lossy) {
-        rv = make_learner(im);
+    if (rv == 0 && im->scan.lossy) {
+        rv = mark_recovering(im);
     }
     return rv;
 }
@@ -173,8 +185,8 @@ static int begin_log(struct importer *im)
 static int write_log(struct importer *im)
 {
     int code = report_step(im->m, begin_log(im));
-    for (size_t i = 0; i < im->survey.n_segments && code == CODE_CLEAN; i++) {
-        code = copy_segment(im, &im->survey.files[i]);
+    for (size_t i = 0; i < im->scan.n_segments && code == CODE_CLEAN; i++) {
+        code = copy_segment(im, &im->scan.files[i]);
         tool_progress("imported", i + 1, "segments");
     }
     tool_progress(NULL, 0, "");
@@ -189,23 +201,23 @@ static int fill(struct migration *m)
     report_add(&m->unchecked, "term and vote, which have no checksum; they fit the rest");
     report_add(&m->unchecked, "whether the log once went further: raft_uv does not note its end");
     report_add(&m->unchecked, "whether an idle program still runs there: raft_uv takes no lock");
-    int code = survey_take(m, &im.survey);
-    code = code != CODE_CLEAN ? code : choose_id(m, &im.survey.members);
+    int code = uv_scan_run(m, &im.scan);
+    code = code != CODE_CLEAN ? code : choose_id(m, &im.scan.members);
     code = code != CODE_CLEAN ? code : write_log(&im);
-    code = code != CODE_CLEAN ? code : write_fence_and_snapshot(m, im.survey.snapshot.text);
+    code = code != CODE_CLEAN ? code : write_fence_and_snapshot(m, im.scan.snapshot.text);
     if (m->args->replica && im.longest > RGUARD_ENTRY_BYTES) {
         report_add(&m->notes, "every replica needs a max_entry_bytes of at least %zu", im.longest);
     }
-    survey_free(&im.survey);
+    uv_scan_free(&im.scan);
     return code;
 }
 
 int migrate_import(const struct tool_args *a)
 {
-    static const struct direction inwards = {.bolt = "restoring",
+    static const struct direction inwards = {.blocker = "restoring",
                                              .fill = fill,
                                              .source_owns = is_raft_uvs,
                                              .target_owns = is_raftguards};
     struct migration m = {.args = a, .from = a->raft_uv, .to = a->dir};
-    return stage_run(&m, &inwards);
+    return migration_run(&m, &inwards);
 }

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What a migration says: why it stops, or what it has carried over and what it could not check. */
+/* This file prints why a migration has stopped, or else what it has converted and what it could not
+ * verify. */
 #include "raftlog/tool/wal/raft_uv.h"
 
 #include <inttypes.h>
@@ -60,7 +61,7 @@ static void print_json(const struct migration *m, int code)
                ", \"first_index\": %" PRIu64 ", \"last_index\": %" PRIu64
                ", \"snapshot_index\": %llu, \"other_files\": %" PRIu64 ", ",
                m->id, m->term, m->vote, m->first <= m->last ? m->first : 0, m->last,
-               m->snapshot.index, m->guests);
+               m->snapshot.index, m->other_files);
         print_json_list("notes", &m->notes);
         print_json_list("unchecked", &m->unchecked);
     }
@@ -78,7 +79,7 @@ static void print_text(const struct migration *m)
     if (m->snapshot.index != 0) {
         printf("a snapshot at %llu, ", m->snapshot.index);
     }
-    printf("%" PRIu64 " other file%s\n", m->guests, tool_plural(m->guests));
+    printf("%" PRIu64 " other file%s\n", m->other_files, tool_plural(m->other_files));
     for (size_t i = 0; i < m->notes.n; i++) {
         printf("note: %s\n", m->notes.each[i]);
     }

@@ -1,10 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What a directory of raft_uv holds: the newest snapshot, the entries that go with it, term and
- * vote. One segment is in memory at a time.
+/* This file finds out what a directory of raft_uv holds: the newest snapshot, the entries that go
+ * with it, the term and the vote. Only one segment is in memory at a time.
  *
- * Invariant: where raft_uv would start without entries that it may have acknowledged, the directory
- * is refused, unless the user has consented. The limit is a last batch that looks torn. */
+ * Invariant: if raft_uv would start without entries that it may have acknowledged, the directory is
+ * refused unless the user has consented to the loss. The exception is a last batch that looks like
+ * a torn write, which is left out without asking. */
 #include "raftlog/tool/wal/raft_uv.h"
+
+#include <raftguard/testing.h>
 
 #include <inttypes.h>
 #include <string.h>
@@ -12,9 +15,9 @@
 
 /* ---- names, metadata, snapshot --------------------------------------------------------------- */
 
-static int list_file(struct migration *m, const char *name, void *survey)
+static int list_file(struct migration *m, const char *name, void *scan)
 {
-    struct survey *s = survey;
+    struct uv_scan *s = scan;
     struct ruv_name file;
     if (!ruv_name_parse(name, &file)) {
         return CODE_CLEAN;
@@ -33,7 +36,7 @@ static int list_file(struct migration *m, const char *name, void *survey)
     return CODE_CLEAN;
 }
 
-static int read_metadata(struct migration *m, const struct survey *s)
+static int read_metadata(struct migration *m, const struct uv_scan *s)
 {
     static const char *const names[] = {"metadata1", "metadata2"};
     struct raft_buffer files[2] = {{NULL, 0}, {NULL, 0}};
@@ -53,8 +56,9 @@ static int read_metadata(struct migration *m, const struct survey *s)
     return code;
 }
 
-/* raft_uv writes the .meta first: by itself it is a snapshot that was never finished. */
-static int find_snapshot(struct migration *m, struct survey *s)
+/* Chooses the newest snapshot and reads its .meta file. raft_uv writes that file first, so one
+ * without a data file is an unfinished snapshot and is ignored. */
+static int find_snapshot(struct migration *m, struct uv_scan *s)
 {
     size_t n = 0;
     for (size_t i = s->n_segments; i < s->n_files && s->files[i].kind == RUV_SNAPSHOT; i++, n++) {
@@ -78,17 +82,24 @@ static int find_snapshot(struct migration *m, struct survey *s)
     return wrong != NULL ? report_refusal(m, CODE_CORRUPT, "%s: %s", meta.text, wrong) : code;
 }
 
-/* ---- the log: m->first to m->last grows ------------------------------------------------------ */
+/* ---- the log --------------------------------------------------------------------------------- */
 
+/* A walk reads the segments in order, and extends the range m->first to m->last entry by entry. */
 struct walk
 {
     struct migration *m;
-    struct survey *s;
-    uint64_t term;    /* of the last entry */
-    uint64_t named;   /* the last entry that a closed segment's name vouches for */
-    bool forked;      /* the snapshot's last entry has another term here */
-    bool over;        /* the rest is dropped */
-    size_t last_used; /* the last open segment that is not all zeros */
+    struct uv_scan *s;
+    /* This is the term of the last entry that was read. */
+    uint64_t term;
+    /* This is the last index in the name of the latest closed segment. */
+    uint64_t named;
+    /* This is true if the log and the snapshot disagree on the term of the snapshot's last
+     * entry. */
+    bool forked;
+    /* This is true once the rest of the log has been given up. */
+    bool over;
+    /* This is the position in s->files of the last open segment that is not all zeros. */
+    size_t last_used;
 };
 
 static int find_last_used(struct walk *w)
@@ -106,38 +117,44 @@ static int find_last_used(struct walk *w)
     return CODE_CLEAN;
 }
 
-/* The snapshot has what is left out. */
+/* Starts the range afresh at @index. The snapshot must cover the entries before it. */
 static void begin_at(struct walk *w, uint64_t index)
 {
+    RGUARD_ASSERT(index > 0);
     w->m->first = index;
     w->m->last = index - 1;
     w->term = 0;
 }
 
-/* The log cannot be followed beyond m->last. */
-static int broken(struct walk *w, int code, const char *place, const char *why)
+/* Handles a log that cannot be read beyond m->last. It is refused with @code, unless the user's
+ * flags allow dropping the rest. */
+static int broken(struct walk *w, int code, const char *where, const char *why)
 {
     struct migration *m = w->m;
     const bool loss = code == CODE_CORRUPT;
     if (!m->args->drop_tail || (loss && !m->args->accept_data_loss)) {
         return report_refusal(m, code,
-                              "%s: %s; whole up to entry %" PRIu64
+                              "%s: %s; intact up to entry %" PRIu64
                               ". Replace this member, or "
                               "give up the rest with --drop-tail%s",
-                              place, why, m->last, loss ? " --accept-data-loss" : "");
+                              where, why, m->last, loss ? " --accept-data-loss" : "");
     }
-    report_add(&m->notes, "%s: %s; dropped all after entry %" PRIu64, place, why, m->last);
+    report_add(&m->notes, "%s: %s; dropped all after entry %" PRIu64, where, why, m->last);
     w->over = w->s->lossy = true;
     return CODE_CLEAN;
 }
 
+/* Checks the next entry against those before it and against the snapshot, and adds it to the
+ * range. */
 static int take_entry(struct walk *w, const char *file, const struct rguard_wal_record *e)
 {
     struct migration *m = w->m;
     const uint64_t index = ++m->last;
     const char *wrong = NULL;
     if (index <= m->snapshot.index) {
-        m->first = e->term < w->term ? index : m->first; /* our log takes no falling term */
+        /* Our log refuses a falling term, so the range restarts here. The snapshot covers the
+         * rest. */
+        m->first = e->term < w->term ? index : m->first;
         w->forked = index == m->snapshot.index && e->term != m->snapshot.term;
     } else if (e->term < w->term || (e->term < m->snapshot.term && !w->forked)) {
         wrong =
@@ -155,48 +172,54 @@ static int take_entry(struct walk *w, const char *file, const struct rguard_wal_
                : CODE_CLEAN;
 }
 
+/* Checks that a closed segment has been read to its end, and holds the entries that its name
+ * says. */
 static int end_closed(struct walk *w, const struct ruv_name *file, const struct ruv_cursor *c,
-                      const char *place)
+                      const char *where)
 {
     struct migration *m = w->m;
+    RGUARD_ASSERT(file->kind == RUV_CLOSED);
     w->named = file->last;
     if (c->end == c->len && m->last == file->last) {
         return CODE_CLEAN;
     }
     const char *why = c->end != c->len ? "damaged" : "the entries are not as many as the name says";
     if (m->last > file->last) {
-        return report_refusal(m, CODE_CORRUPT, "%s: %s", place, why);
+        return report_refusal(m, CODE_CORRUPT, "%s: %s", where, why);
     }
     if (file->last > m->snapshot.index) {
-        return broken(w, CODE_CORRUPT, place, why);
+        return broken(w, CODE_CORRUPT, where, why);
     }
     if (!m->args->drop_tail) {
         return report_refusal(
             m, CODE_CORRUPT,
             "%s: %s; the snapshot has these entries: --drop-tail leaves them out, "
             "at no loss",
-            place, why);
+            where, why);
     }
-    report_add(&m->notes, "%s: %s; left out, the snapshot has these entries", place, why);
+    report_add(&m->notes, "%s: %s; left out, the snapshot has these entries", where, why);
     begin_at(w, file->last + 1);
     return CODE_CLEAN;
 }
 
+/* Judges what follows the valid batches of an open segment. Only the last segment that was written
+ * to may end in a torn write. */
 static int end_open(struct walk *w, const struct ruv_name *file, const struct ruv_cursor *c,
-                    const char *place)
+                    const char *where)
 {
+    RGUARD_ASSERT(file->kind == RUV_OPEN);
     const char *why = NULL;
     const enum rguard_wal_verdict verdict = ruv_judge_tail(c, &why);
     if (verdict == RGUARD_WAL_CLEAN_END) {
         return CODE_CLEAN;
     }
     if (file != &w->s->files[w->last_used]) {
-        return broken(w, CODE_CORRUPT, place, "damaged, and a later segment has been written to");
+        return broken(w, CODE_CORRUPT, where, "damaged, and a later segment has been written to");
     }
     if (verdict != RGUARD_WAL_TORN_TAIL) {
-        return broken(w, verdict == RGUARD_WAL_CORRUPT ? CODE_CORRUPT : CODE_SUSPECT, place, why);
+        return broken(w, verdict == RGUARD_WAL_CORRUPT ? CODE_CORRUPT : CODE_SUSPECT, where, why);
     }
-    report_add(&w->m->notes, "torn tail: %s: %s; it is left out", place, why);
+    report_add(&w->m->notes, "torn tail: %s: %s; it is left out", where, why);
     return CODE_CLEAN;
 }
 
@@ -204,26 +227,26 @@ static int walk_segment(struct walk *w, struct ruv_name *file)
 {
     struct raft_buffer bytes;
     struct rguard_wal_record entry;
-    char place[RUV_NAME_BYTES + 32];
+    char where[RUV_NAME_BYTES + 32];
     int code = file_read(w->m, file->text, &bytes);
     struct ruv_cursor c = {.bytes = bytes.base, .len = bytes.len};
     file->first = w->m->last + 1;
     while (code == CODE_CLEAN && ruv_next(&c, &entry)) {
         code = take_entry(w, file->text, &entry);
     }
-    snprintf(place, sizeof place, "%s offset %zu", file->text, c.end);
+    snprintf(where, sizeof where, "%s offset %zu", file->text, c.end);
     if (code == CODE_CLEAN && c.end == 0 && c.len >= RUV_WORD &&
         rguard__get64(c.bytes) == RUV_FORMAT + 1) {
         code = report_refusal(w->m, CODE_FOREIGN, "%s: format 2 is not supported", file->text);
     } else if (code == CODE_CLEAN) {
-        code = (file->kind == RUV_CLOSED ? end_closed : end_open)(w, file, &c, place);
+        code = (file->kind == RUV_CLOSED ? end_closed : end_open)(w, file, &c, where);
     }
     file->last = w->m->last;
     free(bytes.base);
     return code;
 }
 
-/* Does a closed segment go on from the one before, or else from the snapshot? */
+/* Checks that a closed segment continues the one before it, or else the snapshot. */
 static int join(struct walk *w, const struct ruv_name *file)
 {
     if (file->first <= w->named) {
@@ -239,8 +262,9 @@ static int join(struct walk *w, const struct ruv_name *file)
     return CODE_CLEAN;
 }
 
-/* A crash while a leader's snapshot is installed leaves a log that is older, or of another
- * history. No open segment has entries then. */
+/* Checks that the log continues the snapshot, and drops a log that the snapshot has superseded. A
+ * crash during the installation of a leader's snapshot leaves a log that is older or has diverged,
+ * but in that case no open segment has entries. */
 static int fit_to_snapshot(struct walk *w)
 {
     struct migration *m = w->m;
@@ -261,7 +285,7 @@ static int fit_to_snapshot(struct walk *w)
     return CODE_CLEAN;
 }
 
-static int walk_log(struct migration *m, struct survey *s)
+static int walk_log(struct migration *m, struct uv_scan *s)
 {
     struct walk w = {.m = m, .s = s};
     begin_at(&w, m->snapshot.index + 1);
@@ -283,9 +307,9 @@ static int walk_log(struct migration *m, struct survey *s)
     return code != CODE_CLEAN ? code : fit_to_snapshot(&w);
 }
 
-int survey_take(struct migration *m, struct survey *s)
+int uv_scan_run(struct migration *m, struct uv_scan *s)
 {
-    *s = (struct survey){.files = NULL};
+    *s = (struct uv_scan){.files = NULL};
     int code = files_each(m, m->source, list_file, s);
     if (s->n_files > 0) {
         qsort(s->files, s->n_files, sizeof *s->files, ruv_name_compare);
@@ -298,7 +322,7 @@ int survey_take(struct migration *m, struct survey *s)
     return code != CODE_CLEAN ? code : walk_log(m, s);
 }
 
-void survey_free(struct survey *s)
+void uv_scan_free(struct uv_scan *s)
 {
     raft_configuration_close(&s->members);
     free(s->files);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The data of a snapshot, piece by piece. raft_uv takes it for compressed if it begins with LZ4's
- * magic number, and only then has it a checksum. */
+/* This file converts the data of a snapshot, a piece at a time. raft_uv takes the data for
+ * compressed if it begins with LZ4's magic number. Only compressed data can have a checksum. */
 #include "raftlog/tool/wal/raft_uv.h"
 
 #include <raftguard/testing.h>
@@ -19,12 +19,15 @@ static bool begins_with_magic(size_t len)
 
 /* ---- import ---------------------------------------------------------------------------------- */
 
+/* An unpacking is the state of the import of one snapshot file. */
 struct unpacking
 {
     struct migration *m;
     const char *name;
     struct rguard_snapshot_writer *to;
     LZ4F_dctx *lz4;
+    /* @packed says that the file is an LZ4 frame, and @ended that the end of the frame has been
+     * read. */
     bool packed, ended;
 };
 
@@ -33,7 +36,9 @@ static int damaged(const struct unpacking *u, const char *why)
     return report_refusal(u->m, CODE_CORRUPT, "%s: damaged: %s", u->name, why);
 }
 
-/* One flipped bit in the magic number would pass a frame off as the state itself. */
+/* Decides from the first @len bytes whether the file is LZ4. A valid frame header with a nearly
+ * right magic number is refused: one flipped bit there would pass the frame off as the state
+ * itself. */
 static int recognise(struct unpacking *u, size_t len)
 {
     uint8_t head[LZ4F_HEADER_SIZE_MAX] = {0};
@@ -60,6 +65,7 @@ static int recognise(struct unpacking *u, size_t len)
 static int unpack(struct unpacking *u, size_t len)
 {
     int code = CODE_CLEAN;
+    RGUARD_ASSERT(u->packed && len <= sizeof in);
     for (size_t at = 0; code == CODE_CLEAN && at < len;) {
         size_t taken = len - at, made = sizeof out;
         if (u->ended) {
@@ -89,7 +95,7 @@ static int read_state(struct unpacking *u, FILE *from)
     return code == CODE_CLEAN && u->packed && !u->ended ? damaged(u, "it is cut short") : code;
 }
 
-int state_import(struct migration *m, const char *name, struct rguard_snapshot_writer *to)
+int uv_snapshot_import(struct migration *m, const char *name, struct rguard_snapshot_writer *to)
 {
     struct unpacking u = {.m = m, .name = name, .to = to};
     FILE *from;
@@ -109,6 +115,7 @@ int state_import(struct migration *m, const char *name, struct rguard_snapshot_w
 
 static int next_piece(struct migration *m, struct rguard_snapshot_reader *r, size_t *len)
 {
+    RGUARD_ASSERT(r->at <= r->head.bytes);
     *len = r->head.bytes - r->at < PIECE ? r->head.bytes - r->at : PIECE;
     const int rv = rguard__reader_read(r, in, *len);
     return rv != 0 ? report_refusal(m, CODE_IO, "the snapshot: %s", rguard_strerror(rv))
@@ -121,7 +128,7 @@ static int put_packed(struct migration *m, FILE *to, size_t made)
                               : file_add(m, to, out, made);
 }
 
-/* The first @len bytes have been read. */
+/* Writes the snapshot as one LZ4 frame. Its first @len bytes are already in the buffer `in`. */
 static int pack(struct migration *m, struct rguard_snapshot_reader *from, size_t len, FILE *to)
 {
     const LZ4F_preferences_t how = {
@@ -143,8 +150,7 @@ static int pack(struct migration *m, struct rguard_snapshot_reader *from, size_t
     return code;
 }
 
-/* Not every libraft is built with LZ4. It is used only where raft_uv would misread the state. */
-int state_export(struct migration *m, struct rguard_snapshot_reader *from, FILE *to)
+int uv_snapshot_export(struct migration *m, struct rguard_snapshot_reader *from, FILE *to)
 {
     size_t len;
     int code = next_piece(m, from, &len);

@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rguard-wal repair: mends a damaged log where that needs no record from anybody; what is left is
- * explained, or, with --drop-tail, cut off.
+/* rguard-wal repair rewrites the damaged extents of a log in which no record is missing. It
+ * explains the remaining damage, or cuts it off if --drop-tail is given.
  *
- * Invariant: without --drop-tail no record goes, and nothing changes but places in which none is
- * missing; with it, acknowledged records go only when --accept-data-loss says so; and what goes is
- * in a quarantine file first. The range that is lost is printed in every case. */
+ * Invariant: without --drop-tail no record is removed, and only extents that hold no record change.
+ * With it, acknowledged records are removed only if --accept-data-loss is given too, and all that
+ * is removed is first copied to a quarantine file. The lost range is always printed. */
 #include "raftlog/tool/wal/tool.h"
+
+#include <raftguard/testing.h>
 
 #include <dirent.h>
 #include <errno.h>
@@ -17,15 +19,22 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+/* This struct collects what one run has found and done, so that it can be printed at the end. */
 struct repair
 {
-    struct tool_state found, left; /* before and after the mending; the same where there was none */
-    struct tool_faults mended;     /* of those found; not a copy */
-    struct tool_remedy remedy;     /* of what is left */
+    /* These are the log before and after the repair. @left stays zero if none was tried. */
+    struct tool_state found, left;
+    /* These are the faults of @found that @left no longer has. */
+    struct tool_faults repaired;
+    /* The advice concerns the damage that remains. */
+    struct tool_advice advice;
+    /* This is true once the log has been cut. */
     bool cut;
-    struct rguard_wal_report dropped; /* what the cut has done, as rguard_wal_drop_tail() says it */
+    /* This is rguard_wal_drop_tail()'s report of the cut. */
+    struct rguard_wal_report dropped;
     char message[sizeof((struct rguard_wal_report *)NULL)->message];
-    char quarantine[300]; /* name of the copy; empty: nothing was cut */
+    /* This names the quarantine file, and is empty if nothing was cut. */
+    char quarantine[300];
 };
 
 static int repair(const struct tool_args *a, struct repair *p);
@@ -45,15 +54,16 @@ int tool_repair(const struct tool_args *a)
     } else if (ours) {
         print_text(a, &p, code);
     }
-    tool_faults_free(&p.mended);
+    tool_faults_free(&p.repaired);
     tool_state_close(&p.left);
     tool_state_close(&p.found);
     return code;
 }
 
-/* ---- mending ---- */
+/* ---- repairing in place ---------------------------------------------------------------------- */
 
-/* A repair that was broken off may lack nothing any more but the writing. */
+/* Returns true if an interrupted repair has left its journal. The journal may already hold every
+ * record, so that opening the log finishes the repair. */
 static bool journalled(const char *dir)
 {
     char path[PATH_MAX];
@@ -71,22 +81,23 @@ static bool still_there(const struct tool_faults *left, const struct rguard_wal_
     return false;
 }
 
-/* What was found and is no longer there. */
-static int list_mended(struct repair *p)
+/* Lists in @p->repaired the faults that the repair has removed. Returns 0 or -ENOMEM. */
+static int list_repaired(struct repair *p)
 {
-    p->mended.v = calloc(p->found.faults.n + 1, sizeof *p->mended.v);
-    for (size_t i = 0; p->mended.v != NULL && i < p->found.faults.n; i++) {
+    p->repaired.v = calloc(p->found.faults.n + 1, sizeof *p->repaired.v);
+    for (size_t i = 0; p->repaired.v != NULL && i < p->found.faults.n; i++) {
         const struct rguard_wal_fault *f = &p->found.faults.v[i];
         if (!still_there(&p->left.faults, f)) {
-            p->mended.v[p->mended.n++] = *f;
+            p->repaired.v[p->repaired.n++] = *f;
         }
     }
-    return p->mended.v != NULL ? 0 : -ENOMEM;
+    return p->repaired.v != NULL ? 0 : -ENOMEM;
 }
 
-/* The open does it all: every range that holds no record is whole when it returns, durably and read
- * back, or as damaged as it was. Then the log is looked at once more. */
-static int mend(const struct tool_args *a, struct repair *p)
+/* Repairs the log by opening it for writing, and then inspects it again. When the open returns,
+ * each extent that holds no record is either repaired, synced and read back, or as damaged as
+ * before. Returns the exit code. */
+static int repair_in_place(const struct tool_args *a, struct repair *p)
 {
     const struct rguard_wal_options options = {
         .size = sizeof options, .backend = "sync", .open_damaged = true};
@@ -103,16 +114,16 @@ static int mend(const struct tool_args *a, struct repair *p)
     if (rc != 0 && !tool_damaged(&p->left.r)) {
         return tool_open_failed(a->dir, rc, &p->left.r);
     }
-    rc = list_mended(p);
+    rc = list_repaired(p);
     (void)snprintf(
         p->message, sizeof p->message, "%s",
-        p->left.r.message[0] != '\0' ? p->left.r.message : "mended: no record was missing");
+        p->left.r.message[0] != '\0' ? p->left.r.message : "repaired: no record was missing");
     return rc != 0 ? tool_complain(a->dir, rguard_strerror(rc), CODE_IO) : CODE_CLEAN;
 }
 
-/* ---- cutting ---- */
+/* ---- cutting --------------------------------------------------------------------------------- */
 
-/* The quarantine file that was made last. */
+/* Writes the name of the newest quarantine file in @dir to @out. */
 static void find_quarantine(const char *dir, char *out, size_t len)
 {
     DIR *d = opendir(dir);
@@ -134,7 +145,7 @@ static void find_quarantine(const char *dir, char *out, size_t len)
     }
 }
 
-/* "dropped: records 3 to 5" */
+/* Writes a text such as "dropped: records 3 to 5". */
 static void say_dropped(const struct rguard_wal_report *r, char *text, size_t len)
 {
     char range[64];
@@ -142,11 +153,13 @@ static void say_dropped(const struct rguard_wal_report *r, char *text, size_t le
     (void)snprintf(text, len, "dropped: %s", range[0] != '\0' ? range : "no record that is known");
 }
 
-/* Cuts, if it may be done. Returns the exit code. */
+/* Cuts the log, unless that would drop acknowledged records without the user's consent. Returns the
+ * exit code. */
 static int cut(const struct tool_args *a, struct repair *p)
 {
+    RGUARD_ASSERT(a->drop_tail);
     struct rguard_wal_report r = {.size = sizeof r};
-    int code = tool_code(&p->remedy.plan, 0);
+    int code = tool_code(&p->advice.plan, 0);
     int rc = rguard_wal_drop_tail(a->dir, a->accept_data_loss, false, &r);
     if (rc == RGUARD_EREFUSED) {
         return tool_complain(a->dir,
@@ -166,36 +179,38 @@ static int cut(const struct tool_args *a, struct repair *p)
     return CODE_CLEAN;
 }
 
-/* Mends, and cuts if that was asked for. Returns the exit code. */
+/* Repairs what needs no peer, and then cuts the log if --drop-tail is given. Returns the exit
+ * code. */
 static int repair(const struct tool_args *a, struct repair *p)
 {
-    bool worth = p->found.w != NULL && !p->found.w->damage->hopeless && tool_damaged(&p->found.r) &&
-                 (p->found.mendable > 0 || journalled(a->dir));
-    int code = worth ? mend(a, p) : CODE_CLEAN;
+    bool worthwhile = p->found.w != NULL && !p->found.w->damage->hopeless &&
+                      tool_damaged(&p->found.r) && (p->found.repairable > 0 || journalled(a->dir));
+    int code = worthwhile ? repair_in_place(a, p) : CODE_CLEAN;
     if (code != CODE_CLEAN) {
         return code;
     }
-    const struct tool_state *now = worth ? &p->left : &p->found;
-    p->remedy.plan = now->r;
+    const struct tool_state *now = worthwhile ? &p->left : &p->found;
+    p->advice.plan = now->r;
     if (now->r.verdict == RGUARD_WAL_CLEAN_END) {
-        return a->drop_tail ? cut(a, p) : CODE_CLEAN; /* which finds out whether it is in use */
+        /* An intact log loses nothing by a cut, but the attempt reports a log that is in use. */
+        return a->drop_tail ? cut(a, p) : CODE_CLEAN;
     }
-    tool_remedy(a->dir, now, true, &p->remedy);
-    if (p->remedy.cut != 0) {
-        return tool_complain(a->dir, tool_why(a->dir, p->remedy.cut, &p->remedy.plan),
-                             tool_code(&p->remedy.plan, 0));
+    tool_advise(a->dir, now, true, &p->advice);
+    if (p->advice.cut != 0) {
+        return tool_complain(a->dir, tool_why(a->dir, p->advice.cut, &p->advice.plan),
+                             tool_code(&p->advice.plan, 0));
     }
-    return a->drop_tail ? cut(a, p) : tool_code(&p->remedy.plan, 0);
+    return a->drop_tail ? cut(a, p) : tool_code(&p->advice.plan, 0);
 }
 
-/* ---- what is said ---- */
+/* ---- output ---------------------------------------------------------------------------------- */
 
-static void whole_text(uint64_t last, char *text, size_t len)
+static void intact_text(uint64_t last, char *text, size_t len)
 {
     if (last == 0) {
         (void)snprintf(text, len, "empty");
     } else {
-        (void)snprintf(text, len, "whole up to record %" PRIu64, last);
+        (void)snprintf(text, len, "intact up to record %" PRIu64, last);
     }
 }
 
@@ -203,37 +218,38 @@ static void print_text(const struct tool_args *a, const struct repair *p, int co
 {
     char end[64];
     const struct tool_state *now = p->left.r.size != 0 ? &p->left : &p->found;
-    tool_faults_text("mended: ", &p->mended);
-    if (code == CODE_IO && p->remedy.n_lines == 0) {
-        return; /* it was tried, and what was in the way has been said */
+    tool_faults_text("repaired: ", &p->repaired);
+    if (code == CODE_IO && p->advice.n_lines == 0) {
+        /* The repair has failed, and the reason has been printed already. */
+        return;
     }
     if (now->r.verdict == RGUARD_WAL_CLEAN_END) {
-        whole_text(now->r.last_index, end, sizeof end);
+        intact_text(now->r.last_index, end, sizeof end);
         (void)printf(now == &p->left
                          ? "no record was missing: the log is %s\n"
-                         : "the log is whole: there is nothing to repair, and nothing to cut\n",
+                         : "the log is intact: there is nothing to repair, and nothing to cut\n",
                      end);
         return;
     }
     tool_faults_text("", &now->faults);
     if (p->cut) {
-        whole_text(p->dropped.last_index, end, sizeof end);
+        intact_text(p->dropped.last_index, end, sizeof end);
         (void)printf("%s; the log is now %s\n", p->message, end);
         (void)printf("a copy of what was there: %s/%s\n", a->dir, p->quarantine);
         return;
     }
-    if (now->faults.n == 0 && p->remedy.cut == 0) {
+    if (now->faults.n == 0 && p->advice.cut == 0) {
         (void)printf("%s\n", now->r.message);
     }
-    if (p->mended.n == 0) {
+    if (p->repaired.n == 0) {
         (void)printf("nothing was changed\n");
     }
-    tool_remedy_say(&p->remedy);
+    tool_advice_print(&p->advice);
 }
 
 static void print_json(const struct tool_args *a, const struct repair *p, int code)
 {
-    const struct rguard_wal_report *plan = p->cut ? &p->dropped : &p->remedy.plan;
+    const struct rguard_wal_report *plan = p->cut ? &p->dropped : &p->advice.plan;
     bool looked = p->found.w != NULL || p->found.r.verdict > RGUARD_WAL_TORN_TAIL;
     (void)printf("{");
     tool_json_string("dir", a->dir, ",\n ");
@@ -242,13 +258,13 @@ static void print_json(const struct tool_args *a, const struct repair *p, int co
     (void)printf("\"code\": %d, \"changed\": %s, \"last_index\": %" PRIu64
                  ",\n \"lost_first_index\": %" PRIu64 ", \"lost_last_index\": %" PRIu64
                  ", \"lost_records\": %" PRIu64 ",\n ",
-                 code, p->cut || p->mended.n > 0 ? "true" : "false", plan->last_index,
+                 code, p->cut || p->repaired.n > 0 ? "true" : "false", plan->last_index,
                  plan->damage_first_index, plan->damage_last_index, plan->dropped_records);
     tool_json_string("quarantine", p->quarantine, ",\n ");
     tool_json_string("message", p->message, "");
     tool_faults_json("faults", p->found.w, &p->found.faults);
-    tool_faults_json("mended", NULL, &p->mended);
-    tool_remedy_json(&p->remedy);
+    tool_faults_json("mended", NULL, &p->repaired);
+    tool_advice_json(&p->advice);
     (void)printf("}\n");
-    tool_remedy_say(&p->remedy);
+    tool_advice_print(&p->advice);
 }

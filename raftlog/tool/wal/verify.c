@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rguard-wal verify and dump. Invariant: they take no lock and write nothing, so they may run
- * beside a replica; what only looks like damage because it is being written is told apart by
- * scanning again. */
+/* rguard-wal verify and rguard-wal dump scan a log and print what they find.
+ *
+ * Invariant: they take no lock and write nothing, so they may run beside a replica. A write in
+ * progress can look like damage; a second scan tells the two apart. */
 #include "raftlog/tool/wal/tool.h"
 
 #include <errno.h>
@@ -12,21 +13,25 @@
 #include <string.h>
 #include <sys/stat.h>
 
+/* A batch is remembered by its header and its offset in its segment. */
 struct batch
 {
     struct wal_batch_header h;
     uint64_t offset;
 };
 
+/* The view collects the batches that the scan passes, for dump to print. */
 struct view
 {
     struct batch *v;
     size_t n, capacity;
+    /* This is false for verify, which needs no list of batches. */
     bool keep;
     bool out_of_memory;
 };
 
-/* A second scan starts at the front again. */
+/* The scan calls this for each batch. An LSN that does not grow means that a second scan has begun,
+ * so the list starts over. */
 static void visit(void *user, const struct wal_segment *segment, uint64_t offset,
                   const uint8_t *buf, const struct wal_batch_header *h)
 {
@@ -52,6 +57,7 @@ static void visit(void *user, const struct wal_segment *segment, uint64_t offset
     view->v[view->n++] = (struct batch){*h, offset};
 }
 
+/* Writes the name of the file that @warning is about. Segment 0 stands for the metadata file. */
 static void warning_file(const struct wal_warning *warning, char name[WAL_NAME_MAX])
 {
     if (warning->segment == 0) {
@@ -61,7 +67,7 @@ static void warning_file(const struct wal_warning *warning, char name[WAL_NAME_M
     }
 }
 
-/* As everything of raftguard writes it; "" when it is not known. */
+/* Returns the cluster id as 16 hex digits, or "" if the log has none. */
 static const char *cluster_name(const struct wal_scan *s, char text[WAL_NAME_MAX])
 {
     (void)snprintf(text, WAL_NAME_MAX, "%016" PRIx64, s->meta.cluster);
@@ -125,7 +131,8 @@ static void json_dump(const struct wal_scan *s, const struct view *view)
         const struct wal_locator *e = rguard__wal_index_get(&s->index, s->index.first + i);
         const struct wal_segment *g = rguard__wal_segments_find(&s->segments, e->lsn);
         if (e->lsn == 0 || g == NULL) {
-            continue; /* lost in a damaged batch */
+            /* The record was lost with a damaged batch. */
+            continue;
         }
         rguard__wal_segment_name(g->sequence, name);
         (void)printf("%s\n  {\"index\": %" PRIu64 ", \"term\": %" PRIu64
@@ -187,7 +194,7 @@ static void text_report(const struct rguard_wal_report *r, const struct wal_scan
                  s->meta.returning != 0 ? "; returning: no vote yet" : "");
 }
 
-/* Each harmless finding with its place, as many as are kept. */
+/* Prints the harmless findings that the scan has kept, and the number of the others. */
 static void warn(const char *dir, const struct wal_scan *s)
 {
     unsigned i;
@@ -205,25 +212,27 @@ static void warn(const char *dir, const struct wal_scan *s)
     }
 }
 
+/* Prints the result of scan @s, with faults and advice if the log is damaged. Returns the exit
+ * code. */
 static int show(const struct tool_args *a, bool dump, const struct wal_scan *s,
                 const struct rguard_wal_report *r, const struct view *view)
 {
     int code = tool_code(r, s->error), rc = 0;
-    struct tool_remedy remedy = {0};
+    struct tool_advice advice = {0};
     struct tool_state again = {.w = NULL};
     if (s->error == 0 && tool_damaged(r)) {
-        /* A second look, by the way that repairs take. A log in use may have become whole in
-         * between, and then there is nothing to list. */
+        /* The faults come from opening the log as repair does. A log that is in use may be intact
+         * by now, and then the list is empty. */
         rc = tool_state_open(a->dir, &again) == -ENOMEM ? -ENOMEM : 0;
         if (tool_damaged(&again.r)) {
-            tool_remedy(a->dir, &again, false, &remedy);
+            tool_advise(a->dir, &again, false, &advice);
         }
     }
     if (a->json) {
         (void)printf("{");
         json_report(a->dir, r, code, s);
         tool_faults_json("faults", again.w, &again.faults);
-        tool_remedy_json(&remedy);
+        tool_advice_json(&advice);
         if (dump) {
             json_dump(s, view);
         }
@@ -237,14 +246,15 @@ static int show(const struct tool_args *a, bool dump, const struct wal_scan *s,
     }
     if (code != CODE_CLEAN) {
         (void)tool_complain(a->dir, r->message, code);
-        tool_remedy_say(&remedy);
+        tool_advice_print(&advice);
     }
     warn(a->dir, s);
     tool_state_close(&again);
     return rc == 0 ? code : tool_complain(a->dir, rguard_strerror(rc), CODE_IO);
 }
 
-/* rguard_storage_init() leaves a longer file of that name. */
+/* Returns true if @dir has raft_uv's metadata1. rguard_storage_init() also leaves a file of that
+ * name, but of another length. */
 static bool is_of_raft_uv(const char *dir)
 {
     enum { METADATA_BYTES = 32 };
@@ -254,7 +264,7 @@ static bool is_of_raft_uv(const char *dir)
     return stat(path, &st) == 0 && st.st_size == METADATA_BYTES;
 }
 
-static int look(const struct tool_args *a, bool dump)
+static int inspect(const struct tool_args *a, bool dump)
 {
     struct rguard_disk *disk = NULL;
     struct rguard_wal_report r;
@@ -294,10 +304,10 @@ static int look(const struct tool_args *a, bool dump)
 
 int tool_verify(const struct tool_args *a)
 {
-    return look(a, false);
+    return inspect(a, false);
 }
 
 int tool_dump(const struct tool_args *a)
 {
-    return look(a, true);
+    return inspect(a, true);
 }
