@@ -110,6 +110,7 @@ def names():
     yield from unstated_excuses()
     source = " ".join(file.read_text() for file in FILES if file.suffix in (".c", ".h", ".sh"))
     known = set(re.findall(r"rguard_\w+", source, re.I))
+    known.update(*(re.findall(r"RGUARD_TEST_\w+", file.read_text()) for file in FILES if file.suffix == ".py"))
     makefiles = [Path("Makefile"), *Path("deploy").glob("*.mk"), *(file for file in FILES if file.suffix == ".mk")]
     targets = re.findall(r"^([\w-]+):", "".join(file.read_text() for file in makefiles), re.M)
     for page in PAGES:
