@@ -71,16 +71,16 @@ def dead_paths(page):
 
 
 def summary(name, comment):
-    """The first sentence of a function's comment, as Markdown. Of a shared comment, the one about it."""
+    """The first sentence of a function's comment, as Markdown. Of a shared comment, the one about this function."""
     text = re.sub(r" \([^()]*docs/[^()]*\)", "", " ".join(comment.split("\n\n")[0].split()))
-    sentences = re.split(r'(?<=\.) (?=[A-Z@*"]|rguard_)', text)
+    sentences = re.split(r'(?<=\.) (?=[-A-Z0-9@*"]|rguard_)', text)
     first = next((each for each in sentences if each.startswith(name + "()")), sentences[0])
-    first = re.sub(r"(\*?)@(\w+)|\b(?:\w+\(\)|RGUARD_\w+)", lambda code: f"`{code[0].replace('@', '')}`", first)
+    first = re.sub(r"\*?@\w+(?:->\w+)?|\b(?:\w+\(\)|RGUARD_\w+)", lambda code: f"`{code[0].replace('@', '')}`", first)
     return first.replace("|", r"\|")
 
 
 def function_index():
-    yield "# Functions\n\nThese are all functions that the library exports, each with the first sentence of its comment."
+    yield "# Functions\n\nThese are all public functions, each with the first sentence of its comment."
     yield "The header has the whole contract, and `man FUNCTION` shows it too."
     public = [path for layer in LAYERS for path in sorted(Path(layer).glob("*.h"))]
     for path in sorted(public, key=lambda path: (LAYERS.index(path.parent.name), path.stem != path.parent.name)):
