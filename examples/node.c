@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The least that `rguard-converge --node` asks of a program (docs/converge.md): its flags, SET, GET
- * and INFO, around an engine of one fixed table. Of rguard-kv it borrows the parser of RESP.
+/* The least that `rguard-converge --node` asks of a program (docs/testing/measuring-recovery.md):
+ * its flags, SET, GET and INFO, around an engine of one fixed table. Of rguard-kv it borrows the
+ * parser of RESP.
  *
  * It is for measuring: it listens on loopback, and ends when it has no memory. */
 #include <err.h>

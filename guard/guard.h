@@ -316,7 +316,7 @@ RGUARD_API int rguard_guard_selftest(const char **why);
  *     packed    [header canary | state | length][object][trailer canary]        neighbours touch
  *     guarded   [slack pattern ... object][guard page]     the object ends flush against its guard
  *
- * What each kind finds, and what it costs, is in docs/detection.md. */
+ * What each kind finds, and what it costs, is in docs/concepts/memory-faults.md. */
 enum rguard_slot_kind {
     /* Slots lie next to each other, with a canary on either side. */
     RGUARD_SLOTS_PACKED = 0,
@@ -756,7 +756,7 @@ RGUARD_API void rguard_foreign_call(const char *what, const void *pc);
 
 /* ---- limits ---------------------------------------------------------------------------------- */
 
-/* WHAT IS NOT DETECTED, or late (docs/detection.md has the table)
+/* WHAT IS NOT DETECTED, or late (docs/concepts/memory-faults.md has the table)
  *
  * - Never: a wild store into a live object on a page that this window declared; a stride that jumps
  *   over a guard or a canary; a read of anything that is mapped.

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A replica in Prometheus's text format, version 0.0.4. docs/monitoring.md lists the names.
+/* A replica in Prometheus's text format, version 0.0.4. docs/operate/monitoring.md lists the names.
  *
  * Every counter is there from the start, so that its first step shows as an increase. What is not
  * known has no sample. Labels hold numbers and our own words only: nothing needs escaping. */

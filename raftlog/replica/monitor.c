@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Turns what happens to a replica into counts, events and probes (docs/monitoring.md).
+/* Turns what happens to a replica into counts, events and probes (docs/operate/monitoring.md).
  *
  * Most of it is found by comparing, once in each pass of a turn. So the parts need not report
  * anything, and a notice that left from a signal handler is told of outside it. */

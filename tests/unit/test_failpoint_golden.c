@@ -95,7 +95,7 @@ static void models_examples_mean_the_same(void **state)
 }
 
 /* Declared differences: what a model takes and we do not, each with its place. 
- * docs/failpoints.md says why. */
+ * docs/testing/failpoints.md says why. */
 static const struct difference
 {
     const char *from;

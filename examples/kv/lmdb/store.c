@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 
-/* The engine on LMDB; docs/disk-engines.md walks through it.
+/* The engine on LMDB; docs/guide/disk-engines.md walks through it.
  *
  *     batch    begin ........................................... root and mark, commit (no sync)
  *     entry      | begin, put, commit | begin, put, FAULT, abort | begin, put, commit |

@@ -5,8 +5,8 @@
 #include <raftguard/raftlog.h>
 #include <uv.h>
 
-/* How the process is seen from outside (docs/monitoring.md). Like its log, it has one of each. What
- * was not opened may be closed all the same. */
+/* How the process is seen from outside (docs/operate/monitoring.md). Like its log, it has one of
+ * each. What was not opened may be closed all the same. */
 
 /* ---- monitor/http.c: /metrics, /health, /ready ----------------------------------------------- */
 

@@ -38,7 +38,7 @@ static const char help[] =
     "history.edn\n"
     "  --nodes N                   3 to 7, default 3\n"
     "  --engine arena|lmdb|both    state machine of rguard-kv; default arena, with --node none\n"
-    "  --node CMD                  your own program, see docs/converge.md\n"
+    "  --node CMD                  your own program, see docs/testing/measuring-recovery.md\n"
     "  --election MS               election timeout, default 150\n"
     "  --heartbeat MS              default 15\n"
     "  --seed S                    decides keys, jitter, victims and order; default random\n"

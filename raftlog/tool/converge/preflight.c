@@ -142,7 +142,8 @@ int cv_preflight(const struct cv_options *o, bool *lacks)
     rv = rv == 0 ? check_sites(&c, lacks) : rv;
     cv_cluster_close(&c, false);
     if (rv < 0) {
-        fputs("rguard-converge: docs/converge.md says what a node must do\n", stderr);
+        fputs("rguard-converge: docs/testing/measuring-recovery.md says what a node must do\n",
+              stderr);
     }
     return rv;
 }
