@@ -39,9 +39,12 @@ static void pending_drop_all(struct inode *in)
 
 void sim__put(struct sim_disk *s, struct inode *in)
 {
-    if (in != NULL && --in->refs == 0) {
-        pending_drop_all(in);
+    if (in != NULL && --in->refs == in->orphaned) {
         s->used -= in->size;
+        in->size = 0;
+    }
+    if (in != NULL && in->refs == 0) {
+        pending_drop_all(in);
         free(in->data);
         free(in);
     }
@@ -470,6 +473,17 @@ static void crash_inode(struct sim_disk *s, const struct crash *c, struct inode 
     in->stable_size = in->size;
 }
 
+/* A kernel closes the files of a process that ends, so deleting them later frees their space. */
+static void end_process(struct sim_disk *s)
+{
+    for (size_t i = 0; i < s->visible.n; i++) {
+        struct inode *in = s->visible.v[i].inode;
+        in->orphaned += in->opened;
+        in->opened = 0;
+    }
+    s->epoch++;
+}
+
 void sim_disk_crash(struct sim_disk *s, enum sim_crash how)
 {
     struct crash c = {how, 0, 0, 0};
@@ -492,7 +506,7 @@ void sim_disk_crash(struct sim_disk *s, enum sim_crash how)
     for (size_t i = 0; i < s->visible.n; i++) {
         crash_inode(s, &c, s->visible.v[i].inode);
     }
-    s->epoch++;
+    end_process(s);
 }
 
 void sim_disk_kill(struct sim_disk *s)
@@ -502,7 +516,7 @@ void sim_disk_kill(struct sim_disk *s)
             p->in_flight = false; /* it lands before the next sync() returns */
         }
     }
-    s->epoch++;
+    end_process(s);
 }
 
 /* ---- bytes at rest ---- */

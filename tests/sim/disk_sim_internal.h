@@ -32,6 +32,8 @@ struct inode
     size_t stable_size;
     struct pending *oldest;
     uint64_t bad_from, bad_until; /* sectors that cannot be read */
+    unsigned opened;              /* Counts the references of the present process. */
+    unsigned orphaned;            /* Counts those of dead processes, which hold no space. */
 };
 
 struct entry

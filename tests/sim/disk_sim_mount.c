@@ -65,6 +65,7 @@ static int sim_open(struct rguard_disk *d, const char *name, int flags, struct r
     }
     struct file *f = sim__grab(1, sizeof *f);
     f->inode = sim__get(in);
+    in->opened++;
     f->writable = (flags & O_ACCMODE) != O_RDONLY;
     *out = (struct rguard_file *)(void *)f;
     return 0;
@@ -73,7 +74,13 @@ static int sim_open(struct rguard_disk *d, const char *name, int flags, struct r
 static void sim_close(struct rguard_disk *d, struct rguard_file *f)
 {
     if (f != NULL) {
-        sim__put(mount_of(d)->disk, inode_of(f));
+        struct inode *in = inode_of(f);
+        if (dead(mount_of(d)) && in->orphaned > 0) {
+            in->orphaned--;
+        } else {
+            in->opened--;
+        }
+        sim__put(mount_of(d)->disk, in);
         free(f);
     }
 }
