@@ -24,10 +24,11 @@ static bool disk_was_full(const struct node *n)
     return n->failed.full;
 }
 
-/* A node that first asks its peers finishes its start later, and that can fail like any start. */
+/* A node that first asks its peers finishes its start later, and that can fail like any start.
+ * It reads back its first entry, which a disk that lies may have lost. */
 static bool cannot_start(const struct node *n)
 {
-    return n->failed.io || n->failed.full || n->failed.lack;
+    return n->failed.io || n->failed.full || n->failed.lack || n->lied;
 }
 
 static bool cannot_read(const struct node *n)

@@ -62,6 +62,9 @@ static int open_ruin(void *user, const char *dir, const struct rguard_wal_option
         rv = rguard__wal_open_ruin(disk, NULL, options, out);
     }
     if (rv == 0 && node_heals(user)) {
+        /* A node may have repaired its log since it started, and then found its snapshots damaged. */
+        struct node *n = user;
+        n->heal.log_is_whole = replica_of(n)->node.damage == RGUARD_DAMAGE_SNAPSHOT;
         heal_gives_up(user, rguard__wal_is_forgetful(*out));
     }
     return rv;
