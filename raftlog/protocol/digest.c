@@ -348,13 +348,35 @@ static enum rguard_verdict outvoted(struct rguard_peers *ps, uint64_t digest)
     return RGUARD_VERDICT_OUTVOTED;
 }
 
+/* A voter that lags cannot break a tie at the entry in question, and answers with its newest digest
+ * instead. If this replica had another digest at that earlier entry, the comparison moves there. */
+static void move_to_lagging_voter(struct rguard_peers *ps, struct rguard_digest_heard heard)
+{
+    struct rguard_agreement *a = &ps->agreement;
+    const struct rguard_digest_at *own = rguard__digest_at(ps->digests, heard.index);
+    bool disputed = false;
+    for (unsigned i = 0; i < a->n_heard; i++) {
+        disputed = disputed || (a->heard[i].known && a->heard[i].digest != a->digest);
+    }
+    if (heard.index < a->index && heard.known && own != NULL && own->digest != heard.digest &&
+        disputed && (a->tie != 0 || is_old(ps)) && !RGUARD_TEST_OFF("lagging_voter")) {
+        a->index = 0;
+        rguard__agreement_open(ps, *own);
+        rguard__witness_ask_once(ps, heard.index);
+    }
+}
+
 enum rguard_verdict rguard__agreement_hear(struct rguard_peers *ps,
                                            struct rguard_digest_heard heard)
 {
     struct rguard_agreement *a = &ps->agreement;
     unsigned n = rguard__conf_voters(rguard__members(ps->raft)), i = 0;
-    if (a->index == 0 || heard.index != a->index || !compares(ps) ||
+    if (a->index == 0 || !compares(ps) ||
         !rguard__conf_votes(rguard__members(ps->raft), heard.peer)) {
+        return RGUARD_VERDICT_NONE;
+    }
+    move_to_lagging_voter(ps, heard);
+    if (heard.index != a->index) {
         return RGUARD_VERDICT_NONE;
     }
     while (i < a->n_heard && a->heard[i].peer != heard.peer) {
