@@ -133,6 +133,7 @@ int rguard__apply_again(struct rguard_apply *ap, const struct rguard_command *c)
     end_transaction(ap, rv, &v);
     if (rv == RGUARD_EVIOLATION) {
         rguard__say_violation(ap->node, &v);
+        ap->replay_may_repeat = rguard__reload_helps(&v);
     } else if (rv == 0) {
         rguard__digest_remember(ap, c->index);
     }
@@ -340,7 +341,8 @@ bool rguard__can_load(const struct rguard_apply *ap)
 
 bool rguard__state_is_away(const struct rguard_apply *ap)
 {
-    return ap->loading.what.reason != 0 && ap->engine.load != NULL &&
+    return ap->loading.what.reason != 0 &&
+           (ap->engine.load != NULL || ap->loading.replaces_damage) &&
            !RGUARD_TEST_OFF("state_away");
 }
 

@@ -98,6 +98,7 @@ struct rguard_loading
     int status;
     struct raft_buffer section;
     struct raft_buffer whole; /* for restore() */
+    bool replaces_damage;     /* The old state has been found damaged, and nobody may look at it. */
 };
 
 /* The comparison of a new snapshot's content with the digest of the state that it was taken from. */
@@ -119,6 +120,7 @@ struct rguard_apply
     struct rguard_command command; /* that the engine was given last */
     void *result;
     volatile bool applying;
+    bool replay_may_repeat; /* The last violation in a replay was one that a reload repairs. */
     uint64_t applied_bytes, bad_envelopes;
 
     struct rguard_durable durable;

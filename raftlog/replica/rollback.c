@@ -22,6 +22,8 @@
 static void blame_entries(rguard_replica *rep, const struct rguard_violation *v);
 static bool stop_if_undeclared(rguard_replica *rep);
 
+#define RELOAD_ATTEMPTS 3u
+
 /* ---- the notice ------------------------------------------------------------------------------ */
 
 /* Called by guard's trap. Async-signal-safe: reads two pages, send(2). */
@@ -166,6 +168,13 @@ static bool may_be_in_images(const struct rguard_violation *v)
            !RGUARD_TEST_OFF("image_value");
 }
 
+/* While a leader's snapshot is being installed, no reload can begin and none is needed. */
+static bool is_about_to_be_replaced(const rguard_replica *rep, const struct rguard_violation *v)
+{
+    return rep->apply.loading.what.reason != 0 && rep->node.opt.policy == RGUARD_POLICY_REWIND &&
+           rguard__reload_helps(v) && !RGUARD_TEST_OFF("damage_replaced");
+}
+
 /* libraft may be half way through something: the rest waits until it has returned, or applies the
  * next entry. */
 void rguard__suspect(rguard_replica *rep, struct rguard_violation *v)
@@ -177,6 +186,10 @@ void rguard__suspect(rguard_replica *rep, struct rguard_violation *v)
     rguard__frozen_thaw(&rep->apply);
     if (rep->node.muted) {
         return; /* poisoned, or about to end */
+    }
+    if (is_about_to_be_replaced(rep, v)) {
+        rep->apply.loading.replaces_damage = true;
+        return;
     }
     rguard__notice_send(&rep->peers);
     rguard__ladder_move(rep, RGUARD_LADDER_VIOLATED);
@@ -255,6 +268,22 @@ static int from_snapshot(rguard_replica *rep, uint64_t to, uint64_t *base)
     return rv;
 }
 
+/* Every replayed entry has been applied before, so a violation in a replay is a new fault and the
+ * reload starts over. One that strikes in every attempt is the engine's own. */
+static int from_snapshot_with_retries(rguard_replica *rep, uint64_t to, uint64_t *base)
+{
+    for (unsigned attempt = 1;; attempt++) {
+        rep->apply.replay_may_repeat = false;
+        const int rv = from_snapshot(rep, to, base);
+        if (rv != RGUARD_EVIOLATION || !rep->apply.replay_may_repeat ||
+            rep->apply.declared.convicted || attempt == RELOAD_ATTEMPTS ||
+            RGUARD_TEST_OFF("reload_retry")) {
+            return rv;
+        }
+        rep->recovery.violations++;
+    }
+}
+
 void rguard__reload(rguard_replica *rep, uint64_t to)
 {
     const struct raft *r = rep->raft;
@@ -263,9 +292,9 @@ void rguard__reload(rguard_replica *rep, uint64_t to)
     RGUARD_FP_POINT("raftlog/reload", "before the state is made anew from snapshot and log");
     /* A replica that differs has images of the same kind. */
     bool image = !rep->recovery.diverged && rguard__reload_from_image(&rep->apply, to, &base) == 0;
-    int rv = image ? 0 : from_snapshot(rep, to, &base);
+    int rv = image ? 0 : from_snapshot_with_retries(rep, to, &base);
     if (rv != 0 && base != 0 && base == rep->storage.unloadable && !rep->recovery.diverged) {
-        rv = from_snapshot(rep, to, &base); /* the older one */
+        rv = from_snapshot_with_retries(rep, to, &base); /* the older one */
     }
     if (rep->apply.declared.convicted) {
         return;
