@@ -34,7 +34,7 @@ static bool resync_now(rguard_replica *rep, uint64_t term);
 /* For the notes and new metadata, which are written before anything is freed. */
 static bool has_room_to_heal(const rguard_replica *rep)
 {
-    return rguard__disk_room(&rep->storage) >= LEAST_ROOM || RGUARD_TEST_OFF("healing_room");
+    return rguard__space_beside_log(&rep->storage) >= LEAST_ROOM || RGUARD_TEST_OFF("healing_room");
 }
 
 /* Each attempt that the disk spoils makes the journal longer. */
@@ -399,7 +399,10 @@ static bool resync_needs_no_grant(const rguard_replica *rep, uint64_t peer,
     }
     const struct rguard_log_end own = rguard__log_end(node), theirs = {a->term, a->index};
     const uint64_t wait = rguard__resync_pause(rep) + (uint64_t)GRANT_WAIT * node->opt.election_ms;
-    return rguard__now(node) - rep->healing.since_ms >= wait && own.term != 0 &&
+    /* Without a grant the old log stays in quarantine, so the new one has to fit beside it. */
+    const bool fits =
+        rguard__disk_room(&rep->storage) >= rguard__compaction_needs(&rep->storage, 0);
+    return rguard__now(node) - rep->healing.since_ms >= wait && own.term != 0 && fits &&
            rguard__conf_votes(rguard__newest_members(&rep->peers), peer) &&
            rguard__floor_is_reached(node, theirs) &&
            (rguard__log_reaches(theirs, own) || RGUARD_TEST_OFF("resync_last_copy"));

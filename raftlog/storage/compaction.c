@@ -89,6 +89,12 @@ uint64_t rguard__log_room(const struct rguard_storage *st, uint64_t most)
     return allocated + MIN(free - MIN(free, needed), most - allocated);
 }
 
+uint64_t rguard__space_beside_log(const struct rguard_storage *st)
+{
+    const uint64_t free = rguard__disk_room(st);
+    return free >= segment_bytes(st) ? free - segment_bytes(st) : free;
+}
+
 uint64_t rguard__log_reserve(const struct rguard_storage *st)
 {
     return MIN(segment_bytes(st) / 4, RESERVE);

@@ -343,6 +343,9 @@ uint64_t rguard__disk_room(const struct rguard_storage *st);
 uint64_t rguard__log_room(const struct rguard_storage *st, uint64_t most);
 /* Returns how many bytes of the log's free space are held back from ordinary commands. */
 uint64_t rguard__log_reserve(const struct rguard_storage *st);
+/* Returns the free bytes that remain if the log preallocates its next segment, as it may at any
+ * time. */
+uint64_t rguard__space_beside_log(const struct rguard_storage *st);
 /* Returns 0 if the log has space for @bytes more, RGUARD_EBUSY if a snapshot may soon free some,
  * and otherwise -ENOSPC. */
 int rguard__compaction_takes(const struct rguard_storage *st, uint64_t bytes);

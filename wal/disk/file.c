@@ -325,7 +325,8 @@ static bool matches(const char *name, const char *pattern)
 static int find_leftover(void *user, const char *name)
 {
     if (!matches(name, "tmp-poison") && !matches(name, "tmp-healing") &&
-        !matches(name, "tmp-meta") && !matches(name, "tmp-quarantine") &&
+        !matches(name, "tmp-owed") && !matches(name, "tmp-meta") &&
+        !matches(name, "tmp-quarantine") &&
         !matches(name, "tmp-snapshot-####################-####################")) {
         return 0;
     }
