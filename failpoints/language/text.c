@@ -14,6 +14,8 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "guard/support/json.h"
+
 static bool reserve(struct fp_buf *buf, size_t more)
 {
     if (buf->failed) {
@@ -59,21 +61,14 @@ void rguard__fp_put(struct fp_buf *buf, const char *fmt, ...)
     va_end(ap);
 }
 
+static void put_json_bytes(void *buf, const char *bytes, size_t len)
+{
+    rguard__fp_put_bytes(buf, bytes, len);
+}
+
 void rguard__fp_put_string(struct fp_buf *buf, const char *text)
 {
-    rguard__fp_put_bytes(buf, "\"", 1);
-    for (; *text != '\0'; text++) {
-        unsigned char byte = (unsigned char)*text;
-        if (byte == '"' || byte == '\\') {
-            char escaped[2] = {'\\', *text};
-            rguard__fp_put_bytes(buf, escaped, 2);
-        } else if (byte < 0x20 || byte == 0x7f) {
-            rguard__fp_put(buf, "\\u%04x", (unsigned)byte);
-        } else {
-            rguard__fp_put_bytes(buf, text, 1);
-        }
-    }
-    rguard__fp_put_bytes(buf, "\"", 1);
+    rguard__json_string(text, SIZE_MAX, put_json_bytes, buf);
 }
 
 int rguard__fp_expand(const char *tmpl, const char *node, char *out, size_t cap,

@@ -11,6 +11,8 @@
 #include <stdarg.h>
 #include <stdio.h>
 
+#include "guard/support/json.h"
+
 const char *rguard_violation_kind_name(uint32_t kind)
 {
     switch (kind) {
@@ -82,6 +84,11 @@ __attribute__((format(printf, 2, 3))) static void put(struct sink *s, const char
     s->len += n > 0 ? (size_t)n : 0;
 }
 
+static void put_json_bytes(void *s, const char *bytes, size_t len)
+{
+    put(s, "%.*s", (int)len, bytes);
+}
+
 static void put_slot(struct sink *s, const char *what, uint32_t tid, const uint64_t *frames,
                      uint32_t n)
 {
@@ -121,7 +128,8 @@ int rguard_violation_json(const struct rguard_violation *v, char *buf, size_t ca
         put(&s, ",\"pages\":%" PRIu32, v->pages);
     }
     if (v->what[0] != '\0') {
-        put(&s, ",\"what\":\"%.*s\"", (int)strnlen(v->what, sizeof v->what), v->what);
+        put(&s, ",\"what\":");
+        rguard__json_string(v->what, sizeof v->what, put_json_bytes, &s);
     }
     put_slot(&s, "allocated", v->alloc_tid, v->alloc_frames, v->n_alloc_frames);
     put_slot(&s, "freed", v->free_tid, v->free_frames, v->n_free_frames);

@@ -19,6 +19,8 @@
 #include <sysexits.h>
 #include <unistd.h>
 
+#include "guard/support/json.h"
+
 /* A missing feature makes raftguard unusable if it is NEEDED, degraded if it DEGRADES, and leaves
  * the verdict alone if it is OPTIONAL. */
 enum importance { NEEDED, DEGRADES, OPTIONAL };
@@ -120,8 +122,10 @@ static void print_json(const struct finding *f, size_t n, const struct use *u, c
     }
     printf(",\"log\":\"%s\",\"io_uring_problem\":\"%s\",\"guard_pages\":\"%s\",\"seals\":\"%s\"",
            u->log, u->uring, u->guards, u->seals);
-    printf(",\"crc32c\":\"%s\",\"selftest\":%s,\"selftest_problem\":\"%s\"}\n", crc,
-           trapped ? "true" : "false", trapped ? "" : why);
+    printf(",\"crc32c\":\"%s\",\"selftest\":%s,\"selftest_problem\":", crc,
+           trapped ? "true" : "false");
+    rguard__json_print(stdout, trapped ? "" : why);
+    puts("}");
 }
 
 /* Probes the machine and prints the findings. Returns the verdict, which is the exit code. */

@@ -17,6 +17,8 @@
 #include <string.h>
 #include <sys/random.h>
 
+#include "guard/support/json.h"
+
 enum { CODE_DONE = 0, CODE_FAILED = 1, CODE_UNCONFIRMED = 2, CODE_USAGE = 64 };
 
 static const char usage[] =
@@ -89,16 +91,18 @@ static void show(const struct rguard_survivor *s)
 static void show_json(const struct rguard_survivor *s)
 {
     const struct rguard_wal_report *r = &s->report;
-    (void)printf("{\"node_id\": %" PRIu64 ", \"address\": \"%s\", \"cluster\": \"%016" PRIx64
-                 "\", \"last_term\": %" PRIu64 ", \"last_index\": %" PRIu64
-                 ",\n \"snapshot_index\": %" PRIu64 ", \"returning\": %s, \"members\": [",
-                 r->node_id, s->address, s->member.cluster,
-                 r->last_term != 0 ? r->last_term : r->base_term, r->last_index, s->snapshot_index,
-                 s->member.returning != 0 ? "true" : "false");
+    (void)printf("{\"node_id\": %" PRIu64 ", \"address\": ", r->node_id);
+    rguard__json_print(stdout, s->address);
+    (void)printf(", \"cluster\": \"%016" PRIx64 "\", \"last_term\": %" PRIu64
+                 ", \"last_index\": %" PRIu64 ",\n \"snapshot_index\": %" PRIu64
+                 ", \"returning\": %s, \"members\": [",
+                 s->member.cluster, r->last_term != 0 ? r->last_term : r->base_term, r->last_index,
+                 s->snapshot_index, s->member.returning != 0 ? "true" : "false");
     for (unsigned i = 0; i < s->conf.n; i++) {
         const struct raft_server *m = &s->conf.servers[i];
-        (void)printf("%s{\"id\": %llu, \"address\": \"%s\", \"role\": \"%s\"}", i > 0 ? ", " : "",
-                     m->id, m->address, role_name(m->role));
+        (void)printf("%s{\"id\": %llu, \"address\": ", i > 0 ? ", " : "", m->id);
+        rguard__json_print(stdout, m->address);
+        (void)printf(", \"role\": \"%s\"}", role_name(m->role));
     }
     (void)printf("]}\n");
 }

@@ -16,6 +16,8 @@
 #include <string.h>
 #include <time.h>
 
+#include "guard/support/json.h"
+
 void rguard__say(const struct rguard_node *node, int level, const char *fmt, ...)
 {
     char line[768];
@@ -159,14 +161,18 @@ void rguard__text_add(struct rguard_text *t, const char *fmt, ...)
     va_end(args);
 }
 
+static void add_json_bytes(void *t, const char *bytes, size_t len)
+{
+    rguard__text_add(t, "%.*s", (int)len, bytes);
+}
+
 void rguard__text_quote(struct rguard_text *t, const char *s)
 {
-    rguard__text_add(t, "\"");
-    for (const unsigned char *p = (const unsigned char *)s; *p != '\0'; p++) {
-        bool plain = *p >= ' ' && *p <= '~' && *p != '"' && *p != '\\';
-        rguard__text_add(t, plain || RGUARD_TEST_OFF("escape") ? "%c" : "\\u%04x", *p);
+    if (RGUARD_TEST_OFF("escape")) {
+        rguard__text_add(t, "\"%s\"", s);
+        return;
     }
-    rguard__text_add(t, "\"");
+    rguard__json_string(s, SIZE_MAX, add_json_bytes, t);
 }
 
 void rguard__event(const struct rguard_node *node, const char *name, const char *fmt, ...)

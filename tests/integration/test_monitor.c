@@ -22,8 +22,8 @@ static void test_an_event_is_json_whatever_its_text(void **state)
     static rguard_replica rep = {.node.opt.event = keep};
     static char endless[2 * RGUARD_EVENT_BYTES];
     (void)state;
-    rguard__monitor_end(&rep, "a\"\\\n\xff");
-    sh_printed("\"reason\":\"a\\u0022\\u005c\\u000a\\u00ff\"}");
+    rguard__monitor_end(&rep, "a\"\\\n\xffü");
+    sh_printed("\"reason\":\"a\\\"\\\\\\u000a\\u00ffü\"}");
     rguard__monitor_end(&rep, memset(endless, 'x', sizeof endless - 1));
     sh_printed("\"fatal\",\"truncated\":true}");
     switch_off("escape");

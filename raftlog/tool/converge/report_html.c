@@ -112,7 +112,7 @@ static const struct table verdicts = {
     "A run is correct if writes went on, no acknowledged write is lost, no read was stale and the "
     "replicas agree. After a poisoned entry they have to stop quietly instead.",
     {{"correct runs", correct_runs, NULL},
-     {"acknowledged writes lost", cv_lost_figure, NULL},
+     {"writes lost", cv_lost_figure, NULL},
      {"fast handovers", fast_runs,
       "A fast handover is a run in which the failing leader sent a handover message, and writes "
       "resumed before any election timeout could expire."}}};
@@ -226,7 +226,8 @@ static void result(const struct cv_report *r, struct cv_text *out)
     if (r->n_rows > FEW_ROWS) {
         cv_text_add(
             out,
-            "<p class='note'>Lower is better. The colour tells whether the runs were correct, "
+            "<p class='note'>Lower is better. Arena, lmdb and own are engines on raftguard. The "
+            "colour tells whether the runs were correct, "
             "not how fast they were. Green: all were. Yellow: the fault went unnoticed, or a node "
             "or the writes "
             "did not recover. Red: a run was unsafe, as when it lost a write or the replicas "

@@ -13,6 +13,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "guard/support/json.h"
+
 static const char *kind_name(uint32_t kind)
 {
     static const char *const names[] = {"?",    "payload",    "table",
@@ -317,7 +319,7 @@ void tool_advice_json(const struct tool_advice *advice)
     (void)printf("],\n \"what_to_do\": [");
     for (size_t i = 0; i < advice->n_lines; i++) {
         (void)printf("%s\n  ", i > 0 ? "," : "");
-        tool_json_text(advice->lines[i]);
+        rguard__json_print(stdout, advice->lines[i]);
     }
     (void)printf("%s]", advice->n_lines > 0 ? "\n " : "");
 }

@@ -11,6 +11,8 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "guard/support/json.h"
+
 volatile sig_atomic_t tool_interrupted;
 
 static void on_interrupt(int signo)
@@ -99,26 +101,10 @@ void tool_progress(const char *verb, uint64_t n, const char *unit)
     }
 }
 
-void tool_json_text(const char *text)
-{
-    (void)putchar('"');
-    for (; *text != '\0'; text++) {
-        unsigned char c = (unsigned char)*text;
-        if (c == '"' || c == '\\') {
-            (void)printf("\\%c", c);
-        } else if (c < 0x20 || c >= 0x7f) {
-            (void)printf("\\u%04x", c);
-        } else {
-            (void)putchar(c);
-        }
-    }
-    (void)putchar('"');
-}
-
 void tool_json_string(const char *key, const char *text, const char *after)
 {
     (void)printf("\"%s\": ", key);
-    tool_json_text(text);
+    rguard__json_print(stdout, text);
     (void)printf("%s", after);
 }
 

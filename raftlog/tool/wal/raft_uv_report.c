@@ -7,6 +7,8 @@
 #include <stdarg.h>
 #include <string.h>
 
+#include "guard/support/json.h"
+
 void report_add(struct sentences *to, const char *fmt, ...)
 {
     va_list ap;
@@ -47,7 +49,7 @@ static void print_json_list(const char *key, const struct sentences *s)
     printf("\"%s\": [", key);
     for (size_t i = 0; i < s->n; i++) {
         printf(i > 0 ? ", " : "");
-        tool_json_text(s->each[i]);
+        rguard__json_print(stdout, s->each[i]);
     }
     printf("], ");
 }

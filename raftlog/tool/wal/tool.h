@@ -214,9 +214,6 @@ int tool_output_failed(const char *name, int error);
  * NULL @verb erases the line. */
 void tool_progress(const char *verb, uint64_t n, const char *unit);
 
-/* Prints @text as a JSON string, with its quotes. */
-void tool_json_text(const char *text);
-
 /* Prints the JSON member `"@key": "@text"`, followed by @after. */
 void tool_json_string(const char *key, const char *text, const char *after);
 

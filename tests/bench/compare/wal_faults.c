@@ -26,6 +26,8 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "guard/support/json.h"
+
 enum code { CODE_DONE = 0, CODE_FAILED = 1, CODE_USAGE = 64, CODE_INTERRUPTED = 130 };
 
 #define CHILD_SECONDS 30
@@ -327,20 +329,6 @@ static void print_table(struct outcome outcomes[FAULTS][PRODUCTS])
         RECORD_SIZE);
 }
 
-static void json_text(const char *text)
-{
-    (void)putchar('"');
-    for (; *text != '\0'; text++) {
-        unsigned char c = (unsigned char)*text;
-        if (c < 0x20 || c >= 0x7f) {
-            (void)printf("\\u%04x", c);
-        } else {
-            (void)printf(c == '"' || c == '\\' ? "\\%c" : "%c", c);
-        }
-    }
-    (void)putchar('"');
-}
-
 static void json_outcome(const char *name, const struct outcome *o)
 {
     const struct state *a = &o->before, *b = &o->after;
@@ -353,9 +341,9 @@ static void json_outcome(const char *name, const struct outcome *o)
         name, o->ran ? "true" : "false", o->silent ? "true" : "false", b->told ? "true" : "false",
         b->serves ? "true" : "false", b->rc, b->signal, a->last, b->last, a->term, b->term, a->vote,
         b->vote, b->wrong, b->damage_first, b->damage_last);
-    json_text(b->verdict);
+    rguard__json_print(stdout, b->verdict);
     (void)printf(", \"message\": ");
-    json_text(b->said);
+    rguard__json_print(stdout, b->said);
     (void)printf("}");
 }
 
@@ -367,7 +355,7 @@ static void print_json(struct outcome outcomes[FAULTS][PRODUCTS])
         RECORDS, RECORD_SIZE, FAULTS - 1, count_silent(outcomes, 0), count_silent(outcomes, 1));
     for (int f = 0; f < FAULTS; f++) {
         (void)printf("%s\n   {\"fault\": \"%s\", \"text\": ", f > 0 ? "," : "", faults[f].key);
-        json_text(faults[f].text);
+        rguard__json_print(stdout, faults[f].text);
         for (size_t i = 0; i < PRODUCTS; i++) {
             json_outcome(products[i]->name, &outcomes[f][i]);
         }
