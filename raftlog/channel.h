@@ -20,11 +20,11 @@
 /* A channel connects to at most so many peers. */
 #define RGUARD_CHANNEL_MAX_PEERS 16
 /* A membership query or its reply has at most so many bytes. */
-#define RGUARD_ENQUIRY_BYTES 8192u
+#define RGUARD_QUERY_BYTES 8192u
 /* The head of a handover message has so many bytes. Its MAC covers only the head. */
-#define RGUARD_NOTICE_HEAD 40u
+#define RGUARD_HANDOVER_HEAD 40u
 /* The MAC of a handover message has so many bytes, its serial number included. */
-#define RGUARD_NOTICE_CODE 40u
+#define RGUARD_HANDOVER_MAC 40u
 
 /* These are the channel's timers. Each fires once after it is started, and can be restarted. */
 enum rguard_timer {
@@ -45,16 +45,16 @@ struct rguard_channel_events
     /* Delivers a frame from @peer. @body is valid only during the call. */
     void (*frame)(void *user, uint64_t peer, uint16_t type, const uint8_t *body, size_t len);
     /* Delivers a datagram that may be a handover message. It has not been verified. */
-    void (*notice)(void *user, const uint8_t *bytes, size_t len);
+    void (*handover)(void *user, const uint8_t *bytes, size_t len);
     /* Reports that earlier results of handover_fd() and handover_mac() are no longer valid. It may
      * run inside peer() and forget(). May be NULL. */
-    void (*notice_stale)(void *user);
+    void (*handover_stale)(void *user);
     /* Reports that node @id, which is not a peer, has connected and is being refused. May
      * be NULL. */
     void (*stranger)(void *user, uint64_t id);
     /* Shows a frame of a node that is not a peer, beginning with its HELLO. If this returns true,
      * the refusal waits for the next frame, which is shown as well. May be NULL. */
-    bool (*overhear)(void *user, uint64_t id, uint16_t type, const uint8_t *body, size_t len);
+    bool (*stranger_frame)(void *user, uint64_t id, uint16_t type, const uint8_t *body, size_t len);
     /* Reports that the outgoing connection to @peer has come up or gone down. */
     void (*link)(void *user, uint64_t peer, bool up);
     /* Reports that the timer @which has fired. */
@@ -63,7 +63,7 @@ struct rguard_channel_events
     void (*readable)(void *user);
     /* Delivers a query from node @from, which need not be a peer. The callback writes at most
      * RGUARD_QUERY_BYTES to @answer and returns their number, or 0 for no reply. May be NULL. */
-    size_t (*enquiry)(void *user, uint64_t from, const uint8_t *body, size_t len, uint8_t *answer);
+    size_t (*query)(void *user, uint64_t from, const uint8_t *body, size_t len, uint8_t *answer);
     /* Delivers the reply of node @from to a query that this node has sent. */
     void (*answer)(void *user, uint64_t from, const uint8_t *body, size_t len);
     /* Passes on a line for the program's log, at an RGUARD_LOG_ level. */
@@ -96,7 +96,7 @@ struct rguard_channel_ops
     /* Sends one query to whoever listens at @address, on a connection of its own that is
      * authenticated like any other. There may be no reply. While a query to that address is open,
      * further ones are dropped. */
-    void (*enquire)(struct rguard_channel *c, const char *address, const void *body, size_t len);
+    void (*query)(struct rguard_channel *c, const char *address, const void *body, size_t len);
     /* Queues a copy of a frame for @peer; @sent runs later, from the loop. After an error such as
      * -ENOTCONN, RGUARD_EBUSY or RGUARD_ETOOBIG, @sent does not run. */
     int (*send)(struct rguard_channel *c, uint64_t peer, uint16_t type, const struct iovec *iov,
@@ -119,19 +119,19 @@ struct rguard_channel_ops
     uint64_t (*bad_frames)(struct rguard_channel *c);
     /* Returns a datagram socket that is connected to @peer, so that a signal handler can send(2) a
      * handover message on it, or -1 if there is none. */
-    int (*notice_fd)(struct rguard_channel *c, uint64_t peer);
+    int (*handover_fd)(struct rguard_channel *c, uint64_t peer);
     /* Sends a handover message to @peer the way a frame is sent. A multi-Raft host provides this
      * instead of a socket. It is not async-signal-safe. */
-    int (*notice)(struct rguard_channel *c, uint64_t peer, void *bytes, size_t len);
+    int (*handover)(struct rguard_channel *c, uint64_t peer, void *bytes, size_t len);
     /* Computes the MAC with which @peer accepts one handover message that begins with @head.
      * Returns the MAC's length, which is 0 without TLS. This operation and the next two are NULL in
      * a channel that does not support TLS. */
-    size_t (*notice_code)(struct rguard_channel *c, uint64_t peer, const uint8_t *head,
-                          uint8_t *code);
+    size_t (*handover_mac)(struct rguard_channel *c, uint64_t peer, const uint8_t *head,
+                           uint8_t *mac);
     /* Tells whether a handover message comes from the boot @nonce of @peer, even if the connection
      * has ended since. Each MAC is accepted only once. Pass NULL for a message that has none. */
-    bool (*notice_is_from)(struct rguard_channel *c, uint64_t peer, uint64_t nonce,
-                           const uint8_t *head, const uint8_t *code);
+    bool (*handover_is_from)(struct rguard_channel *c, uint64_t peer, uint64_t nonce,
+                             const uint8_t *head, const uint8_t *mac);
     /* Reads the key or the certificates again; see rguard_replica_reload_keys(). */
     int (*reload_keys)(struct rguard_channel *c, char *errmsg, size_t cap);
     /* Starts or restarts the timer @which, so that it fires in @ms. */

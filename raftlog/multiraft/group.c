@@ -118,7 +118,7 @@ static void group_query(struct rguard_channel *c, const char *address, const voi
 {
     struct group *g = group_of(c);
     const struct message m = {.group = g->id, .type = MESSAGE_QUERY, .len = len};
-    uint8_t bytes[RGUARD_ENQUIRY_BYTES];
+    uint8_t bytes[RGUARD_QUERY_BYTES];
     FOR_EACH_NEIGHBOUR (n, g->host) {
         if (n->up && is_heard(n) && strcmp(n->address, address) == 0) {
             rguard__post_to(g, n->bit, m.type, body, len);
@@ -127,7 +127,7 @@ static void group_query(struct rguard_channel *c, const char *address, const voi
     }
     if (len <= sizeof bytes - MESSAGE_HEAD && rguard__vote_is_durable(g)) {
         memcpy(rguard__message_put(bytes, &m), body, len);
-        real(c)->ops->enquire(real(c), address, bytes, MESSAGE_HEAD + len);
+        real(c)->ops->query(real(c), address, bytes, MESSAGE_HEAD + len);
     }
 }
 
@@ -261,7 +261,7 @@ const struct rguard_channel_ops rguard__group_ops = {
     .peer = group_peer,
     .forget = group_forget,
     .check = group_check,
-    .enquire = group_query,
+    .query = group_query,
     .send = group_send,
     .cluster = group_cluster,
     .nonce = group_nonce,
@@ -270,7 +270,7 @@ const struct rguard_channel_ops rguard__group_ops = {
     .connected = group_connected,
     .round_trip_ms = group_round_trip_ms,
     .bad_frames = group_bad_frames,
-    .notice = group_handover,
+    .handover = group_handover,
     .reload_keys = group_reload_keys,
     .arm = group_arm,
     .disarm = group_disarm,

@@ -24,7 +24,7 @@ struct handover_page
     {
         int fd;
         size_t len; /* This is 0 if there is nobody to send to. */
-        uint8_t bytes[RGUARD_NOTICE_HEAD + RGUARD_NOTICE_CODE];
+        uint8_t bytes[RGUARD_HANDOVER_HEAD + RGUARD_HANDOVER_MAC];
     } to[NEIGHBOURS];
 };
 
@@ -61,11 +61,11 @@ static void copy_to_watchdog(const rguard_host *h, const struct handover_page *d
         if (datagrams->to[i].len > 0) {
             head = datagrams->to[i].bytes;
             to[n].fd = datagrams->to[i].fd;
-            to[n].code_len = (uint32_t)datagrams->to[i].len - RGUARD_NOTICE_HEAD;
-            memcpy(to[n++].code, head + RGUARD_NOTICE_HEAD, RGUARD_NOTICE_CODE);
+            to[n].mac_len = (uint32_t)datagrams->to[i].len - RGUARD_HANDOVER_HEAD;
+            memcpy(to[n++].mac, head + RGUARD_HANDOVER_HEAD, RGUARD_HANDOVER_MAC);
         }
     }
-    rguard__watch_entrust(&h->node, head, 0, to, n);
+    rguard__watchdog_set_datagram(&h->node, head, 0, to, n);
 }
 
 void rguard__host_handover_renew(void *host)
@@ -76,12 +76,12 @@ void rguard__host_handover_renew(void *host)
     for (unsigned i = 0; i < NEIGHBOURS; i++) {
         const uint64_t id = h->neighbours[i].id;
         uint8_t *head = datagrams.to[i].bytes;
-        datagrams.to[i].fd = id != 0 ? node->net->notice_fd(node->channel, id) : -1;
+        datagrams.to[i].fd = id != 0 ? node->net->handover_fd(node->channel, id) : -1;
         if (datagrams.to[i].fd >= 0) {
             rguard__put64(rguard__put64(rguard__put64(head, MAGIC), h->opt.id), node->nonce);
             size_t code =
-                node->net->notice_code(node->channel, id, head, head + RGUARD_NOTICE_HEAD);
-            datagrams.to[i].len = RGUARD_NOTICE_HEAD + code;
+                node->net->handover_mac(node->channel, id, head, head + RGUARD_HANDOVER_HEAD);
+            datagrams.to[i].len = RGUARD_HANDOVER_HEAD + code;
         }
     }
     copy_to_watchdog(h, &datagrams);
@@ -102,11 +102,11 @@ void rguard__host_stalled(void *host)
 
 static bool is_genuine(const rguard_host *h, const uint8_t *bytes, size_t len)
 {
-    const bool coded = len == RGUARD_NOTICE_HEAD + RGUARD_NOTICE_CODE;
-    return (len == RGUARD_NOTICE_HEAD || coded) && rguard__get64(bytes) == MAGIC &&
-           h->node.net->notice_is_from(h->node.channel, rguard__get64(bytes + 8),
-                                       rguard__get64(bytes + 16), bytes,
-                                       coded ? bytes + RGUARD_NOTICE_HEAD : NULL);
+    const bool coded = len == RGUARD_HANDOVER_HEAD + RGUARD_HANDOVER_MAC;
+    return (len == RGUARD_HANDOVER_HEAD || coded) && rguard__get64(bytes) == MAGIC &&
+           h->node.net->handover_is_from(h->node.channel, rguard__get64(bytes + 8),
+                                         rguard__get64(bytes + 16), bytes,
+                                         coded ? bytes + RGUARD_HANDOVER_HEAD : NULL);
 }
 
 void rguard__host_handover_receive(void *host, const uint8_t *bytes, size_t len)
@@ -117,8 +117,9 @@ void rguard__host_handover_receive(void *host, const uint8_t *bytes, size_t len)
         return;
     }
     const uint64_t id = rguard__get64(bytes + 8);
-    if (h->node.seat != NULL) {
-        rguard__patience_grace(rguard__watch_patience(&h->node), rguard__now(&h->node));
+    if (h->node.watchdog_slot != NULL) {
+        rguard__stall_timeout_grace(rguard__watchdog_stall_timeout(&h->node),
+                                    rguard__now(&h->node));
     }
     FOR_EACH_GROUP (g, h) {
         if (takes_events(g) && rguard__peer_of(g, id) != NULL) {

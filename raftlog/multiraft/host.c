@@ -157,7 +157,7 @@ int rguard_host_open(const struct rguard_host_options *options, rguard_host **ou
         free(h);
         return rv;
     }
-    rguard__watch_open(&h->node, rguard__host_stalled, h);
+    rguard__watchdog_open(&h->node, rguard__host_stalled, h);
     uv_idle_init(h->opt.loop, &h->idle);
     h->idle.data = h;
     h->step = rguard__host_step;
@@ -200,7 +200,7 @@ int rguard_host_close(rguard_host *h, void (*cb)(void *user), void *user)
     h->node.closing = true;
     h->closed = cb;
     h->closed_user = user;
-    rguard__watch_close(&h->node);
+    rguard__watchdog_close(&h->node);
     uv_close((uv_handle_t *)&h->idle, on_idle_closed);
     return 0;
 }
@@ -358,7 +358,7 @@ int rguard__host_admit(struct rguard_replica_options *o, struct rguard_seams *se
     seams->open_channel = group_channel;
     seams->die = die;
     seams->release = release;
-    seams->watcher = g->host->node.seams.watcher;
+    seams->watchdog = g->host->node.seams.watchdog;
     seams->log_room = g->host->opt.group_log_bytes;
     seams->digest_ring = DIGEST_RING;
     return 0;

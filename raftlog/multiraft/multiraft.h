@@ -14,8 +14,8 @@
 #ifndef RGUARD_RAFTLOG_MULTIRAFT_H
 #define RGUARD_RAFTLOG_MULTIRAFT_H
 
-#include "raftlog/net/wire.h"
-#include "raftlog/watchdog/watch.h"
+#include "raftlog/net/codec.h"
+#include "raftlog/watchdog/watchdog.h"
 
 #include <raftguard/host.h>
 #include <raftguard/shared.h>

@@ -363,7 +363,7 @@ static void send_off(struct neighbour *n, struct batch *c)
     rguard__put64(head, c->serial);
     TAILQ_REMOVE(&n->waiting, c, link);
     TAILQ_INSERT_TAIL(&n->leaving, c, link);
-    int rv = n->up ? node->net->send(node->channel, n->id, RGUARD_FRAME_CONVOY, iov, 2, on_left, c)
+    int rv = n->up ? node->net->send(node->channel, n->id, RGUARD_FRAME_BATCH, iov, 2, on_left, c)
                    : -ENOTCONN;
     free(c->bytes);
     if (rv != 0) {
@@ -422,7 +422,7 @@ static void from_peer(struct group *g, const struct neighbour *n, const struct m
     if (m->type <= UINT16_MAX) {
         e->frame(e->user, n->id, (uint16_t)m->type, m->body, m->len);
     } else if (m->type == MESSAGE_HANDOVER) {
-        e->notice(e->user, m->body, m->len);
+        e->handover(e->user, m->body, m->len);
     } else if (m->type == MESSAGE_QUIESCE) {
         rguard__quiesce_asked(g, n);
     } else if (m->type == MESSAGE_STRANGER) {
@@ -432,8 +432,8 @@ static void from_peer(struct group *g, const struct neighbour *n, const struct m
 
 static void answer(struct group *g, const struct neighbour *n, const struct message *m)
 {
-    uint8_t reply[RGUARD_ENQUIRY_BYTES];
-    size_t len = g->events.enquiry(g->events.user, n->id, m->body, m->len, reply);
+    uint8_t reply[RGUARD_QUERY_BYTES];
+    size_t len = g->events.query(g->events.user, n->id, m->body, m->len, reply);
     if (len > 0) {
         rguard__post_to(g, n->bit, MESSAGE_REPLY, reply, len);
     }
@@ -481,7 +481,7 @@ static void on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *bo
     rguard_host *h = user;
     struct neighbour *n = find_neighbour(h, peer);
     struct message m;
-    if (type != RGUARD_FRAME_CONVOY || len < BATCH_HEAD) {
+    if (type != RGUARD_FRAME_BATCH || len < BATCH_HEAD) {
         if (!n->said_plain) {
             rguard__say(&h->node, RGUARD_LOG_ERROR,
                         "peer %" PRIu64 " at %s is a lone replica: a host talks only to hosts",
@@ -533,14 +533,14 @@ static struct group *addressee(const rguard_host *h, const uint8_t *body, size_t
 
 static size_t on_query(void *user, uint64_t from, const uint8_t *body, size_t len, uint8_t *out)
 {
-    uint8_t reply[RGUARD_ENQUIRY_BYTES];
+    uint8_t reply[RGUARD_QUERY_BYTES];
     struct message m;
     const struct group *g = addressee(user, body, len, &m);
     if (g == NULL || m.type != MESSAGE_QUERY || !rguard__vote_is_durable(g)) {
         return 0;
     }
     m.type = MESSAGE_REPLY;
-    m.len = g->events.enquiry(g->events.user, from, m.body, m.len, reply);
+    m.len = g->events.query(g->events.user, from, m.body, m.len, reply);
     if (m.len == 0 || m.len > sizeof reply - MESSAGE_HEAD) {
         return 0;
     }
@@ -563,8 +563,8 @@ struct rguard_channel_events rguard__inbox_events(rguard_host *h)
                                           .frame = on_frame,
                                           .link = on_link,
                                           .stranger = on_stranger,
-                                          .enquiry = on_query,
+                                          .query = on_query,
                                           .answer = on_reply,
-                                          .notice = rguard__host_handover_receive,
-                                          .notice_stale = rguard__host_handover_renew};
+                                          .handover = rguard__host_handover_receive,
+                                          .handover_stale = rguard__host_handover_renew};
 }

@@ -10,7 +10,7 @@
  * In version 2 the checksum is seeded with the cluster id, so a frame from another cluster is
  * invalid; version 1 has no id. Until a HELLO has come, nothing longer than a HELLO or a membership
  * query is accepted. */
-#include "raftlog/net/wire.h"
+#include "raftlog/net/codec.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/testing.h>
@@ -46,8 +46,8 @@ void rguard__frame_seal(uint8_t *bytes, const struct rguard_frame *f)
 
 size_t rguard__frame_limit(const struct rguard_channel_config *cfg, bool known, uint16_t type)
 {
-    if (type == RGUARD_FRAME_ENQUIRY || type == RGUARD_FRAME_ANSWER) {
-        return RGUARD_ENQUIRY_BYTES;
+    if (type == RGUARD_FRAME_QUERY || type == RGUARD_FRAME_ANSWER) {
+        return RGUARD_QUERY_BYTES;
     }
     if (!known) {
         return RGUARD_MAX_ADDRESS; /* That is the longest body of a HELLO. */

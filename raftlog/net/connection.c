@@ -6,7 +6,7 @@
  *
  * Invariant: a connection's role is told of the end exactly once, and at once. The memory is freed
  * later, when libuv has closed the socket. */
-#include "raftlog/net/channel_uv.h"
+#include "raftlog/net/transport.h"
 
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
@@ -23,48 +23,49 @@
 /* A write buffer of up to this size is kept for the next frame. */
 #define KEEP_BUFFER (256u * 1024u)
 
-static void abandon_lookup(struct link *l);
+static void abandon_lookup(struct connection *conn);
 
-/* Returns the pointer in the transport's list that points to @l, or the list's end if @l
+/* Returns the pointer in the transport's list that points to @conn, or the list's end if @conn
  * is NULL. */
-static struct link **place_of(struct uvc *c, const struct link *l)
+static struct connection **place_of(struct transport *c, const struct connection *conn)
 {
-    struct link **at = &c->links;
-    while (*at != l) {
+    struct connection **at = &c->connections;
+    while (*at != conn) {
         at = &(*at)->next;
     }
     return at;
 }
 
-struct link *rguard__link_new(struct uvc *c, const struct link_role *role)
+struct connection *rguard__connection_new(struct transport *c, const struct connection_role *role)
 {
-    struct link *l = malloc(sizeof *l);
-    if (l == NULL) {
+    struct connection *conn = malloc(sizeof *conn);
+    if (conn == NULL) {
         return NULL;
     }
-    *l = (struct link){.c = c, .role = role, .began_ms = uv_now(c->loop), .session.tls = c->tls};
-    l->waiting_end = &l->waiting;
-    uv_tcp_init(c->loop, &l->tcp);
-    l->tcp.data = l;
-    *place_of(c, NULL) = l;
+    *conn = (struct connection){
+        .c = c, .role = role, .began_ms = uv_now(c->loop), .session.tls = c->tls};
+    conn->waiting_end = &conn->waiting;
+    uv_tcp_init(c->loop, &conn->tcp);
+    conn->tcp.data = conn;
+    *place_of(c, NULL) = conn;
     c->refs++;
-    return l;
+    return conn;
 }
 
 /* ---- the end --------------------------------------------------------------------------------- */
 
-void rguard__parcel_done(struct parcel *p, int status)
+void rguard__write_buffer_done(struct write_buffer *p, int status)
 {
-    struct uvc *c = p->link->c;
-    RGUARD_ASSERT(p->link->queued >= p->counts && !p->writing);
-    p->link->queued -= p->counts;
+    struct transport *c = p->connection->c;
+    RGUARD_ASSERT(p->connection->queued >= p->counts && !p->writing);
+    p->connection->queued -= p->counts;
     if (p->cap > KEEP_BUFFER) {
         free(p->bytes);
         p->bytes = NULL;
         p->cap = 0;
     }
-    p->next = c->free_parcels;
-    c->free_parcels = p;
+    p->next = c->free_buffers;
+    c->free_buffers = p;
     if (p->sent != NULL) {
         p->sent(p->user, status);
     }
@@ -72,76 +73,76 @@ void rguard__parcel_done(struct parcel *p, int status)
 
 static void on_socket_closed(uv_handle_t *h)
 {
-    struct link *l = h->data;
-    struct uvc *c = l->c;
-    if (l->state != LINK_ENDED) {
-        uv_tcp_init(c->loop, &l->tcp);
-        l->redial(l);
+    struct connection *conn = h->data;
+    struct transport *c = conn->c;
+    if (conn->state != CONN_ENDED) {
+        uv_tcp_init(c->loop, &conn->tcp);
+        conn->redial(conn);
         return;
     }
-    while (l->waiting != NULL) {
-        struct parcel *p = l->waiting;
-        l->waiting = p->next;
-        rguard__parcel_done(p, UV_ECANCELED);
+    while (conn->waiting != NULL) {
+        struct write_buffer *p = conn->waiting;
+        conn->waiting = p->next;
+        rguard__write_buffer_done(p, UV_ECANCELED);
     }
-    RGUARD_TEST_ASSERT(l->lookup == NULL && l->queued == 0);
-    *place_of(c, l) = l->next;
-    rguard__session_free(&l->session);
-    free(l->buf);
-    free(l);
-    rguard__uvc_unref(c);
+    RGUARD_TEST_ASSERT(conn->lookup == NULL && conn->queued == 0);
+    *place_of(c, conn) = conn->next;
+    rguard__session_free(&conn->session);
+    free(conn->buf);
+    free(conn);
+    rguard__transport_unref(c);
 }
 
-/* Closes the socket of @l. A connection that has not ended then goes on with its
+/* Closes the socket of @conn. A connection that has not ended then goes on with its
  * redial callback. */
-static void close_socket(struct link *l)
+static void close_socket(struct connection *conn)
 {
-    l->deadline_ms = 0;
-    if (!uv_is_closing((uv_handle_t *)&l->tcp)) {
-        uv_close((uv_handle_t *)&l->tcp, on_socket_closed);
+    conn->deadline_ms = 0;
+    if (!uv_is_closing((uv_handle_t *)&conn->tcp)) {
+        uv_close((uv_handle_t *)&conn->tcp, on_socket_closed);
     }
 }
 
-void rguard__link_end(struct link *l)
+void rguard__connection_end(struct connection *conn)
 {
-    if (l == NULL || l->state == LINK_ENDED) {
+    if (conn == NULL || conn->state == CONN_ENDED) {
         return;
     }
-    l->state = LINK_ENDED;
-    abandon_lookup(l);
-    close_socket(l);
-    if (l->role->ended != NULL) {
-        l->role->ended(l);
+    conn->state = CONN_ENDED;
+    abandon_lookup(conn);
+    close_socket(conn);
+    if (conn->role->ended != NULL) {
+        conn->role->ended(conn);
     }
 }
 
 /* For the rate limit all strangers count as one, so that they can neither fill the log nor crowd
  * the warnings about peers out of it. */
-void rguard__link_fail(struct link *l, const char *why)
+void rguard__connection_fail(struct connection *conn, const char *why)
 {
-    const char *who = l->session.calls || l->peer != NULL ? l->address : "";
+    const char *who = conn->session.is_client || conn->peer != NULL ? conn->address : "";
     char peer[32] = "";
-    if (l->peer != NULL) {
-        snprintf(peer, sizeof peer, "peer %llu at ", (unsigned long long)l->peer->id);
+    if (conn->peer != NULL) {
+        snprintf(peer, sizeof peer, "peer %llu at ", (unsigned long long)conn->peer->id);
     }
-    if (l->state != LINK_ENDED && rguard__uvc_is_news(l->c, who, why)) {
-        rguard__uvc_say(l->c, RGUARD_LOG_WARN, "connection %s %s%s dropped: %s",
-                        l->session.calls ? "to" : "from", peer, l->address, why);
+    if (conn->state != CONN_ENDED && rguard__transport_should_warn(conn->c, who, why)) {
+        rguard__transport_say(conn->c, RGUARD_LOG_WARN, "connection %s %s%s dropped: %s",
+                              conn->session.is_client ? "to" : "from", peer, conn->address, why);
     }
-    rguard__link_end(l);
+    rguard__connection_end(conn);
 }
 
-void rguard__link_reject(struct link *l, const char *why)
+void rguard__connection_reject(struct connection *conn, const char *why)
 {
-    l->c->bad_frames++;
-    rguard__link_fail(l, why);
+    conn->c->bad_frames++;
+    rguard__connection_fail(conn, why);
 }
 
 /* ---- deadlines ------------------------------------------------------------------------------- */
 
 static void on_deadlines(uv_timer_t *t);
 
-static void watch_deadlines(struct uvc *c)
+static void watch_deadlines(struct transport *c)
 {
     if (!c->closing && !uv_is_active((uv_handle_t *)&c->deadlines)) {
         uv_timer_start(&c->deadlines, on_deadlines, DEADLINES_EVERY_MS, 0);
@@ -150,26 +151,26 @@ static void watch_deadlines(struct uvc *c)
 
 static void on_deadlines(uv_timer_t *t)
 {
-    struct uvc *c = t->data;
-    for (struct link *l = c->links; l != NULL; l = l->next) {
-        if (l->deadline_ms == 0) {
+    struct transport *c = t->data;
+    for (struct connection *conn = c->connections; conn != NULL; conn = conn->next) {
+        if (conn->deadline_ms == 0) {
             continue;
         }
-        if (l->deadline_ms > uv_now(c->loop)) {
+        if (conn->deadline_ms > uv_now(c->loop)) {
             watch_deadlines(c);
-        } else if (l->state == LINK_CONNECTING) {
-            close_socket(l);
+        } else if (conn->state == CONN_CONNECTING) {
+            close_socket(conn);
         } else {
-            rguard__link_fail(l, "timed out");
+            rguard__connection_fail(conn, "timed out");
         }
     }
 }
 
-void rguard__link_deadline(struct link *l, unsigned ms)
+void rguard__connection_deadline(struct connection *conn, unsigned ms)
 {
-    uv_update_time(l->c->loop);
-    l->deadline_ms = uv_now(l->c->loop) + ms;
-    watch_deadlines(l->c);
+    uv_update_time(conn->c->loop);
+    conn->deadline_ms = uv_now(conn->c->loop) + ms;
+    watch_deadlines(conn->c);
 }
 
 /* ==== looking up a host name ================================================================== */
@@ -186,9 +187,9 @@ struct lookup
 {
     uv_poll_t poll;
     int fd;
-    struct uvc *c;
-    struct link *link;
-    void (*done)(struct link *l);
+    struct transport *c;
+    struct connection *connection;
+    void (*done)(struct connection *conn);
 };
 
 static atomic_uint threads;
@@ -229,15 +230,16 @@ static int start_thread(int fd)
     return 0;
 }
 
-/* Starts the lookup of the address of @l. Returns the descriptor on which the result will arrive,
- * or a negative error. */
-static int ask(const struct link *l)
+/* Starts the lookup of the address of @conn. Returns the descriptor on which the result will
+ * arrive, or a negative error. */
+static int ask(const struct connection *conn)
 {
     int pair[2];
     if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, pair) != 0) {
         return -errno;
     }
-    int rv = send(pair[0], l->address, sizeof l->address, 0) < 0 ? -errno : start_thread(pair[1]);
+    int rv =
+        send(pair[0], conn->address, sizeof conn->address, 0) < 0 ? -errno : start_thread(pair[1]);
     if (rv != 0) {
         close(pair[0]);
         close(pair[1]);
@@ -251,54 +253,55 @@ static int ask(const struct link *l)
 static void on_closed(uv_handle_t *h)
 {
     struct lookup *k = h->data;
-    struct uvc *c = k->c;
+    struct transport *c = k->c;
     close(k->fd);
     free(k);
-    rguard__uvc_unref(c);
+    rguard__transport_unref(c);
 }
 
-static void abandon_lookup(struct link *l)
+static void abandon_lookup(struct connection *conn)
 {
-    if (l->lookup != NULL) {
-        uv_close((uv_handle_t *)&l->lookup->poll, on_closed);
-        l->lookup = NULL;
+    if (conn->lookup != NULL) {
+        uv_close((uv_handle_t *)&conn->lookup->poll, on_closed);
+        conn->lookup = NULL;
     }
 }
 
 static void on_answer(uv_poll_t *poll, int status, int events)
 {
     struct lookup *k = poll->data;
-    struct link *l = k->link;
+    struct connection *conn = k->connection;
     (void)status;
     (void)events;
-    if (recv(k->fd, &l->endpoints, sizeof l->endpoints, 0) != (ssize_t)sizeof l->endpoints) {
-        l->endpoints = (struct rguard_endpoints){.error = EAI_AGAIN};
+    if (recv(k->fd, &conn->endpoints, sizeof conn->endpoints, 0) !=
+        (ssize_t)sizeof conn->endpoints) {
+        conn->endpoints = (struct rguard_endpoints){.error = EAI_AGAIN};
     }
-    abandon_lookup(l);
-    k->done(l);
+    abandon_lookup(conn);
+    k->done(conn);
 }
 
-/* Looks up the address of @l. @done runs once its endpoints are filled in, unless the lookup has
+/* Looks up the address of @conn. @done runs once its endpoints are filled in, unless the lookup has
  * been abandoned. */
-static int begin_lookup(struct link *l, void (*done)(struct link *l))
+static int begin_lookup(struct connection *conn, void (*done)(struct connection *conn))
 {
-    RGUARD_ASSERT(l->lookup == NULL);
-    int fd = ask(l);
+    RGUARD_ASSERT(conn->lookup == NULL);
+    int fd = ask(conn);
     if (fd < 0) {
         return fd;
     }
     struct lookup *k = malloc(sizeof *k);
-    if (k == NULL || uv_poll_init(l->c->loop, &k->poll, fd) != 0) {
+    if (k == NULL || uv_poll_init(conn->c->loop, &k->poll, fd) != 0) {
         free(k);
         close(fd);
         return -ENOMEM;
     }
-    k->poll.data = l->lookup = k;
+    k->poll.data = conn->lookup = k;
     k->fd = fd;
-    k->c = l->c;
-    k->link = l;
+    k->c = conn->c;
+    k->connection = conn;
     k->done = done;
-    l->c->refs++;
+    conn->c->refs++;
     return uv_poll_start(&k->poll, UV_READABLE, on_answer);
 }
 
@@ -312,75 +315,77 @@ static int begin_lookup(struct link *l, void (*done)(struct link *l))
 
 static void on_connected(uv_connect_t *req, int status)
 {
-    struct link *l = req->handle->data;
-    if (uv_is_closing((uv_handle_t *)&l->tcp)) {
+    struct connection *conn = req->handle->data;
+    if (uv_is_closing((uv_handle_t *)&conn->tcp)) {
         return;
     }
     if (RGUARD_FP_IF("raftlog/connect", "a connection to a peer fails")) {
         status = UV_ECONNREFUSED;
     }
     if (status == 0) {
-        l->accepted = true;
-        rguard__link_connected(l);
+        conn->accepted = true;
+        rguard__connection_established(conn);
         return;
     }
-    l->dial_error = status;
-    close_socket(l);
+    conn->dial_error = status;
+    close_socket(conn);
 }
 
-static void give_up(struct link *l)
+static void give_up(struct connection *conn)
 {
-    if (rguard__uvc_is_news(l->c, l->address, "unreachable")) {
-        rguard__uvc_say(l->c, RGUARD_LOG_INFO, "cannot reach %s: %s", l->address,
-                        uv_strerror(l->dial_error));
+    if (rguard__transport_should_warn(conn->c, conn->address, "unreachable")) {
+        rguard__transport_say(conn->c, RGUARD_LOG_INFO, "cannot reach %s: %s", conn->address,
+                              uv_strerror(conn->dial_error));
     }
-    rguard__link_end(l);
+    rguard__connection_end(conn);
 }
 
-static void try_next(struct link *l)
+static void try_next(struct connection *conn)
 {
-    if (l->tried == l->endpoints.n) {
-        give_up(l);
+    if (conn->tried == conn->endpoints.n) {
+        give_up(conn);
         return;
     }
-    RGUARD_ASSERT(l->tried < l->endpoints.n && l->state != LINK_ENDED);
-    l->state = LINK_CONNECTING;
-    l->dial_error = UV_ETIMEDOUT;
-    rguard__link_deadline(l, CONNECT_MS);
-    int rv = uv_tcp_connect(&l->connect, &l->tcp, &l->endpoints.at[l->tried++].any, on_connected);
+    RGUARD_ASSERT(conn->tried < conn->endpoints.n && conn->state != CONN_ENDED);
+    conn->state = CONN_CONNECTING;
+    conn->dial_error = UV_ETIMEDOUT;
+    rguard__connection_deadline(conn, CONNECT_MS);
+    int rv = uv_tcp_connect(&conn->connect, &conn->tcp, &conn->endpoints.at[conn->tried++].any,
+                            on_connected);
     if (rv != 0) {
-        l->dial_error = rv;
-        close_socket(l);
+        conn->dial_error = rv;
+        close_socket(conn);
     }
 }
 
-static void on_resolved(struct link *l)
+static void on_resolved(struct connection *conn)
 {
-    if (l->endpoints.n == 0) {
-        rguard__link_fail(l, gai_strerror(l->endpoints.error));
-    } else if (!rguard__uvc_serves(l->c, &l->endpoints)) {
-        rguard__link_fail(l, "its address " NOT_LOOPBACK);
+    if (conn->endpoints.n == 0) {
+        rguard__connection_fail(conn, gai_strerror(conn->endpoints.error));
+    } else if (!rguard__transport_allows(conn->c, &conn->endpoints)) {
+        rguard__connection_fail(conn, "its address " NOT_LOOPBACK);
     } else {
-        try_next(l);
+        try_next(conn);
     }
 }
 
-struct link *rguard__link_dial(struct uvc *c, const struct link_role *role, const char *address)
+struct connection *rguard__connection_dial(struct transport *c, const struct connection_role *role,
+                                           const char *address)
 {
-    struct link *l = rguard__link_new(c, role);
-    if (l == NULL) {
+    struct connection *conn = rguard__connection_new(c, role);
+    if (conn == NULL) {
         return NULL;
     }
-    strcpy(l->address, address);
-    l->session.calls = true;
-    l->redial = try_next;
-    if (rguard__address_parse(address, &l->endpoints) == 0 && l->endpoints.n > 0) {
-        try_next(l);
-        return l;
+    strcpy(conn->address, address);
+    conn->session.is_client = true;
+    conn->redial = try_next;
+    if (rguard__address_parse(address, &conn->endpoints) == 0 && conn->endpoints.n > 0) {
+        try_next(conn);
+        return conn;
     }
-    l->dial_error = begin_lookup(l, on_resolved);
-    if (l->dial_error != 0) {
-        close_socket(l);
+    conn->dial_error = begin_lookup(conn, on_resolved);
+    if (conn->dial_error != 0) {
+        close_socket(conn);
     }
-    return l;
+    return conn;
 }

@@ -9,7 +9,7 @@
  *
  * Invariant: a peer's descriptor stays open as long as the channel does, because a signal handler
  * on any thread may be using it. Only the socket behind the descriptor is replaced. */
-#include "raftlog/net/channel_uv.h"
+#include "raftlog/net/transport.h"
 
 #include <raftguard/testing.h>
 
@@ -20,121 +20,121 @@
 /* The label for exporting the key begins as private use requires. @source RFC 5705, 4. */
 #define LABEL "EXPERIMENTAL raftguard notice"
 
-_Static_assert(RGUARD_NOTICE_CODE == 8 + RGUARD_KEY_BYTES, "a serial and an HMAC");
+_Static_assert(RGUARD_HANDOVER_MAC == 8 + RGUARD_KEY_BYTES, "a serial and an HMAC");
 
-/* Derives @k from the TLS session of @l. Without TLS there is no key, and @k is merely marked
+/* Derives @k from the TLS session of @conn. Without TLS there is no key, and @k is merely marked
  * valid. */
-static void take_key(struct notice_key *k, const struct link *l)
+static void take_key(struct handover_key *k, const struct connection *conn)
 {
     k->serial = 0;
-    k->valid = l->c->tls == NULL || rguard__session_export(&l->session, LABEL, k->key);
+    k->valid = conn->c->tls == NULL || rguard__session_export(&conn->session, LABEL, k->key);
 }
 
-static bool make_code(const struct notice_key *k, const uint8_t *head, uint64_t serial,
-                      uint8_t *code)
+static bool make_mac(const struct handover_key *k, const uint8_t *head, uint64_t serial,
+                     uint8_t *mac)
 {
-    uint8_t text[RGUARD_NOTICE_HEAD + 8];
-    rguard__put64(mempcpy(text, head, RGUARD_NOTICE_HEAD), serial);
-    return rguard__hmac(k->key, text, sizeof text, rguard__put64(code, serial));
+    uint8_t text[RGUARD_HANDOVER_HEAD + 8];
+    rguard__put64(mempcpy(text, head, RGUARD_HANDOVER_HEAD), serial);
+    return rguard__hmac(k->key, text, sizeof text, rguard__put64(mac, serial));
 }
 
 /* ---- sending --------------------------------------------------------------------------------- */
 
 /* Tells the channel's owner that the sockets and MACs which it holds are out of date. */
-static void tell_change(const struct uvc *c)
+static void tell_change(const struct transport *c)
 {
-    if (c->cfg.events.notice_stale != NULL && !c->closing) {
-        c->cfg.events.notice_stale(c->cfg.events.user);
+    if (c->cfg.events.handover_stale != NULL && !c->closing) {
+        c->cfg.events.handover_stale(c->cfg.events.user);
     }
 }
 
 /* Connects the descriptor for handover messages to the endpoint @to, keeping its number. */
-static bool aim(struct peer *p, const union rguard_endpoint *to)
+static bool connect_socket(struct peer *p, const union rguard_endpoint *to)
 {
     int fd = socket(to->any.sa_family, SOCK_DGRAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
-    if (p->notice_fd < 0) {
-        p->notice_fd = fd;
+    if (p->handover_fd < 0) {
+        p->handover_fd = fd;
     } else if (fd >= 0) {
-        (void)dup3(fd, p->notice_fd, O_CLOEXEC);
+        (void)dup3(fd, p->handover_fd, O_CLOEXEC);
         close(fd);
     }
-    return p->notice_fd >= 0 && connect(p->notice_fd, &to->any, sizeof *to) == 0;
+    return p->handover_fd >= 0 && connect(p->handover_fd, &to->any, sizeof *to) == 0;
 }
 
-void rguard__uvc_notices_to(struct peer *p)
+void rguard__transport_handover_to(struct peer *p)
 {
     RGUARD_ASSERT(p->out != NULL && p->out->tried > 0);
     take_key(&p->to, p->out);
-    p->to.valid &= aim(p, &p->out->endpoints.at[p->out->tried - 1]);
+    p->to.valid &= connect_socket(p, &p->out->endpoints.at[p->out->tried - 1]);
     tell_change(p->c);
 }
 
-void rguard__uvc_notices_stop(struct peer *p)
+void rguard__transport_handover_stop(struct peer *p)
 {
     const struct sockaddr nowhere = {.sa_family = AF_UNSPEC};
     if (p->to.valid) {
-        p->to = (struct notice_key){0};
-        (void)connect(p->notice_fd, &nowhere, sizeof nowhere);
+        p->to = (struct handover_key){0};
+        (void)connect(p->handover_fd, &nowhere, sizeof nowhere);
         tell_change(p->c);
     }
 }
 
-int rguard__uvc_notice_fd(struct rguard_channel *base, uint64_t id)
+int rguard__transport_handover_fd(struct rguard_channel *base, uint64_t id)
 {
-    const struct peer *p = rguard__uvc_find(uvc_of(base), id);
-    return p != NULL && p->to.valid ? p->notice_fd : -1;
+    const struct peer *p = rguard__transport_find_peer(transport_of(base), id);
+    return p != NULL && p->to.valid ? p->handover_fd : -1;
 }
 
-size_t rguard__uvc_notice_code(struct rguard_channel *base, uint64_t id, const uint8_t *head,
-                               uint8_t *code)
+size_t rguard__transport_handover_mac(struct rguard_channel *base, uint64_t id, const uint8_t *head,
+                                      uint8_t *mac)
 {
-    struct peer *p = rguard__uvc_find(uvc_of(base), id);
+    struct peer *p = rguard__transport_find_peer(transport_of(base), id);
     if (p == NULL || !p->to.valid || p->c->tls == NULL) {
         return 0;
     }
-    return make_code(&p->to, head, ++p->to.serial, code) ? RGUARD_NOTICE_CODE : 0;
+    return make_mac(&p->to, head, ++p->to.serial, mac) ? RGUARD_HANDOVER_MAC : 0;
 }
 
 /* ---- receiving ------------------------------------------------------------------------------- */
 
-void rguard__uvc_notices_from(struct peer *p)
+void rguard__transport_handover_from(struct peer *p)
 {
     RGUARD_ASSERT(p->in != NULL);
     take_key(&p->from, p->in);
 }
 
-static bool is_genuine(const struct notice_key *k, const uint8_t *head, const uint8_t *code)
+static bool is_genuine(const struct handover_key *k, const uint8_t *head, const uint8_t *mac)
 {
-    uint8_t expected[RGUARD_NOTICE_CODE];
-    return code != NULL && make_code(k, head, rguard__get64(code), expected) &&
-           (CRYPTO_memcmp(code, expected, sizeof expected) == 0 || RGUARD_TEST_OFF("notice_code"));
+    uint8_t expected[RGUARD_HANDOVER_MAC];
+    return mac != NULL && make_mac(k, head, rguard__get64(mac), expected) &&
+           (CRYPTO_memcmp(mac, expected, sizeof expected) == 0 || RGUARD_TEST_OFF("notice_code"));
 }
 
-bool rguard__uvc_notice_is_from(struct rguard_channel *base, uint64_t id, uint64_t nonce,
-                                const uint8_t *head, const uint8_t *code)
+bool rguard__transport_handover_is_from(struct rguard_channel *base, uint64_t id, uint64_t nonce,
+                                        const uint8_t *head, const uint8_t *mac)
 {
-    struct uvc *c = uvc_of(base);
-    struct peer *p = rguard__uvc_find(c, id);
+    struct transport *c = transport_of(base);
+    struct peer *p = rguard__transport_find_peer(c, id);
     if (p == NULL || !p->from.valid || p->nonce != nonce) {
         return false;
     }
     if (c->tls == NULL) {
-        return code == NULL;
+        return mac == NULL;
     }
-    if (!is_genuine(&p->from, head, code)) {
+    if (!is_genuine(&p->from, head, mac)) {
         c->bad_frames++;
         return false;
     }
-    if (rguard__get64(code) <= p->from.serial && !RGUARD_TEST_OFF("notice_serial")) {
+    if (rguard__get64(mac) <= p->from.serial && !RGUARD_TEST_OFF("notice_serial")) {
         return false; /* A replay is not counted, because every message is sent twice. */
     }
-    p->from.serial = rguard__get64(code);
+    p->from.serial = rguard__get64(mac);
     return true;
 }
 
 static void on_alloc(uv_handle_t *h, size_t suggested, uv_buf_t *buf)
 {
-    struct uvc *c = h->data;
+    struct transport *c = h->data;
     (void)suggested;
     *buf = uv_buf_init(c->datagram, sizeof c->datagram);
 }
@@ -142,7 +142,7 @@ static void on_alloc(uv_handle_t *h, size_t suggested, uv_buf_t *buf)
 static void on_datagram(uv_udp_t *u, ssize_t n, const uv_buf_t *buf, const struct sockaddr *from,
                         unsigned flags)
 {
-    struct uvc *c = u->data;
+    struct transport *c = u->data;
     if (n < 0 || from == NULL || c->closing) {
         return;
     }
@@ -150,10 +150,10 @@ static void on_datagram(uv_udp_t *u, ssize_t n, const uv_buf_t *buf, const struc
         c->bad_frames++;
         return;
     }
-    c->cfg.events.notice(c->cfg.events.user, (const uint8_t *)buf->base, (size_t)n);
+    c->cfg.events.handover(c->cfg.events.user, (const uint8_t *)buf->base, (size_t)n);
 }
 
-int rguard__uvc_notices_listen(struct uvc *c)
+int rguard__transport_handover_listen(struct transport *c)
 {
     int rv = uv_udp_bind(&c->udp, &c->self.any, 0);
     return rv != 0 ? rv : uv_udp_recv_start(&c->udp, on_alloc, on_datagram);

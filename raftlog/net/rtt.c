@@ -2,7 +2,7 @@
 /* Measures the round-trip time of a connection. The kernel's average includes delayed
  * acknowledgements, so its minimum is used. This is a file of its own because only <linux/tcp.h>
  * declares that field, and that header clashes with libuv's. */
-#include "raftlog/net/wire.h"
+#include "raftlog/net/codec.h"
 
 #include <linux/tcp.h>
 #include <netinet/in.h>

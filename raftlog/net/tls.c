@@ -303,7 +303,7 @@ static bool is_authenticated(const struct rguard_session *s)
                               : SSL_get0_peer_certificate(s->ssl) != NULL;
 }
 
-int rguard__session_shake(struct rguard_session *s)
+int rguard__session_handshake(struct rguard_session *s)
 {
     if (s->handshake_bytes == 0 && s->n_fed > 0 && !rguard__looks_like_tls(s->fed, s->n_fed)) {
         return refuse_plain_text(s);
@@ -313,7 +313,7 @@ int rguard__session_shake(struct rguard_session *s)
     }
     s->handshake_bytes += s->n_fed;
     ERR_clear_error();
-    int rv = s->calls ? SSL_connect(s->ssl) : SSL_accept(s->ssl);
+    int rv = s->is_client ? SSL_connect(s->ssl) : SSL_accept(s->ssl);
     if (rv == 1) {
         return is_authenticated(s) ? 1 : fail(s, "it has not proved who it is");
     }

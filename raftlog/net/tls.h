@@ -43,8 +43,8 @@ struct rguard_session
     bool (*emit)(void *user, const void *bytes, size_t len);
     void *user;
     /* True on the side that has dialled the connection. */
-    bool calls;
-    uint64_t callee; /* A client expects the node with this id, or any node if it is 0. */
+    bool is_client;
+    uint64_t server_id; /* A client expects the node with this id, or any node if it is 0. */
     /* A client offers the cluster key with this number, modulo the number of keys. */
     unsigned attempt;
     const uint8_t *fed; /* These n_fed bytes from the network have not been processed yet. */
@@ -78,7 +78,7 @@ bool rguard__session_carry_over(struct rguard_session *s, const struct rguard_tl
 
 /* Advances the handshake. Returns 1 once both ends are authenticated, 0 if more bytes must be fed,
  * and -1 on failure. */
-int rguard__session_shake(struct rguard_session *s);
+int rguard__session_handshake(struct rguard_session *s);
 /* Decrypts fed bytes into @buf. Returns their number, 0 if more must be fed, or -1 on failure. */
 ssize_t rguard__session_read(struct rguard_session *s, void *buf, size_t cap);
 /* Encrypts @len bytes and emits the records. Returns false on failure. A record is emitted only

@@ -313,7 +313,7 @@ static int on_verified(int sound, X509_STORE_CTX *check)
     struct rguard_session *s = SSL_get_app_data(ssl);
     const X509 *cert = X509_STORE_CTX_get0_cert(check);
     if (!sound || X509_STORE_CTX_get_error_depth(check) > 0 ||
-        rguard__cert_names(s->tls, cert, s->callee)) {
+        rguard__cert_names(s->tls, cert, s->server_id)) {
         return sound;
     }
     s->why = rguard__cert_names(s->tls, cert, 0) ? "its certificate names another node"
@@ -325,13 +325,13 @@ static int on_verified(int sound, X509_STORE_CTX *check)
 /* Returns why @cert is not valid for a TLS client, or else a server. Returns NULL if it
  * is valid. */
 static const char *flaw_of(const struct rguard_tls *tls, X509 *cert, STACK_OF(X509) * chain,
-                           bool caller)
+                           bool client)
 {
     X509_STORE_CTX *check = X509_STORE_CTX_new();
     const char *flaw = "out of memory";
     if (check != NULL &&
         X509_STORE_CTX_init(check, SSL_CTX_get_cert_store(tls->ctx), cert, chain) &&
-        X509_STORE_CTX_set_default(check, caller ? "ssl_client" : "ssl_server")) {
+        X509_STORE_CTX_set_default(check, client ? "ssl_client" : "ssl_server")) {
         flaw = X509_verify_cert(check) == 1
                    ? NULL
                    : X509_verify_cert_error_string(X509_STORE_CTX_get_error(check));
@@ -354,9 +354,9 @@ bool rguard__certs_are_trusted(const struct rguard_session *s)
     X509 *theirs = SSL_get0_peer_certificate(s->ssl);
     STACK_OF(X509) *own_chain = NULL;
     SSL_get0_chain_certs(s->ssl, &own_chain);
-    return rguard__cert_names(s->tls, theirs, s->callee) &&
-           flaw_of(s->tls, theirs, SSL_get_peer_cert_chain(s->ssl), !s->calls) == NULL &&
-           flaw_of(s->tls, SSL_get_certificate(s->ssl), own_chain, s->calls) == NULL;
+    return rguard__cert_names(s->tls, theirs, s->server_id) &&
+           flaw_of(s->tls, theirs, SSL_get_peer_cert_chain(s->ssl), !s->is_client) == NULL &&
+           flaw_of(s->tls, SSL_get_certificate(s->ssl), own_chain, s->is_client) == NULL;
 }
 
 /* ---- files ----------------------------------------------------------------------------------- */

@@ -4,7 +4,7 @@
  *
  * Invariant: every open libuv handle and all running work hold a reference, so the transport is
  * freed only after the last of them has ended. */
-#include "raftlog/net/channel_uv.h"
+#include "raftlog/net/transport.h"
 
 #include <raftguard/testing.h>
 
@@ -21,7 +21,7 @@
 struct work_item
 {
     uv_work_t req;
-    struct uvc *c;
+    struct transport *c;
     void (*work)(void *user);
     void (*done)(void *user);
     void *user;
@@ -31,16 +31,16 @@ struct work_item
 
 static void on_timer(uv_timer_t *t)
 {
-    struct uvc *c = t->data;
+    struct transport *c = t->data;
     c->cfg.events.timer(c->cfg.events.user, (enum rguard_timer)(t - c->timers));
 }
 
 /* Starts a timer @ms from the real present time, but does not call uv_update_time(). libuv 1.44
  * runs timers until none is due by the loop's clock. If timers moved that clock, ticks that
  * together outlast a heartbeat would keep the loop from ever polling. */
-static void uvc_arm(struct rguard_channel *base, enum rguard_timer which, uint64_t ms)
+static void transport_arm(struct rguard_channel *base, enum rguard_timer which, uint64_t ms)
 {
-    struct uvc *c = uvc_of(base);
+    struct transport *c = transport_of(base);
     if (!c->closing) {
         RGUARD_ASSERT(which < RGUARD_TIMER_COUNT);
         const uint64_t lag = ms != 0 ? uv_hrtime() / 1000000u - uv_now(c->loop) : 0;
@@ -48,24 +48,24 @@ static void uvc_arm(struct rguard_channel *base, enum rguard_timer which, uint64
     }
 }
 
-static void uvc_disarm(struct rguard_channel *base, enum rguard_timer which)
+static void transport_disarm(struct rguard_channel *base, enum rguard_timer which)
 {
-    struct uvc *c = uvc_of(base);
+    struct transport *c = transport_of(base);
     if (!c->closing) {
         uv_timer_stop(&c->timers[which]);
     }
 }
 
-static uint64_t uvc_now_ms(struct rguard_channel *base)
+static uint64_t transport_now_ms(struct rguard_channel *base)
 {
     (void)base;
     return uv_hrtime() / 1000000u;
 }
 
 /* splitmix64; seeded from getrandom. @source Steele, Lea, Flood 2014. */
-static uint32_t uvc_random(struct rguard_channel *base)
+static uint32_t transport_random(struct rguard_channel *base)
 {
-    uint64_t z = (uvc_of(base)->rng += 0x9e3779b97f4a7c15u);
+    uint64_t z = (transport_of(base)->rng += 0x9e3779b97f4a7c15u);
     z = (z ^ (z >> 30)) * 0xbf58476d1ce4e5b9u;
     z = (z ^ (z >> 27)) * 0x94d049bb133111ebu;
     return (uint32_t)((z ^ (z >> 31)) >> 16);
@@ -73,15 +73,15 @@ static uint32_t uvc_random(struct rguard_channel *base)
 
 static void on_readable(uv_poll_t *p, int status, int events)
 {
-    struct uvc *c = p->data;
+    struct transport *c = p->data;
     (void)status;
     (void)events;
     c->cfg.events.readable(c->cfg.events.user);
 }
 
-static int uvc_watch(struct rguard_channel *base, int fd)
+static int transport_watch(struct rguard_channel *base, int fd)
 {
-    struct uvc *c = uvc_of(base);
+    struct transport *c = transport_of(base);
     if (fd < 0) {
         return 0;
     }
@@ -105,17 +105,17 @@ static void work_run(uv_work_t *req)
 static void work_done(uv_work_t *req, int status)
 {
     struct work_item *w = req->data;
-    struct uvc *c = w->c;
+    struct transport *c = w->c;
     (void)status;
     w->done(w->user); /* This runs even while closing, to release resources. */
     free(w);
-    rguard__uvc_unref(c);
+    rguard__transport_unref(c);
 }
 
-static int uvc_work(struct rguard_channel *base, void (*work)(void *), void (*done)(void *),
-                    void *user)
+static int transport_work(struct rguard_channel *base, void (*work)(void *), void (*done)(void *),
+                          void *user)
 {
-    struct uvc *c = uvc_of(base);
+    struct transport *c = transport_of(base);
     struct work_item *w = malloc(sizeof *w);
     if (w == NULL) {
         return -ENOMEM;
@@ -133,48 +133,48 @@ static int uvc_work(struct rguard_channel *base, void (*work)(void *), void (*do
 
 /* ---- what is known of peers ------------------------------------------------------------------ */
 
-static void uvc_cluster(struct rguard_channel *base, uint64_t id, uint64_t peer)
+static void transport_cluster(struct rguard_channel *base, uint64_t id, uint64_t peer)
 {
-    struct uvc *c = uvc_of(base);
-    struct peer *p = rguard__uvc_find(c, peer);
+    struct transport *c = transport_of(base);
+    struct peer *p = rguard__transport_find_peer(c, peer);
     c->cluster = id;
     if (p != NULL) {
-        p->kin = p->up;
+        p->same_cluster = p->up;
     }
 }
 
-static uint64_t uvc_nonce(struct rguard_channel *base, uint64_t id)
+static uint64_t transport_nonce(struct rguard_channel *base, uint64_t id)
 {
-    struct peer *p = rguard__uvc_find(uvc_of(base), id);
+    struct peer *p = rguard__transport_find_peer(transport_of(base), id);
     return p != NULL && p->in != NULL ? p->nonce : 0;
 }
 
-static bool uvc_accepts(struct rguard_channel *base, uint64_t id)
+static bool transport_accepts(struct rguard_channel *base, uint64_t id)
 {
-    const struct peer *p = rguard__uvc_find(uvc_of(base), id);
+    const struct peer *p = rguard__transport_find_peer(transport_of(base), id);
     return p != NULL && (p->accepted || (p->out != NULL && p->out->accepted));
 }
 
-static const char *uvc_announced(struct rguard_channel *base, uint64_t id)
+static const char *transport_announced(struct rguard_channel *base, uint64_t id)
 {
-    struct peer *p = rguard__uvc_find(uvc_of(base), id);
+    struct peer *p = rguard__transport_find_peer(transport_of(base), id);
     return p != NULL && p->announced[0] != '\0' ? p->announced : NULL;
 }
 
-static unsigned uvc_connected(struct rguard_channel *base)
+static unsigned transport_connected(struct rguard_channel *base)
 {
-    struct uvc *c = uvc_of(base);
+    struct transport *c = transport_of(base);
     unsigned n = 0;
-    FOR_EACH_PLACE (p, c) {
+    FOR_EACH_PEER_SLOT (p, c) {
         n += p->up && p->in != NULL;
     }
     return n;
 }
 
-static unsigned uvc_round_trip_ms(struct rguard_channel *base)
+static unsigned transport_round_trip_ms(struct rguard_channel *base)
 {
     unsigned most = 0;
-    FOR_EACH_PLACE (p, uvc_of(base)) {
+    FOR_EACH_PEER_SLOT (p, transport_of(base)) {
         int fd;
         if (p->out != NULL && uv_fileno((uv_handle_t *)&p->out->tcp, &fd) == 0) {
             unsigned ms = rguard__round_trip_ms(fd);
@@ -184,36 +184,36 @@ static unsigned uvc_round_trip_ms(struct rguard_channel *base)
     return most;
 }
 
-static uint64_t uvc_bad_frames(struct rguard_channel *base)
+static uint64_t transport_bad_frames(struct rguard_channel *base)
 {
-    return uvc_of(base)->bad_frames;
+    return transport_of(base)->bad_frames;
 }
 
 /* ---- keys ------------------------------------------------------------------------------------ */
 
 /* Ends the connections that the reloaded keys would not allow, and redials. The handover keys of
  * connections that have ended are dropped, because their credentials can no longer be checked. */
-static void keep_to_keys(struct uvc *c)
+static void apply_new_keys(struct transport *c)
 {
-    for (struct link *l = c->links; l != NULL; l = l->next) {
-        if (l->state != LINK_ENDED && !rguard__session_carry_over(&l->session, c->tls)) {
-            rguard__link_end(l);
+    for (struct connection *conn = c->connections; conn != NULL; conn = conn->next) {
+        if (conn->state != CONN_ENDED && !rguard__session_carry_over(&conn->session, c->tls)) {
+            rguard__connection_end(conn);
         }
     }
-    FOR_EACH_PLACE (p, c) {
+    FOR_EACH_PEER_SLOT (p, c) {
         p->from.valid &= p->in != NULL;
         p->attempt = p->retry_ms = 0;
         if (!p->up) {
-            rguard__uvc_notices_stop(p);
-            rguard__uvc_call(p);
+            rguard__transport_handover_stop(p);
+            rguard__transport_dial(p);
         }
     }
-    c->enquiry_attempt = 0;
+    c->query_attempt = 0;
 }
 
-static int uvc_reload_keys(struct rguard_channel *base, char *errmsg, size_t cap)
+static int transport_reload_keys(struct rguard_channel *base, char *errmsg, size_t cap)
 {
-    struct uvc *c = uvc_of(base);
+    struct transport *c = transport_of(base);
     struct rguard_tls *old = c->tls, *fresh;
     if (old == NULL) {
         return 0;
@@ -229,40 +229,40 @@ static int uvc_reload_keys(struct rguard_channel *base, char *errmsg, size_t cap
     }
     c->tls = fresh;
     /* Whatever is still wrong after the reload is worth logging again. */
-    memset(c->complaints, 0, sizeof c->complaints);
-    keep_to_keys(c);
+    memset(c->warnings, 0, sizeof c->warnings);
+    apply_new_keys(c);
     rguard__tls_free(old);
     return 0;
 }
 
 /* Loads the key or the certificates. A node whose own certificate does not verify starts anyway,
  * because the clock may be wrong, and a reload can put it right. */
-static int load_keys(struct uvc *c, char *errmsg, size_t cap)
+static int load_keys(struct transport *c, char *errmsg, size_t cap)
 {
     if (c->cfg.tls.key == NULL && c->cfg.tls.cert == NULL) {
         return 0;
     }
     int rv = rguard__tls_load(&c->cfg.tls, c->cfg.id, &c->tls, errmsg, cap);
     if (rv == 0 && c->tls->flaw != NULL) {
-        rguard__uvc_say(c, RGUARD_LOG_ERROR, "peers will refuse certificate %s: %s",
-                        c->cfg.tls.cert, c->tls->flaw);
+        rguard__transport_say(c, RGUARD_LOG_ERROR, "peers will refuse certificate %s: %s",
+                              c->cfg.tls.cert, c->tls->flaw);
     }
     return rv;
 }
 
 /* ---- opening and closing --------------------------------------------------------------------- */
 
-static int uvc_start(struct rguard_channel *base)
+static int transport_start(struct rguard_channel *base)
 {
-    struct uvc *c = uvc_of(base);
+    struct transport *c = transport_of(base);
     c->started = true;
-    FOR_EACH_PLACE (p, c) {
-        rguard__uvc_call(p);
+    FOR_EACH_PEER_SLOT (p, c) {
+        rguard__transport_dial(p);
     }
     return 0;
 }
 
-static void for_each_timer(struct uvc *c, void (*visit)(struct uvc *c, uv_timer_t *t))
+static void for_each_timer(struct transport *c, void (*visit)(struct transport *c, uv_timer_t *t))
 {
     visit(c, &c->listen_again);
     visit(c, &c->deadlines);
@@ -270,12 +270,12 @@ static void for_each_timer(struct uvc *c, void (*visit)(struct uvc *c, uv_timer_
     for (int i = 0; i < RGUARD_TIMER_COUNT; i++) {
         visit(c, &c->timers[i]);
     }
-    FOR_EACH_PLACE (p, c) {
+    FOR_EACH_PEER_SLOT (p, c) {
         visit(c, &p->retry);
     }
 }
 
-static void open_timer(struct uvc *c, uv_timer_t *t)
+static void open_timer(struct transport *c, uv_timer_t *t)
 {
     uv_timer_init(c->loop, t);
     t->data = c;
@@ -284,58 +284,58 @@ static void open_timer(struct uvc *c, uv_timer_t *t)
 
 static void embedded_closed(uv_handle_t *h)
 {
-    rguard__uvc_unref(h->data);
+    rguard__transport_unref(h->data);
 }
 
-static void close_timer(struct uvc *c, uv_timer_t *t)
+static void close_timer(struct transport *c, uv_timer_t *t)
 {
     t->data = c;
     uv_close((uv_handle_t *)t, embedded_closed);
 }
 
-static void uvc_close(struct rguard_channel *base, void (*closed)(void *), void *user)
+static void transport_close(struct rguard_channel *base, void (*closed)(void *), void *user)
 {
-    struct uvc *c = uvc_of(base);
+    struct transport *c = transport_of(base);
     RGUARD_ASSERT(!c->closing);
     c->closing = true;
     c->closed = closed;
     c->closed_user = user;
-    rguard__uvc_unlisten(c);
+    rguard__transport_unlisten(c);
     uv_close((uv_handle_t *)&c->udp, embedded_closed);
     if (c->polling) {
         uv_close((uv_handle_t *)&c->poll, embedded_closed);
     }
     for_each_timer(c, close_timer);
-    for (struct link *l = c->links; l != NULL; l = l->next) {
-        rguard__link_end(l);
+    for (struct connection *conn = c->connections; conn != NULL; conn = conn->next) {
+        rguard__connection_end(conn);
     }
 }
 
 static const struct rguard_channel_ops ops = {
-    .start = uvc_start,
-    .peer = rguard__uvc_peer,
-    .forget = rguard__uvc_forget,
-    .check = rguard__uvc_check,
-    .enquire = rguard__uvc_enquire,
-    .send = rguard__uvc_send,
-    .cluster = uvc_cluster,
-    .nonce = uvc_nonce,
-    .accepts = uvc_accepts,
-    .announced = uvc_announced,
-    .connected = uvc_connected,
-    .round_trip_ms = uvc_round_trip_ms,
-    .bad_frames = uvc_bad_frames,
-    .notice_fd = rguard__uvc_notice_fd,
-    .notice_code = rguard__uvc_notice_code,
-    .notice_is_from = rguard__uvc_notice_is_from,
-    .reload_keys = uvc_reload_keys,
-    .arm = uvc_arm,
-    .disarm = uvc_disarm,
-    .now_ms = uvc_now_ms,
-    .random = uvc_random,
-    .watch = uvc_watch,
-    .work = uvc_work,
-    .close = uvc_close,
+    .start = transport_start,
+    .peer = rguard__transport_peer,
+    .forget = rguard__transport_forget,
+    .check = rguard__transport_check,
+    .query = rguard__transport_query,
+    .send = rguard__transport_send,
+    .cluster = transport_cluster,
+    .nonce = transport_nonce,
+    .accepts = transport_accepts,
+    .announced = transport_announced,
+    .connected = transport_connected,
+    .round_trip_ms = transport_round_trip_ms,
+    .bad_frames = transport_bad_frames,
+    .handover_fd = rguard__transport_handover_fd,
+    .handover_mac = rguard__transport_handover_mac,
+    .handover_is_from = rguard__transport_handover_is_from,
+    .reload_keys = transport_reload_keys,
+    .arm = transport_arm,
+    .disarm = transport_disarm,
+    .now_ms = transport_now_ms,
+    .random = transport_random,
+    .watch = transport_watch,
+    .work = transport_work,
+    .close = transport_close,
 };
 
 /* Tells whether @e is an address of this machine, by trying to bind a socket to it. */
@@ -357,10 +357,10 @@ static int refuse_address(const char *address, int rv, char *errmsg, size_t cap)
 }
 
 /* Finds the endpoint at which to listen. This is the only host name lookup that blocks the loop. */
-static int find_self(struct uvc *c, char *errmsg, size_t cap)
+static int find_self(struct transport *c, char *errmsg, size_t cap)
 {
     struct rguard_endpoints e;
-    int rv = rguard__uvc_check(&c->base, c->cfg.address);
+    int rv = rguard__transport_check(&c->base, c->cfg.address);
     if (rv != 0) {
         return refuse_address(c->cfg.address, rv, errmsg, cap);
     }
@@ -372,7 +372,7 @@ static int find_self(struct uvc *c, char *errmsg, size_t cap)
         return rguard__fail(errmsg, cap, -EADDRNOTAVAIL, "raft address %s: %s", c->cfg.bind,
                             gai_strerror(e.error));
     }
-    if (!rguard__uvc_serves(c, &e)) {
+    if (!rguard__transport_allows(c, &e)) {
         return refuse_address(c->cfg.bind, RGUARD_EREFUSED, errmsg, cap);
     }
     unsigned i = 0;
@@ -384,14 +384,14 @@ static int find_self(struct uvc *c, char *errmsg, size_t cap)
 }
 
 /* Does the part of opening that needs no libuv handles, so that a failure needs only free(). */
-static int prepare(struct uvc *c, char *errmsg, size_t cap)
+static int prepare(struct transport *c, char *errmsg, size_t cap)
 {
     c->base.ops = &ops;
     c->cfg.bind = c->cfg.bind != NULL ? c->cfg.bind : c->cfg.address;
     c->cfg.timeout_ms = c->cfg.timeout_ms != 0 ? c->cfg.timeout_ms : TIMEOUT_MS;
-    FOR_EACH_PLACE (p, c) {
+    FOR_EACH_PEER_SLOT (p, c) {
         p->c = c;
-        p->notice_fd = -1;
+        p->handover_fd = -1;
     }
     if (getrandom(&c->rng, sizeof c->rng, 0) != (ssize_t)sizeof c->rng) {
         return rguard__fail(errmsg, cap, -EIO, "out of randomness");
@@ -400,21 +400,21 @@ static int prepare(struct uvc *c, char *errmsg, size_t cap)
     return rv != 0 ? rv : find_self(c, errmsg, cap);
 }
 
-static int open_handles(struct uvc *c)
+static int open_handles(struct transport *c)
 {
     uv_tcp_init(c->loop, &c->listener);
     uv_udp_init(c->loop, &c->udp);
     c->listener.data = c->udp.data = c;
     c->refs = 2;
     for_each_timer(c, open_timer);
-    int rv = rguard__uvc_listen(c);
-    return rv != 0 ? rv : rguard__uvc_notices_listen(c);
+    int rv = rguard__transport_listen(c);
+    return rv != 0 ? rv : rguard__transport_handover_listen(c);
 }
 
 int rguard__channel_uv(uv_loop_t *loop, const struct rguard_channel_config *config,
                        struct rguard_channel **out)
 {
-    struct uvc *c = calloc(1, sizeof *c);
+    struct transport *c = calloc(1, sizeof *c);
     if (c == NULL) {
         return rguard__fail(config->errmsg, config->errmsg_cap, -ENOMEM, "out of memory");
     }
@@ -430,7 +430,7 @@ int rguard__channel_uv(uv_loop_t *loop, const struct rguard_channel_config *conf
     if (rv != 0) {
         rguard__fail(config->errmsg, config->errmsg_cap, rv, "raft address %s: %s", c->cfg.bind,
                      rguard_strerror(rv));
-        uvc_close(&c->base, NULL, NULL);
+        transport_close(&c->base, NULL, NULL);
         return rv;
     }
     *out = &c->base;

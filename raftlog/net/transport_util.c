@@ -3,7 +3,7 @@
  * the check of addresses.
  *
  * Invariant: without TLS, the transport uses only loopback addresses. */
-#include "raftlog/net/channel_uv.h"
+#include "raftlog/net/transport.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/testing.h>
@@ -17,7 +17,7 @@
 /* The same warning is not repeated for so long. */
 #define QUIET_MS 60000u
 
-void rguard__uvc_say(struct uvc *c, int level, const char *fmt, ...)
+void rguard__transport_say(struct transport *c, int level, const char *fmt, ...)
 {
     char line[512];
     va_list args;
@@ -30,13 +30,13 @@ void rguard__uvc_say(struct uvc *c, int level, const char *fmt, ...)
     c->cfg.events.log(c->cfg.events.user, level, line);
 }
 
-bool rguard__uvc_is_news(struct uvc *c, const char *who, const char *what)
+bool rguard__transport_should_warn(struct transport *c, const char *who, const char *what)
 {
     uint32_t about = rguard_crc32c(rguard_crc32c(0, who, strlen(who)), what, strlen(what));
     uint64_t now = uv_now(c->loop);
-    struct complaint *place = NULL;
-    struct complaint *list = c->complaints[who[0] == '\0'];
-    for (struct complaint *k = list; k < list + MAX_COMPLAINTS; k++) {
+    struct warning *place = NULL;
+    struct warning *list = c->warnings[who[0] == '\0'];
+    for (struct warning *k = list; k < list + MAX_WARNINGS; k++) {
         if (k->quiet_until_ms <= now) {
             place = k;
         } else if (k->about == about) {
@@ -44,28 +44,28 @@ bool rguard__uvc_is_news(struct uvc *c, const char *who, const char *what)
         }
     }
     if (place != NULL) {
-        *place = (struct complaint){about, now + QUIET_MS};
+        *place = (struct warning){about, now + QUIET_MS};
     }
     return place != NULL;
 }
 
-void rguard__uvc_unref(struct uvc *c)
+void rguard__transport_unref(struct transport *c)
 {
     RGUARD_ASSERT(c->refs > 0);
     c->refs--;
     if (c->refs > 0 || !c->closing) {
         return;
     }
-    FOR_EACH_PLACE (p, c) {
-        if (p->notice_fd >= 0) {
-            close(p->notice_fd);
+    FOR_EACH_PEER_SLOT (p, c) {
+        if (p->handover_fd >= 0) {
+            close(p->handover_fd);
         }
     }
-    RGUARD_ASSERT(c->links == NULL); /* Each connection holds a reference. */
-    for (struct parcel *p = c->free_parcels; p != NULL; p = p->next) {
+    RGUARD_ASSERT(c->connections == NULL); /* Each connection holds a reference. */
+    for (struct write_buffer *p = c->free_buffers; p != NULL; p = p->next) {
         free(p->bytes);
     }
-    RGUARD_FREE_LIST(c->free_parcels)
+    RGUARD_FREE_LIST(c->free_buffers)
     void (*closed)(void *user) = c->closed;
     void *user = c->closed_user;
     rguard__tls_free(c->tls);
@@ -76,9 +76,9 @@ void rguard__uvc_unref(struct uvc *c)
     }
 }
 
-struct peer *rguard__uvc_find(struct uvc *c, uint64_t id)
+struct peer *rguard__transport_find_peer(struct transport *c, uint64_t id)
 {
-    FOR_EACH_PLACE (p, c) {
+    FOR_EACH_PEER_SLOT (p, c) {
         if (p->id == id && id != 0) {
             return p;
         }
@@ -86,29 +86,29 @@ struct peer *rguard__uvc_find(struct uvc *c, uint64_t id)
     return NULL;
 }
 
-bool rguard__uvc_serves(const struct uvc *c, const struct rguard_endpoints *e)
+bool rguard__transport_allows(const struct transport *c, const struct rguard_endpoints *e)
 {
     return c->tls != NULL || rguard__all_loopback(e);
 }
 
-int rguard__uvc_check(struct rguard_channel *base, const char *address)
+int rguard__transport_check(struct rguard_channel *base, const char *address)
 {
     struct rguard_endpoints e;
     if (rguard__address_parse(address, &e) != 0) {
         return -EINVAL;
     }
-    if (!rguard__uvc_serves(uvc_of(base), &e)) {
+    if (!rguard__transport_allows(transport_of(base), &e)) {
         return RGUARD_EREFUSED;
     }
     return rguard__is_wildcard(&e) ? -EINVAL : 0;
 }
 
-int rguard__uvc_check_aloud(struct uvc *c, const char *address)
+int rguard__transport_check_and_warn(struct transport *c, const char *address)
 {
-    int rv = rguard__uvc_check(&c->base, address);
-    if (rv != 0 && rguard__uvc_is_news(c, address, "refused")) {
-        rguard__uvc_say(c, RGUARD_LOG_WARN, "address %s %s", address,
-                        rv == RGUARD_EREFUSED ? NOT_LOOPBACK : NOT_AN_ADDRESS);
+    int rv = rguard__transport_check(&c->base, address);
+    if (rv != 0 && rguard__transport_should_warn(c, address, "refused")) {
+        rguard__transport_say(c, RGUARD_LOG_WARN, "address %s %s", address,
+                              rv == RGUARD_EREFUSED ? NOT_LOOPBACK : NOT_AN_ADDRESS);
     }
     return rv;
 }

@@ -9,60 +9,61 @@
  *
  * Invariant: node->member always equals what is on the disk, and a stored cluster id
  * never changes. */
-#include "raftlog/protocol/peers.h"
+#include "raftlog/protocol/protocol.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/testing.h>
 
-#define SAYS_MAGIC 0x5359415352475252ULL /* The bytes spell "RRGRSAYS". */
+#define CONTROL_MAGIC 0x5359415352475252ULL /* The bytes spell "RRGRSAYS". */
 
 /* ---- control entries ------------------------------------------------------------------------- */
 
-static uint32_t says_crc(const uint8_t *p)
+static uint32_t control_crc(const uint8_t *p)
 {
-    return rguard_crc32c(rguard_crc32c(0, p, 12), p + 16, RGUARD_SAYS_BYTES - 16);
+    return rguard_crc32c(rguard_crc32c(0, p, 12), p + 16, RGUARD_CONTROL_ENTRY_BYTES - 16);
 }
 
-void rguard__says_next(struct rguard_peers *ps, uint32_t kind, uint64_t a, uint64_t b)
+void rguard__control_entry_prepare(struct rguard_peers *ps, uint32_t kind, uint64_t a, uint64_t b)
 {
-    uint8_t *p = ps->identity.says;
-    RGUARD_ASSERT(kind >= RGUARD_SAYS_CLUSTER && kind <= RGUARD_SAYS_REPLACE);
-    ps->identity.saying = true;
-    rguard__put64(p, SAYS_MAGIC);
+    uint8_t *p = ps->identity.control;
+    RGUARD_ASSERT(kind >= RGUARD_CONTROL_CLUSTER_ID && kind <= RGUARD_CONTROL_REPLACE);
+    ps->identity.control_pending = true;
+    rguard__put64(p, CONTROL_MAGIC);
     rguard__put32(p + 8, kind);
     rguard__put64(rguard__put64(p + 16, a), b);
-    rguard__put32(p + 12, says_crc(p));
+    rguard__put32(p + 12, control_crc(p));
 }
 
-uint64_t rguard__says_append(struct rguard_peers *ps, uint32_t kind, uint64_t a, uint64_t b)
+uint64_t rguard__control_entry_append(struct rguard_peers *ps, uint32_t kind, uint64_t a,
+                                      uint64_t b)
 {
     struct rguard_identity *i = &ps->identity;
     RGUARD_TEST_ASSERT(!i->barrier.busy);
-    rguard__says_next(ps, kind, a, b);
+    rguard__control_entry_prepare(ps, kind, a, b);
     int rv = rguard__barrier(ps->raft, &i->barrier);
-    i->saying = false;
+    i->control_pending = false;
     return rv == 0 ? i->barrier.request.index : 0;
 }
 
 /* Tells whether the payload of a barrier entry is an intact control entry. */
-static bool says_something(const struct raft_buffer *buf)
+static bool is_control_entry(const struct raft_buffer *buf)
 {
     const uint8_t *p = buf->base;
-    return buf->len == RGUARD_SAYS_BYTES && rguard__get64(p) == SAYS_MAGIC &&
-           rguard__get32(p + 12) == says_crc(p);
+    return buf->len == RGUARD_CONTROL_ENTRY_BYTES && rguard__get64(p) == CONTROL_MAGIC &&
+           rguard__get32(p + 12) == control_crc(p);
 }
 
-uint64_t rguard__says_replaced(const struct rguard_peers *ps)
+uint64_t rguard__pending_replacement(const struct rguard_peers *ps)
 {
     const struct raft *r = ps->raft;
     const raft_index change = rguard__log_configuration(r, 1, rguard__log_last(r));
     const struct raft_entry *e = change > 0 ? rguard__log_entry(r, change - 1) : NULL;
     if (e == NULL || e->type != RAFT_BARRIER || e->term != rguard__log_term(r, change) ||
-        !says_something(&e->buf)) {
+        !is_control_entry(&e->buf)) {
         return 0;
     }
     const uint8_t *p = e->buf.base;
-    bool promoted = rguard__get32(p + 8) == RGUARD_SAYS_REPLACE &&
+    bool promoted = rguard__get32(p + 8) == RGUARD_CONTROL_REPLACE &&
                     rguard__conf_votes(rguard__members(r), rguard__get64(p + 24));
     return promoted ? rguard__get64(p + 16) : 0;
 }
@@ -72,26 +73,26 @@ static void note(struct rguard_peers *ps, uint64_t index, const struct raft_buff
 {
     struct rguard_identity *i = &ps->identity;
     const uint8_t *p = buf->base;
-    if (!says_something(buf)) {
+    if (!is_control_entry(buf)) {
         return;
     }
     uint32_t kind = rguard__get32(p + 8);
     uint64_t a = rguard__get64(p + 16), b = rguard__get64(p + 24);
-    if (kind == RGUARD_SAYS_CLUSTER && i->named_at == 0) {
+    if (kind == RGUARD_CONTROL_CLUSTER_ID && i->named_at == 0) {
         i->named_at = index;
         i->named = a;
-    } else if (kind == RGUARD_SAYS_MAYBE) {
+    } else if (kind == RGUARD_CONTROL_PROPOSED_ID) {
         i->proposed_at = index;
         i->proposed = a;
-    } else if ((kind == RGUARD_SAYS_BACK || kind == RGUARD_SAYS_BACK_2) && a == ps->node->opt.id &&
-               b == ps->node->member.returning) {
-        i->back_at = index;
-        i->back_stored = kind == RGUARD_SAYS_BACK_2;
+    } else if ((kind == RGUARD_CONTROL_RETURNED || kind == RGUARD_CONTROL_RETURNED_OF_TWO) &&
+               a == ps->node->opt.id && b == ps->node->member.returning) {
+        i->return_at = index;
+        i->return_counts_stored = kind == RGUARD_CONTROL_RETURNED_OF_TWO;
     }
 }
 
-void rguard__says_note(struct rguard_peers *ps, uint64_t first, const struct raft_entry *entries,
-                       size_t n)
+void rguard__control_entries_note(struct rguard_peers *ps, uint64_t first,
+                                  const struct raft_entry *entries, size_t n)
 {
     for (size_t i = 0; i < n; i++) {
         if (entries[i].type == RAFT_BARRIER) {
@@ -100,9 +101,9 @@ void rguard__says_note(struct rguard_peers *ps, uint64_t first, const struct raf
     }
 }
 
-int rguard__says_read(struct rguard_peers *ps, uint64_t end)
+int rguard__control_entries_read(struct rguard_peers *ps, uint64_t end)
 {
-    uint8_t bytes[RGUARD_SAYS_BYTES];
+    uint8_t bytes[RGUARD_CONTROL_ENTRY_BYTES];
     const struct raft_buffer buf = {bytes, sizeof bytes};
     struct rguard_wal_record rec;
     int rv = 0;
@@ -116,7 +117,7 @@ int rguard__says_read(struct rguard_peers *ps, uint64_t end)
     return rv;
 }
 
-void rguard__says_cut(struct rguard_peers *ps, uint64_t from)
+void rguard__control_entries_truncate(struct rguard_peers *ps, uint64_t from)
 {
     struct rguard_identity *i = &ps->identity;
     if (i->named_at >= from) {
@@ -125,13 +126,13 @@ void rguard__says_cut(struct rguard_peers *ps, uint64_t from)
     if (i->proposed_at >= from) {
         i->proposed_at = i->proposed = 0;
     }
-    i->back_at = i->back_at >= from ? 0 : i->back_at;
+    i->return_at = i->return_at >= from ? 0 : i->return_at;
 }
 
 /* ---- the stored identity --------------------------------------------------------------------- */
 
 /* Ends the process if a write of the identity has failed with @rv. */
-static void insist(struct rguard_peers *ps, int rv)
+static void die_on_error(struct rguard_peers *ps, int rv)
 {
     if (rv != 0) {
         rguard__say(ps->node, RGUARD_LOG_ERROR, "cannot store this member's identity: %s",
@@ -145,7 +146,7 @@ static void save(struct rguard_peers *ps, struct rguard_wal_member next)
 {
     RGUARD_TEST_ASSERT(ps->node->member.cluster == 0 || next.cluster == ps->node->member.cluster);
     next.size = sizeof next;
-    insist(ps, rguard_wal_member_set(ps->node->wal, &next));
+    die_on_error(ps, rguard_wal_member_set(ps->node->wal, &next));
     ps->node->member = next;
     ps->identity.changed = true;
 }
@@ -168,7 +169,7 @@ bool rguard__is_fresh(const struct rguard_peers *ps)
            (m->returning == 0 ? last <= 1 : last == 0 && !ps->node->started);
 }
 
-void rguard__identity_take(struct rguard_peers *ps, uint64_t cluster)
+void rguard__cluster_id_adopt(struct rguard_peers *ps, uint64_t cluster)
 {
     struct rguard_wal_member next = ps->node->member;
     if (next.cluster != 0 || cluster == 0) {
@@ -182,7 +183,7 @@ void rguard__identity_take(struct rguard_peers *ps, uint64_t cluster)
                 (unsigned long long)cluster);
 }
 
-void rguard__identity_propose(struct rguard_peers *ps, uint64_t cluster)
+void rguard__cluster_id_propose(struct rguard_peers *ps, uint64_t cluster)
 {
     struct rguard_wal_member next = ps->node->member;
     next.proposed = cluster;
@@ -203,18 +204,18 @@ void rguard__identity_remember_others(struct rguard_peers *ps)
     }
 }
 
-void rguard__identity_lose(struct rguard_peers *ps)
+void rguard__identity_mark_lost(struct rguard_peers *ps)
 {
     struct rguard_wal_member next = ps->node->member;
     if (rguard__floor_is_unknown(ps->node)) {
         return;
     }
-    insist(ps, rguard__floor_forget(ps->node));
-    ps->identity.back_at = 0;
+    die_on_error(ps, rguard__floor_forget(ps->node));
+    ps->identity.return_at = 0;
     next.returning = ps->node->nonce;
     next.company = 1;
     save(ps, next);
-    if (ps->enquiry.joining) {
+    if (ps->query.joining) {
         return; /* A new node is expected to be empty. */
     }
     rguard__say(
@@ -223,14 +224,14 @@ void rguard__identity_lose(struct rguard_peers *ps)
         "vote until a leader has given it all");
 }
 
-void rguard__identity_whole(struct rguard_peers *ps)
+void rguard__identity_mark_intact(struct rguard_peers *ps)
 {
     const bool returning = ps->node->member.returning != 0;
     if (!returning && !rguard__has_floor(ps->node)) {
         return;
     }
-    insist(ps, rguard__floor_lift(ps->node));
-    ps->identity.back_at = 0;
+    die_on_error(ps, rguard__floor_lift(ps->node));
+    ps->identity.return_at = 0;
     ps->identity.changed = ps->identity.changed || returning;
     rguard__say(ps->node, RGUARD_LOG_INFO, "intact up to entry %llu: %s", rguard__stored(ps->raft),
                 returning ? "no longer recovering" : "this node votes freely");

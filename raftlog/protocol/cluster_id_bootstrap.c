@@ -27,14 +27,14 @@
  * Invariant: a node that has lost its directory never counts as one that has never voted, unless a
  * majority has lost theirs. Then there is a new cluster, and a node that comes back later with the
  * old cluster's data is refused. */
-#include "raftlog/protocol/peers.h"
+#include "raftlog/protocol/protocol.h"
 
 #include <raftguard/testing.h>
 
 #include <sys/param.h>
 
 /* Peers must be silent for so many election timeouts before a majority founds without them. */
-#define PATIENCE 2u
+#define WAIT_TIMEOUTS 2u
 
 _Static_assert(RGUARD_CHANNEL_MAX_PEERS <= 32, "struct rguard_founding has a bit for each peer");
 
@@ -54,7 +54,7 @@ static uint32_t bit_of(const struct rguard_peers *ps, uint64_t peer)
     return 0;
 }
 
-bool rguard__must_ask(const struct rguard_peers *ps)
+bool rguard__bootstrap_must_ask(const struct rguard_peers *ps)
 {
     const struct rguard_replica_options *o = &ps->node->opt;
     return rguard_wal_last_index(ps->node->wal) == 0 && rguard__is_fresh(ps) &&
@@ -78,17 +78,17 @@ static uint64_t founding_token(const struct rguard_peers *ps)
 }
 
 /* Stops asking, and stores the decision to found a cluster or to join one. */
-static enum rguard_beginning decide(struct rguard_peers *ps, bool found)
+static enum rguard_bootstrap_decision decide(struct rguard_peers *ps, bool found)
 {
     RGUARD_ASSERT(ps->founding.asking);
     ps->founding.asking = false;
     if (found) {
         RGUARD_ASSERT(!never_founds(ps) && !ps->founding.claimed);
-        rguard__identity_whole(ps);
-        rguard__identity_propose(ps, founding_token(ps));
+        rguard__identity_mark_intact(ps);
+        rguard__cluster_id_propose(ps, founding_token(ps));
         ps->founding.founder = true;
     } else {
-        rguard__identity_lose(ps); /* This node may be a member that has lost everything. */
+        rguard__identity_mark_lost(ps); /* This node may be a member that has lost everything. */
     }
     return found ? RGUARD_BEGIN_FOUND : RGUARD_BEGIN_JOIN;
 }
@@ -105,7 +105,7 @@ static void arm_tick(struct rguard_peers *ps)
     rguard__arm(ps->node, RGUARD_TIMER_TICK, left != 0 ? MIN(left, beat) : beat);
 }
 
-void rguard__founding_begin(struct rguard_peers *ps)
+void rguard__bootstrap_begin(struct rguard_peers *ps)
 {
     RGUARD_TEST_ASSERT(!ps->node->started);
     ps->founding.asking = true;
@@ -144,26 +144,27 @@ static void note_answer(struct rguard_peers *ps, uint64_t peer, bool say)
 static bool answers(struct rguard_peers *ps, uint64_t peer)
 {
     const struct rguard_node *node = ps->node;
-    if (RGUARD_TEST_OFF("shut_out") || (rguard__contact_kin(ps, peer) == RGUARD_KIN_FIRST_RELEASE &&
-                                        (ps->founding.blank & bit_of(ps, peer)) != 0)) {
+    if (RGUARD_TEST_OFF("shut_out") ||
+        (rguard__peer_status(ps, peer) == RGUARD_PEER_FIRST_RELEASE &&
+         (ps->founding.blank & bit_of(ps, peer)) != 0)) {
         return false;
     }
     return node->net->nonce(node->channel, peer) != 0 ||
            (node->net->accepts != NULL && node->net->accepts(node->channel, peer));
 }
 
-enum rguard_beginning rguard__founding_poll(struct rguard_peers *ps)
+enum rguard_bootstrap_decision rguard__bootstrap_poll(struct rguard_peers *ps)
 {
     size_t fresh = 1, silent = 0;
     if (!ps->founding.asking || ps->node->closing) {
         return RGUARD_BEGIN_NOT_YET;
     }
     for (size_t i = 0; i < ps->node->opt.n_peers; i++) {
-        const struct rguard_contact *c = rguard__contact(ps, ps->node->opt.peers[i].id);
+        const struct rguard_peer_state *c = rguard__peer_state(ps, ps->node->opt.peers[i].id);
         if (ps->node->opt.peers[i].id == ps->node->opt.id) {
             continue;
         }
-        if (c != NULL && !c->about.fresh) {
+        if (c != NULL && !c->handshake.fresh) {
             if (!ps->founding.history) {
                 rguard__say(ps->node, RGUARD_LOG_INFO,
                             "peer %llu has a cluster already: this node joins it as soon as "
@@ -171,13 +172,13 @@ enum rguard_beginning rguard__founding_poll(struct rguard_peers *ps)
                             (unsigned long long)c->peer);
             }
             ps->founding.history = true;
-            if (c->about.last > 1 || c->about.cluster != 0) {
+            if (c->handshake.last > 1 || c->handshake.cluster != 0) {
                 /* Those peers may be silent after this node's next start. */
                 rguard__identity_remember_others(ps);
             }
             return RGUARD_BEGIN_NOT_YET;
         }
-        fresh += c != NULL && (c->about.last == 0 || c->about.founder);
+        fresh += c != NULL && (c->handshake.last == 0 || c->handshake.founder);
         silent += c == NULL;
         if (c == NULL && answers(ps, ps->node->opt.peers[i].id)) {
             note_answer(ps, ps->node->opt.peers[i].id,
@@ -188,44 +189,45 @@ enum rguard_beginning rguard__founding_poll(struct rguard_peers *ps)
         return RGUARD_BEGIN_NOT_YET;
     }
     uint64_t since = MAX(ps->founding.answered_ms, ps->founding.since_ms);
-    bool patient = ps->founding.history || ps->node->member.company != 0 ||
-                   rguard__now(ps->node) - since < (uint64_t)PATIENCE * ps->node->opt.election_ms;
-    if (silent > 0 && fresh > ps->node->opt.n_peers / 2 && !patient) {
+    bool must_wait =
+        ps->founding.history || ps->node->member.company != 0 ||
+        rguard__now(ps->node) - since < (uint64_t)WAIT_TIMEOUTS * ps->node->opt.election_ms;
+    if (silent > 0 && fresh > ps->node->opt.n_peers / 2 && !must_wait) {
         rguard__say(ps->node, RGUARD_LOG_WARN,
                     "founds a new, empty cluster, though %zu of %zu peers did not answer: if "
                     "there was data before, stop this node and start those first",
                     silent, ps->node->opt.n_peers - 1);
     }
-    if (silent == 0 || (fresh > ps->node->opt.n_peers / 2 && !patient)) {
+    if (silent == 0 || (fresh > ps->node->opt.n_peers / 2 && !must_wait)) {
         return decide(ps, true);
     }
     return RGUARD_BEGIN_NOT_YET;
 }
 
-enum rguard_beginning rguard__founding_tick(struct rguard_peers *ps)
+enum rguard_bootstrap_decision rguard__bootstrap_tick(struct rguard_peers *ps)
 {
     arm_tick(ps);
-    rguard__contact_introduce(ps, 0, true); /* An earlier handshake may have been lost. */
+    rguard__handshake_send(ps, 0, true); /* An earlier handshake may have been lost. */
     /* The leader may not be among the configured peers. */
-    rguard__enquiry_tick(ps);
-    return rguard__founding_poll(ps);
+    rguard__membership_query_tick(ps);
+    return rguard__bootstrap_poll(ps);
 }
 
-void rguard__founding_stranger(struct rguard_peers *ps)
+void rguard__bootstrap_stranger(struct rguard_peers *ps)
 {
     ps->founding.history = ps->founding.history || ps->founding.asking;
 }
 
 /* An unknown node without data does not prevent founding. It is a new node that lists this one, and
  * it can be added afterwards. */
-bool rguard__founding_overhear(struct rguard_peers *ps, uint64_t id, uint16_t type,
-                               const uint8_t *body, size_t len)
+bool rguard__bootstrap_stranger_frame(struct rguard_peers *ps, uint64_t id, uint16_t type,
+                                      const uint8_t *body, size_t len)
 {
     if (!ps->founding.asking || ps->founding.claimed || ps->node->closing ||
         RGUARD_TEST_OFF("overhear")) {
         return false;
     }
-    if (rguard__introduces_data(type, body, len)) {
+    if (rguard__handshake_shows_data(type, body, len)) {
         ps->founding.claimed = true;
         rguard__identity_remember_others(ps);
         rguard__say(ps->node, RGUARD_LOG_WARN,
@@ -236,7 +238,7 @@ bool rguard__founding_overhear(struct rguard_peers *ps, uint64_t id, uint16_t ty
     return type == RGUARD_FRAME_HELLO || type == RGUARD_FRAME_ANNOUNCE;
 }
 
-void rguard__founding_shut_out(struct rguard_peers *ps, uint64_t peer)
+void rguard__bootstrap_disconnected(struct rguard_peers *ps, uint64_t peer)
 {
     if (!ps->founding.asking || ps->node->closing ||
         ps->node->net->nonce(ps->node->channel, peer) != 0 || RGUARD_TEST_OFF("shut_out")) {
@@ -246,11 +248,11 @@ void rguard__founding_shut_out(struct rguard_peers *ps, uint64_t peer)
 }
 
 /* Notes whether a peer that runs release 0.1 has only its first entry, as its RequestVote shows. */
-static void hear_old_candidate(struct rguard_peers *ps, uint64_t peer, const uint8_t *body,
+static void note_old_candidate(struct rguard_peers *ps, uint64_t peer, const uint8_t *body,
                                size_t len)
 {
     struct raft_message m;
-    if (rguard__message_open(ps, peer, RAFT_IO_REQUEST_VOTE, body, len, &m)) {
+    if (rguard__message_decode(ps, peer, RAFT_IO_REQUEST_VOTE, body, len, &m)) {
         ps->founding.blank &= ~bit_of(ps, peer);
         ps->founding.blank |= m.request_vote.last_log_index <= 1 ? bit_of(ps, peer) : 0;
     }
@@ -258,17 +260,18 @@ static void hear_old_candidate(struct rguard_peers *ps, uint64_t peer, const uin
 
 /* A leader that runs release 0.1 sends no handshake, but its messages prove that a
  * cluster exists. */
-enum rguard_beginning rguard__founding_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
-                                             const uint8_t *body, size_t len)
+enum rguard_bootstrap_decision rguard__bootstrap_frame(struct rguard_peers *ps, uint64_t peer,
+                                                       uint16_t type, const uint8_t *body,
+                                                       size_t len)
 {
     if (ps->founding.asking && type == RAFT_IO_REQUEST_VOTE &&
-        rguard__contact_kin(ps, peer) == RGUARD_KIN_FIRST_RELEASE) {
-        hear_old_candidate(ps, peer, body, len);
+        rguard__peer_status(ps, peer) == RGUARD_PEER_FIRST_RELEASE) {
+        note_old_candidate(ps, peer, body, len);
     }
     if (ps->founding.asking &&
         (type == RAFT_IO_APPEND_ENTRIES || type == RAFT_IO_INSTALL_SNAPSHOT) &&
-        (rguard__contact_kin(ps, peer) == RGUARD_KIN_FIRST_RELEASE ||
-         rguard__contact_kin(ps, peer) == RGUARD_KIN_SAME)) {
+        (rguard__peer_status(ps, peer) == RGUARD_PEER_FIRST_RELEASE ||
+         rguard__peer_status(ps, peer) == RGUARD_PEER_SAME_CLUSTER)) {
         return decide(ps, false);
     }
     return RGUARD_BEGIN_NOT_YET;
@@ -325,19 +328,19 @@ static bool all_know(struct rguard_peers *ps, uint64_t proposed, bool silent)
         if (s->id == ps->node->opt.id) {
             continue;
         }
-        const struct rguard_contact *c = rguard__contact(ps, s->id);
-        enum rguard_kin kin = rguard__contact_kin(ps, s->id);
-        bool knows = kin == RGUARD_KIN_REFUSED ||
-                     (kin == RGUARD_KIN_SAME && c != NULL &&
-                      (proposed == 0 || s->role == RAFT_SPARE || c->about.named == proposed));
-        if (!knows && !(silent && kin == RGUARD_KIN_UNKNOWN)) {
+        const struct rguard_peer_state *c = rguard__peer_state(ps, s->id);
+        enum rguard_peer_status status = rguard__peer_status(ps, s->id);
+        bool knows = status == RGUARD_PEER_REFUSED ||
+                     (status == RGUARD_PEER_SAME_CLUSTER && c != NULL &&
+                      (proposed == 0 || s->role == RAFT_SPARE || c->handshake.named == proposed));
+        if (!knows && !(silent && status == RGUARD_PEER_UNKNOWN)) {
             return RGUARD_TEST_OFF("all_know");
         }
     }
     return true;
 }
 
-static bool has_no_name(const struct rguard_peers *ps)
+static bool has_no_id(const struct rguard_peers *ps)
 {
     return ps->node->member.cluster == 0 && ps->identity.named_at == 0;
 }
@@ -350,49 +353,50 @@ static bool is_new(const struct rguard_peers *ps)
     return rguard__log_last(r) <= 1 && (rguard__term(r) <= 2 || RGUARD_TEST_OFF("is_new"));
 }
 
-void rguard__identity_lead(struct rguard_peers *ps)
+void rguard__cluster_id_lead(struct rguard_peers *ps)
 {
     const struct raft *r = ps->raft;
     bool lone = rguard__members(r)->n == 1;
-    rguard__contacts_unsaid(ps);
-    if (has_no_name(ps) && (lone || is_new(ps)) && all_know(ps, 0, true)) {
+    rguard__forget_announcements(ps);
+    if (has_no_id(ps) && (lone || is_new(ps)) && all_know(ps, 0, true)) {
         uint64_t id = !is_new(ps) && proposed_id(ps) != 0 ? proposed_id(ps) : new_id(ps);
-        rguard__says_next(ps, RGUARD_SAYS_CLUSTER, id, 0);
+        rguard__control_entry_prepare(ps, RGUARD_CONTROL_CLUSTER_ID, id, 0);
     }
 }
 
 /* Makes the proposed id final once every member has stored it. Until then the proposal is appended
  * at every @tick, because a snapshot may have taken a member past the previous one. */
-static void name_the_cluster(struct rguard_peers *ps, bool tick)
+static void assign_id(struct rguard_peers *ps, bool tick)
 {
     RGUARD_TEST_ASSERT(rguard__leads(ps->raft));
     uint64_t id = proposed_id(ps);
-    if (!has_no_name(ps) || ps->libraft->barrier_index == 0 || !all_know(ps, 0, false)) {
+    if (!has_no_id(ps) || ps->libraft->barrier_index == 0 || !all_know(ps, 0, false)) {
         return;
     }
     if (id != 0 && all_know(ps, id, false)) {
-        (void)rguard__says_append(ps, RGUARD_SAYS_CLUSTER, id, 0);
+        (void)rguard__control_entry_append(ps, RGUARD_CONTROL_CLUSTER_ID, id, 0);
     } else if (tick) {
-        (void)rguard__says_append(ps, RGUARD_SAYS_MAYBE, id != 0 ? id : new_id(ps), 0);
+        (void)rguard__control_entry_append(ps, RGUARD_CONTROL_PROPOSED_ID,
+                                           id != 0 ? id : new_id(ps), 0);
     }
 }
 
 void rguard__identity_tick(struct rguard_peers *ps)
 {
     if (rguard__leads(ps->raft) && !ps->node->muted && !ps->identity.barrier.busy) {
-        name_the_cluster(ps, true);
+        assign_id(ps, true);
     }
     rguard__floor_tick(ps);
 }
 
 /* ---- every member stores the id -------------------------------------------------------------- */
 
-void rguard__identity_applied(struct rguard_peers *ps)
+void rguard__cluster_id_applied(struct rguard_peers *ps)
 {
     const struct rguard_identity *i = &ps->identity;
     if (i->named_at != 0 && rguard__applied(ps->raft) >= i->named_at &&
         ps->node->member.cluster == 0) {
-        rguard__identity_take(ps, i->named);
+        rguard__cluster_id_adopt(ps, i->named);
     }
 }
 
@@ -402,31 +406,31 @@ static void remember_proposal(struct rguard_peers *ps)
     const struct rguard_identity *i = &ps->identity;
     if (i->proposed != 0 && i->proposed != ps->node->member.proposed &&
         ps->node->member.cluster == 0 && rguard__stored(ps->raft) >= i->proposed_at) {
-        rguard__identity_propose(ps, i->proposed);
+        rguard__cluster_id_propose(ps, i->proposed);
     }
 }
 
-void rguard__identity_settle(struct rguard_peers *ps)
+void rguard__identity_process(struct rguard_peers *ps)
 {
     struct rguard_identity *i = &ps->identity;
     const struct raft *r = ps->raft;
-    rguard__identity_applied(ps);
+    rguard__cluster_id_applied(ps);
     remember_proposal(ps);
-    rguard__floor_settle(ps);
+    rguard__floor_process(ps);
     if (ps->node->member.cluster != 0 && ps->node->member.company == 0 &&
         rguard__members(r)->n > 1) {
         rguard__identity_remember_others(ps);
     }
     if (rguard__leads(r) && !ps->node->muted && !i->barrier.busy) {
-        name_the_cluster(ps, false);
+        assign_id(ps, false);
     }
     if (i->changed && !ps->node->muted) {
         i->changed = false;
         if (rguard__leads(r)) {
             rguard__handover_lead(ps); /* The handover message depends on the cluster id. */
         }
-        ps->changed_in = ps->introductions + 1;
-        rguard__contacts_judge(ps);
-        rguard__contact_introduce(ps, 0, true);
+        ps->changed_in = ps->handshakes_sent + 1;
+        rguard__peers_reevaluate(ps);
+        rguard__handshake_send(ps, 0, true);
     }
 }

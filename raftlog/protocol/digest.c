@@ -15,7 +15,7 @@
  * A peer that has not applied that far replies with its newest digest, and replies again when it
  * has reached the index. A peer that no longer remembers the digest says so. Queries may be lost,
  * so they are repeated when RGUARD_TIMER_PROBE fires. */
-#include "raftlog/protocol/peers.h"
+#include "raftlog/protocol/protocol.h"
 
 #include <raftguard/testing.h>
 #include <raftguard/trace.h>
@@ -66,7 +66,7 @@ static void answer(struct rguard_peers *ps, uint64_t peer, uint64_t index)
  * Only the latest query of each peer is kept. */
 static void asked(struct rguard_peers *ps, uint64_t peer, uint64_t index)
 {
-    struct rguard_witness *w = &ps->witness;
+    struct rguard_digest_queries *w = &ps->digest_queries;
     /* An engine's durable state may be ahead of the replay of the log, and that replay makes no
      * progress while there is no leader. */
     const uint64_t reached = MAX(rguard__applied(ps->raft), ps->digests->index);
@@ -84,16 +84,16 @@ static void asked(struct rguard_peers *ps, uint64_t peer, uint64_t index)
     }
     if (i < RGUARD_CHANNEL_MAX_PEERS) {
         RGUARD_ASSERT(i <= w->n_asked);
-        w->asked[i] = (struct rguard_digest_asked){.peer = peer, .index = index};
+        w->asked[i] = (struct rguard_digest_query){.peer = peer, .index = index};
         w->n_asked += i == w->n_asked;
     }
 }
 
-void rguard__witness_settle(struct rguard_peers *ps)
+void rguard__digest_queries_process(struct rguard_peers *ps)
 {
-    struct rguard_witness *w = &ps->witness;
+    struct rguard_digest_queries *w = &ps->digest_queries;
     for (unsigned i = 0; i < w->n_asked;) {
-        struct rguard_digest_asked q = w->asked[i];
+        struct rguard_digest_query q = w->asked[i];
         if (q.index > rguard__applied(ps->raft)) {
             i++;
             continue;
@@ -103,8 +103,8 @@ void rguard__witness_settle(struct rguard_peers *ps)
     }
 }
 
-bool rguard__witness_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
-                           const uint8_t *body, size_t len, struct rguard_digest_heard *heard)
+bool rguard__digest_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
+                          const uint8_t *body, size_t len, struct rguard_digest_reply *heard)
 {
     if (type == RGUARD_FRAME_DIGEST_ASK && len == 8) {
         asked(ps, peer, rguard__get64(body));
@@ -112,14 +112,14 @@ bool rguard__witness_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type
     if (type != RGUARD_FRAME_DIGEST || len != 24 || rguard__get64(body + 16) > 1) {
         return false;
     }
-    *heard = (struct rguard_digest_heard){.peer = peer,
+    *heard = (struct rguard_digest_reply){.peer = peer,
                                           .index = rguard__get64(body),
                                           .digest = rguard__get64(body + 8),
                                           .known = rguard__get64(body + 16) == 1};
     return true;
 }
 
-void rguard__comparisons_void(struct rguard_peers *ps)
+void rguard__comparisons_abandon(struct rguard_peers *ps)
 {
     ps->probation.index = ps->agreement.index = 0;
 }
@@ -144,13 +144,13 @@ void rguard__comparisons_void(struct rguard_peers *ps)
 
 /* ---- asking ---------------------------------------------------------------------------------- */
 
-static void name_tie(struct rguard_peers *ps);
+static void report_tie(struct rguard_peers *ps);
 
 /* Tells whether this replica's recovery state lets it judge itself by a majority's digest. */
 static bool compares(const struct rguard_peers *ps)
 {
     return ps->node->ladder == RGUARD_LADDER_SERVING ||
-           (ps->node->ladder == RGUARD_LADDER_PROBATION && ps->probation.outvoted != 0);
+           (ps->node->ladder == RGUARD_LADDER_PROBATION && ps->probation.diverged_at != 0);
 }
 
 /* Tells whether the latest comparison began at least an election timeout ago. */
@@ -181,7 +181,7 @@ static void compare_at(struct rguard_peers *ps, uint64_t index)
 {
     struct rguard_agreement *a = &ps->agreement;
     const struct rguard_digest_at *d = rguard__digest_at(ps->digests, index);
-    name_tie(ps);
+    report_tie(ps);
     RGUARD_TEST_ASSERT(index > a->last && ps->node->ladder == RGUARD_LADDER_SERVING);
     a->last = index;
     a->index = 0;
@@ -193,7 +193,7 @@ static void compare_at(struct rguard_peers *ps, uint64_t index)
     }
 }
 
-void rguard__agreement_settle(struct rguard_peers *ps)
+void rguard__agreement_process(struct rguard_peers *ps)
 {
     struct rguard_agreement *a = &ps->agreement;
     uint64_t applied = rguard__applied(ps->raft),
@@ -242,7 +242,7 @@ void rguard__agreement_ask(struct rguard_peers *ps)
         return;
     }
     if (is_old(ps)) {
-        name_tie(ps); /* The tie stands until the voters reply who could break it. */
+        report_tie(ps); /* The tie stands until the voters reply who could break it. */
     }
     query_and_retry(ps, ps->agreement.index);
 }
@@ -278,7 +278,7 @@ static bool all_remember(const struct rguard_agreement *a)
 
 /* Returns a reply whose digest a majority of the @n voters has, or NULL. That takes at least two
  * replies: one against one is a tie, even if the other replica is the only voter. */
-static const struct rguard_digest_heard *majority(const struct rguard_agreement *a, unsigned n)
+static const struct rguard_digest_reply *majority(const struct rguard_agreement *a, unsigned n)
 {
     const unsigned too_few = RGUARD_TEST_OFF("tie") ? 0 : MAX(n / 2, 1);
     for (unsigned i = 0; i < a->n_heard; i++) {
@@ -291,7 +291,7 @@ static const struct rguard_digest_heard *majority(const struct rguard_agreement 
 
 /* Reports a tie in the log and as an event, if the open comparison has one. No further tie is
  * reported until a comparison has had a majority again. */
-static void name_tie(struct rguard_peers *ps)
+static void report_tie(struct rguard_peers *ps)
 {
     struct rguard_agreement *a = &ps->agreement;
     char list[48 * (RGUARD_CHANNEL_MAX_PEERS + 1)];
@@ -303,7 +303,7 @@ static void name_tie(struct rguard_peers *ps)
     }
     RGUARD_ASSERT(a->n_heard <= RGUARD_CHANNEL_MAX_PEERS);
     rguard__text_add(&text, "\"%" PRIu64 "\":\"%016" PRIx64 "\"", ps->node->opt.id, a->digest);
-    for (const struct rguard_digest_heard *h = a->heard; h < a->heard + a->n_heard; h++) {
+    for (const struct rguard_digest_reply *h = a->heard; h < a->heard + a->n_heard; h++) {
         if (h->known) {
             differs = differs || h->digest != a->digest;
             rguard__text_add(&text, ",\"%" PRIu64 "\":\"%016" PRIx64 "\"", h->peer, h->digest);
@@ -323,7 +323,7 @@ static void name_tie(struct rguard_peers *ps)
 }
 
 /* Ends a comparison in which a majority has @digest and this replica has another. */
-static enum rguard_verdict outvoted(struct rguard_peers *ps, uint64_t digest)
+static enum rguard_verdict diverged_at(struct rguard_peers *ps, uint64_t digest)
 {
     struct rguard_agreement *a = &ps->agreement;
     /* A snapshot that is being stored may contain the error. The verdict waits until that write has
@@ -333,9 +333,9 @@ static enum rguard_verdict outvoted(struct rguard_peers *ps, uint64_t digest)
     }
     a->tie = 0;
     a->undecidable = false;
-    if (ps->probation.outvoted != 0) {
+    if (ps->probation.diverged_at != 0) {
         conclude(ps);
-        return RGUARD_VERDICT_STILL_OUTVOTED;
+        return RGUARD_VERDICT_STILL_DIVERGED;
     }
     rguard__say(ps->node, RGUARD_LOG_ERROR,
                 "diverged: digest %016llx at index %llu, a majority has %016llx",
@@ -343,14 +343,14 @@ static enum rguard_verdict outvoted(struct rguard_peers *ps, uint64_t digest)
                 (unsigned long long)digest);
     RGUARD_TEST_ASSERT(a->index != 0);
     a->lost++;
-    ps->probation.outvoted = a->index;
+    ps->probation.diverged_at = a->index;
     conclude(ps);
-    return RGUARD_VERDICT_OUTVOTED;
+    return RGUARD_VERDICT_DIVERGED;
 }
 
 /* A voter that lags cannot break a tie at the entry in question, and answers with its newest digest
  * instead. If this replica had another digest at that earlier entry, the comparison moves there. */
-static void move_to_lagging_voter(struct rguard_peers *ps, struct rguard_digest_heard heard)
+static void move_to_lagging_voter(struct rguard_peers *ps, struct rguard_digest_reply heard)
 {
     struct rguard_agreement *a = &ps->agreement;
     const struct rguard_digest_at *own = rguard__digest_at(ps->digests, heard.index);
@@ -361,13 +361,13 @@ static void move_to_lagging_voter(struct rguard_peers *ps, struct rguard_digest_
     if (heard.index < a->index && heard.known && own != NULL && own->digest != heard.digest &&
         disputed && (a->tie != 0 || is_old(ps)) && !RGUARD_TEST_OFF("lagging_voter")) {
         a->index = 0;
-        rguard__agreement_open(ps, *own);
-        rguard__witness_ask_once(ps, heard.index);
+        open_comparison(ps, *own);
+        query_once(ps, heard.index);
     }
 }
 
-enum rguard_verdict rguard__agreement_hear(struct rguard_peers *ps,
-                                           struct rguard_digest_heard heard)
+enum rguard_verdict rguard__agreement_on_reply(struct rguard_peers *ps,
+                                               struct rguard_digest_reply heard)
 {
     struct rguard_agreement *a = &ps->agreement;
     unsigned n = rguard__conf_voters(rguard__members(ps->raft)), i = 0;
@@ -389,16 +389,16 @@ enum rguard_verdict rguard__agreement_hear(struct rguard_peers *ps,
     a->heard[i] = heard;
     a->n_heard += i == a->n_heard;
     bool self = rguard__conf_votes(rguard__members(ps->raft), ps->node->opt.id);
-    const struct rguard_digest_heard *others = majority(a, n);
+    const struct rguard_digest_reply *others = majority(a, n);
     if (with_digest(a, a->digest) + self > n / 2) {
         a->tie = 0;
         a->undecidable = false;
         a->agreed++;
         conclude(ps);
     } else if (others != NULL) {
-        return outvoted(ps, others->digest);
+        return diverged_at(ps, others->digest);
     } else if (a->n_heard + self >= n) {
-        name_tie(ps);
+        report_tie(ps);
         a->undecidable = a->undecidable || all_remember(a);
         conclude(ps);
     }
@@ -466,12 +466,12 @@ static bool nobody_leads(const struct rguard_peers *ps)
 static bool deadlocked(struct rguard_peers *ps)
 {
     const struct raft_configuration *members = rguard__members(ps->raft);
-    if (ps->probation.outvoted == 0 || ps->probation.told || !leaderless(ps, DEADLOCK)) {
+    if (ps->probation.diverged_at == 0 || ps->probation.told || !leaderless(ps, DEADLOCK)) {
         return false;
     }
     unsigned here = 0;
-    for (unsigned i = 0; i < ps->n_contacts; i++) {
-        const struct rguard_contact *c = &ps->contacts[i];
+    for (unsigned i = 0; i < ps->n_states; i++) {
+        const struct rguard_peer_state *c = &ps->states[i];
         here += rguard__conf_votes(members, c->peer) &&
                 rguard__now(ps->node) - c->heard_ms < ps->node->opt.election_ms;
     }
@@ -486,7 +486,7 @@ static void choose_index(struct rguard_peers *ps)
 {
     struct rguard_probation *p = &ps->probation;
     uint64_t applied = rguard__applied(ps->raft);
-    bool forgotten = p->forgotten || p->index < p->outvoted;
+    bool forgotten = p->forgotten || p->index < p->diverged_at;
     p->forgotten = false;
     if (p->index != 0 && !forgotten && applied - p->index < ps->digests->n / 2) {
         return;
@@ -502,7 +502,7 @@ static void choose_index(struct rguard_peers *ps)
         p->index = index;
         p->digest = d != NULL ? d->digest : 0;
         p->n_agreed = 0;
-    } else if (forgotten && nobody_leads(ps) && !ps->probation.outvoted) {
+    } else if (forgotten && nobody_leads(ps) && !ps->probation.diverged_at) {
         rguard__node_die(ps->node,
                          "nobody leads, and a peer remembers nothing that can be compared");
     }
@@ -515,7 +515,8 @@ enum rguard_verdict rguard__probation_ask(struct rguard_peers *ps)
         return RGUARD_VERDICT_NONE;
     }
     choose_index(ps);
-    const bool blind = ps->node->opt.engine->digest == NULL || (p->index == 0 && p->outvoted == 0);
+    const bool blind =
+        ps->node->opt.engine->digest == NULL || (p->index == 0 && p->diverged_at == 0);
     if (blind || deadlocked(ps)) {
         rguard__say(ps->node, RGUARD_LOG_WARN, "probation ends without a comparison: %s",
                     blind ? "the engine has no digest" : "nobody else can lead");
@@ -541,7 +542,7 @@ static enum rguard_verdict clear_if_quorum(struct rguard_peers *ps)
     }
     rguard_trace(RGUARD_TRACE_PROBATION_END, rguard__term(ps->raft), p->index, p->digest, p->index);
     rguard__disarm(ps->node, RGUARD_TIMER_PROBE);
-    p->outvoted = ps->agreement.index = ps->agreement.tie = 0;
+    p->diverged_at = ps->agreement.index = ps->agreement.tie = 0;
     if (ps->node->opt.engine->digest != NULL && p->index != 0) {
         rguard__say(ps->node, RGUARD_LOG_INFO,
                     "probation ended: digest %016llx at index %llu agrees",
@@ -573,30 +574,30 @@ static enum rguard_verdict disagrees(struct rguard_peers *ps, uint64_t peer,
 {
     struct rguard_probation *p = &ps->probation;
     /* A diverged replica moves on to a newer entry, which may have overwritten the wrong data. */
-    p->forgotten = p->forgotten || p->outvoted;
+    p->forgotten = p->forgotten || p->diverged_at;
     open_comparison(ps, *own);
-    if (p->told || (rguard__stores_snapshot(ps->raft) && !p->outvoted)) {
-        return p->outvoted ? RGUARD_VERDICT_NONE : RGUARD_VERDICT_DOUBTED;
+    if (p->told || (rguard__stores_snapshot(ps->raft) && !p->diverged_at)) {
+        return p->diverged_at ? RGUARD_VERDICT_NONE : RGUARD_VERDICT_DOUBTED;
     }
     p->told = true;
     rguard__say(ps->node, RGUARD_LOG_ERROR,
                 "diverged: digest %016llx at index %llu, peer %llu has %016llx%s",
                 (unsigned long long)own->digest, (unsigned long long)own->index,
                 (unsigned long long)peer, (unsigned long long)digest,
-                p->outvoted ? ", also now that the state was made anew: this replica does "
-                              "not lead"
-                            : "");
-    return p->outvoted ? RGUARD_VERDICT_NONE : RGUARD_VERDICT_DIFFERS;
+                p->diverged_at ? ", also now that the state was made anew: this replica does "
+                                 "not lead"
+                               : "");
+    return p->diverged_at ? RGUARD_VERDICT_NONE : RGUARD_VERDICT_DIFFERS;
 }
 
-enum rguard_verdict rguard__probation_hear(struct rguard_peers *ps,
-                                           struct rguard_digest_heard heard)
+enum rguard_verdict rguard__probation_on_reply(struct rguard_peers *ps,
+                                               struct rguard_digest_reply heard)
 {
     struct rguard_probation *p = &ps->probation;
     const struct rguard_digest_at *own = rguard__digest_at(ps->digests, heard.index);
     p->forgotten = p->forgotten || (!heard.known && heard.index == p->index);
     if (!heard.known || ps->node->ladder != RGUARD_LADDER_PROBATION || heard.index > p->index ||
-        heard.index < p->outvoted || (heard.index < p->index && !nobody_leads(ps))) {
+        heard.index < p->diverged_at || (heard.index < p->index && !nobody_leads(ps))) {
         return RGUARD_VERDICT_NONE;
     }
     if (own != NULL) {
@@ -606,7 +607,7 @@ enum rguard_verdict rguard__probation_hear(struct rguard_peers *ps,
     /* A reloaded state has no digests from before its snapshot, so only a restart ends this wait. A
      * diverged replica must not restart: the next process is not on probation, and could lead with
      * the same state. */
-    if (heard.index < p->index && !p->outvoted) {
+    if (heard.index < p->index && !p->diverged_at) {
         rguard__node_die(ps->node,
                          "nobody leads, and a peer has applied less than can be compared");
     }
@@ -626,7 +627,7 @@ enum rguard_verdict rguard__probation_hear(struct rguard_peers *ps,
 /* A snapshot waits for its confirmation for so many election timeouts. */
 #define CONFIRM_TIMEOUTS 2u
 
-bool rguard__needs_vouching(const struct rguard_peers *ps)
+bool rguard__needs_confirmation(const struct rguard_peers *ps)
 {
     const uint64_t every = ps->digests->every;
     return every != 0 && every != UINT_MAX && ps->node->opt.engine->digest != NULL &&
@@ -634,9 +635,10 @@ bool rguard__needs_vouching(const struct rguard_peers *ps)
            !RGUARD_TEST_OFF("vouch");
 }
 
-void rguard__vouch_begin(struct rguard_peers *ps, struct rguard_digest_at own)
+void rguard__confirmation_begin(struct rguard_peers *ps, struct rguard_digest_at own)
 {
-    ps->vouch = (struct rguard_vouch){.open = true, .own = own, .began_ms = rguard__now(ps->node)};
+    ps->confirmation =
+        (struct rguard_confirmation){.open = true, .own = own, .began_ms = rguard__now(ps->node)};
     query_once(ps, own.index);
 }
 
@@ -655,9 +657,9 @@ static bool nobody_can(const struct rguard_peers *ps)
     return nobody;
 }
 
-void rguard__vouch_tick(struct rguard_peers *ps)
+void rguard__confirmation_tick(struct rguard_peers *ps)
 {
-    struct rguard_vouch *v = &ps->vouch;
+    struct rguard_confirmation *v = &ps->confirmation;
     const uint64_t applied = rguard__applied(ps->raft);
     v->open = v->open && !ps->node->muted && !nobody_can(ps) &&
               rguard__now(ps->node) - v->began_ms <
@@ -671,9 +673,9 @@ void rguard__vouch_tick(struct rguard_peers *ps)
     }
 }
 
-bool rguard__vouch_hear(struct rguard_peers *ps, struct rguard_digest_heard heard)
+bool rguard__confirmation_on_reply(struct rguard_peers *ps, struct rguard_digest_reply heard)
 {
-    struct rguard_vouch *v = &ps->vouch;
+    struct rguard_confirmation *v = &ps->confirmation;
     if (!v->open || heard.index < v->own.index) {
         return false;
     }

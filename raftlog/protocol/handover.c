@@ -34,8 +34,8 @@
  * The crc covers everything before the hints, with itself and n_hints set to zero. In version 2
  * only, it is seeded with the cluster id. The MAC covers the same bytes. It cannot cover the hints,
  * which change after it has been computed. */
-#include "raftlog/protocol/peers.h"
-#include "raftlog/watchdog/watch.h"
+#include "raftlog/protocol/protocol.h"
+#include "raftlog/watchdog/watchdog.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/failpoint.h>
@@ -48,20 +48,20 @@
 #include <sys/mman.h>
 #include <sys/socket.h>
 
-#define NOTICE_MAGIC   0x314e4752u /* The bytes spell "RGN1". */
-#define NOTICE_PLAIN   1u          /* Version 1 is for a cluster without an id. */
-#define NOTICE_CLUSTER 2u
-#define NOTICE_BYTES   RGUARD_NOTICE_HEAD
-#define HINT_BYTES     16u
-#define NOTICE_MAX     (NOTICE_BYTES + HINT_BYTES * RGUARD_CHANNEL_MAX_PEERS + RGUARD_NOTICE_CODE)
+#define MESSAGE_MAGIC   0x314e4752u /* The bytes spell "RGN1". */
+#define MESSAGE_PLAIN   1u          /* Version 1 is for a cluster without an id. */
+#define MESSAGE_CLUSTER 2u
+#define MESSAGE_HEAD    RGUARD_HANDOVER_HEAD
+#define HINT_BYTES      16u
+#define MESSAGE_MAX     (MESSAGE_HEAD + HINT_BYTES * RGUARD_CHANNEL_MAX_PEERS + RGUARD_HANDOVER_MAC)
 /* A hint with this value as its index names the only follower that is to campaign. */
-#define HEIR UINT64_C(0x5249454852494548)
+#define SUCCESSOR UINT64_C(0x5249454852494548)
 /* Each rank waits so much longer than the one before it, plus a round trip. */
 #define STEP_MS 8u
 
 /* The prepared handover message and its receivers. The page is read-only except while it is being
  * written. */
-struct notice_page
+struct message_page
 {
     uint32_t check; /* This is the CRC32C of the rest of the struct. */
     uint32_t armed;
@@ -69,13 +69,13 @@ struct notice_page
     uint32_t n;
     uint32_t reserved;
     struct rguard_receiver to[RGUARD_CHANNEL_MAX_PEERS];
-    uint8_t notice[NOTICE_BYTES];
+    uint8_t message[MESSAGE_HEAD];
 };
 
 /* All that a leader needs to send its handover message from a signal handler. */
-struct rguard_notice
+struct rguard_handover_message
 {
-    struct notice_page *page;
+    struct message_page *page;
     /* This is the size of the page's mapping. It is 0 on a multi-Raft host, which uses the heap. */
     size_t bytes;
     /* The hints give each voter's acknowledged index. They change with every acknowledgement, so
@@ -87,25 +87,25 @@ struct rguard_notice
 };
 
 /* Returns the checksum of a message's @head, in which the fields crc and n_hints must be zero. */
-static uint32_t notice_crc(const uint8_t *head, uint64_t cluster)
+static uint32_t message_crc(const uint8_t *head, uint64_t cluster)
 {
     uint8_t id[8];
     rguard__put64(id, cluster);
-    return rguard_crc32c(cluster != 0 ? rguard_crc32c(0, id, 8) : 0, head, NOTICE_BYTES);
+    return rguard_crc32c(cluster != 0 ? rguard_crc32c(0, id, 8) : 0, head, MESSAGE_HEAD);
 }
 
-static uint32_t page_check(const struct notice_page *p)
+static uint32_t page_check(const struct message_page *p)
 {
-    return rguard_crc32c(0, &p->armed, sizeof *p - offsetof(struct notice_page, armed));
+    return rguard_crc32c(0, &p->armed, sizeof *p - offsetof(struct message_page, armed));
 }
 
-static bool protect(const struct rguard_notice *g, int how)
+static bool protect(const struct rguard_handover_message *g, int how)
 {
     return g->bytes == 0 || mprotect(g->page, g->bytes, how) == 0;
 }
 
 /* Replaces the content of the read-only page, and updates its checksum. */
-static void page_write(struct rguard_notice *g, const struct notice_page *content)
+static void page_write(struct rguard_handover_message *g, const struct message_page *content)
 {
     if (protect(g, PROT_READ | PROT_WRITE)) {
         *g->page = *content;
@@ -116,35 +116,35 @@ static void page_write(struct rguard_notice *g, const struct notice_page *conten
 
 /* ---- the leader's side ----------------------------------------------------------------------- */
 
-unsigned rguard__notice_send(struct rguard_peers *ps)
+unsigned rguard__handover_send(struct rguard_peers *ps)
 {
-    struct rguard_notice *g = ps->handover.notice;
+    struct rguard_handover_message *g = ps->handover.message;
     if (g == NULL || ps->node->opt.no_notice || RGUARD_TEST_OFF("gasp")) {
         return 0;
     }
-    const struct notice_page *p = g->page;
+    const struct message_page *p = g->page;
     if (page_check(p) != p->check || !p->armed || g->spent_term == p->term) {
         return 0;
     }
     g->spent_term = p->term;
-    uint8_t bytes[NOTICE_MAX];
-    memcpy(bytes, p->notice, NOTICE_BYTES);
+    uint8_t bytes[MESSAGE_MAX];
+    memcpy(bytes, p->message, MESSAGE_HEAD);
     uint32_t n = g->n_hints <= RGUARD_CHANNEL_MAX_PEERS ? g->n_hints : 0;
     rguard__put32(bytes + 12, n);
     for (uint32_t i = 0; i < n; i++) {
-        uint8_t *at = rguard__put64(bytes + NOTICE_BYTES + i * HINT_BYTES, g->hint_id[i]);
+        uint8_t *at = rguard__put64(bytes + MESSAGE_HEAD + i * HINT_BYTES, g->hint_id[i]);
         rguard__put64(at, g->hint_acked[i]);
     }
-    size_t len = NOTICE_BYTES + n * HINT_BYTES;
+    size_t len = MESSAGE_HEAD + n * HINT_BYTES;
     unsigned reached = 0;
     for (uint32_t i = 0; i < n && g->bytes == 0 && ps->node->channel != NULL; i++) {
-        reached += ps->node->net->notice(ps->node->channel, g->hint_id[i], bytes, len) == 0;
+        reached += ps->node->net->handover(ps->node->channel, g->hint_id[i], bytes, len) == 0;
     }
     for (int round = 0; round < 2; round++) {
         for (uint32_t i = 0; i < p->n; i++) {
             const struct rguard_receiver *to = &p->to[i];
-            memcpy(bytes + len, to->code, sizeof to->code);
-            ssize_t sent = send(to->fd, bytes, len + to->code_len, MSG_DONTWAIT | MSG_NOSIGNAL);
+            memcpy(bytes + len, to->mac, sizeof to->mac);
+            ssize_t sent = send(to->fd, bytes, len + to->mac_len, MSG_DONTWAIT | MSG_NOSIGNAL);
             reached += round == 0 && sent > 0;
         }
     }
@@ -154,63 +154,63 @@ unsigned rguard__notice_send(struct rguard_peers *ps)
 }
 
 /* Gives the watchdog process a copy of the message, to send if this process is killed or hangs. */
-static void copy_to_watcher(const struct rguard_peers *ps, const struct notice_page *page)
+static void copy_to_watchdog(const struct rguard_peers *ps, const struct message_page *page)
 {
-    const struct rguard_notice *g = ps->handover.notice;
-    uint8_t head[NOTICE_BYTES];
-    memcpy(head, page->notice, sizeof head);
+    const struct rguard_handover_message *g = ps->handover.message;
+    uint8_t head[MESSAGE_HEAD];
+    memcpy(head, page->message, sizeof head);
     rguard__put32(head + 12, g->n_hints);
     for (uint32_t i = 0; i < g->n_hints; i++) {
-        rguard__watch_hint(ps->node, i, g->hint_id[i], g->hint_acked[i]);
+        rguard__watchdog_set_hint(ps->node, i, g->hint_id[i], g->hint_acked[i]);
     }
-    rguard__watch_entrust(ps->node, head, g->n_hints, page->to, page->n);
+    rguard__watchdog_set_datagram(ps->node, head, g->n_hints, page->to, page->n);
 }
 
 /* Adds each voter's socket and MAC to @page, and installs it as the prepared message. */
-static void arm(struct rguard_peers *ps, struct notice_page *page)
+static void arm(struct rguard_peers *ps, struct message_page *page)
 {
-    struct rguard_notice *g = ps->handover.notice;
+    struct rguard_handover_message *g = ps->handover.message;
     const struct rguard_node *node = ps->node;
     RGUARD_TEST_ASSERT(page->armed);
     page->n = 0;
     for (uint32_t i = 0; i < g->n_hints && g->bytes != 0; i++) {
-        struct rguard_receiver to = {.fd = node->net->notice_fd(node->channel, g->hint_id[i])};
+        struct rguard_receiver to = {.fd = node->net->handover_fd(node->channel, g->hint_id[i])};
         if (to.fd < 0) {
             continue;
         }
-        if (node->net->notice_code != NULL) {
-            to.code_len = (uint32_t)node->net->notice_code(node->channel, g->hint_id[i],
-                                                           page->notice, to.code);
+        if (node->net->handover_mac != NULL) {
+            to.mac_len = (uint32_t)node->net->handover_mac(node->channel, g->hint_id[i],
+                                                           page->message, to.mac);
         }
         page->to[page->n++] = to;
     }
     page_write(g, page);
-    copy_to_watcher(ps, page);
+    copy_to_watchdog(ps, page);
 }
 
-void rguard__notice_renew(struct rguard_peers *ps)
+void rguard__handover_renew(struct rguard_peers *ps)
 {
-    const struct rguard_notice *g = ps->handover.notice;
+    const struct rguard_handover_message *g = ps->handover.message;
     if (g != NULL && g->page->armed && page_check(g->page) == g->page->check &&
         !RGUARD_TEST_OFF("notice_renew")) {
-        struct notice_page page = *g->page;
+        struct message_page page = *g->page;
         arm(ps, &page);
     }
 }
 
-void rguard__notice_rearm(struct rguard_peers *ps)
+void rguard__handover_rearm(struct rguard_peers *ps)
 {
-    if (ps->handover.notice != NULL && !RGUARD_TEST_OFF("gasp_again")) {
-        rguard__notice_renew(ps); /* A receiver accepts each MAC only once. */
-        ps->handover.notice->spent_term = 0;
+    if (ps->handover.message != NULL && !RGUARD_TEST_OFF("gasp_again")) {
+        rguard__handover_renew(ps); /* A receiver accepts each MAC only once. */
+        ps->handover.message->spent_term = 0;
     }
 }
 
 void rguard__handover_lead(struct rguard_peers *ps)
 {
-    struct rguard_notice *g = ps->handover.notice;
+    struct rguard_handover_message *g = ps->handover.message;
     struct raft *r = ps->raft;
-    struct notice_page page = {.armed = 1, .term = rguard__term(r)};
+    struct message_page page = {.armed = 1, .term = rguard__term(r)};
     g->n_hints = 0;
     for (unsigned i = 0; i < rguard__members(r)->n; i++) {
         const struct raft_server *s = &rguard__members(r)->servers[i];
@@ -222,20 +222,20 @@ void rguard__handover_lead(struct rguard_peers *ps)
         g->hint_acked[g->n_hints++] = 0;
     }
     uint64_t cluster = ps->node->member.cluster;
-    uint8_t *p = rguard__put32(page.notice, NOTICE_MAGIC);
-    p = rguard__put32(p, cluster != 0 ? NOTICE_CLUSTER : NOTICE_PLAIN);
+    uint8_t *p = rguard__put32(page.message, MESSAGE_MAGIC);
+    p = rguard__put32(p, cluster != 0 ? MESSAGE_CLUSTER : MESSAGE_PLAIN);
     p = rguard__put32(p, 0);
     p = rguard__put32(p, 0);
     p = rguard__put64(p, ps->node->opt.id);
     p = rguard__put64(p, ps->node->nonce);
     rguard__put64(p, rguard__term(r));
-    rguard__put32(page.notice + 8, notice_crc(page.notice, cluster));
+    rguard__put32(page.message + 8, message_crc(page.message, cluster));
     arm(ps, &page);
 }
 
 void rguard__handover_members(struct rguard_peers *ps)
 {
-    const struct rguard_notice *g = ps->handover.notice;
+    const struct rguard_handover_message *g = ps->handover.message;
     const struct raft *r = ps->raft;
     bool same = true;
     uint32_t n = 0;
@@ -253,35 +253,35 @@ void rguard__handover_members(struct rguard_peers *ps)
 
 void rguard__handover_follow(struct rguard_peers *ps)
 {
-    struct notice_page disarmed = {0};
-    if (ps->handover.notice->page->armed) {
-        page_write(ps->handover.notice, &disarmed);
-        copy_to_watcher(ps, &disarmed);
+    struct message_page disarmed = {0};
+    if (ps->handover.message->page->armed) {
+        page_write(ps->handover.message, &disarmed);
+        copy_to_watchdog(ps, &disarmed);
     }
 }
 
 void rguard__handover_acked(struct rguard_peers *ps, uint64_t peer, uint64_t index)
 {
-    struct rguard_notice *g = ps->handover.notice;
+    struct rguard_handover_message *g = ps->handover.message;
     for (uint32_t i = 0; i < g->n_hints; i++) {
         if (g->hint_id[i] == peer && g->hint_acked[i] < index) {
             g->hint_acked[i] = index;
-            rguard__watch_hint(ps->node, i, peer, index);
+            rguard__watchdog_set_hint(ps->node, i, peer, index);
         }
     }
 }
 
-void rguard__notice_heir(struct rguard_peers *ps, uint64_t heir)
+void rguard__handover_to_successor(struct rguard_peers *ps, uint64_t successor)
 {
-    rguard__handover_acked(ps, heir, HEIR);
-    rguard__notice_send(ps);
-    rguard__notice_rearm(ps);
+    rguard__handover_acked(ps, successor, SUCCESSOR);
+    rguard__handover_send(ps);
+    rguard__handover_rearm(ps);
     rguard__handover_lead(ps); /* The next message is for all voters again. */
 }
 
 bool rguard__handover_helps(const struct rguard_peers *ps)
 {
-    const struct rguard_notice *g = ps->handover.notice;
+    const struct rguard_handover_message *g = ps->handover.message;
     unsigned ahead = 0;
     for (uint32_t i = 0; i < g->n_hints; i++) {
         ahead += g->hint_acked[i] > rguard__stored(ps->raft);
@@ -326,7 +326,7 @@ static uint64_t rank_step_ms(const struct rguard_node *node)
 static bool names_another(uint64_t self, const uint8_t *hints, uint32_t n)
 {
     for (uint32_t i = 0; i < n; i++) {
-        if (rguard__get64(hints + i * HINT_BYTES + 8) == HEIR) {
+        if (rguard__get64(hints + i * HINT_BYTES + 8) == SUCCESSOR) {
             return rguard__get64(hints + i * HINT_BYTES) != self;
         }
     }
@@ -335,30 +335,30 @@ static bool names_another(uint64_t self, const uint8_t *hints, uint32_t n)
 
 /* Returns the number of hints, or a negative error if the datagram is not a handover message of
  * this cluster. */
-static int notice_parse(const uint8_t *bytes, size_t len, const struct rguard_peers *ps)
+static int parse_message(const uint8_t *bytes, size_t len, const struct rguard_peers *ps)
 {
     /* The leader has applied the entry that assigns the cluster id, but this node may so far have
      * it only in its log. */
     uint64_t id = ps->node->member.cluster != 0 ? ps->node->member.cluster : ps->identity.named;
     uint64_t cluster = 0;
-    uint8_t head[NOTICE_BYTES];
-    if (len < NOTICE_BYTES || rguard__get32(bytes) != NOTICE_MAGIC) {
+    uint8_t head[MESSAGE_HEAD];
+    if (len < MESSAGE_HEAD || rguard__get32(bytes) != MESSAGE_MAGIC) {
         return RGUARD_EPROTO;
     }
-    if (rguard__get32(bytes + 4) == NOTICE_CLUSTER && id != 0) {
+    if (rguard__get32(bytes + 4) == MESSAGE_CLUSTER && id != 0) {
         cluster = id;
-    } else if (rguard__get32(bytes + 4) != NOTICE_PLAIN || ps->node->member.cluster != 0) {
+    } else if (rguard__get32(bytes + 4) != MESSAGE_PLAIN || ps->node->member.cluster != 0) {
         return RGUARD_EPROTO;
     }
     uint32_t n = rguard__get32(bytes + 12);
-    size_t bare = NOTICE_BYTES + (size_t)n * HINT_BYTES;
-    if (n > RGUARD_CHANNEL_MAX_PEERS || (len != bare && len != bare + RGUARD_NOTICE_CODE)) {
+    size_t bare = MESSAGE_HEAD + (size_t)n * HINT_BYTES;
+    if (n > RGUARD_CHANNEL_MAX_PEERS || (len != bare && len != bare + RGUARD_HANDOVER_MAC)) {
         return RGUARD_EPROTO;
     }
-    memcpy(head, bytes, NOTICE_BYTES);
+    memcpy(head, bytes, MESSAGE_HEAD);
     rguard__put32(head + 8, 0);
     rguard__put32(head + 12, 0);
-    return notice_crc(head, cluster) == rguard__get32(bytes + 8) ? (int)n : RGUARD_ECHECKSUM;
+    return message_crc(head, cluster) == rguard__get32(bytes + 8) ? (int)n : RGUARD_ECHECKSUM;
 }
 
 /* Tells whether the message comes from the given boot of @leader. With TLS, its MAC must prove
@@ -366,16 +366,16 @@ static int notice_parse(const uint8_t *bytes, size_t len, const struct rguard_pe
 static bool is_from(const struct rguard_node *node, uint64_t leader, uint64_t nonce,
                     const uint8_t *bytes, size_t len)
 {
-    RGUARD_ASSERT(len >= NOTICE_BYTES); /* The caller has parsed the message. */
-    size_t bare = NOTICE_BYTES + rguard__get32(bytes + 12) * HINT_BYTES;
-    const uint8_t *code = len > bare ? bytes + bare : NULL;
-    uint8_t head[NOTICE_BYTES];
-    if (node->net->notice_is_from == NULL) {
-        return code == NULL && nonce != 0 && nonce == node->net->nonce(node->channel, leader);
+    RGUARD_ASSERT(len >= MESSAGE_HEAD); /* The caller has parsed the message. */
+    size_t bare = MESSAGE_HEAD + rguard__get32(bytes + 12) * HINT_BYTES;
+    const uint8_t *mac = len > bare ? bytes + bare : NULL;
+    uint8_t head[MESSAGE_HEAD];
+    if (node->net->handover_is_from == NULL) {
+        return mac == NULL && nonce != 0 && nonce == node->net->nonce(node->channel, leader);
     }
     memcpy(head, bytes, sizeof head);
     rguard__put32(head + 12, 0);
-    return node->net->notice_is_from(node->channel, leader, nonce, head, code);
+    return node->net->handover_is_from(node->channel, leader, nonce, head, mac);
 }
 
 /* Tells whether this node still follows @leader of @term. That also holds in a later term in which
@@ -392,7 +392,8 @@ static bool still_follows(const struct rguard_peers *ps, uint64_t term, uint64_t
 
 /* Schedules this node's campaign by its @rank. Returns false for a duplicate message, or one that
  * is not from this node's leader. */
-static bool queue_up(struct rguard_peers *ps, uint64_t term, uint64_t leader, unsigned rank)
+static bool schedule_campaign(struct rguard_peers *ps, uint64_t term, uint64_t leader,
+                              unsigned rank)
 {
     struct rguard_handover_state *h = &ps->handover;
     if (!still_follows(ps, term, leader) ||
@@ -409,9 +410,9 @@ static bool queue_up(struct rguard_peers *ps, uint64_t term, uint64_t leader, un
     return true;
 }
 
-bool rguard__notice_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len)
+bool rguard__handover_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len)
 {
-    int n = notice_parse(bytes, len, ps);
+    int n = parse_message(bytes, len, ps);
     if (n < 0 || !ps->node->started ||
         RGUARD_FP_IF("raftlog/notice", "a leader's notice is lost")) {
         return false;
@@ -425,9 +426,9 @@ bool rguard__notice_receive(struct rguard_peers *ps, const uint8_t *bytes, size_
         nonce = leader != 0 ? ps->node->net->nonce(ps->node->channel, leader) : 0;
     }
     return is_from(ps->node, leader, nonce, bytes, len) &&
-           !names_another(ps->node->opt.id, bytes + NOTICE_BYTES, (uint32_t)n) &&
-           queue_up(ps, term, leader,
-                    own_rank(ps->node->opt.id, bytes + NOTICE_BYTES, (uint32_t)n));
+           !names_another(ps->node->opt.id, bytes + MESSAGE_HEAD, (uint32_t)n) &&
+           schedule_campaign(ps, term, leader,
+                             own_rank(ps->node->opt.id, bytes + MESSAGE_HEAD, (uint32_t)n));
 }
 
 /* A host's message has no hints. The ranks rotate with the group's id instead, so that the
@@ -436,15 +437,15 @@ bool rguard__leader_is_gone(struct rguard_peers *ps, uint64_t peer)
 {
     const struct raft_configuration *members = rguard__members(ps->raft);
     const uint64_t self = ps->node->opt.id;
-    unsigned heirs = 0, before = 0;
+    unsigned successors = 0, before = 0;
     for (unsigned i = 0; i < members->n; i++) {
         const struct raft_server *s = &members->servers[i];
-        heirs += s->id != peer && s->role == RAFT_VOTER;
+        successors += s->id != peer && s->role == RAFT_VOTER;
         before += s->id != peer && s->role == RAFT_VOTER && s->id < self;
     }
-    return heirs > 0 && rguard__conf_votes(members, self) && !ps->node->opt.no_notice &&
-           queue_up(ps, rguard__term(ps->raft), peer,
-                    (unsigned)((before + ps->node->opt.group % heirs) % heirs));
+    return successors > 0 && rguard__conf_votes(members, self) && !ps->node->opt.no_notice &&
+           schedule_campaign(ps, rguard__term(ps->raft), peer,
+                             (unsigned)((before + ps->node->opt.group % successors) % successors));
 }
 
 bool rguard__handover_is_due(struct rguard_peers *ps, bool may_campaign, bool storing)
@@ -472,7 +473,7 @@ bool rguard__handover_is_due(struct rguard_peers *ps, bool may_campaign, bool st
     h->wanted = false;
     RGUARD_TEST_ASSERT(rguard__role(ps->raft) == RAFT_FOLLOWER);
     h->campaigning = true;
-    h->stood_ms = now;
+    h->campaigned_ms = now;
     ps->handover.elections++;
     return true;
 }
@@ -481,13 +482,13 @@ bool rguard__handover_is_due(struct rguard_peers *ps, bool may_campaign, bool st
 
 int rguard__handover_open(struct rguard_peers *ps)
 {
-    struct rguard_notice *g = calloc(1, sizeof *g);
-    struct notice_page disarmed = {0};
+    struct rguard_handover_message *g = calloc(1, sizeof *g);
+    struct message_page disarmed = {0};
     if (g == NULL) {
         return -ENOMEM;
     }
     g->bytes = ps->node->opt.host == NULL ? 4096 : 0;
-    _Static_assert(sizeof(struct notice_page) <= 4096, "the notice fits one page");
+    _Static_assert(sizeof(struct message_page) <= 4096, "the message fits one page");
     g->page = g->bytes == 0 ? malloc(sizeof *g->page)
                             : mmap(NULL, g->bytes, PROT_READ | PROT_WRITE,
                                    MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
@@ -496,17 +497,17 @@ int rguard__handover_open(struct rguard_peers *ps)
         return -ENOMEM;
     }
     page_write(g, &disarmed);
-    ps->handover.notice = g;
+    ps->handover.message = g;
     return 0;
 }
 
 void rguard__handover_close(struct rguard_peers *ps)
 {
-    struct rguard_notice *g = ps->handover.notice;
+    struct rguard_handover_message *g = ps->handover.message;
     if (g == NULL) {
         return;
     }
-    ps->handover.notice = NULL;
+    ps->handover.message = NULL;
     if (g->bytes == 0) {
         free(g->page);
     } else {
@@ -528,7 +529,7 @@ void rguard__handover_close(struct rguard_peers *ps)
 #define NEVER UINT64_MAX
 
 /* Tells whether this node is a candidate in @term because of a handover message. */
-static bool stands_in(const struct rguard_peers *ps, uint64_t term)
+static bool campaigns_in(const struct rguard_peers *ps, uint64_t term)
 {
     return ps->handover.campaigning && rguard__role(ps->raft) == RAFT_CANDIDATE &&
            rguard__term(ps->raft) == term;
@@ -545,32 +546,32 @@ static bool goes_before(const struct rguard_peers *ps, const struct raft_request
                                          : ps->node->opt.id < rival->candidate_id;
 }
 
-void rguard__rematch_hear(struct rguard_peers *ps, const struct raft_request_vote *rival)
+void rguard__split_vote_observe(struct rguard_peers *ps, const struct raft_request_vote *rival)
 {
     struct rguard_handover_state *h = &ps->handover;
-    if (rival->pre_vote || !stands_in(ps, rival->term) || RGUARD_TEST_OFF("rematch")) {
+    if (rival->pre_vote || !campaigns_in(ps, rival->term) || RGUARD_TEST_OFF("rematch")) {
         return;
     }
     const uint64_t now = rguard__now(ps->node);
     if (!goes_before(ps, rival)) {
-        h->rematch_ms = NEVER;
+        h->retry_ms = NEVER;
     } else if (h->split_term != rival->term) {
-        h->rematch_ms = now + rank_step_ms(ps->node) + (now - h->stood_ms);
+        h->retry_ms = now + rank_step_ms(ps->node) + (now - h->campaigned_ms);
     }
     h->split_term = rival->term;
 }
 
-bool rguard__rematch_is_due(struct rguard_peers *ps, bool may_campaign)
+bool rguard__split_vote_retry_is_due(struct rguard_peers *ps, bool may_campaign)
 {
     struct rguard_handover_state *h = &ps->handover;
-    if (!stands_in(ps, h->split_term) || h->rematch_ms == NEVER || !may_campaign) {
+    if (!campaigns_in(ps, h->split_term) || h->retry_ms == NEVER || !may_campaign) {
         return false;
     }
     const uint64_t now = rguard__now(ps->node);
-    if (now < h->rematch_ms) {
-        rguard__arm(ps->node, RGUARD_TIMER_HANDOVER, h->rematch_ms - now);
+    if (now < h->retry_ms) {
+        rguard__arm(ps->node, RGUARD_TIMER_HANDOVER, h->retry_ms - now);
         return false;
     }
-    h->rematch_ms = NEVER;
+    h->retry_ms = NEVER;
     return true;
 }

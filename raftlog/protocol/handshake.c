@@ -35,21 +35,21 @@
  *                    heard u64}; later releases may append fields
  *     range query   {from, to u64}
  *     range reply   {from, to, hash, term of the last u64}; to < from if it has none of them */
-#include "raftlog/protocol/peers.h"
+#include "raftlog/protocol/protocol.h"
 
 #include <raftguard/testing.h>
 
-#define ABOUT_BYTES 64u
-#define MAX_RANGE   0x10000u /* A range query covers at most so many records. */
+#define HANDSHAKE_BYTES 64u
+#define MAX_RANGE       0x10000u /* A range query covers at most so many records. */
 /* This value of refused_as marks a peer that was refused for running release 0.1. */
 #define TOO_OLD UINT64_MAX
 
 /* These are the flags of a handshake. */
 enum {
-    ABOUT_ASKS = 1,    /* The receiver is to reply with its own handshake. */
-    ABOUT_FRESH = 2,   /* The sender has no data, and has never voted. */
-    ABOUT_FOUNDER = 4, /* The sender has founded a cluster in its present boot. */
-    ABOUT_STOPPED = 8  /* The sender has stopped for undeclared writes, and says no more. */
+    HANDSHAKE_ASKS = 1,    /* The receiver is to reply with its own handshake. */
+    HANDSHAKE_FRESH = 2,   /* The sender has no data, and has never voted. */
+    HANDSHAKE_FOUNDER = 4, /* The sender has founded a cluster in its present boot. */
+    HANDSHAKE_STOPPED = 8  /* The sender has stopped for undeclared writes, and says no more. */
 };
 
 /* Returns the highest index that this node knows to be committed. Right after a start, that is the
@@ -64,74 +64,75 @@ static uint64_t committed(const struct rguard_peers *ps)
 
 /* Tells by a peer's boot nonce whether it sends handshakes. Release 0.1, with odd nonces,
  * does not. */
-static bool introduces_itself(uint64_t nonce)
+static bool sends_handshakes(uint64_t nonce)
 {
     return (nonce & 1) == 0;
 }
 
-struct rguard_contact *rguard__contact(struct rguard_peers *ps, uint64_t peer)
+struct rguard_peer_state *rguard__peer_state(struct rguard_peers *ps, uint64_t peer)
 {
     uint64_t nonce = ps->node->net->nonce(ps->node->channel, peer);
-    for (unsigned i = 0; i < ps->n_contacts; i++) {
-        if (ps->contacts[i].peer == peer) {
-            return nonce != 0 && ps->contacts[i].nonce == nonce ? &ps->contacts[i] : NULL;
+    for (unsigned i = 0; i < ps->n_states; i++) {
+        if (ps->states[i].peer == peer) {
+            return nonce != 0 && ps->states[i].nonce == nonce ? &ps->states[i] : NULL;
         }
     }
     return NULL;
 }
 
-enum rguard_kin rguard__contact_kin(const struct rguard_peers *ps, uint64_t peer)
+enum rguard_peer_status rguard__peer_status(const struct rguard_peers *ps, uint64_t peer)
 {
     uint64_t nonce = ps->node->net->nonce(ps->node->channel, peer);
-    const struct rguard_contact *c = rguard__contact((struct rguard_peers *)(uintptr_t)ps, peer);
-    if (nonce != 0 && !introduces_itself(nonce)) {
-        return RGUARD_KIN_FIRST_RELEASE;
+    const struct rguard_peer_state *c =
+        rguard__peer_state((struct rguard_peers *)(uintptr_t)ps, peer);
+    if (nonce != 0 && !sends_handshakes(nonce)) {
+        return RGUARD_PEER_FIRST_RELEASE;
     }
-    return c != NULL ? c->kin : RGUARD_KIN_UNKNOWN;
+    return c != NULL ? c->status : RGUARD_PEER_UNKNOWN;
 }
 
-bool rguard__contact_learns(struct rguard_peers *ps, uint64_t peer)
+bool rguard__peer_is_recovering(struct rguard_peers *ps, uint64_t peer)
 {
-    const struct rguard_contact *c = rguard__contact(ps, peer);
-    return c != NULL && c->about.returning != 0;
+    const struct rguard_peer_state *c = rguard__peer_state(ps, peer);
+    return c != NULL && c->handshake.returning != 0;
 }
 
-bool rguard__contact_lacks(struct rguard_peers *ps, uint64_t peer, uint64_t what)
+bool rguard__peer_lacks_capability(struct rguard_peers *ps, uint64_t peer, uint64_t what)
 {
-    const struct rguard_contact *c = rguard__contact(ps, peer);
-    return rguard__contact_kin(ps, peer) == RGUARD_KIN_FIRST_RELEASE ||
-           (c != NULL && (c->about.can & what) == 0);
+    const struct rguard_peer_state *c = rguard__peer_state(ps, peer);
+    return rguard__peer_status(ps, peer) == RGUARD_PEER_FIRST_RELEASE ||
+           (c != NULL && (c->handshake.can & what) == 0);
 }
 
 /* Returns the capability bits in the last handshake of @peer, or 0 if it has never sent one. */
-static uint64_t last_said(const struct rguard_peers *ps, uint64_t peer)
+static uint64_t last_capabilities(const struct rguard_peers *ps, uint64_t peer)
 {
-    for (unsigned i = 0; i < ps->n_contacts; i++) {
-        if (ps->contacts[i].peer == peer) {
-            return ps->contacts[i].about.can;
+    for (unsigned i = 0; i < ps->n_states; i++) {
+        if (ps->states[i].peer == peer) {
+            return ps->states[i].handshake.can;
         }
     }
     return 0;
 }
 
-bool rguard__contact_could(const struct rguard_peers *ps, uint64_t peer, uint64_t what)
+bool rguard__peer_supported(const struct rguard_peers *ps, uint64_t peer, uint64_t what)
 {
-    return (last_said(ps, peer) & what) != 0;
+    return (last_capabilities(ps, peer) & what) != 0;
 }
 
-uint64_t rguard__contact_version(const struct rguard_peers *ps, uint64_t peer)
+uint64_t rguard__peer_engine_version(const struct rguard_peers *ps, uint64_t peer)
 {
-    return last_said(ps, peer) >> RGUARD_CAN_VERSION_SHIFT;
+    return last_capabilities(ps, peer) >> RGUARD_CAN_VERSION_SHIFT;
 }
 
 /* An empty voter counts too, because it becomes a recovering member once it hears of
  * the cluster. */
-bool rguard__a_voter_learns(struct rguard_peers *ps)
+bool rguard__any_voter_is_recovering(struct rguard_peers *ps)
 {
-    for (unsigned i = 0; i < ps->n_contacts; i++) {
-        const struct rguard_contact *c = &ps->contacts[i];
-        const bool empty = c->about.fresh && !RGUARD_TEST_OFF("empty_voter");
-        if ((c->about.returning != 0 || empty) && rguard__contact(ps, c->peer) == c &&
+    for (unsigned i = 0; i < ps->n_states; i++) {
+        const struct rguard_peer_state *c = &ps->states[i];
+        const bool empty = c->handshake.fresh && !RGUARD_TEST_OFF("empty_voter");
+        if ((c->handshake.returning != 0 || empty) && rguard__peer_state(ps, c->peer) == c &&
             rguard__conf_votes(rguard__members(ps->raft), c->peer)) {
             return true;
         }
@@ -141,35 +142,35 @@ bool rguard__a_voter_learns(struct rguard_peers *ps)
 
 /* Returns the slot for the state of @peer: its old one, a new one, or that of a disconnected peer
  * if the table is full. Returns NULL if there is none. */
-static struct rguard_contact *place_for(struct rguard_peers *ps, uint64_t peer)
+static struct rguard_peer_state *slot_for(struct rguard_peers *ps, uint64_t peer)
 {
     unsigned i = 0;
-    while (i < ps->n_contacts && ps->contacts[i].peer != peer) {
+    while (i < ps->n_states && ps->states[i].peer != peer) {
         i++;
     }
     for (unsigned k = 0; i == RGUARD_CHANNEL_MAX_PEERS && k < i; k++) {
-        i = ps->node->net->nonce(ps->node->channel, ps->contacts[k].peer) == 0 ? k : i;
+        i = ps->node->net->nonce(ps->node->channel, ps->states[k].peer) == 0 ? k : i;
     }
     if (i == RGUARD_CHANNEL_MAX_PEERS) {
         return NULL;
     }
-    RGUARD_ASSERT(i <= ps->n_contacts && i < RGUARD_CHANNEL_MAX_PEERS);
-    ps->n_contacts += i == ps->n_contacts;
-    if (ps->contacts[i].peer != peer) {
-        ps->contacts[i] = (struct rguard_contact){.peer = peer};
+    RGUARD_ASSERT(i <= ps->n_states && i < RGUARD_CHANNEL_MAX_PEERS);
+    ps->n_states += i == ps->n_states;
+    if (ps->states[i].peer != peer) {
+        ps->states[i] = (struct rguard_peer_state){.peer = peer};
     }
-    return &ps->contacts[i];
+    return &ps->states[i];
 }
 
 /* ---- whether a peer belongs to this cluster -------------------------------------------------- */
 
 /* Marks the peer as one of another cluster, and logs that once for each cluster id that
  * it shows. */
-static void refuse(struct rguard_peers *ps, struct rguard_contact *c, const char *why)
+static void refuse(struct rguard_peers *ps, struct rguard_peer_state *c, const char *why)
 {
-    bool told = c->refused_as == c->about.cluster + 1;
-    c->kin = RGUARD_KIN_REFUSED;
-    c->refused_as = c->about.cluster + 1;
+    bool told = c->refused_as == c->handshake.cluster + 1;
+    c->status = RGUARD_PEER_REFUSED;
+    c->refused_as = c->handshake.cluster + 1;
     ps->strangers++;
     if (!told) {
         rguard__say(ps->node, RGUARD_LOG_ERROR,
@@ -177,9 +178,9 @@ static void refuse(struct rguard_peers *ps, struct rguard_contact *c, const char
                     "%016llx: %s. It has %llu entries, this node %llu, and neither log "
                     "has been changed: find out which one has your data before you "
                     "empty the other one's directory",
-                    (unsigned long long)c->peer, (unsigned long long)c->about.cluster,
+                    (unsigned long long)c->peer, (unsigned long long)c->handshake.cluster,
                     (unsigned long long)ps->node->member.cluster, why,
-                    (unsigned long long)c->about.last,
+                    (unsigned long long)c->handshake.last,
                     (unsigned long long)rguard_wal_last_index(ps->node->wal));
     }
 }
@@ -191,57 +192,59 @@ static bool has_records(const struct rguard_peers *ps)
 }
 
 /* Classifies a peer by its handshake, following the table at the top of this file. */
-static enum rguard_kin judge(const struct rguard_peers *ps, const struct rguard_contact *c)
+static enum rguard_peer_status classify(const struct rguard_peers *ps,
+                                        const struct rguard_peer_state *c)
 {
-    const struct rguard_about *a = &c->about;
+    const struct rguard_handshake *a = &c->handshake;
     const struct rguard_identity *own = &ps->identity;
     if (ps->node->member.cluster != 0 && a->cluster != 0) {
         return ps->node->member.cluster == a->cluster || RGUARD_TEST_OFF("cluster_id")
-                   ? RGUARD_KIN_SAME
-                   : RGUARD_KIN_REFUSED;
+                   ? RGUARD_PEER_SAME_CLUSTER
+                   : RGUARD_PEER_REFUSED;
     }
     if (RGUARD_TEST_OFF("records")) {
-        return RGUARD_KIN_SAME;
+        return RGUARD_PEER_SAME_CLUSTER;
     }
     if (ps->node->member.cluster != 0) {
-        return a->named == ps->node->member.cluster || a->returning != 0 ? RGUARD_KIN_SAME
-                                                                         : RGUARD_KIN_PROVING;
+        return a->named == ps->node->member.cluster || a->returning != 0 ? RGUARD_PEER_SAME_CLUSTER
+                                                                         : RGUARD_PEER_UNPROVEN;
     }
     if (!has_records(ps)) {
-        return RGUARD_KIN_SAME;
+        return RGUARD_PEER_SAME_CLUSTER;
     }
     if (a->cluster != 0) {
         if (a->cluster == own->named || a->cluster == ps->node->member.proposed) {
-            return RGUARD_KIN_SAME;
+            return RGUARD_PEER_SAME_CLUSTER;
         }
         const bool was_founding =
             (own->named != 0 && own->named_at <= 2) ||
             (rguard__same_founders(a->cluster, ps->node->member.proposed) && committed(ps) <= 1);
-        return was_founding ? RGUARD_KIN_COMPARING : RGUARD_KIN_REFUSED;
+        return was_founding ? RGUARD_PEER_COMPARING : RGUARD_PEER_REFUSED;
     }
-    return c->kin == RGUARD_KIN_SAME || a->last <= 1 ? RGUARD_KIN_SAME : RGUARD_KIN_COMPARING;
+    return c->status == RGUARD_PEER_SAME_CLUSTER || a->last <= 1 ? RGUARD_PEER_SAME_CLUSTER
+                                                                 : RGUARD_PEER_COMPARING;
 }
 
-static void compare_on(struct rguard_peers *ps, struct rguard_contact *c);
+static void compare_on(struct rguard_peers *ps, struct rguard_peer_state *c);
 
 /* Tells whether the peer is the cluster's first leader, restarted before anybody stored its
  * entries. Its token differs from ours if other founders were restarted too, but this node's vote
  * for it shows that the two have met as founders. */
-static bool was_elected_here(const struct rguard_peers *ps, const struct rguard_contact *c)
+static bool was_elected_here(const struct rguard_peers *ps, const struct rguard_peer_state *c)
 {
     uint64_t term, vote;
     rguard_wal_meta_get(ps->node->wal, &term, &vote);
-    return vote == c->peer && c->about.cluster == 0 && c->about.committed <= 1 &&
+    return vote == c->peer && c->handshake.cluster == 0 && c->handshake.committed <= 1 &&
            !RGUARD_TEST_OFF("first_leader");
 }
 
 /* Handles an accepted peer while this node has no cluster id. The node adopts the peer's id if it
  * recognises it. If its own log is empty and the peer's cluster is older, it starts to recover. */
-static void join(struct rguard_peers *ps, struct rguard_contact *c)
+static void join(struct rguard_peers *ps, struct rguard_peer_state *c)
 {
     const struct rguard_identity *own = &ps->identity;
-    const struct rguard_about *a = &c->about;
-    RGUARD_ASSERT(ps->node->member.cluster == 0 && c->kin == RGUARD_KIN_SAME);
+    const struct rguard_handshake *a = &c->handshake;
+    RGUARD_ASSERT(ps->node->member.cluster == 0 && c->status == RGUARD_PEER_SAME_CLUSTER);
     const uint64_t proposed = ps->node->member.proposed;
     bool ours =
         a->cluster != 0
@@ -251,173 +254,175 @@ static void join(struct rguard_peers *ps, struct rguard_contact *c)
     /* The result is kept, because the next term erases the vote. */
     c->met_fresh = c->met_fresh || was_elected_here(ps, c);
     if (ours) {
-        rguard__identity_take(ps, a->cluster);
+        rguard__cluster_id_adopt(ps, a->cluster);
     } else if (!has_records(ps) && !c->met_fresh && ps->node->started &&
                !RGUARD_TEST_OFF("founders")) {
-        rguard__identity_lose(ps); /* This node has founded a second cluster by mistake. */
+        rguard__identity_mark_lost(ps); /* This node has founded a second cluster by mistake. */
     }
 }
 
 /* Classifies a peer and acts on the result: it refuses the peer, compares logs, or accepts it. */
-static void consider(struct rguard_peers *ps, struct rguard_contact *c)
+static void evaluate(struct rguard_peers *ps, struct rguard_peer_state *c)
 {
     if (rguard__is_healing(ps->node)) {
         return; /* Every peer is evaluated once the log has been repaired. */
     }
-    enum rguard_kin kin = judge(ps, c);
-    if (kin == RGUARD_KIN_REFUSED) {
+    enum rguard_peer_status status = classify(ps, c);
+    if (status == RGUARD_PEER_REFUSED) {
         refuse(ps, c,
                ps->node->member.cluster != 0 ? "the ids differ"
                                              : "its records are not of that cluster");
         return;
     }
-    bool begins = kin == RGUARD_KIN_COMPARING && c->kin != kin;
-    c->kin = kin;
+    bool begins = status == RGUARD_PEER_COMPARING && c->status != status;
+    c->status = status;
     if (begins) {
         c->from = 2;
         c->differs = 0;
         compare_on(ps, c);
     }
-    if (kin == RGUARD_KIN_SAME && ps->node->member.cluster == 0) {
+    if (status == RGUARD_PEER_SAME_CLUSTER && ps->node->member.cluster == 0) {
         join(ps, c);
     }
-    if (kin == RGUARD_KIN_SAME && c->about.cluster != 0 &&
-        c->about.cluster == ps->node->member.cluster) {
-        ps->node->net->cluster(ps->node->channel, c->about.cluster, c->peer);
+    if (status == RGUARD_PEER_SAME_CLUSTER && c->handshake.cluster != 0 &&
+        c->handshake.cluster == ps->node->member.cluster) {
+        ps->node->net->cluster(ps->node->channel, c->handshake.cluster, c->peer);
     }
 }
 
-void rguard__contacts_judge(struct rguard_peers *ps)
+void rguard__peers_reevaluate(struct rguard_peers *ps)
 {
     if (ps->node->member.cluster != 0) {
         ps->node->net->cluster(ps->node->channel, ps->node->member.cluster, 0);
     }
-    for (unsigned i = 0; i < ps->n_contacts; i++) {
-        struct rguard_contact *c = &ps->contacts[i];
-        if (rguard__contact(ps, c->peer) == c) {
-            consider(ps, c);
+    for (unsigned i = 0; i < ps->n_states; i++) {
+        struct rguard_peer_state *c = &ps->states[i];
+        if (rguard__peer_state(ps, c->peer) == c) {
+            evaluate(ps, c);
         }
     }
 }
 
-void rguard__contacts_unsaid(struct rguard_peers *ps)
+void rguard__forget_announcements(struct rguard_peers *ps)
 {
-    for (unsigned i = 0; i < ps->n_contacts; i++) {
-        ps->contacts[i].said_at = 0;
+    for (unsigned i = 0; i < ps->n_states; i++) {
+        ps->states[i].announced_at = 0;
     }
 }
 
 /* ---- sending and receiving handshakes -------------------------------------------------------- */
 
-static void introduce(struct rguard_peers *ps, uint64_t peer, bool asks)
+static void send_handshake(struct rguard_peers *ps, uint64_t peer, bool asks)
 {
-    const struct rguard_contact *c = rguard__contact(ps, peer);
+    const struct rguard_peer_state *c = rguard__peer_state(ps, peer);
     const struct rguard_identity *own = &ps->identity;
-    uint8_t body[ABOUT_BYTES];
-    uint8_t *p = rguard__put32(body, ++ps->introductions);
+    uint8_t body[HANDSHAKE_BYTES];
+    uint8_t *p = rguard__put32(body, ++ps->handshakes_sent);
     p = rguard__put32(
-        p, (asks ? (uint32_t)ABOUT_ASKS : 0u) |
-               (ps->node->ladder == RGUARD_LADDER_POISONED ? (uint32_t)ABOUT_STOPPED : 0u) |
-               (ps->founding.founder ? (uint32_t)ABOUT_FOUNDER : 0u) |
-               (rguard__is_fresh(ps) ? (uint32_t)ABOUT_FRESH : 0u));
-    p = rguard__put64(p, RGUARD_CAN_CLUSTER | RGUARD_CAN_AID | RGUARD_CAN_ROOM | RGUARD_CAN_CHUNKS |
+        p, (asks ? (uint32_t)HANDSHAKE_ASKS : 0u) |
+               (ps->node->ladder == RGUARD_LADDER_POISONED ? (uint32_t)HANDSHAKE_STOPPED : 0u) |
+               (ps->founding.founder ? (uint32_t)HANDSHAKE_FOUNDER : 0u) |
+               (rguard__is_fresh(ps) ? (uint32_t)HANDSHAKE_FRESH : 0u));
+    p = rguard__put64(p, RGUARD_CAN_CLUSTER | RGUARD_CAN_REPAIR | RGUARD_CAN_DISK_FULL |
+                             RGUARD_CAN_CHUNKS |
                              ps->node->opt.engine->version << RGUARD_CAN_VERSION_SHIFT |
-                             (RGUARD_TEST_OFF("can_tickets") ? 0 : RGUARD_CAN_TICKETS));
+                             (RGUARD_TEST_OFF("can_tickets") ? 0 : RGUARD_CAN_SESSIONS));
     p = rguard__put64(p, ps->node->member.cluster);
     p = rguard__put64(p, ps->node->member.returning);
     p = rguard__put64(p, own->named != 0 ? own->named : ps->node->member.proposed);
     p = rguard__put64(p, committed(ps));
     p = rguard__put64(p, rguard_wal_last_index(ps->node->wal));
     rguard__put64(p, c != NULL ? c->serial : 0);
-    rguard__tell(ps->node, peer, RGUARD_FRAME_ABOUT, body, sizeof body);
+    rguard__tell(ps->node, peer, RGUARD_FRAME_HANDSHAKE, body, sizeof body);
 }
 
-void rguard__contact_introduce(struct rguard_peers *ps, uint64_t peer, bool asks)
+void rguard__handshake_send(struct rguard_peers *ps, uint64_t peer, bool asks)
 {
     const struct raft *r = ps->raft;
     if (rguard__is_silent(ps->node) || ps->node->wal == NULL) {
         return; /* A peer that hears from this node later will ask for it. */
     }
     if (peer != 0) {
-        introduce(ps, peer, asks);
+        send_handshake(ps, peer, asks);
         return;
     }
     for (unsigned i = 0; i < rguard__members(r)->n; i++) {
         if (rguard__members(r)->servers[i].id != ps->node->opt.id) {
-            introduce(ps, rguard__members(r)->servers[i].id, asks);
+            send_handshake(ps, rguard__members(r)->servers[i].id, asks);
         }
     }
     for (size_t i = 0; i < ps->node->opt.n_peers && rguard__members(r)->n == 0; i++) {
         if (ps->node->opt.peers[i].id != ps->node->opt.id) {
-            introduce(ps, ps->node->opt.peers[i].id, asks);
+            send_handshake(ps, ps->node->opt.peers[i].id, asks);
         }
     }
 }
 
-void rguard__contacts_tell_stopped(struct rguard_peers *ps)
+void rguard__announce_stopped(struct rguard_peers *ps)
 {
-    for (unsigned i = 0; i < ps->n_contacts; i++) {
-        introduce(ps, ps->contacts[i].peer, false);
+    for (unsigned i = 0; i < ps->n_states; i++) {
+        send_handshake(ps, ps->states[i].peer, false);
     }
 }
 
-unsigned rguard__contacts_stopped(struct rguard_peers *ps)
+unsigned rguard__count_stopped_voters(struct rguard_peers *ps)
 {
     unsigned n = 0;
-    for (unsigned i = 0; i < ps->n_contacts; i++) {
-        const struct rguard_contact *c = &ps->contacts[i];
-        n += c->about.stopped && c->kin == RGUARD_KIN_SAME && rguard__contact(ps, c->peer) == c &&
+    for (unsigned i = 0; i < ps->n_states; i++) {
+        const struct rguard_peer_state *c = &ps->states[i];
+        n += c->handshake.stopped && c->status == RGUARD_PEER_SAME_CLUSTER &&
+             rguard__peer_state(ps, c->peer) == c &&
              rguard__conf_votes(rguard__members(ps->raft), c->peer);
     }
     return n;
 }
 
-void rguard__contact_greet(struct rguard_peers *ps, uint64_t peer)
+void rguard__handshake_on_connect(struct rguard_peers *ps, uint64_t peer)
 {
-    const struct rguard_contact *c = rguard__contact(ps, peer);
+    const struct rguard_peer_state *c = rguard__peer_state(ps, peer);
     uint64_t own = ps->node->member.cluster;
-    rguard__contact_introduce(ps, peer, c == NULL);
-    if (c != NULL && own != 0 && c->about.cluster == own) {
+    rguard__handshake_send(ps, peer, c == NULL);
+    if (c != NULL && own != 0 && c->handshake.cluster == own) {
         ps->node->net->cluster(ps->node->channel, own, peer);
     }
 }
 
 /* Stores the handshake @p of @peer, unless a newer one is known, and evaluates the peer. */
-static void hear(struct rguard_peers *ps, uint64_t peer, const uint8_t *p)
+static void on_handshake(struct rguard_peers *ps, uint64_t peer, const uint8_t *p)
 {
-    struct rguard_contact *c = place_for(ps, peer);
+    struct rguard_peer_state *c = slot_for(ps, peer);
     uint64_t nonce = ps->node->net->nonce(ps->node->channel, peer);
     uint32_t serial = rguard__get32(p);
     if (c == NULL || (c->nonce == nonce && serial <= c->serial)) {
         return; /* The table is full, or a newer handshake is known. */
     }
-    struct rguard_about about = {.fresh = (rguard__get32(p + 4) & ABOUT_FRESH) != 0,
-                                 .founder = (rguard__get32(p + 4) & ABOUT_FOUNDER) != 0,
-                                 .stopped = (rguard__get32(p + 4) & ABOUT_STOPPED) != 0,
-                                 .can = rguard__get64(p + 8),
-                                 .cluster = rguard__get64(p + 16),
-                                 .returning = rguard__get64(p + 24),
-                                 .named = rguard__get64(p + 32),
-                                 .committed = rguard__get64(p + 40),
-                                 .last = rguard__get64(p + 48),
-                                 .heard = rguard__get64(p + 56)};
+    struct rguard_handshake handshake = {.fresh = (rguard__get32(p + 4) & HANDSHAKE_FRESH) != 0,
+                                         .founder = (rguard__get32(p + 4) & HANDSHAKE_FOUNDER) != 0,
+                                         .stopped = (rguard__get32(p + 4) & HANDSHAKE_STOPPED) != 0,
+                                         .can = rguard__get64(p + 8),
+                                         .cluster = rguard__get64(p + 16),
+                                         .returning = rguard__get64(p + 24),
+                                         .named = rguard__get64(p + 32),
+                                         .committed = rguard__get64(p + 40),
+                                         .last = rguard__get64(p + 48),
+                                         .heard = rguard__get64(p + 56)};
     if (c->nonce != nonce) { /* A new boot may have another directory. */
-        c->kin = RGUARD_KIN_UNKNOWN;
-        c->said_at = 0;
+        c->status = RGUARD_PEER_UNKNOWN;
+        c->announced_at = 0;
         c->met_fresh = false;
-        c->called = 0;
+        c->read_index_acked = 0;
     }
-    c->met_fresh = c->met_fresh || about.fresh;
-    if (about.returning != 0 && about.returning != c->about.returning) {
+    c->met_fresh = c->met_fresh || handshake.fresh;
+    if (handshake.returning != 0 && handshake.returning != c->handshake.returning) {
         rguard__forget_progress(ps->libraft, peer);
     }
     c->nonce = nonce;
     c->serial = serial;
-    c->about = about;
-    if (c->kin == RGUARD_KIN_REFUSED && about.cluster + 1 == c->refused_as) {
+    c->handshake = handshake;
+    if (c->status == RGUARD_PEER_REFUSED && handshake.cluster + 1 == c->refused_as) {
         return;
     }
-    consider(ps, c);
+    evaluate(ps, c);
 }
 
 /* ---- comparing logs -------------------------------------------------------------------------- */
@@ -448,7 +453,7 @@ static int digest(const struct rguard_peers *ps, uint64_t from, uint64_t to, uin
 
 /* Asks the peer for the hash of the next range: the lower half of a range that differs, or else the
  * rest of the log. */
-static void ask_for_records(struct rguard_peers *ps, struct rguard_contact *c)
+static void ask_for_records(struct rguard_peers *ps, struct rguard_peer_state *c)
 {
     uint8_t body[16];
     if (ps->node->muted) {
@@ -481,17 +486,17 @@ static void answer_records(struct rguard_peers *ps, uint64_t peer, uint64_t from
 /* Accepts the peer after a comparison; Raft resolves any remaining difference. If the peer has a
  * cluster id, this node's log came from a founding that never took effect, so it starts
  * to recover. */
-static void compared(struct rguard_peers *ps, struct rguard_contact *c)
+static void compared(struct rguard_peers *ps, struct rguard_peer_state *c)
 {
-    RGUARD_TEST_ASSERT(c->kin == RGUARD_KIN_COMPARING);
-    c->kin = RGUARD_KIN_SAME;
-    if (c->about.cluster != 0) {
-        rguard__identity_lose(ps);
+    RGUARD_TEST_ASSERT(c->status == RGUARD_PEER_COMPARING);
+    c->status = RGUARD_PEER_SAME_CLUSTER;
+    if (c->handshake.cluster != 0) {
+        rguard__identity_mark_lost(ps);
     }
 }
 
 /* Continues the comparison of logs, or ends it if no record is left to compare. */
-static void compare_on(struct rguard_peers *ps, struct rguard_contact *c)
+static void compare_on(struct rguard_peers *ps, struct rguard_peer_state *c)
 {
     /* Compaction may have dropped records since the last step. */
     c->from = c->from < rguard__log_begins(ps->node) ? rguard__log_begins(ps->node) : c->from;
@@ -505,7 +510,7 @@ static void compare_on(struct rguard_peers *ps, struct rguard_contact *c)
 }
 
 /* Compares the peer's hash of a range with this node's, and narrows or advances the range. */
-static void hear_records(struct rguard_peers *ps, struct rguard_contact *c, const uint8_t *p)
+static void on_range_reply(struct rguard_peers *ps, struct rguard_peer_state *c, const uint8_t *p)
 {
     uint64_t from = rguard__get64(p), to = rguard__get64(p + 8);
     uint64_t last = rguard_wal_last_index(ps->node->wal), sum = 0, term = 0;
@@ -525,7 +530,7 @@ static void hear_records(struct rguard_peers *ps, struct rguard_contact *c, cons
         refuse(ps, c, "an entry has one index and term in both, and two contents");
         return;
     }
-    if (!same && from == to && from <= committed(ps) && from <= c->about.committed) {
+    if (!same && from == to && from <= committed(ps) && from <= c->handshake.committed) {
         refuse(ps, c, "an entry that is committed in both has two contents");
         return;
     }
@@ -540,28 +545,28 @@ static void hear_records(struct rguard_peers *ps, struct rguard_contact *c, cons
 
 /* ---- frames ---------------------------------------------------------------------------------- */
 
-bool rguard__introduces_data(uint16_t type, const uint8_t *body, size_t len)
+bool rguard__handshake_shows_data(uint16_t type, const uint8_t *body, size_t len)
 {
-    return type == RGUARD_FRAME_ABOUT && len >= ABOUT_BYTES &&
+    return type == RGUARD_FRAME_HANDSHAKE && len >= HANDSHAKE_BYTES &&
            (rguard__get64(body + 16) != 0 || rguard__get64(body + 48) > 1);
 }
 
-bool rguard__contact_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
-                           const uint8_t *body, size_t len)
+bool rguard__handshake_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
+                             const uint8_t *body, size_t len)
 {
-    if (type == RGUARD_FRAME_ABOUT && len >= ABOUT_BYTES) {
-        hear(ps, peer, body);
-        if ((rguard__get32(body + 4) & ABOUT_ASKS) != 0) {
-            rguard__contact_introduce(ps, peer, false);
+    if (type == RGUARD_FRAME_HANDSHAKE && len >= HANDSHAKE_BYTES) {
+        on_handshake(ps, peer, body);
+        if ((rguard__get32(body + 4) & HANDSHAKE_ASKS) != 0) {
+            rguard__handshake_send(ps, peer, false);
         }
         return true;
     }
-    struct rguard_contact *c = rguard__contact(ps, peer);
+    struct rguard_peer_state *c = rguard__peer_state(ps, peer);
     if (type == RGUARD_FRAME_RECORDS_ASK && len == 16) {
         answer_records(ps, peer, rguard__get64(body), rguard__get64(body + 8));
     } else if (type == RGUARD_FRAME_RECORDS && len == 32 && c != NULL &&
-               c->kin == RGUARD_KIN_COMPARING) {
-        hear_records(ps, c, body);
+               c->status == RGUARD_PEER_COMPARING) {
+        on_range_reply(ps, c, body);
     }
     return type == RGUARD_FRAME_RECORDS_ASK || type == RGUARD_FRAME_RECORDS;
 }
@@ -572,7 +577,7 @@ static bool is_too_old(struct rguard_peers *ps, uint64_t peer)
     if (ps->node->member.cluster == 0) {
         return false;
     }
-    struct rguard_contact *c = place_for(ps, peer);
+    struct rguard_peer_state *c = slot_for(ps, peer);
     ps->strangers++;
     if (c != NULL && c->refused_as != TOO_OLD) {
         c->refused_as = TOO_OLD;
@@ -585,14 +590,14 @@ static bool is_too_old(struct rguard_peers *ps, uint64_t peer)
     return true;
 }
 
-bool rguard__contact_listens(struct rguard_peers *ps, uint64_t peer, uint16_t type)
+bool rguard__peer_accept_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type)
 {
-    struct rguard_contact *c = rguard__contact(ps, peer);
-    if (!introduces_itself(ps->node->net->nonce(ps->node->channel, peer))) {
+    struct rguard_peer_state *c = rguard__peer_state(ps, peer);
+    if (!sends_handshakes(ps->node->net->nonce(ps->node->channel, peer))) {
         return !is_too_old(ps, peer);
     }
     if (c == NULL) {
-        rguard__contact_introduce(ps, peer, true);
+        rguard__handshake_send(ps, peer, true);
         return false;
     }
     c->heard_ms = rguard__now(ps->node);
@@ -601,30 +606,30 @@ bool rguard__contact_listens(struct rguard_peers *ps, uint64_t peer, uint16_t ty
     }
     bool leads = type == RAFT_IO_APPEND_ENTRIES || type == RAFT_IO_INSTALL_SNAPSHOT ||
                  type == RGUARD_FRAME_OFFER;
-    if (c->kin == RGUARD_KIN_SAME && leads) {
-        rguard__identity_take(ps, c->about.cluster);
+    if (c->status == RGUARD_PEER_SAME_CLUSTER && leads) {
+        rguard__cluster_id_adopt(ps, c->handshake.cluster);
     }
-    return c->kin == RGUARD_KIN_SAME;
+    return c->status == RGUARD_PEER_SAME_CLUSTER;
 }
 
-bool rguard__contact_speaks(const struct rguard_peers *ps, uint64_t peer)
+bool rguard__may_send_to(const struct rguard_peers *ps, uint64_t peer)
 {
-    enum rguard_kin kin = rguard__contact_kin(ps, peer);
-    return kin != RGUARD_KIN_REFUSED &&
-           (kin != RGUARD_KIN_FIRST_RELEASE || ps->node->member.cluster == 0);
+    enum rguard_peer_status status = rguard__peer_status(ps, peer);
+    return status != RGUARD_PEER_REFUSED &&
+           (status != RGUARD_PEER_FIRST_RELEASE || ps->node->member.cluster == 0);
 }
 
-void rguard__contacts_tick(struct rguard_peers *ps)
+void rguard__handshake_tick(struct rguard_peers *ps)
 {
-    for (unsigned i = 0; i < ps->n_contacts; i++) {
-        struct rguard_contact *c = &ps->contacts[i];
-        if (rguard__contact(ps, c->peer) != c) {
+    for (unsigned i = 0; i < ps->n_states; i++) {
+        struct rguard_peer_state *c = &ps->states[i];
+        if (rguard__peer_state(ps, c->peer) != c) {
             continue;
         }
-        if (c->about.heard < ps->changed_in) {
-            rguard__contact_introduce(ps, c->peer, true);
+        if (c->handshake.heard < ps->changed_in) {
+            rguard__handshake_send(ps, c->peer, true);
         }
-        if (c->kin == RGUARD_KIN_COMPARING) {
+        if (c->status == RGUARD_PEER_COMPARING) {
             compare_on(ps, c);
         }
     }

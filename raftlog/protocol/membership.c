@@ -13,7 +13,7 @@
  *
  *     flags u32 (1 joins, 2 final, 4 moving), length of members u32,
  *     cluster, last_term, last_index, echo u64, members (rguard__conf_encode) */
-#include "raftlog/protocol/peers.h"
+#include "raftlog/protocol/protocol.h"
 
 #include <raftguard/testing.h>
 
@@ -26,35 +26,35 @@
 
 enum { JOINS = 1, FINAL = 2, MOVING = 4 };
 
-size_t rguard__card_write(const struct rguard_card *card, uint8_t *bytes)
+size_t rguard__membership_encode(const struct rguard_membership_msg *msg, uint8_t *bytes)
 {
-    const size_t len = rguard__conf_size(&card->members);
-    if (HEAD_BYTES + len > RGUARD_ENQUIRY_BYTES) {
+    const size_t len = rguard__conf_size(&msg->members);
+    if (HEAD_BYTES + len > RGUARD_QUERY_BYTES) {
         return 0;
     }
     uint8_t *p = rguard__put32(
-        bytes, (uint32_t)(card->joins * JOINS | card->final * FINAL | card->moving * MOVING));
+        bytes, (uint32_t)(msg->joins * JOINS | msg->final * FINAL | msg->moving * MOVING));
     p = rguard__put32(p, (uint32_t)len);
-    p = rguard__put64(p, card->cluster);
-    p = rguard__put64(p, card->last_term);
-    p = rguard__put64(p, card->last_index);
-    rguard__conf_encode(rguard__put64(p, card->echo), &card->members);
+    p = rguard__put64(p, msg->cluster);
+    p = rguard__put64(p, msg->last_term);
+    p = rguard__put64(p, msg->last_index);
+    rguard__conf_encode(rguard__put64(p, msg->echo), &msg->members);
     return HEAD_BYTES + len;
 }
 
-int rguard__card_read(const uint8_t *bytes, size_t len, struct rguard_card *card)
+int rguard__membership_decode(const uint8_t *bytes, size_t len, struct rguard_membership_msg *msg)
 {
     if (len < HEAD_BYTES || rguard__get32(bytes + 4) > len - HEAD_BYTES) {
         return RGUARD_EPROTO;
     }
-    *card = (struct rguard_card){.joins = (rguard__get32(bytes) & JOINS) != 0,
-                                 .final = (rguard__get32(bytes) & FINAL) != 0,
-                                 .moving = (rguard__get32(bytes) & MOVING) != 0,
-                                 .cluster = rguard__get64(bytes + 8),
-                                 .last_term = rguard__get64(bytes + 16),
-                                 .last_index = rguard__get64(bytes + 24),
-                                 .echo = rguard__get64(bytes + 32)};
-    return rguard__conf_decode(bytes + HEAD_BYTES, rguard__get32(bytes + 4), &card->members);
+    *msg = (struct rguard_membership_msg){.joins = (rguard__get32(bytes) & JOINS) != 0,
+                                          .final = (rguard__get32(bytes) & FINAL) != 0,
+                                          .moving = (rguard__get32(bytes) & MOVING) != 0,
+                                          .cluster = rguard__get64(bytes + 8),
+                                          .last_term = rguard__get64(bytes + 16),
+                                          .last_index = rguard__get64(bytes + 24),
+                                          .echo = rguard__get64(bytes + 32)};
+    return rguard__conf_decode(bytes + HEAD_BYTES, rguard__get32(bytes + 4), &msg->members);
 }
 
 /* ==== an operator's list of new addresses ===================================================== */
@@ -112,12 +112,12 @@ bool rguard__moves_due(const struct rguard_peers *ps)
     return false;
 }
 
-void rguard__moves_hear(struct rguard_peers *ps, const struct rguard_card *card)
+void rguard__moves_on_reply(struct rguard_peers *ps, const struct rguard_membership_msg *msg)
 {
-    const char *own = rguard__conf_address(&card->members, ps->node->opt.id);
-    bool knows = card->final || (own != NULL && strcmp(own, ps->node->opt.address) == 0);
-    if (rguard__is_moving(ps) && !card->moving && knows && !RGUARD_TEST_OFF("moves_hear")) {
-        ps->moves.done_by = card->last_index;
+    const char *own = rguard__conf_address(&msg->members, ps->node->opt.id);
+    bool knows = msg->final || (own != NULL && strcmp(own, ps->node->opt.address) == 0);
+    if (rguard__is_moving(ps) && !msg->moving && knows && !RGUARD_TEST_OFF("moves_hear")) {
+        ps->moves.done_by = msg->last_index;
     }
 }
 
@@ -150,22 +150,22 @@ void rguard__moves_tick(struct rguard_peers *ps)
 /* ==== whom the channel connects to ============================================================ */
 
 /* Tells whether the sender's log is more up to date than one that ends with @term and @index. */
-static bool is_ahead(const struct rguard_card *card, uint64_t term, uint64_t index)
+static bool is_ahead(const struct rguard_membership_msg *msg, uint64_t term, uint64_t index)
 {
-    return card->last_term != term ? card->last_term > term : card->last_index > index;
+    return msg->last_term != term ? msg->last_term > term : msg->last_index > index;
 }
 
 /* Tells whether some peer has shown a log that is more up to date than this node's. */
 static bool is_behind(const struct rguard_peers *ps)
 {
     const raft_index last = rguard__log_last(ps->raft);
-    return is_ahead(&ps->enquiry.newest, rguard__log_term(ps->raft, last), last) &&
+    return is_ahead(&ps->query.newest, rguard__log_term(ps->raft, last), last) &&
            !RGUARD_TEST_OFF("hearsay");
 }
 
 const struct raft_configuration *rguard__newest_members(const struct rguard_peers *ps)
 {
-    return is_behind(ps) ? &ps->enquiry.newest.members : rguard__members(ps->raft);
+    return is_behind(ps) ? &ps->query.newest.members : rguard__members(ps->raft);
 }
 
 const char *rguard__address_of(const struct rguard_peers *ps, uint64_t id)
@@ -219,11 +219,11 @@ static void reach_members(struct rguard_peers *ps)
 {
     const struct raft_configuration *members = rguard__newest_members(ps);
     const char *own = rguard__conf_address(members, ps->node->opt.id);
-    if (ps->enquiry.joining && (own == NULL || strcmp(own, ps->node->opt.address) != 0)) {
+    if (ps->query.joining && (own == NULL || strcmp(own, ps->node->opt.address) != 0)) {
         /* The members would refuse this node, or mistake it for the member that has its id. */
         return;
     }
-    for (unsigned i = 0; i < members->n && !ps->enquiry.removed; i++) {
+    for (unsigned i = 0; i < members->n && !ps->query.removed; i++) {
         rguard__reach(ps, members->servers[i].id);
     }
 }
@@ -255,7 +255,7 @@ static bool members_are_final(const struct rguard_peers *ps)
 {
     const struct raft *r = ps->raft;
     bool level = rguard__conf_find(rguard__members(r), rguard__followed(r)) != NULL &&
-                 ps->enquiry.quiet_ms == 0 && rguard__committed(r) >= ps->libraft->committed;
+                 ps->query.quiet_ms == 0 && rguard__committed(r) >= ps->libraft->committed;
     return ps->node->member.cluster != 0 && (rguard__leads(r) || level) && !is_behind(ps) &&
            rguard__members_committed(ps->libraft);
 }
@@ -266,7 +266,7 @@ void rguard__addresses_tick(struct rguard_peers *ps)
         const uint64_t id = ps->reached[i].id;
         bool left =
             rguard__conf_find(rguard__members(ps->raft), id) == NULL && members_are_final(ps);
-        if (left || ps->enquiry.removed) {
+        if (left || ps->query.removed) {
             ps->node->net->forget(ps->node->channel, id);
             ps->reached[i] = ps->reached[--ps->n_reached];
         }
@@ -288,13 +288,14 @@ void rguard__addresses_tick(struct rguard_peers *ps)
  * is committed. A node that a leader's "final" reply leaves out has been removed. It keeps asking
  * too, because it may be added again. */
 
-#define PATIENCE 2u /* A node sends queries after so many election timeouts without a leader. */
+#define WAIT_TIMEOUTS \
+    2u /* A node sends queries after so many election timeouts without a leader. */
 
 /* Describes this node's log and members. The result borrows libraft's configuration. */
-static struct rguard_card own_card(const struct rguard_peers *ps, uint64_t echo)
+static struct rguard_membership_msg own_view(const struct rguard_peers *ps, uint64_t echo)
 {
     const raft_index last = rguard__log_last(ps->raft);
-    return (struct rguard_card){
+    return (struct rguard_membership_msg){
         .final = rguard__leads(ps->raft) && rguard__members_committed(ps->libraft),
         .moving = ps->moves.list.n > 0,
         .cluster = ps->node->member.cluster,
@@ -306,19 +307,18 @@ static struct rguard_card own_card(const struct rguard_peers *ps, uint64_t echo)
 
 /* Keeps a copy of the message if it shows the most recent log so far, and connects to
  * its members. */
-static void learn(struct rguard_peers *ps, const struct rguard_card *card)
+static void learn(struct rguard_peers *ps, const struct rguard_membership_msg *msg)
 {
-    struct rguard_card *newest = &ps->enquiry.newest;
+    struct rguard_membership_msg *newest = &ps->query.newest;
     struct raft_configuration members;
-    if (!is_ahead(card, newest->last_term, newest->last_index) ||
-        rguard__conf_copy(&card->members, &members) != 0) {
+    if (!is_ahead(msg, newest->last_term, newest->last_index) ||
+        rguard__conf_copy(&msg->members, &members) != 0) {
         return;
     }
     raft_configuration_close(&newest->members);
-    *newest = *card;
+    *newest = *msg;
     newest->members = members;
-    ps->enquiry.removed =
-        ps->enquiry.removed && rguard__conf_find(&members, ps->node->opt.id) == NULL;
+    ps->query.removed = ps->query.removed && rguard__conf_find(&members, ps->node->opt.id) == NULL;
     reach_members(ps);
 }
 
@@ -330,8 +330,8 @@ static void ask_each(struct rguard_peers *ps, const struct raft_configuration *m
     for (unsigned i = 0; i < members->n; i++) {
         const struct raft_server *s = &members->servers[i];
         if (s->id != ps->node->opt.id) {
-            ps->node->net->enquire(ps->node->channel, rguard__moved(ps, s->id, s->address), bytes,
-                                   len);
+            ps->node->net->query(ps->node->channel, rguard__moved(ps, s->id, s->address), bytes,
+                                 len);
         }
     }
 }
@@ -341,15 +341,15 @@ static void ask_around(struct rguard_peers *ps)
 {
     const struct rguard_replica_options *o = &ps->node->opt;
     struct raft_server self = {o->id, (char *)(uintptr_t)o->address, RAFT_STANDBY};
-    struct rguard_card card = own_card(ps, ps->libraft->leader_heard_ms);
-    uint8_t bytes[RGUARD_ENQUIRY_BYTES];
-    if (ps->enquiry.joining) {
-        card.joins = true;
-        card.members = (struct raft_configuration){&self, 1};
+    struct rguard_membership_msg msg = own_view(ps, ps->libraft->leader_heard_ms);
+    uint8_t bytes[RGUARD_QUERY_BYTES];
+    if (ps->query.joining) {
+        msg.joins = true;
+        msg.members = (struct raft_configuration){&self, 1};
     }
-    size_t len = rguard__card_write(&card, bytes);
+    size_t len = rguard__membership_encode(&msg, bytes);
     if (o->join != NULL) {
-        ps->node->net->enquire(ps->node->channel, o->join, bytes, len);
+        ps->node->net->query(ps->node->channel, o->join, bytes, len);
     }
     ask_each(ps, &ps->moves.list, bytes, len);
     /* The addresses in the options are tried too. A snapshot may have brought older ones, and an
@@ -358,7 +358,7 @@ static void ask_around(struct rguard_peers *ps)
     for (size_t i = 0; i < o->n_peers; i++) {
         const char *known = rguard__address_of(ps, o->peers[i].id);
         if (o->peers[i].id != o->id && (empty || strcmp(known, o->peers[i].address) != 0)) {
-            ps->node->net->enquire(ps->node->channel, o->peers[i].address, bytes, len);
+            ps->node->net->query(ps->node->channel, o->peers[i].address, bytes, len);
         }
     }
     ask_each(ps, rguard__newest_members(ps), bytes, len);
@@ -375,15 +375,15 @@ static bool is_understood(struct rguard_peers *ps)
     const struct rguard_node *node = ps->node;
     const bool forgot = ps->founding.asking || rguard__is_healing(node) || rguard__is_learner(node);
     bool named = node->member.cluster != 0;
-    for (unsigned i = 0; i < ps->n_contacts && forgot; i++) {
-        named = named || ps->contacts[i].about.cluster != 0;
+    for (unsigned i = 0; i < ps->n_states && forgot; i++) {
+        named = named || ps->states[i].handshake.cluster != 0;
     }
     return named || node->opt.join != NULL;
 }
 
-void rguard__enquiry_tick(struct rguard_peers *ps)
+void rguard__membership_query_tick(struct rguard_peers *ps)
 {
-    struct rguard_enquiry *e = &ps->enquiry;
+    struct rguard_membership_query *e = &ps->query;
     const struct rguard_replica_options *o = &ps->node->opt;
     /* A leader whose address has changed is still heard, but the responses go to its old address.
      * That shows as a commit index that stays behind the leader's. */
@@ -396,7 +396,7 @@ void rguard__enquiry_tick(struct rguard_peers *ps)
     e->quiet_ms = led ? 0 : e->quiet_ms + o->heartbeat_ms;
     e->pause_ms -= e->pause_ms < o->heartbeat_ms ? e->pause_ms : o->heartbeat_ms;
     e->removed = e->removed && !heard;
-    bool lost = e->quiet_ms >= (uint64_t)PATIENCE * o->election_ms && is_understood(ps);
+    bool lost = e->quiet_ms >= (uint64_t)WAIT_TIMEOUTS * o->election_ms && is_understood(ps);
     if (!(lost || rguard__is_moving(ps) || e->joining) || e->pause_ms > 0 ||
         rguard__is_silent(ps->node)) {
         return;
@@ -413,31 +413,30 @@ void rguard__enquiry_tick(struct rguard_peers *ps)
 
 /* ---- being asked ----------------------------------------------------------------------------- */
 
-size_t rguard__enquiry_answer(struct rguard_peers *ps, const struct rguard_card *card,
-                              uint8_t *answer)
+size_t rguard__membership_query_answer(struct rguard_peers *ps,
+                                       const struct rguard_membership_msg *msg, uint8_t *answer)
 {
-    const struct rguard_card own = own_card(ps, card->echo);
+    const struct rguard_membership_msg own = own_view(ps, msg->echo);
     if (own.cluster == 0) {
         return 0;
     }
-    if (card->cluster == own.cluster && !card->joins) {
-        learn(ps, card);
+    if (msg->cluster == own.cluster && !msg->joins) {
+        learn(ps, msg);
     }
-    return rguard__card_write(&own, answer);
+    return rguard__membership_encode(&own, answer);
 }
 
 /* ---- the answer ------------------------------------------------------------------------------ */
 
 /* Tells whether a reply is authoritative enough to prove a removal. It must be a leader's final
  * one, no leader may have been heard since the query, and no later leader or log may be known. */
-static bool is_last_word(const struct rguard_peers *ps, const struct rguard_card *card)
+static bool proves_removal(const struct rguard_peers *ps, const struct rguard_membership_msg *msg)
 {
-    const struct rguard_card own = own_card(ps, ps->libraft->leader_heard_ms);
-    return card->final &&
-           ((card->echo == own.echo && card->last_term >= ps->libraft->matched_term &&
-             !is_ahead(&own, card->last_term, card->last_index) &&
-             !is_ahead(&ps->enquiry.newest, card->last_term, card->last_index)) ||
-            RGUARD_TEST_OFF("last_word"));
+    const struct rguard_membership_msg own = own_view(ps, ps->libraft->leader_heard_ms);
+    return msg->final && ((msg->echo == own.echo && msg->last_term >= ps->libraft->matched_term &&
+                           !is_ahead(&own, msg->last_term, msg->last_index) &&
+                           !is_ahead(&ps->query.newest, msg->last_term, msg->last_index)) ||
+                          RGUARD_TEST_OFF("last_word"));
 }
 
 /* Handles a reply that lists this node's id at @address. A final reply ends the joining, and an
@@ -446,9 +445,9 @@ static void is_listed(struct rguard_peers *ps, const char *address, bool final)
 {
     const struct rguard_replica_options *o = &ps->node->opt;
     if (strcmp(address, o->address) == 0) {
-        ps->enquiry.joining = ps->enquiry.joining && !final;
-    } else if (!ps->enquiry.said_elsewhere && (final || ps->enquiry.joining)) {
-        ps->enquiry.said_elsewhere = true;
+        ps->query.joining = ps->query.joining && !final;
+    } else if (!ps->query.said_elsewhere && (final || ps->query.joining)) {
+        ps->query.said_elsewhere = true;
         rguard__say(ps->node, RGUARD_LOG_ERROR,
                     "the cluster has member %" PRIu64
                     " at %s, not at %s: start it there, or move it; a new node needs another id",
@@ -456,32 +455,33 @@ static void is_listed(struct rguard_peers *ps, const char *address, bool final)
     }
 }
 
-bool rguard__enquiry_hear(struct rguard_peers *ps, uint64_t from, const struct rguard_card *card)
+bool rguard__membership_on_reply(struct rguard_peers *ps, uint64_t from,
+                                 const struct rguard_membership_msg *msg)
 {
-    struct rguard_enquiry *e = &ps->enquiry;
+    struct rguard_membership_query *e = &ps->query;
     const uint64_t cluster =
         ps->node->member.cluster != 0 ? ps->node->member.cluster : e->newest.cluster;
-    if (cluster != 0 && card->cluster != cluster) {
+    if (cluster != 0 && msg->cluster != cluster) {
         if (!e->said_foreign) {
             rguard__say(ps->node, RGUARD_LOG_ERROR,
                         "node %" PRIu64 " answers for another cluster, %016" PRIx64
                         ", not %016" PRIx64,
-                        from, card->cluster, cluster);
+                        from, msg->cluster, cluster);
         }
         e->said_foreign = true;
         return false;
     }
-    learn(ps, card);
-    rguard__moves_hear(ps, card);
-    const char *address = rguard__conf_address(&card->members, ps->node->opt.id);
-    if (address != NULL && !card->moving) {
-        is_listed(ps, address, card->final);
+    learn(ps, msg);
+    rguard__moves_on_reply(ps, msg);
+    const char *address = rguard__conf_address(&msg->members, ps->node->opt.id);
+    if (address != NULL && !msg->moving) {
+        is_listed(ps, address, msg->final);
     }
     if (address != NULL || e->joining || e->removed || ps->node->member.cluster == 0 ||
-        !is_last_word(ps, card)) {
+        !proves_removal(ps, msg)) {
         return false;
     }
-    RGUARD_TEST_ASSERT(card->final && card->cluster == ps->node->member.cluster);
+    RGUARD_TEST_ASSERT(msg->final && msg->cluster == ps->node->member.cluster);
     e->removed = true;
     rguard__say(ps->node, RGUARD_LOG_WARN,
                 "removed from the cluster, says leader %" PRIu64 "; the data stays in %s", from,

@@ -4,7 +4,7 @@
  *
  * Invariant: libraft sees a received command only after the checksum in its envelope has been
  * verified. A message with a damaged command is dropped and counted. */
-#include "raftlog/protocol/peers.h"
+#include "raftlog/protocol/protocol.h"
 
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
@@ -56,8 +56,8 @@ int rguard__message_send(struct rguard_peers *ps, const struct raft_message *m,
     if (m->type == RAFT_IO_REQUEST_VOTE) {
         ps->vote = *m;
     }
-    struct rguard_contact *c =
-        m->type == RAFT_IO_INSTALL_SNAPSHOT ? rguard__contact(ps, m->server_id) : NULL;
+    struct rguard_peer_state *c =
+        m->type == RAFT_IO_INSTALL_SNAPSHOT ? rguard__peer_state(ps, m->server_id) : NULL;
     if (c != NULL) {
         c->given = m->install_snapshot.last_index;
     }
@@ -94,8 +94,8 @@ void rguard__ask_vote_again(struct rguard_peers *ps, uint64_t peer)
 
 /* ---- receiving ------------------------------------------------------------------------------- */
 
-bool rguard__message_open(struct rguard_peers *ps, uint64_t peer, uint16_t type,
-                          const uint8_t *body, size_t len, struct raft_message *m)
+bool rguard__message_decode(struct rguard_peers *ps, uint64_t peer, uint16_t type,
+                            const uint8_t *body, size_t len, struct raft_message *m)
 {
     const char *address = rguard__address_of(ps, peer);
     int rv = address != NULL ? rguard__rpc_decode(type, body, len, m) : RGUARD_EPROTO;

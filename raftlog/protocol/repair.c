@@ -4,7 +4,7 @@
  *
  * The handshake cannot compare a damaged log with a peer's, so every repair message carries its
  * sender's cluster id. */
-#include "raftlog/protocol/aid.h"
+#include "raftlog/protocol/repair.h"
 
 #include <raftguard/crc32c.h>
 #include <raftguard/testing.h>
@@ -13,37 +13,37 @@
 #include <string.h>
 
 /* Returns this node's cluster id, or else the proposal or founders' token that it has stored. */
-static uint64_t own_name(const struct rguard_peers *ps)
+static uint64_t own_cluster_id(const struct rguard_peers *ps)
 {
     const struct rguard_wal_member *m = &ps->node->member;
     return m->cluster != 0 ? m->cluster : m->proposed;
 }
 
-bool rguard__may_aid(struct rguard_peers *ps, const struct rguard_contact *c)
+bool rguard__can_repair_with(struct rguard_peers *ps, const struct rguard_peer_state *c)
 {
     const uint64_t own = ps->node->member.cluster;
-    return c != NULL && rguard__contact(ps, c->peer) == c && (c->about.can & RGUARD_CAN_AID) != 0 &&
-           c->kin != RGUARD_KIN_REFUSED &&
-           (own == 0 || c->about.cluster == 0 || c->about.cluster == own);
+    return c != NULL && rguard__peer_state(ps, c->peer) == c &&
+           (c->handshake.can & RGUARD_CAN_REPAIR) != 0 && c->status != RGUARD_PEER_REFUSED &&
+           (own == 0 || c->handshake.cluster == 0 || c->handshake.cluster == own);
 }
 
-bool rguard__aid_is_ours(const struct rguard_peers *ps, const struct rguard_aid *a)
+bool rguard__repair_msg_is_ours(const struct rguard_peers *ps, const struct rguard_repair_msg *a)
 {
     const bool both_named = ps->node->member.cluster != 0 && (a->cluster & 1) != 0;
-    return both_named ? a->cluster == own_name(ps)
-                      : rguard__same_founders(a->cluster, own_name(ps));
+    return both_named ? a->cluster == own_cluster_id(ps)
+                      : rguard__same_founders(a->cluster, own_cluster_id(ps));
 }
 
-void rguard__aid_send(struct rguard_peers *ps, uint64_t peer, struct rguard_aid a)
+void rguard__repair_msg_send(struct rguard_peers *ps, uint64_t peer, struct rguard_repair_msg a)
 {
-    uint8_t head[RGUARD_AID_HEAD];
+    uint8_t head[RGUARD_REPAIR_MSG_HEAD];
     const struct iovec iov[] = {{head, sizeof head}, {(void *)(uintptr_t)a.items, a.len}};
-    a.cluster = own_name(ps);
-    rguard__aid_head(head, &a);
-    for (unsigned i = 0; i < ps->n_contacts && !rguard__is_silent(ps->node); i++) {
-        const struct rguard_contact *c = &ps->contacts[i];
-        if ((peer == 0 || c->peer == peer) && rguard__may_aid(ps, c)) {
-            (void)ps->node->net->send(ps->node->channel, c->peer, RGUARD_FRAME_AID, iov,
+    a.cluster = own_cluster_id(ps);
+    rguard__repair_msg_head(head, &a);
+    for (unsigned i = 0; i < ps->n_states && !rguard__is_silent(ps->node); i++) {
+        const struct rguard_peer_state *c = &ps->states[i];
+        if ((peer == 0 || c->peer == peer) && rguard__can_repair_with(ps, c)) {
+            (void)ps->node->net->send(ps->node->channel, c->peer, RGUARD_FRAME_REPAIR, iov,
                                       a.len > 0 ? 2 : 1, NULL, NULL);
         }
     }
@@ -71,7 +71,7 @@ static uint64_t behind_open_questions(const struct rguard_peers *ps, const struc
                                       uint64_t from)
 {
     struct rguard_want first;
-    for (unsigned i = 0; i < ps->n_contacts && rguard__wal_wants(ps->node->wal, from, &first, 1);) {
+    for (unsigned i = 0; i < ps->n_states && rguard__wal_wants(ps->node->wal, from, &first, 1);) {
         const struct rguard_source *s = &f->sources[i];
         bool taken = s->echo != 0 && first.index >= s->first && first.index <= s->last;
         from = taken ? s->last + 1 : from;
@@ -104,19 +104,19 @@ static void ask(struct rguard_peers *ps, struct rguard_fetch *f, unsigned i)
     }
     s->echo = ps->node->nonce + ++f->questions;
     s->asked_ms = rguard__now(ps->node);
-    rguard__aid_send(ps, ps->contacts[i].peer,
-                     (struct rguard_aid){.kind = RGUARD_AID_WANTS,
-                                         .echo = s->echo,
-                                         .items = items,
-                                         .len = n * RGUARD_WANT_BYTES});
+    rguard__repair_msg_send(ps, ps->states[i].peer,
+                            (struct rguard_repair_msg){.kind = RGUARD_REPAIR_MSG_WANTS,
+                                                       .echo = s->echo,
+                                                       .items = items,
+                                                       .len = n * RGUARD_WANT_BYTES});
 }
 
 void rguard__fetch_ask(struct rguard_peers *ps, struct rguard_fetch *f)
 {
-    for (unsigned i = 0; i < ps->n_contacts; i++) {
+    for (unsigned i = 0; i < ps->n_states; i++) {
         struct rguard_source *s = &f->sources[i];
         bool due = rguard__now(ps->node) - s->asked_ms >= ps->node->opt.election_ms;
-        if (!rguard__may_aid(ps, &ps->contacts[i])) {
+        if (!rguard__can_repair_with(ps, &ps->states[i])) {
             *s = (struct rguard_source){.echo = 0};
             continue;
         }
@@ -130,11 +130,11 @@ void rguard__fetch_ask(struct rguard_peers *ps, struct rguard_fetch *f)
     }
 }
 
-bool rguard__fetch_is_vain(struct rguard_peers *ps, const struct rguard_fetch *f)
+bool rguard__fetch_has_failed(struct rguard_peers *ps, const struct rguard_fetch *f)
 {
     unsigned there = 0, swept = 0;
-    for (unsigned i = 0; i < ps->n_contacts; i++) {
-        if (rguard__may_aid(ps, &ps->contacts[i])) {
+    for (unsigned i = 0; i < ps->n_states; i++) {
+        if (rguard__can_repair_with(ps, &ps->states[i])) {
             there++;
             swept += f->sources[i].sweeps >= SWEEPS;
         }
@@ -169,9 +169,9 @@ static size_t copy_out(struct rguard_peers *ps, struct rguard_wal_record r, uint
 }
 
 void rguard__fetch_serve(struct rguard_peers *ps, struct rguard_fetch *f, uint64_t peer,
-                         struct rguard_aid a)
+                         struct rguard_repair_msg a)
 {
-    struct rguard_aid answer = {.kind = RGUARD_AID_COPIES, .echo = a.echo};
+    struct rguard_repair_msg answer = {.kind = RGUARD_REPAIR_MSG_COPIES, .echo = a.echo};
     struct rguard_wal_record r;
     uint8_t *items = NULL;
     for (struct rguard_want want; answer.len < ANSWER_BYTES && rguard__want_next(&a, &want);) {
@@ -189,7 +189,7 @@ void rguard__fetch_serve(struct rguard_peers *ps, struct rguard_fetch *f, uint64
         answer.len += len;
         f->served += len > 0;
     }
-    rguard__aid_send(ps, peer, answer);
+    rguard__repair_msg_send(ps, peer, answer);
     free(items);
 }
 
@@ -207,11 +207,11 @@ static bool take(struct rguard_peers *ps, const struct rguard_copy *c, bool ours
            rguard__wal_offer(ps->node->wal, r, c->prev_term) == 0;
 }
 
-bool rguard__fetch_hear(struct rguard_peers *ps, struct rguard_fetch *f, uint64_t peer,
-                        struct rguard_aid a)
+bool rguard__fetch_on_reply(struct rguard_peers *ps, struct rguard_fetch *f, uint64_t peer,
+                            struct rguard_repair_msg a)
 {
-    RGUARD_ASSERT(rguard__contact(ps, peer) != NULL);
-    struct rguard_source *s = &f->sources[rguard__contact(ps, peer) - ps->contacts];
+    RGUARD_ASSERT(rguard__peer_state(ps, peer) != NULL);
+    struct rguard_source *s = &f->sources[rguard__peer_state(ps, peer) - ps->states];
     if (s->echo == 0 || a.echo != s->echo || a.index < s->first || a.index > s->last) {
         return false;
     }
@@ -223,14 +223,14 @@ bool rguard__fetch_hear(struct rguard_peers *ps, struct rguard_fetch *f, uint64_
         if (asked && !rguard__wal_misses(ps->node->wal, c.record.index)) {
             continue; /* Another peer has supplied this record already. */
         }
-        bool taken = asked && take(ps, &c, rguard__aid_is_ours(ps, &a));
+        bool taken = asked && take(ps, &c, rguard__repair_msg_is_ours(ps, &a));
         f->fetched += taken;
         good = good && taken;
     }
     return good;
 }
 
-void rguard__fetch_gained(struct rguard_fetch *f)
+void rguard__fetch_restart_sweeps(struct rguard_fetch *f)
 {
     for (unsigned i = 0; i < RGUARD_CHANNEL_MAX_PEERS; i++) {
         f->sources[i].sweeps = 0;
@@ -269,39 +269,41 @@ bool rguard__fetch_from_memory(struct rguard_peers *ps)
 
 /* A member's turn lasts so many election timeouts: first for the majority to store the entry, and
  * again after the grant, until the member's handshake shows that it is recovering. */
-#define TURN 4u
+#define TURN_TIMEOUTS 4u
 /* The same recovering voters hold up other members for at most so many election timeouts. */
-#define STUCK 50u
+#define STUCK_TIMEOUTS 50u
 
 /* Returns a number that identifies the present losses of all recovering voters, or 0 if no voter is
  * recovering. */
-static uint64_t learners(struct rguard_peers *ps)
+static uint64_t recovering(struct rguard_peers *ps)
 {
     uint64_t all = 0;
-    for (const struct rguard_contact *c = ps->contacts; c < ps->contacts + ps->n_contacts; c++) {
-        if (rguard__contact_learns(ps, c->peer) &&
+    for (const struct rguard_peer_state *c = ps->states; c < ps->states + ps->n_states; c++) {
+        if (rguard__peer_is_recovering(ps, c->peer) &&
             rguard__conf_votes(rguard__members(ps->raft), c->peer)) {
-            all += c->about.returning;
+            all += c->handshake.returning;
         }
     }
     return all;
 }
 
-static bool waits_for_learners(struct rguard_peers *ps, struct rguard_permit *p)
+static bool waits_for_recovering(struct rguard_peers *ps, struct rguard_resync_grant *p)
 {
-    const uint64_t now = rguard__now(ps->node), present = learners(ps);
-    if (present != p->learners || RGUARD_TEST_OFF("resync_stuck")) {
-        p->learners = present;
-        p->learners_ms = now;
+    const uint64_t now = rguard__now(ps->node), present = recovering(ps);
+    if (present != p->recovering || RGUARD_TEST_OFF("resync_stuck")) {
+        p->recovering = present;
+        p->recovering_ms = now;
     }
-    return present != 0 && now - p->learners_ms < (uint64_t)STUCK * ps->node->opt.election_ms;
+    return present != 0 &&
+           now - p->recovering_ms < (uint64_t)STUCK_TIMEOUTS * ps->node->opt.election_ms;
 }
 
-static bool is_its_turn(struct rguard_peers *ps, struct rguard_permit *p, uint64_t peer)
+static bool is_its_turn(struct rguard_peers *ps, struct rguard_resync_grant *p, uint64_t peer)
 {
-    bool taken = p->peer != 0 && p->peer != peer &&
-                 rguard__now(ps->node) - p->since_ms < (uint64_t)TURN * ps->node->opt.election_ms;
-    return (!taken && (rguard__contact_learns(ps, peer) || !waits_for_learners(ps, p))) ||
+    bool taken =
+        p->peer != 0 && p->peer != peer &&
+        rguard__now(ps->node) - p->since_ms < (uint64_t)TURN_TIMEOUTS * ps->node->opt.election_ms;
+    return (!taken && (rguard__peer_is_recovering(ps, peer) || !waits_for_recovering(ps, p))) ||
            RGUARD_TEST_OFF("resync_turn");
 }
 
@@ -316,14 +318,14 @@ static bool others_have(struct rguard_peers *ps, uint64_t peer, uint64_t index)
         const uint64_t has = s->id == ps->node->opt.id ? rguard__stored(ps->raft)
                                                        : rguard__progress(ps->raft, s->id).has;
         have += s->role == RAFT_VOTER && s->id != peer && has >= index &&
-                !rguard__contact_learns(ps, s->id);
+                !rguard__peer_is_recovering(ps, s->id);
     }
     return (have > rguard__conf_voters(members) / 2 && rguard__committed(ps->raft) >= index) ||
            RGUARD_TEST_OFF("resync_majority");
 }
 
-void rguard__permit_consider(struct rguard_peers *ps, struct rguard_permit *p, uint64_t peer,
-                             uint64_t echo)
+void rguard__resync_grant_consider(struct rguard_peers *ps, struct rguard_resync_grant *p,
+                                   uint64_t peer, uint64_t echo)
 {
     const uint64_t term = rguard__term(ps->raft);
     if (!rguard__takes_proposals(ps->raft) || !rguard__members_committed(ps->libraft) ||
@@ -352,6 +354,8 @@ void rguard__permit_consider(struct rguard_peers *ps, struct rguard_permit *p, u
         p->given = true;
         rguard__say(ps->node, RGUARD_LOG_WARN, "member %llu may re-sync", (unsigned long long)peer);
     }
-    rguard__aid_send(ps, peer,
-                     (struct rguard_aid){.kind = RGUARD_AID_YOU_MAY, .echo = echo, .term = term});
+    rguard__repair_msg_send(
+        ps, peer,
+        (struct rguard_repair_msg){
+            .kind = RGUARD_REPAIR_MSG_RESYNC_GRANT, .echo = echo, .term = term});
 }

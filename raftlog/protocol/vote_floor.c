@@ -12,32 +12,33 @@
  * acknowledges only what is committed, so a majority of the others commits that entry. From then on
  * every leader has it, and no candidate that counted on a forgotten vote can win. Of two voters,
  * the one that has not forgotten has everything, so the entry counts as soon as it is stored. */
-#include "raftlog/protocol/aid.h"
+#include "raftlog/protocol/repair.h"
 
 #include <raftguard/testing.h>
 
 /* ---- rule 4: where the others' logs end ------------------------------------------------------ */
 
-void rguard__ends_ask(struct rguard_peers *ps)
+void rguard__log_ends_ask(struct rguard_peers *ps)
 {
-    struct rguard_aid ask = {.kind = RGUARD_AID_ENDS_ASK, .echo = ps->node->nonce};
+    struct rguard_repair_msg ask = {.kind = RGUARD_REPAIR_MSG_ENDS_ASK, .echo = ps->node->nonce};
     uint64_t vote;
     rguard_wal_meta_get(ps->node->wal, &ask.term, &vote);
-    rguard__aid_send(ps, 0, ask);
+    rguard__repair_msg_send(ps, 0, ask);
 }
 
-void rguard__ends_answer(struct rguard_peers *ps, uint64_t peer, const struct rguard_aid *a)
+void rguard__log_ends_answer(struct rguard_peers *ps, uint64_t peer,
+                             const struct rguard_repair_msg *a)
 {
     const struct raft *r = ps->raft;
-    struct rguard_aid answer = {.kind = RGUARD_AID_LOST, .echo = a->echo};
+    struct rguard_repair_msg answer = {.kind = RGUARD_REPAIR_MSG_LOST, .echo = a->echo};
     if (ps->node->started && (!rguard__is_learner(ps->node) || RGUARD_TEST_OFF("floor_silent"))) {
         const bool leads =
             rguard__leads(r) && (rguard__term(r) >= a->term || RGUARD_TEST_OFF("floor_old_leader"));
-        answer.kind = leads ? RGUARD_AID_LEADS : RGUARD_AID_ENDS;
+        answer.kind = leads ? RGUARD_REPAIR_MSG_LEADS : RGUARD_REPAIR_MSG_ENDS;
         answer.index = rguard__log_last(r);
         answer.term = rguard__log_term(r, answer.index);
     }
-    rguard__aid_send(ps, peer, answer);
+    rguard__repair_msg_send(ps, peer, answer);
 }
 
 /* Returns the position of @peer in ends->each, or ends->n if it has not answered yet. */
@@ -59,21 +60,23 @@ static void keep_shortest(struct rguard_peer_end *known, struct rguard_peer_end 
     }
 }
 
-bool rguard__ends_hear(struct rguard_peers *ps, uint64_t peer, const struct rguard_aid *a)
+bool rguard__log_ends_on_reply(struct rguard_peers *ps, uint64_t peer,
+                               const struct rguard_repair_msg *a)
 {
     struct rguard_peer_ends *ends = &ps->ends;
     const struct rguard_peer_end heard = {peer, {a->term, a->index}};
     const unsigned i = place_of(ends, peer);
     /* A peer that has lost entries may have lost the cluster id too, so its id is not checked. */
-    const bool lost = a->kind == RGUARD_AID_LOST;
-    if (a->echo != ps->node->nonce || (!lost && rguard__contact_kin(ps, peer) != RGUARD_KIN_SAME &&
-                                       !rguard__aid_is_ours(ps, a))) {
+    const bool lost = a->kind == RGUARD_REPAIR_MSG_LOST;
+    if (a->echo != ps->node->nonce ||
+        (!lost && rguard__peer_status(ps, peer) != RGUARD_PEER_SAME_CLUSTER &&
+         !rguard__repair_msg_is_ours(ps, a))) {
         return false;
     }
     if (lost && (!ps->node->floor.is_precaution || RGUARD_TEST_OFF("floor_precaution"))) {
         return true;
     }
-    if (a->kind == RGUARD_AID_LEADS) {
+    if (a->kind == RGUARD_REPAIR_MSG_LEADS) {
         keep_shortest(&ends->leader, heard);
     }
     if (i < RGUARD_CHANNEL_MAX_PEERS) {
@@ -141,17 +144,18 @@ static void announce_returns(struct rguard_peers *ps, bool tick)
     if (!rguard__leads(r) || ps->node->muted) {
         return;
     }
-    for (unsigned i = 0; i < ps->n_contacts && !ps->identity.barrier.busy; i++) {
-        struct rguard_contact *c = &ps->contacts[i];
-        if (c->about.returning == 0 || c->kin != RGUARD_KIN_SAME ||
-            rguard__contact(ps, c->peer) != c) {
+    for (unsigned i = 0; i < ps->n_states && !ps->identity.barrier.busy; i++) {
+        struct rguard_peer_state *c = &ps->states[i];
+        if (c->handshake.returning == 0 || c->status != RGUARD_PEER_SAME_CLUSTER ||
+            rguard__peer_state(ps, c->peer) != c) {
             continue;
         }
         uint64_t has = rguard__progress(r, c->peer).has;
-        if (has > c->said_at || (tick && c->said_at != 0 && has == c->said_at)) {
+        if (has > c->announced_at || (tick && c->announced_at != 0 && has == c->announced_at)) {
             bool pair = is_one_of_two(ps) && rguard__conf_votes(rguard__members(r), c->peer);
-            c->said_at = rguard__says_append(ps, pair ? RGUARD_SAYS_BACK_2 : RGUARD_SAYS_BACK,
-                                             c->peer, c->about.returning);
+            c->announced_at = rguard__control_entry_append(
+                ps, pair ? RGUARD_CONTROL_RETURNED_OF_TWO : RGUARD_CONTROL_RETURNED, c->peer,
+                c->handshake.returning);
         }
     }
 }
@@ -166,8 +170,8 @@ static bool return_is_committed(const struct rguard_peers *ps)
         RGUARD_TEST_OFF("whole")) {
         return true; /* This planted bug trusts any node that claims to lead. */
     }
-    return i->back_at != 0 &&
-           (i->back_stored ? rguard__stored(r) : rguard__applied(r)) >= i->back_at;
+    return i->return_at != 0 &&
+           (i->return_counts_stored ? rguard__stored(r) : rguard__applied(r)) >= i->return_at;
 }
 
 /* ---- rule 3: the floor ends ------------------------------------------------------------------ */
@@ -182,11 +186,11 @@ void rguard__floor_check(struct rguard_peers *ps)
     if (rguard__floor_is_unknown(ps->node)
             ? return_is_committed(ps)
             : rguard__floor_is_reached(ps->node, end) || reaches_lowered_floor(ps, end)) {
-        rguard__identity_whole(ps);
+        rguard__identity_mark_intact(ps);
     }
 }
 
-void rguard__floor_settle(struct rguard_peers *ps)
+void rguard__floor_process(struct rguard_peers *ps)
 {
     rguard__floor_check(ps);
     if (rguard__leads(ps->raft) && rguard__is_learner(ps->node)) {
@@ -199,7 +203,7 @@ void rguard__floor_settle(struct rguard_peers *ps)
 void rguard__floor_tick(struct rguard_peers *ps)
 {
     if (rguard__has_floor(ps->node) && !rguard__floor_is_unknown(ps->node)) {
-        rguard__ends_ask(ps);
+        rguard__log_ends_ask(ps);
     }
     announce_returns(ps, true);
 }

@@ -262,11 +262,12 @@ static uint64_t old_member(rguard_replica *rep, uint64_t version)
     for (unsigned i = 0; i < members->n; i++) {
         const uint64_t id = members->servers[i].id;
         const bool vouched = rep->apply.clients.table.len > 0 ||
-                             rguard__contact_could(&rep->peers, id, RGUARD_CAN_TICKETS);
+                             rguard__peer_supported(&rep->peers, id, RGUARD_CAN_SESSIONS);
         const bool behind = version > rguard__version_in_use(&rep->apply) &&
-                            version > rguard__contact_version(&rep->peers, id);
+                            version > rguard__peer_engine_version(&rep->peers, id);
         if (id != rep->node.opt.id &&
-            (!vouched || behind || rguard__contact_lacks(&rep->peers, id, RGUARD_CAN_TICKETS))) {
+            (!vouched || behind ||
+             rguard__peer_lacks_capability(&rep->peers, id, RGUARD_CAN_SESSIONS))) {
             return id;
         }
     }
@@ -382,7 +383,7 @@ static void on_read_barrier(struct raft_barrier *req, int status)
 static void call_the_roll(rguard_replica *rep)
 {
     rep->requests.call_term = rguard__term(rep->raft);
-    rguard__roll_call_begin(&rep->peers);
+    rguard__read_index_begin(&rep->peers);
 }
 
 /* A leader has all that was ever acknowledged once it has applied an entry of its own term. */
@@ -398,7 +399,7 @@ void rguard__reads_settle(rguard_replica *rep)
     } else if ((rguard__log_term(r, rguard__applied(r)) == term ||
                 RGUARD_TEST_OFF("read_own_term")) &&
                rguard__applied(r) == rguard__committed(r) &&
-               rguard__roll_call_passed(&rep->peers)) {
+               rguard__read_index_confirmed(&rep->peers)) {
         reads_confirmed(rep, 0);
     }
 }
@@ -416,7 +417,7 @@ void rguard__reads_tick(rguard_replica *rep)
     if (q->call_term == 0 && spares) {
         call_the_roll(rep);
     } else if (q->call_term != 0 && (spares || q->read_barrier_busy)) {
-        rguard__roll_call_ask(&rep->peers);
+        rguard__read_index_ask(&rep->peers);
     } else if (q->call_term != 0) {
         reads_confirmed(rep, RAFT_CANCELED);
     }
@@ -440,10 +441,10 @@ int rguard_handover(rguard_replica *rep)
 {
     rguard__round_flush(rep);
     int rv = may_serve(rep);
-    if (rv == 0 && rguard__notice_send(&rep->peers) == 0) {
+    if (rv == 0 && rguard__handover_send(&rep->peers) == 0) {
         rv = RGUARD_ESTATE;
     }
-    rguard__notice_rearm(&rep->peers);
+    rguard__handover_rearm(&rep->peers);
     return rv;
 }
 

@@ -7,7 +7,7 @@
  * While it gets no re-sync, it tries the reload again, more and more rarely.
  *
  * Invariant: from the first of them until a quorum agrees, it is on probation, in any process.
- * Invariant: a snapshot is sent only if a peer has vouched for it (protocol/vouch.c). Without that
+ * Invariant: a snapshot is sent only if a peer has vouched for it (protocol/digest.c). Without that
  *
  *     as a rule                                        it is given up, and the log stays
  *     the log may not grow any more                    it is stored and withheld (backfill.c)
@@ -43,7 +43,7 @@ void rguard__content_resume(rguard_replica *rep)
     rguard__say(&rep->node, RGUARD_LOG_WARN,
                 "outvoted at index %" PRIu64 " in an earlier run: on probation",
                 rep->content.noted);
-    rep->peers.probation.outvoted = rep->content.noted;
+    rep->peers.probation.diverged_at = rep->content.noted;
     if (rep->node.ladder == RGUARD_LADDER_SERVING) { /* the start has been the rollback */
         rguard__ladder_move(rep, RGUARD_LADDER_VIOLATED);
         rguard__ladder_move(rep, RGUARD_LADDER_CONTAINED);
@@ -56,7 +56,7 @@ void rguard__content_resume(rguard_replica *rep)
 /* Again at every tick, if it has failed. */
 static int note(rguard_replica *rep)
 {
-    const uint64_t index = rep->peers.probation.outvoted;
+    const uint64_t index = rep->peers.probation.diverged_at;
     if (index <= rep->content.noted) {
         return 0;
     }
@@ -68,7 +68,7 @@ static int note(rguard_replica *rep)
 static void announce(const rguard_replica *rep, const char *step)
 {
     rguard__event(&rep->node, "outvoted", "\"index\":%" PRIu64 ",\"step\":\"%s\"",
-                  rep->peers.probation.outvoted, step);
+                  rep->peers.probation.diverged_at, step);
 }
 
 void rguard__content_outvoted(rguard_replica *rep)
@@ -121,13 +121,13 @@ static void reload_again(rguard_replica *rep)
 {
     const struct rguard_probation *p = &rep->peers.probation;
     const uint64_t pause = (uint64_t)RETRY * rep->node.opt.election_ms << rep->content.retries;
-    if (p->outvoted == 0 || !p->told || rep->node.opt.policy != RGUARD_POLICY_REWIND ||
+    if (p->diverged_at == 0 || !p->told || rep->node.opt.policy != RGUARD_POLICY_REWIND ||
         !rguard__can_load(&rep->apply) || rguard__now(&rep->node) - p->began_ms < pause ||
         RGUARD_TEST_OFF("reload_again")) {
         return;
     }
     rep->content.retries++;
-    rguard__follow_verdict(rep, RGUARD_VERDICT_OUTVOTED);
+    rguard__follow_verdict(rep, RGUARD_VERDICT_DIVERGED);
 }
 
 /* ---- snapshots ------------------------------------------------------------------------------- */
@@ -136,7 +136,7 @@ static void reload_again(rguard_replica *rep)
  * the log is what decides it. */
 static bool log_must_go(const rguard_replica *rep)
 {
-    const struct rguard_vouch *v = &rep->peers.vouch;
+    const struct rguard_confirmation *v = &rep->peers.confirmation;
     return rguard__compaction_overdue(&rep->storage) ||
            (rep->full.now && v->forgotten && !v->disputed && !RGUARD_TEST_OFF("full_unvouched"));
 }
@@ -144,7 +144,7 @@ static bool log_must_go(const rguard_replica *rep)
 enum rguard_fate rguard__content_fate(rguard_replica *rep)
 {
     struct rguard_content *c = &rep->content;
-    const struct rguard_vouch *v = &rep->peers.vouch;
+    const struct rguard_confirmation *v = &rep->peers.confirmation;
     if (v->given) {
         return RGUARD_FATE_TRUSTED;
     }
@@ -190,7 +190,7 @@ static void renew_withheld(rguard_replica *rep)
 void rguard__content_tick(rguard_replica *rep)
 {
     (void)note(rep);
-    rguard__vouch_tick(&rep->peers);
+    rguard__confirmation_tick(&rep->peers);
     rguard__blame_tick(rep);
     if (rep->node.closing || rguard__stores_snapshot(rep->raft)) {
         return;

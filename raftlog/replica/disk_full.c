@@ -4,7 +4,7 @@
  *     any node     votes, for that needs no room; stands for election only if nobody else does
  *     a follower   drops entries that do not fit, as if they were lost, and tells its leader
  *     a leader     hands over if the others can do without it. Else, and while a majority is full,
- *                  it refuses proposals, and confirms reads by a roll call (protocol/room.c)
+ *                  it refuses proposals, and confirms reads by a roll call (protocol/disk_full.c)
  *
  * The log's last room is a reserve, given out in this order:
  *
@@ -48,7 +48,7 @@ static bool is_full(const rguard_replica *rep)
 static void tell_leader(rguard_replica *rep)
 {
     const uint64_t room = rep->full.now ? rguard__log_room(&rep->storage, UINT32_MAX) : UINT64_MAX;
-    rguard__room_tell(&rep->peers, rguard__followed(rep->raft), room);
+    rguard__free_space_report(&rep->peers, rguard__followed(rep->raft), room);
 }
 
 static void change(rguard_replica *rep, bool full)
@@ -75,7 +75,7 @@ static unsigned others_with_room(rguard_replica *rep, uint64_t bytes, bool ready
     for (unsigned i = 0; i < members->n; i++) {
         const struct raft_server *s = &members->servers[i];
         if (s->id == rep->node.opt.id || s->role != RAFT_VOTER ||
-            rguard__room_of(&rep->peers, s->id) < bytes) {
+            rguard__free_space_of(&rep->peers, s->id) < bytes) {
             continue;
         }
         if (!ready) {
@@ -172,7 +172,7 @@ static unsigned that_fit(const rguard_replica *rep, const struct raft_append_ent
 /* libraft would send all that the peer lacks, at every heartbeat. */
 void rguard__full_outgoing(rguard_replica *rep, struct raft_message *m)
 {
-    const uint64_t room = rguard__room_of(&rep->peers, m->server_id);
+    const uint64_t room = rguard__free_space_of(&rep->peers, m->server_id);
     if (m->type == RAFT_IO_APPEND_ENTRIES && room != UINT64_MAX) {
         m->append_entries.n_entries = that_fit(rep, &m->append_entries, room);
     }
@@ -196,7 +196,7 @@ void rguard__full_incoming(rguard_replica *rep, struct raft_message *m)
         a->entries = NULL;
     }
     a->n_entries = n;
-    rguard__room_tell(&rep->peers, m->server_id, room);
+    rguard__free_space_report(&rep->peers, m->server_id, room);
 }
 
 void rguard__full_of_snapshot(rguard_replica *rep, uint64_t bytes)

@@ -7,14 +7,14 @@ static uint64_t quiescent_leader(void *user);
 
 /* ---- from peers ------------------------------------------------------------------------------ */
 
-static void on_digest(rguard_replica *rep, struct rguard_digest_heard heard)
+static void on_digest(rguard_replica *rep, struct rguard_digest_reply heard)
 {
     if (rguard__state_is_away(&rep->apply)) {
         return;
     }
-    const bool vouches = rguard__vouch_hear(&rep->peers, heard);
-    rguard__follow_verdict(rep, rguard__probation_hear(&rep->peers, heard));
-    rguard__follow_verdict(rep, rguard__agreement_hear(&rep->peers, heard));
+    const bool vouches = rguard__confirmation_on_reply(&rep->peers, heard);
+    rguard__follow_verdict(rep, rguard__probation_on_reply(&rep->peers, heard));
+    rguard__follow_verdict(rep, rguard__agreement_on_reply(&rep->peers, heard));
     if (rep->recovery.suspect || vouches) {
         rguard__turn_begin(rep);
         rguard__snapshot_settle(rep);
@@ -59,38 +59,38 @@ static void on_aid(rguard_replica *rep, uint64_t peer, const uint8_t *body, size
 void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *body, size_t len)
 {
     rguard_replica *rep = user;
-    struct rguard_digest_heard heard;
+    struct rguard_digest_reply heard;
     struct raft_message m;
-    if (type == RGUARD_FRAME_AID) {
+    if (type == RGUARD_FRAME_REPAIR) {
         on_aid(rep, peer, body, len);
         return;
     }
-    if (rguard__contact_frame(&rep->peers, peer, type, body, len)) {
+    if (rguard__handshake_frame(&rep->peers, peer, type, body, len)) {
         begin_if(rep, rguard__healing_step(rep, false));
-        rguard__replica_begin(rep, rguard__founding_poll(&rep->peers));
+        rguard__replica_begin(rep, rguard__bootstrap_poll(&rep->peers));
         rguard__turn_begin(rep);
         rguard__stop_with_peers(rep);
         rguard__turn_end(rep);
         return;
     }
-    rguard__replica_begin(rep, rguard__founding_frame(&rep->peers, peer, type, body, len));
-    if (!rep->node.started || !rguard__contact_listens(&rep->peers, peer, type)) {
+    rguard__replica_begin(rep, rguard__bootstrap_frame(&rep->peers, peer, type, body, len));
+    if (!rep->node.started || !rguard__peer_accept_frame(&rep->peers, peer, type)) {
         return;
     }
     rguard__path_hear(rep, peer);
     if (type == RGUARD_FRAME_DIGEST_ASK || type == RGUARD_FRAME_DIGEST) {
-        if (rguard__witness_frame(&rep->peers, peer, type, body, len, &heard)) {
+        if (rguard__digest_frame(&rep->peers, peer, type, body, len, &heard)) {
             on_digest(rep, heard);
         }
     } else if (type >= RGUARD_FRAME_OFFER && type <= RGUARD_FRAME_PART) {
         on_transfer(rep, peer, type, body, len);
-    } else if (type == RGUARD_FRAME_ROOM) {
+    } else if (type == RGUARD_FRAME_DISK_FULL) {
         rguard__turn_begin(rep);
-        rguard__room_frame(&rep->peers, peer, body, len);
+        rguard__disk_full_frame(&rep->peers, peer, body, len);
         rguard__reads_settle(rep);
         rguard__changes_append(rep);
         rguard__turn_end(rep);
-    } else if (rguard__message_open(&rep->peers, peer, type, body, len, &m)) {
+    } else if (rguard__message_decode(&rep->peers, peer, type, body, len, &m)) {
         rguard__turn_begin(rep);
         rguard__deliver(rep, &m);
         rguard__turn_end(rep);
@@ -100,11 +100,11 @@ void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *b
 void rguard__on_notice(void *user, const uint8_t *bytes, size_t len)
 {
     rguard_replica *rep = user;
-    if (!rguard__notice_receive(&rep->peers, bytes, len)) {
+    if (!rguard__handover_receive(&rep->peers, bytes, len)) {
         rep->peers.handover.notices_ignored++;
         return;
     }
-    rguard__patience_grace(rguard__patience(rep), rguard__now(&rep->node));
+    rguard__stall_timeout_grace(rguard__patience(rep), rguard__now(&rep->node));
     rguard__turn(rep);
 }
 
@@ -119,7 +119,7 @@ static void on_gone(void *user, uint64_t peer)
 static void on_notice_stale(void *user)
 {
     rguard_replica *rep = user;
-    rguard__notice_renew(&rep->peers);
+    rguard__handover_renew(&rep->peers);
 }
 
 /* A node says who it is before anything else. A candidate repeats its request on a fresh
@@ -129,10 +129,10 @@ void rguard__on_link(void *user, uint64_t peer, bool up)
 {
     rguard_replica *rep = user;
     if (!up) {
-        rguard__founding_shut_out(&rep->peers, peer);
+        rguard__bootstrap_disconnected(&rep->peers, peer);
         return;
     }
-    rguard__contact_greet(&rep->peers, peer);
+    rguard__handshake_on_connect(&rep->peers, peer);
     if (rguard__seeks_votes(&rep->peers) && rguard__may_campaign(rep) &&
         rguard__store_vote(rep) == 0) {
         rguard__ask_vote_again(&rep->peers, peer);
@@ -148,11 +148,11 @@ static size_t on_enquiry(void *user, uint64_t from, const uint8_t *body, size_t 
                          uint8_t *answer)
 {
     rguard_replica *rep = user;
-    struct rguard_card card;
-    if (!takes_cards(rep) || rguard__card_read(body, len, &card) != 0) {
+    struct rguard_membership_msg card;
+    if (!takes_cards(rep) || rguard__membership_decode(body, len, &card) != 0) {
         return 0;
     }
-    size_t n = rguard__enquiry_answer(&rep->peers, &card, answer);
+    size_t n = rguard__membership_query_answer(&rep->peers, &card, answer);
     if (n > 0 && card.joins && (card.cluster == 0 || card.cluster == rep->node.member.cluster)) {
         rguard__admit(rep, from, rguard__conf_address(&card.members, from));
     }
@@ -163,13 +163,13 @@ static size_t on_enquiry(void *user, uint64_t from, const uint8_t *body, size_t 
 static void on_answer(void *user, uint64_t from, const uint8_t *body, size_t len)
 {
     rguard_replica *rep = user;
-    struct rguard_card card;
+    struct rguard_membership_msg card;
     bool waits =
         (rguard__is_healing(&rep->node) || rep->peers.founding.asking) && !rep->node.closing;
-    if (!(takes_cards(rep) || waits) || rguard__card_read(body, len, &card) != 0) {
+    if (!(takes_cards(rep) || waits) || rguard__membership_decode(body, len, &card) != 0) {
         return;
     }
-    bool removed = rguard__enquiry_hear(&rep->peers, from, &card);
+    bool removed = rguard__membership_on_reply(&rep->peers, from, &card);
     raft_configuration_close(&card.members);
     if (removed && rep->node.opt.removed != NULL) {
         rep->node.opt.removed(rep->node.opt.log_user);
@@ -180,13 +180,13 @@ static void on_stranger(void *user, uint64_t id)
 {
     rguard_replica *rep = user;
     (void)id;
-    rguard__founding_stranger(&rep->peers);
+    rguard__bootstrap_stranger(&rep->peers);
 }
 
 static bool on_overhear(void *user, uint64_t id, uint16_t type, const uint8_t *body, size_t len)
 {
     rguard_replica *rep = user;
-    return rguard__founding_overhear(&rep->peers, id, type, body, len);
+    return rguard__bootstrap_stranger_frame(&rep->peers, id, type, body, len);
 }
 
 /* ---- from this machine ----------------------------------------------------------------------- */
@@ -195,7 +195,7 @@ static void on_timer(void *user, enum rguard_timer which)
 {
     rguard_replica *rep = user;
     if (rep->peers.founding.asking && which == RGUARD_TIMER_TICK) {
-        rguard__replica_begin(rep, rguard__founding_tick(&rep->peers));
+        rguard__replica_begin(rep, rguard__bootstrap_tick(&rep->peers));
     }
     begin_if(rep, which == RGUARD_TIMER_TICK && rguard__healing_step(rep, true));
     if (!rep->node.started || rep->node.ended) {
@@ -249,11 +249,11 @@ struct rguard_channel_events rguard__events(rguard_replica *rep)
 {
     return (struct rguard_channel_events){.user = rep,
                                           .frame = rguard__on_frame,
-                                          .notice = rguard__on_notice,
-                                          .notice_stale = on_notice_stale,
+                                          .handover = rguard__on_notice,
+                                          .handover_stale = on_notice_stale,
                                           .stranger = on_stranger,
-                                          .overhear = on_overhear,
-                                          .enquiry = on_enquiry,
+                                          .stranger_frame = on_overhear,
+                                          .query = on_enquiry,
                                           .answer = on_answer,
                                           .link = rguard__on_link,
                                           .timer = on_timer,
@@ -279,7 +279,7 @@ static bool has_business(const rguard_replica *rep)
     const struct raft *r = rep->raft;
     const struct rguard_peers *ps = &rep->peers;
     return rguard__applied(r) != rguard__log_last(r) || rguard__stores_snapshot(r) ||
-           rep->changes.step != RGUARD_CHANGE_NONE || ps->handover.wanted || ps->enquiry.joining ||
+           rep->changes.step != RGUARD_CHANGE_NONE || ps->handover.wanted || ps->query.joining ||
            rep->full.now || rguard__is_moving(ps) || rguard__agreement_is_due(ps) ||
            rep->requests.reads_running != NULL || rep->transfers.feeds != NULL ||
            rep->transfers.intake != NULL;

@@ -30,16 +30,17 @@ static void report(rguard_replica *rep, enum rguard_stall what, const char *line
     rguard__event(&rep->node, "stall", "\"of\":\"%s\"", rguard__stall_name(what));
 }
 
-struct rguard_patience *rguard__patience(rguard_replica *rep)
+struct rguard_stall_timeout *rguard__patience(rguard_replica *rep)
 {
-    struct rguard_patience *of_loop = rguard__watch_patience(&rep->node);
+    struct rguard_stall_timeout *of_loop = rguard__watchdog_stall_timeout(&rep->node);
     return of_loop != NULL ? of_loop : &rep->fitness.patience;
 }
 
 static uint64_t patience_ms(rguard_replica *rep)
 {
-    return rep->node.opt.watch ? rguard__patience_ms(rguard__patience(rep), rguard__now(&rep->node))
-                               : RGUARD_ENDLESS;
+    return rep->node.opt.watch
+               ? rguard__stall_timeout_ms(rguard__patience(rep), rguard__now(&rep->node))
+               : RGUARD_ENDLESS;
 }
 
 /* ---- the loop -------------------------------------------------------------------------------- */
@@ -50,7 +51,7 @@ void rguard__loop_stalled(void *replica)
     rguard_replica *rep = replica;
     report(rep, RGUARD_STALL_LOOP, "the loop has stood still: the watcher has told the followers");
     rep->peers.handover.notices_sent++;
-    rguard__notice_renew(&rep->peers); /* a code is good once */
+    rguard__handover_renew(&rep->peers); /* a code is good once */
 }
 
 /* ---- the disk -------------------------------------------------------------------------------- */
@@ -78,8 +79,8 @@ void rguard__disk_stalled(rguard_replica *rep)
 {
     const uint64_t now = rguard__now(&rep->node);
     report(rep, RGUARD_STALL_DISK, "the disk has not answered, and the others' have: handing over");
-    rguard__patience_learn(rguard__patience(rep),
-                           (now - rep->fitness.behind_since_ms) / DISK_PATIENCES, now);
+    rguard__stall_timeout_learn(rguard__patience(rep),
+                                (now - rep->fitness.behind_since_ms) / DISK_PATIENCES, now);
 }
 
 /* ---- the path -------------------------------------------------------------------------------- */
@@ -122,8 +123,8 @@ void rguard__path_tick(rguard_replica *rep)
     const uint64_t limit_ms = MIN(PATH_PATIENCES * patience_ms(rep), o->election_ms);
     if (!f->path_told && f->lonely_ticks >= MAX(limit_ms / o->heartbeat_ms, PATH_TICKS)) {
         f->path_told = true;
-        rguard__notice_send(&rep->peers);
-        rguard__notice_rearm(&rep->peers);
+        rguard__handover_send(&rep->peers);
+        rguard__handover_rearm(&rep->peers);
         report(rep, RGUARD_STALL_PATH, "no majority answers: handing over");
     }
 }

@@ -11,7 +11,7 @@
  * queued appends are submitted, and the vote on disk is the vote in memory. Only proposals may wait
  * for a later turn (round.c).
  *
- * A leader hands over, by rguard__notice_send(), when
+ * A leader hands over, by rguard__handover_send(), when
  *     its state is damaged                    recovery.c
  *     its disk fails, or its process ends     fatal.c
  *     its disk is full                        full.c
@@ -50,7 +50,7 @@ static void hand_over(rguard_replica *rep);
 void rguard__turn_begin(rguard_replica *rep)
 {
     rep->turn.depth++;
-    rguard__watch_pulse(&rep->node);
+    rguard__watchdog_pulse(&rep->node);
     RGUARD_FP_CONTEXT(RGUARD_FP_KEY_NODE, rep->node.opt.id);
     RGUARD_FP_CONTEXT(RGUARD_FP_KEY_ROLE,
                       rep->node.muted ? RGUARD_FP_ROLE_CONTAINED : rguard__role(rep->raft));
@@ -98,8 +98,8 @@ static void settle(rguard_replica *rep)
     rguard__compaction_settle(&rep->storage);
     rguard__durable_settle(&rep->apply);
     rguard__digest_settle(&rep->apply);
-    rguard__witness_settle(&rep->peers);
-    rguard__agreement_settle(&rep->peers);
+    rguard__digest_queries_process(&rep->peers);
+    rguard__agreement_process(&rep->peers);
 
     /* When the next turn is. */
     if (passes == MOST_PASSES) {
@@ -128,13 +128,13 @@ static void pass(rguard_replica *rep)
     }
     rguard__monitor(rep);
     follow_role(rep);
-    rguard__libraft_settle(&rep->libraft, rguard__a_voter_learns(&rep->peers));
-    rguard__identity_settle(&rep->peers);
+    rguard__libraft_settle(&rep->libraft, rguard__any_voter_is_recovering(&rep->peers));
+    rguard__identity_process(&rep->peers);
     rguard__changes_settle(rep);
     if (rguard__handover_is_due(&rep->peers, rguard__may_campaign(rep),
                                 rep->storage.appends_in_flight > 0)) {
         rguard__campaign(&rep->libraft);
-    } else if (rguard__rematch_is_due(&rep->peers, rguard__may_campaign(rep))) {
+    } else if (rguard__split_vote_retry_is_due(&rep->peers, rguard__may_campaign(rep))) {
         rguard__campaign_again(&rep->libraft);
     }
     rguard__store_vote(rep);
@@ -149,7 +149,7 @@ void rguard__replica_finish_close(rguard_replica *rep)
         atomic_store(&rep->apply.loading.canceled, true);
         atomic_store(&rep->apply.check.canceled, true);
         rguard__handover_follow(&rep->peers);
-        rguard__watch_close(&rep->node);
+        rguard__watchdog_close(&rep->node);
         rguard__libraft_close(&rep->libraft, rep->close.raft_closed);
     }
 }
@@ -202,10 +202,10 @@ static void became_leader(rguard_replica *rep)
     bool room = !rguard__leads_alone(&rep->libraft) ||
                 rguard__compaction_takes(&rep->storage, BARRIER_ROOM) == 0;
     if (room) {
-        rguard__identity_lead(&rep->peers);
+        rguard__cluster_id_lead(&rep->peers);
     }
     int rv = rguard__libraft_lead(&rep->libraft, room);
-    rep->peers.identity.saying = false;
+    rep->peers.identity.control_pending = false;
     if (rv != 0) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "no barrier in the new term: %s",
                     raft_strerror(rv));
@@ -238,7 +238,7 @@ static void follow_role(rguard_replica *rep)
     }
     if (rep->turn.role == RAFT_LEADER && changed) {
         if (rguard__term(r) == rep->turn.term && !RGUARD_TEST_OFF("removed")) {
-            rguard__notice_send(&rep->peers); /* it has been removed, or hears from nobody */
+            rguard__handover_send(&rep->peers); /* it has been removed, or hears from nobody */
         }
         rguard__handover_follow(&rep->peers);
     }
@@ -275,16 +275,16 @@ static void end_if_failed(rguard_replica *rep)
 
 static void hand_over(rguard_replica *rep)
 {
-    rguard__notice_send(&rep->peers);
+    rguard__handover_send(&rep->peers);
     rguard__step_down(&rep->libraft);
 }
 
 void rguard__turn_tick(rguard_replica *rep)
 {
     rguard__arm(&rep->node, RGUARD_TIMER_TICK, rep->turn.tick_ms);
-    rguard__contacts_tick(&rep->peers);
+    rguard__handshake_tick(&rep->peers);
     rguard__identity_tick(&rep->peers);
-    rguard__enquiry_tick(&rep->peers);
+    rguard__membership_query_tick(&rep->peers);
     rguard__addresses_tick(&rep->peers);
     rguard__changes_tick(rep);
     rguard__healing_tick(rep);

@@ -91,7 +91,7 @@ static void finish_replacement(rguard_replica *rep)
     }
     if (c->owed_term != rguard__term(rep->raft)) {
         c->owed_term = rguard__term(rep->raft);
-        c->owed = rguard__says_replaced(&rep->peers);
+        c->owed = rguard__pending_replacement(&rep->peers);
     }
     c->owed = rguard__conf_votes(rguard__members(rep->raft), c->owed) ? c->owed : 0;
     const struct rguard_change removal = {.kind = RGUARD_CHANGE_REMOVE, .id = c->owed};
@@ -176,7 +176,7 @@ static void on_committed(struct raft_change *req, int status)
 {
     rguard_replica *rep = req->data;
     struct rguard_changes *c = &rep->changes;
-    struct rguard_contact *member = rguard__contact(&rep->peers, c->change.id);
+    struct rguard_peer_state *member = rguard__peer_state(&rep->peers, c->change.id);
     if (c->change.kind == RGUARD_CHANGE_MOVE && member != NULL) {
         member->answered_ms = 0; /* that was at the old address */
     }
@@ -200,8 +200,8 @@ static int confirm(rguard_replica *rep, struct rguard_plan *plan)
         return 0;
     }
     if (c->roll_call == 0) {
-        rguard__roll_call_begin(&rep->peers);
-        c->roll_call = rep->peers.roll_call;
+        rguard__read_index_begin(&rep->peers);
+        c->roll_call = rep->peers.read_index_round;
         c->waited_ms = 0;
     }
     if (plan_is_confirmed(rep, &c->change, plan, c->roll_call)) {
@@ -234,8 +234,8 @@ static int append(rguard_replica *rep)
         return c->owed == c->change.id ? RGUARD_ELOST : rv; /* it is still owed */
     }
     c->request.data = rep;
-    if ((replaces &&
-         rguard__says_append(&rep->peers, RGUARD_SAYS_REPLACE, c->change.id, c->change.by) == 0) ||
+    if ((replaces && rguard__control_entry_append(&rep->peers, RGUARD_CONTROL_REPLACE, c->change.id,
+                                                  c->change.by) == 0) ||
         rguard__configure(&rep->libraft, &plan.next, &c->request, on_committed) != 0) {
         return RGUARD_ELOST;
     }
@@ -271,7 +271,7 @@ static void await_heir(rguard_replica *rep)
     } else if (c->step == RGUARD_CHANGE_WANTED && may_change(rep) &&
                rguard__applied(r) == rguard__log_last(r) &&
                rguard__progress(r, c->change.id).has == rguard__log_last(r)) {
-        rguard__notice_heir(&rep->peers, c->change.id);
+        rguard__handover_to_successor(&rep->peers, c->change.id);
         c->step = RGUARD_CHANGE_UNDER_WAY;
     }
 }
@@ -312,7 +312,7 @@ void rguard__changes_tick(rguard_replica *rep)
     }
     finish_what_is_owed(rep);
     if (c->step == RGUARD_CHANGE_WANTED && c->roll_call != 0 && may_change(rep)) {
-        rguard__roll_call_ask(&rep->peers); /* A question or its answer may have been lost. */
+        rguard__read_index_ask(&rep->peers); /* A question or its answer may have been lost. */
     }
     rguard__changes_append(rep);
 }
@@ -347,12 +347,12 @@ struct rguard_member rguard__member(rguard_replica *rep, const struct raft_serve
     m.announce = node->net->announced(node->channel, s->id);
     m.leads = rguard__followed(rep->raft) == s->id;
     m.alive = node->net->nonce(node->channel, s->id) != 0;
-    m.learns = rguard__contact_learns(&rep->peers, s->id);
+    m.learns = rguard__peer_is_recovering(&rep->peers, s->id);
     if (rguard__takes_proposals(rep->raft)) {
-        const struct rguard_contact *c = rguard__contact(&rep->peers, s->id);
+        const struct rguard_peer_state *c = rguard__peer_state(&rep->peers, s->id);
         const struct rguard_progress p = rguard__progress(rep->raft, s->id);
         if (c != NULL) { /* of the first release only the connection is known */
-            m.alive = c->kin == RGUARD_KIN_SAME && c->answered_ms != 0 &&
+            m.alive = c->status == RGUARD_PEER_SAME_CLUSTER && c->answered_ms != 0 &&
                       rguard__now(node) - c->answered_ms < node->opt.election_ms;
         }
         m.lag = p.has < rguard__committed(rep->raft) ? rguard__committed(rep->raft) - p.has : 0;
@@ -399,9 +399,10 @@ static int check_level(rguard_replica *rep, const struct raft_server *s, struct 
 /* A member of the first release knows no roll call, so its connection has to do. */
 static bool has_answered(rguard_replica *rep, uint64_t id, uint64_t roll_call)
 {
-    const struct rguard_contact *c = rguard__contact(&rep->peers, id);
-    return id == rep->node.opt.id || rguard__contact_lacks(&rep->peers, id, RGUARD_CAN_ROOM) ||
-           (c != NULL && c->called >= roll_call);
+    const struct rguard_peer_state *c = rguard__peer_state(&rep->peers, id);
+    return id == rep->node.opt.id ||
+           rguard__peer_lacks_capability(&rep->peers, id, RGUARD_CAN_DISK_FULL) ||
+           (c != NULL && c->read_index_acked >= roll_call);
 }
 
 /* Member @moved does not count, as nobody knows whether it answers at its new address. Member @gone
@@ -535,7 +536,7 @@ static bool plan_is_confirmed(rguard_replica *rep, const struct rguard_change *c
             check_majority(rep, 0, c->id, roll_call, plan) == 0);
 }
 
-/* Every member to where protocol/moves.c has it. */
+/* Every member to where protocol/membership.c has it. */
 static int plan_moves(rguard_replica *rep, struct rguard_plan *plan)
 {
     const struct raft_configuration *now = rguard__members(rep->raft);

@@ -137,7 +137,7 @@ static void leadership(struct page *p, const rguard_replica *rep,
     for (enum rguard_stall s = 0; s < RGUARD_STALLS; s++) {
         labelled(p, "of", rguard__stall_name(s), rep->fitness.stalls[s]);
     }
-    gauge(p, "watched", rguard__is_watched(&rep->node), "1 while its watcher runs.");
+    gauge(p, "watched", rguard__has_watchdog(&rep->node), "1 while its watcher runs.");
 }
 
 static void entries(struct page *p, const rguard_replica *rep,
@@ -226,7 +226,7 @@ static void content(struct page *p, const rguard_replica *rep)
     labelled(p, "outcome", "outvoted", a->lost);
     labelled(p, "outcome", "tie", a->ties);
     family(p, "gauge", "content_doubt", "1 for each reason to doubt this node's content.");
-    labelled(p, "reason", "outvoted", rep->peers.probation.outvoted != 0);
+    labelled(p, "reason", "outvoted", rep->peers.probation.diverged_at != 0);
     labelled(p, "reason", "tie", a->tie != 0);
     labelled(p, "reason", "withheld", rep->content.withheld != 0);
     labelled(p, "reason", "not_deterministic", rep->content.stopped);

@@ -102,7 +102,7 @@ int rguard__replica_open(const struct rguard_replica_options *given,
         goto err_after_handover;
     }
     rep->raft->data = rep;
-    rguard__watch_open(&rep->node, rguard__loop_stalled, rep);
+    rguard__watchdog_open(&rep->node, rguard__loop_stalled, rep);
     rguard__healing_open(rep);
     if (rep->node.damage == RGUARD_DAMAGE_NONE) { /* else the log may be opened anew */
         rguard__say_backend(&rep->node);
@@ -134,7 +134,7 @@ void rguard__replica_wire(rguard_replica *rep)
     rep->apply.digests.n =
         rep->node.seams.digest_ring != 0 ? rep->node.seams.digest_ring : RGUARD_DIGEST_RING;
     rep->apply.digests.every = rep->node.opt.digest_every;
-    rep->fitness.patience = rguard__patience_of(&rep->node.opt);
+    rep->fitness.patience = rguard__stall_timeout_of(&rep->node.opt);
     rep->requests.reads_waiting_tail = &rep->requests.reads_waiting;
 }
 
@@ -156,7 +156,7 @@ static int prepare(rguard_replica *rep, const struct rguard_replica_options *giv
     if (d->ring == NULL || rep->node.seams.nonce(rep->node.seams.user, &rep->node.nonce) != 0) {
         return rguard__fail(errmsg, cap, -ENOMEM, "out of memory or of randomness");
     }
-    rep->node.nonce &= ~UINT64_C(1); /* odd ones are of the first release (protocol/contacts.c) */
+    rep->node.nonce &= ~UINT64_C(1); /* odd ones are of the first release (protocol/handshake.c) */
     rep->node.nonce |= 2;            /* 0 means: not connected */
     if (!rep->node.opt.keep_sigpipe) {
         signal(SIGPIPE, SIG_IGN); /* D7 */
@@ -178,7 +178,7 @@ static int open_channel(rguard_replica *rep, char *errmsg, size_t cap)
         .bind = o->bind,
         .tls = {o->key_file, o->cert_file, o->cert_key_file, o->ca_file},
         .timeout_ms = 5 * MAX(o->election_ms, 1000),
-        /* Often enough for a founder to see that it is being shut out (protocol/founding.c). */
+        /* Often enough for a founder to see that it is being shut out (protocol/cluster_id_bootstrap.c). */
         .max_retry_ms = MIN(o->election_ms, 1000) / 2,
         .errmsg = errmsg,
         .errmsg_cap = cap};
@@ -216,7 +216,7 @@ static int real_nonce(void *user, uint64_t *out)
 /* ---- starting -------------------------------------------------------------------------------- */
 
 /* Starting a replica. One with a log replays it at once. An empty one first asks its peers whether
- * there is a cluster (protocol/founding.c), and begins when it knows. A damaged one heals first
+ * there is a cluster (protocol/cluster_id_bootstrap.c), and begins when it knows. A damaged one heals first
  * (healing.c). */
 
 int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
@@ -239,27 +239,27 @@ int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
     if (rv != 0) {
         return rv;
     }
-    rep->peers.enquiry.joining = join != NULL && rep->node.damage == RGUARD_DAMAGE_NONE &&
-                                 rep->healing.notes.members.n == 0 &&
-                                 rguard_wal_last_index(rep->node.wal) == 0;
-    if (!rguard__must_ask(&rep->peers)) {
+    rep->peers.query.joining = join != NULL && rep->node.damage == RGUARD_DAMAGE_NONE &&
+                               rep->healing.notes.members.n == 0 &&
+                               rguard_wal_last_index(rep->node.wal) == 0;
+    if (!rguard__bootstrap_must_ask(&rep->peers)) {
         bool empty = rguard_wal_last_index(rep->node.wal) == 0 && rguard__is_fresh(&rep->peers);
         return take_part(rep, empty, errmsg, errmsg_cap);
     }
     if (rep->node.opt.n_peers == 0) { /* nobody to ask */
-        rguard__identity_lose(&rep->peers);
+        rguard__identity_mark_lost(&rep->peers);
         return take_part(rep, false, errmsg, errmsg_cap);
     }
     rv = rguard__connect(&rep->peers);
     if (rv != 0) {
         return rguard__fail(errmsg, errmsg_cap, rv, "connections: %s", rguard_strerror(rv));
     }
-    rguard__founding_begin(&rep->peers);
+    rguard__bootstrap_begin(&rep->peers);
     rguard__monitor(rep);
     return 0;
 }
 
-void rguard__replica_begin(rguard_replica *rep, enum rguard_beginning begin)
+void rguard__replica_begin(rguard_replica *rep, enum rguard_bootstrap_decision begin)
 {
     char why[256];
     if (begin != RGUARD_BEGIN_NOT_YET &&
@@ -416,7 +416,7 @@ void rguard_replica_close(rguard_replica *rep, void (*cb)(void *user), void *use
     rep->close.raft_closed = on_raft_closed;
     rep->close.closed = cb;
     rep->close.user = user;
-    if (rep->node.started && rguard__leads(rep->raft) && rguard__notice_send(&rep->peers) > 0) {
+    if (rep->node.started && rguard__leads(rep->raft) && rguard__handover_send(&rep->peers) > 0) {
         rguard__arm(&rep->node, RGUARD_TIMER_HANDOVER, MIN(rep->node.opt.election_ms / 2, HEIR_MS));
         return;
     }
@@ -460,7 +460,7 @@ static void replica_free(rguard_replica *rep)
         rep->node.disk->ops->destroy(rep->node.disk);
     }
     raft_configuration_close(&rep->libraft.base_conf);
-    raft_configuration_close(&rep->peers.enquiry.newest.members);
+    raft_configuration_close(&rep->peers.query.newest.members);
     raft_configuration_close(&rep->peers.moves.list);
     free(rep->peers.out.bytes);
     free(rep->apply.digests.ring);

@@ -38,8 +38,8 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
     rguard_replica *rep = fsm->data;
     uint64_t index = rguard__applied(rep->raft) + 1; /* libraft 0.15 passes no index */
     uint64_t term = rguard__log_term(rep->raft, index);
-    rguard__watch_pulse(&rep->node);
-    rguard__identity_applied(&rep->peers);
+    rguard__watchdog_pulse(&rep->node);
+    rguard__cluster_id_applied(&rep->peers);
     rguard__heal(rep);
     if (rep->node.ladder == RGUARD_LADDER_POISONED) {
         return RAFT_SHUTDOWN;
@@ -165,7 +165,7 @@ static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf)
         rep->full.now = rv == -ENOSPC;
         return RAFT_MALFORMED;
     }
-    rguard__comparisons_void(&rep->peers);
+    rguard__comparisons_abandon(&rep->peers);
     raft_free(buf->base);
     return 0;
 }

@@ -65,7 +65,7 @@ static int io_append(struct raft_io *io, struct raft_io_append *req,
         rguard__append_drop(&rep->storage, a);
         return rv;
     }
-    rguard__says_note(&rep->peers, last + 1, entries, n);
+    rguard__control_entries_note(&rep->peers, last + 1, entries, n);
     return 0;
 }
 
@@ -76,21 +76,21 @@ static int append(rguard_replica *rep, struct rguard_append *a, const struct raf
                   unsigned n)
 {
     const struct rguard_identity *identity = &rep->peers.identity;
-    struct raft_buffer other = {NULL, RGUARD_SAYS_BYTES};
+    struct raft_buffer other = {NULL, RGUARD_CONTROL_ENTRY_BYTES};
     if (n == 1 && entries->type == RAFT_BARRIER && entries->buf.len == 8 &&
         rguard__leads(rep->raft)) {
         memset(entries->buf.base, 0, entries->buf.len);
     }
-    if (identity->saying) {
+    if (identity->control_pending) {
         other.base = raft_malloc(other.len);
         if (other.base == NULL) {
             return RAFT_NOMEM;
         }
-        memcpy(other.base, identity->says, other.len);
+        memcpy(other.base, identity->control, other.len);
         other = rguard__log_swap_last(rep->raft, &entries[n - 1], other);
     }
     int rv = rguard__append_begin(&rep->storage, a, entries, n, on_appended);
-    if (rv != 0 && identity->saying) {
+    if (rv != 0 && identity->control_pending) {
         other = rguard__log_swap_last(rep->raft, &entries[n - 1], other);
     }
     raft_free(other.base);
@@ -131,7 +131,7 @@ static int io_truncate(struct raft_io *io, raft_index index)
         rguard__storage_failed(rep, rv, "log truncation");
         return RAFT_IOERR;
     }
-    rguard__says_cut(&rep->peers, index);
+    rguard__control_entries_truncate(&rep->peers, index);
     struct rguard_restart restart = rguard__libraft_truncated(rep->raft, index);
     if (restart.index != 0) {
         rguard__start_over(rep, restart.why);
@@ -161,7 +161,7 @@ static int io_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
     if (rv != 0) {
         return load_failed(io, rv);
     }
-    rv = rguard__says_read(&rep->peers, *start_index);
+    rv = rguard__control_entries_read(&rep->peers, *start_index);
     if (rv != 0 || (rv = rguard__content_load(rep)) != 0) {
         goto err;
     }
@@ -169,7 +169,7 @@ static int io_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
     if (rv != 0) {
         goto err;
     }
-    rguard__says_note(&rep->peers, *start_index, *entries, *n_entries);
+    rguard__control_entries_note(&rep->peers, *start_index, *entries, *n_entries);
     *term = rep->storage.term;
     *voted_for = rep->storage.vote;
     *snapshot = s;
@@ -210,7 +210,8 @@ static int io_start(struct raft_io *io, unsigned msecs, raft_io_tick_cb tick, ra
     }
     if (rguard__conf_lone(rguard__members(rep->raft), rep->node.opt.id) &&
         rguard__is_learner(&rep->node) && rep->node.member.company == 0) {
-        rguard__identity_whole(&rep->peers); /* what it has forgotten it had promised to itself */
+        rguard__identity_mark_intact(
+            &rep->peers); /* what it has forgotten it had promised to itself */
     }
     rguard__floor_check(&rep->peers);
     rguard__libraft_starting(&rep->libraft, tick, recv);

@@ -42,11 +42,11 @@ int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
         return RAFT_NOMEM;
     }
     *s = (struct rguard_sending){.req = req, .cb = cb, .rep = rep};
-    if (rguard__contact_kin(&rep->peers, m.server_id) == RGUARD_KIN_UNKNOWN &&
+    if (rguard__peer_status(&rep->peers, m.server_id) == RGUARD_PEER_UNKNOWN &&
         is_too_new(rep, &m)) {
         m.append_entries.n_entries = 0; /* a heartbeat makes it say which release it has */
     }
-    if (m.type == RAFT_IO_TIMEOUT_NOW || !rguard__contact_speaks(&rep->peers, m.server_id) ||
+    if (m.type == RAFT_IO_TIMEOUT_NOW || !rguard__may_send_to(&rep->peers, m.server_id) ||
         is_too_new(rep, &m) || rguard__store_vote(rep) != 0 ||
         (rep->node.muted && !RGUARD_TEST_OFF("mute")) ||
         RGUARD_FP_IF("raftlog/send", "a message to a peer is dropped instead of being sent")) {
@@ -127,9 +127,10 @@ static bool is_too_new(rguard_replica *rep, const struct raft_message *m)
     if (m->type != RAFT_IO_APPEND_ENTRIES || RGUARD_TEST_OFF("too_new")) {
         return false;
     }
-    const bool lacks = rguard__contact_lacks(&rep->peers, m->server_id, RGUARD_CAN_TICKETS);
-    const bool known = rguard__contact(&rep->peers, m->server_id) != NULL;
-    const uint64_t version = known ? rguard__contact_version(&rep->peers, m->server_id) : 0;
+    const bool lacks =
+        rguard__peer_lacks_capability(&rep->peers, m->server_id, RGUARD_CAN_SESSIONS);
+    const bool known = rguard__peer_state(&rep->peers, m->server_id) != NULL;
+    const uint64_t version = known ? rguard__peer_engine_version(&rep->peers, m->server_id) : 0;
     if (!lacks && version >= rep->apply.engine.version) {
         return false;
     }
@@ -192,10 +193,10 @@ void rguard__before_receiving(rguard_replica *rep, struct raft_message *m)
         rguard__handover_acked(&rep->peers, m->server_id, m->append_entries_result.last_log_index);
     }
     if (m->type == RAFT_IO_REQUEST_VOTE) {
-        rguard__rematch_hear(&rep->peers, &m->request_vote);
+        rguard__split_vote_observe(&rep->peers, &m->request_vote);
     }
     struct rguard_restart restart = rguard__libraft_incoming(
-        &rep->libraft, m, rguard__contact_learns(&rep->peers, m->server_id));
+        &rep->libraft, m, rguard__peer_is_recovering(&rep->peers, m->server_id));
     if (restart.index != 0 && rguard_wal_truncate_suffix(rep->node.wal, restart.index) == 0) {
         rguard__start_over(rep, restart.why);
     }

@@ -25,9 +25,9 @@
 static void recall_members(rguard_replica *rep);
 static bool is_nameless(const rguard_replica *rep);
 static void resync_ask(rguard_replica *rep);
-static bool resync_is_permitted(const rguard_replica *rep, const struct rguard_aid *a);
+static bool resync_is_permitted(const rguard_replica *rep, const struct rguard_repair_msg *a);
 static bool resync_needs_no_grant(const rguard_replica *rep, uint64_t peer,
-                                  const struct rguard_aid *a);
+                                  const struct rguard_repair_msg *a);
 static void resync_tick(rguard_replica *rep);
 static bool resync_now(rguard_replica *rep, uint64_t term);
 
@@ -59,7 +59,7 @@ static void mend(rguard_replica *rep, struct rguard_lack before)
     }
     const struct rguard_lack now = rguard__wal_lack(rep->node.wal);
     if (rv == 0 && now.records < before.records) {
-        rguard__fetch_gained(&h->fetch);
+        rguard__fetch_restart_sweeps(&h->fetch);
     }
     if (now.places < before.places) {
         rep->node.mended += before.places - now.places;
@@ -119,8 +119,8 @@ static bool has_waited_enough(const rguard_replica *rep)
 static void keep_in_touch(rguard_replica *rep, struct rguard_lack lack)
 {
     rguard__arm(&rep->node, RGUARD_TIMER_TICK, rep->node.opt.heartbeat_ms);
-    rguard__contact_introduce(&rep->peers, 0, true);
-    rguard__enquiry_tick(&rep->peers);
+    rguard__handshake_send(&rep->peers, 0, true);
+    rguard__membership_query_tick(&rep->peers);
     if (rguard__now(&rep->node) - rep->healing.said_ms >= REMINDER_MS) {
         rep->healing.said_ms = rguard__now(&rep->node);
         rguard__say(&rep->node, RGUARD_LOG_ERROR,
@@ -141,7 +141,7 @@ bool rguard__healing_step(rguard_replica *rep, bool tick)
         return false;
     }
     const struct rguard_lack lack = rguard__wal_lack(rep->node.wal);
-    const bool vain = rguard__fetch_is_vain(&rep->peers, &h->fetch);
+    const bool vain = rguard__fetch_has_failed(&rep->peers, &h->fetch);
     if (tick) {
         keep_in_touch(rep, lack);
     }
@@ -196,11 +196,11 @@ void rguard__healing_tick(rguard_replica *rep)
 
 /* ---- from peers ------------------------------------------------------------------------------ */
 
-static bool take_copies(rguard_replica *rep, uint64_t peer, const struct rguard_aid *a)
+static bool take_copies(rguard_replica *rep, uint64_t peer, const struct rguard_repair_msg *a)
 {
     const struct rguard_lack lack = rguard__wal_lack(rep->node.wal);
     const uint64_t had = rep->healing.fetch.fetched;
-    bool good = rguard__fetch_hear(&rep->peers, &rep->healing.fetch, peer, *a);
+    bool good = rguard__fetch_on_reply(&rep->peers, &rep->healing.fetch, peer, *a);
     if (rep->healing.fetch.fetched != had) {
         mend(rep, lack);
     }
@@ -208,29 +208,29 @@ static bool take_copies(rguard_replica *rep, uint64_t peer, const struct rguard_
 }
 
 /* False: it is refused. */
-static bool hear(rguard_replica *rep, uint64_t peer, const struct rguard_aid *a)
+static bool hear(rguard_replica *rep, uint64_t peer, const struct rguard_repair_msg *a)
 {
     struct rguard_healing *h = &rep->healing;
     switch (a->kind) {
-        case RGUARD_AID_WANTS:
-            rguard__watch_excuse(&rep->node, SERVING_MS);
+        case RGUARD_REPAIR_MSG_WANTS:
+            rguard__watchdog_extend(&rep->node, SERVING_MS);
             rguard__fetch_serve(&rep->peers, &h->fetch, peer, *a);
-            rguard__watch_pulse(&rep->node);
+            rguard__watchdog_pulse(&rep->node);
             return true;
-        case RGUARD_AID_COPIES:
+        case RGUARD_REPAIR_MSG_COPIES:
             return take_copies(rep, peer, a);
-        case RGUARD_AID_MAY_I:
+        case RGUARD_REPAIR_MSG_RESYNC_REQUEST:
             if (!rguard__awaits_heir(rep)) {
-                rguard__permit_consider(&rep->peers, &h->permit, peer, a->echo);
+                rguard__resync_grant_consider(&rep->peers, &h->permit, peer, a->echo);
             }
             return true;
-        case RGUARD_AID_ENDS_ASK:
-            rguard__ends_answer(&rep->peers, peer, a);
+        case RGUARD_REPAIR_MSG_ENDS_ASK:
+            rguard__log_ends_answer(&rep->peers, peer, a);
             return true;
-        case RGUARD_AID_ENDS:
-        case RGUARD_AID_LEADS:
-        case RGUARD_AID_LOST:
-            return rguard__ends_hear(&rep->peers, peer, a);
+        case RGUARD_REPAIR_MSG_ENDS:
+        case RGUARD_REPAIR_MSG_LEADS:
+        case RGUARD_REPAIR_MSG_LOST:
+            return rguard__log_ends_on_reply(&rep->peers, peer, a);
         default:
             return false;
     }
@@ -238,12 +238,12 @@ static bool hear(rguard_replica *rep, uint64_t peer, const struct rguard_aid *a)
 
 bool rguard__healing_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body, size_t len)
 {
-    struct rguard_aid a;
+    struct rguard_repair_msg a;
     if (rguard__is_silent(&rep->node) || rep->node.closing || rep->node.seams.open_ruin == NULL) {
         return false;
     }
-    if (!rguard__may_aid(&rep->peers, rguard__contact(&rep->peers, peer)) ||
-        !rguard__aid_read(body, len, &a)) {
+    if (!rguard__can_repair_with(&rep->peers, rguard__peer_state(&rep->peers, peer)) ||
+        !rguard__repair_msg_decode(body, len, &a)) {
         rep->healing.refused++;
         return false;
     }
@@ -254,7 +254,7 @@ bool rguard__healing_frame(rguard_replica *rep, uint64_t peer, const uint8_t *bo
     if (resync_needs_no_grant(rep, peer, &a)) {
         return resync_now(rep, 0) && end_healing(rep);
     }
-    return a.kind == RGUARD_AID_COPIES && rguard__healing_step(rep, false);
+    return a.kind == RGUARD_REPAIR_MSG_COPIES && rguard__healing_step(rep, false);
 }
 
 /* ---- re-sync --------------------------------------------------------------------------------- */
@@ -262,7 +262,7 @@ bool rguard__healing_frame(rguard_replica *rep, uint64_t peer, const uint8_t *bo
 /* Re-sync: a member gives up what cannot be mended, and a leader sends it all again.
  *
  *     1. it waits, the longer the more re-syncs it has had lately;
- *     2. the leader permits it (protocol/permit.c);
+ *     2. the leader permits it (protocol/repair.c);
  *     3. it notes its vote floor (util/vote_floor.h);
  *     4. the log is cut before its damage, or goes as a whole with the snapshots
  *        (storage/remains.c); term and vote stay;
@@ -284,10 +284,10 @@ bool rguard__healing_frame(rguard_replica *rep, uint64_t peer, const uint8_t *bo
 /* ---- what the last process has left ---------------------------------------------------------- */
 
 /* Finds whom to talk to, without libraft.
- * As hearsay, which any log and any card is ahead of (protocol/addresses.c). */
+ * As hearsay, which any log and any card is ahead of (protocol/membership.c). */
 static void recall_members(rguard_replica *rep)
 {
-    struct rguard_card *newest = &rep->peers.enquiry.newest;
+    struct rguard_membership_msg *newest = &rep->peers.query.newest;
     if (newest->members.n > 0) {
         return;
     }
@@ -371,30 +371,32 @@ static void resync_ask(rguard_replica *rep)
         rguard__ladder_move(rep, RGUARD_LADDER_RESYNCING);
     }
     if (!rep->node.started) {
-        rguard__ends_ask(&rep->peers);
+        rguard__log_ends_ask(&rep->peers);
     }
-    rguard__aid_send(&rep->peers, 0,
-                     (struct rguard_aid){.kind = RGUARD_AID_MAY_I, .echo = echo(rep)});
+    rguard__repair_msg_send(
+        &rep->peers, 0,
+        (struct rguard_repair_msg){.kind = RGUARD_REPAIR_MSG_RESYNC_REQUEST, .echo = echo(rep)});
 }
 
 /* Is @a the answer to that? */
-static bool resync_is_permitted(const rguard_replica *rep, const struct rguard_aid *a)
+static bool resync_is_permitted(const rguard_replica *rep, const struct rguard_repair_msg *a)
 {
     bool asked =
         rep->node.ladder == RGUARD_LADDER_RESYNCING || (rep->healing.diverged && !is_nameless(rep));
-    return a->kind == RGUARD_AID_YOU_MAY && asked && a->echo == echo(rep) &&
-           (rep->node.member.cluster == 0 || rguard__aid_is_ours(&rep->peers, a));
+    return a->kind == RGUARD_REPAIR_MSG_RESYNC_GRANT && asked && a->echo == echo(rep) &&
+           (rep->node.member.cluster == 0 || rguard__repair_msg_is_ours(&rep->peers, a));
 }
 
 /* Tells whether the answer @a shows that this node, which has no usable snapshot, may give up its log without
  * a leader's grant. */
 static bool resync_needs_no_grant(const rguard_replica *rep, uint64_t peer,
-                                  const struct rguard_aid *a)
+                                  const struct rguard_repair_msg *a)
 {
     const struct rguard_node *node = &rep->node;
-    if ((a->kind != RGUARD_AID_ENDS && a->kind != RGUARD_AID_LEADS) || a->echo != node->nonce ||
-        node->ladder != RGUARD_LADDER_RESYNCING || node->damage != RGUARD_DAMAGE_SNAPSHOT ||
-        !rguard__aid_is_ours(&rep->peers, a) || RGUARD_TEST_OFF("resync_unled")) {
+    if ((a->kind != RGUARD_REPAIR_MSG_ENDS && a->kind != RGUARD_REPAIR_MSG_LEADS) ||
+        a->echo != node->nonce || node->ladder != RGUARD_LADDER_RESYNCING ||
+        node->damage != RGUARD_DAMAGE_SNAPSHOT || !rguard__repair_msg_is_ours(&rep->peers, a) ||
+        RGUARD_TEST_OFF("resync_unled")) {
         return false;
     }
     const struct rguard_log_end own = rguard__log_end(node), theirs = {a->term, a->index};

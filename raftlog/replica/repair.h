@@ -3,14 +3,14 @@
 #ifndef RGUARD_RAFTLOG_REPAIR_H
 #define RGUARD_RAFTLOG_REPAIR_H
 
-#include "raftlog/protocol/aid.h"
+#include "raftlog/protocol/repair.h"
 #include "raftlog/storage/repair.h"
 
 struct rguard_healing
 {
     struct rguard_notes notes;
     struct rguard_fetch fetch;
-    struct rguard_permit permit;
+    struct rguard_resync_grant permit;
     struct rguard_scrub scrub;
 
     uint64_t since_ms;          /* it has been waiting to start, or running */

@@ -5,12 +5,12 @@
 #define RGUARD_RAFTLOG_REPLICA_H
 
 #include "raftlog/apply/apply.h"
-#include "raftlog/net/transfer.h"
-#include "raftlog/protocol/peers.h"
+#include "raftlog/net/snapshot.h"
+#include "raftlog/protocol/protocol.h"
 #include "raftlog/replica/monitor.h"
 #include "raftlog/replica/repair.h"
 #include "raftlog/storage/storage.h"
-#include "raftlog/watchdog/watch.h"
+#include "raftlog/watchdog/watchdog.h"
 
 struct rguard_turn
 {
@@ -25,9 +25,9 @@ enum rguard_stall { RGUARD_STALL_LOOP, RGUARD_STALL_DISK, RGUARD_STALL_PATH, RGU
 
 struct rguard_fitness
 {
-    struct rguard_patience patience; /* where there is no watcher */
-    uint64_t behind_since_ms;        /* the disk, behind a majority's; 0: it is not */
-    unsigned heard, lonely_ticks;    /* since a majority last was: members, by their places */
+    struct rguard_stall_timeout patience; /* where there is no watcher */
+    uint64_t behind_since_ms;             /* the disk, behind a majority's; 0: it is not */
+    unsigned heard, lonely_ticks;         /* since a majority last was: members, by their places */
     bool path_told;
     uint64_t stalls[RGUARD_STALLS];
 };
@@ -197,7 +197,7 @@ int rguard__replica_open(const struct rguard_replica_options *given,
 /* Gives each part what it may know. */
 void rguard__replica_wire(rguard_replica *rep);
 /* An empty directory has asked its peers. Ends the process if it cannot @begin as they say. */
-void rguard__replica_begin(rguard_replica *rep, enum rguard_beginning begin);
+void rguard__replica_begin(rguard_replica *rep, enum rguard_bootstrap_decision begin);
 
 /* ---- turn.c ---------------------------------------------------------------------------------- */
 
@@ -215,7 +215,7 @@ void rguard__replica_finish_close(rguard_replica *rep);
 /* ---- fitness.c ------------------------------------------------------------------------------- */
 
 const char *rguard__stall_name(enum rguard_stall what);
-struct rguard_patience *rguard__patience(rguard_replica *rep);
+struct rguard_stall_timeout *rguard__patience(rguard_replica *rep);
 void rguard__loop_stalled(void *replica);
 /* At each tick. If so, the caller hands over and calls the second. */
 bool rguard__disk_hangs(rguard_replica *rep);

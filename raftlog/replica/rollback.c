@@ -33,7 +33,7 @@ static void on_violation(void *user, const struct rguard_violation *v)
     if (v->kind == RGUARD_V_SELFTEST || (v->class_ != RGUARD_CLASS_FATAL && !rep->apply.applying)) {
         return;
     }
-    rguard__notice_send(&rep->peers);
+    rguard__handover_send(&rep->peers);
 }
 
 int rguard__hook_violations(rguard_replica *rep)
@@ -191,7 +191,7 @@ void rguard__suspect(rguard_replica *rep, struct rguard_violation *v)
         rep->apply.loading.replaces_damage = true;
         return;
     }
-    rguard__notice_send(&rep->peers);
+    rguard__handover_send(&rep->peers);
     rguard__ladder_move(rep, RGUARD_LADDER_VIOLATED);
     blame_entries(rep, v);
     if (rep->node.opt.policy != RGUARD_POLICY_REWIND) {
@@ -351,10 +351,10 @@ void rguard__follow_verdict(rguard_replica *rep, enum rguard_verdict verdict)
             rep->content.doubted = true;
             rguard__frozen_thaw(&rep->apply); /* that snapshot may hold the error */
             break;
-        case RGUARD_VERDICT_STILL_OUTVOTED:
+        case RGUARD_VERDICT_STILL_DIVERGED:
             rguard__content_still_outvoted(rep);
             break;
-        case RGUARD_VERDICT_OUTVOTED:
+        case RGUARD_VERDICT_DIVERGED:
             rguard__content_outvoted(rep);
             rep->recovery.diverged = true;
             rguard__suspect(rep, &v);
@@ -426,14 +426,14 @@ static bool stop_if_undeclared(rguard_replica *rep)
     } else {
         return false;
     }
-    rguard__contacts_tell_stopped(&rep->peers);
+    rguard__announce_stopped(&rep->peers);
     return true;
 }
 
 void rguard__stop_with_peers(rguard_replica *rep)
 {
     if (!rep->node.started || rep->node.muted || rep->node.closing ||
-        rguard__contacts_stopped(&rep->peers) < 2 || RGUARD_TEST_OFF("stop_with_peers")) {
+        rguard__count_stopped_voters(&rep->peers) < 2 || RGUARD_TEST_OFF("stop_with_peers")) {
         return;
     }
     rguard__frozen_thaw(&rep->apply);

@@ -83,13 +83,14 @@ static int put_first(struct put *p)
 {
     rguard_replica *rep = p->rep;
     p->file.alone = rep->content.withheld != 0;
-    if (p->file.installs || !rguard__needs_vouching(&rep->peers)) {
+    if (p->file.installs || !rguard__needs_confirmation(&rep->peers)) {
         return put_next(p);
     }
     rep->content.waiting = p;
     rep->content.doubted = false;
-    rguard__vouch_begin(&rep->peers, (struct rguard_digest_at){p->file.snapshot->index,
-                                                               rguard__engine_digest(&rep->apply)});
+    rguard__confirmation_begin(
+        &rep->peers,
+        (struct rguard_digest_at){p->file.snapshot->index, rguard__engine_digest(&rep->apply)});
     return 0;
 }
 
@@ -97,12 +98,12 @@ void rguard__snapshot_settle(rguard_replica *rep)
 {
     struct put *p = rep->content.waiting;
     const bool moot = rep->content.doubted || rep->node.muted || rep->node.ended;
-    if (p == NULL || (rep->peers.vouch.open && !moot)) {
+    if (p == NULL || (rep->peers.confirmation.open && !moot)) {
         return;
     }
     const enum rguard_fate fate = moot ? RGUARD_FATE_GIVEN_UP : rguard__content_fate(rep);
     rep->content.waiting = NULL;
-    rep->peers.vouch.open = false;
+    rep->peers.confirmation.open = false;
     p->file.alone = p->file.alone && fate == RGUARD_FATE_TRUSTED;
     if (fate == RGUARD_FATE_WITHHELD) {
         rguard__backfill_retain(rep, &p->file);
@@ -190,7 +191,7 @@ static void put_over(struct put *p)
         rguard__content_trusted(rep);
     }
     if (p->file.log_reset) {
-        rguard__says_cut(&rep->peers, 0);
+        rguard__control_entries_truncate(&rep->peers, 0);
     }
     if (p->file.status != 0 && p->file.installs && !rep->node.ended) {
         /* libraft 0.15 has emptied its log in memory already, and takes the leader's next attempt
@@ -209,8 +210,9 @@ static void put_over(struct put *p)
 static struct rguard_followers followers(rguard_replica *rep)
 {
     struct rguard_followers all = {.n = 0};
-    for (unsigned i = 0; i < rep->peers.n_contacts; i++) {
-        const struct rguard_contact *c = rguard__contact(&rep->peers, rep->peers.contacts[i].peer);
+    for (unsigned i = 0; i < rep->peers.n_states; i++) {
+        const struct rguard_peer_state *c =
+            rguard__peer_state(&rep->peers, rep->peers.states[i].peer);
         if (c != NULL) {
             all.each[all.n++] = (struct rguard_follower){c->peer, c->heard_ms, c->given};
         }

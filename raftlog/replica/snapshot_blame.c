@@ -52,7 +52,7 @@ static void forget_source(rguard_replica *rep)
 void rguard__blame_installed(rguard_replica *rep, uint64_t sender)
 {
     forget_source(rep);
-    if (sender != 0 && rguard__needs_vouching(&rep->peers)) {
+    if (sender != 0 && rguard__needs_confirmation(&rep->peers)) {
         rep->blame.source = sender;
         rep->blame.agreed = rep->peers.agreement.agreed;
         (void)rguard__reminder_make(&rep->node, SOURCE, sender);
@@ -73,8 +73,8 @@ void rguard__blame_unloadable(rguard_replica *rep, uint64_t index, int error)
 
 static bool another_is_connected(const rguard_replica *rep, uint64_t peer)
 {
-    for (unsigned i = 0; i < rep->peers.n_contacts; i++) {
-        const uint64_t id = rep->peers.contacts[i].peer;
+    for (unsigned i = 0; i < rep->peers.n_states; i++) {
+        const uint64_t id = rep->peers.states[i].peer;
         if (id != peer && rep->node.net->nonce(rep->node.channel, id) != 0) {
             return true;
         }
@@ -86,7 +86,7 @@ static bool another_is_connected(const rguard_replica *rep, uint64_t peer)
 static bool doubts(rguard_replica *rep, uint64_t peer)
 {
     struct rguard_blame *b = &rep->blame;
-    if (peer != b->source || rep->peers.probation.outvoted == 0 ||
+    if (peer != b->source || rep->peers.probation.diverged_at == 0 ||
         !another_is_connected(rep, peer) || RGUARD_TEST_OFF("snapshot_source")) {
         return false;
     }

@@ -17,7 +17,7 @@ static bool has_successor(rguard_replica *rep, uint64_t follower)
     for (unsigned i = 0; i < members->n; i++) {
         const uint64_t id = members->servers[i].id;
         if (id != rep->node.opt.id && id != follower && rguard__conf_votes(members, id) &&
-            !rguard__contact_learns(&rep->peers, id) &&
+            !rguard__peer_is_recovering(&rep->peers, id) &&
             rep->node.net->nonce(rep->node.channel, id) != 0 &&
             rguard__progress(rep->raft, id).has >= rguard__committed(rep->raft)) {
             return true;
@@ -41,7 +41,7 @@ static void let_another_send(rguard_replica *rep, uint64_t follower)
                 follower);
     rguard__round_flush(rep);
     rguard__round_settle(rep);
-    rguard__notice_send(&rep->peers);
+    rguard__handover_send(&rep->peers);
     rguard__step_down(&rep->libraft);
 }
 

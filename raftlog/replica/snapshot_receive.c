@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A follower takes a snapshot in (net/transfer.h). Chunks wait in a ring for the worker:
+/* A follower takes a snapshot in (net/snapshot.h). Chunks wait in a ring for the worker:
  *
  *     0                      written          received          written + ring         bytes
  *     | in the temporary file   |  in the ring    |  asked for        |                   |
@@ -229,8 +229,8 @@ void rguard__intake_offer(rguard_replica *rep, uint64_t peer, const struct rguar
 {
     struct raft_message m;
     if (rep->node.muted || rguard__now(&rep->node) < rep->transfers.pause_ms ||
-        !rguard__message_open(&rep->peers, peer, RAFT_IO_INSTALL_SNAPSHOT, offer->rest, offer->len,
-                              &m)) {
+        !rguard__message_decode(&rep->peers, peer, RAFT_IO_INSTALL_SNAPSHOT, offer->rest,
+                                offer->len, &m)) {
         return;
     }
     raft_free(m.install_snapshot.data.base);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A leader sends its newest snapshot to a follower (net/transfer.h). A worker reads one chunk at a
+/* A leader sends its newest snapshot to a follower (net/snapshot.h). A worker reads one chunk at a
  * time, so that whatever else the loop has to do comes between two of them.
  *
  * A feed outlives a broken connection, and newer snapshots: its file stays, and so does the log
@@ -84,13 +84,13 @@ static bool still_leads(const struct rguard_feed *f)
 
 static bool takes_chunks(rguard_replica *rep, uint64_t peer)
 {
-    const struct rguard_contact *c = rguard__contact(&rep->peers, peer);
-    return c != NULL && (c->about.can & RGUARD_CAN_CHUNKS) != 0 && !RGUARD_TEST_OFF("chunks");
+    const struct rguard_peer_state *c = rguard__peer_state(&rep->peers, peer);
+    return c != NULL && (c->handshake.can & RGUARD_CAN_CHUNKS) != 0 && !RGUARD_TEST_OFF("chunks");
 }
 
 static bool is_known(rguard_replica *rep, uint64_t peer)
 {
-    return rguard__contact_kin(&rep->peers, peer) != RGUARD_KIN_UNKNOWN;
+    return rguard__peer_status(&rep->peers, peer) != RGUARD_PEER_UNKNOWN;
 }
 
 static struct raft_message message(const struct rguard_feed *f)
@@ -123,7 +123,7 @@ static void offer(struct rguard_feed *f)
     const struct raft_message m = message(f);
     struct rguard_transfer t = f->place;
     if (takes_chunks(rep, f->peer) && rguard__rpc_encode(&rep->peers.out, &m, 0, 0) == 0) {
-        rguard__contact(&rep->peers, f->peer)->given = t.index;
+        rguard__peer_state(&rep->peers, f->peer)->given = t.index;
         t.rest = rep->peers.out.bytes;
         t.len = rep->peers.out.len;
         t.rest_crc = rguard_crc32c(0, t.rest, t.len);
@@ -226,7 +226,7 @@ static void renew_budget(struct rguard_feed *f)
 static int read_piece(struct rguard_feed *f)
 {
     const struct rguard_snapshot_head *h = &f->reader.head;
-    if (!rguard__form_is_plain(h->form) || h->bytes > RGUARD_MAX_ONE_PIECE - RGUARD_ENQUIRY_BYTES) {
+    if (!rguard__form_is_plain(h->form) || h->bytes > RGUARD_MAX_ONE_PIECE - RGUARD_QUERY_BYTES) {
         return RGUARD_ENOTSUP;
     }
     f->bytes = malloc(h->bytes + 1);
@@ -318,7 +318,7 @@ static void make_another(const struct rguard_feed *f)
 static void try_the_log(const struct rguard_feed *f)
 {
     rguard_replica *rep = f->rep;
-    if (rep->peers.vouch.disputed && rguard__progress(rep->raft, f->peer).next == 1 &&
+    if (rep->peers.confirmation.disputed && rguard__progress(rep->raft, f->peer).next == 1 &&
         !RGUARD_TEST_OFF("try_the_log")) {
         rguard__forget_progress(&rep->libraft, f->peer);
     }
@@ -361,7 +361,7 @@ static void open_done(void *user)
     rguard_replica *rep = f->rep;
     f->busy = false;
     rguard__turn_begin(rep);
-    if (rguard__contact_version(&rep->peers, f->peer) < rguard__version_in_use(&rep->apply) &&
+    if (rguard__peer_engine_version(&rep->peers, f->peer) < rguard__version_in_use(&rep->apply) &&
         !RGUARD_TEST_OFF("too_new")) {
         f->status = RGUARD_ENOTSUP;
     }
@@ -428,7 +428,7 @@ static bool is_over(const struct rguard_feed *f)
 
 static void tick(struct rguard_feed *f)
 {
-    const struct rguard_contact *c = rguard__contact(&f->rep->peers, f->peer);
+    const struct rguard_peer_state *c = rguard__peer_state(&f->rep->peers, f->peer);
     f->heard_ms = c != NULL && c->heard_ms > f->heard_ms ? c->heard_ms : f->heard_ms;
     if (!is_over(f)) {
         rguard__await_snapshot(&f->rep->libraft, f->peer, f->place.index);

@@ -101,7 +101,7 @@ void rguard__ladder_move(rguard_replica *rep, uint32_t to)
     rguard_trace(RGUARD_TRACE_LADDER, rguard__term(rep->raft), rguard__applied(rep->raft), from,
                  to);
     if (to == RGUARD_LADDER_VIOLATED && rep->node.opt.host != NULL) {
-        rguard__notice_send(&rep->peers); /* no signal handler has */
+        rguard__handover_send(&rep->peers); /* no signal handler has */
     }
     rguard__monitor_ladder(rep, from, to);
     if (to == RGUARD_LADDER_CONTAINED) {
@@ -116,7 +116,7 @@ void rguard__ladder_move(rguard_replica *rep, uint32_t to)
 bool rguard__may_campaign(const rguard_replica *rep)
 {
     return rep->node.ladder == RGUARD_LADDER_SERVING && !rep->node.closing &&
-           rguard__may_stand(&rep->node) && !rep->peers.enquiry.removed &&
+           rguard__may_stand(&rep->node) && !rep->peers.query.removed &&
            !rguard__installing(rep->raft) && !rguard__full_holds_back(rep);
 }
 
@@ -150,7 +150,7 @@ void rguard__last_words(struct rguard_node *node, const char *why)
 {
     rguard_replica *rep = (rguard_replica *)node;
     rguard__say(&rep->node, RGUARD_LOG_ERROR, "the process ends: %s", why);
-    rguard__notice_send(&rep->peers);
+    rguard__handover_send(&rep->peers);
     if (rep->node.ladder != RGUARD_LADDER_SERVING && !rep->node.dead) {
         (void)rguard__durable_void(&rep->apply); /* in doubt: the next process makes it anew */
     }
@@ -173,7 +173,7 @@ void rguard__storage_failed(rguard_replica *rep, int status, const char *what)
     rep->node.dead = true;
     rguard__say(&rep->node, RGUARD_LOG_ERROR, "storage failed: %s: %s; %s", what,
                 rguard_strerror(status), "nothing more is accepted");
-    rguard__notice_send(&rep->peers);
+    rguard__handover_send(&rep->peers);
     if (rep->node.ladder == RGUARD_LADDER_SERVING || rep->node.ladder == RGUARD_LADDER_PROBATION) {
         rguard__ladder_move(rep, RGUARD_LADDER_VIOLATED);
         rguard__ladder_move(rep, RGUARD_LADDER_CONTAINED);
@@ -207,7 +207,7 @@ int rguard__public_role(const rguard_replica *rep)
         (rguard__role(rep->raft) == RAFT_UNAVAILABLE && !rep->peers.founding.asking)) {
         return RGUARD_ROLE_CONTAINED;
     }
-    if (rep->peers.enquiry.removed) {
+    if (rep->peers.query.removed) {
         return RGUARD_ROLE_FOLLOWER;
     }
     return rguard__leads(rep->raft)                    ? RGUARD_ROLE_LEADER
@@ -235,7 +235,7 @@ static uint64_t known_leader(const rguard_replica *rep)
 uint64_t rguard__standing(const rguard_replica *rep)
 {
     return rep->peers.founding.asking       ? RGUARD_STANDING_ASKING
-           : rep->peers.enquiry.removed     ? RGUARD_STANDING_REMOVED
+           : rep->peers.query.removed       ? RGUARD_STANDING_REMOVED
            : rguard__is_learner(&rep->node) ? RGUARD_STANDING_LEARNER
                                             : RGUARD_STANDING_MEMBER;
 }

@@ -6,7 +6,7 @@
  * So it finds bit rot while memory and peers still have the data. */
 #include "raftlog/storage/repair.h"
 #include "raftlog/storage/snapshot.h"
-#include "raftlog/watchdog/watch.h"
+#include "raftlog/watchdog/watchdog.h"
 
 #include <raftguard/testing.h>
 
@@ -123,14 +123,14 @@ bool rguard__scrub_tick(struct rguard_storage *st, struct rguard_scrub *s)
     }
     const bool just_started = s->next_ms == 0;
     s->next_ms = now + UINT64_C(1000) * STEP_BYTES / rate + 1;
-    rguard__watch_excuse(st->node, STEP_MS);
+    rguard__watchdog_extend(st->node, STEP_MS);
     bool writable = true;
     if (s->snapshot.file != NULL) {
         snapshot_step(st, s);
     } else if (!just_started) {
         writable = log_step(st, s);
     }
-    rguard__watch_pulse(st->node);
+    rguard__watchdog_pulse(st->node);
     return writable;
 }
 

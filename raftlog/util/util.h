@@ -72,7 +72,7 @@ struct rguard_seams
     size_t chunk_bytes;
 
     /* This watchdog observes the event loop; NULL if there is none. */
-    struct rguard_watcher *watcher;
+    struct rguard_watchdog *watchdog;
 };
 
 /* RGUARD_KINDS is the number of violation kinds. This macro counts them. */
@@ -89,7 +89,7 @@ struct rguard_node
     const struct rguard_channel_ops *net; /* This is short for channel->ops. */
     rguard_wal *wal;
     /* This is the node's slot in the watchdog's shared page, or NULL if it has none of its own. */
-    struct rguard_seat *seat;
+    struct rguard_watchdog_slot *watchdog_slot;
     struct rguard_disk *disk; /* Snapshots and other small files go through this handle. */
     /* This is a copy of the membership record in the log's metadata; protocol/cluster_id.c keeps
      * it. */

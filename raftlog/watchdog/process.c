@@ -15,7 +15,7 @@
  *     waits for a processor              never
  *     sleeps in epoll                    never, because the machine is merely late with a timer
  *     cannot be seen, without /proc      after four times timeout_ns */
-#include "raftlog/watchdog/board.h"
+#include "raftlog/watchdog/shared_page.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -25,31 +25,31 @@
 #include <sys/syscall.h>
 
 /* The watchdog first checks on the loop so long after a pulse. */
-#define FIRST_LOOK (22 * MS)
+#define FIRST_SAMPLE (22 * MS)
 /* Further checks are at least so far apart. */
-#define NEXT_LOOK MS
-#define DOZE      (500 * MS) /* The watchdog sleeps so long while it has nothing to send. */
+#define NEXT_SAMPLE MS
+#define IDLE_SLEEP  (500 * MS) /* The watchdog sleeps so long while it has nothing to send. */
 /* Without /proc, the stall timeout is multiplied by this factor. */
 #define BLIND        4u
 #define LAST_ADDRESS ((uintptr_t)1 << 56)
 
 /* A sample of the loop's thread: when it was taken, and how long the thread had run and had waited
  * for a processor by then. All are in ns. */
-struct look
+struct sample
 {
     uint64_t at, ran, waited;
 };
 
 /* The state of the watchdog process. */
-struct vigil
+struct process
 {
-    struct board *board;
+    struct shared_page *shared_page;
     /* The datagrams go out on these UDP sockets. */
     long v4, v6;
     /* The descriptors of /proc below belong to this value of shared_page.thread. */
     uint32_t thread;
     long proc[PROC_FILES];
-    struct look last;
+    struct sample last;
     /* These are the times of the last pulse seen, and of the pulse after which datagrams
      * were sent. */
     uint64_t pulse, told;
@@ -121,7 +121,7 @@ static void unmap(uintptr_t from, uintptr_t to, uintptr_t page)
 }
 
 /* Closes all descriptors, leaves the parent's session, and unmaps all memory that is not needed. */
-static void leave_parent(const struct luggage *l)
+static void leave_parent(const struct process_args *l)
 {
     if (call(SYS_close_range, 0, UINT32_MAX, 0, 0) != 0) {
         for (long fd = 0; fd < l->descriptors; fd++) {
@@ -142,7 +142,7 @@ static void leave_parent(const struct luggage *l)
 /* ---- sending --------------------------------------------------------------------------------- */
 
 /* The checksum is FNV-1a, because the CRC code needs a global variable. */
-uint64_t rguard__letter_check(const struct letter *l)
+uint64_t rguard__datagram_check(const struct datagram *l)
 {
     uint64_t hash = UINT64_C(0xcbf29ce484222325);
     for (size_t i = sizeof l->check; i < sizeof *l; i++) {
@@ -151,21 +151,21 @@ uint64_t rguard__letter_check(const struct letter *l)
     return hash;
 }
 
-static void send_letter(const struct vigil *v, uint32_t seat)
+static void send_datagram(const struct process *v, uint32_t slot)
 {
-    struct letter l;
+    struct datagram l;
     struct msghdr m;
-    fill(&l, &v->board->seats[seat].letter, sizeof l);
-    if (l.n == 0 || l.n > RGUARD_CHANNEL_MAX_PEERS || l.check != rguard__letter_check(&l)) {
+    fill(&l, &v->shared_page->slots[slot].datagram, sizeof l);
+    if (l.n == 0 || l.n > RGUARD_CHANNEL_MAX_PEERS || l.check != rguard__datagram_check(&l)) {
         return;
     }
-    v->board->seats[seat].sent = true;
+    v->shared_page->slots[slot].sent = true;
     fill(&m, NULL, sizeof m);
     for (uint32_t k = 0; k < 2 * l.n; k++) {
         const uint32_t i = k % l.n; /* Each receiver gets the datagram twice. */
         struct iovec parts[] = {{l.head, sizeof l.head},
-                                {v->board->seats[seat].hints, l.n_hints * HINT_BYTES},
-                                {l.to[i].code, l.to[i].code_len}};
+                                {v->shared_page->slots[slot].hints, l.n_hints * HINT_BYTES},
+                                {l.to[i].mac, l.to[i].mac_len}};
         m.msg_name = &l.to[i].at;
         m.msg_namelen = sizeof l.to[i].at;
         m.msg_iov = parts;
@@ -175,10 +175,10 @@ static void send_letter(const struct vigil *v, uint32_t seat)
     }
 }
 
-static void send_letters(const struct vigil *v)
+static void send_datagrams(const struct process *v)
 {
-    for (uint32_t seat = 0; seat < SEATS && seat < v->board->n_seats; seat++) {
-        send_letter(v, seat);
+    for (uint32_t slot = 0; slot < MAX_SLOTS && slot < v->shared_page->n_slots; slot++) {
+        send_datagram(v, slot);
     }
 }
 
@@ -187,21 +187,21 @@ static void send_letters(const struct vigil *v)
 #define TEXT_BYTES 64
 
 /* Reopens the files of /proc if the loop has moved to another thread. */
-static void follow_thread(struct vigil *v)
+static void follow_thread(struct process *v)
 {
-    const uint32_t thread = v->board->thread;
+    const uint32_t thread = v->shared_page->thread;
     for (int i = 0; i < PROC_FILES && thread != v->thread; i++) {
         if (v->thread != 0) {
             call(SYS_close, v->proc[i], 0, 0, 0);
         }
-        v->proc[i] = call(SYS_openat, AT_FDCWD, (long)v->board->proc[i], O_RDONLY, 0);
+        v->proc[i] = call(SYS_openat, AT_FDCWD, (long)v->shared_page->proc[i], O_RDONLY, 0);
     }
     v->thread = thread;
 }
 
 /* Reads the beginning of a file of /proc into @text and returns it. It is empty if the
  * read fails. */
-static const char *read_proc(const struct vigil *v, int file, char *text)
+static const char *read_proc(const struct process *v, int file, char *text)
 {
     fill(text, NULL, TEXT_BYTES);
     call(SYS_pread64, v->proc[file], (long)text, TEXT_BYTES - 2, 0);
@@ -231,7 +231,7 @@ static const char *after(const char *text, const char *word)
     return found;
 }
 
-static bool sleeps_in_epoll(const struct vigil *v)
+static bool sleeps_in_epoll(const struct process *v)
 {
     char text[TEXT_BYTES];
     read_proc(v, PROC_WCHAN, text);
@@ -243,18 +243,18 @@ static bool sleeps_in_epoll(const struct vigil *v)
 /* Tells whether the loop has stalled, following the table at the top of this file. The kernel
  * accounts for a wait for a processor only when that wait ends. So a runnable thread can be judged
  * only up to the previous sample, and only if it has run since. */
-static bool has_stalled(const struct vigil *v, const struct look *now)
+static bool has_stalled(const struct process *v, const struct sample *now)
 {
     char text[TEXT_BYTES];
-    const struct board *b = v->board;
+    const struct shared_page *b = v->shared_page;
     const uint64_t since = v->pulse + v->overslept;
-    const uint64_t due = since + b->patience_ns + (now->waited - MIN(v->waited, now->waited));
+    const uint64_t due = since + b->timeout_ns + (now->waited - MIN(v->waited, now->waited));
     const char *state = after(read_proc(v, PROC_STAT, text), ") ");
     if (state != NULL && *state == 'T') {
         return now->at >= v->pulse + b->stopped_ns;
     }
     if (state == NULL || now->ran == 0 || b->counts_waiting) {
-        return now->at >= since + BLIND * b->patience_ns;
+        return now->at >= since + BLIND * b->timeout_ns;
     }
     if (*state == 'R') {
         return now->ran != v->last.ran && v->last.at >= due;
@@ -265,13 +265,13 @@ static bool has_stalled(const struct vigil *v, const struct look *now)
 
 /* Samples the loop's thread, and sends the datagrams if it has stalled. @planned is when this check
  * was due. Returns when the next one is. */
-static uint64_t look(struct vigil *v, uint64_t planned)
+static uint64_t sample(struct process *v, uint64_t planned)
 {
     char text[TEXT_BYTES];
-    struct look now;
+    struct sample now;
     follow_thread(v);
     number(number(read_proc(v, PROC_SCHEDSTAT, text), &now.ran), &now.waited);
-    const uint64_t pulse = v->board->pulse_ns;
+    const uint64_t pulse = v->shared_page->pulse_ns;
     now.at = now_ns();
     if (pulse != v->pulse) {
         v->pulse = pulse;
@@ -281,41 +281,41 @@ static uint64_t look(struct vigil *v, uint64_t planned)
     v->overslept += now.at - MIN(MAX(planned, pulse), now.at);
 
     const uint64_t age = now.at - MIN(pulse, now.at);
-    const bool overdue = v->board->n_letters > 0 && age >= FIRST_LOOK && pulse != v->told;
-    if (overdue && has_stalled(v, &now) && v->board->pulse_ns == pulse) {
-        send_letters(v);
+    const bool overdue = v->shared_page->n_datagrams > 0 && age >= FIRST_SAMPLE && pulse != v->told;
+    if (overdue && has_stalled(v, &now) && v->shared_page->pulse_ns == pulse) {
+        send_datagrams(v);
         v->told = pulse;
     }
     fill(&v->last, &now, sizeof now);
-    if (v->board->n_letters == 0) {
-        return now.at + DOZE;
+    if (v->shared_page->n_datagrams == 0) {
+        return now.at + IDLE_SLEEP;
     }
-    return now.at +
-           (age < FIRST_LOOK ? FIRST_LOOK - age : MIN(MAX(age / 32, NEXT_LOOK), FIRST_LOOK));
+    return now.at + (age < FIRST_SAMPLE ? FIRST_SAMPLE - age
+                                        : MIN(MAX(age / 32, NEXT_SAMPLE), FIRST_SAMPLE));
 }
 
-int rguard__vigil(void *luggage)
+int rguard__watchdog_main(void *process_args)
 {
-    const struct luggage *l = luggage;
-    struct vigil v;
+    const struct process_args *l = process_args;
+    struct process v;
     if (now_ns() == 0) {
         return 1; /* This file does not know the system calls of this processor. */
     }
     leave_parent(l);
     fill(&v, NULL, sizeof v);
-    v.board = l->board;
+    v.shared_page = l->shared_page;
     v.v4 = call(SYS_socket, AF_INET, SOCK_DGRAM, 0, 0);
     v.v6 = call(SYS_socket, AF_INET6, SOCK_DGRAM, 0, 0);
-    v.board->ready = true;
+    v.shared_page->ready = true;
 
     /* A stray store may have broken the mutex, so the loop also ends if the parent has changed. */
     uint32_t word;
-    for (uint64_t next = 0; ((word = *FUTEX_OF(v.board)) & FUTEX_OWNER_DIED) == 0 &&
+    for (uint64_t next = 0; ((word = *FUTEX_OF(v.shared_page)) & FUTEX_OWNER_DIED) == 0 &&
                             call(SYS_getppid, 0, 0, 0, 0) == l->parent;) {
-        next = look(&v, next);
+        next = sample(&v, next);
         const struct timespec pause = {0, (long)(next - v.last.at)};
-        call(SYS_futex, (long)FUTEX_OF(v.board), FUTEX_WAIT, word, (long)&pause);
+        call(SYS_futex, (long)FUTEX_OF(v.shared_page), FUTEX_WAIT, word, (long)&pause);
     }
-    send_letters(&v);
+    send_datagrams(&v);
     return (int)call(SYS_exit_group, 0, 0, 0, 0);
 }

@@ -127,7 +127,7 @@ static void start(uint8_t flags)
     rep->node.wal = wal;
     rep->node.member = nobody;
     if ((flags & NAMED) != 0) {
-        rguard__identity_take(&rep->peers, OURS);
+        rguard__cluster_id_adopt(&rep->peers, OURS);
     }
 }
 
@@ -135,7 +135,7 @@ static void happen(enum event event)
 {
     switch (event) {
         case TICK:
-            rguard__contacts_tick(&node.rep.peers);
+            rguard__handshake_tick(&node.rep.peers);
             break;
         case REBOOT:
             node.boot += 2;
@@ -147,7 +147,7 @@ static void happen(enum event event)
             node.rep.node.muted = false;
             break;
         case LISTEN:
-            (void)rguard__contact_listens(&node.rep.peers, 2, RAFT_IO_APPEND_ENTRIES);
+            (void)rguard__peer_accept_frame(&node.rep.peers, 2, RAFT_IO_APPEND_ENTRIES);
             break;
         case EVENTS:
         default:
@@ -169,10 +169,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         node.sent = 0;
         if (type < EVENTS) {
             happen(type);
-        } else if (type == RGUARD_FRAME_ROOM) {
-            rguard__room_frame(&node.rep.peers, 2, data + at, len);
+        } else if (type == RGUARD_FRAME_DISK_FULL) {
+            rguard__disk_full_frame(&node.rep.peers, 2, data + at, len);
         } else {
-            (void)rguard__contact_frame(&node.rep.peers, 2, type, data + at, len);
+            (void)rguard__handshake_frame(&node.rep.peers, 2, type, data + at, len);
         }
         at += len;
         RGUARD_ASSERT(node.sent <= 2);

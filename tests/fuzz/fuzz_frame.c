@@ -2,7 +2,7 @@
 /* A stream of frames, before and after a HELLO. Each is tried as it is, and with a right checksum. */
 #include "fuzz.h"
 
-#include "raftlog/net/wire.h"
+#include "raftlog/net/codec.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -29,7 +29,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     const struct rguard_channel_config config = {.max_frame = 10000, .max_snapshot = 20000};
     for (size_t at = 0;;) {
         int64_t n = rguard__frame_measure(&config, at > 0, data + at, size - at);
-        RGUARD_ASSERT(n <= RGUARD_FRAME_HEAD + (at > 0 ? 20000 : RGUARD_ENQUIRY_BYTES));
+        RGUARD_ASSERT(n <= RGUARD_FRAME_HEAD + (at > 0 ? 20000 : RGUARD_QUERY_BYTES));
         if (n <= 0 || (size_t)n > size - at) {
             return 0;
         }

@@ -17,7 +17,7 @@ enum { BY_CERTIFICATE = 1, STRANGER = 2, TO_THE_CALLER = 4 };
 struct end
 {
     struct rguard_session session;
-    int shaken; /* as rguard__session_shake() has said */
+    int shaken; /* as rguard__session_handshake() has said */
     bool has_read;
     uint8_t said[8192];
     size_t n_said;
@@ -77,7 +77,7 @@ static void hear(struct end *e, const uint8_t *bytes, size_t len)
     ssize_t n;
     e->session.fed = bytes;
     e->session.n_fed = len;
-    if (e->shaken == 0 && (e->shaken = rguard__session_shake(&e->session)) == 1) {
+    if (e->shaken == 0 && (e->shaken = rguard__session_handshake(&e->session)) == 1) {
         RGUARD_ASSERT(rguard__session_is_with(&e->session, 1));
         RGUARD_ASSERT(rguard__session_write(&e->session, TEXT, sizeof TEXT));
     }
@@ -113,7 +113,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     loaded[form] = loaded[form] != NULL ? loaded[form] : load(form);
     for (int i = 0; i < 2; i++) {
         ends[i] = (struct end){
-            .session = {.tls = loaded[form], .emit = say, .user = &ends[i], .calls = i == 0}};
+            .session = {.tls = loaded[form], .emit = say, .user = &ends[i], .is_client = i == 0}};
     }
     hear(&ends[0], NULL, 0);
     if (data[0] & STRANGER) {

@@ -2,7 +2,7 @@
 /* Frames from peers: byte 0 is the frame's type, the rest its body. What decodes must encode
  * again, to no more bytes. */
 #include "fuzz.h"
-#include "raftlog/protocol/aid.h"
+#include "raftlog/protocol/repair.h"
 
 #include <raftguard/crc32c.h>
 
@@ -11,10 +11,10 @@
 
 static void as_a_card(const uint8_t *data, size_t size)
 {
-    struct rguard_card card;
-    uint8_t again[RGUARD_ENQUIRY_BYTES];
-    if (rguard__card_read(data, size, &card) == 0) {
-        RGUARD_ASSERT(rguard__card_write(&card, again) <= size);
+    struct rguard_membership_msg card;
+    uint8_t again[RGUARD_QUERY_BYTES];
+    if (rguard__membership_decode(data, size, &card) == 0) {
+        RGUARD_ASSERT(rguard__membership_encode(&card, again) <= size);
         raft_configuration_close(&card.members);
     }
 }
@@ -22,13 +22,14 @@ static void as_a_card(const uint8_t *data, size_t size)
 /* With its checksum made right, and of the kind that the type says. */
 static void as_aid(uint8_t kind, const uint8_t *data, size_t size)
 {
-    struct rguard_aid a = {.kind = kind, .items = data, .len = size};
+    struct rguard_repair_msg a = {.kind = kind, .items = data, .len = size};
     struct rguard_copy copy;
-    uint8_t *body = malloc(RGUARD_AID_HEAD + size);
-    rguard__aid_head(body, &a);
-    memcpy(body + RGUARD_AID_HEAD, data, size);
-    (void)rguard__aid_read(data, size, &a);
-    if (rguard__aid_read(body, RGUARD_AID_HEAD + size, &a) && kind == RGUARD_AID_COPIES) {
+    uint8_t *body = malloc(RGUARD_REPAIR_MSG_HEAD + size);
+    rguard__repair_msg_head(body, &a);
+    memcpy(body + RGUARD_REPAIR_MSG_HEAD, data, size);
+    (void)rguard__repair_msg_decode(data, size, &a);
+    if (rguard__repair_msg_decode(body, RGUARD_REPAIR_MSG_HEAD + size, &a) &&
+        kind == RGUARD_REPAIR_MSG_COPIES) {
         while (rguard__copy_next(&a, &copy)) {
             (void)rguard_crc32c(0, copy.record.data, copy.record.len);
         }

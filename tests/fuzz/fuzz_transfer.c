@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* What a follower makes of a leader's bytes: a frame of a transfer, and a bundle of files. */
 #include "fuzz.h"
-#include "raftlog/net/transfer.h"
+#include "raftlog/net/snapshot.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -15,7 +15,7 @@
 
 #include "cluster.h"
 #include "raftlog/replica/replica.h"
-#include "raftlog/watchdog/board.h"
+#include "raftlog/watchdog/shared_page.h"
 #include "sh.h"
 #include "wal/log/log.h"
 
@@ -433,7 +433,7 @@ static bool trusts_a_later_one(void)
     write_singly(&c, 20);
     assert_true(cluster_until(&c, leader_stores_nothing, PATIENCE_MS));
 
-    rep->peers.vouch.given = false;
+    rep->peers.confirmation.given = false;
     const bool trusts = rguard__content_fate(rep) == RGUARD_FATE_TRUSTED;
     cluster_destroy(&c);
     return trusts;
@@ -453,7 +453,7 @@ static void test_only_the_replacement_needs_no_word(void **state)
 #define STALL_MS 600000u
 
 static const struct rguard_channel_ops *honest;
-static const struct keeper *keeper;
+static const struct starter *starter;
 static bool excused;
 
 static void be_watched(struct test_node *node, struct rguard_replica_options *o)
@@ -466,8 +466,8 @@ static void be_watched(struct test_node *node, struct rguard_replica_options *o)
 static int note_patience(struct rguard_channel *ch, uint64_t to, uint16_t type,
                          const struct iovec *iov, int n, rguard_channel_sent sent, void *user)
 {
-    excused |= type == RGUARD_FRAME_AID &&
-               keeper->board->patience_ns >= (STALL_MS + 500) * UINT64_C(1000000);
+    excused |= type == RGUARD_FRAME_REPAIR &&
+               starter->shared_page->timeout_ns >= (STALL_MS + 500) * UINT64_C(1000000);
     return honest->send(ch, to, type, iov, n, sent, user);
 }
 
@@ -483,7 +483,7 @@ static void test_reading_for_a_peer_is_no_stall(void **state)
     }
     c.prepare = be_watched;
     cluster_up(&c, 1);
-    keeper = (const void *)c.nodes[1].rep->node.seams.watcher; /* its first member */
+    starter = (const void *)c.nodes[1].rep->node.seams.watchdog; /* its first member */
     honest = c.nodes[1].rep->node.net;
     struct rguard_channel_ops noting = *honest;
     noting.send = note_patience;
@@ -501,16 +501,18 @@ static void test_reading_for_a_peer_is_no_stall(void **state)
 static unsigned bad_sent;
 
 /* Sends the answer @a of the test's own node, gone wrong in one way. */
-static void send_wrong(struct rguard_channel *ch, uint64_t to, struct rguard_aid a, unsigned way)
+static void send_wrong(struct rguard_channel *ch, uint64_t to, struct rguard_repair_msg a,
+                       unsigned way)
 {
-    static uint8_t body[RGUARD_AID_HEAD + 4096];
-    uint8_t *items = memcpy(body + RGUARD_AID_HEAD, a.items, a.len);
+    static uint8_t body[RGUARD_REPAIR_MSG_HEAD + 4096];
+    uint8_t *items = memcpy(body + RGUARD_REPAIR_MSG_HEAD, a.items, a.len);
     const size_t chance = (size_t)random();
     a.items = items;
-    a.echo -= way == 0 ? 1 + chance % 3 : 0;         /* repeated, from an earlier question */
-    a.len -= way == 1 ? 1 + chance % 16 : 0;         /* cut, with a good checksum */
-    a.index += way == 2 ? 1000 : 0;                  /* to another question */
-    a.kind = way == 3 ? RGUARD_AID_YOU_MAY : a.kind; /* a permit that nobody has asked for */
+    a.echo -= way == 0 ? 1 + chance % 3 : 0; /* repeated, from an earlier question */
+    a.len -= way == 1 ? 1 + chance % 16 : 0; /* cut, with a good checksum */
+    a.index += way == 2 ? 1000 : 0;          /* to another question */
+    a.kind =
+        way == 3 ? RGUARD_REPAIR_MSG_RESYNC_GRANT : a.kind; /* a permit that nobody has asked for */
     a.len = way == 3 ? 0 : a.len;
     if (way == WAYS - 1) { /* well made, and the record is another */
         uint8_t *data = items + RGUARD_COPY_HEAD;
@@ -519,26 +521,26 @@ static void send_wrong(struct rguard_channel *ch, uint64_t to, struct rguard_aid
         rguard__envelope_write(data, data + RGUARD_ENVELOPE_BYTES, len - RGUARD_ENVELOPE_BYTES);
         a.len = RGUARD_COPY_HEAD + len;
     }
-    rguard__aid_head(body, &a);
-    struct iovec iov = {body, RGUARD_AID_HEAD + a.len};
+    rguard__repair_msg_head(body, &a);
+    struct iovec iov = {body, RGUARD_REPAIR_MSG_HEAD + a.len};
     body[chance % iov.iov_len] ^= way == 4 || way == 5 ? 4 : 0;
     iov.iov_len = way == 6 ? chance % iov.iov_len : iov.iov_len;
-    bad_sent += honest->send(ch, to, RGUARD_FRAME_AID, &iov, 1, NULL, NULL) == 0;
+    bad_sent += honest->send(ch, to, RGUARD_FRAME_REPAIR, &iov, 1, NULL, NULL) == 0;
 }
 
 static int send_badly(struct rguard_channel *ch, uint64_t to, uint16_t type,
                       const struct iovec *iov, int n, rguard_channel_sent sent, void *user)
 {
-    uint8_t body[RGUARD_AID_HEAD + 4096];
-    struct rguard_aid a;
-    if (type != RGUARD_FRAME_AID) {
+    uint8_t body[RGUARD_REPAIR_MSG_HEAD + 4096];
+    struct rguard_repair_msg a;
+    if (type != RGUARD_FRAME_REPAIR) {
         return honest->send(ch, to, type, iov, n, sent, user);
     }
     if (n < 2) {
         return 0; /* nor does a true permit end the test */
     }
     memcpy(mempcpy(body, iov[0].iov_base, iov[0].iov_len), iov[1].iov_base, iov[1].iov_len);
-    assert_true(rguard__aid_read(body, iov[0].iov_len + iov[1].iov_len, &a));
+    assert_true(rguard__repair_msg_decode(body, iov[0].iov_len + iov[1].iov_len, &a));
     for (unsigned i = 0; i < 1000 && bad_sent < BAD_ANSWERS; i++) {
         send_wrong(ch, to, a, i * WAYS / 1000); /* the last way closes the question */
     }

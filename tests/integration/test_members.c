@@ -216,7 +216,7 @@ static void a_new_node_with_a_members_id_calls_nobody(void **state)
     assert_int_equal(change(RGUARD_CHANGE_ADD, 4, 0, NODE(5)->address), 0);
     NODE(4)->join = NODE(2)->address;
     cluster_up(&c, 3);
-    AWAIT(NODE(4)->rep->peers.enquiry.said_elsewhere)
+    AWAIT(NODE(4)->rep->peers.query.said_elsewhere)
     assert_int_equal(NODE(4)->rep->peers.n_reached, 0);
 }
 
@@ -240,16 +240,16 @@ static void the_next_leader_finishes_a_replacement(void **state)
 static void an_old_word_removes_nobody(void **state)
 {
     struct rguard_peers *ps = &NODE(3)->rep->peers;
-    const struct rguard_card old = {.final = true,
-                                    .cluster = cluster_info(&c, 2).cluster,
-                                    .last_term = 1,
-                                    .last_index = 1,
-                                    .echo = ps->libraft->leader_heard_ms,
-                                    .members = {NODE(3)->raft.configuration.servers, 2}};
+    const struct rguard_membership_msg old = {.final = true,
+                                              .cluster = cluster_info(&c, 2).cluster,
+                                              .last_term = 1,
+                                              .last_index = 1,
+                                              .echo = ps->libraft->leader_heard_ms,
+                                              .members = {NODE(3)->raft.configuration.servers, 2}};
     (void)state;
-    assert_false(rguard__enquiry_hear(ps, 1, &old));
+    assert_false(rguard__membership_on_reply(ps, 1, &old));
     switch_off("last_word");
-    assert_true(rguard__enquiry_hear(ps, 1, &old));
+    assert_true(rguard__membership_on_reply(ps, 1, &old));
 }
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)

@@ -7,7 +7,7 @@
 #include "channel_world.h"
 #include "sh.h"
 
-#include "raftlog/net/channel_uv.h"
+#include "raftlog/net/transport.h"
 
 #include <sys/stat.h>
 

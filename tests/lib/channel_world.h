@@ -119,7 +119,7 @@ static inline void on_notice_stale(void *user)
 {
     struct node *n = user;
     if (n->shell != NULL) {
-        rguard__notice_renew(&n->shell->rep.peers);
+        rguard__handover_renew(&n->shell->rep.peers);
     }
 }
 
@@ -174,12 +174,12 @@ static inline int open_node(struct node *n, const char *address, uint64_t nonce,
     config.max_snapshot = 2 * max_frame;
     config.events = (struct rguard_channel_events){.user = n,
                                                    .frame = on_frame,
-                                                   .notice = on_notice,
-                                                   .notice_stale = on_notice_stale,
+                                                   .handover = on_notice,
+                                                   .handover_stale = on_notice_stale,
                                                    .link = on_link,
                                                    .timer = on_timer,
                                                    .readable = on_readable,
-                                                   .enquiry = on_enquiry,
+                                                   .query = on_enquiry,
                                                    .answer = on_answer,
                                                    .log = on_log};
     n->closed = false;

@@ -184,7 +184,7 @@ static int open_channel(struct bare *b)
         .max_snapshot = (size_t)64 << 20,
         .events = {.user = b,
                    .frame = on_frame,
-                   .notice = on_notice,
+                   .handover = on_notice,
                    .link = on_link,
                    .timer = on_timer,
                    .readable = on_readable}};

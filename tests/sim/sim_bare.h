@@ -14,7 +14,7 @@
 
 #include <raftguard/disk.h>
 
-#include "raftlog/protocol/peers.h"
+#include "raftlog/protocol/protocol.h"
 #include "sim.h"
 
 struct bare_job;

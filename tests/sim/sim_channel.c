@@ -10,7 +10,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "raftlog/protocol/peers.h"
+#include "raftlog/protocol/protocol.h"
 
 struct channel
 {
@@ -66,7 +66,7 @@ static struct channel *channel_of(struct rguard_channel *c)
 /* It knows no introductions, and says so by an odd nonce. */
 static bool is_unknown_to_it(uint16_t type, size_t len)
 {
-    return (type == RGUARD_FRAME_ABOUT && len != 8) || type == RGUARD_FRAME_RECORDS_ASK ||
+    return (type == RGUARD_FRAME_HANDSHAKE && len != 8) || type == RGUARD_FRAME_RECORDS_ASK ||
            type == RGUARD_FRAME_RECORDS;
 }
 
@@ -282,15 +282,15 @@ static void notice_turn(struct node *n, void *arg)
     const struct packet *p = arg;
     struct channel *c = n->channel;
     const struct rguard_channel_events *e = &c->cfg.events;
-    uint8_t answer[RGUARD_ENQUIRY_BYTES];
+    uint8_t answer[RGUARD_QUERY_BYTES];
     struct rguard_frame f;
     if (rguard__frame_measure(&c->cfg, true, p->bytes, p->len) != (int64_t)p->len ||
         rguard__frame_open(p->bytes, 0, &f) != 0 || c->old) {
-        e->notice(e->user, p->bytes, p->len);
+        e->handover(e->user, p->bytes, p->len);
     } else if (f.type == ANSWER) {
         e->answer(e->user, f.from, f.body, f.len);
     } else {
-        size_t len = e->enquiry(e->user, f.from, f.body, f.len, answer);
+        size_t len = e->query(e->user, f.from, f.body, f.len, answer);
         send_alone(c, f.from, ANSWER, answer, len);
     }
 }
@@ -585,15 +585,15 @@ static const struct rguard_channel_ops ops = {
     .peer = c_peer,
     .forget = c_forget,
     .check = c_check,
-    .enquire = c_enquire,
+    .query = c_enquire,
     .send = c_send,
     .cluster = c_cluster,
     .nonce = c_nonce,
     .announced = c_announced,
     .connected = c_connected,
     .bad_frames = c_bad_frames,
-    .notice_fd = c_notice_fd,
-    .notice_is_from = c_notice_is_from,
+    .handover_fd = c_notice_fd,
+    .handover_is_from = c_notice_is_from,
     .arm = c_arm,
     .disarm = c_disarm,
     .now_ms = c_now_ms,

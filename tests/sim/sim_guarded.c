@@ -413,8 +413,8 @@ static bool somebody_learns(const struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
     bool learns = false;
-    for (unsigned i = 0; i < rep->peers.n_contacts; i++) {
-        const struct rguard_about *a = &rep->peers.contacts[i].about;
+    for (unsigned i = 0; i < rep->peers.n_states; i++) {
+        const struct rguard_handshake *a = &rep->peers.states[i].handshake;
         learns = learns || a->returning != 0 || a->fresh;
     }
     return learns && n->raft->state == RAFT_LEADER;
@@ -483,7 +483,7 @@ static void check_name(struct node *n)
 static void note_unconfirmed(struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
-    const struct rguard_vouch *v = &rep->peers.vouch;
+    const struct rguard_confirmation *v = &rep->peers.confirmation;
     struct world *w = n->w;
     const bool wrong = v->own.index != 0 && v->own.index <= w->model.n &&
                        v->own.digest != w->model.v[v->own.index - 1].digest;
@@ -508,7 +508,7 @@ static bool majority_was_wrong(const struct node *n, uint64_t index)
 static void check_outvoted(struct node *n)
 {
     struct guarded *g = n->sut;
-    const uint64_t outvoted = g->rep->peers.probation.outvoted;
+    const uint64_t outvoted = g->rep->peers.probation.diverged_at;
     if (!g->rep->node.started) {
         return;
     }

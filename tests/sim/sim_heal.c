@@ -13,7 +13,7 @@
 #include <string.h>
 
 #include "raftlog/libraft/libraft.h"
-#include "raftlog/net/aid.h"
+#include "raftlog/net/repair.h"
 #include "wal/log/segment.h"
 
 #define MOST_BATCHES 4096
@@ -204,8 +204,8 @@ void heal_begins(struct node *n)
 
 bool heal_may_send(struct node *n, uint64_t to, uint16_t type, const struct iovec *iov)
 {
-    if (type == RGUARD_FRAME_AID &&
-        rguard__get32((const uint8_t *)iov->iov_base + 4) == RGUARD_AID_YOU_MAY) {
+    if (type == RGUARD_FRAME_REPAIR &&
+        rguard__get32((const uint8_t *)iov->iov_base + 4) == RGUARD_REPAIR_MSG_RESYNC_GRANT) {
         if (n->heal.permitted != to && node_clock(n) < n->heal.permitted_until &&
             n->heal.permitted_in == n->boot) {
             world_fail(n->w, RUN_SAFETY, "node %u lets nodes %u and %u re-sync at once",
@@ -215,7 +215,7 @@ bool heal_may_send(struct node *n, uint64_t to, uint16_t type, const struct iove
         n->heal.permitted_in = n->boot;
         n->heal.permitted_until = node_clock(n) + ELECTION_MS * MS;
     }
-    return (type == RGUARD_FRAME_AID || type == RGUARD_FRAME_ABOUT) && node_heals(n);
+    return (type == RGUARD_FRAME_REPAIR || type == RGUARD_FRAME_HANDSHAKE) && node_heals(n);
 }
 
 /* Tells whether a running peer has a log that is as up to date as the one that @n has promised. */

@@ -12,7 +12,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "raftlog/protocol/peers.h"
+#include "raftlog/protocol/protocol.h"
 #include "wal/repair/repair.h"
 
 #define FOREIGN_ENTRIES 40u

@@ -23,9 +23,9 @@ void watch_tell(struct node *n)
 {
     rguard_replica *rep = watched(n);
     if (rep != NULL && !RGUARD_TEST_OFF("watcher")) {
-        rguard__notice_rearm(&rep->peers);
-        rguard__notice_send(&rep->peers);
-        rguard__notice_rearm(&rep->peers);
+        rguard__handover_rearm(&rep->peers);
+        rguard__handover_send(&rep->peers);
+        rguard__handover_rearm(&rep->peers);
         net_collect_notices(n);
     }
 }
@@ -43,7 +43,7 @@ void on_resume(struct world *w, struct event *e)
     rguard_replica *rep = watched(e->node);
     (void)w;
     if (rep != NULL) {
-        rguard__patience_learn(rguard__patience(rep), e->a, node_clock(e->node) / MS);
+        rguard__stall_timeout_learn(rguard__patience(rep), e->a, node_clock(e->node) / MS);
     }
 }
 
@@ -54,7 +54,7 @@ static void hang(struct world *w, struct node *n, uint64_t ms)
     if (rep == NULL) {
         return;
     }
-    const uint64_t patience = rguard__patience_ms(rguard__patience(rep), node_clock(n) / MS);
+    const uint64_t patience = rguard__stall_timeout_ms(rguard__patience(rep), node_clock(n) / MS);
     if (patience < ms) {
         struct event *e = world_at(w, w->now + patience * MS, EV_STALL, NULL);
         e->a = n->id;

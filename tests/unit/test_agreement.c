@@ -27,7 +27,7 @@ static void apply_up_to(struct shell *s, uint64_t index)
         uint64_t i = ++s->raft.last_applied;
         s->rep.apply.digests.ring[i % RGUARD_DIGEST_RING] = (struct rguard_digest_at){i, OWN};
     }
-    rguard__agreement_settle(&s->rep.peers);
+    rguard__agreement_process(&s->rep.peers);
 }
 
 static void start(struct shell *s, unsigned n)
@@ -170,7 +170,7 @@ static void test_entries_faster_than_answers(void **state)
     apply_up_to(&s, EVERY + RGUARD_DIGEST_RING / 2);
     assert_true(open_at(&s, EVERY));
     s.net.now_ms += s.rep.node.opt.election_ms; /* no answer will come any more */
-    rguard__agreement_settle(&s.rep.peers);
+    rguard__agreement_process(&s.rep.peers);
     assert_true(open_at(&s, (EVERY + RGUARD_DIGEST_RING / 2) / EVERY * EVERY));
     shell_fini(&s);
 }
@@ -183,7 +183,7 @@ static void test_a_rollback_ends_the_comparison(void **state)
     start(&s, 3);
     apply_up_to(&s, EVERY);
     s.rep.node.ladder = RGUARD_LADDER_PROBATION;
-    rguard__agreement_settle(&s.rep.peers);
+    rguard__agreement_process(&s.rep.peers);
     s.rep.node.ladder = RGUARD_LADDER_SERVING;
     answer_from(&s, 2, EVERY, OTHER);
     answer_from(&s, 3, EVERY, OTHER);

@@ -34,7 +34,7 @@ static void assert_all_arrives(struct world *w)
 {
     AWAIT(w, both_connected(w))
     assert_still_works(w);
-    assert_int_equal(send(w->a.c->ops->notice_fd(w->a.c, 2), "x", 1, 0), 1);
+    assert_int_equal(send(w->a.c->ops->handover_fd(w->a.c, 2), "x", 1, 0), 1);
     AWAIT(w, w->b.notices == 1)
 }
 
@@ -115,7 +115,7 @@ static void test_peer_that_calls_is_called_at_once(void **state)
     w->a.more.max_retry_ms = 3600000;
     start_both(w, PLAIN, PLAIN);
     call(&w->a, 2, w->b.address); /* which does not know it yet */
-    struct peer *p = rguard__uvc_find(uvc_of(w->a.c), 2);
+    struct peer *p = rguard__transport_find_peer(transport_of(w->a.c), 2);
     AWAIT(w, p->retry_ms >= 160 && p->out == NULL)
     uv_timer_stop(&p->retry); /* the longest of pauses */
     switch_off("call_back");

@@ -5,8 +5,8 @@
 
 static void enquire(struct world *w)
 {
-    static const uint8_t question[RGUARD_ENQUIRY_BYTES];
-    w->a.c->ops->enquire(w->a.c, w->b.address, question, sizeof question);
+    static const uint8_t question[RGUARD_QUERY_BYTES];
+    w->a.c->ops->query(w->a.c, w->b.address, question, sizeof question);
 }
 
 /* ---- those who belong ------------------------------------------------------------------------ */
@@ -31,7 +31,7 @@ static void assert_carries_all(struct world *w)
     enquire(w);
     enquire(w);
     AWAIT(w, w->a.answers == 1)
-    assert_int_equal(w->a.last_len, RGUARD_ENQUIRY_BYTES);
+    assert_int_equal(w->a.last_len, RGUARD_QUERY_BYTES);
     assert_int_equal(w->b.enquiries, 1);
     assert_int_equal(counted(&w->a) + counted(&w->b), 0);
 }
@@ -43,7 +43,7 @@ static void test_frames_and_queries(void **state)
     assert_carries_all(w);
     connect_both(w, KEY("red"), KEY("red"));
     assert_carries_all(w);
-    assert_int_equal(SSL_get_negotiated_group(uvc_of(w->a.c)->peers[0].out->session.ssl),
+    assert_int_equal(SSL_get_negotiated_group(transport_of(w->a.c)->peers[0].out->session.ssl),
                      NID_X25519);
     switch_off("lasting_keys"); /* a KeyUpdate before every write */
     connect_both(w, CERT("cert1", "ca"), CERT("cert2", "ca"));
@@ -102,11 +102,11 @@ static void test_id_is_bound_to_the_certificate(void **state)
 {
     struct world *w = *state;
     start_both(w, CERT("cert1", "ca"), CERT("cert2", "ca"));
-    uvc_of(w->b.c)->cfg.id = 4;
+    transport_of(w->b.c)->cfg.id = 4;
     enquire(w);
     AWAIT(w, said(&w->a, "does not name the node"))
-    uvc_of(w->b.c)->cfg.id = 2;
-    uvc_of(w->a.c)->cfg.id = 3;
+    transport_of(w->b.c)->cfg.id = 2;
+    transport_of(w->a.c)->cfg.id = 3;
     enquire(w);
     AWAIT(w, said(&w->b, "does not name the node"))
     assert_int_equal(w->b.enquiries, 1);
@@ -114,7 +114,7 @@ static void test_id_is_bound_to_the_certificate(void **state)
     call(&w->a, 2, w->b.address);
     call(&w->b, 3, w->a.address);
     AWAIT(w, w->a.downs > 0 && said(&w->b, "names another node"))
-    assert_int_equal(uvc_of(w->b.c)->peers[0].nonce + w->b.ups, 0);
+    assert_int_equal(transport_of(w->b.c)->peers[0].nonce + w->b.ups, 0);
     switch_off("cert_names");
     AWAIT(w, both_connected(w))
 }
@@ -177,7 +177,7 @@ static void test_key_is_changed(void **state)
     assert_int_equal(reload(&w->b, "true"), 0);
     assert_int_equal(w->b.downs, 1);
     assert_int_equal(w->b.c->ops->nonce(w->b.c, 1), 0);
-    assert_int_equal(w->b.c->ops->notice_fd(w->b.c, 1), -1);
+    assert_int_equal(w->b.c->ops->handover_fd(w->b.c, 1), -1);
     AWAIT(w, both_connected(w)) /* by the second key of node 1 */
     AWAIT(w, (enquire(w), w->a.answers > 0))
     assert_int_equal(reload(&w->a, "cp blue a"), 0);

@@ -30,7 +30,7 @@ static void test_frames_in_order(void **state)
                                            .max_snapshot = MAX_FRAME,
                                            .events = {.user = &w->b,
                                                       .frame = on_ordered,
-                                                      .notice = on_notice,
+                                                      .handover = on_notice,
                                                       .link = on_link,
                                                       .timer = on_timer,
                                                       .readable = on_readable}};
@@ -247,9 +247,9 @@ static bool b_noticed(struct world *w)
 static void test_handover_datagrams(void **state)
 {
     struct world *w = *state;
-    int fd = w->a.c->ops->notice_fd(w->a.c, 2);
+    int fd = w->a.c->ops->handover_fd(w->a.c, 2);
     assert_true(fd >= 0);
-    assert_int_equal(w->a.c->ops->notice_fd(w->a.c, 99), -1);
+    assert_int_equal(w->a.c->ops->handover_fd(w->a.c, 99), -1);
     assert_int_equal(send(fd, "notice", 6, MSG_DONTWAIT), 6);
     assert_true(run_until(w, b_noticed, 2000));
     assert_int_equal(w->b.notice_len, 6);

@@ -161,15 +161,15 @@ static int teardown_leader(void **state)
 static void catch_notice(struct world *w)
 {
     w->b.notices = 0;
-    assert_int_equal(rguard__notice_send(&leader.rep.peers), 1);
-    rguard__notice_rearm(&leader.rep.peers);
+    assert_int_equal(rguard__handover_send(&leader.rep.peers), 1);
+    rguard__handover_rearm(&leader.rep.peers);
     AWAIT(w, w->b.notices == 2)
 }
 
 static bool is_taken(const struct world *w)
 {
     follower.rep.peers.handover.wanted_term = 0; /* it has given up on the last one */
-    return rguard__notice_receive(&follower.rep.peers, w->b.notice, w->b.notice_len);
+    return rguard__handover_receive(&follower.rep.peers, w->b.notice, w->b.notice_len);
 }
 
 static void test_handover_message_is_good_once(void **state)
@@ -187,15 +187,15 @@ static void test_handover_message_altered(void **state)
 {
     struct world *w = *state;
     catch_notice(w);
-    for (size_t at = w->b.notice_len - RGUARD_NOTICE_CODE; at < w->b.notice_len; at++) {
+    for (size_t at = w->b.notice_len - RGUARD_HANDOVER_MAC; at < w->b.notice_len; at++) {
         w->b.notice[at] ^= 0x10;
         assert_false(is_taken(w));
         w->b.notice[at] ^= 0x10;
     }
-    w->b.notice_len -= RGUARD_NOTICE_CODE;
+    w->b.notice_len -= RGUARD_HANDOVER_MAC;
     assert_false(is_taken(w));
-    w->b.notice_len += RGUARD_NOTICE_CODE;
-    assert_int_equal(counted(&w->b), RGUARD_NOTICE_CODE + 1);
+    w->b.notice_len += RGUARD_HANDOVER_MAC;
+    assert_int_equal(counted(&w->b), RGUARD_HANDOVER_MAC + 1);
     switch_off("notice_code");
     w->b.notice[w->b.notice_len - 1] ^= 1;
     assert_true(is_taken(w));
@@ -205,12 +205,13 @@ static void test_handover_message_reflected_or_of_another_term(void **state)
 {
     struct world *w = *state;
     const struct rguard_channel_ops *ops = w->a.c->ops;
-    uint8_t head[RGUARD_NOTICE_HEAD] = {[32] = TERM}, later[RGUARD_NOTICE_HEAD] = {[32] = TERM + 1};
-    uint8_t code[RGUARD_NOTICE_CODE];
-    ops->notice_code(w->a.c, 2, head, code);
-    assert_false(ops->notice_is_from(w->a.c, 2, NONCE(2), head, code));
-    assert_false(ops->notice_is_from(w->b.c, 1, NONCE(1), later, code));
-    assert_true(ops->notice_is_from(w->b.c, 1, NONCE(1), head, code));
+    uint8_t head[RGUARD_HANDOVER_HEAD] = {[32] = TERM},
+            later[RGUARD_HANDOVER_HEAD] = {[32] = TERM + 1};
+    uint8_t code[RGUARD_HANDOVER_MAC];
+    ops->handover_mac(w->a.c, 2, head, code);
+    assert_false(ops->handover_is_from(w->a.c, 2, NONCE(2), head, code));
+    assert_false(ops->handover_is_from(w->b.c, 1, NONCE(1), later, code));
+    assert_true(ops->handover_is_from(w->b.c, 1, NONCE(1), head, code));
 }
 
 static void new_sessions(struct world *w)
@@ -245,14 +246,14 @@ static void test_handover_message_outlives_the_connections(void **state)
 static void test_handover_message_to_a_forgotten_peer(void **state)
 {
     struct world *w = *state;
-    int fd = w->a.c->ops->notice_fd(w->a.c, 2);
+    int fd = w->a.c->ops->handover_fd(w->a.c, 2);
     w->a.c->ops->forget(w->a.c, 2);
     assert_int_equal(send(fd, "x", 1, 0), -1);
     assert_int_equal(errno, EDESTADDRREQ); /* open, and leading nowhere */
     assert_int_equal(w->a.downs, 0);
     call(&w->a, 3, w->b.address); /* takes its place */
     AWAIT(w, w->a.ups >= 2)
-    assert_int_equal(rguard__notice_send(&leader.rep.peers), 0);
+    assert_int_equal(rguard__handover_send(&leader.rep.peers), 0);
 }
 
 int main(void)

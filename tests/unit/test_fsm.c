@@ -250,10 +250,10 @@ static void test_snapshot_from_the_leader(void **state)
     struct node *n = *state;
     struct raft_buffer buf = {raft_malloc(4), 4};
     n->s.rep.peers.agreement.index = 5;
-    n->s.rep.peers.probation.outvoted = true;
+    n->s.rep.peers.probation.diverged_at = true;
     assert_int_equal(n->s.rep.fsm.restore(&n->s.rep.fsm, &buf), 0);
     assert_int_equal(n->s.rep.peers.agreement.index, 0);
-    assert_true(n->s.rep.peers.probation.outvoted); /* until a quorum agrees */
+    assert_true(n->s.rep.peers.probation.diverged_at); /* until a quorum agrees */
 }
 
 int main(void)

@@ -31,8 +31,8 @@ static int set_up(void **state)
     ops = *s.rep.node.disk->ops;
     ops.room = room;
     s.rep.node.disk->ops = &ops;
-    s.rep.peers.contacts[s.rep.peers.n_contacts++] =
-        (struct rguard_contact){.peer = 2, .nonce = SHELL_NONCE(2), .about.can = RGUARD_CAN_ROOM};
+    s.rep.peers.states[s.rep.peers.n_states++] = (struct rguard_peer_state){
+        .peer = 2, .nonce = SHELL_NONCE(2), .handshake.can = RGUARD_CAN_DISK_FULL};
     free_bytes = 0;
     rguard__full_settle(&s.rep);
     return !s.rep.full.now;
@@ -51,7 +51,7 @@ static void hear(uint64_t kind, uint64_t a, uint64_t b)
 {
     uint8_t body[24];
     rguard__put64(rguard__put64(rguard__put64(body, kind), a), b);
-    rguard__room_frame(&s.rep.peers, 2, body, sizeof body);
+    rguard__disk_full_frame(&s.rep.peers, 2, body, sizeof body);
 }
 
 static void test_only_what_fits_is_taken_and_sent(void **state)
@@ -67,7 +67,7 @@ static void test_only_what_fits_is_taken_and_sent(void **state)
     rguard__full_outgoing(&s.rep, &m);
     assert_int_equal(m.append_entries.n_entries, 0);
     s.net.now_ms += SHELL_ELECTION; /* the word that there is room may have been lost */
-    assert_int_equal(rguard__room_of(&s.rep.peers, 2), UINT64_MAX);
+    assert_int_equal(rguard__free_space_of(&s.rep.peers, 2), UINT64_MAX);
 }
 
 static void test_the_log_is_not_given_up_without_room(void **state)
@@ -95,9 +95,10 @@ static void test_a_proposal_that_does_not_fit(void **state)
 static void test_a_snapshot_that_nobody_remembers(void **state)
 {
     (void)state;
-    s.rep.peers.vouch = (struct rguard_vouch){.own.index = 9, .forgotten = true, .disputed = true};
+    s.rep.peers.confirmation =
+        (struct rguard_confirmation){.own.index = 9, .forgotten = true, .disputed = true};
     assert_int_equal(rguard__content_fate(&s.rep), RGUARD_FATE_GIVEN_UP);
-    s.rep.peers.vouch.disputed = false;
+    s.rep.peers.confirmation.disputed = false;
     assert_int_equal(rguard__content_fate(&s.rep), RGUARD_FATE_WITHHELD);
     switch_off("full_unvouched");
     assert_int_equal(rguard__content_fate(&s.rep), RGUARD_FATE_GIVEN_UP);
@@ -106,13 +107,13 @@ static void test_a_snapshot_that_nobody_remembers(void **state)
 static void test_old_answers_confirm_no_read(void **state)
 {
     (void)state;
-    rguard__roll_call_begin(&s.rep.peers);
+    rguard__read_index_begin(&s.rep.peers);
     hear(HERE, 2, 1);
-    assert_true(rguard__roll_call_passed(&s.rep.peers));
-    rguard__roll_call_begin(&s.rep.peers);
+    assert_true(rguard__read_index_confirmed(&s.rep.peers));
+    rguard__read_index_begin(&s.rep.peers);
     hear(HERE, 2, 1);
     hear(HERE, 1, 2);
-    assert_false(rguard__roll_call_passed(&s.rep.peers));
+    assert_false(rguard__read_index_confirmed(&s.rep.peers));
 }
 
 static void count_read(void *user, int status)
@@ -140,7 +141,7 @@ static bool serves_a_read(void)
     unsigned served = 0;
     assert_int_equal(rguard_read_barrier(&s.rep, count_read, &served), 0);
     rguard__reads_issue(&s.rep);
-    hear(HERE, 3, s.rep.peers.roll_call);
+    hear(HERE, 3, s.rep.peers.read_index_round);
     rguard__reads_settle(&s.rep);
     rguard__reads_cancel(&s.rep);
     s.rep.requests.reads_running = NULL;

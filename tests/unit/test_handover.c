@@ -64,7 +64,7 @@ static unsigned datagrams(struct shell *s, uint64_t id)
 /* Takes the leader's handover message as it arrived at node @to. */
 static void take_notice(struct pair *p, uint64_t to)
 {
-    assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 2);
+    assert_int_equal(rguard__handover_send(&p->leader.rep.peers), 2);
     p->len = fake_channel_datagram(&p->leader.net, to, p->notice, sizeof p->notice);
     assert_int_equal(p->len, HEAD + 2 * 16);
 }
@@ -90,7 +90,7 @@ static bool campaigns(struct shell *s)
 static void test_handover_message_reaches_everybody_twice(void **state)
 {
     struct pair *p = *state;
-    assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 2);
+    assert_int_equal(rguard__handover_send(&p->leader.rep.peers), 2);
     assert_int_equal(datagrams(&p->leader, 2), 2);
     assert_int_equal(datagrams(&p->leader, 3), 2);
     assert_int_equal(p->leader.rep.peers.handover.notices_sent, 1);
@@ -99,12 +99,12 @@ static void test_handover_message_reaches_everybody_twice(void **state)
 static void test_once_a_term(void **state)
 {
     struct pair *p = *state;
-    assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 2);
-    assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 0);
+    assert_int_equal(rguard__handover_send(&p->leader.rep.peers), 2);
+    assert_int_equal(rguard__handover_send(&p->leader.rep.peers), 0);
     assert_int_equal(datagrams(&p->leader, 2), 2);
     shell_lead(&p->leader, TERM + 1);
     rguard__handover_lead(&p->leader.rep.peers);
-    assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 2);
+    assert_int_equal(rguard__handover_send(&p->leader.rep.peers), 2);
     assert_int_equal(datagrams(&p->leader, 2), 2);
     assert_int_equal(p->leader.rep.peers.handover.notices_sent, 2);
 }
@@ -112,9 +112,9 @@ static void test_once_a_term(void **state)
 static void test_only_a_leader_sends_one(void **state)
 {
     struct pair *p = *state;
-    assert_int_equal(rguard__notice_send(&p->follower.rep.peers), 0);
+    assert_int_equal(rguard__handover_send(&p->follower.rep.peers), 0);
     rguard__handover_follow(&p->leader.rep.peers);
-    assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 0);
+    assert_int_equal(rguard__handover_send(&p->leader.rep.peers), 0);
     assert_int_equal(datagrams(&p->leader, 2), 0);
 }
 
@@ -122,13 +122,13 @@ static void test_told_to_tell_nobody(void **state)
 {
     struct pair *p = *state;
     p->leader.rep.node.opt.no_notice = true;
-    assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 0);
+    assert_int_equal(rguard__handover_send(&p->leader.rep.peers), 0);
     p->leader.rep.node.opt.no_notice = false;
     switch_off("gasp");
-    assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 0);
+    assert_int_equal(rguard__handover_send(&p->leader.rep.peers), 0);
     switch_on();
     assert_int_equal(datagrams(&p->leader, 2), 0);
-    assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 2);
+    assert_int_equal(rguard__handover_send(&p->leader.rep.peers), 2);
 }
 
 /* Non-voters and nodes without a socket get no message, and the returned count shows that. */
@@ -137,14 +137,14 @@ static void test_voters_only(void **state)
     struct pair *p = *state;
     p->leader.servers[2].role = RAFT_STANDBY;
     rguard__handover_lead(&p->leader.rep.peers);
-    assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 1);
+    assert_int_equal(rguard__handover_send(&p->leader.rep.peers), 1);
     assert_int_equal(datagrams(&p->leader, 3), 0);
 }
 
-/* This relies on the first members of struct rguard_notice. */
+/* This relies on the first members of struct rguard_handover_message. */
 static uint8_t *notice_page(struct shell *s)
 {
-    return *(uint8_t **)(void *)s->rep.peers.handover.notice;
+    return *(uint8_t **)(void *)s->rep.peers.handover.message;
 }
 
 static void scribble(void *user)
@@ -168,11 +168,11 @@ static void test_scribbled_page_sends_nothing(void **state)
     assert_int_equal(mprotect(page, 4096, PROT_READ | PROT_WRITE), 0);
     for (unsigned bit = 0; bit < PAGE_USED * 8; bit++) {
         page[bit / 8] ^= (uint8_t)(1u << (bit % 8));
-        assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 0);
+        assert_int_equal(rguard__handover_send(&p->leader.rep.peers), 0);
         page[bit / 8] ^= (uint8_t)(1u << (bit % 8));
     }
     assert_int_equal(datagrams(&p->leader, 2) + datagrams(&p->leader, 3), 0);
-    assert_int_equal(rguard__notice_send(&p->leader.rep.peers), 2);
+    assert_int_equal(rguard__handover_send(&p->leader.rep.peers), 2);
 }
 
 /* ---- through the real trap ------------------------------------------------------------------- */

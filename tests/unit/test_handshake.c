@@ -125,8 +125,8 @@ static void exchange(struct pair *p)
 
 static void tick(struct pair *p)
 {
-    rguard__contacts_tick(&p->a.s.rep.peers);
-    rguard__contacts_tick(&p->b.s.rep.peers);
+    rguard__handshake_tick(&p->a.s.rep.peers);
+    rguard__handshake_tick(&p->b.s.rep.peers);
     exchange(p);
 }
 
@@ -135,9 +135,9 @@ static void reboot(struct node *n, struct node *other)
 {
     struct rguard_replica *rep = &n->s.rep;
     fake_channel_drain(&n->s.net, 0);
-    memset(rep->peers.contacts, 0, sizeof rep->peers.contacts);
-    rep->peers.n_contacts = 0;
-    rep->peers.introductions = rep->peers.changed_in = 0;
+    memset(rep->peers.states, 0, sizeof rep->peers.states);
+    rep->peers.n_states = 0;
+    rep->peers.handshakes_sent = rep->peers.changed_in = 0;
     rep->peers.identity = (struct rguard_identity){0};
     rguard__identity_open(&rep->peers);
     n->boot += 2;
@@ -201,9 +201,9 @@ static unsigned complaints(const struct node *n)
     return lines;
 }
 
-static enum rguard_kin kin(struct node *n)
+static enum rguard_peer_status kin(struct node *n)
 {
-    return rguard__contact_kin(&n->s.rep.peers, 3 - n->s.raft.id);
+    return rguard__peer_status(&n->s.rep.peers, 3 - n->s.raft.id);
 }
 
 static uint64_t cluster_of(const struct node *n)
@@ -221,8 +221,8 @@ static void test_one_id(void **state)
     struct pair *p = *state;
     write_log(&p->a, 1, 9, TERM, 0);
     write_log(&p->b, 1, 5, TERM, 3);
-    rguard__identity_take(&p->a.s.rep.peers, OURS);
-    rguard__identity_take(&p->b.s.rep.peers, OURS);
+    rguard__cluster_id_adopt(&p->a.s.rep.peers, OURS);
+    rguard__cluster_id_adopt(&p->b.s.rep.peers, OURS);
     meet(p);
     assert_true(both_listen(p));
     assert_int_equal(p->a.s.rep.peers.strangers + p->b.s.rep.peers.strangers, 0);
@@ -232,12 +232,12 @@ static void test_two_ids(void **state)
 {
     struct pair *p = *state;
     write_both(p, 9);
-    rguard__identity_take(&p->a.s.rep.peers, OURS);
-    rguard__identity_take(&p->b.s.rep.peers, THEIRS);
+    rguard__cluster_id_adopt(&p->a.s.rep.peers, OURS);
+    rguard__cluster_id_adopt(&p->b.s.rep.peers, THEIRS);
     meet(p);
     assert_true(neither_listens(p));
-    assert_false(rguard__contact_speaks(&p->a.s.rep.peers, 2));
-    assert_false(rguard__contact_speaks(&p->b.s.rep.peers, 1));
+    assert_false(rguard__may_send_to(&p->a.s.rep.peers, 2));
+    assert_false(rguard__may_send_to(&p->b.s.rep.peers, 1));
     switch_off("cluster_id");
     meet(p);
     assert_true(both_listen(p));
@@ -247,12 +247,12 @@ static void test_two_ids(void **state)
 static void test_a_refusal_is_logged_once(void **state)
 {
     struct pair *p = *state;
-    rguard__identity_take(&p->a.s.rep.peers, OURS);
-    rguard__identity_take(&p->b.s.rep.peers, THEIRS);
+    rguard__cluster_id_adopt(&p->a.s.rep.peers, OURS);
+    rguard__cluster_id_adopt(&p->b.s.rep.peers, THEIRS);
     meet(p);
     for (unsigned starts = 2; starts <= 5; starts++) {
         reboot(&p->b, &p->a);
-        rguard__contact_introduce(&p->b.s.rep.peers, 1, false);
+        rguard__handshake_send(&p->b.s.rep.peers, 1, false);
         exchange(p);
         assert_int_equal(p->a.s.rep.peers.strangers, starts);
     }
@@ -265,14 +265,14 @@ static void test_a_stranger_that_starts_anew(void **state)
 {
     struct pair *p = *state;
     write_both(p, 9);
-    rguard__identity_take(&p->a.s.rep.peers, OURS);
-    rguard__identity_take(&p->b.s.rep.peers, THEIRS);
+    rguard__cluster_id_adopt(&p->a.s.rep.peers, OURS);
+    rguard__cluster_id_adopt(&p->b.s.rep.peers, THEIRS);
     meet(p);
     assert_true(neither_listens(p));
     remove_log(&p->b);
     open_log(&p->b);
     reboot(&p->b, &p->a);
-    rguard__identity_lose(&p->b.s.rep.peers);
+    rguard__identity_mark_lost(&p->b.s.rep.peers);
     connect_both(p);
     exchange(p);
     assert_true(listens(&p->a));
@@ -288,13 +288,13 @@ static void test_first_release(void **state)
     write_both(p, 9);
     n->s.net.peers[0].nonce = SHELL_NONCE(2);
     assert_true(listens(n));
-    assert_true(rguard__contact_speaks(&n->s.rep.peers, 2));
-    rguard__identity_take(&n->s.rep.peers, OURS);
+    assert_true(rguard__may_send_to(&n->s.rep.peers, 2));
+    rguard__cluster_id_adopt(&n->s.rep.peers, OURS);
     for (unsigned messages = 1; messages <= 5; messages++) {
         assert_false(listens(n));
         assert_int_equal(n->s.rep.peers.strangers, messages);
     }
-    assert_false(rguard__contact_speaks(&n->s.rep.peers, 2));
+    assert_false(rguard__may_send_to(&n->s.rep.peers, 2));
     assert_int_equal(complaints(n), 1);
     assert_non_null(strstr(n->s.log, "upgrade it"));
 }
@@ -304,7 +304,7 @@ static void test_first_release(void **state)
 /* Node 1 is of a cluster. Node 2 is not yet, but its log names one, @named, or proposes one, @proposed. */
 static void meet_a_member(struct pair *p, uint64_t named, uint64_t proposed)
 {
-    rguard__identity_take(&p->a.s.rep.peers, OURS);
+    rguard__cluster_id_adopt(&p->a.s.rep.peers, OURS);
     reboot(&p->a, &p->b);
     reboot(&p->b, &p->a);
     p->b.s.rep.peers.identity.named = named;
@@ -316,7 +316,7 @@ static void meet_a_member(struct pair *p, uint64_t named, uint64_t proposed)
 /* A node announces its new identity at the end of the loop step. */
 static void settle(struct pair *p)
 {
-    rguard__identity_settle(&p->b.s.rep.peers);
+    rguard__identity_process(&p->b.s.rep.peers);
     exchange(p);
 }
 
@@ -359,8 +359,8 @@ static void test_a_founder_beside_a_cluster(void **state)
     write_log(&p->b, 1, 1, TERM, 0);
     meet(p);
     assert_true(both_listen(p));
-    rguard__identity_take(&p->a.s.rep.peers, OURS);
-    rguard__identity_settle(&p->a.s.rep.peers);
+    rguard__cluster_id_adopt(&p->a.s.rep.peers, OURS);
+    rguard__identity_process(&p->a.s.rep.peers);
     exchange(p);
     assert_false(rguard__is_learner(&p->b.s.rep.node));
     write_log(&p->a, 1, 9, TERM, 0);
@@ -424,11 +424,11 @@ static void test_a_founder_beside_records(void **state)
     struct pair *p = *state;
     write_log(&p->a, 1, LAST, TERM, 0);
     write_log(&p->b, 1, 1, TERM, 0);
-    rguard__identity_propose(&p->a.s.rep.peers, OURS);
-    rguard__identity_propose(&p->b.s.rep.peers, OURS);
+    rguard__cluster_id_propose(&p->a.s.rep.peers, OURS);
+    rguard__cluster_id_propose(&p->b.s.rep.peers, OURS);
     meet(p);
     assert_true(both_listen(p));
-    rguard__identity_propose(&p->b.s.rep.peers, THEIRS);
+    rguard__cluster_id_propose(&p->b.s.rep.peers, THEIRS);
     meet(p);
     assert_true(rguard__is_learner(&p->b.s.rep.node));
     assert_true(hears(&p->b, RAFT_IO_APPEND_ENTRIES));
@@ -442,8 +442,8 @@ static void test_a_founder_knows_its_cluster_by_the_token(void **state)
     struct pair *p = *state;
     write_log(&p->a, 1, 9, TERM, 0);
     write_log(&p->b, 1, 3, TERM + 1, 0);
-    rguard__identity_take(&p->a.s.rep.peers, token | OURS);
-    rguard__identity_propose(&p->b.s.rep.peers, token);
+    rguard__cluster_id_adopt(&p->a.s.rep.peers, token | OURS);
+    rguard__cluster_id_propose(&p->b.s.rep.peers, token);
     p->b.s.raft.commit_index = 3;
     meet(p);
     assert_true(neither_listens(p));
@@ -503,8 +503,8 @@ static void test_two_contents(void **state)
         write_log(&p->b, place, LAST, TERM, place);
         meet(p);
         assert_true(neither_listens(p));
-        assert_int_equal(kin(&p->a), RGUARD_KIN_REFUSED);
-        assert_int_equal(kin(&p->b), RGUARD_KIN_REFUSED);
+        assert_int_equal(kin(&p->a), RGUARD_PEER_REFUSED);
+        assert_int_equal(kin(&p->b), RGUARD_PEER_REFUSED);
     }
     switch_off("records");
     meet(p);
@@ -575,11 +575,11 @@ static void test_records_are_being_written(void **state)
 
 /* ---- delivery of handshakes ------------------------------------------------------------------ */
 
-static const struct rguard_about *known_of(struct node *n)
+static const struct rguard_handshake *known_of(struct node *n)
 {
-    const struct rguard_contact *c = rguard__contact(&n->s.rep.peers, 3 - n->s.raft.id);
+    const struct rguard_peer_state *c = rguard__peer_state(&n->s.rep.peers, 3 - n->s.raft.id);
     assert_non_null(c);
-    return &c->about;
+    return &c->handshake;
 }
 
 /* A peer's handshake acknowledges the last one that it has received. */
@@ -588,17 +588,17 @@ static void test_repeated_until_heard(void **state)
     struct pair *p = *state;
     struct node *n = &p->a;
     meet(p);
-    rguard__identity_take(&n->s.rep.peers, OURS);
-    rguard__identity_settle(&n->s.rep.peers);
+    rguard__cluster_id_adopt(&n->s.rep.peers, OURS);
+    rguard__identity_process(&n->s.rep.peers);
     for (unsigned lost = 0; lost < 3; lost++) {
         assert_int_equal(n->s.net.n_frames, 1);
         fake_channel_drain(&n->s.net, 0);
         assert_int_equal(known_of(&p->b)->cluster, 0);
-        rguard__contacts_tick(&n->s.rep.peers);
+        rguard__handshake_tick(&n->s.rep.peers);
     }
     exchange(p);
     assert_int_equal(known_of(&p->b)->cluster, OURS);
-    rguard__contacts_tick(&n->s.rep.peers);
+    rguard__handshake_tick(&n->s.rep.peers);
     assert_int_equal(n->s.net.n_frames, 0);
 }
 
@@ -607,11 +607,11 @@ static void test_an_older_one_comes_late(void **state)
     struct pair *p = *state;
     struct node *n = &p->a;
     meet(p);
-    rguard__contact_introduce(&n->s.rep.peers, 2, false);
+    rguard__handshake_send(&n->s.rep.peers, 2, false);
     struct fake_frame old = n->s.net.frames[0];
     n->s.net.n_frames = 0;
-    rguard__identity_take(&n->s.rep.peers, OURS);
-    rguard__identity_settle(&n->s.rep.peers);
+    rguard__cluster_id_adopt(&n->s.rep.peers, OURS);
+    rguard__identity_process(&n->s.rep.peers);
     exchange(p);
     rguard__on_frame(&p->b.s.rep, 1, old.type, old.body, old.len);
     assert_int_equal(known_of(&p->b)->cluster, OURS);
@@ -630,12 +630,12 @@ static void test_a_leader_starts_over_with_a_peer(void **state)
     }
     shell_lead(&p->a.s, TERM);
     p->a.s.raft.leader_state.progress = progress;
-    rguard__contact_introduce(&p->b.s.rep.peers, 1, false);
+    rguard__handshake_send(&p->b.s.rep.peers, 1, false);
     exchange(p);
     assert_int_equal(progress[1].match_index, 9);
     p->b.s.rep.node.nonce = p->b.boot;
-    rguard__identity_lose(&p->b.s.rep.peers);
-    rguard__contact_introduce(&p->b.s.rep.peers, 1, false);
+    rguard__identity_mark_lost(&p->b.s.rep.peers);
+    rguard__handshake_send(&p->b.s.rep.peers, 1, false);
     exchange(p);
     assert_int_equal(progress[1].match_index, 0);
     assert_int_equal(progress[0].match_index, 9);
@@ -652,7 +652,7 @@ static void test_muted(void **state)
     for (unsigned i = 0; i < 5; i++) {
         assert_int_equal(hand_over(n, &p->b), 0);
         hand_over(&p->b, n);
-        rguard__contacts_tick(&n->s.rep.peers);
+        rguard__handshake_tick(&n->s.rep.peers);
     }
     assert_false(listens(&p->b));
     n->s.rep.node.muted = false;
@@ -676,7 +676,7 @@ static size_t scribble(uint8_t *body, size_t cap, uint64_t *rng)
 /* Garbage frames can at worst get their sender refused until it restarts. */
 static void test_garbage(void **state)
 {
-    static const uint16_t types[] = {RGUARD_FRAME_ABOUT, RGUARD_FRAME_RECORDS_ASK,
+    static const uint16_t types[] = {RGUARD_FRAME_HANDSHAKE, RGUARD_FRAME_RECORDS_ASK,
                                      RGUARD_FRAME_RECORDS};
     struct pair *p = *state;
     struct node *n = &p->a;
@@ -727,11 +727,11 @@ static void test_a_refusal_ends_with_the_id(void **state)
     write_log(&p->a, 1, 40, TERM, 0);
     write_log(&p->b, 1, 9, TERM, 0);
     assert_int_equal(rguard_wal_truncate_prefix(p->a.s.rep.node.wal, 20), 0);
-    rguard__identity_take(&p->a.s.rep.peers, OURS);
+    rguard__cluster_id_adopt(&p->a.s.rep.peers, OURS);
     meet(p);
     assert_true(neither_listens(p));
-    rguard__identity_take(&p->b.s.rep.peers, OURS); /* the entry is applied */
-    rguard__identity_settle(&p->b.s.rep.peers);
+    rguard__cluster_id_adopt(&p->b.s.rep.peers, OURS); /* the entry is applied */
+    rguard__identity_process(&p->b.s.rep.peers);
     exchange(p);
     tick(p);
     assert_true(both_listen(p));

@@ -120,7 +120,8 @@ static int teardown(void **state)
 
 /* ---- entries --------------------------------------------------------------------------------- */
 
-static void write_entry(uint8_t p[RGUARD_SAYS_BYTES], uint32_t kind, uint64_t a, uint64_t b)
+static void write_entry(uint8_t p[RGUARD_CONTROL_ENTRY_BYTES], uint32_t kind, uint64_t a,
+                        uint64_t b)
 {
     memcpy(p, "RRGRSAYS", 8);
     rguard__put32(p + 8, kind);
@@ -131,16 +132,16 @@ static void write_entry(uint8_t p[RGUARD_SAYS_BYTES], uint32_t kind, uint64_t a,
 /* Delivers a control entry from a leader, and returns its index. */
 static uint64_t receive(struct node *n, uint32_t kind, uint64_t a, uint64_t b)
 {
-    uint8_t *bytes = raft_malloc(RGUARD_SAYS_BYTES);
+    uint8_t *bytes = raft_malloc(RGUARD_CONTROL_ENTRY_BYTES);
     write_entry(bytes, kind, a, b);
-    assert_int_equal(append(n, RAFT_BARRIER, bytes, RGUARD_SAYS_BYTES), 0);
+    assert_int_equal(append(n, RAFT_BARRIER, bytes, RGUARD_CONTROL_ENTRY_BYTES), 0);
     return rguard_wal_last_index(n->s.rep.node.wal);
 }
 
 static void apply_up_to(struct node *n, uint64_t index)
 {
     n->s.raft.last_applied = n->s.raft.commit_index = index;
-    rguard__identity_settle(&n->s.rep.peers);
+    rguard__identity_process(&n->s.rep.peers);
 }
 
 static void cut_log(struct node *n, uint64_t from)
@@ -233,8 +234,8 @@ static bool says_something(struct node *n, uint8_t *bytes, size_t len)
 {
     const struct raft_buffer buf = {.base = bytes, .len = len};
     const struct rguard_identity before = n->s.rep.peers.identity;
-    rguard__says_note(&n->s.rep.peers, 2, &(struct raft_entry){.type = RAFT_BARRIER, .buf = buf},
-                      1);
+    rguard__control_entries_note(&n->s.rep.peers, 2,
+                                 &(struct raft_entry){.type = RAFT_BARRIER, .buf = buf}, 1);
     bool noted = memcmp(&before, &n->s.rep.peers.identity, sizeof before) != 0;
     n->s.rep.peers.identity = before;
     return noted;
@@ -243,8 +244,8 @@ static bool says_something(struct node *n, uint8_t *bytes, size_t len)
 static void test_damaged_entries_say_nothing(void **state)
 {
     struct node *n = *state;
-    uint8_t bytes[RGUARD_SAYS_BYTES];
-    rguard__identity_lose(&n->s.rep.peers);
+    uint8_t bytes[RGUARD_CONTROL_ENTRY_BYTES];
+    rguard__identity_mark_lost(&n->s.rep.peers);
     for (uint32_t kind = SAYS_CLUSTER; kind <= SAYS_MAYBE; kind++) {
         write_entry(bytes, kind, 1, n->s.rep.node.member.returning);
         assert_true(says_something(n, bytes, sizeof bytes));
@@ -298,11 +299,11 @@ static void lead(struct node *n)
         n->progress[i].match_index = 1;
     }
     for (unsigned i = 0; i < 2; i++) {
-        rep->peers.contacts[i] = (struct rguard_contact){
-            .peer = i + 2, .nonce = BOOT, .kin = RGUARD_KIN_SAME, .about.last = 1};
-        rep->peers.contacts[i].about.cluster = rep->node.member.cluster;
+        rep->peers.states[i] = (struct rguard_peer_state){
+            .peer = i + 2, .nonce = BOOT, .status = RGUARD_PEER_SAME_CLUSTER, .handshake.last = 1};
+        rep->peers.states[i].handshake.cluster = rep->node.member.cluster;
     }
-    rep->peers.n_contacts = 2;
+    rep->peers.n_states = 2;
 }
 
 static void on_barrier(struct raft_barrier *req, int status)
@@ -316,9 +317,9 @@ static int begin_term(struct node *n)
 {
     struct rguard_replica *rep = &n->s.rep;
     rep->libraft.term_barrier.request.data = rep;
-    rguard__identity_lead(&rep->peers);
+    rguard__cluster_id_lead(&rep->peers);
     int rv = raft_barrier(&n->s.raft, &rep->libraft.term_barrier.request, on_barrier);
-    rep->peers.identity.saying = false;
+    rep->peers.identity.control_pending = false;
     return rv;
 }
 
@@ -330,7 +331,7 @@ static uint64_t last_index(const struct node *n)
 /* Checks that the last entry is this control entry, both on the disk and in libraft's memory. */
 static void assert_said(struct node *n, uint32_t kind, uint64_t a, uint64_t b)
 {
-    uint8_t expected[RGUARD_SAYS_BYTES], stored[RGUARD_SAYS_BYTES];
+    uint8_t expected[RGUARD_CONTROL_ENTRY_BYTES], stored[RGUARD_CONTROL_ENTRY_BYTES];
     struct rguard_wal_record rec;
     const struct raft_entry *own = rguard__log_entry(&n->s.raft, last_index(n));
     write_entry(expected, kind, a, b);
@@ -347,8 +348,8 @@ static void test_a_new_cluster_gets_its_id(void **state)
 {
     struct node *n = *state;
     lead(n);
-    n->s.rep.peers.n_contacts = 0; /* they have nothing to remember */
-    n->s.raft.current_term = 2;    /* the first that anybody can have led */
+    n->s.rep.peers.n_states = 0; /* they have nothing to remember */
+    n->s.raft.current_term = 2;  /* the first that anybody can have led */
     assert_int_equal(begin_term(n), 0);
     assert_int_equal(n->s.rep.peers.identity.named_at, 2);
     assert_int_not_equal(n->s.rep.peers.identity.named, 0);
@@ -374,7 +375,7 @@ static uint64_t first_id(struct node *n, uint32_t random)
 static void test_the_first_leader_draws_a_fresh_id(void **state)
 {
     struct node *n = *state;
-    rguard__identity_propose(&n->s.rep.peers, TOKEN);
+    rguard__cluster_id_propose(&n->s.rep.peers, TOKEN);
     lead(n);
     const uint64_t id = first_id(n, 10);
     assert_true(rguard__same_founders(id, TOKEN));
@@ -388,9 +389,9 @@ static void test_a_later_leader_proposes_a_fresh_id(void **state)
 {
     struct node *n = *state;
     struct rguard_peers *ps = &n->s.rep.peers;
-    rguard__identity_propose(ps, TOKEN);
+    rguard__cluster_id_propose(ps, TOKEN);
     lead(n);
-    ps->contacts[0].about.named = ps->contacts[1].about.named = TOKEN;
+    ps->states[0].handshake.named = ps->states[1].handshake.named = TOKEN;
     rguard__identity_tick(ps);
     assert_int_equal(ps->identity.named, 0);
     assert_int_not_equal(ps->identity.proposed, TOKEN);
@@ -403,7 +404,7 @@ static void test_a_cluster_that_is_not_new(void **state)
 {
     struct node *n = *state;
     lead(n);
-    n->s.rep.peers.n_contacts = 0;
+    n->s.rep.peers.n_states = 0;
     assert_int_equal(begin_term(n), 0);
     assert_int_equal(n->s.rep.peers.identity.named, 0);
 }
@@ -415,7 +416,7 @@ static void test_no_id_while_a_member_runs_the_first_release(void **state)
     lead(n);
     n->s.net.peers[1].nonce = SHELL_NONCE(3);
     assert_int_equal(begin_term(n), 0);
-    rguard__identity_settle(&n->s.rep.peers);
+    rguard__identity_process(&n->s.rep.peers);
     assert_int_equal(last_index(n), 2);
     assert_int_equal(n->s.rep.peers.identity.named, 0);
     switch_off("all_know");
@@ -457,31 +458,31 @@ static void test_an_old_cluster_gets_its_id_in_two_steps(void **state)
     lead(n);
     n->s.rep.libraft.barrier_index = 2;
     commit(n);
-    rguard__identity_settle(&n->s.rep.peers);
+    rguard__identity_process(&n->s.rep.peers);
     assert_int_equal(last_index(n), 2);
     rguard__identity_tick(&n->s.rep.peers);
     assert_int_equal(last_index(n), 3);
     uint64_t id = i->proposed;
     assert_said(n, SAYS_MAYBE, id, 0);
     commit(n);
-    rguard__identity_settle(&n->s.rep.peers);
+    rguard__identity_process(&n->s.rep.peers);
     assert_int_equal(n->s.rep.node.member.proposed, id);
 
-    n->s.rep.peers.contacts[0].about.named = id; /* the other one was sent a snapshot instead */
-    rguard__identity_settle(&n->s.rep.peers);
+    n->s.rep.peers.states[0].handshake.named = id; /* the other one was sent a snapshot instead */
+    rguard__identity_process(&n->s.rep.peers);
     assert_int_equal(last_index(n), 3);
     rguard__identity_tick(&n->s.rep.peers);
     assert_int_equal(last_index(n), 4);
     assert_said(n, SAYS_MAYBE, id, 0);
     commit(n);
 
-    n->s.rep.peers.contacts[1].about.named = id;
-    rguard__identity_settle(&n->s.rep.peers);
+    n->s.rep.peers.states[1].handshake.named = id;
+    rguard__identity_process(&n->s.rep.peers);
     assert_int_equal(last_index(n), 5);
     assert_said(n, SAYS_CLUSTER, id, 0);
     assert_int_equal(cluster_of(n), 0);
     commit(n);
-    rguard__identity_settle(&n->s.rep.peers);
+    rguard__identity_process(&n->s.rep.peers);
     assert_int_equal(cluster_of(n), id);
     assert_int_equal(last_index(n), 5);
 }
@@ -493,22 +494,22 @@ static void test_an_old_cluster_gets_its_id_in_two_steps(void **state)
 static void test_a_leader_announces_a_return(void **state)
 {
     struct node *n = *state;
-    rguard__identity_take(&n->s.rep.peers, OURS);
-    rguard__identity_settle(&n->s.rep.peers);
+    rguard__cluster_id_adopt(&n->s.rep.peers, OURS);
+    rguard__identity_process(&n->s.rep.peers);
     lead(n);
-    n->s.rep.peers.contacts[1].about.returning = 6;
+    n->s.rep.peers.states[1].handshake.returning = 6;
     n->progress[2].match_index = 0;
-    rguard__identity_settle(&n->s.rep.peers);
+    rguard__identity_process(&n->s.rep.peers);
     assert_int_equal(last_index(n), 1);
     n->progress[2].match_index = 1;
-    rguard__identity_settle(&n->s.rep.peers);
+    rguard__identity_process(&n->s.rep.peers);
     assert_int_equal(last_index(n), 2);
     assert_said(n, SAYS_BACK, 3, 6);
     commit(n);
-    rguard__identity_settle(&n->s.rep.peers);
+    rguard__identity_process(&n->s.rep.peers);
     assert_int_equal(last_index(n), 2);
     n->progress[2].match_index = 3;
-    rguard__identity_settle(&n->s.rep.peers);
+    rguard__identity_process(&n->s.rep.peers);
     assert_int_equal(last_index(n), 3);
     assert_said(n, SAYS_BACK, 3, 6);
 }
@@ -516,7 +517,7 @@ static void test_a_leader_announces_a_return(void **state)
 static void test_only_its_own_announcement_ends_recovery(void **state)
 {
     struct node *n = *state;
-    rguard__identity_lose(&n->s.rep.peers);
+    rguard__identity_mark_lost(&n->s.rep.peers);
     uint64_t loss = n->s.rep.node.member.returning;
     assert_true(rguard__is_learner(&n->s.rep.node));
     apply_up_to(n, receive(n, SAYS_BACK, 2, loss));     /* somebody else */
@@ -537,20 +538,20 @@ static void test_only_its_own_announcement_ends_recovery(void **state)
 static void test_of_two_voters_a_stored_announcement_counts(void **state)
 {
     struct node *n = *state;
-    rguard__identity_lose(&n->s.rep.peers);
+    rguard__identity_mark_lost(&n->s.rep.peers);
     uint64_t at = receive(n, SAYS_BACK_2, 1, n->s.rep.node.member.returning);
     n->s.raft.last_stored = at - 1;
-    rguard__identity_settle(&n->s.rep.peers);
+    rguard__identity_process(&n->s.rep.peers);
     assert_true(rguard__is_learner(&n->s.rep.node));
     n->s.raft.last_stored = at;
-    rguard__identity_settle(&n->s.rep.peers);
+    rguard__identity_process(&n->s.rep.peers);
     assert_false(rguard__is_learner(&n->s.rep.node));
     n->s.raft.configuration.n = 2;
     n->s.raft.commit_index = at;
-    rguard__identity_take(&n->s.rep.peers, OURS);
+    rguard__cluster_id_adopt(&n->s.rep.peers, OURS);
     lead(n);
-    n->s.rep.peers.contacts[0].about.returning = 6;
-    rguard__identity_settle(&n->s.rep.peers);
+    n->s.rep.peers.states[0].handshake.returning = 6;
+    rguard__identity_process(&n->s.rep.peers);
     assert_said(n, SAYS_BACK_2, 2, 6);
 }
 
@@ -559,24 +560,24 @@ static void test_two_voters_count_only_by_a_committed_change(void **state)
 {
     struct node *n = *state;
     n->s.raft.configuration.n = 2;
-    rguard__identity_take(&n->s.rep.peers, OURS);
+    rguard__cluster_id_adopt(&n->s.rep.peers, OURS);
     lead(n);
     n->s.raft.commit_index = 0;
-    n->s.rep.peers.contacts[0].about.returning = 6;
-    rguard__identity_settle(&n->s.rep.peers);
+    n->s.rep.peers.states[0].handshake.returning = 6;
+    rguard__identity_process(&n->s.rep.peers);
     assert_said(n, SAYS_BACK, 2, 6);
     commit(n);
     n->s.raft.commit_index = 0;
-    rguard__contacts_unsaid(&n->s.rep.peers);
+    rguard__forget_announcements(&n->s.rep.peers);
     switch_off("floor_pair");
-    rguard__identity_settle(&n->s.rep.peers);
+    rguard__identity_process(&n->s.rep.peers);
     assert_said(n, SAYS_BACK_2, 2, 6);
 }
 
 static void test_a_truncated_announcement_does_not_count(void **state)
 {
     struct node *n = *state;
-    rguard__identity_lose(&n->s.rep.peers);
+    rguard__identity_mark_lost(&n->s.rep.peers);
     uint64_t at = receive(n, SAYS_BACK, 1, n->s.rep.node.member.returning);
     cut_log(n, at);
     apply_up_to(n, receive(n, SAYS_CLUSTER, OURS, 0));
@@ -605,7 +606,7 @@ static void test_a_recovering_member_acknowledges_what_is_committed(void **state
     n->s.rep.libraft.matched_index = 9;
     n->s.rep.libraft.committed = 4;
     assert_int_equal(acknowledges(n), 9);
-    rguard__identity_lose(&n->s.rep.peers);
+    rguard__identity_mark_lost(&n->s.rep.peers);
     assert_int_equal(acknowledges(n), 4);
     switch_off("floor_acks");
     assert_int_equal(acknowledges(n), 9);
@@ -627,7 +628,7 @@ static void test_a_recovering_member_has_no_vote(void **state)
     struct node *n = *state;
     assert_true(considers_a_vote(n));
     assert_true(rguard__may_campaign(&n->s.rep));
-    rguard__identity_lose(&n->s.rep.peers);
+    rguard__identity_mark_lost(&n->s.rep.peers);
     assert_false(considers_a_vote(n));
     assert_false(rguard__may_campaign(&n->s.rep));
     switch_off("floor_votes");
@@ -646,19 +647,19 @@ static void test_who_asks(void **state)
     struct node *n = *state;
     struct rguard_replica *rep = &n->s.rep;
     rep->node.opt.n_peers = 3;
-    assert_false(rguard__must_ask(&rep->peers)); /* it has the founding entry */
+    assert_false(rguard__bootstrap_must_ask(&rep->peers)); /* it has the founding entry */
     cut_log(n, 1);
-    assert_true(rguard__must_ask(&rep->peers));
+    assert_true(rguard__bootstrap_must_ask(&rep->peers));
     switch_off("ask_first");
-    assert_false(rguard__must_ask(&rep->peers));
+    assert_false(rguard__bootstrap_must_ask(&rep->peers));
     switch_on();
     rep->node.opt.n_peers = 1;
-    assert_false(rguard__must_ask(&rep->peers));
+    assert_false(rguard__bootstrap_must_ask(&rep->peers));
     rep->node.opt.founding = RGUARD_FOUNDING_NEVER;
-    assert_true(rguard__must_ask(&rep->peers));
+    assert_true(rguard__bootstrap_must_ask(&rep->peers));
     rep->node.opt.n_peers = 3;
     assert_int_equal(rguard_wal_meta_set(rep->node.wal, 1, 2), 0);
-    assert_false(rguard__must_ask(&rep->peers));
+    assert_false(rguard__bootstrap_must_ask(&rep->peers));
 }
 
 static void on_put(struct raft_io_snapshot_put *req, int status)
@@ -681,7 +682,7 @@ static void test_a_proposal_is_remembered(void **state)
                                            .configuration_index = 1,
                                            .bufs = &data,
                                            .n_bufs = 1};
-    rguard__identity_settle(&n->s.rep.peers);
+    rguard__identity_process(&n->s.rep.peers);
     assert_int_equal(io->snapshot_put(io, 0, &req, &snapshot, on_put), 0);
     fake_channel_run(&n->s.net);
     raft_free(data.base);

@@ -13,7 +13,7 @@
 
 /* Node 1 returns with a list that moves node 2, hears @card, and catches up with its sender.
  * Returns whether it then follows a later move of node 2 and has deleted the list. */
-static bool gives_up_its_list(struct rguard_card card)
+static bool gives_up_its_list(struct rguard_membership_msg card)
 {
     struct shell s;
     char dir[128];
@@ -28,7 +28,7 @@ static bool gives_up_its_list(struct rguard_card card)
 
     card.members = s.raft.configuration;
     card.last_index = 1;
-    rguard__moves_hear(ps, &card);
+    rguard__moves_on_reply(ps, &card);
     const bool follows = strcmp(rguard__moved(ps, 2, LATER), LATER) == 0;
     rguard__moves_tick(ps);
     assert_int_equal(sh_count_names(dir, RGUARD_MOVES_FILE), 1);
@@ -46,17 +46,17 @@ static bool gives_up_its_list(struct rguard_card card)
 static void test_a_leaders_reply_ends_the_list(void **state)
 {
     (void)state;
-    assert_true(gives_up_its_list((struct rguard_card){.final = true}));
+    assert_true(gives_up_its_list((struct rguard_membership_msg){.final = true}));
     switch_off("moves_hear");
-    assert_false(gives_up_its_list((struct rguard_card){.final = true}));
+    assert_false(gives_up_its_list((struct rguard_membership_msg){.final = true}));
     switch_on();
 }
 
 static void test_a_reply_with_old_addresses_does_not(void **state)
 {
     (void)state;
-    assert_false(gives_up_its_list((struct rguard_card){.final = true, .moving = true}));
-    assert_false(gives_up_its_list((struct rguard_card){.final = false}));
+    assert_false(gives_up_its_list((struct rguard_membership_msg){.final = true, .moving = true}));
+    assert_false(gives_up_its_list((struct rguard_membership_msg){.final = false}));
 }
 
 int main(void)

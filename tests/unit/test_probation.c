@@ -198,7 +198,7 @@ static void test_nothing_in_common_and_nobody_leads(void **state)
     answer_from(&s, 2, 10, 0, 0);
     assert_true(died_of(forked(ask_again, &s, text, sizeof text), SIGABRT));
     assert_non_null(strstr(text, "nothing that can be compared"));
-    s.rep.peers.probation.outvoted = true;
+    s.rep.peers.probation.diverged_at = true;
     rguard__probe(&s.rep);
     assert_false(over(&s));
     shell_fini(&s);
@@ -260,7 +260,7 @@ static void test_rebuilt_and_still_diverged(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 3);
-    s.rep.peers.probation.outvoted = true;
+    s.rep.peers.probation.diverged_at = true;
     rguard__probe(&s.rep);
     answer_from(&s, 2, 10, digest_of(10) ^ 1, 1);
     answer_from(&s, 3, 10, digest_of(10) ^ 1, 1);
@@ -268,7 +268,7 @@ static void test_rebuilt_and_still_diverged(void **state)
     assert_non_null(strstr(s.log, "this replica does not lead"));
     answer_from(&s, 3, 10, digest_of(10), 1); /* it has been made anew as well */
     assert_true(over(&s));
-    assert_false(s.rep.peers.probation.outvoted);
+    assert_false(s.rep.peers.probation.diverged_at);
     shell_fini(&s);
 }
 
@@ -278,7 +278,7 @@ static void test_diverged_and_right_again(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 3);
-    s.rep.peers.probation.outvoted = true;
+    s.rep.peers.probation.diverged_at = true;
     rguard__probe(&s.rep);
     answer_from(&s, 2, 10, digest_of(10) ^ 1, 1);
     applied(&s, 12, true);
@@ -304,7 +304,7 @@ static void test_peer_is_too_old(void **state)
     s.rep.apply.digests.ring[5] = (struct rguard_digest_at){0, 0};
     s.net.now_ms += 3 * s.rep.node.opt.election_ms;
     assert_true(died_of(forked(hear_of_entry_5, &s, text, sizeof text), SIGABRT));
-    s.rep.peers.probation.outvoted = true; /* the next process would lead, with the same state */
+    s.rep.peers.probation.diverged_at = true; /* the next process would lead, with the same state */
     assert_int_equal(forked(hear_of_entry_5, &s, text, sizeof text), 0);
     shell_fini(&s);
 }
@@ -461,18 +461,18 @@ static void test_answers_later_what_it_does_not_know_yet(void **state)
     assert_int_equal(rguard__get64(s.net.frames[2].body), 10);
     assert_int_equal(rguard__get64(s.net.frames[2].body + 8), digest_of(10));
     fake_channel_drain(&s.net, 0);
-    rguard__witness_settle(&s.rep.peers);
+    rguard__digest_queries_process(&s.rep.peers);
     assert_int_equal(s.net.n_frames, 0);
     s.raft.last_applied = 11;
     s.rep.apply.digests.ring[11 % RGUARD_DIGEST_RING] =
         (struct rguard_digest_at){11, digest_of(11)};
-    rguard__witness_settle(&s.rep.peers);
+    rguard__digest_queries_process(&s.rep.peers);
     assert_int_equal(s.net.n_frames, 1);
     assert_int_equal(s.net.frames[0].to, 2);
     assert_int_equal(rguard__get64(s.net.frames[0].body + 8), digest_of(11));
     s.raft.last_applied = 12; /* a barrier: it has no digest */
-    rguard__witness_settle(&s.rep.peers);
-    rguard__witness_settle(&s.rep.peers);
+    rguard__digest_queries_process(&s.rep.peers);
+    rguard__digest_queries_process(&s.rep.peers);
     assert_int_equal(s.net.n_frames, 2);
     assert_int_equal(s.net.frames[1].to, 3);
     assert_int_equal(rguard__get64(s.net.frames[1].body + 16), 0);

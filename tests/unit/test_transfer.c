@@ -413,7 +413,7 @@ static void test_answers_while_it_loads(void **state)
     come_back();
     UNTIL(t.waiting)
     const uint64_t since = rguard__now(&rep(leader)->node);
-    UNTIL(rguard__contact(&rep(leader)->peers, away + 1)->answered_ms > since + 50)
+    UNTIL(rguard__peer_state(&rep(leader)->peers, away + 1)->answered_ms > since + 50)
     assert_int_equal(rguard_replica_read(rep(away), nothing, NULL), RGUARD_ESTATE);
     assert_int_equal(rguard_replica_scrub(rep(away), 0), RGUARD_ESTATE);
     switch_off("state_away");

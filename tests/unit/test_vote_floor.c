@@ -40,8 +40,11 @@ static int setup(void **state)
     n->peers = &n->s.rep.peers;
     for (unsigned i = 0; i < n->s.net.n_peers; i++) {
         n->s.net.peers[i].nonce = BOOT;
-        n->peers->contacts[n->peers->n_contacts++] = (struct rguard_contact){
-            .peer = i + 2, .nonce = BOOT, .kin = RGUARD_KIN_SAME, .about.can = RGUARD_CAN_AID};
+        n->peers->states[n->peers->n_states++] =
+            (struct rguard_peer_state){.peer = i + 2,
+                                       .nonce = BOOT,
+                                       .status = RGUARD_PEER_SAME_CLUSTER,
+                                       .handshake.can = RGUARD_CAN_REPAIR};
     }
     shell_open(&n->s, n->dir, "sync");
     shell_follow(&n->s, 2, TERM);
@@ -104,20 +107,20 @@ static bool considers(struct node *n, uint64_t last_term, uint64_t last_index)
 
 static void hear(struct node *n, uint64_t peer, uint32_t kind, uint64_t term, uint64_t index)
 {
-    const struct rguard_aid a = {
+    const struct rguard_repair_msg a = {
         .kind = kind, .echo = n->node->nonce, .term = term, .index = index};
-    assert_true(rguard__ends_hear(n->peers, peer, &a));
+    assert_true(rguard__log_ends_on_reply(n->peers, peer, &a));
     rguard__floor_check(n->peers);
 }
 
 /* Returns the kind of this node's answer to a peer of @term, or 0 if there is none. */
 static uint32_t answer_to(struct node *n, uint64_t term)
 {
-    struct rguard_aid a = {.kind = RGUARD_AID_ENDS_ASK, .term = term};
+    struct rguard_repair_msg a = {.kind = RGUARD_REPAIR_MSG_ENDS_ASK, .term = term};
     fake_channel_drain(&n->s.net, 0);
-    rguard__ends_answer(n->peers, 2, &a);
+    rguard__log_ends_answer(n->peers, 2, &a);
     const struct fake_frame *f = n->s.net.frames;
-    return n->s.net.n_frames == 1 && rguard__aid_read(f->body, f->len, &a) ? a.kind : 0;
+    return n->s.net.n_frames == 1 && rguard__repair_msg_decode(f->body, f->len, &a) ? a.kind : 0;
 }
 
 static void test_it_votes_as_with_the_log_that_it_had(void **state)
@@ -196,20 +199,20 @@ static void test_only_a_precaution_does_without_a_damaged_voter(void **state)
 {
     struct node *n = *state;
     tear(n);
-    hear(n, 2, RGUARD_AID_ENDS, 2, ENTRIES);
-    hear(n, 3, RGUARD_AID_LOST, 0, 0);
+    hear(n, 2, RGUARD_REPAIR_MSG_ENDS, 2, ENTRIES);
+    hear(n, 3, RGUARD_REPAIR_MSG_LOST, 0, 0);
     assert_true(rguard__has_floor(n->node));
 
     rguard__reminder_drop(n->node, RGUARD_REMINDER_TORN);
     assert_int_equal(rguard__reminder_make(n->node, RGUARD_REMINDER_TORN, RGUARD_NO_SIGN_OF_LOSS),
                      0);
     restart(n);
-    hear(n, 2, RGUARD_AID_ENDS, 2, ENTRIES);
+    hear(n, 2, RGUARD_REPAIR_MSG_ENDS, 2, ENTRIES);
     switch_off("floor_precaution");
-    hear(n, 3, RGUARD_AID_LOST, 0, 0);
+    hear(n, 3, RGUARD_REPAIR_MSG_LOST, 0, 0);
     assert_true(rguard__has_floor(n->node));
     switch_on();
-    hear(n, 3, RGUARD_AID_LOST, 0, 0);
+    hear(n, 3, RGUARD_REPAIR_MSG_LOST, 0, 0);
     assert_false(rguard__has_floor(n->node));
 }
 
@@ -219,7 +222,7 @@ static void test_a_deleted_floor_is_out_of_reach(void **state)
     give_up(n, 2);
     assert_int_equal(sh_run("rm %s/owed", n->dir), 0);
     restart(n);
-    hear(n, 2, RGUARD_AID_LEADS, 2, 1);
+    hear(n, 2, RGUARD_REPAIR_MSG_LEADS, 2, 1);
     assert_false(considers(n, TERM + 1, 999) || rguard__counts_for_commit(n->node));
 }
 
@@ -236,7 +239,7 @@ static void test_a_leader_lowers_the_floor(void **state)
 {
     struct node *n = *state;
     tear(n);
-    hear(n, 2, RGUARD_AID_LEADS, TERM, ENTRIES + 1);
+    hear(n, 2, RGUARD_REPAIR_MSG_LEADS, TERM, ENTRIES + 1);
     assert_false(considers(n, 2, ENTRIES + 1) || rguard__may_campaign(&n->s.rep));
     assert_true(considers(n, TERM, ENTRIES + 1));
     append(n, TERM);
@@ -248,9 +251,9 @@ static void test_all_other_voters_lower_the_floor(void **state)
 {
     struct node *n = *state;
     tear(n);
-    hear(n, 2, RGUARD_AID_ENDS, 2, ENTRIES);
+    hear(n, 2, RGUARD_REPAIR_MSG_ENDS, 2, ENTRIES);
     assert_false(considers(n, 2, ENTRIES + 1));
-    hear(n, 3, RGUARD_AID_ENDS, 2, ENTRIES + 1);
+    hear(n, 3, RGUARD_REPAIR_MSG_ENDS, 2, ENTRIES + 1);
     assert_false(considers(n, 2, ENTRIES));
     assert_true(considers(n, 2, ENTRIES + 1));
 }
@@ -260,36 +263,37 @@ static void test_a_recovering_member_needs_a_leader(void **state)
 {
     struct node *n = *state;
     give_up(n, 2);
-    hear(n, 2, RGUARD_AID_ENDS, 2, 1);
-    hear(n, 3, RGUARD_AID_ENDS, 2, 1);
+    hear(n, 2, RGUARD_REPAIR_MSG_ENDS, 2, 1);
+    hear(n, 3, RGUARD_REPAIR_MSG_ENDS, 2, 1);
     assert_false(considers(n, 2, 1));
 }
 
 static void test_an_answer_to_another_process_is_refused(void **state)
 {
     struct node *n = *state;
-    const struct rguard_aid a = {.kind = RGUARD_AID_LEADS, .echo = n->node->nonce + 2};
-    assert_false(rguard__ends_hear(n->peers, 2, &a));
+    const struct rguard_repair_msg a = {.kind = RGUARD_REPAIR_MSG_LEADS,
+                                        .echo = n->node->nonce + 2};
+    assert_false(rguard__log_ends_on_reply(n->peers, 2, &a));
 }
 
 static void test_a_leader_of_an_older_term_answers_as_any_voter(void **state)
 {
     struct node *n = *state;
     shell_lead(&n->s, TERM);
-    assert_int_equal(answer_to(n, TERM), RGUARD_AID_LEADS);
-    assert_int_equal(answer_to(n, TERM + 1), RGUARD_AID_ENDS);
+    assert_int_equal(answer_to(n, TERM), RGUARD_REPAIR_MSG_LEADS);
+    assert_int_equal(answer_to(n, TERM + 1), RGUARD_REPAIR_MSG_ENDS);
     switch_off("floor_old_leader");
-    assert_int_equal(answer_to(n, TERM + 1), RGUARD_AID_LEADS);
+    assert_int_equal(answer_to(n, TERM + 1), RGUARD_REPAIR_MSG_LEADS);
 }
 
 static void test_a_recovering_member_does_not_say_where_its_log_ends(void **state)
 {
     struct node *n = *state;
-    assert_int_equal(answer_to(n, TERM), RGUARD_AID_ENDS);
+    assert_int_equal(answer_to(n, TERM), RGUARD_REPAIR_MSG_ENDS);
     give_up(n, 2);
-    assert_int_equal(answer_to(n, TERM), RGUARD_AID_LOST);
+    assert_int_equal(answer_to(n, TERM), RGUARD_REPAIR_MSG_LOST);
     switch_off("floor_silent");
-    assert_int_equal(answer_to(n, TERM), RGUARD_AID_ENDS);
+    assert_int_equal(answer_to(n, TERM), RGUARD_REPAIR_MSG_ENDS);
 }
 
 int main(void)

@@ -7,8 +7,8 @@
 
 #include <cmocka.h>
 
-#include "raftlog/watchdog/board.h"
-#include "raftlog/watchdog/watch.h"
+#include "raftlog/watchdog/shared_page.h"
+#include "raftlog/watchdog/watchdog.h"
 
 #include <errno.h>
 #include <string.h>
@@ -51,20 +51,21 @@ static void open_both(unsigned stall_ms)
     for (int i = 0; i < 2; i++) {
         nodes[i].opt =
             (struct rguard_replica_options){.loop = &loop, .watch = true, .stall_ms = stall_ms};
-        rguard__watch_open(&nodes[i], count, &told);
-        assert_true(rguard__is_watched(&nodes[i]));
+        rguard__watchdog_open(&nodes[i], count, &told);
+        assert_true(rguard__has_watchdog(&nodes[i]));
     }
     uv_run(&loop, UV_RUN_NOWAIT);
     for (int i = 0; i < 2; i++) {
-        const uint8_t head[RGUARD_NOTICE_HEAD] = {(uint8_t)('a' + i)};
-        rguard__watch_entrust(&nodes[i], head, 0, &(struct rguard_receiver){.fd = mouth}, 1);
+        const uint8_t head[RGUARD_HANDOVER_HEAD] = {(uint8_t)('a' + i)};
+        rguard__watchdog_set_datagram(&nodes[i], head, 0, &(struct rguard_receiver){.fd = mouth},
+                                      1);
     }
 }
 
 static void close_both(void)
 {
-    rguard__watch_close(&nodes[0]);
-    rguard__watch_close(&nodes[1]);
+    rguard__watchdog_close(&nodes[0]);
+    rguard__watchdog_close(&nodes[1]);
     uv_run(&loop, UV_RUN_DEFAULT);
     assert_int_equal(uv_loop_close(&loop), 0);
 }
@@ -84,7 +85,7 @@ static void test_one_for_a_loop_and_unseen(void **state)
     sigaddset(&child, SIGCHLD);
     sigprocmask(SIG_BLOCK, &child, NULL);
     open_both(600000);
-    assert_ptr_equal(nodes[0].seams.watcher, nodes[1].seams.watcher);
+    assert_ptr_equal(nodes[0].seams.watchdog, nodes[1].seams.watchdog);
     assert_true(wait(NULL) == -1 && errno == ECHILD);
     close_both();
     assert_true(waitpid(-1, NULL, __WALL) == -1 && errno == ECHILD);
@@ -118,13 +119,13 @@ static char first_heard_after(void (*last_deed)(void))
 
 static void close_first(void)
 {
-    rguard__watch_close(&nodes[0]);
+    rguard__watchdog_close(&nodes[0]);
 }
 
 static void damage_first(void)
 {
-    const struct keeper *k = (const void *)nodes[0].seams.watcher; /* its first member */
-    k->board->seats[0].letter.head[9] ^= 1;
+    const struct starter *k = (const void *)nodes[0].seams.watchdog; /* its first member */
+    k->shared_page->slots[0].datagram.head[9] ^= 1;
 }
 
 static void test_a_closed_node_is_not_spoken_for(void **state)

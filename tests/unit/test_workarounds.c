@@ -56,7 +56,7 @@ static struct raft_message result_of(uint64_t from, raft_term term, raft_index r
 
 static void settle(struct shell *s)
 {
-    rguard__libraft_settle(&s->rep.libraft, rguard__a_voter_learns(&s->rep.peers));
+    rguard__libraft_settle(&s->rep.libraft, rguard__any_voter_is_recovering(&s->rep.peers));
 }
 
 /* ---- D8: an old leader is remembered, and votes are refused for its sake --------------------- */
@@ -745,10 +745,10 @@ static void test_d1_nobody_else_steps_down(void **state)
 /* Node 3 has said that it has lost something. */
 static void let_learn(struct shell *s)
 {
-    s->rep.peers.contacts[0] = (struct rguard_contact){
-        .peer = 3, .nonce = s->net.base.ops->nonce(&s->net.base, 3), .about = {.returning = 5}};
-    s->rep.peers.n_contacts = 1;
-    assert_ptr_equal(rguard__contact(&s->rep.peers, 3), &s->rep.peers.contacts[0]);
+    s->rep.peers.states[0] = (struct rguard_peer_state){
+        .peer = 3, .nonce = s->net.base.ops->nonce(&s->net.base, 3), .handshake = {.returning = 5}};
+    s->rep.peers.n_states = 1;
+    assert_ptr_equal(rguard__peer_state(&s->rep.peers, 3), &s->rep.peers.states[0]);
 }
 
 static void test_no_change_while_a_voter_recovers(void **state)
@@ -759,10 +759,10 @@ static void test_no_change_while_a_voter_recovers(void **state)
     let_learn(s);
     settle(s);
     assert_int_equal(s->raft.configuration_uncommitted_index, 5);
-    s->rep.peers.contacts[0].about.returning = 0;
+    s->rep.peers.states[0].handshake.returning = 0;
     settle(s);
     assert_int_equal(s->raft.configuration_uncommitted_index, 0);
-    s->rep.peers.contacts[0].about.returning = 5;
+    s->rep.peers.states[0].handshake.returning = 5;
     switch_off("learner_gate");
     settle(s);
     assert_int_equal(s->raft.configuration_uncommitted_index, 0);

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The encoding of what goes over a connection: frames, and libraft's messages inside them. The
  * connections themselves are behind channel.h; transport.h describes their implementation. */
-#ifndef RGUARD_RAFTLOG_WIRE_H
-#define RGUARD_RAFTLOG_WIRE_H
+#ifndef RGUARD_RAFTLOG_NET_CODEC_H
+#define RGUARD_RAFTLOG_NET_CODEC_H
 
 #include "raftlog/libraft/libraft.h"
 
@@ -15,22 +15,22 @@ enum {
     RGUARD_FRAME_DIGEST = 18,     /* This frame answers a digest query. */
     /* The handshake (protocol/handshake.c) has the type of a digest query, but is too long to be
      * one. So release 0.1 ignores it silently. */
-    RGUARD_FRAME_ABOUT = RGUARD_FRAME_DIGEST_ASK,
+    RGUARD_FRAME_HANDSHAKE = RGUARD_FRAME_DIGEST_ASK,
     /* These two frames compare a range of two logs. Release 0.1 is never sent them. */
     RGUARD_FRAME_RECORDS_ASK = 19,
     RGUARD_FRAME_RECORDS = 20,
-    RGUARD_FRAME_AID = 23, /* This frame is a repair message (repair.h). */
+    RGUARD_FRAME_REPAIR = 23, /* This frame is a repair message (repair.h). */
     /* These three frames carry a snapshot (snapshot.h). They need a peer with RGUARD_CAN_CHUNKS. */
     RGUARD_FRAME_OFFER = 24,
     RGUARD_FRAME_WANT = 25,
     RGUARD_FRAME_PART = 26,
     /* This frame is a free space report or a ReadIndex message (protocol/disk_full.c). It needs a
      * peer with RGUARD_CAN_DISK_FULL. */
-    RGUARD_FRAME_ROOM = 29,
+    RGUARD_FRAME_DISK_FULL = 29,
     /* This frame carries a batch of messages from one multi-Raft host to another. */
-    RGUARD_FRAME_CONVOY = 31,
+    RGUARD_FRAME_BATCH = 31,
     /* A membership query opens a connection in place of a HELLO, and is addressed to node 0. */
-    RGUARD_FRAME_ENQUIRY = 32,
+    RGUARD_FRAME_QUERY = 32,
     /* The reply to a query is the only frame that ever travels back on a connection. */
     RGUARD_FRAME_ANSWER = 33,
     /* This frame follows a HELLO if the address for clients is too long to fit into that. */

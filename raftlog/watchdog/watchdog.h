@@ -11,15 +11,15 @@
  *
  * Invariant: the watchdog only ever sends what the node might have sent itself. So if it misjudges
  * a stall, that costs an election, but never a write. */
-#ifndef RGUARD_RAFTLOG_WATCH_H
-#define RGUARD_RAFTLOG_WATCH_H
+#ifndef RGUARD_RAFTLOG_WATCHDOG_H
+#define RGUARD_RAFTLOG_WATCHDOG_H
 
 #include "raftlog/util/util.h"
 
 /* ---- the stall timeout ----------------------------------------------------------------------- */
 
 /* The state from which follows how long a leader may stall before it hands over. */
-struct rguard_patience
+struct rguard_stall_timeout
 {
     /* The timeout is never shorter than least_ms. election_ms is the replica's election timeout. */
     uint64_t least_ms, election_ms;
@@ -35,13 +35,13 @@ struct rguard_patience
 
 /* Returns the initial stall timeout: stall_ms, or else a sixth of the election timeout, kept
  * between 25 and 100 ms. */
-struct rguard_patience rguard__patience_of(const struct rguard_replica_options *o);
+struct rguard_stall_timeout rguard__stall_timeout_of(const struct rguard_replica_options *o);
 /* Returns how long a stall that begins @now may last, or RGUARD_ENDLESS during a grace period. */
-uint64_t rguard__patience_ms(const struct rguard_patience *p, uint64_t now);
+uint64_t rguard__stall_timeout_ms(const struct rguard_stall_timeout *p, uint64_t now);
 /* Notes that a stall of @ms has ended, so that a stall of that length is tolerated for a while. */
-void rguard__patience_learn(struct rguard_patience *p, uint64_t ms, uint64_t now);
+void rguard__stall_timeout_learn(struct rguard_stall_timeout *p, uint64_t ms, uint64_t now);
 /* Begins a grace period in which no stall counts. Call it when another node has handed over. */
-void rguard__patience_grace(struct rguard_patience *p, uint64_t now);
+void rguard__stall_timeout_grace(struct rguard_stall_timeout *p, uint64_t now);
 
 /* ---- the loop's side: these do nothing for a node that has no watchdog ----------------------- */
 
@@ -49,30 +49,31 @@ void rguard__patience_grace(struct rguard_patience *p, uint64_t now);
 struct rguard_receiver
 {
     int fd;
-    uint32_t code_len;
-    uint8_t code[RGUARD_NOTICE_CODE];
+    uint32_t mac_len;
+    uint8_t mac[RGUARD_HANDOVER_MAC];
 };
 
 /* Gives @node a slot with its loop's watchdog, if its options ask for one, and starts the watchdog
  * if need be. A failure is only logged, because the node can do without. @told runs from the loop
  * after a stall during which the watchdog has sent the node's handover message. */
-void rguard__watch_open(struct rguard_node *node, void (*told)(void *user), void *user);
+void rguard__watchdog_open(struct rguard_node *node, void (*told)(void *user), void *user);
 /* Frees the slot of @node, and stops the watchdog if no other node uses it. */
-void rguard__watch_close(struct rguard_node *node);
+void rguard__watchdog_close(struct rguard_node *node);
 /* Gives the watchdog the handover message to send for @node: @head, @n_hints hints, and each
  * receiver's MAC. With @n of 0 receivers, the message is withdrawn. */
-void rguard__watch_entrust(const struct rguard_node *node, const uint8_t *head, uint32_t n_hints,
-                           const struct rguard_receiver *to, uint32_t n);
+void rguard__watchdog_set_datagram(const struct rguard_node *node, const uint8_t *head,
+                                   uint32_t n_hints, const struct rguard_receiver *to, uint32_t n);
 /* Sets hint number @i of the node's handover message: voter @id has acknowledged index @acked. */
-void rguard__watch_hint(const struct rguard_node *node, uint32_t i, uint64_t id, uint64_t acked);
+void rguard__watchdog_set_hint(const struct rguard_node *node, uint32_t i, uint64_t id,
+                               uint64_t acked);
 /* Tells the watchdog that the loop is making progress. */
-void rguard__watch_pulse(const struct rguard_node *node);
+void rguard__watchdog_pulse(const struct rguard_node *node);
 /* Gives a pulse, and allows the next one to come @ms later than usual. Call it before a blocking
  * call that is not worth an election. */
-void rguard__watch_excuse(const struct rguard_node *node, uint64_t ms);
+void rguard__watchdog_extend(const struct rguard_node *node, uint64_t ms);
 /* Returns the stall timeout that the nodes of this loop share, or NULL if @node has no slot. */
-struct rguard_patience *rguard__watch_patience(const struct rguard_node *node);
+struct rguard_stall_timeout *rguard__watchdog_stall_timeout(const struct rguard_node *node);
 /* Tells whether a watchdog process is running for the loop of @node. */
-bool rguard__is_watched(const struct rguard_node *node);
+bool rguard__has_watchdog(const struct rguard_node *node);
 
 #endif

@@ -7,42 +7,42 @@
  *     copy      {index, term, previous term u64, type, len u32} data
  *
  * A reply repeats the echo of its request. No echo is used for two different requests. */
-#ifndef RGUARD_RAFTLOG_AID_H
-#define RGUARD_RAFTLOG_AID_H
+#ifndef RGUARD_RAFTLOG_NET_REPAIR_H
+#define RGUARD_RAFTLOG_NET_REPAIR_H
 
-#include "raftlog/net/wire.h"
+#include "raftlog/net/codec.h"
 #include "wal/repair/member.h"
 
 /* These are the encoded lengths of a message's head, of a want, and of a copy without its data. */
-#define RGUARD_AID_HEAD   40u
-#define RGUARD_WANT_BYTES 24u
-#define RGUARD_COPY_HEAD  32u
+#define RGUARD_REPAIR_MSG_HEAD 40u
+#define RGUARD_WANT_BYTES      24u
+#define RGUARD_COPY_HEAD       32u
 /* A message has at most so many items. */
 #define RGUARD_MOST_WANTS 256u
 
 /* These are the kinds of repair messages. */
 enum {
     /* The sender requests the records that the items, which are wants, describe. */
-    RGUARD_AID_WANTS = 1,
+    RGUARD_REPAIR_MSG_WANTS = 1,
     /* The items are copies of requested records; `index` is the last want that was looked at. */
-    RGUARD_AID_COPIES,
+    RGUARD_REPAIR_MSG_COPIES,
     /* The sender asks the leader for a grant to discard its log and re-sync. */
-    RGUARD_AID_MAY_I,
+    RGUARD_REPAIR_MSG_RESYNC_REQUEST,
     /* The leader of `term` grants the re-sync. */
-    RGUARD_AID_YOU_MAY,
+    RGUARD_REPAIR_MSG_RESYNC_GRANT,
     /* The sender, which is in `term`, asks where the receiver's log ends. */
-    RGUARD_AID_ENDS_ASK,
+    RGUARD_REPAIR_MSG_ENDS_ASK,
     /* The sender's last entry has this `term` and `index`. */
-    RGUARD_AID_ENDS,
+    RGUARD_REPAIR_MSG_ENDS,
     /* The sender's last entry has this `term` and `index`, and the sender leads in the asker's term
      * or a later one. */
-    RGUARD_AID_LEADS,
+    RGUARD_REPAIR_MSG_LEADS,
     /* The sender is damaged or recovering, so it cannot say where its log ended. */
-    RGUARD_AID_LOST
+    RGUARD_REPAIR_MSG_LOST
 };
 
 /* A decoded repair message. `items` points to @len encoded bytes that the struct does not own. */
-struct rguard_aid
+struct rguard_repair_msg
 {
     uint32_t kind;
     uint64_t cluster, echo, term, index;
@@ -58,18 +58,19 @@ struct rguard_copy
 };
 
 /* Encodes the head of @a. Its checksum also covers the items, which are sent right after it. */
-void rguard__aid_head(uint8_t head[RGUARD_AID_HEAD], const struct rguard_aid *a);
+void rguard__repair_msg_head(uint8_t head[RGUARD_REPAIR_MSG_HEAD],
+                             const struct rguard_repair_msg *a);
 /* Decodes a repair message, whose items then point into @body. Returns false if the checksum is
  * wrong or the items are malformed. */
-bool rguard__aid_read(const uint8_t *body, size_t len, struct rguard_aid *a);
+bool rguard__repair_msg_decode(const uint8_t *body, size_t len, struct rguard_repair_msg *a);
 
 /* Encodes the request for one record into RGUARD_WANT_BYTES at @p. */
 void rguard__want_put(uint8_t *p, struct rguard_want want);
 /* Encodes the head of a copy into RGUARD_COPY_HEAD bytes at @p. The caller appends the data. */
 void rguard__copy_put(uint8_t *p, const struct rguard_copy *c);
 /* Decodes the next want of @a and advances past it. Returns false if none is left. */
-bool rguard__want_next(struct rguard_aid *a, struct rguard_want *want);
+bool rguard__want_next(struct rguard_repair_msg *a, struct rguard_want *want);
 /* Decodes the next copy of @a and advances past it. Returns false if none is left. */
-bool rguard__copy_next(struct rguard_aid *a, struct rguard_copy *c);
+bool rguard__copy_next(struct rguard_repair_msg *a, struct rguard_copy *c);
 
 #endif

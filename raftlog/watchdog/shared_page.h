@@ -4,8 +4,8 @@
  *
  * Invariant: the watchdog copies a datagram, and sends it only if the copy's checksum is right. The
  * loop's process may be damaged, or may die in the middle of a store. */
-#ifndef RGUARD_RAFTLOG_BOARD_H
-#define RGUARD_RAFTLOG_BOARD_H
+#ifndef RGUARD_RAFTLOG_SHARED_PAGE_H
+#define RGUARD_RAFTLOG_SHARED_PAGE_H
 
 #include "raftlog/util/address.h"
 
@@ -13,7 +13,7 @@
 #include <stdatomic.h>
 
 /* One watchdog serves at most so many nodes. */
-#define SEATS 256u
+#define MAX_SLOTS 256u
 /* A hint of a handover message is a voter's id and its acknowledged index. */
 #define HINT_BYTES 16u
 #define MS         UINT64_C(1000000) /* A millisecond has so many nanoseconds. */
@@ -21,17 +21,17 @@
 #define PULSE_MS 12u
 
 /* A leader's handover message without its hints, and the receivers to send it to. */
-struct letter
+struct datagram
 {
     uint64_t check; /* This is the checksum of the rest of the struct. */
     /* The message has so many receivers and hints. Without receivers, there is nothing to send. */
     uint32_t n, n_hints;
-    uint8_t head[RGUARD_NOTICE_HEAD];
+    uint8_t head[RGUARD_HANDOVER_HEAD];
     struct
     {
         union rguard_endpoint at;
-        uint32_t code_len;
-        uint8_t code[RGUARD_NOTICE_CODE];
+        uint32_t mac_len;
+        uint8_t mac[RGUARD_HANDOVER_MAC];
     } to[RGUARD_CHANNEL_MAX_PEERS];
 };
 
@@ -39,7 +39,7 @@ struct letter
 enum { PROC_SCHEDSTAT, PROC_STAT, PROC_WCHAN, PROC_FILES };
 
 /* The layout of the shared memory. */
-struct board
+struct shared_page
 {
     /* The watchdog thread holds this robust mutex, so the kernel marks it when the loop's process
      * dies. Its first word is the futex on which the watchdog process sleeps. */
@@ -50,7 +50,7 @@ struct board
     /* The loop gave its last pulse at this time. */
     _Atomic uint64_t pulse_ns;
     /* The loop has stalled if no further pulse comes for so long. */
-    _Atomic uint64_t patience_ns;
+    _Atomic uint64_t timeout_ns;
     /* This timeout applies instead to a process that a signal has stopped. */
     uint64_t stopped_ns;
     /* This number rises when the loop has moved to another thread, whose /proc paths follow. */
@@ -59,19 +59,19 @@ struct board
     bool counts_waiting; /* This planted bug makes a wait for a processor count as a stall. */
 
     /* So many slots hold a datagram, and so many slots have ever been in use. */
-    _Atomic uint32_t n_letters, n_seats;
+    _Atomic uint32_t n_datagrams, n_slots;
     struct
     {
-        struct letter letter;
+        struct datagram datagram;
         /* The hints are encoded as on the wire, and no checksum covers them there or here. */
         uint8_t hints[RGUARD_CHANNEL_MAX_PEERS][HINT_BYTES];
         /* The watchdog sets this when it has sent the datagram, and the loop clears it. */
         _Atomic bool sent;
-    } seats[SEATS];
+    } slots[MAX_SLOTS];
 };
 
 /* Returns the address of the futex word of the mutex `alive`. */
-#define FUTEX_OF(board) ((_Atomic uint32_t *)(void *)&(board)->alive)
+#define FUTEX_OF(shared_page) ((_Atomic uint32_t *)(void *)&(shared_page)->alive)
 
 /* ---- process.c ------------------------------------------------------------------------------- */
 
@@ -82,9 +82,9 @@ struct span
 };
 
 /* The arguments of the watchdog process, which name all that it keeps of its parent. */
-struct luggage
+struct process_args
 {
-    struct board *board;
+    struct shared_page *shared_page;
     /* These are the parent's process id, and the limit on the numbers of its descriptors. */
     long parent, descriptors;
     /* This is the size of a memory page. */
@@ -94,16 +94,16 @@ struct luggage
 
 /* Runs the watchdog process; pass it to clone(). Its argument must lie in a range that stays
  * mapped. */
-int rguard__vigil(void *luggage);
+int rguard__watchdog_main(void *process_args);
 /* Returns the checksum of a datagram, which covers everything after the field `check`. */
-uint64_t rguard__letter_check(const struct letter *l);
+uint64_t rguard__datagram_check(const struct datagram *l);
 
 /* ---- watchdog.c ------------------------------------------------------------------------------ */
 
 /* The thread that starts the watchdog process, and starts another if that one dies. */
-struct keeper
+struct starter
 {
-    struct board *board;
+    struct shared_page *shared_page;
     pthread_t thread;
     pthread_mutex_t lock;
     pthread_cond_t stop;

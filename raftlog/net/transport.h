@@ -13,44 +13,44 @@
  * Invariant: memory is freed only from libuv's close callbacks. Any event may end any connection,
  * or the whole channel, so code that has raised an event checks its connection's
  * state afterwards. */
-#ifndef RGUARD_RAFTLOG_CHANNEL_UV_H
-#define RGUARD_RAFTLOG_CHANNEL_UV_H
+#ifndef RGUARD_RAFTLOG_NET_TRANSPORT_H
+#define RGUARD_RAFTLOG_NET_TRANSPORT_H
 
+#include "raftlog/net/codec.h"
 #include "raftlog/net/tls.h"
-#include "raftlog/net/wire.h"
 #include "raftlog/util/address.h"
 
 #include <uv.h>
 
 /* The rate limit of the log remembers so many warnings about peers, and as many about strangers. */
-#define MAX_COMPLAINTS 64u
+#define MAX_WARNINGS 64u
 /* These texts follow an address in error messages. */
 #define NOT_AN_ADDRESS "is not the HOST:PORT of one machine"
 #define NOT_LOOPBACK   "is not a loopback one: that needs a cluster key or certificates"
 
-struct link;
+struct connection;
 
 /* The callbacks that give a connection its purpose. Each may be NULL. */
-struct link_role
+struct connection_role
 {
-    void (*ready)(struct link *l); /* Reports that frames can be sent now. */
+    void (*ready)(struct connection *conn); /* Reports that frames can be sent now. */
     /* Delivers a frame whose checksum has been verified. */
-    void (*frame)(struct link *l, const struct rguard_frame *f);
+    void (*frame)(struct connection *conn, const struct rguard_frame *f);
     /* Reports, once, that the connection has ended. */
-    void (*ended)(struct link *l);
+    void (*ended)(struct connection *conn);
 };
 
 /* These are the states of a connection; connection.c shows the transitions. */
-enum link_state { LINK_RESOLVING, LINK_CONNECTING, LINK_SHAKING, LINK_READY, LINK_ENDED };
+enum connection_state { CONN_RESOLVING, CONN_CONNECTING, CONN_HANDSHAKING, CONN_READY, CONN_ENDED };
 
 /* One TCP connection. */
-struct link
+struct connection
 {
     uv_tcp_t tcp;
-    struct uvc *c;
-    struct link *next;
-    const struct link_role *role;
-    enum link_state state;
+    struct transport *c;
+    struct connection *next;
+    const struct connection_role *role;
+    enum connection_state state;
     /* The peer is NULL on a connection for a query, and before the HELLO. */
     struct peer *peer;
     char address[RGUARD_MAX_ADDRESS]; /* This is the address of the other end. */
@@ -68,16 +68,16 @@ struct link
     int dial_error;
     uv_connect_t connect;
     /* Tries the next endpoint with a new socket, once the last socket has been closed. */
-    void (*redial)(struct link *l);
+    void (*redial)(struct connection *conn);
 
     /* The read buffer holds `have` bytes of plain text that are not yet a whole frame. */
     uint8_t *buf;
     size_t have, cap;
 
     /* These frames, oldest first, have not been passed to libuv in full. */
-    struct parcel *waiting, **waiting_end;
+    struct write_buffer *waiting, **waiting_end;
     /* TLS is writing its records into this buffer right now; otherwise it is NULL. */
-    struct parcel *encrypting;
+    struct write_buffer *encrypting;
     /* So many bytes wait to be written, not counting InstallSnapshot frames. */
     size_t queued;
     /* A write has failed, so nothing more is written and the connection ends soon. */
@@ -85,11 +85,11 @@ struct link
 };
 
 /* The buffer of one outgoing frame. connection_io.c shows its layout, with the offsets below. */
-struct parcel
+struct write_buffer
 {
     uv_write_t req;
-    struct link *link;
-    struct parcel *next;
+    struct connection *connection;
+    struct write_buffer *next;
     uint8_t *bytes;
     size_t wire, text, end, cap;
     size_t counts; /* The frame adds so many bytes to connection.queued. */
@@ -102,7 +102,7 @@ struct parcel
 /* The key for the MACs of handover messages, from the latest connection in one direction. The key
  * outlives that connection, because a handover message may arrive after the connections of the dead
  * sender have ended. */
-struct notice_key
+struct handover_key
 {
     bool valid;
     uint64_t serial; /* This is the last serial number that was issued or accepted. */
@@ -112,13 +112,13 @@ struct notice_key
 /* A peer and the connections to it and from it. */
 struct peer
 {
-    struct uvc *c;
+    struct transport *c;
     uint64_t id; /* The id is 0 while this slot is free. */
     char address[RGUARD_MAX_ADDRESS];
-    struct link *in, *out;
+    struct connection *in, *out;
     bool up; /* The owner has been told that the outgoing connection is up. */
     /* The peer has our cluster id, so frames to it are checksummed with that. */
-    bool kin;
+    bool same_cluster;
     bool heard;     /* A frame has arrived since the outgoing connection came up. */
     bool accepted;  /* The other end accepted the last outgoing connection that has ended. */
     uint64_t nonce; /* The peer's latest HELLO had this boot nonce. */
@@ -129,12 +129,12 @@ struct peer
     uv_timer_t retry;
     unsigned retry_ms, attempt;
     /* Handover messages to the peer go out on this UDP socket; -1 until there is one. */
-    int notice_fd;
-    struct notice_key to, from;
+    int handover_fd;
+    struct handover_key to, from;
 };
 
 /* A warning that has been logged, and is not to be repeated for a while. */
-struct complaint
+struct warning
 {
     /* This is a hash of the warning's subject and text. */
     uint32_t about;
@@ -142,7 +142,7 @@ struct complaint
 };
 
 /* The state of the libuv implementation of a channel. */
-struct uvc
+struct transport
 {
     struct rguard_channel base;
     struct rguard_channel_config cfg;
@@ -158,15 +158,15 @@ struct uvc
     uv_timer_t listen_again, deadlines, rest;
     uv_timer_t timers[RGUARD_TIMER_COUNT];
     struct peer peers[RGUARD_CHANNEL_MAX_PEERS];
-    struct link *links; /* This lists all connections, oldest first. */
-    struct parcel *free_parcels;
+    struct connection *connections; /* This lists all connections, oldest first. */
+    struct write_buffer *free_buffers;
     /* Row 0 has the recent warnings about peers, and row 1 those about strangers. */
-    struct complaint complaints[2][MAX_COMPLAINTS];
+    struct warning warnings[2][MAX_WARNINGS];
     uint64_t bad_frames, rng, cluster;
     /* Incoming TLS handshakes have taken so long since their last pause. */
-    uint64_t shaking_ns;
+    uint64_t handshake_ns;
     /* This number selects the cluster key that the next membership query offers. */
-    unsigned enquiry_attempt;
+    unsigned query_attempt;
     bool started, closing;
     unsigned refs; /* This counts the open libuv handles and the running background work. */
     void (*closed)(void *user);
@@ -176,103 +176,105 @@ struct uvc
 };
 
 /* Iterates @p over all peer slots of the transport @c, the free ones included. */
-#define FOR_EACH_PLACE(p, c) \
+#define FOR_EACH_PEER_SLOT(p, c) \
     for (struct peer *p = (c)->peers; p < (c)->peers + RGUARD_CHANNEL_MAX_PEERS; p++)
 
 /* Returns the transport that implements the channel @c. */
-static inline struct uvc *uvc_of(struct rguard_channel *c)
+static inline struct transport *transport_of(struct rguard_channel *c)
 {
-    return (struct uvc *)c;
+    return (struct transport *)c;
 }
 
 /* ---- transport_util.c ------------------------------------------------------------------------ */
 /* Passes a line to the owner's log, unless the channel is closing. */
-__attribute__((format(printf, 3, 4))) void rguard__uvc_say(struct uvc *c, int level,
-                                                           const char *fmt, ...);
+__attribute__((format(printf, 3, 4))) void rguard__transport_say(struct transport *c, int level,
+                                                                 const char *fmt, ...);
 /* Limits the rate of warnings: returns true at most once a minute for the same @who and @what. An
  * empty @who stands for all strangers. */
-bool rguard__uvc_is_news(struct uvc *c, const char *who, const char *what);
+bool rguard__transport_should_warn(struct transport *c, const char *who, const char *what);
 /* Drops the reference of a closed handle or of finished work. The last one frees a
  * closing channel. */
-void rguard__uvc_unref(struct uvc *c);
+void rguard__transport_unref(struct transport *c);
 /* Returns the peer with @id, or NULL if there is none. */
-struct peer *rguard__uvc_find(struct uvc *c, uint64_t id);
+struct peer *rguard__transport_find_peer(struct transport *c, uint64_t id);
 /* Tells whether the transport may use the endpoints @e. Without TLS they must all be
  * loopback ones. */
-bool rguard__uvc_serves(const struct uvc *c, const struct rguard_endpoints *e);
+bool rguard__transport_allows(const struct transport *c, const struct rguard_endpoints *e);
 /* Implements rguard_channel_ops.check. */
-int rguard__uvc_check(struct rguard_channel *base, const char *address);
+int rguard__transport_check(struct rguard_channel *base, const char *address);
 /* Checks an address like rguard__transport_check(), and logs why it is refused. */
-int rguard__uvc_check_aloud(struct uvc *c, const char *address);
+int rguard__transport_check_and_warn(struct transport *c, const char *address);
 
 /* ---- connection.c ---------------------------------------------------------------------------- */
 /* Creates a connection whose socket is not connected yet. Returns NULL if memory is short. */
-struct link *rguard__link_new(struct uvc *c, const struct link_role *role);
+struct connection *rguard__connection_new(struct transport *c, const struct connection_role *role);
 /* Makes the connection time out in @ms, unless its deadline is changed or cleared before. */
-void rguard__link_deadline(struct link *l, unsigned ms);
-/* Ends a connection without logging anything. @l may be NULL, or may have ended already. */
-void rguard__link_end(struct link *l);
+void rguard__connection_deadline(struct connection *conn, unsigned ms);
+/* Ends a connection without logging anything. @conn may be NULL, or may have ended already. */
+void rguard__connection_end(struct connection *conn);
 /* Ends a connection, and logs @why. */
-void rguard__link_fail(struct link *l, const char *why);
+void rguard__connection_fail(struct connection *conn, const char *why);
 /* Ends a connection, logs @why, and counts it in bad_frames. */
-void rguard__link_reject(struct link *l, const char *why);
+void rguard__connection_reject(struct connection *conn, const char *why);
 /* Recycles the buffer of an outgoing frame, and reports @status to its sender. */
-void rguard__parcel_done(struct parcel *p, int status);
+void rguard__write_buffer_done(struct write_buffer *p, int status);
 
 /* ---- connection_io.c ------------------------------------------------------------------------- */
 /* Queues a frame with the type, receiver and cluster of @f, and the body in @iov. The frame waits
  * until the connection is ready. No event is raised during the call. Returns 0, RGUARD_ETOOBIG,
  * RGUARD_EBUSY or -ENOMEM. */
-int rguard__link_send(struct link *l, struct rguard_frame f, const struct iovec *iov, int n,
-                      rguard_channel_sent sent, void *user);
+int rguard__connection_send(struct connection *conn, struct rguard_frame f, const struct iovec *iov,
+                            int n, rguard_channel_sent sent, void *user);
 /* Queues a frame that has no cluster id and needs no report of its end. */
-int rguard__link_tell(struct link *l, uint16_t type, uint64_t to, const void *body, size_t len);
+int rguard__connection_send_bytes(struct connection *conn, uint16_t type, uint64_t to,
+                                  const void *body, size_t len);
 
 /* Starts the TLS handshake on a socket that has just connected, or makes a plain one ready. */
-void rguard__link_connected(struct link *l);
+void rguard__connection_established(struct connection *conn);
 /* Tells whether the other end is authenticated as node @id. If not, the connection is rejected. */
-bool rguard__link_admits(struct link *l, uint64_t id);
+bool rguard__connection_admits(struct connection *conn, uint64_t id);
 
 /* Begins to connect to @address, which the caller has checked. No callback of @role runs before
  * this returns. Returns NULL if memory is short. */
-struct link *rguard__link_dial(struct uvc *c, const struct link_role *role, const char *address);
+struct connection *rguard__connection_dial(struct transport *c, const struct connection_role *role,
+                                           const char *address);
 
 /* ---- handover.c ------------------------------------------------------------------------------ */
 /* Binds the UDP port, and starts to receive handover messages. Returns 0 or libuv's error. */
-int rguard__uvc_notices_listen(struct uvc *c);
+int rguard__transport_handover_listen(struct transport *c);
 /* Sets up the key and the socket for handover messages to @p. Call it when p->out has come up. */
-void rguard__uvc_notices_to(struct peer *p);
+void rguard__transport_handover_to(struct peer *p);
 /* Sets up the key for handover messages from @p. Call it when p->in is new. */
-void rguard__uvc_notices_from(struct peer *p);
+void rguard__transport_handover_from(struct peer *p);
 /* Drops the key and disconnects the socket, so that no handover message reaches @p any more. */
-void rguard__uvc_notices_stop(struct peer *p);
+void rguard__transport_handover_stop(struct peer *p);
 /* Implements rguard_channel_ops.handover_fd. */
-int rguard__uvc_notice_fd(struct rguard_channel *base, uint64_t id);
+int rguard__transport_handover_fd(struct rguard_channel *base, uint64_t id);
 /* Implements rguard_channel_ops.handover_mac. */
-size_t rguard__uvc_notice_code(struct rguard_channel *base, uint64_t id, const uint8_t *head,
-                               uint8_t *code);
+size_t rguard__transport_handover_mac(struct rguard_channel *base, uint64_t id, const uint8_t *head,
+                                      uint8_t *mac);
 /* Implements rguard_channel_ops.handover_is_from. */
-bool rguard__uvc_notice_is_from(struct rguard_channel *base, uint64_t id, uint64_t nonce,
-                                const uint8_t *head, const uint8_t *code);
+bool rguard__transport_handover_is_from(struct rguard_channel *base, uint64_t id, uint64_t nonce,
+                                        const uint8_t *head, const uint8_t *mac);
 
 /* ---- transport_peers.c ----------------------------------------------------------------------- */
 /* Implements rguard_channel_ops.query. */
-void rguard__uvc_enquire(struct rguard_channel *base, const char *address, const void *body,
-                         size_t len);
+void rguard__transport_query(struct rguard_channel *base, const char *address, const void *body,
+                             size_t len);
 
 /* Implements rguard_channel_ops.peer. */
-int rguard__uvc_peer(struct rguard_channel *base, uint64_t id, const char *address);
+int rguard__transport_peer(struct rguard_channel *base, uint64_t id, const char *address);
 /* Implements rguard_channel_ops.forget. */
-void rguard__uvc_forget(struct rguard_channel *base, uint64_t id);
+void rguard__transport_forget(struct rguard_channel *base, uint64_t id);
 /* Dials @p, unless its slot is free, a connection to it exists, or the channel is not running. */
-void rguard__uvc_call(struct peer *p);
+void rguard__transport_dial(struct peer *p);
 /* Implements rguard_channel_ops.send. */
-int rguard__uvc_send(struct rguard_channel *base, uint64_t to, uint16_t type,
-                     const struct iovec *iov, int n, rguard_channel_sent sent, void *user);
+int rguard__transport_send(struct rguard_channel *base, uint64_t to, uint16_t type,
+                           const struct iovec *iov, int n, rguard_channel_sent sent, void *user);
 
 /* Binds the TCP port, and starts to accept connections. Returns 0 or libuv's error. */
-int rguard__uvc_listen(struct uvc *c);
+int rguard__transport_listen(struct transport *c);
 /* Closes the listener. Unless the channel is closing, it is opened again after a pause. */
-void rguard__uvc_unlisten(struct uvc *c);
+void rguard__transport_unlisten(struct transport *c);
 
 #endif

@@ -10,10 +10,10 @@
  * has missed something, or has more from an earlier connection or leader. It replies with its own
  * position and the offer's round number. The leader seeks to that position and begins a new round,
  * so that older replies no longer move it. */
-#ifndef RGUARD_RAFTLOG_TRANSFER_H
-#define RGUARD_RAFTLOG_TRANSFER_H
+#ifndef RGUARD_RAFTLOG_NET_SNAPSHOT_H
+#define RGUARD_RAFTLOG_NET_SNAPSHOT_H
 
-#include "raftlog/net/wire.h"
+#include "raftlog/net/codec.h"
 
 /* OFFER, WANT and PART all begin with a head of this length. */
 #define RGUARD_TRANSFER_HEAD 56u

@@ -17,31 +17,33 @@
  *
  * Three terms recur. A *boot* is one run of a node's process, identified by a random nonce. A
  * *control entry* is a barrier entry with a payload for this library. A *recovering member* has
- * lost or given up entries and has not got them back; its `returning` number identifies that loss. */
-#ifndef RGUARD_RAFTLOG_PEERS_H
-#define RGUARD_RAFTLOG_PEERS_H
+ * lost or given up entries and has not got them back; its `returning` number identifies
+ * that loss. */
+#ifndef RGUARD_RAFTLOG_PROTOCOL_H
+#define RGUARD_RAFTLOG_PROTOCOL_H
 
-#include "raftlog/net/wire.h"
+#include "raftlog/net/codec.h"
 
 /* A node announces its capabilities in the handshake, as these bits. */
-#define RGUARD_CAN_CLUSTER 1u    /* It knows cluster ids and recovering members. */
-#define RGUARD_CAN_CHUNKS  16u   /* It takes snapshots of any form, in chunks (net/snapshot.h). */
-#define RGUARD_CAN_TICKETS 64u   /* It knows commands that carry a request id. */
-#define RGUARD_CAN_ROOM    512u  /* It knows free space reports and ReadIndex (disk_full.c). */
-#define RGUARD_CAN_AID     1024u /* It knows repair messages (net/repair.h). */
+#define RGUARD_CAN_CLUSTER   1u    /* It knows cluster ids and recovering members. */
+#define RGUARD_CAN_CHUNKS    16u   /* It takes snapshots of any form, in chunks (net/snapshot.h). */
+#define RGUARD_CAN_SESSIONS  64u   /* It knows commands that carry a request id. */
+#define RGUARD_CAN_DISK_FULL 512u  /* It knows free space reports and ReadIndex (disk_full.c). */
+#define RGUARD_CAN_REPAIR    1024u /* It knows repair messages (net/repair.h). */
 /* The capability bits from this one upwards hold the node's engine.version. */
 #define RGUARD_CAN_VERSION_SHIFT 48
 
 /* The payload of every control entry has this length. */
-#define RGUARD_SAYS_BYTES 32u
+#define RGUARD_CONTROL_ENTRY_BYTES 32u
 
 /* These are the kinds of control entries. Each entry has two arguments, a and b. */
 enum {
-    RGUARD_SAYS_CLUSTER = 1, /* The cluster's id is a. */
-    RGUARD_SAYS_BACK = 2,    /* Member a has returned from the loss with the number b. */
-    RGUARD_SAYS_BACK_2 = 3,  /* Member a, one of only two voters, has returned from loss b. */
-    RGUARD_SAYS_MAYBE = 4,   /* The leader proposes a as the cluster's id. */
-    RGUARD_SAYS_REPLACE = 5  /* Non-voter b, which the next entry promotes, replaces voter a. */
+    RGUARD_CONTROL_CLUSTER_ID = 1, /* The cluster's id is a. */
+    RGUARD_CONTROL_RETURNED = 2,   /* Member a has returned from the loss with the number b. */
+    RGUARD_CONTROL_RETURNED_OF_TWO =
+        3, /* Member a, one of only two voters, has returned from loss b. */
+    RGUARD_CONTROL_PROPOSED_ID = 4, /* The leader proposes a as the cluster's id. */
+    RGUARD_CONTROL_REPLACE = 5 /* Non-voter b, which the next entry promotes, replaces voter a. */
 };
 
 /* What the control entries in this node's log say about the cluster and about this node. */
@@ -52,31 +54,31 @@ struct rguard_identity
     /* The entry at proposed_at proposes the cluster id `proposed`. Both are 0 if there is none. */
     uint64_t proposed_at, proposed;
     /* The entry at this index announces this node's return after a loss; 0 if there is none. */
-    uint64_t back_at;
+    uint64_t return_at;
     /* True if the announcement of the return counts once it is stored, without being committed. */
-    bool back_stored;
+    bool return_counts_stored;
     /* True if this node's cluster id or recovery state has changed and no peer has been told. */
     bool changed;
 
     /* While the flag below is set, the leader's next barrier entry carries this payload. */
-    uint8_t says[RGUARD_SAYS_BYTES];
-    bool saying;
+    uint8_t control[RGUARD_CONTROL_ENTRY_BYTES];
+    bool control_pending;
     /* A leader appends control entries through this request, so only one is in flight. */
     struct rguard_barrier barrier;
 };
 
 /* Tells whether a peer belongs to this node's cluster, as far as the handshake has shown. */
-enum rguard_kin {
-    RGUARD_KIN_UNKNOWN,       /* The peer's present boot has not been evaluated yet. */
-    RGUARD_KIN_FIRST_RELEASE, /* The peer runs release 0.1, which sends no handshake. */
-    RGUARD_KIN_COMPARING,     /* This node is comparing its log with the peer's. */
-    RGUARD_KIN_PROVING,       /* Only this node has a cluster id; the peer must act first. */
-    RGUARD_KIN_SAME,          /* The peer belongs to this cluster. */
-    RGUARD_KIN_REFUSED        /* The peer belongs to another cluster. */
+enum rguard_peer_status {
+    RGUARD_PEER_UNKNOWN,       /* The peer's present boot has not been evaluated yet. */
+    RGUARD_PEER_FIRST_RELEASE, /* The peer runs release 0.1, which sends no handshake. */
+    RGUARD_PEER_COMPARING,     /* This node is comparing its log with the peer's. */
+    RGUARD_PEER_UNPROVEN,      /* Only this node has a cluster id; the peer must act first. */
+    RGUARD_PEER_SAME_CLUSTER,  /* The peer belongs to this cluster. */
+    RGUARD_PEER_REFUSED        /* The peer belongs to another cluster. */
 };
 
 /* What a node says about itself in its handshake. */
-struct rguard_about
+struct rguard_handshake
 {
     bool fresh;         /* The sender has no data, and has never voted. */
     bool founder;       /* The sender has founded a cluster during its present boot. */
@@ -91,15 +93,15 @@ struct rguard_about
 };
 
 /* What this node knows about one peer. */
-struct rguard_contact
+struct rguard_peer_state
 {
     uint64_t peer;
     uint64_t nonce;  /* The handshake below came from the peer's boot with this nonce. */
     uint32_t serial; /* The peer gave that handshake this serial number. */
     /* True if that boot of the peer was seen without data, or is known to be a fellow founder. */
     bool met_fresh;
-    struct rguard_about about;
-    enum rguard_kin kin;
+    struct rguard_handshake handshake;
+    enum rguard_peer_status status;
     /* While the two logs are compared, no record before this index is known to differ. */
     uint64_t from;
     /* While the two logs are compared, a record up to this index differs; 0 if none is known to. */
@@ -107,15 +109,15 @@ struct rguard_contact
     /* This is the peer's cluster id + 1 when a refusal was last logged, so each is logged once. */
     uint64_t refused_as;
     /* This leader has announced the peer's return in the entry at this index; 0 if it has not. */
-    uint64_t said_at;
+    uint64_t announced_at;
     /* The peer last sent a Raft, digest, snapshot or free space message at this time. */
     uint64_t heard_ms;
     /* The peer last answered an RPC at this time, which shows that it hears us; 0 if never. */
     uint64_t answered_ms;
     /* The peer's log can take so many more bytes. That report expires at the given time. */
-    uint64_t room, room_until_ms;
+    uint64_t free_space, free_space_until_ms;
     /* This is the last ReadIndex round that the peer has acknowledged. */
-    uint64_t called;
+    uint64_t read_index_acked;
     /* The last snapshot that was sent to the peer ends at this index; 0 if none was sent. */
     uint64_t given;
 };
@@ -145,7 +147,7 @@ struct rguard_founding
 };
 
 /* A membership query or its reply. Both tell how long the sender's log is, and list its members. */
-struct rguard_card
+struct rguard_membership_msg
 {
     bool joins;  /* The sender is a new node that asks to be added; `members` lists only it. */
     bool moving; /* The sender has a list of new addresses, so those in `members` may be old. */
@@ -156,15 +158,16 @@ struct rguard_card
 };
 
 /* The state of this node's membership queries. */
-struct rguard_enquiry
+struct rguard_membership_query
 {
-    bool joining;              /* This node asks to be added, and has not seen that committed. */
-    bool removed;              /* A leader has told this node that it is no longer a member. */
-    struct rguard_card newest; /* Of all messages seen, this one showed the most recent log. */
-    uint64_t heard_ms;         /* As of the last tick, a leader was last heard at this time. */
-    uint64_t committed;        /* This was the commit index at the last tick. */
-    uint64_t quiet_ms;         /* No leader has served this node for so long, counted in ticks. */
-    uint64_t pause_ms;         /* The next query waits so long, counted in ticks. */
+    bool joining; /* This node asks to be added, and has not seen that committed. */
+    bool removed; /* A leader has told this node that it is no longer a member. */
+    struct rguard_membership_msg
+        newest;         /* Of all messages seen, this one showed the most recent log. */
+    uint64_t heard_ms;  /* As of the last tick, a leader was last heard at this time. */
+    uint64_t committed; /* This was the commit index at the last tick. */
+    uint64_t quiet_ms;  /* No leader has served this node for so long, counted in ticks. */
+    uint64_t pause_ms;  /* The next query waits so long, counted in ticks. */
     /* Each flag is set once its warning has been logged, so that it is not repeated. */
     bool said_waits, said_elsewhere, said_foreign;
 };
@@ -179,30 +182,30 @@ struct rguard_reached
 /* The state of handovers: the message that a leader keeps ready, and a follower's reaction. */
 struct rguard_handover_state
 {
-    struct rguard_notice *notice;
+    struct rguard_handover_message *message;
     bool wanted;            /* A valid handover message has come and has not been acted on. */
     uint64_t wanted_term;   /* The last handover message was for this term. */
     uint64_t wanted_leader; /* The last handover message came from this leader. */
     uint64_t wanted_at_ms;  /* This node's rank lets it campaign at this time. */
     uint64_t give_up_ms;    /* After this time the handover message is too old to act on. */
     bool campaigning;       /* A handover message started the present candidacy. */
-    uint64_t stood_ms;      /* The last candidacy after a handover began at this time. */
+    uint64_t campaigned_ms; /* The last candidacy after a handover began at this time. */
     uint64_t split_term;    /* This candidate has seen a rival in this term. */
-    uint64_t rematch_ms;    /* After a split vote, this candidate campaigns again at this time. */
+    uint64_t retry_ms;      /* After a split vote, this candidate campaigns again at this time. */
     /* These count handover messages and the elections that they started, for the metrics. */
     uint64_t notices_sent, notices_received, notices_ignored, elections;
 };
 
 /* A peer's query for the digest at a log index. */
-struct rguard_digest_asked
+struct rguard_digest_query
 {
     uint64_t peer, index;
 };
 
 /* The digest queries that wait until this node has applied their entry, at most one per peer. */
-struct rguard_witness
+struct rguard_digest_queries
 {
-    struct rguard_digest_asked asked[RGUARD_CHANNEL_MAX_PEERS];
+    struct rguard_digest_query asked[RGUARD_CHANNEL_MAX_PEERS];
     unsigned n_asked;
 };
 
@@ -217,11 +220,11 @@ struct rguard_probation
     bool told;      /* A peer's differing digest has been logged during this probation. */
     bool forgotten; /* It is no use to wait for that index, so a newer one is to be chosen. */
     /* A majority had another digest at this index. It is 0 again once a quorum has agreed. */
-    uint64_t outvoted;
+    uint64_t diverged_at;
 };
 
 /* A peer's reply to a digest query. */
-struct rguard_digest_heard
+struct rguard_digest_reply
 {
     uint64_t peer, index, digest;
     bool known; /* False if the peer no longer remembers its digest at that index. */
@@ -234,7 +237,7 @@ struct rguard_agreement
     uint64_t index;    /* The open comparison is about this index; 0 if none is open. */
     uint64_t digest;   /* This is the replica's own digest in the open comparison. */
     uint64_t began_ms; /* The latest comparison began at this time. */
-    struct rguard_digest_heard heard[RGUARD_CHANNEL_MAX_PEERS]; /* These voters have replied. */
+    struct rguard_digest_reply heard[RGUARD_CHANNEL_MAX_PEERS]; /* These voters have replied. */
     unsigned n_heard;
     uint64_t tie;     /* No digest had a majority at this index; 0 if one has had since. */
     bool undecidable; /* Every voter has taken part in the tie, so waiting cannot break it. */
@@ -245,7 +248,7 @@ struct rguard_agreement
 };
 
 /* The state of asking the peers to confirm a snapshot's digest before the snapshot is stored. */
-struct rguard_vouch
+struct rguard_confirmation
 {
     struct rguard_digest_at own; /* The snapshot has this index and digest. */
     uint64_t began_ms;
@@ -272,27 +275,27 @@ struct rguard_peers
     const struct rguard_digests *digests;
 
     struct rguard_identity identity;
-    struct rguard_contact contacts[RGUARD_CHANNEL_MAX_PEERS];
-    unsigned n_contacts;
-    uint32_t introductions; /* So many handshakes were sent; this is the last one's serial. */
-    uint32_t changed_in;    /* Handshakes from this serial on show this node's present identity. */
-    uint64_t strangers;     /* This counts the times that a peer was refused. */
+    struct rguard_peer_state states[RGUARD_CHANNEL_MAX_PEERS];
+    unsigned n_states;
+    uint32_t handshakes_sent; /* So many handshakes were sent; this is the last one's serial. */
+    uint32_t changed_in; /* Handshakes from this serial on show this node's present identity. */
+    uint64_t strangers;  /* This counts the times that a peer was refused. */
     struct rguard_founding founding;
     struct rguard_peer_ends ends;
 
     struct rguard_moves moves;
-    struct rguard_enquiry enquiry;
+    struct rguard_membership_query query;
     struct rguard_reached reached[RGUARD_CHANNEL_MAX_PEERS];
     unsigned n_reached;
 
     struct rguard_handover_state handover;
 
-    struct rguard_witness witness;
+    struct rguard_digest_queries digest_queries;
     struct rguard_probation probation;
     struct rguard_agreement agreement;
-    struct rguard_vouch vouch;
+    struct rguard_confirmation confirmation;
 
-    uint64_t roll_call; /* This is the number of the latest ReadIndex round. */
+    uint64_t read_index_round; /* This is the number of the latest ReadIndex round. */
     /* True once the channel polls the log's descriptor. That waits until a repair has ended,
      * because the repair may replace the log. */
     bool watching;
@@ -311,69 +314,71 @@ int rguard__identity_open(struct rguard_peers *ps);
  * the first entry and term. */
 bool rguard__is_fresh(const struct rguard_peers *ps);
 /* Stores @cluster as this node's cluster id, unless it has one already or @cluster is 0. */
-void rguard__identity_take(struct rguard_peers *ps, uint64_t cluster);
+void rguard__cluster_id_adopt(struct rguard_peers *ps, uint64_t cluster);
 /* Stores @cluster, a proposed id or a founders' token, so that this node knows the id later. */
-void rguard__identity_propose(struct rguard_peers *ps, uint64_t cluster);
+void rguard__cluster_id_propose(struct rguard_peers *ps, uint64_t cluster);
 /* Stores that other members exist, so that this node never again takes silent peers for empty. */
 void rguard__identity_remember_others(struct rguard_peers *ps);
 /* Tells whether two cluster ids, proposals or tokens stem from the same founding nodes. */
 bool rguard__same_founders(uint64_t a, uint64_t b);
 /* Stores that this node may have lost everything, term and vote included. It is a recovering member
  * without a vote from then on (rule 5 of util/vote_floor.h). */
-void rguard__identity_lose(struct rguard_peers *ps);
+void rguard__identity_mark_lost(struct rguard_peers *ps);
 /* Ends this node's vote floor and its time as a recovering member, if it has either. */
-void rguard__identity_whole(struct rguard_peers *ps);
+void rguard__identity_mark_intact(struct rguard_peers *ps);
 
 /* Makes the next barrier that libraft appends a control entry with this content. */
-void rguard__says_next(struct rguard_peers *ps, uint32_t kind, uint64_t a, uint64_t b);
+void rguard__control_entry_prepare(struct rguard_peers *ps, uint32_t kind, uint64_t a, uint64_t b);
 /* Appends a control entry on a leader, and returns its index, or 0 if libraft refuses. Do not call
  * it while identity.barrier is busy. */
-uint64_t rguard__says_append(struct rguard_peers *ps, uint32_t kind, uint64_t a, uint64_t b);
+uint64_t rguard__control_entry_append(struct rguard_peers *ps, uint32_t kind, uint64_t a,
+                                      uint64_t b);
 /* Returns the voter that a half-finished replacement has yet to remove, or 0. Searches the log. */
-uint64_t rguard__says_replaced(const struct rguard_peers *ps);
+uint64_t rguard__pending_replacement(const struct rguard_peers *ps);
 /* Takes note of the control entries among @n entries that are in the log from index @first on. */
-void rguard__says_note(struct rguard_peers *ps, uint64_t first, const struct raft_entry *entries,
-                       size_t n);
+void rguard__control_entries_note(struct rguard_peers *ps, uint64_t first,
+                                  const struct raft_entry *entries, size_t n);
 /* Takes note of the control entries on disk before index @end, which libraft does not load. What
  * they say may not be in the metadata yet. Returns 0 or the log's error. */
-int rguard__says_read(struct rguard_peers *ps, uint64_t end);
+int rguard__control_entries_read(struct rguard_peers *ps, uint64_t end);
 /* Forgets the control entries from index @from on, which have been removed from the log. */
-void rguard__says_cut(struct rguard_peers *ps, uint64_t from);
+void rguard__control_entries_truncate(struct rguard_peers *ps, uint64_t from);
 
 /* ---- cluster_id_bootstrap.c ------------------------------------------------------------------ */
 
 /* What a node with an empty directory is to do: keep asking, found a cluster, or join one. */
-enum rguard_beginning { RGUARD_BEGIN_NOT_YET, RGUARD_BEGIN_FOUND, RGUARD_BEGIN_JOIN };
+enum rguard_bootstrap_decision { RGUARD_BEGIN_NOT_YET, RGUARD_BEGIN_FOUND, RGUARD_BEGIN_JOIN };
 
 /* Tells whether this node is empty and must ask its peers before it may found a cluster. */
-bool rguard__must_ask(const struct rguard_peers *ps);
+bool rguard__bootstrap_must_ask(const struct rguard_peers *ps);
 /* Begins to ask the peers whether a cluster exists, and starts the tick timer. */
-void rguard__founding_begin(struct rguard_peers *ps);
+void rguard__bootstrap_begin(struct rguard_peers *ps);
 /* Decides whether to found a cluster now. Call it after each handshake from a peer. */
-enum rguard_beginning rguard__founding_poll(struct rguard_peers *ps);
+enum rguard_bootstrap_decision rguard__bootstrap_poll(struct rguard_peers *ps);
 /* Asks the peers again, restarts the tick timer, and decides whether to found a cluster now. */
-enum rguard_beginning rguard__founding_tick(struct rguard_peers *ps);
+enum rguard_bootstrap_decision rguard__bootstrap_tick(struct rguard_peers *ps);
 /* Looks at a frame that reaches an undecided node. One from a leader makes the node join. */
-enum rguard_beginning rguard__founding_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
-                                             const uint8_t *body, size_t len);
+enum rguard_bootstrap_decision rguard__bootstrap_frame(struct rguard_peers *ps, uint64_t peer,
+                                                       uint16_t type, const uint8_t *body,
+                                                       size_t len);
 /* Notes that a node which is not a peer has connected. A cluster may exist that has grown since
  * this node's options were written, so silent peers no longer count as empty. */
-void rguard__founding_stranger(struct rguard_peers *ps);
+void rguard__bootstrap_stranger(struct rguard_peers *ps);
 /* Looks at a frame of a node that is not a peer. Returns true if its next frame is wanted too. */
-bool rguard__founding_overhear(struct rguard_peers *ps, uint64_t id, uint16_t type,
-                               const uint8_t *body, size_t len);
+bool rguard__bootstrap_stranger_frame(struct rguard_peers *ps, uint64_t id, uint16_t type,
+                                      const uint8_t *body, size_t len);
 /* Notes that the connection to @peer has ended. If the peer has not connected back, it is alive but
  * refuses this node, so it does not count as silent. */
-void rguard__founding_shut_out(struct rguard_peers *ps, uint64_t peer);
+void rguard__bootstrap_disconnected(struct rguard_peers *ps, uint64_t peer);
 
 /* Lets a new leader's first entry assign the cluster id, if the cluster is new or has one member.
  * Call it before the first entry of the term is appended. */
-void rguard__identity_lead(struct rguard_peers *ps);
+void rguard__cluster_id_lead(struct rguard_peers *ps);
 /* Stores the cluster id once the entry that assigns it is applied. Call it before each command. */
-void rguard__identity_applied(struct rguard_peers *ps);
+void rguard__cluster_id_applied(struct rguard_peers *ps);
 /* Does the pending work on the cluster id and the vote floor, and tells the peers of any change.
  * Call it at the end of each loop step. */
-void rguard__identity_settle(struct rguard_peers *ps);
+void rguard__identity_process(struct rguard_peers *ps);
 /* Lets a leader propose a cluster id if there is none, and runs rguard__floor_tick(). */
 void rguard__identity_tick(struct rguard_peers *ps);
 
@@ -381,45 +386,45 @@ void rguard__identity_tick(struct rguard_peers *ps);
 
 /* Returns what is known of @peer, or NULL unless it is connected and this boot of it has sent a
  * handshake. */
-struct rguard_contact *rguard__contact(struct rguard_peers *ps, uint64_t peer);
+struct rguard_peer_state *rguard__peer_state(struct rguard_peers *ps, uint64_t peer);
 /* Tells whether the present boot of @peer belongs to this cluster. */
-enum rguard_kin rguard__contact_kin(const struct rguard_peers *ps, uint64_t peer);
+enum rguard_peer_status rguard__peer_status(const struct rguard_peers *ps, uint64_t peer);
 /* Tells whether @peer is connected and has said that it is a recovering member. */
-bool rguard__contact_learns(struct rguard_peers *ps, uint64_t peer);
+bool rguard__peer_is_recovering(struct rguard_peers *ps, uint64_t peer);
 /* Tells whether a connected voter is a recovering member, or is empty and about to become one. */
-bool rguard__a_voter_learns(struct rguard_peers *ps);
+bool rguard__any_voter_is_recovering(struct rguard_peers *ps);
 /* Tells whether the present boot of @peer has shown that it lacks the RGUARD_CAN_ bit @what. */
-bool rguard__contact_lacks(struct rguard_peers *ps, uint64_t peer, uint64_t what);
+bool rguard__peer_lacks_capability(struct rguard_peers *ps, uint64_t peer, uint64_t what);
 /* Tells whether the last handshake of @peer, connected or not, had the RGUARD_CAN_ bit @what. */
-bool rguard__contact_could(const struct rguard_peers *ps, uint64_t peer, uint64_t what);
+bool rguard__peer_supported(const struct rguard_peers *ps, uint64_t peer, uint64_t what);
 /* Returns the engine.version in the last handshake of @peer, or 0 if it has never sent one. */
-uint64_t rguard__contact_version(const struct rguard_peers *ps, uint64_t peer);
+uint64_t rguard__peer_engine_version(const struct rguard_peers *ps, uint64_t peer);
 
 /* Sends this node's handshake to @peer, or to all members if @peer is 0. With @asks, each receiver
  * replies with its own. */
-void rguard__contact_introduce(struct rguard_peers *ps, uint64_t peer, bool asks);
+void rguard__handshake_send(struct rguard_peers *ps, uint64_t peer, bool asks);
 /* Sends the handshake on a connection to @peer that has just come up. */
-void rguard__contact_greet(struct rguard_peers *ps, uint64_t peer);
+void rguard__handshake_on_connect(struct rguard_peers *ps, uint64_t peer);
 /* Handles a handshake or a frame of a log comparison. Returns false for any other frame. */
-bool rguard__contact_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
-                           const uint8_t *body, size_t len);
+bool rguard__handshake_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
+                             const uint8_t *body, size_t len);
 /* Tells whether a frame is the handshake of a node that has a cluster id or more than one entry. */
-bool rguard__introduces_data(uint16_t type, const uint8_t *body, size_t len);
+bool rguard__handshake_shows_data(uint16_t type, const uint8_t *body, size_t len);
 /* Tells whether a frame of @type from @peer may be processed, and notes that the peer was heard.
  * If the frame is a leader's, a node without a cluster id adopts that leader's. */
-bool rguard__contact_listens(struct rguard_peers *ps, uint64_t peer, uint16_t type);
+bool rguard__peer_accept_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type);
 /* Tells whether Raft messages may be sent to @peer, which holds unless the peer is refused. */
-bool rguard__contact_speaks(const struct rguard_peers *ps, uint64_t peer);
+bool rguard__may_send_to(const struct rguard_peers *ps, uint64_t peer);
 /* Re-evaluates every peer after this node's identity has changed. */
-void rguard__contacts_judge(struct rguard_peers *ps);
+void rguard__peers_reevaluate(struct rguard_peers *ps);
 /* Forgets which members' returns this node has announced. A new leader announces them again. */
-void rguard__contacts_unsaid(struct rguard_peers *ps);
+void rguard__forget_announcements(struct rguard_peers *ps);
 /* Repeats the handshakes that peers have not acknowledged, and the queries of open comparisons. */
-void rguard__contacts_tick(struct rguard_peers *ps);
+void rguard__handshake_tick(struct rguard_peers *ps);
 /* Tells every known peer that this replica has stopped because of undeclared writes. */
-void rguard__contacts_tell_stopped(struct rguard_peers *ps);
+void rguard__announce_stopped(struct rguard_peers *ps);
 /* Returns how many connected voters have said that they stopped because of undeclared writes. */
-unsigned rguard__contacts_stopped(struct rguard_peers *ps);
+unsigned rguard__count_stopped_voters(struct rguard_peers *ps);
 
 /* ---- vote_floor.c ---------------------------------------------------------------------------- */
 
@@ -428,7 +433,7 @@ bool rguard__floor_admits(const struct rguard_peers *ps, const struct raft_reque
 /* Ends the vote floor if the stored log has reached it. Call it before each acknowledgement. */
 void rguard__floor_check(struct rguard_peers *ps);
 /* Ends the vote floor if it is reached, and lets a leader announce members that have returned. */
-void rguard__floor_settle(struct rguard_peers *ps);
+void rguard__floor_process(struct rguard_peers *ps);
 /* Asks the peers where their logs end while this node has a vote floor that can be lowered, and
  * lets a leader repeat the announcements that a member has missed. */
 void rguard__floor_tick(struct rguard_peers *ps);
@@ -437,10 +442,10 @@ void rguard__floor_tick(struct rguard_peers *ps);
 
 /* Encodes a membership message into @bytes, a buffer of RGUARD_QUERY_BYTES. Returns the length, or
  * 0 if the message does not fit. */
-size_t rguard__card_write(const struct rguard_card *card, uint8_t *bytes);
+size_t rguard__membership_encode(const struct rguard_membership_msg *msg, uint8_t *bytes);
 /* Decodes a membership message. Returns 0 or a negative error. After a success the caller frees the
  * message's members with raft_configuration_close(). */
-int rguard__card_read(const uint8_t *bytes, size_t len, struct rguard_card *card);
+int rguard__membership_decode(const uint8_t *bytes, size_t len, struct rguard_membership_msg *msg);
 
 /* Loads the operator's list of new addresses. Returns 0 also if the directory has none. */
 int rguard__moves_load(struct rguard_peers *ps, char *errmsg, size_t cap);
@@ -451,7 +456,7 @@ const char *rguard__moved(const struct rguard_peers *ps, uint64_t id, const char
 /* Tells whether the operator's list has an address that a leader has yet to put into the log. */
 bool rguard__moves_due(const struct rguard_peers *ps);
 /* Stops using the operator's list if a reply shows that the cluster's log has the new addresses. */
-void rguard__moves_hear(struct rguard_peers *ps, const struct rguard_card *card);
+void rguard__moves_on_reply(struct rguard_peers *ps, const struct rguard_membership_msg *msg);
 /* Deletes the operator's list of addresses once this node's own log has them. */
 void rguard__moves_tick(struct rguard_peers *ps);
 
@@ -468,14 +473,15 @@ int rguard__connect(struct rguard_peers *ps);
 void rguard__addresses_tick(struct rguard_peers *ps);
 
 /* Sends membership queries if this node is joining, has new addresses, or hears no leader. */
-void rguard__enquiry_tick(struct rguard_peers *ps);
+void rguard__membership_query_tick(struct rguard_peers *ps);
 /* Learns from a membership query, and writes the reply into @answer, a buffer of
  * RGUARD_QUERY_BYTES. Returns its length; 0 means no reply, as from a node without a cluster id. */
-size_t rguard__enquiry_answer(struct rguard_peers *ps, const struct rguard_card *card,
-                              uint8_t *answer);
+size_t rguard__membership_query_answer(struct rguard_peers *ps,
+                                       const struct rguard_membership_msg *msg, uint8_t *answer);
 /* Learns from the reply to a membership query. Returns true if it brings the news that this node
  * has been removed from the cluster. */
-bool rguard__enquiry_hear(struct rguard_peers *ps, uint64_t from, const struct rguard_card *card);
+bool rguard__membership_on_reply(struct rguard_peers *ps, uint64_t from,
+                                 const struct rguard_membership_msg *msg);
 
 /* ---- handover.c ------------------------------------------------------------------------------ */
 
@@ -496,19 +502,19 @@ void rguard__handover_acked(struct rguard_peers *ps, uint64_t peer, uint64_t ind
 bool rguard__handover_helps(const struct rguard_peers *ps);
 /* Sends the prepared handover message, and returns to how many peers it went. It sends only once in
  * a term, unless it is rearmed. It is async-signal-safe, except on a multi-Raft host. */
-unsigned rguard__notice_send(struct rguard_peers *ps);
+unsigned rguard__handover_send(struct rguard_peers *ps);
 /* Allows another handover message in this term. The last one may have been lost, or no follower may
  * have been able to lead, and a later fault must still be reported. */
-void rguard__notice_rearm(struct rguard_peers *ps);
+void rguard__handover_rearm(struct rguard_peers *ps);
 /* Sends a handover message on which only the given successor campaigns. */
-void rguard__notice_heir(struct rguard_peers *ps, uint64_t heir);
+void rguard__handover_to_successor(struct rguard_peers *ps, uint64_t successor);
 /* Refreshes the sockets and MACs of the prepared handover message after a connection
  * has changed. */
-void rguard__notice_renew(struct rguard_peers *ps);
+void rguard__handover_renew(struct rguard_peers *ps);
 
 /* Handles a datagram. Returns true if it is a new handover message from this node's leader; the
  * campaign is then scheduled by this node's rank. */
-bool rguard__notice_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len);
+bool rguard__handover_receive(struct rguard_peers *ps, const uint8_t *bytes, size_t len);
 /* Handles the news that the multi-Raft host of @peer is ending. If @peer led this group, that
  * counts as its handover message, and the result is true. */
 bool rguard__leader_is_gone(struct rguard_peers *ps, uint64_t peer);
@@ -517,9 +523,9 @@ bool rguard__leader_is_gone(struct rguard_peers *ps, uint64_t peer);
 bool rguard__handover_is_due(struct rguard_peers *ps, bool may_campaign, bool storing);
 /* Looks at another candidate's RequestVote, and schedules a retry if a handover has split the vote
  * and this node is the better candidate. */
-void rguard__rematch_hear(struct rguard_peers *ps, const struct raft_request_vote *rival);
+void rguard__split_vote_observe(struct rguard_peers *ps, const struct raft_request_vote *rival);
 /* Returns true, once, when this candidate is to campaign again after a split vote. */
-bool rguard__rematch_is_due(struct rguard_peers *ps, bool may_campaign);
+bool rguard__split_vote_retry_is_due(struct rguard_peers *ps, bool may_campaign);
 
 /* ---- digest.c -------------------------------------------------------------------------------- */
 
@@ -529,21 +535,21 @@ enum rguard_verdict {
     RGUARD_VERDICT_CLEARED,       /* A quorum has the same digest, so probation is over. */
     RGUARD_VERDICT_DOUBTED,       /* A digest differs; the verdict waits for a snapshot's write. */
     RGUARD_VERDICT_DIFFERS,       /* After a rollback, a peer has another digest. */
-    RGUARD_VERDICT_OUTVOTED,      /* A majority agrees on another digest. */
-    RGUARD_VERDICT_STILL_OUTVOTED /* A majority agrees on another digest even after a reload. */
+    RGUARD_VERDICT_DIVERGED,      /* A majority agrees on another digest. */
+    RGUARD_VERDICT_STILL_DIVERGED /* A majority agrees on another digest even after a reload. */
 };
 
 /* Answers a digest query, or decodes a reply into *@heard. Returns true only for a valid reply. */
-bool rguard__witness_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
-                           const uint8_t *body, size_t len, struct rguard_digest_heard *heard);
+bool rguard__digest_frame(struct rguard_peers *ps, uint64_t peer, uint16_t type,
+                          const uint8_t *body, size_t len, struct rguard_digest_reply *heard);
 /* Answers the waiting digest queries whose entries this node has applied by now. */
-void rguard__witness_settle(struct rguard_peers *ps);
+void rguard__digest_queries_process(struct rguard_peers *ps);
 /* Abandons the open comparisons of digests. Call it when the state has been replaced. */
-void rguard__comparisons_void(struct rguard_peers *ps);
+void rguard__comparisons_abandon(struct rguard_peers *ps);
 
 /* Begins a periodic comparison of digests if the applied index has passed the next multiple of
  * digest_every. Call it at the end of each loop step. */
-void rguard__agreement_settle(struct rguard_peers *ps);
+void rguard__agreement_process(struct rguard_peers *ps);
 /* Compares the digest at the last applied entry once the replica has become idle. */
 void rguard__agreement_tick(struct rguard_peers *ps);
 /* Tells whether the digest at the last applied entry has yet to be compared. A group on a
@@ -552,8 +558,8 @@ bool rguard__agreement_is_due(const struct rguard_peers *ps);
 /* Repeats the query of the open comparison. Call it when RGUARD_TIMER_PROBE fires. */
 void rguard__agreement_ask(struct rguard_peers *ps);
 /* Counts a voter's digest in the open comparison, and returns what follows from the count. */
-enum rguard_verdict rguard__agreement_hear(struct rguard_peers *ps,
-                                           struct rguard_digest_heard heard);
+enum rguard_verdict rguard__agreement_on_reply(struct rguard_peers *ps,
+                                               struct rguard_digest_reply heard);
 
 /* Begins probation. It may be called inside fsm.apply, so the first query waits for a timer. */
 void rguard__probation_begin(struct rguard_peers *ps);
@@ -561,32 +567,33 @@ void rguard__probation_begin(struct rguard_peers *ps);
  * needed or possible. Call it when RGUARD_TIMER_PROBE fires. */
 enum rguard_verdict rguard__probation_ask(struct rguard_peers *ps);
 /* Compares a peer's digest with that of a replica on probation, and returns what follows. */
-enum rguard_verdict rguard__probation_hear(struct rguard_peers *ps,
-                                           struct rguard_digest_heard heard);
+enum rguard_verdict rguard__probation_on_reply(struct rguard_peers *ps,
+                                               struct rguard_digest_reply heard);
 
 /* Tells whether a snapshot needs a peer's confirmation: digests are in use, and there are peers. */
-bool rguard__needs_vouching(const struct rguard_peers *ps);
+bool rguard__needs_confirmation(const struct rguard_peers *ps);
 /* Asks the peers to confirm @own, the digest of a snapshot that is about to be stored. */
-void rguard__vouch_begin(struct rguard_peers *ps, struct rguard_digest_at own);
+void rguard__confirmation_begin(struct rguard_peers *ps, struct rguard_digest_at own);
 /* Asks again for the confirmation of a snapshot's digest, or gives up if none can come in time. */
-void rguard__vouch_tick(struct rguard_peers *ps);
+void rguard__confirmation_tick(struct rguard_peers *ps);
 /* Returns true if a peer's reply confirms the digest of the snapshot that waits to be stored. */
-bool rguard__vouch_hear(struct rguard_peers *ps, struct rguard_digest_heard heard);
+bool rguard__confirmation_on_reply(struct rguard_peers *ps, struct rguard_digest_reply heard);
 
 /* ---- disk_full.c ----------------------------------------------------------------------------- */
 
 /* Tells @peer that this node's log can take @bytes more. UINT64_MAX means that space is ample. */
-void rguard__room_tell(struct rguard_peers *ps, uint64_t peer, uint64_t bytes);
+void rguard__free_space_report(struct rguard_peers *ps, uint64_t peer, uint64_t bytes);
 /* Returns how many more bytes the log of @peer can take, or UINT64_MAX without a recent report. */
-uint64_t rguard__room_of(struct rguard_peers *ps, uint64_t peer);
+uint64_t rguard__free_space_of(struct rguard_peers *ps, uint64_t peer);
 /* Handles a free space report, a ReadIndex request or a ReadIndex acknowledgement from @peer. */
-void rguard__room_frame(struct rguard_peers *ps, uint64_t peer, const uint8_t *body, size_t len);
+void rguard__disk_full_frame(struct rguard_peers *ps, uint64_t peer, const uint8_t *body,
+                             size_t len);
 /* Begins a ReadIndex round, in which a leader confirms that it leads without writing to its log. */
-void rguard__roll_call_begin(struct rguard_peers *ps);
+void rguard__read_index_begin(struct rguard_peers *ps);
 /* Sends the request of the present ReadIndex round to every known peer, again if need be. */
-void rguard__roll_call_ask(struct rguard_peers *ps);
+void rguard__read_index_ask(struct rguard_peers *ps);
 /* Tells whether a majority of the voters has acknowledged the present ReadIndex round. */
-bool rguard__roll_call_passed(struct rguard_peers *ps);
+bool rguard__read_index_confirmed(struct rguard_peers *ps);
 
 /* ---- raft_rpc.c ------------------------------------------------------------------------------ */
 
@@ -600,7 +607,7 @@ bool rguard__seeks_votes(const struct rguard_peers *ps);
 void rguard__ask_vote_again(struct rguard_peers *ps, uint64_t peer);
 /* Decodes a frame into one of libraft's messages, which the caller delivers or frees with
  * rguard__rpc_discard(). Returns false, and logs why, if the frame is dropped. */
-bool rguard__message_open(struct rguard_peers *ps, uint64_t peer, uint16_t type,
-                          const uint8_t *body, size_t len, struct raft_message *m);
+bool rguard__message_decode(struct rguard_peers *ps, uint64_t peer, uint16_t type,
+                            const uint8_t *body, size_t len, struct raft_message *m);
 
 #endif
