@@ -74,9 +74,9 @@ static int call_engine(void *user)
 {
     struct rguard_apply *ap = user;
     const struct rguard_command *c = &ap->command;
-    struct rguard_ticket t = {.version = 0};
-    const size_t head =
-        RGUARD_ENVELOPE_BYTES + (rguard__ticket_read(&c->buf, &t) ? RGUARD_TICKET_BYTES : 0);
+    struct rguard_request_id t = {.version = 0};
+    const size_t head = RGUARD_ENVELOPE_BYTES +
+                        (rguard__request_id_read(&c->buf, &t) ? RGUARD_REQUEST_ID_BYTES : 0);
     ap->result = NULL;
     if (t.version > ap->engine.version) {
         return RGUARD_EUNSUPPORTED;

@@ -54,7 +54,7 @@ static int recall_origin(struct rguard_apply *ap)
 {
     struct rguard_durable *d = &ap->durable;
     uint64_t named;
-    (void)rguard__reminder_find(ap->node, ORIGIN, &named);
+    (void)rguard__marker_find(ap->node, ORIGIN, &named);
     d->origin = named != 0 && !RGUARD_TEST_OFF("durable_name") ? named : ap->node->nonce;
     int rv = read_file(ap);
     if (rv != 0 && d->found.index != 0 && d->found.origin == d->origin) {
@@ -64,7 +64,7 @@ static int recall_origin(struct rguard_apply *ap)
         d->generation = d->found.generation + ap->node->nonce;
     }
     if (named == 0 && (rv == 0 || d->found.index == 0)) {
-        (void)rguard__reminder_make(ap->node, ORIGIN, d->origin); /* else at the next start */
+        (void)rguard__marker_make(ap->node, ORIGIN, d->origin); /* else at the next start */
     }
     return rv;
 }

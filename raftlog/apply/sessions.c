@@ -125,8 +125,8 @@ uint64_t rguard__version_in_use(const struct rguard_apply *ap)
 
 bool rguard__clients_admit(const struct rguard_apply *ap)
 {
-    struct rguard_ticket t;
-    if (!rguard__ticket_read(&ap->command.buf, &t) || (!t.registers && t.client == 0)) {
+    struct rguard_request_id t;
+    if (!rguard__request_id_read(&ap->command.buf, &t) || (!t.registers && t.client == 0)) {
         return true;
     }
     if (t.registers || place_of(t.client) >= n_seats(&ap->clients.table)) {
@@ -163,12 +163,12 @@ static void answer_again(struct rguard_apply *ap, uint8_t *seat, uint64_t number
 }
 
 /* The seat that waits for the engine's answer; NULL: there is nothing to keep. */
-static uint8_t *advance(struct rguard_apply *ap, struct rguard_ticket *t)
+static uint8_t *advance(struct rguard_apply *ap, struct rguard_request_id *t)
 {
     struct rguard_clients *c = &ap->clients;
     c->status = 0;
     c->index = ap->command.index;
-    if (!rguard__ticket_read(&ap->command.buf, t)) {
+    if (!rguard__request_id_read(&ap->command.buf, t)) {
         return NULL;
     }
     c->imaged = false;
@@ -200,7 +200,7 @@ static uint8_t *advance(struct rguard_apply *ap, struct rguard_ticket *t)
 
 void rguard__clients_applied(struct rguard_apply *ap)
 {
-    struct rguard_ticket t;
+    struct rguard_request_id t;
     uint8_t *seat = advance(ap, &t);
     if (seat == NULL) {
         return;
@@ -225,7 +225,7 @@ void rguard__clients_applied(struct rguard_apply *ap)
 /* Where the engine has a later answer, the replay comes to that one before any proposer asks. */
 void rguard__clients_passed(struct rguard_apply *ap)
 {
-    struct rguard_ticket t;
+    struct rguard_request_id t;
     uint8_t *seat = advance(ap, &t), kept[RGUARD_SEAT_BYTES];
     if (seat != NULL && ap->engine.get_seat != NULL && !RGUARD_TEST_OFF("get_seat") &&
         ap->engine.get_seat(ap->engine.user, place_of(t.client), kept) == 0 && is_whole(kept) &&

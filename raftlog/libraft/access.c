@@ -121,7 +121,7 @@ static bool is_referenced(const struct raft_log *l, raft_index index, raft_term 
     return s != NULL;
 }
 
-bool rguard__comes_back(const struct raft *r, const struct raft_append_entries *a)
+bool rguard__revives_entry_in_use(const struct raft *r, const struct raft_append_entries *a)
 {
     if (a->term < r->current_term || RGUARD_TEST_OFF("d27")) {
         return false;

@@ -96,7 +96,7 @@ static void matched_up_to(struct rguard_libraft *lr, uint64_t term, uint64_t ind
     }
 }
 
-void rguard__leader_spoke(struct rguard_libraft *lr, const struct raft_message *m)
+void rguard__note_leader_message(struct rguard_libraft *lr, const struct raft_message *m)
 {
     RGUARD_ASSERT(m->type == RAFT_IO_APPEND_ENTRIES || m->type == RAFT_IO_INSTALL_SNAPSHOT);
     struct raft *r = lr->raft;

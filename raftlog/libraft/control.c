@@ -33,7 +33,7 @@ void rguard__libraft_starting(struct rguard_libraft *lr, raft_io_tick_cb tick, r
     struct raft *r = lr->raft;
     lr->tick_cb = tick;
     lr->recv_cb = recv;
-    if (rguard__conf_lone(&r->configuration, r->id) && rguard__is_learner(lr->node)) {
+    if (rguard__conf_lone(&r->configuration, r->id) && rguard__is_recovering(lr->node)) {
         rguard__set_own_role(r, RAFT_STANDBY);
         lr->lone_recovering = true;
     }

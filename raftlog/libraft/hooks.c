@@ -14,7 +14,8 @@ static void match_blindly(const struct raft *r, struct raft_append_entries *a)
 
 bool rguard__libraft_must_wait(struct rguard_libraft *lr, const struct raft_message *m)
 {
-    if (m->type != RAFT_IO_APPEND_ENTRIES || !rguard__comes_back(lr->raft, &m->append_entries)) {
+    if (m->type != RAFT_IO_APPEND_ENTRIES ||
+        !rguard__revives_entry_in_use(lr->raft, &m->append_entries)) {
         return false;
     }
     lr->leader_heard_ms = rguard__now(lr->node);
@@ -35,16 +36,16 @@ struct rguard_restart rguard__libraft_incoming(struct rguard_libraft *lr, struct
                 rguard__allow_changes(lr);
             }
             rguard__clamp_commit(lr, &m->append_entries);
-            rguard__leader_spoke(lr, m);
-            return rguard__spare_rollback(lr->raft, &m->append_entries);
+            rguard__note_leader_message(lr, m);
+            return rguard__check_truncation(lr->raft, &m->append_entries);
         case RAFT_IO_INSTALL_SNAPSHOT:
-            rguard__leader_spoke(lr, m);
+            rguard__note_leader_message(lr, m);
             return rguard__drop_leftovers(lr->raft, &m->install_snapshot);
         case RAFT_IO_REQUEST_VOTE:
             rguard__allow_disruption(lr, &m->request_vote);
             break;
         case RAFT_IO_APPEND_ENTRIES_RESULT:
-            rguard__spare_install(lr, m);
+            rguard__ignore_rejection(lr, m);
             if (from_recovering) {
                 rguard__not_caught_up(lr, &m->append_entries_result, m->server_id);
             }
@@ -100,7 +101,7 @@ void rguard__libraft_tick(struct rguard_libraft *lr, bool storing)
     }
 }
 
-void rguard__libraft_settle(struct rguard_libraft *lr, bool a_voter_recovers)
+void rguard__libraft_after_step(struct rguard_libraft *lr, bool a_voter_recovers)
 {
     struct raft *r = lr->raft;
     rguard__forget_applied_change(r);

@@ -102,7 +102,7 @@ void rguard__libraft_outgoing(struct rguard_libraft *lr, struct raft_message *m)
 void rguard__libraft_tick(struct rguard_libraft *lr, bool storing);
 /* Finishes a loop step: allows or blocks membership changes, and delivers held results.
  * @a_voter_recovers is true while some voter is a recovering member. */
-void rguard__libraft_settle(struct rguard_libraft *lr, bool a_voter_recovers);
+void rguard__libraft_after_step(struct rguard_libraft *lr, bool a_voter_recovers);
 
 /* ---- version.c, and the version's adapter.c -------------------------------------------------- */
 

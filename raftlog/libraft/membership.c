@@ -52,8 +52,8 @@ static bool stays_in_force(const struct raft *r, raft_index index)
     return rguard__log_configuration(r, index, rguard__log_last(r)) != 0;
 }
 
-struct rguard_restart rguard__spare_rollback(const struct raft *r,
-                                             const struct raft_append_entries *a)
+struct rguard_restart rguard__check_truncation(const struct raft *r,
+                                               const struct raft_append_entries *a)
 {
     bool taken =
         a->term >= r->current_term && rguard__log_matches(r, a->prev_log_index, a->prev_log_term);

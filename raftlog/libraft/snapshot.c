@@ -113,7 +113,7 @@ void rguard__install_sent(struct rguard_libraft *lr, struct rguard_install *i, i
     i->sent_ms = lr->node->channel != NULL ? rguard__now(lr->node) : 0;
 }
 
-void rguard__spare_install(struct rguard_libraft *lr, struct raft_message *m)
+void rguard__ignore_rejection(struct rguard_libraft *lr, struct raft_message *m)
 {
     struct rguard_install *i = find_install(lr, m->server_id);
     if (i == NULL || RGUARD_TEST_OFF("d29")) {

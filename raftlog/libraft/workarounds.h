@@ -35,7 +35,7 @@ void rguard__hold_success(struct rguard_libraft *lr, struct raft_message *m);
 /* Delivers the held results once the leader's no-op entry is durable (D11). */
 void rguard__release_successes(struct rguard_libraft *lr);
 /* Notes when the leader was heard, and how far its message @m proves that the logs match (D13). */
-void rguard__leader_spoke(struct rguard_libraft *lr, const struct raft_message *m);
+void rguard__note_leader_message(struct rguard_libraft *lr, const struct raft_message *m);
 /* Lowers this follower's result @a to the index that is known to match the leader's log (D13). */
 void rguard__clamp_success(const struct rguard_libraft *lr, struct raft_append_entries_result *a);
 /* Lowers leaderCommit in @a to the index of the message's last entry (D40). */
@@ -73,8 +73,8 @@ void rguard__begin_with_pre_vote(struct rguard_libraft *lr);
 /* ---- membership.c ---------------------------------------------------------------------------- */
 
 /* Asks for a restart if @a would truncate a configuration that libraft cannot roll back (D15). */
-struct rguard_restart rguard__spare_rollback(const struct raft *r,
-                                             const struct raft_append_entries *a);
+struct rguard_restart rguard__check_truncation(const struct raft *r,
+                                               const struct raft_append_entries *a);
 /* Makes libraft refuse membership changes until @index is committed (D20). */
 void rguard__hold_changes(struct rguard_libraft *lr, raft_index index);
 /* Undoes rguard__hold_changes(). */
@@ -93,7 +93,7 @@ void rguard__begin_at_snapshot(const struct raft *r, struct raft_append_entries 
 struct rguard_restart rguard__drop_leftovers(const struct raft *r,
                                              const struct raft_install_snapshot *s);
 /* Neutralises rejection @m if a snapshot is on its way to the sender (D29). */
-void rguard__spare_install(struct rguard_libraft *lr, struct raft_message *m);
+void rguard__ignore_rejection(struct rguard_libraft *lr, struct raft_message *m);
 /* Takes a snapshot at the applied index. @s supplies the configuration, which this call takes
  * over. */
 void rguard__snapshot_take(struct rguard_libraft *lr, struct raft_snapshot s);
@@ -105,6 +105,6 @@ bool rguard__log_matches(const struct raft *r, raft_index index, raft_term term)
 /* Makes each loaded entry own its memory, so that dropping it needs no search. */
 void rguard__log_unbatch(struct raft *r);
 /* Tells whether @a brings back a truncated entry whose old copy is still in use (D27). */
-bool rguard__comes_back(const struct raft *r, const struct raft_append_entries *a);
+bool rguard__revives_entry_in_use(const struct raft *r, const struct raft_append_entries *a);
 
 #endif

@@ -16,8 +16,8 @@ int rguard__host_admit(struct rguard_replica_options *o, struct rguard_seams *se
 const char *rguard__top_dir(const struct rguard_node *node);
 /* Tells whether this replica may start to send a snapshot to @peer. A transfer takes memory and
  * descriptors at both ends, so only a few groups of a host send one to the same peer at a time. */
-bool rguard__may_feed(const struct rguard_node *node, uint64_t peer);
+bool rguard__may_send_snapshot(const struct rguard_node *node, uint64_t peer);
 /* Notes that a snapshot transfer to @peer @begins, or else ends. */
-void rguard__count_feed(const struct rguard_node *node, uint64_t peer, bool begins);
+void rguard__count_snapshot_send(const struct rguard_node *node, uint64_t peer, bool begins);
 
 #endif

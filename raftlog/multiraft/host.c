@@ -353,13 +353,13 @@ int rguard__host_admit(struct rguard_replica_options *o, struct rguard_seams *se
     impose(g, o);
     seams->user = g;
     seams->open_log = open_log;
-    seams->open_ruin = NULL;
+    seams->open_salvage = NULL;
     seams->open_disk = open_disk;
     seams->open_channel = group_channel;
     seams->die = die;
     seams->release = release;
     seams->watchdog = g->host->node.seams.watchdog;
-    seams->log_room = g->host->opt.group_log_bytes;
+    seams->log_budget = g->host->opt.group_log_bytes;
     seams->digest_ring = DIGEST_RING;
     return 0;
 }
@@ -376,13 +376,13 @@ static struct neighbour *neighbour_of(const struct rguard_node *node, uint64_t p
     return node->opt.host != NULL ? rguard__peer_of(node->seams.user, peer) : NULL;
 }
 
-bool rguard__may_feed(const struct rguard_node *node, uint64_t peer)
+bool rguard__may_send_snapshot(const struct rguard_node *node, uint64_t peer)
 {
     const struct neighbour *n = neighbour_of(node, peer);
     return n == NULL || n->snapshot_sends < MAX_SNAPSHOT_SENDS;
 }
 
-void rguard__count_feed(const struct rguard_node *node, uint64_t peer, bool begins)
+void rguard__count_snapshot_send(const struct rguard_node *node, uint64_t peer, bool begins)
 {
     struct neighbour *n = neighbour_of(node, peer);
     if (n != NULL) {

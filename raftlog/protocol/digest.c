@@ -149,8 +149,8 @@ static void report_tie(struct rguard_peers *ps);
 /* Tells whether this replica's recovery state lets it judge itself by a majority's digest. */
 static bool compares(const struct rguard_peers *ps)
 {
-    return ps->node->ladder == RGUARD_LADDER_SERVING ||
-           (ps->node->ladder == RGUARD_LADDER_PROBATION && ps->probation.diverged_at != 0);
+    return ps->node->recovery_state == RGUARD_LADDER_SERVING ||
+           (ps->node->recovery_state == RGUARD_LADDER_PROBATION && ps->probation.diverged_at != 0);
 }
 
 /* Tells whether the latest comparison began at least an election timeout ago. */
@@ -171,7 +171,7 @@ static void open_comparison(struct rguard_peers *ps, struct rguard_digest_at own
     a->n_heard = 0;
     a->began_ms = rguard__now(ps->node);
     /* On probation the timer is running already. */
-    if (ps->node->ladder == RGUARD_LADDER_SERVING) {
+    if (ps->node->recovery_state == RGUARD_LADDER_SERVING) {
         rguard__arm(ps->node, RGUARD_TIMER_PROBE, ps->node->opt.heartbeat_ms);
     }
 }
@@ -182,7 +182,7 @@ static void compare_at(struct rguard_peers *ps, uint64_t index)
     struct rguard_agreement *a = &ps->agreement;
     const struct rguard_digest_at *d = rguard__digest_at(ps->digests, index);
     report_tie(ps);
-    RGUARD_TEST_ASSERT(index > a->last && ps->node->ladder == RGUARD_LADDER_SERVING);
+    RGUARD_TEST_ASSERT(index > a->last && ps->node->recovery_state == RGUARD_LADDER_SERVING);
     a->last = index;
     a->index = 0;
     /* This replica has no digest at @index if it has installed a snapshot that skipped
@@ -198,7 +198,7 @@ void rguard__agreement_process(struct rguard_peers *ps)
     struct rguard_agreement *a = &ps->agreement;
     uint64_t applied = rguard__applied(ps->raft),
              index = rguard__last_milestone(ps->digests, rguard__applied(ps->raft));
-    if (ps->node->ladder != RGUARD_LADDER_SERVING) {
+    if (ps->node->recovery_state != RGUARD_LADDER_SERVING) {
         /* A comparison is dropped if it is about a state that is being given up. */
         a->index = compares(ps) ? a->index : 0;
         return;
@@ -216,7 +216,7 @@ bool rguard__agreement_is_due(const struct rguard_peers *ps)
 {
     const uint64_t every = ps->digests->every, applied = rguard__applied(ps->raft);
     return every != 0 && every != UINT_MAX && applied > ps->agreement.last &&
-           ps->node->ladder == RGUARD_LADDER_SERVING && !ps->node->closing &&
+           ps->node->recovery_state == RGUARD_LADDER_SERVING && !ps->node->closing &&
            rguard__conf_voters(rguard__members(ps->raft)) > 1 &&
            rguard__digest_at(ps->digests, applied) != NULL && !RGUARD_TEST_OFF("idle_digest");
 }
@@ -252,7 +252,7 @@ void rguard__agreement_ask(struct rguard_peers *ps)
 static void conclude(struct rguard_peers *ps)
 {
     ps->agreement.index = 0;
-    if (ps->node->ladder == RGUARD_LADDER_SERVING) {
+    if (ps->node->recovery_state == RGUARD_LADDER_SERVING) {
         rguard__disarm(ps->node, RGUARD_TIMER_PROBE);
     }
 }
@@ -511,7 +511,7 @@ static void choose_index(struct rguard_peers *ps)
 enum rguard_verdict rguard__probation_ask(struct rguard_peers *ps)
 {
     struct rguard_probation *p = &ps->probation;
-    if (ps->node->ladder != RGUARD_LADDER_PROBATION || ps->node->closing) {
+    if (ps->node->recovery_state != RGUARD_LADDER_PROBATION || ps->node->closing) {
         return RGUARD_VERDICT_NONE;
     }
     choose_index(ps);
@@ -554,7 +554,7 @@ static enum rguard_verdict clear_if_quorum(struct rguard_peers *ps)
 static enum rguard_verdict agrees(struct rguard_peers *ps, uint64_t peer)
 {
     struct rguard_probation *p = &ps->probation;
-    RGUARD_TEST_ASSERT(ps->node->ladder == RGUARD_LADDER_PROBATION);
+    RGUARD_TEST_ASSERT(ps->node->recovery_state == RGUARD_LADDER_PROBATION);
     for (unsigned i = 0; i < p->n_agreed; i++) {
         if (p->agreed[i] == peer) {
             return RGUARD_VERDICT_NONE;
@@ -596,8 +596,9 @@ enum rguard_verdict rguard__probation_on_reply(struct rguard_peers *ps,
     struct rguard_probation *p = &ps->probation;
     const struct rguard_digest_at *own = rguard__digest_at(ps->digests, heard.index);
     p->forgotten = p->forgotten || (!heard.known && heard.index == p->index);
-    if (!heard.known || ps->node->ladder != RGUARD_LADDER_PROBATION || heard.index > p->index ||
-        heard.index < p->diverged_at || (heard.index < p->index && !nobody_leads(ps))) {
+    if (!heard.known || ps->node->recovery_state != RGUARD_LADDER_PROBATION ||
+        heard.index > p->index || heard.index < p->diverged_at ||
+        (heard.index < p->index && !nobody_leads(ps))) {
         return RGUARD_VERDICT_NONE;
     }
     if (own != NULL) {

@@ -83,7 +83,7 @@ void rguard__disk_full_frame(struct rguard_peers *ps, uint64_t peer, const uint8
     if (kind == FREE_SPACE) {
         c->free_space = a;
         c->free_space_until_ms = rguard__now(ps->node) + ps->node->opt.election_ms;
-    } else if (kind == READ_INDEX && same_term && !rguard__is_learner(ps->node)) {
+    } else if (kind == READ_INDEX && same_term && !rguard__is_recovering(ps->node)) {
         /* A recovering member does not reply, because it may have forgotten a later term. */
         tell(ps, peer, READ_INDEX_ACK, a, b);
     } else if (kind == READ_INDEX_ACK && same_term && b <= ps->read_index_round &&

@@ -264,7 +264,7 @@ static void join(struct rguard_peers *ps, struct rguard_peer_state *c)
 /* Classifies a peer and acts on the result: it refuses the peer, compares logs, or accepts it. */
 static void evaluate(struct rguard_peers *ps, struct rguard_peer_state *c)
 {
-    if (rguard__is_healing(ps->node)) {
+    if (rguard__is_repairing(ps->node)) {
         return; /* Every peer is evaluated once the log has been repaired. */
     }
     enum rguard_peer_status status = classify(ps, c);
@@ -320,7 +320,8 @@ static void send_handshake(struct rguard_peers *ps, uint64_t peer, bool asks)
     uint8_t *p = rguard__put32(body, ++ps->handshakes_sent);
     p = rguard__put32(
         p, (asks ? (uint32_t)HANDSHAKE_ASKS : 0u) |
-               (ps->node->ladder == RGUARD_LADDER_POISONED ? (uint32_t)HANDSHAKE_STOPPED : 0u) |
+               (ps->node->recovery_state == RGUARD_LADDER_POISONED ? (uint32_t)HANDSHAKE_STOPPED
+                                                                   : 0u) |
                (ps->founding.founder ? (uint32_t)HANDSHAKE_FOUNDER : 0u) |
                (rguard__is_fresh(ps) ? (uint32_t)HANDSHAKE_FRESH : 0u));
     p = rguard__put64(p, RGUARD_CAN_CLUSTER | RGUARD_CAN_REPAIR | RGUARD_CAN_DISK_FULL |

@@ -75,8 +75,8 @@ int rguard__moves_load(struct rguard_peers *ps, char *errmsg, size_t cap)
 {
     void *bytes;
     size_t len;
-    int rv =
-        rguard__disk_read_file(ps->node->disk, RGUARD_MOVES_FILE, RGUARD_MOVES_BYTES, &bytes, &len);
+    int rv = rguard__disk_read_file(ps->node->disk, RGUARD_MOVES_FILE, RGUARD_MAX_CONF_BYTES,
+                                    &bytes, &len);
     if (rv == 0) {
         rv = rguard__conf_decode(bytes, len, &ps->moves.list);
         free(bytes);
@@ -238,7 +238,7 @@ int rguard__connect(struct rguard_peers *ps)
     }
     reach_members(ps);
     int rv = 0;
-    if (!ps->watching && !rguard__is_healing(node)) {
+    if (!ps->watching && !rguard__is_repairing(node)) {
         ps->watching = true;
         rv = node->net->watch(node->channel, rguard_wal_fd(node->wal));
     }
@@ -373,7 +373,8 @@ static void ask_around(struct rguard_peers *ps)
 static bool is_understood(struct rguard_peers *ps)
 {
     const struct rguard_node *node = ps->node;
-    const bool forgot = ps->founding.asking || rguard__is_healing(node) || rguard__is_learner(node);
+    const bool forgot =
+        ps->founding.asking || rguard__is_repairing(node) || rguard__is_recovering(node);
     bool named = node->member.cluster != 0;
     for (unsigned i = 0; i < ps->n_states && forgot; i++) {
         named = named || ps->states[i].handshake.cluster != 0;

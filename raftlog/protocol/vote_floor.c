@@ -31,7 +31,8 @@ void rguard__log_ends_answer(struct rguard_peers *ps, uint64_t peer,
 {
     const struct raft *r = ps->raft;
     struct rguard_repair_msg answer = {.kind = RGUARD_REPAIR_MSG_LOST, .echo = a->echo};
-    if (ps->node->started && (!rguard__is_learner(ps->node) || RGUARD_TEST_OFF("floor_silent"))) {
+    if (ps->node->started &&
+        (!rguard__is_recovering(ps->node) || RGUARD_TEST_OFF("floor_silent"))) {
         const bool leads =
             rguard__leads(r) && (rguard__term(r) >= a->term || RGUARD_TEST_OFF("floor_old_leader"));
         answer.kind = leads ? RGUARD_REPAIR_MSG_LEADS : RGUARD_REPAIR_MSG_ENDS;
@@ -113,7 +114,7 @@ static bool reaches_lowered_floor(const struct rguard_peers *ps, struct rguard_l
         return false;
     }
     return (leader->peer != 0 && rguard__log_reaches(end, leader->end)) ||
-           (!rguard__is_learner(ps->node) && reaches_all_other_voters(ps, end));
+           (!rguard__is_recovering(ps->node) && reaches_all_other_voters(ps, end));
 }
 
 bool rguard__floor_admits(const struct rguard_peers *ps, const struct raft_request_vote *v)
@@ -193,7 +194,7 @@ void rguard__floor_check(struct rguard_peers *ps)
 void rguard__floor_process(struct rguard_peers *ps)
 {
     rguard__floor_check(ps);
-    if (rguard__leads(ps->raft) && rguard__is_learner(ps->node)) {
+    if (rguard__leads(ps->raft) && rguard__is_recovering(ps->node)) {
         /* This node led a cluster whose founding never took effect. */
         rguard__step_down(ps->libraft);
     }

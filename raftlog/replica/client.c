@@ -41,12 +41,12 @@ static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, s
                  size_t head);
 static int may_serve(const rguard_replica *rep);
 static int propose_one(rguard_replica *rep, const struct rguard_proposal *p,
-                       const struct rguard_ticket *t);
+                       const struct rguard_request_id *t);
 static struct rguard_propose_req *propose_get(rguard_replica *rep);
 static void on_applied(struct raft_apply *apply, int status, void *result);
 static int from_raft(int status);
 static int propose_with(rguard_replica *rep, const struct rguard_proposal *p,
-                        const struct rguard_ticket *t);
+                        const struct rguard_request_id *t);
 static uint64_t old_member(rguard_replica *rep, uint64_t version);
 static void reads_complete(rguard_replica *rep, struct rguard_read_req *list, int status);
 static struct rguard_read_req *reads_take(rguard_replica *rep);
@@ -107,7 +107,7 @@ static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, s
 
 static int may_serve(const rguard_replica *rep)
 {
-    if (rep->peers.founding.asking || rguard__is_healing(&rep->node)) {
+    if (rep->peers.founding.asking || rguard__is_repairing(&rep->node)) {
         return RGUARD_ENOTLEADER;
     }
     if (!rep->node.started || rep->node.closing || rep->node.muted) {
@@ -118,9 +118,9 @@ static int may_serve(const rguard_replica *rep)
 
 /* @t may be NULL. */
 static int propose_one(rguard_replica *rep, const struct rguard_proposal *p,
-                       const struct rguard_ticket *t)
+                       const struct rguard_request_id *t)
 {
-    const size_t head = RGUARD_ENVELOPE_BYTES + (t != NULL ? RGUARD_TICKET_BYTES : 0);
+    const size_t head = RGUARD_ENVELOPE_BYTES + (t != NULL ? RGUARD_REQUEST_ID_BYTES : 0);
     size_t bytes = head + p->len;
     struct rguard_propose_req *req = propose_get(rep);
     struct raft_buffer buf = {.base = raft_malloc(bytes), .len = bytes};
@@ -132,7 +132,7 @@ static int propose_one(rguard_replica *rep, const struct rguard_proposal *p,
         memcpy((uint8_t *)buf.base + head, p->cmd, p->len);
     }
     if (t != NULL) {
-        rguard__ticket_write(buf.base, t, p->cmd, p->len);
+        rguard__request_id_write(buf.base, t, p->cmd, p->len);
     } else {
         rguard__envelope_write(buf.base, p->cmd, p->len);
     }
@@ -210,7 +210,7 @@ static int from_raft(int status)
 
 int rguard_register_client(rguard_replica *rep, rguard_propose_cb cb, void *user)
 {
-    struct rguard_ticket t = {.registers = true};
+    struct rguard_request_id t = {.registers = true};
     int rv = rep->node.seams.nonce(rep->node.seams.user, &t.number);
     return rv != 0 ? rv : propose_with(rep, &(struct rguard_proposal){"", 0, cb, user}, &t);
 }
@@ -226,19 +226,19 @@ int rguard_propose_once(rguard_replica *rep, const struct rguard_once *once, con
     if (version > rep->apply.engine.version) {
         return -EINVAL;
     }
-    const struct rguard_ticket t = {once->client, once->number, (uint32_t)once->answer_bytes, false,
-                                    (uint16_t)version};
+    const struct rguard_request_id t = {once->client, once->number, (uint32_t)once->answer_bytes,
+                                        false, (uint16_t)version};
     return propose_with(rep, &(struct rguard_proposal){cmd, len, cb, user}, &t);
 }
 
 static int propose_with(rguard_replica *rep, const struct rguard_proposal *p,
-                        const struct rguard_ticket *t)
+                        const struct rguard_request_id *t)
 {
     const struct rguard_engine *e = &rep->apply.engine;
     if (e->durable != NULL && (e->put_seat == NULL || e->get_seat == NULL)) {
         return RGUARD_ENOTSUP;
     }
-    int rv = admit(rep, p, 1, RGUARD_ENVELOPE_BYTES + RGUARD_TICKET_BYTES);
+    int rv = admit(rep, p, 1, RGUARD_ENVELOPE_BYTES + RGUARD_REQUEST_ID_BYTES);
     if (rv != 0) {
         return rv;
     }
@@ -496,7 +496,7 @@ int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user
     }
     rguard__turn_begin(rep); /* its end steps down, on probation */
     rguard__suspect(rep, &v);
-    if (rep->node.ladder == RGUARD_LADDER_CONTAINED && !RGUARD_TEST_OFF("read_anew")) {
+    if (rep->node.recovery_state == RGUARD_LADDER_CONTAINED && !RGUARD_TEST_OFF("read_anew")) {
         rv = read_anew(rep, body, user);
     }
     rguard__turn_end(rep);
@@ -515,8 +515,8 @@ static int read_once(rguard_replica *rep, int (*body)(void *user), void *user,
  * it is reloaded. */
 static bool may_read(const rguard_replica *rep)
 {
-    return !rep->node.muted || rep->node.ladder == RGUARD_LADDER_ROLLED_BACK ||
-           (rep->node.ladder == RGUARD_LADDER_POISONED && !rep->apply.declared.convicted &&
+    return !rep->node.muted || rep->node.recovery_state == RGUARD_LADDER_ROLLED_BACK ||
+           (rep->node.recovery_state == RGUARD_LADDER_POISONED && !rep->apply.declared.convicted &&
             !rep->content.stopped);
 }
 

@@ -28,9 +28,9 @@ int rguard__content_load(rguard_replica *rep)
     struct rguard_content *c = &rep->content;
     int rv = rguard__blame_load(rep);
     if (rv == 0) {
-        rv = rguard__reminder_find(&rep->node, OUTVOTED, &c->noted);
+        rv = rguard__marker_find(&rep->node, OUTVOTED, &c->noted);
     }
-    return rv != 0 ? rv : rguard__reminder_find(&rep->node, WITHHELD, &c->withheld);
+    return rv != 0 ? rv : rguard__marker_find(&rep->node, WITHHELD, &c->withheld);
 }
 
 /* ---- outvoted -------------------------------------------------------------------------------- */
@@ -44,7 +44,7 @@ void rguard__content_resume(rguard_replica *rep)
                 "outvoted at index %" PRIu64 " in an earlier run: on probation",
                 rep->content.noted);
     rep->peers.probation.diverged_at = rep->content.noted;
-    if (rep->node.ladder == RGUARD_LADDER_SERVING) { /* the start has been the rollback */
+    if (rep->node.recovery_state == RGUARD_LADDER_SERVING) { /* the start has been the rollback */
         rguard__ladder_move(rep, RGUARD_LADDER_VIOLATED);
         rguard__ladder_move(rep, RGUARD_LADDER_CONTAINED);
         rguard__ladder_move(rep, RGUARD_LADDER_ROLLED_BACK);
@@ -60,7 +60,7 @@ static int note(rguard_replica *rep)
     if (index <= rep->content.noted) {
         return 0;
     }
-    int rv = rguard__reminder_make(&rep->node, OUTVOTED, index);
+    int rv = rguard__marker_make(&rep->node, OUTVOTED, index);
     rep->content.noted = rv == 0 ? index : 0;
     return rv;
 }
@@ -111,7 +111,7 @@ void rguard__content_cleared(rguard_replica *rep)
     rguard__resync_cancel(rep);
     rguard__blame_cleared(rep);
     if (rep->content.noted != 0) {
-        rguard__reminder_drop(&rep->node, OUTVOTED);
+        rguard__marker_drop(&rep->node, OUTVOTED);
         rep->content.noted = 0;
     }
 }
@@ -156,7 +156,7 @@ enum rguard_fate rguard__content_fate(rguard_replica *rep)
     }
     /* A snapshot in front of the first withheld one would pass for confirmed (backfill.c). */
     if (!log_must_go(rep) || v->own.index < c->withheld ||
-        (c->withheld == 0 && rguard__reminder_make(&rep->node, WITHHELD, v->own.index) != 0)) {
+        (c->withheld == 0 && rguard__marker_make(&rep->node, WITHHELD, v->own.index) != 0)) {
         return RGUARD_FATE_GIVEN_UP;
     }
     c->withheld = c->withheld != 0 ? c->withheld : v->own.index;
@@ -168,7 +168,7 @@ enum rguard_fate rguard__content_fate(rguard_replica *rep)
 
 void rguard__content_trusted(rguard_replica *rep)
 {
-    rguard__reminder_drop(&rep->node, WITHHELD);
+    rguard__marker_drop(&rep->node, WITHHELD);
     rep->content.withheld = 0;
 }
 
@@ -195,9 +195,9 @@ void rguard__content_tick(rguard_replica *rep)
     if (rep->node.closing || rguard__stores_snapshot(rep->raft)) {
         return;
     }
-    if (rep->node.ladder == RGUARD_LADDER_SERVING) {
+    if (rep->node.recovery_state == RGUARD_LADDER_SERVING) {
         renew_withheld(rep);
-    } else if (rep->node.ladder == RGUARD_LADDER_PROBATION) {
+    } else if (rep->node.recovery_state == RGUARD_LADDER_PROBATION) {
         reload_again(rep);
     }
 }

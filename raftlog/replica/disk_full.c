@@ -32,7 +32,7 @@ static uint64_t reserve(const rguard_replica *rep)
 
 static bool lacks(const rguard_replica *rep, uint64_t bytes)
 {
-    return rguard__log_room(&rep->storage, bytes) < bytes;
+    return rguard__log_space(&rep->storage, bytes) < bytes;
 }
 
 /* ---- full, and no longer --------------------------------------------------------------------- */
@@ -42,12 +42,12 @@ static bool is_full(const rguard_replica *rep)
 {
     const struct rguard_full *f = &rep->full;
     return lacks(rep, MAX(f->wanted, 2 * reserve(rep)) + (f->now ? reserve(rep) : 0)) ||
-           (f->file != 0 && rguard__disk_room(&rep->storage) < f->file);
+           (f->file != 0 && rguard__disk_space(&rep->storage) < f->file);
 }
 
 static void tell_leader(rguard_replica *rep)
 {
-    const uint64_t room = rep->full.now ? rguard__log_room(&rep->storage, UINT32_MAX) : UINT64_MAX;
+    const uint64_t room = rep->full.now ? rguard__log_space(&rep->storage, UINT32_MAX) : UINT64_MAX;
     rguard__free_space_report(&rep->peers, rguard__followed(rep->raft), room);
 }
 
@@ -139,7 +139,7 @@ int rguard__full_admit(rguard_replica *rep, size_t bytes)
 {
     const uint64_t all = rep->requests.inflight_bytes + bytes;
     const uint64_t kept = reserve(rep) / (bytes > SMALL ? 1 : 4), needed = all + all / 32 + kept;
-    int rv = RGUARD_TEST_OFF("disk_takes") ? 0 : rguard__compaction_takes(&rep->storage, needed);
+    int rv = RGUARD_TEST_OFF("disk_takes") ? 0 : rguard__log_admit(&rep->storage, needed);
     if (rv != 0) {
         rep->full.wanted = bytes + bytes / 32 + kept;
     }
@@ -187,7 +187,7 @@ void rguard__full_incoming(rguard_replica *rep, struct raft_message *m)
     if (m->type != RAFT_IO_APPEND_ENTRIES || !rep->full.now) {
         return;
     }
-    const uint64_t room = rguard__log_room(&rep->storage, UINT32_MAX);
+    const uint64_t room = rguard__log_space(&rep->storage, UINT32_MAX);
     const unsigned n = that_fit(rep, a, room);
     if (n == 0) {
         const struct raft_append_entries head = *a;
@@ -209,7 +209,7 @@ bool rguard__full_takes_snapshot(rguard_replica *rep, uint64_t bytes)
     if (rep->full.file != 0) {
         rguard__full_of_snapshot(rep, bytes); /* the leader's may have shrunk */
     }
-    return rep->full.file == 0 || rguard__disk_room(&rep->storage) >= rep->full.file;
+    return rep->full.file == 0 || rguard__disk_space(&rep->storage) >= rep->full.file;
 }
 
 /* There is no way back from there. The end of the file has yet to be written, the log to be reset,
@@ -221,7 +221,7 @@ bool rguard__full_installs(rguard_replica *rep, const struct raft_install_snapsh
     const uint64_t bytes = unwritten + (rep->apply.engine.durable != NULL ? 2 * growth : 0);
     const bool log_takes =
         !lacks(rep, SMALL) && !(rep->full.now && rep->storage.appends_in_flight > 0);
-    if ((log_takes && rguard__disk_room(&rep->storage) >= bytes + reserve(rep)) ||
+    if ((log_takes && rguard__disk_space(&rep->storage) >= bytes + reserve(rep)) ||
         RGUARD_TEST_OFF("full_install")) {
         return true;
     }

@@ -165,7 +165,7 @@ static void on_answer(void *user, uint64_t from, const uint8_t *body, size_t len
     rguard_replica *rep = user;
     struct rguard_membership_msg card;
     bool waits =
-        (rguard__is_healing(&rep->node) || rep->peers.founding.asking) && !rep->node.closing;
+        (rguard__is_repairing(&rep->node) || rep->peers.founding.asking) && !rep->node.closing;
     if (!(takes_cards(rep) || waits) || rguard__membership_decode(body, len, &card) != 0) {
         return;
     }
@@ -270,7 +270,7 @@ struct rguard_channel_events rguard__events(rguard_replica *rep)
 static bool is_in_good_standing(const rguard_replica *rep)
 {
     const struct rguard_node *node = &rep->node;
-    return node->started && !node->closing && node->ladder == RGUARD_LADDER_SERVING &&
+    return node->started && !node->closing && node->recovery_state == RGUARD_LADDER_SERVING &&
            node->member.cluster != 0 && rguard__standing(rep) == RGUARD_STANDING_MEMBER;
 }
 

@@ -95,7 +95,7 @@ static void settle(rguard_replica *rep)
     end_if_failed(rep);
 
     /* What follows from the entries that were applied. */
-    rguard__compaction_settle(&rep->storage);
+    rguard__compaction_step(&rep->storage);
     rguard__durable_settle(&rep->apply);
     rguard__digest_settle(&rep->apply);
     rguard__digest_queries_process(&rep->peers);
@@ -128,7 +128,7 @@ static void pass(rguard_replica *rep)
     }
     rguard__monitor(rep);
     follow_role(rep);
-    rguard__libraft_settle(&rep->libraft, rguard__any_voter_is_recovering(&rep->peers));
+    rguard__libraft_after_step(&rep->libraft, rguard__any_voter_is_recovering(&rep->peers));
     rguard__identity_process(&rep->peers);
     rguard__changes_settle(rep);
     if (rguard__handover_is_due(&rep->peers, rguard__may_campaign(rep),
@@ -199,8 +199,8 @@ static void became_leader(rguard_replica *rep)
     RGUARD_FP_POINT("raftlog/lead", "this node has been elected and has told nobody yet");
     rguard__handover_lead(&rep->peers);
     /* A node alone can be read although its disk is full. */
-    bool room = !rguard__leads_alone(&rep->libraft) ||
-                rguard__compaction_takes(&rep->storage, BARRIER_ROOM) == 0;
+    bool room =
+        !rguard__leads_alone(&rep->libraft) || rguard__log_admit(&rep->storage, BARRIER_ROOM) == 0;
     if (room) {
         rguard__cluster_id_lead(&rep->peers);
     }
@@ -264,7 +264,8 @@ static void end_if_failed(rguard_replica *rep)
     if (rep->node.dead) {
         rguard__node_die(&rep->node, "its storage failed");
     }
-    if (rguard__role(rep->raft) == RAFT_UNAVAILABLE && rep->node.ladder != RGUARD_LADDER_POISONED) {
+    if (rguard__role(rep->raft) == RAFT_UNAVAILABLE &&
+        rep->node.recovery_state != RGUARD_LADDER_POISONED) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "libraft became unavailable: %s",
                     raft_errmsg(rep->raft)[0] != '\0' ? raft_errmsg(rep->raft) : "no message");
         rguard__node_die(&rep->node, "libraft cannot continue");
@@ -288,7 +289,7 @@ void rguard__turn_tick(rguard_replica *rep)
     rguard__addresses_tick(&rep->peers);
     rguard__changes_tick(rep);
     rguard__healing_tick(rep);
-    rguard__say_lack(&rep->storage);
+    rguard__say_shortage(&rep->storage);
     rguard__compaction_tick(&rep->storage);
     rguard__full_tick(rep);
     rguard__content_tick(rep);

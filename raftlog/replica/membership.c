@@ -341,7 +341,7 @@ struct rguard_member rguard__member(rguard_replica *rep, const struct raft_serve
         m.announce = node->opt.announce;
         m.leads = rguard__leads(rep->raft);
         m.alive = true;
-        m.learns = rguard__is_learner(node);
+        m.learns = rguard__is_recovering(node);
         return m;
     }
     m.announce = node->net->announced(node->channel, s->id);

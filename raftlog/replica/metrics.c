@@ -202,7 +202,7 @@ static void recovery(struct page *p, const rguard_replica *rep,
     family(p, "counter", "repairs_total", "Rollbacks, and repairs of the directory.");
     labelled(p, "kind", "rewind", info->rewinds);
     labelled(p, "kind", "reload", info->reloads);
-    labelled(p, "kind", "log", rep->node.mended);
+    labelled(p, "kind", "log", rep->node.repaired);
     const struct rguard_healing *h = &rep->healing;
     labelled(p, "kind", "meta", h->scrub.metas);
     labelled(p, "kind", "snapshot", h->scrub.snapshots);
@@ -214,7 +214,7 @@ static void recovery(struct page *p, const rguard_replica *rep,
             "Frames about a repair: damaged, wrong or late.");
     counter(p, "disk_scrub_rounds_total", h->scrub.rounds, "Times that the directory was read.");
     gauge(p, "log_damaged_places",
-          rguard__heals(&rep->node) ? rguard__wal_lack(rep->node.wal).places : 0,
+          rguard__repairs_itself(&rep->node) ? rguard__wal_lack(rep->node.wal).places : 0,
           "Places of the log that wait for a repair.");
 }
 

@@ -38,7 +38,7 @@ int rguard_replica_open(const struct rguard_replica_options *options, rguard_rep
         .user = options->loop,
         .open_log = alone ? rguard__real_log : rguard__real_member_log,
         .open_disk = rguard__real_disk,
-        .open_ruin = rguard__real_ruin,
+        .open_salvage = rguard__real_salvage,
         .open_channel = real_channel,
         .nonce = real_nonce};
     const bool hosted =
@@ -123,9 +123,9 @@ err:
 
 void rguard__replica_wire(rguard_replica *rep)
 {
-    rep->node.last_words = rguard__last_words;
+    rep->node.on_fatal = rguard__last_words;
     rep->node.opt.engine = &rep->apply.engine;
-    rep->node.ladder = RGUARD_LADDER_SERVING;
+    rep->node.recovery_state = RGUARD_LADDER_SERVING;
     rep->raft = rep->node.opt.raft;
     rep->storage.node = rep->apply.node = rep->peers.node = rep->libraft.node = &rep->node;
     rep->apply.raft = rep->libraft.raft = rep->storage.raft = rep->peers.raft = rep->raft;
@@ -152,7 +152,7 @@ static int prepare(rguard_replica *rep, const struct rguard_replica_options *giv
     }
     rguard__replica_wire(rep);
     struct rguard_digests *d = &rep->apply.digests;
-    d->ring = calloc(RGUARD_DIGEST_ROOM(d->n), sizeof *d->ring);
+    d->ring = calloc(RGUARD_DIGEST_SLOTS(d->n), sizeof *d->ring);
     if (d->ring == NULL || rep->node.seams.nonce(rep->node.seams.user, &rep->node.nonce) != 0) {
         return rguard__fail(errmsg, cap, -ENOMEM, "out of memory or of randomness");
     }
@@ -221,7 +221,7 @@ static int real_nonce(void *user, uint64_t *out)
 
 int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
 {
-    if (rep->node.started || rep->peers.founding.asking || rguard__is_healing(&rep->node) ||
+    if (rep->node.started || rep->peers.founding.asking || rguard__is_repairing(&rep->node) ||
         rep->node.closing) {
         return rguard__fail(errmsg, errmsg_cap, RGUARD_ESTATE, "already started");
     }
@@ -281,12 +281,12 @@ static int take_part(rguard_replica *rep, bool found, char *errmsg, size_t errms
     }
     rep->apply.digests.present = rguard__engine_digest(&rep->apply);
     rv = rguard__libraft_start(&rep->libraft);
-    if (rv != 0 && rep->storage.baseless && rguard__heals(&rep->node) &&
-        rguard__has_somebody_to_ask(&rep->node, rep->node.wal)) {
+    if (rv != 0 && rep->storage.baseless && rguard__repairs_itself(&rep->node) &&
+        rguard__knows_a_peer(&rep->node, rep->node.wal)) {
         rep->node.damage = RGUARD_DAMAGE_SNAPSHOT;
         return rguard__healing_begin(rep, errmsg, errmsg_cap);
     }
-    if (rv != 0 && rep->node.ladder == RGUARD_LADDER_POISONED) {
+    if (rv != 0 && rep->node.recovery_state == RGUARD_LADDER_POISONED) {
         return rguard__fail(
             errmsg, errmsg_cap, -EIO,
             "entry %llu fails in the engine each time; the log is intact; mend the engine, "
@@ -368,7 +368,8 @@ static int compare_addresses(rguard_replica *rep, char *errmsg, size_t cap)
                     rep->healing.notes.resyncs > 0 ? "has a new log" : "is empty");
         return 0;
     }
-    if (own != NULL && !rguard__is_learner(&rep->node) && strcmp(own, rep->node.opt.address) != 0) {
+    if (own != NULL && !rguard__is_recovering(&rep->node) &&
+        strcmp(own, rep->node.opt.address) != 0) {
         return rguard__fail(errmsg, cap, RGUARD_EREFUSED,
                             "own address is %s, but the cluster in %s knows this node as %s; a "
                             "member that has been moved starts with an address to join, and if all "

@@ -41,7 +41,7 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
     rguard__watchdog_pulse(&rep->node);
     rguard__cluster_id_applied(&rep->peers);
     rguard__heal(rep);
-    if (rep->node.ladder == RGUARD_LADDER_POISONED) {
+    if (rep->node.recovery_state == RGUARD_LADDER_POISONED) {
         return RAFT_SHUTDOWN;
     }
     if (rguard__durable_ahead(&rep->apply)) {
@@ -58,7 +58,7 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
     RGUARD_FP_POINT("raftlog/applied", "a command was applied, nobody has been answered yet");
     rguard__digest_remember(&rep->apply, index);
     rguard_trace(RGUARD_TRACE_APPLIED, term, index, rep->apply.digests.present, 0);
-    if (rep->node.ladder == RGUARD_LADDER_ROLLED_BACK) {
+    if (rep->node.recovery_state == RGUARD_LADDER_ROLLED_BACK) {
         rguard__begin_probation(rep);
     }
     rguard__poison_clear(&rep->apply, index);

@@ -209,7 +209,7 @@ static int io_start(struct raft_io *io, unsigned msecs, raft_io_tick_cb tick, ra
         return RAFT_IOERR;
     }
     if (rguard__conf_lone(rguard__members(rep->raft), rep->node.opt.id) &&
-        rguard__is_learner(&rep->node) && rep->node.member.company == 0) {
+        rguard__is_recovering(&rep->node) && rep->node.member.company == 0) {
         rguard__identity_mark_intact(
             &rep->peers); /* what it has forgotten it had promised to itself */
     }

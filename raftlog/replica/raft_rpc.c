@@ -136,8 +136,8 @@ static bool is_too_new(rguard_replica *rep, const struct raft_message *m)
     }
     for (unsigned i = 0; i < m->append_entries.n_entries; i++) {
         const struct raft_entry *e = &m->append_entries.entries[i];
-        struct rguard_ticket t;
-        if (e->type == RAFT_COMMAND && rguard__ticket_read(&e->buf, &t) &&
+        struct rguard_request_id t;
+        if (e->type == RAFT_COMMAND && rguard__request_id_read(&e->buf, &t) &&
             (lacks || t.version > version)) {
             return true;
         }

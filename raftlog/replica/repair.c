@@ -62,12 +62,12 @@ static void mend(rguard_replica *rep, struct rguard_lack before)
         rguard__fetch_restart_sweeps(&h->fetch);
     }
     if (now.places < before.places) {
-        rep->node.mended += before.places - now.places;
+        rep->node.repaired += before.places - now.places;
     }
     if (before.places > 0 && now.places == 0 && !now.hopeless) {
         rguard__say(&rep->node, RGUARD_LOG_WARN, "log: whole again");
         rguard__event(&rep->node, "repaired", "\"places\":%llu",
-                      (unsigned long long)rep->node.mended);
+                      (unsigned long long)rep->node.repaired);
     }
 }
 
@@ -137,7 +137,7 @@ static void keep_in_touch(rguard_replica *rep, struct rguard_lack lack)
 bool rguard__healing_step(rguard_replica *rep, bool tick)
 {
     struct rguard_healing *h = &rep->healing;
-    if (!rguard__is_healing(&rep->node) || rep->node.closing) {
+    if (!rguard__is_repairing(&rep->node) || rep->node.closing) {
         return false;
     }
     const struct rguard_lack lack = rguard__wal_lack(rep->node.wal);
@@ -147,7 +147,7 @@ bool rguard__healing_step(rguard_replica *rep, bool tick)
     }
     if (vain && lack.places > 0 && lack.records != h->uncovered) {
         h->uncovered = lack.records;
-        (void)rguard__cover(&rep->node, rep->node.wal);
+        (void)rguard__cover_by_snapshot(&rep->node, rep->node.wal);
     }
     if (tick && lack.places > 0 && (lack.records == 0 || h->rest_ms != 0) && !lack.hopeless) {
         mend(rep, lack); /* the disk has refused it before */
@@ -184,7 +184,7 @@ void rguard__healing_tick(rguard_replica *rep)
     if (rep->node.muted || rep->node.closing) {
         return;
     }
-    if (rguard__heals(&rep->node) && !rests(rep)) {
+    if (rguard__repairs_itself(&rep->node) && !rests(rep)) {
         if (!rguard__scrub_tick(&rep->storage, &rep->healing.scrub)) {
             rguard__storage_failed(rep, -ENOENT, "the log's file has been deleted");
             return;
@@ -239,7 +239,8 @@ static bool hear(rguard_replica *rep, uint64_t peer, const struct rguard_repair_
 bool rguard__healing_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body, size_t len)
 {
     struct rguard_repair_msg a;
-    if (rguard__is_silent(&rep->node) || rep->node.closing || rep->node.seams.open_ruin == NULL) {
+    if (rguard__is_silent(&rep->node) || rep->node.closing ||
+        rep->node.seams.open_salvage == NULL) {
         return false;
     }
     if (!rguard__can_repair_with(&rep->peers, rguard__peer_state(&rep->peers, peer)) ||
@@ -303,12 +304,12 @@ static void recall_members(rguard_replica *rep)
 void rguard__healing_open(rguard_replica *rep)
 {
     struct rguard_healing *h = &rep->healing;
-    if (rep->node.seams.open_ruin == NULL) {
+    if (rep->node.seams.open_salvage == NULL) {
         return;
     }
     rguard__notes_load(&rep->node, &h->notes);
     h->since_ms = h->forgiven_ms = rguard__now(&rep->node);
-    if ((h->notes.flags & RGUARD_NOTE_DIVERGED) != 0 && rguard__heals(&rep->node) &&
+    if ((h->notes.flags & RGUARD_NOTE_DIVERGED) != 0 && rguard__repairs_itself(&rep->node) &&
         rep->node.damage == RGUARD_DAMAGE_NONE) {
         rep->node.damage = RGUARD_DAMAGE_STATE;
     }
@@ -321,7 +322,7 @@ void rguard__healing_open(rguard_replica *rep)
 
 bool rguard__resync(rguard_replica *rep)
 {
-    rep->healing.diverged = rguard__heals(&rep->node);
+    rep->healing.diverged = rguard__repairs_itself(&rep->node);
     return rep->healing.diverged;
 }
 
@@ -367,7 +368,7 @@ static void resync_ask(rguard_replica *rep)
         rguard__now(&rep->node) - rep->healing.since_ms < rguard__resync_pause(rep)) {
         return;
     }
-    if (rep->node.ladder == RGUARD_LADDER_REPAIRING) {
+    if (rep->node.recovery_state == RGUARD_LADDER_REPAIRING) {
         rguard__ladder_move(rep, RGUARD_LADDER_RESYNCING);
     }
     if (!rep->node.started) {
@@ -381,8 +382,8 @@ static void resync_ask(rguard_replica *rep)
 /* Is @a the answer to that? */
 static bool resync_is_permitted(const rguard_replica *rep, const struct rguard_repair_msg *a)
 {
-    bool asked =
-        rep->node.ladder == RGUARD_LADDER_RESYNCING || (rep->healing.diverged && !is_nameless(rep));
+    bool asked = rep->node.recovery_state == RGUARD_LADDER_RESYNCING ||
+                 (rep->healing.diverged && !is_nameless(rep));
     return a->kind == RGUARD_REPAIR_MSG_RESYNC_GRANT && asked && a->echo == echo(rep) &&
            (rep->node.member.cluster == 0 || rguard__repair_msg_is_ours(&rep->peers, a));
 }
@@ -394,7 +395,7 @@ static bool resync_needs_no_grant(const rguard_replica *rep, uint64_t peer,
 {
     const struct rguard_node *node = &rep->node;
     if ((a->kind != RGUARD_REPAIR_MSG_ENDS && a->kind != RGUARD_REPAIR_MSG_LEADS) ||
-        a->echo != node->nonce || node->ladder != RGUARD_LADDER_RESYNCING ||
+        a->echo != node->nonce || node->recovery_state != RGUARD_LADDER_RESYNCING ||
         node->damage != RGUARD_DAMAGE_SNAPSHOT || !rguard__repair_msg_is_ours(&rep->peers, a) ||
         RGUARD_TEST_OFF("resync_unled")) {
         return false;
@@ -403,7 +404,7 @@ static bool resync_needs_no_grant(const rguard_replica *rep, uint64_t peer,
     const uint64_t wait = rguard__resync_pause(rep) + (uint64_t)GRANT_WAIT * node->opt.election_ms;
     /* Without a grant the old log stays in quarantine, so the new one has to fit beside it. */
     const bool fits =
-        rguard__disk_room(&rep->storage) >= rguard__compaction_needs(&rep->storage, 0);
+        rguard__disk_space(&rep->storage) >= rguard__compaction_needs(&rep->storage, 0);
     return rguard__now(node) - rep->healing.since_ms >= wait && own.term != 0 && fits &&
            rguard__conf_votes(rguard__newest_members(&rep->peers), peer) &&
            rguard__floor_is_reached(node, theirs) &&
@@ -448,7 +449,7 @@ static void start_anew(rguard_replica *rep, uint64_t term)
     const bool diverged = (h->notes.flags & RGUARD_NOTE_DIVERGED) != 0;
     bool all = diverged || rep->node.damage != RGUARD_DAMAGE_LOG || h->resyncs > 0;
     char why[512] = "";
-    int rv = rguard__give_up(&rep->node, term, &all);
+    int rv = rguard__discard_log(&rep->node, term, &all);
     if (rv == 0) {
         rv = rguard__storage_open(&rep->node, why, sizeof why);
     }

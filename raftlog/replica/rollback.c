@@ -156,7 +156,7 @@ bool rguard__recover_entry(rguard_replica *rep, struct rguard_command *c, int rv
     } else {
         refused_entry(rep, rv, c->term, c->index);
     }
-    return rep->node.ladder != RGUARD_LADDER_POISONED;
+    return rep->node.recovery_state != RGUARD_LADDER_POISONED;
 }
 
 /* ---- between two applies --------------------------------------------------------------------- */
@@ -227,7 +227,7 @@ void rguard__heal(rguard_replica *rep)
     }
     rep->recovery.suspect = false;
     rguard__step_down(&rep->libraft);
-    if (rep->node.ladder == RGUARD_LADDER_CONTAINED) { /* no read has done it */
+    if (rep->node.recovery_state == RGUARD_LADDER_CONTAINED) { /* no read has done it */
         rguard__reload(rep, rguard__applied(rep->raft));
     }
     if (stop_if_undeclared(rep)) {
@@ -380,10 +380,10 @@ void rguard__follow_verdict(rguard_replica *rep, enum rguard_verdict verdict)
 
 static void stop(rguard_replica *rep, const char *why)
 {
-    if (rguard__ladder_allows(rep->node.ladder, RGUARD_LADDER_VIOLATED)) {
+    if (rguard__ladder_allows(rep->node.recovery_state, RGUARD_LADDER_VIOLATED)) {
         rguard__ladder_move(rep, RGUARD_LADDER_VIOLATED);
     }
-    if (rep->node.ladder == RGUARD_LADDER_VIOLATED) {
+    if (rep->node.recovery_state == RGUARD_LADDER_VIOLATED) {
         rguard__ladder_move(rep, RGUARD_LADDER_CONTAINED);
     }
     rguard__step_down(&rep->libraft);

@@ -111,7 +111,7 @@ void rguard__snapshot_settle(rguard_replica *rep)
     if (fate == RGUARD_FATE_GIVEN_UP || put_next(p) != 0) {
         p->file.status = RGUARD_ECANCELED;
         put_over(p);
-        rguard__compaction_soon(&rep->storage);
+        rguard__compaction_retry_soon(&rep->storage);
     }
 }
 

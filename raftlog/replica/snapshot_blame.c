@@ -28,8 +28,8 @@
 
 int rguard__blame_load(rguard_replica *rep)
 {
-    int rv = rguard__reminder_find(&rep->node, SOURCE, &rep->blame.source);
-    return rv != 0 ? rv : rguard__reminder_find(&rep->node, REFUSED, &rep->blame.refused);
+    int rv = rguard__marker_find(&rep->node, SOURCE, &rep->blame.source);
+    return rv != 0 ? rv : rguard__marker_find(&rep->node, REFUSED, &rep->blame.refused);
 }
 
 /* ---- the follower ---------------------------------------------------------------------------- */
@@ -44,7 +44,7 @@ static void complain(rguard_replica *rep, uint64_t peer, struct rguard_transfer 
 static void forget_source(rguard_replica *rep)
 {
     if (rep->blame.source != 0) {
-        rguard__reminder_drop(&rep->node, SOURCE);
+        rguard__marker_drop(&rep->node, SOURCE);
         rep->blame.source = 0;
     }
 }
@@ -55,7 +55,7 @@ void rguard__blame_installed(rguard_replica *rep, uint64_t sender)
     if (sender != 0 && rguard__needs_confirmation(&rep->peers)) {
         rep->blame.source = sender;
         rep->blame.agreed = rep->peers.agreement.agreed;
-        (void)rguard__reminder_make(&rep->node, SOURCE, sender);
+        (void)rguard__marker_make(&rep->node, SOURCE, sender);
     }
 }
 
@@ -67,7 +67,7 @@ void rguard__blame_unloadable(rguard_replica *rep, uint64_t index, int error)
                 "engine refused the snapshot at %" PRIu64 ": %s; the leader is asked for another",
                 index, rguard_strerror(error));
     rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
-    (void)rguard__reminder_make(&rep->node, REFUSED, index);
+    (void)rguard__marker_make(&rep->node, REFUSED, index);
     rguard__node_die(&rep->node, "a snapshot from the leader cannot be restored");
 }
 
@@ -108,7 +108,7 @@ bool rguard__blame_offer(rguard_replica *rep, uint64_t peer, const struct rguard
     const uint64_t refused = rep->blame.refused;
     if (refused != 0) {
         rep->blame.refused = 0;
-        rguard__reminder_drop(&rep->node, REFUSED);
+        rguard__marker_drop(&rep->node, REFUSED);
     }
     if (refused == offer->index && !RGUARD_TEST_OFF("snapshot_complaint")) {
         complain(rep, peer, *offer, RGUARD_ROUND_UNLOADABLE);
@@ -179,7 +179,7 @@ static bool needs_another_snapshot(const rguard_replica *rep)
 
 void rguard__blame_tick(rguard_replica *rep)
 {
-    if (rep->node.ladder != RGUARD_LADDER_SERVING || rep->node.closing ||
+    if (rep->node.recovery_state != RGUARD_LADDER_SERVING || rep->node.closing ||
         rguard__stores_snapshot(rep->raft) || rguard__installing(rep->raft)) {
         return;
     }

@@ -59,7 +59,7 @@ static void feed_free(struct rguard_feed *f)
         link = &(*link)->next;
     }
     *link = f->next;
-    rguard__count_feed(&f->rep->node, f->peer, false);
+    rguard__count_snapshot_send(&f->rep->node, f->peer, false);
     rguard__reader_close(&f->reader);
     free(f->bytes);
     free(f);
@@ -380,7 +380,7 @@ int rguard__feed_begin(rguard_replica *rep, uint64_t peer)
     bool renews = rep->transfers.doubt &&
                   (rguard__stores_snapshot(rep->raft) || rguard__compaction_pauses(&rep->storage));
     if (!is_known(rep, peer) || (first_withheld(rep) != 0 && backfill_send(rep, peer)) || renews ||
-        !rguard__may_feed(&rep->node, peer)) {
+        !rguard__may_send_snapshot(&rep->node, peer)) {
         return RGUARD_EBUSY;
     }
     struct rguard_feed *f = malloc(sizeof *f);
@@ -402,7 +402,7 @@ int rguard__feed_begin(rguard_replica *rep, uint64_t peer)
         return 0;
     }
     rep->transfers.feeds = f;
-    rguard__count_feed(&rep->node, peer, true);
+    rguard__count_snapshot_send(&rep->node, peer, true);
     int rv = rep->node.net->work(rep->node.channel, open_work, open_done, f);
     if (rv != 0) {
         feed_end(f, rv);
@@ -499,7 +499,7 @@ void rguard__backfill_retain(rguard_replica *rep, struct rguard_put *put)
         RGUARD_TEST_OFF("backfill")) {
         return;
     }
-    if (rguard__disk_room(st) / DISK_MARGIN <
+    if (rguard__disk_space(st) / DISK_MARGIN <
         rguard__compaction_needs(st, st->compaction.state_bytes)) {
         rguard__say(&rep->node, RGUARD_LOG_WARN,
                     "little room on the disk: the log from entry %" PRIu64

@@ -91,13 +91,13 @@ bool rguard__ladder_allows(uint32_t from, uint32_t to)
 
 void rguard__ladder_move(rguard_replica *rep, uint32_t to)
 {
-    uint32_t from = rep->node.ladder;
+    uint32_t from = rep->node.recovery_state;
     RGUARD_FP_POINT("raftlog/ladder", "before the recovery ladder moves to another state");
     RGUARD_ASSERT(rguard__ladder_allows(from, to));
     if (!states[to].decides) {
         rep->node.muted = states[to].muted;
     }
-    rep->node.ladder = to;
+    rep->node.recovery_state = to;
     rguard_trace(RGUARD_TRACE_LADDER, rguard__term(rep->raft), rguard__applied(rep->raft), from,
                  to);
     if (to == RGUARD_LADDER_VIOLATED && rep->node.opt.host != NULL) {
@@ -115,8 +115,8 @@ void rguard__ladder_move(rguard_replica *rep, uint32_t to)
 
 bool rguard__may_campaign(const rguard_replica *rep)
 {
-    return rep->node.ladder == RGUARD_LADDER_SERVING && !rep->node.closing &&
-           rguard__may_stand(&rep->node) && !rep->peers.query.removed &&
+    return rep->node.recovery_state == RGUARD_LADDER_SERVING && !rep->node.closing &&
+           rguard__floor_allows_campaign(&rep->node) && !rep->peers.query.removed &&
            !rguard__installing(rep->raft) && !rguard__full_holds_back(rep);
 }
 
@@ -151,10 +151,10 @@ void rguard__last_words(struct rguard_node *node, const char *why)
     rguard_replica *rep = (rguard_replica *)node;
     rguard__say(&rep->node, RGUARD_LOG_ERROR, "the process ends: %s", why);
     rguard__handover_send(&rep->peers);
-    if (rep->node.ladder != RGUARD_LADDER_SERVING && !rep->node.dead) {
+    if (rep->node.recovery_state != RGUARD_LADDER_SERVING && !rep->node.dead) {
         (void)rguard__durable_void(&rep->apply); /* in doubt: the next process makes it anew */
     }
-    if (rguard__ladder_allows(rep->node.ladder, RGUARD_LADDER_GASPED)) {
+    if (rguard__ladder_allows(rep->node.recovery_state, RGUARD_LADDER_GASPED)) {
         rguard__ladder_move(rep, RGUARD_LADDER_GASPED);
     }
     rguard__monitor_end(rep, why);
@@ -174,7 +174,8 @@ void rguard__storage_failed(rguard_replica *rep, int status, const char *what)
     rguard__say(&rep->node, RGUARD_LOG_ERROR, "storage failed: %s: %s; %s", what,
                 rguard_strerror(status), "nothing more is accepted");
     rguard__handover_send(&rep->peers);
-    if (rep->node.ladder == RGUARD_LADDER_SERVING || rep->node.ladder == RGUARD_LADDER_PROBATION) {
+    if (rep->node.recovery_state == RGUARD_LADDER_SERVING ||
+        rep->node.recovery_state == RGUARD_LADDER_PROBATION) {
         rguard__ladder_move(rep, RGUARD_LADDER_VIOLATED);
         rguard__ladder_move(rep, RGUARD_LADDER_CONTAINED);
     }
@@ -234,10 +235,10 @@ static uint64_t known_leader(const rguard_replica *rep)
 
 uint64_t rguard__standing(const rguard_replica *rep)
 {
-    return rep->peers.founding.asking       ? RGUARD_STANDING_ASKING
-           : rep->peers.query.removed       ? RGUARD_STANDING_REMOVED
-           : rguard__is_learner(&rep->node) ? RGUARD_STANDING_LEARNER
-                                            : RGUARD_STANDING_MEMBER;
+    return rep->peers.founding.asking          ? RGUARD_STANDING_ASKING
+           : rep->peers.query.removed          ? RGUARD_STANDING_REMOVED
+           : rguard__is_recovering(&rep->node) ? RGUARD_STANDING_LEARNER
+                                               : RGUARD_STANDING_MEMBER;
 }
 
 int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
@@ -251,7 +252,7 @@ int rguard_replica_info(rguard_replica *rep, struct rguard_replica_info *out)
     struct rguard_replica_info info = {
         .size = size,
         .role = rguard__public_role(rep),
-        .ladder = rep->node.ladder,
+        .ladder = rep->node.recovery_state,
         .term = rguard__term(r),
         .last_index = rguard__log_last(r),
         .commit_index = MAX(rguard__committed(r), rep->apply.durable.kept),

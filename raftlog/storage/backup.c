@@ -192,7 +192,7 @@ int rguard_backup_save(const char *dir, const char *file, struct rguard_backup_i
         return rguard__fail(errmsg, errmsg_cap, rv, "%s: not written: %s", file,
                             rguard_strerror(rv));
     }
-    rguard__backup_tell(s.info, info);
+    rguard__backup_copy_info(s.info, info);
     return 0;
 }
 
@@ -447,7 +447,7 @@ int rguard__backup_read_file(struct rguard_backup *b, const char *path,
     }
 }
 
-void rguard__backup_tell(struct rguard_backup_info info, struct rguard_backup_info *out)
+void rguard__backup_copy_info(struct rguard_backup_info info, struct rguard_backup_info *out)
 {
     if (out != NULL) {
         info.size = out->size;
@@ -461,7 +461,7 @@ int rguard_backup_check(const char *file, struct rguard_backup_info *info, char 
     struct rguard_backup b;
     int rv = rguard__backup_read_file(&b, file, NULL, errmsg, errmsg_cap);
     if (rv == 0) {
-        rguard__backup_tell(b.info, info);
+        rguard__backup_copy_info(b.info, info);
     }
     return rv;
 }

@@ -41,7 +41,7 @@ int rguard__backup_read(struct rguard_backup *b, const struct rguard_backup_sink
 int rguard__backup_read_file(struct rguard_backup *b, const char *path,
                              const struct rguard_backup_sink *sink, char *errmsg, size_t cap);
 /* Copies as much of @info into @out as out->size allows. @out may be NULL. */
-void rguard__backup_tell(struct rguard_backup_info info, struct rguard_backup_info *out);
+void rguard__backup_copy_info(struct rguard_backup_info info, struct rguard_backup_info *out);
 /* Makes the name of @path durable, by syncing the directory that holds it. */
 int rguard__sync_name(const char *path);
 

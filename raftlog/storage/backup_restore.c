@@ -276,7 +276,7 @@ int rguard_backup_restore(const char *file, const struct rguard_restore *to,
     if (rv == 0) {
         r.backup.info.cluster = r.cluster;
         r.backup.info.node = to->id;
-        rguard__backup_tell(r.backup.info, info);
+        rguard__backup_copy_info(r.backup.info, info);
     }
     if (r.disk != NULL) {
         r.disk->ops->destroy(r.disk);

@@ -44,7 +44,7 @@
 /* Returns the log's budget: the bytes by which it may grow before a snapshot is due. */
 static uint64_t budget(const struct rguard_storage *st)
 {
-    uint64_t least = st->node->seams.log_room != 0 ? st->node->seams.log_room : BASE_BUDGET;
+    uint64_t least = st->node->seams.log_budget != 0 ? st->node->seams.log_budget : BASE_BUDGET;
     return RGUARD_TEST_OFF("log_room")
                ? UINT64_MAX / FOR_PEERS
                : (least + st->compaction.state_bytes / 2) >> st->compaction.tight;
@@ -67,7 +67,7 @@ uint64_t rguard__compaction_needs(const struct rguard_storage *st, uint64_t stat
     return BASE_BUDGET + state / 2 + state + 2 * segment_bytes(st);
 }
 
-uint64_t rguard__disk_room(const struct rguard_storage *st)
+uint64_t rguard__disk_space(const struct rguard_storage *st)
 {
     struct rguard_disk *d = st->node->disk;
     return d->ops->room != NULL ? d->ops->room(d) : UINT64_MAX;
@@ -75,7 +75,7 @@ uint64_t rguard__disk_room(const struct rguard_storage *st)
 
 /* Bytes beyond the log's allocated space come from the disk's free space. One more segment is
  * set aside from that, and the size of a snapshot if one is being stored. */
-uint64_t rguard__log_room(const struct rguard_storage *st, uint64_t most)
+uint64_t rguard__log_space(const struct rguard_storage *st, uint64_t most)
 {
     const uint64_t allocated = rguard_wal_room(st->node->wal);
     if (rguard_wal_is_full(st->node->wal)) {
@@ -85,13 +85,13 @@ uint64_t rguard__log_room(const struct rguard_storage *st, uint64_t most)
         return most;
     }
     const uint64_t rest = rguard__stores_snapshot(st->raft) ? st->compaction.state_bytes : 0;
-    const uint64_t free = rguard__disk_room(st), needed = segment_bytes(st) + rest;
+    const uint64_t free = rguard__disk_space(st), needed = segment_bytes(st) + rest;
     return allocated + MIN(free - MIN(free, needed), most - allocated);
 }
 
 uint64_t rguard__space_beside_log(const struct rguard_storage *st)
 {
-    const uint64_t free = rguard__disk_room(st);
+    const uint64_t free = rguard__disk_space(st);
     return free >= segment_bytes(st) ? free - segment_bytes(st) : free;
 }
 
@@ -100,10 +100,10 @@ uint64_t rguard__log_reserve(const struct rguard_storage *st)
     return MIN(segment_bytes(st) / 4, RESERVE);
 }
 
-int rguard__compaction_takes(const struct rguard_storage *st, uint64_t bytes)
+int rguard__log_admit(const struct rguard_storage *st, uint64_t bytes)
 {
     const struct raft *r = st->raft;
-    if (rguard__log_room(st, bytes) == bytes) {
+    if (rguard__log_space(st, bytes) == bytes) {
         return 0;
     }
     bool due = rguard__snapshot_is_due(r) && !rguard__compaction_pauses(st) &&
@@ -123,7 +123,7 @@ static uint64_t bytes_of(const struct rguard_storage *st, raft_index index)
     return ENTRY_BYTES + (e != NULL ? e->buf.len : 0);
 }
 
-void rguard__compaction_rest(struct rguard_storage *st)
+void rguard__compaction_not_due(struct rguard_storage *st)
 {
     raft_set_snapshot_threshold(st->raft, st->node->opt.snapshot_threshold);
 }
@@ -139,7 +139,7 @@ static uint64_t head_start(const struct rguard_storage *st)
     return st->compaction.phased || !by_size ? 0 : budget(st) / 8 * eighths;
 }
 
-void rguard__compaction_settle(struct rguard_storage *st)
+void rguard__compaction_step(struct rguard_storage *st)
 {
     struct rguard_compaction *c = &st->compaction;
     uint64_t shed = SHED;
@@ -161,7 +161,7 @@ bool rguard__compaction_pauses(const struct rguard_storage *st)
     return rguard__now(st->node) < st->compaction.retry_ms && !RGUARD_TEST_OFF("snapshot_pause");
 }
 
-void rguard__compaction_based(struct rguard_storage *st, const struct raft_snapshot *s)
+void rguard__compaction_restart(struct rguard_storage *st, const struct raft_snapshot *s)
 {
     struct rguard_compaction *c = &st->compaction;
     *c = (struct rguard_compaction){.counted = s->index, .state_bytes = rguard__snapshot_bytes(s)};
@@ -178,7 +178,7 @@ void rguard__compaction_failed(struct rguard_storage *st)
     c->failed_at = rguard__applied(st->raft);
 }
 
-void rguard__compaction_soon(struct rguard_storage *st)
+void rguard__compaction_retry_soon(struct rguard_storage *st)
 {
     st->compaction.pause_ms = 0;
     st->compaction.failed_at = 0;
@@ -195,8 +195,7 @@ bool rguard__compaction_overdue(const struct rguard_storage *st)
 void rguard__compaction_tick(struct rguard_storage *st)
 {
     const struct raft *r = st->raft;
-    if (rguard__snapshot_is_due(r) &&
-        rguard__compaction_takes(st, st->node->opt.max_entry_bytes) != 0 &&
+    if (rguard__snapshot_is_due(r) && rguard__log_admit(st, st->node->opt.max_entry_bytes) != 0 &&
         rguard__applied(r) > st->compaction.failed_at &&
         rguard__applied(r) > rguard__snapshot_index(r)) {
         rguard__snapshot_now(st->libraft);
@@ -348,7 +347,7 @@ static void rely_on(struct rguard_storage *st, uint64_t index)
     }
 }
 
-void rguard__snapshot_make_room(struct rguard_storage *st, const struct raft_snapshot *s)
+void rguard__snapshot_reclaim_space(struct rguard_storage *st, const struct raft_snapshot *s)
 {
     struct listing l;
     uint64_t needs = rguard__compaction_needs(st, s != NULL ? rguard__snapshot_bytes(s) : 0);
@@ -539,7 +538,7 @@ void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
 {
     const struct raft_snapshot *s = p->snapshot;
     if (p->status == 0) {
-        rguard__compaction_based(st, s); /* This comes first: the budget follows from its size. */
+        rguard__compaction_restart(st, s); /* This comes first: the budget follows from its size. */
         st->compaction.tight = p->tight;
         st->unloadable = s->index >= st->unloadable ? 0 : st->unloadable;
     }
@@ -549,7 +548,7 @@ void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
         p->log_reset = p->installs;
         p->status = trim_log(st, s, trailing, p->tight > 0, p->retained);
     }
-    rguard__compaction_rest(st);
+    rguard__compaction_not_due(st);
     if (p->status == 0) {
         rguard__snapshot_base(st->libraft, s);
         st->compaction.shed_to = s->index > trailing ? s->index - trailing : 0;

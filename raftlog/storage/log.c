@@ -41,10 +41,10 @@ static int open_damaged(struct rguard_node *node, bool read_only, struct rguard_
     return open_log(node, o, report);
 }
 
-static int open_ruin(struct rguard_node *node)
+static int open_salvage(struct rguard_node *node)
 {
     const struct rguard_wal_options o = rguard__log_options(node);
-    return node->seams.open_ruin(node->seams.user, node->opt.dir, &o, &node->wal);
+    return node->seams.open_salvage(node->seams.user, node->opt.dir, &o, &node->wal);
 }
 
 static void close_log(struct rguard_node *node)
@@ -62,8 +62,8 @@ static bool is_damage(const struct rguard_wal_report *r)
 /* Tells whether the damaged directory names a peer that could help. It changes nothing. */
 static bool peers_may_help(struct rguard_node *node)
 {
-    bool may =
-        rguard__heals(node) && open_ruin(node) == 0 && rguard__has_somebody_to_ask(node, node->wal);
+    bool may = rguard__repairs_itself(node) && open_salvage(node) == 0 &&
+               rguard__knows_a_peer(node, node->wal);
     close_log(node);
     return may;
 }
@@ -77,7 +77,7 @@ static bool needs_no_help(struct rguard_node *node)
     }
     const struct rguard_lack lack = rguard__wal_lack(node->wal);
     bool repairable = lack.places != 0 && ((lack.last == 0 && !lack.hopeless) ||
-                                           rguard__cover(node, node->wal) == -EROFS);
+                                           rguard__cover_by_snapshot(node, node->wal) == -EROFS);
     close_log(node);
     return repairable;
 }
@@ -87,11 +87,11 @@ static bool needs_no_help(struct rguard_node *node)
 static bool repair(struct rguard_node *node, struct rguard_wal_report *report)
 {
     const bool missing = rguard__wal_lack(node->wal).places != 0;
-    if (missing && rguard__cover(node, node->wal) != 0) {
+    if (missing && rguard__cover_by_snapshot(node, node->wal) != 0) {
         return false;
     }
     const size_t n = rguard__wal_lack(node->wal).at_open;
-    node->mended += n;
+    node->repaired += n;
     report->last_index = rguard_wal_last_index(node->wal);
     report->message[0] = '\0';
     rguard__say(node, RGUARD_LOG_WARN, "log: %zu damaged extent%s repaired: %s", n,
@@ -106,7 +106,7 @@ static bool repair(struct rguard_node *node, struct rguard_wal_report *report)
 static int open_as_it_is(struct rguard_node *node, struct rguard_wal_report *report, bool *helped)
 {
     struct rguard_wal_report again;
-    *helped = rguard__heals(node) && rguard__has_somebody_to_ask(node, NULL);
+    *helped = rguard__repairs_itself(node) && rguard__knows_a_peer(node, NULL);
     if (*helped) {
         return open_damaged(node, false, report);
     }
@@ -140,7 +140,7 @@ static int keep_damaged(struct rguard_node *node, struct rguard_wal_report *repo
         return 0;
     }
     if (node->wal == NULL && rv != -ENOSPC && rv != -ENOMEM && rv != -EMFILE) {
-        rv = open_ruin(node);
+        rv = open_salvage(node);
     }
     char *advice = rv != 0 ? report->message : strstr(report->message, "; nothing was changed");
     if (advice != NULL) {
@@ -156,7 +156,7 @@ static int keep_damaged(struct rguard_node *node, struct rguard_wal_report *repo
 static int note_tear(struct rguard_node *node)
 {
     struct rguard_wal_report look;
-    if (node->opt.torn_tail != RGUARD_TORN_WAIT || node->seams.open_ruin == NULL) {
+    if (node->opt.torn_tail != RGUARD_TORN_WAIT || node->seams.open_salvage == NULL) {
         return 0;
     }
     int rv = open_damaged(node, true, &look);
@@ -168,7 +168,7 @@ static int note_tear(struct rguard_node *node)
     }
     rv = open_disk(node);
     const uint64_t at = RGUARD_NO_SIGN_OF_LOSS + (crashed ? 0 : look.last_index + 1);
-    return rv != 0 ? rv : rguard__reminder_make(node, RGUARD_REMINDER_TORN, at);
+    return rv != 0 ? rv : rguard__marker_make(node, RGUARD_MARKER_TORN, at);
 }
 
 int rguard__storage_open(struct rguard_node *node, char *errmsg, size_t cap)
@@ -312,8 +312,8 @@ int rguard__real_member_log(void *user, const char *dir, const struct rguard_wal
                         "only snapshots are left of the log; nothing was changed");
 }
 
-int rguard__real_ruin(void *user, const char *dir, const struct rguard_wal_options *options,
-                      rguard_wal **out)
+int rguard__real_salvage(void *user, const char *dir, const struct rguard_wal_options *options,
+                         rguard_wal **out)
 {
     struct rguard_disk *disk;
     int rv = rguard__real_disk(user, dir, &disk);
@@ -382,10 +382,10 @@ int rguard__load_base(struct rguard_storage *st, struct raft_snapshot **out, raf
         return rv;
     }
     if (s != NULL) {
-        rguard__compaction_based(st, s);
+        rguard__compaction_restart(st, s);
         rguard__snapshot_base(st->libraft, s);
     }
-    rguard__snapshot_make_room(st, s);
+    rguard__snapshot_reclaim_space(st, s);
     *first = rguard__log_begins(st->node);
     if (s != NULL && *first <= s->index) {
         *first = rguard__compaction_begin(st, s->index);
@@ -584,17 +584,17 @@ void rguard__append_done(struct rguard_storage *st, struct rguard_append *a)
     st->append_moved_ms = st->node->channel != NULL ? rguard__now(st->node) : 0;
 }
 
-void rguard__say_lack(struct rguard_storage *st)
+void rguard__say_shortage(struct rguard_storage *st)
 {
     struct rguard_wal_stats s = {.size = sizeof s};
-    int lack =
+    int shortage =
         st->appends_in_flight > 0 && rguard_wal_stats(st->node->wal, &s) == 0 ? s.segment_error : 0;
     /* replica/disk_full.c reports ENOSPC. */
-    if (lack != 0 && lack != -ENOSPC && lack != st->lack) {
+    if (shortage != 0 && shortage != -ENOSPC && shortage != st->shortage) {
         rguard__say(st->node, RGUARD_LOG_WARN, "the log waits, it cannot write yet: %s",
-                    rguard_strerror(lack));
+                    rguard_strerror(shortage));
     }
-    st->lack = lack;
+    st->shortage = shortage;
 }
 
 void rguard__storage_free(struct rguard_storage *st)

@@ -162,7 +162,7 @@ static int append_configuration(struct rguard_survivor *s, uint64_t term)
     return rv;
 }
 
-int rguard__survivor_found(struct rguard_survivor *s, uint64_t cluster)
+int rguard__survivor_new_cluster(struct rguard_survivor *s, uint64_t cluster)
 {
     RGUARD_ASSERT(s->wal != NULL && s->address != NULL);
     struct rguard_wal_member m = s->member;
@@ -212,7 +212,7 @@ int rguard__survivor_close(struct rguard_survivor *s)
 
 static int store_addresses(const char *dir, const struct raft_configuration *list)
 {
-    uint8_t bytes[RGUARD_MOVES_BYTES];
+    uint8_t bytes[RGUARD_MAX_CONF_BYTES];
     const struct iovec all = {bytes, (size_t)(rguard__conf_encode(bytes, list) - bytes)};
     struct rguard_disk *disk;
     int rv = rguard__disk_open(dir, "sync", &disk);
@@ -245,7 +245,7 @@ static int store_locked(const char *dir, const struct raft_configuration *list)
 {
     const struct rguard_wal_options options = {.size = sizeof options, .backend = "sync"};
     rguard_wal *wal;
-    int rv = rguard__real_ruin(NULL, dir, &options, &wal);
+    int rv = rguard__real_salvage(NULL, dir, &options, &wal);
     if (rv != 0) {
         return rv;
     }

@@ -195,7 +195,7 @@ uint64_t rguard__last_members(const struct rguard_node *node, rguard_wal *wal,
     return found.cluster;
 }
 
-bool rguard__has_somebody_to_ask(const struct rguard_node *node, rguard_wal *wal)
+bool rguard__knows_a_peer(const struct rguard_node *node, rguard_wal *wal)
 {
     struct raft_configuration members = {NULL, 0};
     if (node->opt.n_peers > 1 || node->opt.join != NULL) {
@@ -211,7 +211,7 @@ bool rguard__has_somebody_to_ask(const struct rguard_node *node, rguard_wal *wal
 
 /* ---- discarding lost records ----------------------------------------------------------------- */
 
-int rguard__cover(const struct rguard_node *node, rguard_wal *wal)
+int rguard__cover_by_snapshot(const struct rguard_node *node, rguard_wal *wal)
 {
     struct rguard_snapshot_note note;
     struct rguard_wal_member own = {.size = sizeof own};
@@ -246,15 +246,15 @@ static int give_up(const struct rguard_node *node, const struct rguard_wal_optio
     return rv != 0 ? rv : rguard__wal_start_over(disk, o, damaged, node->member.cluster, term);
 }
 
-int rguard__give_up(struct rguard_node *node, uint64_t term, bool *all)
+int rguard__discard_log(struct rguard_node *node, uint64_t term, bool *all)
 {
-    RGUARD_ASSERT(node->seams.open_ruin != NULL);
+    RGUARD_ASSERT(node->seams.open_salvage != NULL);
     struct rguard_wal_options o = rguard__log_options(node);
     rguard_wal *damaged;
     o.seed = (node->nonce + node->net->random(node->channel)) | 1;
     (void)rguard_wal_close(node->wal);
     node->wal = NULL;
-    int rv = node->seams.open_ruin(node->seams.user, node->opt.dir, &o, &damaged);
+    int rv = node->seams.open_salvage(node->seams.user, node->opt.dir, &o, &damaged);
     if (rv == 0) {
         rv = give_up(node, &o, damaged, term, all);
         (void)rguard_wal_close(damaged);
@@ -277,7 +277,7 @@ void rguard__notes_load(const struct rguard_node *node, struct rguard_notes *not
     void *data;
     size_t len;
     *notes = (struct rguard_notes){.flags = 0};
-    if (rguard__disk_read_file(node->disk, NOTES_FILE, NOTES_HEAD + RGUARD_MOVES_BYTES, &data,
+    if (rguard__disk_read_file(node->disk, NOTES_FILE, NOTES_HEAD + RGUARD_MAX_CONF_BYTES, &data,
                                &len) != 0) {
         return;
     }
@@ -294,9 +294,9 @@ void rguard__notes_load(const struct rguard_node *node, struct rguard_notes *not
 
 int rguard__notes_store(const struct rguard_node *node, const struct rguard_notes *notes)
 {
-    uint8_t bytes[NOTES_HEAD + RGUARD_MOVES_BYTES];
+    uint8_t bytes[NOTES_HEAD + RGUARD_MAX_CONF_BYTES];
     uint8_t *end = rguard__put32(rguard__put32(bytes, notes->flags), notes->resyncs);
-    if (rguard__conf_size(&notes->members) <= RGUARD_MOVES_BYTES) {
+    if (rguard__conf_size(&notes->members) <= RGUARD_MAX_CONF_BYTES) {
         end = rguard__conf_encode(end, &notes->members);
     }
     const struct iovec iov = {bytes, (size_t)(end - bytes)};

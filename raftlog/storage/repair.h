@@ -40,14 +40,14 @@ uint64_t rguard__last_members(const struct rguard_node *node, rguard_wal *wal,
                               struct raft_configuration *members);
 /* Tells whether the node knows of a peer that could help with a repair. If @wal is NULL, only
  * the options are consulted. */
-bool rguard__has_somebody_to_ask(const struct rguard_node *node, rguard_wal *wal);
+bool rguard__knows_a_peer(const struct rguard_node *node, rguard_wal *wal);
 /* Drops the damaged part of the log, if the newest snapshot covers every lost record. Otherwise
  * it returns RGUARD_ECORRUPT. */
-int rguard__cover(const struct rguard_node *node, rguard_wal *wal);
+int rguard__cover_by_snapshot(const struct rguard_node *node, rguard_wal *wal);
 /* Closes the log, and discards it from its first damage on. If that does not help, or *@all is
  * set, it discards the whole log and the snapshots, and sets *@all. @term is the term of the
  * leader that granted the re-sync. */
-int rguard__give_up(struct rguard_node *node, uint64_t term, bool *all);
+int rguard__discard_log(struct rguard_node *node, uint64_t term, bool *all);
 
 /* ---- scrubbing ------------------------------------------------------------------------------- */
 

@@ -55,7 +55,7 @@ struct rguard_storage
     unsigned appends_in_flight;
     /* Appends last made progress at this time: the first was queued, or one completed. */
     uint64_t append_moved_ms;
-    int lack; /* The log was last seen waiting because of this resource shortage, a -errno, or 0. */
+    int shortage; /* The log was last seen waiting because of this resource shortage, a -errno, or 0. */
     struct rguard_append *append_free; /* Finished appends wait in this list to be used again. */
     struct rguard_wal_record *records; /* This scratch array passes entries to the log. */
     size_t records_cap;
@@ -87,8 +87,8 @@ int rguard__real_log(void *user, const char *dir, const struct rguard_wal_option
 int rguard__real_member_log(void *user, const char *dir, const struct rguard_wal_options *options,
                             rguard_wal **out, struct rguard_wal_report *report);
 /* Opens the log in @dir read-only whatever its damage, and holds its lock. */
-int rguard__real_ruin(void *user, const char *dir, const struct rguard_wal_options *options,
-                      rguard_wal **out);
+int rguard__real_salvage(void *user, const char *dir, const struct rguard_wal_options *options,
+                         rguard_wal **out);
 /* Implements seams.open_disk on the file system. */
 int rguard__real_disk(void *user, const char *dir, struct rguard_disk **out);
 
@@ -112,7 +112,7 @@ int rguard__append_begin(struct rguard_storage *st, struct rguard_append *a,
 /* Notes that append @a has completed, and gives it back. */
 void rguard__append_done(struct rguard_storage *st, struct rguard_append *a);
 /* Logs, once, that appends are waiting for descriptors or memory. Call it at each tick. */
-void rguard__say_lack(struct rguard_storage *st);
+void rguard__say_shortage(struct rguard_storage *st);
 /* Frees the buffers of @st. It closes neither the log nor the disk. */
 void rguard__storage_free(struct rguard_storage *st);
 
@@ -305,23 +305,23 @@ void rguard__put_end(struct rguard_storage *st, struct rguard_put *p,
                      const struct rguard_followers *f);
 /* Frees disk space at the start, if that is short, by keeping only @s, the newest snapshot, and
  * little of the log before it. @s may be NULL. */
-void rguard__snapshot_make_room(struct rguard_storage *st, const struct raft_snapshot *s);
+void rguard__snapshot_reclaim_space(struct rguard_storage *st, const struct raft_snapshot *s);
 
 /* ---- compaction.c: when a snapshot is due, and what is kept ---------------------------------- */
 
 /* Counts newly applied entries, drops a few old ones from memory, and makes a snapshot due once
  * the log has used up its budget. Call it in each loop step. */
-void rguard__compaction_settle(struct rguard_storage *st);
+void rguard__compaction_step(struct rguard_storage *st);
 /* Restores libraft's snapshot threshold to the program's option, so that no snapshot is due by
  * size. */
-void rguard__compaction_rest(struct rguard_storage *st);
+void rguard__compaction_not_due(struct rguard_storage *st);
 /* Starts counting anew from snapshot @s, which was just stored or loaded. */
-void rguard__compaction_based(struct rguard_storage *st, const struct raft_snapshot *s);
+void rguard__compaction_restart(struct rguard_storage *st, const struct raft_snapshot *s);
 /* Notes a failed snapshot, and doubles the pause before the next attempt, up to a minute. */
 void rguard__compaction_failed(struct rguard_storage *st);
 /* Allows the next attempt after one election timeout. Call it if the disk was not to blame for a
  * failure, so that the pause does not grow. */
-void rguard__compaction_soon(struct rguard_storage *st);
+void rguard__compaction_retry_soon(struct rguard_storage *st);
 /* Tells whether the log has grown to four times its budget since the last snapshot. */
 bool rguard__compaction_overdue(const struct rguard_storage *st);
 /* Takes a snapshot that is due if the disk is too full for the entry that would trigger it. */
@@ -338,9 +338,9 @@ uint64_t rguard__compaction_begin(const struct rguard_storage *st, uint64_t inde
  * and for the next snapshot. */
 uint64_t rguard__compaction_needs(const struct rguard_storage *st, uint64_t state);
 /* Returns the free bytes on the disk, or UINT64_MAX if that is unknown. */
-uint64_t rguard__disk_room(const struct rguard_storage *st);
+uint64_t rguard__disk_space(const struct rguard_storage *st);
 /* Returns how many more bytes the log can take, up to @most. */
-uint64_t rguard__log_room(const struct rguard_storage *st, uint64_t most);
+uint64_t rguard__log_space(const struct rguard_storage *st, uint64_t most);
 /* Returns how many bytes of the log's free space are held back from ordinary commands. */
 uint64_t rguard__log_reserve(const struct rguard_storage *st);
 /* Returns the free bytes that remain if the log preallocates its next segment, as it may at any
@@ -348,7 +348,7 @@ uint64_t rguard__log_reserve(const struct rguard_storage *st);
 uint64_t rguard__space_beside_log(const struct rguard_storage *st);
 /* Returns 0 if the log has space for @bytes more, RGUARD_EBUSY if a snapshot may soon free some,
  * and otherwise -ENOSPC. */
-int rguard__compaction_takes(const struct rguard_storage *st, uint64_t bytes);
+int rguard__log_admit(const struct rguard_storage *st, uint64_t bytes);
 
 /* ---- backup_restore.c ------------------------------------------------------------------------ */
 
@@ -388,7 +388,7 @@ int rguard__survivor_open(struct rguard_survivor *s, const char *dir, bool look,
                           size_t cap);
 /* Makes the member the only voter of a new cluster with id @cluster. If an earlier attempt was
  * interrupted, it is finished under that attempt's id. */
-int rguard__survivor_found(struct rguard_survivor *s, uint64_t cluster);
+int rguard__survivor_new_cluster(struct rguard_survivor *s, uint64_t cluster);
 /* Closes the directory, and returns the result of closing its log. */
 int rguard__survivor_close(struct rguard_survivor *s);
 

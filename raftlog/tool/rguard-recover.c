@@ -126,7 +126,7 @@ static int bootstrap(const struct args *a, struct rguard_survivor *s)
     if (getrandom(&id, sizeof id, 0) != (ssize_t)sizeof id) {
         return complain("random numbers", strerror(errno), CODE_FAILED);
     }
-    int rv = rguard__survivor_found(s, id | 1);
+    int rv = rguard__survivor_new_cluster(s, id | 1);
     if (rv != 0) {
         return complain(a->dir, rguard_strerror(rv), CODE_FAILED);
     }

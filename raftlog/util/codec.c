@@ -60,37 +60,40 @@ void rguard__envelope_write(uint8_t *head, const void *cmd, size_t len)
     rguard__put32(head + 4, envelope_crc(head, cmd, len));
 }
 
-void rguard__ticket_write(uint8_t *head, const struct rguard_ticket *t, const void *cmd, size_t len)
+void rguard__request_id_write(uint8_t *head, const struct rguard_request_id *t, const void *cmd,
+                              size_t len)
 {
     rguard__put32(head, REQUEST_ID_MAGIC);
-    uint8_t *id = rguard__put32(rguard__put32(head + 8, (uint32_t)len + RGUARD_TICKET_BYTES),
+    uint8_t *id = rguard__put32(rguard__put32(head + 8, (uint32_t)len + RGUARD_REQUEST_ID_BYTES),
                                 1u + t->version);
     uint8_t *p = rguard__put64(rguard__put64(id, t->client), t->number);
     rguard__put32(rguard__put32(p, t->answer_bytes), t->registers);
-    rguard__put32(head + 4, rguard_crc32c(envelope_crc(head, id, RGUARD_TICKET_BYTES), cmd, len));
+    rguard__put32(head + 4,
+                  rguard_crc32c(envelope_crc(head, id, RGUARD_REQUEST_ID_BYTES), cmd, len));
 }
 
-bool rguard__has_ticket(const struct raft_buffer *entry)
+bool rguard__has_request_id(const struct raft_buffer *entry)
 {
-    return entry->len >= RGUARD_ENVELOPE_BYTES + RGUARD_TICKET_BYTES &&
+    return entry->len >= RGUARD_ENVELOPE_BYTES + RGUARD_REQUEST_ID_BYTES &&
            rguard__get32(entry->base) == REQUEST_ID_MAGIC;
 }
 
-bool rguard__ticket_read(const struct raft_buffer *entry, struct rguard_ticket *t)
+bool rguard__request_id_read(const struct raft_buffer *entry, struct rguard_request_id *t)
 {
-    if (!rguard__has_ticket(entry)) {
+    if (!rguard__has_request_id(entry)) {
         return false;
     }
     const uint8_t *p = (const uint8_t *)entry->base + RGUARD_ENVELOPE_BYTES;
-    *t = (struct rguard_ticket){rguard__get64(p), rguard__get64(p + 8), rguard__get32(p + 16),
-                                rguard__get32(p + 20) != 0, (uint16_t)(rguard__get32(p - 4) - 1)};
+    *t = (struct rguard_request_id){rguard__get64(p), rguard__get64(p + 8), rguard__get32(p + 16),
+                                    rguard__get32(p + 20) != 0,
+                                    (uint16_t)(rguard__get32(p - 4) - 1)};
     return true;
 }
 
 static bool is_of_known_kind(const uint8_t *head, size_t len)
 {
-    struct rguard_ticket t;
-    if (rguard__ticket_read(&(struct raft_buffer){(void *)(uintptr_t)head, len}, &t)) {
+    struct rguard_request_id t;
+    if (rguard__request_id_read(&(struct raft_buffer){(void *)(uintptr_t)head, len}, &t)) {
         return rguard__get32(head + 12) == 1u + t.version && t.answer_bytes <= RGUARD_MAX_ANSWER;
     }
     return rguard__get32(head) == ENVELOPE_MAGIC && rguard__get32(head + 12) == 0;

@@ -14,7 +14,7 @@
 
 static struct rguard_digest_at *milestone(const struct rguard_digests *d, uint64_t index)
 {
-    return &d->ring[d->n + index / d->every % (RGUARD_DIGEST_ROOM(d->n) - d->n)];
+    return &d->ring[d->n + index / d->every % (RGUARD_DIGEST_SLOTS(d->n) - d->n)];
 }
 
 static void keep(struct rguard_digests *d, uint64_t index)
@@ -42,7 +42,7 @@ void rguard__digests_add(struct rguard_digests *d, uint64_t index, uint64_t dige
 
 void rguard__digests_forget(struct rguard_digests *d)
 {
-    memset(d->ring, 0, RGUARD_DIGEST_ROOM(d->n) * sizeof *d->ring);
+    memset(d->ring, 0, RGUARD_DIGEST_SLOTS(d->n) * sizeof *d->ring);
     d->index = 0;
 }
 

@@ -88,7 +88,7 @@ int rguard__take_struct(void *out, size_t size, const void *in, size_t least)
 
 void rguard__node_die(struct rguard_node *node, const char *why)
 {
-    node->last_words(node, why);
+    node->on_fatal(node, why);
     rguard__crash_aloud(false); /* The cause is logged, so the abort needs no crash report. */
     abort();
 }
@@ -115,22 +115,23 @@ void rguard__tell(const struct rguard_node *node, uint64_t peer, uint16_t type, 
     (void)node->net->send(node->channel, peer, type, &(struct iovec){body, len}, 1, NULL, NULL);
 }
 
-bool rguard__heals(const struct rguard_node *node)
+bool rguard__repairs_itself(const struct rguard_node *node)
 {
-    return node->seams.open_ruin != NULL && node->opt.repair == RGUARD_REPAIR_AUTO;
+    return node->seams.open_salvage != NULL && node->opt.repair == RGUARD_REPAIR_AUTO;
 }
 
-bool rguard__is_healing(const struct rguard_node *node)
+bool rguard__is_repairing(const struct rguard_node *node)
 {
-    return node->ladder == RGUARD_LADDER_REPAIRING || node->ladder == RGUARD_LADDER_RESYNCING;
+    return node->recovery_state == RGUARD_LADDER_REPAIRING ||
+           node->recovery_state == RGUARD_LADDER_RESYNCING;
 }
 
 bool rguard__is_silent(const struct rguard_node *node)
 {
-    return node->muted && !rguard__is_healing(node);
+    return node->muted && !rguard__is_repairing(node);
 }
 
-bool rguard__is_learner(const struct rguard_node *node)
+bool rguard__is_recovering(const struct rguard_node *node)
 {
     return node->member.returning != 0 && !RGUARD_TEST_OFF("learner");
 }
@@ -234,7 +235,7 @@ static int look_at(void *user, const char *file)
     return 0;
 }
 
-int rguard__reminder_find(const struct rguard_node *node, const char *word, uint64_t *index)
+int rguard__marker_find(const struct rguard_node *node, const char *word, uint64_t *index)
 {
     struct search s = {word, 0};
     int rv = node->disk->ops->list(node->disk, look_at, &s);
@@ -242,7 +243,7 @@ int rguard__reminder_find(const struct rguard_node *node, const char *word, uint
     return rv;
 }
 
-int rguard__reminder_make(const struct rguard_node *node, const char *word, uint64_t index)
+int rguard__marker_make(const struct rguard_node *node, const char *word, uint64_t index)
 {
     RGUARD_TEST_ASSERT(strchr(word, '-') == NULL);
     struct rguard_disk *d = node->disk;
@@ -258,13 +259,13 @@ int rguard__reminder_make(const struct rguard_node *node, const char *word, uint
 
 /* The directory is synced first, so that earlier removals are durable before the marker goes. A
  * marker that stays, or comes back, only costs one more digest comparison. */
-void rguard__reminder_drop(const struct rguard_node *node, const char *word)
+void rguard__marker_drop(const struct rguard_node *node, const char *word)
 {
     struct rguard_disk *d = node->disk;
     char name[NAME_BYTES];
     uint64_t index;
     int rv = d->ops->sync_dir(d);
-    while (rv == 0 && rguard__reminder_find(node, word, &index) == 0 && index != 0) {
+    while (rv == 0 && rguard__marker_find(node, word, &index) == 0 && index != 0) {
         rv = d->ops->unlink(d, name_of(name, word, index));
     }
 }

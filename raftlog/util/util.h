@@ -26,7 +26,7 @@
  * them into the log (protocol/membership.c). */
 #define RGUARD_MOVES_FILE "addresses"
 /* The largest configuration takes this many bytes when rguard__conf_encode() writes it. */
-#define RGUARD_MOVES_BYTES (4 + RGUARD_MAX_MEMBERS * (16 + RGUARD_MAX_ADDRESS))
+#define RGUARD_MAX_CONF_BYTES (4 + RGUARD_MAX_MEMBERS * (16 + RGUARD_MAX_ADDRESS))
 
 /* Frees every item of a singly linked list, and leaves @head NULL. */
 #define RGUARD_FREE_LIST(head) \
@@ -51,8 +51,8 @@ struct rguard_seams
     int (*open_disk)(void *user, const char *dir, struct rguard_disk **out);
     /* Opens a log read-only whatever its damage, like rguard__wal_open_ruin(). It is NULL if the
      * log is shared with other replicas; such a replica does not repair its directory. */
-    int (*open_ruin)(void *user, const char *dir, const struct rguard_wal_options *options,
-                     rguard_wal **out);
+    int (*open_salvage)(void *user, const char *dir, const struct rguard_wal_options *options,
+                        rguard_wal **out);
     /* Opens the transport to the peers. */
     int (*open_channel)(void *user, const struct rguard_channel_config *config,
                         struct rguard_channel **out);
@@ -64,7 +64,7 @@ struct rguard_seams
     size_t frame_chunk; /* An AppendEntries is split into frames of this many bytes. */
     /* The log may grow by this many bytes between snapshots of an empty state. 0 means the
      * default of storage/compaction.c. */
-    size_t log_room;
+    size_t log_budget;
     /* A snapshot is written in slices of this many bytes; 0 means the default of
      * apply/snapshot.c. */
     size_t slice_bytes;
@@ -97,7 +97,7 @@ struct rguard_node
     struct rguard_vote_floor floor;
     uint64_t nonce; /* This random number identifies the present boot. */
 
-    uint32_t ladder; /* This is the recovery state, an enum rguard_ladder_state. */
+    uint32_t recovery_state; /* This is the recovery state, an enum rguard_ladder_state. */
     /* While this is true (from the state CONTAINED on), the node sends, acknowledges and
      * receives nothing. */
     bool muted;
@@ -106,7 +106,7 @@ struct rguard_node
     bool dead;  /* True once the storage has failed. The process ends after this loop step. */
 
     uint64_t violations[RGUARD_KINDS]; /* This counts the reported violations, by kind. */
-    uint64_t mended; /* This counts the damaged extents of the log that were repaired. */
+    uint64_t repaired; /* This counts the damaged extents of the log that were repaired. */
     /* The damage says what keeps libraft from being started (replica/repair.c). */
     enum {
         RGUARD_DAMAGE_NONE,
@@ -117,7 +117,7 @@ struct rguard_node
 
     /* rguard__node_die() calls this, and it does not return. It is the only call from a lower
      * module up into replica/. */
-    void (*last_words)(struct rguard_node *node, const char *why);
+    void (*on_fatal)(struct rguard_node *node, const char *why);
 };
 
 /* Passes one formatted line to the program's log callback, if it has one. */
@@ -145,15 +145,15 @@ void rguard__disarm(const struct rguard_node *node, enum rguard_timer which);
 void rguard__tell(const struct rguard_node *node, uint64_t peer, uint16_t type, void *body,
                   size_t len);
 /* Tells whether this node repairs its directory by itself when that is damaged. */
-bool rguard__heals(const struct rguard_node *node);
+bool rguard__repairs_itself(const struct rguard_node *node);
 /* Tells whether the node is repairing or re-syncing its directory now, instead of running
  * libraft. */
-bool rguard__is_healing(const struct rguard_node *node);
+bool rguard__is_repairing(const struct rguard_node *node);
 /* Tells whether the node is muted for another reason than a repair or re-sync. */
 bool rguard__is_silent(const struct rguard_node *node);
 /* Tells whether this node is a recovering member: it has given up entries and has not got them
  * back yet (vote_floor.h). */
-bool rguard__is_learner(const struct rguard_node *node);
+bool rguard__is_recovering(const struct rguard_node *node);
 /* Returns the index of the first entry in the log on disk or, if that is empty, of the next one. */
 uint64_t rguard__log_begins(const struct rguard_node *node);
 
@@ -250,7 +250,7 @@ int rguard__envelope_check(const void *buf, size_t len);
 bool rguard__entries_intact(const struct raft_entry *entries, unsigned n);
 
 /* A request id says which write of which client session a command is (apply/sessions.c). */
-struct rguard_ticket
+struct rguard_request_id
 {
     uint64_t client, number;
     uint32_t answer_bytes; /* The session remembers this many bytes of the command's answer. */
@@ -259,31 +259,31 @@ struct rguard_ticket
     uint16_t version; /* The command needs at least this version of the engine. */
 };
 
-#define RGUARD_TICKET_BYTES 24u
+#define RGUARD_REQUEST_ID_BYTES 24u
 /* Writes the envelope for @cmd, followed by request id @t, into @head, which has
- * RGUARD_ENVELOPE_BYTES + RGUARD_TICKET_BYTES bytes. */
-void rguard__ticket_write(uint8_t *head, const struct rguard_ticket *t, const void *cmd,
-                          size_t len);
+ * RGUARD_ENVELOPE_BYTES + RGUARD_REQUEST_ID_BYTES bytes. */
+void rguard__request_id_write(uint8_t *head, const struct rguard_request_id *t, const void *cmd,
+                              size_t len);
 /* Tells whether @entry carries a request id. The checksum is not verified. */
-bool rguard__has_ticket(const struct raft_buffer *entry);
+bool rguard__has_request_id(const struct raft_buffer *entry);
 /* Decodes the request id of @entry into @t. Returns false if it has none. */
-bool rguard__ticket_read(const struct raft_buffer *entry, struct rguard_ticket *t);
+bool rguard__request_id_read(const struct raft_buffer *entry, struct rguard_request_id *t);
 
 /* ---- node.c: a marker is an empty file, named <word>-<index>, for the next process ----------- */
 
 /* Sets *@index to the highest index among the markers called @word, or to 0 if there is none. */
-int rguard__reminder_find(const struct rguard_node *node, const char *word, uint64_t *index);
+int rguard__marker_find(const struct rguard_node *node, const char *word, uint64_t *index);
 /* Creates the marker <@word>-<@index>, durably. */
-int rguard__reminder_make(const struct rguard_node *node, const char *word, uint64_t index);
+int rguard__marker_make(const struct rguard_node *node, const char *word, uint64_t index);
 /* Removes all markers called @word, best effort. They may come back after a crash. */
-void rguard__reminder_drop(const struct rguard_node *node, const char *word);
+void rguard__marker_drop(const struct rguard_node *node, const char *word);
 
 /* ---- digest.c -------------------------------------------------------------------------------- */
 
 /* By default, the digests of this many entries are remembered. */
 #define RGUARD_DIGEST_RING 8192u
 /* The array for a ring of @ring digests has this many slots. The extra eighth holds milestones. */
-#define RGUARD_DIGEST_ROOM(ring) ((ring) + (ring) / 8)
+#define RGUARD_DIGEST_SLOTS(ring) ((ring) + (ring) / 8)
 
 /* This is the digest that the engine's state had after the entry at @index. */
 struct rguard_digest_at
@@ -300,7 +300,7 @@ struct rguard_digests
     /* This is the newest index remembered, or 0 if there is none since a snapshot was loaded. */
     uint64_t index;
     size_t n;                      /* The ring has this many slots, a power of two. */
-    struct rguard_digest_at *ring; /* This array has RGUARD_DIGEST_ROOM(n) slots. */
+    struct rguard_digest_at *ring; /* This array has RGUARD_DIGEST_SLOTS(n) slots. */
 };
 
 /* Records that the state has @digest after the entry at @index. */

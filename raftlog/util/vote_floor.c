@@ -30,7 +30,7 @@ bool rguard__log_reaches(struct rguard_log_end end, struct rguard_log_end other)
 
 bool rguard__floor_is_unknown(const struct rguard_node *node)
 {
-    return rguard__is_learner(node) && !node->floor.in_file;
+    return rguard__is_recovering(node) && !node->floor.in_file;
 }
 
 bool rguard__has_floor(const struct rguard_node *node)
@@ -48,7 +48,7 @@ bool rguard__may_vote_for(const struct rguard_node *node, struct rguard_log_end 
     return rguard__floor_is_reached(node, candidate) || RGUARD_TEST_OFF("floor_votes");
 }
 
-bool rguard__may_stand(const struct rguard_node *node)
+bool rguard__floor_allows_campaign(const struct rguard_node *node)
 {
     return !rguard__has_floor(node) || RGUARD_TEST_OFF("floor_stands");
 }
@@ -152,7 +152,7 @@ int rguard__floor_load(struct rguard_node *node)
     node->floor = (struct rguard_vote_floor){.in_file = false};
     int rv = load_file(node);
     if (node->opt.torn_tail == RGUARD_TORN_WAIT && !RGUARD_TEST_OFF("torn_wait")) {
-        const bool listed = rguard__reminder_find(node, RGUARD_REMINDER_TORN, &at) == 0;
+        const bool listed = rguard__marker_find(node, RGUARD_MARKER_TORN, &at) == 0;
         node->floor.is_precaution = listed && at == RGUARD_NO_SIGN_OF_LOSS;
         if (!listed || at != 0) {
             raise_to(&node->floor, end_of_term(node->wal));
@@ -220,7 +220,7 @@ int rguard__floor_lift(struct rguard_node *node)
     }
     node->member = next;
     if (node->opt.torn_tail == RGUARD_TORN_WAIT) {
-        rguard__reminder_drop(node, RGUARD_REMINDER_TORN);
+        rguard__marker_drop(node, RGUARD_MARKER_TORN);
     }
     node->floor.end = (struct rguard_log_end){0, 0};
     return rguard__floor_forget(node);

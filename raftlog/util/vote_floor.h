@@ -21,7 +21,7 @@
 
 #define RGUARD_FLOOR_FILE "owed" /* The file of this name holds the vote floor. */
 /* A marker of this name says that the last writes before a crash may be missing. */
-#define RGUARD_REMINDER_TORN "torn"
+#define RGUARD_MARKER_TORN "torn"
 /* The marker has this index after a crash that left no sign of a loss. Otherwise its index is
  * greater. */
 #define RGUARD_NO_SIGN_OF_LOSS 1u
@@ -79,7 +79,7 @@ bool rguard__floor_is_reached(const struct rguard_node *node, struct rguard_log_
 /* Tells whether the floor allows a vote for a log that ends at @candidate (rule 2). */
 bool rguard__may_vote_for(const struct rguard_node *node, struct rguard_log_end candidate);
 /* Tells whether the node may stand for election, which it may only without a floor (rule 3). */
-bool rguard__may_stand(const struct rguard_node *node);
+bool rguard__floor_allows_campaign(const struct rguard_node *node);
 /* Tells whether this node's acknowledgements may count towards a commit (rule 5). */
 bool rguard__counts_for_commit(const struct rguard_node *node);
 

@@ -95,7 +95,7 @@ static int give_up(struct rguard_uv_storage *o, bool all)
         return rv;
     }
     rguard__uv_storage_close(o);
-    rv = rguard__real_ruin(NULL, o->dir, &options, &node->wal);
+    rv = rguard__real_salvage(NULL, o->dir, &options, &node->wal);
     if (rv == 0 && first) {
         rv = rguard__wal_clear_quarantine(node->wal);
     }
@@ -435,7 +435,7 @@ int rguard__uv_storage_open(struct rguard_uv_storage *o)
         return 0;
     }
     o->node.seams = (struct rguard_seams){
-        .open_log = open_log, .open_disk = rguard__real_disk, .open_ruin = rguard__real_ruin};
+        .open_log = open_log, .open_disk = rguard__real_disk, .open_salvage = rguard__real_salvage};
     int rv = rguard__real_disk(NULL, o->dir, &o->node.disk);
     if (rv == 0) {
         rv = open_ours(o);

@@ -40,7 +40,7 @@ static bool may_vote(const struct rguard_uv_storage *o, const struct raft_reques
 static void on_tick(struct raft_io *io)
 {
     struct rguard_uv_storage *o = rguard__uv_storage_of(io);
-    if (o->tick != NULL && rguard__may_stand(&o->node)) {
+    if (o->tick != NULL && rguard__floor_allows_campaign(&o->node)) {
         o->tick(io);
     }
 }
@@ -48,7 +48,7 @@ static void on_tick(struct raft_io *io)
 static void on_message(struct raft_io *io, struct raft_message *m)
 {
     struct rguard_uv_storage *o = rguard__uv_storage_of(io);
-    if (m->type == RAFT_IO_TIMEOUT_NOW && !rguard__may_stand(&o->node)) {
+    if (m->type == RAFT_IO_TIMEOUT_NOW && !rguard__floor_allows_campaign(&o->node)) {
         return;
     }
     if (m->type == RAFT_IO_REQUEST_VOTE) {
@@ -56,7 +56,7 @@ static void on_message(struct raft_io *io, struct raft_message *m)
             return;
         }
         /* libraft forgets a dead leader only by standing for election, which this node may not. */
-        m->request_vote.disrupt_leader |= !rguard__may_stand(&o->node);
+        m->request_vote.disrupt_leader |= !rguard__floor_allows_campaign(&o->node);
     }
     o->recv(io, m);
 }
@@ -69,7 +69,7 @@ static int io_send(struct raft_io *io, struct raft_io_send *req, const struct ra
     struct rguard_uv_storage *o = rguard__uv_storage_of(io);
     struct raft_message m = *message;
     if (m.type == RAFT_IO_REQUEST_VOTE_RESULT && !m.request_vote_result.vote_granted &&
-        !rguard__may_stand(&o->node)) {
+        !rguard__floor_allows_campaign(&o->node)) {
         uint64_t term, vote;
         rguard_wal_meta_get(o->node.wal, &term, &vote);
         m.request_vote_result.term = MAX(m.request_vote_result.term, term);

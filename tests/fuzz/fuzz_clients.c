@@ -11,10 +11,11 @@ static struct rguard_apply ap;
 
 static void apply(const uint8_t *ticket)
 {
-    static uint8_t answer[RGUARD_MAX_ANSWER], entry[RGUARD_ENVELOPE_BYTES + RGUARD_TICKET_BYTES];
-    const struct rguard_ticket t = {rguard__get64(ticket), rguard__get64(ticket + 8), ticket[16],
-                                    ticket[20] % 2, 0};
-    rguard__ticket_write(entry, &t, "", 0);
+    static uint8_t answer[RGUARD_MAX_ANSWER],
+        entry[RGUARD_ENVELOPE_BYTES + RGUARD_REQUEST_ID_BYTES];
+    const struct rguard_request_id t = {rguard__get64(ticket), rguard__get64(ticket + 8),
+                                        ticket[16], ticket[20] % 2, 0};
+    rguard__request_id_write(entry, &t, "", 0);
     if (rguard__envelope_check(entry, sizeof entry) != 0) {
         return;
     }
@@ -29,7 +30,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct raft_buffer table;
     (void)rguard__envelope_check(data, size);
     (void)rguard__clients_give(&ap, data, size);
-    for (size_t at = 0; at + RGUARD_TICKET_BYTES <= size; at += RGUARD_TICKET_BYTES) {
+    for (size_t at = 0; at + RGUARD_REQUEST_ID_BYTES <= size; at += RGUARD_REQUEST_ID_BYTES) {
         apply(data + at);
     }
     RGUARD_ASSERT(rguard__clients_take(&ap, &table) == 0);

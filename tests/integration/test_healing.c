@@ -122,7 +122,7 @@ static void test_all_mend_each_other_without_a_leader(void **state)
 static bool has_scrubbed(struct cluster *c)
 {
     const struct rguard_scrub *s = &healing(c, 0)->scrub;
-    return c->nodes[0].rep->node.mended > 0 && s->metas > 0 && s->snapshots > 0 &&
+    return c->nodes[0].rep->node.repaired > 0 && s->metas > 0 && s->snapshots > 0 &&
            rguard__wal_lack(c->nodes[0].rep->node.wal).places == 0;
 }
 
@@ -218,7 +218,7 @@ static void test_what_cannot_be_mended_waits_for_a_leader(void **state)
         sh_exited(sh_run("cd %s && %s && ls >../before", dir, harms[k]), 0);
         cluster_up(&c, 0);
         cluster_run(&c, 100);
-        assert_true(rguard__is_healing(&c.nodes[0].rep->node));
+        assert_true(rguard__is_repairing(&c.nodes[0].rep->node));
         assert_int_equal(healing(&c, 0)->notes.resyncs, k);
         rguard_replica_metrics(c.nodes[0].rep, page, sizeof page);
         assert_non_null(strstr(page, "repairs_total{kind=\"resync\"} 0"));

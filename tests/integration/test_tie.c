@@ -53,7 +53,7 @@ static rguard_replica *replica(unsigned i)
 static void up(unsigned i)
 {
     cluster_up(&c, i);
-    replica(i)->node.seams.log_room = LOG_ROOM;
+    replica(i)->node.seams.log_budget = LOG_ROOM;
 }
 
 static void write_one(void)

@@ -29,7 +29,7 @@ struct shell
     struct rguard_replica rep;
     struct raft raft;
     struct raft_log raft_log;
-    struct rguard_digest_at digests[RGUARD_DIGEST_ROOM(RGUARD_DIGEST_RING)];
+    struct rguard_digest_at digests[RGUARD_DIGEST_SLOTS(RGUARD_DIGEST_RING)];
     struct fake_channel net;
     struct raft_server servers[SHELL_SERVERS];
     char addresses[SHELL_SERVERS][32];

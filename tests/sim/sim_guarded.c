@@ -53,8 +53,8 @@ static int open_disk(void *user, const char *dir, struct rguard_disk **out)
     return node_mount(user, false, out);
 }
 
-static int open_ruin(void *user, const char *dir, const struct rguard_wal_options *options,
-                     rguard_wal **out)
+static int open_salvage(void *user, const char *dir, const struct rguard_wal_options *options,
+                        rguard_wal **out)
 {
     struct rguard_disk *disk;
     int rv = open_disk(user, dir, &disk);
@@ -185,14 +185,14 @@ static int guarded_boot(struct node *n)
     const struct rguard_seams seams = {.user = n,
                                        .open_log = open_log,
                                        .open_disk = open_disk,
-                                       .open_ruin = open_ruin,
+                                       .open_salvage = open_salvage,
                                        .open_channel = open_channel,
                                        .nonce = nonce,
                                        .die = die,
                                        .frame_chunk = FRAME_BYTES,
                                        .slice_bytes = SLICE_BYTES,
                                        .chunk_bytes = CHUNK_BYTES,
-                                       .log_room = by_size ? w->schedule->trailing * 512u : 0};
+                                       .log_budget = by_size ? w->schedule->trailing * 512u : 0};
     rv = rguard__replica_open(&options, &seams, &g->rep, n->why, sizeof n->why);
     if (rv == 0) {
         rv = rguard_replica_start(g->rep, n->why, sizeof n->why);
@@ -302,8 +302,8 @@ static uint64_t guarded_leader(const struct node *n)
 static bool guarded_may_ack(const struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
-    return !rep->node.muted && (rep->node.ladder == RGUARD_LADDER_SERVING ||
-                                rep->node.ladder == RGUARD_LADDER_PROBATION);
+    return !rep->node.muted && (rep->node.recovery_state == RGUARD_LADDER_SERVING ||
+                                rep->node.recovery_state == RGUARD_LADDER_PROBATION);
 }
 
 static bool guarded_votes(const struct node *n)
@@ -343,7 +343,7 @@ static bool guarded_notice(const uint8_t *bytes, size_t len, uint64_t *leader, u
 static const char *guarded_state(const struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
-    return rep != NULL ? rguard_ladder_state_name(rep->node.ladder) : "?";
+    return rep != NULL ? rguard_ladder_state_name(rep->node.recovery_state) : "?";
 }
 
 /* A candidate by notice has one from the leader of its term. */
@@ -535,28 +535,29 @@ static void check_outvoted(struct node *n)
 static void guarded_check(struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
-    n->on_probation = rep->node.ladder != RGUARD_LADDER_SERVING;
+    n->on_probation = rep->node.recovery_state != RGUARD_LADDER_SERVING;
     check_notice(n);
     check_rewind(n);
     check_stored(n);
     note_unconfirmed(n);
     check_outvoted(n);
-    bool mute =
-        rep->node.ladder != RGUARD_LADDER_SERVING && rep->node.ladder != RGUARD_LADDER_PROBATION;
+    bool mute = rep->node.recovery_state != RGUARD_LADDER_SERVING &&
+                rep->node.recovery_state != RGUARD_LADDER_PROBATION;
     if (rep->node.muted != mute) {
         world_fail(n->w, RUN_SAFETY, "node %u is %s and %smute", (unsigned)n->id,
-                   rguard_ladder_state_name(rep->node.ladder), rep->node.muted ? "" : "not ");
+                   rguard_ladder_state_name(rep->node.recovery_state),
+                   rep->node.muted ? "" : "not ");
     }
-    if (rep->node.ladder == RGUARD_LADDER_POISONED && n->struck < 2) {
+    if (rep->node.recovery_state == RGUARD_LADDER_POISONED && n->struck < 2) {
         world_fail(n->w, RUN_SAFETY, "node %u is poisoned by a single fault", (unsigned)n->id);
     }
-    if (rep->node.ladder == RGUARD_LADDER_VIOLATED) {
+    if (rep->node.recovery_state == RGUARD_LADDER_VIOLATED) {
         world_fail(n->w, RUN_SAFETY, "node %u is violated, and nothing was decided",
                    (unsigned)n->id);
     }
-    if (rep->node.ladder != RGUARD_LADDER_SERVING && n->raft->state == RAFT_LEADER) {
+    if (rep->node.recovery_state != RGUARD_LADDER_SERVING && n->raft->state == RAFT_LEADER) {
         world_fail(n->w, RUN_SAFETY, "node %u is %s and leads", (unsigned)n->id,
-                   rguard_ladder_state_name(rep->node.ladder));
+                   rguard_ladder_state_name(rep->node.recovery_state));
     }
     if (rep->node.dead || rep->turn.depth != 0) {
         world_fail(n->w, RUN_SAFETY, "node %u goes on after its end", (unsigned)n->id);

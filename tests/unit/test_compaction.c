@@ -30,14 +30,14 @@ struct fixture
 static void set_up(struct fixture *f, unsigned n, size_t bytes)
 {
     shell_init(&f->s, 1, 3);
-    f->s.rep.node.seams.log_room = 20 * KIB;
+    f->s.rep.node.seams.log_budget = 20 * KIB;
     f->s.rep.node.opt.snapshot_threshold = 1000;
     for (unsigned i = 0; i < n; i++) {
         shell_append(&f->s, 2, true);
         f->s.entries[i].buf.len = bytes;
     }
     f->s.raft.last_applied = n;
-    rguard__compaction_rest(&f->s.rep.storage);
+    rguard__compaction_not_due(&f->s.rep.storage);
     f->followers.n = 0;
     memset(f->progress, 0, sizeof f->progress);
 }
@@ -53,8 +53,8 @@ static void based(struct fixture *f, uint64_t index, size_t bytes)
 {
     struct raft_buffer buf = {.len = bytes};
     const struct raft_snapshot s = {.index = index, .bufs = &buf, .n_bufs = 1};
-    rguard__compaction_based(&f->s.rep.storage, &s);
-    rguard__compaction_rest(&f->s.rep.storage);
+    rguard__compaction_restart(&f->s.rep.storage, &s);
+    rguard__compaction_not_due(&f->s.rep.storage);
 }
 
 static unsigned kept(struct fixture *f, uint64_t index)
@@ -64,7 +64,7 @@ static unsigned kept(struct fixture *f, uint64_t index)
 
 static bool due(struct fixture *f)
 {
-    rguard__compaction_settle(&f->s.rep.storage);
+    rguard__compaction_step(&f->s.rep.storage);
     return RGUARD_RAFT_THRESHOLD(&f->s.raft) == 1;
 }
 

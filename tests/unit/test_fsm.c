@@ -127,7 +127,7 @@ static void test_first_refusal_is_noted(void **state)
     refuse_once(n);
     assert_int_equal(n->s.rep.apply.poison.index, INDEX);
     assert_int_equal(n->s.rep.apply.poison.count, 1);
-    assert_int_equal(n->s.rep.node.ladder, RGUARD_LADDER_SERVING);
+    assert_int_equal(n->s.rep.node.recovery_state, RGUARD_LADDER_SERVING);
 }
 
 static void test_second_refusal_is_poison(void **state)
@@ -137,7 +137,7 @@ static void test_second_refusal_is_poison(void **state)
     n->applied = 0;
     assert_int_equal(apply(n), RAFT_SHUTDOWN);
     assert_int_equal(n->applied, 1);
-    assert_int_equal(n->s.rep.node.ladder, RGUARD_LADDER_POISONED);
+    assert_int_equal(n->s.rep.node.recovery_state, RGUARD_LADDER_POISONED);
     assert_true(n->s.rep.node.muted);
     assert_non_null(strstr(n->s.log, "entry 7 of term 5 failed 2 times"));
     n->answer = 0; /* too late in this process */
@@ -161,7 +161,7 @@ static void test_poison_on_a_leader(void **state)
     assert_int_equal(n->s.n_got, 1);
     assert_int_equal(n->s.got[0].type, RAFT_IO_APPEND_ENTRIES_RESULT);
     assert_int_equal(n->s.got[0].append_entries_result.term, TERM + 1);
-    assert_int_equal(n->s.rep.node.ladder, RGUARD_LADDER_POISONED);
+    assert_int_equal(n->s.rep.node.recovery_state, RGUARD_LADDER_POISONED);
     assert_int_equal(fake_channel_datagram(&n->s.net, 2, datagram, sizeof datagram), 0);
 }
 

@@ -422,7 +422,7 @@ static void test_what_calls_it_off(void **state)
                 s->raft.state = RAFT_CANDIDATE;
                 break;
             case 3:
-                s->rep.node.ladder = RGUARD_LADDER_PROBATION;
+                s->rep.node.recovery_state = RGUARD_LADDER_PROBATION;
                 break;
             case 4:
                 s->rep.node.closing = true;

@@ -329,7 +329,7 @@ static void test_an_id_that_is_in_the_log(void **state)
         meet_a_member(p, proposed ? 0 : OURS, proposed ? OURS : 0);
         assert_int_equal(cluster_of(&p->b), OURS);
         assert_true(both_listen(p));
-        assert_false(rguard__is_learner(&p->b.s.rep.node));
+        assert_false(rguard__is_recovering(&p->b.s.rep.node));
         const struct rguard_wal_member nobody = {.size = sizeof nobody};
         assert_int_equal(rguard_wal_member_set(p->b.s.rep.node.wal, &nobody), 0);
     }
@@ -362,14 +362,14 @@ static void test_a_founder_beside_a_cluster(void **state)
     rguard__cluster_id_adopt(&p->a.s.rep.peers, OURS);
     rguard__identity_process(&p->a.s.rep.peers);
     exchange(p);
-    assert_false(rguard__is_learner(&p->b.s.rep.node));
+    assert_false(rguard__is_recovering(&p->b.s.rep.node));
     write_log(&p->a, 1, 9, TERM, 0);
     switch_off("founders");
     meet(p);
-    assert_false(rguard__is_learner(&p->b.s.rep.node));
+    assert_false(rguard__is_recovering(&p->b.s.rep.node));
     switch_on();
     meet(p);
-    assert_true(rguard__is_learner(&p->b.s.rep.node));
+    assert_true(rguard__is_recovering(&p->b.s.rep.node));
     settle(p);
     assert_true(listens(&p->a));
     assert_int_equal(cluster_of(&p->b), 0);
@@ -384,7 +384,7 @@ static void test_a_cluster_that_gives_way(void **state)
     write_log(&p->a, 1, 9, TERM + 1, 0);
     write_log(&p->b, 1, 3, TERM, 0);
     meet_a_member(p, THEIRS, 0);
-    assert_true(rguard__is_learner(&p->b.s.rep.node));
+    assert_true(rguard__is_recovering(&p->b.s.rep.node));
     settle(p);
     assert_true(listens(&p->a));
     assert_true(hears(&p->b, RAFT_IO_APPEND_ENTRIES));
@@ -398,7 +398,7 @@ static void test_a_cluster_that_does_not(void **state)
     write_log(&p->b, 1, 3, TERM, 3);
     meet_a_member(p, THEIRS, 0);
     assert_true(neither_listens(p));
-    assert_false(rguard__is_learner(&p->b.s.rep.node));
+    assert_false(rguard__is_recovering(&p->b.s.rep.node));
     assert_non_null(strstr(p->b.s.log, "two contents"));
 }
 
@@ -430,7 +430,7 @@ static void test_a_founder_beside_records(void **state)
     assert_true(both_listen(p));
     rguard__cluster_id_propose(&p->b.s.rep.peers, THEIRS);
     meet(p);
-    assert_true(rguard__is_learner(&p->b.s.rep.node));
+    assert_true(rguard__is_recovering(&p->b.s.rep.node));
     assert_true(hears(&p->b, RAFT_IO_APPEND_ENTRIES));
 }
 
@@ -453,7 +453,7 @@ static void test_a_founder_knows_its_cluster_by_the_token(void **state)
     reboot(&p->b, &p->a);
     meet(p);
     assert_int_equal(cluster_of(&p->b), token | OURS);
-    assert_false(rguard__is_learner(&p->b.s.rep.node));
+    assert_false(rguard__is_recovering(&p->b.s.rep.node));
 }
 
 /* Every member has written the founding entry by itself. */

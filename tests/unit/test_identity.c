@@ -519,19 +519,19 @@ static void test_only_its_own_announcement_ends_recovery(void **state)
     struct node *n = *state;
     rguard__identity_mark_lost(&n->s.rep.peers);
     uint64_t loss = n->s.rep.node.member.returning;
-    assert_true(rguard__is_learner(&n->s.rep.node));
+    assert_true(rguard__is_recovering(&n->s.rep.node));
     apply_up_to(n, receive(n, SAYS_BACK, 2, loss));     /* somebody else */
     apply_up_to(n, receive(n, SAYS_BACK, 1, loss - 2)); /* an older loss */
-    assert_true(rguard__is_learner(&n->s.rep.node));
+    assert_true(rguard__is_recovering(&n->s.rep.node));
     uint64_t at = receive(n, SAYS_BACK, 1, loss);
     apply_up_to(n, at - 1);
-    assert_true(rguard__is_learner(&n->s.rep.node));
+    assert_true(rguard__is_recovering(&n->s.rep.node));
     restart(n);
-    assert_true(rguard__is_learner(&n->s.rep.node));
+    assert_true(rguard__is_recovering(&n->s.rep.node));
     apply_up_to(n, at);
-    assert_false(rguard__is_learner(&n->s.rep.node));
+    assert_false(rguard__is_recovering(&n->s.rep.node));
     restart(n);
-    assert_false(rguard__is_learner(&n->s.rep.node));
+    assert_false(rguard__is_recovering(&n->s.rep.node));
 }
 
 /* Of two voters the other one has everything, so its announcement counts once it is on the disk. */
@@ -542,10 +542,10 @@ static void test_of_two_voters_a_stored_announcement_counts(void **state)
     uint64_t at = receive(n, SAYS_BACK_2, 1, n->s.rep.node.member.returning);
     n->s.raft.last_stored = at - 1;
     rguard__identity_process(&n->s.rep.peers);
-    assert_true(rguard__is_learner(&n->s.rep.node));
+    assert_true(rguard__is_recovering(&n->s.rep.node));
     n->s.raft.last_stored = at;
     rguard__identity_process(&n->s.rep.peers);
-    assert_false(rguard__is_learner(&n->s.rep.node));
+    assert_false(rguard__is_recovering(&n->s.rep.node));
     n->s.raft.configuration.n = 2;
     n->s.raft.commit_index = at;
     rguard__cluster_id_adopt(&n->s.rep.peers, OURS);
@@ -581,10 +581,10 @@ static void test_a_truncated_announcement_does_not_count(void **state)
     uint64_t at = receive(n, SAYS_BACK, 1, n->s.rep.node.member.returning);
     cut_log(n, at);
     apply_up_to(n, receive(n, SAYS_CLUSTER, OURS, 0));
-    assert_true(rguard__is_learner(&n->s.rep.node));
+    assert_true(rguard__is_recovering(&n->s.rep.node));
     switch_off("whole"); /* Being level with the leader does not end the recovery. */
     apply_up_to(n, at);
-    assert_false(rguard__is_learner(&n->s.rep.node));
+    assert_false(rguard__is_recovering(&n->s.rep.node));
 }
 
 /* ---- what it may do meanwhile ---------------------------------------------------------------- */

@@ -141,7 +141,7 @@ static void test_vote_that_cannot_be_written(void **state)
     assert_int_equal(n->s.net.n_frames, 0); /* nothing leaves */
     assert_true(n->s.rep.node.dead);
     assert_true(n->s.rep.node.muted);
-    assert_int_equal(n->s.rep.node.ladder, RGUARD_LADDER_CONTAINED);
+    assert_int_equal(n->s.rep.node.recovery_state, RGUARD_LADDER_CONTAINED);
     rguard_fp_off_all();
     send_message(n, &m);
     assert_int_equal(n->s.net.n_frames, 0); /* nor later */
@@ -312,9 +312,9 @@ static void test_vote_is_repeated_on_a_new_link(void **state)
     n->s.raft.candidate_state.in_pre_vote = true;
     rguard__on_link(&n->s.rep, 3, true);
     assert_int_equal(votes_asked(n), 3);
-    n->s.rep.node.ladder = RGUARD_LADDER_PROBATION;
+    n->s.rep.node.recovery_state = RGUARD_LADDER_PROBATION;
     rguard__on_link(&n->s.rep, 3, true);
-    n->s.rep.node.ladder = RGUARD_LADDER_SERVING;
+    n->s.rep.node.recovery_state = RGUARD_LADDER_SERVING;
     n->s.raft.state = RAFT_FOLLOWER;
     rguard__on_link(&n->s.rep, 3, true);
     assert_int_equal(votes_asked(n), 3);
@@ -501,7 +501,7 @@ static void test_failed_write_is_the_last_word(void **state)
     assert_int_equal(n->s.n_got, 0);
     assert_true(rep->node.dead);
     assert_true(rep->node.muted);
-    assert_int_equal(rep->node.ladder, RGUARD_LADDER_CONTAINED);
+    assert_int_equal(rep->node.recovery_state, RGUARD_LADDER_CONTAINED);
     assert_true(fake_channel_datagram(&n->s.net, 2, datagram, sizeof datagram) > 0);
     assert_true(fake_channel_datagram(&n->s.net, 3, datagram, sizeof datagram) > 0);
     assert_int_equal(append(n, bytes, &second), RAFT_IOERR);
@@ -657,13 +657,13 @@ static void test_votes_for_a_replica_on_probation(void **state)
     struct node *n = *state;
     struct raft_message m = {.type = RAFT_IO_REQUEST_VOTE_RESULT,
                              .request_vote_result = {.term = TERM, .vote_granted = true}};
-    n->s.rep.node.ladder = RGUARD_LADDER_PROBATION;
+    n->s.rep.node.recovery_state = RGUARD_LADDER_PROBATION;
     rguard__deliver(&n->s.rep, &m);
     assert_int_equal(n->s.n_got, 0);
     m.request_vote_result.vote_granted = false;
     rguard__deliver(&n->s.rep, &m);
     assert_int_equal(n->s.n_got, 1);
-    n->s.rep.node.ladder = RGUARD_LADDER_SERVING;
+    n->s.rep.node.recovery_state = RGUARD_LADDER_SERVING;
     m.request_vote_result.vote_granted = true;
     rguard__deliver(&n->s.rep, &m);
     assert_int_equal(n->s.n_got, 2);

@@ -114,10 +114,10 @@ static void test_mute_follows(void **state)
     (void)state;
     shell_init(&s, 1, 3);
     for (size_t i = 0; i < sizeof drawn / sizeof drawn[0]; i++) {
-        s.rep.node.ladder = drawn[i].from;
+        s.rep.node.recovery_state = drawn[i].from;
         s.rep.node.muted = is_muted(drawn[i].from);
         rguard__ladder_move(&s.rep, drawn[i].to);
-        assert_int_equal(s.rep.node.ladder, drawn[i].to);
+        assert_int_equal(s.rep.node.recovery_state, drawn[i].to);
         bool before = is_muted(drawn[i].from);
         assert_int_equal(s.rep.node.muted,
                          drawn[i].to == VIOLATED ? before : is_muted(drawn[i].to));
@@ -131,7 +131,7 @@ static void test_who_may_campaign(void **state)
     (void)state;
     shell_init(&s, 1, 3);
     for (uint32_t l = 0; l < STATES; l++) {
-        s.rep.node.ladder = l;
+        s.rep.node.recovery_state = l;
         s.rep.node.closing = false;
         assert_int_equal(rguard__may_campaign(&s.rep), l == SERVING);
         s.rep.node.closing = true;
@@ -168,7 +168,7 @@ struct attempt
 static void move_in_child(void *user)
 {
     struct attempt *a = user;
-    a->s->rep.node.ladder = a->move.from;
+    a->s->rep.node.recovery_state = a->move.from;
     rguard__ladder_move(&a->s->rep, a->move.to);
 }
 

@@ -186,7 +186,7 @@ static void settle(struct raft_fixture *f, struct raft_fixture_event *event)
                 s->rep.libraft.barrier_index = b->index;
             }
         }
-        rguard__libraft_settle(&s->rep.libraft, false);
+        rguard__libraft_after_step(&s->rep.libraft, false);
     }
 }
 

@@ -37,7 +37,7 @@ static void on_probation(struct shell *s, unsigned n)
         applied(s, i, true);
     }
     shell_follow(s, n > 1 ? 2 : 1, 2);
-    s->rep.node.ladder = RGUARD_LADDER_PROBATION;
+    s->rep.node.recovery_state = RGUARD_LADDER_PROBATION;
     rguard__probation_begin(&s->rep.peers);
 }
 
@@ -51,7 +51,7 @@ static void answer_from(struct shell *s, uint64_t peer, uint64_t index, uint64_t
 
 static bool over(const struct shell *s)
 {
-    return s->rep.node.ladder == RGUARD_LADDER_SERVING;
+    return s->rep.node.recovery_state == RGUARD_LADDER_SERVING;
 }
 
 static void test_asks_everybody_from_the_loop(void **state)
@@ -407,9 +407,9 @@ static void test_stays_silent_when_not_asked_for(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 3);
-    s.rep.node.ladder = RGUARD_LADDER_SERVING;
+    s.rep.node.recovery_state = RGUARD_LADDER_SERVING;
     rguard__probe(&s.rep); /* a timer that was late */
-    s.rep.node.ladder = RGUARD_LADDER_PROBATION;
+    s.rep.node.recovery_state = RGUARD_LADDER_PROBATION;
     s.rep.node.closing = true;
     rguard__probe(&s.rep);
     assert_int_equal(s.net.n_frames, 0);
@@ -452,7 +452,7 @@ static void test_answers_later_what_it_does_not_know_yet(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 3);
-    s.rep.node.ladder = RGUARD_LADDER_SERVING;
+    s.rep.node.recovery_state = RGUARD_LADDER_SERVING;
     fake_channel_drain(&s.net, 0);
     ask(&s, 3, UINT64_MAX);
     ask(&s, 3, 12);
@@ -484,11 +484,11 @@ static void test_answers_what_it_knows(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 3);
-    s.rep.node.ladder = RGUARD_LADDER_SERVING;
+    s.rep.node.recovery_state = RGUARD_LADDER_SERVING;
     assert_reply(&s, 10, true);
     assert_reply(&s, 1, true);
     assert_reply(&s, 0, false);
-    s.rep.node.ladder = RGUARD_LADDER_PROBATION; /* A replica on probation replies too. */
+    s.rep.node.recovery_state = RGUARD_LADDER_PROBATION; /* A replica on probation replies too. */
     assert_reply(&s, 10, true);
     s.rep.node.muted = true; /* says nothing at all */
     fake_channel_drain(&s.net, 0);

@@ -228,7 +228,7 @@ static void is_healed(struct node *n, uint64_t reloads)
     const struct rguard_digest_at *d =
         rguard__digest_at(&n->s.rep.apply.digests, n->s.raft.last_applied);
     assert_int_equal(*n->sum, sum_of(n->s.raft.last_applied));
-    assert_int_equal(n->s.rep.node.ladder, RGUARD_LADDER_PROBATION);
+    assert_int_equal(n->s.rep.node.recovery_state, RGUARD_LADDER_PROBATION);
     assert_int_equal(n->s.rep.recovery.reloads, reloads);
     assert_non_null(d);
     assert_int_equal(d->digest, *n->sum);
@@ -242,7 +242,7 @@ static void test_from_the_log(void **state)
     struct node *n = *state;
     damage(n);
     assert_true(n->s.rep.node.muted);
-    assert_int_equal(n->s.rep.node.ladder, RGUARD_LADDER_CONTAINED);
+    assert_int_equal(n->s.rep.node.recovery_state, RGUARD_LADDER_CONTAINED);
     assert_int_equal(rguard_replica_read(&n->s.rep, NULL, NULL), RGUARD_ESTATE);
     rguard__heal(&n->s.rep);
     is_healed(n, 1);
@@ -310,7 +310,7 @@ static void test_after_a_divergence(void **state)
     put_snapshot(n, 3, 1000 + sum_of(3));
     put_snapshot(n, 8, 2000 + sum_of(8)); /* with two of them, the log loses its beginning */
     assert_int_equal(rguard_wal_first_index(n->s.rep.node.wal), 3);
-    n->s.rep.node.ladder = RGUARD_LADDER_SERVING;
+    n->s.rep.node.recovery_state = RGUARD_LADDER_SERVING;
     n->s.rep.recovery.diverged = true;
     damage(n);
     rguard__heal(&n->s.rep);
@@ -427,7 +427,8 @@ static void behind_the_snapshot(void *user)
     rguard__probe(&n->s.rep);
     rguard__put64(rguard__put64(rguard__put64(body, 8), sum_of(8)), 1);
     rguard__on_frame(&n->s.rep, 3, RGUARD_FRAME_DIGEST, body, sizeof body);
-    assert_int_equal(n->s.rep.node.ladder, RGUARD_LADDER_PROBATION); /* somebody may lead yet */
+    assert_int_equal(n->s.rep.node.recovery_state,
+                     RGUARD_LADDER_PROBATION); /* somebody may lead yet */
     n->s.net.now_ms += 100 * SHELL_ELECTION;
     rguard__on_frame(&n->s.rep, 3, RGUARD_FRAME_DIGEST, body, sizeof body);
 }
@@ -479,7 +480,7 @@ static void test_second_fault_is_poison(void **state)
     n->s.rep.apply.poison.index = ENTRIES + 1; /* as the new process finds it noted */
     n->s.rep.apply.poison.count = 1;
     assert_int_equal(apply(n), RAFT_SHUTDOWN);
-    assert_int_equal(n->s.rep.node.ladder, RGUARD_LADDER_POISONED);
+    assert_int_equal(n->s.rep.node.recovery_state, RGUARD_LADDER_POISONED);
 }
 
 /* The engine's content, checked as guard.h has it: against a sum that is kept beside it. */
@@ -541,7 +542,7 @@ static void test_images_that_are_not_used(void **state)
     is_healed(n, 1);
     assert_non_null(strstr(n->s.log, "the snapshot at 0 and the log up to 13"));
     assert_int_equal(rep->apply.images.index, 0);
-    rep->node.ladder = RGUARD_LADDER_SERVING;
+    rep->node.recovery_state = RGUARD_LADDER_SERVING;
     rguard__images_take(&rep->apply, &(struct rguard_violation){0});
     assert_int_equal(rep->apply.images.index, ENTRIES + 1);
     rep->recovery.diverged = true;
@@ -655,7 +656,7 @@ static void test_damage_by_the_engine_is_poison(void **state)
     rep->apply.engine.apply = apply_over_the_edge;
     damage(n);
     rguard__heal(rep);
-    assert_int_equal(rep->node.ladder, RGUARD_LADDER_POISONED);
+    assert_int_equal(rep->node.recovery_state, RGUARD_LADDER_POISONED);
     assert_int_equal(rep->recovery.reloads, 1);
     assert_non_null(strstr(n->s.log, "the engine errs"));
     assert_int_equal(apply(n), RAFT_SHUTDOWN);
@@ -726,7 +727,7 @@ static void test_reads_in_a_turn(void **state)
     assert_int_equal(n->s.n_got, 1); /* libraft is told of a later term */
     is_healed(n, 1);
     shell_follow(&n->s, 2, TERM);
-    rep->node.ladder = RGUARD_LADDER_SERVING;
+    rep->node.recovery_state = RGUARD_LADDER_SERVING;
     *n->sum ^= 1;
     assert_true(reads_right(n));
     assert_int_equal(apply(n), 0); /* the next entry heals as well */

@@ -88,7 +88,7 @@ static void give_up(struct node *n, uint64_t index)
 static void tear(struct node *n)
 {
     n->node->opt.torn_tail = RGUARD_TORN_WAIT;
-    assert_int_equal(rguard__reminder_make(n->node, RGUARD_REMINDER_TORN, ENTRIES + 1), 0);
+    assert_int_equal(rguard__marker_make(n->node, RGUARD_MARKER_TORN, ENTRIES + 1), 0);
     restart(n);
 }
 
@@ -153,7 +153,7 @@ static void test_it_campaigns_once_its_log_is_back(void **state)
     append(n, 2);
     assert_true(rguard__may_campaign(&n->s.rep));
     restart(n);
-    assert_false(rguard__has_floor(n->node) || rguard__is_learner(n->node));
+    assert_false(rguard__has_floor(n->node) || rguard__is_recovering(n->node));
 }
 
 static void test_a_second_loss_does_not_lower_the_floor(void **state)
@@ -203,9 +203,8 @@ static void test_only_a_precaution_does_without_a_damaged_voter(void **state)
     hear(n, 3, RGUARD_REPAIR_MSG_LOST, 0, 0);
     assert_true(rguard__has_floor(n->node));
 
-    rguard__reminder_drop(n->node, RGUARD_REMINDER_TORN);
-    assert_int_equal(rguard__reminder_make(n->node, RGUARD_REMINDER_TORN, RGUARD_NO_SIGN_OF_LOSS),
-                     0);
+    rguard__marker_drop(n->node, RGUARD_MARKER_TORN);
+    assert_int_equal(rguard__marker_make(n->node, RGUARD_MARKER_TORN, RGUARD_NO_SIGN_OF_LOSS), 0);
     restart(n);
     hear(n, 2, RGUARD_REPAIR_MSG_ENDS, 2, ENTRIES);
     switch_off("floor_precaution");

@@ -56,7 +56,7 @@ static struct raft_message result_of(uint64_t from, raft_term term, raft_index r
 
 static void settle(struct shell *s)
 {
-    rguard__libraft_settle(&s->rep.libraft, rguard__any_voter_is_recovering(&s->rep.peers));
+    rguard__libraft_after_step(&s->rep.libraft, rguard__any_voter_is_recovering(&s->rep.peers));
 }
 
 /* ---- D8: an old leader is remembered, and votes are refused for its sake --------------------- */

@@ -164,7 +164,7 @@ static const char *unwrap(const struct exporter *ex, struct rguard_wal_record *e
         e->len = sizeof nothing;
     } else if (ex->replica && e->type == RAFT_COMMAND &&
                rguard__envelope_check(e->data, e->len) == 0) {
-        if (rguard__has_ticket(&whole)) {
+        if (rguard__has_request_id(&whole)) {
             return "has a client's number or an engine's version (rguard_propose_once()), and "
                    "libraft checks neither";
         }
