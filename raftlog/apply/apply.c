@@ -40,7 +40,7 @@ int rguard__apply(struct rguard_apply *ap, const struct rguard_command *c,
 /* rguard_window_run() for ap->command, examined if there is a reason. */
 static int run_window(struct rguard_apply *ap, int (*body)(void *ap), struct rguard_violation *v)
 {
-    struct rguard_declared *d = &ap->declared;
+    struct rguard_undeclared *d = &ap->undeclared;
     const struct rguard_command *c = &ap->command;
     const bool suspect = is_suspect(ap, c->index);
     d->retried = d->retries;
@@ -81,10 +81,10 @@ static int call_engine(void *user)
     if (t.version > ap->engine.version) {
         return RGUARD_EUNSUPPORTED;
     }
-    if (!rguard__clients_admit(ap)) {
+    if (!rguard__sessions_admit(ap)) {
         return 0;
     }
-    ap->declared.engine_ran = true;
+    ap->undeclared.engine_ran = true;
     return ap->engine.apply(ap->engine.user, c->index, (const uint8_t *)c->buf.base + head,
                             c->buf.len - head, &ap->result);
 }
@@ -108,7 +108,7 @@ static int apply_bare(struct rguard_apply *ap, uint64_t term, uint64_t index,
 static void end_transaction(struct rguard_apply *ap, int rv, const struct rguard_violation *v)
 {
     if (rv == 0) {
-        rguard__clients_applied(ap);
+        rguard__sessions_applied(ap);
         rguard__commit(ap, ap->command.index, ap->command.term);
     } else if (ap->engine.rollback != NULL &&
                (rv != RGUARD_EVIOLATION || rguard__reload_helps(v)) &&
@@ -140,7 +140,7 @@ int rguard__apply_again(struct rguard_apply *ap, const struct rguard_command *c)
     return rv;
 }
 
-void rguard__pass_by(struct rguard_apply *ap, struct rguard_command c)
+void rguard__skip_entry(struct rguard_apply *ap, struct rguard_command c)
 {
     void *copy = NULL;
     if (rguard__verify_command(ap, &c, &copy) != 0) {
@@ -148,7 +148,7 @@ void rguard__pass_by(struct rguard_apply *ap, struct rguard_command c)
     }
     ap->command = c;
     ap->applied_bytes += c.buf.len;
-    rguard__clients_passed(ap);
+    rguard__sessions_skipped(ap);
     free(copy);
 }
 
@@ -181,9 +181,9 @@ int rguard__verify_command(const struct rguard_apply *ap, struct rguard_command 
 
 static bool is_suspect(const struct rguard_apply *ap, uint64_t index)
 {
-    const uint64_t last = ap->declared.last_suspect;
+    const uint64_t last = ap->undeclared.last_suspect;
     uint64_t used = 0;
-    if (index > last || last - index >= (ap->declared.few ? FEW_SUSPECTS : MOST_SUSPECTS)) {
+    if (index > last || last - index >= (ap->undeclared.few ? FEW_SUSPECTS : MOST_SUSPECTS)) {
         return false;
     }
     for (size_t i = 0; i < ap->engine.n_arenas; i++) {
@@ -203,10 +203,10 @@ const char *rguard__rewind_doubt(struct rguard_apply *ap)
     if (ap->engine.digest != NULL && rguard__engine_digest(ap) != ap->digests.present) {
         return "the digest after the rollback is not the one of last_applied";
     }
-    if (ap->engine.n_arenas == 0 || !ap->declared.engine_ran || RGUARD_TEST_OFF("rewind_proof")) {
+    if (ap->engine.n_arenas == 0 || !ap->undeclared.engine_ran || RGUARD_TEST_OFF("rewind_proof")) {
         return NULL;
     }
-    if (ap->declared.forgets) {
+    if (ap->undeclared.forgets) {
         return "the engine does not declare all its writes";
     }
     if (ap->engine.restore == NULL && ap->engine.load == NULL) {
@@ -242,7 +242,7 @@ void rguard__poison_load(struct rguard_apply *ap)
         rguard__get32(p + 28) == rguard_crc32c(0, p, POISON_BYTES - 4)) {
         ap->poison.index = rguard__get64(p + 8);
         ap->poison.count = rguard__get32(p + 24);
-        ap->declared.last_suspect = ap->poison.count == 0 ? ap->poison.index : 0;
+        ap->undeclared.last_suspect = ap->poison.count == 0 ? ap->poison.index : 0;
     }
     free(data);
 }
@@ -304,7 +304,7 @@ int rguard__apply_open(struct rguard_apply *ap, char *errmsg, size_t cap)
 {
     struct rguard_guard_options guard = {.size = sizeof guard,
                                          .keep_signals = ap->node->opt.keep_signals};
-    ap->section = (struct rguard_section){rguard__clients_take, rguard__clients_give};
+    ap->section = (struct rguard_section){rguard__sessions_save, rguard__sessions_load};
     int rv = rguard_guard_init(&guard);
     if (rv != 0) {
         return rguard__fail(errmsg, cap, rv, "fault trap: %s", rguard_strerror(rv));
@@ -328,7 +328,7 @@ int rguard__apply_open(struct rguard_apply *ap, char *errmsg, size_t cap)
 void rguard__apply_close(struct rguard_apply *ap)
 {
     rguard__images_close(ap);
-    rguard__clients_free(ap);
+    rguard__sessions_free(ap);
     rguard_window_destroy(ap->window);
     rguard_arena_destroy(ap->stand_in);
     rguard_guard_fini();
@@ -339,7 +339,7 @@ bool rguard__can_load(const struct rguard_apply *ap)
     return ap->engine.load != NULL || ap->engine.restore != NULL;
 }
 
-bool rguard__state_is_away(const struct rguard_apply *ap)
+bool rguard__state_is_loading(const struct rguard_apply *ap)
 {
     return ap->loading.what.reason != 0 &&
            (ap->engine.load != NULL || ap->loading.replaces_damage) &&
@@ -348,7 +348,7 @@ bool rguard__state_is_away(const struct rguard_apply *ap)
 
 uint64_t rguard__engine_digest(const struct rguard_apply *ap)
 {
-    if (rguard__state_is_away(ap)) {
+    if (rguard__state_is_loading(ap)) {
         return ap->digests.present;
     }
     return ap->engine.digest != NULL ? ap->engine.digest(ap->engine.user) : 0;
@@ -362,7 +362,7 @@ void rguard__digest_remember(struct rguard_apply *ap, uint64_t index)
 }
 
 /* After a turn: also where a snapshot, a barrier or a configuration was the last step. */
-void rguard__digest_settle(struct rguard_apply *ap)
+void rguard__digest_catch_up(struct rguard_apply *ap)
 {
     uint64_t applied = rguard__applied(ap->raft);
     if (!ap->node->muted && applied != 0 && !rguard__durable_ahead(ap) &&
@@ -381,7 +381,7 @@ bool rguard__arenas_intact(const struct rguard_apply *ap, struct rguard_violatio
     return true;
 }
 
-bool rguard__no_snapshot(const struct rguard_apply *ap, int why, struct rguard_violation *v)
+bool rguard__snapshot_failed(const struct rguard_apply *ap, int why, struct rguard_violation *v)
 {
     rguard__say(ap->node, RGUARD_LOG_WARN, "engine made no snapshot: %s", rguard_strerror(why));
     *v = (struct rguard_violation){.kind = RGUARD_V_DIGEST, .class_ = RGUARD_CLASS_IMPRECISE};

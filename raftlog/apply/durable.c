@@ -129,7 +129,7 @@ bool rguard__durable_keep(struct rguard_apply *ap, uint64_t index, uint64_t term
     }
     rguard__say(ap->node, RGUARD_LOG_INFO, "the engine's state at entry %llu is kept", has);
     rguard__digest_remember(ap, has);
-    ap->durable.kept = ap->durable.marked = has;
+    ap->durable.kept = ap->durable.committed = has;
     return true;
 }
 
@@ -149,27 +149,27 @@ void rguard__commit(struct rguard_apply *ap, uint64_t index, uint64_t term)
                     (unsigned long long)index, rguard_strerror(rv), rv);
         rguard__node_die(ap->node, "the engine's storage failed");
     }
-    ap->durable.marked = index;
+    ap->durable.committed = index;
 }
 
 /* A snapshot that was loaded, or one that ends with a barrier, is newer than the last mark. */
-void rguard__durable_settle(struct rguard_apply *ap)
+void rguard__durable_catch_up(struct rguard_apply *ap)
 {
     const uint64_t applied = rguard__applied(ap->raft), snapshot = rguard__snapshot_index(ap->raft);
-    if (ap->durable.marked < snapshot && snapshot <= applied && !ap->node->muted &&
+    if (ap->durable.committed < snapshot && snapshot <= applied && !ap->node->muted &&
         ap->loading.what.reason == 0) {
         rguard__commit(ap, applied, rguard__log_term(ap->raft, applied));
     }
 }
 
-int rguard__durable_void(struct rguard_apply *ap)
+int rguard__durable_invalidate(struct rguard_apply *ap)
 {
     struct rguard_durable *d = &ap->durable;
     uint8_t bytes[DURABLE_BYTES];
     if (ap->engine.durable == NULL) {
         return 0;
     }
-    d->kept = d->marked = 0;
+    d->kept = d->committed = 0;
     d->generation += ap->node->nonce; /* copies of the directory do not come to the same ones */
     rguard__put64(rguard__put64(bytes, d->origin), d->generation);
     int rv = rguard__disk_write_file(ap->node->disk, DURABLE_FILE,

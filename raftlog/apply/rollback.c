@@ -137,7 +137,7 @@ void rguard__images_close(struct rguard_apply *ap)
     ap->images.index = 0;
 }
 
-void rguard__images_void(struct rguard_apply *ap)
+void rguard__images_invalidate(struct rguard_apply *ap)
 {
     ap->images.index = 0;
     ap->images.next = 0;
@@ -160,14 +160,14 @@ static int step(struct rguard_apply *ap, uint64_t *pages)
         *pages += info.pages_taken;
         more = more || rv == -EAGAIN;
     }
-    return more ? -EAGAIN : rguard__clients_image(ap);
+    return more ? -EAGAIN : rguard__sessions_image(ap);
 }
 
 int rguard__images_take(struct rguard_apply *ap, struct rguard_violation *v)
 {
     uint64_t applied = rguard__applied(ap->raft), pages = 0;
     if (ap->images.each == NULL || ap->node->muted || ap->node->closing || applied == 0 ||
-        rguard__state_is_away(ap) || applied < ap->images.next ||
+        rguard__state_is_loading(ap) || applied < ap->images.next ||
         rguard__now(ap->node) < ap->images.pause_ms) {
         return 0;
     }
@@ -190,7 +190,7 @@ int rguard__images_take(struct rguard_apply *ap, struct rguard_violation *v)
 /* They have only what was declared. A page that differs otherwise may be right as it is now. */
 static bool complete(const struct rguard_apply *ap)
 {
-    bool all = !ap->declared.forgets;
+    bool all = !ap->undeclared.forgets;
     for (size_t i = 0; i < ap->engine.n_arenas && all; i++) {
         all = rguard_image_agrees(ap->images.each[i]);
     }
@@ -209,7 +209,7 @@ static int images_restore(struct rguard_apply *ap, uint64_t *index)
         rv = RGUARD_ECHECKSUM;
     }
     if (rv == 0) {
-        rv = rguard__clients_give(ap, ap->clients.image.base, ap->clients.image.len);
+        rv = rguard__sessions_load(ap, ap->sessions.image.base, ap->sessions.image.len);
     }
     if (rv == 0) {
         *index = at;

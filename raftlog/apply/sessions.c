@@ -40,58 +40,58 @@ _Static_assert(ANSWER + RGUARD_MAX_ANSWER == RGUARD_SEAT_BYTES, "a seat");
 
 /* ---- seats ----------------------------------------------------------------------------------- */
 
-static size_t n_seats(const struct raft_buffer *table)
+static size_t n_sessions(const struct raft_buffer *table)
 {
     return table->len / RGUARD_SEAT_BYTES;
 }
 
-static uint8_t *seat_at(const struct raft_buffer *table, size_t i)
+static uint8_t *session_at(const struct raft_buffer *table, size_t i)
 {
     return (uint8_t *)table->base + HEAD_BYTES + i * RGUARD_SEAT_BYTES;
 }
 
-static uint32_t place_of(uint64_t id)
+static uint32_t slot_of(uint64_t id)
 {
     return (uint32_t)(id % RGUARD_MAX_CLIENTS);
 }
 
-static uint32_t crc_of(const uint8_t *seat)
+static uint32_t crc_of(const uint8_t *session)
 {
-    return rguard_crc32c(0, seat + FORM, RGUARD_SEAT_BYTES - FORM);
+    return rguard_crc32c(0, session + FORM, RGUARD_SEAT_BYTES - FORM);
 }
 
-static bool is_whole(const uint8_t *seat)
+static bool is_intact(const uint8_t *session)
 {
-    return rguard__get32(seat) == crc_of(seat) || RGUARD_TEST_OFF("seat_crc");
+    return rguard__get32(session) == crc_of(session) || RGUARD_TEST_OFF("seat_crc");
 }
 
 /* The next process has it from snapshot and log. */
-static uint8_t *checked_seat(const struct rguard_apply *ap, size_t i)
+static uint8_t *checked_session(const struct rguard_apply *ap, size_t i)
 {
-    uint8_t *seat = seat_at(&ap->clients.table, i);
-    if (!is_whole(seat)) {
+    uint8_t *session = session_at(&ap->sessions.table, i);
+    if (!is_intact(session)) {
         rguard__node_die(ap->node, "the table of clients is damaged");
     }
-    return seat;
+    return session;
 }
 
-static void occupy(uint8_t *seat, uint64_t id, uint64_t number, uint64_t index)
+static void occupy(uint8_t *session, uint64_t id, uint64_t number, uint64_t index)
 {
-    memset(seat, 0, RGUARD_SEAT_BYTES);
-    rguard__put64(seat + ID, id);
-    rguard__put64(seat + NUMBER, number);
-    rguard__put64(seat + INDEX, index);
-    rguard__put32(seat, crc_of(seat));
+    memset(session, 0, RGUARD_SEAT_BYTES);
+    rguard__put64(session + ID, id);
+    rguard__put64(session + NUMBER, number);
+    rguard__put64(session + INDEX, index);
+    rguard__put32(session, crc_of(session));
 }
 
 static uint8_t *grow(struct rguard_apply *ap, size_t bytes)
 {
-    struct raft_buffer *table = &ap->clients.table;
-    if (table->len + bytes > ap->clients.room) {
-        const size_t n = n_seats(table) * 2 + 1;
-        ap->clients.room =
+    struct raft_buffer *table = &ap->sessions.table;
+    if (table->len + bytes > ap->sessions.capacity) {
+        const size_t n = n_sessions(table) * 2 + 1;
+        ap->sessions.capacity =
             HEAD_BYTES + (n < RGUARD_MAX_CLIENTS ? n : RGUARD_MAX_CLIENTS) * RGUARD_SEAT_BYTES;
-        void *grown = realloc(table->base, ap->clients.room);
+        void *grown = realloc(table->base, ap->sessions.capacity);
         if (grown == NULL) {
             rguard__node_die(ap->node, "no memory for the table of clients");
         }
@@ -101,12 +101,12 @@ static uint8_t *grow(struct rguard_apply *ap, size_t bytes)
     return memset((uint8_t *)table->base + table->len - bytes, 0, bytes);
 }
 
-static size_t idle_longest(const struct rguard_apply *ap)
+static size_t least_recently_used(const struct rguard_apply *ap)
 {
     uint64_t oldest = UINT64_MAX;
     size_t found = 0;
     for (size_t i = 0; i < RGUARD_MAX_CLIENTS; i++) {
-        const uint64_t index = rguard__get64(checked_seat(ap, i) + INDEX);
+        const uint64_t index = rguard__get64(checked_session(ap, i) + INDEX);
         if (index < oldest) {
             oldest = index;
             found = i;
@@ -119,53 +119,53 @@ static size_t idle_longest(const struct rguard_apply *ap)
 
 uint64_t rguard__version_in_use(const struct rguard_apply *ap)
 {
-    const struct raft_buffer *table = &ap->clients.table;
+    const struct raft_buffer *table = &ap->sessions.table;
     return table->len > 0 ? rguard__get64((const uint8_t *)table->base + VERSION_AT) : 0;
 }
 
-bool rguard__clients_admit(const struct rguard_apply *ap)
+bool rguard__sessions_admit(const struct rguard_apply *ap)
 {
     struct rguard_request_id t;
     if (!rguard__request_id_read(&ap->command.buf, &t) || (!t.registers && t.client == 0)) {
         return true;
     }
-    if (t.registers || place_of(t.client) >= n_seats(&ap->clients.table)) {
+    if (t.registers || slot_of(t.client) >= n_sessions(&ap->sessions.table)) {
         return false;
     }
-    const uint8_t *seat = seat_at(&ap->clients.table, place_of(t.client));
-    return is_whole(seat) && rguard__get64(seat + ID) == t.client &&
-           (t.number > rguard__get64(seat + NUMBER) || RGUARD_TEST_OFF("once"));
+    const uint8_t *session = session_at(&ap->sessions.table, slot_of(t.client));
+    return is_intact(session) && rguard__get64(session + ID) == t.client &&
+           (t.number > rguard__get64(session + NUMBER) || RGUARD_TEST_OFF("once"));
 }
 
-static void enrol(struct rguard_apply *ap, uint64_t random)
+static void register_client(struct rguard_apply *ap, uint64_t random)
 {
-    size_t i = n_seats(&ap->clients.table);
+    size_t i = n_sessions(&ap->sessions.table);
     if (i < RGUARD_MAX_CLIENTS) {
         (void)grow(ap, RGUARD_SEAT_BYTES);
     } else {
-        i = idle_longest(ap);
+        i = least_recently_used(ap);
     }
-    ap->clients.registered = ID_BIT + random * RGUARD_MAX_CLIENTS % ID_BIT + i;
-    occupy(seat_at(&ap->clients.table, i), ap->clients.registered, 0, ap->command.index);
-    ap->result = &ap->clients.registered;
+    ap->sessions.registered = ID_BIT + random * RGUARD_MAX_CLIENTS % ID_BIT + i;
+    occupy(session_at(&ap->sessions.table, i), ap->sessions.registered, 0, ap->command.index);
+    ap->result = &ap->sessions.registered;
 }
 
-static void answer_again(struct rguard_apply *ap, uint8_t *seat, uint64_t number)
+static void answer_again(struct rguard_apply *ap, uint8_t *session, uint64_t number)
 {
-    const uint32_t form = rguard__get32(seat + FORM);
-    if (number != rguard__get64(seat + NUMBER) || form == FORM_LOST) {
-        ap->clients.status = RGUARD_ENOANSWER;
+    const uint32_t form = rguard__get32(session + FORM);
+    if (number != rguard__get64(session + NUMBER) || form == FORM_LOST) {
+        ap->sessions.status = RGUARD_ENOANSWER;
         return;
     }
-    ap->clients.index = rguard__get64(seat + INDEX);
+    ap->sessions.index = rguard__get64(session + INDEX);
     ap->result =
-        form == FORM_BYTES ? seat + ANSWER : (void *)(uintptr_t)rguard__get64(seat + ANSWER);
+        form == FORM_BYTES ? session + ANSWER : (void *)(uintptr_t)rguard__get64(session + ANSWER);
 }
 
 /* The seat that waits for the engine's answer; NULL: there is nothing to keep. */
 static uint8_t *advance(struct rguard_apply *ap, struct rguard_request_id *t)
 {
-    struct rguard_clients *c = &ap->clients;
+    struct rguard_sessions *c = &ap->sessions;
     c->status = 0;
     c->index = ap->command.index;
     if (!rguard__request_id_read(&ap->command.buf, t)) {
@@ -179,58 +179,58 @@ static uint8_t *advance(struct rguard_apply *ap, struct rguard_request_id *t)
         rguard__put64((uint8_t *)c->table.base + VERSION_AT, t->version);
     }
     if (t->registers) {
-        enrol(ap, t->number);
+        register_client(ap, t->number);
     }
     if (t->registers || t->client == 0) {
         return NULL;
     }
-    uint8_t *seat =
-        place_of(t->client) < n_seats(&c->table) ? checked_seat(ap, place_of(t->client)) : NULL;
-    if (seat == NULL || rguard__get64(seat + ID) != t->client) {
+    uint8_t *session =
+        slot_of(t->client) < n_sessions(&c->table) ? checked_session(ap, slot_of(t->client)) : NULL;
+    if (session == NULL || rguard__get64(session + ID) != t->client) {
         c->status = RGUARD_EEVICTED;
         return NULL;
     }
-    if (t->number <= rguard__get64(seat + NUMBER)) {
-        answer_again(ap, seat, t->number);
+    if (t->number <= rguard__get64(session + NUMBER)) {
+        answer_again(ap, session, t->number);
         return NULL;
     }
-    occupy(seat, t->client, t->number, c->index);
-    return seat;
+    occupy(session, t->client, t->number, c->index);
+    return session;
 }
 
-void rguard__clients_applied(struct rguard_apply *ap)
+void rguard__sessions_applied(struct rguard_apply *ap)
 {
     struct rguard_request_id t;
-    uint8_t *seat = advance(ap, &t);
-    if (seat == NULL) {
+    uint8_t *session = advance(ap, &t);
+    if (session == NULL) {
         return;
     }
     if (t.answer_bytes > 0 && ap->result != NULL) {
-        rguard__put32(seat + FORM, FORM_BYTES);
-        memcpy(seat + ANSWER, ap->result, t.answer_bytes);
+        rguard__put32(session + FORM, FORM_BYTES);
+        memcpy(session + ANSWER, ap->result, t.answer_bytes);
     } else {
-        rguard__put32(seat + FORM, FORM_POINTER);
-        rguard__put64(seat + ANSWER, (uintptr_t)ap->result);
+        rguard__put32(session + FORM, FORM_POINTER);
+        rguard__put64(session + ANSWER, (uintptr_t)ap->result);
     }
-    rguard__put32(seat, crc_of(seat));
+    rguard__put32(session, crc_of(session));
     if (ap->engine.put_seat != NULL &&
-        ap->engine.put_seat(ap->engine.user, place_of(t.client), seat) != 0) {
+        ap->engine.put_seat(ap->engine.user, slot_of(t.client), session) != 0) {
         rguard__node_die(ap->node, "the engine cannot store a client's answer");
     }
     if (RGUARD_FP_IF("raftlog/seat", "a bit flips in the number of a client's last write")) {
-        seat[NUMBER] ^= 1;
+        session[NUMBER] ^= 1;
     }
 }
 
 /* Where the engine has a later answer, the replay comes to that one before any proposer asks. */
-void rguard__clients_passed(struct rguard_apply *ap)
+void rguard__sessions_skipped(struct rguard_apply *ap)
 {
     struct rguard_request_id t;
-    uint8_t *seat = advance(ap, &t), kept[RGUARD_SEAT_BYTES];
-    if (seat != NULL && ap->engine.get_seat != NULL && !RGUARD_TEST_OFF("get_seat") &&
-        ap->engine.get_seat(ap->engine.user, place_of(t.client), kept) == 0 && is_whole(kept) &&
-        memcmp(kept + ID, seat + ID, ANSWER - ID) == 0) {
-        memcpy(seat, kept, sizeof kept);
+    uint8_t *session = advance(ap, &t), kept[RGUARD_SEAT_BYTES];
+    if (session != NULL && ap->engine.get_seat != NULL && !RGUARD_TEST_OFF("get_seat") &&
+        ap->engine.get_seat(ap->engine.user, slot_of(t.client), kept) == 0 && is_intact(kept) &&
+        memcmp(kept + ID, session + ID, ANSWER - ID) == 0) {
+        memcpy(session, kept, sizeof kept);
     }
 }
 
@@ -247,45 +247,46 @@ static int replace(struct raft_buffer *to, const void *bytes, size_t len)
     return 0;
 }
 
-int rguard__clients_take(struct rguard_apply *ap, struct raft_buffer *out)
+int rguard__sessions_save(struct rguard_apply *ap, struct raft_buffer *out)
 {
-    for (size_t i = 0; i < n_seats(&ap->clients.table); i++) {
-        (void)checked_seat(ap, i);
+    for (size_t i = 0; i < n_sessions(&ap->sessions.table); i++) {
+        (void)checked_session(ap, i);
     }
     *out = (struct raft_buffer){NULL, 0};
-    return replace(out, ap->clients.table.base, ap->clients.table.len);
+    return replace(out, ap->sessions.table.base, ap->sessions.table.len);
 }
 
-int rguard__clients_give(struct rguard_apply *ap, const void *bytes, size_t len)
+int rguard__sessions_load(struct rguard_apply *ap, const void *bytes, size_t len)
 {
     const struct raft_buffer given = {(void *)(uintptr_t)bytes, len};
-    if (len > 0 && (len % RGUARD_SEAT_BYTES != HEAD_BYTES || n_seats(&given) > RGUARD_MAX_CLIENTS ||
-                    rguard__get64(bytes) != TABLE_MAGIC ||
-                    rguard__get64((const uint8_t *)bytes + VERSION_AT) > ap->engine.version)) {
+    if (len > 0 &&
+        (len % RGUARD_SEAT_BYTES != HEAD_BYTES || n_sessions(&given) > RGUARD_MAX_CLIENTS ||
+         rguard__get64(bytes) != TABLE_MAGIC ||
+         rguard__get64((const uint8_t *)bytes + VERSION_AT) > ap->engine.version)) {
         return RGUARD_EUNSUPPORTED;
     }
-    for (size_t i = 0; i < n_seats(&given); i++) {
-        if (!is_whole(seat_at(&given, i))) {
+    for (size_t i = 0; i < n_sessions(&given); i++) {
+        if (!is_intact(session_at(&given, i))) {
             return RGUARD_ECHECKSUM;
         }
     }
-    int rv = RGUARD_TEST_OFF("clients_load") ? 0 : replace(&ap->clients.table, bytes, len);
-    ap->clients.room = ap->clients.table.len;
-    ap->clients.imaged = false;
+    int rv = RGUARD_TEST_OFF("clients_load") ? 0 : replace(&ap->sessions.table, bytes, len);
+    ap->sessions.capacity = ap->sessions.table.len;
+    ap->sessions.imaged = false;
     return rv;
 }
 
-int rguard__clients_image(struct rguard_apply *ap)
+int rguard__sessions_image(struct rguard_apply *ap)
 {
-    struct rguard_clients *c = &ap->clients;
+    struct rguard_sessions *c = &ap->sessions;
     int rv = c->imaged ? 0 : replace(&c->image, c->table.base, c->table.len);
     c->imaged = rv == 0;
     return rv;
 }
 
-void rguard__clients_free(struct rguard_apply *ap)
+void rguard__sessions_free(struct rguard_apply *ap)
 {
-    free(ap->clients.table.base);
-    free(ap->clients.image.base);
-    ap->clients = (struct rguard_clients){.room = 0};
+    free(ap->sessions.table.base);
+    free(ap->sessions.image.base);
+    ap->sessions = (struct rguard_sessions){.capacity = 0};
 }

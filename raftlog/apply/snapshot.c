@@ -37,14 +37,14 @@ static int freeze(struct rguard_apply *ap, size_t *len)
         ap->frozen = (struct rguard_frozen){.held = refused == 0};
         return refused;
     }
-    void *room = malloc(slice_bytes(ap));
-    int rv = room != NULL ? ap->engine.freeze(ap->engine.user, len) : -ENOMEM;
+    void *buffer = malloc(slice_bytes(ap));
+    int rv = buffer != NULL ? ap->engine.freeze(ap->engine.user, len) : -ENOMEM;
     if (rv != 0) {
-        free(room);
+        free(buffer);
         return rv;
     }
     ap->frozen = (struct rguard_frozen){
-        .slice.base = room, .left = *len, .bytes_then = ap->applied_bytes, .held = true};
+        .slice.base = buffer, .left = *len, .bytes_then = ap->applied_bytes, .held = true};
     return 0;
 }
 
@@ -110,7 +110,7 @@ int rguard__frozen_next(struct rguard_apply *ap, bool *last, struct rguard_viola
     int rv =
         f->slice.len > 0 ? ap->engine.read_frozen(ap->engine.user, f->slice.base, f->slice.len) : 0;
     if (rv != 0) {
-        return rguard__no_snapshot(ap, rv, v) ? RGUARD_EVIOLATION : RGUARD_ECANCELED;
+        return rguard__snapshot_failed(ap, rv, v) ? RGUARD_EVIOLATION : RGUARD_ECANCELED;
     }
     if (f->left == 0 && !check_part(ap, v)) {
         return RGUARD_EVIOLATION;
@@ -281,8 +281,8 @@ int rguard__loading_begin(struct rguard_apply *ap, int reason, uint64_t index, u
         return rv;
     }
     ap->loading.what = what;
-    rguard__images_void(ap);
-    ap->loading.status = ap->loading.keeps ? 0 : rguard__durable_void(ap);
+    rguard__images_invalidate(ap);
+    ap->loading.status = ap->loading.keeps ? 0 : rguard__durable_invalidate(ap);
     return 0;
 }
 
@@ -294,13 +294,13 @@ static int load_files(void *user, const char *dir)
     return ap->engine.load(ap->engine.user, &what);
 }
 
-static int read_whole(struct rguard_loading *l, rguard_stream *in)
+static int read_into_buffer(struct rguard_loading *l, rguard_stream *in)
 {
     if (l->what.index == 0) {
         return 0;
     }
-    l->whole = (struct raft_buffer){malloc(l->what.bytes + 1), l->what.bytes};
-    return l->whole.base != NULL ? rguard_stream_read(in, l->whole.base, l->whole.len) : -ENOMEM;
+    l->buffer = (struct raft_buffer){malloc(l->what.bytes + 1), l->what.bytes};
+    return l->buffer.base != NULL ? rguard_stream_read(in, l->buffer.base, l->buffer.len) : -ENOMEM;
 }
 
 int rguard__loading_read(struct rguard_apply *ap, rguard_stream *in, bool files)
@@ -313,7 +313,7 @@ int rguard__loading_read(struct rguard_apply *ap, rguard_stream *in, bool files)
                    : RGUARD_EUNSUPPORTED;
     }
     if (ap->engine.load == NULL) {
-        return read_whole(&ap->loading, in);
+        return read_into_buffer(&ap->loading, in);
     }
     what.stream = in;
     int rv = ap->engine.load(ap->engine.user, &what);
@@ -322,15 +322,16 @@ int rguard__loading_read(struct rguard_apply *ap, rguard_stream *in, bool files)
 
 static int tell_engine(struct rguard_apply *ap, int status)
 {
-    const struct raft_buffer *whole = &ap->loading.whole;
+    const struct raft_buffer *buffer = &ap->loading.buffer;
     if (ap->engine.load_end != NULL) {
         ap->engine.load_end(ap->engine.user, status);
     }
     if (status != 0 || ap->engine.load != NULL) {
         return status;
     }
-    return ap->engine.restore != NULL ? ap->engine.restore(ap->engine.user, whole->base, whole->len)
-                                      : RGUARD_ENOTSUP;
+    return ap->engine.restore != NULL
+               ? ap->engine.restore(ap->engine.user, buffer->base, buffer->len)
+               : RGUARD_ENOTSUP;
 }
 
 int rguard__loading_end(struct rguard_apply *ap)
@@ -341,7 +342,7 @@ int rguard__loading_end(struct rguard_apply *ap)
     if (rv == 0 && ap->section.give != NULL) {
         rv = ap->section.give(ap, l->section.base, l->section.len);
     }
-    free(l->whole.base);
+    free(l->buffer.base);
     free(l->section.base);
     *l = (struct rguard_loading){.status = 0};
     if (rv == 0 && !kept) {

@@ -25,7 +25,7 @@ struct rguard_propose_req
     rguard_propose_cb cb;
     void *user;
     size_t bytes;
-    bool has_ticket;
+    bool has_request_id;
     uint64_t proposed_ns;
     struct rguard_propose_req *next;
 };
@@ -51,12 +51,12 @@ static uint64_t old_member(rguard_replica *rep, uint64_t version);
 static void reads_complete(rguard_replica *rep, struct rguard_read_req *list, int status);
 static struct rguard_read_req *reads_take(rguard_replica *rep);
 static void on_read_barrier(struct raft_barrier *req, int status);
-static void call_the_roll(rguard_replica *rep);
+static void begin_read_index(rguard_replica *rep);
 static int read_once(rguard_replica *rep, int (*body)(void *user), void *user,
                      struct rguard_violation *v);
 static bool may_read(const rguard_replica *rep);
 static bool is_early(const rguard_replica *rep);
-static int read_anew(rguard_replica *rep, int (*body)(void *user), void *user);
+static int reload_and_read(rguard_replica *rep, int (*body)(void *user), void *user);
 
 /* ---- proposals ------------------------------------------------------------------------------- */
 
@@ -99,10 +99,10 @@ static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, s
     if (rv != 0) {
         return rv;
     }
-    return rguard__awaits_heir(rep) ||
+    return rguard__awaits_successor(rep) ||
                    rep->requests.inflight_bytes + bytes > rep->node.opt.max_inflight_bytes
                ? RGUARD_EBUSY
-               : rguard__full_admit(rep, bytes);
+               : rguard__disk_full_admit(rep, bytes);
 }
 
 static int may_serve(const rguard_replica *rep)
@@ -137,13 +137,13 @@ static int propose_one(rguard_replica *rep, const struct rguard_proposal *p,
         rguard__envelope_write(buf.base, p->cmd, p->len);
     }
     *req = (struct rguard_propose_req){
-        .rep = rep, .cb = p->cb, .user = p->user, .bytes = bytes, .has_ticket = t != NULL};
+        .rep = rep, .cb = p->cb, .user = p->user, .bytes = bytes, .has_request_id = t != NULL};
     req->apply.data = req;
     req->proposed_ns = rguard__latency_proposed(&rep->latency);
-    rguard__turn_begin(rep);
+    rguard__loop_step_begin(rep);
     rv = from_raft(rguard__libraft_propose(&rep->libraft, &req->apply, &buf, on_applied));
-    rguard__turn_leave(rep);
-    rguard__round_add(rep, rv == 0 ? req->apply.index : 0);
+    rguard__loop_step_leave(rep);
+    rguard__batch_add(rep, rv == 0 ? req->apply.index : 0);
     if (rv == 0) {
         rep->requests.inflight_bytes += bytes;
         return 0;
@@ -182,9 +182,9 @@ static void on_applied(struct raft_apply *apply, int status, void *result)
     rep->requests.propose_free = req;
     status = RGUARD_TEST_OFF("apply_status") ? 0 : status;
     status = from_raft(status);
-    if (status == 0 && req->has_ticket) { /* its entry is the one that was applied last */
-        status = rep->apply.clients.status;
-        index = rep->apply.clients.index;
+    if (status == 0 && req->has_request_id) { /* its entry is the one that was applied last */
+        status = rep->apply.sessions.status;
+        index = rep->apply.sessions.index;
     }
     cb(user, status, status == 0 ? result : NULL, index);
 }
@@ -261,12 +261,12 @@ static uint64_t old_member(rguard_replica *rep, uint64_t version)
     const struct raft_configuration *members = rguard__members(rep->raft);
     for (unsigned i = 0; i < members->n; i++) {
         const uint64_t id = members->servers[i].id;
-        const bool vouched = rep->apply.clients.table.len > 0 ||
-                             rguard__peer_supported(&rep->peers, id, RGUARD_CAN_SESSIONS);
+        const bool supports_sessions = rep->apply.sessions.table.len > 0 ||
+                                       rguard__peer_supported(&rep->peers, id, RGUARD_CAN_SESSIONS);
         const bool behind = version > rguard__version_in_use(&rep->apply) &&
                             version > rguard__peer_engine_version(&rep->peers, id);
         if (id != rep->node.opt.id &&
-            (!vouched || behind ||
+            (!supports_sessions || behind ||
              rguard__peer_lacks_capability(&rep->peers, id, RGUARD_CAN_SESSIONS))) {
             return id;
         }
@@ -308,15 +308,15 @@ int rguard_read_barrier(rguard_replica *rep, rguard_read_cb cb, void *user)
  * alone needs none; where disks are full, a roll call takes its place. */
 void rguard__reads_issue(rguard_replica *rep)
 {
-    if (rguard__awaits_heir(rep) || rep->requests.reads_running != NULL ||
+    if (rguard__awaits_successor(rep) || rep->requests.reads_running != NULL ||
         rep->requests.reads_waiting == NULL) {
         return;
     }
     int rv = may_serve(rep);
     if (rv == 0 && !rguard__leads_alone(&rep->libraft) &&
-        (rep->requests.read_barrier_busy || rguard__full_spares_barriers(rep))) {
+        (rep->requests.read_barrier_busy || rguard__disk_full_avoids_barriers(rep))) {
         rep->requests.reads_running = reads_take(rep);
-        call_the_roll(rep);
+        begin_read_index(rep);
         return;
     }
     if (rv == 0 && !rguard__leads_alone(&rep->libraft)) {
@@ -361,7 +361,7 @@ static void reads_confirmed(rguard_replica *rep, int status)
 {
     struct rguard_read_req *list = rep->requests.reads_running;
     rep->requests.reads_running = NULL;
-    rep->requests.call_term = 0;
+    rep->requests.read_index_term = 0;
     if (rep->requests.reads_waiting != NULL) {
         rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
     }
@@ -375,22 +375,22 @@ static void on_read_barrier(struct raft_barrier *req, int status)
 {
     rguard_replica *rep = req->data;
     rep->requests.read_barrier_busy = false;
-    if (rep->requests.call_term == 0) { /* else those that run may have arrived after it */
+    if (rep->requests.read_index_term == 0) { /* else those that run may have arrived after it */
         reads_confirmed(rep, status);
     }
 }
 
-static void call_the_roll(rguard_replica *rep)
+static void begin_read_index(rguard_replica *rep)
 {
-    rep->requests.call_term = rguard__term(rep->raft);
+    rep->requests.read_index_term = rguard__term(rep->raft);
     rguard__read_index_begin(&rep->peers);
 }
 
 /* A leader has all that was ever acknowledged once it has applied an entry of its own term. */
-void rguard__reads_settle(rguard_replica *rep)
+void rguard__reads_process(rguard_replica *rep)
 {
     const struct raft *r = rep->raft;
-    const uint64_t term = rep->requests.call_term;
+    const uint64_t term = rep->requests.read_index_term;
     if (term == 0) {
         return;
     }
@@ -409,16 +409,16 @@ void rguard__reads_settle(rguard_replica *rep)
 void rguard__reads_tick(rguard_replica *rep)
 {
     struct rguard_requests *q = &rep->requests;
-    rguard__reads_settle(rep);
+    rguard__reads_process(rep);
     if (q->reads_running == NULL || !rguard__leads(rep->raft)) {
         return;
     }
-    const bool spares = rguard__full_spares_barriers(rep);
-    if (q->call_term == 0 && spares) {
-        call_the_roll(rep);
-    } else if (q->call_term != 0 && (spares || q->read_barrier_busy)) {
+    const bool avoids_barriers = rguard__disk_full_avoids_barriers(rep);
+    if (q->read_index_term == 0 && avoids_barriers) {
+        begin_read_index(rep);
+    } else if (q->read_index_term != 0 && (avoids_barriers || q->read_barrier_busy)) {
         rguard__read_index_ask(&rep->peers);
-    } else if (q->call_term != 0) {
+    } else if (q->read_index_term != 0) {
         reads_confirmed(rep, RAFT_CANCELED);
     }
 }
@@ -439,7 +439,7 @@ void rguard__requests_free(rguard_replica *rep)
 
 int rguard_handover(rguard_replica *rep)
 {
-    rguard__round_flush(rep);
+    rguard__batch_flush(rep);
     int rv = may_serve(rep);
     if (rv == 0 && rguard__handover_send(&rep->peers) == 0) {
         rv = RGUARD_ESTATE;
@@ -459,8 +459,8 @@ int rguard_handover(rguard_replica *rep)
 int rguard_replica_scrub(rguard_replica *rep, size_t max_bytes)
 {
     struct rguard_violation v;
-    if (!rep->node.started || rep->node.closing || rep->node.muted || rep->turn.depth != 0 ||
-        rguard__state_is_away(&rep->apply)) {
+    if (!rep->node.started || rep->node.closing || rep->node.muted || rep->loop.depth != 0 ||
+        rguard__state_is_loading(&rep->apply)) {
         return RGUARD_ESTATE;
     }
     if (rguard__valgrind) { /* to which each word between slots is an error: the loop would starve */
@@ -470,8 +470,8 @@ int rguard_replica_scrub(rguard_replica *rep, size_t max_bytes)
     for (size_t i = 0; i < rep->apply.engine.n_arenas; i++) {
         int rv = rguard_scrub_step(rep->apply.engine.arenas[i], max_bytes, &v);
         if (rv == RGUARD_ECHECKSUM) {
-            rguard__suspect(rep, &v);
-            rguard__turn(rep);
+            rguard__contain_damage(rep, &v);
+            rguard__loop_step(rep);
             return RGUARD_EVIOLATION;
         }
         if (rv != 0) {
@@ -484,7 +484,7 @@ int rguard_replica_scrub(rguard_replica *rep, size_t max_bytes)
 int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user)
 {
     struct rguard_violation v;
-    if (!may_read(rep) || is_early(rep) || rguard__state_is_away(&rep->apply)) {
+    if (!may_read(rep) || is_early(rep) || rguard__state_is_loading(&rep->apply)) {
         return RGUARD_ESTATE;
     }
     if (rep->apply.window == NULL) {
@@ -494,12 +494,12 @@ int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user
     if (rv != RGUARD_EVIOLATION || rep->recovery.misreads) {
         return rv;
     }
-    rguard__turn_begin(rep); /* its end steps down, on probation */
-    rguard__suspect(rep, &v);
+    rguard__loop_step_begin(rep); /* its end steps down, on probation */
+    rguard__contain_damage(rep, &v);
     if (rep->node.recovery_state == RGUARD_LADDER_CONTAINED && !RGUARD_TEST_OFF("read_anew")) {
-        rv = read_anew(rep, body, user);
+        rv = reload_and_read(rep, body, user);
     }
-    rguard__turn_end(rep);
+    rguard__loop_step_end(rep);
     return rv;
 }
 
@@ -516,8 +516,8 @@ static int read_once(rguard_replica *rep, int (*body)(void *user), void *user,
 static bool may_read(const rguard_replica *rep)
 {
     return !rep->node.muted || rep->node.recovery_state == RGUARD_LADDER_ROLLED_BACK ||
-           (rep->node.recovery_state == RGUARD_LADDER_POISONED && !rep->apply.declared.convicted &&
-            !rep->content.stopped);
+           (rep->node.recovery_state == RGUARD_LADDER_POISONED &&
+            !rep->apply.undeclared.convicted && !rep->divergence.stopped);
 }
 
 /* A durable state is there before the replica has judged it, and before the replay reaches it. */
@@ -530,7 +530,7 @@ static bool is_early(const rguard_replica *rep)
 /* A read that fails again on a state that was just reloaded has not met damage: the engine errs. It
  * would do so on every replica, one after the other, so that from then on only its caller is
  * told. */
-static int read_anew(rguard_replica *rep, int (*body)(void *user), void *user)
+static int reload_and_read(rguard_replica *rep, int (*body)(void *user), void *user)
 {
     struct rguard_violation v;
     /* Libraft 0.15 counts an entry as applied when its owner has been called back. */

@@ -23,9 +23,9 @@
 #define WITHHELD "withheld"
 #define RETRY    20u /* election timeouts, doubled each time */
 
-int rguard__content_load(rguard_replica *rep)
+int rguard__divergence_load(rguard_replica *rep)
 {
-    struct rguard_content *c = &rep->content;
+    struct rguard_divergence *c = &rep->divergence;
     int rv = rguard__blame_load(rep);
     if (rv == 0) {
         rv = rguard__marker_find(&rep->node, OUTVOTED, &c->noted);
@@ -35,20 +35,20 @@ int rguard__content_load(rguard_replica *rep)
 
 /* ---- outvoted -------------------------------------------------------------------------------- */
 
-void rguard__content_resume(rguard_replica *rep)
+void rguard__divergence_resume(rguard_replica *rep)
 {
-    if (rep->content.noted == 0 || RGUARD_TEST_OFF("outvoted")) {
+    if (rep->divergence.noted == 0 || RGUARD_TEST_OFF("outvoted")) {
         return;
     }
     rguard__say(&rep->node, RGUARD_LOG_WARN,
                 "outvoted at index %" PRIu64 " in an earlier run: on probation",
-                rep->content.noted);
-    rep->peers.probation.diverged_at = rep->content.noted;
+                rep->divergence.noted);
+    rep->peers.probation.diverged_at = rep->divergence.noted;
     if (rep->node.recovery_state == RGUARD_LADDER_SERVING) { /* the start has been the rollback */
-        rguard__ladder_move(rep, RGUARD_LADDER_VIOLATED);
-        rguard__ladder_move(rep, RGUARD_LADDER_CONTAINED);
-        rguard__ladder_move(rep, RGUARD_LADDER_ROLLED_BACK);
-        rguard__ladder_move(rep, RGUARD_LADDER_PROBATION);
+        rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
+        rguard__set_recovery_state(rep, RGUARD_LADDER_CONTAINED);
+        rguard__set_recovery_state(rep, RGUARD_LADDER_ROLLED_BACK);
+        rguard__set_recovery_state(rep, RGUARD_LADDER_PROBATION);
         rguard__probation_begin(&rep->peers);
     }
 }
@@ -57,11 +57,11 @@ void rguard__content_resume(rguard_replica *rep)
 static int note(rguard_replica *rep)
 {
     const uint64_t index = rep->peers.probation.diverged_at;
-    if (index <= rep->content.noted) {
+    if (index <= rep->divergence.noted) {
         return 0;
     }
     int rv = rguard__marker_make(&rep->node, OUTVOTED, index);
-    rep->content.noted = rv == 0 ? index : 0;
+    rep->divergence.noted = rv == 0 ? index : 0;
     return rv;
 }
 
@@ -71,7 +71,7 @@ static void announce(const rguard_replica *rep, const char *step)
                   rep->peers.probation.diverged_at, step);
 }
 
-void rguard__content_outvoted(rguard_replica *rep)
+void rguard__divergence_found(rguard_replica *rep)
 {
     int rv = note(rep);
     if (rv != 0) {
@@ -82,37 +82,37 @@ void rguard__content_outvoted(rguard_replica *rep)
 
 static void stop(rguard_replica *rep)
 {
-    rep->content.stopped = true;
+    rep->divergence.stopped = true;
     announce(rep, "stop");
-    rguard__ladder_move(rep, RGUARD_LADDER_VIOLATED);
-    rguard__ladder_move(rep, RGUARD_LADDER_CONTAINED);
-    rguard__ladder_move(rep, RGUARD_LADDER_POISONED);
-    (void)rguard__durable_void(&rep->apply);
+    rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
+    rguard__set_recovery_state(rep, RGUARD_LADDER_CONTAINED);
+    rguard__set_recovery_state(rep, RGUARD_LADDER_POISONED);
+    (void)rguard__durable_invalidate(&rep->apply);
     rguard__say(&rep->node, RGUARD_LOG_ERROR,
                 "poisoned: the engine is not deterministic: from the leader's data it comes to "
                 "another digest than the majority; nothing is applied any more, the log is intact; "
                 "mend the engine, then restart");
 }
 
-void rguard__content_still_outvoted(rguard_replica *rep)
+void rguard__divergence_persists(rguard_replica *rep)
 {
     if (rguard__was_resynced(rep) && !RGUARD_TEST_OFF("deterministic")) {
         stop(rep);
-    } else if (rguard__resync(rep) && !rep->content.resyncs) {
-        rep->content.resyncs = true;
+    } else if (rguard__resync(rep) && !rep->divergence.resyncs) {
+        rep->divergence.resyncs = true;
         announce(rep, "resync");
     }
 }
 
-void rguard__content_cleared(rguard_replica *rep)
+void rguard__divergence_cleared(rguard_replica *rep)
 {
-    rep->content.resyncs = false;
-    rep->content.retries = 0;
+    rep->divergence.resyncs = false;
+    rep->divergence.retries = 0;
     rguard__resync_cancel(rep);
     rguard__blame_cleared(rep);
-    if (rep->content.noted != 0) {
+    if (rep->divergence.noted != 0) {
         rguard__marker_drop(&rep->node, OUTVOTED);
-        rep->content.noted = 0;
+        rep->divergence.noted = 0;
     }
 }
 
@@ -120,13 +120,13 @@ void rguard__content_cleared(rguard_replica *rep)
 static void reload_again(rguard_replica *rep)
 {
     const struct rguard_probation *p = &rep->peers.probation;
-    const uint64_t pause = (uint64_t)RETRY * rep->node.opt.election_ms << rep->content.retries;
+    const uint64_t pause = (uint64_t)RETRY * rep->node.opt.election_ms << rep->divergence.retries;
     if (p->diverged_at == 0 || !p->told || rep->node.opt.policy != RGUARD_POLICY_REWIND ||
         !rguard__can_load(&rep->apply) || rguard__now(&rep->node) - p->began_ms < pause ||
         RGUARD_TEST_OFF("reload_again")) {
         return;
     }
-    rep->content.retries++;
+    rep->divergence.retries++;
     rguard__follow_verdict(rep, RGUARD_VERDICT_DIVERGED);
 }
 
@@ -141,9 +141,9 @@ static bool log_must_go(const rguard_replica *rep)
            (rep->full.now && v->forgotten && !v->disputed && !RGUARD_TEST_OFF("full_unvouched"));
 }
 
-enum rguard_fate rguard__content_fate(rguard_replica *rep)
+enum rguard_fate rguard__snapshot_fate(rguard_replica *rep)
 {
-    struct rguard_content *c = &rep->content;
+    struct rguard_divergence *c = &rep->divergence;
     const struct rguard_confirmation *v = &rep->peers.confirmation;
     if (v->given) {
         return RGUARD_FATE_TRUSTED;
@@ -166,17 +166,17 @@ enum rguard_fate rguard__content_fate(rguard_replica *rep)
     return RGUARD_FATE_WITHHELD;
 }
 
-void rguard__content_trusted(rguard_replica *rep)
+void rguard__withheld_clear(rguard_replica *rep)
 {
     rguard__marker_drop(&rep->node, WITHHELD);
-    rep->content.withheld = 0;
+    rep->divergence.withheld = 0;
 }
 
 /* A majority has agreed since, so one of it would vouch. When a follower needs the snapshot, it may
  * be the only one who is there. */
 static void renew_withheld(rguard_replica *rep)
 {
-    struct rguard_content *c = &rep->content;
+    struct rguard_divergence *c = &rep->divergence;
     if (c->withheld == 0 || c->agreed == rep->peers.agreement.agreed ||
         rguard__compaction_pauses(&rep->storage) || RGUARD_TEST_OFF("withheld_renew")) {
         return;
@@ -187,7 +187,7 @@ static void renew_withheld(rguard_replica *rep)
 
 /* ---- both ------------------------------------------------------------------------------------ */
 
-void rguard__content_tick(rguard_replica *rep)
+void rguard__divergence_tick(rguard_replica *rep)
 {
     (void)note(rep);
     rguard__confirmation_tick(&rep->peers);

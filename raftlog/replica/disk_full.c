@@ -40,20 +40,21 @@ static bool lacks(const rguard_replica *rep, uint64_t bytes)
 /* With some distance, so that it does not change back and forth. */
 static bool is_full(const rguard_replica *rep)
 {
-    const struct rguard_full *f = &rep->full;
+    const struct rguard_disk_full *f = &rep->full;
     return lacks(rep, MAX(f->wanted, 2 * reserve(rep)) + (f->now ? reserve(rep) : 0)) ||
            (f->file != 0 && rguard__disk_space(&rep->storage) < f->file);
 }
 
 static void tell_leader(rguard_replica *rep)
 {
-    const uint64_t room = rep->full.now ? rguard__log_space(&rep->storage, UINT32_MAX) : UINT64_MAX;
-    rguard__free_space_report(&rep->peers, rguard__followed(rep->raft), room);
+    const uint64_t space =
+        rep->full.now ? rguard__log_space(&rep->storage, UINT32_MAX) : UINT64_MAX;
+    rguard__free_space_report(&rep->peers, rguard__followed(rep->raft), space);
 }
 
 static void change(rguard_replica *rep, bool full)
 {
-    struct rguard_full *f = &rep->full;
+    struct rguard_disk_full *f = &rep->full;
     f->now = full;
     f->times += full;
     f->since_ms = rguard__now(&rep->node);
@@ -68,7 +69,7 @@ static void change(rguard_replica *rep, bool full)
 }
 
 /* Voters beside this one that have room for @bytes; with @ready only those that can be counted on. */
-static unsigned others_with_room(rguard_replica *rep, uint64_t bytes, bool ready)
+static unsigned others_with_space(rguard_replica *rep, uint64_t bytes, bool ready)
 {
     const struct raft_configuration *members = rguard__members(rep->raft);
     unsigned n = 0;
@@ -93,7 +94,7 @@ static unsigned half(const rguard_replica *rep)
     return rguard__conf_voters(rguard__members(rep->raft)) / 2;
 }
 
-bool rguard__full_settle(rguard_replica *rep)
+bool rguard__disk_full_check(rguard_replica *rep)
 {
     if (rep->node.wal == NULL || rep->node.dead || rep->node.closing) {
         return false;
@@ -102,7 +103,7 @@ bool rguard__full_settle(rguard_replica *rep)
         change(rep, true);
     }
     if (!rep->full.now || !rguard__leads(rep->raft) ||
-        others_with_room(rep, UINT64_MAX, true) <= half(rep) || RGUARD_TEST_OFF("full_leader")) {
+        others_with_space(rep, UINT64_MAX, true) <= half(rep) || RGUARD_TEST_OFF("full_leader")) {
         return false;
     }
     rguard__say(&rep->node, RGUARD_LOG_WARN, "the others have room: handing over");
@@ -110,7 +111,7 @@ bool rguard__full_settle(rguard_replica *rep)
     return true;
 }
 
-void rguard__full_tick(rguard_replica *rep)
+void rguard__disk_full_tick(rguard_replica *rep)
 {
     if (rguard__leads(rep->raft)) {
         rep->full.file = 0;
@@ -121,7 +122,7 @@ void rguard__full_tick(rguard_replica *rep)
 }
 
 /* Its log may be the only one that is long enough, or all may be full. */
-bool rguard__full_holds_back(const rguard_replica *rep)
+bool rguard__disk_full_bars_campaign(const rguard_replica *rep)
 {
     return rep->full.now && half(rep) > 0 &&
            rguard__now(&rep->node) - MAX(rep->full.since_ms, rep->libraft.leader_heard_ms) <
@@ -132,10 +133,10 @@ bool rguard__full_holds_back(const rguard_replica *rep)
 
 static bool majority_lacks(rguard_replica *rep, uint64_t bytes)
 {
-    return others_with_room(rep, bytes, false) < half(rep);
+    return others_with_space(rep, bytes, false) < half(rep);
 }
 
-int rguard__full_admit(rguard_replica *rep, size_t bytes)
+int rguard__disk_full_admit(rguard_replica *rep, size_t bytes)
 {
     const uint64_t all = rep->requests.inflight_bytes + bytes;
     const uint64_t kept = reserve(rep) / (bytes > SMALL ? 1 : 4), needed = all + all / 32 + kept;
@@ -148,7 +149,7 @@ int rguard__full_admit(rguard_replica *rep, size_t bytes)
     return rv;
 }
 
-bool rguard__full_spares_barriers(rguard_replica *rep)
+bool rguard__disk_full_avoids_barriers(rguard_replica *rep)
 {
     return rep->full.now || majority_lacks(rep, UINT64_MAX);
 }
@@ -159,36 +160,36 @@ static uint64_t cost(const struct raft_entry *e)
 }
 
 static unsigned that_fit(const rguard_replica *rep, const struct raft_append_entries *a,
-                         uint64_t room)
+                         uint64_t space)
 {
     uint64_t bytes = reserve(rep) / 16;
     unsigned n = 0;
-    while (n < a->n_entries && (bytes += cost(&a->entries[n])) <= room) {
+    while (n < a->n_entries && (bytes += cost(&a->entries[n])) <= space) {
         n++;
     }
     return n;
 }
 
 /* libraft would send all that the peer lacks, at every heartbeat. */
-void rguard__full_outgoing(rguard_replica *rep, struct raft_message *m)
+void rguard__disk_full_outgoing(rguard_replica *rep, struct raft_message *m)
 {
-    const uint64_t room = rguard__free_space_of(&rep->peers, m->server_id);
-    if (m->type == RAFT_IO_APPEND_ENTRIES && room != UINT64_MAX) {
-        m->append_entries.n_entries = that_fit(rep, &m->append_entries, room);
+    const uint64_t space = rguard__free_space_of(&rep->peers, m->server_id);
+    if (m->type == RAFT_IO_APPEND_ENTRIES && space != UINT64_MAX) {
+        m->append_entries.n_entries = that_fit(rep, &m->append_entries, space);
     }
 }
 
 /* ---- a follower ------------------------------------------------------------------------------ */
 
 /* Without its entries the message is a heartbeat. The leader hears of the room before the answer. */
-void rguard__full_incoming(rguard_replica *rep, struct raft_message *m)
+void rguard__disk_full_incoming(rguard_replica *rep, struct raft_message *m)
 {
     struct raft_append_entries *a = &m->append_entries;
     if (m->type != RAFT_IO_APPEND_ENTRIES || !rep->full.now) {
         return;
     }
-    const uint64_t room = rguard__log_space(&rep->storage, UINT32_MAX);
-    const unsigned n = that_fit(rep, a, room);
+    const uint64_t space = rguard__log_space(&rep->storage, UINT32_MAX);
+    const unsigned n = that_fit(rep, a, space);
     if (n == 0) {
         const struct raft_append_entries head = *a;
         rguard__rpc_discard(m);
@@ -196,25 +197,25 @@ void rguard__full_incoming(rguard_replica *rep, struct raft_message *m)
         a->entries = NULL;
     }
     a->n_entries = n;
-    rguard__free_space_report(&rep->peers, m->server_id, room);
+    rguard__free_space_report(&rep->peers, m->server_id, space);
 }
 
-void rguard__full_of_snapshot(rguard_replica *rep, uint64_t bytes)
+void rguard__disk_full_needs_snapshot(rguard_replica *rep, uint64_t bytes)
 {
     rep->full.file = bytes + reserve(rep);
 }
 
-bool rguard__full_takes_snapshot(rguard_replica *rep, uint64_t bytes)
+bool rguard__disk_full_may_receive(rguard_replica *rep, uint64_t bytes)
 {
     if (rep->full.file != 0) {
-        rguard__full_of_snapshot(rep, bytes); /* the leader's may have shrunk */
+        rguard__disk_full_needs_snapshot(rep, bytes); /* the leader's may have shrunk */
     }
     return rep->full.file == 0 || rguard__disk_space(&rep->storage) >= rep->full.file;
 }
 
 /* There is no way back from there. The end of the file has yet to be written, the log to be reset,
  * and a state on disk to grow by what it lacks: twice that, for its pages. */
-bool rguard__full_installs(rguard_replica *rep, const struct raft_install_snapshot *s)
+bool rguard__disk_full_may_install(rguard_replica *rep, const struct raft_install_snapshot *s)
 {
     const uint64_t growth = s->data.len - MIN(s->data.len, rep->storage.compaction.state_bytes);
     const uint64_t unwritten = s->data.base != NULL ? s->data.len : MIN(s->data.len, FILE_END);
@@ -225,6 +226,6 @@ bool rguard__full_installs(rguard_replica *rep, const struct raft_install_snapsh
         RGUARD_TEST_OFF("full_install")) {
         return true;
     }
-    rguard__full_of_snapshot(rep, bytes);
+    rguard__disk_full_needs_snapshot(rep, bytes);
     return false;
 }

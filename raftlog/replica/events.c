@@ -9,16 +9,16 @@ static uint64_t quiescent_leader(void *user);
 
 static void on_digest(rguard_replica *rep, struct rguard_digest_reply heard)
 {
-    if (rguard__state_is_away(&rep->apply)) {
+    if (rguard__state_is_loading(&rep->apply)) {
         return;
     }
-    const bool vouches = rguard__confirmation_on_reply(&rep->peers, heard);
+    const bool confirms = rguard__confirmation_on_reply(&rep->peers, heard);
     rguard__follow_verdict(rep, rguard__probation_on_reply(&rep->peers, heard));
     rguard__follow_verdict(rep, rguard__agreement_on_reply(&rep->peers, heard));
-    if (rep->recovery.suspect || vouches) {
-        rguard__turn_begin(rep);
-        rguard__snapshot_settle(rep);
-        rguard__turn_end(rep);
+    if (rep->recovery.suspect || confirms) {
+        rguard__loop_step_begin(rep);
+        rguard__snapshot_resume(rep);
+        rguard__loop_step_end(rep);
     }
 }
 
@@ -32,28 +32,28 @@ static void on_transfer(rguard_replica *rep, uint64_t peer, uint16_t type, const
                     (unsigned long long)peer, rguard_strerror(rv));
         return;
     }
-    rguard__turn_begin(rep);
+    rguard__loop_step_begin(rep);
     if (type == RGUARD_FRAME_OFFER) {
-        rguard__intake_offer(rep, peer, &t);
+        rguard__receiver_on_offer(rep, peer, &t);
     } else if (type == RGUARD_FRAME_PART) {
-        rguard__intake_part(rep, peer, &t);
+        rguard__receiver_on_part(rep, peer, &t);
     } else if (!rguard__complaint_hear(rep, peer, &t)) {
-        rguard__feed_want(rep, peer, &t);
+        rguard__sender_on_want(rep, peer, &t);
     }
-    rguard__turn_end(rep);
+    rguard__loop_step_end(rep);
 }
 
-static void begin_if(rguard_replica *rep, bool healed)
+static void begin_if(rguard_replica *rep, bool repaired)
 {
-    rguard__replica_begin(rep, healed ? RGUARD_BEGIN_JOIN : RGUARD_BEGIN_NOT_YET);
+    rguard__replica_begin(rep, repaired ? RGUARD_BEGIN_JOIN : RGUARD_BEGIN_NOT_YET);
 }
 
-static void on_aid(rguard_replica *rep, uint64_t peer, const uint8_t *body, size_t len)
+static void on_repair_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body, size_t len)
 {
-    rguard__turn_begin(rep);
-    bool healed = rguard__healing_frame(rep, peer, body, len);
-    rguard__turn_end(rep);
-    begin_if(rep, healed);
+    rguard__loop_step_begin(rep);
+    bool repaired = rguard__disk_repair_frame(rep, peer, body, len);
+    rguard__loop_step_end(rep);
+    begin_if(rep, repaired);
 }
 
 void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *body, size_t len)
@@ -62,22 +62,22 @@ void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *b
     struct rguard_digest_reply heard;
     struct raft_message m;
     if (type == RGUARD_FRAME_REPAIR) {
-        on_aid(rep, peer, body, len);
+        on_repair_frame(rep, peer, body, len);
         return;
     }
     if (rguard__handshake_frame(&rep->peers, peer, type, body, len)) {
-        begin_if(rep, rguard__healing_step(rep, false));
+        begin_if(rep, rguard__disk_repair_step(rep, false));
         rguard__replica_begin(rep, rguard__bootstrap_poll(&rep->peers));
-        rguard__turn_begin(rep);
+        rguard__loop_step_begin(rep);
         rguard__stop_with_peers(rep);
-        rguard__turn_end(rep);
+        rguard__loop_step_end(rep);
         return;
     }
     rguard__replica_begin(rep, rguard__bootstrap_frame(&rep->peers, peer, type, body, len));
     if (!rep->node.started || !rguard__peer_accept_frame(&rep->peers, peer, type)) {
         return;
     }
-    rguard__path_hear(rep, peer);
+    rguard__network_stall_hear(rep, peer);
     if (type == RGUARD_FRAME_DIGEST_ASK || type == RGUARD_FRAME_DIGEST) {
         if (rguard__digest_frame(&rep->peers, peer, type, body, len, &heard)) {
             on_digest(rep, heard);
@@ -85,38 +85,38 @@ void rguard__on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *b
     } else if (type >= RGUARD_FRAME_OFFER && type <= RGUARD_FRAME_PART) {
         on_transfer(rep, peer, type, body, len);
     } else if (type == RGUARD_FRAME_DISK_FULL) {
-        rguard__turn_begin(rep);
+        rguard__loop_step_begin(rep);
         rguard__disk_full_frame(&rep->peers, peer, body, len);
-        rguard__reads_settle(rep);
+        rguard__reads_process(rep);
         rguard__changes_append(rep);
-        rguard__turn_end(rep);
+        rguard__loop_step_end(rep);
     } else if (rguard__message_decode(&rep->peers, peer, type, body, len, &m)) {
-        rguard__turn_begin(rep);
+        rguard__loop_step_begin(rep);
         rguard__deliver(rep, &m);
-        rguard__turn_end(rep);
+        rguard__loop_step_end(rep);
     }
 }
 
-void rguard__on_notice(void *user, const uint8_t *bytes, size_t len)
+void rguard__on_handover(void *user, const uint8_t *bytes, size_t len)
 {
     rguard_replica *rep = user;
     if (!rguard__handover_receive(&rep->peers, bytes, len)) {
         rep->peers.handover.notices_ignored++;
         return;
     }
-    rguard__stall_timeout_grace(rguard__patience(rep), rguard__now(&rep->node));
-    rguard__turn(rep);
+    rguard__stall_timeout_grace(rguard__replica_stall_timeout(rep), rguard__now(&rep->node));
+    rguard__loop_step(rep);
 }
 
 static void on_gone(void *user, uint64_t peer)
 {
     rguard_replica *rep = user;
     if (rguard__leader_is_gone(&rep->peers, peer)) {
-        rguard__turn(rep);
+        rguard__loop_step(rep);
     }
 }
 
-static void on_notice_stale(void *user)
+static void on_handover_stale(void *user)
 {
     rguard_replica *rep = user;
     rguard__handover_renew(&rep->peers);
@@ -125,7 +125,7 @@ static void on_notice_stale(void *user)
 /* A node says who it is before anything else. A candidate repeats its request on a fresh
  * connection: it is idempotent, and the first one may have gone into a connection whose other end
  * had just died. */
-void rguard__on_link(void *user, uint64_t peer, bool up)
+void rguard__on_connection(void *user, uint64_t peer, bool up)
 {
     rguard_replica *rep = user;
     if (!up) {
@@ -139,34 +139,35 @@ void rguard__on_link(void *user, uint64_t peer, bool up)
     }
 }
 
-static bool takes_cards(const rguard_replica *rep)
+static bool answers_membership_queries(const rguard_replica *rep)
 {
     return rep->node.started && !rep->node.closing && !rep->node.muted;
 }
 
-static size_t on_enquiry(void *user, uint64_t from, const uint8_t *body, size_t len,
-                         uint8_t *answer)
+static size_t on_membership_query(void *user, uint64_t from, const uint8_t *body, size_t len,
+                                  uint8_t *answer)
 {
     rguard_replica *rep = user;
     struct rguard_membership_msg card;
-    if (!takes_cards(rep) || rguard__membership_decode(body, len, &card) != 0) {
+    if (!answers_membership_queries(rep) || rguard__membership_decode(body, len, &card) != 0) {
         return 0;
     }
     size_t n = rguard__membership_query_answer(&rep->peers, &card, answer);
     if (n > 0 && card.joins && (card.cluster == 0 || card.cluster == rep->node.member.cluster)) {
-        rguard__admit(rep, from, rguard__conf_address(&card.members, from));
+        rguard__on_join_request(rep, from, rguard__conf_address(&card.members, from));
     }
     raft_configuration_close(&card.members);
     return n;
 }
 
-static void on_answer(void *user, uint64_t from, const uint8_t *body, size_t len)
+static void on_membership_reply(void *user, uint64_t from, const uint8_t *body, size_t len)
 {
     rguard_replica *rep = user;
     struct rguard_membership_msg card;
     bool waits =
         (rguard__is_repairing(&rep->node) || rep->peers.founding.asking) && !rep->node.closing;
-    if (!(takes_cards(rep) || waits) || rguard__membership_decode(body, len, &card) != 0) {
+    if (!(answers_membership_queries(rep) || waits) ||
+        rguard__membership_decode(body, len, &card) != 0) {
         return;
     }
     bool removed = rguard__membership_on_reply(&rep->peers, from, &card);
@@ -197,21 +198,21 @@ static void on_timer(void *user, enum rguard_timer which)
     if (rep->peers.founding.asking && which == RGUARD_TIMER_TICK) {
         rguard__replica_begin(rep, rguard__bootstrap_tick(&rep->peers));
     }
-    begin_if(rep, which == RGUARD_TIMER_TICK && rguard__healing_step(rep, true));
+    begin_if(rep, which == RGUARD_TIMER_TICK && rguard__disk_repair_step(rep, true));
     if (!rep->node.started || rep->node.ended) {
         return;
     }
-    rguard__turn_begin(rep);
+    rguard__loop_step_begin(rep);
     switch (which) {
         case RGUARD_TIMER_TICK:
-            rguard__feeds_tick(rep);
-            rguard__intake_tick(rep);
-            rguard__turn_tick(rep);
+            rguard__senders_tick(rep);
+            rguard__receiver_tick(rep);
+            rguard__loop_tick(rep);
             rguard__reads_tick(rep);
-            rguard__snapshot_settle(rep);
+            rguard__snapshot_resume(rep);
             break;
         case RGUARD_TIMER_PROBE:
-            rguard__probe(rep);
+            rguard__probe_digests(rep);
             break;
         case RGUARD_TIMER_SOON:
             rguard__sends_failed(rep);
@@ -221,7 +222,7 @@ static void on_timer(void *user, enum rguard_timer which)
             break;
         case RGUARD_TIMER_HANDOVER: /* settling campaigns; a close has waited long enough */
             if (rep->node.closing) {
-                rguard__turn_end(rep);
+                rguard__loop_step_end(rep);
                 rguard__replica_finish_close(rep);
                 return;
             }
@@ -231,12 +232,12 @@ static void on_timer(void *user, enum rguard_timer which)
         default:
             break;
     }
-    rguard__turn_end(rep);
+    rguard__loop_step_end(rep);
 }
 
 static void on_wal_readable(void *user)
 {
-    rguard__turn(user);
+    rguard__loop_step(user);
 }
 
 static void on_log(void *user, int level, const char *line)
@@ -249,13 +250,13 @@ struct rguard_channel_events rguard__events(rguard_replica *rep)
 {
     return (struct rguard_channel_events){.user = rep,
                                           .frame = rguard__on_frame,
-                                          .handover = rguard__on_notice,
-                                          .handover_stale = on_notice_stale,
+                                          .handover = rguard__on_handover,
+                                          .handover_stale = on_handover_stale,
                                           .stranger = on_stranger,
                                           .stranger_frame = on_overhear,
-                                          .query = on_enquiry,
-                                          .answer = on_answer,
-                                          .link = rguard__on_link,
+                                          .query = on_membership_query,
+                                          .answer = on_membership_reply,
+                                          .link = rguard__on_connection,
                                           .timer = on_timer,
                                           .readable = on_wal_readable,
                                           .gone = on_gone,
@@ -274,18 +275,18 @@ static bool is_in_good_standing(const rguard_replica *rep)
            node->member.cluster != 0 && rguard__standing(rep) == RGUARD_STANDING_MEMBER;
 }
 
-static bool has_business(const rguard_replica *rep)
+static bool has_work(const rguard_replica *rep)
 {
     const struct raft *r = rep->raft;
     const struct rguard_peers *ps = &rep->peers;
     return rguard__applied(r) != rguard__log_last(r) || rguard__stores_snapshot(r) ||
            rep->changes.step != RGUARD_CHANGE_NONE || ps->handover.wanted || ps->query.joining ||
            rep->full.now || rguard__is_moving(ps) || rguard__agreement_is_due(ps) ||
-           rep->requests.reads_running != NULL || rep->transfers.feeds != NULL ||
-           rep->transfers.intake != NULL;
+           rep->requests.reads_running != NULL || rep->transfers.senders != NULL ||
+           rep->transfers.receiver != NULL;
 }
 
-static bool all_are_level(const rguard_replica *rep)
+static bool all_caught_up(const rguard_replica *rep)
 {
     const struct raft *r = rep->raft;
     for (unsigned i = 0; i < rguard__members(r)->n; i++) {
@@ -300,9 +301,9 @@ static bool all_are_level(const rguard_replica *rep)
 static uint64_t quiescent_leader(void *user)
 {
     const rguard_replica *rep = user;
-    if (!is_in_good_standing(rep) || has_business(rep)) {
+    if (!is_in_good_standing(rep) || has_work(rep)) {
         return 0;
     }
-    return rguard__leads(rep->raft) && all_are_level(rep) ? rep->node.opt.id
+    return rguard__leads(rep->raft) && all_caught_up(rep) ? rep->node.opt.id
                                                           : rguard__followed(rep->raft);
 }

@@ -25,8 +25,8 @@
 #include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
-#define MOST_PASSES  64
-#define BARRIER_ROOM (64u << 10)
+#define MOST_PASSES   64
+#define BARRIER_SPACE (64u << 10)
 
 /* What one pass may change, so that another is needed. */
 struct fingerprint
@@ -37,8 +37,8 @@ struct fingerprint
     bool wanted;
 };
 
-static void settle(rguard_replica *rep);
-static void pass(rguard_replica *rep);
+static void process_pending_work(rguard_replica *rep);
+static void process_once(rguard_replica *rep);
 static struct fingerprint fingerprint(const rguard_replica *rep);
 static bool same(const struct fingerprint *a, const struct fingerprint *b);
 static void run_wal(rguard_replica *rep);
@@ -47,9 +47,9 @@ static void follow_role(rguard_replica *rep);
 static void end_if_failed(rguard_replica *rep);
 static void hand_over(rguard_replica *rep);
 
-void rguard__turn_begin(rguard_replica *rep)
+void rguard__loop_step_begin(rguard_replica *rep)
 {
-    rep->turn.depth++;
+    rep->loop.depth++;
     rguard__watchdog_pulse(&rep->node);
     RGUARD_FP_CONTEXT(RGUARD_FP_KEY_NODE, rep->node.opt.id);
     RGUARD_FP_CONTEXT(RGUARD_FP_KEY_ROLE,
@@ -57,47 +57,47 @@ void rguard__turn_begin(rguard_replica *rep)
     RGUARD_FP_CONTEXT(RGUARD_FP_KEY_TERM, rguard__term(rep->raft));
 }
 
-void rguard__turn_end(rguard_replica *rep)
+void rguard__loop_step_end(rguard_replica *rep)
 {
-    RGUARD_ASSERT(rep->turn.depth > 0);
-    if (rep->turn.depth == 1 && rep->node.started && !rep->node.ended) {
-        settle(rep);
+    RGUARD_ASSERT(rep->loop.depth > 0);
+    if (rep->loop.depth == 1 && rep->node.started && !rep->node.ended) {
+        process_pending_work(rep);
     }
-    rguard__turn_leave(rep);
+    rguard__loop_step_leave(rep);
 }
 
-void rguard__turn_leave(rguard_replica *rep)
+void rguard__loop_step_leave(rguard_replica *rep)
 {
-    rep->turn.depth--;
+    rep->loop.depth--;
 }
 
-void rguard__turn(rguard_replica *rep)
+void rguard__loop_step(rguard_replica *rep)
 {
-    rguard__turn_begin(rep);
-    rguard__turn_end(rep);
+    rguard__loop_step_begin(rep);
+    rguard__loop_step_end(rep);
 }
 
-static void settle(rguard_replica *rep)
+static void process_pending_work(rguard_replica *rep)
 {
     struct rguard_violation v;
-    rguard__latency_settle(&rep->latency);
+    rguard__latency_record(&rep->latency);
     if (rguard__images_take(&rep->apply, &v) != 0) {
-        rguard__suspect(rep, &v);
+        rguard__contain_damage(rep, &v);
     }
 
     struct fingerprint before, after = fingerprint(rep);
     int passes = 0;
     do {
         before = after;
-        pass(rep);
+        process_once(rep);
         after = fingerprint(rep);
     } while ((rep->recovery.suspect || !same(&before, &after)) && ++passes < MOST_PASSES);
     end_if_failed(rep);
 
     /* What follows from the entries that were applied. */
     rguard__compaction_step(&rep->storage);
-    rguard__durable_settle(&rep->apply);
-    rguard__digest_settle(&rep->apply);
+    rguard__durable_catch_up(&rep->apply);
+    rguard__digest_catch_up(&rep->apply);
     rguard__digest_queries_process(&rep->peers);
     rguard__agreement_process(&rep->peers);
 
@@ -111,26 +111,26 @@ static void settle(rguard_replica *rep)
     }
 }
 
-static void pass(rguard_replica *rep)
+static void process_once(rguard_replica *rep)
 {
     /* Writes go out. Those that are durable come back: libraft commits, applies and answers in
      * here. */
-    rguard__round_settle(rep);
+    rguard__batch_send_if_due(rep);
     run_wal(rep);
-    rguard__latency_settle(&rep->latency);
+    rguard__latency_record(&rep->latency);
 
     /* Damage first: healing steps down, and everything below goes by the role. */
-    rguard__heal(rep);
-    if (rguard__full_settle(rep)) {
-        rguard__round_flush(rep);
-        rguard__round_settle(rep);
+    rguard__reload_if_suspect(rep);
+    if (rguard__disk_full_check(rep)) {
+        rguard__batch_flush(rep);
+        rguard__batch_send_if_due(rep);
         hand_over(rep);
     }
     rguard__monitor(rep);
     follow_role(rep);
     rguard__libraft_after_step(&rep->libraft, rguard__any_voter_is_recovering(&rep->peers));
     rguard__identity_process(&rep->peers);
-    rguard__changes_settle(rep);
+    rguard__changes_process(rep);
     if (rguard__handover_is_due(&rep->peers, rguard__may_campaign(rep),
                                 rep->storage.appends_in_flight > 0)) {
         rguard__campaign(&rep->libraft);
@@ -181,7 +181,7 @@ static void run_wal(rguard_replica *rep)
 static void arm_wal(rguard_replica *rep)
 {
     int ms = rguard_wal_timeout_ms(rep->node.wal);
-    if (rep->round.first != 0 && ms != 0) {
+    if (rep->batch.first != 0 && ms != 0) {
         ms = 1; /* is it time for the round that waits? */
     }
     if (ms < 0) {
@@ -199,12 +199,12 @@ static void became_leader(rguard_replica *rep)
     RGUARD_FP_POINT("raftlog/lead", "this node has been elected and has told nobody yet");
     rguard__handover_lead(&rep->peers);
     /* A node alone can be read although its disk is full. */
-    bool room =
-        !rguard__leads_alone(&rep->libraft) || rguard__log_admit(&rep->storage, BARRIER_ROOM) == 0;
-    if (room) {
+    bool has_space =
+        !rguard__leads_alone(&rep->libraft) || rguard__log_admit(&rep->storage, BARRIER_SPACE) == 0;
+    if (has_space) {
         rguard__cluster_id_lead(&rep->peers);
     }
-    int rv = rguard__libraft_lead(&rep->libraft, room);
+    int rv = rguard__libraft_lead(&rep->libraft, has_space);
     rep->peers.identity.control_pending = false;
     if (rv != 0) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "no barrier in the new term: %s",
@@ -214,11 +214,11 @@ static void became_leader(rguard_replica *rep)
 }
 
 /* libraft remembers the old leader over a change of term until the new one speaks: no news. */
-static void became_follower(rguard_replica *rep, uint64_t leader, bool news)
+static void became_follower(rguard_replica *rep, uint64_t leader, bool leader_changed)
 {
     const struct raft *r = rep->raft;
     rguard_trace(RGUARD_TRACE_FOLLOWER, rguard__term(r), rguard__log_last(r), leader, 0);
-    if (leader != 0 && news) {
+    if (leader != 0 && leader_changed) {
         rguard__say(&rep->node, RGUARD_LOG_INFO, "follower of %llu in term %llu",
                     (unsigned long long)leader, rguard__term(r));
     }
@@ -229,27 +229,27 @@ static void follow_role(rguard_replica *rep)
     const struct raft *r = rep->raft;
     int role = rguard__role(r);
     uint64_t leader = rguard__followed(r);
-    bool changed = role != rep->turn.role || rguard__term(r) != rep->turn.term;
+    bool changed = role != rep->loop.role || rguard__term(r) != rep->loop.term;
     if (!changed && role == RAFT_LEADER) {
         rguard__handover_members(&rep->peers);
     }
-    if (!changed && leader == rep->turn.leader) {
+    if (!changed && leader == rep->loop.leader) {
         return;
     }
-    if (rep->turn.role == RAFT_LEADER && changed) {
-        if (rguard__term(r) == rep->turn.term && !RGUARD_TEST_OFF("removed")) {
+    if (rep->loop.role == RAFT_LEADER && changed) {
+        if (rguard__term(r) == rep->loop.term && !RGUARD_TEST_OFF("removed")) {
             rguard__handover_send(&rep->peers); /* it has been removed, or hears from nobody */
         }
         rguard__handover_follow(&rep->peers);
     }
-    bool news = leader != rep->turn.leader;
-    rep->turn.role = role;
-    rep->turn.term = rguard__term(r);
-    rep->turn.leader = leader;
+    bool leader_changed = leader != rep->loop.leader;
+    rep->loop.role = role;
+    rep->loop.term = rguard__term(r);
+    rep->loop.leader = leader;
     if (role == RAFT_LEADER) {
         became_leader(rep);
     } else if (role == RAFT_FOLLOWER) {
-        became_follower(rep, leader, news);
+        became_follower(rep, leader, leader_changed);
     } else if (role == RAFT_CANDIDATE) {
         rguard_trace(RGUARD_TRACE_CANDIDATE, rguard__term(r), rguard__log_last(r),
                      rep->peers.handover.campaigning, 0);
@@ -280,19 +280,19 @@ static void hand_over(rguard_replica *rep)
     rguard__step_down(&rep->libraft);
 }
 
-void rguard__turn_tick(rguard_replica *rep)
+void rguard__loop_tick(rguard_replica *rep)
 {
-    rguard__arm(&rep->node, RGUARD_TIMER_TICK, rep->turn.tick_ms);
+    rguard__arm(&rep->node, RGUARD_TIMER_TICK, rep->loop.tick_ms);
     rguard__handshake_tick(&rep->peers);
     rguard__identity_tick(&rep->peers);
     rguard__membership_query_tick(&rep->peers);
     rguard__addresses_tick(&rep->peers);
     rguard__changes_tick(rep);
-    rguard__healing_tick(rep);
+    rguard__disk_repair_tick(rep);
     rguard__say_shortage(&rep->storage);
     rguard__compaction_tick(&rep->storage);
-    rguard__full_tick(rep);
-    rguard__content_tick(rep);
+    rguard__disk_full_tick(rep);
+    rguard__divergence_tick(rep);
     rguard__agreement_tick(&rep->peers);
     RGUARD_FP_POINT("raftlog/tick",
                     "the loop's tick: what waits here stops heartbeats and elections");
@@ -307,7 +307,7 @@ void rguard__turn_tick(rguard_replica *rep)
         hand_over(rep);
         rguard__disk_stalled(rep);
     }
-    rguard__path_tick(rep);
+    rguard__network_stall_tick(rep);
     /* A follower's tick does nothing but start elections. */
     if (!rep->node.muted && (rguard__leads(rep->raft) || rguard__may_campaign(rep))) {
         rguard__libraft_tick(&rep->libraft, rep->storage.appends_in_flight > 0);
@@ -330,12 +330,12 @@ void rguard__turn_tick(rguard_replica *rep)
  *  - What has waited leaves before the round before it is applied. A fault there ends this leader, and it would refuse
  *    its vote to an heir that lacks entries. */
 
-#define PATIENCE_MS 2u
+#define BATCH_WAIT_MS 2u
 
-void rguard__round_add(rguard_replica *rep, uint64_t index)
+void rguard__batch_add(rguard_replica *rep, uint64_t index)
 {
-    if (rep->round.first == 0) {
-        rep->round.first = RGUARD_TEST_OFF("together") ? 0 : index;
+    if (rep->batch.first == 0) {
+        rep->batch.first = RGUARD_TEST_OFF("together") ? 0 : index;
         rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
     }
 }
@@ -347,57 +347,57 @@ static bool leads(const rguard_replica *rep)
 
 static bool waits(const rguard_replica *rep)
 {
-    const struct rguard_round *round = &rep->round;
+    const struct rguard_proposal_batch *batch = &rep->batch;
     const raft_index committed = rguard__committed(rep->raft);
-    bool commits = round->acked > committed && rguard__stored(rep->raft) > committed;
-    return leads(rep) && round->left > committed && !commits &&
-           rguard__now(&rep->node) < round->left_ms + PATIENCE_MS;
+    bool commits = batch->acked > committed && rguard__stored(rep->raft) > committed;
+    return leads(rep) && batch->sent > committed && !commits &&
+           rguard__now(&rep->node) < batch->sent_ms + BATCH_WAIT_MS;
 }
 
-void rguard__round_settle(rguard_replica *rep)
+void rguard__batch_send_if_due(rguard_replica *rep)
 {
-    struct rguard_round *round = &rep->round;
-    if (round->first == 0) {
+    struct rguard_proposal_batch *batch = &rep->batch;
+    if (batch->first == 0) {
         return;
     }
-    round->waits = waits(rep);
-    round->first = round->waits ? round->first : 0;
-    rguard_wal_hold(rep->node.wal, round->first);
-    if (round->first == 0 && leads(rep)) {
-        round->left = rguard__log_last(rep->raft);
-        round->left_ms = rguard__now(&rep->node);
+    batch->waits = waits(rep);
+    batch->first = batch->waits ? batch->first : 0;
+    rguard_wal_hold(rep->node.wal, batch->first);
+    if (batch->first == 0 && leads(rep)) {
+        batch->sent = rguard__log_last(rep->raft);
+        batch->sent_ms = rguard__now(&rep->node);
         rguard__libraft_send_all(&rep->libraft);
     }
 }
 
-void rguard__round_hear(rguard_replica *rep, const struct raft_message *m)
+void rguard__batch_on_message(rguard_replica *rep, const struct raft_message *m)
 {
     const struct raft_append_entries_result *a = &m->append_entries_result;
     if (m->type == RAFT_IO_APPEND_ENTRIES_RESULT && a->rejected == 0 &&
         a->last_log_index > rguard__committed(rep->raft)) {
-        rep->round.acked = a->last_log_index;
-        rguard__round_settle(rep);
+        rep->batch.acked = a->last_log_index;
+        rguard__batch_send_if_due(rep);
     }
 }
 
-void rguard__round_stored(rguard_replica *rep)
+void rguard__batch_on_stored(rguard_replica *rep)
 {
-    if (rep->round.waits && rep->round.acked > rguard__committed(rep->raft)) {
-        rep->round.left = 0;
-        rguard__round_settle(rep);
+    if (rep->batch.waits && rep->batch.acked > rguard__committed(rep->raft)) {
+        rep->batch.sent = 0;
+        rguard__batch_send_if_due(rep);
     }
 }
 
-bool rguard__round_holds(const rguard_replica *rep, const struct raft_message *m)
+bool rguard__batch_holds(const rguard_replica *rep, const struct raft_message *m)
 {
     return m->type == RAFT_IO_APPEND_ENTRIES &&
-           m->append_entries.prev_log_index + 1 == rep->round.first;
+           m->append_entries.prev_log_index + 1 == rep->batch.first;
 }
 
-void rguard__round_flush(rguard_replica *rep)
+void rguard__batch_flush(rguard_replica *rep)
 {
-    if (rep->round.first != 0) {
-        rep->round.left = 0;
-        rguard__turn(rep);
+    if (rep->batch.first != 0) {
+        rep->batch.sent = 0;
+        rguard__loop_step(rep);
     }
 }

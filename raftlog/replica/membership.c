@@ -31,7 +31,7 @@ struct rguard_plan
 static int plan_change(rguard_replica *rep, const struct rguard_change *c,
                        struct rguard_plan *plan);
 static bool plan_is_confirmed(rguard_replica *rep, const struct rguard_change *c,
-                              struct rguard_plan *plan, uint64_t roll_call);
+                              struct rguard_plan *plan, uint64_t read_index_round);
 static int plan_moves(rguard_replica *rep, struct rguard_plan *plan);
 
 static const char *name_of(int kind)
@@ -64,7 +64,7 @@ static void want(rguard_replica *rep, const struct rguard_change *change, rguard
     c->user = user;
     c->step = RGUARD_CHANGE_WANTED;
     c->term = rguard__term(rep->raft);
-    c->waited_ms = c->roll_call = 0;
+    c->waited_ms = c->read_index_round = 0;
     rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
 }
 
@@ -89,20 +89,20 @@ static void finish_replacement(rguard_replica *rep)
     if (!may_change(rep) || !is_idle(rep) || RGUARD_TEST_OFF("finish_replacement")) {
         return;
     }
-    if (c->owed_term != rguard__term(rep->raft)) {
-        c->owed_term = rguard__term(rep->raft);
-        c->owed = rguard__pending_replacement(&rep->peers);
+    if (c->to_remove_term != rguard__term(rep->raft)) {
+        c->to_remove_term = rguard__term(rep->raft);
+        c->to_remove = rguard__pending_replacement(&rep->peers);
     }
-    c->owed = rguard__conf_votes(rguard__members(rep->raft), c->owed) ? c->owed : 0;
-    const struct rguard_change removal = {.kind = RGUARD_CHANGE_REMOVE, .id = c->owed};
-    if (c->owed != 0 && plan_change(rep, &removal, &plan) == 0) {
+    c->to_remove = rguard__conf_votes(rguard__members(rep->raft), c->to_remove) ? c->to_remove : 0;
+    const struct rguard_change removal = {.kind = RGUARD_CHANGE_REMOVE, .id = c->to_remove};
+    if (c->to_remove != 0 && plan_change(rep, &removal, &plan) == 0) {
         rguard__say(&rep->node, RGUARD_LOG_INFO, "finishing the replacement of member %" PRIu64,
-                    c->owed);
+                    c->to_remove);
         want(rep, &removal, NULL, NULL);
     }
 }
 
-static void finish_what_is_owed(rguard_replica *rep)
+static void finish_pending_changes(rguard_replica *rep)
 {
     finish_replacement(rep);
     rguard__moves_tick(&rep->peers); /* or its list would undo the next move */
@@ -121,8 +121,10 @@ int rguard_members(rguard_replica *rep, rguard_member_cb each, void *user)
         const struct rguard_member m = rguard__member(rep, &members->servers[i]);
         each(user, &m);
     }
-    finish_what_is_owed(rep);
-    return is_idle(rep) && (rep->changes.owed == 0 || !rguard__leads(rep->raft)) ? 0 : RGUARD_EBUSY;
+    finish_pending_changes(rep);
+    return is_idle(rep) && (rep->changes.to_remove == 0 || !rguard__leads(rep->raft))
+               ? 0
+               : RGUARD_EBUSY;
 }
 
 int rguard_members_change(rguard_replica *rep, const struct rguard_change *change,
@@ -136,7 +138,7 @@ int rguard_members_change(rguard_replica *rep, const struct rguard_change *chang
         int why = rep->node.muted || rep->node.closing ? RGUARD_ESTATE : RGUARD_ENOTLEADER;
         return rguard__fail(errmsg, errmsg_cap, why, "%s", rguard_strerror(why));
     }
-    finish_what_is_owed(rep);
+    finish_pending_changes(rep);
     if (!is_idle(rep)) {
         return rguard__fail(errmsg, errmsg_cap, RGUARD_EBUSY,
                             "another change is under way, or the leader has committed nothing yet");
@@ -149,11 +151,11 @@ int rguard_members_change(rguard_replica *rep, const struct rguard_change *chang
     return 0;
 }
 
-void rguard__admit(rguard_replica *rep, uint64_t id, const char *address)
+void rguard__on_join_request(rguard_replica *rep, uint64_t id, const char *address)
 {
     const struct rguard_change add = {sizeof add, RGUARD_CHANGE_ADD, id, 0, address};
     char why[128];
-    if (!may_change(rep) || rep->changes.owed != 0 ||
+    if (!may_change(rep) || rep->changes.to_remove != 0 ||
         rguard__conf_find(rguard__members(rep->raft), id) != NULL) {
         return;
     }
@@ -184,10 +186,10 @@ static void on_committed(struct raft_change *req, int status)
         end(c, status == 0 ? 0 : RGUARD_ELOST);
         return;
     }
-    c->owed = c->change.id;
+    c->to_remove = c->change.id;
     c->change.kind = RGUARD_CHANGE_REMOVE;
     c->step = RGUARD_CHANGE_WANTED;
-    c->roll_call = 0;
+    c->read_index_round = 0;
     rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
 }
 
@@ -199,12 +201,12 @@ static int confirm(rguard_replica *rep, struct rguard_plan *plan)
     if (c->change.kind == RGUARD_CHANGE_ADD || RGUARD_TEST_OFF("fresh_majority")) {
         return 0;
     }
-    if (c->roll_call == 0) {
+    if (c->read_index_round == 0) {
         rguard__read_index_begin(&rep->peers);
-        c->roll_call = rep->peers.read_index_round;
+        c->read_index_round = rep->peers.read_index_round;
         c->waited_ms = 0;
     }
-    if (plan_is_confirmed(rep, &c->change, plan, c->roll_call)) {
+    if (plan_is_confirmed(rep, &c->change, plan, c->read_index_round)) {
         return 0;
     }
     return c->waited_ms > rep->node.opt.election_ms ? RGUARD_EREFUSED : RGUARD_EBUSY;
@@ -227,11 +229,11 @@ static int append(rguard_replica *rep)
     if (rv == 0 && !moves_all && (rv = confirm(rep, &plan)) == RGUARD_EBUSY) {
         return 0; /* The next answer or tick tries again. */
     }
-    if (rv == RGUARD_EBUSY && c->roll_call != 0) {
+    if (rv == RGUARD_EBUSY && c->read_index_round != 0) {
         rv = RGUARD_EREFUSED; /* The standby that was to be promoted has stopped answering. */
     }
     if (rv != 0) {
-        return c->owed == c->change.id ? RGUARD_ELOST : rv; /* it is still owed */
+        return c->to_remove == c->change.id ? RGUARD_ELOST : rv; /* it is still owed */
     }
     c->request.data = rep;
     if ((replaces && rguard__control_entry_append(&rep->peers, RGUARD_CONTROL_REPLACE, c->change.id,
@@ -239,28 +241,29 @@ static int append(rguard_replica *rep)
         rguard__configure(&rep->libraft, &plan.next, &c->request, on_committed) != 0) {
         return RGUARD_ELOST;
     }
-    c->owed = 0;
+    c->to_remove = 0;
     c->step = RGUARD_CHANGE_UNDER_WAY;
     return 0;
 }
 
 void rguard__changes_append(rguard_replica *rep)
 {
-    int rv =
-        rep->changes.step == RGUARD_CHANGE_WANTED && !rguard__awaits_heir(rep) ? append(rep) : 0;
+    int rv = rep->changes.step == RGUARD_CHANGE_WANTED && !rguard__awaits_successor(rep)
+                 ? append(rep)
+                 : 0;
     if (rv != 0) {
         end(&rep->changes, rv);
     }
 }
 
-bool rguard__awaits_heir(const rguard_replica *rep)
+bool rguard__awaits_successor(const rguard_replica *rep)
 {
     return rep->changes.step != RGUARD_CHANGE_NONE &&
            rep->changes.change.kind == RGUARD_CHANGE_LEAD;
 }
 
 /* The heir is told when it has every entry, so that nobody can refuse it a vote. */
-static void await_heir(rguard_replica *rep)
+static void await_successor(rguard_replica *rep)
 {
     struct rguard_changes *c = &rep->changes;
     const struct raft *r = rep->raft;
@@ -288,11 +291,11 @@ static void answer(rguard_replica *rep, int status)
     }
 }
 
-void rguard__changes_settle(rguard_replica *rep)
+void rguard__changes_process(rguard_replica *rep)
 {
     struct rguard_changes *c = &rep->changes;
-    if (rguard__awaits_heir(rep)) {
-        await_heir(rep);
+    if (rguard__awaits_successor(rep)) {
+        await_successor(rep);
     }
     if (c->step == RGUARD_CHANGE_OVER) {
         rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0); /* for reads that have waited */
@@ -304,14 +307,14 @@ void rguard__changes_tick(rguard_replica *rep)
 {
     struct rguard_changes *c = &rep->changes;
     c->waited_ms += rep->node.opt.heartbeat_ms;
-    c->marked_ms += rep->node.opt.heartbeat_ms;
-    if (c->marked_ms >= rep->node.opt.election_ms / 2) {
-        c->marked_ms = 0;
+    c->sampled_ms += rep->node.opt.heartbeat_ms;
+    if (c->sampled_ms >= rep->node.opt.election_ms / 2) {
+        c->sampled_ms = 0;
         c->committed_before = c->committed_lately;
         c->committed_lately = rguard__committed(rep->raft);
     }
-    finish_what_is_owed(rep);
-    if (c->step == RGUARD_CHANGE_WANTED && c->roll_call != 0 && may_change(rep)) {
+    finish_pending_changes(rep);
+    if (c->step == RGUARD_CHANGE_WANTED && c->read_index_round != 0 && may_change(rep)) {
         rguard__read_index_ask(&rep->peers); /* A question or its answer may have been lost. */
     }
     rguard__changes_append(rep);
@@ -382,7 +385,8 @@ static int check_address(rguard_replica *rep, const char *address, struct rguard
     return 0;
 }
 
-static int check_level(rguard_replica *rep, const struct raft_server *s, struct rguard_plan *plan)
+static int check_caught_up(rguard_replica *rep, const struct raft_server *s,
+                           struct rguard_plan *plan)
 {
     const struct rguard_member m = rguard__member(rep, s);
     const raft_index has = rguard__progress(rep->raft, s->id).has;
@@ -397,18 +401,18 @@ static int check_level(rguard_replica *rep, const struct raft_server *s, struct 
 }
 
 /* A member of the first release knows no roll call, so its connection has to do. */
-static bool has_answered(rguard_replica *rep, uint64_t id, uint64_t roll_call)
+static bool has_answered(rguard_replica *rep, uint64_t id, uint64_t read_index_round)
 {
     const struct rguard_peer_state *c = rguard__peer_state(&rep->peers, id);
     return id == rep->node.opt.id ||
            rguard__peer_lacks_capability(&rep->peers, id, RGUARD_CAN_DISK_FULL) ||
-           (c != NULL && c->read_index_acked >= roll_call);
+           (c != NULL && c->read_index_acked >= read_index_round);
 }
 
 /* Member @moved does not count, as nobody knows whether it answers at its new address. Member @gone
  * is as good as removed. Unless @roll_call is 0, only those count that have answered it. */
-static int check_majority(rguard_replica *rep, uint64_t moved, uint64_t gone, uint64_t roll_call,
-                          struct rguard_plan *plan)
+static int check_majority(rguard_replica *rep, uint64_t moved, uint64_t gone,
+                          uint64_t read_index_round, struct rguard_plan *plan)
 {
     unsigned voters = 0, alive = 0;
     for (unsigned i = 0; i < plan->next.n; i++) {
@@ -416,7 +420,7 @@ static int check_majority(rguard_replica *rep, uint64_t moved, uint64_t gone, ui
         if (m.votes && m.id != gone) {
             voters++;
             alive += m.alive && !m.learns && m.id != moved &&
-                     (roll_call == 0 || has_answered(rep, m.id, roll_call));
+                     (read_index_round == 0 || has_answered(rep, m.id, read_index_round));
         }
     }
     if (voters == 0) {
@@ -462,7 +466,7 @@ static int promote(rguard_replica *rep, uint64_t id, struct rguard_plan *plan)
         return REFUSE(-EINVAL, "member %" PRIu64 " is sent nothing: demote makes it a standby", id);
     }
     s->role = RAFT_VOTER;
-    return check_level(rep, s, plan);
+    return check_caught_up(rep, s, plan);
 }
 
 static int change_one(rguard_replica *rep, const struct rguard_change *c, struct rguard_plan *plan)
@@ -505,7 +509,7 @@ static int change_one(rguard_replica *rep, const struct rguard_change *c, struct
                 return REFUSE(RGUARD_EREFUSED, "notices are switched off");
             }
             return self ? REFUSE(-EEXIST, "member %llu leads already", s->id)
-                        : check_level(rep, s, plan);
+                        : check_caught_up(rep, s, plan);
     }
 }
 
@@ -527,13 +531,13 @@ static int plan_change(rguard_replica *rep, const struct rguard_change *c, struc
 
 /* True when a majority of the voters that @plan leaves has answered @roll_call, or a later one. */
 static bool plan_is_confirmed(rguard_replica *rep, const struct rguard_change *c,
-                              struct rguard_plan *plan, uint64_t roll_call)
+                              struct rguard_plan *plan, uint64_t read_index_round)
 {
     const uint64_t moved = c->kind == RGUARD_CHANGE_MOVE ? c->id : 0;
-    RGUARD_ASSERT(roll_call != 0);
-    return check_majority(rep, moved, 0, roll_call, plan) == 0 &&
+    RGUARD_ASSERT(read_index_round != 0);
+    return check_majority(rep, moved, 0, read_index_round, plan) == 0 &&
            (c->kind != RGUARD_CHANGE_REPLACE ||
-            check_majority(rep, 0, c->id, roll_call, plan) == 0);
+            check_majority(rep, 0, c->id, read_index_round, plan) == 0);
 }
 
 /* Every member to where protocol/membership.c has it. */

@@ -19,7 +19,7 @@ struct page
     const char *name; /* of the family that is being written */
 };
 
-struct roster
+struct member_list
 {
     struct rguard_member each[RGUARD_MAX_MEMBERS];
     unsigned n;
@@ -135,7 +135,7 @@ static void leadership(struct page *p, const rguard_replica *rep,
             "Datagrams that were malformed, forged, out of date or repeated.");
     family(p, "counter", "stalls_total", "Stalls for which this node handed over.");
     for (enum rguard_stall s = 0; s < RGUARD_STALLS; s++) {
-        labelled(p, "of", rguard__stall_name(s), rep->fitness.stalls[s]);
+        labelled(p, "of", rguard__stall_name(s), rep->stall.stalls[s]);
     }
     gauge(p, "watched", rguard__has_watchdog(&rep->node), "1 while its watcher runs.");
 }
@@ -203,7 +203,7 @@ static void recovery(struct page *p, const rguard_replica *rep,
     labelled(p, "kind", "rewind", info->rewinds);
     labelled(p, "kind", "reload", info->reloads);
     labelled(p, "kind", "log", rep->node.repaired);
-    const struct rguard_healing *h = &rep->healing;
+    const struct rguard_disk_repair *h = &rep->repair;
     labelled(p, "kind", "meta", h->scrub.metas);
     labelled(p, "kind", "snapshot", h->scrub.snapshots);
     labelled(p, "kind", "resync", h->resyncs);
@@ -228,8 +228,8 @@ static void content(struct page *p, const rguard_replica *rep)
     family(p, "gauge", "content_doubt", "1 for each reason to doubt this node's content.");
     labelled(p, "reason", "outvoted", rep->peers.probation.diverged_at != 0);
     labelled(p, "reason", "tie", a->tie != 0);
-    labelled(p, "reason", "withheld", rep->content.withheld != 0);
-    labelled(p, "reason", "not_deterministic", rep->content.stopped);
+    labelled(p, "reason", "withheld", rep->divergence.withheld != 0);
+    labelled(p, "reason", "not_deterministic", rep->divergence.stopped);
 }
 
 static void scrub(struct page *p, const struct rguard_engine *engine)
@@ -248,9 +248,9 @@ static void scrub(struct page *p, const struct rguard_engine *engine)
     }
 }
 
-static void enrol(void *user, const struct rguard_member *member)
+static void add_to_list(void *user, const struct rguard_member *member)
 {
-    struct roster *all = user;
+    struct member_list *all = user;
     if (all->n < RGUARD_MAX_MEMBERS) {
         all->each[all->n++] = *member;
     }
@@ -258,8 +258,8 @@ static void enrol(void *user, const struct rguard_member *member)
 
 static void members(struct page *p, rguard_replica *rep)
 {
-    struct roster all = {.n = 0};
-    bool changing = rguard_members(rep, enrol, &all) == RGUARD_EBUSY;
+    struct member_list all = {.n = 0};
+    bool changing = rguard_members(rep, add_to_list, &all) == RGUARD_EBUSY;
     gauge(p, "members_changing", changing, "1 while a change of members is under way.");
     family(p, "gauge", "member_up", "1 if this node is in touch with the member.");
     for (unsigned i = 0; i < all.n; i++) {
@@ -371,7 +371,7 @@ void rguard__latency_acknowledged(struct rguard_latency *l, uint64_t proposed_ns
     observe(&l->commit, proposed_ns, l->committed_ns, 1);
 }
 
-void rguard__latency_settle(struct rguard_latency *l)
+void rguard__latency_record(struct rguard_latency *l)
 {
     if (l->commands > 0) {
         observe(&l->apply, l->committed_ns, now_ns(), l->commands);

@@ -55,7 +55,7 @@ static void watch_word(const rguard_replica *rep, const char *event, const char 
     }
 }
 
-static void watch_notices(rguard_replica *rep)
+static void watch_handovers(rguard_replica *rep)
 {
     if (changed(&rep->monitor.notices_sent, rep->peers.handover.notices_sent)) {
         tell(rep, "handover", "notice", "sent");
@@ -77,7 +77,7 @@ static void watch_election(rguard_replica *rep)
     }
     enum rguard_cause cause = RGUARD_BY_TIMEOUT;
     if (changed(&m->campaigns, h->elections) && h->campaigning) {
-        cause = RGUARD_BY_NOTICE;
+        cause = RGUARD_BY_HANDOVER;
     } else if (rguard__conf_lone(rguard__members(r), rep->node.opt.id)) {
         cause = RGUARD_BY_ITSELF;
     }
@@ -127,7 +127,7 @@ static void watch_members(rguard_replica *rep)
 void rguard__monitor(rguard_replica *rep)
 {
     struct rguard_monitor *m = &rep->monitor;
-    watch_notices(rep);
+    watch_handovers(rep);
     if (changed(&m->term, rguard__term(rep->raft))) {
         rguard__event(&rep->node, "term", "\"term\":%" PRIu64, m->term);
     }
@@ -142,12 +142,12 @@ void rguard__monitor(rguard_replica *rep)
 
 /* ---- what is reported as it happens ---------------------------------------------------------- */
 
-void rguard__monitor_ladder(rguard_replica *rep, uint32_t from, uint32_t to)
+void rguard__monitor_recovery_state(rguard_replica *rep, uint32_t from, uint32_t to)
 {
     const char *left = rguard_ladder_state_name(from), *reached = rguard_ladder_state_name(to);
     const uint64_t term = rguard__term(rep->raft), index = rguard__applied(rep->raft);
     DTRACE_PROBE5(raftguard, ladder, rep->node.opt.id, left, reached, term, index);
-    watch_notices(rep);
+    watch_handovers(rep);
     rguard__event(&rep->node, "ladder",
                   "\"from\":\"%s\",\"to\":\"%s\",\"term\":%" PRIu64 ",\"index\":%" PRIu64, left,
                   reached, term, index);

@@ -103,7 +103,7 @@ int rguard__replica_open(const struct rguard_replica_options *given,
     }
     rep->raft->data = rep;
     rguard__watchdog_open(&rep->node, rguard__loop_stalled, rep);
-    rguard__healing_open(rep);
+    rguard__disk_repair_open(rep);
     if (rep->node.damage == RGUARD_DAMAGE_NONE) { /* else the log may be opened anew */
         rguard__say_backend(&rep->node);
     }
@@ -123,7 +123,7 @@ err:
 
 void rguard__replica_wire(rguard_replica *rep)
 {
-    rep->node.on_fatal = rguard__last_words;
+    rep->node.on_fatal = rguard__before_exit;
     rep->node.opt.engine = &rep->apply.engine;
     rep->node.recovery_state = RGUARD_LADDER_SERVING;
     rep->raft = rep->node.opt.raft;
@@ -134,7 +134,7 @@ void rguard__replica_wire(rguard_replica *rep)
     rep->apply.digests.n =
         rep->node.seams.digest_ring != 0 ? rep->node.seams.digest_ring : RGUARD_DIGEST_RING;
     rep->apply.digests.every = rep->node.opt.digest_every;
-    rep->fitness.patience = rguard__stall_timeout_of(&rep->node.opt);
+    rep->stall.timeout = rguard__stall_timeout_of(&rep->node.opt);
     rep->requests.reads_waiting_tail = &rep->requests.reads_waiting;
 }
 
@@ -240,7 +240,7 @@ int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
         return rv;
     }
     rep->peers.query.joining = join != NULL && rep->node.damage == RGUARD_DAMAGE_NONE &&
-                               rep->healing.notes.members.n == 0 &&
+                               rep->repair.notes.members.n == 0 &&
                                rguard_wal_last_index(rep->node.wal) == 0;
     if (!rguard__bootstrap_must_ask(&rep->peers)) {
         bool empty = rguard_wal_last_index(rep->node.wal) == 0 && rguard__is_fresh(&rep->peers);
@@ -272,7 +272,7 @@ void rguard__replica_begin(rguard_replica *rep, enum rguard_bootstrap_decision b
 static int take_part(rguard_replica *rep, bool found, char *errmsg, size_t errmsg_cap)
 {
     if (rep->node.damage != RGUARD_DAMAGE_NONE) {
-        return rguard__healing_begin(rep, errmsg, errmsg_cap);
+        return rguard__disk_repair_begin(rep, errmsg, errmsg_cap);
     }
     uint64_t began_ms = rguard__now(&rep->node);
     int rv = found ? bootstrap(rep) : 0;
@@ -284,7 +284,7 @@ static int take_part(rguard_replica *rep, bool found, char *errmsg, size_t errms
     if (rv != 0 && rep->storage.baseless && rguard__repairs_itself(&rep->node) &&
         rguard__knows_a_peer(&rep->node, rep->node.wal)) {
         rep->node.damage = RGUARD_DAMAGE_SNAPSHOT;
-        return rguard__healing_begin(rep, errmsg, errmsg_cap);
+        return rguard__disk_repair_begin(rep, errmsg, errmsg_cap);
     }
     if (rv != 0 && rep->node.recovery_state == RGUARD_LADDER_POISONED) {
         return rguard__fail(
@@ -309,14 +309,14 @@ static int take_part(rguard_replica *rep, bool found, char *errmsg, size_t errms
                  MAX(rguard__applied(rep->raft), rep->apply.durable.kept),
                  rep->apply.digests.present, 3);
     rep->node.started = true;
-    rep->turn.role = RAFT_UNAVAILABLE;
-    rguard__turn_begin(rep);
+    rep->loop.role = RAFT_UNAVAILABLE;
+    rguard__loop_step_begin(rep);
     const bool lone = rguard__libraft_started(&rep->libraft);
-    rguard__content_resume(rep);
+    rguard__divergence_resume(rep);
     if (lone) {
-        rguard__turn_tick(rep); /* a lone voter leads when this function returns */
+        rguard__loop_tick(rep); /* a lone voter leads when this function returns */
     }
-    rguard__turn_end(rep);
+    rguard__loop_step_end(rep);
     return 0;
 }
 
@@ -365,7 +365,7 @@ static int compare_addresses(rguard_replica *rep, char *errmsg, size_t cap)
                     "%s %s: this node waits for a leader that knows it, and has no vote until it "
                     "has everything",
                     rep->node.opt.dir,
-                    rep->healing.notes.resyncs > 0 ? "has a new log" : "is empty");
+                    rep->repair.notes.resyncs > 0 ? "has a new log" : "is empty");
         return 0;
     }
     if (own != NULL && !rguard__is_recovering(&rep->node) &&
@@ -403,13 +403,13 @@ static void log_recovery(rguard_replica *rep, uint64_t began_ms)
 
 /* Closing a replica: handover, libraft, channel, log (io.c), and last the program's callback. */
 
-#define HEIR_MS 1000u /* one who has not come by then is closing, too */
+#define SUCCESSOR_WAIT_MS 1000u /* one who has not come by then is closing, too */
 
 /* A leader tells its followers and waits, for half an election timeout at most, until one has taken
  * over: a planned restart then costs the clients milliseconds. */
 void rguard_replica_close(rguard_replica *rep, void (*cb)(void *user), void *user)
 {
-    rguard__round_flush(rep);
+    rguard__batch_flush(rep);
     if (rep->node.closing) {
         return;
     }
@@ -418,7 +418,8 @@ void rguard_replica_close(rguard_replica *rep, void (*cb)(void *user), void *use
     rep->close.closed = cb;
     rep->close.user = user;
     if (rep->node.started && rguard__leads(rep->raft) && rguard__handover_send(&rep->peers) > 0) {
-        rguard__arm(&rep->node, RGUARD_TIMER_HANDOVER, MIN(rep->node.opt.election_ms / 2, HEIR_MS));
+        rguard__arm(&rep->node, RGUARD_TIMER_HANDOVER,
+                    MIN(rep->node.opt.election_ms / 2, SUCCESSOR_WAIT_MS));
         return;
     }
     if (rep->node.started) {
@@ -452,10 +453,10 @@ static void replica_free(rguard_replica *rep)
 {
     rguard__requests_free(rep);
     rguard__sends_free(rep);
-    rguard__feeds_free(rep);
-    rguard__intake_free(rep);
-    rguard__reader_close(&rep->healing.scrub.snapshot);
-    raft_configuration_close(&rep->healing.notes.members);
+    rguard__senders_free(rep);
+    rguard__receiver_free(rep);
+    rguard__reader_close(&rep->repair.scrub.snapshot);
+    raft_configuration_close(&rep->repair.notes.members);
     rguard__storage_free(&rep->storage);
     if (rep->node.disk != NULL) {
         rep->node.disk->ops->destroy(rep->node.disk);

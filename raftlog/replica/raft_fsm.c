@@ -40,12 +40,12 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
     uint64_t term = rguard__log_term(rep->raft, index);
     rguard__watchdog_pulse(&rep->node);
     rguard__cluster_id_applied(&rep->peers);
-    rguard__heal(rep);
+    rguard__reload_if_suspect(rep);
     if (rep->node.recovery_state == RGUARD_LADDER_POISONED) {
         return RAFT_SHUTDOWN;
     }
     if (rguard__durable_ahead(&rep->apply)) {
-        rguard__pass_by(&rep->apply, (struct rguard_command){term, index, *buf});
+        rguard__skip_entry(&rep->apply, (struct rguard_command){term, index, *buf});
         *result = NULL; /* it was proposed in another run */
         return 0;
     }
@@ -91,14 +91,14 @@ static int take_state(rguard_replica *rep, struct raft_buffer *out)
     RGUARD_FP_POINT("raftlog/snapshot.make", "before the engine is asked for a snapshot");
     struct rguard_violation v;
     if (!sliced && !rguard__arenas_intact(&rep->apply, &v)) { /* they must not become a snapshot */
-        rguard__suspect(rep, &v);
+        rguard__contain_damage(rep, &v);
         return RAFT_BUSY;
     }
     int rv = rguard__serialise(&rep->apply, out);
     if (rv != 0) {
         rguard__compaction_failed(&rep->storage); /* the next one may, too */
-        if (rguard__no_snapshot(&rep->apply, rv, &v)) {
-            rguard__suspect(rep, &v);
+        if (rguard__snapshot_failed(&rep->apply, rv, &v)) {
+            rguard__contain_damage(rep, &v);
         }
         return RAFT_BUSY;
     }
@@ -110,7 +110,7 @@ static int fsm_snapshot(struct raft_fsm *fsm, struct raft_buffer *bufs[], unsign
 {
     rguard_replica *rep = fsm->data;
     if (!rguard__may_snapshot(&rep->libraft) || rguard__compaction_pauses(&rep->storage) ||
-        rep->transfers.intake != NULL) {
+        rep->transfers.receiver != NULL) {
         return RAFT_BUSY;
     }
     *bufs = raft_malloc(sizeof **bufs);

@@ -117,7 +117,7 @@ static void on_appended(void *user, int status)
     }
     RGUARD_FP_POINT("raftlog/appended", "entries are durable, libraft does not know yet");
     if (!rep->node.dead) {
-        rguard__round_stored(rep);
+        rguard__batch_on_stored(rep);
         a.cb(a.req, status == 0 ? 0 : RAFT_IOERR);
     }
 }
@@ -162,7 +162,7 @@ static int io_load(struct raft_io *io, raft_term *term, raft_id *voted_for,
         return load_failed(io, rv);
     }
     rv = rguard__control_entries_read(&rep->peers, *start_index);
-    if (rv != 0 || (rv = rguard__content_load(rep)) != 0) {
+    if (rv != 0 || (rv = rguard__divergence_load(rep)) != 0) {
         goto err;
     }
     rv = rguard__load_log(&rep->storage, *start_index, entries, n_entries);
@@ -203,7 +203,7 @@ static int io_init(struct raft_io *io, raft_id id, const char *address)
 static int io_start(struct raft_io *io, unsigned msecs, raft_io_tick_cb tick, raft_io_recv_cb recv)
 {
     rguard_replica *rep = io->impl;
-    rep->turn.tick_ms = msecs;
+    rep->loop.tick_ms = msecs;
     rguard_wal_wait_for_room(rep->node.wal, !goes_on() && !RGUARD_TEST_OFF("full_waits"));
     if (rguard__connect(&rep->peers) != 0) {
         return RAFT_IOERR;
@@ -233,7 +233,7 @@ static void io_channel_closed(void *user)
 static void io_close(struct raft_io *io, raft_io_close_cb cb)
 {
     rguard_replica *rep = io->impl;
-    rguard__snapshot_settle(rep);
+    rguard__snapshot_resume(rep);
     rep->close.io_closed = cb;
     rep->node.net->close(rep->node.channel, io_channel_closed, rep);
 }

@@ -34,7 +34,7 @@ int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
 {
     rguard_replica *rep = io->impl;
     struct raft_message m = *message;
-    if (rguard__round_holds(rep, &m)) {
+    if (rguard__batch_holds(rep, &m)) {
         return RAFT_NOCONNECTION; /* said at once, it leaves the peer's progress as it was */
     }
     struct rguard_sending *s = sending_get(rep);
@@ -54,11 +54,11 @@ int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
         return 0;
     }
     if (m.type == RAFT_IO_INSTALL_SNAPSHOT) {
-        sending_over(rep, s, rguard__feed_begin(rep, m.server_id));
+        sending_over(rep, s, rguard__sender_begin(rep, m.server_id));
         return 0;
     }
     rguard__floor_check(&rep->peers);
-    rguard__full_outgoing(rep, &m);
+    rguard__disk_full_outgoing(rep, &m);
     rguard__libraft_outgoing(&rep->libraft, &m);
     s->status = rguard__message_send(&rep->peers, &m, sending_part_done, s, &s->parts);
     if (s->parts == 0) {
@@ -97,9 +97,9 @@ static void sending_part_done(void *user, int status)
         return;
     }
     rguard_replica *rep = s->rep;
-    rguard__turn_begin(rep);
+    rguard__loop_step_begin(rep);
     sending_finish(rep, s);
-    rguard__turn_end(rep);
+    rguard__loop_step_end(rep);
 }
 
 /* Nothing was queued: libraft hears of it from the loop. */
@@ -169,8 +169,8 @@ void rguard__deliver(rguard_replica *rep, struct raft_message *m)
         rguard__rpc_discard(m);
         return;
     }
-    rguard__full_incoming(rep, m);
-    rguard__round_hear(rep, m);
+    rguard__disk_full_incoming(rep, m);
+    rguard__batch_on_message(rep, m);
     rguard__before_receiving(rep, m);
     rguard__libraft_receive(&rep->libraft, m);
 }

@@ -17,41 +17,42 @@
 #include <errno.h>
 #include <sys/param.h>
 
-#define LEAST_ROOM  (64u << 10)
+#define LEAST_SPACE (64u << 10)
 #define REMINDER_MS 10000u
 #define SERVING_MS  500u /* that a busy disk may need for the records of one answer */
-#define PATIENCE    10u  /* election timeouts */
+#define RESYNC_WAIT 10u  /* election timeouts */
 
 static void recall_members(rguard_replica *rep);
-static bool is_nameless(const rguard_replica *rep);
+static bool has_no_cluster_id(const rguard_replica *rep);
 static void resync_ask(rguard_replica *rep);
-static bool resync_is_permitted(const rguard_replica *rep, const struct rguard_repair_msg *a);
+static bool resync_is_granted(const rguard_replica *rep, const struct rguard_repair_msg *a);
 static bool resync_needs_no_grant(const rguard_replica *rep, uint64_t peer,
                                   const struct rguard_repair_msg *a);
 static void resync_tick(rguard_replica *rep);
 static bool resync_now(rguard_replica *rep, uint64_t term);
 
 /* For the notes and new metadata, which are written before anything is freed. */
-static bool has_room_to_heal(const rguard_replica *rep)
+static bool has_space_to_repair(const rguard_replica *rep)
 {
-    return rguard__space_beside_log(&rep->storage) >= LEAST_ROOM || RGUARD_TEST_OFF("healing_room");
+    return rguard__space_beside_log(&rep->storage) >= LEAST_SPACE ||
+           RGUARD_TEST_OFF("healing_room");
 }
 
 /* Each attempt that the disk spoils makes the journal longer. */
-static bool rests(const rguard_replica *rep)
+static bool backs_off(const rguard_replica *rep)
 {
-    return rguard__now(&rep->node) - rep->healing.tried_ms < rep->healing.rest_ms;
+    return rguard__now(&rep->node) - rep->repair.tried_ms < rep->repair.backoff_ms;
 }
 
 /* Mends what has been offered to the log, which lacked @before until then. */
-static void mend(rguard_replica *rep, struct rguard_lack before)
+static void repair_offered(rguard_replica *rep, struct rguard_lack before)
 {
-    struct rguard_healing *h = &rep->healing;
-    if (rests(rep) || (h->rest_ms != 0 && !has_room_to_heal(rep))) {
+    struct rguard_disk_repair *h = &rep->repair;
+    if (backs_off(rep) || (h->backoff_ms != 0 && !has_space_to_repair(rep))) {
         return;
     }
     int rv = rguard__wal_mend_offered(rep->node.wal);
-    h->rest_ms = rv == 0 ? 0 : 2 * h->rest_ms + rep->node.opt.heartbeat_ms;
+    h->backoff_ms = rv == 0 ? 0 : 2 * h->backoff_ms + rep->node.opt.heartbeat_ms;
     h->tried_ms = rguard__now(&rep->node);
     if (rv != 0) {
         rguard__say(&rep->node, RGUARD_LOG_WARN, "log: a repair has failed: %s",
@@ -73,17 +74,17 @@ static void mend(rguard_replica *rep, struct rguard_lack before)
 
 /* ---- before libraft starts ------------------------------------------------------------------- */
 
-int rguard__healing_begin(rguard_replica *rep, char *errmsg, size_t cap)
+int rguard__disk_repair_begin(rguard_replica *rep, char *errmsg, size_t cap)
 {
     static const char *const names[] = {"", "log", "snapshot", "state"};
-    struct rguard_healing *h = &rep->healing;
+    struct rguard_disk_repair *h = &rep->repair;
     h->since_ms = h->said_ms = rguard__now(&rep->node);
     h->uncovered = rguard__wal_lack(rep->node.wal).records;
     rguard__say(&rep->node, RGUARD_LOG_WARN,
                 "the %s is damaged: this node heals from its peers, and has no vote until then",
                 names[rep->node.damage]);
     rguard__event(&rep->node, "damage", "\"in\":\"%s\"", names[rep->node.damage]);
-    rguard__ladder_move(rep, RGUARD_LADDER_REPAIRING);
+    rguard__set_recovery_state(rep, RGUARD_LADDER_REPAIRING);
     recall_members(rep);
     int rv = rguard__connect(&rep->peers);
     if (rv != 0) {
@@ -94,15 +95,15 @@ int rguard__healing_begin(rguard_replica *rep, char *errmsg, size_t cap)
     return 0;
 }
 
-static bool end_healing(rguard_replica *rep)
+static bool end_repair(rguard_replica *rep)
 {
-    rguard__ladder_move(rep, RGUARD_LADDER_SERVING);
+    rguard__set_recovery_state(rep, RGUARD_LADDER_SERVING);
     rguard__say_backend(&rep->node);
     rep->peers.identity.changed = true;
     return true;
 }
 
-static bool is_whole(const rguard_replica *rep)
+static bool log_is_intact(const rguard_replica *rep)
 {
     const struct rguard_lack lack = rguard__wal_lack(rep->node.wal);
     return rep->node.damage == RGUARD_DAMAGE_LOG && lack.places == 0 && !lack.hopeless;
@@ -112,8 +113,8 @@ static bool is_whole(const rguard_replica *rep)
 static bool has_waited_enough(const rguard_replica *rep)
 {
     return rep->node.damage == RGUARD_DAMAGE_STATE &&
-           rguard__now(&rep->node) - rep->healing.since_ms >
-               rguard__resync_pause(rep) + (uint64_t)PATIENCE * rep->node.opt.election_ms;
+           rguard__now(&rep->node) - rep->repair.since_ms >
+               rguard__resync_pause(rep) + (uint64_t)RESYNC_WAIT * rep->node.opt.election_ms;
 }
 
 static void keep_in_touch(rguard_replica *rep, struct rguard_lack lack)
@@ -121,22 +122,22 @@ static void keep_in_touch(rguard_replica *rep, struct rguard_lack lack)
     rguard__arm(&rep->node, RGUARD_TIMER_TICK, rep->node.opt.heartbeat_ms);
     rguard__handshake_send(&rep->peers, 0, true);
     rguard__membership_query_tick(&rep->peers);
-    if (rguard__now(&rep->node) - rep->healing.said_ms >= REMINDER_MS) {
-        rep->healing.said_ms = rguard__now(&rep->node);
+    if (rguard__now(&rep->node) - rep->repair.said_ms >= REMINDER_MS) {
+        rep->repair.said_ms = rguard__now(&rep->node);
         rguard__say(&rep->node, RGUARD_LOG_ERROR,
                     "not healed yet: waiting for %s%s%s; nothing has been given up",
-                    has_room_to_heal(rep) ? "" : "room on the disk, and for ",
+                    has_space_to_repair(rep) ? "" : "room on the disk, and for ",
                     lack.records > 0 && !lack.hopeless ? "a peer that has the records, or " : "",
-                    is_nameless(rep)
+                    has_no_cluster_id(rep)
                         ? "a person: a directory of release 0.1 is not re-synced, so move it away "
                           "and start again"
                         : "a leader with a majority of the others");
     }
 }
 
-bool rguard__healing_step(rguard_replica *rep, bool tick)
+bool rguard__disk_repair_step(rguard_replica *rep, bool tick)
 {
-    struct rguard_healing *h = &rep->healing;
+    struct rguard_disk_repair *h = &rep->repair;
     if (!rguard__is_repairing(&rep->node) || rep->node.closing) {
         return false;
     }
@@ -149,13 +150,13 @@ bool rguard__healing_step(rguard_replica *rep, bool tick)
         h->uncovered = lack.records;
         (void)rguard__cover_by_snapshot(&rep->node, rep->node.wal);
     }
-    if (tick && lack.places > 0 && (lack.records == 0 || h->rest_ms != 0) && !lack.hopeless) {
-        mend(rep, lack); /* the disk has refused it before */
+    if (tick && lack.places > 0 && (lack.records == 0 || h->backoff_ms != 0) && !lack.hopeless) {
+        repair_offered(rep, lack); /* the disk has refused it before */
     }
-    if (is_whole(rep) || has_waited_enough(rep)) {
+    if (log_is_intact(rep) || has_waited_enough(rep)) {
         h->diverged = rep->node.damage == RGUARD_DAMAGE_STATE;
         rep->node.damage = RGUARD_DAMAGE_NONE;
-        return end_healing(rep);
+        return end_repair(rep);
     }
     rguard__fetch_ask(&rep->peers, &h->fetch);
     if (tick && (vain || lack.hopeless || rep->node.damage != RGUARD_DAMAGE_LOG)) {
@@ -166,30 +167,30 @@ bool rguard__healing_step(rguard_replica *rep, bool tick)
 
 /* ---- while it runs --------------------------------------------------------------------------- */
 
-static void mend_in_use(rguard_replica *rep)
+static void repair_while_running(rguard_replica *rep)
 {
     const struct rguard_lack lack = rguard__wal_lack(rep->node.wal);
     if (lack.places == 0) {
         return;
     }
     bool helped = rguard__fetch_from_memory(&rep->peers);
-    mend(rep, lack);
+    repair_offered(rep, lack);
     if (!helped) {
-        rguard__fetch_ask(&rep->peers, &rep->healing.fetch);
+        rguard__fetch_ask(&rep->peers, &rep->repair.fetch);
     }
 }
 
-void rguard__healing_tick(rguard_replica *rep)
+void rguard__disk_repair_tick(rguard_replica *rep)
 {
     if (rep->node.muted || rep->node.closing) {
         return;
     }
-    if (rguard__repairs_itself(&rep->node) && !rests(rep)) {
-        if (!rguard__scrub_tick(&rep->storage, &rep->healing.scrub)) {
+    if (rguard__repairs_itself(&rep->node) && !backs_off(rep)) {
+        if (!rguard__scrub_tick(&rep->storage, &rep->repair.scrub)) {
             rguard__storage_failed(rep, -ENOENT, "the log's file has been deleted");
             return;
         }
-        mend_in_use(rep);
+        repair_while_running(rep);
     }
     resync_tick(rep);
 }
@@ -199,10 +200,10 @@ void rguard__healing_tick(rguard_replica *rep)
 static bool take_copies(rguard_replica *rep, uint64_t peer, const struct rguard_repair_msg *a)
 {
     const struct rguard_lack lack = rguard__wal_lack(rep->node.wal);
-    const uint64_t had = rep->healing.fetch.fetched;
-    bool good = rguard__fetch_on_reply(&rep->peers, &rep->healing.fetch, peer, *a);
-    if (rep->healing.fetch.fetched != had) {
-        mend(rep, lack);
+    const uint64_t had = rep->repair.fetch.fetched;
+    bool good = rguard__fetch_on_reply(&rep->peers, &rep->repair.fetch, peer, *a);
+    if (rep->repair.fetch.fetched != had) {
+        repair_offered(rep, lack);
     }
     return good;
 }
@@ -210,7 +211,7 @@ static bool take_copies(rguard_replica *rep, uint64_t peer, const struct rguard_
 /* False: it is refused. */
 static bool hear(rguard_replica *rep, uint64_t peer, const struct rguard_repair_msg *a)
 {
-    struct rguard_healing *h = &rep->healing;
+    struct rguard_disk_repair *h = &rep->repair;
     switch (a->kind) {
         case RGUARD_REPAIR_MSG_WANTS:
             rguard__watchdog_extend(&rep->node, SERVING_MS);
@@ -220,8 +221,8 @@ static bool hear(rguard_replica *rep, uint64_t peer, const struct rguard_repair_
         case RGUARD_REPAIR_MSG_COPIES:
             return take_copies(rep, peer, a);
         case RGUARD_REPAIR_MSG_RESYNC_REQUEST:
-            if (!rguard__awaits_heir(rep)) {
-                rguard__resync_grant_consider(&rep->peers, &h->permit, peer, a->echo);
+            if (!rguard__awaits_successor(rep)) {
+                rguard__resync_grant_consider(&rep->peers, &h->grant, peer, a->echo);
             }
             return true;
         case RGUARD_REPAIR_MSG_ENDS_ASK:
@@ -236,7 +237,7 @@ static bool hear(rguard_replica *rep, uint64_t peer, const struct rguard_repair_
     }
 }
 
-bool rguard__healing_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body, size_t len)
+bool rguard__disk_repair_frame(rguard_replica *rep, uint64_t peer, const uint8_t *body, size_t len)
 {
     struct rguard_repair_msg a;
     if (rguard__is_silent(&rep->node) || rep->node.closing ||
@@ -245,17 +246,17 @@ bool rguard__healing_frame(rguard_replica *rep, uint64_t peer, const uint8_t *bo
     }
     if (!rguard__can_repair_with(&rep->peers, rguard__peer_state(&rep->peers, peer)) ||
         !rguard__repair_msg_decode(body, len, &a)) {
-        rep->healing.refused++;
+        rep->repair.refused++;
         return false;
     }
-    if (resync_is_permitted(rep, &a)) {
-        return resync_now(rep, a.term) && end_healing(rep);
+    if (resync_is_granted(rep, &a)) {
+        return resync_now(rep, a.term) && end_repair(rep);
     }
-    rep->healing.refused += !hear(rep, peer, &a);
+    rep->repair.refused += !hear(rep, peer, &a);
     if (resync_needs_no_grant(rep, peer, &a)) {
-        return resync_now(rep, 0) && end_healing(rep);
+        return resync_now(rep, 0) && end_repair(rep);
     }
-    return a.kind == RGUARD_REPAIR_MSG_COPIES && rguard__healing_step(rep, false);
+    return a.kind == RGUARD_REPAIR_MSG_COPIES && rguard__disk_repair_step(rep, false);
 }
 
 /* ---- re-sync --------------------------------------------------------------------------------- */
@@ -301,9 +302,9 @@ static void recall_members(rguard_replica *rep)
     }
 }
 
-void rguard__healing_open(rguard_replica *rep)
+void rguard__disk_repair_open(rguard_replica *rep)
 {
-    struct rguard_healing *h = &rep->healing;
+    struct rguard_disk_repair *h = &rep->repair;
     if (rep->node.seams.open_salvage == NULL) {
         return;
     }
@@ -322,13 +323,13 @@ void rguard__healing_open(rguard_replica *rep)
 
 bool rguard__resync(rguard_replica *rep)
 {
-    rep->healing.diverged = rguard__repairs_itself(&rep->node);
-    return rep->healing.diverged;
+    rep->repair.diverged = rguard__repairs_itself(&rep->node);
+    return rep->repair.diverged;
 }
 
 void rguard__resync_cancel(rguard_replica *rep)
 {
-    struct rguard_healing *h = &rep->healing;
+    struct rguard_disk_repair *h = &rep->repair;
     h->diverged = false;
     if ((h->notes.flags & RGUARD_NOTE_DIVERGED) != 0) {
         h->notes.flags &= ~(uint32_t)RGUARD_NOTE_DIVERGED;
@@ -338,24 +339,24 @@ void rguard__resync_cancel(rguard_replica *rep)
 
 bool rguard__was_resynced(const rguard_replica *rep)
 {
-    return (rep->healing.notes.flags & RGUARD_NOTE_RESYNCED) != 0;
+    return (rep->repair.notes.flags & RGUARD_NOTE_RESYNCED) != 0;
 }
 
 uint64_t rguard__resync_pause(const rguard_replica *rep)
 {
-    const uint32_t recent = MIN(rep->healing.notes.resyncs, MOST_RECENT);
+    const uint32_t recent = MIN(rep->repair.notes.resyncs, MOST_RECENT);
     return recent == 0 ? 0 : (uint64_t)rep->node.opt.election_ms << (recent - 1);
 }
 
 static uint64_t echo(const rguard_replica *rep)
 {
-    return rep->node.nonce + rep->healing.resyncs;
+    return rep->node.nonce + rep->repair.resyncs;
 }
 
 /* Its directory is of the first release, and so gets no re-sync.
  * A directory that is about to get an id, or has lost it, follows any leader that counts it as a
  * member. Not one of the first release, which may be all that is left of another cluster. */
-static bool is_nameless(const rguard_replica *rep)
+static bool has_no_cluster_id(const rguard_replica *rep)
 {
     const struct rguard_wal_member *m = &rep->node.member;
     return m->cluster == 0 && m->proposed == 0 && m->returning == 0 &&
@@ -364,12 +365,12 @@ static bool is_nameless(const rguard_replica *rep)
 
 static void resync_ask(rguard_replica *rep)
 {
-    if (is_nameless(rep) || !has_room_to_heal(rep) ||
-        rguard__now(&rep->node) - rep->healing.since_ms < rguard__resync_pause(rep)) {
+    if (has_no_cluster_id(rep) || !has_space_to_repair(rep) ||
+        rguard__now(&rep->node) - rep->repair.since_ms < rguard__resync_pause(rep)) {
         return;
     }
     if (rep->node.recovery_state == RGUARD_LADDER_REPAIRING) {
-        rguard__ladder_move(rep, RGUARD_LADDER_RESYNCING);
+        rguard__set_recovery_state(rep, RGUARD_LADDER_RESYNCING);
     }
     if (!rep->node.started) {
         rguard__log_ends_ask(&rep->peers);
@@ -380,10 +381,10 @@ static void resync_ask(rguard_replica *rep)
 }
 
 /* Is @a the answer to that? */
-static bool resync_is_permitted(const rguard_replica *rep, const struct rguard_repair_msg *a)
+static bool resync_is_granted(const rguard_replica *rep, const struct rguard_repair_msg *a)
 {
     bool asked = rep->node.recovery_state == RGUARD_LADDER_RESYNCING ||
-                 (rep->healing.diverged && !is_nameless(rep));
+                 (rep->repair.diverged && !has_no_cluster_id(rep));
     return a->kind == RGUARD_REPAIR_MSG_RESYNC_GRANT && asked && a->echo == echo(rep) &&
            (rep->node.member.cluster == 0 || rguard__repair_msg_is_ours(&rep->peers, a));
 }
@@ -405,7 +406,7 @@ static bool resync_needs_no_grant(const rguard_replica *rep, uint64_t peer,
     /* Without a grant the old log stays in quarantine, so the new one has to fit beside it. */
     const bool fits =
         rguard__disk_space(&rep->storage) >= rguard__compaction_needs(&rep->storage, 0);
-    return rguard__now(node) - rep->healing.since_ms >= wait && own.term != 0 && fits &&
+    return rguard__now(node) - rep->repair.since_ms >= wait && own.term != 0 && fits &&
            rguard__conf_votes(rguard__newest_members(&rep->peers), peer) &&
            rguard__floor_is_reached(node, theirs) &&
            (rguard__log_reaches(theirs, own) || RGUARD_TEST_OFF("resync_last_copy"));
@@ -413,7 +414,7 @@ static bool resync_needs_no_grant(const rguard_replica *rep, uint64_t peer,
 
 static void resync_tick(rguard_replica *rep)
 {
-    struct rguard_healing *h = &rep->healing;
+    struct rguard_disk_repair *h = &rep->repair;
     const uint64_t now = rguard__now(&rep->node);
     if (h->diverged) {
         resync_ask(rep);
@@ -432,7 +433,7 @@ static void resync_tick(rguard_replica *rep)
 
 static int note_attempt(rguard_replica *rep)
 {
-    struct rguard_notes *notes = &rep->healing.notes;
+    struct rguard_notes *notes = &rep->repair.notes;
     struct raft_configuration members;
     if (rguard__conf_copy(rguard__newest_members(&rep->peers), &members) == 0) {
         raft_configuration_close(&notes->members);
@@ -443,9 +444,9 @@ static int note_attempt(rguard_replica *rep)
     return rv != 0 ? rv : rguard__floor_raise(&rep->node);
 }
 
-static void start_anew(rguard_replica *rep, uint64_t term)
+static void discard_and_reopen(rguard_replica *rep, uint64_t term)
 {
-    struct rguard_healing *h = &rep->healing;
+    struct rguard_disk_repair *h = &rep->repair;
     const bool diverged = (h->notes.flags & RGUARD_NOTE_DIVERGED) != 0;
     bool all = diverged || rep->node.damage != RGUARD_DAMAGE_LOG || h->resyncs > 0;
     char why[512] = "";
@@ -477,7 +478,7 @@ static void start_anew(rguard_replica *rep, uint64_t term)
  * note of it, and nothing has happened. */
 static bool resync_now(rguard_replica *rep, uint64_t term)
 {
-    struct rguard_healing *h = &rep->healing;
+    struct rguard_disk_repair *h = &rep->repair;
     if (rep->node.started) {
         h->notes.flags |= RGUARD_NOTE_DIVERGED;
         if (rguard__notes_store(&rep->node, &h->notes) == 0) {
@@ -485,9 +486,9 @@ static bool resync_now(rguard_replica *rep, uint64_t term)
         }
         /* It pauses longer each time, or no other member would ever get its turn. */
         h->notes.resyncs = MIN(h->notes.resyncs + 1, MOST_RECENT);
-    } else if ((has_room_to_heal(rep) || RGUARD_TEST_OFF("resync_room")) &&
+    } else if ((has_space_to_repair(rep) || RGUARD_TEST_OFF("resync_room")) &&
                note_attempt(rep) == 0) { /* The disk may have filled since the node asked. */
-        start_anew(rep, term);
+        discard_and_reopen(rep, term);
         return true;
     }
     h->since_ms = rguard__now(&rep->node);

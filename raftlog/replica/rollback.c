@@ -62,9 +62,9 @@ void rguard__unhook_violations(rguard_replica *rep)
 static void poison(rguard_replica *rep, uint64_t term, uint64_t index)
 {
     rguard__poison_store(&rep->apply, term);
-    rguard__ladder_move(rep, RGUARD_LADDER_CONTAINED);
+    rguard__set_recovery_state(rep, RGUARD_LADDER_CONTAINED);
     rguard__step_down(&rep->libraft);
-    rguard__ladder_move(rep, RGUARD_LADDER_POISONED);
+    rguard__set_recovery_state(rep, RGUARD_LADDER_POISONED);
     rguard__say(
         &rep->node, RGUARD_LOG_ERROR,
         "poisoned: entry %llu of term %llu failed %u times; nothing is applied any more, the "
@@ -78,7 +78,7 @@ static void refused_entry(rguard_replica *rep, int rv, uint64_t term, uint64_t i
     rguard__say(&rep->node, RGUARD_LOG_ERROR, "engine cannot apply entry %llu: %s (%d)",
                 (unsigned long long)index, rguard_strerror(rv), rv);
     rguard__poison_count(&rep->apply, index);
-    rguard__ladder_move(rep, RGUARD_LADDER_VIOLATED);
+    rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
     if (rep->apply.poison.count > 1) {
         poison(rep, term, index);
         return;
@@ -96,7 +96,7 @@ static bool rewound(rguard_replica *rep, uint64_t term, uint64_t index)
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "the rewind is not trusted: %s", doubt);
         return false;
     }
-    rguard__ladder_move(rep, RGUARD_LADDER_ROLLED_BACK);
+    rguard__set_recovery_state(rep, RGUARD_LADDER_ROLLED_BACK);
     rep->recovery.rewinds++;
     rguard_trace(RGUARD_TRACE_ROLLED_BACK, term, index - 1, digest, 1);
     return true;
@@ -109,10 +109,10 @@ static void roll_back(rguard_replica *rep, struct rguard_command *c, struct rgua
     rep->recovery.violations++;
     rguard__frozen_thaw(&rep->apply);
     /* Then it is the rollback that has failed, and not the entry once more. */
-    const bool incomplete = rep->apply.declared.retried && v->kind == RGUARD_V_UNDECLARED_WRITE;
+    const bool incomplete = rep->apply.undeclared.retried && v->kind == RGUARD_V_UNDECLARED_WRITE;
     v->repeat = incomplete ? 1 : rguard__poison_count(&rep->apply, index) - 1;
     rguard__say_violation(&rep->node, v);
-    rguard__ladder_move(rep, RGUARD_LADDER_VIOLATED);
+    rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
     if (stop_if_undeclared(rep)) {
         return;
     }
@@ -130,7 +130,7 @@ static void roll_back(rguard_replica *rep, struct rguard_command *c, struct rgua
                                          ? "policy is abort"
                                          : "what else was hit is not known");
     }
-    rguard__ladder_move(rep, RGUARD_LADDER_CONTAINED);
+    rguard__set_recovery_state(rep, RGUARD_LADDER_CONTAINED);
     rguard__step_down(&rep->libraft);
     int rv = rguard__verify_command(&rep->apply, c, copy);
     rguard_trace(RGUARD_TRACE_WAL_VERIFIED, term, index, 0, index);
@@ -141,11 +141,11 @@ static void roll_back(rguard_replica *rep, struct rguard_command *c, struct rgua
     if (!undone || !rewound(rep, term, index)) {
         rguard__poison_store(&rep->apply, term); /* a replay may end the process */
         if (v->kind == RGUARD_V_VALUE) {
-            rguard__images_void(&rep->apply); /* copies of the memory that it was found in */
+            rguard__images_invalidate(&rep->apply); /* copies of the memory that it was found in */
         }
         rguard__reload(rep, rguard__applied(rep->raft));
     }
-    rep->apply.declared.retries = !stop_if_undeclared(rep) && !rep->apply.declared.forgets;
+    rep->apply.undeclared.retries = !stop_if_undeclared(rep) && !rep->apply.undeclared.forgets;
 }
 
 bool rguard__recover_entry(rguard_replica *rep, struct rguard_command *c, int rv,
@@ -177,7 +177,7 @@ static bool is_about_to_be_replaced(const rguard_replica *rep, const struct rgua
 
 /* libraft may be half way through something: the rest waits until it has returned, or applies the
  * next entry. */
-void rguard__suspect(rguard_replica *rep, struct rguard_violation *v)
+void rguard__contain_damage(rguard_replica *rep, struct rguard_violation *v)
 {
     v->term = rguard__term(rep->raft);
     v->index = rguard__applied(rep->raft);
@@ -192,7 +192,7 @@ void rguard__suspect(rguard_replica *rep, struct rguard_violation *v)
         return;
     }
     rguard__handover_send(&rep->peers);
-    rguard__ladder_move(rep, RGUARD_LADDER_VIOLATED);
+    rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
     blame_entries(rep, v);
     if (rep->node.opt.policy != RGUARD_POLICY_REWIND) {
         if (rep->recovery.diverged) {
@@ -200,9 +200,9 @@ void rguard__suspect(rguard_replica *rep, struct rguard_violation *v)
         }
         rguard__node_die(&rep->node, "policy is abort");
     }
-    rguard__ladder_move(rep, RGUARD_LADDER_CONTAINED);
+    rguard__set_recovery_state(rep, RGUARD_LADDER_CONTAINED);
     if (may_be_in_images(v)) {
-        rguard__images_void(&rep->apply);
+        rguard__images_invalidate(&rep->apply);
     }
     rep->recovery.suspect = true;
 }
@@ -212,14 +212,14 @@ void rguard__suspect(rguard_replica *rep, struct rguard_violation *v)
 static void errs_by_itself(rguard_replica *rep, const struct rguard_violation *v)
 {
     rguard__say_violation(&rep->node, v);
-    rguard__ladder_move(rep, RGUARD_LADDER_POISONED);
+    rguard__set_recovery_state(rep, RGUARD_LADDER_POISONED);
     rguard__say(&rep->node, RGUARD_LOG_ERROR,
                 "poisoned: a state that was just made anew is damaged: the engine errs, not the "
                 "memory; nothing is applied any more, the log is intact; mend the engine, then "
                 "restart");
 }
 
-void rguard__heal(rguard_replica *rep)
+void rguard__reload_if_suspect(rguard_replica *rep)
 {
     struct rguard_violation v;
     if (!rep->recovery.suspect) {
@@ -276,7 +276,7 @@ static int from_snapshot_with_retries(rguard_replica *rep, uint64_t to, uint64_t
         rep->apply.replay_may_repeat = false;
         const int rv = from_snapshot(rep, to, base);
         if (rv != RGUARD_EVIOLATION || !rep->apply.replay_may_repeat ||
-            rep->apply.declared.convicted || attempt == RELOAD_ATTEMPTS ||
+            rep->apply.undeclared.convicted || attempt == RELOAD_ATTEMPTS ||
             RGUARD_TEST_OFF("reload_retry")) {
             return rv;
         }
@@ -296,7 +296,7 @@ void rguard__reload(rguard_replica *rep, uint64_t to)
     if (rv != 0 && base != 0 && base == rep->storage.unloadable && !rep->recovery.diverged) {
         rv = from_snapshot_with_retries(rep, to, &base); /* the older one */
     }
-    if (rep->apply.declared.convicted) {
+    if (rep->apply.undeclared.convicted) {
         return;
     }
     if (rv != 0) {
@@ -309,8 +309,8 @@ void rguard__reload(rguard_replica *rep, uint64_t to)
         rguard__node_die(&rep->node, "the state can no longer be trusted");
     }
     rguard_trace(RGUARD_TRACE_WAL_VERIFIED, rguard__term(r), to, 0, to);
-    rguard__ladder_move(rep, RGUARD_LADDER_LOG_VERIFIED);
-    rguard__ladder_move(rep, RGUARD_LADDER_ROLLED_BACK);
+    rguard__set_recovery_state(rep, RGUARD_LADDER_LOG_VERIFIED);
+    rguard__set_recovery_state(rep, RGUARD_LADDER_ROLLED_BACK);
     rep->recovery.reloads++;
     rep->recovery.misreads = false; /* that was of the state before */
     rguard_trace(RGUARD_TRACE_ROLLED_BACK, rguard__term(r), to, rep->apply.digests.present, 2);
@@ -325,12 +325,12 @@ void rguard__reload(rguard_replica *rep, uint64_t to)
 
 void rguard__begin_probation(rguard_replica *rep)
 {
-    rguard__ladder_move(rep, RGUARD_LADDER_PROBATION);
-    rep->content.doubted = true;
+    rguard__set_recovery_state(rep, RGUARD_LADDER_PROBATION);
+    rep->divergence.doubted = true;
     rguard__probation_begin(&rep->peers);
 }
 
-void rguard__probe(rguard_replica *rep)
+void rguard__probe_digests(rguard_replica *rep)
 {
     rguard__agreement_ask(&rep->peers);
     rguard__follow_verdict(rep, rguard__probation_ask(&rep->peers));
@@ -343,21 +343,21 @@ void rguard__follow_verdict(rguard_replica *rep, enum rguard_verdict verdict)
         case RGUARD_VERDICT_NONE:
             break;
         case RGUARD_VERDICT_CLEARED:
-            rguard__content_cleared(rep);
-            rguard__ladder_move(rep, RGUARD_LADDER_SERVING);
+            rguard__divergence_cleared(rep);
+            rguard__set_recovery_state(rep, RGUARD_LADDER_SERVING);
             rguard__campaign_if_alone(rep->raft);
             break;
         case RGUARD_VERDICT_DOUBTED:
-            rep->content.doubted = true;
+            rep->divergence.doubted = true;
             rguard__frozen_thaw(&rep->apply); /* that snapshot may hold the error */
             break;
         case RGUARD_VERDICT_STILL_DIVERGED:
-            rguard__content_still_outvoted(rep);
+            rguard__divergence_persists(rep);
             break;
         case RGUARD_VERDICT_DIVERGED:
-            rguard__content_outvoted(rep);
+            rguard__divergence_found(rep);
             rep->recovery.diverged = true;
-            rguard__suspect(rep, &v);
+            rguard__contain_damage(rep, &v);
             break;
         case RGUARD_VERDICT_DIFFERS:
             rguard__snapshot_distrust(&rep->storage);
@@ -380,14 +380,14 @@ void rguard__follow_verdict(rguard_replica *rep, enum rguard_verdict verdict)
 
 static void stop(rguard_replica *rep, const char *why)
 {
-    if (rguard__ladder_allows(rep->node.recovery_state, RGUARD_LADDER_VIOLATED)) {
-        rguard__ladder_move(rep, RGUARD_LADDER_VIOLATED);
+    if (rguard__recovery_state_allows(rep->node.recovery_state, RGUARD_LADDER_VIOLATED)) {
+        rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
     }
     if (rep->node.recovery_state == RGUARD_LADDER_VIOLATED) {
-        rguard__ladder_move(rep, RGUARD_LADDER_CONTAINED);
+        rguard__set_recovery_state(rep, RGUARD_LADDER_CONTAINED);
     }
     rguard__step_down(&rep->libraft);
-    rguard__ladder_move(rep, RGUARD_LADDER_POISONED);
+    rguard__set_recovery_state(rep, RGUARD_LADDER_POISONED);
     rguard__say(&rep->node, RGUARD_LOG_ERROR,
                 "poisoned: %s; nothing is applied any more, the log is intact; add the missing "
                 "rguard_touch(), then restart",
@@ -403,8 +403,8 @@ static void blame_entries(rguard_replica *rep, const struct rguard_violation *v)
     }
     /* An audit knows the entry, and a single bit is seldom an engine's doing. */
     const bool old_store = v->kind == RGUARD_V_PAGE_DIGEST && v->access == RGUARD_ACCESS_WRITE;
-    rep->apply.declared.few = !old_store;
-    rep->apply.declared.last_suspect = v->index;
+    rep->apply.undeclared.few = !old_store;
+    rep->apply.undeclared.last_suspect = v->index;
     if (rep->node.opt.policy != RGUARD_POLICY_REWIND) { /* the next process examines them */
         rep->apply.poison = (struct rguard_poison){.index = v->index};
         rguard__poison_store(&rep->apply, v->term);
@@ -419,7 +419,7 @@ static void blame_entries(rguard_replica *rep, const struct rguard_violation *v)
 /* True: the replica is POISONED now. */
 static bool stop_if_undeclared(rguard_replica *rep)
 {
-    if (rep->apply.declared.convicted) {
+    if (rep->apply.undeclared.convicted) {
         stop(rep, "the engine writes what it has not declared");
     } else if (rep->recovery.findings >= MOST_FINDINGS && !RGUARD_TEST_OFF("findings")) {
         stop(rep, "memory keeps changing undeclared, by the program unless the hardware fails");

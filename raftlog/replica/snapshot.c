@@ -61,7 +61,7 @@ static int find_data(struct put *p)
     if (p->file.installs) {
         p->sender = rguard__followed(p->rep->raft);
         if (p->file.snapshot->n_bufs == 1 && p->file.bufs->base == NULL) {
-            p->file.writer = rguard__intake_take(p->rep);
+            p->file.writer = rguard__receiver_take(p->rep);
         }
         return 0;
     }
@@ -82,27 +82,27 @@ static int find_data(struct put *p)
 static int put_first(struct put *p)
 {
     rguard_replica *rep = p->rep;
-    p->file.alone = rep->content.withheld != 0;
+    p->file.alone = rep->divergence.withheld != 0;
     if (p->file.installs || !rguard__needs_confirmation(&rep->peers)) {
         return put_next(p);
     }
-    rep->content.waiting = p;
-    rep->content.doubted = false;
+    rep->divergence.waiting = p;
+    rep->divergence.doubted = false;
     rguard__confirmation_begin(
         &rep->peers,
         (struct rguard_digest_at){p->file.snapshot->index, rguard__engine_digest(&rep->apply)});
     return 0;
 }
 
-void rguard__snapshot_settle(rguard_replica *rep)
+void rguard__snapshot_resume(rguard_replica *rep)
 {
-    struct put *p = rep->content.waiting;
-    const bool moot = rep->content.doubted || rep->node.muted || rep->node.ended;
+    struct put *p = rep->divergence.waiting;
+    const bool moot = rep->divergence.doubted || rep->node.muted || rep->node.ended;
     if (p == NULL || (rep->peers.confirmation.open && !moot)) {
         return;
     }
-    const enum rguard_fate fate = moot ? RGUARD_FATE_GIVEN_UP : rguard__content_fate(rep);
-    rep->content.waiting = NULL;
+    const enum rguard_fate fate = moot ? RGUARD_FATE_GIVEN_UP : rguard__snapshot_fate(rep);
+    rep->divergence.waiting = NULL;
     rep->peers.confirmation.open = false;
     p->file.alone = p->file.alone && fate == RGUARD_FATE_TRUSTED;
     if (fate == RGUARD_FATE_WITHHELD) {
@@ -120,12 +120,12 @@ static int put_next(struct put *p)
 {
     rguard_replica *rep = p->rep;
     struct rguard_violation v;
-    p->file.spared = rguard__feeds_oldest(rep);
+    p->file.spared = rguard__senders_oldest(rep);
     if (!p->file.last && !p->views) {
         p->file.status = rguard__frozen_next(&rep->apply, &p->file.last, &v);
     }
     if (p->file.status == RGUARD_EVIOLATION) {
-        rguard__suspect(rep, &v);
+        rguard__contain_damage(rep, &v);
         p->file.status = RGUARD_ECANCELED;
     }
     return rep->node.net->work(rep->node.channel, put_work, put_done, p);
@@ -152,11 +152,11 @@ static void put_done(void *user)
     struct put *p = user;
     rguard_replica *rep = p->rep;
     struct rguard_violation v;
-    rguard__turn_begin(rep);
+    rguard__loop_step_begin(rep);
     p->views = false;
     if (p->refusal != 0 && rep->apply.frozen.held && !rep->node.ended &&
-        rguard__no_snapshot(&rep->apply, p->refusal, &v)) {
-        rguard__suspect(rep, &v);
+        rguard__snapshot_failed(&rep->apply, p->refusal, &v)) {
+        rguard__contain_damage(rep, &v);
     }
     if (p->file.status != 0 || p->file.last) {
         put_over(p);
@@ -165,7 +165,7 @@ static void put_done(void *user)
         rguard__put_write(&p->file);
         put_over(p);
     }
-    rguard__turn_end(rep);
+    rguard__loop_step_end(rep);
 }
 
 static void put_over(struct put *p)
@@ -188,7 +188,7 @@ static void put_over(struct put *p)
         rep->transfers.awaited = false; /* a follower that still waits asks again */
     }
     if (p->file.status == 0 && p->file.alone && p->file.tight != 0) {
-        rguard__content_trusted(rep);
+        rguard__withheld_clear(rep);
     }
     if (p->file.log_reset) {
         rguard__control_entries_truncate(&rep->peers, 0);

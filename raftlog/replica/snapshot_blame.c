@@ -22,9 +22,9 @@
 
 #include <inttypes.h>
 
-#define SOURCE   "source"  /* the reminder's number is the id of a member */
-#define REFUSED  "refused" /* this one's is the entry of a snapshot */
-#define PATIENCE 10u       /* election timeouts that a follower waits for another leader */
+#define SOURCE            "source"  /* the reminder's number is the id of a member */
+#define REFUSED           "refused" /* this one's is the entry of a snapshot */
+#define OTHER_LEADER_WAIT 10u       /* election timeouts that a follower waits for another leader */
 
 int rguard__blame_load(rguard_replica *rep)
 {
@@ -92,7 +92,8 @@ static bool doubts(rguard_replica *rep, uint64_t peer)
     }
     if (b->doubted != peer) {
         b->doubted = peer;
-        b->until_ms = rguard__now(&rep->node) + (uint64_t)PATIENCE * rep->node.opt.election_ms;
+        b->until_ms =
+            rguard__now(&rep->node) + (uint64_t)OTHER_LEADER_WAIT * rep->node.opt.election_ms;
         rguard__say(&rep->node, RGUARD_LOG_WARN,
                     "this replica has differed since it loaded a snapshot of member %" PRIu64
                     ": it waits for another member's",
@@ -115,7 +116,7 @@ bool rguard__blame_offer(rguard_replica *rep, uint64_t peer, const struct rguard
         rep->transfers.pause_ms = rguard__now(&rep->node) + rep->node.opt.election_ms;
         return true;
     }
-    if (rep->transfers.intake == NULL && doubts(rep, peer)) {
+    if (rep->transfers.receiver == NULL && doubts(rep, peer)) {
         complain(rep, peer, *offer, RGUARD_ROUND_DOUBTED);
         return true;
     }
@@ -152,9 +153,9 @@ void rguard__blame_made(rguard_replica *rep, const struct rguard_put *put)
                 put->snapshot->index,
                 b->bad_content == 0 ? "another one is made" : "the state is damaged");
     rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
-    if (++b->bad_content > 1 && rguard__no_snapshot(&rep->apply, RGUARD_ECHECKSUM, &v)) {
+    if (++b->bad_content > 1 && rguard__snapshot_failed(&rep->apply, RGUARD_ECHECKSUM, &v)) {
         b->bad_content = 0;
-        rguard__suspect(rep, &v);
+        rguard__contain_damage(rep, &v);
     }
 }
 
@@ -167,7 +168,7 @@ static void reload(rguard_replica *rep)
     struct rguard_violation v = {.kind = RGUARD_V_DIGEST, .class_ = RGUARD_CLASS_IMPRECISE};
     rep->blame.accused = false;
     rep->recovery.diverged = true;
-    rguard__suspect(rep, &v);
+    rguard__contain_damage(rep, &v);
 }
 
 static bool needs_another_snapshot(const rguard_replica *rep)

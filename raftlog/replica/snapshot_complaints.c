@@ -39,8 +39,8 @@ static void let_another_send(rguard_replica *rep, uint64_t follower)
     rguard__say(&rep->node, RGUARD_LOG_WARN,
                 "member %" PRIu64 " needs another member's snapshot: this leader hands over",
                 follower);
-    rguard__round_flush(rep);
-    rguard__round_settle(rep);
+    rguard__batch_flush(rep);
+    rguard__batch_send_if_due(rep);
     rguard__handover_send(&rep->peers);
     rguard__step_down(&rep->libraft);
 }
@@ -63,7 +63,7 @@ bool rguard__complaint_hear(rguard_replica *rep, uint64_t peer, const struct rgu
         b->accused = !RGUARD_TEST_OFF("snapshot_accused");
     } else if (want->round == RGUARD_ROUND_DOUBTED) {
         let_another_send(rep, peer);
-    } else if (rguard__feeds_reject(rep, peer, want->index)) {
+    } else if (rguard__senders_reject(rep, peer, want->index)) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR,
                     "member %" PRIu64 " cannot load the snapshot at %" PRIu64
                     ": another one is made",

@@ -15,10 +15,10 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define PATIENCE  600u /* election timeouts without an offer */
-#define DOUBLINGS 5u   /* of the pause after a failure: each attempt costs the leader */
+#define SILENCE_LIMIT 600u /* election timeouts without an offer */
+#define DOUBLINGS     5u   /* of the pause after a failure: each attempt costs the leader */
 
-struct rguard_intake
+struct rguard_snapshot_receiver
 {
     rguard_replica *rep;
     struct raft_install_snapshot snapshot; /* with the term of the last offer */
@@ -33,26 +33,26 @@ struct rguard_intake
     size_t writing; /* bytes */
     int status;
 
-    size_t room;
+    size_t capacity;
     uint8_t ring[];
 };
 
 static void write_done(void *user);
 
-void rguard__intake_free(rguard_replica *rep)
+void rguard__receiver_free(rguard_replica *rep)
 {
-    struct rguard_intake *in = rep->transfers.intake;
+    struct rguard_snapshot_receiver *in = rep->transfers.receiver;
     if (in != NULL) {
         (void)rguard__writer_end(&in->writer, RGUARD_ECANCELED);
         raft_configuration_close(&in->snapshot.conf);
         free(in);
-        rep->transfers.intake = NULL;
+        rep->transfers.receiver = NULL;
     }
 }
 
 /* ---- the worker ------------------------------------------------------------------------------ */
 
-static int begin_file(struct rguard_intake *in)
+static int begin_file(struct rguard_snapshot_receiver *in)
 {
     struct raft_buffer data = {.len = in->data.bytes};
     const struct raft_snapshot s = {.index = in->snapshot.last_index,
@@ -67,14 +67,14 @@ static int begin_file(struct rguard_intake *in)
 
 static void write_work(void *user)
 {
-    struct rguard_intake *in = user;
+    struct rguard_snapshot_receiver *in = user;
     const struct rguard_snapshot_head *h = &in->writer.head;
     if (in->status == 0 && in->writer.draft == NULL) {
         in->status = begin_file(in);
     }
     if (in->status == 0) {
         in->status =
-            rguard__writer_add(&in->writer, in->ring + in->written % in->room, in->writing);
+            rguard__writer_add(&in->writer, in->ring + in->written % in->capacity, in->writing);
     }
     if (in->status == 0 && h->bytes == in->data.bytes && h->crc != in->data.crc &&
         !RGUARD_TEST_OFF("snapshot_crc")) {
@@ -87,12 +87,13 @@ static void write_work(void *user)
 
 /* ---- the loop -------------------------------------------------------------------------------- */
 
-static uint64_t limit(const struct rguard_intake *in)
+static uint64_t limit(const struct rguard_snapshot_receiver *in)
 {
-    return in->data.bytes - in->written < in->room ? in->data.bytes : in->written + in->room;
+    return in->data.bytes - in->written < in->capacity ? in->data.bytes
+                                                       : in->written + in->capacity;
 }
 
-static void want(const struct rguard_intake *in, uint64_t round)
+static void want(const struct rguard_snapshot_receiver *in, uint64_t round)
 {
     struct rguard_transfer t = in->data;
     t.round = round;
@@ -104,7 +105,7 @@ static void want(const struct rguard_intake *in, uint64_t round)
 }
 
 /* If libraft or the engine does not take it now, the next offer tries again. */
-static void hand_in(const struct rguard_intake *in)
+static void hand_in(const struct rguard_snapshot_receiver *in)
 {
     struct raft_message m = {.type = RAFT_IO_INSTALL_SNAPSHOT,
                              .server_id = in->leader,
@@ -117,25 +118,26 @@ static void hand_in(const struct rguard_intake *in)
     }
 }
 
-struct rguard_snapshot_writer rguard__intake_take(rguard_replica *rep)
+struct rguard_snapshot_writer rguard__receiver_take(rguard_replica *rep)
 {
-    struct rguard_intake *in = rep->transfers.intake;
+    struct rguard_snapshot_receiver *in = rep->transfers.receiver;
     RGUARD_ASSERT(in != NULL && !in->busy && in->written == in->data.bytes);
     const struct rguard_snapshot_writer writer = in->writer;
     in->writer.draft = NULL;
     rep->transfers.failures = 0;
-    rguard__intake_free(rep);
+    rguard__receiver_free(rep);
     return writer;
 }
 
 /* @in may be gone afterwards. */
-static void go_on(struct rguard_intake *in)
+static void go_on(struct rguard_snapshot_receiver *in)
 {
     const struct rguard_node *node = &in->rep->node;
     if (in->busy || node->ended) {
         return;
     }
-    const size_t waiting = in->received - in->written, to_end = in->room - in->written % in->room;
+    const size_t waiting = in->received - in->written,
+                 to_end = in->capacity - in->written % in->capacity;
     if (in->dropped || waiting > 0 || in->writer.draft == NULL) {
         in->status = in->dropped ? RGUARD_ECANCELED : 0;
         in->writing = waiting < to_end ? waiting : to_end;
@@ -147,19 +149,19 @@ static void go_on(struct rguard_intake *in)
 
 static void write_done(void *user)
 {
-    struct rguard_intake *in = user;
+    struct rguard_snapshot_receiver *in = user;
     rguard_replica *rep = in->rep;
     in->busy = false;
     if (in->status == 0) {
         in->written += in->writing;
-        rguard__turn_begin(rep);
+        rguard__loop_step_begin(rep);
         want(in, 0);
         go_on(in);
-        rguard__turn_end(rep);
+        rguard__loop_step_end(rep);
         return;
     }
     if (in->status == -ENOSPC) {
-        rguard__full_of_snapshot(rep, in->data.bytes);
+        rguard__disk_full_needs_snapshot(rep, in->data.bytes);
     }
     if (!in->dropped) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR,
@@ -170,33 +172,34 @@ static void write_done(void *user)
                                   ((uint64_t)rep->node.opt.election_ms << rep->transfers.failures);
         rep->transfers.failures += rep->transfers.failures < DOUBLINGS;
     }
-    rguard__intake_free(rep);
+    rguard__receiver_free(rep);
 }
 
-static void intake_drop(rguard_replica *rep)
+static void receiver_drop(rguard_replica *rep)
 {
-    rep->transfers.intake->dropped = true;
-    go_on(rep->transfers.intake);
+    rep->transfers.receiver->dropped = true;
+    go_on(rep->transfers.receiver);
 }
 
 /* Takes the configuration out of @s. */
-static struct rguard_intake *intake_new(rguard_replica *rep, const struct rguard_transfer *offer,
-                                        struct raft_install_snapshot *s)
+static struct rguard_snapshot_receiver *receiver_new(rguard_replica *rep,
+                                                     const struct rguard_transfer *offer,
+                                                     struct raft_install_snapshot *s)
 {
     const size_t window = RGUARD_WINDOW_CHUNKS * rguard__chunk_bytes(&rep->node);
-    const size_t room = offer->bytes < window ? offer->bytes + 1 : window;
-    struct rguard_intake *in = malloc(sizeof *in + room);
+    const size_t capacity = offer->bytes < window ? offer->bytes + 1 : window;
+    struct rguard_snapshot_receiver *in = malloc(sizeof *in + capacity);
     if (in == NULL) {
         return NULL;
     }
-    *in = (struct rguard_intake){.rep = rep,
-                                 .snapshot = *s,
-                                 .data = {.index = offer->index,
-                                          .bytes = offer->bytes,
-                                          .form = offer->form,
-                                          .crc = offer->crc},
-                                 .own = rep->node.member,
-                                 .room = room};
+    *in = (struct rguard_snapshot_receiver){.rep = rep,
+                                            .snapshot = *s,
+                                            .data = {.index = offer->index,
+                                                     .bytes = offer->bytes,
+                                                     .form = offer->form,
+                                                     .crc = offer->crc},
+                                            .own = rep->node.member,
+                                            .capacity = capacity};
     raft_configuration_init(&s->conf);
     rguard__say(&rep->node, RGUARD_LOG_INFO, "receiving the snapshot at %llu, %llu bytes",
                 s->last_index, (unsigned long long)offer->bytes);
@@ -206,16 +209,16 @@ static struct rguard_intake *intake_new(rguard_replica *rep, const struct rguard
 static void take_offer(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer,
                        struct raft_install_snapshot *s)
 {
-    if (rep->transfers.intake == NULL && !rguard__installing(rep->raft) &&
-        rguard__full_takes_snapshot(rep, offer->bytes)) {
-        rep->transfers.intake = intake_new(rep, offer, s);
+    if (rep->transfers.receiver == NULL && !rguard__installing(rep->raft) &&
+        rguard__disk_full_may_receive(rep, offer->bytes)) {
+        rep->transfers.receiver = receiver_new(rep, offer, s);
     }
-    struct rguard_intake *in = rep->transfers.intake;
+    struct rguard_snapshot_receiver *in = rep->transfers.receiver;
     if (in == NULL || s->term < in->snapshot.term) {
         return;
     }
     if (!rguard__same_data(&in->data, offer)) {
-        intake_drop(rep);
+        receiver_drop(rep);
         return;
     }
     in->leader = peer;
@@ -225,7 +228,8 @@ static void take_offer(rguard_replica *rep, uint64_t peer, const struct rguard_t
     go_on(in);
 }
 
-void rguard__intake_offer(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *offer)
+void rguard__receiver_on_offer(rguard_replica *rep, uint64_t peer,
+                               const struct rguard_transfer *offer)
 {
     struct raft_message m;
     if (rep->node.muted || rguard__now(&rep->node) < rep->transfers.pause_ms ||
@@ -245,28 +249,29 @@ void rguard__intake_offer(rguard_replica *rep, uint64_t peer, const struct rguar
     rguard__rpc_discard(&m);
 }
 
-void rguard__intake_part(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *part)
+void rguard__receiver_on_part(rguard_replica *rep, uint64_t peer,
+                              const struct rguard_transfer *part)
 {
-    struct rguard_intake *in = rep->transfers.intake;
+    struct rguard_snapshot_receiver *in = rep->transfers.receiver;
     if (in == NULL || peer != in->leader || !rguard__same_data(&in->data, part) ||
         part->at != in->received || part->len > limit(in) - in->received) {
         return;
     }
-    const size_t at = in->received % in->room;
-    const size_t first = part->len < in->room - at ? part->len : in->room - at;
+    const size_t at = in->received % in->capacity;
+    const size_t first = part->len < in->capacity - at ? part->len : in->capacity - at;
     memcpy(in->ring + at, part->rest, first);
     memcpy(in->ring, part->rest + first, part->len - first);
     in->received += part->len;
     go_on(in);
 }
 
-void rguard__intake_tick(rguard_replica *rep)
+void rguard__receiver_tick(rguard_replica *rep)
 {
-    const struct rguard_intake *in = rep->transfers.intake;
-    if (in != NULL &&
-        (rguard__applied(rep->raft) >= in->data.index ||
-         rguard__now(&rep->node) - in->heard_ms > (uint64_t)PATIENCE * rep->node.opt.election_ms)) {
-        intake_drop(rep);
+    const struct rguard_snapshot_receiver *in = rep->transfers.receiver;
+    if (in != NULL && (rguard__applied(rep->raft) >= in->data.index ||
+                       rguard__now(&rep->node) - in->heard_ms >
+                           (uint64_t)SILENCE_LIMIT * rep->node.opt.election_ms)) {
+        receiver_drop(rep);
     }
 }
 
@@ -278,11 +283,11 @@ bool rguard__snapshot_admit(rguard_replica *rep, const struct raft_install_snaps
     if (!rguard__lacks_snapshot(rep->raft, s) || rguard__stores_snapshot(rep->raft)) {
         return true;
     }
-    if (s->data.base != NULL && rep->transfers.intake != NULL) {
-        intake_drop(rep); /* its file may have the same name; this one is sent again */
+    if (s->data.base != NULL && rep->transfers.receiver != NULL) {
+        receiver_drop(rep); /* its file may have the same name; this one is sent again */
         return false;
     }
-    if (!rguard__full_installs(rep, s)) {
+    if (!rguard__disk_full_may_install(rep, s)) {
         return false;
     }
     int rv = rguard__loading_begin(&rep->apply, RGUARD_LOAD_LEADER, s->last_index, s->data.len);

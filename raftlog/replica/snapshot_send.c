@@ -18,19 +18,19 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
-#define PATIENCE 30u /* election timeouts, with a follower that says nothing */
+#define SILENCE_LIMIT 30u /* election timeouts, with a follower that says nothing */
 
-struct rguard_feed
+struct rguard_snapshot_sender
 {
     rguard_replica *rep;
-    struct rguard_feed *next;
+    struct rguard_snapshot_sender *next;
     struct rguard_install *install;
     uint64_t peer, term;
     bool one_piece;
     bool busy;     /* the worker has it, or the channel */
     bool rejected; /* a follower could not load its snapshot */
 
-    struct rguard_transfer place; /* what is sent next, and how far; round 0: not open yet */
+    struct rguard_transfer position; /* what is sent next, and how far; round 0: not open yet */
     uint64_t heard_ms;
     uint64_t applied; /* at the last tick */
     int64_t budget;   /* bytes until the next one */
@@ -46,39 +46,39 @@ struct rguard_feed
     int status;
 };
 
-static void read_next(struct rguard_feed *f);
+static void read_next(struct rguard_snapshot_sender *snd);
 static bool backfill_send(rguard_replica *rep, uint64_t peer);
 static bool term_at(rguard_replica *rep, uint64_t index, raft_term *term);
 static bool is_in_flight(rguard_replica *rep, uint64_t peer, uint64_t next);
 static unsigned read_batch(rguard_replica *rep, uint64_t first, struct raft_entry *entries);
 
-static void feed_free(struct rguard_feed *f)
+static void sender_free(struct rguard_snapshot_sender *snd)
 {
-    struct rguard_feed **link = &f->rep->transfers.feeds;
-    while (*link != f) {
+    struct rguard_snapshot_sender **link = &snd->rep->transfers.senders;
+    while (*link != snd) {
         link = &(*link)->next;
     }
-    *link = f->next;
-    rguard__count_snapshot_send(&f->rep->node, f->peer, false);
-    rguard__reader_close(&f->reader);
-    free(f->bytes);
-    free(f);
+    *link = snd->next;
+    rguard__count_snapshot_send(&snd->rep->node, snd->peer, false);
+    rguard__reader_close(&snd->reader);
+    free(snd->bytes);
+    free(snd);
 }
 
 /* @status 0: libraft has an answer to wait for. */
-static void feed_end(struct rguard_feed *f, int status)
+static void sender_end(struct rguard_snapshot_sender *snd, int status)
 {
-    rguard__install_sent(&f->rep->libraft, f->install, status);
+    rguard__install_sent(&snd->rep->libraft, snd->install, status);
     if (status != 0) {
-        rguard__await_snapshot(&f->rep->libraft, f->peer, 0);
+        rguard__await_snapshot(&snd->rep->libraft, snd->peer, 0);
     }
-    feed_free(f);
+    sender_free(snd);
 }
 
-static bool still_leads(const struct rguard_feed *f)
+static bool still_leads(const struct rguard_snapshot_sender *snd)
 {
-    const rguard_replica *rep = f->rep;
-    return rguard__leads(rep->raft) && rguard__term(rep->raft) == f->term && !rep->node.muted &&
+    const rguard_replica *rep = snd->rep;
+    return rguard__leads(rep->raft) && rguard__term(rep->raft) == snd->term && !rep->node.muted &&
            !rep->node.ended && !rep->node.dead;
 }
 
@@ -93,162 +93,164 @@ static bool is_known(rguard_replica *rep, uint64_t peer)
     return rguard__peer_status(&rep->peers, peer) != RGUARD_PEER_UNKNOWN;
 }
 
-static struct raft_message message(const struct rguard_feed *f)
+static struct raft_message message(const struct rguard_snapshot_sender *snd)
 {
-    const struct rguard_snapshot_head *h = &f->reader.head;
+    const struct rguard_snapshot_head *h = &snd->reader.head;
     return (struct raft_message){.type = RAFT_IO_INSTALL_SNAPSHOT,
-                                 .server_id = f->peer,
-                                 .install_snapshot = {.term = f->term,
+                                 .server_id = snd->peer,
+                                 .install_snapshot = {.term = snd->term,
                                                       .last_index = h->index,
                                                       .last_term = h->term,
-                                                      .conf = f->reader.conf,
+                                                      .conf = snd->reader.conf,
                                                       .conf_index = h->conf_index}};
 }
 
-static void cannot_send(struct rguard_feed *f)
+static void cannot_send(struct rguard_snapshot_sender *snd)
 {
-    rguard__say(&f->rep->node, RGUARD_LOG_ERROR, "no snapshot is sent to peer %llu: %s",
-                (unsigned long long)f->peer,
-                f->status == RGUARD_ENOTSUP ? "its release cannot take this one; upgrade it"
-                                            : rguard_strerror(f->status));
-    f->rep->transfers.doubt |= f->status != RGUARD_ENOTSUP;
-    feed_end(f, f->status == RGUARD_ECORRUPT ? f->status : 0); /* else after libraft's timeout */
+    rguard__say(&snd->rep->node, RGUARD_LOG_ERROR, "no snapshot is sent to peer %llu: %s",
+                (unsigned long long)snd->peer,
+                snd->status == RGUARD_ENOTSUP ? "its release cannot take this one; upgrade it"
+                                              : rguard_strerror(snd->status));
+    snd->rep->transfers.doubt |= snd->status != RGUARD_ENOTSUP;
+    sender_end(snd,
+               snd->status == RGUARD_ECORRUPT ? snd->status : 0); /* else after libraft's timeout */
 }
 
 /* ---- chunks ---------------------------------------------------------------------------------- */
 
-static void offer(struct rguard_feed *f)
+static void offer(struct rguard_snapshot_sender *snd)
 {
-    rguard_replica *rep = f->rep;
-    const struct raft_message m = message(f);
-    struct rguard_transfer t = f->place;
-    if (takes_chunks(rep, f->peer) && rguard__rpc_encode(&rep->peers.out, &m, 0, 0) == 0) {
-        rguard__peer_state(&rep->peers, f->peer)->given = t.index;
+    rguard_replica *rep = snd->rep;
+    const struct raft_message m = message(snd);
+    struct rguard_transfer t = snd->position;
+    if (takes_chunks(rep, snd->peer) && rguard__rpc_encode(&rep->peers.out, &m, 0, 0) == 0) {
+        rguard__peer_state(&rep->peers, snd->peer)->given = t.index;
         t.rest = rep->peers.out.bytes;
         t.len = rep->peers.out.len;
         t.rest_crc = rguard_crc32c(0, t.rest, t.len);
-        (void)rguard__transfer_send(&rep->node, f->peer, RGUARD_FRAME_OFFER, &t);
+        (void)rguard__transfer_send(&rep->node, snd->peer, RGUARD_FRAME_OFFER, &t);
     }
 }
 
 static void read_work(void *user)
 {
-    struct rguard_feed *f = user;
-    f->reader.at = f->part.at;
-    f->status = rguard__reader_read(&f->reader, f->bytes, f->part.len);
-    f->part.rest_crc = f->status == 0 ? rguard_crc32c(0, f->bytes, f->part.len) : 0;
+    struct rguard_snapshot_sender *snd = user;
+    snd->reader.at = snd->part.at;
+    snd->status = rguard__reader_read(&snd->reader, snd->bytes, snd->part.len);
+    snd->part.rest_crc = snd->status == 0 ? rguard_crc32c(0, snd->bytes, snd->part.len) : 0;
 }
 
 static void read_done(void *user)
 {
-    struct rguard_feed *f = user;
-    f->busy = false;
-    if (f->status != 0) {
-        cannot_send(f);
+    struct rguard_snapshot_sender *snd = user;
+    snd->busy = false;
+    if (snd->status != 0) {
+        cannot_send(snd);
         return;
     }
-    if (f->part.at == f->place.at && still_leads(f)) {
+    if (snd->part.at == snd->position.at && still_leads(snd)) {
         (void)RGUARD_FP_DAMAGE("raftlog/snapshot.chunk", "a chunk of a snapshot, before it is sent",
-                               0, f->bytes, f->part.len);
-        if (!takes_chunks(f->rep, f->peer) ||
-            rguard__transfer_send(&f->rep->node, f->peer, RGUARD_FRAME_PART, &f->part) != 0) {
-            f->place.upto = 0; /* until it asks again */
+                               0, snd->bytes, snd->part.len);
+        if (!takes_chunks(snd->rep, snd->peer) ||
+            rguard__transfer_send(&snd->rep->node, snd->peer, RGUARD_FRAME_PART, &snd->part) != 0) {
+            snd->position.upto = 0; /* until it asks again */
             return;
         }
-        f->place.at += f->part.len;
-        f->budget -= (int64_t)f->part.len;
+        snd->position.at += snd->part.len;
+        snd->budget -= (int64_t)snd->part.len;
     }
-    read_next(f);
+    read_next(snd);
 }
 
-static void read_next(struct rguard_feed *f)
+static void read_next(struct rguard_snapshot_sender *snd)
 {
-    const struct rguard_node *node = &f->rep->node;
-    if (f->busy || !still_leads(f) || f->place.at >= f->place.upto || f->budget <= 0) {
+    const struct rguard_node *node = &snd->rep->node;
+    if (snd->busy || !still_leads(snd) || snd->position.at >= snd->position.upto ||
+        snd->budget <= 0) {
         return;
     }
-    const uint64_t wanted = f->place.upto - f->place.at;
-    f->part = f->place;
-    f->part.rest = f->bytes;
-    f->part.len = wanted < rguard__chunk_bytes(node) ? wanted : rguard__chunk_bytes(node);
-    f->busy = node->net->work(node->channel, read_work, read_done, f) == 0;
+    const uint64_t wanted = snd->position.upto - snd->position.at;
+    snd->part = snd->position;
+    snd->part.rest = snd->bytes;
+    snd->part.len = wanted < rguard__chunk_bytes(node) ? wanted : rguard__chunk_bytes(node);
+    snd->busy = node->net->work(node->channel, read_work, read_done, snd) == 0;
 }
 
-static struct rguard_feed *feed_of(const rguard_replica *rep, uint64_t peer)
+static struct rguard_snapshot_sender *sender_of(const rguard_replica *rep, uint64_t peer)
 {
-    struct rguard_feed *f = rep->transfers.feeds;
-    while (f != NULL && f->peer != peer) {
-        f = f->next;
+    struct rguard_snapshot_sender *snd = rep->transfers.senders;
+    while (snd != NULL && snd->peer != peer) {
+        snd = snd->next;
     }
-    return f;
+    return snd;
 }
 
-bool rguard__feeds_reject(rguard_replica *rep, uint64_t peer, uint64_t index)
+bool rguard__senders_reject(rguard_replica *rep, uint64_t peer, uint64_t index)
 {
-    struct rguard_feed *f = feed_of(rep, peer);
-    if (f == NULL || f->place.round == 0 || f->place.index != index || f->rejected) {
+    struct rguard_snapshot_sender *snd = sender_of(rep, peer);
+    if (snd == NULL || snd->position.round == 0 || snd->position.index != index || snd->rejected) {
         return false;
     }
-    for (f = rep->transfers.feeds; f != NULL; f = f->next) {
-        f->rejected = f->rejected || f->place.index == index;
+    for (snd = rep->transfers.senders; snd != NULL; snd = snd->next) {
+        snd->rejected = snd->rejected || snd->position.index == index;
     }
     return true;
 }
 
-void rguard__feed_want(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want)
+void rguard__sender_on_want(rguard_replica *rep, uint64_t peer, const struct rguard_transfer *want)
 {
-    struct rguard_feed *f = feed_of(rep, peer);
-    if (f == NULL || f->place.round == 0 || !rguard__same_data(&f->place, want)) {
+    struct rguard_snapshot_sender *snd = sender_of(rep, peer);
+    if (snd == NULL || snd->position.round == 0 || !rguard__same_data(&snd->position, want)) {
         return;
     }
-    if (want->round == f->place.round) {
-        f->place.round++;
-        f->place.at = want->at;
+    if (want->round == snd->position.round) {
+        snd->position.round++;
+        snd->position.at = want->at;
     }
-    f->place.upto = want->upto;
-    read_next(f);
+    snd->position.upto = want->upto;
+    read_next(snd);
 }
 
 /* A leader that has applied nothing since the last tick has no clients to spare. */
-static void renew_budget(struct rguard_feed *f)
+static void renew_budget(struct rguard_snapshot_sender *snd)
 {
-    const struct rguard_replica_options *o = &f->rep->node.opt;
-    const uint64_t applied = rguard__applied(f->rep->raft);
+    const struct rguard_replica_options *o = &snd->rep->node.opt;
+    const uint64_t applied = rguard__applied(snd->rep->raft);
     const uint64_t per_ms = o->transfer_bytes_per_second / 1000 + 1;
-    const int64_t debt = f->budget < 0 ? f->budget : 0;
-    bool unlimited = applied == f->applied || per_ms > INT32_MAX || RGUARD_TEST_OFF("throttle");
-    f->budget = unlimited ? INT64_MAX : debt + (int64_t)(per_ms * o->heartbeat_ms);
-    f->applied = applied;
+    const int64_t overdraft = snd->budget < 0 ? snd->budget : 0;
+    bool unlimited = applied == snd->applied || per_ms > INT32_MAX || RGUARD_TEST_OFF("throttle");
+    snd->budget = unlimited ? INT64_MAX : overdraft + (int64_t)(per_ms * o->heartbeat_ms);
+    snd->applied = applied;
 }
 
 /* ---- one piece ------------------------------------------------------------------------------- */
 
-static int read_piece(struct rguard_feed *f)
+static int read_piece(struct rguard_snapshot_sender *snd)
 {
-    const struct rguard_snapshot_head *h = &f->reader.head;
+    const struct rguard_snapshot_head *h = &snd->reader.head;
     if (!rguard__form_is_plain(h->form) || h->bytes > RGUARD_MAX_ONE_PIECE - RGUARD_QUERY_BYTES) {
         return RGUARD_ENOTSUP;
     }
-    f->bytes = malloc(h->bytes + 1);
-    return f->bytes != NULL ? rguard__reader_read(&f->reader, f->bytes, h->bytes) : -ENOMEM;
+    snd->bytes = malloc(h->bytes + 1);
+    return snd->bytes != NULL ? rguard__reader_read(&snd->reader, snd->bytes, h->bytes) : -ENOMEM;
 }
 
 static void piece_sent(void *user, int status)
 {
-    feed_end(user, status);
+    sender_end(user, status);
 }
 
-static void send_piece(struct rguard_feed *f)
+static void send_piece(struct rguard_snapshot_sender *snd)
 {
-    struct raft_message m = message(f);
+    struct raft_message m = message(snd);
     unsigned frames = 0;
-    m.install_snapshot.data = (struct raft_buffer){f->bytes, f->reader.head.bytes};
-    int rv = rguard__message_send(&f->rep->peers, &m, piece_sent, f, &frames);
-    free(f->bytes);
-    f->bytes = NULL;
-    f->busy = true;
+    m.install_snapshot.data = (struct raft_buffer){snd->bytes, snd->reader.head.bytes};
+    int rv = rguard__message_send(&snd->rep->peers, &m, piece_sent, snd, &frames);
+    free(snd->bytes);
+    snd->bytes = NULL;
+    snd->busy = true;
     if (rv != 0) {
-        feed_end(f, rv);
+        sender_end(snd, rv);
     }
 }
 
@@ -256,41 +258,41 @@ static void send_piece(struct rguard_feed *f)
 
 static uint64_t first_withheld(const rguard_replica *rep)
 {
-    return RGUARD_TEST_OFF("withheld") ? 0 : rep->content.withheld;
+    return RGUARD_TEST_OFF("withheld") ? 0 : rep->divergence.withheld;
 }
 
 /* Damaged data shows at the last chunk. Only after that is a file read once more beforehand. */
 static void open_work(void *user)
 {
-    struct rguard_feed *f = user;
-    const struct rguard_node *node = &f->rep->node;
+    struct rguard_snapshot_sender *snd = user;
+    const struct rguard_node *node = &snd->rep->node;
     struct raft_snapshot *s = NULL;
-    f->status = RGUARD_FP_NEGERR("raftlog/snapshot.get", "before a snapshot is read to be sent");
-    if (f->status == 0 && f->withheld != 0) {
-        s = rguard__snapshot_before(node->disk, &f->own, f->withheld, f->verifies);
-    } else if (f->status == 0) {
-        (void)rguard__snapshot_find(node->disk, &f->own, f->verifies ? 0 : UINT64_MAX, &s,
-                                    &f->note);
+    snd->status = RGUARD_FP_NEGERR("raftlog/snapshot.get", "before a snapshot is read to be sent");
+    if (snd->status == 0 && snd->withheld != 0) {
+        s = rguard__snapshot_before(node->disk, &snd->own, snd->withheld, snd->verifies);
+    } else if (snd->status == 0) {
+        (void)rguard__snapshot_find(node->disk, &snd->own, snd->verifies ? 0 : UINT64_MAX, &s,
+                                    &snd->note);
     }
     if (s == NULL) {
         return;
     }
-    f->status = rguard__reader_open(&f->reader, node->disk, s->index, s->term);
+    snd->status = rguard__reader_open(&snd->reader, node->disk, s->index, s->term);
     rguard__snapshot_free(s);
-    if (f->status == 0 && f->one_piece) {
-        f->status = read_piece(f);
-    } else if (f->status == 0) {
-        f->bytes = malloc(rguard__chunk_bytes(node));
-        f->status = f->bytes != NULL ? 0 : -ENOMEM;
+    if (snd->status == 0 && snd->one_piece) {
+        snd->status = read_piece(snd);
+    } else if (snd->status == 0) {
+        snd->bytes = malloc(rguard__chunk_bytes(node));
+        snd->status = snd->bytes != NULL ? 0 : -ENOMEM;
     }
 }
 
-static bool log_follows(const struct rguard_feed *f)
+static bool log_follows(const struct rguard_snapshot_sender *snd)
 {
-    const uint64_t index = f->reader.head.index;
-    const bool on_disk = index < f->rep->content.withheld && /* backfill.c sends it */
-                         rguard__log_begins(&f->rep->node) <= index + 1;
-    return index != 0 && (on_disk || rguard__log_term(f->rep->raft, index) != 0);
+    const uint64_t index = snd->reader.head.index;
+    const bool on_disk = index < snd->rep->divergence.withheld && /* backfill.c sends it */
+                         rguard__log_begins(&snd->rep->node) <= index + 1;
+    return index != 0 && (on_disk || rguard__log_term(snd->rep->raft, index) != 0);
 }
 
 /* False if this replica or a follower has failed to load the snapshot at @index. */
@@ -301,12 +303,12 @@ static bool loads(const rguard_replica *rep, uint64_t index)
 }
 
 /* The newest one is damaged or withheld, or was dropped because the replica had diverged. */
-static void make_another(const struct rguard_feed *f)
+static void make_another(const struct rguard_snapshot_sender *snd)
 {
-    rguard_replica *rep = f->rep;
-    if (f->note.why != 0) {
+    rguard_replica *rep = snd->rep;
+    if (snd->note.why != 0) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "%s is damaged: another one is made",
-                    f->note.bad);
+                    snd->note.bad);
     }
     if (!RGUARD_TEST_OFF("snapshot_renew") && !RGUARD_TEST_OFF("snapshot_present")) {
         rguard__snapshot_now(&rep->libraft);
@@ -315,67 +317,67 @@ static void make_another(const struct rguard_feed *f)
 
 /* libraft starts from entry 1 with a peer that it could not reach, and so from a snapshot. None is
  * stored during a dispute, which that peer may have to decide: it is asked where its log ends. */
-static void try_the_log(const struct rguard_feed *f)
+static void try_the_log(const struct rguard_snapshot_sender *snd)
 {
-    rguard_replica *rep = f->rep;
-    if (rep->peers.confirmation.disputed && rguard__progress(rep->raft, f->peer).next == 1 &&
+    rguard_replica *rep = snd->rep;
+    if (rep->peers.confirmation.disputed && rguard__progress(rep->raft, snd->peer).next == 1 &&
         !RGUARD_TEST_OFF("try_the_log")) {
-        rguard__forget_progress(&rep->libraft, f->peer);
+        rguard__forget_progress(&rep->libraft, snd->peer);
     }
 }
 
-static void opened(struct rguard_feed *f)
+static void opened(struct rguard_snapshot_sender *snd)
 {
-    rguard_replica *rep = f->rep;
-    const struct rguard_snapshot_head *h = &f->reader.head;
-    const bool usable = log_follows(f) && loads(rep, h->index) &&
+    rguard_replica *rep = snd->rep;
+    const struct rguard_snapshot_head *h = &snd->reader.head;
+    const bool usable = log_follows(snd) && loads(rep, h->index) &&
                         (first_withheld(rep) == 0 || h->index < first_withheld(rep));
-    const bool bad = f->note.why != 0 || !usable;
-    rep->transfers.doubt = bad || (rep->transfers.doubt && !f->verifies);
+    const bool bad = snd->note.why != 0 || !usable;
+    rep->transfers.doubt = bad || (rep->transfers.doubt && !snd->verifies);
     rep->transfers.awaited = !usable;
-    if (!usable && rep->content.withheld == 0) {
-        try_the_log(f);
+    if (!usable && rep->divergence.withheld == 0) {
+        try_the_log(snd);
     }
     if (bad) {
-        make_another(f);
+        make_another(snd);
     }
-    if (!still_leads(f) || !usable) {
-        feed_end(f, RGUARD_ECANCELED);
+    if (!still_leads(snd) || !usable) {
+        sender_end(snd, RGUARD_ECANCELED);
         return;
     }
-    rguard__await_snapshot(&rep->libraft, f->peer, h->index);
-    if (f->one_piece) {
-        send_piece(f);
+    rguard__await_snapshot(&rep->libraft, snd->peer, h->index);
+    if (snd->one_piece) {
+        send_piece(snd);
         return;
     }
-    f->place = (struct rguard_transfer){
+    snd->position = (struct rguard_transfer){
         .index = h->index, .bytes = h->bytes, .form = h->form, .crc = h->crc, .round = 1};
-    f->heard_ms = rguard__now(&rep->node);
-    renew_budget(f);
-    offer(f);
+    snd->heard_ms = rguard__now(&rep->node);
+    renew_budget(snd);
+    offer(snd);
 }
 
 static void open_done(void *user)
 {
-    struct rguard_feed *f = user;
-    rguard_replica *rep = f->rep;
-    f->busy = false;
-    rguard__turn_begin(rep);
-    if (rguard__peer_engine_version(&rep->peers, f->peer) < rguard__version_in_use(&rep->apply) &&
+    struct rguard_snapshot_sender *snd = user;
+    rguard_replica *rep = snd->rep;
+    snd->busy = false;
+    rguard__loop_step_begin(rep);
+    if (rguard__peer_engine_version(&rep->peers, snd->peer) < rguard__version_in_use(&rep->apply) &&
         !RGUARD_TEST_OFF("too_new")) {
-        f->status = RGUARD_ENOTSUP;
+        snd->status = RGUARD_ENOTSUP;
     }
-    if (!still_leads(f)) {
-        feed_end(f, RGUARD_ECANCELED);
-    } else if (f->status != 0) {
-        cannot_send(f);
+    if (!still_leads(snd)) {
+        sender_end(snd, RGUARD_ECANCELED);
+    } else if (snd->status != 0) {
+        cannot_send(snd);
     } else {
-        opened(f);
+        opened(snd);
     }
-    rguard__turn_end(rep);
+    rguard__loop_step_end(rep);
 }
 
-int rguard__feed_begin(rguard_replica *rep, uint64_t peer)
+int rguard__sender_begin(rguard_replica *rep, uint64_t peer)
 {
     bool renews = rep->transfers.doubt &&
                   (rguard__stores_snapshot(rep->raft) || rguard__compaction_pauses(&rep->storage));
@@ -383,91 +385,94 @@ int rguard__feed_begin(rguard_replica *rep, uint64_t peer)
         !rguard__may_send_snapshot(&rep->node, peer)) {
         return RGUARD_EBUSY;
     }
-    struct rguard_feed *f = malloc(sizeof *f);
-    if (f == NULL) {
+    struct rguard_snapshot_sender *snd = malloc(sizeof *snd);
+    if (snd == NULL) {
         return -ENOMEM;
     }
-    *f = (struct rguard_feed){.rep = rep,
-                              .next = rep->transfers.feeds,
-                              .install = rguard__install_begin(&rep->libraft, peer),
-                              .peer = peer,
-                              .term = rguard__term(rep->raft),
-                              .one_piece = !takes_chunks(rep, peer),
-                              .busy = true,
-                              .own = rep->node.member,
-                              .withheld = first_withheld(rep),
-                              .verifies = rep->transfers.doubt};
-    if (f->install == NULL) {
-        free(f);
+    *snd = (struct rguard_snapshot_sender){.rep = rep,
+                                           .next = rep->transfers.senders,
+                                           .install = rguard__install_begin(&rep->libraft, peer),
+                                           .peer = peer,
+                                           .term = rguard__term(rep->raft),
+                                           .one_piece = !takes_chunks(rep, peer),
+                                           .busy = true,
+                                           .own = rep->node.member,
+                                           .withheld = first_withheld(rep),
+                                           .verifies = rep->transfers.doubt};
+    if (snd->install == NULL) {
+        free(snd);
         return 0;
     }
-    rep->transfers.feeds = f;
+    rep->transfers.senders = snd;
     rguard__count_snapshot_send(&rep->node, peer, true);
-    int rv = rep->node.net->work(rep->node.channel, open_work, open_done, f);
+    int rv = rep->node.net->work(rep->node.channel, open_work, open_done, snd);
     if (rv != 0) {
-        feed_end(f, rv);
+        sender_end(snd, rv);
     }
     return rv;
 }
 
-static bool is_acknowledged(const struct rguard_feed *f)
+static bool is_acknowledged(const struct rguard_snapshot_sender *snd)
 {
-    const struct rguard_progress p = rguard__progress(f->rep->raft, f->peer);
-    return p.has >= f->place.index && p.next > f->place.index;
+    const struct rguard_progress p = rguard__progress(snd->rep->raft, snd->peer);
+    return p.has >= snd->position.index && p.next > snd->position.index;
 }
 
-static bool is_over(const struct rguard_feed *f)
+static bool is_over(const struct rguard_snapshot_sender *snd)
 {
-    rguard_replica *rep = f->rep;
-    const struct rguard_progress p = rguard__progress(rep->raft, f->peer);
-    bool gone =
-        p.next == 0 || (is_known(rep, f->peer) && !takes_chunks(rep, f->peer)) ||
-        rguard__now(&rep->node) - f->heard_ms > (uint64_t)PATIENCE * rep->node.opt.election_ms;
-    return !still_leads(f) || is_acknowledged(f) || f->rejected || gone || !log_follows(f);
+    rguard_replica *rep = snd->rep;
+    const struct rguard_progress p = rguard__progress(rep->raft, snd->peer);
+    bool gone = p.next == 0 || (is_known(rep, snd->peer) && !takes_chunks(rep, snd->peer)) ||
+                rguard__now(&rep->node) - snd->heard_ms >
+                    (uint64_t)SILENCE_LIMIT * rep->node.opt.election_ms;
+    return !still_leads(snd) || is_acknowledged(snd) || snd->rejected || gone || !log_follows(snd);
 }
 
-static void tick(struct rguard_feed *f)
+static void tick(struct rguard_snapshot_sender *snd)
 {
-    const struct rguard_peer_state *c = rguard__peer_state(&f->rep->peers, f->peer);
-    f->heard_ms = c != NULL && c->heard_ms > f->heard_ms ? c->heard_ms : f->heard_ms;
-    if (!is_over(f)) {
-        rguard__await_snapshot(&f->rep->libraft, f->peer, f->place.index);
-        renew_budget(f);
-        offer(f);
-        read_next(f);
-    } else if (f->busy) {
-        f->budget = 0;
+    const struct rguard_peer_state *c = rguard__peer_state(&snd->rep->peers, snd->peer);
+    snd->heard_ms = c != NULL && c->heard_ms > snd->heard_ms ? c->heard_ms : snd->heard_ms;
+    if (!is_over(snd)) {
+        rguard__await_snapshot(&snd->rep->libraft, snd->peer, snd->position.index);
+        renew_budget(snd);
+        offer(snd);
+        read_next(snd);
+    } else if (snd->busy) {
+        snd->budget = 0;
     } else {
-        if (still_leads(f) && is_acknowledged(f)) {
-            f->rep->blame.complaints = 0;
+        if (still_leads(snd) && is_acknowledged(snd)) {
+            snd->rep->blame.complaints = 0;
         }
-        feed_end(f, RGUARD_ECANCELED);
+        sender_end(snd, RGUARD_ECANCELED);
     }
 }
 
-void rguard__feeds_tick(rguard_replica *rep)
+void rguard__senders_tick(rguard_replica *rep)
 {
-    for (struct rguard_feed *f = rep->transfers.feeds, *next; f != NULL; f = next) {
-        next = f->next;
-        if (f->place.round != 0) {
-            tick(f);
+    for (struct rguard_snapshot_sender *snd = rep->transfers.senders, *next; snd != NULL;
+         snd = next) {
+        next = snd->next;
+        if (snd->position.round != 0) {
+            tick(snd);
         }
     }
 }
 
-uint64_t rguard__feeds_oldest(const rguard_replica *rep)
+uint64_t rguard__senders_oldest(const rguard_replica *rep)
 {
     uint64_t oldest = UINT64_MAX;
-    for (const struct rguard_feed *f = rep->transfers.feeds; f != NULL; f = f->next) {
-        oldest = f->place.round != 0 && f->place.index < oldest ? f->place.index : oldest;
+    for (const struct rguard_snapshot_sender *snd = rep->transfers.senders; snd != NULL;
+         snd = snd->next) {
+        oldest =
+            snd->position.round != 0 && snd->position.index < oldest ? snd->position.index : oldest;
     }
     return RGUARD_TEST_OFF("spare_file") ? UINT64_MAX : oldest;
 }
 
-void rguard__feeds_free(rguard_replica *rep)
+void rguard__senders_free(rguard_replica *rep)
 {
-    while (rep->transfers.feeds != NULL) {
-        feed_free(rep->transfers.feeds);
+    while (rep->transfers.senders != NULL) {
+        sender_free(rep->transfers.senders);
     }
 }
 
@@ -492,7 +497,7 @@ void rguard__backfill_retain(rguard_replica *rep, struct rguard_put *put)
 {
     const struct rguard_storage *st = &rep->storage;
     struct raft_snapshot *s =
-        rguard__snapshot_before(rep->node.disk, &rep->node.member, rep->content.withheld, false);
+        rguard__snapshot_before(rep->node.disk, &rep->node.member, rep->divergence.withheld, false);
     const uint64_t base = s != NULL ? s->index : 0;
     rguard__snapshot_free(s);
     if (rguard__log_begins(&rep->node) > base + 1 || rep->peers.agreement.undecidable ||

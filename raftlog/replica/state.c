@@ -84,16 +84,16 @@ const char *rguard_ladder_state_name(uint32_t state)
     return state < N_STATES ? states[state].name : "?";
 }
 
-bool rguard__ladder_allows(uint32_t from, uint32_t to)
+bool rguard__recovery_state_allows(uint32_t from, uint32_t to)
 {
     return from < N_STATES && to < N_STATES && (states[from].to & BIT(to)) != 0;
 }
 
-void rguard__ladder_move(rguard_replica *rep, uint32_t to)
+void rguard__set_recovery_state(rguard_replica *rep, uint32_t to)
 {
     uint32_t from = rep->node.recovery_state;
     RGUARD_FP_POINT("raftlog/ladder", "before the recovery ladder moves to another state");
-    RGUARD_ASSERT(rguard__ladder_allows(from, to));
+    RGUARD_ASSERT(rguard__recovery_state_allows(from, to));
     if (!states[to].decides) {
         rep->node.muted = states[to].muted;
     }
@@ -103,7 +103,7 @@ void rguard__ladder_move(rguard_replica *rep, uint32_t to)
     if (to == RGUARD_LADDER_VIOLATED && rep->node.opt.host != NULL) {
         rguard__handover_send(&rep->peers); /* no signal handler has */
     }
-    rguard__monitor_ladder(rep, from, to);
+    rguard__monitor_recovery_state(rep, from, to);
     if (to == RGUARD_LADDER_CONTAINED) {
         rguard_trace(RGUARD_TRACE_CONTAINED, rguard__term(rep->raft), rguard__applied(rep->raft), 0,
                      0);
@@ -117,7 +117,7 @@ bool rguard__may_campaign(const rguard_replica *rep)
 {
     return rep->node.recovery_state == RGUARD_LADDER_SERVING && !rep->node.closing &&
            rguard__floor_allows_campaign(&rep->node) && !rep->peers.query.removed &&
-           !rguard__installing(rep->raft) && !rguard__full_holds_back(rep);
+           !rguard__installing(rep->raft) && !rguard__disk_full_bars_campaign(rep);
 }
 
 /* ---- fatal errors ---------------------------------------------------------------------------- */
@@ -146,16 +146,17 @@ void rguard__expect_faults(const struct rguard_node *node, const char *dir)
     (void)unlink(path);
 }
 
-void rguard__last_words(struct rguard_node *node, const char *why)
+void rguard__before_exit(struct rguard_node *node, const char *why)
 {
     rguard_replica *rep = (rguard_replica *)node;
     rguard__say(&rep->node, RGUARD_LOG_ERROR, "the process ends: %s", why);
     rguard__handover_send(&rep->peers);
     if (rep->node.recovery_state != RGUARD_LADDER_SERVING && !rep->node.dead) {
-        (void)rguard__durable_void(&rep->apply); /* in doubt: the next process makes it anew */
+        (void)rguard__durable_invalidate(
+            &rep->apply); /* in doubt: the next process makes it anew */
     }
-    if (rguard__ladder_allows(rep->node.recovery_state, RGUARD_LADDER_GASPED)) {
-        rguard__ladder_move(rep, RGUARD_LADDER_GASPED);
+    if (rguard__recovery_state_allows(rep->node.recovery_state, RGUARD_LADDER_GASPED)) {
+        rguard__set_recovery_state(rep, RGUARD_LADDER_GASPED);
     }
     rguard__monitor_end(rep, why);
     if (rep->node.seams.die != NULL) {
@@ -176,8 +177,8 @@ void rguard__storage_failed(rguard_replica *rep, int status, const char *what)
     rguard__handover_send(&rep->peers);
     if (rep->node.recovery_state == RGUARD_LADDER_SERVING ||
         rep->node.recovery_state == RGUARD_LADDER_PROBATION) {
-        rguard__ladder_move(rep, RGUARD_LADDER_VIOLATED);
-        rguard__ladder_move(rep, RGUARD_LADDER_CONTAINED);
+        rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
+        rguard__set_recovery_state(rep, RGUARD_LADDER_CONTAINED);
     }
 }
 

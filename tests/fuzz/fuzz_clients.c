@@ -21,21 +21,21 @@ static void apply(const uint8_t *ticket)
     }
     ap.command = (struct rguard_command){1, ap.command.index + 1, {entry, sizeof entry}};
     ap.result = answer;
-    rguard__clients_applied(&ap);
-    RGUARD_ASSERT(t.client == 0 || !rguard__clients_admit(&ap));
+    rguard__sessions_applied(&ap);
+    RGUARD_ASSERT(t.client == 0 || !rguard__sessions_admit(&ap));
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct raft_buffer table;
     (void)rguard__envelope_check(data, size);
-    (void)rguard__clients_give(&ap, data, size);
+    (void)rguard__sessions_load(&ap, data, size);
     for (size_t at = 0; at + RGUARD_REQUEST_ID_BYTES <= size; at += RGUARD_REQUEST_ID_BYTES) {
         apply(data + at);
     }
-    RGUARD_ASSERT(rguard__clients_take(&ap, &table) == 0);
-    RGUARD_ASSERT(rguard__clients_give(&ap, table.base, table.len) == 0);
+    RGUARD_ASSERT(rguard__sessions_save(&ap, &table) == 0);
+    RGUARD_ASSERT(rguard__sessions_load(&ap, table.base, table.len) == 0);
     free(table.base);
-    rguard__clients_free(&ap);
+    rguard__sessions_free(&ap);
     return 0;
 }

@@ -57,7 +57,7 @@ static void an_include_upwards_in_each_module(void **state)
 static void a_call_sideways_without_a_header(void **state)
 {
     (void)state;
-    plant_call("raftlog/protocol", "planted", "rguard__images_void");
+    plant_call("raftlog/protocol", "planted", "rguard__images_invalidate");
     sh_exited(lint(), 1);
     sh_printed("raftlog/protocol/planted.c: must not know raftlog/apply/rollback.c");
 }

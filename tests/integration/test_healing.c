@@ -73,9 +73,9 @@ static void damage(struct cluster *c, unsigned i, uint64_t first, uint64_t last,
     close(fd);
 }
 
-static struct rguard_healing *healing(struct cluster *c, unsigned i)
+static struct rguard_disk_repair *healing(struct cluster *c, unsigned i)
 {
-    return &c->nodes[i].rep->healing;
+    return &c->nodes[i].rep->repair;
 }
 
 static void scrub(struct cluster *c, unsigned i, bool on)
@@ -372,7 +372,7 @@ static void compare_often(struct test_node *node, struct rguard_replica_options 
 
 static bool withholds_nothing(struct cluster *c)
 {
-    return c->nodes[0].rep->content.withheld == 0;
+    return c->nodes[0].rep->divergence.withheld == 0;
 }
 
 static void test_a_withheld_snapshot_is_renewed(void **state)
@@ -434,7 +434,7 @@ static bool trusts_a_later_one(void)
     assert_true(cluster_until(&c, leader_stores_nothing, PATIENCE_MS));
 
     rep->peers.confirmation.given = false;
-    const bool trusts = rguard__content_fate(rep) == RGUARD_FATE_TRUSTED;
+    const bool trusts = rguard__snapshot_fate(rep) == RGUARD_FATE_TRUSTED;
     cluster_destroy(&c);
     return trusts;
 }

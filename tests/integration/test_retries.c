@@ -48,7 +48,7 @@ static void an_answer_is_copied(void **state)
     cluster_up(&c, 0);
     rguard_replica *rep = c.nodes[0].rep;
     assert_int_equal(cluster_write(&c, 1, 1), 1);
-    assert_null(rep->apply.clients.table.base);
+    assert_null(rep->apply.sessions.table.base);
     assert_int_equal(rguard_propose_once(rep, &once, &cmd, 8, on_answer, NULL), -EINVAL);
 
     once.client = answer_to(&c, rguard_register_client(rep, on_answer, NULL)).value;

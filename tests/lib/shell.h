@@ -103,7 +103,7 @@ static inline void shell_init(struct shell *s, uint64_t id, unsigned n)
     s->rep.libraft.recv_cb = shell_recv;
     s->rep.node.started = true;
     /* As if everything happened inside an outer turn: settling is the test's to do. */
-    s->rep.turn.depth = 1;
+    s->rep.loop.depth = 1;
 }
 
 /* Gives it a real log, and a place for snapshots, in @dir. */

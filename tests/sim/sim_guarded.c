@@ -200,7 +200,7 @@ static int guarded_boot(struct node *n)
     if (rv == 0 && node_heals(n) && g->rep->node.damage != RGUARD_DAMAGE_STATE && !n->hurt) {
         world_fail(w, RUN_SAFETY, "node %u heals what nobody has damaged", (unsigned)n->id);
     }
-    if (rv == 0 && (g->rep->healing.notes.flags & RGUARD_NOTE_DIVERGED) == 0) {
+    if (rv == 0 && (g->rep->repair.notes.flags & RGUARD_NOTE_DIVERGED) == 0) {
         n->resync_asked = false; /* A request outlives the process only by that note. */
     }
     n->heal.log_is_whole = rv == 0 && g->rep->node.damage == RGUARD_DAMAGE_SNAPSHOT;
@@ -517,16 +517,16 @@ static void check_outvoted(struct node *n)
         world_fail(n->w, RUN_SAFETY, "node %u is right, and outvoted", (unsigned)n->id);
     }
     /* The power may have failed in the event that cleared it; then the note is gone. */
-    const bool noted = g->rep->content.noted != 0 || (n->always_errs && !n->emptied);
+    const bool noted = g->rep->divergence.noted != 0 || (n->always_errs && !n->emptied);
     if (!g->checked && n->outvoted != 0 && outvoted == 0 && noted &&
         !(n->note_failed && excused(n->w, EXCUSE_NOTE_FAILED))) {
         world_fail(n->w, RUN_SAFETY, "node %u has forgotten that it was outvoted", (unsigned)n->id);
     }
-    if (g->rep->content.resyncs && rguard__was_resynced(g->rep)) {
+    if (g->rep->divergence.resyncs && rguard__was_resynced(g->rep)) {
         world_fail(n->w, RUN_LIVENESS, "node %u re-syncs again and again", (unsigned)n->id);
     }
     const bool refused = n->failed.io || n->failed.full || n->failed.lack;
-    n->note_failed = n->lied || (refused && g->rep->content.noted == 0);
+    n->note_failed = n->lied || (refused && g->rep->divergence.noted == 0);
     g->checked = true;
     n->outvoted = outvoted;
 }
@@ -559,7 +559,7 @@ static void guarded_check(struct node *n)
         world_fail(n->w, RUN_SAFETY, "node %u is %s and leads", (unsigned)n->id,
                    rguard_ladder_state_name(rep->node.recovery_state));
     }
-    if (rep->node.dead || rep->turn.depth != 0) {
+    if (rep->node.dead || rep->loop.depth != 0) {
         world_fail(n->w, RUN_SAFETY, "node %u goes on after its end", (unsigned)n->id);
     }
     check_commit_rule(n);

@@ -43,7 +43,8 @@ void on_resume(struct world *w, struct event *e)
     rguard_replica *rep = watched(e->node);
     (void)w;
     if (rep != NULL) {
-        rguard__stall_timeout_learn(rguard__patience(rep), e->a, node_clock(e->node) / MS);
+        rguard__stall_timeout_learn(rguard__replica_stall_timeout(rep), e->a,
+                                    node_clock(e->node) / MS);
     }
 }
 
@@ -54,7 +55,8 @@ static void hang(struct world *w, struct node *n, uint64_t ms)
     if (rep == NULL) {
         return;
     }
-    const uint64_t patience = rguard__stall_timeout_ms(rguard__patience(rep), node_clock(n) / MS);
+    const uint64_t patience =
+        rguard__stall_timeout_ms(rguard__replica_stall_timeout(rep), node_clock(n) / MS);
     if (patience < ms) {
         struct event *e = world_at(w, w->now + patience * MS, EV_STALL, NULL);
         e->a = n->id;

@@ -70,14 +70,14 @@ static void test_every_so_many_entries(void **state)
     assert_int_equal(rguard__get64(s.net.frames[1].body), EVERY);
     apply_up_to(&s, EVERY + 4);
     assert_int_equal(s.net.n_frames, 2);
-    rguard__probe(&s.rep); /* the timer: nobody has answered */
+    rguard__probe_digests(&s.rep); /* the timer: nobody has answered */
     assert_int_equal(s.net.n_frames, 4);
     /* The peer replies with its newest digest, not the one asked for. */
     answer_from(&s, 3, EVERY - 1, OWN);
     assert_true(open_at(&s, EVERY));
     answer_from(&s, 3, EVERY, OWN);
     assert_true(open_at(&s, 0));
-    rguard__probe(&s.rep);
+    rguard__probe_digests(&s.rep);
     assert_int_equal(s.net.n_frames, 4);
     apply_up_to(&s, 3 * EVERY);
     assert_true(open_at(&s, 3 * EVERY));

@@ -34,7 +34,7 @@ static int set_up(void **state)
     s.rep.peers.states[s.rep.peers.n_states++] = (struct rguard_peer_state){
         .peer = 2, .nonce = SHELL_NONCE(2), .handshake.can = RGUARD_CAN_DISK_FULL};
     free_bytes = 0;
-    rguard__full_settle(&s.rep);
+    rguard__disk_full_check(&s.rep);
     return !s.rep.full.now;
 }
 
@@ -61,10 +61,10 @@ static void test_only_what_fits_is_taken_and_sent(void **state)
                              .server_id = 2,
                              .append_entries = {.entries = entries, .n_entries = 2}};
     (void)state;
-    rguard__full_incoming(&s.rep, &m);
+    rguard__disk_full_incoming(&s.rep, &m);
     assert_int_equal(m.append_entries.n_entries, 1);
     hear(LEFT, 100000, 0);
-    rguard__full_outgoing(&s.rep, &m);
+    rguard__disk_full_outgoing(&s.rep, &m);
     assert_int_equal(m.append_entries.n_entries, 0);
     s.net.now_ms += SHELL_ELECTION; /* the word that there is room may have been lost */
     assert_int_equal(rguard__free_space_of(&s.rep.peers, 2), UINT64_MAX);
@@ -77,7 +77,7 @@ static void test_the_log_is_not_given_up_without_room(void **state)
     (void)state;
     assert_false(rguard__snapshot_admit(&s.rep, &snapshot));
     free_bytes = 2u << 20;
-    assert_true(rguard__full_installs(&s.rep, &snapshot));
+    assert_true(rguard__disk_full_may_install(&s.rep, &snapshot));
     free_bytes = 0;
     switch_off("full_install");
     assert_true(rguard__snapshot_admit(&s.rep, &snapshot));
@@ -87,9 +87,9 @@ static void test_a_proposal_that_does_not_fit(void **state)
 {
     (void)state;
     s.rep.storage.compaction.failed_at = UINT64_MAX; /* no snapshot will help */
-    assert_int_equal(rguard__full_admit(&s.rep, 4u << 20), -ENOSPC);
+    assert_int_equal(rguard__disk_full_admit(&s.rep, 4u << 20), -ENOSPC);
     switch_off("disk_takes");
-    assert_int_equal(rguard__full_admit(&s.rep, 4u << 20), 0);
+    assert_int_equal(rguard__disk_full_admit(&s.rep, 4u << 20), 0);
 }
 
 static void test_a_snapshot_that_nobody_remembers(void **state)
@@ -97,11 +97,11 @@ static void test_a_snapshot_that_nobody_remembers(void **state)
     (void)state;
     s.rep.peers.confirmation =
         (struct rguard_confirmation){.own.index = 9, .forgotten = true, .disputed = true};
-    assert_int_equal(rguard__content_fate(&s.rep), RGUARD_FATE_GIVEN_UP);
+    assert_int_equal(rguard__snapshot_fate(&s.rep), RGUARD_FATE_GIVEN_UP);
     s.rep.peers.confirmation.disputed = false;
-    assert_int_equal(rguard__content_fate(&s.rep), RGUARD_FATE_WITHHELD);
+    assert_int_equal(rguard__snapshot_fate(&s.rep), RGUARD_FATE_WITHHELD);
     switch_off("full_unvouched");
-    assert_int_equal(rguard__content_fate(&s.rep), RGUARD_FATE_GIVEN_UP);
+    assert_int_equal(rguard__snapshot_fate(&s.rep), RGUARD_FATE_GIVEN_UP);
 }
 
 static void test_old_answers_confirm_no_read(void **state)
@@ -142,7 +142,7 @@ static bool serves_a_read(void)
     assert_int_equal(rguard_read_barrier(&s.rep, count_read, &served), 0);
     rguard__reads_issue(&s.rep);
     hear(HERE, 3, s.rep.peers.read_index_round);
-    rguard__reads_settle(&s.rep);
+    rguard__reads_process(&s.rep);
     rguard__reads_cancel(&s.rep);
     s.rep.requests.reads_running = NULL;
     return served == 1;

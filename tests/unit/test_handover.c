@@ -71,7 +71,7 @@ static void take_notice(struct pair *p, uint64_t to)
 
 static void deliver(struct pair *p)
 {
-    rguard__on_notice(&p->follower.rep, p->notice, p->len);
+    rguard__on_handover(&p->follower.rep, p->notice, p->len);
 }
 
 /* Polls as the end of a loop step does, and tells whether the follower now campaigns. */

@@ -146,8 +146,8 @@ static void reboot(struct node *n, struct node *other)
 
 static void connect_both(struct pair *p)
 {
-    rguard__on_link(&p->a.s.rep, 2, true);
-    rguard__on_link(&p->b.s.rep, 1, true);
+    rguard__on_connection(&p->a.s.rep, 2, true);
+    rguard__on_connection(&p->b.s.rep, 1, true);
 }
 
 /* Both have just been started. */

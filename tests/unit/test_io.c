@@ -294,29 +294,29 @@ static void test_vote_is_repeated_on_a_new_link(void **state)
 {
     struct node *n = *state;
     struct raft_message m = vote_for(n, 2);
-    rguard__on_link(&n->s.rep, 3, true);
+    rguard__on_connection(&n->s.rep, 3, true);
     n->s.raft.state = RAFT_CANDIDATE;
-    rguard__on_link(&n->s.rep, 3, true); /* has not asked anybody */
+    rguard__on_connection(&n->s.rep, 3, true); /* has not asked anybody */
     assert_int_equal(votes_asked(n), 0);
     send_message(n, &m);
     n->s.raft.current_term = TERM + 1;
     n->s.raft.candidate_state.in_pre_vote = false;
-    rguard__on_link(&n->s.rep, 3, false);
+    rguard__on_connection(&n->s.rep, 3, false);
     assert_int_equal(votes_asked(n), 1);
-    rguard__on_link(&n->s.rep, 3, true);
+    rguard__on_connection(&n->s.rep, 3, true);
     assert_int_equal(votes_asked(n), 2);
     assert_int_equal(n->s.net.frames[n->s.net.n_frames - 1].to, 3);
     n->s.raft.current_term = TERM; /* a pre-vote names the term that would come */
-    rguard__on_link(&n->s.rep, 3, true);
+    rguard__on_connection(&n->s.rep, 3, true);
     assert_int_equal(votes_asked(n), 2);
     n->s.raft.candidate_state.in_pre_vote = true;
-    rguard__on_link(&n->s.rep, 3, true);
+    rguard__on_connection(&n->s.rep, 3, true);
     assert_int_equal(votes_asked(n), 3);
     n->s.rep.node.recovery_state = RGUARD_LADDER_PROBATION;
-    rguard__on_link(&n->s.rep, 3, true);
+    rguard__on_connection(&n->s.rep, 3, true);
     n->s.rep.node.recovery_state = RGUARD_LADDER_SERVING;
     n->s.raft.state = RAFT_FOLLOWER;
-    rguard__on_link(&n->s.rep, 3, true);
+    rguard__on_connection(&n->s.rep, 3, true);
     assert_int_equal(votes_asked(n), 3);
 }
 

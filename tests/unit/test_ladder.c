@@ -73,7 +73,7 @@ static void test_every_pair(void **state)
     (void)state;
     for (uint32_t from = 0; from < STATES; from++) {
         for (uint32_t to = 0; to < STATES; to++) {
-            if (rguard__ladder_allows(from, to) != is_drawn(from, to)) {
+            if (rguard__recovery_state_allows(from, to) != is_drawn(from, to)) {
                 fail_msg("%s -> %s is %s", rguard_ladder_state_name(from),
                          rguard_ladder_state_name(to),
                          is_drawn(from, to) ? "drawn, but not allowed" : "allowed, but not drawn");
@@ -86,10 +86,10 @@ static void test_outside(void **state)
 {
     (void)state;
     for (uint32_t s = 0; s < STATES; s++) {
-        assert_false(rguard__ladder_allows(s, STATES));
-        assert_false(rguard__ladder_allows(s, UINT32_MAX));
-        assert_false(rguard__ladder_allows(STATES, s));
-        assert_false(rguard__ladder_allows(UINT32_MAX, s));
+        assert_false(rguard__recovery_state_allows(s, STATES));
+        assert_false(rguard__recovery_state_allows(s, UINT32_MAX));
+        assert_false(rguard__recovery_state_allows(STATES, s));
+        assert_false(rguard__recovery_state_allows(UINT32_MAX, s));
     }
     assert_string_equal(rguard_ladder_state_name(STATES), "?");
 }
@@ -116,7 +116,7 @@ static void test_mute_follows(void **state)
     for (size_t i = 0; i < sizeof drawn / sizeof drawn[0]; i++) {
         s.rep.node.recovery_state = drawn[i].from;
         s.rep.node.muted = is_muted(drawn[i].from);
-        rguard__ladder_move(&s.rep, drawn[i].to);
+        rguard__set_recovery_state(&s.rep, drawn[i].to);
         assert_int_equal(s.rep.node.recovery_state, drawn[i].to);
         bool before = is_muted(drawn[i].from);
         assert_int_equal(s.rep.node.muted,
@@ -169,7 +169,7 @@ static void move_in_child(void *user)
 {
     struct attempt *a = user;
     a->s->rep.node.recovery_state = a->move.from;
-    rguard__ladder_move(&a->s->rep, a->move.to);
+    rguard__set_recovery_state(&a->s->rep, a->move.to);
 }
 
 static void test_illegal_move_ends_the_process(void **state)

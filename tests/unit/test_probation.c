@@ -62,7 +62,7 @@ static void test_asks_everybody_from_the_loop(void **state)
     assert_int_equal(s.net.n_frames, 0); /* begin is called inside libraft */
     assert_true(s.net.armed[RGUARD_TIMER_PROBE]);
     assert_int_equal(s.net.due_ms[RGUARD_TIMER_PROBE], s.net.now_ms);
-    rguard__probe(&s.rep);
+    rguard__probe_digests(&s.rep);
     assert_int_equal(s.net.n_frames, 2);
     for (unsigned i = 0; i < 2; i++) {
         assert_int_equal(s.net.frames[i].to, 2 + i);
@@ -79,7 +79,7 @@ static void test_one_of_three_is_enough(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 3);
-    rguard__probe(&s.rep);
+    rguard__probe_digests(&s.rep);
     answer_from(&s, 3, 10, digest_of(10), 1);
     assert_true(over(&s));
     assert_false(s.net.armed[RGUARD_TIMER_PROBE]);
@@ -91,7 +91,7 @@ static void test_two_of_five(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 5);
-    rguard__probe(&s.rep);
+    rguard__probe_digests(&s.rep);
     assert_int_equal(s.net.n_frames, 4);
     answer_from(&s, 3, 10, digest_of(10), 1);
     assert_false(over(&s));
@@ -109,7 +109,7 @@ static void test_alone(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 1);
-    rguard__probe(&s.rep);
+    rguard__probe_digests(&s.rep);
     assert_true(over(&s));
     assert_int_equal(s.net.n_frames, 0);
     shell_fini(&s);
@@ -122,7 +122,7 @@ static void test_what_does_not_count(void **state)
     uint8_t body[64] = {0};
     (void)state;
     on_probation(&s, 3);
-    rguard__probe(&s.rep);
+    rguard__probe_digests(&s.rep);
     answer_from(&s, 2, 9, digest_of(9), 0);
     answer_from(&s, 2, 10, digest_of(10), 2);
     answer_from(&s, 2, 9, digest_of(9), 1);
@@ -150,11 +150,11 @@ static void test_peers_forget(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 3);
-    rguard__probe(&s.rep);
+    rguard__probe_digests(&s.rep);
     answer_from(&s, 2, 10, 0, 0);
     assert_false(over(&s));
     applied(&s, 12, true);
-    rguard__probe(&s.rep);
+    rguard__probe_digests(&s.rep);
     assert_int_equal(rguard__get64(s.net.frames[s.net.n_frames - 1].body), 12);
     answer_from(&s, 2, 12, digest_of(12), 1);
     assert_true(over(&s));
@@ -166,10 +166,10 @@ static void test_one_forgets_the_others_count(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 5);
-    rguard__probe(&s.rep);
+    rguard__probe_digests(&s.rep);
     answer_from(&s, 3, 10, digest_of(10), 1);
     answer_from(&s, 2, 10, 0, 0);
-    rguard__probe(&s.rep); /* there is no newer entry */
+    rguard__probe_digests(&s.rep); /* there is no newer entry */
     assert_false(over(&s));
     answer_from(&s, 4, 10, digest_of(10), 1);
     assert_true(over(&s));
@@ -179,7 +179,7 @@ static void test_one_forgets_the_others_count(void **state)
 static void ask_again(void *user)
 {
     struct shell *s = user;
-    rguard__probe(&s->rep);
+    rguard__probe_digests(&s->rep);
 }
 
 /* The peer has installed a snapshot beyond what this replica has applied, and its log is too short
@@ -190,16 +190,16 @@ static void test_nothing_in_common_and_nobody_leads(void **state)
     char text[1024];
     (void)state;
     on_probation(&s, 3);
-    rguard__probe(&s.rep);
+    rguard__probe_digests(&s.rep);
     answer_from(&s, 2, 10, 0, 0);
-    rguard__probe(&s.rep);
+    rguard__probe_digests(&s.rep);
     s.net.now_ms += 3 * s.rep.node.opt.election_ms;
-    rguard__probe(&s.rep);
+    rguard__probe_digests(&s.rep);
     answer_from(&s, 2, 10, 0, 0);
     assert_true(died_of(forked(ask_again, &s, text, sizeof text), SIGABRT));
     assert_non_null(strstr(text, "nothing that can be compared"));
     s.rep.peers.probation.diverged_at = true;
-    rguard__probe(&s.rep);
+    rguard__probe_digests(&s.rep);
     assert_false(over(&s));
     shell_fini(&s);
 }
@@ -211,7 +211,7 @@ static void test_older_index_when_nobody_leads(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 3);
-    rguard__probe(&s.rep);
+    rguard__probe_digests(&s.rep);
     s.net.now_ms += 3 * s.rep.node.opt.election_ms - 1;
     answer_from(&s, 2, 9, digest_of(9), 1);
     assert_false(over(&s));
@@ -244,7 +244,7 @@ static void test_disagreement_ends_the_process(void **state)
     sh_make_dir(dir, sizeof dir);
     shell_open(&s, dir, "sync");
     assert_int_equal(sh_run("touch %s/snapshot-%020d-%020d", dir, 8, 2), 0);
-    rguard__probe(&s.rep);
+    rguard__probe_digests(&s.rep);
     answer_from(&s, 3, 10, digest_of(10), 1);
     assert_true(died_of(forked(disagree, &s, text, sizeof text), SIGABRT));
     assert_non_null(strstr(text, "diverged"));
@@ -261,7 +261,7 @@ static void test_rebuilt_and_still_diverged(void **state)
     (void)state;
     on_probation(&s, 3);
     s.rep.peers.probation.diverged_at = true;
-    rguard__probe(&s.rep);
+    rguard__probe_digests(&s.rep);
     answer_from(&s, 2, 10, digest_of(10) ^ 1, 1);
     answer_from(&s, 3, 10, digest_of(10) ^ 1, 1);
     assert_false(over(&s));
@@ -279,10 +279,10 @@ static void test_diverged_and_right_again(void **state)
     (void)state;
     on_probation(&s, 3);
     s.rep.peers.probation.diverged_at = true;
-    rguard__probe(&s.rep);
+    rguard__probe_digests(&s.rep);
     answer_from(&s, 2, 10, digest_of(10) ^ 1, 1);
     applied(&s, 12, true);
-    rguard__probe(&s.rep);
+    rguard__probe_digests(&s.rep);
     answer_from(&s, 2, 12, digest_of(12), 1);
     assert_true(over(&s));
     shell_fini(&s);
@@ -300,7 +300,7 @@ static void test_peer_is_too_old(void **state)
     char text[1024];
     (void)state;
     on_probation(&s, 3);
-    rguard__probe(&s.rep);
+    rguard__probe_digests(&s.rep);
     s.rep.apply.digests.ring[5] = (struct rguard_digest_at){0, 0};
     s.net.now_ms += 3 * s.rep.node.opt.election_ms;
     assert_true(died_of(forked(hear_of_entry_5, &s, text, sizeof text), SIGABRT));
@@ -314,7 +314,7 @@ static void test_disagreement_outside_probation_is_somebody_elses(void **state)
     struct shell s;
     (void)state;
     on_probation(&s, 3);
-    rguard__probe(&s.rep);
+    rguard__probe_digests(&s.rep);
     answer_from(&s, 2, 10, digest_of(10), 1);
     assert_true(over(&s));
     answer_from(&s, 3, 10, digest_of(10) ^ 1, 1); /* late; its own probation will tell it */
@@ -325,7 +325,7 @@ static void test_disagreement_outside_probation_is_somebody_elses(void **state)
 static uint64_t asked_about(struct shell *s)
 {
     fake_channel_drain(&s->net, 0);
-    rguard__probe(&s->rep);
+    rguard__probe_digests(&s->rep);
     assert_true(s->net.n_frames > 0);
     return rguard__get64(s->net.frames[0].body);
 }
@@ -377,11 +377,11 @@ static void test_every_entry_has_a_digest(void **state)
     s.rep.apply.digests.present = 77;
     s.rep.apply.digests.index = 0; /* as after a snapshot: nobody knows what lies before */
     s.raft.last_applied = 20;
-    rguard__digest_settle(&s.rep.apply);
+    rguard__digest_catch_up(&s.rep.apply);
     assert_null(rguard__digest_at(&s.rep.apply.digests, 19));
     uint64_t before = rguard__digest_at(&s.rep.apply.digests, 20)->digest;
     s.raft.last_applied = 24;
-    rguard__digest_settle(&s.rep.apply);
+    rguard__digest_catch_up(&s.rep.apply);
     for (uint64_t i = 21; i < 24; i++) {
         assert_non_null(rguard__digest_at(&s.rep.apply.digests, i));
         assert_int_equal(rguard__digest_at(&s.rep.apply.digests, i)->digest, before);
@@ -396,7 +396,7 @@ static void test_without_a_digest(void **state)
     (void)state;
     on_probation(&s, 3);
     s.rep.apply.engine.digest = NULL;
-    rguard__probe(&s.rep);
+    rguard__probe_digests(&s.rep);
     assert_true(over(&s));
     assert_non_null(strstr(s.log, "without a comparison"));
     shell_fini(&s);
@@ -408,10 +408,10 @@ static void test_stays_silent_when_not_asked_for(void **state)
     (void)state;
     on_probation(&s, 3);
     s.rep.node.recovery_state = RGUARD_LADDER_SERVING;
-    rguard__probe(&s.rep); /* a timer that was late */
+    rguard__probe_digests(&s.rep); /* a timer that was late */
     s.rep.node.recovery_state = RGUARD_LADDER_PROBATION;
     s.rep.node.closing = true;
-    rguard__probe(&s.rep);
+    rguard__probe_digests(&s.rep);
     assert_int_equal(s.net.n_frames, 0);
     shell_fini(&s);
 }

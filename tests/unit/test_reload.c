@@ -220,7 +220,7 @@ static void damage(struct node *n)
 {
     struct rguard_violation v = {.kind = RGUARD_V_PAGE_DIGEST, .class_ = RGUARD_CLASS_IMPRECISE};
     *n->sum ^= 1u << 20;
-    rguard__suspect(&n->s.rep, &v);
+    rguard__contain_damage(&n->s.rep, &v);
 }
 
 static void is_healed(struct node *n, uint64_t reloads)
@@ -244,9 +244,9 @@ static void test_from_the_log(void **state)
     assert_true(n->s.rep.node.muted);
     assert_int_equal(n->s.rep.node.recovery_state, RGUARD_LADDER_CONTAINED);
     assert_int_equal(rguard_replica_read(&n->s.rep, NULL, NULL), RGUARD_ESTATE);
-    rguard__heal(&n->s.rep);
+    rguard__reload_if_suspect(&n->s.rep);
     is_healed(n, 1);
-    rguard__heal(&n->s.rep); /* nothing is left to heal */
+    rguard__reload_if_suspect(&n->s.rep); /* nothing is left to heal */
     is_healed(n, 1);
     assert_int_equal(rguard__digest_at(&n->s.rep.apply.digests, BARRIER)->digest, sum_of(BARRIER));
 }
@@ -275,10 +275,10 @@ static void test_found_while_settling(void **state)
                                         .len = BYTES,
                                         .data = n->bytes[1]};
     assert_int_equal(rguard_wal_append(n->s.rep.node.wal, &r, 1, damage_when_durable, n), 0);
-    n->s.rep.turn.depth = 0;
-    rguard__turn_begin(&n->s.rep);
-    rguard__turn_end(&n->s.rep);
-    n->s.rep.turn.depth = 1;
+    n->s.rep.loop.depth = 0;
+    rguard__loop_step_begin(&n->s.rep);
+    rguard__loop_step_end(&n->s.rep);
+    n->s.rep.loop.depth = 1;
     is_healed(n, 1);
 }
 
@@ -287,7 +287,7 @@ static void test_from_a_snapshot(void **state)
     struct node *n = *state;
     put_snapshot(n, 3, 1000 + sum_of(3)); /* so that it shows where the state came from */
     damage(n);
-    rguard__heal(&n->s.rep);
+    rguard__reload_if_suspect(&n->s.rep);
     assert_int_equal(*n->sum, 1000 + sum_of(ENTRIES));
     assert_non_null(
         strstr(n->s.log, "the snapshot at 3 and the log up to 12; it had another digest"));
@@ -302,7 +302,7 @@ static void test_after_a_divergence(void **state)
     put_snapshot(n, 8, 2000 + sum_of(8));
     n->s.rep.recovery.diverged = true;
     damage(n);
-    rguard__heal(&n->s.rep);
+    rguard__reload_if_suspect(&n->s.rep);
     is_healed(n, 1);
     assert_false(n->s.rep.recovery.diverged);
     assert_int_equal(rguard__snapshot_load(&n->s.rep.storage, &left), 0);
@@ -313,7 +313,7 @@ static void test_after_a_divergence(void **state)
     n->s.rep.node.recovery_state = RGUARD_LADDER_SERVING;
     n->s.rep.recovery.diverged = true;
     damage(n);
-    rguard__heal(&n->s.rep);
+    rguard__reload_if_suspect(&n->s.rep);
     assert_int_equal(*n->sum, 1000 + sum_of(ENTRIES));
     assert_int_equal(rguard__snapshot_load(&n->s.rep.storage, &left), 0);
     assert_int_equal(left->index, 3);
@@ -331,7 +331,7 @@ static void test_leader_with_an_entry_in_memory(void **state)
     damage(n);
     assert_int_not_equal(fake_channel_datagram(&n->s.net, 2, datagram, sizeof datagram), 0);
     assert_int_equal(n->s.n_got, 0);
-    rguard__heal(&n->s.rep);
+    rguard__reload_if_suspect(&n->s.rep);
     assert_int_equal(n->s.n_got, 1);
     assert_int_equal(n->s.got[0].append_entries_result.term, TERM + 1);
     is_healed(n, 1);
@@ -354,7 +354,7 @@ static void heal_in_child(void *user)
     struct node *n = user;
     open_window(n); /* a child has none of its parent's */
     damage(n);
-    rguard__heal(&n->s.rep);
+    rguard__reload_if_suspect(&n->s.rep);
 }
 
 static void apply_in_child(void *user)
@@ -424,7 +424,7 @@ static void behind_the_snapshot(void *user)
     struct node *n = user;
     uint8_t body[24];
     heal_in_child(n);
-    rguard__probe(&n->s.rep);
+    rguard__probe_digests(&n->s.rep);
     rguard__put64(rguard__put64(rguard__put64(body, 8), sum_of(8)), 1);
     rguard__on_frame(&n->s.rep, 3, RGUARD_FRAME_DIGEST, body, sizeof body);
     assert_int_equal(n->s.rep.node.recovery_state,
@@ -524,7 +524,7 @@ static void test_from_an_image(void **state)
     image_of_last(n);
     put_snapshot(n, 3, 1000 + sum_of(3)); /* would show */
     damage(n);
-    rguard__heal(rep);
+    rguard__reload_if_suspect(rep);
     is_healed(n, 1);
     assert_non_null(strstr(n->s.log, "the image at 12 and the log up to 13"));
     rguard__images_close(&rep->apply);
@@ -538,7 +538,7 @@ static void test_images_that_are_not_used(void **state)
     image_of_last(n);
     rep->apply.images.digest ^= 1;
     damage(n);
-    rguard__heal(rep);
+    rguard__reload_if_suspect(rep);
     is_healed(n, 1);
     assert_non_null(strstr(n->s.log, "the snapshot at 0 and the log up to 13"));
     assert_int_equal(rep->apply.images.index, 0);
@@ -547,7 +547,7 @@ static void test_images_that_are_not_used(void **state)
     assert_int_equal(rep->apply.images.index, ENTRIES + 1);
     rep->recovery.diverged = true;
     damage(n);
-    rguard__heal(rep);
+    rguard__reload_if_suspect(rep);
     is_healed(n, 2);
     assert_null(strstr(n->s.log, "the image at"));
     rguard__images_close(&rep->apply);
@@ -565,7 +565,7 @@ static void test_a_read_by_the_owner_of_an_entry(void **state)
     assert_int_equal(rguard_replica_read(&n->s.rep, read_sum, &r), 0);
     assert_int_equal(r.sum, sum_of(ENTRIES + 1));
     n->s.raft.last_applied++;
-    rguard__heal(&n->s.rep);
+    rguard__reload_if_suspect(&n->s.rep);
     is_healed(n, 1);
 }
 
@@ -582,7 +582,7 @@ static void test_a_value_is_not_looked_for_in_images(void **state)
     assert_int_equal(rep->apply.images.index, ENTRIES + 1);
     assert_true(reads_right(n));
     assert_int_equal(rep->apply.images.index, 0);
-    rguard__heal(rep);
+    rguard__reload_if_suspect(rep);
     is_healed(n, 1);
     rguard__images_close(&rep->apply);
 }
@@ -624,8 +624,8 @@ static void test_an_undeclared_write_before_an_image(void **state)
     image_of_last(n);
     rep->apply.images.next = 0;
     *n->sum ^= 1u << 20;
-    rep->turn.depth = 0;
-    rguard__turn(rep);
+    rep->loop.depth = 0;
+    rguard__loop_step(rep);
     assert_int_equal(rep->recovery.violations, 1);
     assert_int_equal(rep->apply.images.index, 0);
     is_healed(n, 1);
@@ -655,12 +655,12 @@ static void test_damage_by_the_engine_is_poison(void **state)
     rguard_replica *rep = &n->s.rep;
     rep->apply.engine.apply = apply_over_the_edge;
     damage(n);
-    rguard__heal(rep);
+    rguard__reload_if_suspect(rep);
     assert_int_equal(rep->node.recovery_state, RGUARD_LADDER_POISONED);
     assert_int_equal(rep->recovery.reloads, 1);
     assert_non_null(strstr(n->s.log, "the engine errs"));
     assert_int_equal(apply(n), RAFT_SHUTDOWN);
-    rguard__heal(rep);
+    rguard__reload_if_suspect(rep);
     assert_int_equal(rep->recovery.reloads, 1);
 }
 
@@ -693,7 +693,7 @@ static void test_reads(void **state)
     struct node *n = *state;
     rguard_replica *rep = &n->s.rep;
     unsigned bad = 1;
-    rep->turn.depth = 0;
+    rep->loop.depth = 0;
     assert_int_equal(rguard_replica_read(rep, read_badly, &bad), 7);
     is_healed(n, 1);
     assert_int_equal(rguard_replica_read(rep, read_badly, &bad), 7);
@@ -702,9 +702,9 @@ static void test_reads(void **state)
     assert_int_equal(rguard_replica_read(rep, read_badly, &bad), RGUARD_EVIOLATION);
     assert_int_equal(bad, 97);
     is_healed(n, 2);
-    rep->turn.depth = 1;
+    rep->loop.depth = 1;
     damage(n); /* the next state may do better */
-    rguard__heal(rep);
+    rguard__reload_if_suspect(rep);
     bad = 1;
     assert_int_equal(rguard_replica_read(rep, read_badly, &bad), 7);
 }
@@ -723,7 +723,7 @@ static void test_reads_in_a_turn(void **state)
     assert_true(rep->node.muted);
     assert_true(reads_right(n));
     assert_int_equal(rep->recovery.reloads, 1);
-    rguard__heal(rep);
+    rguard__reload_if_suspect(rep);
     assert_int_equal(n->s.n_got, 1); /* libraft is told of a later term */
     is_healed(n, 1);
     shell_follow(&n->s, 2, TERM);
@@ -754,7 +754,7 @@ static void test_no_read_while_stepping_down(void **state)
     shell_lead(&n->s, TERM);
     n->s.rep.libraft.recv_cb = read_in_step_down;
     damage(n);
-    rguard__heal(&n->s.rep);
+    rguard__reload_if_suspect(&n->s.rep);
     assert_int_equal(n->read_rv, RGUARD_ESTATE);
     assert_int_equal(rguard_replica_read(&n->s.rep, read_well, NULL), 7);
     n->read_rv = 0;

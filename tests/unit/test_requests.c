@@ -101,11 +101,11 @@ static void test_one_message_in_the_next_pass(void **state)
 static void propose_two_rounds(void)
 {
     assert_int_equal(rguard_propose(leader->rep, indexes, 8, note_index, indexes), 0);
-    rguard__round_flush(leader->rep);
-    rguard__turn_begin(leader->rep);
+    rguard__batch_flush(leader->rep);
+    rguard__loop_step_begin(leader->rep);
     assert_int_equal(rguard_wal_flush(leader->rep->node.wal), 0);
-    rguard__turn_end(leader->rep);
-    leader->rep->round.left_ms = UINT64_MAX / 2;
+    rguard__loop_step_end(leader->rep);
+    leader->rep->batch.sent_ms = UINT64_MAX / 2;
     propose_all();
 }
 
@@ -124,7 +124,7 @@ static void test_a_round_waits_for_the_one_before(void **state)
     assert_int_equal(longest, 1);
     assert_true(leader->raft.last_stored <= raft_last_index(&leader->raft) - N);
     rguard_fp_off_all();
-    leader->rep->round.left_ms = uv_hrtime() / 1000000; /* but not for long */
+    leader->rep->batch.sent_ms = uv_hrtime() / 1000000; /* but not for long */
     assert_true(cluster_until(&c, some_are_answered, 5000));
 }
 

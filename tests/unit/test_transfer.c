@@ -239,7 +239,7 @@ static void finish(void)
 {
     t.hold_at = UINT64_MAX;
     UNTIL(cluster_is_level(&c))
-    UNTIL(rep(leader)->transfers.feeds == NULL && rep(away)->transfers.intake == NULL)
+    UNTIL(rep(leader)->transfers.senders == NULL && rep(away)->transfers.receiver == NULL)
 }
 
 /* How many there are, and the @last one. */
@@ -265,8 +265,8 @@ static int nothing(void *user)
 static void damage_state(unsigned i)
 {
     struct rguard_violation v = {.kind = RGUARD_V_VALUE, .class_ = RGUARD_CLASS_IMPRECISE};
-    rguard__suspect(rep(i), &v);
-    rguard__turn(rep(i));
+    rguard__contain_damage(rep(i), &v);
+    rguard__loop_step(rep(i));
 }
 
 /* ---- tests ----------------------------------------------------------------------------------- */
@@ -449,13 +449,13 @@ static void test_throttled(void **state)
     assert_int_equal(cluster_write(&c, 1, 7), 1);
     const uint64_t before = t.sent;
     t.hold_at = UINT64_MAX;
-    rguard__feeds_tick(rep(leader));
+    rguard__senders_tick(rep(leader));
     UNTIL(t.sent > before)
     cluster_run(&c, 50);
     assert_in_range(t.sent - before, 1, 2 * CHUNK);
     switch_off("throttle");
     assert_int_equal(cluster_write(&c, 1, 7), 1);
-    rguard__feeds_tick(rep(leader));
+    rguard__senders_tick(rep(leader));
     UNTIL(t.sent >= BYTES)
     rguard__arm(&rep(leader)->node, RGUARD_TIMER_TICK, 0);
     finish();
