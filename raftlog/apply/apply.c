@@ -1,6 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* One entry into the engine: its envelope is checked, the engine applies it inside a window over
- * its arenas, and the window checks what was touched. Then its transaction, if it has any, is ended. */
+/* The guarded call: this file gives a committed entry to the engine's apply(), inside a window.
+ *
+ *     rguard__apply()
+ *       run_window()           rguard_window_run() arms the fault trap and the undo log
+ *         apply_in_window()    verifies the command's checksum
+ *           call_engine()      engine.apply()
+ *                              the window checks what was touched, and undoes it after a fault
+ *       end_transaction()      engine.commit() or engine.rollback()
+ *
+ * A fault in the engine makes rguard__apply() return RGUARD_EVIOLATION; replica/rollback.c decides
+ * what follows. The later sections find undeclared writes, count the failures of an entry, and set
+ * up the guards.
+ *
+ * Invariant: the engine gets no command with a wrong checksum, and neither its transaction nor the
+ * session table is committed before the window has closed without a violation. */
 #include "raftlog/apply/apply.h"
 
 #include <raftguard/crc32c.h>
@@ -11,10 +24,6 @@
 #include <errno.h>
 #include <stdlib.h>
 
-#define MOST_SUSPECTS 256u
-#define FEW_SUSPECTS  8u
-#define SUSPECT_BYTES ((uint64_t)512 << 20) /* of arenas, protected for all of them together */
-
 static int run_window(struct rguard_apply *ap, int (*body)(void *ap), struct rguard_violation *v);
 static int apply_in_window(void *user);
 static int call_engine(void *user);
@@ -24,6 +33,7 @@ static void end_transaction(struct rguard_apply *ap, int rv, const struct rguard
 static bool is_intact(const struct rguard_command *c);
 static bool is_suspect(const struct rguard_apply *ap, uint64_t index);
 
+/* Applies one committed entry under guard. Every write of the program comes through here. */
 int rguard__apply(struct rguard_apply *ap, const struct rguard_command *c,
                   struct rguard_violation *v)
 {
@@ -37,7 +47,8 @@ int rguard__apply(struct rguard_apply *ap, const struct rguard_command *c,
     return rv;
 }
 
-/* rguard_window_run() for ap->command, examined if there is a reason. */
+/* Runs @body for ap->command inside the window. A retry after a rollback, and an entry that is
+ * suspected of undeclared writes, run with every store examined. */
 static int run_window(struct rguard_apply *ap, int (*body)(void *ap), struct rguard_violation *v)
 {
     struct rguard_undeclared *d = &ap->undeclared;
@@ -56,6 +67,7 @@ static int run_window(struct rguard_apply *ap, int (*body)(void *ap), struct rgu
     return rv;
 }
 
+/* This is the body of the window. A command that was damaged in memory raises a violation. */
 static int apply_in_window(void *user)
 {
     struct rguard_apply *ap = user;
@@ -70,6 +82,8 @@ static int apply_in_window(void *user)
     return call_engine(ap);
 }
 
+/* Calls engine.apply() with the program's bytes, unless the entry needs a newer engine or the
+ * session table says that it is not to be applied. */
 static int call_engine(void *user)
 {
     struct rguard_apply *ap = user;
@@ -89,7 +103,22 @@ static int call_engine(void *user)
                             c->buf.len - head, &ap->result);
 }
 
-/* An engine without arenas has nothing to roll back: its violations are found, not undone. */
+/* Commits after a clean apply, and otherwise has the engine roll back. After a violation that may
+ * have damaged any memory, such as a wild store, the engine is not entered again. */
+static void end_transaction(struct rguard_apply *ap, int rv, const struct rguard_violation *v)
+{
+    if (rv == 0) {
+        rguard__sessions_applied(ap);
+        rguard__commit(ap, ap->command.index, ap->command.term);
+    } else if (ap->engine.rollback != NULL &&
+               (rv != RGUARD_EVIOLATION || rguard__reload_helps(v)) &&
+               !RGUARD_TEST_OFF("rollback_hook")) {
+        ap->engine.rollback(ap->engine.user);
+    }
+}
+
+/* Applies ap->command for an engine that has no window. There is nothing to roll back, so a damaged
+ * command is reported but a fault is not undone. */
 static int apply_bare(struct rguard_apply *ap, uint64_t term, uint64_t index,
                       struct rguard_violation *v)
 {
@@ -102,19 +131,6 @@ static int apply_bare(struct rguard_apply *ap, uint64_t term, uint64_t index,
         return RGUARD_EVIOLATION;
     }
     return call_engine(ap);
-}
-
-/* An engine that has run wild is not entered again. */
-static void end_transaction(struct rguard_apply *ap, int rv, const struct rguard_violation *v)
-{
-    if (rv == 0) {
-        rguard__sessions_applied(ap);
-        rguard__commit(ap, ap->command.index, ap->command.term);
-    } else if (ap->engine.rollback != NULL &&
-               (rv != RGUARD_EVIOLATION || rguard__reload_helps(v)) &&
-               !RGUARD_TEST_OFF("rollback_hook")) {
-        ap->engine.rollback(ap->engine.user);
-    }
 }
 
 static bool is_intact(const struct rguard_command *c)
@@ -173,11 +189,20 @@ int rguard__verify_command(const struct rguard_apply *ap, struct rguard_command 
 
 /* ---- undeclared writes ----------------------------------------------------------------------- */
 
-/* Does the engine declare what it writes? A rewind and an image are complete only if it does, and
- * to examine every entry (guard.h) would cost too much. These are examined:
+/* A rewind and an image are complete only if the engine declares every write with rguard_touch().
+ * Trapping the stores of every entry (guard.h) would cost too much, so only these are examined:
  *
  *     an entry that is applied again after a rollback    a finding voids the rollback
- *     the entries that an audit or the scrubber blames   a finding tells a bug from a flipped bit */
+ *     the entries that an audit or the scrubber blames   a finding shows a bug, not a bit flip */
+
+/* When an undeclared write is found, at most so many entries before it are examined: the first
+ * number if it may be an old store, the second if an audit names the entry or one bit has
+ * flipped. */
+#define MOST_SUSPECTS 256u
+#define FEW_SUSPECTS  8u
+/* Examining an entry protects all arenas. The suspects together may cost this many bytes of
+ * that. */
+#define SUSPECT_BYTES ((uint64_t)512 << 20)
 
 static bool is_suspect(const struct rguard_apply *ap, uint64_t index)
 {
@@ -194,7 +219,8 @@ static bool is_suspect(const struct rguard_apply *ap, uint64_t index)
     return (last - index) * used <= SUSPECT_BYTES;
 }
 
-/* The retry alone would not do: a write that was left behind may steer it past that very store. */
+/* Examining the retry is not enough by itself: an undeclared write that the rewind has left behind
+ * may steer the retry past that very store. */
 const char *rguard__rewind_doubt(struct rguard_apply *ap)
 {
     if (RGUARD_TEST_OFF("rewind_check")) {
@@ -210,7 +236,7 @@ const char *rguard__rewind_doubt(struct rguard_apply *ap)
         return "the engine does not declare all its writes";
     }
     if (ap->engine.restore == NULL && ap->engine.load == NULL) {
-        return NULL; /* it was promised a rewind, and has no other way to go on */
+        return NULL; /* This engine cannot reload, so the rewind is its only way to go on. */
     }
     if (ap->engine.digest == NULL) {
         return "the engine has no digest() to check it by";
@@ -220,11 +246,11 @@ const char *rguard__rewind_doubt(struct rguard_apply *ap)
 
 /* ---- poisoned entries ------------------------------------------------------------------------ */
 
-/* Which entry has failed in the engine, and how often. It is kept in a file, so that an entry which
- * ends the process is known for the same one after the restart.
+/* An entry that fails twice in the engine poisons the replica. The failures are counted in a file,
+ * so that an entry which ends the process is recognised after the restart.
  *
- * The count is stored before the process ends and before a reload, not before the retry after a
- * rewind. */
+ * The count is stored before the process ends and before a reload, but not before the retry that
+ * follows a rewind. */
 
 #define POISON_FILE  "poison"
 #define POISON_MAGIC 0x3153494f50475252ULL /* "RRGPOIS1" */
@@ -247,7 +273,7 @@ void rguard__poison_load(struct rguard_apply *ap)
     free(data);
 }
 
-/* {magic u64, index u64, term u64, count u32, crc32c of the 28 bytes before u32} */
+/* The file holds {magic u64, index u64, term u64, count u32, crc32c of those 28 bytes u32}. */
 void rguard__poison_store(struct rguard_apply *ap, uint64_t term)
 {
     uint8_t bytes[POISON_BYTES];
@@ -279,9 +305,7 @@ void rguard__poison_clear(struct rguard_apply *ap, uint64_t index)
     }
 }
 
-/* ---- the whole state ------------------------------------------------------------------------- */
-
-/* The engine's state as a whole: its guards, its digest, and the way into a snapshot. */
+/* ---- the guards and the digest of the whole state -------------------------------------------- */
 
 static int open_window(struct rguard_apply *ap)
 {
@@ -361,7 +385,6 @@ void rguard__digest_remember(struct rguard_apply *ap, uint64_t index)
     }
 }
 
-/* After a turn: also where a snapshot, a barrier or a configuration was the last step. */
 void rguard__digest_catch_up(struct rguard_apply *ap)
 {
     uint64_t applied = rguard__applied(ap->raft);

@@ -1,25 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A state that outlives the process. The engine keeps a mark with it; at the start:
+/* A durable engine has a state that outlives the process. With it the engine stores its applied
+ * position (struct rguard_mark), which decides at the start what becomes of the state:
  *
- *     the mark is                                   the state is
+ *     the position is                               the state is
  *     of another origin than the directory          refused, and left alone
- *     missing, or of another generation             replaced: a load was cut short, or it was distrusted
+ *     missing, or of another generation             replaced: half loaded, or distrusted
  *     behind the snapshot                           replaced
  *     of an entry that the log does not have        replaced: the log decides what has happened
- *     good, but an entry failed in the last run     replaced: it may be what the entry failed on
+ *     good, but an entry failed in the last run     replaced: it may have caused that failure
  *     good                                          kept
  *
- * libraft replays the log behind its snapshot all the same. Until it reaches the mark, the state is
- * AHEAD: entries pass the engine by, and nothing is read or taken from it.
+ * libraft replays the log behind its snapshot all the same. Until it reaches the position, the
+ * state is AHEAD: the engine is given no entries, and the state is neither read nor saved.
  *
  *     file "durable" = {origin u64, generation u64}
  *
  * The origin is also in the name of an empty file. If "durable" is lost, that still says whose the
  * state is, but not its generation: it is replaced.
  *
- * Invariant: a new generation is on the disk before a load changes the state, and in a mark only
- * after the load has succeeded. So no mark vouches for half a state, whatever the engine has
- * synced. */
+ * Invariant: a new generation is on the disk before a load changes the state, and in an applied
+ * position only after the load has succeeded. So a half-loaded state is never kept, whatever the
+ * engine has synced. */
 #include "raftlog/apply/apply.h"
 
 #include <raftguard/testing.h>
@@ -49,7 +50,7 @@ static int read_file(struct rguard_apply *ap)
     return len == DURABLE_BYTES ? 0 : RGUARD_ECHECKSUM;
 }
 
-/* Returns what is wrong with the file. */
+/* Loads the directory's origin and generation, and returns the error from reading their file. */
 static int recall_origin(struct rguard_apply *ap)
 {
     struct rguard_durable *d = &ap->durable;
@@ -64,7 +65,8 @@ static int recall_origin(struct rguard_apply *ap)
         d->generation = d->found.generation + ap->node->nonce;
     }
     if (named == 0 && (rv == 0 || d->found.index == 0)) {
-        (void)rguard__marker_make(ap->node, ORIGIN, d->origin); /* else at the next start */
+        /* If this fails, the next start tries again. */
+        (void)rguard__marker_make(ap->node, ORIGIN, d->origin);
     }
     return rv;
 }
@@ -92,7 +94,8 @@ int rguard__durable_open(struct rguard_apply *ap, char *errmsg, size_t cap)
         rv != 0 && rv != -ENOENT ? ", or its file " DURABLE_FILE " is damaged" : "");
 }
 
-/* NULL: there is none. */
+/* Returns why the engine's state cannot be kept instead of the snapshot at @index, or NULL if it
+ * can. */
 static const char *objection(const struct rguard_apply *ap, uint64_t index, uint64_t term)
 {
     const struct rguard_mark *m = &ap->durable.found;
@@ -138,7 +141,7 @@ bool rguard__durable_ahead(const struct rguard_apply *ap)
     return rguard__applied(ap->raft) < ap->durable.kept && !RGUARD_TEST_OFF("durable_ahead");
 }
 
-/* ---- while it runs --------------------------------------------------------------------------- */
+/* ---- while the replica runs ------------------------------------------------------------------ */
 
 void rguard__commit(struct rguard_apply *ap, uint64_t index, uint64_t term)
 {
@@ -152,7 +155,6 @@ void rguard__commit(struct rguard_apply *ap, uint64_t index, uint64_t term)
     ap->durable.committed = index;
 }
 
-/* A snapshot that was loaded, or one that ends with a barrier, is newer than the last mark. */
 void rguard__durable_catch_up(struct rguard_apply *ap)
 {
     const uint64_t applied = rguard__applied(ap->raft), snapshot = rguard__snapshot_index(ap->raft);
@@ -170,7 +172,8 @@ int rguard__durable_invalidate(struct rguard_apply *ap)
         return 0;
     }
     d->kept = d->committed = 0;
-    d->generation += ap->node->nonce; /* copies of the directory do not come to the same ones */
+    /* The step is random, so that copies of the directory do not reach the same generation. */
+    d->generation += ap->node->nonce;
     rguard__put64(rguard__put64(bytes, d->origin), d->generation);
     int rv = rguard__disk_write_file(ap->node->disk, DURABLE_FILE,
                                      &(struct iovec){bytes, sizeof bytes}, 1);

@@ -1,12 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A reload makes the engine's state again, using nothing of what is in the arenas:
+/* A reload rebuilds the engine's state, and uses nothing of what is in the arenas:
  *
- *     image (images.c)           ->  entries behind it .. last_applied  ->  the state of last_applied
- *     else snapshot, restored        (read from disk, checked, each in a window)
+ *     an image (below)           ->  the entries up to last_applied  ->  the state of last_applied
+ *     or else a snapshot             (read from disk, checked, each in a window)
  *
- * That is the answer to damage that the undo log knows nothing of (class IMPRECISE). What else a
- * fault may have hit, libraft's memory and ours, stays as it is; faults that point there end the
- * process.
+ * It cures damage that the undo log knows nothing of (class IMPRECISE). It does not rebuild
+ * libraft's memory or the library's, so a fault that may have hit those ends the process.
  *
  * Invariant: a state goes into use only when every entry up to last_applied was applied to a valid
  * image or snapshot. */
@@ -26,8 +25,8 @@ struct entry
 
 static int images_restore(struct rguard_apply *ap, uint64_t *index);
 
-/* A fault at an address that is nobody's, a stack that ended, a signal, a report by ASan: the
- * engine ran wild, and what it wrote before that may lie anywhere in the process. */
+/* After a wild address, a stack overflow, a signal or a report by ASan, the engine may have written
+ * anywhere in the process. */
 bool rguard__reload_helps(const struct rguard_violation *v)
 {
     return v->class_ <= RGUARD_CLASS_IMPRECISE && v->kind != RGUARD_V_WILD &&
@@ -35,8 +34,9 @@ bool rguard__reload_helps(const struct rguard_violation *v)
            v->kind != RGUARD_V_ASAN;
 }
 
-/* A leader may have applied what its own disk has not got yet, because the others have: such an
- * entry is taken from libraft's memory, where its envelope vouches for it. */
+/* Reads entry @index from the log on disk. A leader may have applied an entry that only the others
+ * have stored so far. Such an entry is taken from libraft's memory, where its checksum protects
+ * it. */
 static int read_entry(struct rguard_apply *ap, uint64_t index, struct entry *e)
 {
     int rv = rguard_wal_stat(ap->node->wal, index, &e->rec);
@@ -90,24 +90,25 @@ int rguard__reload_from_image(struct rguard_apply *ap, uint64_t to, uint64_t *ba
 
 /* ---- images ---------------------------------------------------------------------------------- */
 
-/* Images of the engine's arenas (guard.h): where a reload begins if it can. That costs the pages
- * that differ and the entries since, instead of a whole snapshot and all that followed it.
+/* Images are copies of the engine's arenas (guard.h), and a reload starts from them if it can. That
+ * costs the pages that differ and the entries since, instead of a whole snapshot and all entries
+ * behind it.
  *
- * They are taken in steps, each followed by a pause that goes by the pages it has copied: about one
- * percent of the loop's time. Where pages change faster than that there is no image until the load
- * eases, and a snapshot takes its place.
+ * Images are taken in steps. Each step is followed by a pause in proportion to the pages copied, so
+ * that they take about one percent of the loop's time. If pages change faster than that, there is
+ * no image until the load eases, and a reload uses a snapshot.
  *
- * Invariant: an image is used only when every arena has one of the same entry, all their pages pass
- * their checksums, and the engine's digest is what it was then. A state that comes from anywhere
- * else (a snapshot) makes them void: the engine's pointers into its arenas are of that state from
- * then on.
+ * Invariant: images are used only if every arena has one of the same entry, all their pages pass
+ * their checksums, and the engine's digest is what it was then. Loading a snapshot invalidates
+ * them, because the engine's pointers into its arenas belong to the new state from then on.
  *
- * An image has what the arenas held, so it does not help a replica that differs from the others,
- * nor one that has read a wrong value, and no more against what no check can see than the state
- * itself. */
+ * An image has what the arenas held. So it does not help a replica that has diverged or has read a
+ * wrong value, and it shares any damage that no check can see. */
 
-#define STEP_PAGES   1024u /* of an arena */
-#define PAGES_PER_MS 4u    /* of the pause */
+/* One step copies at most this many pages of each arena. */
+#define STEP_PAGES 1024u
+/* The pause after a step is one millisecond for this many pages. */
+#define PAGES_PER_MS 4u
 
 int rguard__images_open(struct rguard_apply *ap)
 {
@@ -143,7 +144,8 @@ void rguard__images_invalidate(struct rguard_apply *ap)
     ap->images.next = 0;
 }
 
-/* -EAGAIN: some arena has more. An engine that cannot restore a snapshot is never left without an
+/* Copies changed pages and adds their number to *@pages. Returns -EAGAIN if some arena has more.
+ * For an engine that cannot load a snapshot it copies all at once, so that there is always an
  * image. */
 static int step(struct rguard_apply *ap, uint64_t *pages)
 {
@@ -187,7 +189,8 @@ int rguard__images_take(struct rguard_apply *ap, struct rguard_violation *v)
     return rv == RGUARD_EVIOLATION || !rguard__arenas_intact(ap, v) ? RGUARD_EVIOLATION : 0;
 }
 
-/* They have only what was declared. A page that differs otherwise may be right as it is now. */
+/* Returns true if the images can be trusted. They have only the declared writes, so a page that
+ * differs in another way may be right as it is now. */
 static bool complete(const struct rguard_apply *ap)
 {
     bool all = !ap->undeclared.forgets;
@@ -197,7 +200,8 @@ static bool complete(const struct rguard_apply *ap)
     return all || RGUARD_TEST_OFF("image_proof");
 }
 
-/* 0: the state is that of entry *@index. */
+/* Copies the images back into the arenas. Returns 0 if the state is now that after entry
+ * *@index. */
 static int images_restore(struct rguard_apply *ap, uint64_t *index)
 {
     uint64_t at = ap->images.index;

@@ -1,21 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The table of clients: for each one, the number of its last write and the answer to it.
+/* Client sessions make a retried write apply only once. The session table holds, for each client,
+ * the number of its last write and the answer to it. The public API calls a session a "seat".
  *
- *     the entry's ticket                the engine     the proposer gets
- *     registers                         is passed by   an id, in a new seat or the one idle longest
- *     has an id that is in no seat      is passed by   RGUARD_EEVICTED
- *     has a higher number, or no id     applies it     the engine's answer
- *     has the same number               is passed by   the answer that was kept
- *     has a lower one                   is passed by   RGUARD_ENOANSWER
+ *     the entry's request id     the engine    the proposer gets
+ *     registers a client         is skipped    an id, in a new slot or the least recently used
+ *     has an unknown client      is skipped    RGUARD_EEVICTED
+ *     has a higher number        applies it    the engine's answer
+ *     has no client              applies it    the engine's answer
+ *     has the same number        is skipped    the answer that was kept
+ *     has a lower number         is skipped    RGUARD_ENOANSWER
  *
- * An id is its seat's number under random bits from the entry. So it is not given out again, not
- * even by a cluster that was restored from an older backup. In memory as in a snapshot:
+ * A client's id has the number of its slot in the low bits, and random bits from the entry above
+ * them. So an id is not given out again, not even by a cluster that was restored from an older
+ * backup. The table has the same bytes in memory and in a snapshot:
  *
- *     table  {magic u64, version in use u64} seat ...     no bytes before the first ticket
- *     seat   {crc32c of the rest u32, form u32, id, number, index u64, answer}
+ *     table     {magic u64, version in use u64} session ...    empty until the first request id
+ *     session   {crc32c of the rest u32, form u32, id u64, number u64, index u64, answer}
  *
  * Invariant: the table follows from the log alone, and changes only after an entry's window has
- * closed well. So a rewind has nothing to undo here.
+ * closed without a violation. So a rewind has nothing to undo here.
  *
  * @source Ongaro 2014, section 6.3 */
 #include "raftlog/apply/apply.h"
@@ -31,14 +34,17 @@
 #define TABLE_MAGIC 0x3153544e4c434752u /* "RGCLNTS1" */
 #define HEAD_BYTES  16u
 #define VERSION_AT  8u
-#define ID_BIT      ((uint64_t)1 << 62) /* an id is positive, also for who has signed numbers only */
+/* Every id has this as its highest bit, so that it is positive as a signed number too. */
+#define ID_BIT ((uint64_t)1 << 62)
 
+/* These are the offsets of a session's fields. */
 enum { FORM = 4, ID = 8, NUMBER = 16, INDEX = 24, ANSWER = 32 };
+/* The answer is not known, is the value of the engine's result pointer, or is the bytes at it. */
 enum { FORM_LOST, FORM_POINTER, FORM_BYTES };
 
-_Static_assert(ANSWER + RGUARD_MAX_ANSWER == RGUARD_SEAT_BYTES, "a seat");
+_Static_assert(ANSWER + RGUARD_MAX_ANSWER == RGUARD_SEAT_BYTES, "size of a session");
 
-/* ---- seats ----------------------------------------------------------------------------------- */
+/* ---- sessions -------------------------------------------------------------------------------- */
 
 static size_t n_sessions(const struct raft_buffer *table)
 {
@@ -65,7 +71,8 @@ static bool is_intact(const uint8_t *session)
     return rguard__get32(session) == crc_of(session) || RGUARD_TEST_OFF("seat_crc");
 }
 
-/* The next process has it from snapshot and log. */
+/* Returns the session in slot @i. If it is damaged the process ends, and the next one rebuilds the
+ * table from snapshot and log. */
 static uint8_t *checked_session(const struct rguard_apply *ap, size_t i)
 {
     uint8_t *session = session_at(&ap->sessions.table, i);
@@ -84,6 +91,7 @@ static void occupy(uint8_t *session, uint64_t id, uint64_t number, uint64_t inde
     rguard__put32(session, crc_of(session));
 }
 
+/* Appends so many zeroed @bytes to the table, and returns them. */
 static uint8_t *grow(struct rguard_apply *ap, size_t bytes)
 {
     struct raft_buffer *table = &ap->sessions.table;
@@ -150,6 +158,7 @@ static void register_client(struct rguard_apply *ap, uint64_t random)
     ap->result = &ap->sessions.registered;
 }
 
+/* Gives the proposer of a duplicate the stored answer, or RGUARD_ENOANSWER if that is gone. */
 static void answer_again(struct rguard_apply *ap, uint8_t *session, uint64_t number)
 {
     const uint32_t form = rguard__get32(session + FORM);
@@ -162,7 +171,8 @@ static void answer_again(struct rguard_apply *ap, uint8_t *session, uint64_t num
         form == FORM_BYTES ? session + ANSWER : (void *)(uintptr_t)rguard__get64(session + ANSWER);
 }
 
-/* The seat that waits for the engine's answer; NULL: there is nothing to keep. */
+/* Updates the table for ap->command, and reads its request id into @t. Returns the session in which
+ * the engine's answer is to be stored, or NULL if there is no answer to keep. */
 static uint8_t *advance(struct rguard_apply *ap, struct rguard_request_id *t)
 {
     struct rguard_sessions *c = &ap->sessions;
@@ -222,7 +232,8 @@ void rguard__sessions_applied(struct rguard_apply *ap)
     }
 }
 
-/* Where the engine has a later answer, the replay comes to that one before any proposer asks. */
+/* If the engine holds the answer to a later write of this client, the session stays without one.
+ * The replay reaches that later write before any proposer can ask. */
 void rguard__sessions_skipped(struct rguard_apply *ap)
 {
     struct rguard_request_id t;

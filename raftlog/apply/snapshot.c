@@ -1,16 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A snapshot in slices, from a state that the engine keeps frozen while entries go on being
- * applied.
+/* This file saves and loads snapshots through the engine's callbacks. An engine saves its state in
+ * one piece, from a view (see below), or in slices of a state that it keeps frozen while entries go
+ * on being applied:
  *
- *     loop     freeze, slice | entries ... | slice | entries ... | slice, thaw |
- *     worker                 | write       |       | write       |             | write, sync, rename
+ *     loop    freeze, slice | entries ... | slice | entries ... | slice, thaw |
+ *     worker                | write       |       | write       |             | write, sync, rename
  *
- * Then the arenas are checked, in parts as well. Not before: what hit a slot after its check would
- * be in the file. A view (view.c) has no slices, but the same check.
+ * After the last slice the arenas are checked, in parts as well. An earlier check would miss damage
+ * that hit a slot between its check and its slice. A view gets the same check.
  *
  * Invariant: a file gets its name only when every byte was read and every slot checked with no
- * violation in between. Any violation thaws the state before it is healed, and the snapshot comes
- * to nothing. */
+ * violation in between. Any violation thaws the state before the rollback, and the snapshot is
+ * abandoned. */
 #include "raftlog/apply/apply.h"
 
 #include <raftguard/testing.h>
@@ -18,8 +19,10 @@
 #include <errno.h>
 #include <stdlib.h>
 
-#define SLICE_BYTES (1u << 20) /* at most */
-#define PACE        8u         /* times the bytes that are applied */
+#define SLICE_BYTES (1u << 20) /* A slice has at most this many bytes. */
+/* A slice grows by this many bytes for each byte that was applied since the last one. */
+#define PACE 8u
+/* One part of the final check covers this many bytes of the arenas. */
 #define CHECK_BYTES (2u << 20)
 
 static int open_view(struct rguard_apply *ap);
@@ -65,8 +68,8 @@ int rguard__serialise(struct rguard_apply *ap, struct raft_buffer *out)
     return rv;
 }
 
-/* An arena is checked as far as it was in use when its turn came: it may grow faster than this
- * goes. */
+/* Checks the next part of the arenas, and returns false if it finds damage. An arena is checked as
+ * far as it was in use when its check began, because it may grow faster than the check advances. */
 static bool check_part(struct rguard_apply *ap, struct rguard_violation *v)
 {
     struct rguard_frozen *f = &ap->frozen;
@@ -75,7 +78,8 @@ static bool check_part(struct rguard_apply *ap, struct rguard_violation *v)
         if (f->unchecked == 0) {
             struct rguard_arena_stats stats = {.size = sizeof stats};
             (void)rguard_arena_stats(a, &stats);
-            f->unchecked = stats.used_bytes > 0 ? stats.used_bytes : 1; /* it has magic words */
+            /* Even an empty arena has magic words to check. */
+            f->unchecked = stats.used_bytes > 0 ? stats.used_bytes : 1;
         }
         size_t len = f->unchecked < budget ? f->unchecked : budget;
         f->unchecked -= len;
@@ -88,8 +92,9 @@ static bool check_part(struct rguard_apply *ap, struct rguard_violation *v)
     return true;
 }
 
-/* Short while the loop is at ease, so that no write waits long. Longer the more was applied since
- * the last one: the log grows in memory until the snapshot is done. */
+/* Returns the size of the next slice. It is small while the loop is nearly idle, so that no write
+ * waits long. It grows with the load, because the log grows in memory until the snapshot is
+ * done. */
 static size_t next_bytes(const struct rguard_apply *ap)
 {
     const struct rguard_frozen *f = &ap->frozen;
@@ -131,7 +136,8 @@ void rguard__frozen_thaw(struct rguard_apply *ap)
     if (ap->engine.view_open == NULL) {
         ap->engine.thaw(ap->engine.user);
     } else if (ap->engine.n_arenas > 0) {
-        close_view(ap); /* an image may be about to overwrite what it reads */
+        /* A reload may be about to overwrite the arenas that the worker reads. */
+        close_view(ap);
     } else {
         atomic_store(&ap->view.canceled, true);
     }
@@ -147,7 +153,7 @@ void rguard__frozen_end(struct rguard_apply *ap)
 
 /* ---- views ----------------------------------------------------------------------------------- */
 
-/* A snapshot from a view: the engine pins its state on the loop, and a worker writes it.
+/* With a view, the engine pins its state on the loop, and a worker writes it.
  *
  * Invariant: the engine is told to close a view only when no worker is in it, or ever will be. */
 
@@ -170,7 +176,8 @@ int rguard__view_write(struct rguard_apply *ap, rguard_stream *out)
 {
     out->canceled = &ap->view.canceled;
     pthread_mutex_lock(&ap->view.in_use);
-    int rv = rguard_stream_write(out, NULL, 0); /* is it still wanted? */
+    /* An empty write fails if the snapshot has been canceled. */
+    int rv = rguard_stream_write(out, NULL, 0);
     if (rv == 0) {
         rv = ap->engine.view_files != NULL
                  ? rguard__bundle_pack(ap->node->opt.dir, make_files, ap, out)
@@ -180,7 +187,7 @@ int rguard__view_write(struct rguard_apply *ap, rguard_stream *out)
     return out->status != 0 ? out->status : rv;
 }
 
-/* Stops the worker, and waits for it. */
+/* Cancels the worker, waits for it, and has the engine close the view, if one is open. */
 static void close_view(struct rguard_apply *ap)
 {
     if (!ap->view.open) {
@@ -201,8 +208,8 @@ static void close_view(struct rguard_apply *ap)
  * Neither shows a stray write into a live value, or a bit that flips while the state is serialised.
  * So the engine computes the digest again, from the snapshot.
  *
- * Invariant: with engine.digest_snapshot(), a snapshot gets its name only if its content has the
- * digest that the state had at its entry. */
+ * Invariant: with engine.digest_snapshot(), a snapshot's file gets its final name only if its
+ * content has the digest that the state had at its entry. */
 
 void rguard__check_begin(struct rguard_apply *ap, uint64_t index)
 {
@@ -260,7 +267,7 @@ bool rguard__blames_snapshot(int error)
 
 /* ---- loading --------------------------------------------------------------------------------- */
 
-/* A snapshot replaces the engine's state.
+/* A snapshot replaces the engine's state in three steps, which call these callbacks:
  *
  *                      begin, on the loop   read, on any thread      end, on the loop
  *     with load()      load_begin()         load()                   load_end()
@@ -271,7 +278,8 @@ int rguard__loading_begin(struct rguard_apply *ap, int reason, uint64_t index, u
     const struct rguard_load what = {
         .size = sizeof what, .index = index, .bytes = bytes, .reason = reason};
     if (ap->loading.what.reason != 0) {
-        return RGUARD_ESTATE; /* the leader's is about to replace everything */
+        /* The leader's snapshot is being loaded, and will replace everything. */
+        return RGUARD_ESTATE;
     }
     rguard__frozen_thaw(ap);
     close_view(ap);
@@ -320,6 +328,7 @@ int rguard__loading_read(struct rguard_apply *ap, rguard_stream *in, bool files)
     return in->status != 0 ? in->status : rv;
 }
 
+/* Ends the load in the engine, by load_end() or restore(), and returns its outcome. */
 static int tell_engine(struct rguard_apply *ap, int status)
 {
     const struct raft_buffer *buffer = &ap->loading.buffer;
@@ -347,7 +356,8 @@ int rguard__loading_end(struct rguard_apply *ap)
     *l = (struct rguard_loading){.status = 0};
     if (rv == 0 && !kept) {
         ap->digests.present = rguard__engine_digest(ap);
-        rguard__digests_forget(&ap->digests); /* this state must not testify for another */
+        /* The new state must not confirm the digests of the old one. */
+        rguard__digests_forget(&ap->digests);
     }
     return rv;
 }

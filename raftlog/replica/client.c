@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What a program asks of a replica while it runs: proposals, linearizable reads, a handover.
+/* This file serves the program's requests: proposals, linearizable reads, a handover, and guarded
+ * access to the state.
  *
- * A write is acknowledged in on_applied(): a majority has stored its entry, and fsm.c has applied
- * it here.
+ * A write is acknowledged in on_applied(), when a majority has stored its entry and this replica
+ * has applied it (raft_fsm.c).
  *
- * Invariant: nothing is accepted from an application while the replica is contained, closing, or no
- * leader in full possession of its powers; whatever was accepted is answered exactly once. */
+ * Invariant: no proposal or read barrier is accepted while the replica is contained or closing, or
+ * is not a leader that takes proposals. Whatever was accepted is answered exactly once. */
 #include "raftlog/replica/replica.h"
 
 #include "guard/support/checkers.h"
@@ -77,6 +78,8 @@ int rguard_proposev(rguard_replica *rep, const struct rguard_proposal *proposals
     return rv;
 }
 
+/* Returns 0 if all @n proposals can be taken now, each with @head bytes in front of its command.
+ * Otherwise it returns the error for the program. */
 static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, size_t n,
                  size_t head)
 {
@@ -93,7 +96,7 @@ static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, s
         bytes += head + proposals[i].len;
     }
     if (n > 1 && bytes > rep->node.opt.max_inflight_bytes) {
-        return RGUARD_ETOOBIG; /* no use to try again */
+        return RGUARD_ETOOBIG; /* These would never fit, so it is no use to try again. */
     }
     rv = RGUARD_FP_NEGERR("raftlog/propose", "a proposal is refused");
     if (rv != 0) {
@@ -105,6 +108,7 @@ static int admit(rguard_replica *rep, const struct rguard_proposal *proposals, s
                : rguard__disk_full_admit(rep, bytes);
 }
 
+/* Returns 0 if this replica takes requests, and otherwise the error for the program. */
 static int may_serve(const rguard_replica *rep)
 {
     if (rep->peers.founding.asking || rguard__is_repairing(&rep->node)) {
@@ -116,7 +120,7 @@ static int may_serve(const rguard_replica *rep)
     return rguard__takes_proposals(rep->raft) ? 0 : RGUARD_ENOTLEADER;
 }
 
-/* @t may be NULL. */
+/* Appends one command to libraft's log and to the pending batch. @t is its request id, or NULL. */
 static int propose_one(rguard_replica *rep, const struct rguard_proposal *p,
                        const struct rguard_request_id *t)
 {
@@ -167,6 +171,8 @@ static struct rguard_propose_req *propose_get(rguard_replica *rep)
     return malloc(sizeof *req);
 }
 
+/* Answers the proposer. libraft calls it when the entry has been applied, or can no longer be
+ * tracked. */
 static void on_applied(struct raft_apply *apply, int status, void *result)
 {
     struct rguard_propose_req *req = apply->data;
@@ -182,13 +188,15 @@ static void on_applied(struct raft_apply *apply, int status, void *result)
     rep->requests.propose_free = req;
     status = RGUARD_TEST_OFF("apply_status") ? 0 : status;
     status = from_raft(status);
-    if (status == 0 && req->has_request_id) { /* its entry is the one that was applied last */
+    /* The session table still describes this entry, which was applied last. */
+    if (status == 0 && req->has_request_id) {
         status = rep->apply.sessions.status;
         index = rep->apply.sessions.index;
     }
     cb(user, status, status == 0 ? result : NULL, index);
 }
 
+/* Translates a status of libraft into one of this library. */
 static int from_raft(int status)
 {
     switch (status) {
@@ -201,12 +209,12 @@ static int from_raft(int status)
         case RAFT_SHUTDOWN:
         case RAFT_CANCELED:
             return RGUARD_ECANCELED;
-        default: /* the entry may be on some disks: nobody knows whether it commits */
+        default: /* The entry may be on some disks, so nobody knows whether it will commit. */
             return RGUARD_TEST_OFF("unknown") ? RGUARD_ENOTLEADER : RGUARD_ELOST;
     }
 }
 
-/* ---- proposals that may be tried again (apply/clients.c) ------------------------------------- */
+/* ---- proposals that may be retried (apply/sessions.c) ---------------------------------------- */
 
 int rguard_register_client(rguard_replica *rep, rguard_propose_cb cb, void *user)
 {
@@ -254,8 +262,9 @@ static int propose_with(rguard_replica *rep, const struct rguard_proposal *p,
     return old != 0 ? RGUARD_EOLDMEMBER : propose_one(rep, p, t);
 }
 
-/* A member that may not know tickets, or @version of the engine; or 0. Once there has been such an
- * entry, all members have known them, and one that is away holds nothing up. */
+/* Returns a member that may not support request ids or this @version of the engine, or 0. Once an
+ * entry with a request id has been applied, all members have supported them, so one that is away
+ * holds nothing up. */
 static uint64_t old_member(rguard_replica *rep, uint64_t version)
 {
     const struct raft_configuration *members = rguard__members(rep->raft);
@@ -304,8 +313,9 @@ int rguard_read_barrier(rguard_replica *rep, rguard_read_cb cb, void *user)
     return 0;
 }
 
-/* Everything that waits now shares one barrier, appended after they all arrived. A node that leads
- * alone needs none; where disks are full, a roll call takes its place. */
+/* All reads that wait now share one barrier entry, which is appended after they have all arrived. A
+ * node that leads alone needs none. If disks are full, or the last barrier is still pending, a
+ * ReadIndex round takes its place. */
 void rguard__reads_issue(rguard_replica *rep)
 {
     if (rguard__awaits_successor(rep) || rep->requests.reads_running != NULL ||
@@ -357,6 +367,7 @@ static struct rguard_read_req *reads_take(rguard_replica *rep)
     return list;
 }
 
+/* Answers the running reads. @status is libraft's, and 0 if leadership was confirmed. */
 static void reads_confirmed(rguard_replica *rep, int status)
 {
     struct rguard_read_req *list = rep->requests.reads_running;
@@ -365,8 +376,8 @@ static void reads_confirmed(rguard_replica *rep, int status)
     if (rep->requests.reads_waiting != NULL) {
         rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
     }
-    /* Damage may have been found since the last apply, and is healed before the next: a barrier is
-     * none. */
+    /* Damage may have been found since the last apply. The next apply would reload the state first,
+     * but a barrier does not. */
     bool contained = rep->node.muted && !RGUARD_TEST_OFF("muted_read");
     reads_complete(rep, list, status == 0 && !contained ? 0 : RGUARD_ENOTLEADER);
 }
@@ -375,7 +386,8 @@ static void on_read_barrier(struct raft_barrier *req, int status)
 {
     rguard_replica *rep = req->data;
     rep->requests.read_barrier_busy = false;
-    if (rep->requests.read_index_term == 0) { /* else those that run may have arrived after it */
+    /* Otherwise the running reads may have arrived after this barrier. */
+    if (rep->requests.read_index_term == 0) {
         reads_confirmed(rep, status);
     }
 }
@@ -386,7 +398,7 @@ static void begin_read_index(rguard_replica *rep)
     rguard__read_index_begin(&rep->peers);
 }
 
-/* A leader has all that was ever acknowledged once it has applied an entry of its own term. */
+/* A leader has every acknowledged write once it has applied an entry of its own term. */
 void rguard__reads_process(rguard_replica *rep)
 {
     const struct raft *r = rep->raft;
@@ -404,8 +416,8 @@ void rguard__reads_process(rguard_replica *rep)
     }
 }
 
-/* A barrier may be stuck behind what does not fit. Peers of a release that knows no roll call never
- * answer one: when there is room again, the callers are told to try again. */
+/* A barrier may be stuck behind entries that do not fit on a disk. Peers of a release without
+ * ReadIndex never answer one, so the callers are told to try again once there is space. */
 void rguard__reads_tick(rguard_replica *rep)
 {
     struct rguard_requests *q = &rep->requests;
@@ -450,11 +462,11 @@ int rguard_handover(rguard_replica *rep)
 
 /* ---- guarded reads and scrubbing ------------------------------------------------------------- */
 
-/* The program looks at the engine's state between two applies: a read, or the scrubber. Either may
- * meet damage.
+/* Between two applies the program may read the engine's state, or scrub it. Either may meet damage.
  *
- * A read does not wait for the turn to end: it reloads the state itself, and is answered from it.
- * Its barrier has passed, and the state is that of last_applied, whoever leads by now. */
+ * A read that meets damage does not wait for the end of the loop step. It reloads the state itself,
+ * and is answered from that. This is linearizable whoever leads by then: the read's barrier has
+ * passed, and the state is that of last_applied. */
 
 int rguard_replica_scrub(rguard_replica *rep, size_t max_bytes)
 {
@@ -463,7 +475,9 @@ int rguard_replica_scrub(rguard_replica *rep, size_t max_bytes)
         rguard__state_is_loading(&rep->apply)) {
         return RGUARD_ESTATE;
     }
-    if (rguard__valgrind) { /* to which each word between slots is an error: the loop would starve */
+    /* Valgrind counts each word between slots as an error, so a long scrub would starve the
+     * loop. */
+    if (rguard__valgrind) {
         const size_t page = (size_t)getpagesize();
         max_bytes = max_bytes != 0 && max_bytes < page ? max_bytes : page;
     }
@@ -494,7 +508,7 @@ int rguard_replica_read(rguard_replica *rep, int (*body)(void *user), void *user
     if (rv != RGUARD_EVIOLATION || rep->recovery.misreads) {
         return rv;
     }
-    rguard__loop_step_begin(rep); /* its end steps down, on probation */
+    rguard__loop_step_begin(rep); /* The end of this step steps down and begins probation. */
     rguard__contain_damage(rep, &v);
     if (rep->node.recovery_state == RGUARD_LADDER_CONTAINED && !RGUARD_TEST_OFF("read_anew")) {
         rv = reload_and_read(rep, body, user);
@@ -511,8 +525,8 @@ static int read_once(rguard_replica *rep, int (*body)(void *user), void *user,
                               v);
 }
 
-/* False while the damaged state is still there: stepping down calls owners of requests back before
- * it is reloaded. */
+/* Returns false while the state is damaged. A read can arrive then, because stepping down runs the
+ * callbacks of pending requests before the reload. */
 static bool may_read(const rguard_replica *rep)
 {
     return !rep->node.muted || rep->node.recovery_state == RGUARD_LADDER_ROLLED_BACK ||
@@ -520,20 +534,21 @@ static bool may_read(const rguard_replica *rep)
             !rep->apply.undeclared.convicted && !rep->divergence.stopped);
 }
 
-/* A durable state is there before the replica has judged it, and before the replay reaches it. */
+/* Returns true while a durable engine has a state that the replica has not accepted yet, or that
+ * the replay of the log has not reached. */
 static bool is_early(const rguard_replica *rep)
 {
     return rep->apply.engine.durable != NULL &&
            (!rep->node.started || rguard__durable_ahead(&rep->apply));
 }
 
-/* A read that fails again on a state that was just reloaded has not met damage: the engine errs. It
- * would do so on every replica, one after the other, so that from then on only its caller is
+/* Reloads the state and repeats the read. If that fails again, the cause is a bug in the engine and
+ * not damage. It would hit every replica in turn, so from then on only the read's caller is
  * told. */
 static int reload_and_read(rguard_replica *rep, int (*body)(void *user), void *user)
 {
     struct rguard_violation v;
-    /* Libraft 0.15 counts an entry as applied when its owner has been called back. */
+    /* libraft 0.15 counts an entry as applied only after its proposer's callback has returned. */
     uint64_t last = rguard__applied(rep->raft);
     rguard__reload(rep, rep->apply.command.index > last && !RGUARD_TEST_OFF("read_applied")
                             ? rep->apply.command.index

@@ -1,18 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A replica whose content is not the others'. Each time that a majority differs, it goes a step on:
+/* A replica has diverged if a majority has another digest at the same index (the API calls that
+ * "outvoted"). Each time that is found, the replica takes the next of these steps:
  *
  *     reload, from the oldest snapshot  ->  re-sync, from the leader  ->  stop: not deterministic
  *
- * If it has differed since it loaded a member's snapshot, the re-sync takes another's (blame.c).
- * While it gets no re-sync, it tries the reload again, more and more rarely.
+ * If it has differed since it loaded a member's snapshot, the re-sync takes another's
+ * (snapshot_blame.c). While it gets no re-sync, it tries the reload again, more and more rarely.
  *
- * Invariant: from the first of them until a quorum agrees, it is on probation, in any process.
- * Invariant: a snapshot is sent only if a peer has vouched for it (protocol/digest.c). Without that
+ * Invariant: from the first step until a quorum agrees, the replica is on probation, also after a
+ * restart.
+ *
+ * Invariant: a snapshot is sent only if a peer has confirmed its digest (protocol/digest.c). This
+ * is what becomes of one that nobody confirms:
  *
  *     as a rule                                        it is given up, and the log stays
- *     the log may not grow any more                    it is stored and withheld (backfill.c)
- *     it replaces a damaged one, and nobody disputes   it is stored: the follower that waits for it
- *                                                      may be the only one who is there */
+ *     the log may not grow any more                    it is stored, but withheld from followers
+ *     it replaces a damaged one, and nobody disputes   it is stored: the follower that waits
+ *                                                      for it may be the only peer that is up */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/testing.h>
@@ -21,7 +25,8 @@
 
 #define OUTVOTED "outvoted"
 #define WITHHELD "withheld"
-#define RETRY    20u /* election timeouts, doubled each time */
+/* The reload is first repeated after this many election timeouts. The pause doubles each time. */
+#define RETRY 20u
 
 int rguard__divergence_load(rguard_replica *rep)
 {
@@ -33,7 +38,7 @@ int rguard__divergence_load(rguard_replica *rep)
     return rv != 0 ? rv : rguard__marker_find(&rep->node, WITHHELD, &c->withheld);
 }
 
-/* ---- outvoted -------------------------------------------------------------------------------- */
+/* ---- diverged -------------------------------------------------------------------------------- */
 
 void rguard__divergence_resume(rguard_replica *rep)
 {
@@ -44,7 +49,8 @@ void rguard__divergence_resume(rguard_replica *rep)
                 "outvoted at index %" PRIu64 " in an earlier run: on probation",
                 rep->divergence.noted);
     rep->peers.probation.diverged_at = rep->divergence.noted;
-    if (rep->node.recovery_state == RGUARD_LADDER_SERVING) { /* the start has been the rollback */
+    /* The restart has served as the rollback. */
+    if (rep->node.recovery_state == RGUARD_LADDER_SERVING) {
         rguard__set_recovery_state(rep, RGUARD_LADDER_VIOLATED);
         rguard__set_recovery_state(rep, RGUARD_LADDER_CONTAINED);
         rguard__set_recovery_state(rep, RGUARD_LADDER_ROLLED_BACK);
@@ -53,7 +59,8 @@ void rguard__divergence_resume(rguard_replica *rep)
     }
 }
 
-/* Again at every tick, if it has failed. */
+/* Records the divergence in a marker file, unless that is done. After an error each tick tries
+ * again. */
 static int note(rguard_replica *rep)
 {
     const uint64_t index = rep->peers.probation.diverged_at;
@@ -116,7 +123,8 @@ void rguard__divergence_cleared(rguard_replica *rep)
     }
 }
 
-/* The error may have been a passing one, in the reload too. */
+/* Repeats the reload of a diverged replica when its pause is over. The cause may have been a
+ * passing fault, which hit the last reload too. */
 static void reload_again(rguard_replica *rep)
 {
     const struct rguard_probation *p = &rep->peers.probation;
@@ -132,8 +140,9 @@ static void reload_again(rguard_replica *rep)
 
 /* ---- snapshots ------------------------------------------------------------------------------- */
 
-/* With a full disk it cannot reach an entry that the peers still remember. A dispute is different:
- * the log is what decides it. */
+/* Returns true if the log must be compacted even without a confirmed snapshot. A replica with a
+ * full disk cannot advance to an entry whose digest the peers still remember. A full disk is no
+ * reason while digests are disputed, because the log is what decides the dispute. */
 static bool log_must_go(const rguard_replica *rep)
 {
     const struct rguard_confirmation *v = &rep->peers.confirmation;
@@ -154,7 +163,7 @@ enum rguard_fate rguard__snapshot_fate(rguard_replica *rep)
         rep->peers.agreement.tie == 0) {
         return RGUARD_FATE_TRUSTED;
     }
-    /* A snapshot in front of the first withheld one would pass for confirmed (backfill.c). */
+    /* A snapshot in front of the first withheld one would pass for confirmed. */
     if (!log_must_go(rep) || v->own.index < c->withheld ||
         (c->withheld == 0 && rguard__marker_make(&rep->node, WITHHELD, v->own.index) != 0)) {
         return RGUARD_FATE_GIVEN_UP;
@@ -172,8 +181,9 @@ void rguard__withheld_clear(rguard_replica *rep)
     rep->divergence.withheld = 0;
 }
 
-/* A majority has agreed since, so one of it would vouch. When a follower needs the snapshot, it may
- * be the only one who is there. */
+/* Takes a snapshot to replace a withheld one, as soon as a majority has agreed with this replica
+ * again and so could confirm it. Later, the follower that needs it may be the only peer that is
+ * up. */
 static void renew_withheld(rguard_replica *rep)
 {
     struct rguard_divergence *c = &rep->divergence;

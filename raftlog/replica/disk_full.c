@@ -1,18 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A full disk. The node takes only what it can store, and goes on when there is room.
+/* A node whose disk is full takes only what it can store, and goes on when there is space again.
  *
- *     any node     votes, for that needs no room; stands for election only if nobody else does
+ *     any node     votes, which needs no space; campaigns only if nobody else does
  *     a follower   drops entries that do not fit, as if they were lost, and tells its leader
  *     a leader     hands over if the others can do without it. Else, and while a majority is full,
- *                  it refuses proposals, and confirms reads by a roll call (protocol/disk_full.c)
+ *                  it refuses proposals, and confirms reads by ReadIndex (protocol/disk_full.c)
  *
- * The log's last room is a reserve, given out in this order:
+ * The log's last free space is a reserve, given out in this order:
  *
  *     ... any command | small ones, which may delete | first entries of terms | truncations |
  *                     1                             1/4                      1/16           0
  *
- * All that is an estimate. An append that finds no room after all waits in the log, as for a slow
- * disk: libraft never hears of a failure (D1, D2). */
+ * All that is an estimate. An append that finds no space after all waits in the log, as for a slow
+ * disk, so libraft never hears of a failure (its defects D1 and D2). */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/testing.h>
@@ -20,10 +20,14 @@
 #include <errno.h>
 #include <sys/param.h>
 
-#define SMALL      4096u
-#define RECORD     64u          /* bytes beside an entry's own */
-#define FILE_END   (256u << 10) /* that is gathered before it is written */
-#define RELUCTANCE 3u           /* election timeouts */
+/* A command of at most this many bytes may use the reserve. */
+#define SMALL 4096u
+/* The log needs about this many bytes for an entry, beside the entry's own. */
+#define RECORD 64u
+/* Up to this many bytes at the end of a received snapshot may still be buffered. */
+#define FILE_END (256u << 10)
+/* A full node waits this many election timeouts for another to campaign. */
+#define RELUCTANCE 3u
 
 static uint64_t reserve(const rguard_replica *rep)
 {
@@ -37,7 +41,8 @@ static bool lacks(const rguard_replica *rep, uint64_t bytes)
 
 /* ---- full, and no longer --------------------------------------------------------------------- */
 
-/* With some distance, so that it does not change back and forth. */
+/* Returns true if the disk counts as full. A full disk needs one more reserve to count as free
+ * again, so that the state does not flap. */
 static bool is_full(const rguard_replica *rep)
 {
     const struct rguard_disk_full *f = &rep->full;
@@ -68,7 +73,8 @@ static void change(rguard_replica *rep, bool full)
     tell_leader(rep);
 }
 
-/* Voters beside this one that have room for @bytes; with @ready only those that can be counted on. */
+/* Counts the other voters that have space for @bytes. With @ready it counts only those that are
+ * alive, are not recovering, and have acknowledged an entry. */
 static unsigned others_with_space(rguard_replica *rep, uint64_t bytes, bool ready)
 {
     const struct raft_configuration *members = rguard__members(rep->raft);
@@ -121,7 +127,8 @@ void rguard__disk_full_tick(rguard_replica *rep)
     }
 }
 
-/* Its log may be the only one that is long enough, or all may be full. */
+/* The bar ends after a while, because this node's log may be the only one that is long enough, or
+ * all disks may be full. */
 bool rguard__disk_full_bars_campaign(const rguard_replica *rep)
 {
     return rep->full.now && half(rep) > 0 &&
@@ -159,6 +166,7 @@ static uint64_t cost(const struct raft_entry *e)
     return RECORD + e->buf.len + e->buf.len / 32;
 }
 
+/* Returns how many of the entries in @a fit into so many bytes of free @space. */
 static unsigned that_fit(const rguard_replica *rep, const struct raft_append_entries *a,
                          uint64_t space)
 {
@@ -170,7 +178,7 @@ static unsigned that_fit(const rguard_replica *rep, const struct raft_append_ent
     return n;
 }
 
-/* libraft would send all that the peer lacks, at every heartbeat. */
+/* libraft would otherwise send all that the peer lacks, at every heartbeat. */
 void rguard__disk_full_outgoing(rguard_replica *rep, struct raft_message *m)
 {
     const uint64_t space = rguard__free_space_of(&rep->peers, m->server_id);
@@ -181,7 +189,8 @@ void rguard__disk_full_outgoing(rguard_replica *rep, struct raft_message *m)
 
 /* ---- a follower ------------------------------------------------------------------------------ */
 
-/* Without its entries the message is a heartbeat. The leader hears of the room before the answer. */
+/* Without its entries the message is a heartbeat. The leader hears of the free space before it gets
+ * the answer to that. */
 void rguard__disk_full_incoming(rguard_replica *rep, struct raft_message *m)
 {
     struct raft_append_entries *a = &m->append_entries;
@@ -208,13 +217,15 @@ void rguard__disk_full_needs_snapshot(rguard_replica *rep, uint64_t bytes)
 bool rguard__disk_full_may_receive(rguard_replica *rep, uint64_t bytes)
 {
     if (rep->full.file != 0) {
-        rguard__disk_full_needs_snapshot(rep, bytes); /* the leader's may have shrunk */
+        /* The leader's snapshot may have shrunk. */
+        rguard__disk_full_needs_snapshot(rep, bytes);
     }
     return rep->full.file == 0 || rguard__disk_space(&rep->storage) >= rep->full.file;
 }
 
-/* There is no way back from there. The end of the file has yet to be written, the log to be reset,
- * and a state on disk to grow by what it lacks: twice that, for its pages. */
+/* An install cannot be taken back. It needs space for the unwritten end of the file, for the reset
+ * of the log, and for the growth of a durable engine's state, which is counted twice for its
+ * pages. */
 bool rguard__disk_full_may_install(rguard_replica *rep, const struct raft_install_snapshot *s)
 {
     const uint64_t growth = s->data.len - MIN(s->data.len, rep->storage.compaction.state_bytes);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Events of the loop: frames, notices, connections, timers. Each goes to the part that it is for,
- * and what is for libraft is a turn. */
+/* The channel calls this file for every event of the loop: frames, handover messages, connections
+ * and timers. Each event goes to the module that handles it. One that may enter libraft runs as a
+ * loop step (loop.c). */
 #include "raftlog/replica/replica.h"
 
 static uint64_t quiescent_leader(void *user);
@@ -43,6 +44,7 @@ static void on_transfer(rguard_replica *rep, uint64_t peer, uint16_t type, const
     rguard__loop_step_end(rep);
 }
 
+/* Starts libraft if the repair of the data directory has just ended. */
 static void begin_if(rguard_replica *rep, bool repaired)
 {
     rguard__replica_begin(rep, repaired ? RGUARD_BEGIN_JOIN : RGUARD_BEGIN_NOT_YET);
@@ -108,6 +110,7 @@ void rguard__on_handover(void *user, const uint8_t *bytes, size_t len)
     rguard__loop_step(rep);
 }
 
+/* Handles the message that the multi-Raft host of @peer is ending, which counts as its handover. */
 static void on_gone(void *user, uint64_t peer)
 {
     rguard_replica *rep = user;
@@ -116,15 +119,16 @@ static void on_gone(void *user, uint64_t peer)
     }
 }
 
+/* Prepares the handover message again, because the channel's sockets or codes have changed. */
 static void on_handover_stale(void *user)
 {
     rguard_replica *rep = user;
     rguard__handover_renew(&rep->peers);
 }
 
-/* A node says who it is before anything else. A candidate repeats its request on a fresh
- * connection: it is idempotent, and the first one may have gone into a connection whose other end
- * had just died. */
+/* On a new connection a node sends its handshake before anything else. A candidate then repeats its
+ * RequestVote, which is idempotent: the first may have gone into a connection whose other end had
+ * just died. */
 void rguard__on_connection(void *user, uint64_t peer, bool up)
 {
     rguard_replica *rep = user;
@@ -144,6 +148,8 @@ static bool answers_membership_queries(const rguard_replica *rep)
     return rep->node.started && !rep->node.closing && !rep->node.muted;
 }
 
+/* Writes the reply to a membership query into @answer and returns its length, or 0 for no reply. A
+ * query that asks to join also adds its sender. */
 static size_t on_membership_query(void *user, uint64_t from, const uint8_t *body, size_t len,
                                   uint8_t *answer)
 {
@@ -220,14 +226,15 @@ static void on_timer(void *user, enum rguard_timer which)
             rguard__reads_issue(rep);
             rguard__changes_append(rep);
             break;
-        case RGUARD_TIMER_HANDOVER: /* settling campaigns; a close has waited long enough */
+        /* The end of the step campaigns if that is due. A closing leader has waited long enough. */
+        case RGUARD_TIMER_HANDOVER:
             if (rep->node.closing) {
                 rguard__loop_step_end(rep);
                 rguard__replica_finish_close(rep);
                 return;
             }
             break;
-        case RGUARD_TIMER_WAL: /* settling processes the log */
+        case RGUARD_TIMER_WAL: /* The end of the step processes the log. */
         case RGUARD_TIMER_COUNT:
         default:
             break;
@@ -266,7 +273,7 @@ struct rguard_channel_events rguard__events(rguard_replica *rep)
 
 /* ---- quiescing ------------------------------------------------------------------------------- */
 
-/* Whether a replica could do without ticks: its host lets it rest then (multiraft/rest.c). */
+/* A multi-Raft host stops the ticks of a group that has nothing to do: it quiesces the group. */
 
 static bool is_in_good_standing(const rguard_replica *rep)
 {
@@ -298,6 +305,7 @@ static bool all_caught_up(const rguard_replica *rep)
     return true;
 }
 
+/* Returns the id of the group's leader if this replica could do without ticks, and otherwise 0. */
 static uint64_t quiescent_leader(void *user)
 {
     const rguard_replica *rep = user;

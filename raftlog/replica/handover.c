@@ -1,21 +1,25 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A leader that lives, but cannot do its work. Its heartbeats may go on, so no follower would ever
- * stand: it has to find that out itself.
+/* A leader can be alive but unable to do its work. Its heartbeats may go on, so that no follower
+ * ever campaigns. It has to detect the stall itself and hand over, after these times:
  *
- *     what stalls   who notices   with options.watch        without
- *     the loop      the watcher   its patience              the followers' timeout
- *     the disk      a tick        twice that                three election timeouts
- *     the path      a tick        ten times, or a timeout   libraft, in one or two timeouts */
+ *     what stalls   who notices    with options.watch                without
+ *     the loop      the watchdog   the stall timeout                 the followers' timeout
+ *     the disk      a tick         2 stall timeouts                  3 election timeouts
+ *     the network   a tick         10, or an election timeout        libraft, in 1 or 2 timeouts
+ *
+ * loop.c lists the other reasons for a handover, and protocol/handover.c has the message. */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/testing.h>
 
 #include <sys/param.h>
 
-#define DISK_ELECTIONS         3u
-#define DISK_STALL_TIMEOUTS    2u
+/* A disk has stalled after so many election timeouts, or so many stall timeouts. */
+#define DISK_ELECTIONS      3u
+#define DISK_STALL_TIMEOUTS 2u
+/* The network has stalled after so many stall timeouts, but never in fewer than so many ticks. */
 #define NETWORK_STALL_TIMEOUTS 10u
-#define NETWORK_TICKS          4u /* at least */
+#define NETWORK_TICKS          4u
 
 const char *rguard__stall_name(enum rguard_stall what)
 {
@@ -45,20 +49,21 @@ static uint64_t stall_timeout_ms(rguard_replica *rep)
 
 /* ---- the loop -------------------------------------------------------------------------------- */
 
-/* It leads on until it hears of an heir: there may be none. */
+/* The node goes on leading until it hears of a successor, because there may be none. */
 void rguard__loop_stalled(void *replica)
 {
     rguard_replica *rep = replica;
     report(rep, RGUARD_STALL_LOOP, "the loop has stood still: the watcher has told the followers");
     rep->peers.handover.notices_sent++;
-    rguard__handover_renew(&rep->peers); /* a code is good once */
+    /* The message's authentication code is valid only once. */
+    rguard__handover_renew(&rep->peers);
 }
 
 /* ---- the disk -------------------------------------------------------------------------------- */
 
-/* libraft commits nothing that the leader itself has not stored. But where the others' disks are no
- * faster, each leader would make room for the next, and nobody commit anything: what counts is the
- * time for which they have been ahead. */
+/* libraft commits nothing that the leader itself has not stored. But if the others' disks are no
+ * faster, each leader would hand over to the next and nobody would commit anything. So what counts
+ * is how long the others have been ahead. */
 bool rguard__disk_hangs(rguard_replica *rep)
 {
     struct rguard_stall_state *f = &rep->stall;
@@ -83,7 +88,7 @@ void rguard__disk_stalled(rguard_replica *rep)
                                 (now - rep->stall.behind_since_ms) / DISK_STALL_TIMEOUTS, now);
 }
 
-/* ---- the path -------------------------------------------------------------------------------- */
+/* ---- the network ----------------------------------------------------------------------------- */
 
 void rguard__network_stall_hear(rguard_replica *rep, uint64_t peer)
 {
@@ -105,9 +110,10 @@ static bool has_heard_majority(const rguard_replica *rep)
     return heard > rguard__conf_voters(members) / 2;
 }
 
-/* Datagrams may get through where nothing comes back. It counts ticks, so that a pause of its own
- * is not taken for the others' silence; nor is a write that its own disk has not finished either.
- * Stepping down is left to libraft. */
+/* The handover datagram may get through although nothing comes back. Time is counted in ticks, so
+ * that a pause of this process is not taken for the others' silence. Ticks do not count while the
+ * leader's own disk is stuck on a write, which may hold up the others too. Stepping down is left to
+ * libraft. */
 void rguard__network_stall_tick(rguard_replica *rep)
 {
     struct rguard_stall_state *f = &rep->stall;

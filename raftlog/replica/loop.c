@@ -1,34 +1,38 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* One turn: an event of the loop goes into libraft (events.c), and when libraft has returned,
- * settle() does whatever that has made necessary. libraft is never entered from inside itself,
- * except to step down in fsm.apply and for proposals that a program makes in its callbacks.
+/* A loop step is how the replica does anything. An event goes into libraft (events.c), and when
+ * libraft has returned, process_pending_work() does whatever that has made necessary. libraft is
+ * never entered from inside itself, except to step down in fsm.apply and for proposals that a
+ * program makes in its callbacks.
  *
- * For example, the deciding vote arrives. libraft makes itself the leader and returns. settle()
- * sees the new role, arms the notice of the term and appends its first entry; that is a change, so
- * it goes round again and submits the write.
+ * For example, the deciding vote arrives. libraft makes itself the leader and returns.
+ * process_pending_work() sees the new role, prepares the term's handover message and appends the
+ * term's first entry. That is a change, so it makes another pass, which submits the write.
  *
- * Invariant: between turns, the role that libraft has is the role that every part was told of,
- * queued appends are submitted, and the vote on disk is the vote in memory. Only proposals may wait
- * for a later turn (round.c).
+ * Invariant: between steps, every module has been told of the role that libraft has, queued appends
+ * are submitted, and the vote on disk is the vote in memory. Only proposals may wait for a later
+ * step (see "group commit" below).
  *
- * A leader hands over, by rguard__handover_send(), when
- *     its state is damaged                    recovery.c
- *     its disk fails, or its process ends     fatal.c
- *     its disk is full                        full.c
- *     its disk or its network stalls          fitness.c
- *     it is killed, or its loop stalls        the watcher, with a copy of the notice
+ * A leader sends its handover message, by rguard__handover_send(), when
+ *     its state is damaged                    rollback.c
+ *     its disk fails, or its process ends     state.c
+ *     its disk is full                        disk_full.c
+ *     its disk or its network stalls          handover.c
+ *     it is killed, or its loop stalls        the watchdog, which has a copy of the message
+ *     a follower cannot use its snapshots     snapshot_complaints.c
  *     it has been removed                     here
- *     the program asks, or closes it          requests.c, changes.c, close.c */
+ *     the program asks, or closes it          client.c, membership.c, open.c */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
-#define MOST_PASSES   64
+/* A step makes at most this many passes over its pending work. A timer continues with the rest. */
+#define MOST_PASSES 64
+/* A lone leader appends the first entry of its term only if the log has this many bytes free. */
 #define BARRIER_SPACE (64u << 10)
 
-/* What one pass may change, so that another is needed. */
+/* If a pass over the pending work changes any of these values, another pass is needed. */
 struct fingerprint
 {
     uint64_t term, last, stored, applied;
@@ -77,6 +81,7 @@ void rguard__loop_step(rguard_replica *rep)
     rguard__loop_step_end(rep);
 }
 
+/* Repeats process_once() until nothing changes any more, and then schedules the next step. */
 static void process_pending_work(rguard_replica *rep)
 {
     struct rguard_violation v;
@@ -94,14 +99,14 @@ static void process_pending_work(rguard_replica *rep)
     } while ((rep->recovery.suspect || !same(&before, &after)) && ++passes < MOST_PASSES);
     end_if_failed(rep);
 
-    /* What follows from the entries that were applied. */
+    /* The entries that were applied may make a snapshot or a comparison of digests due. */
     rguard__compaction_step(&rep->storage);
     rguard__durable_catch_up(&rep->apply);
     rguard__digest_catch_up(&rep->apply);
     rguard__digest_queries_process(&rep->peers);
     rguard__agreement_process(&rep->peers);
 
-    /* When the next turn is. */
+    /* Timers decide when the next step runs. */
     if (passes == MOST_PASSES) {
         rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
     }
@@ -111,15 +116,17 @@ static void process_pending_work(rguard_replica *rep)
     }
 }
 
+/* Makes one pass over the pending work of every module. */
 static void process_once(rguard_replica *rep)
 {
-    /* Writes go out. Those that are durable come back: libraft commits, applies and answers in
-     * here. */
+    /* Writes go to the disk, and those that are durable come back. libraft commits entries, applies
+     * them and answers their proposers in here. */
     rguard__batch_send_if_due(rep);
     run_wal(rep);
     rguard__latency_record(&rep->latency);
 
-    /* Damage first: healing steps down, and everything below goes by the role. */
+    /* Damage is handled first, because a reload steps down, and all that follows goes by the
+     * role. */
     rguard__reload_if_suspect(rep);
     if (rguard__disk_full_check(rep)) {
         rguard__batch_flush(rep);
@@ -143,7 +150,7 @@ static void process_once(rguard_replica *rep)
 void rguard__replica_finish_close(rguard_replica *rep)
 {
     if (!rep->node.ended) {
-        /* before libraft tells the owners of requests, who may begin a turn */
+        /* This is set before libraft cancels requests, because their callbacks may begin a step. */
         rep->node.ended = true;
         atomic_store(&rep->apply.view.canceled, true);
         atomic_store(&rep->apply.loading.canceled, true);
@@ -154,7 +161,7 @@ void rguard__replica_finish_close(rguard_replica *rep)
     }
 }
 
-/* ---- the steps of it ------------------------------------------------------------------------- */
+/* ---- the parts of a pass --------------------------------------------------------------------- */
 
 static struct fingerprint fingerprint(const rguard_replica *rep)
 {
@@ -182,7 +189,7 @@ static void arm_wal(rguard_replica *rep)
 {
     int ms = rguard_wal_timeout_ms(rep->node.wal);
     if (rep->batch.first != 0 && ms != 0) {
-        ms = 1; /* is it time for the round that waits? */
+        ms = 1; /* A batch is held back, so look again soon whether it is due. */
     }
     if (ms < 0) {
         rguard__disarm(&rep->node, RGUARD_TIMER_WAL);
@@ -198,7 +205,8 @@ static void became_leader(rguard_replica *rep)
     rguard__say(&rep->node, RGUARD_LOG_INFO, "leader of term %llu", rguard__term(r));
     RGUARD_FP_POINT("raftlog/lead", "this node has been elected and has told nobody yet");
     rguard__handover_lead(&rep->peers);
-    /* A node alone can be read although its disk is full. */
+    /* A lone node does without the term's first entry if its disk is full, so that reads still
+     * work. */
     bool has_space =
         !rguard__leads_alone(&rep->libraft) || rguard__log_admit(&rep->storage, BARRIER_SPACE) == 0;
     if (has_space) {
@@ -213,7 +221,8 @@ static void became_leader(rguard_replica *rep)
     }
 }
 
-/* libraft remembers the old leader over a change of term until the new one speaks: no news. */
+/* Traces the new role. It logs the leader only if that has changed, because libraft remembers the
+ * old leader across a change of term until the new one speaks. */
 static void became_follower(rguard_replica *rep, uint64_t leader, bool leader_changed)
 {
     const struct raft *r = rep->raft;
@@ -224,6 +233,7 @@ static void became_follower(rguard_replica *rep, uint64_t leader, bool leader_ch
     }
 }
 
+/* Tells the other modules if libraft's role, term or leader has changed. */
 static void follow_role(rguard_replica *rep)
 {
     const struct raft *r = rep->raft;
@@ -238,7 +248,8 @@ static void follow_role(rguard_replica *rep)
     }
     if (rep->loop.role == RAFT_LEADER && changed) {
         if (rguard__term(r) == rep->loop.term && !RGUARD_TEST_OFF("removed")) {
-            rguard__handover_send(&rep->peers); /* it has been removed, or hears from nobody */
+            /* It has stepped down by itself: it was removed, or hears from nobody. */
+            rguard__handover_send(&rep->peers);
         }
         rguard__handover_follow(&rep->peers);
     }
@@ -301,7 +312,7 @@ void rguard__loop_tick(rguard_replica *rep)
         hand_over(rep);
     }
     if (rguard__disk_hangs(rep)) {
-        run_wal(rep); /* it may have answered while the loop was busy */
+        run_wal(rep); /* The disk may have answered while the loop was busy. */
     }
     if (rguard__disk_hangs(rep)) {
         hand_over(rep);
@@ -316,20 +327,25 @@ void rguard__loop_tick(rguard_replica *rep)
 
 /* ---- group commit ---------------------------------------------------------------------------- */
 
-/* Group commit: proposals leave in rounds, one write to the disk and one message to each peer.
+/* Proposals leave in batches, with one write to the disk and one message to each peer.
  *
  *     proposed   a b |  c   d    e   |          f |
- *     leaves         a b             c d e        f
- *                    next pass       a peer and the own disk have a and b, or 2 ms have passed since they left
+ *     sent           a b             c d e        f
  *
- * A round costs about the same whatever it carries. Nothing waits for company: only for the round
- * before it, and not for long, so that a slow network has many on their way.
+ * The batch "a b" is sent in the next pass of the loop. "c d e" is sent when a peer and the
+ * leader's own disk have "a b", or 2 ms after that was sent.
  *
- * Invariants:
- *  - A proposal is in libraft's log at once: it has its place among whatever else the program asks of libraft.
- *  - What has waited leaves before the round before it is applied. A fault there ends this leader, and it would refuse
- *    its vote to an heir that lacks entries. */
+ * A batch costs about the same whatever it carries. It never waits for more proposals, only for the
+ * batch before it, and not for long, so that a slow network has many batches in flight.
+ *
+ * Invariant: a proposal is in libraft's log at once, so it keeps its order among whatever else the
+ * program asks of libraft.
+ *
+ * Invariant: a batch that has waited is sent before the previous one is applied. A fault in that
+ * apply ends this node's leadership, and it would refuse its vote to a successor that lacks
+ * entries. */
 
+/* A batch waits at most this long for the previous one. */
 #define BATCH_WAIT_MS 2u
 
 void rguard__batch_add(rguard_replica *rep, uint64_t index)
@@ -345,6 +361,8 @@ static bool leads(const rguard_replica *rep)
     return rguard__leads(rep->raft) && !rep->node.muted;
 }
 
+/* Returns true if the pending batch is to wait: the previous one is recent and not about to
+ * commit. */
 static bool waits(const rguard_replica *rep)
 {
     const struct rguard_proposal_batch *batch = &rep->batch;

@@ -1,16 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A change of members, from the request to its callback. One at a time:
+/* This file carries out a membership change, from the request to its callback, one at a time:
  *
  *     NONE -> WANTED -> UNDER_WAY -> OVER -> NONE
  *
  * An entry is appended from the loop, never inside libraft, which holds pointers into its
- * configuration. While a change is WANTED, the voters that it leaves answer a roll call
- * (members.c).
+ * configuration. While a change is WANTED, the voters that will remain must answer a ReadIndex
+ * round (see the last section).
  *
  * A change is one entry, so Raft itself finishes or undoes it when the leader dies. Only a
- * replacement is two. For example, "3 by 4" appends a note that says so together with the promotion
- * of 4, and then removes 3. A new leader whose last configuration follows such a note owes the
- * removal. */
+ * replacement is two. For example, "3 by 4" appends a control entry that says so together with the
+ * promotion of 4, and then removes 3. A new leader whose last configuration follows such an entry
+ * makes up for the removal. */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/testing.h>
@@ -20,7 +20,7 @@
 #include <stdio.h>
 #include <string.h>
 
-/* The members after a change, or why it is refused. */
+/* A plan holds the configuration after a change, or the reason why the change is refused. */
 struct rguard_plan
 {
     struct raft_configuration next;
@@ -52,6 +52,7 @@ static bool is_idle(const rguard_replica *rep)
     return rep->changes.step == RGUARD_CHANGE_NONE && rguard__members_committed(&rep->libraft);
 }
 
+/* Accepts @change as the change in progress. Its entry is appended later, from the loop. */
 static void want(rguard_replica *rep, const struct rguard_change *change, rguard_change_cb cb,
                  void *user)
 {
@@ -68,7 +69,8 @@ static void want(rguard_replica *rep, const struct rguard_change *change, rguard
     rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
 }
 
-/* A move to no address in particular is that of all members. */
+/* Begins a change that puts the addresses from rguard-recover --addresses into the log. A MOVE with
+ * an empty address stands for that change. */
 static void finish_moves(rguard_replica *rep)
 {
     const struct rguard_change all = {
@@ -81,7 +83,8 @@ static void finish_moves(rguard_replica *rep)
     }
 }
 
-/* As soon as that leaves a majority alive. Any other change takes its place. */
+/* Removes the voter that an interrupted replacement has left behind, as soon as a majority stays
+ * alive without it. Any other change that is appended first cancels this. */
 static void finish_replacement(rguard_replica *rep)
 {
     struct rguard_changes *c = &rep->changes;
@@ -105,7 +108,8 @@ static void finish_replacement(rguard_replica *rep)
 static void finish_pending_changes(rguard_replica *rep)
 {
     finish_replacement(rep);
-    rguard__moves_tick(&rep->peers); /* or its list would undo the next move */
+    /* A list of addresses that is done with must go, or it would undo the next move. */
+    rguard__moves_tick(&rep->peers);
     finish_moves(rep);
 }
 
@@ -180,7 +184,7 @@ static void on_committed(struct raft_change *req, int status)
     struct rguard_changes *c = &rep->changes;
     struct rguard_peer_state *member = rguard__peer_state(&rep->peers, c->change.id);
     if (c->change.kind == RGUARD_CHANGE_MOVE && member != NULL) {
-        member->answered_ms = 0; /* that was at the old address */
+        member->answered_ms = 0; /* That answer came from the old address. */
     }
     if (status != 0 || c->change.kind != RGUARD_CHANGE_REPLACE) {
         end(c, status == 0 ? 0 : RGUARD_ELOST);
@@ -194,7 +198,7 @@ static void on_committed(struct raft_change *req, int status)
 }
 
 /* Returns 0 when the majority after @plan has answered since the request, RGUARD_EBUSY while it
- * still may, and RGUARD_EREFUSED after an election timeout. A new standby changes no majority. */
+ * still may, and RGUARD_EREFUSED after an election timeout. A new non-voter changes no majority. */
 static int confirm(rguard_replica *rep, struct rguard_plan *plan)
 {
     struct rguard_changes *c = &rep->changes;
@@ -212,6 +216,8 @@ static int confirm(rguard_replica *rep, struct rguard_plan *plan)
     return c->waited_ms > rep->node.opt.election_ms ? RGUARD_EREFUSED : RGUARD_EBUSY;
 }
 
+/* Appends the change's entry if it is safe by now. Returns 0 if it has, or if the change is to
+ * wait, and otherwise the error for the callback. */
 static int append(rguard_replica *rep)
 {
     struct rguard_changes *c = &rep->changes;
@@ -222,7 +228,7 @@ static int append(rguard_replica *rep)
     }
     if (!rguard__members_committed(&rep->libraft) ||
         (replaces && rep->peers.identity.barrier.busy)) {
-        return 0; /* at a later tick */
+        return 0; /* A later tick tries again. */
     }
     const bool moves_all = c->change.kind == RGUARD_CHANGE_MOVE && c->address[0] == '\0';
     int rv = moves_all ? plan_moves(rep, &plan) : plan_change(rep, &c->change, &plan);
@@ -230,10 +236,11 @@ static int append(rguard_replica *rep)
         return 0; /* The next answer or tick tries again. */
     }
     if (rv == RGUARD_EBUSY && c->read_index_round != 0) {
-        rv = RGUARD_EREFUSED; /* The standby that was to be promoted has stopped answering. */
+        rv = RGUARD_EREFUSED; /* The non-voter that was to be promoted has stopped answering. */
     }
     if (rv != 0) {
-        return c->to_remove == c->change.id ? RGUARD_ELOST : rv; /* it is still owed */
+        /* The replacement is half done, and its removal is tried again later. */
+        return c->to_remove == c->change.id ? RGUARD_ELOST : rv;
     }
     c->request.data = rep;
     if ((replaces && rguard__control_entry_append(&rep->peers, RGUARD_CONTROL_REPLACE, c->change.id,
@@ -262,7 +269,8 @@ bool rguard__awaits_successor(const rguard_replica *rep)
            rep->changes.change.kind == RGUARD_CHANGE_LEAD;
 }
 
-/* The heir is told when it has every entry, so that nobody can refuse it a vote. */
+/* Advances a transfer of leadership. The successor is told to campaign only when it has every
+ * entry, so that nobody can refuse it a vote. */
 static void await_successor(rguard_replica *rep)
 {
     struct rguard_changes *c = &rep->changes;
@@ -298,7 +306,8 @@ void rguard__changes_process(rguard_replica *rep)
         await_successor(rep);
     }
     if (c->step == RGUARD_CHANGE_OVER) {
-        rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0); /* for reads that have waited */
+        /* Reads may have waited for this change. */
+        rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
         answer(rep, c->status);
     }
 }
@@ -329,12 +338,13 @@ void rguard__changes_cancel(rguard_replica *rep)
 
 /* ---- which changes are refused --------------------------------------------------------------- */
 
-/* The members as a leader sees them, and which changes it refuses.
+/* This section describes the members as a leader sees them, and decides which changes it refuses.
  *
- * Invariant: after a change that is allowed, more than half of the voters are alive and can vote.
- * A request is judged by the answers of the last election timeout. A member may have hung since, so
- * the entry is appended only when that majority has also answered a roll call which began after the
- * request. A standby that is behind is refused its vote, and is in no other change's way. */
+ * Invariant: after an allowed change, more than half of the voters are alive and can vote. A
+ * request is judged by the answers of the last election timeout. A member may have hung since, so
+ * the entry is appended only when that majority has also answered a ReadIndex round which began
+ * after the request. A non-voter that is behind is not promoted, and is in no other change's
+ * way. */
 
 struct rguard_member rguard__member(rguard_replica *rep, const struct raft_server *s)
 {
@@ -354,7 +364,7 @@ struct rguard_member rguard__member(rguard_replica *rep, const struct raft_serve
     if (rguard__takes_proposals(rep->raft)) {
         const struct rguard_peer_state *c = rguard__peer_state(&rep->peers, s->id);
         const struct rguard_progress p = rguard__progress(rep->raft, s->id);
-        if (c != NULL) { /* of the first release only the connection is known */
+        if (c != NULL) { /* Of a member of release 0.1, only the connection is known. */
             m.alive = c->status == RGUARD_PEER_SAME_CLUSTER && c->answered_ms != 0 &&
                       rguard__now(node) - c->answered_ms < node->opt.election_ms;
         }
@@ -374,7 +384,8 @@ static int check_address(rguard_replica *rep, const char *address, struct rguard
         return REFUSE(-EINVAL, rv == RGUARD_EREFUSED ? "an address off loopback needs TLS"
                                                      : "the address is not host:port");
     }
-    if (rep->node.member.cluster == 0) { /* and so there are no enquiries */
+    /* Without a cluster id there are no membership queries. */
+    if (rep->node.member.cluster == 0) {
         return REFUSE(RGUARD_EBUSY, "the cluster has no id yet: upgrade and start all members");
     }
     for (unsigned i = 0; i < plan->next.n; i++) {
@@ -385,6 +396,7 @@ static int check_address(rguard_replica *rep, const char *address, struct rguard
     return 0;
 }
 
+/* Returns 0 if the member @s is alive and has the entries that were committed a short while ago. */
 static int check_caught_up(rguard_replica *rep, const struct raft_server *s,
                            struct rguard_plan *plan)
 {
@@ -400,7 +412,8 @@ static int check_caught_up(rguard_replica *rep, const struct raft_server *s,
     return 0;
 }
 
-/* A member of the first release knows no roll call, so its connection has to do. */
+/* Returns true if member @id has answered that ReadIndex round or a later one. A member of release
+ * 0.1 cannot, so its connection has to do. */
 static bool has_answered(rguard_replica *rep, uint64_t id, uint64_t read_index_round)
 {
     const struct rguard_peer_state *c = rguard__peer_state(&rep->peers, id);
@@ -409,8 +422,9 @@ static bool has_answered(rguard_replica *rep, uint64_t id, uint64_t read_index_r
            (c != NULL && c->read_index_acked >= read_index_round);
 }
 
-/* Member @moved does not count, as nobody knows whether it answers at its new address. Member @gone
- * is as good as removed. Unless @roll_call is 0, only those count that have answered it. */
+/* Returns 0 if a majority of the voters in @plan is alive. Member @moved does not count as alive,
+ * since nobody knows whether it answers at its new address. Member @gone counts as removed. If a
+ * ReadIndex round is given, only those count that have answered it. */
 static int check_majority(rguard_replica *rep, uint64_t moved, uint64_t gone,
                           uint64_t read_index_round, struct rguard_plan *plan)
 {
@@ -513,6 +527,7 @@ static int change_one(rguard_replica *rep, const struct rguard_change *c, struct
     }
 }
 
+/* Fills @plan with the configuration after @c. After an error, plan->why has the reason. */
 static int plan_change(rguard_replica *rep, const struct rguard_change *c, struct rguard_plan *plan)
 {
     const struct raft_configuration *now = rguard__members(rep->raft);
@@ -529,7 +544,8 @@ static int plan_change(rguard_replica *rep, const struct rguard_change *c, struc
                    : check_majority(rep, c->kind == RGUARD_CHANGE_MOVE ? c->id : 0, 0, 0, plan);
 }
 
-/* True when a majority of the voters that @plan leaves has answered @roll_call, or a later one. */
+/* Returns true when a majority of the voters that @plan leaves has answered the given ReadIndex
+ * round, or a later one. */
 static bool plan_is_confirmed(rguard_replica *rep, const struct rguard_change *c,
                               struct rguard_plan *plan, uint64_t read_index_round)
 {
@@ -540,7 +556,7 @@ static bool plan_is_confirmed(rguard_replica *rep, const struct rguard_change *c
             check_majority(rep, 0, c->id, read_index_round, plan) == 0);
 }
 
-/* Every member to where protocol/membership.c has it. */
+/* Fills @plan with every member at the address that rguard-recover --addresses has given it. */
 static int plan_moves(rguard_replica *rep, struct rguard_plan *plan)
 {
     const struct raft_configuration *now = rguard__members(rep->raft);

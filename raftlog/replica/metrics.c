@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A replica in Prometheus's text format, version 0.0.4. docs/operate/monitoring.md lists the names.
+/* This file writes a replica's metrics in Prometheus's text format, version 0.0.4.
+ * docs/operate/monitoring.md lists the names.
  *
  * Every counter is there from the start, so that its first step shows as an increase. What is not
- * known has no sample. Labels hold numbers and our own words only: nothing needs escaping. */
+ * known has no sample. Labels hold only numbers and fixed words, so nothing needs escaping. */
 #include "raftlog/replica/replica.h"
 
 #include <dirent.h>
@@ -16,7 +17,7 @@
 struct page
 {
     struct rguard_text text;
-    const char *name; /* of the family that is being written */
+    const char *name; /* This is the name of the metric family that is being written. */
 };
 
 struct member_list
@@ -66,7 +67,7 @@ static void counter(struct page *p, const char *name, uint64_t value, const char
     sample(p, "", value);
 }
 
-/* Not by %g, which writes a comma in some locales. */
+/* Formats @us microseconds as seconds. It avoids %g, which writes a comma in some locales. */
 static const char *seconds(char out[32], uint64_t us)
 {
     int n = snprintf(out, 32, "%" PRIu64 ".%06" PRIu64, us / 1000000, us % 1000000);
@@ -304,7 +305,8 @@ int rguard_replica_metrics(rguard_replica *rep, char *buf, size_t cap)
     storage(&p, rep);
     recovery(&p, rep, &info);
     content(&p, rep);
-    if (rep->apply.loading.what.reason == 0) { /* else the arenas may be a worker's */
+    /* During a load a worker may be using the arenas. */
+    if (rep->apply.loading.what.reason == 0) {
         scrub(&p, &rep->apply.engine);
     }
     members(&p, rep);
@@ -314,14 +316,15 @@ int rguard_replica_metrics(rguard_replica *rep, char *buf, size_t cap)
 
 /* ---- latency histograms ---------------------------------------------------------------------- */
 
-/* How long commands take. Every one is counted, but those that travel together share a reading of
- * the clock.
+/* Two histograms measure how long commands take. Every command is counted, but those that travel
+ * together share a reading of the clock.
  *
  *     proposed ---- commit ----> libraft applies the first ---- apply ----> it has applied them all
  *
- * The clock is the system's: the channel's has only milliseconds, and a simulator counts its
- * readings. */
+ * They use the system's clock, because the channel's has only milliseconds, and a simulator counts
+ * how often that one is read. */
 
+/* At most this many proposals share one reading of the clock. */
 #define PROPOSALS_A_READING 16u
 
 static uint64_t now_ns(void)
@@ -331,7 +334,7 @@ static uint64_t now_ns(void)
     return (uint64_t)now.tv_sec * 1000000000u + (uint64_t)now.tv_nsec;
 }
 
-/* The upper bound of bucket @i. */
+/* Returns the upper bound of histogram bucket @i, in nanoseconds. */
 static uint64_t bucket_ns(unsigned i)
 {
     static const uint64_t us[RGUARD_BUCKETS] = {

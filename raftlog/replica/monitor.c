@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Turns what happens to a replica into counts, events and probes (docs/operate/monitoring.md).
+/* This file turns what happens to a replica into counters, events and USDT probes
+ * (docs/operate/monitoring.md).
  *
- * Most of it is found by comparing, once in each pass of a turn. So the parts need not report
- * anything, and a notice that left from a signal handler is told of outside it. */
+ * Most changes are found by comparing with the values last seen, once in each pass of a loop step.
+ * So the other modules need not report anything, and a handover message that was sent from a signal
+ * handler is reported outside that handler. */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/crc32c.h>
@@ -33,6 +35,7 @@ const char *rguard__outcome_name(enum rguard_outcome outcome)
 
 /* ---- what is found by comparing -------------------------------------------------------------- */
 
+/* Stores @now in *@seen, and returns true if that is a change. */
 static bool changed(uint64_t *seen, uint64_t now)
 {
     bool differs = *seen != now;
@@ -65,7 +68,8 @@ static void watch_handovers(rguard_replica *rep)
     }
 }
 
-/* A pre-vote is no election yet. */
+/* Counts and reports an election that this node stands for, once a term. A pre-vote does not
+ * count. */
 static void watch_election(rguard_replica *rep)
 {
     const struct raft *r = rep->raft;

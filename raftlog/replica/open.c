@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Opening a replica: options, guards, directory, sockets, libraft. After a failure nothing is left
- * open. */
+/* This file opens, starts and closes a replica, and checks its options.
+ *
+ * Opening sets up the guards, the data directory, the sockets and libraft, in this order. After a
+ * failure nothing is left open. */
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/replica/replica.h"
 
@@ -104,7 +106,8 @@ int rguard__replica_open(const struct rguard_replica_options *given,
     rep->raft->data = rep;
     rguard__watchdog_open(&rep->node, rguard__loop_stalled, rep);
     rguard__disk_repair_open(rep);
-    if (rep->node.damage == RGUARD_DAMAGE_NONE) { /* else the log may be opened anew */
+    /* A damaged log may be opened anew, so its backend is logged later. */
+    if (rep->node.damage == RGUARD_DAMAGE_NONE) {
         rguard__say_backend(&rep->node);
     }
     rguard_trace(RGUARD_TRACE_START, 0, 0, rep->node.opt.id, 0);
@@ -138,7 +141,7 @@ void rguard__replica_wire(rguard_replica *rep)
     rep->requests.reads_waiting_tail = &rep->requests.reads_waiting;
 }
 
-/* What needs no undoing but replica_free(). */
+/* Does the part of opening that replica_free() alone can undo. */
 static int prepare(rguard_replica *rep, const struct rguard_replica_options *given, char *errmsg,
                    size_t cap)
 {
@@ -156,10 +159,11 @@ static int prepare(rguard_replica *rep, const struct rguard_replica_options *giv
     if (d->ring == NULL || rep->node.seams.nonce(rep->node.seams.user, &rep->node.nonce) != 0) {
         return rguard__fail(errmsg, cap, -ENOMEM, "out of memory or of randomness");
     }
-    rep->node.nonce &= ~UINT64_C(1); /* odd ones are of the first release (protocol/handshake.c) */
-    rep->node.nonce |= 2;            /* 0 means: not connected */
+    rep->node.nonce &= ~UINT64_C(1); /* An odd nonce marks a node of release 0.1. */
+    rep->node.nonce |= 2;            /* A nonce of 0 means "not connected". */
     if (!rep->node.opt.keep_sigpipe) {
-        signal(SIGPIPE, SIG_IGN); /* D7 */
+        /* A write to a closed connection would end the process (libraft's defect D7). */
+        signal(SIGPIPE, SIG_IGN);
     }
     return 0;
 }
@@ -178,7 +182,7 @@ static int open_channel(rguard_replica *rep, char *errmsg, size_t cap)
         .bind = o->bind,
         .tls = {o->key_file, o->cert_file, o->cert_key_file, o->ca_file},
         .timeout_ms = 5 * MAX(o->election_ms, 1000),
-        /* Often enough for a founder to see that it is being shut out (protocol/cluster_id_bootstrap.c). */
+        /* Peers redial often enough for a bootstrapping node to see that it is being shut out. */
         .max_retry_ms = MIN(o->election_ms, 1000) / 2,
         .errmsg = errmsg,
         .errmsg_cap = cap};
@@ -215,9 +219,8 @@ static int real_nonce(void *user, uint64_t *out)
 
 /* ---- starting -------------------------------------------------------------------------------- */
 
-/* Starting a replica. One with a log replays it at once. An empty one first asks its peers whether
- * there is a cluster (protocol/cluster_id_bootstrap.c), and begins when it knows. A damaged one heals first
- * (healing.c). */
+/* A replica with a log replays it at once. An empty one first asks its peers whether there is a
+ * cluster already, and starts when it knows. A damaged one is repaired first (repair.c). */
 
 int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
 {
@@ -246,7 +249,7 @@ int rguard_replica_start(rguard_replica *rep, char *errmsg, size_t errmsg_cap)
         bool empty = rguard_wal_last_index(rep->node.wal) == 0 && rguard__is_fresh(&rep->peers);
         return take_part(rep, empty, errmsg, errmsg_cap);
     }
-    if (rep->node.opt.n_peers == 0) { /* nobody to ask */
+    if (rep->node.opt.n_peers == 0) { /* There is nobody to ask. */
         rguard__identity_mark_lost(&rep->peers);
         return take_part(rep, false, errmsg, errmsg_cap);
     }
@@ -269,6 +272,8 @@ void rguard__replica_begin(rguard_replica *rep, enum rguard_bootstrap_decision b
     }
 }
 
+/* Starts libraft, after bootstrapping a new cluster if @found is true. If the directory is damaged
+ * it begins the repair instead. */
 static int take_part(rguard_replica *rep, bool found, char *errmsg, size_t errmsg_cap)
 {
     if (rep->node.damage != RGUARD_DAMAGE_NONE) {
@@ -314,7 +319,7 @@ static int take_part(rguard_replica *rep, bool found, char *errmsg, size_t errms
     const bool lone = rguard__libraft_started(&rep->libraft);
     rguard__divergence_resume(rep);
     if (lone) {
-        rguard__loop_tick(rep); /* a lone voter leads when this function returns */
+        rguard__loop_tick(rep); /* A lone voter is the leader when this function returns. */
     }
     rguard__loop_step_end(rep);
     return 0;
@@ -326,7 +331,8 @@ static int by_id(const void *a, const void *b)
     return (x->id > y->id) - (x->id < y->id);
 }
 
-/* Every founder writes the first entry by itself: in one order, whatever the options say. */
+/* Writes the first configuration. Every initial member writes that entry by itself, so the members
+ * are sorted by id, whatever their order in the options. */
 static int bootstrap(rguard_replica *rep)
 {
     struct raft_configuration conf;
@@ -351,14 +357,15 @@ static const char *known_address(const rguard_replica *rep, uint64_t id)
     return rguard__moved(&rep->peers, id, rguard__conf_address(rguard__members(rep->raft), id));
 }
 
-/* The configuration in the log decides. A node that listens elsewhere would wait for ever to be
- * called; other differences are worth a line. A learner's log may end before its own move. */
+/* Compares the addresses in the options with the configuration in the log, which decides. A wrong
+ * own address is an error, because the node would wait for ever to be called; other differences are
+ * logged. A recovering member is exempt, since its log may end before its own change of address. */
 static int compare_addresses(rguard_replica *rep, char *errmsg, size_t cap)
 {
     const struct raft_configuration *conf = rguard__members(rep->raft);
     const char *own = known_address(rep, rep->node.opt.id);
     if (rep->node.opt.join != NULL) {
-        return 0; /* the cluster is asked, whose log may be ahead of this one */
+        return 0; /* The cluster is asked instead, whose log may be ahead of this one. */
     }
     if (conf->n == 0) {
         rguard__say(&rep->node, RGUARD_LOG_WARN,
@@ -401,12 +408,15 @@ static void log_recovery(rguard_replica *rep, uint64_t began_ms)
 
 /* ---- closing --------------------------------------------------------------------------------- */
 
-/* Closing a replica: handover, libraft, channel, log (io.c), and last the program's callback. */
+/* A closing replica hands over, then closes libraft, the channel and the log (raft_io.c), and runs
+ * the program's callback last. */
 
-#define SUCCESSOR_WAIT_MS 1000u /* one who has not come by then is closing, too */
+/* A closing leader waits at most this long for a successor. One that takes longer is closing
+ * too. */
+#define SUCCESSOR_WAIT_MS 1000u
 
-/* A leader tells its followers and waits, for half an election timeout at most, until one has taken
- * over: a planned restart then costs the clients milliseconds. */
+/* A leader sends its handover message and waits, for half an election timeout at most, until a
+ * follower has taken over. A planned restart then costs the clients milliseconds. */
 void rguard_replica_close(rguard_replica *rep, void (*cb)(void *user), void *user)
 {
     rguard__batch_flush(rep);
@@ -423,7 +433,8 @@ void rguard_replica_close(rguard_replica *rep, void (*cb)(void *user), void *use
         return;
     }
     if (rep->node.started) {
-        rguard__arm(&rep->node, RGUARD_TIMER_HANDOVER, 0); /* not from inside a turn */
+        /* The caller may be inside a loop step, so a timer does the rest. */
+        rguard__arm(&rep->node, RGUARD_TIMER_HANDOVER, 0);
     } else {
         rguard__replica_finish_close(rep);
     }
@@ -474,10 +485,10 @@ static void replica_free(rguard_replica *rep)
 
 /* ---- options --------------------------------------------------------------------------------- */
 
-/* The program's options: taken whatever release it was compiled for, checked, and given their
- * defaults. */
+/* The options are accepted from a program that was compiled for any release. They are checked, and
+ * given their defaults. */
 
-/* Sizes in the first release. */
+/* The two structs had these sizes in release 0.1, and no valid caller passes less. */
 #define FIRST_OPTIONS (offsetof(struct rguard_replica_options, log_user) + sizeof(void *))
 #define FIRST_ENGINE  (offsetof(struct rguard_engine, n_arenas) + sizeof(size_t))
 

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* struct raft_fsm: libraft has a committed entry for the engine, or wants its state, or has another
- * one for it.
+/* This file implements struct raft_fsm, through which libraft applies a committed entry, takes a
+ * snapshot of the state, or replaces it.
  *
- * An entry that fails is recovered from and applied again inside the same call (recovery.c):
- * libraft never notices. Only when that call has returned is the proposer answered. It returns no
- * error, which a leader would swallow, except when the replica is POISONED and mute already. */
+ * An entry that fails is rolled back and applied again inside the same call (rollback.c), so
+ * libraft never notices. The proposer is answered only when that call has returned. A leader would
+ * swallow an error from it, so it returns none unless the replica is POISONED and muted already. */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
@@ -33,10 +33,11 @@ void rguard__fsm_init(rguard_replica *rep)
     rguard__poison_load(&rep->apply);
 }
 
+/* Applies the next committed command, and records the digest of the resulting state. */
 static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void **result)
 {
     rguard_replica *rep = fsm->data;
-    uint64_t index = rguard__applied(rep->raft) + 1; /* libraft 0.15 passes no index */
+    uint64_t index = rguard__applied(rep->raft) + 1; /* libraft 0.15 passes no index. */
     uint64_t term = rguard__log_term(rep->raft, index);
     rguard__watchdog_pulse(&rep->node);
     rguard__cluster_id_applied(&rep->peers);
@@ -46,7 +47,7 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
     }
     if (rguard__durable_ahead(&rep->apply)) {
         rguard__skip_entry(&rep->apply, (struct rguard_command){term, index, *buf});
-        *result = NULL; /* it was proposed in another run */
+        *result = NULL; /* The proposer was in an earlier process. */
         return 0;
     }
     rguard__latency_applying(&rep->latency);
@@ -66,6 +67,8 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
     return 0;
 }
 
+/* Applies @c, with a rollback and a retry after a failure. Returns false if the replica is
+ * POISONED. */
 static bool apply_or_recover(rguard_replica *rep, struct rguard_command c)
 {
     struct rguard_violation v;
@@ -81,6 +84,8 @@ static bool apply_or_recover(rguard_replica *rep, struct rguard_command c)
     return goes_on;
 }
 
+/* Has the engine begin a snapshot. Returns RAFT_BUSY if it cannot now, or if its state is
+ * damaged. */
 static int take_state(rguard_replica *rep, struct raft_buffer *out)
 {
     const bool sliced = !rguard__in_one_piece(&rep->apply);
@@ -90,13 +95,15 @@ static int take_state(rguard_replica *rep, struct raft_buffer *out)
     }
     RGUARD_FP_POINT("raftlog/snapshot.make", "before the engine is asked for a snapshot");
     struct rguard_violation v;
-    if (!sliced && !rguard__arenas_intact(&rep->apply, &v)) { /* they must not become a snapshot */
+    /* Damaged arenas must not become a snapshot. */
+    if (!sliced && !rguard__arenas_intact(&rep->apply, &v)) {
         rguard__contain_damage(rep, &v);
         return RAFT_BUSY;
     }
     int rv = rguard__serialise(&rep->apply, out);
     if (rv != 0) {
-        rguard__compaction_failed(&rep->storage); /* the next one may, too */
+        /* The next attempt may fail too, so it waits. */
+        rguard__compaction_failed(&rep->storage);
         if (rguard__snapshot_failed(&rep->apply, rv, &v)) {
             rguard__contain_damage(rep, &v);
         }
@@ -105,7 +112,8 @@ static int take_state(rguard_replica *rep, struct raft_buffer *out)
     return 0;
 }
 
-/* RAFT_BUSY: libraft tries again after the next entry. */
+/* Begins a snapshot for libraft. After RAFT_BUSY libraft tries again when it has applied the next
+ * entry. */
 static int fsm_snapshot(struct raft_fsm *fsm, struct raft_buffer *bufs[], unsigned *n_bufs)
 {
     rguard_replica *rep = fsm->data;
@@ -139,8 +147,9 @@ static int fsm_snapshot_finalize(struct raft_fsm *fsm, struct raft_buffer *bufs[
     return 0;
 }
 
-/* The data is in a file. At the start it has been loaded by now (load.c), and one from the leader
- * has been read (snapshots.c). Owns the buffer on success only; on failure libraft frees it. */
+/* Completes the load of a snapshot. @buf has no data, which stays in the file: at the start it has
+ * been loaded by now (snapshot_load.c), and the leader's has been read by a worker (snapshot.c).
+ * This function owns @buf on success only; after a failure libraft frees it. */
 static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf)
 {
     rguard_replica *rep = fsm->data;
@@ -158,8 +167,8 @@ static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf)
     if (rv != 0) {
         rguard__say(&rep->node, RGUARD_LOG_ERROR, "engine refused the snapshot: %s",
                     rguard_strerror(rv));
-        if (rep->node
-                .started) { /* libraft 0.15 would go on with a log that the state does not fit */
+        /* libraft 0.15 would go on with a log that the state does not fit. */
+        if (rep->node.started) {
             rguard__node_die(&rep->node, "a snapshot from the leader cannot be restored");
         }
         rep->full.now = rv == -ENOSPC;

@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* struct raft_io: what libraft asks of the storage and the clock. send.c and snapshots.c have the
- * rest.
+/* This file implements struct raft_io, through which libraft reaches the storage and the clock.
+ * Messages are in raft_rpc.c, and snapshots in snapshot.c.
  *
- * libraft 0.15 is never told of a failed write: after two of them it truncates at an index that is
- * gone, and crashes. The process ends instead (fatal.c); a full disk is waited for (full.c). */
+ * Invariant: libraft is never told of a failed write. After two of them, version 0.15 truncates at
+ * an index that is gone, and crashes. The process ends instead (state.c), and a full disk is waited
+ * for (disk_full.c). */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
@@ -31,12 +32,15 @@ static int io_set_vote(struct raft_io *io, raft_id id)
 
 /* ---- entries --------------------------------------------------------------------------------- */
 
-/* D1, D2 without their cure: libraft hears of a failed append, and everybody goes on. */
+/* Returns true in a test that switches off the workaround for libraft's defect D1 or D2
+ * (docs/internals/libraft.md). libraft then hears of a failed append, and the replica goes on. */
 static bool goes_on(void)
 {
     return RGUARD_TEST_OFF("d1") || RGUARD_TEST_OFF("d2");
 }
 
+/* Queues entries for the log on disk, after term and vote are durable and the checksums of the
+ * commands are verified. */
 static int io_append(struct raft_io *io, struct raft_io_append *req,
                      const struct raft_entry entries[], unsigned n, raft_io_append_cb cb)
 {
@@ -69,9 +73,9 @@ static int io_append(struct raft_io *io, struct raft_io_append *req,
     return 0;
 }
 
-/* A barrier that is to say something gets its bytes here, and gives them back if it is not
- * taken. A leader's other barriers come with eight bytes as malloc() left them, which are for
- * neither disk nor peers. */
+/* Submits the entries to the log. A barrier that is to be a control entry gets its bytes here, and
+ * gives them back if the log does not take it. A leader's other barriers carry eight uninitialised
+ * bytes of the heap, which are zeroed so that they reach neither disk nor peers. */
 static int append(rguard_replica *rep, struct rguard_append *a, const struct raft_entry *entries,
                   unsigned n)
 {
@@ -101,7 +105,8 @@ static int append(rguard_replica *rep, struct rguard_append *a, const struct raf
     return 0;
 }
 
-/* Entries are durable. Only now does a follower acknowledge them, or a leader count itself. */
+/* Tells libraft that entries are durable. Only now does a follower acknowledge them, or a leader
+ * count itself among those that have them. */
 static void on_appended(void *user, int status)
 {
     const struct rguard_append a = *(struct rguard_append *)user;
@@ -113,7 +118,7 @@ static void on_appended(void *user, int status)
         if (rep->node.ended) {
             rguard__append_lost(a.req, a.cb);
         }
-        return; /* else the turn that this is part of ends the process */
+        return; /* Unless the replica is closed, the present loop step ends the process. */
     }
     RGUARD_FP_POINT("raftlog/appended", "entries are durable, libraft does not know yet");
     if (!rep->node.dead) {
@@ -211,7 +216,7 @@ static int io_start(struct raft_io *io, unsigned msecs, raft_io_tick_cb tick, ra
     if (rguard__conf_lone(rguard__members(rep->raft), rep->node.opt.id) &&
         rguard__is_recovering(&rep->node) && rep->node.member.company == 0) {
         rguard__identity_mark_intact(
-            &rep->peers); /* what it has forgotten it had promised to itself */
+            &rep->peers); /* A lone voter has promised its lost entries to nobody else. */
     }
     rguard__floor_check(&rep->peers);
     rguard__libraft_starting(&rep->libraft, tick, recv);
@@ -225,7 +230,8 @@ static void io_channel_closed(void *user)
     rep->node.channel = NULL;
     rguard__sends_failed(rep);
     rguard__snapshot_refused(rep);
-    rep->close.wal_status = rguard_wal_close(rep->node.wal); /* runs what is in flight to its end */
+    /* Closing the log completes the writes that are in flight. */
+    rep->close.wal_status = rguard_wal_close(rep->node.wal);
     rep->node.wal = NULL;
     rep->close.io_closed(&rep->libraft.io);
 }

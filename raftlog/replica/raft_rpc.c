@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* libraft sends a message. Nothing leaves before the vote is durable, or while the replica is
- * contained.
+/* This file passes Raft's own messages between libraft and the peers, in both directions.
  *
- * libraft hears of the outcome from the loop, never at once: version 0.15 frees an AppendEntries
- * twice when the answer to it cannot be sent. */
+ * Invariant: no message leaves before term and vote are durable, and none leaves or reaches libraft
+ * while the replica is contained.
+ *
+ * libraft hears the outcome of a send from the loop, and not at once, because version 0.15 frees an
+ * AppendEntries twice if the answer to it cannot be sent. */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
@@ -12,13 +14,14 @@
 #include <errno.h>
 #include <stdlib.h>
 
-/* One message on its way to libraft's callback; AppendEntries may be several frames. */
+/* This struct tracks a message until libraft's callback runs. An AppendEntries may take several
+ * frames. */
 struct rguard_sending
 {
     struct raft_io_send *req;
     raft_io_send_cb cb;
     rguard_replica *rep;
-    unsigned parts; /* frames not yet written */
+    unsigned parts; /* This many frames have not been written yet. */
     int status;
     struct rguard_sending *next;
 };
@@ -35,7 +38,8 @@ int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
     rguard_replica *rep = io->impl;
     struct raft_message m = *message;
     if (rguard__batch_holds(rep, &m)) {
-        return RAFT_NOCONNECTION; /* said at once, it leaves the peer's progress as it was */
+        /* An immediate error leaves the peer's progress in libraft as it was. */
+        return RAFT_NOCONNECTION;
     }
     struct rguard_sending *s = sending_get(rep);
     if (s == NULL) {
@@ -44,7 +48,8 @@ int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
     *s = (struct rguard_sending){.req = req, .cb = cb, .rep = rep};
     if (rguard__peer_status(&rep->peers, m.server_id) == RGUARD_PEER_UNKNOWN &&
         is_too_new(rep, &m)) {
-        m.append_entries.n_entries = 0; /* a heartbeat makes it say which release it has */
+        /* A heartbeat makes the peer say which release it runs. */
+        m.append_entries.n_entries = 0;
     }
     if (m.type == RAFT_IO_TIMEOUT_NOW || !rguard__may_send_to(&rep->peers, m.server_id) ||
         is_too_new(rep, &m) || rguard__store_vote(rep) != 0 ||
@@ -102,7 +107,7 @@ static void sending_part_done(void *user, int status)
     rguard__loop_step_end(rep);
 }
 
-/* Nothing was queued: libraft hears of it from the loop. */
+/* Ends a send that has queued no frame. libraft's callback runs later, from the loop. */
 static void sending_over(rguard_replica *rep, struct rguard_sending *s, int status)
 {
     rep->pending.send_dropped += status != 0;
@@ -121,7 +126,8 @@ void rguard__sends_failed(rguard_replica *rep)
     }
 }
 
-/* A member that came with an older release after the first ticket waits there for its upgrade. */
+/* Returns true if @m has an entry that its receiver is too old to apply. A member that has come
+ * with an older release or engine waits in front of that entry until it is upgraded. */
 static bool is_too_new(rguard_replica *rep, const struct raft_message *m)
 {
     if (m->type != RAFT_IO_APPEND_ENTRIES || RGUARD_TEST_OFF("too_new")) {
@@ -175,8 +181,8 @@ void rguard__deliver(rguard_replica *rep, struct raft_message *m)
     rguard__libraft_receive(&rep->libraft, m);
 }
 
-/* A request below the vote floor is dropped. So is a vote for a node that was a candidate already
- * when it was rolled back. */
+/* Returns true for a RequestVote from a log below this node's vote floor, and for a granted vote if
+ * this node may no longer campaign, as when it was rolled back while it was a candidate. */
 static bool is_barred_vote(const rguard_replica *rep, const struct raft_message *m)
 {
     if (m->type == RAFT_IO_REQUEST_VOTE) {

@@ -3,13 +3,13 @@
  * acknowledges nothing, but it talks to its peers:
  *
  *     REPAIRING   it fetches the records that it misses, and gives others those that it has
- *     RESYNCING   nobody has them, or records would not help: it asks the leader too (resync.c)
+ *     RESYNCING   nobody has them, or records would not help: it asks the leader for a re-sync
  *
  * For example, record 8 has rotted on node 1 and record 9 on node 2, and node 3 is gone. Each gets
  * its record from the other. Both logs are what they were, so both start as voters.
  *
  * A replica that runs has in memory all that it has promised. What the scrub finds on its disk is
- * mended beside its work. */
+ * repaired while it works. */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/testing.h>
@@ -17,10 +17,14 @@
 #include <errno.h>
 #include <sys/param.h>
 
+/* A repair needs at least this many free bytes on the disk. */
 #define LEAST_SPACE (64u << 10)
+/* A replica that waits to be repaired says so in the log at this interval. */
 #define REMINDER_MS 10000u
-#define SERVING_MS  500u /* that a busy disk may need for the records of one answer */
-#define RESYNC_WAIT 10u  /* election timeouts */
+/* A busy disk may need this long to read the records for one answer. */
+#define SERVING_MS 500u
+/* A diverged replica waits this many election timeouts for a re-sync, and then starts as it is. */
+#define RESYNC_WAIT 10u
 
 static void recall_members(rguard_replica *rep);
 static bool has_no_cluster_id(const rguard_replica *rep);
@@ -31,20 +35,23 @@ static bool resync_needs_no_grant(const rguard_replica *rep, uint64_t peer,
 static void resync_tick(rguard_replica *rep);
 static bool resync_now(rguard_replica *rep, uint64_t term);
 
-/* For the notes and new metadata, which are written before anything is freed. */
+/* Returns true if the disk has space for the notes and the new metadata, which are written before
+ * anything is freed. */
 static bool has_space_to_repair(const rguard_replica *rep)
 {
     return rguard__space_beside_log(&rep->storage) >= LEAST_SPACE ||
            RGUARD_TEST_OFF("healing_room");
 }
 
-/* Each attempt that the disk spoils makes the journal longer. */
+/* Returns true while the pause after a failed repair lasts. Each attempt that the disk spoils makes
+ * the repair journal longer. */
 static bool backs_off(const rguard_replica *rep)
 {
     return rguard__now(&rep->node) - rep->repair.tried_ms < rep->repair.backoff_ms;
 }
 
-/* Mends what has been offered to the log, which lacked @before until then. */
+/* Writes the records that have been offered to the log. @before is what the log lacked until
+ * then. */
 static void repair_offered(rguard_replica *rep, struct rguard_lack before)
 {
     struct rguard_disk_repair *h = &rep->repair;
@@ -109,7 +116,8 @@ static bool log_is_intact(const rguard_replica *rep)
     return rep->node.damage == RGUARD_DAMAGE_LOG && lack.places == 0 && !lack.hopeless;
 }
 
-/* Its log is whole, and the others may need its vote to get a leader at all. */
+/* Returns true if a diverged replica is to start without the re-sync that it asked for. Its log is
+ * intact, and the others may need its vote to elect a leader at all. */
 static bool has_waited_enough(const rguard_replica *rep)
 {
     return rep->node.damage == RGUARD_DAMAGE_STATE &&
@@ -117,6 +125,8 @@ static bool has_waited_enough(const rguard_replica *rep)
                rguard__resync_pause(rep) + (uint64_t)RESYNC_WAIT * rep->node.opt.election_ms;
 }
 
+/* Does the periodic work of a replica whose libraft is not running: handshakes, membership queries,
+ * and a reminder in the log. */
 static void keep_in_touch(rguard_replica *rep, struct rguard_lack lack)
 {
     rguard__arm(&rep->node, RGUARD_TIMER_TICK, rep->node.opt.heartbeat_ms);
@@ -151,7 +161,7 @@ bool rguard__disk_repair_step(rguard_replica *rep, bool tick)
         (void)rguard__cover_by_snapshot(&rep->node, rep->node.wal);
     }
     if (tick && lack.places > 0 && (lack.records == 0 || h->backoff_ms != 0) && !lack.hopeless) {
-        repair_offered(rep, lack); /* the disk has refused it before */
+        repair_offered(rep, lack); /* The disk has refused this repair before. */
     }
     if (log_is_intact(rep) || has_waited_enough(rep)) {
         h->diverged = rep->node.damage == RGUARD_DAMAGE_STATE;
@@ -208,7 +218,7 @@ static bool take_copies(rguard_replica *rep, uint64_t peer, const struct rguard_
     return good;
 }
 
-/* False: it is refused. */
+/* Handles a repair frame by its kind. Returns false if the frame is refused. */
 static bool hear(rguard_replica *rep, uint64_t peer, const struct rguard_repair_msg *a)
 {
     struct rguard_disk_repair *h = &rep->repair;
@@ -261,32 +271,35 @@ bool rguard__disk_repair_frame(rguard_replica *rep, uint64_t peer, const uint8_t
 
 /* ---- re-sync --------------------------------------------------------------------------------- */
 
-/* Re-sync: a member gives up what cannot be mended, and a leader sends it all again.
+/* In a re-sync a member discards what cannot be repaired, and a leader sends it all again.
  *
  *     1. it waits, the longer the more re-syncs it has had lately;
- *     2. the leader permits it (protocol/repair.c);
+ *     2. the leader grants it (protocol/repair.c);
  *     3. it notes its vote floor (util/vote_floor.h);
  *     4. the log is cut before its damage, or goes as a whole with the snapshots
  *        (storage/remains.c); term and vote stay;
  *     5. libraft starts, and the node votes by its floor.
  *
- * The floor keeps elections safe; the permit keeps a node from giving up the last copy. A node that
- * lacks only its snapshots may be needed to elect a leader at all. If no permit comes, it is
+ * The floor keeps elections safe; the grant keeps a node from giving up the last copy. A node that
+ * lacks only its snapshots may be needed to elect a leader at all. If no grant comes, it is
  * content with a running voter whose log reaches as far as its own.
  *
- * Invariant: a permit counts only in the process that has asked for it, and in which libraft has
+ * Invariant: a grant counts only in the process that has asked for it, and in which libraft has
  * never run. So the cluster has shown that it works without this member since its last promise. A
  * running replica that gets one ends, and the next process asks again. */
 
-#define MOST_RECENT 7u   /* the pause doubles with each */
-#define FORGIVEN    100u /* election timeouts, for one of them */
-#define GRANT_WAIT  2u   /* election timeouts, for a permit that a node can do without */
-#define HOUR_MS     3600000u
+/* At most this many recent re-syncs are counted. The pause before the next doubles with each. */
+#define MOST_RECENT 7u
+/* After this many election timeouts, one recent re-sync is no longer counted. */
+#define FORGIVEN 100u
+/* A node that could re-sync without a grant waits this many election timeouts for one. */
+#define GRANT_WAIT 2u
+#define HOUR_MS    3600000u
 
 /* ---- what the last process has left ---------------------------------------------------------- */
 
-/* Finds whom to talk to, without libraft.
- * As hearsay, which any log and any card is ahead of (protocol/membership.c). */
+/* Finds out from the directory who the peers are, without libraft. That list counts as hearsay,
+ * which any log and any reply to a membership query overrides. */
 static void recall_members(rguard_replica *rep)
 {
     struct rguard_membership_msg *newest = &rep->peers.query.newest;
@@ -348,14 +361,15 @@ uint64_t rguard__resync_pause(const rguard_replica *rep)
     return recent == 0 ? 0 : (uint64_t)rep->node.opt.election_ms << (recent - 1);
 }
 
+/* Returns the number by which this process recognises the answer to its present request. */
 static uint64_t echo(const rguard_replica *rep)
 {
     return rep->node.nonce + rep->repair.resyncs;
 }
 
-/* Its directory is of the first release, and so gets no re-sync.
- * A directory that is about to get an id, or has lost it, follows any leader that counts it as a
- * member. Not one of the first release, which may be all that is left of another cluster. */
+/* Returns true for a directory of release 0.1, which has no cluster id and gets no re-sync: it may
+ * be all that is left of another cluster. A directory that is about to get an id, or has lost it,
+ * follows any leader that counts it as a member. */
 static bool has_no_cluster_id(const rguard_replica *rep)
 {
     const struct rguard_wal_member *m = &rep->node.member;
@@ -363,6 +377,7 @@ static bool has_no_cluster_id(const rguard_replica *rep)
            !rguard__wal_is_forgetful(rep->node.wal);
 }
 
+/* Asks the leader to grant a re-sync, if this node may have one and its pause is over. */
 static void resync_ask(rguard_replica *rep)
 {
     if (has_no_cluster_id(rep) || !has_space_to_repair(rep) ||
@@ -380,7 +395,7 @@ static void resync_ask(rguard_replica *rep)
         (struct rguard_repair_msg){.kind = RGUARD_REPAIR_MSG_RESYNC_REQUEST, .echo = echo(rep)});
 }
 
-/* Is @a the answer to that? */
+/* Returns true if @a is the leader's grant for this process's request. */
 static bool resync_is_granted(const rguard_replica *rep, const struct rguard_repair_msg *a)
 {
     bool asked = rep->node.recovery_state == RGUARD_LADDER_RESYNCING ||
@@ -389,8 +404,8 @@ static bool resync_is_granted(const rguard_replica *rep, const struct rguard_rep
            (rep->node.member.cluster == 0 || rguard__repair_msg_is_ours(&rep->peers, a));
 }
 
-/* Tells whether the answer @a shows that this node, which has no usable snapshot, may give up its log without
- * a leader's grant. */
+/* Tells whether the answer @a shows that this node, which has no usable snapshot, may give up its
+ * log without a leader's grant. */
 static bool resync_needs_no_grant(const rguard_replica *rep, uint64_t peer,
                                   const struct rguard_repair_msg *a)
 {
@@ -429,8 +444,9 @@ static void resync_tick(rguard_replica *rep)
     }
 }
 
-/* ---- permitted ------------------------------------------------------------------------------- */
+/* ---- granted --------------------------------------------------------------------------------- */
 
+/* Stores the members, the count of re-syncs and the vote floor, before anything is discarded. */
 static int note_attempt(rguard_replica *rep)
 {
     struct rguard_notes *notes = &rep->repair.notes;
@@ -444,6 +460,8 @@ static int note_attempt(rguard_replica *rep)
     return rv != 0 ? rv : rguard__floor_raise(&rep->node);
 }
 
+/* Discards the damaged end of the log, or all of it with the snapshots, and opens the storage
+ * again. */
 static void discard_and_reopen(rguard_replica *rep, uint64_t term)
 {
     struct rguard_disk_repair *h = &rep->repair;
@@ -474,8 +492,9 @@ static void discard_and_reopen(rguard_replica *rep, uint64_t term)
     rguard__event(&rep->node, "resync", "\"kept\":%llu", kept);
 }
 
-/* Gives up the log. @term is the leader's, or 0 without a grant. Returns false if the disk takes no
- * note of it, and nothing has happened. */
+/* Carries out the re-sync. @term is the leader's, or 0 without a grant. A running replica records
+ * the decision and ends its process. Returns false if the disk takes no record of it, and nothing
+ * has happened. */
 static bool resync_now(rguard_replica *rep, uint64_t term)
 {
     struct rguard_disk_repair *h = &rep->repair;

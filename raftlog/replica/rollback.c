@@ -1,17 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What follows when the engine's state is damaged. Always in this order: a leader sends its notice,
- * the replica falls mute and steps down, the state is rolled back, and it is on probation until the
- * peers confirm it.
+/* This file decides what follows when the engine's state is damaged. The order is always the same:
+ * a leader sends its handover message, the replica is muted and steps down, the state is rolled
+ * back, and the replica is on probation until the peers confirm its digest.
  *
- * For example, entry 17 overruns a buffer on the leader. The notice leaves from the signal handler.
- * The window undoes its writes, the digest is that of entry 16 again, and entry 17 is applied once
- * more.
+ * A rollback is either a rewind, in which the window's undo log takes one entry back, or a reload,
+ * which rebuilds the state from an image or a snapshot, and the log.
+ *
+ * For example, entry 17 overruns a buffer on the leader. The handover message leaves from the
+ * signal handler. The window undoes its writes, the digest is that of entry 16 again, and entry 17
+ * is applied once more.
  *
  *     found                                      what follows
- *     in an apply, PRECISE                       rewind, if it passes apply/declared.c; else reload
+ *     in an apply, PRECISE                       rewind, if that can be trusted; else reload
  *     in an apply, IMPRECISE; or between two     reload, from an image or the newest snapshot
- *     a majority has another digest              reload, from the oldest snapshot (content.c)
- *     again on that entry, or after a reload     POISONED: the engine errs, and would on every replica
+ *     a majority has another digest              reload, from the oldest snapshot (digest.c)
+ *     again on that entry, or after a reload     POISONED: a bug that every replica would meet
  *     anything else, or the policy is to abort   the process ends */
 #include "raftlog/replica/replica.h"
 
@@ -22,11 +25,13 @@
 static void blame_entries(rguard_replica *rep, const struct rguard_violation *v);
 static bool stop_if_undeclared(rguard_replica *rep);
 
+/* A reload from a snapshot is tried this many times if new faults strike its replay. */
 #define RELOAD_ATTEMPTS 3u
 
-/* ---- the notice ------------------------------------------------------------------------------ */
+/* ---- the handover message -------------------------------------------------------------------- */
 
-/* Called by guard's trap. Async-signal-safe: reads two pages, send(2). */
+/* Sends the handover message from the guard's signal handler, if the violation is fatal or arose in
+ * an apply. It is async-signal-safe: it reads two pages and calls send(2). */
 static void on_violation(void *user, const struct rguard_violation *v)
 {
     rguard_replica *rep = user;
@@ -39,7 +44,8 @@ static void on_violation(void *user, const struct rguard_violation *v)
 int rguard__hook_violations(rguard_replica *rep)
 {
     int rv = rguard__handover_open(&rep->peers);
-    if (rv != 0 || rep->node.opt.host != NULL) { /* there ladder.c sends it */
+    /* For a group on a host, rguard__set_recovery_state() sends the message. */
+    if (rv != 0 || rep->node.opt.host != NULL) {
         return rv;
     }
     rv = rguard_guard_hook_add(on_violation, rep);
@@ -57,8 +63,9 @@ void rguard__unhook_violations(rguard_replica *rep)
 
 /* ---- in an apply ----------------------------------------------------------------------------- */
 
-/* The entry failed for the second time: an engine bug that every replica shares must end as quiet
- * unavailability, with the log intact, not as a cascade of elections. */
+/* Stops the replica, because an entry has failed for the second time. An engine bug that every
+ * replica shares must end as quiet unavailability with the log intact, and not as a cascade of
+ * elections. */
 static void poison(rguard_replica *rep, uint64_t term, uint64_t index)
 {
     rguard__poison_store(&rep->apply, term);
@@ -72,7 +79,8 @@ static void poison(rguard_replica *rep, uint64_t term, uint64_t index)
         (unsigned long long)index, (unsigned long long)term, rep->apply.poison.count);
 }
 
-/* The engine itself says that it cannot: the first time a new process may do better. */
+/* Handles an error that engine.apply() has returned. The first time the process ends, because a new
+ * one may do better. The second time the replica is poisoned. */
 static void refused_entry(rguard_replica *rep, int rv, uint64_t term, uint64_t index)
 {
     rguard__say(&rep->node, RGUARD_LOG_ERROR, "engine cannot apply entry %llu: %s (%d)",
@@ -87,7 +95,8 @@ static void refused_entry(rguard_replica *rep, int rv, uint64_t term, uint64_t i
     rguard__node_die(&rep->node, "a replica that skips an entry has diverged");
 }
 
-/* The window has undone everything. False: what is there now may not be what was there before. */
+/* Accepts the state that the window's undo log has restored. Returns false if that may differ from
+ * the state before the entry, so that a reload is needed. */
 static bool rewound(rguard_replica *rep, uint64_t term, uint64_t index)
 {
     uint64_t digest = rguard__engine_digest(&rep->apply);
@@ -102,13 +111,16 @@ static bool rewound(rguard_replica *rep, uint64_t term, uint64_t index)
     return true;
 }
 
+/* Recovers from a violation in the apply of @c, by a rewind or a reload. It poisons the replica or
+ * ends the process where neither can help. */
 static void roll_back(rguard_replica *rep, struct rguard_command *c, struct rguard_violation *v,
                       void **copy)
 {
     const uint64_t term = c->term, index = c->index;
     rep->recovery.violations++;
     rguard__frozen_thaw(&rep->apply);
-    /* Then it is the rollback that has failed, and not the entry once more. */
+    /* If the retry has made an undeclared write, the rollback has failed, and not the entry
+     * again. */
     const bool incomplete = rep->apply.undeclared.retried && v->kind == RGUARD_V_UNDECLARED_WRITE;
     v->repeat = incomplete ? 1 : rguard__poison_count(&rep->apply, index) - 1;
     rguard__say_violation(&rep->node, v);
@@ -139,9 +151,10 @@ static void roll_back(rguard_replica *rep, struct rguard_command *c, struct rgua
                          "the entry is damaged in memory and cannot be read from the log");
     }
     if (!undone || !rewound(rep, term, index)) {
-        rguard__poison_store(&rep->apply, term); /* a replay may end the process */
+        rguard__poison_store(&rep->apply, term); /* The replay may end the process. */
         if (v->kind == RGUARD_V_VALUE) {
-            rguard__images_invalidate(&rep->apply); /* copies of the memory that it was found in */
+            /* The images are copies of the memory in which the bad value was found. */
+            rguard__images_invalidate(&rep->apply);
         }
         rguard__reload(rep, rguard__applied(rep->raft));
     }
@@ -161,22 +174,24 @@ bool rguard__recover_entry(rguard_replica *rep, struct rguard_command *c, int rv
 
 /* ---- between two applies --------------------------------------------------------------------- */
 
-/* An image is a copy of memory. Who found a content that was never stored found it there, too. */
+/* Returns true if the images may share this damage. A wrong value or digest may have been in memory
+ * before they were copied from it. */
 static bool may_be_in_images(const struct rguard_violation *v)
 {
     return (v->kind == RGUARD_V_VALUE || v->kind == RGUARD_V_DIGEST) &&
            !RGUARD_TEST_OFF("image_value");
 }
 
-/* While a leader's snapshot is being installed, no reload can begin and none is needed. */
+/* Returns true if the leader's snapshot is being installed and will replace the damaged state. No
+ * reload can begin then, and none is needed. */
 static bool is_about_to_be_replaced(const rguard_replica *rep, const struct rguard_violation *v)
 {
     return rep->apply.loading.what.reason != 0 && rep->node.opt.policy == RGUARD_POLICY_REWIND &&
            rguard__reload_helps(v) && !RGUARD_TEST_OFF("damage_replaced");
 }
 
-/* libraft may be half way through something: the rest waits until it has returned, or applies the
- * next entry. */
+/* libraft may be in the middle of something, so the reload waits until libraft has returned or
+ * applies the next entry. */
 void rguard__contain_damage(rguard_replica *rep, struct rguard_violation *v)
 {
     v->term = rguard__term(rep->raft);
@@ -185,7 +200,7 @@ void rguard__contain_damage(rguard_replica *rep, struct rguard_violation *v)
     rep->recovery.violations++;
     rguard__frozen_thaw(&rep->apply);
     if (rep->node.muted) {
-        return; /* poisoned, or about to end */
+        return; /* The replica is poisoned, or the process is about to end. */
     }
     if (is_about_to_be_replaced(rep, v)) {
         rep->apply.loading.replaces_damage = true;
@@ -207,8 +222,9 @@ void rguard__contain_damage(rguard_replica *rep, struct rguard_violation *v)
     rep->recovery.suspect = true;
 }
 
-/* The engine errs, and every replica has the same damage: to reload after each entry, or to hand
- * over to the next one that does, would never end. */
+/* Poisons the replica, because a state that was just rebuilt is damaged again. That is a bug in the
+ * engine, which every replica shares. To reload after each entry, or to hand over to another that
+ * does, would never end. */
 static void errs_by_itself(rguard_replica *rep, const struct rguard_violation *v)
 {
     rguard__say_violation(&rep->node, v);
@@ -227,7 +243,8 @@ void rguard__reload_if_suspect(rguard_replica *rep)
     }
     rep->recovery.suspect = false;
     rguard__step_down(&rep->libraft);
-    if (rep->node.recovery_state == RGUARD_LADDER_CONTAINED) { /* no read has done it */
+    /* Otherwise a read has reloaded the state already. */
+    if (rep->node.recovery_state == RGUARD_LADDER_CONTAINED) {
         rguard__reload(rep, rguard__applied(rep->raft));
     }
     if (stop_if_undeclared(rep)) {
@@ -242,6 +259,8 @@ void rguard__reload_if_suspect(rguard_replica *rep)
 
 /* ---- reload ---------------------------------------------------------------------------------- */
 
+/* Rebuilds the state after entry @to from a snapshot, whose index goes to *@base, and the log. A
+ * diverged replica starts at the oldest snapshot, and afterwards removes the newer ones. */
 static int from_snapshot(rguard_replica *rep, uint64_t to, uint64_t *base)
 {
     struct raft_snapshot *s = NULL;
@@ -290,11 +309,12 @@ void rguard__reload(rguard_replica *rep, uint64_t to)
     uint64_t began_ms = rguard__now(&rep->node);
     uint64_t digest = rep->apply.digests.present, base = 0;
     RGUARD_FP_POINT("raftlog/reload", "before the state is made anew from snapshot and log");
-    /* A replica that differs has images of the same kind. */
+    /* The images of a diverged replica have diverged too. */
     bool image = !rep->recovery.diverged && rguard__reload_from_image(&rep->apply, to, &base) == 0;
     int rv = image ? 0 : from_snapshot_with_retries(rep, to, &base);
     if (rv != 0 && base != 0 && base == rep->storage.unloadable && !rep->recovery.diverged) {
-        rv = from_snapshot_with_retries(rep, to, &base); /* the older one */
+        /* That snapshot did not load, so try the older one. */
+        rv = from_snapshot_with_retries(rep, to, &base);
     }
     if (rep->apply.undeclared.convicted) {
         return;
@@ -312,7 +332,7 @@ void rguard__reload(rguard_replica *rep, uint64_t to)
     rguard__set_recovery_state(rep, RGUARD_LADDER_LOG_VERIFIED);
     rguard__set_recovery_state(rep, RGUARD_LADDER_ROLLED_BACK);
     rep->recovery.reloads++;
-    rep->recovery.misreads = false; /* that was of the state before */
+    rep->recovery.misreads = false; /* That finding was about the state before the reload. */
     rguard_trace(RGUARD_TRACE_ROLLED_BACK, rguard__term(r), to, rep->apply.digests.present, 2);
     rguard__say(&rep->node, RGUARD_LOG_WARN,
                 "state made anew in %llu ms from the %s at %llu and the log up to %llu%s",
@@ -349,7 +369,8 @@ void rguard__follow_verdict(rguard_replica *rep, enum rguard_verdict verdict)
             break;
         case RGUARD_VERDICT_DOUBTED:
             rep->divergence.doubted = true;
-            rguard__frozen_thaw(&rep->apply); /* that snapshot may hold the error */
+            /* The snapshot that is being taken may hold the error. */
+            rguard__frozen_thaw(&rep->apply);
             break;
         case RGUARD_VERDICT_STILL_DIVERGED:
             rguard__divergence_persists(rep);
@@ -367,14 +388,15 @@ void rguard__follow_verdict(rguard_replica *rep, enum rguard_verdict verdict)
 
 /* ---- undeclared writes ----------------------------------------------------------------------- */
 
-/* An engine whose undeclared writes keep raising the alarm. Every replica runs that engine, so no
- * reload, restart or other leader helps: the replica stops, with its log intact, and tells its
- * peers once. It does so when
+/* An engine that writes without rguard_touch() keeps raising violations. Every replica runs that
+ * engine, so no reload, restart or other leader helps: the replica stops, with its log intact, and
+ * tells its peers once. It does so when
  *
- *     an entry that was blamed does it again while it is examined (apply/declared.c)
+ *     an entry that was blamed does it again while it is examined (apply/apply.c)
  *     the scrubber keeps finding more than a flipped bit, and no entry is to blame
- *     two peers have stopped: this one would be the next, or stand for election for ever */
+ *     two peers have stopped: this one would be the next, or campaign for ever */
 
+/* The replica stops after so many findings of the scrubber, each within this time of the last. */
 #define MOST_FINDINGS 4u
 #define IN_A_ROW_MS   60000u
 
@@ -394,7 +416,8 @@ static void stop(rguard_replica *rep, const char *why)
                 why);
 }
 
-/* If @v may come of that, the entries up to its own are examined when they are applied again. */
+/* If @v may stem from an undeclared write, arranges that the entries up to its index are examined
+ * when they are applied again. */
 static void blame_entries(rguard_replica *rep, const struct rguard_violation *v)
 {
     struct rguard_recovery *r = &rep->recovery;
@@ -405,7 +428,8 @@ static void blame_entries(rguard_replica *rep, const struct rguard_violation *v)
     const bool old_store = v->kind == RGUARD_V_PAGE_DIGEST && v->access == RGUARD_ACCESS_WRITE;
     rep->apply.undeclared.few = !old_store;
     rep->apply.undeclared.last_suspect = v->index;
-    if (rep->node.opt.policy != RGUARD_POLICY_REWIND) { /* the next process examines them */
+    /* The next process will examine those entries. */
+    if (rep->node.opt.policy != RGUARD_POLICY_REWIND) {
         rep->apply.poison = (struct rguard_poison){.index = v->index};
         rguard__poison_store(&rep->apply, v->term);
     }
@@ -416,7 +440,8 @@ static void blame_entries(rguard_replica *rep, const struct rguard_violation *v)
     r->finding_ms = rguard__now(&rep->node);
 }
 
-/* True: the replica is POISONED now. */
+/* Stops the replica if the evidence of undeclared writes is sufficient. Returns true if the replica
+ * is POISONED now. */
 static bool stop_if_undeclared(rguard_replica *rep)
 {
     if (rep->apply.undeclared.convicted) {

@@ -1,6 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Snapshots between the engine and their files. libraft says when, and sees none of the data. While
- * the replica runs, files are written and read on a worker, so that heartbeats go on. */
+/* This file stores a snapshot: one that the engine has just begun, or one from the leader. libraft
+ * says when, and sees none of the data. A worker writes and reads the file, so that heartbeats go
+ * on.
+ *
+ *     rguard__snapshot_put()   libraft asks
+ *     put_first()              an own snapshot waits for a peer to confirm its digest
+ *     put_next()               the loop gets a slice from the engine  <--+
+ *     put_work()               the worker writes it                      |
+ *     put_done()               back on the loop  ------------------------+
+ *     put_over()               the log is trimmed or replaced, and libraft is told
+ *
+ * snapshot_send.c and snapshot_receive.c carry a snapshot to a follower, and snapshot_load.c gives
+ * it to the engine. */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/failpoint.h>
@@ -11,15 +22,16 @@
 
 /* ---- storing one ----------------------------------------------------------------------------- */
 
+/* A put is one snapshot on its way to the disk, with the request of libraft that it answers. */
 struct put
 {
     rguard_replica *rep;
     struct raft_io_snapshot_put *req;
     raft_io_snapshot_put_cb cb;
     struct rguard_put file;
-    bool views;      /* the worker has a view to write */
-    int refusal;     /* of the engine, in there */
-    uint64_t sender; /* the leader, if the snapshot is from there */
+    bool views;      /* True while the worker has a view to write. */
+    int refusal;     /* This is the engine's own error from writing the view, or 0. */
+    uint64_t sender; /* This is the leader that sent the snapshot, or 0. */
 };
 
 static int find_data(struct put *p);
@@ -54,7 +66,9 @@ int rguard__snapshot_put(struct raft_io *io, unsigned trailing, struct raft_io_s
     return 0;
 }
 
-/* Where the data comes from, if it is not in libraft's buffer. */
+/* Finds the source of the data if libraft's buffer does not hold it: the receiver's file, slices,
+ * or a view. For an own snapshot it also saves the library's section and prepares the content
+ * check. */
 static int find_data(struct put *p)
 {
     struct rguard_apply *ap = &p->rep->apply;
@@ -72,13 +86,15 @@ static int find_data(struct put *p)
         p->file.last = false;
     }
     rguard__check_begin(ap, p->file.snapshot->index);
-    if (ap->engine.digest_snapshot != NULL && !p->file.files) { /* view.c checks those */
+    /* rguard__view_write() checks a snapshot that consists of files. */
+    if (ap->engine.digest_snapshot != NULL && !p->file.files) {
         p->file.check = rguard__check_stored;
         p->file.user = p->rep;
     }
     return ap->section.take != NULL ? ap->section.take(ap, &p->file.section) : 0;
 }
 
+/* Begins to write the snapshot, or first asks the peers to confirm its digest. */
 static int put_first(struct put *p)
 {
     rguard_replica *rep = p->rep;
@@ -115,7 +131,8 @@ void rguard__snapshot_resume(rguard_replica *rep)
     }
 }
 
-/* Loop and worker take turns, so that whatever else the loop has to do comes between two slices. */
+/* Hands the next part to the worker. Loop and worker alternate, so that the loop's other work comes
+ * between two slices. */
 static int put_next(struct put *p)
 {
     rguard_replica *rep = p->rep;
@@ -131,6 +148,7 @@ static int put_next(struct put *p)
     return rep->node.net->work(rep->node.channel, put_work, put_done, p);
 }
 
+/* Writes the present part, on the worker. The leader's snapshot is then read into the engine. */
 static void put_work(void *user)
 {
     struct put *p = user;
@@ -168,13 +186,14 @@ static void put_done(void *user)
     rguard__loop_step_end(rep);
 }
 
+/* Finishes the put, whether it has succeeded or not, tells libraft, and frees @p. */
 static void put_over(struct put *p)
 {
     rguard_replica *rep = p->rep;
     const struct rguard_followers all = followers(rep);
     struct raft_buffer *bufs = p->file.snapshot->bufs;
     if (p->file.status == 0 && p->file.snapshot->n_bufs == 1) {
-        bufs->len = p->file.writer.head.bytes; /* that of a view was not known */
+        bufs->len = p->file.writer.head.bytes; /* The size of a view was not known before. */
     }
     end_if_unloadable(p);
     rguard__put_end(&rep->storage, &p->file, &all);
@@ -185,7 +204,7 @@ static void put_over(struct put *p)
         rguard__blame_installed(rep, p->sender);
     }
     if (!RGUARD_TEST_OFF("awaited_once")) {
-        rep->transfers.awaited = false; /* a follower that still waits asks again */
+        rep->transfers.awaited = false; /* A follower that still waits will ask again. */
     }
     if (p->file.status == 0 && p->file.alone && p->file.tight != 0) {
         rguard__withheld_clear(rep);
@@ -199,7 +218,8 @@ static void put_over(struct put *p)
         rguard__node_die(&rep->node, "a snapshot that replaces the log could not be stored");
     }
     p->cb(p->req, p->file.status == 0 ? 0 : RAFT_IOERR);
-    if (p->file.installs && rep->apply.loading.what.reason != 0) { /* libraft has been closed */
+    /* libraft has been closed, and so has not ended the load. */
+    if (p->file.installs && rep->apply.loading.what.reason != 0) {
         rep->apply.loading.status = RGUARD_ECANCELED;
         (void)rguard__loading_end(&rep->apply);
         rguard__free_forgotten(bufs);
@@ -227,8 +247,8 @@ static void put_free(struct put *p)
     free(p);
 }
 
-/* The log on disk has not been replaced yet: without this file the next process starts as this one
- * has. */
+/* Ends the process if the engine could not load the leader's snapshot. The log on disk has not been
+ * replaced yet, so without that file the next process starts as this one did. */
 static void end_if_unloadable(struct put *p)
 {
     rguard_replica *rep = p->rep;
@@ -250,8 +270,9 @@ void rguard__snapshot_refused(rguard_replica *rep)
     }
 }
 
-/* An own snapshot can wait, but a follower that is told so at once becomes unavailable: it hears of
- * it from the loop. One from the leader has emptied libraft's log already. */
+/* Refuses to store a snapshot for lack of memory. An own snapshot can wait, but an immediate error
+ * makes a follower unavailable, so libraft hears of it from the loop. The leader's snapshot fails
+ * at once, because libraft has emptied its log already. */
 static int refuse_put(rguard_replica *rep, unsigned trailing, struct raft_io_snapshot_put *req,
                       raft_io_snapshot_put_cb cb)
 {
@@ -267,7 +288,8 @@ static int refuse_put(rguard_replica *rep, unsigned trailing, struct raft_io_sna
 
 /* ---- one for a follower ---------------------------------------------------------------------- */
 
-/* libraft gets an empty one. When it sends that, feed.c learns for whom it is. */
+/* When libraft sends the empty snapshot, raft_rpc.c learns for which follower it is, and starts a
+ * sender. */
 int rguard__snapshot_get(struct raft_io *io, struct raft_io_snapshot_get *req,
                          raft_io_snapshot_get_cb cb)
 {

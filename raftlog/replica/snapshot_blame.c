@@ -1,18 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A snapshot can be bad although its checksums match: the damage was in memory before they were
  * computed. This file decides what follows, for the replica that has made it and for one that has
- * received it. complaints.c has what the maker does when it is told.
+ * received it. snapshot_complaints.c has what the maker does when it is told.
  *
  *     found by       how                               what follows
- *     its maker      the content has another digest    another is made; if that is bad too, the state
- *                    (apply/check.c)                   is reloaded
- *     its maker      it does not load (load.c)         an older one is loaded, and another is made
- *     a follower     it does not load                  the follower's process ends, and the next one
- *                                                      tells the leader. That makes another; if it is
- *                                                      bad too, the leader hands over
- *     a follower     it is outvoted, and no majority   it turns that member's offers down, so that
- *                    has agreed since the load         the member hands over. If the next leader's
- *                                                      snapshot cures it, the first member reloads
+ *     its maker      the content has another digest    another is made; if that is bad too, the
+ *                    (apply/snapshot.c)                state is reloaded
+ *     its maker      it does not load                  an older one is loaded, and another is made
+ *     a follower     it does not load                  the follower's process ends; the next one
+ *                                                      tells the leader, which makes another. If
+ *                                                      that is bad too, the leader hands over
+ *     a follower     it diverges, and no majority      it declines that member's offers, so that
+ *                    has agreed since the load         the member hands over. If the next one's
+ *                                                      snapshot cures it, the first reloads
  *
  * Invariant: a complaint makes nobody give up a snapshot unless the log can replace it. A follower
  * whose own engine is at fault costs the others a snapshot, or a handover at growing intervals. */
@@ -22,9 +22,12 @@
 
 #include <inttypes.h>
 
-#define SOURCE            "source"  /* the reminder's number is the id of a member */
-#define REFUSED           "refused" /* this one's is the entry of a snapshot */
-#define OTHER_LEADER_WAIT 10u       /* election timeouts that a follower waits for another leader */
+/* The name of this marker file holds the id of the member whose snapshot was loaded. */
+#define SOURCE "source"
+/* The name of this marker file holds the index of a snapshot that did not load. */
+#define REFUSED "refused"
+/* A follower waits this many election timeouts for another leader's snapshot. */
+#define OTHER_LEADER_WAIT 10u
 
 int rguard__blame_load(rguard_replica *rep)
 {
@@ -34,6 +37,7 @@ int rguard__blame_load(rguard_replica *rep)
 
 /* ---- the follower ---------------------------------------------------------------------------- */
 
+/* Sends @peer a complaint about the snapshot @t. @why is one of the RGUARD_ROUND_* values. */
 static void complain(rguard_replica *rep, uint64_t peer, struct rguard_transfer t, uint64_t why)
 {
     t = (struct rguard_transfer){
@@ -82,7 +86,8 @@ static bool another_is_connected(const rguard_replica *rep, uint64_t peer)
     return false;
 }
 
-/* A leader of an older release does not hand over, so the wait has an end. */
+/* Returns true if this replica has diverged since it loaded a snapshot of @peer, and waits for
+ * another member's. A leader of an older release does not hand over, so the wait has an end. */
 static bool doubts(rguard_replica *rep, uint64_t peer)
 {
     struct rguard_blame *b = &rep->blame;
@@ -135,8 +140,8 @@ void rguard__blame_cleared(rguard_replica *rep)
 
 /* ---- the maker ------------------------------------------------------------------------------- */
 
-/* One bad snapshot may have been damaged on its way out of the state. The second shows that the
- * state is. */
+/* One bad snapshot may have been damaged while it was serialised. A second one shows that the state
+ * itself is damaged. */
 void rguard__blame_made(rguard_replica *rep, const struct rguard_put *put)
 {
     struct rguard_blame *b = &rep->blame;
@@ -161,8 +166,8 @@ void rguard__blame_made(rguard_replica *rep, const struct rguard_put *put)
 
 /* ---- both ------------------------------------------------------------------------------------ */
 
-/* The reload begins at the oldest snapshot. If that holds the damage too, the load brings it into
- * the digest, and the replica is outvoted. */
+/* Reloads the state from the oldest snapshot. If that holds the damage too, the load brings it into
+ * the digest, and the peers then find that this replica has diverged. */
 static void reload(rguard_replica *rep)
 {
     struct rguard_violation v = {.kind = RGUARD_V_DIGEST, .class_ = RGUARD_CLASS_IMPRECISE};

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A follower complains about this replica's snapshots (blame.c has the whole story). The replica
- * makes another, lets another member lead, or reloads its state. */
+/* This file handles a follower's complaint about this replica's snapshots. The replica makes
+ * another snapshot, lets another member lead, or reloads its state. snapshot_blame.c says which
+ * follows when. */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/testing.h>
@@ -8,9 +9,12 @@
 #include <inttypes.h>
 #include <sys/param.h>
 
-#define PAUSE     4u /* election timeouts between two handovers, doubled each time */
+/* Handovers for complaints are this many election timeouts apart at first. The pause doubles each
+ * time, up to DOUBLINGS times. */
+#define PAUSE     4u
 #define DOUBLINGS 10u
 
+/* Returns true if a connected voter other than @follower has all committed entries. */
 static bool has_successor(rguard_replica *rep, uint64_t follower)
 {
     const struct raft_configuration *members = rguard__members(rep->raft);
@@ -26,7 +30,7 @@ static bool has_successor(rguard_replica *rep, uint64_t follower)
     return false;
 }
 
-/* Only a leader sends snapshots, so another member has to lead. */
+/* Hands over, so that @follower gets another member's snapshot: only a leader sends snapshots. */
 static void let_another_send(rguard_replica *rep, uint64_t follower)
 {
     struct rguard_blame *b = &rep->blame;

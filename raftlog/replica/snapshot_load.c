@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A snapshot's file becomes the engine's state. One that the engine cannot load is a damaged one:
- * the file stays, and the next older one is tried. */
+/* This file loads a snapshot's file into the engine. A snapshot that the engine cannot load counts
+ * as damaged: its file stays, and the next older one is tried. */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/testing.h>
@@ -8,7 +8,8 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
-/* Any thread. What the engine leaves unread is read for the checksum's sake. */
+/* Reads the library's section and gives the rest to the engine, on any thread. What the engine
+ * leaves unread is read too, so that the checksum is verified. */
 static int read_into_state(struct rguard_apply *ap, struct rguard_snapshot_reader *r)
 {
     rguard_stream in = {.read = rguard__reader_read, .user = r};
@@ -44,7 +45,8 @@ int rguard__load_now(rguard_replica *rep, int reason, uint64_t index, uint64_t t
     return rv;
 }
 
-/* Without a snapshot libraft takes it for granted that the state is empty. */
+/* Gives the engine the state that it starts with: its own durable one, the snapshot @s, or the
+ * empty state, which libraft takes for granted if there is no snapshot. */
 static int first_state(rguard_replica *rep, const struct raft_snapshot *s)
 {
     struct rguard_apply *ap = &rep->apply;
@@ -84,7 +86,8 @@ int rguard__load_first(rguard_replica *rep, struct raft_snapshot **out, raft_ind
     }
 }
 
-/* On the worker. The disk has to give back what it was given before the state is given up. */
+/* load() destroys the old state, so the file is first read once to verify that the disk returns
+ * what it was given. */
 int rguard__load_stored(rguard_replica *rep, const struct raft_snapshot *s)
 {
     struct rguard_snapshot_reader r;
@@ -100,7 +103,7 @@ int rguard__load_stored(rguard_replica *rep, const struct raft_snapshot *s)
     return rv;
 }
 
-/* On the worker. If the file's own checksum fails, the disk is to blame and not the state. */
+/* If the file's own checksum fails, the disk is to blame and not the state. */
 int rguard__check_stored(void *user, struct rguard_snapshot_reader *r)
 {
     struct rguard_apply *ap = &((rguard_replica *)user)->apply;
@@ -113,7 +116,8 @@ int rguard__check_stored(void *user, struct rguard_snapshot_reader *r)
     }
     rv = rguard__check_content(ap,
                                (struct rguard_load){.bytes = r->head.bytes - r->at, .stream = &in});
-    int disk = in.status != RGUARD_EPROTO ? in.status : 0; /* that is a read beyond the end */
+    /* RGUARD_EPROTO means that the engine read beyond the end. */
+    int disk = in.status != RGUARD_EPROTO ? in.status : 0;
     if (disk == 0) {
         disk = rguard__reader_read(r, NULL, r->head.bytes - r->at);
     }

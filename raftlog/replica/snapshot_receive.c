@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A follower takes a snapshot in (net/snapshot.h). Chunks wait in a ring for the worker:
+/* A follower receives the leader's snapshot. net/snapshot.h has the protocol, and snapshot_send.c
+ * the other side. Chunks wait in a ring buffer until the worker writes them:
  *
  *     0                      written          received          written + ring         bytes
  *     | in the temporary file   |  in the ring    |  asked for        |                   |
  *
  * Invariant: libraft hears of a snapshot that it lacks only when all of the data is in the file and
  * has the checksum that it had on the leader's disk. Until then log and state are as they were. The
- * file gets its name when libraft has taken it (snapshots.c). */
+ * file gets its name when libraft has taken it (snapshot.c). */
 #include "raftlog/replica/replica.h"
 
 #include <raftguard/testing.h>
@@ -15,24 +16,35 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define SILENCE_LIMIT 600u /* election timeouts without an offer */
-#define DOUBLINGS     5u   /* of the pause after a failure: each attempt costs the leader */
+/* A receiver gives up after this many election timeouts without an offer. */
+#define SILENCE_LIMIT 600u
+/* The pause after a failure doubles up to this many times, because each attempt costs the
+ * leader. */
+#define DOUBLINGS 5u
 
+/* A receiver collects one snapshot in a temporary file. It survives a change of leader if the new
+ * one offers the same data. */
 struct rguard_snapshot_receiver
 {
     rguard_replica *rep;
-    struct raft_install_snapshot snapshot; /* with the term of the last offer */
+    /* libraft will get this message, which has the term of the last offer. */
+    struct raft_install_snapshot snapshot;
+    /* This leader made the last offer, at this time. */
     uint64_t leader, heard_ms;
+    /* The index, size and checksum in here identify the data. */
     struct rguard_transfer data;
+    /* So many bytes are in the file, and so many have arrived. */
     uint64_t written, received;
+    /* The receiver is busy while the worker has it, and dropped once the transfer is abandoned. */
     bool busy, dropped;
 
-    /* The worker's, while it is busy. */
+    /* The next four fields belong to the worker while the receiver is busy. */
     struct rguard_wal_member own;
     struct rguard_snapshot_writer writer;
-    size_t writing; /* bytes */
+    size_t writing; /* The worker is writing this many bytes. */
     int status;
 
+    /* The ring buffer has this many bytes. */
     size_t capacity;
     uint8_t ring[];
 };
@@ -87,12 +99,15 @@ static void write_work(void *user)
 
 /* ---- the loop -------------------------------------------------------------------------------- */
 
+/* Returns the offset up to which the ring buffer can take data. */
 static uint64_t limit(const struct rguard_snapshot_receiver *in)
 {
     return in->data.bytes - in->written < in->capacity ? in->data.bytes
                                                        : in->written + in->capacity;
 }
 
+/* Asks the leader for more bytes. A @round other than 0 makes it continue from this node's
+ * offset. */
 static void want(const struct rguard_snapshot_receiver *in, uint64_t round)
 {
     struct rguard_transfer t = in->data;
@@ -104,7 +119,8 @@ static void want(const struct rguard_snapshot_receiver *in, uint64_t round)
     }
 }
 
-/* If libraft or the engine does not take it now, the next offer tries again. */
+/* Gives libraft the InstallSnapshot for the complete file. If libraft or the engine does not take
+ * it now, the next offer tries again. */
 static void hand_in(const struct rguard_snapshot_receiver *in)
 {
     struct raft_message m = {.type = RAFT_IO_INSTALL_SNAPSHOT,
@@ -129,7 +145,8 @@ struct rguard_snapshot_writer rguard__receiver_take(rguard_replica *rep)
     return writer;
 }
 
-/* @in may be gone afterwards. */
+/* Has the worker write the chunks that wait, or gives libraft the complete snapshot. @in may be
+ * freed when this function returns. */
 static void go_on(struct rguard_snapshot_receiver *in)
 {
     const struct rguard_node *node = &in->rep->node;
@@ -175,13 +192,14 @@ static void write_done(void *user)
     rguard__receiver_free(rep);
 }
 
+/* Abandons the transfer. The worker removes the file, and then the receiver is freed. */
 static void receiver_drop(rguard_replica *rep)
 {
     rep->transfers.receiver->dropped = true;
     go_on(rep->transfers.receiver);
 }
 
-/* Takes the configuration out of @s. */
+/* Returns a receiver for @offer, which takes over the configuration in @s, or NULL. */
 static struct rguard_snapshot_receiver *receiver_new(rguard_replica *rep,
                                                      const struct rguard_transfer *offer,
                                                      struct raft_install_snapshot *s)
@@ -240,7 +258,8 @@ void rguard__receiver_on_offer(rguard_replica *rep, uint64_t peer,
     raft_free(m.install_snapshot.data.base);
     m.install_snapshot.data = (struct raft_buffer){NULL, 0};
     if (!rguard__lacks_snapshot(rep->raft, &m.install_snapshot)) {
-        rguard__deliver(rep, &m); /* libraft says so */
+        /* This node has those entries already, and libraft tells the leader so. */
+        rguard__deliver(rep, &m);
         return;
     }
     if (!rguard__blame_offer(rep, peer, offer)) {
@@ -275,16 +294,17 @@ void rguard__receiver_tick(rguard_replica *rep)
     }
 }
 
-/* ---- one from the leader --------------------------------------------------------------------- */
+/* ---- before libraft sees the snapshot -------------------------------------------------------- */
 
-/* The engine is asked now: libraft empties its log as soon as it sees the message. */
+/* The engine must be asked now, because libraft empties its log as soon as it sees the message. */
 bool rguard__snapshot_admit(rguard_replica *rep, const struct raft_install_snapshot *s)
 {
     if (!rguard__lacks_snapshot(rep->raft, s) || rguard__stores_snapshot(rep->raft)) {
         return true;
     }
     if (s->data.base != NULL && rep->transfers.receiver != NULL) {
-        receiver_drop(rep); /* its file may have the same name; this one is sent again */
+        /* The receiver's file may have the same name. The leader will send this snapshot again. */
+        receiver_drop(rep);
         return false;
     }
     if (!rguard__disk_full_may_install(rep, s)) {

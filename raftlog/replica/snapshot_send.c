@@ -1,12 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A leader sends its newest snapshot to a follower (net/snapshot.h). A worker reads one chunk at a
- * time, so that whatever else the loop has to do comes between two of them.
+/* A leader sends its newest snapshot to a follower in chunks. net/snapshot.h has the protocol, and
+ * snapshot_receive.c the other side. A worker reads one chunk at a time, so that the loop's other
+ * work comes between two of them.
  *
- * A feed outlives a broken connection, and newer snapshots: its file stays, and so does the log
+ *     rguard__sender_begin()     libraft wants to send an InstallSnapshot
+ *     open_work(), opened()      the worker opens the file, and the loop offers it
+ *     rguard__sender_on_want()   the follower asks for bytes
+ *     read_next(), read_done()   the worker reads a chunk, and the loop sends it
+ *     tick()                     the offer is repeated until the follower has acknowledged
+ *
+ * A sender outlives a broken connection and newer snapshots: its file stays, and so does the log
  * behind it (storage/compaction.c). It ends when the follower has acknowledged the snapshot, or is
- * gone, or the log has gone after all. If need be, libraft then asks for another.
+ * gone, or the log has been dropped after all. If need be, libraft then asks for another.
  *
- * A peer of a release that knows no chunks is sent all of it in one frame. */
+ * A peer of a release that knows no chunks is sent the whole snapshot in one frame. */
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/replica/replica.h"
 
@@ -18,27 +25,34 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
-#define SILENCE_LIMIT 30u /* election timeouts, with a follower that says nothing */
+/* A sender gives up when its follower has been silent for this many election timeouts. */
+#define SILENCE_LIMIT 30u
 
+/* A sender transfers one snapshot to one follower, within one term of leadership. */
 struct rguard_snapshot_sender
 {
     rguard_replica *rep;
     struct rguard_snapshot_sender *next;
     struct rguard_install *install;
     uint64_t peer, term;
+    /* True if the follower knows no chunks, and gets the snapshot in one frame. */
     bool one_piece;
-    bool busy;     /* the worker has it, or the channel */
-    bool rejected; /* a follower could not load its snapshot */
+    bool busy;     /* True while the worker or the channel uses this sender. */
+    bool rejected; /* True if some follower could not load this snapshot. */
 
-    struct rguard_transfer position; /* what is sent next, and how far; round 0: not open yet */
+    /* This says which bytes are sent next, and up to where. Its round is 0 until the file is
+     * open. */
+    struct rguard_transfer position;
+    /* The follower was last heard at this time. */
     uint64_t heard_ms;
-    uint64_t applied; /* at the last tick */
-    int64_t budget;   /* bytes until the next one */
+    uint64_t applied; /* This was last_applied at the last tick. */
+    int64_t budget;   /* This many bytes may be sent until the next tick. */
 
-    /* The worker's, while it is busy. */
+    /* The remaining fields belong to the worker while the sender is busy. */
     struct rguard_wal_member own;
+    /* True if the whole file is verified before it is offered. */
     bool verifies;
-    uint64_t withheld; /* only a snapshot in front of this entry may be sent; 0: any */
+    uint64_t withheld; /* Only a snapshot below this index may be sent; 0 allows any. */
     struct rguard_snapshot_note note;
     struct rguard_snapshot_reader reader;
     uint8_t *bytes;
@@ -65,7 +79,8 @@ static void sender_free(struct rguard_snapshot_sender *snd)
     free(snd);
 }
 
-/* @status 0: libraft has an answer to wait for. */
+/* Frees the sender. With @status 0 libraft goes on waiting for the follower's answer, until its
+ * timeout; with an error it may ask for another snapshot at once. */
 static void sender_end(struct rguard_snapshot_sender *snd, int status)
 {
     rguard__install_sent(&snd->rep->libraft, snd->install, status);
@@ -93,6 +108,7 @@ static bool is_known(rguard_replica *rep, uint64_t peer)
     return rguard__peer_status(&rep->peers, peer) != RGUARD_PEER_UNKNOWN;
 }
 
+/* Returns the InstallSnapshot message for the sender's snapshot, without its data. */
 static struct raft_message message(const struct rguard_snapshot_sender *snd)
 {
     const struct rguard_snapshot_head *h = &snd->reader.head;
@@ -113,7 +129,9 @@ static void cannot_send(struct rguard_snapshot_sender *snd)
                                               : rguard_strerror(snd->status));
     snd->rep->transfers.doubt |= snd->status != RGUARD_ENOTSUP;
     sender_end(snd,
-               snd->status == RGUARD_ECORRUPT ? snd->status : 0); /* else after libraft's timeout */
+               /* A damaged file is replaced at once. Other errors are retried after libraft's
+                * timeout. */
+               snd->status == RGUARD_ECORRUPT ? snd->status : 0);
 }
 
 /* ---- chunks ---------------------------------------------------------------------------------- */
@@ -153,7 +171,7 @@ static void read_done(void *user)
                                0, snd->bytes, snd->part.len);
         if (!takes_chunks(snd->rep, snd->peer) ||
             rguard__transfer_send(&snd->rep->node, snd->peer, RGUARD_FRAME_PART, &snd->part) != 0) {
-            snd->position.upto = 0; /* until it asks again */
+            snd->position.upto = 0; /* Nothing more is sent until the follower asks again. */
             return;
         }
         snd->position.at += snd->part.len;
@@ -162,6 +180,7 @@ static void read_done(void *user)
     read_next(snd);
 }
 
+/* Has the worker read the next chunk, if the follower wants one and the budget allows it. */
 static void read_next(struct rguard_snapshot_sender *snd)
 {
     const struct rguard_node *node = &snd->rep->node;
@@ -211,7 +230,8 @@ void rguard__sender_on_want(rguard_replica *rep, uint64_t peer, const struct rgu
     read_next(snd);
 }
 
-/* A leader that has applied nothing since the last tick has no clients to spare. */
+/* Sets how many bytes may be sent until the next tick. A leader that has applied nothing since the
+ * last tick has no clients to protect, and sends without a limit. */
 static void renew_budget(struct rguard_snapshot_sender *snd)
 {
     const struct rguard_replica_options *o = &snd->rep->node.opt;
@@ -256,12 +276,14 @@ static void send_piece(struct rguard_snapshot_sender *snd)
 
 /* ---- begin and end --------------------------------------------------------------------------- */
 
+/* Returns the index of the first snapshot that no peer has confirmed, or 0. */
 static uint64_t first_withheld(const rguard_replica *rep)
 {
     return RGUARD_TEST_OFF("withheld") ? 0 : rep->divergence.withheld;
 }
 
-/* Damaged data shows at the last chunk. Only after that is a file read once more beforehand. */
+/* Finds and opens the snapshot to send, on the worker. Damaged data normally shows only at the last
+ * chunk. Once that has happened, the next file is read and verified before it is offered. */
 static void open_work(void *user)
 {
     struct rguard_snapshot_sender *snd = user;
@@ -287,22 +309,25 @@ static void open_work(void *user)
     }
 }
 
+/* Returns true if the leader still has the entries that follow the sender's snapshot. */
 static bool log_follows(const struct rguard_snapshot_sender *snd)
 {
     const uint64_t index = snd->reader.head.index;
-    const bool on_disk = index < snd->rep->divergence.withheld && /* backfill.c sends it */
-                         rguard__log_begins(&snd->rep->node) <= index + 1;
+    /* backfill_send() sends that part of the log. */
+    const bool on_disk =
+        index < snd->rep->divergence.withheld && rguard__log_begins(&snd->rep->node) <= index + 1;
     return index != 0 && (on_disk || rguard__log_term(snd->rep->raft, index) != 0);
 }
 
-/* False if this replica or a follower has failed to load the snapshot at @index. */
+/* Returns false if this replica or a follower has failed to load the snapshot at @index. */
 static bool loads(const rguard_replica *rep, uint64_t index)
 {
     const uint64_t unloadable = rep->storage.unloadable;
     return index != rep->blame.rejected && (unloadable == 0 || index < unloadable);
 }
 
-/* The newest one is damaged or withheld, or was dropped because the replica had diverged. */
+/* Takes a new snapshot, because the newest is damaged or withheld, or was dropped when the replica
+ * had diverged. */
 static void make_another(const struct rguard_snapshot_sender *snd)
 {
     rguard_replica *rep = snd->rep;
@@ -315,8 +340,9 @@ static void make_another(const struct rguard_snapshot_sender *snd)
     }
 }
 
-/* libraft starts from entry 1 with a peer that it could not reach, and so from a snapshot. None is
- * stored during a dispute, which that peer may have to decide: it is asked where its log ends. */
+/* Makes libraft ask the follower where its log ends. libraft starts from entry 1, and so from a
+ * snapshot, with a peer that it could not reach. But no snapshot is stored while digests are
+ * disputed, and that peer may be needed to decide the dispute. */
 static void try_the_log(const struct rguard_snapshot_sender *snd)
 {
     rguard_replica *rep = snd->rep;
@@ -326,6 +352,7 @@ static void try_the_log(const struct rguard_snapshot_sender *snd)
     }
 }
 
+/* Offers or sends the snapshot that the worker has opened, unless it is not fit to be sent. */
 static void opened(struct rguard_snapshot_sender *snd)
 {
     rguard_replica *rep = snd->rep;
@@ -478,20 +505,24 @@ void rguard__senders_free(rguard_replica *rep)
 
 /* ---- backfill -------------------------------------------------------------------------------- */
 
-/* A member that was away during a tie decides it by replaying the disputed entries itself. A snapshot
- * from either side would only repeat that side's opinion, so those are withheld (content.c). Storing
- * them frees the log in memory. On the disk the log is retained, and a leader sends it from there:
+/* In a tie, replicas have different digests and none has a majority. A member that was away decides
+ * the tie by replaying the disputed entries itself. A snapshot from either side would only repeat
+ * that side's opinion, so those are withheld (digest.c). Storing them frees the log in memory. On
+ * the disk the log is retained, and a leader sends it from there:
  *
  *     confirmed snapshot | entries on the disk only ... | withheld snapshot | entries in memory
- *     feed.c sends it      this file sends them                               libraft sends them
+ *     a sender sends it    backfill_send() sends them                         libraft sends them
  *
  * libraft asks for a snapshot whenever a follower lacks an entry that has left memory. The follower
  * gets one AppendEntries instead, and its answer makes libraft ask again.
  *
  * Invariant: only committed entries are sent from the disk. */
 
+/* One AppendEntries from the disk has at most this many entries. */
 #define BATCH_ENTRIES 512u
-#define DISK_MARGIN   5u /* times the space that one snapshot and its log need (compaction.c) */
+/* The log is retained only while the disk has this many times the space that one snapshot and its
+ * log need (storage/compaction.c). */
+#define DISK_MARGIN 5u
 
 void rguard__backfill_retain(rguard_replica *rep, struct rguard_put *put)
 {
@@ -540,7 +571,8 @@ static bool backfill_send(rguard_replica *rep, uint64_t peer)
     return true;
 }
 
-/* The entry in front of the log is known only as the last one of a snapshot. */
+/* Finds the term of entry @index. The entry in front of the log is known only as the last one of a
+ * snapshot. */
 static bool term_at(rguard_replica *rep, uint64_t index, raft_term *term)
 {
     struct rguard_wal_record rec = {.term = 0};
@@ -558,8 +590,9 @@ static bool term_at(rguard_replica *rep, uint64_t index, raft_term *term)
     return found;
 }
 
-/* libraft asks at every heartbeat. A batch is repeated only after an election timeout, so that a
- * slow link is not filled with copies; until then the follower gets a heartbeat. */
+/* Returns true if the batch from entry @next was sent to @peer lately; otherwise it notes that it
+ * is sent now. libraft asks at every heartbeat. A batch is repeated only after an election timeout,
+ * so that a slow link is not filled with copies; until then the follower gets a heartbeat. */
 static bool is_in_flight(rguard_replica *rep, uint64_t peer, uint64_t next)
 {
     struct rguard_backfill *all = rep->transfers.backfills, *b = all;

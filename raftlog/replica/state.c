@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The recovery ladder: which state may follow which, and what must hold in each.
+/* This file has the replica's recovery state (the "ladder" in the API), the handling of fatal
+ * errors, and the status for the program. These are the states, and what holds in each:
  *
  *     SERVING -> VIOLATED -> CONTAINED -> LOG_VERIFIED -> ROLLED_BACK -> PROBATION -> SERVING
  *                   |           |  +-- PRECISE: ROLLED_BACK
@@ -12,13 +13,14 @@
  *     CONTAINED     muted: sends nothing, acknowledges nothing, votes for nobody, hears no tick
  *     LOG_VERIFIED  muted; the log on disk has been checked
  *     ROLLED_BACK   muted; the state is the one of last_applied
- *     PROBATION     votes and acknowledges, no candidate, until its digest agrees with a quorum
- *     REPAIRING     libraft is not started; missing records are fetched (healing.c)
+ *     PROBATION     votes and acknowledges, but does not campaign until a quorum has its digest
+ *     REPAIRING     libraft is not started; missing records are fetched (repair.c)
  *     RESYNCING     the same, and the leader is asked for a re-sync
- *     GASPED        muted; the notice is out and the process is about to end
+ *     GASPED        muted; the handover message is out and the process is about to end
  *     POISONED      muted; one entry failed twice, the log is intact, nothing is applied any more
  *
- * Every move is stamped into the trace ring, and is an event and a probe (monitor.c). */
+ * Every move is stamped into the trace ring, and is an event
+ * and a probe (monitor.c). */
 #include "raftlog/replica/replica.h"
 
 #include "guard/violation/crash.h"
@@ -40,9 +42,9 @@
 static const struct
 {
     const char *name;
-    uint32_t to;  /* states that may follow */
-    bool muted;   /* invariant: rep->node.muted is this */
-    bool decides; /* VIOLATED only: muted may still be either */
+    uint32_t to;      /* Each bit stands for a state that may follow. */
+    bool muted;       /* rep->node.muted has this value in the state. */
+    bool keeps_muted; /* True for VIOLATED only, which leaves node.muted as it was. */
 } states[] = {
     [RGUARD_LADDER_SERVING] = {"serving",
                                BIT(RGUARD_LADDER_REPAIRING) | BIT(RGUARD_LADDER_VIOLATED) |
@@ -94,14 +96,15 @@ void rguard__set_recovery_state(rguard_replica *rep, uint32_t to)
     uint32_t from = rep->node.recovery_state;
     RGUARD_FP_POINT("raftlog/ladder", "before the recovery ladder moves to another state");
     RGUARD_ASSERT(rguard__recovery_state_allows(from, to));
-    if (!states[to].decides) {
+    if (!states[to].keeps_muted) {
         rep->node.muted = states[to].muted;
     }
     rep->node.recovery_state = to;
     rguard_trace(RGUARD_TRACE_LADDER, rguard__term(rep->raft), rguard__applied(rep->raft), from,
                  to);
     if (to == RGUARD_LADDER_VIOLATED && rep->node.opt.host != NULL) {
-        rguard__handover_send(&rep->peers); /* no signal handler has */
+        /* A group on a host has no signal hook that would have sent it. */
+        rguard__handover_send(&rep->peers);
     }
     rguard__monitor_recovery_state(rep, from, to);
     if (to == RGUARD_LADDER_CONTAINED) {
@@ -122,11 +125,12 @@ bool rguard__may_campaign(const rguard_replica *rep)
 
 /* ---- fatal errors ---------------------------------------------------------------------------- */
 
-/* The process cannot go on. A leader sends its notice first; a supervisor starts the next process,
- * which verifies the log and replays it. */
+/* When the process cannot go on, a leader sends its handover message first. A supervisor starts the
+ * next process, which verifies the log and replays it. */
 
 /* A fault outside a window ends the process in a signal handler, which cannot call the program's
- * log. It writes to standard error and to a file, and that is logged here, by the next process. */
+ * log callback. The handler writes to standard error and to a file, and the next process logs that
+ * here. */
 void rguard__expect_faults(const struct rguard_node *node, const char *dir)
 {
     char path[PATH_MAX + 1], text[512], names[RGUARD__NAMES_BYTES];
@@ -153,7 +157,7 @@ void rguard__before_exit(struct rguard_node *node, const char *why)
     rguard__handover_send(&rep->peers);
     if (rep->node.recovery_state != RGUARD_LADDER_SERVING && !rep->node.dead) {
         (void)rguard__durable_invalidate(
-            &rep->apply); /* in doubt: the next process makes it anew */
+            &rep->apply); /* The state is in doubt, so the next process must rebuild it. */
     }
     if (rguard__recovery_state_allows(rep->node.recovery_state, RGUARD_LADDER_GASPED)) {
         rguard__set_recovery_state(rep, RGUARD_LADDER_GASPED);
@@ -164,8 +168,8 @@ void rguard__before_exit(struct rguard_node *node, const char *why)
     }
 }
 
-/* The log on disk can no longer be extended. Everything that follows happens in this order because
- * a leader that reports a failed append while it still leads lets the replicas diverge (D1). */
+/* The order of these steps matters: if libraft hears of a failed append while it still leads, the
+ * replicas diverge (libraft's defect D1). */
 void rguard__storage_failed(rguard_replica *rep, int status, const char *what)
 {
     if (rep->node.dead) {
@@ -191,17 +195,14 @@ int rguard__store_vote(rguard_replica *rep)
     return rv;
 }
 
-/* The truncation that was just queued becomes durable first. */
 void rguard__start_over(rguard_replica *rep, const char *why)
 {
-    rep->node.dead = true; /* completions of older appends do not enter libraft any more */
+    rep->node.dead = true; /* From now on completed appends are not reported to libraft. */
     (void)rguard_wal_flush(rep->node.wal);
     rguard__node_die(&rep->node, why);
 }
 
 /* ---- status for the program ------------------------------------------------------------------ */
-
-/* A look inside a replica, for the program. */
 
 int rguard__public_role(const rguard_replica *rep)
 {
@@ -217,8 +218,9 @@ int rguard__public_role(const rguard_replica *rep)
                                                        : RGUARD_ROLE_FOLLOWER;
 }
 
-/* 0: not known. A voter forgets a silent leader when it campaigns, within two election timeouts. A
- * server that never does (no voter, on probation) would send its clients to a dead one for ever. */
+/* Returns the leader's id, or 0 if it is not known. A voter forgets a silent leader when it
+ * campaigns, within two election timeouts. A non-voter or a node on probation never campaigns, so
+ * the same limit is applied here: it would otherwise send its clients to a dead leader for ever. */
 static uint64_t known_leader(const rguard_replica *rep)
 {
     raft_id leader = 0;
