@@ -37,6 +37,7 @@ static bool is_suspect(const struct rguard_apply *ap, uint64_t index);
 int rguard__apply(struct rguard_apply *ap, const struct rguard_command *c,
                   struct rguard_violation *v)
 {
+    RGUARD_TEST_ASSERT(!rguard__state_is_loading(ap));
     ap->command = *c;
     ap->applied_bytes += c->buf.len;
     ap->applying = true;
@@ -122,6 +123,7 @@ static void end_transaction(struct rguard_apply *ap, int rv, const struct rguard
 static int apply_bare(struct rguard_apply *ap, uint64_t term, uint64_t index,
                       struct rguard_violation *v)
 {
+    RGUARD_ASSERT(ap->window == NULL);
     if (!is_intact(&ap->command)) {
         ap->bad_envelopes++;
         *v = (struct rguard_violation){.kind = RGUARD_V_ENVELOPE,
@@ -159,6 +161,7 @@ int rguard__apply_again(struct rguard_apply *ap, const struct rguard_command *c)
 void rguard__skip_entry(struct rguard_apply *ap, struct rguard_command c)
 {
     void *copy = NULL;
+    RGUARD_TEST_ASSERT(c.index <= ap->durable.kept);
     if (rguard__verify_command(ap, &c, &copy) != 0) {
         rguard__node_die(ap->node, "an entry is damaged in memory and cannot be read from the log");
     }

@@ -68,6 +68,7 @@ static int read_entry(struct rguard_apply *ap, uint64_t index, struct entry *e)
 int rguard__replay(struct rguard_apply *ap, uint64_t base, uint64_t to)
 {
     struct entry e = {.cap = 0};
+    RGUARD_TEST_ASSERT(base <= to);
     int rv = 0;
     rguard__digests_forget(&ap->digests);
     rguard__digest_remember(ap, base);
@@ -151,6 +152,7 @@ static int step(struct rguard_apply *ap, uint64_t *pages)
 {
     const size_t most = rguard__can_load(ap) ? STEP_PAGES : SIZE_MAX;
     bool more = false;
+    RGUARD_ASSERT(ap->images.each != NULL);
     for (size_t i = 0; i < ap->engine.n_arenas; i++) {
         struct rguard_image_info info = {.size = sizeof info};
         int rv = rguard_image_step(ap->images.each[i], most, rguard__term(ap->raft),

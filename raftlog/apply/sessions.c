@@ -53,6 +53,7 @@ static size_t n_sessions(const struct raft_buffer *table)
 
 static uint8_t *session_at(const struct raft_buffer *table, size_t i)
 {
+    RGUARD_TEST_ASSERT(i < n_sessions(table));
     return (uint8_t *)table->base + HEAD_BYTES + i * RGUARD_SEAT_BYTES;
 }
 
@@ -105,6 +106,7 @@ static uint8_t *grow(struct rguard_apply *ap, size_t bytes)
         }
         table->base = grown;
     }
+    RGUARD_ASSERT(table->len + bytes <= ap->sessions.capacity);
     table->len += bytes;
     return memset((uint8_t *)table->base + table->len - bytes, 0, bytes);
 }
@@ -113,6 +115,7 @@ static size_t least_recently_used(const struct rguard_apply *ap)
 {
     uint64_t oldest = UINT64_MAX;
     size_t found = 0;
+    RGUARD_ASSERT(n_sessions(&ap->sessions.table) == RGUARD_MAX_CLIENTS);
     for (size_t i = 0; i < RGUARD_MAX_CLIENTS; i++) {
         const uint64_t index = rguard__get64(checked_session(ap, i) + INDEX);
         if (index < oldest) {
@@ -212,6 +215,7 @@ void rguard__sessions_applied(struct rguard_apply *ap)
 {
     struct rguard_request_id t;
     uint8_t *session = advance(ap, &t);
+    RGUARD_TEST_ASSERT(!ap->applying);
     if (session == NULL) {
         return;
     }

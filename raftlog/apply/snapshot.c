@@ -35,6 +35,7 @@ static size_t slice_bytes(const struct rguard_apply *ap)
 
 static int freeze(struct rguard_apply *ap, size_t *len)
 {
+    RGUARD_TEST_ASSERT(!ap->frozen.held);
     if (ap->engine.view_open != NULL) {
         int refused = open_view(ap);
         ap->frozen = (struct rguard_frozen){.held = refused == 0};
@@ -111,6 +112,7 @@ int rguard__frozen_next(struct rguard_apply *ap, bool *last, struct rguard_viola
     }
     f->slice.len = next_bytes(ap);
     f->bytes_then = ap->applied_bytes;
+    RGUARD_ASSERT(f->slice.len <= f->left && f->slice.len <= slice_bytes(ap));
     f->left -= f->slice.len;
     int rv =
         f->slice.len > 0 ? ap->engine.read_frozen(ap->engine.user, f->slice.base, f->slice.len) : 0;
@@ -159,6 +161,7 @@ void rguard__frozen_end(struct rguard_apply *ap)
 
 static int open_view(struct rguard_apply *ap)
 {
+    RGUARD_TEST_ASSERT(!ap->view.open);
     int rv = ap->engine.view_open(ap->engine.user, rguard__applied(ap->raft), &ap->view.handle);
     ap->view.open = rv == 0;
     atomic_store(&ap->view.canceled, false);
@@ -277,6 +280,7 @@ int rguard__loading_begin(struct rguard_apply *ap, int reason, uint64_t index, u
 {
     const struct rguard_load what = {
         .size = sizeof what, .index = index, .bytes = bytes, .reason = reason};
+    RGUARD_ASSERT(reason != 0);
     if (ap->loading.what.reason != 0) {
         /* The leader's snapshot is being loaded, and will replace everything. */
         return RGUARD_ESTATE;

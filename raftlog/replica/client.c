@@ -128,6 +128,7 @@ static int propose_one(rguard_replica *rep, const struct rguard_proposal *p,
     size_t bytes = head + p->len;
     struct rguard_propose_req *req = propose_get(rep);
     struct raft_buffer buf = {.base = raft_malloc(bytes), .len = bytes};
+    RGUARD_TEST_ASSERT(bytes <= rep->node.opt.max_entry_bytes);
     int rv = -ENOMEM;
     if (req == NULL || buf.base == NULL) {
         goto err;
@@ -183,6 +184,7 @@ static void on_applied(struct raft_apply *apply, int status, void *result)
     if (status == 0) {
         rguard__latency_acknowledged(&rep->latency, req->proposed_ns);
     }
+    RGUARD_TEST_ASSERT(rep->requests.inflight_bytes >= req->bytes);
     rep->requests.inflight_bytes -= req->bytes;
     req->next = rep->requests.propose_free;
     rep->requests.propose_free = req;
@@ -308,6 +310,7 @@ int rguard_read_barrier(rguard_replica *rep, rguard_read_cb cb, void *user)
     if (rep->requests.reads_waiting == NULL && rep->requests.reads_running == NULL) {
         rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);
     }
+    RGUARD_ASSERT(*rep->requests.reads_waiting_tail == NULL);
     *rep->requests.reads_waiting_tail = req;
     rep->requests.reads_waiting_tail = &req->next;
     return 0;
@@ -394,6 +397,7 @@ static void on_read_barrier(struct raft_barrier *req, int status)
 
 static void begin_read_index(rguard_replica *rep)
 {
+    RGUARD_ASSERT(rep->requests.reads_running != NULL);
     rep->requests.read_index_term = rguard__term(rep->raft);
     rguard__read_index_begin(&rep->peers);
 }

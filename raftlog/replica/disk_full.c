@@ -60,6 +60,7 @@ static void tell_leader(rguard_replica *rep)
 static void change(rguard_replica *rep, bool full)
 {
     struct rguard_disk_full *f = &rep->full;
+    RGUARD_ASSERT(f->now != full);
     f->now = full;
     f->times += full;
     f->since_ms = rguard__now(&rep->node);
@@ -205,6 +206,7 @@ void rguard__disk_full_incoming(rguard_replica *rep, struct raft_message *m)
         *a = head;
         a->entries = NULL;
     }
+    RGUARD_ASSERT(n <= a->n_entries);
     a->n_entries = n;
     rguard__free_space_report(&rep->peers, m->server_id, space);
 }

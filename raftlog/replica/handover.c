@@ -23,6 +23,7 @@
 
 const char *rguard__stall_name(enum rguard_stall what)
 {
+    RGUARD_ASSERT(what < RGUARD_STALLS);
     static const char *const names[RGUARD_STALLS] = {"loop", "disk", "path"};
     return names[what];
 }

@@ -72,6 +72,7 @@ void rguard__loop_step_end(rguard_replica *rep)
 
 void rguard__loop_step_leave(rguard_replica *rep)
 {
+    RGUARD_ASSERT(rep->loop.depth > 0);
     rep->loop.depth--;
 }
 
@@ -85,6 +86,7 @@ void rguard__loop_step(rguard_replica *rep)
 static void process_pending_work(rguard_replica *rep)
 {
     struct rguard_violation v;
+    RGUARD_ASSERT(rep->loop.depth == 1);
     rguard__latency_record(&rep->latency);
     if (rguard__images_take(&rep->apply, &v) != 0) {
         rguard__contain_damage(rep, &v);
@@ -201,6 +203,7 @@ static void arm_wal(rguard_replica *rep)
 static void became_leader(rguard_replica *rep)
 {
     struct raft *r = rep->raft;
+    RGUARD_ASSERT(rguard__leads(r));
     rguard_trace(RGUARD_TRACE_LEADER, rguard__term(r), rguard__log_last(r), 0, 0);
     rguard__say(&rep->node, RGUARD_LOG_INFO, "leader of term %llu", rguard__term(r));
     RGUARD_FP_POINT("raftlog/lead", "this node has been elected and has told nobody yet");
@@ -293,6 +296,7 @@ static void hand_over(rguard_replica *rep)
 
 void rguard__loop_tick(rguard_replica *rep)
 {
+    RGUARD_TEST_ASSERT(rep->loop.depth > 0);
     rguard__arm(&rep->node, RGUARD_TIMER_TICK, rep->loop.tick_ms);
     rguard__handshake_tick(&rep->peers);
     rguard__identity_tick(&rep->peers);

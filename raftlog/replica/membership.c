@@ -36,6 +36,7 @@ static int plan_moves(rguard_replica *rep, struct rguard_plan *plan);
 
 static const char *name_of(int kind)
 {
+    RGUARD_TEST_ASSERT(kind >= RGUARD_CHANGE_ADD && kind <= RGUARD_CHANGE_LEAD);
     static const char *const names[] = {"add",     "promote", "demote", "remove",
                                         "replace", "move",    "lead"};
     return names[kind - RGUARD_CHANGE_ADD];
@@ -58,6 +59,7 @@ static void want(rguard_replica *rep, const struct rguard_change *change, rguard
 {
     struct rguard_changes *c = &rep->changes;
     bool addressed = change->kind == RGUARD_CHANGE_ADD || change->kind == RGUARD_CHANGE_MOVE;
+    RGUARD_ASSERT(c->step == RGUARD_CHANGE_NONE);
     snprintf(c->address, sizeof c->address, "%s", addressed ? change->address : "");
     c->change = *change;
     c->change.address = c->address;
@@ -223,6 +225,7 @@ static int append(rguard_replica *rep)
     struct rguard_changes *c = &rep->changes;
     const bool replaces = c->change.kind == RGUARD_CHANGE_REPLACE;
     struct rguard_plan plan;
+    RGUARD_ASSERT(c->step == RGUARD_CHANGE_WANTED);
     if (!may_change(rep) || rguard__term(rep->raft) != c->term) {
         return RGUARD_ELOST;
     }
@@ -290,6 +293,7 @@ static void await_successor(rguard_replica *rep)
 static void answer(rguard_replica *rep, int status)
 {
     struct rguard_changes *c = &rep->changes;
+    RGUARD_ASSERT(c->step != RGUARD_CHANGE_NONE);
     c->step = RGUARD_CHANGE_NONE;
     rguard__say(&rep->node, status == 0 ? RGUARD_LOG_INFO : RGUARD_LOG_WARN,
                 "member %s %" PRIu64 ": %s", name_of(c->change.kind), c->change.id,

@@ -6,6 +6,8 @@
  * known has no sample. Labels hold only numbers and fixed words, so nothing needs escaping. */
 #include "raftlog/replica/replica.h"
 
+#include <raftguard/testing.h>
+
 #include <dirent.h>
 #include <errno.h>
 #include <fnmatch.h>
@@ -337,6 +339,7 @@ static uint64_t now_ns(void)
 /* Returns the upper bound of histogram bucket @i, in nanoseconds. */
 static uint64_t bucket_ns(unsigned i)
 {
+    RGUARD_ASSERT(i < RGUARD_BUCKETS);
     static const uint64_t us[RGUARD_BUCKETS] = {
         10,    25,    50,     100,    250,    500,     1000,    2500,    5000,    10000,
         25000, 50000, 100000, 250000, 500000, 1000000, 2500000, 5000000, 10000000};

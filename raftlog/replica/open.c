@@ -6,6 +6,7 @@
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/replica/replica.h"
 
+#include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
 #include <errno.h>
@@ -276,6 +277,7 @@ void rguard__replica_begin(rguard_replica *rep, enum rguard_bootstrap_decision b
  * it begins the repair instead. */
 static int take_part(rguard_replica *rep, bool found, char *errmsg, size_t errmsg_cap)
 {
+    RGUARD_TEST_ASSERT(!rep->node.started);
     if (rep->node.damage != RGUARD_DAMAGE_NONE) {
         return rguard__disk_repair_begin(rep, errmsg, errmsg_cap);
     }
@@ -338,6 +340,7 @@ static int bootstrap(rguard_replica *rep)
     struct raft_configuration conf;
     struct rguard_peer peers[RGUARD_CHANNEL_MAX_PEERS];
     size_t n = rep->node.opt.n_peers;
+    RGUARD_ASSERT(n <= RGUARD_CHANNEL_MAX_PEERS);
     memcpy(peers, rep->node.opt.peers, n * sizeof *peers);
     qsort(peers, n, sizeof *peers, by_id);
     raft_configuration_init(&conf);

@@ -56,6 +56,7 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
     if (!apply_or_recover(rep, (struct rguard_command){term, index, *buf})) {
         return RAFT_SHUTDOWN;
     }
+    RGUARD_TEST_ASSERT(!rep->recovery.suspect);
     RGUARD_FP_POINT("raftlog/applied", "a command was applied, nobody has been answered yet");
     rguard__digest_remember(&rep->apply, index);
     rguard_trace(RGUARD_TRACE_APPLIED, term, index, rep->apply.digests.present, 0);

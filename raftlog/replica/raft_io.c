@@ -81,6 +81,7 @@ static int append(rguard_replica *rep, struct rguard_append *a, const struct raf
 {
     const struct rguard_identity *identity = &rep->peers.identity;
     struct raft_buffer other = {NULL, RGUARD_CONTROL_ENTRY_BYTES};
+    RGUARD_TEST_ASSERT(!rep->storage.vote_dirty);
     if (n == 1 && entries->type == RAFT_BARRIER && entries->buf.len == 8 &&
         rguard__leads(rep->raft)) {
         memset(entries->buf.base, 0, entries->buf.len);

@@ -65,6 +65,7 @@ int rguard__io_send(struct raft_io *io, struct raft_io_send *req,
     rguard__floor_check(&rep->peers);
     rguard__disk_full_outgoing(rep, &m);
     rguard__libraft_outgoing(&rep->libraft, &m);
+    RGUARD_TEST_ASSERT(!rep->storage.vote_dirty);
     s->status = rguard__message_send(&rep->peers, &m, sending_part_done, s, &s->parts);
     if (s->parts == 0) {
         sending_over(rep, s, -ENOTCONN);
@@ -97,6 +98,7 @@ static void sending_finish(rguard_replica *rep, struct rguard_sending *s)
 static void sending_part_done(void *user, int status)
 {
     struct rguard_sending *s = user;
+    RGUARD_TEST_ASSERT(s->parts > 0);
     s->status = status != 0 ? status : s->status;
     if (--s->parts > 0) {
         return;

@@ -83,6 +83,7 @@ static void repair_offered(rguard_replica *rep, struct rguard_lack before)
 
 int rguard__disk_repair_begin(rguard_replica *rep, char *errmsg, size_t cap)
 {
+    RGUARD_ASSERT(rep->node.damage != RGUARD_DAMAGE_NONE && !rep->node.started);
     static const char *const names[] = {"", "log", "snapshot", "state"};
     struct rguard_disk_repair *h = &rep->repair;
     h->since_ms = h->said_ms = rguard__now(&rep->node);
@@ -468,6 +469,7 @@ static void discard_and_reopen(rguard_replica *rep, uint64_t term)
     const bool diverged = (h->notes.flags & RGUARD_NOTE_DIVERGED) != 0;
     bool all = diverged || rep->node.damage != RGUARD_DAMAGE_LOG || h->resyncs > 0;
     char why[512] = "";
+    RGUARD_ASSERT(!rep->node.started);
     int rv = rguard__discard_log(&rep->node, term, &all);
     if (rv == 0) {
         rv = rguard__storage_open(&rep->node, why, sizeof why);

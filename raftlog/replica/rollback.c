@@ -164,6 +164,7 @@ static void roll_back(rguard_replica *rep, struct rguard_command *c, struct rgua
 bool rguard__recover_entry(rguard_replica *rep, struct rguard_command *c, int rv,
                            struct rguard_violation *v, void **copy)
 {
+    RGUARD_ASSERT(rv != 0 && !rep->apply.applying);
     if (rv == RGUARD_EVIOLATION) {
         roll_back(rep, c, v, copy);
     } else {
@@ -308,6 +309,7 @@ void rguard__reload(rguard_replica *rep, uint64_t to)
     const struct raft *r = rep->raft;
     uint64_t began_ms = rguard__now(&rep->node);
     uint64_t digest = rep->apply.digests.present, base = 0;
+    RGUARD_TEST_ASSERT(rep->node.muted);
     RGUARD_FP_POINT("raftlog/reload", "before the state is made anew from snapshot and log");
     /* The images of a diverged replica have diverged too. */
     bool image = !rep->recovery.diverged && rguard__reload_from_image(&rep->apply, to, &base) == 0;

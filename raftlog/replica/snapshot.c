@@ -98,6 +98,7 @@ static int find_data(struct put *p)
 static int put_first(struct put *p)
 {
     rguard_replica *rep = p->rep;
+    RGUARD_TEST_ASSERT(rep->divergence.waiting == NULL);
     p->file.alone = rep->divergence.withheld != 0;
     if (p->file.installs || !rguard__needs_confirmation(&rep->peers)) {
         return put_next(p);
@@ -280,6 +281,7 @@ static int refuse_put(rguard_replica *rep, unsigned trailing, struct raft_io_sna
         return RAFT_NOMEM;
     }
     rguard__compaction_failed(&rep->storage);
+    RGUARD_TEST_ASSERT(rep->pending.put_refused == NULL);
     rep->pending.put_refused = req;
     rep->pending.put_refused_cb = cb;
     rguard__arm(&rep->node, RGUARD_TIMER_SOON, 0);

@@ -38,6 +38,7 @@ static void let_another_send(rguard_replica *rep, uint64_t follower)
     if (!rguard__leads(rep->raft) || now < b->handover_ms || !has_successor(rep, follower)) {
         return;
     }
+    RGUARD_ASSERT(b->handovers <= DOUBLINGS);
     b->handover_ms = now + ((uint64_t)PAUSE * rep->node.opt.election_ms << b->handovers);
     b->handovers = MIN(b->handovers + 1, DOUBLINGS);
     rguard__say(&rep->node, RGUARD_LOG_WARN,

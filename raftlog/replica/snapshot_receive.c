@@ -153,6 +153,7 @@ static void go_on(struct rguard_snapshot_receiver *in)
     if (in->busy || node->ended) {
         return;
     }
+    RGUARD_ASSERT(in->written <= in->received && in->received <= limit(in));
     const size_t waiting = in->received - in->written,
                  to_end = in->capacity - in->written % in->capacity;
     if (in->dropped || waiting > 0 || in->writer.draft == NULL) {
@@ -168,6 +169,7 @@ static void write_done(void *user)
 {
     struct rguard_snapshot_receiver *in = user;
     rguard_replica *rep = in->rep;
+    RGUARD_ASSERT(in->busy);
     in->busy = false;
     if (in->status == 0) {
         in->written += in->writing;
@@ -195,6 +197,7 @@ static void write_done(void *user)
 /* Abandons the transfer. The worker removes the file, and then the receiver is freed. */
 static void receiver_drop(rguard_replica *rep)
 {
+    RGUARD_ASSERT(rep->transfers.receiver != NULL);
     rep->transfers.receiver->dropped = true;
     go_on(rep->transfers.receiver);
 }

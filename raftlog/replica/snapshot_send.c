@@ -153,6 +153,7 @@ static void offer(struct rguard_snapshot_sender *snd)
 static void read_work(void *user)
 {
     struct rguard_snapshot_sender *snd = user;
+    RGUARD_TEST_ASSERT(snd->part.len <= rguard__chunk_bytes(&snd->rep->node));
     snd->reader.at = snd->part.at;
     snd->status = rguard__reader_read(&snd->reader, snd->bytes, snd->part.len);
     snd->part.rest_crc = snd->status == 0 ? rguard_crc32c(0, snd->bytes, snd->part.len) : 0;
@@ -161,6 +162,7 @@ static void read_work(void *user)
 static void read_done(void *user)
 {
     struct rguard_snapshot_sender *snd = user;
+    RGUARD_ASSERT(snd->busy);
     snd->busy = false;
     if (snd->status != 0) {
         cannot_send(snd);
@@ -388,6 +390,7 @@ static void open_done(void *user)
 {
     struct rguard_snapshot_sender *snd = user;
     rguard_replica *rep = snd->rep;
+    RGUARD_ASSERT(snd->busy);
     snd->busy = false;
     rguard__loop_step_begin(rep);
     if (rguard__peer_engine_version(&rep->peers, snd->peer) < rguard__version_in_use(&rep->apply) &&
@@ -458,6 +461,7 @@ static bool is_over(const struct rguard_snapshot_sender *snd)
 static void tick(struct rguard_snapshot_sender *snd)
 {
     const struct rguard_peer_state *c = rguard__peer_state(&snd->rep->peers, snd->peer);
+    RGUARD_ASSERT(!snd->one_piece);
     snd->heard_ms = c != NULL && c->heard_ms > snd->heard_ms ? c->heard_ms : snd->heard_ms;
     if (!is_over(snd)) {
         rguard__await_snapshot(&snd->rep->libraft, snd->peer, snd->position.index);
