@@ -8,7 +8,7 @@
  * In all of guard's internal headers, "signal-safe" marks the functions that the signal handler
  * (fault/trap.c) may call. Declarations have hidden visibility, so that no call goes through the
  * PLT or the GOT. */
-#include "guard/support/checkers.h"
+#include "guard/support/sanitizers.h"
 #include "guard/support/thread.h"
 
 #include <raftguard/testing.h>

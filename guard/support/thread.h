@@ -3,7 +3,7 @@
 #define RGUARD_GUARD_THREAD_H
 
 /* The library's per-thread state. The signal handler uses it to decide what to do about a fault. */
-#include "guard/support/checkers.h"
+#include "guard/support/sanitizers.h"
 
 #include <raftguard/guard.h>
 

@@ -6,7 +6,7 @@
  * race with the loop. This way TSan learns that it is new, and still finds real races for a
  * descriptor. */
 #undef _FORTIFY_SOURCE /* it defines an openat() of its own */
-#include "guard/support/checkers.h"
+#include "guard/support/sanitizers.h"
 
 #if RGUARD__TSAN
 #include <fcntl.h>

@@ -9,7 +9,7 @@
  * is not a leader that takes proposals. Whatever was accepted is answered exactly once. */
 #include "raftlog/replica/replica.h"
 
-#include "guard/support/checkers.h"
+#include "guard/support/sanitizers.h"
 
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>

@@ -6,7 +6,7 @@
  * a pulse in each step, for each entry that it applies, and before it sleeps. */
 #include "raftlog/watchdog/watchdog.h"
 
-#include "guard/support/checkers.h"
+#include "guard/support/sanitizers.h"
 #include "raftlog/watchdog/shared_page.h"
 
 #include <raftguard/testing.h>

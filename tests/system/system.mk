@@ -56,7 +56,7 @@ dqlite:
 # These unit tests run in the guest: on amd64 those that depend on kernel or processor, on arm64 all of guard,
 # failpoints and wal. T=pattern picks some.
 GUEST_amd64 := wal_platform arena slots seal seal_keys trap trap_repair
-GUEST_arm64 := arena conduct crc32c error guard_% image image_% seal% slots% trace trap% violation window% \
+GUEST_arm64 := arena crc32c error guard_% image image_% seal% slots% trace trap% violation% window% \
     failpoint_% wal%
 guest_tests = $(filter $(addprefix test_,$(GUEST_$(1))),$(notdir $(filter $(B)/tests/unit/%,$(PICKED))))
 

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests real multi-Raft hosts with TLS, in one process. Each has a loop of its own, so that one
  * can stall. */
-#include "guard/support/checkers.h"
+#include "guard/support/sanitizers.h"
 #include "raftlog/multiraft/multiraft.h"
 
 #include <setjmp.h>

@@ -317,5 +317,5 @@ int main(int argc, char **argv)
         cmocka_unit_test(test_memory_that_is_gone),
         cmocka_unit_test(test_foreign_calls_are_named),
     };
-    return cmocka_run_group_tests_name("conduct", tests, setup, teardown);
+    return cmocka_run_group_tests_name("violation_sources", tests, setup, teardown);
 }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Valgrind's client requests, and memory functions that ASan does not check. See checkers.h. */
-#include "guard/support/checkers.h"
+/* Valgrind's client requests, and memory functions that ASan does not check. See sanitizers.h. */
+#include "guard/support/sanitizers.h"
 
 bool rguard__valgrind;
 

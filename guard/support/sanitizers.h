@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef RGUARD_GUARD_CHECKERS_H
-#define RGUARD_GUARD_CHECKERS_H
+#ifndef RGUARD_GUARD_SANITIZERS_H
+#define RGUARD_GUARD_SANITIZERS_H
 
 /* Support for running under AddressSanitizer, ThreadSanitizer and Valgrind.
  *
