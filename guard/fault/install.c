@@ -93,7 +93,7 @@ void rguard_guard_fini(void)
         set_strict(false);
     }
     rguard__crash_path("");
-    rguard__crash_aloud(false);
+    rguard__crash_to_stderr(false);
     rguard__trap_options.share_signals = false;
 }
 

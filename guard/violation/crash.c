@@ -17,30 +17,30 @@
 #include <unistd.h>
 
 static char crash_path[RGUARD__CRASH_PATH_MAX];
-/* True if crash_path came from a replica (rguard__crash_offer()), and not from the program. */
-static bool offered;
+/* True if crash_path came from a replica (rguard__crash_default_path()), and not from the program. */
+static bool path_is_default;
 /* True if a fatal fault is also reported on standard error. */
-static bool is_aloud;
+static bool to_stderr;
 
 void rguard__crash_path(const char *path)
 {
     memcpy(crash_path, path, strlen(path) + 1);
-    offered = false;
+    path_is_default = false;
 }
 
-bool rguard__crash_offer(const char *path)
+bool rguard__crash_default_path(const char *path)
 {
-    if ((crash_path[0] != '\0' && !offered) || strlen(path) >= sizeof crash_path) {
+    if ((crash_path[0] != '\0' && !path_is_default) || strlen(path) >= sizeof crash_path) {
         return false;
     }
     rguard__crash_path(path);
-    offered = true;
+    path_is_default = true;
     return true;
 }
 
-void rguard__crash_aloud(bool aloud)
+void rguard__crash_to_stderr(bool on)
 {
-    is_aloud = aloud;
+    to_stderr = on;
 }
 
 static void write_crash_file(const struct rguard_violation *v)
@@ -71,12 +71,12 @@ static struct iovec text(const char *s)
 /* Appends the backtrace's function names to a replica's crash file, and prints them if asked to. */
 static void report_symbols(const struct rguard_violation *v)
 {
-    char names[RGUARD__NAMES_BYTES];
-    if (!offered && !is_aloud) {
+    char names[RGUARD__SYMBOLS_BYTES];
+    if (!path_is_default && !to_stderr) {
         return;
     }
-    rguard__names_of_fault(v, names);
-    int fd = offered ? open(crash_path, O_WRONLY | O_APPEND | O_CLOEXEC) : -1;
+    rguard__symbolize_fault(v, names);
+    int fd = path_is_default ? open(crash_path, O_WRONLY | O_APPEND | O_CLOEXEC) : -1;
     if (fd >= 0) {
         (void)!write(fd, names, strlen(names));
         close(fd);
@@ -84,7 +84,7 @@ static void report_symbols(const struct rguard_violation *v)
     const struct iovec line[] = {text("raftguard: fatal fault ("),
                                  text(rguard_violation_kind_name(v->kind)), text(") in "),
                                  text(names), text("\n")};
-    if (is_aloud) {
+    if (to_stderr) {
         (void)!writev(STDERR_FILENO, line, sizeof line / sizeof line[0]);
     }
 }
@@ -136,14 +136,14 @@ int rguard_crash_read(const char *path, struct rguard_violation *out)
     return 0;
 }
 
-void rguard__crash_names(const char *path, char out[RGUARD__NAMES_BYTES])
+void rguard__crash_symbols(const char *path, char out[RGUARD__SYMBOLS_BYTES])
 {
-    memset(out, 0, RGUARD__NAMES_BYTES);
+    memset(out, 0, RGUARD__SYMBOLS_BYTES);
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     if (fd < 0) {
         return;
     }
-    ssize_t n = pread(fd, out, RGUARD__NAMES_BYTES - 1, sizeof(struct rguard__crash));
+    ssize_t n = pread(fd, out, RGUARD__SYMBOLS_BYTES - 1, sizeof(struct rguard__crash));
     close(fd);
     for (ssize_t i = 0; i < n; i++) {
         out[i] = out[i] < ' ' || out[i] > '~' ? '?' : out[i];

@@ -79,16 +79,16 @@ static const struct link_map *object_at(uint64_t pc)
     return _dl_find_object((void *)(uintptr_t)pc, &found) == 0 ? found.dlfo_link_map : NULL;
 }
 
-static void append(char out[RGUARD__NAMES_BYTES], const char *text)
+static void append(char out[RGUARD__SYMBOLS_BYTES], const char *text)
 {
     size_t at = strlen(out);
-    for (; *text != '\0' && at < RGUARD__NAMES_BYTES - 1; text++) {
+    for (; *text != '\0' && at < RGUARD__SYMBOLS_BYTES - 1; text++) {
         out[at++] = *text;
     }
     out[at] = '\0';
 }
 
-static bool append_name(char out[RGUARD__NAMES_BYTES], uint64_t pc)
+static bool append_name(char out[RGUARD__SYMBOLS_BYTES], uint64_t pc)
 {
     const struct link_map *object = object_at(pc);
     if (object == NULL) {
@@ -114,7 +114,7 @@ static bool append_name(char out[RGUARD__NAMES_BYTES], uint64_t pc)
     return name != NULL;
 }
 
-void rguard__names(const uint64_t *frames, uint32_t n, char out[RGUARD__NAMES_BYTES])
+void rguard__symbolize(const uint64_t *frames, uint32_t n, char out[RGUARD__SYMBOLS_BYTES])
 {
     out[0] = '\0';
     for (uint32_t i = 0, named = 0; i < n && named < MAX_NAMES; i++) {
@@ -137,7 +137,7 @@ static _Unwind_Reason_Code add_frame(struct _Unwind_Context *context, void *user
 /* Debian's libraries have no frame pointers, so only the unwinder can find the caller of memcpy()
  * or abort(). It may itself fault on a smashed stack. It therefore runs after the crash record is
  * written, and only for a fault inside a shared library. */
-void rguard__names_of_fault(const struct rguard_violation *v, char out[RGUARD__NAMES_BYTES])
+void rguard__symbolize_fault(const struct rguard_violation *v, char out[RGUARD__SYMBOLS_BYTES])
 {
     const struct link_map *object = object_at(v->pc);
     struct rguard_violation unwound = {.pc = v->pc};
@@ -145,5 +145,5 @@ void rguard__names_of_fault(const struct rguard_violation *v, char out[RGUARD__N
         (void)_Unwind_Backtrace(add_frame, &unwound);
     }
     const struct rguard_violation *best = unwound.n_frames > 1 ? &unwound : v;
-    rguard__names(best->frames, best->n_frames, out);
+    rguard__symbolize(best->frames, best->n_frames, out);
 }

@@ -5,6 +5,7 @@
  * Invariant: every open libuv handle and all running work hold a reference, so the transport is
  * freed only after the last of them has ended. */
 #include "raftlog/net/transport.h"
+#include "guard/support/hash.h"
 
 #include <raftguard/testing.h>
 
@@ -65,10 +66,7 @@ static uint64_t transport_now_ms(struct rguard_channel *base)
 /* splitmix64; seeded from getrandom. @source Steele, Lea, Flood 2014. */
 static uint32_t transport_random(struct rguard_channel *base)
 {
-    uint64_t z = (transport_of(base)->rng += 0x9e3779b97f4a7c15u);
-    z = (z ^ (z >> 30)) * 0xbf58476d1ce4e5b9u;
-    z = (z ^ (z >> 27)) * 0x94d049bb133111ebu;
-    return (uint32_t)((z ^ (z >> 31)) >> 16);
+    return (uint32_t)(rguard__splitmix64(&transport_of(base)->rng) >> 16);
 }
 
 static void on_readable(uv_poll_t *p, int status, int events)

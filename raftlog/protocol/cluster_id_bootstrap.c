@@ -27,6 +27,7 @@
  * Invariant: a node that has lost its directory never counts as one that has never voted, unless a
  * majority has lost theirs. Then there is a new cluster, and a node that comes back later with the
  * old cluster's data is refused. */
+#include "guard/support/hash.h"
 #include "raftlog/protocol/protocol.h"
 
 #include <raftguard/testing.h>
@@ -71,8 +72,7 @@ static uint64_t founding_token(const struct rguard_peers *ps)
         uint64_t peer = ps->node->opt.peers[i].id;
         uint64_t h = peer == ps->node->opt.id ? ps->node->nonce
                                               : ps->node->net->nonce(ps->node->channel, peer);
-        h = (h ^ peer) * 0xbf58476d1ce4e5b9u;
-        id += h ^ h >> 29; /* A sum does not depend on the order of the peers. */
+        id += rguard__hash_word(h, peer); /* A sum does not depend on the order of the peers. */
     }
     return MAX(id >> 32, 1) << 32;
 }

@@ -35,6 +35,7 @@
  *                    heard u64}; later releases may append fields
  *     range query   {from, to u64}
  *     range reply   {from, to, hash, term of the last u64}; to < from if it has none of them */
+#include "guard/support/hash.h"
 #include "raftlog/protocol/protocol.h"
 
 #include <raftguard/testing.h>
@@ -441,11 +442,8 @@ static int digest(const struct rguard_peers *ps, uint64_t from, uint64_t to, uin
         if (rv != 0) {
             return rv;
         }
-        const uint64_t words[2] = {x.term, (uint64_t)x.crc << 32 | (x.len ^ x.type << 28)};
-        for (int k = 0; k < 2; k++) { /* This mixes as splitmix64 does. */
-            h = (h ^ words[k]) * 0xbf58476d1ce4e5b9u;
-            h ^= h >> 29;
-        }
+        h = rguard__hash_word(h, x.term);
+        h = rguard__hash_word(h, (uint64_t)x.crc << 32 | (x.len ^ x.type << 28));
     }
     *out = h;
     *term = x.term;

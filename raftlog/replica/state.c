@@ -133,17 +133,18 @@ bool rguard__may_campaign(const rguard_replica *rep)
  * here. */
 void rguard__expect_faults(const struct rguard_node *node, const char *dir)
 {
-    char path[PATH_MAX + 1], text[512], names[RGUARD__NAMES_BYTES];
+    char path[PATH_MAX + 1], text[512], names[RGUARD__SYMBOLS_BYTES];
     struct rguard_violation v;
     if (node->opt.log != NULL) {
-        rguard__crash_aloud(true);
+        rguard__crash_to_stderr(true);
     }
     snprintf(path, sizeof path, "%s/crash", dir);
-    if (!rguard__crash_offer(path) || node->opt.log == NULL || rguard_crash_read(path, &v) != 0) {
+    if (!rguard__crash_default_path(path) || node->opt.log == NULL ||
+        rguard_crash_read(path, &v) != 0) {
         return;
     }
     (void)rguard_violation_text(&v, text, sizeof text);
-    rguard__crash_names(path, names);
+    rguard__crash_symbols(path, names);
     rguard__say(node, RGUARD_LOG_ERROR, "the last run ended by: %s%s%s%s", text,
                 names[0] != '\0' ? " in " : "", names,
                 v.signo == SIGABRT ? " (an abort; what was logged before it says why)" : "");

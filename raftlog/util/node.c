@@ -35,11 +35,11 @@ void rguard__say(const struct rguard_node *node, int level, const char *fmt, ...
  * skipped before a rewind, which takes only microseconds. */
 static void say_where(const struct rguard_node *node, const struct rguard_violation *v)
 {
-    char names[RGUARD__NAMES_BYTES];
+    char names[RGUARD__SYMBOLS_BYTES];
     const bool rewinds = v->class_ == RGUARD_CLASS_PRECISE && v->repeat == 0 &&
                          node->opt.policy == RGUARD_POLICY_REWIND;
     if (v->n_frames > 0 && !rewinds && node->seams.die == NULL) {
-        rguard__names(v->frames, v->n_frames, names);
+        rguard__symbolize(v->frames, v->n_frames, names);
         rguard__say(node, RGUARD_LOG_ERROR, "that was in %s", names);
     }
 }
@@ -89,7 +89,7 @@ int rguard__take_struct(void *out, size_t size, const void *in, size_t least)
 void rguard__node_die(struct rguard_node *node, const char *why)
 {
     node->on_fatal(node, why);
-    rguard__crash_aloud(false); /* The cause is logged, so the abort needs no crash report. */
+    rguard__crash_to_stderr(false); /* The cause is logged, so the abort needs no crash report. */
     abort();
 }
 

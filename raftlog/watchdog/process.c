@@ -15,6 +15,7 @@
  *     waits for a processor              never
  *     sleeps in epoll                    never, because the machine is merely late with a timer
  *     cannot be seen, without /proc      after four times timeout_ns */
+#include "guard/support/hash.h"
 #include "raftlog/watchdog/shared_page.h"
 
 #include <errno.h>
@@ -144,11 +145,8 @@ static void leave_parent(const struct process_args *l)
 /* The checksum is FNV-1a, because the CRC code needs a global variable. */
 uint64_t rguard__datagram_check(const struct datagram *l)
 {
-    uint64_t hash = UINT64_C(0xcbf29ce484222325);
-    for (size_t i = sizeof l->check; i < sizeof *l; i++) {
-        hash = (hash ^ ((const uint8_t *)l)[i]) * UINT64_C(0x100000001b3);
-    }
-    return hash;
+    const size_t skip = sizeof l->check;
+    return rguard__fnv1a(RGUARD__FNV_BASIS, (const uint8_t *)l + skip, sizeof *l - skip);
 }
 
 static void send_datagram(const struct process *v, uint32_t slot)

@@ -279,7 +279,7 @@ static void threads_fire_at_the_same_ordinals(void **state)
     assert_true(atoi(out) > 150);
 }
 
-static void the_environment_is_judged(void **state)
+static void the_environment_is_validated(void **state)
 {
     (void)state;
     expect(78, "RGUARD_FAILPOINTS_FILE=$D/none $S run", "RGUARD_FAILPOINTS_FILE");
@@ -324,7 +324,7 @@ int main(int argc, char **argv)
         cmocka_unit_test(plans_are_functions_of_their_seed),
         cmocka_unit_test(runs_repeat_and_replay),
         cmocka_unit_test(threads_fire_at_the_same_ordinals),
-        cmocka_unit_test(the_environment_is_judged),
+        cmocka_unit_test(the_environment_is_validated),
     };
     const char *bin = getenv("RGUARD_BIN");
     snprintf(fp, sizeof fp, "%s/rguard-fp", bin != NULL ? bin : "build/bin");

@@ -100,7 +100,7 @@ static int run_tool(const char *first, ...)
 
 /* ---- check ----------------------------------------------------------------------------------- */
 
-static void check_judges_grammar_alone(void **state)
+static void check_tests_only_the_syntax(void **state)
 {
     (void)state;
     assert_int_equal(fp("check", "20%3*return(9)->sleep(100)"), 0);
@@ -136,7 +136,7 @@ static void check_judges_grammar_alone(void **state)
                "                                        ^~~~\n");
 }
 
-static void usage_is_told(void **state)
+static void usage_is_printed(void **state)
 {
     (void)state;
     assert_int_equal(fp("--help"), 0);
@@ -392,8 +392,8 @@ int main(int argc, char **argv)
         return target();
     }
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(check_judges_grammar_alone),
-        cmocka_unit_test(usage_is_told),
+        cmocka_unit_test(check_tests_only_the_syntax),
+        cmocka_unit_test(usage_is_printed),
         cmocka_unit_test(process_is_controlled),
         cmocka_unit_test(fatal_program_is_armed_and_reported),
         cmocka_unit_test(bad_environment_is_exit_78),

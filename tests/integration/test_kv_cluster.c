@@ -443,7 +443,7 @@ static void test_dropin_counts(void **state)
     }
 }
 
-static void test_usage_is_told(void **state)
+static void test_usage_is_printed(void **state)
 {
     (void)state;
     REQUIRE(sh_run("$RGUARD_BIN/dropin 2>&1 | grep -q '^usage: dropin DIR'") == 0);
@@ -586,7 +586,7 @@ int main(void)
         cmocka_unit_test_teardown(test_without_the_trap_a_bad_read_is_the_end, lab_tear_down),
         cmocka_unit_test_teardown(test_a_fatal_fault_is_named_afterwards, lab_tear_down),
         cmocka_unit_test_teardown(test_dropin_counts, lab_tear_down),
-        cmocka_unit_test(test_usage_is_told),
+        cmocka_unit_test(test_usage_is_printed),
         cmocka_unit_test_teardown(test_a_log_of_no_node, lab_tear_down),
         cmocka_unit_test_teardown(test_bad_starts_guarded, lab_tear_down),
         cmocka_unit_test_teardown(test_bad_starts_bare, lab_tear_down),

@@ -5,6 +5,7 @@
 /* The shell of a replica: what the parts of raftlog/ look at, filled by hand. The struct raft is
  * never given to libraft; its public fields say what the test wants libraft to have decided. What
  * the parts hand to libraft is caught. Node 1 of 3 unless the test says otherwise. */
+#include "guard/support/hash.h"
 #include "raftlog/replica/replica.h"
 
 #include <signal.h>
@@ -222,10 +223,7 @@ static inline void switch_on(void)
 /* splitmix64: tests that draw numbers draw the same ones every time. */
 static inline uint64_t draw(uint64_t *state)
 {
-    uint64_t z = (*state += 0x9e3779b97f4a7c15u);
-    z = (z ^ (z >> 30)) * 0xbf58476d1ce4e5b9u;
-    z = (z ^ (z >> 27)) * 0x94d049bb133111ebu;
-    return z ^ (z >> 31);
+    return rguard__splitmix64(state);
 }
 
 #endif

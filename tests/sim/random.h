@@ -2,16 +2,15 @@
 #ifndef RGUARD_SIM_RANDOM_H
 #define RGUARD_SIM_RANDOM_H
 
+#include "guard/support/hash.h"
+
 #include <stdint.h>
 
 /* splitmix64: the only source of chance in a simulation, so that one seed decides everything.
  * @source Steele, Lea, Flood: Fast splittable pseudorandom number generators (2014) */
 static inline uint64_t sim_random(uint64_t *state)
 {
-    uint64_t z = *state += 0x9e3779b97f4a7c15ULL;
-    z = (z ^ (z >> 30)) * 0xbf58476d1ce4e5b9ULL;
-    z = (z ^ (z >> 27)) * 0x94d049bb133111ebULL;
-    return z ^ (z >> 31);
+    return rguard__splitmix64(state);
 }
 
 /* 0 .. n - 1; n > 0. The bias of the remainder does not matter here. */

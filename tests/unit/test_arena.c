@@ -344,7 +344,7 @@ static void test_every_byte_of_a_packed_header(void **state)
     }
 }
 
-static void test_an_overrun_into_the_neighbour_accuses_both(void **state)
+static void test_an_overrun_into_the_neighbour_is_reported_for_both(void **state)
 {
     (void)state;
     uint8_t *p = make_slot(packed, 40);
@@ -523,7 +523,7 @@ int main(void)
         TEST(test_addresses_that_are_no_slot_are_refused),
         TEST(test_one_byte_past_a_packed_slot_of_every_length),
         TEST(test_every_byte_of_a_packed_header),
-        TEST(test_an_overrun_into_the_neighbour_accuses_both),
+        TEST(test_an_overrun_into_the_neighbour_is_reported_for_both),
         TEST(test_overrun_is_not_noticed_with_canaries_off),
         TEST(test_underrun_of_a_guarded_slot),
         TEST(test_damaged_free_slot_is_not_handed_out),

@@ -292,7 +292,7 @@ static void disconnects_are_harmless(void **state)
 }
 
 /* One who asks and never reads stops itself; the others do not notice, and memory stays bounded. */
-static void deaf_clients_stop_themselves(void **state)
+static void a_client_that_does_not_read_blocks_only_itself(void **state)
 {
     (void)state;
     int fd = dial();
@@ -520,7 +520,7 @@ int main(void)
         cmocka_unit_test_teardown(garbage_is_answered, off_all),
         cmocka_unit_test_teardown(long_lines_are_refused, off_all),
         cmocka_unit_test_teardown(disconnects_are_harmless, off_all),
-        cmocka_unit_test_teardown(deaf_clients_stop_themselves, off_all),
+        cmocka_unit_test_teardown(a_client_that_does_not_read_blocks_only_itself, off_all),
         cmocka_unit_test_teardown(many_clients_are_served, off_all),
         cmocka_unit_test_teardown(clients_in_parallel, off_all),
         cmocka_unit_test_teardown(file_is_private, off_all),

@@ -48,7 +48,7 @@ static void *hit_in_rounds(void *arg)
     return NULL;
 }
 
-static void an_owner_gives_way(void **state)
+static void owned_counters_become_shared(void **state)
 {
     (void)state;
     struct hitter h[2] = {{0, 0}, {3000, 0}};
@@ -151,7 +151,7 @@ static int gather(int n)
     return slots;
 }
 
-static void a_crowd_counts_too(void **state)
+static void threads_without_a_hazard_slot_count_too(void **state)
 {
     (void)state;
     int slots = gather(CROWD);
@@ -201,9 +201,9 @@ static void without_barriers(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test_teardown(an_owner_gives_way, off_all),
+        cmocka_unit_test_teardown(owned_counters_become_shared, off_all),
         cmocka_unit_test_teardown(nobody_counts_beside_an_owner, off_all),
-        cmocka_unit_test_teardown(a_crowd_counts_too, off_all),
+        cmocka_unit_test_teardown(threads_without_a_hazard_slot_count_too, off_all),
         cmocka_unit_test_teardown(without_barriers, off_all),
     };
     return cmocka_run_group_tests_name("failpoint_hazard", tests, NULL, NULL);

@@ -500,7 +500,7 @@ static void caps_hold(void **state)
 }
 
 /* Any bytes at all: an answer, and an offset inside the text. */
-static void noise_is_judged(void **state)
+static void random_text_is_parsed_or_refused(void **state)
 {
     (void)state;
     static const char *const pieces[] = {
@@ -537,7 +537,7 @@ int main(void)
         cmocka_unit_test(configs_have_lines),
         cmocka_unit_test(printing_and_parsing_are_inverse),
         cmocka_unit_test(caps_hold),
-        cmocka_unit_test(noise_is_judged),
+        cmocka_unit_test(random_text_is_parsed_or_refused),
     };
     return cmocka_run_group_tests_name("failpoint_parse", tests, NULL, NULL);
 }

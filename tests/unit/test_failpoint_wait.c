@@ -276,7 +276,7 @@ static void wait_until_waiting(void)
     }
 }
 
-static void waiters_are_told(void **state)
+static void waiters_are_woken(void **state)
 {
     (void)state;
     static const struct
@@ -322,7 +322,7 @@ static void waiters_are_told(void **state)
     assert_int_equal(rguard_fp_wait("wait/point", RGUARD_FP_EVENT_HIT, 1, -1), -EINVAL);
 }
 
-static void a_term_dies_of_its_ttl(void **state)
+static void a_term_expires_with_its_ttl(void **state)
 {
     (void)state;
     set("wait/if", "@ttl(40ms)return");
@@ -375,7 +375,7 @@ static void order_holds_the_second_back(void **state)
     pthread_join(t, NULL);
 }
 
-static void circles_are_refused(void **state)
+static void order_cycles_are_refused(void **state)
 {
     (void)state;
     struct rguard_fp_error err;
@@ -469,10 +469,10 @@ int main(void)
         cmocka_unit_test_teardown(patterns_and_places_arm_some, off_all),
         cmocka_unit_test_teardown(pauses_end_by_release, off_all),
         cmocka_unit_test_teardown(pauses_end_by_everything_else, off_all),
-        cmocka_unit_test_teardown(waiters_are_told, off_all),
-        cmocka_unit_test_teardown(a_term_dies_of_its_ttl, off_all),
+        cmocka_unit_test_teardown(waiters_are_woken, off_all),
+        cmocka_unit_test_teardown(a_term_expires_with_its_ttl, off_all),
         cmocka_unit_test_teardown(order_holds_the_second_back, off_all),
-        cmocka_unit_test_teardown(circles_are_refused, off_all),
+        cmocka_unit_test_teardown(order_cycles_are_refused, off_all),
         cmocka_unit_test_teardown(eight_threads_count_exactly, off_all),
         cmocka_unit_test_teardown(probabilities_hold, off_all),
     };

@@ -204,7 +204,7 @@ static void child_fork_in_take(void)
     CHECK(rguard_image_restore(image, RGUARD_IMAGE_ALL) == 0 && p[0] == 2 && p[19999] == 2);
 }
 
-static void test_an_image_that_is_being_taken_is_none(void **state)
+static void test_an_image_that_is_being_taken_is_not_valid(void **state)
 {
     (void)state;
     assert_exits(in_child(child_fork_in_take), 0);
@@ -475,7 +475,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_an_image_gives_back_what_was),
         cmocka_unit_test(test_images_are_verified_and_sealed),
-        cmocka_unit_test(test_an_image_that_is_being_taken_is_none),
+        cmocka_unit_test(test_an_image_that_is_being_taken_is_not_valid),
         cmocka_unit_test(test_two_images_of_one_arena),
         cmocka_unit_test(test_an_image_has_nothing_undeclared),
         cmocka_unit_test(test_slots_without_contents),

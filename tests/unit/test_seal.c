@@ -250,7 +250,7 @@ static void child_pkey(void)
     }
 }
 
-static void test_pkey_or_what_takes_its_place(void **state)
+static void test_pkey_or_its_fallback(void **state)
 {
     (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
@@ -859,7 +859,7 @@ int main(void)
         cmocka_unit_test(test_a_store_into_a_sealed_arena),
         cmocka_unit_test(test_brackets_nest),
         cmocka_unit_test(test_alias),
-        cmocka_unit_test(test_pkey_or_what_takes_its_place),
+        cmocka_unit_test(test_pkey_or_its_fallback),
         cmocka_unit_test(test_an_undeclared_write_is_named_by_its_page),
         cmocka_unit_test(test_audit_in_batches_aborts_and_violations),
         cmocka_unit_test(test_what_was_declared_before_a_window),

@@ -197,7 +197,7 @@ static void child_shares(void)
     CHECK(stats_of(arena).guard_pages == alone);
 }
 
-static void test_arenas_share_what_there_is(void **state)
+static void test_arenas_share_the_guard_budget(void **state)
 {
     (void)state;
     assert_exits(in_child(child_shares), 0);
@@ -287,7 +287,7 @@ static void child_refused(void)
     rguard_arena_destroy(arena);
 }
 
-static void test_no_refusal_of_the_kernel_refuses_a_slot(void **state)
+static void test_allocation_survives_a_failed_guard_page(void **state)
 {
     static const int kinds[] = {RGUARD_SLOTS_GUARDED, RGUARD_SLOTS_SAMPLED,
                                 RGUARD_SLOTS_QUARANTINED};
@@ -307,9 +307,9 @@ int main(void)
         cmocka_unit_test(test_a_million_values),
         cmocka_unit_test(test_with_canaries_off_an_overrun_without_a_guard_goes_through),
         cmocka_unit_test(test_images_bring_back_contents_and_no_guards),
-        cmocka_unit_test(test_arenas_share_what_there_is),
+        cmocka_unit_test(test_arenas_share_the_guard_budget),
         cmocka_unit_test(test_a_forked_child_leaves_room_for_itself),
-        cmocka_unit_test(test_no_refusal_of_the_kernel_refuses_a_slot),
+        cmocka_unit_test(test_allocation_survives_a_failed_guard_page),
     };
     return cmocka_run_group_tests_name("slots_guards", tests, NULL, NULL);
 }

@@ -128,7 +128,7 @@ static void child_stranger_overflows(void)
 }
 
 /* The kind decides how long the program's own handler may take (handlers_timeout.c). */
-static void test_the_stack_of_a_thread_that_never_called_us_ends(void **state)
+static void test_stack_overflow_on_an_unprepared_thread(void **state)
 {
     (void)state;
     if (RGUARD__ASAN || RGUARD__TSAN) {
@@ -697,7 +697,7 @@ int main(int argc, char **argv)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_faults_that_must_not_land_kill_with_their_signal),
         cmocka_unit_test(test_with_the_trap_off_the_fault_kills),
-        cmocka_unit_test(test_the_stack_of_a_thread_that_never_called_us_ends),
+        cmocka_unit_test(test_stack_overflow_on_an_unprepared_thread),
         cmocka_unit_test(test_a_damaged_frame_is_not_returned_through),
         cmocka_unit_test(test_keep_signals_installs_nothing),
         cmocka_unit_test(test_hooks_run_in_the_handler_also_when_dying),

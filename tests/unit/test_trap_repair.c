@@ -302,7 +302,7 @@ static void child_computes_after_a_jump(void)
     compute(30);
 }
 
-static void test_a_report_is_no_repair(void **state)
+static void test_a_crash_report_is_not_a_repair(void **state)
 {
     int status;
     (void)state;
@@ -364,7 +364,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_what_is_repaired_is_no_fault),
         cmocka_unit_test(test_what_is_not_repaired_is_noticed),
-        cmocka_unit_test(test_a_report_is_no_repair),
+        cmocka_unit_test(test_a_crash_report_is_not_a_repair),
         cmocka_unit_test(test_other_faults_are_noticed_first),
     };
     return cmocka_run_group_tests_name("trap_repair", tests, setup, teardown);

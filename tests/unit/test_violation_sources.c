@@ -244,7 +244,7 @@ static void child_bus(void)
     (void)w;
 }
 
-static void test_memory_that_is_gone(void **state)
+static void test_sigbus_from_memory_that_is_gone(void **state)
 {
     (void)state;
     SKIP_UNDER_ASAN(NO_LANDING);
@@ -314,7 +314,7 @@ int main(int argc, char **argv)
         cmocka_unit_test(test_what_the_kernel_refuses_is_a_violation),
         cmocka_unit_test(test_read_windows),
         cmocka_unit_test(test_stack_overflow_is_named),
-        cmocka_unit_test(test_memory_that_is_gone),
+        cmocka_unit_test(test_sigbus_from_memory_that_is_gone),
         cmocka_unit_test(test_foreign_calls_are_named),
     };
     return cmocka_run_group_tests_name("violation_sources", tests, setup, teardown);

@@ -3,6 +3,7 @@
  *
  * Invariant: time comes from the disk's clock and randomness from options.seed where these exist,
  * so that a simulation repeats exactly. */
+#include "guard/support/hash.h"
 #include "wal/log/log.h"
 
 #include <string.h>
@@ -77,10 +78,7 @@ void rguard__wal_random(rguard_wal *w, void *out, size_t len)
         return;
     }
     for (size_t i = 0; i < len; i += sizeof(uint64_t)) {
-        uint64_t z = w->random_state += 0x9e3779b97f4a7c15ULL;
-        z = (z ^ (z >> 30)) * 0xbf58476d1ce4e5b9ULL;
-        z = (z ^ (z >> 27)) * 0x94d049bb133111ebULL;
-        z ^= z >> 31;
+        uint64_t z = rguard__splitmix64(&w->random_state);
         size_t n = len - i < sizeof z ? len - i : sizeof z;
         memcpy((uint8_t *)out + i, &z, n);
     }

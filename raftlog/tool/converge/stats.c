@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Nearest-rank statistics and the random stream. */
 #include "stats.h"
+#include "guard/support/hash.h"
 
 #include <math.h>
 #include <stdlib.h>
@@ -64,8 +65,5 @@ struct cv_summary cv_summarise(const struct cv_samples *s)
 
 uint64_t cv_random(uint64_t *state)
 {
-    uint64_t z = (*state += 0x9e3779b97f4a7c15u);
-    z = (z ^ (z >> 30)) * 0xbf58476d1ce4e5b9u;
-    z = (z ^ (z >> 27)) * 0x94d049bb133111ebu;
-    return z ^ (z >> 31);
+    return rguard__splitmix64(state);
 }

@@ -3,6 +3,7 @@
  *
  * Invariant: fill appends only to a log that has no node id, and the same arguments make the same
  * bytes. */
+#include "guard/support/hash.h"
 #include "raftlog/tool/wal/tool.h"
 
 #include <raftguard/testing.h>
@@ -71,7 +72,7 @@ static void remove_empty(const char *dir)
 
 static void make_contents(uint64_t seed, uint64_t index, uint8_t *buf, size_t len)
 {
-    uint64_t x = seed * 0x9e3779b97f4a7c15ULL + index;
+    uint64_t x = seed * RGUARD__GOLDEN + index;
     for (size_t i = 0; i < len; i++) {
         x = x * 6364136223846793005ULL + 1442695040888963407ULL;
         buf[i] = (uint8_t)(x >> 56);
