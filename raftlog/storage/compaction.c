@@ -92,7 +92,8 @@ uint64_t rguard__log_space(const struct rguard_storage *st, uint64_t most)
 uint64_t rguard__space_beside_log(const struct rguard_storage *st)
 {
     const uint64_t free = rguard__disk_space(st);
-    return free >= segment_bytes(st) ? free - segment_bytes(st) : free;
+    return free >= segment_bytes(st) && !RGUARD_TEST_OFF("resync_spare") ? free - segment_bytes(st)
+                                                                         : free;
 }
 
 uint64_t rguard__log_reserve(const struct rguard_storage *st)

@@ -235,6 +235,7 @@ static void full_disks(void **state)
     assert_true(stays_up("full_resync", ""));
     found("full_resync", "healing_room", LIVENESS);
     found("full_after_asking", "resync_room", LIVENESS);
+    found("full_spare", "resync_spare", LIVENESS);
 }
 
 static void wrong_content(void **state)
@@ -243,7 +244,10 @@ static void wrong_content(void **state)
     found("wrong_snapshot", "vouch", SAFETY);
     found("wrong_snapshot", "tie", SAFETY);
     found("third_decides", "try_the_log", LIVENESS);
+    found("lagging_voter", "lagging_voter", SAFETY);
     found("reload_again", "reload_again", LIVENESS);
+    found("reload_retry", "reload_retry", LIVENESS);
+    found("damage_replaced", "damage_replaced", LIVENESS);
     found("not_deterministic", "outvoted", SAFETY);
     found("not_deterministic", "deterministic", LIVENESS);
 }
