@@ -561,7 +561,7 @@ static int reload_and_read(rguard_replica *rep, int (*body)(void *user), void *u
     if (rv == RGUARD_EVIOLATION) {
         rep->recovery.misreads = true;
         rguard__say(&rep->node, RGUARD_LOG_ERROR,
-                    "the same read fails on intact memory: the engine errs, not the memory");
+                    "the same read fails on intact memory: this is a bug in the engine");
     }
     return rv;
 }

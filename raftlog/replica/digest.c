@@ -46,7 +46,7 @@ void rguard__divergence_resume(rguard_replica *rep)
         return;
     }
     rguard__say(&rep->node, RGUARD_LOG_WARN,
-                "outvoted at index %" PRIu64 " in an earlier run: on probation",
+                "diverged at index %" PRIu64 " in an earlier run: on probation",
                 rep->divergence.noted);
     rep->peers.probation.diverged_at = rep->divergence.noted;
     /* The restart has served as the rollback. */
@@ -98,7 +98,7 @@ static void stop(rguard_replica *rep)
     rguard__say(&rep->node, RGUARD_LOG_ERROR,
                 "poisoned: the engine is not deterministic: from the leader's data it comes to "
                 "another digest than the majority; nothing is applied any more, the log is intact; "
-                "mend the engine, then restart");
+                "fix the engine, then restart");
 }
 
 void rguard__divergence_persists(rguard_replica *rep)
@@ -157,7 +157,7 @@ enum rguard_fate rguard__snapshot_fate(rguard_replica *rep)
     if (v->given) {
         return RGUARD_FATE_TRUSTED;
     }
-    rguard__say(&rep->node, RGUARD_LOG_WARN, "nobody vouches for the snapshot at %" PRIu64 ": %s",
+    rguard__say(&rep->node, RGUARD_LOG_WARN, "no peer confirms the snapshot at %" PRIu64 ": %s",
                 v->own.index, v->disputed ? "a peer has another digest" : "no peer has the entry");
     if (rep->transfers.awaited && rguard__leads(rep->raft) && !v->disputed && c->withheld == 0 &&
         rep->peers.agreement.tie == 0) {

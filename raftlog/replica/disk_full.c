@@ -66,8 +66,8 @@ static void change(rguard_replica *rep, bool full)
     f->since_ms = rguard__now(&rep->node);
     rguard__event(&rep->node, "disk", "\"full\":%s", full ? "true" : "false");
     rguard__say(&rep->node, RGUARD_LOG_WARN,
-                full ? "the disk is full: this node takes only what fits, until there is room"
-                     : "the disk has room again");
+                full ? "the disk is full: this node takes only what fits, until there is space"
+                     : "the disk has free space again");
     if (!full) {
         f->wanted = f->file = 0;
     }
@@ -113,7 +113,7 @@ bool rguard__disk_full_check(rguard_replica *rep)
         others_with_space(rep, UINT64_MAX, true) <= half(rep) || RGUARD_TEST_OFF("full_leader")) {
         return false;
     }
-    rguard__say(&rep->node, RGUARD_LOG_WARN, "the others have room: handing over");
+    rguard__say(&rep->node, RGUARD_LOG_WARN, "the others have free space: handing over");
     rep->full.since_ms = rguard__now(&rep->node);
     return true;
 }

@@ -54,7 +54,7 @@ static uint64_t stall_timeout_ms(rguard_replica *rep)
 void rguard__loop_stalled(void *replica)
 {
     rguard_replica *rep = replica;
-    report(rep, RGUARD_STALL_LOOP, "the loop has stood still: the watcher has told the followers");
+    report(rep, RGUARD_STALL_LOOP, "the loop has stood still: the watchdog has told the followers");
     rep->peers.handover.notices_sent++;
     /* The message's authentication code is valid only once. */
     rguard__handover_renew(&rep->peers);

@@ -481,7 +481,8 @@ static int promote(rguard_replica *rep, uint64_t id, struct rguard_plan *plan)
         return REFUSE(-EEXIST, "member %" PRIu64 " votes already", id);
     }
     if (s->role == RAFT_SPARE) {
-        return REFUSE(-EINVAL, "member %" PRIu64 " is sent nothing: demote makes it a standby", id);
+        return REFUSE(-EINVAL, "member %" PRIu64 " is sent nothing: demote makes it a non-voter",
+                      id);
     }
     s->role = RAFT_VOTER;
     return check_caught_up(rep, s, plan);
@@ -504,7 +505,7 @@ static int change_one(rguard_replica *rep, const struct rguard_change *c, struct
             return promote(rep, c->id, plan);
         case RGUARD_CHANGE_DEMOTE:
             if (s->role == RAFT_STANDBY) {
-                return REFUSE(-EEXIST, "member %llu is a standby already", s->id);
+                return REFUSE(-EEXIST, "member %llu is a non-voter already", s->id);
             }
             s->role = RAFT_STANDBY;
             return 0;
@@ -524,7 +525,7 @@ static int change_one(rguard_replica *rep, const struct rguard_change *c, struct
             return rv;
         default:
             if (rep->node.opt.no_notice) {
-                return REFUSE(RGUARD_EREFUSED, "notices are switched off");
+                return REFUSE(RGUARD_EREFUSED, "handover messages are switched off");
             }
             return self ? REFUSE(-EEXIST, "member %llu leads already", s->id)
                         : check_caught_up(rep, s, plan);

@@ -131,7 +131,7 @@ static void leadership(struct page *p, const rguard_replica *rep,
     for (enum rguard_cause c = 0; c < RGUARD_CAUSES; c++) {
         labelled(p, "cause", rguard__cause_name(c), rep->monitor.elections[c]);
     }
-    family(p, "counter", "handovers_total", "Notices of handover.");
+    family(p, "counter", "handovers_total", "Handover messages.");
     labelled(p, "notice", "sent", info->notices_sent);
     labelled(p, "notice", "received", info->notices_received);
     counter(p, "notices_ignored_total", rep->peers.handover.notices_ignored,
@@ -140,7 +140,7 @@ static void leadership(struct page *p, const rguard_replica *rep,
     for (enum rguard_stall s = 0; s < RGUARD_STALLS; s++) {
         labelled(p, "of", rguard__stall_name(s), rep->stall.stalls[s]);
     }
-    gauge(p, "watched", rguard__has_watchdog(&rep->node), "1 while its watcher runs.");
+    gauge(p, "watched", rguard__has_watchdog(&rep->node), "1 while its watchdog runs.");
 }
 
 static void entries(struct page *p, const rguard_replica *rep,
@@ -177,7 +177,7 @@ static void storage(struct page *p, const rguard_replica *rep)
     counter(p, "log_batches_total", wal.batches, "Durable writes to the log.");
     gauge(p, "disk_full", rep->full.now, "1 while this node takes only what fits.");
     counter(p, "disk_filled_total", rep->full.times, "Times the disk became full.");
-    counter(p, "no_space_total", rep->full.refused, "Calls to propose refused for lack of room.");
+    counter(p, "no_space_total", rep->full.refused, "Calls to propose refused for lack of space.");
     gauge(p, "snapshot_index", rguard__snapshot_index(rep->raft), "The last entry in a snapshot.");
     family(p, "counter", "snapshots_total", "Snapshots that were to be stored.");
     for (enum rguard_outcome o = 0; o < RGUARD_OUTCOMES; o++) {
@@ -210,7 +210,7 @@ static void recovery(struct page *p, const rguard_replica *rep,
     labelled(p, "kind", "meta", h->scrub.metas);
     labelled(p, "kind", "snapshot", h->scrub.snapshots);
     labelled(p, "kind", "resync", h->resyncs);
-    family(p, "counter", "repair_records_total", "Records that were traded to mend a log.");
+    family(p, "counter", "repair_records_total", "Records that were exchanged to repair a log.");
     labelled(p, "direction", "fetched", h->fetch.fetched);
     labelled(p, "direction", "served", h->fetch.served);
     counter(p, "repair_refused_total", h->refused,
@@ -218,7 +218,7 @@ static void recovery(struct page *p, const rguard_replica *rep,
     counter(p, "disk_scrub_rounds_total", h->scrub.rounds, "Times that the directory was read.");
     gauge(p, "log_damaged_places",
           rguard__repairs_itself(&rep->node) ? rguard__wal_lack(rep->node.wal).places : 0,
-          "Places of the log that wait for a repair.");
+          "Damaged extents of the log that wait for a repair.");
 }
 
 static void content(struct page *p, const rguard_replica *rep)
@@ -268,7 +268,7 @@ static void members(struct page *p, rguard_replica *rep)
     for (unsigned i = 0; i < all.n; i++) {
         of_member(p, &all.each[i], all.each[i].alive);
     }
-    family(p, "gauge", "member_voter", "1 for a voter, 0 for a standby.");
+    family(p, "gauge", "member_voter", "1 for a voter, 0 for a non-voter.");
     for (unsigned i = 0; i < all.n; i++) {
         of_member(p, &all.each[i], all.each[i].votes);
     }

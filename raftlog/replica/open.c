@@ -296,7 +296,7 @@ static int take_part(rguard_replica *rep, bool found, char *errmsg, size_t errms
     if (rv != 0 && rep->node.recovery_state == RGUARD_LADDER_POISONED) {
         return rguard__fail(
             errmsg, errmsg_cap, -EIO,
-            "entry %llu fails in the engine each time; the log is intact; mend the engine, "
+            "entry %llu fails in the engine each time; the log is intact; fix the engine, "
             "then start again",
             (unsigned long long)rep->apply.poison.index);
     }

@@ -73,7 +73,7 @@ static void repair_offered(rguard_replica *rep, struct rguard_lack before)
         rep->node.repaired += before.places - now.places;
     }
     if (before.places > 0 && now.places == 0 && !now.hopeless) {
-        rguard__say(&rep->node, RGUARD_LOG_WARN, "log: whole again");
+        rguard__say(&rep->node, RGUARD_LOG_WARN, "log: intact again");
         rguard__event(&rep->node, "repaired", "\"places\":%llu",
                       (unsigned long long)rep->node.repaired);
     }
@@ -88,9 +88,10 @@ int rguard__disk_repair_begin(rguard_replica *rep, char *errmsg, size_t cap)
     struct rguard_disk_repair *h = &rep->repair;
     h->since_ms = h->said_ms = rguard__now(&rep->node);
     h->uncovered = rguard__wal_lack(rep->node.wal).records;
-    rguard__say(&rep->node, RGUARD_LOG_WARN,
-                "the %s is damaged: this node heals from its peers, and has no vote until then",
-                names[rep->node.damage]);
+    rguard__say(
+        &rep->node, RGUARD_LOG_WARN,
+        "the %s is damaged: this node repairs it from its peers, and has no vote until then",
+        names[rep->node.damage]);
     rguard__event(&rep->node, "damage", "\"in\":\"%s\"", names[rep->node.damage]);
     rguard__set_recovery_state(rep, RGUARD_LADDER_REPAIRING);
     recall_members(rep);
@@ -136,8 +137,8 @@ static void keep_in_touch(rguard_replica *rep, struct rguard_lack lack)
     if (rguard__now(&rep->node) - rep->repair.said_ms >= REMINDER_MS) {
         rep->repair.said_ms = rguard__now(&rep->node);
         rguard__say(&rep->node, RGUARD_LOG_ERROR,
-                    "not healed yet: waiting for %s%s%s; nothing has been given up",
-                    has_space_to_repair(rep) ? "" : "room on the disk, and for ",
+                    "not repaired yet: waiting for %s%s%s; nothing has been given up",
+                    has_space_to_repair(rep) ? "" : "free space on the disk, and for ",
                     lack.records > 0 && !lack.hopeless ? "a peer that has the records, or " : "",
                     has_no_cluster_id(rep)
                         ? "a person: a directory of release 0.1 is not re-synced, so move it away "

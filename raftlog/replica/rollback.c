@@ -75,7 +75,7 @@ static void poison(rguard_replica *rep, uint64_t term, uint64_t index)
     rguard__say(
         &rep->node, RGUARD_LOG_ERROR,
         "poisoned: entry %llu of term %llu failed %u times; nothing is applied any more, the "
-        "log is intact; mend the engine, then restart",
+        "log is intact; fix the engine, then restart",
         (unsigned long long)index, (unsigned long long)term, rep->apply.poison.count);
 }
 
@@ -231,8 +231,8 @@ static void errs_by_itself(rguard_replica *rep, const struct rguard_violation *v
     rguard__say_violation(&rep->node, v);
     rguard__set_recovery_state(rep, RGUARD_LADDER_POISONED);
     rguard__say(&rep->node, RGUARD_LOG_ERROR,
-                "poisoned: a state that was just made anew is damaged: the engine errs, not the "
-                "memory; nothing is applied any more, the log is intact; mend the engine, then "
+                "poisoned: a state that was just rebuilt is damaged: this is a bug in the "
+                "engine; nothing is applied any more, the log is intact; fix the engine, then "
                 "restart");
 }
 
@@ -310,7 +310,7 @@ void rguard__reload(rguard_replica *rep, uint64_t to)
     uint64_t began_ms = rguard__now(&rep->node);
     uint64_t digest = rep->apply.digests.present, base = 0;
     RGUARD_TEST_ASSERT(rep->node.muted);
-    RGUARD_FP_POINT("raftlog/reload", "before the state is made anew from snapshot and log");
+    RGUARD_FP_POINT("raftlog/reload", "before the state is rebuilt from snapshot and log");
     /* The images of a diverged replica have diverged too. */
     bool image = !rep->recovery.diverged && rguard__reload_from_image(&rep->apply, to, &base) == 0;
     int rv = image ? 0 : from_snapshot_with_retries(rep, to, &base);
@@ -323,7 +323,7 @@ void rguard__reload(rguard_replica *rep, uint64_t to)
     }
     if (rv != 0) {
         rguard__say(
-            &rep->node, RGUARD_LOG_ERROR, "the state cannot be made anew: %s",
+            &rep->node, RGUARD_LOG_ERROR, "the state cannot be rebuilt: %s",
             !rguard__can_load(&rep->apply) ? "the engine has no restore()" : rguard_strerror(rv));
         if (rep->recovery.diverged) {
             rguard__snapshot_distrust(&rep->storage);
@@ -337,7 +337,7 @@ void rguard__reload(rguard_replica *rep, uint64_t to)
     rep->recovery.misreads = false; /* That finding was about the state before the reload. */
     rguard_trace(RGUARD_TRACE_ROLLED_BACK, rguard__term(r), to, rep->apply.digests.present, 2);
     rguard__say(&rep->node, RGUARD_LOG_WARN,
-                "state made anew in %llu ms from the %s at %llu and the log up to %llu%s",
+                "state rebuilt in %llu ms from the %s at %llu and the log up to %llu%s",
                 (unsigned long long)(rguard__now(&rep->node) - began_ms),
                 image ? "image" : "snapshot", (unsigned long long)base, (unsigned long long)to,
                 digest != rep->apply.digests.present ? "; it had another digest before" : "");

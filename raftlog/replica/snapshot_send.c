@@ -542,7 +542,7 @@ void rguard__backfill_retain(rguard_replica *rep, struct rguard_put *put)
     if (rguard__disk_space(st) / DISK_MARGIN <
         rguard__compaction_needs(st, st->compaction.state_bytes)) {
         rguard__say(&rep->node, RGUARD_LOG_WARN,
-                    "little room on the disk: the log from entry %" PRIu64
+                    "little space on the disk: the log from entry %" PRIu64
                     " on is no longer retained for a member that could decide a tie",
                     base + 1);
         return;

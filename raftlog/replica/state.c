@@ -94,7 +94,7 @@ bool rguard__recovery_state_allows(uint32_t from, uint32_t to)
 void rguard__set_recovery_state(rguard_replica *rep, uint32_t to)
 {
     uint32_t from = rep->node.recovery_state;
-    RGUARD_FP_POINT("raftlog/ladder", "before the recovery ladder moves to another state");
+    RGUARD_FP_POINT("raftlog/ladder", "before the recovery state changes");
     RGUARD_ASSERT(rguard__recovery_state_allows(from, to));
     if (!states[to].keeps_muted) {
         rep->node.muted = states[to].muted;

@@ -43,7 +43,7 @@ static void test_an_engine_that_is_not_deterministic(void **engine)
 
     lab_stop(&lab, odd);
     lab_start(&lab, odd); /* mended */
-    lab_await_log(&lab, odd, "outvoted at index", "in an earlier run");
+    lab_await_log(&lab, odd, "diverged at index", "in an earlier run");
     lab_await(&lab, odd, "ladder", "serving");
     lab_require_equal(&lab);
     lab_require_all(&lab, key + 60);

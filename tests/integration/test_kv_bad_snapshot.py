@@ -129,7 +129,7 @@ class BadSnapshot(ClusterTest):
             until(lambda: says(leader, "got a wrong state from this replica's snapshot"))
             if off:
                 time.sleep(0.3)  # Fifteen ticks.
-                return says(leader, "state made anew")
-            return until(lambda: says(leader, "state made anew") and self.is_right(leader))
+                return says(leader, "state rebuilt")
+            return until(lambda: says(leader, "state rebuilt") and self.is_right(leader))
 
         self.only_with("snapshot_accused", reloads)

@@ -82,7 +82,7 @@ class Kills(Cluster):
         self.assertEqual(set(self.ask(*(f"GET {c}" for c in clients))), {str(counted.result())})
         self.require_equal()
         said += "".join(node.log.read_text() for node in self.nodes)
-        self.assertNotRegex(said, "diverged|violation|no digest|state made anew")  # that would have hidden it
+        self.assertNotRegex(said, "diverged|violation|no digest|state rebuilt")  # that would have hidden it
         print(f"{KILLS} kills, {counted.result() * len(clients)} increments; states kept: {said.count('is kept')}")
 
     def test_a_state_that_is_ahead(self):

@@ -98,7 +98,7 @@ class Alone(Retries):
     def test_reloads(self):
         ways = [("--image-every 0", "the snapshot at 0"), ("--image-every 0 --snapshot-threshold 10", "the snapshot")]
         if self.engine == "arena":
-            ways += [("--image-every 1000", "the image"), ("--image-every 10", "made anew")]
+            ways += [("--image-every 1000", "the image"), ("--image-every 10", "state rebuilt")]
         for flags, told in ways:
             self.assertTrue(self.survives(flags, "kv/stray", "1*return(canary_smash)", told), flags)
 

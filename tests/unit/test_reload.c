@@ -379,7 +379,7 @@ static void test_without_every_entry_it_dies(void **state)
 {
     struct node *n = *state;
     assert_int_equal(rguard_wal_truncate_prefix(n->s.rep.node.wal, 2), 0);
-    dies(n, heal_in_child, "the state cannot be made anew");
+    dies(n, heal_in_child, "the state cannot be rebuilt");
 }
 
 /* The leader's snapshot is stored, and is about to replace log and state. */
@@ -388,7 +388,7 @@ static void test_snapshot_from_the_future(void **state)
     struct node *n = *state;
     put_snapshot(n, ENTRIES, 0);
     n->s.raft.last_applied--;
-    dies(n, heal_in_child, "the state cannot be made anew");
+    dies(n, heal_in_child, "the state cannot be rebuilt");
 }
 
 static void test_policy_abort(void **state)
@@ -456,14 +456,14 @@ static void diverge_without_memory(void *user)
     diverge_in_child(n);
 }
 
-/* The same when the state cannot be made anew here. */
+/* The same when the state cannot be rebuilt here. */
 static void test_failure_after_a_divergence(void **state)
 {
     struct node *n = *state;
     struct raft_snapshot *left;
     put_snapshot(n, 3, sum_of(3));
     put_snapshot(n, 8, 2000 + sum_of(8));
-    dies(n, diverge_without_memory, "the state cannot be made anew");
+    dies(n, diverge_without_memory, "the state cannot be rebuilt");
     assert_int_equal(rguard__snapshot_load(&n->s.rep.storage, &left), 0);
     assert_int_equal(left->index, 3);
     rguard__snapshot_free(left);
@@ -475,7 +475,7 @@ static void test_second_fault_is_poison(void **state)
     struct node *n = *state;
     n->deed = SMASH;
     n->deeds = 100; /* also while the entries before it are applied again */
-    dies(n, apply_in_child, "the state cannot be made anew");
+    dies(n, apply_in_child, "the state cannot be rebuilt");
     n->deeds = 1;
     n->s.rep.apply.poison.index = ENTRIES + 1; /* as the new process finds it noted */
     n->s.rep.apply.poison.count = 1;
@@ -658,7 +658,7 @@ static void test_damage_by_the_engine_is_poison(void **state)
     rguard__reload_if_suspect(rep);
     assert_int_equal(rep->node.recovery_state, RGUARD_LADDER_POISONED);
     assert_int_equal(rep->recovery.reloads, 1);
-    assert_non_null(strstr(n->s.log, "the engine errs"));
+    assert_non_null(strstr(n->s.log, "a bug in the engine"));
     assert_int_equal(apply(n), RAFT_SHUTDOWN);
     rguard__reload_if_suspect(rep);
     assert_int_equal(rep->recovery.reloads, 1);
