@@ -5,7 +5,7 @@
  * Stock libraft goes on counting node 4. Here the process starts over and reads its members from
  * the log again (D15).
  *
- * Tests: tests/unit/test_workarounds.c, test_io.c, and the schedules of the same numbers in
+ * Tests: tests/unit/test_workarounds.c, test_raft_io.c, and the schedules of the same numbers in
  * tests/sim/schedules. */
 #include "raftlog/libraft/workarounds.h"
 

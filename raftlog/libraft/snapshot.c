@@ -5,7 +5,7 @@
  * Stock libraft takes that for a refusal of the snapshot and sends another copy, and another. Here
  * it only counts as a sign of life (D29).
  *
- * Tests: tests/unit/test_workarounds.c, test_io.c, tests/integration/test_large_snapshot.c. */
+ * Tests: tests/unit/test_workarounds.c, test_raft_io.c, tests/integration/test_large_snapshot.c. */
 #include "raftlog/libraft/workarounds.h"
 
 #include <raftguard/testing.h>

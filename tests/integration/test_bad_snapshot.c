@@ -198,7 +198,7 @@ static void test_a_stray_write_is_found_and_undone(void **state)
     assert_int_equal(cluster_info(&cluster, 1).reloads + cluster_info(&cluster, 2).reloads, 0);
 }
 
-static void test_else_it_is_confirmed_and_stored(void **state)
+static void test_without_the_check_a_stray_write_is_stored(void **state)
 {
     (void)state;
     setenv("RGUARD_TEST_OFF", "snapshot_content", 1);
@@ -301,7 +301,7 @@ int main(void)
         {"a stray write, one piece", test_a_stray_write_is_found_and_undone, NULL, end, &ways[0]},
         {"a stray write, a stream", test_a_stray_write_is_found_and_undone, NULL, end, &ways[1]},
         {"a stray write, files", test_a_stray_write_is_found_and_undone, NULL, end, &ways[2]},
-        cmocka_unit_test_teardown(test_else_it_is_confirmed_and_stored, end),
+        cmocka_unit_test_teardown(test_without_the_check_a_stray_write_is_stored, end),
         cmocka_unit_test_teardown(test_a_repair_takes_the_older_snapshot, end),
         cmocka_unit_test_teardown(test_a_snapshot_that_does_not_load_goes_once_it_is_replaced, end),
         cmocka_unit_test_teardown(test_a_node_whose_snapshots_do_not_load_takes_a_peers, end),

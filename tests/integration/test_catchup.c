@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Replicas that come back and have to catch up: one with a tail that nobody else has, one whose disk
- * has no room for the snapshot. */
+/* Replicas that come back and have to catch up: one with a tail that nobody else has, one whose
+ * disk has no space for the snapshot. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -81,17 +81,17 @@ static void test_old_leader_comes_back_with_a_tail(void **state)
 
 #define BIG  2500u                /* 10 MB of values: the snapshot */
 #define KEYS 9000u                /* far enough ahead for one */
-#define DISK ((size_t)9216 << 10) /* room for segments of the log, not for the snapshot */
+#define DISK ((size_t)9216 << 10) /* space for segments of the log, not for the snapshot */
 
 static size_t big_then_small(unsigned key)
 {
     return key < BIG ? 4000 : 8;
 }
 
-/* libraft 0.15 empties its log before the snapshot is stored and takes the leader's next attempt for
- * done: what followed went behind the old end of the log, one shift away from what was acknowledged.
- * Afterwards the node that had no room is half of the majority, and then leads. */
-static void test_no_room_for_the_snapshot(void **state)
+/* libraft 0.15 empties its log before the snapshot is stored and takes the leader's next attempt
+ * for done: what followed went behind the old end of the log, one shift away from what was
+ * acknowledged. Afterwards the node that had no space is half of the majority, and then leads. */
+static void test_no_space_for_the_snapshot(void **state)
 {
     static uint8_t acked[KEYS + 100];
     (void)state;
@@ -132,7 +132,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_old_leader_comes_back_with_a_tail),
-        cmocka_unit_test_teardown(test_no_room_for_the_snapshot, lab_tear_down),
+        cmocka_unit_test_teardown(test_no_space_for_the_snapshot, lab_tear_down),
     };
     signal(SIGXFSZ, SIG_IGN); /* also in the nodes */
     return cmocka_run_group_tests_name("catchup", tests, lab_set_up, NULL);

@@ -42,7 +42,7 @@ static void test_an_engine_that_is_not_deterministic(void **engine)
     REQUIRE(ends <= 1 && lab_is_running(&lab, odd));
 
     lab_stop(&lab, odd);
-    lab_start(&lab, odd); /* mended */
+    lab_start(&lab, odd); /* fixed */
     lab_await_log(&lab, odd, "diverged at index", "in an earlier run");
     lab_await(&lab, odd, "ladder", "serving");
     lab_require_equal(&lab);

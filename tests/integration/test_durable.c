@@ -98,7 +98,7 @@ static int snapshot(void *user, void **data, size_t *len)
     return 0;
 }
 
-/* In place, and the old mark stays. */
+/* In place, and the old applied position stays. */
 static int restore(void *user, const void *data, size_t len)
 {
     (void)user;
@@ -285,13 +285,13 @@ static void test_ahead_of_the_log(void **state)
     RUN(0, .writes = 9);
     lab_expect(&lab, 0, "", "rm -r 1 && cp -a old 1");
     RUN(0, .writes = 1, .off = "durable_log");
-    assert_int_equal(db->count, 11); /* acknowledged, and passed by */
+    assert_int_equal(db->count, 11); /* acknowledged, and skipped */
     RUN(0, .writes = 1);
     sh_printed("the log does not have that entry");
     assert_int_equal(db->count, 4);
 }
 
-static void test_a_stranger_is_left_alone(void **state)
+static void test_a_foreign_state_is_left_alone(void **state)
 {
     (void)state;
     RUN(0, .writes = 2);
@@ -308,13 +308,13 @@ static void test_a_stranger_is_left_alone(void **state)
     RUN(0, .writes = 1, .off = "durable_origin");
 }
 
-static void test_its_file_is_damaged(void **state)
+static void test_the_durable_file_is_damaged(void **state)
 {
     (void)state;
     RUN(0, .writes = 5);
     lab_expect(&lab, 0, "", "printf spoilt | dd of=1/durable conv=notrunc");
     RUN(REFUSED, .writes = 1, .off = "durable_name");
-    db->mark.origin++; /* a stranger */
+    db->mark.origin++; /* a foreign state */
     RUN(REFUSED, .writes = 1);
     db->mark.origin--;
     db->count = 99; /* it may have been given up */
@@ -389,8 +389,8 @@ int main(void)
         CASE(test_nothing_is_applied_twice),
         CASE(test_commits_that_were_not_synced),
         CASE(test_ahead_of_the_log),
-        CASE(test_a_stranger_is_left_alone),
-        CASE(test_its_file_is_damaged),
+        CASE(test_a_foreign_state_is_left_alone),
+        CASE(test_the_durable_file_is_damaged),
         CASE(test_killed_in_a_restore),
         CASE(test_a_transaction_is_rolled_back),
         CASE(test_a_fault_in_any_call_is_named),

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Three nodes, each on a small file system of its own, whose room is taken away. Nobody ends,
- * nothing is lost, and all go on when there is room. Skips without mounts. */
+/* Three nodes, each on a small file system of its own, whose free space is taken away. Nobody ends,
+ * nothing is lost, and all go on when there is space. Skips without mounts. */
 #include <errno.h>
 #include <sched.h>
 #include <setjmp.h>
@@ -81,7 +81,7 @@ static void make_room(int i)
     resize(i, 128u << 20);
 }
 
-/* At whoever leads, until it is acknowledged. False: there is no room. */
+/* At whoever leads, until it is acknowledged. False: there is no space. */
 static bool set_large(void)
 {
     static unsigned round;
@@ -120,7 +120,7 @@ static void require_healed(void)
     }
 }
 
-/* It hands over, follows as far as it can, starts on that disk, and has no room for a snapshot. */
+/* It hands over, follows as far as it can, starts on that disk, and has no space for a snapshot. */
 static void test_the_leader(void **engine)
 {
     const int full = begin(engine, NULL);
@@ -149,7 +149,7 @@ static void test_all_at_once(void **engine)
     for (unsigned n = 0; set_large(); n++) {
         REQUIRE(n < 100);
     }
-    for (int n = 0; n < 25; n++) { /* more reads than there is room for barriers */
+    for (int n = 0; n < 25; n++) { /* more reads than there is space for barriers */
         lab_require_all(&lab, KEYS);
     }
     const int old = lab_leader(&lab);

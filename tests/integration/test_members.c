@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Changes of members on real replicas: nodes 1 to 3 found a cluster, which node 1 leads; 4 and 5 are spare. */
+/* Changes of members on real replicas: nodes 1 to 3 bootstrap a cluster, which node 1 leads; 4 and
+ * 5 are spare. */
 #include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -61,7 +62,7 @@ static void list_one(void *user, const struct rguard_member *m)
             m->alive ? "" : "-");
 }
 
-/* "1 2- 4s": 2 is not alive, 4 is a standby, and no change is under way. */
+/* "1 2- 4s": 2 is not alive, 4 is a non-voter, and no change is under way. */
 static bool members_are(const char *expected)
 {
     listing[0] = '\0';
@@ -158,8 +159,8 @@ static void without_the_rule_the_majority_is_lost(void **state)
     assert_false(cluster_has_leader(&c));
 }
 
-/* More of them than the channel has places. */
-static void standbys_that_never_come_are_in_nobodys_way(void **state)
+/* More of them than the channel has slots. */
+static void absent_non_voters_block_no_change(void **state)
 {
     (void)state;
     for (uint64_t id = 10; id < 30; id++) {
@@ -236,8 +237,8 @@ static void the_next_leader_finishes_a_replacement(void **state)
     AWAIT(members_are("1- 2 4") && NODE(3)->removals == 1)
 }
 
-/* A leader's word that node 3 is no member, from before what node 3 has heard since. */
-static void an_old_word_removes_nobody(void **state)
+/* A leader's reply that node 3 is no member, from before what node 3 has heard since. */
+static void a_stale_membership_reply_removes_nobody(void **state)
 {
     struct rguard_peers *ps = &NODE(3)->rep->peers;
     const struct rguard_membership_msg old = {.final = true,
@@ -260,12 +261,12 @@ int main(void)
         TEST(a_node_joins_by_a_follower_and_replaces_the_leader),
         TEST(what_is_refused),
         TEST(without_the_rule_the_majority_is_lost),
-        TEST(standbys_that_never_come_are_in_nobodys_way),
+        TEST(absent_non_voters_block_no_change),
         TEST(a_member_moves_and_finds_a_leader_that_it_never_knew),
         TEST(a_leader_that_has_moved_is_found),
         TEST(a_new_node_with_a_members_id_calls_nobody),
         TEST(the_next_leader_finishes_a_replacement),
-        TEST(an_old_word_removes_nobody),
+        TEST(a_stale_membership_reply_removes_nobody),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -105,7 +105,7 @@ static bool another_leads(struct cluster *c)
     return l >= 0 && l != (int)old_leader;
 }
 
-/* With a timeout of 1.5 s only a notice can explain a new leader within 0.7 s. */
+/* With a timeout of 1.5 s only a handover can explain a new leader within 0.7 s. */
 static void test_clean_close_hands_over(void **state)
 {
     struct cluster c;
@@ -375,8 +375,8 @@ static void refusing_child(struct cluster *c, bool propose)
     _exit(0);
 }
 
-/* Every replica's engine refuses the same entry: each ends its process once, and no more. Then there
- * is silence, with the log intact, and the replicas can be closed. */
+/* Every replica's engine refuses the same entry: each ends its process once, and no more. Then
+ * there is silence, with the log intact, and the replicas can be closed. */
 static void test_shared_engine_bug_ends_in_silence(void **state)
 {
     struct cluster c;
@@ -449,9 +449,9 @@ static int try_open(struct cluster *c, char *err, size_t cap)
     return rguard_replica_open(&o, &node->rep, err, cap);
 }
 
-/* A batch whose header is gone is whole again from what its successor has of it. Where a record is
+/* A batch whose header is gone is repaired from what its successor has of it. Where a record is
  * missing the log stays as it is, and the node away. */
-static void test_damage_without_loss_is_mended(void **state)
+static void test_damage_without_loss_is_repaired(void **state)
 {
     struct cluster c;
     struct rguard_wal_options options = {.size = sizeof options, .read_only = true};
@@ -504,8 +504,9 @@ static void flip_record(struct cluster *c, uint64_t index)
     close(fd);
 }
 
-/* It refuses what a snapshot does not cover, and loses nothing of what came behind one that does. */
-static void test_damage_before_a_snapshot_is_mended(void **state)
+/* It refuses what a snapshot does not cover, and loses nothing of what came behind one that
+ * does. */
+static void test_damage_before_a_snapshot_is_repaired(void **state)
 {
     struct cluster c;
     char err[512] = "";
@@ -694,8 +695,8 @@ int main(void)
         cmocka_unit_test(test_failed_metadata_ends_the_process),
         cmocka_unit_test(test_shared_engine_bug_ends_in_silence),
         cmocka_unit_test(test_bootstrap_cut_short),
-        cmocka_unit_test(test_damage_without_loss_is_mended),
-        cmocka_unit_test(test_damage_before_a_snapshot_is_mended),
+        cmocka_unit_test(test_damage_without_loss_is_repaired),
+        cmocka_unit_test(test_damage_before_a_snapshot_is_repaired),
         cmocka_unit_test(test_proposal_from_a_callback),
         cmocka_unit_test(test_sigpipe_is_ignored),
         cmocka_unit_test(test_bad_options),

@@ -210,7 +210,7 @@ static void test_an_idle_cluster_compares_once(void **state)
                 cluster_info(&c, right).applied_index - applied + 1);
 }
 
-static void test_else_the_wrong_result_stays(void **state)
+static void test_without_the_idle_comparison_a_wrong_result_stays(void **state)
 {
     (void)state;
     err_in_the_last_entry("idle_digest");
@@ -227,7 +227,7 @@ int main(void)
         cmocka_unit_test_teardown(test_a_disputed_snapshot_spreads_unless_withheld, finish),
         cmocka_unit_test_teardown(test_no_log_is_retained_if_all_differ, finish),
         cmocka_unit_test_teardown(test_an_idle_cluster_compares_once, finish),
-        cmocka_unit_test_teardown(test_else_the_wrong_result_stays, finish),
+        cmocka_unit_test_teardown(test_without_the_idle_comparison_a_wrong_result_stays, finish),
     };
     return cmocka_run_group_tests_name("tie", tests, NULL, NULL);
 }

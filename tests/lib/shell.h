@@ -2,7 +2,7 @@
 #ifndef RGUARD_TEST_SHELL_H
 #define RGUARD_TEST_SHELL_H
 
-/* The shell of a replica: what the parts of raftlog/ look at, filled by hand. The struct raft is
+/* The shell of a replica: what the modules of raftlog/ look at, filled by hand. The struct raft is
  * never given to libraft; its public fields say what the test wants libraft to have decided. What
  * the parts hand to libraft is caught. Node 1 of 3 unless the test says otherwise. */
 #include "guard/support/hash.h"
@@ -23,7 +23,7 @@
 #define SHELL_ENTRIES  64
 #define SHELL_ELECTION 300u
 #define SHELL_NONCE(id) \
-    (0x1001u + 2 * (id)) /* of the first release: nobody has to introduce itself */
+    (0x1001u + 2 * (id)) /* of the first release: nobody has to send a handshake */
 
 struct shell
 {
@@ -103,7 +103,7 @@ static inline void shell_init(struct shell *s, uint64_t id, unsigned n)
     s->rep.libraft.io.impl = &s->rep;
     s->rep.libraft.recv_cb = shell_recv;
     s->rep.node.started = true;
-    /* As if everything happened inside an outer turn: settling is the test's to do. */
+    /* As if everything happened inside an outer loop step: the test runs the pending work. */
     s->rep.loop.depth = 1;
 }
 
@@ -209,7 +209,7 @@ static inline bool died_of(int status, int signo)
     return WIFSIGNALED(status) && WTERMSIG(status) == signo;
 }
 
-/* Switches one detector or cure off until switch_on(). */
+/* Switches one detector or workaround off until switch_on(). */
 static inline void switch_off(const char *name)
 {
     setenv("RGUARD_TEST_OFF", name, 1);

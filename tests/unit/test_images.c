@@ -42,13 +42,13 @@ static uint64_t time_to_an_image(bool restores)
     return ms;
 }
 
-static void test_in_steps_with_pauses(void **state)
+static void test_images_are_taken_in_steps_with_pauses(void **state)
 {
     (void)state;
     assert_int_equal(time_to_an_image(true), 2 * 256);
 }
 
-static void test_at_once_where_nothing_else_heals(void **state)
+static void test_an_engine_without_restore_is_imaged_at_once(void **state)
 {
     (void)state;
     assert_int_equal(time_to_an_image(false), 0);
@@ -57,8 +57,8 @@ static void test_at_once_where_nothing_else_heals(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_in_steps_with_pauses),
-        cmocka_unit_test(test_at_once_where_nothing_else_heals),
+        cmocka_unit_test(test_images_are_taken_in_steps_with_pauses),
+        cmocka_unit_test(test_an_engine_without_restore_is_imaged_at_once),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -7,8 +7,8 @@
  *
  * What must hold is the same every time: the commands applied by any two servers are the beginning
  * of one history, and what a client was told is done is in it. On the bare side that must fail: if
- * it no longer does, the workaround has lost its reason. Logs are short, because the fixture copies all
- * of them at every step. */
+ * it no longer does, the workaround has lost its reason. Logs are short, because the fixture copies
+ * all of them at every step. */
 #include <raft/fixture.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -24,8 +24,9 @@
 #define ELECTION 1000u
 #define FOREVER  1000000u
 
-/* 0: bare libraft. Otherwise every message goes through our workarounds, and those that are not among the
- * bits are switched off in them; ours without a bit is OURS. D11 needs a barrier in each new term. */
+/* 0: bare libraft. Otherwise every message goes through our workarounds, and those that are not
+ * among the bits are switched off in them; ours without a bit is OURS. D11 needs a barrier in each
+ * new term. */
 enum { OURS = 1, CURE_D8 = 2, BARRIER = 4, CURE_D11 = 8 | BARRIER, CURE_D13 = 16 };
 #define ALL_CURES (CURE_D8 | CURE_D11 | CURE_D13)
 
@@ -126,7 +127,8 @@ static int wrapped_append(struct raft_io *io, struct raft_io_append *req,
     return s->stock.append(io, req, entries, n, cb);
 }
 
-/* D14: one vote a term, whatever libraft thinks: the rule of storage/log.c, asked before the disk. */
+/* D14: one vote a term, whatever libraft thinks: the rule of storage/log.c, asked before the
+ * disk. */
 static int wrapped_set_term(struct raft_io *io, raft_term term)
 {
     struct server *s = server_of(io);
@@ -464,8 +466,8 @@ static void test_d1_bare(void **state)
     assert_false(has_applied(1, 333));
 }
 
-/* The failure is never reported: the process ends, the client does not know. test_io.c shows that
- * a replica does that. */
+/* The failure is never reported: the process ends, the client does not know. test_raft_io.c shows
+ * that a replica does that. */
 static void test_d1_worked_around(void **state)
 {
     (void)state;

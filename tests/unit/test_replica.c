@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Who may serve: every state in which a replica must refuse before libraft is entered; and whose structs
- * are understood: those of programs that were compiled for another release. What the replica does otherwise
- * is tested on real ones, in tests/integration. */
+/* Who may serve: every state in which a replica must refuse before libraft is entered; and whose
+ * structs are understood: those of programs that were compiled for another release. What the
+ * replica does otherwise is tested on real ones, in tests/integration. */
 #include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -76,7 +76,7 @@ static void test_leader_that_steps_down(void **state)
     shell_fini(&s);
 }
 
-static void test_leader_that_must_not(void **state)
+static void test_a_muted_or_closing_leader_refuses(void **state)
 {
     struct shell s;
     (void)state;
@@ -196,8 +196,8 @@ static int no_log(void *user, const char *dir, const struct rguard_wal_options *
     return -ENOSPC;
 }
 
-/* Opens with structs that say that they have @options and @engine bytes, and hold @later behind those of this
- * release. */
+/* Opens with structs that say that they have @options and @engine bytes, and hold @later behind
+ * those of this release. */
 static int open_with(size_t options, size_t engine, uint64_t later, char *why, size_t cap)
 {
     static struct raft raft;
@@ -289,7 +289,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_no_leader),
         cmocka_unit_test(test_leader_that_steps_down),
-        cmocka_unit_test(test_leader_that_must_not),
+        cmocka_unit_test(test_a_muted_or_closing_leader_refuses),
         cmocka_unit_test(test_leader_serves),
         cmocka_unit_test(test_bounds),
         cmocka_unit_test(test_silent_leader_is_not_named),

@@ -120,7 +120,7 @@ static void refuse_once(struct node *n)
 
 /* ---- an entry -------------------------------------------------------------------------------- */
 
-static void test_first_refusal_is_noted(void **state)
+static void test_first_refusal_is_recorded(void **state)
 {
     struct node *n = *state;
     assert_int_equal(n->s.rep.apply.poison.count, 0);
@@ -165,8 +165,8 @@ static void test_poison_on_a_leader(void **state)
     assert_int_equal(fake_channel_datagram(&n->s.net, 2, datagram, sizeof datagram), 0);
 }
 
-/* The engine was mended, or the disk has room again: the note goes. */
-static void test_mended_engine(void **state)
+/* The engine was fixed, or the disk has space again: the failure count goes. */
+static void test_a_fixed_engine_clears_the_failure_count(void **state)
 {
     struct node *n = *state;
     refuse_once(n);
@@ -197,8 +197,8 @@ static void test_another_entry_is_not_the_same(void **state)
     assert_int_equal(n->s.rep.apply.poison.count, 1);
 }
 
-/* A damaged note is no note: the engine is asked again, and nothing is poisoned by rumour. */
-static void test_damaged_note(void **state)
+/* A damaged failure count is ignored: the engine is asked again, and nothing is poisoned. */
+static void test_a_damaged_failure_count_is_ignored(void **state)
 {
     struct node *n = *state;
     char path[192];
@@ -260,12 +260,12 @@ int main(void)
 {
 #define FSM_TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
     const struct CMUnitTest tests[] = {
-        FSM_TEST(test_first_refusal_is_noted),
+        FSM_TEST(test_first_refusal_is_recorded),
         FSM_TEST(test_second_refusal_is_poison),
         FSM_TEST(test_poison_on_a_leader),
-        FSM_TEST(test_mended_engine),
+        FSM_TEST(test_a_fixed_engine_clears_the_failure_count),
         FSM_TEST(test_another_entry_is_not_the_same),
-        FSM_TEST(test_damaged_note),
+        FSM_TEST(test_a_damaged_failure_count_is_ignored),
         FSM_TEST(test_snapshot_that_cannot_be_restored),
         FSM_TEST(test_snapshot_from_the_leader),
     };

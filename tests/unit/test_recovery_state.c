@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The recovery ladder: every pair of states is allowed or not as written down here, a move that is
+/* The recovery states: every pair of states is allowed or not as written down here, a move that is
  * not allowed ends the process, and the mute follows the state. */
 #include <setjmp.h>
 #include <stdarg.h>
@@ -27,7 +27,7 @@ struct move
     uint32_t from, to;
 };
 
-/* The drawing of the design, arrow by arrow, and what its text adds. */
+/* These moves are the arrows of the picture in replica/state.c. */
 static const struct move drawn[] = {
     {SERVING, VIOLATED},
     {VIOLATED, CONTAINED},
@@ -42,8 +42,8 @@ static const struct move drawn[] = {
     {VIOLATED, GASPED},
     {CONTAINED, GASPED},
     /* In words: the second fault on one entry poisons it; a fault can come again before the first
-     * is over; nothing fits, so R5 after R4; any state may be the last one before the process ends
-     * (FATAL, a closing supervisor), but the last one itself. */
+     * is over; nothing fits, so a re-sync follows a repair; any state may be the last one before
+     * the process ends (FATAL, a closing supervisor), but the last one itself. */
     {CONTAINED, POISONED},
     {ROLLED_BACK, POISONED},
     {ROLLED_BACK, VIOLATED},
@@ -68,7 +68,7 @@ static bool is_drawn(uint32_t from, uint32_t to)
     return false;
 }
 
-static void test_every_pair(void **state)
+static void test_which_state_may_follow_which(void **state)
 {
     (void)state;
     for (uint32_t from = 0; from < STATES; from++) {
@@ -82,7 +82,7 @@ static void test_every_pair(void **state)
     }
 }
 
-static void test_outside(void **state)
+static void test_unknown_states_are_refused(void **state)
 {
     (void)state;
     for (uint32_t s = 0; s < STATES; s++) {
@@ -102,13 +102,13 @@ static void test_names(void **state)
 #undef NAME
 }
 
-/* Whether a state is muted, by the design's sentence about it. VIOLATED decides nothing. */
+/* Whether a state is muted, as replica/state.c describes it. VIOLATED leaves that as it was. */
 static bool is_muted(uint32_t s)
 {
     return s != SERVING && s != VIOLATED && s != PROBATION;
 }
 
-static void test_mute_follows(void **state)
+static void test_muting_follows_the_state(void **state)
 {
     struct shell s;
     (void)state;
@@ -197,10 +197,10 @@ static void test_illegal_move_ends_the_process(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_every_pair),
-        cmocka_unit_test(test_outside),
+        cmocka_unit_test(test_which_state_may_follow_which),
+        cmocka_unit_test(test_unknown_states_are_refused),
         cmocka_unit_test(test_names),
-        cmocka_unit_test(test_mute_follows),
+        cmocka_unit_test(test_muting_follows_the_state),
         cmocka_unit_test(test_who_may_campaign),
         cmocka_unit_test(test_no_candidate_while_installing),
         cmocka_unit_test(test_illegal_move_ends_the_process),

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Snapshots in slices on a real replica: entries pass between them, and what is given up leaves no file. */
+/* Snapshots in slices on a real replica: entries pass between them, and one that is abandoned
+ * leaves no file. */
 #include <glob.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -79,7 +80,7 @@ static size_t files_in_the_end(void)
     return files();
 }
 
-static void test_entries_pass_and_the_file_is_whole(void **state)
+static void test_entries_are_applied_between_slices(void **state)
 {
     (void)state;
     begin();
@@ -104,7 +105,7 @@ static bool has_shed(struct cluster *cluster)
     return log->offset == log->snapshot.last_index - 10;
 }
 
-static void test_the_log_behind_it_leaves_memory_in_steps(void **state)
+static void test_compacted_entries_leave_memory_in_steps(void **state)
 {
     (void)state;
     cluster_down(&c, 0);
@@ -117,7 +118,7 @@ static void test_the_log_behind_it_leaves_memory_in_steps(void **state)
     assert_true(cluster_until(&c, has_shed, 20000));
 }
 
-static void test_a_violation_gives_it_up(void **state)
+static void test_a_violation_abandons_the_snapshot(void **state)
 {
     (void)state;
     begin();
@@ -126,7 +127,7 @@ static void test_a_violation_gives_it_up(void **state)
     assert_int_equal(files_in_the_end(), 0);
 }
 
-static void test_damage_in_a_slice_is_healed(void **state)
+static void test_damage_in_a_slice_causes_a_reload(void **state)
 {
     (void)state;
     begin();
@@ -144,7 +145,7 @@ static void test_a_failed_write_thaws(void **state)
     assert_int_equal(files_in_the_end(), 0);
 }
 
-static void test_closing_does_not_wait_for_all(void **state)
+static void test_closing_does_not_wait_for_all_slices(void **state)
 {
     (void)state;
     begin();
@@ -164,14 +165,14 @@ __attribute__((no_sanitize("address"))) static size_t files_after_an_overrun(voi
     return files_in_the_end();
 }
 
-static void test_damaged_arenas_become_none(void **state)
+static void test_damaged_arenas_become_no_snapshot(void **state)
 {
     (void)state;
     assert_int_equal(files_after_an_overrun(), 0);
     assert_int_equal(cluster_info(&c, 0).violations, 1);
 }
 
-static void test_unchecked_they_do(void **state)
+static void test_without_the_check_damaged_arenas_are_saved(void **state)
 {
     (void)state;
     setenv("RGUARD_TEST_OFF", "frozen_check", 1);
@@ -181,15 +182,17 @@ static void test_unchecked_they_do(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test_setup_teardown(test_the_log_behind_it_leaves_memory_in_steps, set_up,
+        cmocka_unit_test_setup_teardown(test_compacted_entries_leave_memory_in_steps, set_up,
                                         tear_down),
-        cmocka_unit_test_setup_teardown(test_entries_pass_and_the_file_is_whole, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_a_violation_gives_it_up, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_damage_in_a_slice_is_healed, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_entries_are_applied_between_slices, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_a_violation_abandons_the_snapshot, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_damage_in_a_slice_causes_a_reload, set_up, tear_down),
         cmocka_unit_test_setup_teardown(test_a_failed_write_thaws, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_closing_does_not_wait_for_all, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_damaged_arenas_become_none, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_unchecked_they_do, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_closing_does_not_wait_for_all_slices, set_up,
+                                        tear_down),
+        cmocka_unit_test_setup_teardown(test_damaged_arenas_become_no_snapshot, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_without_the_check_damaged_arenas_are_saved, set_up,
+                                        tear_down),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Rung R2 on a real log, real snapshots and a real arena: whatever has happened to the state, what comes
- * out of a reload is the sum of the entries; where that cannot be had, the process ends. */
+/* Reloads on a real log, real snapshots and a real arena: whatever has happened to the state, what
+ * comes out of a reload is the sum of the entries; where that cannot be had, the process ends. */
 #include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -246,7 +246,7 @@ static void test_from_the_log(void **state)
     assert_int_equal(rguard_replica_read(&n->s.rep, NULL, NULL), RGUARD_ESTATE);
     rguard__reload_if_suspect(&n->s.rep);
     is_healed(n, 1);
-    rguard__reload_if_suspect(&n->s.rep); /* nothing is left to heal */
+    rguard__reload_if_suspect(&n->s.rep); /* nothing is left to reload */
     is_healed(n, 1);
     assert_int_equal(rguard__digest_at(&n->s.rep.apply.digests, BARRIER)->digest, sum_of(BARRIER));
 }
@@ -265,8 +265,9 @@ static void damage_when_durable(void *user, int status)
     damage(user);
 }
 
-/* Settling runs completions, and what libraft does then may be what finds the damage: a snapshot. */
-static void test_found_while_settling(void **state)
+/* The end of a loop step runs completions, and what libraft does then may be what finds the damage:
+ * a snapshot. */
+static void test_damage_found_during_pending_work(void **state)
 {
     struct node *n = *state;
     const struct rguard_wal_record r = {.index = ENTRIES + 1,
@@ -293,8 +294,8 @@ static void test_from_a_snapshot(void **state)
         strstr(n->s.log, "the snapshot at 3 and the log up to 12; it had another digest"));
 }
 
-/* The newest one may be as wrong as the state: the log reaches back to the first entry, so none is needed,
- * and what is not trusted does not stay. */
+/* The newest one may be as wrong as the state: the log reaches back to the first entry, so none is
+ * needed, and what is not trusted does not stay. */
 static void test_after_a_divergence(void **state)
 {
     struct node *n = *state;
@@ -337,7 +338,7 @@ static void test_leader_with_an_entry_in_memory(void **state)
     is_healed(n, 1);
 }
 
-/* An entry whose apply has smashed a canary: everything anew, then the entry once more. */
+/* An entry whose apply has smashed a canary: a reload, then the entry once more. */
 static void test_imprecise_in_apply(void **state)
 {
     struct node *n = *state;
@@ -349,7 +350,7 @@ static void test_imprecise_in_apply(void **state)
     assert_int_equal(n->s.rep.apply.poison.count, 0);
 }
 
-static void heal_in_child(void *user)
+static void reload_in_child(void *user)
 {
     struct node *n = user;
     open_window(n); /* a child has none of its parent's */
@@ -375,11 +376,11 @@ static void dies(struct node *n, void (*fn)(void *user), const char *words)
     }
 }
 
-static void test_without_every_entry_it_dies(void **state)
+static void test_a_missing_entry_ends_the_process(void **state)
 {
     struct node *n = *state;
     assert_int_equal(rguard_wal_truncate_prefix(n->s.rep.node.wal, 2), 0);
-    dies(n, heal_in_child, "the state cannot be rebuilt");
+    dies(n, reload_in_child, "the state cannot be rebuilt");
 }
 
 /* The leader's snapshot is stored, and is about to replace log and state. */
@@ -388,21 +389,21 @@ static void test_snapshot_from_the_future(void **state)
     struct node *n = *state;
     put_snapshot(n, ENTRIES, 0);
     n->s.raft.last_applied--;
-    dies(n, heal_in_child, "the state cannot be rebuilt");
+    dies(n, reload_in_child, "the state cannot be rebuilt");
 }
 
 static void test_policy_abort(void **state)
 {
     struct node *n = *state;
     n->s.rep.node.opt.policy = RGUARD_POLICY_ABORT;
-    dies(n, heal_in_child, "policy is abort");
+    dies(n, reload_in_child, "policy is abort");
 }
 
 static void diverge_in_child(void *user)
 {
     struct node *n = user;
     n->s.rep.recovery.diverged = true;
-    heal_in_child(n);
+    reload_in_child(n);
 }
 
 /* Else the next process would load what the replica has just been told is wrong. */
@@ -423,7 +424,7 @@ static void behind_the_snapshot(void *user)
 {
     struct node *n = user;
     uint8_t body[24];
-    heal_in_child(n);
+    reload_in_child(n);
     rguard__probe_digests(&n->s.rep);
     rguard__put64(rguard__put64(rguard__put64(body, 8), sum_of(8)), 1);
     rguard__on_frame(&n->s.rep, 3, RGUARD_FRAME_DIGEST, body, sizeof body);
@@ -553,8 +554,9 @@ static void test_images_that_are_not_used(void **state)
     rguard__images_close(&rep->apply);
 }
 
-/* So it is when an entry's owner is called back: libraft counts that entry as applied only afterwards. */
-static void test_a_read_by_the_owner_of_an_entry(void **state)
+/* So it is when an entry's proposer is called back: libraft counts that entry as applied only
+ * afterwards. */
+static void test_a_read_from_a_proposal_callback(void **state)
 {
     struct node *n = *state;
     struct raft_buffer buf = {n->bytes[ENTRIES + 1], BYTES};
@@ -593,7 +595,8 @@ static int apply_checked(void *user, uint64_t index, const void *cmd, size_t len
     return read_sum(&r) != 0 ? RGUARD_ECHECKSUM : engine_apply(user, index, cmd, len, result);
 }
 
-/* The same when an entry meets it. From the image it would be met again, and the entry be called poison. */
+/* The same when an entry meets it. From the image it would be met again, and the entry be called
+ * poison. */
 static void test_an_entry_meets_a_value_that_an_image_has(void **state)
 {
     struct node *n = *state;
@@ -648,7 +651,7 @@ __attribute__((no_sanitize("address"))) static int apply_over_the_edge(void *use
     return rv;
 }
 
-/* Every replica has it, and each would make its state anew after every entry, and hand over. */
+/* Every replica has it, and each would reload its state after every entry, and hand over. */
 static void test_damage_by_the_engine_is_poison(void **state)
 {
     struct node *n = *state;
@@ -664,8 +667,8 @@ static void test_damage_by_the_engine_is_poison(void **state)
     assert_int_equal(rep->recovery.reloads, 1);
 }
 
-/* Who stores to addresses that are nobody's may have hit more than the arenas. */
-static void test_a_wild_engine_dies(void **state)
+/* An engine that stores to a wild address may have hit more than the arenas. */
+static void test_a_wild_store_ends_the_process(void **state)
 {
 #ifdef __SANITIZE_ADDRESS__
     skip();
@@ -686,8 +689,8 @@ static int read_badly(void *user)
     return 7;
 }
 
-/* Damage is healed, and whoever met it is answered. A read that errs on intact memory would do so everywhere:
- * it costs one reload and one election, not one each time. */
+/* Damage causes a reload, and the read that met it is answered. A read that fails on intact memory
+ * would do so everywhere: it costs one reload and one election, not one each time. */
 static void test_reads(void **state)
 {
     struct node *n = *state;
@@ -709,9 +712,9 @@ static void test_reads(void **state)
     assert_int_equal(rguard_replica_read(rep, read_badly, &bad), 7);
 }
 
-/* Where owners of requests are called back, libraft has not returned: the leader steps down afterwards, but
- * every read of this turn is answered, from the state that was made anew. */
-static void test_reads_in_a_turn(void **state)
+/* Where owners of requests are called back, libraft has not returned: the leader steps down
+ * afterwards, but every read of this step is answered, from the state that was reloaded. */
+static void test_reads_inside_a_loop_step(void **state)
 {
     struct node *n = *state;
     rguard_replica *rep = &n->s.rep;
@@ -730,7 +733,7 @@ static void test_reads_in_a_turn(void **state)
     rep->node.recovery_state = RGUARD_LADDER_SERVING;
     *n->sum ^= 1;
     assert_true(reads_right(n));
-    assert_int_equal(apply(n), 0); /* the next entry heals as well */
+    assert_int_equal(apply(n), 0); /* the next entry reloads as well */
     is_healed(n, 2);
 }
 
@@ -740,7 +743,8 @@ static int read_well(void *user)
     return 7;
 }
 
-/* Libraft fails its requests in here: their owners may look at the state, which is still the damaged one. */
+/* Libraft fails its requests in here: their owners may look at the state, which is still the
+ * damaged one. */
 static void read_in_step_down(struct raft_io *io, struct raft_message *m)
 {
     struct node *n = io->data;
@@ -771,12 +775,12 @@ int main(void)
     const struct CMUnitTest tests[] = {
         RELOAD_TEST(test_from_the_log),
         RELOAD_TEST(test_before_the_next_apply),
-        RELOAD_TEST(test_found_while_settling),
+        RELOAD_TEST(test_damage_found_during_pending_work),
         RELOAD_TEST(test_from_a_snapshot),
         RELOAD_TEST(test_after_a_divergence),
         RELOAD_TEST(test_leader_with_an_entry_in_memory),
         RELOAD_TEST(test_imprecise_in_apply),
-        RELOAD_TEST(test_without_every_entry_it_dies),
+        RELOAD_TEST(test_a_missing_entry_ends_the_process),
         RELOAD_TEST(test_snapshot_from_the_future),
         RELOAD_TEST(test_a_peer_behind_the_snapshot),
         RELOAD_TEST(test_policy_abort),
@@ -788,10 +792,10 @@ int main(void)
         cmocka_unit_test_setup_teardown(test_an_undeclared_write_before_an_image, setup_audited,
                                         teardown),
         RELOAD_TEST(test_damage_by_the_engine_is_poison),
-        RELOAD_TEST(test_a_wild_engine_dies),
+        RELOAD_TEST(test_a_wild_store_ends_the_process),
         RELOAD_TEST(test_reads),
-        RELOAD_TEST(test_reads_in_a_turn),
-        RELOAD_TEST(test_a_read_by_the_owner_of_an_entry),
+        RELOAD_TEST(test_reads_inside_a_loop_step),
+        RELOAD_TEST(test_a_read_from_a_proposal_callback),
         RELOAD_TEST(test_a_value_is_not_looked_for_in_images),
         RELOAD_TEST(test_an_entry_meets_a_value_that_an_image_has),
         RELOAD_TEST(test_no_read_while_stepping_down),

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Real replicas in one process heal real directories. Crashes and bad luck are the simulator's
+/* Real replicas in one process repair real directories. Crashes and bad luck are the simulator's
  * (tests/sim/sim_heal.c). */
 #include <setjmp.h>
 #include <stdarg.h>
@@ -97,7 +97,7 @@ static void finish(struct cluster *c)
 
 /* ---- records --------------------------------------------------------------------------------- */
 
-static void test_all_mend_each_other_without_a_leader(void **state)
+static void test_all_repair_each_other_without_a_leader(void **state)
 {
     struct cluster c;
     (void)state;
@@ -134,7 +134,7 @@ static bool stores_nothing(struct cluster *c)
 #define SPOIL(files) \
     "for f in " files "; do printf spoilt | dd of=$f bs=1 seek=70 conv=notrunc,fsync; done"
 
-static void test_the_scrub_mends_log_meta_and_snapshot(void **state)
+static void test_the_scrub_repairs_log_meta_and_snapshot(void **state)
 {
     struct cluster c;
     (void)state;
@@ -200,7 +200,7 @@ static void test_an_old_segment_is_deleted_on_all_nodes(void **state)
 
 /* ---- re-sync --------------------------------------------------------------------------------- */
 
-static void test_what_cannot_be_mended_waits_for_a_leader(void **state)
+static void test_an_unrepairable_log_waits_for_a_leader(void **state)
 {
     static const char *const harms[] = {"rm meta", "rm meta && " SPOIL("snapshot-*"),
                                         "rm meta 0*.wal", "rm 0*.wal"};
@@ -243,8 +243,8 @@ static bool all_store_nothing(struct cluster *c)
     return idle;
 }
 
-/* No leader can permit a re-sync, because it would need the vote of a node that asks for one. */
-static void test_nodes_without_snapshots_elect_the_whole_one(void **state)
+/* No leader can grant a re-sync, because it would need the vote of a node that asks for one. */
+static void test_nodes_without_snapshots_elect_the_intact_one(void **state)
 {
     struct cluster c;
     (void)state;
@@ -303,7 +303,7 @@ static bool starts_with_a_floor(bool crashed)
     return has_floor;
 }
 
-/* Writes that a device has lost whole leave a log that looks intact. */
+/* Writes that a device has lost entirely leave a log that looks intact. */
 static void test_only_a_clean_close_spares_a_careful_node_the_wait(void **state)
 {
     (void)state;
@@ -322,7 +322,7 @@ static bool pauses_longer_than_a_turn(struct cluster *c)
     return rguard__resync_pause(rep) > UINT64_C(4) * rep->node.opt.election_ms;
 }
 
-static void test_who_cannot_use_its_permit_makes_way(void **state)
+static void test_an_unused_resync_grant_goes_to_another_node(void **state)
 {
     struct cluster c;
     (void)state;
@@ -349,7 +349,7 @@ static void listen_to(struct test_node *node, struct rguard_replica_options *o)
     o->wal_backend = "thread";
 }
 
-static void test_what_it_says_without_metadata(void **state)
+static void test_what_a_node_without_metadata_says(void **state)
 {
     struct cluster c;
     (void)state;
@@ -409,7 +409,7 @@ static bool leader_stores_nothing(struct cluster *c)
     return !rguard__stores_snapshot(&c->nodes[leader].raft);
 }
 
-/* The follower that it was made for is gone. Is a later one stored without anybody's word? */
+/* The follower that it was made for is gone. Is a later one stored without a confirmation? */
 static bool trusts_a_later_one(void)
 {
     struct cluster c;
@@ -439,7 +439,7 @@ static bool trusts_a_later_one(void)
     return trusts;
 }
 
-static void test_only_the_replacement_needs_no_word(void **state)
+static void test_only_the_replacement_needs_no_confirmation(void **state)
 {
     (void)state;
     assert_false(trusts_a_later_one());
@@ -448,7 +448,7 @@ static void test_only_the_replacement_needs_no_word(void **state)
     unsetenv("RGUARD_TEST_OFF");
 }
 
-/* ---- the watcher ----------------------------------------------------------------------------- */
+/* ---- the watchdog ---------------------------------------------------------------------------- */
 
 #define STALL_MS 600000u
 
@@ -512,7 +512,7 @@ static void send_wrong(struct rguard_channel *ch, uint64_t to, struct rguard_rep
     a.len -= way == 1 ? 1 + chance % 16 : 0; /* cut, with a good checksum */
     a.index += way == 2 ? 1000 : 0;          /* to another question */
     a.kind =
-        way == 3 ? RGUARD_REPAIR_MSG_RESYNC_GRANT : a.kind; /* a permit that nobody has asked for */
+        way == 3 ? RGUARD_REPAIR_MSG_RESYNC_GRANT : a.kind; /* a grant that nobody has asked for */
     a.len = way == 3 ? 0 : a.len;
     if (way == WAYS - 1) { /* well made, and the record is another */
         uint8_t *data = items + RGUARD_COPY_HEAD;
@@ -537,7 +537,7 @@ static int send_badly(struct rguard_channel *ch, uint64_t to, uint16_t type,
         return honest->send(ch, to, type, iov, n, sent, user);
     }
     if (n < 2) {
-        return 0; /* nor does a true permit end the test */
+        return 0; /* nor does a true grant end the test */
     }
     memcpy(mempcpy(body, iov[0].iov_base, iov[0].iov_len), iov[1].iov_base, iov[1].iov_len);
     assert_true(rguard__repair_msg_decode(body, iov[0].iov_len + iov[1].iov_len, &a));
@@ -586,16 +586,16 @@ static void test_bad_answers_are_counted_and_do_nothing(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_all_mend_each_other_without_a_leader),
-        cmocka_unit_test(test_the_scrub_mends_log_meta_and_snapshot),
+        cmocka_unit_test(test_all_repair_each_other_without_a_leader),
+        cmocka_unit_test(test_the_scrub_repairs_log_meta_and_snapshot),
         cmocka_unit_test(test_an_old_segment_is_deleted_on_all_nodes),
-        cmocka_unit_test(test_what_cannot_be_mended_waits_for_a_leader),
-        cmocka_unit_test(test_nodes_without_snapshots_elect_the_whole_one),
+        cmocka_unit_test(test_an_unrepairable_log_waits_for_a_leader),
+        cmocka_unit_test(test_nodes_without_snapshots_elect_the_intact_one),
         cmocka_unit_test(test_only_a_clean_close_spares_a_careful_node_the_wait),
-        cmocka_unit_test(test_who_cannot_use_its_permit_makes_way),
-        cmocka_unit_test(test_what_it_says_without_metadata),
+        cmocka_unit_test(test_an_unused_resync_grant_goes_to_another_node),
+        cmocka_unit_test(test_what_a_node_without_metadata_says),
         cmocka_unit_test(test_a_withheld_snapshot_is_renewed),
-        cmocka_unit_test(test_only_the_replacement_needs_no_word),
+        cmocka_unit_test(test_only_the_replacement_needs_no_confirmation),
         cmocka_unit_test(test_reading_for_a_peer_is_no_stall),
         cmocka_unit_test(test_bad_answers_are_counted_and_do_nothing),
     };

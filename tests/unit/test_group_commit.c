@@ -97,7 +97,7 @@ static void test_one_message_in_the_next_pass(void **state)
     assert_true(cluster_until(&c, all_answered, 5000));
 }
 
-/* Time does not pass for the first round. */
+/* Time does not pass for the first batch. */
 static void propose_two_rounds(void)
 {
     assert_int_equal(rguard_propose(leader->rep, indexes, 8, note_index, indexes), 0);
@@ -115,7 +115,7 @@ static bool some_are_answered(struct cluster *cluster)
     return answered > 0;
 }
 
-static void test_a_round_waits_for_the_one_before(void **state)
+static void test_a_batch_waits_for_the_one_before(void **state)
 {
     (void)state;
     assert_int_equal(rguard_fp_set("raftlog/receive", "return(1)", NULL), 0);
@@ -128,7 +128,7 @@ static void test_a_round_waits_for_the_one_before(void **state)
     assert_true(cluster_until(&c, some_are_answered, 5000));
 }
 
-static void test_what_waits_leaves_before_a_fault(void **state)
+static void test_a_waiting_batch_is_sent_before_a_fault(void **state)
 {
     (void)state;
     assert_int_equal(rguard_fp_set("test/apply", "1*double_free", NULL), 0);
@@ -138,7 +138,7 @@ static void test_what_waits_leaves_before_a_fault(void **state)
     assert_int_equal(longest, N);
 }
 
-/* Does the leader still know, after a long round, the digest that a follower asks for before it? */
+/* Does the leader still know, after a long batch, the digest that a follower asks for before it? */
 static bool remembers_over_a_long_round(void)
 {
     const unsigned n = RGUARD_DIGEST_RING + 1100;
@@ -147,7 +147,7 @@ static bool remembers_over_a_long_round(void)
     return rguard__digest_at(&leader->rep->apply.digests, asked) != NULL;
 }
 
-static void test_digests_outlast_a_long_round(void **state)
+static void test_digests_outlast_a_long_batch(void **state)
 {
     (void)state;
     assert_true(remembers_over_a_long_round());
@@ -155,7 +155,7 @@ static void test_digests_outlast_a_long_round(void **state)
     assert_false(remembers_over_a_long_round());
 }
 
-static void test_libraft_does_not_overtake_them(void **state)
+static void test_libraft_does_not_overtake_a_batch(void **state)
 {
     static struct raft_barrier barrier;
     (void)state;
@@ -165,7 +165,7 @@ static void test_libraft_does_not_overtake_them(void **state)
     assert_int_equal(barrier.index, indexes[0] + 1);
 }
 
-static void test_they_leave_before_a_planned_notice(void **state)
+static void test_a_batch_is_sent_before_a_voluntary_handover(void **state)
 {
     (void)state;
     propose_all();
@@ -203,12 +203,14 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(test_one_message_in_the_next_pass, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_libraft_does_not_overtake_them, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_they_leave_before_a_planned_notice, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_libraft_does_not_overtake_a_batch, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_a_batch_is_sent_before_a_voluntary_handover, set_up,
+                                        tear_down),
         cmocka_unit_test_setup_teardown(test_a_vector_is_taken_whole_or_refused, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_a_round_waits_for_the_one_before, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_what_waits_leaves_before_a_fault, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(test_digests_outlast_a_long_round, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_a_batch_waits_for_the_one_before, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(test_a_waiting_batch_is_sent_before_a_fault, set_up,
+                                        tear_down),
+        cmocka_unit_test_setup_teardown(test_digests_outlast_a_long_batch, set_up, tear_down),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

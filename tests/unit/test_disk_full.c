@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What a node with a full disk takes, and whose answer to a roll call counts. */
+/* What a node with a full disk takes, and whose answer to a ReadIndex round counts. */
 #include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -66,11 +66,11 @@ static void test_only_what_fits_is_taken_and_sent(void **state)
     hear(LEFT, 100000, 0);
     rguard__disk_full_outgoing(&s.rep, &m);
     assert_int_equal(m.append_entries.n_entries, 0);
-    s.net.now_ms += SHELL_ELECTION; /* the word that there is room may have been lost */
+    s.net.now_ms += SHELL_ELECTION; /* the message that there is space may have been lost */
     assert_int_equal(rguard__free_space_of(&s.rep.peers, 2), UINT64_MAX);
 }
 
-static void test_the_log_is_not_given_up_without_room(void **state)
+static void test_no_snapshot_is_installed_without_space(void **state)
 {
     const struct raft_install_snapshot snapshot = {
         .term = 2, .last_index = 9, .last_term = 2, .data.len = 1u << 20};
@@ -92,7 +92,7 @@ static void test_a_proposal_that_does_not_fit(void **state)
     assert_int_equal(rguard__disk_full_admit(&s.rep, 4u << 20), 0);
 }
 
-static void test_a_snapshot_that_nobody_remembers(void **state)
+static void test_a_snapshot_whose_digest_no_peer_remembers(void **state)
 {
     (void)state;
     s.rep.peers.confirmation =
@@ -121,7 +121,8 @@ static void count_read(void *user, int status)
     *(unsigned *)user += status == 0;
 }
 
-/* The node leads term 3. Its predecessor may have acknowledged entry 4, which is not applied here. */
+/* The node leads term 3. Its predecessor may have acknowledged entry 4, which is not applied
+ * here. */
 static void lead_behind_the_last_leader(void)
 {
     static struct raft_progress progress[3];
@@ -160,7 +161,7 @@ static void test_a_read_waits_for_a_commit_of_the_own_term(void **state)
     assert_true(serves_a_read());
 }
 
-static void test_a_standby_confirms_no_read(void **state)
+static void test_a_non_voter_confirms_no_read(void **state)
 {
     (void)state;
     lead_behind_the_last_leader();
@@ -187,7 +188,7 @@ static void test_a_lone_voter_reads_only_once_the_change_is_applied(void **state
     assert_true(serves_a_read());
 }
 
-static void test_who_answers_a_roll_call(void **state)
+static void test_who_answers_a_read_index_round(void **state)
 {
     (void)state;
     hear(CALL, 1, 7); /* of a leader that is none any more */
@@ -205,14 +206,14 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         TEST(test_only_what_fits_is_taken_and_sent),
-        TEST(test_the_log_is_not_given_up_without_room),
+        TEST(test_no_snapshot_is_installed_without_space),
         TEST(test_a_proposal_that_does_not_fit),
-        TEST(test_a_snapshot_that_nobody_remembers),
+        TEST(test_a_snapshot_whose_digest_no_peer_remembers),
         TEST(test_old_answers_confirm_no_read),
         TEST(test_a_read_waits_for_a_commit_of_the_own_term),
-        TEST(test_a_standby_confirms_no_read),
+        TEST(test_a_non_voter_confirms_no_read),
         TEST(test_a_lone_voter_reads_only_once_the_change_is_applied),
-        TEST(test_who_answers_a_roll_call),
+        TEST(test_who_answers_a_read_index_round),
     };
     return cmocka_run_group_tests_name("full", tests, NULL, NULL);
 }

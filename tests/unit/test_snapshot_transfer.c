@@ -185,7 +185,8 @@ static void next_snapshot(void)
           !rguard__stores_snapshot(rep(leader)->raft))
 }
 
-/* One member is down, and the log has left it behind. However slow the machine, the leader stays. */
+/* One member is down, and the log has left it behind. However slow the machine, the leader
+ * stays. */
 static int setup(void **state)
 {
     memset(&t, 0, sizeof t);
@@ -271,7 +272,7 @@ static void damage_state(unsigned i)
 
 /* ---- tests ----------------------------------------------------------------------------------- */
 
-static void test_three_reasons(void **state)
+static void test_load_at_start_from_the_leader_and_for_a_reload(void **state)
 {
     (void)state;
     come_back();
@@ -292,7 +293,7 @@ static void test_three_reasons(void **state)
 static void test_files(void **state)
 {
     char path[256];
-    test_three_reasons(state);
+    test_load_at_start_from_the_leader_and_for_a_reload(state);
     assert_int_equal(files(away, "tmp-files", path), 0);
     const uint64_t digest = cluster_info(&c, leader).digest;
     snprintf(path, sizeof path, "%s/backup", c.dir);
@@ -335,7 +336,7 @@ static void test_outlives_newer_snapshots(void **state)
     assert_int_equal(files(leader, "snapshot-*", path), 2);
 }
 
-static void test_else_its_file_goes(void **state)
+static void test_unless_spared_the_file_being_sent_is_removed(void **state)
 {
     char path[256];
     (void)state;
@@ -426,7 +427,7 @@ static void test_answers_while_it_loads(void **state)
     assert_int_equal(t.sent, BYTES);
 }
 
-static void test_view_is_given_up(void **state)
+static void test_view_is_abandoned(void **state)
 {
     (void)state;
     UNTIL(cluster_is_level(&c) && !rguard__stores_snapshot(rep(1)->raft))
@@ -474,18 +475,18 @@ int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
     const struct CMUnitTest tests[] = {
-        TEST(test_three_reasons),
+        TEST(test_load_at_start_from_the_leader_and_for_a_reload),
         cmocka_unit_test_prestate_setup_teardown(test_files, setup, teardown, &t),
         TEST(test_resumes),
         TEST(test_outlives_newer_snapshots),
-        TEST(test_else_its_file_goes),
+        TEST(test_unless_spared_the_file_being_sent_is_removed),
         TEST(test_damaged_chunk),
         TEST(test_damaged_chunk_unchecked),
         TEST(test_damaged_file),
         TEST(test_dropped_files),
         TEST(test_refused),
         TEST(test_answers_while_it_loads),
-        TEST(test_view_is_given_up),
+        TEST(test_view_is_abandoned),
         TEST(test_throttled),
         TEST(test_one_piece),
     };

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* raft_io on a real log and a channel that keeps what it is given: what leaves a node and when, what
- * reaches libraft, and that a write that failed is the last thing that this node says. */
+/* raft_io on a real log and a channel that keeps what it is given: what leaves a node and when,
+ * what reaches libraft, and that a write that failed is the last thing that this node says. */
 #include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>
@@ -279,7 +279,7 @@ static void test_shortest_and_longest(void **state)
     free(entry.buf.base);
 }
 
-/* A new connection begins with an introduction. */
+/* A new connection begins with a handshake. */
 static unsigned votes_asked(const struct node *n)
 {
     unsigned asked = 0;
@@ -290,7 +290,7 @@ static unsigned votes_asked(const struct node *n)
 }
 
 /* A candidate asks again on a fresh connection, in the words of its present candidacy only. */
-static void test_vote_is_repeated_on_a_new_link(void **state)
+static void test_request_vote_is_repeated_on_a_new_connection(void **state)
 {
     struct node *n = *state;
     struct raft_message m = vote_for(n, 2);
@@ -362,7 +362,8 @@ static void test_append(void **state)
     assert_int_equal(rguard_wal_last_index(rep->node.wal), 1);
 }
 
-/* D1, D2: nobody is told of a failed write but the followers, by notice. The process then ends. */
+/* D1, D2: nobody is told of a failed write but the followers, by a handover message. The process
+ * then ends. */
 static jmp_buf died;
 
 static void on_death(void *user)
@@ -426,8 +427,8 @@ static int overrule_third(struct node *n, raft_index committed_configuration)
     return 0;
 }
 
-/* Entries 2 and 3 both change the members, and this node has not heard yet that 2 is committed: libraft
- * would go back to the configuration of entry 1 (D15). */
+/* Entries 2 and 3 both change the members, and this node has not heard yet that 2 is committed:
+ * libraft would go back to the configuration of entry 1 (D15). */
 static void test_truncated_configuration_after_another(void **state)
 {
     struct node *n = *state;
@@ -460,8 +461,8 @@ static int send_snapshot(struct node *n, raft_index last, raft_term last_term)
     return 0;
 }
 
-/* Entries 2 and 3 are leftovers of term 3; the snapshot ends at an entry of term 2. libraft would answer that
- * it has everything (D26). */
+/* Entries 2 and 3 are leftovers of term 3; the snapshot ends at an entry of term 2. libraft would
+ * answer that it has everything (D26). */
 static void test_snapshot_behind_leftovers(void **state)
 {
     struct node *n = *state;
@@ -483,7 +484,7 @@ static void test_snapshot_behind_leftovers(void **state)
     assert_int_equal(rguard_wal_last_index(n->s.rep.node.wal), 1);
 }
 
-static void test_failed_write_is_the_last_word(void **state)
+static void test_nothing_is_sent_after_a_failed_write(void **state)
 {
     struct node *n = *state;
     struct rguard_replica *rep = &n->s.rep;
@@ -541,7 +542,7 @@ static void append_damaged(void *user)
     _exit(append(d->n, bytes, &req) == 0 ? 0 : 1);
 }
 
-/* D12: a command that was whole when it was proposed: this node's memory is bad. */
+/* D12: a command that was intact when it was proposed: this node's memory is bad. */
 static void test_damage_before_the_append(void **state)
 {
     struct damaged d = {*state, NULL};
@@ -612,7 +613,7 @@ static void test_delivery(void **state)
     assert_int_equal(n->s.got[0].server_id, 2);
     assert_string_equal(n->s.got[0].server_address, "127.0.0.1:9002");
     assert_int_equal(n->s.got[0].append_entries.n_entries, 1);
-    assert_int_equal(n->s.rep.libraft.matched_index, 1); /* the cures have seen it */
+    assert_int_equal(n->s.rep.libraft.matched_index, 1); /* the workarounds have seen it */
 }
 
 /* D12, at the follower: dropped and counted before libraft sees it. */
@@ -651,7 +652,8 @@ static void test_what_is_not_delivered(void **state)
     assert_int_equal(n->s.n_got, 1);
 }
 
-/* A candidate that was rolled back does not lead by votes that it had asked for; refusals end the candidacy. */
+/* A candidate that was rolled back does not lead by votes that it had asked for; refusals end the
+ * candidacy. */
 static void test_votes_for_a_replica_on_probation(void **state)
 {
     struct node *n = *state;
@@ -785,12 +787,12 @@ int main(void)
         IO_TEST(test_results_are_clamped),
         IO_TEST(test_long_append_is_split),
         IO_TEST(test_shortest_and_longest),
-        IO_TEST(test_vote_is_repeated_on_a_new_link),
+        IO_TEST(test_request_vote_is_repeated_on_a_new_connection),
         IO_TEST(test_append),
         IO_TEST(test_truncated_configuration),
         IO_TEST(test_truncated_configuration_after_another),
         IO_TEST(test_snapshot_behind_leftovers),
-        IO_TEST(test_failed_write_is_the_last_word),
+        IO_TEST(test_nothing_is_sent_after_a_failed_write),
         IO_TEST(test_muted_appends_nothing),
         IO_TEST(test_damage_before_the_append),
         IO_TEST(test_logs_that_have_come_apart),
