@@ -539,12 +539,19 @@ RGUARD_API int rguard_replica_info(rguard_replica *rep, struct rguard_replica_in
  * Cost:    it lists the directory, and reads no file. */
 RGUARD_API int rguard_replica_metrics(rguard_replica *rep, char *buf, size_t cap);
 
-/* These return the name of a role, a recovery state or a standing, as a static string. For a value
- * that is none they return "unknown", or "?" for a recovery state.
+/* Returns the name of a role as a static string, or "unknown" for any other value.
  *
  * Thread:  any. */
 RGUARD_API const char *rguard_role_name(int role);
+
+/* Returns the name of a recovery state as a static string, or "?" for any other value.
+ *
+ * Thread:  any. */
 RGUARD_API const char *rguard_ladder_state_name(uint32_t state);
+
+/* Returns the name of a standing as a static string, or "unknown" for any other value.
+ *
+ * Thread:  any. */
 RGUARD_API const char *rguard_standing_name(uint64_t standing);
 
 /* ---- guarded reads and scrubbing ------------------------------------------------------------- */

@@ -38,7 +38,7 @@ int rguard__divergence_load(rguard_replica *rep)
     return rv != 0 ? rv : rguard__marker_find(&rep->node, WITHHELD, &c->withheld);
 }
 
-/* ---- diverged -------------------------------------------------------------------------------- */
+/* ---- a diverged state ------------------------------------------------------------------------ */
 
 void rguard__divergence_resume(rguard_replica *rep)
 {
@@ -138,7 +138,7 @@ static void reload_again(rguard_replica *rep)
     rguard__follow_verdict(rep, RGUARD_VERDICT_DIVERGED);
 }
 
-/* ---- snapshots ------------------------------------------------------------------------------- */
+/* ---- unconfirmed snapshots ------------------------------------------------------------------- */
 
 /* Returns true if the log must be compacted even without a confirmed snapshot. A replica with a
  * full disk cannot advance to an entry whose digest the peers still remember. A full disk is no
@@ -195,7 +195,7 @@ static void renew_withheld(rguard_replica *rep)
     rguard__snapshot_now(&rep->libraft);
 }
 
-/* ---- both ------------------------------------------------------------------------------------ */
+/* ---- the tick -------------------------------------------------------------------------------- */
 
 void rguard__divergence_tick(rguard_replica *rep)
 {

@@ -39,7 +39,7 @@ static bool lacks(const rguard_replica *rep, uint64_t bytes)
     return rguard__log_space(&rep->storage, bytes) < bytes;
 }
 
-/* ---- full, and no longer --------------------------------------------------------------------- */
+/* ---- becoming full, and free again ----------------------------------------------------------- */
 
 /* Returns true if the disk counts as full. A full disk needs one more reserve to count as free
  * again, so that the state does not flap. */

@@ -158,7 +158,7 @@ void rguard__sends_free(rguard_replica *rep)
     RGUARD_FREE_LIST(rep->pending.sending_free)
 }
 
-/* ---- a message for libraft ------------------------------------------------------------------- */
+/* ---- receiving ------------------------------------------------------------------------------- */
 
 void rguard__deliver(rguard_replica *rep, struct raft_message *m)
 {

@@ -177,7 +177,7 @@ bool rguard__disk_repair_step(rguard_replica *rep, bool tick)
     return false;
 }
 
-/* ---- while it runs --------------------------------------------------------------------------- */
+/* ---- while the replica runs ------------------------------------------------------------------ */
 
 static void repair_while_running(rguard_replica *rep)
 {
@@ -279,7 +279,7 @@ bool rguard__disk_repair_frame(rguard_replica *rep, uint64_t peer, const uint8_t
  *     2. the leader grants it (protocol/repair.c);
  *     3. it notes its vote floor (util/vote_floor.h);
  *     4. the log is cut before its damage, or goes as a whole with the snapshots
- *        (storage/remains.c); term and vote stay;
+ *        (storage/repair.c); term and vote stay;
  *     5. libraft starts, and the node votes by its floor.
  *
  * The floor keeps elections safe; the grant keeps a node from giving up the last copy. A node that
@@ -334,7 +334,7 @@ void rguard__disk_repair_open(rguard_replica *rep)
     }
 }
 
-/* ---- asking ---------------------------------------------------------------------------------- */
+/* ---- asking for a re-sync -------------------------------------------------------------------- */
 
 bool rguard__resync(rguard_replica *rep)
 {
@@ -446,7 +446,7 @@ static void resync_tick(rguard_replica *rep)
     }
 }
 
-/* ---- granted --------------------------------------------------------------------------------- */
+/* ---- carrying out a re-sync ------------------------------------------------------------------ */
 
 /* Stores the members, the count of re-syncs and the vote floor, before anything is discarded. */
 static int note_attempt(rguard_replica *rep)
@@ -506,7 +506,8 @@ static bool resync_now(rguard_replica *rep, uint64_t term)
         if (rguard__notes_store(&rep->node, &h->notes) == 0) {
             rguard__node_die(&rep->node, "its state is wrong, and the next process re-syncs");
         }
-        /* It pauses longer each time, or no other member would ever get its turn. */
+        /* The record was not stored. The pause grows each time, or no other member would get a
+         * grant. */
         h->notes.resyncs = MIN(h->notes.resyncs + 1, MOST_RECENT);
     } else if ((has_space_to_repair(rep) || RGUARD_TEST_OFF("resync_room")) &&
                note_attempt(rep) == 0) { /* The disk may have filled since the node asked. */

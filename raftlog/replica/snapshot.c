@@ -20,7 +20,7 @@
 #include <errno.h>
 #include <stdlib.h>
 
-/* ---- storing one ----------------------------------------------------------------------------- */
+/* ---- storing a snapshot ---------------------------------------------------------------------- */
 
 /* A put is one snapshot on its way to the disk, with the request of libraft that it answers. */
 struct put
@@ -288,7 +288,7 @@ static int refuse_put(rguard_replica *rep, unsigned trailing, struct raft_io_sna
     return 0;
 }
 
-/* ---- one for a follower ---------------------------------------------------------------------- */
+/* ---- a snapshot for a follower --------------------------------------------------------------- */
 
 /* When libraft sends the empty snapshot, raft_rpc.c learns for which follower it is, and starts a
  * sender. */

@@ -138,7 +138,7 @@ void rguard__blame_cleared(rguard_replica *rep)
     forget_source(rep);
 }
 
-/* ---- the maker ------------------------------------------------------------------------------- */
+/* ---- the replica that has made the snapshot -------------------------------------------------- */
 
 /* One bad snapshot may have been damaged while it was serialised. A second one shows that the state
  * itself is damaged. */
@@ -164,7 +164,7 @@ void rguard__blame_made(rguard_replica *rep, const struct rguard_put *put)
     }
 }
 
-/* ---- both ------------------------------------------------------------------------------------ */
+/* ---- the tick -------------------------------------------------------------------------------- */
 
 /* Reloads the state from the oldest snapshot. If that holds the damage too, the load brings it into
  * the digest, and the peers then find that this replica has diverged. */
