@@ -55,7 +55,8 @@ struct rguard_storage
     unsigned appends_in_flight;
     /* Appends last made progress at this time: the first was queued, or one completed. */
     uint64_t append_moved_ms;
-    int shortage; /* The log was last seen waiting because of this resource shortage, a -errno, or 0. */
+    /* The log was last seen waiting because of this resource shortage, a -errno, or 0. */
+    int shortage;
     struct rguard_append *append_free; /* Finished appends wait in this list to be used again. */
     struct rguard_wal_record *records; /* This scratch array passes entries to the log. */
     size_t records_cap;

@@ -149,8 +149,8 @@ uint64_t rguard__log_begins(const struct rguard_node *node)
 __attribute__((format(printf, 2, 0))) static void add(struct rguard_text *t, const char *fmt,
                                                       va_list args)
 {
-    size_t room = t->len < t->cap ? t->cap - t->len : 0;
-    int n = vsnprintf(room > 0 ? t->buf + t->len : NULL, room, fmt, args);
+    size_t left = t->len < t->cap ? t->cap - t->len : 0;
+    int n = vsnprintf(left > 0 ? t->buf + t->len : NULL, left, fmt, args);
     t->len += n > 0 ? (size_t)n : 0;
 }
 

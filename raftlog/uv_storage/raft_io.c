@@ -528,8 +528,8 @@ void rguard__uv_storage_stored(struct rguard_uv_storage *o, uint64_t index)
 {
     const struct rguard_log_end end = {rguard__wal_term(o->node.wal, index), index};
     if (rguard__has_floor(&o->node) && rguard__floor_is_reached(&o->node, end)) {
-        rguard__uv_storage_abort_on(o, rguard__floor_lift(&o->node), "note that the log is whole");
-        rguard__say(&o->node, RGUARD_LOG_WARN, "log: whole again at entry %llu",
+        rguard__uv_storage_abort_on(o, rguard__floor_lift(&o->node), "note that the log is intact");
+        rguard__say(&o->node, RGUARD_LOG_WARN, "log: intact again at entry %llu",
                     (unsigned long long)index);
     }
 }

@@ -62,7 +62,7 @@ def flip(storage, off=""):
             pass
         whole.start()
         lost, said = c.missing(damaged), damaged.log.read_text()
-        mended = "log: corrupt" in said and "whole again" in said
+        mended = "log: corrupt" in said and "intact again" in said
         outcome = "mended" if mended and not lost else "reported" if said else "not reported"
         print(f"a flipped bit ({storage}{off and ' without ' + off}): {outcome}, "
               f"{len(c.acknowledged)} rows acknowledged, {lost} lost")
