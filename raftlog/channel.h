@@ -17,13 +17,13 @@
  * after their checksum has been verified. Handover messages are datagrams, which may arrive any
  * number of times and in any order. */
 
-/* A channel connects to at most so many peers. */
+/* A channel connects to at most this many peers. */
 #define RGUARD_CHANNEL_MAX_PEERS 16
-/* A membership query or its reply has at most so many bytes. */
+/* A membership query or its reply has at most this many bytes. */
 #define RGUARD_QUERY_BYTES 8192u
-/* The head of a handover message has so many bytes. Its MAC covers only the head. */
+/* The head of a handover message has this many bytes. Its MAC covers only the head. */
 #define RGUARD_HANDOVER_HEAD 40u
-/* The MAC of a handover message has so many bytes, its serial number included. */
+/* The MAC of a handover message has this many bytes, its serial number included. */
 #define RGUARD_HANDOVER_MAC 40u
 
 /* These are the channel's timers. Each fires once after it is started, and can be restarted. */
@@ -178,10 +178,10 @@ struct rguard_channel_config
     struct rguard_channel_events events;
     const char *bind; /* The channel listens here, or at `address` if this is NULL. */
     struct rguard_tls_files tls;
-    /* A connection ends if its TLS handshake takes so long, or its path is dead for so long. 0
+    /* A connection ends if its TLS handshake takes this long, or its path is dead for this long. 0
      * means 5000. */
     unsigned timeout_ms;
-    unsigned max_retry_ms; /* Attempts to reconnect to a peer are at most so far apart. */
+    unsigned max_retry_ms; /* Attempts to reconnect to a peer are at most this far apart. */
     char *errmsg;          /* If opening fails, the reason is put here. May be NULL. */
     size_t errmsg_cap;
 };

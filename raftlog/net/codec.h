@@ -39,7 +39,7 @@ enum {
 
 /* An AppendEntries is split into frames of about this size. */
 #define RGUARD_FRAME_CHUNK (1u << 20)
-#define RGUARD_MAX_ENTRIES 65536u /* One frame holds at most so many entries. */
+#define RGUARD_MAX_ENTRIES 65536u /* One frame holds at most this many entries. */
 
 /* A peer that does not support chunks gets a snapshot in one frame, of at most this size. */
 #define RGUARD_MAX_ONE_PIECE ((size_t)1 << 30)

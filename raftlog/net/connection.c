@@ -179,7 +179,7 @@ void rguard__connection_deadline(struct connection *conn, unsigned ms)
  * answer would hold up snapshots and the closing of the replica. The thread shares no memory with
  * the loop. Request and result go through a socket pair, so either side can leave at any time. */
 
-/* The process runs at most so many lookups, abandoned ones included. */
+/* The process runs at most this many lookups, abandoned ones included. */
 #define MAX_THREADS 128u
 
 /* The loop's side of a lookup that is under way. */

@@ -20,12 +20,13 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* Sends are refused while so many bytes wait for one peer. InstallSnapshot frames do not count. */
+/* Sends are refused while this many bytes wait for one peer. InstallSnapshot frames do
+ * not count. */
 #define MAX_QUEUED   (64u << 20)
 #define LEAST_BUFFER 4096u
-/* A connection ends so long after a write has failed. */
+/* A connection ends this long after a write has failed. */
 #define BROKEN_MS 100u
-/* At most so many bytes of a frame are encrypted at a time. */
+/* At most this many bytes of a frame are encrypted at a time. */
 #define SLICE (2 * RGUARD_FRAME_CHUNK)
 
 static void flush(struct connection *conn);
@@ -220,10 +221,10 @@ int rguard__connection_send_bytes(struct connection *conn, uint16_t type, uint64
 #define FIRST_BUFFER (64u * 1024u)
 /* A read buffer that has grown beyond this size is shrunk once it is empty. */
 #define KEEP_BUFFER (4u << 20)
-/* A plain-text frame must arrive at so many bytes per ms, which is safe because it stays on
+/* A plain-text frame must arrive at this many bytes per ms, which is safe because it stays on
  * loopback. */
 #define SLOWEST_PER_MS 10000
-/* After so much work on incoming TLS handshakes, those handshakes pause for just as long. */
+/* After this much work on incoming TLS handshakes, those handshakes pause for just as long. */
 #define HANDSHAKE_MS 10u
 
 static void start_reading(struct connection *conn);

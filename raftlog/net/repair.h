@@ -17,7 +17,7 @@
 #define RGUARD_REPAIR_MSG_HEAD 40u
 #define RGUARD_WANT_BYTES      24u
 #define RGUARD_COPY_HEAD       32u
-/* A message has at most so many items. */
+/* A message has at most this many items. */
 #define RGUARD_MOST_WANTS 256u
 
 /* These are the kinds of repair messages. */

@@ -17,7 +17,7 @@
 
 /* OFFER, WANT and PART all begin with a head of this length. */
 #define RGUARD_TRANSFER_HEAD 56u
-#define RGUARD_WINDOW_CHUNKS 8u /* A follower buffers so many chunks. */
+#define RGUARD_WINDOW_CHUNKS 8u /* A follower buffers this many chunks. */
 
 /* A WANT with one of these round numbers requests no bytes. It is a complaint about the receiver's
  * snapshot. A release that knows no complaints at most pauses its transfer. */

@@ -149,12 +149,12 @@ bool rguard__session_carry_over(struct rguard_session *s, const struct rguard_tl
 /* A session has a handshake, records, and a plain explanation if it fails. OpenSSL reads from the
  * owner's buffer and writes to the owner's callback, with no buffer in between. */
 
-/* A handshake fails if the other end sends more than so many bytes without completing it. */
+/* A handshake fails if the other end sends more than this many bytes without completing it. */
 #define MAX_HANDSHAKE    (64u * 1024u)
 #define RECORD_OVERHEAD  22u /* A record adds a header, a type and a tag to its text. */
 #define KEY_UPDATE_BYTES (RECORD_OVERHEAD + 5u)
-/* The traffic key is updated after so many records. AES-GCM is safe for 2^24.5 of them, and OpenSSL
- * does not count. @source RFC 8446, 5.5. */
+/* The traffic key is updated after this many records. AES-GCM is safe for 2^24.5 of them, and
+ * OpenSSL does not count. @source RFC 8446, 5.5. */
 #define RECORDS_PER_KEY (RGUARD_TEST_OFF("lasting_keys") ? 1u : 1u << 22)
 
 /* ---- the BIO through which OpenSSL reads and writes ------------------------------------------ */

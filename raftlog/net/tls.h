@@ -11,7 +11,7 @@
 
 #include <openssl/ssl.h>
 
-/* A cluster key, and every key derived from one, has so many bytes. */
+/* A cluster key, and every key derived from one, has this many bytes. */
 #define RGUARD_KEY_BYTES 32u
 /* A key file may hold an old and a new key, so that a running cluster can change its key. */
 #define RGUARD_MAX_KEYS 2u

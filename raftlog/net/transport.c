@@ -63,7 +63,7 @@ static uint64_t transport_now_ms(struct rguard_channel *base)
     return uv_hrtime() / 1000000u;
 }
 
-/* splitmix64; seeded from getrandom. @source Steele, Lea, Flood 2014. */
+/* Draws from splitmix64, seeded by getrandom(). @source Steele, Lea, Flood 2014. */
 static uint32_t transport_random(struct rguard_channel *base)
 {
     return (uint32_t)(rguard__splitmix64(&transport_of(base)->rng) >> 16);

@@ -22,7 +22,8 @@
 
 #include <uv.h>
 
-/* The rate limit of the log remembers so many warnings about peers, and as many about strangers. */
+/* The rate limit of the log remembers this many warnings about peers, and as many
+ * about strangers. */
 #define MAX_WARNINGS 64u
 /* These texts follow an address in error messages. */
 #define NOT_AN_ADDRESS "is not the HOST:PORT of one machine"
@@ -63,7 +64,7 @@ struct connection
     bool accepted; /* The other end has accepted the TCP connection. */
     struct lookup *lookup;
     struct rguard_endpoints endpoints;
-    /* So many of the endpoints have been tried, and the last attempt failed with this error. */
+    /* This many of the endpoints have been tried, and the last attempt failed with this error. */
     unsigned tried;
     int dial_error;
     uv_connect_t connect;
@@ -78,7 +79,7 @@ struct connection
     struct write_buffer *waiting, **waiting_end;
     /* TLS is writing its records into this buffer right now; otherwise it is NULL. */
     struct write_buffer *encrypting;
-    /* So many bytes wait to be written, not counting InstallSnapshot frames. */
+    /* This many bytes wait to be written, not counting InstallSnapshot frames. */
     size_t queued;
     /* A write has failed, so nothing more is written and the connection ends soon. */
     bool broken;
@@ -92,7 +93,7 @@ struct write_buffer
     struct write_buffer *next;
     uint8_t *bytes;
     size_t wire, text, end, cap;
-    size_t counts; /* The frame adds so many bytes to connection.queued. */
+    size_t counts; /* The frame adds this many bytes to connection.queued. */
     /* True while libuv has a write of this buffer in flight. */
     bool writing;
     rguard_channel_sent sent;
@@ -163,7 +164,7 @@ struct transport
     /* Row 0 has the recent warnings about peers, and row 1 those about strangers. */
     struct warning warnings[2][MAX_WARNINGS];
     uint64_t bad_frames, rng, cluster;
-    /* Incoming TLS handshakes have taken so long since their last pause. */
+    /* Incoming TLS handshakes have taken this long since their last pause. */
     uint64_t handshake_ns;
     /* This number selects the cluster key that the next membership query offers. */
     unsigned query_attempt;

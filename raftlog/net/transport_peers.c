@@ -15,7 +15,7 @@
 #include <string.h>
 
 #define FIRST_RETRY_MS 20u
-#define STEADY_MS      1000u /* A connection that has lived so long resets the pause. */
+#define STEADY_MS      1000u /* A connection that has lived this long resets the pause. */
 /* An attempt to connect that takes longer than this has probably lost its SYN. */
 #define LOST_SYN_MS 300u
 #define HELLO_BYTES 64u /* Release 0.1 accepts only a HELLO that is shorter than this. */
@@ -299,8 +299,8 @@ static void answer_query(struct connection *conn, const struct rguard_frame *ask
  * of slots, and a new connection always gets a slot. */
 
 #define MAX_STRANGERS 64u
-/* The listener pauses for so long when a connection cannot be accepted, as for lack
- * of descriptors. */
+/* The listener pauses for this long when a connection cannot be accepted, as for lack of
+ * descriptors. */
 #define LISTEN_PAUSE_MS 500u
 
 /* ---- peers ----------------------------------------------------------------------------------- */

@@ -34,7 +34,7 @@
 
 #include <sys/param.h>
 
-/* Peers must be silent for so many election timeouts before a majority founds without them. */
+/* Peers must be silent for this many election timeouts before a majority founds without them. */
 #define WAIT_TIMEOUTS 2u
 
 _Static_assert(RGUARD_CHANNEL_MAX_PEERS <= 32, "struct rguard_founding has a bit for each peer");

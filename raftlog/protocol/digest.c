@@ -140,7 +140,7 @@ void rguard__comparisons_abandon(struct rguard_peers *ps)
  *
  * A replica on probation takes part only if it had diverged and its digest differs again. */
 
-#define IDLE_BEATS 2u /* A replica is idle after so many heartbeats without a new entry. */
+#define IDLE_BEATS 2u /* A replica is idle after this many heartbeats without a new entry. */
 
 /* ---- asking ---------------------------------------------------------------------------------- */
 
@@ -426,9 +426,9 @@ enum rguard_verdict rguard__agreement_on_reply(struct rguard_peers *ps,
  * only this replica can lead. So after some election timeouts without a leader, the newest entry
  * that a peer has applied is good enough. */
 
-/* After so many election timeouts without a leader, an older entry may be compared. */
+/* After this many election timeouts without a leader, an older entry may be compared. */
 #define LEADERLESS_TIMEOUTS 3u
-/* After so many election timeouts without a leader, probation may end without a comparison. */
+/* After this many election timeouts without a leader, probation may end without a comparison. */
 #define DEADLOCK 10u
 
 static enum rguard_verdict clear_if_quorum(struct rguard_peers *ps);
@@ -625,7 +625,7 @@ enum rguard_verdict rguard__probation_on_reply(struct rguard_peers *ps,
  * If the peers have forgotten that entry, a later one will do: whoever replays the log from this
  * snapshot arrives at the state that they have confirmed. */
 
-/* A snapshot waits for its confirmation for so many election timeouts. */
+/* A snapshot waits for its confirmation for this many election timeouts. */
 #define CONFIRM_TIMEOUTS 2u
 
 bool rguard__needs_confirmation(const struct rguard_peers *ps)

@@ -56,7 +56,7 @@
 #define MESSAGE_MAX     (MESSAGE_HEAD + HINT_BYTES * RGUARD_CHANNEL_MAX_PEERS + RGUARD_HANDOVER_MAC)
 /* A hint with this value as its index names the only follower that is to campaign. */
 #define SUCCESSOR UINT64_C(0x5249454852494548)
-/* Each rank waits so much longer than the one before it, plus a round trip. */
+/* Each rank waits this much longer than the one before it, plus a round trip. */
 #define STEP_MS 8u
 
 /* The prepared handover message and its receivers. The page is read-only except while it is being

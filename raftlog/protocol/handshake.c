@@ -41,7 +41,7 @@
 #include <raftguard/testing.h>
 
 #define HANDSHAKE_BYTES 64u
-#define MAX_RANGE       0x10000u /* A range query covers at most so many records. */
+#define MAX_RANGE       0x10000u /* A range query covers at most this many records. */
 /* This value of refused_as marks a peer that was refused for running release 0.1. */
 #define TOO_OLD UINT64_MAX
 

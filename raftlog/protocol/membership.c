@@ -288,8 +288,8 @@ void rguard__addresses_tick(struct rguard_peers *ps)
  * is committed. A node that a leader's "final" reply leaves out has been removed. It keeps asking
  * too, because it may be added again. */
 
-#define WAIT_TIMEOUTS \
-    2u /* A node sends queries after so many election timeouts without a leader. */
+/* A node sends queries after this many election timeouts without a leader. */
+#define WAIT_TIMEOUTS 2u
 
 /* Describes this node's log and members. The result borrows libraft's configuration. */
 static struct rguard_membership_msg own_view(const struct rguard_peers *ps, uint64_t echo)

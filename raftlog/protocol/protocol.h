@@ -114,7 +114,7 @@ struct rguard_peer_state
     uint64_t heard_ms;
     /* The peer last answered an RPC at this time, which shows that it hears us; 0 if never. */
     uint64_t answered_ms;
-    /* The peer's log can take so many more bytes. That report expires at the given time. */
+    /* The peer's log can take this many more bytes. That report expires at the given time. */
     uint64_t free_space, free_space_until_ms;
     /* This is the last ReadIndex round that the peer has acknowledged. */
     uint64_t read_index_acked;
@@ -166,8 +166,8 @@ struct rguard_membership_query
         newest;         /* Of all messages seen, this one showed the most recent log. */
     uint64_t heard_ms;  /* As of the last tick, a leader was last heard at this time. */
     uint64_t committed; /* This was the commit index at the last tick. */
-    uint64_t quiet_ms;  /* No leader has served this node for so long, counted in ticks. */
-    uint64_t pause_ms;  /* The next query waits so long, counted in ticks. */
+    uint64_t quiet_ms;  /* No leader has served this node for this long, counted in ticks. */
+    uint64_t pause_ms;  /* The next query waits this long, counted in ticks. */
     /* Each flag is set once its warning has been logged, so that it is not repeated. */
     bool said_waits, said_elsewhere, said_foreign;
 };
@@ -277,7 +277,8 @@ struct rguard_peers
     struct rguard_identity identity;
     struct rguard_peer_state states[RGUARD_CHANNEL_MAX_PEERS];
     unsigned n_states;
-    uint32_t handshakes_sent; /* So many handshakes were sent; this is the last one's serial. */
+    /* This many handshakes were sent; this is the last one's serial. */
+    uint32_t handshakes_sent;
     uint32_t changed_in; /* Handshakes from this serial on show this node's present identity. */
     uint64_t strangers;  /* This counts the times that a peer was refused. */
     struct rguard_founding founding;

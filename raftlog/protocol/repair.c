@@ -59,9 +59,10 @@ void rguard__repair_msg_send(struct rguard_peers *ps, uint64_t peer, struct rgua
  * offered only records that answer an open request. */
 
 #define ANSWER_BYTES (256u << 10) /* A reply takes no further record once it has this size. */
-/* A peer is taken not to have the records after so many fruitless sweeps. */
+/* A peer is taken not to have the records after this many fruitless sweeps. */
 #define SWEEPS 3u
-/* While libraft runs, only so many records are repaired at a time, because that blocks the loop. */
+/* While libraft runs, only this many records are repaired at a time, because that blocks
+ * the loop. */
 #define IN_USE 4u
 
 /* ---- asking ---------------------------------------------------------------------------------- */
@@ -267,10 +268,10 @@ bool rguard__fetch_from_memory(struct rguard_peers *ps)
  * while a voter is recovering, unless that takes so long that it may never end. The majority is
  * needed in any case. */
 
-/* A member's turn lasts so many election timeouts: first for the majority to store the entry, and
+/* A member's turn lasts this many election timeouts: first for the majority to store the entry, and
  * again after the grant, until the member's handshake shows that it is recovering. */
 #define TURN_TIMEOUTS 4u
-/* The same recovering voters hold up other members for at most so many election timeouts. */
+/* The same recovering voters hold up other members for at most this many election timeouts. */
 #define STUCK_TIMEOUTS 50u
 
 /* Returns a number that identifies the present losses of all recovering voters, or 0 if no voter is

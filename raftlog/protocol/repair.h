@@ -31,7 +31,7 @@ struct rguard_fetch
         /* The last request was for records from first to last, and was sent at asked_ms. */
         uint64_t first, last, asked_ms;
         uint64_t next; /* The sweep goes on at this index. */
-        /* So many sweeps have ended or timed out since any peer last supplied a record. */
+        /* This many sweeps have ended or timed out since any peer last supplied a record. */
         unsigned sweeps;
     } sources[RGUARD_CHANNEL_MAX_PEERS]; /* The order is that of rguard_peers.states. */
     /* These count the requests sent, the records taken from peers, and those given to peers. */

@@ -25,11 +25,11 @@
 #include <sys/prctl.h>
 #include <sys/syscall.h>
 
-/* The watchdog first checks on the loop so long after a pulse. */
+/* The watchdog first checks on the loop this long after a pulse. */
 #define FIRST_SAMPLE (22 * MS)
-/* Further checks are at least so far apart. */
+/* Further checks are at least this far apart. */
 #define NEXT_SAMPLE MS
-#define IDLE_SLEEP  (500 * MS) /* The watchdog sleeps so long while it has nothing to send. */
+#define IDLE_SLEEP  (500 * MS) /* The watchdog sleeps this long while it has nothing to send. */
 /* Without /proc, the stall timeout is multiplied by this factor. */
 #define BLIND        4u
 #define LAST_ADDRESS ((uintptr_t)1 << 56)
@@ -54,9 +54,9 @@ struct process
     /* These are the times of the last pulse seen, and of the pulse after which datagrams
      * were sent. */
     uint64_t pulse, told;
-    /* The thread had waited so long for a processor at the last sample before that pulse. */
+    /* The thread had waited this long for a processor at the last sample before that pulse. */
     uint64_t waited;
-    /* This process has woken so much too late since that pulse. The whole machine may have stood
+    /* This process has woken this much too late since that pulse. The whole machine may have stood
      * still, so that time is not held against the loop. */
     uint64_t overslept;
 };

@@ -12,19 +12,20 @@
 #include <pthread.h>
 #include <stdatomic.h>
 
-/* One watchdog serves at most so many nodes. */
+/* One watchdog serves at most this many nodes. */
 #define MAX_SLOTS 256u
 /* A hint of a handover message is a voter's id and its acknowledged index. */
 #define HINT_BYTES 16u
-#define MS         UINT64_C(1000000) /* A millisecond has so many nanoseconds. */
-/* A loop sleeps for at most so long while any of its nodes has a datagram in its slot. */
+#define MS         UINT64_C(1000000) /* A millisecond has this many nanoseconds. */
+/* A loop sleeps for at most this long while any of its nodes has a datagram in its slot. */
 #define PULSE_MS 12u
 
 /* A leader's handover message without its hints, and the receivers to send it to. */
 struct datagram
 {
     uint64_t check; /* This is the checksum of the rest of the struct. */
-    /* The message has so many receivers and hints. Without receivers, there is nothing to send. */
+    /* The message has this many receivers and hints. Without receivers, there is nothing
+     * to send. */
     uint32_t n, n_hints;
     uint8_t head[RGUARD_HANDOVER_HEAD];
     struct
@@ -49,7 +50,7 @@ struct shared_page
 
     /* The loop gave its last pulse at this time. */
     _Atomic uint64_t pulse_ns;
-    /* The loop has stalled if no further pulse comes for so long. */
+    /* The loop has stalled if no further pulse comes for this long. */
     _Atomic uint64_t timeout_ns;
     /* This timeout applies instead to a process that a signal has stopped. */
     uint64_t stopped_ns;
@@ -58,7 +59,7 @@ struct shared_page
     char proc[PROC_FILES][64];
     bool counts_waiting; /* This planted bug makes a wait for a processor count as a stall. */
 
-    /* So many slots hold a datagram, and so many slots have ever been in use. */
+    /* This many slots hold a datagram, and this many slots have ever been in use. */
     _Atomic uint32_t n_datagrams, n_slots;
     struct
     {

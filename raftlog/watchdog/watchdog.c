@@ -26,7 +26,7 @@
 #include <unistd.h>
 #include <uv.h>
 
-/* A process may be stopped by a signal for so long, unless options.stall_ms is set. */
+/* A process may be stopped by a signal for this long, unless options.stall_ms is set. */
 #define STOPPED_MS 24u
 
 static int start_watchdog(struct starter *k);
@@ -54,7 +54,7 @@ struct rguard_watchdog
     /* The loop's present work began no later than this. It is 0 until the loop has run. */
     uint64_t busy_since_ms;
     bool was_ready;
-    uint32_t taken, n_slots; /* So many slots are in use now, and so many have ever been. */
+    uint32_t taken, n_slots; /* This many slots are in use now, and this many have ever been. */
     struct rguard_watchdog_slot slots[MAX_SLOTS];
 };
 

@@ -30,7 +30,7 @@ struct rguard_stall_timeout
     uint64_t grace_until_ms;
 };
 
-/* A timeout of so many ms stands for one that never expires. */
+/* A timeout of this many ms stands for one that never expires. */
 #define RGUARD_ENDLESS UINT32_MAX
 
 /* Returns the initial stall timeout: stall_ms, or else a sixth of the election timeout, kept
