@@ -76,7 +76,7 @@ def summary(name, comment):
     sentences = re.split(r'(?<=\.) (?=[-A-Z0-9@*"]|rguard_)', text)
     first = next((each for each in sentences if each.startswith(name + "()")), sentences[0])
     first = re.sub(r"\*?@\w+(?:->\w+)?|\b(?:\w+\(\)|RGUARD_\w+)", lambda code: f"`{code[0].replace('@', '')}`", first)
-    return first.replace("|", r"\|")
+    return re.sub(":$", ".", first).replace("|", r"\|")
 
 
 def function_index():
