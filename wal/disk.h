@@ -77,14 +77,14 @@ struct rguard_disk_ops
     uint64_t (*now_ms)(struct rguard_disk *d);
     /* Returns the free space in bytes, or UINT64_MAX if it is not known. The operation may be
      * NULL. */
-    uint64_t (*room)(struct rguard_disk *d);
+    uint64_t (*free_bytes)(struct rguard_disk *d);
     /* Unlinks a file and frees its space piece by piece, because freeing it all at once stalls
      * every write to the device. It sleeps about a millisecond for each MiB. If this operation is
      * NULL, use unlink(). */
-    int (*wear_away)(struct rguard_disk *d, const char *name);
+    int (*unlink_slowly)(struct rguard_disk *d, const char *name);
     /* Returns true if a reader, such as a backup, relies on the contents of the file, so that it
      * must not be recycled. If this operation is NULL, there are no such readers. */
-    bool (*held)(struct rguard_disk *d, struct rguard_file *f);
+    bool (*is_pinned)(struct rguard_disk *d, struct rguard_file *f);
     /* True if the file `meta` may be older than the segments without being damaged, as in a live
      * read. */
     bool meta_lags;
@@ -115,8 +115,8 @@ int rguard__disk_uring_refused(void);
  * may be the result of a race with the owner, so the caller should try again. */
 struct rguard_wal;
 struct rguard_wal_report;
-int rguard__wal_open_still(const char *dir, const char *also, struct rguard_wal **out,
-                           struct rguard_disk **disk, struct rguard_wal_report *report);
+int rguard__wal_open_live(const char *dir, const char *also, struct rguard_wal **out,
+                          struct rguard_disk **disk, struct rguard_wal_report *report);
 
 /* These write and read a whole file of any length, such as a snapshot. The write is atomic: it goes
  * to "tmp-<name>", which is synced and renamed, and the directory is synced before the call

@@ -17,14 +17,15 @@
  *  - Statistics and free space are those of the shared log. */
 
 /* The shared log's max_record_bytes must exceed the longest record of a group by this much. */
-#define RGUARD_LANE_OVERHEAD 96u
+#define RGUARD_GROUP_LOG_OVERHEAD 96u
 
 struct rguard_shared;
 
 /* Reads @shared_log and finds the group logs in it; it must outlive them. @wake is called when a
  * group log has callbacks to run, or is poisoned, and must not call into any log. Returns
  * RGUARD_ECORRUPT if the records are not those of group logs. */
-int rguard__shared_open(rguard_wal *trunk, void (*wake)(void *owner), struct rguard_shared **out);
+int rguard__shared_open(rguard_wal *shared_log, void (*wake)(void *owner),
+                        struct rguard_shared **out);
 /* Flushes the shared log and frees @s, which may be NULL. No group log may be open. */
 void rguard__shared_close(struct rguard_shared *s);
 
@@ -43,13 +44,13 @@ uint64_t rguard__shared_next(const struct rguard_shared *s, uint64_t after);
 
 /* Opens or creates the log of group @id, which must not be 0. @owner is passed to the wake
  * callback. Returns RGUARD_ELOCKED if that log is already open. */
-int rguard__lane_open(struct rguard_shared *s, uint64_t id, void *owner, rguard_wal **out);
+int rguard__group_log_open(struct rguard_shared *s, uint64_t id, void *owner, rguard_wal **out);
 /* Returns the owner with which the log of group @id was opened, or NULL if it is not open. */
-void *rguard__lane_owner(const struct rguard_shared *s, uint64_t id);
+void *rguard__group_log_owner(const struct rguard_shared *s, uint64_t id);
 /* Returns the index of the record in the shared log that holds the group's latest term and vote. */
-uint64_t rguard__lane_promised(const rguard_wal *lane);
+uint64_t rguard__group_log_vote_index(const rguard_wal *log);
 /* Durably deletes the log of group @id. Returns RGUARD_ELOCKED if it is open, and 0 if it does not
  * exist. */
-int rguard__lane_delete(struct rguard_shared *s, uint64_t id);
+int rguard__group_log_delete(struct rguard_shared *s, uint64_t id);
 
 #endif

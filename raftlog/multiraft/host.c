@@ -42,7 +42,7 @@ static int check_options(const struct rguard_host_options *o, char *errmsg, size
     NEEDED("address", o->address != NULL && strlen(o->address) < RGUARD_MAX_ADDRESS)
     NEEDED("announce", o->announce == NULL || strlen(o->announce) < RGUARD_MAX_ADDRESS)
     NEEDED("heartbeat_ms must be below election_ms", o->heartbeat_ms < o->election_ms)
-    NEEDED("max_entry_bytes", o->max_entry_bytes <= LARGEST_RECORD - RGUARD_LANE_OVERHEAD)
+    NEEDED("max_entry_bytes", o->max_entry_bytes <= LARGEST_RECORD - RGUARD_GROUP_LOG_OVERHEAD)
     NEEDED("cert_file, cert_key_file and ca_file go together",
            (o->cert_file == NULL) == (o->cert_key_file == NULL) &&
                (o->cert_file == NULL) == (o->ca_file == NULL))
@@ -244,7 +244,7 @@ static int open_log(void *user, const char *dir, const struct rguard_wal_options
     if (mkdir(dir, 0700) != 0 && errno != EEXIST) {
         return -errno;
     }
-    rv = rguard__lane_open(g->host->shared, g->id, g, &g->log);
+    rv = rguard__group_log_open(g->host->shared, g->id, g, &g->log);
     if (rv == 0) {
         report->last_index = rguard_wal_last_index(g->log);
         *out = g->log;
@@ -327,7 +327,7 @@ static int check_replica(const struct rguard_replica_options *o, char *errmsg, s
     if (o->host->node.closing) {
         return rguard__fail(errmsg, cap, RGUARD_ESTATE, "the host is closing");
     }
-    if (rguard__lane_owner(o->host->shared, o->group) != NULL) {
+    if (rguard__group_log_owner(o->host->shared, o->group) != NULL) {
         return rguard__fail(errmsg, cap, RGUARD_ELOCKED, "group %" PRIu64 " is open already",
                             o->group);
     }
@@ -449,7 +449,7 @@ static int finish_deletion(rguard_host *h, uint64_t group)
         return errno == ENOENT ? 0 : -errno;
     }
     int rv = rguard__sync_dir_at(AT_FDCWD, groups_of(h, groups));
-    rv = rv != 0 ? rv : rguard__lane_delete(h->shared, group);
+    rv = rv != 0 ? rv : rguard__group_log_delete(h->shared, group);
     if (rv != 0) {
         return rv;
     }
@@ -464,7 +464,7 @@ int rguard_host_delete_group(rguard_host *h, uint64_t group)
     if (group == 0 || rguard_host_next_group(h, group - 1) != group) {
         return -ENOENT;
     }
-    if (rguard__lane_owner(h->shared, group) != NULL) {
+    if (rguard__group_log_owner(h->shared, group) != NULL) {
         return RGUARD_EBUSY;
     }
     int rv = rename(path_of(h, group, "", from), path_of(h, group, DELETED, to)) == 0 ? 0 : -errno;

@@ -222,7 +222,7 @@ size_t rguard__outbox_limit(const rguard_host *h)
 
 bool rguard__vote_is_durable(const struct group *g)
 {
-    return rguard__lane_promised(g->log) <= rguard__shared_durable(g->host->shared);
+    return rguard__group_log_vote_index(g->log) <= rguard__shared_durable(g->host->shared);
 }
 
 /* ---- queueing -------------------------------------------------------------------------------- */
@@ -305,8 +305,8 @@ int rguard__post(struct group *g, struct neighbour *n, uint32_t type, const stru
     if (sent != NULL) {
         c->receipts[c->n_receipts++] = (struct receipt){g, sent, user};
     }
-    if (c->awaits < rguard__lane_promised(g->log) && !RGUARD_TEST_OFF("host_votes")) {
-        c->awaits = rguard__lane_promised(g->log);
+    if (c->awaits < rguard__group_log_vote_index(g->log) && !RGUARD_TEST_OFF("host_votes")) {
+        c->awaits = rguard__group_log_vote_index(g->log);
     }
     return 0;
 }
@@ -407,7 +407,7 @@ void rguard__outbox_cancel(struct group *g)
 
 static struct group *find(const rguard_host *h, uint64_t id)
 {
-    struct group *g = rguard__lane_owner(h->shared, id);
+    struct group *g = rguard__group_log_owner(h->shared, id);
     return takes_events(g) ? g : NULL;
 }
 

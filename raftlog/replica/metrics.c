@@ -217,7 +217,7 @@ static void recovery(struct page *p, const rguard_replica *rep,
             "Frames about a repair: damaged, wrong or late.");
     counter(p, "disk_scrub_rounds_total", h->scrub.rounds, "Times that the directory was read.");
     gauge(p, "log_damaged_places",
-          rguard__repairs_itself(&rep->node) ? rguard__wal_lack(rep->node.wal).places : 0,
+          rguard__repairs_itself(&rep->node) ? rguard__wal_damage(rep->node.wal).extents : 0,
           "Damaged extents of the log that wait for a repair.");
 }
 

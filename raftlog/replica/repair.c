@@ -52,27 +52,27 @@ static bool backs_off(const rguard_replica *rep)
 
 /* Writes the records that have been offered to the log. @before is what the log lacked until
  * then. */
-static void repair_offered(rguard_replica *rep, struct rguard_lack before)
+static void repair_offered(rguard_replica *rep, struct rguard_damage_summary before)
 {
     struct rguard_disk_repair *h = &rep->repair;
     if (backs_off(rep) || (h->backoff_ms != 0 && !has_space_to_repair(rep))) {
         return;
     }
-    int rv = rguard__wal_mend_offered(rep->node.wal);
+    int rv = rguard__wal_repair_offered(rep->node.wal);
     h->backoff_ms = rv == 0 ? 0 : 2 * h->backoff_ms + rep->node.opt.heartbeat_ms;
     h->tried_ms = rguard__now(&rep->node);
     if (rv != 0) {
         rguard__say(&rep->node, RGUARD_LOG_WARN, "log: a repair has failed: %s",
                     rguard_strerror(rv));
     }
-    const struct rguard_lack now = rguard__wal_lack(rep->node.wal);
+    const struct rguard_damage_summary now = rguard__wal_damage(rep->node.wal);
     if (rv == 0 && now.records < before.records) {
         rguard__fetch_restart_sweeps(&h->fetch);
     }
-    if (now.places < before.places) {
-        rep->node.repaired += before.places - now.places;
+    if (now.extents < before.extents) {
+        rep->node.repaired += before.extents - now.extents;
     }
-    if (before.places > 0 && now.places == 0 && !now.hopeless) {
+    if (before.extents > 0 && now.extents == 0 && !now.unrepairable) {
         rguard__say(&rep->node, RGUARD_LOG_WARN, "log: intact again");
         rguard__event(&rep->node, "repaired", "\"places\":%llu",
                       (unsigned long long)rep->node.repaired);
@@ -87,7 +87,7 @@ int rguard__disk_repair_begin(rguard_replica *rep, char *errmsg, size_t cap)
     static const char *const names[] = {"", "log", "snapshot", "state"};
     struct rguard_disk_repair *h = &rep->repair;
     h->since_ms = h->said_ms = rguard__now(&rep->node);
-    h->uncovered = rguard__wal_lack(rep->node.wal).records;
+    h->uncovered = rguard__wal_damage(rep->node.wal).records;
     rguard__say(
         &rep->node, RGUARD_LOG_WARN,
         "the %s is damaged: this node repairs it from its peers, and has no vote until then",
@@ -114,8 +114,8 @@ static bool end_repair(rguard_replica *rep)
 
 static bool log_is_intact(const rguard_replica *rep)
 {
-    const struct rguard_lack lack = rguard__wal_lack(rep->node.wal);
-    return rep->node.damage == RGUARD_DAMAGE_LOG && lack.places == 0 && !lack.hopeless;
+    const struct rguard_damage_summary lack = rguard__wal_damage(rep->node.wal);
+    return rep->node.damage == RGUARD_DAMAGE_LOG && lack.extents == 0 && !lack.unrepairable;
 }
 
 /* Returns true if a diverged replica is to start without the re-sync that it asked for. Its log is
@@ -129,21 +129,22 @@ static bool has_waited_enough(const rguard_replica *rep)
 
 /* Does the periodic work of a replica whose libraft is not running: handshakes, membership queries,
  * and a reminder in the log. */
-static void keep_in_touch(rguard_replica *rep, struct rguard_lack lack)
+static void keep_in_touch(rguard_replica *rep, struct rguard_damage_summary lack)
 {
     rguard__arm(&rep->node, RGUARD_TIMER_TICK, rep->node.opt.heartbeat_ms);
     rguard__handshake_send(&rep->peers, 0, true);
     rguard__membership_query_tick(&rep->peers);
     if (rguard__now(&rep->node) - rep->repair.said_ms >= REMINDER_MS) {
         rep->repair.said_ms = rguard__now(&rep->node);
-        rguard__say(&rep->node, RGUARD_LOG_ERROR,
-                    "not repaired yet: waiting for %s%s%s; nothing has been given up",
-                    has_space_to_repair(rep) ? "" : "free space on the disk, and for ",
-                    lack.records > 0 && !lack.hopeless ? "a peer that has the records, or " : "",
-                    has_no_cluster_id(rep)
-                        ? "a person: a directory of release 0.1 is not re-synced, so move it away "
-                          "and start again"
-                        : "a leader with a majority of the others");
+        rguard__say(
+            &rep->node, RGUARD_LOG_ERROR,
+            "not repaired yet: waiting for %s%s%s; nothing has been given up",
+            has_space_to_repair(rep) ? "" : "free space on the disk, and for ",
+            lack.records > 0 && !lack.unrepairable ? "a peer that has the records, or " : "",
+            has_no_cluster_id(rep)
+                ? "a person: a directory of release 0.1 is not re-synced, so move it away "
+                  "and start again"
+                : "a leader with a majority of the others");
     }
 }
 
@@ -153,16 +154,17 @@ bool rguard__disk_repair_step(rguard_replica *rep, bool tick)
     if (!rguard__is_repairing(&rep->node) || rep->node.closing) {
         return false;
     }
-    const struct rguard_lack lack = rguard__wal_lack(rep->node.wal);
+    const struct rguard_damage_summary lack = rguard__wal_damage(rep->node.wal);
     const bool vain = rguard__fetch_has_failed(&rep->peers, &h->fetch);
     if (tick) {
         keep_in_touch(rep, lack);
     }
-    if (vain && lack.places > 0 && lack.records != h->uncovered) {
+    if (vain && lack.extents > 0 && lack.records != h->uncovered) {
         h->uncovered = lack.records;
         (void)rguard__cover_by_snapshot(&rep->node, rep->node.wal);
     }
-    if (tick && lack.places > 0 && (lack.records == 0 || h->backoff_ms != 0) && !lack.hopeless) {
+    if (tick && lack.extents > 0 && (lack.records == 0 || h->backoff_ms != 0) &&
+        !lack.unrepairable) {
         repair_offered(rep, lack); /* The disk has refused this repair before. */
     }
     if (log_is_intact(rep) || has_waited_enough(rep)) {
@@ -171,7 +173,7 @@ bool rguard__disk_repair_step(rguard_replica *rep, bool tick)
         return end_repair(rep);
     }
     rguard__fetch_ask(&rep->peers, &h->fetch);
-    if (tick && (vain || lack.hopeless || rep->node.damage != RGUARD_DAMAGE_LOG)) {
+    if (tick && (vain || lack.unrepairable || rep->node.damage != RGUARD_DAMAGE_LOG)) {
         resync_ask(rep);
     }
     return false;
@@ -181,8 +183,8 @@ bool rguard__disk_repair_step(rguard_replica *rep, bool tick)
 
 static void repair_while_running(rguard_replica *rep)
 {
-    const struct rguard_lack lack = rguard__wal_lack(rep->node.wal);
-    if (lack.places == 0) {
+    const struct rguard_damage_summary lack = rguard__wal_damage(rep->node.wal);
+    if (lack.extents == 0) {
         return;
     }
     bool helped = rguard__fetch_from_memory(&rep->peers);
@@ -211,7 +213,7 @@ void rguard__disk_repair_tick(rguard_replica *rep)
 
 static bool take_copies(rguard_replica *rep, uint64_t peer, const struct rguard_repair_msg *a)
 {
-    const struct rguard_lack lack = rguard__wal_lack(rep->node.wal);
+    const struct rguard_damage_summary lack = rguard__wal_damage(rep->node.wal);
     const uint64_t had = rep->repair.fetch.fetched;
     bool good = rguard__fetch_on_reply(&rep->peers, &rep->repair.fetch, peer, *a);
     if (rep->repair.fetch.fetched != had) {
@@ -311,7 +313,7 @@ static void recall_members(rguard_replica *rep)
     raft_configuration_close(&newest->members);
     const uint64_t cluster = rguard__last_members(&rep->node, rep->node.wal, &newest->members);
     newest->last_index = 1;
-    if (rep->node.member.cluster == 0 && rguard__wal_is_forgetful(rep->node.wal)) {
+    if (rep->node.member.cluster == 0 && rguard__wal_has_lost_vote(rep->node.wal)) {
         rep->node.member.cluster = cluster;
         rep->node.net->cluster(rep->node.channel, cluster, 0);
     }
@@ -376,7 +378,7 @@ static bool has_no_cluster_id(const rguard_replica *rep)
 {
     const struct rguard_wal_member *m = &rep->node.member;
     return m->cluster == 0 && m->proposed == 0 && m->returning == 0 &&
-           !rguard__wal_is_forgetful(rep->node.wal);
+           !rguard__wal_has_lost_vote(rep->node.wal);
 }
 
 /* Asks the leader to grant a re-sync, if this node may have one and its pause is over. */

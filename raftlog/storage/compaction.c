@@ -70,7 +70,7 @@ uint64_t rguard__compaction_needs(const struct rguard_storage *st, uint64_t stat
 uint64_t rguard__disk_space(const struct rguard_storage *st)
 {
     struct rguard_disk *d = st->node->disk;
-    return d->ops->room != NULL ? d->ops->room(d) : UINT64_MAX;
+    return d->ops->free_bytes != NULL ? d->ops->free_bytes(d) : UINT64_MAX;
 }
 
 /* Bytes beyond the log's allocated space come from the disk's free space. One more segment is
@@ -302,7 +302,7 @@ uint64_t rguard__compaction_begin(const struct rguard_storage *st, uint64_t inde
 
 static uint64_t disk_free(struct rguard_disk *d)
 {
-    return d->ops->room != NULL ? d->ops->room(d) : UINT64_MAX;
+    return d->ops->free_bytes != NULL ? d->ops->free_bytes(d) : UINT64_MAX;
 }
 
 /* Removes the listed snapshots before index @below. With @gently, each is freed piece by piece;
@@ -310,7 +310,7 @@ static uint64_t disk_free(struct rguard_disk *d)
 static void drop(struct rguard_disk *d, const struct listing *l, uint64_t below, bool gently)
 {
     int (*remove_file)(struct rguard_disk *, const char *) =
-        gently && d->ops->wear_away != NULL ? d->ops->wear_away : d->ops->unlink;
+        gently && d->ops->unlink_slowly != NULL ? d->ops->unlink_slowly : d->ops->unlink;
     for (int i = 0; i < l->n; i++) {
         char name[64];
         rguard__snapshot_name(name, l->files[i].index, l->files[i].term);

@@ -75,9 +75,9 @@ static bool needs_no_help(struct rguard_node *node)
     if (open_damaged(node, true, &look) != 0) {
         return false;
     }
-    const struct rguard_lack lack = rguard__wal_lack(node->wal);
-    bool repairable = lack.places != 0 && ((lack.last == 0 && !lack.hopeless) ||
-                                           rguard__cover_by_snapshot(node, node->wal) == -EROFS);
+    const struct rguard_damage_summary lack = rguard__wal_damage(node->wal);
+    bool repairable = lack.extents != 0 && ((lack.last == 0 && !lack.unrepairable) ||
+                                            rguard__cover_by_snapshot(node, node->wal) == -EROFS);
     close_log(node);
     return repairable;
 }
@@ -86,11 +86,11 @@ static bool needs_no_help(struct rguard_node *node)
  * no snapshot covers. */
 static bool repair(struct rguard_node *node, struct rguard_wal_report *report)
 {
-    const bool missing = rguard__wal_lack(node->wal).places != 0;
+    const bool missing = rguard__wal_damage(node->wal).extents != 0;
     if (missing && rguard__cover_by_snapshot(node, node->wal) != 0) {
         return false;
     }
-    const size_t n = rguard__wal_lack(node->wal).at_open;
+    const size_t n = rguard__wal_damage(node->wal).at_open;
     node->repaired += n;
     report->last_index = rguard_wal_last_index(node->wal);
     report->message[0] = '\0';
@@ -317,7 +317,7 @@ int rguard__real_salvage(void *user, const char *dir, const struct rguard_wal_op
 {
     struct rguard_disk *disk;
     int rv = rguard__real_disk(user, dir, &disk);
-    return rv != 0 ? rv : rguard__wal_open_ruin(disk, dir, options, out);
+    return rv != 0 ? rv : rguard__wal_open_unrepairable(disk, dir, options, out);
 }
 
 int rguard__real_disk(void *user, const char *dir, struct rguard_disk **out)

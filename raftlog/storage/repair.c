@@ -219,7 +219,7 @@ int rguard__cover_by_snapshot(const struct rguard_node *node, rguard_wal *wal)
     struct listing l;
     rguard_wal_member_get(wal, &own);
     if (rguard__snapshots_list(node->disk, &l) != 0 || l.n == 0 ||
-        l.files[0].index < rguard__wal_lack(wal).last ||
+        l.files[0].index < rguard__wal_damage(wal).last ||
         rguard__snapshot_newest(node->disk, &own, &s, &note) != 0 || s == NULL) {
         return RGUARD_ECORRUPT;
     }

@@ -49,7 +49,7 @@ struct rguard_seams
                     rguard_wal **out, struct rguard_wal_report *report);
     /* Opens @dir for snapshots and other small files. */
     int (*open_disk)(void *user, const char *dir, struct rguard_disk **out);
-    /* Opens a log read-only whatever its damage, like rguard__wal_open_ruin(). It is NULL if the
+    /* Opens a log read-only whatever its damage, like rguard__wal_open_unrepairable(). It is NULL if the
      * log is shared with other replicas; such a replica does not repair its directory. */
     int (*open_salvage)(void *user, const char *dir, const struct rguard_wal_options *options,
                         rguard_wal **out);

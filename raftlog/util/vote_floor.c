@@ -80,7 +80,7 @@ static bool end_is_known(const rguard_wal *wal)
 {
     struct rguard_wal_fault faults[FEW_FAULTS] = {{.size = sizeof faults[0]}};
     size_t n = 0;
-    bool known = !rguard__wal_lack(wal).hopeless &&
+    bool known = !rguard__wal_damage(wal).unrepairable &&
                  rguard_wal_faults(wal, faults, FEW_FAULTS, &n) == 0 && n <= FEW_FAULTS;
     for (size_t i = 0; known && i < n; i++) {
         known = faults[i].kind == RGUARD_WAL_FAULT_PAYLOAD;
@@ -176,7 +176,7 @@ int rguard__floor_tie(struct rguard_node *node)
 
 int rguard__floor_raise(struct rguard_node *node)
 {
-    if (rguard__floor_is_unknown(node) || rguard__wal_is_forgetful(node->wal)) {
+    if (rguard__floor_is_unknown(node) || rguard__wal_has_lost_vote(node->wal)) {
         return rguard__floor_forget(node);
     }
     if (RGUARD_TEST_OFF("floor_raise")) {

@@ -82,7 +82,7 @@ static int give_up(struct rguard_uv_storage *o, bool all)
     struct rguard_node *node = &o->node;
     const struct rguard_wal_options options = rguard__log_options(node);
     const bool first = !has_noted_floor(o);
-    if (rguard__wal_is_forgetful(node->wal) && !RGUARD_TEST_OFF("uv_forgetful")) {
+    if (rguard__wal_has_lost_vote(node->wal) && !RGUARD_TEST_OFF("uv_forgetful")) {
         return refuse(o, "term and vote are lost, so this member must be replaced",
                       "see rguard-wal verify");
     }

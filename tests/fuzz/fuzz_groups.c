@@ -18,7 +18,7 @@ static void read_lane(struct rguard_shared *s, uint64_t id)
     static uint8_t buf[1 << 16];
     struct rguard_wal_record r;
     rguard_wal *log;
-    RGUARD_ASSERT(rguard__lane_open(s, id, s, &log) == 0);
+    RGUARD_ASSERT(rguard__group_log_open(s, id, s, &log) == 0);
     const uint64_t last = rguard_wal_last_index(log);
     for (uint64_t i = rguard_wal_first_index(log); i != 0 && i <= last; i++) {
         RGUARD_ASSERT(rguard_wal_read(log, i, &r, buf, sizeof buf) != -ENOENT);

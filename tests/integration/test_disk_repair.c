@@ -123,7 +123,7 @@ static bool has_scrubbed(struct cluster *c)
 {
     const struct rguard_scrub *s = &healing(c, 0)->scrub;
     return c->nodes[0].rep->node.repaired > 0 && s->metas > 0 && s->snapshots > 0 &&
-           rguard__wal_lack(c->nodes[0].rep->node.wal).places == 0;
+           rguard__wal_damage(c->nodes[0].rep->node.wal).extents == 0;
 }
 
 static bool stores_nothing(struct cluster *c)

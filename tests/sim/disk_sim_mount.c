@@ -494,7 +494,7 @@ static const struct rguard_disk_ops ops = {
     .destroy = sim_destroy,
     .zero = sim_zero,
     .background = sim_background,
-    .room = sim_room,
+    .free_bytes = sim_room,
 };
 
 int sim_disk_mount(struct sim_disk *s, struct rguard_disk **out)

@@ -59,13 +59,13 @@ static int open_salvage(void *user, const char *dir, const struct rguard_wal_opt
     struct rguard_disk *disk;
     int rv = open_disk(user, dir, &disk);
     if (rv == 0) {
-        rv = rguard__wal_open_ruin(disk, NULL, options, out);
+        rv = rguard__wal_open_unrepairable(disk, NULL, options, out);
     }
     if (rv == 0 && node_heals(user)) {
         /* A node may have repaired its log since it started, and then found its snapshots damaged. */
         struct node *n = user;
         n->heal.log_is_whole = replica_of(n)->node.damage == RGUARD_DAMAGE_SNAPSHOT;
-        heal_gives_up(user, rguard__wal_is_forgetful(*out));
+        heal_gives_up(user, rguard__wal_has_lost_vote(*out));
     }
     return rv;
 }

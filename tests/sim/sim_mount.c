@@ -215,7 +215,7 @@ static uint64_t m_now_ms(struct rguard_disk *d)
 
 static uint64_t m_room(struct rguard_disk *d)
 {
-    return INNER(d)->ops->room(INNER(d));
+    return INNER(d)->ops->free_bytes(INNER(d));
 }
 
 static void m_destroy(struct rguard_disk *d)
@@ -247,7 +247,7 @@ static const struct rguard_disk_ops ops = {
     .zero = m_zero,
     .background = m_background,
     .now_ms = m_now_ms,
-    .room = m_room,
+    .free_bytes = m_room,
 };
 
 int node_mount(struct node *n, bool log, struct rguard_disk **out)

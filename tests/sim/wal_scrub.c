@@ -72,7 +72,7 @@ static bool is_damaged(const struct scrubbing *s, const struct model_batch *b)
         f->offset + f->len > b->offset && f->offset < b->offset + b->length) {
         return true;
     }
-    struct wal_place place = {w->meta.uuid, g->sequence, g->salt, b->lsn, b->length};
+    struct wal_batch_pos place = {w->meta.uuid, g->sequence, g->salt, b->lsn, b->length};
     struct wal_batch_header h;
     uint8_t *now = calloc(1, b->length);
     RGUARD_ASSERT(now != NULL);

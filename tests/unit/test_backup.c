@@ -128,7 +128,7 @@ static unsigned lost_to_a_slow_reader(void)
     sh_exited(sh_run("rm -rf log; mkdir log"), 0);
     assert_int_equal(rguard_wal_open("log", &small, &writer, NULL), 0);
     append(writer, 20);
-    assert_int_equal(rguard__wal_open_still("log", "snapshot-", &reader, &disk, NULL), 0);
+    assert_int_equal(rguard__wal_open_live("log", "snapshot-", &reader, &disk, NULL), 0);
     for (uint64_t i = 1; i <= 20; i++) {
         assert_int_equal(rguard_wal_truncate_prefix(writer, i), 0);
         append(writer, 1);

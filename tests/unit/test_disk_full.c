@@ -29,7 +29,7 @@ static int set_up(void **state)
     sh_make_dir(dir, sizeof dir);
     shell_open(&s, dir, "sync");
     ops = *s.rep.node.disk->ops;
-    ops.room = room;
+    ops.free_bytes = room;
     s.rep.node.disk->ops = &ops;
     s.rep.peers.states[s.rep.peers.n_states++] = (struct rguard_peer_state){
         .peer = 2, .nonce = SHELL_NONCE(2), .handshake.can = RGUARD_CAN_DISK_FULL};

@@ -342,7 +342,7 @@ static void test_followers_wake_if_the_leaders_close_is_lost(void **state)
     (void)state;
     found(2); /* the other one keeps the connections */
     struct machine *m = leader(1);
-    struct group *g = rguard__lane_owner(m->host->shared, 1);
+    struct group *g = rguard__group_log_owner(m->host->shared, 1);
     rguard__post_to(g, g->peers, MESSAGE_QUIESCE, NULL, 0);
     FOR_EACH_NEIGHBOUR (n, m->host) {
         n->queued += 1u << 30;
@@ -414,7 +414,7 @@ static void test_a_group_without_its_snapshots_does_not_start(void **state)
         .host = machines->host, .group = 1, .peers = founders, .n_peers = FOUNDERS};
     (void)state;
     found(1);
-    const struct group *g = rguard__lane_owner(o.host->shared, 1);
+    const struct group *g = rguard__group_log_owner(o.host->shared, 1);
     UNTIL(try_to_set(1, 7) && rguard_wal_first_index(g->log) > 1);
     close_replica(&machines->shards[1]);
     sh_exited(sh_run("rm %s/groups/1/snapshot-*", machines->dir), 0);

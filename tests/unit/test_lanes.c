@@ -67,7 +67,7 @@ static void close_log(const struct log *log)
 static rguard_wal *open_lane(const struct log *log, size_t i)
 {
     rguard_wal *lane;
-    assert_int_equal(rguard__lane_open(log->shared, i + 1, &w, &lane), 0);
+    assert_int_equal(rguard__group_log_open(log->shared, i + 1, &w, &lane), 0);
     return lane;
 }
 
@@ -159,7 +159,7 @@ static int make_anew(size_t i)
     w.models[i].base = w.models[i].last = w.models[i].term = 0;
     note();
     rguard_wal_close(w.lanes[i]);
-    int rc = rguard__lane_delete(w.log.shared, i + 1);
+    int rc = rguard__group_log_delete(w.log.shared, i + 1);
     w.lanes[i] = open_lane(&w.log, i);
     return rc;
 }
@@ -251,7 +251,7 @@ static void test_a_failed_write_poisons_all(void **state)
     assert_int_equal(rguard_wal_meta_set(w.lanes[0], 1, 2), 0);
     assert_int_equal(rguard_wal_meta_set(w.lanes[0], 1, 3), RGUARD_EVOTED);
     assert_int_equal(rguard_wal_flush(w.lanes[0]), RGUARD_EPOISONED);
-    assert_true(rguard__shared_durable(w.log.shared) < rguard__lane_promised(w.lanes[0]));
+    assert_true(rguard__shared_durable(w.log.shared) < rguard__group_log_vote_index(w.lanes[0]));
     assert_int_equal(rguard_wal_poisoned(w.lanes[1]), -EIO);
     assert_int_equal(append(1), RGUARD_EPOISONED);
 }

@@ -219,7 +219,7 @@ static void test_one_is_kept_on_a_nearly_full_disk(void **state)
     struct store *t = *state;
     static struct rguard_disk_ops nearly_full;
     nearly_full = *t->s.rep.node.disk->ops;
-    nearly_full.room = one_mebibyte;
+    nearly_full.free_bytes = one_mebibyte;
     t->s.rep.node.disk->ops = &nearly_full;
     assert_int_equal(put(t, 5, 2, 10, DATA, 1), 0);
     assert_int_equal(put(t, 9, 2, 10, DATA, 1), 0);

@@ -182,7 +182,7 @@ static void a_lost_write_leaves_what_was_there(void **state)
         for (int b = 0; b < 5; b++) {
             fresh(f, (enum ending)e);
             peek(f->dir, FIRST_SEGMENT, 0, &g, sizeof g);
-            struct wal_place place = {g.uuid, 1, g.salt ^ 0x55, batch_at[b], 0};
+            struct wal_batch_pos place = {g.uuid, 1, g.salt ^ 0x55, batch_at[b], 0};
             struct wal_batch_header h = {
                 .type = WAL_DATA,
                 .n_records = 1,
@@ -250,7 +250,7 @@ static void forge(struct fixture *f, uint64_t first_index, uint64_t term)
     fresh(f, KILLED);
     peek(f->dir, FIRST_SEGMENT, batch_at[4], &h, sizeof h);
     peek(f->dir, FIRST_SEGMENT, batch_at[3], &prev, sizeof prev);
-    struct wal_place place = {h.uuid, h.segment, h.salt, h.lsn, 0};
+    struct wal_batch_pos place = {h.uuid, h.segment, h.salt, h.lsn, 0};
     struct wal_encoder e;
     struct wal_batch_header forged = h;
     rguard__wal_encode_start(&e, buf, &forged);

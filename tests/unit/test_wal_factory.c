@@ -435,8 +435,8 @@ static bool shrinks_as_it_goes(const struct fixture *f, enum other_user other)
     int watch = inotify_init1(IN_NONBLOCK);
     assert_true(inotify_add_watch(watch, path, IN_MODIFY) >= 0);
     assert_int_equal(rguard__disk_open(f->dir, "sync", &d), 0);
-    assert_int_equal(d->ops->wear_away(d, "large"), 0);
-    assert_int_equal(d->ops->wear_away(d, "large"), -ENOENT);
+    assert_int_equal(d->ops->unlink_slowly(d, "large"), 0);
+    assert_int_equal(d->ops->unlink_slowly(d, "large"), -ENOENT);
     bool shrank = read(watch, &event, sizeof event) > 0 && event.mask == IN_MODIFY;
     d->ops->destroy(d);
     close(watch);

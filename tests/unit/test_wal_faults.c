@@ -659,7 +659,7 @@ static void a_file_that_does_not_fit_is_not_begun(void **state)
     struct rguard_disk *d;
     assert_int_equal(rguard__disk_open(f->dir, f->backend, &d), 0);
     struct rguard_disk_ops full = *d->ops;
-    full.room = three_pages;
+    full.free_bytes = three_pages;
     d->ops = &full;
     assert_int_equal(rguard__disk_write_file(d, "snapshot-1", &iov, 1), -ENOSPC);
     assert_int_equal(setenv("RGUARD_TEST_OFF", "file_room", 1), 0);

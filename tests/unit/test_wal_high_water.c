@@ -28,7 +28,7 @@ static rguard_wal *open_untimed(const struct fixture *f)
 static void idle(rguard_wal *w)
 {
     int ms;
-    while ((ms = rguard_wal_timeout_ms(w)) >= 0 || helper_is_busy(w) || w->in_flight) {
+    while ((ms = rguard_wal_timeout_ms(w)) >= 0 || worker_is_busy(w) || w->in_flight) {
         assert_true(ms <= 100);
         (void)poll(&(struct pollfd){.fd = rguard_wal_fd(w), .events = POLLIN}, 1, ms);
         assert_int_equal(rguard_wal_process(w), 0);

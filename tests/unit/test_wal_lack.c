@@ -463,7 +463,7 @@ static void a_file_system_without_a_size_is_not_full(void **state)
     struct fixture *f = *state;
     struct rguard_disk *d;
     assert_int_equal(rguard__disk_open("/proc", f->backend, &d), 0);
-    assert_true(d->ops->room(d) == UINT64_MAX);
+    assert_true(d->ops->free_bytes(d) == UINT64_MAX);
     d->ops->destroy(d);
 }
 

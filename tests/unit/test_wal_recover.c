@@ -285,7 +285,7 @@ static size_t stale_batch(const char *dir, uint8_t *out)
     peek(dir, FIRST_SEGMENT, 0, &g, sizeof g);
     static uint8_t data[9000];
     contents(1, 1, data, sizeof data);
-    struct wal_place place = {g.uuid, 1, g.salt ^ 0x55, batch_at[5], 0};
+    struct wal_batch_pos place = {g.uuid, 1, g.salt ^ 0x55, batch_at[5], 0};
     struct wal_batch_header h = {
         .type = WAL_DATA, .n_records = 1, .payload_length = sizeof data, .acked_lsn = 4096};
     struct rguard_wal_record r = {.index = 77, .term = 1, .len = sizeof data, .data = data};
@@ -319,7 +319,7 @@ static void reseal(uint8_t *header)
 {
     struct wal_batch_header h;
     memcpy(&h, header, sizeof h);
-    struct wal_place place = {h.uuid, h.segment, h.salt, h.lsn, 0};
+    struct wal_batch_pos place = {h.uuid, h.segment, h.salt, h.lsn, 0};
     h.header_crc = 0;
     h.header_crc = rguard_crc32c(rguard__wal_seed(&place), &h, sizeof h);
     memcpy(header, &h, sizeof h);

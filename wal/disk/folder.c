@@ -58,10 +58,10 @@ static int folder_unlink(struct rguard_disk *d, const char *name)
     return enter(d, &in) ? leave(&in, rguard__posix_unlink(&in.base, name)) : -errno;
 }
 
-static int folder_wear_away(struct rguard_disk *d, const char *name)
+static int folder_unlink_slowly(struct rguard_disk *d, const char *name)
 {
     struct disk_posix in;
-    return enter(d, &in) ? leave(&in, rguard__posix_wear_away(&in.base, name)) : -errno;
+    return enter(d, &in) ? leave(&in, rguard__posix_unlink_slowly(&in.base, name)) : -errno;
 }
 
 static int folder_list(struct rguard_disk *d, int (*fn)(void *user, const char *name), void *user)
@@ -93,15 +93,15 @@ static int folder_sync_dir(struct rguard_disk *d)
     return leave(&in, rc != 0 ? rc : rguard__posix_sync_dir(&in.base));
 }
 
-static uint64_t folder_room(struct rguard_disk *d)
+static uint64_t folder_free_bytes(struct rguard_disk *d)
 {
     struct disk_posix in;
     if (!enter(d, &in)) {
         return UINT64_MAX;
     }
-    uint64_t room = rguard__posix_room(&in.base);
+    uint64_t free_bytes = rguard__posix_free_bytes(&in.base);
     rguard__posix_fini(&in);
-    return room;
+    return free_bytes;
 }
 
 static void folder_destroy(struct rguard_disk *d)
@@ -116,10 +116,10 @@ int rguard__disk_folder(const char *dir, struct rguard_disk **out)
                                                .open = folder_open,
                                                .rename = folder_rename,
                                                .unlink = folder_unlink,
-                                               .wear_away = folder_wear_away,
+                                               .unlink_slowly = folder_unlink_slowly,
                                                .list = folder_list,
                                                .sync_dir = folder_sync_dir,
-                                               .room = folder_room,
+                                               .free_bytes = folder_free_bytes,
                                                .destroy = folder_destroy};
     struct disk_folder *f = calloc(1, sizeof *f + strlen(dir) + 1);
     if (f == NULL) {

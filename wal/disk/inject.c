@@ -42,9 +42,9 @@ int rguard__inject_shape(struct rguard_disk *d, struct rguard_file *f, struct rg
 {
     *status = action == RGUARD_FP_SHORT ? -EIO : 0;
     if (action == RGUARD_FP_MISDIRECT) {
-        uint64_t room = file_bytes > io->len ? file_bytes - io->len : 0;
+        uint64_t space = file_bytes > io->len ? file_bytes - io->len : 0;
         io->offset =
-            io->offset / DISK_BLOCK * DISK_BLOCK % (room / DISK_BLOCK * DISK_BLOCK + DISK_BLOCK);
+            io->offset / DISK_BLOCK * DISK_BLOCK % (space / DISK_BLOCK * DISK_BLOCK + DISK_BLOCK);
     }
     return io->intact < io->len ? keep_old(d, f, io) : 0;
 }

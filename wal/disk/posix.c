@@ -61,7 +61,7 @@ static int dir_of(struct rguard_disk *d)
 
 /* Clears O_NONBLOCK, which only the open needs. With the flag set, io_uring may fail a write with
  * -EAGAIN instead of waiting, when the device (encrypted, thin, zram) cannot take it at once. */
-static int let_wait(int fd)
+static int clear_nonblock(int fd)
 {
     int flags = fcntl(fd, F_GETFL);
     return flags < 0 || fcntl(fd, F_SETFL, flags & ~O_NONBLOCK) != 0 ? -errno : 0;
@@ -76,7 +76,7 @@ static int accept_file(int fd)
     if (!S_ISREG(st.st_mode)) {
         return S_ISDIR(st.st_mode) ? -EISDIR : -EINVAL;
     }
-    return let_wait(fd);
+    return clear_nonblock(fd);
 }
 
 static int reserve_open(struct disk_posix *d, const char *name, int flags);
@@ -215,12 +215,12 @@ int rguard__posix_sync_dir(struct rguard_disk *d)
     return fsync(dir_of(d)) != 0 ? -errno : 0;
 }
 
-void rguard__posix_hold(struct rguard_file *f)
+void rguard__posix_pin(struct rguard_file *f)
 {
     (void)flock(f->fd, LOCK_SH | LOCK_NB);
 }
 
-bool rguard__posix_held(struct rguard_disk *d, struct rguard_file *f)
+bool rguard__posix_is_pinned(struct rguard_disk *d, struct rguard_file *f)
 {
     (void)d;
     if (flock(f->fd, LOCK_EX | LOCK_NB) != 0) {
@@ -241,7 +241,7 @@ static off_t size_if_unseen(int fd)
     return unseen ? st.st_size : 0;
 }
 
-int rguard__posix_wear_away(struct rguard_disk *d, const char *name)
+int rguard__posix_unlink_slowly(struct rguard_disk *d, const char *name)
 {
     const off_t piece = 2 << 20;
     int fd = openat(dir_of(d), name, O_WRONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK);
@@ -335,7 +335,7 @@ int rguard__posix_zero(struct rguard_disk *d, struct rguard_file *f, uint64_t le
     return 0;
 }
 
-uint64_t rguard__posix_room(struct rguard_disk *d)
+uint64_t rguard__posix_free_bytes(struct rguard_disk *d)
 {
     struct statvfs st;
     /* Some file systems, such as ramfs, report no size. */

@@ -48,26 +48,26 @@ int rguard__posix_write(struct rguard_disk *d, struct rguard_file *f, const void
                         uint64_t offset);
 int rguard__posix_sync(struct rguard_disk *d, struct rguard_file *f);
 int rguard__posix_rename(struct rguard_disk *d, const char *from, const char *to);
-int rguard__posix_wear_away(struct rguard_disk *d, const char *name);
+int rguard__posix_unlink_slowly(struct rguard_disk *d, const char *name);
 int rguard__posix_unlink(struct rguard_disk *d, const char *name);
 int rguard__posix_sync_dir(struct rguard_disk *d);
 int rguard__posix_list(struct rguard_disk *d, int (*fn)(void *user, const char *name), void *user);
 int rguard__posix_zero(struct rguard_disk *d, struct rguard_file *f, uint64_t len, uint64_t offset);
-uint64_t rguard__posix_room(struct rguard_disk *d);
-bool rguard__posix_held(struct rguard_disk *d, struct rguard_file *f);
+uint64_t rguard__posix_free_bytes(struct rguard_disk *d);
+bool rguard__posix_is_pinned(struct rguard_disk *d, struct rguard_file *f);
 /* Pins @f against recycling until it is closed, with a shared flock(). It has no effect on a file
  * system without locks. */
-void rguard__posix_hold(struct rguard_file *f);
+void rguard__posix_pin(struct rguard_file *f);
 
 /* These macros put the functions above into a back end's table of operations. */
 #define POSIX_FILE_OPS                                                                    \
     .close = rguard__posix_close, .size = rguard__posix_size, .read = rguard__posix_read, \
     .write = rguard__posix_write, .sync = rguard__posix_sync, .zero = rguard__posix_zero, \
-    .held = rguard__posix_held
+    .is_pinned = rguard__posix_is_pinned
 #define POSIX_OPS                                                                       \
     POSIX_FILE_OPS, .open = rguard__posix_open, .rename = rguard__posix_rename,         \
                     .unlink = rguard__posix_unlink, .sync_dir = rguard__posix_sync_dir, \
-                    .list = rguard__posix_list, .room = rguard__posix_room
+                    .list = rguard__posix_list, .free_bytes = rguard__posix_free_bytes
 
 /* Returns -EFBIG if a write would reach beyond RLIMIT_FSIZE, and otherwise 0. Call it before every
  * write, because the kernel answers such a write with SIGXFSZ, which ends the process. */
@@ -85,7 +85,7 @@ int rguard__hold_streams(int held[3]);
 /* ---- worker.c ---- */
 
 /* A worker is a thread that runs one job at a time. */
-struct disk_helper
+struct disk_worker
 {
     pthread_t thread;
     sem_t wake;
@@ -99,18 +99,18 @@ struct disk_helper
 };
 
 /* Starts the worker's thread, which will announce finished jobs on @eventfd. */
-int rguard__helper_start(struct disk_helper *h, int eventfd);
+int rguard__worker_start(struct disk_worker *h, int eventfd);
 /* Waits for the current job and ends the thread. It does nothing if the worker was never
  * started. */
-void rguard__helper_stop(struct disk_helper *h);
+void rguard__worker_stop(struct disk_worker *h);
 /* Hands the job fn(user) to the worker. Returns -EBUSY if it already has one. */
-int rguard__helper_run(struct disk_helper *h, int (*fn)(void *user), void *user);
+int rguard__worker_run(struct disk_worker *h, int (*fn)(void *user), void *user);
 /* Returns true from rguard__worker_run() until rguard__worker_take(). */
-bool rguard__helper_busy(const struct disk_helper *h);
+bool rguard__worker_busy(const struct disk_worker *h);
 /* Returns true if the job has finished and its result can be taken. */
-bool rguard__helper_done(const struct disk_helper *h);
+bool rguard__worker_done(const struct disk_worker *h);
 /* Returns the result of the finished job, and makes the worker idle again. */
-int rguard__helper_take(struct disk_helper *h);
+int rguard__worker_take(struct disk_worker *h);
 
 /* The completion callback of a background() job, with its argument. */
 struct disk_job

@@ -102,7 +102,7 @@ static const struct rguard_disk_ops sync_ops = {
     .process = sync_process,
     .destroy = sync_destroy,
     .background = sync_background,
-    .wear_away = rguard__posix_wear_away,
+    .unlink_slowly = rguard__posix_unlink_slowly,
 };
 
 int rguard__disk_sync_open(const char *dir, struct rguard_disk **out)

@@ -17,14 +17,14 @@ struct disk_thread
     struct disk_posix posix;
     /* This EFD_SEMAPHORE eventfd gets one count for each finished write or job. */
     int eventfd;
-    struct disk_helper writer;
+    struct disk_worker writer;
     struct rguard_file *file;
     const void *buf;
     size_t len;
     uint64_t offset;
     rguard_disk_write_cb cb;
     void *user;
-    struct disk_helper helper;
+    struct disk_worker worker;
     struct disk_job job;
 };
 
@@ -39,7 +39,7 @@ static int thread_write_start(struct rguard_disk *d, struct rguard_file *f, cons
                               size_t len, uint64_t offset, rguard_disk_write_cb cb, void *user)
 {
     struct disk_thread *t = (struct disk_thread *)d;
-    int rc = rguard__helper_busy(&t->writer) ? -EBUSY : rguard__posix_file_limit(len, offset);
+    int rc = rguard__worker_busy(&t->writer) ? -EBUSY : rguard__posix_file_limit(len, offset);
     if (rc != 0) {
         return rc;
     }
@@ -49,22 +49,22 @@ static int thread_write_start(struct rguard_disk *d, struct rguard_file *f, cons
     t->offset = offset;
     t->cb = cb;
     t->user = user;
-    return rguard__helper_run(&t->writer, write_now, t);
+    return rguard__worker_run(&t->writer, write_now, t);
 }
 
 static int thread_background(struct rguard_disk *d, int (*fn)(void *user),
                              void (*done)(void *user, int status), void *user)
 {
     struct disk_thread *t = (struct disk_thread *)d;
-    int rc = t->helper.started ? 0 : rguard__helper_start(&t->helper, t->eventfd);
+    int rc = t->worker.started ? 0 : rguard__worker_start(&t->worker, t->eventfd);
     if (rc != 0) {
         return rc;
     }
-    if (rguard__helper_busy(&t->helper)) {
+    if (rguard__worker_busy(&t->worker)) {
         return -EBUSY;
     }
     t->job = (struct disk_job){done, user};
-    return rguard__helper_run(&t->helper, fn, user);
+    return rguard__worker_run(&t->worker, fn, user);
 }
 
 static int thread_fd(struct rguard_disk *d)
@@ -92,8 +92,8 @@ static int thread_process(struct rguard_disk *d, int wait)
 {
     struct disk_thread *t = (struct disk_thread *)d;
     int n = 0;
-    while (rguard__helper_busy(&t->writer) || rguard__helper_busy(&t->helper)) {
-        bool some = rguard__helper_done(&t->writer) || rguard__helper_done(&t->helper);
+    while (rguard__worker_busy(&t->writer) || rguard__worker_busy(&t->worker)) {
+        bool some = rguard__worker_done(&t->writer) || rguard__worker_done(&t->worker);
         if (!some && (!wait || n > 0)) {
             break;
         }
@@ -103,11 +103,11 @@ static int thread_process(struct rguard_disk *d, int wait)
         if (rc != 0) {
             return rc;
         }
-        if (rguard__helper_done(&t->writer)) {
-            t->cb(t->user, rguard__helper_take(&t->writer));
+        if (rguard__worker_done(&t->writer)) {
+            t->cb(t->user, rguard__worker_take(&t->writer));
         } else {
             struct disk_job job = t->job;
-            job.done(job.user, rguard__helper_take(&t->helper));
+            job.done(job.user, rguard__worker_take(&t->worker));
         }
         n++;
     }
@@ -117,8 +117,8 @@ static int thread_process(struct rguard_disk *d, int wait)
 static void thread_destroy(struct rguard_disk *d)
 {
     struct disk_thread *t = (struct disk_thread *)d;
-    rguard__helper_stop(&t->writer);
-    rguard__helper_stop(&t->helper);
+    rguard__worker_stop(&t->writer);
+    rguard__worker_stop(&t->worker);
     close(t->eventfd);
     rguard__posix_fini(&t->posix);
     free(t);
@@ -149,7 +149,7 @@ int rguard__disk_thread_open(const char *dir, struct rguard_disk **out)
         rc = -errno;
         goto close_dir;
     }
-    rc = rguard__helper_start(&t->writer, t->eventfd);
+    rc = rguard__worker_start(&t->writer, t->eventfd);
     if (rc != 0) {
         goto close_eventfd;
     }

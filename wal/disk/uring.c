@@ -41,11 +41,11 @@ struct disk_uring
     void *user;
     /* The worker announces finished jobs on this eventfd. */
     int eventfd;
-    struct disk_helper helper;
+    struct disk_worker worker;
     struct disk_job job;
 };
 
-enum { TAG_WRITE = 1, TAG_HELPER };
+enum { TAG_WRITE = 1, TAG_WORKER };
 
 static struct io_uring_sqe *get_sqe(struct disk_uring *u)
 {
@@ -69,8 +69,8 @@ static int submit(struct disk_uring *u, struct io_uring_sqe *sqe, uint64_t tag)
     do {
         n = io_uring_submit(&u->ring);
     } while (n == -EINTR);
-    bool lack = n == -ENOMEM || n == -EAGAIN || n == -EBUSY;
-    if (lack && !RGUARD_TEST_OFF("lack")) {
+    bool shortage = n == -ENOMEM || n == -EAGAIN || n == -EBUSY;
+    if (shortage && !RGUARD_TEST_OFF("lack")) {
         u->left = sqe;
         return -ENOMEM;
     }
@@ -112,21 +112,21 @@ static int uring_background(struct rguard_disk *d, int (*fn)(void *user),
                             void (*done)(void *user, int status), void *user)
 {
     struct disk_uring *u = (struct disk_uring *)d;
-    int rc = u->helper.started ? 0 : rguard__helper_start(&u->helper, u->eventfd);
+    int rc = u->worker.started ? 0 : rguard__worker_start(&u->worker, u->eventfd);
     if (rc != 0) {
         return rc;
     }
     struct io_uring_sqe *sqe;
-    if (rguard__helper_busy(&u->helper) || (sqe = get_sqe(u)) == NULL) {
+    if (rguard__worker_busy(&u->worker) || (sqe = get_sqe(u)) == NULL) {
         return -EBUSY;
     }
     io_uring_prep_poll_add(sqe, u->eventfd, POLLIN);
-    rc = submit(u, sqe, TAG_HELPER);
+    rc = submit(u, sqe, TAG_WORKER);
     if (rc != 0) {
         return rc;
     }
     u->job = (struct disk_job){done, user};
-    return rguard__helper_run(&u->helper, fn, user);
+    return rguard__worker_run(&u->worker, fn, user);
 }
 
 static void complete(struct disk_uring *u, uint64_t tag, int res)
@@ -139,7 +139,7 @@ static void complete(struct disk_uring *u, uint64_t tag, int res)
     eventfd_t ignored;
     (void)eventfd_read(u->eventfd, &ignored);
     struct disk_job job = u->job;
-    job.done(job.user, rguard__helper_take(&u->helper));
+    job.done(job.user, rguard__worker_take(&u->worker));
 }
 
 static int uring_process(struct rguard_disk *d, int wait)
@@ -147,7 +147,7 @@ static int uring_process(struct rguard_disk *d, int wait)
     struct disk_uring *u = (struct disk_uring *)d;
     struct io_uring_cqe *cqe;
     int n = 0;
-    while (u->pending || rguard__helper_busy(&u->helper)) {
+    while (u->pending || rguard__worker_busy(&u->worker)) {
         int rc =
             wait && n == 0 ? io_uring_wait_cqe(&u->ring, &cqe) : io_uring_peek_cqe(&u->ring, &cqe);
         if (rc == -EINTR) {
@@ -169,7 +169,7 @@ static void uring_destroy(struct rguard_disk *d)
 {
     struct disk_uring *u = (struct disk_uring *)d;
     struct io_uring_cqe *cqe;
-    rguard__helper_stop(&u->helper);
+    rguard__worker_stop(&u->worker);
     while (u->pending) {
         /* The buffer belongs to the kernel until the write is complete. */
         if (io_uring_wait_cqe(&u->ring, &cqe) == 0) {

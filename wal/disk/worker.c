@@ -18,7 +18,7 @@ enum { IDLE, QUEUED, DONE };
 
 static void *work(void *arg)
 {
-    struct disk_helper *h = arg;
+    struct disk_worker *h = arg;
     for (;;) {
         while (sem_wait(&h->wake) != 0) {
             /* A signal has interrupted the wait. */
@@ -48,7 +48,7 @@ static int create(pthread_t *thread, void *arg)
     return -rc;
 }
 
-int rguard__helper_start(struct disk_helper *h, int eventfd)
+int rguard__worker_start(struct disk_worker *h, int eventfd)
 {
     memset(h, 0, sizeof *h);
     h->eventfd = eventfd;
@@ -66,7 +66,7 @@ int rguard__helper_start(struct disk_helper *h, int eventfd)
     return 0;
 }
 
-void rguard__helper_stop(struct disk_helper *h)
+void rguard__worker_stop(struct disk_worker *h)
 {
     if (!h->started) {
         return;
@@ -77,7 +77,7 @@ void rguard__helper_stop(struct disk_helper *h)
     h->started = false;
 }
 
-int rguard__helper_run(struct disk_helper *h, int (*fn)(void *user), void *user)
+int rguard__worker_run(struct disk_worker *h, int (*fn)(void *user), void *user)
 {
     if (atomic_load_explicit(&h->state, memory_order_relaxed) != IDLE) {
         return -EBUSY;
@@ -88,17 +88,17 @@ int rguard__helper_run(struct disk_helper *h, int (*fn)(void *user), void *user)
     return sem_post(&h->wake) != 0 ? -errno : 0;
 }
 
-bool rguard__helper_busy(const struct disk_helper *h)
+bool rguard__worker_busy(const struct disk_worker *h)
 {
     return atomic_load_explicit(&h->state, memory_order_relaxed) != IDLE;
 }
 
-bool rguard__helper_done(const struct disk_helper *h)
+bool rguard__worker_done(const struct disk_worker *h)
 {
     return atomic_load_explicit(&h->state, memory_order_acquire) == DONE;
 }
 
-int rguard__helper_take(struct disk_helper *h)
+int rguard__worker_take(struct disk_worker *h)
 {
     int result = h->result;
     atomic_store_explicit(&h->state, IDLE, memory_order_relaxed);

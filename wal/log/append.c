@@ -97,8 +97,8 @@ int rguard_wal_append(rguard_wal *w, const struct rguard_wal_record *records, si
     if (rc != 0) {
         return rc;
     }
-    if (w->lane != NULL) {
-        return w->lane->append(w, records, n, cb, user);
+    if (w->group_ops != NULL) {
+        return w->group_ops->append(w, records, n, cb, user);
     }
     rc = rguard__wal_index_reserve(&w->index, w->reserved + n);
     if (rc != 0) {
@@ -145,7 +145,7 @@ void rguard__wal_fail_queue(rguard_wal *w, size_t n, int status)
     }
     w->batch_requests = 0;
     w->reserved = 0;
-    w->put_off = false;
+    w->deferred = false;
 }
 
 /* Runs the callbacks of the finished requests, and then advances acked_lsn. The function is
@@ -198,7 +198,7 @@ void rguard__wal_cancel(rguard_wal *w)
  * Invariant: the callbacks of a batch run before the next batch is built, so that the next one can
  * record on disk that they have. */
 
-#define LACK_TRIES 500u /* A flush retries this often during a resource shortage. */
+#define FLUSH_RETRIES 500u /* A flush retries this often during a resource shortage. */
 
 void rguard_wal_hold(rguard_wal *w, uint64_t index)
 {
@@ -208,7 +208,8 @@ void rguard_wal_hold(rguard_wal *w, uint64_t index)
 static bool is_held(const rguard_wal *w)
 {
     const struct wal_request *r = w->queue.head;
-    return r != NULL && r->type == WAL_DATA && r->records[r->taken].index == w->held && !w->put_off;
+    return r != NULL && r->type == WAL_DATA && r->records[r->taken].index == w->held &&
+           !w->deferred;
 }
 
 static bool idle(const rguard_wal *w)
@@ -226,10 +227,10 @@ static bool mark_wanted(const rguard_wal *w)
            !is_full(w->stats.segment_error);
 }
 
-static int reap(rguard_wal *w, bool wait)
+static int collect_completions(rguard_wal *w, bool wait)
 {
     int rc = 0;
-    if (w->in_flight || helper_is_busy(w)) {
+    if (w->in_flight || worker_is_busy(w)) {
         rc = w->disk->ops->process(w->disk, wait);
     }
     if (rc < 0) {
@@ -242,16 +243,16 @@ static int reap(rguard_wal *w, bool wait)
 /* The high-water mark goes first, because the preallocator may have jobs for a long time. */
 static void start_background_work(rguard_wal *w)
 {
-    rguard__wal_high_water_turn(w);
-    rguard__wal_factory_turn(w);
+    rguard__wal_high_water_step(w);
+    rguard__wal_prealloc_step(w);
 }
 
 int rguard_wal_process(rguard_wal *w)
 {
-    if (w->lane != NULL) {
-        return w->lane->process(w);
+    if (w->group_ops != NULL) {
+        return w->group_ops->process(w);
     }
-    (void)reap(w, false);
+    (void)collect_completions(w, false);
     acknowledge(w);
     if (idle(w) && mark_wanted(w) &&
         rguard__wal_now_ms(w) - w->idle_since_ms >= w->options.mark_idle_ms) {
@@ -261,24 +262,24 @@ int rguard_wal_process(rguard_wal *w)
         rguard__wal_submit(w, false);
     }
     start_background_work(w);
-    (void)reap(w, false);
+    (void)collect_completions(w, false);
     acknowledge(w);
     return w->poisoned != 0 ? RGUARD_EPOISONED : 0;
 }
 
 /* ---- blocking ---- */
 
-static bool is_put_off(const rguard_wal *w)
+static bool is_deferred(const rguard_wal *w)
 {
-    return w->put_off && !w->factory.waiting;
+    return w->deferred && !w->prealloc.waiting;
 }
 
 /* Sleeps until a deferred batch may be retried. With a simulated clock it does not sleep, because
  * that would not advance the clock. */
-static void sit_out(rguard_wal *w)
+static void sleep_until_retry(rguard_wal *w)
 {
     if (w->disk->ops->now_ms == NULL) {
-        (void)poll(NULL, 0, WAL_LACK_MS);
+        (void)poll(NULL, 0, WAL_RETRY_MS);
     }
     w->again_ms = 0;
 }
@@ -287,21 +288,21 @@ static void sit_out(rguard_wal *w)
  * reason it limits its retries during a shortage: the caller may be holding the resource. */
 int rguard__wal_drain(rguard_wal *w, bool until_full)
 {
-    if (w->lane != NULL) {
-        return w->lane->flush(w);
+    if (w->group_ops != NULL) {
+        return w->group_ops->flush(w);
     }
     const uint64_t before = w->refusals, last = w->queued;
-    unsigned lacks = 0;
+    unsigned retries = 0;
     while ((w->delivered < last || w->in_flight) && !(until_full && rguard_wal_is_full(w))) {
-        if (is_put_off(w)) {
-            sit_out(w);
-            lacks++;
+        if (is_deferred(w)) {
+            sleep_until_retry(w);
+            retries++;
         }
         if (w->delivered < last) {
-            rguard__wal_submit(w, lacks >= LACK_TRIES);
+            rguard__wal_submit(w, retries >= FLUSH_RETRIES);
         }
         start_background_work(w);
-        if (reap(w, w->in_flight || w->factory.waiting) != 0) {
+        if (collect_completions(w, w->in_flight || w->prealloc.waiting) != 0) {
             break;
         }
         acknowledge(w);
@@ -340,24 +341,24 @@ static int sooner(int a_ms, int b_ms)
 
 int rguard_wal_timeout_ms(const rguard_wal *w)
 {
-    if (w->batch_waits && !helper_is_busy(w)) {
+    if (w->batch_waits && !worker_is_busy(w)) {
         return 0;
     }
-    if (w->in_flight || w->lane != NULL) {
+    if (w->in_flight || w->group_ops != NULL) {
         return -1;
     }
-    if (is_put_off(w) && w->done.head == NULL) {
+    if (is_deferred(w) && w->done.head == NULL) {
         uint64_t now = rguard__wal_now_ms(w);
         return now >= w->again_ms ? 0 : (int)(w->again_ms - now);
     }
-    if (w->done.head != NULL || (w->queue.head != NULL && !w->factory.waiting && !is_held(w))) {
+    if (w->done.head != NULL || (w->queue.head != NULL && !w->prealloc.waiting && !is_held(w))) {
         return 0;
     }
     if (w->poisoned != 0 || w->options.read_only || w->damaged) {
         return -1;
     }
     int background =
-        sooner(rguard__wal_factory_timeout_ms(w), rguard__wal_high_water_timeout_ms(w));
+        sooner(rguard__wal_prealloc_timeout_ms(w), rguard__wal_high_water_timeout_ms(w));
     int mark = w->queue.head == NULL ? mark_timeout_ms(w) : -1;
     return sooner(background, mark);
 }

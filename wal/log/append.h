@@ -55,7 +55,7 @@ static inline struct wal_request *dequeue(struct wal_queue *q)
 }
 
 /* Returns true if @err is a shortage of file descriptors or memory, which is likely to pass. */
-static inline bool is_lack(int err)
+static inline bool is_shortage(int err)
 {
     return err == -EMFILE || err == -ENFILE || err == -ENOMEM;
 }
@@ -67,6 +67,6 @@ static inline bool is_full(int err)
 }
 
 /* During a resource shortage, the attempts to start a batch are this many milliseconds apart. */
-#define WAL_LACK_MS 20u
+#define WAL_RETRY_MS 20u
 
 #endif

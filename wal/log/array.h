@@ -6,7 +6,7 @@
 
 /* Makes space for one more element in the array @v, which holds @n elements of @size bytes. Returns
  * the array, which may have moved. Returns NULL if memory is short, and @v is then unchanged. */
-static inline void *room_for_one(void *v, size_t n, size_t *capacity, size_t size)
+static inline void *grow_array(void *v, size_t n, size_t *capacity, size_t size)
 {
     if (n < *capacity) {
         return v;

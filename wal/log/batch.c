@@ -21,13 +21,13 @@
 
 #define BATCH_BODY (1024u * 1024u) /* A batch takes at most this much of records and table rows. */
 /* After this many retries, WAL_RETRY_MS apart, a shortage counts as permanent. */
-#define LACK_LIMIT 1500u
-#define FULL_TURNS 5u /* On a full disk, retries are this many times WAL_RETRY_MS apart. */
+#define RETRY_LIMIT     1500u
+#define FULL_DISK_DELAY 5u /* On a full disk, retries are this many times WAL_RETRY_MS apart. */
 
 static void on_written(void *user, int status);
-static bool put_off(rguard_wal *w, int err);
+static bool defer(rguard_wal *w, int err);
 static bool refuse_queue(rguard_wal *w, int err);
-static void give_up(rguard_wal *w, int err);
+static void poison_and_fail(rguard_wal *w, int err);
 
 /* ---- measuring and encoding ---- */
 
@@ -88,7 +88,7 @@ static struct wal_batch_header next_header(rguard_wal *w)
 static void encode(rguard_wal *w, struct wal_batch_header *h)
 {
     const struct wal_segment *g = current_segment(w);
-    struct wal_place place = {w->meta.uuid, g->sequence, g->salt, w->end, 0};
+    struct wal_batch_pos pos = {w->meta.uuid, g->sequence, g->salt, w->end, 0};
     struct wal_encoder e;
     h->meta_generation = w->meta.generation;
     rguard__wal_encode_start(&e, w->buf, h);
@@ -103,7 +103,7 @@ static void encode(rguard_wal *w, struct wal_batch_header *h)
         }
         rguard__wal_encode_put(&e, &r->records[i++]);
     }
-    rguard__wal_encode_finish(&e, &place);
+    rguard__wal_encode_finish(&e, &pos);
 }
 
 /* ---- writing ---- */
@@ -177,9 +177,9 @@ static int start(rguard_wal *w, struct wal_batch_header *h, uint64_t bytes)
 
 static void begun(rguard_wal *w)
 {
-    w->lacks = 0;
-    if (w->put_off) {
-        w->put_off = false;
+    w->retries = 0;
+    if (w->deferred) {
+        w->deferred = false;
         w->stats.segment_error = is_full(w->stats.segment_error) ? w->stats.segment_error : 0;
     }
 }
@@ -187,24 +187,24 @@ static void begun(rguard_wal *w)
 void rguard__wal_submit(rguard_wal *w, bool last_try)
 {
     if (w->in_flight || w->poisoned != 0 || w->queue.head == NULL ||
-        (w->put_off && rguard__wal_now_ms(w) < w->again_ms)) {
+        (w->deferred && rguard__wal_now_ms(w) < w->again_ms)) {
         return;
     }
     struct wal_batch_header h = next_header(w);
     uint64_t bytes = rguard__wal_batch_bytes(h.n_records, h.payload_length);
-    int rc = rguard__wal_segment_room(w, bytes);
+    int rc = rguard__wal_segment_ensure_space(w, bytes);
     if (rc == WAL_WAIT) {
         w->batch_requests = 0; /* The batch is measured again when the spare is ready. */
         return;
     }
     if (rc == 0) {
         rc = start(w, &h, bytes);
-        w->stats.segment_failures += is_lack(rc);
+        w->stats.segment_failures += is_shortage(rc);
     }
     if (rc == 0) {
         begun(w);
-    } else if ((last_try || !put_off(w, rc)) && !refuse_queue(w, rc)) {
-        give_up(w, rc);
+    } else if ((last_try || !defer(w, rc)) && !refuse_queue(w, rc)) {
+        poison_and_fail(w, rc);
     }
 }
 
@@ -254,7 +254,7 @@ static void commit(rguard_wal *w)
 
 /* This bug is planted for tests, to imitate libraft's defects D1 and D2: the log goes on after a
  * failed write as it does after a full disk. */
-static bool goes_on(void)
+static bool survives_failed_writes(void)
 {
     return RGUARD_TEST_OFF("d1") || RGUARD_TEST_OFF("d2");
 }
@@ -279,8 +279,8 @@ static void on_written(void *user, int status)
         }
         w->in_flight = w->batch_waits = true;
         rguard__wal_resume(w);
-    } else if (!goes_on() || !refuse_queue(w, status)) {
-        give_up(w, status);
+    } else if (!survives_failed_writes() || !refuse_queue(w, status)) {
+        poison_and_fail(w, status);
     }
 }
 
@@ -293,7 +293,7 @@ void rguard__wal_resume(rguard_wal *w)
     if (w->poisoned == 0) {
         commit(w);
     } else {
-        give_up(w, w->poisoned);
+        poison_and_fail(w, w->poisoned);
     }
 }
 
@@ -301,31 +301,31 @@ void rguard__wal_resume(rguard_wal *w)
 
 void rguard_wal_wait_for_room(rguard_wal *w, bool wait)
 {
-    w = w->trunk != NULL ? w->trunk : w;
-    w->waits_for_room = wait;
+    w = w->shared_log != NULL ? w->shared_log : w;
+    w->waits_for_space = wait;
 }
 
 bool rguard_wal_is_full(const rguard_wal *w)
 {
-    w = w->trunk != NULL ? w->trunk : w;
-    return w->put_off && is_full(w->stats.segment_error);
+    w = w->shared_log != NULL ? w->shared_log : w;
+    return w->deferred && is_full(w->stats.segment_error);
 }
 
 /* Defers the next batch after a shortage, or on a full disk if appends are to wait. Nothing of the
  * batch has been written, so it is built anew later. Returns false if @err cannot be waited out. */
-static bool put_off(rguard_wal *w, int err)
+static bool defer(rguard_wal *w, int err)
 {
-    bool full = w->waits_for_room && !w->closing && is_full(err);
+    bool full = w->waits_for_space && !w->closing && is_full(err);
     /* A retry on a full disk is costly: it zeroes most of a segment again. */
-    unsigned turns = full ? FULL_TURNS : 1;
-    w->lacks += !full;
-    if (w->poisoned != 0 || (!is_lack(err) && !full) || w->lacks > LACK_LIMIT ||
+    unsigned delay = full ? FULL_DISK_DELAY : 1;
+    w->retries += !full;
+    if (w->poisoned != 0 || (!is_shortage(err) && !full) || w->retries > RETRY_LIMIT ||
         RGUARD_TEST_OFF("lack")) {
         return false;
     }
     w->batch_requests = 0;
-    w->put_off = true;
-    w->again_ms = rguard__wal_now_ms(w) + (uint64_t)turns * WAL_LACK_MS;
+    w->deferred = true;
+    w->again_ms = rguard__wal_now_ms(w) + (uint64_t)delay * WAL_RETRY_MS;
     w->stats.segment_error = err;
     return true;
 }
@@ -335,7 +335,7 @@ static bool put_off(rguard_wal *w, int err)
  * request that is partly durable, or a truncation, which readers have seen. */
 static bool refuse_queue(rguard_wal *w, int err)
 {
-    if (w->poisoned != 0 || (!is_full(err) && !is_lack(err) && !goes_on())) {
+    if (w->poisoned != 0 || (!is_full(err) && !is_shortage(err) && !survives_failed_writes())) {
         return false;
     }
     for (const struct wal_request *r = w->queue.head; r != NULL; r = r->next) {
@@ -348,7 +348,7 @@ static bool refuse_queue(rguard_wal *w, int err)
     w->refusals++;
     /* Otherwise a MARK would be retried without a pause. */
     w->idle_since_ms = rguard__wal_now_ms(w);
-    w->lacks = 0;
+    w->retries = 0;
     w->tail_index = w->base_index;
     w->tail_term = w->base_term;
     if (w->index.n > 0) {
@@ -358,7 +358,7 @@ static bool refuse_queue(rguard_wal *w, int err)
     return true;
 }
 
-static void give_up(rguard_wal *w, int err)
+static void poison_and_fail(rguard_wal *w, int err)
 {
     rguard__wal_poison(w, err);
     rguard__wal_fail_queue(w, w->batch_requests, err);

@@ -27,11 +27,11 @@ const char *rguard__wal_type_name(uint32_t type)
     return type < WAL_TYPE_MAX ? names[type] : names[0];
 }
 
-uint32_t rguard__wal_seed(const struct wal_place *place)
+uint32_t rguard__wal_seed(const struct wal_batch_pos *pos)
 {
-    uint64_t salt = RGUARD_TEST_OFF("ignore_salt") ? 0 : place->salt;
-    uint64_t words[3] = {place->segment, salt, place->lsn};
-    return rguard_crc32c(rguard_crc32c(0, place->uuid, WAL_UUID), words, sizeof words);
+    uint64_t salt = RGUARD_TEST_OFF("ignore_salt") ? 0 : pos->salt;
+    uint64_t words[3] = {pos->segment, salt, pos->lsn};
+    return rguard_crc32c(rguard_crc32c(0, pos->uuid, WAL_UUID), words, sizeof words);
 }
 
 /* ---- headers of one sector ---- */
@@ -177,7 +177,7 @@ bool rguard__wal_batch_prev(const uint8_t *buf, const struct wal_batch_header *h
                             struct wal_batch_header *prev)
 {
     memcpy(prev, buf + sizeof *h, sizeof *prev);
-    struct wal_place own = {prev->uuid, prev->segment, prev->salt, prev->lsn, 0};
+    struct wal_batch_pos own = {prev->uuid, prev->segment, prev->salt, prev->lsn, 0};
     return header_check(prev, sizeof *prev, WAL_BATCH_MAGIC, rguard__wal_seed(&own)) ==
                WAL_HEADER_OK &&
            prev->lsn == h->prev_lsn && same(prev->header_crc, h->prev_header_crc);
@@ -268,17 +268,17 @@ void rguard__wal_encode_put(struct wal_encoder *e, const struct rguard_wal_recor
     e->n++;
 }
 
-void rguard__wal_encode_finish(struct wal_encoder *e, const struct wal_place *place)
+void rguard__wal_encode_finish(struct wal_encoder *e, const struct wal_batch_pos *pos)
 {
     struct wal_batch_header *h = e->header;
-    uint32_t seed = rguard__wal_seed(place);
+    uint32_t seed = rguard__wal_seed(pos);
     RGUARD_ASSERT(e->n == h->n_records && e->offset == payload_offset(h) + h->payload_length);
     h->magic = WAL_BATCH_MAGIC;
     h->version = WAL_VERSION;
-    memcpy(h->uuid, place->uuid, WAL_UUID);
-    h->segment = place->segment;
-    h->salt = place->salt;
-    h->lsn = place->lsn;
+    memcpy(h->uuid, pos->uuid, WAL_UUID);
+    h->segment = pos->segment;
+    h->salt = pos->salt;
+    h->lsn = pos->lsn;
     h->table_crc = rguard_crc32c(seed, e->table, h->n_records * sizeof *e->table);
     h->payload_crc = rguard_crc32c(seed, e->buf + payload_offset(h), h->payload_length);
     uint32_t *sectors = (uint32_t *)(void *)(e->buf + WAL_BATCH_HEAD);
@@ -327,7 +327,7 @@ static bool table_sane(const uint8_t *buf, const struct wal_batch_header *h)
            term == h->last_term;
 }
 
-bool rguard__wal_header_sane(const struct wal_batch_header *h, uint64_t room)
+bool rguard__wal_header_sane(const struct wal_batch_header *h, uint64_t space)
 {
     bool data = h->type == WAL_DATA, stands_in = (h->flags & WAL_STANDS_IN) != 0;
     uint64_t need = rguard__wal_batch_bytes(h->n_records, h->payload_length);
@@ -337,7 +337,7 @@ bool rguard__wal_header_sane(const struct wal_batch_header *h, uint64_t room)
         need = table_offset(h->length) + h->n_records * sizeof(struct wal_table_row) +
                h->payload_length;
     }
-    return h->type >= WAL_DATA && h->type < WAL_TYPE_MAX && h->length <= room &&
+    return h->type >= WAL_DATA && h->type < WAL_TYPE_MAX && h->length <= space &&
            h->length >= WAL_BLOCK && h->length % WAL_BLOCK == 0 && (data || !stands_in) &&
            (stands_in || data == (h->n_records > 0)) && (data || h->payload_length == 0) &&
            h->payload_length % 8 == 0 &&
@@ -354,32 +354,32 @@ static bool body_ok(const uint8_t *buf, const struct wal_batch_header *h, uint32
            table_sane(buf, h);
 }
 
-static bool own_place(const struct wal_batch_header *h, const struct wal_place *place)
+static bool is_at_own_pos(const struct wal_batch_header *h, const struct wal_batch_pos *pos)
 {
-    return memcmp(h->uuid, place->uuid, WAL_UUID) == 0 && h->segment == place->segment &&
-           (h->salt == place->salt || RGUARD_TEST_OFF("ignore_salt")) && h->lsn == place->lsn;
+    return memcmp(h->uuid, pos->uuid, WAL_UUID) == 0 && h->segment == pos->segment &&
+           (h->salt == pos->salt || RGUARD_TEST_OFF("ignore_salt")) && h->lsn == pos->lsn;
 }
 
-enum wal_found rguard__wal_batch_check(const uint8_t *buf, const struct wal_place *place,
+enum wal_found rguard__wal_batch_check(const uint8_t *buf, const struct wal_batch_pos *pos,
                                        struct wal_batch_header *h)
 {
     memcpy(h, buf, sizeof *h);
     if (rguard__wal_is_zero(buf, WAL_SECTOR)) {
         return WAL_NOTHING;
     }
-    uint32_t seed = rguard__wal_seed(place);
+    uint32_t seed = rguard__wal_seed(pos);
     switch (header_check(h, sizeof *h, WAL_BATCH_MAGIC, seed)) {
         case WAL_HEADER_OTHER:
             return WAL_OTHER;
         case WAL_HEADER_OK:
-            if (!own_place(h, place) || !rguard__wal_header_sane(h, place->room)) {
+            if (!is_at_own_pos(h, pos) || !rguard__wal_header_sane(h, pos->space)) {
                 return WAL_GARBAGE;
             }
             return body_ok(buf, h, seed) ? WAL_VALID : WAL_BODY_BAD;
         default:
             break;
     }
-    struct wal_place own = {h->uuid, h->segment, h->salt, h->lsn, place->room};
+    struct wal_batch_pos own = {h->uuid, h->segment, h->salt, h->lsn, pos->space};
     if (header_check(h, sizeof *h, WAL_BATCH_MAGIC, rguard__wal_seed(&own)) == WAL_HEADER_OK &&
         rguard__wal_header_sane(h, UINT32_MAX)) {
         return WAL_MISPLACED;
@@ -393,7 +393,7 @@ enum wal_found rguard__wal_batch_check(const uint8_t *buf, const struct wal_plac
 void rguard__wal_batch_sectors(const uint8_t *buf, const struct wal_batch_header *h,
                                uint8_t *states)
 {
-    struct wal_place own = {h->uuid, h->segment, h->salt, h->lsn, h->length};
+    struct wal_batch_pos own = {h->uuid, h->segment, h->salt, h->lsn, h->length};
     uint32_t seed = rguard__wal_seed(&own), n = h->length / WAL_SECTOR;
     bool array_ok = sectors_ok(buf, h, seed), array_torn = false;
     for (uint32_t i = 0; i < n; i++) {

@@ -349,14 +349,14 @@ enum wal_found {
 };
 
 /* The position at which a batch is, or is going to be. It seeds the batch's CRCs. */
-struct wal_place
+struct wal_batch_pos
 {
     const uint8_t *uuid;
     uint64_t segment;
     uint64_t salt;
     uint64_t lsn;
     /* The number of bytes from this position to the end of the segment's space for batches. */
-    uint64_t room;
+    uint64_t space;
 };
 
 /* The state of one 512-byte sector of a batch whose header is good. It is UNKNOWN if the sector's
@@ -364,7 +364,7 @@ struct wal_place
 enum wal_sector { WAL_SECTOR_GOOD, WAL_SECTOR_UNKNOWN, WAL_SECTOR_ZEROED, WAL_SECTOR_ROTTEN };
 
 /* Returns the seed for the CRCs of a batch at @pos. */
-uint32_t rguard__wal_seed(const struct wal_place *place);
+uint32_t rguard__wal_seed(const struct wal_batch_pos *pos);
 /* Returns true if all @len bytes are zero. */
 bool rguard__wal_is_zero(const void *data, size_t len);
 
@@ -414,16 +414,16 @@ void rguard__wal_encode_follow(struct wal_encoder *e, const struct wal_batch_hea
 /* Adds the next record, and copies its data. */
 void rguard__wal_encode_put(struct wal_encoder *e, const struct rguard_wal_record *record);
 /* Computes every CRC for the position @pos, and stores the header in the buffer. */
-void rguard__wal_encode_finish(struct wal_encoder *e, const struct wal_place *place);
+void rguard__wal_encode_finish(struct wal_encoder *e, const struct wal_batch_pos *pos);
 
 /* Checks the batch at @buf, which must have pos->space readable bytes. @h is valid for every result
  * that implies a good header. */
-enum wal_found rguard__wal_batch_check(const uint8_t *buf, const struct wal_place *place,
+enum wal_found rguard__wal_batch_check(const uint8_t *buf, const struct wal_batch_pos *pos,
                                        struct wal_batch_header *h);
 
 /* Returns true if the lengths, counts and type in @h are consistent, and the batch fits into @space
  * bytes. */
-bool rguard__wal_header_sane(const struct wal_batch_header *h, uint64_t room);
+bool rguard__wal_header_sane(const struct wal_batch_header *h, uint64_t space);
 
 /* Reads the copy of the predecessor's header from the batch at @buf. Returns false if it is absent
  * or damaged. */

@@ -49,7 +49,7 @@ bool rguard__wal_high_water_is_urgent(const rguard_wal *w)
            g->sequence > w->meta.first_segment && !RGUARD_TEST_OFF("newest_segment");
 }
 
-void rguard__wal_high_water_turn(rguard_wal *w)
+void rguard__wal_high_water_step(rguard_wal *w)
 {
     if (rguard__wal_high_water_timeout_ms(w) == 0) {
         start(w);
@@ -58,7 +58,7 @@ void rguard__wal_high_water_turn(rguard_wal *w)
 
 int rguard__wal_high_water_timeout_ms(const rguard_wal *w)
 {
-    if (!is_behind(w) || helper_is_busy(w)) {
+    if (!is_behind(w) || worker_is_busy(w)) {
         return -1;
     }
     if (rguard__wal_high_water_is_urgent(w)) {

@@ -29,7 +29,7 @@ void rguard__wal_high_water_raise(rguard_wal *w, uint64_t lsn);
  * segment is acknowledged until this is false. */
 bool rguard__wal_high_water_is_urgent(const rguard_wal *w);
 /* Starts to write a mark in the background, if one is due and the worker is free. */
-void rguard__wal_high_water_turn(rguard_wal *w);
+void rguard__wal_high_water_step(rguard_wal *w);
 /* Returns the milliseconds until the next mark is due, or -1 if none is. */
 int rguard__wal_high_water_timeout_ms(const rguard_wal *w);
 /* Synchronously records the end of the log in the file `meta`. A failure poisons the log. */

@@ -18,7 +18,7 @@
 
 /* The operations that replace the usual ones when a handle is a group log inside a shared log
  * (shared.h). */
-struct wal_lane_ops
+struct wal_group_ops
 {
     int (*append)(rguard_wal *w, const struct rguard_wal_record *records, size_t n,
                   rguard_wal_append_cb cb, void *user);
@@ -37,9 +37,9 @@ struct wal_lane_ops
 struct rguard_wal
 {
     /* The operations of a group log, or NULL if this log has files of its own. */
-    const struct wal_lane_ops *lane;
+    const struct wal_group_ops *group_ops;
     /* The shared log that holds this group log, or NULL if this log has files of its own. */
-    rguard_wal *trunk;
+    rguard_wal *shared_log;
 
     struct rguard_disk *disk;
     /* The lock on the directory, or NULL if this handle has none. */
@@ -63,7 +63,7 @@ struct rguard_wal
     /* The headers of the last batch and of the one before it. An lsn of 0 means that one is not
      * known. */
     struct wal_batch_header last, last_prev;
-    struct wal_factory factory;
+    struct wal_prealloc prealloc;
 
     /* True while damage that the open has found is not repaired. Nothing is appended until then. */
     bool damaged;
@@ -106,16 +106,16 @@ struct rguard_wal
     /* The error that has poisoned the log, or 0. */
     int poisoned;
     /* True while the next batch waits for file descriptors, memory or disk space. */
-    bool put_off;
+    bool deferred;
     /* The time at which a deferred batch is tried again. */
     uint64_t again_ms;
     /* The number of attempts, WAL_RETRY_MS apart, that have met a shortage of descriptors or
      * memory. */
-    unsigned lacks;
+    unsigned retries;
     /* No batch is started with the record of this index; see rguard_wal_hold(). */
     uint64_t held;
     /* True if appends wait on a full disk; see rguard_wal_wait_for_room(). */
-    bool waits_for_room;
+    bool waits_for_space;
     /* The number of times that all queued appends were refused, for a full disk or a shortage. */
     uint64_t refusals;
     /* The error with which the queued appends were last refused. */
@@ -157,9 +157,9 @@ static inline const struct wal_segment *current_segment(const rguard_wal *w)
 }
 
 /* Returns true while the disk runs a background job for this log. It runs only one at a time. */
-static inline bool helper_is_busy(const rguard_wal *w)
+static inline bool worker_is_busy(const rguard_wal *w)
 {
-    return w->factory.running || w->high_water.running;
+    return w->prealloc.running || w->high_water.running;
 }
 
 /* Returns 0, or the error with which the log refuses appends and truncations. */
@@ -217,7 +217,7 @@ int rguard__wal_segment_first(rguard_wal *w);
 /* Makes sure that a batch of @bytes fits into the current segment, and switches to the spare if
  * necessary. Returns 0 if it fits, WAL_WAIT while the spare is being prepared, or the error of
  * preparing it; the log is then unchanged. */
-int rguard__wal_segment_room(rguard_wal *w, uint64_t bytes);
+int rguard__wal_segment_ensure_space(rguard_wal *w, uint64_t bytes);
 /* Returns true if a batch of @bytes could be written without waiting for a spare. */
 bool rguard__wal_segment_ready(const rguard_wal *w, uint64_t bytes);
 /* Hands the segments below @first_sequence to the preallocator, to be recycled or removed. */

@@ -97,8 +97,8 @@ static int write_slot(rguard_wal *w, uint64_t offset)
 
 int rguard__wal_meta_write(rguard_wal *w, const struct wal_meta *next)
 {
-    if (w->lane != NULL) {
-        return w->lane->meta_write(w, next);
+    if (w->group_ops != NULL) {
+        return w->group_ops->meta_write(w, next);
     }
     struct wal_meta m = *next;
     m.generation = w->meta.generation + 1;

@@ -17,8 +17,8 @@
 
 int rguard_wal_stat(const rguard_wal *w, uint64_t index, struct rguard_wal_record *out)
 {
-    if (w->lane != NULL) {
-        return w->lane->stat(w, index, out);
+    if (w->group_ops != NULL) {
+        return w->group_ops->stat(w, index, out);
     }
     const struct wal_locator *loc = rguard__wal_index_get(&w->index, index);
     if (loc == NULL) {
@@ -159,7 +159,7 @@ int rguard_wal_read(rguard_wal *w, uint64_t index, struct rguard_wal_record *out
         return -ENOSPC;
     }
     if (out->len > 0) {
-        rc = w->lane != NULL ? w->lane->read(w, index, buf) : copy_out(w, index, buf);
+        rc = w->group_ops != NULL ? w->group_ops->read(w, index, buf) : copy_out(w, index, buf);
         if (rc != 0) {
             return rc;
         }

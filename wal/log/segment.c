@@ -87,7 +87,7 @@ int rguard__wal_segment_wipe(struct rguard_disk *disk, const struct wal_segment 
 
 int rguard__wal_segments_reserve(struct wal_segments *s)
 {
-    struct wal_segment *v = room_for_one(s->v, s->n, &s->capacity, sizeof *v);
+    struct wal_segment *v = grow_array(s->v, s->n, &s->capacity, sizeof *v);
     if (v == NULL) {
         return -ENOMEM;
     }
@@ -133,7 +133,7 @@ static void advance(rguard_wal *w)
 {
     struct wal_segment next;
     struct rguard_file *f;
-    rguard__wal_factory_take(w, &next, &f);
+    rguard__wal_prealloc_take(w, &next, &f);
     int rc = rguard__wal_segments_push(&w->segments, &next);
     RGUARD_ASSERT(rc == 0);
     if (w->file != NULL) {
@@ -146,11 +146,11 @@ static void advance(rguard_wal *w)
 
 int rguard__wal_segment_first(rguard_wal *w)
 {
-    int rc = rguard__wal_factory_make(w);
+    int rc = rguard__wal_prealloc_make(w);
     if (rc != 0) {
         return rc;
     }
-    rc = rguard__wal_factory_want(w, WAL_FIRST_BATCH);
+    rc = rguard__wal_prealloc_want(w, WAL_FIRST_BATCH);
     if (rc != 0) {
         return rc;
     }
@@ -165,15 +165,15 @@ static bool fits(const rguard_wal *w, uint64_t bytes)
 
 bool rguard__wal_segment_ready(const rguard_wal *w, uint64_t bytes)
 {
-    return fits(w, bytes) || rguard__wal_factory_ready(w, WAL_OVERHEAD + bytes);
+    return fits(w, bytes) || rguard__wal_prealloc_ready(w, WAL_OVERHEAD + bytes);
 }
 
-int rguard__wal_segment_room(rguard_wal *w, uint64_t bytes)
+int rguard__wal_segment_ensure_space(rguard_wal *w, uint64_t bytes)
 {
     if (fits(w, bytes)) {
         return 0;
     }
-    int rc = rguard__wal_factory_want(w, WAL_OVERHEAD + bytes);
+    int rc = rguard__wal_prealloc_want(w, WAL_OVERHEAD + bytes);
     if (rc == 0) {
         advance(w);
     }
@@ -182,12 +182,13 @@ int rguard__wal_segment_room(rguard_wal *w, uint64_t bytes)
 
 uint64_t rguard_wal_room(const rguard_wal *w)
 {
-    w = w->trunk != NULL ? w->trunk : w;
+    w = w->shared_log != NULL ? w->shared_log : w;
     if (w->segments.n == 0) {
         return 0;
     }
     uint64_t limit = rguard__wal_segment_limit(current_segment(w));
-    uint64_t spare = rguard__wal_factory_ready(w, 0) ? w->factory.segment.bytes - WAL_OVERHEAD : 0;
+    uint64_t spare =
+        rguard__wal_prealloc_ready(w, 0) ? w->prealloc.segment.bytes - WAL_OVERHEAD : 0;
     return spare + (limit > w->end ? limit - w->end : 0);
 }
 
@@ -204,7 +205,7 @@ void rguard__wal_segments_drop(rguard_wal *w, uint64_t first_sequence)
         w->disk->ops->close(w->disk, w->read_file);
         w->read_file = NULL;
     }
-    rguard__wal_factory_free(w, w->segments.v[0].sequence, first_sequence);
+    rguard__wal_prealloc_free(w, w->segments.v[0].sequence, first_sequence);
     memmove(w->segments.v, w->segments.v + n, (w->segments.n - n) * sizeof *w->segments.v);
     w->segments.n -= n;
 }

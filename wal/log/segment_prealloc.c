@@ -35,9 +35,9 @@
 #define RETRY_MS  1000u               /* The pause after a failure, as long as no batch waits. */
 #define YIELD_MS  5000u               /* rguard_wal_yield() gives disk space up for this long. */
 
-int rguard__wal_factory_open(rguard_wal *w)
+int rguard__wal_prealloc_open(rguard_wal *w)
 {
-    struct wal_factory *f = &w->factory;
+    struct wal_prealloc *f = &w->prealloc;
     f->disk = w->disk;
     f->block = aligned_alloc(WAL_BLOCK, WAL_BLOCK);
     return f->block == NULL ? -ENOMEM : 0;
@@ -45,7 +45,7 @@ int rguard__wal_factory_open(rguard_wal *w)
 
 /* ---- on the worker thread ---- */
 
-static void discard(struct wal_factory *f)
+static void discard(struct wal_prealloc *f)
 {
     if (f->file != NULL) {
         uint64_t name = f->old_name != 0 ? f->old_name : f->segment.sequence;
@@ -58,7 +58,7 @@ static void discard(struct wal_factory *f)
 
 /* Opens the oldest freed file that has the right size and no reader, and removes the older ones
  * that it passes over. Returns false if there is none. */
-static bool recycle(struct wal_factory *f)
+static bool recycle(struct wal_prealloc *f)
 {
     const struct rguard_disk_ops *ops = f->disk->ops;
     while (f->freed < f->freed_end) {
@@ -67,7 +67,7 @@ static bool recycle(struct wal_factory *f)
         rguard__wal_segment_name(sequence, name);
         int rc = ops->open(f->disk, name, O_RDWR, &f->file);
         if (rc == 0 && ops->size(f->disk, f->file) == (int64_t)f->segment.bytes &&
-            (ops->held == NULL || !ops->held(f->disk, f->file))) {
+            (ops->is_pinned == NULL || !ops->is_pinned(f->disk, f->file))) {
             f->old_name = sequence;
             return true;
         }
@@ -80,7 +80,7 @@ static bool recycle(struct wal_factory *f)
     return false;
 }
 
-static int get_file(struct wal_factory *f)
+static int get_file(struct wal_prealloc *f)
 {
     const struct rguard_disk_ops *ops = f->disk->ops;
     f->old_name = 0;
@@ -106,7 +106,7 @@ static int get_file(struct wal_factory *f)
     return rc;
 }
 
-static int zero(struct wal_factory *f)
+static int zero(struct wal_prealloc *f)
 {
     uint64_t left = f->segment.bytes - f->zeroed;
     uint64_t step = left < ZERO_STEP ? left : ZERO_STEP;
@@ -119,7 +119,7 @@ static int zero(struct wal_factory *f)
     return rc;
 }
 
-static int write_header(struct wal_factory *f, uint64_t offset)
+static int write_header(struct wal_prealloc *f, uint64_t offset)
 {
     struct rguard_fp_io io = INJECT_IO(f->block, WAL_BLOCK, offset);
     int fired = RGUARD_FP_IO("wal/segment.header", "one copy of a spare segment's header", 0,
@@ -129,7 +129,7 @@ static int write_header(struct wal_factory *f, uint64_t offset)
 
 /* Syncs the zeros and writes both headers. The one in the last block is written first, so that a
  * file whose first block is good is complete. */
-static int sync_and_seal(struct wal_factory *f)
+static int sync_and_seal(struct wal_prealloc *f)
 {
     int rc = RGUARD_FP_NEGERR("wal/segment.sync", "a spare segment's zeros become durable");
     if (rc != 0) {
@@ -146,7 +146,7 @@ static int sync_and_seal(struct wal_factory *f)
     return write_header(f, 0);
 }
 
-static int name_it(struct wal_factory *f)
+static int name_it(struct wal_prealloc *f)
 {
     if (f->old_name != 0) {
         char from[WAL_NAME_MAX], to[WAL_NAME_MAX];
@@ -165,7 +165,7 @@ static int name_it(struct wal_factory *f)
     return f->disk->ops->sync_dir(f->disk);
 }
 
-static int remove_oldest(struct wal_factory *f)
+static int remove_oldest(struct wal_prealloc *f)
 {
     uint64_t oldest = f->freed++;
     int rc = RGUARD_FP_NEGERR("wal/segment.remove", "before a segment that is done with goes");
@@ -180,7 +180,7 @@ static int remove_oldest(struct wal_factory *f)
 
 static int work(void *user)
 {
-    struct wal_factory *f = &((rguard_wal *)user)->factory;
+    struct wal_prealloc *f = &((rguard_wal *)user)->prealloc;
     int rc = 0;
     switch (f->state) {
         case WAL_SPARE_FILE:
@@ -212,7 +212,7 @@ static int work(void *user)
 
 static void begin(rguard_wal *w)
 {
-    struct wal_factory *f = &w->factory;
+    struct wal_prealloc *f = &w->prealloc;
     struct wal_segment s = {.sequence = 1, .first_lsn = 0, .bytes = w->options.segment_bytes};
     if (w->segments.n > 0) {
         const struct wal_segment *current = current_segment(w);
@@ -239,7 +239,7 @@ static void begin(rguard_wal *w)
 
 static void failed(rguard_wal *w, int status)
 {
-    struct wal_factory *f = &w->factory;
+    struct wal_prealloc *f = &w->prealloc;
     w->stats.segment_failures++;
     w->stats.segment_error = status;
     if (f->state == WAL_SPARE_NONE || f->state == WAL_SPARE_READY) {
@@ -252,7 +252,7 @@ static void failed(rguard_wal *w, int status)
 
 static void succeeded(rguard_wal *w)
 {
-    struct wal_factory *f = &w->factory;
+    struct wal_prealloc *f = &w->prealloc;
     switch (f->state) {
         case WAL_SPARE_FILE:
             f->recycled = f->old_name != 0;
@@ -282,7 +282,7 @@ static void succeeded(rguard_wal *w)
 static void done(void *user, int status)
 {
     rguard_wal *w = user;
-    w->factory.running = false;
+    w->prealloc.running = false;
     if (status == 0) {
         succeeded(w);
     } else {
@@ -295,7 +295,7 @@ static void done(void *user, int status)
 static bool spare_is_due(const rguard_wal *w)
 {
     const struct wal_segment *current = current_segment(w);
-    return w->factory.waiting || (w->end - current->first_lsn) >= current->bytes / 4;
+    return w->prealloc.waiting || (w->end - current->first_lsn) >= current->bytes / 4;
 }
 
 /* Returns true while zeroing should pause. Appends queue behind the zeros at the device, so the
@@ -303,19 +303,19 @@ static bool spare_is_due(const rguard_wal *w)
  * quarters of the current segment are used. */
 static bool pauses(const rguard_wal *w)
 {
-    const struct wal_factory *f = &w->factory;
+    const struct wal_prealloc *f = &w->prealloc;
     const struct wal_segment *current = current_segment(w);
     return f->state == WAL_SPARE_ZEROS && f->zeroed > 0 && !f->waiting && !f->closing &&
            w->end - current->first_lsn < current->bytes / 4 + f->zeroed / 2 &&
            rguard__wal_now_ms(w) < f->pause_until_ms;
 }
 
-static bool too_small(const struct wal_factory *f)
+static bool too_small(const struct wal_prealloc *f)
 {
     return f->waiting && f->segment.bytes < f->need;
 }
 
-static uint64_t oldest_freed(const struct wal_factory *f)
+static uint64_t oldest_freed(const struct wal_prealloc *f)
 {
     return f->freed > f->free_from ? f->freed : f->free_from;
 }
@@ -324,7 +324,7 @@ enum step { STEP_NONE, STEP_BEGIN, STEP_DISCARD, STEP_GO_ON, STEP_REMOVE };
 
 static enum step next_step(const rguard_wal *w)
 {
-    const struct wal_factory *f = &w->factory;
+    const struct wal_prealloc *f = &w->prealloc;
     if (w->poisoned != 0 || w->options.read_only || w->damaged) {
         return STEP_NONE;
     }
@@ -340,16 +340,16 @@ static enum step next_step(const rguard_wal *w)
         return STEP_BEGIN;
     }
     /* A log that is compacted regularly will need about as many files again as it has now. */
-    size_t most = f->roomy && w->segments.n > KEEP ? w->segments.n : KEEP;
+    size_t most = f->ample_space && w->segments.n > KEEP ? w->segments.n : KEEP;
     /* A pending retry means that the disk is full. */
     bool keep = !f->closing && rguard__wal_now_ms(w) >= f->retry_ms;
     return f->free_to - oldest_freed(f) > (keep ? most : 0) ? STEP_REMOVE : STEP_NONE;
 }
 
-void rguard__wal_factory_turn(rguard_wal *w)
+void rguard__wal_prealloc_step(rguard_wal *w)
 {
-    struct wal_factory *f = &w->factory;
-    enum step step = helper_is_busy(w) ? STEP_NONE : next_step(w);
+    struct wal_prealloc *f = &w->prealloc;
+    enum step step = worker_is_busy(w) ? STEP_NONE : next_step(w);
     if (step == STEP_NONE || (f->waiting && f->error != 0)) {
         return;
     }
@@ -368,10 +368,10 @@ void rguard__wal_factory_turn(rguard_wal *w)
     }
 }
 
-int rguard__wal_factory_timeout_ms(const rguard_wal *w)
+int rguard__wal_prealloc_timeout_ms(const rguard_wal *w)
 {
-    const struct wal_factory *f = &w->factory;
-    if (helper_is_busy(w)) {
+    const struct wal_prealloc *f = &w->prealloc;
+    if (worker_is_busy(w)) {
         return -1;
     }
     if (pauses(w)) {
@@ -387,9 +387,9 @@ int rguard__wal_factory_timeout_ms(const rguard_wal *w)
     return now >= f->retry_ms ? 0 : (int)(f->retry_ms - now);
 }
 
-int rguard__wal_factory_make(rguard_wal *w)
+int rguard__wal_prealloc_make(rguard_wal *w)
 {
-    struct wal_factory *f = &w->factory;
+    struct wal_prealloc *f = &w->prealloc;
     int rc = 0;
     begin(w);
     while (rc == 0 && f->state != WAL_SPARE_READY) {
@@ -401,30 +401,30 @@ int rguard__wal_factory_make(rguard_wal *w)
 
 void rguard_wal_yield(rguard_wal *w)
 {
-    w = w->trunk != NULL ? w->trunk : w;
-    struct wal_factory *f = &w->factory;
+    w = w->shared_log != NULL ? w->shared_log : w;
+    struct wal_prealloc *f = &w->prealloc;
     f->retry_ms = f->yields_until_ms = rguard__wal_now_ms(w) + YIELD_MS;
-    rguard__wal_factory_turn(w);
+    rguard__wal_prealloc_step(w);
 }
 
-bool rguard__wal_factory_ready(const rguard_wal *w, uint64_t need)
+bool rguard__wal_prealloc_ready(const rguard_wal *w, uint64_t need)
 {
-    const struct wal_factory *f = &w->factory;
+    const struct wal_prealloc *f = &w->prealloc;
     return !f->running && f->state == WAL_SPARE_READY && f->segment.bytes >= need;
 }
 
-int rguard__wal_factory_want(rguard_wal *w, uint64_t need)
+int rguard__wal_prealloc_want(rguard_wal *w, uint64_t need)
 {
-    struct wal_factory *f = &w->factory;
+    struct wal_prealloc *f = &w->prealloc;
     f->need = need;
-    if (rguard__wal_factory_ready(w, need)) {
+    if (rguard__wal_prealloc_ready(w, need)) {
         f->waiting = false;
         return rguard__wal_segments_reserve(&w->segments);
     }
     if (!f->waiting) {
         f->waiting = true;
         f->error = 0;
-        w->stats.segment_waits += !w->put_off; /* A deferred batch has been counted already. */
+        w->stats.segment_waits += !w->deferred; /* A deferred batch has been counted already. */
     }
     if (f->running || f->error == 0) {
         return WAL_WAIT;
@@ -433,9 +433,10 @@ int rguard__wal_factory_want(rguard_wal *w, uint64_t need)
     return f->error;
 }
 
-void rguard__wal_factory_take(rguard_wal *w, struct wal_segment *segment, struct rguard_file **file)
+void rguard__wal_prealloc_take(rguard_wal *w, struct wal_segment *segment,
+                               struct rguard_file **file)
 {
-    struct wal_factory *f = &w->factory;
+    struct wal_prealloc *f = &w->prealloc;
     RGUARD_ASSERT(!f->running && f->state == WAL_SPARE_READY);
     *segment = f->segment;
     *file = f->file;
@@ -444,9 +445,9 @@ void rguard__wal_factory_take(rguard_wal *w, struct wal_segment *segment, struct
     f->retry_ms = 0;
 }
 
-int rguard__wal_factory_adopt(rguard_wal *w, const struct wal_segment *spare)
+int rguard__wal_prealloc_adopt(rguard_wal *w, const struct wal_segment *spare)
 {
-    struct wal_factory *f = &w->factory;
+    struct wal_prealloc *f = &w->prealloc;
     int rc = rguard__wal_segment_open(w->disk, spare->sequence, O_RDWR, &f->file);
     if (rc == 0) {
         f->segment = *spare;
@@ -455,27 +456,28 @@ int rguard__wal_factory_adopt(rguard_wal *w, const struct wal_segment *spare)
     return rc;
 }
 
-void rguard__wal_factory_free(rguard_wal *w, uint64_t first, uint64_t end)
+void rguard__wal_prealloc_free(rguard_wal *w, uint64_t first, uint64_t end)
 {
-    struct wal_factory *f = &w->factory;
+    struct wal_prealloc *f = &w->prealloc;
     f->free_from = f->free_to == 0 ? first : f->free_from; /* Later ranges extend the first one. */
     f->free_to = end;
-    f->roomy = w->disk->ops->room == NULL || w->disk->ops->room(w->disk) >= PLENTY;
+    f->ample_space =
+        w->disk->ops->free_bytes == NULL || w->disk->ops->free_bytes(w->disk) >= PLENTY;
 }
 
 /* A spare that was begun is finished, so that the contents of the directory do not depend on how
  * fast the worker was. */
-void rguard__wal_factory_finish(rguard_wal *w)
+void rguard__wal_prealloc_finish(rguard_wal *w)
 {
-    w->factory.closing = true;
+    w->prealloc.closing = true;
     do {
-        rguard__wal_factory_turn(w);
-    } while (w->factory.running && w->disk->ops->process(w->disk, 1) > 0);
+        rguard__wal_prealloc_step(w);
+    } while (w->prealloc.running && w->disk->ops->process(w->disk, 1) > 0);
 }
 
-void rguard__wal_factory_stop(rguard_wal *w)
+void rguard__wal_prealloc_stop(rguard_wal *w)
 {
-    struct wal_factory *f = &w->factory;
+    struct wal_prealloc *f = &w->prealloc;
     while (f->running && w->disk->ops->process(w->disk, 1) > 0) {
         /* The file belongs to the worker until its job is done. */
     }

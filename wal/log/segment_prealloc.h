@@ -7,7 +7,7 @@
 #include "wal/log/segment.h"
 
 /* The state of the spare names the step that comes next, or that the worker is running. */
-enum wal_factory_state {
+enum wal_prealloc_state {
     /* There is no spare, and none has been begun. */
     WAL_SPARE_NONE,
     /* The file is to be created, or a freed one to be reused. */
@@ -27,10 +27,10 @@ enum wal_factory_state {
 
 /* The state of the preallocator. While a job runs, the fields before `running` belong to the worker
  * thread. The others always belong to the log's own thread. */
-struct wal_factory
+struct wal_prealloc
 {
     struct rguard_disk *disk;
-    enum wal_factory_state state;
+    enum wal_prealloc_state state;
     struct wal_segment segment;
     struct rguard_file *file;
     /* The sequence number that a recycled file still has in its name, or 0 if the name is already
@@ -62,7 +62,7 @@ struct wal_factory
     /* The next piece is not zeroed before this time, unless the log is filling up fast. */
     uint64_t pause_until_ms;
     /* True if the disk had plenty of free space when files were last freed. */
-    bool roomy;
+    bool ample_space;
     /* The log's own copy of the range of freed files. It is passed to `freed` and `freed_end` with
      * the next job. */
     uint64_t free_from, free_to;
@@ -72,31 +72,31 @@ struct wal_factory
 #define WAL_WAIT 1
 
 /* Allocates the preallocator's buffer. Returns 0 or -ENOMEM. */
-int rguard__wal_factory_open(rguard_wal *w);
+int rguard__wal_prealloc_open(rguard_wal *w);
 /* Takes over a complete spare that recovery has found. */
-int rguard__wal_factory_adopt(rguard_wal *w, const struct wal_segment *spare);
+int rguard__wal_prealloc_adopt(rguard_wal *w, const struct wal_segment *spare);
 /* Creates a spare synchronously. */
-int rguard__wal_factory_make(rguard_wal *w);
+int rguard__wal_prealloc_make(rguard_wal *w);
 
 /* Starts the preallocator's next background job, if one is due and the worker is free. */
-void rguard__wal_factory_turn(rguard_wal *w);
+void rguard__wal_prealloc_step(rguard_wal *w);
 /* Returns the milliseconds until the preallocator's next job is due, or -1 if none is. */
-int rguard__wal_factory_timeout_ms(const rguard_wal *w);
+int rguard__wal_prealloc_timeout_ms(const rguard_wal *w);
 
 /* Returns true if a complete spare of at least @need bytes exists. */
-bool rguard__wal_factory_ready(const rguard_wal *w, uint64_t need);
+bool rguard__wal_prealloc_ready(const rguard_wal *w, uint64_t need);
 /* Asks for a spare of @need bytes on behalf of a batch. Returns 0 if it can be taken now, WAL_WAIT
  * while it is being prepared, or the error of preparing it. */
-int rguard__wal_factory_want(rguard_wal *w, uint64_t need);
+int rguard__wal_prealloc_want(rguard_wal *w, uint64_t need);
 /* Hands the complete spare and its open file over to the caller. */
-void rguard__wal_factory_take(rguard_wal *w, struct wal_segment *segment, struct rguard_file **f);
+void rguard__wal_prealloc_take(rguard_wal *w, struct wal_segment *segment, struct rguard_file **f);
 /* Lets the preallocator recycle or remove the segment files @first to @end - 1. The metadata must
  * already say durably that they are not needed, and nobody may have them open. */
-void rguard__wal_factory_free(rguard_wal *w, uint64_t first, uint64_t end);
+void rguard__wal_prealloc_free(rguard_wal *w, uint64_t first, uint64_t end);
 
 /* Completes a spare that was begun and removes the freed files, for a clean close. */
-void rguard__wal_factory_finish(rguard_wal *w);
+void rguard__wal_prealloc_finish(rguard_wal *w);
 /* Waits for the running job, and closes the spare's file. */
-void rguard__wal_factory_stop(rguard_wal *w);
+void rguard__wal_prealloc_stop(rguard_wal *w);
 
 #endif

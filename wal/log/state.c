@@ -32,7 +32,7 @@ int rguard_wal_uring_error(const rguard_wal *w)
 
 int rguard_wal_stats(const rguard_wal *w, struct rguard_wal_stats *stats)
 {
-    w = w->trunk != NULL ? w->trunk : w;
+    w = w->shared_log != NULL ? w->shared_log : w;
     struct rguard_wal_stats all = w->stats;
     size_t size = stats->size < sizeof all ? stats->size : sizeof all;
     all.size = size;

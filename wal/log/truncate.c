@@ -48,8 +48,8 @@ int rguard_wal_truncate_suffix(rguard_wal *w, uint64_t from_index)
         return 0;
     }
     RGUARD_FP_POINT("wal/truncate", "before records at the end of the log are given up");
-    if (w->lane != NULL) {
-        return w->lane->keep(w, w->base_index, from_index - 1);
+    if (w->group_ops != NULL) {
+        return w->group_ops->keep(w, w->base_index, from_index - 1);
     }
     rc = RGUARD_TEST_OFF("trunc") ? 0 : rguard__wal_control(w, WAL_TRUNC, from_index, 0);
     if (rc != 0) {
@@ -112,10 +112,10 @@ int rguard_wal_truncate_prefix(rguard_wal *w, uint64_t upto_index)
     if (upto_index <= w->base_index) {
         return 0;
     }
-    if (w->lane != NULL) {
-        return w->lane->keep(w, upto_index, w->tail_index);
+    if (w->group_ops != NULL) {
+        return w->group_ops->keep(w, upto_index, w->tail_index);
     }
-    if (w->put_off && !rguard_wal_is_full(w)) {
+    if (w->deferred && !rguard_wal_is_full(w)) {
         return RGUARD_EBUSY;
     }
     /* The record may still be queued. Also, a queued truncation must be durable before the files
@@ -143,8 +143,8 @@ int rguard_wal_reset(rguard_wal *w, uint64_t index, uint64_t term)
     if (rc != 0) {
         return rc;
     }
-    if (w->lane != NULL) {
-        return w->lane->reset(w, index, term);
+    if (w->group_ops != NULL) {
+        return w->group_ops->reset(w, index, term);
     }
     rc = rguard__wal_control(w, WAL_RESET, index, term);
     if (rc != 0) {

@@ -48,9 +48,10 @@ static void list_lost_stretch(struct wal_scan *s, const struct wal_batch_header 
 static void list_known(struct wal_scan *s, const struct wal_batch_header *h,
                        const struct wal_batch_header *prev, uint32_t verdict);
 static uint32_t list(struct wal_scan *s, const struct wal_fault *f);
-static void report_hole(struct wal_scan *s, const struct wal_fault *f);
+static void report_fault(struct wal_scan *s, const struct wal_fault *f);
 
-void rguard__wal_hole(struct wal_scan *s, const uint8_t *batch, const struct wal_batch_header *h)
+void rguard__wal_list_faults(struct wal_scan *s, const uint8_t *batch,
+                             const struct wal_batch_header *h)
 {
     static const struct wal_batch_header unknown;
     const size_t first = s->faults.n;
@@ -74,7 +75,7 @@ void rguard__wal_hole(struct wal_scan *s, const uint8_t *batch, const struct wal
     }
     free(back.v);
     if (s->faults.n > first) {
-        report_hole(s, &s->faults.v[first]);
+        report_fault(s, &s->faults.v[first]);
     }
 }
 
@@ -111,7 +112,7 @@ static const struct wal_batch_header *predecessor(const struct wal_scan *s,
                                                   const struct wal_batch_header *h)
 {
     for (size_t i = 0; i < s->n_seen; i++) {
-        const struct wal_sighting *seen = &s->seen[i];
+        const struct wal_seen_header *seen = &s->seen[i];
         if (seen->h.lsn != 0 && seen->h.lsn == h->prev_lsn &&
             seen->h.header_crc == h->prev_header_crc) {
             return &seen->h;
@@ -131,7 +132,7 @@ static bool follow_backward(struct wal_scan *s, const uint8_t *batch,
     struct wal_batch_header copy;
     const struct wal_batch_header *prev = rguard__wal_batch_prev(batch, h, &copy) ? &copy : NULL;
     while (prev != NULL && plausible(s, prev, s->end, h->lsn)) {
-        struct wal_batch_header *v = room_for_one(c->v, c->n, &c->capacity, sizeof *v);
+        struct wal_batch_header *v = grow_array(c->v, c->n, &c->capacity, sizeof *v);
         if (v == NULL) {
             s->error = -ENOMEM;
             return false;
@@ -158,7 +159,7 @@ static const struct wal_batch_header *successor(const struct wal_scan *s,
     const struct wal_segment *g = rguard__wal_segments_find(&s->segments, end);
     uint64_t other = g != NULL ? g->first_lsn + g->bytes + WAL_FIRST_BATCH : end;
     for (size_t i = 0; i < 2 * s->n_seen; i++) {
-        const struct wal_sighting *seen = &s->seen[i / 2];
+        const struct wal_seen_header *seen = &s->seen[i / 2];
         const struct wal_batch_header *h = i % 2 == 0 ? &seen->h : &seen->prev;
         bool here = h->lsn != 0 && (h->lsn == end || h->lsn == other);
         if (here && comes_next(h, prev, end) && plausible(s, h, end, high)) {
@@ -210,8 +211,8 @@ static bool in_a_piece(const struct wal_fault *f, uint64_t lsn)
 
 /* Sets the extent of @f to the LSNs @from to @to, which may span two adjacent segments. The fault
  * cannot be repaired if it spans more, or if the LSN @inside does not lie in it. */
-static void place_stretch(const struct wal_scan *s, struct wal_fault *f, uint64_t from, uint64_t to,
-                          uint64_t inside)
+static void set_extent(const struct wal_scan *s, struct wal_fault *f, uint64_t from, uint64_t to,
+                       uint64_t inside)
 {
     const struct wal_segment *end = s->segments.v + s->segments.n, *g = s->segments.v;
     while (g < end && from >= g->first_lsn + g->bytes) {
@@ -263,7 +264,7 @@ static void list_lost_stretch(struct wal_scan *s, const struct wal_batch_header 
         .most_term =
             next->type == WAL_DATA && next->first_term != 0 ? next->first_term : UINT64_MAX,
     };
-    place_stretch(s, &f, s->end, next->lsn, next->prev_lsn);
+    set_extent(s, &f, s->end, next->lsn, next->prev_lsn);
     uint64_t last = last_index_before(s, next), bytes = next->lsn - s->end;
     uint64_t first = s->anchored ? s->last_index + 1 : s->meta.base_index + 1;
     if (last >= first) {
@@ -274,11 +275,11 @@ static void list_lost_stretch(struct wal_scan *s, const struct wal_batch_header 
         /* A truncation is lost, so it is not known which earlier records still belong to the
          * log. */
         mark_beyond_repair(&f);
-        rguard__wal_find(s, WAL_C_LOGIC, next->segment, 0, "a truncation is among what is lost");
+        rguard__wal_note(s, WAL_C_LOGIC, next->segment, 0, "a truncation is among what is lost");
     }
     uint32_t id = list(s, &f);
     if (id != 0 && !rguard__wal_bridge(s, last, bytes, id)) {
-        rguard__wal_find(s, WAL_C_LOGIC, next->segment, 0,
+        rguard__wal_note(s, WAL_C_LOGIC, next->segment, 0,
                          "more records are missing than there was room for");
     }
 }
@@ -327,7 +328,7 @@ static struct position last_of(const struct wal_scan *s)
 /* Empties the index if its records begin above the base although no file is missing. The metadata
  * has then released the earlier files, so the lost tail held a truncation that removed all of these
  * records. */
-static void forget_voided(struct wal_scan *s)
+static void drop_truncated(struct wal_scan *s)
 {
     struct position base = base_of(s);
     bool whole = (s->conditions & WAL_C_SEGMENT) == 0;
@@ -357,7 +358,7 @@ static bool only_strays(const struct wal_scan *s, uint64_t end)
         return false;
     }
     for (size_t i = 0; i < s->n_seen; i++) {
-        const struct wal_sighting *seen = &s->seen[i];
+        const struct wal_seen_header *seen = &s->seen[i];
         if (seen->at >= s->end && (seen->h.lsn >= end || seen->at == end ||
                                    memcmp(seen->h.uuid, s->meta.uuid, WAL_UUID) != 0)) {
             return false;
@@ -383,7 +384,7 @@ static void list_lost_tail(struct wal_scan *s, const struct wal_batch_header *pr
         .most_term = UINT64_MAX,
     };
     if (s->segments.n > 0) {
-        place_stretch(s, &f, end, until, until - 1);
+        set_extent(s, &f, end, until, until - 1);
     }
     if (strays) {
         f.segment = s->segments.v[s->last_segment];
@@ -393,7 +394,7 @@ static void list_lost_tail(struct wal_scan *s, const struct wal_batch_header *pr
     (void)list(s, &f);
 }
 
-void rguard__wal_tail_hole(struct wal_scan *s)
+void rguard__wal_list_tail_faults(struct wal_scan *s)
 {
     const uint32_t verdict = tail_verdict(s);
     if (verdict == RGUARD_WAL_CLEAN_END) {
@@ -406,7 +407,7 @@ void rguard__wal_tail_hole(struct wal_scan *s)
         prev = h;
         end = h->lsn + h->length;
     }
-    forget_voided(s);
+    drop_truncated(s);
     if (s->error == 0 && more_behind(s, end)) {
         list_lost_tail(s, prev, end, verdict);
     }
@@ -452,19 +453,19 @@ static void list_known(struct wal_scan *s, const struct wal_batch_header *h,
 
 /* Records WAL_C_BEHIND for @f. If a misdirected batch lies in the extent, the message also says
  * where that belongs. */
-static void report_hole(struct wal_scan *s, const struct wal_fault *f)
+static void report_fault(struct wal_scan *s, const struct wal_fault *f)
 {
     uint64_t offset = f->pub.lsn - f->segment.first_lsn;
-    const struct wal_sighting *other = rguard__wal_stranger(s, f->pub.lsn, f->pub.bytes);
+    const struct wal_seen_header *other = rguard__wal_find_misplaced(s, f->pub.lsn, f->pub.bytes);
     const struct wal_segment *own =
         other != NULL ? rguard__wal_segments_find(&s->segments, other->h.lsn) : NULL;
     if (own != NULL) {
-        rguard__wal_find(s, WAL_C_BEHIND, f->segment.sequence, offset,
+        rguard__wal_note(s, WAL_C_BEHIND, f->segment.sequence, offset,
                          "a batch of another place lies here, that of segment %" PRIu64
                          ", offset %" PRIu64 ", and valid ones lie behind it",
                          own->sequence, other->h.lsn - own->first_lsn);
     } else {
-        rguard__wal_find(s, WAL_C_BEHIND, f->segment.sequence, offset,
+        rguard__wal_note(s, WAL_C_BEHIND, f->segment.sequence, offset,
                          "a batch is damaged or missing, and a valid one lies behind it");
     }
 }
@@ -481,8 +482,8 @@ static void report_hole(struct wal_scan *s, const struct wal_fault *f)
 
 /* ---- a known batch ---- */
 
-int rguard__wal_read_place(struct rguard_disk *disk, const struct wal_fault *f, uint8_t *buf,
-                           uint8_t *bad, size_t *n_bad)
+int rguard__wal_read_extent(struct rguard_disk *disk, const struct wal_fault *f, uint8_t *buf,
+                            uint8_t *bad, size_t *n_bad)
 {
     struct rguard_file *file;
     int rc = rguard__wal_segment_open(disk, f->segment.sequence, O_RDONLY, &file);
@@ -514,7 +515,7 @@ static bool sectors_good(const uint8_t *states, uint64_t from, uint64_t to)
 static void examine_records(struct wal_fault *f, const uint8_t *buf, const uint8_t *states)
 {
     const struct wal_batch_header *h = &f->h;
-    struct wal_place own = {h->uuid, h->segment, h->salt, h->lsn, h->length};
+    struct wal_batch_pos own = {h->uuid, h->segment, h->salt, h->lsn, h->length};
     const struct wal_table_row *t = rguard__wal_batch_table(buf, h);
     size_t table_bytes = h->n_records * sizeof *t;
     bool table_good = rguard_crc32c(rguard__wal_seed(&own), t, table_bytes) == h->table_crc;
@@ -587,7 +588,7 @@ static void read_nearby(const struct wal_scan *s, const struct wal_fault *f, str
     near->to = f->h.lsn + all.h.length;
     near->readable =
         all.h.length > f->h.length && grow_buffer(&near->buf, &near->capacity, all.h.length) == 0 &&
-        rguard__wal_read_place(s->disk, &all, near->buf, bad, &n_bad) == 0 && n_bad == 0;
+        rguard__wal_read_extent(s->disk, &all, near->buf, bad, &n_bad) == 0 && n_bad == 0;
 }
 
 static bool copy_nearby(const struct wal_scan *s, const struct wal_fault *f, struct nearby *near,
@@ -615,7 +616,7 @@ static int examine_known(const struct wal_scan *s, struct wal_fault *f, struct n
     f->n = f->h.n_records;
     uint8_t *bad = states + sectors;
     size_t n_bad = 0;
-    rc = copy_nearby(s, f, near, buf) ? 0 : rguard__wal_read_place(s->disk, f, buf, bad, &n_bad);
+    rc = copy_nearby(s, f, near, buf) ? 0 : rguard__wal_read_extent(s->disk, f, buf, bad, &n_bad);
     if (rc != 0) {
         goto free_buffers;
     }
@@ -684,7 +685,7 @@ int rguard__wal_examine(struct wal_scan *s)
     int rc = 0;
     for (size_t i = 0; i < s->faults.n && rc == 0; i++) {
         struct wal_fault *f = &s->faults.v[i];
-        if (rguard__wal_stranger(s, f->pub.lsn, f->pub.bytes) != NULL) {
+        if (rguard__wal_find_misplaced(s, f->pub.lsn, f->pub.bytes) != NULL) {
             f->pub.kind = RGUARD_WAL_FAULT_MISDIRECTED;
         }
         rc = is_known_batch(f) ? examine_known(s, f, &near) : examine_lost(f);

@@ -60,9 +60,9 @@ struct wal_fault
     /* True if the extent has no header and no valid batch follows it. */
     bool tail;
     /* True if the scrubber found the fault while the log was in use. */
-    bool in_use;
+    bool online;
     /* True once the fault has been repaired. */
-    bool whole;
+    bool repaired;
     /* The bounds that the neighbours set on the terms of the records. They are 0 and UINT64_MAX if
      * not known. */
     uint64_t least_term, most_term;

@@ -13,7 +13,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-void rguard__wal_find(struct wal_scan *s, uint32_t conditions, uint64_t segment, uint64_t offset,
+void rguard__wal_note(struct wal_scan *s, uint32_t conditions, uint64_t segment, uint64_t offset,
                       const char *format, ...)
 {
     for (unsigned bit = 0; bit < WAL_CONDITIONS; bit++) {
@@ -28,7 +28,7 @@ void rguard__wal_find(struct wal_scan *s, uint32_t conditions, uint64_t segment,
         }
     }
     s->conditions |= conditions;
-    s->hopeless = s->hopeless || (conditions & (WAL_C_VERSION | WAL_C_FOREIGN)) != 0;
+    s->aborted = s->aborted || (conditions & (WAL_C_VERSION | WAL_C_FOREIGN)) != 0;
 }
 
 void rguard__wal_warn(struct wal_scan *s, uint64_t segment, uint64_t offset, const char *what)
@@ -66,7 +66,7 @@ void rguard__wal_contradiction(struct wal_scan *s, const struct wal_batch_header
 {
     const struct wal_segment *g = rguard__wal_segments_find(&s->segments, h->lsn);
     rguard__wal_mark_cut(s);
-    rguard__wal_find(s, WAL_C_LOGIC, h->segment, g != NULL ? h->lsn - g->first_lsn : 0, "%s", why);
+    rguard__wal_note(s, WAL_C_LOGIC, h->segment, g != NULL ? h->lsn - g->first_lsn : 0, "%s", why);
 }
 
 void rguard__wal_check_generation(struct wal_scan *s, const struct wal_batch_header *h,
@@ -74,22 +74,22 @@ void rguard__wal_check_generation(struct wal_scan *s, const struct wal_batch_hea
 {
     if (h->meta_generation > s->meta.generation && (s->conditions & WAL_C_META) == 0 &&
         s->have_meta && !s->disk->ops->meta_lags) {
-        rguard__wal_find(s, WAL_C_STALE_META, h->segment, offset,
+        rguard__wal_note(s, WAL_C_STALE_META, h->segment, offset,
                          "term and vote in meta are older than the log: generation %" PRIu64
                          " of term %" PRIu64 ", written under generation %" PRIu64,
                          s->meta.generation, s->meta.term, h->meta_generation);
     }
 }
 
-void rguard__wal_sight(struct wal_scan *s, uint64_t at, const struct wal_batch_header *h,
-                       const uint8_t *batch)
+void rguard__wal_note_header(struct wal_scan *s, uint64_t at, const struct wal_batch_header *h,
+                             const uint8_t *batch)
 {
-    struct wal_sighting seen = {.at = at, .h = *h};
+    struct wal_seen_header seen = {.at = at, .h = *h};
     struct wal_batch_header prev;
     if (batch != NULL && rguard__wal_batch_prev(batch, h, &prev)) {
         seen.prev = prev;
     }
-    struct wal_sighting *v = room_for_one(s->seen, s->n_seen, &s->seen_capacity, sizeof *v);
+    struct wal_seen_header *v = grow_array(s->seen, s->n_seen, &s->seen_capacity, sizeof *v);
     if (v == NULL) {
         s->error = -ENOMEM;
         return;
@@ -98,11 +98,11 @@ void rguard__wal_sight(struct wal_scan *s, uint64_t at, const struct wal_batch_h
     s->seen[s->n_seen++] = seen;
 }
 
-const struct wal_sighting *rguard__wal_stranger(const struct wal_scan *s, uint64_t lsn,
-                                                uint64_t bytes)
+const struct wal_seen_header *rguard__wal_find_misplaced(const struct wal_scan *s, uint64_t lsn,
+                                                         uint64_t bytes)
 {
     for (size_t i = 0; i < s->n_seen; i++) {
-        const struct wal_sighting *seen = &s->seen[i];
+        const struct wal_seen_header *seen = &s->seen[i];
         if (seen->at >= lsn && seen->at - lsn < bytes && seen->h.lsn != seen->at) {
             return seen;
         }
@@ -120,7 +120,7 @@ int rguard_wal_faults(const rguard_wal *w, struct rguard_wal_fault *out, size_t 
     size_t found = 0;
     for (size_t i = 0; i < w->damage->faults.n; i++) {
         const struct wal_fault *f = &w->damage->faults.v[i];
-        if (f->whole) {
+        if (f->repaired) {
             continue;
         }
         if (found < cap && out != NULL) {
@@ -152,7 +152,7 @@ int rguard_wal_fault_record(const rguard_wal *w, uint64_t index, struct rguard_w
 
 uint32_t rguard__wal_fault_push(struct wal_fault_list *l, const struct wal_fault *f)
 {
-    struct wal_fault *v = room_for_one(l->v, l->n, &l->capacity, sizeof *v);
+    struct wal_fault *v = grow_array(l->v, l->n, &l->capacity, sizeof *v);
     if (v == NULL) {
         return 0;
     }
@@ -171,7 +171,7 @@ struct wal_lost_record *rguard__wal_fault_find(const struct wal_fault_list *l, u
 {
     for (size_t i = 0; i < l->n; i++) {
         struct wal_fault *f = &l->v[i];
-        for (size_t k = 0; k < f->n && !f->whole; k++) {
+        for (size_t k = 0; k < f->n && !f->repaired; k++) {
             if (f->records[k].id.index == index && f->records[k].needed) {
                 *fault = f;
                 return &f->records[k];

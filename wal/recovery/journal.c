@@ -199,24 +199,24 @@ int rguard__wal_journal_read(struct rguard_disk *disk, const uint8_t *uuid, wal_
 
 /* ---- extents that still have to be repaired ---- */
 
-static void note_debt(void *user, const struct wal_journal_item *e, const uint8_t *data)
+static void note_pending(void *user, const struct wal_journal_item *e, const uint8_t *data)
 {
     struct wal_scan *s = user;
     if (e->kind == WAL_JOURNAL_RESOLVED) {
-        for (size_t i = 0; i < s->n_owed; i++) {
-            s->owed[i].bytes = s->owed[i].lsn == e->lsn ? 0 : s->owed[i].bytes;
+        for (size_t i = 0; i < s->n_pending; i++) {
+            s->pending[i].bytes = s->pending[i].lsn == e->lsn ? 0 : s->pending[i].bytes;
         }
     }
-    if (e->kind != WAL_JOURNAL_OWED || e->lsn > UINT64_MAX / 2 || e->bytes > UINT64_MAX / 4) {
+    if (e->kind != WAL_JOURNAL_DAMAGED || e->lsn > UINT64_MAX / 2 || e->bytes > UINT64_MAX / 4) {
         return;
     }
-    struct wal_owed *v = realloc(s->owed, (s->n_owed + 1) * sizeof *v);
+    struct wal_pending_repair *v = realloc(s->pending, (s->n_pending + 1) * sizeof *v);
     if (v == NULL) {
         s->error = -ENOMEM;
         return;
     }
-    s->owed = v;
-    v = &s->owed[s->n_owed++];
+    s->pending = v;
+    v = &s->pending[s->n_pending++];
     memset(v, 0, sizeof *v);
     v->lsn = e->lsn;
     v->bytes = e->bytes;
@@ -225,21 +225,21 @@ static void note_debt(void *user, const struct wal_journal_item *e, const uint8_
     }
 }
 
-void rguard__wal_take_debts(struct wal_scan *s)
+void rguard__wal_scan_journal(struct wal_scan *s)
 {
     struct wal_journal j;
-    int rc = rguard__wal_journal_read(s->disk, s->meta.uuid, note_debt, s, &j);
+    int rc = rguard__wal_journal_read(s->disk, s->meta.uuid, note_pending, s, &j);
     if (s->error == 0) {
         s->error = rc;
     }
-    for (size_t i = 0; i < s->n_owed && s->error == 0; i++) {
-        const struct wal_owed *owed = &s->owed[i];
-        if (owed->bytes == 0) {
+    for (size_t i = 0; i < s->n_pending && s->error == 0; i++) {
+        const struct wal_pending_repair *pending = &s->pending[i];
+        if (pending->bytes == 0) {
             continue;
         }
-        note_acked(s, owed->lsn + owed->bytes);
-        if (owed->h.lsn == owed->lsn) {
-            rguard__wal_sight(s, owed->lsn, &owed->h, NULL);
+        note_acked(s, pending->lsn + pending->bytes);
+        if (pending->h.lsn == pending->lsn) {
+            rguard__wal_note_header(s, pending->lsn, &pending->h, NULL);
         }
     }
 }

@@ -14,7 +14,7 @@ enum wal_journal_kind {
     WAL_JOURNAL_COMMIT,
     WAL_JOURNAL_RESOLVED,
     WAL_JOURNAL_FORGET,
-    WAL_JOURNAL_OWED
+    WAL_JOURNAL_DAMAGED
 };
 
 /* One item of the journal. On disk, `data_bytes` of data follow it. */
@@ -38,7 +38,7 @@ struct wal_journal
     struct rguard_file *file;
     uint64_t end, n;
     /* True once every damaged extent has been listed in the journal. */
-    bool owed;
+    bool damage_listed;
 };
 
 /* The callback that receives each item of the journal, with its data. */

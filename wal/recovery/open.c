@@ -50,7 +50,7 @@ static void inherit(rguard_wal *w, struct wal_scan *s)
 
 /* ---- no log ---- */
 
-static int equip(rguard_wal *w);
+static int allocate_buffers(rguard_wal *w);
 
 /* Segment 1 is written first and `meta` last, so that the next open recognises a crash in between
  * and starts over. */
@@ -60,7 +60,7 @@ int rguard__wal_create(rguard_wal *w, const struct wal_scan *s)
     w->meta.node_id = w->options.node_id;
     w->meta.first_segment = 1;
     rguard__wal_index_clear(&w->index, 1);
-    int rc = equip(w);
+    int rc = allocate_buffers(w);
     if (rc != 0) {
         return rc;
     }
@@ -96,7 +96,7 @@ static int open_segments(rguard_wal *w, struct wal_scan *s)
     w->segments.n = used;
     for (size_t k = used; k < found; k++) {
         const struct wal_segment *g = &w->segments.v[k];
-        int rc = k == used ? rguard__wal_factory_adopt(w, g)
+        int rc = k == used ? rguard__wal_prealloc_adopt(w, g)
                            : rguard__wal_segments_push(&s->leftovers, g);
         if (rc != 0) {
             return rc;
@@ -105,7 +105,7 @@ static int open_segments(rguard_wal *w, struct wal_scan *s)
     return rguard__wal_segment_open(w->disk, current_segment(w)->sequence, O_RDWR, &w->file);
 }
 
-int rguard__wal_mend_headers(rguard_wal *w, const struct wal_segment *g)
+int rguard__wal_repair_headers(rguard_wal *w, const struct wal_segment *g)
 {
     if (g->bad_headers == 0) {
         return 0;
@@ -127,7 +127,7 @@ int rguard__wal_mend_headers(rguard_wal *w, const struct wal_segment *g)
 }
 
 /* Rewrites every bad copy of the metadata and of the segment headers. */
-static int mend_copies(rguard_wal *w, const struct wal_scan *s)
+static int repair_copies(rguard_wal *w, const struct wal_scan *s)
 {
     if (s->meta_bad_copy) {
         /* This writes both copies, to the older pair. */
@@ -137,12 +137,12 @@ static int mend_copies(rguard_wal *w, const struct wal_scan *s)
         }
     }
     for (size_t k = 0; k < w->segments.n; k++) {
-        int rc = rguard__wal_mend_headers(w, &w->segments.v[k]);
+        int rc = rguard__wal_repair_headers(w, &w->segments.v[k]);
         if (rc != 0) {
             return rc;
         }
     }
-    return w->factory.file != NULL ? rguard__wal_mend_headers(w, &w->factory.segment) : 0;
+    return w->prealloc.file != NULL ? rguard__wal_repair_headers(w, &w->prealloc.segment) : 0;
 }
 
 /* The caller counts every record that it finds as acknowledged, so the high-water mark has to cover
@@ -192,13 +192,13 @@ int rguard__wal_adopt(rguard_wal *w, struct wal_scan *s)
     w->random_state ^= s->end + (s->meta.generation << 48);
     inherit(w, s);
     if (w->options.read_only) {
-        return equip(w);
+        return allocate_buffers(w);
     }
     int rc = s->gap != 0 ? wipe_gap(w, s) : 0;
     if (rc != 0) {
         return rc;
     }
-    rc = equip(w);
+    rc = allocate_buffers(w);
     if (rc != 0) {
         return rc;
     }
@@ -218,7 +218,7 @@ int rguard__wal_adopt(rguard_wal *w, struct wal_scan *s)
     if (rc != 0) {
         return rc;
     }
-    rc = mend_copies(w, s);
+    rc = repair_copies(w, s);
     if (rc != 0) {
         return rc;
     }
@@ -251,14 +251,14 @@ int rguard__wal_adopt_damaged(rguard_wal *w, struct wal_scan *s)
     if (rc != 0) {
         return rc;
     }
-    rc = equip(w);
+    rc = allocate_buffers(w);
     if (rc != 0 || w->options.read_only) {
         return rc;
     }
     return w->disk->ops->open(w->disk, "meta", O_RDWR, &w->meta_file);
 }
 
-int rguard__wal_readopt(rguard_wal *w, struct rguard_wal_report *r)
+int rguard__wal_rescan(rguard_wal *w, struct rguard_wal_report *r)
 {
     struct wal_scan s = {.disk = w->disk, .options = &w->options};
     rguard__wal_close_files(w);
@@ -317,7 +317,7 @@ free_all:
 }
 
 /* Allocates the handle's buffers, unless it has them already. */
-static int equip(rguard_wal *w)
+static int allocate_buffers(rguard_wal *w)
 {
     const size_t usual = 1024u * 1024u + 32u * 1024u;
     if (w->meta_block != NULL) {
@@ -330,7 +330,7 @@ static int equip(rguard_wal *w)
     if (w->meta_block == NULL || w->high_water.block == NULL || w->buf == NULL) {
         return -ENOMEM;
     }
-    int rc = rguard__wal_factory_open(w);
+    int rc = rguard__wal_prealloc_open(w);
     if (rc != 0) {
         return rc;
     }
@@ -356,7 +356,7 @@ static int close_cleanly(rguard_wal *w)
         }
     }
     rguard__wal_high_water_wait(w);
-    rguard__wal_factory_finish(w);
+    rguard__wal_prealloc_finish(w);
     return rguard__wal_meta_clean(w, true);
 }
 
@@ -370,8 +370,8 @@ int rguard_wal_close(rguard_wal *w)
         return RGUARD_ESTATE;
     }
     w->closing = true;
-    if (w->lane != NULL) {
-        return w->lane->close(w);
+    if (w->group_ops != NULL) {
+        return w->group_ops->close(w);
     }
     if (!w->options.read_only && !w->damaged) {
         rc = close_cleanly(w);
@@ -396,7 +396,7 @@ void rguard__wal_close_files(rguard_wal *w)
 void rguard__wal_release(rguard_wal *w)
 {
     const struct rguard_disk_ops *ops = w->disk->ops;
-    rguard__wal_factory_stop(w);
+    rguard__wal_prealloc_stop(w);
     rguard__wal_close_files(w);
     rguard__wal_journal_close(w);
     /* This waits for a write in flight, so its buffer is freed only afterwards. */
@@ -411,7 +411,7 @@ void rguard__wal_release(rguard_wal *w)
     free(w->read_buf);
     free(w->meta_block);
     free(w->high_water.block);
-    free(w->factory.block);
+    free(w->prealloc.block);
     rguard__wal_drop_lock(w->lock);
     free(w);
 }

@@ -22,9 +22,9 @@ struct wal_damage
     /* The number of faults that the open found. */
     size_t at_open;
     /* True if something is lost that no repair can bring back. The log can then only be read. */
-    bool hopeless;
+    bool unrepairable;
     /* True if this unrepairable log has also lost its latest term and vote. */
-    bool forgetful;
+    bool vote_lost;
     /* The LSN at which the scrubber continues, or 0 for the start of the log. */
     uint64_t scrub_lsn;
     /* The header of the batch before `scrub_lsn`. */
@@ -43,7 +43,7 @@ bool rguard__wal_foreign(struct rguard_disk *disk, bool *empty);
 
 /* Scans the directory for an open, and fills in @report. A writer first completes an interrupted
  * repair. A reader repeats the scan until its result is stable, because a writer may be at work. */
-void rguard__wal_survey(struct wal_scan *s, struct rguard_wal_report *report);
+void rguard__wal_scan_stable(struct wal_scan *s, struct rguard_wal_report *report);
 
 /* ---- verdict.c ---- */
 
@@ -103,8 +103,8 @@ int rguard__wal_adopt(rguard_wal *w, struct wal_scan *s);
 int rguard__wal_adopt_damaged(rguard_wal *w, struct wal_scan *s);
 /* Scans the log again after a repair, and takes it over. Afterwards w->damaged says whether damage
  * is left. An error poisons the log. */
-int rguard__wal_readopt(rguard_wal *w, struct rguard_wal_report *r);
+int rguard__wal_rescan(rguard_wal *w, struct rguard_wal_report *r);
 /* Rewrites the copies of the header of segment @g that g->bad_headers names, if there are any. */
-int rguard__wal_mend_headers(rguard_wal *w, const struct wal_segment *g);
+int rguard__wal_repair_headers(rguard_wal *w, const struct wal_segment *g);
 
 #endif

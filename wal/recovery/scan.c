@@ -21,7 +21,7 @@
 
 static void scan_directory(struct wal_scan *s);
 static void scan_meta(struct wal_scan *s);
-static void disown_meta(struct wal_scan *s);
+static void ignore_foreign_meta(struct wal_scan *s);
 static void scan_headers(struct wal_scan *s);
 static void scan_segment(struct wal_scan *s, size_t k);
 
@@ -35,21 +35,21 @@ void rguard__wal_scan(struct wal_scan *s)
         return;
     }
     scan_meta(s);
-    if (s->error == 0 && !s->hopeless) {
-        disown_meta(s);
+    if (s->error == 0 && !s->aborted) {
+        ignore_foreign_meta(s);
         scan_headers(s);
     }
     if (s->segments.n > 0) {
         s->end = s->segments.v[0].first_lsn + WAL_FIRST_BATCH;
     }
-    if (s->have_repair && s->error == 0 && !s->hopeless) {
-        rguard__wal_take_debts(s);
+    if (s->have_repair && s->error == 0 && !s->aborted) {
+        rguard__wal_scan_journal(s);
     }
-    for (size_t k = 0; k < s->segments.n && s->error == 0 && !s->hopeless; k++) {
+    for (size_t k = 0; k < s->segments.n && s->error == 0 && !s->aborted; k++) {
         scan_segment(s, k);
     }
     rguard__wal_load_stop(s);
-    if (s->error == 0 && !s->hopeless && !s->empty) {
+    if (s->error == 0 && !s->aborted && !s->empty) {
         rguard__wal_walk_end(s);
     }
 }
@@ -61,7 +61,7 @@ void rguard__wal_scan_free(struct wal_scan *s)
     free(s->leftovers.v);
     rguard__wal_load_free(s);
     free(s->seen);
-    free(s->owed);
+    free(s->pending);
     rguard__wal_faults_free(&s->faults);
     rguard__wal_index_free(&s->index);
 }
@@ -91,7 +91,7 @@ static int open_file(const struct wal_scan *s, const char *name, bool recent,
 /* Returns true if @name belongs to another program's database, which an operator may have named by
  * mistake. All other files are ignored, because snapshots, traces and the like live beside the
  * log. */
-static bool alien(const char *name)
+static bool foreign_name(const char *name)
 {
     static const char *const exact[] = {"metadata1", "metadata2", "data.mdb", "CURRENT", "member"};
     for (size_t i = 0; i < sizeof exact / sizeof exact[0]; i++) {
@@ -106,7 +106,7 @@ static bool alien(const char *name)
 struct listing
 {
     struct wal_scan *s;
-    char alien[64];
+    char foreign_name[64];
 };
 
 static int list_one(void *user, const char *name)
@@ -115,14 +115,14 @@ static int list_one(void *user, const char *name)
     struct wal_scan *s = l->s;
     s->have_meta = s->have_meta || strcmp(name, "meta") == 0;
     s->have_repair = s->have_repair || strcmp(name, "repair") == 0;
-    if (alien(name)) {
-        (void)snprintf(l->alien, sizeof l->alien, "%s", name);
+    if (foreign_name(name)) {
+        (void)snprintf(l->foreign_name, sizeof l->foreign_name, "%s", name);
     }
     uint64_t sequence = rguard__wal_segment_parse(name);
     if (sequence == 0) {
         return 0;
     }
-    uint64_t *v = room_for_one(s->sequences, s->n_sequences, &s->sequences_capacity, sizeof *v);
+    uint64_t *v = grow_array(s->sequences, s->n_sequences, &s->sequences_capacity, sizeof *v);
     if (v == NULL) {
         return -ENOMEM;
     }
@@ -153,8 +153,9 @@ static void scan_directory(struct wal_scan *s)
         qsort(s->sequences, s->n_sequences, sizeof *s->sequences, compare);
     }
     if (!s->have_meta && s->n_sequences == 0) {
-        if (l.alien[0] != '\0') {
-            rguard__wal_find(s, WAL_C_FOREIGN, 0, 0, "%s belongs to another program", l.alien);
+        if (l.foreign_name[0] != '\0') {
+            rguard__wal_note(s, WAL_C_FOREIGN, 0, 0, "%s belongs to another program",
+                             l.foreign_name);
         } else {
             s->empty = true;
         }
@@ -206,11 +207,11 @@ static void choose_meta(struct wal_scan *s)
         lost |= WAL_C_IO;
     }
     if (other) {
-        rguard__wal_find(s, WAL_C_VERSION, 0, 0, "meta has the format version of another release");
+        rguard__wal_note(s, WAL_C_VERSION, 0, 0, "meta has the format version of another release");
     } else if (best < 0 && !magic && s->n_bad == 0 && s->n_sequences == 0) {
-        rguard__wal_find(s, WAL_C_FOREIGN, 0, 0, "meta is not a raftguard file");
+        rguard__wal_note(s, WAL_C_FOREIGN, 0, 0, "meta is not a raftguard file");
     } else if (best < 0) {
-        rguard__wal_find(s, lost, 0, 0, "%s", pair_lost);
+        rguard__wal_note(s, lost, 0, 0, "%s", pair_lost);
     } else {
         s->meta = slot[best];
         uint32_t twin = (uint32_t)best ^ 1;
@@ -222,11 +223,11 @@ static void choose_meta(struct wal_scan *s)
         }
         uint32_t pair = (uint32_t)best < 2 ? 2 : 0;
         if (state[pair] != WAL_HEADER_OK && state[pair + 1] != WAL_HEADER_OK) {
-            rguard__wal_find(s, lost, 0, pair * WAL_BLOCK, "%s", pair_lost);
+            rguard__wal_note(s, lost, 0, pair * WAL_BLOCK, "%s", pair_lost);
         } else if (stray > s->meta.generation) {
             /* The second copy was misdirected onto the first, and its own slot holds an older
              * generation. */
-            rguard__wal_find(s, WAL_C_META, 0, pair * WAL_BLOCK, "%s", pair_lost);
+            rguard__wal_note(s, WAL_C_META, 0, pair * WAL_BLOCK, "%s", pair_lost);
         }
     }
     if (s->meta_bad_copy && s->conditions == 0) {
@@ -241,12 +242,12 @@ static void check_node(struct wal_scan *s)
         return;
     }
     if (s->meta.node_id == 0) {
-        rguard__wal_find(
+        rguard__wal_note(
             s, WAL_C_FOREIGN, 0, 0,
             "the log was made without a node id, as rguard-wal fill does; this is node %" PRIu64,
             wanted);
     } else {
-        rguard__wal_find(s, WAL_C_FOREIGN, 0, 0,
+        rguard__wal_note(s, WAL_C_FOREIGN, 0, 0,
                          "the log belongs to node %" PRIu64 ", this is node %" PRIu64,
                          s->meta.node_id, wanted);
     }
@@ -308,8 +309,8 @@ static struct rguard_file *open_segment(struct wal_scan *s, uint64_t sequence, b
     rguard__wal_segment_name(sequence, name);
     int rc = open_file(s, name, recent, &f);
     if (rc == -EIO) {
-        rguard__wal_find(s, WAL_C_IO, sequence, 0, "the device failed to open or sync %s", name);
-        s->hopeless = true;
+        rguard__wal_note(s, WAL_C_IO, sequence, 0, "the device failed to open or sync %s", name);
+        s->aborted = true;
         return NULL;
     }
     if (rc != 0) {
@@ -375,12 +376,12 @@ static void take_header(struct wal_scan *s, uint64_t sequence, const struct wal_
 {
     struct wal_segment segment = {sequence, h->salt, h->first_lsn, h->bytes, bad_headers, 0};
     if (s->have_meta && s->meta.generation > 0 && memcmp(h->uuid, s->meta.uuid, WAL_UUID) != 0) {
-        rguard__wal_find(s, WAL_C_FOREIGN, sequence, 0, "%s is part of another log", name);
+        rguard__wal_note(s, WAL_C_FOREIGN, sequence, 0, "%s is part of another log", name);
     } else if (h->sequence != sequence) {
-        rguard__wal_find(s, WAL_C_SEGMENT, sequence, 0, "%s is a copy of segment %" PRIu64, name,
+        rguard__wal_note(s, WAL_C_SEGMENT, sequence, 0, "%s is a copy of segment %" PRIu64, name,
                          h->sequence);
     } else if (h->bytes > (uint64_t)size && h->bytes - (uint64_t)size > LOST_MAX) {
-        rguard__wal_find(s, WAL_C_SEGMENT, sequence, 0, "%s has %" PRId64 " bytes left of %" PRIu64,
+        rguard__wal_note(s, WAL_C_SEGMENT, sequence, 0, "%s has %" PRId64 " bytes left of %" PRIu64,
                          name, size, h->bytes);
     } else {
         if (s->meta.generation == 0) {
@@ -427,7 +428,7 @@ static void check_header(struct wal_scan *s, size_t i, struct rguard_file *f, co
     if (state == WAL_HEADER_OK) {
         take_header(s, sequence, &h, size, bad_headers, name);
     } else if (state == WAL_HEADER_OTHER) {
-        rguard__wal_find(s, WAL_C_VERSION, sequence, 0,
+        rguard__wal_note(s, WAL_C_VERSION, sequence, 0,
                          "%s has the format version of another release", name);
     } else if (i + 1 == s->n_sequences && !unreadable && nothing_behind_header(s, name, f, size)) {
         struct wal_segment nothing = {.sequence = sequence};
@@ -437,7 +438,7 @@ static void check_header(struct wal_scan *s, size_t i, struct rguard_file *f, co
         push(s, &s->leftovers, &nothing);
     } else {
         uint32_t io = unreadable ? WAL_C_IO : 0;
-        rguard__wal_find(s, WAL_C_SEGMENT | io, sequence, 0, "both headers of %s are damaged",
+        rguard__wal_note(s, WAL_C_SEGMENT | io, sequence, 0, "both headers of %s are damaged",
                          name);
     }
 }
@@ -460,20 +461,20 @@ static void check_sequence(struct wal_scan *s)
     for (size_t k = 0; k < g->n; k++) {
         if (!joined(s, k)) {
             uint64_t gone = k == 0 ? s->meta.first_segment : g->v[k - 1].sequence + 1;
-            rguard__wal_find(s, WAL_C_SEGMENT, gone, 0, "segment %" PRIu64 " is missing or empty",
+            rguard__wal_note(s, WAL_C_SEGMENT, gone, 0, "segment %" PRIu64 " is missing or empty",
                              gone);
             return;
         }
     }
     if (g->n == 0) {
-        rguard__wal_find(s, WAL_C_SEGMENT, s->meta.first_segment, 0,
+        rguard__wal_note(s, WAL_C_SEGMENT, s->meta.first_segment, 0,
                          "segment %" PRIu64 " is missing or empty", s->meta.first_segment);
     }
 }
 
 /* Treats metadata that belongs to another log than the first segment as lost, not as foreign. This
  * applies only to a read-only open of a damaged log that names no node id. */
-static void disown_meta(struct wal_scan *s)
+static void ignore_foreign_meta(struct wal_scan *s)
 {
     const struct rguard_wal_options *o = s->options;
     bool look = o->read_only && o->open_damaged && o->node_id == 0 && s->meta.generation != 0;
@@ -490,7 +491,7 @@ static void disown_meta(struct wal_scan *s)
         s->disk->ops->close(s->disk, f);
         if (good && memcmp(h.uuid, s->meta.uuid, WAL_UUID) != 0) {
             memset(&s->meta, 0, sizeof s->meta);
-            rguard__wal_find(s, WAL_C_META, 0, 0, "the metadata is that of another log");
+            rguard__wal_note(s, WAL_C_META, 0, 0, "the metadata is that of another log");
         }
         look = !good;
     }
@@ -512,7 +513,7 @@ static void scan_headers(struct wal_scan *s)
         }
         check_header(s, i, f, name);
         s->disk->ops->close(s->disk, f);
-        if (s->hopeless) {
+        if (s->aborted) {
             return;
         }
     }
@@ -521,7 +522,7 @@ static void scan_headers(struct wal_scan *s)
         return; /* A crash may have interrupted the log's creation. The walk finds out. */
     }
     if (!s->have_meta) {
-        rguard__wal_find(s, WAL_C_META, 0, 0, "meta is missing, and with it term and vote");
+        rguard__wal_note(s, WAL_C_META, 0, 0, "meta is missing, and with it term and vote");
     }
     check_sequence(s);
 }
@@ -530,13 +531,13 @@ static void scan_headers(struct wal_scan *s)
 
 /* Looks for a batch in the first block of @segment. The write that destroyed the header may be a
  * misdirected batch that is missing elsewhere. */
-static void sight_in_header(struct wal_scan *s, const struct wal_segment *segment)
+static void find_batch_in_header(struct wal_scan *s, const struct wal_segment *segment)
 {
-    struct wal_place nowhere = {s->meta.uuid, 0, 0, 0, WAL_BLOCK};
+    struct wal_batch_pos nowhere = {s->meta.uuid, 0, 0, 0, WAL_BLOCK};
     struct wal_batch_header h;
     if (rguard__wal_batch_check(s->buf, &nowhere, &h) == WAL_MISPLACED &&
         memcmp(h.uuid, s->meta.uuid, WAL_UUID) == 0) {
-        rguard__wal_sight(s, segment->first_lsn, &h, s->buf);
+        rguard__wal_note_header(s, segment->first_lsn, &h, s->buf);
     }
 }
 
@@ -554,7 +555,7 @@ static void scan_segment(struct wal_scan *s, size_t k)
         rguard__wal_load_start(s, k, f);
     }
     if ((segment->bad_headers & WAL_BAD_FIRST) != 0 && rguard__wal_load(s, WAL_BLOCK)) {
-        sight_in_header(s, segment);
+        find_batch_in_header(s, segment);
     }
     rguard__wal_walk(s, k, WAL_FIRST_BATCH);
     if (rguard__wal_load(s, segment->bytes)) {
@@ -624,7 +625,7 @@ static void scan_until_stable(struct wal_scan *s, struct rguard_wal_report *repo
     }
 }
 
-void rguard__wal_survey(struct wal_scan *s, struct rguard_wal_report *report)
+void rguard__wal_scan_stable(struct wal_scan *s, struct rguard_wal_report *report)
 {
     if (s->options->read_only) {
         scan_until_stable(s, report);

@@ -66,7 +66,7 @@ struct wal_warning
 
 /* A good batch header that was seen in a damaged extent, or at the wrong position. It may tell what
  * a lost batch held. */
-struct wal_sighting
+struct wal_seen_header
 {
     /* The LSN at which the header was seen. */
     uint64_t at;
@@ -76,7 +76,7 @@ struct wal_sighting
 };
 
 /* A damaged extent that the journal lists, because a repair of the log has begun. */
-struct wal_owed
+struct wal_pending_repair
 {
     /* The extent. `bytes` is 0 once it has been repaired. */
     uint64_t lsn, bytes;
@@ -165,7 +165,7 @@ struct wal_scan
     bool empty;
     /* True if the scan has stopped early: the log is foreign or of another version, or a segment
      * cannot be opened. */
-    bool hopeless;
+    bool aborted;
     /* True if the directory has a repair journal. */
     bool have_repair;
 
@@ -227,22 +227,22 @@ struct wal_scan
     uint64_t gap_end;
 
     /* The good headers that were seen outside valid batches. */
-    struct wal_sighting *seen;
+    struct wal_seen_header *seen;
     size_t n_seen, seen_capacity;
     /* The damaged extents that the repair journal lists. */
-    struct wal_owed *owed;
-    size_t n_owed;
+    struct wal_pending_repair *pending;
+    size_t n_pending;
     struct wal_fault_list faults;
     struct wal_cut cut;
 };
 
 /* Returns the position of @offset in segment @k, which seeds the CRCs of a batch there. */
-static inline struct wal_place place_at(const struct wal_scan *s, size_t k, uint64_t offset)
+static inline struct wal_batch_pos pos_at(const struct wal_scan *s, size_t k, uint64_t offset)
 {
     const struct wal_segment *g = &s->segments.v[k];
-    struct wal_place place = {s->meta.uuid, g->sequence, g->salt, g->first_lsn + offset,
-                              g->bytes - WAL_BLOCK - offset};
-    return place;
+    struct wal_batch_pos pos = {s->meta.uuid, g->sequence, g->salt, g->first_lsn + offset,
+                                g->bytes - WAL_BLOCK - offset};
+    return pos;
 }
 
 /* Returns true if the next batch can start at @offset of segment @k: right after the last batch, or
@@ -266,7 +266,7 @@ static inline void note_acked(struct wal_scan *s, uint64_t lsn)
 /* ---- findings.c ---- */
 
 /* Records that @conditions were found at @offset of @segment, with a sentence for the report. */
-void rguard__wal_find(struct wal_scan *s, uint32_t conditions, uint64_t segment, uint64_t offset,
+void rguard__wal_note(struct wal_scan *s, uint32_t conditions, uint64_t segment, uint64_t offset,
                       const char *format, ...) __attribute__((format(printf, 5, 6)));
 /* Records a warning. @what is not copied. */
 void rguard__wal_warn(struct wal_scan *s, uint64_t segment, uint64_t offset, const char *what);
@@ -285,11 +285,11 @@ void rguard__wal_check_generation(struct wal_scan *s, const struct wal_batch_hea
                                   uint64_t offset);
 /* Records a good header @h that lies at the LSN @at outside a valid batch, since it may tell what
  * was lost. @batch is the batch's first sector, or NULL. */
-void rguard__wal_sight(struct wal_scan *s, uint64_t at, const struct wal_batch_header *h,
-                       const uint8_t *batch);
+void rguard__wal_note_header(struct wal_scan *s, uint64_t at, const struct wal_batch_header *h,
+                             const uint8_t *batch);
 /* Returns a header that was seen in the @bytes from @lsn but belongs elsewhere, or NULL. */
-const struct wal_sighting *rguard__wal_stranger(const struct wal_scan *s, uint64_t lsn,
-                                                uint64_t bytes);
+const struct wal_seen_header *rguard__wal_find_misplaced(const struct wal_scan *s, uint64_t lsn,
+                                                         uint64_t bytes);
 
 /* ---- scan_read.c ---- */
 
@@ -315,7 +315,7 @@ void rguard__wal_load_free(struct wal_scan *s);
 
 /* Reads the repair journal, and counts each extent that it lists as unrepaired as acknowledged. So
  * a half-repaired log is still found damaged. */
-void rguard__wal_take_debts(struct wal_scan *s);
+void rguard__wal_scan_journal(struct wal_scan *s);
 
 /* ---- walk.c, walk_end.c ---- */
 
@@ -342,15 +342,16 @@ bool rguard__wal_bridge(struct wal_scan *s, uint64_t last, uint64_t bytes, uint3
 /* ---- faults.c ---- */
 
 /* Lists as faults the damage between s->last and the valid batch @h, which lies at @batch. */
-void rguard__wal_hole(struct wal_scan *s, const uint8_t *batch, const struct wal_batch_header *h);
+void rguard__wal_list_faults(struct wal_scan *s, const uint8_t *batch,
+                             const struct wal_batch_header *h);
 /* Lists as faults the damage after the last valid batch, unless it is only a torn write. */
-void rguard__wal_tail_hole(struct wal_scan *s);
+void rguard__wal_list_tail_faults(struct wal_scan *s);
 
 /* Reads every damaged extent again, to find out what has survived of each record. */
 int rguard__wal_examine(struct wal_scan *s);
 /* Reads the damaged batch with the known header f->h into @buf. @bad and *@n_bad are as for
  * rguard__disk_salvage(). */
-int rguard__wal_read_place(struct rguard_disk *disk, const struct wal_fault *f, uint8_t *buf,
-                           uint8_t *bad, size_t *n_bad);
+int rguard__wal_read_extent(struct rguard_disk *disk, const struct wal_fault *f, uint8_t *buf,
+                            uint8_t *bad, size_t *n_bad);
 
 #endif

@@ -189,7 +189,7 @@ bool rguard__wal_openable(const struct wal_scan *s)
 {
     const uint32_t never =
         WAL_C_VERSION | WAL_C_FOREIGN | WAL_C_META | WAL_C_STALE_META | WAL_C_LOGIC;
-    return s->error == 0 && !s->empty && !s->hopeless && (s->conditions & never) == 0 &&
+    return s->error == 0 && !s->empty && !s->aborted && (s->conditions & never) == 0 &&
            s->faults.n > 0 && !lost_at_the_end(s);
 }
 
@@ -197,7 +197,7 @@ bool rguard__wal_openable(const struct wal_scan *s)
  * it. */
 bool rguard__wal_readable(const struct wal_scan *s)
 {
-    return s->error == 0 && !s->empty && !s->hopeless && s->index.n > 0 &&
+    return s->error == 0 && !s->empty && !s->aborted && s->index.n > 0 &&
            (s->conditions & (WAL_C_VERSION | WAL_C_FOREIGN)) == 0 && !RGUARD_TEST_OFF("read_lost");
 }
 

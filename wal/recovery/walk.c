@@ -27,8 +27,8 @@ static bool load_batch(struct wal_scan *s, size_t k, uint64_t offset)
         return false;
     }
     memcpy(&h, s->buf + offset, sizeof h);
-    uint64_t room = s->segments.v[k].bytes - offset;
-    return rguard__wal_load(s, offset + (h.length < room ? h.length : room));
+    uint64_t space = s->segments.v[k].bytes - offset;
+    return rguard__wal_load(s, offset + (h.length < space ? h.length : space));
 }
 
 /* Returns true if a sector of the @len bytes at @offset of the segment could not be read. */
@@ -43,14 +43,14 @@ static bool unreadable(const struct wal_scan *s, uint64_t offset, uint64_t len)
 static enum wal_found look(struct wal_scan *s, size_t k, uint64_t offset,
                            struct wal_batch_header *h)
 {
-    struct wal_place place = place_at(s, k, offset);
-    enum wal_found found = rguard__wal_batch_check(s->buf + offset, &place, h);
+    struct wal_batch_pos pos = pos_at(s, k, offset);
+    enum wal_found found = rguard__wal_batch_check(s->buf + offset, &pos, h);
     bool known = found == WAL_VALID || found == WAL_BODY_BAD;
     if (!unreadable(s, offset, known ? h->length : WAL_BLOCK)) {
         return found;
     }
     rguard__wal_mark_cut(s);
-    rguard__wal_find(s, WAL_C_IO, place.segment, offset, "the device failed to read it");
+    rguard__wal_note(s, WAL_C_IO, pos.segment, offset, "the device failed to read it");
     return known ? WAL_BODY_BAD : found == WAL_NOTHING ? WAL_GARBAGE : found;
 }
 
@@ -79,7 +79,7 @@ static void accept(struct wal_scan *s, size_t k, uint64_t offset, const struct w
         return;
     } else {
         rguard__wal_mark_cut(s);
-        rguard__wal_hole(s, batch, h);
+        rguard__wal_list_faults(s, batch, h);
     }
     if (h->acked_lsn > h->lsn) {
         rguard__wal_contradiction(s, h, "a batch claims that later ones were acknowledged");
@@ -157,15 +157,15 @@ static bool is_stale(const struct wal_scan *s, const struct wal_batch_header *h)
 
 /* Counts those sectors of the batch at @offset as torn, not rotten, that still hold a stale batch.
  * They are what was there before the write. */
-static void forgive_stale(struct wal_scan *s, size_t k, uint64_t offset, uint32_t length,
-                          uint8_t *states)
+static void excuse_stale_sectors(struct wal_scan *s, size_t k, uint64_t offset, uint32_t length,
+                                 uint8_t *states)
 {
     for (uint32_t at = WAL_BLOCK; at < length; at += WAL_BLOCK) {
         struct wal_batch_header old;
-        struct wal_place place = place_at(s, k, offset + at);
+        struct wal_batch_pos pos = pos_at(s, k, offset + at);
         const uint8_t *buf = s->buf + offset + at;
-        if (rguard__wal_batch_check(buf, &place, &old) != WAL_MISPLACED || !is_stale(s, &old) ||
-            old.length > place.room) {
+        if (rguard__wal_batch_check(buf, &pos, &old) != WAL_MISPLACED || !is_stale(s, &old) ||
+            old.length > pos.space) {
             continue;
         }
         uint8_t *old_states = malloc(old.length / WAL_SECTOR);
@@ -194,7 +194,7 @@ static uint32_t judge_body(struct wal_scan *s, size_t k, uint64_t offset,
         return condition;
     }
     rguard__wal_batch_sectors(s->buf + offset, h, states);
-    forgive_stale(s, k, offset, h->length, states);
+    excuse_stale_sectors(s, k, offset, h->length, states);
     for (uint32_t i = 0; i < n && s->n_bad > 0; i++) {
         states[i] = s->bad[offset / WAL_SECTOR + i] ? (uint8_t)WAL_SECTOR_ROTTEN : states[i];
     }
@@ -213,13 +213,13 @@ static uint32_t judge_body(struct wal_scan *s, size_t k, uint64_t offset,
 /* Classifies a batch that does not belong at this position, and sets *@skip to its length if all of
  * it is here. A stale batch that is incomplete counts as torn: a write over it has arrived only in
  * part. */
-static uint32_t judge_stranger(struct wal_scan *s, size_t k, uint64_t offset,
-                               const struct wal_batch_header *h, uint64_t *skip)
+static uint32_t judge_misplaced(struct wal_scan *s, size_t k, uint64_t offset,
+                                const struct wal_batch_header *h, uint64_t *skip)
 {
-    struct wal_place place = place_at(s, k, offset);
-    struct wal_place own = {h->uuid, h->segment, h->salt, h->lsn, h->length};
+    struct wal_batch_pos pos = pos_at(s, k, offset);
+    struct wal_batch_pos own = {h->uuid, h->segment, h->salt, h->lsn, h->length};
     struct wal_batch_header again;
-    bool whole = h->length <= place.room &&
+    bool whole = h->length <= pos.space &&
                  rguard__wal_batch_check(s->buf + offset, &own, &again) == WAL_VALID;
     *skip = whole ? h->length : WAL_BLOCK;
     if (!is_stale(s, h)) {
@@ -251,12 +251,12 @@ static uint64_t gap_note(struct wal_scan *s, size_t k, uint64_t offset, enum wal
                 uint64_t at_segment, at;
                 rguard__wal_gap_start(s, &at_segment, &at);
                 rguard__wal_mark_cut(s);
-                rguard__wal_find(s, WAL_C_BEHIND, at_segment, at,
+                rguard__wal_note(s, WAL_C_BEHIND, at_segment, at,
                                  "a batch is missing before a later one");
             }
             condition = judge_body(s, k, offset, h);
             skip = h->length;
-            rguard__wal_sight(s, g->first_lsn + offset, h, s->buf + offset);
+            rguard__wal_note_header(s, g->first_lsn + offset, h, s->buf + offset);
             rguard__wal_check_generation(s, h, offset);
             if (s->gap == 0) {
                 s->gap_records = h->n_records;
@@ -265,13 +265,13 @@ static uint64_t gap_note(struct wal_scan *s, size_t k, uint64_t offset, enum wal
             note_acked(s, h->acked_lsn);
             break;
         case WAL_MISPLACED:
-            condition = judge_stranger(s, k, offset, h, &skip);
+            condition = judge_misplaced(s, k, offset, h, &skip);
             if (condition == WAL_C_MISPLACED) {
-                rguard__wal_sight(s, g->first_lsn + offset, h, s->buf + offset);
+                rguard__wal_note_header(s, g->first_lsn + offset, h, s->buf + offset);
             }
             break;
         case WAL_OTHER:
-            rguard__wal_find(s, WAL_C_VERSION, g->sequence, offset,
+            rguard__wal_note(s, WAL_C_VERSION, g->sequence, offset,
                              "a batch has the format version of another release");
             break;
         default:

@@ -58,7 +58,7 @@ static void judge_short_files(struct wal_scan *s, uint64_t segment, uint64_t off
         if (unknown ||
             (g->missing != 0 && k == s->last_segment && s->acked_lsn > s->end && !closed)) {
             rguard__wal_mark_cut(s);
-            rguard__wal_find(s, WAL_C_ACKED, segment, offset,
+            rguard__wal_note(s, WAL_C_ACKED, segment, offset,
                              "segment %" PRIu64 " is cut short, to %" PRIu64 " of %" PRIu64
                              " bytes",
                              g->sequence, g->bytes - g->missing, g->bytes);
@@ -74,12 +74,12 @@ static void find_lost_end(struct wal_scan *s, uint64_t segment, uint64_t offset)
     const struct wal_segment *last = s->segments.n > 0 ? &s->segments.v[s->segments.n - 1] : NULL;
     rguard__wal_mark_cut(s);
     if (last != NULL && s->acked_lsn > last->first_lsn + last->bytes) {
-        rguard__wal_find(s, WAL_C_ACKED, segment, offset,
+        rguard__wal_note(s, WAL_C_ACKED, segment, offset,
                          "acknowledged batches went on in segment %" PRIu64
                          ", which is missing or empty",
                          last->sequence + 1);
     } else {
-        rguard__wal_find(s, WAL_C_ACKED, segment, offset,
+        rguard__wal_note(s, WAL_C_ACKED, segment, offset,
                          "the log ends below an address that was acknowledged");
     }
 }
@@ -99,7 +99,7 @@ static void judge_end(struct wal_scan *s, uint64_t segment, uint64_t offset)
         return;
     }
     if (s->meta.clean != 0 && only_close_is_missing(s)) {
-        rguard__wal_find(s, WAL_C_CLOSED, segment, offset,
+        rguard__wal_note(s, WAL_C_CLOSED, segment, offset,
                          "the closing batch, which holds no record, is damaged");
         rguard__wal_warn(s, segment, offset,
                          "the closing batch, which holds no record, is damaged");
@@ -110,12 +110,12 @@ static void judge_end(struct wal_scan *s, uint64_t segment, uint64_t offset)
     }
     if (s->meta.clean != 0 && s->last.type != WAL_CLOSE) {
         rguard__wal_mark_cut(s);
-        rguard__wal_find(s, WAL_C_NOT_CLOSED, segment, offset,
+        rguard__wal_note(s, WAL_C_NOT_CLOSED, segment, offset,
                          "the log was closed cleanly, but its last batch is not the closing one");
     }
 }
 
-static const struct wal_sighting *last_stranger(const struct wal_scan *s)
+static const struct wal_seen_header *last_misplaced(const struct wal_scan *s)
 {
     size_t i = s->n_seen - 1;
     while (i > 0 && s->seen[i].h.lsn == s->seen[i].at) {
@@ -127,15 +127,15 @@ static const struct wal_sighting *last_stranger(const struct wal_scan *s)
 /* Records a misdirected batch, and names both where it lies and where it belongs. */
 static void find_misplaced(struct wal_scan *s, uint64_t segment, uint64_t offset)
 {
-    const struct wal_sighting *seen = last_stranger(s);
+    const struct wal_seen_header *seen = last_misplaced(s);
     const struct wal_segment *own = rguard__wal_segments_find(&s->segments, seen->h.lsn);
     if (own != NULL && memcmp(seen->h.uuid, s->meta.uuid, WAL_UUID) == 0) {
-        rguard__wal_find(s, s->gap, segment, offset,
+        rguard__wal_note(s, s->gap, segment, offset,
                          "a batch of another place lies here: of segment %" PRIu64
                          ", offset %" PRIu64,
                          own->sequence, seen->h.lsn - own->first_lsn);
     } else {
-        rguard__wal_find(s, s->gap, segment, offset, "a batch of another log lies here");
+        rguard__wal_note(s, s->gap, segment, offset, "a batch of another log lies here");
     }
 }
 
@@ -155,7 +155,7 @@ static void choose_base(struct wal_scan *s)
     if (reaches) {
         rguard__wal_index_drop_upto(&s->index, s->base_index);
     } else {
-        rguard__wal_find(s, WAL_C_LOGIC, 0, 0,
+        rguard__wal_note(s, WAL_C_LOGIC, 0, 0,
                          "records %" PRIu64 " to %" PRIu64 " are not in any segment",
                          s->base_index + 1, s->index.first - 1);
     }
@@ -166,7 +166,7 @@ static void choose_base(struct wal_scan *s)
     for (size_t i = 0; i < s->index.n; i++) {
         const struct wal_locator *loc = rguard__wal_index_get(&s->index, s->index.first + i);
         if (loc->lsn == 0 && loc->fault == 0) {
-            rguard__wal_find(s, WAL_C_LOGIC, 0, 0, "record %" PRIu64 " is in no batch",
+            rguard__wal_note(s, WAL_C_LOGIC, 0, 0, "record %" PRIu64 " is in no batch",
                              s->index.first + i);
             break;
         }
@@ -184,7 +184,7 @@ void rguard__wal_walk_end(struct wal_scan *s)
             s->segments.n = 0;
             return;
         }
-        rguard__wal_find(s, WAL_C_META, 0, 0, "meta is missing, and with it term and vote");
+        rguard__wal_note(s, WAL_C_META, 0, 0, "meta is missing, and with it term and vote");
     }
     uint64_t segment, offset;
     rguard__wal_gap_start(s, &segment, &offset);
@@ -192,13 +192,13 @@ void rguard__wal_walk_end(struct wal_scan *s)
     if ((s->gap & WAL_C_MISPLACED) != 0) {
         find_misplaced(s, segment, offset);
     } else if ((s->gap & (WAL_C_ROTTEN | WAL_C_TORN)) != 0) {
-        rguard__wal_find(s, s->gap, segment, offset, "%s",
+        rguard__wal_note(s, s->gap, segment, offset, "%s",
                          (s->gap & WAL_C_ROTTEN) != 0
                              ? "the end of the log is damaged, and not as a tear would damage it"
                              : "the last batch was not written completely");
     }
     s->conditions |= s->gap;
     rguard__wal_mark_cut(s);
-    rguard__wal_tail_hole(s);
+    rguard__wal_list_tail_faults(s);
     choose_base(s);
 }

@@ -27,7 +27,8 @@ static bool more_than_known(const struct wal_scan *s)
 }
 
 /* Says in the report @r which records the cut would drop, and which it would leave. */
-static void tell(const struct wal_scan *s, const struct wal_cut *cut, struct rguard_wal_report *r)
+static void report_cut(const struct wal_scan *s, const struct wal_cut *cut,
+                       struct rguard_wal_report *r)
 {
     uint64_t last = s->last_index > r->damage_last_index ? s->last_index : r->damage_last_index;
     uint64_t left = cut->last_index > s->base_index ? cut->last_index : s->base_index;
@@ -84,7 +85,7 @@ static int may_cut(const struct wal_scan *s, bool accept, struct rguard_wal_repo
     }
     bool first_gone = s->segments.n == 0 || (s->cut.end == 0 && s->meta.first_segment != 0 &&
                                              s->segments.v[0].sequence != s->meta.first_segment);
-    if (rc != 0 && (s->error != 0 || s->hopeless || first_gone ||
+    if (rc != 0 && (s->error != 0 || s->aborted || first_gone ||
                     (s->conditions & (WAL_C_META | WAL_C_STALE_META)) != 0)) {
         return rc; /* No cut would help. */
     }
@@ -98,7 +99,7 @@ static int may_cut(const struct wal_scan *s, bool accept, struct rguard_wal_repo
                        "a cut would bring back %s, which a snapshot may have made void", range);
         return RGUARD_ECORRUPT;
     }
-    tell(s, &s->cut, r);
+    report_cut(s, &s->cut, r);
     bool acked = r->verdict == RGUARD_WAL_CORRUPT || r->verdict == RGUARD_WAL_UNREADABLE;
     return acked && !accept ? RGUARD_EREFUSED : 0;
 }
@@ -119,7 +120,7 @@ static size_t files_behind(const struct wal_scan *s, const struct wal_cut *cut, 
 
 /* Writes metadata that allows the log to end at the cut. If the dropped records may have been
  * @acked, it also marks the node as a recovering member. */
-static int permit(rguard_wal *w, const struct wal_cut *cut, bool acked)
+static int allow_cut(rguard_wal *w, const struct wal_cut *cut, bool acked)
 {
     struct wal_meta next = w->meta;
     next.clean = 0;
@@ -155,7 +156,7 @@ static int drop(rguard_wal *w, struct wal_scan *s, const char *copy, bool acked)
     if (rc != 0) {
         return rc;
     }
-    rc = permit(w, &cut, acked);
+    rc = allow_cut(w, &cut, acked);
     if (rc != 0) {
         return rc;
     }
@@ -174,7 +175,7 @@ static int drop(rguard_wal *w, struct wal_scan *s, const char *copy, bool acked)
 
 /* Writes a TRUNC batch at the cut, to record it. If a snapshot covers more than is left, it writes
  * a RESET, so that the log continues after the snapshot. */
-static int mark(rguard_wal *w, uint64_t left, uint64_t base_index, uint64_t base_term)
+static int record_cut(rguard_wal *w, uint64_t left, uint64_t base_index, uint64_t base_term)
 {
     int rc = left < base_index ? rguard__wal_control(w, WAL_RESET, base_index, base_term)
                                : rguard__wal_control(w, WAL_TRUNC, left + 1, 0);
@@ -193,7 +194,7 @@ static int cut_here(rguard_wal *w, struct wal_scan *s, const char *copy,
     if (rc != 0) {
         goto explain;
     }
-    rc = rguard__wal_readopt(w, &again);
+    rc = rguard__wal_rescan(w, &again);
     if (rc == 0 && w->damaged && !RGUARD_TEST_OFF("cut_whole")) {
         rc = RGUARD_ECORRUPT; /* A write of the cut was lost, or has hit what was to stay. */
     }
@@ -204,7 +205,7 @@ static int cut_here(rguard_wal *w, struct wal_scan *s, const char *copy,
     if (rc != 0) {
         goto explain;
     }
-    rc = mark(w, s->cut.last_index, s->base_index, s->base_term);
+    rc = record_cut(w, s->cut.last_index, s->base_index, s->base_term);
     if (rc != 0) {
         goto explain;
     }
@@ -225,7 +226,7 @@ static int drop_tail(struct rguard_disk *disk, const struct rguard_wal_options *
         return rc;
     }
     struct wal_scan s = {.disk = disk, .options = &w->options};
-    rguard__wal_survey(&s, &r);
+    rguard__wal_scan_stable(&s, &r);
     rc = may_cut(&s, accept, &r);
     bool cuts = rc == 0 && r.verdict != RGUARD_WAL_CLEAN_END && !w->options.read_only;
     if (cuts) {
@@ -327,11 +328,11 @@ int rguard_wal_cover(rguard_wal *w, uint64_t index, uint64_t term)
     if (rc != 0) {
         return rc;
     }
-    rc = rguard__wal_readopt(w, &r);
+    rc = rguard__wal_rescan(w, &r);
     if (rc != 0 || !w->damaged) {
         return rc;
     }
-    rc = rguard__wal_mend_damaged(w);
+    rc = rguard__wal_repair_damaged(w);
     if (rc != 0) {
         return rc;
     }
@@ -351,7 +352,7 @@ int rguard_wal_cover(rguard_wal *w, uint64_t index, uint64_t term)
 
 /* Derives metadata from the segments. Records in the first segment that had been compacted away are
  * part of the log again; they are older than the rest. */
-static void gather(const struct wal_scan *s, struct wal_meta *m)
+static void derive_meta(const struct wal_scan *s, struct wal_meta *m)
 {
     *m = (struct wal_meta){.node_id = s->meta.node_id,
                            .generation = s->last.meta_generation + 1,
@@ -376,7 +377,7 @@ static int scan_for_renewal(struct rguard_disk *disk, struct wal_meta *m,
     } else if ((lost.conditions & (WAL_C_META | WAL_C_STALE_META)) != 0 &&
                rguard__wal_readable(&lost) && lost.segments.n > 0) {
         struct wal_scan again = {.disk = disk, .options = &options, .assumed = m};
-        gather(&lost, m);
+        derive_meta(&lost, m);
         rguard__wal_scan(&again);
         rguard__wal_report(&again, r);
         rc = rguard__wal_scan_result(&again);

@@ -23,7 +23,7 @@
 
 #define PIECE (128u * 1024u)
 
-struct held
+struct pinned_file
 {
     char name[64];
     struct rguard_file *file;
@@ -32,21 +32,21 @@ struct held
     uint8_t *copy;
 };
 
-struct still
+struct live_view
 {
     struct rguard_disk disk;
     struct rguard_disk *real;
     const char *also;
-    struct held *files;
+    struct pinned_file *files;
     size_t n, capacity;
     uint64_t last_segment;
 };
 
 /* ---- the view as a read-only disk ---- */
 
-static int still_open(struct rguard_disk *d, const char *name, int flags, struct rguard_file **out)
+static int view_open(struct rguard_disk *d, const char *name, int flags, struct rguard_file **out)
 {
-    struct still *s = (struct still *)d;
+    struct live_view *s = (struct live_view *)d;
     if (flags != O_RDONLY) {
         return -EROFS;
     }
@@ -59,24 +59,24 @@ static int still_open(struct rguard_disk *d, const char *name, int flags, struct
     return -ENOENT;
 }
 
-static void still_close(struct rguard_disk *d, struct rguard_file *f)
+static void view_close(struct rguard_disk *d, struct rguard_file *f)
 {
     (void)d;
     (void)f;
 }
 
-static int64_t still_size(struct rguard_disk *d, struct rguard_file *f)
+static int64_t view_size(struct rguard_disk *d, struct rguard_file *f)
 {
-    const struct held *h = (void *)f;
+    const struct pinned_file *h = (void *)f;
     (void)d;
     return (int64_t)h->bytes;
 }
 
-static int64_t still_read(struct rguard_disk *d, struct rguard_file *f, void *buf, size_t len,
-                          uint64_t offset)
+static int64_t view_read(struct rguard_disk *d, struct rguard_file *f, void *buf, size_t len,
+                         uint64_t offset)
 {
-    struct rguard_disk *real = ((struct still *)d)->real;
-    const struct held *h = (void *)f;
+    struct rguard_disk *real = ((struct live_view *)d)->real;
+    const struct pinned_file *h = (void *)f;
     if (h->copy == NULL) {
         return real->ops->read(real, h->file, buf, len, offset);
     }
@@ -88,9 +88,9 @@ static int64_t still_read(struct rguard_disk *d, struct rguard_file *f, void *bu
     return (int64_t)len;
 }
 
-static int still_list(struct rguard_disk *d, int (*fn)(void *user, const char *name), void *user)
+static int view_list(struct rguard_disk *d, int (*fn)(void *user, const char *name), void *user)
 {
-    const struct still *s = (struct still *)d;
+    const struct live_view *s = (struct live_view *)d;
     int rc = 0;
     for (size_t i = 0; i < s->n && rc == 0; i++) {
         rc = fn(user, s->files[i].name);
@@ -98,15 +98,15 @@ static int still_list(struct rguard_disk *d, int (*fn)(void *user, const char *n
     return rc;
 }
 
-static int still_fd(struct rguard_disk *d)
+static int view_fd(struct rguard_disk *d)
 {
     (void)d;
     return -1;
 }
 
-static void still_destroy(struct rguard_disk *d)
+static void view_destroy(struct rguard_disk *d)
 {
-    struct still *s = (struct still *)d;
+    struct live_view *s = (struct live_view *)d;
     for (size_t i = 0; i < s->n; i++) {
         s->real->ops->close(s->real, s->files[i].file);
         free(s->files[i].copy);
@@ -119,25 +119,25 @@ static void still_destroy(struct rguard_disk *d)
 }
 
 static const struct rguard_disk_ops ops = {.name = "still",
-                                           .open = still_open,
-                                           .close = still_close,
-                                           .size = still_size,
-                                           .read = still_read,
-                                           .list = still_list,
-                                           .fd = still_fd,
-                                           .destroy = still_destroy,
+                                           .open = view_open,
+                                           .close = view_close,
+                                           .size = view_size,
+                                           .read = view_read,
+                                           .list = view_list,
+                                           .fd = view_fd,
+                                           .destroy = view_destroy,
                                            .meta_lags = true};
 
 /* ---- taking the view ---- */
 
-static int hold(struct still *s, const char *name)
+static int pin(struct live_view *s, const char *name)
 {
-    struct held *files = room_for_one(s->files, s->n, &s->capacity, sizeof *files);
+    struct pinned_file *files = grow_array(s->files, s->n, &s->capacity, sizeof *files);
     if (files == NULL) {
         return -ENOMEM;
     }
     s->files = files;
-    struct held *h = memset(&files[s->n], 0, sizeof *h);
+    struct pinned_file *h = memset(&files[s->n], 0, sizeof *h);
     int rc = s->real->ops->open(s->real, name, O_RDONLY, &h->file);
     if (rc != 0) {
         return rc == -ENOENT ? 0 : rc; /* If the file is needed, the scan will report it missing. */
@@ -145,30 +145,30 @@ static int hold(struct still *s, const char *name)
     s->n++;
     strcpy(h->name, name);
     if (!RGUARD_TEST_OFF("hold")) {
-        rguard__posix_hold(h->file);
+        rguard__posix_pin(h->file);
     }
     int64_t bytes = s->real->ops->size(s->real, h->file);
     h->bytes = (uint64_t)bytes;
     return bytes < 0 ? (int)bytes : 0;
 }
 
-static int hold_if_wanted(void *user, const char *name)
+static int pin_if_wanted(void *user, const char *name)
 {
-    struct still *s = user;
+    struct live_view *s = user;
     uint64_t sequence = rguard__wal_segment_parse(name);
     bool wanted = sequence != 0 || strcmp(name, "repair") == 0 ||
                   strncmp(name, s->also, strlen(s->also)) == 0;
     s->last_segment = sequence > s->last_segment ? sequence : s->last_segment;
-    return wanted && strlen(name) < sizeof s->files->name ? hold(s, name) : 0;
+    return wanted && strlen(name) < sizeof s->files->name ? pin(s, name) : 0;
 }
 
-static int copy_backwards(struct still *s, const char *name)
+static int copy_backwards(struct live_view *s, const char *name)
 {
     struct rguard_file *f;
-    if (still_open(&s->disk, name, O_RDONLY, &f) != 0) {
+    if (view_open(&s->disk, name, O_RDONLY, &f) != 0) {
         return 0;
     }
-    struct held *h = (void *)f;
+    struct pinned_file *h = (void *)f;
     size_t at = (h->bytes / PIECE + 1) * PIECE;
     h->copy = h->bytes <= WAL_SEGMENT_MAX ? aligned_alloc(WAL_BLOCK, at) : NULL;
     if (h->copy == NULL) {
@@ -185,17 +185,17 @@ static int copy_backwards(struct still *s, const char *name)
     return 0;
 }
 
-static int stand_still(struct still *s, const char *dir)
+static int take_view(struct live_view *s, const char *dir)
 {
     int rc = rguard__disk_open(dir, "sync", &s->real);
     if (rc == 0) {
-        rc = hold(s, "meta");
+        rc = pin(s, "meta");
     }
     if (rc == 0) {
         rc = copy_backwards(s, "meta");
     }
     if (rc == 0) {
-        rc = s->real->ops->list(s->real, hold_if_wanted, s);
+        rc = s->real->ops->list(s->real, pin_if_wanted, s);
     }
     for (uint64_t back = 0; back < 2 && rc == 0; back++) {
         char name[WAL_NAME_MAX];
@@ -205,18 +205,18 @@ static int stand_still(struct still *s, const char *dir)
     return rc;
 }
 
-int rguard__wal_open_still(const char *dir, const char *also, rguard_wal **out,
-                           struct rguard_disk **disk, struct rguard_wal_report *report)
+int rguard__wal_open_live(const char *dir, const char *also, rguard_wal **out,
+                          struct rguard_disk **disk, struct rguard_wal_report *report)
 {
     const struct rguard_wal_options options = {.size = sizeof options, .read_only = true};
-    struct still *s = malloc(sizeof *s);
+    struct live_view *s = malloc(sizeof *s);
     if (s == NULL) {
         return -ENOMEM;
     }
-    *s = (struct still){.disk.ops = &ops, .also = also};
-    int rc = stand_still(s, dir);
+    *s = (struct live_view){.disk.ops = &ops, .also = also};
+    int rc = take_view(s, dir);
     if (rc != 0) {
-        still_destroy(&s->disk);
+        view_destroy(&s->disk);
         return rc;
     }
     rc = rguard__wal_open_disk(&s->disk, &options, out, report);

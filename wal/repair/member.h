@@ -17,20 +17,20 @@ struct rguard_want
 };
 
 /* A summary of the unrepaired damage in a log. */
-struct rguard_lack
+struct rguard_damage_summary
 {
     /* The number of damaged extents, and of the records that peers have to supply. */
-    size_t places, records;
+    size_t extents, records;
     /* The number of extents that were damaged when the log was opened. */
     size_t at_open;
     /* The highest index among the damaged records. */
     uint64_t last;
     /* True if the log would not be intact even if peers supplied all those records. */
-    bool hopeless;
+    bool unrepairable;
 };
 
 /* Returns the summary of the unrepaired damage in @w. */
-struct rguard_lack rguard__wal_lack(const rguard_wal *w);
+struct rguard_damage_summary rguard__wal_damage(const rguard_wal *w);
 /* Returns true if record @index is damaged, and no peer has supplied it yet. */
 bool rguard__wal_misses(const rguard_wal *w, uint64_t index);
 /* Fills @out with up to @cap requests for missing records, from index @from on. Returns their
@@ -45,7 +45,7 @@ uint64_t rguard__wal_term(const rguard_wal *w, uint64_t index);
  * The peer's log must be known to match. This is cheaper when many records are missing. */
 int rguard__wal_offer(rguard_wal *w, const struct rguard_wal_record *record, uint64_t prev_term);
 /* Repairs on disk every extent whose missing records have all been offered. */
-int rguard__wal_mend_offered(rguard_wal *w);
+int rguard__wal_repair_offered(rguard_wal *w);
 
 /* ---- scrub.c ---- */
 
@@ -64,13 +64,13 @@ int rguard__wal_scrub_meta(rguard_wal *w);
 
 /* Opens whatever is left of an unrepairable log, read-only. The handle holds the lock of @dir,
  * unless that is NULL. */
-int rguard__wal_open_ruin(struct rguard_disk *disk, const char *dir,
-                          const struct rguard_wal_options *options, rguard_wal **out);
+int rguard__wal_open_unrepairable(struct rguard_disk *disk, const char *dir,
+                                  const struct rguard_wal_options *options, rguard_wal **out);
 /* Returns true if the term and vote of the unrepairable log @old are lost or stale. */
-bool rguard__wal_is_forgetful(const rguard_wal *ruin);
+bool rguard__wal_has_lost_vote(const rguard_wal *old);
 /* Removes the files that an earlier re-sync has put into quarantine, unless that re-sync is
  * unfinished. */
-int rguard__wal_clear_quarantine(const rguard_wal *ruin);
+int rguard__wal_clear_quarantine(const rguard_wal *old);
 /* Does the work of rguard_wal_drop_tail() on any disk. */
 int rguard__wal_drop_tail_disk(struct rguard_disk *disk, const struct rguard_wal_options *options,
                                bool accept, struct rguard_wal_report *report);
@@ -81,6 +81,6 @@ int rguard__wal_give_up_tail(struct rguard_disk *disk, const struct rguard_wal_o
  * of @cluster. The new log has the term and vote of @old. If those are lost, its term is at least
  * @term, and its vote in that term counts as cast. */
 int rguard__wal_start_over(struct rguard_disk *disk, const struct rguard_wal_options *options,
-                           const rguard_wal *ruin, uint64_t cluster, uint64_t term);
+                           const rguard_wal *old, uint64_t cluster, uint64_t term);
 
 #endif

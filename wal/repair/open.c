@@ -23,15 +23,15 @@ static int admit(const struct wal_scan *s, struct rguard_wal_report *r)
     return o->open_damaged && usable ? 0 : rc;
 }
 
-static int adopt_and_mend(rguard_wal *w, struct wal_scan *s)
+static int adopt_and_repair(rguard_wal *w, struct wal_scan *s)
 {
-    w->damage->hopeless = !rguard__wal_openable(s);
+    w->damage->unrepairable = !rguard__wal_openable(s);
     int rc = rguard__wal_adopt_damaged(w, s);
     w->damage->at_open = w->damage->faults.n;
     if (rc != 0 || w->options.read_only) {
         return rc;
     }
-    return rguard__wal_mend_damaged(w);
+    return rguard__wal_repair_damaged(w);
 }
 
 static int take_over(rguard_wal *w, struct wal_scan *s, struct rguard_wal_report *r)
@@ -44,7 +44,7 @@ static int take_over(rguard_wal *w, struct wal_scan *s, struct rguard_wal_report
         rguard__disk_remove_leftovers(w->disk); /* They may hold disk space that is needed now. */
     }
     if (rguard__wal_scan_result(s) != 0) {
-        rc = adopt_and_mend(w, s);
+        rc = adopt_and_repair(w, s);
     } else if (s->empty) {
         rc = rguard__wal_create(w, s);
         r->created = true;
@@ -69,7 +69,7 @@ int rguard__wal_open_disk(struct rguard_disk *disk, const struct rguard_wal_opti
         return rc;
     }
     struct wal_scan s = {.disk = disk, .options = &w->options};
-    rguard__wal_survey(&s, &r);
+    rguard__wal_scan_stable(&s, &r);
     rc = take_over(w, &s, &r);
     rguard__wal_scan_free(&s);
     rguard__wal_report_out(&r, report);

@@ -11,7 +11,7 @@
 
 static bool can_be_asked_for(const rguard_wal *w, const struct wal_fault *f)
 {
-    return !w->damage->hopeless && !is_lost_tail(f) && !is_beyond_repair(f);
+    return !w->damage->unrepairable && !is_lost_tail(f) && !is_beyond_repair(f);
 }
 
 static bool is_missing(const struct wal_lost_record *r)
@@ -19,26 +19,26 @@ static bool is_missing(const struct wal_lost_record *r)
     return r->needed && r->id.data == NULL;
 }
 
-struct rguard_lack rguard__wal_lack(const rguard_wal *w)
+struct rguard_damage_summary rguard__wal_damage(const rguard_wal *w)
 {
-    struct rguard_lack lack = {.at_open = w->damage->at_open,
-                               .hopeless = w->damage->hopeless || w->poisoned != 0};
+    struct rguard_damage_summary summary = {
+        .at_open = w->damage->at_open, .unrepairable = w->damage->unrepairable || w->poisoned != 0};
     for (size_t i = 0; i < w->damage->faults.n; i++) {
         const struct wal_fault *f = &w->damage->faults.v[i];
-        if (f->whole) {
+        if (f->repaired) {
             continue;
         }
-        lack.places++;
-        lack.hopeless = lack.hopeless || !can_be_asked_for(w, f);
-        lack.last = f->pub.last_index > lack.last ? f->pub.last_index : lack.last;
+        summary.extents++;
+        summary.unrepairable = summary.unrepairable || !can_be_asked_for(w, f);
+        summary.last = f->pub.last_index > summary.last ? f->pub.last_index : summary.last;
         for (size_t k = 0; k < f->n; k++) {
-            lack.records += is_missing(&f->records[k]);
+            summary.records += is_missing(&f->records[k]);
         }
     }
-    if (w->damaged && lack.places == 0) {
-        lack.places = 1; /* Only a scan declares the log intact. */
+    if (w->damaged && summary.extents == 0) {
+        summary.extents = 1; /* Only a scan declares the log intact. */
     }
-    return lack;
+    return summary;
 }
 
 bool rguard__wal_misses(const rguard_wal *w, uint64_t index)
@@ -67,7 +67,7 @@ size_t rguard__wal_wants(const rguard_wal *w, uint64_t from, struct rguard_want 
     for (size_t i = 0; i < w->damage->faults.n && n < cap; i++) {
         const struct wal_fault *f = &w->damage->faults.v[i];
         uint64_t anchor = 0;
-        for (size_t k = 0; k < f->n && n < cap && !f->whole && can_be_asked_for(w, f); k++) {
+        for (size_t k = 0; k < f->n && n < cap && !f->repaired && can_be_asked_for(w, f); k++) {
             const uint64_t index = f->records[k].id.index;
             if (index < from || !is_missing(&f->records[k])) {
                 continue;
@@ -87,14 +87,14 @@ bool rguard__wal_matches(const rguard_wal *w, struct rguard_want want)
     if (RGUARD_TEST_OFF("anchor")) {
         return true;
     }
-    if (w->damage->hopeless || want.term == 0 || want.anchor < want.index ||
+    if (w->damage->unrepairable || want.term == 0 || want.anchor < want.index ||
         rguard__wal_term(w, want.anchor) != want.term) {
         return false;
     }
     /* A lost stretch between the record and its anchor may have held a truncation. */
     for (size_t i = 0; w->damaged && i < w->damage->faults.n; i++) {
         const struct wal_fault *f = &w->damage->faults.v[i];
-        if (!f->whole && !is_known_batch(f) && f->pub.first_index > want.index &&
+        if (!f->repaired && !is_known_batch(f) && f->pub.first_index > want.index &&
             f->pub.first_index <= want.anchor) {
             return false;
         }

@@ -32,12 +32,12 @@
  * damage. */
 #define MORE_DAMAGE 1
 
-static int mend(rguard_wal *w, struct wal_fault *f);
+static int repair_fault(rguard_wal *w, struct wal_fault *f);
 static int finish(rguard_wal *w);
 
-static int mend_and_finish(rguard_wal *w, struct wal_fault *f)
+static int repair_and_finish(rguard_wal *w, struct wal_fault *f)
 {
-    int rc = mend(w, f);
+    int rc = repair_fault(w, f);
     return rc != 0 ? rc : finish(w);
 }
 
@@ -68,7 +68,7 @@ int rguard_wal_repair_put(rguard_wal *w, const struct rguard_wal_record *record,
         return -EROFS;
     }
     RGUARD_FP_POINT("wal/repair", "a record for a damaged place has come from a peer");
-    int rc = rguard__wal_mend_in_use(w); /* The record may not be needed any more. */
+    int rc = rguard__wal_repair_online(w); /* The record may not be needed any more. */
     if (rc != 0) {
         return rc;
     }
@@ -77,11 +77,11 @@ int rguard_wal_repair_put(rguard_wal *w, const struct rguard_wal_record *record,
     if (rc != 0 || complete == NULL) {
         return rc;
     }
-    if (complete->in_use && truncation_queued(w)) {
+    if (complete->online && truncation_queued(w)) {
         return 0; /* The next put, or the scrubber, will repair the fault. */
     }
-    rc = mend_and_finish(w, complete);
-    return rc == MORE_DAMAGE ? rguard__wal_mend_damaged(w) : rc;
+    rc = repair_and_finish(w, complete);
+    return rc == MORE_DAMAGE ? rguard__wal_repair_damaged(w) : rc;
 }
 
 /* ---- 2. rewrite ---- */
@@ -93,7 +93,7 @@ static bool wrong_records(int rc)
 
 static int reject_records(rguard_wal *w, struct wal_fault *f);
 
-static int mend(rguard_wal *w, struct wal_fault *f)
+static int repair_fault(rguard_wal *w, struct wal_fault *f)
 {
     struct wal_patch patches[2] = {{0}};
     int rc = is_strays(f) ? 0 : rguard__wal_build(w, f, patches);
@@ -117,7 +117,7 @@ static struct wal_fault *first_left(const rguard_wal *w)
     struct wal_fault *strays = NULL;
     for (size_t i = 0; i < w->damage->faults.n; i++) {
         struct wal_fault *f = &w->damage->faults.v[i];
-        if (f->whole) {
+        if (f->repaired) {
             continue;
         }
         if (!is_strays(f)) {
@@ -135,10 +135,10 @@ static int finish(rguard_wal *w)
 {
     struct wal_fault *left;
     while ((left = first_left(w)) != NULL) {
-        if (!is_strays(left) || !rguard__wal_collected(left)) {
+        if (!is_strays(left) || !rguard__wal_has_all_records(left)) {
             return 0;
         }
-        int rc = mend(w, left);
+        int rc = repair_fault(w, left);
         if (rc != 0) {
             return rc;
         }
@@ -149,7 +149,7 @@ static int finish(rguard_wal *w)
         return rc;
     }
     struct rguard_wal_report report;
-    rc = rguard__wal_readopt(w, &report);
+    rc = rguard__wal_rescan(w, &report);
     if (rc != 0) {
         return rc;
     }
@@ -161,18 +161,18 @@ static int finish(rguard_wal *w)
 /* Passes nest at most this deep, because a device may produce new damage for ever. */
 #define PASSES 8
 
-static bool waits_for_nobody(const rguard_wal *w, const struct wal_fault *f)
+static bool needs_no_peer(const rguard_wal *w, const struct wal_fault *f)
 {
-    if (f->whole || is_lost_tail(f)) {
+    if (f->repaired || is_lost_tail(f)) {
         return false; /* Only a peer can say where a lost tail ends. */
     }
-    return rguard__wal_collected(f) && (!is_strays(f) || first_left(w) == f);
+    return rguard__wal_has_all_records(f) && (!is_strays(f) || first_left(w) == f);
 }
 
 /* Repairs, in one pass over the list, every fault that has its records. When further damage comes
  * to light, the new list gets a pass of its own first. A fault whose records turn out wrong stays
  * damaged. */
-static int mend_ready(rguard_wal *w)
+static int repair_ready(rguard_wal *w)
 {
     size_t next[PASSES] = {0}; /* For each pass, this is the next fault to look at. */
     for (int pass = 0; pass >= 0 && w->damaged;) {
@@ -181,7 +181,7 @@ static int mend_ready(rguard_wal *w)
             continue;
         }
         struct wal_fault *f = &w->damage->faults.v[next[pass]++];
-        int rc = waits_for_nobody(w, f) ? mend_and_finish(w, f) : 0;
+        int rc = needs_no_peer(w, f) ? repair_and_finish(w, f) : 0;
         if (rc < 0 && !wrong_records(rc)) {
             return rc;
         }
@@ -192,34 +192,34 @@ static int mend_ready(rguard_wal *w)
     return 0;
 }
 
-static int recollect(rguard_wal *w);
+static int reload_records(rguard_wal *w);
 
-int rguard__wal_mend_damaged(rguard_wal *w)
+int rguard__wal_repair_damaged(rguard_wal *w)
 {
-    int rc = recollect(w);
-    return rc != 0 ? rc : mend_ready(w);
+    int rc = reload_records(w);
+    return rc != 0 ? rc : repair_ready(w);
 }
 
-int rguard__wal_mend_offered(rguard_wal *w)
+int rguard__wal_repair_offered(rguard_wal *w)
 {
     if (w->poisoned != 0 || w->options.read_only) {
         return w->poisoned != 0 ? RGUARD_EPOISONED : -EROFS;
     }
     if (!w->damaged) {
-        return rguard__wal_mend_in_use(w);
+        return rguard__wal_repair_online(w);
     }
-    int rc = rguard__wal_mend_runs(w);
+    int rc = rguard__wal_repair_runs(w);
     if (rc == 0) {
         rc = finish(w);
     }
-    return rc < 0 ? rc : mend_ready(w);
+    return rc < 0 ? rc : repair_ready(w);
 }
 
 /* ---- faults that need no peer, in a log that is in use and is never scanned again ---- */
 
 /* Stops asking for the records of @f that have been truncated or compacted away since the fault was
  * found. */
-static void forget_void(const rguard_wal *w, struct wal_fault *f)
+static void drop_dead_records(const rguard_wal *w, struct wal_fault *f)
 {
     for (size_t i = 0; i < f->n; i++) {
         struct wal_lost_record *r = &f->records[i];
@@ -242,23 +242,23 @@ static struct wal_fault *first_ready(const rguard_wal *w)
 {
     for (size_t i = 0; i < w->damage->faults.n; i++) {
         struct wal_fault *f = &w->damage->faults.v[i];
-        if (f->whole || !f->in_use) {
+        if (f->repaired || !f->online) {
             continue;
         }
-        forget_void(w, f);
-        if (file_is_gone(w, f) || rguard__wal_collected(f)) {
+        drop_dead_records(w, f);
+        if (file_is_gone(w, f) || rguard__wal_has_all_records(f)) {
             return f;
         }
     }
     return NULL;
 }
 
-int rguard__wal_mend_in_use(rguard_wal *w)
+int rguard__wal_repair_online(rguard_wal *w)
 {
     struct wal_fault *f;
     while (!truncation_queued(w) && (f = first_ready(w)) != NULL) {
-        f->whole = file_is_gone(w, f);
-        int rc = f->whole ? finish(w) : mend_and_finish(w, f);
+        f->repaired = file_is_gone(w, f);
+        int rc = f->repaired ? finish(w) : repair_and_finish(w, f);
         if (rc != 0) {
             return rc;
         }
@@ -276,8 +276,8 @@ int rguard__wal_mend_in_use(rguard_wal *w)
 
 /* ---- checking a peer's record against @r, which is what is left of ours, or NULL ---- */
 
-static int judge(const struct wal_fault *f, const struct wal_lost_record *r,
-                 const struct rguard_wal_record *record, uint64_t committed)
+static int check_record(const struct wal_fault *f, const struct wal_lost_record *r,
+                        const struct rguard_wal_record *record, uint64_t committed)
 {
     if (is_beyond_repair(f)) {
         return RGUARD_ENOTSUP;
@@ -314,7 +314,7 @@ static uint64_t term_before(const rguard_wal *w, const struct wal_fault *f, uint
 
 /* Applies Raft's consistency check: two logs with the same term at one index are identical up to
  * it. */
-static int judge_predecessor(const rguard_wal *w, const struct wal_fault *f,
+static int check_predecessor(const rguard_wal *w, const struct wal_fault *f,
                              const struct wal_lost_record *r,
                              const struct rguard_wal_record *record, uint64_t prev_term)
 {
@@ -398,7 +398,7 @@ static struct wal_fault *find_tail(rguard_wal *w, uint64_t index)
 {
     for (size_t i = 0; i < w->damage->faults.n; i++) {
         struct wal_fault *f = &w->damage->faults.v[i];
-        if (is_lost_tail(f) && !f->whole && index >= f->pub.first_index) {
+        if (is_lost_tail(f) && !f->repaired && index >= f->pub.first_index) {
             return f;
         }
     }
@@ -422,17 +422,17 @@ static int collect_record(rguard_wal *w, const struct rguard_wal_record *record,
     if (r == NULL && (f = find_tail(w, record->index)) == NULL) {
         return -ENOENT;
     }
-    struct rguard_wal_record brought = *record;
-    brought.crc = rguard_crc32c(0, record->data, record->len);
-    int rc = judge(f, r, &brought, committed);
+    struct rguard_wal_record received = *record;
+    received.crc = rguard_crc32c(0, record->data, record->len);
+    int rc = check_record(f, r, &received, committed);
     if (rc != 0) {
         return rc;
     }
-    rc = judge_predecessor(w, f, r, &brought, prev_term);
+    rc = check_predecessor(w, f, r, &received, prev_term);
     if (rc != 0) {
         return rc;
     }
-    rc = r != NULL ? keep_durably(w, f, r, &brought) : keep_at_tail(w, f, &brought);
+    rc = r != NULL ? keep_durably(w, f, r, &received) : keep_at_tail(w, f, &received);
     if (rc == RGUARD_ETOOBIG) {
         *complete = f; /* This record cannot have been in the tail, nor can any later one. */
         return 0;
@@ -440,7 +440,7 @@ static int collect_record(rguard_wal *w, const struct rguard_wal_record *record,
     if (rc != 0) {
         return rc;
     }
-    bool last = is_lost_tail(f) ? record->index >= committed : rguard__wal_collected(f);
+    bool last = is_lost_tail(f) ? record->index >= committed : rguard__wal_has_all_records(f);
     *complete = last ? f : NULL;
     return 0;
 }
@@ -452,16 +452,16 @@ int rguard__wal_offer(rguard_wal *w, const struct rguard_wal_record *record, uin
     if (r == NULL || w->options.read_only || record->type > UINT16_MAX || record->data == NULL) {
         return -EINVAL;
     }
-    struct rguard_wal_record brought = *record;
-    brought.crc = rguard_crc32c(0, record->data, record->len);
-    int rc = judge(f, r, &brought, UINT64_MAX);
+    struct rguard_wal_record received = *record;
+    received.crc = rguard_crc32c(0, record->data, record->len);
+    int rc = check_record(f, r, &received, UINT64_MAX);
     if (rc == 0) {
-        rc = judge_predecessor(w, f, r, &brought, prev_term);
+        rc = check_predecessor(w, f, r, &received, prev_term);
     }
-    return rc != 0 ? rc : keep(r, &brought);
+    return rc != 0 ? rc : keep(r, &received);
 }
 
-bool rguard__wal_collected(const struct wal_fault *f)
+bool rguard__wal_has_all_records(const struct wal_fault *f)
 {
     for (size_t i = 0; i < f->n; i++) {
         if (f->records[i].needed && f->records[i].id.data == NULL) {
@@ -473,7 +473,7 @@ bool rguard__wal_collected(const struct wal_fault *f)
 
 /* ---- discarding records ---- */
 
-static void let_go(struct wal_fault *f, bool known_too)
+static void discard_records(struct wal_fault *f, bool known_too)
 {
     for (size_t i = 0; i < f->n; i++) {
         if (f->records[i].id.data != NULL && (known_too || !f->records[i].known)) {
@@ -491,14 +491,14 @@ static void let_go(struct wal_fault *f, bool known_too)
 static int reject_records(rguard_wal *w, struct wal_fault *f)
 {
     struct wal_journal_item forget = {.kind = WAL_JOURNAL_FORGET, .lsn = f->pub.lsn};
-    let_go(f, false);
+    discard_records(f, false);
     return rguard__wal_journal_append(w, &forget, NULL);
 }
 
 /* ---- reloading records from the journal ---- */
 
 /* Returns the entry of @f that @record belongs in, or NULL. A lost tail is extended for it. */
-static struct wal_lost_record *place_for(struct wal_fault *f,
+static struct wal_lost_record *entry_for(struct wal_fault *f,
                                          const struct rguard_wal_record *record)
 {
     for (size_t i = f->n; i-- > 0;) {
@@ -518,8 +518,8 @@ static void put_again(struct wal_fault *f, const struct wal_journal_item *put, c
                                              .len = put->data_bytes,
                                              .crc = rguard_crc32c(0, data, put->data_bytes),
                                              .data = data};
-    struct wal_lost_record *r = place_for(f, &record);
-    if (r != NULL && judge(f, r, &record, UINT64_MAX) == 0) {
+    struct wal_lost_record *r = entry_for(f, &record);
+    if (r != NULL && check_record(f, r, &record, UINT64_MAX) == 0) {
         /* The record was committed when it was put. */
         (void)keep(r, &record);
     }
@@ -535,7 +535,7 @@ static struct wal_fault *fault_at(const struct wal_fault_list *l, uint64_t lsn)
     return NULL;
 }
 
-static void take_up(void *faults, const struct wal_journal_item *item, const uint8_t *data)
+static void reload_item(void *faults, const struct wal_journal_item *item, const uint8_t *data)
 {
     struct wal_fault *f = fault_at(faults, item->lsn);
     if (f == NULL) {
@@ -544,13 +544,13 @@ static void take_up(void *faults, const struct wal_journal_item *item, const uin
     if (item->kind == WAL_JOURNAL_PUT) {
         put_again(f, item, data);
     } else if (item->kind == WAL_JOURNAL_FORGET || item->kind == WAL_JOURNAL_RESOLVED) {
-        let_go(f, true);
+        discard_records(f, true);
     }
 }
 
 /* Reloads from the journal the records that were put before the log was opened. */
-static int recollect(rguard_wal *w)
+static int reload_records(rguard_wal *w)
 {
-    return rguard__wal_journal_read(w->disk, w->meta.uuid, take_up, &w->damage->faults,
+    return rguard__wal_journal_read(w->disk, w->meta.uuid, reload_item, &w->damage->faults,
                                     &w->damage->journal);
 }

@@ -22,12 +22,12 @@ int rguard__wal_open_disk(struct rguard_disk *disk, const struct rguard_wal_opti
 
 /* Repairs every extent that waits for no record, in a log that has just been adopted with its
  * damage. Records in the journal count as received. */
-int rguard__wal_mend_damaged(rguard_wal *w);
+int rguard__wal_repair_damaged(rguard_wal *w);
 /* Repairs every extent that the scrubber has found and that waits for no record. */
-int rguard__wal_mend_in_use(rguard_wal *w);
+int rguard__wal_repair_online(rguard_wal *w);
 
 /* Returns true if @f can be repaired, and has every record that it is known to need. */
-bool rguard__wal_collected(const struct wal_fault *f);
+bool rguard__wal_has_all_records(const struct wal_fault *f);
 
 /* ---- repair_write.c ---- */
 
@@ -54,7 +54,7 @@ int rguard__wal_rewrite(rguard_wal *w, struct wal_fault *f, const struct wal_pat
 
 /* Repairs the complete known batches that lie close together in runs, with one journal commit for
  * each run. Other faults are left alone. */
-int rguard__wal_mend_runs(rguard_wal *w);
+int rguard__wal_repair_runs(rguard_wal *w);
 
 /* ---- quarantine.c ---- */
 

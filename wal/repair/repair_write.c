@@ -48,7 +48,7 @@ static bool is_exact(const struct wal_fault *f)
 
 static int build_exact(const struct wal_fault *f, const uint8_t *old, struct wal_patch *p)
 {
-    struct wal_place place = {f->h.uuid, f->h.segment, f->h.salt, f->h.lsn, f->h.length};
+    struct wal_batch_pos pos = {f->h.uuid, f->h.segment, f->h.salt, f->h.lsn, f->h.length};
     struct wal_encoder e;
     p->h = f->h;
     rguard__wal_encode_start(&e, p->buf, &p->h);
@@ -69,7 +69,7 @@ static int build_exact(const struct wal_fault *f, const uint8_t *old, struct wal
             return rc;
         }
     }
-    rguard__wal_encode_finish(&e, &place);
+    rguard__wal_encode_finish(&e, &pos);
     bool proved = p->h.header_crc == f->h.header_crc;
     return proved || RGUARD_TEST_OFF("repair_identity") ? 0 : RGUARD_ECHECKSUM;
 }
@@ -118,7 +118,7 @@ static int build_stand_in(const rguard_wal *w, const struct wal_fault *f,
                           struct wal_patch *p)
 {
     const struct wal_segment *g = &p->piece->segment;
-    struct wal_place place = {w->meta.uuid, g->sequence, g->salt, p->piece->lsn, 0};
+    struct wal_batch_pos pos = {w->meta.uuid, g->sequence, g->salt, p->piece->lsn, 0};
     struct wal_encoder e;
     stand_in_header(w, f, prev, last, p);
     if (!rguard__wal_header_sane(&p->h, p->piece->bytes)) {
@@ -146,7 +146,7 @@ static int build_stand_in(const rguard_wal *w, const struct wal_fault *f,
             p->h.last_term = f->records[i].id.term;
         }
     }
-    rguard__wal_encode_finish(&e, &place);
+    rguard__wal_encode_finish(&e, &pos);
     return 0;
 }
 
@@ -185,8 +185,8 @@ static int build_known(rguard_wal *w, const struct wal_fault *f, struct wal_patc
 {
     size_t n_bad = 0, bytes = f->h.length;
     uint8_t *old = aligned_alloc(WAL_BLOCK, bytes), *bad = calloc(1, bytes / WAL_SECTOR + 1);
-    int rc =
-        old == NULL || bad == NULL ? -ENOMEM : rguard__wal_read_place(w->disk, f, old, bad, &n_bad);
+    int rc = old == NULL || bad == NULL ? -ENOMEM
+                                        : rguard__wal_read_extent(w->disk, f, old, bad, &n_bad);
     if (rc == 0) {
         p->n = f->n;
         rc = is_exact(f) ? build_exact(f, old, p) : build_stand_in(w, f, &f->prev, old, true, p);
@@ -239,7 +239,7 @@ int rguard__wal_build(rguard_wal *w, const struct wal_fault *f, struct wal_patch
  * Invariant: a crash before the COMMIT leaves the damage as it was. After the COMMIT, the next open
  * writes the same bytes again. */
 
-static int note_debts(rguard_wal *w);
+static int journal_damage(rguard_wal *w);
 static int prepare_tail(rguard_wal *w, const struct wal_fault *f);
 static int read_back(rguard_wal *w, const struct wal_fault *f, const struct wal_patch patches[2]);
 
@@ -254,7 +254,7 @@ static int write_through_journal(rguard_wal *w, const struct wal_fault *f,
 
 int rguard__wal_rewrite(rguard_wal *w, struct wal_fault *f, const struct wal_patch patches[2])
 {
-    int rc = note_debts(w);
+    int rc = journal_damage(w);
     if (rc != 0) {
         return rc;
     }
@@ -277,7 +277,7 @@ int rguard__wal_rewrite(rguard_wal *w, struct wal_fault *f, const struct wal_pat
     if (rc != 0) {
         return rc;
     }
-    f->whole = true;
+    f->repaired = true;
     w->read_until = 0; /* The read buffer may still hold the damaged bytes. */
     return 0;
 }
@@ -286,26 +286,26 @@ int rguard__wal_rewrite(rguard_wal *w, struct wal_fault *f, const struct wal_pat
 
 /* Lists every damaged extent in the journal, once. The bytes that a repair overwrites may be the
  * only evidence of another fault, which must not pass for intact after a crash. */
-static int note_debts(rguard_wal *w)
+static int journal_damage(rguard_wal *w)
 {
-    if (w->damage->journal.owed) {
+    if (w->damage->journal.damage_listed) {
         return 0;
     }
     for (size_t i = 0; i < w->damage->faults.n; i++) {
         const struct wal_fault *f = &w->damage->faults.v[i];
-        if (f->whole || f->in_use || is_strays(f)) {
+        if (f->repaired || f->online || is_strays(f)) {
             continue;
         }
-        struct wal_journal_item owed = {.kind = WAL_JOURNAL_OWED,
+        struct wal_journal_item item = {.kind = WAL_JOURNAL_DAMAGED,
                                         .lsn = f->pub.lsn,
                                         .bytes = f->pub.bytes,
                                         .data_bytes = is_known_batch(f) ? sizeof f->h : 0};
-        int rc = rguard__wal_journal_append(w, &owed, &f->h);
+        int rc = rguard__wal_journal_append(w, &item, &f->h);
         if (rc != 0) {
             return rc;
         }
     }
-    w->damage->journal.owed = true;
+    w->damage->journal.damage_listed = true;
     return 0;
 }
 
@@ -378,8 +378,8 @@ static int write_zeros(rguard_wal *w, const struct wal_fault *f, enum target to)
     return 0;
 }
 
-static int write_place(rguard_wal *w, const struct wal_fault *f, const struct wal_patch patches[2],
-                       enum target to)
+static int write_extent(rguard_wal *w, const struct wal_fault *f, const struct wal_patch patches[2],
+                        enum target to)
 {
     if (is_strays(f)) {
         return write_zeros(w, f, to);
@@ -399,7 +399,7 @@ static int write_place(rguard_wal *w, const struct wal_fault *f, const struct wa
 static int write_through_journal(rguard_wal *w, const struct wal_fault *f,
                                  const struct wal_patch patches[2])
 {
-    int rc = write_place(w, f, patches, TO_JOURNAL);
+    int rc = write_extent(w, f, patches, TO_JOURNAL);
     if (rc != 0) {
         return rc;
     }
@@ -407,7 +407,7 @@ static int write_through_journal(rguard_wal *w, const struct wal_fault *f,
     if (rc != 0) {
         return rc;
     }
-    return write_place(w, f, patches, TO_SEGMENT);
+    return write_extent(w, f, patches, TO_SEGMENT);
 }
 
 /* ---- reading back ---- */
@@ -416,15 +416,15 @@ static int write_through_journal(rguard_wal *w, const struct wal_fault *f,
 static int verify(rguard_wal *w, const struct wal_patch *p)
 {
     const struct wal_segment *g = &p->piece->segment;
-    struct wal_fault place = {.segment = *g, .h = p->h};
-    struct wal_place at = {w->meta.uuid, g->sequence, g->salt, p->h.lsn, p->h.length};
+    struct wal_fault pos = {.segment = *g, .h = p->h};
+    struct wal_batch_pos at = {w->meta.uuid, g->sequence, g->salt, p->h.lsn, p->h.length};
     struct wal_batch_header h;
     size_t n_bad = 0;
     uint8_t *bad = calloc(1, p->h.length / WAL_SECTOR + 1u);
     if (bad == NULL) {
         return -ENOMEM;
     }
-    int rc = rguard__wal_read_place(w->disk, &place, p->buf, bad, &n_bad);
+    int rc = rguard__wal_read_extent(w->disk, &pos, p->buf, bad, &n_bad);
     free(bad);
     if (rc != 0) {
         return rc;
@@ -477,8 +477,8 @@ static int read_back(rguard_wal *w, const struct wal_fault *f, const struct wal_
 static bool is_plain(const struct wal_fault *f)
 {
     return (f->pub.kind == RGUARD_WAL_FAULT_PAYLOAD || f->pub.kind == RGUARD_WAL_FAULT_TABLE) &&
-           !f->whole && !f->tail && !f->in_use && is_known_batch(f) && rguard__wal_collected(f) &&
-           is_exact(f);
+           !f->repaired && !f->tail && !f->online && is_known_batch(f) &&
+           rguard__wal_has_all_records(f) && is_exact(f);
 }
 
 static size_t run_length(const struct wal_fault *f, size_t most)
@@ -496,7 +496,7 @@ static int read_run(rguard_wal *w, const struct wal_fault *run, uint8_t *buf)
 {
     uint8_t bad[RUN_BYTES / WAL_SECTOR] = {0};
     size_t n_bad = 0;
-    int rc = rguard__wal_read_place(w->disk, run, buf, bad, &n_bad);
+    int rc = rguard__wal_read_extent(w->disk, run, buf, bad, &n_bad);
     return rc == 0 && n_bad > 0 ? -EIO : rc;
 }
 
@@ -513,8 +513,8 @@ static bool patch_all(const struct wal_fault *f, size_t n, const uint8_t *old, u
 
 /* Repairs the @n faults from @f on, which @run spans. If the run cannot be read or rebuilt, they
  * are left to be repaired one by one. */
-static int mend_run(rguard_wal *w, struct wal_fault *f, size_t n, const struct wal_fault *run,
-                    uint8_t *old)
+static int repair_run(rguard_wal *w, struct wal_fault *f, size_t n, const struct wal_fault *run,
+                      uint8_t *old)
 {
     const size_t bytes = run->h.length;
     const struct wal_patch all[2] = {{.piece = run->pieces, .buf = old + bytes, .h = run->h}};
@@ -533,13 +533,13 @@ static int mend_run(rguard_wal *w, struct wal_fault *f, size_t n, const struct w
     for (size_t i = 0; i < n && rc == 0; i++) {
         const struct wal_patch p = {.buf = old + (f[i].h.lsn - f->h.lsn), .h = f[i].h};
         update_index(w, &f[i], &p);
-        f[i].whole = true;
+        f[i].repaired = true;
     }
     w->read_until = 0;
     return rc;
 }
 
-int rguard__wal_mend_runs(rguard_wal *w)
+int rguard__wal_repair_runs(rguard_wal *w)
 {
     const struct wal_fault_list *l = &w->damage->faults;
     int rc = 0;
@@ -550,7 +550,7 @@ int rguard__wal_mend_runs(rguard_wal *w)
             struct wal_fault run = *f;
             run.h.length = (uint32_t)(f[n - 1].h.lsn + f[n - 1].h.length - f->h.lsn);
             uint8_t *buf = aligned_alloc(WAL_BLOCK, 2 * (size_t)run.h.length);
-            rc = buf != NULL ? mend_run(w, f, n, &run, buf) : -ENOMEM;
+            rc = buf != NULL ? repair_run(w, f, n, &run, buf) : -ENOMEM;
             free(buf);
         }
     }

@@ -21,25 +21,25 @@
 #include <stdio.h>
 #include <string.h>
 
-#define QUARANTINE "quarantine-"
-#define NO_SEGMENT (UINT64_C(1) << 40)
-#define NAME_BYTES 80
-#define SPARE_ROOM (64u << 20)
+#define QUARANTINE  "quarantine-"
+#define NO_SEGMENT  (UINT64_C(1) << 40)
+#define NAME_BYTES  80
+#define SPARE_BYTES (64u << 20)
 
-static int take_remains(rguard_wal *w, struct wal_scan *s)
+static int adopt_remains(rguard_wal *w, struct wal_scan *s)
 {
     if (s->error != 0 || (s->conditions & (WAL_C_VERSION | WAL_C_FOREIGN)) != 0) {
         return rguard__wal_scan_result(s);
     }
-    w->damaged = w->damage->hopeless = true;
-    w->damage->forgetful =
+    w->damaged = w->damage->unrepairable = true;
+    w->damage->vote_lost =
         (s->conditions & (WAL_C_META | WAL_C_STALE_META)) != 0 || s->meta.generation == 0;
     w->meta = s->meta;
     return rguard__wal_readable(s) ? rguard__wal_adopt_damaged(w, s) : 0;
 }
 
-int rguard__wal_open_ruin(struct rguard_disk *disk, const char *dir,
-                          const struct rguard_wal_options *options, rguard_wal **out)
+int rguard__wal_open_unrepairable(struct rguard_disk *disk, const char *dir,
+                                  const struct rguard_wal_options *options, rguard_wal **out)
 {
     rguard_wal *w;
     int rc = rguard__wal_new(disk, options, &w, NULL);
@@ -51,7 +51,7 @@ int rguard__wal_open_ruin(struct rguard_disk *disk, const char *dir,
     rc = dir != NULL ? rguard__wal_take_lock(dir, &w->lock) : 0;
     if (rc == 0) {
         rguard__wal_scan(&s);
-        rc = take_remains(w, &s);
+        rc = adopt_remains(w, &s);
     }
     rguard__wal_scan_free(&s);
     if (rc != 0) {
@@ -62,9 +62,9 @@ int rguard__wal_open_ruin(struct rguard_disk *disk, const char *dir,
     return 0;
 }
 
-bool rguard__wal_is_forgetful(const rguard_wal *ruin)
+bool rguard__wal_has_lost_vote(const rguard_wal *old)
 {
-    return ruin->damage->forgetful;
+    return old->damage->vote_lost;
 }
 
 /* ---- the quarantine ---- */
@@ -126,23 +126,23 @@ static int clear(struct rguard_disk *d)
     }
 }
 
-int rguard__wal_clear_quarantine(const rguard_wal *ruin)
+int rguard__wal_clear_quarantine(const rguard_wal *old)
 {
-    return ruin->meta.first_segment == NO_SEGMENT ? 0 : clear(ruin->disk);
+    return old->meta.first_segment == NO_SEGMENT ? 0 : clear(old->disk);
 }
 
 /* Renames the log's files and the snapshots into quarantine. If the new name is taken, the file is
  * the segment of an interrupted step 3, and is removed. A @dispensable copy is kept only if the
  * disk has as much space again. */
-static int put_aside(struct rguard_disk *d, bool dispensable)
+static int move_to_quarantine(struct rguard_disk *d, bool dispensable)
 {
-    uint64_t bytes = SPARE_ROOM;
+    uint64_t bytes = SPARE_BYTES;
     for (;;) {
         char aside[sizeof QUARANTINE + NAME_BYTES] = QUARANTINE;
         char *name = aside + strlen(QUARANTINE);
         int rc = d->ops->list(d, find_given_up, name);
         if (rc != 0 || name[0] == '\0') {
-            const bool tight = d->ops->room != NULL && d->ops->room(d) < bytes;
+            const bool tight = d->ops->free_bytes != NULL && d->ops->free_bytes(d) < bytes;
             return rc == 0 && tight && dispensable ? clear(d) : rc;
         }
         int64_t size = size_of(d, name);
@@ -156,10 +156,10 @@ static int put_aside(struct rguard_disk *d, bool dispensable)
 
 /* ---- starting over ---- */
 
-static void inherit_promises(rguard_wal *w, const rguard_wal *ruin, uint64_t cluster, uint64_t term)
+static void inherit_vote(rguard_wal *w, const rguard_wal *old, uint64_t cluster, uint64_t term)
 {
     struct wal_meta *m = &w->meta;
-    *m = ruin->meta;
+    *m = old->meta;
     m->acked_lsn = m->base_index = m->base_term = m->base_lsn = m->clean = 0;
     m->first_segment = NO_SEGMENT;
     m->node_id = w->options.node_id;
@@ -167,7 +167,7 @@ static void inherit_promises(rguard_wal *w, const rguard_wal *ruin, uint64_t clu
     m->company = 1;
     rguard__wal_random(w, &m->returning, sizeof m->returning);
     m->returning = RGUARD_TEST_OFF("resync_learner") ? 0 : m->returning | 1;
-    if (ruin->damage->forgetful) {
+    if (old->damage->vote_lost) {
         m->term = m->term > term ? m->term : term;
         m->vote = m->node_id;
     }
@@ -184,7 +184,7 @@ static int start_over(rguard_wal *w, bool dispensable)
     }
     rguard__wal_close_files(w);
     RGUARD_FP_POINT("wal/start_over", "a log has been given up, and its files are still there");
-    rc = put_aside(w->disk, dispensable);
+    rc = move_to_quarantine(w->disk, dispensable);
     if (rc == 0) {
         rc = w->disk->ops->sync_dir(w->disk);
     }
@@ -192,14 +192,14 @@ static int start_over(rguard_wal *w, bool dispensable)
 }
 
 int rguard__wal_start_over(struct rguard_disk *disk, const struct rguard_wal_options *options,
-                           const rguard_wal *ruin, uint64_t cluster, uint64_t term)
+                           const rguard_wal *old, uint64_t cluster, uint64_t term)
 {
     rguard_wal *w;
     int rc = rguard__wal_new(disk, options, &w, NULL);
     if (rc != 0) {
         return rc;
     }
-    inherit_promises(w, ruin, cluster, term);
+    inherit_vote(w, old, cluster, term);
     /* Without a leader's @term, nothing says that another copy of the data exists. */
     rc = start_over(w, term != 0 || RGUARD_TEST_OFF("uv_keep"));
     rguard__wal_release(w);

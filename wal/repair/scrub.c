@@ -61,7 +61,7 @@ static int check_headers(rguard_wal *w, struct rguard_file *file, const struct w
     }
     free(block);
     bool may = !w->options.read_only && w->poisoned == 0;
-    return may ? rguard__wal_mend_headers(w, &bad) : 0;
+    return may ? rguard__wal_repair_headers(w, &bad) : 0;
 }
 
 static int open_segment(struct scrub *s, const struct wal_segment *g)
@@ -123,20 +123,20 @@ static int check(struct scrub *s, const struct wal_segment *g, uint64_t lsn,
     if (rc != 0) {
         return rc;
     }
-    struct wal_place place = {s->w->meta.uuid, s->g->sequence, s->g->salt, lsn,
-                              rguard__wal_segment_limit(s->g) - lsn};
+    struct wal_batch_pos pos = {s->w->meta.uuid, s->g->sequence, s->g->salt, lsn,
+                                rguard__wal_segment_limit(s->g) - lsn};
     const struct wal_batch_header *prev = &s->w->damage->scrub_prev;
-    rc = place.room == 0 ? -EIO : fetch(s, lsn, WAL_BLOCK);
+    rc = pos.space == 0 ? -EIO : fetch(s, lsn, WAL_BLOCK);
     if (rc != 0) {
         return rc;
     }
     memcpy(h, s->buf + (lsn - s->from), sizeof *h);
-    bool sane = rguard__wal_header_sane(h, place.room);
+    bool sane = rguard__wal_header_sane(h, pos.space);
     rc = sane ? fetch(s, lsn, h->length) : -EIO;
     if (rc != 0) {
         return rc;
     }
-    bool good = rguard__wal_batch_check(s->buf + (lsn - s->from), &place, h) == WAL_VALID &&
+    bool good = rguard__wal_batch_check(s->buf + (lsn - s->from), &pos, h) == WAL_VALID &&
                 (prev->lsn == 0 || rguard__wal_follows(h, prev));
     return good ? 0 : -EIO;
 }
@@ -146,7 +146,7 @@ static int check(struct scrub *s, const struct wal_segment *g, uint64_t lsn,
 static bool is_listed(const rguard_wal *w, uint64_t lsn)
 {
     for (size_t i = 0; i < w->damage->faults.n; i++) {
-        if (w->damage->faults.v[i].pub.lsn == lsn && !w->damage->faults.v[i].whole) {
+        if (w->damage->faults.v[i].pub.lsn == lsn && !w->damage->faults.v[i].repaired) {
             return true;
         }
     }
@@ -155,7 +155,7 @@ static bool is_listed(const rguard_wal *w, uint64_t lsn)
 
 /* Lists the records of an extent without a header from the in-memory index, which knows where each
  * record lies. */
-static int remember(const rguard_wal *w, struct wal_fault *f)
+static int list_from_index(const rguard_wal *w, struct wal_fault *f)
 {
     uint64_t first = f->n > 0 ? f->records[0].id.index : UINT64_MAX;
     uint64_t last = f->n > 0 ? f->records[f->n - 1].id.index : 0;
@@ -203,7 +203,7 @@ static void identify(const rguard_wal *w, struct wal_fault *f)
 }
 
 /* Moves the new faults from @scan to the log's list, and adds their number to *@n. */
-static int take(rguard_wal *w, struct wal_scan *scan, size_t *n)
+static int take_faults(rguard_wal *w, struct wal_scan *scan, size_t *n)
 {
     int rc = 0;
     for (size_t i = 0; i < scan->faults.n && rc == 0; i++) {
@@ -211,7 +211,7 @@ static int take(rguard_wal *w, struct wal_scan *scan, size_t *n)
         if (is_listed(w, f->pub.lsn)) {
             continue;
         }
-        rc = remember(w, f);
+        rc = list_from_index(w, f);
         if (rc != 0) {
             break;
         }
@@ -221,7 +221,7 @@ static int take(rguard_wal *w, struct wal_scan *scan, size_t *n)
             /* The index has the identities that the disk has lost. */
             f->pub.kind = RGUARD_WAL_FAULT_PAYLOAD;
         }
-        f->in_use = true;
+        f->online = true;
         rguard__wal_fault_text(f);
         rc = rguard__wal_fault_push(&w->damage->faults, f) == 0 ? -ENOMEM : 0;
         if (rc == 0) {
@@ -235,7 +235,7 @@ static int take(rguard_wal *w, struct wal_scan *scan, size_t *n)
 
 /* Lists the damage up to and including the last batch. That batch has no successor to tell about
  * it, but its header is in memory. */
-static void last_batch(struct wal_scan *scan, rguard_wal *w)
+static void list_last_batch(struct wal_scan *scan, rguard_wal *w)
 {
     uint8_t head[WAL_BATCH_HEAD] = {0}; /* This becomes the batch's first sector. */
     struct wal_fault f = {
@@ -258,7 +258,7 @@ static void last_batch(struct wal_scan *scan, rguard_wal *w)
     if (!next) {
         memcpy(head, &w->last, sizeof w->last);
         memcpy(head + sizeof w->last, &w->last_prev, sizeof w->last_prev);
-        rguard__wal_hole(scan, head, &w->last);
+        rguard__wal_list_faults(scan, head, &w->last);
     }
     if (scan->error == 0 && rguard__wal_fault_push(&scan->faults, &f) == 0) {
         scan->error = -ENOMEM;
@@ -266,7 +266,7 @@ static void last_batch(struct wal_scan *scan, rguard_wal *w)
 }
 
 /* Lists damage of which only the start is known, as a fault that cannot be repaired. */
-static void unknown(struct wal_scan *scan, const struct wal_segment *g, uint64_t lsn)
+static void list_unknown(struct wal_scan *scan, const struct wal_segment *g, uint64_t lsn)
 {
     struct wal_fault f = {.pub = {.kind = RGUARD_WAL_FAULT_LOST,
                                   .verdict = RGUARD_WAL_CORRUPT,
@@ -312,11 +312,11 @@ static int find_faults(const struct scrub *s, struct wal_scan *scan, uint64_t ls
     }
     bool last_known = w->last.lsn >= lsn && w->last.lsn + w->last.length <= s->limit;
     if (scan->batches == 0 && last_known) {
-        last_batch(scan, w);
+        list_last_batch(scan, w);
         scan->end = w->last.lsn + w->last.length;
         scan->last = w->last;
     } else if (scan->batches == 0) {
-        unknown(scan, s->g, lsn);
+        list_unknown(scan, s->g, lsn);
         scan->end = s->g->first_lsn + s->g->bytes + WAL_FIRST_BATCH;
         memset(&scan->last, 0, sizeof scan->last);
     }
@@ -341,7 +341,7 @@ static int examine(struct scrub *s, uint64_t lsn, size_t *n)
     rguard__wal_index_clear(&scan.index, scan.last_index + 1);
     int rc = find_faults(s, &scan, lsn);
     if (rc == 0) {
-        rc = take(w, &scan, n);
+        rc = take_faults(w, &scan, n);
     }
     w->damage->scrub_lsn = scan.end;
     w->damage->scrub_prev = scan.last;
@@ -356,7 +356,7 @@ static int examine(struct scrub *s, uint64_t lsn, size_t *n)
 
 /* Checks the batch at the scrubber's cursor. Returns GO_ON if it is good, 0 at the end of the pass,
  * -EIO for damage, or another error. */
-static int look(struct scrub *s, struct wal_batch_header *h)
+static int check_next(struct scrub *s, struct wal_batch_header *h)
 {
     rguard_wal *w = s->w;
     const struct wal_segment *g = rguard__wal_segments_find(&w->segments, w->damage->scrub_lsn);
@@ -402,7 +402,7 @@ int rguard_wal_scrub_step(rguard_wal *w, size_t max_bytes, int *done)
     }
     do {
         struct wal_batch_header h;
-        rc = look(&s, &h);
+        rc = check_next(&s, &h);
         if (rc == GO_ON) {
             w->damage->scrub_lsn += h.length;
             w->damage->scrub_prev = h;
@@ -417,8 +417,8 @@ int rguard_wal_scrub_step(rguard_wal *w, size_t max_bytes, int *done)
         /* The current segment may have no batch yet, so the pass may not have visited it. */
         rc = check_headers(w, w->file, current_segment(w));
     }
-    if (rc == 0 && w->factory.state == WAL_SPARE_READY && !w->factory.running) {
-        rc = check_headers(w, w->factory.file, &w->factory.segment);
+    if (rc == 0 && w->prealloc.state == WAL_SPARE_READY && !w->prealloc.running) {
+        rc = check_headers(w, w->prealloc.file, &w->prealloc.segment);
     }
     if (rc == 0) {
         *done = 1;
@@ -431,7 +431,7 @@ int rguard_wal_scrub_step(rguard_wal *w, size_t max_bytes, int *done)
         (void)rguard__wal_high_water_sync(w); /* The next open must find the same damage. */
     }
     if ((found > 0 || *done) && !w->options.read_only && w->poisoned == 0) {
-        (void)rguard__wal_mend_in_use(w); /* A fault whose repair fails stays listed. */
+        (void)rguard__wal_repair_online(w); /* A fault whose repair fails stays listed. */
     }
     return found > 0 ? RGUARD_ECORRUPT : rc < 0 ? rc : 0;
 }

@@ -13,49 +13,50 @@
 #include <stdlib.h>
 #include <string.h>
 
-static struct lane *lane_of(rguard_wal *w)
+static struct group_log *group_of(rguard_wal *w)
 {
-    return (struct lane *)w;
+    return (struct group_log *)w;
 }
 
-static int reserve(struct lane *l, size_t n)
+static int reserve(struct group_log *l, size_t n)
 {
     if (n <= l->capacity) {
         return 0;
     }
-    struct place *places = reallocarray(l->places, n + n / 2, sizeof *places);
-    if (places == NULL) {
+    struct entry_ref *entries = reallocarray(l->entries, n + n / 2, sizeof *entries);
+    if (entries == NULL) {
         return -ENOMEM;
     }
-    l->places = places;
+    l->entries = entries;
     l->capacity = n + n / 2;
     return 0;
 }
 
-static void add_entry(struct write *w, const struct rguard_wal_record *r)
+static void add_entry(struct shared_write *w, const struct rguard_wal_record *r)
 {
-    struct lane *l = w->lane;
-    const struct lane_entry e = {l->id, r->index, r->term, r->type,
-                                 rguard_crc32c(0, r->data, r->len)};
-    void *data = mempcpy(rguard__write_add(w, LANE_ENTRY, sizeof e + r->len), &e, sizeof e);
+    struct group_log *l = w->group;
+    const struct group_entry e = {l->id, r->index, r->term, r->type,
+                                  rguard_crc32c(0, r->data, r->len)};
+    void *data = mempcpy(rguard__shared_write_add(w, GROUP_ENTRY, sizeof e + r->len), &e, sizeof e);
     if (r->len > 0) {
         memcpy(data, r->data, r->len);
     }
-    l->places[places_of(l)] = (struct place){w->last, r->term, r->type, r->len, e.crc, NULL};
+    l->entries[count_of(l)] = (struct entry_ref){w->last, r->term, r->type, r->len, e.crc, NULL};
     l->wal.tail_index = r->index;
     l->wal.tail_term = r->term;
     l->shared->live += cost_of(r->len);
 }
 
-static int lane_append(rguard_wal *wal, const struct rguard_wal_record *records, size_t n,
-                       rguard_wal_append_cb cb, void *user)
+static int group_append(rguard_wal *wal, const struct rguard_wal_record *records, size_t n,
+                        rguard_wal_append_cb cb, void *user)
 {
-    struct lane *l = lane_of(wal);
-    size_t bytes = n * sizeof(struct lane_entry);
+    struct group_log *l = group_of(wal);
+    size_t bytes = n * sizeof(struct group_entry);
     for (size_t i = 0; i < n; i++) {
         bytes += records[i].len;
     }
-    struct write *w = reserve(l, places_of(l) + n) == 0 ? rguard__write_new(l, n, bytes) : NULL;
+    struct shared_write *w =
+        reserve(l, count_of(l) + n) == 0 ? rguard__shared_write_new(l, n, bytes) : NULL;
     if (w == NULL) {
         return -ENOMEM;
     }
@@ -65,14 +66,14 @@ static int lane_append(rguard_wal *wal, const struct rguard_wal_record *records,
     w->cb = cb;
     w->user = user;
     l->appended = w->last;
-    return rguard__write_begin(w);
+    return rguard__shared_write_begin(w);
 }
 
-static int lane_process(rguard_wal *wal)
+static int group_process(rguard_wal *wal)
 {
-    struct lane *l = lane_of(wal);
-    rguard__lane_unload(l);
-    for (struct write *w; (w = STAILQ_FIRST(&l->done)) != NULL; free(w)) {
+    struct group_log *l = group_of(wal);
+    rguard__group_log_unload(l);
+    for (struct shared_write *w; (w = STAILQ_FIRST(&l->done)) != NULL; free(w)) {
         STAILQ_REMOVE_HEAD(&l->done, link);
         wal->delivering++;
         w->cb(w->user, w->status);
@@ -81,37 +82,37 @@ static int lane_process(rguard_wal *wal)
     return wal->poisoned != 0 ? RGUARD_EPOISONED : 0;
 }
 
-static int lane_flush(rguard_wal *wal)
+static int group_flush(rguard_wal *wal)
 {
-    struct lane *l = lane_of(wal);
+    struct group_log *l = group_of(wal);
     if (l->appended > l->shared->durable || l->state_at > l->shared->durable) {
         (void)rguard__shared_flush(l->shared); /* A failure poisons the group log. */
     }
-    return lane_process(wal);
+    return group_process(wal);
 }
 
-static void keep_range(struct lane *l, uint64_t base, uint64_t last);
+static void keep_range(struct group_log *l, uint64_t base, uint64_t last);
 
-static int lane_keep(rguard_wal *wal, uint64_t base, uint64_t last)
+static int group_keep(rguard_wal *wal, uint64_t base, uint64_t last)
 {
-    const struct place *p = place_in(lane_of(wal), base);
+    const struct entry_ref *p = entry_in(group_of(wal), base);
     wal->base_term = p != NULL ? p->term : wal->base_term;
-    keep_range(lane_of(wal), base, last);
-    return rguard__write_state(lane_of(wal));
+    keep_range(group_of(wal), base, last);
+    return rguard__shared_write_state(group_of(wal));
 }
 
-static int lane_reset(rguard_wal *wal, uint64_t index, uint64_t term)
+static int group_reset(rguard_wal *wal, uint64_t index, uint64_t term)
 {
     wal->base_term = term;
-    keep_range(lane_of(wal), index, index);
-    int rc = rguard__write_state(lane_of(wal));
-    return rc != 0 ? rc : lane_flush(wal);
+    keep_range(group_of(wal), index, index);
+    int rc = rguard__shared_write_state(group_of(wal));
+    return rc != 0 ? rc : group_flush(wal);
 }
 
-static int lane_stat(const rguard_wal *wal, uint64_t index, struct rguard_wal_record *out)
+static int group_stat(const rguard_wal *wal, uint64_t index, struct rguard_wal_record *out)
 {
-    const struct lane *l = (const struct lane *)wal;
-    const struct place *p = place_in(l, index);
+    const struct group_log *l = (const struct group_log *)wal;
+    const struct entry_ref *p = entry_in(l, index);
     if (p == NULL || p->at > l->shared->durable) {
         return -ENOENT;
     }
@@ -120,15 +121,15 @@ static int lane_stat(const rguard_wal *wal, uint64_t index, struct rguard_wal_re
     return 0;
 }
 
-static int lane_read(rguard_wal *wal, uint64_t index, void *buf)
+static int group_read(rguard_wal *wal, uint64_t index, void *buf)
 {
-    const struct place *p = place_in(lane_of(wal), index);
-    struct trunk_record r;
+    const struct entry_ref *p = entry_in(group_of(wal), index);
+    struct shared_record r;
     if (p->loaded != NULL) {
         memcpy(buf, p->loaded, p->len);
         return 0;
     }
-    int rc = rguard__trunk_read(lane_of(wal)->shared, p->at, &r);
+    int rc = rguard__shared_read(group_of(wal)->shared, p->at, &r);
     if (rc == 0) {
         memcpy(buf, r.bytes + sizeof r.entry, p->len);
     }
@@ -137,70 +138,71 @@ static int lane_read(rguard_wal *wal, uint64_t index, void *buf)
 
 /* A new cluster id is flushed at once. Replies to clients depend on it, and unlike messages to
  * peers they are not held back until the write is durable. */
-static int lane_meta_write(rguard_wal *wal, const struct wal_meta *next)
+static int group_meta_write(rguard_wal *wal, const struct wal_meta *next)
 {
-    struct lane *l = lane_of(wal);
-    bool named = next->cluster != wal->meta.cluster;
+    struct group_log *l = group_of(wal);
+    bool new_cluster = next->cluster != wal->meta.cluster;
     wal->meta = *next;
-    int rc = rguard__write_state(l);
-    l->promised = l->state_at;
-    return rc == 0 && named ? rguard__shared_flush(l->shared) : rc;
+    int rc = rguard__shared_write_state(l);
+    l->vote_at = l->state_at;
+    return rc == 0 && new_cluster ? rguard__shared_flush(l->shared) : rc;
 }
 
-static int lane_close(rguard_wal *wal)
+static int group_close(rguard_wal *wal)
 {
-    int rc = lane_flush(wal);
-    lane_of(wal)->owner = NULL;
+    int rc = group_flush(wal);
+    group_of(wal)->owner = NULL;
     return rc;
 }
 
-int rguard__lane_open(struct rguard_shared *s, uint64_t id, void *owner, rguard_wal **out)
+int rguard__group_log_open(struct rguard_shared *s, uint64_t id, void *owner, rguard_wal **out)
 {
-    static const struct wal_lane_ops ops = {.append = lane_append,
-                                            .process = lane_process,
-                                            .flush = lane_flush,
-                                            .keep = lane_keep,
-                                            .reset = lane_reset,
-                                            .stat = lane_stat,
-                                            .read = lane_read,
-                                            .meta_write = lane_meta_write,
-                                            .close = lane_close};
-    struct lane *l = rguard__lane_get(s, id);
+    static const struct wal_group_ops ops = {.append = group_append,
+                                             .process = group_process,
+                                             .flush = group_flush,
+                                             .keep = group_keep,
+                                             .reset = group_reset,
+                                             .stat = group_stat,
+                                             .read = group_read,
+                                             .meta_write = group_meta_write,
+                                             .close = group_close};
+    struct group_log *l = rguard__group_log_get(s, id);
     if (l == NULL || l->owner != NULL) {
         return l == NULL ? -ENOMEM : RGUARD_ELOCKED;
     }
-    int rc = l->state_at == 0 ? rguard__write_state(l) : s->failed;
+    int rc = l->state_at == 0 ? rguard__shared_write_state(l) : s->failed;
     if (rc != 0) {
         return rc;
     }
     l->owner = owner;
-    l->wal.lane = &ops;
+    l->wal.group_ops = &ops;
     l->wal.closing = false;
-    l->wal.options.max_record_bytes = s->trunk->options.max_record_bytes - RGUARD_LANE_OVERHEAD;
+    l->wal.options.max_record_bytes =
+        s->shared_log->options.max_record_bytes - RGUARD_GROUP_LOG_OVERHEAD;
     *out = &l->wal;
     return 0;
 }
 
-uint64_t rguard__lane_promised(const rguard_wal *lane)
+uint64_t rguard__group_log_vote_index(const rguard_wal *group)
 {
-    return ((const struct lane *)lane)->promised;
+    return ((const struct group_log *)group)->vote_at;
 }
 
-int rguard__lane_delete(struct rguard_shared *s, uint64_t id)
+int rguard__group_log_delete(struct rguard_shared *s, uint64_t id)
 {
-    struct lane *l = rguard__lane_find(s, id);
+    struct group_log *l = rguard__group_log_find(s, id);
     if (l == NULL || l->owner != NULL) {
         return l == NULL ? 0 : RGUARD_ELOCKED;
     }
-    struct write *w = rguard__write_new(l, 1, sizeof id);
+    struct shared_write *w = rguard__shared_write_new(l, 1, sizeof id);
     if (w == NULL) {
         return -ENOMEM;
     }
-    memcpy(rguard__write_add(w, LANE_DELETE, sizeof id), &id, sizeof id);
-    int rc = rguard__write_begin(w);
+    memcpy(rguard__shared_write_add(w, GROUP_DELETE, sizeof id), &id, sizeof id);
+    int rc = rguard__shared_write_begin(w);
     rc = rc != 0 ? rc : rguard__shared_flush(s);
     if (rc == 0) {
-        rguard__lane_remove(l);
+        rguard__group_log_remove(l);
     }
     return rc;
 }
@@ -213,7 +215,7 @@ static size_t position(const struct rguard_shared *s, uint64_t id)
     size_t low = 0, high = s->n;
     while (low < high) {
         size_t middle = (low + high) / 2;
-        if (s->lanes[middle].id < id) {
+        if (s->groups[middle].id < id) {
             low = middle + 1;
         } else {
             high = middle;
@@ -222,83 +224,84 @@ static size_t position(const struct rguard_shared *s, uint64_t id)
     return low;
 }
 
-struct lane *rguard__lane_find(const struct rguard_shared *s, uint64_t id)
+struct group_log *rguard__group_log_find(const struct rguard_shared *s, uint64_t id)
 {
     size_t i = position(s, id);
-    return i < s->n && s->lanes[i].id == id ? s->lanes[i].lane : NULL;
+    return i < s->n && s->groups[i].id == id ? s->groups[i].group : NULL;
 }
 
 uint64_t rguard__shared_next(const struct rguard_shared *s, uint64_t after)
 {
     size_t i = after < UINT64_MAX ? position(s, after + 1) : s->n;
-    return i < s->n ? s->lanes[i].id : 0;
+    return i < s->n ? s->groups[i].id : 0;
 }
 
-void *rguard__lane_owner(const struct rguard_shared *s, uint64_t id)
+void *rguard__group_log_owner(const struct rguard_shared *s, uint64_t id)
 {
-    const struct lane *l = rguard__lane_find(s, id);
+    const struct group_log *l = rguard__group_log_find(s, id);
     return l != NULL ? l->owner : NULL;
 }
 
-struct lane *rguard__lane_get(struct rguard_shared *s, uint64_t id)
+struct group_log *rguard__group_log_get(struct rguard_shared *s, uint64_t id)
 {
-    struct lane *l = rguard__lane_find(s, id);
+    struct group_log *l = rguard__group_log_find(s, id);
     if (l != NULL) {
         return l;
     }
-    struct lane_ref *lanes = room_for_one(s->lanes, s->n, &s->capacity, sizeof *lanes);
-    if (lanes == NULL) {
+    struct group_ref *groups = grow_array(s->groups, s->n, &s->capacity, sizeof *groups);
+    if (groups == NULL) {
         return NULL;
     }
-    s->lanes = lanes;
+    s->groups = groups;
     l = malloc(sizeof *l);
     if (l == NULL) {
         return NULL;
     }
-    *l = (struct lane){.wal = {.disk = s->trunk->disk, .trunk = s->trunk}, .shared = s, .id = id};
+    *l = (struct group_log){
+        .wal = {.disk = s->shared_log->disk, .shared_log = s->shared_log}, .shared = s, .id = id};
     STAILQ_INIT(&l->done);
     size_t i = position(s, id);
-    memmove(&lanes[i + 1], &lanes[i], (s->n++ - i) * sizeof *lanes);
-    lanes[i] = (struct lane_ref){id, l};
-    s->live += cost_of(sizeof(struct lane_state));
+    memmove(&groups[i + 1], &groups[i], (s->n++ - i) * sizeof *groups);
+    groups[i] = (struct group_ref){id, l};
+    s->live += cost_of(sizeof(struct group_state));
     return l;
 }
 
-void rguard__lane_remove(struct lane *l)
+void rguard__group_log_remove(struct group_log *l)
 {
     struct rguard_shared *s = l->shared;
     size_t i = position(s, l->id);
-    memmove(&s->lanes[i], &s->lanes[i + 1], (--s->n - i) * sizeof *s->lanes);
-    s->live -= cost_of(sizeof(struct lane_state));
+    memmove(&s->groups[i], &s->groups[i + 1], (--s->n - i) * sizeof *s->groups);
+    s->live -= cost_of(sizeof(struct group_state));
     keep_range(l, 0, 0);
-    free(l->places);
+    free(l->entries);
     free(l);
 }
 
 /* Makes @l hold the records from @base + 1 to @last, in memory. They must be among those that it
  * has, or none. */
-static void keep_range(struct lane *l, uint64_t base, uint64_t last)
+static void keep_range(struct group_log *l, uint64_t base, uint64_t last)
 {
     size_t kept = 0;
-    for (size_t i = 0; l->places != NULL && i < places_of(l); i++) {
+    for (size_t i = 0; l->entries != NULL && i < count_of(l); i++) {
         uint64_t index = l->wal.base_index + 1 + i;
         if (index > base && index <= last) {
-            l->places[kept++] = l->places[i];
+            l->entries[kept++] = l->entries[i];
         } else {
-            l->shared->live -= cost_of(l->places[i].len);
-            free(l->places[i].loaded);
+            l->shared->live -= cost_of(l->entries[i].len);
+            free(l->entries[i].loaded);
         }
     }
     l->wal.base_index = base;
     l->wal.tail_index = last;
-    l->wal.tail_term = kept > 0 ? l->places[kept - 1].term : l->wal.base_term;
+    l->wal.tail_term = kept > 0 ? l->entries[kept - 1].term : l->wal.base_term;
 }
 
-void rguard__lane_unload(struct lane *l)
+void rguard__group_log_unload(struct group_log *l)
 {
-    for (size_t i = 0; l->loaded && i < places_of(l); i++) {
-        free(l->places[i].loaded);
-        l->places[i].loaded = NULL;
+    for (size_t i = 0; l->loaded && i < count_of(l); i++) {
+        free(l->entries[i].loaded);
+        l->entries[i].loaded = NULL;
     }
     l->loaded = false;
 }

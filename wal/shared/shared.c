@@ -14,19 +14,19 @@
 
 #define LOADED_MS 60000u
 
-static int read_all(struct rguard_shared *s,
-                    int (*take)(struct rguard_shared *s, uint64_t at, const struct trunk_record *r))
+static int read_all(struct rguard_shared *s, int (*take)(struct rguard_shared *s, uint64_t at,
+                                                         const struct shared_record *r))
 {
     int rc = 0;
-    for (uint64_t at = s->swept + 1; at <= s->durable && rc == 0; at++) {
-        struct trunk_record r;
-        rc = rguard__trunk_read(s, at, &r);
+    for (uint64_t at = s->compacted + 1; at <= s->durable && rc == 0; at++) {
+        struct shared_record r;
+        rc = rguard__shared_read(s, at, &r);
         rc = rc != 0 ? rc : take(s, at, &r);
     }
     return rc;
 }
 
-static void take_state(rguard_wal *w, const struct lane_state *state)
+static void take_state(rguard_wal *w, const struct group_state *state)
 {
     w->base_index = state->base_index;
     w->base_term = w->tail_term = state->base_term;
@@ -40,15 +40,15 @@ static void take_state(rguard_wal *w, const struct lane_state *state)
                                 .proposed = state->proposed};
 }
 
-static int take_bounds(struct rguard_shared *s, uint64_t at, const struct trunk_record *r)
+static int take_bounds(struct rguard_shared *s, uint64_t at, const struct shared_record *r)
 {
-    struct lane *l = rguard__lane_get(s, r->lane);
+    struct group_log *l = rguard__group_log_get(s, r->group);
     if (l == NULL) {
         return -ENOMEM;
     }
-    if (r->type == LANE_DELETE) {
-        rguard__lane_remove(l);
-    } else if (r->type == LANE_STATE) {
+    if (r->type == GROUP_DELETE) {
+        rguard__group_log_remove(l);
+    } else if (r->type == GROUP_STATE) {
         take_state(&l->wal, &r->state);
         l->state_at = at;
     } else if (r->entry.index > l->wal.tail_index) {
@@ -57,35 +57,35 @@ static int take_bounds(struct rguard_shared *s, uint64_t at, const struct trunk_
     return 0;
 }
 
-static int make_places(struct rguard_shared *s)
+static int allocate_entries(struct rguard_shared *s)
 {
-    uint64_t left = s->durable - s->swept;
+    uint64_t left = s->durable - s->compacted;
     for (size_t i = 0; i < s->n; i++) {
-        struct lane *l = s->lanes[i].lane;
-        if (l->state_at == 0 || places_of(l) > left) {
+        struct group_log *l = s->groups[i].group;
+        if (l->state_at == 0 || count_of(l) > left) {
             return RGUARD_ECORRUPT;
         }
-        left -= places_of(l);
-        l->capacity = places_of(l) + 1;
-        l->places = calloc(l->capacity, sizeof *l->places);
-        if (l->places == NULL) {
+        left -= count_of(l);
+        l->capacity = count_of(l) + 1;
+        l->entries = calloc(l->capacity, sizeof *l->entries);
+        if (l->entries == NULL) {
             return -ENOMEM;
         }
     }
     return 0;
 }
 
-static int take_entry(struct rguard_shared *s, uint64_t at, const struct trunk_record *r)
+static int take_entry(struct rguard_shared *s, uint64_t at, const struct shared_record *r)
 {
-    const struct lane_entry *e = &r->entry;
-    struct lane *l = rguard__lane_find(s, r->lane);
-    struct place *p = r->type == LANE_ENTRY ? place_in(l, e->index) : NULL;
+    const struct group_entry *e = &r->entry;
+    struct group_log *l = rguard__group_log_find(s, r->group);
+    struct entry_ref *p = r->type == GROUP_ENTRY ? entry_in(l, e->index) : NULL;
     if (p == NULL) {
         return 0;
     }
     uint32_t len = r->len - (uint32_t)sizeof *e;
     free(p->loaded);
-    *p = (struct place){at, e->term, e->type, len, e->crc, len > 0 ? malloc(len) : NULL};
+    *p = (struct entry_ref){at, e->term, e->type, len, e->crc, len > 0 ? malloc(len) : NULL};
     if (p->loaded != NULL) {
         memcpy(p->loaded, r->bytes + sizeof *e, len);
         l->loaded = true;
@@ -93,64 +93,65 @@ static int take_entry(struct rguard_shared *s, uint64_t at, const struct trunk_r
     return 0;
 }
 
-static int count(struct lane *l)
+static int count(struct group_log *l)
 {
-    for (size_t i = 0; i < places_of(l); i++) {
-        if (l->places[i].at == 0 || l->places[i].term < l->wal.tail_term) {
+    for (size_t i = 0; i < count_of(l); i++) {
+        if (l->entries[i].at == 0 || l->entries[i].term < l->wal.tail_term) {
             return RGUARD_ECORRUPT;
         }
-        l->wal.tail_term = l->places[i].term;
-        l->shared->live += cost_of(l->places[i].len);
+        l->wal.tail_term = l->entries[i].term;
+        l->shared->live += cost_of(l->entries[i].len);
     }
     return 0;
 }
 
 /* Marks every group as a recovering member if the shared log has been cut by
  * rguard_wal_drop_tail(), because any of them may have lost acknowledged records or a vote. */
-static int pass_on_loss(struct rguard_shared *s)
+static int mark_all_recovering(struct rguard_shared *s)
 {
     const struct rguard_wal_member whole = {.size = sizeof whole};
-    if (s->trunk->meta.returning == 0 || RGUARD_TEST_OFF("lane_loss")) {
+    if (s->shared_log->meta.returning == 0 || RGUARD_TEST_OFF("lane_loss")) {
         return 0;
     }
     for (size_t i = 0; i < s->n; i++) {
-        struct lane *l = s->lanes[i].lane;
-        l->wal.meta.returning = s->trunk->meta.returning;
+        struct group_log *l = s->groups[i].group;
+        l->wal.meta.returning = s->shared_log->meta.returning;
         l->wal.meta.company |= l->wal.meta.cluster == 0;
-        (void)rguard__write_state(l); /* The flush reports a failure. */
+        (void)rguard__shared_write_state(l); /* The flush reports a failure. */
     }
     int rc = rguard__shared_flush(s);
-    return rc != 0 ? rc : rguard_wal_member_set(s->trunk, &whole);
+    return rc != 0 ? rc : rguard_wal_member_set(s->shared_log, &whole);
 }
 
 static int load(struct rguard_shared *s)
 {
     int rc = read_all(s, take_bounds);
-    rc = rc != 0 ? rc : make_places(s);
+    rc = rc != 0 ? rc : allocate_entries(s);
     rc = rc != 0 ? rc : read_all(s, take_entry);
     for (size_t i = 0; i < s->n && rc == 0; i++) {
-        rc = count(s->lanes[i].lane);
+        rc = count(s->groups[i].group);
     }
-    return rc != 0 ? rc : pass_on_loss(s);
+    return rc != 0 ? rc : mark_all_recovering(s);
 }
 
-int rguard__shared_open(rguard_wal *trunk, void (*wake)(void *owner), struct rguard_shared **out)
+int rguard__shared_open(rguard_wal *shared_log, void (*wake)(void *owner),
+                        struct rguard_shared **out)
 {
     struct rguard_shared *s = malloc(sizeof *s);
     if (s == NULL) {
         return -ENOMEM;
     }
-    *s = (struct rguard_shared){.trunk = trunk,
+    *s = (struct rguard_shared){.shared_log = shared_log,
                                 .wake = wake,
-                                .swept = trunk->base_index,
-                                .durable = trunk->tail_index,
-                                .stepped_lsn = trunk->end};
+                                .compacted = shared_log->base_index,
+                                .durable = shared_log->tail_index,
+                                .stepped_lsn = shared_log->end};
     int rc = load(s);
     if (rc != 0) {
         rguard__shared_close(s);
         return rc;
     }
-    s->unload_ms = rguard__wal_now_ms(trunk) + LOADED_MS;
+    s->unload_ms = rguard__wal_now_ms(shared_log) + LOADED_MS;
     *out = s;
     return 0;
 }
@@ -162,9 +163,9 @@ void rguard__shared_close(struct rguard_shared *s)
     }
     (void)rguard__shared_flush(s);
     while (s->n > 0) {
-        rguard__lane_remove(s->lanes[s->n - 1].lane);
+        rguard__group_log_remove(s->groups[s->n - 1].group);
     }
-    free(s->lanes);
+    free(s->groups);
     free(s->buf);
     free(s);
 }
@@ -183,7 +184,7 @@ static int fail(struct rguard_shared *s, int status)
     }
     s->failed = status;
     for (size_t i = 0; i < s->n; i++) {
-        struct lane *l = s->lanes[i].lane;
+        struct group_log *l = s->groups[i].group;
         rguard__wal_poison(&l->wal, status);
         if (l->owner != NULL) {
             s->wake(l->owner);
@@ -194,18 +195,18 @@ static int fail(struct rguard_shared *s, int status)
 
 /* ---- writing ---- */
 
-struct write *rguard__write_new(struct lane *l, size_t n, size_t bytes)
+struct shared_write *rguard__shared_write_new(struct group_log *l, size_t n, size_t bytes)
 {
-    struct write *w = malloc(sizeof *w + n * sizeof w->records[0] + bytes);
+    struct shared_write *w = malloc(sizeof *w + n * sizeof w->records[0] + bytes);
     if (w != NULL) {
-        *w = (struct write){.lane = l,
-                            .last = rguard_wal_last_index(l->shared->trunk),
-                            .end = (uint8_t *)&w->records[n]};
+        *w = (struct shared_write){.group = l,
+                                   .last = rguard_wal_last_index(l->shared->shared_log),
+                                   .end = (uint8_t *)&w->records[n]};
     }
     return w;
 }
 
-void *rguard__write_add(struct write *w, uint32_t type, size_t len)
+void *rguard__shared_write_add(struct shared_write *w, uint32_t type, size_t len)
 {
     w->records[w->n++] = (struct rguard_wal_record){
         .index = ++w->last, .term = 1, .type = type, .len = (uint32_t)len, .data = w->end};
@@ -215,11 +216,11 @@ void *rguard__write_add(struct write *w, uint32_t type, size_t len)
 
 /* Points the group log at the durable copy of its record, unless it has dropped the record
  * meanwhile. */
-static void move_to_copy(const struct write *w)
+static void move_to_copy(const struct shared_write *w)
 {
-    struct lane_entry e;
+    struct group_entry e;
     memcpy(&e, w->records[0].data, sizeof e);
-    struct place *p = place_in(w->lane, e.index);
+    struct entry_ref *p = entry_in(w->group, e.index);
     if (p != NULL && p->at == w->copies) {
         p->at = w->last;
     }
@@ -227,8 +228,8 @@ static void move_to_copy(const struct write *w)
 
 static void on_written(void *user, int status)
 {
-    struct write *w = user;
-    struct rguard_shared *s = w->lane->shared;
+    struct shared_write *w = user;
+    struct rguard_shared *s = w->group->shared;
     w->status = status != 0 ? fail(s, status) : s->failed;
     if (w->status == 0) {
         s->durable = w->last;
@@ -240,15 +241,15 @@ static void on_written(void *user, int status)
         free(w);
         return;
     }
-    STAILQ_INSERT_TAIL(&w->lane->done, w, link);
-    s->wake(w->lane->owner);
+    STAILQ_INSERT_TAIL(&w->group->done, w, link);
+    s->wake(w->group->owner);
 }
 
-int rguard__write_begin(struct write *w)
+int rguard__shared_write_begin(struct shared_write *w)
 {
-    struct rguard_shared *s = w->lane->shared;
+    struct rguard_shared *s = w->group->shared;
     int rc = s->failed != 0 ? RGUARD_EPOISONED
-                            : rguard_wal_append(s->trunk, w->records, w->n, on_written, w);
+                            : rguard_wal_append(s->shared_log, w->records, w->n, on_written, w);
     if (rc != 0) {
         free(w);
         return fail(s, rc);
@@ -256,32 +257,32 @@ int rguard__write_begin(struct write *w)
     return 0;
 }
 
-int rguard__write_state(struct lane *l)
+int rguard__shared_write_state(struct group_log *l)
 {
     const struct wal_meta *m = &l->wal.meta;
-    const struct lane_state state = {.lane = l->id,
-                                     .base_index = l->wal.base_index,
-                                     .base_term = l->wal.base_term,
-                                     .last_index = l->wal.tail_index,
-                                     .term = m->term,
-                                     .vote = m->vote,
-                                     .cluster = m->cluster,
-                                     .former = m->former,
-                                     .returning = m->returning,
-                                     .company = m->company,
-                                     .proposed = m->proposed};
-    struct write *w = rguard__write_new(l, 1, sizeof state);
+    const struct group_state state = {.group = l->id,
+                                      .base_index = l->wal.base_index,
+                                      .base_term = l->wal.base_term,
+                                      .last_index = l->wal.tail_index,
+                                      .term = m->term,
+                                      .vote = m->vote,
+                                      .cluster = m->cluster,
+                                      .former = m->former,
+                                      .returning = m->returning,
+                                      .company = m->company,
+                                      .proposed = m->proposed};
+    struct shared_write *w = rguard__shared_write_new(l, 1, sizeof state);
     if (w == NULL) {
         return fail(l->shared, -ENOMEM);
     }
-    memcpy(rguard__write_add(w, LANE_STATE, sizeof state), &state, sizeof state);
+    memcpy(rguard__shared_write_add(w, GROUP_STATE, sizeof state), &state, sizeof state);
     l->state_at = w->last;
-    return rguard__write_begin(w);
+    return rguard__shared_write_begin(w);
 }
 
 int rguard__shared_flush(struct rguard_shared *s)
 {
-    int rc = rguard_wal_flush(s->trunk);
+    int rc = rguard_wal_flush(s->shared_log);
     return rc != 0 ? fail(s, rc) : s->failed;
 }
 
@@ -292,23 +293,23 @@ uint64_t rguard__shared_durable(const struct rguard_shared *s)
 
 /* ---- reading ---- */
 
-static bool is_sound(const struct trunk_record *r)
+static bool is_sound(const struct shared_record *r)
 {
     switch (r->type) {
-        case LANE_ENTRY:
+        case GROUP_ENTRY:
             return r->len >= sizeof r->entry && r->entry.index != 0 && r->entry.index <= INT64_MAX;
-        case LANE_STATE:
+        case GROUP_STATE:
             return r->len == sizeof r->state && r->state.base_index <= r->state.last_index &&
                    r->state.last_index <= INT64_MAX;
         default:
-            return r->type == LANE_DELETE && r->len == sizeof r->lane;
+            return r->type == GROUP_DELETE && r->len == sizeof r->group;
     }
 }
 
-int rguard__trunk_read(struct rguard_shared *s, uint64_t at, struct trunk_record *out)
+int rguard__shared_read(struct rguard_shared *s, uint64_t at, struct shared_record *out)
 {
     struct rguard_wal_record r;
-    int rc = rguard_wal_stat(s->trunk, at, &r);
+    int rc = rguard_wal_stat(s->shared_log, at, &r);
     if (rc != 0) {
         return rc;
     }
@@ -316,13 +317,13 @@ int rguard__trunk_read(struct rguard_shared *s, uint64_t at, struct trunk_record
     if (rc != 0) {
         return rc;
     }
-    rc = rguard_wal_read(s->trunk, at, &r, s->buf, s->buf_bytes);
+    rc = rguard_wal_read(s->shared_log, at, &r, s->buf, s->buf_bytes);
     if (rc != 0) {
         return rc;
     }
-    *out = (struct trunk_record){.type = r.type, .len = r.len, .bytes = s->buf};
+    *out = (struct shared_record){.type = r.type, .len = r.len, .bytes = s->buf};
     memcpy(&out->state, s->buf, r.len < sizeof out->state ? r.len : sizeof out->state);
-    return is_sound(out) && out->lane != 0 ? 0 : RGUARD_ECORRUPT;
+    return is_sound(out) && out->group != 0 ? 0 : RGUARD_ECORRUPT;
 }
 
 /* ==== compaction ============================================================================= */
@@ -344,38 +345,39 @@ int rguard__trunk_read(struct rguard_shared *s, uint64_t at, struct trunk_record
 /* Returns the LSN of the first record that compaction has not passed yet. */
 static uint64_t front(const struct rguard_shared *s)
 {
-    const struct wal_locator *next = rguard__wal_index_get(&s->trunk->index, s->swept + 1);
-    return next != NULL ? next->lsn : s->trunk->end;
+    const struct wal_locator *next = rguard__wal_index_get(&s->shared_log->index, s->compacted + 1);
+    return next != NULL ? next->lsn : s->shared_log->end;
 }
 
 static bool is_long(const struct rguard_shared *s)
 {
-    return s->trunk->end - front(s) > 2 * (s->live + s->trunk->options.segment_bytes);
+    return s->shared_log->end - front(s) > 2 * (s->live + s->shared_log->options.segment_bytes);
 }
 
 static bool frees_a_segment(const struct rguard_shared *s)
 {
-    const struct wal_segments *all = &s->trunk->segments;
-    return s->swept > s->trunk->base_index && all->n > 1 && front(s) >= all->v[1].first_lsn;
+    const struct wal_segments *all = &s->shared_log->segments;
+    return s->compacted > s->shared_log->base_index && all->n > 1 &&
+           front(s) >= all->v[1].first_lsn;
 }
 
 static bool is_due(const struct rguard_shared *s)
 {
     return s->failed == 0 && s->durable >= s->copied && (is_long(s) || frees_a_segment(s)) &&
-           (s->stuck == 0 || rguard__wal_now_ms(s->trunk) >= s->again_ms);
+           (s->stuck == 0 || rguard__wal_now_ms(s->shared_log) >= s->again_ms);
 }
 
 /* Passes over a record that cannot be read. A live STATE is written again from memory. A live ENTRY
  * stops compaction with @error until its group drops it. */
-static int pass_unread(struct rguard_shared *s, uint64_t at, int error)
+static int pass_unreadable(struct rguard_shared *s, uint64_t at, int error)
 {
     for (size_t i = 0; i < s->n; i++) {
-        struct lane *l = s->lanes[i].lane;
+        struct group_log *l = s->groups[i].group;
         if (l->state_at == at) {
-            return rguard__write_state(l);
+            return rguard__shared_write_state(l);
         }
-        for (size_t k = 0; k < places_of(l); k++) {
-            if (l->places[k].at == at) {
+        for (size_t k = 0; k < count_of(l); k++) {
+            if (l->entries[k].at == at) {
                 return error;
             }
         }
@@ -383,67 +385,67 @@ static int pass_unread(struct rguard_shared *s, uint64_t at, int error)
     return 0;
 }
 
-static int pass(struct rguard_shared *s, uint64_t at)
+static int copy_if_live(struct rguard_shared *s, uint64_t at)
 {
-    struct trunk_record r;
-    int rc = rguard__trunk_read(s, at, &r);
+    struct shared_record r;
+    int rc = rguard__shared_read(s, at, &r);
     if (rc != 0) {
-        return pass_unread(s, at, rc);
+        return pass_unreadable(s, at, rc);
     }
-    struct lane *l = rguard__lane_find(s, r.lane);
+    struct group_log *l = rguard__group_log_find(s, r.group);
     if (l != NULL && l->state_at == at) {
-        return rguard__write_state(l);
+        return rguard__shared_write_state(l);
     }
-    const struct place *p = r.type == LANE_ENTRY ? place_in(l, r.entry.index) : NULL;
+    const struct entry_ref *p = r.type == GROUP_ENTRY ? entry_in(l, r.entry.index) : NULL;
     if (p == NULL || p->at != at || RGUARD_TEST_OFF("lane_copy")) {
         return 0;
     }
-    struct write *w = rguard__write_new(l, 1, r.len);
+    struct shared_write *w = rguard__shared_write_new(l, 1, r.len);
     if (w == NULL) {
         return -ENOMEM;
     }
-    memcpy(rguard__write_add(w, LANE_ENTRY, r.len), r.bytes, r.len);
+    memcpy(rguard__shared_write_add(w, GROUP_ENTRY, r.len), r.bytes, r.len);
     w->copies = at;
-    return rguard__write_begin(w);
+    return rguard__shared_write_begin(w);
 }
 
-static int step(struct rguard_shared *s)
+static int compact_step(struct rguard_shared *s)
 {
-    const uint64_t bytes = STEP_BYTES + 2 * (s->trunk->end - s->stepped_lsn);
+    const uint64_t bytes = STEP_BYTES + 2 * (s->shared_log->end - s->stepped_lsn);
     const uint64_t until = front(s) + (bytes < MOST_BYTES ? bytes : MOST_BYTES);
-    int rc = frees_a_segment(s) ? rguard_wal_truncate_prefix(s->trunk, s->swept) : 0;
-    bool goes_on = is_long(s);
-    while (rc == 0 && goes_on && s->swept < s->durable && front(s) < until) {
-        rc = pass(s, s->swept + 1);
-        s->swept += rc == 0;
+    int rc = frees_a_segment(s) ? rguard_wal_truncate_prefix(s->shared_log, s->compacted) : 0;
+    bool go_on = is_long(s);
+    while (rc == 0 && go_on && s->compacted < s->durable && front(s) < until) {
+        rc = copy_if_live(s, s->compacted + 1);
+        s->compacted += rc == 0;
     }
-    s->copied = s->trunk->tail_index;
-    s->stepped_lsn = s->trunk->end;
+    s->copied = s->shared_log->tail_index;
+    s->stepped_lsn = s->shared_log->end;
     return rc;
 }
 
 void rguard__shared_process(struct rguard_shared *s)
 {
     if (is_due(s)) {
-        s->stuck = step(s);
-        s->again_ms = rguard__wal_now_ms(s->trunk) + STUCK_MS;
+        s->stuck = compact_step(s);
+        s->again_ms = rguard__wal_now_ms(s->shared_log) + STUCK_MS;
     } else if (!is_long(s)) {
-        s->stepped_lsn = s->trunk->end;
+        s->stepped_lsn = s->shared_log->end;
     }
-    if (rguard_wal_process(s->trunk) != 0) {
+    if (rguard_wal_process(s->shared_log) != 0) {
         (void)rguard__shared_flush(s); /* The flush poisons the group logs. */
     }
-    if (s->unload_ms != 0 && rguard__wal_now_ms(s->trunk) >= s->unload_ms) {
+    if (s->unload_ms != 0 && rguard__wal_now_ms(s->shared_log) >= s->unload_ms) {
         s->unload_ms = 0;
         for (size_t i = 0; i < s->n; i++) {
-            rguard__lane_unload(s->lanes[i].lane);
+            rguard__group_log_unload(s->groups[i].group);
         }
     }
 }
 
 int rguard__shared_timeout_ms(const struct rguard_shared *s)
 {
-    int ms = rguard_wal_timeout_ms(s->trunk);
+    int ms = rguard_wal_timeout_ms(s->shared_log);
     return ms != 0 && is_due(s) ? 1 : ms;
 }
 

@@ -22,27 +22,27 @@
 #include <sys/queue.h>
 
 /* The types of the records in the shared log. */
-enum { LANE_ENTRY = 0x4c01, LANE_STATE, LANE_DELETE };
+enum { GROUP_ENTRY = 0x4c01, GROUP_STATE, GROUP_DELETE };
 
 /* The header of an ENTRY record on disk, little endian. */
-struct lane_entry
+struct group_entry
 {
-    uint64_t lane, index, term;
+    uint64_t group, index, term;
     /* The type and the CRC32C of the group's record, whose data follows. */
     uint32_t type, crc;
 };
 
 /* A STATE record on disk, little endian. */
-struct lane_state
+struct group_state
 {
-    uint64_t lane, base_index, base_term, last_index;
+    uint64_t group, base_index, base_term, last_index;
     uint64_t term, vote, cluster, former, returning, company, proposed;
 };
 
-_Static_assert(sizeof(struct lane_entry) == 32 && sizeof(struct lane_state) == 88, "the format");
+_Static_assert(sizeof(struct group_entry) == 32 && sizeof(struct group_state) == 88, "the format");
 
 /* The in-memory description of one record of a group log. */
-struct place
+struct entry_ref
 {
     /* The index of its ENTRY in the shared log. */
     uint64_t at;
@@ -53,10 +53,10 @@ struct place
 };
 
 /* One append to the shared log. Its records, and then their data, follow in the same allocation. */
-struct write
+struct shared_write
 {
-    STAILQ_ENTRY(write) link;
-    struct lane *lane;
+    STAILQ_ENTRY(shared_write) link;
+    struct group_log *group;
     /* The index of its last record in the shared log. */
     uint64_t last;
     /* For a copy that compaction makes, the index of the original ENTRY; otherwise 0. */
@@ -70,7 +70,7 @@ struct write
 };
 
 /* The log of one Raft group. */
-struct lane
+struct group_log
 {
     /* The handle comes first, for casts. Its base, tail, metadata and poison state are used. */
     rguard_wal wal;
@@ -79,31 +79,31 @@ struct lane
     /* The argument for the wake callback, or NULL while the log is not open. */
     void *owner;
     /* The records from base_index + 1 to tail_index. */
-    struct place *places;
+    struct entry_ref *entries;
     size_t capacity;
     /* True while some records may have their data cached from the open. */
     bool loaded;
     /* Indexes in the shared log: of the newest STATE, of the STATE that last changed the metadata,
      * and of the last ENTRY that was appended. */
-    uint64_t state_at, promised, appended;
+    uint64_t state_at, vote_at, appended;
     /* The finished appends whose callbacks have not run yet. */
-    STAILQ_HEAD(writes, write) done;
+    STAILQ_HEAD(writes, shared_write) done;
 };
 
 /* An element of the table of group logs. */
-struct lane_ref
+struct group_ref
 {
     uint64_t id;
-    struct lane *lane;
+    struct group_log *group;
 };
 
 /* A shared log with all its group logs. */
 struct rguard_shared
 {
-    rguard_wal *trunk;
+    rguard_wal *shared_log;
     void (*wake)(void *owner);
     /* The group logs, sorted by id. */
-    struct lane_ref *lanes;
+    struct group_ref *groups;
     size_t n, capacity;
     /* The index of the last durable record of the shared log. */
     uint64_t durable;
@@ -118,7 +118,7 @@ struct rguard_shared
     /* The approximate size of the records that are still needed, in bytes. */
     uint64_t live;
     /* No record up to this index is needed once the copies are durable. */
-    uint64_t swept;
+    uint64_t compacted;
     /* The last index of the shared log after the latest compaction step. */
     uint64_t copied;
     /* The end of the shared log after the latest step, or when no compaction was due. */
@@ -132,62 +132,62 @@ struct rguard_shared
 /* Returns roughly how many bytes a group's record of @len bytes takes in the shared log. */
 static inline uint64_t cost_of(size_t len)
 {
-    return len + 2 * sizeof(struct lane_entry);
+    return len + 2 * sizeof(struct group_entry);
 }
 
 /* Returns the number of records in the group log @l. */
-static inline size_t places_of(const struct lane *l)
+static inline size_t count_of(const struct group_log *l)
 {
     return (size_t)(l->wal.tail_index - l->wal.base_index);
 }
 
 /* Returns record @index of @l, or NULL if it has no such record or @l is NULL. */
-static inline struct place *place_in(const struct lane *l, uint64_t index)
+static inline struct entry_ref *entry_in(const struct group_log *l, uint64_t index)
 {
     bool has = l != NULL && index > l->wal.base_index && index <= l->wal.tail_index;
-    return has ? &l->places[index - l->wal.base_index - 1] : NULL;
+    return has ? &l->entries[index - l->wal.base_index - 1] : NULL;
 }
 
 /* ---- group_log.c ---- */
 
 /* Returns the log of group @id, or NULL. */
-struct lane *rguard__lane_find(const struct rguard_shared *s, uint64_t id);
+struct group_log *rguard__group_log_find(const struct rguard_shared *s, uint64_t id);
 /* Returns the log of group @id, and creates it in memory if necessary. Returns NULL if memory is
  * short. */
-struct lane *rguard__lane_get(struct rguard_shared *s, uint64_t id);
+struct group_log *rguard__group_log_get(struct rguard_shared *s, uint64_t id);
 /* Removes @l from the table and frees it. Nothing is written. */
-void rguard__lane_remove(struct lane *l);
+void rguard__group_log_remove(struct group_log *l);
 /* Frees the record data that the open has cached for @l. */
-void rguard__lane_unload(struct lane *l);
+void rguard__group_log_unload(struct group_log *l);
 
 /* ---- shared.c ---- */
 
 /* Allocates an append by @l for @n records with @bytes of data in all. Returns NULL if memory is
  * short. */
-struct write *rguard__write_new(struct lane *l, size_t n, size_t bytes);
+struct shared_write *rguard__shared_write_new(struct group_log *l, size_t n, size_t bytes);
 /* Adds a record of @len bytes to @w, and returns the space for its data. */
-void *rguard__write_add(struct write *w, uint32_t type, size_t len);
+void *rguard__shared_write_add(struct shared_write *w, uint32_t type, size_t len);
 /* Queues @w on the shared log, and takes ownership of it. A failure poisons all group logs. */
-int rguard__write_begin(struct write *w);
+int rguard__shared_write_begin(struct shared_write *w);
 /* Queues a STATE record with the current state of @l. */
-int rguard__write_state(struct lane *l);
+int rguard__shared_write_state(struct group_log *l);
 
 /* A record of the shared log that has been read, with its header decoded. */
-struct trunk_record
+struct shared_record
 {
     uint32_t type, len;
     /* The record's data, which is valid until the next read. */
     const uint8_t *bytes;
     union
     {
-        uint64_t lane;
-        struct lane_entry entry;
-        struct lane_state state;
+        uint64_t group;
+        struct group_entry entry;
+        struct group_state state;
     };
 };
 
 /* Reads record @at of the shared log. Returns RGUARD_ECORRUPT if it is not a well-formed ENTRY,
  * STATE or DELETE. */
-int rguard__trunk_read(struct rguard_shared *s, uint64_t at, struct trunk_record *out);
+int rguard__shared_read(struct rguard_shared *s, uint64_t at, struct shared_record *out);
 
 #endif

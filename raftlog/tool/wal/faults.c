@@ -58,7 +58,7 @@ int tool_state_open(const char *dir, struct tool_state *s)
     if (rc == 0) {
         rc = tool_faults_get(s->w, &s->faults);
     }
-    for (size_t i = 0; i < s->faults.n && !s->w->damage->hopeless; i++) {
+    for (size_t i = 0; i < s->faults.n && !s->w->damage->unrepairable; i++) {
         s->repairable += s->faults.v[i].first_index == 0;
     }
     return rc;

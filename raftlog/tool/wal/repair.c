@@ -183,7 +183,7 @@ static int cut(const struct tool_args *a, struct repair *p)
  * code. */
 static int repair(const struct tool_args *a, struct repair *p)
 {
-    bool worthwhile = p->found.w != NULL && !p->found.w->damage->hopeless &&
+    bool worthwhile = p->found.w != NULL && !p->found.w->damage->unrepairable &&
                       tool_damaged(&p->found.r) && (p->found.repairable > 0 || journalled(a->dir));
     int code = worthwhile ? repair_in_place(a, p) : CODE_CLEAN;
     if (code != CODE_CLEAN) {

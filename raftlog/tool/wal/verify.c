@@ -274,7 +274,7 @@ static int inspect(const struct tool_args *a, bool dump)
     s.error = rguard__disk_open(a->dir, "sync", &disk);
     if (s.error == 0) {
         s.disk = disk;
-        rguard__wal_survey(&s, &r);
+        rguard__wal_scan_stable(&s, &r);
         tool_progress(NULL, 0, "");
     } else {
         (void)snprintf(s.what, sizeof s.what, "%s", rguard_strerror(s.error));
