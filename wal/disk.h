@@ -110,36 +110,39 @@ int rguard__sync_dir_at(int dirfd, const char *path);
 /* Tries io_uring, and returns 0 or the error with which it is refused. */
 int rguard__disk_uring_refused(void);
 
+struct rguard_wal;
+struct rguard_wal_report;
 /* Opens a read-only, point-in-time view of the log in @dir while its owner keeps writing (a live
  * read). *@disk belongs to the log, and also holds the files whose names begin with @also. An error
  * may be the result of a race with the owner, so the caller should try again. */
-struct rguard_wal;
-struct rguard_wal_report;
 int rguard__wal_open_live(const char *dir, const char *also, struct rguard_wal **out,
                           struct rguard_disk **disk, struct rguard_wal_report *report);
 
-/* These write and read a whole file of any length, such as a snapshot. The write is atomic: it goes
- * to "tmp-<name>", which is synced and renamed, and the directory is synced before the call
- * returns. The read allocates *@buf, which the caller frees, and returns -EFBIG for more than @max
- * bytes. On disk the contents are followed by padding and a trailer with their length and CRC32C;
- * the read returns RGUARD_ECHECKSUM if those do not match. */
+/* Atomically writes a whole file of any length, such as a snapshot. It goes to "tmp-<name>",
+ * which is synced and renamed, and the directory is synced before the call returns. On disk the
+ * contents are followed by padding and a trailer with their length and CRC32C. */
 int rguard__disk_write_file(struct rguard_disk *d, const char *name, const struct iovec *iov,
                             int n);
+/* Reads such a file into *@buf, which the caller frees. Returns -EFBIG if it has more than @max
+ * bytes, and RGUARD_ECHECKSUM if it does not match its trailer. */
 int rguard__disk_read_file(struct rguard_disk *d, const char *name, size_t max, void **buf,
                            size_t *len);
 
-/* A draft writes the same kind of file piece by piece; @bytes is its expected size. begin() creates
- * the temporary file, and add() appends to it. amend() overwrites the first bytes that were added,
- * at most 4096. end() must always be called: with @status 0 it gives the file its final name, and
- * with an error it removes the file and returns that error. */
+/* A draft is a file like those of rguard__disk_write_file() that is written piece by piece. */
 struct rguard_draft;
+/* Creates the temporary file for a draft of @name. Returns -ENOSPC if the disk does not have
+ * @bytes free. */
 int rguard__draft_begin(struct rguard_disk *d, const char *name, uint64_t bytes,
                         struct rguard_draft **out);
+/* Appends @len bytes to the draft. */
 int rguard__draft_add(struct rguard_draft *w, const void *data, size_t len);
+/* Overwrites the first @len bytes that were added, at most 4096. */
 int rguard__draft_amend(struct rguard_draft *w, const void *head, size_t len);
 /* Completes the file early, so that it can be read under its temporary *@name until
  * rguard__draft_end(). Nothing can be added afterwards. The call is optional. */
 int rguard__draft_finish(struct rguard_draft *w, const char **name);
+/* Frees the draft, and must always be called. With @status 0 the file durably gets its final
+ * name. With an error the file is removed, and that error is returned. */
 int rguard__draft_end(struct rguard_draft *w, int status);
 
 /* Opens a file that rguard__disk_write_file() or a draft has written, to be read piece by piece,

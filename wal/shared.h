@@ -29,9 +29,10 @@ int rguard__shared_open(rguard_wal *shared_log, void (*wake)(void *owner),
 /* Flushes the shared log and frees @s, which may be NULL. No group log may be open. */
 void rguard__shared_close(struct rguard_shared *s);
 
-/* The event loop calls these two instead of rguard_wal_process() and rguard_wal_timeout_ms() on the
- * shared log. */
+/* Writes the shared log and compacts it. The event loop calls this instead of
+ * rguard_wal_process() on the shared log. */
 void rguard__shared_process(struct rguard_shared *s);
+/* Returns the milliseconds until rguard__shared_process() is due, or -1. */
 int rguard__shared_timeout_ms(const struct rguard_shared *s);
 /* Blocks until everything queued is durable. No callback of a group log runs. */
 int rguard__shared_flush(struct rguard_shared *s);

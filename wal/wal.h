@@ -199,9 +199,11 @@ typedef void (*rguard_wal_append_cb)(void *user, int status);
 RGUARD_API int rguard_wal_append(rguard_wal *w, const struct rguard_wal_record *records, size_t n,
                                  rguard_wal_append_cb cb, void *user);
 
-/* These two attach the log to an event loop. Call rguard_wal_process() when the descriptor is
- * readable or the timeout has passed. A timeout of -1 means that there is none. */
+/* Returns the descriptor that an event loop polls. Call rguard_wal_process() when it is
+ * readable. */
 RGUARD_API int rguard_wal_fd(const rguard_wal *w);
+/* Returns the milliseconds after which rguard_wal_process() must be called even if the
+ * descriptor is not readable, or -1 if there is no such time. */
 RGUARD_API int rguard_wal_timeout_ms(const rguard_wal *w);
 
 /* Starts and completes writes, and runs callbacks. During a shortage of file descriptors or memory,
@@ -249,9 +251,10 @@ RGUARD_API int rguard_wal_reset(rguard_wal *w, uint64_t index, uint64_t term);
 
 /* ---- reading --------------------------------------------------------------------------------- */
 
-/* These return the first and the last index of the log, queued records included. For an empty log
- * the first index is 0, and the last is base_index. */
+/* Returns the index of the first record, queued records included, or 0 if the log is empty. */
 RGUARD_API uint64_t rguard_wal_first_index(const rguard_wal *w);
+/* Returns the index of the last record, queued records included, or base_index if the log is
+ * empty. */
 RGUARD_API uint64_t rguard_wal_last_index(const rguard_wal *w);
 
 /* Describes a durable record from memory: fills in every field of @out except the data.
@@ -272,12 +275,13 @@ RGUARD_API int rguard_wal_read(rguard_wal *w, uint64_t index, struct rguard_wal_
 
 /* ---- term, vote and membership --------------------------------------------------------------- */
 
-/* These set and get the current term and vote. Setting them durably writes two checksummed copies,
- * which takes about 0.4 ms.
+/* Durably stores the current term and vote. It writes two checksummed copies, which takes about
+ * 0.4 ms.
  *
  *   RGUARD_EVOTED        a second, different vote in one term
  *   -EINVAL              a lower term */
 RGUARD_API int rguard_wal_meta_set(rguard_wal *w, uint64_t term, uint64_t vote);
+/* Returns the stored term and vote, from memory. */
 RGUARD_API void rguard_wal_meta_get(const rguard_wal *w, uint64_t *term, uint64_t *vote);
 
 /* What a cluster member must persist besides term and vote. All fields are 0 until they are set.
@@ -299,9 +303,9 @@ struct rguard_wal_member
     uint64_t proposed;
 };
 
-/* These set and get the member state. It is stored with term and vote, as durably and at the same
- * cost. */
+/* Stores the member state with term and vote, as durably and at the same cost. */
 RGUARD_API int rguard_wal_member_set(rguard_wal *w, const struct rguard_wal_member *member);
+/* Fills in @member with the stored member state, as far as its size goes. */
 RGUARD_API void rguard_wal_member_get(const rguard_wal *w, struct rguard_wal_member *member);
 
 /* ---- damaged logs ---------------------------------------------------------------------------- */
@@ -453,10 +457,10 @@ RGUARD_API uint64_t rguard_wal_room(const rguard_wal *w);
  * for some seconds unless an append needs one. */
 RGUARD_API void rguard_wal_yield(rguard_wal *w);
 
-/* While @wait is set, an append that finds the disk full waits for free space instead of being
- * refused. Only a close gives up on it, or a flush after 10 s. rguard_wal_is_full() returns true
- * while an append is waiting like this. */
+/* Makes appends wait for free space on a full disk instead of being refused, while @wait is set.
+ * Only a close gives up on such an append, or a flush after 10 s. */
 RGUARD_API void rguard_wal_wait_for_room(rguard_wal *w, bool wait);
+/* Returns true while an append is waiting for free disk space. */
 RGUARD_API bool rguard_wal_is_full(const rguard_wal *w);
 
 /* ---- state ----------------------------------------------------------------------------------- */
@@ -493,7 +497,7 @@ struct rguard_wal_stats
     uint32_t reserved;
 };
 
-/* Fills in @stats as far as its size goes. Returns 0. */
+/* Fills in @stats with the statistics of the log, as far as its size goes. Returns 0. */
 RGUARD_API int rguard_wal_stats(const rguard_wal *w, struct rguard_wal_stats *stats);
 
 #ifdef __cplusplus

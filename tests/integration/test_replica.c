@@ -478,7 +478,7 @@ static void test_damage_without_loss_is_repaired(void **state)
     assert_int_equal(rguard_wal_close(wal), 0);
     damage_log(&c, 4096 + 512, 512); /* the data */
     assert_int_equal(try_open(&c, err, sizeof err), RGUARD_ECORRUPT);
-    assert_non_null(strstr(err, "`rguard-wal repair` mends it or says what to do"));
+    assert_non_null(strstr(err, "`rguard-wal repair` fixes it or says what to do"));
     cluster_destroy(&c);
 }
 

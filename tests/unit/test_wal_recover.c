@@ -270,7 +270,7 @@ static void batches_in_wrong_places(void **state)
     peek(f->dir, FIRST_SEGMENT, batch_at[2], batch, sizeof batch);
     patch(f->dir, FIRST_SEGMENT, batch_at[5], batch, sizeof batch);
     refused(f->dir, RGUARD_WAL_CORRUPT, &r, "copied behind the end");
-    assert_non_null(strstr(r.message, "another place"));
+    assert_non_null(strstr(r.message, "misdirected batch"));
     fresh(f, KILLED);
     patch(f->dir, FIRST_SEGMENT, batch_at[4], batch, sizeof batch);
     refused(f->dir, RGUARD_WAL_CORRUPT, &r, "copied over the last");

@@ -33,11 +33,12 @@ struct disk_posix
     atomic_int reserve[DISK_RESERVE];
 };
 
-/* Opens the directory @dir and fills the reserve of descriptors. fini() closes both. */
+/* Opens the directory @dir, and fills the reserve of descriptors. */
 int rguard__posix_init(struct disk_posix *d, const char *dir);
+/* Closes the directory and the reserve of descriptors. */
 void rguard__posix_fini(struct disk_posix *d);
 
-/* These implement the operations of the same names in struct rguard_disk_ops. */
+/* The functions below implement the operations of the same names in struct rguard_disk_ops. */
 int rguard__posix_open(struct rguard_disk *d, const char *name, int flags,
                        struct rguard_file **out);
 void rguard__posix_close(struct rguard_disk *d, struct rguard_file *f);
@@ -119,9 +120,11 @@ struct disk_job
     void *user;
 };
 
-/* These open @dir with one particular back end. */
+/* Opens @dir with the io_uring back end. */
 int rguard__disk_uring_open(const char *dir, struct rguard_disk **out);
+/* Opens @dir with the back end that writes on a thread. */
 int rguard__disk_thread_open(const char *dir, struct rguard_disk **out);
+/* Opens @dir with the back end that writes inside process(). */
 int rguard__disk_sync_open(const char *dir, struct rguard_disk **out);
 
 #endif

@@ -195,6 +195,9 @@ int rguard__wal_control(rguard_wal *w, uint32_t type, uint64_t arg_index, uint64
 void rguard__wal_fail_queue(rguard_wal *w, size_t n, int status);
 /* Completes with RGUARD_ECANCELED every request that a close could not write. */
 void rguard__wal_cancel(rguard_wal *w);
+/* Does the work of rguard_wal_flush(). With @until_full it returns early when an append waits for
+ * disk space. */
+int rguard__wal_drain(rguard_wal *w, bool until_full);
 /* Frees all requests without running their callbacks. */
 void rguard__wal_queue_free(rguard_wal *w);
 
@@ -205,10 +208,6 @@ void rguard__wal_queue_free(rguard_wal *w);
 void rguard__wal_submit(rguard_wal *w, bool last_try);
 /* Completes a durable batch that was waiting for the high-water mark, if the mark has passed it. */
 void rguard__wal_resume(rguard_wal *w);
-/* ---- append.c: flushing ---- */
-/* Does the work of rguard_wal_flush(). With @until_full it returns early when an append waits for
- * disk space. */
-int rguard__wal_drain(rguard_wal *w, bool until_full);
 
 /* ---- segment.c ---- */
 

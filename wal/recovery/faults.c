@@ -280,7 +280,7 @@ static void list_lost_stretch(struct wal_scan *s, const struct wal_batch_header 
     uint32_t id = list(s, &f);
     if (id != 0 && !rguard__wal_bridge(s, last, bytes, id)) {
         rguard__wal_note(s, WAL_C_LOGIC, next->segment, 0,
-                         "more records are missing than there was room for");
+                         "more records are missing than there was space for");
     }
 }
 
@@ -461,7 +461,7 @@ static void report_fault(struct wal_scan *s, const struct wal_fault *f)
         other != NULL ? rguard__wal_segments_find(&s->segments, other->h.lsn) : NULL;
     if (own != NULL) {
         rguard__wal_note(s, WAL_C_BEHIND, f->segment.sequence, offset,
-                         "a batch of another place lies here, that of segment %" PRIu64
+                         "a misdirected batch lies here, that of segment %" PRIu64
                          ", offset %" PRIu64 ", and valid ones lie behind it",
                          own->sequence, other->h.lsn - own->first_lsn);
     } else {

@@ -78,17 +78,19 @@ struct wal_fault_list
     size_t n, capacity;
 };
 
-/* These three test for the shapes that are listed at the top of this file. */
+/* Returns true if @f is one batch whose header has survived. */
 static inline bool is_known_batch(const struct wal_fault *f)
 {
     return f->h.lsn != 0;
 }
 
+/* Returns true if @f is at the end of the log and held an unknown number of records. */
 static inline bool is_lost_tail(const struct wal_fault *f)
 {
     return f->tail && f->pub.first_index != 0;
 }
 
+/* Returns true if @f is only misdirected copies of batches after the end of the log. */
 static inline bool is_strays(const struct wal_fault *f)
 {
     return f->tail && f->pub.first_index == 0;

@@ -204,13 +204,13 @@ void rguard__wal_fault_text(struct wal_fault *f)
                                         "header or record table damaged",
                                         "nothing is left of the batches that were here",
                                         "the device cannot read it",
-                                        "a batch of another place lies here"};
+                                        "a misdirected batch lies here"};
     char range[64] = "no record is missing";
     if (f->pub.first_index != 0) {
         rguard__wal_range(f->pub.first_index, f->pub.last_index, range, sizeof range);
     }
     (void)snprintf(f->pub.text, sizeof f->pub.text, "%s: %s%s", kinds[f->pub.kind], range,
-                   is_beyond_repair(f) ? "; its file or place is gone" : "");
+                   is_beyond_repair(f) ? "; it cannot be repaired" : "");
 }
 
 void rguard__wal_faults_free(struct wal_fault_list *l)

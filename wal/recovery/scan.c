@@ -433,7 +433,7 @@ static void check_header(struct wal_scan *s, size_t i, struct rguard_file *f, co
     } else if (i + 1 == s->n_sequences && !unreadable && nothing_behind_header(s, name, f, size)) {
         struct wal_segment nothing = {.sequence = sequence};
         if (first == WAL_HEADER_BAD) {
-            rguard__wal_warn(s, sequence, 0, "a file in the making has a damaged header");
+            rguard__wal_warn(s, sequence, 0, "an unfinished file has a damaged header");
         }
         push(s, &s->leftovers, &nothing);
     } else {

@@ -30,7 +30,7 @@ struct row
 #define TAIL (WAL_C_CLOSED | WAL_C_ROTTEN | WAL_C_TORN | WAL_C_STALE)
 
 static const char resync[] = "nothing was changed; keep this directory";
-static const char repair[] = "nothing was changed; `rguard-wal repair` mends it or says what to do";
+static const char repair[] = "nothing was changed; `rguard-wal repair` fixes it or says what to do";
 static const char dropped[] = "taken for a write that was never acknowledged, and dropped";
 static const char to_drop[] =
     "taken for a write that was never acknowledged; the next open drops it";
@@ -43,7 +43,7 @@ static const struct row verdicts[] = {
      * batch. No later row may draw conclusions from their absence, so this row comes first. A
      * failing device is never the end of a file. */
     {WAL_C_IO, RGUARD_WAL_UNREADABLE, NOT_OURS | LOST | TAIL,
-     "nothing was changed; `rguard-wal repair` mends it or says what to do, on a device that "
+     "nothing was changed; `rguard-wal repair` fixes it or says what to do, on a device that "
      "works"},
 
     /* Another release may have changed the meaning of everything below, even of who owns a log. */

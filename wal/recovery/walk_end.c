@@ -131,7 +131,7 @@ static void find_misplaced(struct wal_scan *s, uint64_t segment, uint64_t offset
     const struct wal_segment *own = rguard__wal_segments_find(&s->segments, seen->h.lsn);
     if (own != NULL && memcmp(seen->h.uuid, s->meta.uuid, WAL_UUID) == 0) {
         rguard__wal_note(s, s->gap, segment, offset,
-                         "a batch of another place lies here: of segment %" PRIu64
+                         "a misdirected batch lies here, that of segment %" PRIu64
                          ", offset %" PRIu64,
                          own->sequence, seen->h.lsn - own->first_lsn);
     } else {

@@ -67,7 +67,7 @@ int rguard_wal_repair_put(rguard_wal *w, const struct rguard_wal_record *record,
     if (w->options.read_only) {
         return -EROFS;
     }
-    RGUARD_FP_POINT("wal/repair", "a record for a damaged place has come from a peer");
+    RGUARD_FP_POINT("wal/repair", "a record for a damaged extent has come from a peer");
     int rc = rguard__wal_repair_online(w); /* The record may not be needed any more. */
     if (rc != 0) {
         return rc;

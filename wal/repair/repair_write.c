@@ -265,7 +265,7 @@ int rguard__wal_rewrite(rguard_wal *w, struct wal_fault *f, const struct wal_pat
     rc = write_through_journal(w, f, patches);
     if (!is_strays(f)) {
         RGUARD_FP_POINT("wal/repair.write",
-                        "the repair is in the journal, the place is not checked yet");
+                        "the repair is in the journal, the extent is not checked yet");
         if (rc == 0) {
             rc = read_back(w, f, patches);
         }
@@ -416,7 +416,7 @@ static int write_through_journal(rguard_wal *w, const struct wal_fault *f,
 static int verify(rguard_wal *w, const struct wal_patch *p)
 {
     const struct wal_segment *g = &p->piece->segment;
-    struct wal_fault pos = {.segment = *g, .h = p->h};
+    struct wal_fault extent = {.segment = *g, .h = p->h};
     struct wal_batch_pos at = {w->meta.uuid, g->sequence, g->salt, p->h.lsn, p->h.length};
     struct wal_batch_header h;
     size_t n_bad = 0;
@@ -424,7 +424,7 @@ static int verify(rguard_wal *w, const struct wal_patch *p)
     if (bad == NULL) {
         return -ENOMEM;
     }
-    int rc = rguard__wal_read_extent(w->disk, &pos, p->buf, bad, &n_bad);
+    int rc = rguard__wal_read_extent(w->disk, &extent, p->buf, bad, &n_bad);
     free(bad);
     if (rc != 0) {
         return rc;
