@@ -151,8 +151,4 @@ int rguard__draft_end(struct rguard_draft *w, int status);
 int rguard__disk_open_file(struct rguard_disk *d, const char *name, struct rguard_file **out,
                            uint64_t *len);
 
-/* Removes what processes that were killed have left of raftlog's files: "tmp-poison", the like, and
- * "tmp-snapshot-<index>-<term>". Nobody may be writing one. */
-void rguard__disk_remove_leftovers(struct rguard_disk *d);
-
 #endif

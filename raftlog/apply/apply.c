@@ -17,6 +17,7 @@
 #include "raftlog/apply/apply.h"
 
 #include <raftguard/crc32c.h>
+#include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
 #include <raftguard/trace.h>
@@ -255,7 +256,6 @@ const char *rguard__rewind_doubt(struct rguard_apply *ap)
  * The count is stored before the process ends and before a reload, but not before the retry that
  * follows a rewind. */
 
-#define POISON_FILE  "poison"
 #define POISON_MAGIC 0x3153494f50475252ULL /* "RRGPOIS1" */
 #define POISON_BYTES 32u
 
@@ -263,7 +263,8 @@ void rguard__poison_load(struct rguard_apply *ap)
 {
     void *data;
     size_t len;
-    if (rguard__disk_read_file(ap->node->disk, POISON_FILE, POISON_BYTES, &data, &len) != 0) {
+    if (rguard__disk_read_file(ap->node->disk, RGUARD_FILE_POISON, POISON_BYTES, &data, &len) !=
+        0) {
         return;
     }
     const uint8_t *p = data;
@@ -286,7 +287,7 @@ void rguard__poison_store(struct rguard_apply *ap, uint64_t term)
     p = rguard__put32(p, ap->poison.count);
     rguard__put32(p, rguard_crc32c(0, bytes, POISON_BYTES - 4));
     struct iovec iov = {bytes, sizeof bytes};
-    int rv = rguard__disk_write_file(ap->node->disk, POISON_FILE, &iov, 1);
+    int rv = rguard__disk_write_file(ap->node->disk, RGUARD_FILE_POISON, &iov, 1);
     if (rv != 0) {
         rguard__say(ap->node, RGUARD_LOG_ERROR, "cannot note the failing entry: %s",
                     rguard_strerror(rv));
@@ -304,7 +305,7 @@ void rguard__poison_clear(struct rguard_apply *ap, uint64_t index)
 {
     if (ap->poison.index == index) {
         ap->poison = (struct rguard_poison){0};
-        ap->node->disk->ops->unlink(ap->node->disk, POISON_FILE);
+        ap->node->disk->ops->unlink(ap->node->disk, RGUARD_FILE_POISON);
     }
 }
 

@@ -23,14 +23,13 @@
  * engine has synced. */
 #include "raftlog/apply/apply.h"
 
+#include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>
 
-#define DURABLE_FILE  "durable"
 #define DURABLE_BYTES 16u
-#define ORIGIN        "origin"
 
 /* ---- at the start ---------------------------------------------------------------------------- */
 
@@ -38,7 +37,8 @@ static int read_file(struct rguard_apply *ap)
 {
     void *data;
     size_t len;
-    int rv = rguard__disk_read_file(ap->node->disk, DURABLE_FILE, DURABLE_BYTES, &data, &len);
+    int rv =
+        rguard__disk_read_file(ap->node->disk, RGUARD_FILE_DURABLE, DURABLE_BYTES, &data, &len);
     if (rv != 0) {
         return rv;
     }
@@ -55,18 +55,19 @@ static int recall_origin(struct rguard_apply *ap)
 {
     struct rguard_durable *d = &ap->durable;
     uint64_t named;
-    (void)rguard__marker_find(ap->node, ORIGIN, &named);
+    (void)rguard__marker_find(ap->node, RGUARD_MARKER_ORIGIN, &named);
     d->origin = named != 0 && !RGUARD_TEST_OFF("durable_name") ? named : ap->node->nonce;
     int rv = read_file(ap);
     if (rv != 0 && d->found.index != 0 && d->found.origin == d->origin) {
         rguard__say(ap->node, RGUARD_LOG_WARN,
-                    "the file " DURABLE_FILE " is damaged (%s): the engine's state is given up",
+                    "the file " RGUARD_FILE_DURABLE
+                    " is damaged (%s): the engine's state is given up",
                     rguard_strerror(rv));
         d->generation = d->found.generation + ap->node->nonce;
     }
     if (named == 0 && (rv == 0 || d->found.index == 0)) {
         /* If this fails, the next start tries again. */
-        (void)rguard__marker_make(ap->node, ORIGIN, d->origin);
+        (void)rguard__marker_make(ap->node, RGUARD_MARKER_ORIGIN, d->origin);
     }
     return rv;
 }
@@ -91,7 +92,7 @@ int rguard__durable_open(struct rguard_apply *ap, char *errmsg, size_t cap)
         "the engine's state, at entry %llu, does not belong to %s%s; it is left as "
         "it is: give the engine its own state, or an empty one",
         (unsigned long long)d->found.index, ap->node->opt.dir,
-        rv != 0 && rv != -ENOENT ? ", or its file " DURABLE_FILE " is damaged" : "");
+        rv != 0 && rv != -ENOENT ? ", or its file " RGUARD_FILE_DURABLE " is damaged" : "");
 }
 
 /* Returns why the engine's state cannot be kept instead of the snapshot at @index, or NULL if it
@@ -175,7 +176,7 @@ int rguard__durable_invalidate(struct rguard_apply *ap)
     /* The step is random, so that copies of the directory do not reach the same generation. */
     d->generation += ap->node->nonce;
     rguard__put64(rguard__put64(bytes, d->origin), d->generation);
-    int rv = rguard__disk_write_file(ap->node->disk, DURABLE_FILE,
+    int rv = rguard__disk_write_file(ap->node->disk, RGUARD_FILE_DURABLE,
                                      &(struct iovec){bytes, sizeof bytes}, 1);
     if (rv != 0) {
         rguard__say(ap->node, RGUARD_LOG_ERROR,

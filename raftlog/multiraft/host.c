@@ -5,6 +5,7 @@
 #include "raftlog/multiraft/multiraft.h"
 #include "raftlog/storage/storage.h"
 
+#include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
 #include <dirent.h>
@@ -257,7 +258,7 @@ static int open_disk(void *user, const char *dir, struct rguard_disk **out)
     (void)user;
     int rv = rguard__disk_folder(dir, out);
     if (rv == 0) {
-        rguard__disk_remove_leftovers(*out);
+        rguard__remove_temp_files(*out);
     }
     return rv;
 }

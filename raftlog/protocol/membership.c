@@ -15,6 +15,7 @@
  *     cluster, last_term, last_index, echo u64, members (rguard__conf_encode) */
 #include "raftlog/protocol/protocol.h"
 
+#include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
 #include <errno.h>
@@ -75,7 +76,7 @@ int rguard__moves_load(struct rguard_peers *ps, char *errmsg, size_t cap)
 {
     void *bytes;
     size_t len;
-    int rv = rguard__disk_read_file(ps->node->disk, RGUARD_MOVES_FILE, RGUARD_MAX_CONF_BYTES,
+    int rv = rguard__disk_read_file(ps->node->disk, RGUARD_FILE_ADDRESSES, RGUARD_MAX_CONF_BYTES,
                                     &bytes, &len);
     if (rv == 0) {
         rv = rguard__conf_decode(bytes, len, &ps->moves.list);
@@ -85,7 +86,7 @@ int rguard__moves_load(struct rguard_peers *ps, char *errmsg, size_t cap)
         return 0;
     }
     return rguard__fail(errmsg, cap, rv,
-                        "%s/" RGUARD_MOVES_FILE ": %s; run rguard-recover --addresses again",
+                        "%s/" RGUARD_FILE_ADDRESSES ": %s; run rguard-recover --addresses again",
                         ps->node->opt.dir, rguard_strerror(rv));
 }
 
@@ -137,7 +138,7 @@ void rguard__moves_tick(struct rguard_peers *ps)
     if (ps->moves.list.n == 0 || ps->node->closing || !is_in_the_log(ps)) {
         return;
     }
-    int rv = d->ops->unlink(d, RGUARD_MOVES_FILE);
+    int rv = d->ops->unlink(d, RGUARD_FILE_ADDRESSES);
     if (rv == 0) {
         rv = d->ops->sync_dir(d);
     }

@@ -19,12 +19,11 @@
  *                                                      for it may be the only peer that is up */
 #include "raftlog/replica/replica.h"
 
+#include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
 #include <inttypes.h>
 
-#define OUTVOTED "outvoted"
-#define WITHHELD "withheld"
 /* The reload is first repeated after this many election timeouts. The pause doubles each time. */
 #define RETRY 20u
 
@@ -33,9 +32,9 @@ int rguard__divergence_load(rguard_replica *rep)
     struct rguard_divergence *c = &rep->divergence;
     int rv = rguard__blame_load(rep);
     if (rv == 0) {
-        rv = rguard__marker_find(&rep->node, OUTVOTED, &c->noted);
+        rv = rguard__marker_find(&rep->node, RGUARD_MARKER_OUTVOTED, &c->noted);
     }
-    return rv != 0 ? rv : rguard__marker_find(&rep->node, WITHHELD, &c->withheld);
+    return rv != 0 ? rv : rguard__marker_find(&rep->node, RGUARD_MARKER_WITHHELD, &c->withheld);
 }
 
 /* ---- a diverged state ------------------------------------------------------------------------ */
@@ -67,7 +66,7 @@ static int note(rguard_replica *rep)
     if (index <= rep->divergence.noted) {
         return 0;
     }
-    int rv = rguard__marker_make(&rep->node, OUTVOTED, index);
+    int rv = rguard__marker_make(&rep->node, RGUARD_MARKER_OUTVOTED, index);
     rep->divergence.noted = rv == 0 ? index : 0;
     return rv;
 }
@@ -118,7 +117,7 @@ void rguard__divergence_cleared(rguard_replica *rep)
     rguard__resync_cancel(rep);
     rguard__blame_cleared(rep);
     if (rep->divergence.noted != 0) {
-        rguard__marker_drop(&rep->node, OUTVOTED);
+        rguard__marker_drop(&rep->node, RGUARD_MARKER_OUTVOTED);
         rep->divergence.noted = 0;
     }
 }
@@ -165,7 +164,8 @@ enum rguard_fate rguard__snapshot_fate(rguard_replica *rep)
     }
     /* A snapshot in front of the first withheld one would pass for confirmed. */
     if (!log_must_go(rep) || v->own.index < c->withheld ||
-        (c->withheld == 0 && rguard__marker_make(&rep->node, WITHHELD, v->own.index) != 0)) {
+        (c->withheld == 0 &&
+         rguard__marker_make(&rep->node, RGUARD_MARKER_WITHHELD, v->own.index) != 0)) {
         return RGUARD_FATE_GIVEN_UP;
     }
     c->withheld = c->withheld != 0 ? c->withheld : v->own.index;
@@ -177,7 +177,7 @@ enum rguard_fate rguard__snapshot_fate(rguard_replica *rep)
 
 void rguard__withheld_clear(rguard_replica *rep)
 {
-    rguard__marker_drop(&rep->node, WITHHELD);
+    rguard__marker_drop(&rep->node, RGUARD_MARKER_WITHHELD);
     rep->divergence.withheld = 0;
 }
 

@@ -6,6 +6,7 @@
  * known has no sample. Labels hold only numbers and fixed words, so nothing needs escaping. */
 #include "raftlog/replica/replica.h"
 
+#include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
 #include <dirent.h>
@@ -185,8 +186,10 @@ static void storage(struct page *p, const rguard_replica *rep)
     }
     DIR *dir = opendir(rep->node.opt.dir);
     if (dir != NULL) {
-        gauge(p, "log_bytes", size_of_files(dir, "*.wal"), "Size of the log's segments.");
-        gauge(p, "snapshot_bytes", size_of_files(dir, "snapshot-*"), "Size of the snapshot files.");
+        gauge(p, "log_bytes", size_of_files(dir, "*" RGUARD_SUFFIX_SEGMENT),
+              "Size of the log's segments.");
+        gauge(p, "snapshot_bytes", size_of_files(dir, RGUARD_PREFIX_SNAPSHOT "*"),
+              "Size of the snapshot files.");
         closedir(dir);
     }
 }

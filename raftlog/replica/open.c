@@ -6,6 +6,7 @@
 #include "raftlog/multiraft/admit.h"
 #include "raftlog/replica/replica.h"
 
+#include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 #include <raftguard/trace.h>
 
@@ -81,7 +82,7 @@ int rguard__replica_open(const struct rguard_replica_options *given,
     }
     rv = rguard__identity_open(&rep->peers);
     if (rv != 0) {
-        rguard__fail(errmsg, errmsg_cap, rv, "%s/" RGUARD_FLOOR_FILE ": %s", rep->node.opt.dir,
+        rguard__fail(errmsg, errmsg_cap, rv, "%s/" RGUARD_FILE_VOTE_FLOOR ": %s", rep->node.opt.dir,
                      rguard_strerror(rv));
         goto err_after_guard;
     }

@@ -18,21 +18,19 @@
  * whose own engine is at fault costs the others a snapshot, or a handover at growing intervals. */
 #include "raftlog/replica/replica.h"
 
+#include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
 #include <inttypes.h>
 
-/* The name of this marker file holds the id of the member whose snapshot was loaded. */
-#define SOURCE "source"
-/* The name of this marker file holds the index of a snapshot that did not load. */
-#define REFUSED "refused"
 /* A follower waits this many election timeouts for another leader's snapshot. */
 #define OTHER_LEADER_WAIT 10u
 
 int rguard__blame_load(rguard_replica *rep)
 {
-    int rv = rguard__marker_find(&rep->node, SOURCE, &rep->blame.source);
-    return rv != 0 ? rv : rguard__marker_find(&rep->node, REFUSED, &rep->blame.refused);
+    int rv = rguard__marker_find(&rep->node, RGUARD_MARKER_SOURCE, &rep->blame.source);
+    return rv != 0 ? rv
+                   : rguard__marker_find(&rep->node, RGUARD_MARKER_REFUSED, &rep->blame.refused);
 }
 
 /* ---- the follower ---------------------------------------------------------------------------- */
@@ -48,7 +46,7 @@ static void complain(rguard_replica *rep, uint64_t peer, struct rguard_transfer 
 static void forget_source(rguard_replica *rep)
 {
     if (rep->blame.source != 0) {
-        rguard__marker_drop(&rep->node, SOURCE);
+        rguard__marker_drop(&rep->node, RGUARD_MARKER_SOURCE);
         rep->blame.source = 0;
     }
 }
@@ -59,7 +57,7 @@ void rguard__blame_installed(rguard_replica *rep, uint64_t sender)
     if (sender != 0 && rguard__needs_confirmation(&rep->peers)) {
         rep->blame.source = sender;
         rep->blame.agreed = rep->peers.agreement.agreed;
-        (void)rguard__marker_make(&rep->node, SOURCE, sender);
+        (void)rguard__marker_make(&rep->node, RGUARD_MARKER_SOURCE, sender);
     }
 }
 
@@ -71,7 +69,7 @@ void rguard__blame_unloadable(rguard_replica *rep, uint64_t index, int error)
                 "engine refused the snapshot at %" PRIu64 ": %s; the leader is asked for another",
                 index, rguard_strerror(error));
     rguard__event(&rep->node, "damage", "\"in\":\"snapshot\"");
-    (void)rguard__marker_make(&rep->node, REFUSED, index);
+    (void)rguard__marker_make(&rep->node, RGUARD_MARKER_REFUSED, index);
     rguard__node_die(&rep->node, "a snapshot from the leader cannot be restored");
 }
 
@@ -114,7 +112,7 @@ bool rguard__blame_offer(rguard_replica *rep, uint64_t peer, const struct rguard
     const uint64_t refused = rep->blame.refused;
     if (refused != 0) {
         rep->blame.refused = 0;
-        rguard__marker_drop(&rep->node, REFUSED);
+        rguard__marker_drop(&rep->node, RGUARD_MARKER_REFUSED);
     }
     if (refused == offer->index && !RGUARD_TEST_OFF("snapshot_complaint")) {
         complain(rep, peer, *offer, RGUARD_ROUND_UNLOADABLE);

@@ -25,6 +25,7 @@
 
 #include "guard/violation/crash.h"
 
+#include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
 #include <raftguard/trace.h>
@@ -138,7 +139,7 @@ void rguard__expect_faults(const struct rguard_node *node, const char *dir)
     if (node->opt.log != NULL) {
         rguard__crash_to_stderr(true);
     }
-    snprintf(path, sizeof path, "%s/crash", dir);
+    snprintf(path, sizeof path, "%s/" RGUARD_FILE_CRASH, dir);
     if (!rguard__crash_default_path(path) || node->opt.log == NULL ||
         rguard_crash_read(path, &v) != 0) {
         return;

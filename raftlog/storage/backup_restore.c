@@ -16,6 +16,7 @@
 #include "raftlog/util/address.h"
 
 #include <raftguard/crc32c.h>
+#include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
 
@@ -28,9 +29,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#define RESTORING_FILE "restoring"
-#define CHECK_BITS     0x1ffffffULL /* These bits of the cluster id are not random. */
-#define QUEUE_BYTES    (1u << 20)   /* The new log is flushed after this many bytes. */
+#define CHECK_BITS  0x1ffffffULL /* These bits of the cluster id are not random. */
+#define QUEUE_BYTES (1u << 20)   /* The new log is flushed after this many bytes. */
 
 /* This is the state of one restore. */
 struct restore
@@ -50,7 +50,7 @@ struct restore
 bool rguard__half_restored(const char *dir)
 {
     char path[PATH_MAX];
-    snprintf(path, sizeof path, "%s/" RESTORING_FILE, dir);
+    snprintf(path, sizeof path, "%s/" RGUARD_FILE_RESTORING, dir);
     return access(path, F_OK) == 0 && !RGUARD_TEST_OFF("restoring");
 }
 
@@ -216,7 +216,7 @@ static int claim(struct restore *r)
         rv = r->disk->ops->list(r->disk, refuse_file, NULL);
     }
     if (rv == 0) {
-        rv = r->disk->ops->open(r->disk, RESTORING_FILE, O_RDWR | O_CREAT | O_EXCL, &marker);
+        rv = r->disk->ops->open(r->disk, RGUARD_FILE_RESTORING, O_RDWR | O_CREAT | O_EXCL, &marker);
     }
     if (rv != 0) {
         return rv;
@@ -236,7 +236,7 @@ static int make_directory(struct restore *r, const char *file, char *errmsg, siz
     }
     rv = fill(r, file);
     if (rv == 0) {
-        rv = r->disk->ops->unlink(r->disk, RESTORING_FILE);
+        rv = r->disk->ops->unlink(r->disk, RGUARD_FILE_RESTORING);
     }
     if (rv == 0) {
         rv = r->disk->ops->sync_dir(r->disk);

@@ -7,6 +7,7 @@
 #include "raftlog/storage/repair.h"
 #include "raftlog/storage/storage.h"
 
+#include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
 #include <raftguard/trace.h>
@@ -225,10 +226,18 @@ void rguard__say_backend(struct rguard_node *node)
  * file system's own files, and the leftovers of an interrupted first start or of a removed log. */
 static bool may_precede_a_log(const char *name)
 {
-    static const char *const exact[] = {
-        ".", "..", "lost+found", "lock", "poison", "crash", "healing", "repair", RGUARD_FLOOR_FILE};
-    static const char *const begin[] = {"tmp-",  "snapshot-", "quarantine-",
-                                        "torn-", "source-",   "refused-"};
+    static const char *const exact[] = {".",
+                                        "..",
+                                        "lost+found",
+                                        RGUARD_FILE_LOCK,
+                                        RGUARD_FILE_POISON,
+                                        RGUARD_FILE_CRASH,
+                                        RGUARD_FILE_REPAIR_STATE,
+                                        RGUARD_FILE_JOURNAL,
+                                        RGUARD_FILE_VOTE_FLOOR};
+    static const char *const begin[] = {RGUARD_PREFIX_TMP,        RGUARD_PREFIX_SNAPSHOT,
+                                        RGUARD_PREFIX_QUARANTINE, RGUARD_MARKER_TORN "-",
+                                        RGUARD_MARKER_SOURCE "-", RGUARD_MARKER_REFUSED "-"};
     for (size_t i = 0; i < sizeof exact / sizeof exact[0]; i++) {
         if (strcmp(name, exact[i]) == 0) {
             return true;
@@ -256,11 +265,11 @@ static struct contents contents_of(const char *dir)
     DIR *d = opendir(dir);
     for (const struct dirent *e; d != NULL && (e = readdir(d)) != NULL;) {
         size_t len = strlen(e->d_name);
-        const bool of_log =
-            strcmp(e->d_name, "meta") == 0 || (len > 4 && strcmp(e->d_name + len - 4, ".wal") == 0);
+        const bool of_log = strcmp(e->d_name, RGUARD_FILE_META) == 0 ||
+                            (len > 4 && strcmp(e->d_name + len - 4, RGUARD_SUFFIX_SEGMENT) == 0);
         c.ours = c.ours || of_log;
         c.log = c.log || (of_log && !may_precede_a_log(e->d_name));
-        c.snapshots = c.snapshots || fnmatch("snapshot-+([0-9-])", e->d_name, FNM_EXTMATCH) == 0;
+        c.snapshots = c.snapshots || fnmatch(RGUARD_PATTERN_SNAPSHOT, e->d_name, FNM_EXTMATCH) == 0;
         if (!may_precede_a_log(e->d_name)) {
             snprintf(c.other, sizeof c.other, "%.63s", e->d_name);
         }

@@ -17,6 +17,7 @@
 #include "raftlog/storage/storage.h"
 
 #include <raftguard/backup.h>
+#include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
 #include <errno.h>
@@ -217,7 +218,7 @@ static int store_addresses(const char *dir, const struct raft_configuration *lis
     struct rguard_disk *disk;
     int rv = rguard__disk_open(dir, "sync", &disk);
     if (rv == 0) {
-        rv = rguard__disk_write_file(disk, RGUARD_MOVES_FILE, &all, 1);
+        rv = rguard__disk_write_file(disk, RGUARD_FILE_ADDRESSES, &all, 1);
         disk->ops->destroy(disk);
     }
     return rv;

@@ -8,6 +8,7 @@
 #include "raftlog/storage/snapshot.h"
 #include "raftlog/watchdog/watchdog.h"
 
+#include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
 #include <errno.h>
@@ -101,7 +102,7 @@ static bool log_step(struct rguard_storage *st, struct rguard_scrub *s)
     }
     if (rguard__wal_scrub_meta(st->node->wal) == 1) {
         s->metas++;
-        report_damage(st, "meta", "it has been written anew");
+        report_damage(st, RGUARD_FILE_META, "it has been written anew");
     }
     snapshot_begin(st, s);
     return true;
@@ -268,7 +269,6 @@ int rguard__discard_log(struct rguard_node *node, uint64_t term, bool *all)
  *
  *     file "healing" = {flags u32, recent re-syncs u32, members} */
 
-#define NOTES_FILE "healing"
 #define NOTES_HEAD 8u
 
 void rguard__notes_load(const struct rguard_node *node, struct rguard_notes *notes)
@@ -277,8 +277,8 @@ void rguard__notes_load(const struct rguard_node *node, struct rguard_notes *not
     void *data;
     size_t len;
     *notes = (struct rguard_notes){.flags = 0};
-    if (rguard__disk_read_file(node->disk, NOTES_FILE, NOTES_HEAD + RGUARD_MAX_CONF_BYTES, &data,
-                               &len) != 0) {
+    if (rguard__disk_read_file(node->disk, RGUARD_FILE_REPAIR_STATE,
+                               NOTES_HEAD + RGUARD_MAX_CONF_BYTES, &data, &len) != 0) {
         return;
     }
     const uint8_t *p = data;
@@ -300,10 +300,10 @@ int rguard__notes_store(const struct rguard_node *node, const struct rguard_note
         end = rguard__conf_encode(end, &notes->members);
     }
     const struct iovec iov = {bytes, (size_t)(end - bytes)};
-    int rv = rguard__disk_write_file(node->disk, NOTES_FILE, &iov, 1);
+    int rv = rguard__disk_write_file(node->disk, RGUARD_FILE_REPAIR_STATE, &iov, 1);
     if (rv != 0) {
-        rguard__say(node, RGUARD_LOG_ERROR, "cannot write the file " NOTES_FILE ": %s",
-                    rguard_strerror(rv));
+        rguard__say(node, RGUARD_LOG_ERROR,
+                    "cannot write the file " RGUARD_FILE_REPAIR_STATE ": %s", rguard_strerror(rv));
     }
     return rv;
 }

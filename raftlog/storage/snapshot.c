@@ -16,6 +16,7 @@
 #include "raftlog/storage/snapshot.h"
 
 #include <raftguard/crc32c.h>
+#include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
 #include <errno.h>
@@ -33,7 +34,7 @@
 
 void rguard__snapshot_name(char name[64], uint64_t index, uint64_t term)
 {
-    snprintf(name, 64, "snapshot-%020" PRIu64 "-%020" PRIu64, index, term);
+    snprintf(name, 64, RGUARD_PREFIX_SNAPSHOT "%020" PRIu64 "-%020" PRIu64, index, term);
 }
 
 static int list_one(void *user, const char *name)
@@ -41,7 +42,7 @@ static int list_one(void *user, const char *name)
     struct listing *l = user;
     struct found f = {.cluster = 0};
     char again[64];
-    if (sscanf(name, "snapshot-%20" SCNu64 "-%20" SCNu64, &f.index, &f.term) != 2) {
+    if (sscanf(name, RGUARD_PREFIX_SNAPSHOT "%20" SCNu64 "-%20" SCNu64, &f.index, &f.term) != 2) {
         return 0;
     }
     rguard__snapshot_name(again, f.index, f.term);

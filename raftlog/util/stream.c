@@ -6,6 +6,8 @@
  * part of a snapshot as the whole. */
 #include "raftlog/util/util.h"
 
+#include <raftguard/data_dir.h>
+
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -77,8 +79,9 @@ bool rguard__form_get(const uint8_t *p, uint64_t bytes, struct rguard_form *form
 
 int rguard__bundle_path(const char *parent, char *path)
 {
-    return snprintf(path, PATH_MAX, "%s/" RGUARD_BUNDLE_FOLDER, parent) < PATH_MAX ? 0
-                                                                                   : -ENAMETOOLONG;
+    return snprintf(path, PATH_MAX, "%s/" RGUARD_FOLDER_TMP_FILES, parent) < PATH_MAX
+               ? 0
+               : -ENAMETOOLONG;
 }
 
 static int remove_one(const char *path, const struct stat *st, int kind, struct FTW *at)

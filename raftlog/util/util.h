@@ -22,9 +22,6 @@
 #define RGUARD_HEARTBEAT_MS 100u
 #define RGUARD_ENTRY_BYTES  ((size_t)8 << 20)
 
-/* This file holds members' new addresses, encoded as a configuration, until a leader has put
- * them into the log (protocol/membership.c). */
-#define RGUARD_MOVES_FILE "addresses"
 /* The largest configuration takes this many bytes when rguard__conf_encode() writes it. */
 #define RGUARD_MAX_CONF_BYTES (4 + RGUARD_MAX_MEMBERS * (16 + RGUARD_MAX_ADDRESS))
 
@@ -231,7 +228,6 @@ int rguard__bundle_pack(const char *parent, int (*fill)(void *user, const char *
  * the folder. */
 int rguard__bundle_unpack(const char *parent, rguard_stream *in, uint64_t bytes,
                           int (*use)(void *user, const char *dir), void *user);
-#define RGUARD_BUNDLE_FOLDER "tmp-files" /* This is the name of the scratch folder. */
 /* Writes the scratch folder's path into @path, which has PATH_MAX bytes. */
 int rguard__bundle_path(const char *parent, char *path);
 /* Creates an empty scratch folder, and writes its path into @path, which has PATH_MAX bytes. */

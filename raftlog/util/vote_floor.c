@@ -12,6 +12,7 @@
 #include "raftlog/util/util.h"
 #include "wal/repair/member.h"
 
+#include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
 #include <errno.h>
@@ -105,7 +106,7 @@ static int write_file(struct rguard_node *node, struct rguard_log_end end, uint6
     RGUARD_ASSERT(end.index != 0);
     rguard__put64(rguard__put64(rguard__put64(bytes, end.term), end.index), returning);
     node->floor.file_may_exist = true;
-    return rguard__disk_write_file(node->disk, RGUARD_FLOOR_FILE, &iov, 1);
+    return rguard__disk_write_file(node->disk, RGUARD_FILE_VOTE_FLOOR, &iov, 1);
 }
 
 /* Raises the floor to @end, unless it is higher already, and stores it durably. */
@@ -128,7 +129,7 @@ static int load_file(struct rguard_node *node)
     struct rguard_vote_floor *floor = &node->floor;
     void *data = NULL;
     size_t len = 0;
-    int rv = rguard__disk_read_file(node->disk, RGUARD_FLOOR_FILE, TIED_BYTES, &data, &len);
+    int rv = rguard__disk_read_file(node->disk, RGUARD_FILE_VOTE_FLOOR, TIED_BYTES, &data, &len);
     if (rv != 0 && rv != RGUARD_ECHECKSUM && rv != -EFBIG) {
         return rv == -ENOENT ? 0 : rv;
     }
@@ -197,7 +198,7 @@ int rguard__floor_forget(struct rguard_node *node)
     if (!node->floor.file_may_exist) {
         return 0;
     }
-    int rv = d->ops->unlink(d, RGUARD_FLOOR_FILE);
+    int rv = d->ops->unlink(d, RGUARD_FILE_VOTE_FLOOR);
     if (rv == 0 || rv == -ENOENT) {
         rv = d->ops->sync_dir(d);
     }

@@ -19,9 +19,6 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#define RGUARD_FLOOR_FILE "owed" /* The file of this name holds the vote floor. */
-/* A marker of this name says that the last writes before a crash may be missing. */
-#define RGUARD_MARKER_TORN "torn"
 /* The marker has this index after a crash that left no sign of a loss. Otherwise its index is
  * greater. */
 #define RGUARD_NO_SIGN_OF_LOSS 1u

@@ -10,6 +10,7 @@
  *     term and vote lost; no other voter     nothing, and the start fails */
 #include "raftlog/uv_storage/uv_storage.h"
 
+#include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
 #include <errno.h>
@@ -350,9 +351,9 @@ static int look_at(void *user, const char *name)
         "@(metadata[12]|open-+([0-9])|0000+([0-9])-0000+([0-9])|"
         "snapshot-+([0-9])-+([0-9])-+([0-9])?(.meta))";
     struct contents *c = user;
-    if (strcmp(name, "meta") == 0) {
+    if (strcmp(name, RGUARD_FILE_META) == 0) {
         c->log = true;
-    } else if (strcmp(name, RGUARD_FLOOR_FILE) == 0) {
+    } else if (strcmp(name, RGUARD_FILE_VOTE_FLOOR) == 0) {
         c->floor_file = true;
     } else if (is_fence(c->disk, name)) {
         c->fence = true;

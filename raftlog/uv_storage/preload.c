@@ -3,6 +3,8 @@
  * rguard_storage_init() does. It has its own copy of the library, and exports nothing else. */
 #include "raftlog/uv_storage/uv_storage.h"
 
+#include <raftguard/data_dir.h>
+
 #include <dlfcn.h>
 #include <link.h>
 #include <stdio.h>
@@ -34,7 +36,7 @@ RGUARD_API int raft_uv_init(struct raft_io *io, struct uv_loop_s *loop, const ch
               stderr);
         return RAFT_INVALID;
     }
-    if (last != NULL && strcmp(last + 1, RGUARD_BUNDLE_FOLDER) == 0) {
+    if (last != NULL && strcmp(last + 1, RGUARD_FOLDER_TMP_FILES) == 0) {
         return stock(io, loop, dir, transport); /* The caller is rguard_storage_init() itself. */
     }
     return rguard__uv_storage_init(stock, io, loop, dir, transport);

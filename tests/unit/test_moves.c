@@ -6,6 +6,8 @@
 
 #include "shell.h"
 
+#include <raftguard/data_dir.h>
+
 #include <cmocka.h>
 
 #define LISTED "127.0.0.1:9102"
@@ -22,7 +24,7 @@ static bool gives_up_its_list(struct rguard_membership_msg card)
     shell_open(&s, dir, "sync");
     struct rguard_peers *ps = &s.rep.peers;
     s.rep.node.opt.address = "127.0.0.1:9101";
-    sh_exited(sh_run("touch %s/" RGUARD_MOVES_FILE, dir), 0);
+    sh_exited(sh_run("touch %s/" RGUARD_FILE_ADDRESSES, dir), 0);
     assert_int_equal(raft_configuration_add(&ps->moves.list, 2, LISTED, RAFT_VOTER), 0);
     assert_string_equal(rguard__moved(ps, 2, LATER), LISTED);
 
@@ -31,11 +33,11 @@ static bool gives_up_its_list(struct rguard_membership_msg card)
     rguard__moves_on_reply(ps, &card);
     const bool follows = strcmp(rguard__moved(ps, 2, LATER), LATER) == 0;
     rguard__moves_tick(ps);
-    assert_int_equal(sh_count_names(dir, RGUARD_MOVES_FILE), 1);
+    assert_int_equal(sh_count_names(dir, RGUARD_FILE_ADDRESSES), 1);
     shell_append(&s, 2, true);
     s.raft.last_applied = 1;
     rguard__moves_tick(ps);
-    assert_int_equal(sh_count_names(dir, RGUARD_MOVES_FILE), !follows);
+    assert_int_equal(sh_count_names(dir, RGUARD_FILE_ADDRESSES), !follows);
 
     raft_configuration_close(&ps->moves.list);
     shell_fini(&s);

@@ -7,6 +7,8 @@
 
 #include "shell.h"
 
+#include <raftguard/data_dir.h>
+
 #include <cmocka.h>
 
 #define TERM    5u

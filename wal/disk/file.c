@@ -11,6 +11,7 @@
 #include "wal/disk/disk.h"
 
 #include <raftguard/crc32c.h>
+#include <raftguard/data_dir.h>
 #include <raftguard/error.h>
 #include <raftguard/testing.h>
 
@@ -21,7 +22,6 @@
 #include <string.h>
 
 #define FILE_MAGIC 0x454c494652574752ULL /* "RGWRFILE" */
-#define TMP        "tmp-"
 #define BOUNCE     (256u * 1024u)
 
 struct trailer
@@ -61,7 +61,7 @@ static bool fits(struct rguard_disk *d, uint64_t bytes)
 static int create(struct rguard_draft *w, const char *name, uint64_t bytes)
 {
     struct rguard_disk *d = w->disk;
-    if (snprintf(w->tmp, sizeof w->tmp, TMP "%s", name) >= (int)sizeof w->tmp) {
+    if (snprintf(w->tmp, sizeof w->tmp, RGUARD_PREFIX_TMP "%s", name) >= (int)sizeof w->tmp) {
         return -ENAMETOOLONG;
     }
     int rc = d->ops->unlink(d, w->tmp);
@@ -190,7 +190,7 @@ int rguard__draft_end(struct rguard_draft *w, int status)
     if (rc != 0) {
         goto remove;
     }
-    rc = d->ops->rename(d, w->tmp, w->tmp + strlen(TMP));
+    rc = d->ops->rename(d, w->tmp, w->tmp + strlen(RGUARD_PREFIX_TMP));
     if (rc != 0) {
         goto remove;
     }
@@ -307,39 +307,4 @@ int rguard__disk_open_file(struct rguard_disk *d, const char *name, struct rguar
     }
     *out = f;
     return 0;
-}
-
-/* ---- what a crash leaves ---- */
-
-/* '#' is any digit. */
-static bool matches(const char *name, const char *pattern)
-{
-    while (*pattern != '\0' &&
-           (*pattern == '#' ? *name >= '0' && *name <= '9' : *name == *pattern)) {
-        name++;
-        pattern++;
-    }
-    return *pattern == '\0' && *name == '\0';
-}
-
-/* The names that raftlog gives its files, and no others: a person's tmp-notes stays. */
-static int find_leftover(void *user, const char *name)
-{
-    if (!matches(name, "tmp-poison") && !matches(name, "tmp-healing") &&
-        !matches(name, "tmp-owed") && !matches(name, "tmp-meta") &&
-        !matches(name, "tmp-quarantine") &&
-        !matches(name, "tmp-snapshot-####################-####################")) {
-        return 0;
-    }
-    strcpy(user, name);
-    return 1;
-}
-
-void rguard__disk_remove_leftovers(struct rguard_disk *d)
-{
-    char name[64];
-    while (!RGUARD_TEST_OFF("leftovers") && d->ops->list(d, find_leftover, name) == 1 &&
-           d->ops->unlink(d, name) == 0) {
-        /* and the next one */
-    }
 }

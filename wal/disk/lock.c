@@ -10,6 +10,7 @@
  * its parent. */
 #include "wal/disk/posix.h"
 
+#include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
 #include <errno.h>
@@ -99,7 +100,7 @@ static int lock_both(struct wal_lock *l, const char *dir, const char *path)
 int rguard__wal_take_lock(const char *dir, struct wal_lock **out)
 {
     char path[4096];
-    if (snprintf(path, sizeof path, "%s/lock", dir) >= (int)sizeof path) {
+    if (snprintf(path, sizeof path, "%s/" RGUARD_FILE_LOCK, dir) >= (int)sizeof path) {
         return -ENAMETOOLONG;
     }
     struct wal_lock *l = malloc(sizeof *l);

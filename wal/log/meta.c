@@ -11,6 +11,7 @@
  * older vote. */
 #include "wal/log/log.h"
 
+#include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
 
@@ -45,7 +46,7 @@ static int fill_and_name(rguard_wal *w, struct rguard_file *f, const uint8_t *sl
     if (rc != 0) {
         return rc;
     }
-    rc = disk->ops->rename(disk, "tmp-meta", "meta");
+    rc = disk->ops->rename(disk, RGUARD_FILE_TMP_META, RGUARD_FILE_META);
     if (rc == 0) {
         rc = disk->ops->sync_dir(disk);
     }
@@ -72,7 +73,7 @@ int rguard__wal_meta_create(rguard_wal *w)
         seal_slot(slots + i * WAL_BLOCK, &w->meta, i);
     }
     struct rguard_file *f = NULL;
-    int rc = ops->open(w->disk, "tmp-meta", O_RDWR | O_CREAT | O_TRUNC, &f);
+    int rc = ops->open(w->disk, RGUARD_FILE_TMP_META, O_RDWR | O_CREAT | O_TRUNC, &f);
     if (rc == 0) {
         rc = fill_and_name(w, f, slots);
     }
@@ -81,7 +82,7 @@ int rguard__wal_meta_create(rguard_wal *w)
         w->high_water.durable = w->meta.acked_lsn;
     } else if (f != NULL) {
         ops->close(w->disk, f);
-        (void)ops->unlink(w->disk, "tmp-meta");
+        (void)ops->unlink(w->disk, RGUARD_FILE_TMP_META);
     }
     free(slots);
     return rc;

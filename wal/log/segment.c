@@ -6,6 +6,7 @@
 #include "wal/log/array.h"
 #include "wal/log/log.h"
 
+#include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
 #include <errno.h>
@@ -17,7 +18,7 @@
 
 void rguard__wal_segment_name(uint64_t sequence, char name[WAL_NAME_MAX])
 {
-    (void)snprintf(name, WAL_NAME_MAX, "%020" PRIu64 ".wal", sequence);
+    (void)snprintf(name, WAL_NAME_MAX, "%020" PRIu64 RGUARD_SUFFIX_SEGMENT, sequence);
 }
 
 uint64_t rguard__wal_segment_parse(const char *name)

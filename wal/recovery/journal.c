@@ -16,6 +16,7 @@
 #include "wal/recovery/recovery.h"
 
 #include <raftguard/crc32c.h>
+#include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
 
 #include <errno.h>
@@ -23,7 +24,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define JOURNAL_NAME  "repair"
 #define JOURNAL_MAGIC 0x52504552574c4757ULL /* "WGLWREPR" */
 
 struct journal_header
@@ -53,7 +53,7 @@ static int begin(rguard_wal *w)
     if (j->file != NULL) {
         return 0;
     }
-    int rc = w->disk->ops->open(w->disk, JOURNAL_NAME, O_RDWR | O_CREAT, &j->file);
+    int rc = w->disk->ops->open(w->disk, RGUARD_FILE_JOURNAL, O_RDWR | O_CREAT, &j->file);
     if (rc != 0) {
         return rc;
     }
@@ -94,7 +94,7 @@ int rguard__wal_journal_append(rguard_wal *w, const struct wal_journal_item *e, 
 int rguard__wal_journal_remove(rguard_wal *w)
 {
     rguard__wal_journal_close(w);
-    int rc = w->disk->ops->unlink(w->disk, JOURNAL_NAME);
+    int rc = w->disk->ops->unlink(w->disk, RGUARD_FILE_JOURNAL);
     if (rc != 0) {
         return rc == -ENOENT ? 0 : rc;
     }
@@ -126,7 +126,7 @@ static int reader_open(struct reader *r, struct rguard_disk *disk)
 {
     memset(r, 0, sizeof *r);
     r->disk = disk;
-    int rc = disk->ops->open(disk, JOURNAL_NAME, O_RDONLY, &r->file);
+    int rc = disk->ops->open(disk, RGUARD_FILE_JOURNAL, O_RDONLY, &r->file);
     if (rc != 0) {
         return rc;
     }

@@ -7,6 +7,7 @@
  * no byte of a batch that belongs to the log. */
 #include "wal/recovery/recovery.h"
 
+#include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
 #include <errno.h>
@@ -210,7 +211,7 @@ int rguard__wal_adopt(rguard_wal *w, struct wal_scan *s)
     if (rc != 0) {
         return rc;
     }
-    rc = w->disk->ops->open(w->disk, "meta", O_RDWR, &w->meta_file);
+    rc = w->disk->ops->open(w->disk, RGUARD_FILE_META, O_RDWR, &w->meta_file);
     if (rc != 0) {
         return rc;
     }
@@ -255,7 +256,7 @@ int rguard__wal_adopt_damaged(rguard_wal *w, struct wal_scan *s)
     if (rc != 0 || w->options.read_only) {
         return rc;
     }
-    return w->disk->ops->open(w->disk, "meta", O_RDWR, &w->meta_file);
+    return w->disk->ops->open(w->disk, RGUARD_FILE_META, O_RDWR, &w->meta_file);
 }
 
 int rguard__wal_rescan(rguard_wal *w, struct rguard_wal_report *r)

@@ -7,6 +7,8 @@
  * the files say. */
 #include "wal/recovery/recovery.h"
 
+#include <raftguard/data_dir.h>
+
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
@@ -113,8 +115,8 @@ static int list_one(void *user, const char *name)
 {
     struct listing *l = user;
     struct wal_scan *s = l->s;
-    s->have_meta = s->have_meta || strcmp(name, "meta") == 0;
-    s->have_repair = s->have_repair || strcmp(name, "repair") == 0;
+    s->have_meta = s->have_meta || strcmp(name, RGUARD_FILE_META) == 0;
+    s->have_repair = s->have_repair || strcmp(name, RGUARD_FILE_JOURNAL) == 0;
     if (foreign_name(name)) {
         (void)snprintf(l->foreign_name, sizeof l->foreign_name, "%s", name);
     }
@@ -257,7 +259,7 @@ static void check_node(struct wal_scan *s)
  * at most one interval older. */
 static void scan_high_water(struct wal_scan *s, struct rguard_file *f)
 {
-    if (rguard__wal_load_file(s, "meta", f, WAL_HIGH_WATER_BYTES, WAL_META_BYTES) < 0) {
+    if (rguard__wal_load_file(s, RGUARD_FILE_META, f, WAL_HIGH_WATER_BYTES, WAL_META_BYTES) < 0) {
         return;
     }
     for (uint32_t i = 0; i < WAL_HIGH_WATER_SLOTS; i++) {
@@ -286,12 +288,12 @@ static void scan_meta(struct wal_scan *s)
         /* This is no finding yet, because a new log gets segment 1 before `meta`. */
         return;
     }
-    int rc = open_file(s, "meta", true, &f);
+    int rc = open_file(s, RGUARD_FILE_META, true, &f);
     if (rc != 0) {
-        rguard__wal_scan_failed(s, rc, "meta");
+        rguard__wal_scan_failed(s, rc, RGUARD_FILE_META);
         return;
     }
-    if (rguard__wal_load_file(s, "meta", f, WAL_META_BYTES, 0) >= 0) {
+    if (rguard__wal_load_file(s, RGUARD_FILE_META, f, WAL_META_BYTES, 0) >= 0) {
         choose_meta(s);
         check_node(s);
         scan_high_water(s, f);

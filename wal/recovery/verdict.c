@@ -5,6 +5,7 @@
  * Invariant: the verdict depends only on which conditions were found. */
 #include "wal/recovery/recovery.h"
 
+#include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
 #include <errno.h>
@@ -273,7 +274,7 @@ static void explain(const struct wal_scan *s, struct rguard_wal_report *r, const
     }
     r->offset = f->offset;
     if (f->segment == 0) {
-        (void)snprintf(r->file, sizeof r->file, "%s", s->have_meta ? "meta" : "");
+        (void)snprintf(r->file, sizeof r->file, "%s", s->have_meta ? RGUARD_FILE_META : "");
         if (s->have_meta && (first_row(s->conditions)->condition & NOT_OURS) == 0) {
             (void)snprintf(r->message, sizeof r->message, "meta offset %u: %.120s; %s",
                            (unsigned)f->offset, f->what, advice);

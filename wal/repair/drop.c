@@ -7,6 +7,7 @@
  * the cut. Until all of that is done, the log is either as damaged as it was, or cut. */
 #include "wal/repair/repair.h"
 
+#include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
 #include <errno.h>
@@ -189,7 +190,7 @@ static int cut_here(rguard_wal *w, struct wal_scan *s, const char *copy,
                     struct rguard_wal_report *r)
 {
     struct rguard_wal_report again;
-    rguard__disk_remove_leftovers(w->disk); /* The copy needs disk space. */
+    rguard__remove_temp_files(w->disk); /* The copy needs disk space. */
     int rc = drop(w, s, copy, r->verdict != RGUARD_WAL_TORN_TAIL);
     if (rc != 0) {
         goto explain;
@@ -244,12 +245,12 @@ static int drop_tail(struct rguard_disk *disk, const struct rguard_wal_options *
 int rguard__wal_drop_tail_disk(struct rguard_disk *disk, const struct rguard_wal_options *options,
                                bool accept, struct rguard_wal_report *report)
 {
-    return drop_tail(disk, options, WAL_COPY_TO_KEEP, accept, report);
+    return drop_tail(disk, options, RGUARD_PREFIX_QUARANTINE, accept, report);
 }
 
 int rguard__wal_give_up_tail(struct rguard_disk *disk, const struct rguard_wal_options *options)
 {
-    return drop_tail(disk, options, WAL_COPY_OF_TAIL, true, NULL);
+    return drop_tail(disk, options, RGUARD_PREFIX_QUARANTINE_TAIL, true, NULL);
 }
 
 int rguard_wal_drop_tail(const char *dir, bool accept_data_loss, bool dry_run,

@@ -14,6 +14,7 @@
 #include "wal/log/array.h"
 #include "wal/repair/repair.h"
 
+#include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
 #include <errno.h>
@@ -156,7 +157,7 @@ static int pin_if_wanted(void *user, const char *name)
 {
     struct live_view *s = user;
     uint64_t sequence = rguard__wal_segment_parse(name);
-    bool wanted = sequence != 0 || strcmp(name, "repair") == 0 ||
+    bool wanted = sequence != 0 || strcmp(name, RGUARD_FILE_JOURNAL) == 0 ||
                   strncmp(name, s->also, strlen(s->also)) == 0;
     s->last_segment = sequence > s->last_segment ? sequence : s->last_segment;
     return wanted && strlen(name) < sizeof s->files->name ? pin(s, name) : 0;
@@ -189,10 +190,10 @@ static int take_view(struct live_view *s, const char *dir)
 {
     int rc = rguard__disk_open(dir, "sync", &s->real);
     if (rc == 0) {
-        rc = pin(s, "meta");
+        rc = pin(s, RGUARD_FILE_META);
     }
     if (rc == 0) {
-        rc = copy_backwards(s, "meta");
+        rc = copy_backwards(s, RGUARD_FILE_META);
     }
     if (rc == 0) {
         rc = s->real->ops->list(s->real, pin_if_wanted, s);

@@ -6,6 +6,8 @@
  * empty `lock` file in a directory that is empty or ours. */
 #include "wal/repair/repair.h"
 
+#include <raftguard/data_dir.h>
+
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -41,7 +43,7 @@ static int take_over(rguard_wal *w, struct wal_scan *s, struct rguard_wal_report
         return rc;
     }
     if (!w->options.read_only) {
-        rguard__disk_remove_leftovers(w->disk); /* They may hold disk space that is needed now. */
+        rguard__remove_temp_files(w->disk); /* They may hold disk space that is needed now. */
     }
     if (rguard__wal_scan_result(s) != 0) {
         rc = adopt_and_repair(w, s);

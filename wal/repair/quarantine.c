@@ -8,6 +8,7 @@
 #include "wal/repair/repair.h"
 
 #include <raftguard/crc32c.h>
+#include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
 
 #include <errno.h>
@@ -157,7 +158,7 @@ int rguard__wal_quarantine(rguard_wal *w, const char *stem, const struct wal_seg
     if (rc != 0) {
         goto free_buffers;
     }
-    rc = ops->open(w->disk, "tmp-quarantine", O_RDWR | O_CREAT | O_TRUNC, &c.to);
+    rc = ops->open(w->disk, RGUARD_FILE_TMP_QUARANTINE, O_RDWR | O_CREAT | O_TRUNC, &c.to);
     if (rc != 0) {
         goto free_buffers;
     }
@@ -166,14 +167,14 @@ int rguard__wal_quarantine(rguard_wal *w, const char *stem, const struct wal_seg
     if (rc != 0) {
         goto remove;
     }
-    rc = ops->rename(w->disk, "tmp-quarantine", name);
+    rc = ops->rename(w->disk, RGUARD_FILE_TMP_QUARANTINE, name);
     if (rc != 0) {
         goto remove;
     }
     rc = ops->sync_dir(w->disk);
 remove:
     if (rc != 0) {
-        (void)ops->unlink(w->disk, "tmp-quarantine");
+        (void)ops->unlink(w->disk, RGUARD_FILE_TMP_QUARANTINE);
     }
 free_buffers:
     free(c.buf);

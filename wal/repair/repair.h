@@ -62,7 +62,5 @@ int rguard__wal_repair_runs(rguard_wal *w);
  * "<stem><lsn>". The copy is durable on return. */
 int rguard__wal_quarantine(rguard_wal *w, const char *stem, const struct wal_segment *segment,
                            uint64_t lsn, const uint64_t *others, size_t n);
-#define WAL_COPY_TO_KEEP "quarantine-"
-#define WAL_COPY_OF_TAIL "quarantine-tail-" /* the next re-sync removes it */
 
 #endif

@@ -10,6 +10,7 @@
 #include "wal/repair/repair.h"
 
 #include <raftguard/crc32c.h>
+#include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
 
@@ -321,7 +322,8 @@ static int quarantine_tail(rguard_wal *w, const struct wal_fault *f)
             others[n++] = w->segments.v[k].sequence;
         }
     }
-    int rc = rguard__wal_quarantine(w, WAL_COPY_TO_KEEP, &f->segment, f->pub.lsn, others, n);
+    int rc =
+        rguard__wal_quarantine(w, RGUARD_PREFIX_QUARANTINE, &f->segment, f->pub.lsn, others, n);
     free(others);
     return rc;
 }

@@ -12,6 +12,7 @@
  * its vote. */
 #include "wal/repair/repair.h"
 
+#include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>
 
@@ -21,7 +22,6 @@
 #include <stdio.h>
 #include <string.h>
 
-#define QUARANTINE  "quarantine-"
 #define NO_SEGMENT  (UINT64_C(1) << 40)
 #define NAME_BYTES  80
 #define SPARE_BYTES (64u << 20)
@@ -77,20 +77,22 @@ static bool begins(const char *name, const char *with)
 /* Matches only raftguard's snapshots, because the application may keep files of its own here. */
 static bool is_snapshot(const char *name)
 {
-    return fnmatch("snapshot-+([0-9-])", name, FNM_EXTMATCH) == 0;
+    return fnmatch(RGUARD_PATTERN_SNAPSHOT, name, FNM_EXTMATCH) == 0;
 }
 
 static bool is_given_up(const char *name)
 {
-    return rguard__wal_segment_parse(name) != 0 || is_snapshot(name) || strcmp(name, "repair") == 0;
+    return rguard__wal_segment_parse(name) != 0 || is_snapshot(name) ||
+           strcmp(name, RGUARD_FILE_JOURNAL) == 0;
 }
 
 /* Finds a file that a re-sync has quarantined. A tail that an operator has cut off does not match,
  * because it may be the last copy. */
 static int find_quarantined(void *found, const char *name)
 {
-    if (begins(name, QUARANTINE) && strlen(name) < NAME_BYTES &&
-        (begins(name, WAL_COPY_OF_TAIL) || is_given_up(name + strlen(QUARANTINE)))) {
+    if (begins(name, RGUARD_PREFIX_QUARANTINE) && strlen(name) < NAME_BYTES &&
+        (begins(name, RGUARD_PREFIX_QUARANTINE_TAIL) ||
+         is_given_up(name + strlen(RGUARD_PREFIX_QUARANTINE)))) {
         strcpy(found, name);
     }
     return 0;
@@ -98,7 +100,7 @@ static int find_quarantined(void *found, const char *name)
 
 static int find_given_up(void *found, const char *name)
 {
-    if (is_given_up(name) && strlen(name) + strlen(QUARANTINE) < NAME_BYTES) {
+    if (is_given_up(name) && strlen(name) + strlen(RGUARD_PREFIX_QUARANTINE) < NAME_BYTES) {
         strcpy(found, name);
     }
     return 0;
@@ -138,8 +140,8 @@ static int move_to_quarantine(struct rguard_disk *d, bool dispensable)
 {
     uint64_t bytes = SPARE_BYTES;
     for (;;) {
-        char aside[sizeof QUARANTINE + NAME_BYTES] = QUARANTINE;
-        char *name = aside + strlen(QUARANTINE);
+        char aside[sizeof RGUARD_PREFIX_QUARANTINE + NAME_BYTES] = RGUARD_PREFIX_QUARANTINE;
+        char *name = aside + strlen(RGUARD_PREFIX_QUARANTINE);
         int rc = d->ops->list(d, find_given_up, name);
         if (rc != 0 || name[0] == '\0') {
             const bool tight = d->ops->free_bytes != NULL && d->ops->free_bytes(d) < bytes;

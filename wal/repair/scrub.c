@@ -8,6 +8,7 @@
  * in-memory index supplies the identity of a record, even when nothing of it is left on disk. */
 #include "wal/repair/repair.h"
 
+#include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
 
 #include <errno.h>
@@ -479,7 +480,7 @@ static bool mark_is_lost(const rguard_wal *w, const uint8_t *file, int64_t bytes
 static int check_meta(const rguard_wal *w, uint8_t *slots)
 {
     struct rguard_file *f;
-    int rc = w->disk->ops->open(w->disk, "meta", O_RDONLY, &f);
+    int rc = w->disk->ops->open(w->disk, RGUARD_FILE_META, O_RDONLY, &f);
     if (rc != 0) {
         return rc == -ENOENT ? RGUARD_ECORRUPT : rc;
     }

@@ -6,6 +6,7 @@
 #include "guard/support/hash.h"
 #include "raftlog/tool/wal/tool.h"
 
+#include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
 #include <errno.h>
@@ -22,7 +23,7 @@
 
 static int count_file(void *user, const char *name)
 {
-    *(size_t *)user += strcmp(name, "lock") != 0;
+    *(size_t *)user += strcmp(name, RGUARD_FILE_LOCK) != 0;
     return 0;
 }
 
@@ -63,7 +64,7 @@ static void remove_empty(const char *dir)
 {
     int fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (fd >= 0) {
-        (void)unlinkat(fd, "lock", 0);
+        (void)unlinkat(fd, RGUARD_FILE_LOCK, 0);
         (void)close(fd);
         /* This fails, as it should, if anything else is in the directory. */
         (void)rmdir(dir);

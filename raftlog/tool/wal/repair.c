@@ -7,6 +7,7 @@
  * is removed is first copied to a quarantine file. The lost range is always printed. */
 #include "raftlog/tool/wal/tool.h"
 
+#include <raftguard/data_dir.h>
 #include <raftguard/testing.h>
 
 #include <dirent.h>
@@ -131,7 +132,8 @@ static void find_quarantine(const char *dir, char *out, size_t len)
     struct dirent *entry;
     struct stat st;
     while (d != NULL && (entry = readdir(d)) != NULL) {
-        bool newer = strncmp(entry->d_name, "quarantine-", 11) == 0 &&
+        bool newer = strncmp(entry->d_name, RGUARD_PREFIX_QUARANTINE,
+                             strlen(RGUARD_PREFIX_QUARANTINE)) == 0 &&
                      fstatat(dirfd(d), entry->d_name, &st, 0) == 0 &&
                      (st.st_mtim.tv_sec > newest.tv_sec ||
                       (st.st_mtim.tv_sec == newest.tv_sec && st.st_mtim.tv_nsec > newest.tv_nsec));

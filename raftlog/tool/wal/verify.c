@@ -5,6 +5,8 @@
  * progress can look like damage; a second scan tells the two apart. */
 #include "raftlog/tool/wal/tool.h"
 
+#include <raftguard/data_dir.h>
+
 #include <errno.h>
 #include <inttypes.h>
 #include <limits.h>
@@ -61,7 +63,7 @@ static void visit(void *user, const struct wal_segment *segment, uint64_t offset
 static void warning_file(const struct wal_warning *warning, char name[WAL_NAME_MAX])
 {
     if (warning->segment == 0) {
-        (void)snprintf(name, WAL_NAME_MAX, "meta");
+        (void)snprintf(name, WAL_NAME_MAX, "%s", RGUARD_FILE_META);
     } else {
         rguard__wal_segment_name(warning->segment, name);
     }

@@ -1,0 +1,80 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#ifndef RGUARD_DATA_DIR_H
+#define RGUARD_DATA_DIR_H
+
+/* The names of all files that raftguard keeps in a node's data directory. The header is not
+ * installed. The names are part of the on-disk format, so they never change.
+ *
+ * raftlog's names are here too, because the log has to recognise some of them: rguard_wal_open()
+ * removes their temporary files, and a re-sync moves snapshots into quarantine. */
+
+/* ---- the log ---- */
+
+/* A writer holds a lock on this empty file. */
+#define RGUARD_FILE_LOCK "lock"
+/* This file holds term, vote, member state and the high-water marks. */
+#define RGUARD_FILE_META "meta"
+/* The repair journal exists only while a repair is unfinished. */
+#define RGUARD_FILE_JOURNAL "repair"
+/* A segment is named by its sequence number, in 20 digits, and this suffix. */
+#define RGUARD_SUFFIX_SEGMENT ".wal"
+/* Dropped bytes are kept as "quarantine-<lsn>", and dropped files as "quarantine-<name>". */
+#define RGUARD_PREFIX_QUARANTINE "quarantine-"
+/* A tail that a re-sync has dropped is kept under this prefix until the next re-sync. */
+#define RGUARD_PREFIX_QUARANTINE_TAIL "quarantine-tail-"
+
+/* ---- raftlog ---- */
+
+/* A snapshot is named "snapshot-<index>-<term>", with both numbers in 20 digits. */
+#define RGUARD_PREFIX_SNAPSHOT "snapshot-"
+/* This fnmatch() pattern, with FNM_EXTMATCH, tells snapshots from an application's own files. */
+#define RGUARD_PATTERN_SNAPSHOT RGUARD_PREFIX_SNAPSHOT "+([0-9-])"
+/* This file records an entry whose apply has failed. */
+#define RGUARD_FILE_POISON "poison"
+/* This file holds the report of the last fatal fault. */
+#define RGUARD_FILE_CRASH "crash"
+/* This file holds what disk repair must remember across restarts, such as recent re-syncs. */
+#define RGUARD_FILE_REPAIR_STATE "healing"
+/* This file says which state an engine on disk may start with (raftlog/apply/durable.c). */
+#define RGUARD_FILE_DURABLE "durable"
+/* This file holds the vote floor: how far a log must reach to get this node's vote. */
+#define RGUARD_FILE_VOTE_FLOOR "owed"
+/* This file holds members' new addresses, encoded as a configuration, until a leader has put
+ * them into the log (raftlog/protocol/membership.c). */
+#define RGUARD_FILE_ADDRESSES "addresses"
+/* This file exists while a backup is being restored into the directory. */
+#define RGUARD_FILE_RESTORING "restoring"
+
+/* ---- markers: empty files "<kind>-<number>" that keep one number across restarts ---- */
+
+/* "torn-<index>" says that the last writes before a crash may be missing. */
+#define RGUARD_MARKER_TORN "torn"
+/* "source-<id>" names the member whose snapshot was loaded, until a majority confirms the state. */
+#define RGUARD_MARKER_SOURCE "source"
+/* "refused-<index>" says that the leader's snapshot at this index did not load. */
+#define RGUARD_MARKER_REFUSED "refused"
+/* "outvoted-<index>" says that this replica has diverged, and is on probation. */
+#define RGUARD_MARKER_OUTVOTED "outvoted"
+/* "withheld-<index>" says that no peer has confirmed this snapshot, so it is sent to nobody. */
+#define RGUARD_MARKER_WITHHELD "withheld"
+/* "origin-<number>" ties the state of an engine on disk to this directory. */
+#define RGUARD_MARKER_ORIGIN "origin"
+
+/* ---- temporary files ---- */
+
+/* A file is written under its name with this prefix, and renamed when it is durable. */
+#define RGUARD_PREFIX_TMP "tmp-"
+/* New metadata has this name until it is complete. */
+#define RGUARD_FILE_TMP_META RGUARD_PREFIX_TMP RGUARD_FILE_META
+/* A copy for the quarantine has this name until it is complete. */
+#define RGUARD_FILE_TMP_QUARANTINE RGUARD_PREFIX_TMP "quarantine"
+/* This scratch folder holds the files of an engine's snapshot during a call of the engine. */
+#define RGUARD_FOLDER_TMP_FILES RGUARD_PREFIX_TMP "files"
+
+struct rguard_disk;
+
+/* Removes the temporary files that a killed process has left, which may be large. Other files with
+ * the prefix "tmp-" stay. Nobody may be writing a temporary file during the call. */
+void rguard__remove_temp_files(struct rguard_disk *d);
+
+#endif
