@@ -30,7 +30,7 @@ $(B)/tests/%: $(B)/obj/tests/%.o $(TESTLIB_OBJ) $(call objects,$(filter-out %/ma
 
 # The shared log is tested on the simulated disk.
 SIM_DISK := tests/sim/disk_sim*.c
-$(B)/tests/unit/test_lanes: $(call objects,tests/unit/test_lanes.c $(SIM_DISK)) $(B)/libraftguard.a
+$(B)/tests/unit/test_wal_shared: $(call objects,tests/unit/test_wal_shared.c $(SIM_DISK)) $(B)/libraftguard.a
 	$(call link,-lcmocka)
 
 # The tests of rguard-converge are linked with all of it but its main().

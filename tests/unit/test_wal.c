@@ -49,7 +49,7 @@ static void callbacks_run_from_the_loop_and_a_mark_follows(void **state)
     assert_int_equal(out.calls, 0);
     loop(w, &out, 1);
     assert_int_equal(out.status, 0);
-    for (int turns = 0; turns < 1000 && rguard_wal_timeout_ms(w) >= 0; turns++) {
+    for (int steps = 0; steps < 1000 && rguard_wal_timeout_ms(w) >= 0; steps++) {
         poll(NULL, 0, rguard_wal_timeout_ms(w));
         assert_int_equal(rguard_wal_process(w), 0);
         if (rguard_wal_timeout_ms(w) < 0) {
@@ -63,7 +63,7 @@ static void callbacks_run_from_the_loop_and_a_mark_follows(void **state)
     free(data);
 }
 
-static void what_is_queued_meanwhile_goes_together(void **state)
+static void queued_appends_share_one_batch(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -125,7 +125,7 @@ static void large_appends(void **state)
     free(data);
 }
 
-static void appends_that_make_no_sense_are_refused(void **state)
+static void invalid_appends_are_refused(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -227,11 +227,11 @@ static void prefix_truncation_removes_whole_segments(void **state)
     struct rguard_wal_record r;
     rguard_wal *w = must_open(f, &o);
     append_range(w, 1, 200, 1, 5000, 1); /* 8 KiB each: 31 per segment */
-    come_to_rest(w);                     /* the next segment may be in the making */
+    run_until_idle(w);                   /* The next segment may be unfinished. */
     int before = count_segments(f->dir);
     assert_true(before >= 7);
     assert_int_equal(rguard_wal_truncate_prefix(w, 130), 0);
-    come_to_rest(w);
+    run_until_idle(w);
     assert_true(count_segments(f->dir) <= before - 1); /* 4 are free; 3 in use, so 3 are kept */
     for (int pass = 0; pass < 2; pass++) {
         assert_int_equal(rguard_wal_first_index(w), 131);
@@ -421,8 +421,8 @@ static void pass_on(void *user, int status)
     r->refused = r->calls < 1000 ? rguard_wal_append(r->w, &next, 1, pass_on, r) : -E2BIG;
 }
 
-/* What blocks waits for what was there, or it would wait for ever. */
-static void waiting_comes_to_an_end(void **state)
+/* A blocking call waits only for what was queued before it, or it would wait for ever. */
+static void a_flush_ends_although_callbacks_keep_appending(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -508,8 +508,8 @@ static void options_are_checked(void **state)
     assert_int_equal(rguard_wal_open(f->dir, &o, &w, &rep), RGUARD_EFOREIGN); /* nothing there */
 }
 
-/* A struct whose size was forgotten says nothing: least of all that the log is to be read only. */
-static void a_size_that_was_forgotten(void **state)
+/* A struct whose size was forgotten is refused, or even its read_only would be ignored. */
+static void a_struct_without_a_size_is_refused(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_report rep = {.size = sizeof rep}, blank = {.size = 0};
@@ -598,9 +598,9 @@ int main(void)
     const struct CMUnitTest tests[] = {
         EACH(round_trip),
         EACH(callbacks_run_from_the_loop_and_a_mark_follows),
-        EACH(what_is_queued_meanwhile_goes_together),
+        EACH(queued_appends_share_one_batch),
         EACH(large_appends),
-        EACH(appends_that_make_no_sense_are_refused),
+        EACH(invalid_appends_are_refused),
         EACH(truncate_suffix_then_append_then_reopen),
         EACH(truncation_of_what_is_not_yet_durable),
         EACH(prefix_truncation_removes_whole_segments),
@@ -608,10 +608,10 @@ int main(void)
         EACH(reset_replaces_the_log),
         EACH(term_and_vote),
         EACH(callbacks_may_call_back),
-        EACH(waiting_comes_to_an_end),
+        EACH(a_flush_ends_although_callbacks_keep_appending),
         EACH(read_only_writes_nothing),
         EACH(options_are_checked),
-        EACH(a_size_that_was_forgotten),
+        EACH(a_struct_without_a_size_is_refused),
         EACH(appending_allocates_nothing),
     };
     return cmocka_run_group_tests_name("wal", tests, NULL, NULL);

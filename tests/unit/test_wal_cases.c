@@ -53,7 +53,7 @@ static unsigned long_log(struct fixture *f)
     return n;
 }
 
-static void ruin_headers(const char *dir, unsigned sequence)
+static void damage_headers(const char *dir, unsigned sequence)
 {
     char name[32];
     (void)snprintf(name, sizeof name, "%020u.wal", sequence);
@@ -70,14 +70,14 @@ static void both_headers_of_a_segment_are_damaged(void **state)
     assert_true(n >= 4);
     for (unsigned sequence = 1; sequence <= n; sequence++) {
         long_log(f);
-        ruin_headers(f->dir, sequence);
+        damage_headers(f->dir, sequence);
         refused(f->dir, RGUARD_WAL_CORRUPT, &r, "both headers");
         (void)snprintf(name, sizeof name, "both headers of %020u.wal", sequence);
         assert_non_null(strstr(r.message, name));
     }
 }
 
-/* The newest one is empty: that is what a crash leaves of a segment in the making. */
+/* An empty newest segment without headers is what a crash during preallocation leaves. */
 static void both_headers_of_an_empty_spare_are_damaged(void **state)
 {
     struct fixture *f = *state;
@@ -94,7 +94,7 @@ static void both_headers_of_an_empty_spare_are_damaged(void **state)
             zero(f->dir, name, 0, 4096);
             zero(f->dir, name, LAST_BLOCK, 4096);
         } else {
-            ruin_headers(f->dir, n + 1);
+            damage_headers(f->dir, n + 1);
         }
         rguard_wal *w = must_open(f, &o);
         check_range(w, 1, 40, 1, 5000);
@@ -106,8 +106,8 @@ static void both_headers_of_an_empty_spare_are_damaged(void **state)
     }
 }
 
-/* The newest one looks as empty, but something in it was acknowledged. */
-static void a_segment_that_lost_all_it_had(void **state)
+/* The newest segment looks empty too, but a batch in it was acknowledged. */
+static void a_zeroed_newest_segment_is_corrupt(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -120,7 +120,7 @@ static void a_segment_that_lost_all_it_had(void **state)
     assert_non_null(strstr(r.message, "acknowledged"));
 }
 
-/* ---- blocks of other places ---- */
+/* ---- misdirected blocks ---- */
 
 static void a_batch_of_another_segment(void **state)
 {
@@ -182,7 +182,7 @@ static void a_lost_write_leaves_what_was_there(void **state)
         for (int b = 0; b < 5; b++) {
             fresh(f, (enum ending)e);
             peek(f->dir, FIRST_SEGMENT, 0, &g, sizeof g);
-            struct wal_batch_pos place = {g.uuid, 1, g.salt ^ 0x55, batch_at[b], 0};
+            struct wal_batch_pos pos = {g.uuid, 1, g.salt ^ 0x55, batch_at[b], 0};
             struct wal_batch_header h = {
                 .type = WAL_DATA,
                 .n_records = 1,
@@ -192,7 +192,7 @@ static void a_lost_write_leaves_what_was_there(void **state)
             struct wal_encoder enc;
             rguard__wal_encode_start(&enc, stale, &h);
             rguard__wal_encode_put(&enc, &rec);
-            rguard__wal_encode_finish(&enc, &place);
+            rguard__wal_encode_finish(&enc, &pos);
             assert_int_equal(h.length, batch_at[b + 1] - batch_at[b]);
             patch(f->dir, FIRST_SEGMENT, batch_at[b], stale, h.length);
             if (b == 4 && e == KILLED) {
@@ -250,7 +250,7 @@ static void forge(struct fixture *f, uint64_t first_index, uint64_t term)
     fresh(f, KILLED);
     peek(f->dir, FIRST_SEGMENT, batch_at[4], &h, sizeof h);
     peek(f->dir, FIRST_SEGMENT, batch_at[3], &prev, sizeof prev);
-    struct wal_batch_pos place = {h.uuid, h.segment, h.salt, h.lsn, 0};
+    struct wal_batch_pos pos = {h.uuid, h.segment, h.salt, h.lsn, 0};
     struct wal_encoder e;
     struct wal_batch_header forged = h;
     rguard__wal_encode_start(&e, buf, &forged);
@@ -260,7 +260,7 @@ static void forge(struct fixture *f, uint64_t first_index, uint64_t term)
             .index = first_index + i, .term = term, .type = 1, .len = sizeof data, .data = data};
         rguard__wal_encode_put(&e, &r);
     }
-    rguard__wal_encode_finish(&e, &place);
+    rguard__wal_encode_finish(&e, &pos);
     patch(f->dir, FIRST_SEGMENT, batch_at[4], buf, sizeof buf);
 }
 
@@ -371,7 +371,7 @@ static void files_of_garbage(void **state)
     fresh(f, KILLED); /* as the metadata */
     patch(f->dir, "meta", 0, garbage, sizeof garbage);
     refused(f->dir, RGUARD_WAL_CORRUPT, &r, "garbage meta");
-    fresh(f, KILLED); /* as a journal of repairs: a log that is whole has no use for one */
+    fresh(f, KILLED); /* An intact log has no use for a repair journal. */
     touch(f->dir, "repair");
     patch(f->dir, "repair", 0, garbage, sizeof garbage);
     opens(f->dir, RGUARD_WAL_CLEAN_END, RECORDS, "garbage journal");
@@ -407,7 +407,7 @@ static int opened(struct fixture *f)
                                                              : 4;
 }
 
-/* A file has no more memory than it has bytes, and some that it may have lost. */
+/* The memory for a file is bounded by its real size, plus what it may have lost. */
 static void a_segment_claims_to_be_larger_than_it_is(void **state)
 {
     struct fixture *f = *state;
@@ -447,7 +447,7 @@ int main(void)
         T(one_header_of_a_segment_is_damaged),
         T(both_headers_of_a_segment_are_damaged),
         T(both_headers_of_an_empty_spare_are_damaged),
-        T(a_segment_that_lost_all_it_had),
+        T(a_zeroed_newest_segment_is_corrupt),
         T(a_batch_of_another_segment),
         T(a_batch_of_another_log),
         T(a_lost_write_leaves_what_was_there),

@@ -109,7 +109,7 @@ static void metadata_of_a_damaged_log(void **state)
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-/* A batch that is gone altogether is known from its successor: which records, not what was in them. */
+/* The successor of a lost batch tells which records it held, but not their contents. */
 static void a_batch_that_is_gone_is_named_by_its_successor(void **state)
 {
     struct fixture *f = *state;
@@ -153,9 +153,9 @@ static void a_damaged_header_loses_no_record(void **state)
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-/* Two places at once; two neighbours at once, of which the first loses its name unless one of the
- * two headers that have it survives. */
-static void several_places(void **state)
+/* Tests two separate extents, and then two neighbouring batches. The first of those is unknown
+ * unless its header, or the copy in its successor, survives. */
+static void several_damaged_extents(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -217,7 +217,7 @@ static void what_cannot_be_opened_at_all(void **state)
     assert_int_equal(dir_sum(f->dir), before);
 }
 
-/* Who only reads gets the records all the same, and nobody can vote or append through that. */
+/* A read-only open gets the records even without metadata, and can neither vote nor append. */
 static void what_can_only_be_read(void **state)
 {
     struct fixture *f = *state;
@@ -273,7 +273,7 @@ static size_t count_files(const char *dir, const char *prefix)
     return n;
 }
 
-/* Every byte that the cut at @lsn took is in the quarantine file, at its place. */
+/* Checks that the quarantine file has every byte that the cut at @lsn dropped, with its offset. */
 static void check_quarantine(const char *dir, uint64_t lsn, const uint8_t *before, size_t len)
 {
     char name[64];
@@ -333,7 +333,7 @@ static void drop_tail_cuts_before_the_first_damage(void **state)
     }
 }
 
-static void drop_tail_of_tails(void **state)
+static void drop_tail_of_torn_and_lost_tails(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r = {.size = sizeof r};
@@ -456,8 +456,8 @@ static void a_snapshot_covers_what_is_damaged(void **state)
     }
 }
 
-/* Of a log that is whole but for term and vote. */
-static void metadata_is_made_anew(void **state)
+/* A log that has lost only its term and vote can get new metadata. */
+static void lost_metadata_is_rebuilt(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -538,7 +538,7 @@ static void drop_tail_over_several_segments(void **state)
     }
 }
 
-static void drop_tail_keeps_its_hands_off(void **state)
+static void drop_tail_leaves_intact_locked_and_foreign_logs_alone(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -568,17 +568,17 @@ int main(void)
         T(metadata_of_a_damaged_log),
         T(a_batch_that_is_gone_is_named_by_its_successor),
         T(a_damaged_header_loses_no_record),
-        T(several_places),
+        T(several_damaged_extents),
         T(what_cannot_be_opened_at_all),
         T(what_can_only_be_read),
         T(drop_tail_cuts_before_the_first_damage),
-        T(drop_tail_of_tails),
+        T(drop_tail_of_torn_and_lost_tails),
         T(drop_tail_below_the_base),
         T(drop_tail_revives_nothing),
         T(a_snapshot_covers_what_is_damaged),
-        T(metadata_is_made_anew),
+        T(lost_metadata_is_rebuilt),
         T(drop_tail_over_several_segments),
-        T(drop_tail_keeps_its_hands_off),
+        T(drop_tail_leaves_intact_locked_and_foreign_logs_alone),
     };
     in_memory = true;
     return cmocka_run_group_tests_name("wal_damaged", tests, NULL, remove_originals);

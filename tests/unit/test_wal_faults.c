@@ -521,7 +521,7 @@ static int log_behind_a_failed_submit(struct fixture *f)
     uint8_t *data[2];
     rguard_wal *w = must_open(f, &o);
     append_range(w, 1, 10, 1, 50, 2);
-    come_to_rest(w);
+    run_until_idle(w);
     if (refuse_single_submits()) {
         return 77;
     }
@@ -541,8 +541,8 @@ static int log_behind_a_failed_submit(struct fixture *f)
     return rguard_wal_close(w);
 }
 
-/* What was refused does not happen all the same, later and on a buffer that may be gone. */
-static void a_failed_submit_was_the_last(void **state)
+/* A write that was refused must not be submitted later, when its buffer may be gone. */
+static void a_ring_submits_nothing_after_a_failed_submit(void **state)
 {
     static int (*const parts[])(struct fixture *) = {write_behind_a_failed_submit,
                                                      log_behind_a_failed_submit};
@@ -650,7 +650,7 @@ static uint64_t three_pages(struct rguard_disk *d)
     return 3 * 4096;
 }
 
-/* Not even for a while: the log may need the room. */
+/* Such a file must not take disk space even for a while, because the log may need it. */
 static void a_file_that_does_not_fit_is_not_begun(void **state)
 {
     const struct fixture *f = *state;
@@ -685,7 +685,8 @@ int main(void)
         EACH(reads_do_not_come_from_the_page_cache),
         EACH_WITH(a_crash_at_every_operation, setup_in_memory),
         EACH(sigkill_loses_nothing_acknowledged),
-        {"a_failed_submit_was_the_last", a_failed_submit_was_the_last, setup, teardown, "uring"},
+        {"a_ring_submits_nothing_after_a_failed_submit",
+         a_ring_submits_nothing_after_a_failed_submit, setup, teardown, "uring"},
         EACH(a_short_write_of_the_kernel_is_a_failure),
         EACH(a_directory_that_cannot_be_written),
         EACH(whole_files),

@@ -6,9 +6,9 @@
 
 static const uint8_t uuid[WAL_UUID] = {1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16};
 
-static struct wal_batch_pos place(uint64_t room)
+static struct wal_batch_pos pos_with(uint64_t space)
 {
-    struct wal_batch_pos p = {uuid, 3, 0x1234567890abcdefULL, 40960, room};
+    struct wal_batch_pos p = {uuid, 3, 0x1234567890abcdefULL, 40960, space};
     return p;
 }
 
@@ -21,7 +21,7 @@ static uint8_t *encode(uint32_t n, uint32_t len, uint32_t *length)
     uint8_t *buf = aligned_alloc(4096, bytes);
     uint8_t *data = malloc(len + 1);
     struct wal_encoder e;
-    struct wal_batch_pos p = place(0);
+    struct wal_batch_pos p = pos_with(0);
     memset(buf, 0xff, bytes); /* a used buffer */
     rguard__wal_encode_start(&e, buf, &h);
     for (uint32_t i = 0; i < n; i++) {
@@ -59,7 +59,7 @@ static void encoded_is_valid_only_where_it_belongs(void **state)
         uint32_t length;
         struct wal_batch_header h;
         uint8_t *buf = encode(5, lens[i], &length);
-        struct wal_batch_pos p = place(length);
+        struct wal_batch_pos p = pos_with(length);
         assert_int_equal(rguard__wal_batch_check(buf, &p, &h), WAL_VALID);
         assert_int_equal(h.first_index, 1);
         assert_int_equal(h.last_index, 5);
@@ -69,17 +69,17 @@ static void encoded_is_valid_only_where_it_belongs(void **state)
         assert_int_equal(t[4].len, lens[i]);
         p.lsn += 4096;
         assert_int_equal(rguard__wal_batch_check(buf, &p, &h), WAL_MISPLACED);
-        p = place(length);
+        p = pos_with(length);
         p.segment++;
         assert_int_equal(rguard__wal_batch_check(buf, &p, &h), WAL_MISPLACED);
-        p = place(length);
+        p = pos_with(length);
         p.salt++;
         assert_int_equal(rguard__wal_batch_check(buf, &p, &h), WAL_MISPLACED);
         static const uint8_t other[WAL_UUID] = {9};
-        p = place(length);
+        p = pos_with(length);
         p.uuid = other;
         assert_int_equal(rguard__wal_batch_check(buf, &p, &h), WAL_MISPLACED);
-        p = place(length - 4096); /* reaches over the end of the segment */
+        p = pos_with(length - 4096); /* reaches over the end of the segment */
         assert_int_equal(rguard__wal_batch_check(buf, &p, &h), WAL_GARBAGE);
         memset(buf, 0, 512);
         assert_int_equal(rguard__wal_batch_check(buf, &p, &h), WAL_NOTHING);
@@ -93,7 +93,7 @@ static void every_bit_of_a_batch_is_covered(void **state)
     uint32_t length;
     struct wal_batch_header h;
     uint8_t *buf = encode(3, 1000, &length);
-    struct wal_batch_pos p = place(length);
+    struct wal_batch_pos p = pos_with(length);
     assert_int_equal(length, 4096);
     uint32_t payload_end = 512 + 32 + 96 + 3000;
     for (uint32_t i = 0; i < length; i++) {
@@ -121,7 +121,7 @@ static void sectors_say_where_the_damage_is(void **state)
     uint32_t length;
     struct wal_batch_header h;
     uint8_t *buf = encode(40, 3000, &length); /* the array takes the sectors 0 to 2 */
-    struct wal_batch_pos p = place(length);
+    struct wal_batch_pos p = pos_with(length);
     uint32_t n = length / 512;
     uint8_t *states = malloc(n);
     uint8_t *copy = malloc(length);

@@ -24,7 +24,7 @@ static rguard_wal *open_untimed(const struct fixture *f)
     return must_open(f, &o);
 }
 
-/* Turns the loop until the log asks for no timer, and has no work in the background. */
+/* Runs the event loop until the log has no timer and no background job. */
 static void idle(rguard_wal *w)
 {
     int ms;
@@ -222,14 +222,14 @@ static void a_log_without_marks_gets_one_for_its_newest_segment_when_it_opens(vo
 static int (*real_write)(struct rguard_disk *, struct rguard_file *, const void *, size_t,
                          uint64_t);
 
-static int write_without_room(struct rguard_disk *d, struct rguard_file *file, const void *buf,
-                              size_t len, uint64_t offset)
+static int write_without_space(struct rguard_disk *d, struct rguard_file *file, const void *buf,
+                               size_t len, uint64_t offset)
 {
     const bool grows = (int64_t)(offset + len) > d->ops->size(d, file);
     return grows ? -ENOSPC : real_write(d, file, buf, len, offset);
 }
 
-static void a_full_disk_without_room_for_marks_uses_the_metadata(void **state)
+static void a_full_disk_without_space_for_marks_uses_the_metadata(void **state)
 {
     struct fixture *f = *state;
     const struct rguard_wal_options o = small(f);
@@ -240,7 +240,7 @@ static void a_full_disk_without_room_for_marks_uses_the_metadata(void **state)
     assert_int_equal(rguard__disk_open(f->dir, "sync", &disk), 0);
     struct rguard_disk_ops full = *disk->ops;
     real_write = full.write;
-    full.write = write_without_room;
+    full.write = write_without_space;
     disk->ops = &full;
     assert_int_equal(rguard__wal_open_disk(disk, &o, &w, NULL), 0);
     append_range(w, 1, 10, 1, LEN, 1);
@@ -251,7 +251,7 @@ static void a_full_disk_without_room_for_marks_uses_the_metadata(void **state)
 }
 
 /* Such a release leaves the marks in the file as they were. */
-static void a_mark_from_before_a_cut_is_void(void **state)
+static void a_mark_from_before_a_cut_is_ignored(void **state)
 {
     struct fixture *f = *state;
     uint8_t marks[WAL_HIGH_WATER_BYTES];
@@ -279,8 +279,8 @@ int main(void)
         T(the_scrub_replaces_a_lost_mark),
         T(what_the_scrub_has_found_is_found_again_after_a_crash),
         T(a_log_without_marks_gets_one_for_its_newest_segment_when_it_opens),
-        T(a_full_disk_without_room_for_marks_uses_the_metadata),
-        T(a_mark_from_before_a_cut_is_void),
+        T(a_full_disk_without_space_for_marks_uses_the_metadata),
+        T(a_mark_from_before_a_cut_is_ignored),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

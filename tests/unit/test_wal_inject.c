@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Failpoints in the way of durable writes: what the disk holds afterwards is what such a device would
- * have left, what the writer is told is what such a device would have said, and opening finds it. */
+/* Tests failpoints in durable writes. The disk must hold what a faulty device would have left,
+ * the writer must get the result that it would have given, and the next open must find the
+ * fault. */
 #include "tests/lib/wal/fixture.h"
 
 #include <raftguard/failpoint.h>
 
-/* Appends ten records, then one more under @program, and dies without closing. Exits with the status
- * that the append was told, negated, or 99 when it was told nothing. */
+/* Appends ten records, then one more under @program, and dies without closing. The child exits
+ * with the negated status of that append, or with 99 if its callback never ran. */
 static int append_and_die(struct fixture *f, const char *name, const char *program)
 {
     pid_t child = fork();
@@ -38,10 +39,10 @@ static int append_and_die(struct fixture *f, const char *name, const char *progr
     return WIFEXITED(status) ? WEXITSTATUS(status) : -WTERMSIG(status);
 }
 
-/* Eleven records; ten; ten, behind which is a part of the eleventh; or the damage stops the opening. */
+/* What the next open finds: eleven records; ten; ten and a torn eleventh; or damage. */
 enum found { WHOLE, CUT, TORN, FOUND };
 
-static void what_a_batch_suffers_is_found(void **state)
+static void every_injected_write_fault_is_found(void **state)
 {
     (void)state;
     static const struct
@@ -136,7 +137,7 @@ static void one_bad_copy_of_the_vote_is_survived(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(what_a_batch_suffers_is_found),
+        cmocka_unit_test(every_injected_write_fault_is_found),
         cmocka_unit_test(one_bad_copy_of_the_vote_is_survived),
     };
     return cmocka_run_group_tests_name("wal_inject", tests, NULL, NULL);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Segments of more than one piece, read ahead of the walk: nothing is lost, taken twice or believed
- * too early at the seams, wherever the damage is. */
+/* Tests segments that recovery reads ahead in several pieces. Wherever the damage is, nothing at
+ * the boundary of two pieces is lost, taken twice or trusted too early. */
 #include "tests/lib/wal/fault_disk.h"
 
 #define SEGMENT (5u * 1024u * 1024u) /* two pieces of 2 MiB and a rest */
@@ -49,31 +49,31 @@ static void every_record_is_found(void **state)
     }
 }
 
-/* The same verdict for the same places, whether or not the disk reads ahead. */
+/* The same damage gets the same verdict, whether or not the disk reads ahead. */
 static void damage_is_found_where_it_is(void **state)
 {
     static const char *const names[] = {"00000000000000000001.wal", "00000000000000000002.wal",
                                         "00000000000000000003.wal"};
-    static const uint64_t places[] = {2u << 20, (4u << 20) - 1, (4u << 20) + 70000};
+    static const uint64_t offsets[] = {2u << 20, (4u << 20) - 1, (4u << 20) + 70000};
     struct fixture *f = *state;
     struct rguard_wal_options o = large(f);
     o.read_only = true;
     make_log(f);
     for (size_t i = 0; i < 3; i++) {
-        for (size_t k = 0; k < sizeof places / sizeof places[0]; k++) {
+        for (size_t k = 0; k < sizeof offsets / sizeof offsets[0]; k++) {
             struct rguard_wal_report r = {.size = sizeof r}, bare = {.size = sizeof bare};
             struct fault_disk *x = fault_disk(f); /* it reads ahead, but in process() */
             rguard_wal *w = NULL, *v = NULL;
-            flip(f->dir, names[i], places[k], 3);
+            flip(f->dir, names[i], offsets[k], 3);
             int rc = rguard_wal_open(f->dir, &o, &w, &r);
             assert_int_equal(rguard__wal_open_disk(&x->base, &o, &v, &bare), rc);
             assert_int_equal(r.verdict, RGUARD_WAL_CORRUPT);
             assert_string_equal(r.file, names[i]);
-            assert_true(r.offset <= places[k] && r.offset + 4 * BYTES > places[k]);
+            assert_true(r.offset <= offsets[k] && r.offset + 4 * BYTES > offsets[k]);
             assert_int_equal(bare.offset, r.offset);
             assert_int_equal(bare.verdict, r.verdict);
             assert_string_equal(bare.message, r.message);
-            flip(f->dir, names[i], places[k], 3);
+            flip(f->dir, names[i], offsets[k], 3);
             if (w != NULL) {
                 rguard_wal_close(w);
                 rguard_wal_close(v);
@@ -84,7 +84,7 @@ static void damage_is_found_where_it_is(void **state)
     rguard_wal_close(w);
 }
 
-static void unreadable_places_in_every_piece(void **state)
+static void unreadable_sectors_in_every_piece(void **state)
 {
     static const uint64_t bad[] = {4096, 2u << 20, (4u << 20) + 4096};
     struct fixture *f = *state;
@@ -146,8 +146,8 @@ static void a_small_segment_that_cannot_be_read(void **state)
         struct rguard_wal_report r = {.size = sizeof r};
         struct fault_disk *x = fault_disk(&killed);
         w = NULL;
-        x->sick = "00000000000000000002.wal";
-        x->sickness = errors[i];
+        x->failing_name = "00000000000000000002.wal";
+        x->failing_error = errors[i];
         int rc = rguard__wal_open_disk(&x->base, &o, &w, &r);
         if (rc != errors[i] || strstr(r.message, "00000000000000000002.wal") == NULL) {
             fail_msg("open: %s, last %u: %s", rguard_err_name(rc), (unsigned)r.last_index,
@@ -159,8 +159,8 @@ static void a_small_segment_that_cannot_be_read(void **state)
     remove_tree(killed.dir);
 }
 
-/* The block layer has names of its own for what a device cannot read, and direct reads hear them. */
-static void whatever_a_device_calls_it(void **state)
+/* Direct reads return the block layer's own error codes for what a device cannot read. */
+static void every_device_error_counts_as_eio(void **state)
 {
     static const int errors[] = {EIO, ENODATA, EREMOTEIO, EILSEQ, ENOLINK, ETIMEDOUT};
     struct fixture *f = *state;
@@ -189,10 +189,10 @@ int main(void)
     const struct CMUnitTest tests[] = {
         EACH(every_record_is_found),
         EACH(damage_is_found_where_it_is),
-        EACH(unreadable_places_in_every_piece),
+        EACH(unreadable_sectors_in_every_piece),
         EACH(files_that_have_lost_their_ends),
         EACH(a_small_segment_that_cannot_be_read),
-        EACH(whatever_a_device_calls_it),
+        EACH(every_device_error_counts_as_eio),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

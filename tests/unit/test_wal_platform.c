@@ -173,7 +173,7 @@ static int no_apply(void *user, uint64_t index, const void *cmd, size_t len, voi
     return 0;
 }
 
-static bool replica_says(const struct fixture *f, const char *backend, const char *line)
+static bool replica_logs(const struct fixture *f, const char *backend, const char *line)
 {
     static struct raft raft;
     char address[32];
@@ -207,21 +207,21 @@ static bool replica_says(const struct fixture *f, const char *backend, const cha
 static int replica_without_io_uring(struct fixture *f)
 {
     unsetenv("RGUARD_WAL_BACKEND");
-    if (!replica_says(f, "uring", "log: back end uring\n") ||
-        !replica_says(f, "thread", "log: back end thread, as asked for\n")) {
+    if (!replica_logs(f, "uring", "log: back end uring\n") ||
+        !replica_logs(f, "thread", "log: back end thread, as asked for\n")) {
         return 1;
     }
     if (!refuse_call(SYS_io_uring_enter, EPERM)) {
         return 77;
     }
-    return replica_says(f, NULL,
+    return replica_logs(f, NULL,
                         "log: back end thread, because io_uring is refused: "
                         "Operation not permitted\n")
                ? 0
                : 2;
 }
 
-static void a_replica_says_what_writes_its_log(void **state)
+static void a_replica_logs_its_back_end(void **state)
 {
     int rc = in_child(replica_without_io_uring, *state);
     if (rc == 77) {
@@ -290,9 +290,9 @@ static uint64_t append_until_refused(rguard_wal *w, uint64_t from)
     }
 }
 
-/* Room for what is appended was taken when the segment was made, also where every overwrite would go
- * elsewhere (btrfs). In RGUARD_TEST_DIR, else on a btrfs made for it. */
-static void a_full_disk_is_no_surprise(void **state)
+/* The space for appends was allocated with the segment, also on a copy-on-write file system
+ * (btrfs). The test runs in RGUARD_TEST_DIR, or else on a btrfs made for it. */
+static void preallocated_space_survives_a_full_disk(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -309,7 +309,7 @@ static void a_full_disk_is_no_surprise(void **state)
     }
     rguard_wal *w = must_open(f, &o);
     append_range(w, 1, 50, 1, 3000, 1);
-    come_to_rest(w); /* the next segment is there */
+    run_until_idle(w); /* the next segment is there */
     (void)snprintf(noise, sizeof noise, "%s/noise", f->dir);
     fill(noise);
     uint64_t next = append_until_refused(w, 51);
@@ -332,11 +332,11 @@ int main(void)
         EACH(a_flush_waits_on_a_descriptor_that_does_not_block),
         {"a_thread_writes_where_io_uring_is_refused", a_thread_writes_where_io_uring_is_refused,
          setup, teardown, NULL},
-        {"a_replica_says_what_writes_its_log", a_replica_says_what_writes_its_log, setup, teardown,
-         NULL},
-        {"a_full_disk_is_no_surprise (uring)", a_full_disk_is_no_surprise, setup, unmount, "uring"},
-        {"a_full_disk_is_no_surprise (thread)", a_full_disk_is_no_surprise, setup, unmount,
-         "thread"},
+        {"a_replica_logs_its_back_end", a_replica_logs_its_back_end, setup, teardown, NULL},
+        {"preallocated_space_survives_a_full_disk (uring)", preallocated_space_survives_a_full_disk,
+         setup, unmount, "uring"},
+        {"preallocated_space_survives_a_full_disk (thread)",
+         preallocated_space_survives_a_full_disk, setup, unmount, "thread"},
         {"a_missing_directory_is_no_refusal", a_missing_directory_is_no_refusal, setup, teardown,
          NULL},
     };

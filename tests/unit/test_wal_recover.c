@@ -203,7 +203,7 @@ static void one_flipped_bit_with_a_batch_behind_it(void **state)
     assert_int_equal(verify(f->dir, &r), 0);
 }
 
-static void rot_in_the_last_batch_is_suspect_unless_something_follows(void **state)
+static void corruption_in_the_last_batch_is_suspect_unless_something_follows(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -255,7 +255,7 @@ static void swap(const char *dir, uint64_t a, uint64_t b, size_t len)
     free(x);
 }
 
-static void batches_in_wrong_places(void **state)
+static void misdirected_batches(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -285,14 +285,14 @@ static size_t stale_batch(const char *dir, uint8_t *out)
     peek(dir, FIRST_SEGMENT, 0, &g, sizeof g);
     static uint8_t data[9000];
     contents(1, 1, data, sizeof data);
-    struct wal_batch_pos place = {g.uuid, 1, g.salt ^ 0x55, batch_at[5], 0};
+    struct wal_batch_pos pos = {g.uuid, 1, g.salt ^ 0x55, batch_at[5], 0};
     struct wal_batch_header h = {
         .type = WAL_DATA, .n_records = 1, .payload_length = sizeof data, .acked_lsn = 4096};
     struct rguard_wal_record r = {.index = 77, .term = 1, .len = sizeof data, .data = data};
     struct wal_encoder e;
     rguard__wal_encode_start(&e, out, &h);
     rguard__wal_encode_put(&e, &r);
-    rguard__wal_encode_finish(&e, &place);
+    rguard__wal_encode_finish(&e, &pos);
     return h.length;
 }
 
@@ -319,9 +319,9 @@ static void reseal(uint8_t *header)
 {
     struct wal_batch_header h;
     memcpy(&h, header, sizeof h);
-    struct wal_batch_pos place = {h.uuid, h.segment, h.salt, h.lsn, 0};
+    struct wal_batch_pos pos = {h.uuid, h.segment, h.salt, h.lsn, 0};
     h.header_crc = 0;
-    h.header_crc = rguard_crc32c(rguard__wal_seed(&place), &h, sizeof h);
+    h.header_crc = rguard_crc32c(rguard__wal_seed(&pos), &h, sizeof h);
     memcpy(header, &h, sizeof h);
 }
 
@@ -335,7 +335,7 @@ static int absurd_in_child(const char *dir)
     return verify(dir, &r) == RGUARD_ECORRUPT ? 0 : 1;
 }
 
-static void absurd_lengths_are_not_believed(void **state)
+static void absurd_lengths_are_not_trusted(void **state)
 {
     struct fixture *f = *state;
     static const struct
@@ -423,7 +423,7 @@ static void later_versions_are_unsupported(void **state)
     refused(f->dir, RGUARD_WAL_UNSUPPORTED, &r, "meta");
 }
 
-static void other_peoples_directories(void **state)
+static void foreign_directories_are_refused(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r = {.size = sizeof r};
@@ -552,7 +552,7 @@ static void missing_segments(void **state)
     assert_int_equal(r.offset, 0);
 }
 
-static void files_in_the_making(void **state)
+static void unfinished_segment_files(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -589,7 +589,7 @@ static void files_in_the_making(void **state)
 }
 
 /* Bytes behind a clean end are nobody's records, but nothing may be appended over them. */
-static void rot_behind_a_clean_close(void **state)
+static void corruption_after_a_clean_close(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_report r;
@@ -641,7 +641,7 @@ static void inject(const char *dir, int round, char *name, size_t len)
     }
 }
 
-/* Acknowledged and unreported is never lost: with a MARK or CLOSE behind them, either all records
+/* No acknowledged record is lost silently. With a MARK or CLOSE after them, either all records
  * are there and right, or the log is refused and untouched. */
 static void any_single_fault(void **state)
 {
@@ -728,18 +728,18 @@ int main(void)
         T(the_report_counts_what_was_dropped),
         T(a_cut_leaves_zeros_and_a_marker),
         T(one_flipped_bit_with_a_batch_behind_it),
-        T(rot_in_the_last_batch_is_suspect_unless_something_follows),
+        T(corruption_in_the_last_batch_is_suspect_unless_something_follows),
         T(zeroed_blocks_and_sectors_in_the_middle),
-        T(batches_in_wrong_places),
+        T(misdirected_batches),
         T(stale_bytes_are_no_records),
-        T(absurd_lengths_are_not_believed),
+        T(absurd_lengths_are_not_trusted),
         T(a_batch_that_does_not_follow_its_predecessor),
         T(later_versions_are_unsupported),
-        T(other_peoples_directories),
+        T(foreign_directories_are_refused),
         T(damaged_metadata),
         T(missing_segments),
-        T(files_in_the_making),
-        T(rot_behind_a_clean_close),
+        T(unfinished_segment_files),
+        T(corruption_after_a_clean_close),
         T(any_single_fault),
         T(without_crcs_a_flipped_bit_goes_unnoticed),
         T(without_acked_lsn_acknowledged_records_are_cut),

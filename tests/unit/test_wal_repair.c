@@ -5,7 +5,7 @@
 
 /* ---- identity known ---- */
 
-static void the_identical_record_and_no_other(void **state)
+static void only_the_identical_record_is_accepted(void **state)
 {
     struct fixture *f = *state;
     for (int b = 0; b < 5; b++) {
@@ -37,10 +37,10 @@ static void the_identical_record_and_no_other(void **state)
             assert_int_equal(rguard_wal_repair_put(w, &r, 1, 99), -ENOENT);
             r.index = index;
             assert_int_equal(dir_sum(f->dir), before);
-            assert_int_equal(rguard_wal_repair_put(w, &r, 1, 0), 0); /* no vouching is needed */
+            assert_int_equal(rguard_wal_repair_put(w, &r, 1, 0), 0); /* It need not be committed. */
             assert_int_equal(rguard_wal_repair_put(w, &r, 1, 99), -ENOENT);
             check_bytes(f, (enum ending)e, 92 * 1024);
-            check_whole(f, w, RECORDS, name);
+            check_intact(f, w, RECORDS, name);
             free(data);
         }
     }
@@ -61,7 +61,7 @@ static void a_read_only_log_is_not_repaired(void **state)
 
 /* ---- identity lost ---- */
 
-static void what_nobody_vouches_for_is_refused(void **state)
+static void an_uncommitted_record_without_identity_is_refused(void **state)
 {
     struct fixture *f = *state;
     uint8_t byte = 1;
@@ -78,7 +78,8 @@ static void what_nobody_vouches_for_is_refused(void **state)
         assert_int_equal(dir_sum(f->dir), before);
         assert_int_equal(put(w, first + 2), 0);
         assert_int_equal(put(w, first), 0);
-        /* Plausible, vouched for, and not what stood here: the header knows better. */
+        /* This record is plausible and committed, but the header's CRCs show that it is not the
+         * original. */
         struct rguard_wal_record r = {
             .index = first + 1, .term = 1, .type = 1, .len = 1, .data = &byte};
         assert_int_equal(rguard_wal_repair_put(w, &r, 1, 99), RGUARD_ECHECKSUM);
@@ -88,7 +89,7 @@ static void what_nobody_vouches_for_is_refused(void **state)
         assert_int_equal(put(w, first + 1), 0);
         assert_int_equal(put(w, first + 2), 0);
         check_bytes(f, KILLED, 92 * 1024);
-        check_whole(f, w, RECORDS, "gone");
+        check_intact(f, w, RECORDS, "gone");
     }
 }
 
@@ -129,9 +130,9 @@ static void a_rejected_term_is_forgotten(void **state)
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-/* Two neighbours, of which the first cannot be named: a batch stands in for it, and the second is
- * restored to the byte. */
-static void a_batch_stands_in_for_what_has_no_name(void **state)
+/* Two neighbouring batches are lost, the first with its header. A stand-in replaces that one,
+ * and the second is restored byte for byte. */
+static void a_stand_in_replaces_a_batch_whose_header_is_lost(void **state)
 {
     struct fixture *f = *state;
     for (int reopen = 0; reopen < 2; reopen++) {
@@ -155,11 +156,9 @@ static void a_batch_stands_in_for_what_has_no_name(void **state)
         assert_memory_equal(now, was, batch_at[1]);
         assert_memory_equal(now + batch_at[2] + 512, was + batch_at[2] + 512,
                             batch_at[5] - batch_at[2] - 512);
-        check_whole(f, w, RECORDS, "stands in");
+        check_intact(f, w, RECORDS, "stands in");
     }
 }
-
-/* ---- the tail ---- */
 
 /* ---- no record is missing ---- */
 
@@ -178,7 +177,7 @@ static void what_needs_no_peer_is_repaired_by_the_open(void **state)
             flip(f->dir, FIRST_SEGMENT, batch_at[b] + at[i], 5);
             rguard_wal *w = open_damaged(f->dir);
             check_bytes(f, KILLED, 92 * 1024);
-            check_whole(f, w, RECORDS, name);
+            check_intact(f, w, RECORDS, name);
         }
     }
     for (uint64_t byte = 0; byte < 544; byte += 50) { /* MARK, known from CLOSE behind it */
@@ -239,7 +238,7 @@ static void a_lost_truncation_is_not_forgotten(void **state)
 }
 
 /* Records that were truncated later have no peer to come from; they are not missed either. */
-static void void_records_are_not_asked_for(void **state)
+static void truncated_records_are_not_asked_for(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -290,10 +289,10 @@ static void a_stray_copy_behind_the_end(void **state)
     rguard_wal *w = open_damaged(f->dir);
     check_bytes(f, KILLED, 92 * 1024);
     assert_true(exists(f->dir, "quarantine-40960"));
-    check_whole(f, w, RECORDS, "stray");
+    check_intact(f, w, RECORDS, "stray");
 }
 
-/* The last batch went to a wrong place: from there it is known what belongs here. */
+/* The last batch was misdirected. Its header, found elsewhere, tells what belongs here. */
 static void a_misdirected_last_batch(void **state)
 {
     struct fixture *f = *state;
@@ -311,13 +310,13 @@ static void a_misdirected_last_batch(void **state)
     }
     assert_int_equal(count_faults(w), 0);
     check_bytes(f, KILLED, 92 * 1024);
-    check_whole(f, w, RECORDS, "misdirected");
+    check_intact(f, w, RECORDS, "misdirected");
 }
 
 /* ---- devices ---- */
 
-/* The next segment may have been in the making: a file without headers that cannot be read might be
- * anything. Not here. */
+/* Removes the spare, which may be unfinished. An unreadable file without headers could be
+ * anything, and that is not what these tests are about. */
 static void remove_spare(const struct fixture *f)
 {
     (void)unlink(PATH(f->dir, NTH_SEGMENT(2)));
@@ -352,11 +351,11 @@ static void unreadable_sectors(void **state)
             assert_int_equal(put(w, i), 0);
         }
         check_bytes(f, KILLED, 92 * 1024);
-        check_whole(f, w, RECORDS, "unreadable");
+        check_intact(f, w, RECORDS, "unreadable");
     }
 }
 
-/* The first sector of every file: a slot of the metadata and the headers of segments have a copy. */
+/* The first sector of every file may be unreadable, because metadata and headers have a copy. */
 static void unreadable_headers(void **state)
 {
     struct fixture *f = *state;
@@ -399,12 +398,12 @@ static void an_unreadable_sector_beside_a_header(void **state)
     for (uint64_t i = 4; i <= 6; i++) {
         assert_int_equal(put(w, i), 0);
     }
-    check_whole(f, w, RECORDS, "beside a header");
+    check_intact(f, w, RECORDS, "beside a header");
 }
 
 /* ---- crashes ---- */
 
-/* Opens on @x, puts everything that is asked for. true: it is whole. */
+/* Opens the log on @x and puts every missing record. Returns true if it is then intact. */
 static bool repair_on(struct fault_disk *x)
 {
     struct rguard_wal_options o = damaged_options();
@@ -566,7 +565,7 @@ static void damage_somewhere(struct fixture *f)
     }
 }
 
-/* Offers a damaged record as nobody has it, and one that nobody vouches for. */
+/* Offers a wrong copy of a damaged record, and an uncommitted one. */
 static void offer_wrong_ones(rguard_wal *w, uint64_t index)
 {
     struct rguard_wal_record known;
@@ -582,7 +581,7 @@ static void offer_wrong_ones(rguard_wal *w, uint64_t index)
     }
 }
 
-/* Puts what is asked for. false: it is refused for good. */
+/* Puts every missing record. Returns false if the log cannot be repaired. */
 static bool put_all(rguard_wal *w)
 {
     for (int rounds = 0; count_faults(w) > 0; rounds++) {
@@ -611,13 +610,13 @@ static bool put_all(rguard_wal *w)
     return true;
 }
 
-/* One to three damages: each log opens, or says that it cannot, or is whole again with the peers'
- * records; and no record ever reads wrong. */
-static void any_damage_is_repaired_or_named(void **state)
+/* With one to three faults, each log opens, or reports why not, or becomes intact with a peer's
+ * records. No record ever reads wrong. */
+static void any_damage_is_repaired_or_reported(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = damaged_options();
-    int whole = 0, clean = 0, hopeless = 0;
+    int whole = 0, clean = 0, unrepairable = 0;
     srand(31337);
     for (int round = 0; round < 1500; round++) {
         struct rguard_wal_report r = {.size = sizeof r};
@@ -634,7 +633,7 @@ static void any_damage_is_repaired_or_named(void **state)
         if (rc != 0) {
             assert_int_equal(dir_sum(f->dir), before);
             assert_true(r.message[0] != '\0');
-            hopeless++;
+            unrepairable++;
             continue;
         }
         bool bad = r.verdict >= RGUARD_WAL_SUSPECT_TAIL;
@@ -653,7 +652,7 @@ static void any_damage_is_repaired_or_named(void **state)
         }
         whole += bad && repaired;
         clean += !bad;
-        hopeless += !repaired;
+        unrepairable += !repaired;
         assert_int_equal(rguard_wal_close(w), 0);
         if (repaired) {
             o.open_damaged = false;
@@ -665,7 +664,7 @@ static void any_damage_is_repaired_or_named(void **state)
             o.open_damaged = true;
         }
     }
-    assert_true(whole > 500 && clean > 50 && hopeless < 300);
+    assert_true(whole > 500 && clean > 50 && unrepairable < 300);
 }
 
 /* ---- the detector, switched off ---- */
@@ -693,8 +692,8 @@ static void without_identity_any_record_would_do(void **state)
     }
 }
 
-/* There is nothing to do for it: no batch will be written and no segment made. */
-static void a_damaged_log_leaves_the_loop_in_peace(void **state)
+/* A damaged log writes no batch and preallocates no segment, so it needs no timer. */
+static void a_damaged_log_sets_no_timer(void **state)
 {
     struct fixture *f = *state;
     fresh(f, MARKED);
@@ -705,8 +704,8 @@ static void a_damaged_log_leaves_the_loop_in_peace(void **state)
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-/* The log is whole, but the handle could not take it over. */
-static void a_failure_behind_the_last_record(void **state)
+/* The repair succeeds, but the handle cannot take the log over afterwards. */
+static void a_failed_rescan_after_a_repair_poisons(void **state)
 {
     struct fixture *f = *state;
     static const char *const names[] = {"meta", FIRST_SEGMENT};
@@ -740,14 +739,14 @@ static void a_failure_behind_the_last_record(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        T(the_identical_record_and_no_other),
+        T(only_the_identical_record_is_accepted),
         T(a_read_only_log_is_not_repaired),
-        T(what_nobody_vouches_for_is_refused),
+        T(an_uncommitted_record_without_identity_is_refused),
         T(a_rejected_term_is_forgotten),
-        T(a_batch_stands_in_for_what_has_no_name),
+        T(a_stand_in_replaces_a_batch_whose_header_is_lost),
         T(what_needs_no_peer_is_repaired_by_the_open),
         T(a_lost_truncation_is_not_forgotten),
-        T(void_records_are_not_asked_for),
+        T(truncated_records_are_not_asked_for),
         T(a_stray_copy_behind_the_end),
         T(a_misdirected_last_batch),
         T(unreadable_sectors),
@@ -755,9 +754,9 @@ int main(void)
         T(an_unreadable_sector_beside_a_header),
         T(a_crash_at_every_operation_of_a_repair),
         T(a_crash_at_every_operation_of_a_cut),
-        T(any_damage_is_repaired_or_named),
-        T(a_damaged_log_leaves_the_loop_in_peace),
-        T(a_failure_behind_the_last_record),
+        T(any_damage_is_repaired_or_reported),
+        T(a_damaged_log_sets_no_timer),
+        T(a_failed_rescan_after_a_repair_poisons),
         T(without_identity_any_record_would_do),
     };
     in_memory = true;

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Rot under a log that is in use: found, named from memory, repaired, and the log goes on. */
+/* Tests the scrubber: corruption in an open log is found, identified from memory and repaired,
+ * and the log goes on. */
 #include "tests/lib/wal/fault_disk.h"
 #include "tests/lib/wal/peer.h"
 
@@ -8,8 +9,8 @@ static int put_known(rguard_wal *w, uint64_t index, uint32_t len)
     return put_len(w, &(struct rguard_wal_record){.index = index, .term = 1, .len = len}, 1, 1, 0);
 }
 
-/* A whole round in steps of @bytes; how many of them found something. */
-static int round_of(rguard_wal *w, size_t bytes, int *steps)
+/* Scrubs the whole log in steps of @bytes, and returns how many steps found damage. */
+static int scrub_pass(rguard_wal *w, size_t bytes, int *steps)
 {
     int done = 0, found = 0;
     for (*steps = 0; !done; ++*steps) {
@@ -32,9 +33,9 @@ static void nothing_is_found_in_a_healthy_log(void **state)
     assert_int_equal(rguard_wal_scrub_step(w, 4096, &done), 0); /* empty */
     assert_int_equal(done, 1);
     append_range(w, 1, 100, 1, 5000, 1);
-    assert_int_equal(round_of(w, 1, &steps), 0);
+    assert_int_equal(scrub_pass(w, 1, &steps), 0);
     assert_in_range(steps, 100, 101); /* one batch at least, one batch at most */
-    assert_int_equal(round_of(w, 64 * 1024, &steps), 0);
+    assert_int_equal(scrub_pass(w, 64 * 1024, &steps), 0);
     assert_in_range(steps, 12, 15);
     assert_int_equal(rguard_wal_scrub_step(w, 4 * 8192, &done), 0);
     assert_int_equal(rguard_wal_truncate_prefix(w, 60),
@@ -42,12 +43,12 @@ static void nothing_is_found_in_a_healthy_log(void **state)
     append_range(w, 101, 110, 1, 5000, 1);
     assert_int_equal(rguard_wal_truncate_suffix(w, 105), 0);
     assert_int_equal(rguard_wal_flush(w), 0);
-    assert_int_equal(round_of(w, 100000, &steps), 0);
+    assert_int_equal(scrub_pass(w, 100000, &steps), 0);
     uint8_t *data; /* in flight, or about to be: not looked at */
     struct outcome out = {0, 0};
     assert_int_equal(queue_record(w, 105, 1, 50000, &data, &out), 0);
     (void)rguard_wal_process(w);
-    assert_int_equal(round_of(w, 100000, &steps), 0);
+    assert_int_equal(scrub_pass(w, 100000, &steps), 0);
     assert_int_equal(rguard_wal_flush(w), 0);
     free(data);
     assert_int_equal(rguard_wal_close(w), 0);
@@ -58,7 +59,7 @@ static uint64_t data_of(rguard_wal *w, uint64_t index)
     return rguard__wal_index_get(&w->index, index)->lsn;
 }
 
-static void rot_is_found_named_and_repaired_in_use(void **state)
+static void corruption_is_found_and_repaired_online(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -74,7 +75,7 @@ static void rot_is_found_named_and_repaired_in_use(void **state)
         uint64_t index = 3 * (uint64_t)b + 2;
         uint32_t before = dir_sum(f->dir);
         flip(f->dir, FIRST_SEGMENT, data_of(w, index) + 3, 1);
-        assert_int_equal(round_of(w, 4096, &steps), 1);
+        assert_int_equal(scrub_pass(w, 4096, &steps), 1);
         assert_int_equal(list_faults(w, faults), 1);
         assert_int_equal(faults[0].kind, RGUARD_WAL_FAULT_PAYLOAD);
         assert_int_equal(faults[0].verdict, RGUARD_WAL_CORRUPT);
@@ -83,13 +84,13 @@ static void rot_is_found_named_and_repaired_in_use(void **state)
         assert_int_equal(faults[0].lsn, batch_at[b]);
         assert_int_equal(rguard_wal_fault_record(w, index, &r), 0);
         assert_int_equal(r.len, batch_len[b]);
-        assert_int_equal(round_of(w, 4096, &steps), 0); /* it is told once */
+        assert_int_equal(scrub_pass(w, 4096, &steps), 0); /* it is told once */
         assert_int_equal(list_faults(w, faults), 1);
         assert_int_equal(put_known(w, index, batch_len[b] - 1), RGUARD_ECHECKSUM);
         assert_int_equal(put_known(w, index, batch_len[b]), 0);
         assert_int_equal(list_faults(w, faults), 0);
         assert_int_equal(dir_sum(f->dir), before);
-        assert_int_equal(round_of(w, 4096, &steps), 0);
+        assert_int_equal(scrub_pass(w, 4096, &steps), 0);
         check_record(w, index, 1, batch_len[b]);
     }
     append_range(w, 16, 20, 2, 100, 2);
@@ -134,7 +135,7 @@ static void any_damage_is_found(void **state)
         if (dir_sum(f->dir) == before) {
             continue;
         }
-        assert_int_equal(round_of(w, 30000, &steps), 1);
+        assert_int_equal(scrub_pass(w, 30000, &steps), 1);
         size_t n = list_faults(w, faults);
         for (size_t i = 0; i < n; i++) {
             for (uint64_t k = faults[i].first_index; k != 0 && k <= faults[i].last_index; k++) {
@@ -146,7 +147,7 @@ static void any_damage_is_found(void **state)
             fail_msg("round %d, kind %d, record %u: %s", round, kind, (unsigned)index,
                      faults[0].text);
         }
-        assert_int_equal(round_of(w, 30000, &steps), 0);
+        assert_int_equal(scrub_pass(w, 30000, &steps), 0);
         check_range(w, 1, 60, 1, 5000);
     }
     assert_true(bad > 50);
@@ -169,7 +170,7 @@ static void a_device_that_cannot_read(void **state)
     append_range(w, 1, 10, 1, 3000, 1); /* one to a block */
     x->fault = FAIL_READ;
     x->bad_block = 12288 + 1024;
-    assert_int_equal(round_of(w, 1 << 20, &steps), 1);
+    assert_int_equal(scrub_pass(w, 1 << 20, &steps), 1);
     assert_int_equal(list_faults(w, faults), 1);
     assert_int_equal(faults[0].kind, RGUARD_WAL_FAULT_UNREADABLE);
     assert_int_equal(faults[0].offset, 12288 + 1024);
@@ -192,12 +193,12 @@ static void damage_that_is_dropped(void **state)
     rguard_wal *w = must_open(f, &o);
     append_range(w, 1, 40, 1, 5000, 1);
     flip(f->dir, FIRST_SEGMENT, data_of(w, 4), 1);
-    assert_int_equal(round_of(w, 1 << 20, &steps), 1);
+    assert_int_equal(scrub_pass(w, 1 << 20, &steps), 1);
     assert_int_equal(list_faults(w, faults), 1);
     assert_int_equal(rguard_wal_truncate_prefix(w, 30), 0);
     assert_int_equal(put_known(w, 4, 5000), -ENOENT);
     assert_int_equal(list_faults(w, faults), 0);
-    assert_int_equal(round_of(w, 1 << 20, &steps), 0);
+    assert_int_equal(scrub_pass(w, 1 << 20, &steps), 0);
     assert_int_equal(rguard_wal_close(w), 0);
     w = must_open(f, &o);
     check_range(w, 31, 40, 1, 5000);
@@ -215,13 +216,13 @@ static void damage_that_is_truncated(void **state)
     append_range(w, 1, 12, 1, 2000, 3);
     flip(f->dir, FIRST_SEGMENT, data_of(w, 5), 1);
     flip(f->dir, FIRST_SEGMENT, data_of(w, 8), 1);
-    assert_int_equal(round_of(w, 1 << 20, &steps), 1);
+    assert_int_equal(scrub_pass(w, 1 << 20, &steps), 1);
     assert_int_equal(list_faults(w, faults), 2);
     assert_int_equal(rguard_wal_truncate_suffix(w, 5), 0);
     append_range(w, 5, 20, 2, 2000, 3);
-    assert_int_equal(round_of(w, 1 << 20, &steps), 0);
+    assert_int_equal(scrub_pass(w, 1 << 20, &steps), 0);
     assert_int_equal(list_faults(w, faults), 0);
-    assert_int_equal(round_of(w, 1 << 20, &steps), 0);
+    assert_int_equal(scrub_pass(w, 1 << 20, &steps), 0);
     assert_int_equal(rguard_wal_close(w), 0);
     w = must_open(f, &o);
     check_range(w, 1, 4, 1, 2000);
@@ -229,7 +230,7 @@ static void damage_that_is_truncated(void **state)
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-/* A truncation that is not durable yet has voided nothing: the power may fail before it is. */
+/* A truncation that is not durable yet has removed nothing on disk: the power may fail first. */
 static void a_truncation_that_is_queued(void **state)
 {
     struct fixture *f = *state;
@@ -243,7 +244,7 @@ static void a_truncation_that_is_queued(void **state)
     flip(f->dir, FIRST_SEGMENT, data_of(w, 4), 1);
     flip(f->dir, FIRST_SEGMENT, data_of(w, 5), 1);
     assert_int_equal(rguard_wal_truncate_suffix(w, 5), 0);
-    assert_int_equal(round_of(w, 1 << 20, &steps), 1);
+    assert_int_equal(scrub_pass(w, 1 << 20, &steps), 1);
     assert_int_equal(put_known(w, 4, 2000), 0);
     make_dir(lost.dir);
     copy_dir(f->dir, lost.dir); /* what is left if the power fails now */
@@ -258,7 +259,7 @@ static void a_truncation_that_is_queued(void **state)
     assert_int_equal(rguard_wal_close(v), 0);
     remove_tree(lost.dir);
     assert_int_equal(rguard_wal_flush(w), 0);
-    assert_int_equal(round_of(w, 1 << 20, &steps), 0);
+    assert_int_equal(scrub_pass(w, 1 << 20, &steps), 0);
     assert_int_equal(list_faults(w, faults), 0);
     assert_int_equal(rguard_wal_close(w), 0);
     o.open_damaged = false;
@@ -297,7 +298,7 @@ static void an_empty_record_at_the_very_end(void **state)
         o.open_damaged = !in_use;
         if (in_use) {
             flip(f->dir, FIRST_SEGMENT, at, 1);
-            assert_int_equal(round_of(w, 1 << 20, &steps), 1);
+            assert_int_equal(scrub_pass(w, 1 << 20, &steps), 1);
         } else {
             assert_int_equal(rguard_wal_close(w), 0);
             flip(f->dir, FIRST_SEGMENT, at, 1);
@@ -329,7 +330,7 @@ static void what_is_healthy_is_not_listed(void **state)
     assert_int_equal(w->segments.n, 2);
     for (uint64_t index = 1; index <= 11; index++) {
         flip(f->dir, FIRST_SEGMENT, data_of(w, index), 1);
-        assert_int_equal(round_of(w, 1 << 20, &steps), 1);
+        assert_int_equal(scrub_pass(w, 1 << 20, &steps), 1);
         assert_int_equal(list_faults(w, faults), 1);
         assert_int_equal(faults[0].first_index, index);
         assert_int_equal(faults[0].last_index, index);
@@ -352,7 +353,7 @@ static void one_batch_to_a_segment(void **state)
         uint32_t before = dir_sum(f->dir);
         rguard__wal_segment_name(index, name);
         zero(f->dir, name, 4096, 88 * 1024);
-        assert_int_equal(round_of(w, 1 << 20, &steps), 1);
+        assert_int_equal(scrub_pass(w, 1 << 20, &steps), 1);
         assert_int_equal(list_faults(w, faults), 1);
         assert_int_equal(faults[0].first_index, index);
         assert_int_equal(put_known(w, index, 80000), 0);
@@ -363,7 +364,7 @@ static void one_batch_to_a_segment(void **state)
 }
 
 /* The last batches have no successor to tell of them, but they are known in memory. */
-static void the_last_batches(void **state)
+static void the_last_batches_are_known_from_memory(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -376,7 +377,7 @@ static void the_last_batches(void **state)
         uint32_t before = dir_sum(f->dir);
         uint64_t from = last == RECORDS ? batch_at[3] : batch_at[5];
         zero(f->dir, FIRST_SEGMENT, from, 16384);
-        assert_int_equal(round_of(w, 1 << 20, &steps), 1);
+        assert_int_equal(scrub_pass(w, 1 << 20, &steps), 1);
         size_t n = list_faults(w, faults);
         assert_int_equal(n, 2);
         for (size_t i = 0; i < n; i++) {
@@ -393,7 +394,7 @@ static void the_last_batches(void **state)
 }
 
 /* Both copies of a header, and that of the segment that is next. */
-static void headers_are_written_anew(void **state)
+static void damaged_segment_headers_are_rewritten(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -401,12 +402,12 @@ static void headers_are_written_anew(void **state)
     int steps;
     rguard_wal *w = must_open(f, &o);
     flip(f->dir, FIRST_SEGMENT, 10, 1);
-    assert_int_equal(round_of(w, 1 << 20, &steps), 0); /* nothing is in it yet */
+    assert_int_equal(scrub_pass(w, 1 << 20, &steps), 0); /* nothing is in it yet */
     zero(f->dir, FIRST_SEGMENT, 92 * 1024, 4096);
     assert_int_equal(rguard_wal_close(w), 0);
     w = must_open(f, &o);
     append_range(w, 1, 16, 1, 5000, 1);
-    come_to_rest(w);
+    run_until_idle(w);
     assert_int_equal(count_segments(f->dir), 3);
     uint32_t before = dir_sum(f->dir);
     for (uint64_t k = 1; k <= 3; k++) {
@@ -414,7 +415,7 @@ static void headers_are_written_anew(void **state)
         flip(f->dir, name, 10, 1);
         zero(f->dir, name, 92 * 1024, 4096);
     }
-    assert_int_equal(round_of(w, 1 << 20, &steps), 0);
+    assert_int_equal(scrub_pass(w, 1 << 20, &steps), 0);
     assert_int_equal(dir_sum(f->dir), before);
     assert_int_equal(rguard_wal_close(w), 0);
 }
@@ -430,7 +431,7 @@ static void a_file_that_lost_nothing_but_zeros(void **state)
     rguard_wal *w = must_open(f, &o);
     append_two(w, data, 10, sizeof data);
     assert_int_equal(truncate(PATH(f->dir, FIRST_SEGMENT), 4096 + 1024), 0);
-    assert_int_equal(round_of(w, 1 << 20, &steps), 0);
+    assert_int_equal(scrub_pass(w, 1 << 20, &steps), 0);
     assert_int_equal(rguard_wal_read(w, 2, &r, got, sizeof got), 0);
     assert_memory_equal(got, data, sizeof data);
     assert_int_equal(rguard_wal_close(w), 0);
@@ -440,7 +441,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         T(nothing_is_found_in_a_healthy_log),
-        T(rot_is_found_named_and_repaired_in_use),
+        T(corruption_is_found_and_repaired_online),
         T(any_damage_is_found),
         T(a_device_that_cannot_read),
         T(damage_that_is_dropped),
@@ -449,8 +450,8 @@ int main(void)
         T(an_empty_record_at_the_very_end),
         T(what_is_healthy_is_not_listed),
         T(one_batch_to_a_segment),
-        T(the_last_batches),
-        T(headers_are_written_anew),
+        T(the_last_batches_are_known_from_memory),
+        T(damaged_segment_headers_are_rewritten),
         T(a_file_that_lost_nothing_but_zeros),
     };
     in_memory = true;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The end of the log is lost: what may have been in it, and who says so. */
+/* Tests the repair of a log whose end is lost: what it may have held, and who can tell. */
 #include "tests/lib/wal/fault_disk.h"
 #include "tests/lib/wal/peer.h"
 
@@ -29,7 +29,7 @@ static void a_tail_of_which_nothing_is_known(void **state)
         }
         check_bytes(f, KILLED, batch_at[4]);
         assert_true(exists(f->dir, "quarantine-28672"));
-        check_whole(f, w, committed, "garbage");
+        check_intact(f, w, committed, "garbage");
     }
 }
 
@@ -54,7 +54,7 @@ static void a_tail_that_was_acknowledged(void **state)
     for (uint64_t i = 13; i <= 15; i++) {
         assert_int_equal(put_term(w, i, 1, 15), 0);
     }
-    check_whole(f, w, RECORDS, "acknowledged");
+    check_intact(f, w, RECORDS, "acknowledged");
 }
 
 /* The file was cut in the middle of a batch: what is intact of that one is read, and counted when
@@ -84,13 +84,13 @@ static void a_batch_that_lost_its_end(void **state)
     for (uint64_t i = 11; i <= 15; i++) {
         assert_int_equal(put_term(w, i, 1, 15), 0);
         if (i == 12) {
-            check_record(w, 11, 1, batch_len[3]); /* the batch is whole, the log is not */
+            check_record(w, 11, 1, batch_len[3]); /* The batch is repaired, the log is not. */
         }
     }
-    check_whole(f, w, RECORDS, "cut file");
+    check_intact(f, w, RECORDS, "cut file");
 }
 
-/* More is committed than there was room for: the rest was never here, and comes by appending. */
+/* More is committed than fits into the tail. The rest was never here, and comes by appending. */
 static void a_tail_takes_no_more_than_it_can_have_held(void **state)
 {
     struct fixture *f = *state;
@@ -115,7 +115,7 @@ static void a_tail_takes_no_more_than_it_can_have_held(void **state)
     assert_int_equal(r.last_index, 20);
 }
 
-/* ---- what is lost may have voided what is not ---- */
+/* ---- the lost tail may have truncated surviving records ---- */
 
 /* Puts record @index, 50 bytes of term @term. */
 static int put_50(rguard_wal *w, uint64_t index, uint64_t term, uint64_t prev_term)
@@ -124,7 +124,8 @@ static int put_50(rguard_wal *w, uint64_t index, uint64_t term, uint64_t prev_te
     return put_len(w, &r, term, prev_term, index);
 }
 
-/* Leaves in f->dir what a killed process leaves of @w, and the metadata knows what was acknowledged. */
+/* Leaves in f->dir what a killed process leaves of @w, with metadata that knows what was
+ * acknowledged. */
 static void kill_it(struct fixture *f, rguard_wal *w)
 {
     uint64_t term, vote;
@@ -148,7 +149,7 @@ static void lose_a_truncation(struct fixture *f)
     assert_int_equal(r.damage_first_index, 16);
 }
 
-static void void_records_are_noticed(void **state)
+static void a_lost_truncation_is_noticed(void **state)
 {
     struct fixture *f = *state;
     lose_a_truncation(f);
@@ -162,7 +163,7 @@ static void void_records_are_noticed(void **state)
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-static int put_behind_void_records(struct fixture *f)
+static int put_after_truncated_records(struct fixture *f)
 {
     rguard_wal *w = open_damaged(f->dir);
     int rc = put_50(w, 16, 2, 2);
@@ -175,7 +176,7 @@ static void without_prev_term_two_logs_would_mix(void **state)
     struct fixture *f = *state;
     for (int off = 0; off < 2; off++) {
         lose_a_truncation(f);
-        assert_int_equal(in_child_without(off ? "repair_prev" : "", put_behind_void_records, f),
+        assert_int_equal(in_child_without(off ? "repair_prev" : "", put_after_truncated_records, f),
                          off);
     }
 }
@@ -212,7 +213,7 @@ static void a_tail_may_be_put_twice(void **state)
 }
 
 /* The record before the tail was lost, too, and came back with a term that nobody had known. */
-static void the_record_before_it_was_put(void **state)
+static void the_record_before_a_lost_tail_was_put(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -243,8 +244,9 @@ static void the_record_before_it_was_put(void **state)
     assert_int_equal(verify(f->dir, &r), 0);
 }
 
-/* The batch before the tail is damaged and has records of two terms: its header knows the last one. */
-static void the_batch_before_it_is_damaged(void **state)
+/* The batch before the tail is damaged and has records of two terms. Its header has the last
+ * term. */
+static void the_batch_before_a_lost_tail_is_damaged(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -269,7 +271,8 @@ static void the_batch_before_it_is_damaged(void **state)
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-/* RESET is lost; the metadata knows the base. What stands in for it must let the log go on there. */
+/* A RESET is lost, but the metadata knows the base. The stand-in must let the log continue
+ * there. */
 static void a_lost_reset(void **state)
 {
     struct fixture *f = *state;
@@ -285,7 +288,8 @@ static void a_lost_reset(void **state)
         assert_int_equal(fault(w, 0).first_index, index + 1);
         struct rguard_wal_record large = {.index = index + 1, .term = 3, .len = 5000};
         assert_int_equal(put_len(w, &large, 3, 1, 99), RGUARD_ECORRUPT);
-        assert_int_equal(put_len(w, &large, 3, 3, 99), 0); /* has no room there: was not there */
+        /* It does not fit, so it was not there. */
+        assert_int_equal(put_len(w, &large, 3, 3, 99), 0);
         assert_int_equal(count_faults(w), 0);
         assert_int_equal(rguard_wal_last_index(w), index);
         append_range(w, index + 1, index + 2, 3, 5000, 1);
@@ -297,8 +301,8 @@ static void a_lost_reset(void **state)
     }
 }
 
-/* The truncation is lost, and the segment of what it voided was given back. */
-static void the_metadata_knows_what_was_voided(void **state)
+/* The truncation is lost, and the segment with the truncated records has been freed. */
+static void the_metadata_reveals_a_lost_truncation(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = recover_options();
@@ -333,13 +337,13 @@ int main(void)
         T(a_tail_that_was_acknowledged),
         T(a_batch_that_lost_its_end),
         T(a_tail_takes_no_more_than_it_can_have_held),
-        T(void_records_are_noticed),
+        T(a_lost_truncation_is_noticed),
         T(without_prev_term_two_logs_would_mix),
         T(a_tail_may_be_put_twice),
-        T(the_record_before_it_was_put),
-        T(the_batch_before_it_is_damaged),
+        T(the_record_before_a_lost_tail_was_put),
+        T(the_batch_before_a_lost_tail_is_damaged),
         T(a_lost_reset),
-        T(the_metadata_knows_what_was_voided),
+        T(the_metadata_reveals_a_lost_truncation),
     };
     in_memory = true;
     return cmocka_run_group_tests_name("wal_tail", tests, NULL, remove_originals);

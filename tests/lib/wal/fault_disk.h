@@ -18,29 +18,43 @@ enum fault { NO_FAULT, FAIL_WRITE, SHORT_WRITE, FAIL_META, FAIL_READ, CRASH };
  * its sectors), and nothing reaches the disk any more, as when the power fails. */
 struct fault_disk
 {
-    struct rguard_disk base; /* first */
+    /* The base struct must come first. */
+    struct rguard_disk base;
     struct rguard_disk *inner;
     enum fault fault;
     int countdown;
     bool dead;
-    size_t missing;     /* SHORT_WRITE: bytes that do not arrive; 0: 4096 */
-    uint64_t bad_block; /* FAIL_READ: its offset in any file; 0: 12288 */
-    const char *sick;   /* a file of which only single blocks can be read ... */
-    int sickness;       /* ... and the error */
-    struct rguard_file *sick_file;
-    const char *no_open; /* a file that cannot be opened ... */
-    int opens;           /* ... any more after so many times */
-    bool full;           /* zero() finds no space ... */
-    const char *hog;     /* ... until this file is gone */
-    int lacks;           /* so many attempts to make a file or to start a write fail ... */
-    int lack;            /* ... with this, and do nothing */
-    bool hold;           /* background work is not begun */
-    int zeros;           /* calls of zero() */
+    /* With SHORT_WRITE, this many bytes do not arrive. 0 means 4096. */
+    size_t missing;
+    /* With FAIL_READ, reads of this offset fail in any file. 0 means 12288. */
+    uint64_t bad_block;
+    /* Of the file with this name, only single blocks can be read. */
+    const char *failing_name;
+    /* Longer reads of that file return this error. */
+    int failing_error;
+    struct rguard_file *failing_file;
+    /* Opens of the file with this name fail with -EMFILE. */
+    const char *no_open;
+    /* This many opens of that file still succeed first. */
+    int opens;
+    /* While this is set, zero() fails with -ENOSPC. */
+    bool full;
+    /* Removing the file with this name clears `full`. */
+    const char *large_file;
+    /* This many attempts to create a file or to start a write will fail. */
+    int shortages;
+    /* Those attempts return this error, and have no effect. */
+    int shortage_error;
+    /* While this is set, background jobs do not run. */
+    bool hold;
+    /* The number of calls of zero() so far. */
+    int zeros;
     uint8_t *mix;
     struct rguard_file *meta;
     rguard_disk_write_cb cb;
     void *user;
-    int (*work)(void *user); /* background work; NULL: none */
+    /* The pending background job, or NULL. */
+    int (*work)(void *user);
     void (*done)(void *user, int status);
     void *work_user;
 };
@@ -50,8 +64,8 @@ static struct fault_disk *fault_of(struct rguard_disk *d)
     return (struct fault_disk *)d;
 }
 
-/* true: this operation is the last one, or comes after it. */
-static bool strikes(struct fault_disk *d)
+/* Returns true if the simulated power failure hits this operation, or has already happened. */
+static bool crashes_now(struct fault_disk *d)
 {
     return d->fault == CRASH && (d->dead || --d->countdown <= 0);
 }
@@ -60,11 +74,11 @@ static int fault_open(struct rguard_disk *d, const char *name, int flags, struct
 {
     struct fault_disk *x = fault_of(d);
     bool creates = (flags & O_CREAT) != 0;
-    if (creates && x->lacks > 0) {
-        x->lacks--;
-        return x->lack;
+    if (creates && x->shortages > 0) {
+        x->shortages--;
+        return x->shortage_error;
     }
-    if (creates && strikes(x)) {
+    if (creates && crashes_now(x)) {
         if (!x->dead && rand() % 2 == 0) {
             struct rguard_file *f;
             if (x->inner->ops->open(x->inner, name, flags, &f) == 0) {
@@ -81,8 +95,8 @@ static int fault_open(struct rguard_disk *d, const char *name, int flags, struct
     if (rc == 0 && strcmp(name, "meta") == 0) {
         x->meta = *out;
     }
-    if (rc == 0 && x->sick != NULL && strcmp(name, x->sick) == 0) {
-        x->sick_file = *out;
+    if (rc == 0 && x->failing_name != NULL && strcmp(name, x->failing_name) == 0) {
+        x->failing_file = *out;
     }
     return rc;
 }
@@ -90,7 +104,7 @@ static int fault_open(struct rguard_disk *d, const char *name, int flags, struct
 static void fault_close(struct rguard_disk *d, struct rguard_file *f)
 {
     struct fault_disk *x = fault_of(d);
-    x->sick_file = x->sick_file == f ? NULL : x->sick_file;
+    x->failing_file = x->failing_file == f ? NULL : x->failing_file;
     x->inner->ops->close(x->inner, f);
 }
 
@@ -107,13 +121,13 @@ static int64_t fault_read(struct rguard_disk *d, struct rguard_file *f, void *bu
     if (x->fault == FAIL_READ && offset <= bad && offset + len > bad) {
         return -EIO; /* one bad block */
     }
-    if (x->sick_file == f && f != NULL && len > 4096) {
-        return x->sickness;
+    if (x->failing_file == f && f != NULL && len > 4096) {
+        return x->failing_error;
     }
     return x->inner->ops->read(x->inner, f, buf, len, offset);
 }
 
-/* Some sectors of a write, as a power failure leaves them. */
+/* Writes only some sectors of @buf, as a power failure would. */
 static void write_in_part(struct fault_disk *x, struct rguard_file *f, const void *buf, size_t len,
                           uint64_t offset)
 {
@@ -137,7 +151,7 @@ static int fault_write(struct rguard_disk *d, struct rguard_file *f, const void 
     if (x->fault == FAIL_META && f == x->meta) {
         return -EIO;
     }
-    if (strikes(x)) {
+    if (crashes_now(x)) {
         if (!x->dead) {
             write_in_part(x, f, buf, len, offset);
         }
@@ -162,9 +176,9 @@ static int fault_write_start(struct rguard_disk *d, struct rguard_file *f, const
                              size_t len, uint64_t offset, rguard_disk_write_cb cb, void *user)
 {
     struct fault_disk *x = fault_of(d);
-    if (x->lacks > 0) {
-        x->lacks--;
-        return x->lack;
+    if (x->shortages > 0) {
+        x->shortages--;
+        return x->shortage_error;
     }
     x->cb = cb;
     x->user = user;
@@ -176,7 +190,7 @@ static int fault_write_start(struct rguard_disk *d, struct rguard_file *f, const
         memcpy(x->mix, buf, arrives);
         buf = x->mix;
     }
-    if (strikes(x)) {
+    if (crashes_now(x)) {
         if (!x->dead) {
             write_in_part(x, f, buf, len, offset);
         }
@@ -189,7 +203,7 @@ static int fault_write_start(struct rguard_disk *d, struct rguard_file *f, const
 static int fault_sync(struct rguard_disk *d, struct rguard_file *f)
 {
     struct fault_disk *x = fault_of(d);
-    if (strikes(x)) {
+    if (crashes_now(x)) {
         x->dead = true;
         return -EIO;
     }
@@ -199,7 +213,7 @@ static int fault_sync(struct rguard_disk *d, struct rguard_file *f)
 static int fault_rename(struct rguard_disk *d, const char *from, const char *to)
 {
     struct fault_disk *x = fault_of(d);
-    if (strikes(x) && (x->dead || rand() % 2 == 0)) {
+    if (crashes_now(x) && (x->dead || rand() % 2 == 0)) {
         x->dead = true;
         return -EIO;
     }
@@ -211,12 +225,12 @@ static int fault_rename(struct rguard_disk *d, const char *from, const char *to)
 static int fault_unlink(struct rguard_disk *d, const char *name)
 {
     struct fault_disk *x = fault_of(d);
-    if (strikes(x) && (x->dead || rand() % 2 == 0)) {
+    if (crashes_now(x) && (x->dead || rand() % 2 == 0)) {
         x->dead = true;
         return -EIO;
     }
     int rc = x->inner->ops->unlink(x->inner, name);
-    x->full = x->full && (x->hog == NULL || strcmp(name, x->hog) != 0);
+    x->full = x->full && (x->large_file == NULL || strcmp(name, x->large_file) != 0);
     x->dead = x->fault == CRASH && x->countdown <= 0;
     return x->dead ? -EIO : rc;
 }
@@ -224,7 +238,7 @@ static int fault_unlink(struct rguard_disk *d, const char *name)
 static int fault_sync_dir(struct rguard_disk *d)
 {
     struct fault_disk *x = fault_of(d);
-    if (strikes(x)) {
+    if (crashes_now(x)) {
         x->dead = true;
         return -EIO;
     }
@@ -272,7 +286,7 @@ static int fault_zero(struct rguard_disk *d, struct rguard_file *f, uint64_t len
     if (x->full) {
         return -ENOSPC;
     }
-    if (strikes(x)) {
+    if (crashes_now(x)) {
         if (!x->dead) {
             (void)x->inner->ops->zero(x->inner, f, len / 2 / 4096 * 4096, offset);
         }
@@ -327,13 +341,14 @@ UNUSED static rguard_wal *open_on(struct fault_disk *x, const struct rguard_wal_
     return w;
 }
 
-UNUSED static uint64_t standing_clock(struct rguard_disk *d)
+UNUSED static uint64_t frozen_clock(struct rguard_disk *d)
 {
     (void)d;
     return 1;
 }
 
-/* From now on the system call @call fails with @err in this thread. false: no seccomp here. */
+/* Makes the system call @call fail with @err in this thread from now on. Returns false if
+ * seccomp is not available. */
 UNUSED static bool refuse_call(long call, int err)
 {
     struct sock_filter code[] = {

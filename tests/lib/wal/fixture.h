@@ -32,10 +32,10 @@
 struct fixture
 {
     char dir[128];
-    const char *backend; /* NULL: automatic */
+    const char *backend; /* NULL lets the log choose. */
 };
 
-/* Strings that live to the end of the enclosing block. */
+/* These macros format a path or a segment name that lives to the end of the enclosing block. */
 #define PATH(dir, name) print_into((char[512]){0}, "%s/%s", dir, name)
 #define NTH_SEGMENT(n)  print_into((char[512]){0}, "%020u.wal", (unsigned)(n))
 
@@ -63,7 +63,8 @@ UNUSED static void remove_tree(const char *dir)
     rmdir(dir);
 }
 
-/* Groups that open thousands of damaged copies set this: what they test is no matter of disks. */
+/* A test group sets this to work in /dev/shm, if it opens thousands of damaged copies and does
+ * not depend on a real disk. */
 UNUSED static bool in_memory;
 
 UNUSED static void make_dir(char dir[128])
@@ -112,7 +113,7 @@ UNUSED static rguard_wal *must_open(const struct fixture *f, const struct rguard
     return w;
 }
 
-/* Contents of record @index of @term: any length, no zero bytes in it. */
+/* Fills @buf with the contents of record @index of @term. No byte of it is zero. */
 UNUSED static void contents(uint64_t index, uint64_t term, uint8_t *buf, size_t len)
 {
     uint64_t x = index * 0x9e3779b97f4a7c15ULL + term;
@@ -125,7 +126,7 @@ UNUSED static void contents(uint64_t index, uint64_t term, uint8_t *buf, size_t 
 struct outcome
 {
     int calls;
-    int status; /* of the last call */
+    int status; /* The status of the last callback. */
 };
 
 UNUSED static void note(void *user, int status)
@@ -193,7 +194,8 @@ UNUSED static void check_range(rguard_wal *w, uint64_t from, uint64_t to, uint64
     }
 }
 
-/* Leaves the directory as SIGKILL would: nothing in flight, no CLOSE. */
+/* Copies a directory. The copy of an open log is what SIGKILL would leave: nothing in flight,
+ * and no CLOSE. */
 UNUSED static void copy_dir(const char *from, const char *to)
 {
     DIR *d = opendir(from);
@@ -218,7 +220,7 @@ UNUSED static void copy_dir(const char *from, const char *to)
     closedir(d);
 }
 
-/* One number for every byte of every file but `lock`. */
+/* Returns a checksum over all files in @dir except `lock`. */
 UNUSED static uint32_t dir_sum(const char *dir)
 {
     DIR *d = opendir(dir);
@@ -270,7 +272,7 @@ UNUSED static void flip(const char *dir, const char *name, uint64_t offset, unsi
 /* Drives the log as an event loop does, until @o has @calls calls or nothing more is to be done. */
 UNUSED static void loop(rguard_wal *w, const struct outcome *o, int calls)
 {
-    for (int turns = 0; turns < 20000 && o->calls < calls; turns++) {
+    for (int steps = 0; steps < 20000 && o->calls < calls; steps++) {
         struct pollfd p = {.fd = rguard_wal_fd(w), .events = POLLIN};
         int timeout = rguard_wal_timeout_ms(w);
         assert_true(timeout >= -1 && timeout <= 1000);
@@ -293,20 +295,21 @@ UNUSED static int count_segments(const char *dir)
     return n;
 }
 
-/* Turns the event loop until there is nothing to do but to try again some time. */
-UNUSED static void come_to_rest(rguard_wal *w)
+/* Runs the event loop until nothing is left to do but a retry at some later time. */
+UNUSED static void run_until_idle(rguard_wal *w)
 {
-    for (int turns = 0; turns < 20000; turns++) {
+    for (int steps = 0; steps < 20000; steps++) {
         struct pollfd p = {.fd = rguard_wal_fd(w), .events = POLLIN};
         int timeout = rguard_wal_timeout_ms(w);
         bool rest = timeout < 0 || timeout > 100;
-        int n = poll(&p, 1, rest ? 30 : timeout); /* 30 ms: the helper has one piece more */
+        /* The worker may still finish a job in these 30 ms. */
+        int n = poll(&p, 1, rest ? 30 : timeout);
         if (n == 0 && rest) {
             return;
         }
         assert_int_equal(rguard_wal_process(w), 0);
     }
-    fail_msg("the log does not come to rest");
+    fail_msg("the log does not become idle");
 }
 
 UNUSED static bool exists(const char *dir, const char *name)
@@ -347,7 +350,7 @@ UNUSED static void empty_dir(const char *dir)
     assert_int_equal(mkdir(dir, 0700), 0);
 }
 
-/* Afterwards @dir is as it was before the close. */
+/* Closes @w, and then restores @dir to what it was before the close. */
 UNUSED static void close_as_if_killed(const char *dir, rguard_wal *w)
 {
     char before[128];
@@ -359,7 +362,7 @@ UNUSED static void close_as_if_killed(const char *dir, rguard_wal *w)
     remove_tree(before);
 }
 
-/* What @fn returns in a process of its own, in which the detector @off is switched off. */
+/* Runs @fn in a child process with the detector @off switched off, and returns its result. */
 UNUSED static int in_child_without(const char *off, int (*fn)(struct fixture *f), struct fixture *f)
 {
     pid_t pid = fork();
@@ -379,7 +382,7 @@ UNUSED static int in_child(int (*fn)(struct fixture *f), struct fixture *f)
     return in_child_without("", fn, f);
 }
 
-/* For tests that open thousands of directories beside others that need a disk. */
+/* Sets a test up in /dev/shm, in a group whose other tests need a real disk. */
 UNUSED static int setup_in_memory(void **state)
 {
     in_memory = true;
@@ -390,7 +393,7 @@ UNUSED static int setup_in_memory(void **state)
 
 #define T(test) cmocka_unit_test_setup_teardown(test, setup, teardown)
 
-/* A test on every back end. */
+/* Lists a test once for each back end. */
 /* clang-format off */
 #define EACH_WITH(test, init)                          \
     {#test " (uring)", test, init, teardown, "uring"}, \

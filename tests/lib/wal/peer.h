@@ -2,7 +2,7 @@
 #ifndef RGUARD_TEST_WAL_PEER_H
 #define RGUARD_TEST_WAL_PEER_H
 
-/* Opening a log with its damage and putting records back, as a peer would. */
+/* Helpers that open a damaged log and put records back, as a peer would. */
 #include "tests/lib/wal/sample.h"
 
 #define MAX_FAULTS 16
@@ -48,7 +48,7 @@ UNUSED static struct rguard_wal_fault fault(rguard_wal *w, size_t i)
     return faults[i];
 }
 
-/* A peer's record of @len bytes, written in term @of. */
+/* Puts a peer's record @id, with the contents that it has in term @of. */
 UNUSED static int put_len(rguard_wal *w, const struct rguard_wal_record *id, uint64_t of,
                           uint64_t prev_term, uint64_t committed)
 {
@@ -62,7 +62,7 @@ UNUSED static int put_len(rguard_wal *w, const struct rguard_wal_record *id, uin
     return rc;
 }
 
-/* The record as a peer has it: as it was written, or with another term. */
+/* Puts record @index of the sample log with its original contents, but with @term. */
 UNUSED static int put_term(rguard_wal *w, uint64_t index, uint64_t term, uint64_t committed)
 {
     struct rguard_wal_record r = {.index = index, .term = term, .len = batch_len[(index - 1) / 3]};
@@ -74,14 +74,14 @@ UNUSED static int put(rguard_wal *w, uint64_t index)
     return put_term(w, index, 1, index);
 }
 
-/* Where the data of a record of batch @b begins. */
+/* Returns the file offset of the data of @record in batch @b of the sample log. */
 UNUSED static uint64_t data_at(int b, int record)
 {
     uint64_t sectors = (batch_at[b + 1] - batch_at[b]) / 512;
     return batch_at[b] + 512 + 4 * sectors + 3 * 32 + (uint64_t)record * ((batch_len[b] + 7) & ~7u);
 }
 
-/* Batches, to the last bit, are those of the original log; @to: up to which address. */
+/* Checks that the first @to bytes of the segment are identical to those of the original log. */
 UNUSED static void check_bytes(const struct fixture *f, enum ending ending, uint64_t to)
 {
     uint8_t *a = malloc(to), *b = malloc(to);
@@ -92,8 +92,8 @@ UNUSED static void check_bytes(const struct fixture *f, enum ending ending, uint
     free(b);
 }
 
-/* No fault is left; the log takes appends at once and after another open. */
-UNUSED static void check_whole(struct fixture *f, rguard_wal *w, uint64_t last, const char *name)
+/* Checks that no fault is left, and that the log takes appends at once and after another open. */
+UNUSED static void check_intact(struct fixture *f, rguard_wal *w, uint64_t last, const char *name)
 {
     size_t n = count_faults(w);
     if (n != 0 || rguard_wal_last_index(w) != last) {

@@ -7,7 +7,8 @@
 
 #include "wal/repair/repair.h"
 
-/* Five batches of three records, 4, 4, 12, 4 and 12 KiB long, then what the log ended with. */
+/* The sample log has five batches of three records, of 4, 4, 12, 4 and 12 KiB. It ends with
+ * nothing more, with a MARK, or with a CLOSE. */
 enum ending { KILLED, MARKED, CLOSED };
 
 #define RECORDS 15u
@@ -61,7 +62,7 @@ UNUSED static int verify(const char *dir, struct rguard_wal_report *r)
     return rc;
 }
 
-/* Records 1..@last are as they were written. */
+/* Checks that the records 1 to @last are as they were written. */
 UNUSED static void check_sample(rguard_wal *w, uint64_t last)
 {
     for (uint64_t k = 1; k <= last; k++) {
@@ -69,7 +70,7 @@ UNUSED static void check_sample(rguard_wal *w, uint64_t last)
     }
 }
 
-/* The log is refused with @verdict, read-only and not, and nothing has changed. */
+/* Checks that the log is refused with @verdict, read-only or not, and that nothing changes. */
 UNUSED static void refused(const char *dir, uint32_t verdict, struct rguard_wal_report *r,
                            const char *name)
 {
@@ -93,7 +94,8 @@ UNUSED static void refused(const char *dir, uint32_t verdict, struct rguard_wal_
     assert_int_equal(dir_sum(dir), before);
 }
 
-/* The log opens with @verdict, holds records 1..@last and goes on; a second open is clean. */
+/* Checks that the log opens with @verdict, holds the records 1 to @last, takes appends, and then
+ * reopens cleanly. */
 UNUSED static void opens(const char *dir, uint32_t verdict, uint64_t last, const char *name)
 {
     struct rguard_wal_options o = recover_options();
@@ -115,7 +117,7 @@ UNUSED static void opens(const char *dir, uint32_t verdict, uint64_t last, const
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-/* A fresh copy of a log that is written once per ending. */
+/* The directories of the sample logs, one for each ending. fresh() copies them. */
 static char originals[3][128];
 
 UNUSED static void fresh(struct fixture *f, enum ending ending)

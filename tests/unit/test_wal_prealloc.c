@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Where segments come from and go to: made off the append path, waited for in the queue, recycled,
- * and what happens when there is no room for them. */
+/* Tests the preallocator: segments are made in the background, waited for in the queue and
+ * recycled, also on a full disk. */
 #include "tests/lib/wal/fault_disk.h"
 
 #include <sched.h>
@@ -12,16 +12,16 @@
 /* ---- making ---- */
 
 /* A log gets its next segment ready, so that the switch finds it. */
-static void a_spare_is_made_beside_the_appends(void **state)
+static void a_spare_is_preallocated_in_the_background(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
     rguard_wal *w = must_open(f, &o);
     append_range(w, 1, 6, 1, 5000, 1); /* 52 of 256 KiB: not yet */
-    come_to_rest(w);
+    run_until_idle(w);
     assert_int_equal(count_segments(f->dir), 1);
     append_range(w, 7, 20, 1, 5000, 1);
-    come_to_rest(w);
+    run_until_idle(w);
     assert_int_equal(count_segments(f->dir), 2);
     assert_int_equal(rguard_wal_close(w), 0);
     w = must_open(f, &o); /* an empty spare is a normal sight */
@@ -40,7 +40,7 @@ static void a_spare_is_made_beside_the_appends(void **state)
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-/* The same life leaves the same bytes, whoever writes and however fast the helper is. */
+/* The same calls leave the same bytes, with any back end and however fast the worker is. */
 static void every_back_end_leaves_the_same_bytes(void **state)
 {
     struct fixture *f = *state;
@@ -74,7 +74,7 @@ static void a_batch_waits_for_its_segment_in_the_queue(void **state)
     struct outcome out = {0, -1};
     uint8_t *data[40];
     rguard_wal *w = open_on(x, &o);
-    x->hold = true; /* the helper is very slow */
+    x->hold = true; /* The worker is very slow. */
     for (uint64_t i = 1; i <= 40; i++) {
         assert_int_equal(queue_record(w, i, 1, 8000, &data[i - 1], &out), 0);
         for (int k = 0; k < 20 && out.calls < (int)i && i <= 20; k++) {
@@ -86,7 +86,7 @@ static void a_batch_waits_for_its_segment_in_the_queue(void **state)
     assert_int_equal(rguard_wal_process(w), 0);
     for (int k = 0; k < 5; k++) {
         assert_int_equal(rguard_wal_process(w), 0);
-        assert_int_equal(rguard_wal_timeout_ms(w), -1); /* the helper will wake us */
+        assert_int_equal(rguard_wal_timeout_ms(w), -1); /* The worker will wake us. */
     }
     assert_int_equal(out.calls, 20);
     assert_int_equal(stats(w).segment_waits, 1);
@@ -103,15 +103,15 @@ static void a_batch_waits_for_its_segment_in_the_queue(void **state)
     }
 }
 
-/* Signals are the process's business; only what a helper is guilty of itself reaches it. */
-static void helpers_take_no_signals(void **state)
+/* A worker thread blocks all signals but those that its own faults raise. */
+static void workers_take_no_signals(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
-    int helpers = 0;
+    int workers = 0;
     rguard_wal *w = must_open(f, &o);
     append_range(w, 1, 20, 1, 5000, 1);
-    come_to_rest(w);
+    run_until_idle(w);
     DIR *d = opendir("/proc/self/task");
     struct dirent *entry;
     assert_non_null(d);
@@ -133,12 +133,12 @@ static void helpers_take_no_signals(void **state)
                        sig == SIGABRT || sig == SIGKILL || sig == SIGSTOP;
             assert_int_equal((blocked >> (sig - 1)) & 1, !own);
         }
-        helpers += ours;
+        workers += ours;
     }
     closedir(d);
     /* Background work; and the writer. */
     int want = strcmp(f->backend, "thread") == 0 ? 2 : strcmp(f->backend, "uring") == 0;
-    assert_int_equal(helpers, want);
+    assert_int_equal(workers, want);
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
@@ -154,7 +154,7 @@ static void freed_segments_come_back_empty(void **state)
     for (uint64_t last = 0; last < 400; last += 100, term++) {
         append_range(w, last + 1, last + 100, term, 5000, 1); /* three segments and a bit */
         assert_int_equal(rguard_wal_truncate_prefix(w, last + 90), 0);
-        come_to_rest(w);
+        run_until_idle(w);
         assert_true(count_segments(f->dir) <= 5); /* two in use, a spare, two to be recycled */
     }
     assert_true(stats(w).recycled >= 4);
@@ -170,7 +170,7 @@ static void freed_segments_come_back_empty(void **state)
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-/* Old batches in a recycled file would be valid ones, in another place: it must hold zeros. */
+/* A recycled file must be zeroed, because its old batches have good checksums. */
 static void a_recycled_spare_holds_nothing_but_its_headers(void **state)
 {
     struct fixture *f = *state;
@@ -181,7 +181,7 @@ static void a_recycled_spare_holds_nothing_but_its_headers(void **state)
     append_range(w, 1, 100, 1, 5000, 1);
     assert_int_equal(rguard_wal_truncate_prefix(w, 100), 0);
     append_range(w, 101, 140, 1, 5000, 1);
-    come_to_rest(w);
+    run_until_idle(w);
     assert_true(stats(w).recycled >= 1);
     uint64_t spare = w->segments.v[w->segments.n - 1].sequence + 1;
     (void)snprintf(name, sizeof name, "%020llu.wal", (unsigned long long)spare);
@@ -204,7 +204,7 @@ static void a_freed_file_of_another_size_is_removed(void **state)
     append_range(w, 11, 12, 1, 400000, 1);
     assert_int_equal(rguard_wal_truncate_prefix(w, 12), 0);
     append_range(w, 13, 100, 1, 5000, 1);
-    come_to_rest(w);
+    run_until_idle(w);
     check_range(w, 13, 100, 1, 5000);
     assert_int_equal(stats(w).segment_failures, 0);
     assert_int_equal(rguard_wal_close(w), 0);
@@ -215,7 +215,7 @@ static void a_freed_file_of_another_size_is_removed(void **state)
 
 /* ---- no space ---- */
 
-static void appends_go_on_while_there_is_room(void **state)
+static void appends_use_preallocated_space_on_a_full_disk(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -226,7 +226,7 @@ static void appends_go_on_while_there_is_room(void **state)
     rguard_wal *w = open_on(x, &o);
     x->full = true;
     append_range(w, 1, 20, 1, 8000, 1); /* 240 of 248 KiB */
-    come_to_rest(w);
+    run_until_idle(w);
     assert_true(stats(w).segment_failures >= 1);
     assert_int_equal(stats(w).segment_error, -ENOSPC);
     assert_int_equal(count_segments(f->dir), 1); /* nothing half made stays */
@@ -259,8 +259,8 @@ static void appends_go_on_while_there_is_room(void **state)
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-/* Half an append is durable, or readers have seen the truncation: there is no way back from that. */
-static void what_has_begun_cannot_be_refused(void **state)
+/* A request cannot be refused once half of it is durable, or readers have seen its truncation. */
+static void a_full_disk_poisons_a_half_done_request(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -283,7 +283,7 @@ static void what_has_begun_cannot_be_refused(void **state)
         } else {
             assert_int_equal(rguard_wal_append(w, r, 1, NULL, NULL), 0);
             assert_int_equal(rguard_wal_flush(w), 0);
-            come_to_rest(w);
+            run_until_idle(w);
             x->full = true;
             while (out.status == 0) {
                 assert_int_equal(rguard_wal_append(w, r + 1, 1, note, &out), 0);
@@ -366,7 +366,7 @@ static int full_tmpfs(struct fixture *f)
         return 4;
     }
     check_range(w, 1, last, 1, 8000);
-    if (rguard_wal_truncate_prefix(w, last - 5) != 0) { /* a snapshot makes room */
+    if (rguard_wal_truncate_prefix(w, last - 5) != 0) { /* Compaction frees space. */
         return 5;
     }
     append_range(w, last + 1, last + 15, 1, 8000, 1);
@@ -380,7 +380,7 @@ static int full_tmpfs(struct fixture *f)
     return 0;
 }
 
-static void a_full_disk_is_said_clearly(void **state)
+static void a_full_disk_is_reported_as_such(void **state)
 {
     assert_int_equal(in_child(full_by_limit, *state), 0);
     int rc = in_child(full_tmpfs, *state);
@@ -400,7 +400,7 @@ static off_t spare_bytes_after(const struct fixture *f, rguard_wal *w, uint64_t 
     return st.st_size;
 }
 
-/* With a clock that stands, only the log drives them. */
+/* With a frozen clock, only the growth of the log drives the zeroing. */
 static void zeros_keep_pace_with_the_log(void **state)
 {
     struct fixture f = {.backend = "sync"};
@@ -409,7 +409,7 @@ static void zeros_keep_pace_with_the_log(void **state)
     struct rguard_wal_options o = small(&f);
     struct fault_disk *x = fault_disk(&f);
     struct rguard_disk_ops ops = *x->base.ops;
-    ops.now_ms = standing_clock;
+    ops.now_ms = frozen_clock;
     x->base.ops = &ops;
     o.segment_bytes = 4 << 20;
     rguard_wal *w = open_on(x, &o);
@@ -444,7 +444,7 @@ static bool shrinks_as_it_goes(const struct fixture *f, enum other_user other)
     return shrank;
 }
 
-static void a_large_file_goes_in_pieces_unless_somebody_has_it(void **state)
+static void a_large_file_is_freed_in_pieces_unless_it_is_in_use(void **state)
 {
     assert_true(shrinks_as_it_goes(*state, NOBODY));
     assert_false(shrinks_as_it_goes(*state, A_READER));
@@ -454,18 +454,18 @@ static void a_large_file_goes_in_pieces_unless_somebody_has_it(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        EACH(a_spare_is_made_beside_the_appends),
+        EACH(a_spare_is_preallocated_in_the_background),
         EACH(every_back_end_leaves_the_same_bytes),
         EACH(a_batch_waits_for_its_segment_in_the_queue),
-        EACH(helpers_take_no_signals),
+        EACH(workers_take_no_signals),
         EACH_WITH(freed_segments_come_back_empty, setup_in_memory),
         EACH(a_recycled_spare_holds_nothing_but_its_headers),
         EACH(a_freed_file_of_another_size_is_removed),
-        EACH(appends_go_on_while_there_is_room),
-        EACH(what_has_begun_cannot_be_refused),
-        EACH(a_full_disk_is_said_clearly),
+        EACH(appends_use_preallocated_space_on_a_full_disk),
+        EACH(a_full_disk_poisons_a_half_done_request),
+        EACH(a_full_disk_is_reported_as_such),
         cmocka_unit_test(zeros_keep_pace_with_the_log),
-        EACH(a_large_file_goes_in_pieces_unless_somebody_has_it),
+        EACH(a_large_file_is_freed_in_pieces_unless_it_is_in_use),
     };
-    return cmocka_run_group_tests_name("wal_factory", tests, NULL, NULL);
+    return cmocka_run_group_tests_name("wal_prealloc", tests, NULL, NULL);
 }

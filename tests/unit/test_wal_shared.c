@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Lanes against a model, on a simulated disk. Wherever the power fails, they must be as they were
- * after some call, and not one before the last flush. */
+/* Tests group logs in a shared log against a model, on a simulated disk. Wherever the power
+ * fails, they must be as they were after some call, and not one before the last flush. */
 #include "tests/sim/disk_sim.h"
 #include "wal/repair/repair.h"
 #include "wal/shared/shared.h"
@@ -13,7 +13,7 @@
 
 #include <cmocka.h>
 
-enum { LANES = 5, IDLE = 1, CALLS = 1500, SEGMENT = 16384 };
+enum { GROUPS = 5, IDLE = 1, CALLS = 1500, SEGMENT = 16384 };
 
 struct model
 {
@@ -23,7 +23,7 @@ struct model
 
 struct log
 {
-    rguard_wal *trunk;
+    rguard_wal *wal;
     struct rguard_shared *shared;
 };
 
@@ -31,8 +31,8 @@ static struct world
 {
     struct sim_disk *disk;
     struct log log;
-    rguard_wal *lanes[LANES];
-    struct model models[LANES];
+    rguard_wal *groups[GROUPS];
+    struct model models[GROUPS];
     uint64_t sums[CALLS + 16]; /* of all models, after each call */
     size_t calls, flushed, crashes, losses;
 } w;
@@ -54,35 +54,35 @@ static int open_log(struct sim_disk *disk, struct log *log)
     struct rguard_disk *mount;
     *log = (struct log){0};
     sim_disk_mount(disk, &mount);
-    assert_int_equal(rguard__wal_open_disk(mount, &o, &log->trunk, &report), 0);
-    return rguard__shared_open(log->trunk, wake, &log->shared);
+    assert_int_equal(rguard__wal_open_disk(mount, &o, &log->wal, &report), 0);
+    return rguard__shared_open(log->wal, wake, &log->shared);
 }
 
 static void close_log(const struct log *log)
 {
     rguard__shared_close(log->shared);
-    rguard_wal_close(log->trunk);
+    rguard_wal_close(log->wal);
 }
 
-static rguard_wal *open_lane(const struct log *log, size_t i)
+static rguard_wal *open_group(const struct log *log, size_t i)
 {
-    rguard_wal *lane;
-    assert_int_equal(rguard__group_log_open(log->shared, i + 1, &w, &lane), 0);
-    return lane;
+    rguard_wal *group;
+    assert_int_equal(rguard__group_log_open(log->shared, i + 1, &w, &group), 0);
+    return group;
 }
 
 static void start(void)
 {
     assert_int_equal(open_log(w.disk, &w.log), 0);
-    for (size_t i = 0; i < LANES; i++) {
-        w.lanes[i] = open_lane(&w.log, i);
+    for (size_t i = 0; i < GROUPS; i++) {
+        w.groups[i] = open_group(&w.log, i);
     }
 }
 
 static void stop(void)
 {
-    for (size_t i = 0; i < LANES; i++) {
-        rguard_wal_close(w.lanes[i]);
+    for (size_t i = 0; i < GROUPS; i++) {
+        rguard_wal_close(w.groups[i]);
     }
     close_log(&w.log);
 }
@@ -97,7 +97,7 @@ static uint64_t mix(uint64_t sum, uint64_t value)
 static void note(void)
 {
     uint64_t sum = 0;
-    for (const struct model *m = w.models; m < w.models + LANES; m++) {
+    for (const struct model *m = w.models; m < w.models + GROUPS; m++) {
         sum = mix(mix(sum, m->term), m->last);
         for (uint64_t i = m->base + 1; i <= m->last; i++) {
             sum = mix(sum, m->values[i]);
@@ -106,15 +106,15 @@ static void note(void)
     w.sums[w.calls++] = sum;
 }
 
-static uint64_t add_lane(uint64_t sum, rguard_wal *lane)
+static uint64_t add_group(uint64_t sum, rguard_wal *group)
 {
     struct rguard_wal_record r;
-    uint64_t term, vote, value, last = rguard_wal_last_index(lane);
-    rguard_wal_meta_get(lane, &term, &vote);
+    uint64_t term, vote, value, last = rguard_wal_last_index(group);
+    rguard_wal_meta_get(group, &term, &vote);
     assert_int_equal(vote, 2 * term);
     sum = mix(mix(sum, term), last);
-    for (uint64_t i = rguard_wal_first_index(lane); i != 0 && i <= last; i++) {
-        sum = mix(sum, rguard_wal_read(lane, i, &r, &value, sizeof value) == 0 ? value : 0);
+    for (uint64_t i = rguard_wal_first_index(group); i != 0 && i <= last; i++) {
+        sum = mix(sum, rguard_wal_read(group, i, &r, &value, sizeof value) == 0 ? value : 0);
     }
     return sum;
 }
@@ -127,10 +127,10 @@ static void crash(void *user, const struct sim_event *event)
     uint64_t sum = 0;
     sim_disk_crash(after, w.crashes % 3 == 0 ? SIM_CRASH_NOTHING : SIM_CRASH_RANDOM);
     const bool opens = open_log(after, &log) == 0;
-    for (size_t i = 0; opens && i < LANES; i++) {
-        rguard_wal *lane = open_lane(&log, i);
-        sum = add_lane(sum, lane);
-        rguard_wal_close(lane);
+    for (size_t i = 0; opens && i < GROUPS; i++) {
+        rguard_wal *group = open_group(&log, i);
+        sum = add_group(sum, group);
+        rguard_wal_close(group);
     }
     size_t call = w.flushed;
     while (call < w.calls && w.sums[call] != sum) {
@@ -151,16 +151,16 @@ static int append(size_t i)
         .index = ++m->last, .term = m->term, .len = sizeof value, .data = &value};
     m->values[m->last] = value;
     note();
-    return rguard_wal_append(w.lanes[i], &r, 1, NULL, NULL);
+    return rguard_wal_append(w.groups[i], &r, 1, NULL, NULL);
 }
 
-static int make_anew(size_t i)
+static int recreate(size_t i)
 {
     w.models[i].base = w.models[i].last = w.models[i].term = 0;
     note();
-    rguard_wal_close(w.lanes[i]);
+    rguard_wal_close(w.groups[i]);
     int rc = rguard__group_log_delete(w.log.shared, i + 1);
-    w.lanes[i] = open_lane(&w.log, i);
+    w.groups[i] = open_group(&w.log, i);
     return rc;
 }
 
@@ -173,22 +173,22 @@ static int any_call(size_t i)
         case 1:
             m->last = within;
             note();
-            return rguard_wal_truncate_suffix(w.lanes[i], within + 1);
+            return rguard_wal_truncate_suffix(w.groups[i], within + 1);
         case 2:
             m->base = within;
             note();
-            return rguard_wal_truncate_prefix(w.lanes[i], within);
+            return rguard_wal_truncate_prefix(w.groups[i], within);
         case 3:
             m->term++;
             note();
-            return rguard_wal_meta_set(w.lanes[i], m->term, 2 * m->term);
+            return rguard_wal_meta_set(w.groups[i], m->term, 2 * m->term);
         case 4:
             if (dice(2) == 0) {
-                return make_anew(i);
+                return recreate(i);
             }
             m->base = m->last = within + 1;
             note();
-            return rguard_wal_reset(w.lanes[i], m->base, m->term);
+            return rguard_wal_reset(w.groups[i], m->base, m->term);
         default:
             return append(i);
     }
@@ -199,8 +199,8 @@ static void flush(void)
     uint64_t sum = 0;
     assert_int_equal(rguard__shared_flush(w.log.shared), 0);
     w.flushed = w.calls - 1;
-    for (size_t i = 0; i < LANES; i++) {
-        sum = add_lane(sum, w.lanes[i]);
+    for (size_t i = 0; i < GROUPS; i++) {
+        sum = add_group(sum, w.groups[i]);
     }
     w.losses += sum != w.sums[w.flushed];
 }
@@ -210,7 +210,7 @@ static void work(void)
     assert_int_equal(append(0), 0);
     sim_disk_watch(w.disk, crash, NULL);
     for (int n = 1; n <= CALLS && w.losses == 0; n++) {
-        assert_int_equal(any_call(IDLE + dice(LANES - IDLE)), 0);
+        assert_int_equal(any_call(IDLE + dice(GROUPS - IDLE)), 0);
         if (dice(2) == 0) {
             rguard__shared_process(w.log.shared);
         }
@@ -227,12 +227,12 @@ static void work(void)
 
 /* ---- tests ---- */
 
-static void test_no_power_failure_loses_anything_and_an_idle_lane_holds_no_segment(void **state)
+static void test_no_power_failure_loses_anything_and_an_idle_group_holds_no_segment(void **state)
 {
     (void)state;
     work();
     assert_int_equal(w.losses, 0);
-    assert_true(w.log.trunk->segments.v[0].sequence > 50 && w.log.trunk->segments.n < 10);
+    assert_true(w.log.wal->segments.v[0].sequence > 50 && w.log.wal->segments.n < 10);
 }
 
 static void test_without_copies_the_oracle_sees_a_loss(void **state)
@@ -248,11 +248,11 @@ static void test_a_failed_write_poisons_all(void **state)
     (void)state;
     flush();
     sim_disk_plan(w.disk, SIM_WRITE, SIM_EIO, 0);
-    assert_int_equal(rguard_wal_meta_set(w.lanes[0], 1, 2), 0);
-    assert_int_equal(rguard_wal_meta_set(w.lanes[0], 1, 3), RGUARD_EVOTED);
-    assert_int_equal(rguard_wal_flush(w.lanes[0]), RGUARD_EPOISONED);
-    assert_true(rguard__shared_durable(w.log.shared) < rguard__group_log_vote_index(w.lanes[0]));
-    assert_int_equal(rguard_wal_poisoned(w.lanes[1]), -EIO);
+    assert_int_equal(rguard_wal_meta_set(w.groups[0], 1, 2), 0);
+    assert_int_equal(rguard_wal_meta_set(w.groups[0], 1, 3), RGUARD_EVOTED);
+    assert_int_equal(rguard_wal_flush(w.groups[0]), RGUARD_EPOISONED);
+    assert_true(rguard__shared_durable(w.log.shared) < rguard__group_log_vote_index(w.groups[0]));
+    assert_int_equal(rguard_wal_poisoned(w.groups[1]), -EIO);
     assert_int_equal(append(1), RGUARD_EPOISONED);
 }
 
@@ -260,13 +260,13 @@ static void churn(void)
 {
     for (int i = 0; i < 50; i++) {
         assert_int_equal(append(1), 0);
-        assert_int_equal(rguard_wal_reset(w.lanes[1], w.models[1].last, 0), 0);
+        assert_int_equal(rguard_wal_reset(w.groups[1], w.models[1].last, 0), 0);
         w.log.shared->again_ms = 0;
         rguard__shared_process(w.log.shared);
     }
 }
 
-static void test_a_rotten_record_is_not_swept_while_it_counts(void **state)
+static void test_compaction_stops_at_a_damaged_live_record(void **state)
 {
     (void)state;
     assert_int_equal(append(0), 0);
@@ -280,8 +280,8 @@ static void test_a_rotten_record_is_not_swept_while_it_counts(void **state)
     }
     churn();
     assert_int_equal(rguard__shared_stuck(w.log.shared), RGUARD_ECHECKSUM);
-    assert_int_equal(w.log.trunk->segments.v[0].sequence, 1);
-    assert_int_equal(rguard_wal_truncate_prefix(w.lanes[0], 1), 0);
+    assert_int_equal(w.log.wal->segments.v[0].sequence, 1);
+    assert_int_equal(rguard_wal_truncate_prefix(w.groups[0], 1), 0);
     churn();
     assert_int_equal(rguard__shared_stuck(w.log.shared), 0);
     stop();
@@ -293,20 +293,20 @@ static uint64_t returning_after_restart(void)
     struct rguard_wal_member m = {.size = sizeof m};
     stop();
     start();
-    rguard_wal_member_get(w.lanes[2], &m);
+    rguard_wal_member_get(w.groups[2], &m);
     return m.returning;
 }
 
-static void test_a_cut_of_the_trunk_is_a_loss_in_every_lane(void **state)
+static void test_a_cut_of_the_shared_log_is_a_loss_in_every_group(void **state)
 {
     (void)state;
     const struct rguard_wal_member cut = {.size = sizeof cut, .returning = 7};
-    assert_int_equal(rguard_wal_member_set(w.log.trunk, &cut), 0);
+    assert_int_equal(rguard_wal_member_set(w.log.wal, &cut), 0);
     setenv("RGUARD_TEST_OFF", "lane_loss", 1);
     assert_int_equal(returning_after_restart(), 0);
     unsetenv("RGUARD_TEST_OFF");
     assert_int_equal(returning_after_restart(), 7);
-    assert_int_equal(w.log.trunk->meta.returning, 0);
+    assert_int_equal(w.log.wal->meta.returning, 0);
     assert_int_equal(returning_after_restart(), 7);
 }
 
@@ -335,11 +335,11 @@ int main(void)
 {
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
     const struct CMUnitTest tests[] = {
-        TEST(test_no_power_failure_loses_anything_and_an_idle_lane_holds_no_segment),
+        TEST(test_no_power_failure_loses_anything_and_an_idle_group_holds_no_segment),
         TEST(test_without_copies_the_oracle_sees_a_loss),
         TEST(test_a_failed_write_poisons_all),
-        TEST(test_a_rotten_record_is_not_swept_while_it_counts),
-        TEST(test_a_cut_of_the_trunk_is_a_loss_in_every_lane),
+        TEST(test_compaction_stops_at_a_damaged_live_record),
+        TEST(test_a_cut_of_the_shared_log_is_a_loss_in_every_group),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What the process or the machine is short of: descriptors, memory, room, standard streams. */
+/* Tests the log during shortages: of descriptors, memory and disk space, and with closed
+ * standard streams. */
 #include "tests/lib/wal/fault_disk.h"
 
 #include "wal/disk/posix.h"
@@ -12,7 +13,7 @@
 
 /* ---- waiting ---- */
 
-static void a_lack_of_descriptors_is_waited_out(void **state)
+static void a_shortage_of_descriptors_is_waited_out(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -23,13 +24,13 @@ static void a_lack_of_descriptors_is_waited_out(void **state)
     x->no_open = "00000000000000000002.wal";
     append_range(w, 1, 30, 1, 5000, 1);
     assert_int_equal(queue_record(w, 31, 1, 20000, &data, &out), 0);
-    int turns = 0;
-    for (uint64_t end = rguard__wal_now_ms(w) + 200; rguard__wal_now_ms(w) < end; turns++) {
+    int steps = 0;
+    for (uint64_t end = rguard__wal_now_ms(w) + 200; rguard__wal_now_ms(w) < end; steps++) {
         int timeout = rguard_wal_timeout_ms(w); /* -1: x has work, and no way to wake us */
         (void)poll(NULL, 0, timeout < 0 ? 0 : timeout);
         assert_int_equal(rguard_wal_process(w), 0);
     }
-    assert_in_range(turns, 2, 100); /* it tries again, and does not spin */
+    assert_in_range(steps, 2, 100); /* it tries again, and does not spin */
     assert_int_equal(out.calls, 0);
     assert_int_equal(rguard_wal_poisoned(w), 0);
     assert_true(stats(w).segment_failures >= 2);
@@ -49,21 +50,21 @@ static void a_lack_of_descriptors_is_waited_out(void **state)
 }
 
 /* Where nothing has been submitted, a flush tries again, in order. */
-static void a_flush_waits_as_well(void **state)
+static void a_flush_retries_during_a_shortage(void **state)
 {
     struct fixture *f = *state;
-    static const int lacks[] = {-ENOMEM, -ENFILE, -EMFILE};
+    static const int shortages[] = {-ENOMEM, -ENFILE, -EMFILE};
     struct rguard_wal_options o = small(f);
     struct fault_disk *x = fault_disk(f);
     rguard_wal *w = open_on(x, &o);
     for (uint64_t i = 0; i < 3; i++) {
-        x->lacks = 3;
-        x->lack = lacks[i];
+        x->shortages = 3;
+        x->shortage_error = shortages[i];
         append_range(w, 1 + 3 * i, 3 + 3 * i, 1, 500, 3);
         assert_int_equal(stats(w).segment_failures, 3 * (i + 1));
         assert_int_equal(stats(w).segment_error, 0);
     }
-    x->lacks = 3;
+    x->shortages = 3;
     append_range(w, 10, 10, 1, 300000, 1); /* for the file of the next segment */
     assert_int_equal(rguard_wal_close(w), 0);
     w = must_open(f, &o);
@@ -72,7 +73,8 @@ static void a_flush_waits_as_well(void **state)
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-/* Who flushes may hold what is lacking: then the append is refused in the end, and the log goes on. */
+/* The caller of a flush may itself hold the resource. So the append is refused in the end, and
+ * the log goes on. */
 static void a_flush_does_not_wait_for_ever(void **state)
 {
     struct fixture *f = *state;
@@ -81,24 +83,24 @@ static void a_flush_does_not_wait_for_ever(void **state)
     struct rguard_disk_ops ops = fault_ops;
     struct outcome out = {0, 0};
     uint8_t *data;
-    ops.now_ms = standing_clock; /* its waits take none */
+    ops.now_ms = frozen_clock; /* its waits take none */
     x->base.ops = &ops;
     rguard_wal *w = open_on(x, &o);
-    x->lacks = 1000000;
-    x->lack = -ENOMEM;
+    x->shortages = 1000000;
+    x->shortage_error = -ENOMEM;
     assert_int_equal(queue_record(w, 1, 1, 500, &data, &out), 0);
     assert_int_equal(rguard_wal_flush(w), -ENOMEM);
     free(data);
     assert_int_equal(out.calls, 1);
     assert_int_equal(out.status, -ENOMEM);
     assert_int_equal(rguard_wal_poisoned(w), 0);
-    x->lacks = 0;
+    x->shortages = 0;
     append_range(w, 1, 3, 1, 500, 1);
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-/* For a snapshot, say, that is being stored and makes room. */
-static void an_append_may_wait_for_room(void **state)
+/* An append may wait, for example while a snapshot is stored that will free space. */
+static void an_append_may_wait_for_disk_space(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -130,8 +132,8 @@ static void an_append_may_wait_for_room(void **state)
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
-/* Whoever needs the room of the next segment more gets it. */
-static void room_is_given_back(void **state)
+/* rguard_wal_yield() gives up the disk space of the spare segment. */
+static void yield_releases_the_spare_segment(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -159,8 +161,8 @@ static uint64_t passing_time(struct rguard_disk *d)
     return now_ms += 10;
 }
 
-/* A process that is never given what it lacks must not look as if it ran. */
-static void a_lack_without_end_is_an_error(void **state)
+/* A shortage that never ends must become an error, or the process would seem to be running. */
+static void an_endless_shortage_is_an_error(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -168,22 +170,22 @@ static void a_lack_without_end_is_an_error(void **state)
     struct rguard_disk_ops ops = fault_ops;
     struct outcome out = {0, 0};
     uint8_t *data;
-    int turns = 0;
+    int steps = 0;
     ops.now_ms = passing_time;
     x->base.ops = &ops;
     rguard_wal *w = open_on(x, &o);
     append_range(w, 1, 3, 1, 500, 1);
-    x->lacks = 1000000;
-    x->lack = -EMFILE;
+    x->shortages = 1000000;
+    x->shortage_error = -EMFILE;
     assert_int_equal(queue_record(w, 4, 1, 500, &data, &out), 0);
-    while (out.calls == 0 && turns++ < 100000) {
+    while (out.calls == 0 && steps++ < 100000) {
         assert_int_equal(rguard_wal_process(w), 0);
         assert_int_equal(rguard_wal_truncate_prefix(w, 2), out.calls == 0 ? RGUARD_EBUSY : 0);
     }
     free(data);
     assert_int_equal(out.status, -EMFILE);
-    assert_true(turns > 1000);
-    x->lacks = 0;
+    assert_true(steps > 1000);
+    x->shortages = 0;
     assert_int_equal(rguard_wal_close(w), 0);
 }
 
@@ -206,7 +208,7 @@ static void *start_without_memory(void *arg)
 }
 
 /* What could not be submitted is not submitted later either, and the ring stays good. */
-static void a_ring_survives_a_lack_of_memory(void **state)
+static void a_ring_survives_a_shortage_of_memory(void **state)
 {
     struct fixture *f = *state;
     static _Alignas(4096) uint8_t ones[4096], found[8192];
@@ -299,9 +301,10 @@ static int without_descriptors(struct fixture *f)
             return 1;
         }
     }
-    /* A number that one disk gave up and the other took is free until the first opens a file again. */
+    /* A descriptor that one disk gave up and the other took stays free until the first opens a
+     * file again. */
     append_range(w, 201, 300, 1, 5000, 1);
-    come_to_rest(w);
+    run_until_idle(w);
     if (stats(w).segment_failures != 0) {
         return 2;
     }
@@ -410,7 +413,7 @@ static void make_file(const struct fixture *f, const char *name)
     close(fd);
 }
 
-static void leftovers_are_removed(void **state)
+static void temporary_files_are_removed(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -440,7 +443,7 @@ static void leftovers_are_removed(void **state)
     }
 }
 
-static void leftovers_make_room_for_the_copy_of_a_cut(void **state)
+static void temporary_files_are_removed_before_a_quarantine(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
@@ -457,7 +460,7 @@ static void leftovers_make_room_for_the_copy_of_a_cut(void **state)
     assert_false(exists(f->dir, SNAPSHOT));
 }
 
-/* Some have none, like ramfs and many in user space: that is not the same as full. */
+/* Some file systems report no size, such as ramfs and many in user space. They are not full. */
 static void a_file_system_without_a_size_is_not_full(void **state)
 {
     struct fixture *f = *state;
@@ -467,14 +470,14 @@ static void a_file_system_without_a_size_is_not_full(void **state)
     d->ops->destroy(d);
 }
 
-static void leftovers_make_room_for_the_log(void **state)
+static void temporary_files_are_removed_before_the_log_needs_space(void **state)
 {
     struct fixture *f = *state;
     struct rguard_wal_options o = small(f);
     struct fault_disk *x = fault_disk(f);
     make_file(f, SNAPSHOT);
     x->full = true;
-    x->hog = SNAPSHOT;
+    x->large_file = SNAPSHOT;
     rguard_wal *w = open_on(x, &o);
     append_range(w, 1, 3, 1, 500, 1);
     assert_int_equal(rguard_wal_close(w), 0);
@@ -483,22 +486,22 @@ static void leftovers_make_room_for_the_log(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        EACH(a_lack_of_descriptors_is_waited_out),
-        EACH(a_flush_waits_as_well),
+        EACH(a_shortage_of_descriptors_is_waited_out),
+        EACH(a_flush_retries_during_a_shortage),
         EACH(a_flush_does_not_wait_for_ever),
-        EACH(an_append_may_wait_for_room),
-        EACH(room_is_given_back),
-        EACH(a_lack_without_end_is_an_error),
-        {"a_ring_survives_a_lack_of_memory", a_ring_survives_a_lack_of_memory, setup, teardown,
-         "uring"},
+        EACH(an_append_may_wait_for_disk_space),
+        EACH(yield_releases_the_spare_segment),
+        EACH(an_endless_shortage_is_an_error),
+        {"a_ring_survives_a_shortage_of_memory", a_ring_survives_a_shortage_of_memory, setup,
+         teardown, "uring"},
         EACH(a_disk_has_descriptors_in_reserve),
         EACH(no_file_becomes_a_standard_stream),
         EACH(a_file_size_limit_is_an_error),
-        EACH(leftovers_are_removed),
+        EACH(temporary_files_are_removed),
         EACH(a_file_system_without_a_size_is_not_full),
-        EACH(leftovers_make_room_for_the_log),
-        {"leftovers_make_room_for_the_copy_of_a_cut", leftovers_make_room_for_the_copy_of_a_cut,
-         setup, teardown, NULL},
+        EACH(temporary_files_are_removed_before_the_log_needs_space),
+        {"temporary_files_are_removed_before_a_quarantine",
+         temporary_files_are_removed_before_a_quarantine, setup, teardown, NULL},
     };
-    return cmocka_run_group_tests_name("wal_lack", tests, NULL, NULL);
+    return cmocka_run_group_tests_name("wal_shortage", tests, NULL, NULL);
 }
