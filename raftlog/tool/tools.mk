@@ -23,7 +23,8 @@ converge: built
 	$(B)/bin/rguard-converge --fault oob_write,double_free,kill --role leader --engine both --runs 12 --strikes 3 \
 	    --election 150 --heartbeat 15 --baseline libraft --out $(BUILD)/converge 2>&1
 
-# MANUAL=docs/reference/performance.md: the target's table replaces the text between its two markers there.
+# MANUAL=PAGE: the target's table replaces the text between its two markers there. The markers of campaign are in
+# docs/reference/performance.md, and those of converge-all in docs/internals/benchmarks.md.
 # CONVERGE='...' adds options.
 into_manual = $(if $(MANUAL),sed -i -e '/^<!-- $@ -->/r $(BUILD)/$@/table.md' \
     -e '/^<!-- $@ -->/$(comma)/^<!-- end -->/{/^<!--/!d}' $(MANUAL))

@@ -191,7 +191,9 @@ static void table(const struct cv_report *r, const struct table *t, struct cv_te
     }
     cv_text_add(out, "</table></div>\n<p class='note'>%s", t->note);
     for (size_t k = 0; k < n; k++) {
-        cv_text_add(out, shown[k].note != NULL ? " %s" : "", shown[k].note);
+        if (shown[k].note != NULL) {
+            cv_text_add(out, " %s", shown[k].note);
+        }
     }
     cv_text_add(out, "</p>\n");
 }
@@ -275,7 +277,9 @@ static void problems(const struct cv_report *r, bool baselines, struct cv_text *
                 !cv_row_lists(row, k)) {
                 continue;
             }
-            cv_text_add(out, any ? "" : "<h2>%s</h2><ul>\n", cv_problems_title(baselines));
+            if (!any) {
+                cv_text_add(out, "<h2>%s</h2><ul>\n", cv_problems_title(baselines));
+            }
             any = true;
             cv_text_add(out, "<li><b>%s</b>, %s at the %s, run %u: <b>%s</b>", cv_row_words(row),
                         row->fault->name, cv_role_name(row->role), run->number,

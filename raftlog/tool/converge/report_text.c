@@ -288,7 +288,9 @@ static void text_problems(const struct cv_report *r, bool baselines, struct cv_t
                 !cv_row_lists(row, k)) {
                 continue;
             }
-            cv_text_add(out, any ? "" : "\n%s\n", cv_problems_title(baselines));
+            if (!any) {
+                cv_text_add(out, "\n%s\n", cv_problems_title(baselines));
+            }
             any = true;
             cv_text_add(out, "run %u, %s %s/%s: %s\n", run->number, cv_row_words(row),
                         cv_role_name(row->role), row->fault->name,
