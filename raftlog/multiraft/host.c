@@ -354,7 +354,7 @@ int rguard__host_admit(struct rguard_replica_options *o, struct rguard_seams *se
     impose(g, o);
     seams->user = g;
     seams->open_log = open_log;
-    seams->open_salvage = NULL;
+    seams->open_unrepairable = NULL;
     seams->open_disk = open_disk;
     seams->open_channel = group_channel;
     seams->die = die;

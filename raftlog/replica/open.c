@@ -42,7 +42,7 @@ int rguard_replica_open(const struct rguard_replica_options *options, rguard_rep
         .user = options->loop,
         .open_log = alone ? rguard__real_log : rguard__real_member_log,
         .open_disk = rguard__real_disk,
-        .open_salvage = rguard__real_salvage,
+        .open_unrepairable = rguard__real_unrepairable,
         .open_channel = real_channel,
         .nonce = real_nonce};
     const bool hosted =

@@ -255,7 +255,7 @@ bool rguard__disk_repair_frame(rguard_replica *rep, uint64_t peer, const uint8_t
 {
     struct rguard_repair_msg a;
     if (rguard__is_silent(&rep->node) || rep->node.closing ||
-        rep->node.seams.open_salvage == NULL) {
+        rep->node.seams.open_unrepairable == NULL) {
         return false;
     }
     if (!rguard__can_repair_with(&rep->peers, rguard__peer_state(&rep->peers, peer)) ||
@@ -322,7 +322,7 @@ static void recall_members(rguard_replica *rep)
 void rguard__disk_repair_open(rguard_replica *rep)
 {
     struct rguard_disk_repair *h = &rep->repair;
-    if (rep->node.seams.open_salvage == NULL) {
+    if (rep->node.seams.open_unrepairable == NULL) {
         return;
     }
     rguard__notes_load(&rep->node, &h->notes);

@@ -42,10 +42,10 @@ static int open_damaged(struct rguard_node *node, bool read_only, struct rguard_
     return open_log(node, o, report);
 }
 
-static int open_salvage(struct rguard_node *node)
+static int open_unrepairable(struct rguard_node *node)
 {
     const struct rguard_wal_options o = rguard__log_options(node);
-    return node->seams.open_salvage(node->seams.user, node->opt.dir, &o, &node->wal);
+    return node->seams.open_unrepairable(node->seams.user, node->opt.dir, &o, &node->wal);
 }
 
 static void close_log(struct rguard_node *node)
@@ -63,7 +63,7 @@ static bool is_damage(const struct rguard_wal_report *r)
 /* Tells whether the damaged directory names a peer that could help. It changes nothing. */
 static bool peers_may_help(struct rguard_node *node)
 {
-    bool may = rguard__repairs_itself(node) && open_salvage(node) == 0 &&
+    bool may = rguard__repairs_itself(node) && open_unrepairable(node) == 0 &&
                rguard__knows_a_peer(node, node->wal);
     close_log(node);
     return may;
@@ -141,7 +141,7 @@ static int keep_damaged(struct rguard_node *node, struct rguard_wal_report *repo
         return 0;
     }
     if (node->wal == NULL && rv != -ENOSPC && rv != -ENOMEM && rv != -EMFILE) {
-        rv = open_salvage(node);
+        rv = open_unrepairable(node);
     }
     char *advice = rv != 0 ? report->message : strstr(report->message, "; nothing was changed");
     if (advice != NULL) {
@@ -157,7 +157,7 @@ static int keep_damaged(struct rguard_node *node, struct rguard_wal_report *repo
 static int note_tear(struct rguard_node *node)
 {
     struct rguard_wal_report look;
-    if (node->opt.torn_tail != RGUARD_TORN_WAIT || node->seams.open_salvage == NULL) {
+    if (node->opt.torn_tail != RGUARD_TORN_WAIT || node->seams.open_unrepairable == NULL) {
         return 0;
     }
     int rv = open_damaged(node, true, &look);
@@ -321,8 +321,8 @@ int rguard__real_member_log(void *user, const char *dir, const struct rguard_wal
                         "only snapshots are left of the log; nothing was changed");
 }
 
-int rguard__real_salvage(void *user, const char *dir, const struct rguard_wal_options *options,
-                         rguard_wal **out)
+int rguard__real_unrepairable(void *user, const char *dir, const struct rguard_wal_options *options,
+                              rguard_wal **out)
 {
     struct rguard_disk *disk;
     int rv = rguard__real_disk(user, dir, &disk);

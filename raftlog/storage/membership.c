@@ -246,7 +246,7 @@ static int store_locked(const char *dir, const struct raft_configuration *list)
 {
     const struct rguard_wal_options options = {.size = sizeof options, .backend = "sync"};
     rguard_wal *wal;
-    int rv = rguard__real_salvage(NULL, dir, &options, &wal);
+    int rv = rguard__real_unrepairable(NULL, dir, &options, &wal);
     if (rv != 0) {
         return rv;
     }

@@ -249,13 +249,13 @@ static int give_up(const struct rguard_node *node, const struct rguard_wal_optio
 
 int rguard__discard_log(struct rguard_node *node, uint64_t term, bool *all)
 {
-    RGUARD_ASSERT(node->seams.open_salvage != NULL);
+    RGUARD_ASSERT(node->seams.open_unrepairable != NULL);
     struct rguard_wal_options o = rguard__log_options(node);
     rguard_wal *damaged;
     o.seed = (node->nonce + node->net->random(node->channel)) | 1;
     (void)rguard_wal_close(node->wal);
     node->wal = NULL;
-    int rv = node->seams.open_salvage(node->seams.user, node->opt.dir, &o, &damaged);
+    int rv = node->seams.open_unrepairable(node->seams.user, node->opt.dir, &o, &damaged);
     if (rv == 0) {
         rv = give_up(node, &o, damaged, term, all);
         (void)rguard_wal_close(damaged);

@@ -88,8 +88,8 @@ int rguard__real_log(void *user, const char *dir, const struct rguard_wal_option
 int rguard__real_member_log(void *user, const char *dir, const struct rguard_wal_options *options,
                             rguard_wal **out, struct rguard_wal_report *report);
 /* Opens the log in @dir read-only whatever its damage, and holds its lock. */
-int rguard__real_salvage(void *user, const char *dir, const struct rguard_wal_options *options,
-                         rguard_wal **out);
+int rguard__real_unrepairable(void *user, const char *dir, const struct rguard_wal_options *options,
+                              rguard_wal **out);
 /* Implements seams.open_disk on the file system. */
 int rguard__real_disk(void *user, const char *dir, struct rguard_disk **out);
 

@@ -117,7 +117,7 @@ void rguard__tell(const struct rguard_node *node, uint64_t peer, uint16_t type, 
 
 bool rguard__repairs_itself(const struct rguard_node *node)
 {
-    return node->seams.open_salvage != NULL && node->opt.repair == RGUARD_REPAIR_AUTO;
+    return node->seams.open_unrepairable != NULL && node->opt.repair == RGUARD_REPAIR_AUTO;
 }
 
 bool rguard__is_repairing(const struct rguard_node *node)

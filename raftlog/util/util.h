@@ -46,10 +46,11 @@ struct rguard_seams
                     rguard_wal **out, struct rguard_wal_report *report);
     /* Opens @dir for snapshots and other small files. */
     int (*open_disk)(void *user, const char *dir, struct rguard_disk **out);
-    /* Opens a log read-only whatever its damage, like rguard__wal_open_unrepairable(). It is NULL if the
-     * log is shared with other replicas; such a replica does not repair its directory. */
-    int (*open_salvage)(void *user, const char *dir, const struct rguard_wal_options *options,
-                        rguard_wal **out);
+    /* Opens a log read-only whatever its damage, like rguard__wal_open_unrepairable(). It is
+     * NULL if the log is shared with other replicas; such a replica does not repair its
+     * directory. */
+    int (*open_unrepairable)(void *user, const char *dir, const struct rguard_wal_options *options,
+                             rguard_wal **out);
     /* Opens the transport to the peers. */
     int (*open_channel)(void *user, const struct rguard_channel_config *config,
                         struct rguard_channel **out);

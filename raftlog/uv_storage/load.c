@@ -96,7 +96,7 @@ static int give_up(struct rguard_uv_storage *o, bool all)
         return rv;
     }
     rguard__uv_storage_close(o);
-    rv = rguard__real_salvage(NULL, o->dir, &options, &node->wal);
+    rv = rguard__real_unrepairable(NULL, o->dir, &options, &node->wal);
     if (rv == 0 && first) {
         rv = rguard__wal_clear_quarantine(node->wal);
     }
@@ -435,8 +435,9 @@ int rguard__uv_storage_open(struct rguard_uv_storage *o)
     if (o->node.wal != NULL) {
         return 0;
     }
-    o->node.seams = (struct rguard_seams){
-        .open_log = open_log, .open_disk = rguard__real_disk, .open_salvage = rguard__real_salvage};
+    o->node.seams = (struct rguard_seams){.open_log = open_log,
+                                          .open_disk = rguard__real_disk,
+                                          .open_unrepairable = rguard__real_unrepairable};
     int rv = rguard__real_disk(NULL, o->dir, &o->node.disk);
     if (rv == 0) {
         rv = open_ours(o);

@@ -53,8 +53,8 @@ static int open_disk(void *user, const char *dir, struct rguard_disk **out)
     return node_mount(user, false, out);
 }
 
-static int open_salvage(void *user, const char *dir, const struct rguard_wal_options *options,
-                        rguard_wal **out)
+static int open_unrepairable(void *user, const char *dir, const struct rguard_wal_options *options,
+                             rguard_wal **out)
 {
     struct rguard_disk *disk;
     int rv = open_disk(user, dir, &disk);
@@ -185,7 +185,7 @@ static int guarded_boot(struct node *n)
     const struct rguard_seams seams = {.user = n,
                                        .open_log = open_log,
                                        .open_disk = open_disk,
-                                       .open_salvage = open_salvage,
+                                       .open_unrepairable = open_unrepairable,
                                        .open_channel = open_channel,
                                        .nonce = nonce,
                                        .die = die,
