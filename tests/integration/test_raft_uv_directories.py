@@ -353,5 +353,6 @@ class Directories(unittest.TestCase):
             self.assertEqual((tool.returncode, list(target.parent.glob(target.name + "*"))), (code, []))
 
 
-with TOP, PORT:
-    unittest.main()
+def tearDownModule():
+    PORT.close()
+    TOP.cleanup()

@@ -82,6 +82,5 @@ class SavedFiles(unittest.TestCase):
         self.assertIn("input:1: the blank", run("rguard-kv", "user", "a", "read", text="\ufeffsecret \r\n"))
 
 
-with tempfile.TemporaryDirectory() as top:
-    os.chdir(top)
-    unittest.main()
+def setUpModule():
+    os.chdir(unittest.enterModuleContext(tempfile.TemporaryDirectory()))
