@@ -309,17 +309,27 @@ RGUARD_API void rguard_fp_fini(void);
  * Both are string literals.
  *
  * Every site can sleep, pause, print, panic and the like. Its macro and the flags in @caps say
- * which further actions it supports; the actions are listed beside each flag. Any other action is
- * refused when it is armed, never when it is hit. */
-#define RGUARD_FP_CAN_RETURN      1u   /* return(integer) */
-#define RGUARD_FP_CAN_ERRNO       2u   /* errno */
-#define RGUARD_FP_CAN_MUTATE      4u   /* bitflip torn zero garbage */
-#define RGUARD_FP_CAN_DOUBLE_FREE 8u   /* double_free */
-#define RGUARD_FP_CAN_OVERRUN     16u  /* overrun */
-#define RGUARD_FP_CAN_TRUNCATE    32u  /* truncate */
-#define RGUARD_FP_CAN_IO          64u  /* bitflip torn zero garbage short lost */
-#define RGUARD_FP_CAN_MISDIRECT   128u /* misdirect */
-#define RGUARD_FP_CAN_TEXT        256u /* return(text) */
+ * which further actions it supports. Any other action is refused when it is armed, never when it is
+ * hit. */
+
+/* The site supports return(integer). */
+#define RGUARD_FP_CAN_RETURN 1u
+/* The site supports errno. */
+#define RGUARD_FP_CAN_ERRNO 2u
+/* The site has a buffer, and supports bitflip, torn, zero and garbage. */
+#define RGUARD_FP_CAN_MUTATE 4u
+/* The site supports double_free. */
+#define RGUARD_FP_CAN_DOUBLE_FREE 8u
+/* The site supports overrun. */
+#define RGUARD_FP_CAN_OVERRUN 16u
+/* The site supports truncate. */
+#define RGUARD_FP_CAN_TRUNCATE 32u
+/* The site is a read or a write, and supports bitflip, torn, zero, garbage, short and lost. */
+#define RGUARD_FP_CAN_IO 64u
+/* The site supports misdirect. */
+#define RGUARD_FP_CAN_MISDIRECT 128u
+/* The site supports return(text). */
+#define RGUARD_FP_CAN_TEXT 256u
 /* This flag restricts a site that is reached from a signal handler, or under a lock that the
  * control thread needs. It allows only off, count, return, errno, mutations, kill and abort. */
 #define RGUARD_FP_ASYNC 512u

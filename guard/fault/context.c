@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Decodes what the kernel passes to a signal handler, for x86-64 and arm64.
  *
- * Invariant: si_code only tells faults of the program from signals that somebody sent. It never
- * decides whose fault it is: a guard page and an unmapped page look alike. */
+ * Invariant: si_code is used only to tell real faults from signals that were sent. It never decides
+ * which memory was hit, because a guard page and an unmapped page look alike. */
 #include "guard/fault/fault.h"
 
 #include <ucontext.h>

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rguard_guard_init() and rguard_guard_fini(). The first user that wants the trap installs it, and
- * the last user of all removes it.
+/* Implements rguard_guard_init() and rguard_guard_fini(). The first caller that wants the trap
+ * installs it, and the last rguard_guard_fini() removes it.
  *
  * Invariant: whatever the handler needs is made before it can run. */
 #include "guard/fault/fault.h"

@@ -18,7 +18,7 @@
 #include <sysexits.h>
 #include <unistd.h>
 
-/* The Makefile passes the names in the order of strcmp(). */
+/* These are the names of all switches, which the Makefile passes in the order of strcmp(). */
 static const char *const names[] = {RGUARD_SWITCH_NAMES};
 #define N_NAMES (sizeof names / sizeof names[0])
 
@@ -41,8 +41,8 @@ int rguard__test_off(const char *name)
     return is_mutant || rguard__env_lists("RGUARD_TEST_OFF", name);
 }
 
-/* Ends the process. A test that expects its child to fail would take that for success, so the
- * runner is told as well. */
+/* Reports an unknown switch and ends the process. A test that expects its child to fail would take
+ * that for success, so the runner is told as well. */
 __attribute__((noreturn)) static void refuse(const char *name, size_t len)
 {
     char failed[] = "not ok - ", words[] = "raftguard: there is no test switch named '";
@@ -88,7 +88,8 @@ static void check_list(void)
     }
 }
 
-/* The priority puts this before the other constructors, some of which read switches. */
+/* Reads the variables at start-up. The priority runs this before the other constructors, some of
+ * which read switches. */
 __attribute__((constructor(101))) static void read_environment(void)
 {
     const char *name = getenv("RGUARD_TEST_MUTANT"), *path = getenv("RGUARD_TEST_REACHED");

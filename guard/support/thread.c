@@ -32,7 +32,8 @@ uint32_t rguard__tid(void)
 
 static size_t alt_bytes(void)
 {
-    size_t least = (size_t)sysconf(_SC_MINSIGSTKSZ); /* grows with the vector registers */
+    /* the signal frame holds the vector registers */
+    size_t least = (size_t)sysconf(_SC_MINSIGSTKSZ);
     return rguard__page_align(ALT_STACK + least);
 }
 

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The trace ring. Invariant: a record whose seq is n + 1 was written completely by the n-th call;
- * writers claim n with one atomic add, clear seq, fill the record and store seq last. Nothing here
- * allocates, locks or calls the kernel except clock_gettime, so that the fault handler may trace.
- */
+/* Writes the trace ring, whose format is in trace.h.
+ *
+ * Invariant: a record whose seq is n + 1 was written completely by the n-th call; writers claim n
+ * with one atomic add, clear seq, fill the record and store seq last. Nothing here allocates, locks
+ * or calls the kernel except clock_gettime, so that the fault handler may trace. */
 #include <raftguard/error.h>
 #include <raftguard/trace.h>
 

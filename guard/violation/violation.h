@@ -38,8 +38,9 @@ __attribute__((noreturn)) void rguard__die(struct rguard_violation *v);
 
 /* The path of the crash file has at most this many bytes, with its NUL. */
 #define RGUARD__CRASH_PATH_MAX 4096u
-#define RGUARD__CRASH_MAGIC    0x3148534152434752u /* "RGCRASH1" */
-#define RGUARD__CRASH_VERSION  3u
+/* A crash file starts with this number, which reads "RGCRASH1". */
+#define RGUARD__CRASH_MAGIC   0x3148534152434752u
+#define RGUARD__CRASH_VERSION 3u
 
 /* A crash file starts with this record. */
 struct rguard__crash
