@@ -219,9 +219,9 @@ class Directories(unittest.TestCase):
         with flipped(segments(folder)[-1], 8 * 41):
             self.refused(folder, "offset 8", "--drop-tail")
             self.convert("import", folder, RGUARD_TEST_OFF="uv_crc")
-            learner = self.convert("import", folder, *LOSS, says="no vote")
-            self.convert("export", learner, codes=[5], says="learner")
-            self.assertIn("rguard-recover", loaded(learner, "storage")[-1])
+            recovering = self.convert("import", folder, *LOSS, says="no vote")
+            self.convert("export", recovering, codes=[5], says="recovering member")
+            self.assertIn("rguard-recover", loaded(recovering, "storage")[-1])
         with flipped(segments(folder)[0], 8 * 41):
             self.refused(folder, "the snapshot has")
             ours = self.convert("import", folder, "--drop-tail")
