@@ -5,9 +5,11 @@ A mutant is the testing build with one switch held off by RGUARD_TEST_MUTANT (gu
 it by passing without the mutation, failing with it, passing without it again and failing with it again. A test that
 fails by chance or under load is unlikely to keep to that pattern.
 
-Each program first runs once unmutated. That survey shows which of its tests pass, how long it takes and which switches
-it reads. A mutant is tried only on programs that read its switch: first those whose sources name it, then those named
-like the file that it is in, then the quickest, until one kills it. Programs are surveyed only when they are needed.
+The tests whose source names the switch are tried first, each alone. That settles most mutants in seconds.
+
+For the others, each program runs once unmutated. That survey shows which of its tests pass, how long it takes and
+which switches it reads. A mutant is tried only on programs that read its switch: first those whose sources name it,
+then those named like the file that it is in, then the quickest, until one kills it.
 
 Surveys and verdicts are kept in BUILD/mutants/state.json, so that a second run goes on where the first was stopped.
 What is known of a program is dropped when it changes, and everything when a tool or a script does.
@@ -32,6 +34,7 @@ from typing import NamedTuple
 # A program that exits with 0 has passed this test too, so that a crash after its last test counts.
 EXIT = "(exit code)"
 UNIT_GUESS_S, INTEGRATION_GUESS_S = 2.0, 60.0
+LIMIT_S = float(os.environ.get("RGUARD_TEST_SECONDS", 300))
 
 
 class Run(NamedTuple):
@@ -44,6 +47,10 @@ class Run(NamedTuple):
         """Returns those of the tests that have failed in this run, or were never reached."""
         return [test for test in tests if test not in self.passed + self.skipped]
 
+    def limit_s(self) -> float:
+        """Returns how long a repetition of this run may take before it counts as a hang."""
+        return 30 + 4 * self.seconds
+
 
 class Campaign:
     def __init__(self, build: Path, switches: list[str], programs: list[str]) -> None:
@@ -52,6 +59,7 @@ class Campaign:
         self.folder.mkdir(exist_ok=True)
         self.sources = {program: sources_of(program) for program in programs}
         self.surveys: dict[str, Run] = {}
+        self.passes_alone: dict[tuple[str, str], Run] = {}
         self.kills: dict[str, str] = {}
         self.spared: dict[str, list[str]] = {}
         self.lock = threading.Lock()
@@ -73,6 +81,12 @@ class Campaign:
         words, name = words_near(switch), re.compile(rf"""["'=,]{switch}["', ]""")
         rank = {program: (not name.search(self.sources[program]), -len(words & set(program.split("_")[1:])))
                 for program in left}
+        for program in sorted(left, key=lambda program: (rank[program], self.cost(program), program)):
+            for test in tests_naming(name, self.sources[program]):
+                if switch not in self.kills and (killers := self.killers_alone(switch, program, test)):
+                    with self.lock:
+                        self.kills[switch] = f"{program}: {killers[0]}"
+                        self.save()
         while left and switch not in self.kills:
             program = min(left, key=lambda program: (rank[program], self.cost(program), program))
             left.remove(program)
@@ -99,19 +113,35 @@ class Campaign:
         survey = self.survey(program)
         if switch not in survey.reached:
             return []
-        limit = 30 + 4 * survey.seconds
-        tests = self.run(program, switch, limit).misses(survey.passed)
+        tests = self.run(program, switch, survey.limit_s()).misses(survey.passed)
+        if tests and tests[0] != EXIT and (alone := self.killers_alone(switch, program, tests[0].split(".")[-1])):
+            return alone
+        return self.confirm(switch, program, tests, survey.limit_s())
+
+    def killers_alone(self, switch: str, program: str, test: str) -> list[str]:
+        """Runs one test function without the rest of its program, and returns its cases that kill the mutant."""
+        if (program, test) not in self.passes_alone:
+            self.passes_alone[program, test] = self.run(program, "", LIMIT_S, test)
+        first = self.passes_alone[program, test]
+        passed = [case for case in first.passed if case != EXIT]
+        if not passed or switch not in first.reached:
+            return []
+        return self.confirm(switch, program, self.run(program, switch, first.limit_s(), test).misses(passed),
+                            first.limit_s(), test)
+
+    def confirm(self, switch: str, program: str, tests: list[str], limit_s: float, only: str = "") -> list[str]:
+        """Returns those of the failed tests that pass again without the mutation, and fail again with it."""
         if tests:
-            control = self.run(program, "", limit)
+            control = self.run(program, "", limit_s, only)
             tests = [test for test in tests if test in control.passed]
-        return self.run(program, switch, limit).misses(tests) if tests else []
+        return self.run(program, switch, limit_s, only).misses(tests) if tests else []
 
     def survey(self, program: str) -> Run:
         with self.lock:
             surveying = self.surveying[program]
         with surveying:
             if program not in self.surveys:
-                run = self.run(program, "", float(os.environ.get("RGUARD_TEST_SECONDS", 300)))
+                run = self.run(program, "", LIMIT_S)
                 if EXIT not in run.passed:
                     print(f"note      {program} fails unmutated; only its passing tests count\n", end="", flush=True)
                 with self.lock:
@@ -119,7 +149,7 @@ class Campaign:
                     self.save()
         return self.surveys[program]
 
-    def run(self, program: str, mutant: str, limit_s: float) -> Run:
+    def run(self, program: str, mutant: str, limit_s: float, only: str = "") -> Run:
         """Runs one program as `make test` does, except that every tool comes from the testing build."""
         logs = self.folder / (mutant or "unmutated")
         with tempfile.TemporaryDirectory(prefix="rguard-", ignore_cleanup_errors=True) as name:
@@ -128,6 +158,7 @@ class Campaign:
             (scratch / "reached").write_bytes(bytes(len(self.switches)))
             env = {**os.environ, "RGUARD_TEST_PROGRAMS": program, "RGUARD_TEST_MUTANT": mutant, "TMPDIR": name,
                    "RGUARD_TEST_REACHED": f"{name}/reached", "RGUARD_TEST_LOGS": f"{name}/logs",
+                   "RGUARD_TEST_ONLY": only,
                    "RGUARD_TEST_SECONDS": str(int(limit_s)), "RGUARD_BIN": str(self.build.resolve() / "testing/bin")}
             began = time.monotonic()
             code = self.execute(["bash", "tests/lib/run-tests.sh", str(self.build), "testing"], env)
@@ -174,6 +205,13 @@ def sources_of(program: str) -> str:
     scripts = [script for script in Path("tests").rglob("*.py")
                if script.name in text or f'{script.parent}"' in text]
     return text + "".join(script.read_text() for script in scripts)
+
+
+def tests_naming(name: re.Pattern[str], source: str) -> list[str]:
+    """Returns the test functions, in C or Python, whose text has the name."""
+    functions = re.findall(r"^static void (\w+)\(void \*\*state\)\n(.*?)^}", source, re.M | re.S)
+    functions += re.findall(r"^    def (test\w+)\(self\):(.*?)(?=^ {0,4}\S|\Z)", source, re.M | re.S)
+    return [function for function, text in functions if name.search(text)]
 
 
 def words_near(switch: str) -> set[str]:

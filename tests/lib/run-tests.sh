@@ -2,6 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # Runs every test program of a build, one on each processor, and adds up their TAP lines.
 # usage: run-tests.sh BUILD VARIANT [PATTERN]     RGUARD_TEST_PROGRAMS="unit/test_wal ...": only among these
+# RGUARD_TEST_ONLY=FUNCTION runs only the test function of that name.
 # A program that crashes, times out or reports nothing counts as one failure.
 # Each program's output stays in BUILD/VARIANT/logs, or in RGUARD_TEST_LOGS, and is printed whole if it fails.
 # Its child processes add TAP lines of their own to the file that RGUARD_TEST_TAP names.

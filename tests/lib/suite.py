@@ -7,6 +7,7 @@ The file can import its neighbours and the modules of tests/lib. If it raises Sk
 one skipped test. Exit code 1 if a case has failed, or if there was none.
 """
 import importlib
+import os
 import resource
 import sys
 import unittest
@@ -69,6 +70,8 @@ def main() -> str | int:
     # Many tests crash a node on purpose.
     resource.setrlimit(resource.RLIMIT_CORE, (0, resource.getrlimit(resource.RLIMIT_CORE)[1]))
     tap, loader = Tap(file), unittest.TestLoader()
+    if only := os.environ.pop("RGUARD_TEST_ONLY", ""):
+        loader.testNamePatterns = [f"*.{only}"]
     try:
         module = importlib.import_module(file.stem)
     except unittest.SkipTest as reason:

@@ -1,0 +1,22 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* RGUARD_TEST_ONLY=name makes a test program run only the test function of that name. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include <cmocka.h>
+
+/* The variable is removed, so that the programs which a test starts run all of their own tests. */
+__attribute__((constructor)) static void pick_one_test(void)
+{
+    static char name[128];
+    const char *only = getenv("RGUARD_TEST_ONLY");
+    if (only != NULL && only[0] != '\0') {
+        (void)snprintf(name, sizeof name, "%s", only);
+        cmocka_set_test_filter(name);
+    }
+    (void)unsetenv("RGUARD_TEST_ONLY");
+}
