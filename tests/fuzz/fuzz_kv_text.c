@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The same bytes as a users file, as the words of a change, and as a reply to MEMBER LIST. */
-#include "examples/kv/tool/link.h"
+#include "examples/kv/tool/connection.h"
 #include "fuzz.h"
 
 #include <stdlib.h>

@@ -12,8 +12,8 @@
  * apply runs inside the replica's window: no malloc, no lock, no I/O (guard.h). */
 
 #include "engine.h"
-#include "examples/kv/data/space.h"
-#include "examples/kv/data/stray.h"
+#include "examples/kv/data/address_space.h"
+#include "examples/kv/data/faults.h"
 #include "snapshot.h"
 
 #include <errno.h>

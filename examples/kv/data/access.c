@@ -8,8 +8,8 @@
  *  - Whether a write fits is decided by counting, never by asking an allocator: replicas with a
  *    different past refuse the same ones. */
 
+#include "faults.h"
 #include "run.h"
-#include "stray.h"
 
 #include <raftguard/failpoint.h>
 #include <raftguard/testing.h>

@@ -3,7 +3,7 @@
 #define KV_RUN_H
 
 #include "data.h"
-#include "stage.h"
+#include "write_buffer.h"
 
 /* One entry or read while it runs: what commands are written with. */
 

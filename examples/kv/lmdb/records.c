@@ -21,7 +21,7 @@
  *  - A lookup or a walk reports a record, or its absence, only if both trees agree. */
 
 #include "db.h"
-#include "examples/kv/data/stray.h"
+#include "examples/kv/data/faults.h"
 
 #include <errno.h>
 #include <openssl/sha.h>

@@ -11,7 +11,7 @@
  *  - A file that a loss of power may have torn is never opened. */
 
 #include "db.h"
-#include "examples/kv/data/space.h"
+#include "examples/kv/data/address_space.h"
 #include "examples/kv/support/log.h"
 
 #include <errno.h>

@@ -94,7 +94,7 @@ struct client
     uint64_t id;
     struct manner manner, asked; /* by a HELLO whose password is being checked */
     bool greets;                 /* there is such a HELLO */
-    bool modern; /* it has introduced itself as no client of release 0.1 could (session.c) */
+    bool modern; /* it has introduced itself as no client of release 0.1 could (hello.c) */
     struct multi multi;
     struct watch *watch;
     struct stay stay;
@@ -183,7 +183,7 @@ void kv_client_close(struct client *c);
 /* dispatch.c */
 void kv_dispatch(struct client *c);
 
-/* services.c */
+/* commands.c */
 const struct service *kv_service_find(struct kv_slice name);
 const struct kv_command *kv_public_command(struct kv_slice name);
 bool kv_asks(const struct call *call, const char *subcommand, unsigned argc);
@@ -204,7 +204,7 @@ void kv_queue_drop(struct client *c);
 bool kv_queue_is_full(const struct client *c);
 void kv_queue_barrier(struct kv_server *s);
 
-/* lobby.c */
+/* preauth.c */
 void kv_lobby_enter(struct client *c);
 void kv_lobby_leave(struct client *c);
 bool kv_lobby_evict(struct kv_server *s); /* false: nobody is there */
@@ -222,7 +222,7 @@ void kv_auth_use(struct kv_server *s, struct kv_users *users); /* takes them ove
 /* member.c */
 void kv_serve_member(struct call *call);
 
-/* session.c */
+/* hello.c */
 void kv_greet(struct client *c); /* carries out c->asked */
 void kv_serve_hello(struct call *call);
 void kv_serve_client(struct call *call);
@@ -260,7 +260,7 @@ void kv_watch_proposed(struct kv_server *s, const void *entry);
 bool kv_watch_holds(const struct watch *w);
 void kv_watch_free(struct watch *w);
 
-/* sweep.c */
+/* active_expiry.c */
 void kv_sweep_start(struct kv_server *s);
 
 #endif

@@ -7,7 +7,7 @@
 
 #include "client.h"
 #include "examples/kv/support/log.h"
-#include "examples/kv/support/roster.h"
+#include "examples/kv/support/member_list.h"
 
 #include <string.h>
 

@@ -2,7 +2,7 @@
 
 /* rguard-kv member: its command line, and how it prints the list. */
 
-#include "errand.h"
+#include "admin.h"
 #include "examples/kv/support/options.h"
 #include "tools.h"
 

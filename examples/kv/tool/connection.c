@@ -5,7 +5,7 @@
  * Invariant: wherever a redirection leads, the password goes only to a node whose certificate has
  * been verified, or over loopback. */
 
-#include "link.h"
+#include "connection.h"
 
 #include <errno.h>
 #include <openssl/err.h>

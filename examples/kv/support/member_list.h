@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef KV_ROSTER_H
-#define KV_ROSTER_H
+#ifndef KV_MEMBER_LIST_H
+#define KV_MEMBER_LIST_H
 
 #include "address.h"
 #include "resp.h"

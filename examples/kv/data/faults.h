@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef KV_STRAY_H
-#define KV_STRAY_H
+#ifndef KV_FAULTS_H
+#define KV_FAULTS_H
 
 #include <raftguard/guard.h>
 
-/* Where the deeds of kv/stray strike; see stray.c. */
+/* Where the deeds of kv/stray strike; see faults.c. */
 struct kv_stray
 {
     rguard_arena *nodes, *values;

@@ -7,7 +7,7 @@
  * Invariant: a change is sent again only after a reply that says it was not carried out. The list
  * comes first because it tells whom to ask when the leader dies. */
 
-#include "errand.h"
+#include "admin.h"
 
 #include "examples/kv/support/options.h"
 

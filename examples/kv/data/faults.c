@@ -6,7 +6,7 @@
  * Invariant: each deed is one that a bug could do, done by ordinary code inside the window; whoever
  * is to find it is the guard. A deed that needs a detector which is off goes unnoticed, as it would
  * without one. */
-#include "stray.h"
+#include "faults.h"
 
 #include <raftguard/failpoint.h>
 #include <raftguard/plant.h>
@@ -47,7 +47,7 @@ static bool is(const char *deed, const char *name)
 void kv_stray(const struct kv_stray *s)
 {
     RGUARD_FP_PLANT();
-    const char *deed = RGUARD_FP_TEXT("kv/stray", "a value was stored; the engine errs (stray.c)");
+    const char *deed = RGUARD_FP_TEXT("kv/stray", "a value was stored; the engine errs (faults.c)");
     if (deed == NULL) {
         return;
     }

@@ -13,7 +13,7 @@
  *  - The count of work follows from the commands and the pairs alone. It decides whether an entry is
  *    applied, so it is the same for every engine, and a change to it needs a higher KV_VERSION. */
 
-#include "stage.h"
+#include "write_buffer.h"
 
 #include <raftguard/testing.h>
 #include <string.h>

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef KV_TOOL_ERRAND_H
-#define KV_TOOL_ERRAND_H
+#ifndef KV_TOOL_ADMIN_H
+#define KV_TOOL_ADMIN_H
 
-#include "link.h"
+#include "connection.h"
 
 /* What the operator wants, carried to whichever node leads. The functions return an exit code, and
  * have explained any but 0 on standard error. */

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef KV_TOOL_LINK_H
-#define KV_TOOL_LINK_H
+#ifndef KV_TOOL_CONNECTION_H
+#define KV_TOOL_CONNECTION_H
 
-#include "examples/kv/support/roster.h"
+#include "examples/kv/support/member_list.h"
 #include "examples/kv/support/tls.h"
 #include "examples/kv/support/users.h"
 

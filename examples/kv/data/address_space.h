@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* How much address space an engine maps. Under Valgrind it is not free: a map of 128 GiB is
  * refused, and every byte is walked at mprotect() and in the search for leaks. */
-#ifndef KV_SPACE_H
-#define KV_SPACE_H
+#ifndef KV_ADDRESS_SPACE_H
+#define KV_ADDRESS_SPACE_H
 
 #if __has_include(<valgrind/valgrind.h>)
 #include <valgrind/valgrind.h>

@@ -4,7 +4,7 @@
  *
  *     id=1 address=a:7101 announce=a:7201 votes=1 leads=0 alive=1 learns=0 lag=0 */
 
-#include "roster.h"
+#include "member_list.h"
 
 #include <inttypes.h>
 #include <stdio.h>

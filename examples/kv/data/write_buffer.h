@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#ifndef KV_STAGE_H
-#define KV_STAGE_H
+#ifndef KV_WRITE_BUFFER_H
+#define KV_WRITE_BUFFER_H
 
 #include "store.h"
 
