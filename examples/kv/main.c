@@ -30,7 +30,7 @@
 #include <unistd.h>
 
 #define TRACE_RECORDS (1u << 18)
-#define FOUNDING_MS   200 /* How much longer than listen_ms() clients may have to wait. */
+#define BOOTSTRAP_MS  200 /* How much longer than listen_ms() clients may have to wait. */
 
 struct program
 {
@@ -47,8 +47,8 @@ struct program
     const struct kv_backend_ops *ops;
     bool keyed; /* the peers speak TLS */
     bool ending;
-    bool no_room, waited; /* to start; that has been said */
-    int code;             /* of the exit */
+    bool disk_full, waited; /* to start; that has been said */
+    int code;               /* of the exit */
 };
 
 static int make_directory(const char *dir);
@@ -115,7 +115,7 @@ static int run_node(int argc, char **argv)
         return kv_complain(EXIT_FAILURE, set.trace, rguard_strerror(rc));
     }
     rc = run(&program, &set);
-    while (program.no_room) {
+    while (program.disk_full) {
         sleep(1);
         program = (struct program){.waited = true};
         rc = run(&program, &set);
@@ -293,8 +293,8 @@ static int open_store(const struct kv_settings *set, struct kv_store **store)
  * half election timeout, or 500 ms, so it listens for half as long again before it founds. */
 static unsigned listen_ms(const struct kv_settings *set)
 {
-    const bool may_found_alone = set->n_peers == 1 && !set->never_found && !set->bare;
-    return may_found_alone ? MIN(set->election_ms, 1000) * 3 / 4 : 0;
+    const bool may_bootstrap_alone = set->n_peers == 1 && !set->never_bootstrap && !set->bare;
+    return may_bootstrap_alone ? MIN(set->election_ms, 1000) * 3 / 4 : 0;
 }
 
 static int open_all(struct program *p, const struct kv_settings *set, char *errmsg, size_t cap)
@@ -328,7 +328,7 @@ static int open_all(struct program *p, const struct kv_settings *set, char *errm
         .digest_every = set->digest_every,
         .image_every = (unsigned)set->image_every,
         .listen_ms = listen_ms(set),
-        .founding = set->never_found ? RGUARD_FOUNDING_NEVER : RGUARD_FOUNDING_AUTO,
+        .founding = set->never_bootstrap ? RGUARD_FOUNDING_NEVER : RGUARD_FOUNDING_AUTO,
         .no_notice = set->no_notice,
         .no_repair = set->no_repair,
         .torn_waits = set->torn_waits,
@@ -402,7 +402,7 @@ static void get_ready(struct program *p, const struct kv_settings *set)
 {
     uv_update_time(&p->loop);
     p->set = set;
-    p->ready_by_ms = uv_now(&p->loop) + listen_ms(set) + FOUNDING_MS;
+    p->ready_by_ms = uv_now(&p->loop) + listen_ms(set) + BOOTSTRAP_MS;
     uv_timer_init(&p->loop, &p->ready);
     p->ready.data = p;
     on_ready(&p->ready);
@@ -417,9 +417,9 @@ static int run(struct program *p, const struct kv_settings *set)
     int rc = open_monitor(p, set, errmsg, sizeof errmsg);
     if (rc != 0 || (rc = open_all(p, set, errmsg, sizeof errmsg)) != 0) {
         kv_http_close();
-        p->no_room = rc == -ENOSPC || rc == -EDQUOT;
-        if (!p->no_room || !p->waited) {
-            fprintf(stderr, "rguard-kv: %s%s\n", errmsg, p->no_room ? "; waiting for room" : "");
+        p->disk_full = rc == -ENOSPC || rc == -EDQUOT;
+        if (!p->disk_full || !p->waited) {
+            fprintf(stderr, "rguard-kv: %s%s\n", errmsg, p->disk_full ? "; waiting for room" : "");
         }
         p->code = EXIT_FAILURE;
     } else {

@@ -22,7 +22,7 @@ static void run_line(struct kv_store *store, char *line, int64_t now)
     *entry = (struct kv_transaction){.op = KV_OP_TRANSACTION, .steps = 1, .now = now};
     kv_command_encode(entry + 1, 0, argv, argc);
     const uint64_t before = kv_engine_digest(store->engine.user);
-    RGUARD_ASSERT(kv_read(store, store->desk, entry) == 0);
+    RGUARD_ASSERT(kv_read(store, store->workspace, entry) == 0);
     RGUARD_ASSERT(kv_engine_digest(store->engine.user) == before);
     RGUARD_ASSERT(kv_apply(store, entry, len, &result) == 0 && kv_result_answer(result) != NULL);
     free(entry);

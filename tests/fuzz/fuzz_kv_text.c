@@ -33,15 +33,15 @@ static void as_change(const uint8_t *data, size_t size)
 
 static void as_reply(const uint8_t *data, size_t size)
 {
-    static struct kv_link link;
-    static struct kv_roster roster;
+    static struct kv_conn link;
+    static struct kv_member_list roster;
     link.bio = BIO_new_mem_buf(data, (int)size);
-    if (kv_link_receive(&link) == KV_REPLY_OK && kv_roster_parse(link.text, &roster)) {
+    if (kv_conn_receive(&link) == KV_REPLY_OK && kv_member_list_parse(link.text, &roster)) {
         for (unsigned i = 0; i < roster.n; i++) {
             RGUARD_ASSERT(strpbrk(roster.all[i].announce, "\r\n\"\\") == NULL);
         }
     }
-    kv_link_close(&link);
+    kv_conn_close(&link);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)

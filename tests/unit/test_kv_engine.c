@@ -11,9 +11,9 @@ static int read_value(const struct kv_engine *engine, struct kv_slice key, void 
 {
     void *e = (void *)(uintptr_t)engine;
     const struct kv_store *store = kv_store_arena(e);
-    struct kv_place at;
+    struct kv_lookup at;
     int rc = store->check(e);
-    if (rc != 0 || (rc = store->find(e, key, &at)) != 0 || !at.there) {
+    if (rc != 0 || (rc = store->find(e, key, &at)) != 0 || !at.exists) {
         return rc;
     }
     *len = at.pair.value.len;

@@ -217,7 +217,7 @@ static struct kv_slice exec(struct kv_engine *e, unsigned flags, int64_t now,
     kv_stamp(&(struct kv_context){0}, entry.data, now);
     assert_int_equal(kv_engine_apply(e, 1, entry.data, entry.len, &result), 0);
     resp_out_free(&entry);
-    return (struct kv_slice){kv_store_arena(e)->desk->reply, kv_result_answer(result)->len};
+    return (struct kv_slice){kv_store_arena(e)->workspace->reply, kv_result_answer(result)->len};
 }
 
 static void test_a_full_store_discards_a_transaction(void **state)

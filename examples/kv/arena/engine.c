@@ -46,7 +46,7 @@ struct kv_engine
     struct kv_engine_limits limits;
     rguard_arena *settings_arena;      /* with detector seal: NULL otherwise */
     struct kv_engine_limits *settings; /* the limits; in that arena, or &limits */
-    uint64_t at_rest;                  /* what kv_engine_at_rest() saw the last time */
+    uint64_t after_scrub;              /* what kv_engine_after_scrub() saw the last time */
 };
 
 #define NODES(e)    ((e)->arenas[0])
@@ -72,7 +72,7 @@ unsigned kv_detect_parse(const char *list)
 }
 
 /* Writing outside windows is meant: set-up, restore. No more than a count where nothing is sealed. */
-static int set_up(struct kv_engine *e, bool begin)
+static int set_writable(struct kv_engine *e, bool begin)
 {
     int rc = begin ? rguard_unseal(NODES(e)) : rguard_seal(NODES(e));
     if (rc != 0) {
@@ -118,11 +118,11 @@ static int make_table(struct kv_engine *e)
                                  .segment = e->limits.buckets,
                                  .samples = e->limits.samples,
                                  .unguarded = e->limits.unguarded};
-    int rc = set_up(e, true);
+    int rc = set_writable(e, true);
     if (rc == 0) {
-        rc = kv_table_lay_out(&e->table, 0);
+        rc = kv_table_init(&e->table, 0);
     }
-    (void)set_up(e, false);
+    (void)set_writable(e, false);
     return rc;
 }
 
@@ -181,7 +181,7 @@ void kv_engine_close(struct kv_engine *e)
         rguard_arena_destroy(e->settings_arena);
         rguard_arena_destroy(VALUES(e));
         rguard_arena_destroy(NODES(e));
-        kv_desk_free(e->store.desk);
+        kv_workspace_free(e->store.workspace);
         free(e);
     }
 }
@@ -215,19 +215,19 @@ static int store_value(struct kv_engine *e, struct kv_slice value, unsigned char
     return 0;
 }
 
-static void stray(struct kv_engine *e, unsigned char *value, size_t len)
+static void inject_faults(struct kv_engine *e, unsigned char *value, size_t len)
 {
-    const struct kv_stray s = {.nodes = NODES(e),
-                               .values = VALUES(e),
-                               .value = value,
-                               .value_len = len,
-                               .sealed = (volatile char *)e->settings,
-                               .elsewhere = (volatile char *)&e->table.directory[1]};
-    kv_stray_in_value(VALUES(e), value, len);
-    kv_stray(&s);
+    const struct kv_fault_targets s = {.nodes = NODES(e),
+                                       .values = VALUES(e),
+                                       .value = value,
+                                       .value_len = len,
+                                       .sealed = (volatile char *)e->settings,
+                                       .elsewhere = (volatile char *)&e->table.directory[1]};
+    kv_inject_in_value(VALUES(e), value, len);
+    kv_inject_fault(&s);
 }
 
-static int put(void *user, struct kv_place *at, const struct kv_pair *p, bool guarded)
+static int put(void *user, struct kv_lookup *at, const struct kv_pair *p, bool guarded)
 {
     struct kv_engine *e = user;
     unsigned char *slot = NULL;
@@ -236,11 +236,11 @@ static int put(void *user, struct kv_place *at, const struct kv_pair *p, bool gu
     if (rc != 0) {
         return rc;
     }
-    stray(e, slot, p->value.len);
+    inject_faults(e, slot, p->value.len);
     return kv_table_put(&e->table, at, p, slot);
 }
 
-static int remove_pair(void *user, const struct kv_place *at)
+static int remove_pair(void *user, const struct kv_lookup *at)
 {
     return kv_table_remove(TABLE(user), at);
 }
@@ -268,12 +268,12 @@ static struct kv_engine_stats stats(void *user)
     return kv_table_stats(TABLE(user));
 }
 
-static int find(void *user, struct kv_slice key, struct kv_place *at)
+static int find(void *user, struct kv_slice key, struct kv_lookup *at)
 {
     return kv_table_find(TABLE(user), key, at);
 }
 
-static int copy(void *user, const struct kv_place *at, void *to)
+static int copy(void *user, const struct kv_lookup *at, void *to)
 {
     const struct kv_slice value = at->pair.value;
     (void)user;
@@ -290,9 +290,9 @@ static int scan(void *user, uint64_t *cursor, kv_scan_cb visit, void *visitor)
 
 bool kv_engine_get(const struct kv_engine *e, const void *key, size_t len, struct kv_slice *value)
 {
-    struct kv_place at;
+    struct kv_lookup at;
     if (kv_table_check(&e->table) != 0 ||
-        kv_table_find(&e->table, (struct kv_slice){key, len}, &at) != 0 || !at.there) {
+        kv_table_find(&e->table, (struct kv_slice){key, len}, &at) != 0 || !at.exists) {
         return false;
     }
     *value = at.pair.value;
@@ -307,7 +307,7 @@ uint64_t kv_engine_digest(void *user)
 static int add_share(const struct kv_node *n, void *user)
 {
     const struct kv_pair p = kv_node_pair(n);
-    *(uint64_t *)user += kv_share(&p);
+    *(uint64_t *)user += kv_pair_digest(&p);
     return 0;
 }
 
@@ -320,23 +320,23 @@ uint64_t kv_engine_digest_memory(const struct kv_engine *e)
 }
 
 /* A value with a page of its own if there is one: no neighbour's write takes that page's digest away. */
-static int find_quiet(const struct kv_node *n, void *user)
+static int find_idle_value(const struct kv_node *n, void *user)
 {
     *(struct kv_slice *)user = kv_node_pair(n).value;
-    return n->apart;
+    return n->guarded;
 }
 
-void kv_engine_at_rest(void *user)
+void kv_engine_after_scrub(void *user)
 {
     struct kv_engine *e = user;
     struct kv_slice value = {NULL, 0};
-    uint64_t before = e->at_rest;
+    uint64_t before = e->after_scrub;
     if (rguard_fp_armed() != 0) {
-        (void)kv_table_walk(&e->table, find_quiet, &value);
+        (void)kv_table_walk(&e->table, find_idle_value, &value);
     }
-    e->at_rest = kv_share(&(struct kv_pair){{&value.data, sizeof value.data}, value, 0});
-    if (value.len > 0 && e->at_rest == before) {
-        kv_stray_at_rest((void *)(uintptr_t)value.data, value.len);
+    e->after_scrub = kv_pair_digest(&(struct kv_pair){{&value.data, sizeof value.data}, value, 0});
+    if (value.len > 0 && e->after_scrub == before) {
+        kv_inject_idle_damage((void *)(uintptr_t)value.data, value.len);
     }
 }
 
@@ -370,19 +370,19 @@ static int restore_none(void *user, uint64_t keys)
     struct kv_engine *e = user;
     int rc = rguard_arena_reset(VALUES(e));
     return rc != 0 || (rc = rguard_arena_reset(NODES(e))) != 0 ? rc
-                                                               : kv_table_lay_out(&e->table, keys);
+                                                               : kv_table_init(&e->table, keys);
 }
 
 static int restore_pair(void *user, const struct kv_pair *p)
 {
     struct kv_engine *e = user;
-    struct kv_place at;
+    struct kv_lookup at;
     unsigned char *slot = NULL;
     int rc = kv_table_find(&e->table, p->key, &at);
     if (rc != 0 || at.node != NULL) {
         return rc != 0 ? rc : RGUARD_EPROTO; /* a key is there twice */
     }
-    if (kv_table_keeps_apart(&e->table, &at, p->value.len)) {
+    if (kv_table_keeps_guarded(&e->table, &at, p->value.len)) {
         rc = store_value(e, p->value, &slot);
     }
     return rc != 0 ? rc : kv_table_put(&e->table, &at, p, slot);
@@ -391,12 +391,12 @@ static int restore_pair(void *user, const struct kv_pair *p)
 static int restore(struct kv_engine *e, struct kv_source from)
 {
     RGUARD_FP_POINT("kv/restore", "before a snapshot replaces everything");
-    int rc = set_up(e, true);
+    int rc = set_writable(e, true);
     if (rc != 0) {
         return rc;
     }
     rc = kv_snapshot_parse(from, &(struct kv_sink){e, restore_none, restore_pair});
-    (void)set_up(e, false);
+    (void)set_writable(e, false);
     return rc;
 }
 
@@ -440,7 +440,7 @@ static int make_store(struct kv_engine *e)
     e->store = (struct kv_store){.name = "arena",
                                  .engine = engine,
                                  .limits = e->settings,
-                                 .desk = kv_desk_new(),
+                                 .workspace = kv_workspace_new(),
                                  .close = close_store,
                                  .check = check,
                                  .stats = stats,
@@ -451,8 +451,8 @@ static int make_store(struct kv_engine *e)
                                  .remove = remove_pair,
                                  .clear = clear,
                                  .digest_memory = digest_memory,
-                                 .at_rest = kv_engine_at_rest};
-    return e->store.desk != NULL ? 0 : -ENOMEM;
+                                 .after_scrub = kv_engine_after_scrub};
+    return e->store.workspace != NULL ? 0 : -ENOMEM;
 }
 
 struct kv_store *kv_store_arena(struct kv_engine *e)

@@ -39,6 +39,6 @@ bool kv_engine_get(const struct kv_engine *e, const void *key, size_t len, struc
 
 /* To be called when the scrubber has looked at all of the state once more. A failpoint (kv/rest) hits memory
  * here: a value that was the same at the call before, and so has a digest. */
-void kv_engine_at_rest(void *user);
+void kv_engine_after_scrub(void *user);
 
 #endif

@@ -54,7 +54,7 @@ static int save_pair(const struct kv_node *n, void *user)
     append(s, (struct kv_slice){&head, head_len});
     append(s, p.key);
     struct kv_slice value = append(s, p.value);
-    s->digest += kv_share(&p);
+    s->digest += kv_pair_digest(&p);
     return rguard_expect(value.data, value.len, n->value_sum);
 }
 
@@ -70,7 +70,7 @@ static int finish(struct kv_snapshot *s)
 }
 
 /* How many of the bytes are left. */
-static size_t hand_over(void *bytes, size_t len)
+static size_t inject_damage(void *bytes, size_t len)
 {
     (void)RGUARD_FP_CUT("kv/snapshot", "a snapshot or a slice of it, before it is handed over", 0,
                         bytes, &len);
@@ -89,7 +89,7 @@ int kv_snapshot_take(struct kv_table *t, void **data, size_t *len)
         return RGUARD_ECHECKSUM;
     }
     *data = s.bytes;
-    *len = hand_over(s.bytes, s.size);
+    *len = inject_damage(s.bytes, s.size);
     return 0;
 }
 
@@ -130,7 +130,7 @@ static int save_more(struct kv_snapshot *s, size_t len)
     while (rc == 0 && s->cursor < s->root.buckets &&
            (s->tail - s->head < len || s->made == s->size)) {
         if (s->cursor < s->table->root->buckets) { /* FLUSHALL takes segments away */
-            kv_table_look_ahead(s->table, s->cursor);
+            kv_table_prefetch(s->table, s->cursor);
         }
         rc = save_bucket(s, s->cursor++);
     }
@@ -143,7 +143,7 @@ int kv_snapshot_read(struct kv_snapshot *s, void *buf, size_t len)
     if (rc != 0 || s->tail - s->head < len) {
         return rc != 0 ? rc : -EINVAL;
     }
-    size_t whole = hand_over(memcpy(buf, s->bytes + s->head, len), len);
+    size_t whole = inject_damage(memcpy(buf, s->bytes + s->head, len), len);
     memset((char *)buf + whole, 0, len - whole);
     s->head += len;
     if (s->tail - s->head <= len) {

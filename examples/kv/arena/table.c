@@ -43,7 +43,7 @@
 
 static size_t before_key(const struct kv_node *n)
 {
-    return n->apart ? sizeof(void *) : n->value_len;
+    return n->guarded ? sizeof(void *) : n->value_len;
 }
 
 static size_t from_key_on(const struct kv_node *n)
@@ -54,7 +54,7 @@ static size_t from_key_on(const struct kv_node *n)
 static uint64_t slot_word(const struct kv_node *n)
 {
     uint64_t word = 0;
-    if (n->apart) {
+    if (n->guarded) {
         memcpy(&word, n->bytes, sizeof word);
     }
     return word;
@@ -81,17 +81,19 @@ struct kv_pair kv_node_pair(const struct kv_node *n)
     if (n->expires) {
         memcpy(&deadline, n->bytes + before_key(n) + n->key_len, sizeof deadline);
     }
-    return (struct kv_pair){key_of(n), {n->apart ? slot_of(n) : n->bytes, value_len(n)}, deadline};
+    return (struct kv_pair){
+        key_of(n), {n->guarded ? slot_of(n) : n->bytes, value_len(n)}, deadline};
 }
 
 static bool is_sample(const struct kv_node *n)
 {
-    return n != NULL && n->apart && value_len(n) < KV_LARGE;
+    return n != NULL && n->guarded && value_len(n) < KV_LARGE;
 }
 
 static uint32_t sum_of_head(const struct kv_node *n)
 {
-    size_t len = NODE_HEAD - offsetof(struct kv_node, value_sum) + (n->apart ? sizeof(void *) : 0);
+    size_t len =
+        NODE_HEAD - offsetof(struct kv_node, value_sum) + (n->guarded ? sizeof(void *) : 0);
     return rguard_crc32c(0, &n->value_sum, len);
 }
 
@@ -226,7 +228,7 @@ static int split(struct kv_table *t)
         (rc = head_of(t, added, &ends[1])) != 0) {
         return rc;
     }
-    kv_table_look_ahead(t, parent);
+    kv_table_prefetch(t, parent);
     t->root->buckets++;
     for (rc = follow(*ends[0], &n); rc == 0 && n != NULL; rc = follow(n->next, &n)) {
         kv_link **end = &ends[bucket_of(t, kv_hash(key_of(n))) == added];
@@ -238,7 +240,7 @@ static int split(struct kv_table *t)
     return rc;
 }
 
-int kv_table_lay_out(struct kv_table *t, uint64_t keys)
+int kv_table_init(struct kv_table *t, uint64_t keys)
 {
     void *root = NULL;
     int rc = rguard_alloc(t->nodes, sizeof *t->root, &root);
@@ -258,7 +260,7 @@ int kv_table_lay_out(struct kv_table *t, uint64_t keys)
 
 /* ---- reading --------------------------------------------------------------------------------- */
 
-int kv_table_find(const struct kv_table *t, struct kv_slice key, struct kv_place *at)
+int kv_table_find(const struct kv_table *t, struct kv_slice key, struct kv_lookup *at)
 {
     at->bucket = bucket_of(t, kv_hash(key));
     int rc = head_of(t, at->bucket, &at->link);
@@ -269,14 +271,14 @@ int kv_table_find(const struct kv_table *t, struct kv_slice key, struct kv_place
         }
         at->link = &at->node->next;
     }
-    at->there = rc == 0 && at->node != NULL;
-    at->pair = at->there ? kv_node_pair(at->node) : (struct kv_pair){.deadline = 0};
+    at->exists = rc == 0 && at->node != NULL;
+    at->pair = at->exists ? kv_node_pair(at->node) : (struct kv_pair){.deadline = 0};
     at->pair.key = key;
     return rc;
 }
 
 /* Nodes lie anywhere, and a walk would wait for each: the first of a chain is sent for, later its second and third. */
-void kv_table_look_ahead(const struct kv_table *t, uint32_t bucket)
+void kv_table_prefetch(const struct kv_table *t, uint32_t bucket)
 {
     kv_link *head;
     if ((bucket & (t->segment - 1)) + 3 * AHEAD >= t->segment || head_of(t, bucket, &head) != 0) {
@@ -310,7 +312,7 @@ int kv_table_walk(const struct kv_table *t, kv_visit visit, void *user)
 {
     int rc = kv_table_check(t);
     for (uint32_t b = 0; rc == 0 && b < t->root->buckets; b++) {
-        kv_table_look_ahead(t, b);
+        kv_table_prefetch(t, b);
         rc = kv_table_walk_bucket(t, b, visit, user);
     }
     return rc;
@@ -332,7 +334,7 @@ static int scan_node(const struct kv_node *n, void *user)
 }
 
 /* Adds 1 at the highest bit that @bucket goes by, and carries downwards. */
-static uint32_t behind(const struct kv_table *t, uint32_t bucket)
+static uint32_t next_cursor(const struct kv_table *t, uint32_t bucket)
 {
     const uint32_t top = top_bit(t->root->buckets);
     uint32_t bit = (bucket | top) < t->root->buckets ? top : top / 2;
@@ -353,7 +355,7 @@ int kv_table_scan(const struct kv_table *t, uint64_t *cursor, kv_scan_cb visit, 
     do {
         const uint32_t bucket = bucket_of(t, *cursor);
         rc = kv_table_walk_bucket(t, bucket, scan_node, &s);
-        *cursor = behind(t, bucket);
+        *cursor = next_cursor(t, bucket);
     } while (rc == 0 && *cursor != 0 && s.wanted && --left > 0);
     return rc;
 }
@@ -368,19 +370,20 @@ static void account(struct kv_root *r, const struct kv_node *n, int sign)
     r->keys += s;
     r->bytes += s * (p.key.len + p.value.len);
     r->pages += s * KV_PAGES(p.value.len);
-    r->digest += s * kv_share(&p);
+    r->digest += s * kv_pair_digest(&p);
     r->expiring += (uint32_t)s * n->expires;
     r->samples += (uint32_t)s * is_sample(n);
 }
 
-bool kv_table_keeps_apart(const struct kv_table *t, const struct kv_place *at, size_t len)
+bool kv_table_keeps_guarded(const struct kv_table *t, const struct kv_lookup *at, size_t len)
 {
     uint64_t budget = t->unguarded ? 0 : t->samples + t->root->keys / SAMPLE_EVERY;
     return len >= KV_LARGE || (len > 0 && t->root->samples - is_sample(at->node) < budget);
 }
 
 /* Makes at->node one that has @room bytes before its key, all of them declared: the one that is there, or a new one. */
-static int make_room(struct kv_table *t, struct kv_place *at, const struct kv_pair *p, size_t room)
+static int resize_node(struct kv_table *t, struct kv_lookup *at, const struct kv_pair *p,
+                       size_t room)
 {
     const struct kv_slice key = p->key;
     const bool expires = p->deadline != 0;
@@ -410,7 +413,8 @@ static int make_room(struct kv_table *t, struct kv_place *at, const struct kv_pa
 }
 
 /* What is to be believed of @n from now on. @p is the command's. */
-static void fill(struct kv_node *n, const struct kv_pair *p, const unsigned char *slot, bool apart)
+static void fill(struct kv_node *n, const struct kv_pair *p, const unsigned char *slot,
+                 bool guarded)
 {
     const struct kv_slice value = p->value;
     uint32_t sum = rguard_crc32c(0, p->key.data, p->key.len);
@@ -418,8 +422,8 @@ static void fill(struct kv_node *n, const struct kv_pair *p, const unsigned char
     n->value_len = value.len & ((1u << LOW_BITS) - 1);
     n->key_len = p->key.len & (2 * KV_MAX_KEY - 1);
     n->expires = p->deadline != 0;
-    n->apart = apart;
-    if (apart) {
+    n->guarded = guarded;
+    if (guarded) {
         const uint64_t word = (uintptr_t)slot | value.len >> LOW_BITS << 48;
         memcpy(n->bytes, &word, sizeof word);
     } else if (value.len > 0) {
@@ -433,7 +437,7 @@ static void fill(struct kv_node *n, const struct kv_pair *p, const unsigned char
 }
 
 /* The pair at @at, if there is one, is about to go: the root is touched, and only its node is left. */
-static int vacate(struct kv_table *t, const struct kv_place *at)
+static int vacate(struct kv_table *t, const struct kv_lookup *at)
 {
     int rc = will_change(t, at->bucket);
     (void)rguard_touch(t->root, sizeof *t->root);
@@ -441,19 +445,19 @@ static int vacate(struct kv_table *t, const struct kv_place *at)
         return rc;
     }
     account(t->root, at->node, -1);
-    return at->node->apart ? rguard_free(t->values, slot_of(at->node)) : 0;
+    return at->node->guarded ? rguard_free(t->values, slot_of(at->node)) : 0;
 }
 
-int kv_table_put(struct kv_table *t, struct kv_place *at, const struct kv_pair *p,
+int kv_table_put(struct kv_table *t, struct kv_lookup *at, const struct kv_pair *p,
                  unsigned char *slot)
 {
-    const bool apart = slot != NULL && kv_table_keeps_apart(t, at, p->value.len);
+    const bool guarded = slot != NULL && kv_table_keeps_guarded(t, at, p->value.len);
     int rc = vacate(t, at);
-    if (rc != 0 || (rc = make_room(t, at, p, apart ? sizeof slot : p->value.len)) != 0) {
+    if (rc != 0 || (rc = resize_node(t, at, p, guarded ? sizeof slot : p->value.len)) != 0) {
         return rc;
     }
-    fill(at->node, p, slot, apart);
-    if (!apart && slot != NULL) {
+    fill(at->node, p, slot, guarded);
+    if (!guarded && slot != NULL) {
         (void)rguard_free(t->values, slot); /* a refusal ends the window */
     }
     account(t->root, at->node, 1);
@@ -462,7 +466,7 @@ int kv_table_put(struct kv_table *t, struct kv_place *at, const struct kv_pair *
     return rc;
 }
 
-int kv_table_remove(struct kv_table *t, const struct kv_place *at)
+int kv_table_remove(struct kv_table *t, const struct kv_lookup *at)
 {
     int rc = vacate(t, at);
     if (rc != 0) {
@@ -485,7 +489,7 @@ static int drop_chain(struct kv_table *t, uint32_t bucket)
     set_link(head, LINK_END);
     while (rc == 0 && (rc = follow(link, &n)) == 0 && n != NULL) {
         link = n->next;
-        if (n->apart && (rc = rguard_free(t->values, slot_of(n))) != 0) {
+        if (n->guarded && (rc = rguard_free(t->values, slot_of(n))) != 0) {
             return rc;
         }
         rc = rguard_free(t->nodes, n);
@@ -497,7 +501,7 @@ int kv_table_clear(struct kv_table *t)
 {
     int rc = 0;
     for (uint32_t b = 0; b < t->root->buckets && rc == 0; b++) {
-        kv_table_look_ahead(t, b);
+        kv_table_prefetch(t, b);
         rc = drop_chain(t, b);
     }
     for (uint32_t s = 1; s * t->segment < t->root->buckets && rc == 0; s++) {

@@ -20,7 +20,7 @@ struct kv_node
     uint32_t value_sum;
     unsigned value_len : 20, key_len : 10;
     unsigned expires : 1;
-    unsigned apart : 1; /* the value has a guarded slot */
+    unsigned guarded : 1; /* the value has a guarded slot */
     /* The value, or the address of that slot under the upper bits of its length; the key; the
      * deadline, if it expires. */
     unsigned char bytes[];
@@ -51,27 +51,27 @@ struct kv_table
 typedef int (*kv_visit)(const struct kv_node *n, void *user); /* not 0: the walk ends with it */
 
 /* An empty table in empty arenas, with buckets for @keys. */
-int kv_table_lay_out(struct kv_table *t, uint64_t keys);
+int kv_table_init(struct kv_table *t, uint64_t keys);
 
 /* Of the root; comes before all that follows. */
 int kv_table_check(const struct kv_table *t);
 struct kv_engine_stats kv_table_stats(const struct kv_table *t);
 
-int kv_table_find(const struct kv_table *t, struct kv_slice key, struct kv_place *at);
+int kv_table_find(const struct kv_table *t, struct kv_slice key, struct kv_lookup *at);
 int kv_table_walk(const struct kv_table *t, kv_visit visit, void *user);
 int kv_table_walk_bucket(const struct kv_table *t, uint32_t bucket, kv_visit visit, void *user);
 int kv_table_scan(const struct kv_table *t, uint64_t *cursor, kv_scan_cb visit, void *user);
-void kv_table_look_ahead(const struct kv_table *t,
-                         uint32_t bucket); /* for who goes on to the next ones */
+void kv_table_prefetch(const struct kv_table *t,
+                       uint32_t bucket); /* for who goes on to the next ones */
 
 /* Is a value of @len bytes at @at one that keeps its guard page? */
-bool kv_table_keeps_apart(const struct kv_table *t, const struct kv_place *at, size_t len);
+bool kv_table_keeps_guarded(const struct kv_table *t, const struct kv_lookup *at, size_t len);
 
 /* @slot holds a copy of the value in t->values, and is the table's from now on; it may be NULL below
  * KV_LARGE. @at is void afterwards, as after a removal. */
-int kv_table_put(struct kv_table *t, struct kv_place *at, const struct kv_pair *p,
+int kv_table_put(struct kv_table *t, struct kv_lookup *at, const struct kv_pair *p,
                  unsigned char *slot);
-int kv_table_remove(struct kv_table *t, const struct kv_place *at);
+int kv_table_remove(struct kv_table *t, const struct kv_lookup *at);
 int kv_table_clear(struct kv_table *t);
 
 struct kv_pair kv_node_pair(const struct kv_node *n);

@@ -56,7 +56,7 @@ struct kv_backend_ops
                    void *user);
     int (*read)(struct kv_backend *b, rguard_read_cb cb, void *user);
     /* Runs @body, which looks into the engine: see rguard_replica_read(). */
-    int (*look)(struct kv_backend *b, int (*body)(void *user), void *user);
+    int (*read_window)(struct kv_backend *b, int (*body)(void *user), void *user);
     void (*info)(struct kv_backend *b, struct kv_backend_info *info);
     /* Counters of its own for INFO, "name:value\r\n" each. */
     void (*counters)(struct kv_backend *b, char *buf, size_t cap);

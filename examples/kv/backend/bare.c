@@ -590,7 +590,7 @@ static void bare_close(struct kv_backend *b, void (*cb)(void *user), void *user)
 }
 
 /* Nothing protects a read here: a fault in it is the end. */
-static int bare_look(struct kv_backend *b, int (*body)(void *user), void *user)
+static int bare_read_window(struct kv_backend *b, int (*body)(void *user), void *user)
 {
     (void)b;
     return body(user);
@@ -603,6 +603,6 @@ const struct kv_backend_ops kv_backend_bare = {
     .propose = bare_propose,
     .read = bare_read,
     .info = bare_info,
-    .look = bare_look,
+    .read_window = bare_read_window,
     .counters = bare_counters,
 };

@@ -98,9 +98,9 @@ static void on_scrub(uv_timer_t *timer)
         (void)rguard_replica_read(b->replica, b->store->scrub, b->engine.user);
     }
     scrub_stats(b, &passes, &age_ns, &findings);
-    if (passes != b->scrub_passes && b->store->at_rest != NULL) {
+    if (passes != b->scrub_passes && b->store->after_scrub != NULL) {
         b->scrub_passes = passes;
-        b->store->at_rest(b->engine.user);
+        b->store->after_scrub(b->engine.user);
     }
 }
 
@@ -237,7 +237,7 @@ static int guarded_read(struct kv_backend *b, rguard_read_cb cb, void *user)
     return rguard_read_barrier(b->replica, cb, user);
 }
 
-static int guarded_look(struct kv_backend *b, int (*body)(void *user), void *user)
+static int guarded_read_window(struct kv_backend *b, int (*body)(void *user), void *user)
 {
     return rguard_replica_read(b->replica, body, user);
 }
@@ -307,7 +307,7 @@ const struct kv_backend_ops kv_backend_guarded = {
     .register_client = guarded_register_client,
     .propose_once = guarded_propose_once,
     .read = guarded_read,
-    .look = guarded_look,
+    .read_window = guarded_read_window,
     .info = guarded_info,
     .counters = guarded_counters,
     .members = guarded_members,

@@ -16,7 +16,7 @@
 #include <string.h>
 #include <sys/param.h>
 
-bool kv_is_due(const struct kv_run *r, const struct kv_pair *p)
+bool kv_is_expired(const struct kv_run *r, const struct kv_pair *p)
 {
     return p->deadline != 0 && p->deadline < r->now;
 }
@@ -28,67 +28,67 @@ void kv_lower_to(int64_t *soonest, int64_t deadline)
     }
 }
 
-bool kv_due_add(struct kv_due *due, struct kv_slice key)
+bool kv_expired_add(struct kv_expired_keys *expired, struct kv_slice key)
 {
-    if (due->n < KV_MAX_DUE) {
-        due->keys[due->n] =
-            (struct kv_slice){memcpy(due->bytes[due->n], key.data, key.len), key.len};
-        due->n++;
+    if (expired->n < KV_MAX_EXPIRED) {
+        expired->keys[expired->n] =
+            (struct kv_slice){memcpy(expired->bytes[expired->n], key.data, key.len), key.len};
+        expired->n++;
     }
-    return due->n < KV_MAX_DUE;
+    return expired->n < KV_MAX_EXPIRED;
 }
 
-static int find(struct kv_run *r, struct kv_slice key, struct kv_place *at)
+static int find(struct kv_run *r, struct kv_slice key, struct kv_lookup *at)
 {
-    return r->stage != NULL ? kv_stage_find(r->stage, key, at)
-                            : r->store->find(r->store->engine.user, key, at);
+    return r->wbuf != NULL ? kv_wbuf_find(r->wbuf, key, at)
+                           : r->store->find(r->store->engine.user, key, at);
 }
 
-static int copy(struct kv_run *r, const struct kv_place *at, void *to)
+static int copy(struct kv_run *r, const struct kv_lookup *at, void *to)
 {
-    return r->stage != NULL ? kv_stage_copy(r->stage, at, to)
-                            : r->store->copy(r->store->engine.user, at, to);
+    return r->wbuf != NULL ? kv_wbuf_copy(r->wbuf, at, to)
+                           : r->store->copy(r->store->engine.user, at, to);
 }
 
-bool kv_find(struct kv_run *r, struct kv_slice key, struct kv_place *at)
+bool kv_find(struct kv_run *r, struct kv_slice key, struct kv_lookup *at)
 {
     if (!r->logged) {
         RGUARD_FP_POINT("kv/read", "a read, before it looks into the table");
     }
     while (r->rc == 0 && (r->rc = find(r, key, at)) == 0) {
         r->effort += at->pair.value.len;
-        if (!kv_is_due(r, &at->pair)) {
-            kv_lower_to(&r->desk->soonest, at->pair.deadline);
-            return at->there;
+        if (!kv_is_expired(r, &at->pair)) {
+            kv_lower_to(&r->workspace->soonest, at->pair.deadline);
+            return at->exists;
         }
         if (!r->logged) {
-            (void)kv_due_add(&r->desk->due, key);
+            (void)kv_expired_add(&r->workspace->expired, key);
             break;
         }
         kv_remove(r, at);
     }
-    *at = (struct kv_place){.pair.key = key};
+    *at = (struct kv_lookup){.pair.key = key};
     return false;
 }
 
 /* Returns a checked copy of the value at @at, in a buffer that has room for @len bytes. */
-static char *buffer_for(struct kv_run *r, const struct kv_place *at, size_t len)
+static char *buffer_for(struct kv_run *r, const struct kv_lookup *at, size_t len)
 {
-    char *buffer = r->desk->value;
-    if (r->rc == 0 && r->stage != NULL && len > 0) {
-        r->rc = kv_stage_buffer(r->stage, at, len, &buffer);
-    } else if (r->rc == 0 && at->there) {
+    char *buffer = r->workspace->value;
+    if (r->rc == 0 && r->wbuf != NULL && len > 0) {
+        r->rc = kv_wbuf_value(r->wbuf, at, len, &buffer);
+    } else if (r->rc == 0 && at->exists) {
         r->rc = copy(r, at, buffer);
     }
     return buffer;
 }
 
-struct kv_slice kv_value(struct kv_run *r, const struct kv_place *at)
+struct kv_slice kv_value(struct kv_run *r, const struct kv_lookup *at)
 {
     return (struct kv_slice){buffer_for(r, at, at->pair.value.len), at->pair.value.len};
 }
 
-struct kv_slice kv_value_with(struct kv_run *r, const struct kv_place *at, size_t offset,
+struct kv_slice kv_value_with(struct kv_run *r, const struct kv_lookup *at, size_t offset,
                               struct kv_slice part)
 {
     const size_t had = at->pair.value.len, len = MAX(had, offset + part.len);
@@ -96,19 +96,19 @@ struct kv_slice kv_value_with(struct kv_run *r, const struct kv_place *at, size_
     char *buffer = buffer_for(r, at, len);
     memset(buffer + had, 0, gap);
     memcpy(buffer + offset, part.data, part.len);
-    if (r->stage != NULL) {
-        r->stage->work += gap + part.len;
+    if (r->wbuf != NULL) {
+        r->wbuf->work += gap + part.len;
     }
     return (struct kv_slice){buffer, len};
 }
 
-void kv_remove(struct kv_run *r, const struct kv_place *at)
+void kv_remove(struct kv_run *r, const struct kv_lookup *at)
 {
-    if (r->rc != 0 || !at->there) {
+    if (r->rc != 0 || !at->exists) {
         return;
     }
-    if (r->stage != NULL) {
-        kv_stage_remove(r->stage, at);
+    if (r->wbuf != NULL) {
+        kv_wbuf_remove(r->wbuf, at);
     } else {
         r->rc = r->store->remove(r->store->engine.user, at);
     }
@@ -116,8 +116,8 @@ void kv_remove(struct kv_run *r, const struct kv_place *at)
 
 void kv_clear(struct kv_run *r)
 {
-    if (r->stage != NULL) {
-        kv_stage_clear(r->stage);
+    if (r->wbuf != NULL) {
+        kv_wbuf_clear(r->wbuf);
     } else {
         r->rc = r->store->clear(r->store->engine.user);
     }
@@ -125,7 +125,7 @@ void kv_clear(struct kv_run *r)
 
 struct kv_engine_stats kv_stats(const struct kv_run *r)
 {
-    return r->stage != NULL ? r->stage->stats : r->store->stats(r->store->engine.user);
+    return r->wbuf != NULL ? r->wbuf->stats : r->store->stats(r->store->engine.user);
 }
 
 /* ---- limits ---------------------------------------------------------------------------------- */
@@ -151,28 +151,29 @@ bool kv_needs_wide(const struct kv_store *store, uint64_t pending)
            now.pages + pending > store->limits->pages / 2;
 }
 
-enum kv_result_code kv_try_put(struct kv_run *r, struct kv_place *at, struct kv_slice value,
+enum kv_result_code kv_try_put(struct kv_run *r, struct kv_lookup *at, struct kv_slice value,
                                int64_t deadline)
 {
     struct kv_store *store = r->store;
-    const struct kv_pair p = {at->pair.key, {value.data, kv_stray_length(value.len)}, deadline};
-    if (kv_is_due(r, &p)) {
+    const struct kv_pair p = {
+        at->pair.key, {value.data, kv_inject_wrong_length(value.len)}, deadline};
+    if (kv_is_expired(r, &p)) {
         kv_remove(r, at);
         return KV_OK;
     }
     struct kv_engine_stats after = kv_stats(r);
-    if (at->there) {
+    if (at->exists) {
         kv_count(&after, &at->pair, -1);
     }
     kv_count(&after, &p, 1);
-    const enum kv_result_code code = fits(r, !at->there, &after);
+    const enum kv_result_code code = fits(r, !at->exists, &after);
     if (code != KV_OK || r->rc != 0) {
         return code;
     }
     kv_lower_to(&store->soonest, deadline);
     r->effort += value.len;
-    if (r->stage != NULL) {
-        kv_stage_put(r->stage, at, &p);
+    if (r->wbuf != NULL) {
+        kv_wbuf_put(r->wbuf, at, &p);
     } else {
         r->rc = store->put(store->engine.user, at, &p, r->stored++ < KV_GUARDED_VALUES);
     }
@@ -183,18 +184,18 @@ static bool is_ok(struct kv_run *r, enum kv_result_code code)
 {
     if (code != KV_OK) {
         r->limited = true;
-        r->out.len = r->begun;
-        kv_say_result((void *)(uintptr_t)code, &r->out);
+        r->out.len = r->reply_start;
+        kv_reply_result((void *)(uintptr_t)code, &r->out);
     }
     return code == KV_OK;
 }
 
-bool kv_put(struct kv_run *r, struct kv_place *at, struct kv_slice value, int64_t deadline)
+bool kv_put(struct kv_run *r, struct kv_lookup *at, struct kv_slice value, int64_t deadline)
 {
     return kv_value_fits(r, value.len) && is_ok(r, kv_try_put(r, at, value, deadline));
 }
 
-bool kv_has_room(struct kv_run *r, uint64_t more_keys, uint64_t more_bytes)
+bool kv_has_space(struct kv_run *r, uint64_t more_keys, uint64_t more_bytes)
 {
     struct kv_engine_stats after = kv_stats(r);
     after.keys += more_keys;
@@ -222,14 +223,14 @@ bool kv_reply_fits(struct kv_run *r)
 void kv_spend(struct kv_run *r, uint64_t bytes)
 {
     r->effort += bytes;
-    if (r->stage != NULL) {
-        r->stage->work += bytes;
+    if (r->wbuf != NULL) {
+        r->wbuf->work += bytes;
     }
 }
 
 static uint64_t work_of(const struct kv_run *r)
 {
-    return r->atomic ? r->stage->work : r->effort;
+    return r->atomic ? r->wbuf->work : r->effort;
 }
 
 bool kv_work_fits(struct kv_run *r)
@@ -249,7 +250,7 @@ bool kv_may_go_on(struct kv_run *r)
 /* The error takes the place of what the command has said so far. */
 bool kv_refuse(struct kv_run *r, const char *error)
 {
-    r->out.len = r->begun;
+    r->out.len = r->reply_start;
     resp_error(&r->out, "%s", error);
     return false;
 }
@@ -259,9 +260,9 @@ bool kv_take_integer(struct kv_run *r, struct kv_slice word, int64_t *out)
     return kv_integer(word, out) || kv_refuse(r, KV_NO_INTEGER);
 }
 
-void kv_say_value(struct kv_run *r, const struct kv_place *at)
+void kv_reply_value(struct kv_run *r, const struct kv_lookup *at)
 {
-    if (!at->there) {
+    if (!at->exists) {
         resp_nothing(&r->out, r->resp3, '$');
         return;
     }
@@ -271,7 +272,7 @@ void kv_say_value(struct kv_run *r, const struct kv_place *at)
     }
 }
 
-void kv_say_done(struct kv_run *r)
+void kv_reply_done(struct kv_run *r)
 {
     if (r->command->variant == KV_IF_NEW) {
         resp_integer(&r->out, 1);
@@ -282,7 +283,7 @@ void kv_say_done(struct kv_run *r)
 
 #define UNTIL_UPGRADED "; more when every member has been up with release 0.2"
 
-void kv_say_result(const void *result, struct resp_out *out)
+void kv_reply_result(const void *result, struct resp_out *out)
 {
     switch (kv_result_code(result)) {
         case KV_OK:

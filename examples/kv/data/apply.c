@@ -28,18 +28,18 @@ static void *reserve(size_t len)
     return p;
 }
 
-struct kv_desk *kv_desk_new(void)
+struct kv_workspace *kv_workspace_new(void)
 {
-    return reserve(sizeof(struct kv_desk));
+    return reserve(sizeof(struct kv_workspace));
 }
 
-void kv_desk_free(struct kv_desk *desk)
+void kv_workspace_free(struct kv_workspace *workspace)
 {
-    if (desk != NULL && desk->stage != NULL) {
-        (void)munmap(desk->stage, sizeof *desk->stage);
+    if (workspace != NULL && workspace->wbuf != NULL) {
+        (void)munmap(workspace->wbuf, sizeof *workspace->wbuf);
     }
-    if (desk != NULL) {
-        (void)munmap(desk, sizeof *desk);
+    if (workspace != NULL) {
+        (void)munmap(workspace, sizeof *workspace);
     }
 }
 
@@ -59,24 +59,24 @@ static bool is_long(int64_t n)
 int kv_outgrows_incr(const struct kv_store *store, struct kv_slice key, bool *out)
 {
     void *user = store->engine.user;
-    struct kv_place at;
+    struct kv_lookup at;
     char text[24];
     int64_t n;
     int rc = store->check(user);
     if (rc != 0 || (rc = store->find(user, key, &at)) != 0) {
         return rc;
     }
-    *out = at.there && at.pair.value.len <= sizeof text &&
+    *out = at.exists && at.pair.value.len <= sizeof text &&
            (rc = store->copy(user, &at, text)) == 0 &&
            kv_integer((struct kv_slice){text, at.pair.value.len}, &n) && is_long(n);
     return rc;
 }
 
-static uintptr_t short_incr(struct kv_run *r, struct kv_place *at)
+static uintptr_t short_incr(struct kv_run *r, struct kv_lookup *at)
 {
     char text[24];
     int64_t n = 0;
-    if (at->there && (!kv_integer(kv_value(r, at), &n) || is_long(n))) {
+    if (at->exists && (!kv_integer(kv_value(r, at), &n) || is_long(n))) {
         return KV_NO_NUMBER;
     }
     const size_t len = (size_t)snprintf(text, sizeof text, "%" PRId64, ++n);
@@ -88,7 +88,7 @@ static uintptr_t short_incr(struct kv_run *r, struct kv_place *at)
 static uintptr_t run_short(struct kv_run *r, enum kv_op op, const void *cmd, unsigned n)
 {
     size_t cursor = KV_COMMAND_HEADER;
-    struct kv_place at;
+    struct kv_lookup at;
     if (op == KV_OP_FLUSH) {
         kv_clear(r);
         return KV_OK;
@@ -118,10 +118,10 @@ static bool may_run(const struct kv_run *r)
 
 static void run_step(struct kv_run *r)
 {
-    r->begun = r->out.len;
+    r->reply_start = r->out.len;
     r->command = kv_command_find(r->argv[0]);
     if (!may_run(r)) {
-        kv_say_result((void *)(uintptr_t)KV_MALFORMED, &r->out);
+        kv_reply_result((void *)(uintptr_t)KV_MALFORMED, &r->out);
     } else if (kv_work_fits(r) && kv_reply_fits(r) &&
                kv_command_takes(r->command, r->argv, r->argc, &r->out)) {
         r->command->run(r);
@@ -129,33 +129,33 @@ static void run_step(struct kv_run *r)
 }
 
 /* Replaces the whole reply by one error, which quotes that of the last command. */
-static void say_discarded(struct kv_run *r)
+static void reply_discarded(struct kv_run *r)
 {
     char reason[KV_MAX_ERROR];
-    const int len = (int)(r->out.len - r->begun - strlen("-\r\n"));
-    snprintf(reason, sizeof reason, "%.*s", len, r->out.data + r->begun + 1);
+    const int len = (int)(r->out.len - r->reply_start - strlen("-\r\n"));
+    snprintf(reason, sizeof reason, "%.*s", len, r->out.data + r->reply_start + 1);
     r->out.len = 0;
     resp_error(&r->out, "EXECABORT Transaction discarded because of: %s", reason);
 }
 
-static void begin_stage(struct kv_run *r)
+static void begin_write_buffer(struct kv_run *r)
 {
-    if (r->desk->stage == NULL && (r->desk->stage = reserve(sizeof *r->stage)) == NULL) {
+    if (r->workspace->wbuf == NULL && (r->workspace->wbuf = reserve(sizeof *r->wbuf)) == NULL) {
         r->rc = -ENOMEM;
         return;
     }
-    r->stage = r->desk->stage;
-    kv_stage_begin(r->stage, r->store);
+    r->wbuf = r->workspace->wbuf;
+    kv_wbuf_begin(r->wbuf, r->store);
 }
 
-static void end_stage(struct kv_run *r, bool dry)
+static void end_write_buffer(struct kv_run *r, bool dry)
 {
     if (r->rc == 0 && r->limited) {
-        say_discarded(r);
+        reply_discarded(r);
     } else if (r->rc == 0 && r->logged && !dry) {
-        r->rc = kv_stage_commit(r->stage, KV_GUARDED_VALUES);
+        r->rc = kv_wbuf_commit(r->wbuf, KV_GUARDED_VALUES);
     }
-    kv_stage_end(r->stage);
+    kv_wbuf_end(r->wbuf);
 }
 
 /* With @dry, the store is left as it is. */
@@ -166,38 +166,43 @@ static void run_transaction(struct kv_run *r, const char *bytes, bool dry)
     memcpy(&head, bytes, sizeof head);
     r->now = head.now;
     r->resp3 = (head.flags & KV_RESP3) != 0;
-    r->out = (struct resp_out){.data = r->desk->reply, .cap = sizeof r->desk->reply, .fixed = true};
-    r->argv = r->desk->argv;
+    r->out = (struct resp_out){
+        .data = r->workspace->reply, .cap = sizeof r->workspace->reply, .fixed = true};
+    r->argv = r->workspace->argv;
     r->atomic = (head.flags & KV_ATOMIC) != 0;
     if (r->rc == 0 && (r->atomic || dry)) {
-        begin_stage(r);
+        begin_write_buffer(r);
     }
     if (head.flags & KV_EXEC) {
         resp_array(&r->out, head.steps);
     }
-    for (unsigned i = 0; i < head.steps && r->rc == 0 && !(r->limited && r->stage != NULL); i++) {
-        r->argc = kv_step_read(&step, r->desk->argv);
+    for (unsigned i = 0; i < head.steps && r->rc == 0 && !(r->limited && r->wbuf != NULL); i++) {
+        r->argc = kv_step_read(&step, r->workspace->argv);
         run_step(r);
     }
-    if (r->stage != NULL) {
-        end_stage(r, dry);
+    if (r->wbuf != NULL) {
+        end_write_buffer(r, dry);
     }
-    r->desk->answer = (struct kv_answer){.len = (uint32_t)r->out.len};
+    r->workspace->answer = (struct kv_answer){.len = (uint32_t)r->out.len};
 }
 
-int kv_read(struct kv_store *store, struct kv_desk *desk, const void *transaction)
+int kv_read(struct kv_store *store, struct kv_workspace *workspace, const void *transaction)
 {
-    struct kv_run r = {.store = store, .desk = desk, .rc = store->check(store->engine.user)};
-    desk->due.n = 0;
-    desk->soonest = INT64_MAX;
+    struct kv_run r = {
+        .store = store, .workspace = workspace, .rc = store->check(store->engine.user)};
+    workspace->expired.n = 0;
+    workspace->soonest = INT64_MAX;
     run_transaction(&r, transaction, false);
     return r.rc;
 }
 
-int kv_dry_run(struct kv_store *store, struct kv_desk *desk, const void *transaction, bool *stops)
+int kv_dry_run(struct kv_store *store, struct kv_workspace *workspace, const void *transaction,
+               bool *stops)
 {
-    struct kv_run r = {
-        .store = store, .desk = desk, .logged = true, .rc = store->check(store->engine.user)};
+    struct kv_run r = {.store = store,
+                       .workspace = workspace,
+                       .logged = true,
+                       .rc = store->check(store->engine.user)};
     run_transaction(&r, transaction, true);
     *stops = r.limited;
     return r.rc;
@@ -206,10 +211,10 @@ int kv_dry_run(struct kv_store *store, struct kv_desk *desk, const void *transac
 int kv_apply(struct kv_store *store, const void *cmd, size_t len, void **result)
 {
     struct kv_run r = {.store = store,
-                       .desk = store->desk,
+                       .workspace = store->workspace,
                        .logged = true,
                        .rc = store->check(store->engine.user)};
-    struct kv_answer *answer = &r.desk->answer;
+    struct kv_answer *answer = &r.workspace->answer;
     enum kv_op op;
     unsigned n;
     if (r.rc != 0) {
@@ -217,7 +222,7 @@ int kv_apply(struct kv_store *store, const void *cmd, size_t len, void **result)
     }
     if (kv_command_check(cmd, len, &op, &n) == 0) {
         *result = (void *)run_short(&r, op, cmd, n);
-    } else if (kv_transaction_is_whole(cmd, len)) {
+    } else if (kv_transaction_is_valid(cmd, len)) {
         run_transaction(&r, cmd, false);
         memcpy(answer->bytes, r.out.data, answer->len <= sizeof answer->bytes ? answer->len : 0);
         *result = answer;

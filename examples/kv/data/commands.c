@@ -132,7 +132,7 @@ bool kv_command_takes(const struct kv_command *c, const struct kv_slice *argv, u
                       struct resp_out *out)
 {
     if (!kv_arity_fits(c, argc)) {
-        kv_say_arity(kv_lower(c->name), out);
+        kv_reply_arity(kv_lower(c->name), out);
         return false;
     }
     for (unsigned i = 0; (i = kv_next_key(c, argc, i)) != 0;) {
@@ -155,7 +155,7 @@ const char *kv_lower(const char *name)
     return lower;
 }
 
-void kv_say_arity(const char *name, struct resp_out *out)
+void kv_reply_arity(const char *name, struct resp_out *out)
 {
     resp_error(out, "ERR wrong number of arguments for '%s' command", name);
 }

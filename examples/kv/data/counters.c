@@ -18,7 +18,7 @@
 /* The variant is the sign. */
 void kv_incr(struct kv_run *r)
 {
-    struct kv_place at;
+    struct kv_lookup at;
     int64_t by = 1, n = 0;
     char text[24];
     if (r->argc == 3 && !kv_take_integer(r, r->argv[2], &by)) {
@@ -64,7 +64,7 @@ static struct kv_slice print_float(char text[FLOAT_BYTES], double x)
 /* Redis adds long doubles, which differ between x86-64 and arm64. Replicas must not. */
 void kv_incrbyfloat(struct kv_run *r)
 {
-    struct kv_place at;
+    struct kv_lookup at;
     double by, x = 0;
     char text[FLOAT_BYTES];
     if ((kv_find(r, r->argv[1], &at) && !take_float(r, kv_value(r, &at), &x)) ||

@@ -40,9 +40,9 @@ unsigned kv_traits(const struct kv_command *c, const struct kv_slice *argv, unsi
 unsigned kv_next_key(const struct kv_command *c, unsigned argc, unsigned i);
 /* As Redis spells a name. Valid until the next call. */
 const char *kv_lower(const char *name);
-void kv_say_arity(const char *name, struct resp_out *out);
+void kv_reply_arity(const char *name, struct resp_out *out);
 /* The reply for the result of a short command. */
-void kv_say_result(const void *result, struct resp_out *out);
+void kv_reply_result(const void *result, struct resp_out *out);
 
 /* The keys of a sound entry of either kind; @key NULL: all. @argv has room for KV_MAX_WORDS. */
 typedef void (*kv_key_cb)(void *user, const struct kv_command *c, const struct kv_slice *key);
@@ -50,20 +50,20 @@ void kv_each_key(const void *entry, struct kv_slice *argv, kv_key_cb visit, void
 
 bool kv_glob(struct kv_slice pattern, struct kv_slice text);
 
-#define KV_MAX_REPLY (32u << 20) /* beyond this, no further value is added */
-#define KV_MAX_ERROR 128u
-#define KV_MAX_DUE   1024u
+#define KV_MAX_REPLY   (32u << 20) /* beyond this, no further value is added */
+#define KV_MAX_ERROR   128u
+#define KV_MAX_EXPIRED 1024u
 
 /* Copies of keys whose deadline has passed. */
-struct kv_due
+struct kv_expired_keys
 {
     unsigned n;
-    struct kv_slice keys[KV_MAX_DUE];
-    char bytes[KV_MAX_DUE][KV_MAX_KEY];
+    struct kv_slice keys[KV_MAX_EXPIRED];
+    char bytes[KV_MAX_EXPIRED][KV_MAX_KEY];
 };
 
 /* False: it is full now. */
-bool kv_due_add(struct kv_due *due, struct kv_slice key);
+bool kv_expired_add(struct kv_expired_keys *expired, struct kv_slice key);
 
 /* Unless @deadline is later, or none. */
 void kv_lower_to(int64_t *soonest, int64_t deadline);
@@ -80,30 +80,31 @@ const struct kv_answer *kv_result_answer(const void *result);
 
 /* All the memory that a transaction may need, for a window may not allocate. It is address space
  * until it is used, and no part of the state. */
-struct kv_desk
+struct kv_workspace
 {
     struct kv_answer answer;
     int64_t soonest; /* deadline among the keys that a read has found */
-    struct kv_due due;
+    struct kv_expired_keys expired;
     struct kv_slice argv[KV_MAX_WORDS];
     char value[KV_MAX_VALUE];
     char reply[KV_MAX_REPLY + KV_MAX_TRANSACTION + KV_MAX_WORDS * KV_MAX_ERROR];
-    struct kv_stage *stage; /* The first transaction that needs it maps it. */
+    struct kv_wbuf *wbuf; /* The first transaction that needs it maps it. */
 };
 
-struct kv_desk *kv_desk_new(void);
-void kv_desk_free(struct kv_desk *desk);
+struct kv_workspace *kv_workspace_new(void);
+void kv_workspace_free(struct kv_workspace *workspace);
 
 /* An entry of the log. The whole reply of a transaction is on store->desk until the next one. */
 int kv_apply(struct kv_store *store, const void *cmd, size_t len, void **result);
 
 /* A transaction that only reads. Its reply is on @desk, and void if keys are due there: an entry has
  * to remove these first. */
-int kv_read(struct kv_store *store, struct kv_desk *desk, const void *transaction);
+int kv_read(struct kv_store *store, struct kv_workspace *workspace, const void *transaction);
 
 /* Runs an EXEC that lacks KV_ATOMIC without changing the store, in a read window. Sets *@stops if a
  * limit would stop it halfway. The error for the client is then the reply on @desk. */
-int kv_dry_run(struct kv_store *store, struct kv_desk *desk, const void *transaction, bool *stops);
+int kv_dry_run(struct kv_store *store, struct kv_workspace *workspace, const void *transaction,
+               bool *stops);
 
 /* Has @key a number that is too long for the short INCR? Inside a window. */
 int kv_outgrows_incr(const struct kv_store *store, struct kv_slice key, bool *out);

@@ -116,7 +116,7 @@ unsigned kv_transaction_version(const struct kv_transaction *head)
     return head->flags & KV_ATOMIC ? 2 : 1;
 }
 
-bool kv_transaction_is_whole(const void *bytes, size_t len)
+bool kv_transaction_is_valid(const void *bytes, size_t len)
 {
     struct kv_transaction head;
     size_t at = sizeof head;

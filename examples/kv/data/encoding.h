@@ -109,7 +109,7 @@ _Static_assert(sizeof(struct kv_transaction) == 16, "the head of a transaction")
 unsigned kv_transaction_version(const struct kv_transaction *head);
 
 /* Of its head and all lengths. */
-bool kv_transaction_is_whole(const void *bytes, size_t len);
+bool kv_transaction_is_valid(const void *bytes, size_t len);
 
 /* The words of the step at *@step, which is moved to the next one. Returns how many. */
 unsigned kv_step_read(const char **step, struct kv_slice *argv);

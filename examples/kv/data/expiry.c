@@ -19,7 +19,7 @@ bool kv_take_deadline(struct kv_run *r, struct kv_slice word, int form, int64_t 
     return true;
 }
 
-void kv_set_deadline(struct kv_run *r, struct kv_place *at, int64_t deadline)
+void kv_set_deadline(struct kv_run *r, struct kv_lookup *at, int64_t deadline)
 {
     if (deadline != 0 && deadline <= r->now) {
         kv_remove(r, at);
@@ -64,7 +64,7 @@ static bool allows(struct conditions c, int64_t old, int64_t deadline)
 void kv_expire(struct kv_run *r)
 {
     struct conditions c = {0};
-    struct kv_place at;
+    struct kv_lookup at;
     int64_t deadline;
     if (!take_conditions(r, &c) ||
         !kv_take_deadline(r, r->argv[2], r->command->variant, INT64_MIN, &deadline)) {
@@ -79,7 +79,7 @@ void kv_expire(struct kv_run *r)
 
 void kv_persist(struct kv_run *r)
 {
-    struct kv_place at;
+    struct kv_lookup at;
     const bool changes = kv_find(r, r->argv[1], &at) && at.pair.deadline != 0;
     if (changes) {
         kv_set_deadline(r, &at, 0);
@@ -90,9 +90,9 @@ void kv_persist(struct kv_run *r)
 void kv_ttl(struct kv_run *r)
 {
     const int form = r->command->variant;
-    struct kv_place at;
+    struct kv_lookup at;
     if (!kv_find(r, r->argv[1], &at) || at.pair.deadline == 0) {
-        resp_integer(&r->out, at.there ? -1 : -2);
+        resp_integer(&r->out, at.exists ? -1 : -2);
         return;
     }
     const int64_t ms = at.pair.deadline - (form & KV_AT ? 0 : r->now);

@@ -21,7 +21,7 @@ static __attribute__((noinline)) int descend(volatile char *above, unsigned dept
 }
 
 /* A value that was freed, through the pointer that somebody kept. */
-static void use_after_free(const struct kv_stray *s)
+static void use_after_free(const struct kv_fault_targets *s)
 {
     void *slot = NULL;
     if (rguard_alloc(s->values, 64, &slot) == 0 && rguard_free(s->values, slot) == 0) {
@@ -30,7 +30,7 @@ static void use_after_free(const struct kv_stray *s)
 }
 
 /* One byte too many: the terminator of a string. Found when the slot is freed. */
-static void canary_smash(const struct kv_stray *s)
+static void canary_smash(const struct kv_fault_targets *s)
 {
     void *slot = NULL;
     if (rguard_alloc(s->nodes, 40, &slot) == 0) {
@@ -39,37 +39,38 @@ static void canary_smash(const struct kv_stray *s)
     }
 }
 
-static bool is(const char *deed, const char *name)
+static bool is(const char *fault, const char *name)
 {
-    return strcmp(deed, name) == 0;
+    return strcmp(fault, name) == 0;
 }
 
-void kv_stray(const struct kv_stray *s)
+void kv_inject_fault(const struct kv_fault_targets *s)
 {
     RGUARD_FP_PLANT();
-    const char *deed = RGUARD_FP_TEXT("kv/stray", "a value was stored; the engine errs (faults.c)");
-    if (deed == NULL) {
+    const char *fault =
+        RGUARD_FP_TEXT("kv/stray", "a value was stored; the engine errs (faults.c)");
+    if (fault == NULL) {
         return;
     }
-    if (is(deed, "oob_read") && s->value != NULL) {
+    if (is(fault, "oob_read") && s->value != NULL) {
         (void)s->value[s->value_len];
-    } else if (is(deed, "use_after_free")) {
+    } else if (is(fault, "use_after_free")) {
         use_after_free(s);
-    } else if (is(deed, "canary_smash")) {
+    } else if (is(fault, "canary_smash")) {
         canary_smash(s);
-    } else if (is(deed, "sealed_write")) {
+    } else if (is(fault, "sealed_write")) {
         *s->sealed = 1;
-    } else if (is(deed, "undeclared_write")) {
+    } else if (is(fault, "undeclared_write")) {
         *s->elsewhere ^= 1;
-    } else if (is(deed, "stack_overflow")) {
+    } else if (is(fault, "stack_overflow")) {
         volatile char top[1] = {1};
         (void)descend(top, 1u << 20);
-    } else if (is(deed, "wild_pointer")) {
+    } else if (is(fault, "wild_pointer")) {
         *(volatile char *)(uintptr_t)(16 + (s->value_len & 7)) = 1;
     }
 }
 
-void kv_stray_in_value(rguard_arena *values, void *slot, size_t len)
+void kv_inject_in_value(rguard_arena *values, void *slot, size_t len)
 {
     if (slot != NULL &&
         RGUARD_FP_MUTATE("kv/apply", "a value was stored, the table does not know it yet",
@@ -79,14 +80,14 @@ void kv_stray_in_value(rguard_arena *values, void *slot, size_t len)
     }
 }
 
-size_t kv_stray_length(size_t len)
+size_t kv_inject_wrong_length(size_t len)
 {
     const bool errs = RGUARD_FP_IF(
         "kv/errs", "a wrong result, with all sums right: only the other replicas can tell");
     return errs && len > 0 ? len - 1 : len;
 }
 
-void kv_stray_at_rest(void *value, size_t len)
+void kv_inject_idle_damage(void *value, size_t len)
 {
     (void)RGUARD_FP_DAMAGE("kv/rest", "a value that nobody writes, after a scrub of all", 0, value,
                            len);

@@ -5,7 +5,7 @@
 #include <raftguard/guard.h>
 
 /* Where the deeds of kv/stray strike; see faults.c. */
-struct kv_stray
+struct kv_fault_targets
 {
     rguard_arena *nodes, *values;
     const volatile unsigned char *value; /* just stored; NULL: empty */
@@ -16,12 +16,12 @@ struct kv_stray
 
 /* kv/stray: oob_read, use_after_free, canary_smash, sealed_write, undeclared_write, stack_overflow,
  * wild_pointer; anything else does nothing. */
-void kv_stray(const struct kv_stray *s);
+void kv_inject_fault(const struct kv_fault_targets *s);
 /* kv/apply, on a slot of @values or NULL. */
-void kv_stray_in_value(rguard_arena *values, void *slot, size_t len);
+void kv_inject_in_value(rguard_arena *values, void *slot, size_t len);
 /* kv/errs: @len, or one less. */
-size_t kv_stray_length(size_t len);
+size_t kv_inject_wrong_length(size_t len);
 /* kv/rest */
-void kv_stray_at_rest(void *value, size_t len);
+void kv_inject_idle_damage(void *value, size_t len);
 
 #endif

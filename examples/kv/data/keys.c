@@ -17,7 +17,7 @@ void kv_del(struct kv_run *r)
 {
     int64_t n = 0;
     for (unsigned i = 1; i < r->argc; i++) {
-        struct kv_place at;
+        struct kv_lookup at;
         n += kv_find(r, r->argv[i], &at);
         kv_remove(r, &at);
     }
@@ -27,7 +27,7 @@ void kv_del(struct kv_run *r)
 static bool count(struct kv_run *r, int64_t *n)
 {
     for (unsigned i = 1; i < r->argc; i++) {
-        *n += kv_find(r, r->argv[i], &(struct kv_place){0});
+        *n += kv_find(r, r->argv[i], &(struct kv_lookup){0});
         if (!kv_may_go_on(r)) {
             return false;
         }
@@ -47,38 +47,38 @@ void kv_exists(struct kv_run *r)
 void kv_reap(struct kv_run *r)
 {
     if (count(r, &(int64_t){0})) {
-        kv_say_done(r);
+        kv_reply_done(r);
     }
 }
 
 void kv_type(struct kv_run *r)
 {
-    struct kv_place at;
+    struct kv_lookup at;
     resp_simple(&r->out, kv_find(r, r->argv[1], &at) ? "string" : "none");
 }
 
 void kv_rename(struct kv_run *r)
 {
     const struct kv_slice from = r->argv[1], to = r->argv[2];
-    struct kv_place at;
+    struct kv_lookup at;
     const bool taken = kv_find(r, to, &at);
     if (!kv_find(r, from, &at)) {
         resp_error(&r->out, "ERR no such key");
     } else if (taken && r->command->variant == KV_IF_NEW) {
         resp_integer(&r->out, 0);
-    } else if (taken || kv_has_room(r, 0, to.len - MIN(to.len, from.len))) {
+    } else if (taken || kv_has_space(r, 0, to.len - MIN(to.len, from.len))) {
         const struct kv_pair p = {to, kv_value(r, &at), at.pair.deadline};
         kv_remove(r, &at);
         (void)kv_find(r, to, &at);
         (void)kv_try_put(r, &at, p.value, p.deadline);
-        kv_say_done(r);
+        kv_reply_done(r);
     }
 }
 
 void kv_copy(struct kv_run *r)
 {
     const struct kv_slice from = r->argv[1], to = r->argv[2];
-    struct kv_place at;
+    struct kv_lookup at;
     for (unsigned i = 3; i < r->argc; i++) {
         if (!kv_is_word(r->argv[i], "REPLACE")) {
             resp_error(&r->out, KV_SYNTAX);
@@ -89,9 +89,9 @@ void kv_copy(struct kv_run *r)
         resp_error(&r->out, "ERR source and destination objects are the same");
         return;
     }
-    const bool there = kv_find(r, from, &at);
+    const bool exists = kv_find(r, from, &at);
     const struct kv_pair p = {to, kv_value(r, &at), at.pair.deadline};
-    if (!there || (kv_find(r, to, &at) && r->argc == 3)) {
+    if (!exists || (kv_find(r, to, &at) && r->argc == 3)) {
         resp_integer(&r->out, 0);
     } else if (kv_put(r, &at, p.value, p.deadline)) {
         resp_integer(&r->out, 1);
@@ -113,7 +113,7 @@ void kv_flush(struct kv_run *r)
         return;
     }
     kv_clear(r);
-    kv_say_done(r);
+    kv_reply_done(r);
 }
 
 struct listing
@@ -132,11 +132,11 @@ static bool list_key(void *user, const struct kv_pair *p)
     struct listing *l = user;
     struct kv_run *r = l->run;
     kv_spend(r, p->key.len + KV_PAIR_BYTES);
-    if (r->out.len > KV_MAX_REPLY || r->desk->due.n == KV_MAX_DUE) {
+    if (r->out.len > KV_MAX_REPLY || r->workspace->expired.n == KV_MAX_EXPIRED) {
         l->left = 0; /* this reply is void */
     } else if (!l->other_type && kv_glob(l->pattern, p->key)) {
-        if (kv_is_due(r, p)) {
-            (void)kv_due_add(&r->desk->due, p->key);
+        if (kv_is_expired(r, p)) {
+            (void)kv_expired_add(&r->workspace->expired, p->key);
         } else {
             resp_bulk(&r->out, p->key.data, p->key.len);
             l->listed++;
@@ -159,7 +159,7 @@ static bool list_more(struct kv_run *r, struct listing *l)
 /* What stands before the keys is known only after them. */
 static void put_head(struct kv_run *r, const struct listing *l, bool with_cursor)
 {
-    char bytes[64], cursor[24], *keys = r->out.data + r->begun;
+    char bytes[64], cursor[24], *keys = r->out.data + r->reply_start;
     struct resp_out head = {.data = bytes, .cap = sizeof bytes, .fixed = true};
     if (with_cursor) {
         snprintf(cursor, sizeof cursor, "%" PRIu64, l->cursor);
@@ -167,7 +167,7 @@ static void put_head(struct kv_run *r, const struct listing *l, bool with_cursor
         resp_string(&head, cursor);
     }
     resp_array(&head, l->listed);
-    memmove(keys + head.len, keys, r->out.len - r->begun);
+    memmove(keys + head.len, keys, r->out.len - r->reply_start);
     memcpy(keys, head.data, head.len);
     r->out.len += head.len;
 }

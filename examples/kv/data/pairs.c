@@ -66,7 +66,7 @@ uint64_t kv_hash(struct kv_slice key)
     return hash(1, key.data, key.len);
 }
 
-uint64_t kv_share(const struct kv_pair *p)
+uint64_t kv_pair_digest(const struct kv_pair *p)
 {
     const uint64_t h = hash(kv_hash(p->key), p->value.data, p->value.len);
     return p->deadline != 0 ? hash(h, &p->deadline, sizeof p->deadline) : h;
@@ -120,7 +120,7 @@ static int parse_pair(struct kv_source *from, const struct kv_sink *to, char *ro
     }
     const struct kv_pair p = {
         {room, head.key_len}, {room + head.key_len, head.value_len}, head.deadline};
-    *digest += kv_share(&p);
+    *digest += kv_pair_digest(&p);
     return to != NULL ? to->pair(to->user, &p) : 0;
 }
 

@@ -23,7 +23,7 @@ struct kv_engine_stats
 
 /* @sign: 1 for a pair that comes, -1 for one that goes. */
 void kv_count(struct kv_engine_stats *stats, const struct kv_pair *p, int sign);
-uint64_t kv_share(const struct kv_pair *p);
+uint64_t kv_pair_digest(const struct kv_pair *p);
 uint64_t kv_hash(struct kv_slice key);
 
 #define KV_HAS_DEADLINE 0x80000000u /* in the length of a key */

@@ -29,14 +29,14 @@ struct kv_engine_limits
 };
 
 /* Where a key is, or would be. Valid until the next change. */
-struct kv_place
+struct kv_lookup
 {
-    bool there;
+    bool exists;
     struct kv_pair pair; /* with the key that was asked for; copy() checks the value's bytes */
     uint32_t bucket;     /* these are the arena's */
     uint64_t *link;
     struct kv_node *node;
-    struct kv_staged *staged; /* Only kv_stage_find() sets this. */
+    struct kv_wbuf_key *buffered; /* Only kv_wbuf_find() sets this. */
 };
 
 /* False: enough. A few more pairs may follow. */
@@ -49,7 +49,7 @@ struct kv_store
     const char *name;
     struct rguard_engine engine;
     const struct kv_engine_limits *limits;
-    struct kv_desk *desk; /* for kv_apply() */
+    struct kv_workspace *workspace; /* for kv_apply() */
     int64_t soonest; /* no part of the state: lowered by each deadline that is set, for the sweep */
 
     /* NULL, or called when the replica has locked @dir, before it starts. */
@@ -59,20 +59,20 @@ struct kv_store
     /* Once in a window, before the calls that follow. */
     int (*check)(void *user);
     struct kv_engine_stats (*stats)(void *user);
-    int (*find)(void *user, struct kv_slice key, struct kv_place *at);
-    int (*copy)(void *user, const struct kv_place *at, void *to);
+    int (*find)(void *user, struct kv_slice key, struct kv_lookup *at);
+    int (*copy)(void *user, const struct kv_lookup *at, void *to);
     /* Goes on from *@cursor, which is 0 at the beginning and at the end. A pair that is there all the
      * time is visited at least once, even if the cursors come from different replicas. */
     int (*scan)(void *user, uint64_t *cursor, kv_scan_cb visit, void *visitor);
 
     /* No byte of @p lies in the store. Without @guarded, a small value meets no guard page. */
-    int (*put)(void *user, struct kv_place *at, const struct kv_pair *p, bool guarded);
-    int (*remove)(void *user, const struct kv_place *at);
+    int (*put)(void *user, struct kv_lookup *at, const struct kv_pair *p, bool guarded);
+    int (*remove)(void *user, const struct kv_lookup *at);
     int (*clear)(void *user);
 
     /* As their namesakes in arena/engine.h; at_rest may be NULL. */
     uint64_t (*digest_memory)(void *user);
-    void (*at_rest)(void *user);
+    void (*after_scrub)(void *user);
     /* NULL, or a read that checks a little more of what lies outside the arenas. */
     int (*scrub)(void *user);
 };

@@ -63,54 +63,54 @@ static bool take_time(struct kv_run *r, const struct options *o, int64_t *deadli
 
 void kv_get(struct kv_run *r)
 {
-    struct kv_place at;
+    struct kv_lookup at;
     (void)kv_find(r, r->argv[1], &at);
-    kv_say_value(r, &at);
+    kv_reply_value(r, &at);
 }
 
 void kv_mget(struct kv_run *r)
 {
     resp_array(&r->out, r->argc - 1);
     for (unsigned i = 1; i < r->argc && kv_reply_fits(r); i++) {
-        struct kv_place at;
+        struct kv_lookup at;
         (void)kv_find(r, r->argv[i], &at);
-        kv_say_value(r, &at);
+        kv_reply_value(r, &at);
     }
 }
 
 void kv_getdel(struct kv_run *r)
 {
-    struct kv_place at;
+    struct kv_lookup at;
     (void)kv_find(r, r->argv[1], &at);
-    kv_say_value(r, &at);
+    kv_reply_value(r, &at);
     kv_remove(r, &at);
 }
 
 void kv_getex(struct kv_run *r)
 {
     struct options o;
-    struct kv_place at;
+    struct kv_lookup at;
     int64_t deadline = 0;
     if (!take_options(r, 2, TIMES | BIT(PERSIST), &o) ||
         (kv_find(r, r->argv[1], &at) && !take_time(r, &o, &deadline))) {
         return;
     }
-    kv_say_value(r, &at);
-    if (at.there && o.given != 0) {
+    kv_reply_value(r, &at);
+    if (at.exists && o.given != 0) {
         kv_set_deadline(r, &at, deadline);
     }
 }
 
 static void set(struct kv_run *r, struct kv_slice value, const struct options *o)
 {
-    struct kv_place at;
+    struct kv_lookup at;
     int64_t deadline;
     if (!take_time(r, o, &deadline)) {
         return;
     }
     const bool wanted = !(o->given & BIT(kv_find(r, r->argv[1], &at) ? NX : XX));
     if (o->given & BIT(GET)) {
-        kv_say_value(r, &at);
+        kv_reply_value(r, &at);
     } else if (wanted) {
         resp_simple(&r->out, "OK");
     } else {
@@ -145,9 +145,9 @@ void kv_mset(struct kv_run *r)
 {
     const bool if_new = r->command->variant == KV_IF_NEW;
     uint64_t keys = 0, bytes = 0;
-    struct kv_place at;
+    struct kv_lookup at;
     if (r->argc % 2 == 0) {
-        kv_say_arity(kv_lower(r->command->name), &r->out);
+        kv_reply_arity(kv_lower(r->command->name), &r->out);
         return;
     }
     for (unsigned i = 1; i < r->argc; i += 2) {
@@ -159,31 +159,31 @@ void kv_mset(struct kv_run *r)
             resp_integer(&r->out, 0);
             return;
         }
-        keys += !at.there;
-        bytes += at.there ? len - MIN(len, at.pair.value.len) : r->argv[i].len + len;
+        keys += !at.exists;
+        bytes += at.exists ? len - MIN(len, at.pair.value.len) : r->argv[i].len + len;
     }
-    if (!kv_has_room(r, keys, bytes)) {
+    if (!kv_has_space(r, keys, bytes)) {
         return;
     }
     for (unsigned i = 1; i < r->argc; i += 2) {
         (void)kv_find(r, r->argv[i], &at);
         (void)kv_try_put(r, &at, r->argv[i + 1], 0);
     }
-    kv_say_done(r);
+    kv_reply_done(r);
 }
 
 /* ---- parts of values ------------------------------------------------------------------------- */
 
 void kv_strlen(struct kv_run *r)
 {
-    struct kv_place at;
+    struct kv_lookup at;
     (void)kv_find(r, r->argv[1], &at);
     resp_integer(&r->out, (int64_t)at.pair.value.len);
 }
 
 void kv_getrange(struct kv_run *r)
 {
-    struct kv_place at;
+    struct kv_lookup at;
     int64_t from, to;
     if (!kv_take_integer(r, r->argv[2], &from) || !kv_take_integer(r, r->argv[3], &to)) {
         return;
@@ -198,7 +198,7 @@ void kv_getrange(struct kv_run *r)
               backwards || to < from ? 0 : (size_t)(to - from + 1));
 }
 
-static void overwrite(struct kv_run *r, struct kv_place *at, uint64_t offset, struct kv_slice part)
+static void overwrite(struct kv_run *r, struct kv_lookup *at, uint64_t offset, struct kv_slice part)
 {
     if (!kv_value_fits(r, offset + part.len)) {
         return;
@@ -211,7 +211,7 @@ static void overwrite(struct kv_run *r, struct kv_place *at, uint64_t offset, st
 
 void kv_setrange(struct kv_run *r)
 {
-    struct kv_place at;
+    struct kv_lookup at;
     int64_t offset;
     if (!kv_take_integer(r, r->argv[2], &offset)) {
         return;
@@ -228,7 +228,7 @@ void kv_setrange(struct kv_run *r)
 
 void kv_append(struct kv_run *r)
 {
-    struct kv_place at;
+    struct kv_lookup at;
     (void)kv_find(r, r->argv[1], &at);
     overwrite(r, &at, at.pair.value.len, r->argv[2]);
 }

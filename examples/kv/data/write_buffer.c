@@ -23,7 +23,7 @@
 /* This much of each array stays in memory. Any page size divides it. */
 #define KEPT_BYTES ((uintptr_t)1 << 20)
 
-void kv_stage_begin(struct kv_stage *s, const struct kv_store *store)
+void kv_wbuf_begin(struct kv_wbuf *s, const struct kv_store *store)
 {
     s->store = store;
     s->stats = store->stats(store->engine.user);
@@ -32,12 +32,12 @@ void kv_stage_begin(struct kv_stage *s, const struct kv_store *store)
 }
 
 /* Returns NULL if the stage does not have @key. Then *@link is where it belongs, or NULL at the root. */
-static struct kv_staged *search(struct kv_stage *s, struct kv_slice key, uint32_t **link)
+static struct kv_wbuf_key *search(struct kv_wbuf *s, struct kv_slice key, uint32_t **link)
 {
     uint64_t hash = kv_hash(key);
     *link = NULL;
     for (uint32_t i = 0; s->n_keys > 0 && (*link == NULL || i != 0); i = **link, hash >>= 1) {
-        struct kv_staged *k = &s->keys[i];
+        struct kv_wbuf_key *k = &s->keys[i];
         if (k->pair.key.len == key.len && memcmp(k->pair.key.data, key.data, key.len) == 0) {
             return k;
         }
@@ -46,31 +46,32 @@ static struct kv_staged *search(struct kv_stage *s, struct kv_slice key, uint32_
     return NULL;
 }
 
-int kv_stage_find(struct kv_stage *s, struct kv_slice key, struct kv_place *at)
+int kv_wbuf_find(struct kv_wbuf *s, struct kv_slice key, struct kv_lookup *at)
 {
     uint32_t *link;
-    struct kv_staged *k = search(s, key, &link);
+    struct kv_wbuf_key *k = search(s, key, &link);
     if (k == NULL) {
-        struct kv_place stored = {.pair.key = key};
+        struct kv_lookup stored = {.pair.key = key};
         int rc = s->cleared ? 0 : s->store->find(s->store->engine.user, key, &stored);
         if (rc != 0) {
             return rc;
         }
-        RGUARD_ASSERT(s->n_keys < KV_STAGE_KEYS);
+        RGUARD_ASSERT(s->n_keys < KV_WBUF_KEYS);
         if (link != NULL) {
             *link = s->n_keys;
         }
         k = &s->keys[s->n_keys++];
-        *k = (struct kv_staged){.pair = stored.pair, .node = stored.node, .there = stored.there};
+        *k =
+            (struct kv_wbuf_key){.pair = stored.pair, .node = stored.node, .exists = stored.exists};
         s->work += stored.pair.value.len;
     }
-    *at = (struct kv_place){.there = k->there, .pair = k->pair, .staged = k};
+    *at = (struct kv_lookup){.exists = k->exists, .pair = k->pair, .buffered = k};
     return 0;
 }
 
-int kv_stage_copy(const struct kv_stage *s, const struct kv_place *at, void *to)
+int kv_wbuf_copy(const struct kv_wbuf *s, const struct kv_lookup *at, void *to)
 {
-    const struct kv_staged *k = at->staged;
+    const struct kv_wbuf_key *k = at->buffered;
     if (k->pair.value.len == 0) {
         return 0;
     }
@@ -78,27 +79,27 @@ int kv_stage_copy(const struct kv_stage *s, const struct kv_place *at, void *to)
         memcpy(to, k->pair.value.data, k->pair.value.len);
         return 0;
     }
-    const struct kv_place stored = {.there = true, .pair = k->pair, .node = k->node};
+    const struct kv_lookup stored = {.exists = true, .pair = k->pair, .node = k->node};
     return s->store->copy(s->store->engine.user, &stored, to);
 }
 
-static char *take_bytes(struct kv_stage *s, size_t len)
+static char *take_bytes(struct kv_wbuf *s, size_t len)
 {
     RGUARD_ASSERT(len <= sizeof s->bytes - s->n_bytes);
     s->n_bytes += len;
     return s->bytes + s->n_bytes - len;
 }
 
-static char *buffer_of(const struct kv_staged *k)
+static char *buffer_of(const struct kv_wbuf_key *k)
 {
     return (char *)(uintptr_t)k->pair.value.data;
 }
 
-void kv_stage_put(struct kv_stage *s, const struct kv_place *at, const struct kv_pair *p)
+void kv_wbuf_put(struct kv_wbuf *s, const struct kv_lookup *at, const struct kv_pair *p)
 {
-    struct kv_staged *k = at->staged;
+    struct kv_wbuf_key *k = at->buffered;
     const size_t len = p->value.len;
-    kv_stage_remove(s, at);
+    kv_wbuf_remove(s, at);
     if (k->room == 0 || k->room < len) {
         k->pair.value.data = take_bytes(s, len);
         k->room = (uint32_t)len;
@@ -109,24 +110,24 @@ void kv_stage_put(struct kv_stage *s, const struct kv_place *at, const struct kv
     }
     k->pair.value.len = len;
     k->pair.deadline = p->deadline;
-    k->there = true;
+    k->exists = true;
     kv_count(&s->stats, &k->pair, 1);
 }
 
 /* The key keeps its buffer for a later value. */
-void kv_stage_remove(struct kv_stage *s, const struct kv_place *at)
+void kv_wbuf_remove(struct kv_wbuf *s, const struct kv_lookup *at)
 {
-    struct kv_staged *k = at->staged;
-    if (k->there) {
+    struct kv_wbuf_key *k = at->buffered;
+    if (k->exists) {
         kv_count(&s->stats, &k->pair, -1);
     }
     k->pair.value.len = 0;
     k->pair.deadline = 0;
-    k->there = false;
+    k->exists = false;
     k->changed = true;
 }
 
-void kv_stage_clear(struct kv_stage *s)
+void kv_wbuf_clear(struct kv_wbuf *s)
 {
     s->stats = (struct kv_engine_stats){0};
     s->n_keys = 0;
@@ -134,15 +135,15 @@ void kv_stage_clear(struct kv_stage *s)
 }
 
 /* A buffer that grows is doubled, so that a run of APPENDs moves each byte only a few times. */
-int kv_stage_buffer(struct kv_stage *s, const struct kv_place *at, size_t len, char **out)
+int kv_wbuf_value(struct kv_wbuf *s, const struct kv_lookup *at, size_t len, char **out)
 {
-    struct kv_staged *k = at->staged;
+    struct kv_wbuf_key *k = at->buffered;
     const size_t has = k->pair.value.len;
     RGUARD_ASSERT(len > 0 && len >= has && len <= KV_MAX_VALUE);
     if (k->room < len) {
         const size_t room = len > has ? MIN(2 * len, KV_MAX_VALUE) : len;
         char *buffer = take_bytes(s, room);
-        int rc = kv_stage_copy(s, at, buffer);
+        int rc = kv_wbuf_copy(s, at, buffer);
         if (rc != 0) {
             return rc;
         }
@@ -154,21 +155,21 @@ int kv_stage_buffer(struct kv_stage *s, const struct kv_place *at, size_t len, c
     return 0;
 }
 
-int kv_stage_commit(const struct kv_stage *s, unsigned guarded)
+int kv_wbuf_commit(const struct kv_wbuf *s, unsigned guarded)
 {
     const struct kv_store *store = s->store;
     void *user = store->engine.user;
     unsigned stored = 0;
     int rc = s->cleared ? store->clear(user) : 0;
     for (uint32_t i = 0; i < s->n_keys && rc == 0; i++) {
-        const struct kv_staged *k = &s->keys[i];
-        struct kv_place at;
+        const struct kv_wbuf_key *k = &s->keys[i];
+        struct kv_lookup at;
         if (!k->changed || (rc = store->find(user, k->pair.key, &at)) != 0) {
             continue;
         }
-        if (k->there) {
+        if (k->exists) {
             rc = store->put(user, &at, &k->pair, stored++ < guarded);
-        } else if (at.there) {
+        } else if (at.exists) {
             rc = store->remove(user, &at);
         }
     }
@@ -184,7 +185,7 @@ static void release(void *array, size_t used)
     }
 }
 
-void kv_stage_end(struct kv_stage *s)
+void kv_wbuf_end(struct kv_wbuf *s)
 {
     release(s->keys, s->n_keys * sizeof *s->keys);
     release(s->bytes, s->n_bytes);

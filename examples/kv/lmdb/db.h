@@ -47,7 +47,7 @@ struct db
     char path[PATH_MAX];
     int state_fd;
     MDB_env *env;
-    MDB_dbi dbi, seats;     /* apart, for FLUSHALL keeps the answers to clients */
+    MDB_dbi dbi, sessions;  /* apart, for FLUSHALL keeps the answers to clients */
     MDB_dbi sums;           /* This is the checksum index that records.c describes. */
     MDB_txn *batch, *entry; /* the second is nested in the first, which is always open */
     atomic_bool committing; /* A signal handler reads this. */

@@ -52,17 +52,17 @@ int db_checked(int rc)
 /* ---- the checksum index ---------------------------------------------------------------------- */
 
 /* Returns the index's key for @name. Its bytes are in @room. */
-static MDB_val index_key(const struct name *name, unsigned char room[NAME_BYTES])
+static MDB_val index_key(const struct name *name, unsigned char buffer[NAME_BYTES])
 {
-    memcpy(room, name->bytes, name->len);
-    room[0] = name->bytes[0] ^ ('a' ^ 'A');
-    return (MDB_val){name->len, room};
+    memcpy(buffer, name->bytes, name->len);
+    buffer[0] = name->bytes[0] ^ ('a' ^ 'A');
+    return (MDB_val){name->len, buffer};
 }
 
 static int index_put(struct db *db, MDB_txn *txn, const struct name *name, uint32_t sum)
 {
-    unsigned char room[NAME_BYTES];
-    MDB_val key = index_key(name, room), value = {sizeof sum, &sum};
+    unsigned char buffer[NAME_BYTES];
+    MDB_val key = index_key(name, buffer), value = {sizeof sum, &sum};
     db->batch_bytes += NODE_BYTES + name->len;
     return db_checked(mdb_put(txn, db->sums, &key, &value, 0));
 }
@@ -77,8 +77,8 @@ static bool is_sum_of(MDB_val sum, const MDB_val *record)
 static bool index_agrees(const struct db *db, MDB_txn *txn, const struct name *name,
                          const MDB_val *record)
 {
-    unsigned char room[NAME_BYTES];
-    MDB_val key = index_key(name, room), sum;
+    unsigned char buffer[NAME_BYTES];
+    MDB_val key = index_key(name, buffer), sum;
     const int rc = mdb_get(txn, db->sums, &key, &sum);
     return record == NULL ? rc == MDB_NOTFOUND : rc == 0 && is_sum_of(sum, record);
 }
@@ -88,13 +88,13 @@ static bool index_agrees(const struct db *db, MDB_txn *txn, const struct name *n
 static bool index_follows(MDB_cursor *index, MDB_cursor_op op, const struct name *from,
                           const struct name *name, const MDB_val *record)
 {
-    unsigned char room[2][NAME_BYTES];
-    MDB_val key = op == MDB_SET_RANGE ? index_key(from, room[0]) : (MDB_val){0}, sum;
+    unsigned char buffer[2][NAME_BYTES];
+    MDB_val key = op == MDB_SET_RANGE ? index_key(from, buffer[0]) : (MDB_val){0}, sum;
     const int rc = mdb_cursor_get(index, &key, &sum, op);
     if (rc != 0 || record == NULL) {
         return rc == MDB_NOTFOUND && record == NULL;
     }
-    const MDB_val wanted = index_key(name, room[1]);
+    const MDB_val wanted = index_key(name, buffer[1]);
     return key.mv_size == wanted.mv_size && memcmp(key.mv_data, wanted.mv_data, key.mv_size) == 0 &&
            is_sum_of(sum, record);
 }
@@ -283,7 +283,7 @@ static void add(struct counters *c, struct kv_pair p, int sign, uint64_t share)
 
 void db_count(struct counters *c, struct kv_pair p, int sign)
 {
-    add(c, p, sign, (uint64_t)sign * kv_share(&p));
+    add(c, p, sign, (uint64_t)sign * kv_pair_digest(&p));
 }
 
 /* ---- checks of a whole file ------------------------------------------------------------------ */
@@ -361,23 +361,23 @@ static int store_pair(struct db *db, const struct name *name, struct kv_pair p)
         return rc;
     }
     p.value.data = memcpy(slot, p.value.data, p.value.len);
-    const struct kv_stray victims = {.nodes = db->arenas[COUNTERS],
-                                     .values = db->arenas[VALUES],
-                                     .value = slot,
-                                     .value_len = p.value.len,
-                                     .sealed = (volatile char *)db->limits,
-                                     .elsewhere = (volatile char *)db->limits};
-    kv_stray_in_value(db->arenas[VALUES], slot, p.value.len);
+    const struct kv_fault_targets targets = {.nodes = db->arenas[COUNTERS],
+                                             .values = db->arenas[VALUES],
+                                             .value = slot,
+                                             .value_len = p.value.len,
+                                             .sealed = (volatile char *)db->limits,
+                                             .elsewhere = (volatile char *)db->limits};
+    kv_inject_in_value(db->arenas[VALUES], slot, p.value.len);
     rc = put(db, db->entry, *name, p, sum);
-    kv_stray(&victims);
+    kv_inject_fault(&targets);
     return rc != 0 ? rc : rguard_free(db->arenas[VALUES], slot);
 }
 
-static int put_pair(void *user, struct kv_place *at, const struct kv_pair *p, bool guarded)
+static int put_pair(void *user, struct kv_lookup *at, const struct kv_pair *p, bool guarded)
 {
     struct db *db = user;
     const struct name name = name_of(p->key);
-    if (at->there) {
+    if (at->exists) {
         account(db, &name, at->pair, -1);
     }
     account(db, &name, *p, 1);
@@ -385,12 +385,12 @@ static int put_pair(void *user, struct kv_place *at, const struct kv_pair *p, bo
                                        : put(db, db->entry, name, *p, sum_of(&name, *p));
 }
 
-static int remove_pair(void *user, const struct kv_place *at)
+static int remove_pair(void *user, const struct kv_lookup *at)
 {
     struct db *db = user;
     struct name name = name_of(at->pair.key);
-    unsigned char room[NAME_BYTES];
-    MDB_val key = {name.len, name.bytes}, in_index = index_key(&name, room);
+    unsigned char buffer[NAME_BYTES];
+    MDB_val key = {name.len, name.bytes}, in_index = index_key(&name, buffer);
     account(db, &name, at->pair, -1);
     db->batch_bytes += PAGE;
     db->batch_changes++;
@@ -418,18 +418,18 @@ static struct kv_engine_stats stats(void *user)
     return db_stats(((const struct db *)user)->counters);
 }
 
-static int find(void *user, struct kv_slice key, struct kv_place *at)
+static int find(void *user, struct kv_slice key, struct kv_lookup *at)
 {
     const struct db *db = user;
-    *at = (struct kv_place){.there = false};
+    *at = (struct kv_lookup){.exists = false};
     int rc = get(db, db->entry != NULL ? db->entry : db->batch, name_of(key), &at->pair);
-    at->there = rc == 0;
+    at->exists = rc == 0;
     at->pair.key = key;
     return rc == -ENOENT ? 0 : rc;
 }
 
 /* find() has checked it. */
-static int copy(void *user, const struct kv_place *at, void *to)
+static int copy(void *user, const struct kv_lookup *at, void *to)
 {
     (void)user;
     memcpy(to, at->pair.value.data, at->pair.value.len);
@@ -472,18 +472,18 @@ static int scan(void *user, uint64_t *cursor, kv_scan_cb visit, void *visitor)
     return 0;
 }
 
-static int add_share(void *user, struct kv_pair p)
+static int add_digest(void *user, struct kv_pair p)
 {
-    *(uint64_t *)user += kv_share(&p);
+    *(uint64_t *)user += kv_pair_digest(&p);
     return 0;
 }
 
-static uint64_t digest_anew(void *user)
+static uint64_t recompute_digest(void *user)
 {
     const struct db *db = user;
     struct name from = FIRST_NAME;
     uint64_t sum = 0;
-    (void)db_walk(db, db->batch, &from, add_share, &sum); /* what is missed is a difference, too */
+    (void)db_walk(db, db->batch, &from, add_digest, &sum); /* what is missed is a difference, too */
     return sum;
 }
 
@@ -509,7 +509,7 @@ void db_restart_scrub(struct db *db)
 }
 
 /* For failpoint kv/rest: the value at @name changes in the database, and its sum does not. */
-static int rot(struct db *db, const struct name *name)
+static int inject_damage(struct db *db, const struct name *name)
 {
     unsigned char key[KV_MAX_KEY], value[PAGE];
     struct kv_pair p;
@@ -519,7 +519,7 @@ static int rot(struct db *db, const struct name *name)
     const uint32_t sum = sum_of(name, p);
     p.key.data = memcpy(key, p.key.data, p.key.len);
     p.value.data = memcpy(value, p.value.data, p.value.len);
-    kv_stray_at_rest(value, p.value.len);
+    kv_inject_idle_damage(value, p.value.len);
     return sum_of(name, p) != sum ? put(db, db->batch, *name, p, sum) : 0;
 }
 
@@ -544,7 +544,7 @@ static int scrub(void *user)
     }
     c = (struct check){.at = FIRST_NAME, .spent = SCRUB_BYTES}; /* This stops at the first pair. */
     return rguard_fp_armed() != 0 && db_walk(db, db->batch, &c.at, scrub_pair, &c) > 0
-               ? rot(db, &c.at)
+               ? inject_damage(db, &c.at)
                : 0;
 }
 
@@ -558,6 +558,6 @@ struct kv_store db_records(void)
                              .put = put_pair,
                              .remove = remove_pair,
                              .clear = clear,
-                             .digest_memory = digest_anew,
+                             .digest_memory = recompute_digest,
                              .scrub = scrub};
 }

@@ -33,7 +33,7 @@
 #define BATCH_NS    50000000u
 #define WORD_BYTES  36u /* of a boot id */
 
-static void doubt_file(const struct db *db);
+static void distrust_file(const struct db *db);
 
 /* ---- an entry: apply, then commit or rollback ------------------------------------------------ */
 
@@ -59,7 +59,7 @@ static int begin_batch(struct db *db)
         (rc = mdb_dbi_open(db->batch, "sums", MDB_CREATE, &db->sums)) != 0) {
         return db_checked(rc);
     }
-    return db_checked(mdb_dbi_open(db->batch, "seats", MDB_CREATE, &db->seats));
+    return db_checked(mdb_dbi_open(db->batch, "seats", MDB_CREATE, &db->sessions));
 }
 
 static void abort_batch(struct db *db)
@@ -71,7 +71,7 @@ static void abort_batch(struct db *db)
 /* A commit that meets a full disk loses the batch. So the file is given its blocks first: for the
  * records, for a path through both trees to each, and for the list of free pages. Without them the
  * batch stays in memory; the log has its entries, and soon takes no more. */
-static bool has_room(const struct db *db)
+static bool reserve_disk_space(const struct db *db)
 {
     MDB_envinfo info;
     MDB_stat tree;
@@ -101,7 +101,7 @@ static int end_commit(struct db *db, int rc)
 {
     db->committing = false;
     if (rc == -EIO || rc == RGUARD_ECHECKSUM) {
-        doubt_file(db);
+        distrust_file(db);
     }
     return rc;
 }
@@ -136,7 +136,7 @@ static int commit(void *user, const struct rguard_mark *mark)
     }
     db->root = (struct root){*mark, *db->counters};
     const bool due = db->batch_bytes >= BATCH_BYTES || uv_hrtime() - db->batch_began_ns >= BATCH_NS;
-    return (loaded || due) && has_room(db) ? flush(db) : 0;
+    return (loaded || due) && reserve_disk_space(db) ? flush(db) : 0;
 }
 
 static void rollback(void *user)
@@ -156,14 +156,14 @@ static int put_seat(void *user, uint32_t seat, const void *record)
 {
     struct db *db = user;
     MDB_val key = {sizeof seat, &seat}, value = {RGUARD_SEAT_BYTES, (void *)(uintptr_t)record};
-    return db_checked(mdb_put(db->entry, db->seats, &key, &value, 0));
+    return db_checked(mdb_put(db->entry, db->sessions, &key, &value, 0));
 }
 
 static int get_seat(void *user, uint32_t seat, void *record)
 {
     const struct db *db = user;
     MDB_val key = {sizeof seat, &seat}, value;
-    if (mdb_get(db->batch, db->seats, &key, &value) != 0 || value.mv_size != RGUARD_SEAT_BYTES) {
+    if (mdb_get(db->batch, db->sessions, &key, &value) != 0 || value.mv_size != RGUARD_SEAT_BYTES) {
         return -ENOENT;
     }
     memcpy(record, value.mv_data, value.mv_size);
@@ -188,7 +188,7 @@ static int view_open(void *user, uint64_t index, void **view)
     struct db *db = user;
     (void)index;
     (void)view;
-    int rc = has_room(db) ? flush(db) : -ENOSPC;
+    int rc = reserve_disk_space(db) ? flush(db) : -ENOSPC;
     db->viewed = db->root.counters;
     return rc != 0 ? rc : db_checked(mdb_txn_begin(db->env, NULL, MDB_RDONLY, &db->view));
 }
@@ -233,7 +233,7 @@ static void view_close(void *user, void *view)
 
 /* LMDB would meet the end of such a file by SIGBUS. One whose last pages were freed before they were
  * written looks the same, which costs only a load. */
-static bool is_cut(const struct db *db)
+static bool is_truncated(const struct db *db)
 {
     MDB_envinfo info;
     MDB_stat tree;
@@ -250,7 +250,7 @@ static int open_file(struct db *db)
         (rc = mdb_env_open(db->env, db->path, MDB_NOSUBDIR | MDB_NOSYNC | MDB_NOTLS, 0600)) != 0) {
         return db_checked(rc);
     }
-    return is_cut(db) ? RGUARD_ECHECKSUM : begin_batch(db);
+    return is_truncated(db) ? RGUARD_ECHECKSUM : begin_batch(db);
 }
 
 static int open_new_file(struct db *db)
@@ -263,7 +263,7 @@ static int open_new_file(struct db *db)
 }
 
 /* Uses nothing of what is in the arenas. */
-static int lay_out(struct db *db)
+static int reset_arenas(struct db *db)
 {
     void *counters = NULL, *limits = NULL;
     int rc = 0;
@@ -292,7 +292,7 @@ static int load_pair(void *user, const struct kv_pair *p)
     if (rc != 0 || db->batch_bytes < BATCH_BYTES) {
         return rc;
     }
-    return has_room(db) ? flush(db) : -ENOSPC;
+    return reserve_disk_space(db) ? flush(db) : -ENOSPC;
 }
 
 static int load_pairs(struct db *db, const struct rguard_load *what)
@@ -302,7 +302,7 @@ static int load_pairs(struct db *db, const struct rguard_load *what)
     if (rc != 0) {
         return rc;
     }
-    return has_room(db) ? flush(db) : -ENOSPC;
+    return reserve_disk_space(db) ? flush(db) : -ENOSPC;
 }
 
 /* A write transaction belongs to its thread: the loop gives up its batch, and takes a new one. */
@@ -329,7 +329,7 @@ static int load(void *user, const struct rguard_load *what)
 /* Without a batch, the commit that follows fails. */
 static void load_end(void *user, int status)
 {
-    if (status == 0 && lay_out(user) == 0) {
+    if (status == 0 && reset_arenas(user) == 0) {
         (void)begin_batch(user);
     }
 }
@@ -354,7 +354,7 @@ static int set_state(const struct db *db, const char word[WORD_BYTES])
 
 /* Some damage to a page's header troubles only a write. The check at the start would pass the file,
  * and the replay would fail in the same place for ever. A signal handler may call this. */
-static void doubt_file(const struct db *db)
+static void distrust_file(const struct db *db)
 {
     if (!RGUARD_TEST_OFF("lmdb_doubt")) {
         (void)!pwrite(db->state_fd, doubted, WORD_BYTES, 0);
@@ -365,7 +365,7 @@ static void on_violation(void *user, const struct rguard_violation *v)
 {
     const struct db *db = user;
     if (v->class_ == RGUARD_CLASS_FATAL && (db->entry != NULL || db->committing)) {
-        doubt_file(db);
+        distrust_file(db);
     }
 }
 
@@ -395,7 +395,7 @@ static bool open_old_file(struct db *db, const char *state, const char *boot)
     }
     kv_log(RGUARD_LOG_INFO, "%s has no current checksum index: it is read once to build one",
            db->path);
-    return db_reindex(db) == 0 && (!has_room(db) || flush(db) == 0);
+    return db_reindex(db) == 0 && (!reserve_disk_space(db) || flush(db) == 0);
 }
 
 static int attach(void *user, const char *dir)
@@ -427,13 +427,13 @@ static int attach(void *user, const char *dir)
         }
         rc = open_new_file(db);
     }
-    return rc != 0 || (rc = set_state(db, boot)) != 0 ? rc : lay_out(db);
+    return rc != 0 || (rc = set_state(db, boot)) != 0 ? rc : reset_arenas(db);
 }
 
 static void close_db(void *user)
 {
     struct db *db = user;
-    if (db->batch != NULL && (!has_room(db) || flush(db) == 0)) {
+    if (db->batch != NULL && (!reserve_disk_space(db) || flush(db) == 0)) {
         (void)set_state(db, mdb_env_sync(db->env, 1) == 0 ? closed : doubted);
     }
     abort_batch(db);
@@ -445,7 +445,7 @@ static void close_db(void *user)
     for (int i = 0; i < N_ARENAS; i++) {
         rguard_arena_destroy(db->arenas[i]);
     }
-    kv_desk_free(db->store.desk);
+    kv_workspace_free(db->store.workspace);
     free(db);
 }
 
@@ -467,7 +467,7 @@ static int make_arenas(struct db *db, unsigned detect)
         options[i].size = sizeof options[i];
         rc = rguard_arena_create(&options[i], &db->arenas[i]);
     }
-    return rc != 0 ? rc : lay_out(db);
+    return rc != 0 ? rc : reset_arenas(db);
 }
 
 int kv_store_lmdb(unsigned detect, struct kv_store **out)
@@ -478,8 +478,8 @@ int kv_store_lmdb(unsigned detect, struct kv_store **out)
     }
     db->state_fd = -1;
     db->store = db_records();
-    db->store.desk = kv_desk_new();
-    int rc = db->store.desk != NULL ? make_arenas(db, detect) : -ENOMEM;
+    db->store.workspace = kv_workspace_new();
+    int rc = db->store.workspace != NULL ? make_arenas(db, detect) : -ENOMEM;
     if (rc != 0 || (rc = uv_random(NULL, NULL, &db->serial, sizeof db->serial, 0, NULL)) != 0) {
         close_db(db);
         return rc;

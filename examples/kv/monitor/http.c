@@ -19,7 +19,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define SEATS        32u
+#define SLOTS        32u
 #define BACKLOG      128
 #define ACCEPT_MS    4u
 #define IDLE_SECONDS 5u
@@ -33,8 +33,8 @@ static struct
     uv_tcp_t listener;
     uv_timer_t accept, due;
     uv_poll_t poll;
-    struct MHD_Connection *seats[SEATS];
-    unsigned next_seat;
+    struct MHD_Connection *slots[SLOTS];
+    unsigned next_slot;
 } http;
 
 /* ---- pages ----------------------------------------------------------------------------------- */
@@ -134,18 +134,18 @@ static void on_readable(uv_poll_t *poll, int status, int events)
 static void on_client(void *user, struct MHD_Connection *c, void **state,
                       enum MHD_ConnectionNotificationCode what)
 {
-    struct MHD_Connection **seat = *state;
+    struct MHD_Connection **slot = *state;
     (void)user;
     if (what == MHD_CONNECTION_NOTIFY_CLOSED) {
-        *seat = *seat == c ? NULL : *seat;
+        *slot = *slot == c ? NULL : *slot;
         return;
     }
-    *state = seat = &http.seats[http.next_seat++ % SEATS];
-    if (*seat != NULL && !RGUARD_TEST_OFF("http_seats")) {
-        shutdown(MHD_get_connection_info(*seat, MHD_CONNECTION_INFO_CONNECTION_FD)->connect_fd,
+    *state = slot = &http.slots[http.next_slot++ % SLOTS];
+    if (*slot != NULL && !RGUARD_TEST_OFF("http_seats")) {
+        shutdown(MHD_get_connection_info(*slot, MHD_CONNECTION_INFO_CONNECTION_FD)->connect_fd,
                  SHUT_RDWR);
     }
-    *seat = c;
+    *slot = c;
 }
 
 static void free_handle(uv_handle_t *handle)
@@ -197,7 +197,7 @@ static int listen_at(uv_loop_t *loop, const struct sockaddr *address)
 {
     struct MHD_Daemon *daemon = MHD_start_daemon(
         MHD_USE_EPOLL | MHD_USE_NO_LISTEN_SOCKET, 0, NULL, NULL, on_request, NULL,
-        MHD_OPTION_CONNECTION_LIMIT, 2 * SEATS, /* with those that are leaving */
+        MHD_OPTION_CONNECTION_LIMIT, 2 * SLOTS, /* with those that are leaving */
         MHD_OPTION_CONNECTION_MEMORY_LIMIT, CLIENT_BYTES, MHD_OPTION_CONNECTION_TIMEOUT,
         IDLE_SECONDS, MHD_OPTION_NOTIFY_CONNECTION, on_client, NULL, MHD_OPTION_END);
     if (daemon == NULL) {

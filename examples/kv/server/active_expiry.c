@@ -11,7 +11,7 @@
 
 #define IDLE_MS     100u
 #define STEP_MS     10u
-#define HURRY_MS    1u
+#define BACKOFF_MS  1u
 #define STEP_KEYS   768 /* a KiB of a value counts as one more */
 #define MAX_ENTRIES 8u
 
@@ -20,7 +20,7 @@ struct step
     struct kv_context *ctx;
     uint64_t from, to;
     int64_t now;
-    int64_t seen, due; /* counted as for STEP_KEYS */
+    int64_t seen, expired; /* counted as for STEP_KEYS */
 };
 
 static bool see(void *user, const struct kv_pair *p)
@@ -30,18 +30,18 @@ static bool see(void *user, const struct kv_pair *p)
     kv_lower_to(&step->ctx->store->soonest,
                 p->deadline); /* if it is due, too: its entry may be lost */
     if (p->deadline != 0 && p->deadline < step->now) {
-        (void)kv_due_add(&step->ctx->desk->due, p->key);
-        step->due += weight;
+        (void)kv_expired_add(&step->ctx->workspace->expired, p->key);
+        step->expired += weight;
     }
     step->seen += weight;
     return step->seen < STEP_KEYS;
 }
 
-static int look(void *user)
+static int read_body(void *user)
 {
     struct step *step = user;
     const struct kv_store *store = step->ctx->store;
-    step->ctx->desk->due.n = 0;
+    step->ctx->workspace->expired.n = 0;
     step->to = step->from;
     int rc = store->check(store->engine.user);
     return rc != 0 ? rc : store->scan(store->engine.user, &step->to, see, step);
@@ -52,41 +52,41 @@ static void on_reaped(void *user, int status, void *result, uint64_t index)
     (void)status;
     (void)result;
     (void)index;
-    ((struct sweep *)user)->entries--;
+    ((struct active_expiry *)user)->entries--;
 }
 
 /* Returns the time until the next one; 0: at once. */
-static unsigned take_step(struct kv_context *ctx, struct sweep *sweep)
+static unsigned take_step(struct kv_context *ctx, struct active_expiry *expiry)
 {
     struct kv_store *store = ctx->store;
     const struct kv_backend_info info = kv_info(ctx);
     if (info.role != RGUARD_ROLE_LEADER || store->stats(store->engine.user).expiring == 0) {
         return IDLE_MS;
     }
-    if (sweep->term != info.term) { /* a snapshot may have brought any deadline */
-        sweep->term = info.term;
-        sweep->cursor = 0;
+    if (expiry->term != info.term) { /* a snapshot may have brought any deadline */
+        expiry->term = info.term;
+        expiry->cursor = 0;
         store->soonest = 0;
     }
-    struct step step = {.ctx = ctx, .from = sweep->cursor, .now = kv_clock()};
-    if (step.from == 0 && (store->soonest >= step.now || sweep->entries > 0)) {
+    struct step step = {.ctx = ctx, .from = expiry->cursor, .now = kv_clock()};
+    if (step.from == 0 && (store->soonest >= step.now || expiry->entries > 0)) {
         return IDLE_MS;
     }
-    if (sweep->entries == MAX_ENTRIES) {
-        return HURRY_MS;
+    if (expiry->entries == MAX_ENTRIES) {
+        return BACKOFF_MS;
     }
     store->soonest = step.from == 0 ? INT64_MAX : store->soonest;
-    int rc = kv_look(ctx, look, &step);
-    if (rc == 0 && ctx->desk->due.n > 0) {
-        rc = kv_propose_reap(ctx, step.now, on_reaped, sweep);
-        sweep->entries += rc == 0;
+    int rc = kv_in_read_window(ctx, read_body, &step);
+    if (rc == 0 && ctx->workspace->expired.n > 0) {
+        rc = kv_propose_reap(ctx, step.now, on_reaped, expiry);
+        expiry->entries += rc == 0;
     }
     if (rc != 0) {
         store->soonest = 0;
         return IDLE_MS;
     }
-    sweep->cursor = step.to;
-    return step.to == 0 ? IDLE_MS : step.due > step.seen / 8 ? 0 : STEP_MS;
+    expiry->cursor = step.to;
+    return step.to == 0 ? IDLE_MS : step.expired > step.seen / 8 ? 0 : STEP_MS;
 }
 
 static void on_timer(uv_timer_t *timer)
@@ -97,14 +97,14 @@ static void on_timer(uv_timer_t *timer)
         return;
     }
     while (wait_ms == 0) {
-        wait_ms = take_step(&s->ctx, &s->sweep);
+        wait_ms = take_step(&s->ctx, &s->expiry);
     }
     uv_timer_start(timer, on_timer, wait_ms, 0);
 }
 
-void kv_sweep_start(struct kv_server *s)
+void kv_active_expiry_start(struct kv_server *s)
 {
-    uv_timer_init(s->loop, &s->sweep.timer);
-    s->sweep.timer.data = s;
-    uv_timer_start(&s->sweep.timer, on_timer, IDLE_MS, 0);
+    uv_timer_init(s->loop, &s->expiry.timer);
+    s->expiry.timer.data = s;
+    uv_timer_start(&s->expiry.timer, on_timer, IDLE_MS, 0);
 }

@@ -18,7 +18,7 @@
 #include <string.h>
 
 #define MAX_FAILURES 3  /* of one connection */
-#define MAX_UNHEARD  16 /* commands before AUTH */
+#define MAX_REFUSED  16 /* commands before AUTH */
 
 struct attempt
 {
@@ -32,23 +32,23 @@ struct attempt
 
 static void check_next(struct kv_server *s);
 
-bool kv_auth_hears(struct client *c, struct kv_slice name, struct resp_out *out)
+bool kv_auth_allows(struct client *c, struct kv_slice name, struct resp_out *out)
 {
     if (kv_is_word(name, "AUTH") || kv_is_word(name, "HELLO") || kv_is_word(name, "QUIT")) {
         return true;
     }
     resp_error(out, "NOAUTH Authentication required.");
-    c->deaf = ++c->stay.unheard == MAX_UNHEARD;
+    c->ignores_input = ++c->pending.refused == MAX_REFUSED;
     return false;
 }
 
 void kv_serve_auth(struct call *call)
 {
     if (call->argc > 3) {
-        kv_say_call_arity(call, "AUTH");
+        kv_reply_call_arity(call, "AUTH");
         return;
     }
-    call->client->greets = false;
+    call->client->in_hello = false;
     kv_auth_begin(call->client, call->argc == 3 ? call->argv[1] : KV_WORD("default"),
                   call->argv[call->argc - 1]);
 }
@@ -124,17 +124,17 @@ static void conclude(struct attempt *a)
         c->user = a->user;
         user->proven = true;
         memcpy(user->proof, a->proof, sizeof user->proof);
-        kv_lobby_leave(c);
-        if (c->greets) {
-            kv_greet(c);
+        kv_preauth_leave(c);
+        if (c->in_hello) {
+            kv_finish_hello(c);
         } else {
             resp_simple(&c->out, "OK");
         }
     } else {
         *last_failure(c) = ++s->ctx.auth_failures;
-        c->deaf |= ++c->auth_failures == MAX_FAILURES;
-        kv_lobby_complain(c, "has failed to log in as ",
-                          a->user.name[0] != '\0' ? a->user.name : "an unknown user");
+        c->ignores_input |= ++c->auth_failures == MAX_FAILURES;
+        kv_client_warn(c, "has failed to log in as ",
+                       a->user.name[0] != '\0' ? a->user.name : "an unknown user");
         resp_error(&c->out, "WRONGPASS invalid username-password pair");
     }
     end_attempt(c);

@@ -39,12 +39,12 @@ struct client *kv_client_new(struct kv_server *s)
     return c;
 }
 
-void kv_client_due(struct client *c)
+void kv_client_schedule(struct client *c)
 {
-    if (!c->due && !c->closing) {
-        c->due = true;
-        c->next_due = c->server->due;
-        c->server->due = c;
+    if (!c->scheduled && !c->closing) {
+        c->scheduled = true;
+        c->next_scheduled = c->server->scheduled;
+        c->server->scheduled = c;
     }
 }
 
@@ -71,13 +71,13 @@ void kv_client_resume(struct client *c)
 void kv_client_release(struct client *c)
 {
     c->waiting--;
-    kv_client_due(c);
+    kv_client_schedule(c);
     free_if_unused(c);
 }
 
 /* ---- in -------------------------------------------------------------------------------------- */
 
-static void on_room(uv_handle_t *handle, size_t suggested, uv_buf_t *buf)
+static void on_alloc(uv_handle_t *handle, size_t suggested, uv_buf_t *buf)
 {
     struct client *c = handle->data;
     static char encrypted[KV_TLS_RECORD];
@@ -92,8 +92,8 @@ static void on_room(uv_handle_t *handle, size_t suggested, uv_buf_t *buf)
 
 static void receive(struct client *c, const char *bytes, size_t len)
 {
-    if (c->stranger) {
-        c->stay.bytes += len;
+    if (c->unauthenticated) {
+        c->pending.bytes += len;
         c->reading = false; /* until it has been served */
         (void)uv_read_stop((uv_stream_t *)&c->tcp);
     }
@@ -114,10 +114,10 @@ static void on_read(uv_stream_t *stream, ssize_t n, const uv_buf_t *buf)
     struct client *c = stream->data;
     if (n > 0) {
         receive(c, buf->base, (size_t)n);
-        kv_client_due(c);
+        kv_client_schedule(c);
     } else if (n == UV_EOF) {
         c->eof = true; /* it may still wait for replies */
-        kv_client_due(c);
+        kv_client_schedule(c);
     } else if (n < 0) {
         kv_client_close(c);
     }
@@ -128,9 +128,9 @@ bool kv_client_decrypt(struct client *c)
     enum kv_tls_status status = kv_tls_decrypt(c->tls, &c->in);
     if (status == KV_TLS_FAILED) {
         c->server->ctx.tls_failures++;
-        kv_lobby_complain(c, "has failed at TLS: ", kv_tls_error());
+        kv_client_warn(c, "has failed at TLS: ", kv_tls_error());
     } else if (c->user.right != KV_MAY_NOTHING && SSL_is_init_finished(c->tls)) {
-        kv_lobby_leave(c);
+        kv_preauth_leave(c);
     }
     c->eof |= status == KV_TLS_END || status == KV_TLS_FAILED;
     return status == KV_TLS_DATA;
@@ -148,7 +148,7 @@ static void on_written(uv_write_t *write, int status)
     if (status != 0) {
         kv_client_close(c);
     } else {
-        kv_client_due(c);
+        kv_client_schedule(c);
     }
 }
 
@@ -169,9 +169,9 @@ static void transmit(struct client *c)
     if (c->closing) {
         return;
     }
-    bool all_said = c->deaf && c->head == NULL && !c->paused;
+    bool all_answered = c->ignores_input && c->head == NULL && !c->paused;
     if (c->tls != NULL && c->sending.len == 0) {
-        kv_tls_encrypt(c->tls, &c->out, all_said);
+        kv_tls_encrypt(c->tls, &c->out, all_answered);
     }
     if (c->out.failed) {
         kv_client_close(c);
@@ -190,19 +190,20 @@ static void transmit(struct client *c)
             return;
         }
     }
-    bool read = !c->eof && !c->deaf && !c->paused && c->held.argc == 0 && !kv_queue_is_full(c);
+    bool read =
+        !c->eof && !c->ignores_input && !c->paused && c->held.argc == 0 && !kv_queue_is_full(c);
     if (read != c->reading) {
         c->reading = read;
         if (read) {
-            (void)uv_read_start((uv_stream_t *)&c->tcp, on_room, on_read);
+            (void)uv_read_start((uv_stream_t *)&c->tcp, on_alloc, on_read);
         } else {
             (void)uv_read_stop((uv_stream_t *)&c->tcp);
         }
     }
-    if (all_said && c->sending.len == 0) {
+    if (all_answered && c->sending.len == 0) {
         kv_client_close(c);
     } else if (c->more && !kv_queue_is_full(c)) {
-        kv_client_due(c);
+        kv_client_schedule(c);
     }
 }
 
@@ -210,9 +211,9 @@ static void transmit(struct client *c)
 
 void kv_client_dismiss(struct client *c)
 {
-    c->deaf = true;
+    c->ignores_input = true;
     c->held.argc = 0;
-    kv_client_due(c);
+    kv_client_schedule(c);
     kv_auth_cancel(c);
 }
 
@@ -223,7 +224,7 @@ void kv_client_close(struct client *c)
     }
     c->closing = true;
     kv_queue_drop(c);
-    kv_lobby_leave(c);
+    kv_preauth_leave(c);
     kv_auth_cancel(c);
     uv_close((uv_handle_t *)&c->tcp, on_client_closed);
 }
@@ -232,12 +233,12 @@ static void on_client_closed(uv_handle_t *handle)
 {
     struct client *c = handle->data;
     struct kv_server *s = c->server;
-    struct client **due = &s->due;
-    while (c->due && *due != c) {
-        due = &(*due)->next_due;
+    struct client **scheduled = &s->scheduled;
+    while (c->scheduled && *scheduled != c) {
+        scheduled = &(*scheduled)->next_scheduled;
     }
-    if (c->due) {
-        *due = c->next_due;
+    if (c->scheduled) {
+        *scheduled = c->next_scheduled;
     }
     if (c->prev != NULL) {
         c->prev->next = c->next;

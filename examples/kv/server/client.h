@@ -17,18 +17,18 @@
 #define WATCH_BUCKETS 4096u
 
 /* Of a stranger in the lobby. */
-struct stay
+struct pending_login
 {
     TAILQ_ENTRY(client) link;
     uint64_t since_ms;
     size_t bytes;     /* received */
-    unsigned unheard; /* commands */
-    bool put_off;     /* due at the next tick */
+    unsigned refused; /* commands */
+    bool deferred;    /* due at the next tick */
 };
 
-struct lobby
+struct preauth
 {
-    TAILQ_HEAD(strangers, client) strangers; /* oldest first */
+    TAILQ_HEAD(clients, client) clients; /* oldest first */
     uv_timer_t tick;
     uint64_t spent_ns, quiet_until_ms;
 };
@@ -41,7 +41,7 @@ struct auth
 };
 
 /* What HELLO and CLIENT set. */
-struct manner
+struct client_settings
 {
     bool resp3;
     char name[256];
@@ -50,14 +50,14 @@ struct manner
 /* Between MULTI and EXEC. */
 struct multi
 {
-    bool open, spoiled;
+    bool open, aborted;
     bool lists; /* all keys */
     unsigned steps, traits;
     unsigned passes; /* over all keys */
     struct resp_out transaction;
 };
 
-struct sweep
+struct active_expiry
 {
     uv_timer_t timer;
     uint64_t term, cursor;
@@ -70,34 +70,34 @@ struct client
     uv_write_t write;
     struct kv_server *server;
     struct client *prev, *next;
-    struct client *next_due;
+    struct client *next_scheduled;
     struct resp_parser in;
     struct resp_request held; /* argc 0, or a request that may not run yet */
     struct resp_out out;      /* the next write */
     struct resp_out sending;  /* the one under way, len 0: none */
     struct op *head, *tail;
-    unsigned ops, reads; /* in the queue; reads among them */
-    unsigned waiting;    /* ops the backend holds, also those whose socket is gone */
-    size_t queued;       /* bytes of the ops in the queue */
-    bool due;            /* in server->due */
-    bool reading;        /* from the socket */
-    bool more;           /* parsing stopped because too much is queued */
-    bool eof;            /* the client sends nothing more */
-    bool deaf;           /* nothing more is parsed: the connection ends when all is said */
-    bool paused;         /* AUTH or MEMBER is under way, and will write to out */
-    bool stranger;       /* in the lobby */
+    unsigned ops, reads;  /* in the queue; reads among them */
+    unsigned waiting;     /* ops the backend holds, also those whose socket is gone */
+    size_t queued;        /* bytes of the ops in the queue */
+    bool scheduled;       /* in server->due */
+    bool reading;         /* from the socket */
+    bool more;            /* parsing stopped because too much is queued */
+    bool eof;             /* the client sends nothing more */
+    bool ignores_input;   /* nothing more is parsed: the connection ends when all is said */
+    bool paused;          /* AUTH or MEMBER is under way, and will write to out */
+    bool unauthenticated; /* in the lobby */
     bool closing, closed;
     SSL *tls;                /* NULL: plain text, or nothing has arrived */
     struct attempt *attempt; /* to log in */
     unsigned auth_failures;
     struct kv_user user;
     uint64_t id;
-    struct manner manner, asked; /* by a HELLO whose password is being checked */
-    bool greets;                 /* there is such a HELLO */
+    struct client_settings settings, requested; /* by a HELLO whose password is being checked */
+    bool in_hello;                              /* there is such a HELLO */
     bool modern; /* it has introduced itself as no client of release 0.1 could (hello.c) */
     struct multi multi;
     struct watch *watch;
-    struct stay stay;
+    struct pending_login pending;
     struct sockaddr_storage from;
 };
 
@@ -114,7 +114,7 @@ struct kv_server
     bool stopped;
     unsigned handles; /* listener, turn, linger, lobby.tick, sweep.timer */
     struct client *clients;
-    struct client *due;
+    struct client *scheduled;
     struct op *reads, **reads_end; /* wait for the next barrier */
     struct op *barrier;            /* wait for the one under way */
     struct resp_out scratch;       /* one encoded command */
@@ -123,12 +123,12 @@ struct kv_server
     unsigned watches;
     uint64_t flushes; /* proposed while there were any */
     bool transacted;  /* a transaction was proposed here: there is no way back to keep open */
-    struct sweep sweep;
+    struct active_expiry expiry;
     unsigned changes; /* of members, under way */
     struct kv_server_files files;
     SSL_CTX *tls;    /* NULL: plain text */
     bool local_only; /* it listens off loopback, without protection */
-    struct lobby lobby;
+    struct preauth preauth;
     struct auth auth;
     void (*closed)(void *user);
     void *user;
@@ -144,20 +144,20 @@ struct call
     struct resp_out *out;
     struct rguard_once once;
     const struct kv_command *command;
-    const struct service *service; /* NULL: a command on keys */
-    bool put_off; /* nothing was done; it comes again when the client is next served */
+    const struct server_command *server_command; /* NULL: a command on keys */
+    bool deferred; /* nothing was done; it comes again when the client is next served */
 };
 
 enum timing {
-    IN_TURN,  /* when everything before it is answered */
-    HARMLESS, /* likewise; in MULTI at once, for it changes nothing */
-    LAST,     /* in turn, and the connection ends behind it */
-    ALONE,    /* in turn, and nothing more is parsed until then */
+    IN_ORDER,  /* when everything before it is answered */
+    NO_EFFECT, /* likewise; in MULTI at once, for it changes nothing */
+    LAST,      /* in turn, and the connection ends behind it */
+    ALONE,     /* in turn, and nothing more is parsed until then */
     AT_ONCE
 };
 
 /* A command that the server answers itself. */
-struct service
+struct server_command
 {
     const char *name;
     int arity;
@@ -171,7 +171,7 @@ void kv_server_end_if_empty(struct kv_server *s);
 
 /* client.c */
 struct client *kv_client_new(struct kv_server *s);
-void kv_client_due(struct client *c); /* it is served in this turn of the loop or the next */
+void kv_client_schedule(struct client *c); /* it is served in this turn of the loop or the next */
 void kv_client_serve(struct client *c);
 bool kv_client_decrypt(struct client *c); /* true: there is more to parse */
 void kv_client_pause(struct client *c);
@@ -184,15 +184,15 @@ void kv_client_close(struct client *c);
 void kv_dispatch(struct client *c);
 
 /* commands.c */
-const struct service *kv_service_find(struct kv_slice name);
+const struct server_command *kv_server_command_find(struct kv_slice name);
 const struct kv_command *kv_public_command(struct kv_slice name);
-bool kv_asks(const struct call *call, const char *subcommand, unsigned argc);
-void kv_say_call_arity(const struct call *call, const char *name);
-void kv_say_no_subcommand(const struct call *call);
+bool kv_is_subcommand(const struct call *call, const char *subcommand, unsigned argc);
+void kv_reply_call_arity(const struct call *call, const char *name);
+void kv_reply_no_subcommand(const struct call *call);
 
 /* queue.c */
 void kv_queue_reply(struct client *c, struct resp_out *reply); /* frees it */
-void kv_queue_service(struct call *call);
+void kv_queue_server_command(struct call *call);
 /* @watch: NULL; the client's, which this read confirms; or that of an EXEC, which is taken over. */
 void kv_queue_read(struct client *c, const struct resp_out *transaction, struct watch *watch);
 /* May put @call off. After an error nothing is queued, and kv_queue_refusal() has the reply. */
@@ -205,15 +205,15 @@ bool kv_queue_is_full(const struct client *c);
 void kv_queue_barrier(struct kv_server *s);
 
 /* preauth.c */
-void kv_lobby_enter(struct client *c);
-void kv_lobby_leave(struct client *c);
-bool kv_lobby_evict(struct kv_server *s); /* false: nobody is there */
-void kv_lobby_serve(struct client *c);
+void kv_preauth_enter(struct client *c);
+void kv_preauth_leave(struct client *c);
+bool kv_preauth_evict(struct kv_server *s); /* false: nobody is there */
+void kv_preauth_serve(struct client *c);
 /* A line in the log, unless there was one just now. */
-void kv_lobby_complain(const struct client *c, const char *what, const char *detail);
+void kv_client_warn(const struct client *c, const char *what, const char *detail);
 
 /* auth.c. Is a stranger's command looked at? If not, @out has the error. */
-bool kv_auth_hears(struct client *c, struct kv_slice name, struct resp_out *out);
+bool kv_auth_allows(struct client *c, struct kv_slice name, struct resp_out *out);
 void kv_serve_auth(struct call *call);
 void kv_auth_begin(struct client *c, struct kv_slice name, struct kv_slice password);
 void kv_auth_cancel(struct client *c);
@@ -223,7 +223,7 @@ void kv_auth_use(struct kv_server *s, struct kv_users *users); /* takes them ove
 void kv_serve_member(struct call *call);
 
 /* hello.c */
-void kv_greet(struct client *c); /* carries out c->asked */
+void kv_finish_hello(struct client *c); /* carries out c->asked */
 void kv_serve_hello(struct call *call);
 void kv_serve_client(struct call *call);
 void kv_serve_ping(struct call *call);
@@ -254,13 +254,13 @@ void kv_serve_discard(struct call *call);
 /* watch.c. A watch may be NULL. */
 void kv_serve_watch(struct call *call);
 void kv_serve_unwatch(struct call *call);
-bool kv_watch_puts_off(struct call *call); /* until every WATCH is answered */
+bool kv_watch_defers(struct call *call); /* until every WATCH is answered */
 void kv_watch_confirm(struct watch *w, bool read, int64_t soonest);
 void kv_watch_proposed(struct kv_server *s, const void *entry);
 bool kv_watch_holds(const struct watch *w);
 void kv_watch_free(struct watch *w);
 
 /* active_expiry.c */
-void kv_sweep_start(struct kv_server *s);
+void kv_active_expiry_start(struct kv_server *s);
 
 #endif

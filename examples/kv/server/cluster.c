@@ -45,7 +45,7 @@ unsigned kv_slot_of_entry(const struct client *c, const void *entry)
 {
     unsigned slot = SLOTS;
     if (c->modern) {
-        kv_each_key(entry, c->server->ctx.desk->argv, note_first, &slot);
+        kv_each_key(entry, c->server->ctx.workspace->argv, note_first, &slot);
     }
     return slot % SLOTS;
 }
@@ -94,7 +94,7 @@ static void survey(const struct kv_context *ctx, struct shard *shard)
     }
 }
 
-static void say_slots(const struct call *call, const struct shard *shard)
+static void reply_slots(const struct call *call, const struct shard *shard)
 {
     struct resp_out *out = call->out;
     resp_array(out, 1);
@@ -106,16 +106,16 @@ static void say_slots(const struct call *call, const struct shard *shard)
         resp_string(out, node->host);
         resp_integer(out, node->port);
         resp_string(out, node->name);
-        resp_map(out, call->client->manner.resp3, 0);
+        resp_map(out, call->client->settings.resp3, 0);
     }
 }
 
-static void say_shards(const struct call *call, const struct shard *shard)
+static void reply_shards(const struct call *call, const struct shard *shard)
 {
     const struct client *c = call->client;
     struct resp_out *out = call->out;
     resp_array(out, 1);
-    resp_map(out, c->manner.resp3, 2);
+    resp_map(out, c->settings.resp3, 2);
     resp_string(out, "slots");
     resp_array(out, 2);
     resp_integer(out, 0);
@@ -123,7 +123,7 @@ static void say_shards(const struct call *call, const struct shard *shard)
     resp_string(out, "nodes");
     resp_array(out, shard->n);
     for (const struct node *node = shard->nodes; node < shard->nodes + shard->n; node++) {
-        resp_map(out, c->manner.resp3, 7);
+        resp_map(out, c->settings.resp3, 7);
         resp_field(out, "id", node->name);
         resp_number_field(out, c->tls != NULL ? "tls-port" : "port", node->port);
         resp_field(out, "ip", node->host);
@@ -135,7 +135,7 @@ static void say_shards(const struct call *call, const struct shard *shard)
     }
 }
 
-static void say_nodes(const struct call *call, const struct shard *shard)
+static void reply_nodes(const struct call *call, const struct shard *shard)
 {
     struct resp_out text = {0};
     for (const struct node *node = shard->nodes; node < shard->nodes + shard->n; node++) {
@@ -145,10 +145,10 @@ static void say_nodes(const struct call *call, const struct shard *shard)
                    leads ? "master" : "slave", leads ? "-" : shard->nodes[0].name, shard->info.term,
                    leads ? " 0-16383" : "");
     }
-    resp_text(call->out, call->client->manner.resp3, &text);
+    resp_text(call->out, call->client->settings.resp3, &text);
 }
 
-static void say_info(const struct call *call, const struct shard *shard)
+static void reply_info(const struct call *call, const struct shard *shard)
 {
     const unsigned served = shard->n > 0 ? SLOTS : 0;
     struct resp_out text = {0};
@@ -158,7 +158,7 @@ static void say_info(const struct call *call, const struct shard *shard)
                "cluster_size:1\r\ncluster_current_epoch:%" PRIu64 "\r\n",
                served > 0 ? "ok" : "fail", SLOTS, served, SLOTS - served, shard->n,
                shard->info.term);
-    resp_text(call->out, call->client->manner.resp3, &text);
+    resp_text(call->out, call->client->settings.resp3, &text);
 }
 
 void kv_serve_cluster(struct call *call)
@@ -166,23 +166,23 @@ void kv_serve_cluster(struct call *call)
     struct shard shard;
     call->client->modern = true;
     survey(call->ctx, &shard);
-    if (kv_asks(call, "KEYSLOT", 3)) {
+    if (kv_is_subcommand(call, "KEYSLOT", 3)) {
         resp_integer(call->out, kv_slot(call->argv[2]));
-    } else if (kv_asks(call, "MYID", 2)) {
+    } else if (kv_is_subcommand(call, "MYID", 2)) {
         char name[ID_CAP];
         snprintf(name, sizeof name, ID, call->ctx->id);
         resp_string(call->out, name);
-    } else if (kv_asks(call, "INFO", 2)) {
-        say_info(call, &shard);
+    } else if (kv_is_subcommand(call, "INFO", 2)) {
+        reply_info(call, &shard);
     } else if (shard.n == 0) {
         resp_error(call->out, "CLUSTERDOWN no leader is known");
-    } else if (kv_asks(call, "SLOTS", 2)) {
-        say_slots(call, &shard);
-    } else if (kv_asks(call, "SHARDS", 2)) {
-        say_shards(call, &shard);
-    } else if (kv_asks(call, "NODES", 2)) {
-        say_nodes(call, &shard);
+    } else if (kv_is_subcommand(call, "SLOTS", 2)) {
+        reply_slots(call, &shard);
+    } else if (kv_is_subcommand(call, "SHARDS", 2)) {
+        reply_shards(call, &shard);
+    } else if (kv_is_subcommand(call, "NODES", 2)) {
+        reply_nodes(call, &shard);
     } else {
-        kv_say_no_subcommand(call);
+        kv_reply_no_subcommand(call);
     }
 }

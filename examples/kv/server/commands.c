@@ -13,38 +13,38 @@ static void serve_shutdown(struct call *call)
     call->ctx->shutdown(call->ctx->user);
 }
 
-static const struct service services[] = {
-    {"PING", -1, KV_MAY_READ, HARMLESS, kv_serve_ping},
+static const struct server_command server_commands[] = {
+    {"PING", -1, KV_MAY_READ, NO_EFFECT, kv_serve_ping},
     {"MULTI", 1, KV_MAY_READ, AT_ONCE, kv_serve_multi},
     {"EXEC", 1, KV_MAY_READ, AT_ONCE, kv_serve_exec},
     {"DISCARD", 1, KV_MAY_READ, AT_ONCE, kv_serve_discard},
     {"WATCH", -2, KV_MAY_READ, AT_ONCE, kv_serve_watch},
     {"UNWATCH", 1, KV_MAY_READ, AT_ONCE, kv_serve_unwatch},
     {"REGISTER", 1, KV_MAY_WRITE, AT_ONCE, kv_serve_register},
-    {"ECHO", 2, KV_MAY_READ, HARMLESS, kv_serve_echo},
-    {"INFO", -1, KV_MAY_READ, HARMLESS, kv_serve_info},
-    {"ROLE", 1, KV_MAY_READ, HARMLESS, kv_serve_role},
-    {"TIME", 1, KV_MAY_READ, HARMLESS, kv_serve_time},
-    {"CONFIG", -2, KV_MAY_READ, HARMLESS, kv_serve_config},
-    {"SELECT", 2, KV_MAY_READ, HARMLESS, kv_serve_select},
-    {"COMMAND", -1, KV_MAY_READ, HARMLESS, serve_command},
-    {"CLUSTER", -2, KV_MAY_READ, HARMLESS, kv_serve_cluster},
-    {"READONLY", 1, KV_MAY_READ, HARMLESS, kv_serve_readonly},
-    {"READWRITE", 1, KV_MAY_READ, HARMLESS, kv_serve_ok},
-    {"CLIENT", -2, KV_MAY_READ, IN_TURN, kv_serve_client},
+    {"ECHO", 2, KV_MAY_READ, NO_EFFECT, kv_serve_echo},
+    {"INFO", -1, KV_MAY_READ, NO_EFFECT, kv_serve_info},
+    {"ROLE", 1, KV_MAY_READ, NO_EFFECT, kv_serve_role},
+    {"TIME", 1, KV_MAY_READ, NO_EFFECT, kv_serve_time},
+    {"CONFIG", -2, KV_MAY_READ, NO_EFFECT, kv_serve_config},
+    {"SELECT", 2, KV_MAY_READ, NO_EFFECT, kv_serve_select},
+    {"COMMAND", -1, KV_MAY_READ, NO_EFFECT, serve_command},
+    {"CLUSTER", -2, KV_MAY_READ, NO_EFFECT, kv_serve_cluster},
+    {"READONLY", 1, KV_MAY_READ, NO_EFFECT, kv_serve_readonly},
+    {"READWRITE", 1, KV_MAY_READ, NO_EFFECT, kv_serve_ok},
+    {"CLIENT", -2, KV_MAY_READ, IN_ORDER, kv_serve_client},
     {"HELLO", -1, KV_MAY_NOTHING, ALONE, kv_serve_hello},
     {"AUTH", -2, KV_MAY_NOTHING, ALONE, kv_serve_auth},
     {"MEMBER", -2, KV_MAY_OPERATE, ALONE, kv_serve_member},
     {"QUIT", -1, KV_MAY_NOTHING, LAST, kv_serve_ok},
     {"SHUTDOWN", -1, KV_MAY_OPERATE, LAST, serve_shutdown},
 };
-#define N_SERVICES (sizeof services / sizeof services[0])
+#define N_SERVER_COMMANDS (sizeof server_commands / sizeof server_commands[0])
 
-const struct service *kv_service_find(struct kv_slice name)
+const struct server_command *kv_server_command_find(struct kv_slice name)
 {
-    for (size_t i = 0; i < N_SERVICES; i++) {
-        if (kv_is_word(name, services[i].name)) {
-            return &services[i];
+    for (size_t i = 0; i < N_SERVER_COMMANDS; i++) {
+        if (kv_is_word(name, server_commands[i].name)) {
+            return &server_commands[i];
         }
     }
     return NULL;
@@ -56,17 +56,17 @@ const struct kv_command *kv_public_command(struct kv_slice name)
     return c != NULL && c->traits != KV_INTERNAL ? c : NULL;
 }
 
-bool kv_asks(const struct call *call, const char *subcommand, unsigned argc)
+bool kv_is_subcommand(const struct call *call, const char *subcommand, unsigned argc)
 {
     return call->argc == argc && kv_is_word(call->argv[1], subcommand);
 }
 
-void kv_say_call_arity(const struct call *call, const char *name)
+void kv_reply_call_arity(const struct call *call, const char *name)
 {
-    kv_say_arity(call->client->modern ? kv_lower(name) : name, call->out);
+    kv_reply_arity(call->client->modern ? kv_lower(name) : name, call->out);
 }
 
-void kv_say_no_subcommand(const struct call *call)
+void kv_reply_no_subcommand(const struct call *call)
 {
     resp_error(call->out, "ERR unknown subcommand or wrong number of arguments for '%.*s'",
                KV_QUOTED(call->argv[1]));
@@ -81,15 +81,15 @@ static size_t n_commands(void)
     while (kv_commands[n].traits != KV_INTERNAL) {
         n++;
     }
-    return N_SERVICES + n;
+    return N_SERVER_COMMANDS + n;
 }
 
 static struct kv_command command_at(size_t i)
 {
-    if (i >= N_SERVICES) {
-        return kv_commands[i - N_SERVICES];
+    if (i >= N_SERVER_COMMANDS) {
+        return kv_commands[i - N_SERVER_COMMANDS];
     }
-    const struct service *s = &services[i];
+    const struct server_command *s = &server_commands[i];
     return (struct kv_command){
         .name = s->name, .arity = s->arity, .last_key = s->run == kv_serve_watch ? -1 : 0};
 }
@@ -119,7 +119,7 @@ static void describe_named(const struct call *call, struct kv_slice name)
             return;
         }
     }
-    resp_nothing(call->out, call->client->manner.resp3, '$');
+    resp_nothing(call->out, call->client->settings.resp3, '$');
 }
 
 static void list_keys(const struct kv_slice *argv, unsigned argc, struct resp_out *out)
@@ -146,7 +146,7 @@ static void serve_command(struct call *call)
 {
     const size_t n = n_commands();
     struct resp_out *out = call->out;
-    if (call->argc == 1 || kv_asks(call, "INFO", 2)) {
+    if (call->argc == 1 || kv_is_subcommand(call, "INFO", 2)) {
         resp_array(out, n);
         for (size_t i = 0; i < n; i++) {
             describe(out, command_at(i));
@@ -156,18 +156,18 @@ static void serve_command(struct call *call)
         for (unsigned i = 2; i < call->argc; i++) {
             describe_named(call, call->argv[i]);
         }
-    } else if (kv_asks(call, "LIST", 2)) {
+    } else if (kv_is_subcommand(call, "LIST", 2)) {
         resp_array(out, n);
         for (size_t i = 0; i < n; i++) {
             resp_string(out, kv_lower(command_at(i).name));
         }
-    } else if (kv_asks(call, "COUNT", 2)) {
+    } else if (kv_is_subcommand(call, "COUNT", 2)) {
         resp_integer(out, (int64_t)n);
     } else if (kv_is_word(call->argv[1], "GETKEYS") && call->argc > 2) {
         list_keys(call->argv + 2, call->argc - 2, out);
     } else if (kv_is_word(call->argv[1], "DOCS") || !call->client->modern) {
-        resp_map(out, call->client->manner.resp3, 0);
+        resp_map(out, call->client->settings.resp3, 0);
     } else {
-        kv_say_no_subcommand(call);
+        kv_reply_no_subcommand(call);
     }
 }

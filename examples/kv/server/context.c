@@ -29,9 +29,9 @@ struct kv_backend_info kv_info(const struct kv_context *ctx)
 }
 
 /* After the backend has closed there is no window any more, but replies that are still to be given. */
-int kv_look(const struct kv_context *ctx, int (*body)(void *user), void *user)
+int kv_in_read_window(const struct kv_context *ctx, int (*body)(void *user), void *user)
 {
-    return ctx->backend != NULL ? ctx->ops->look(ctx->backend, body, user) : body(user);
+    return ctx->backend != NULL ? ctx->ops->read_window(ctx->backend, body, user) : body(user);
 }
 
 int64_t kv_clock(void)
@@ -121,12 +121,13 @@ int kv_propose(struct kv_context *ctx, struct rguard_once once, const struct res
 
 int kv_propose_reap(struct kv_context *ctx, int64_t now, rguard_propose_cb cb, void *user)
 {
-    struct kv_desk *desk = ctx->desk;
+    struct kv_workspace *workspace = ctx->workspace;
     struct resp_out entry = {0};
-    desk->argv[0] = KV_WORD("REAP");
-    memcpy(desk->argv + 1, desk->due.keys, desk->due.n * sizeof *desk->argv);
+    workspace->argv[0] = KV_WORD("REAP");
+    memcpy(workspace->argv + 1, workspace->expired.keys,
+           workspace->expired.n * sizeof *workspace->argv);
     kv_begin(&entry, 0);
-    kv_add_step(&entry, desk->argv, 1 + desk->due.n);
+    kv_add_step(&entry, workspace->argv, 1 + workspace->expired.n);
     kv_stamp(ctx, entry.data, now);
     int rc = kv_propose(ctx, (struct rguard_once){0}, &entry, cb, user);
     resp_out_free(&entry);

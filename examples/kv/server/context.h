@@ -12,8 +12,8 @@ struct kv_context
     struct kv_store *store;
     const struct kv_backend_ops *ops;
     struct kv_backend *backend;
-    struct kv_desk *desk;         /* for reads */
-    void (*shutdown)(void *user); /* SHUTDOWN was asked for */
+    struct kv_workspace *workspace; /* for reads */
+    void (*shutdown)(void *user);   /* SHUTDOWN was asked for */
     void *user;
     uint64_t id;
     int64_t latest; /* time that a transaction was given */
@@ -26,7 +26,7 @@ struct kv_context
 struct kv_backend_info kv_info(const struct kv_context *ctx);
 
 /* Runs @body in a read window, where nothing may be allocated. */
-int kv_look(const struct kv_context *ctx, int (*body)(void *user), void *user);
+int kv_in_read_window(const struct kv_context *ctx, int (*body)(void *user), void *user);
 
 /* This machine's, in ms since 1970. */
 int64_t kv_clock(void);
@@ -46,7 +46,7 @@ enum kv_op kv_set_op(const struct kv_context *ctx);
 int kv_propose(struct kv_context *ctx, struct rguard_once once, const struct resp_out *entry,
                rguard_propose_cb cb, void *user);
 
-/* Proposes to remove the keys in desk->due, as far as they are still due at @now then. */
+/* Proposes to remove the keys in desk->expired, as far as they are still due at @now then. */
 int kv_propose_reap(struct kv_context *ctx, int64_t now, rguard_propose_cb cb, void *user);
 
 /* The reply to what was not carried out (@status), or to a write whose outcome is not known

@@ -30,7 +30,7 @@ static bool take_once(struct call *call)
 static bool permits(struct call *call, const struct kv_command *command, enum kv_right needs)
 {
     if (!kv_arity_fits(command, call->argc)) {
-        kv_say_call_arity(call, command->name);
+        kv_reply_call_arity(call, command->name);
         return false;
     }
     if (!kv_command_takes(command, call->argv, call->argc, call->out)) {
@@ -63,7 +63,7 @@ static enum kv_right right_for(unsigned traits)
 static bool admit(struct call *call)
 {
     struct client *c = call->client;
-    if ((c->user.right == KV_MAY_NOTHING && !kv_auth_hears(c, call->argv[0], call->out)) ||
+    if ((c->user.right == KV_MAY_NOTHING && !kv_auth_allows(c, call->argv[0], call->out)) ||
         !take_once(call)) {
         return false;
     }
@@ -71,7 +71,7 @@ static bool admit(struct call *call)
     if (call->command != NULL) {
         return permits(call, call->command, right_for(call->command->traits));
     }
-    const struct service *s = call->service = kv_service_find(call->argv[0]);
+    const struct server_command *s = call->server_command = kv_server_command_find(call->argv[0]);
     if (s == NULL) {
         resp_error(call->out, "ERR unknown command '%.*s'", KV_QUOTED(call->argv[0]));
         return false;
@@ -82,7 +82,7 @@ static bool admit(struct call *call)
 /* ---- commands on keys ------------------------------------------------------------------------ */
 
 /* A short DEL or INCR would count keys that are due. */
-static bool is_timeless(const struct kv_context *ctx)
+static bool nothing_expires(const struct kv_context *ctx)
 {
     return kv_info(ctx).role == RGUARD_ROLE_LEADER &&
            ctx->store->stats(ctx->store->engine.user).expiring == 0;
@@ -94,7 +94,7 @@ struct counter
     bool outgrown;
 };
 
-static int look_at_counter(void *user)
+static int read_counter(void *user)
 {
     struct counter *n = user;
     return kv_outgrows_incr(n->call->ctx->store, n->call->argv[1], &n->outgrown);
@@ -104,11 +104,11 @@ static int look_at_counter(void *user)
 static enum kv_op incr_op(const struct call *call)
 {
     struct counter n = {.call = call};
-    if (call->client->server->transacted || !is_timeless(call->ctx)) {
+    if (call->client->server->transacted || !nothing_expires(call->ctx)) {
         return KV_OP_TRANSACTION;
     }
-    return kv_look(call->ctx, look_at_counter, &n) == 0 && n.outgrown ? KV_OP_TRANSACTION
-                                                                      : KV_OP_INCR;
+    return kv_in_read_window(call->ctx, read_counter, &n) == 0 && n.outgrown ? KV_OP_TRANSACTION
+                                                                             : KV_OP_INCR;
 }
 
 /* The short commands are faster, and leave the way back to an older release open. */
@@ -119,7 +119,7 @@ static enum kv_op op_of(const struct call *call)
         return kv_set_op(call->ctx);
     }
     if (call->argc <= KV_SHORT_KEYS && kv_is_word(call->argv[0], "DEL")) {
-        return is_timeless(call->ctx) ? KV_OP_DEL : KV_OP_TRANSACTION;
+        return nothing_expires(call->ctx) ? KV_OP_DEL : KV_OP_TRANSACTION;
     }
     if (kv_is_word(call->argv[0], "INCR")) {
         return incr_op(call);
@@ -132,7 +132,7 @@ static const struct resp_out *encode(const struct call *call, enum kv_op op)
 {
     struct resp_out *entry = &call->client->server->scratch;
     if (op == KV_OP_TRANSACTION) {
-        kv_begin(entry, call->client->manner.resp3 ? KV_RESP3 : 0);
+        kv_begin(entry, call->client->settings.resp3 ? KV_RESP3 : 0);
         kv_add_step(entry, call->argv, call->argc);
     } else {
         kv_encode(entry, op, call->argv + 1, call->argc - 1);
@@ -143,7 +143,7 @@ static const struct resp_out *encode(const struct call *call, enum kv_op op)
 static void begin_write(struct call *call)
 {
     if (call->client->reads > 0) {
-        call->put_off = true; /* as the queue would say, after the work of encoding */
+        call->deferred = true; /* as the queue would say, after the work of encoding */
         return;
     }
     const enum kv_op op = op_of(call);
@@ -160,20 +160,20 @@ static void begin_write(struct call *call)
 
 /* ---- requests -------------------------------------------------------------------------------- */
 
-static void begin_service(struct call *call)
+static void begin_server_command(struct call *call)
 {
     struct client *c = call->client;
-    const enum timing timing = call->service->timing;
-    c->deaf = timing == LAST;
+    const enum timing timing = call->server_command->timing;
+    c->ignores_input = timing == LAST;
     if (timing == AT_ONCE) {
-        call->service->run(call);
+        call->server_command->run(call);
     } else if (c->head == NULL) {
         call->out = &c->out;
-        call->service->run(call);
+        call->server_command->run(call);
     } else if (timing == ALONE) {
-        call->put_off = true;
+        call->deferred = true;
     } else {
-        kv_queue_service(call);
+        kv_queue_server_command(call);
     }
 }
 
@@ -187,17 +187,17 @@ static bool begin(struct client *c, struct resp_request request, struct resp_out
         s->argv[i] = (struct kv_slice){request.argv[i].data, request.argv[i].len};
     }
     if (!admit(&call)) {
-        c->multi.spoiled = true;
+        c->multi.aborted = true;
     } else if (c->multi.open && kv_multi_takes(&call)) {
         return true;
-    } else if (call.service != NULL) {
-        begin_service(&call);
+    } else if (call.server_command != NULL) {
+        begin_server_command(&call);
     } else if (call.command->traits & KV_WRITES) {
         begin_write(&call);
     } else {
         kv_queue_read(c, encode(&call, KV_OP_TRANSACTION), NULL);
     }
-    return !call.put_off;
+    return !call.deferred;
 }
 
 static void refuse(struct client *c, int status, struct resp_out *reply)
@@ -205,20 +205,20 @@ static void refuse(struct client *c, int status, struct resp_out *reply)
     if (status == RESP_TOO_BIG) {
         resp_error(reply, "ERR a request may have %u MiB and %u words, a value %u bytes",
                    RESP_MAX_REQUEST >> 20, RESP_MAX_ARGS, KV_MAX_VALUE);
-        c->multi.spoiled = true;
+        c->multi.aborted = true;
         return;
     }
     c->server->ctx.protocol_errors++;
     resp_error(reply, "ERR Protocol error: %s",
                status == RESP_ERROR ? c->in.error : "out of memory");
-    c->deaf = true;
+    c->ignores_input = true;
 }
 
 void kv_dispatch(struct client *c)
 {
     struct resp_out reply = {0};
     c->more = false;
-    while (!c->closing && !c->deaf && !c->paused) {
+    while (!c->closing && !c->ignores_input && !c->paused) {
         if (kv_queue_is_full(c)) {
             c->more = true;
             return;
@@ -230,7 +230,7 @@ void kv_dispatch(struct client *c)
             continue;
         }
         if (status == RESP_MORE) {
-            c->deaf = c->eof;
+            c->ignores_input = c->eof;
             return;
         }
         if (status != RESP_REQUEST) {

@@ -12,7 +12,7 @@
 #include <string.h>
 
 /* NULL, or the error. */
-static const char *set_name(struct manner *to, struct kv_slice name)
+static const char *set_name(struct client_settings *to, struct kv_slice name)
 {
     const unsigned char *s = name.data;
     if (name.len >= sizeof to->name) {
@@ -27,7 +27,7 @@ static const char *set_name(struct manner *to, struct kv_slice name)
     return NULL;
 }
 
-static bool take_name(const struct call *call, struct kv_slice name, struct manner *to)
+static bool take_name(const struct call *call, struct kv_slice name, struct client_settings *to)
 {
     const char *wrong = set_name(to, name);
     if (wrong != NULL) {
@@ -36,7 +36,7 @@ static bool take_name(const struct call *call, struct kv_slice name, struct mann
     return wrong == NULL;
 }
 
-static bool take_protocol(const struct call *call, struct manner *to)
+static bool take_protocol(const struct call *call, struct client_settings *to)
 {
     int64_t version = to->resp3 ? 3 : 2;
     if (call->argc > 1 && !kv_integer(call->argv[1], &version)) {
@@ -55,8 +55,8 @@ void kv_serve_hello(struct call *call)
 {
     struct client *c = call->client;
     const struct kv_slice *argv = call->argv, *login = NULL;
-    c->asked = c->manner;
-    if (!take_protocol(call, &c->asked)) {
+    c->requested = c->settings;
+    if (!take_protocol(call, &c->requested)) {
         return;
     }
     for (unsigned i = 2; i < call->argc; i += 2) {
@@ -65,30 +65,30 @@ void kv_serve_hello(struct call *call)
         } else if (!kv_is_word(argv[i], "SETNAME") || i + 1 == call->argc) {
             resp_error(call->out, "ERR Syntax error in HELLO option '%.*s'", KV_QUOTED(argv[i]));
             return;
-        } else if (!take_name(call, argv[i + 1], &c->asked)) {
+        } else if (!take_name(call, argv[i + 1], &c->requested)) {
             return;
         }
     }
     if (login != NULL) {
-        c->greets = true;
+        c->in_hello = true;
         kv_auth_begin(c, login[0], login[1]);
     } else if (c->user.right == KV_MAY_NOTHING) {
         resp_error(call->out, "NOAUTH Authentication required: HELLO 3 AUTH user password");
     } else {
-        kv_greet(c);
+        kv_finish_hello(c);
     }
 }
 
-void kv_greet(struct client *c)
+void kv_finish_hello(struct client *c)
 {
     const bool leads = kv_info(&c->server->ctx).role == RGUARD_ROLE_LEADER;
     struct resp_out *out = &c->out;
-    c->manner = c->asked;
+    c->settings = c->requested;
     c->modern = true;
-    resp_map(out, c->manner.resp3, 7);
+    resp_map(out, c->settings.resp3, 7);
     resp_field(out, "server", "rguard-kv");
     resp_field(out, "version", KV_REDIS_VERSION);
-    resp_number_field(out, "proto", c->manner.resp3 ? 3 : 2);
+    resp_number_field(out, "proto", c->settings.resp3 ? 3 : 2);
     resp_number_field(out, "id", (int64_t)c->id);
     resp_field(out, "mode", "cluster");
     resp_field(out, "role", leads ? "master" : "replica");
@@ -99,7 +99,7 @@ void kv_greet(struct client *c)
 void kv_serve_client(struct call *call)
 {
     struct client *c = call->client;
-    struct manner *m = &c->manner;
+    struct client_settings *m = &c->settings;
     const bool names = kv_is_word(call->argv[1], "SETNAME");
     c->modern |= !names && !kv_is_word(call->argv[1], "SETINFO");
     if (!c->modern && call->argc >= 3) {
@@ -107,25 +107,25 @@ void kv_serve_client(struct call *call)
             (void)set_name(m, call->argv[2]);
         }
         kv_serve_ok(call);
-    } else if (kv_asks(call, "SETINFO", 4)) {
+    } else if (kv_is_subcommand(call, "SETINFO", 4)) {
         kv_serve_ok(call);
-    } else if (kv_asks(call, "SETNAME", 3)) {
+    } else if (kv_is_subcommand(call, "SETNAME", 3)) {
         if (take_name(call, call->argv[2], m)) {
             kv_serve_ok(call);
         }
-    } else if (kv_asks(call, "GETNAME", 2) && m->name[0] == '\0') {
+    } else if (kv_is_subcommand(call, "GETNAME", 2) && m->name[0] == '\0') {
         resp_nothing(call->out, m->resp3, '$');
-    } else if (kv_asks(call, "GETNAME", 2)) {
+    } else if (kv_is_subcommand(call, "GETNAME", 2)) {
         resp_string(call->out, m->name);
-    } else if (kv_asks(call, "ID", 2)) {
+    } else if (kv_is_subcommand(call, "ID", 2)) {
         resp_integer(call->out, (int64_t)c->id);
-    } else if (kv_asks(call, "INFO", 2)) {
+    } else if (kv_is_subcommand(call, "INFO", 2)) {
         struct resp_out text = {0};
         resp_print(&text, "id=%" PRIu64 " name=%s db=0 user=%s resp=%d\n", c->id, m->name,
                    c->user.name[0] != '\0' ? c->user.name : "default", m->resp3 ? 3 : 2);
         resp_text(call->out, m->resp3, &text);
     } else {
-        kv_say_no_subcommand(call);
+        kv_reply_no_subcommand(call);
     }
 }
 
@@ -136,7 +136,7 @@ void kv_serve_ping(struct call *call)
     } else if (call->argc == 2) {
         kv_serve_echo(call);
     } else {
-        kv_say_call_arity(call, "PING");
+        kv_reply_call_arity(call, "PING");
     }
 }
 

@@ -13,7 +13,7 @@
 #define DIGEST_KEYS  (1u << 14)
 #define DIGEST_BYTES (4u << 20)
 
-struct look
+struct state_summary
 {
     const struct kv_store *store;
     struct kv_engine_stats stats;
@@ -21,9 +21,9 @@ struct look
     bool cheap; /* the digest was computed from memory */
 };
 
-static int look_at_all(void *user)
+static int read_state(void *user)
 {
-    struct look *l = user;
+    struct state_summary *l = user;
     int rv = l->store->check(l->store->engine.user);
     l->stats = l->store->stats(l->store->engine.user);
     l->cheap = l->stats.keys <= DIGEST_KEYS && l->stats.bytes <= DIGEST_BYTES;
@@ -40,13 +40,14 @@ static void count(struct resp_out *text, const char *name, uint64_t n)
     resp_print(text, "%s:%" PRIu64 "\r\n", name, n);
 }
 
-static void about_replica(const struct kv_context *ctx, struct look *l, struct resp_out *text)
+static void about_replica(const struct kv_context *ctx, struct state_summary *l,
+                          struct resp_out *text)
 {
     char counters[1024] = "";
-    const bool there =
-        kv_look(ctx, look_at_all, l) != RGUARD_ESTATE; /* a worker may be loading it */
+    const bool exists =
+        kv_in_read_window(ctx, read_state, l) != RGUARD_ESTATE; /* a worker may be loading it */
     const struct kv_backend_info info = kv_info(ctx);
-    const uint64_t incremental = there ? ctx->store->engine.digest(ctx->store->engine.user) : 0;
+    const uint64_t incremental = exists ? ctx->store->engine.digest(ctx->store->engine.user) : 0;
     if (ctx->backend != NULL) {
         ctx->ops->counters(ctx->backend, counters, sizeof counters);
     }
@@ -69,7 +70,7 @@ static void about_replica(const struct kv_context *ctx, struct look *l, struct r
 void kv_serve_info(struct call *call)
 {
     const struct kv_context *ctx = call->ctx;
-    struct look l = {.store = ctx->store};
+    struct state_summary l = {.store = ctx->store};
     struct resp_out text = {0};
     about_replica(ctx, &l, &text);
     resp_print(&text, "# Server\r\nprocess_id:%ld\r\n", (long)getpid());
@@ -86,7 +87,7 @@ void kv_serve_info(struct call *call)
     count(&text, "bytes", l.stats.bytes);
     count(&text, "value_pages", l.stats.pages);
     count(&text, "expiring", l.stats.expiring);
-    resp_text(call->out, call->client->manner.resp3, &text);
+    resp_text(call->out, call->client->settings.resp3, &text);
 }
 
 void kv_serve_role(struct call *call)
@@ -102,7 +103,7 @@ void kv_serve_role(struct call *call)
 void kv_serve_config(struct call *call)
 {
     static const char *const known[][2] = {{"SAVE", ""}, {"APPENDONLY", "yes"}, {"MAXMEMORY", "0"}};
-    const bool resp3 = call->client->manner.resp3;
+    const bool resp3 = call->client->settings.resp3;
     if (call->argc < 3 || !kv_is_word(call->argv[1], "GET")) {
         resp_error(call->out,
                    "ERR only CONFIG GET is supported; options are given on the command line");

@@ -15,9 +15,9 @@ static void list(struct client *c)
 {
     const struct kv_context *ctx = &c->server->ctx;
     struct resp_out text = {0};
-    int rc = ctx->ops->members(ctx->backend, kv_roster_line, &text);
+    int rc = ctx->ops->members(ctx->backend, kv_member_list_line, &text);
     if (rc == RGUARD_EBUSY) {
-        resp_raw(&text, KV_ROSTER_CHANGING, strlen(KV_ROSTER_CHANGING));
+        resp_raw(&text, KV_MEMBER_LIST_CHANGING, strlen(KV_MEMBER_LIST_CHANGING));
     }
     if (rc == 0 || rc == RGUARD_EBUSY) {
         resp_bulk(&c->out, text.data, text.len);
@@ -65,7 +65,7 @@ static void on_changed(void *user, int status)
     kv_client_resume(c);
     s->changes--;
     for (struct client *held = s->clients; held != NULL; held = held->next) {
-        kv_client_due(held);
+        kv_client_schedule(held);
     }
 }
 
@@ -104,7 +104,7 @@ void kv_serve_member(struct call *call)
         }
     }
     if (argc > 1 + KV_CHANGE_WORDS) {
-        kv_say_call_arity(call, "MEMBER");
+        kv_reply_call_arity(call, "MEMBER");
     } else if (c->server->ctx.ops->members == NULL) {
         resp_error(&c->out, "ERR the members of a bare cluster are fixed");
     } else if (!kv_is_word(argv[1], "LIST")) {

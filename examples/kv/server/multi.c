@@ -20,7 +20,7 @@ void kv_serve_multi(struct call *call)
     }
     c->multi = (struct multi){.open = true};
     const unsigned atomic = RGUARD_TEST_OFF("kv_atomic") ? 0 : KV_ATOMIC;
-    kv_begin(&c->multi.transaction, KV_EXEC | atomic | (c->manner.resp3 ? KV_RESP3 : 0));
+    kv_begin(&c->multi.transaction, KV_EXEC | atomic | (c->settings.resp3 ? KV_RESP3 : 0));
     resp_simple(call->out, "OK");
 }
 
@@ -46,13 +46,13 @@ static bool add_step(struct call *call, const struct kv_slice *argv, unsigned ar
     return true;
 }
 
-static bool add_service(struct call *call)
+static bool add_server_command(struct call *call)
 {
-    const struct service *s = call->service;
+    const struct server_command *s = call->server_command;
     const bool unwatches = s->run == kv_serve_unwatch; /* which EXEC does anyway */
     struct resp_out reply = {0};
     struct call now = *call;
-    if (s->timing != HARMLESS && !unwatches) {
+    if (s->timing != NO_EFFECT && !unwatches) {
         resp_error(call->out, "ERR Command not allowed inside a transaction");
         return false;
     }
@@ -96,7 +96,8 @@ bool kv_multi_takes(struct call *call)
             return false;
         }
     }
-    call->client->multi.spoiled |= !(call->service != NULL ? add_service(call) : add_command(call));
+    call->client->multi.aborted |=
+        !(call->server_command != NULL ? add_server_command(call) : add_command(call));
     return true;
 }
 
@@ -104,7 +105,7 @@ void kv_serve_discard(struct call *call)
 {
     if (!call->client->multi.open) {
         resp_error(call->out, "ERR DISCARD without MULTI");
-    } else if (!kv_watch_puts_off(call)) {
+    } else if (!kv_watch_defers(call)) {
         kv_multi_end(call->client);
         resp_simple(call->out, "OK");
     }
@@ -120,7 +121,7 @@ struct dry_run
 static int dry_run(void *user)
 {
     struct dry_run *d = user;
-    return kv_dry_run(d->ctx->store, d->ctx->desk, d->transaction, &d->stops);
+    return kv_dry_run(d->ctx->store, d->ctx->workspace, d->transaction, &d->stops);
 }
 
 /* While a member may run release 0.2, the entry must lack KV_ATOMIC, and a limit could stop it halfway.
@@ -128,17 +129,17 @@ static int dry_run(void *user)
 static int propose_for_old_members(struct call *call)
 {
     struct multi *m = &call->client->multi;
-    const struct kv_desk *desk = call->ctx->desk;
+    const struct kv_workspace *workspace = call->ctx->workspace;
     struct kv_transaction *head = (void *)m->transaction.data;
     struct dry_run d = {call->ctx, head, false};
-    call->put_off = call->client->head != NULL;
-    if (call->put_off) {
+    call->deferred = call->client->head != NULL;
+    if (call->deferred) {
         return 0;
     }
     head->flags ^= KV_ATOMIC;
-    int rc = RGUARD_TEST_OFF("kv_dry_run") ? 0 : kv_look(call->ctx, dry_run, &d);
+    int rc = RGUARD_TEST_OFF("kv_dry_run") ? 0 : kv_in_read_window(call->ctx, dry_run, &d);
     if (rc == 0 && d.stops) {
-        resp_raw(call->out, desk->reply, desk->answer.len);
+        resp_raw(call->out, workspace->reply, workspace->answer.len);
     } else if (rc == 0) {
         rc = kv_queue_write(call, &m->transaction, m->traits);
     }
@@ -165,21 +166,21 @@ void kv_serve_exec(struct call *call)
         resp_error(call->out, "ERR EXEC without MULTI");
         return;
     }
-    if (kv_watch_puts_off(call)) {
+    if (kv_watch_defers(call)) {
         return;
     }
     kv_stamp(call->ctx, m->transaction.data, kv_clock());
-    if (m->spoiled) {
+    if (m->aborted) {
         resp_error(call->out, "EXECABORT Transaction discarded because of previous errors.");
     } else if (!kv_watch_holds(watch)) {
-        resp_nothing(call->out, c->manner.resp3, '*');
+        resp_nothing(call->out, c->settings.resp3, '*');
     } else if (m->traits & KV_WRITES) {
         propose(call);
     } else {
         c->watch = NULL;
         kv_queue_read(c, &m->transaction, watch);
     }
-    if (!call->put_off) {
+    if (!call->deferred) {
         kv_multi_end(c);
     }
 }

@@ -14,52 +14,52 @@
 
 #define TICK_MS   10
 #define SHARE_NS  3000000
-#define STAY_MS   10000
+#define LOGIN_MS  10000
 #define MAX_BYTES (64u << 10)
 #define QUIET_MS  5000
 
 static void on_tick(uv_timer_t *tick)
 {
     struct kv_server *s = tick->data;
-    struct client *c = TAILQ_LAST(&s->lobby.strangers, strangers);
-    s->lobby.spent_ns -= s->lobby.spent_ns < SHARE_NS ? s->lobby.spent_ns : SHARE_NS;
-    if (c == NULL && s->lobby.spent_ns == 0) {
+    struct client *c = TAILQ_LAST(&s->preauth.clients, clients);
+    s->preauth.spent_ns -= s->preauth.spent_ns < SHARE_NS ? s->preauth.spent_ns : SHARE_NS;
+    if (c == NULL && s->preauth.spent_ns == 0) {
         uv_timer_stop(tick);
     }
     /* Who is made due last is served first: the oldest. */
     for (struct client *older; c != NULL; c = older) {
-        older = TAILQ_PREV(c, strangers, stay.link);
-        if (uv_now(s->loop) - c->stay.since_ms > STAY_MS) {
-            kv_lobby_complain(c, "has not logged in within 10 s", "");
+        older = TAILQ_PREV(c, clients, pending.link);
+        if (uv_now(s->loop) - c->pending.since_ms > LOGIN_MS) {
+            kv_client_warn(c, "has not logged in within 10 s", "");
             kv_client_close(c);
-        } else if (c->stay.put_off) {
-            kv_client_due(c);
+        } else if (c->pending.deferred) {
+            kv_client_schedule(c);
         }
     }
 }
 
-void kv_lobby_enter(struct client *c)
+void kv_preauth_enter(struct client *c)
 {
     struct kv_server *s = c->server;
-    c->stranger = true;
-    c->stay.since_ms = uv_now(s->loop);
-    TAILQ_INSERT_TAIL(&s->lobby.strangers, c, stay.link);
-    if (!uv_is_active((uv_handle_t *)&s->lobby.tick)) {
-        uv_timer_start(&s->lobby.tick, on_tick, TICK_MS, TICK_MS);
+    c->unauthenticated = true;
+    c->pending.since_ms = uv_now(s->loop);
+    TAILQ_INSERT_TAIL(&s->preauth.clients, c, pending.link);
+    if (!uv_is_active((uv_handle_t *)&s->preauth.tick)) {
+        uv_timer_start(&s->preauth.tick, on_tick, TICK_MS, TICK_MS);
     }
 }
 
-void kv_lobby_leave(struct client *c)
+void kv_preauth_leave(struct client *c)
 {
-    if (c->stranger) {
-        c->stranger = false;
-        TAILQ_REMOVE(&c->server->lobby.strangers, c, stay.link);
+    if (c->unauthenticated) {
+        c->unauthenticated = false;
+        TAILQ_REMOVE(&c->server->preauth.clients, c, pending.link);
     }
 }
 
-bool kv_lobby_evict(struct kv_server *s)
+bool kv_preauth_evict(struct kv_server *s)
 {
-    struct client *oldest = TAILQ_FIRST(&s->lobby.strangers);
+    struct client *oldest = TAILQ_FIRST(&s->preauth.clients);
     if (oldest == NULL || RGUARD_TEST_OFF("kv_evict")) {
         return false;
     }
@@ -75,30 +75,30 @@ static uint64_t processor_ns(void)
     return (uint64_t)used.tv_sec * 1000000000 + (uint64_t)used.tv_nsec;
 }
 
-void kv_lobby_serve(struct client *c)
+void kv_preauth_serve(struct client *c)
 {
-    struct lobby *lobby = &c->server->lobby;
-    if (c->stay.bytes > MAX_BYTES && !RGUARD_TEST_OFF("kv_stranger_bytes")) {
-        kv_lobby_complain(c, "sends too much before AUTH", "");
+    struct preauth *preauth = &c->server->preauth;
+    if (c->pending.bytes > MAX_BYTES && !RGUARD_TEST_OFF("kv_stranger_bytes")) {
+        kv_client_warn(c, "sends too much before AUTH", "");
         kv_client_close(c);
         return;
     }
-    c->stay.put_off = lobby->spent_ns >= SHARE_NS && !RGUARD_TEST_OFF("kv_share");
-    if (!c->stay.put_off) {
+    c->pending.deferred = preauth->spent_ns >= SHARE_NS && !RGUARD_TEST_OFF("kv_share");
+    if (!c->pending.deferred) {
         uint64_t start = processor_ns();
         kv_client_serve(c);
-        lobby->spent_ns += processor_ns() - start;
+        preauth->spent_ns += processor_ns() - start;
     }
 }
 
-void kv_lobby_complain(const struct client *c, const char *what, const char *detail)
+void kv_client_warn(const struct client *c, const char *what, const char *detail)
 {
     struct kv_server *s = c->server;
     char host[INET6_ADDRSTRLEN] = "?";
-    if (uv_now(s->loop) < s->lobby.quiet_until_ms) {
+    if (uv_now(s->loop) < s->preauth.quiet_until_ms) {
         return;
     }
-    s->lobby.quiet_until_ms = uv_now(s->loop) + QUIET_MS;
+    s->preauth.quiet_until_ms = uv_now(s->loop) + QUIET_MS;
     (void)uv_ip_name((const struct sockaddr *)&c->from, host, sizeof host);
     kv_log(RGUARD_LOG_WARN, "client %s %s%s", host, what, detail);
 }

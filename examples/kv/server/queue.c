@@ -31,7 +31,7 @@
 #define SHARE_NS    10000000u
 #define LARGE_REPLY (MAX_QUEUED / 8) /* what a write counts for whose reply may be so */
 
-enum kind { REPLY, SERVICE, READ, WRITE };
+enum kind { REPLY, SERVER_COMMAND, READ, WRITE };
 
 /* One command, or one finished reply, that waits for its turn. */
 struct op
@@ -147,35 +147,35 @@ void kv_queue_reply(struct client *c, struct resp_out *reply)
     resp_out_free(reply);
 }
 
-void kv_queue_service(struct call *call)
+void kv_queue_server_command(struct call *call)
 {
     struct client *c = call->client;
     kv_encode(&c->server->scratch, 0, call->argv, call->argc);
-    enqueue(c, new_op(c, SERVICE, &c->server->scratch));
+    enqueue(c, new_op(c, SERVER_COMMAND, &c->server->scratch));
 }
 
-static void answer_service(struct client *c, const char *words)
+static void answer_server_command(struct client *c, const char *words)
 {
     struct kv_server *s = c->server;
     struct call call = {.client = c, .ctx = &s->ctx, .argv = s->argv, .out = &c->out};
     call.argc = kv_step_read(&words, call.argv);
-    kv_service_find(call.argv[0])->run(&call);
+    kv_server_command_find(call.argv[0])->run(&call);
 }
 
 /* ---- writes ---------------------------------------------------------------------------------- */
 
 /* The first try finds all of its reply on the desk; a later one has what was kept, perhaps for a
  * connection with the other protocol. */
-static void say_answer(const struct client *c, const struct kv_answer *answer,
-                       struct resp_out *reply)
+static void reply_answer(const struct client *c, const struct kv_answer *answer,
+                         struct resp_out *reply)
 {
-    const struct kv_desk *desk = c->server->ctx.store->desk;
-    if (answer == &desk->answer) {
-        resp_raw(reply, desk->reply, answer->len);
+    const struct kv_workspace *workspace = c->server->ctx.store->workspace;
+    if (answer == &workspace->answer) {
+        resp_raw(reply, workspace->reply, answer->len);
     } else if (answer->len > sizeof answer->bytes) {
         resp_error(reply, "NOANSWER it was carried out, but the reply was too long to keep");
     } else if (answer->bytes[0] == '_' || memcmp(answer->bytes, "$-", 2) == 0) {
-        resp_nothing(reply, c->manner.resp3, '$');
+        resp_nothing(reply, c->settings.resp3, '$');
     } else {
         resp_raw(reply, answer->bytes, answer->len);
     }
@@ -195,7 +195,7 @@ static void on_applied(void *user, int status, void *result, uint64_t index)
     op->index = index;
     if (status == 0 && kv_result_answer(result) != NULL && !op->client->closing) {
         struct resp_out reply = {0};
-        say_answer(op->client, result, &reply);
+        reply_answer(op->client, result, &reply);
         keep_reply(op, reply);
     }
     complete(op, status);
@@ -225,7 +225,7 @@ static void weigh_key(void *user, const struct kv_command *command, const struct
 {
     struct weighing *w = user;
     const struct kv_store *store = w->ctx->store;
-    struct kv_place at;
+    struct kv_lookup at;
     (void)command;
     if (key != NULL && w->rc == 0 && w->bytes < MAX_QUEUED &&
         (w->rc = store->find(store->engine.user, *key, &at)) == 0) {
@@ -237,7 +237,7 @@ static int weigh(void *user)
 {
     struct weighing *w = user;
     w->rc = w->ctx->store->check(w->ctx->store->engine.user);
-    kv_each_key(w->entry, w->ctx->desk->argv, weigh_key, w);
+    kv_each_key(w->entry, w->ctx->workspace->argv, weigh_key, w);
     return w->rc;
 }
 
@@ -247,7 +247,7 @@ static size_t weight_of(const struct client *c, const struct resp_out *entry, un
 {
     struct weighing w = {.ctx = &c->server->ctx, .entry = entry->data, .bytes = entry->len};
     if (c->head != NULL && !entry->failed && entry->data[0] == KV_OP_TRANSACTION) {
-        (void)kv_look(w.ctx, weigh, &w);
+        (void)kv_in_read_window(w.ctx, weigh, &w);
     }
     return w.bytes + (traits & KV_GIVES_VALUES ? LARGE_REPLY : 0);
 }
@@ -258,8 +258,8 @@ int kv_queue_write(struct call *call, const struct resp_out *entry, unsigned tra
 {
     struct client *c = call->client;
     struct kv_context *ctx = call->ctx;
-    call->put_off = c->reads > 0;
-    struct op *op = call->put_off ? NULL : new_op(c, WRITE, &(struct resp_out){0});
+    call->deferred = c->reads > 0;
+    struct op *op = call->deferred ? NULL : new_op(c, WRITE, &(struct resp_out){0});
     if (op == NULL) {
         return 0;
     }
@@ -270,8 +270,9 @@ int kv_queue_write(struct call *call, const struct resp_out *entry, unsigned tra
     if (rc != 0) {
         c->waiting--;
         free(op);
-        call->put_off = rc == RGUARD_EBUSY && c->server->changes > 0 && !RGUARD_TEST_OFF("kv_hold");
-        return call->put_off ? 0 : rc;
+        call->deferred =
+            rc == RGUARD_EBUSY && c->server->changes > 0 && !RGUARD_TEST_OFF("kv_hold");
+        return call->deferred ? 0 : rc;
     }
     if (entry != NULL) {
         c->server->transacted |= entry->data[0] == KV_OP_TRANSACTION;
@@ -305,7 +306,7 @@ static void answer_write(struct client *c, const struct op *op)
     } else if (op->write.reply != NULL) {
         resp_raw(&c->out, op->write.reply, op->write.reply_len);
     } else {
-        kv_say_result(op->write.result, &c->out);
+        kv_reply_result(op->write.result, &c->out);
     }
     if (op->index != 0 && !c->out.failed && c->out.data[at] != '-') {
         rguard_trace(RGUARD_TRACE_ACK, kv_info(ctx).term, op->index, ++ctx->acked, 0);
@@ -367,7 +368,7 @@ void kv_queue_barrier(struct kv_server *s)
 }
 
 /* From one look to the next its time stands still, or ever more keys could become due. */
-static int look(void *user)
+static int read_body(void *user)
 {
     struct op *op = user;
     struct kv_context *ctx = &op->client->server->ctx;
@@ -375,7 +376,7 @@ static int look(void *user)
         op->read.now = kv_clock();
         kv_stamp(ctx, op->bytes, op->read.now);
     }
-    return kv_read(ctx->store, ctx->desk, op->bytes);
+    return kv_read(ctx->store, ctx->workspace, op->bytes);
 }
 
 static void on_reaped(void *user, int status, void *result, uint64_t index)
@@ -389,7 +390,7 @@ static void on_reaped(void *user, int status, void *result, uint64_t index)
  * A WATCH has to see those, and gets behind them by an entry of its own. */
 static bool needs_entry(const struct kv_context *ctx, const struct op *op)
 {
-    return (ctx->desk->due.n > 0 && !RGUARD_TEST_OFF("kv_reap")) ||
+    return (ctx->workspace->expired.n > 0 && !RGUARD_TEST_OFF("kv_reap")) ||
            (op->confirms && kv_info(ctx).applied_index < op->index);
 }
 
@@ -397,7 +398,7 @@ static bool needs_entry(const struct kv_context *ctx, const struct op *op)
 static bool answer_read(struct client *c, struct op *op)
 {
     struct kv_context *ctx = &c->server->ctx;
-    int rc = op->status != 0 ? op->status : kv_look(ctx, look, op);
+    int rc = op->status != 0 ? op->status : kv_in_read_window(ctx, read_body, op);
     if (rc == 0 && needs_entry(ctx, op)) {
         await(op);
         rc = kv_propose_reap(ctx, MAX(op->read.now, 1), on_reaped, op);
@@ -407,14 +408,15 @@ static bool answer_read(struct client *c, struct op *op)
         return false;
     }
     if (op->confirms) {
-        kv_watch_confirm(c->watch, rc == 0 && ctx->desk->reply[0] == '+', ctx->desk->soonest);
+        kv_watch_confirm(c->watch, rc == 0 && ctx->workspace->reply[0] == '+',
+                         ctx->workspace->soonest);
     }
     if (rc != 0) {
         kv_reply_failed(ctx, KV_READS, rc, kv_slot_of_entry(c, op->bytes), &c->out);
     } else if (kv_watch_holds(op->read.watch)) {
-        resp_raw(&c->out, ctx->desk->reply, ctx->desk->answer.len);
+        resp_raw(&c->out, ctx->workspace->reply, ctx->workspace->answer.len);
     } else {
-        resp_nothing(&c->out, c->manner.resp3, '*');
+        resp_nothing(&c->out, c->settings.resp3, '*');
     }
     return true;
 }
@@ -449,8 +451,8 @@ void kv_queue_answer(struct client *c)
         c->reads -= op->kind == READ;
         if (op->kind == WRITE) {
             answer_write(c, op);
-        } else if (op->kind == SERVICE) {
-            answer_service(c, op->bytes);
+        } else if (op->kind == SERVER_COMMAND) {
+            answer_server_command(c, op->bytes);
         } else if (op->kind == REPLY) {
             resp_raw(&c->out, op->bytes, op->len);
         }

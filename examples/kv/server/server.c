@@ -22,7 +22,7 @@
 #define LINGER_MS   500
 #define BACKLOG     511
 #define KEPT_FREE   16u /* descriptors, for the log and the other nodes */
-#define DEAF_MS     500 /* without a descriptor for a new connection */
+#define RELISTEN_MS 500 /* without a descriptor for a new connection */
 
 #define FULL   "-ERR max number of clients reached\r\n"
 #define DENIED "-DENIED without TLS and users, only this node's own machine is served\r\n"
@@ -60,7 +60,7 @@ static void on_listener_closed(uv_handle_t *listener)
         return;
     }
     uv_tcp_init(s->loop, &s->listener);
-    uv_timer_start(&s->linger, on_listen_again, DEAF_MS, 0);
+    uv_timer_start(&s->linger, on_listen_again, RELISTEN_MS, 0);
 }
 
 /* Libuv would offer a connection for which there is no descriptor again and again, without end. Whoever is refused
@@ -117,7 +117,7 @@ static void free_server(struct kv_server *s)
     SSL_CTX_free(s->tls);
     free(s->auth.users);
     resp_out_free(&s->scratch);
-    kv_desk_free(s->ctx.desk);
+    kv_workspace_free(s->ctx.workspace);
     free(s);
 }
 
@@ -135,7 +135,7 @@ int kv_server_open(const struct kv_server_options *options, struct kv_server **o
         return -EINVAL;
     }
     s->ctx = (struct kv_context){.store = options->store,
-                                 .desk = kv_desk_new(),
+                                 .workspace = kv_workspace_new(),
                                  .id = options->id,
                                  .shutdown = options->shutdown,
                                  .user = options->user};
@@ -145,12 +145,12 @@ int kv_server_open(const struct kv_server_options *options, struct kv_server **o
     uv_tcp_init(s->loop, &s->listener);
     uv_prepare_init(s->loop, &s->turn);
     uv_timer_init(s->loop, &s->linger);
-    uv_timer_init(s->loop, &s->lobby.tick);
-    TAILQ_INIT(&s->lobby.strangers);
-    s->listener.data = s->lobby.tick.data = s->turn.data = s->linger.data = s;
-    kv_sweep_start(s);
+    uv_timer_init(s->loop, &s->preauth.tick);
+    TAILQ_INIT(&s->preauth.clients);
+    s->listener.data = s->preauth.tick.data = s->turn.data = s->linger.data = s;
+    kv_active_expiry_start(s);
     s->handles = 5;
-    int rc = s->ctx.desk != NULL ? start_listening(s) : UV_ENOMEM;
+    int rc = s->ctx.workspace != NULL ? start_listening(s) : UV_ENOMEM;
     if (rc == 0) {
         rc = uv_prepare_start(&s->turn, on_turn);
     }
@@ -198,8 +198,8 @@ void kv_server_end_if_empty(struct kv_server *s)
         !uv_is_closing((uv_handle_t *)&s->turn)) {
         uv_close((uv_handle_t *)&s->turn, on_handle_closed);
         uv_close((uv_handle_t *)&s->linger, on_handle_closed);
-        uv_close((uv_handle_t *)&s->lobby.tick, on_handle_closed);
-        uv_close((uv_handle_t *)&s->sweep.timer, on_handle_closed);
+        uv_close((uv_handle_t *)&s->preauth.tick, on_handle_closed);
+        uv_close((uv_handle_t *)&s->expiry.timer, on_handle_closed);
     }
 }
 
@@ -239,19 +239,19 @@ static void on_handle_closed(uv_handle_t *handle)
 static void on_turn(uv_prepare_t *turn)
 {
     struct kv_server *s = turn->data;
-    if (s->due == NULL) {
+    if (s->scheduled == NULL) {
         kv_queue_barrier(s); /* all who waited for the last one may be gone */
     }
-    while (s->due != NULL) {
-        struct client *c = s->due;
-        s->due = c->next_due;
-        c->due = false;
-        if (c->stranger) {
-            kv_lobby_serve(c);
+    while (s->scheduled != NULL) {
+        struct client *c = s->scheduled;
+        s->scheduled = c->next_scheduled;
+        c->scheduled = false;
+        if (c->unauthenticated) {
+            kv_preauth_serve(c);
         } else {
             kv_client_serve(c);
         }
-        if (s->due == NULL) {
+        if (s->scheduled == NULL) {
             kv_queue_barrier(s); /* when it fails at once, its reads are due now */
         }
     }
@@ -287,10 +287,10 @@ static const char *refusal(struct client *c)
         return DENIED;
     }
     if (!leaves_descriptors(&c->tcp)) {
-        (void)kv_lobby_evict(s); /* for the next one */
+        (void)kv_preauth_evict(s); /* for the next one */
         return FULL;
     }
-    return s->ctx.clients <= s->max_clients || kv_lobby_evict(s) ? NULL : FULL;
+    return s->ctx.clients <= s->max_clients || kv_preauth_evict(s) ? NULL : FULL;
 }
 
 static void on_connection(uv_stream_t *stream, int status)
@@ -302,7 +302,7 @@ static void on_connection(uv_stream_t *stream, int status)
     }
     struct client *c = status == 0 ? kv_client_new(s) : NULL;
     if (c == NULL) {
-        kv_log(RGUARD_LOG_WARN, "no connections for %d ms: %s", DEAF_MS,
+        kv_log(RGUARD_LOG_WARN, "no connections for %d ms: %s", RELISTEN_MS,
                status != 0 ? uv_strerror(status) : "out of memory");
         stop_listening(s);
         return;
@@ -318,8 +318,8 @@ static void on_connection(uv_stream_t *stream, int status)
         return;
     }
     if (s->tls != NULL || s->auth.users != NULL) {
-        kv_lobby_enter(c);
+        kv_preauth_enter(c);
     }
     (void)uv_tcp_nodelay(&c->tcp, 1);
-    kv_client_due(c);
+    kv_client_schedule(c);
 }

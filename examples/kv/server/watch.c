@@ -103,7 +103,7 @@ void kv_watch_confirm(struct watch *w, bool read, int64_t soonest)
     kv_lower_to(&w->soonest, soonest);
 }
 
-static void strike(void *user, const struct kv_command *command, const struct kv_slice *key)
+static void break_watches(void *user, const struct kv_command *command, const struct kv_slice *key)
 {
     struct kv_server *s = user;
     if (!(command->traits & KV_WRITES)) {
@@ -121,7 +121,7 @@ static void strike(void *user, const struct kv_command *command, const struct kv
 void kv_watch_proposed(struct kv_server *s, const void *entry)
 {
     if (s->watches > 0 && !RGUARD_TEST_OFF("kv_watch")) {
-        kv_each_key(entry, s->ctx.desk->argv, strike, s);
+        kv_each_key(entry, s->ctx.workspace->argv, break_watches, s);
     }
 }
 
@@ -135,15 +135,15 @@ bool kv_watch_holds(const struct watch *w)
            (w->term == kv_info(&s->ctx).term || RGUARD_TEST_OFF("kv_watch_term"));
 }
 
-bool kv_watch_puts_off(struct call *call)
+bool kv_watch_defers(struct call *call)
 {
-    call->put_off = call->client->watch != NULL && call->client->reads > 0;
-    return call->put_off;
+    call->deferred = call->client->watch != NULL && call->client->reads > 0;
+    return call->deferred;
 }
 
 void kv_serve_unwatch(struct call *call)
 {
-    if (!kv_watch_puts_off(call)) {
+    if (!kv_watch_defers(call)) {
         kv_watch_free(call->client->watch);
         call->client->watch = NULL;
         resp_simple(call->out, "OK");

@@ -63,7 +63,7 @@ static const char *printable(const char *address)
     return fits && kv_address(address, unused) ? address : "-";
 }
 
-void kv_roster_line(void *out, const struct rguard_member *m)
+void kv_member_list_line(void *out, const struct rguard_member *m)
 {
     char line[2 * KV_ADDRESS_CAP + 128];
     snprintf(line, sizeof line,
@@ -101,38 +101,38 @@ static bool parse_line(char *line, struct kv_member *m)
            kv_number(take(&line, "lag="), 0, UINT64_MAX, &m->lag);
 }
 
-bool kv_roster_parse(char *text, struct kv_roster *roster)
+bool kv_member_list_parse(char *text, struct kv_member_list *list)
 {
-    roster->n = 0;
-    roster->changing = false;
+    list->n = 0;
+    list->changing = false;
     while (text != NULL && text[0] != '\0') {
-        if (strcmp(text, KV_ROSTER_CHANGING) == 0) {
-            roster->changing = true;
+        if (strcmp(text, KV_MEMBER_LIST_CHANGING) == 0) {
+            list->changing = true;
             break;
         }
-        if (roster->n == RGUARD_MAX_MEMBERS ||
-            !parse_line(strsep(&text, "\n"), &roster->all[roster->n])) {
+        if (list->n == RGUARD_MAX_MEMBERS ||
+            !parse_line(strsep(&text, "\n"), &list->all[list->n])) {
             return false;
         }
-        roster->n++;
+        list->n++;
     }
     return true;
 }
 
-const struct kv_member *kv_roster_find(const struct kv_roster *roster, uint64_t id)
+const struct kv_member *kv_member_list_find(const struct kv_member_list *list, uint64_t id)
 {
-    for (unsigned i = 0; i < roster->n; i++) {
-        if (roster->all[i].id == id) {
-            return &roster->all[i];
+    for (unsigned i = 0; i < list->n; i++) {
+        if (list->all[i].id == id) {
+            return &list->all[i];
         }
     }
     return NULL;
 }
 
-bool kv_roster_shows(const struct kv_roster *roster, const struct rguard_change *change)
+bool kv_member_list_shows(const struct kv_member_list *list, const struct rguard_change *change)
 {
-    const struct kv_member *m = kv_roster_find(roster, change->id);
-    const struct kv_member *by = kv_roster_find(roster, change->by);
+    const struct kv_member *m = kv_member_list_find(list, change->id);
+    const struct kv_member *by = kv_member_list_find(list, change->by);
     switch (change->kind) {
         case RGUARD_CHANGE_PROMOTE:
             return m != NULL && m->votes;

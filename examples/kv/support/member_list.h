@@ -9,8 +9,8 @@
 
 /* The words of MEMBER, for the server and the operator's tool: a change, and the list. */
 
-#define KV_CHANGE_WORDS 3
-#define KV_ROSTER_CAP   (16u << 10) /* of the list as text */
+#define KV_CHANGE_WORDS    3
+#define KV_MEMBER_LIST_CAP (16u << 10) /* of the list as text */
 
 struct kv_change
 {
@@ -26,7 +26,7 @@ struct kv_member
     bool votes, leads, alive, learns;
 };
 
-struct kv_roster
+struct kv_member_list
 {
     struct kv_member all[RGUARD_MAX_MEMBERS];
     unsigned n;
@@ -37,15 +37,15 @@ struct kv_roster
 const char *kv_change_parse(char *const *words, unsigned n, struct kv_change *change);
 
 /* The list is a line for each member, written to a struct resp_out, and perhaps this one. */
-#define KV_ROSTER_CHANGING "changing\n"
-void kv_roster_line(void *out, const struct rguard_member *member);
+#define KV_MEMBER_LIST_CHANGING "changing\n"
+void kv_member_list_line(void *out, const struct rguard_member *member);
 
 /* Cuts @text up. */
-bool kv_roster_parse(char *text, struct kv_roster *roster);
+bool kv_member_list_parse(char *text, struct kv_member_list *list);
 
-const struct kv_member *kv_roster_find(const struct kv_roster *roster, uint64_t id);
+const struct kv_member *kv_member_list_find(const struct kv_member_list *list, uint64_t id);
 
 /* Is it as @change wants it? */
-bool kv_roster_shows(const struct kv_roster *roster, const struct rguard_change *change);
+bool kv_member_list_shows(const struct kv_member_list *list, const struct rguard_change *change);
 
 #endif

@@ -229,7 +229,7 @@ static int check_settings(struct kv_settings *set)
     if (set->bare && (set->metrics[0] != '\0' || set->events != NULL)) {
         return kv_complain(EXIT_USAGE, "--raft bare", "has no --metrics or --events");
     }
-    if (set->bare && set->never_found) {
+    if (set->bare && set->never_bootstrap) {
         return kv_complain(EXIT_USAGE, "--raft bare", "needs --founding auto");
     }
     if (set->lmdb && (set->bare || set->unguarded)) {
@@ -265,8 +265,8 @@ static const char *take_network_option(struct kv_settings *set, int c, const cha
         case 'p':
             return parse_peers(arg, set);
         case 'f':
-            set->never_found = strcmp(arg, "never") == 0;
-            return set->never_found || strcmp(arg, "auto") == 0 ? NULL : "auto or never";
+            set->never_bootstrap = strcmp(arg, "never") == 0;
+            return set->never_bootstrap || strcmp(arg, "auto") == 0 ? NULL : "auto or never";
         case 'a':
             return take_address(arg, set->address);
         case 'j':

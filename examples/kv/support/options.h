@@ -29,7 +29,7 @@ struct kv_settings
     unsigned election_ms, heartbeat_ms, stall_ms, snapshot_threshold, digest_every;
     uint64_t image_every;
     bool no_notice, no_repair, torn_waits, unwatched, bare, lmdb, unguarded, exit_when_removed;
-    bool never_found;
+    bool never_bootstrap;
 };
 
 /* -1: go on; otherwise the exit code, and all has been said. */

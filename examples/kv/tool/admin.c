@@ -18,7 +18,7 @@
 #define PAUSE_MS 50
 #define MOVED    "MOVED 0 "
 
-int kv_errand_learn(struct kv_errand *e, const char *address)
+int kv_admin_add_node(struct kv_admin *e, const char *address)
 {
     char unused[KV_ADDRESS_CAP];
     for (unsigned i = 0; i < e->n_nodes; i++) {
@@ -36,68 +36,69 @@ int kv_errand_learn(struct kv_errand *e, const char *address)
 
 /* ---- finding the leader ---------------------------------------------------------------------- */
 
-static bool is_passing(const struct kv_link *link)
+static bool is_transient(const struct kv_conn *conn)
 {
-    return kv_link_says(link, MOVED) || kv_link_says(link, "CLUSTERDOWN") ||
-           kv_link_says(link, "BUSY");
+    return kv_conn_reply_starts(conn, MOVED) || kv_conn_reply_starts(conn, "CLUSTERDOWN") ||
+           kv_conn_reply_starts(conn, "BUSY");
 }
 
 /* A reply that the deadline has cut short says less than the one before it. */
-static void note_obstacle(struct kv_errand *e, const char *what)
+static void note_error(struct kv_admin *e, const char *what)
 {
-    char text[sizeof e->obstacle];
-    if (e->obstacle[0] == '\0' || kv_now_ms() < e->link.deadline_ms) {
+    char text[sizeof e->last_error];
+    if (e->last_error[0] == '\0' || kv_now_ms() < e->conn.deadline_ms) {
         snprintf(text, sizeof text, "%.*s: %.500s", KV_ADDRESS_CAP, e->nodes[e->at], what);
-        memcpy(e->obstacle, text, sizeof text);
+        memcpy(e->last_error, text, sizeof text);
     }
 }
 
 /* False: the time is up. */
-static bool wait_out(struct kv_errand *e, const char *obstacle)
+static bool pause_before_retry(struct kv_admin *e, const char *last_error)
 {
-    note_obstacle(e, obstacle);
+    note_error(e, last_error);
     usleep(PAUSE_MS * 1000);
-    if (kv_now_ms() + PAUSE_MS < e->link.deadline_ms) {
+    if (kv_now_ms() + PAUSE_MS < e->conn.deadline_ms) {
         return true;
     }
-    (void)kv_complain(EXIT_TIMEOUT, "timed out", e->obstacle);
+    (void)kv_complain(EXIT_TIMEOUT, "timed out", e->last_error);
     return false;
 }
 
-static void go_elsewhere(struct kv_errand *e)
+static void try_next_node(struct kv_admin *e)
 {
-    int hint =
-        kv_link_says(&e->link, MOVED) ? kv_errand_learn(e, e->link.text + strlen(MOVED)) : -1;
+    int hint = kv_conn_reply_starts(&e->conn, MOVED)
+                   ? kv_admin_add_node(e, e->conn.text + strlen(MOVED))
+                   : -1;
     e->at = hint >= 0 ? (unsigned)hint : ++e->turn % e->n_nodes;
-    kv_link_close(&e->link);
+    kv_conn_close(&e->conn);
 }
 
-static int take_roster(struct kv_errand *e)
+static int take_member_list(struct kv_admin *e)
 {
-    if (!kv_roster_parse(e->link.text, &e->roster)) {
+    if (!kv_member_list_parse(e->conn.text, &e->members)) {
         return kv_complain(EXIT_FAILURE, e->nodes[e->at], "its reply is no list of members");
     }
-    for (unsigned i = 0; i < e->roster.n; i++) {
-        (void)kv_errand_learn(e, e->roster.all[i].announce);
+    for (unsigned i = 0; i < e->members.n; i++) {
+        (void)kv_admin_add_node(e, e->members.all[i].announce);
     }
     return 0;
 }
 
-int kv_errand_list(struct kv_errand *e, bool local)
+int kv_admin_list(struct kv_admin *e, bool local)
 {
-    struct kv_link *link = &e->link;
-    for (;; go_elsewhere(e)) {
-        enum kv_reply reply = link->bio != NULL ? KV_REPLY_OK : kv_link_open(link, e->nodes[e->at]);
+    struct kv_conn *conn = &e->conn;
+    for (;; try_next_node(e)) {
+        enum kv_reply reply = conn->bio != NULL ? KV_REPLY_OK : kv_conn_open(conn, e->nodes[e->at]);
         if (reply == KV_REPLY_OK) {
-            reply = kv_link_ask(link, local ? "list local" : "list");
+            reply = kv_conn_ask(conn, local ? "list local" : "list");
         }
         if (reply == KV_REPLY_OK) {
-            return take_roster(e);
+            return take_member_list(e);
         }
-        if (reply != KV_REPLY_NONE && !is_passing(link)) {
-            return kv_complain(EXIT_FAILURE, e->nodes[e->at], link->text);
+        if (reply != KV_REPLY_NONE && !is_transient(conn)) {
+            return kv_complain(EXIT_FAILURE, e->nodes[e->at], conn->text);
         }
-        if (!wait_out(e, link->text)) {
+        if (!pause_before_retry(e, conn->text)) {
             return EXIT_TIMEOUT;
         }
     }
@@ -106,59 +107,59 @@ int kv_errand_list(struct kv_errand *e, bool local)
 /* ---- changing -------------------------------------------------------------------------------- */
 
 /* EXIT_UNKNOWN is not explained yet. */
-static int submit(struct kv_errand *e, const char *words)
+static int submit(struct kv_admin *e, const char *words)
 {
-    struct kv_link *link = &e->link;
+    struct kv_conn *conn = &e->conn;
     do {
-        int code = kv_errand_list(e, false);
+        int code = kv_admin_list(e, false);
         if (code != 0) {
             return code;
         }
-        link->deadline_ms += 1000; /* a reply that is a little late is better than none */
-        enum kv_reply reply = kv_link_ask(link, words);
-        link->deadline_ms -= 1000;
+        conn->deadline_ms += 1000; /* a reply that is a little late is better than none */
+        enum kv_reply reply = kv_conn_ask(conn, words);
+        conn->deadline_ms -= 1000;
         if (reply == KV_REPLY_OK) {
             return 0;
         }
-        if (reply != KV_REPLY_ERROR || kv_link_says(link, "UNKNOWN")) {
+        if (reply != KV_REPLY_ERROR || kv_conn_reply_starts(conn, "UNKNOWN")) {
             return EXIT_UNKNOWN;
         }
-        if (!is_passing(link)) {
+        if (!is_transient(conn)) {
             return kv_complain(EXIT_REFUSED, "refused",
-                               link->text + (kv_link_says(link, "ERR ") ? 4 : 0));
+                               conn->text + (kv_conn_reply_starts(conn, "ERR ") ? 4 : 0));
         }
-    } while (wait_out(e, link->text));
+    } while (pause_before_retry(e, conn->text));
     return EXIT_TIMEOUT;
 }
 
 /* Until the roster is that of a leader with no change under way. */
-static bool settle(struct kv_errand *e)
+static bool await_no_change(struct kv_admin *e)
 {
-    go_elsewhere(e);
-    while (kv_errand_list(e, false) == 0) {
-        if (!e->roster.changing) {
+    try_next_node(e);
+    while (kv_admin_list(e, false) == 0) {
+        if (!e->members.changing) {
             return true;
         }
-        if (!wait_out(e, "a change is still under way")) {
+        if (!pause_before_retry(e, "a change is still under way")) {
             break;
         }
     }
     return false;
 }
 
-static int find_outcome(struct kv_errand *e, const struct kv_change *change)
+static int find_outcome(struct kv_admin *e, const struct kv_change *change)
 {
     (void)kv_complain(0, change->text, "the leader has not confirmed it; asking the next one");
-    if (!settle(e)) {
+    if (!await_no_change(e)) {
         return kv_complain(EXIT_UNKNOWN, change->text, "the outcome is not known; see the list");
     }
-    if (kv_roster_shows(&e->roster, &change->what)) {
+    if (kv_member_list_shows(&e->members, &change->what)) {
         return 0;
     }
     return kv_complain(EXIT_UNDONE, change->text, "undone by the next leader; nothing has changed");
 }
 
-int kv_errand_change(struct kv_errand *e, const struct kv_change *change)
+int kv_admin_change(struct kv_admin *e, const struct kv_change *change)
 {
     const char *outcome = "done";
     int code = submit(e, change->text);

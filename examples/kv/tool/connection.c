@@ -22,54 +22,54 @@ uint64_t kv_now_ms(void)
     return uv_hrtime() / 1000000;
 }
 
-bool kv_link_says(const struct kv_link *link, const char *prefix)
+bool kv_conn_reply_starts(const struct kv_conn *conn, const char *prefix)
 {
-    return strncmp(link->text, prefix, strlen(prefix)) == 0;
+    return strncmp(conn->text, prefix, strlen(prefix)) == 0;
 }
 
-void kv_link_close(struct kv_link *link)
+void kv_conn_close(struct kv_conn *conn)
 {
-    BIO_free_all(link->bio);
-    link->bio = NULL;
+    BIO_free_all(conn->bio);
+    conn->bio = NULL;
     ERR_clear_error();
 }
 
-static enum kv_reply fail(struct kv_link *link, enum kv_reply how, const char *why)
+static enum kv_reply fail(struct kv_conn *conn, enum kv_reply how, const char *why)
 {
-    snprintf(link->text, sizeof link->text, "%s", why);
-    kv_link_close(link);
+    snprintf(conn->text, sizeof conn->text, "%s", why);
+    kv_conn_close(conn);
     return how;
 }
 
-static bool await(const struct kv_link *link, short events)
+static bool await(const struct kv_conn *conn, short events)
 {
-    struct pollfd fd = {.fd = (int)BIO_get_fd(link->bio, NULL), .events = events};
-    uint64_t now = kv_now_ms(), left = link->deadline_ms > now ? link->deadline_ms - now : 0;
+    struct pollfd fd = {.fd = (int)BIO_get_fd(conn->bio, NULL), .events = events};
+    uint64_t now = kv_now_ms(), left = conn->deadline_ms > now ? conn->deadline_ms - now : 0;
     return poll(&fd, 1, left < SILENCE_MS ? (int)left : SILENCE_MS) == 1;
 }
 
 /* After a call on the BIO that did not succeed. */
-static bool may_repeat(const struct kv_link *link)
+static bool may_repeat(const struct kv_conn *conn)
 {
-    return BIO_should_retry(link->bio) &&
-           await(link, BIO_should_read(link->bio) ? POLLIN : POLLOUT);
+    return BIO_should_retry(conn->bio) &&
+           await(conn, BIO_should_read(conn->bio) ? POLLIN : POLLOUT);
 }
 
-static enum kv_reply broken(struct kv_link *link)
+static enum kv_reply broken(struct kv_conn *conn)
 {
     const char *ended =
-        link->tls != NULL ? kv_tls_error() : "it has hung up; does it want --tls-ca?";
-    return fail(link, KV_REPLY_NONE, BIO_should_retry(link->bio) ? "no answer" : ended);
+        conn->tls != NULL ? kv_tls_error() : "it has hung up; does it want --tls-ca?";
+    return fail(conn, KV_REPLY_NONE, BIO_should_retry(conn->bio) ? "no answer" : ended);
 }
 
 /* ---- requests and replies -------------------------------------------------------------------- */
 
-static bool transfer(struct kv_link *link, char *bytes, size_t len, bool sending)
+static bool transfer(struct kv_conn *conn, char *bytes, size_t len, bool sending)
 {
     for (size_t at = 0; at < len;) {
-        int n = sending ? BIO_write(link->bio, bytes + at, (int)(len - at))
-                        : BIO_read(link->bio, bytes + at, (int)(len - at));
-        if (n <= 0 && !may_repeat(link)) {
+        int n = sending ? BIO_write(conn->bio, bytes + at, (int)(len - at))
+                        : BIO_read(conn->bio, bytes + at, (int)(len - at));
+        if (n <= 0 && !may_repeat(conn)) {
             return false;
         }
         at += n > 0 ? (size_t)n : 0;
@@ -77,70 +77,70 @@ static bool transfer(struct kv_link *link, char *bytes, size_t len, bool sending
     return true;
 }
 
-enum kv_reply kv_link_receive(struct kv_link *link)
+enum kv_reply kv_conn_receive(struct kv_conn *conn)
 {
     char line[512] = "", byte = '\0';
     uint64_t len = 0;
     for (size_t n = 0; byte != '\n' && n < sizeof line - 1; n++) {
-        if (!transfer(link, &byte, 1, false)) {
-            return broken(link);
+        if (!transfer(conn, &byte, 1, false)) {
+            return broken(conn);
         }
         line[n] = (unsigned char)byte >= ' ' ? byte : '\0';
     }
     if (byte == '\n' && (line[0] == '+' || line[0] == '-')) {
-        snprintf(link->text, sizeof link->text, "%s", line + 1);
+        snprintf(conn->text, sizeof conn->text, "%s", line + 1);
         return line[0] == '+' ? KV_REPLY_OK : KV_REPLY_ERROR;
     }
-    if (line[0] != '$' || !kv_number(line + 1, 0, sizeof link->text - 2, &len)) {
-        return fail(link, KV_REPLY_HOPELESS, "this is not the client port of rguard-kv");
+    if (line[0] != '$' || !kv_number(line + 1, 0, sizeof conn->text - 2, &len)) {
+        return fail(conn, KV_REPLY_FATAL, "this is not the client port of rguard-kv");
     }
-    if (!transfer(link, link->text, len + 2, false)) {
-        return broken(link);
+    if (!transfer(conn, conn->text, len + 2, false)) {
+        return broken(conn);
     }
-    link->text[len] = '\0';
+    conn->text[len] = '\0';
     return KV_REPLY_OK;
 }
 
-static enum kv_reply call(struct kv_link *link, struct resp_out *request)
+static enum kv_reply call(struct kv_conn *conn, struct resp_out *request)
 {
-    bool sent = !request->failed && transfer(link, request->data, request->len, true);
+    bool sent = !request->failed && transfer(conn, request->data, request->len, true);
     resp_out_free(request);
-    return sent ? kv_link_receive(link) : broken(link);
+    return sent ? kv_conn_receive(conn) : broken(conn);
 }
 
-enum kv_reply kv_link_ask(struct kv_link *link, const char *words)
+enum kv_reply kv_conn_ask(struct kv_conn *conn, const char *words)
 {
     struct resp_out request = {0};
     resp_raw(&request, "MEMBER ", strlen("MEMBER "));
     resp_raw(&request, words, strlen(words));
     resp_raw(&request, "\r\n", 2);
-    return call(link, &request);
+    return call(conn, &request);
 }
 
 /* ---- connecting ------------------------------------------------------------------------------ */
 
-static enum kv_reply connect_to(struct kv_link *link, const struct addrinfo *to)
+static enum kv_reply connect_to(struct kv_conn *conn, const struct addrinfo *to)
 {
     struct sockaddr_storage address = {0};
     memcpy(&address, to->ai_addr, to->ai_addrlen);
-    if (link->user != NULL && link->tls == NULL && !kv_address_is_loopback(&address)) {
-        return fail(link, KV_REPLY_HOPELESS, "off loopback, a password needs --tls-ca");
+    if (conn->user != NULL && conn->tls == NULL && !kv_address_is_loopback(&address)) {
+        return fail(conn, KV_REPLY_FATAL, "off loopback, a password needs --tls-ca");
     }
     int fd = socket(to->ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     if (fd < 0) {
-        return fail(link, KV_REPLY_NONE, strerror(errno));
+        return fail(conn, KV_REPLY_NONE, strerror(errno));
     }
-    link->bio = BIO_new_socket(fd, BIO_CLOSE);
-    if (link->bio == NULL) {
+    conn->bio = BIO_new_socket(fd, BIO_CLOSE);
+    if (conn->bio == NULL) {
         close(fd);
-        return fail(link, KV_REPLY_HOPELESS, "out of memory");
+        return fail(conn, KV_REPLY_FATAL, "out of memory");
     }
     (void)BIO_set_tcp_ndelay(fd, 1);
     int error = connect(fd, to->ai_addr, to->ai_addrlen) == 0 ? 0 : errno;
     if (error == EINPROGRESS) {
-        error = await(link, POLLOUT) ? BIO_sock_error(fd) : ETIMEDOUT;
+        error = await(conn, POLLOUT) ? BIO_sock_error(fd) : ETIMEDOUT;
     }
-    return error == 0 ? KV_REPLY_OK : fail(link, KV_REPLY_NONE, strerror(error));
+    return error == 0 ? KV_REPLY_OK : fail(conn, KV_REPLY_NONE, strerror(error));
 }
 
 static bool expect_host(SSL *ssl, const char *address)
@@ -152,56 +152,56 @@ static bool expect_host(SSL *ssl, const char *address)
             (SSL_set1_host(ssl, host) == 1 && SSL_set_tlsext_host_name(ssl, host) == 1));
 }
 
-static enum kv_reply shake_hands(struct kv_link *link, const char *address)
+static enum kv_reply tls_handshake(struct kv_conn *conn, const char *address)
 {
     char why[256];
     SSL *ssl = NULL;
-    link->bio = BIO_push(BIO_new_ssl(link->tls, 1), link->bio);
-    BIO_get_ssl(link->bio, &ssl);
+    conn->bio = BIO_push(BIO_new_ssl(conn->tls, 1), conn->bio);
+    BIO_get_ssl(conn->bio, &ssl);
     if (ssl == NULL || (!RGUARD_TEST_OFF("kv_host") && !expect_host(ssl, address))) {
-        return fail(link, KV_REPLY_HOPELESS, kv_tls_error());
+        return fail(conn, KV_REPLY_FATAL, kv_tls_error());
     }
-    while (BIO_do_handshake(link->bio) != 1) {
+    while (BIO_do_handshake(conn->bio) != 1) {
         if (SSL_get_verify_result(ssl) != X509_V_OK) {
             snprintf(why, sizeof why, "its certificate is refused: %s",
                      X509_verify_cert_error_string(SSL_get_verify_result(ssl)));
-            return fail(link, KV_REPLY_HOPELESS, why);
+            return fail(conn, KV_REPLY_FATAL, why);
         }
         if (ERR_GET_REASON(ERR_peek_error()) == SSL_R_WRONG_VERSION_NUMBER) {
-            return fail(link, KV_REPLY_HOPELESS, "it does not speak TLS");
+            return fail(conn, KV_REPLY_FATAL, "it does not speak TLS");
         }
-        if (!may_repeat(link)) {
-            return broken(link);
+        if (!may_repeat(conn)) {
+            return broken(conn);
         }
     }
     return KV_REPLY_OK;
 }
 
-static enum kv_reply log_in(struct kv_link *link)
+static enum kv_reply log_in(struct kv_conn *conn)
 {
     struct resp_out request = {0};
     resp_array(&request, 3);
     resp_bulk(&request, "AUTH", strlen("AUTH"));
-    resp_bulk(&request, link->user, strlen(link->user));
-    resp_bulk(&request, link->password.text, link->password.len);
-    return call(link, &request);
+    resp_bulk(&request, conn->user, strlen(conn->user));
+    resp_bulk(&request, conn->password.text, conn->password.len);
+    return call(conn, &request);
 }
 
-enum kv_reply kv_link_open(struct kv_link *link, const char *address)
+enum kv_reply kv_conn_open(struct kv_conn *conn, const char *address)
 {
     struct addrinfo *found = NULL;
     enum kv_reply reply = KV_REPLY_NONE;
     const char *wrong = kv_address_resolve(address, &found);
     if (wrong != NULL) {
-        return fail(link, KV_REPLY_NONE, wrong);
+        return fail(conn, KV_REPLY_NONE, wrong);
     }
     for (const struct addrinfo *to = found; to != NULL && reply == KV_REPLY_NONE;
          to = to->ai_next) {
-        reply = connect_to(link, to);
+        reply = connect_to(conn, to);
     }
     freeaddrinfo(found);
-    if (reply == KV_REPLY_OK && link->tls != NULL) {
-        reply = shake_hands(link, address);
+    if (reply == KV_REPLY_OK && conn->tls != NULL) {
+        reply = tls_handshake(conn, address);
     }
-    return reply == KV_REPLY_OK && link->user != NULL ? log_in(link) : reply;
+    return reply == KV_REPLY_OK && conn->user != NULL ? log_in(conn) : reply;
 }

@@ -8,36 +8,36 @@
 
 /* The operator's connection to one node. Every call blocks, but not beyond the deadline. */
 
-struct kv_link
+struct kv_conn
 {
     SSL_CTX *tls;     /* NULL: plain text */
     const char *user; /* NULL: no AUTH */
     struct kv_password password;
     uint64_t deadline_ms;
-    BIO *bio;                 /* NULL: not connected */
-    char text[KV_ROSTER_CAP]; /* the last reply, or what has gone wrong */
+    BIO *bio;                      /* NULL: not connected */
+    char text[KV_MEMBER_LIST_CAP]; /* the last reply, or what has gone wrong */
 };
 
 enum kv_reply {
     KV_REPLY_OK,
-    KV_REPLY_ERROR,   /* the node's */
-    KV_REPLY_NONE,    /* the node is down, silent or has hung up */
-    KV_REPLY_HOPELESS /* trying again will not help */
+    KV_REPLY_ERROR, /* the node's */
+    KV_REPLY_NONE,  /* the node is down, silent or has hung up */
+    KV_REPLY_FATAL  /* trying again will not help */
 };
 
 /* Connects, verifies that the certificate bears the host of @address, and logs in. */
-enum kv_reply kv_link_open(struct kv_link *link, const char *address);
+enum kv_reply kv_conn_open(struct kv_conn *conn, const char *address);
 
 /* Sends MEMBER with @words, and waits for the reply. */
-enum kv_reply kv_link_ask(struct kv_link *link, const char *words);
+enum kv_reply kv_conn_ask(struct kv_conn *conn, const char *words);
 
 /* The second half of that. */
-enum kv_reply kv_link_receive(struct kv_link *link);
+enum kv_reply kv_conn_receive(struct kv_conn *conn);
 
 /* Does the text begin with @prefix? */
-bool kv_link_says(const struct kv_link *link, const char *prefix);
+bool kv_conn_reply_starts(const struct kv_conn *conn, const char *prefix);
 
-void kv_link_close(struct kv_link *link);
+void kv_conn_close(struct kv_conn *conn);
 
 uint64_t kv_now_ms(void);
 

@@ -47,7 +47,7 @@ static const struct option options[] = {
     {NULL, 0, NULL, 0},
 };
 
-struct wish
+struct arguments
 {
     char *at;
     const char *ca, *user, *password_file, *timeout;
@@ -57,7 +57,7 @@ struct wish
 
 /* ---- the command line: -1 to go on, or the exit code ----------------------------------------- */
 
-static int parse_command(char **words, unsigned n, struct wish *w)
+static int parse_command(char **words, unsigned n, struct arguments *w)
 {
     if (w->at == NULL || n == 0) {
         return kv_complain(EXIT_USAGE, "member", "--at and a command are needed (--help)");
@@ -74,7 +74,7 @@ static int parse_command(char **words, unsigned n, struct wish *w)
     return wrong == NULL ? -1 : kv_complain(EXIT_USAGE, words[0], wrong);
 }
 
-static int parse(int argc, char **argv, struct wish *w)
+static int parse(int argc, char **argv, struct arguments *w)
 {
     opterr = 0;
     for (;;) {
@@ -126,7 +126,7 @@ static const char *load_password(const char *path, struct kv_password *password)
     return wrong;
 }
 
-static int prepare(struct wish *w, struct kv_errand *e)
+static int prepare(struct arguments *w, struct kv_admin *e)
 {
     char errmsg[256];
     uint64_t seconds = 0;
@@ -134,19 +134,19 @@ static int prepare(struct wish *w, struct kv_errand *e)
         return kv_complain(EXIT_USAGE, "--timeout", "not 1 to 86400 seconds");
     }
     while (w->at != NULL) {
-        if (kv_errand_learn(e, strsep(&w->at, ",")) < 0) {
+        if (kv_admin_add_node(e, strsep(&w->at, ",")) < 0) {
             return kv_complain(EXIT_USAGE, "--at", KV_NO_ADDRESS);
         }
     }
-    const char *wrong = w->user != NULL ? load_password(w->password_file, &e->link.password) : NULL;
+    const char *wrong = w->user != NULL ? load_password(w->password_file, &e->conn.password) : NULL;
     if (wrong != NULL) {
         return kv_complain(EXIT_FAILURE, w->password_file, wrong);
     }
-    if (w->ca != NULL && (e->link.tls = kv_tls_client(w->ca, errmsg, sizeof errmsg)) == NULL) {
+    if (w->ca != NULL && (e->conn.tls = kv_tls_client(w->ca, errmsg, sizeof errmsg)) == NULL) {
         return kv_complain(EXIT_FAILURE, w->ca, errmsg);
     }
-    e->link.user = w->user;
-    e->link.deadline_ms = kv_now_ms() + 1000 * seconds;
+    e->conn.user = w->user;
+    e->conn.deadline_ms = kv_now_ms() + 1000 * seconds;
     return -1;
 }
 
@@ -162,18 +162,18 @@ static const char *state_of(const struct kv_member *m)
     return !m->alive ? "down" : m->learns ? "learner" : "up";
 }
 
-static void print_table(const struct kv_roster *roster)
+static void print_table(const struct kv_member_list *members)
 {
     int width = (int)strlen("ADDRESS");
-    for (const struct kv_member *m = roster->all; m < roster->all + roster->n; m++) {
+    for (const struct kv_member *m = members->all; m < members->all + members->n; m++) {
         width = (int)strlen(m->address) > width ? (int)strlen(m->address) : width;
     }
     printf("ID  ROLE     STATE    LAG     %-*s  CLIENTS\n", width, "ADDRESS");
-    for (const struct kv_member *m = roster->all; m < roster->all + roster->n; m++) {
+    for (const struct kv_member *m = members->all; m < members->all + members->n; m++) {
         printf("%-3" PRIu64 " %-8s %-8s %-7" PRIu64 " %-*s  %s\n", m->id, role_of(m), state_of(m),
                m->lag, width, m->address, m->announce);
     }
-    if (roster->changing) {
+    if (members->changing) {
         puts("A change is under way, and may still be undone.");
     }
 }
@@ -183,12 +183,12 @@ static const char *truth(bool value)
     return value ? "true" : "false";
 }
 
-static void print_json(const struct kv_roster *roster)
+static void print_json(const struct kv_member_list *members)
 {
-    printf("{\"changing\":%s,\"members\":[", truth(roster->changing));
-    for (const struct kv_member *m = roster->all; m < roster->all + roster->n; m++) {
+    printf("{\"changing\":%s,\"members\":[", truth(members->changing));
+    for (const struct kv_member *m = members->all; m < members->all + members->n; m++) {
         bool announced = strcmp(m->announce, "-") != 0;
-        printf("%s{\"id\":%" PRIu64 ",\"address\":\"%s\",", m > roster->all ? "," : "", m->id,
+        printf("%s{\"id\":%" PRIu64 ",\"address\":\"%s\",", m > members->all ? "," : "", m->id,
                m->address);
         printf(announced ? "\"announce\":\"%s\"," : "\"announce\":%s,",
                announced ? m->announce : "null");
@@ -200,19 +200,19 @@ static void print_json(const struct kv_roster *roster)
 
 int kv_tool_member(int argc, char **argv)
 {
-    static struct kv_errand errand;
-    struct wish wish = {.timeout = "30"};
-    int code = parse(argc, argv, &wish);
-    code = code >= 0 ? code : prepare(&wish, &errand);
+    static struct kv_admin admin;
+    struct arguments arguments = {.timeout = "30"};
+    int code = parse(argc, argv, &arguments);
+    code = code >= 0 ? code : prepare(&arguments, &admin);
     if (code >= 0) {
         return code;
     }
-    code =
-        wish.list ? kv_errand_list(&errand, wish.local) : kv_errand_change(&errand, &wish.change);
-    if (code == 0 && wish.list) {
-        (wish.json ? print_json : print_table)(&errand.roster);
+    code = arguments.list ? kv_admin_list(&admin, arguments.local)
+                          : kv_admin_change(&admin, &arguments.change);
+    if (code == 0 && arguments.list) {
+        (arguments.json ? print_json : print_table)(&admin.members);
     }
-    kv_link_close(&errand.link);
-    SSL_CTX_free(errand.link.tls);
+    kv_conn_close(&admin.conn);
+    SSL_CTX_free(admin.conn.tls);
     return code;
 }
