@@ -99,6 +99,7 @@ int rguard__draft_begin(struct rguard_disk *d, const char *name, uint64_t bytes,
 
 static int write_blocks(struct rguard_draft *w, uint8_t *blocks, size_t bytes, uint64_t offset)
 {
+    RGUARD_ASSERT(bytes % DISK_BLOCK == 0 && offset % DISK_BLOCK == 0);
     struct rguard_fp_io io = INJECT_IO(blocks, bytes, offset);
     int fired = RGUARD_FP_IO("wal/file", "a piece of a small file, a snapshot's for one", 0, &io);
     int rc = rguard__inject_write(w->disk, w->file, &io, blocks, fired);
@@ -128,6 +129,7 @@ static int write_gathered(struct rguard_draft *w)
 
 int rguard__draft_add(struct rguard_draft *w, const void *data, size_t len)
 {
+    RGUARD_ASSERT(!w->durable && w->fill < BOUNCE);
     int rc = 0;
     for (size_t at = 0, take; at < len && rc == 0; at += take) {
         take = len - at < BOUNCE - w->fill ? len - at : BOUNCE - w->fill;
@@ -142,6 +144,7 @@ int rguard__draft_add(struct rguard_draft *w, const void *data, size_t len)
  * block is carried to the end as if zeros followed it. */
 int rguard__draft_amend(struct rguard_draft *w, const void *head, size_t len)
 {
+    RGUARD_ASSERT(len <= DISK_BLOCK);
     static const uint8_t zeros[DISK_BLOCK];
     if (w->trailer.length == 0) {
         memcpy(w->bounce, head, len);
@@ -172,6 +175,7 @@ static int make_durable(struct rguard_draft *w)
 
 int rguard__draft_finish(struct rguard_draft *w, const char **name)
 {
+    RGUARD_ASSERT(!w->durable);
     int rc = make_durable(w);
     w->durable = rc == 0;
     *name = w->tmp;
@@ -224,6 +228,7 @@ int rguard__disk_write_file(struct rguard_disk *d, const char *name, const struc
 static int read_contents(struct rguard_disk *d, struct rguard_file *f, size_t size, size_t max,
                          void **buf, size_t *len)
 {
+    RGUARD_ASSERT(size > 0 && size % DISK_BLOCK == 0);
     uint8_t *all = aligned_alloc(DISK_BLOCK, size);
     if (all == NULL) {
         return -ENOMEM;

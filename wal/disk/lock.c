@@ -133,6 +133,7 @@ void rguard__wal_drop_lock(struct wal_lock *lock)
     pthread_mutex_lock(&mutex);
     struct wal_lock **at = &locks;
     while (*at != lock) {
+        RGUARD_ASSERT(*at != NULL);
         at = &(*at)->next;
     }
     *at = lock->next;

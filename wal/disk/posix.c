@@ -425,6 +425,7 @@ static int reserve_open(struct disk_posix *d, const char *name, int flags)
 
 static void reserve_close(struct disk_posix *d, int fd)
 {
+    RGUARD_ASSERT(fd >= 0);
     for (size_t i = 0; i < DISK_RESERVE; i++) {
         int none = NONE;
         if (atomic_compare_exchange_strong(&d->reserve[i], &none, TAKEN)) {

@@ -4,6 +4,8 @@
  * that an event loop calls process() by itself. */
 #include "wal/disk/posix.h"
 
+#include <raftguard/testing.h>
+
 #include <errno.h>
 #include <stdlib.h>
 #include <sys/eventfd.h>
@@ -29,6 +31,7 @@ struct disk_sync
 static int sync_write_start(struct rguard_disk *d, struct rguard_file *f, const void *buf,
                             size_t len, uint64_t offset, rguard_disk_write_cb cb, void *user)
 {
+    RGUARD_TEST_ASSERT(len % DISK_BLOCK == 0 && (uintptr_t)buf % DISK_BLOCK == 0);
     struct disk_sync *s = (struct disk_sync *)d;
     int rc = s->pending ? -EBUSY : rguard__posix_file_limit(len, offset);
     if (rc != 0) {

@@ -5,6 +5,8 @@
  * batches, because spinning gained nothing measurable. */
 #include "wal/disk/posix.h"
 
+#include <raftguard/testing.h>
+
 #include <errno.h>
 #include <poll.h>
 #include <stdlib.h>
@@ -38,6 +40,7 @@ static int write_now(void *user)
 static int thread_write_start(struct rguard_disk *d, struct rguard_file *f, const void *buf,
                               size_t len, uint64_t offset, rguard_disk_write_cb cb, void *user)
 {
+    RGUARD_TEST_ASSERT(len % DISK_BLOCK == 0 && (uintptr_t)buf % DISK_BLOCK == 0);
     struct disk_thread *t = (struct disk_thread *)d;
     int rc = rguard__worker_busy(&t->writer) ? -EBUSY : rguard__posix_file_limit(len, offset);
     if (rc != 0) {

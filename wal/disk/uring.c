@@ -64,6 +64,7 @@ static struct io_uring_sqe *get_sqe(struct disk_uring *u)
 /* Submits @sqe. After -ENOMEM the caller may try again; any other error is permanent. */
 static int submit(struct disk_uring *u, struct io_uring_sqe *sqe, uint64_t tag)
 {
+    RGUARD_ASSERT(u->broken == 0 && u->left == NULL);
     int n;
     sqe->user_data = tag;
     do {
@@ -81,6 +82,7 @@ static int submit(struct disk_uring *u, struct io_uring_sqe *sqe, uint64_t tag)
 static int uring_write_start(struct rguard_disk *d, struct rguard_file *f, const void *buf,
                              size_t len, uint64_t offset, rguard_disk_write_cb cb, void *user)
 {
+    RGUARD_TEST_ASSERT(len % DISK_BLOCK == 0 && (uintptr_t)buf % DISK_BLOCK == 0);
     struct disk_uring *u = (struct disk_uring *)d;
     int rc = u->pending ? -EBUSY : rguard__posix_file_limit(len, offset);
     if (rc != 0) {
@@ -131,6 +133,7 @@ static int uring_background(struct rguard_disk *d, int (*fn)(void *user),
 
 static void complete(struct disk_uring *u, uint64_t tag, int res)
 {
+    RGUARD_ASSERT(tag == TAG_WORKER || (tag == TAG_WRITE && u->pending));
     if (tag == TAG_WRITE) {
         u->pending = false;
         u->cb(u->user, res < 0 ? res : (size_t)res == u->len ? 0 : -EIO);

@@ -9,6 +9,8 @@
  * workers share the eventfd, and the eventfd is readable while a result has not been taken. */
 #include "wal/disk/posix.h"
 
+#include <raftguard/testing.h>
+
 #include <errno.h>
 #include <signal.h>
 #include <string.h>
@@ -79,6 +81,7 @@ void rguard__worker_stop(struct disk_worker *h)
 
 int rguard__worker_run(struct disk_worker *h, int (*fn)(void *user), void *user)
 {
+    RGUARD_ASSERT(h->started);
     if (atomic_load_explicit(&h->state, memory_order_relaxed) != IDLE) {
         return -EBUSY;
     }
@@ -100,6 +103,7 @@ bool rguard__worker_done(const struct disk_worker *h)
 
 int rguard__worker_take(struct disk_worker *h)
 {
+    RGUARD_TEST_ASSERT(rguard__worker_done(h));
     int result = h->result;
     atomic_store_explicit(&h->state, IDLE, memory_order_relaxed);
     return result;

@@ -7,6 +7,7 @@
 #include "wal/log/log.h"
 
 #include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <poll.h>
@@ -122,6 +123,8 @@ int rguard_wal_append(rguard_wal *w, const struct rguard_wal_record *records, si
 
 int rguard__wal_control(rguard_wal *w, uint32_t type, uint64_t arg_index, uint64_t arg_term)
 {
+    RGUARD_ASSERT(type > WAL_DATA && type < WAL_TYPE_MAX);
+    RGUARD_ASSERT(w->group_ops == NULL);
     struct wal_request *r = request_get(w, 0);
     if (r == NULL) {
         return -ENOMEM;
@@ -138,6 +141,7 @@ int rguard__wal_control(rguard_wal *w, uint32_t type, uint64_t arg_index, uint64
 
 void rguard__wal_fail_queue(rguard_wal *w, size_t n, int status)
 {
+    RGUARD_ASSERT(status != 0);
     struct wal_request *r;
     for (size_t i = 0; (r = dequeue(&w->queue)) != NULL; i++) {
         r->status = i < n ? status : RGUARD_EPOISONED;
@@ -165,6 +169,7 @@ static void acknowledge(rguard_wal *w)
         void *user = r->user;
         int status = r->status;
         request_put(w, r);
+        RGUARD_TEST_ASSERT(w->delivered < w->queued);
         w->delivered++;
         if (cb != NULL) {
             w->delivering++;

@@ -45,6 +45,7 @@ static uint64_t body_limit(const rguard_wal *w)
  * at the head of the queue up to body_limit(), but at least one. */
 static void measure(rguard_wal *w, struct wal_batch_header *h)
 {
+    RGUARD_ASSERT(w->queue.head->type == WAL_DATA && h->n_records == 0);
     const uint64_t limit = body_limit(w);
     uint64_t body = 0, payload = 0;
     w->batch_requests = 0;
@@ -87,6 +88,8 @@ static struct wal_batch_header next_header(rguard_wal *w)
 
 static void encode(rguard_wal *w, struct wal_batch_header *h)
 {
+    RGUARD_TEST_ASSERT(w->buf_bytes >= rguard__wal_batch_bytes(h->n_records, h->payload_length));
+    RGUARD_TEST_ASSERT(h->acked_lsn <= w->end);
     const struct wal_segment *g = current_segment(w);
     struct wal_batch_pos pos = {w->meta.uuid, g->sequence, g->salt, w->end, 0};
     struct wal_encoder e;
@@ -131,7 +134,10 @@ static void forget_injected(rguard_wal *w)
 
 static int start_write(rguard_wal *w)
 {
+    RGUARD_ASSERT(!w->in_flight);
+    RGUARD_ASSERT(!w->options.read_only && !w->damaged);
     const struct wal_segment *g = current_segment(w);
+    RGUARD_TEST_ASSERT(w->end + w->batch.length <= rguard__wal_segment_limit(g));
     struct rguard_fp_io io = INJECT_IO(w->buf, w->batch.length, w->end - g->first_lsn);
     int rc = RGUARD_FP_IO("wal/batch", "a batch of records on its way to the disk",
                           RGUARD_FP_CAN_MISDIRECT, rguard__inject_copy(&io));
@@ -212,6 +218,7 @@ void rguard__wal_submit(rguard_wal *w, bool last_try)
 
 static void commit_records(rguard_wal *w)
 {
+    RGUARD_TEST_ASSERT(w->reserved >= w->batch.n_records);
     const struct wal_table_row *t = rguard__wal_batch_table(w->buf, &w->batch);
     struct wal_request *r = w->queue.head;
     for (uint32_t i = 0; i < w->batch.n_records; i++) {
@@ -232,6 +239,8 @@ static void commit_records(rguard_wal *w)
 /* Moves the records of the durable batch into the index, and its finished requests to `done`. */
 static void commit(rguard_wal *w)
 {
+    RGUARD_ASSERT(w->poisoned == 0);
+    RGUARD_TEST_ASSERT(w->batch.lsn == w->end);
     commit_records(w);
     for (size_t i = 0; i < w->batch_requests; i++) {
         struct wal_request *r = w->queue.head;
@@ -262,6 +271,7 @@ static bool survives_failed_writes(void)
 static void on_written(void *user, int status)
 {
     rguard_wal *w = user;
+    RGUARD_ASSERT(w->in_flight && !w->batch_waits);
     w->in_flight = false;
     forget_injected(w);
     if (status == 0) {
@@ -315,6 +325,7 @@ bool rguard_wal_is_full(const rguard_wal *w)
  * batch has been written, so it is built anew later. Returns false if @err cannot be waited out. */
 static bool defer(rguard_wal *w, int err)
 {
+    RGUARD_ASSERT(!w->in_flight);
     bool full = w->waits_for_space && !w->closing && is_full(err);
     /* A retry on a full disk is costly: it zeroes most of a segment again. */
     unsigned delay = full ? FULL_DISK_DELAY : 1;
@@ -335,6 +346,7 @@ static bool defer(rguard_wal *w, int err)
  * request that is partly durable, or a truncation, which readers have seen. */
 static bool refuse_queue(rguard_wal *w, int err)
 {
+    RGUARD_ASSERT(!w->in_flight);
     if (w->poisoned != 0 || (!is_full(err) && !is_shortage(err) && !survives_failed_writes())) {
         return false;
     }

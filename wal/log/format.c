@@ -226,6 +226,7 @@ void rguard__wal_encode_start(struct wal_encoder *e, uint8_t *buf, struct wal_ba
 
 void rguard__wal_encode_follow(struct wal_encoder *e, const struct wal_batch_header *prev)
 {
+    RGUARD_ASSERT(e->n == 0);
     struct wal_batch_header *h = e->header;
     bool cut = prev->type == WAL_TRUNC || prev->type == WAL_RESET;
     h->prev_lsn = prev->lsn;
@@ -241,6 +242,8 @@ void rguard__wal_encode_follow(struct wal_encoder *e, const struct wal_batch_hea
 
 void rguard__wal_encode_put(struct wal_encoder *e, const struct rguard_wal_record *record)
 {
+    RGUARD_ASSERT(e->n < e->header->n_records);
+    RGUARD_TEST_ASSERT(e->offset + padded_len(record->len) <= e->header->length);
     struct wal_table_row *t = &e->table[e->n];
     t->index = record->index;
     t->term = record->term;

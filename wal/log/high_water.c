@@ -107,6 +107,7 @@ static void on_written(void *user, int status)
 {
     rguard_wal *w = user;
     struct wal_high_water *m = &w->high_water;
+    RGUARD_ASSERT(m->running);
     m->running = false;
     if (status != 0) {
         /* The file of an older release has no blocks for marks, and the disk may be full. A new
@@ -120,6 +121,7 @@ static void on_written(void *user, int status)
 
 static void start(rguard_wal *w)
 {
+    RGUARD_ASSERT(!worker_is_busy(w));
     struct wal_high_water *m = &w->high_water;
     RGUARD_ASSERT(m->wanted <= w->end + (w->batch_waits ? w->batch.length : 0));
     rguard__wal_high_water_encode(m->block, &w->meta, m->wanted);

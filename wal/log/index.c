@@ -23,11 +23,13 @@
 
 static struct wal_locator **dir_slot(const struct wal_index *ix, size_t chunk)
 {
+    RGUARD_TEST_ASSERT(ix->dir_size > 0 && (ix->dir_size & (ix->dir_size - 1)) == 0);
     return &ix->dir[(ix->front + chunk) & (ix->dir_size - 1)];
 }
 
 static struct wal_locator *slot(const struct wal_index *ix, size_t i)
 {
+    RGUARD_TEST_ASSERT(ix->skip + i < ix->chunks * CHUNK);
     i += ix->skip;
     return *dir_slot(ix, i / CHUNK) + i % CHUNK;
 }
@@ -112,6 +114,7 @@ void rguard__wal_index_drop_from(struct wal_index *ix, uint64_t from)
  * is lost. */
 static void advance(struct wal_index *ix, size_t n)
 {
+    RGUARD_ASSERT(n < ix->n);
     ix->skip += n;
     ix->n -= n;
     for (; ix->skip >= CHUNK; ix->skip -= CHUNK) {

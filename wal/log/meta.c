@@ -23,6 +23,7 @@
 
 static void seal_slot(uint8_t *block, const struct wal_meta *m, uint32_t slot)
 {
+    RGUARD_ASSERT(slot < WAL_META_SLOTS && m->generation % 2 == slot / 2);
     struct wal_meta copy = *m;
     copy.slot = slot;
     rguard__wal_meta_seal(&copy);
@@ -98,6 +99,8 @@ static int write_slot(rguard_wal *w, uint64_t offset)
 
 int rguard__wal_meta_write(rguard_wal *w, const struct wal_meta *next)
 {
+    RGUARD_TEST_ASSERT(!w->options.read_only);
+    RGUARD_TEST_ASSERT(next->term >= w->meta.term);
     if (w->group_ops != NULL) {
         return w->group_ops->meta_write(w, next);
     }

@@ -140,8 +140,10 @@ static int fetch(rguard_wal *w, uint64_t index, const struct wal_locator *loc)
 static int copy_out(rguard_wal *w, uint64_t index, void *buf)
 {
     const struct wal_locator *loc = rguard__wal_index_get(&w->index, index);
+    RGUARD_ASSERT(loc != NULL && loc->fault == 0);
     int rc = fetch(w, index, loc);
     if (rc == 0) {
+        RGUARD_TEST_ASSERT(loc->lsn >= w->read_from && loc->lsn + loc->len <= w->read_until);
         memcpy(buf, w->read_buf + (loc->lsn - w->read_from), loc->len);
     }
     return rc;

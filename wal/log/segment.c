@@ -135,6 +135,7 @@ static void advance(rguard_wal *w)
     struct wal_segment next;
     struct rguard_file *f;
     rguard__wal_prealloc_take(w, &next, &f);
+    RGUARD_TEST_ASSERT(w->segments.n == 0 || next.sequence == current_segment(w)->sequence + 1);
     int rc = rguard__wal_segments_push(&w->segments, &next);
     RGUARD_ASSERT(rc == 0);
     if (w->file != NULL) {
@@ -147,6 +148,7 @@ static void advance(rguard_wal *w)
 
 int rguard__wal_segment_first(rguard_wal *w)
 {
+    RGUARD_ASSERT(w->segments.n == 0);
     int rc = rguard__wal_prealloc_make(w);
     if (rc != 0) {
         return rc;
@@ -178,6 +180,7 @@ int rguard__wal_segment_ensure_space(rguard_wal *w, uint64_t bytes)
     if (rc == 0) {
         advance(w);
     }
+    RGUARD_TEST_ASSERT(rc != 0 || fits(w, bytes));
     return rc;
 }
 
@@ -202,6 +205,7 @@ void rguard__wal_segments_drop(rguard_wal *w, uint64_t first_sequence)
     if (n == 0) {
         return;
     }
+    RGUARD_ASSERT(n < w->segments.n);
     if (w->read_file != NULL && w->read_sequence < first_sequence) {
         w->disk->ops->close(w->disk, w->read_file);
         w->read_file = NULL;

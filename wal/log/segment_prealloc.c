@@ -82,6 +82,7 @@ static bool recycle(struct wal_prealloc *f)
 
 static int get_file(struct wal_prealloc *f)
 {
+    RGUARD_TEST_ASSERT(f->file == NULL);
     const struct rguard_disk_ops *ops = f->disk->ops;
     f->old_name = 0;
     if (recycle(f)) {
@@ -108,6 +109,7 @@ static int get_file(struct wal_prealloc *f)
 
 static int zero(struct wal_prealloc *f)
 {
+    RGUARD_ASSERT(f->file != NULL && f->zeroed < f->segment.bytes);
     uint64_t left = f->segment.bytes - f->zeroed;
     uint64_t step = left < ZERO_STEP ? left : ZERO_STEP;
     int rc = RGUARD_FP_NEGERR("wal/segment.zero", "a stretch of a spare segment gets its zeros");
@@ -131,6 +133,7 @@ static int write_header(struct wal_prealloc *f, uint64_t offset)
  * file whose first block is good is complete. */
 static int sync_and_seal(struct wal_prealloc *f)
 {
+    RGUARD_ASSERT(f->zeroed == f->segment.bytes);
     int rc = RGUARD_FP_NEGERR("wal/segment.sync", "a spare segment's zeros become durable");
     if (rc != 0) {
         return rc;
@@ -148,6 +151,7 @@ static int sync_and_seal(struct wal_prealloc *f)
 
 static int name_it(struct wal_prealloc *f)
 {
+    RGUARD_ASSERT(f->file != NULL && f->zeroed == f->segment.bytes);
     if (f->old_name != 0) {
         char from[WAL_NAME_MAX], to[WAL_NAME_MAX];
         rguard__wal_segment_name(f->old_name, from);
@@ -167,6 +171,7 @@ static int name_it(struct wal_prealloc *f)
 
 static int remove_oldest(struct wal_prealloc *f)
 {
+    RGUARD_ASSERT(f->freed < f->freed_end);
     uint64_t oldest = f->freed++;
     int rc = RGUARD_FP_NEGERR("wal/segment.remove", "before a segment that is done with goes");
     if (rc == 0) {
@@ -213,6 +218,7 @@ static int work(void *user)
 static void begin(rguard_wal *w)
 {
     struct wal_prealloc *f = &w->prealloc;
+    RGUARD_ASSERT(f->state == WAL_SPARE_NONE && !f->running);
     struct wal_segment s = {.sequence = 1, .first_lsn = 0, .bytes = w->options.segment_bytes};
     if (w->segments.n > 0) {
         const struct wal_segment *current = current_segment(w);
@@ -448,6 +454,7 @@ void rguard__wal_prealloc_take(rguard_wal *w, struct wal_segment *segment,
 int rguard__wal_prealloc_adopt(rguard_wal *w, const struct wal_segment *spare)
 {
     struct wal_prealloc *f = &w->prealloc;
+    RGUARD_TEST_ASSERT(!f->running && f->file == NULL);
     int rc = rguard__wal_segment_open(w->disk, spare->sequence, O_RDWR, &f->file);
     if (rc == 0) {
         f->segment = *spare;
@@ -458,6 +465,7 @@ int rguard__wal_prealloc_adopt(rguard_wal *w, const struct wal_segment *spare)
 
 void rguard__wal_prealloc_free(rguard_wal *w, uint64_t first, uint64_t end)
 {
+    RGUARD_ASSERT(first < end && end <= w->meta.first_segment);
     struct wal_prealloc *f = &w->prealloc;
     f->free_from = f->free_to == 0 ? first : f->free_from; /* Later ranges extend the first one. */
     f->free_to = end;

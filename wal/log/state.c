@@ -6,6 +6,8 @@
 #include "guard/support/hash.h"
 #include "wal/log/log.h"
 
+#include <raftguard/testing.h>
+
 #include <string.h>
 #include <sys/random.h>
 #include <time.h>
@@ -48,6 +50,7 @@ int rguard_wal_poisoned(const rguard_wal *w)
 
 void rguard__wal_poison(rguard_wal *w, int err)
 {
+    RGUARD_ASSERT(err != 0);
     if (w->poisoned == 0) {
         w->poisoned = err;
     }

@@ -66,6 +66,7 @@ int rguard_wal_truncate_suffix(rguard_wal *w, uint64_t from_index)
  * segment. */
 static int prune(rguard_wal *w)
 {
+    RGUARD_ASSERT(w->base_index <= w->tail_index);
     uint64_t keep = w->last.lsn != 0 ? w->last.segment : w->segments.v[0].sequence;
     const struct wal_locator *first = rguard__wal_index_get(&w->index, w->index.first);
     if (first != NULL) {

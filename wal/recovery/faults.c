@@ -26,6 +26,7 @@
 #include "wal/recovery/scan.h"
 
 #include <raftguard/crc32c.h>
+#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <fcntl.h>
@@ -191,6 +192,7 @@ static bool follow_forward(struct wal_scan *s, const struct wal_batch_header *ne
 /* Adds to @f, as a piece, the part of the LSNs @from to @to that lies in segment @g. */
 static void add_piece(struct wal_fault *f, const struct wal_segment *g, uint64_t from, uint64_t to)
 {
+    RGUARD_ASSERT(f->n_pieces < sizeof f->pieces / sizeof f->pieces[0]);
     uint64_t first = g->first_lsn + WAL_FIRST_BATCH, limit = rguard__wal_segment_limit(g);
     from = from > first ? from : first;
     to = to < limit ? to : limit;
@@ -430,6 +432,7 @@ static uint32_t list(struct wal_scan *s, const struct wal_fault *f)
 static void list_known(struct wal_scan *s, const struct wal_batch_header *h,
                        const struct wal_batch_header *prev, uint32_t verdict)
 {
+    RGUARD_TEST_ASSERT(rguard__wal_segments_find(&s->segments, h->lsn) != NULL);
     struct wal_fault f = {
         .pub = {.kind = RGUARD_WAL_FAULT_TABLE,
                 .verdict = verdict,
@@ -514,6 +517,7 @@ static bool sectors_good(const uint8_t *states, uint64_t from, uint64_t to)
  * known header. */
 static void examine_records(struct wal_fault *f, const uint8_t *buf, const uint8_t *states)
 {
+    RGUARD_ASSERT(f->n == f->h.n_records);
     const struct wal_batch_header *h = &f->h;
     struct wal_batch_pos own = {h->uuid, h->segment, h->salt, h->lsn, h->length};
     const struct wal_table_row *t = rguard__wal_batch_table(buf, h);
@@ -605,6 +609,7 @@ static bool copy_nearby(const struct wal_scan *s, const struct wal_fault *f, str
 
 static int examine_known(const struct wal_scan *s, struct wal_fault *f, struct nearby *near)
 {
+    RGUARD_ASSERT(is_known_batch(f) && f->records == NULL);
     const uint32_t sectors = f->h.length / WAL_SECTOR;
     uint8_t *buf = aligned_alloc(WAL_BLOCK, f->h.length);
     uint8_t *states = calloc(2, sectors);
@@ -642,6 +647,7 @@ free_buffers:
  * not even those. */
 static int examine_lost(struct wal_fault *f)
 {
+    RGUARD_ASSERT(!is_known_batch(f) && f->records == NULL);
     uint64_t n = f->pub.last_index != 0 ? f->pub.last_index - f->pub.first_index + 1 : 0;
     f->pub.offset = f->pub.lsn - f->segment.first_lsn;
     f->pub.damaged_bytes = f->pub.bytes;

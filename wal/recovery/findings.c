@@ -6,6 +6,8 @@
 #include "wal/recovery/recovery.h"
 #include "wal/recovery/scan.h"
 
+#include <raftguard/testing.h>
+
 #include <errno.h>
 #include <inttypes.h>
 #include <stdarg.h>
@@ -16,6 +18,7 @@
 void rguard__wal_note(struct wal_scan *s, uint32_t conditions, uint64_t segment, uint64_t offset,
                       const char *format, ...)
 {
+    RGUARD_ASSERT(conditions != 0 && conditions < 1u << WAL_CONDITIONS);
     for (unsigned bit = 0; bit < WAL_CONDITIONS; bit++) {
         struct wal_finding *f = &s->found[bit];
         if ((conditions & 1u << bit) != 0 && f->what[0] == '\0') {
@@ -41,6 +44,7 @@ void rguard__wal_warn(struct wal_scan *s, uint64_t segment, uint64_t offset, con
 
 void rguard__wal_scan_failed(struct wal_scan *s, int error, const char *name)
 {
+    RGUARD_ASSERT(error != 0);
     if (s->error == 0) {
         s->error = error;
         (void)snprintf(s->what, sizeof s->what, "%s: %s", name, rguard_strerror(error));

@@ -18,6 +18,7 @@
 #include <raftguard/crc32c.h>
 #include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <fcntl.h>
@@ -62,6 +63,8 @@ static int begin(rguard_wal *w)
 
 int rguard__wal_journal_append(rguard_wal *w, const struct wal_journal_item *e, const void *data)
 {
+    RGUARD_ASSERT(!w->options.read_only);
+    RGUARD_ASSERT(e->kind >= WAL_JOURNAL_PUT && e->kind <= WAL_JOURNAL_DAMAGED);
     struct wal_journal *j = &w->damage->journal;
     struct journal_header h = {.magic = JOURNAL_MAGIC,
                                .version = WAL_VERSION,

@@ -57,6 +57,7 @@ static int allocate_buffers(rguard_wal *w);
  * and starts over. */
 int rguard__wal_create(rguard_wal *w, const struct wal_scan *s)
 {
+    RGUARD_ASSERT(s->empty);
     rguard__wal_random(w, w->meta.uuid, WAL_UUID);
     w->meta.node_id = w->options.node_id;
     w->meta.first_segment = 1;
@@ -82,6 +83,7 @@ int rguard__wal_create(rguard_wal *w, const struct wal_scan *s)
  * removed whole: at most they hold parts of the torn batch. */
 static int wipe_gap(rguard_wal *w, struct wal_scan *s)
 {
+    RGUARD_ASSERT(!w->options.read_only && !w->damaged);
     int rc = rguard__wal_segment_wipe(w->disk, &w->segments.v[s->last_segment], w->end);
     while (rc == 0 && w->segments.n > s->last_segment + 1) {
         rc = rguard__wal_segments_push(&s->leftovers, &w->segments.v[--w->segments.n]);
@@ -108,6 +110,7 @@ static int open_segments(rguard_wal *w, struct wal_scan *s)
 
 int rguard__wal_repair_headers(rguard_wal *w, const struct wal_segment *g)
 {
+    RGUARD_ASSERT(!w->options.read_only);
     if (g->bad_headers == 0) {
         return 0;
     }
@@ -189,6 +192,7 @@ static int mark_tear(rguard_wal *w)
 
 int rguard__wal_adopt(rguard_wal *w, struct wal_scan *s)
 {
+    RGUARD_TEST_ASSERT(rguard__wal_scan_result(s) == 0 && !s->empty);
     /* A seeded log must not repeat its salts after a reopen. */
     w->random_state ^= s->end + (s->meta.generation << 48);
     inherit(w, s);
@@ -261,6 +265,7 @@ int rguard__wal_adopt_damaged(rguard_wal *w, struct wal_scan *s)
 
 int rguard__wal_rescan(rguard_wal *w, struct rguard_wal_report *r)
 {
+    RGUARD_ASSERT(!w->in_flight && w->queue.head == NULL);
     struct wal_scan s = {.disk = w->disk, .options = &w->options};
     rguard__wal_close_files(w);
     rguard__wal_faults_free(&w->damage->faults);
@@ -358,6 +363,7 @@ static int close_cleanly(rguard_wal *w)
     }
     rguard__wal_high_water_wait(w);
     rguard__wal_prealloc_finish(w);
+    RGUARD_TEST_ASSERT(w->last.type == WAL_CLOSE && !w->in_flight);
     return rguard__wal_meta_clean(w, true);
 }
 
@@ -396,6 +402,7 @@ void rguard__wal_close_files(rguard_wal *w)
 
 void rguard__wal_release(rguard_wal *w)
 {
+    RGUARD_ASSERT(w->delivering == 0 && w->group_ops == NULL);
     const struct rguard_disk_ops *ops = w->disk->ops;
     rguard__wal_prealloc_stop(w);
     rguard__wal_close_files(w);

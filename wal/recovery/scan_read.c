@@ -13,6 +13,8 @@
  * Memory is bounded by the two largest segment files. */
 #include "wal/recovery/scan.h"
 
+#include <raftguard/testing.h>
+
 #include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
@@ -64,6 +66,7 @@ static bool grow(uint8_t **buf, uint8_t **bad, size_t *have, uint64_t bytes)
 int64_t rguard__wal_load_file(struct wal_scan *s, const char *name, struct rguard_file *f,
                               uint64_t len, uint64_t offset)
 {
+    RGUARD_ASSERT(!s->load.running);
     s->n_bad = 0;
     int64_t n = -ENOMEM;
     if (grow(&s->buf, &s->bad, &s->buf_bytes, len)) {
@@ -83,6 +86,7 @@ static int read_piece(void *user)
 {
     struct wal_load *l = user;
     struct wal_piece_read *p = &l->piece;
+    RGUARD_ASSERT(p->at + p->len <= p->of->bytes);
     uint8_t *buf = p->of->buf + p->at, *bad = p->of->bad + p->at / WAL_SECTOR;
     p->n_bad = 0;
     int64_t n = rguard__disk_salvage(l->disk, p->of->file, buf, p->len, p->at, bad, &p->n_bad);
@@ -95,6 +99,7 @@ static int read_piece(void *user)
 static void piece_done(void *user, int status)
 {
     struct wal_load *l = user;
+    RGUARD_ASSERT(l->running);
     l->running = false;
     /* An error is reported when the piece is needed. */
     l->piece.of->loaded += status == 0 ? l->piece.len : 0;
@@ -190,6 +195,7 @@ static void close_loading(struct wal_scan *s, struct wal_loading *i)
 
 void rguard__wal_load_start(struct wal_scan *s, size_t k, struct rguard_file *f)
 {
+    RGUARD_ASSERT(k < s->segments.n);
     uint64_t bytes = s->segments.v[k].bytes;
     rguard__wal_load_stop(s);
     if (!grow(&s->buf, &s->bad, &s->buf_bytes, bytes)) {

@@ -62,6 +62,7 @@ static void gap_forget(struct wal_scan *s);
 /* Adds the valid batch @h to the log, after it has listed whatever is missing before it. */
 static void accept(struct wal_scan *s, size_t k, uint64_t offset, const struct wal_batch_header *h)
 {
+    RGUARD_TEST_ASSERT(h->lsn == s->segments.v[k].first_lsn + offset);
     const struct wal_segment *g = &s->segments.v[k];
     const uint8_t *batch = s->buf + offset;
     bool origin = s->last.lsn == 0 && is_candidate(s, k, offset) && (k == 0 || h->prev_lsn == 0);
@@ -111,6 +112,7 @@ static uint64_t gap_note(struct wal_scan *s, size_t k, uint64_t offset, enum wal
 
 void rguard__wal_walk(struct wal_scan *s, size_t k, uint64_t offset)
 {
+    RGUARD_ASSERT(k < s->segments.n);
     const struct wal_segment *g = &s->segments.v[k];
     while (offset < g->bytes - WAL_BLOCK && load_batch(s, k, offset)) {
         struct wal_batch_header h;
@@ -233,6 +235,7 @@ static uint32_t judge_misplaced(struct wal_scan *s, size_t k, uint64_t offset,
 static uint64_t gap_note(struct wal_scan *s, size_t k, uint64_t offset, enum wal_found found,
                          const struct wal_batch_header *h)
 {
+    RGUARD_ASSERT(found != WAL_VALID);
     const struct wal_segment *g = &s->segments.v[k];
     bool candidate = is_candidate(s, k, offset);
     uint64_t skip = WAL_BLOCK;
@@ -294,6 +297,7 @@ static uint64_t gap_note(struct wal_scan *s, size_t k, uint64_t offset, enum wal
 static void gap_widen(struct wal_scan *s, uint32_t condition, size_t k, uint64_t offset,
                       uint64_t bytes)
 {
+    RGUARD_ASSERT(condition != 0);
     if (s->gap == 0) {
         s->gap_segment = s->segments.v[k].sequence;
         s->gap_offset = offset;
@@ -422,6 +426,7 @@ static void replay_trunc(struct wal_scan *s, const struct wal_batch_header *h)
 void rguard__wal_replay(struct wal_scan *s, const struct wal_batch_header *h, const uint8_t *batch,
                         uint32_t fault)
 {
+    RGUARD_ASSERT((batch == NULL) == (fault != 0));
     switch (h->type) {
         case WAL_DATA:
             replay_data(s, h, batch, fault);

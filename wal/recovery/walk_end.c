@@ -117,6 +117,7 @@ static void judge_end(struct wal_scan *s, uint64_t segment, uint64_t offset)
 
 static const struct wal_seen_header *last_misplaced(const struct wal_scan *s)
 {
+    RGUARD_ASSERT(s->n_seen > 0);
     size_t i = s->n_seen - 1;
     while (i > 0 && s->seen[i].h.lsn == s->seen[i].at) {
         i--;

@@ -138,6 +138,8 @@ static int allow_cut(rguard_wal *w, const struct wal_cut *cut, bool acked)
 
 static int drop(rguard_wal *w, struct wal_scan *s, const char *copy, bool acked)
 {
+    RGUARD_ASSERT(!w->options.read_only);
+    RGUARD_TEST_ASSERT(s->cut.known && s->cut.k < s->segments.n);
     struct wal_cut cut = s->cut;
     const struct wal_segment segment = s->segments.v[cut.k];
     const uint64_t *files;
@@ -355,6 +357,7 @@ int rguard_wal_cover(rguard_wal *w, uint64_t index, uint64_t term)
  * part of the log again; they are older than the rest. */
 static void derive_meta(const struct wal_scan *s, struct wal_meta *m)
 {
+    RGUARD_ASSERT(s->segments.n > 0);
     *m = (struct wal_meta){.node_id = s->meta.node_id,
                            .generation = s->last.meta_generation + 1,
                            .term = s->last_term,

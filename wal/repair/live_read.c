@@ -133,6 +133,7 @@ static const struct rguard_disk_ops ops = {.name = "still",
 
 static int pin(struct live_view *s, const char *name)
 {
+    RGUARD_ASSERT(strlen(name) < sizeof s->files->name);
     struct pinned_file *files = grow_array(s->files, s->n, &s->capacity, sizeof *files);
     if (files == NULL) {
         return -ENOMEM;

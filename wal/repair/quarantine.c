@@ -10,6 +10,7 @@
 #include <raftguard/crc32c.h>
 #include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <fcntl.h>
@@ -50,6 +51,7 @@ struct copying
 
 static int put_chunk(struct copying *c, uint64_t segment, uint64_t offset, size_t len, size_t n_bad)
 {
+    RGUARD_ASSERT(len % WAL_BLOCK == 0 && len <= CHUNK);
     if (rguard__wal_is_zero(c->buf + WAL_BLOCK, len) && n_bad == 0) {
         return 0;
     }

@@ -95,6 +95,8 @@ static int reject_records(rguard_wal *w, struct wal_fault *f);
 
 static int repair_fault(rguard_wal *w, struct wal_fault *f)
 {
+    RGUARD_ASSERT(!f->repaired);
+    RGUARD_TEST_ASSERT(rguard__wal_has_all_records(f));
     struct wal_patch patches[2] = {{0}};
     int rc = is_strays(f) ? 0 : rguard__wal_build(w, f, patches);
     if (rc == 0) {
@@ -196,6 +198,7 @@ static int reload_records(rguard_wal *w);
 
 int rguard__wal_repair_damaged(rguard_wal *w)
 {
+    RGUARD_ASSERT(w->damaged && !w->options.read_only);
     int rc = reload_records(w);
     return rc != 0 ? rc : repair_ready(w);
 }
@@ -365,6 +368,7 @@ static int keep_durably(rguard_wal *w, const struct wal_fault *f, struct wal_los
  * it. */
 static int extend_tail(struct wal_fault *f, uint32_t len)
 {
+    RGUARD_ASSERT(is_lost_tail(f));
     struct wal_lost_record *v = realloc(f->records, (f->n + 1) * sizeof *v);
     if (v == NULL) {
         return -ENOMEM;

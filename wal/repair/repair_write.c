@@ -22,6 +22,7 @@
  * in @old. */
 static int encode_record(struct wal_encoder *e, const struct wal_lost_record *r, const uint8_t *old)
 {
+    RGUARD_TEST_ASSERT(r->id.data != NULL || old != NULL);
     struct rguard_wal_record record = r->id;
     if (record.data == NULL) {
         record.data = old + r->offset;
@@ -49,6 +50,7 @@ static bool is_exact(const struct wal_fault *f)
 
 static int build_exact(const struct wal_fault *f, const uint8_t *old, struct wal_patch *p)
 {
+    RGUARD_TEST_ASSERT(is_known_batch(f) && is_exact(f));
     struct wal_batch_pos pos = {f->h.uuid, f->h.segment, f->h.salt, f->h.lsn, f->h.length};
     struct wal_encoder e;
     p->h = f->h;
@@ -201,6 +203,7 @@ static int build_known(rguard_wal *w, const struct wal_fault *f, struct wal_patc
  * fit, which is at least as many as it had, and the next segment takes the rest. */
 static int build_lost(rguard_wal *w, const struct wal_fault *f, struct wal_patch p[2])
 {
+    RGUARD_ASSERT(!is_known_batch(f));
     const struct wal_batch_header *prev = &f->prev;
     size_t from = 0;
     int rc = 0;
@@ -217,6 +220,7 @@ static int build_lost(rguard_wal *w, const struct wal_fault *f, struct wal_patch
 
 int rguard__wal_build(rguard_wal *w, const struct wal_fault *f, struct wal_patch patches[2])
 {
+    RGUARD_ASSERT(!is_strays(f) && !is_beyond_repair(f));
     for (size_t i = 0; i < f->n_pieces; i++) {
         patches[i].piece = &f->pieces[i];
         patches[i].buf = aligned_alloc(WAL_BLOCK, f->pieces[i].bytes);
@@ -333,6 +337,7 @@ static int quarantine_tail(rguard_wal *w, const struct wal_fault *f)
  * damaged. */
 static int prepare_tail(rguard_wal *w, const struct wal_fault *f)
 {
+    RGUARD_ASSERT(f->tail && w->damage->journal.damage_listed);
     int rc = quarantine_tail(w, f);
     if (rc != 0 || is_strays(f)) {
         return rc;
@@ -364,6 +369,7 @@ static int write_piece(rguard_wal *w, const struct wal_fault *f, const struct wa
 /* Zeroes everything after the end of the log, in all segments. */
 static int write_zeros(rguard_wal *w, const struct wal_fault *f, enum target to)
 {
+    RGUARD_ASSERT(is_strays(f));
     for (size_t k = 0; k < w->segments.n; k++) {
         const struct wal_segment *g = &w->segments.v[k];
         uint64_t first = g->first_lsn + WAL_FIRST_BATCH, limit = rguard__wal_segment_limit(g);
@@ -496,6 +502,7 @@ static size_t run_length(const struct wal_fault *f, size_t most)
 
 static int read_run(rguard_wal *w, const struct wal_fault *run, uint8_t *buf)
 {
+    RGUARD_ASSERT(run->h.length <= RUN_BYTES);
     uint8_t bad[RUN_BYTES / WAL_SECTOR] = {0};
     size_t n_bad = 0;
     int rc = rguard__wal_read_extent(w->disk, run, buf, bad, &n_bad);

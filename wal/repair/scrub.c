@@ -10,6 +10,7 @@
 
 #include <raftguard/data_dir.h>
 #include <raftguard/failpoint.h>
+#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <fcntl.h>
@@ -84,6 +85,7 @@ static int open_segment(struct scrub *s, const struct wal_segment *g)
  * read. */
 static int fetch(struct scrub *s, uint64_t lsn, size_t need)
 {
+    RGUARD_ASSERT(s->file != NULL);
     if (s->have > 0 && lsn >= s->from && lsn + need <= s->from + s->have) {
         return 0;
     }
@@ -120,6 +122,7 @@ static int fetch(struct scrub *s, uint64_t lsn, size_t need)
 static int check(struct scrub *s, const struct wal_segment *g, uint64_t lsn,
                  struct wal_batch_header *h)
 {
+    RGUARD_TEST_ASSERT(lsn < s->limit);
     int rc = open_segment(s, g);
     if (rc != 0) {
         return rc;
@@ -328,6 +331,7 @@ static int find_faults(const struct scrub *s, struct wal_scan *scan, uint64_t ls
  * scrubber past it. */
 static int examine(struct scrub *s, uint64_t lsn, size_t *n)
 {
+    RGUARD_ASSERT(!s->w->damaged);
     rguard_wal *w = s->w;
     size_t k = (size_t)(s->g - w->segments.v);
     struct wal_scan scan = {.disk = w->disk,

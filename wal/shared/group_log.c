@@ -8,6 +8,7 @@
 #include "wal/shared/shared.h"
 
 #include <raftguard/crc32c.h>
+#include <raftguard/testing.h>
 
 #include <errno.h>
 #include <stdlib.h>
@@ -35,6 +36,7 @@ static int reserve(struct group_log *l, size_t n)
 static void add_entry(struct shared_write *w, const struct rguard_wal_record *r)
 {
     struct group_log *l = w->group;
+    RGUARD_ASSERT(count_of(l) < l->capacity && r->index == l->wal.tail_index + 1);
     const struct group_entry e = {l->id, r->index, r->term, r->type,
                                   rguard_crc32c(0, r->data, r->len)};
     void *data = mempcpy(rguard__shared_write_add(w, GROUP_ENTRY, sizeof e + r->len), &e, sizeof e);
@@ -124,6 +126,7 @@ static int group_stat(const rguard_wal *wal, uint64_t index, struct rguard_wal_r
 static int group_read(rguard_wal *wal, uint64_t index, void *buf)
 {
     const struct entry_ref *p = entry_in(group_of(wal), index);
+    RGUARD_ASSERT(p != NULL);
     struct shared_record r;
     if (p->loaded != NULL) {
         memcpy(buf, p->loaded, p->len);
@@ -157,6 +160,7 @@ static int group_close(rguard_wal *wal)
 
 int rguard__group_log_open(struct rguard_shared *s, uint64_t id, void *owner, rguard_wal **out)
 {
+    RGUARD_ASSERT(owner != NULL);
     static const struct wal_group_ops ops = {.append = group_append,
                                              .process = group_process,
                                              .flush = group_flush,
@@ -271,6 +275,8 @@ void rguard__group_log_remove(struct group_log *l)
 {
     struct rguard_shared *s = l->shared;
     size_t i = position(s, l->id);
+    RGUARD_TEST_ASSERT(STAILQ_EMPTY(&l->done));
+    RGUARD_ASSERT(i < s->n && s->groups[i].group == l);
     memmove(&s->groups[i], &s->groups[i + 1], (--s->n - i) * sizeof *s->groups);
     s->live -= cost_of(sizeof(struct group_state));
     keep_range(l, 0, 0);
@@ -282,6 +288,7 @@ void rguard__group_log_remove(struct group_log *l)
  * has, or none. */
 static void keep_range(struct group_log *l, uint64_t base, uint64_t last)
 {
+    RGUARD_ASSERT(base <= last);
     size_t kept = 0;
     for (size_t i = 0; l->entries != NULL && i < count_of(l); i++) {
         uint64_t index = l->wal.base_index + 1 + i;

@@ -163,6 +163,7 @@ void rguard__shared_close(struct rguard_shared *s)
     }
     (void)rguard__shared_flush(s);
     while (s->n > 0) {
+        RGUARD_TEST_ASSERT(s->groups[s->n - 1].group->owner == NULL);
         rguard__group_log_remove(s->groups[s->n - 1].group);
     }
     free(s->groups);
@@ -179,6 +180,7 @@ void rguard__shared_close(struct rguard_shared *s)
  * Returns @status. */
 static int fail(struct rguard_shared *s, int status)
 {
+    RGUARD_ASSERT(status != 0);
     if (s->failed != 0) {
         return status;
     }
@@ -208,6 +210,7 @@ struct shared_write *rguard__shared_write_new(struct group_log *l, size_t n, siz
 
 void *rguard__shared_write_add(struct shared_write *w, uint32_t type, size_t len)
 {
+    RGUARD_TEST_ASSERT(w->n == 0 || (const void *)&w->records[w->n] < w->records[0].data);
     w->records[w->n++] = (struct rguard_wal_record){
         .index = ++w->last, .term = 1, .type = type, .len = (uint32_t)len, .data = w->end};
     w->end += len;
@@ -218,6 +221,7 @@ void *rguard__shared_write_add(struct shared_write *w, uint32_t type, size_t len
  * meanwhile. */
 static void move_to_copy(const struct shared_write *w)
 {
+    RGUARD_ASSERT(w->n == 1 && w->records[0].type == GROUP_ENTRY);
     struct group_entry e;
     memcpy(&e, w->records[0].data, sizeof e);
     struct entry_ref *p = entry_in(w->group, e.index);
@@ -232,6 +236,7 @@ static void on_written(void *user, int status)
     struct rguard_shared *s = w->group->shared;
     w->status = status != 0 ? fail(s, status) : s->failed;
     if (w->status == 0) {
+        RGUARD_TEST_ASSERT(w->last > s->durable);
         s->durable = w->last;
     }
     if (w->status == 0 && w->copies != 0) {
@@ -247,6 +252,7 @@ static void on_written(void *user, int status)
 
 int rguard__shared_write_begin(struct shared_write *w)
 {
+    RGUARD_ASSERT(w->n > 0);
     struct rguard_shared *s = w->group->shared;
     int rc = s->failed != 0 ? RGUARD_EPOISONED
                             : rguard_wal_append(s->shared_log, w->records, w->n, on_written, w);
@@ -411,6 +417,7 @@ static int copy_if_live(struct rguard_shared *s, uint64_t at)
 
 static int compact_step(struct rguard_shared *s)
 {
+    RGUARD_ASSERT(s->compacted <= s->durable && s->copied <= s->durable);
     const uint64_t bytes = STEP_BYTES + 2 * (s->shared_log->end - s->stepped_lsn);
     const uint64_t until = front(s) + (bytes < MOST_BYTES ? bytes : MOST_BYTES);
     int rc = frees_a_segment(s) ? rguard_wal_truncate_prefix(s->shared_log, s->compacted) : 0;
