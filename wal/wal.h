@@ -152,8 +152,9 @@ struct rguard_wal_report
  *
  * A writer holds flock() on the directory and on the file `lock` in it; a child of fork() does not.
  * It removes the temporary files that a killed process has left: `tmp-poison`, `tmp-healing`,
- * `tmp-owed`, `tmp-meta`, `tmp-quarantine` and `tmp-snapshot-<20 digits>-<20 digits>`. If the log
- * is refused, *@out is untouched, no byte of it has changed, and @report says why.
+ * `tmp-owed`, `tmp-durable`, `tmp-addresses`, `tmp-meta`, `tmp-quarantine` and
+ * `tmp-snapshot-<20 digits>-<20 digits>`. If the log is refused, *@out is untouched, no byte of it
+ * has changed, and @report says why.
  *
  *   0                    CLEAN_END, or TORN_TAIL and the tail has been cut, durably
  *   RGUARD_ESUSPECT      SUSPECT_TAIL

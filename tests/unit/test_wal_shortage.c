@@ -402,7 +402,8 @@ static void a_file_size_limit_is_an_error(void **state)
 
 #define SNAPSHOT "tmp-snapshot-00000000000000000012-00000000000000000003"
 
-static const char *const left[] = {SNAPSHOT, "tmp-poison"};
+static const char *const left[] = {SNAPSHOT, "tmp-poison", "tmp-owed", "tmp-durable",
+                                   "tmp-addresses"};
 static const char *const others[] = {"tmp-notes", "tmp-snapshot-12-3", SNAPSHOT ".old",
                                      "snapshot-00000000000000000012-00000000000000000003"};
 
@@ -419,7 +420,7 @@ static void temporary_files_are_removed(void **state)
     struct rguard_wal_options o = small(f);
     struct rguard_wal_report r = {.size = sizeof r};
     assert_int_equal(rguard_wal_close(must_open(f, &o)), 0);
-    for (size_t i = 0; i < 2; i++) {
+    for (size_t i = 0; i < sizeof left / sizeof left[0]; i++) {
         make_file(f, left[i]);
     }
     for (size_t i = 0; i < 4; i++) {
@@ -435,7 +436,7 @@ static void temporary_files_are_removed(void **state)
     assert_int_equal(dir_sum(f->dir), before);
     o.node_id = 7;
     assert_int_equal(rguard_wal_close(must_open(f, &o)), 0);
-    for (size_t i = 0; i < 2; i++) {
+    for (size_t i = 0; i < sizeof left / sizeof left[0]; i++) {
         assert_false(exists(f->dir, left[i]));
     }
     for (size_t i = 0; i < 4; i++) {
