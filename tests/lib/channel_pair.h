@@ -2,8 +2,9 @@
 #ifndef RGUARD_TEST_CHANNEL_PAIR_H
 #define RGUARD_TEST_CHANNEL_PAIR_H
 
-/* The two nodes of channel_world.h before they are opened, so that a test can choose their keys and
- * addresses. Tests run in a folder with the keys "red" and "blue" and what credentials.sh makes. */
+/* This header provides the two nodes of channel_world.h unopened, so that a test can choose their
+ * keys and addresses. Tests run in a folder with the keys "red" and "blue" and the files that
+ * credentials.sh makes. */
 #include "channel_world.h"
 #include "sh.h"
 
@@ -63,7 +64,7 @@ static inline void stop(struct node *n)
     AWAIT(n->w, n->c == NULL || n->closed)
 }
 
-/* Anew, on a free port of @host, without peers. */
+/* Restarts the node on a free port of @host, without peers. */
 static inline void start_at(struct node *n, const char *host, struct rguard_tls_files tls)
 {
     int rv;
@@ -109,7 +110,7 @@ static inline uint64_t counted(const struct node *n)
     return n->c->ops->bad_frames(n->c);
 }
 
-/* How often. */
+/* Returns how often the node has logged @words. */
 static inline unsigned said(const struct node *n, const char *words)
 {
     unsigned times = 0;

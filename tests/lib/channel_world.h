@@ -2,8 +2,9 @@
 #ifndef RGUARD_TEST_CHANNEL_WORLD_H
 #define RGUARD_TEST_CHANNEL_WORLD_H
 
-/* Node 1 and node 2 on real sockets, in one loop, connected. What arrives is counted, the last of
- * each kind is kept. Teardown fails the test when a callback or a handle is left. */
+/* This fixture connects node 1 and node 2 over real sockets, in one loop. It counts what arrives,
+ * and keeps the last item of each kind. Teardown fails the test if a callback or a handle is
+ * left. */
 #include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -36,15 +37,15 @@ struct node
     uint16_t last_type;
     uint8_t last[MAX_FRAME];
     size_t last_len;
-    uint64_t expect; /* next sequence number of the order test */
+    uint64_t expect; /* The test of ordering expects this sequence number next. */
     bool out_of_order, closed;
     enum rguard_timer last_timer;
     uint8_t notice[256];
     size_t notice_len;
     unsigned enquiries, answers;
     char log[8192];
-    struct shell *shell;               /* NULL, or who prepares notices */
-    struct rguard_channel_config more; /* what open_node() does not set */
+    struct shell *shell; /* This replica, unless NULL, prepares the node's handover messages. */
+    struct rguard_channel_config more; /* open_node() takes the remaining settings from here. */
 };
 
 struct world
@@ -143,9 +144,9 @@ static inline void on_closed(void *user)
     ((struct node *)user)->closed = true;
 }
 
-/* ---- life ------------------------------------------------------------------------------------ */
+/* ---- start and stop -------------------------------------------------------------------------- */
 
-/* A port that is free for TCP and UDP. */
+/* Returns a port that is free for both TCP and UDP. */
 static inline uint16_t free_port(void)
 {
     for (int attempt = 0; attempt < 100; attempt++) {
@@ -235,7 +236,8 @@ static inline int setup_sized(void **state, size_t max_frame)
     }
     w->a.c->ops->peer(w->a.c, 2, w->b.address);
     w->b.c->ops->peer(w->b.c, 1, w->a.address);
-    w->b.c->ops->peer(w->b.c, 3, third); /* a member, though nobody listens there */
+    /* Node 3 is a member, but nothing listens at its address. */
+    w->b.c->ops->peer(w->b.c, 3, third);
     w->a.c->ops->start(w->a.c);
     w->b.c->ops->start(w->b.c);
     return run_until(w, both_connected, 2000) ? 0 : -1;
@@ -251,7 +253,7 @@ static inline int setup_large(void **state)
     return setup_sized(state, 16u << 20);
 }
 
-/* Every handle is gone and every callback has run, or closing the loop says so. */
+/* Closes both nodes. Closing the loop fails if a handle or a callback is left. */
 static inline int teardown(void **state)
 {
     struct world *w = *state;
@@ -289,7 +291,7 @@ static inline bool b_has_frames(struct world *w)
     return w->b.frames >= wanted_frames;
 }
 
-/* The good connection still carries frames. */
+/* Asserts that the connection from node 1 to node 2 still carries frames. */
 static inline void assert_still_works(struct world *w)
 {
     static unsigned char n;

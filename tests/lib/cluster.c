@@ -146,7 +146,8 @@ static void engine_close(struct test_engine *e)
 
 /* ---- cluster --------------------------------------------------------------------------------- */
 
-/* A port that nobody listens on at this moment; *@held keeps it from being found once more. */
+/* Returns a free port. The socket in *@held keeps it from being returned again until it is
+ * closed. */
 static int free_port(int *held)
 {
     struct sockaddr_in sa = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
@@ -272,8 +273,8 @@ static void on_tick(uv_timer_t *t)
     *left -= *left > 0;
 }
 
-/* Runs the loop for @ticks times @tick_ms, or until @done. The loop does not turn after @done has
- * been found true, so the caller sees the state that it has waited for. */
+/* Runs the loop for @ticks times @tick_ms, or until @done. The loop does not run again after @done
+ * has been found true, so the caller sees the state that it has waited for. */
 static bool run_for(struct cluster *c, bool (*done)(struct cluster *), unsigned ticks,
                     unsigned tick_ms)
 {
@@ -290,7 +291,7 @@ static bool run_for(struct cluster *c, bool (*done)(struct cluster *), unsigned 
     return reached;
 }
 
-/* However long the machine keeps the process from running, that costs one tick. */
+/* Time is counted in ticks, so a stall of the process costs only one tick, however long it is. */
 bool cluster_until(struct cluster *c, bool (*done)(struct cluster *), unsigned ms)
 {
     return run_for(c, done, (ms + TICK_MS - 1) / TICK_MS, TICK_MS);

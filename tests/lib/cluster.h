@@ -5,23 +5,26 @@
 #include <raftguard/raftlog.h>
 #include <uv.h>
 
-/* Up to five real replicas in one process and one loop: real libraft, log, sockets, arenas and
- * trap, on loopback and in a temporary directory. The engine is a counter whose state lives in a
- * packed slot and whose scratch lives in a guarded one; failpoint test/apply mutates the scratch. It
- * refuses a command of less than 8 bytes. */
+/* This fixture runs up to five real replicas in one process and one loop, on loopback and in a
+ * temporary directory. libraft, the log, sockets, arenas and the fault handler are all real.
+ *
+ * The engine is a counter, with its state in a packed slot and a scratch buffer in a guarded one.
+ * The failpoint test/apply mutates the scratch buffer. The engine refuses a command of less than 8
+ * bytes. */
 
 #define CLUSTER_MAX   5
-#define CLUSTER_TRIES 200 /* for a request that a change of leader may refuse or undo */
+/* A request that a change of leader may refuse or undo is tried this often. */
+#define CLUSTER_TRIES 200
 
 struct test_engine
 {
     struct rguard_engine engine;
     rguard_arena *arenas[2];
-    struct test_state *state; /* packed */
-    uint8_t *scratch;         /* guarded, 64 bytes */
-    uint64_t restored;        /* times restore ran */
-    size_t ballast;           /* bytes behind the state in a snapshot */
-    uint8_t *frozen;          /* the snapshot that is being read in slices, or NULL */
+    struct test_state *state; /* The state lives in a packed slot. */
+    uint8_t *scratch;         /* These 64 bytes live in a guarded slot. */
+    uint64_t restored;        /* This counts the calls of restore(). */
+    size_t ballast;           /* A snapshot has this many bytes of padding after the state. */
+    uint8_t *frozen;          /* This is the snapshot that is being read in slices, or NULL. */
     size_t frozen_read;
 };
 
@@ -32,8 +35,9 @@ struct test_node
     rguard_replica *rep;
     struct test_engine engine;
     char address[32], dir[128];
-    const char *join;  /* instead of the peers */
-    unsigned removals; /* that it was told of */
+    /* If this is set, the node joins through that address and gets no list of peers. */
+    const char *join;
+    unsigned removals; /* This counts the calls of the `removed` callback. */
     bool up, closed;
 };
 
@@ -41,11 +45,11 @@ struct cluster
 {
     uv_loop_t loop;
     unsigned n, election_ms, heartbeat_ms, snapshot_threshold, snapshot_trailing;
-    unsigned spare;        /* the last so many nodes are not among the peers */
-    size_t command_bytes;  /* of each increment: the value, and ballast up to this */
-    size_t snapshot_bytes; /* ballast in each */
-    bool slices;           /* they are made in */
-    /* NULL, or the last word on engine and options. */
+    unsigned spare;        /* This many nodes, the last ones, are not in the list of peers. */
+    size_t command_bytes;  /* Each command is padded to this size. */
+    size_t snapshot_bytes; /* Each snapshot has this many bytes of padding. */
+    bool slices;           /* Snapshots are made in slices, through freeze(). */
+    /* This hook, unless NULL, may change the engine and the options before a node opens. */
     void (*prepare)(struct test_node *node, struct rguard_replica_options *o);
     char dir[96];
     struct rguard_peer peers[CLUSTER_MAX];
@@ -57,19 +61,22 @@ struct cluster
 };
 
 void cluster_init(struct cluster *c, unsigned n);
-void cluster_up(struct cluster *c, unsigned i); /* opens and starts; fails the test on error */
+/* Opens and starts node @i, and fails the test on an error. */
+void cluster_up(struct cluster *c, unsigned i);
 void cluster_down(struct cluster *c,
-                  unsigned i); /* closes cleanly and runs the loop until it is done */
+                  unsigned i); /* Closes node @i cleanly, and runs the loop until that is done. */
 void cluster_destroy(struct cluster *c);
 
-/* Runs the loop until @done, at most @ms. Time in which the process was stalled hardly counts. */
+/* Runs the loop until @done, for at most @ms, and returns false on a timeout. Time in which the
+ * process was stalled hardly counts. */
 bool cluster_until(struct cluster *c, bool (*done)(struct cluster *c), unsigned ms);
 void cluster_run(struct cluster *c, unsigned ms);
 
-int cluster_leader(struct cluster *c); /* -1: none */
+/* Returns the index of the leader of the highest term, or -1. */
+int cluster_leader(struct cluster *c);
 struct rguard_replica_info cluster_info(struct cluster *c, unsigned i);
 
-/* Proposes @n increments of @value at node @i and returns how many it took. */
+/* Proposes @n increments of @value at node @i, and returns how many it has accepted. */
 unsigned cluster_propose(struct cluster *c, unsigned i, unsigned n, uint64_t value,
                          rguard_propose_cb cb, void *user);
 
@@ -79,8 +86,11 @@ unsigned cluster_write(struct cluster *c, unsigned n, uint64_t value);
 /* Writes until @n increments are acknowledged. On a busy machine the leader can change at any time;
  * an increment that was cut off by that is repeated, and may be applied twice. */
 void cluster_commit(struct cluster *c, unsigned n, uint64_t value);
-bool cluster_alike(struct cluster *c); /* all that are up: same applied index, same digest */
+/* Returns true if all running nodes serve, have applied their whole logs, and have the same applied
+ * index and digest. */
+bool cluster_alike(struct cluster *c);
 bool cluster_has_leader(struct cluster *c);
-bool cluster_is_level(struct cluster *c); /* both */
+/* Returns true if there is a leader and cluster_alike() holds. */
+bool cluster_is_level(struct cluster *c);
 
 #endif

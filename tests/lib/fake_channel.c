@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* See fake_channel.h. */
+/* This file implements the channel that fake_channel.h describes. */
 #include "fake_channel.h"
 
 #include <arpa/inet.h>
@@ -48,7 +48,7 @@ static int fake_send(struct rguard_channel *c, uint64_t to, uint16_t type, const
         return -ENOTCONN;
     }
     if (f->n_frames == FAKE_FRAMES) {
-        abort(); /* the test sends more than it looks at */
+        abort(); /* The test has sent more frames than it has drained. */
     }
     for (int i = 0; i < n; i++) {
         len += iov[i].iov_len;
@@ -172,7 +172,7 @@ void fake_channel_init(struct fake_channel *f)
 {
     memset(f, 0, sizeof *f);
     f->base.ops = &fake_channel_ops;
-    f->now_ms = 1000000; /* far from 0, so that "never" and "long ago" differ */
+    f->now_ms = 1000000; /* The clock starts far from 0, so that "never" and "long ago" differ. */
 }
 
 void fake_channel_fini(struct fake_channel *f)
@@ -198,7 +198,7 @@ struct fake_peer *fake_channel_add(struct fake_channel *f, uint64_t id, uint64_t
     if (p->in < 0 || p->out < 0 || bind(p->in, (struct sockaddr *)&sa, sizeof sa) != 0 ||
         getsockname(p->in, (struct sockaddr *)&sa, &len) != 0 ||
         connect(p->out, (struct sockaddr *)&sa, len) != 0) {
-        abort(); /* no loopback: nothing here can be tested */
+        abort(); /* Without loopback nothing here can be tested. */
     }
     f->n_peers++;
     return p;

@@ -4,12 +4,13 @@
 
 #include <raftguard/channel.h>
 
-/* A channel that goes nowhere: the clock is a field, timers are recorded instead of fired, frames
- * are kept for the test to look at, work waits until it is told to run. Only notices are real: each
- * peer has a connected UDP socket on loopback and the socket at its other end, because what is
- * tested there is send(2) from a sealed page.
+/* The fake channel sends nothing. Its clock is a field, timers are recorded instead of fired,
+ * frames are kept for the test to inspect, and background jobs wait until the test runs them.
  *
- * As with the real one, nothing calls back from inside send(), arm() or work(). */
+ * Only handover messages are real, because their tests are about send(2) from a sealed page. Each
+ * peer has a connected UDP socket on loopback, and the socket at its other end.
+ *
+ * As with the real channel, no callback runs inside send(), arm() or work(). */
 
 struct fake_frame
 {
@@ -25,8 +26,8 @@ struct fake_peer
 {
     uint64_t id;
     uint64_t nonce;
-    int out; /* what notice_fd() hands out, -1 when the peer was added without sockets */
-    int in;  /* where its datagrams arrive */
+    int out; /* handover_fd() returns this socket. It is -1 for a peer without sockets. */
+    int in;  /* The peer's datagrams arrive at this socket. */
 };
 
 struct fake_work
@@ -46,13 +47,13 @@ struct fake_channel
     struct fake_peer peers[RGUARD_CHANNEL_MAX_PEERS];
     unsigned n_peers;
     bool armed[RGUARD_TIMER_COUNT];
-    uint64_t due_ms[RGUARD_TIMER_COUNT]; /* when an armed timer would fire */
+    uint64_t due_ms[RGUARD_TIMER_COUNT]; /* Each armed timer would fire at this time. */
     struct fake_frame frames[FAKE_FRAMES];
     unsigned n_frames;
     struct fake_work work[FAKE_WORK];
     unsigned n_work;
     uint32_t random;
-    uint64_t cluster; /* that this node is of */
+    uint64_t cluster; /* This is the cluster id that the replica has set. */
 };
 
 extern const struct rguard_channel_ops fake_channel_ops;
@@ -60,16 +61,16 @@ extern const struct rguard_channel_ops fake_channel_ops;
 void fake_channel_init(struct fake_channel *f);
 void fake_channel_fini(struct fake_channel *f);
 
-/* Adds a peer with sockets for notices and a boot nonce. */
+/* Adds a peer with a boot nonce and with sockets for handover messages. */
 struct fake_peer *fake_channel_add(struct fake_channel *f, uint64_t id, uint64_t nonce);
 
-/* Reads one datagram that peer @id was sent; 0 when there is none. */
+/* Reads one datagram that was sent to the peer @id. Returns its length, or 0 if there is none. */
 size_t fake_channel_datagram(struct fake_channel *f, uint64_t id, uint8_t *buf, size_t cap);
 
-/* Forgets the frames; those that want to hear of it are told @status first. */
+/* Completes the recorded frames with @status, and forgets them. */
 void fake_channel_drain(struct fake_channel *f, int status);
 
-/* Runs what work() was given, in order, also what that adds. */
+/* Runs the background jobs in order, including those that they add. */
 void fake_channel_run(struct fake_channel *f);
 
 #endif

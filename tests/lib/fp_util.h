@@ -2,7 +2,8 @@
 #ifndef RGUARD_TEST_FP_UTIL_H
 #define RGUARD_TEST_FP_UTIL_H
 
-/* What the tests of failpoints share: arming, threads, children, and a shell. */
+/* The tests of failpoints share these helpers, for arming sites and running threads and
+ * commands. */
 #include <raftguard/failpoint.h>
 
 #include <errno.h>
@@ -45,7 +46,7 @@ static inline struct rguard_fp_stat stat_of(const char *name)
     return stat;
 }
 
-/* A teardown. */
+/* This cmocka teardown disarms all failpoints and clears their context. */
 static inline int off_all(void **state)
 {
     (void)state;
@@ -65,7 +66,7 @@ static inline pthread_t start_thread(void *(*fn)(void *), void *arg)
 
 /* ---- other processes ------------------------------------------------------------------------- */
 
-/* Waits for it: its exit code, or minus the signal. */
+/* Waits for @child, and returns its exit code or the negated signal number. */
 static inline int ended(pid_t child)
 {
     int status;
@@ -73,7 +74,7 @@ static inline int ended(pid_t child)
     return WIFEXITED(status) ? WEXITSTATUS(status) : -WTERMSIG(status);
 }
 
-/* What the last one wrote. */
+/* This buffer holds the output of the last command. */
 static char out[1 << 16];
 
 /* Reads @fd to its end into out, and closes it. */
@@ -87,7 +88,7 @@ static inline void read_out(int fd)
     close(fd);
 }
 
-/* Stdout and stderr go to out. */
+/* Runs a program with its stdout and stderr going to `out`, and returns as ended() does. */
 static inline int run_argv(char *const argv[])
 {
     int fds[2];

@@ -1,15 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A value that is written once splits the history of its register into clusters: a write, and the reads that
- * gave what it wrote. In the order that is looked for, all of a cluster stand together. So two of them
- * contradict each other when in each there is something that had ended before something in the other began:
+/* This file checks a history for linearizability. Every value is written once, which splits the
+ * history of a register into clusters: a write, and the reads that returned its value. In a
+ * linearization the operations of a cluster are adjacent. Two clusters therefore conflict if each
+ * has an operation that ended before one of the other began:
  *
  *     write 1 |--|          read 1 |--|
- *                  write 2 |-----------|  read 2 |--|      1 before 2; nothing says that 2 came before 1
+ *                  write 2 |-----------|  read 2 |--|      1 before 2 only: no conflict
  *
  *     write 1 |--|                          read 1 |--|
  *                  write 2 |--|                            1 before 2, and 2 before 1
  *
- * There is an order exactly when no two clusters do that, and no read ends before its write begins.
+ * A linearization exists exactly if no two clusters conflict, and no read ends before its write
+ * begins.
  *
  * @source P. Gibbons, E. Korach: Testing Shared Memories. SIAM Journal on Computing 26(4), 1997 */
 #include "history.h"
@@ -20,7 +22,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define NEVER SIZE_MAX /* an end that has not come */
+#define NEVER SIZE_MAX /* This is the end of an operation that is still open. */
 
 enum outcome { OPEN, DONE, REFUSED };
 
@@ -30,7 +32,7 @@ struct op
     bool write;
     enum outcome outcome;
     char value[HISTORY_VALUE];
-    size_t began, ended; /* events */
+    size_t began, ended; /* These are positions in the sequence of events. */
 };
 
 struct history
@@ -46,7 +48,7 @@ struct cluster
     size_t first_end, last_begin;
 };
 
-/* ---- what happens ---------------------------------------------------------------------------- */
+/* ---- recording ------------------------------------------------------------------------------- */
 
 struct history *history_new(size_t cap)
 {
@@ -120,9 +122,9 @@ size_t history_reads(const struct history *h)
     return reads;
 }
 
-/* ---- is there an order? ---------------------------------------------------------------------- */
+/* ---- checking -------------------------------------------------------------------------------- */
 
-/* By register and value, a write before its reads. */
+/* Orders operations by register and value, with a write before its reads. */
 static int by_cluster(const void *x, const void *y)
 {
     const struct op *a = *(const struct op *const *)x, *b = *(const struct op *const *)y;
@@ -131,7 +133,7 @@ static int by_cluster(const void *x, const void *y)
     return order != 0 ? order : (int)b->write - (int)a->write;
 }
 
-/* What counts: a read without an answer says nothing, and a refused write has not been. */
+/* Sorts the operations that count into @out. Unanswered reads and refused writes do not count. */
 static size_t sorted(const struct history *h, const struct op **out)
 {
     size_t n = 0;
@@ -145,8 +147,9 @@ static size_t sorted(const struct history *h, const struct op **out)
     return n;
 }
 
-/* The cluster that begins at ops[0]; *@n: of all operations that are left, then of this cluster. What a
- * register holds at first was written before everything. */
+/* Collects the cluster that begins at ops[0]. *@n is the number of operations left on entry, and
+ * the size of the cluster on return. The initial value counts as written before everything. Returns
+ * false if a value was read before it was written. */
 static bool gather(const struct op *const *ops, size_t *n, struct cluster *c, char *why, size_t cap)
 {
     const struct op *first = ops[0];
@@ -203,7 +206,7 @@ bool history_is_linear(const struct history *h, char *why, size_t cap)
     return linear;
 }
 
-/* ---- for others ------------------------------------------------------------------------------ */
+/* ---- export ---------------------------------------------------------------------------------- */
 
 static void print_event(const struct op *op, bool ends, FILE *out)
 {

@@ -6,35 +6,39 @@
 #include <stddef.h>
 #include <stdio.h>
 
-/* What several clients asked of a few registers, and what they were told: is there one order of it all that
- * keeps the order in time, in which every read gives what was written last? (linearizability)
+/* A history records the operations of several clients on a few registers, and checks that they are
+ * linearizable: that there is one order of them which respects real time, and in which every read
+ * returns the value written last.
  *
- * Every value is written once, and "" is what a register holds before that. */
+ * Every value must be written only once. A register initially holds "". */
 
-#define HISTORY_VALUE 32u /* bytes, the last one 0 */
+#define HISTORY_VALUE 32u /* A value has at most this many bytes, with its terminating 0. */
 
 struct history;
 
-/* Of at most @cap operations; abort()s beyond that, and without memory. */
+/* Creates a history of at most @cap operations. More of them, or a lack of memory, abort the
+ * process. */
 struct history *history_new(size_t cap);
 void history_free(struct history *h);
 
-/* An operation begins: a write of @value, or with NULL a read. Its number. A process has one at a time; of one
- * whose outcome is not known nothing more is heard. Any thread. */
+/* Records the start of a write of @value, or of a read if that is NULL, and returns the operation's
+ * number. A process has one operation at a time, and no more after one with an unknown outcome. Any
+ * thread may call this. */
 size_t history_invoke(struct history *h, unsigned process, unsigned key, const char *value);
 
-/* It has ended, @value is what was read (NULL: a write); or it was not carried out, and never will be. When
- * neither is called, it may take effect at any time, or never. */
+/* history_complete() records success, with the @value that was read, or NULL for a write.
+ * history_refuse() records that the operation had no effect and never will. An operation with
+ * neither may take effect at any time, or never. */
 void history_complete(struct history *h, size_t op, const char *value);
 void history_refuse(struct history *h, size_t op);
 
-size_t history_reads(const struct history *h); /* that have ended */
+size_t history_reads(const struct history *h); /* Returns how many reads have completed. */
 
-/* False: there is no such order; @why says what contradicts what. */
+/* Returns true if the history is linearizable. Otherwise @why names the conflict. */
 bool history_is_linear(const struct history *h, char *why, size_t cap);
 
-/* One line an event, as github.com/anishathalye/porcupine reads it (test_data/kv). What else than letters,
- * digits and dots was read becomes '?'. */
+/* Prints one line for each event, as github.com/anishathalye/porcupine reads it (test_data/kv). In
+ * values, every character but letters, digits and dots becomes '?'. */
 void history_print(const struct history *h, FILE *out);
 
 #endif

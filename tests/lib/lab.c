@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* See lab.h. */
+/* This file implements the fixture that lab.h describes. */
 #include "lab.h"
 
 #include <arpa/inet.h>
@@ -36,7 +36,7 @@ void lab_nap(void)
     nanosleep(&t, NULL);
 }
 
-/* They are held until all are known. */
+/* The sockets stay bound until all ports are known, so that no port is returned twice. */
 void lab_ports(int *ports, size_t n)
 {
     int fds[2 * LAB_NODES];
@@ -93,7 +93,7 @@ bool lab_on_lmdb(const struct lab *l)
     return engine != NULL && strcmp(engine, "lmdb") == 0 && strcmp(l->mode, "bare") != 0;
 }
 
-static char first_release[400]; /* Its folder. That release has no LMDB engine. */
+static char first_release[400]; /* This is the folder of release 0.1, which has no LMDB engine. */
 
 void lab_start(struct lab *l, int i)
 {
@@ -133,7 +133,7 @@ void lab_start(struct lab *l, int i)
                                    : getenv(l->off != NULL ? "RGUARD_TESTING_BIN" : "RGUARD_BIN"),
              node->release != NULL ? "/bin" : "");
     assert_int_equal(node->pid, 0);
-    unlink(sock); /* of one that was killed */
+    unlink(sock); /* A killed process may have left its socket behind. */
     l->nodes[i].pid = lab_spawn(program, argv, log, env);
 }
 
@@ -374,7 +374,7 @@ void lab_must_set_keys(const struct lab *l, int from, int to)
     }
 }
 
-/* A refusal is no answer: whoever leads then is asked again. */
+/* Requires that a key has @value. After a refusal it asks the current leader again. */
 static void require_value(const struct lab *l, int *leader, unsigned key, const char *value,
                           size_t len)
 {
@@ -412,7 +412,8 @@ size_t lab_large_set(char *out, const char *key, char fill, size_t bytes)
 void lab_require_equal(const struct lab *l)
 {
     char digest[LAB_NODES][32], index[LAB_NODES][32];
-    /* Stock libraft waits 30 s before it sends a snapshot again that a restarted node never got (D9). */
+    /* Stock libraft waits 30 s before it resends a snapshot that a restarted node never got
+     * (D9). */
     int patience = LAB_PATIENCE_S + (strcmp(l->mode, "bare") == 0 ? 30 : 0);
     int first = 0;
     while (l->nodes[first].pid == 0) {

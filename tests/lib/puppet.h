@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* One real libraft, server 1, whose peers, disk and clock the test plays by hand. It lives in a
- * process of its own, and nothing is freed.
+/* The puppet is one real libraft, server 1, whose peers, disk and clock the test plays step by
+ * step. It runs in a process of its own, and frees nothing.
  *
  * Entries are written as text: "2" is a command of term 2, "+" a configuration of term 2 that adds
- * server 4, "-" one that removes server 1. Entry 1, of term 1, has the first members. */
+ * server 4, and "-" one that removes server 1. Entry 1, of term 1, has the first members. */
 #ifndef RGUARD_TEST_PUPPET_H
 #define RGUARD_TEST_PUPPET_H
 
@@ -13,13 +13,15 @@
 #include <string.h>
 #include <unistd.h>
 
-/* The story did not get as far as its question. */
+/* Exits with 77 if a precondition fails, so that the scenario cannot reach its real check. */
 #define GIVEN(condition) ((condition) ? (void)0 : _exit(77))
 
 static struct raft raft;
 static struct
 {
-    bool adapted; /* behind its version's adapter; still without the cures that all share */
+    /* libraft runs behind its version's adapter, but without the workarounds that all versions
+     * share. */
+    bool adapted;
     struct rguard_libraft lr;
     raft_time now;
     unsigned voters;
@@ -28,8 +30,8 @@ static struct
     struct raft_io_append *appends[16];
     unsigned n_sent, n_appends, n_stored, n_answered;
     struct raft_io_snapshot_put *put;
-    struct raft_snapshot snapshot; /* the last that was put */
-    char applied;                  /* the last command */
+    struct raft_snapshot snapshot; /* This is the last snapshot that libraft has stored. */
+    char applied;                  /* This is the first byte of the last applied command. */
 } pup;
 
 static inline struct raft_configuration servers(raft_id first, raft_id last)
@@ -41,7 +43,7 @@ static inline struct raft_configuration servers(raft_id first, raft_id last)
     return conf;
 }
 
-/* "=" is entry 1. */
+/* Builds the entries that @text describes, one for each character. "=" stands for entry 1. */
 static inline struct raft_entry *entries_of(const char *text)
 {
     const size_t n = strlen(text), room = 128;
@@ -178,7 +180,7 @@ static inline void pup_answered(struct raft_apply *req, int status, void *result
 
 /* ---- what the test does ---------------------------------------------------------------------- */
 
-/* In term 2, with an election timeout of 1000 ms and heartbeats every 100. */
+/* Starts libraft with @log in term 2, an election timeout of 1000 ms and a heartbeat of 100 ms. */
 static inline void boot_with(unsigned voters, const char *log)
 {
     static struct raft_fsm fsm = {2, NULL, pup_apply, pup_state, pup_restore, pup_state, NULL};
@@ -257,7 +259,7 @@ static inline void hear(raft_id from, struct raft_message m)
     pup.lr.recv_cb(&pup.lr.io, &m);
 }
 
-/* From the leader of @term. They follow entry 1, or one of term 2. */
+/* Delivers entries from the leader of @term. They follow entry 1, or an entry of term 2. */
 static inline void hear_entries(raft_term term, raft_index after, const char *text,
                                 raft_index commit)
 {
@@ -270,7 +272,7 @@ static inline void hear_entries(raft_term term, raft_index after, const char *te
                                                                           (unsigned)strlen(text)}});
 }
 
-/* It ends with an entry of term 2. */
+/* Delivers a snapshot from the leader of @term, whose @last entry is of term 2. */
 static inline void hear_snapshot(raft_term term, raft_index last)
 {
     hear(2 + term % 2,
@@ -286,7 +288,7 @@ static inline void hear_result(raft_id from, raft_index rejected, raft_index has
                    .append_entries_result = {.term = raft.current_term, rejected, has}});
 }
 
-/* For term 3. */
+/* Delivers a granted vote or pre-vote for term 3, from server 2. */
 static inline void hear_vote(bool pre_vote)
 {
     struct raft_message m = {RAFT_IO_REQUEST_VOTE_RESULT, .request_vote_result = {.term = 3, true}};
@@ -296,7 +298,7 @@ static inline void hear_vote(bool pre_vote)
 
 enum asking { POLITELY, DISRUPTING, PRE_VOTE };
 
-/* Of a candidate with a long log. */
+/* Delivers a vote request from a candidate with a long log, and returns libraft's answer. */
 static inline struct raft_request_vote_result ask_vote(raft_id from, raft_term term,
                                                        enum asking how)
 {
@@ -316,7 +318,7 @@ static inline void elect(void)
     GIVEN(raft.state == RAFT_LEADER);
 }
 
-/* It leads term 3, and server 2 has all that it has. */
+/* Starts libraft and makes it the leader of term 3, with all its entries stored on server 2. */
 static inline void lead(void)
 {
     boot();

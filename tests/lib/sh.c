@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* See sh.h. A command prints into a file, not a pipe: what it leaves running keeps nobody waiting. */
+/* This file implements sh.h. A command prints into a file and not into a pipe, so a process that it
+ * leaves running does not block the test. */
 #include "sh.h"
 
 #include <dirent.h>
@@ -19,7 +20,7 @@
 
 char sh_output[1 << 16];
 
-/* What did not fit into sh_output, or NULL. A failure shows it too. */
+/* This holds the output that did not fit into sh_output, or is NULL. A failure shows it too. */
 static char *overflow;
 
 /* This takes the place of cmocka's function, which cuts the message of fail_msg() at 1 KiB. */

@@ -4,30 +4,32 @@
 
 #include <stddef.h>
 
-/* What a test does as a user at a shell would: run a command, look at what it printed or wrote,
- * have a temporary folder. What cannot be done fails the running test. */
+/* These helpers let a test act like a user at a shell: it runs a command, inspects its output or
+ * files, and has a temporary folder. An action that fails also fails the running test. */
 
-/* What the last command printed on both streams, or the file that was read last. */
+/* This buffer holds both output streams of the last command, or the file that was read last. */
 extern char sh_output[1 << 16];
 
-/* Runs a line of sh. Its exit code, 255 when it has none. */
+/* Runs a line of sh. Returns its exit code, or 255 if it has none. */
 int sh_run(const char *fmt, ...) __attribute__((format(printf, 1, 2)));
 
-/* Reads a file into sh_output, and returns that; "" when there is no such file. */
+/* Reads a file into sh_output, and returns that. It is "" if there is no such file. */
 const char *sh_read(const char *dir, const char *name);
 
-/* Fail the test, and show sh_output, unless it has @words; unless the two exit codes are equal. */
+/* sh_printed() fails the test unless sh_output contains @words, and sh_exited() unless the two exit
+ * codes are equal. Both then show sh_output. */
 void sh_printed(const char *words);
 void sh_exited(int got, int expected);
 
-/* The folder of the tools that have RGUARD_TEST_OFF switches. */
+/* Returns the folder of the tools that have RGUARD_TEST_OFF switches. */
 const char *sh_testing_bin(void);
 
-/* A new folder below TMPDIR, and its end with all that is in it (0 or -1). */
+/* sh_make_dir() creates a new folder below TMPDIR. sh_remove_dir() removes a folder with its
+ * contents, and returns 0 or -1. */
 void sh_make_dir(char *dir, size_t cap);
 int sh_remove_dir(const char *dir);
 
-/* How many names in @dir begin with @prefix. */
+/* Returns how many names in @dir begin with @prefix. */
 unsigned sh_count_names(const char *dir, const char *prefix);
 
 #endif

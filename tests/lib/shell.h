@@ -2,9 +2,10 @@
 #ifndef RGUARD_TEST_SHELL_H
 #define RGUARD_TEST_SHELL_H
 
-/* The shell of a replica: what the modules of raftlog/ look at, filled by hand. The struct raft is
- * never given to libraft; its public fields say what the test wants libraft to have decided. What
- * the parts hand to libraft is caught. Node 1 of 3 unless the test says otherwise. */
+/* A shell is a replica whose fields the test fills in itself, for unit tests of the modules of
+ * raftlog/. libraft never runs on its struct raft: the test sets the public fields to what libraft
+ * is supposed to have decided. Messages for libraft are recorded. The replica is node 1 of 3 unless
+ * the test says otherwise. */
 #include "guard/support/hash.h"
 #include "raftlog/replica/replica.h"
 
@@ -23,7 +24,7 @@
 #define SHELL_ENTRIES  64
 #define SHELL_ELECTION 300u
 #define SHELL_NONCE(id) \
-    (0x1001u + 2 * (id)) /* of the first release: nobody has to send a handshake */
+    (0x1001u + 2 * (id)) /* An odd nonce means release 0.1, so no handshake is needed. */
 
 struct shell
 {
@@ -35,10 +36,10 @@ struct shell
     struct raft_server servers[SHELL_SERVERS];
     char addresses[SHELL_SERVERS][32];
     struct raft_entry entries[SHELL_ENTRIES];
-    struct raft_message got[16]; /* what libraft would have received */
+    struct raft_message got[16]; /* libraft would have received these messages. */
     unsigned n_got;
-    char log[2048]; /* lines, newest last */
-    pid_t pid;      /* children say it on stderr, where their parent listens */
+    char log[2048]; /* This collects the log lines, newest last. */
+    pid_t pid; /* Any other process, being a child, also logs to stderr for its parent to read. */
 };
 
 static inline struct shell *shell_of(struct raft_io *io)
@@ -107,7 +108,7 @@ static inline void shell_init(struct shell *s, uint64_t id, unsigned n)
     s->rep.loop.depth = 1;
 }
 
-/* Gives it a real log, and a place for snapshots, in @dir. */
+/* Gives the replica a real log, and a place for snapshots, in @dir. */
 static inline void shell_open(struct shell *s, const char *dir, const char *backend)
 {
     struct rguard_node *node = &s->rep.node;
@@ -179,7 +180,7 @@ static inline int forked(void (*fn)(void *user), void *user, char *text, size_t 
         close(fds[0]);
         close(fds[1]);
         for (size_t i = 0; i < sizeof fatal / sizeof fatal[0]; i++) {
-            signal(fatal[i], SIG_DFL); /* not cmocka's, nor a sanitizer's */
+            signal(fatal[i], SIG_DFL); /* This drops cmocka's or a sanitizer's handler. */
         }
         setrlimit(RLIMIT_CORE, &no_core);
         alarm(30);
@@ -220,7 +221,7 @@ static inline void switch_on(void)
     unsetenv("RGUARD_TEST_OFF");
 }
 
-/* splitmix64: tests that draw numbers draw the same ones every time. */
+/* Draws from splitmix64, so that a test gets the same numbers every time. */
 static inline uint64_t draw(uint64_t *state)
 {
     return rguard__splitmix64(state);

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* For tests that are about libraft 0.15 itself. test_libraft_stock.c examines all versions. */
+/* These helpers skip tests that are about libraft 0.15 itself. test_libraft_stock.c covers all
+ * versions. */
 #ifndef RGUARD_TEST_VERSIONS_H
 #define RGUARD_TEST_VERSIONS_H
 
@@ -16,7 +17,7 @@
         }                                                                             \
     } while (0)
 
-/* A run of the simulator that is made to fail by a defect of 0.15, while this is another version. */
+/* Returns true if a simulator run needs a defect of 0.15 to fail, and this is another version. */
 static inline bool shows_0_15_only(const char *off, const char *arguments)
 {
     return RGUARD_LIBRAFT != 15 &&

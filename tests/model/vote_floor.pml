@@ -1,33 +1,34 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Three Raft nodes under the rule of raftlog/util/vote_floor.h. check.sh runs the model.
+/* This model has three Raft nodes under the rules of raftlog/util/vote_floor.h. check.sh runs it.
  *
- * Any node may stand at any time, and a leader may count an acknowledgement long after it was given.
- * Standing and winning are one step: a candidate's log does not change, and a lost election only
- * skips a term.
- * The assertions are Raft's: one leader in a term, every leader has every committed entry, and one
- * index is never committed with two contents.
+ * Any node may campaign at any time, and a leader may count an acknowledgement long after it was
+ * given. Campaigning and winning are one step, because a candidate's log does not change and a lost
+ * election only skips a term.
  *
- * What may happen, each 0 unless it is defined:
+ * The assertions are Raft's: a term has one leader, every leader has every committed entry, and no
+ * index is committed with two contents.
  *
- *     CUTS      so often a node gives up an end of its log, whether it knows that end or not
- *     TEARS     so often a node loses its last writes in a crash, under RGUARD_TORN_WAIT
- *     WIPES     so often a node loses its log, term and vote
- *     FOUNDING  the nodes begin with empty directories, and a wiped node may found a cluster
- *     BEFORE, AFTER  the voters, as bits, before and after one change of members; 7 by default
+ * These settings say what may happen. Each is 0 unless it is defined.
  *
- * OFF names one rule that is switched off. */
+ *     CUTS      how often a node discards the end of its log, whether it knows that end or not
+ *     TEARS     how often a node loses its last writes in a crash, under RGUARD_TORN_WAIT
+ *     WIPES     how often a node loses its log, term and vote
+ *     FOUNDING  the nodes begin with empty directories, and a wiped node may bootstrap a cluster
+ *     BEFORE, AFTER  the voters, as bits, before and after one membership change; 7 by default
+ *
+ * OFF names one rule that is switched off. Each comment below says what then happens. */
 #define NO_FLOOR     1  /* Rule 1: a loss leaves no floor. */
 #define LOW_FLOOR    2  /* Rule 1: an unknown end is taken for the end of what is left. */
 #define VOTES        3  /* Rule 2: a node votes whatever its floor is. */
-#define STANDS       4  /* Rule 3: a node stands whatever its floor is. */
-#define SUCCESSOR    5  /* Rule 3: it does so in a handover. */
+#define STANDS       4  /* Rule 3: a node campaigns whatever its floor is. */
+#define SUCCESSOR    5  /* Rule 3: a successor campaigns whatever its floor is. */
 #define OLD_LEADER   6  /* Rule 4: a leader of an older term lowers the floor. */
-#define ONE_VOTER    7  /* Rule 4: one other voter lowers it. */
-#define SILENT       8  /* Rule 4: a returning member says where its log ends. */
+#define ONE_VOTER    7  /* Rule 4: one other voter lowers the floor. */
+#define SILENT       8  /* Rule 4: a recovering member says where its log ends. */
 #define ACKS         9  /* Rule 5: a node without term and vote counts for commits. */
-#define COMMITTED    10 /* Rule 5: its return counts before it is committed. */
+#define COMMITTED    10 /* Rule 5: the entry of its return counts before it is committed. */
 #define PAIR         11 /* Rule 5: two voters by an uncommitted change count as two. */
-#define ASKS         12 /* Founding: an empty node founds without having heard all others. */
+#define ASKS         12 /* Bootstrap: an empty node does not wait to hear all others. */
 
 #ifndef OFF
 #define OFF 0
@@ -86,7 +87,7 @@ byte term[N], role[N], top[N], commit[N], change_at[N], log[N * (LEN + 1)], matc
 byte floor[N], lost_in[N];
 bool voted[N], returning[N], asking[N];
 byte cuts, tears, wipes;
-/* What has been committed at each index and in which term, and which terms have had a leader. */
+/* These record what was committed at each index and in which term, and which terms had a leader. */
 byte done[LEN + 1], done_in[LEN + 1], led;
 hidden byte k;
 
@@ -122,7 +123,7 @@ hidden byte k;
     cut(n, to); \
     set_floor(n, floor[n])
 
-/* In a handover, the leader of its term tells a node to stand at once. */
+/* In a handover, the leader of a node's term tells it to campaign at once. */
 #define IS_SUCCESSOR \
     (role[a] == LEADER && term[a] == term[i] || role[b] == LEADER && term[b] == term[i])
 #define MAY_STAND \
@@ -139,7 +140,7 @@ hidden byte k;
         assert(((led >> t) & 1) == 0); led = led | (1 << t); \
         for (k : 1 .. LEN) { assert(done[k] == 0 || done_in[k] >= t || E(i, k) == done[k]) }; skip }
 
-/* A node that is still asking joins when a leader calls. */
+/* The leader sends entry x to node j. If j is still asking whether to bootstrap, it joins. */
 #define SEND(j, x) \
     :: d_step { x <= LEN && role[i] == LEADER && term[j] <= term[i] && top[i] >= x && top[j] >= x - 1 && \
                 TERM(E(j, x - 1)) == TERM(E(i, x - 1)) -> \

@@ -1,12 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The simulated disk. Invariant: what is visible is the present; what a crash may take away is in
- * two lists of pending changes, each with what was there before:
+/* This file is the device of the simulated disk.
+ *
+ * Invariant: readers see the current contents. Whatever a crash may take away is in two lists of
+ * pending changes, each with what was there before:
  *
  *     inode   data (visible)   <- pending writes, oldest first: range and old contents
  *     names   visible          <- pending operations, oldest first; `stable` is without them
  *
- * Making something durable removes it from its list. A crash walks the lists, decides sector by
- * sector and name by name, and empties them. */
+ * Making a change durable removes it from its list. A crash walks the lists, decides sector by
+ * sector and name by name what survives, and empties them. */
 #include "disk_sim_internal.h"
 
 #include <stdio.h>
@@ -69,7 +71,7 @@ void sim__resize(struct sim_disk *s, struct inode *in, size_t size)
     if (size > in->size) {
         memset(in->data + in->size, 0, size - in->size);
     }
-    s->used += size - in->size; /* wraps back when it shrinks */
+    s->used += size - in->size; /* The unsigned sum is also right when the file shrinks. */
     in->size = size;
 }
 
@@ -84,7 +86,7 @@ static bool zeros(const uint8_t *p, size_t len)
     return len == 0 || (p[0] == 0 && memcmp(p, p + 1, len - 1) == 0);
 }
 
-/* Notes what is there before a change; nothing, where that is zeros. */
+/* Adds a pending write that saves the old contents of the range, unless they are zeros. */
 struct pending *sim__remember(struct sim_disk *s, struct inode *in, uint64_t offset, size_t len)
 {
     struct pending *p = sim__grab(1, sizeof *p);
@@ -107,7 +109,7 @@ struct pending *sim__remember(struct sim_disk *s, struct inode *in, uint64_t off
     return p;
 }
 
-/* The range holds what it holds now, whatever else is lost. */
+/* Makes the current contents of the range survive, whichever pending writes are lost. */
 static void persist_range(struct inode *in, uint64_t offset, size_t len)
 {
     for (struct pending *p = in->oldest; p != NULL; p = p->newer) {
@@ -123,7 +125,7 @@ static void persist_range(struct inode *in, uint64_t offset, size_t len)
     }
 }
 
-/* A write is durable. */
+/* Makes the pending write @p durable, and frees it. */
 void sim__persist_write(struct inode *in, struct pending *p)
 {
     struct pending **at = &in->oldest;
@@ -138,7 +140,7 @@ void sim__persist_write(struct inode *in, struct pending *p)
     pending_free(p);
 }
 
-/* All is durable but what is in flight past the kernel's knowledge. */
+/* Makes all pending writes of a file durable, except those that are still in flight. */
 void sim__persist_inode(struct inode *in)
 {
     struct pending **at = &in->oldest;
@@ -192,7 +194,7 @@ void sim__unset(struct sim_disk *s, struct names *names, const char *name)
 
 void sim__set(struct sim_disk *s, struct names *names, const char *name, struct inode *in)
 {
-    sim__get(in); /* first: it may be the one that goes */
+    sim__get(in); /* Take the reference first: the name may already point to this inode. */
     sim__unset(s, names, name);
     if (names->n == names->capacity) {
         names->capacity = names->capacity == 0 ? 8 : 2 * names->capacity;
@@ -304,7 +306,7 @@ static struct inode *copy_inode(struct sim_disk *to, const struct inode *from)
     return in;
 }
 
-/* The copy of an inode: in @to already, or made now. */
+/* Returns the copy of the inode @from in @to, and makes it if there is none yet. */
 static struct inode *twin(struct sim_disk *to, const struct inode *from)
 {
     if (from == NULL) {
@@ -383,7 +385,7 @@ void sim_disk_unplan(struct sim_disk *s)
     memset(s->plans, 0, sizeof s->plans);
 }
 
-/* Whether a planned fault strikes this operation. */
+/* Returns true, and sets @kind, if a planned fault hits this operation. */
 bool sim__strikes(struct sim_disk *s, enum sim_op op, enum sim_fault_kind *kind)
 {
     bool now = false;
@@ -410,9 +412,9 @@ void sim__tell(struct sim_disk *s, const struct sim_event *event)
 struct crash
 {
     enum sim_crash how;
-    uint64_t cut;    /* ORDERED: number of the operation that is kept in part */
-    uint64_t parts;  /* ... and how many of its sectors, in 1/256 */
-    uint64_t chance; /* RANDOM: of being kept, in 1/256 */
+    uint64_t cut;    /* With SIM_CRASH_ORDERED, the operation with this number survives in part. */
+    uint64_t parts;  /* This share of its sectors survives, in 1/256. */
+    uint64_t chance; /* With SIM_CRASH_RANDOM, a change survives with this chance, in 1/256. */
 };
 
 static bool keeps(struct sim_disk *s, const struct crash *c, uint64_t number, uint64_t part,
@@ -435,7 +437,7 @@ static void crash_inode(struct sim_disk *s, const struct crash *c, struct inode 
     if (in->oldest == NULL) {
         return;
     }
-    /* From the newest to the oldest: the first that is kept decides what a sector holds. */
+    /* Going from the newest write to the oldest, the first survivor decides a sector's contents. */
     size_t n = 0, end = in->stable_size, i = 0;
     for (struct pending *p = in->oldest; p != NULL; p = p->newer) {
         n++;
@@ -465,7 +467,7 @@ static void crash_inode(struct sim_disk *s, const struct crash *c, struct inode 
     free(decided);
     free(order);
     pending_drop_all(in);
-    /* The size may have arrived without the data. */
+    /* The new size may have reached the disk without the data. */
     bool sized = c->how == SIM_CRASH_RANDOM && sim_below(&s->random, 2) == 0;
     if (!sized && end < in->size) {
         sim__resize(s, in, end);
@@ -513,7 +515,7 @@ void sim_disk_kill(struct sim_disk *s)
 {
     for (size_t i = 0; i < s->visible.n; i++) {
         for (struct pending *p = s->visible.v[i].inode->oldest; p != NULL; p = p->newer) {
-            p->in_flight = false; /* it lands before the next sync() returns */
+            p->in_flight = false; /* The write lands before the next sync() returns. */
         }
     }
     end_process(s);
@@ -589,7 +591,7 @@ uint64_t sim_disk_sum(const struct sim_disk *s)
         if (e->inode->size > 0) {
             crc = rguard_crc32c(crc, e->inode->data, e->inode->size);
         }
-        sum += sim_fork(crc, e->inode->size); /* whatever the order of the names */
+        sum += sim_fork(crc, e->inode->size); /* A sum does not depend on the order of the names. */
     }
     return sum;
 }

@@ -7,58 +7,61 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/* A disk in memory that fails on purpose. It stands behind wal/disk.h like the real back ends, so
- * that the code under test cannot tell; no thread, no clock, no file: the seed and the calls decide
- * everything that happens.
+/* The simulated disk lives in memory and fails on purpose. It implements wal/disk.h like the real
+ * back ends, so the code under test cannot tell the difference. It uses no thread, clock or file:
+ * the seed and the calls decide everything.
  *
- *     struct sim_disk       the device: one directory; survives crashes; owned by the test
- *     struct rguard_disk    a mount of it, for one process' life; owned by the code under test
+ *     struct sim_disk      the device, one directory; it survives crashes, and the test owns it
+ *     struct rguard_disk   a mount of it for one process; the code under test owns it
  *
- * WHAT A CRASH KEEPS. Everything that was promised: a write whose completion was reported, zeros
- * and sizes before a sync(), names before a sync_dir(). Of everything else any part, down to single
- * 512-byte sectors and single directory operations, in any order; a rename is atomic. That is more
- * than a real file system does (names are lost although the file was synced, a later unlink is kept
- * and an earlier one not), and what it does is among it.
+ * A crash keeps everything that was promised: a write whose completion was reported, zeros and
+ * sizes before a sync(), and names before a sync_dir(). Of everything else it keeps any subset,
+ * down to single 512-byte sectors and single directory operations. A rename is atomic. This
+ * includes what a real file system does, and is harsher: a name can be lost although its file was
+ * synced, and a later unlink can survive an earlier one.
  *
- * Write: visible to readers from the moment it is started. */
+ * Readers see a write from the moment it is started. */
 
 struct sim_disk;
 
 struct sim_disk *sim_disk_new(uint64_t seed);
-void sim_disk_free(struct sim_disk *s); /* after every mount is destroyed; NULL is allowed */
+/* Frees the disk, or NULL. Every mount must have been destroyed. */
+void sim_disk_free(struct sim_disk *s);
 
-/* Files, names and what is not yet durable; not mounts, watchers, plans or bad sectors. */
+/* Copies files, names and pending changes, but not mounts, observers, plans or bad sectors. */
 struct sim_disk *sim_disk_clone(const struct sim_disk *s, uint64_t seed);
 
-/* The code under test destroys it with ops->destroy(). Several at a time may read. */
+/* Mounts the disk. The code under test ends the mount with ops->destroy(). Several mounts may read
+ * at the same time. */
 int sim_disk_mount(struct sim_disk *s, struct rguard_disk **out);
 
-/* A write_start() completes at a call of process() that follows at most @calls later (0: the next;
- * wait ends it always). Seeded. */
+/* Delays the completion of each write_start() by a random number of process() calls, at most
+ * @calls. With 0 the next call completes it, as a waiting call always does. */
 void sim_disk_latency(struct sim_disk *s, unsigned calls);
 
 /* ---- power failure ---- */
 
 enum sim_crash {
-    SIM_CRASH_NOTHING, /* nothing but what was promised */
-    SIM_CRASH_ALL,     /* everything that was started */
-    SIM_CRASH_ORDERED, /* everything up to some operation, of that one its first sectors */
-    SIM_CRASH_RANDOM   /* any subset */
+    SIM_CRASH_NOTHING, /* Only what was promised survives. */
+    SIM_CRASH_ALL,     /* Everything that was started survives. */
+    /* Operations survive up to some point, the last with only its first sectors. */
+    SIM_CRASH_ORDERED,
+    SIM_CRASH_RANDOM   /* Any subset survives. */
 };
 
-/* Present mounts are dead from now on: every operation of theirs answers -EIO. */
+/* Cuts the power. From now on every operation of the existing mounts returns -EIO. */
 void sim_disk_crash(struct sim_disk *s, enum sim_crash how);
 
-/* The process dies and the machine goes on: mounts are dead, everything that was started is there
- * to see, and as little of it is durable as before. */
+/* Kills the process while the machine runs on. The mounts are dead, and everything that was started
+ * stays visible, but no more of it is durable than before. */
 void sim_disk_kill(struct sim_disk *s);
 
-/* ---- watching ---- */
+/* ---- observing ---- */
 
 enum sim_op {
     SIM_CREATE,
     SIM_READ,
-    SIM_WRITE, /* write() and write_start() */
+    SIM_WRITE, /* This covers write() and write_start(). */
     SIM_ZERO,
     SIM_SYNC,
     SIM_RENAME,
@@ -69,36 +72,39 @@ enum sim_op {
 struct sim_event
 {
     enum sim_op op;
-    bool done;        /* false: started, nothing of it is promised. SIM_WRITE, SIM_SYNC and
-                      * SIM_SYNC_DIR come twice, the others once, done. SIM_READ does not come. */
-    const char *file; /* SIM_RENAME: the new name; "" without one */
+    /* SIM_WRITE, SIM_SYNC and SIM_SYNC_DIR are reported twice: first with done false, when nothing
+     * is promised yet. The others are reported once, done. SIM_READ is not reported. */
+    bool done;
+    const char *file; /* This is the file's name, the new one for SIM_RENAME, or "". */
     uint64_t offset;
     size_t len;
-    const void *buf; /* SIM_WRITE */
-    int status;      /* when done */
+    const void *buf; /* For SIM_WRITE, this is the data. */
+    int status;      /* Once done, this is the result. */
 };
 
-/* Called at every point where a crash would leave something else than at the point before. @fn may
- * clone the disk, but must not touch it. NULL ends it. */
+/* An observer is called at every point where a crash would leave something else than at the point
+ * before. It may clone the disk, but must not change it. Passing NULL removes it. */
 typedef void (*sim_watch)(void *user, const struct sim_event *event);
 void sim_disk_watch(struct sim_disk *s, sim_watch fn, void *user);
 
 /* ---- faults of operations ---- */
 
 enum sim_fault_kind {
-    SIM_EIO,         /* -EIO; of a write some sectors have arrived all the same */
-    SIM_ENOSPC,      /* -ENOSPC, nothing has changed */
-    SIM_SHORT,       /* a write's first sectors, -EIO; zeros: -ENOSPC */
-    SIM_LOST,        /* 0, but nothing was done: write, sync, sync_dir */
-    SIM_TORN,        /* 0, but only some sectors of a write arrived */
-    SIM_MISDIRECTED, /* 0, but the write went to another place */
+    SIM_EIO,         /* The call returns -EIO, but some sectors of a write arrive all the same. */
+    SIM_ENOSPC,      /* The call returns -ENOSPC, and changes nothing. */
+    SIM_SHORT,       /* Only the first sectors arrive. A write returns -EIO, zero() -ENOSPC. */
+    SIM_LOST,        /* A write, sync or sync_dir returns 0, but does nothing. */
+    SIM_TORN,        /* A write returns 0, but only some of its sectors arrive. */
+    SIM_MISDIRECTED, /* A write returns 0, but lands at another place. */
 };
 
-/* The (@skip + 1)-th operation @op from now on fails in this way. At most 8 wait at a time. */
+/* Makes the operation @op fail as @kind after @skip more of them have passed. At most 8 plans can
+ * wait at a time. */
 void sim_disk_plan(struct sim_disk *s, enum sim_op op, enum sim_fault_kind kind, uint64_t skip);
 void sim_disk_unplan(struct sim_disk *s);
 
-/* Operations that would make all files together longer than @bytes get -ENOSPC. 0: no limit. */
+/* Limits the total size of all files to @bytes, beyond which calls get -ENOSPC. 0 means no
+ * limit. */
 void sim_disk_capacity(struct sim_disk *s, uint64_t bytes);
 
 /* Reads of the sectors in this range answer -EIO until they are written. */
@@ -106,16 +112,17 @@ void sim_disk_bad_sectors(struct sim_disk *s, const char *file, uint64_t offset,
 
 /* ---- bytes at rest ---- */
 
-/* The @i-th name in order of creation, or NULL. */
+/* Returns the @i-th file name in order of creation, or NULL. */
 const char *sim_file_name(const struct sim_disk *s, size_t i);
-/* Contents to look at and to damage; valid until the next operation on the file. NULL: no file. */
+/* Returns a file's bytes, to read or to damage, or NULL if there is no such file. They are valid
+ * until the next operation on the file. */
 uint8_t *sim_file(const struct sim_disk *s, const char *file, size_t *size);
-/* Makes or replaces a file, durably; @data NULL: zeros. */
+/* Creates or replaces a file, durably. If @data is NULL, the file holds zeros. */
 void sim_file_put(struct sim_disk *s, const char *file, const void *data, size_t size);
 void sim_file_resize(struct sim_disk *s, const char *file, size_t size);
 void sim_file_remove(struct sim_disk *s, const char *file);
 
-/* One number for every name and byte that a reader can see. */
+/* Returns a checksum of every name and byte that a reader can see. */
 uint64_t sim_disk_sum(const struct sim_disk *s);
 
 #endif

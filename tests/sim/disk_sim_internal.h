@@ -2,7 +2,7 @@
 #ifndef RGUARD_DISK_SIM_INTERNAL_H
 #define RGUARD_DISK_SIM_INTERNAL_H
 
-/* What disk_sim.c (the device) and disk_sim_mount.c (its operations) share. */
+/* disk_sim.c (the device) and disk_sim_mount.c (its operations) share these declarations. */
 #include "disk_sim.h"
 #include "random.h"
 
@@ -16,10 +16,10 @@
 struct pending
 {
     struct pending *newer;
-    uint64_t number; /* in the order of the whole disk */
+    uint64_t number; /* This orders the write among all operations of the disk. */
     uint64_t offset;
     size_t len;
-    uint8_t *old; /* NULL: zeros */
+    uint8_t *old; /* These are the old contents; NULL stands for zeros. */
     bool in_flight;
 };
 
@@ -31,9 +31,9 @@ struct inode
     size_t size, capacity;
     size_t stable_size;
     struct pending *oldest;
-    uint64_t bad_from, bad_until; /* sectors that cannot be read */
-    unsigned opened;              /* Counts the references of the present process. */
-    unsigned orphaned;            /* Counts those of dead processes, which hold no space. */
+    uint64_t bad_from, bad_until; /* The sectors in this range cannot be read. */
+    unsigned opened;              /* This counts the references of the current process. */
+    unsigned orphaned; /* This counts the references of dead processes, which hold no space. */
 };
 
 struct entry
@@ -48,13 +48,13 @@ struct names
     size_t n, capacity;
 };
 
-/* Create, rename or unlink: the name `gone` disappears, the name `made` means inode. */
+/* A name change is a create, rename or unlink: `gone` disappears, and `made` names the inode. */
 struct name_change
 {
     struct name_change *newer;
     uint64_t number;
     char gone[SIM_NAME], made[SIM_NAME];
-    struct inode *inode; /* of made */
+    struct inode *inode; /* The name `made` points to this inode. */
 };
 
 struct plan
@@ -68,13 +68,13 @@ struct plan
 struct sim_disk
 {
     uint64_t random;
-    uint64_t number; /* of the last operation */
+    uint64_t number; /* This is the number of the last operation. */
     uint64_t next_inode;
-    uint64_t epoch; /* crashes; mounts of an older one are dead */
+    uint64_t epoch; /* This counts crashes and kills. Mounts of an older epoch are dead. */
     unsigned latency;
     uint64_t capacity, used;
     struct names visible, stable;
-    struct name_change *changes; /* oldest first */
+    struct name_change *changes; /* The pending name changes are listed oldest first. */
     struct plan plans[SIM_PLANS];
     sim_watch watch;
     void *watch_user;
@@ -88,21 +88,21 @@ struct file
 
 struct mount
 {
-    struct rguard_disk base; /* first */
+    struct rguard_disk base; /* The base struct must come first. */
     struct sim_disk *disk;
     uint64_t epoch;
-    /* The write in flight. */
+    /* The following fields describe the write in flight. */
     bool flying;
-    unsigned calls; /* of process() that it still takes */
+    unsigned calls; /* The write takes this many more calls of process(). */
     struct inode *inode;
-    struct pending *pending; /* NULL: nothing of it is on the disk */
-    int status;              /* to report */
+    struct pending *pending; /* This is NULL if nothing of the write has reached the disk. */
+    int status;              /* The callback will get this status. */
     const void *buf;
     size_t len;
     uint64_t offset;
     rguard_disk_write_cb cb;
     void *user;
-    /* Background work that waits for its turn. */
+    /* The following fields describe the background job that waits to run. */
     int (*work)(void *user);
     void (*work_done)(void *user, int status);
     void *work_user;

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The operations of a simulated disk. Each one that changes something: decide whether a planned
- * fault strikes, change what is visible and remember what was there, tell the watcher, make durable
- * what the operation promises, tell the watcher again.
+/* This file has the operations of a simulated disk. Each one that changes something goes through
+ * the same steps: see whether a planned fault hits, change what is visible and save what was there,
+ * call the observer, make durable what the operation promises, and call the observer again.
  *
- * A write in flight and background work that are both due run in the order that the seed decides;
- * the work's own operations are operations like any other. */
+ * If a write in flight and a background job are both due, the seed decides their order. The job's
+ * own operations are treated like any other. */
 #include "disk_sim_internal.h"
 
 #include <errno.h>
@@ -115,11 +115,11 @@ static int64_t sim_read(struct rguard_disk *d, struct rguard_file *f, void *buf,
 struct write
 {
     struct inode *inode;
-    struct pending *pending; /* NULL: nothing of it is on the disk */
-    int status;              /* to report at the end */
+    struct pending *pending; /* This is NULL if nothing of the write has reached the disk. */
+    int status;              /* The write will end with this status. */
 };
 
-/* Stores those of the first @limit sectors that chance/256 lets through. */
+/* Stores each of the first @limit sectors with a probability of @chance / 256. */
 static void store(struct sim_disk *s, struct write *w, const void *buf, size_t len, uint64_t offset,
                   size_t limit, uint64_t chance)
 {
@@ -131,7 +131,7 @@ static void store(struct sim_disk *s, struct write *w, const void *buf, size_t l
     }
 }
 
-/* The write lands, durably, somewhere else: any whole blocks of any file that are there already. */
+/* Makes the write land durably somewhere else, on existing blocks of a random file. */
 static void misdirect(struct sim_disk *s, struct write *w, const void *buf, size_t len)
 {
     struct inode *in = s->visible.v[sim_below(&s->random, s->visible.n)].inode;
@@ -168,7 +168,7 @@ static int write_begin(struct mount *m, struct rguard_file *f, const void *buf, 
     if (!sim__strikes(s, SIM_WRITE, &kind)) {
         store(s, w, buf, len, offset, all, 256);
         if (offset < in->bad_until && offset + len > in->bad_from) {
-            in->bad_until = 0; /* the device has replaced the sectors */
+            in->bad_until = 0; /* The device has remapped the bad sectors. */
         }
     } else if (kind == SIM_EIO) {
         store(s, w, buf, len, offset, all, 128);
@@ -242,7 +242,7 @@ static int sim_write_start(struct rguard_disk *d, struct rguard_file *f, const v
     return 0;
 }
 
-/* Zeros are neither durable nor sized before a sync. */
+/* Zeroes a range. Neither the zeros nor the new size are durable before a sync. */
 static int sim_zero(struct rguard_disk *d, struct rguard_file *f, uint64_t len, uint64_t offset)
 {
     struct mount *m = mount_of(d);
@@ -392,13 +392,13 @@ static int sim_fd(struct rguard_disk *d)
     return -1;
 }
 
-/* The write is over; nobody is told yet. */
+/* Ends the write in flight and returns its status, without calling its callback. */
 static int land(struct mount *m)
 {
     struct write w = {m->inode, m->pending, m->status};
     m->flying = false;
     if (dead(m)) {
-        sim__put(m->disk, m->inode); /* the crash has decided about it */
+        sim__put(m->disk, m->inode); /* The crash has already decided what survives of the write. */
         return -EIO;
     }
     return write_end(m->disk, &w, m->buf, m->len, m->offset);

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Directories to and from a sparse encoding. Invariant: loading never reads beyond the input and
- * never allocates more than DUMP_FILES files of DUMP_FILE_MAX. */
+/* This file converts between a directory and the sparse encoding of dump.h.
+ *
+ * Invariant: loading never reads beyond the input, and never allocates more than DUMP_FILES files
+ * of DUMP_FILE_MAX bytes. */
 #include "dump.h"
 
 #include <raftguard/testing.h>
@@ -11,9 +13,9 @@
 #include <string.h>
 
 #define END 0xffffu
-#define GAP 16u /* shorter rows of zeros are stored as they are */
+#define GAP 16u /* Shorter runs of zeros are stored as they are. */
 
-/* Name 0..15 is one of these; 15 + n is segment n. */
+/* The name codes 0 to 15 index this table. The code 15 + n means segment n. */
 static const char *const names[16] = {"meta",      "tmp-meta",   "repair",   "tmp-repair",  "lock",
                                       "metadata1", "quarantine", "snapshot", "tmp-snapshot"};
 
@@ -43,7 +45,7 @@ static unsigned u16(const uint8_t *p)
     return p[0] | (unsigned)p[1] << 8;
 }
 
-/* Returns what is left of the input behind the file's runs. */
+/* Decodes the runs of one file, and returns how many bytes of the input are left. */
 static size_t load_runs(const uint8_t *data, size_t len, uint8_t *file, size_t size)
 {
     size_t at = 0, in = 0;

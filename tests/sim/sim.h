@@ -2,53 +2,33 @@
 #ifndef RGUARD_SIM_H
 #define RGUARD_SIM_H
 
-/* rguard-sim: a cluster in one process. Real libraft, real raftlog/, real wal/ on disk_sim, the real
- * kv engine in real guarded arenas with the real trap; virtual are the clock, the network, the disk
- * and death. This header is the manual.
+/* rguard-sim runs a whole cluster in one process. libraft, raftlog/, wal/ and the kv engine, with
+ * its guarded arenas and the fault handler, are real. The clock, the network, the disks and the end
+ * of a process are simulated. README.md lists the files.
  *
- *     sim_main.c      command line, many seeds, summary
- *     sim_run.c       one run, in a process of its own
- *     sim_shrink.c    the shortest schedule that still fails
- *     sim_world.c     the world: clock, event queue, one run from beginning to end
- *     sim_node.c      life cycle of a node: boot, crash, death, close, the supervisor
- *     sim_guarded.c   what runs in a node: rguard_replica behind struct rguard_seams
- *     sim_bare*.c     what else can: stock libraft, to find what raftlog takes away
- *     sim_mount.c     a node's disk: disk_sim with latency and a clock
- *     sim_watch.c     the watcher of each node
- *     sim_net.c       the network: connections, frames, notices and what becomes of them
- *     sim_channel.c   the replica's end of it: struct rguard_channel_ops
- *     sim_schedule.c  steps of the fault schedule: generated, printed, read back
- *     sim_profile.c   generators that aim at one kind of defect
- *     sim_fault.c     doing them, and undoing everything for the liveness phase
- *     sim_stale.c     blocks of another future of a log, behind its end
- *     sim_member.c    directories that are emptied or another cluster's; other releases
- *     sim_client.c    clients and their history
- *     sim_oracle.c    what must hold after every event, and at the end
- *     sim_matching.c  one entry for an index and a term, in all logs
- *     sim_death.c     whether a process that ends itself had a cause
- *     sim_excuse.c    what the oracles accept and the faults spare, by name
- *     sim_trace.c     the digest of a run, its last events, what is pending
+ * Invariant: one seed decides everything. A run reads no real clock, no address, no hash of an
+ * address and no environment variable but RGUARD_TEST_OFF. Random numbers come from streams that
+ * are forked from the seed, one for each purpose and owner. Removing a step from a schedule
+ * therefore leaves the other choices as they are, as far as the run itself does. No expression
+ * contains two draws, because compilers disagree about their order.
  *
- * ONE SEED DECIDES EVERYTHING. Nothing here reads a clock, an address, a hash of an address or the
- * environment (RGUARD_TEST_OFF excepted). Chance comes from streams that are forked from the seed,
- * one for each purpose and owner, so that taking one step out of a schedule leaves the other choices
- * as they are, as far as the run itself does. Two draws never stand in one expression: compilers
- * disagree about their order.
+ * Events run one at a time, ordered by virtual time and then by sequence number. Everything that
+ * happens at a node happens inside node_enter(), which
  *
- * ONE EVENT AT A TIME. An event has a virtual time and a number; the queue is ordered by both. What
- * happens at a node happens inside node_enter(): that is where death lands (a replica that ends its
- * process, or a power failure in the middle of a disk operation, comes back there by siglongjmp),
- * where its engine failpoint is armed, and after which its notices are collected and the oracle
- * looks at it. Events for a node that is paused wait; those for an earlier boot of it are dropped.
+ *     - arms the node's engine failpoint,
+ *     - catches, by siglongjmp(), an exit of the replica or a power failure in a disk operation,
+ *     - collects the handover messages that the node has sent, and runs the oracles.
  *
- * A DEAD NODE'S MEMORY is abandoned: its struct raft, its replica, its log handle. One process runs
- * one seed, so nothing adds up. What is not memory (arenas, hooks) is given back.
+ * Events for a paused node wait. Events for an earlier boot of a node are dropped.
  *
- * TO ADD A FAULT: a line in STEPS, a case in sim_fault.c, a line in the generator.
- * TO ADD AN ORACLE: oracle_node() runs after every event at a node, oracle_end() at the end;
- * world_fail() says what went wrong and ends the run.
- * TO ACCEPT A LIMIT: state it in the manual, add a line to EXCUSES, and ask excused().
- * ANOTHER SYSTEM UNDER TEST: a struct system (see there). */
+ * The memory of a dead node (its struct raft, replica and log handle) is leaked. Each seed runs in
+ * its own process, so the leaks do not add up. Arenas and hooks are released.
+ *
+ *     To add a fault     add a line to STEPS, a case to sim_fault.c and a line to the generator.
+ *     To add an oracle   call it from oracle_node() or oracle_end(), and report by world_fail().
+ *     To accept a limit  state it in the manual, add a line to EXCUSES, and ask excused().
+ *     To add a system    fill in a struct system.
+ */
 
 #include "disk_sim.h"
 #include "raftlog/libraft/access.h"
@@ -89,36 +69,59 @@
 #define ELECTION_MS  150u
 #define HEARTBEAT_MS 15u
 
-typedef uint64_t vtime; /* virtual nanoseconds */
+typedef uint64_t vtime; /* A vtime is a virtual time in nanoseconds. */
 
 struct world;
 struct node;
 
 /* ---- events ------------------------------------------------------------------------------------ */
 
-/* name, text in a trace. Each has a handler, on_<name>(), in the table in sim_world.c. */
+/* Each row gives an event's constant and its name in a trace. The handler is on_<name>(). The
+ * letters a, b, c and p are the fields of struct event. */
 #define EVENTS(X)                                                      \
-    X(TIMER, timer)     /* a = enum rguard_timer, b = its number */    \
-    X(FRAME, frame)     /* p = struct packet */                        \
-    X(NOTICE, notice)   /* p = struct packet */                        \
-    X(CONNECT, connect) /* a = from, b = connection */                 \
-    X(LINK, link)       /* a = to, b = connection, c = 1: up */        \
-    X(HANGUP, hangup)   /* a = from, b = connection */                 \
-    X(RETRY, retry)     /* a = to, b = connection */                   \
-    X(SENT, sent)       /* p = struct channel: what it has sent */     \
-    X(DISK, disk)       /* something may be complete */                \
-    X(WORK, work)       /* p = struct work; c = 1: it is done */       \
-    X(CLOSED, closed)   /* the channel has been closed */              \
-    X(BOOT, boot)       /* the supervisor starts the process */        \
-    X(CALL, call)       /* p = struct op, arrives at the node */       \
-    X(REPLY, reply)     /* p = struct op, a = client */                \
-    X(CLIENT, client)   /* a = client, b = op it waits for */          \
-    X(STEP, step)       /* a = index into the schedule */              \
-    X(LED, led)         /* a = ms since a step asked for a leader */   \
-    X(STALL, stall)     /* a = node, b = its boot: patience is over */ \
-    X(RESUME, resume)   /* a = ms that its loop has hung */            \
-    X(CHANGED, changed) /* a membership change ended, for a trace */   \
-    X(EARLY, early)     /* a = node that a new leader is to remove, b = how often it was asked */
+    /* The timer a (enum rguard_timer) expires; b is the number of this request. */                \
+    X(TIMER, timer)    \
+    /* The frame in the packet p arrives. */                                                       \
+    X(FRAME, frame)                        \
+    /* The datagram in the packet p arrives: a handover message, or a membership query or          \
+     * reply. */                                                                                   \
+    X(NOTICE, notice)                        \
+    /* Node a asks to open its connection number b. */                                             \
+    X(CONNECT, connect)                 \
+    /* The connection number b to node a is up (c is 1) or down. */                                \
+    X(LINK, link)        \
+    /* Node a has closed its connection number b. */                                               \
+    X(HANGUP, hangup)                 \
+    /* The node dials node a again, unless its connection number b is up or outdated. */           \
+    X(RETRY, retry)                   \
+    /* The channel p runs the callbacks of the frames that it has sent. */                         \
+    X(SENT, sent)     \
+    /* A disk operation may have completed. */                                                     \
+    X(DISK, disk)                \
+    /* The background job p runs, or, if c is 1, reports that it is done. */                       \
+    X(WORK, work)       \
+    /* The channel has finished closing. */                                                        \
+    X(CLOSED, closed)              \
+    /* The supervisor starts the node's process. */                                                \
+    X(BOOT, boot)        \
+    /* The client operation p arrives at the node. */                                              \
+    X(CALL, call)       \
+    /* The reply to the operation p reaches client a. */                                           \
+    X(REPLY, reply)                \
+    /* Client a wakes up: to give up on operation b, or, if b is 0, to begin another. */           \
+    X(CLIENT, client)          \
+    /* The step with index a of the schedule is due. */                                            \
+    X(STEP, step)              \
+    /* The a ms that a `leader` step allows for an election are over. */                           \
+    X(LED, led)   \
+    /* The stall timeout of node a, in its boot b, has expired. */                                 \
+    X(STALL, stall) \
+    /* The node's loop resumes after a hang of a ms. */                                            \
+    X(RESUME, resume)            \
+    /* This event only marks the end of a membership change in a trace. */                         \
+    X(CHANGED, changed)   \
+    /* The new leader is asked to remove node a; b counts the earlier attempts. */                 \
+    X(EARLY, early)
 
 enum event_kind {
 #define EVENT_ENUM(name, text) EV_##name,
@@ -132,15 +135,15 @@ struct event
     vtime at;
     uint64_t seq;
     enum event_kind kind;
-    struct node *node; /* NULL: of the world */
-    uint32_t boot;     /* of the node; 0: of any */
+    struct node *node; /* The event happens at this node, or at none if this is NULL. */
+    uint32_t boot;     /* The event is valid only in this boot of the node; 0 means any. */
     uint64_t a, b, c;
-    void *p; /* the handler's */
+    void *p; /* The kind of event decides what this points to. */
 };
 
-/* Adds an event at @at (not before now). @node NULL: of the world. It belongs to the present boot
- * of the node, unless it is one of those that outlive it (FRAME, NOTICE, CONNECT, HANGUP, BOOT,
- * CALL). Returns a pointer that is valid until the next call, to fill in more. */
+/* Queues an event for the time @at, or for now if that has passed. @node may be NULL. The event is
+ * dropped if the node's process ends first, except for FRAME, NOTICE, CONNECT, HANGUP, BOOT and
+ * CALL. Returns the event so that the caller can fill it in; it is valid until the next call. */
 struct event *world_at(struct world *w, vtime at, enum event_kind kind, struct node *node);
 
 /* ---- the system under test --------------------------------------------------------------------- */
@@ -149,49 +152,54 @@ struct op;
 
 struct promise
 {
-    uint64_t last, last_term; /* of the log */
+    uint64_t last, last_term; /* These are the index and term of the last durable entry. */
     uint64_t term, vote;
 };
 
-/* What runs in a node. All but boot() and drop() are called inside node_enter(), on a node that is
- * up. The oracle reads node->raft and node->engine itself. */
+/* A system under test is what runs in a node. All functions but boot() and drop() are called inside
+ * node_enter(), on a node that is up. The oracles read node->raft and node->engine directly. */
 struct system
 {
     const char *name;
-    size_t envelope; /* bytes before the engine's command in a log entry */
-    /* Opens what is on the node's disk and starts: sets node->raft, node->engine. On failure
-     * node->why explains. Inside node_enter(). */
+    size_t envelope; /* In a log entry, this many bytes precede the engine's command. */
+    /* Opens the node's disk, starts the system, and sets node->raft and node->engine. After a
+     * failure node->why has the reason. It runs inside node_enter(). */
     int (*boot)(struct node *n);
-    /* The process is gone: gives back what is not memory. Outside. */
+    /* Releases all resources but memory after the process has died. It runs outside
+     * node_enter(). */
     void (*drop)(struct node *n);
-    /* Clean end; calls node_closed(). */
+    /* Shuts the system down cleanly, and calls node_closed() when that is done. */
     void (*close)(struct node *n);
-    /* 0: op_done() will be called, unless the node dies; else a negative error. */
+    /* propose() and read() submit a client's operation. They return a negative error, or 0, in
+     * which case op_done() follows unless the node dies. */
     int (*propose)(struct node *n, struct op *op, const void *cmd, size_t len);
     int (*read)(struct node *n, struct op *op);
     int (*handover)(struct node *n);
-    /* As rguard_members_change(). NULL: there are only libraft's calls. */
+    /* Changes the membership like rguard_members_change(). It is NULL for a system that has only
+     * libraft's own calls. */
     void (*change)(struct node *n, int kind, uint64_t id, uint64_t by);
-    /* Looks for memory that changed although nobody wrote it; RGUARD_EVIOLATION: there was some. NULL:
-     * it has no eyes for that. */
+    /* Scrubs memory, and returns RGUARD_EVIOLATION if it has changed without a write. It is NULL
+     * for a system without a scrubber. */
     int (*scrub)(struct node *n);
-    /* rguard__resync(). NULL: it does not heal. */
+    /* Requests a re-sync by rguard__resync(). It is NULL for a system without disk repair. */
     void (*resync)(struct node *n, void *unused);
-    /* Whom it sends its clients to; 0: it does not know. */
+    /* Returns the node to which this one redirects clients, or 0 if it knows no leader. */
     uint64_t (*leader)(const struct node *n);
-    /* Invariants of its own, after every event. */
+    /* Checks the system's own invariants. It runs after every event. */
     void (*check)(struct node *n);
-    /* May this node acknowledge now? */
+    /* Returns true if the node may acknowledge operations now. */
     bool (*may_ack)(const struct node *n);
-    /* Does it vote? One that has forgotten something does not, until it is whole. NULL: always. */
+    /* Returns true if the node votes. A node that has lost entries does not until it has recovered
+     * them. NULL means that nodes always vote. */
     bool (*votes)(const struct node *n);
-    /* What this node has promised to remember, and nobody may find missing when it starts again. */
+    /* Reports the durable state that the node must still have after a restart. */
     void (*promised)(const struct node *n, struct promise *p);
-    /* Who says in this datagram that it leads which term no more? */
+    /* Reads the resigning leader and its term from a handover message. Returns false if @bytes is
+     * too short to be one. */
     bool (*notice)(const uint8_t *bytes, size_t len, uint64_t *leader, uint64_t *term);
-    /* Datagrams that it has sent so far. */
+    /* Returns how many handover messages the node has sent. */
     uint64_t (*notices)(const struct node *n);
-    /* One word about its state, for traces: "serving", "contained". */
+    /* Returns the recovery state as one word, such as "serving" or "contained". */
     const char *(*state)(const struct node *n);
 };
 
@@ -200,12 +208,13 @@ extern const struct system system_guarded, system_bare;
 /* ---- nodes ------------------------------------------------------------------------------------- */
 
 enum node_state {
-    NODE_DOWN,   /* the supervisor will start it */
-    NODE_UP,     /* the process runs */
-    NODE_BROKEN, /* its disk is damaged beyond what it may repair: stays down */
+    NODE_DOWN,   /* The process does not run, and the supervisor may start it. */
+    NODE_UP,     /* The process runs. */
+    NODE_BROKEN, /* The disk is damaged beyond repair, so the node stays down. */
 };
 
-enum death { DEATH_NONE, DEATH_END, DEATH_POWER }; /* process ended, machine's power failed */
+/* A node dies by the end of its process or by a power failure. */
+enum death { DEATH_NONE, DEATH_END, DEATH_POWER };
 
 struct channel;
 struct mount_sim;
@@ -219,122 +228,135 @@ struct digest_seen
 struct node
 {
     struct world *w;
-    uint64_t id; /* 1..n */
+    uint64_t id; /* Ids run from 1 to the number of nodes. */
     char address[32], announce[32];
     enum node_state state;
-    uint32_t boot; /* number of this life, from 1 */
+    uint32_t boot; /* This counts the starts of the node, from 1. */
     bool booting;
     unsigned crashes, boot_failures;
 
-    /* What runs. */
+    /* The following fields describe the running process. */
     struct raft *raft;
     struct kv_engine *engine;
-    void *sut; /* the system's */
+    void *sut; /* This is the private state of the system under test. */
     char why[256];
 
-    /* Clock and schedule. */
-    int64_t rate_ppm; /* clock runs faster by so much */
+    /* The following fields describe the node's clock and when it can run. */
+    int64_t rate_ppm; /* The node's clock runs fast by this many parts per million. */
     vtime rate_since;
-    uint64_t local_at_since; /* nanoseconds on its clock */
+    uint64_t local_at_since; /* The node's clock showed this many ns at rate_since. */
     vtime paused_until;
-    vtime busy;       /* so long it has waited for its disk in the present event */
-    vtime busy_until; /* and since then for the next one */
+    vtime busy;       /* The loop has waited this long for its disk in the current event. */
+    vtime busy_until; /* Such waits delay the node's next event until this time. */
 
-    /* Disk. */
+    /* The following fields describe the disk. */
     struct sim_disk *disk;
-    vtime slow;   /* added to each completion */
-    vtime blocks; /* what a call takes that waits for the disk */
-    bool lacks;   /* descriptors, and memory to begin a write */
-    vtime looked; /* at the clock; see STEP_CLOCK */
+    vtime slow;   /* This delay is added to each asynchronous completion. */
+    vtime blocks; /* Each blocking disk call takes this long. */
+    bool lacks;   /* Opens and new writes fail, for lack of descriptors and memory. */
+    vtime looked; /* This is the replica's last reading of the clock; see STEP_CLOCK. */
     uint64_t disk_random, supervisor_random;
-    uint64_t crash_ops; /* power fails at the so-many-th operation; 0: never */
+    uint64_t crash_ops; /* The power fails after this many more disk operations; 0 means never. */
     enum sim_crash crash_how;
     vtime restart_after;
-    unsigned plans; /* of faults, so far */
+    unsigned plans; /* This counts the disk faults that have been planned so far. */
     struct
     {
         bool io, full, lack, unlink;
     } failed;            /* The errors that the disk has returned to the present process. */
-    struct other *other; /* another future of its log; NULL: none */
+    struct other *other; /* This is a fork of the log, for stale blocks (sim_stale.c), or NULL. */
     struct
     {
-        bool unjudged;      /* it heals, and what it has kept is looked at afterwards */
-        bool gave_up;       /* records, and may not vote as if it had them */
-        bool by_records;    /* peers have all that it misses: it needs no leader */
-        bool log_is_whole;  /* It lacks only its snapshots. */
-        bool nameless;      /* a directory of the first release: it does not re-sync */
-        bool waits;         /* RGUARD_TORN_WAIT */
-        uint64_t committed; /* when it began */
+        bool unjudged; /* The node is repairing; the oracles check its durable state afterwards. */
+        bool gave_up; /* The node has discarded records, and must not vote as if it had them. */
+        bool by_records; /* Peers have every record that the node lacks, so it needs no leader. */
+        bool log_is_whole;  /* The log is intact, and only the snapshots are damaged. */
+        /* The directory is from release 0.1 and has no cluster id, so it cannot re-sync. */
+        bool nameless;
+        bool waits;         /* The node starts with RGUARD_TORN_WAIT. */
+        uint64_t committed; /* This was the cluster's commit index when the repair began. */
         uint64_t permitted, permitted_in,
-            permitted_until; /* as a leader: whom, its boot, its clock */
+            /* As leader, the node last granted a re-sync to this peer, in this boot, until this
+             * time on its own clock. */
+            permitted_until;
     } heal;
-    bool hurt;     /* faults have damaged its disk: it may refuse to start */
-    bool lied;     /* not only at rest: what it called durable may be gone without a trace */
+    bool hurt;     /* Faults have damaged the disk, so the node may refuse to start. */
+    bool lied;     /* The disk may have lost durable data without leaving a trace. */
     unsigned lies; /* How many writes its disk was told to lose. An ignored sync counts as two. */
     bool unlinked; /* A segment has been deleted under the present process. */
-    char verdict[160]; /* of the last opening that failed */
+    char verdict[160]; /* This says why the node is NODE_BROKEN. */
 
-    /* Network. */
+    /* The following fields describe the network. */
     struct channel *channel;
-    int notice_fds[MAX_NODES][2]; /* to each peer; -1: not made yet */
-    uint64_t random;              /* libraft's */
+    /* Each socket pair catches the handover messages for one peer; it is -1 until first used. */
+    int notice_fds[MAX_NODES][2];
+    uint64_t random;              /* libraft draws its random numbers from this stream. */
 
-    /* Memory. */
-    const char *failpoint; /* armed during its events until it strikes; NULL: none */
+    /* The following fields describe faults in memory. */
+    /* This failpoint, unless NULL, is armed during the node's events until it fires. */
+    const char *failpoint;
     char program[32];
     uint64_t fired_before;
-    bool erred;        /* Its present state may be wrong by an error of its own. */
-    bool always_errs;  /* It errs in every entry, until the faults end. */
-    uint64_t outvoted; /* The entry at which it is outvoted, as of its last event, or 0. */
-    bool note_failed;  /* Its disk may have refused the note that it is outvoted. */
+    bool erred;        /* The node may have made its current state wrong itself. */
+    bool always_errs;  /* The node applies every entry wrongly until the faults end. */
+    /* After its last event the node was marked as diverged at this entry, or 0. */
+    uint64_t outvoted;
+    bool note_failed;  /* The disk may have refused to record that the node has diverged. */
     bool on_probation; /* It has been rolled back, and no peer has agreed with it since. */
     bool resync_asked; /* A step has told the present process to re-sync. */
-    unsigned struck;   /* faults of its memory, so far */
+    unsigned struck;   /* This counts the memory faults injected so far. */
 
-    /* Its directory, and what runs on it. */
-    bool old;         /* the first release */
-    bool emptied;     /* it has lost what it had promised, once */
-    uint64_t had;     /* entries that it had stored before */
-    uint64_t foreign; /* entries of another cluster that it has instead; 0: none */
+    /* The following fields describe the data directory and the release that runs on it. */
+    bool old;         /* The node runs release 0.1. */
+    bool emptied;     /* The node has lost its durable state at some time. */
+    uint64_t had;     /* The log reached this index before such a loss. */
+    uint64_t foreign; /* The directory holds this many entries of another cluster, or 0. */
 
-    /* What it has promised: compared when it starts again. */
+    /* The node must still have this durable state after a restart. */
     struct promise promise;
-    /* Its clock, stopped while it or its disk is held up, and the readings at which it stored each
-     * entry. The high-water mark must keep up with this clock. */
+    /* run_time is a clock that stops while the node or its disk is held up. stored_at has its
+     * reading for each stored entry. The high-water mark must keep up with this clock. */
     uint64_t run_time, run_time_read;
     uint64_t *stored_at;
     size_t n_stored_at;
     uint64_t notices_seen, noticed_seen, rewinds_seen, reloads_seen;
 
-    /* The oracle's. */
+    /* The oracles keep what they have seen of the node in the following fields. */
     uint64_t seen_commit, seen_applied, seen_term, seen_last;
-    bool has_led;         /* It has led in its present life. */
-    uint64_t skipped_to;  /* the last snapshot that it has loaded */
-    uint64_t wrong_since; /* entry; 0: its content is right */
+    bool has_led;         /* The node has led since its last start. */
+    uint64_t skipped_to;  /* This is the index of the last snapshot that the node has loaded. */
+    uint64_t wrong_since; /* The state has been wrong since this entry; 0 means it is right. */
     vtime wrong_from;
-    vtime wrong_at;              /* When its content became wrong. */
-    struct digest_seen *digests; /* Every digest that it has had since somebody was made to err. */
+    vtime wrong_at;              /* The state became wrong at this time. */
+    /* This lists the node's digests since a wrong result was first injected anywhere. */
+    struct digest_seen *digests;
     size_t n_digests, digests_capacity;
-    uint64_t *log_terms; /* of the entries up to seen_last */
+    uint64_t *log_terms; /* These are the terms of the entries up to seen_last. */
     size_t n_log_terms;
     int seen_state;
 };
 
-/* Runs fn(n, arg) as the node. Returns false when the node died of it. */
+/* Runs fn(n, arg) as the node, and then the oracles. Returns false if the node is down
+ * afterwards. */
 bool node_enter(struct node *n, void (*fn)(struct node *n, void *arg), void *arg);
-/* From inside: the process ends (rung R3). Does not return. */
+/* Ends the node's process from inside node_enter(). It does not return. */
 _Noreturn void node_die(struct node *n);
-/* The power fails, or the process is killed; @after: when the supervisor starts it again, counted
- * from now; 0: not. Not from inside. */
+/* Cuts the node's power or kills its process, from outside node_enter(). The supervisor starts it
+ * again @after from now, or never if that is 0. */
 void node_crash(struct node *n, enum death how, enum sim_crash what_remains, vtime after);
-void node_failpoint(struct node *n, bool on); /* around what is not the node's, inside its event */
+/* Arms or disarms the node's failpoint. The model disarms it while its own engine runs. */
+void node_failpoint(struct node *n, bool on);
 void node_boot(struct node *n);
-void node_closed(struct node *n); /* by system->close() */
+/* The system under test calls this, inside node_enter(), when close() has finished. */
+void node_closed(struct node *n);
 void node_break(struct node *n, const char *why);
-uint64_t node_clock(const struct node *n); /* nanoseconds on its own clock */
+/* Returns the time on the node's own clock, in nanoseconds. */
+uint64_t node_clock(const struct node *n);
 void node_set_rate(struct node *n, int64_t ppm);
-vtime node_due(const struct node *n, uint64_t local_ns); /* when so much has passed on it */
-vtime node_free(const struct node *n);                   /* when it can turn to the next event */
+/* Returns the virtual time at which @local_ns will have passed on the node's clock. */
+vtime node_due(const struct node *n, uint64_t local_ns);
+/* Returns the earliest time at which the node can handle another event. */
+vtime node_free(const struct node *n);
 
 static inline bool node_up(const struct node *n)
 {
@@ -343,44 +365,47 @@ static inline bool node_up(const struct node *n)
 
 /* ---- disk -------------------------------------------------------------------------------------- */
 
-/* Mounts the node's disk, with latency and clock. @log: completions call the channel's readable(). */
+/* Mounts the node's disk, with latency and the node's clock. @log is true for the log's mount,
+ * whose completions reach the replica through the channel's readable(). */
 int node_mount(struct node *n, bool log, struct rguard_disk **out);
 
 /* Notes in n->failed that an operation of the disk has returned @status. */
 void node_disk_status(struct node *n, int64_t status);
 
-/* From now on blocks of another future of the log will be behind its end, whenever it is opened. */
+/* Forks the node's log. From now on, blocks of the fork lie behind the end of the log whenever it
+ * is opened. */
 void stale_part(struct node *n, uint64_t chance);
-void stale_lay(struct node *n, bool away); /* before a boot, and after it */
+/* Writes the stale blocks before a boot, or, with @away, removes them after it. */
+void stale_lay(struct node *n, bool away);
 
 /* ---- network ----------------------------------------------------------------------------------- */
 
-struct fates /* per 10,000 frames, and time added */
+struct fates /* Each rate counts frames per 10,000; delay bounds the added latency. */
 {
     uint32_t drop, duplicate, reorder, flip;
     vtime delay;
 };
 
-struct wire /* from one node to another */
+struct wire /* A wire is the one-way path between two nodes. */
 {
     bool cut;
     struct fates fates;
-    vtime base; /* latency of this pair */
-    vtime last; /* arrival of the last frame: those behind it do not overtake */
+    vtime base; /* This is the least latency of the wire. */
+    vtime last; /* The last frame arrives at this time; later ones do not overtake it. */
     uint64_t random;
-    /* The connection, as its sender and its receiver see it. */
-    uint64_t number; /* of the last attempt */
+    /* The following fields describe the connection, as its sender and its receiver see it. */
+    uint64_t number; /* This numbers the sender's latest attempt to connect. */
     bool up;
-    uint64_t accepted;   /* number of the last one that the receiver has accepted */
-    uint32_t in_boot;    /* boot of the receiver that did; 0: it is closed */
-    uint64_t nonce;      /* by HELLO, on the accepted connection; 0: none yet */
-    uint64_t last_nonce; /* outlasts the connection */
+    uint64_t accepted;   /* This is the number of the last attempt that the receiver accepted. */
+    uint32_t in_boot;    /* The receiver accepted it in this boot; 0 means that it is closed. */
+    uint64_t nonce; /* The HELLO on the accepted connection had this nonce; 0 means none yet. */
+    uint64_t last_nonce; /* This copy of the nonce outlasts the connection. */
     char announced[32];
 };
 
 struct packet
 {
-    uint64_t from, to, number; /* of the connection */
+    uint64_t from, to, number; /* number names the connection. */
     size_t len;
     uint8_t bytes[];
 };
@@ -389,63 +414,111 @@ struct wire *net_wire(struct world *w, uint64_t from, uint64_t to);
 void net_init(struct world *w);
 void net_connect(struct node *n, uint64_t to);
 void net_send(struct node *n, uint64_t to, struct packet *p);
-void net_collect_notices(struct node *n);                     /* what the node has send()t */
-void net_forge(struct world *w, uint64_t to, uint64_t which); /* an old notice again */
-void net_node_gone(struct node *n);                           /* its connections break */
+/* Puts the handover messages that the node has passed to send(2) on the wires. */
+void net_collect_notices(struct node *n);
+/* Replays a recorded handover message to the node @to. */
+void net_forge(struct world *w, uint64_t to, uint64_t which);
+/* Closes the connections of a process that has ended, as its kernel would. */
+void net_node_gone(struct node *n);
 int channel_open(struct node *n, const struct rguard_channel_config *config,
                  struct rguard_channel **out);
 void channel_readable(struct node *n);
 void channel_link(struct node *n, uint64_t peer, bool up);
 void channel_frame(struct node *n, struct packet *p);
 void channel_notice(struct node *n, const struct packet *p);
-void channel_describe(const struct node *n, char *text, size_t cap); /* timers that are armed */
+/* Writes the names of the node's armed timers into @text. */
+void channel_describe(const struct node *n, char *text, size_t cap);
 
 /* ---- schedule ---------------------------------------------------------------------------------- */
 
-/* name, number of arguments, meaning. The node comes first, where there is one; 0: whoever leads at
- * that moment, for those marked with a star. */
+/* Each row gives a step's constant, its word in a schedule, and the number of its arguments. The
+ * comment above it lists the arguments in brackets. For node*, 0 means whichever node leads at that
+ * moment. `restart` is the delay in ms until the supervisor starts the node again. */
 #define STEPS(X)                                                                                   \
-    X(CRASH, "crash", 3)       /* node*, enum sim_crash, restart ms: power fails */                \
-    X(CRASH_AT, "crash_at", 4) /* node*, disk operations from now, enum sim_crash, restart */      \
-    X(KILL, "kill", 2)         /* node*, restart ms */                                             \
-    X(STOP, "stop", 2)         /* node*, restart ms: clean end */                                  \
-    X(PAUSE, "pause", 2)       /* node*, ms */                                                     \
-    X(WATCH, "watch", 0)       /* from now on every node has a watcher */                          \
-    X(HANG, "hang", 2)         /* node*, ms: a pause of the loop alone, which a watcher sees */    \
-    X(TERM, "term", 2) /* least, most: by which the term has risen since the last such step */     \
-    X(RATE, "rate", 2) /* node, 1000000 + ppm */                                                   \
-    X(SLOW, "slow", 2) /* node*, us on each completion; node 0 us 0: nobody */                     \
-    X(DISK, "disk", 4) /* node*, enum sim_op, enum sim_fault_kind, skip */                         \
-    X(FULL, "full", 2) /* node, bytes left; 0: room again */                                       \
-    X(ROT, "rot", 2)   /* node, chance: one bit of its log, at rest */                             \
-    X(UNREADABLE, "unreadable", 2) /* node, chance: one sector of its log */                       \
-    X(STALE, "stale", 2) /* node, chance: blocks of another epoch will be behind the end */        \
-    X(CUT, "cut", 2)     /* from, to */                                                            \
-    X(HEAL, "heal", 2)   /* from, to; 0 0: everything */                                           \
-    X(PARTITION, "partition", 1) /* bit set of nodes against the others; bit 0: turn the         \
-                                    * leader's bit over */ \
-    X(NET, "net", 7)             /* from, to (0 0: all), drop, duplicate, reorder, flip, us */     \
-    X(MEMORY, "memory", 2) /* node*, 0 overrun 1 double free 2 rollback 3 canary 4 twice, or  \
-                                  * 5: it applies an entry wrongly, and cannot know; 6: all */    \
-    X(FLIP, "flip", 2)     /* node*, chance: one bit of a value; the scrubber comes by */          \
-    X(HANDOVER, "handover", 0) /* whoever leads */                                                 \
-    X(FORGE, "forge", 2)       /* node, which of the captured notices */                           \
-    X(REMOVE, "remove", 1)     /* node, unless it leads; 0: the leader itself */                   \
-    X(ADD, "add", 1)           /* node: spare, then voter; 0: everybody who is not */              \
-    X(LEADER, "leader", 1)     /* ms: by then somebody leads, or the run has failed */             \
-    X(BLOCK, "block", 2)       /* node*, us that a call takes which waits for the disk */          \
-    X(ROLE, "role", 2)         /* node*, 0 standby 1 voter 2 spare */                              \
-    X(CLOCK, "clock", 1)       /* us that pass whenever a replica looks at its clock */            \
-    X(EARLY, "early", 1)       /* node: the next new leader removes it as soon as it may */        \
-    X(EMPTY, "empty", 2)       /* node*, restart ms: its directory is gone */                      \
-    X(LOSE, "lose", 2)         /* bit set of nodes, restart ms: all of theirs */                   \
-    X(FOREIGN, "foreign", 3)   /* node, 0 with an id 1 without, restart ms: another cluster's */   \
-    X(CUT_LOG, "cut_log", 2)   /* node, restart ms: a log that is refused is cut */                \
-    X(RELEASE, "release", 2)   /* node, 1 the first one 0 this one: it is started on that */       \
-    X(MEMBER, "member", 3)     /* node*, enum rguard_change_kind, by: through raftguard's call */  \
-    X(DAMAGE, "damage", 4)     /* node*, enum damage, chance, restart ms (0: it runs on) */        \
-    X(RESYNC, "resync", 1)     /* node*: it asks for one, as if its state were wrong */            \
-    X(LACK, "lack", 2)         /* node*, 1 no descriptor and no memory for its disk 0 again */
+    /* [node*, enum sim_crash, restart] The power fails. */                                        \
+    X(CRASH, "crash", 3)                \
+    /* [node*, n, enum sim_crash, restart] The power fails after n more disk operations. */        \
+    X(CRASH_AT, "crash_at", 4)      \
+    /* [node*, restart] The process is killed. */                                                  \
+    X(KILL, "kill", 2)                                             \
+    /* [node*, restart] The process shuts down cleanly. */                                         \
+    X(STOP, "stop", 2)                                  \
+    /* [node*, ms] The whole machine pauses. */                                                    \
+    X(PAUSE, "pause", 2)                                                     \
+    /* From now on every node has a watchdog. */                                                   \
+    X(WATCH, "watch", 0)                          \
+    /* [node*, ms] Only the loop pauses, so the watchdog notices. */                               \
+    X(HANG, "hang", 2)    \
+    /* [least, most] The term must have risen by this much since the last such step. */            \
+    X(TERM, "term", 2)     \
+    /* [node, 1000000 + ppm] The node's clock runs at this rate. */                                \
+    X(RATE, "rate", 2)                                                   \
+    /* [node*, us] Each disk completion is delayed; 0 0 ends that on all nodes. */                 \
+    X(SLOW, "slow", 2)                     \
+    /* [node*, enum sim_op, enum sim_fault_kind, skip] A later disk operation fails. */            \
+    X(DISK, "disk", 4)                         \
+    /* [node, bytes] The disk has only this much free space; 0 lifts the limit. */                 \
+    X(FULL, "full", 2)                                       \
+    /* [node, random] One bit flips in the log, a snapshot or the metadata. */                     \
+    X(ROT, "rot", 2)                             \
+    /* [node, random] One sector of those files becomes unreadable. */                             \
+    X(UNREADABLE, "unreadable", 2)                       \
+    /* [node, random] Stale blocks will lie behind the end of the log. */                          \
+    X(STALE, "stale", 2)        \
+    /* [from, to] The wire drops everything. */                                                    \
+    X(CUT, "cut", 2)                                                            \
+    /* [from, to] The wire works again; 0 0 means all wires. */                                    \
+    X(HEAL, "heal", 2)                                           \
+    /* [bit set of nodes] The set is cut off from the rest. Bit 0 inverts the leader's bit. */     \
+    X(PARTITION, "partition", 1) \
+    /* [from, to, drop, duplicate, reorder, flip, us] The wire gets these fault rates and this     \
+     * delay; 0 0 means all wires. */                                                              \
+    X(NET, "net", 7)     \
+    /* [node*, kind] The engine has a fault: 0 an overrun, 1 a double free, 2 a forced             \
+     * rollback, 3 a smashed canary, 4 two double frees, 5 one wrong result that the node          \
+     * cannot notice, 6 a wrong result in every entry. */                                          \
+    X(MEMORY, "memory", 2)    \
+    /* [node*, random] One bit of a value flips, and the scrubber must find it. */                 \
+    X(FLIP, "flip", 2)          \
+    /* The leader hands over. */                                                                   \
+    X(HANDOVER, "handover", 0)                                                 \
+    /* [node, which] A recorded handover message is replayed to the node. */                       \
+    X(FORGE, "forge", 2)                           \
+    /* [node] The node is removed, unless it leads; 0 makes the leader remove itself. */           \
+    X(REMOVE, "remove", 1)                   \
+    /* [node] The node is added as a spare and promoted; 0 means the first non-voter. */           \
+    X(ADD, "add", 1)              \
+    /* [ms] Some node must lead after this time, or the run fails. */                              \
+    X(LEADER, "leader", 1)             \
+    /* [node*, us] Each blocking disk call takes this long. */                                     \
+    X(BLOCK, "block", 2)          \
+    /* [node*, role] The node becomes a standby (0), a voter (1) or a spare (2). */                \
+    X(ROLE, "role", 2)                              \
+    /* [us] This much time passes whenever a replica reads its clock. */                           \
+    X(CLOCK, "clock", 1)            \
+    /* [node] The next new leader removes the node as soon as it may. */                           \
+    X(EARLY, "early", 1)        \
+    /* [node*, restart] The node loses its data directory. */                                      \
+    X(EMPTY, "empty", 2)                      \
+    /* [bit set of nodes, restart] All these nodes lose their data directories. */                 \
+    X(LOSE, "lose", 2)                   \
+    /* [node, kind, restart] The node gets the directory of another cluster, which has a           \
+     * cluster id (0) or none (1). */                                                              \
+    X(FOREIGN, "foreign", 3)   \
+    /* [node, restart] An operator cuts the node's damaged log. */                                 \
+    X(CUT_LOG, "cut_log", 2)                \
+    /* [node, release] The node restarts on release 0.1 (1) or on this one (0). */                 \
+    X(RELEASE, "release", 2)       \
+    /* [node*, enum rguard_change_kind, by] The leader calls rguard_members_change(). */           \
+    X(MEMBER, "member", 3)  \
+    /* [node*, enum damage, random, restart] Files are damaged; with restart 0 the node runs       \
+     * on. */                                                                                      \
+    X(DAMAGE, "damage", 4)        \
+    /* [node*] The node asks for a re-sync, as if its state had diverged. */                       \
+    X(RESYNC, "resync", 1)            \
+    /* [node*, on] A shortage of descriptors and memory for the disk begins (1) or ends            \
+     * (0). */                                                                                     \
+    X(LACK, "lack", 2)
 
 enum step_kind {
 #define STEP_ENUM(name, text, n) STEP_##name,
@@ -467,77 +540,89 @@ struct schedule
 {
     uint64_t seed;
     unsigned nodes;
-    bool beyond; /* exceeds the fault budget: unavailable is allowed, unsafe is not */
-    vtime end;   /* of the fault phase */
-    /* Of snapshots, in entries; threshold 0: they go by size, and trailing is the room in KiB. */
+    /* The faults exceed the budget: the cluster may be unavailable, but never unsafe. */
+    bool beyond;
+    vtime end;   /* The fault phase ends at this time. */
+    /* These are the snapshot settings, in entries. If threshold is 0, snapshots go by the size of
+     * the log, and trailing sets the log's budget in units of 512 bytes. */
     unsigned threshold, trailing;
-    unsigned think_us;        /* of clients between two operations */
-    unsigned images, digests; /* entries between two, of a replica; 0: none, every 1024 */
-    struct step *steps;       /* in order of time */
+    unsigned think_us;        /* A client waits this long, on average, between two operations. */
+    /* These are the entries between two images (0: no images) and between two digests (0: every
+     * 1024). */
+    unsigned images, digests;
+    struct step *steps;       /* The steps are sorted by time. */
     size_t n, capacity;
 };
 
-/* Everything is made from the seed. @nodes 0: by the seed. */
+/* Generates a schedule from @seed. If @nodes is 0, the seed also decides the size of the
+ * cluster. */
 void schedule_generate(struct schedule *s, uint64_t seed, unsigned nodes, bool faults);
-/* The same for one purpose: few faults, at the moments where they hurt (sim_profile.c). -1: no such
- * profile. */
+/* Generates a schedule that aims a few faults at one kind of defect (sim_profile.c). Returns -1 if
+ * there is no such profile. */
 int schedule_profile(struct schedule *s, const char *profile, uint64_t seed, unsigned nodes);
 void profile_list(FILE *to);
 void schedule_add(struct schedule *s, const struct step *step);
 void schedule_sort(struct schedule *s);
 void schedule_free(struct schedule *s);
 void schedule_print(const struct schedule *s, FILE *to);
-/* 0, or -1 with @why. */
+/* Parses a schedule. Returns 0, or -1 with the reason in @why. */
 int schedule_read(struct schedule *s, FILE *from, char *why, size_t cap);
-bool schedule_sane(const struct schedule *s, const struct step *x); /* its arguments make sense */
+/* Returns true if the arguments of the step @x are in range. */
+bool schedule_sane(const struct schedule *s, const struct step *x);
 void step_text(const struct step *s, char *text, size_t cap);
 
 void member_step(struct world *w, struct node *n, const struct step *s);
-void member_prepare(struct node *n); /* before a boot */
-void member_foreign(struct node *n); /* after each event at one */
-/* False: @s is no step of sim_watch.c. */
+/* Before a boot, does to the directory what release 0.1 would do, if the node runs that. */
+void member_prepare(struct node *n);
+/* Checks, after each event, that a node with another cluster's directory has stayed isolated. */
+void member_foreign(struct node *n);
+/* Runs a `watch`, `hang` or `term` step. Returns false for any other step. */
 bool watch_step(struct world *w, struct node *n, const struct step *s);
 void watch_tell(struct node *n);
 void step_do(struct world *w, const struct step *s);
-void world_mend_engines(struct world *w); /* those that are poisoned start again */
-void world_heal(struct world *w);         /* no fault is left; every node that may run is started */
+void world_mend_engines(struct world *w); /* Restarts every replica that is poisoned. */
+void world_heal(struct world *w);         /* Ends all faults, and starts every node that may run. */
 
 /* ---- clients ----------------------------------------------------------------------------------- */
 
 enum op_kind { OP_SET, OP_GET };
 enum op_state {
-    OP_PENDING, /* nobody knows, and perhaps nobody ever will */
+    OP_PENDING, /* The outcome is unknown, and may stay so. */
     OP_OK,
-    OP_FAILED /* certainly had no effect */
+    OP_FAILED /* The operation certainly had no effect. */
 };
 
 struct op
 {
-    uint64_t id; /* never used twice; the value of a SET begins with it */
+    uint64_t id; /* Ids are unique. The value of a SET begins with its id. */
     unsigned client, key;
     enum op_kind kind;
     enum op_state state;
-    struct node *node; /* where it was sent */
+    struct node *node; /* The client sent the operation to this node. */
     vtime invoked, ended;
-    uint64_t floor; /* highest index acknowledged to anybody before it was invoked */
-    uint64_t index; /* SET: of the entry; GET: applied when it was answered */
-    uint64_t value; /* GET: id that was found, 0: none */
-    uint64_t hint;  /* who leads, as the node said */
-    bool tried;     /* the node has accepted it */
+    /* This is the highest index acknowledged to any client before the invocation. */
+    uint64_t floor;
+    /* This is the entry of a SET, or the applied index at which a GET was answered. */
+    uint64_t index;
+    uint64_t value; /* A GET found the value of the SET with this id, or none if it is 0. */
+    uint64_t hint;  /* The node named this id as the leader. */
+    bool tried;     /* The operation has reached a running node. */
 };
 
 struct client
 {
-    uint64_t target; /* id it asks next */
+    uint64_t target; /* The client sends its next operation to this node. */
     struct op *waits;
     uint64_t random;
 };
 
 void clients_start(struct world *w);
-void clients_heal(struct world *w); /* the last one begins to ask */
-/* What the SET of that id writes: at most VALUE_BYTES. */
+void clients_heal(struct world *w); /* Starts the extra client of the liveness phase. */
+/* Fills @value with what the SET with the id @op writes. Returns its length, at most
+ * VALUE_BYTES. */
 size_t client_value(uint64_t op, unsigned key, char *value);
-void op_done(struct op *op, int status, uint64_t index); /* by the system, inside a node */
+/* The system under test calls this, inside node_enter(), to complete an operation. */
+void op_done(struct op *op, int status, uint64_t index);
 
 /* ---- oracle ------------------------------------------------------------------------------------ */
 
@@ -545,10 +630,10 @@ struct model_entry
 {
     uint64_t term;
     uint32_t type, crc;
-    uint32_t members;      /* RAFT_CHANGE: checksum without the padding */
-    uint64_t committed_in; /* term */
-    uint64_t digest;       /* of the state after it */
-    uint64_t op;           /* SET: id */
+    uint32_t members;      /* For RAFT_CHANGE, this is the checksum without the padding. */
+    uint64_t committed_in; /* The entry was first seen committed in this term. */
+    uint64_t digest;       /* This is the digest of the state after the entry. */
+    uint64_t op;           /* For a SET, this is the id of the operation. */
 };
 
 struct model_version
@@ -556,41 +641,45 @@ struct model_version
     uint64_t index, op;
 };
 
-/* What everybody agrees on: the committed entries, in order. */
+/* The model is the history that all nodes must agree on: the committed entries, in order. */
 struct model
 {
-    struct model_entry *v; /* v[i - 1] is entry i */
+    struct model_entry *v; /* v[i - 1] is entry i. */
     size_t n, capacity;
-    struct kv_engine *engine; /* the state after them, computed alone */
+    struct kv_engine *engine; /* This fault-free engine has applied all those entries. */
     struct
     {
         struct model_version *v;
         size_t n, capacity;
     } keys[KEYS];
-    uint64_t *leaders; /* of each term */
-    uint64_t *noticed; /* and if it has said that it leads no more */
+    uint64_t *leaders; /* leaders[t] is the leader of term t, or 0. */
+    uint64_t *noticed; /* resigned[t] is that leader once it has sent a handover message. */
     size_t n_leaders;
-    uint64_t acked;            /* highest index acknowledged */
-    struct named_entry **logs; /* by index, committed or not (sim_matching.c) */
+    uint64_t acked;            /* This is the highest index acknowledged to a client. */
+    /* logs[i] lists every entry seen at index i, committed or not (sim_matching.c). */
+    struct named_entry **logs;
     size_t n_logs;
 };
 
 void oracle_init(struct world *w);
-void oracle_node(struct node *n); /* after each event at it */
+void oracle_node(struct node *n); /* Runs the oracles on a node, after each event at it. */
 void oracle_committed(struct node *n);
-void oracle_log(struct node *n, bool all); /* log matching: what is new in its log, or all of it */
-void oracle_notice(struct world *w, uint64_t leader, uint64_t term); /* it has really sent one */
-void oracle_memory(struct node *n); /* the bytes that reads would return */
+/* Checks log matching for the new entries of the node's log, or for @all of them. */
+void oracle_log(struct node *n, bool all);
+/* Records that @leader has really sent a handover message for @term. */
+void oracle_notice(struct world *w, uint64_t leader, uint64_t term);
+void oracle_memory(struct node *n); /* Compares the bytes in the node's engine with the model. */
 bool oracle_noticed(const struct world *w, uint64_t leader, uint64_t term);
-void oracle_op(struct op *op);    /* it was answered with success */
-void oracle_boot(struct node *n); /* it has started: what it promised is there */
+void oracle_op(struct op *op);    /* Checks an operation that has been answered with success. */
+/* Checks that a node that has just started still has its durable state. */
+void oracle_boot(struct node *n);
 void oracle_promise(struct node *n);
 void oracle_end(struct world *w);
 /* Judges a process that is ending itself, for the reason in n->why. */
 void oracle_death(struct node *n);
 /* Records the digest of the node's engine, which has just applied the entry @index. */
 void oracle_applied(struct node *n, uint64_t index);
-/* Returns true if the node, in any of its lives, has had a wrong digest at the entry @index. */
+/* Returns true if the node, in any of its boots, has had a wrong digest at the entry @index. */
 bool oracle_was_wrong(const struct node *n, uint64_t index);
 
 /* ---- trace ------------------------------------------------------------------------------------- */
@@ -599,8 +688,8 @@ struct trace_line
 {
     vtime at;
     enum event_kind kind;
-    uint8_t node; /* 0: the world */
-    uint8_t role; /* raft's state after it; 255: not running */
+    uint8_t node; /* This is the node's id, or 0 for an event at no node. */
+    uint8_t role; /* This is the Raft state after the event, or 255 if the node is down. */
     uint64_t a, b, c;
     uint64_t term, last, commit;
     char note[72];
@@ -612,7 +701,7 @@ struct trace
 {
     uint64_t digest, events, lines;
     struct trace_line *ring;
-    char note[72]; /* what the present event adds */
+    char note[72]; /* The current event has added this text to its line. */
 };
 
 void trace_note(struct world *w, const char *fmt, ...) __attribute__((format(printf, 2, 3)));
@@ -646,51 +735,51 @@ struct world
     struct wire wires[MAX_NODES][MAX_NODES];
     bool watched;
     uint64_t marked_term;
-    struct packet *captured[32]; /* notices, to be replayed */
+    struct packet *captured[32]; /* These handover messages are kept for replay. */
     unsigned n_captured;
 
-    struct client clients[CLIENTS + 1]; /* the last one asks in the liveness phase */
+    struct client clients[CLIENTS + 1]; /* The last client runs only in the liveness phase. */
     struct op **history;
     size_t n_history, history_capacity;
-    struct op *last_ok; /* of the liveness client */
+    struct op *last_ok; /* This is the write of that client that has succeeded, or NULL. */
 
     struct model model;
     struct trace trace;
     struct counters count;
 
-    struct node *current; /* inside it */
+    struct node *current; /* node_enter() is running this node, unless it is NULL. */
     sigjmp_buf landing;
     enum death death;
 
-    bool healing;         /* liveness phase */
-    bool changing;        /* a membership change is under way */
-    bool lost;            /* more directories than a cluster can do without */
-    bool empty_majority;  /* A majority has had nothing, and may found a second cluster. */
-    bool mixed;           /* the first release was among them: it makes no learner whole */
-    bool errs;            /* somebody may have applied an entry wrongly */
-    uint64_t unconfirmed; /* The last entry of which a wrong snapshot may be sent unconfirmed. */
-    uint64_t early;       /* node that the next new leader is to remove; 0: none */
-    vtime look;           /* what a look at the clock takes */
-    bool notes;           /* events say what they were: slower */
+    bool healing;         /* The faults have ended, and the cluster must converge. */
+    bool changing;        /* A membership change is under way. */
+    bool lost;            /* More directories were lost than the cluster can tolerate. */
+    bool empty_majority;  /* A majority has been empty, and may bootstrap a second cluster. */
+    bool mixed;           /* Some node has run release 0.1, which cannot end a member's recovery. */
+    bool errs;            /* Some node may have applied an entry wrongly. */
+    uint64_t unconfirmed; /* A wrong snapshot up to this entry may have been sent unconfirmed. */
+    uint64_t early;       /* The next new leader is to remove this node, unless it is 0. */
+    vtime look;           /* Each reading of a replica's clock takes this long. */
+    bool notes;           /* Events describe themselves in the trace, which is slower. */
     bool verbose;
     enum outcome outcome;
     char why[400];
     bool over;
 };
 
-/* One run. The result is in w->outcome, w->why, w->trace.digest. */
+/* Runs one schedule. The result is in w->outcome, w->why and w->trace.digest. */
 void world_run(struct world *w, const struct schedule *s, const struct system *system, bool verbose,
                bool notes);
-/* The run is over: something does not hold. Only the first one counts. */
+/* Ends the run because a property does not hold. Only the first failure is kept. */
 void world_fail(struct world *w, enum outcome outcome, const char *fmt, ...)
     __attribute__((format(printf, 3, 4)));
 struct node *world_node(struct world *w, uint64_t id);
-struct node *world_leader(struct world *w); /* of the highest term, NULL: none */
-void *world_grab(size_t n, size_t size);    /* zeroed; there is always memory */
+struct node *world_leader(struct world *w); /* Returns the leader of the highest term, or NULL. */
+void *world_grab(size_t n, size_t size); /* Allocates zeroed memory, and aborts if there is none. */
 
 /* ---- a run in a process of its own ------------------------------------------------------------- */
 
-#define RUN_SECONDS 120u /* of the wall, then it hangs */
+#define RUN_SECONDS 120u /* A run that takes more real time than this counts as hung. */
 
 struct result
 {
@@ -705,57 +794,64 @@ struct result
 struct run_options
 {
     const struct system *system;
-    unsigned seconds; /* 0: RUN_SECONDS */
-    bool verbose;     /* every event */
-    bool report;      /* the last events, and what is pending */
-    bool quiet;       /* nothing on stderr */
+    unsigned seconds; /* This limits the run's real time; 0 means RUN_SECONDS. */
+    bool verbose;     /* The run prints every event. */
+    bool report;      /* The run prints its last events, and what is still pending. */
+    bool quiet;       /* The run writes nothing to stderr. */
 };
 
-struct result *run_results(size_t n); /* shared with the processes that fill them in; NULL: errno */
+/* Allocates @n results that are shared with child processes. Returns NULL and sets errno on
+ * failure. */
+struct result *run_results(size_t n);
 pid_t run_launch(const struct schedule *s, const struct run_options *o, struct result *out);
-void run_judge(struct result *r, int status); /* it has ended, this is what wait() said */
-/* The child that has ended, as waitpid() says it; 0: nobody yet, but this program is to end. */
+/* Records a crash or a hang in @r if the child, with this wait status, did not finish its run. */
+void run_judge(struct result *r, int status);
+/* Waits for a child like waitpid(). Returns 0 if SIGINT or SIGTERM comes first. */
 pid_t run_ended(pid_t pid, int *status);
 void run_kill(pid_t pid);
-/* Waits, and judges. false: it never ran, or r->interrupted; then it is gone. */
+/* Waits for the child and judges its run. Returns false if it never ran, or after an interrupt,
+ * which kills it and sets r->interrupted. */
 bool run_wait(pid_t pid, struct result *r);
 const char *outcome_name(enum outcome outcome);
 
-/* Takes away from @s what is not needed for @failure, for at most @seconds or until an interrupt;
- * what is left fails in the same way. Tells on stderr how far it is when that is a terminal. Returns
- * false after an interrupt. */
+/* Removes from @s what is not needed for @failure, for at most @seconds or until an interrupt. The
+ * rest fails in the same way. Progress goes to stderr if that is a terminal. Returns false after an
+ * interrupt. */
 bool schedule_shrink(struct schedule *s, const struct run_options *o, const struct result *failure,
                      unsigned seconds);
 
-/* libraft's log in memory. */
-const struct raft_entry *log_entry(const struct raft *r, uint64_t index); /* NULL: not in it */
+/* Returns the entry @index of libraft's log in memory, or NULL if it is not there. */
+const struct raft_entry *log_entry(const struct raft *r, uint64_t index);
 uint64_t log_last(const struct raft *r);
 
-/* ---- sim_heal.c ------------------------------------------------------------------------------ */
+/* ---- disk repair
+ * ------------------------------------------------------------------------------- */
 
 enum damage {
-    DAMAGE_RECORDS,   /* some, from one batch on */
-    DAMAGE_HEADER,    /* of a batch, with its table */
-    DAMAGE_STRETCH,   /* several batches */
-    DAMAGE_TAIL,      /* the header of the last one */
-    DAMAGE_META,      /* all copies */
-    DAMAGE_SEGMENT,   /* a file is gone */
-    DAMAGE_SNAPSHOTS, /* all */
-    DAMAGE_OWN_SHARE, /* records that all have, and other ones on each node */
-    DAMAGE_TEAR, /* acknowledged records look torn; the node has RGUARD_TORN_WAIT from now on */
-    DAMAGE_END /* By the chance, the newest segment is deleted, or is cut or zeroed from a batch on. */
+    DAMAGE_RECORDS,   /* Some records are corrupted, from one batch on. */
+    DAMAGE_HEADER,    /* The header and the table of one batch are zeroed. */
+    DAMAGE_STRETCH,   /* Several batches in a row are zeroed. */
+    DAMAGE_TAIL,      /* The header of the last batch is overwritten. */
+    DAMAGE_META,      /* All copies of the metadata are corrupted. */
+    DAMAGE_SEGMENT,   /* A segment file is deleted. */
+    DAMAGE_SNAPSHOTS, /* All snapshots are corrupted. */
+    DAMAGE_OWN_SHARE, /* Records that all nodes have are corrupted, different ones on each node. */
+    /* Acknowledged records look torn, and the node uses RGUARD_TORN_WAIT from now on. */
+    DAMAGE_TEAR,
+    DAMAGE_END /* The newest segment is deleted, or is cut or zeroed from a batch on, at random. */
 };
 
 void heal_damage(struct node *n, const struct step *s);
-/* It runs, and libraft does not yet. */
+/* Returns true while the node's process runs a repair or a re-sync, before libraft has started. */
 bool node_heals(const struct node *n);
 void heal_begins(struct node *n);
-/* Sees every frame. True: it may leave although the node acknowledges nothing. */
+/* Checks every outgoing frame for a second re-sync grant. Returns true for a frame that a repairing
+ * node may send although it acknowledges nothing. */
 bool heal_may_send(struct node *n, uint64_t to, uint16_t type, const struct iovec *iov);
 void heal_gives_up(struct node *n, bool forgetful);
 /* Tells whether @n lacks only snapshots, and a running peer has a log that reaches as far. */
 bool heal_needs_no_leader(const struct node *n);
-/* Takes from its promise what it has given up by the rules. */
+/* Removes from the node's promise the entries that it was allowed to discard. */
 void heal_excuse(struct node *n);
 
 #endif

@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The other system under test: libraft as it is, used as its documentation says. Writes are
- * raft_apply(), reads raft_barrier(), a planned handover is raft_transfer(), and a node that became
- * UNAVAILABLE is started again by its supervisor.
+/* This system under test is stock libraft, used as its documentation says. A write is raft_apply(),
+ * a read is raft_barrier(), and a planned handover is raft_transfer(). The supervisor restarts a
+ * node that has become RAFT_UNAVAILABLE.
  *
- * An answer that leaves the outcome open (leadership lost, an I/O error) counts as "unknown". */
+ * An answer that leaves the outcome open, such as lost leadership or an I/O error, counts as
+ * unknown. */
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
@@ -17,8 +18,8 @@ static struct bare *sut(const struct node *n)
     return n->sut;
 }
 
-/* Nothing of libraft is left to call: whatever the turn wanted to be written is, and a node that has
- * given up ends. */
+/* Ends a loop step, once libraft has returned: it submits the queued writes, and ends the process
+ * if libraft has become unavailable. */
 static void turn_end(struct bare *b)
 {
     bare_disk_turn(b);
@@ -151,7 +152,7 @@ static void on_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *bo
 
 static void on_notice(void *user, const uint8_t *bytes, size_t len)
 {
-    (void)user; /* nobody listens */
+    (void)user; /* Stock libraft has no handover messages. */
     (void)bytes;
     (void)len;
 }
@@ -163,7 +164,8 @@ static void on_link(void *user, uint64_t peer, bool up)
     (void)up;
 }
 
-/* ---- life -------------------------------------------------------------------------------------- */
+/* ---- start and stop
+ * ---------------------------------------------------------------------------- */
 
 static int open_engine(struct node *n)
 {
@@ -290,17 +292,18 @@ static void bare_close(struct node *n)
     }
 }
 
-/* ---- use --------------------------------------------------------------------------------------- */
+/* ---- client operations
+ * ------------------------------------------------------------------------- */
 
 struct write
 {
-    struct raft_apply req; /* first */
+    struct raft_apply req; /* The request must come first. */
     struct op *op;
 };
 
 struct read
 {
-    struct raft_barrier req; /* first */
+    struct raft_barrier req; /* The request must come first. */
     struct op *op;
 };
 
@@ -372,7 +375,8 @@ static int bare_handover(struct node *n)
     return rv == 0 ? 0 : refused(rv);
 }
 
-/* ---- what holds -------------------------------------------------------------------------------- */
+/* ---- what the oracles ask
+ * ---------------------------------------------------------------------- */
 
 static bool bare_may_ack(const struct node *n)
 {

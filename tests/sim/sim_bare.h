@@ -2,15 +2,15 @@
 #ifndef RGUARD_SIM_BARE_H
 #define RGUARD_SIM_BARE_H
 
-/* Stock libraft in a node, and a raft_io that does no more for it than raft_uv does.
+/* A bare node runs stock libraft on a raft_io that does no more for it than raft_uv does.
  *
- *     sim_bare.c       the node: boots, serves, dies
+ *     sim_bare.c       start, client operations, exit
  *     sim_bare_disk.c  log, term and vote, snapshots
  *     sim_bare_net.c   messages
  *
- * None of raftlog/ is between libraft and these but the bytes of messages and configurations. What
- * the oracle finds here is libraft's: the disk keeps what it has promised, the network is the one
- * that the guarded replicas have. */
+ * Of raftlog/ it uses only the encodings of messages and configurations. Whatever the oracles find
+ * here is therefore a defect of libraft: the disk keeps its promises, and the network is the one
+ * that guarded replicas have. */
 
 #include <raftguard/disk.h>
 
@@ -20,15 +20,15 @@
 struct bare_job;
 struct bare_send;
 
-/* The log as raft_uv keeps it: entries are counted, not numbered; a write that failed is forgotten,
- * and what was queued behind it is written all the same. */
+/* This log behaves like raft_uv's. Entries are counted and carry no index. A failed write is
+ * forgotten, and what was queued behind it is written all the same. */
 struct bare_disk
 {
-    struct rguard_disk *log, *snapshots; /* two mounts */
+    struct rguard_disk *log, *snapshots; /* The log and the snapshots each have a mount. */
     struct rguard_file *journal, *meta[2];
-    uint64_t end;        /* of the journal */
-    uint32_t chain;      /* checksum of its last record */
-    uint64_t next_index; /* on disk */
+    uint64_t end;        /* The journal ends at this offset. */
+    uint32_t chain;      /* This is the checksum of the journal's last record. */
+    uint64_t next_index; /* This index follows the last entry on disk. */
     uint64_t term, vote, version;
     struct bare_job *queue, **tail, *writing;
     uint8_t *buffer;
@@ -60,11 +60,13 @@ static inline struct bare *bare_of(const struct raft_io *io)
 }
 
 int bare_disk_open(struct bare *b, bool *fresh);
-void bare_disk_io(struct raft_io *io); /* fills in what is stored */
-void bare_disk_turn(struct bare *b);   /* completions, then the next write */
+void bare_disk_io(struct raft_io *io); /* Sets the storage functions of @io. */
+/* Runs the disk's completions, and then starts the next write. */
+void bare_disk_turn(struct bare *b);
 void bare_disk_close(struct bare *b);
-void bare_net_io(struct raft_io *io); /* fills in what is sent */
-void bare_net_flush(struct bare *b);  /* answers what could not be sent */
+void bare_net_io(struct raft_io *io); /* Sets the send function of @io. */
+/* Fails the callbacks of the messages that could not be sent. */
+void bare_net_flush(struct bare *b);
 void bare_net_frame(void *user, uint64_t peer, uint16_t type, const uint8_t *body, size_t len);
 
 #endif

@@ -1,13 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The disk half of a bare raft_io. It promises what raft_uv promises: a callback with status 0 means
- * durable, operations take effect in their order, a failure is reported asynchronously and to
- * whoever it struck, and nobody stops because of it.
+/* This file is the disk half of a bare raft_io. It promises what raft_uv promises. A callback with
+ * status 0 means durable. Operations take effect in order. A failure is reported asynchronously, to
+ * the request that it hit, and stops nothing else.
  *
- *     journal.wal  records of whole 4096-byte blocks: entries, "truncated at", "starts after". Each has
- *                  the checksum of the record before it in its own: a block of an earlier life is
- *                  never taken for the next record. The first record that does not fit ends it.
- *     meta-0/1     term and vote, written in turn, without a checksum
- *     snapshot-*   whole files */
+ *     journal.wal  records of whole 4096-byte blocks: entries, "truncated at", "starts after"
+ *     meta-0/1     term and vote, written alternately, without a checksum
+ *     snapshot-*   whole files
+ *
+ * Each record's checksum covers that of the record before it, so a block from an earlier boot is
+ * never taken for the next record. The first record that does not fit ends the journal. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
@@ -18,7 +19,7 @@
 #include "sim_bare.h"
 
 #define BLOCK        4096u
-#define MAGIC        0x45524142u /* "BARE" */
+#define MAGIC        0x45524142u /* The bytes spell "BARE". */
 #define HEAD         40u
 #define MAX_SNAPSHOT ((size_t)64 << 20)
 
@@ -31,11 +32,11 @@ struct bare_job
     uint32_t type;
     const struct raft_entry *entries;
     unsigned n;
-    uint64_t index; /* RECORD_ENTRIES: decided when it is written */
+    uint64_t index; /* For RECORD_ENTRIES, the index is assigned when the record is written. */
     void *req;
     raft_io_append_cb append_cb;
     raft_io_snapshot_put_cb put_cb;
-    size_t bytes; /* with padding */
+    size_t bytes; /* The size includes the padding. */
     uint32_t chain;
 };
 
@@ -55,7 +56,8 @@ static size_t payload_bytes(const struct bare_job *j)
     return len;
 }
 
-/* magic, checksum of the rest u32; chain, type, payload length, n u32; index, 0 u64 */
+/* Encodes a record. Its header has magic, checksum of the rest, chain, type, payload length and
+ * entry count as u32, then the index and a zero as u64. */
 static void encode(struct bare_job *j, uint8_t *at, uint32_t chain)
 {
     size_t len = payload_bytes(j);
@@ -90,7 +92,8 @@ static uint64_t next_after(uint64_t next, const struct bare_job *j)
     }
 }
 
-/* ---- writing: everything that waits goes into one write ------------------------------------------- */
+/* ---- writing: all queued jobs go into one write
+ * ------------------------------------------------ */
 
 static void answer(struct bare_job *j, int status)
 {
@@ -103,7 +106,7 @@ static void answer(struct bare_job *j, int status)
     }
 }
 
-/* A truncation is not lost: it is written again before anything else. */
+/* Puts a failed truncation back at the head of the queue, so that it is not lost. */
 static void keep(struct bare_disk *d, struct bare_job *j)
 {
     j->next = d->queue;
@@ -195,7 +198,8 @@ static struct bare_job *enqueue(struct bare *b, uint32_t type, uint64_t index)
     return j;
 }
 
-/* Written at the end of the turn: a callback never comes from inside the call. */
+/* Queues the entries until the end of the loop step, so the callback never runs inside this
+ * call. */
 static int io_append(struct raft_io *io, struct raft_io_append *req,
                      const struct raft_entry entries[], unsigned n, raft_io_append_cb cb)
 {
@@ -256,10 +260,10 @@ static int meta_read(struct bare_disk *d, unsigned which)
 
 /* ---- opening ----------------------------------------------------------------------------------- */
 
-/* The journal as it was read. */
+/* This struct holds the entries that were read from the journal. */
 struct loaded
 {
-    uint64_t first; /* index of v[0] */
+    uint64_t first; /* This is the index of v[0]. */
     struct raft_entry *v;
     size_t n, capacity;
 };
@@ -418,7 +422,8 @@ struct put
     int status;
 };
 
-/* index, term, configuration index u64; length of the configuration u32, 0; configuration; data */
+/* Writes a snapshot file: index, term and configuration index as u64, the length of the
+ * configuration and a zero as u32, the configuration, and the data. */
 static void put_work(void *user)
 {
     struct put *p = user;
@@ -547,8 +552,8 @@ static void drop_first(struct loaded *l, size_t n)
     l->first += n;
 }
 
-/* What a snapshot makes of the log: all of it goes when it does not reach there, or has another
- * entry there; of the rest the trailing part stays. */
+/* Reconciles the log with a snapshot. A log that ends before the snapshot, or has another entry at
+ * its index, is dropped. Any other log keeps the trailing entries. */
 static void fit(struct bare *b, struct loaded *l, const struct raft_snapshot *s)
 {
     uint64_t last = l->first + l->n - 1, trailing = RGUARD_RAFT_TRAILING(&b->raft);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The network half of a bare raft_io: one message, one frame; what cannot be sent is answered from
- * the loop, as by raft_uv. */
+/* This file is the network half of a bare raft_io. Each message is one frame. As in raft_uv, a send
+ * that fails is answered later, from the loop. */
 #include <stdlib.h>
 #include <string.h>
 
@@ -39,7 +39,7 @@ void bare_net_flush(struct bare *b)
     }
 }
 
-/* term, last index, last term u64 */
+/* Encodes a message. The codec lacks TimeoutNow, which is term, last index and last term as u64. */
 static int encode(struct bare *b, const struct raft_message *m)
 {
     const struct raft_timeout_now *t = &m->timeout_now;

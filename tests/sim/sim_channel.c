@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The replica's end of the network: struct rguard_channel_ops on virtual time.
+/* This file is the replica's end of the network: struct rguard_channel_ops on virtual time.
  *
- * Frames are real: sealed, measured and opened by raftlog/frame.c, so that a flipped bit is found by
- * what finds it in production, and closes the connection as there. As with the real channel nothing
- * calls back from inside an operation. */
+ * Frames are encoded and checked by the real codec in raftlog/net. A flipped bit is therefore
+ * found, and closes the connection, as in production. As with the real channel, no callback runs
+ * inside an operation. */
 #include "sim.h"
 
 #include <errno.h>
@@ -14,22 +14,24 @@
 
 struct channel
 {
-    struct rguard_channel base; /* first */
+    struct rguard_channel base; /* The base struct must come first. */
     struct node *n;
     struct rguard_channel_config cfg;
     bool peers[MAX_NODES + 1];
-    bool old; /* this end is of the first release */
+    bool old; /* This end plays release 0.1. */
     uint64_t cluster;
-    uint64_t kin[MAX_NODES + 1]; /* number of the connection on which frames name it */
+    /* Frames to a peer carry the cluster id on the connection with this number. */
+    uint64_t kin[MAX_NODES + 1];
     bool started, closing;
-    vtime armed[RGUARD_TIMER_COUNT]; /* when it is due, 0: not armed */
+    /* Each timer is due at this time, or is disarmed if that is 0. */
+    vtime armed[RGUARD_TIMER_COUNT];
     struct
     {
-        vtime at; /* of the event that is on its way, 0: none; not later than it is due */
+        vtime at; /* The queued event, if any, is due at this time, and never after the timer. */
         uint64_t number;
     } queued[RGUARD_TIMER_COUNT];
     struct sent *sent, **sent_tail;
-    unsigned pending; /* sends and works that will call back */
+    unsigned pending; /* This counts the sends and jobs whose callbacks are still to come. */
     uint64_t bad_frames;
     void (*closed)(void *user);
     void *closed_user;
@@ -61,9 +63,11 @@ static struct channel *channel_of(struct rguard_channel *c)
     return (struct channel *)c;
 }
 
-/* ---- the first release ------------------------------------------------------------------------- */
+/* ---- release 0.1
+ * ------------------------------------------------------------------------------- */
 
-/* It knows no introductions, and says so by an odd nonce. */
+/* Returns true for the frames that release 0.1 does not know, such as the handshake. Peers
+ * recognize that release by its odd nonce. */
 static bool is_unknown_to_it(uint16_t type, size_t len)
 {
     return (type == RGUARD_FRAME_HANDSHAKE && len != 8) || type == RGUARD_FRAME_RECORDS_ASK ||
@@ -128,7 +132,7 @@ static int c_send(struct rguard_channel *base, uint64_t to, uint16_t type, const
         struct sent *s = world_grab(1, sizeof *s);
         *s = (struct sent){NULL, to, net_wire(w, c->cfg.id, to)->number, fn, user};
         c->pending++;
-        if (c->sent == NULL) { /* what is sent in one turn is told of in one */
+        if (c->sent == NULL) { /* One event completes all sends of a loop step. */
             c->sent_tail = &c->sent;
             world_at(w, w->now + 10 * US, EV_SENT, c->n)->p = c;
         }
@@ -191,7 +195,7 @@ static const char *frame_name(uint16_t type)
                                                  : "digest";
 }
 
-/* What a trace says about a frame. */
+/* Counts a snapshot that begins to arrive, and describes the frame in the trace. */
 static void describe(struct world *w, const struct rguard_frame *f)
 {
     w->count.installs += f->type == RAFT_IO_INSTALL_SNAPSHOT ||
@@ -253,7 +257,8 @@ void channel_frame(struct node *n, struct packet *p)
     }
 }
 
-/* Enquiries travel as notices do, which is worse than on a connection. They are frames, for the checksum. */
+/* Membership queries travel as datagrams, which is less reliable than the real connection. They are
+ * encoded as frames to get a checksum. */
 enum { ENQUIRY = 100, ANSWER };
 
 static void send_alone(struct channel *c, uint64_t to, uint16_t type, const void *body, size_t len)
@@ -351,7 +356,7 @@ void on_timer(struct world *w, struct event *e)
 {
     struct channel *c = e->node->channel;
     enum rguard_timer which = (enum rguard_timer)e->a;
-    e->seq = 0; /* nothing to tell */
+    e->seq = 0; /* A sequence number of 0 keeps the event out of the trace. */
     if (c == NULL || c->closing || c->queued[which].number != e->b) {
         return;
     }
@@ -382,7 +387,7 @@ static void c_disarm(struct rguard_channel *base, enum rguard_timer which)
     channel_of(base)->armed[which] = 0;
 }
 
-/* Computing takes time, if a step says so: at most 5 ms from event to event. */
+/* Reads the clock. After a `clock` step each reading takes time, up to 5 ms between two events. */
 static uint64_t c_now_ms(struct rguard_channel *base)
 {
     struct node *n = channel_of(base)->n;
@@ -401,7 +406,7 @@ static int c_watch(struct rguard_channel *base, int fd)
 {
     (void)base;
     (void)fd;
-    return 0; /* the disk's events come anyway */
+    return 0; /* EV_DISK reports the disk's completions without a descriptor. */
 }
 
 static int c_work(struct rguard_channel *base, void (*work)(void *user), void (*done)(void *user),
@@ -420,7 +425,7 @@ static void work_turn(struct node *n, void *arg)
 {
     const struct work *x = arg;
     x->work(x->user);
-    n->busy = 0; /* a thread has waited, not the loop */
+    n->busy = 0; /* A worker thread has waited for the disk, not the loop. */
 }
 
 static void done_turn(struct node *n, void *arg)
@@ -508,7 +513,8 @@ static uint64_t c_nonce(struct rguard_channel *base, uint64_t id)
     return nonce != 0 ? nonce | c->old : 0;
 }
 
-/* The end of a connection may overtake the notice. */
+/* Checks the nonce of a handover message against the peer's last one, because the end of the
+ * connection may overtake the message. */
 static bool c_notice_is_from(struct rguard_channel *base, uint64_t id, uint64_t nonce,
                              const uint8_t *head, const uint8_t *code)
 {

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Clients. Each asks one thing at a time, of the node that it takes for the leader, gives up after a
- * while, and never asks the same thing again under the same id: what became of it is then not known.
- * An answer that comes after its client has given up still counts as an answer. The last client asks
- * in the liveness phase only, until one write has succeeded. */
+/* This file simulates the clients. Each has one operation at a time, and sends it to the node that
+ * it takes for the leader. It gives up after a timeout and never repeats the id, so the outcome is
+ * then unknown. An answer that comes after that still counts. The last client runs only in the
+ * liveness phase, until one write has succeeded. */
 #include "sim.h"
 
 #include <raftguard/testing.h>
@@ -74,13 +74,13 @@ void on_client(struct world *w, struct event *e)
     struct client *c = &w->clients[e->a];
     if (c->waits != NULL && c->waits->id != e->b) {
         e->seq = 0;
-        return; /* that one was answered in time */
+        return; /* The operation of this timeout was answered in time. */
     }
     if (c->waits == NULL && e->b != 0) {
         e->seq = 0;
         return;
     }
-    if (c->waits != NULL) { /* it gives up */
+    if (c->waits != NULL) { /* The client gives up. */
         w->count.unknown++;
         c->waits = NULL;
         c->target = c->target % w->n + 1;
@@ -90,7 +90,7 @@ void on_client(struct world *w, struct event *e)
     }
 }
 
-/* Mostly small; some fill a good part of a segment. */
+/* Returns the size of a value. Most are small, and some fill a good part of a segment. */
 static size_t value_bytes(uint64_t id, unsigned key)
 {
     uint64_t chance = sim_fork(id, key);
@@ -158,7 +158,7 @@ void on_call(struct world *w, struct event *e)
     e->a = op->id;
     e->b = op->kind;
     if (!node_up(n) || n->raft == NULL) {
-        op->state = OP_FAILED; /* connection refused */
+        op->state = OP_FAILED; /* The connection is refused. */
         reply(op, n);
         return;
     }
@@ -190,7 +190,7 @@ void on_reply(struct world *w, struct event *e)
     struct op *op = e->p;
     struct client *c = &w->clients[e->a];
     if (c->waits != op) {
-        return; /* too late */
+        return; /* The client has given up already. */
     }
     c->waits = NULL;
     vtime think = sim_below(&c->random, 2 * (w->schedule->think_us * US) + 1);
@@ -201,7 +201,8 @@ void on_reply(struct world *w, struct event *e)
         }
     } else {
         vtime soon = 2 * MS + sim_below(&c->random, 10 * MS);
-        think = w->schedule->think_us * US > 10 * MS ? think : soon; /* in no hurry at all */
+        /* A slow client is slow to retry, too. */
+        think = w->schedule->think_us * US > 10 * MS ? think : soon;
         c->target = op->hint != 0 && op->hint <= w->n && op->hint != op->node->id
                         ? op->hint
                         : c->target % w->n + 1;

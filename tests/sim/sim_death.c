@@ -13,7 +13,7 @@ static bool cannot_write(const struct node *n)
     return n->failed.io || n->failed.lack;
 }
 
-/* A running log outlasts a lack of descriptors. A re-sync, which opens a new one, cannot. */
+/* A running log survives a shortage of descriptors. A re-sync, which opens a new log, cannot. */
 static bool log_failed(const struct node *n)
 {
     return n->failed.io || (n->failed.lack && n->heal.unjudged);

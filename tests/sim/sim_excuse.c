@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Counts, refuses and prints the excuses that sim_excuse.h lists. */
+/* This file counts, refuses and prints the excuses that sim_excuse.h lists. */
 #include "sim.h"
 
 #include <string.h>

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Doing the steps of a schedule.
+/* This file carries out the steps of a schedule.
  *
- * A step that makes no sense at its moment (a crash of a node that is down) does nothing, so that any
- * subset of a schedule is a schedule. */
+ * Invariant: a step that makes no sense at its moment, such as a crash of a node that is down, does
+ * nothing. Any subset of a schedule is therefore a schedule. */
 #include "sim.h"
 
 #include <raftguard/failpoint.h>
@@ -12,7 +12,7 @@
 #define MAX_PLANS 8u
 
 #ifdef SIM_ASAN
-#define TRAPS false /* ASan ends the process where the trap would land */
+#define TRAPS false /* ASan would end the process before the fault handler runs. */
 #else
 #define TRAPS true
 #endif
@@ -55,7 +55,8 @@ static uint64_t used_bytes(const struct sim_disk *d)
     return sum;
 }
 
-/* The place in the log, in a snapshot or in the metadata that @chance picks. */
+/* Picks a byte of the log, a snapshot or the metadata by @chance. Returns the file's data, or
+ * NULL. */
 static uint8_t *pick(struct node *n, uint64_t chance, const char **name, size_t *offset)
 {
     const char *names[64];
@@ -74,9 +75,9 @@ static uint8_t *pick(struct node *n, uint64_t chance, const char **name, size_t 
     *name = names[chance % count];
     uint8_t *data = sim_file(n->disk, *name, &size);
     if (strstr(*name, ".wal") != NULL && size > 4096) {
-        size -= 4096; /* the header once more */
+        size -= 4096; /* The last block is a copy of the header. */
         while (size > 0 && data[size - 1] == 0) {
-            size--; /* most of a segment is empty */
+            size--; /* Skip the unused part of the segment. */
         }
     }
     *offset = size > 0 ? (size_t)(chance / 64 % size) : 0;
@@ -110,10 +111,12 @@ static void step_disk(struct node *n, const struct step *s)
 {
     enum sim_fault_kind kind = (enum sim_fault_kind)s->arg[2];
     bool sync = s->arg[1] == SIM_SYNC || s->arg[1] == SIM_SYNC_DIR;
-    n->lies += sync ? 2u * (kind != SIM_EIO) : kind >= SIM_LOST; /* it does not say so */
+    /* Count the faults that the disk does not report. */
+    n->lies += sync ? 2u * (kind != SIM_EIO) : kind >= SIM_LOST;
     n->lied = n->lied || n->lies > 0;
     n->hurt = n->hurt || n->lied;
-    if (n->plans < MAX_PLANS) { /* some may have struck already; the disk has room for so many */
+    /* The disk holds only so many plans; some may have fired already. */
+    if (n->plans < MAX_PLANS) {
         n->plans++;
         sim_disk_plan(n->disk, (enum sim_op)s->arg[1], kind, s->arg[3]);
     }
@@ -121,7 +124,7 @@ static void step_disk(struct node *n, const struct step *s)
 
 /* ---- memory ------------------------------------------------------------------------------------ */
 
-/* Overwrites a byte of the slack before some value: found when the value goes. */
+/* Overwrites a byte of the canary before some value. That is detected when the value is freed. */
 __attribute__((no_sanitize("address"))) static void smash(struct node *n)
 {
     char key[8];
@@ -139,7 +142,8 @@ __attribute__((no_sanitize("address"))) static void smash(struct node *n)
     }
 }
 
-/* The scrubber goes by what it saw the last time, so it has a look before, too. */
+/* Flips a bit of a value. The scrubber compares with its previous pass, so it runs before and
+ * after. */
 static void flip_turn(struct node *n, void *arg)
 {
     uint64_t chance = *(const uint64_t *)arg;
@@ -167,7 +171,7 @@ static void step_flip(struct node *n, uint64_t chance)
     }
 }
 
-/* Two that err at the same time might be a majority. */
+/* Returns true if some node is wrong or about to be. Two at a time might form a majority. */
 static bool somebody_errs(const struct world *w)
 {
     bool errs = false;
@@ -185,7 +189,7 @@ static void step_memory(struct node *n, uint64_t what)
     what = always ? 5 : what;
     if (!node_up(n) || n->engine == NULL || n->w->system->envelope == 0 || n->always_errs ||
         (what == 5 && somebody_errs(n->w) && excused(n->w, EXCUSE_SECOND_ERROR))) {
-        return; /* nobody would notice on a bare one */
+        return; /* A bare node, for one, has nothing that could detect the fault. */
     }
     n->w->errs = n->w->errs || what == 5;
     n->always_errs = always;
@@ -221,7 +225,7 @@ static void member_turn(struct node *n, void *arg)
 
 struct change
 {
-    struct raft_change req; /* first */
+    struct raft_change req; /* The request must come first. */
     struct node *n;
     uint64_t id;
     bool assign;
@@ -260,7 +264,7 @@ static void add_turn(struct node *n, void *arg)
     const struct node *other = world_node(n->w, c->id);
     c->assign = true;
     int rv = raft_add(n->raft, &c->req, c->id, other->address, added);
-    if (rv == RAFT_DUPLICATEID) { /* it has been a spare since another leader's time */
+    if (rv == RAFT_DUPLICATEID) { /* An earlier leader has already added the spare. */
         c->assign = false;
         rv = raft_assign(n->raft, &c->req, c->id, RAFT_VOTER, assigned);
     }
@@ -273,7 +277,7 @@ static void role_turn(struct node *n, void *arg)
     n->w->changing = raft_assign(n->raft, &c->req, c->id, c->role, assigned) == 0;
 }
 
-/* A server that is not a voter, or 0. */
+/* Returns the first node that is not a voter, or 0. */
 static uint64_t missing(const struct node *leader)
 {
     for (uint64_t id = 1; id <= leader->w->n; id++) {
@@ -318,7 +322,8 @@ static void step_role(struct world *w, uint64_t id, uint64_t role)
     }
 }
 
-/* It is refused until something of the leader's own term is committed (D20), and asked for again. */
+/* Asks the new leader to remove a node. It refuses until an entry of its own term is committed
+ * (libraft defect D20), so the request is repeated. */
 void on_early(struct world *w, struct event *e)
 {
     w->changing = false;
@@ -381,7 +386,8 @@ static void step_net(struct world *w, const struct step *s)
     }
 }
 
-/* ---- all of them ------------------------------------------------------------------------------- */
+/* ---- dispatch
+ * ---------------------------------------------------------------------------------- */
 
 static bool names_a_node(enum step_kind kind)
 {
@@ -398,7 +404,7 @@ void on_led(struct world *w, struct event *e)
     }
 }
 
-/* Each of these does the steps of its kind, and says whether @s was one. */
+/* Each hit_*() function runs the steps of its kind, and returns false for any other step. */
 
 static bool hit_process(struct world *w, struct node *n, const struct step *s)
 {
@@ -549,13 +555,13 @@ void step_do(struct world *w, const struct step *s)
 {
     struct node *n = s->arg[0] != 0 ? world_node(w, s->arg[0]) : world_leader(w);
     if (n == NULL && s->kind == STEP_SLOW && s->arg[1] == 0) {
-        n = &w->nodes[0]; /* whoever leads: nobody is slow any more */
+        n = &w->nodes[0]; /* `slow 0 0` applies to all nodes, even when none leads. */
     }
     if (watch_step(w, n, s)) {
         return;
     }
     if (n == NULL && names_a_node(s->kind)) {
-        return; /* nobody leads */
+        return; /* The step is meant for the leader, and there is none. */
     }
     if (!hit_process(w, n, s) && !hit_disk(w, n, s) && !hit_network(w, s)) {
         (void)hit_cluster(w, n, s);
@@ -577,7 +583,7 @@ static void heal_node(struct node *n)
     n->paused_until = n->busy_until = 0;
     n->boot_failures = 0;
     node_set_rate(n, 0);
-    if (n->old) { /* the upgrade is finished */
+    if (n->old) { /* Finish the upgrade. */
         n->old = false;
         node_crash(n, DEATH_END, SIM_CRASH_ALL, 10 * MS);
     }

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The system under test: a replica of raftguard, as examples/kv opens it, on the seams. */
+/* This system under test is a raftguard replica, opened as examples/kv opens it. Its disk, channel
+ * and exit are replaced through struct rguard_seams. */
 #include "sim.h"
 
 #include <errno.h>
@@ -22,10 +23,10 @@ struct guarded
     struct raft raft;
     struct rguard_engine engine;
     rguard_replica *rep;
-    bool checked;                  /* since this start */
-    uint64_t led_term, led_commit; /* as of the event before */
-    uint64_t named_at;             /* likewise: entry that names the cluster */
-    struct raft_transfer transfer; /* D14 without its cure */
+    bool checked;                  /* check_diverged() has run since this start. */
+    uint64_t led_term, led_commit; /* These are the term and commit index when it last led. */
+    uint64_t named_at; /* After the previous event, this entry carried the cluster id. */
+    struct raft_transfer transfer; /* This is used only with the workaround for D14 switched off. */
 };
 
 static rguard_replica *replica_of(const struct node *n)
@@ -100,7 +101,8 @@ static void on_log(void *user, int level, const char *line)
     }
 }
 
-/* ---- life -------------------------------------------------------------------------------------- */
+/* ---- start and stop
+ * ---------------------------------------------------------------------------- */
 
 /* All nodes share one process, and the engine's callbacks know only their engine. */
 static struct world *world;
@@ -133,7 +135,7 @@ static int open_engine(struct node *n, struct guarded *g)
         g->engine.arenas = kv_engine_arenas(n->engine, &g->engine.n_arenas);
     }
     if ((n->w->schedule->seed + n->id) % 2 ==
-        0) { /* the others make and restore snapshots in one piece */
+        0) { /* The other nodes make and restore snapshots in one piece. */
         g->engine.load = kv_engine_load;
         g->engine.freeze = kv_engine_freeze;
         g->engine.read_frozen = kv_engine_read_frozen;
@@ -177,7 +179,8 @@ static int guarded_boot(struct node *n)
         .max_entry_bytes = ENTRY_BYTES,
         .wal_segment_bytes = SIM_SEGMENT_BYTES,
         .torn_tail = n->heal.waits ? RGUARD_TORN_WAIT : RGUARD_TORN_VOTE,
-        .scrub_bytes_per_second = w->schedule->seed % 2 == 0 ? UINT64_MAX : 0, /* it hides faults */
+        /* Half of the seeds run without the scrubber, because it hides faults. */
+        .scrub_bytes_per_second = w->schedule->seed % 2 == 0 ? UINT64_MAX : 0,
         .policy = RGUARD_POLICY_REWIND,
         .watch = w->watched && !n->old,
         .log = on_log,
@@ -231,7 +234,8 @@ static void guarded_close(struct node *n)
     rguard_replica_close(replica_of(n), on_closed, n);
 }
 
-/* ---- use --------------------------------------------------------------------------------------- */
+/* ---- client operations
+ * ------------------------------------------------------------------------- */
 
 static void on_applied(void *user, int status, void *result, uint64_t index)
 {
@@ -255,7 +259,8 @@ static int guarded_read(struct node *n, struct op *op)
     return rguard_read_barrier(replica_of(n), on_read, op);
 }
 
-/* D14 without its cure: libraft knows of the handover, too, and would vote for the heir in any case. */
+/* Starts a planned handover. With the workaround for D14 switched off, libraft is told of it too,
+ * and would vote for the successor in any case. */
 static int guarded_handover(struct node *n)
 {
     struct guarded *g = n->sut;
@@ -297,7 +302,8 @@ static uint64_t guarded_leader(const struct node *n)
     return rguard_replica_info(replica_of(n), &info) == 0 ? info.leader_id : 0;
 }
 
-/* ---- what holds -------------------------------------------------------------------------------- */
+/* ---- what the oracles ask, and the replica's own invariants
+ * ------------------------------------ */
 
 static bool guarded_may_ack(const struct node *n)
 {
@@ -329,7 +335,7 @@ static uint64_t guarded_notices(const struct node *n)
     return rep != NULL ? rep->peers.handover.notices_sent : 0;
 }
 
-/* As handover.c lays it out. */
+/* Reads the leader and the term at the offsets where protocol/handover.c puts them. */
 static bool guarded_notice(const uint8_t *bytes, size_t len, uint64_t *leader, uint64_t *term)
 {
     if (len < 40) {
@@ -346,7 +352,7 @@ static const char *guarded_state(const struct node *n)
     return rep != NULL ? rguard_ladder_state_name(rep->node.recovery_state) : "?";
 }
 
-/* A candidate by notice has one from the leader of its term. */
+/* A node may campaign on a handover message only if the leader of that term has sent one. */
 static void check_notice(struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
@@ -363,8 +369,8 @@ static void check_notice(struct node *n)
     }
 }
 
-/* After a rewind in place memory is what it should be, unless a full check would still find what is
- * wrong with it. After a reload it is in any case. */
+/* After a reload, memory must match the model. After a rewind it must too, unless a full check of
+ * the arenas would still find the damage. */
 static void check_rewind(struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
@@ -389,8 +395,9 @@ static void check_rewind(struct node *n)
     oracle_memory(n);
 }
 
-/* What a leader commits by counting is of its own term (Raft 5.4.2): the loss itself, figure 8 of the
- * paper, takes more bad luck than most seeds have. */
+/* A leader may commit by counting replicas only an entry of its own term (Raft 5.4.2). This checks
+ * the rule itself, because the data loss of the paper's figure 8 needs more bad luck than most
+ * seeds have. */
 static void check_commit_rule(struct node *n)
 {
     struct guarded *g = n->sut;
@@ -408,7 +415,8 @@ static void check_commit_rule(struct node *n)
     }
 }
 
-/* A leader lets nobody change the members while one of them learns, or is about to. */
+/* Returns true if @n leads and a member is recovering, or about to. It then blocks membership
+ * changes. */
 static bool somebody_learns(const struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
@@ -420,13 +428,13 @@ static bool somebody_learns(const struct node *n)
     return learns && n->raft->state == RAFT_LEADER;
 }
 
-/* An applied configuration that libraft takes for an uncommitted one is in the way of every other. */
+/* libraft must not take an applied configuration for uncommitted, which would block all changes. */
 static void check_changes(struct node *n)
 {
     const struct raft *r = n->raft;
     const bool held = somebody_learns(n) &&
                       r->configuration_uncommitted_index == replica_of(n)->libraft.change_gate;
-    if (r->state == RAFT_UNAVAILABLE) { /* it is being closed */
+    if (r->state == RAFT_UNAVAILABLE) { /* The replica is closing. */
         return;
     }
     if (r->configuration_uncommitted_index > log_last(r)) {
@@ -442,7 +450,7 @@ static void check_changes(struct node *n)
     }
 }
 
-/* What libraft calls stored, and acknowledges, is on the disk. */
+/* The last entry that libraft takes for stored, and acknowledges, must be on the disk. */
 static void check_stored(struct node *n)
 {
     const rguard_replica *rep = replica_of(n);
@@ -459,12 +467,12 @@ static void check_stored(struct node *n)
     }
 }
 
-/* A leader names the cluster when everybody knows ids. */
+/* A leader may give the cluster an id only when all running voters support cluster ids. */
 static void check_name(struct node *n)
 {
     struct guarded *g = n->sut;
     const struct rguard_identity *i = &g->rep->peers.identity;
-    /* Whoever is silent when a cluster is founded does not matter. */
+    /* An id that is given at bootstrap, up to entry 2, does not wait for silent nodes. */
     bool new_name = n->raft->state == RAFT_LEADER && i->named_at != g->named_at &&
                     i->named_at > 2 && i->named_at == log_last(n->raft) &&
                     g->rep->node.member.cluster == 0;
@@ -504,7 +512,8 @@ static bool majority_was_wrong(const struct node *n, uint64_t index)
     return wrong >= 2 && wrong > rguard__conf_voters(&n->raft->configuration) / 2;
 }
 
-/* A node is outvoted only at an entry at which it was wrong, and no restart ends that. */
+/* A node may be marked as diverged only at an entry at which it was wrong, and a restart must not
+ * clear the mark. */
 static void check_outvoted(struct node *n)
 {
     struct guarded *g = n->sut;
@@ -516,7 +525,7 @@ static void check_outvoted(struct node *n)
         !(majority_was_wrong(n, outvoted) && excused(n->w, EXCUSE_WRONG_MAJORITY))) {
         world_fail(n->w, RUN_SAFETY, "node %u is right, and outvoted", (unsigned)n->id);
     }
-    /* The power may have failed in the event that cleared it; then the note is gone. */
+    /* The power may have failed in the event that cleared the mark; then the note is gone. */
     const bool noted = g->rep->divergence.noted != 0 || (n->always_errs && !n->emptied);
     if (!g->checked && n->outvoted != 0 && outvoted == 0 && noted &&
         !(n->note_failed && excused(n->w, EXCUSE_NOTE_FAILED))) {
@@ -531,7 +540,7 @@ static void check_outvoted(struct node *n)
     n->outvoted = outvoted;
 }
 
-/* The ladder, between two events. */
+/* Checks the replica's invariants, above all those of its recovery state, between two events. */
 static void guarded_check(struct node *n)
 {
     const rguard_replica *rep = replica_of(n);

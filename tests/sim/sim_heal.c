@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Damage that is aimed at the ways in which a replica heals, and what must hold while it does:
+/* This file aims damage at each way in which a replica repairs its disk, and checks these rules:
  *
- *     it sends nothing of libraft's
- *     it gives up nothing before the others have committed an entry without it, unless it lacks
- *         only snapshots and a running peer has a log that reaches as far
- *     a leader does not permit that to two at once
- *     afterwards it has all that it had promised, or its term and vote and is a learner
+ *     - A repairing node sends no Raft messages.
+ *     - It discards nothing before the others have committed an entry without it, unless it lacks
+ *       only snapshots and a running peer has a log that reaches as far.
+ *     - A leader does not grant a re-sync to two nodes at once.
+ *     - Afterwards the node has all its durable state, or has its term and vote and is recovering.
  *
- * The power fails in every third repair and re-sync, at any operation of the disk. */
+ * The power fails in every third repair and re-sync, at a random disk operation. */
 #include "sim.h"
 
 #include <string.h>
@@ -27,7 +27,7 @@ struct batch
     const char *file;
 };
 
-/* Of the present life of each segment, in the order of the log. */
+/* Lists the node's batches in log order, without leftovers from a segment file's earlier use. */
 static size_t find_batches(const struct node *n, struct batch *all)
 {
     size_t count = 0, size;
@@ -52,7 +52,7 @@ static size_t find_batches(const struct node *n, struct batch *all)
     return count;
 }
 
-/* Every record up to @last whose index is @rest modulo @every. */
+/* Corrupts each record of the batch, up to @last, whose index is @rest modulo @every. */
 static void flip_records(const struct batch *b, uint64_t every, uint64_t rest, uint64_t last)
 {
     const struct wal_table_row *t = rguard__wal_batch_table(b->at, &b->h);
@@ -74,7 +74,7 @@ static void spoil_files(struct node *n, const char *prefix, size_t offset)
     }
 }
 
-/* What every node has, and nobody is going to truncate. */
+/* Returns the highest index that every node knows to be committed. */
 static uint64_t everywhere(const struct world *w)
 {
     uint64_t last = w->model.n;
@@ -109,7 +109,8 @@ static void lose_end(struct node *n, const struct batch *from, const struct batc
     }
 }
 
-/* Damage that begins at some batch begins at least six before the end, so that it has room. */
+/* Damages the node's files. Damage that starts at a random batch starts at least six before the
+ * end, so that it fits. */
 static void damage(struct node *n, enum damage what, uint64_t chance)
 {
     static struct batch all[MOST_BATCHES];
@@ -134,7 +135,7 @@ static void damage(struct node *n, enum damage what, uint64_t chance)
         case DAMAGE_STRETCH:
             while (chance % 2 == 0 && some > all &&
                    (some[-1].h.n_records == 0 || some[-1].h.last_term == n->promise.last_term)) {
-                some--; /* where a term begins, others may have other records */
+                some--; /* Move to the start of the term, where peers may have other records. */
             }
             for (size_t i = 0; i < 4; i++) {
                 memset(some[i].at, 0, some[i].h.length);
@@ -247,7 +248,8 @@ void heal_gives_up(struct node *n, bool forgetful)
     if (forgetful) {
         n->promise.term = n->promise.vote = 0;
     }
-    n->heal.gave_up = n->emptied = n->hurt = true; /* a crash leaves a ruin */
+    /* A crash from here on leaves an unrepairable log. */
+    n->heal.gave_up = n->emptied = n->hurt = true;
     n->other = NULL;
     perhaps_crash(n);
 }

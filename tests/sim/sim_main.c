@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rguard-sim: seeds in, verdicts out. */
+/* This file is the command line of rguard-sim. It runs seeds in parallel and prints the summary. */
 #include "sim.h"
 
 #include <errno.h>
@@ -25,17 +25,17 @@ struct options
 {
     uint64_t seed, seeds;
     unsigned nodes, jobs;
-    unsigned shrink;  /* seconds */
-    unsigned seconds; /* 0: no limit */
+    unsigned shrink;  /* Shrinking may take this many seconds. */
+    unsigned seconds; /* No seed is started after this many seconds; 0 means no limit. */
     const char *schedule, *save, *profile;
-    struct schedule given; /* what that file has */
-    bool seeded;           /* the seed was asked for */
+    struct schedule given; /* This schedule was read from the file of --schedule. */
+    bool seeded;           /* --seed or --seeds was given. */
     bool verbose, json, print, keep_going, twice, calm, bare;
 };
 
 struct slot
 {
-    pid_t pid; /* 0: free */
+    pid_t pid; /* The slot is free if this is 0. */
     uint64_t seed;
 };
 
@@ -43,8 +43,8 @@ struct totals
 {
     struct counters count;
     uint64_t seeds, events, failures;
-    uint64_t traces;  /* of all, in any order */
-    uint64_t slowest; /* ms that the liveness phase took at most */
+    uint64_t traces;  /* This combines the digests of all runs, whatever their order. */
+    uint64_t slowest; /* The longest liveness phase took this many ms. */
     enum outcome outcome;
     double seconds;
 };
@@ -103,7 +103,7 @@ static int make_schedule(const struct options *o, uint64_t seed, struct schedule
     return 0;
 }
 
-/* Only once: it may come from a pipe. */
+/* Reads the schedule file. It is read only once, because it may be a pipe. */
 static int read_schedule(struct options *o)
 {
     char why[80];
@@ -130,7 +130,7 @@ static struct run_options run_options(const struct options *o, bool verbose, boo
         .system = o->bare ? &system_bare : &system_guarded, .verbose = verbose, .report = report};
 }
 
-/* The command that makes this happen again; in a test build, what was switched off is part of it. */
+/* Prints the command that repeats a failure, including any RGUARD_TEST_OFF switches. */
 static void print_again(const char *arguments)
 {
     const char *off = getenv("RGUARD_TEST_OFF");
@@ -175,9 +175,9 @@ static void save(const struct options *o, const struct schedule *s)
     }
 }
 
-/* What is not needed for the failure goes; then the run again, with everything that it can tell. An
- * interrupt ends the first, and another one the second; the schedule is printed all the same. false: there
- * was one. */
+/* Shrinks a failing schedule, and runs it again with a full report. One interrupt ends the
+ * shrinking and a second one the run; the schedule is printed all the same. Returns false after an
+ * interrupt. */
 static bool explain(const struct options *o, uint64_t seed, const struct result *r,
                     struct result *shared)
 {
@@ -284,7 +284,7 @@ static void progress(const struct totals *t, const struct options *o, bool last)
 struct pool
 {
     const struct options *o;
-    struct result *shared; /* one a job, and one more */
+    struct result *shared; /* There is one result for each job, and one for repeated runs. */
     struct slot slots[MAX_JOBS];
     struct timespec began;
     struct totals total;
@@ -308,7 +308,7 @@ static void begin(struct pool *p, unsigned i)
     schedule_free(&s);
 }
 
-/* The same seed, the same trace? */
+/* With --twice, runs the seed again and fails it if the trace differs. */
 static void compare(struct pool *p, unsigned i)
 {
     struct schedule s;
@@ -349,7 +349,7 @@ static void finish(struct pool *p, unsigned i, int status)
     if (p->total.failures == 1) {
         p->interrupted = !explain(p->o, slot->seed, &copy, &p->shared[MAX_JOBS]);
     }
-    p->next = p->o->seeds; /* no more */
+    p->next = p->o->seeds; /* Start no more seeds. */
 }
 
 static bool over(const struct pool *p)
@@ -551,7 +551,7 @@ static bool parse(int argc, char **argv, struct options *o)
     return optind == argc;
 }
 
-/* Everything that a process does once is done before the first fork. */
+/* Does the once-per-process initialization before the first fork, so that no run repeats it. */
 static int warm_up(void)
 {
     struct rguard_guard_options guard = {.size = sizeof guard};
@@ -567,7 +567,7 @@ static int warm_up(void)
 }
 
 #ifdef SIM_ASAN
-/* What a dead node leaves behind is left on purpose. */
+/* Turns leak detection off, because the memory of dead nodes is leaked on purpose. */
 const char *__asan_default_options(void) __attribute__((visibility("default")));
 const char *__asan_default_options(void)
 {

@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Log matching: an index and a term name one entry, whoever has it, and everything before it is the same
- * (Raft, figure 3). Committed or not: what two nodes hold under one name and is not the same has gone
- * wrong already, long before somebody applies it.
+/* This oracle checks log matching (Raft, figure 3): an index and a term identify one entry on all
+ * nodes, and all entries before it are the same. It includes uncommitted entries, so it finds a
+ * conflict long before any node applies it.
  *
  *     logs[index] -> {term, contents, term of the one before} -> of another term -> ...
  *
- * A node is looked at where its log has changed: from its end back to the first entry that it had under
- * the same name after the event before. By induction nothing lies behind that could be new. At its start
- * and at the end of a run all of it is read. */
+ * After an event only the changed part of a log is read, from its end back to the first entry whose
+ * term is as before. By induction nothing earlier can be new. The whole log is read when a node
+ * starts and at the end of a run. */
 #include "sim.h"
 
 #include <raftguard/crc32c.h>
@@ -17,10 +17,10 @@
 struct named_entry
 {
     struct named_entry *next;
-    uint64_t term, term_before; /* 0: not known */
+    uint64_t term, term_before; /* term_before is 0 while it is unknown. */
     uint32_t crc;
     unsigned short type;
-    uint64_t node; /* who had it first */
+    uint64_t node; /* This node was the first to have the entry. */
 };
 
 static uint64_t term_at(const struct raft *r, uint64_t index)

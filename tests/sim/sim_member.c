@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What happens to whole directories, and to releases: a member's is emptied, is another cluster's, is cut by an
- * operator; a member runs the first release, is upgraded, or goes back.
+/* This file has the steps that act on whole data directories and on releases. A directory is
+ * emptied, replaced by another cluster's, or cut by an operator. A member runs release 0.1, is
+ * upgraded, or is downgraded.
  *
- * The first release is played by the channel (sim_channel.c): it says nothing of itself and does not hear what
- * others say, as commit 4f00214 would. What it did with an empty directory is done here. It does not protect what
- * this release protects, so directories are left alone as long as somebody runs it. */
+ * The channel (sim_channel.c) plays release 0.1: like commit 4f00214, it neither sends nor receives
+ * handshakes. This file plays what that release did with an empty directory. Release 0.1 lacks this
+ * release's protections, so no directory is harmed while any node runs it. */
 #include "sim.h"
 
 #include <raftguard/testing.h>
@@ -50,7 +51,7 @@ static void append(rguard_wal *log, uint64_t term, unsigned type, const void *da
     RGUARD_ASSERT(rguard_wal_append(log, &r, 1, NULL, NULL) == 0 && rguard_wal_flush(log) == 0);
 }
 
-/* The entry that everybody writes, who founds the cluster. */
+/* Appends the first configuration, which every node writes at bootstrap. */
 static void append_founders(rguard_wal *log, const struct world *w)
 {
     struct raft_configuration conf;
@@ -77,8 +78,8 @@ static bool somebody_is_old(const struct world *w)
     return old;
 }
 
-/* Before a start. The first release refuses the metadata of a cluster that has an id, and writes its first entry
- * without asking anybody. */
+/* Release 0.1 refuses the metadata of a cluster that has an id, and writes its first entry without
+ * asking any peer. */
 void member_prepare(struct node *n)
 {
     struct rguard_wal_member m = {.size = sizeof m};
@@ -97,7 +98,7 @@ void member_prepare(struct node *n)
         sim_disk_capacity(n->disk, 0);
         append_founders(log, n->w);
     }
-    sim_disk_kill(n->disk); /* the handle is left behind, as a dead node's is */
+    sim_disk_kill(n->disk); /* The handle is leaked, like that of a dead node. */
 }
 
 static void step_release(struct node *n, bool old)
@@ -108,7 +109,8 @@ static void step_release(struct node *n, bool old)
     }
     if (n->state == NODE_BROKEN || (old && n->emptied && excused(n->w, EXCUSE_DOWNGRADE)) ||
         (old && strange && excused(n->w, EXCUSE_NO_CLUSTER_ID))) {
-        return; /* the first release would let it vote, and takes another cluster's for a member */
+        /* Release 0.1 would let an emptied node vote, and takes a foreign node for a member. */
+        return;
     }
     n->old = old;
     n->w->mixed = n->w->mixed || old;
@@ -141,7 +143,7 @@ static bool makes_empty_majority(const struct node *n)
     return ignorant > 0 && empty > n->w->n / 2;
 }
 
-/* Nothing of what it has promised is there any more. */
+/* Empties the node's directory. Returns false if the fault is withheld. */
 static bool wipe(struct node *n)
 {
     if (n->foreign || (somebody_is_old(n->w) && excused(n->w, EXCUSE_OLD_PEERS))) {
@@ -157,7 +159,7 @@ static bool wipe(struct node *n)
     }
     sim_disk_unplan(n->disk);
     sim_disk_capacity(n->disk, 0);
-    n->other = NULL; /* another future of a log that is gone */
+    n->other = NULL; /* The fork belongs to the log that is gone. */
     n->had = n->promise.last > n->had ? n->promise.last : n->had;
     n->promise = (struct promise){0};
     n->emptied = true;
@@ -171,7 +173,7 @@ static void step_empty(struct node *n, vtime after)
     }
 }
 
-/* Several at once: more than the cluster can do without. */
+/* Empties several directories at once, more than the cluster can tolerate. */
 static void step_lose(struct world *w, uint64_t set, vtime after)
 {
     w->lost = true;
@@ -182,7 +184,8 @@ static void step_lose(struct world *w, uint64_t set, vtime after)
     }
 }
 
-/* Do all others still have some of the first @count entries? Where nobody has an id, nothing else tells. */
+/* Returns true if all other nodes still have some of the first @count entries. Without cluster ids,
+ * only those entries can tell two clusters apart. */
 static bool comparable(const struct node *n, size_t count)
 {
     bool all = true;
@@ -194,7 +197,8 @@ static bool comparable(const struct node *n, size_t count)
     return all;
 }
 
-/* The same ids, ports, indexes and terms; other commands. */
+/* Gives the node the directory of a cluster with the same node ids, ports, indexes and terms, but
+ * other commands. */
 static void step_foreign(struct node *n, bool has_id, vtime after)
 {
     const struct world *w = n->w;
@@ -224,7 +228,7 @@ static void step_foreign(struct node *n, bool has_id, vtime after)
     start_again(n, after);
 }
 
-/* Its log is damaged, and somebody accepts the loss. */
+/* Cuts a damaged log, as an operator who accepts the loss would. */
 static void step_cut_log(struct node *n, vtime after)
 {
     struct rguard_wal_report report = {.size = sizeof report};
@@ -250,7 +254,7 @@ static void step_cut_log(struct node *n, vtime after)
     n->emptied = true;
     n->foreign = n->foreign != 0 && report.last_index != 0 ? report.last_index : n->foreign;
     start_again(n, after);
-    n->hurt = true; /* a snapshot may be damaged as well */
+    n->hurt = true; /* A snapshot may be damaged as well. */
 }
 
 void member_step(struct world *w, struct node *n, const struct step *s)
@@ -268,7 +272,8 @@ void member_step(struct world *w, struct node *n, const struct step *s)
     }
 }
 
-/* It starts, and is refused by everybody: it has done nothing, and nothing was done to it. */
+/* A node with another cluster's directory starts, but every peer refuses it. It must neither lead
+ * nor apply anything, and its log must not change. */
 void member_foreign(struct node *n)
 {
     const struct raft *r = n->raft;

@@ -1,10 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A node's disk: disk_sim behind one more coat, which has what the device lacks: time. A write that
- * was started, and work in the background, are complete after a latency of their own; the node hears
- * of it by an event. The log's clock is the node's.
+/* This file wraps disk_sim to add time. A started write or a background job completes after a
+ * random latency, and an event tells the node. The log reads the node's clock.
  *
- * What the loop waits for (a sync, a blocking write, the end of a flush) takes no virtual time, unless a
- * step of the schedule says how much: then the node does nothing else in the meantime. */
+ * A call that blocks the loop (a sync, a blocking write, the end of a flush) takes no virtual time,
+ * unless a `block` step gives it some. The node then does nothing else in the meantime. */
 #include "sim.h"
 
 #include <errno.h>
@@ -13,13 +12,13 @@
 
 struct mount_sim
 {
-    struct rguard_disk base; /* first */
+    struct rguard_disk base; /* The base struct must come first. */
     struct rguard_disk *inner;
     struct node *n;
     bool log;
     bool writing;
     vtime written_at;
-    int (*work)(void *user); /* NULL: none */
+    int (*work)(void *user); /* This is the pending background job, or NULL. */
     void (*work_done)(void *user, int status);
     void *work_user;
     vtime worked_at;
@@ -119,12 +118,12 @@ static int m_list(struct rguard_disk *d, int (*fn)(void *user, const char *name)
 static int m_fd(struct rguard_disk *d)
 {
     (void)d;
-    return -1; /* EV_DISK takes its place */
+    return -1; /* EV_DISK takes the place of a descriptor. */
 }
 
 /* ---- time -------------------------------------------------------------------------------------- */
 
-/* Mostly some hundred microseconds; one in a hundred takes milliseconds. */
+/* Draws a latency. Most are a few hundred microseconds; one in a hundred takes milliseconds. */
 static vtime latency(struct node *n)
 {
     vtime t = 80 * US + sim_below(&n->disk_random, 300 * US);
@@ -139,7 +138,7 @@ static int m_write_start(struct rguard_disk *d, struct rguard_file *f, const voi
 {
     struct mount_sim *m = mount_of(d);
     if (m->n->lacks) {
-        return noted(d, -ENOMEM); /* nothing of it has begun */
+        return noted(d, -ENOMEM); /* Nothing of the write has begun. */
     }
     int rc = m->inner->ops->write_start(m->inner, f, buf, len, offset, cb, user);
     if (rc == 0) {
@@ -183,7 +182,7 @@ static int finish_work(struct mount_sim *m, bool now)
     vtime busy = m->n->busy;
     m->work = NULL;
     int status = work(m->work_user);
-    m->n->busy = busy; /* a thread has waited, not the loop */
+    m->n->busy = busy; /* A worker thread has waited for the disk, not the loop. */
     m->work_done(m->work_user, status);
     return 1;
 }

@@ -1,17 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The network: a wire for each ordered pair of nodes, and what becomes of what travels on it.
+/* This file simulates the network, with one wire for each ordered pair of nodes.
  *
- *     CONNECT ->        the receiver accepts: its older connection from there is void
- *             <- LINK   up: HELLO follows, then frames, in order unless a fate says otherwise
- *     frame ->          of a connection that the receiver does not know: LINK down goes back
- *     HANGUP ->         the sender's process is gone
+ *     CONNECT ->        the receiver accepts, and drops its older connection from that sender
+ *             <- LINK   up: HELLO follows, then frames, in order unless a fault reorders them
+ *     frame ->          on a connection that the receiver does not know: LINK down goes back
+ *     HANGUP ->         the sender's process has ended
  *
- * A wire that is cut swallows everything; nobody hears of it. A process that ends closes its
- * connections, a machine that loses power does not: its peers find out when they next talk to it.
+ * A cut wire drops everything silently. A process that ends closes its connections. A machine that
+ * loses power does not, and its peers find out when they next send to it.
  *
- * Fates of a frame (struct fates): lost, sent twice, held back so that others overtake it, one bit
- * flipped. All but the last break the channel's word that frames of a connection arrive in order and
- * once; libraft and raftlog must not need it. */
+ * A frame can be dropped, duplicated or overtaken, or have one bit flipped (struct wire_faults).
+ * All but the last break the channel's promise that the frames of a connection arrive once and in
+ * order. libraft and raftlog must not rely on that promise. */
 #include "sim.h"
 
 #include <errno.h>
@@ -40,7 +40,8 @@ void net_init(struct world *w)
     }
 }
 
-/* ---- fates ------------------------------------------------------------------------------------- */
+/* ---- faults
+ * ------------------------------------------------------------------------------------ */
 
 static bool strikes(struct wire *x, uint32_t chance)
 {
@@ -70,7 +71,7 @@ static void launch(struct world *w, enum event_kind kind, struct packet *p, vtim
     e->a = p->from;
 }
 
-/* Takes @p over. */
+/* Sends the packet through its wire and that wire's faults. It takes ownership of @p. */
 static void carry(struct world *w, enum event_kind kind, struct packet *p, bool in_order)
 {
     struct wire *x = net_wire(w, p->from, p->to);
@@ -124,7 +125,7 @@ void net_connect(struct node *n, uint64_t to)
     retry_at(w, w->now + CONNECT_TIMEOUT, n->id, to);
 }
 
-/* Tells the sender @from what its connection to @to has come to. */
+/* Tells the sender @from whether its connection to @to is up. */
 static void tell(struct world *w, uint64_t from, uint64_t to, uint64_t number, bool up)
 {
     struct wire *back = net_wire(w, to, from);
@@ -142,7 +143,7 @@ static void accept_from(struct node *n, uint64_t from, uint64_t number)
     struct wire *x = net_wire(n->w, from, n->id);
     bool listens = node_up(n) && n->channel != NULL;
     if (x->cut || number < x->accepted) {
-        return; /* the sender has long begun another one */
+        return; /* The wire is cut, or the sender has since opened a newer connection. */
     }
     if (listens) {
         x->accepted = number;
@@ -211,7 +212,6 @@ static void hang_up(struct node *n, uint64_t id)
     out->up = false;
 }
 
-/* The process at @n is gone, and its kernel closes what it had open. */
 void net_node_gone(struct node *n)
 {
     for (uint64_t id = 1; id <= n->w->n; id++) {
@@ -250,7 +250,7 @@ void net_forget(struct node *n, uint64_t peer)
 {
     struct wire *out = net_wire(n->w, n->id, peer);
     hang_up(n, peer);
-    out->number++; /* no attempt that is under way counts */
+    out->number++; /* This invalidates any attempt to connect that is under way. */
 }
 
 void on_frame(struct world *w, struct event *e)
@@ -263,7 +263,7 @@ void on_frame(struct world *w, struct event *e)
         w->count.dropped++;
     } else if (x->accepted != p->number || x->in_boot != n->boot) {
         if (x->accepted < p->number || x->in_boot != n->boot) {
-            tell(w, p->from, n->id, p->number, false); /* no such connection */
+            tell(w, p->from, n->id, p->number, false); /* The receiver knows no such connection. */
         }
     } else {
         channel_frame(n, p);
@@ -272,7 +272,8 @@ void on_frame(struct world *w, struct event *e)
     e->p = NULL;
 }
 
-/* ---- notices ----------------------------------------------------------------------------------- */
+/* ---- handover messages
+ * ------------------------------------------------------------------------- */
 
 static void capture(struct world *w, const struct packet *p)
 {
@@ -301,7 +302,7 @@ static void collect(struct node *n, uint64_t to)
     }
 }
 
-/* They were sent with send(2), perhaps by a signal handler. */
+/* The replica sends handover messages with send(2), perhaps from a signal handler. */
 void net_collect_notices(struct node *n)
 {
     const struct world *w = n->w;
@@ -335,7 +336,6 @@ void on_notice(struct world *w, struct event *e)
     e->p = NULL;
 }
 
-/* Somebody has recorded notices, and sends one again. */
 void net_forge(struct world *w, uint64_t to, uint64_t which)
 {
     const size_t cap = sizeof w->captured / sizeof w->captured[0];

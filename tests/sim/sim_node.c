@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The life of a node.
+/* This file has the life cycle of a node.
  *
- *     DOWN --boot--> UP --crash, death, close--> DOWN --the supervisor's delay--> boot ...
- *       |             \--lost what it had promised, or refuses its damaged log--> BROKEN
+ *     DOWN --boot--> UP --crash, exit, close--> DOWN --the supervisor's delay--> boot ...
+ *       |             \--lost durable state, or refuses its damaged log--> BROKEN
  *
- * A death lands in node_enter(), whatever it happened in the middle of. A process that ends leaves
- * what it has written; a power failure leaves what was promised and any part of the rest. */
+ * Wherever a node dies, control returns to node_enter(). A process that ends leaves all that it has
+ * written. A power failure leaves what was durable, and any part of the rest. */
 #include "sim.h"
 
 #include <errno.h>
@@ -41,7 +41,8 @@ vtime node_free(const struct node *n)
     return n->paused_until > n->busy_until ? n->paused_until : n->busy_until;
 }
 
-/* ---- inside ------------------------------------------------------------------------------------ */
+/* ---- running as a node
+ * ------------------------------------------------------------------------- */
 
 static uint64_t fired(const char *site)
 {
@@ -49,7 +50,8 @@ static uint64_t fired(const char *site)
     return rguard_fp_stat(site, &stat) == 0 ? stat.fired : 0;
 }
 
-/* The sites belong to the process, and all nodes are one: armed while this one runs. */
+/* Failpoints are global to the process, which all nodes share. A node's failpoint is therefore
+ * armed only while that node runs. */
 void node_failpoint(struct node *n, bool on)
 {
     if (n->failpoint == NULL) {
@@ -109,7 +111,7 @@ _Noreturn void node_die(struct node *n)
     siglongjmp(n->w->landing, 1);
 }
 
-/* At every point where a crash would leave something else than at the point before. */
+/* Observes the node's disk operations, and cuts the power when crash_ops runs out. */
 static void on_disk_operation(void *user, const struct sim_event *e)
 {
     struct node *n = user;
@@ -120,7 +122,8 @@ static void on_disk_operation(void *user, const struct sim_event *e)
     }
 }
 
-/* ---- life -------------------------------------------------------------------------------------- */
+/* ---- start and stop
+ * ---------------------------------------------------------------------------- */
 
 static void gone(struct node *n)
 {
@@ -174,14 +177,15 @@ static void enter_boot(struct node *n, void *arg)
     *(int *)arg = n->w->system->boot(n);
 }
 
-/* Damaged, and with nobody to heal from. */
+/* Returns true if the node's disk is damaged and it cannot be repaired from a peer. */
 static bool may_stay_down(const struct node *n)
 {
     return n->hurt &&
            (n->w->system->resync == NULL || (n->w->n == 1 && excused(n->w, EXCUSE_NO_PEER)));
 }
 
-/* It does not start. Any other node must; a bad moment may pass. */
+/* Handles a failed start. A transient error is retried. Any other fails the run, unless the node
+ * may stay down. */
 static void refused(struct node *n, int rc)
 {
     struct world *w = n->w;
@@ -247,7 +251,6 @@ void on_boot(struct world *w, struct event *e)
     node_boot(e->node);
 }
 
-/* From system->close()'s callback, inside. */
 void node_closed(struct node *n)
 {
     n->state = NODE_DOWN;

@@ -1,21 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What must hold.
+/* These oracles check the properties that must hold in every run.
  *
- *     election safety        one leader a term
- *     state machine safety   every node commits the same entry at an index: the model's
- *     leader completeness    a new leader has all that was committed in earlier terms
- *     replication            what a leader commits is stored by a majority
- *     durability             what was acknowledged is in the model, and the model never changes; a node
- *                            that starts again has all that it had promised
- *     linearizability        by position in the log: a write lies behind everything that was
- *                            acknowledged before it was asked for, a read sees all of that
- *     content                a GET at a node returns what the client has sent; the node's digest is that
- *                            of the model at the same index
- *     log matching           an index and a term name one entry, committed or not (sim_matching.c)
- *     membership             a node's configuration is the last one in its log, or in what that was
+ *     election safety        each term has at most one leader
+ *     state machine safety   at each index, every node commits the model's entry
+ *     leader completeness    a new leader has every entry that was committed in earlier terms
+ *     replication            a majority has stored what a leader commits
+ *     durability             every acknowledged write is in the model, which never changes, and a
+ *                            node that restarts has all its durable state
+ *     linearizability        a write lies behind every entry that was acknowledged before it was
+ *                            invoked, and a read sees all those entries
+ *     content                a GET at a node returns what the client has sent, and the node's
+ *                            digest is the model's at the same index
+ *     log matching           an index and a term identify one entry (sim_matching.c)
+ *     membership             a node's configuration is the last one in its log, compacted or not
  *
- * The model is the list of committed entries, in the order in which the first node learnt that they
- * are, and the state after them, computed by an engine of its own to which nothing ever happens. */
+ * The model is the list of committed entries, each added when the first node learns of its commit,
+ * and the state after them, which a separate, fault-free engine computes. */
 #include "sim.h"
 
 #include <raftguard/crc32c.h>
@@ -25,7 +25,7 @@
 
 #define UINT(x) ((unsigned long long)(x))
 
-#define MAX_TERM 100000u    /* a run has some dozens */
+#define MAX_TERM 100000u    /* A normal run reaches a few dozen terms. */
 #define MARK_LAG (170 * MS) /* The high-water mark waits for 100 ms, and then for the disk. */
 #define ALL_KEYS ((1u << KEYS) - 1)
 
@@ -72,7 +72,7 @@ static void model_version(struct model *m, unsigned key, uint64_t index, uint64_
     }
 }
 
-/* The state after the command; the id of the operation. */
+/* Applies a command to the model. Returns the id of its operation, or 0 if it is no SET. */
 static uint64_t model_apply(struct world *w, uint64_t index, const void *cmd, size_t len)
 {
     enum kv_op op;
@@ -97,8 +97,8 @@ static uint64_t model_apply(struct world *w, uint64_t index, const void *cmd, si
     return id;
 }
 
-/* Of an encoded configuration. Version, count; id, address, role of each; and padding, which libraft
- * leaves as it finds it. */
+/* Returns the checksum of an encoded configuration: version, count, and the id, address and role of
+ * each server. It skips the padding, which libraft leaves uninitialized. */
 static uint32_t members_crc(const struct raft_buffer *buf)
 {
     const char *p = buf->base;
@@ -160,7 +160,7 @@ static bool stores(const struct node *n, uint64_t index, uint64_t term)
            (e != NULL && e->term == term && index <= r->last_stored);
 }
 
-/* What a leader commits is on the disks of a majority. */
+/* An entry that a leader commits must be on the disks of a majority. */
 static void check_majority(struct node *n, uint64_t index, uint64_t term)
 {
     struct world *w = n->w;
@@ -179,7 +179,7 @@ static void check_majority(struct node *n, uint64_t index, uint64_t term)
     }
 }
 
-/* Everything that the node has learnt to be committed. */
+/* Checks the entries that the node has newly committed against the model, or adds them to it. */
 void oracle_committed(struct node *n)
 {
     struct world *w = n->w;
@@ -287,7 +287,8 @@ static void check_leader(struct node *n)
     }
 }
 
-/* The checksum of the last configuration that the node has, committed or not; 0: it is being stored. */
+/* Returns the checksum of the node's last configuration, committed or not, or 0 while that is being
+ * stored. */
 static uint32_t last_members(const struct world *w, const struct raft *r)
 {
     for (uint64_t i = log_last(r); i > rguard__log_offset(r); i--) {
@@ -304,7 +305,8 @@ static uint32_t last_members(const struct world *w, const struct raft *r)
     return 0;
 }
 
-/* Who counts decides elections: asked in every term. */
+/* A node must use the last configuration in its log. That decides elections, so it is checked in
+ * every term. */
 static void check_configuration(struct node *n)
 {
     const struct raft *r = n->raft;
@@ -322,8 +324,8 @@ static void check_configuration(struct node *n)
     raft_free(buf.base);
 }
 
-/* What a GET would return now is, byte for byte, what the client of the last committed SET has sent: a
- * map that knows of no engine. @keys: a bit for each key to look at. */
+/* A GET must return, byte for byte, what the client of the last applied SET has sent. The expected
+ * value does not come from any engine. @keys has a bit for each key to check. */
 static void check_values(struct node *n, unsigned keys)
 {
     static char expected[VALUE_BYTES];
@@ -348,7 +350,8 @@ static void check_values(struct node *n, unsigned keys)
     }
 }
 
-/* Those that the entries after @from have written; all of them after a start. */
+/* Returns a bit for each key that the entries after @from, up to @to, have written. After a start
+ * it returns all keys. */
 static unsigned keys_written(const struct world *w, uint64_t from, uint64_t to)
 {
     unsigned keys = from == 0 ? ALL_KEYS : 0;
@@ -365,8 +368,8 @@ static bool is_right(const struct node *n)
     return x == NULL || kv_engine_digest(n->engine) == x->digest;
 }
 
-/* All could decide about @n: everybody is there, two of them vote, and nobody else is wrong. Steps let one err
- * at a time. */
+/* Returns true if the cluster could find that @n has diverged: all other nodes are up and right,
+ * and at least two of them vote. Schedules make only one node wrong at a time. */
 static bool decidable(const struct node *n)
 {
     const struct world *w = n->w;
@@ -382,7 +385,7 @@ static bool decidable(const struct node *n)
     return good == w->n && others >= 2;
 }
 
-/* The first entry from @index on at which replicas compare. */
+/* Returns the first index from @index on at which replicas compare digests. */
 static uint64_t compared_at(const struct world *w, uint64_t index)
 {
     const uint64_t every = w->schedule->digests;
@@ -395,7 +398,8 @@ static bool reaches(const struct node *from, const struct node *to)
     return x->up && !x->cut;
 }
 
-/* @x has a digest that shows @n's error, and can say so. A snapshot may have led it past the first. */
+/* Returns true if @x has a digest that shows the error of @n, and can talk to @n. A snapshot may
+ * have taken @x past the first such digest. */
 static bool can_testify(const struct node *x, const struct node *n)
 {
     const uint64_t first = x->skipped_to > n->wrong_since ? x->skipped_to : n->wrong_since;
@@ -404,7 +408,8 @@ static bool can_testify(const struct node *x, const struct node *n)
            reaches(x, n);
 }
 
-/* Of @n's voters, without itself; all nodes are up. */
+/* Returns true if a majority of the voters of @n, not counting @n, can show its error. All nodes
+ * must be up. */
 static bool majority_can_testify(const struct node *n)
 {
     const struct raft_configuration *c = &n->raft->configuration;
@@ -554,7 +559,7 @@ void oracle_promise(struct node *n)
 }
 
 /* Returns true, and ends the run, if the node has just become the first leader of a second cluster.
- * The model knows one history only. Entry 2 names a cluster, and the two names must differ. */
+ * The model knows one history only. Entry 2 carries the cluster id, and the two ids must differ. */
 static bool founds_second_cluster(struct node *n)
 {
     struct world *w = n->w;
@@ -608,7 +613,7 @@ void oracle_node(struct node *n)
     oracle_promise(n);
 }
 
-/* What a process that is gone had begun to write. */
+/* A start must remove the temporary files that an earlier process has left. */
 static void check_leftovers(struct node *n)
 {
     for (size_t i = 0; sim_file_name(n->disk, i) != NULL; i++) {
@@ -629,8 +634,9 @@ static bool loss_is_excused(struct node *n, uint64_t entry)
     return n->lies > 1 && excused(n->w, EXCUSE_REVERTED_DISK);
 }
 
-/* The node has started, and must have what it promised, on its disk and in libraft. A node that has
- * found damage heals first. One whose loss is excused stays away, or the run could prove nothing. */
+/* The node has started, and must have its durable state, on disk and in libraft. A node that has
+ * found damage is checked after its repair. A node whose loss is excused is kept down, or the run
+ * could prove nothing. */
 void oracle_boot(struct node *n)
 {
     struct promise now;
@@ -650,7 +656,8 @@ void oracle_boot(struct node *n)
         lost = "entries that were durable are gone";
         entry = now.last < was->last ? now.last + 1 : was->last;
     } else if (now.term < was->term ||
-               (r->current_term < was->term && r->state != RAFT_UNAVAILABLE)) { /* it asks first */
+               /* A node that first asks its peers has not started libraft yet. */
+               (r->current_term < was->term && r->state != RAFT_UNAVAILABLE)) {
         lost = "a term that was durable is gone";
     } else if (was->vote != 0 && ((now.term == was->term && now.vote != was->vote) ||
                                   (r->current_term == was->term && r->voted_for != was->vote))) {
@@ -750,7 +757,8 @@ static int by_number(const void *a, const void *b)
     return (*x > *y) - (*x < *y);
 }
 
-/* No operation twice, none that was refused. */
+/* No operation may be in the log twice, no refused one at all, and every acknowledged one must
+ * be. */
 static void check_history(struct world *w)
 {
     size_t n = 0;

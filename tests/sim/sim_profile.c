@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Generators that aim. Each makes schedules in which one kind of defect of libraft 0.15 can show, by
- * putting the few faults that it needs at moments where they hurt, and chance decides the rest. */
+/* Each profile generates schedules in which one kind of defect, mostly of libraft 0.15, can show.
+ * It places the few faults that the defect needs at the critical moments, and the seed decides the
+ * rest. */
 #include "sim.h"
 
 #include <string.h>
@@ -27,7 +28,7 @@ static uint64_t node(struct maker *m)
     return between(m, 1, m->s->nodes);
 }
 
-/* @ms after the present moment */
+/* Adds a step @ms after the generator's current time. */
 static void put(struct maker *m, uint64_t ms, enum step_kind kind, uint64_t a, uint64_t b,
                 uint64_t c, uint64_t d)
 {
@@ -46,7 +47,7 @@ static void pass(struct maker *m, uint64_t from_ms, uint64_t to_ms)
     m->at += between(m, from_ms, to_ms) * MS;
 }
 
-/* It hears everybody, and nobody hears it. */
+/* Cuts the leader's outgoing wires: it hears every node, and no node hears it. */
 static void cut_leader_off(struct maker *m, uint64_t ms)
 {
     for (uint64_t id = 1; id <= m->s->nodes; id++) {
@@ -65,7 +66,7 @@ static void make_append(struct maker *m)
     }
 }
 
-/* A disk refuses a write, and later its node starts again from what is on it: most often a follower's. */
+/* A disk, most often a follower's, refuses a write. Later its node restarts from that disk. */
 static void make_follower(struct maker *m)
 {
     for (uint64_t n = between(m, 1, 4); n > 0; n--) {
@@ -84,8 +85,8 @@ static void make_failover(struct maker *m)
     pass(m, 400, 400);
 }
 
-/* The leader is alone for about as long as it takes the others to elect another one, and hears its first
- * heartbeat with entries in its log that nobody else has. */
+/* The leader is isolated for about as long as the others need to elect a new one. It then hears the
+ * first heartbeat while it has entries that no other node has. */
 static void make_leftovers(struct maker *m)
 {
     delay_everything(m, 8000);
@@ -98,9 +99,9 @@ static void make_leftovers(struct maker *m)
     pass(m, 500, 600);
 }
 
-/* Whoever leads is alone, again and again; the others have another leader, or none. Nobody asks for
- * much: an entry of its own term on two nodes is all that a leader needs to be right. A leader that
- * proposes one at once needs a slow disk to be wrong. */
+/* Each leader in turn is isolated, as in figure 8 of the Raft paper. Clients write rarely, because
+ * an entry of its own term on two nodes makes a leader's commit safe. A leader that proposes such
+ * an entry at once can go wrong only with a slow disk. */
 static void make_figure8(struct maker *m)
 {
     uint64_t slow = node(m), chosen = between(m, 0, 1);
@@ -119,8 +120,8 @@ static void clock_of(struct maker *m, uint64_t id, uint64_t ms, uint64_t rate)
     put(m, ms, STEP_RATE, id, rate, 0, 0);
 }
 
-/* A transfer whose message comes late, while somebody else stands for election: the heir sleeps, the
- * rival hears nothing, the old leader gives up. */
+/* A leadership transfer is delayed while another node campaigns: the successor is paused, the rival
+ * hears nothing, and the old leader gives up. */
 static void make_transfer(struct maker *m)
 {
     vtime now = m->at;
@@ -143,11 +144,12 @@ static void make_transfer(struct maker *m)
     pass(m, 400, 400);
 }
 
-/* Handovers while one node is heard late, and does not hear one of the others: if it is the heir, somebody
- * else has asked for the same vote, and has won, in the meantime. */
+/* The leader hands over while one node is heard late and is deaf to one peer. If that node is the
+ * successor, another has meanwhile asked for the same vote and won. */
 static void make_handover(struct maker *m)
 {
-    m->s->think_us = 2000000; /* logs of one length: nobody is refused for his */
+    /* With few writes all logs are equally long, so no candidate is refused for its log. */
+    m->s->think_us = 2000000;
     for (uint64_t n = between(m, 4, 10); n > 0; n--) {
         uint64_t late = node(m), deaf_to = late % m->s->nodes + 1, us = between(m, 12000, 20000);
         for (uint64_t id = 1; id <= m->s->nodes; id++) {
@@ -164,7 +166,7 @@ static void make_handover(struct maker *m)
     }
 }
 
-/* A leader that is alone changes the configuration, and ends. */
+/* An isolated leader changes the configuration, and is usually killed. */
 static void make_members(struct maker *m)
 {
     m->s->threshold = (unsigned)between(m, 8, 200);
@@ -182,8 +184,9 @@ static void make_members(struct maker *m)
     }
 }
 
-/* Of four, 1 leads and is alone with a change that removes somebody; 2 takes over and begins with another
- * change. 3 has voted for 2, and forgets what its disk had not yet stored: with 1 it is a majority of three. */
+/* Of four nodes, 1 leads and is isolated with a removal in its log. Node 2 takes over and begins
+ * with another change. Node 3 has voted for 2, and loses what it had not yet stored. Nodes 1 and 3
+ * then form a majority of three. */
 static void make_early(struct maker *m)
 {
     uint64_t restart = between(m, 5, 60), lasts = between(m, 105, 180);
@@ -207,8 +210,9 @@ static void make_early(struct maker *m)
     pass(m, 1000, 1200);
 }
 
-/* Members come and go, and each time something happens before everybody knows: the leader is alone, dies,
- * hands over, or the next one changes them again. No disk lies, so everybody must be back in the end. */
+/* Members come and go, and before all nodes know of a change, the leader is isolated, dies or hands
+ * over, or the next leader makes another change. No disk loses data, so every node must be back in
+ * the end. */
 static void make_churn(struct maker *m)
 {
     m->s->threshold = (unsigned)between(m, 1, 40);
@@ -229,7 +233,8 @@ static void make_churn(struct maker *m)
         if (once_in(m, 2)) {
             put(m, soon, STEP_CRASH, once_in(m, 3) ? id : 0, SIM_CRASH_RANDOM, lasts, 0);
         }
-        if (once_in(m, 2)) { /* the next leader's, which may not know of the first one */
+        /* The next leader, which may not know of this change, makes another. */
+        if (once_in(m, 2)) {
             uint64_t next = node(m), later = between(m, 150, 400);
             put(m, later, once_in(m, 2) ? STEP_REMOVE : STEP_ADD, next, 0, 0, 0);
         }
@@ -246,7 +251,7 @@ static void make_churn(struct maker *m)
     }
 }
 
-/* Roles change, the leader's own too, and at once something happens to whoever leads or was changed. */
+/* Roles change, the leader's too, and a fault at once hits the leader or the changed node. */
 static void make_roles(struct maker *m)
 {
     m->s->threshold = (unsigned)between(m, 1, 40);
@@ -285,8 +290,8 @@ static void make_roles(struct maker *m)
     }
 }
 
-/* A disk rots while its node is away: log and snapshots are read when it comes back. As many nodes as the
- * cluster can do without for good. */
+/* A node's disk is corrupted, and a restart makes it read its log and snapshots. This hits only as
+ * many nodes as the cluster can lose for good. */
 static void make_rot(struct maker *m)
 {
     m->s->threshold = (unsigned)between(m, 20, 120);
@@ -295,7 +300,7 @@ static void make_rot(struct maker *m)
     for (uint64_t n = between(m, 2, 5); n > 0; n--) {
         uint64_t chance = sim_random(&m->random), restart = between(m, 10, 200);
         if (m->s->nodes > 3 && once_in(m, 2)) {
-            victim = victim < 3 ? 3 - victim : victim; /* one of two */
+            victim = victim < 3 ? 3 - victim : victim; /* Choose between two victims. */
         }
         put(m, 0, once_in(m, 5) ? STEP_UNREADABLE : STEP_ROT, victim, chance, 0, 0);
         put(m, 0, STEP_KILL, victim, restart, 0, 0);
@@ -303,7 +308,7 @@ static void make_rot(struct maker *m)
     }
 }
 
-/* A node applies an entry wrongly, and nothing on it can tell. Few writes: the wrong value stays for a while. */
+/* A node applies an entry wrongly, and cannot notice. Writes are rare, so the wrong value stays. */
 static void make_errs(struct maker *m)
 {
     m->s->digests = (unsigned)between(m, 2, 4);
@@ -322,8 +327,9 @@ static void make_errs(struct maker *m)
     }
 }
 
-/* 1 leads. 2 is rolled back, is not heard when it asks the others, and is sent a snapshot; 3 falls behind, or is
- * ahead; 1 ends. Whoever is left can lead only when probation ends, whatever was lost or forgotten. */
+/* Node 1 leads. Node 2 is rolled back, its digest queries are lost, and it is sent a snapshot. Node
+ * 3 falls behind or gets ahead, and node 1 dies. A new leader is possible only if probation ends,
+ * whichever messages were lost or digests forgotten. */
 static void make_probation(struct maker *m)
 {
     vtime now = m->at + 50 * MS;
@@ -350,7 +356,7 @@ static void make_probation(struct maker *m)
     pass(m, dies + 1700, dies + 1700);
 }
 
-/* Directories go, one at a time, while other things happen to whoever leads and whoever has come back. */
+/* A node loses its directory, again and again, while other faults hit the leader or a peer. */
 static void make_directories(struct maker *m)
 {
     m->s->threshold = (unsigned)between(m, 5, 200);
@@ -366,7 +372,8 @@ static void make_directories(struct maker *m)
             put(m, restart + soon, STEP_KILL, 0, lasts, 0, 0);
         } else if (how == 1) {
             put(m, restart + soon, STEP_PARTITION, 1, 0, 0, 0);
-        } else if (how == 2) { /* two may be left: the one that forgot, and one that was not told */
+        /* This may leave only the emptied node and one that has missed entries. */
+        } else if (how == 2) {
             put(m, 0, STEP_PARTITION, UINT64_C(1) << other, 0, 0, 0);
             put(m, restart + soon, STEP_PARTITION, 1, 0, 0, 0);
         } else if (how == 3) {
@@ -379,8 +386,8 @@ static void make_directories(struct maker *m)
     }
 }
 
-/* A write is on two of three, one of the two loses its directory, or the end of its log, and the other one ends:
- * whoever is left must not go on without it. */
+/* A write is on two of three nodes. One of them loses its directory or the end of its log, and the
+ * other dies. The remaining nodes must not go on without the write. */
 static void make_amnesia(struct maker *m)
 {
     uint64_t away = node(m), victim = away % m->s->nodes + 1;
@@ -401,8 +408,8 @@ static void make_amnesia(struct maker *m)
     pass(m, writes + lasts, writes + lasts + 500);
 }
 
-/* 1 leads and is alone; 2 and 3 elect somebody. The one of them that follows loses its directory, and meets 1, which
- * has heard of nothing, while the other one goes on. */
+/* Node 1 leads and is isolated, and 2 and 3 elect a leader. Its follower loses its directory and
+ * meets node 1, which knows nothing of the new term, while the new leader goes on. */
 static void make_old_term(struct maker *m)
 {
     vtime now = m->at;
@@ -422,7 +429,7 @@ static void make_old_term(struct maker *m)
     pass(m, alone + lasts, alone + lasts + 300);
 }
 
-/* A member with another cluster's directory, of the same terms. */
+/* A member gets the directory of another cluster that has the same terms. */
 static void make_strangers(struct maker *m)
 {
     uint64_t victim = node(m), without_id = between(m, 0, 1), restart = between(m, 5, 100);
@@ -434,7 +441,7 @@ static void make_strangers(struct maker *m)
     pass(m, restart + soon + lasts, restart + soon + lasts + 400);
 }
 
-/* A majority loses its directories, and the survivors must not be taken for a cluster, nor make one. */
+/* A majority loses its directories. The survivors must neither count as a cluster nor form one. */
 static void make_lost(struct maker *m)
 {
     uint64_t survivor = node(m), set = 0, restart = between(m, 5, 100);
@@ -445,7 +452,7 @@ static void make_lost(struct maker *m)
     pass(m, 500, 1500);
 }
 
-/* Releases are mixed, and leaders change. */
+/* Nodes run a mix of releases while leaders change. */
 static void make_upgrade(struct maker *m)
 {
     vtime now = m->at;
@@ -464,7 +471,8 @@ static void make_upgrade(struct maker *m)
     }
 }
 
-/* Every log is damaged, each in other records: nobody can lead before they have mended each other. */
+/* Every log is damaged, each in other records. No node can lead until they have repaired each
+ * other. */
 static void make_all_rot(struct maker *m)
 {
     m->s->threshold = m->s->trailing = 100000;

@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* One run, in a process of its own: a crash or a loop without end is the verdict on one schedule, and
- * nothing of one run is left for the next.
+/* Each run has its own process. A crash or an endless loop is then the verdict on one schedule, and
+ * no state leaks into the next run.
  *
- * From the first run on SIGINT and SIGTERM do not end this program but its waiting: it ends the runs and
- * says what it knows. They are blocked, and taken where it waits, so that none can slip between a look and
- * a wait. A run does not see them, and is killed when this program is gone, whatever has ended that. */
+ * From the first run on, SIGINT and SIGTERM only end this program's waiting: it kills the runs and
+ * prints what it knows. The signals are blocked and taken by sigwaitinfo(), so none is lost between
+ * a check and a wait. A run does not see them, and is killed when this program ends for any
+ * reason. */
 #include "sim.h"
 
 #include <malloc.h>
@@ -28,7 +29,7 @@ struct result *run_results(size_t n)
     return p == MAP_FAILED ? NULL : p;
 }
 
-/* A run that asks for more than this has gone mad; the machine is not to suffer. */
+/* Limits the address space, so that a runaway run cannot exhaust the machine's memory. */
 static void limit_memory(void)
 {
 #ifndef SIM_ASAN
@@ -37,20 +38,20 @@ static void limit_memory(void)
 #endif
 }
 
-/* What was freed is needed again in a moment, and a run touches most of it: the heap is one piece, of huge
- * pages. That saves a quarter of the time. */
+/* Makes the heap one region of huge pages that is never trimmed. A run reuses freed memory at once
+ * and touches most of it, so this saves a quarter of the time. */
 static void keep_memory(void)
 {
     (void)mallopt(M_TRIM_THRESHOLD, 1 << 30);
     (void)mallopt(M_MMAP_MAX, 0);
     (void)mallopt(M_TOP_PAD, HEAP_BYTES);
-    void *volatile all = malloc(HEAP_BYTES); /* so that it grows now */
+    void *volatile all = malloc(HEAP_BYTES); /* The allocation makes the heap grow now. */
     uintptr_t from = ((uintptr_t)all + HUGE_PAGE) & ~(HUGE_PAGE - 1);
     (void)madvise((void *)from, HEAP_BYTES, MADV_HUGEPAGE);
     free(all);
 }
 
-/* Each RGUARD_TEST_OFF() searches the environment. */
+/* Drops all variables but RGUARD_*, because each RGUARD_TEST_OFF() searches the environment. */
 static void shorten_environment(void)
 {
     char **kept = environ;
@@ -93,16 +94,16 @@ static void awaited(sigset_t *set)
     sigaddset(set, SIGTERM);
 }
 
-/* In the new process. */
+/* Makes the new process die with its parent, and ignore SIGINT. */
 static void belong_to(pid_t parent)
 {
     sigset_t set;
     awaited(&set);
     (void)prctl(PR_SET_PDEATHSIG, SIGKILL);
     if (getppid() != parent) {
-        _exit(1); /* it was too quick */
+        _exit(1); /* The parent has ended before prctl(). */
     }
-    signal(SIGINT, SIG_IGN); /* a terminal sends it to everybody */
+    signal(SIGINT, SIG_IGN); /* A terminal sends SIGINT to the whole process group. */
     sigprocmask(SIG_UNBLOCK, &set, NULL);
 }
 

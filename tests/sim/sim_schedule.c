@@ -1,17 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The fault schedule: generated from the seed before the run begins, printed, read back.
+/* This file generates, prints and parses fault schedules. A schedule is made from the seed before
+ * the run begins.
  *
  *     rguard-sim schedule
  *     seed 17 nodes 3 beyond 0 end 2500 threshold 40 trailing 20 think 800 images 0 digests 24
  *     412.077 crash 2 3 150
  *     ...
  *
- * Each seed leaves most kinds of fault out and has its own taste for the rest: what many small doses
- * of everything would never reach, a run with nothing but pauses and crashes does.
+ * Each seed enables only some kinds of fault (swarm testing). A run with nothing but pauses and
+ * crashes reaches states that small doses of everything never would.
  *
- * The budget. Faults that a disk does not report (lost, torn and misdirected writes, rot, unreadable
- * sectors) strike only as many nodes as the cluster can do without: what no peer has takes a leader
- * to heal. Everything else may strike everybody. */
+ * The fault budget limits silent disk faults (lost, torn and misdirected writes, bit rot,
+ * unreadable sectors) to as many nodes as the cluster can lose, because repairing what no peer has
+ * takes a leader. All other faults may hit every node. */
 #include "sim.h"
 
 #include <raftguard/raftlog.h>
@@ -34,7 +35,7 @@ static const struct
 
 /* ---- the list ---------------------------------------------------------------------------------- */
 
-/* Steps of one moment stay in their order. */
+/* Sorts the steps by time. Steps of the same time keep their order. */
 void schedule_sort(struct schedule *s)
 {
     for (size_t i = 1; i < s->n; i++) {
@@ -158,7 +159,7 @@ static bool is_time(char *word, vtime *at)
     return true;
 }
 
-/* These return NULL, or what is wrong with the line. */
+/* read_step() and read_settings() return NULL, or what is wrong with the line. */
 static const char *read_step(struct schedule *s, char *line)
 {
     struct step x = {0};
@@ -203,7 +204,7 @@ static const char *read_settings(struct schedule *s, const char *line)
     return s->nodes < 1 || s->nodes > MAX_NODES ? "too few or too many nodes" : NULL;
 }
 
-/* Without a byte-order mark, a comment and blanks at either end. */
+/* Strips a byte-order mark, a comment, and blanks at either end of the line. */
 static char *trimmed(char *line)
 {
     size_t len = strcspn(line, "#");
@@ -242,14 +243,15 @@ int schedule_read(struct schedule *s, FILE *from, char *why, size_t cap)
     return 0;
 }
 
-/* ---- making one -------------------------------------------------------------------------------- */
+/* ---- generating
+ * -------------------------------------------------------------------------------- */
 
 struct maker
 {
     struct schedule *s;
     uint64_t random;
-    vtime from;       /* of the steps being made */
-    uint32_t victims; /* bit set of nodes whose disk may lie */
+    vtime from;       /* The steps that are being generated start at this time. */
+    uint32_t victims; /* This is the bit set of the nodes that may get silent disk faults. */
     bool membership;
 };
 
@@ -263,14 +265,14 @@ static uint64_t any_node(struct maker *m)
     return 1 + below(m, m->s->nodes);
 }
 
-/* Or 0: the leader, whoever that will be. */
+/* Returns a random node, or 0 for whichever node leads when the step runs. */
 static uint64_t some_node(struct maker *m)
 {
     uint64_t id = any_node(m);
     return below(m, 3) == 0 ? 0 : id;
 }
 
-/* One whose disk may lie, or 0. */
+/* Returns a node that may get silent disk faults, or 0 if there is none. */
 static uint64_t any_victim(struct maker *m)
 {
     uint64_t id = any_node(m);
@@ -312,7 +314,7 @@ static void make_crash(struct maker *m, vtime at)
     }
 }
 
-/* Everybody at about the same time. */
+/* All nodes lose power at about the same time. */
 static void make_blackout(struct maker *m, vtime at)
 {
     uint64_t how = below(m, 4);
@@ -336,7 +338,7 @@ static void make_partition(struct maker *m, vtime at)
         return;
     }
     uint64_t set = below(m, UINT64_C(1) << (m->s->nodes + 1));
-    set = which == 1 ? 1 : set; /* the leader alone */
+    set = which == 1 ? 1 : set; /* The set 1 isolates the leader. */
     put(m, at, STEP_PARTITION, set, 0, 0, 0);
     put(m, at + lasts, STEP_HEAL, 0, 0, 0, 0);
 }
@@ -379,7 +381,7 @@ static void make_rate(struct maker *m, vtime at)
     put(m, at, STEP_RATE, node, ppm, 0, 0);
 }
 
-/* A disk that says so. */
+/* A disk fails or fills up, and reports the error. */
 static void make_honest(struct maker *m, vtime at)
 {
     static const uint64_t ops[] = {SIM_CREATE, SIM_READ,   SIM_WRITE,  SIM_WRITE,   SIM_ZERO,
@@ -398,7 +400,7 @@ static void make_honest(struct maker *m, vtime at)
     put(m, at, STEP_DISK, node, op, kind, skip);
 }
 
-/* A disk that does not. */
+/* A disk loses or damages data silently. */
 static void make_lie(struct maker *m, vtime at)
 {
     static const uint64_t ops[] = {SIM_WRITE, SIM_WRITE,    SIM_WRITE,
@@ -417,12 +419,13 @@ static void make_lie(struct maker *m, vtime at)
     }
     if (below(m, 3) != 0) {
         uint64_t after = restart_ms(m);
-        vtime later = below(m, 2) == 0 ? 1 : 30 * MS; /* the log, and the snapshots, are read */
+        /* The restart makes the node read its log and snapshots. */
+        vtime later = below(m, 2) == 0 ? 1 : 30 * MS;
         put(m, at + later, STEP_KILL, node, after, 0, 0);
     }
 }
 
-/* What a log must not mind. */
+/* Stale blocks appear behind the end of a log, which must ignore them over several crashes. */
 static void make_stale(struct maker *m, vtime at)
 {
     uint64_t node = any_node(m), chance = sim_random(&m->random), lives = 1 + below(m, 4);
@@ -454,14 +457,14 @@ static void make_change(struct maker *m, vtime at)
     vtime later = at + (50 + below(m, 500)) * MS;
     put(m, at, STEP_REMOVE, id, 0, 0, 0);
     for (unsigned i = 1; i < m->s->nodes && m->victims == 0 && below(m, 3) == 0; i++) {
-        id = any_node(m); /* down to one, perhaps */
+        id = any_node(m); /* The cluster may shrink to one voter. */
         put(m, at + i * 40 * MS, STEP_REMOVE, id, 0, 0, 0);
     }
     put(m, later, STEP_ADD, id, 0, 0, 0);
     put(m, later + 200 * MS, STEP_ADD, 0, 0, 0, 0);
 }
 
-/* One leader after the other loses its office before it has got anywhere. */
+/* One leader after another is deposed before it has made progress. */
 static void make_storm(struct maker *m, vtime at)
 {
     uint64_t rounds = 3 + below(m, 8);
@@ -488,7 +491,7 @@ static void make_storm(struct maker *m, vtime at)
     put(m, at, STEP_SLOW, 0, 0, 0, 0);
 }
 
-/* A leader that was alone comes back with what only it has; soon after, the one that took over falls. */
+/* An isolated leader returns with entries that only it has, and soon its successor crashes. */
 static void make_old_leader(struct maker *m, vtime at)
 {
     vtime alone = (200 + below(m, 500)) * MS, later = below(m, 60 * MS);
@@ -506,7 +509,7 @@ static void make_old_leader(struct maker *m, vtime at)
     put(m, at + alone + 200 * MS, STEP_NET, 0, 0, 0, 0);
 }
 
-/* A disk that makes its node wait: for each vote, and for each truncation. */
+/* A disk blocks its node's loop, for each vote and each truncation. */
 static void make_block(struct maker *m, vtime at)
 {
     uint64_t node = any_node(m), us = below(m, below(m, 3) == 0 ? 60000 : 6000);
@@ -515,7 +518,8 @@ static void make_block(struct maker *m, vtime at)
     put(m, at + lasts, STEP_BLOCK, node, 0, 0, 0);
 }
 
-/* A leader is alone or gone, perhaps with a change that nobody else has; the next one begins with another. */
+/* A leader is isolated or killed, perhaps with a membership change that no other node has. The next
+ * leader begins with another change. */
 static void make_early(struct maker *m, vtime at)
 {
     uint64_t id = any_node(m), other = any_node(m), which = below(m, 3),
@@ -537,7 +541,8 @@ static void (*const makers[])(struct maker *m, vtime at) = {
     make_stale, make_memory, make_handover, make_storm,     make_old_leader, make_change};
 #define MAKERS (sizeof makers / sizeof makers[0])
 
-/* As many victims as can be missed for good. With membership changes one voter may be away. */
+/* Chooses as many victims as the cluster can lose for good. With membership changes, one voter may
+ * be missing already. */
 static void choose_victims(struct maker *m, bool changes)
 {
     unsigned voters = m->s->nodes - (changes ? 1 : 0);
@@ -550,7 +555,8 @@ static void choose_victims(struct maker *m, bool changes)
     }
 }
 
-/* Whoever is reloaded has to agree with the others, who may be in trouble. */
+/* Adds bit flips and wrong results. A reloaded node has to agree with peers that may have faults of
+ * their own. */
 static void make_flips(struct maker *m)
 {
     m->random = sim_fork(m->s->seed, 4);
@@ -569,8 +575,8 @@ static void make_flips(struct maker *m)
     }
 }
 
-/* From a stream of their own: the seeds that have none of these are what they were without them. A
- * removal needs a voter to spare. */
+/* Adds blocking disks or early removals. They have their own random stream, so that seeds without
+ * them are unaffected. A removal needs a voter to spare. */
 static void make_more(struct maker *m, bool changes)
 {
     m->random = sim_fork(m->s->seed, 3);
@@ -585,7 +591,7 @@ static void make_more(struct maker *m, bool changes)
     }
 }
 
-/* Directories are lost, or are another cluster's, of nodes that can be missed; a cut may bring back one whose log
+/* Victims lose their directories or get another cluster's. A cut may bring back a node whose log
  * was refused. */
 static void make_directories(struct maker *m)
 {
@@ -606,7 +612,7 @@ static void make_directories(struct maker *m)
     }
 }
 
-/* Some nodes begin with the first release, and are upgraded at some time; some go back. */
+/* Some nodes begin with release 0.1 and are upgraded later, and some are downgraded. */
 static void make_releases(struct maker *m)
 {
     m->random = sim_fork(m->s->seed, 6);
@@ -614,7 +620,9 @@ static void make_releases(struct maker *m)
         return;
     }
     m->s->trailing +=
-        100; /* who misses the id has the proposal: as with the thousands that are usual */
+        /* A node that misses the cluster id must find its proposal in the log, as it does with the
+         * usual thousands of trailing entries. */
+        100;
     for (uint64_t id = 1; id <= m->s->nodes; id++) {
         vtime at = 150 * MS + below(m, m->s->end - 150 * MS), later = below(m, m->s->end);
         if (below(m, 3) != 0) {
@@ -627,7 +635,7 @@ static void make_releases(struct maker *m)
     }
 }
 
-/* Snapshots go by size, and what a process needs beside its disk runs out for a while. */
+/* Makes snapshots go by size, and adds temporary shortages of descriptors and memory. */
 static void make_shortage(struct maker *m)
 {
     m->random = sim_fork(m->s->seed, 7);
@@ -657,8 +665,8 @@ static void make_full_disks(struct maker *m)
     }
 }
 
-/* An operator at work, in every other seed; now and then the leader dies in the middle of a change. Where nodes
- * may be lost for good, only one of those loses its vote: a majority has to be left. */
+/* In every other seed an operator changes the membership, and sometimes the leader dies during a
+ * change. If there are victims, only they lose their votes, so that a majority is left. */
 static void make_members(struct maker *m)
 {
     m->random = sim_fork(m->s->seed, 8);
@@ -684,7 +692,7 @@ static void make_members(struct maker *m)
     }
 }
 
-/* Damage to heal from: often two kinds at once, or while the leader goes. */
+/* Adds damage that needs repair, often two kinds at once or while the leader dies. */
 static void make_damage(struct maker *m)
 {
     m->random = sim_fork(m->s->seed, 40);
@@ -705,7 +713,7 @@ static void make_damage(struct maker *m)
     }
 }
 
-/* Half of the runs have watchers. Every other hang comes just when something else goes wrong. */
+/* Half of the runs have watchdogs. Every other hang coincides with another fault. */
 static void make_hangs(struct maker *m)
 {
     m->random = sim_fork(m->s->seed, 57);
@@ -740,7 +748,8 @@ void schedule_generate(struct schedule *s, uint64_t seed, unsigned nodes, bool f
     for (size_t i = 0; i < MAKERS; i++) {
         likes[i] = below(&m, 4) <= zeal;
     }
-    bool changes = likes[MAKERS - 1] || likes[MAKERS - 2]; /* both may remove a voter */
+    /* Both of these generators may remove a voter. */
+    bool changes = likes[MAKERS - 1] || likes[MAKERS - 2];
     choose_victims(&m, changes);
     uint64_t n = 3 + below(&m, 25);
     for (uint64_t i = 0; i < n && faults; i++) {

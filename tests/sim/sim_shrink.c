@@ -1,15 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The shortest failing schedule: what can be taken away and still fails, is taken away.
+/* The shrinker removes from a failing schedule whatever the failure does not need.
  *
  *     steps        ddmin: halves, quarters, ... single steps, until no single one can go
- *     the end      of the fault phase: right behind the last step, else nearer to it
- *     snapshots    none; clients in no hurry; fewer nodes
- *     arguments    zero, else half; whole milliseconds
+ *     fault phase  it ends right after the last step, or else closer to it
+ *     settings     no snapshots, slower clients, fewer nodes
+ *     arguments    zero, or else half; times in whole milliseconds
  *
- * A candidate is taken only if it fails in the same way: same outcome, and the same words about it but
- * for the numbers. Every candidate is a process with a time limit, so a search in the space of hangs
- * and crashes ends. What is the best so far is a failing schedule at every moment: an interrupt or the
- * end of the time costs length and nothing else.
+ * A candidate is accepted only if it fails in the same way: with the same outcome, and the same
+ * message but for its numbers. Each candidate runs in a process with a time limit, so hangs and
+ * crashes can be shrunk too.
+ *
+ * Invariant: the best schedule so far always fails. An interrupt or a timeout only leaves it
+ * longer.
  *
  * @source Zeller, Hildebrandt: Simplifying and Isolating Failure-Inducing Input, 2002. */
 #include "sim.h"
@@ -27,8 +29,8 @@ struct shrinker
     struct run_options options;
     struct result *shared;
     enum outcome outcome;
-    char words[400]; /* of the failure, without numbers */
-    vtime failed_at; /* of the best */
+    char words[400]; /* This is the failure's message without its digits. */
+    vtime failed_at; /* The best schedule fails at this time. */
     unsigned runs;
     double until;
     bool interrupted;
@@ -65,7 +67,7 @@ static void tell(const struct shrinker *k, bool last)
     }
 }
 
-/* Does @s fail like the first one? */
+/* Returns true if @s fails in the same way as the original schedule. */
 static bool fails(struct shrinker *k, const struct schedule *s)
 {
     char words[400];
@@ -96,7 +98,7 @@ static struct schedule copy_of(const struct schedule *s)
     return c;
 }
 
-/* Takes @c over: as the best one, or not at all. */
+/* Runs the candidate @c. It becomes the best schedule if it fails, and is freed otherwise. */
 static bool try(struct shrinker *k, struct schedule *c)
 {
     if (!fails(k, c)) {
@@ -119,7 +121,7 @@ static bool without(struct shrinker *k, size_t from, size_t n)
     return try(k, &c);
 }
 
-/* The parts are taken away one after the other; when none of a size can go, they are halved. */
+/* Tries to remove each chunk of steps in turn, with ever smaller chunks. */
 static bool fewer_steps(struct shrinker *k)
 {
     size_t before = k->best->n, size = before;
@@ -151,7 +153,8 @@ static bool end_at(struct shrinker *k, vtime end)
     return try(k, &c);
 }
 
-/* What fails in the fault phase needs no more of it; what fails later may need all. */
+/* Shortens the fault phase. A failure inside it needs none of the rest; a later one may need
+ * all. */
 static void shorter(struct shrinker *k)
 {
     const struct schedule *s = k->best;
@@ -168,7 +171,7 @@ static void shorter(struct shrinker *k)
 static void simpler_world(struct shrinker *k)
 {
     struct schedule c = copy_of(k->best);
-    c.threshold = 1000000; /* no snapshots */
+    c.threshold = 1000000; /* No run reaches this threshold, so there are no snapshots. */
     if (c.threshold != k->best->threshold) {
         try(k, &c);
     } else {
@@ -190,7 +193,7 @@ static void simpler_world(struct shrinker *k)
     }
 }
 
-/* A smaller cluster can do without fewer nodes: what is broken for good may then be its fault. */
+/* Returns true if a smaller cluster might fail merely because it tolerates fewer damaged disks. */
 static bool exceeds_budget(const struct shrinker *k)
 {
     bool damaged = false;
@@ -201,7 +204,7 @@ static bool exceeds_budget(const struct shrinker *k)
     return damaged && k->outcome == RUN_LIVENESS;
 }
 
-/* Without the nodes of the highest numbers: what happens to them goes, too. */
+/* Tries the schedule without the nodes of the highest ids, and without their steps. */
 static void fewer_nodes(struct shrinker *k)
 {
     if (exceeds_budget(k)) {
@@ -224,7 +227,7 @@ static void fewer_nodes(struct shrinker *k)
 
 /* ---- arguments --------------------------------------------------------------------------------- */
 
-/* Which of them say who, and are left alone. */
+/* Returns the index of a step's first argument that may be shrunk. Those before it name nodes. */
 static unsigned first_amount(enum step_kind kind)
 {
     return kind == STEP_CUT || kind == STEP_HEAL ? STEP_ARGS : kind == STEP_NET ? 2 : 1;
@@ -262,7 +265,8 @@ static void smaller_step(struct shrinker *k, size_t i)
     }
 }
 
-/* ---- all of it --------------------------------------------------------------------------------- */
+/* ---- the whole search
+ * -------------------------------------------------------------------------- */
 
 bool schedule_shrink(struct schedule *s, const struct run_options *o, const struct result *failure,
                      unsigned seconds)

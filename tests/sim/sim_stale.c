@@ -1,15 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Blocks of another epoch: a disk that has lost the zeros over blocks which were in use before.
+/* This file plants stale blocks, as on a disk that has lost the zeros over blocks used before.
  *
- *     the node's disk --clone--> its log goes on alone for a few segments: another future
+ *     the node's disk --clone--> its log goes on alone for a few segments: the fork
  *            |                                          |
- *       goes on, dies  <-- behind the end of its log, blocks of the other future --/
- *       starts again: nothing has happened to its log
+ *       goes on, dies  <-- blocks of the fork are put behind the end of its log
+ *       starts again: its log must be unaffected
  *
- * Such blocks have the uuid, segment, position and perhaps the very LSN of what the log may expect
- * there; only the segment's salt tells them from its own. They are never laid into a segment that
- * was there when the two parted: that one has one salt in both. When the node has started they
- * are zeros again. */
+ * Such blocks have the uuid, segment, position and perhaps even the LSN that the log expects there.
+ * Only the segment's salt tells them from its own. They are never put into a segment that existed
+ * at the fork, because that has the same salt in both. They are zeroed again once the node has
+ * started. */
 #include "sim.h"
 
 #include <raftguard/disk.h>
@@ -19,12 +19,12 @@
 
 #include "wal/repair/repair.h"
 
-#define BATCHES 160u /* of one block: ten segments */
+#define BATCHES 160u /* This many one-block batches fill ten segments. */
 
 struct other
 {
     struct sim_disk *disk;
-    char newest[WAL_NAME_MAX]; /* segment when the two parted */
+    char newest[WAL_NAME_MAX]; /* This was the newest segment at the time of the fork. */
 };
 
 static void newest_segment(const struct sim_disk *d, char name[WAL_NAME_MAX])
@@ -38,8 +38,8 @@ static void newest_segment(const struct sim_disk *d, char name[WAL_NAME_MAX])
     }
 }
 
-/* Until some segments are full of batches of one block: the end of a longer one, without its header,
- * would be garbage and no other epoch's. */
+/* Fills some segments of the fork with one-block batches. The end of a longer batch, without its
+ * header, would look like garbage and not like a stale block. */
 static bool live_on(struct sim_disk *d, uint64_t seed)
 {
     struct rguard_disk *mount;
@@ -65,7 +65,7 @@ static bool live_on(struct sim_disk *d, uint64_t seed)
                                             .data = data};
         good = rguard_wal_append(log, &r, 1, NULL, NULL) == 0 && rguard_wal_flush(log) == 0;
     }
-    sim_disk_kill(d); /* the handle is left behind, as a dead node's is */
+    sim_disk_kill(d); /* The handle is leaked, like that of a dead node. */
     return good;
 }
 
@@ -87,7 +87,8 @@ void stale_part(struct node *n, uint64_t chance)
     }
 }
 
-/* The first block behind all batches. The last block of a file is its header once more. */
+/* Returns the offset of the first block behind all batches. A file's last block is a copy of its
+ * header. */
 static size_t end_of(const uint8_t *data, size_t size)
 {
     size -= WAL_BLOCK;
@@ -100,7 +101,8 @@ static size_t end_of(const uint8_t *data, size_t size)
 static void lay(uint8_t *data, const uint8_t *stale, size_t size)
 {
     size_t end = end_of(data, size);
-    if (end >= 2 * WAL_BLOCK && end < size - WAL_BLOCK) { /* it is in use */
+    /* The segment is in use, and has space left. */
+    if (end >= 2 * WAL_BLOCK && end < size - WAL_BLOCK) {
         memcpy(data + end, stale + end, size - WAL_BLOCK - end);
     }
 }

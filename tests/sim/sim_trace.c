@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* What a run leaves behind: a digest of everything that happened, the last events as a strip (one
- * line an event, one column a node), and a list of what is pending. */
+/* This file records a run. It keeps a digest of all events, prints the last ones as a strip with
+ * one line for each event and one column for each node, and lists what is pending. */
 #include "sim.h"
 
 #include <stdarg.h>
@@ -16,7 +16,7 @@ void trace_note(struct world *w, const char *fmt, ...)
 {
     va_list args;
     if (!w->notes) {
-        return; /* nobody will read them */
+        return; /* This run prints no events. */
     }
     va_start(args, fmt);
     vsnprintf(w->trace.note, sizeof w->trace.note, fmt, args);
@@ -35,7 +35,7 @@ void trace_event(struct world *w, const struct event *e)
 {
     struct trace *t = &w->trace;
     if (e->seq == 0) {
-        return; /* nothing has happened */
+        return; /* The handler has marked the event as having no effect. */
     }
     struct trace_line *l = &t->ring[t->lines % TRACE_LINES];
     const struct node *n = e->node;
@@ -59,7 +59,7 @@ void trace_event(struct world *w, const struct event *e)
     t->digest = mix(mix(mix(h, l->term), l->last), l->commit);
     t->events++;
     if (e->kind == EV_CLIENT || e->kind == EV_REPLY || (e->kind == EV_SENT && l->note[0] == '\0')) {
-        return; /* not worth a line */
+        return; /* These events count for the digest, but get no line. */
     }
     t->lines++;
     if (w->verbose) {

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The watcher of a node. Its process is imitated; the notice and the patience are the replica's
- * own. A `pause` or a power failure takes the whole machine, and is told to nobody. */
+/* This file imitates the watchdog process of a node. The handover message and the stall timeout are
+ * the replica's own. A `pause` or a power failure stops the whole machine, so the watchdog sends
+ * nothing then. */
 #include "sim.h"
 
 #include "raftlog/replica/replica.h"
@@ -18,7 +19,7 @@ static rguard_replica *watched(const struct node *n)
     return rep != NULL && rep->node.opt.watch && !rep->node.ended ? rep : NULL;
 }
 
-/* Whether or not the replica has sent it before, or will again. */
+/* Sends the handover message as the watchdog would, whether or not the replica sends it too. */
 void watch_tell(struct node *n)
 {
     rguard_replica *rep = watched(n);

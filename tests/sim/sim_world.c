@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The world: one clock, one queue, one run.
+/* The world has the one clock and the one event queue of a run. A run has three phases:
  *
- *     faults:   until schedule->end, clients ask and steps happen
- *     healing:  no fault is left, every node that may run is started; one more write must succeed
- *               and everybody must agree within LIVENESS of virtual time
- *     the end:  the oracle's last look
+ *     faults     until schedule->end, clients send operations and the steps happen
+ *     liveness   all faults end and every node that may run is started; within LIVENESS of
+ *                virtual time one more write must succeed, and all voters must apply it
+ *     end        the oracles make their final checks
  *
- * Invariant: time never goes back, and what happens at one moment happens in the order in which it
- * was decided. */
+ * Invariant: time never goes back, and events of the same time run in the order in which they were
+ * queued. */
 #include "sim.h"
 
 #include <stdarg.h>
@@ -108,7 +108,7 @@ static void happen(struct world *w, struct event *e)
 {
     struct node *n = e->node;
     if (n != NULL && e->boot != 0 && (e->boot != n->boot || n->state != NODE_UP)) {
-        return; /* of another life */
+        return; /* The event belongs to a process that has ended. */
     }
     if (n != NULL && node_free(n) > w->now) {
         e->at = node_free(n);
@@ -187,7 +187,7 @@ static void make_node(struct world *w, unsigned i)
 
 static const struct node *not_converged(const struct world *w);
 
-/* It will not be back, or may not count yet for those that have not forgotten anything. */
+/* Returns true if the node is gone for good, or cannot yet count towards a majority. */
 static bool is_missing(const struct node *n)
 {
     bool votes =
@@ -197,8 +197,8 @@ static bool is_missing(const struct node *n)
            ((n->emptied || n->w->mixed || n->w->empty_majority) && !votes);
 }
 
-/* Removals may leave a cluster whose majority has lost its disks: within the budget when the disks were
- * lost, and nobody's fault. The longest log says who counts. */
+/* Returns true if the cluster has no majority left. Removals can cause that although the disks were
+ * lost within the budget, which is no defect. The longest log decides who the voters are. */
 static bool majority_is_broken(const struct world *w)
 {
     const struct raft *best = NULL;
@@ -218,7 +218,7 @@ static bool majority_is_broken(const struct world *w)
     return broken > 0 && 2 * (voters - broken) <= voters;
 }
 
-/* Then no log is open that could say who counts. */
+/* Returns true if all nodes are missing, in which case no open log can name the voters. */
 static bool all_are_missing(const struct world *w)
 {
     unsigned missing = 0;
@@ -229,7 +229,7 @@ static bool all_are_missing(const struct world *w)
     return missing == w->n && w->schedule->beyond;
 }
 
-/* No fault is left. A write is acknowledged, and everybody has applied it. */
+/* Ends all faults, and waits until a write is acknowledged and every voter has applied it. */
 static void heal_and_converge(struct world *w)
 {
     vtime limit = w->now + LIVENESS;
@@ -238,7 +238,7 @@ static void heal_and_converge(struct world *w)
     world_heal(w);
     while (!w->over && w->now < limit) {
         run_until(w, w->now + LOOK);
-        world_mend_engines(w); /* a fault from before may have been found only now */
+        world_mend_engines(w); /* An earlier fault may have been detected only now. */
         if (w->last_ok != NULL && not_converged(w) == NULL) {
             w->count.healing_ms = (w->now - began) / MS;
             return;
@@ -260,7 +260,7 @@ static void heal_and_converge(struct world *w)
     }
 }
 
-/* A voter that runs and has not applied the last write, or NULL. */
+/* Returns a voter that should have applied the last write and has not, or NULL. */
 static const struct node *not_converged(const struct world *w)
 {
     const struct node *leader = world_leader((struct world *)(uintptr_t)w);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The classes of cases. Damage at rest needs a log to damage: an original is used for
- * ORIGINAL_CASES cases in a row, because making one costs more than judging one. */
+/* This file runs the cases of each class. Damage at rest needs a log to damage. One original log
+ * serves ORIGINAL_CASES cases in a row, because making it costs more than judging a case. */
 #include "wal_case.h"
 
 #include "dump.h"
@@ -31,14 +31,14 @@ static int lose(struct case_run *c, const char *why)
 
 /* ---- crashes ---- */
 
-/* One log over several lives. At every event of its disk copies of it crash, in several ways, and
- * are judged; at one of them the next life begins. */
+/* A trace follows one log through several processes, each called a life. At the disk's events,
+ * copies of it crash in various ways and are judged. The next life begins from one such event. */
 struct trace
 {
     struct case_run *run;
     uint64_t random;
     struct life life;
-    unsigned density; /* of 16 events this many are judged */
+    unsigned density; /* This many of 16 events are judged. */
     uint64_t events, fork_at;
     struct sim_disk *next_disk;
     struct model *next_model;
@@ -87,7 +87,7 @@ static void on_event(void *user, const struct sim_event *event)
     }
 }
 
-/* Errors of the disk that are reported as such: they must look like a crash afterwards. */
+/* Plans a disk error that is reported. Afterwards the log must look as it would after a crash. */
 static void plan_errors(struct trace *t)
 {
     static const struct
@@ -130,7 +130,7 @@ static int trace_life(struct trace *t, bool last, bool errors)
     if (rc == 0) {
         rc = workload_run(l);
     } else if (l->why[0] == '\0') {
-        rc = 0; /* an error of the disk, as planned */
+        rc = 0; /* The open has failed on the planned disk error. */
     }
     t->run->steps_made += l->lived;
     sim_disk_watch(l->disk, NULL, NULL);
@@ -158,7 +158,7 @@ static void reincarnate(struct trace *t)
     }
 }
 
-/* Runs a log's lives and leaves it in t->life.disk, not in use. */
+/* Runs all lives of a log, and leaves it, not open, in t->life.disk. */
 static int trace_run(struct trace *t, bool may_fail)
 {
     t->life.disk = sim_disk_new(sim_random(&t->random));
@@ -219,7 +219,7 @@ static int make_original(struct case_run *c, uint64_t key)
     return rc;
 }
 
-/* For the corpus of a fuzzer: a byte of flags, then the directory. */
+/* Writes an input for the fuzzer's corpus: a byte of flags, and then the dump of the directory. */
 static void export_dump(const struct sim_disk *disk, const char *path)
 {
     size_t len;
@@ -239,7 +239,7 @@ static int run_faults(struct case_run *c, size_t n)
     struct fault faults[2];
     if ((c->original == NULL || c->original->key != key || c->print) &&
         make_original(c, key) != 0) {
-        return -1; /* the log could not even be made */
+        return -1; /* The original log could not be made. */
     }
     const struct model *m = &c->original->model;
     struct sim_disk *disk = sim_disk_clone(c->original->disk, sim_random(&random));
@@ -269,7 +269,7 @@ static int run_faults(struct case_run *c, size_t n)
 
 /* ---- stale blocks ---- */
 
-/* Lives on until a new segment has @batches batches; its name goes to @file. */
+/* Appends until a new segment has @batches batches, and stores that segment's name in @file. */
 static int live_on(struct life *l, unsigned batches, char *file)
 {
     char first[WAL_NAME_MAX] = "";
@@ -287,7 +287,8 @@ static int live_on(struct life *l, unsigned batches, char *file)
     return rc;
 }
 
-/* The batches of @old from @end on are in the file again, as if the zeros over them were lost. */
+/* Copies the batches of @old from @end on into @file, as if the zeros over them were lost. Returns
+ * true if there were any. */
 static bool reappear(struct sim_disk *disk, const struct sim_disk *old, const struct model *m,
                      const char *file, uint64_t end)
 {
@@ -296,7 +297,7 @@ static bool reappear(struct sim_disk *disk, const struct sim_disk *old, const st
     const uint8_t *stale = sim_file(old, file, &old_size);
     bool any = false;
     if (data == NULL || stale == NULL || memcmp(data, stale, WAL_SECTOR) == 0) {
-        return false; /* a spare that was there before the two parted */
+        return false; /* The file is missing, or is a spare segment from before the fork. */
     }
     for (uint32_t i = 0; i < m->n_batches; i++) {
         const struct model_batch *b = &m->batches[i];
@@ -309,13 +310,13 @@ static bool reappear(struct sim_disk *disk, const struct sim_disk *old, const st
     return any;
 }
 
-/* Two futures of one log; a segment that both have made holds, in one of them, blocks of the other:
- * a disk that lost the zeros over blocks that were in use before. */
+/* Forks a log, and puts blocks of one fork into a segment that both have created. This imitates a
+ * disk that has lost the zeros over blocks that were in use before. */
 static int run_stale(struct case_run *c)
 {
     uint64_t random = sim_fork(c->seed ^ 0x57a1e, c->number);
     if (make_original(c, UINT64_MAX / 2 + c->number / 8) != 0) {
-        return -1; /* the log could not even be made */
+        return -1; /* The original log could not be made. */
     }
     struct model *models = malloc(2 * sizeof *models);
     RGUARD_ASSERT(models != NULL);
@@ -356,7 +357,7 @@ static int run_stale(struct case_run *c)
     return rc == 0 ? 0 : lose(c, why);
 }
 
-/* ---- rot under a log in use ---- */
+/* ---- damage to a log in use ---- */
 
 static int run_scrub(struct case_run *c)
 {
@@ -364,7 +365,7 @@ static int run_scrub(struct case_run *c)
     uint64_t key = UINT64_MAX / 4 + c->number / ORIGINAL_CASES;
     if ((c->original == NULL || c->original->key != key || c->print) &&
         make_original(c, key) != 0) {
-        return -1; /* the log could not even be made */
+        return -1; /* The original log could not be made. */
     }
     struct model *m = malloc(sizeof *m);
     RGUARD_ASSERT(m != NULL);

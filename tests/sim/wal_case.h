@@ -4,15 +4,20 @@
 
 #include "wal_check.h"
 
-/* The cases of the oracle. A class and a number say everything about one: with the same seed it
- * does the same again, in whatever process and order. */
+/* This header declares the cases of rguard-wal-oracle. A seed, a class and a number determine a
+ * case, in whatever process and order it runs. */
 
 #define CASE_CLASSES(X)                                                                   \
-    X(CASE_CRASH, "crash")   /* a log's lives, with a power failure at every operation */ \
-    X(CASE_SINGLE, "single") /* one fault at rest */                                      \
-    X(CASE_DOUBLE, "double") /* two */                                                    \
-    X(CASE_STALE, "stale")   /* blocks of an earlier epoch behind the end */              \
-    X(CASE_SCRUB, "scrub")   /* one fault under a log that is in use */
+    /* The power fails at the operations of a log, over several restarts. */                       \
+    X(CASE_CRASH, "crash") \
+    /* One fault damages a log at rest. */                                                         \
+    X(CASE_SINGLE, "single")                                      \
+    /* Two faults damage a log at rest. */                                                         \
+    X(CASE_DOUBLE, "double")                                                    \
+    /* Stale blocks lie behind the end of a log. */                                                \
+    X(CASE_STALE, "stale")              \
+    /* One fault damages a log that is in use. */                                                  \
+    X(CASE_SCRUB, "scrub")
 
 enum case_class {
 #define CASE_ENUM(name, text) name,
@@ -28,18 +33,19 @@ struct case_run
     uint64_t seed;
     enum case_class class;
     uint64_t number;
-    bool print;            /* the workload, the log and the faults */
-    unsigned steps;        /* CASE_CRASH: make no more of them; 0: no limit */
-    const char *export_to; /* the damaged directory goes there as a dump */
-    unsigned only_fault;   /* CASE_DOUBLE: 1 or 2, only this one */
+    bool print;            /* The case prints its workload, its log and its faults. */
+    unsigned steps;        /* CASE_CRASH makes at most this many steps; 0 means no limit. */
+    const char *export_to; /* A dump of the damaged directory goes to this file, unless NULL. */
+    unsigned only_fault;   /* If this is 1 or 2, CASE_DOUBLE applies only that fault. */
     struct tally tally;
-    uint64_t crashes;               /* power failures that were judged */
-    unsigned steps_made;            /* CASE_CRASH, until it failed */
-    struct case_original *original; /* kept from one case to the next; case_end() frees it */
+    uint64_t crashes;               /* This counts the power failures that were judged. */
+    unsigned steps_made;            /* CASE_CRASH made this many steps before it failed. */
+    /* The original log is kept from one case to the next; case_end() frees it. */
+    struct case_original *original;
     char why[512];
 };
 
-/* 0, or -1 and c->why. */
+/* Runs one case. Returns 0, or -1 with the reason in c->why. */
 int case_run(struct case_run *c);
 void case_end(struct case_run *c);
 

@@ -1,18 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The properties. With `evidence` the number of batches that what was left intact proves to have
- * been acknowledged, `first hit` the lowest damaged batch:
+/* This file checks how a log opens after a crash or damage. The evidence is the number of batches
+ * that the intact remains prove to have been acknowledged. A batch is hit if a fault has changed
+ * it.
  *
- *     opened    in some state k: every record of it reads back as it was appended
- *               k >= everything acknowledged, unless
- *                   batch k + 1 was hit, nothing intact proves more than k, what is damaged is zero
- *                   now as a tear leaves it, and TORN_TAIL says so - or nothing at all is left of it
- *               the high-water mark counts as proof, and a batch that was cut off is never excused
- *     refused   not one byte has changed
- *               something was hit that matters
- *               with one batch hit: the verdict is right, the place is in that batch, and the range
- *               is exactly its records
- *     votes     never older than what was acknowledged, unless both copies of it are gone and one was
- *               replaced by a valid older one */
+ *     If the log opens, it is in some state k of the model:
+ *       - Every record of that state reads back as it was appended.
+ *       - The state has everything acknowledged. The exception is that batch k + 1 was hit,
+ *         nothing intact proves more than k, and either the damage is zeros, as a torn write
+ *         leaves, and the verdict is TORN_TAIL, or nothing at all is left of the batch.
+ *       - The high-water mark counts as proof, and a batch that was cut off is never excused.
+ *     If the log is refused:
+ *       - Not one byte has changed, and something that matters was hit.
+ *       - If one batch was hit, the verdict is right, the offset is in that batch, and the range
+ *         is exactly its records.
+ *     Term and vote are never older than what was acknowledged, unless both copies are gone and
+ *     one was replaced by a valid older one.
+ */
 #include "wal_check.h"
 
 #include "wal_repair.h"
@@ -24,7 +27,7 @@
 
 struct opened
 {
-    rguard_wal *wal; /* NULL: refused */
+    rguard_wal *wal; /* This is NULL if the log was refused. */
     int rc;
     struct rguard_wal_report report;
 };
@@ -62,7 +65,7 @@ static int wrong(char *why, size_t len, const struct opened *o, const char *what
 
 /* ---- crashes ---- */
 
-/* Read-only looks at the log as it is. */
+/* A read-only open must not change the disk. */
 static int check_untouched(struct sim_disk *disk, uint64_t random, char *why, size_t why_len)
 {
     struct opened o;
@@ -79,7 +82,7 @@ static void feed(void *user, const struct sim_event *event)
     model_event(user, event);
 }
 
-/* Goes on with a recovered log, as its owner would. */
+/* A recovered log must take appends, close, and open again. */
 static int check_usable(struct sim_disk *disk, const struct model *m, uint64_t random, char *why,
                         size_t why_len)
 {
@@ -164,8 +167,8 @@ int check_stale(struct sim_disk *disk, const struct model *m, uint64_t random, s
 
 /* ---- damage at rest ---- */
 
-/* What is left of a damaged batch: anything; and the header and the array that say which of its
- * sectors are rotten. */
+/* These flags say what is left of a damaged batch: any byte at all, and the header with the
+ * checksums that show which of its sectors are corrupt. */
 enum { SOMETHING_LEFT = 1, CRCS_LEFT = 2 };
 
 static uint8_t left_of(const struct sim_disk *disk, const struct model_batch *b)
@@ -186,10 +189,10 @@ static uint8_t left_of(const struct sim_disk *disk, const struct model_batch *b)
                      (crcs ? CRCS_LEFT : 0));
 }
 
-/* Both copies of the newest generation are gone, and in the place of one there is a valid one of an
- * older generation. Then the other may as well have been of that older one, and one bad copy is no
- * reason to refuse. With one fault both must have been replaced: a slot that lies in another one's
- * place says what it is. */
+/* Returns true if the faults excuse an older vote: both copies of the newest generation are gone,
+ * and a valid older one has replaced one of them. The other may then have been of that older
+ * generation too, and one bad copy is no reason to refuse. A single fault must have replaced both,
+ * because a slot that lies in another slot's place shows that. */
 static bool votes_rolled_back(const struct sim_disk *disk, const struct model *m,
                               const struct damage *d, size_t n)
 {
@@ -208,7 +211,7 @@ static bool votes_rolled_back(const struct sim_disk *disk, const struct model *m
     return old >= (n > 1 ? 1 : 2);
 }
 
-/* NULL: the log may be in state @k. */
+/* Returns NULL if the damaged log may be in state @k, or else the reason why not. */
 static const char *judge_state(const struct model *m, const struct damage *d,
                                const struct opened *o, const uint8_t *left, uint32_t k)
 {
@@ -224,8 +227,8 @@ static const char *judge_state(const struct model *m, const struct damage *d,
     if (d->cut[k]) {
         return "LOST: a file is cut short, and that is not reported";
     }
-    /* What comes from a file that is not in use, is gone, or has lost its header is of an earlier
-     * epoch, as far as anybody can tell: stale, like what a lost write leaves. */
+    /* Blocks from a file that is unused, gone or without its header cannot be told from stale ones,
+     * such as a lost write leaves. */
     bool stale = d->moved && (d->files || d->headers_hit || d->unused_files);
     if (stale) {
         return NULL;
@@ -248,13 +251,13 @@ static int judge_opened(const struct model *m, const struct damage *d, struct op
         return -1;
     }
     if (o->report.created && d->files) {
-        tally->losses++; /* meta and every record are gone as if they had never been */
+        tally->losses++; /* The metadata and all records are gone without a trace. */
         return 0;
     }
     if (!model_vote_ok(m, o->wal, m->metas.acked) && !old_votes) {
         return wrong(why, why_len, o, "an older vote came back");
     }
-    /* Other batches may have left the same log behind; any of them is an explanation. */
+    /* Earlier states may have the same records. It is enough that one of them is allowed. */
     uint32_t state = (uint32_t)k;
     const char *what = judge_state(m, d, o, lefts, state);
     while (what != NULL && state > 0) {
@@ -270,7 +273,7 @@ static int judge_opened(const struct model *m, const struct damage *d, struct op
     return 0;
 }
 
-/* One batch was hit and nothing else. */
+/* Checks the report of a refused log in which one batch was hit, and nothing else. */
 static int judge_exact(const struct model *m, const struct damage *d, const struct opened *o,
                        char *why, size_t why_len)
 {
@@ -283,7 +286,7 @@ static int judge_exact(const struct model *m, const struct damage *d, const stru
     }
     bool inside = strcmp(r->file, b->file) == 0 && r->offset >= b->offset &&
                   r->offset < b->offset + b->length;
-    /* The first of a segment, with nothing behind it, is missing where its predecessor ends. */
+    /* A segment's first batch, with nothing behind it, is reported where its predecessor ends. */
     const struct model_batch *before = d->first_hit > 1 ? b - 1 : NULL;
     bool missing = d->first_hit == m->durable && before != NULL &&
                    strcmp(r->file, before->file) == 0 &&
@@ -292,9 +295,10 @@ static int judge_exact(const struct model *m, const struct damage *d, const stru
         return wrong(why, why_len, o, "the place is not in the damaged batch");
     }
     if (r->verdict == RGUARD_WAL_UNREADABLE) {
-        return 0; /* the device said where; no more is known */
+        return 0; /* The device has named the offset, and no more is known. */
     }
-    /* Known from the batch's own header or from its successor; else where it begins, at most. */
+    /* The range is known from the batch's header or its successor. Otherwise at most its start
+     * is. */
     bool known = d->first_hit < m->durable || !d->headers[d->first_hit - 1];
     bool exact = r->damage_first_index == b->first && r->damage_last_index == b->last;
     uint64_t first = b->first > r->base_index ? b->first : r->base_index + 1;

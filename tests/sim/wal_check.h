@@ -5,32 +5,33 @@
 #include "wal_fault.h"
 #include "wal_workload.h"
 
-/* What recovery must and must not do. Everything returns 0, or -1 and @why. */
+/* These functions check what recovery must and must not do. Each returns 0, or -1 with the reason
+ * in @why. */
 
 #define CHECK_VERDICTS 7u
 
 struct tally
 {
-    uint64_t verdicts[CHECK_VERDICTS]; /* of opens that were judged */
+    uint64_t verdicts[CHECK_VERDICTS]; /* This counts the judged opens by verdict. */
     uint64_t opens;
-    uint64_t repaired; /* damaged logs that were whole again with a peer's records */
-    uint64_t closed;   /* ... that cannot be opened with their damage */
-    uint64_t losses;   /* acknowledged, lost and reported: nothing else was left to know it by */
+    uint64_t repaired; /* This counts the damaged logs that a peer's records have repaired. */
+    uint64_t closed;   /* This counts the damaged logs that could not be opened or repaired. */
+    /* This counts the losses of acknowledged data that nothing intact could prove. */
+    uint64_t losses;
 };
 
-/* A log after a power failure, and perhaps after errors that were reported: it opens, as
- * CLEAN_END or TORN_TAIL, in a state that has everything acknowledged; term and vote do not go
- * back; opened read-only it does not change. @disk is used up. With probability 1/8 it is also
- * used, closed and opened again. */
+/* Checks a log after a power failure, and perhaps after reported errors. It must open as CLEAN_END
+ * or TORN_TAIL with everything acknowledged, term and vote must not go back, and a read-only open
+ * must change nothing. One log in 8 is also used, closed and reopened. The check changes @disk. */
 int check_crash(struct sim_disk *disk, const struct model *m, uint64_t random, struct tally *tally,
                 char *why, size_t why_len);
 
-/* A log that was damaged at rest by @n faults; @before is what it was. */
+/* Checks the log @after, which @n faults have damaged at rest. @before is the undamaged disk. */
 int check_damage(const struct sim_disk *before, struct sim_disk *after, const struct model *m,
                  const struct fault *faults, size_t n, uint64_t random, struct tally *tally,
                  char *why, size_t why_len);
 
-/* A healthy log behind whose end blocks of an earlier epoch lie: they do not matter. */
+/* Checks that an intact log ignores the stale blocks behind its end. */
 int check_stale(struct sim_disk *disk, const struct model *m, uint64_t random, struct tally *tally,
                 char *why, size_t why_len);
 

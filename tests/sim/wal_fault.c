@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Faults at rest, and what they have hit. Which batch a fault hits is not taken from the fault but
- * from the bytes: what did not change did not happen. */
+/* This file damages a log at rest, and works out what was hit. It does that by comparing bytes, so
+ * a fault that changes nothing counts as none. */
 #include "wal_fault.h"
 
 #include <raftguard/testing.h>
@@ -26,7 +26,7 @@ static const char *any_file(const struct sim_disk *disk, uint64_t *random)
     return sim_file_name(disk, sim_below(random, files(disk)));
 }
 
-/* A durable batch that is still on the disk, the last ones more often than the others. */
+/* Picks a durable batch that is still on the disk, preferring the last ones. It may return NULL. */
 static const struct model_batch *any_batch(const struct sim_disk *disk, const struct model *m,
                                            uint64_t *random)
 {
@@ -51,7 +51,7 @@ static void whole_batch(struct fault *f, const struct model_batch *b)
     f->len = b->length;
 }
 
-/* A place of @len bytes: mostly in a batch, else in meta, a segment header or anywhere. */
+/* Aims @f at @len bytes: mostly in a batch, else in the metadata, a segment header or anywhere. */
 static void any_place(const struct sim_disk *disk, const struct model *m, struct fault *f,
                       uint64_t len, uint64_t align)
 {
@@ -68,7 +68,8 @@ static void any_place(const struct sim_disk *disk, const struct model *m, struct
     uint64_t from = 0, room = size;
     if (dice >= 1 && dice < 8 && b != NULL) {
         from = b->offset;
-        room = sim_below(&f->random, 2) == 0 ? 512 : b->length; /* its header, or any part */
+        /* Aim at the batch's header, or at any part of it. */
+        room = sim_below(&f->random, 2) == 0 ? 512 : b->length;
     } else if (dice == 9) {
         room = size < SECTOR ? size : SECTOR;
     }
@@ -79,7 +80,7 @@ static void any_place(const struct sim_disk *disk, const struct model *m, struct
 
 struct fault fault_random(const struct sim_disk *disk, const struct model *m, uint64_t *random)
 {
-    /* Often the rot that is most likely to be taken for something else. */
+    /* The weights favour the damage that is most easily taken for something else. */
     static const uint8_t weights[FAULT_KIND_COUNT] = {12, 8, 10, 12, 8, 10, 12,
                                                       8,  4, 4,  4,  3, 2,  3};
     struct fault f = {.random = sim_random(random)};
@@ -114,7 +115,7 @@ struct fault fault_random(const struct sim_disk *disk, const struct model *m, ui
     return f;
 }
 
-/* What the place of the write held before it: zeros, or for a slot the generation before last. */
+/* Restores what was there before a write: zeros, or an older generation of a metadata slot. */
 static void undo_write(uint8_t *data, const struct fault *f, const struct model *m)
 {
     memset(data + f->offset, 0, f->len);
@@ -165,7 +166,7 @@ void fault_apply(struct sim_disk *disk, const struct model *m, const struct faul
     uint64_t random = f->random;
     uint8_t *data = sim_file(disk, f->file, &size);
     if (data == NULL || f->offset + f->len > size) {
-        return; /* an earlier fault has removed it */
+        return; /* An earlier fault has removed the target. */
     }
     switch (f->kind) {
         case FAULT_BIT:
@@ -272,7 +273,7 @@ static void hit_sector(struct damage *d, const struct model *m, const char *file
         }
     }
     if (offset + WAL_BLOCK >= size) {
-        d->headers_hit = true; /* its copy in the last block */
+        d->headers_hit = true; /* The last block holds the copy of the header. */
     } else {
         d->beyond = true;
     }
@@ -297,14 +298,14 @@ static void compare_file(struct damage *d, const struct model *m, const char *fi
     }
 }
 
-/* What untouched batches, slots and high-water marks prove. */
+/* Returns how many batches the untouched batches, slots and high-water marks prove acknowledged. */
 static uint32_t evidence(const struct sim_disk *before, const struct model *m,
                          const struct damage *d)
 {
     uint32_t most = 0;
     for (uint32_t i = 0; i < m->durable; i++) {
         if (!d->hit[i] && sim_file(before, m->batches[i].file, NULL) != NULL) {
-            most = i; /* all before it */
+            most = i; /* An intact batch proves all batches before it. */
         }
     }
     for (uint32_t i = 0; i <= m->metas.acked; i++) {

@@ -4,7 +4,7 @@
 
 #include "wal_model.h"
 
-/* Damage to a log at rest: what a disk does to bytes that were written well. */
+/* These faults damage a log at rest, after its bytes were written correctly. */
 
 #define FAULT_KINDS(X)                                                     \
     X(FAULT_BIT, "one bit flipped")                                        \
@@ -34,7 +34,7 @@ struct fault
     enum fault_kind kind;
     char file[WAL_NAME_MAX];
     uint64_t offset, len;
-    char file2[WAL_NAME_MAX]; /* the other place */
+    char file2[WAL_NAME_MAX]; /* A fault that moves or copies data has its second place here. */
     uint64_t offset2;
     uint64_t random;
 };
@@ -43,25 +43,26 @@ struct fault fault_random(const struct sim_disk *disk, const struct model *m, ui
 void fault_apply(struct sim_disk *disk, const struct model *m, const struct fault *f);
 void fault_print(const struct fault *f);
 
-/* What damage has changed, by comparing the disk before and after it. */
+/* This struct says what the faults have changed, found by comparing the disk before and after. */
 struct damage
 {
-    uint32_t first_hit; /* batch ordinal, 1-based; 0: none */
-    uint32_t hits;      /* durable batches with a changed sector */
-    uint32_t evidence;  /* batches that untouched ones and metadata prove to be acknowledged */
+    uint32_t first_hit; /* This numbers the first batch that was hit, from 1; 0 means none. */
+    uint32_t hits;      /* This counts the durable batches with a changed sector. */
+    uint32_t evidence;  /* Untouched batches and metadata prove this many batches acknowledged. */
     uint32_t slots_hit;
     bool slot_hit[WAL_META_SLOTS];
     bool marks_hit;   /* A high-water mark has changed. */
-    bool headers_hit; /* of segments */
-    bool beyond;      /* places of segments where no durable batch is */
-    bool files;       /* appeared, disappeared, or changed in size */
+    bool headers_hit; /* A segment header has changed. */
+    bool beyond;      /* A segment has changed outside its durable batches. */
+    bool files;       /* A file has appeared, disappeared or changed its size. */
     bool hit[MODEL_BATCHES];
-    bool headers[MODEL_BATCHES]; /* the first sector of it has changed */
-    bool rotten[MODEL_BATCHES];  /* something in it changed to anything but zeros */
-    bool cut[MODEL_BATCHES];     /* Its file still has a header, and ends before the batch does. */
+    bool headers[MODEL_BATCHES]; /* The batch's first sector has changed. */
+    bool rotten[MODEL_BATCHES];  /* Part of the batch has changed to something other than zeros. */
+    /* The batch's file still has a header, and ends before the batch does. */
+    bool cut[MODEL_BATCHES];
     bool unreadable;
-    bool unused_files; /* segments that wait to be recycled */
-    bool moved;        /* contents of one place came to another */
+    bool unused_files; /* Some segments are waiting to be recycled. */
+    bool moved;        /* A fault has put the contents of one place into another. */
 };
 void damage_assess(const struct sim_disk *before, const struct sim_disk *after,
                    const struct model *m, const struct fault *faults, size_t n, struct damage *d);

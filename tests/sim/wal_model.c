@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The model of a log. It reads the headers of what is written, because they say how the log was cut
- * into batches; whether they are found again is what the oracle asks. */
+/* This file is the model of a log. It reads the headers of what is written, because they show how
+ * the records were divided into batches. The oracle then checks that recovery finds them again. */
 #include "wal_model.h"
 
 #include <raftguard/crc32c.h>
@@ -15,7 +15,7 @@ void model_init(struct model *m)
 {
     memset(m, 0, sizeof *m);
     m->term = 1;
-    m->metas.n = 1; /* what creation writes: no term, no vote */
+    m->metas.n = 1; /* A new log has one generation of metadata, without term or vote. */
     m->metas.v[0].durable = 2;
     m->metas.v[0].meta.generation = 1;
 }
@@ -45,14 +45,14 @@ static void adopt_meta(struct model *m, const struct wal_meta *meta, uint32_t n)
 
 void model_adopt(struct model *m, uint32_t k, const rguard_wal *w)
 {
-    /* A MARK or CLOSE in flight may be lost without a difference. */
+    /* The loss of a MARK or CLOSE in flight makes no difference to the records. */
     if (k > m->durable && model_same(m, k, k - 1) && !present(&m->batches[k - 1], w)) {
         k--;
     }
-    /* What recovery has written behind state k does not change it. */
+    /* The batches that recovery has written after state k do not change that state. */
     uint32_t n = k, records = k == 0 ? 0 : m->batches[k - 1].records;
     for (uint32_t i = k; i < m->n_batches; i++) {
-        /* An earlier recovery may have been cut short, and its batch lost or written over. */
+        /* An earlier recovery may have been interrupted, and its batch lost or overwritten. */
         bool again = i + 1 < m->n_batches && m->batches[i + 1].lsn == m->batches[i].lsn;
         if (m->batches[i].records == UINT32_MAX && present(&m->batches[i], w) && !again) {
             m->batches[n] = m->batches[i];
@@ -72,7 +72,7 @@ static void adopt_meta(struct model *m, const struct wal_meta *meta, uint32_t n)
     while (i > 0 && m->metas.v[i - 1].meta.generation != meta->generation) {
         i--;
     }
-    if (i == 0) { /* recovery has written it, and nobody was watching */
+    if (i == 0) { /* Recovery has written this generation while the model was not observing. */
         RGUARD_ASSERT(m->metas.n < MODEL_METAS);
         i = ++m->metas.n;
         m->metas.v[i - 1] = (struct model_meta){*meta, 2, 0};
@@ -108,7 +108,7 @@ static void batch_started(struct model *m, const struct sim_event *e,
     m->n_batches++;
     b->records = m->written_records;
     if (m->recovering) {
-        b->records = UINT32_MAX; /* see model_adopt() */
+        b->records = UINT32_MAX; /* This marks a batch of recovery for model_adopt(). */
         return;
     }
     if (h->type == WAL_DATA) {
@@ -135,7 +135,7 @@ static void meta_started(struct model *m, const struct wal_meta *meta)
 {
     struct model_metas *all = &m->metas;
     if (all->v[all->n - 1].meta.generation == meta->generation) {
-        return; /* the second slot */
+        return; /* This is the second copy of the same generation. */
     }
     RGUARD_ASSERT(all->n < MODEL_METAS);
     all->v[all->n++] = (struct model_meta){*meta, 0, meta->clean != 0 ? m->durable : m->acked};
@@ -174,7 +174,7 @@ void model_event(struct model *m, const struct sim_event *e)
     } else if (rguard__wal_segment_parse(e->file) != 0 && e->offset > 0) {
         memcpy(&h, e->buf, sizeof h);
         if (h.magic != WAL_BATCH_MAGIC) {
-            return; /* a copy of the segment's header */
+            return; /* This is a copy of the segment's header. */
         }
         if (!e->done) {
             batch_started(m, e, &h);
@@ -190,7 +190,7 @@ void model_contents(const struct model *m, uint32_t serial, uint8_t *buf)
 {
     const struct model_record *r = &m->records[serial];
     if (serial % 7 == 3) {
-        memset(buf, 0, r->len); /* data that looks like nothing at all */
+        memset(buf, 0, r->len); /* Some records are all zeros, like unwritten space. */
         return;
     }
     uint64_t state = sim_fork(r->index, serial ^ r->term << 32);
@@ -260,14 +260,15 @@ uint32_t model_high_water(const struct model *m)
 uint32_t model_floor(const struct model *m)
 {
     if (m->acked_records > 0 && m->records[m->acked_records - 1].batch == 0) {
-        return m->n_batches + 1; /* acknowledged before it was written: no state has it */
+        /* No state has a record that was acknowledged before it was written. */
+        return m->n_batches + 1;
     }
     return m->acked;
 }
 
 /* ---- what is there ---- */
 
-/* Everything but the contents. */
+/* Returns true if the log matches state @k in everything but the records' contents. */
 static bool same_shape(const struct model *m, rguard_wal *w, uint32_t k)
 {
     const struct model_log *log = model_log(m, k);

@@ -6,12 +6,12 @@
 #include "random.h"
 #include "wal/repair/repair.h"
 
-/* What a log must hold: a model that watches the calls of its owner and the writes to its disk, and
- * knows nothing of how recovery works.
+/* The model says what a log must hold. It observes the calls of the log's owner and the writes to
+ * its disk, and knows nothing of how recovery works.
  *
- * The log after each batch is a state; batches[k - 1].after is state k, state 0 is the empty log.
- * `acked` batches have been acknowledged, n_batches were started. After a crash a log must be in
- * one of the states acked .. n_batches. */
+ * The log after each batch is a state: batches[k - 1].after is state k, and state 0 is the empty
+ * log. `acked` batches have been acknowledged, and n_batches were started. After a crash the log
+ * must be in one of the states from acked to n_batches. */
 
 #define MODEL_RECORDS 1024u
 #define MODEL_INDEXES 512u
@@ -22,14 +22,15 @@ struct model_record
 {
     uint64_t index, term;
     uint32_t type, len, crc;
-    uint32_t batch; /* state from which on it is in the log; 0: not yet */
+    uint32_t batch; /* The record is in the log from this state on; 0 means not yet. */
 };
 
 struct model_log
 {
-    uint64_t base, last;            /* records base + 1 .. last, if nothing was pruned */
-    uint64_t base_term;             /* of a RESET */
-    uint16_t serial[MODEL_INDEXES]; /* of the record at an index */
+    /* The log has the records base + 1 to last, unless a prefix was removed. */
+    uint64_t base, last;
+    uint64_t base_term;             /* This is the term that a RESET has given to base. */
+    uint16_t serial[MODEL_INDEXES]; /* This maps an index to its position in model.records. */
 };
 
 struct model_batch
@@ -37,16 +38,16 @@ struct model_batch
     char file[WAL_NAME_MAX];
     uint64_t offset, lsn;
     uint32_t length, type;
-    uint64_t first, last; /* DATA */
-    uint32_t records;     /* model records that exist up to here */
+    uint64_t first, last; /* A DATA batch has the records with these indexes. */
+    uint32_t records;     /* This many model records were written up to and including this batch. */
     struct model_log after;
 };
 
 struct model_meta
 {
     struct wal_meta meta;
-    uint32_t durable; /* slots */
-    uint32_t acked;   /* batches that were acknowledged when it was written */
+    uint32_t durable; /* This many of the two copies are durable. */
+    uint32_t acked;   /* This many batches were acknowledged when the metadata was written. */
 };
 
 struct model
@@ -56,49 +57,51 @@ struct model
     struct model_batch batches[MODEL_BATCHES];
     uint32_t n_batches, durable, acked;
     uint32_t marked;        /* The high-water mark has had the time to cover so many batches. */
-    uint32_t acked_records; /* serials below have been acknowledged */
+    uint32_t acked_records; /* The records with a lower serial have been acknowledged. */
     struct model_metas
     {
         struct model_meta v[MODEL_METAS];
         uint32_t n, acked;
     } metas;
-    uint64_t base_floor, base_ceiling; /* of prefix truncations: promised, started */
-    bool recovering;                   /* writes are those of an open() */
-    uint64_t term;                     /* of the next record */
-    char broken[160];                  /* the log did something that no log may do */
+    /* These are the highest completed and the highest started prefix truncation. */
+    uint64_t base_floor, base_ceiling;
+    bool recovering;                   /* The current writes are those of an open. */
+    uint64_t term;                     /* The next record gets this term. */
+    char broken[160];                  /* If not empty, this says which rule the log has broken. */
 };
 
 void model_init(struct model *m);
 
-/* Forgets what a crash has taken: state @k is the log, that of @w, and all of it is
- * acknowledged, since an open() has said so. */
+/* Forgets what a crash has taken. The open log @w is in state @k, and all of it counts as
+ * acknowledged, since the open has reported it. */
 void model_adopt(struct model *m, uint32_t k, const rguard_wal *w);
 
-/* Every event of the disk, in order. */
+/* Updates the model. It must get every event of the disk, in order. */
 void model_event(struct model *m, const struct sim_event *event);
 
-/* The next record, not yet appended. Its contents follow from the serial. */
+/* Adds a record that is about to be appended, and returns its serial, which decides its
+ * contents. */
 uint32_t model_record(struct model *m, uint64_t index, uint32_t len);
 void model_contents(const struct model *m, uint32_t serial, uint8_t *buf);
-/* The callback of the append whose last record is @serial. */
+/* Records the acknowledgement of the append whose last record is @serial. */
 void model_ack(struct model *m, uint32_t serial);
 void model_ack_all(struct model *m);
-/* The log has been idle for as long as its high-water mark takes. */
+/* Records that the log has been idle long enough to write its high-water mark. */
 void model_idle(struct model *m);
 /* Returns how many batches the high-water mark must prove: those that it has had the time for, and
  * the first one of the newest segment in which a change was acknowledged. */
 uint32_t model_high_water(const struct model *m);
 
-/* State @k. */
+/* Returns the log in state @k. */
 const struct model_log *model_log(const struct model *m, uint32_t k);
 bool model_same(const struct model *m, uint32_t j, uint32_t k);
-/* The lowest state that has everything that was acknowledged. */
+/* Returns the lowest state that has everything that was acknowledged. */
 uint32_t model_floor(const struct model *m);
 
-/* The state that the open log @w is in, searched from the newest down to @low; -1 and @why: none.
- * Reads every record. */
+/* Returns the state that the open log @w is in, searching from the newest down to @low, or -1 with
+ * the reason in @why. It reads every record. */
 int model_find(const struct model *m, rguard_wal *w, uint32_t low, char *why, size_t why_len);
-/* Whether (term, vote) is that of generation @from or later. */
+/* Returns true if the log's term and vote are those of metas.v[@from] or a later generation. */
 bool model_vote_ok(const struct model *m, const rguard_wal *w, uint32_t from);
 
 void model_print(const struct model *m);

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* rguard-wal-oracle: does the log keep what it has promised, whatever the disk does?
+/* rguard-wal-oracle checks that the log keeps its promises, whatever the disk does.
  *
- * Runs cases of five classes in parallel processes, prints what it has seen, and stops at the first
- * case that fails: it is run again with as little as still fails, and told step by step. */
+ * It runs cases of five classes in parallel processes, and prints a tally. It stops at the first
+ * case that fails, shrinks that, and prints it step by step. */
 #include "wal_case.h"
 
 #include <errno.h>
@@ -31,8 +31,8 @@ struct options
 {
     uint64_t seed;
     uint64_t cases[CASE_CLASS_COUNT];
-    int class; /* -1: all */
-    bool one;  /* only case `number` of `class` */
+    int class; /* This is the class of --class, or -1 for all. */
+    bool one;  /* Only the case `number` of `class` runs. */
     uint64_t number;
     unsigned jobs;
     bool verbose;
@@ -40,18 +40,18 @@ struct options
     const char *export_to;
 };
 
-/* What the processes share. */
+/* The worker processes share this struct. */
 struct board
 {
-    _Atomic uint64_t next[CASE_CLASS_COUNT]; /* chunk to take */
+    _Atomic uint64_t next[CASE_CLASS_COUNT]; /* The next chunk of each class starts at this case. */
     _Atomic uint64_t done[CASE_CLASS_COUNT];
     _Atomic uint64_t verdicts[CASE_CLASS_COUNT][CHECK_VERDICTS];
     _Atomic uint64_t losses[CASE_CLASS_COUNT];
     _Atomic uint64_t repaired[CASE_CLASS_COUNT];
     _Atomic uint64_t crashes;
-    _Atomic uint64_t at[MAX_JOBS]; /* class << 56 | number of the case that a process is at */
-    _Atomic uint64_t failures;     /* with --keep-going */
-    _Atomic uint64_t failed;       /* class << 56 | number + 1 of the first failure */
+    _Atomic uint64_t at[MAX_JOBS]; /* Each worker is at this case, given as class << 56 | number. */
+    _Atomic uint64_t failures;     /* This counts the failures under --keep-going. */
+    _Atomic uint64_t failed; /* This is the first failure, as class << 56 | (number + 1), or 0. */
 };
 
 static void usage(FILE *to)
@@ -87,7 +87,7 @@ static void add(struct board *b, const struct case_run *c)
     atomic_fetch_add(&b->crashes, c->crashes);
 }
 
-/* Takes chunk after chunk of a class. */
+/* Runs chunks of one class until none is left or a case has failed. */
 static void work_class(const struct options *o, struct board *b, enum case_class class,
                        unsigned job)
 {
@@ -166,7 +166,7 @@ static void summary(const struct options *o, struct board *b, double seconds)
            atomic_load(&b->crashes), seconds);
 }
 
-/* Runs a failing case again with less and less, then tells the least of it that still fails. */
+/* Shrinks a failing case, and prints the smallest version that still fails. */
 static void explain(const struct options *o, enum case_class class, uint64_t number)
 {
     struct case_run c = {.seed = o->seed, .class = class, .number = number};

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Damaged logs in use. The model is the peer: it has every record of the newest state. */
+/* This file checks the repair of damaged logs. The model acts as the peer, which has every record
+ * of the newest state. */
 #include "wal_repair.h"
 
 #include <raftguard/crc32c.h>
@@ -36,7 +37,8 @@ __attribute__((format(printf, 2, 3))) static int wrong(struct repair *r, const c
     return -1;
 }
 
-/* A lost TRUNC or RESET leaves older records standing, and nobody can know that it was one. */
+/* Returns true if a TRUNC or RESET was hit. That leaves older records standing, and the log cannot
+ * know what the lost batch was. */
 static bool order_lost(const struct repair *r)
 {
     bool lost = false;
@@ -66,7 +68,7 @@ static struct rguard_wal_record record_of(const struct repair *r, const struct m
                                       .data = data};
 }
 
-/* The peer's copy of the record at @index. */
+/* Returns the peer's copy of the record at @index. */
 static struct rguard_wal_record peer(const struct repair *r, uint64_t index, uint8_t *data)
 {
     return record_of(r, newest(r), index, data);
@@ -78,7 +80,7 @@ static uint64_t peer_term(const struct repair *r, uint64_t index)
     return index > log->base ? r->m->records[log->serial[index]].term : log->base_term;
 }
 
-/* Some record that was once appended at its index. */
+/* Returns true if @record was appended at its index at some time. */
 static bool once_appended(const struct repair *r, const struct rguard_wal_record *record)
 {
     bool found = false;
@@ -102,7 +104,7 @@ static int open_damaged(struct repair *r, struct rguard_wal_report *report)
     return rguard__wal_open_disk(mount, &o, &r->wal, report);
 }
 
-/* Every record of a batch that nothing has hit, as long as the log knows of it. */
+/* Every record of an undamaged batch must read back, as far as the log reaches. */
 static int check_intact(struct repair *r)
 {
     static _Thread_local uint8_t want[65536], got[65536];
@@ -136,7 +138,7 @@ static size_t list(const struct repair *r, struct rguard_wal_fault faults[FAULTS
     return n;
 }
 
-/* What is asked for must have been hit: never a record of an intact batch. */
+/* A listed fault must not include a record of an intact batch. */
 static int check_listed(struct repair *r, const struct rguard_wal_fault *f, uint64_t last)
 {
     const struct model_log *log = newest(r);
@@ -150,7 +152,8 @@ static int check_listed(struct repair *r, const struct rguard_wal_fault *f, uint
     return 0;
 }
 
-/* A copy that is not the record must not get in where anybody could know. */
+/* Puts the peer's copy of a record. If the log knows the record's checksum, it must first refuse a
+ * false copy. Returns 1 if the record cannot be put back. */
 static int put(struct repair *r, uint64_t index)
 {
     static _Thread_local uint8_t data[65536];
@@ -159,7 +162,7 @@ static int put(struct repair *r, uint64_t index)
     if (rguard_wal_fault_record(r->wal, index, &known) == 0 && record.len > 0) {
         bool same = known.term == record.term && known.len == record.len && known.crc == record.crc;
         if (!same && order_lost(r)) {
-            return 1; /* an older record, and the peer has another */
+            return 1; /* The log wants an older record, which the peer has replaced. */
         }
         if (!same) {
             return wrong(r, "the identity of record %" PRIu64 " is not what was written", index);
@@ -173,10 +176,10 @@ static int put(struct repair *r, uint64_t index)
     }
     int rc = rguard_wal_repair_put(r->wal, &record, peer_term(r, index - 1), committed);
     if (rc == RGUARD_ENOTSUP || (rc == -EIO && r->d->unreadable)) {
-        return 1; /* a file is missing, or the device is no good */
+        return 1; /* A file is missing, or the device fails. */
     }
     if (order_lost(r) && (rc == RGUARD_ECORRUPT || rc == RGUARD_ECHECKSUM)) {
-        return 1; /* what is left is of records that were void, and it noticed */
+        return 1; /* The log has noticed that the remains belong to truncated records. */
     }
     return rc == 0 || rc == -ENOENT
                ? 0
@@ -184,7 +187,7 @@ static int put(struct repair *r, uint64_t index)
                        rguard_strerror(rc));
 }
 
-/* Puts everything that is asked for. 1: something has been lost that cannot be put back. */
+/* Puts every record that the log asks for. Returns 1 if some loss cannot be repaired. */
 static int put_all(struct repair *r)
 {
     struct rguard_wal_fault faults[FAULTS];
@@ -217,8 +220,8 @@ static void on_event(void *user, const struct sim_event *event)
     }
 }
 
-/* NULL: every record is that of @log. What lies below its base is covered by a snapshot of the same
- * records, if a RESET was lost. */
+/* Returns NULL if every record matches @log, or else what differs at *@index. Records below the
+ * base of @log are skipped: if a RESET was lost, a snapshot covers them. */
 static const char *differs(struct repair *r, const struct model_log *log, uint64_t *index)
 {
     static _Thread_local uint8_t want[65536], got[65536];
@@ -243,8 +246,8 @@ static const char *differs(struct repair *r, const struct model_log *log, uint64
     return NULL;
 }
 
-/* The log that the last batches left behind, all of which were hit and of none of which anything
- * tells: for this log they have never been. */
+/* Returns true if the log is in an earlier state, and all later batches were hit and have left no
+ * evidence. The log cannot know that they existed. */
 static bool never_heard(struct repair *r)
 {
     uint64_t index;
@@ -257,8 +260,8 @@ static bool never_heard(struct repair *r)
     return false;
 }
 
-/* Every record is the newest, and none is missing that can be proved to be acknowledged. A tail of
- * which nothing is known may have ended anywhere behind that. */
+/* Every record must be the newest, and none may be missing that is provably acknowledged. A tail of
+ * which nothing is known may end anywhere after that. */
 static int check_prefix(struct repair *r)
 {
     const struct model_log *log = newest(r);
@@ -291,7 +294,7 @@ static int use_and_close(rguard_wal *wal, const struct rguard_wal_record *more)
     return rguard_wal_close(wal);
 }
 
-/* Whole: it takes an append, and the next open finds all of it. */
+/* A repaired log must take an append, and the next open must find all of it. */
 static int check_whole(struct repair *r, struct tally *tally)
 {
     static const uint8_t zero;
@@ -354,7 +357,8 @@ int check_repair(struct sim_disk *disk, const struct model *m, const struct dama
     r.crash_at = 1 + sim_below(&r.random, 40);
     int rc = once(&r, tally);
     if (rc == 0 && r.crashed != NULL) {
-        /* The power failed in the middle: damage or repair, but nothing else, is what is there. */
+        /* The power has failed during the repair. That must leave only old damage or repaired
+         * data. */
         struct repair again = r;
         again.disk = r.crashed;
         again.crash_at = 0;

@@ -4,9 +4,9 @@
 
 #include "wal_check.h"
 
-/* A damaged log that was refused, opened with its damage: what is intact reads back, what is listed
- * is what was hit, and with the records of a peer it is whole again - also when the power fails in
- * the middle of it. @disk is used up. 0, or -1 and @why. */
+/* Opens a refused log with its damage, and repairs it. Intact records must read back, only damaged
+ * ones may be listed, and a peer's records must make the log intact, even if the power fails during
+ * the repair. The check changes @disk. Returns 0, or -1 with the reason in @why. */
 int check_repair(struct sim_disk *disk, const struct model *m, const struct damage *d,
                  uint64_t random, struct tally *tally, char *why, size_t why_len);
 

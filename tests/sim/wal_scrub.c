@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The scrubber, on a log that is in use. A batch is damaged when it would not be valid at the next
- * open, or when a sector of it cannot be read; then
+/* This file checks the scrubber on a log that is in use. A batch is damaged if it would be invalid
+ * at the next open, or if one of its sectors cannot be read. Then:
  *
- *     it is found in one round, and nothing else is
- *     what is listed lies in it and lists no record but its own, and every record that cannot be
- *     read any more
- *     with the model's records, and no others, the log is whole; so the next round and the next open
- *     say */
+ *     - One pass of the scrubber finds that batch, and nothing else.
+ *     - The listed fault lies in the batch, and names only its records, including every one that
+ *       can no longer be read.
+ *     - The model's records, and no others, repair the log. The next pass and open confirm that.
+ */
 #include "wal_scrub.h"
 
 #include <raftguard/testing.h>
@@ -26,7 +26,7 @@ struct scrubbing
     struct model *m;
     struct fault fault;
     bool damaged[MODEL_BATCHES];
-    bool any; /* of them */
+    bool any; /* At least one batch is damaged. */
     char *why;
     size_t why_len;
 };
@@ -45,7 +45,7 @@ static void feed(void *user, const struct sim_event *event)
     model_event(user, event);
 }
 
-/* A log in use, everything acknowledged. */
+/* Opens the log and appends a few records, all of which are acknowledged. */
 static int begin(struct scrubbing *s)
 {
     struct life *l = &s->life;
@@ -66,7 +66,7 @@ static bool is_damaged(const struct scrubbing *s, const struct model_batch *b)
     size_t size;
     const uint8_t *data = sim_file(s->life.disk, b->file, &size);
     if (g == NULL || b->lsn >= w->acked_lsn) {
-        return false; /* nobody needs it any more, or nobody was told of it yet */
+        return false; /* The batch is no longer needed, or not yet acknowledged. */
     }
     if (f->kind == FAULT_BAD_SECTOR && strcmp(f->file, b->file) == 0 &&
         f->offset + f->len > b->offset && f->offset < b->offset + b->length) {
@@ -85,8 +85,8 @@ static bool is_damaged(const struct scrubbing *s, const struct model_batch *b)
     return !valid;
 }
 
-/* Files that vanish or appear are no rot, one in the making is not at rest, and the scrubber does not
- * look at the metadata. */
+/* Returns true for a fault that the scrubber must find. That excludes files that vanish or appear,
+ * a segment that is still being prepared, and the metadata. */
 static bool is_rot(const struct fault *f, const rguard_wal *w)
 {
     uint64_t sequence = rguard__wal_segment_parse(f->file);
@@ -107,7 +107,7 @@ static void strike(struct scrubbing *s)
     }
 }
 
-/* One round. *found: it says that there is something. */
+/* Runs one pass of the scrubber, and sets *@found if it reports damage. */
 static int scrub(struct scrubbing *s, bool *found)
 {
     int done = 0;
@@ -132,8 +132,8 @@ static uint32_t batch_of(const struct scrubbing *s, uint64_t index)
     return index > log->base && index <= log->last ? s->m->records[log->serial[index]].batch : 0;
 }
 
-/* What is listed is damaged, and is the batch's own. 1: a TRUNC or RESET of which nothing is left; it
- * has no record, and nothing can stand in for it. */
+/* A listed fault must lie in damaged batches, and name only their records. Returns 1 for a TRUNC or
+ * RESET of which nothing is left: it has no record, so no peer can replace it. */
 static int check_fault(struct scrubbing *s, const struct rguard_wal_fault *f)
 {
     bool inside = false, cut = false;
@@ -169,8 +169,8 @@ static size_t list(const struct scrubbing *s, struct rguard_wal_fault faults[FAU
     return n;
 }
 
-/* Every record is what was appended, or cannot be read and is listed; unless it has nothing but zeros
- * in the sector that cannot be read, so that its checksum is good all the same. */
+/* Every record must read back as appended, or be unreadable and listed. The exception is a record
+ * with only zeros in the unreadable sector, whose checksum is good all the same. */
 static int check_records(struct scrubbing *s)
 {
     static _Thread_local uint8_t want[65536], got[65536];
@@ -213,10 +213,10 @@ static int put(struct scrubbing *s, uint64_t index)
             return wrong(s, "another record %" PRIu64 " was not refused: %d", index, rc);
         }
         r.term--;
-    } /* else: it is one of a range of which not all are damaged */
+    } /* Otherwise the record is in a listed range, but not damaged itself. */
     int rc = rguard_wal_repair_put(s->life.wal, &r, 0, 0);
     if (rc == RGUARD_ENOTSUP) {
-        return 1; /* a TRUNC is lost as well: nothing can stand in for that */
+        return 1; /* A TRUNC is lost as well, and no peer can replace that. */
     }
     return rc == 0 || rc == -ENOENT
                ? 0
@@ -240,8 +240,8 @@ static int put_all(struct scrubbing *s)
     return n == 0 || rc != 0 ? rc : wrong(s, "everything was put, and yet: %s", faults[0].text);
 }
 
-/* It was closed, and all is well. What is behind the end is not the scrubber's: a stray block, or a
- * sector that cannot be read. */
+/* The repaired log must close and reopen cleanly. With @strays it is not reopened, because the
+ * scrubber does not cover a stray block or an unreadable sector behind the end. */
 static int check_reopened(struct scrubbing *s, bool strays)
 {
     struct life *l = &s->life;

@@ -4,8 +4,8 @@
 
 #include "wal_check.h"
 
-/* A fault at rest under a log that is in use: @disk holds what a crash has left, @m is its model.
- * Both are used up. */
+/* Damages a log that is in use, and checks the scrubber. @disk holds what a crash has left, and @m
+ * is its model. The check changes both. */
 int check_scrub(struct sim_disk *disk, struct model *m, uint64_t random, bool print,
                 struct tally *tally, char *why, size_t why_len);
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Random use of a log. Whatever the log answers is compared with what its header promises. */
+/* This file uses a log at random, and compares every answer with what wal.h promises. */
 #include "wal_workload.h"
 
 #include <raftguard/crc32c.h>
@@ -13,7 +13,7 @@
 
 #define DATA_BYTES (512u * 1024u)
 
-/* What an append's callback needs to know. */
+/* An append's callback gets this struct as its argument. */
 struct ticket
 {
     struct life *life;
@@ -38,7 +38,7 @@ static void say(const struct life *l, const char *what, uint64_t a, uint64_t b)
 
 struct rguard_wal_options workload_options(const struct life *l)
 {
-    /* No MARK by the clock: the workload asks for them. */
+    /* The clock writes no MARK, because the workload asks for them itself. */
     struct rguard_wal_options o = {.size = sizeof o,
                                    .node_id = 7,
                                    .segment_bytes = l->segment_bytes,
@@ -73,7 +73,7 @@ int workload_open(struct life *l)
         return fail(l, "an older vote came back", 0);
     }
     model_adopt(l->model, (uint32_t)k, l->wal);
-    l->model->term++; /* what comes now is not what a crash has taken */
+    l->model->term++; /* A new term tells new records from those that a crash has taken. */
     if (l->data == NULL) {
         l->data = malloc(DATA_BYTES);
         l->tickets = calloc(MODEL_RECORDS, sizeof *l->tickets);
@@ -150,7 +150,8 @@ static int step_truncate(struct life *l)
     }
     uint64_t depth = sim_below(&l->random, last - base < 6 ? last - base : 6);
     say(l, "truncate_suffix", last - depth, last);
-    l->model->term++; /* in one term an index has one record: another one comes with another term */
+    /* Within one term an index has only one record, so its replacement needs a new term. */
+    l->model->term++;
     return rguard_wal_truncate_suffix(l->wal, last - depth);
 }
 
@@ -184,7 +185,7 @@ static int step_reset(struct life *l)
     return rc;
 }
 
-/* A vote; once in a while a second one in the same term, which must be refused. */
+/* Stores a vote, or sometimes a second one in the same term, which the log must refuse. */
 static int step_vote(struct life *l)
 {
     uint64_t term, vote;
@@ -276,14 +277,15 @@ static int step(struct life *l)
     return dice < 97 ? step_reset(l) : step_reopen(l);
 }
 
-/* An error of the disk is no failure of the log, as long as it says so. */
+/* Returns true if @rc is a disk error that the log has reported properly, which is no failure. */
 static bool honest(const struct life *l, int rc)
 {
     return l->why[0] == '\0' && (rc == RGUARD_EPOISONED || rguard_wal_poisoned(l->wal) != 0 ||
                                  (l->errors && rc == -ENOSPC));
 }
 
-/* A full disk refuses what is queued and nothing else; the log goes on. */
+/* Returns true if @rc only means a full disk. That refuses the queued appends, and the log goes
+ * on. */
 static bool no_room(struct life *l, int rc)
 {
     if (l->refused) {

@@ -6,36 +6,38 @@
 
 struct ticket;
 
-/* One process' life with a log on a simulated disk: opens it, uses it at random, tells the model
- * what it asked for and what it was promised. */
+/* A life is the use of a log by one process, on a simulated disk. It opens the log, uses it at
+ * random, and tells the model what it has asked for and what was acknowledged. */
 struct life
 {
     struct sim_disk *disk;
     struct model *model;
     uint64_t random;
     size_t segment_bytes;
-    unsigned steps;  /* at most */
-    bool close;      /* cleanly at the end */
-    bool quiet;      /* everything is durable at the end, also when it is not closed */
-    bool errors;     /* the disk may fail, and say so */
-    bool print;      /* each step */
-    bool refused;    /* appends, for want of room */
-    rguard_wal *wal; /* after workload_open() */
+    unsigned steps;  /* The life makes at most this many steps. */
+    bool close;      /* The life ends with a clean close. */
+    bool quiet;      /* Everything is durable at the end, even without a close. */
+    bool errors;     /* The disk may fail with reported errors. */
+    bool print;      /* Each step is printed. */
+    bool refused;    /* The log has refused appends for lack of free space. */
+    rguard_wal *wal; /* workload_open() sets this. */
     struct ticket *tickets;
-    uint8_t *data; /* of records that are queued */
+    uint8_t *data; /* This buffer holds the data of the queued records. */
     size_t data_used;
-    unsigned lived; /* steps that were made */
-    char why[384];  /* what went wrong, when something returns < 0 */
+    unsigned lived; /* This counts the steps made so far. */
+    char why[384];  /* This has the reason when a function returns a negative value. */
 };
 
 struct rguard_wal_options workload_options(const struct life *l);
 
-/* Opens; the log must be in a state that the model allows after a crash, which the model adopts. */
+/* Opens the log, which must be in a state that the model allows after a crash. The model adopts
+ * it. */
 int workload_open(struct life *l);
-/* Random steps, then the end; the handle is gone afterwards. Errors of the disk end it early. */
+/* Makes the random steps, and then ends the life as configured. A disk error ends it early. */
 int workload_run(struct life *l);
 /* Appends @n records one by one and waits for each. */
 int workload_append(struct life *l, unsigned n);
-void workload_abandon(struct life *l); /* SIGKILL or a power failure; the mounts are dead */
+/* Ends the life by a kill or a power failure, at random. The mounts are dead afterwards. */
+void workload_abandon(struct life *l);
 
 #endif

@@ -2,7 +2,7 @@
 #ifndef RGUARD_TEST_WAL_FAULT_DISK_H
 #define RGUARD_TEST_WAL_FAULT_DISK_H
 
-/* A disk that fails on purpose, around a real one. */
+/* This disk wraps a real one, and fails on purpose. */
 #include "tests/lib/wal/fixture.h"
 
 #include "wal/repair/repair.h"
@@ -119,7 +119,7 @@ static int64_t fault_read(struct rguard_disk *d, struct rguard_file *f, void *bu
     struct fault_disk *x = fault_of(d);
     uint64_t bad = x->bad_block != 0 ? x->bad_block : 12288;
     if (x->fault == FAIL_READ && offset <= bad && offset + len > bad) {
-        return -EIO; /* one bad block */
+        return -EIO; /* The range includes the bad block. */
     }
     if (x->failing_file == f && f != NULL && len > 4096) {
         return x->failing_error;

@@ -2,8 +2,8 @@
 #ifndef RGUARD_TEST_WAL_FIXTURE_H
 #define RGUARD_TEST_WAL_FIXTURE_H
 
-/* What the groups test_wal*.c share: temporary directories, records whose contents follow from
- * their index and term, and logs that are written and read back in one call. */
+/* The groups test_wal*.c share these helpers: temporary directories, records whose contents follow
+ * from their index and term, and logs that are written and read back in one call. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -69,7 +69,7 @@ UNUSED static bool in_memory;
 
 UNUSED static void make_dir(char dir[128])
 {
-    const char *tmp = getenv("RGUARD_TEST_DIR"); /* on the file system to be tested */
+    const char *tmp = getenv("RGUARD_TEST_DIR"); /* This selects the file system under test. */
     tmp = tmp != NULL ? tmp : getenv("TMPDIR");
     if (in_memory && access("/dev/shm", W_OK) == 0) {
         tmp = "/dev/shm";
@@ -81,7 +81,7 @@ UNUSED static void make_dir(char dir[128])
 UNUSED static int setup(void **state)
 {
     struct fixture *f = calloc(1, sizeof *f);
-    f->backend = *state; /* from cmocka's initial state */
+    f->backend = *state; /* cmocka's initial state names the back end. */
     make_dir(f->dir);
     *state = f;
     return 0;
@@ -277,7 +277,7 @@ UNUSED static void loop(rguard_wal *w, const struct outcome *o, int calls)
         int timeout = rguard_wal_timeout_ms(w);
         assert_true(timeout >= -1 && timeout <= 1000);
         int rc = poll(&p, 1, timeout < 0 ? 2000 : timeout);
-        assert_true(rc > 0 || timeout >= 0 || errno == EINTR); /* -1: only the fd wakes us */
+        assert_true(rc > 0 || timeout >= 0 || errno == EINTR); /* At -1 only the fd wakes us. */
         assert_int_equal(rguard_wal_process(w), 0);
     }
     assert_int_equal(o->calls, calls);

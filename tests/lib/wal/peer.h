@@ -2,7 +2,7 @@
 #ifndef RGUARD_TEST_WAL_PEER_H
 #define RGUARD_TEST_WAL_PEER_H
 
-/* Helpers that open a damaged log and put records back, as a peer would. */
+/* These helpers open a damaged log and put records back, as a peer would. */
 #include "tests/lib/wal/sample.h"
 
 #define MAX_FAULTS 16

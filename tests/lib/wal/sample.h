@@ -2,7 +2,7 @@
 #ifndef RGUARD_TEST_WAL_SAMPLE_H
 #define RGUARD_TEST_WAL_SAMPLE_H
 
-/* A small log with a known layout, to be damaged. */
+/* This header provides a small log with a known layout, for tests to damage. */
 #include "tests/lib/wal/fixture.h"
 
 #include "wal/repair/repair.h"
@@ -14,7 +14,9 @@ enum ending { KILLED, MARKED, CLOSED };
 #define RECORDS 15u
 UNUSED static const uint32_t batch_len[5] = {700, 10, 3500, 1000, 3300};
 UNUSED static const uint64_t batch_at[6] = {4096,  8192,  12288,
-                                            24576, 28672, 40960}; /* [5]: the end */
+                                            /* Batch i starts at offset batch_at[i], and the log
+                                             * ends at batch_at[5]. */
+                                            24576, 28672, 40960};
 
 UNUSED static struct rguard_wal_options recover_options(void)
 {
